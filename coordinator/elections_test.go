@@ -139,6 +139,17 @@ func TestADonorIsToldWhatIsDoneAndNotWhatHasArrived(t *testing.T) {
 	require.GreaterOrEqual(t, s.said(fmt.Sprintf("%d: do StreamAcked to 3 up to 3", donor)), 0)
 }
 
+func TestADonorHurriesWhenCommitsMayWait(t *testing.T) {
+	s := electionStage(t)
+	s.hear(3, 1, mtm.RecoverAck{Seq: 1})
+	require.Contains(t, s.done, "1: do StreamAcked to 3 up to 1", "1 and 2 commit without it")
+	s.hear(2, 1, mtm.RecoverAck{Seq: 1})
+	require.Contains(t, s.done, "1: do StreamAcked to 2 up to 1, awaited", "a member")
+	s.step(1, PeerDown{Node: 2})
+	s.hear(3, 1, mtm.RecoverAck{Seq: 2})
+	require.Contains(t, s.done, "1: do StreamAcked to 3 up to 2, awaited", "there is no majority without it")
+}
+
 func TestADonorThatWaitsForAcksIsNotGivenUp(t *testing.T) {
 	s := electionStage(t)
 	r := &s.nodes[3].rec

@@ -223,7 +223,7 @@ func (n *Node) receive(m mtm.Message) {
 	case mtm.Recover:
 		n.onRecover(m.From, b)
 	case mtm.RecoverAck:
-		n.do(StreamAcked{To: m.From, Stream: b.Stream, Seq: b.Seq})
+		n.do(StreamAcked{To: m.From, Stream: b.Stream, Seq: b.Seq, Awaited: n.awaited(m.From)})
 	case mtm.RecoverTxn:
 		n.onRecoverItem(m.From, b.Stream, b.Life, b.Seq, b)
 	case mtm.RecoverDone:

@@ -87,13 +87,13 @@ type StreamJournal struct {
 	Life    uint64    // for the messages: tells the streams of different lives of this node apart
 	Aborted []mtm.GID // of Request.Undecided: these are aborted, tell it first
 	LookUp  []mtm.GID // of Request.Undecided: the journal knows; what it does not know to be committed is aborted
-	Awaited bool      // To is a member: the others commit again when it has everything
 }
 
 // StreamAcked lets the stream to To go on: what it sent up to Seq is done there. No event comes back.
 type StreamAcked struct {
 	To          mtm.NodeID
 	Stream, Seq uint64
+	Awaited     bool // commits may be waiting until To has everything: the stream must not rest any more
 }
 
 // ApplyRecovered commits a recovered transaction in this node's PostgreSQL, which keeps At with the data. They are

@@ -267,7 +267,7 @@ func (n *Node) onRecover(from mtm.NodeID, r mtm.Recover) {
 		return
 	}
 	n.served[from] = r.Stream
-	a := StreamJournal{To: from, Request: r, Life: n.cfg.Incarnation, Awaited: n.gen.Members.Has(from)}
+	a := StreamJournal{To: from, Request: r, Life: n.cfg.Incarnation}
 	for _, gid := range r.Undecided {
 		commit, known := n.known(gid)
 		switch {
@@ -282,6 +282,11 @@ func (n *Node) onRecover(from mtm.NodeID, r mtm.Recover) {
 		}
 	}
 	n.do(a)
+}
+
+// awaited reports whether commits may be waiting for a node that recovers: it is a member, or a member is lost, without which there may be no majority.
+func (n *Node) awaited(id mtm.NodeID) bool {
+	return n.gen.Members.Has(id) || !n.up().Contains(n.gen.Members)
 }
 
 // onRecoverItem takes in the next message of the stream. What comes before its turn is kept: a large payload takes a way of its

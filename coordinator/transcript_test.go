@@ -474,6 +474,9 @@ func describe(v any) string {
 	case StreamJournal:
 		return fmt.Sprintf("StreamJournal to %d, aborted %v, look up %v", v.To, v.Aborted, v.LookUp)
 	case StreamAcked:
+		if v.Awaited {
+			return fmt.Sprintf("StreamAcked to %d up to %d, awaited", v.To, v.Seq)
+		}
 		return fmt.Sprintf("StreamAcked to %d up to %d", v.To, v.Seq)
 	case ApplyRecovered:
 		return fmt.Sprintf("ApplyRecovered %s at %d", v.GID, v.At)

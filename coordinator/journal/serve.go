@@ -22,6 +22,7 @@ type stream struct {
 	stop    chan struct{}
 	flow    *flow
 	behind  atomic.Uint64
+	hurry   atomic.Bool // it rests no more
 
 	seq    uint64
 	have   spanSets         // finished there, or sent
@@ -57,10 +58,8 @@ func newStream(s *Streamer, a coordinator.StreamJournal) *stream {
 		flow: newFlow(s.cfg.Window), have: haveSets(a.Request.Have), named: map[mtm.GID]bool{}, notes: map[mtm.GID]note{},
 	}
 	st.behind.Store(1)
-	if !a.Awaited {
-		st.rested = time.Now()
-		st.gentle = st.rested.Add(s.cfg.Gentle)
-	}
+	st.rested = time.Now()
+	st.gentle = st.rested.Add(s.cfg.Gentle)
 	for _, gid := range a.Request.Undecided {
 		st.named[gid] = true
 	}
@@ -232,7 +231,7 @@ func (s *stream) needless(sum *summary) bool {
 // atEnd tells that the end of the journal is reached, and waits for more.
 func (s *stream) atEnd(ctx context.Context, more <-chan struct{}) error {
 	s.behind.Store(0)
-	s.gentle = time.Time{} // the members may wait for the rest
+	s.hurry.Store(true) // it is about to be a member
 	if wait := time.Until(s.told.Add(endEvery)); wait <= 0 && (s.seq != s.toldAt || time.Since(s.told) >= s.cfg.Every) {
 		if err := s.room(ctx, messageBytes); err != nil {
 			return err
@@ -419,7 +418,7 @@ func (s *stream) send(b mtm.Body) { s.cfg.Send(mtm.Message{To: s.to, Body: b}) }
 
 // room waits until size bytes more may be sent.
 func (s *stream) room(ctx context.Context, size int64) error {
-	if s.burst > 0 && s.burst+size > s.cfg.Window/2 && time.Now().Before(s.gentle) {
+	if s.burst > 0 && s.burst+size > s.cfg.Window/2 && !s.hurry.Load() && time.Now().Before(s.gentle) {
 		if err := s.rest(ctx); err != nil {
 			return err
 		}
@@ -431,7 +430,7 @@ func (s *stream) room(ctx context.Context, size int64) error {
 // rest leaves the others room: all that was sent is done there first, and then nothing happens for a part of the time that it took. A node
 // that comes back soon anyway takes a little longer, and who writes meanwhile hardly notices. For one that lacks much it would be for too long.
 func (s *stream) rest(ctx context.Context) error {
-	if err := s.wait(ctx, func() bool { return s.flow.unacked() == 0 }); err != nil {
+	if err := s.wait(ctx, func() bool { return s.flow.unacked() == 0 || s.hurry.Load() }); err != nil || s.hurry.Load() {
 		return err
 	}
 	timer := time.NewTimer(min(time.Since(s.rested)/restShare, restMax))

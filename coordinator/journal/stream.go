@@ -145,6 +145,9 @@ func (s *Streamer) Acked(a coordinator.StreamAcked) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st := s.streams[a.To]; st != nil && st.req.Stream == a.Stream {
+		if a.Awaited {
+			st.hurry.Store(true)
+		}
 		st.flow.acked(a.Seq)
 	}
 }

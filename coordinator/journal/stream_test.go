@@ -291,9 +291,9 @@ func TestOnlySoMuchIsUnderWay(t *testing.T) {
 		j.fill(t, true, p, commit(gidOf(1, seq)))
 	}
 	j.fill(t, true, markOf(2, mtm.Nodes(3)))
-	r := newReceiver(t, j, StreamConfig{Every: 5 * time.Millisecond, Window: 5000})
+	r := newReceiver(t, j, StreamConfig{Every: 5 * time.Millisecond, Window: 5000, Gentle: time.Nanosecond})
 	r.lazy = true
-	r.s.Stream(coordinator.StreamJournal{To: 3, Request: request(1, 2), Awaited: true})
+	r.s.Stream(coordinator.StreamJournal{To: 3, Request: request(1, 2)})
 	full := r.until(1, func(got []mtm.Body) bool { return len(got) == 5000/(500+messageBytes) })
 	r.mu.Lock()
 	seen := r.alive
@@ -309,27 +309,50 @@ func TestOnlySoMuchIsUnderWay(t *testing.T) {
 
 // For whom nobody waits there is a rest after half a window, which begins when all is done there. Not for ever.
 func TestAStreamLeavesTheOthersRoom(t *testing.T) {
-	j := small(t, t.TempDir(), Retention{})
-	for seq := uint64(1); seq <= 60; seq++ {
-		j.fill(t, true, prepare(gidOf(1, seq)), commit(gidOf(1, seq)))
-	}
 	const half = 10 // messages, without their payloads
-	r := newReceiver(t, j, StreamConfig{Every: 5 * time.Millisecond, Window: 2*half*messageBytes + 2*half*messageBytes/10, Gentle: time.Hour})
-	r.lazy = true
-	r.s.Stream(coordinator.StreamJournal{To: 3, Request: request(1, 2)})
-	comes := func(n, acked int) {
-		t.Helper()
-		r.until(1, func(got []mtm.Body) bool { return len(got) >= n })
-		r.mu.Lock()
-		seen := r.alive
-		r.mu.Unlock()
-		require.Len(t, r.until(1, r.livedPast(seen+3)), n)
-		r.ack(3, 1, uint64(acked))
+	fill := func(t *testing.T, j *Journal) *Journal {
+		var recs []mtm.Record
+		for seq := uint64(1); seq <= 6*half; seq++ {
+			recs = append(recs, prepare(gidOf(1, seq)), commit(gidOf(1, seq)))
+		}
+		j.fill(t, true, recs...)
+		return j
 	}
-	comes(half, half-1)
-	comes(half, half)
-	comes(2*half, 2*half)
-	r.until(1, func(got []mtm.Body) bool { return len(got) >= 3*half })
+	stream := func(t *testing.T, j *Journal, gentle time.Duration) *receiver {
+		r := newReceiver(t, j, StreamConfig{Every: 5 * time.Millisecond, Window: 2 * half * messageBytes * 11 / 10, Gentle: gentle})
+		r.lazy = true
+		r.s.Stream(coordinator.StreamJournal{To: 3, Request: request(1, 2)})
+		return r
+	}
+	atLeast := func(r *receiver, n int) { r.until(1, func(got []mtm.Body) bool { return len(got) >= n }) }
+	t.Run("until it is awaited", func(t *testing.T) {
+		r := stream(t, fill(t, small(t, t.TempDir(), Retention{})), time.Hour)
+		exactly := func(n int) {
+			t.Helper()
+			atLeast(r, n)
+			r.mu.Lock()
+			seen := r.alive
+			r.mu.Unlock()
+			require.Len(t, r.until(1, r.livedPast(seen+3)), n)
+		}
+		exactly(half)
+		r.ack(3, 1, half-1)
+		exactly(half)
+		r.ack(3, 1, half)
+		exactly(2 * half)
+		r.s.Acked(coordinator.StreamAcked{To: 3, Stream: 1, Seq: half + 1, Awaited: true})
+		atLeast(r, 3*half+1)
+	})
+	t.Run("until its time is over", func(t *testing.T) {
+		atLeast(stream(t, fill(t, small(t, t.TempDir(), Retention{})), time.Nanosecond), 2*half)
+	})
+	t.Run("until it has reached the end", func(t *testing.T) {
+		j := small(t, t.TempDir(), Retention{})
+		r := stream(t, j, time.Hour)
+		atLeast(r, 1)
+		fill(t, j)
+		atLeast(r, 2*half)
+	})
 }
 
 func TestANewRequestEndsTheOldStream(t *testing.T) {
@@ -583,9 +606,9 @@ func TestASpillFileTakesItsPlaceInTheWindow(t *testing.T) {
 		recs = append(recs, p, commit(p.GID))
 	}
 	j.fill(t, true, append(recs, markOf(2, mtm.Nodes(3)))...)
-	r := newReceiver(t, j, StreamConfig{Every: 5 * time.Millisecond, Window: 25_000})
+	r := newReceiver(t, j, StreamConfig{Every: 5 * time.Millisecond, Window: 25_000, Gentle: time.Nanosecond})
 	r.lazy = true
-	r.s.Stream(coordinator.StreamJournal{To: 3, Request: request(1, 2), Awaited: true})
+	r.s.Stream(coordinator.StreamJournal{To: 3, Request: request(1, 2)})
 	for seq := range uint64(2) { // two large ones are under way, and not three
 		r.until(1, func(got []mtm.Body) bool { return len(got) >= 3 })
 		r.mu.Lock()
