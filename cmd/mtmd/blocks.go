@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -42,8 +43,17 @@ type reservation struct {
 
 // blockEnd asks whether a message of PostgreSQL's is about the end of a range.
 type blockEnd struct {
-	message string
-	is      chan bool // has room for one; closed if PostgreSQL has not said
+	message, encoding string
+	is                chan bool // has room for one; closed if PostgreSQL has not said
+}
+
+// ask has PostgreSQL answer. A message that is not in its encoding, which the client has only just changed, is about no range: asking again would not help.
+func (q blockEnd) ask(ctx context.Context, conn *pgx.Conn) (is bool, err error) {
+	err = conn.QueryRow(ctx, `SELECT mtm.is_block_end(pg_catalog.convert_from($1, $2))`, []byte(q.message), q.encoding).Scan(&is)
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(e.Code, "22") { // data exception
+		return false, nil
+	}
+	return is, err
 }
 
 func newBlocks(d *daemon) *blocks {
@@ -52,11 +62,11 @@ func newBlocks(d *daemon) *blocks {
 
 // Short implements gateway.Numbers. Its session may be ended while it draws, for a replicated transaction that it blocks. If nobody can tell
 // in time, the answer is yes: a client who repeats needlessly gets another answer then.
-func (b *blocks) Short(ctx context.Context, message string) bool {
+func (b *blocks) Short(ctx context.Context, message, encoding string) bool {
 	ctx, cancel := context.WithTimeout(ctx, blocksWait)
 	defer cancel()
 	for ctx.Err() == nil {
-		q := blockEnd{message: message, is: make(chan bool, 1)}
+		q := blockEnd{message: message, encoding: encoding, is: make(chan bool, 1)}
 		if is, ok := askBlocks(ctx, b.ends, q, q.is); ok {
 			return is
 		}
@@ -129,8 +139,8 @@ func (b *blocks) session(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case q := <-b.ends:
-			var is bool
-			if err := conn.QueryRow(ctx, `SELECT mtm.is_block_end($1)`, q.message).Scan(&is); err != nil {
+			is, err := q.ask(ctx, conn)
+			if err != nil {
 				close(q.is)
 				return err
 			}

@@ -300,7 +300,7 @@ func (s *session) forgetStatements() {
 // failed: an ErrorResponse. It is the client's, or replaced by what he is told instead, or kept.
 func (s *session) failed(e expect, msg []byte) {
 	code := field(msg[5:], 'C')
-	short := code == codeUsedUp && s.managed && s.srv.conf.Numbers != nil && s.srv.conf.Numbers.Short(context.Background(), field(msg[5:], 'M'))
+	short := code == codeUsedUp && s.managed && s.srv.conf.Numbers != nil && s.srv.conf.Numbers.Short(context.Background(), field(msg[5:], 'M'), s.encoding)
 	if e.role != roleClient && e.role != rolePrepare { // that has no parameters, and runs the client's deferred triggers
 		msg = withoutContext(msg)
 	}
@@ -474,7 +474,7 @@ func (s *session) parameter(msg []byte) {
 		s.mu.Unlock()
 	case "client_encoding":
 		s.mu.Lock()
-		s.encodingOK, s.utf8 = plainEncoding(string(value)), string(value) == "UTF8"
+		s.encodingOK, s.encoding = plainEncoding(string(value)), string(value)
 		s.mu.Unlock()
 	}
 	s.emitAside(msg)

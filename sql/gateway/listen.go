@@ -31,7 +31,7 @@ func (s *session) announce(ctx context.Context, st *statement.Statement) *mtm.Er
 
 // reads reports whether a name means the same in UTF-8 as in the client's encoding; mu is held.
 func (s *session) reads(name string) bool {
-	return s.utf8 || strings.IndexFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) < 0
+	return s.encoding == "UTF8" || strings.IndexFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) < 0
 }
 
 // maxSessionChannels bounds what one session may listen to: the channels of a node are bounded, and for all its clients.

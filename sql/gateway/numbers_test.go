@@ -16,7 +16,7 @@ type fakeNumbers struct {
 	refills atomic.Int64
 }
 
-func (f *fakeNumbers) Short(_ context.Context, message string) bool {
+func (f *fakeNumbers) Short(_ context.Context, message, _ string) bool {
 	return strings.Contains(message, `"few"`)
 }
 

@@ -131,7 +131,7 @@ type session struct {
 	guardOff   bool  // the client turned the guard off
 	lexSafe    bool  // the lexer reads texts as PostgreSQL does
 	encodingOK bool
-	utf8       bool       // client_encoding
+	encoding   string     // client_encoding
 	reading    bool       // the client's goroutine waits for the client
 	woken      bool       // … and was interrupted
 	wakeOnDone bool       // interrupt it when syncs becomes 0

@@ -65,6 +65,19 @@ func (s *counted) count(t *testing.T, n *testcluster.Node, rows int, mayDie bool
 	db.Close(ctx) //nolint:errcheck // it was of use
 }
 
+// blockEndInLatin1: PostgreSQL names the sequence in the client's encoding. The end of a block is told from that of a sequence all the same.
+func blockEndInLatin1(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	execAll(t, db, `CREATE SEQUENCE "zähler" MAXVALUE 100`, `SET mtm.sequence_mode = block`, `CREATE SEQUENCE "blöcke"`, "SET client_encoding = LATIN1")
+	_, err := db.Exec(t.Context(), "SELECT count(nextval('z\xe4hler')) FROM generate_series(1, 101)")
+	require.Equal(t, "2200H", sqlState(err), "%v", err)
+	repeated(t, func() error {
+		_, err := db.Exec(t.Context(), "SELECT count(nextval('bl\xf6cke')) FROM generate_series(1, 1000)")
+		return err
+	})
+	execAll(t, db, "RESET client_encoding", `DROP SEQUENCE "zähler", "blöcke"`)
+}
+
 // blockSequences: no number comes twice, whatever fails, and few are left out.
 func blockSequences(t *testing.T, c *testcluster.Cluster) {
 	ctx := t.Context()

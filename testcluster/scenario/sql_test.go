@@ -36,6 +36,7 @@ func TestOneCluster(t *testing.T) {
 		{"numbers of serial and identity columns never meet", numbersNeverMeet},
 		{"a monotonic sequence goes past what other nodes have given", monotonicSequences},
 		{"numbers drawn in blocks come once", blockSequences},
+		{"the end of numbers, told in another encoding", blockEndInLatin1},
 		{"local tables", localTables},
 		{"roles that DO makes and changes", rolesInDo},
 		{"settings that DDL depends on", settingsOfDDL},
