@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -74,6 +73,7 @@ func TestNodesAreAdded(t *testing.T) {
 	require.Zero(t, code, out)
 	require.Contains(t, out, "nothing was changed")
 	cutOff(t, c, id, devcluster.AddOptions{}, id, "add-rows")
+	cutOff(t, c, id, devcluster.AddOptions{}, id, "add-copied")
 	cutOff(t, c, id, devcluster.AddOptions{}, id, "add-saved")
 	said, err := os.ReadFile(c.Node(id).Info().MtmdLog)
 	require.NoError(t, err)
@@ -121,12 +121,7 @@ func TestNodesAreAdded(t *testing.T) {
 	l.awaitProgress(t, c, 20)
 	l.finish()
 	l.tell(t)
-	silence, limit := l.longestSilence(began, ""), 5*time.Second
-	if os.Getenv("MTM_FAILOVERS") != "" { // on a machine that does nothing else
-		limit = time.Second
-	}
-	t.Logf("longest time without any commit: %v; refused: %v", silence, l.errors())
-	require.Less(t, silence, limit)
+	requireNoPause(t, l.longestSilence(began, ""))
 	for code := range l.errors() {
 		require.Equal(t, "40001", code, "all answers: %v", l.errors())
 	}
@@ -134,6 +129,17 @@ func TestNodesAreAdded(t *testing.T) {
 	out, code = mtmctl(t, "verify", "--dev", dev.Dir(), "--skip", "3", "--skip", "5", "--quiet")
 	require.Zero(t, code, out)
 	l.checkRows(t, c.Node(4).ConnectPg())
+}
+
+// requireNoPause bounds the longest time without any commit while members change.
+func requireNoPause(t *testing.T, silence time.Duration) {
+	t.Helper()
+	limit := 5 * time.Second
+	if os.Getenv("MTM_FAILOVERS") != "" { // on a machine that does nothing else
+		limit = time.Second
+	}
+	t.Logf("longest time without any commit: %v", silence)
+	require.Less(t, silence, limit)
 }
 
 // TestCoreAddedNodeOfAnotherVersion: to two nodes of the oldest PostgreSQL one of the newest is added, and one of the oldest that copies that one.
@@ -372,18 +378,6 @@ func requireUntouched(t testing.TB, c *testcluster.Cluster, id int) {
 }
 
 // longestSilence is the longest time since from without a commit whose id begins so: "2-" is one of node 2.
-func (l *load) longestSilence(from time.Time, prefix string) (longest time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	ends := []time.Time{from}
-	for id, s := range l.times {
-		if s.ended.After(from) && strings.HasPrefix(id, prefix) {
-			ends = append(ends, s.ended)
-		}
-	}
-	slices.SortFunc(ends, time.Time.Compare)
-	for i, end := range ends[1:] {
-		longest = max(longest, end.Sub(ends[i]))
-	}
-	return longest
+func (l *load) longestSilence(from time.Time, prefix string) time.Duration {
+	return longestGap(l.commits(prefix), from)
 }

@@ -1,16 +1,13 @@
 package scenario
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -102,33 +99,23 @@ func awayForTime(t *testing.T, away time.Duration) {
 	o := awayOptions
 	o.EqualCPU = true // what is asked is what the others notice: on machines of their own they would not share processors with the one that starts
 	c := testcluster.Start(t, o)
-	pgbench := testcluster.Program(c.Node(1).Info().PgBin, "pgbench")
-	out, err := exec.Command(pgbench, "-i", "-q", "-s", "5", c.Node(1).URL()).CombinedOutput()
-	require.NoError(t, err, string(out))
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var texts [2]bytes.Buffer
-	var running sync.WaitGroup
-	for i := range texts {
-		cmd := exec.CommandContext(ctx, pgbench, "-n", "-N", "-M", "prepared", "-c", "8", "-j", "2", "-T", "3600", "-P", "1", "--max-tries", "100", c.Node(i+1).URL())
-		cmd.Stderr = &texts[i]
-		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-		require.NoError(t, cmd.Start())
-		running.Go(func() { cmd.Wait() }) //nolint:errcheck // it is interrupted
-	}
+	initPgbench(t, c, 5)
+	stop1, stop2 := startPgbench(t, c.Node(1), "simple-update", 8), startPgbench(t, c.Node(2), "simple-update", 8)
 	began := time.Now()
 	wait := func(d time.Duration) int { time.Sleep(d); return int(time.Since(began).Seconds()) }
 	steady := wait(5 * time.Second)
 	lost := wait(10 * time.Second)
 	c.Node(3).Kill()
-	from := wait(time.Second)
 	back := wait(away)
 	took := comeBack(t, c)
 	online := wait(0)
 	end := wait(5 * time.Second)
-	cancel()
-	running.Wait()
-	tps := tpsOf(texts[0].String(), texts[1].String())
+	tps := make([]float64, end)
+	for _, s := range append(stop1(), stop2()...) {
+		if second := int(s.ended.Sub(began).Seconds()); second < end {
+			tps[second]++
+		}
+	}
 	part := func(from, to int) (mean, least float64) {
 		p := tps[min(from, len(tps)-1):min(max(to, from+1), len(tps))]
 		for _, v := range p {
@@ -142,31 +129,13 @@ func awayForTime(t *testing.T, away time.Duration) {
 	}
 	t.Logf("online again %v after the order to start it; it was away for %v", took.Round(10*time.Millisecond), away)
 	t.Logf("tps of the others: with node 3: %s; without: %s; while it caught up: %s; after: %s",
-		tell(steady, lost), tell(from, back), tell(back, online), tell(online+1, end))
+		tell(steady, lost), tell(lost, back), tell(back, online), tell(online+1, end))
 	t.Logf("tps of each second, from the one before its start on: %.0f", tps[min(back-1, len(tps)):])
 	require.Less(t, took, 10*time.Second)
 	with, _ := part(steady, lost)
-	_, least := part(back, end)
-	require.Greater(t, least, with/2, "what the others do in any second, while it comes back and after")
+	_, least := part(lost, end)
+	require.Greater(t, least, with/2, "what the others do in any second since it was lost")
 	c.RequireEqual()
-}
-
-// tpsOf adds what several pgbench -P 1 told of each second.
-func tpsOf(texts ...string) (sum []float64) {
-	for _, text := range texts {
-		i := 0
-		for line := range strings.SplitSeq(text, "\n") {
-			var at, tps float64
-			if n, _ := fmt.Sscanf(line, "progress: %f s, %f tps", &at, &tps); n == 2 {
-				if i == len(sum) {
-					sum = append(sum, 0)
-				}
-				sum[i] += tps
-				i++
-			}
-		}
-	}
-	return sum
 }
 
 func awayForVolume(t *testing.T, volume int64) {

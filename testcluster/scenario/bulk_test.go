@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -138,8 +139,13 @@ func TestConflictsOnAllNodesAtOnce(t *testing.T) {
 	t.Run("one row that everybody updates", func(t *testing.T) { hotRow(t, c.For(t)) })
 }
 
-// conflictSeconds is longer than longestPause.
-const conflictSeconds = 8
+// conflictTime is how long a test of conflicts runs: longer than longestPause, or MTM_CONFLICTS (the reference's tests take 90s), for a machine
+// that does nothing else.
+func conflictTime(t *testing.T) time.Duration {
+	length, err := time.ParseDuration(cmp.Or(os.Getenv("MTM_CONFLICTS"), "8s"))
+	require.NoError(t, err, "MTM_CONFLICTS")
+	return length
+}
 
 // longestWait bounds any transaction of a conflict test, its retries aside.
 const longestWait = 5 * time.Second
@@ -153,7 +159,7 @@ const (
 func transfers(t *testing.T, c *testcluster.Cluster) {
 	l := newLoad(t, c, conflictClients)
 	began := time.Now()
-	end := began.Add(conflictSeconds * time.Second)
+	end := began.Add(conflictTime(t))
 	l.start(t)
 	// Progress on each node, again and again, is what makes it end.
 	for time.Now().Before(end) {
@@ -177,7 +183,7 @@ func crossed(t *testing.T, c *testcluster.Cluster) {
 	var mu sync.Mutex
 	done := map[int]int{}
 	var g errgroup.Group
-	end := time.Now().Add(conflictSeconds * time.Second)
+	end := time.Now().Add(conflictTime(t))
 	for _, n := range c.Nodes() {
 		db := n.Connect()
 		g.Go(func() error {
@@ -265,7 +271,7 @@ func hotRow(t *testing.T, c *testcluster.Cluster) {
 	for i := range last {
 		last[i] = time.Now()
 	}
-	end = time.Now().Add(conflictSeconds * time.Second)
+	end = time.Now().Add(conflictTime(t))
 	close(start)
 	require.NoError(t, g.Wait(), "%s", logs(c))
 	sum := 0

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm/testcluster"
@@ -24,7 +26,7 @@ type fault struct {
 	lose     func(*testcluster.Cluster, *testcluster.Node)
 	back     func(*testcluster.Cluster, *testcluster.Node)
 	limit    time.Duration // to the first commit of each other node, on a machine that does nothing else
-	noErrors bool          // single statements on the others do not fail
+	noErrors bool          // what conflicts with nothing does not fail on the others
 }
 
 func startNode(_ *testcluster.Cluster, n *testcluster.Node) { n.Start() }
@@ -63,6 +65,7 @@ type probe struct {
 	acks  []ack
 	errs  []error
 	stop  atomic.Bool
+	block atomic.Bool // each row in a block, which the gateway does not repeat
 	ended chan struct{}
 }
 
@@ -90,13 +93,13 @@ func (p *probe) run() {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), txLimit)
 		began := time.Now()
-		_, err := s.conn.Exec(ctx, "INSERT INTO probe (node) VALUES ($1)", p.node)
+		err := execIn(ctx, s.conn, p.block.Load(), "INSERT INTO probe (node) VALUES ($1)", p.node)
 		cancel()
 		p.mu.Lock()
 		if err == nil {
 			p.acks = append(p.acks, ack{began, time.Now()})
 		} else {
-			p.errs = append(p.errs, err)
+			p.errs = append(p.errs, fmt.Errorf("%w: %s", err, detailOf(err)))
 		}
 		p.mu.Unlock()
 		if err != nil && s.conn.IsClosed() {
@@ -157,7 +160,7 @@ func whole(t testing.TB, c *testcluster.Cluster) {
 
 // TestALostNodeStopsNobody: node 3 is lost in each way, under load on all nodes. The others write on after a moment; the
 // lost one commits nothing meanwhile, comes back by itself, and holds what they hold. MTM_FAILOVERS sets how often each
-// is done (1), also with two nodes and a referee; then it prints medians and worst cases, holds them to the limits, and measures the way back
+// is done (1), also with two nodes and a referee; then it prints medians and worst cases, holds the worst to the limits, and measures the way back
 // without load, too. Each node has its share of the processors then, unless MTM_EQUAL_CPU is 0.
 func TestALostNodeStopsNobody(t *testing.T) {
 	times, measured := 1, false
@@ -192,7 +195,7 @@ func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, me
 			c := start().For(t)
 			var before, gaps, returns []time.Duration
 			for range times {
-				calm, gap, ret := loseOnce(t, c, l, f)
+				calm, gap, ret := loseOnce(t, c, l, f, measured)
 				before, gaps, returns = append(before, calm), append(gaps, gap), append(returns, ret)
 			}
 			for _, all := range [][]time.Duration{before, gaps, returns} {
@@ -206,7 +209,7 @@ func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, me
 			if !measured {
 				return
 			}
-			require.Less(t, gaps[times/2], f.limit, "median")
+			require.Less(t, gaps[times-1], f.limit, "the worst")
 			for i := range returns {
 				returns[i] = returnOnce(t, c, f)
 			}
@@ -251,13 +254,15 @@ const electionTime = 25 * time.Millisecond
 
 // loseOnce returns the others' longest silence, and how long the lost node took to be online again. calm is their longest silence in a moment
 // before, measured as if the others had gone on without a node after electionTime: what the machine and the load do by themselves.
-func loseOnce(t *testing.T, c *testcluster.Cluster, l *load, f fault) (calm, gap, ret time.Duration) {
+func loseOnce(t *testing.T, c *testcluster.Cluster, l *load, f fault, measured bool) (calm, gap, ret time.Duration) {
 	nodes := c.Nodes()
 	victim := nodes[len(nodes)-1]
 	l.start(t)
 	var probes []*probe
 	for _, n := range nodes[:len(nodes)-1] {
-		probes = append(probes, startProbe(t, n))
+		p := startProbe(t, n)
+		p.block.Store(f.noErrors && measured) // a node that leaves waits 150 ms for them, which a busy machine may exceed
+		probes = append(probes, p)
 	}
 	l.awaitProgress(t, c, 10)
 	silence := func(p *probe, from, until time.Time) (longest time.Duration) {
@@ -281,11 +286,19 @@ func loseOnce(t *testing.T, c *testcluster.Cluster, l *load, f fault) (calm, gap
 		awaitWithout(c.Node(p.node), victim)
 		gap = max(gap, silence(p, lost, time.Now()))
 	}
+	excluded := time.Now()
 	losing.Wait()
+	for _, p := range probes { // the switch at its return ends what is being committed then, with 40001
+		p.block.Store(false)
+		silence(p, lost, time.Now())
+	}
 	// Some work that the lost node has to catch up with, and a table that it has never seen.
 	db := c.Node(1).Connect()
 	execAll(t, db, "CREATE TABLE IF NOT EXISTS meanwhile (id serial PRIMARY KEY, v text)",
 		"INSERT INTO meanwhile (v) SELECT repeat('x', 100) FROM generate_series(1, 200)", "UPDATE meanwhile SET v = v || 'y' WHERE id % 3 = 0")
+	for _, s := range l.commits(fmt.Sprintf("%d-", victim.ID)) {
+		require.True(t, s.began.Before(excluded), "the lost node has committed")
+	}
 	began := time.Now()
 	f.back(c, victim)
 	whole(t, c)
@@ -340,6 +353,8 @@ func TestMinorityIsSilent(t *testing.T) {
 		}
 		require.Equal(t, "57P03", sqlState(err), "%s: %v", sql, err)
 		require.ErrorContains(t, err, "isolated", sql)
+		pg, _ := errors.AsType[*pgconn.PgError](err)
+		require.NotEmpty(t, pg.Hint, sql)
 	}
 	refused(plain, "SELECT * FROM t")
 	refused(plain, "INSERT INTO t VALUES (3, 'lost') RETURNING *")

@@ -321,6 +321,18 @@ func (l *load) awaitProgress(t testing.TB, c *testcluster.Cluster, more int64) {
 	})
 }
 
+// commits are the acknowledged transactions whose id begins so: "2-" is one of node 2.
+func (l *load) commits(prefix string) (txns []span) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, s := range l.times {
+		if strings.HasPrefix(id, prefix) {
+			txns = append(txns, s)
+		}
+	}
+	return txns
+}
+
 func (l *load) errors() map[string]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -123,6 +123,15 @@ func execSQL(t testing.TB, db *pgx.Conn, sql string, args ...any) {
 	}
 }
 
+// execIn runs a statement once, in a block of its own or in none.
+func execIn(ctx context.Context, db *pgx.Conn, block bool, sql string, args ...any) error {
+	if block {
+		return pgx.BeginFunc(ctx, db, func(pgx.Tx) error { return execIn(ctx, db, false, sql, args...) })
+	}
+	_, err := db.Exec(ctx, sql, args...)
+	return err
+}
+
 func detailOf(err error) string {
 	if pg := new(pgconn.PgError); errors.As(err, &pg) {
 		return pg.Message + " (" + pg.Detail + ")"

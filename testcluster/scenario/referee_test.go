@@ -27,6 +27,7 @@ type duo struct {
 	t *testing.T
 	*testcluster.Cluster
 	writers [2]*writer
+	finish  func() // ends the writers
 }
 
 // writer inserts rows on one node, and goes on whatever happens.
@@ -85,7 +86,8 @@ func newDuo(t *testing.T) *duo {
 		url := w.node.URL()
 		group.Go(func() { w.run(ctx, url) })
 	}
-	t.Cleanup(func() { stop(); group.Wait() })
+	d.finish = func() { stop(); group.Wait() }
+	t.Cleanup(d.finish)
 	d.bothCommit()
 	return d
 }
@@ -158,7 +160,7 @@ func (d *duo) referee(f func(context.Context, int, devcluster.What) error) {
 	require.NoError(d.t, f(d.t.Context(), 0, devcluster.Referee))
 }
 
-// check: all that was acknowledged is there, once, on both nodes, and nothing else differs.
+// check: all that was acknowledged is there, once, on both nodes.
 func (d *duo) check() {
 	d.t.Helper()
 	d.bothCommit()
@@ -274,7 +276,8 @@ func TestReferee(t *testing.T) {
 		d.Node(1).Start()
 	})
 	step("both up", func() {})
-	requireNonePrepared(t, d.Cluster)
+	d.finish()
+	d.For(t).RequireEqual()
 	info := dev.Info(t.Context())
 	for _, n := range []devcluster.NodeInfo{info.Nodes[0], *info.Referee} {
 		requireExpiry(t, n.HTTP)

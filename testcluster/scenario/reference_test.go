@@ -29,6 +29,13 @@ func TestReferenceScenarios(t *testing.T) {
 		do   func(*testing.T, *testcluster.Cluster, *load)
 	}{
 		{"edge partition between 1 and 3", edgePartition},
+		{"one, then two of three down and back, under load", oneThenTwoDown},
+		{"one, then two of three down and back, without load", func(t *testing.T, c *testcluster.Cluster, l *load) {
+			l.finish()
+			oneThenTwoDown(t, c, l)
+			l.start(t)
+		}},
+		{"transient apply errors are retried, permanent ones not", applyErrors},
 		{"kill -9 of a backend", killBackend},
 		{"walsender killed in mid-apply", killWalsenders},
 		{"connections reset during commit", resetConnections},
@@ -79,6 +86,56 @@ func edgePartition(t *testing.T, c *testcluster.Cluster, l *load) {
 		return nil
 	})
 	c.Heal()
+}
+
+// oneThenTwoDown: two commit, one does not, and it does again with the node that has missed most.
+func oneThenTwoDown(t *testing.T, c *testcluster.Cluster, _ *load) {
+	db := c.Node(1).Connect()
+	retried(t, db, "DROP TABLE IF EXISTS down; CREATE TABLE down (nodes text)")
+	c.Node(3).Kill()
+	awaitWithout(c.Node(1), c.Node(3))
+	retried(t, db, "INSERT INTO down VALUES ('1,2')")
+	c.Node(2).Kill()
+	c.Node(1).WaitStatus("isolated")
+	_, err := db.Exec(t.Context(), "INSERT INTO down VALUES ('1')")
+	require.Equal(t, "57P03", sqlState(err), "%v", err)
+	c.Node(3).Start()
+	awaitWithout(c.Node(3), c.Node(2))
+	awaitWithout(c.Node(1), c.Node(2))
+	retried(t, db, "INSERT INTO down VALUES ('1,3')")
+	c.Node(2).Start()
+	whole(t, c)
+	require.Equal(t, "1,2 1,3", one[string](t, c.Node(2).Connect(), "SELECT string_agg(nodes, ' ' ORDER BY nodes) FROM down"))
+}
+
+// applyErrors: node 2 fails to apply a row twice (once it may try again by itself, if it began before what the row's transaction saw).
+// If the error may pass, a single statement is repeated, and a block's client is told to repeat it.
+func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
+	db := c.Node(1).Connect()
+	retried(t, db, `CREATE TABLE failing (code text, tries text);
+		CREATE FUNCTION fail_twice() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+			IF nextval(NEW.tries) IN (2, 18) THEN RAISE 'planted' USING ERRCODE = NEW.code; END IF; -- the first numbers of node 2
+			RETURN NEW;
+		END$$;
+		CREATE TRIGGER fail_twice BEFORE INSERT ON failing FOR EACH ROW EXECUTE FUNCTION fail_twice();
+		ALTER TABLE failing ENABLE REPLICA TRIGGER fail_twice`)
+	insert := func(code string, block bool) error {
+		tries := fmt.Sprintf("public.tries_%s_%t", code, block)
+		retried(t, db, "CREATE SEQUENCE "+tries)
+		return execIn(t.Context(), db, block, "INSERT INTO failing VALUES ($1, $2)", code, tries)
+	}
+	require.NoError(t, insert("40P01", true), "after a deadlock node 2 tries again by itself")
+	transient := []string{"53100", "53200", "55P03", "57P01"}
+	for _, code := range transient {
+		require.NoError(t, insert(code, false), code)
+		err := insert(code, true)
+		require.Equal(t, "40001", sqlState(err), "%s: %v", code, err)
+		require.Regexp(t, "node 2.*planted.*"+code, detailOf(err))
+	}
+	err := insert("23514", false)
+	require.Equal(t, "23514", sqlState(err), "%v", err)
+	require.Contains(t, detailOf(err), "node 2")
+	require.Equal(t, append([]string{"40P01"}, transient...), one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
 }
 
 // killBackend: PostgreSQL ends all its processes and recovers, under a daemon that lives.
@@ -188,15 +245,17 @@ func deadNodeKeepsNoWAL(t *testing.T, c *testcluster.Cluster, _ *load) {
 	for i := range 4 {
 		retried(t, db, fmt.Sprintf("INSERT INTO volume SELECT i, repeat(md5(i::text), 30) FROM generate_series(%d, %d) i", i*8000, i*8000+7999))
 	}
-	await(t, c, "the slot's restart", func() error {
-		execSQL(t, pg, "CHECKPOINT") // a running-xacts record moves restart_lsn on
-		written := one[int64](t, pg, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), $1::pg_lsn)::bigint", from)
-		kept := one[int64](t, pg, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint FROM pg_replication_slots WHERE slot_type = 'logical'")
-		if written < 30*mib || kept > 8*mib {
-			return fmt.Errorf("%d MiB were written, the slot keeps %d MiB", written/mib, kept/mib)
-		}
-		return nil
-	})
+	require.Greater(t, one[int](t, pg, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), $1::pg_lsn)::bigint", from), 30*mib)
+	trimmed := func(pg *pgx.Conn) {
+		await(t, c, "the slot's restart", func() error {
+			execSQL(t, pg, "CHECKPOINT") // a running-xacts record moves restart_lsn on
+			if kept := keptWAL(t, pg); kept > 8*mib {
+				return fmt.Errorf("the slot keeps %d MiB", kept/mib)
+			}
+			return nil
+		})
+	}
+	trimmed(pg)
 	c.Node(3).Start()
 	// Its walsender decodes little of what node 3 is given: it has a twentieth of a processor.
 	pg3 := c.Node(3).ConnectPg()
@@ -211,6 +270,9 @@ func deadNodeKeepsNoWAL(t *testing.T, c *testcluster.Cluster, _ *load) {
 	defer cancel()
 	_, err := c.Node(3).Connect().Exec(ctx, "INSERT INTO volume VALUES (-3, 'node 3')")
 	require.NoError(t, err, "what node 3 was given stands before what it commits")
+	for _, n := range c.Nodes() {
+		trimmed(n.ConnectPg())
+	}
 }
 
 // slowDown lets a process run one twentieth of the time, until the function that it returns is called or the process is gone. To stop
