@@ -563,6 +563,28 @@ func TestASlotRestsWhileRecoveryMoves(t *testing.T) {
 	require.False(t, rests(20))
 }
 
+// However much is missing, nothing of it is decoded, and PostgreSQL keeps only so much WAL: the slot is replaced again and again, or else read.
+func TestASlotThatRestsIsReplacedInTime(t *testing.T) {
+	s := electionStage(t)
+	n := s.nodes[3]
+	s.item(3, mtm.RecoverDone{Stream: n.rec.stream, Behind: 5 << 30})
+	takeHalf := func() {
+		s.done = nil
+		s.item(3, mtm.RecoverTxn{Stream: n.rec.stream, Seq: n.rec.next, GID: mtm.GID{Origin: 1, Gen: 2, Seq: n.rec.next}, Fate: mtm.FateCommitted,
+			Payload: mtm.Payload{Spill: "large", Size: int64(n.cfg.RestBytes / 2)}})
+	}
+	for _, failed := range []bool{false, false, true} {
+		takeHalf()
+		require.True(t, n.Status().Rests)
+		require.NotContains(t, s.done, "3: do Recapture")
+		takeHalf()
+		require.False(t, n.Status().Rests)
+		require.Contains(t, s.done, "3: do Recapture")
+		s.step(3, Recaptured{Failed: failed})
+	}
+	require.False(t, n.Status().Rests, "it could not be replaced")
+}
+
 // What is prepared without a slot would wait for ever, and clients that write keep PostgreSQL from making one.
 func TestNobodyIsServedBeforeThereIsASlot(t *testing.T) {
 	s := newStage(t, 1, Config{Elections: true, NoSlot: true})

@@ -20,6 +20,7 @@ type Config struct {
 	ForgetEvery  uint64 // between two Forget messages; default 200
 	RecoverAfter uint64 // silence of a donor after which another is asked; default 1000
 	LeaveAfter   uint64 // how long a node that is being stopped waits for commits under way; default 150
+	RestBytes    uint64 // bytes of recovered payloads after which a slot that rests is replaced; default 256 MiB
 	Plant        Plant  // faults planted by tests; none in production
 
 	// Elections lets the generation change. Without it Generation is in force for ever, and every node is online.
@@ -62,6 +63,7 @@ func (c Config) withDefaults() Config {
 	def(&c.ForgetEvery, 200)
 	def(&c.RecoverAfter, 1000)
 	def(&c.LeaveAfter, 150)
+	def(&c.RestBytes, 256<<20)
 	c.MaxInFlight = max(c.MaxInFlight, 1)
 	return c
 }
@@ -106,6 +108,7 @@ type Node struct {
 	noSlot      bool                     // see Config
 	retriesAt   uint64                   // when to look next who waits too long
 	capturedAt  uint64                   // when it was new last
+	takenThen   uint64                   // taken, at capturedAt
 	leavers     mtm.NodeSet              // members that are being stopped
 	leaving     bool                     // this node is
 	leaveBy     uint64                   // it waits no longer for the next step
@@ -185,7 +188,7 @@ func (n *Node) Step(ev Event) {
 	case Recovered:
 		n.recoveredHere(ev.At)
 	case Recaptured:
-		n.recaptured(ev.Prepared)
+		n.recaptured(ev)
 	case RefereeSaid:
 		n.refereeSaid(ev.Answer)
 	case GateClosed:

@@ -244,6 +244,7 @@ type Recovered struct {
 // what PostgreSQL holds prepared of this node's own since then: of these, what was not captured never will be.
 type Recaptured struct {
 	Prepared []mtm.GID
+	Failed   bool // the slot could not be replaced, and has to be read to its end first
 }
 
 // Hold stops elections as far as this node goes, or lets it take part again. It is not remembered: tell it after each start.

@@ -73,6 +73,9 @@ func (n *Node) driveRecovery() {
 	if r.behind > 0 && r.behind < nearlyThere && !n.gen.Members.Has(n.cfg.ID) {
 		n.recapture() // it takes a while, and need not wait for the rest
 	}
+	if n.farBehind() && n.taken >= n.takenThen+n.cfg.RestBytes {
+		n.recapture() // PostgreSQL keeps its WAL for a slot that rests
+	}
 	if n.m.Joining() { // nobody waits for it, so it waits until it has nearly everything
 		n.m.SetCaughtUp(ready)
 		return
@@ -82,6 +85,11 @@ func (n *Node) driveRecovery() {
 
 // nearlyThere is how many bytes of its donor's journal a node may still lack when it asks for a slot without a past.
 const nearlyThere = 2 << 20
+
+// farBehind reports whether this node has much to catch up with yet, and nobody waits for it.
+func (n *Node) farBehind() bool {
+	return !n.rec.caughtUp && n.rec.behind > nearlyThere && !n.gen.Members.Has(n.cfg.ID)
+}
 
 // near reports whether there is little left to do of what was committed until now: the members wait while it is done. Who never gets there
 // is let in after a while.
@@ -116,8 +124,8 @@ func (n *Node) recapture() bool {
 }
 
 // recaptured: capture goes on behind what is prepared here.
-func (n *Node) recaptured(prepared []mtm.GID) {
-	for _, gid := range prepared {
+func (n *Node) recaptured(ev Recaptured) {
+	for _, gid := range ev.Prepared {
 		switch t := n.txns[gid]; {
 		case gid.Origin != n.cfg.ID:
 		case t == nil:
@@ -132,7 +140,10 @@ func (n *Node) recaptured(prepared []mtm.GID) {
 		}
 	}
 	if n.capture == captureAsked {
-		n.capture, n.capturedAt = captureNew, n.now
+		n.capture, n.capturedAt, n.takenThen = captureNew, n.now, n.taken
+		if n.farBehind() && !ev.Failed {
+			n.capture = captureOld // it rests, and is replaced in its turn
+		}
 	}
 	if n.noSlot {
 		n.noSlot = false

@@ -33,9 +33,6 @@ type Doubt struct {
 	WaitsFor mtm.NodeSet // who has not, of the nodes of which a majority decides it
 }
 
-// restBehind is for how many bytes of the donor's journal a slot may stand still: PostgreSQL keeps its WAL meanwhile.
-const restBehind = 256 << 20
-
 // restStuck is after how many milliseconds without progress the slot is read all the same: what recovery waits for may be a transaction whose
 // PREPARE landed late, and only the slot tells of it.
 const restStuck = 3000
@@ -68,8 +65,7 @@ func (n *Node) Status() Status {
 		s.Dropped, s.Joining, s.Held = n.m.Dropped(), n.m.Joining(), n.m.Held()
 		s.NoSlot = n.noSlot
 		s.Truncated = !n.m.Online() && n.needsCopy()
-		s.Rests = n.rec.donor != 0 && !n.rec.caughtUp && n.rec.behind > nearlyThere && n.rec.behind < restBehind && n.now < n.rec.moved+restStuck &&
-			n.capture == captureOld && !n.gen.Members.Has(n.cfg.ID)
+		s.Rests = n.farBehind() && n.capture == captureOld && n.now < n.rec.moved+restStuck
 	}
 	switch {
 	case n.m != nil:

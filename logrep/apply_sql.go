@@ -334,6 +334,10 @@ func appendCopyRow(b []byte, row pgoutput.Tuple) ([]byte, error) {
 }
 
 func appendCopyText(b, data []byte) []byte {
+	lacks := func(c byte) bool { return bytes.IndexByte(data, c) < 0 }
+	if lacks('\\') && lacks('\t') && lacks('\n') && lacks('\r') { // as most values do; IndexAny looks at one byte at a time
+		return append(b, data...)
+	}
 	for {
 		i := bytes.IndexAny(data, "\\\t\n\r")
 		if i < 0 {

@@ -23,11 +23,14 @@ const (
 	renewPause = 100 * time.Millisecond
 )
 
-var errRenewed = errors.New("the slot was replaced")
+var (
+	errRenewed       = errors.New("the slot was replaced")
+	errUsersPrepared = errors.New("the slot cannot be replaced, for users have prepared transactions")
+)
 
 // Renew makes sure that what is prepared from now on is delivered soon: it replaces the slot if there is much to decode yet. It
 // gives what PostgreSQL holds prepared under gids of this node after that: of these, what was not delivered never will be. Call
-// it while no session may prepare anything, from one goroutine.
+// it while no session may prepare anything, from one goroutine. After an error the old slot may still have much to decode.
 func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 	c.Rest(false)
 	limited, cancel := context.WithTimeout(ctx, renewLimit)
@@ -60,10 +63,10 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 				return nil, err
 			}
 			if users > 0 {
-				log.Warn("the slot cannot be replaced, for users have prepared transactions", "transactions", users)
 				if lag != noSlot {
-					return nil, nil
+					return nil, errUsersPrepared
 				}
+				log.Warn(errUsersPrepared.Error(), "transactions", users)
 				pause = renewTry
 			} else {
 				done, err := c.replace(ctx, conn, lag == noSlot)

@@ -52,6 +52,6 @@ func (r *renewer) run(ctx context.Context) error {
 		if err != nil {
 			r.log.Warn("what this node commits may wait for what it has caught up with to be decoded", keyError, err)
 		}
-		r.post(coordinator.Recaptured{Prepared: prepared})
+		r.post(coordinator.Recaptured{Prepared: prepared, Failed: err != nil})
 	}
 }

@@ -183,11 +183,15 @@ func awayForVolume(t *testing.T, volume int64) {
 	}
 	missed, took := written.Load(), time.Since(began)
 	rate := float64(missed) / took.Seconds()
-	var since atomic.Int64 // WAL kept, once node 3 is back
+	var since, own atomic.Int64 // WAL kept once node 3 is back: by the others, by itself
 	running.Go(func() {
 		for ctx.Err() == nil {
 			for _, pg := range survivors {
 				since.Store(max(since.Load(), keptWAL(t, pg)))
+			}
+			if pg, err := c.Node(3).ConnectPgErr(ctx); err == nil {
+				own.Store(max(own.Load(), keptWAL(t, pg)))
+				pg.Close(ctx) //nolint:errcheck // it was of use
 			}
 			time.Sleep(time.Second)
 		}
@@ -197,12 +201,13 @@ func awayForVolume(t *testing.T, volume int64) {
 	cancel()
 	running.Wait()
 	mb := func(n float64) string { return fmt.Sprintf("%.1f MB", n/1e6) }
-	t.Logf("missed %s, written in %v: %s/s; WAL that a survivor kept for its slot at most: %s; while node 3 caught up: %s",
-		mb(float64(missed)), took.Round(time.Second), mb(rate), mb(float64(kept)), mb(float64(since.Load())))
+	t.Logf("missed %s, written in %v: %s/s; WAL that a survivor kept for its slot at most: %s; while node 3 caught up: %s, and node 3 itself %s",
+		mb(float64(missed)), took.Round(time.Second), mb(rate), mb(float64(kept)), mb(float64(since.Load())), mb(float64(own.Load())))
 	t.Logf("caught up with %s in %v: %s/s, while the others wrote %s/s", mb(float64(all)), back.Round(10*time.Millisecond),
 		mb(float64(all)/back.Seconds()), mb(float64(all-missed)/back.Seconds()))
 	if volume >= 4<<30 { // of less, all was written since PostgreSQL last noted what runs, which it does every 15 s
 		require.Less(t, kept, volume/2, "PostgreSQL keeps no WAL for who is away")
+		require.Less(t, own.Load(), volume/2, "nor for a slot that rests")
 	}
 	require.Less(t, rate, float64(all)/back.Seconds(), "it catches up faster than a full load of the others writes")
 	c.RequireEqual()

@@ -175,7 +175,7 @@ func (p *plan) setFaults(r *rand.Rand) {
 
 func (p plan) config() coordinator.Config {
 	return coordinator.Config{
-		Elections: p.elections, RecoverAfter: 300, Referee: p.hasReferee,
+		Elections: p.elections, RecoverAfter: 300, RestBytes: 10, Referee: p.hasReferee,
 		MaxInFlight: p.limit, Reserve: p.reserve, Retransmit: p.repeat, ResolveAfter: p.resolve, ForgetEvery: 50,
 		Plant: coordinator.Plant{
 			MajorityPrepare: p.plant == plantMajority,

@@ -124,7 +124,7 @@ func (s *stream) read() {
 	}
 	if s.pos < n.disk.durable && n.w.now > s.told+50*ms {
 		s.told = n.w.now
-		s.send(mtm.RecoverDone{Stream: s.req.Stream, Life: s.n.life, Behind: uint64(n.disk.durable - s.pos)})
+		s.send(mtm.RecoverDone{Stream: s.req.Stream, Life: s.n.life, Behind: uint64(n.disk.durable-s.pos) << 18}) // a few records are much
 	}
 	s.later()
 }
@@ -248,7 +248,8 @@ func (n *node) recapture() {
 		if n.gate.opened || n.gate.preparing > 0 {
 			w.fail("S1 n%d replaces its slot while sessions prepare", n.id)
 		}
-		if len(n.pg.user) == 0 && w.chance(0.8) {
+		replaced := len(n.pg.user) == 0 && w.chance(0.8)
+		if replaced {
 			n.pg.slot.pass()
 			for gid := range n.pg.prepared {
 				if gid.Origin == n.id {
@@ -257,7 +258,7 @@ func (n *node) recapture() {
 			}
 			slices.SortFunc(prepared, func(a, b mtm.GID) int { return cmp.Compare(a.Seq, b.Seq) })
 		}
-		n.post(w.between(20, 5*ms), life, coordinator.Recaptured{Prepared: prepared})
+		n.post(w.between(20, 5*ms), life, coordinator.Recaptured{Prepared: prepared, Failed: !replaced})
 	})
 }
 
