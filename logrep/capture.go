@@ -25,6 +25,8 @@ type Capture struct {
 	renewed  chan struct{}                 // the slot is another one
 	renewLag int64                         // see Renew
 	resting  atomic.Pointer[chan struct{}] // closed when the rest is over; nil: there is none
+	restWAL  int64                         // see Rest
+	restless atomic.Bool                   // the slot kept more than that: no rest until Renew
 
 	lists *pgconn.PgConn // Run's: where to ask which tables are local; nil: there is no list
 
@@ -66,13 +68,15 @@ const (
 	expectGiveUp   = time.Minute
 	incidentPeriod = time.Second
 	goneLimit      = 5 * time.Second
+	restWAL        = 1 << 30 // bytes
+	restCheck      = 5 * time.Second
 )
 
 // NewCapture makes a Capture; nothing happens before Run.
 func NewCapture(cfg Config, sink CaptureSink) *Capture {
 	cfg = cfg.withDefaults()
 	return &Capture{
-		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),
+		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, restWAL: restWAL, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),
 		expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
 	}
 }
@@ -189,7 +193,8 @@ func (c *Capture) Ack(lsn mtm.LSN) {
 }
 
 // Rest makes Run take nothing from the slot while on, so that PostgreSQL soon decodes nothing. It is for a node that catches up: nobody needs
-// what it does meanwhile, and Renew, which also ends the rest, replaces the slot in the end.
+// what it does meanwhile, and Renew, which also ends the rest, replaces the slot in the end. A slot for which PostgreSQL keeps more than
+// 1 GiB of WAL is read all the same: small changes may write much, and an earlier life may have left some.
 func (c *Capture) Rest(on bool) {
 	var next *chan struct{}
 	if on {
@@ -208,15 +213,31 @@ func (c *Capture) Rest(on bool) {
 func (c *Capture) rested(ctx context.Context) error {
 	for {
 		rest := c.resting.Load()
-		if rest == nil {
+		if rest == nil || c.restless.Load() {
 			return nil
 		}
 		select {
 		case <-*rest:
+		case <-time.After(restCheck):
+			c.restless.Store(!c.keepsLittle(ctx))
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+}
+
+// keepsLittle reports whether PostgreSQL is known to keep no more than restWAL for the slot.
+func (c *Capture) keepsLittle(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, restCheck)
+	defer cancel()
+	conn, err := c.cfg.connect(ctx, "mtm_slot", nil)
+	if err != nil {
+		return false
+	}
+	defer closeConn(conn)
+	rows, err := query(ctx, conn, "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND pg_current_wal_lsn() - restart_lsn <= $2::int8",
+		c.slotNow(), strconv.FormatInt(c.restWAL, 10))
+	return err == nil && len(rows) > 0
 }
 
 // Expect says that PostgreSQL has prepared gid, so that it should be decoded any moment. A walsender can miss that

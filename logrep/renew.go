@@ -33,6 +33,7 @@ var (
 // it while no session may prepare anything, from one goroutine. After an error the old slot may still have much to decode.
 func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 	c.Rest(false)
+	defer c.restless.Store(false)
 	limited, cancel := context.WithTimeout(ctx, renewLimit)
 	defer cancel()
 	conn, err := c.cfg.connect(limited, "mtm_slot", map[string]string{"statement_timeout": milliseconds(renewTry)})

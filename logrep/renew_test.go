@@ -153,3 +153,15 @@ func TestARestingCaptureGoesOn(t *testing.T) {
 		require.Equal(t, 2+i, p.same("t"))
 	}
 }
+
+func TestASlotThatKeepsMuchWALDoesNotRest(t *testing.T) {
+	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
+	require.True(t, p.capture.keepsLittle(t.Context()))
+	p.capture.restWAL = 1 << 20
+	p.capture.Rest(true)
+	p.a.exec("SELECT pg_logical_emit_message(true, 'x', repeat('y', 2 << 20))")
+	p.commit("INSERT INTO t VALUES (1, 'a')") // which takes the slot
+	_, err := p.capture.Renew(t.Context())
+	require.NoError(t, err)
+	require.False(t, p.capture.restless.Load(), "it may rest again")
+}
