@@ -93,7 +93,8 @@ type Commits interface {
 	Held(gid mtm.GID, xid uint64, obey func(Order))
 	// Obeyed: PostgreSQL has done what was ordered.
 	Obeyed(gid mtm.GID, done Order)
-	// Gone: the session holds it no more. rolledBack: PostgreSQL said so; else nobody knows whether it was committed.
+	// Gone: the session holds it no more. rolledBack: PostgreSQL said so, or was never sent its COMMIT; else nobody knows whether it was committed.
+	// Only then may PostgreSQL be asked about xid: one that was not on its disk at a crash is given to another transaction.
 	Gone(gid mtm.GID, xid uint64, rolledBack bool)
 	// Wait blocks until the fate of gid is known; nil: committed where it must be. The end of ctx only ends the
 	// waiting. It is called after Prepared(gid, nil, false).

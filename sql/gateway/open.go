@@ -166,7 +166,7 @@ func (s *session) obey(ctx context.Context) {
 			return // the server stops; the next life asks PostgreSQL what became of it
 		}
 		if err != nil {
-			s.srv.conf.Commits.Gone(gid, xid, false)
+			s.srv.conf.Commits.Gone(gid, xid, true)
 			return
 		}
 		s.mu.Lock()
@@ -176,7 +176,7 @@ func (s *session) obey(ctx context.Context) {
 		ok, err := s.carryOut(o)
 		switch {
 		case err != nil:
-			s.srv.conf.Commits.Gone(gid, xid, false)
+			s.srv.conf.Commits.Gone(gid, xid, o != OrderCommit)
 			return
 		case !ok:
 			s.srv.conf.Commits.Gone(gid, xid, true)

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -421,6 +422,42 @@ func TestTwoOfThreeDownAndAllRestarted(t *testing.T) {
 	l.finish()
 	l.check(t, c)
 	l.tell(t)
+}
+
+// TestTheIdOfALostTransactionIsGivenAgain: PostgreSQL dies with a transaction that is held open, of which its disk has nothing. Afterwards another one
+// commits under the same transaction id, which says nothing of the first (soak seed 1798161884737427404).
+func TestTheIdOfALostTransactionIsGivenAgain(t *testing.T) {
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2}) // no election ends it meanwhile
+	n := c.Node(1)
+	db, pg := n.Connect(), n.ConnectPg()
+	execAll(t, db, "CREATE TABLE t (v text)", "BEGIN", "NOTIFY t", "INSERT INTO t VALUES ('before')", "COMMIT")
+	pid := one[int](t, db, "SELECT pg_backend_pid()")
+	for _, flusher := range one[[]int](t, pg, `SELECT array_agg(pid) FROM pg_stat_activity
+		WHERE backend_type = 'walwriter' OR application_name = 'mtm_capture_flush'`) {
+		require.NoError(t, syscall.Kill(flusher, syscall.SIGSTOP))
+	}
+	var client sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	defer client.Wait()
+	defer cancel()
+	client.Go(func() { db.Exec(ctx, "BEGIN; NOTIFY t; INSERT INTO t VALUES ('lost'); COMMIT") }) //nolint:errcheck // PostgreSQL is killed
+	// Should something else flush it, or a stopped process hold a lock, this is a crash like any other.
+	_ = awaitFor(c, 2*time.Second, "the session to hold it", func() error {
+		return pg.QueryRow(ctx, "SELECT FROM pg_stat_activity WHERE pid = $1 AND state = 'idle in transaction' AND state_change < now() - interval '50 ms'", pid).Scan()
+	})
+	n.KillPostgres()
+	n.StartPostgres()
+	whole(t, c)
+	for _, n := range []*testcluster.Node{n, c.Node(2)} {
+		retried(t, n.Connect(), "INSERT INTO t VALUES ('after')")
+	}
+	await(t, c, "the end of the lost transaction", func() error {
+		if st := n.Status(); !bytes.Contains(st.Raw, []byte(`"in_flight":0`)) {
+			return fmt.Errorf("%s", st.Raw)
+		}
+		return nil
+	})
+	c.RequireEqual()
 }
 
 // allFrozen: nobody calls the others dead for a time in which he could not hear them.
