@@ -160,13 +160,17 @@ func (s *session) obey(ctx context.Context) {
 		s.cond.Broadcast()
 		s.mu.Unlock()
 	})()
+	broken := func(sentCommit bool) {
+		s.back.Close() // should PostgreSQL's process live, it lets go of its locks: the transaction may have to be prepared again
+		s.srv.conf.Commits.Gone(gid, xid, !sentCommit)
+	}
 	for {
 		err := s.wait(func() bool { return len(s.orders) > 0 || ctx.Err() != nil })
 		if err == nil && ctx.Err() != nil {
 			return // the server stops; the next life asks PostgreSQL what became of it
 		}
 		if err != nil {
-			s.srv.conf.Commits.Gone(gid, xid, true)
+			broken(false)
 			return
 		}
 		s.mu.Lock()
@@ -176,7 +180,7 @@ func (s *session) obey(ctx context.Context) {
 		ok, err := s.carryOut(o)
 		switch {
 		case err != nil:
-			s.srv.conf.Commits.Gone(gid, xid, o != OrderCommit)
+			broken(o == OrderCommit)
 			return
 		case !ok:
 			s.srv.conf.Commits.Gone(gid, xid, true)
