@@ -102,55 +102,6 @@ const (
 	nearPatience = 3000
 )
 
-// captureState is whether the slot still has to deliver what this node did before it was online last, or caught up with.
-type captureState int
-
-const (
-	captureOld   captureState = iota // it may have to
-	captureAsked                     // Recapture is under way
-	captureNew
-)
-
-// captureFresh is how long, in milliseconds, a node may go on catching up before it looks again at what its slot has yet to deliver.
-const captureFresh = 1000
-
-// recapture reports whether capture delivers at once what would be prepared now, and asks for it.
-func (n *Node) recapture() bool {
-	if n.capture == captureOld && !n.noSlot {
-		n.capture = captureAsked
-		n.do(Recapture{})
-	}
-	return n.capture == captureNew
-}
-
-// recaptured: capture goes on behind what is prepared here.
-func (n *Node) recaptured(ev Recaptured) {
-	for _, gid := range ev.Prepared {
-		switch t := n.txns[gid]; {
-		case gid.Origin != n.cfg.ID:
-		case t == nil:
-			if !n.outcomes[gid] { // prepared before a crash and never journaled, or rolled back too early
-				n.do(Finish{GID: gid})
-			}
-		case t.journaled:
-		case t.coord != nil && t.outcome == undecided:
-			n.abort(t, mtm.Conflict("The node came back meanwhile."))
-		case t.outcome != committed && (t.local == localFinished || t.local == localFinishing || t.local == localNone):
-			n.do(Finish{GID: gid})
-		}
-	}
-	if n.capture == captureAsked {
-		n.capture, n.capturedAt, n.takenThen = captureNew, n.now, n.taken
-		if n.farBehind() && !ev.Failed {
-			n.capture = captureOld // it rests, and is replaced in its turn
-		}
-	}
-	if n.noSlot {
-		n.noSlot = false
-		n.checkGate()
-	}
-}
-
 // ackStream tells the donor how far this node is: it sends only so much ahead.
 func (n *Node) ackStream() {
 	r := &n.rec

@@ -62,35 +62,27 @@ func missingParent(err error) (*applyRel, *foreignKey, bool) {
 }
 
 // applyError is err as the origin's client will see it. node is this one. Failures that another try may not meet get
-// 40001; real ones keep PostgreSQL's code.
+// 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
 func applyError(node mtm.NodeID, err error) *mtm.Error {
 	if rel, ok := missingRow(err); ok {
-		e := mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
-		e.Err = err
-		return e
+		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
 	}
 	if rel, fk, ok := missingParent(err); ok {
-		e := mtm.Conflict(fmt.Sprintf("node %d, table %s: the row that foreign key %s refers to is not there any more", node, rel.name, quoteIdent(fk.Name)))
-		e.Err = err
-		return e
+		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row that foreign key %s refers to is not there any more", node, rel.name, quoteIdent(fk.Name)))
 	}
 	var st *stmtError
 	var own *mtm.Error
 	switch {
 	case errors.As(err, &st) && !transient(st.err.Code):
-		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint, Err: err}
+		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint}
 	case errors.As(err, &st):
-		e := mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
-		e.Err = err
-		return e
+		return mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
 	case errors.As(err, &own):
-		return &mtm.Error{Code: own.Code, Msg: own.Msg, Detail: fmt.Sprintf("node %d", node) + joinDetail(own.Detail), Hint: own.Hint, Err: err}
+		return &mtm.Error{Code: own.Code, Msg: own.Msg, Detail: fmt.Sprintf("node %d", node) + joinDetail(own.Detail), Hint: own.Hint, Err: own.Err}
 	case errors.Is(err, ErrPayload), errors.Is(err, pgoutput.ErrMalformed):
-		return &mtm.Error{Code: "XX001", Msg: err.Error(), Detail: fmt.Sprintf("node %d", node), Err: err}
+		return &mtm.Error{Code: "XX001", Msg: err.Error(), Detail: fmt.Sprintf("node %d", node)}
 	}
-	e := mtm.Conflict(fmt.Sprintf("node %d: %v", node, err))
-	e.Err = err
-	return e
+	return mtm.Conflict(fmt.Sprintf("node %d: %v", node, err))
 }
 
 func joinDetail(detail string) string {

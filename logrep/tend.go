@@ -39,8 +39,8 @@ func (c *Capture) TendSlot(ctx context.Context) error {
 			c.cfg.Log.Info("cannot look after the slot; trying again", keyError, err)
 		}
 		last = now
-		if wait = standstillFirst; !moves {
-			wait = min(2*wait, standstillMax)
+		if wait = min(2*wait, standstillMax); moves {
+			wait = standstillFirst
 		}
 	}
 }

@@ -77,7 +77,7 @@ func newDaemon(cfg config, log *slog.Logger) (*daemon, error) {
 	d.peers.Store(&cfg.Peers)
 	d.relay, d.jobs, d.checks, d.blocks = d.newRelay(), newJobs(d), &checks{open: map[string]*check{}}, newBlocks(d)
 	d.gate = newGate(cfg.NodeID, d.mail.post, d.metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
-	d.gate.log, d.gate.slow = log, cfg.LogMinCommit
+	d.gate.log, d.gate.slow, d.gate.ages.skew = log, cfg.LogMinCommit, clockFault()
 	return d, nil
 }
 
@@ -359,7 +359,7 @@ func (d *daemon) logrepConfig() logrep.Config {
 
 // runParts starts everything that makes up a member, and waits for all of it. prepared is what PostgreSQL holds; outdated: its schema mtm needs an upgrade.
 func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coordinator.Node, lr logrep.Config, prepared []mtm.GID, outdated bool) error {
-	sink := &sink{mail: d.mail, gateway: d.gateway, metrics: d.metrics, log: d.log}
+	sink := &sink{mail: d.mail, gateway: d.gateway, ages: &d.gate.ages, metrics: d.metrics, log: d.log}
 	queue, err := d.newQueue(cluster, sink)
 	if err != nil {
 		return err

@@ -19,12 +19,10 @@ func diskFaults() (before func(point string) error, synced func(path string, off
 		return nil, nil
 	}
 	before = func(point string) error {
-		text, _ := os.ReadFile(filepath.Join(dir, "fault")) // absent: a good disk
-		kind, number, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
+		kind, n := readFault(dir)
 		syncs := point == "sync" || point == "put"
 		switch {
 		case kind == "slow" && syncs:
-			n, _ := strconv.Atoi(number)
 			time.Sleep(time.Duration(n) * time.Microsecond)
 		case kind == "eio" && syncs:
 			return syscall.EIO
@@ -43,4 +41,25 @@ func diskFaults() (before func(point string) error, synced func(path string, off
 			panic(err)
 		}
 	}
+}
+
+// clockFault lets tests set the wall clock, as far as the ages of transactions go: the same file says "clock SECONDS". Without the variable it is nil.
+func clockFault() func() time.Duration {
+	dir := os.Getenv("MTM_FAULT_DISK")
+	if dir == "" {
+		return nil
+	}
+	return func() time.Duration {
+		if kind, n := readFault(dir); kind == "clock" {
+			return time.Duration(n) * time.Second
+		}
+		return 0
+	}
+}
+
+func readFault(dir string) (kind string, n int) {
+	text, _ := os.ReadFile(filepath.Join(dir, "fault")) // absent: there is none
+	kind, number, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
+	n, _ = strconv.Atoi(number) // some kinds have none
+	return kind, n
 }

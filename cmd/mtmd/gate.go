@@ -27,6 +27,7 @@ type gate struct {
 	expect     atomic.Pointer[func(mtm.GID)] // tells capture that gid is due; nil before the node serves
 	expectOpen atomic.Pointer[func(mtm.GID)] // … of one that its session holds open
 	holds      holds
+	ages       ages
 	lease      *lease
 	announce   atomic.Pointer[func(mtm.GID, bool)]                                               // tells logrep that a session prepares something for its client, or that it does not; nil before the node serves
 	yield      atomic.Pointer[func(context.Context, mtm.GID, time.Duration, time.Duration) bool] // nil before the node serves
@@ -140,7 +141,7 @@ func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
 			c := &commit{done: make(chan *mtm.Error, 1), asked: asked, began: time.Now(), spans: make([]span, 0, 7)}
 			c.end("permit", c.began.Sub(asked))
 			g.waiting[gid] = c
-			g.post(coordinator.Permitted{GID: gid, Age: age})
+			g.post(coordinator.Permitted{GID: gid, Age: g.ages.of(age)})
 			g.mu.Unlock()
 			failPoint("permit")
 			return gid, nil

@@ -19,6 +19,7 @@ type sink struct {
 	mail     *mailbox
 	streams  *journal.Streamer
 	gateway  *gateway.Server
+	ages     *ages
 	roster   *roster
 	marks    *marks
 	finishes *finishes
@@ -63,7 +64,7 @@ func (s *sink) Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() er
 		return true
 	}
 	why := mtm.Conflict("Transaction " + waiter.String() + " of another node changes the same rows.")
-	return s.gateway.Doom(int32(pid), gateway.Rival{GID: waiter, Cause: why, Age: age, Cancel: cancel}) || s.gateway.Owns(int32(pid))
+	return s.gateway.Doom(int32(pid), gateway.Rival{GID: waiter, Cause: why, Age: s.ages.wall(age), Cancel: cancel}) || s.gateway.Owns(int32(pid))
 }
 
 // errStalled is told to the client of a transaction that keeps PostgreSQL from decoding.
@@ -145,6 +146,7 @@ func (a *actor) act(action coordinator.Action) {
 		if x.Payload.Has(mtm.PayloadSerializable) {
 			a.gateway.SerializableElsewhere()
 		}
+		a.gate.ages.witness(x.Age, time.Now())
 		a.applier.Apply(x.GID, x.Age, x.Payload)
 	case coordinator.CancelApply:
 		a.applier.Cancel(x.GID)

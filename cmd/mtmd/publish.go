@@ -143,7 +143,7 @@ func (p *publisher) publish(ctx context.Context, conn *pgx.Conn, s coordinator.S
 		})
 	}
 	for _, t := range s.InDoubt[:min(len(s.InDoubt), maxInDoubt)] {
-		state.InDoubt = append(state.InDoubt, schema.InDoubt{GID: t.GID, Began: t.Age, Prepared: t.Prepared, Votes: t.Votes, WaitsFor: t.WaitsFor})
+		state.InDoubt = append(state.InDoubt, schema.InDoubt{GID: t.GID, Began: p.d.gate.ages.wall(t.Age), Prepared: t.Prepared, Votes: t.Votes, WaitsFor: t.WaitsFor})
 	}
 	return schema.Publish(ctx, conn, state)
 }
@@ -210,7 +210,7 @@ func (d *daemon) report() report {
 	r.GenNum, r.GenConfigured = s.Generation.Num, ints(s.Generation.Configured)
 	r.CountsOn, r.Joining, r.Paused = ints(s.CountsOn), s.Joining, s.Held
 	for _, t := range s.InDoubt[:min(len(s.InDoubt), maxInDoubt)] {
-		r.Doubts = append(r.Doubts, reportDoubt(t))
+		r.Doubts = append(r.Doubts, d.reportDoubt(t))
 	}
 	r.InFlight, r.InDoubt, r.Donor, r.Behind = s.InFlight, len(s.InDoubt), int(s.Donor), s.Behind
 	ahead := l.catchUp.now(*s)
@@ -232,10 +232,10 @@ type doubtReport struct {
 	WaitsFor []int   `json:"waits_for"`
 }
 
-func reportDoubt(t coordinator.Doubt) doubtReport {
+func (d *daemon) reportDoubt(t coordinator.Doubt) doubtReport {
 	r := doubtReport{GID: t.GID.String(), Prepared: t.Prepared, Votes: ints(t.Votes), WaitsFor: ints(t.WaitsFor)}
-	if t.Age > 0 {
-		r.Age = time.Since(time.UnixMicro(int64(t.Age))).Seconds()
+	if began := d.gate.ages.wall(t.Age); began > 0 {
+		r.Age = time.Since(time.UnixMicro(int64(began))).Seconds()
 	}
 	return r
 }

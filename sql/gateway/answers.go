@@ -474,7 +474,7 @@ func (s *session) parameter(msg []byte) {
 		s.mu.Unlock()
 	case "client_encoding":
 		s.mu.Lock()
-		s.encodingOK, s.encoding = plainEncoding(string(value)), string(value)
+		s.encoding = string(value)
 		s.mu.Unlock()
 	}
 	s.emitAside(msg)

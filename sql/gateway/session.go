@@ -124,13 +124,12 @@ type session struct {
 	have       [injCount]bool // injected statements that are prepared
 	step       step
 	block      block
-	catch      bool  // errors of the client's statements go to step, not to him, as long as all is held back
-	guarded    *unit // a read that runs unwrapped; 25006 means to repeat it
-	repeat     bool  // … and it is to be
-	temporary  bool  // a transaction of this session may be such as cannot be prepared
-	guardOff   bool  // the client turned the guard off
-	lexSafe    bool  // the lexer reads texts as PostgreSQL does
-	encodingOK bool
+	catch      bool       // errors of the client's statements go to step, not to him, as long as all is held back
+	guarded    *unit      // a read that runs unwrapped; 25006 means to repeat it
+	repeat     bool       // … and it is to be
+	temporary  bool       // a transaction of this session may be such as cannot be prepared
+	guardOff   bool       // the client turned the guard off
+	lexSafe    bool       // the lexer reads texts as PostgreSQL does
 	encoding   string     // client_encoding
 	reading    bool       // the client's goroutine waits for the client
 	woken      bool       // … and was interrupted

@@ -97,7 +97,7 @@ func (s *session) split(text string) ([]*statement.Statement, bool) {
 func (s *session) misread(text string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return (!s.lexSafe || !s.encodingOK) && strings.IndexByte(text, '\\') >= 0
+	return (!s.lexSafe || !plainEncoding(s.encoding)) && strings.IndexByte(text, '\\') >= 0
 }
 
 // forward passes session.batch on as it is; read: its tags are no sign of writing.

@@ -300,7 +300,7 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 func (s *Server) newSession(client, back net.Conn) *session {
 	sess := &session{
 		srv: s, client: client, cr: newReader(client), back: back, br: newReader(back), holdAt: -1,
-		tx: 'I', stmts: make(map[string]*prepared), portals: make(map[string]*prepared), lexSafe: true, encodingOK: true,
+		tx: 'I', stmts: make(map[string]*prepared), portals: make(map[string]*prepared), lexSafe: true,
 	}
 	sess.cond.L = &sess.mu
 	return sess

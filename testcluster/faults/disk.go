@@ -63,7 +63,7 @@ func badDisk(fault string) func(context.Context, *Injector) (string, error) {
 	}
 }
 
-// clockJump sets the wall clock of a node's PostgreSQL an hour or so ahead or back, until Mend. (mtmd counts by CLOCK_BOOTTIME, which
+// clockJump sets the wall clock of a node an hour or so ahead or back, until Mend. (mtmd counts by CLOCK_BOOTTIME, which
 // nobody can set; of the wall clock it only takes the age of a transaction, to choose who wins a conflict.)
 func clockJump(_ context.Context, in *Injector) (string, error) {
 	id, seconds := in.node(), in.rng.IntN(8000)-4000

@@ -139,6 +139,14 @@ func TestConflictsOnAllNodesAtOnce(t *testing.T) {
 	t.Run("one row that everybody updates", func(t *testing.T) { hotRow(t, c.For(t)) })
 }
 
+// TestNobodyStarvesWhenClocksDiffer: by the wall clocks, all that node 3 does is younger than what the others do in the next hour.
+func TestNobodyStarvesWhenClocksDiffer(t *testing.T) {
+	c := testcluster.Start(t, testcluster.Options{FaultDisks: true})
+	require.NoError(t, c.Dev().SetDisk(3, "clock 3600"))
+	require.NoError(t, c.Dev().SetDisk(2, "clock -3600"))
+	hotRow(t, c)
+}
+
 // conflictTime is how long a test of conflicts runs: longer than longestPause, or MTM_CONFLICTS (the reference's tests take 90s), for a machine
 // that does nothing else.
 func conflictTime(t *testing.T) time.Duration {

@@ -134,7 +134,7 @@ func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	}
 	err := insert("23514", false)
 	require.Equal(t, "23514", sqlState(err), "%v", err)
-	require.Contains(t, detailOf(err), "node 2")
+	require.Equal(t, `planted (node 2, table "public"."failing")`, detailOf(err))
 	require.Equal(t, append([]string{"40P01"}, transient...), one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
 }
 
