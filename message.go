@@ -12,7 +12,7 @@ type Body interface{ body() }
 // Prepare carries a transaction from its origin to a member, which applies it and prepares it.
 type Prepare struct {
 	GID       GID
-	Age       uint64 // microseconds since 1970 when the client first asked to commit; older wins conflicts
+	Age       uint64 // microseconds since 1970 when the client first asked to commit, by the foremost clock its origin knew; older wins conflicts
 	Deps      Deps
 	Payload   Payload
 	Acceptors NodeSet // who decides it, by majority: the configured nodes of its generation; 0: not told (version 1)

@@ -16,6 +16,9 @@ import "mtm"
 //     meanwhile gives way: nothing is accepted here before that is done.
 //
 // PostgreSQL knows by the transaction id whether its COMMIT ran, so a restart finds out.
+//
+// None of this holds for one that has changed nothing that is replicated. Nobody else hears of it: it counts as committed from the order
+// to its session on, so that nothing aborts it while COMMIT runs, and is aborted after all if that fails. Nobody is told before.
 
 // OpenTxn is a transaction that a session of an earlier life may have committed.
 type OpenTxn struct {
@@ -79,10 +82,11 @@ func (n *Node) confirm(t *txn) bool {
 func (n *Node) notYet(t *txn) bool {
 	switch {
 	case t.coord != nil:
-		if t.open {
-			n.commitOpen(t)
+		if !t.open || t.payload.Has(mtm.PayloadEmpty) {
+			return false
 		}
-		return t.open
+		n.commitOpen(t)
+		return true
 	case t.told || n.cfg.Plant.EarlyDecide || !n.gen.Members.Has(t.gid.Origin):
 		return false
 	}
@@ -132,6 +136,9 @@ func (n *Node) lost(gid mtm.GID) {
 	}
 	switch {
 	case t.outcome != undecided:
+		if t.payload.Has(mtm.PayloadEmpty) {
+			t.outcome = aborted
+		}
 		t.open, t.failure = false, errSessionLost // what a member found wrong may be due to the loss of its locks here
 		n.settled(t)
 		return

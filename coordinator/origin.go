@@ -120,17 +120,13 @@ func (n *Node) captured(ev Captured) {
 		n.drop(ev.Payload)
 		n.do(AckCapture{LSN: ev.LSN})
 		return
-	case t.journaled || t.outcome != undecided || ev.Payload.Has(mtm.PayloadEmpty):
+	case t.journaled || t.outcome != undecided:
 		if t.outcome == aborted && (t.coord == nil || !t.coord.permitted || t.coord.unknown) && (t.local == localFinished || t.local == localFinishing) {
 			// The rollback may have come too early and found nothing: nobody of this life was told that it is prepared.
 			n.do(Finish{GID: ev.GID, Commit: false})
 		}
 		n.do(AckCapture{LSN: ev.LSN})
-		if !t.journaled && t.outcome == undecided {
-			t.payload = ev.Payload
-			t.coord.members = mtm.Nodes(n.cfg.ID)
-			n.tryPrecommit(t)
-		} else if t.payload.Spill != ev.Payload.Spill {
+		if t.payload.Spill != ev.Payload.Spill {
 			n.drop(ev.Payload)
 		}
 		return
@@ -139,9 +135,14 @@ func (n *Node) captured(ev Captured) {
 	n.distribute(t, ev)
 }
 
-// distribute journals what was captured, and hands it to the members.
+// distribute journals what was captured, and hands it to the members, unless it is empty.
 func (n *Node) distribute(t *txn, ev Captured) {
 	t.payload, t.lsn = ev.Payload, ev.LSN
+	if t.payload.Has(mtm.PayloadEmpty) {
+		t.coord.members = mtm.Nodes(n.cfg.ID)
+		n.tryPrecommit(t)
+		return
+	}
 	t.deps = n.depsNow()
 	n.journal(t)
 	if missing := t.coord.members.Minus(n.up()); missing != 0 {

@@ -109,6 +109,9 @@ func (n *Node) Outcome(gid mtm.GID) string {
 	if n.inBase(gid) {
 		return ""
 	}
+	if t := n.txns[gid]; t != nil && t.open && t.outcome == committed {
+		return OutcomeInProgress // it is empty, and its COMMIT may yet fail
+	}
 	if commit, ok := n.known(gid); ok {
 		if commit {
 			return OutcomeCommitted

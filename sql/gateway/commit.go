@@ -208,10 +208,13 @@ func (s *session) outcome(ctx context.Context, gid mtm.GID) *mtm.Error {
 	}
 	began := time.Now()
 	stop := s.watchClient(gid)
-	s.obey(ctx)
+	failure := s.obey(ctx)
 	e := s.srv.conf.Commits.Wait(ctx, gid)
 	stop()
 	s.leased.Store(false)
+	if failure != nil {
+		e = s.afterFailedCommit(failure, e)
+	}
 	s.mu.Lock()
 	s.waiting = mtm.GID{}
 	if s.noteLoss(e, s.age); e == nil {

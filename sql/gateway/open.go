@@ -142,13 +142,13 @@ func (s *session) order(o Order) {
 	s.mu.Unlock()
 }
 
-// obey carries out orders until the transaction that is held open has ended, if there is one.
-func (s *session) obey(ctx context.Context) {
+// obey carries out orders until the transaction that is held open has ended, if there is one. It returns the error of its COMMIT, if that failed.
+func (s *session) obey(ctx context.Context) *mtm.Error {
 	s.mu.Lock()
 	gid, xid := s.held, s.xid
 	s.mu.Unlock()
 	if gid.IsZero() {
-		return
+		return nil
 	}
 	defer func() {
 		s.mu.Lock()
@@ -167,55 +167,63 @@ func (s *session) obey(ctx context.Context) {
 	for {
 		err := s.wait(func() bool { return len(s.orders) > 0 || ctx.Err() != nil })
 		if err == nil && ctx.Err() != nil {
-			return // the server stops; the next life asks PostgreSQL what became of it
+			return nil // the server stops; the next life asks PostgreSQL what became of it
 		}
 		if err != nil {
 			broken(false)
-			return
+			return nil
 		}
 		s.mu.Lock()
 		o := s.orders[0]
 		s.orders = s.orders[1:]
 		s.mu.Unlock()
-		ok, err := s.carryOut(o)
+		ok, failure, err := s.carryOut(o)
 		switch {
 		case err != nil:
 			broken(o == OrderCommit)
-			return
+			return nil
 		case !ok:
 			s.srv.conf.Commits.Gone(gid, xid, true)
-			return
+			return failure
 		}
 		s.srv.conf.Commits.Obeyed(gid, o)
 		if o != OrderConfirm {
-			return
+			return nil
 		}
 	}
 }
 
-// carryOut does what is ordered; false: PostgreSQL has rolled the transaction back.
-func (s *session) carryOut(o Order) (ok bool, err error) {
+// carryOut does what is ordered; false: PostgreSQL has rolled the transaction back. failure is what it said to COMMIT.
+func (s *session) carryOut(o Order) (ok bool, failure *mtm.Error, err error) {
 	switch o {
 	case OrderAbort:
-		return true, s.rollback()
+		return true, nil, s.rollback()
 	case OrderCommit:
 		st, err := s.do(roleTag, injCommit)
 		if err != nil || st.err == nil && st.value == "COMMIT" {
-			return true, err
+			return true, nil, err
 		}
-		if st.err != nil {
-			// The other nodes have it, and so will this one; what concerns the session alone is lost.
-			s.emit(appendError(nil, 'N', "WARNING", &mtm.Error{
-				Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: st.err.Msg,
-			}))
-		}
-		return false, s.rollback()
+		return false, st.err, s.rollback()
 	}
 	st, err := s.do(roleAsk, injPing)
 	if err != nil || st.err == nil && s.status() == 'T' {
-		return true, err
+		return true, nil, err
 	}
-	return false, s.rollback()
+	return false, nil, s.rollback()
+}
+
+// afterFailedCommit is what the client is told of a transaction that was held open, whose COMMIT PostgreSQL answered with failure, and whose
+// fate in the cluster is e.
+func (s *session) afterFailedCommit(failure, e *mtm.Error) *mtm.Error {
+	switch {
+	case e == nil: // all nodes have its rows; what concerns the session alone is lost
+		s.emit(appendError(nil, 'N', "WARNING", &mtm.Error{
+			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: failure.Msg,
+		}))
+	case e.Code == "08006": // aborted with its loss, since there was nothing for the others in it
+		return failure
+	}
+	return e
 }
 
 // Holds is the transaction that the session of that PostgreSQL process holds open instead of a PREPARE, if it does.

@@ -142,9 +142,11 @@ func TestConflictsOnAllNodesAtOnce(t *testing.T) {
 // TestNobodyStarvesWhenClocksDiffer: by the wall clocks, all that node 3 does is younger than what the others do in the next hour.
 func TestNobodyStarvesWhenClocksDiffer(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{FaultDisks: true})
-	require.NoError(t, c.Dev().SetDisk(3, "clock 3600"))
 	require.NoError(t, c.Dev().SetDisk(2, "clock -3600"))
+	jumped := make(chan error, 1)
+	time.AfterFunc(1500*time.Millisecond, func() { jumped <- c.Dev().SetDisk(3, "clock 3600") }) // when the others have the row
 	hotRow(t, c)
+	require.NoError(t, <-jumped)
 }
 
 // conflictTime is how long a test of conflicts runs: longer than longestPause, or MTM_CONFLICTS (the reference's tests take 90s), for a machine

@@ -32,6 +32,8 @@ func TestOneCluster(t *testing.T) {
 		{"blocks that change their access mode", accessModes},
 		{"a function that traps errors writes", trappingFunctions},
 		{"nothing commits on its node alone", nothingAlone},
+		{"the COMMIT of what is held open fails", openCommitFails},
+		{"a client hangs up in the COMMIT of what is held open", openCommitIsLeft},
 		{"status and nodes on all", statusOnAll},
 		{"numbers of serial and identity columns never meet", numbersNeverMeet},
 		{"a monotonic sequence goes past what other nodes have given", monotonicSequences},

@@ -52,7 +52,7 @@ func (c *client) begin() {
 	c.turn++
 	c.n, c.life, c.gid, c.waits = n, n.life, mtm.GID{}, false
 	c.empty, c.local = w.chance(w.plan.empty), w.chance(w.waitLoc)
-	c.open = !c.empty && w.chance(w.plan.streamed)
+	c.open = w.chance(w.plan.streamed)
 	c.user = !c.empty && !c.open && w.chance(w.user)
 	c.age = w.now + w.between(0, 20*ms)
 	n.sessions = append(n.sessions, c)
