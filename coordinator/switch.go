@@ -152,7 +152,7 @@ func (n *Node) becomeOnline() {
 	// If a generation may have been elected between, without this node, others may have acknowledged what is in doubt here.
 	if !n.m.IsDonor() || n.gen.Num > n.m.State().LastOnline+1 {
 		for _, t := range n.txns {
-			t.veils = t.veils || t.local == localPrepared || t.local == localFinishing
+			t.veils = t.veils || (t.local == localPrepared || t.local == localFinishing) && !t.payload.Has(mtm.PayloadEmpty)
 			n.veiled = n.veiled || t.veils
 		}
 	}
@@ -255,12 +255,12 @@ func (n *Node) statusOf() mtm.Status {
 func (n *Node) holdersOf(t *txn) mtm.NodeSet {
 	self := mtm.Nodes(n.cfg.ID)
 	switch {
+	case t.payload.Has(mtm.PayloadEmpty):
+		return self
 	case t.outcome == aborted && n.m != nil:
 		return t.coord.sent.Intersect(n.gen.Members).Union(self)
 	case t.outcome == aborted:
 		return t.coord.sent.Union(self)
-	case t.payload.Has(mtm.PayloadEmpty):
-		return self
 	case n.m != nil:
 		return n.gen.Members.Union(self)
 	}

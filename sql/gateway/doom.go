@@ -310,7 +310,7 @@ func (s *Server) cancel(client net.Conn, body []byte) {
 	sess.mu.Lock()
 	waiting, abort := sess.waiting, sess.abort
 	sess.canceled = true
-	if waiting.IsZero() && abort == nil {
+	if waiting.IsZero() && abort == nil || sess.fills.Load() {
 		sess.cancels++
 		sess.mu.Unlock()
 		sess.cancelBackend()

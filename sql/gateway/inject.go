@@ -37,6 +37,7 @@ const (
 	injOpen
 	injImmediate
 	injPatient
+	injCursorLimit
 	injHold
 	injPing
 	injForbid
@@ -78,7 +79,7 @@ var injectedText = [injCount]string{
 		"AND l.mode OPERATOR(pg_catalog.<>) ALL ('{AccessShareLock,RowShareLock,ShareUpdateExclusiveLock}'::pg_catalog.text[]) " +
 		"AND pg_catalog.pg_relation_is_publishable(l.relation) AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c " +
 		"JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace WHERE c.oid OPERATOR(pg_catalog.=) l.relation AND n.nspname OPERATOR(pg_catalog.=) 'mtm')) THEN '" + wroteTable + "' " +
-		"WHEN EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()) THEN '" + wroteHolds + "' " +
+		"WHEN " + holdsCursor + " THEN '" + wroteHolds + "' " +
 		"WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN '" + wroteElse + "' ELSE '" + wroteNothing + "' END",
 	injReadOnly: "SET TRANSACTION READ ONLY", injReadWrite: "SET TRANSACTION READ WRITE",
 	injFires:   "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_' AND evtenabled OPERATOR(pg_catalog.<>) 'D')",
@@ -129,8 +130,9 @@ var injectedText = [injCount]string{
 	// Its first column is the transaction id.
 	injHold: "SELECT pg_catalog.pg_current_xact_id(), pg_catalog.pg_logical_emit_message(true, '" + mtm.OpenPrefix + "', pg_catalog.rpad($token::pg_catalog.text OPERATOR(pg_catalog.||) ' ' OPERATOR(pg_catalog.||) $1::pg_catalog.text " +
 		"OPERATOR(pg_catalog.||) ' ' OPERATOR(pg_catalog.||) pg_catalog.pg_current_xact_id()::pg_catalog.text, " + strconv.Itoa(mtm.OpenPad) + "))",
-	injPing: "SELECT 'here'",
-	injRole: "SELECT current_user", injSessionUser: "SELECT session_user", injSearchPath: "SELECT pg_catalog.current_setting('search_path')",
+	injCursorLimit: cursorLimit,
+	injPing:        "SELECT 'here'",
+	injRole:        "SELECT current_user", injSessionUser: "SELECT session_user", injSearchPath: "SELECT pg_catalog.current_setting('search_path')",
 	injForbid: "SELECT pg_catalog.pg_notify('mtm', '')",
 	injChannels: "SELECT pg_catalog.encode(pg_catalog.convert_to(c, 'UTF8'), 'hex') FROM pg_catalog.pg_listening_channels() AS c LIMIT " +
 		strconv.Itoa(2*maxSessionChannels),
@@ -154,7 +156,7 @@ func init() {
 var injectedName = [injCount]string{
 	"_mtm_begin", "_mtm_begin_default", "_mtm_commit", "_mtm_rollback", "_mtm_emit", "_mtm_locks", "_mtm_ddl", "_mtm_ddl_unless_temp", "_mtm_ddl_like", "_mtm_ddl_several", "_mtm_ddl_execute",
 	"_mtm_ddl_end", "_mtm_note_roles", "_mtm_tell_roles", "_mtm_guard_on", "_mtm_guard_off", "_mtm_show_off", "_mtm_no_bodies", "_mtm_characteristics", "_mtm_admin",
-	"_mtm_open", "_mtm_immediate", "_mtm_patient", "_mtm_hold", "_mtm_ping", "_mtm_forbid", "_mtm_channels",
+	"_mtm_open", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_forbid", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
 	"_mtm_writers",
 }

@@ -29,10 +29,17 @@ const openProbe = "SELECT CASE WHEN pg_catalog.current_setting('transaction_isol
 	"WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND (l.locktype OPERATOR(pg_catalog.=) 'relation' AND l.database OPERATOR(pg_catalog.<>) 0 " +
 	"AND COALESCE(c.relpersistence, 't') OPERATOR(pg_catalog.=) 't' OR l.locktype OPERATOR(pg_catalog.=) 'object' " +
 	"AND l.objid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())) " +
-	"OR EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()) " +
+	"OR " + holdsCursor + " " +
 	"OR EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t ON t.tgrelid OPERATOR(pg_catalog.=) l.relation AND NOT t.tgisinternal " +
 	"JOIN pg_catalog.pg_proc p ON p.oid OPERATOR(pg_catalog.=) t.tgfoid WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() " +
 	"AND p.prosrc OPERATOR(pg_catalog.~*) 'notify') THEN 'open' ELSE '' END"
+
+// holdsCursor is true if the transaction has declared a cursor WITH HOLD, whose query runs at its COMMIT.
+const holdsCursor = "EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp())"
+
+// cursorLimit bounds how long such a query waits for a lock, and answers "" if there is none. The node's other commits wait for that
+// COMMIT with their locks held: a deadlock that PostgreSQL cannot see.
+const cursorLimit = "SELECT CASE WHEN " + holdsCursor + " THEN pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('deadlock_timeout'), true) ELSE '' END"
 
 // do runs injected statements and waits for their end.
 func (s *session) do(r role, which ...injected) (step, error) {
@@ -81,13 +88,14 @@ func (s *session) staysOpen() (open bool, failure *mtm.Error, err error) {
 
 // commitOpen commits the open block without a PREPARE.
 func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Error, err error) {
-	st, err := s.do(roleOurs, injImmediate, injPatient) // what deferred triggers write comes before the end
+	st, err := s.do(roleAsk, injImmediate, injPatient, injCursorLimit) // what deferred triggers write comes before the end
 	if err != nil || st.err != nil {
 		if err != nil {
 			return nil, err
 		}
 		return st.err, s.rollback()
 	}
+	s.cursors = st.value != ""
 	if e := s.mayPrepare(ctx, age); e != nil {
 		return e, s.rollback()
 	}
@@ -199,7 +207,9 @@ func (s *session) carryOut(o Order) (ok bool, failure *mtm.Error, err error) {
 	case OrderAbort:
 		return true, nil, s.rollback()
 	case OrderCommit:
+		s.fills.Store(s.cursors)
 		st, err := s.do(roleTag, injCommit)
+		s.fills.Store(false)
 		if err != nil || st.err == nil && st.value == "COMMIT" {
 			return true, nil, err
 		}

@@ -96,6 +96,8 @@ type session struct {
 	batch          []byte // the messages of the unit being run: a Query, or extended ones
 	ext            extended
 	leased         atomic.Bool // the unit's answer needs a lease when it goes out
+	cursors        bool        // what it holds open has declared a cursor WITH HOLD
+	fills          atomic.Bool // … and its COMMIT runs the query, which the client may cancel
 	turn           sync.Once   // Config.Ending
 
 	outMu   sync.Mutex // before mu

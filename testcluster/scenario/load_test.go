@@ -193,6 +193,11 @@ func (l *load) transact(db *pgx.Conn, id string) (beforeCommit bool, err error) 
 		_, err := db.Exec(ctx, "INSERT INTO entries (id) VALUES ($1)", id)
 		return false, err
 	}
+	if rand.IntN(8) == 0 { // first one that is held open, and has nothing for the others
+		if _, err := db.Exec(ctx, "NOTIFY load; SELECT pg_current_xact_id(); DELETE FROM entries WHERE false"); err != nil {
+			return true, err
+		}
+	}
 	// In ascending order, so that two clients of one node never deadlock: stock PostgreSQL would say 40P01.
 	a := 1 + rand.IntN(accounts-1)
 	b := a + 1 + rand.IntN(accounts-a)

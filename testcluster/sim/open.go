@@ -63,7 +63,11 @@ func (pg *postgres) finishOpen(x *xact, commit bool) {
 	}
 	x.state = xactCommitting
 	x.commit = commit
-	w.after(w.between(50, 3*ms), func() {
+	takes := w.between(50, 3*ms)
+	if commit && !w.calm && w.chance(0.05) { // the query of a cursor WITH HOLD
+		takes = w.between(10*ms, 1*second)
+	}
+	w.after(takes, func() {
 		switch {
 		case x.state != xactCommitting:
 		case commit && !w.calm && w.chance(0.05):
