@@ -323,6 +323,9 @@ func (s *session) appendMeta(m meta) {
 	case 'E':
 		e.read = m.kind() == statement.Read
 		e.chain = m.kind() == statement.Commit && m.def.stmt.Has(statement.Chain)
+		if m.kind() == statement.Session && m.def.stmt.Has(statement.DeallocatesAll) {
+			s.have = [injCount]bool{} // ours may follow before it is answered
+		}
 	}
 	s.push(e)
 }

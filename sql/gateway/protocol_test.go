@@ -601,6 +601,7 @@ func TestQueryWithoutSync(t *testing.T) {
 		"a failed Describe before ROLLBACK, in a failed block": messages(query("begin"), query("select 1/0"), &pgproto3.Describe{ObjectType: 'S', Name: "none"},
 			parse("", "rollback"), bind, execute, parse("", "insert into t values (1, 'x')"), bind, execute, sync_, query("insert into t values (2, 'x')"),
 			query("rollback")),
+		"DDL behind DEALLOCATE ALL": messages(query("drop table if exists n"), parse("", "deallocate all"), bind, execute, parse("", "drop table if exists n"), bind, execute, sync_),
 		"BEGIN after reads": messages(parse("", "select 1"), bind, execute, parse("", "begin"), bind, execute, parse("", "insert into t values (1, 'x')"), bind,
 			execute, parse("", "commit"), bind, execute, sync_, query("select v from t")),
 		"BEGIN after a Parse":                  messages(parse("s", "select 1"), parse("", "begin"), bind, execute, sync_, query("insert into t values (1, 'x')"), query("commit")),

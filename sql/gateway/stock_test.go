@@ -72,6 +72,9 @@ func speech(r *rand.Rand) (all []said) {
 			name, portal := pick("", "", "", "a", "b"), pick("", "", "", "p")
 			if name == "" || r.IntN(2) == 0 {
 				q := text()
+				if q == "discard all" {
+					name = "" // by a name it could come into a pipeline later: see below
+				}
 				s.ms, s.about = append(s.ms, parse(name, q)), fmt.Sprintf("Parse %q %s", name, q)
 			}
 			if r.IntN(12) == 0 {

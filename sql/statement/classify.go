@@ -127,6 +127,9 @@ func classifyOther(w words, s *Statement) {
 			}
 		case t.Token_DEALLOCATE:
 			s.Flags |= Lasting
+			if w.at(1) == t.Token_ALL || w.at(2) == t.Token_ALL {
+				s.Flags |= DeallocatesAll
+			}
 		case t.Token_CLOSE:
 			if w.at(1) != t.Token_ALL { // which pools say
 				s.Flags |= Lasting

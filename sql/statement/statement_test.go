@@ -29,6 +29,7 @@ func TestKinds(t *testing.T) {
 		{"rollback prepared 'x'", FinishPrepared, 0},
 		{"prepare p as select 1", Session, Lasting},
 		{"deallocate p", Session, Lasting},
+		{"deallocate prepare all", Session, Lasting | DeallocatesAll},
 		{"fetch 2 from c", Read, Lasting},
 		{"move c", Read, Lasting},
 		{"close c", Session, Lasting},
