@@ -601,3 +601,14 @@ func TestNobodyIsServedBeforeThereIsASlot(t *testing.T) {
 	require.NotZero(t, n.LeaseEnd())
 	require.Equal(t, mtm.StatusOnline, n.Status().Status)
 }
+
+// The slot may wait for a prepared transaction, that for its origin's exclusion, and that for this node.
+func TestANodeWithoutASlotStands(t *testing.T) {
+	s := electionStage(t)
+	n := s.nodes[3]
+	n.noSlot = true
+	s.item(3, mtm.RecoverDone{Stream: n.rec.stream, Seq: 1})
+	s.elapse([]string{"1", "2", "3"}, s.now+500)
+	require.True(t, n.gen.Members.Has(3))
+	require.False(t, n.gateOpen)
+}

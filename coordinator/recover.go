@@ -69,7 +69,8 @@ func (n *Node) driveRecovery() {
 	}
 	// With nobody online in reach there is nobody to catch up with first: the election finds who is ahead.
 	alone := n.now > n.donorAt+n.cfg.RecoverAfter
-	ready := r.caughtUp && (r.mark == n.gen.Num || n.recapture() && r.near(n.now))
+	// A first slot is not waited for: it is made when all that is prepared has ended, which may take an election that needs this node.
+	ready := r.caughtUp && (r.mark == n.gen.Num || (n.noSlot || n.recapture()) && r.near(n.now))
 	if r.behind > 0 && r.behind < nearlyThere && !n.gen.Members.Has(n.cfg.ID) {
 		n.recapture() // it takes a while, and need not wait for the rest
 	}
