@@ -645,8 +645,9 @@ func TestDoomedWhileItsCopyStalls(t *testing.T) {
 			_, err = r.Write(data[:len(data)-cut])
 			require.NoError(t, err)
 			pid := h.onlyPID()
-			require.Eventually(t, func() bool { // before that it heeds one
-				return h.direct(t, fmt.Sprintf("select count(*) from pg_stat_activity where pid = %d and wait_event = 'ClientRead' and query ~ 'copy'", pid)) == 1
+			require.Eventually(t, func() bool { // before that it heeds one, also when a whole row is still on its way
+				return h.direct(t, fmt.Sprintf("select count(*) from pg_stat_activity join pg_stat_progress_copy using (pid) "+
+					"where pid = %d and wait_event = 'ClientRead' and (bytes_processed > 0 or %t)", pid, cut > 0)) == 1
 			}, 5*time.Second, time.Millisecond)
 			require.Eventually(t, func() bool {
 				h.Doom(pid, Rival{Cause: cause})
