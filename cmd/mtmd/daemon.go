@@ -128,6 +128,15 @@ func (d *daemon) end() {
 
 var stopping = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection due to administrator command"}
 
+// whyEnded is what a client is told who waited until ctx ended. If an error ends the daemon, that is a shutdown to him, and no internal error of his statement.
+func whyEnded(ctx context.Context) error {
+	cause := context.Cause(ctx)
+	if _, ours := errors.AsType[*mtm.Error](cause); ours || errors.Is(cause, ctx.Err()) {
+		return cause
+	}
+	return &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because mtmd cannot go on", Err: cause}
+}
+
 func (d *daemon) serve(ctx context.Context) error {
 	cluster, err := d.loadCluster()
 	if err != nil {

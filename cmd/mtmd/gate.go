@@ -155,7 +155,7 @@ func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return mtm.GID{}, context.Cause(ctx)
+			return mtm.GID{}, whyEnded(ctx)
 		case <-timer.C:
 			if reason == nil {
 				reason = &mtm.Error{Code: "53400", Msg: "too many transactions are waiting to commit",

@@ -124,3 +124,12 @@ func TestSlowCommitIsExplained(t *testing.T) {
 		require.Regexp(t, `a commit took long" gid=`+gid.String()+` took=1h0m0s permit=0s prepare=0s votes="0s \(node 2\)" commit_here=0s\n`, text.String())
 	}
 }
+
+func TestWhoWaitsWhenTheDaemonFailsIsToldOfAShutdown(t *testing.T) {
+	g := newGate(1, nil, newMetrics(), newLease(newClock(), time.Hour), time.Hour, time.Hour)
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(errOutdated)
+	_, err := g.Permit(ctx, 0)
+	require.ErrorContains(t, err, "SQLSTATE 57P01")
+	require.ErrorContains(t, g.Admit(ctx, false), "SQLSTATE 57P01")
+}

@@ -91,7 +91,7 @@ func (l *lease) wait(ctx context.Context) error {
 		select {
 		case <-news:
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return whyEnded(ctx)
 		case <-timer.C:
 			return mtm.NotOnline(mtm.StatusIsolated, "The other nodes do not confirm that it is up to date.")
 		}
