@@ -1,10 +1,12 @@
 package faultdisk
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,13 +32,20 @@ func TestMain(m *testing.M) {
 }
 
 func perl(t *testing.T, disk, data, text string) error {
+	return preloaded(t, disk, "perl", "-e", text, data)
+}
+
+// preloaded runs a program on that disk, for half a minute at most.
+func preloaded(t *testing.T, disk, program string, args ...string) error {
 	if library == "" {
 		dir, err := os.MkdirTemp("", "mtm-disk-")
 		require.NoError(t, err)
 		library, err = Build(t.Context(), dir)
 		require.NoError(t, err)
 	}
-	cmd := exec.Command("perl", "-e", text, data)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), "LD_PRELOAD="+library, "MTM_FAULT_DISK="+disk)
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
@@ -80,4 +89,26 @@ func TestDiskIsFullAndFails(t *testing.T) {
 	require.NoError(t, perl(t, disk, data, fmt.Sprintf("die if time < %d", time.Now().Unix()+900_000)))
 	require.NoError(t, Set(disk, ""))
 	require.NoError(t, perl(t, disk, data, write+sync))
+}
+
+// alarms reads the clock all the time, and in the handler of SIGALRM too, as PostgreSQL does (timeout.c, handle_sig_alarm).
+const alarms = `
+#include <signal.h>
+#include <sys/time.h>
+static volatile sig_atomic_t rung;
+static void look(void) { struct timeval now; gettimeofday(&now, 0); }
+static void ring(int sig) { look(); rung++; }
+int main(void) {
+	signal(SIGALRM, ring);
+	setitimer(ITIMER_REAL, &(struct itimerval){{0, 100}, {0, 100}}, 0);
+	while (rung < 10000) look();
+}`
+
+func TestASignalHandlerMayReadTheClock(t *testing.T) {
+	program := filepath.Join(t.TempDir(), "alarms")
+	cc := exec.Command("cc", "-o", program, "-x", "c", "-")
+	cc.Stdin = strings.NewReader(alarms)
+	out, err := cc.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	require.NoError(t, preloaded(t, t.TempDir(), program))
 }
