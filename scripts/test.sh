@@ -5,12 +5,14 @@ cd "$(dirname "$0")/.."
 SEEDS=${SEEDS:-20000}
 start=$SECONDS
 failed=()
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
 
 step() {
 	local name=$1 from=$SECONDS
 	shift
 	echo "=== $name"
-	if "$@"; then
+	if "$@" 2>&1 | tee -a "$log"; then
 		echo "--- $name: ok ($((SECONDS - from)) s)"
 	else
 		echo "--- $name: FAILED ($((SECONDS - from)) s)"
@@ -40,6 +42,9 @@ step "simulator, $SEEDS seeds" env SEEDS="$SEEDS" scripts/sim.sh
 step "real clusters" go test -count=1 -p 1 -timeout 60m $clusters
 
 if [ ${#failed[@]} -gt 0 ]; then
+	echo "=== what failed first" # CI keeps only the end of the output
+	grep -m 1 -A 16 -E '^ *--- FAIL|^panic:' "$log" | cut -c 1-160
+	grep -E '^ *--- FAIL' "$log" | head -n 6
 	echo "FAILED after $((SECONDS - start)) s: ${failed[*]}"
 	exit 1
 fi
