@@ -126,7 +126,7 @@ func (n *Node) endCommitting(t *txn) {
 	}
 }
 
-var errSessionLost = &mtm.Error{Code: "08006", Msg: "the connection to PostgreSQL was lost before the transaction was prepared"}
+var errSessionLost = &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "the connection to PostgreSQL was lost before the transaction was prepared"}
 
 // lost: its session is gone without a COMMIT.
 func (n *Node) lost(gid mtm.GID) {

@@ -58,7 +58,7 @@ func (d *daemon) reindexOn(ctx context.Context, r *roster, id mtm.NodeID, o gate
 	d.log.Warn("REINDEX CONCURRENTLY failed elsewhere", keyNode, id, keyError, err)
 	code := a.Code
 	if code == "" {
-		code = "08006"
+		code = mtm.CodeConnectionLost
 	}
 	return &mtm.Error{Code: code, Msg: fmt.Sprintf("node %d did not rebuild its indexes", id), Detail: err.Error(),
 		Hint: "They are as they were. Repeat the statement, or connect to that node."}

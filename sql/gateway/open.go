@@ -108,7 +108,7 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 	s.inject(injReadOnly, roleOurs) // cursors that outlive it run at COMMIT, when it is too late to write
 	st, err = s.carry()
 	if err != nil {
-		s.reportPrepared(step{err: &mtm.Error{Code: "08006", Msg: "connection to PostgreSQL was lost", Err: err}})
+		s.reportPrepared(step{err: &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to PostgreSQL was lost", Err: err}})
 		return nil, err
 	}
 	xid, parse := strconv.ParseUint(st.value, 10, 64)
@@ -230,7 +230,7 @@ func (s *session) afterFailedCommit(failure, e *mtm.Error) *mtm.Error {
 		s.emit(appendError(nil, 'N', "WARNING", &mtm.Error{
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: failure.Msg,
 		}))
-	case e.Code == "08006": // aborted with its loss, since there was nothing for the others in it
+	case e.Code == mtm.CodeConnectionLost: // aborted with its loss, since there was nothing for the others in it
 		return failure
 	}
 	return e

@@ -87,7 +87,7 @@ func (s *session) goodbye(ctx context.Context, err error) {
 	s.mu.Unlock()
 	if !gid.IsZero() {
 		// The connection broke with PREPARE TRANSACTION on its way.
-		e := &mtm.Error{Code: "08006", Msg: "connection to PostgreSQL was lost", Err: err}
+		e := &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to PostgreSQL was lost", Err: err}
 		s.srv.conf.Commits.Prepared(gid, e, true)
 		// It is aborted, whatever PostgreSQL made of it: what is not known to be prepared is never precommitted.
 		fatal = appendError(nil, 'E', "FATAL", mtm.Conflict("The connection to PostgreSQL was lost during PREPARE TRANSACTION."))

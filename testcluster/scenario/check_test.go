@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
@@ -15,16 +14,11 @@ import (
 // checkQueries: under load no query is said to differ, though its result changes all the time; what differs is told, with a row.
 func checkQueries(t *testing.T, c *testcluster.Cluster) {
 	var warnings []string
-	cfg, err := pgx.ParseConfig(c.Node(2).URL())
-	require.NoError(t, err)
-	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+	db := connectAs(t, c.Node(2), "postgres", nil, func(n *pgconn.Notice) {
 		if n.Severity == "WARNING" {
 			warnings = append(warnings, n.Message)
 		}
-	}
-	db, err := pgx.ConnectConfig(t.Context(), cfg)
-	require.NoError(t, err)
-	defer db.Close(t.Context()) //nolint:errcheck // nothing is lost
+	})
 	same := func(sql string) bool {
 		t.Helper()
 		return one[bool](t, db, "SELECT mtm.check_query($1)", sql)
@@ -63,7 +57,7 @@ func checkQueries(t *testing.T, c *testcluster.Cluster) {
 		require.Equal(t, code, sqlState(err), "%s: %v", sql, err)
 	}
 	execSQL(t, db, "CREATE ROLE checker LOGIN IN ROLE mtm_admin; SET SESSION AUTHORIZATION checker")
-	_, err = db.Exec(t.Context(), "SELECT mtm.check_query('SELECT 1')")
+	_, err := db.Exec(t.Context(), "SELECT mtm.check_query('SELECT 1')")
 	require.Equal(t, "42501", sqlState(err))
 	execSQL(t, db, "RESET SESSION AUTHORIZATION; DROP ROLE checker; DROP TABLE own")
 }

@@ -175,7 +175,7 @@ func TestALostNodeStopsNobody(t *testing.T) {
 		loseEach(t, testcluster.Options{}, slices.Concat(losses, cuts), times, false)
 		return
 	}
-	o := testcluster.Options{EqualCPU: os.Getenv("MTM_EQUAL_CPU") != "0", SpareWAL: 64}
+	o := testcluster.Options{EqualCPU: os.Getenv("MTM_EQUAL_CPU") != "0", SpareWAL: 64, MtmdSettings: []string{"log_min_commit_duration=100ms"}}
 	loseEach(t, o, cuts, times, true)
 	o.NoProxy = true // as nodes are connected in use
 	loseEach(t, o, losses, times, true)
@@ -288,6 +288,9 @@ func loseOnce(t *testing.T, c *testcluster.Cluster, l *load, f fault, measured b
 		gap = max(gap, silence(p, lost, time.Now()))
 	}
 	excluded := time.Now()
+	if measured && gap >= f.limit*8/10 {
+		t.Logf("lost at %s, and the others were silent for %v\n%s", lost.Format("15:04:05.000"), gap, logs(c))
+	}
 	losing.Wait()
 	for _, p := range probes { // the switch at its return ends what is being committed then, with 40001
 		p.block.Store(false)

@@ -12,13 +12,8 @@ import (
 
 // openCommitFails: the query of a cursor WITH HOLD runs at COMMIT. If the other nodes have rows of the transaction it is too late to abort it.
 func openCommitFails(t *testing.T, c *testcluster.Cluster) {
-	cfg, err := pgx.ParseConfig(c.Node(1).URL())
-	require.NoError(t, err)
 	var warnings []string
-	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { warnings = append(warnings, n.Detail) }
-	db, err := pgx.ConnectConfig(t.Context(), cfg)
-	require.NoError(t, err)
-	defer db.Close(t.Context())
+	db := connectAs(t, c.Node(1), "postgres", nil, func(n *pgconn.Notice) { warnings = append(warnings, n.Detail) })
 	execAll(t, db, "CREATE TABLE open_fails (n int PRIMARY KEY)", "INSERT INTO open_fails VALUES (0)")
 	commit := func(where string) error {
 		execAll(t, db, "BEGIN", "UPDATE open_fails SET n = n + 1 WHERE "+where, "CREATE TEMP TABLE zero AS SELECT 0 i", "DECLARE c CURSOR WITH HOLD FOR SELECT 1/i FROM zero")

@@ -164,12 +164,7 @@ func duplicateKey(t *testing.T, c *testcluster.Cluster) {
 func writeSkew(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE on_call (id int PRIMARY KEY, here boolean); INSERT INTO on_call VALUES (1, true), (2, true)")
 	var warnings []*pgconn.Notice
-	cfg, err := pgx.ParseConfig(c.Node(1).URL())
-	require.NoError(t, err)
-	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { warnings = append(warnings, n) }
-	db, err := pgx.ConnectConfig(t.Context(), cfg)
-	require.NoError(t, err)
-	defer db.Close(context.Background()) //nolint:errcheck // the test has ended
+	db := connectAs(t, c.Node(1), "postgres", nil, func(n *pgconn.Notice) { warnings = append(warnings, n) })
 	read := func() {
 		execSQL(t, db, "BEGIN ISOLATION LEVEL SERIALIZABLE")
 		require.Equal(t, 2, one[int](t, db, "SELECT count(*) FROM on_call WHERE here"))
