@@ -109,6 +109,21 @@ func TestTheLastWordOfAnExcludedOriginIsResolved(t *testing.T) {
 	require.True(t, slices.ContainsFunc(s.network, kind("Collect")))
 }
 
+// Node 1 may know the outcome already, and then all that it commits waits on node 2 until that asks.
+func TestWhatAnExcludedOriginLeftIsResolvedAtOnce(t *testing.T) {
+	s := newStage(t, 3, Config{Elections: true})
+	s.elapse([]string{"1", "2", "3"}, 200)
+	gid := mtm.GID{Origin: 3, Gen: 1, Seq: 1}
+	s.hear(3, 2, mtm.Prepare{GID: gid, Payload: mtm.Payload{Data: []byte("x")}, Acceptors: mtm.Nodes(1, 2, 3)})
+	s.step(2, Applied{GID: gid})
+	for s.nodes[2].gen.Members.Has(3) { // it is silent
+		require.Less(t, s.now, uint64(2000))
+		s.elapse([]string{"1", "2"}, s.now+1)
+	}
+	s.elapse([]string{"1", "2"}, s.now+1)
+	require.True(t, slices.ContainsFunc(s.network, kind("Collect")))
+}
+
 func TestACommitThatWasMissedIsNotTakenForFinished(t *testing.T) {
 	s := electionStage(t)
 	gid := mtm.GID{Origin: 1, Gen: 2, Seq: 1}

@@ -20,6 +20,17 @@ func (n *Node) makeOrphan(t *txn) {
 	t.retryAt = n.now + n.cfg.ResolveAfter*n.rank()
 }
 
+// originExcluded: a member does not wait for its turn any more. The node before it may know the outcome, and so never begin, while whatever
+// that node commits waits here for t. Of attempts that begin together the highest ballot wins.
+func (n *Node) originExcluded(t *txn) {
+	if !t.orphan {
+		n.makeOrphan(t)
+	}
+	if n.gen.Members.Has(n.cfg.ID) {
+		t.retryAt = n.now
+	}
+}
+
 // rank spaces the nodes' attempts: 1 for the first configured node.
 func (n *Node) rank() uint64 {
 	rank := uint64(1)

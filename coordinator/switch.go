@@ -82,8 +82,8 @@ func (n *Node) leave() {
 		case t.outcome == undecided && n.stale(t):
 			n.giveUp(t)
 		}
-		if t.outcome == undecided && !t.orphan && !n.gen.Members.Has(t.gid.Origin) {
-			n.makeOrphan(t)
+		if t.outcome == undecided && !n.gen.Members.Has(t.gid.Origin) {
+			n.originExcluded(t)
 		}
 	}
 	kept := n.kept

@@ -194,6 +194,9 @@ func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, me
 	for _, f := range faults {
 		ok := t.Run(f.name, func(t *testing.T) {
 			c := start().For(t)
+			if measured {
+				awaitCalmDisk(t)
+			}
 			var before, gaps, returns []time.Duration
 			for range times {
 				calm, gap, ret := loseOnce(t, c, l, f, measured)
@@ -225,6 +228,22 @@ func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, me
 	if l != nil {
 		l.tell(t)
 	}
+}
+
+// awaitCalmDisk waits until no sync has been slow for three seconds. A virtual machine that gives freed memory back to its host, as after an
+// earlier test, stalls its disk for 0.3 s every two seconds meanwhile (docs/performance.md).
+func awaitCalmDisk(t *testing.T) {
+	f, err := os.CreateTemp(t.TempDir(), "")
+	require.NoError(t, err)
+	defer f.Close()
+	calm := time.Now()
+	require.Eventually(t, func() bool {
+		began := time.Now()
+		if _, err := f.WriteAt([]byte{0}, 0); err != nil || f.Sync() != nil || time.Since(began) > 50*time.Millisecond {
+			calm = time.Now()
+		}
+		return time.Since(calm) > 3*time.Second
+	}, 2*patience, 10*time.Millisecond, "the disk stalls: this machine is too busy for a measurement")
 }
 
 // backWithin is how soon a node that has missed nothing is online again once its processes are started.
