@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"crypto/subtle"
 	"encoding/binary"
 	"io"
@@ -129,7 +130,7 @@ func (s *session) doom(rival Rival) bool {
 		s.mu.Unlock()
 		return ok
 	}
-	if s.spared(rival) {
+	if s.rollsBack() || s.spared(rival) {
 		s.mu.Unlock()
 		return true
 	}
@@ -174,6 +175,12 @@ func (s *session) stalls() bool {
 	return time.Since(s.stalled) > copyPatience
 }
 
+// rollsBack reports whether all that is owed is the client's ROLLBACK. It waits for nobody, and a driver closes the connection if it fails; mu is held.
+func (s *session) rollsBack() bool {
+	owed := s.queue[s.head:]
+	return len(owed) > 0 && owed[0].undoes && !slices.ContainsFunc(owed, func(e expect) bool { return !e.undoes && e.op != 'D' && e.op != 'S' })
+}
+
 // onlyParses reports whether nothing that is owed runs anything; mu is held.
 func (s *session) onlyParses() bool {
 	for _, e := range s.queue[s.head:] {
@@ -212,7 +219,7 @@ func (s *session) endDoomed(cause *mtm.Error) error {
 		return err
 	}
 	s.mu.Lock()
-	s.told = cause
+	s.told = cmp.Or(cause, s.told) // nil: Doom came again, and its signal hit the ROLLBACK above
 	s.noteLoss(cause, now())
 	s.mu.Unlock()
 	return nil

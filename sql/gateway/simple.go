@@ -101,11 +101,13 @@ func (s *session) misread(text string) bool {
 }
 
 // forward passes session.batch on as it is; read: its tags are no sign of writing.
-func (s *session) forward(read bool) error {
+func (s *session) forward(read bool) error { return s.forwardAs(expect{op: 'Q', read: read}) }
+
+func (s *session) forwardAs(e expect) error {
 	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
 	s.step = step{}
-	s.push(expect{op: 'Q', read: read})
+	s.push(e)
 	s.mu.Unlock()
 	return s.send()
 }
@@ -123,7 +125,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 			s.release(appendReady(nil, s.status()))
 			return nil
 		}
-		return s.forward(false)
+		return s.forwardAs(expect{op: 'Q', undoes: st.Kind == statement.Rollback})
 	}
 	if st.Kind == statement.PrepareTx && tx == 'T' && !strings.HasPrefix(st.GID, mtm.GIDPrefix) {
 		open, failure, err := s.staysOpen()
@@ -169,7 +171,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		return s.commitQuery(ctx, st)
 	case statement.Rollback, statement.Savepoint: // outside of a block PostgreSQL warns or refuses by itself
 		s.noteChain(st, tx)
-		return s.forward(true)
+		return s.forwardAs(expect{op: 'Q', read: true, undoes: st.Kind == statement.Rollback})
 	case statement.Session:
 		s.noteSet(st)
 		if st.Has(statement.ShowsReadOnly) {

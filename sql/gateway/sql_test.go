@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -597,6 +600,50 @@ func TestDoom(t *testing.T) {
 			_, err = conn.Exec(bg, "rollback")
 			require.NoError(t, err)
 			require.Equal(t, byte('I'), conn.PgConn().TxStatus())
+		})
+	}
+}
+
+// TestDoomedAtAnyMoment: whatever the signal hits, the gateway's own statements too, the client gets an answer, which is true, and no error but 40001.
+func TestDoomedAtAnyMoment(t *testing.T) {
+	h := start(t)
+	for name, mode := range modes {
+		t.Run(name, func(t *testing.T) {
+			fresh(t, h)
+			conn := h.connect(t, mode)
+			pid := int(conn.PgConn().PID())
+			rival := Rival{Cause: mtm.Conflict("a transaction of node 2 was first"), Cancel: func() error { return syscall.Kill(pid, syscall.SIGINT) }}
+			ctx, cancel := context.WithTimeout(bg, time.Minute)
+			var dooming sync.WaitGroup
+			defer dooming.Wait()
+			defer cancel()
+			dooming.Go(func() {
+				for ctx.Err() == nil {
+					pause := syscall.NsecToTimespec(rand.Int64N(1000 << rand.IntN(13))) // Go's timers are too coarse
+					_ = syscall.Nanosleep(&pause, nil)
+					h.Doom(int32(pid), rival)
+				}
+			})
+			committed := 0
+			for i := range 1000 {
+				_, err := conn.Exec(ctx, "begin")
+				if err == nil {
+					_, err = conn.Exec(ctx, "insert into t values ($1, 'x')", i)
+				}
+				if err == nil {
+					_, err = conn.Exec(ctx, "commit")
+				}
+				if err == nil {
+					committed++
+					continue
+				}
+				require.Equal(t, "40001", code(err), "%v", err)
+				rows, _ := conn.Query(ctx, "rollback") // Exec would send a Query in every mode
+				rows.Close()
+				require.NoError(t, rows.Err(), "a driver closes the connection when ROLLBACK fails")
+			}
+			require.EqualValues(t, committed, h.direct(t, "select count(*) from t"))
+			require.Zero(t, h.direct(t, "select count(*) from pg_prepared_xacts"))
 		})
 	}
 }
