@@ -130,7 +130,7 @@ func (s *session) doom(rival Rival) bool {
 		s.mu.Unlock()
 		return ok
 	}
-	if s.rollsBack() || s.spared(rival) {
+	if s.onlyBrief() || s.spared(rival) {
 		s.mu.Unlock()
 		return true
 	}
@@ -175,10 +175,18 @@ func (s *session) stalls() bool {
 	return time.Since(s.stalled) > copyPatience
 }
 
-// rollsBack reports whether all that is owed is the client's ROLLBACK. It waits for nobody, and a driver closes the connection if it fails; mu is held.
-func (s *session) rollsBack() bool {
-	owed := s.queue[s.head:]
-	return len(owed) > 0 && owed[0].undoes && !slices.ContainsFunc(owed, func(e expect) bool { return !e.undoes && e.op != 'D' && e.op != 'S' })
+// isBrief reports whether such a statement is let run by Doom: it waits for nobody, and a driver closes the connection if it fails.
+func isBrief(kind statement.Kind) bool { return kind == statement.Begin || kind == statement.Rollback }
+
+// onlyBrief reports whether a brief statement is owed, and no other; mu is held.
+func (s *session) onlyBrief() (found bool) {
+	for _, e := range s.queue[s.head:] {
+		if !e.brief && e.op != 'D' && e.op != 'C' && e.op != 'S' {
+			return false
+		}
+		found = found || e.brief
+	}
+	return found
 }
 
 // onlyParses reports whether nothing that is owed runs anything; mu is held.

@@ -307,7 +307,7 @@ func (s *session) appendMeta(m meta) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.toBackend = append(s.toBackend, s.batch[m.off:m.off+m.n]...)
-	e := expect{op: m.typ, name: m.name, undoes: m.kind() == statement.Rollback}
+	e := expect{op: m.typ, name: m.name, brief: isBrief(m.kind())}
 	if m.silent {
 		e.role, e.his = roleOurs, true
 	}

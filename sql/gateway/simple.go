@@ -125,7 +125,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 			s.release(appendReady(nil, s.status()))
 			return nil
 		}
-		return s.forwardAs(expect{op: 'Q', undoes: st.Kind == statement.Rollback})
+		return s.forwardAs(expect{op: 'Q', brief: isBrief(st.Kind)})
 	}
 	if st.Kind == statement.PrepareTx && tx == 'T' && !strings.HasPrefix(st.GID, mtm.GIDPrefix) {
 		open, failure, err := s.staysOpen()
@@ -171,7 +171,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		return s.commitQuery(ctx, st)
 	case statement.Rollback, statement.Savepoint: // outside of a block PostgreSQL warns or refuses by itself
 		s.noteChain(st, tx)
-		return s.forwardAs(expect{op: 'Q', read: true, undoes: st.Kind == statement.Rollback})
+		return s.forwardAs(expect{op: 'Q', read: true, brief: isBrief(st.Kind)})
 	case statement.Session:
 		s.noteSet(st)
 		if st.Has(statement.ShowsReadOnly) {
@@ -241,11 +241,10 @@ func (s *session) beginBlock(st *statement.Statement, text string) error {
 	}
 	s.block.readOnly = tx == 'I' && st.SaysReadOnly() // in a block it warns, but does what it says of modes
 	s.mu.Unlock()
-	if st.Has(statement.AccessMode) || s.clientReadOnly || tx != 'I' {
-		return s.forward(true)
+	if tx == 'I' && !st.Has(statement.AccessMode) && !s.clientReadOnly {
+		s.batch = appendQuery(s.batch[:0], writable(st, text))
 	}
-	s.batch = appendQuery(s.batch[:0], writable(st, text))
-	return s.forward(true)
+	return s.forwardAs(expect{op: 'Q', read: true, brief: true})
 }
 
 // writable is the text of a BEGIN, with READ WRITE said.

@@ -627,9 +627,8 @@ func TestDoomedAtAnyMoment(t *testing.T) {
 			committed := 0
 			for i := range 1000 {
 				_, err := conn.Exec(ctx, "begin")
-				if err == nil {
-					_, err = conn.Exec(ctx, "insert into t values ($1, 'x')", i)
-				}
+				require.NoError(t, err, "a driver closes the connection when BEGIN fails")
+				_, err = conn.Exec(ctx, "insert into t values ($1, 'x')", i)
 				if err == nil {
 					_, err = conn.Exec(ctx, "commit")
 				}
