@@ -48,8 +48,8 @@ var mtmd = sync.OnceValues(func() (string, error) {
 })
 
 // Start makes a cluster, waits until all its nodes are online, and arranges its end with that of the test. Without
-// PostgreSQL on the machine the test is skipped, but in CI (CI set in the environment) it fails. So it does after ten minutes, and tells who
-// waits for whom, unless it runs with -timeout 0.
+// PostgreSQL on the machine the test is skipped, but in CI (CI set in the environment) it fails. So it does after ten minutes, or shortly before
+// go test's timeout, and tells who waits for whom; not with -timeout 0.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if text := os.Getenv("MTM_PG_BINS"); text != "" && len(o.PgBins) == 0 {
@@ -97,8 +97,8 @@ func Start(t testing.TB, o Options) *Cluster {
 		keepOrRemove(t, dir, t.Failed())
 	})
 	if limited, ok := t.(*testing.T); ok {
-		if _, ok := limited.Deadline(); ok {
-			cluster.endIfHung(hungAfter)
+		if end, ok := limited.Deadline(); ok {
+			cluster.endIfHung(min(hungAfter, time.Until(end)*9/10).Round(time.Second))
 		}
 	}
 	return cluster

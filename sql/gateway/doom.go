@@ -130,7 +130,7 @@ func (s *session) doom(rival Rival) bool {
 		s.mu.Unlock()
 		return ok
 	}
-	if s.onlyBrief() || s.spared(rival) {
+	if s.spared(rival) {
 		s.mu.Unlock()
 		return true
 	}
@@ -140,9 +140,9 @@ func (s *session) doom(rival Rival) bool {
 	}
 	again := s.cause != nil
 	s.cause, s.lostTo = cause, rival.GID
-	if s.onlyParses() && !again {
-		// It is soon over, and a Parse does not fail for what other transactions do: the block ends after it, unless it
-		// is asked for again.
+	if s.onlyBrief() || s.onlyParses() && !again {
+		// It is soon over, and a Parse does not fail for what other transactions do: the block ends after it. A Parse may
+		// wait for a lock, so not when it is asked for again.
 		s.mu.Unlock()
 		return true
 	}
@@ -180,11 +180,13 @@ func isBrief(kind statement.Kind) bool { return kind == statement.Begin || kind 
 
 // onlyBrief reports whether a brief statement is owed, and no other; mu is held.
 func (s *session) onlyBrief() (found bool) {
+	var last expect
 	for _, e := range s.queue[s.head:] {
-		if !e.brief && e.op != 'D' && e.op != 'C' && e.op != 'S' {
+		describes := e.op == 'D' && last.brief && e.name == last.name // that of another may wait for a lock
+		if !e.brief && !describes && e.op != 'C' && e.op != 'S' {
 			return false
 		}
-		found = found || e.brief
+		found, last = found || e.brief, e
 	}
 	return found
 }

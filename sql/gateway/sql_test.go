@@ -625,7 +625,7 @@ func TestDoomedAtAnyMoment(t *testing.T) {
 				}
 			})
 			committed := 0
-			for i := range 1000 {
+			for i, end := 0, time.Now().Add(time.Second); time.Now().Before(end) || committed == 0 || committed == i; i++ {
 				_, err := conn.Exec(ctx, "begin")
 				require.NoError(t, err, "a driver closes the connection when BEGIN fails")
 				_, err = conn.Exec(ctx, "insert into t values ($1, 'x')", i)
