@@ -230,7 +230,7 @@ func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, me
 	}
 }
 
-// awaitCalmDisk waits until no sync has been slow for three seconds. A virtual machine that gives freed memory back to its host, as after an
+// awaitCalmDisk waits until no sync has been slow for ten seconds. A virtual machine that gives freed memory back to its host, as after an
 // earlier test, stalls its disk for 0.3 s every two seconds meanwhile (docs/performance.md).
 func awaitCalmDisk(t *testing.T) {
 	f, err := os.CreateTemp(t.TempDir(), "")
@@ -242,7 +242,7 @@ func awaitCalmDisk(t *testing.T) {
 		if _, err := f.WriteAt([]byte{0}, 0); err != nil || f.Sync() != nil || time.Since(began) > 50*time.Millisecond {
 			calm = time.Now()
 		}
-		return time.Since(calm) > 3*time.Second
+		return time.Since(calm) > 10*time.Second
 	}, 2*patience, 10*time.Millisecond, "the disk stalls: this machine is too busy for a measurement")
 }
 
@@ -307,7 +307,7 @@ func loseOnce(t *testing.T, c *testcluster.Cluster, l *load, f fault, measured b
 		gap = max(gap, silence(p, lost, time.Now()))
 	}
 	excluded := time.Now()
-	if measured && gap >= f.limit*8/10 {
+	if measured && gap >= f.limit*9/10 {
 		t.Logf("lost at %s, and the others were silent for %v\n%s", lost.Format("15:04:05.000"), gap, logs(c))
 	}
 	losing.Wait()
