@@ -180,13 +180,11 @@ func isBrief(kind statement.Kind) bool { return kind == statement.Begin || kind 
 
 // onlyBrief reports whether a brief statement is owed, and no other; mu is held.
 func (s *session) onlyBrief() (found bool) {
-	var last expect
 	for _, e := range s.queue[s.head:] {
-		describes := e.op == 'D' && last.brief && e.name == last.name // that of another may wait for a lock
-		if !e.brief && !describes && e.op != 'C' && e.op != 'S' {
+		if !e.brief && e.op != 'C' && e.op != 'S' {
 			return false
 		}
-		found, last = found || e.brief, e
+		found = found || e.brief
 	}
 	return found
 }

@@ -337,3 +337,25 @@ func TestDoomedWhileItIsAskedAbout(t *testing.T) {
 		}
 	}
 }
+
+// TestDoomSparesARollbackThatWarns: with the warning PostgreSQL sends the answers so far, while the statement still runs.
+func TestDoomSparesARollbackThatWarns(t *testing.T) {
+	h := start(t)
+	conn := h.connect(t, modes["exec"])
+	pid := int(conn.PgConn().PID())
+	rival := Rival{Cause: mtm.Conflict("a transaction of node 2 was first"), Cancel: func() error { return syscall.Kill(pid, syscall.SIGINT) }}
+	ctx, cancel := context.WithTimeout(bg, time.Second)
+	var dooming sync.WaitGroup
+	defer dooming.Wait()
+	defer cancel()
+	dooming.Go(func() {
+		for ctx.Err() == nil {
+			h.Doom(int32(pid), rival)
+		}
+	})
+	for ctx.Err() == nil {
+		rows, _ := conn.Query(bg, "rollback")
+		rows.Close()
+		require.NoError(t, rows.Err())
+	}
+}

@@ -320,6 +320,10 @@ func (s *session) appendMeta(m meta) {
 		e.read = !m.portal
 	case 'D':
 		e.quiet = m.simple
+		if s.owed() > 0 { // that of another statement may wait for a lock
+			last := s.queue[len(s.queue)-1]
+			e.brief = last.brief && last.name == m.name
+		}
 	case 'E':
 		e.read = m.kind() == statement.Read
 		e.chain = m.kind() == statement.Commit && m.def.stmt.Has(statement.Chain)

@@ -38,7 +38,7 @@ type expect struct {
 	name    string     // op P, C: of the statement; op B: of the portal
 	err     *mtm.Error // what the client is told instead of the error that comes
 	chain   bool       // op E: it ends a block and begins the next
-	brief   bool       // op Q, P, B, E: of a client's statement that isBrief
+	brief   bool       // op Q, P, B, D, E: of a client's statement that isBrief
 	his     bool       // roleOurs, but an error of it is the client's
 	skipped bool       // op S: the client waits for it, since his Query was skipped
 }
