@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
-	"mtm/logrep/pgoutput"
 )
 
 // ddlMessage is the content of a logical message "mtm.ddl": a statement and the surroundings in which it ran. Between
@@ -25,7 +24,14 @@ type ddlMessage struct {
 	// Of CREATE TABLE … AS EXECUTE: the name of the prepared statement, and the PREPARE that makes it.
 	Prepared string `json:"prepared,omitempty"`
 	Prepare  string `json:"prepare,omitempty"`
+	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only
+	// those count that fire event triggers, unless CountsAll.
+	Nth       int  `json:"nth,omitempty"`
+	CountsAll bool `json:"counts_all,omitempty"`
 }
+
+// escapes reports whether a backslash is an escape in the plain strings of Text.
+func (d *ddlMessage) escapes() bool { return d.Settings["standard_conforming_strings"] == "off" }
 
 // These belong to the worker, whatever the client had.
 var keptSettings = map[string]bool{
@@ -34,44 +40,6 @@ var keptSettings = map[string]bool{
 	"idle_in_transaction_session_timeout": true, "idle_session_timeout": true, "transaction_timeout": true,
 	"default_transaction_read_only": true, "transaction_read_only": true, "transaction_isolation": true,
 	"transaction_deferrable": true, "default_transaction_isolation": true, "search_path": true, "is_superuser": true,
-}
-
-func (t *applyTxn) logical(m *pgoutput.Logical) error {
-	switch {
-	case m.Prefix == prefixDDL && t.skip > 0: // nested: the outer text runs it
-		t.skip++
-	case m.Prefix == prefixDDL:
-		return t.ddl(m.Content)
-	case m.Prefix == prefixUserPrepare && t.skip == 0:
-		return t.announce(m.Content)
-	case m.Prefix == prefixUserFinish && t.skip == 0:
-		return t.order(m.Content, t.fk != nil)
-	case m.Prefix == prefixLocal && t.skip == 0:
-		return t.makeLocal(string(m.Content))
-	case m.Prefix == prefixDDLEnd && t.skip > 0:
-		if t.skip--; t.skip > 0 {
-			return nil
-		}
-		if t.bounds != nil {
-			t.attach = false
-			return t.followBounds()
-		}
-		if t.attach { // where it ran no event trigger did
-			t.attach = false
-			return t.runDDL(t.lastDDL)
-		}
-	case m.Prefix == prefixBounds && t.skip > 0:
-		t.bounds = append(t.bounds, m.Content)
-	case m.Prefix == prefixRows:
-		return t.fill(m.Content)
-	case m.Prefix == prefixMissing:
-		return t.fillMissing(m.Content)
-	case m.Prefix == prefixSetval:
-		return t.followSetval(m.Content)
-	case m.Prefix == prefixBlock:
-		return t.followBlock(m.Content)
-	}
-	return nil
 }
 
 // ddl runs one statement in its surroundings, then puts the worker's own back.
@@ -84,12 +52,12 @@ func (t *applyTxn) ddl(content []byte) error {
 		return &mtm.Error{Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("DDL message version %d is not known", d.V),
 			Hint: "Upgrade mtmd on this node."}
 	}
-	t.lastDDL = d
-	text, bare := withoutRows(d.Text, d.Settings["standard_conforming_strings"] == "off")
+	t.replay.last = d
+	text, bare := withoutRows(d.Text, d.escapes())
 	if !bare {
 		t.skip++
 	}
-	if t.attach = text == ""; t.attach {
+	if t.replay.attach = text == ""; t.replay.attach {
 		return nil
 	}
 	d.Text = text

@@ -129,7 +129,7 @@ type boundsMessage []struct {
 // PARTITION attached: the bounds that its text computes today may not fit the rows.
 func (t *applyTxn) followBounds() error {
 	var values []string
-	for _, content := range t.bounds {
+	for _, content := range t.replay.bounds {
 		var m boundsMessage
 		if err := json.Unmarshal(content, &m); err != nil {
 			return fmt.Errorf("%w: %s: %v", ErrPayload, prefixBounds, err)
@@ -138,7 +138,7 @@ func (t *applyTxn) followBounds() error {
 			values = append(values, "("+quoteLiteral(b.Table)+", "+quoteLiteral(b.Parent)+", "+quoteLiteral(b.Bound)+")")
 		}
 	}
-	t.bounds = nil
+	t.replay.bounds = nil
 	if len(values) == 0 {
 		return nil
 	}
@@ -149,7 +149,7 @@ func (t *applyTxn) followBounds() error {
 	if err != nil {
 		return err
 	}
-	d := t.lastDDL
+	d := t.replay.last
 	d.Prepare, d.Settings = "", nil // the worker's own settings, in which the bounds are spelled
 	for _, d.Text = range texts {
 		if err := t.runDDL(d); err != nil {

@@ -33,10 +33,8 @@ type applyTxn struct {
 	goneKeys  []string     // their rows
 	goneBytes int
 
-	skip    int        // depth of DDL whose own row changes are not applied
-	lastDDL ddlMessage // the outermost of it
-	bounds  [][]byte   // boundsMessages of it
-	attach  bool       // it is ATTACH PARTITION, for them to do
+	skip   int // depth of DDL whose own row changes are not applied
+	replay ddlReplay
 
 	state    *catalogState // what is known of tables
 	deferred bool          // SET CONSTRAINTS was sent

@@ -91,6 +91,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
+		m.Content = runningStatement(m.Content)
 		t.ddl, t.ddlXID, t.before = logicalBody(m), subxid, false
 		return nil
 	case prefixDDLBefore, prefixDDLRun:
@@ -104,7 +105,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
-	case prefixRows, prefixMissing, prefixBounds:
+	case prefixRows, prefixMissing, prefixBounds, prefixReport:
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
@@ -173,6 +174,9 @@ const (
 
 	// What the statement computed where it ran, after mtm.ddl: see rowsMessage, missingMessage.
 	prefixRows, prefixMissing, prefixBounds = "mtm.rows", "mtm.missing", "mtm.bounds"
+
+	// What the statement did where it ran, before mtm.ddlend: see ddlReport.
+	prefixReport = "mtm.report"
 
 	// A client called setval(): see setvalMessage.
 	prefixSetval = "mtm.setval"

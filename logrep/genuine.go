@@ -67,5 +67,21 @@ func (s *captureStream) ownRow(t *capturedTxn, subxid uint32, kind byte, body []
 	if !inserted {
 		return nil
 	}
-	return t.said(subxid, &pgoutput.Logical{Transactional: true, Prefix: string(row["prefix"].Data), Content: row["content"].Data})
+	said := &pgoutput.Logical{Transactional: true, Prefix: string(row["prefix"].Data), Content: row["content"].Data}
+	if said.Prefix == prefixGateway {
+		return s.announced(t, subxid, said.Content)
+	}
+	return t.said(subxid, said)
+}
+
+// prefixGateway is that of a row which mtm.announce wrote: a prefix, a blank, and a message of the gateway, token first.
+const prefixGateway = "mtm.gateway"
+
+// announced takes such a row. Anybody can have one written, so it counts for no more than a logical message.
+func (s *captureStream) announced(t *capturedTxn, subxid uint32, row []byte) error {
+	prefix, content, _ := strings.Cut(string(row), " ")
+	if prefix != prefixDDL && prefix != prefixDDLEnd {
+		return nil
+	}
+	return s.logical(t, subxid, &pgoutput.Logical{Transactional: true, Prefix: prefix, Content: []byte(content)})
 }

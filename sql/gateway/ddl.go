@@ -9,55 +9,6 @@ import (
 	"mtm/sql/statement"
 )
 
-// injectDDL tells the other nodes, in the stream of changes, what statement comes. In a session that has temporary
-// objects it does so only if the statement is not about one of them, and says what LIKE means. What the statement itself writes ends with
-// injectDDLEnd.
-func (s *session) injectDDL(st *statement.Statement, text string) {
-	if st.Has(statement.Roles) {
-		s.inject(injNoteRoles, roleOurs)
-		return
-	}
-	s.mu.Lock()
-	temporary := s.temporary
-	s.mu.Unlock()
-	if like := st.Like; temporary && like.Len > 0 {
-		at := like.At - st.Start
-		s.inject(injDDLLike, roleOurs, text[:at], st.Target, text[at+like.Len:], like.Text)
-		return
-	}
-	if temporary && len(st.Several) > 0 {
-		at := st.SeveralAt.At - st.Start
-		s.inject(injDDLSeveral, roleOurs, text[:at], text[at+st.SeveralAt.Len:], arrayOf(st.Several))
-		return
-	}
-	if temporary && st.Target != "" {
-		s.inject(injDDLUnlessTemp, roleOurs, text, st.Target)
-		return
-	}
-	if st.Runs != "" {
-		s.inject(injDDLExecute, roleOurs, text, st.Runs)
-		return
-	}
-	s.inject(injDDL, roleOurs, text)
-}
-
-func (s *session) injectDDLEnd(st *statement.Statement) {
-	if st.Has(statement.Roles) {
-		s.inject(injTellRoles, roleDDLEnd)
-		return
-	}
-	s.inject(injDDLEnd, roleDDLEnd)
-}
-
-// arrayOf is an array of texts, as PostgreSQL reads it.
-func arrayOf(texts []string) string {
-	quoted := make([]string, len(texts))
-	for i, t := range texts {
-		quoted[i] = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(t) + `"`
-	}
-	return "{" + strings.Join(quoted, ",") + "}"
-}
-
 // pieces runs a Query of several statements, with transaction control or DDL among them, one statement after the other.
 // What is outside of explicit blocks runs in one that the client does not see, as PostgreSQL would have it.
 func (s *session) pieces(ctx context.Context, stmts []*statement.Statement, text string) error {

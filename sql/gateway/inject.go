@@ -52,14 +52,6 @@ const (
 	injCount
 )
 
-// ddlMessage tells the other nodes what statement comes, and what it needs to mean the same there. It is believed because of its token, its
-// last parameter.
-const ddlMessage = `SELECT pg_catalog.set_config('mtm.ddl_scope', '', true), ` +
-	`pg_catalog.set_config('mtm.ddl_open', 'gateway', true), pg_catalog.set_config('mtm.ddl_depth', '0', true), ` +
-	`pg_catalog.pg_logical_emit_message(true, 'mtm.ddl', $token::pg_catalog.text OPERATOR(pg_catalog.||) ' ' OPERATOR(pg_catalog.||) pg_catalog.json_build_object(` +
-	`'v', 1, 'text', $1::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
-	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())::pg_catalog.text)`
-
 var injectedText = [injCount]string{
 	injBegin:        "BEGIN READ WRITE",
 	injBeginDefault: "BEGIN",
@@ -84,36 +76,8 @@ var injectedText = [injCount]string{
 	injReadOnly: "SET TRANSACTION READ ONLY", injReadWrite: "SET TRANSACTION READ WRITE",
 	injFires:   "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_' AND evtenabled OPERATOR(pg_catalog.<>) 'D')",
 	injWriters: writersText,
-	injDDL:     ddlMessage,
-	// Something may be temporary that the event triggers do not speak of.
-	// If the target is temporary, the event triggers need only say whether anything else is not.
-	injDDLUnlessTemp: strings.Replace(ddlMessage, "'mtm.ddl_scope', ''", "'mtm.ddl_scope', CASE WHEN EXISTS ("+
-		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($2::pg_catalog.text) "+
-		"AND relpersistence OPERATOR(pg_catalog.=) 't') THEN 'temporary' ELSE '' END", 1),
-	// CREATE TABLE (… LIKE $2 …): what stands for LIKE goes between $1 and $3; of a temporary table the other nodes are told the columns.
-	injDDLLike: strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
-		"(SELECT pg_catalog.string_agg(pg_catalog.format('%I %s', a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)) "+
-		"OPERATOR(pg_catalog.||) CASE WHEN a.attcollation OPERATOR(pg_catalog.<>) t.typcollation THEN "+
-		"(SELECT pg_catalog.format(' COLLATE %I.%I', n.nspname, l.collname) FROM pg_catalog.pg_collation l "+
-		"JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) l.collnamespace WHERE l.oid OPERATOR(pg_catalog.=) a.attcollation) "+
-		"ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN a.attnotnull THEN ' NOT NULL' ELSE '' END, ', ' ORDER BY a.attnum) "+
-		"FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid OPERATOR(pg_catalog.=) c.oid "+
-		"JOIN pg_catalog.pg_type t ON t.oid OPERATOR(pg_catalog.=) a.atttypid "+
-		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($2::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
-		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $4::pg_catalog.text) OPERATOR(pg_catalog.||) $3::pg_catalog.text", 1),
-	// DROP of several, whose names $3 go between $1 and $2: the other nodes are told those that are not temporary.
-	injDDLSeveral: strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
-		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($3::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
-		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
-		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($3, ', ')) OPERATOR(pg_catalog.||) $2::pg_catalog.text", 1),
-	injDDLExecute: strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $2::pg_catalog.text, 'prepare', ("+
-		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
-		"pg_catalog.cardinality(parameter_types) OPERATOR(pg_catalog.>) 0 THEN pg_catalog.format('(%s)', "+
-		"pg_catalog.array_to_string(parameter_types, ',')) END, statement) END "+
-		"FROM pg_catalog.pg_prepared_statements WHERE name OPERATOR(pg_catalog.=) $2),", 1),
-	// The event triggers of schema mtm say what the statement was about.
-	injDDLEnd: "SELECT pg_catalog.current_setting('mtm.ddl_scope', true), pg_catalog.pg_logical_emit_message(true, 'mtm.ddlend', $token::pg_catalog.text OPERATOR(pg_catalog.||) ' ' OPERATOR(pg_catalog.||) " +
-		"COALESCE(pg_catalog.current_setting('mtm.ddl_scope', true), '')), pg_catalog.set_config('mtm.ddl_open', '', true)",
+	injDDL:     ddlMessage, injDDLUnlessTemp: ddlUnlessTemp, injDDLLike: ddlLike, injDDLSeveral: ddlSeveral, injDDLExecute: ddlExecute,
+	injDDLEnd:    ddlEnd,
 	injNoteRoles: "SELECT mtm.note_roles()",
 	injTellRoles: "SELECT mtm.tell_roles(true)",
 	injGuardOn:   "SET default_transaction_read_only = on",

@@ -263,6 +263,7 @@ DECLARE
     stack text;
     sent text;
     n bigint;
+    nth int;
 BEGIN
     -- What comes to many objects, or to all that come after, and what makes objects, must be in one order on all nodes. Both lock this, as
     -- who applies them does (logrep). Nobody who reads it waits.
@@ -299,7 +300,8 @@ BEGIN
         SELECT min(p.prosrc), count(*) INTO sent, n
         FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
         WHERE l.lanname = 'sql' AND p.proname = substring(stack, E'^SQL function "([^\\n]*)" (?:statement|during)');
-        IF n <> 1 OR sent ~ E';\\s*\\S' THEN
+        nth := substring(stack, E'^SQL function "[^\\n]*" statement (\\d+)');
+        IF n <> 1 OR nth IS NULL AND sent ~ E';\\s*\\S' THEN
             sent := NULL;
         END IF;
     END IF;
@@ -308,7 +310,8 @@ BEGIN
             DETAIL = 'Its text cannot be told.', HINT = 'Use a function in PL/pgSQL, or run the statement by itself.';
     END IF;
     PERFORM set_config('mtm.ddl_scope', '', true), set_config('mtm.ddl_open', 'nested', true), set_config('mtm.ddl_depth', '1', true),
-        mtm.say('mtm.ddl', (jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user) || current_setting('mtm.ddl_who')::jsonb)::text);
+        mtm.say('mtm.ddl', (jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
+            'nth', coalesce(nth, mtm.count_ddl(sent, stack))) || current_setting('mtm.ddl_who')::jsonb)::text);
 END $$;
 
 -- Triggers and rules that are ENABLE ALWAYS or REPLICA fire where rows of other nodes are applied, by a superuser. So those that run somebody's

@@ -17,7 +17,7 @@ import (
 )
 
 // SchemaVersion is the version of the tables that Install makes and Upgrade leads to. Functions have none: Upgrade knows them by their text.
-const SchemaVersion = 3
+const SchemaVersion = 4
 
 // Publication is the name of the publication that the slot reads.
 const Publication = "mtm"
@@ -48,6 +48,14 @@ var (
 	rolesSQL string
 	//go:embed ddl.sql
 	ddlSQL string
+	//go:embed replay.sql
+	replaySQL string
+	//go:embed apply.sql
+	applySQL string
+	//go:embed protect.sql
+	protectSQL string
+	//go:embed bypass.sql
+	bypassSQL string
 	//go:embed prepared.sql
 	preparedSQL string
 	//go:embed journal.sql
@@ -59,12 +67,16 @@ var (
 )
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
-var functionsSQL = []string{statusSQL, askSQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL, preparedSQL, journalSQL}
+var functionsSQL = []string{
+	statusSQL, askSQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL, replaySQL, applySQL, preparedSQL, journalSQL,
+	bypassSQL, protectSQL,
+}
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
 var migrations = []string{
 	`ALTER TABLE mtm.version ADD functions text NOT NULL DEFAULT ''`,
 	`ALTER TABLE mtm.setvals ENABLE ALWAYS TRIGGER a_may, ENABLE ALWAYS TRIGGER b_say; ALTER EVENT TRIGGER "!mtm_rewrite" ENABLE ALWAYS`,
+	`SELECT`, // no table changes; functionsSQL adds event triggers that an older mtmd would not know
 }
 
 // functionsDigest tells one functionsSQL from another.

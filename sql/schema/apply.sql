@@ -1,0 +1,1 @@
+-- What the workers that apply rows of other nodes call.

@@ -1,0 +1,1 @@
+-- Refuses a transaction that changed what the other nodes would not hear of.

@@ -1,0 +1,1 @@
+-- Keeps clients from changing mtm's own objects, and their objects out of schema mtm.
