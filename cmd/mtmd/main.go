@@ -25,6 +25,7 @@ type errUsage struct{ error }
 func (e errUsage) Unwrap() error { return e.error }
 
 func main() {
+	abortOnCrash()
 	if err := newCommand().Execute(); err != nil {
 		fmt.Fprintln(os.Stderr, "mtmd:", err)
 		if errors.As(err, &errUsage{}) {
