@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,6 +18,7 @@ import (
 	"mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmctl/verify"
 	"mtm/logrep"
+	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"
 )
 
@@ -40,14 +42,15 @@ func newVerify() *cobra.Command {
 	var f verifyFlags
 	cmd := &cobra.Command{
 		Use: "verify", Short: "Compare all definitions and rows of all nodes, while they are in use", Args: noArgs,
-		Long: `verify compares the definitions of all objects of a database, and the rows of all its replicated tables by key, on all
-nodes. It only reads. Clients may go on writing: what differs at the first look is read again until it is equal, or has
+		Long: `verify compares the definitions of all objects of a database, its owner and settings, and the rows of all its replicated
+tables by key, on all nodes. It only reads. Clients may go on writing: what differs at the first look is read again until it is equal, or has
 stayed different for --settle. Each row that differs is printed, with what each node has.
 
 Which nodes: --url, once for each (any PostgreSQL); or --dev (straight to each PostgreSQL); or --node and --cert-dir: one
 node is enough, it says how to reach the others through their gateways. PGUSER, PGPASSWORD and the like are heeded.
 
 Not compared: unlogged and temporary tables, values and steps of sequences, passwords, tablespaces, schema mtm.
+User objects in schema mtm are not replicated: each is named, and counts as a difference.
 Exit codes: 0 equal, 5 different, 6 not decided since something changed all the time; 1, 2, 3 as always.`,
 		Example: "  mtmctl verify --cert-dir /etc/mtm/certs --node db1:7433\n" +
 			"  mtmctl verify --url postgres://db1/shop --url postgres://db2/shop --url postgres://db3/shop\n" +
@@ -220,6 +223,12 @@ func verifyText(w io.Writer, r *verify.Result) {
 		for _, d := range t.Rows {
 			differenceText(w, "  ", r.Nodes, d)
 		}
+	}
+	for _, m := range r.Misplaced {
+		fmt.Fprintf(w, "user object in schema mtm, not replicated: %s (on nodes %s)\n", m.Name, strings.Join(m.Nodes, ", "))
+	}
+	if len(r.Misplaced) > 0 {
+		fmt.Fprintln(w, schema.UserObjectsFix)
 	}
 	verdict := "equal"
 	switch {

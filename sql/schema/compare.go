@@ -26,6 +26,8 @@ func Compare(facts map[mtm.NodeID]Facts) []CheckResult {
 	c.equal("major_version", Warning, "", func(f Facts) string { return fmt.Sprint(f.Version / 10000) })
 	c.equal("database", Warning, "", func(f Facts) string { return f.Database })
 	c.equal("default_isolation", Warning, "", func(f Facts) string { return f.Settings["default_transaction_isolation"] })
+	c.equal("owner", Warning, "ALTER DATABASE … OWNER TO …", func(f Facts) string { return f.Owner })
+	c.equal("database_settings", Warning, "ALTER DATABASE … SET …", func(f Facts) string { return strings.Join(f.DatabaseSettings, ", ") })
 	c.distinct()
 	c.roles()
 	return c.out

@@ -17,6 +17,8 @@ type Facts struct {
 	Version          int    // server_version_num, 150018
 	SystemIdentifier string // of the data directory, decimal
 	Database         string
+	Owner            string   // of the database
+	DatabaseSettings []string // "name=value" of ALTER DATABASE … SET, sorted
 	User             string
 	Superuser        bool
 	LoginMethod      string // of pg_hba.conf, for this role by the local socket; empty: not by that, or not known
@@ -120,7 +122,10 @@ var factsSQL = `SELECT current_setting('server_version_num')::int,
 	ARRAY(SELECT pid || ' ' || quote_literal(application_name) FROM pg_stat_activity WHERE datid = d.oid AND backend_type = 'client backend'
 		AND pid <> pg_backend_pid() AND application_name !~ '^mtm_' ORDER BY pid LIMIT $2),
 	ARRAY(SELECT rolname::text FROM pg_roles WHERE oid >= 16384 OR oid = 10 ORDER BY 1 LIMIT $2),
-	EXISTS (SELECT FROM pg_publication WHERE pubname = 'mtm')
+	EXISTS (SELECT FROM pg_publication WHERE pubname = 'mtm'),
+	pg_get_userbyid(d.datdba)::text,
+	ARRAY(SELECT c FROM pg_db_role_setting s, unnest(s.setconfig) c WHERE s.setdatabase = d.oid AND s.setrole = 0
+		AND c NOT LIKE 'default_transaction_read_only=%' ORDER BY c COLLATE "C" LIMIT $2)
 FROM pg_database d WHERE d.datname = current_database()`
 
 // loginSQL finds the line of pg_hba.conf that counts for this session, if that came by the local socket. Lines about groups and patterns are passed over.
@@ -150,7 +155,7 @@ func ReadFacts(ctx context.Context, conn *pgx.Conn) (Facts, error) {
 		err := tx.QueryRow(ctx, factsSQL, settingNames, listLimit).Scan(&f.Version, &f.SystemIdentifier, &f.Database, &f.User, &f.Superuser,
 			&f.InRecovery, &f.Settings, &f.Encoding, &f.Collate, &f.Ctype, &f.Provider, &f.Locale, &f.CollationVersion,
 			&f.SlotsUsed, &f.OriginsUsed, &f.SendersUsed, &f.Connections, &f.ConnLimit, &f.Tables, &f.Keyless, &f.Unlogged, &f.OtherObjects,
-			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Subscriptions, &f.GuardOff, &f.Sessions, &f.Roles, &f.HasPublication)
+			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Subscriptions, &f.GuardOff, &f.Sessions, &f.Roles, &f.HasPublication, &f.Owner, &f.DatabaseSettings)
 		if err != nil || !f.Superuser {
 			return err
 		}

@@ -100,6 +100,18 @@ SELECT i.type, i.identity, '' FROM (
 ) AS o, pg_identify_object(class, oid, 0) i WHERE oid >= 16384 AND i.identity IS NOT NULL
     AND NOT (class = 'pg_cast'::regclass AND i.identity LIKE '%pg_temp%')
 UNION ALL
+SELECT 'database', 'owner', pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()
+UNION ALL
+-- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.
+SELECT 'database setting', split_part(c, '=', 1) || CASE WHEN setrole <> 0 THEN format(' of role %I', pg_get_userbyid(setrole)) ELSE '' END,
+    substr(c, strpos(c, '=') + 1)
+FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) c
+WHERE datname = current_database() AND NOT (setrole = 0 AND c = 'default_transaction_read_only=on' AND to_regclass('mtm.node') IS NOT NULL)
+UNION ALL
+SELECT 'database setting', 'default_transaction_read_only', 'not set: direct connections can write'
+FROM pg_database d WHERE datname = current_database() AND to_regclass('mtm.node') IS NOT NULL AND NOT EXISTS (
+    SELECT FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = d.oid AND setrole = 0 AND c LIKE 'default\_transaction\_read\_only=%')
+UNION ALL
 SELECT 'role', format('%I', rolname), concat_ws(' ', rolsuper, rolinherit, rolcreaterole, rolcreatedb, rolcanlogin, rolreplication,
     rolbypassrls, rolconnlimit, rolvaliduntil, (SELECT string_agg(format('%I', r.rolname), ',' ORDER BY r.rolname)
         FROM pg_roles r WHERE r.oid IN (SELECT roleid FROM pg_auth_members WHERE member = pg_roles.oid)))

@@ -1,4 +1,4 @@
-// Package verify compares what the nodes of a cluster hold: the definitions of all objects of a database, and the rows
+// Package verify compares what the nodes of a cluster hold: the definitions of all objects of a database, its owner and settings, and the rows
 // of all its replicated tables, key by key. It only reads, and may run while clients write.
 //
 // No snapshot spans several servers, so under load two nodes may show a row at different moments. What differs at the
@@ -13,6 +13,6 @@
 // differ travel. A table without a key is compared as what it is, a bag of rows.
 //
 // Not compared: rows of unlogged, temporary and local tables (mtm.local_tables), values and steps of sequences (each node has its own), tablespaces,
-// passwords, and schema mtm. Between servers of different major versions, expressions that the server prints
+// passwords, and schema mtm, where user objects are reported instead (Misplaced). Between servers of different major versions, expressions that the server prints
 // (views, functions, triggers) are compared by name only.
 package verify

@@ -32,6 +32,7 @@ type Result struct {
 	Rows        int64        `json:"rows"`   // on the first node
 	Definitions []Difference `json:"definitions"`
 	Differing   []Table      `json:"differing"`
+	Misplaced   []Misplaced  `json:"misplaced,omitempty"`
 }
 
 // Difference is one thing that is not the same everywhere: an object, or a row.
@@ -51,6 +52,9 @@ type Table struct {
 
 // Undecided reports whether nothing differs for certain, but something kept changing for too long to be compared.
 func (r *Result) Undecided() bool {
+	if len(r.Misplaced) > 0 {
+		return false
+	}
 	some := false
 	for _, d := range r.all() {
 		if !d.Undecided {
@@ -118,7 +122,10 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	if err := v.tables(ctx); err != nil {
 		return nil, err
 	}
-	v.result.Equal = len(v.result.Definitions) == 0 && len(v.result.Differing) == 0
+	if err := v.misplaced(ctx); err != nil {
+		return nil, err
+	}
+	v.result.Equal = len(v.result.Definitions) == 0 && len(v.result.Differing) == 0 && len(v.result.Misplaced) == 0
 	return v.result, nil
 }
 
