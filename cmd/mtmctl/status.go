@@ -87,20 +87,21 @@ func statusText(w io.Writer, all []nodeStatus) {
 	fmt.Fprintln(t, "NODE\tSTATUS\tGENERATION\tMEMBERS\tONLINE\tCONNECTED\tBEHIND")
 	for _, n := range all {
 		var s struct {
-			ID        int     `json:"node_id"`
-			Status    string  `json:"status"`
-			Gen       uint64  `json:"gen_num"`
-			Members   []int   `json:"gen_members"`
-			Online    []int   `json:"gen_members_online"`
-			Connected []int   `json:"connected"`
-			Donor     int     `json:"donor"`
-			Paused    bool    `json:"paused"`
-			Behind    uint64  `json:"bytes_behind"`
-			Rows      uint64  `json:"rows_behind"`
-			Rate      uint64  `json:"bytes_per_second"`
-			Left      float64 `json:"seconds_left"`
-			Detail    string  `json:"detail"`
-			Doubts    []doubt `json:"in_doubt_list"`
+			ID        int      `json:"node_id"`
+			Status    string   `json:"status"`
+			Gen       uint64   `json:"gen_num"`
+			Members   []int    `json:"gen_members"`
+			Online    []int    `json:"gen_members_online"`
+			Connected []int    `json:"connected"`
+			Donor     int      `json:"donor"`
+			Paused    bool     `json:"paused"`
+			Behind    uint64   `json:"bytes_behind"`
+			Rows      uint64   `json:"rows_behind"`
+			Rate      uint64   `json:"bytes_per_second"`
+			Left      float64  `json:"seconds_left"`
+			Detail    string   `json:"detail"`
+			Warnings  []string `json:"warnings"`
+			Doubts    []doubt  `json:"in_doubt_list"`
 			Referee   *struct {
 				Address   string `json:"address"`
 				Reachable bool   `json:"reachable"`
@@ -133,6 +134,9 @@ func statusText(w io.Writer, all []nodeStatus) {
 		}
 		if s.Detail != "" {
 			notes = append(notes, fmt.Sprintf("node %s: %s\n", name, s.Detail))
+		}
+		for _, warning := range s.Warnings {
+			notes = append(notes, fmt.Sprintf("node %s: warning: %s\n", name, warning))
 		}
 		if s.Referee != nil && !s.Referee.Reachable {
 			notes = append(notes, fmt.Sprintf("node %s: the referee at %s does not answer\n", name, s.Referee.Address))

@@ -126,7 +126,7 @@ func (c *checker) role() {
 		"Let mtmd connect as a superuser, or: ALTER ROLE "+pgx.Identifier{c.f.User}.Sanitize()+" SUPERUSER;")
 	identity := c.f.LoginMethod == "peer" || c.f.LoginMethod == "ident"
 	c.fatal("pg_hba", !identity, fmt.Sprintf("pg_hba.conf lets %s in by the local socket without a password (%s): through the gateway anybody with an account on this machine would be %[1]s",
-		c.f.User, c.f.LoginMethod), "Put \"local "+c.f.Database+" all scram-sha-256\" above that line, reload PostgreSQL, and give the password in mtmd's setting postgres.")
+		c.f.User, c.f.LoginMethod), "Put \"local all all scram-sha-256\" above that line, reload PostgreSQL, and give the password in mtmd's setting postgres.")
 	state := "primary"
 	if c.f.InRecovery {
 		state = "standby"
@@ -148,9 +148,7 @@ func (c *checker) durability() {
 		ok, detail = is("event_triggers", "on")
 		c.fatal("event_triggers", ok, detail, reload("event_triggers", "on"))
 	}
-	standbys := c.f.Settings["synchronous_standby_names"]
-	c.warn("synchronous_standby_names", standbys == "", fmt.Sprintf("synchronous_standby_names = '%s'", standbys),
-		"Each commit will wait for that standby, too, on this node. If that is not wanted: "+reload("synchronous_standby_names", "''"))
+	c.out = append(c.out, CheckStandbys(c.f.Settings["synchronous_standby_names"]))
 }
 
 // otherOrigins are the replication origins that are not of apply workers: recovery's, and those of the sessions that end prepared transactions.
