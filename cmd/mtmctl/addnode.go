@@ -52,7 +52,7 @@ With --dev the node is one of the dev cluster (devcluster add-node makes it and 
 			defer t.close()
 			r := addResult{DryRun: dryRun}
 			var checks error
-			if r.Nodes, checks = admin.PrecheckAdd(cmd.Context(), o.Cluster, fresh, nodes); checks == nil && !dryRun {
+			if r.Nodes, checks = admin.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && !dryRun {
 				ctx, cancel := context.WithTimeoutCause(cmd.Context(), wait, fmt.Errorf("--wait %v is over", wait))
 				defer cancel()
 				o.Progress = addProgress(cmd)

@@ -10,13 +10,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/logrep"
 )
@@ -51,9 +49,10 @@ var ErrChanged = errors.New("the schema was changed while it was copied")
 // same may end the copy. Close releases everything.
 func OpenSource(ctx context.Context, dsn string) (s *Source, err error) {
 	s = &Source{dsn: dsn}
+	opened := s // s is nil when an error is returned
 	defer func() {
 		if err != nil {
-			s.Close()
+			opened.Close()
 		}
 	}()
 	if s.lock, err = connect(ctx, dsn, ""); err != nil {
@@ -62,17 +61,24 @@ func OpenSource(ctx context.Context, dsn string) (s *Source, err error) {
 	if s.view, err = connect(ctx, dsn, ""); err != nil {
 		return nil, err
 	}
-	var dir string
-	if err := s.lock.QueryRow(ctx, `SELECT setting FROM pg_config WHERE name = 'BINDIR'`).Scan(&dir); err != nil {
+	if err := s.findPgDump(ctx, s.lock); err != nil {
 		return nil, err
+	}
+	return s, s.lockTables(ctx)
+}
+
+func (s *Source) findPgDump(ctx context.Context, conn *pgx.Conn) error {
+	var dir string
+	if err := conn.QueryRow(ctx, `SELECT setting FROM pg_config WHERE name = 'BINDIR'`).Scan(&dir); err != nil {
+		return err
 	}
 	s.pgDump = filepath.Join(dir, "pg_dump")
 	if _, err := os.Stat(s.pgDump); err != nil {
 		if s.pgDump, err = exec.LookPath("pg_dump"); err != nil {
-			return nil, fmt.Errorf("no pg_dump in %s nor in PATH: install PostgreSQL's client programs there: %w", dir, err)
+			return fmt.Errorf("no pg_dump in %s nor in PATH: install PostgreSQL's client programs there: %w", dir, err)
 		}
 	}
-	return s, s.lockTables(ctx)
+	return nil
 }
 
 func (s *Source) lockTables(ctx context.Context) error {
@@ -174,12 +180,16 @@ func (s *Source) Wait(ctx context.Context) error {
 
 // Schema writes one section of the schema, as SQL. It may be called while Wait runs.
 func (s *Source) Schema(ctx context.Context, section Section, w io.Writer) error {
+	return s.dump(ctx, w, "--section", string(section), "--snapshot", s.snapshot)
+}
+
+func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 	conf, err := pgx.ParseConfig(s.dsn)
 	if err != nil {
 		return logrep.HideConnInfo(err)
 	}
-	cmd := exec.CommandContext(ctx, s.pgDump, "--schema-only", "--section", string(section), "--snapshot", s.snapshot, "--encoding", "UTF8", "--no-tablespaces",
-		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))
+	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", "UTF8", "--no-tablespaces",
+		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
 	cmd.Env = append(os.Environ(), "PGPASSWORD="+conf.Password)
 	var said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = w, &said
@@ -281,22 +291,3 @@ const (
 	emptyPath = "SET search_path = ''"
 	usualPath = "RESET search_path"
 )
-
-// withoutPassword is for a command line, which others can see.
-func withoutPassword(dsn string) string {
-	conf, err := pgconn.ParseConfig(dsn)
-	if err != nil || conf.Password == "" {
-		return dsn
-	}
-	return redact(dsn)
-}
-
-// password finds password=… in a keyword connection string, and :…@ in a URL.
-var (
-	passwordWord = regexp.MustCompile(`(?i)\bpassword\s*=\s*(?:'(?:[^'\\]|\\.)*'?|(?:[^\s\\&]|\\.)*)`)
-	passwordURL  = regexp.MustCompile(`^(\w+://[^:/@?]*):[^@/]*@`)
-)
-
-func redact(dsn string) string {
-	return passwordWord.ReplaceAllString(passwordURL.ReplaceAllString(dsn, "$1@"), "")
-}

@@ -24,9 +24,10 @@ const (
 
 // Target is the PostgreSQL that gets the copy.
 type Target struct {
-	dsn      string
-	database string // which is replaced
-	version  int
+	dsn         string
+	database    string // which is replaced
+	maintenance string // a database that is not
+	version     int
 }
 
 // NewTarget is about the database of dsn, a superuser's connection string.
@@ -36,19 +37,12 @@ func NewTarget(ctx context.Context, dsn string) (*Target, error) {
 		return nil, logrep.HideConnInfo(err)
 	}
 	t := &Target{dsn: dsn, database: conf.Database}
-	return t, t.elsewhere(ctx, func(conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, "SELECT current_setting('server_version_num')::int").Scan(&t.version)
-	})
+	return t, t.findMaintenance(ctx)
 }
 
 // elsewhere runs f in a session with a database that is not being replaced.
 func (t *Target) elsewhere(ctx context.Context, f func(*pgx.Conn) error) error {
-	conn, err := connect(ctx, t.dsn, "template1")
-	if err != nil {
-		return err
-	}
-	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is lost
-	return f(conn)
+	return session(ctx, t.dsn, t.maintenance, f)
 }
 
 // Create makes the database that is filled, like the one that is there. It has the search_path of the source from the first: functions may need it.

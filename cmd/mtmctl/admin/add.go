@@ -67,6 +67,12 @@ const (
 // PrecheckAdd finds out whether fresh may be added to the cluster of nodes. It changes nothing. The error is nil, ErrNotReachable or
 // ErrPrecheck, and the answers are complete with each.
 func PrecheckAdd(ctx context.Context, cluster string, fresh Node, nodes []Node) ([]NodeChecks, error) {
+	return PrecheckAddWith(ctx, fresh, nodes, AddOptions{Cluster: cluster})
+}
+
+// PrecheckAddWith is PrecheckAdd for the options that Add will get.
+func PrecheckAddWith(ctx context.Context, fresh Node, nodes []Node, o AddOptions) ([]NodeChecks, error) {
+	cluster := o.Cluster
 	ctx, cancel := context.WithTimeout(ctx, precheckWait)
 	defer cancel()
 	own := NodeChecks{NodeID: fresh.ID, Peer: fresh.Peer}
@@ -106,11 +112,15 @@ func PrecheckAdd(ctx context.Context, cluster string, fresh Node, nodes []Node) 
 	if theirs.Facts != nil && own.Facts != nil {
 		facts := map[mtm.NodeID]schema.Facts{mtm.NodeID(st.NodeID): *theirs.Facts, mtm.NodeID(fresh.ID): *own.Facts}
 		for _, c := range schema.Compare(facts) {
-			if c.Name == "same_roles" { // they are copied
+			if c.Name == "same_roles" || c.Name == "same_owner" || c.Name == "same_database_settings" { // they are copied
 				continue
 			}
 			together.Checks = append(together.Checks, Check{Name: c.Name, OK: c.OK, Severity: string(c.Severity), Detail: c.Detail, Fix: c.Fix})
 		}
+	}
+	if own.Facts != nil && !slices.Contains(st.Configured, fresh.ID) {
+		target, donors := precheckCopy(ctx, fresh, nodes, says, o.Donor)
+		all[0].Checks, together.Checks = append(all[0].Checks, target...), append(together.Checks, donors...)
 	}
 	all[0].Facts = nil
 	all = append(all, together)

@@ -1,0 +1,70 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"mtm"
+	"mtm/logrep/initcopy"
+)
+
+// CopyRequest asks a node, by the method precheck_copy, what its part in the copy to a new node would fail on.
+type CopyRequest struct {
+	NewNode int            `json:"new_node"`
+	Peer    string         `json:"peer"`  // of the new node
+	Needs   initcopy.Needs `json:"needs"` // for the new node: what a donor answered
+}
+
+// CopyAnswer is the answer to a CopyRequest.
+type CopyAnswer struct {
+	Checks []Check        `json:"checks"`
+	Needs  initcopy.Needs `json:"needs"` // of a donor
+}
+
+// CheckPgDump names the one prerequisite that only the node that is copied has to meet.
+const CheckPgDump = "pg_dump"
+
+// precheckCopy asks the nodes that are online, and then the new one, about the copy itself. donor is the node to copy; 0: any.
+func precheckCopy(ctx context.Context, fresh Node, nodes []Node, says []memberStatus, donor int) (own, cluster []Check) {
+	req := CopyRequest{NewNode: fresh.ID, Peer: fresh.Peer}
+	answers := make([]CopyAnswer, len(nodes))
+	online := func(i int) bool { return says[i].Status == string(mtm.StatusOnline) }
+	var asking sync.WaitGroup
+	for i, n := range nodes {
+		if online(i) {
+			asking.Go(func() { answers[i] = askCopy(ctx, n, req) })
+		}
+	}
+	asking.Wait()
+	usable := Check{Name: "donor", Detail: "no node can be copied", Fix: "mend pg_dump on a node that is online"}
+	if donor != 0 {
+		usable.Detail, usable.Fix = fmt.Sprintf("node %d cannot be copied", donor), "choose a --donor among the nodes given that is online and whose pg_dump works"
+	}
+	for i, a := range answers {
+		noDump := slices.ContainsFunc(a.Checks, func(c Check) bool { return c.Name == CheckPgDump && !c.OK })
+		if online(i) && !noDump && (donor == 0 || donor == says[i].NodeID) {
+			usable = Check{Name: "donor", OK: true, Detail: fmt.Sprintf("node %d can be copied", says[i].NodeID)}
+		}
+		if len(a.Needs.Extensions)+len(a.Needs.Collations) > 0 {
+			req.Needs = a.Needs
+		}
+		for _, c := range a.Checks {
+			if c.Name == CheckPgDump {
+				c.Severity = "warning" // another node may do
+			}
+			c.Name = fmt.Sprintf("node_%d_%s", says[i].NodeID, c.Name)
+			cluster = append(cluster, c)
+		}
+	}
+	return askCopy(ctx, fresh, req).Checks, append(cluster, usable)
+}
+
+// askCopy gives a warning for a node that cannot answer, as an older mtmd cannot: the copy may succeed all the same.
+func askCopy(ctx context.Context, n Node, req CopyRequest) (a CopyAnswer) {
+	if err := n.Admin.Call(ctx, "precheck_copy", req, &a); err != nil {
+		a.Checks = []Check{{Name: "copy", Severity: "warning", Detail: "its part in the copy could not be checked: " + err.Error()}}
+	}
+	return a
+}
