@@ -39,6 +39,7 @@ BEGIN
     ELSIF low = high THEN
         high := high + 1;
     END IF;
+    PERFORM mtm.allow_writes('pg_sequence');
     UPDATE pg_sequence SET seqmin = low, seqmax = high, seqstart = start WHERE seqrelid = seq;
     UPDATE mtm.sequences SET set_min = low, set_max = high, set_start = start, set_increment = user_increment WHERE seqid = seq;
 END $$;
@@ -88,6 +89,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.renew_block(seq oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
 BEGIN
+    PERFORM mtm.allow_writes('pg_sequence');
     UPDATE pg_sequence p SET seqmin = m.user_min, seqmax = m.user_max, seqstart = m.user_start FROM mtm.sequences m
     WHERE p.seqrelid = seq AND m.seqid = seq;
     EXECUTE format('ALTER SEQUENCE %s RESTART', seq::regclass);

@@ -263,7 +263,7 @@ func TestBlocksAreAlteredWhileTheyAreDrawn(t *testing.T) {
 	mustExec(t, second, `SET mtm.gateway = on`)
 	pid := second.PgConn().PID()
 	for _, sql := range []string{`ALTER SEQUENCE s RESTART WITH 5000`, `ALTER SEQUENCE s START WITH 70`, `ALTER SEQUENCE s MAXVALUE 1000000 CACHE 3`} {
-		mustExec(t, conn, `BEGIN; UPDATE mtm.blocks SET next = next + 100; SELECT mtm.fence_block('s'::regclass, 40, 71, 40)`)
+		mustExec(t, conn, `BEGIN; SET LOCAL mtm.gateway = off; UPDATE mtm.blocks SET next = next + 100; SELECT mtm.fence_block('s'::regclass, 40, 71, 40)`)
 		done := make(chan error, 1)
 		go func() {
 			_, err := second.PgConn().Exec(testContext(t), sql).ReadAll()

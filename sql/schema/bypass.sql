@@ -1,1 +1,236 @@
--- Refuses a transaction that changed what the other nodes would not hear of.
+-- Refuses, at commit, what logical decoding does not see and no announced statement has carried to the other nodes: direct writes to
+-- catalogs, and what functions do to roles, event triggers, the database and large objects.
+--
+-- Such changes leave traces that last until the transaction ends, and that a rollback to a savepoint removes: locks, and rows with the
+-- transaction's xmin. DDL leaves some of the same. So the traces that appear while DDL runs are collected in mtm.explained, and any other is
+-- a bypass. Settings of the transaction:
+--   mtm.watch_depth   how many DDL statements are running, one inside the other
+--   mtm.explained     the traces that DDL and our own functions have left; {*} if it is not known
+--   mtm.watched_rows  mtm.catalog_rows_written() when the last DDL statement ended
+--   mtm.bypassed      the first trace that was found before a DDL statement
+
+-- How many rows of a catalog this session has written lately. PostgreSQL counts the running transaction, what it has rolled back, and up to
+-- some seconds of earlier ones: so only 0 tells anything.
+CREATE OR REPLACE FUNCTION mtm.rows_written(catalog regclass) RETURNS bigint LANGUAGE sql VOLATILE
+RETURN CASE WHEN current_setting('track_counts') = 'off' THEN 1
+    ELSE pg_stat_get_xact_tuples_inserted(catalog) + pg_stat_get_xact_tuples_updated(catalog) + pg_stat_get_xact_tuples_deleted(catalog) END;
+
+-- The catalogs that must be the same on all nodes. The others are about one server, or are statistics.
+CREATE OR REPLACE FUNCTION mtm.common_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY(SELECT oid FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
+    AND relname <> ALL ('{pg_statistic,pg_statistic_ext_data,pg_subscription,pg_subscription_rel,pg_replication_origin,pg_tablespace}'));
+
+-- The sum of mtm.rows_written over them; NULL if PostgreSQL does not count. Every commit calls this: the list is computed when the query is
+-- planned, and nothing is looked up in search_path, since a SET clause takes time.
+CREATE OR REPLACE FUNCTION mtm.catalog_rows_written() RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (SELECT pg_catalog.sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c)
+            OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))
+        FROM (SELECT pg_catalog.unnest(mtm.common_catalogs())) x (c) WHERE pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.=) 'on');
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.explained() RETURNS text[] LANGUAGE sql VOLATILE
+RETURN coalesce(nullif(current_setting('mtm.explained', true), ''), '{}')::text[];
+
+-- The traces that are not explained, each as "kind:object:detail".
+--
+-- Of a catalog's locks, PostgreSQL's commands keep at most that on the table; UPDATE, DELETE and MERGE also keep those on its indexes. That
+-- tells them apart in a transaction that has both. Reading the locks takes time in proportion to their number, so a transaction that has
+-- more than 2,000 is watched no further: the trace "*". Nor is one that has run DDL and then lost our settings to RESET ALL.
+CREATE OR REPLACE FUNCTION mtm.new_traces() RETURNS SETOF text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    known text[] := mtm.explained();
+BEGIN
+    IF '*' = ANY (known) THEN
+        RETURN;
+    END IF;
+    RETURN QUERY
+    WITH held AS MATERIALIZED (SELECT relation, classid, objid, mode FROM pg_lock_status() WHERE pid = pg_backend_pid()),
+    catalog AS (
+        SELECT h.relation, coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = h.relation), h.relation)::regclass AS rel
+        FROM held h WHERE h.mode = 'RowExclusiveLock' AND h.relation < 12000),
+    trace (trace, wrote) AS (
+        SELECT '*', NULL::xid WHERE (SELECT count(*) FROM held) > 2000
+            OR concat(current_setting('mtm.watch_depth', true), current_setting('mtm.ddl_nested', true)) = ''
+                AND EXISTS (SELECT FROM held WHERE mode = 'RowExclusiveLock' AND relation IN ('mtm.said'::regclass, 'pg_default_acl'::regclass))
+        UNION ALL SELECT format('%s:%s:%s', CASE WHEN rel = 'pg_largeobject'::regclass THEN 'large object'
+                WHEN rel = relation AND rel::text IN ('pg_authid', 'pg_auth_members', 'pg_shdescription') THEN 'role' ELSE 'catalog' END, rel::oid, relation), NULL
+        FROM catalog WHERE rel = ANY (mtm.common_catalogs()) AND rel <> 'pg_database'::regclass AND mtm.rows_written(rel) > 0
+            AND (rel <> relation OR rel::text NOT IN ('pg_default_acl', 'pg_db_role_setting', 'pg_shdepend'))
+        UNION ALL SELECT format('%s::%s', CASE classid WHEN 'pg_authid'::regclass THEN 'role' WHEN 'pg_largeobject'::regclass THEN 'large object'
+                ELSE 'event trigger' END, objid), NULL -- dropped
+        FROM held WHERE mode = 'AccessExclusiveLock' AND classid IN ('pg_authid'::regclass, 'pg_event_trigger'::regclass, 'pg_largeobject'::regclass)
+        UNION ALL SELECT format('table:%s:', h.relation), (SELECT t.xmin FROM pg_class c JOIN pg_type t ON t.oid = c.reltype WHERE c.oid = h.relation AND c.relpersistence <> 't')
+        FROM held h WHERE h.mode = 'AccessExclusiveLock' AND mtm.rows_written('pg_type') > 0 AND format('table:%s:', h.relation) <> ALL (known)
+            AND (SELECT reltype <> 0 AND relpersistence <> 't' FROM pg_class WHERE oid = h.relation)
+        UNION ALL SELECT 'role::r' || ctid, xmin FROM pg_authid WHERE mtm.rows_written('pg_authid') > 0 AND age(xmin) <= 0
+        UNION ALL SELECT 'role::m' || ctid, xmin FROM pg_auth_members WHERE mtm.rows_written('pg_auth_members') > 0 AND age(xmin) <= 0
+        UNION ALL SELECT 'role::s' || ctid, xmin FROM pg_db_role_setting WHERE setrole <> 0 AND age(xmin) <= 0
+        UNION ALL SELECT format('catalog:%s:%s', tableoid, ctid), xmin FROM pg_parameter_acl WHERE age(xmin) <= 0
+        UNION ALL SELECT 'event trigger::' || ctid, xmin FROM pg_event_trigger WHERE age(xmin) <= 0
+        UNION ALL SELECT 'large object::' || ctid, xmin FROM pg_largeobject_metadata WHERE (SELECT mtm.rows_written('pg_largeobject_metadata') > 0) AND age(xmin) <= 0)
+    SELECT t.trace FROM trace t WHERE CASE WHEN t.trace = ANY (known) THEN false ELSE t.wrote IS NULL OR mtm.is_own(t.wrote) END;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.explain_traces(traces text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('mtm.explained', (mtm.explained() || traces)::text, true);
+END $$;
+
+-- For our functions that write a catalog outside of DDL.
+CREATE OR REPLACE FUNCTION mtm.allow_writes(catalog regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('mtm.gateway', true) = 'on' THEN
+        PERFORM mtm.explain_traces(ARRAY(SELECT format('catalog:%s:%s', catalog::oid, relation)
+            FROM (SELECT catalog::oid UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = catalog) r (relation)
+            EXCEPT SELECT unnest(mtm.explained())));
+    END IF;
+END $$;
+
+-- The gateway adds this 0 to the values of a statement that sets nothing but planner statistics in pg_class: they are each node's own.
+CREATE OR REPLACE FUNCTION mtm.planner_statistics() RETURNS numeric
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 0 FROM mtm.allow_writes('pg_class')
+$$;
+
+-- Keeps the first trace that nothing explains for mtm.check_commit, before a statement adds its own. While the roles are noted, what
+-- happens to them is sent (roles.sql).
+CREATE OR REPLACE FUNCTION mtm.note_bypass() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    traces text[];
+BEGIN
+    IF coalesce(current_setting('mtm.watch_depth', true), '') NOT IN ('', '0') OR current_setting('mtm.bypassed', true) <> '' THEN
+        RETURN;
+    ELSIF pg_current_xact_id_if_assigned() IS NOT NULL
+        AND mtm.catalog_rows_written() IS DISTINCT FROM coalesce(nullif(current_setting('mtm.watched_rows', true), ''), '0')::bigint THEN
+        traces := ARRAY(SELECT mtm.new_traces());
+    END IF;
+    IF '*' = ANY (traces) THEN
+        PERFORM mtm.explain_traces('{*}');
+    ELSIF traces <> '{}' THEN
+        PERFORM set_config('mtm.bypassed', coalesce(min(t), ''), true) FROM unnest(traces) t
+        WHERE NOT (starts_with(t, 'role:') AND current_setting('mtm.roles_noted', true) IS NOT DISTINCT FROM 'on');
+    END IF;
+    PERFORM set_config('mtm.watch_depth', '0', true);
+END $$;
+
+-- With event_triggers = off (17) ours do not fire: DDL in functions is not sent, and tables and sequences are not adapted. Event triggers
+-- and roles may be changed all the same.
+CREATE OR REPLACE FUNCTION mtm.refuse_unwatched_ddl() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    catalog regclass;
+    changed boolean;
+BEGIN
+    IF current_setting('event_triggers', true) IS DISTINCT FROM 'off' THEN
+        RETURN;
+    END IF;
+    changed := EXISTS (SELECT FROM pg_lock_status() l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock' -- dropped
+        AND (l.locktype = 'object' AND l.database <> 0 AND l.classid <> 'pg_event_trigger'::regclass
+            OR l.locktype = 'relation' AND mtm.rows_written('pg_depend') > 0 AND NOT EXISTS (SELECT FROM pg_class WHERE oid = l.relation)));
+    FOR catalog IN SELECT oid FROM pg_class WHERE oid = ANY (mtm.common_catalogs()) AND NOT relisshared
+        AND relname NOT IN ('pg_event_trigger', 'pg_depend') AND mtm.rows_written(oid) > 0
+    LOOP
+        EXIT WHEN changed;
+        EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE age(xmin) <= 0 AND mtm.is_own(xmin))', catalog) INTO changed;
+    END LOOP;
+    IF changed THEN
+        RAISE EXCEPTION 'definitions cannot be changed while event_triggers is off' USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'Replication of DDL depends on mtm''s own event triggers.',
+            HINT = 'Leave event_triggers on, and disable yours with ALTER EVENT TRIGGER ... DISABLE.';
+    END IF;
+END $$;
+
+-- A DDL statement begins (depth 1) or ends (depth 0), or one inside it.
+CREATE OR REPLACE FUNCTION mtm.set_watch_depth(depth int) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF depth = 1 THEN
+        PERFORM mtm.note_bypass();
+    ELSIF depth = 0 THEN
+        PERFORM mtm.explain_traces(ARRAY(SELECT mtm.new_traces()));
+        PERFORM set_config('mtm.watched_rows', coalesce(mtm.catalog_rows_written(), 0)::text, true);
+    END IF;
+    PERFORM set_config('mtm.watch_depth', depth::text, true);
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.watch_ddl_start() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('mtm.gateway', true) = 'on' THEN
+        PERFORM mtm.set_watch_depth(coalesce(nullif(current_setting('mtm.watch_depth', true), '')::int, 0) + 1);
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.watch_ddl_end() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('mtm.gateway', true) = 'on' THEN
+        PERFORM mtm.set_watch_depth(coalesce(nullif(current_setting('mtm.watch_depth', true), '')::int, 1) - 1);
+    END IF;
+END $$;
+
+-- mtm.announce calls these two around a statement that the gateway sends to the other nodes; it may be one without event triggers.
+CREATE OR REPLACE FUNCTION mtm.on_ddl_begin() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM mtm.set_watch_depth(1);
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.on_ddl_end() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM mtm.protect_without_events(), mtm.refuse_unwatched_ddl();
+    PERFORM mtm.set_watch_depth(0);
+END $$;
+
+-- mtm.check_commit, for a transaction that may have written a catalog.
+CREATE OR REPLACE FUNCTION mtm.refuse_bypass() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    trace text;
+    kind text;
+    message text;
+    hint text;
+BEGIN
+    PERFORM mtm.protect_without_events(), mtm.note_bypass();
+    trace := coalesce(current_setting('mtm.bypassed', true), '');
+    IF trace = '' THEN
+        PERFORM mtm.refuse_unwatched_ddl();
+        RETURN;
+    END IF;
+    kind := split_part(trace, ':', 1);
+    IF kind = 'catalog' THEN
+        message := format('a direct change of system catalog %s cannot be replicated', split_part(trace, ':', 2)::oid::regclass);
+        hint := 'Use the DDL statement that has this effect, or make the change on a direct connection to each node.';
+    ELSIF kind = 'table' THEN
+        message := format('the way in which table %s was created or changed cannot be replicated', split_part(trace, ':', 2)::oid::regclass);
+        hint := 'Run EXPLAIN ANALYZE of SELECT INTO or CREATE TABLE AS, and REASSIGN OWNED, outside of functions and DO. Leave event_triggers on.';
+    ELSIF kind = 'large object' THEN
+        message := 'a change of a large object cannot be replicated';
+        hint := 'Use bytea.';
+    ELSIF kind = 'role' THEN
+        message := 'a change of roles in a function cannot be replicated';
+        hint := 'Run the statement by itself, or in DO.';
+    ELSE
+        message := format('a change of %s in a function or DO cannot be replicated', CASE kind WHEN 'database' THEN 'the database' ELSE 'an event trigger' END);
+        hint := 'Run the statement by itself.';
+    END IF;
+    RAISE EXCEPTION USING ERRCODE = 'feature_not_supported', MESSAGE = message, HINT = hint,
+        DETAIL = 'It would stay on this node, so the transaction is rolled back.';
+END $$;
+
+-- The gateway calls this before the end of each transaction that has an id.
+CREATE OR REPLACE FUNCTION mtm.check_commit() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF coalesce(mtm.catalog_rows_written() OPERATOR(pg_catalog.>) 0, true) THEN
+        PERFORM mtm.refuse_bypass();
+    END IF;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.rows_written, mtm.explained, mtm.new_traces, mtm.explain_traces, mtm.allow_writes, mtm.note_bypass, mtm.refuse_unwatched_ddl,
+    mtm.set_watch_depth, mtm.watch_ddl_start, mtm.watch_ddl_end, mtm.on_ddl_begin, mtm.on_ddl_end FROM public;

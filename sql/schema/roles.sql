@@ -13,12 +13,20 @@ $$;
 
 -- Whether the row version that transaction x wrote, and that can be seen, is of this transaction, or of a part of it.
 CREATE OR REPLACE FUNCTION mtm.is_own(x xid) RETURNS boolean
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN whole - top >= 2147483648 THEN false -- it is older
-        WHEN whole < pg_snapshot_xmax(pg_current_snapshot())::text::numeric THEN pg_xact_status(whole::text::xid8) = 'in progress'
-        ELSE true END
-    FROM (SELECT pg_current_xact_id()::text::numeric) t (top), LATERAL (SELECT top + mod(x::text::numeric - mod(top, 4294967296) + 4294967296, 4294967296)) w (whole)
-$$;
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    top bigint := pg_current_xact_id_if_assigned()::text;
+    later bigint := (x::text::bigint - top) & 4294967295;
+BEGIN
+    IF later IS NULL OR later = 0 OR later >= 2147483648 OR x::text::bigint < 3 THEN
+        RETURN coalesce(later = 0, false);
+    END IF;
+    BEGIN
+        RETURN pg_xact_status((top + later)::text::xid8) = 'in progress';
+    EXCEPTION WHEN invalid_parameter_value THEN -- "in the future": a frozen row keeps its xmin, however old
+        RETURN false;
+    END;
+END $$;
 
 -- Roles as they are: kind 'r' role, 'm' membership (a: role, b: member, item: grantor, name: their names, and its age), 's' setting (a: role, b: database or 0), 'c' comment.
 CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS TABLE (kind text, a oid, b oid, item text, name text, value text, wrote xid)
@@ -50,6 +58,7 @@ CREATE OR REPLACE FUNCTION mtm.note_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('transaction_read_only') = 'off' AND current_setting('mtm.gateway', true) = 'on' THEN
+        PERFORM mtm.note_bypass();
         INSERT INTO mtm.noted_roles SELECT pg_current_xact_id(), n.kind, n.a, n.b, n.item, n.name, n.value FROM mtm.roles_now() n;
         PERFORM set_config('mtm.roles_noted', 'on', true);
     END IF;
@@ -101,6 +110,8 @@ BEGIN
     DELETE FROM mtm.noted_roles WHERE xid = pg_current_xact_id();
     IF NOT done THEN
         PERFORM mtm.note_roles();
+    ELSE
+        PERFORM mtm.explain_traces(ARRAY(SELECT t FROM mtm.new_traces() t WHERE starts_with(t, 'role:')));
     END IF;
     IF told = 'permanent' THEN
         PERFORM set_config('mtm.ddl_nested', 'on', true);

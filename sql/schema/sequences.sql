@@ -229,6 +229,7 @@ BEGIN
             DETAIL = 'A node that is away may have given values that the others do not know of.',
             HINT = 'Create a sequence that starts behind all values that were given, and make it the default of the column.';
     END IF;
+    PERFORM mtm.allow_writes('pg_class'), mtm.allow_writes('pg_trigger'); -- for mtm.set_watches
     PERFORM mtm.adapt_sequences(mtm.sequence_mode(), false);
 END $$;
 

@@ -1,13 +1,19 @@
 -- Gives the user's objects back as he made them, before the schema goes.
 
-DROP EVENT TRIGGER IF EXISTS "!mtm_ddl";
-DROP EVENT TRIGGER IF EXISTS "!mtm_before_ddl";
-DROP EVENT TRIGGER IF EXISTS "~mtm_nested_ddl_";
-DROP EVENT TRIGGER IF EXISTS "~mtm_nested_ddl";
-DROP EVENT TRIGGER IF EXISTS "!mtm_first_ddl";
-DROP EVENT TRIGGER IF EXISTS "!mtm_rewrite";
-DROP EVENT TRIGGER IF EXISTS "!mtm_may_ddl";
-DROP EVENT TRIGGER IF EXISTS "!mtm_drop";
+DO $$
+DECLARE
+    name text;
+BEGIN
+    IF to_regprocedure('mtm.user_objects()') IS NOT NULL THEN
+        FOR name IN SELECT mtm.user_objects() LOOP
+            RAISE EXCEPTION '% would be dropped with schema mtm', name USING ERRCODE = 'dependent_objects_still_exist',
+                HINT = 'Move it to another schema (ALTER ... SET SCHEMA), or drop it. SELECT mtm.user_objects() lists all such objects.';
+        END LOOP;
+    END IF;
+    FOR name IN SELECT evtname FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_' LOOP
+        EXECUTE format('DROP EVENT TRIGGER %I', name);
+    END LOOP;
+END $$;
 
 DO $$
 DECLARE
