@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/logrep"
@@ -26,6 +28,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: d.ring, Token: d.tokens.give, Channels: d.relay, Numbers: d.blocks, Log: d.log,
 		Everywhere: d.reindexOthers, ReindexFailed: func() { go d.tidyIndexes([]int64{}) }, Ending: d.end,
 		Cancel: d.cancelSession, Catalog: d.catalogState,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, "mtm_gateway") },
 	}
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" needs none beside the server
 		cfg.BackendTLS = pg.TLSConfig

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"net"
 	"time"
-
-	"mtm"
 )
 
 // The kinds of Authentication messages that matter here.
@@ -94,14 +92,11 @@ func (s *session) authStep(msg []byte, asked *bool) error {
 	code := binary.BigEndian.Uint32(msg[5:])
 	switch code {
 	case authOK:
-		if !*asked && !s.srv.conf.TrustRemote && !s.isNear() {
-			e := &mtm.Error{
-				Code: mtm.CodeInvalidAuth, Msg: "PostgreSQL asked the gateway for no proof of who the client is",
-				Detail: "pg_hba.conf lets the gateway's own connection in without a password, and the client is on another machine.",
-				Hint:   "Ask for a password (scram-sha-256) in pg_hba.conf, or configure the gateway to trust remote clients.",
+		if !*asked {
+			if e := s.unasked(); e != nil {
+				tell(s.client, e)
+				return e
 			}
-			tell(s.client, e)
-			return e
 		}
 		s.emit(msg)
 		return nil

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"mtm"
 )
 
@@ -16,8 +18,11 @@ type Config struct {
 	Database string      // the database that is replicated; sessions of others pass through. Empty: all are
 	Commits  Commits     // the rest of mtm
 	TLS      *tls.Config // for clients; nil: TLS is declined. Server sets its ALPN
-	// BackendTLS is for the connection to PostgreSQL; nil: plain. PostgreSQL must then speak TLS.
+	// BackendTLS is for the connection to PostgreSQL; nil: plain. PostgreSQL must then speak TLS. Its certificates are never shown.
 	BackendTLS *tls.Config
+	// Connect opens a superuser's connection to Database, by which the gateway reads pg_hba.conf, settings and the catalog. nil: it reads
+	// none of them, and on a Unix socket, where it cannot tell trust from peer then, lets nobody in without a password.
+	Connect func(context.Context) (*pgx.Conn, error)
 	// TrustRemote lets in clients of other machines of whom pg_hba.conf asks nothing.
 	TrustRemote bool
 	// RetryAutocommit is how often a statement outside a block is tried again after 40001. 0: never.

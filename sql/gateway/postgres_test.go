@@ -387,6 +387,7 @@ func start(t testing.TB, change ...func(*Config)) *harness {
 	c := Config{
 		Listen: []string{"127.0.0.1:0"}, Backend: fmt.Sprintf("127.0.0.1:%d", pg.port), Database: "postgres",
 		Commits: fake, RetryAutocommit: DefaultRetryAutocommit,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, directURL("postgres")) },
 	}
 	for _, f := range change {
 		f(&c)

@@ -22,6 +22,7 @@ type Server struct {
 	tls       *tls.Config
 	listeners []net.Listener
 	cache     *statement.Cache
+	own       *ownConn // nil without Config.Connect
 	pace      pace
 	count     counters
 	writers   atomic.Pointer[writers]
@@ -45,7 +46,9 @@ func New(conf Config) (*Server, error) {
 	if conf.Ending == nil {
 		conf.Ending = func() {}
 	}
+	conf.BackendTLS = withoutCertificate(conf.BackendTLS)
 	s := &Server{
+		own:  newOwnConn(conf.Connect),
 		conf: conf, cache: statement.NewCache(conf.CacheBytes), sessions: make(map[int32]*session), slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
 	if conf.TLS != nil {
@@ -91,6 +94,9 @@ func (s *Server) Run(ctx context.Context) error {
 	err := g.Wait()
 	conns.Wait()
 	s.work.Wait()
+	if s.own != nil {
+		s.own.close()
+	}
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil
 	}

@@ -85,6 +85,8 @@ type session struct {
 	back   net.Conn
 	br     *reader
 
+	unasked func() *mtm.Error // see unaskedRefusal
+
 	managed        bool   // the database is replicated
 	warned         bool   // of what SERIALIZABLE covers
 	clientReadOnly bool   // the client himself set default_transaction_read_only

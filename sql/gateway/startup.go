@@ -262,6 +262,7 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 	if database == "" {
 		database = st.get("user")
 	}
+	who := login{user: clipName(st.get("user")), database: clipName(database), physical: physical}
 	if s.stops() != nil {
 		e := &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the database system is shutting down"}
 		tell(client, e)
@@ -275,7 +276,13 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 	}
 	defer back.Close()
 	sess := s.newSession(client, back)
-	sess.managed = !physical && (s.conf.Database == "" || s.conf.Database == database)
+	sess.managed = !physical && (s.conf.Database == "" || clipName(s.conf.Database) == who.database)
+	sess.unasked = sess.unaskedRefusal(ctx, who)
+	if e := sess.refusalBeforeStartup(ctx, st); e != nil {
+		s.count.rejected.Add(1)
+		tell(client, e)
+		return e
+	}
 	sess.startReadOnly = startsReadOnly(st.params)
 	sess.clientReadOnly, sess.idleReadOnly = sess.startReadOnly, sess.startReadOnly
 	sess.wantsAdmin = st.get("application_name") == adminName

@@ -1,0 +1,208 @@
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// PostgreSQL authenticates the gateway's connection, not the client's. What it learns from that connection alone (the operating system
+// user by peer or ident, a certificate) is the gateway's identity, and must never let a client in. So the gateway shows no certificate,
+// and a client that was asked for nothing gets in only where pg_hba.conf says trust.
+
+// withoutCertificate is conf for connections that are made for clients.
+func withoutCertificate(conf *tls.Config) *tls.Config {
+	if conf == nil {
+		return nil
+	}
+	conf = conf.Clone()
+	conf.Certificates, conf.GetClientCertificate = nil, nil
+	conf.ClientSessionCache = nil // a resumed session has the certificate of the first
+	return conf
+}
+
+// login is what pg_hba.conf looks at.
+type login struct {
+	user, database string
+	physical       bool // a physical replication connection
+}
+
+// maxName is NAMEDATALEN less one, in bytes: PostgreSQL cuts the names in a startup packet to it.
+const maxName = 63
+
+func clipName(name string) string { return name[:min(len(name), maxName)] }
+
+// rulesSQL lists, in order, the rules of pg_hba.conf that may apply to user $1 and database $2 ($3: physical replication) from address $4
+// (empty: the Unix socket; $5: by TLS), and whether each applies for certain. A line with an error has no method.
+const rulesSQL = `WITH RECURSIVE member (oid) AS (
+	SELECT oid FROM pg_roles WHERE rolname::text = $1 UNION SELECT m.roleid FROM pg_auth_members m JOIN member ON m.member = member.oid
+), groups AS (SELECT rolname::text AS name FROM pg_roles JOIN member USING (oid))
+SELECT CASE WHEN r.error IS NULL THEN r.auth_method ELSE '' END,
+	coalesce(r.type = 'local' OR r.address = 'all' OR r.netmask IS NOT NULL OR r.address IN ('samehost', 'samenet') AND $4 IN ('127.0.0.1', '::1'), false)
+FROM pg_hba_file_rules() WITH ORDINALITY r
+WHERE r.error IS NOT NULL OR
+	CASE WHEN $4 = '' THEN r.type = 'local'
+		WHEN r.type NOT IN ('host', 'hostnogssenc', CASE WHEN $5 THEN 'hostssl' ELSE 'hostnossl' END) THEN false
+		WHEN r.netmask IS NULL THEN true
+		WHEN family(r.address::inet) <> family(nullif($4, '')::inet) THEN false
+		ELSE r.address::inet & r.netmask::inet = nullif($4, '')::inet & r.netmask::inet END
+	AND EXISTS (SELECT FROM unnest(r.user_name) u WHERE CASE left(u, 1)
+		WHEN '+' THEN substr(u, 2) IN (TABLE groups) WHEN '/' THEN $1 ~ substr(u, 2) COLLATE "C" ELSE u IN ('all', $1) END)
+	AND EXISTS (SELECT FROM unnest(r.database) d WHERE CASE
+		WHEN $3 OR d = 'replication' THEN $3 AND d = 'replication'
+		WHEN d = 'sameuser' THEN $2::text = $1
+		WHEN d IN ('samerole', 'samegroup') THEN $2 IN (TABLE groups)
+		WHEN left(d, 1) = '/' THEN $2 ~ substr(d, 2) COLLATE "C"
+		ELSE d IN ('all', $2) END)
+ORDER BY r.ordinality`
+
+// hbaRule is a row of rulesSQL.
+type hbaRule struct {
+	Method  string
+	Certain bool
+}
+
+// onlyTrust reports whether trust is the only way in which these rules let a connection in without a question.
+func onlyTrust(rules []hbaRule) bool {
+	if slices.ContainsFunc(rules, func(r hbaRule) bool { return r.Method == "" }) {
+		return false // PostgreSQL does not load such a file: the rules in force are not known
+	}
+	trust := false
+	for _, r := range rules {
+		if r.Method == "peer" || r.Method == "ident" {
+			return false
+		}
+		trust = trust || r.Method == "trust"
+		if r.Certain {
+			break
+		}
+	}
+	return trust
+}
+
+// trusts reports whether pg_hba.conf says trust for that login on the connection back.
+func (s *Server) trusts(ctx context.Context, who login, back net.Conn) (trust bool, err error) {
+	address := ""
+	if tcp, ok := back.LocalAddr().(*net.TCPAddr); ok {
+		address = tcp.IP.String()
+	}
+	if s.own == nil {
+		return address != "", nil
+	}
+	err = s.own.use(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		rows, _ := conn.Query(ctx, rulesSQL, who.user, who.database, who.physical, address, s.conf.BackendTLS != nil)
+		rules, err := pgx.CollectRows(rows, pgx.RowToStructByPos[hbaRule])
+		trust = onlyTrust(rules)
+		return err
+	})
+	return trust, err
+}
+
+// unaskedRefusal gives a function that says why the client may not get in if PostgreSQL asks it for nothing; nil: it may.
+func (s *session) unaskedRefusal(ctx context.Context, who login) func() *mtm.Error {
+	return sync.OnceValue(func() *mtm.Error {
+		const msg = "PostgreSQL asked the gateway for no proof of who the client is"
+		if !s.srv.conf.TrustRemote && !s.isNear() {
+			return &mtm.Error{
+				Code: mtm.CodeInvalidAuth, Msg: msg,
+				Detail: "pg_hba.conf lets the gateway's own connection in without a password, and the client is on another machine.",
+				Hint:   "Ask for a password (scram-sha-256) in pg_hba.conf, or configure the gateway to trust remote clients.",
+			}
+		}
+		trust, err := s.srv.trusts(ctx, who, s.back)
+		if err != nil {
+			return s.srv.cannotLookUp("the rules of pg_hba.conf", err)
+		}
+		if trust {
+			return nil
+		}
+		return &mtm.Error{
+			Code: mtm.CodeInvalidAuth, Msg: msg,
+			Detail: fmt.Sprintf("pg_hba.conf does not say trust for user %q and database %q. With peer or ident PostgreSQL has identified mtmd, not the client.",
+				who.user, who.database),
+			Hint: "Ask for a password (scram-sha-256) in pg_hba.conf, for all databases. If the file was edited, correct its errors and reload it.",
+		}
+	})
+}
+
+// cannotLookUp refuses a client because the gateway's own connection failed. The client is not authenticated: the cause goes to the log.
+func (s *Server) cannotLookUp(what string, err error) *mtm.Error {
+	s.conf.Log.Warn("a client is refused: cannot read "+what, keyError, err)
+	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the gateway cannot read " + what, Hint: "Try again. The log of mtmd has the cause.", Err: err}
+}
+
+// inertParams are the startup parameters, in lower case, with which a session does nothing before its first statement.
+var inertParams = []string{"user", "database", "replication", "application_name", "client_encoding", "datestyle", "timezone", "extra_float_digits"}
+
+// refusalBeforeStartup says why the client's startup packet must not reach PostgreSQL. PostgreSQL applies a packet's settings as soon as it
+// has let the connection in, with the rights of its role (session_preload_libraries runs code): to hang up then would be too late. So if
+// the packet has any, another connection finds out first whether the client will be asked for proof.
+func (s *session) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Error {
+	bare := &startup{version: st.version}
+	for _, p := range st.params {
+		if slices.Contains(inertParams, strings.ToLower(p[0])) {
+			bare.params = append(bare.params, p)
+		}
+	}
+	if len(bare.params) == len(st.params) {
+		return nil
+	}
+	refusal := s.unasked()
+	if refusal == nil {
+		return nil
+	}
+	answer, err := s.srv.firstAnswer(ctx, bare)
+	switch {
+	case err != nil:
+		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "PostgreSQL does not answer", Detail: err.Error()}
+	case answer[0] == 'E':
+		return parseError(answer[5:])
+	case len(answer) >= 9 && binary.BigEndian.Uint32(answer[5:]) != authOK:
+		return nil
+	}
+	return refusal
+}
+
+// firstAnswer sends PostgreSQL a startup packet, and hangs up at its first Authentication message or error, which it returns.
+func (s *Server) firstAnswer(ctx context.Context, st *startup) ([]byte, error) {
+	conn, err := s.connectBackend(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if err := conn.SetDeadline(time.Now().Add(s.conf.StartupTimeout)); err != nil {
+		return nil, err
+	}
+	if _, err := conn.Write(st.packet()); err != nil {
+		return nil, err
+	}
+	for r := newReader(conn); ; {
+		typ, size, err := r.header()
+		if err != nil {
+			return nil, err
+		}
+		if msg, err := r.appendTo(nil, size); err != nil || typ == 'E' || typ == 'R' {
+			return msg, err
+		}
+	}
+}
+
+// packet is the startup packet that says st.
+func (st *startup) packet() []byte {
+	b := binary.BigEndian.AppendUint32(nil, st.version)
+	for _, p := range st.params {
+		b = cstring(cstring(b, p[0]), p[1])
+	}
+	return plainPacket(append(b, 0))
+}
