@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,25 +59,16 @@ func (s *session) front() (e expect, ok bool) {
 	return s.queue[s.head], true
 }
 
-// maxValue is the longest row of roleAsk that is kept, in bytes.
-const maxValue = 16 << 20
-
-// large passes a message on in pieces. Only data and errors are ever so long.
+// large deals with a message that does not fit the buffer. The client's data passes in pieces; anything else is looked at whole,
+// up to the length that PostgreSQL can send.
 func (s *session) large(typ byte, size int) error {
 	e, ok := s.front()
-	visible := typ == 'N' || typ == 'A' || ok && e.role == roleClient
-	if typ == 'N' && size > maxNotice {
-		visible = false
-	}
-	if typ == 'E' && size <= 1<<20 || typ == 'N' && size <= maxNotice || typ == 'D' && ok && e.role == roleAsk && size <= maxValue {
+	if data := typ == 'D' || typ == 'd' || typ == 'V'; !data || !ok || e.role != roleClient {
 		msg, err := s.br.appendTo(make([]byte, 0, size), size)
 		if err != nil {
 			return err
 		}
 		return s.answer(typ, msg)
-	}
-	if typ != 'D' && typ != 'd' && typ != 'T' && typ != 'N' && typ != 'A' && typ != 'V' {
-		return fmt.Errorf("message %q of %d bytes from PostgreSQL", typ, size)
 	}
 	for size > 0 {
 		if s.br.buffered() == 0 {
@@ -87,12 +79,7 @@ func (s *session) large(typ byte, size int) error {
 			return err
 		}
 		size -= len(p)
-		if visible {
-			s.emit(p)
-		}
-	}
-	if typ == 'T' && e.op == 'D' {
-		s.finish1()
+		s.emit(p)
 	}
 	return nil
 }
@@ -119,7 +106,7 @@ func (s *session) answer(typ byte, msg []byte) error {
 			s.emitAside(msg)
 			return nil
 		}
-		s.emit(msg)
+		s.emitNotice(msg)
 		return nil
 	case 'S':
 		s.parameter(msg)
@@ -153,7 +140,7 @@ func (s *session) answer(typ byte, msg []byte) error {
 		return s.pass(visible, msg)
 	case 'C', 'I':
 		if visible {
-			s.holdComplete()
+			s.holdComplete(len(msg))
 		}
 		s.completed(e, strings.TrimRight(string(msg[5:]), "\x00"))
 		return s.pass(visible, msg)
@@ -203,9 +190,12 @@ func (s *session) note(msg []byte, more bool) {
 	s.mu.Unlock()
 }
 
-// holdComplete holds back from here on, if what preceded was too long to be held back.
-func (s *session) holdComplete() {
+// holdComplete holds back from here on, if what preceded was too long to be held back with size bytes more.
+func (s *session) holdComplete(size int) {
 	s.outMu.Lock()
+	if s.strict && s.holdAt >= 0 && len(s.out)-s.holdAt+size > holdLimit {
+		s.holdAt, s.spilled = -1, true
+	}
 	if s.strict && s.holdAt < 0 {
 		s.writeOut()
 		s.holdAt = len(s.out)
@@ -338,8 +328,11 @@ func (s *session) failed(e expect, msg []byte) {
 	if cause != nil {
 		perr, msg = cause, appendError(nil, 'E', "ERROR", cause)
 	} else {
+		if fits(len(msg)) { // else it is not in the reader's buffer
+			msg = bytes.Clone(msg)
+		}
 		perr = parseError(msg[5:])
-		perr.Err = rawError(bytes.Clone(msg))
+		perr.Err = rawError(msg)
 	}
 	if e.op == 'B' && code == codeDuplicateCursor {
 		s.portals[e.name] = e.parse // it is what it was
@@ -350,7 +343,7 @@ func (s *session) failed(e expect, msg []byte) {
 	s.undone = true
 	first := s.step.err == nil
 	if first {
-		s.step.err, s.step.raw = perr, bytes.Clone(msg)
+		s.step.err, s.step.raw = perr, slices.Clip(msg)
 	}
 	his := e.role == roleClient || e.his && first
 	show := his && (!s.catch || !first)
@@ -511,9 +504,6 @@ func fromProcedure(msg []byte) []byte {
 	b = cstring(append(b, 'H'), "Have the client call it once per transaction, without COMMIT inside; or let it run each part over dblink, through the gateway.")
 	return end(append(b, 0), 1)
 }
-
-// maxNotice, in bytes, is the longest notice that is looked at whole. No longer one is passed on.
-const maxNotice = 16 << 20
 
 // tellsToken: what PostgreSQL logs, and its client asked to see (client_min_messages), can show the parameters of a statement of ours,
 // a token among them; so can its plan (debug_print_plan), where the token is spelled otherwise.

@@ -11,11 +11,10 @@ import (
 
 // The kinds of Authentication messages that matter here.
 const (
-	authOK          = 0
-	authSASL        = 10
-	authSASLFinal   = 12
-	scramPlus       = "SCRAM-SHA-256-PLUS"
-	maxStartupReply = 64 << 10
+	authOK        = 0
+	authSASL      = 10
+	authSASLFinal = 12
+	scramPlus     = "SCRAM-SHA-256-PLUS"
 )
 
 // authenticate relays what PostgreSQL and the client have to say to each other until the session is open. Nothing is
@@ -26,7 +25,7 @@ func (s *session) authenticate(timeout time.Duration) error {
 	defer s.back.SetDeadline(time.Time{})
 	for {
 		typ, size, err := s.br.header()
-		if err != nil || size > maxStartupReply {
+		if err != nil {
 			s.flushOut()
 			return fmt.Errorf("PostgreSQL hung up during startup: %w", err)
 		}

@@ -34,8 +34,7 @@ func (s *session) pieces(ctx context.Context, stmts []*statement.Statement, text
 			return err
 		}
 		if failure != nil {
-			s.fail(failure, 'I')
-			return nil
+			return s.failAtEnd(&unit{}, failure)
 		}
 	}
 	s.release(appendReady(nil, s.status()))

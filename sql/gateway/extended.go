@@ -530,24 +530,23 @@ func (s *session) functionCall(ctx context.Context, size int) error {
 		return err
 	}
 	s.newUnit()
-	if size > maxFunctionCall {
-		return protocolError("function call message is too long")
-	}
-	var err error
-	if s.batch, err = s.cr.appendTo(s.batch[:0], size); err != nil {
+	tx := s.status()
+	e := s.untold(nil)
+	if err := s.cr.fill(min(size, 9)); err != nil {
 		return err
 	}
-	tx := s.status()
-	if e := s.untold(nil); e != nil {
-		return s.refuse(e)
+	if e == nil && tx != 'E' {
+		if size >= 9 && writesLargeObject[binary.BigEndian.Uint32(s.cr.buf[s.cr.r+5:])] {
+			e = &mtm.Error{Code: mtm.CodeNotSupported, Msg: statement.LargeObjects, Hint: "Use a column of type bytea."}
+		} else {
+			e = s.admit(ctx, true)
+		}
 	}
-	if tx != 'E' {
-		if len(s.batch) >= 9 && writesLargeObject[binary.BigEndian.Uint32(s.batch[5:])] {
-			return s.refuse(&mtm.Error{Code: mtm.CodeNotSupported, Msg: statement.LargeObjects, Hint: "Use a column of type bytea."})
+	if e != nil {
+		if err := s.cr.discard(size); err != nil {
+			return err
 		}
-		if e := s.admit(ctx, true); e != nil {
-			return s.refuse(e)
-		}
+		return s.refuse(e)
 	}
 	wrap := tx == 'I'
 	if wrap {
@@ -555,18 +554,20 @@ func (s *session) functionCall(ctx context.Context, size int) error {
 		s.injectBegin()
 	}
 	s.resetStep(wrap)
-	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
 	s.block.ran = true
 	s.push(expect{op: 'F', quiet: wrap})
 	s.mu.Unlock()
+	if err := s.relay(size); err != nil {
+		return err
+	}
 	if err := s.send(); err != nil || !wrap {
 		return err
 	}
 	if err := s.waitReady(); err != nil {
 		return err
 	}
-	_, err = s.conclude(ctx, &unit{stmts: []*statement.Statement{nil}}, s.takeStep(), false, now(), s.srv.conf.RetryAutocommit+1)
+	_, err := s.conclude(ctx, &unit{stmts: []*statement.Statement{nil}}, s.takeStep(), false, now(), s.srv.conf.RetryAutocommit+1)
 	return err
 }
 
@@ -575,6 +576,3 @@ func (s *session) functionCall(ctx context.Context, size int) error {
 var writesLargeObject = map[uint32]bool{
 	955: true, 957: true, 715: true, 964: true, 1004: true, 3172: true, 3457: true, 3460: true,
 }
-
-// maxFunctionCall bounds a FunctionCall, in bytes: it is gathered whole.
-const maxFunctionCall = 16 << 20

@@ -52,7 +52,7 @@ func (r *reader) header() (typ byte, size int, err error) {
 		return 0, 0, err
 	}
 	n := binary.BigEndian.Uint32(r.buf[r.r+1:])
-	if n < 4 || n > maxMessage {
+	if n < 4 || n > maxMessage+4 {
 		return r.buf[r.r], 0, errLength
 	}
 	return r.buf[r.r], 1 + int(n), nil

@@ -25,6 +25,7 @@ func (s *session) admit(ctx context.Context, write bool) *mtm.Error {
 
 // newUnit begins a unit: what the one before has read is written first, if any of it still lies here.
 func (s *session) newUnit() {
+	s.forgetNotices()
 	if !s.leased.Load() {
 		return
 	}

@@ -125,6 +125,7 @@ func (s *session) drop() {
 	if s.holdAt >= 0 {
 		s.out = s.out[:s.holdAt]
 	}
+	s.notices.next = 0
 	s.outMu.Unlock()
 }
 

@@ -110,6 +110,7 @@ type session struct {
 	calm    bool       // what is in out waits for more
 	spilled bool       // some of what was to be held back was sent
 	lost    error      // writing to the client failed
+	notices notices
 
 	mu         sync.Mutex
 	cond       sync.Cond

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"mtm"
@@ -120,8 +121,18 @@ func field(body []byte, code byte) string {
 
 // parseError turns an ErrorResponse's body into what the rest of mtm understands.
 func parseError(body []byte) *mtm.Error {
-	return &mtm.Error{Code: field(body, 'C'), Msg: field(body, 'M'), Detail: field(body, 'D'), Hint: field(body, 'H')}
+	text := func(code byte) string {
+		t := field(body, code)
+		if len(t) > maxErrorText {
+			t = strings.ToValidUTF8(t[:maxErrorText], "") + "..."
+		}
+		return t
+	}
+	return &mtm.Error{Code: field(body, 'C'), Msg: text('M'), Detail: text('D'), Hint: text('H')}
 }
+
+// maxErrorText bounds each text of an error that the rest of mtm is told, in bytes. The client gets PostgreSQL's message whole.
+const maxErrorText = 64 << 10
 
 // rawError is the cause of an error of PostgreSQL's own: the whole message, with the fields that mtm.Error has not.
 type rawError []byte

@@ -130,6 +130,9 @@ func (s *session) conclude(ctx context.Context, u *unit, st step, fast bool, age
 		if s.tryAgain(u, st.err, n) || unprepared && s.fallback(u, st.err.Code) {
 			return true, nil
 		}
+		if fast && st.done && !st.shown && fromPostgres(st.err) {
+			return false, s.failAtEnd(u, st.err)
+		}
 		if st.done && len(u.stmts) == 1 { // what followed failed
 			s.dropResults()
 		}
@@ -162,10 +165,8 @@ func (s *session) conclude(ctx context.Context, u *unit, st step, fast bool, age
 		return false, s.send()
 	case s.tryAgain(u, failure, n), u.mayBeTemporary(failure) && s.fallback(u, failure.Code):
 		return true, nil
-	default:
-		s.fail(failure, 'I')
 	}
-	return false, nil
+	return false, s.failAtEnd(u, failure)
 }
 
 // tryAgain decides whether the unit that ended with e is run again, after its n-th repetition.
