@@ -135,7 +135,7 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 
 // appendPrepare appends the message that makes the transaction visible to logical decoding, and PREPARE TRANSACTION.
 func (s *session) appendPrepare() {
-	s.inject(injEmit, roleAsk)
+	s.inject(s.srv.withCheck(injEmit), roleAsk)
 	s.injectText(s.gid.SQL("PREPARE TRANSACTION"), rolePrepare)
 }
 
@@ -385,7 +385,7 @@ func (s *session) askFate() (f fate, failure *mtm.Error, err error) {
 	}
 	st, err := s.do(roleAsk, injLocks)
 	if err == nil && st.err == nil && (st.value == wroteElse || st.value == wroteHolds) {
-		st, err = s.do(roleAsk, injImmediate, injLocks) // what deferred triggers write comes before the end
+		st, err = s.do(roleAsk, injImmediate, s.srv.withCheck(injLocks)) // what deferred triggers write comes before the end
 	}
 	if f = b.fate(st.value); err == nil && st.err == nil && f == fateHolds {
 		st, err = s.do(roleOurs, injReadOnly)

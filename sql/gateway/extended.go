@@ -155,7 +155,7 @@ func (s *session) describeParse(m *meta, text string, params []byte) {
 	m.def.stmt = st
 	if st.Kind == statement.DDL || st.Has(statement.Everywhere) {
 		m.def.text = ddlText(st, text)
-	} else if m.def.setsDefault() {
+	} else if m.def.setsDefault() || st.Kind == statement.Begin {
 		m.def.text = st.Text(text)
 	}
 	switch {
@@ -418,7 +418,7 @@ func (s *session) syncBatch(ctx context.Context) error {
 	switch {
 	case tx == 'T' && s.hasUntold():
 		return s.steps(ctx, 'S')
-	case tx == 'E' && !special || len(ran) == 0:
+	case tx == 'E' && !special || len(ran) == 0, len(ran) == 1 && bound == 1 && s.showsNotServing(ran[0], tx):
 	case unguarded && tx == 'I' && !s.clientReadOnly && len(ran) == 1 && bound == 1:
 		return s.unguardedBatch(ctx, metas)
 	case special:

@@ -66,7 +66,7 @@ func FuzzStartup(f *testing.F) {
 		if err != nil || again.get("options") == "" {
 			t.Fatalf("%q becomes %q: %v", packet, st.guarded(), err)
 		}
-		startsReadOnly(st.params)
+		st.settings()
 	})
 }
 

@@ -16,7 +16,7 @@ func (s *session) aboutReadOnly(ctx context.Context, u *unit, tx byte) error {
 	st := u.stmts[0]
 	if st.Has(statement.Show) {
 		u.show = !s.clientReadOnly
-		if s.clientReadOnly {
+		if s.clientReadOnly || s.showsNotServing(st, tx) {
 			return s.forward(true)
 		}
 		if tx == 'T' {
@@ -26,6 +26,12 @@ func (s *session) aboutReadOnly(ctx context.Context, u *unit, tx byte) error {
 	}
 	defer s.noteDefault(st, st.Text(u.text))
 	return s.forward(true)
+}
+
+// showsNotServing reports whether st is a SHOW that is to say read-only because the node does not serve: drivers that look for a node to
+// write on ask so (target_session_attrs), and go elsewhere. The guard gives that answer.
+func (s *session) showsNotServing(st *statement.Statement, tx byte) bool {
+	return tx == 'I' && st != nil && st.Has(statement.Show|statement.ShowsReadOnly) && !s.wantsAdmin && s.srv.conf.Commits.Refused() != nil
 }
 
 // noteDefault notes what SET or RESET makes of the client's own default_transaction_read_only. PostgreSQL runs it, and settle puts the guard up
@@ -151,25 +157,6 @@ const oursTries = 10
 
 // guardOption is what is added to a client's startup options: the guard, and a sign for the event triggers of schema mtm.
 const guardOption = "-c default_transaction_read_only=on -c mtm.gateway=on"
-
-// startsReadOnly reports whether a client asks in his startup packet for read-only transactions.
-func startsReadOnly(params [][2]string) bool {
-	on := false
-	for _, p := range params {
-		switch {
-		case strings.ToLower(p[0]) == "default_transaction_read_only":
-			on = meansOnValue(p[1])
-		case p[0] == "options":
-			for _, word := range strings.Fields(strings.ReplaceAll(p[1], "--", "-c ")) {
-				name, value, _ := strings.Cut(strings.TrimPrefix(word, "-c"), "=")
-				if strings.ToLower(strings.ReplaceAll(name, "-", "_")) == "default_transaction_read_only" {
-					on = meansOnValue(value)
-				}
-			}
-		}
-	}
-	return on
-}
 
 // meansOnValue is about a word that PostgreSQL takes for a truth value, which may be the beginning of one.
 func meansOnValue(v string) bool {

@@ -49,6 +49,8 @@ const (
 	injReadWrite
 	injFires
 	injWriters
+	injEmitChecked
+	injLocksChecked
 	injCount
 )
 
@@ -112,6 +114,9 @@ var tokenAt = map[injected]int{
 }
 
 func init() {
+	for plain, with := range checked {
+		injectedText[with] = injectedText[plain] + ", mtm.check_commit()"
+	}
 	for which, at := range tokenAt {
 		injectedText[which] = strings.Replace(injectedText[which], "$token", "$"+strconv.Itoa(at), 1)
 	}
@@ -122,7 +127,7 @@ var injectedName = [injCount]string{
 	"_mtm_ddl_end", "_mtm_note_roles", "_mtm_tell_roles", "_mtm_guard_on", "_mtm_guard_off", "_mtm_show_off", "_mtm_no_bodies", "_mtm_characteristics", "_mtm_admin",
 	"_mtm_open", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_forbid", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
-	"_mtm_writers",
+	"_mtm_writers", "_mtm_emit_checked", "_mtm_locks_checked",
 }
 
 // ownPortal is for what is injected: the client's unnamed portal may be alive. It is closed behind each statement, so that there is an answer

@@ -103,7 +103,7 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 	defer s.setCalm(false)
 	gid := s.gid
 	s.resetStep(false)
-	s.inject(injEmit, roleAsk)
+	s.inject(s.srv.withCheck(injEmit), roleAsk)
 	s.inject(injHold, roleAsk, gid.String())
 	s.inject(injReadOnly, roleOurs) // cursors that outlive it run at COMMIT, when it is too late to write
 	st, err = s.carry()

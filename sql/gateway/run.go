@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
@@ -22,9 +23,11 @@ func (s *session) run(ctx context.Context) error {
 	defer s.listensNoMore()
 	stop := context.AfterFunc(ctx, s.shutDown)
 	defer stop()
-	done := make(chan struct{})
+	if s.checksClient {
+		s.watchHangUp()
+	}
 	go func() {
-		defer close(done)
+		defer close(s.over)
 		s.ended(s.answers())
 	}()
 	err := s.askAdmin()
@@ -32,7 +35,7 @@ func (s *session) run(ctx context.Context) error {
 		err = s.serve(ctx)
 	}
 	s.goodbye(ctx, err)
-	<-done
+	<-s.over
 	return err
 }
 
@@ -126,14 +129,21 @@ func (s *session) passThrough(ctx context.Context) error {
 		s.client.Close()
 	})
 	defer stop()
+	watch := &sharedWatch{database: s.srv.conf.Database}
+	relay := func(dst net.Conn, src *reader, look func([]byte) []byte) error {
+		if s.physical {
+			return pump(dst, src)
+		}
+		return copyMessages(bufio.NewWriterSize(dst, flushAt), src, look)
+	}
 	var g errgroup.Group
 	g.Go(func() error {
 		defer s.back.Close()
-		return pump(s.back, s.cr)
+		return relay(s.back, s.cr, watch.fromClient)
 	})
 	g.Go(func() error {
 		defer s.client.Close()
-		return pump(s.client, s.br)
+		return relay(s.client, s.br, watch.fromBackend)
 	})
 	_ = g.Wait()
 	return errGone

@@ -22,10 +22,12 @@ type Server struct {
 	tls       *tls.Config
 	listeners []net.Listener
 	cache     *statement.Cache
-	own       *ownConn // nil without Config.Connect
+	files     serverSettings // belongs to who uses own
+	own       *ownConn       // nil without Config.Connect
 	pace      pace
 	count     counters
 	writers   atomic.Pointer[writers]
+	hasCheck  atomic.Bool    // schema mtm has check_commit()
 	notifies  atomic.Bool    // a transaction was refused by PREPARE because of NOTIFY, perhaps by a trigger
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 

@@ -88,6 +88,8 @@ type session struct {
 	unasked func() *mtm.Error // see unaskedRefusal
 
 	managed        bool   // the database is replicated
+	physical       bool   // a physical replication connection
+	checksClient   bool   // it starts with client_connection_check_interval
 	warned         bool   // of what SERIALIZABLE covers
 	clientReadOnly bool   // the client himself set default_transaction_read_only
 	startReadOnly  bool   // … when he connected, to which RESET and DISCARD ALL go back
@@ -98,10 +100,12 @@ type session struct {
 	toBackend      []byte // not sent yet
 	batch          []byte // the messages of the unit being run: a Query, or extended ones
 	ext            extended
-	leased         atomic.Bool // the unit's answer needs a lease when it goes out
-	cursors        bool        // what it holds open has declared a cursor WITH HOLD
-	fills          atomic.Bool // … and its COMMIT runs the query, which the client may cancel
-	turn           sync.Once   // Config.Ending
+	leased         atomic.Bool   // the unit's answer needs a lease when it goes out
+	cursors        bool          // what it holds open has declared a cursor WITH HOLD
+	fills          atomic.Bool   // … and its COMMIT runs the query, which the client may cancel
+	turn           sync.Once     // Config.Ending
+	watching       sync.Once     // watchHangUp
+	over           chan struct{} // closed when the connection to PostgreSQL has ended
 
 	outMu   sync.Mutex // before mu
 	out     []byte     // for the client, not written yet
@@ -349,6 +353,7 @@ func (s *session) settle(ctx context.Context) error {
 		if s.undone {
 			s.clientReadOnly = s.idleReadOnly
 		}
+		s.clientReadOnly = s.clientReadOnly && !guardOff // by set_config(), for one
 		s.idleReadOnly, s.undone = s.clientReadOnly, false
 	}
 	s.mu.Unlock()

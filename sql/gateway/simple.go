@@ -90,7 +90,13 @@ func (s *session) split(text string) ([]*statement.Statement, bool) {
 	if s.misread(text) {
 		return nil, false
 	}
-	return s.srv.cache.Split(text)
+	stmts, ok := s.srv.cache.Split(text)
+	for _, st := range stmts {
+		if st.Has(statement.ChecksClient) {
+			s.watchHangUp()
+		}
+	}
+	return stmts, ok
 }
 
 // misread reports whether the lexer may read a text otherwise than PostgreSQL does.

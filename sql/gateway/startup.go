@@ -283,12 +283,17 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 		tell(client, e)
 		return e
 	}
-	sess.startReadOnly = startsReadOnly(st.params)
-	sess.clientReadOnly, sess.idleReadOnly = sess.startReadOnly, sess.startReadOnly
+	sess.physical = physical
 	sess.wantsAdmin = st.get("application_name") == adminName
 	hello := plainPacket(packet)
 	if sess.managed {
-		hello = st.guarded()
+		values, err := s.sessionDefaults(ctx, who.user, st)
+		if err != nil {
+			e := s.cannotLookUp("the settings of the role and the database", err)
+			tell(client, e)
+			return e
+		}
+		hello = sess.applyDefaults(who, st, values)
 	}
 	if _, err := back.Write(hello); err != nil {
 		return err
@@ -307,7 +312,7 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 func (s *Server) newSession(client, back net.Conn) *session {
 	sess := &session{
 		srv: s, client: client, cr: newReader(client), back: back, br: newReader(back), holdAt: -1,
-		tx: 'I', stmts: make(map[string]*prepared), portals: make(map[string]*prepared), lexSafe: true,
+		tx: 'I', stmts: make(map[string]*prepared), portals: make(map[string]*prepared), lexSafe: true, over: make(chan struct{}),
 	}
 	sess.cond.L = &sess.mu
 	return sess

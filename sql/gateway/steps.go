@@ -482,7 +482,7 @@ func (s *session) probeStep(b block, temporary, chain bool) (f fate, text string
 	if !b.ddl && (temporary || !b.wrote) {
 		value, err := ask(injLocks)
 		if (value == wroteElse || value == wroteHolds) && err == nil && !s.ext.failed {
-			value, err = ask(injImmediate, injLocks)
+			value, err = ask(injImmediate, s.srv.withCheck(injLocks))
 		}
 		if f = b.fate(value); err != nil || s.ext.failed {
 			return f, "", err
@@ -496,7 +496,7 @@ func (s *session) probeStep(b block, temporary, chain bool) (f fate, text string
 	return f, text, nil
 }
 
-// beginAgain is the Execute of a BEGIN in a block: PostgreSQL warns, and does nothing. The text that it knows says READ WRITE.
+// beginAgain is the Execute of a BEGIN in a block: PostgreSQL warns, and sets the modes that it says. The text that it knows says READ WRITE.
 func (s *session) beginAgain(m *meta) error {
 	if s.ext.ran || s.knownE() {
 		if err := s.drain(); err != nil || s.ext.failed {
@@ -504,7 +504,7 @@ func (s *session) beginAgain(m *meta) error {
 		}
 	}
 	s.resetStep(false)
-	s.inject(injBeginDefault, roleOurs)
+	s.injectText(m.def.text, roleOurs)
 	if err := s.drain(); err != nil {
 		return err
 	}

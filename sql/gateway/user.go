@@ -55,7 +55,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 	user := quoteLiteral(s.gid.UserName())
 	s.srv.conf.Commits.Announce(s.gid)
 	s.resetStep(false)
-	s.inject(injEmit, roleAsk)
+	s.inject(s.srv.withCheck(injEmit), roleAsk)
 	s.injectText("PREPARE TRANSACTION "+user, rolePrepare)
 	st, err := s.carry()
 	if err != nil {

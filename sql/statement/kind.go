@@ -56,6 +56,7 @@ const (
 	Fires                            // Local: event triggers fire
 	ResetsAll                        // Session: RESET ALL, DISCARD ALL
 	DeallocatesAll                   // Session: DEALLOCATE ALL
+	ChecksClient                     // may set client_connection_check_interval
 )
 
 // Has reports whether all of f is set.

@@ -1,0 +1,154 @@
+package gateway
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+)
+
+func openSession(t *testing.T, url string) *pgx.Conn {
+	return listening(t, url, func(*pgconn.Notice) {})
+}
+
+func TestReadOnlyByDefault(t *testing.T) {
+	h := start(t)
+	h.run(t, "create role report login; grant all on t to report; create table mtm.node (guard_before text); insert into mtm.node values (null)",
+		"drop table mtm.node; drop owned by report; drop role report; alter database postgres reset all")
+	readOnly := func(options string) bool {
+		conn := openSession(t, h.url("report")+options)
+		failure := code(execIn(conn)("delete from t"))
+		require.Contains(t, []string{"", "25006"}, failure)
+		want := map[bool]string{true: "on", false: "off"}[failure != ""]
+		require.Equal(t, want, conn.PgConn().ParameterStatus("default_transaction_read_only"))
+		require.Equal(t, []string{want}, lines(t, conn, "show transaction_read_only"))
+		for _, off := range []string{"set default_transaction_read_only = off", "select set_config('default_transaction_read_only', 'off', false)"} {
+			mustExec(t, conn)(off)
+			mustExec(t, conn)("delete from t")
+			mustExec(t, conn)("reset all")
+			require.Equal(t, failure, code(execIn(conn)("delete from t")))
+		}
+		require.NoError(t, conn.Close(bg))
+		return failure != ""
+	}
+	require.False(t, readOnly("")) // the gateway's own connection is open from here on
+	for _, step := range []struct {
+		sql, options string
+		want         bool
+	}{
+		{"alter database postgres set default_transaction_read_only = on", "", false}, // the guard
+		{"update mtm.node set guard_before = 'true'", "", true},
+		{"alter role report set default_transaction_read_only = off", "", false},
+		{"alter role report in database postgres set default_transaction_read_only = yes", "", true},
+		{"select", "&options=-c%20default_transaction_read_only%3Doff", false},
+		{"select", "&default_transaction_read_only=on&options=--default-transaction-read-only%3Doff", true},
+	} {
+		_, err := h.fake.pool.Exec(bg, step.sql)
+		require.NoError(t, err)
+		require.Equal(t, step.want, readOnly(step.options), step)
+	}
+}
+
+func TestRoleNamedMtmLooksInItsSchemaLast(t *testing.T) {
+	h := start(t)
+	h.run(t, "create role mtm login superuser; create table public.sequences (mine int)", "drop table public.sequences; drop role mtm")
+	conn := openSession(t, h.url("mtm")+"&default_query_exec_mode=exec")
+	for _, sql := range []string{"select", "reset all", "discard all", "set search_path to default"} {
+		mustExec(t, conn)(sql)
+		mustExec(t, conn)("select mine from sequences")
+		mustExec(t, conn)("select from full_identity")
+	}
+	mustExec(t, conn)(`alter role mtm set search_path = "$user", "a, b", public`)
+	require.Equal(t, []string{`"a, b", public, "$user"`}, lines(t, openSession(t, h.url("mtm")), "show search_path"))
+	require.Equal(t, []string{`x, "$user"`}, lines(t, openSession(t, h.url("mtm")+`&options=-csearch_path%3D$user,%5C%20x`), "show search_path"))
+	require.Equal(t, []string{builtinSearchPath}, lines(t, openSession(t, h.url("postgres")), "show search_path"))
+}
+
+func TestHangUpReachesPostgreSQL(t *testing.T) {
+	h := start(t)
+	fresh(t, h)
+	h.run(t, "create role checked login superuser; alter role checked set client_connection_check_interval = 50", "drop role checked")
+	const set = "set client_connection_check_interval = 50"
+	const running = "select count(*) from pg_stat_activity where state = 'active' and query like '%/* orphan */'"
+	var clients []*raw
+	for _, c := range []struct {
+		user, first, sql string
+		extended         bool
+	}{
+		{"postgres", set, "select pg_sleep(60)", false},
+		{"postgres", set, "insert into t select 1, pg_sleep(60)", false},
+		{"postgres", set, "insert into t select 2, pg_sleep(60)", true},
+		{"checked", "begin", "insert into t select 3, pg_sleep(60)", false},
+		{"postgres", "set client_connection_check_interval = 0", "insert into t select 4, pg_sleep(2)", false},
+	} {
+		r := dialRaw(t, h.addr)
+		r.send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": c.user, "database": "postgres"}})
+		r.until("ReadyForQuery")
+		r.send(&pgproto3.Query{String: c.first})
+		r.until("ReadyForQuery")
+		if text := fmt.Sprintf("%s as %s /* orphan */", c.sql, string(rune('a'+len(clients)))); c.extended {
+			r.send(append(pbe(text), sync_)...)
+		} else {
+			r.send(&pgproto3.Query{String: text})
+		}
+		clients = append(clients, r)
+	}
+	require.Eventually(t, func() bool { return h.direct(t, running) == len(clients) }, 10*time.Second, 5*time.Millisecond)
+	for _, r := range clients {
+		require.NoError(t, r.Close())
+	}
+	require.Eventually(t, func() bool { return h.Stats().Sessions == 0 && h.direct(t, running) == 0 }, 20*time.Second, 10*time.Millisecond)
+	require.Equal(t, 4, h.direct(t, "select coalesce(sum(id), 0) from t"), "without the setting the statement is committed")
+}
+
+func TestDriverSkipsANodeThatDoesNotServe(t *testing.T) {
+	h := start(t)
+	url := h.url("postgres") + "&target_session_attrs=read-write"
+	conn := openSession(t, url)
+	h.fake.setRefuse(mtm.NotOnline(mtm.StatusIsolated, "cut off"))
+	require.Contains(t, enter(t, url), "read only")
+	require.Equal(t, []string{"on"}, lines(t, conn, "show transaction_read_only"))
+	h.fake.setRefuse(nil)
+	require.Equal(t, []string{"off"}, lines(t, conn, "show transaction_read_only"))
+}
+
+func TestSharedChangesInAnotherDatabaseWarn(t *testing.T) {
+	h := start(t)
+	var warnings []string
+	conn := listening(t, fmt.Sprintf("postgres://postgres@%s/template1?sslmode=disable", h.addr), func(n *pgconn.Notice) {
+		warnings = append(warnings, n.Severity+": "+n.Message)
+	})
+	for _, step := range []struct {
+		sql  string
+		want int
+	}{
+		{"create user local_one; create role local_two", 2},
+		{"alter role local_one password 'x'", 1},
+		{"grant local_two to local_one", 1},
+		{"grant connect on database postgres to local_one", 1},
+		{"revoke connect on database postgres from local_one", 1},
+		{"create table mine (a text); grant select on mine to local_one; insert into mine select repeat('x', 100000); table mine; drop table mine", 0},
+		{"do $$ begin perform 1; end $$", 0},
+		{"do $$ begin drop role local_one; end $$", 1},
+		{"drop role local_two", 1},
+	} {
+		warnings = nil
+		mustExec(t, conn)(step.sql)
+		require.Len(t, warnings, step.want, step.sql)
+	}
+	require.Equal(t, []string{"WARNING: this change of roles or privileges stays on this node"}, warnings)
+}
+
+func TestBeginInABlockSetsItsModes(t *testing.T) {
+	conn := start(t).connect(t, pgx.QueryExecModeExec)
+	for _, sql := range []string{"begin", "begin isolation level repeatable read"} {
+		require.NoError(t, conn.PgConn().ExecParams(bg, sql, nil, nil, nil, nil).Read().Err)
+	}
+	require.Equal(t, []string{"repeatable read"}, lines(t, conn, "show transaction_isolation"))
+}

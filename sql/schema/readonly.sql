@@ -1,0 +1,23 @@
+-- The database's default_transaction_read_only is the guard of direct connections. The value that the user gave it is kept in
+-- mtm.node.guard_before, and is what sessions of the gateway start with. The gateway runs a client's ALTER DATABASE of that setting between
+-- mtm.swap_guard(false), which puts the user's value in its place, and mtm.swap_guard(true), which keeps what is there then and restores
+-- the guard. All three are one transaction, and concern this node only.
+CREATE OR REPLACE FUNCTION mtm.swap_guard(up boolean) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    db record;
+    wanted text := 'on';
+BEGIN
+    SELECT oid, datname, datdba INTO db FROM pg_database WHERE datname = current_database();
+    IF NOT pg_has_role(mtm.client_role(), db.datdba, 'USAGE') THEN -- the statement fails, or is about another database
+        RETURN 'nothing';
+    END IF;
+    IF up THEN
+        UPDATE mtm.node SET guard_before = (SELECT split_part(c, '=', 2) FROM pg_db_role_setting s, unnest(s.setconfig) c
+            WHERE s.setrole = 0 AND s.setdatabase = db.oid AND c LIKE 'default_transaction_read_only=%');
+    ELSE
+        SELECT guard_before INTO wanted FROM mtm.node FOR UPDATE;
+    END IF;
+    EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only TO %s', db.datname, coalesce(quote_literal(wanted), 'DEFAULT'));
+    RETURN 'nothing'; -- for the other nodes
+END $$;
