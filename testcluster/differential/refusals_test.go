@@ -1,0 +1,46 @@
+package differential
+
+import (
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+)
+
+// refusal is an error that the cluster may give where PostgreSQL gives none.
+type refusal struct {
+	code    string
+	message string // a pattern for the error's message
+	sql     string // a pattern for the transaction
+	cites   string // the words of docs/sql.md that allow it
+}
+
+// refusals is the complete list. Its patterns are narrow, so that it excuses no more than the manual does.
+var refusals = []refusal{
+	{"0A000", `^cannot PREPARE a transaction that has`, `SERIALIZABLE`, "if the transaction is `SERIALIZABLE`"},
+	{"0A000", `cannot be sent to the other nodes from where it is`, `RETURNS void LANGUAGE sql`, "an SQL function of several statements"},
+	{"0A000", `keeps PostgreSQL from decoding`, `\by\d+`, "a composite type made, altered or locked"},
+	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE ALWAYS`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
+	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
+}
+
+func findRefusal(err *pgconn.PgError, txn transaction) (refusal, bool) {
+	for _, r := range refusals {
+		if r.code == err.Code && regexp.MustCompile(r.message).MatchString(err.Message) && regexp.MustCompile(r.sql).MatchString(txn.String()) {
+			return r, true
+		}
+	}
+	return refusal{}, false
+}
+
+func TestRefusalsAreDocumented(t *testing.T) {
+	manual, err := os.ReadFile("../../docs/sql.md")
+	require.NoError(t, err)
+	for _, r := range refusals {
+		if !regexp.MustCompile(regexp.QuoteMeta(r.cites) + ".*" + r.code + "|" + r.code + ".*" + regexp.QuoteMeta(r.cites)).Match(manual) {
+			t.Errorf("no line of docs/sql.md has both %q and %s: if that limit is gone, remove its refusal here", r.cites, r.code)
+		}
+	}
+}
