@@ -21,6 +21,8 @@ type Applier struct {
 	more    chan struct{}    // another worker is wanted
 	look    chan struct{}    // the monitor has something to do
 	cancels chan cancelOrder // … a session to cancel
+	dog     *watchdog
+	late    sync.WaitGroup // see reap
 
 	mu      sync.Mutex
 	open    bool                       // Run knows what was prepared before
@@ -36,6 +38,8 @@ type Applier struct {
 	hired   time.Time // when the last was
 	nextID  int
 	freeIDs []int // numbers of workers that ended: their replication origins are free
+
+	abandoned map[mtm.GID]*frozenError // a frozen backend may still prepare them
 }
 
 // applyJob is one Apply.
@@ -48,6 +52,8 @@ type applyJob struct {
 	preparing bool                   // PREPARE TRANSACTION was sent; only the worker looks
 	user      bool                   // … of what a user prepared; only the worker looks
 	behind    atomic.Pointer[string] // cancelled because it waits for what a user prepared by this name
+
+	blocker atomic.Pointer[frozenError] // cancelled because it waits for a lock of this process
 
 	// The rest belongs to Applier.mu.
 	queued  time.Time
@@ -64,6 +70,8 @@ type applyWorker struct {
 	id   int
 	jobs chan *applyJob // capacity 1; closed: end
 	pid  uint32         // of its backend; Applier.mu
+
+	backend *watchedBackend // the last that it had; only the worker looks
 }
 
 var errCancelled = errors.New("cancelled")
@@ -73,6 +81,7 @@ func NewApplier(cfg Config, sink ApplySink) *Applier {
 	return &Applier{
 		cfg: cfg.withDefaults(), sink: sink, more: make(chan struct{}, 1), look: make(chan struct{}, 1), cancels: make(chan cancelOrder),
 		jobs: map[mtm.GID]*applyJob{}, running: map[*applyWorker]*applyJob{},
+		dog: newWatchdog(cfg.withDefaults()), abandoned: map[mtm.GID]*frozenError{},
 	}
 }
 
@@ -157,6 +166,8 @@ func (a *Applier) Run(ctx context.Context) error {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	defer a.late.Wait()
+	g.Go(func() error { return a.dog.run(ctx) })
 	g.Go(func() error { return a.monitor(ctx) })
 	g.Go(func() error {
 		var later <-chan time.Time

@@ -18,9 +18,9 @@ import (
 //   - Of each row that refers to another the parent is locked FOR KEY SHARE, as at the origin. So on every node who
 //     deletes a parent, or changes its key, and who refers to it meet at that row's lock, and one of them gives way; what the
 //     parent's own triggers do (RESTRICT, CASCADE) was done at the origin under the same lock, on all rows there were.
-//     Of an UPDATE that does not tell whether the reference is new the parent may be missing: PostgreSQL did not look for it if it is not (a key that
-//     is NOT VALID). The lock is enough, if all that the transaction has seen is finished here: who deletes a parent cannot prepare that where the
-//     reference comes from.
+//     If all that the transaction has seen is finished here, a parent that is missing is one that the origin did not look for
+//     (session_replication_role = replica, a key that is NOT VALID), and the row is accepted. Had the origin found it, it would hold its lock, and
+//     whoever deletes it could not have prepared there. A parent must be there if the payload comes early, and must not vanish during the wait for its lock.
 //   - The triggers of DEFERRABLE keys are made to fire always (sql/schema), and deferred up to PREPARE TRANSACTION.
 //
 // Recovery checks nothing: what it applies was decided by those who did.
@@ -36,6 +36,11 @@ type tableFacts struct {
 	Types map[string]string `json:"types"` // of its columns, quoted, without modifiers
 
 	Generated []string `json:"generated"` // columns
+	Identity  []string `json:"identity"`  // columns that are GENERATED ALWAYS AS IDENTITY
+
+	Equal   map[string]indexEquality `json:"equal"` // by column
+	Checks  checkKind                `json:"checks"`
+	Replays bool                     `json:"replays"` // a user's trigger or rule would fire again here
 }
 
 // foreignKey is one that a table's rows must fulfil.
@@ -46,6 +51,7 @@ type foreignKey struct {
 
 	one, many string // SQL: one row's parent, many rows' parents
 	lock      string // SQL: one row's parent, if there is one
+	lockMany  string // SQL: many rows' parents, where there are any
 }
 
 type fkColumn struct {
@@ -81,6 +87,8 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
   'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.format('%I.%I', n.nspname, y.typname)) FROM pg_catalog.pg_attribute a
       JOIN pg_catalog.pg_type y ON y.oid = a.atttypid JOIN pg_catalog.pg_namespace n ON n.oid = y.typnamespace
       WHERE a.attrelid = r.oid AND a.attnum > 0),
+  'equal', ` + equalSQL + `, 'checks', ` + checksSQL + `, 'replays', ` + replaysSQL + `,
+  'identity', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attidentity = 'a'),
   'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> ''))
 FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r`
 
@@ -125,14 +133,19 @@ func (fk *foreignKey) init(child string) {
 		gone += has + "$" + n + "::" + c.Type + "::pg_catalog.text"
 		goneMany += has + "v.c" + n + "::" + c.Type + "::pg_catalog.text"
 	}
-	fk.lock = "SELECT 1 FROM " + fk.Parent + " p WHERE " + one + " FOR KEY SHARE"
-	fk.one = "WITH p AS MATERIALIZED (" + fk.lock + ") " +
-		"SELECT CASE WHEN pg_catalog.count(*) = 0 AND EXISTS (SELECT 1 FROM " + child + " c WHERE " + gone + ") " +
-		"THEN ('" + noParent + "' || pg_catalog.count(*))::pg_catalog.int4 ELSE 1 END FROM p"
-	fk.many = "WITH v AS MATERIALIZED (SELECT * FROM unnest(" + unnest + ") WITH ORDINALITY AS v (" + names + ", n)), " +
-		"l AS MATERIALIZED (SELECT v.n FROM v JOIN " + fk.Parent + " p ON " + many + " FOR KEY SHARE OF p) " +
-		"SELECT n::pg_catalog.text FROM v WHERE n NOT IN (SELECT n FROM l) " +
-		"AND EXISTS (SELECT 1 FROM " + child + " c WHERE " + goneMany + ")"
+	parent := "SELECT 1 FROM " + fk.Parent + " p WHERE "
+	lockOne := func(unless string) string {
+		return "WITH l AS MATERIALIZED (" + parent + one + " FOR KEY SHARE) SELECT CASE WHEN pg_catalog.count(*) = 0 AND EXISTS (" + unless + ") " +
+			"THEN ('" + noParent + "' || pg_catalog.count(*))::pg_catalog.int4 ELSE 1 END FROM l"
+	}
+	lockAll := func(unless string) string {
+		return "WITH v AS MATERIALIZED (SELECT * FROM unnest(" + unnest + ") WITH ORDINALITY AS v (" + names + ", n)), " +
+			"l AS MATERIALIZED (SELECT v.n FROM v JOIN " + fk.Parent + " p ON " + many + " FOR KEY SHARE OF p) " +
+			"SELECT n::pg_catalog.text FROM v WHERE n NOT IN (SELECT n FROM l) AND EXISTS (" + unless + ")"
+	}
+	children := "SELECT 1 FROM " + child + " c WHERE "
+	fk.one, fk.many = lockOne(children+gone), lockAll(children+goneMany)
+	fk.lock, fk.lockMany = lockOne(parent+one), lockAll(parent+many)
 }
 
 // reference is a value of a foreign key whose parent is to be found.
@@ -140,7 +153,6 @@ type reference struct {
 	rel    *applyRel
 	fk     *foreignKey
 	values [][]byte
-	old    bool // perhaps it refers to it since long, when nobody checked (NOT VALID): there may be none
 }
 
 // fkChecks is what a transaction has to check at its end.
@@ -176,6 +188,8 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		}
 		rel.facts, rel.state = facts, t.state
 		rel.leaveOut(facts.Generated)
+		rel.compareBy(facts.Equal)
+		rel.identity = facts.Identity
 		rel.fks = rel.fks[:0]
 		for _, fk := range facts.ForeignKeys {
 			if index := rel.columnsOf(fk); index != nil {
@@ -187,7 +201,7 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		t.deferred = true
 		t.sendOnce("SET CONSTRAINTS ALL DEFERRED", sentStmt{})
 	}
-	return nil
+	return t.suspend(rel)
 }
 
 // settleSQL has the deferred checks of keys done that can be. What a key does not allow yet stays for the end.
@@ -272,8 +286,8 @@ func (rel *applyRel) columnsOf(fk *foreignKey) []int {
 	return index
 }
 
-// refer notes what a new row refers to. set, of an UPDATE, says which columns may be new; old: whether they are is not known.
-func (t *applyTxn) refer(rel *applyRel, row pgoutput.Tuple, set []byte, old bool) {
+// refer notes what a new row refers to. set, of an UPDATE, says which columns may be new.
+func (t *applyTxn) refer(rel *applyRel, row pgoutput.Tuple, set []byte) {
 	if t.fk == nil {
 		return
 	}
@@ -282,14 +296,14 @@ func (t *applyTxn) refer(rel *applyRel, row pgoutput.Tuple, set []byte, old bool
 		if !ok {
 			continue
 		}
-		key := fmt.Appendf(nil, "%p %t", f.fk, old)
+		key := fmt.Appendf(nil, "%p", f.fk)
 		for _, v := range values {
 			key = append(strconv.AppendInt(append(key, ' '), int64(len(v)), 10), ' ')
 			key = append(key, v...)
 		}
 		if !t.fk.seen[string(key)] {
 			t.fk.seen[string(key)] = true
-			t.fk.todo = append(t.fk.todo, reference{rel, f.fk, values, old})
+			t.fk.todo = append(t.fk.todo, reference{rel, f.fk, values})
 		}
 	}
 }
@@ -349,12 +363,15 @@ func (t *applyTxn) referencesAgain() error {
 	return first
 }
 
-// checkReferences locks every parent, at the transaction's end.
+// checkReferences locks every parent, at the transaction's end, and before DDL, which may rename or drop it. A parent that comes behind
+// the DDL is the transaction's own.
 func (t *applyTxn) checkReferences() error {
 	if t.fk == nil {
 		return nil
 	}
 	todo := append(t.fk.open, t.fk.todo...)
+	t.fk.open, t.fk.todo = nil, nil
+	clear(t.fk.seen)
 	if len(todo) > fkSingles {
 		missing, err := t.missingParents(todo)
 		if err == nil && len(missing) > 0 {
@@ -363,9 +380,9 @@ func (t *applyTxn) checkReferences() error {
 		return err
 	}
 	for _, r := range todo {
-		sql := r.fk.one
-		if r.old {
-			sql = r.fk.lock
+		sql := r.fk.lock
+		if t.job.payload.Has(mtm.PayloadEarly) {
+			sql = r.fk.one
 		}
 		if err := t.send(t.statement(sql), r.values, sentStmt{rel: r.rel, fk: r.fk}); err != nil {
 			return err
@@ -391,7 +408,11 @@ func (t *applyTxn) missingParents(refs []reference) (missing []reference, err er
 		for i := range params {
 			params[i] = arrayLiteral(batch, i)
 		}
-		found, err := t.rows(fk.many, params...)
+		sql := fk.lockMany
+		if t.job.payload.Has(mtm.PayloadEarly) {
+			sql = fk.many
+		}
+		found, err := t.rows(sql, params...)
 		if err != nil {
 			return nil, err
 		}
@@ -400,9 +421,7 @@ func (t *applyTxn) missingParents(refs []reference) (missing []reference, err er
 			if err != nil || n < 1 || n > len(batch) {
 				return nil, fmt.Errorf("check of foreign key %s: row %q", fk.Name, text)
 			}
-			if !batch[n-1].old {
-				missing = append(missing, batch[n-1])
-			}
+			missing = append(missing, batch[n-1])
 		}
 	}
 	return missing, nil

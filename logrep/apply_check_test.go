@@ -22,9 +22,10 @@ const family = `CREATE TYPE "Mood" AS ENUM ('sad', 'o"k');
 	INSERT INTO parent SELECT g, 'k' || g, g::text, NULL, g FROM generate_series(1, 10) g;
 	INSERT INTO parent VALUES (11, E'q"\\u', 'a', 'o"k', 11.0)`
 
-// refuses asserts that c is not applied for the lack of a parent.
+// refuses asserts that c, if it comes early, is not applied for the lack of a parent.
 func (p *pair) refuses(c captured, constraint string) {
 	p.t.Helper()
+	c.p.Flags |= mtm.PayloadEarly
 	err := p.apply(c)
 	require.NotNil(p.t, err)
 	require.Equal(p.t, mtm.CodeSerialization, err.Code, err.Error())

@@ -18,7 +18,7 @@ const (
 
 // hold keeps a DELETE back until it is clear whether it is one of many. false: it is not such a DELETE.
 func (t *applyTxn) hold(c *rowChange, m *pgoutput.Delete) (bool, error) {
-	if m.OldKind != 'O' || t.guarded(c.rel) {
+	if m.OldKind != 'O' || t.guarded(c.rel) || len(m.Old) == 0 {
 		return false, nil
 	}
 	if len(t.gone) > 0 && t.gone[0].rel != c.rel || len(t.gone) >= deleteMaxRows || t.goneBytes > deleteMaxBytes {

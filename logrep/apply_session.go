@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,6 +19,7 @@ type applySession struct {
 	cfg    *Config
 	conn   *pgconn.PgConn
 	fe     *pgproto3.Frontend
+	wire   *duplex
 	rels   map[string]*applyRel  // by relation message less the sender's OID
 	quirks map[string]quirk      // by quoted name
 	texts  map[string]*applyStmt // by text
@@ -31,6 +33,9 @@ type applySession struct {
 	stale  bool         // a statement prepared in an earlier transaction was used in this one
 
 	tainted bool // what is no superuser's ran in it: see cleanse
+
+	waived  suspensions
+	backend *watchedBackend // nil: no watchdog knows of it
 }
 
 // sentStmt is what must be known of a statement when its answer comes.
@@ -56,21 +61,34 @@ func (c *Config) openSession(ctx context.Context, n int, app string) (*applySess
 	if c.onWait != nil {
 		noticeWaits(params, c.LockNotice)
 	}
-	conn, err := c.connect(ctx, app, params)
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	s, err := c.newSession(ctx, app, params)
 	if err != nil {
 		return nil, err
 	}
-	s := &applySession{
-		cfg: c, conn: conn, fe: conn.Frontend(), rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{},
-	}
-	if err := setOrigin(ctx, conn, fmt.Sprintf("%s%d", originPrefix(app), n)); err != nil {
+	if err := setOrigin(ctx, s.conn, fmt.Sprintf("%s%d", originPrefix(app), n)); err != nil {
 		if !noOriginLeft(err) {
-			closeConn(conn)
+			s.close()
 			return nil, err
 		}
 		c.Log.Warn("no replication origin left: raise max_replication_slots (max_active_replication_origins from 18)",
 			keyError, err)
 	}
+	return s, nil
+}
+
+// newSession connects a session that reads while it writes.
+func (c *Config) newSession(ctx context.Context, app string, params map[string]string) (*applySession, error) {
+	s := &applySession{cfg: c, rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{}, waived: newSuspensions()}
+	conn, err := c.connectBy(ctx, app, params, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+		s.wire = newDuplex(r, w, c.onWait)
+		return s.wire.frontend()
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.conn, s.fe = conn, conn.Frontend()
 	return s, nil
 }
 
@@ -133,7 +151,10 @@ func sqlState(err error) string {
 	return ""
 }
 
-func (s *applySession) close() { closeConn(s.conn) }
+func (s *applySession) close() {
+	s.backend.release()
+	closeConn(s.conn)
+}
 
 // relation finds or makes what the session knows of the table that an 'R' message describes.
 func (s *applySession) relation(body []byte) (*applyRel, uint32, error) {
@@ -174,7 +195,7 @@ func (s *applySession) send(st *applyStmt, params [][]byte, note sentStmt) error
 	case len(s.sent) >= batchStmts:
 		return s.drain()
 	case s.bytes >= batchBytes:
-		return s.flush() // PostgreSQL works meanwhile; so few answers fit into any buffer
+		return s.flush() // PostgreSQL works meanwhile
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package logrep
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -25,6 +26,9 @@ type applyRel struct {
 	state *catalogState // that facts are of
 	facts *tableFacts
 	fks   []relFK
+
+	equal    map[string]indexEquality // by column
+	identity []string                 // columns that are GENERATED ALWAYS AS IDENTITY
 }
 
 // applyStmt is a statement that may have been prepared on the connection.
@@ -44,6 +48,8 @@ const (
 	quirkTextKey
 	// quirkPath: a function that an index or a trigger calls names things without a schema.
 	quirkPath
+	// quirkUnchecked: a CHECK constraint has refused a row that the origin accepted.
+	quirkUnchecked
 )
 
 // How a column is found in WHERE. The letters are part of a statement's key in applyRel.stmts.
@@ -105,7 +111,7 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple) error {
 	if len(old) != len(c.rel.Columns) {
 		return fmt.Errorf("change of %s: %w", c.rel.name, pgoutput.ErrMalformed)
 	}
-	found := false
+	found := kind == 'O' && len(old) == 0 // rows without columns are all alike
 	for i, v := range old {
 		how := byte(whereNot)
 		switch {
@@ -116,7 +122,7 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple) error {
 			return fmt.Errorf("change of %s: %w", c.rel.name, pgoutput.ErrMalformed)
 		case kind == 'K' && c.rel.quirk&quirkTextKey == 0:
 			how = whereEqual
-		case kind == 'O' && sameAsText[c.rel.Columns[i].Type]:
+		case kind == 'O' && c.rel.indexed(i):
 			how = whereBoth
 		default:
 			how = whereText
@@ -200,18 +206,22 @@ func (c *rowChange) sql() (with, sql string) {
 	switch {
 	case len(c.set) == 0:
 		return "", "DELETE FROM ONLY " + c.rel.name + " WHERE " + where
-	case len(set) == 0: // nothing to change, but the row must be there, and stay
+	case len(set) == 0 && c.touch() != "": // nothing to change, but the row must be there, and stay
 		return "", "UPDATE ONLY " + c.rel.name + " SET " + c.touch() + " WHERE " + where
-	case c.rel.quirk&quirkReinsert != 0:
+	case len(set) == 0 || c.rel.quirk&quirkReinsert != 0:
 		return c.reinsertSQL(where)
 	}
 	return "", "UPDATE ONLY " + c.rel.name + " SET " + strings.Join(set, ", ") + " WHERE " + where
 }
 
-// touch sets a column to itself.
+// touch sets a column to itself; empty: UPDATE may set none.
 func (c *rowChange) touch() string {
-	col := quoteIdent(c.rel.Columns[0].Name)
-	return col + " = " + col
+	for _, col := range c.rel.Columns {
+		if !slices.Contains(c.rel.identity, col.Name) {
+			return quoteIdent(col.Name) + " = " + quoteIdent(col.Name)
+		}
+	}
+	return ""
 }
 
 // reinsertSQL is an UPDATE as a DELETE and an INSERT, which may set every column.
@@ -237,7 +247,7 @@ func (c *rowChange) reinsertSQL(where string) (with, sql string) {
 // whereSQL finds the row; parameters start after n. Without a key there may be several like it: one is taken.
 func (c *rowChange) whereSQL(n int) string {
 	var terms []string
-	byContent := false
+	byContent := len(c.where) == 0
 	for i, how := range c.where {
 		col := quoteIdent(c.rel.Columns[i].Name)
 		if how != whereNot && how != whereNull {
@@ -246,20 +256,20 @@ func (c *rowChange) whereSQL(n int) string {
 		param := "$" + strconv.Itoa(n)
 		switch how {
 		case whereEqual:
-			terms = append(terms, col+" = "+param)
+			terms = append(terms, c.rel.equals(i, n))
 		case whereText:
 			byContent = true
 			terms = append(terms, col+" IS DISTINCT FROM NULL", textOf(col)+" = "+param+"::text")
 		case whereBoth:
 			byContent = true
 			n++
-			terms = append(terms, col+" = "+param, textOf(col)+" = $"+strconv.Itoa(n)+"::text")
+			terms = append(terms, c.rel.equals(i, n-1), textOf(col)+" = $"+strconv.Itoa(n)+"::text")
 		case whereNull:
 			byContent = true
 			terms = append(terms, col+" IS NOT DISTINCT FROM NULL")
 		}
 	}
-	where := strings.Join(terms, " AND ")
+	where := cmp.Or(strings.Join(terms, " AND "), "true")
 	if !byContent {
 		return where
 	}

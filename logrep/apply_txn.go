@@ -46,6 +46,9 @@ type applyTxn struct {
 	nrunner int                     // how many there have been
 	views   map[*applyRel]*applyRel // see through
 	nview   int
+
+	quiet []string // tables that suspend has dealt with
+	undo  []string // statements that enable what it has disabled
 }
 
 const (
@@ -172,6 +175,9 @@ func (t *applyTxn) frame(f frame) error {
 	case *pgoutput.Truncate:
 		return t.truncate(m)
 	case *pgoutput.Logical:
+		if err := t.beforeMessage(); err != nil {
+			return err
+		}
 		return t.logical(m)
 	}
 	return fmt.Errorf("%w: message %q", ErrPayload, f.kind)
@@ -202,13 +208,16 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 	}
 	m.Old, m.New = rel.strip(m.Old), rel.strip(m.New)
 	c := &rowChange{rel: rel}
+	if len(rel.Columns) == 0 { // all are generated: nothing can have changed
+		return nil
+	}
 	if err := c.update(m); err != nil {
 		return err
 	}
 	if held, err := t.gatherChange(c, m.OldKind); held || err != nil {
 		return err
 	}
-	t.refer(rel, m.New, c.set, m.OldKind != 'O' && !t.job.payload.Has(mtm.PayloadEarly))
+	t.refer(rel, m.New, c.set)
 	if err := t.change(c); err != nil || !t.fkFull() {
 		return err
 	}
@@ -249,13 +258,13 @@ func (t *applyTxn) insert(body []byte) error {
 	if !ok {
 		return pgoutput.ErrMalformed
 	}
-	if t.gather != nil {
-		if held, err := t.gatherInsert(id, body); held || err != nil {
+	if (t.copying || len(t.run) > 0) && id != t.runRel {
+		if err := t.endRun(); err != nil {
 			return err
 		}
 	}
-	if (t.copying || len(t.run) > 0) && id != t.runRel {
-		if err := t.endRun(); err != nil {
+	if t.gather != nil {
+		if held, err := t.gatherInsert(id, body); held || err != nil {
 			return err
 		}
 	}
@@ -339,7 +348,7 @@ func (t *applyTxn) parseInsert(body []byte) (*applyRel, pgoutput.Tuple, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	t.refer(rel, row, nil, false)
+	t.refer(rel, row, nil)
 	return rel, row, nil
 }
 
@@ -385,11 +394,20 @@ func (t *applyTxn) truncate(m *pgoutput.Truncate) error {
 		names = append(names, parents...)
 	}
 	t.settle()
+	t.resume()
+	tables := make([]string, len(names))
+	for i, name := range names {
+		tables[i] = strings.TrimPrefix(name, "ONLY ")
+	}
+	if err := t.disable("SELECT mtm.disable_truncate_triggers($1)", string(textArray(tables))); err != nil {
+		return err
+	}
 	sql := "TRUNCATE " + strings.Join(names, ", ")
 	if m.RestartIdentity {
 		sql += " RESTART IDENTITY"
 	}
 	t.sendOnce(sql+" CASCADE", sentStmt{})
+	t.resume()
 	return nil
 }
 

@@ -53,6 +53,8 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 		return mtm.Conflict(fmt.Sprintf("node %d: too many transactions wait for locks of others", a.cfg.Node))
 	case errors.Is(err, errCancelled) && job.behind.Load() != nil:
 		return mtm.Conflict(fmt.Sprintf("node %d: the prepared transaction %q has locks that it needs", a.cfg.Node, *job.behind.Load()))
+	case errors.Is(err, errCancelled) && job.blocker.Load() != nil:
+		return mtm.Conflict(fmt.Sprintf("node %d: the holder of a lock that it needs does not run: %v", a.cfg.Node, job.blocker.Load()))
 	case errors.Is(err, errCancelled):
 		return mtm.Conflict(fmt.Sprintf("node %d: cancelled", a.cfg.Node))
 	}
@@ -72,7 +74,14 @@ const (
 func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *applySession, job *applyJob) (*applySession, error) {
 	a.mu.Lock()
 	repeat := a.before[job.gid] // an earlier process may have prepared it
+	frozen := a.abandoned[job.gid]
 	a.mu.Unlock()
+	if frozen != nil {
+		return s, frozen
+	}
+	if s != nil {
+		s.waived.nextTransaction()
+	}
 	deadlocks := 0
 	for n := 1; ; n++ {
 		if job.isCancelled() && !repeat {
@@ -84,6 +93,7 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *applySession, 
 				return nil, err
 			}
 			if err != nil {
+				a.cfg.Log.Log(ctx, Severity(err), "cannot find out yet whether a transaction is prepared", keyGID, job.gid.String(), keyError, err)
 				continue // until PostgreSQL says: the answer must be true
 			}
 		}
@@ -157,6 +167,9 @@ func (a *Applier) cleanUp(ctx context.Context, s *applySession, job *applyJob, e
 	}
 	pid := s.conn.PID()
 	s.close()
+	if frozen := s.backend.freeze(); frozen != nil {
+		return nil, a.abandon(ctx, job, frozen)
+	}
 	if !preparing || ctx.Err() != nil {
 		return nil, err
 	}
@@ -177,6 +190,8 @@ func (a *Applier) cleanUp(ctx context.Context, s *applySession, job *applyJob, e
 
 // settle ends the backend that may still be preparing gid, and reports whether it did.
 func (a *Applier) settle(ctx context.Context, pid uint32, gid mtm.GID) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*endTimeout)
+	defer cancel()
 	conn, err := a.cfg.connect(ctx, appMonitor, nil)
 	if err != nil {
 		return false, err
@@ -203,6 +218,9 @@ func (a *Applier) curable(s *applySession, err error) (again, news bool) {
 	case mtm.CodeQueryCanceled, "42710", codeDeadlock:
 		return true, false // somebody else's cancel; prepared before, see attempt; a cycle within this node
 	}
+	if s.lapsed(st) {
+		return true, true
+	}
 	if _, missing := missingRow(err); missing {
 		return false, false
 	}
@@ -219,7 +237,8 @@ func (a *Applier) curable(s *applySession, err error) (again, news bool) {
 			return s.forget() == nil, false
 		}
 	}
-	return false, false
+	again = s.waive(st, checksUnstable)
+	return again, again
 }
 
 // learnFrom notes what an error says of its table, and reports whether that was news.
@@ -227,8 +246,8 @@ func (s *applySession) learnFrom(st *stmtError) bool {
 	switch {
 	case st.err.Code == "428C9":
 		return s.learn(st.rel, quirkReinsert)
-	case keyTypeTrouble[st.err.Code] && st.rel.oddKey():
-		return s.learn(st.rel, quirkTextKey)
+	case st.rel.oddKey() && st.rel.cannotCompare(st.err) && s.learn(st.rel, quirkTextKey):
+		return true
 	case NeedsPath(st.err):
 		return s.learn(st.rel, quirkPath) && s.simple(learnPath) == nil
 	}
@@ -277,7 +296,13 @@ func (s *applySession) learn(rel *applyRel, q quirk) bool {
 
 // connect opens w's session. PostgreSQL may be restarting: it gets patience.
 func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Duration) (*applySession, error) {
-	a.setPID(w, 0) // that backend is gone, and its number may become somebody else's
+	a.setPID(w, 0)                 // that backend is gone, and its number may become somebody else's
+	if w.backend.freeze() != nil { // it keeps the worker's replication origin
+		a.mu.Lock()
+		a.nextID++
+		w.id, w.backend = a.nextID, nil
+		a.mu.Unlock()
+	}
 	deadline := time.Now().Add(patience)
 	for n := 1; ; n++ {
 		cfg := a.cfg
@@ -285,6 +310,7 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 		s, err := cfg.openSession(ctx, w.id, appApply)
 		if err == nil {
 			a.setPID(w, s.conn.PID())
+			w.backend = a.dog.watch(s, appApply, func(frozen *frozenError) { a.behindFrozen(w, frozen) })
 			return s, nil
 		}
 		var connect *pgconn.ConnectError

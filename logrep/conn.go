@@ -165,6 +165,11 @@ func HideConnInfo(err error) error {
 
 // connect opens a connection with the settings above and params over them.
 func (c Config) connect(ctx context.Context, app string, params map[string]string) (*pgconn.PgConn, error) {
+	return c.connectBy(ctx, app, params, pgproto3.NewFrontend)
+}
+
+// connectBy is connect with the protocol codec that build makes.
+func (c Config) connectBy(ctx context.Context, app string, params map[string]string, build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
 	conf, err := pgconn.ParseConfig(c.DSN)
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", HideConnInfo(err))
@@ -184,6 +189,7 @@ func (c Config) connect(ctx context.Context, app string, params map[string]strin
 			}
 		}
 	}
+	conf.BuildFrontend = build
 	if conf.ConnectTimeout == 0 {
 		conf.ConnectTimeout = 10 * time.Second
 	}
@@ -229,6 +235,7 @@ func closeConn(conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = conn.Close(ctx)
+	defer context.AfterFunc(ctx, func() { _ = conn.Conn().Close() })() // a frozen backend does not close its end
 	<-conn.CleanupDone()
 }
 

@@ -53,6 +53,7 @@ func (t *applyTxn) through(rel *applyRel) *applyRel {
 	}
 	v := newApplyRel(rel.Relation, rel.quirk)
 	v.name = quoteIdent("mtm", fmt.Sprintf("rows %s %d", t.job.gid, t.nview))
+	v.equal, v.identity = rel.equal, rel.identity
 	t.nview++
 	if t.views == nil {
 		t.views = map[*applyRel]*applyRel{}
@@ -67,8 +68,9 @@ func (t *applyTxn) through(rel *applyRel) *applyRel {
 	return v
 }
 
-// dropViews takes back what through has made: DDL is not to meet it.
+// dropViews takes back what through and suspend have done: DDL is not to meet it.
 func (t *applyTxn) dropViews() {
+	t.resume()
 	for _, v := range t.views {
 		t.sendOnce("DROP VIEW "+v.name, sentStmt{})
 	}

@@ -131,7 +131,7 @@ func TestPathsOfContainedFunctions(t *testing.T) {
 		"GRANT USAGE ON SCHEMA mtm, a, b TO PUBLIC; CREATE FUNCTION a.inner_a(text) RETURNS int LANGUAGE sql IMMUTABLE RETURN 1; CREATE FUNCTION b.inner_b(text) RETURNS int LANGUAGE sql IMMUTABLE RETURN 1; "+
 		"CREATE FUNCTION own.fa(v text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN inner_a(v); END'; CREATE FUNCTION own.fb(v text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN inner_b(v); END'",
 		"SET search_path = a, b; CREATE TABLE own.ta (id int PRIMARY KEY, v text CHECK (own.fa(v) = 1)); CREATE TABLE own.tb (id int PRIMARY KEY, v text CHECK (own.fa(v) = 1)); "+
-			"CREATE TABLE own.tc (id int PRIMARY KEY, v text CHECK (own.fb(v) = 1)); ALTER TABLE own.ta OWNER TO weak; ALTER TABLE own.tb OWNER TO weak; ALTER TABLE own.tc OWNER TO weak")
+			"CREATE TABLE own.tc (id int PRIMARY KEY, v text); CREATE INDEX ON own.tc (own.fb(v)); ALTER TABLE own.ta OWNER TO weak; ALTER TABLE own.tb OWNER TO weak; ALTER TABLE own.tc OWNER TO weak")
 	set := func(where, path string) {
 		p.b.exec("DO $$ BEGIN EXECUTE format('ALTER " + where + " SET search_path = " + path + "', current_database()); END $$")
 	}

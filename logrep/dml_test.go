@@ -213,7 +213,7 @@ func TestOrphansOfANotValidKey(t *testing.T) {
 	p.commit("UPDATE kid SET v = 'c'", "UPDATE kid SET par = 1 WHERE id = 2")
 	require.Equal(t, 30, p.same("kid"))
 	p.b.exec("SET session_replication_role = replica; DELETE FROM par; RESET session_replication_role")
-	require.NotNil(t, p.apply(p.prepare("INSERT INTO kid VALUES (100, 1, 'd')")))
+	p.refuses(p.prepare("INSERT INTO kid VALUES (100, 1, 'd')"), "kid_par_fkey")
 }
 
 func TestPartitionsAndInheritance(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 type Finisher struct {
 	cfg  Config
 	sink FinishSink
+	dog  *watchdog
 
 	mu     sync.Mutex
 	wake   *sync.Cond // the queue is not empty, or it is time to check, or done
@@ -43,6 +44,7 @@ const finishBatch = 32
 // NewFinisher makes a Finisher; nothing happens before Run.
 func NewFinisher(cfg Config, sink FinishSink) *Finisher {
 	f := &Finisher{cfg: cfg.withDefaults(), sink: sink}
+	f.dog = newWatchdog(f.cfg)
 	f.wake = sync.NewCond(&f.mu)
 	return f
 }
@@ -76,8 +78,9 @@ func (f *Finisher) Run(ctx context.Context) error {
 		f.wake.Broadcast()
 	})()
 	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return f.dog.run(ctx) })
 	for n := range f.cfg.FinishConns {
-		w := &finishWorker{Finisher: f, id: n + 1}
+		w := &finishWorker{Finisher: f, id: n + 1, origin: n + 1}
 		g.Go(func() error { return w.run(ctx) })
 	}
 	return g.Wait()
@@ -111,6 +114,7 @@ func (w *finishWorker) take() []finishJob {
 type finishWorker struct {
 	*Finisher
 	id      int
+	origin  int // number of its replication origin
 	s       *applySession
 	checked int            // Finisher.checks as it last looked
 	late    sync.WaitGroup // retries that wait
@@ -140,6 +144,10 @@ func (w *finishWorker) run(ctx context.Context) error {
 			w.cfg.Log.Log(ctx, Severity(err), "cannot finish prepared transactions yet", keyError, err)
 		}
 		if w.s != nil {
+			if w.s.backend.freeze() != nil { // it keeps the origin
+				w.origin += w.cfg.FinishConns
+				w.Check() // others may be frozen too, and would each be found by a transaction's wait
+			}
 			w.s.close()
 			w.s = nil
 		}
@@ -157,12 +165,13 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		if len(batch) == 0 && sleep(ctx, time.Duration(w.id-1)*warmPause) != nil {
 			return ctx.Err()
 		}
-		s, err := w.cfg.openSession(ctx, w.id, appFinish)
+		s, err := w.cfg.openSession(ctx, w.origin, appFinish)
 		if err != nil {
 			w.put(batch...)
 			return err
 		}
 		w.s = s
+		w.dog.watch(s, appFinish, nil)
 	}
 	defer interruptible(ctx, w.s.conn)()
 	if len(batch) == 0 {
@@ -216,7 +225,7 @@ func (w *finishWorker) done(job finishJob) {
 // again tries job later: it is busy in another session, or PostgreSQL lacks something for now.
 func (w *finishWorker) again(ctx context.Context, job finishJob, err error) {
 	job.tries++
-	if job.tries == 5 {
+	if job.tries%30 == 5 { // about every 30 s
 		w.cfg.Log.Warn("a prepared transaction does not finish", keyGID, job.gid.String(), keyError, err)
 	}
 	w.late.Go(func() {

@@ -181,6 +181,8 @@ func (m *lockMonitor) due(now time.Time) (probes, cancels []suspect) {
 
 // examine asks PostgreSQL about all of them at once.
 func (m *lockMonitor) examine(ctx context.Context, probes, cancels []suspect) error {
+	ctx, cancel := context.WithTimeout(ctx, watchTimeout)
+	defer cancel()
 	if err := m.attach(ctx); err != nil {
 		return err
 	}

@@ -215,6 +215,9 @@ func newNode(t testing.TB, pg *pgServer, id mtm.NodeID) *node {
 	n.conn, err = pgconn.Connect(t.Context(), n.cfg.DSN)
 	require.NoError(t, err)
 	n.exec(ownSchema)
+	functions, err := os.ReadFile("../sql/schema/apply.sql")
+	require.NoError(t, err)
+	n.exec(string(functions) + "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'")
 	t.Cleanup(func() {
 		ctx := context.Background()
 		_ = n.conn.Close(ctx)

@@ -3,6 +3,7 @@ package logrep
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -70,17 +71,25 @@ func listPrepared(ctx context.Context, conn *pgconn.PgConn) ([]mtm.GID, error) {
 	return found, nil
 }
 
+// endTimeout is how long a terminated session may take to end.
+const endTimeout = 30 * time.Second
+
 // endSessions terminates the sessions of this database that cond (with args from $1) selects, and waits until
-// they are gone.
+// they are gone, for endTimeout at most.
 func endSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
+	deadline := time.Now().Add(endTimeout)
 	for n := 1; ; n++ {
-		rows, err := query(ctx, conn, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "+
+		rows, err := query(ctx, conn, "SELECT pid, application_name, pg_terminate_backend(pid) FROM pg_stat_activity "+
 			"WHERE datname = current_database() AND pid <> pg_backend_pid() AND "+cond, args...)
 		if err != nil {
 			return fmt.Errorf("end old sessions: %w", err)
 		}
 		if len(rows) == 0 {
 			return nil
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("PostgreSQL process %s (%s) has not ended %v after it was terminated: if it is frozen, resume it (SIGCONT) or restart PostgreSQL",
+				rows[0][0], rows[0][1], endTimeout)
 		}
 		if err := backoff(ctx, min(n, 3)); err != nil {
 			return err

@@ -25,6 +25,7 @@ import (
 type Recoverer struct {
 	cfg  Config
 	sink RecoverSink
+	dog  *watchdog
 	more chan struct{} // the queue is not empty
 	warm chan struct{} // it is about to be filled
 	done chan struct{} // something is committed, or much is being loaded
@@ -66,7 +67,10 @@ const (
 
 // NewRecoverer makes a Recoverer; nothing happens before Run.
 func NewRecoverer(cfg Config, sink RecoverSink) *Recoverer {
-	return &Recoverer{cfg: cfg.withDefaults(), sink: sink, more: make(chan struct{}, 1), warm: make(chan struct{}, 1), done: make(chan struct{}, 1)}
+	return &Recoverer{
+		cfg: cfg.withDefaults(), sink: sink, dog: newWatchdog(cfg.withDefaults()),
+		more: make(chan struct{}, 1), warm: make(chan struct{}, 1), done: make(chan struct{}, 1),
+	}
 }
 
 // Taken is how many rows this process has recovered, and the bytes of their transactions.
@@ -87,6 +91,7 @@ func (r *Recoverer) Apply(gid mtm.GID, at uint64, p mtm.Payload) {
 // Run works until ctx ends, connecting again whenever PostgreSQL goes away. It returns ctx's error.
 func (r *Recoverer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return r.dog.run(ctx) })
 	g.Go(func() error { return r.clearWay(ctx) })
 	g.Go(func() error {
 		for n := 1; ; n++ {
@@ -137,14 +142,15 @@ func (r *Recoverer) session(ctx context.Context) error {
 	}
 	defer s.close()
 	// Before anything is committed: a crash of PostgreSQL that loses it ends this session, too.
-	flusher, err := r.cfg.connect(ctx, appRecover, map[string]string{"synchronous_commit": "on"})
+	flusher, err := r.cfg.newSession(ctx, appRecover, map[string]string{"synchronous_commit": "on"})
 	if err != nil {
 		return err
 	}
-	defer closeConn(flusher)
+	defer flusher.close()
+	r.dog.watch(flusher, appRecover, nil)
 	r.reached(at)
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return r.makeDurable(ctx, flusher) })
+	g.Go(func() error { return r.makeDurable(ctx, flusher.conn) })
 	g.Go(func() error { return r.work(ctx, s) })
 	err = g.Wait()
 	r.mu.Lock()

@@ -54,9 +54,9 @@ func (t *applyTxn) gathers(rel *applyRel) (bool, error) {
 	switch {
 	case t.gather == nil:
 		return false, nil
-	case rel.facts.Fires || rel.facts.Code: // what somebody wrote may look at other tables, and run as another role
+	case rel.facts.Fires || rel.facts.Code || rel.facts.Replays: // what somebody wrote may look at other tables, and run as another role
 		return false, t.gather.flush()
-	case rel.quirk != 0 || !rel.byCopy():
+	case rel.quirk != 0 || !rel.byCopy() || slices.Contains(t.quiet, rel.name):
 		return false, t.gather.flushTable(t.gather.tables[rel.name])
 	}
 	return true, nil

@@ -261,7 +261,8 @@ func TestAKeyThatIsVacatedTwice(t *testing.T) {
 func TestWhatFailsBeforeACopyIsNotTakenForDone(t *testing.T) {
 	p := newPair(t, "CREATE TABLE k (id int PRIMARY KEY, v text); INSERT INTO k SELECT g, 'x' FROM generate_series(1, 8) g; CREATE TABLE c (id int PRIMARY KEY); CREATE TABLE f (id int PRIMARY KEY)")
 	p.b.exec(`CREATE SEQUENCE once; CREATE FUNCTION fail_once() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN IF nextval(''public.once'') = 1 THEN RAISE ''this COMMIT fails, once''; END IF; RETURN NULL; END';
-		CREATE CONSTRAINT TRIGGER fail_once AFTER INSERT ON f DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION fail_once(); ALTER TABLE f ENABLE ALWAYS TRIGGER fail_once`)
+		CREATE CONSTRAINT TRIGGER fail_once AFTER INSERT ON f DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION fail_once(); ALTER TABLE f ENABLE ALWAYS TRIGGER fail_once;
+		UPDATE pg_trigger SET tgisinternal = true WHERE tgname = 'fail_once'`)
 	p.b.exec("DELETE FROM k WHERE id = 8")
 	all := []captured{p.committed("INSERT INTO f VALUES (1)")}
 	for i := range 8 {

@@ -69,9 +69,11 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 		}
 		var err error
 		if conn == nil {
-			if conn, err = r.cfg.connect(ctx, appMonitor, map[string]string{"jit": "off"}); err == nil {
-				err = prepareQuestions(ctx, conn)
+			opening, cancel := context.WithTimeout(ctx, openTimeout)
+			if conn, err = r.cfg.connect(opening, appMonitor, map[string]string{"jit": "off"}); err == nil {
+				err = prepareQuestions(opening, conn)
 			}
+			cancel()
 		}
 		if err == nil {
 			err = r.endBlockers(ctx, conn, b)
@@ -86,6 +88,8 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 // endBlockers looks who blocks the group, and ends clients. Prepared transactions are not its business: they wait for
 // their outcome.
 func (r *Recoverer) endBlockers(ctx context.Context, conn *pgconn.PgConn, b busyGroup) error {
+	ctx, cancel := context.WithTimeout(ctx, watchTimeout)
+	defer cancel()
 	rows, err := prepared(ctx, conn, askBlockers, "{"+strconv.Itoa(int(b.pid))+"}")
 	if err != nil {
 		return err

@@ -28,13 +28,12 @@ func (r *Recoverer) open(ctx context.Context) (*recoverSession, uint64, error) {
 	cfg.onWait = r.waits
 	params := map[string]string{"synchronous_commit": "off", "enable_seqscan": "off", "jit": "off", "lc_messages": "C"}
 	noticeWaits(params, cfg.LockNotice)
-	conn, err := cfg.connect(ctx, appRecover, params)
+	session, err := cfg.newSession(ctx, appRecover, params)
 	if err != nil {
 		return nil, 0, err
 	}
-	s := &recoverSession{applySession: &applySession{
-		cfg: &r.cfg, conn: conn, fe: conn.Frontend(), rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{},
-	}}
+	s, conn := &recoverSession{applySession: session}, session.conn
+	r.dog.watch(session, appRecover, nil)
 	err = endSessions(ctx, conn, "application_name = $1", appRecover)
 	if err == nil {
 		err = setOrigin(ctx, conn, r.cfg.RecoverOrigin)
@@ -98,6 +97,7 @@ func (s *recoverSession) recoverGroup(ctx context.Context, group []recoverJob, t
 		return err
 	}
 	s.settled()
+	s.waived.nextTransaction()
 	if err := s.cleanse(); err != nil {
 		return err
 	}
@@ -171,6 +171,9 @@ func (s *recoverSession) learned(err error) bool {
 	if !errors.As(err, &st) {
 		return false
 	}
+	if s.lapsed(st) {
+		return true
+	}
 	if _, missing := missingRow(err); missing {
 		return false
 	}
@@ -181,7 +184,7 @@ func (s *recoverSession) learned(err error) bool {
 		s.stale = false
 		return s.forget() == nil
 	}
-	return false
+	return s.waive(st, checksImmutable)
 }
 
 // prefixRecovered is what each local transaction of recovery says first (mtm.say). Capture knows such a transaction by it.

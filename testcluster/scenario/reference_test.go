@@ -113,12 +113,11 @@ func oneThenTwoDown(t *testing.T, c *testcluster.Cluster, _ *load) {
 func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	db := c.Node(1).Connect()
 	retried(t, db, `CREATE TABLE failing (code text, tries text);
-		CREATE FUNCTION fail_twice() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
-			IF nextval(NEW.tries) IN (2, 18) THEN RAISE 'planted' USING ERRCODE = NEW.code; END IF; -- the first numbers of node 2
-			RETURN NEW;
+		CREATE FUNCTION fail_twice(code text, tries text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
+			IF nextval(tries) IN (2, 18) THEN RAISE 'planted' USING ERRCODE = code; END IF; -- the first numbers of node 2
+			RETURN 0;
 		END$$;
-		CREATE TRIGGER fail_twice BEFORE INSERT ON failing FOR EACH ROW EXECUTE FUNCTION fail_twice();
-		ALTER TABLE failing ENABLE REPLICA TRIGGER fail_twice`)
+		CREATE INDEX ON failing (fail_twice(code, tries))`)
 	insert := func(code string, block bool) error {
 		tries := fmt.Sprintf("public.tries_%s_%t", code, block)
 		retried(t, db, "CREATE SEQUENCE "+tries)
