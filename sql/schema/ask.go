@@ -62,8 +62,12 @@ func NewDesk(conn *pgx.Conn) *Desk {
 	return &Desk{conn: conn, open: map[Question]*[]int32{}, seen: map[Question]bool{}}
 }
 
-// Look returns the questions that it has not returned before, and takes back answers that nobody waits for any more.
+// Look returns the questions that it has not returned before, and takes back answers that nobody waits for any more. As the daemon calls it
+// every second, it also ends sessions that keep mtm's tables locked.
 func (d *Desk) Look(ctx context.Context) (fresh []Question, err error) {
+	if err := endLockHolders(ctx, d.conn); err != nil {
+		return nil, err
+	}
 	rows, err := d.conn.Query(ctx, `SELECT pid, application_name,
 			coalesce(substr(application_name, 11, 12) = mtm.proof(pid, substr(application_name, 5, 6), substr(application_name, 24)), false)
 		FROM pg_stat_activity WHERE application_name LIKE 'mtm?%' AND pid IS NOT NULL AND datname = current_database() ORDER BY pid`)

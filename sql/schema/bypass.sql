@@ -67,6 +67,12 @@ BEGIN
         UNION ALL SELECT 'role::r' || ctid, xmin FROM pg_authid WHERE mtm.rows_written('pg_authid') > 0 AND age(xmin) <= 0
         UNION ALL SELECT 'role::m' || ctid, xmin FROM pg_auth_members WHERE mtm.rows_written('pg_auth_members') > 0 AND age(xmin) <= 0
         UNION ALL SELECT 'role::s' || ctid, xmin FROM pg_db_role_setting WHERE setrole <> 0 AND age(xmin) <= 0
+        -- This database. ALTER DATABASE keeps the lock on the table alone, and is one node's own but for the owner; GRANT keeps none.
+        UNION ALL SELECT format('%s:%s:%s', CASE locks.n WHEN 0 THEN 'role' ELSE 'catalog' END, d.tableoid, d.ctid), d.xmin
+        FROM pg_database d, (SELECT count(*) FROM catalog WHERE rel = 'pg_database'::regclass) locks (n)
+        WHERE d.datname = current_database() AND age(d.xmin) <= 0 AND locks.n <> 1
+        UNION ALL SELECT 'role::d' || ctid, xmin FROM pg_shdepend WHERE (SELECT mtm.rows_written('pg_database') > 0) AND age(xmin) <= 0
+            AND (dbid, classid) = (0, 'pg_database'::regclass) AND objid = (SELECT oid FROM pg_database WHERE datname = current_database())
         UNION ALL SELECT format('catalog:%s:%s', tableoid, ctid), xmin FROM pg_parameter_acl WHERE age(xmin) <= 0
         UNION ALL SELECT 'event trigger::' || ctid, xmin FROM pg_event_trigger WHERE age(xmin) <= 0
         UNION ALL SELECT 'large object::' || ctid, xmin FROM pg_largeobject_metadata WHERE (SELECT mtm.rows_written('pg_largeobject_metadata') > 0) AND age(xmin) <= 0)
@@ -214,10 +220,10 @@ BEGIN
         message := 'a change of a large object cannot be replicated';
         hint := 'Use bytea.';
     ELSIF kind = 'role' THEN
-        message := 'a change of roles in a function cannot be replicated';
+        message := 'a change of roles, or of the database''s owner or privileges, in a function cannot be replicated';
         hint := 'Run the statement by itself, or in DO.';
     ELSE
-        message := format('a change of %s in a function or DO cannot be replicated', CASE kind WHEN 'database' THEN 'the database' ELSE 'an event trigger' END);
+        message := 'a change of an event trigger in a function or DO cannot be replicated';
         hint := 'Run the statement by itself.';
     END IF;
     RAISE EXCEPTION USING ERRCODE = 'feature_not_supported', MESSAGE = message, HINT = hint,

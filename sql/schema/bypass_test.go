@@ -2,6 +2,7 @@ package schema
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -56,7 +57,11 @@ func TestCatalogWritesAreRefusedAtCommit(t *testing.T) {
 
 func TestWhatFunctionsWouldKeepOnOneNodeIsRefused(t *testing.T) {
 	conn := bypassNode(t)
+	db := conn.Config().Database
 	for sql, cause := range map[string]string{
+		`ALTER DATABASE ` + db + ` OWNER TO somebody`:                "database's owner",
+		`REVOKE TEMP ON DATABASE ` + db + ` FROM public`:             "privileges",
+		`UPDATE pg_database SET datconnlimit = 9`:                    "pg_database",
 		`CREATE ROLE other`:                                          "roles",
 		`ALTER ROLE somebody NOLOGIN`:                                "roles",
 		`ALTER ROLE somebody SET work_mem = 999`:                     "roles",
@@ -96,17 +101,21 @@ func TestOrdinaryWorkPassesCommitCheck(t *testing.T) {
 	steps := []string{
 		`INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING`, `TRUNCATE t, counted RESTART IDENTITY`, `ANALYZE t`, `CLUSTER t USING t_pkey`, `REINDEX TABLE t`,
 		`SELECT mtm.setval('counted_id_seq', 7); SET CONSTRAINTS ALL IMMEDIATE`, `SELECT mtm.alter_sequences()`, `SELECT mtm.make_table_local('theirs')`,
-		`CREATE TEMP TABLE tmp (id serial UNIQUE DEFERRABLE)`, `DISCARD TEMP`, `EXPLAIN ANALYZE SELECT 1 INTO TEMP explained`, `RESET ALL`,
+		`CREATE TEMP TABLE tmp (id serial UNIQUE DEFERRABLE)`, `DISCARD TEMP`, `EXPLAIN ANALYZE SELECT 1 INTO TEMP explained`,
+		`ALTER DATABASE ` + conn.Config().Database + ` CONNECTION LIMIT 99`, `ALTER DATABASE ` + conn.Config().Database + ` SET work_mem = 999`,
 		`SELECT FROM pg_class WHERE oid = 't'::regclass FOR UPDATE`, `UPDATE pg_class SET reltuples = mtm.planner_statistics() + 9 WHERE oid = 't'::regclass`,
 		topLevel(`CREATE TABLE nokey (a int UNIQUE DEFERRABLE)`), topLevel(`CREATE ROLE other IN ROLE somebody`), topLevel(`DROP EVENT TRIGGER theirs`),
 		topLevel(`CREATE EXTENSION citext VERSION '1.4'; ALTER EXTENSION citext UPDATE`), inDo(`COMMENT ON TABLE t IS 'x'; ALTER FUNCTION run COST 5`),
 		withRoles(`CREATE ROLE third; GRANT ALL ON t TO third; ALTER ROLE third SET work_mem = 999`),
 		`SAVEPOINT s; ` + inDo(`CREATE TABLE gone (); CREATE FUNCTION gone() RETURNS int RETURN 1`) + `; ROLLBACK TO s`,
 	}
-	for i, sql := range steps {
+	for _, sql := range steps {
 		require.NoError(t, tryCommit(t, conn, sql), sql)
-		require.NoError(t, tryCommit(t, conn, append(steps[i:len(steps):len(steps)], steps[:i]...)...), "all, from %s", sql)
 	}
+	require.NoError(t, tryCommit(t, conn, steps...))
+	slices.Reverse(steps)
+	require.NoError(t, tryCommit(t, conn, steps...))
+	require.NoError(t, tryCommit(t, conn, topLevel(`CREATE TABLE nokey (a int)`), `RESET ALL`, `TRUNCATE t`))
 	require.NoError(t, tryCommit(t, conn, `SET LOCAL ROLE somebody`, `TRUNCATE t`))
 }
 

@@ -46,11 +46,14 @@ DECLARE
 BEGIN
     GET DIAGNOSTICS stack = PG_CONTEXT;
     PERFORM mtm.by_itself(stack);
-    SELECT p.prepared, mtm.client_role() AS owner INTO x FROM pg_prepared_xacts p
-    WHERE p.gid = announce_prepared.gid AND p.database = current_database() AND p.owner = mtm.client_role();
+    SELECT p.prepared, p.owner, p.transaction INTO x FROM pg_prepared_xacts p
+    WHERE p.gid = announce_prepared.gid AND p.database = current_database()
+        AND pg_has_role(session_user, p.owner, 'MEMBER'); -- PREPARE has ended a SET LOCAL ROLE
     IF NOT FOUND OR gid !~ '^mtm-[1-9][0-9]?-[0-9]+-[0-9]+-user$' THEN
         RAISE EXCEPTION 'this session has not prepared "%"', gid USING ERRCODE = '55000';
     END IF;
+    PERFORM mtm.refuse_change(format('table %s, which the transaction has locked,', b.rel)) FROM mtm.blocking_locks() b
+        JOIN pg_locks l ON l.virtualtransaction = b.virtualtransaction WHERE b.pid IS NULL AND l.transactionid = x.transaction AND l.granted;
     IF EXISTS (SELECT FROM pg_prepared_xacts p JOIN pg_locks x ON x.locktype = 'transactionid' AND x.transactionid = p.transaction AND x.granted
             JOIN pg_locks l ON l.virtualtransaction = x.virtualtransaction AND l.relation = 'mtm.prepared'::regclass AND l.mode = 'RowExclusiveLock'
             WHERE p.gid = announce_prepared.gid AND x.pid IS NULL AND l.pid IS NULL) THEN

@@ -234,7 +234,41 @@ BEGIN
     RETURN NULL;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.switch_search_path, mtm.restore_search_path, mtm.protect_before_drop, mtm.protect_after_drop, mtm.granted_on, mtm.protect_after_ddl,
+-- The locks that keep writers out of our tables. pid is NULL for a prepared transaction.
+CREATE OR REPLACE FUNCTION mtm.blocking_locks(OUT pid int, OUT virtualtransaction text, OUT rel regclass) RETURNS SETOF record
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY WITH strong AS MATERIALIZED (
+        SELECT l.pid, l.virtualtransaction, l.relation, l.database FROM pg_lock_status() l
+        WHERE l.granted AND l.locktype = 'relation' AND l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))
+    SELECT s.pid, s.virtualtransaction, s.relation::regclass FROM strong s
+    WHERE (SELECT 'table mtm.' || c.relname = ANY (mtm.own_objects()) FROM pg_class c WHERE c.oid = s.relation AND c.relnamespace = 'mtm'::regnamespace)
+        AND s.database = (SELECT oid FROM pg_database WHERE datname = current_database());
+END $$;
+
+-- LOCK TABLE in a function can be neither seen nor refused, and would stop the daemon's status reports and all DDL. So the daemon ends a
+-- session that has kept such a lock for two seconds; maintenance commands need these small tables for less. Its own sessions upgrade them.
+CREATE OR REPLACE FUNCTION mtm.end_lock_holders() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    held text[];
+    l record;
+BEGIN
+    FOR step IN 0 .. 40 LOOP
+        held := ARRAY(SELECT b::text FROM mtm.blocking_locks() b WHERE (step = 0 OR b::text = ANY (held))
+            AND (SELECT application_name !~ '^mtm(ctl|_|$)' FROM pg_stat_get_activity(b.pid) WHERE b.pid IS NOT NULL));
+        IF held = '{}' THEN
+            RETURN;
+        END IF;
+        PERFORM pg_sleep(0.05);
+    END LOOP;
+    FOR l IN SELECT b.pid, min(b.rel::text) AS rel FROM mtm.blocking_locks() b WHERE b::text = ANY (held) GROUP BY b.pid LOOP
+        RAISE LOG 'mtm ends process %, which keeps table % locked', l.pid, l.rel USING HINT = 'Replication depends on it. Leave out schema mtm.';
+        PERFORM pg_terminate_backend(l.pid);
+    END LOOP;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.blocking_locks, mtm.end_lock_holders, mtm.switch_search_path, mtm.restore_search_path, mtm.protect_before_drop, mtm.protect_after_drop, mtm.granted_on, mtm.protect_after_ddl,
     mtm.protect_without_events, mtm.is_own_write FROM public;
 
 -- Ours is what the installing transaction wrote, what was ours before, and the relations that an upgrade does not write.

@@ -141,3 +141,14 @@ func TestUserObjectsAreListedAndCanLeave(t *testing.T) {
 	}
 	require.Empty(t, query(t, node, `SELECT mtm.user_objects()`))
 }
+
+func TestDaemonEndsWhoKeepsItsTablesLocked(t *testing.T) {
+	node, daemon := announced(t)
+	mustExec(t, node, `CREATE TABLE mine ()`)
+	locker, innocent := gatewaySession(t, node, "postgres"), gatewaySession(t, node, "postgres")
+	mustExec(t, innocent, `BEGIN; LOCK mine; SELECT FROM mtm.version`)
+	mustExec(t, locker, `BEGIN; `+inDo(`LOCK mtm.node_state IN SHARE MODE`))
+	require.NoError(t, Publish(testContext(t), daemon, someState()))
+	require.Error(t, locker.Ping(testContext(t)))
+	mustExec(t, innocent, `COMMIT`)
+}

@@ -83,6 +83,9 @@ func Announce(ctx context.Context, conn *pgx.Conn, version string, wait time.Dur
 	if err != nil {
 		return fmt.Errorf("take the daemon's lock: %w", err)
 	}
+	if err := endLockHolders(ctx, conn); err != nil {
+		return err
+	}
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
 	return inTx(ctx, conn, func(tx pgx.Tx) error {
@@ -106,9 +109,13 @@ func lockedError(ctx context.Context, conn *pgx.Conn, cause error) error {
 // Publish stores what status() and nodes() show, in unlogged tables and without waiting for the disk. It may use
 // another session than Announce, whose session must still be there (55000).
 func Publish(ctx context.Context, conn *pgx.Conn, s State) error {
+	if err := endLockHolders(ctx, conn); err != nil {
+		return err
+	}
 	return inTx(ctx, conn, func(tx pgx.Tx) error {
 		b := &pgx.Batch{}
 		b.Queue(`SET LOCAL synchronous_commit = off`)
+		b.Queue(`SET LOCAL lock_timeout = '10s'`)
 		b.Queue(`INSERT INTO mtm.node_state
 			VALUES (true, (`+holderSQL+`), $1, $2, $3, $4, $5, $6, nullif($7, 0), $8, nullif($9::int8, 0), nullif($10::int8, 0),
 				make_interval(secs => nullif($11::float8, 0)), clock_timestamp())

@@ -28,7 +28,8 @@ BEGIN
     END;
 END $$;
 
--- Roles as they are: kind 'r' role, 'm' membership (a: role, b: member, item: grantor, name: their names, and its age), 's' setting (a: role, b: database or 0), 'c' comment.
+-- Roles as they are: kind 'r' role, 'm' membership (a: role, b: member, item: grantor, name: their names, and its age), 's' setting (a: role, b: database or 0), 'c' comment;
+-- of this database 'o' the owner, and 'g' a privilege of another role (a: that role or 0, item: the privilege).
 CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS TABLE (kind text, a oid, b oid, item text, name text, value text, wrote xid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET TimeZone = 'UTC' AS $$
     SELECT 'r', r.oid, 0::oid, '', r.rolname, concat_ws(' ',
@@ -51,6 +52,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, 
     UNION ALL
     SELECT 'c', r.oid, 0, '', r.rolname, quote_literal(d.description), d.xmin FROM pg_shdescription d JOIN pg_authid r ON r.oid = d.objoid
     WHERE d.classoid = 'pg_authid'::regclass
+    UNION ALL
+    SELECT 'o', 0, 0, '', pg_get_userbyid(d.datdba), d.datdba::text, d.xmin FROM pg_database d WHERE d.datname = current_database()
+    UNION ALL
+    SELECT 'g', g.grantee, 0, g.privilege_type, CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee) END,
+        CASE WHEN bool_or(g.is_grantable) THEN 'WITH GRANT OPTION' ELSE '' END, d.xmin
+    FROM pg_database d, aclexplode(coalesce(d.datacl, acldefault('d', d.datdba))) g WHERE d.datname = current_database() AND g.grantee <> d.datdba
+    GROUP BY g.grantee, g.privilege_type, d.xmin
 $$;
 
 -- Notes them, for tell_roles.
@@ -91,6 +99,9 @@ BEGIN
             SELECT 1, format('REVOKE %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.old_name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND NOT x.there
             UNION ALL SELECT 1, format('REVOKE ADMIN OPTION FOR %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) WHERE x.kind = 'm' AND x.there AND x.was AND NOT listed AND x.value = ''
+            UNION ALL SELECT 1, format('REVOKE %s ON DATABASE %I FROM %I CASCADE', x.item, current_database(), x.old_name) WHERE x.kind = 'g' AND x.was
+            UNION ALL SELECT 2, format('ALTER DATABASE %I OWNER TO CURRENT_USER', current_database()) -- so that the old one can be dropped
+            WHERE x.kind = 'o' AND x.old IN (SELECT role::text FROM gone)
             UNION ALL SELECT 2, format('%s RESET %I', x.old_name, x.item) WHERE x.kind = 's' AND NOT x.there
             UNION ALL SELECT 2, format('COMMENT ON ROLE %I IS NULL', x.old_name) WHERE x.kind = 'c' AND NOT x.there
             UNION ALL SELECT 3, format('DROP ROLE IF EXISTS %I', x.old_name) WHERE x.kind = 'r' AND NOT x.there
@@ -98,14 +109,17 @@ BEGIN
             UNION ALL SELECT 5, format('%s ROLE %I WITH %s', CASE WHEN x.was THEN 'ALTER' ELSE 'CREATE' END, x.name, x.value) WHERE x.kind = 'r' AND x.there AND x.old IS DISTINCT FROM x.value
             UNION ALL SELECT 6, format('GRANT %I TO %I %s', x.name::json ->> 0, x.name::json ->> 1, x.value) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND x.there AND (listed OR NOT x.was OR x.value <> '')
+            UNION ALL SELECT 6, format('ALTER DATABASE %I OWNER TO %I', current_database(), x.name) WHERE x.kind = 'o'
+            UNION ALL SELECT 7, format('GRANT %s ON DATABASE %I TO %I %s', x.item, current_database(), x.name, x.value) WHERE x.kind = 'g' AND x.there
             UNION ALL SELECT 7, format('%s SET %I TO %s', x.name, x.item, x.value) WHERE x.kind = 's' AND x.there
             UNION ALL SELECT 7, format('COMMENT ON ROLE %I IS %s', x.name, x.value) WHERE x.kind = 'c' AND x.there
         ) t (step, text)
-        WHERE x.kind = 'r' OR x.there OR NOT EXISTS (SELECT FROM gone WHERE gone.role = x.role OR x.kind = 'm' AND gone.role = x.b)
+        WHERE x.kind IN ('r', 'g') OR x.there OR NOT EXISTS (SELECT FROM gone WHERE gone.role = x.role OR x.kind = 'm' AND gone.role = x.b)
         ORDER BY t.step, x.role, CASE WHEN x.kind = 'm' THEN CASE WHEN x.there THEN (x.name::json ->> 3)::bigint ELSE -(x.old_name::json ->> 3)::bigint END END
     LOOP
         told := 'permanent';
-        PERFORM mtm.say('mtm.ddl', json_build_object('v', 1, 'text', one, 'search_path', 'pg_catalog')::text), mtm.say('mtm.ddlend', told);
+        PERFORM mtm.say('mtm.ddl', json_build_object('v', 1, 'text', one, 'search_path', 'pg_catalog', 'database', current_database())::text),
+            mtm.say('mtm.ddlend', told);
     END LOOP;
     DELETE FROM mtm.noted_roles WHERE xid = pg_current_xact_id();
     IF NOT done THEN

@@ -79,12 +79,13 @@ func classify(text string, tokens []token) *Statement {
 	settings(w, s)
 	calls(w, s)
 	hide(w, s)
+	protect(w, s)
 	setval(w, s)
 	return s
 }
 
 // rolesIn finds what a DO must name to change roles, in its text.
-var rolesIn = regexp.MustCompile(`(?i)role|user|group|grant|revoke`)
+var rolesIn = regexp.MustCompile(`(?i)role|user|group|grant|revoke|alter\s+database`)
 
 // classifyOther is for statements known by their first word.
 func classifyOther(w words, s *Statement) {
