@@ -6,6 +6,11 @@ CREATE OR REPLACE FUNCTION mtm.announce(token text, prefix text, content text) R
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('transaction_read_only') = 'off' THEN
+        IF prefix = 'mtm.ddl' THEN
+            PERFORM mtm.on_ddl_begin();
+        ELSE
+            PERFORM mtm.on_ddl_end();
+        END IF;
         PERFORM mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
     END IF;
 END $$;
