@@ -189,6 +189,8 @@ func (n *Node) Step(ev Event) {
 		n.recoveredHere(ev.At)
 	case Recaptured:
 		n.recaptured(ev)
+	case SlotLost:
+		n.slotLost()
 	case RefereeSaid:
 		n.refereeSaid(ev.Answer)
 	case GateClosed:

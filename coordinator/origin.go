@@ -17,6 +17,9 @@ func (n *Node) permitted(ev Permitted) {
 	if n.stale(t) || !n.online() {
 		n.abort(t, mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen)))
 	}
+	if n.noSlot {
+		n.abort(t, errSlotLost)
+	}
 	n.extendReserve()
 }
 
@@ -61,6 +64,9 @@ func (n *Node) checkGate() {
 		}
 		if n.m != nil && n.m.Held() {
 			why += " Elections are paused: commits wait for these nodes, or for mtmctl resume."
+		}
+		if n.noSlot {
+			why = "Its replication slot is being made again."
 		}
 		if n.leaving {
 			why = "This node is being stopped."

@@ -116,7 +116,7 @@ type TellOutcome struct {
 // Recapture is asked for when a node that is behind has nearly everything, before it stands for being a member again: what was
 // recovered is of no interest to capture, but a slot delivers in order, so what sessions prepare from now on would wait
 // until all of it is decoded, and hold its rows everywhere meanwhile. Let the slot go on from here. → Recaptured, in a while.
-// It is asked for at the start, too, if there is no slot (Config.NoSlot).
+// It is asked for at the start, too, if there is no slot (Config.NoSlot), and after SlotLost.
 type Recapture struct{}
 
 // Gone: this node has left the others, or as far as it could, and its process may end. It comes once, after Leave. No event comes
@@ -247,6 +247,9 @@ type Recaptured struct {
 	Failed   bool // the slot could not be replaced, and has to be read to its end first
 }
 
+// SlotLost: capture delivers nothing before the next Recaptured. It is repeated while that lasts.
+type SlotLost struct{}
+
 // Hold stops elections as far as this node goes, or lets it take part again. It is not remembered: tell it after each start.
 type Hold struct {
 	On bool
@@ -264,6 +267,7 @@ type Leave struct{}
 
 func (Leave) event()      {}
 func (Recaptured) event() {}
+func (SlotLost) event()   {}
 func (Recovered) event()  {}
 func (DropNode) event()   {}
 func (Hold) event()       {}

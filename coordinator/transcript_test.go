@@ -28,6 +28,7 @@ import (
 //	say from= to= type= gid= [ballot=n,node] [commit] [for=] [upto=]    a message that nobody sent
 //	restart node= [prepared=gid,…] [committed=gid,…] [lose=n]    with the journal less its last n records; no link is up
 //	checkpoint node=              the journal is replaced by a checkpoint
+//	slotlost node=                recaptured node= [prepared=gid,…]
 //	status node= | outcome node= gid= | behind node= of=
 //
 // With elections (cluster nodes=3 elections), heartbeats and campaigns are not shown:
@@ -239,6 +240,8 @@ func (s *stage) command(d *datadriven.TestData) {
 		s.step(id, Recovered{At: uint64(argInt(d, "at", 0))})
 	case "leave":
 		s.step(id, Leave{})
+	case "slotlost":
+		s.step(id, SlotLost{})
 	case "recaptured":
 		s.step(id, Recaptured{Prepared: argGIDs(d, "prepared")})
 	case "stream":

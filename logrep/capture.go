@@ -30,6 +30,14 @@ type Capture struct {
 
 	lists *pgconn.PgConn // Run's: where to ask which tables are local; nil: there is no list
 
+	limits    captureLimits
+	resume    resumption                              // Run's
+	endStream atomic.Pointer[context.CancelCauseFunc] // nil: there is no stream, nor an attempt at one
+	heard     atomic.Uint64                           // messages of walsenders, and attempts to reach one
+	moved     atomic.Uint64                           // those of the messages that show progress
+	receiving atomic.Bool                             // the reader waits for the walsender
+	echoing   atomic.Bool                             // the walsender is in a transaction that this node applied for another
+
 	walsender atomic.Uint32   // its process, or 0
 	blockers  map[blocker]int // whom Unblock found last, and how often in a row
 	asks      *pgconn.PgConn  // where Unblock has prepared its questions
@@ -49,6 +57,7 @@ type Capture struct {
 	from      mtm.LSN                  // where a new one begins; 0: it is not new
 	quiet     time.Time                // no incident is told before
 	began     mtm.LSN                  // where WAL ended as this life began; only the reader touches it
+	health    slotHealth               // of slot
 	muted     int                      // how many were not
 
 	user map[mtm.GID]*capturedTxn // what users prepared and is not announced yet; only the reader touches it
@@ -59,13 +68,13 @@ type expectation struct {
 	due, since time.Time
 	wait       time.Duration
 	gaveWay    bool
+	before     mtm.LSN // its last record lies before this; 0: not known. Only the monitor touches it
 }
 
 const (
 	recentGIDs     = 8192
 	expectFirst    = 3 * time.Millisecond
 	expectMax      = time.Second
-	expectGiveUp   = time.Minute
 	incidentPeriod = time.Second
 	goneLimit      = 5 * time.Second
 	restWAL        = 1 << 30 // bytes
@@ -77,30 +86,40 @@ func NewCapture(cfg Config, sink CaptureSink) *Capture {
 	cfg = cfg.withDefaults()
 	return &Capture{
 		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, restWAL: restWAL, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),
-		expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
+		limits: defaultCaptureLimits, expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
 	}
 }
 
-// Run reads the slot until ctx ends, connecting again whenever PostgreSQL goes away. It returns ctx's error, or errSlotGone if something waits for a
-// slot that is lost. While the node catches up nothing does, and Renew makes another.
+// Run reads the slot until ctx ends, connecting again whenever PostgreSQL goes away. It returns ctx's error or, without Config.SlotLost,
+// errSlotGone if something waits for a slot that is lost. Renew makes another.
 func (c *Capture) Run(ctx context.Context) error {
 	defer c.closeLists()
-	var gone time.Time // since when what is prepared has no slot
+	ctx, cancel := context.WithCancel(ctx)
+	var monitor sync.WaitGroup
+	monitor.Go(func() { (&captureMonitor{Capture: c}).run(ctx) })
+	defer monitor.Wait()
+	defer cancel()
+	var gone time.Time // since when there is no slot for what is prepared, or no connection to read it
 	for n := 1; ; n++ {
 		start := time.Now()
 		err := c.session(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if errors.Is(err, errRenewed) {
-			n = 0
+		if errors.Is(err, errRenewed) || errors.Is(err, errRestart) {
+			n, gone = 0, time.Time{}
 			continue
 		}
-		if !errors.Is(err, errSlotGone) || !c.awaited() {
+		slotGone := errors.Is(err, errSlotGone)
+		if lasts := slotGone && c.awaited() || refusesConnection(err); !lasts {
 			gone = time.Time{}
 		} else if gone.IsZero() {
 			gone = start
-		} else if time.Since(gone) > goneLimit {
+		}
+		overdue := !gone.IsZero() && time.Since(gone) > goneLimit
+		if c.cfg.SlotLost != nil && (slotGone || overdue || c.unreadable()) {
+			c.cfg.SlotLost(err)
+		} else if slotGone && overdue {
 			return err
 		}
 		c.closeLists()
@@ -116,8 +135,14 @@ func (c *Capture) Run(ctx context.Context) error {
 
 // session is one connection: a reader and a writer of status updates.
 func (c *Capture) session(ctx context.Context) error {
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	c.heard.Add(1)
+	c.endStream.Store(&end)
+	defer c.endStream.Store(nil)
 	conn, err := c.cfg.connect(ctx, "mtm_capture", map[string]string{
 		"replication": "database", "logical_decoding_work_mem": c.cfg.DecodingMem,
+		"lock_timeout": milliseconds(c.limits.lock), "client_min_messages": "warning",
 	})
 	if err != nil {
 		return err
@@ -141,17 +166,39 @@ func (c *Capture) session(ctx context.Context) error {
 	if err := c.evict(ctx, conn, slot); err != nil {
 		return err
 	}
-	if err := startReplication(conn, slot, c.cfg.Publication); err != nil {
+	s := &captureStream{Capture: c, conn: conn, rels: map[uint32]*relation{}, streams: map[uint32]*capturedTxn{}}
+	defer s.drop()
+	err = s.run(ctx, slot)
+	if ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return c.streamFailed(s.at, err)
+}
+
+// run starts the stream and reads it until it fails.
+func (s *captureStream) run(ctx context.Context, slot string) error {
+	c, conn := s.Capture, s.conn
+	if err := c.openLists(ctx); err != nil {
+		return err
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	defer interruptible(ctx, conn)()
+	if err := startReplication(conn, slot, c.cfg.Publication, c.resume); err != nil {
 		return err
 	}
 	c.walsender.Store(conn.PID())
 	defer c.walsender.Store(0)
-	g, ctx := errgroup.WithContext(ctx)
-	defer interruptible(ctx, conn)()
-	s := &captureStream{Capture: c, conn: conn, rels: map[uint32]*relation{}, streams: map[uint32]*capturedTxn{}}
-	defer s.drop()
-	if err := c.openLists(ctx); err != nil {
-		return err
+	defer c.echoing.Store(false)
+	var passed mtm.LSN
+	if xid, cause := c.resume.streamed, c.resume.cause; xid != 0 {
+		g.Go(func() error {
+			end, err := c.outlast(ctx, xid, cause)
+			if err != nil {
+				return err
+			}
+			passed = end
+			return errRestart
+		})
 	}
 	g.Go(func() error { return s.read(ctx) })
 	g.Go(func() error { return c.status(ctx, conn) })
@@ -164,7 +211,11 @@ func (c *Capture) session(ctx context.Context) error {
 			return errRenewed
 		}
 	})
-	return g.Wait()
+	err := g.Wait()
+	if passed != 0 {
+		c.resume = resumption{at: max(c.resume.at, passed)}
+	}
+	return err
 }
 
 // evict ends a reader of the slot that an earlier process left behind: only one may read it. Who makes or drops the slot has it, too, and is let be.

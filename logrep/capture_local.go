@@ -32,7 +32,7 @@ func (c *Capture) openLists(ctx context.Context) error {
 	if c.lists != nil && !c.lists.IsClosed() {
 		return nil // that of the slot before
 	}
-	conn, err := c.cfg.connect(ctx, "mtm_capture_aux", nil)
+	conn, err := c.cfg.connect(ctx, "mtm_capture_aux", map[string]string{"lock_timeout": milliseconds(c.limits.lock)})
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ const (
 )
 
 // errGivesWay is for a transaction that somebody waits for who keeps PostgreSQL from decoding it. It is nowhere but here yet.
-var errGivesWay = mtm.Conflict("Somebody waits for it who wants a table or a catalog to himself (VACUUM FULL, CLUSTER, REINDEX), and keeps PostgreSQL from decoding it.")
+var errGivesWay = mtm.Conflict("PostgreSQL cannot decode it: an exclusive lock on a table or a catalog (ALTER TABLE, VACUUM FULL, CLUSTER, REINDEX) is in the way.")
 
 // Attend runs ask, which needs PostgreSQL's catalogs. Who wants one of them to himself waits for each transaction that has changed it, and keeps
 // everybody else waiting, new sessions and the walsender included: if that is to decode such a transaction, for ever. So while ask has no answer, what is
@@ -107,7 +107,13 @@ func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
 		switch {
 		case w.blocker == 0 && ours && lockConflict(w.mode, w.held):
 			b.gid = gid
-		case w.blocker == 0, w.backend != "client backend", strings.HasPrefix(w.app, "mtm_"):
+		case w.blocker == 0:
+			continue
+		case w.backend != "client backend", strings.HasPrefix(w.app, "mtm_"):
+			// It is not to be ended, but it may wait for a transaction that is not decoded: an apply worker that alters its table does.
+			if _, err := c.endAwaited(ctx, conn, b.pid); err != nil {
+				return err
+			}
 			continue
 		}
 		found[b] = c.blockers[b] + 1
@@ -130,6 +136,9 @@ func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
 			if spared {
 				continue
 			}
+		}
+		if b.pid == 0 && c.echoing.Load() && c.givesWay(b.gid, "decoding needs its lock for a transaction of another node") {
+			continue
 		}
 		if b.pid == 0 {
 			c.cfg.Log.Warn("a prepared transaction keeps PostgreSQL from decoding", keyGID, w.gid,

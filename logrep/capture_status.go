@@ -12,15 +12,12 @@ import (
 	"mtm"
 )
 
-// startReplication asks for the slot's changes from where it was confirmed.
-func startReplication(conn *pgconn.PgConn, slot, publication string) error {
-	options := fmt.Sprintf(`proto_version '3', publication_names '"%s"', messages 'on', streaming 'on', two_phase 'on'`,
-		slotName(publication))
-	if serverVersion(conn) >= 16 {
-		options += `, origin 'none'`
-	}
+// startReplication asks for the slot's changes from where it was confirmed, or from resume if that is later.
+func startReplication(conn *pgconn.PgConn, slot, publication string, resume resumption) error {
+	options := fmt.Sprintf(`proto_version '3', publication_names '"%s"', messages 'on', streaming '%t', two_phase 'on'`,
+		slotName(publication), resume.streamed == 0)
 	conn.Frontend().SendQuery(&pgproto3.Query{
-		String: fmt.Sprintf("START_REPLICATION SLOT %s LOGICAL 0/0 (%s)", slotName(slot), options),
+		String: fmt.Sprintf("START_REPLICATION SLOT %s LOGICAL %s (%s)", slotName(slot), resume.at, options),
 	})
 	if err := conn.Frontend().Flush(); err != nil {
 		return err
@@ -95,11 +92,8 @@ func (c *Capture) postpone(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.asked = false
-	for gid, e := range c.expected {
-		if now.Sub(e.since) > expectGiveUp {
-			c.cfg.Log.Warn("a prepared transaction was not decoded", keyGID, gid.String())
-			delete(c.expected, gid)
-		} else if !now.Before(e.due) {
+	for _, e := range c.expected {
+		if !now.Before(e.due) {
 			e.wait = min(2*e.wait, expectMax)
 			e.due = now.Add(e.wait)
 		}
@@ -128,7 +122,7 @@ func sendStatus(conn *pgconn.PgConn, seen, confirmed mtm.LSN) error {
 	b = binary.BigEndian.AppendUint64(b, uint64(confirmed))
 	b = binary.BigEndian.AppendUint64(b, uint64(confirmed))
 	b = binary.BigEndian.AppendUint64(b, uint64(time.Since(pgEpoch).Microseconds()))
-	b = append(b, 0)
+	b = append(b, 1) // a reply shows that the walsender is alive, and how far it is
 	return conn.Frontend().SendUnbufferedEncodedCopyData(b)
 }
 

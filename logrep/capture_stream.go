@@ -23,6 +23,9 @@ type captureStream struct {
 	txn     *capturedTxn            // between begin and end, not streamed
 	streams map[uint32]*capturedTxn // streamed, by top-level xid
 	chunk   *capturedTxn            // between StreamStart and StreamStop
+	at      decoding                // which transaction a failure now would be due to
+	sent    mtm.LSN                 // what the last keepalive said
+	serial  uint64                  // of the last relation message
 }
 
 // drop throws away what was not complete when the stream broke: it comes again, from its start.
@@ -42,15 +45,22 @@ func (s *captureStream) read(ctx context.Context) error {
 		if err := s.rested(ctx); err != nil {
 			return err
 		}
+		s.receiving.Store(true)
 		msg, err := s.conn.ReceiveMessage(context.Background())
+		s.receiving.Store(false)
 		if err != nil {
 			return err
 		}
+		s.heard.Add(1)
 		switch msg := msg.(type) {
 		case *pgproto3.CopyData:
 			err = s.copyData(ctx, msg.Data)
 		case *pgproto3.ErrorResponse:
 			err = pgconn.ErrorResponseToPgError(msg)
+		case *pgproto3.NoticeResponse: // from 18 on a missing publication is a warning, and the changes are left out
+			if warning := pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(msg)); missesPublication(warning) {
+				err = warning
+			}
 		case *pgproto3.CopyDone:
 			err = errStreamEnded
 		}
@@ -64,6 +74,7 @@ func (s *captureStream) read(ctx context.Context) error {
 func (s *captureStream) copyData(ctx context.Context, b []byte) error {
 	switch {
 	case len(b) >= 1+8+8+8 && b[0] == 'w':
+		s.moved.Add(1)
 		return s.message(ctx, b[25:])
 	case len(b) == 1+8+8+1 && b[0] == 'k':
 		s.keepalive(mtm.LSN(binary.BigEndian.Uint64(b[1:])), b[17] != 0)
@@ -74,6 +85,10 @@ func (s *captureStream) copyData(ctx context.Context, b []byte) error {
 
 // keepalive: all WAL up to end has been decoded. Inside a transaction that says nothing yet.
 func (s *captureStream) keepalive(end mtm.LSN, wantReply bool) {
+	if end != s.sent {
+		s.sent = end
+		s.moved.Add(1)
+	}
 	if s.txn == nil && s.chunk == nil {
 		s.mu.Lock()
 		s.idle = max(s.idle, end)
@@ -95,6 +110,9 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 	}
 	switch kind {
 	case 'I', 'U', 'D':
+		if s.chunk != nil {
+			s.chunk.messages.change(subxid)
+		}
 		return s.row(subxid, kind, body)
 	case 'Y':
 		return nil // names find everything on the other side
@@ -105,7 +123,7 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 	}
 	switch m := m.(type) {
 	case pgoutput.Relation:
-		return s.relation(ctx, body, m)
+		return s.relation(ctx, subxid, body, m)
 	case *pgoutput.Truncate:
 		return s.truncate(subxid, body, m)
 	case *pgoutput.Logical:
@@ -115,11 +133,23 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 		return nil
 	case pgoutput.Origin:
 		if t := s.current(); t != nil {
-			t.origin = true
+			t.origin = t.origin || s.cfg.ownOrigin(m.Name)
+			t.imported = true
+			if t.origin && s.chunk != nil { // nobody wants its content
+				err, t.out = t.abort(), nil
+			}
+			s.echoing.Store(t.origin)
 		}
-		return nil
+		return err
 	}
-	return s.boundary(m)
+	if err := s.boundary(m); err != nil {
+		return err
+	}
+	if s.current() == nil {
+		s.at = decoding{}
+	}
+	s.echoing.Store(s.at.txn != nil && s.at.txn.origin)
+	return nil
 }
 
 // boundary handles the messages that begin and end transactions and chunks.
@@ -127,10 +157,12 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 	switch m := m.(type) {
 	case pgoutput.Begin:
 		s.txn = newCapturedTxn(nil)
+		s.at = decoding{xid: m.XID, end: mtm.LSN(m.FinalLSN) + 1, txn: s.txn}
 	case pgoutput.Commit:
 		return s.committed(s.takeTxn(), mtm.LSN(m.EndLSN))
 	case pgoutput.BeginPrepare:
 		s.txn = newCapturedTxn(s.writerFor(m.GID))
+		s.at = decoding{xid: m.XID, gid: m.GID, end: mtm.LSN(m.EndLSN), txn: s.txn}
 	case pgoutput.Prepare:
 		return s.prepared(s.takeTxn(), m)
 	case pgoutput.CommitPrepared:
@@ -140,8 +172,10 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 	case pgoutput.StreamStart:
 		if s.streams[m.XID] == nil {
 			s.streams[m.XID] = newCapturedTxn(newPayloadWriter(s.cfg.Spills, s.cfg.InlineMax))
+			s.streams[m.XID].messages.top = m.XID
 		}
 		s.chunk = s.streams[m.XID]
+		s.at = decoding{xid: m.XID, txn: s.chunk}
 	case pgoutput.StreamStop:
 		t := s.chunk
 		s.chunk = nil
@@ -155,7 +189,14 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 		}
 		return errors.Join(t.abort(), s.committed(t, mtm.LSN(m.EndLSN)))
 	case pgoutput.StreamPrepare:
-		return s.prepared(s.takeStream(m.XID), pgoutput.Prepare(m))
+		t := s.takeStream(m.XID)
+		if t != nil {
+			s.at = decoding{xid: m.XID, gid: m.GID, end: mtm.LSN(m.EndLSN), txn: t}
+			if gid, ours := parsePreparedName(m.GID); ours && gid.Origin == s.cfg.Node && t.messages.doubtful {
+				return s.reread(t, mtm.LSN(m.PrepareLSN))
+			}
+		}
+		return s.prepared(t, pgoutput.Prepare(m))
 	}
 	return nil
 }
@@ -173,13 +214,16 @@ func (s *captureStream) takeTxn() *capturedTxn {
 	return t
 }
 
-// takeStream ends a streamed transaction. What it said of relations now holds for all: PostgreSQL does not repeat it.
+// takeStream ends a streamed transaction. What it said of relations now holds for all, unless something newer was said:
+// PostgreSQL does not repeat it.
 func (s *captureStream) takeStream(xid uint32) *capturedTxn {
 	t := s.streams[xid]
 	delete(s.streams, xid)
 	if t != nil {
 		for id, rel := range t.rels {
-			s.rels[id] = rel
+			if known := s.rels[id]; known == nil || known.serial < rel.serial {
+				s.rels[id] = rel
+			}
 		}
 	}
 	return t
@@ -187,10 +231,7 @@ func (s *captureStream) takeStream(xid uint32) *capturedTxn {
 
 // writerFor is nil for what another node prepared, or somebody who went past the gateway: nobody wants its content.
 func (s *captureStream) writerFor(gid string) *payloadWriter {
-	g, ours := mtm.ParseGID(gid)
-	if !ours {
-		g, ours = mtm.ParseUserName(gid)
-	}
+	g, ours := parsePreparedName(gid)
 	if !ours || g.Origin != s.cfg.Node {
 		return nil
 	}
@@ -219,7 +260,7 @@ func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
 		return s.userPrepared(t, user, mtm.LSN(mtm.LSN(m.EndLSN)))
 	}
 	gid, ours := mtm.ParseGID(m.GID)
-	if !ours && t.replicated() && !t.origin {
+	if !ours && t.replicated() && !t.origin && !t.imported {
 		s.incident(fmt.Sprintf("a transaction prepared directly as %q changed %s", m.GID, t.table))
 	}
 	if !ours || gid.Origin != s.cfg.Node || t.origin || t.out == nil {
@@ -269,6 +310,9 @@ func (s *captureStream) heldOpen(t *capturedTxn) error {
 	if t == nil || t.told || t.out == nil || t.open.Origin != s.cfg.Node {
 		return nil
 	}
+	if t.messages.doubtful {
+		return s.rereadOpen(t)
+	}
 	t.told = true
 	t.flags |= mtm.PayloadStreamed
 	if len(t.orders) > 0 || len(t.announced) > 0 {
@@ -299,16 +343,17 @@ func (s *captureStream) committed(t *capturedTxn, end mtm.LSN) error {
 	}
 	if t.late {
 		s.incident(fmt.Sprintf("transaction %v changed %s at its COMMIT: that is on this node only", t.open, t.table))
-	} else if t.replicated() && !t.origin && t.open.IsZero() && (!t.claims || end > s.began) {
+	} else if t.replicated() && !t.origin && !t.imported && t.open.IsZero() && (!t.claims || end > s.began) {
 		s.incident(fmt.Sprintf("a transaction committed directly in PostgreSQL changed %s: it is on this node only", t.table))
 	}
 	return nil
 }
 
 // relation remembers a relation message: for the chunk's transaction, which may have altered the table, or for all.
-func (s *captureStream) relation(ctx context.Context, body []byte, m pgoutput.Relation) error {
+func (s *captureStream) relation(ctx context.Context, subxid uint32, body []byte, m pgoutput.Relation) error {
 	name := m.Schema + "." + m.Name
-	rel := &relation{body: slices.Clone(body), name: name, replicated: !isOwn(name)}
+	s.serial++
+	rel := &relation{body: slices.Clone(body), name: name, replicated: !isOwn(name), serial: s.serial, subxid: subxid}
 	if rel.replicated && s.lists != nil {
 		local, err := isLocal(ctx, s.lists, m.ID)
 		if err != nil {

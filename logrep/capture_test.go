@@ -60,7 +60,7 @@ func TestFlags(t *testing.T) {
 		require.Equal(t, want, c.p.Flags, text)
 		drop(c)
 	}
-	c := p.prepare("INSERT INTO mtm.x VALUES (1)", "INSERT INTO un VALUES (1)", fmt.Sprintf(note, ""), "SELECT pg_logical_emit_message(true, 'user', 'x')")
+	c := p.prepare("INSERT INTO mtm.x VALUES (1)", "INSERT INTO un VALUES (1)", fmt.Sprintf(note, ""), "SELECT pg_logical_emit_message(true, 'mtm.user', 'x')")
 	require.Equal(t, mtm.PayloadEmpty, c.p.Flags)
 	drop(c)
 }

@@ -1,6 +1,7 @@
 package logrep
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,8 @@ type relation struct {
 	name       string // schema.table
 	replicated bool
 	own        *pgoutput.Relation // of a table of ours whose rows speak to the other nodes; else nil
+	serial     uint64             // its place among the relation messages of the stream
+	subxid     uint32             // the subtransaction that a streamed one came with
 }
 
 // capturedTxn is one transaction on its way out of the slot.
@@ -25,7 +28,7 @@ type capturedTxn struct {
 	changes map[uint32]int       // what is replicated in it, by sub-transaction (0 if it is not streamed)
 	aborted []uint32
 	flags   mtm.PayloadFlags
-	origin  bool    // it came here by replication
+	origin  bool    // this node applied it for another
 	table   string  // the first replicated table it changed
 	ddl     []byte  // a DDL statement whose end has not come yet
 	ddlXID  uint32  // … and its sub-transaction
@@ -35,6 +38,11 @@ type capturedTxn struct {
 	told    bool    // … and it was delivered
 	late    bool    // … and it changed something all the same
 	claims  bool    // … or so it says: that cannot be verified of an earlier life
+
+	imported  bool   // its session has a replication origin, ours or a client's
+	emitted   bool   // it holds a logical message of its client's
+	beforeXID uint32 // the subtransaction that set before
+	messages  streamedMessages
 
 	announced []announcement // of what users prepared
 	orders    map[uint32]int // how many it holds of what is to become of such transactions, by sub-transaction
@@ -95,7 +103,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		t.ddl, t.ddlXID, t.before = logicalBody(m), subxid, false
 		return nil
 	case prefixDDLBefore, prefixDDLRun:
-		t.before = m.Prefix == prefixDDLBefore
+		t.before, t.beforeXID = m.Prefix == prefixDDLBefore, subxid
 		return nil
 	case prefixDDLEnd:
 		if scope := string(m.Content); t.ddl != nil && (scope == scopeTemporary || scope == scopeNothing) {
@@ -211,6 +219,12 @@ func noteFlags(note string) (flags mtm.PayloadFlags) {
 func (t *capturedTxn) rollbackTo(subxid uint32) {
 	delete(t.changes, subxid)
 	delete(t.orders, subxid)
+	maps.DeleteFunc(t.rels, func(_ uint32, rel *relation) bool { return rel.subxid == subxid }) // PostgreSQL describes them again
+	if t.ddlXID == subxid {
+		t.ddl = nil
+	}
+	t.before = t.before && t.beforeXID != subxid
+	t.messages.abort(subxid)
 	t.announced = slices.DeleteFunc(t.announced, func(a announcement) bool { return a.subxid == subxid })
 	t.aborted = append(t.aborted, subxid)
 }
@@ -219,7 +233,7 @@ func (t *capturedTxn) finish() (mtm.Payload, error) {
 	if err := t.sendDDL(); err != nil {
 		return mtm.Payload{}, err
 	}
-	if !t.replicated() {
+	if !t.replicated() && !t.emitted {
 		t.flags |= mtm.PayloadEmpty
 	}
 	return t.out.finish(t.aborted, t.flags)

@@ -42,6 +42,14 @@ type Config struct {
 	// Genuine tells whether this node's gateway has given out a token, for a message to the other nodes; nil: none is.
 	Genuine func(token string) bool
 
+	// AbortSession is asked to abort the transaction of backend pid, which cannot be decoded; it is repeated while that lasts. False, or
+	// nil: the session is not the gateway's, and Capture terminates it.
+	AbortSession func(pid uint32, cause *mtm.Error) bool
+
+	// SlotLost is told, repeatedly, that Capture delivers nothing until Capture.Renew has succeeded. It must not block. nil: Capture.Run
+	// fails when a transaction waits for a slot that is gone.
+	SlotLost func(cause error)
+
 	// Ending is called before a connection is closed, and may wait a little, so that not all end at once; nil: nothing is.
 	Ending func()
 

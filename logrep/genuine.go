@@ -25,7 +25,11 @@ const (
 func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logical) error {
 	switch m.Prefix {
 	case prefixNote:
-		t.flags |= noteFlags(string(m.Content))
+		t.messages.lastNote = mtm.LSN(m.LSN)
+		if flags := noteFlags(string(m.Content)); flags != 0 {
+			t.flags |= flags
+			t.messages.add()
+		}
 	case prefixDDL, prefixDDLEnd, mtm.OpenPrefix:
 		token, content, _ := strings.Cut(string(m.Content), " ")
 		if s.cfg.Genuine == nil || !s.cfg.Genuine(token) {
@@ -34,6 +38,10 @@ func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logic
 		}
 		m.Content = []byte(content)
 		return t.said(subxid, m)
+	default:
+		if !reservedPrefix(m.Prefix) {
+			return t.clientMessage(subxid, m)
+		}
 	}
 	return nil
 }

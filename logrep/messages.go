@@ -11,6 +11,8 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 		return t.order(m.Content, t.fk != nil)
 	case m.Prefix == prefixLocal && t.skip == 0:
 		return t.makeLocal(string(m.Content))
+	case m.Prefix == prefixClient && t.skip == 0: // else the statement that is replayed emits it
+		return t.emit(m.Content)
 	case m.Prefix == prefixSetval:
 		return t.followSetval(m.Content)
 	case m.Prefix == prefixBlock:

@@ -58,6 +58,11 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 			if lag == noSlot {
 				log = c.cfg.Log.With("slot", "none")
 			}
+			if lag == noSlot {
+				if err := c.clearForSlot(ctx, conn); err != nil {
+					return nil, err
+				}
+			}
 			// A slot is made only when all that is prepared has ended, and users may take their time.
 			users, err := usersPrepared(ctx, conn)
 			if err != nil {
@@ -70,9 +75,17 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 				log.Warn(errUsersPrepared.Error(), "transactions", users)
 				pause = renewTry
 			} else {
-				done, err := c.replace(ctx, conn, lag == noSlot)
+				unreadable := c.unreadable() // a frozen walsender keeps its slot from being dropped
+				done, err := c.replace(ctx, conn, lag == noSlot && !unreadable)
+				if unreadable && sqlState(err) == "53400" {
+					done, err = c.replace(ctx, conn, true)
+				}
 				if sqlState(err) == "53400" { // no slot is free
 					return nil, err
+				}
+				if done && lag == noSlot {
+					log.Info("a new slot was made")
+					return c.ownPrepared(ctx, conn)
 				}
 				if done {
 					log.Info("the slot was replaced, for what this node has caught up with need not be decoded")
@@ -107,7 +120,7 @@ const (
 // promoted has none, and PostgreSQL gives one up that keeps too much WAL.
 func (c *Capture) lag(ctx context.Context, conn *pgconn.PgConn) (int64, error) {
 	rows, err := c.cfg.liveSlots(ctx, conn)
-	if err == nil && len(rows) == 0 {
+	if err == nil && (len(rows) == 0 || c.unreadable()) {
 		return noSlot, nil
 	}
 	for _, row := range rows {
@@ -206,7 +219,7 @@ func (c *Capture) slotNow() string {
 }
 
 // errSlotGone: what is prepared now would wait for ever. A new slot can be made only when nothing is prepared, as at the start of a daemon.
-var errSlotGone = errors.New("the slot is gone: somebody dropped it, or PostgreSQL gave it up (max_slot_wal_keep_size); the next start of mtmd makes a new one")
+var errSlotGone = errors.New("the slot is gone: somebody dropped it, or PostgreSQL gave it up (max_slot_wal_keep_size)")
 
 // choose finds the slot to read: of two, which a crash may leave, the newer. It takes over where a new one begins. A replication connection takes
 // simple queries only. errSlotGone: there is none.
@@ -234,7 +247,7 @@ func (c *Capture) choose(ctx context.Context, conn *pgconn.PgConn) (string, erro
 			delete(c.user, gid)
 			stale = append(stale, t)
 		}
-		c.from = 0
+		c.from, c.health = 0, slotHealth{}
 	}
 	c.slot = string(res[0].Rows[0][0])
 	slot := c.slot

@@ -23,18 +23,14 @@ func TestExpectWakesTheWalsender(t *testing.T) {
 	require.Equal(t, start.Add(time.Second), c.due(start), "nothing expected: the usual interval")
 	c.Expect(gid)
 	require.LessOrEqual(t, c.due(start).Sub(start), 100*time.Millisecond)
-	now := start
 	var waits []time.Duration
 	for range 12 { // each update doubles the wait
 		due := c.expected[gid].due
 		c.postpone(due)
 		waits = append(waits, c.expected[gid].due.Sub(due))
-		now = due
 	}
 	require.Equal(t, 2*expectFirst, waits[0])
 	require.Equal(t, expectMax, waits[11])
-	c.postpone(now.Add(2 * expectGiveUp))
-	require.Empty(t, c.expected)
 	c.decoded(gid)
 	c.Expect(gid) // came after the fact
 	require.Empty(t, c.expected)

@@ -49,6 +49,8 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 	switch req.GetMethod() {
 	case "precheck":
 		out, err = s.d.precheck(ctx, join)
+	case "precheck_copy":
+		out, err = s.d.precheckCopy(ctx, req.GetJson())
 	case "init":
 		out, err = s.d.join(ctx, join)
 	case "start":

@@ -37,12 +37,14 @@ type daemon struct {
 	jobs       *jobs
 	blocks     *blocks
 	checks     *checks
+	advisor    advisor
 	asked      chan struct{} // a session asks something
 	joined     chan struct{} // a cluster was made: leave the first phase
 	waits      atomic.Bool   // in the first phase, and not told to leave it
 	clientCert *certFile     // nil: no TLS to clients
 	current    atomic.Pointer[life]
 	stopping   atomic.Bool
+	upgrading  upgrading
 	ending     pace                                  // of connections to PostgreSQL
 	revival    logrep.Revival                        // of PostgreSQL
 	past       *pasts                                // of PostgreSQL; set when this is a member
@@ -374,6 +376,9 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 		return err
 	}
 	sink.streams = journal.NewStreamer(d.journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: d.log})
+	var renew *renewer
+	lr.AbortSession = sink.abortSession
+	lr.SlotLost = func(cause error) { renew.slotLost(cause, d.gateway.EndAll) }
 	capture := logrep.NewCapture(lr, sink)
 	applier := logrep.NewApplier(lr, sink)
 	applier.Begin(prepared)
@@ -406,7 +411,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 	l.roster = newRoster(d, cluster, queue, l.status.Load)
 	sink.roster = l.roster
 	sink.marks = &marks{journal: d.journal, stats: queue.Stats, changed: make(chan struct{}, 1), log: d.log}
-	renew := newRenewer(capture.Renew, d.mail.post, d.log, node.Status().NoSlot)
+	renew = newRenewer(capture.Renew, d.mail.post, d.log, node.Status().NoSlot)
 	older := make(chan struct{})
 	acts := &actor{outdated: sync.OnceFunc(func() { close(older) }), renew: renew, warm: sync.OnceFunc(applier.Warm), gone: sync.OnceFunc(func() { close(l.gone) }), capture: capture, applier: applier, finishes: l.finishes, recoverer: recoverer, gate: d.gate, gateway: d.gateway, journal: d.journal, streams: sink.streams, referee: judge, log: d.log}
 	status := newPublisher(d, l.roster.now.Load)
@@ -431,7 +436,9 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 	}
 	l.loop = newLoop(node, d.mail, d.journal, hands{send: queue.Send, act: acts.act, reply: d.gate.reply, mark: d.gate.mark, heard: d.gate.heard},
 		d.metrics, d.log, d.gate.lease.clock)
-	l.loop.lease = d.gate.lease.extend
+	d.upgrading.on.Store(outdated)
+	l.loop.lease = func(end uint64) { d.gate.lease.extend(d.upgrading.lease(end)) }
+	l.loop.shown = d.upgrading.status
 	l.loop.status = func(s coordinator.Status) {
 		l.catchUp.note(time.Now(), s)
 		if s.Donor != 0 {
@@ -444,7 +451,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 	d.current.Store(l)
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
-		l.loop.Run, queue.Run, capture.Run, capture.TendSlot, applier.Run, finisher.Run, recoverer.Run, status.Run, watch.Run, look.Run, l.roster.Run, sink.marks.run, sink.streams.Run, judge.run, fates.run, d.relay.Run, d.blocks.Run, renew.run, d.jobs.Run, d.keepCopies, d.tidyMember,
+		l.loop.Run, queue.Run, capture.Run, capture.TendSlot, applier.Run, finisher.Run, recoverer.Run, status.Run, watch.Run, look.Run, l.roster.Run, sink.marks.run, sink.streams.Run, judge.run, fates.run, d.cancelOverdue, d.relay.Run, d.blocks.Run, renew.run, d.jobs.Run, d.keepCopies, d.tidyMember,
 	} {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -456,8 +463,9 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 			return ctx.Err()
 		}
 	})
+	g.Go(func() error { return d.advisor.run(ctx, d) })
 	if outdated {
-		g.Go(func() error { return d.upgradeSchema(ctx) })
+		g.Go(func() error { return d.upgrading.run(ctx, d.upgradeSchema) })
 	}
 	_, _ = sd.SdNotify(false, sd.SdNotifyReady)
 	if err = g.Wait(); errors.Is(err, dmq.ErrOlder) {
@@ -469,7 +477,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 // onStatus tells operators, and lets clients in or turns them away. was is nil at first.
 func (d *daemon) onStatus(was *coordinator.Status, s coordinator.Status) {
 	if !d.stopping.Load() {
-		d.gate.lease.refuse(refusalOf(s, d.cfg.Referee != ""))
+		d.gate.lease.refuse(d.upgrading.refusal(refusalOf(s, d.cfg.Referee != "")))
 	}
 	progress := s
 	progress.Behind, progress.InDoubt, progress.Rests = 0, nil, false

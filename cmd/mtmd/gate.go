@@ -55,6 +55,8 @@ type commit struct {
 	last  time.Time  // when the last phase ended; zero until it is prepared
 	from  mtm.NodeID // whose word about it came last
 	spans []span     // so far
+
+	reached string // the last phase that the loop has marked
 }
 
 // span is how long a phase took, and which node was waited for last, if others were.
@@ -75,10 +77,10 @@ func (c *commit) end(phase string, took time.Duration) {
 
 func newGate(id mtm.NodeID, post func(coordinator.Event), m *metrics, l *lease, timeout, resolve time.Duration) *gate {
 	g := &gate{
-		id: id, post: post, metrics: m, lease: l, timeout: timeout, resolve: resolve, waiting: map[mtm.GID]*commit{},
+		id: id, log: slog.New(slog.DiscardHandler), post: post, metrics: m, lease: l, timeout: timeout, resolve: resolve, waiting: map[mtm.GID]*commit{},
 		changed: make(chan struct{}), reason: mtm.NotOnline(mtm.StatusDisabled, "The node is starting."),
 	}
-	g.holds.ending = map[mtm.GID]bool{}
+	g.holds.ending, g.holds.xids, g.holds.overdue = map[mtm.GID]bool{}, map[mtm.GID]uint64{}, make(chan goneTxn)
 	g.holds.obey, g.holds.more = map[mtm.GID]func(gateway.Order){}, make(chan struct{}, 1)
 	return g
 }
@@ -232,8 +234,9 @@ func (g *gate) Wait(ctx context.Context, gid mtm.GID) *mtm.Error {
 			return mtm.Unknown(gid, "The session ended first.")
 		case <-timer.C:
 			if !g.lease.held() {
-				return mtm.Unknown(gid, "No quorum answered within resolve_timeout.")
+				return mtm.Unknown(gid, "No quorum answered within resolve_timeout. It waits for "+g.waitsFor(c)+".")
 			}
+			g.log.Warn("a commit is still waiting", "gid", gid.String(), "for", g.waitsFor(c), "since", time.Since(c.began).Round(time.Second))
 			timer.Reset(g.resolve) // the cluster works, and a large transaction takes its time
 		}
 	}
@@ -246,7 +249,11 @@ func (g *gate) mark(gid mtm.GID, phase string) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c := g.waiting[gid]; c != nil && !c.last.IsZero() {
+	c := g.waiting[gid]
+	if c == nil {
+		return
+	}
+	if c.reached = phase; !c.last.IsZero() {
 		g.endPhase(c, phase)
 	}
 }

@@ -67,7 +67,7 @@ func (l *lookout) look(ctx context.Context) (answered bool, err error) {
 	defer closeNow(conn)
 	for {
 		err := l.ask(func() error {
-			if err := errors.Join(l.capture.Unblock(ctx, conn.PgConn()), l.past.met(ctx, conn)); err != nil {
+			if err := errors.Join(l.capture.Unblock(ctx, conn.PgConn()), l.past.met(ctx, conn), l.capture.CheckPublication(ctx, conn.PgConn())); err != nil {
 				return err
 			}
 			return l.noteJournal(ctx, conn)

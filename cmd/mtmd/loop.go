@@ -40,8 +40,9 @@ type loop struct {
 	metrics  *metrics
 	log      *slog.Logger
 	clock    clock
-	lease    func(end uint64)         // told after each batch of events: Status.LeaseEnd
-	status   func(coordinator.Status) // told when it changed
+	lease    func(end uint64)                            // told after each batch of events: Status.LeaseEnd
+	status   func(coordinator.Status)                    // told when it changed
+	shown    func(coordinator.Status) coordinator.Status // makes the status that is told of the core's
 	ready    chan coordinator.Ready
 	applying map[mtm.GID]time.Time // when the Apply of a transaction was started
 	queued   atomic.Int64          // Readys that carryOut has not carried yet
@@ -72,6 +73,7 @@ func newLoop(node *coordinator.Node, mail *mailbox, j *journal.Journal, h hands,
 	l := &loop{
 		node: node, mail: mail, journal: j, hands: h, metrics: m, log: log, clock: c,
 		lease: func(uint64) {}, status: func(coordinator.Status) {},
+		shown:    func(s coordinator.Status) coordinator.Status { return s },
 		ready:    make(chan coordinator.Ready, 1024),
 		applying: map[mtm.GID]time.Time{},
 	}
@@ -150,7 +152,7 @@ func (l *loop) think(ctx context.Context) error {
 		if changed && now >= lookAt {
 			looked = now
 			began := time.Now()
-			s := l.node.Status()
+			s := l.shown(l.node.Status())
 			lookAt = now + min(millis(lookShare*time.Since(began)), lookMax)
 			if first || !sameStatus(s, last) {
 				last = s
@@ -195,6 +197,8 @@ func (l *loop) step(ev coordinator.Event) bool {
 		return true
 	case coordinator.PeerDown:
 		l.log.Warn("peer is out of reach", keyNode, ev.Node)
+		return true
+	case coordinator.SlotLost:
 		return true
 	case coordinator.Received:
 		switch body := ev.Message.Body.(type) {

@@ -20,9 +20,11 @@ import (
 type holds struct {
 	mu      sync.Mutex
 	obey    map[mtm.GID]func(gateway.Order)
-	gone    []goneTxn        // whose sessions were lost: PostgreSQL is to be asked
-	more    chan struct{}    // gone is not empty
-	ending  map[mtm.GID]bool // their sessions were told to end them
+	gone    []goneTxn          // whose sessions were lost: PostgreSQL is to be asked
+	more    chan struct{}      // gone is not empty
+	ending  map[mtm.GID]bool   // their sessions were told to end them
+	xids    map[mtm.GID]uint64 // of those in obey
+	overdue chan goneTxn       // whose COMMIT is to be cancelled
 	catalog atomic.Pointer[logrep.Catalog]
 
 	finished func(mtm.GID) // one of ending has ended, and the brain was told
@@ -48,6 +50,7 @@ func (g *gate) end(x coordinator.Finish) bool {
 	case x.Commit:
 		failPoint("open-commit")
 		obey(gateway.OrderCommit)
+		g.limitOpenCommit(x.GID)
 	default:
 		obey(gateway.OrderAbort)
 	}
@@ -55,10 +58,10 @@ func (g *gate) end(x coordinator.Finish) bool {
 }
 
 // Held implements gateway.Commits.
-func (g *gate) Held(gid mtm.GID, _ uint64, obey func(gateway.Order)) {
+func (g *gate) Held(gid mtm.GID, xid uint64, obey func(gateway.Order)) {
 	h := &g.holds
 	h.mu.Lock()
-	h.obey[gid] = obey
+	h.obey[gid], h.xids[gid] = obey, xid
 	h.mu.Unlock()
 	g.ended(coordinator.Prepared{GID: gid, Open: true}, g.expectOpen.Load())
 	late := mtm.Conflict("Its session holds it open, and it did not come to all nodes within " + openTimeout.String() + ".")
@@ -125,6 +128,7 @@ func (g *gate) Gone(gid mtm.GID, xid uint64, rolledBack bool) {
 func (h *holds) drop(gid mtm.GID) {
 	h.mu.Lock()
 	delete(h.obey, gid)
+	delete(h.xids, gid)
 	h.mu.Unlock()
 }
 
@@ -157,7 +161,9 @@ func (f *fates) run(ctx context.Context) error {
 
 func (f *fates) find(ctx context.Context, t goneTxn) error {
 	for {
-		committed, err := f.ask(ctx, t.xid)
+		limited, cancel := context.WithTimeout(ctx, questionLimit)
+		committed, err := f.ask(limited, t.xid)
+		cancel()
 		if err == nil {
 			if committed {
 				f.gate.tell(t.gid, coordinator.Finished{GID: t.gid})

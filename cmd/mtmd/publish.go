@@ -166,6 +166,7 @@ type report struct {
 	Version          string        `json:"version"`
 	Conninfo         string        `json:"conninfo,omitempty"` // where clients find it
 	Detail           string        `json:"detail,omitempty"`
+	Warnings         []string      `json:"warnings,omitempty"` // what an operator must put right
 	InFlight         int           `json:"in_flight"`
 	InDoubt          int           `json:"in_doubt"`
 	Doubts           []doubtReport `json:"in_doubt_list,omitempty"`
@@ -192,6 +193,7 @@ func (d *daemon) report() report {
 		r.Joining = err == nil && c != nil && c.Seed != nil
 		return r
 	}
+	r.Warnings = d.advisor.warnings()
 	s := l.status.Load()
 	r.Status, r.Detail = string(s.Status), ""
 	if s.Dropped {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"mtm"
@@ -15,11 +16,14 @@ type renewer struct {
 	post    func(coordinator.Event)
 	log     *slog.Logger
 	wants   chan struct{}
-	missing bool // there is no slot: coordinator.Config.NoSlot
+	missing atomic.Bool   // there is no slot that can be read: coordinator.Config.NoSlot, coordinator.SlotLost
+	losses  atomic.Uint64 // how often it came to that
 }
 
 func newRenewer(renew func(context.Context) ([]mtm.GID, error), post func(coordinator.Event), log *slog.Logger, missing bool) *renewer {
-	return &renewer{renew: renew, post: post, log: log, wants: make(chan struct{}, 1), missing: missing}
+	r := &renewer{renew: renew, post: post, log: log, wants: make(chan struct{}, 1)}
+	r.missing.Store(missing)
+	return r
 }
 
 func (r *renewer) want() {
@@ -37,7 +41,7 @@ func (r *renewer) run(ctx context.Context) error {
 		case <-r.wants:
 		}
 		prepared, err := r.renew(ctx)
-		for err != nil && r.missing && ctx.Err() == nil {
+		for err != nil && r.missing.Load() && ctx.Err() == nil {
 			r.log.Error("this node still has no slot, and commits nothing", keyError, err)
 			select {
 			case <-ctx.Done():
@@ -48,7 +52,7 @@ func (r *renewer) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		r.missing = false
+		r.missing.Store(false)
 		if err != nil {
 			r.log.Warn("what this node commits may wait for what it has caught up with to be decoded", keyError, err)
 		}

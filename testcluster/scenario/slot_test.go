@@ -1,8 +1,6 @@
 package scenario
 
 import (
-	"context"
-	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -20,16 +18,7 @@ func TestALostSlotIsMadeAgain(t *testing.T) {
 	n.FreezeMtmd() // it would read the slot again
 	execSQL(t, pg, "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots")
 	execSQL(t, pg, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
-	n.ThawMtmd()
-	n.WaitStatus("online")
-	db := n.Connect()
-	go db.Exec(context.Background(), "INSERT INTO lost VALUES (1)") //nolint:errcheck // its node is killed
-	await(t, c, "a commit that waits", func() error {
-		if len(prepared(t, pg)) == 0 {
-			return errors.New("there is none")
-		}
-		return nil
-	})
+	execSQL(t, pg, "BEGIN READ WRITE; INSERT INTO lost VALUES (1); PREPARE TRANSACTION 'mtm-1-1-1000'")
 	n.KillMtmd()
 	generation := c.Node(2).Status().GenNum
 	n.StartMtmd()

@@ -197,6 +197,7 @@ func (w *world) scheduleFaults() {
 	w.repeatFault(w.crashEvery, w.crashFault)
 	w.repeatFault(w.refereeEvery, w.refereeFault)
 	w.repeatFault(w.leaveEvery, w.leaveFault)
+	w.repeatFault(w.slotEvery(), w.slotFault)
 	w.repeatFault(w.freezeEvery, func() {
 		if n := w.nodes[w.rng.IntN(len(w.nodes))]; n.alive {
 			n.freeze(w.between(50*ms, 1500*ms))

@@ -67,6 +67,7 @@ func (n *node) start() {
 	if cfg.NoSlot = w.elections && w.user == 0 && n.life > 1 && w.chance(0.1); cfg.NoSlot {
 		n.pg.slot.pass() // what it had yet to deliver never comes
 	}
+	cfg.NoSlot = cfg.NoSlot || n.pg.slot.lost
 	n.noSlot = cfg.NoSlot
 	n.brain = coordinator.New(cfg)
 	for _, r := range n.disk.records[n.disk.base:] {

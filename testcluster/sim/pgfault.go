@@ -90,6 +90,7 @@ type slot struct {
 	pos      int       // next to deliver
 	conn     uint64
 	inFlight bool
+	lost     bool // it delivers nothing until it is replaced
 }
 
 func (s *slot) add(gid mtm.GID) {
@@ -122,14 +123,14 @@ func (s *slot) reconnect() {
 
 // pass makes a new slot in place of the old one: what was added is not delivered.
 func (s *slot) pass() {
-	s.acked, s.saved = len(s.entries), len(s.entries)
+	s.acked, s.saved, s.lost = len(s.entries), len(s.entries), false
 	s.reconnect()
 }
 
 // pump delivers one after the other. The content of one that was rolled back meanwhile may be cut short.
 func (s *slot) pump() {
 	w, n := s.pg.w, s.pg.n
-	if s.inFlight || !n.alive || !s.pg.up || s.pos >= len(s.entries) {
+	if s.inFlight || s.lost || !n.alive || !s.pg.up || s.pos >= len(s.entries) {
 		return
 	}
 	s.inFlight = true

@@ -239,6 +239,10 @@ func (n *node) recapture() {
 		if !n.alive || n.life != life {
 			return
 		}
+		if n.pg.slot.lost {
+			n.replaceLostSlot()
+			return
+		}
 		if !n.pg.up || n.noSlot && len(n.pg.prepared) > 0 {
 			n.recapture()
 			return

@@ -1,0 +1,120 @@
+package logrep
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+)
+
+func emitted(content string) string {
+	return "SELECT pg_logical_emit_message(true, 'outbox', '" + content + "')"
+}
+
+// consumer makes a slot on the member, and gives what reads the clients' messages that were committed since the last call.
+func (p *pair) consumer() func() []string {
+	slot := p.b.cfg.Slot + "_2" // dropped with the node
+	p.b.exec("CREATE PUBLICATION nothing")
+	p.b.exec("SELECT pg_create_logical_replication_slot('" + slot + "', 'pgoutput')")
+	return func() []string {
+		p.b.exec(flushWAL)
+		// Behind the type, the flags and the LSN come the prefix, the length and the content.
+		return p.b.rows("SELECT encode(substr(m, 1, position('\\x00' IN m) - 1) || ':'::bytea || substr(m, position('\\x00' IN m) + 5), 'escape') " +
+			"FROM pg_logical_slot_get_binary_changes('" + slot + "', NULL, NULL, 'proto_version', '1', 'publication_names', 'nothing', 'messages', 'on'), " +
+			"substr(data, 11) m WHERE get_byte(data, 0) = ascii('M') AND substr(m, 1, 9) <> 'mtm.flush'")
+	}
+}
+
+func TestClientMessagesTravelOnce(t *testing.T) {
+	p := newPair(t, "CREATE TABLE t (v text)")
+	read := p.consumer()
+	p.commit(emitted("one"), "INSERT INTO t VALUES ('a')", `SELECT pg_logical_emit_message(true, '', '\x00ff27'::bytea)`,
+		"SELECT pg_logical_emit_message(false, 'outbox', 'not transactional'), pg_logical_emit_message(true, 'mtm.message', 'reserved')",
+		"SELECT pg_logical_emit_message(true, 'mtm_mine', '')")
+	require.Equal(t, []string{"|outbox:one", `|:\000\377'`, "|mtm_mine:"}, read())
+
+	c := p.commit(emitted("alone"))
+	require.False(t, c.p.Has(mtm.PayloadEmpty))
+	require.Equal(t, []string{"|outbox:alone"}, read())
+
+	p.a.exec(emitted("on a direct connection"))
+	r, sink := p.recovery()
+	first, second := p.committed(emitted("first"), "INSERT INTO t VALUES ('b')"), p.committed(emitted("second"))
+	r.Apply(first.gid, 1, first.p)
+	sink.reach(1)
+	r.Apply(second.gid, 2, second.p)
+	sink.reach(2)
+	require.Equal(t, []string{"|outbox:first", "|outbox:second"}, read())
+	require.Empty(t, p.sink.incidents)
+}
+
+// stream waits until PostgreSQL has streamed what the origin's open transaction has written.
+func (p *pair) stream() {
+	end, err := flushedWAL(p.t.Context(), p.a.session())
+	require.NoError(p.t, err)
+	until(p.t, "it is streamed", func() bool { seen, _ := p.capture.positions(); return seen >= end })
+}
+
+func TestMessagesRolledBackInAStreamedTransactionStayBehind(t *testing.T) {
+	p := newPair(t, "CREATE TABLE t (v text)")
+	read := p.consumer()
+	large := fmt.Sprintf("SELECT pg_logical_emit_message(true, 'outbox', repeat('x', %d))", mtm.OpenPad)
+	for name, undone := range map[string]string{
+		"before the rows": emitted("undone") + "; SELECT pg_logical_emit_message(true, 'mtm', 'wait=off'); " + streamed,
+		"after the rows":  streamed + "; " + emitted("undone") + "; " + streamed,
+		"without rows":    large,
+		"released":        "SAVEPOINT inner_one; " + emitted("undone") + "; RELEASE inner_one; " + streamed,
+		"none":            streamed,
+	} {
+		for _, held := range []bool{false, true} {
+			gid := p.gid()
+			p.a.exec("BEGIN; " + emitted("kept") + "; SAVEPOINT s; " + undone)
+			p.stream()
+			p.a.exec("ROLLBACK TO s; INSERT INTO t VALUES ('a'); " + emitted("last"))
+			if held {
+				p.a.exec(hold(gid))
+				p.capture.ExpectOpen(gid)
+			} else {
+				p.a.exec(gid.SQL("PREPARE TRANSACTION"))
+			}
+			c := wait(t, p.sink.captured, name)
+			require.Equal(t, gid, c.gid)
+			require.False(t, c.p.Has(mtm.PayloadWaitLocal), name)
+			require.Nil(t, p.apply(c))
+			if held {
+				p.a.exec("COMMIT")
+			}
+			p.finish(gid, true)
+			require.Equal(t, []string{"|outbox:kept", "|outbox:last"}, read(), name)
+		}
+	}
+	require.Equal(t, 10, p.same("t"))
+}
+
+func TestAMessageThatOlderRowsFollowIsNotDecodedAgain(t *testing.T) {
+	m := streamedMessages{top: 1<<32 - 2} // the ids wrap around
+	m.abort(5)
+	m.add()
+	m.change(m.top + 1)
+	m.change(7)
+	m.abort(7)
+	require.False(t, m.doubtful)
+	m.abort(m.top + 1)
+	require.True(t, m.doubtful)
+}
+
+func TestARelationOfAnAbortedSubtransactionIsForgotten(t *testing.T) {
+	p := newPair(t, "CREATE TABLE t (v text); CREATE TABLE u (id int PRIMARY KEY)")
+	long, gid := p.a.session(), p.gid()
+	require.NoError(t, run(t.Context(), long, "BEGIN; INSERT INTO t VALUES ('a'); SAVEPOINT s; ALTER TABLE u ADD x int; INSERT INTO u VALUES (1, 1); "+streamed))
+	p.stream()
+	require.NoError(t, run(t.Context(), long, "ROLLBACK TO s"))
+	p.commit("INSERT INTO u VALUES (2)")
+	require.NoError(t, run(t.Context(), long, gid.SQL("PREPARE TRANSACTION")))
+	require.Nil(t, p.apply(wait(t, p.sink.captured, "Captured")))
+	p.commit("INSERT INTO u VALUES (3)")
+	p.finish(gid, true)
+	require.Equal(t, 3, p.same("t", "u"))
+}

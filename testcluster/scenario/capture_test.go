@@ -1,0 +1,152 @@
+package scenario
+
+import (
+	"errors"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// TestCaptureFaults: whatever keeps a transaction from being decoded, it fails with the cause and the node goes on.
+func TestCaptureFaults(t *testing.T) {
+	var o testcluster.Options
+	o.Nodes, o.Encoding = 2, "SQL_ASCII"
+	c := testcluster.Start(t, o)
+	execSQL(t, c.Node(1).Connect(), "CREATE TABLE captured (id serial PRIMARY KEY, v text)")
+	for _, fault := range []struct {
+		name string
+		run  func(*testing.T, *testcluster.Cluster)
+	}{
+		{"invalid bytes", invalidBytes}, {"a client's origin", clientOrigin}, {"slot and publication dropped", slotAndPublicationDropped},
+		{"a frozen walsender", frozenWalsender}, {"an endless cursor at COMMIT", endlessCursor},
+	} {
+		t.Run(fault.name, func(t *testing.T) {
+			c := c.For(t)
+			fault.run(t, c)
+			for _, n := range c.Nodes() {
+				execSQL(t, n.Connect(), "INSERT INTO captured (v) VALUES ('goes on')")
+			}
+			requireNonePrepared(t, c)
+			c.RequireEqual()
+		})
+	}
+}
+
+func invalidBytes(t *testing.T, c *testcluster.Cluster) {
+	const (
+		bad  = "INSERT INTO captured (v) VALUES (chr(255)); "
+		many = "INSERT INTO captured (v) SELECT repeat('x', 200) FROM generate_series(1, 3000); "
+	)
+	for _, sql := range []string{bad, bad + many, "NOTIFY somebody; " + bad} {
+		db := c.Node(1).Connect()
+		require.Equal(t, "22021", stateOf(t, db, "BEGIN; "+sql+"COMMIT"), sql)
+	}
+}
+
+func clientOrigin(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	execSQL(t, db, "SELECT pg_replication_origin_create('loader')")
+	execSQL(t, db, "SELECT pg_replication_origin_session_setup('loader')")
+	execSQL(t, db, "INSERT INTO captured (v) VALUES ('loaded')")
+	require.Equal(t, 1, one[int](t, c.Node(2).Connect(), "SELECT count(*) FROM captured WHERE v = 'loaded'"))
+}
+
+const readSlot = "SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid"
+
+// awaitNewSlot waits until node 1 is online with another slot than the one it read before.
+func awaitNewSlot(t *testing.T, c *testcluster.Cluster, pg *pgx.Conn, before string) {
+	await(t, c, "a new slot", func() error {
+		if now := one[string](t, pg, readSlot); now == "" || now == before {
+			return errors.New("it reads " + now)
+		}
+		return nil
+	})
+	c.WaitOnline()
+}
+
+func slotAndPublicationDropped(t *testing.T, c *testcluster.Cluster) {
+	n := c.Node(1)
+	pg, direct, idle := n.ConnectPg(), n.ConnectPg(), n.Connect()
+	execSQL(t, pg, "SET default_transaction_read_only = off; SET session_replication_role = replica")
+
+	// Open transactions keep PostgreSQL from making a slot. The node ends those of its clients, and does not serve while it waits for others.
+	execSQL(t, direct, "BEGIN; SELECT pg_current_xact_id()")
+	before := one[string](t, pg, readSlot)
+	execSQL(t, idle, "BEGIN; INSERT INTO captured (v) VALUES ('left open')")
+	await(t, c, "the slot to be dropped", func() error {
+		_, err := pg.Exec(t.Context(), "SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+		return err
+	})
+	n.WaitStatus("recovery")
+	execSQL(t, direct, "COMMIT")
+	awaitNewSlot(t, c, pg, before)
+	require.NotEmpty(t, stateOf(t, idle, "COMMIT"))
+
+	before = one[string](t, pg, readSlot)
+	execSQL(t, pg, "DELETE FROM pg_publication WHERE pubname = 'mtm'") // no event trigger sees it
+	awaitNewSlot(t, c, pg, before)
+}
+
+func frozenWalsender(t *testing.T, c *testcluster.Cluster) {
+	n := c.Node(1)
+	pg, db := n.ConnectPg(), n.Connect()
+	before := one[string](t, pg, readSlot)
+	pid := one[int](t, pg, "SELECT active_pid FROM pg_replication_slots WHERE active")
+	require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
+	defer func() { require.NoError(t, syscall.Kill(pid, syscall.SIGCONT)) }()
+	execSQL(t, db, "BEGIN; INSERT INTO captured (v) VALUES ('never decoded')")
+	require.Equal(t, "40001", stateOf(t, db, "COMMIT"))
+	awaitNewSlot(t, c, pg, before)
+	execSQL(t, n.Connect(), "INSERT INTO captured (v) VALUES ('while it is frozen')")
+}
+
+func endlessCursor(t *testing.T, c *testcluster.Cluster) {
+	n := c.Node(1)
+	pg, db, other := n.ConnectPg(), n.Connect(), n.Connect()
+	execSQL(t, db, "BEGIN; INSERT INTO captured (v) VALUES ('with a cursor'); DECLARE c CURSOR WITH HOLD FOR SELECT pg_sleep(1000)")
+	committed := make(chan error, 1)
+	go func() { committed <- errOf(db.Exec(t.Context(), "COMMIT")) }()
+	await(t, c, "the cursor to run", func() error {
+		if one[int](t, pg, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == 0 {
+			return errors.New("it does not")
+		}
+		return nil
+	})
+	execSQL(t, other, "INSERT INTO captured (v) VALUES ('beside the cursor')")
+	require.NoError(t, <-committed)
+	require.Equal(t, 2, one[int](t, c.Node(2).Connect(), "SELECT count(*) FROM captured WHERE v LIKE '% cursor'"))
+}
+
+// TestClientMessages: a consumer on any node gets each of a client's messages once, whatever else its transaction did.
+func TestClientMessages(t *testing.T) {
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2})
+	db := c.Node(1).Connect()
+	execSQL(t, db, "CREATE TABLE orders (id int PRIMARY KEY)")
+	var consumers []*pgx.Conn
+	for _, n := range c.Nodes() {
+		consumers = append(consumers, n.ConnectPg())
+		execSQL(t, consumers[n.ID-1], "SELECT pg_create_logical_replication_slot('outbox', 'test_decoding', true)")
+	}
+	emit := func(content string) string { return "pg_logical_emit_message(true, 'outbox', '" + content + "')" }
+	execSQL(t, db, "BEGIN; INSERT INTO orders VALUES (1); SELECT "+emit("rows")+"; COMMIT")
+	execSQL(t, db, "SELECT "+emit("alone"))
+	execSQL(t, db, "SELECT pg_logical_emit_message(true, 'outbox', $1::text)", "bound")
+	for _, sql := range []string{"BEGIN READ ONLY", "SELECT " + emit("block"), "COMMIT"} {
+		execSQL(t, db, sql)
+	}
+	execSQL(t, db, "DO $$ BEGIN PERFORM "+emit("do")+"; BEGIN PERFORM "+emit("undone")+
+		"; INSERT INTO orders SELECT generate_series(10, 9000); INSERT INTO orders VALUES (1); EXCEPTION WHEN unique_violation THEN END; END $$")
+	execSQL(t, db, "CREATE FUNCTION publish() RETURNS pg_lsn LANGUAGE sql RETURN "+emit("function"))
+	execSQL(t, db, "SELECT publish()")
+	execSQL(t, db, "CREATE TEMP TABLE scratch (a int)")
+	execSQL(t, db, "BEGIN; INSERT INTO scratch VALUES (1); SELECT "+emit("temporary")+"; COMMIT")
+	for _, pg := range consumers {
+		got := one[[]string](t, pg, "SELECT array_agg(split_part(data, 'content:', 2)) FROM pg_logical_slot_get_changes('outbox', NULL, NULL) WHERE data ~ 'prefix: outbox'")
+		require.Equal(t, "rows alone bound block do function temporary", strings.Join(got, " "))
+	}
+}
