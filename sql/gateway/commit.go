@@ -141,7 +141,8 @@ func (s *session) appendPrepare() {
 
 // reportPrepared tells how PREPARE TRANSACTION was answered. session.gid stays set if it is prepared.
 func (s *session) reportPrepared(st step) {
-	gid := s.gid
+	gid, called := s.gid, s.lastCalled
+	s.lastCalled = nil
 	if st.prepare {
 		s.warnSerializable(st.value)
 		s.srv.count.prepared.Add(1)
@@ -153,6 +154,9 @@ func (s *session) reportPrepared(st step) {
 		e = &mtm.Error{Code: "25P02", Msg: "transaction was rolled back"}
 	}
 	if e.Code == mtm.CodeNotSupported {
+		if strings.Contains(e.Msg, "PREPARE") {
+			s.srv.suspect(called)
+		}
 		s.noteTemporary(&statement.Statement{Flags: statement.Temporary})
 		if strings.Contains(e.Msg, "NOTIFY") {
 			s.srv.notifies.Store(true)
@@ -286,7 +290,7 @@ func (s *session) commitPlain() (failure *mtm.Error, err error) {
 
 // prepareBlock prepares the open block and waits for its fate.
 func (s *session) prepareBlock(ctx context.Context, age uint64) (failure *mtm.Error, err error) {
-	open, failure, err := s.staysOpen()
+	open, failure, err := s.commitsOpen()
 	switch {
 	case err != nil:
 		return nil, err

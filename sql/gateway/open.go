@@ -95,7 +95,7 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 		}
 		return st.err, s.rollback()
 	}
-	s.cursors = st.value != ""
+	s.cursors, s.heldLast, s.lastCalled = st.value != "", true, nil
 	if e := s.mayPrepare(ctx, age); e != nil {
 		return e, s.rollback()
 	}

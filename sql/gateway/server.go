@@ -27,6 +27,7 @@ type Server struct {
 	pace      pace
 	count     counters
 	writers   atomic.Pointer[writers]
+	routines  atomic.Pointer[routines]
 	hasCheck  atomic.Bool    // schema mtm has check_commit()
 	notifies  atomic.Bool    // a transaction was refused by PREPARE because of NOTIFY, perhaps by a trigger
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
@@ -53,6 +54,7 @@ func New(conf Config) (*Server, error) {
 		own:  newOwnConn(conf.Connect),
 		conf: conf, cache: statement.NewCache(conf.CacheBytes), sessions: make(map[int32]*session), slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
+	s.routines.Store(&routines{current: func() bool { return false }})
 	if conf.TLS != nil {
 		s.tls = conf.TLS.Clone()
 		s.tls.NextProtos = []string{alpn}

@@ -72,6 +72,10 @@ type block struct {
 	native    bool   // PostgreSQL itself began it, by ROLLBACK AND CHAIN
 	forgot    bool   // RESET ALL may have undone what says that it ran DDL in a function
 	chain     string // the characteristics with which we began it, for AND CHAIN
+
+	effects statement.Effects // what its statements may have done out of sight
+	defined statement.Code    // in the functions, triggers and rules that it has created
+	called  []string          // the user's functions that its statements name
 }
 
 // session is one client and its connection to PostgreSQL. Two goroutines serve it; doc.go says which does what. Fields
@@ -100,12 +104,15 @@ type session struct {
 	toBackend      []byte // not sent yet
 	batch          []byte // the messages of the unit being run: a Query, or extended ones
 	ext            extended
-	leased         atomic.Bool   // the unit's answer needs a lease when it goes out
-	cursors        bool          // what it holds open has declared a cursor WITH HOLD
-	fills          atomic.Bool   // … and its COMMIT runs the query, which the client may cancel
-	turn           sync.Once     // Config.Ending
-	watching       sync.Once     // watchHangUp
-	over           chan struct{} // closed when the connection to PostgreSQL has ended
+	preparedCode   statement.Code // in the statements that PREPARE has defined
+	lastCalled     []string       // block.called of the block that is being prepared
+	heldLast       bool           // the last commit was one without a PREPARE
+	leased         atomic.Bool    // the unit's answer needs a lease when it goes out
+	cursors        bool           // what it holds open has declared a cursor WITH HOLD
+	fills          atomic.Bool    // … and its COMMIT runs the query, which the client may cancel
+	turn           sync.Once      // Config.Ending
+	watching       sync.Once      // watchHangUp
+	over           chan struct{}  // closed when the connection to PostgreSQL has ended
 
 	outMu   sync.Mutex // before mu
 	out     []byte     // for the client, not written yet
@@ -116,60 +123,61 @@ type session struct {
 	lost    error      // writing to the client failed
 	notices notices
 
-	mu         sync.Mutex
-	cond       sync.Cond
-	queue      []expect
-	head       int
-	syncs      int  // ReadyForQuery messages owed
-	tx         byte // I, T or E, at the last of them
-	skipping   bool // PostgreSQL skips what comes, up to a Sync
-	copyIn     bool // PostgreSQL wants CopyData
-	began      bool // PostgreSQL is in a transaction block, also where no ReadyForQuery has said so
-	undone     bool // what ran last has failed, or was rolled back
-	dead       error
-	closing    bool   // the server stops
-	fatal      []byte // what PostgreSQL said before it hung up
-	stmts      map[string]*prepared
-	portals    map[string]*prepared
-	have       [injCount]bool // injected statements that are prepared
-	step       step
-	block      block
-	catch      bool       // errors of the client's statements go to step, not to him, as long as all is held back
-	guarded    *unit      // a read that runs unwrapped; 25006 means to repeat it
-	repeat     bool       // … and it is to be
-	temporary  bool       // a transaction of this session may be such as cannot be prepared
-	guardOff   bool       // the client turned the guard off
-	lexSafe    bool       // the lexer reads texts as PostgreSQL does
-	encoding   string     // client_encoding
-	reading    bool       // the client's goroutine waits for the client
-	woken      bool       // … and was interrupted
-	wakeOnDone bool       // interrupt it when syncs becomes 0
-	cancels    int        // cancel requests on their way
-	canceled   bool       // by the client, during this unit
-	slow       bool       // cancelled because it held a permit for too long
-	preparing  bool       // PREPARE TRANSACTION is on its way, and what precedes it is done
-	hide       *hidden    // of the Query that runs
-	cause      *mtm.Error // Doom: what to tell instead of 57014
-	doomed     bool       // Doom: end the block
-	stalled    time.Time  // Doom: since when this COPY FROM STDIN is to end
-	told       *mtm.Error // Doom: the block is not the client's any more, and he has not been told
-	age        uint64     // of the transaction that was permitted last, in microseconds since 1970
-	since      uint64     // age of the client's first try, if his last one lost against another transaction; else 0
-	lostAt     time.Time  // … when that was
-	losses     int        // … and how many there were
-	lostTo     mtm.GID    // … and to whom, or with what; zero once it was waited for
-	pressing   bool       // it was waited for in vain
-	sparedTo   time.Time  // until then the transaction is let be
-	waiting    mtm.GID    // the commit that is waited for
-	gid        mtm.GID    // permitted, and not yet reported
-	permitted  time.Time  // … since when
-	lastGID    mtm.GID    // of the last commit
-	abort      context.CancelFunc
-	held       mtm.GID         // the transaction that is held open
-	xid        uint64          // … and its transaction id
-	orders     []Order         // what is to be done with it
-	channels   map[string]bool // that it listens to, as far as the other nodes know
-	relisten   bool            // … and PostgreSQL is to be asked
+	mu           sync.Mutex
+	cond         sync.Cond
+	queue        []expect
+	head         int
+	syncs        int  // ReadyForQuery messages owed
+	tx           byte // I, T or E, at the last of them
+	skipping     bool // PostgreSQL skips what comes, up to a Sync
+	copyIn       bool // PostgreSQL wants CopyData
+	began        bool // PostgreSQL is in a transaction block, also where no ReadyForQuery has said so
+	undone       bool // what ran last has failed, or was rolled back
+	dead         error
+	closing      bool   // the server stops
+	fatal        []byte // what PostgreSQL said before it hung up
+	stmts        map[string]*prepared
+	portals      map[string]*prepared
+	have         [injCount]bool // injected statements that are prepared
+	step         step
+	block        block
+	catch        bool       // errors of the client's statements go to step, not to him, as long as all is held back
+	guarded      *unit      // a read that runs unwrapped; 25006 means to repeat it
+	repeat       bool       // … and it is to be
+	temporary    bool       // a transaction of this session may be such as cannot be prepared
+	sessionLocks bool       // it may hold advisory locks beyond its transactions
+	guardOff     bool       // the client turned the guard off
+	lexSafe      bool       // the lexer reads texts as PostgreSQL does
+	encoding     string     // client_encoding
+	reading      bool       // the client's goroutine waits for the client
+	woken        bool       // … and was interrupted
+	wakeOnDone   bool       // interrupt it when syncs becomes 0
+	cancels      int        // cancel requests on their way
+	canceled     bool       // by the client, during this unit
+	slow         bool       // cancelled because it held a permit for too long
+	preparing    bool       // PREPARE TRANSACTION is on its way, and what precedes it is done
+	hide         *hidden    // of the Query that runs
+	cause        *mtm.Error // Doom: what to tell instead of 57014
+	doomed       bool       // Doom: end the block
+	stalled      time.Time  // Doom: since when this COPY FROM STDIN is to end
+	told         *mtm.Error // Doom: the block is not the client's any more, and he has not been told
+	age          uint64     // of the transaction that was permitted last, in microseconds since 1970
+	since        uint64     // age of the client's first try, if his last one lost against another transaction; else 0
+	lostAt       time.Time  // … when that was
+	losses       int        // … and how many there were
+	lostTo       mtm.GID    // … and to whom, or with what; zero once it was waited for
+	pressing     bool       // it was waited for in vain
+	sparedTo     time.Time  // until then the transaction is let be
+	waiting      mtm.GID    // the commit that is waited for
+	gid          mtm.GID    // permitted, and not yet reported
+	permitted    time.Time  // … since when
+	lastGID      mtm.GID    // of the last commit
+	abort        context.CancelFunc
+	held         mtm.GID         // the transaction that is held open
+	xid          uint64          // … and its transaction id
+	orders       []Order         // what is to be done with it
+	channels     map[string]bool // that it listens to, as far as the other nodes know
+	relisten     bool            // … and PostgreSQL is to be asked
 }
 
 var errWoken = errors.New("woken")

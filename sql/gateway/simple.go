@@ -292,6 +292,7 @@ func (s *session) newBlock(readOnly bool) {
 
 // noteTemporary notes what PostgreSQL cannot prepare. LISTEN, UNLISTEN and NOTIFY concern their own transaction only: every pool says UNLISTEN.
 func (s *session) noteTemporary(st *statement.Statement) {
+	s.noteEffects(st)
 	if st.Has(statement.Temporary) {
 		s.mu.Lock()
 		s.temporary = s.temporary || st.Kind != statement.Session

@@ -343,7 +343,7 @@ func (s *session) isSkipping() bool {
 // commitStep is the Execute of a COMMIT. Whatever precedes it has been answered before the right to prepare is asked for.
 func (s *session) commitStep(ctx context.Context, m *meta, tx byte, last bool) error {
 	s.ext.ended = true
-	if s.ext.ran || s.ext.sent || s.knownE() {
+	if s.ext.ran || s.ext.sent || s.knownE() || s.earlier(m.def) {
 		if err := s.drain(); err != nil || s.ext.failed {
 			return err
 		}
@@ -380,7 +380,7 @@ func (s *session) commitStep(ctx context.Context, m *meta, tx byte, last bool) e
 		}
 		characteristics = text
 	}
-	open, failure, err := s.staysOpen()
+	open, failure, err := s.commitsOpen()
 	if err != nil {
 		return err
 	}

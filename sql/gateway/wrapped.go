@@ -23,7 +23,13 @@ func (s *session) runWrapped(ctx context.Context, u *unit) error {
 	age := uint64(time.Now().UnixMicro())
 	u.temporary = s.isTemporary()
 	// Not the first time: one that is cancelled for taking long has used up its values of sequences.
-	fast := u.fast && !u.temporary && u.stmts[0].Seen() && !u.stmts[0].Slow() && len(s.batch) <= batchLimit
+	fast := u.fast && !u.temporary && u.stmts[0].Seen() && !u.stmts[0].Slow() && len(s.batch) <= batchLimit && s.mayPrepareAtOnce(u.stmts[0])
+	s.heldLast = false
+	defer func() {
+		if u.fast && s.heldLast { // by a trigger, perhaps: the next time too
+			u.stmts[0].MarkSlow()
+		}
+	}()
 	for attempt := 0; ; attempt++ {
 		again, err := s.attempt(ctx, u, fast, age, attempt)
 		if err != nil || !again {

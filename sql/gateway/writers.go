@@ -9,7 +9,8 @@ import (
 
 // A read runs under the guard, and again in a block if PostgreSQL says that it writes. A function must not be run so: it may keep that error to
 // itself, and what it writes would be lost; or it did by then what no rollback undoes, such as an advisory lock or a call over dblink, and
-// would do it twice. So reads that call a function which may write have a block at once.
+// would do it twice. So reads that call a function which may write have a block at once; so have those that reach one
+// through views, policies or other functions (routines.go).
 
 // writers are the functions that may write, as statement.CalledAs has them, with the empty one for calls that are not known by name; as of what
 // Config.Catalog gave.
@@ -32,6 +33,9 @@ func (s *session) markWriters(tx byte, stmts ...*statement.Statement) error {
 		return nil
 	}
 	for _, st := range stmts {
+		if st != nil && st.Kind == statement.Read && !st.Wrote() && s.effectsOf(st)&(statement.Writes|statement.Emits) != 0 {
+			st.MarkWrote()
+		}
 		if st == nil || len(st.Calls) == 0 || st.Wrote() || s.srv.conf.Catalog == nil {
 			continue
 		}

@@ -28,7 +28,16 @@ type entry struct {
 	ok    bool
 }
 
-func (e *entry) cost() int { return len(e.key) + entryCost*(1+len(e.stmts)) }
+// nameCost is about what one name in a Code takes, in bytes.
+const nameCost = 32
+
+func (e *entry) cost() int {
+	cost := len(e.key) + entryCost
+	for _, s := range e.stmts {
+		cost += entryCost + nameCost*(len(s.Body.Calls)+len(s.Body.Names))
+	}
+	return cost
+}
 
 // NewCache makes a cache of at most limit bytes, about.
 func NewCache(limit int) *Cache {

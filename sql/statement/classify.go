@@ -78,6 +78,7 @@ func classify(text string, tokens []token) *Statement {
 	mentions(w, s)
 	settings(w, s)
 	calls(w, s)
+	effects(w, s)
 	hide(w, s)
 	protect(w, s)
 	setval(w, s)

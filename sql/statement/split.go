@@ -25,6 +25,9 @@ type Statement struct {
 
 	Calls []string // Read: the functions that it calls by name, each once, as CalledAs gives them; empty: by a name that is not known
 
+	Body   Code   // what it may do out of sight
+	Timing Timing // … and when
+
 	// Hide changes the text that the statement was found in. Read: so that what is ours does not show in the catalog. DDL: CONCURRENTLY
 	// becomes blanks.
 	Hide []Patch

@@ -1,0 +1,161 @@
+package statement
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+)
+
+// Effects are what code may do that bears on how its transaction commits, and that PostgreSQL does not show. They are read from the code's
+// text, so they err towards too many: each only makes the gateway choose a slower way that is right in any case.
+type Effects uint8
+
+// The effects.
+const (
+	Unpreparable    Effects = 1 << iota // PostgreSQL refuses to prepare the transaction
+	MakesTemporary                      // creates a temporary object
+	Undoes                              // rolls a subtransaction back, and with it the locks that show what it touched
+	SessionLock                         // takes an advisory lock for the session
+	TransactionLock                     // takes one for the transaction; with both on one key, it cannot be prepared
+	Emits                               // writes a logical message, which no tag and no lock shows
+	Writes                              // calls a VOLATILE function of the user's
+)
+
+// Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
+type Code struct {
+	Effects Effects  // its own, and those of PostgreSQL's functions that it calls
+	Calls   []string // names that a parenthesis follows
+	Names   []string // other names, which may be those of views; of a statement, only if it is a Read
+}
+
+// Timing says when the code of a statement runs.
+type Timing uint8
+
+// The timings.
+const (
+	Direct   Timing = iota // with the statement
+	Stored                 // later: PREPARE, CREATE and ALTER only define it
+	Prepared               // with the statement, which also runs one that PREPARE has defined
+)
+
+// builtinEffects are those of functions that come with PostgreSQL.
+var builtinEffects = map[string]Effects{
+	"pg_notify": Unpreparable, "pg_export_snapshot": Unpreparable, "triggered_change_notification": Unpreparable,
+	"pg_logical_emit_message": Emits,
+	"pg_advisory_lock":        SessionLock, "pg_advisory_lock_shared": SessionLock, "pg_try_advisory_lock": SessionLock, "pg_try_advisory_lock_shared": SessionLock,
+	"pg_advisory_xact_lock": TransactionLock, "pg_advisory_xact_lock_shared": TransactionLock,
+	"pg_try_advisory_xact_lock": TransactionLock, "pg_try_advisory_xact_lock_shared": TransactionLock,
+}
+
+// phrases find statements with effects in source text that is in lower case, also inside strings, which may be executed. A pattern is tried
+// only if the text has its word.
+var phrases = []struct {
+	word    string
+	pattern *regexp.Regexp
+	effects Effects
+}{
+	{"notify", regexp.MustCompile(`\bnotify\s+(?:["%']|[^\s;,'$]+\s*(?:[;,'$]|--|/\*|$))`), Unpreparable},
+	{"listen", regexp.MustCompile(`\b(?:un)?listen\s+(?:["%']|[^\s;,'$]+\s*(?:[;'$]|--|/\*|$))`), Unpreparable},
+	{"hold", regexp.MustCompile(`\bwith\s+hold\b`), Unpreparable},
+	{"concurrently", regexp.MustCompile(`\bview\s+concurrently\b`), Unpreparable},
+	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
+	{"exception", regexp.MustCompile(`\bexception(?:\s|--[^\n]*\n|/\*[^*]*\*/)+when\b`), Undoes},
+}
+
+// ReadCode reads the source of a function or DO block, in any language.
+func ReadCode(source string) Code {
+	var c Code
+	lower := strings.ToLower(source)
+	for _, p := range phrases {
+		if strings.Contains(lower, p.word) && p.pattern.MatchString(lower) {
+			c.Effects |= p.effects
+		}
+	}
+	for rest := lower; ; {
+		start := strings.IndexFunc(rest, func(r rune) bool { return !notInName(r) })
+		if start < 0 {
+			break
+		}
+		rest = rest[start:]
+		n := strings.IndexFunc(rest, notInName)
+		if n < 0 {
+			n = len(rest)
+		}
+		c.add(rest[:n], strings.HasPrefix(strings.TrimLeft(rest[n:], "\" \t\r\n"), "("))
+		rest = rest[n:]
+	}
+	c.tidy()
+	return c
+}
+
+// CodeName is how an object of that name stands in a Code: the last word of it in lower case, as CalledAs gives that.
+func CodeName(name string) string {
+	lower := strings.TrimRightFunc(strings.ToLower(name), notInName)
+	return CalledAs(lower[strings.LastIndexFunc(lower, notInName)+1:])
+}
+
+func notInName(r rune) bool {
+	return r != '_' && (r < 'a' || r > 'z') && (r < '0' || r > '9') && r < 0x80
+}
+
+func (c *Code) add(name string, called bool) {
+	if name = CodeName(name); called {
+		c.Effects |= builtinEffects[name]
+		c.Calls = append(c.Calls, name)
+	} else {
+		c.Names = append(c.Names, name)
+	}
+}
+
+func (c *Code) tidy() {
+	slices.Sort(c.Calls)
+	slices.Sort(c.Names)
+	c.Calls, c.Names = slices.Clone(slices.Compact(c.Calls)), slices.Clone(slices.Compact(c.Names))
+}
+
+// effects fills s.Body. The strings of DO, and of a routine's definition, are code; any other is data.
+func effects(w words, s *Statement) {
+	c := &s.Body
+	switch {
+	case s.Kind == Savepoint && w.has(t.Token_TO):
+		c.Effects = Undoes
+	case s.Has(OwnSchema), s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter":
+		return
+	case w.at(0) == t.Token_DO, s.Has(Routine):
+		*c = ReadCode(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end])
+		c.Names = nil
+	case s.ReadsOrWrites(), w.at(0) == t.Token_PREPARE:
+		for i, tok := range w.tokens {
+			called := w.at(i+1) == '('
+			if (called || s.Kind == Read) && tok.code != t.Token_SCONST && named(w.word(i)) {
+				c.add(w.word(i), called)
+			}
+			if tok.code == t.Token_NOTIFY && s.Kind == DDL { // a rule
+				c.Effects |= Unpreparable
+			}
+		}
+		c.tidy()
+	}
+	switch {
+	case defines(w, s):
+		s.Timing = Stored
+	case s.ReadsOrWrites() && w.has(t.Token_EXECUTE):
+		s.Timing = Prepared
+	}
+}
+
+// defines reports whether the code in a statement is stored for later, and does not run now.
+func defines(w words, s *Statement) bool {
+	switch w.at(0) {
+	case t.Token_PREPARE:
+		return s.Kind == Session
+	case t.Token_CREATE:
+		kind := w.find(t.Token_TABLE, t.Token_MATERIALIZED)
+		return kind < 0 || kind > 3 || !w.has(t.Token_SELECT, t.Token_EXECUTE) // else it fills a table or view
+	case t.Token_ALTER:
+		return true
+	}
+	return false
+}
