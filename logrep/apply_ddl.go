@@ -1,14 +1,12 @@
 package logrep
 
 import (
-	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
-
-	"mtm"
 )
 
 // ddlMessage is the content of a logical message "mtm.ddl": a statement and the surroundings in which it ran. Between
@@ -24,6 +22,10 @@ type ddlMessage struct {
 	// Of CREATE TABLE … AS EXECUTE: the name of the prepared statement, and the PREPARE that makes it.
 	Prepared string `json:"prepared,omitempty"`
 	Prepare  string `json:"prepare,omitempty"`
+	// The origin's database; the start of the transaction, in the session's time zone; and the settings that the text names.
+	Database      string            `json:"database,omitempty"`
+	Now           string            `json:"now,omitempty"`
+	NamedSettings map[string]string `json:"named_settings,omitempty"`
 	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only
 	// those count that fire event triggers, unless CountsAll.
 	Nth       int  `json:"nth,omitempty"`
@@ -42,28 +44,6 @@ var keptSettings = map[string]bool{
 	"transaction_deferrable": true, "default_transaction_isolation": true, "search_path": true, "is_superuser": true,
 }
 
-// ddl runs one statement in its surroundings, then puts the worker's own back.
-func (t *applyTxn) ddl(content []byte) error {
-	var d ddlMessage
-	if err := json.Unmarshal(content, &d); err != nil {
-		return fmt.Errorf("%w: mtm.ddl: %v", ErrPayload, err)
-	}
-	if d.V != 1 {
-		return &mtm.Error{Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("DDL message version %d is not known", d.V),
-			Hint: "Upgrade mtmd on this node."}
-	}
-	t.replay.last = d
-	text, bare := withoutRows(d.Text, d.escapes())
-	if !bare {
-		t.skip++
-	}
-	if t.replay.attach = text == ""; t.replay.attach {
-		return nil
-	}
-	d.Text = text
-	return t.runDDL(d)
-}
-
 // runDDL runs the text of d.
 func (t *applyTxn) runDDL(d ddlMessage) error {
 	t.dropViews()
@@ -80,7 +60,7 @@ func (t *applyTxn) runDDL(d ddlMessage) error {
 		return err
 	}
 	if trusted {
-		run = slices.Concat([]string{d.enter() + d.enterRole()}, run, []string{d.leave()})
+		run = slices.Concat([]string{d.enter() + d.enterNamed() + d.enterRole()}, run, []string{d.leave()})
 	} else {
 		role := d.Role
 		if role == "" {
@@ -196,7 +176,7 @@ func (t *applyTxn) relationsAgain() error {
 		t.rels[id], t.known[id] = rel, body
 		t.findPath(rel)
 	}
-	return t.referencesAgain()
+	return nil
 }
 
 func (d *ddlMessage) names() []string {
@@ -230,6 +210,21 @@ func (d *ddlMessage) enter() string {
 	return b.String()
 }
 
+// enterNamed sets what the text names. It runs as the session's user, who could set these at the origin: here one may be a module's, and
+// for superusers.
+func (d *ddlMessage) enterNamed() string { return d.setNamed(quoteLiteral) }
+
+// setNamed gives each named setting, but those of the worker, the value that spell makes of the origin's.
+func (d *ddlMessage) setNamed(spell func(string) string) string {
+	var b strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(d.NamedSettings)) {
+		if !keptSettings[name] {
+			fmt.Fprintf(&b, "SELECT pg_catalog.set_config(%s, %s, true);", quoteLiteral(name), spell(d.NamedSettings[name]))
+		}
+	}
+	return b.String()
+}
+
 func (d *ddlMessage) enterRole() string {
 	if d.Role == "" || d.Role == d.SessionUser {
 		return ""
@@ -250,6 +245,7 @@ func (d *ddlMessage) leave() string {
 		quoted = append(quoted, quoteLiteral(strings.ToLower(name)))
 	}
 	return "SET LOCAL search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" + // his "=" is not ours
+		d.setNamed(func(string) string { return "NULL" }) +
 		"SELECT pg_catalog.set_config(name, reset_val, true) FROM pg_catalog.pg_settings WHERE pg_catalog.lower(name) IN (" +
 		strings.Join(quoted, ", ") + ")"
 }
@@ -265,7 +261,7 @@ func (t *applyTxn) trusts(user string) (bool, error) {
 
 // contained has texts run with the rights of role, by a runner of his, which goes afterwards if it has not gone with DROP OWNED.
 func (d *ddlMessage) contained(texts []string, runner, role string) []string {
-	run := []string{"GRANT EXECUTE ON FUNCTION " + runner + "(pg_catalog.text) TO " + quoteIdent(d.SessionUser), d.enter()}
+	run := []string{"GRANT EXECUTE ON FUNCTION " + runner + "(pg_catalog.text) TO " + quoteIdent(d.SessionUser), d.enter() + d.enterNamed()}
 	for i, text := range texts {
 		if i > 0 {
 			run = append(run, unaltered(runner, role))

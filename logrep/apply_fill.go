@@ -55,10 +55,7 @@ func (t *applyTxn) fill(content []byte) error {
 	case m.Head.View:
 		t.sendOnce(became("relkind = 'r', relispopulated = true"), sentStmt{one: true})
 	case m.First:
-		if err := t.learnFacts(rel); err != nil {
-			return err
-		}
-		if err := t.sendRow(&applyStmt{sql: "DELETE FROM ONLY " + t.through(rel).name}, nil, sentStmt{rel: rel}); err != nil {
+		if err := t.empty(rel); err != nil {
 			return err
 		}
 	}
@@ -72,6 +69,14 @@ func (t *applyTxn) fill(content []byte) error {
 		t.sendOnce(became("relkind = 'm'"), sentStmt{one: true})
 	}
 	return t.drain()
+}
+
+// empty deletes all rows of a table.
+func (t *applyTxn) empty(rel *applyRel) error {
+	if err := t.learnFacts(rel); err != nil {
+		return err
+	}
+	return t.sendRow(&applyStmt{sql: "DELETE FROM ONLY " + t.through(rel).name}, nil, sentStmt{rel: rel})
 }
 
 func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
@@ -106,15 +111,18 @@ func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
 	return t.copyAll(rel, buf)
 }
 
-// fillMissing sets a value as PostgreSQL keeps it, in the catalog, unless the rows have been written anew here since.
+// fillMissing sets a value as PostgreSQL keeps it, in the catalog. The default may have given NULL on one node only.
 func (t *applyTxn) fillMissing(content []byte) error {
 	var m missingMessage
 	if err := json.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", ErrPayload, prefixMissing, err)
 	}
-	t.sendOnce("UPDATE pg_catalog.pg_attribute SET attmissingval = pg_catalog.array_in("+quoteLiteral(m.Value)+", atttypid, atttypmod) "+
-		"WHERE attrelid = pg_catalog.to_regclass("+quoteLiteral(quoteIdent(m.Schema, m.Name))+") AND attname = "+quoteLiteral(m.Column)+
-		" AND atthasmissing", sentStmt{})
+	value := "atthasmissing = true, attmissingval = pg_catalog.array_in(" + quoteLiteral(m.Value) + ", atttypid, atttypmod)"
+	if m.Value == "{NULL}" {
+		value = "atthasmissing = false, attmissingval = NULL"
+	}
+	t.sendOnce("UPDATE pg_catalog.pg_attribute SET "+value+" WHERE attrelid = pg_catalog.to_regclass("+
+		quoteLiteral(quoteIdent(m.Schema, m.Name))+") AND attname = "+quoteLiteral(m.Column), sentStmt{})
 	return t.drain()
 }
 
@@ -149,14 +157,7 @@ func (t *applyTxn) followBounds() error {
 	if err != nil {
 		return err
 	}
-	d := t.replay.last
-	d.Prepare, d.Settings = "", nil // the worker's own settings, in which the bounds are spelled
-	for _, d.Text = range texts {
-		if err := t.runDDL(d); err != nil {
-			return err
-		}
-	}
-	return nil
+	return t.runPrinted(texts)
 }
 
 // setvalMessage is the content of a logical message "mtm.setval".

@@ -48,10 +48,12 @@ END $$;
 -- applied unless they fire always. Not by ALTER TABLE either; pg_class is touched so that sessions look again.
 CREATE OR REPLACE FUNCTION mtm.set_checks(rel oid, was "char" DEFAULT 'O', becomes "char" DEFAULT 'A') RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    triggers oid[] := ARRAY(SELECT t.oid FROM pg_trigger t WHERE t.tgfoid = 'unique_key_recheck'::regproc AND t.tgisinternal AND t.tgenabled = was
+        AND t.tgrelid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel)));
 BEGIN
-    UPDATE pg_trigger t SET tgenabled = becomes WHERE t.tgfoid = 'unique_key_recheck'::regproc AND t.tgisinternal AND t.tgenabled = was
-        AND t.tgrelid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel));
-    IF FOUND THEN
+    IF cardinality(triggers) > 0 THEN -- an UPDATE of no row keeps its lock too
+        UPDATE pg_trigger SET tgenabled = becomes WHERE oid = ANY (triggers);
         UPDATE pg_class SET relhastriggers = true WHERE relhastriggers AND oid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel));
     END IF;
 END $$;
@@ -215,7 +217,7 @@ BEGIN
             OR s.source OPERATOR(pg_catalog.=) ANY ('{session,client,user,database,"database user"}'::pg_catalog.text[])
             AND s.name OPERATOR(pg_catalog.=) ANY ('{default_tablespace,default_table_access_method,default_toast_compression,
                 default_with_oids,lo_compat_privileges,lc_monetary,lc_numeric,lc_time,default_text_search_config,createrole_self_grant,
-                quote_all_identifiers,escape_string_warning}'::pg_catalog.text[])) x);
+                quote_all_identifiers,escape_string_warning,password_encryption,timezone_abbreviations}'::pg_catalog.text[])) x);
 END $$;
 
 -- DDL inside functions and DO, where the gateway cannot see it, is told to the other nodes from here: PG_CONTEXT has its text. Who runs the
@@ -279,7 +281,7 @@ BEGIN
         n := nullif(current_setting('mtm.ddl_depth', true), '');
         PERFORM set_config('mtm.ddl_depth', (n + 1)::text, true);
         IF current_setting('mtm.ddl_before', true) = 'on' THEN
-            PERFORM set_config('mtm.ddl_before', '', true), mtm.say('mtm.ddlrun', '');
+            PERFORM set_config('mtm.ddl_before', '', true), mtm.say('mtm.ddlrun', ''), set_config('mtm.ddl_writes', mtm.write_counts()::text, true);
         END IF;
         RETURN;
     END IF;
@@ -310,8 +312,8 @@ BEGIN
             DETAIL = 'Its text cannot be told.', HINT = 'Use a function in PL/pgSQL, or run the statement by itself.';
     END IF;
     PERFORM set_config('mtm.ddl_scope', '', true), set_config('mtm.ddl_open', 'nested', true), set_config('mtm.ddl_depth', '1', true),
-        mtm.say('mtm.ddl', (jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
-            'nth', coalesce(nth, mtm.count_ddl(sent, stack))) || current_setting('mtm.ddl_who')::jsonb)::text);
+        mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
+            'nth', coalesce(nth, mtm.count_ddl(sent, stack))) || current_setting('mtm.ddl_who')::jsonb));
 END $$;
 
 -- Triggers and rules that are ENABLE ALWAYS or REPLICA fire where rows of other nodes are applied, by a superuser. So those that run somebody's
@@ -346,6 +348,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     scope text := coalesce(current_setting('mtm.ddl_scope', true), '');
 BEGIN
+    PERFORM mtm.report_ddl();
     PERFORM mtm.say('mtm.ddlend', scope), set_config('mtm.ddl_open', '', true);
     IF scope NOT IN ('temporary', 'nothing') THEN
         PERFORM set_config('mtm.ddl_nested', 'on', true);
@@ -359,135 +362,6 @@ BEGIN
     IF current_setting('mtm.ddl_open', true) = 'gateway' AND current_setting('mtm.ddl_depth', true) = '0' AND mtm.others_fire('ddl_command_start') THEN
         PERFORM mtm.say('mtm.ddlbefore', ''), set_config('mtm.ddl_before', 'on', true);
     END IF;
-END $$;
-
--- What a statement computed here is sent along, for random(), now() and nextval() would give other values elsewhere, and a query might
--- see other rows: the rows of a materialized view, or of a table that a volatile default filled; what an added column holds in rows
--- that were there before. Values are spelled as the workers that apply them read them.
-CREATE OR REPLACE FUNCTION mtm.send_rows(rel oid) RETURNS void LANGUAGE plpgsql
-    SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
-    SET extra_float_digits = 3 SET lc_monetary = 'C' SET xmloption = 'content' AS $$
-DECLARE
-    head text;
-    query text;
-    rows text[];
-    one text;
-    bytes bigint := 0;
-    first boolean := true;
-BEGIN
-    SELECT json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'view', c.relkind = 'm', 'columns', coalesce(a.columns, '[]'))::text,
-        format('SELECT to_json(ARRAY[%s]::text[])::text FROM ONLY %I.%I', a.list, n.nspname, c.relname) INTO head, query
-    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace, LATERAL (
-        SELECT json_agg(json_build_object('name', a.attname, 'type', a.atttypid::bigint) ORDER BY a.attnum) AS columns,
-            string_agg(format('CASE WHEN %1$I IS DISTINCT FROM NULL THEN concat(%1$I) END', a.attname), ',' ORDER BY a.attnum) AS list
-        FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '') a
-    WHERE c.oid = rel;
-    IF query IS NULL THEN
-        RETURN;
-    END IF;
-    FOR one IN EXECUTE query LOOP
-        IF bytes > 262144 THEN
-            PERFORM mtm.say('mtm.rows', format('{"head":%s,"first":%s,"rows":[%s]}', head, to_json(first), array_to_string(rows, ',')));
-            rows := '{}'; bytes := 0; first := false;
-        END IF;
-        rows := array_append(rows, one);
-        bytes := bytes + length(one);
-    END LOOP;
-    PERFORM mtm.say('mtm.rows', format('{"head":%s,"first":%s,"rows":[%s]}', head, to_json(first), array_to_string(rows, ',')));
-END $$;
-
--- Whether an expression, as pg_attrdef has it, may give another value on another node. A constant may have been 'now'.
-CREATE OR REPLACE FUNCTION mtm.varies(expression text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT expression ~ E'\\{(SQLVALUEFUNCTION|NEXTVALUEEXPR|COERCEVIAIO|CONST :consttype (?!(16|17|20|21|23|25|114|700|701|1042|1043|1700|2950|3802) ))'
-        OR EXISTS (SELECT FROM regexp_matches(expression, E':(?:op)?funcid (\\d+)', 'g') f JOIN pg_proc p ON p.oid = f[1]::oid WHERE p.provolatile <> 'i')
-$$;
-
-CREATE OR REPLACE FUNCTION mtm.send_missing(rel oid) RETURNS void LANGUAGE plpgsql
-    SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
-    SET extra_float_digits = 3 SET lc_monetary = 'C' SET xmloption = 'content' AS $$
-BEGIN
-    PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname,
-        'column', a.attname, 'value', a.attmissingval::text)::text)
-    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-        JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid
-    WHERE c.relpersistence = 'p' AND a.atthasmissing AND NOT a.attisdropped AND NOT EXISTS (SELECT FROM pg_catalog.pg_attrdef d
-        WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND NOT mtm.varies(d.adbin::text))
-        AND c.oid IN (WITH RECURSIVE family(member) AS (
-            VALUES (rel) UNION SELECT i.inhrelid FROM family f JOIN pg_catalog.pg_inherits i ON i.inhparent = f.member) SELECT member FROM family);
-END $$;
-
--- Which rows belong to partitions that were made or attached just now: the statement may have computed their bounds, as FROM (CURRENT_DATE) does.
-CREATE OR REPLACE FUNCTION mtm.send_bounds(rels oid[]) RETURNS void LANGUAGE plpgsql
-    SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex' SET extra_float_digits = 3 AS $$
-BEGIN
-    PERFORM mtm.say('mtm.bounds', pg_catalog.json_agg(pg_catalog.json_build_object('table', c.oid::pg_catalog.regclass, 'parent', i.inhparent::pg_catalog.regclass,
-        'bound', pg_catalog.pg_get_expr(c.relpartbound, c.oid)))::text)
-    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_inherits i ON i.inhrelid = c.oid
-    WHERE c.relispartition AND c.relpersistence <> 't' AND (c.oid = ANY (rels) OR i.inhparent = ANY (rels)) HAVING count(*) > 0;
-END $$;
-
--- Whether ALTER COLUMN TYPE may compute something else on another node: a function that is not immutable, CURRENT_…, or a cast or an operator
--- of the user's that calls one. Told from words, of which too many mean only that rows travel that need not.
-CREATE OR REPLACE FUNCTION mtm.computes(text text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND p.provolatile <> 'i' AND p.pronamespace <> 'mtm'::regnamespace
-            AND (strpos(lower(text), lower(p.proname)) > 0
-                OR EXISTS (SELECT FROM pg_cast c WHERE c.castfunc = p.oid) OR EXISTS (SELECT FROM pg_operator o WHERE o.oprcode = p.oid)))
-        OR text ~* E'\\musing\\M' AND (text ~* E'u&"|\\m(current_|localtime|now\\M|today\\M|tomorrow\\M|yesterday\\M|session_user|user\\M)'
-            OR EXISTS (SELECT FROM pg_proc p WHERE p.provolatile <> 'i'
-                AND p.proname = ANY (ARRAY(SELECT DISTINCT lower(w[1]) FROM regexp_matches(text, '[[:alpha:]_][[:alnum:]_]*', 'g') w))))
-$$;
-
--- A statement rewrites a table. mtm.rewritten: those where a new column gets a value of its own in each row, or a generated one;
--- mtm.recomputed: those whose rows the other nodes must be sent in any case, for they were not logged (1), or a new type computes them (4).
-CREATE OR REPLACE FUNCTION mtm.on_rewrite() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    rel oid := pg_event_trigger_table_rewrite_oid();
-    reason int := pg_event_trigger_table_rewrite_reason();
-    stack text;
-    name text;
-BEGIN
-    IF mtm.has_cycles() THEN -- it may call nextval()
-        PERFORM mtm.close_bounds();
-    END IF;
-    IF current_setting('mtm.ddl_open', true) = '' THEN
-        RETURN;
-    END IF;
-    GET DIAGNOSTICS stack = PG_CONTEXT; -- has the statement, if it is in a function
-    IF reason & 1 <> 0 OR reason & 2 <> 0 AND current_query() || stack ~* E'\\mset\\s+default\\M' -- what filled a new column may be its default no more
-        OR reason & 4 <> 0 AND mtm.computes(current_query() || stack) THEN
-        name := 'mtm.recomputed';
-    ELSIF reason & 2 <> 0 THEN
-        name := 'mtm.rewritten';
-    ELSE
-        RETURN;
-    END IF;
-    PERFORM set_config(name, concat_ws(',', nullif(current_setting(name, true), ''), rel), true);
-END $$;
-
--- Sends what ALTER TABLE put into the rows of these tables.
-CREATE OR REPLACE FUNCTION mtm.send_filled(rels oid[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    rewritten oid[] := string_to_array(nullif(current_setting('mtm.rewritten', true), ''), ',')::oid[];
-    recomputed oid[] := string_to_array(nullif(current_setting('mtm.recomputed', true), ''), ',')::oid[];
-    here oid[] := '{}'; -- tables that are this node's own
-BEGIN
-    PERFORM mtm.send_missing(rel) FROM unnest(rels) rel;
-    IF rewritten IS NULL AND recomputed IS NULL THEN
-        RETURN;
-    END IF;
-    PERFORM set_config('mtm.rewritten', '', true), set_config('mtm.recomputed', '', true);
-    IF mtm.has_local() THEN
-        here := ARRAY(SELECT relid::oid FROM mtm.local_tables);
-    END IF;
-    PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relpersistence = 'p' AND c.relkind = 'r' AND c.oid <> ALL (here)
-        AND (c.oid = ANY (recomputed) OR c.oid = ANY (rewritten) AND (
-            EXISTS (SELECT FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid WHERE a.attrelid = c.oid AND NOT a.attisdropped
-                AND (a.attidentity <> '' OR t.typdefaultbin IS NOT NULL))
-            OR EXISTS (SELECT FROM pg_attrdef d WHERE d.adrelid = c.oid AND mtm.varies(d.adbin::text))));
 END $$;
 
 -- Other nodes find a table by the name that logical decoding told them, and before 16 it does not tell it anew when the schema gets another one: rows would go to
@@ -509,6 +383,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)))
         FROM pg_event_trigger_dropped_objects() HAVING count(*) > 0;
+    PERFORM mtm.note_dropped(tg_tag);
     IF tg_tag NOT IN ('ALTER TABLE', 'DROP TABLE') AND EXISTS (SELECT FROM pg_event_trigger_dropped_objects() WHERE object_type = 'index') THEN
         -- A table may have lost its key: its replica identity to DROP INDEX, or a column of it to DROP EXTENSION CASCADE.
         PERFORM mtm.set_identity(w.relid, w.action)
@@ -523,8 +398,12 @@ BEGIN
     IF mtm.has_local() THEN
         DELETE FROM mtm.local_tables l USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relid AND d.objsubid = 0;
     END IF;
-    IF current_setting('mtm.ddl_open', true) <> '' AND current_setting('mtm.ddl_depth', true) = '1'
-        AND (tg_tag ~ '^DROP ' OR current_setting('mtm.ddl_scope', true) = 'permanent') AND mtm.others_fire('sql_drop,ddl_command_end') THEN
+    IF current_setting('mtm.ddl_open', true) <> '' AND current_setting('mtm.ddl_depth', true) = '1' AND current_setting('session_replication_role') <> 'replica'
+        AND (tg_tag ~ '^DROP ' OR current_setting('mtm.ddl_scope', true) = 'permanent')
+        AND mtm.others_fire(CASE WHEN tg_tag ~ '^DROP ' THEN 'sql_drop,ddl_command_end' ELSE 'sql_drop' END) THEN
+        IF tg_tag !~ '^DROP ' THEN -- what else it did is not known yet: on_ddl sends the values, and nothing is compared
+            PERFORM set_config('mtm.ddl_tag', '', true), set_config('mtm.ddl_unreported', 'on', true);
+        END IF;
         PERFORM mtm.end_ddl();
     END IF;
 END $$;
@@ -535,7 +414,6 @@ DECLARE
     r record;
     mode text;
     has text;
-    stack text;
     depth int := nullif(current_setting('mtm.ddl_depth', true), '')::int;
 BEGIN
     PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp')))
@@ -543,17 +421,12 @@ BEGIN
     IF coalesce(current_setting('mtm.ddl_scope', true), '') = '' AND tg_tag ~ '^(CREATE|DROP) ' AND tg_tag <> 'DROP OWNED' THEN
         PERFORM set_config('mtm.ddl_scope', 'nothing', true);
     END IF;
-    IF current_setting('mtm.ddl_open', true) <> '' THEN
-        IF tg_tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN
-            PERFORM mtm.send_rows(c.oid) FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid
-                WHERE d.classid = 'pg_class'::regclass AND c.relkind = 'm' AND c.relispopulated;
-        ELSIF tg_tag = 'ALTER TABLE' THEN
-            PERFORM mtm.send_filled(array_agg(DISTINCT objid)) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass;
-        END IF;
-        GET DIAGNOSTICS stack = PG_CONTEXT; -- has the statement, if it is in a function
-        IF tg_tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA') OR tg_tag = 'ALTER TABLE' AND current_query() || stack ~* E'\\mattach\\M' THEN
-            PERFORM mtm.send_bounds(array_agg(DISTINCT objid)) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass;
-        END IF;
+    PERFORM mtm.note_touched(tg_tag);
+    IF current_setting('mtm.ddl_unreported', true) = 'on' AND tg_tag = 'ALTER TABLE' AND current_setting('mtm.ddl_open', true) = '' THEN
+        PERFORM set_config('mtm.ddl_unreported', '', true);
+        PERFORM mtm.send_filled(array_agg(DISTINCT objid)) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass;
+    END IF;
+    IF current_setting('mtm.ddl_open', true) <> '' AND current_setting('session_replication_role') <> 'replica' THEN -- else nested_ddl has not counted it
         PERFORM set_config('mtm.ddl_depth', (depth - 1)::text, true);
         IF depth = 1 AND (current_setting('mtm.ddl_open', true) = 'nested' OR mtm.others_fire('ddl_command_end')) THEN
             PERFORM mtm.end_ddl();
@@ -608,4 +481,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.is_temporary, mtm.node_tree, mtm.send_rows, mtm.send_missing, mtm.send_bounds, mtm.varies, mtm.computes, mtm.on_rewrite, mtm.send_filled, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

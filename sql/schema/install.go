@@ -50,6 +50,12 @@ var (
 	ddlSQL string
 	//go:embed replay.sql
 	replaySQL string
+	//go:embed replay_values.sql
+	replayValuesSQL string
+	//go:embed replay_check.sql
+	replayCheckSQL string
+	//go:embed describe.sql
+	describeSQL string
 	//go:embed apply.sql
 	applySQL string
 	//go:embed protect.sql
@@ -58,6 +64,8 @@ var (
 	bypassSQL string
 	//go:embed prepared.sql
 	preparedSQL string
+	//go:embed readonly.sql
+	readOnlySQL string
 	//go:embed journal.sql
 	journalSQL string
 	//go:embed setup.sql
@@ -68,8 +76,8 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	statusSQL, askSQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL, replaySQL, applySQL, preparedSQL, journalSQL,
-	bypassSQL, protectSQL,
+	statusSQL, askSQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL,
+	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, preparedSQL, readOnlySQL, journalSQL, bypassSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.

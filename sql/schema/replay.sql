@@ -1,18 +1,25 @@
--- What the other nodes are told of a DDL statement, which they replay.
+-- What the other nodes are told of a DDL statement, which they replay: its text and surroundings before it runs (mtm.begin_ddl), and
+-- what it did when it has ended (mtm.report_ddl). They compare that with what it did there (replay_check.sql).
+--
+-- Meanwhile the event triggers keep, in settings of the transaction: mtm.ddl_tag, the tag of the command that ended last, which in
+-- the end is the outermost; mtm.ddl_touched, the objects; mtm.ddl_effects, what was created and dropped. Both lists are JSON values,
+-- each behind a comma.
 
 -- The gateway's word on the statement that comes (mtm.ddl) or has ended (mtm.ddlend). Anybody may call this: capture heeds the row only
 -- if the token is the gateway's. A read-only transaction is left to refuse the statement itself.
 CREATE OR REPLACE FUNCTION mtm.announce(token text, prefix text, content text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_setting('transaction_read_only') = 'off' THEN
-        IF prefix = 'mtm.ddl' THEN
-            PERFORM mtm.on_ddl_begin();
-        ELSE
-            PERFORM mtm.on_ddl_end();
-        END IF;
-        PERFORM mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
+    IF current_setting('transaction_read_only') = 'on' THEN
+        RETURN;
+    ELSIF prefix = 'mtm.ddl' THEN
+        PERFORM mtm.on_ddl_begin();
+        content := mtm.begin_ddl(content::jsonb);
+    ELSE
+        PERFORM mtm.on_ddl_end();
+        PERFORM mtm.report_ddl();
     END IF;
+    PERFORM mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
 END $$;
 
 -- How many DDL statements of a text of several have begun at this place in the call stack, the running one included; capture tells
@@ -34,4 +41,256 @@ BEGIN
     RETURN n;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.count_ddl FROM public;
+-- The settings that a statement names, or a function that it names does: in current_setting() or SET … FROM CURRENT. Only those that
+-- any role may set; pg_settings does not list the ones that an application made up.
+CREATE OR REPLACE FUNCTION mtm.named_settings(sent text) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    names text[];
+BEGIN
+    IF sent ~* E'^\\s*(alter\\s+(table|domain)|create\\s+(unique\\s+)?index)\\M' THEN -- they call functions
+        sent := sent || (SELECT coalesce(string_agg(' ' || p.prosrc, ''), '') FROM pg_proc p
+            WHERE p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace AND strpos(p.prosrc, 'current_setting') > 0);
+    END IF;
+    names := ARRAY(SELECT DISTINCT lower(coalesce(m[1], m[2]))
+        FROM regexp_matches(sent, E'current_setting\\s*\\(\\s*''+([\\w.]+)''|\\mset\\s+"?([\\w.]+)"?\\s+from\\s+current\\M', 'gi') m);
+    IF cardinality(names) = 0 THEN
+        RETURN NULL;
+    END IF;
+    RETURN (SELECT jsonb_object_agg(n, current_setting(n, true)) FROM unnest(names) n LEFT JOIN pg_settings s ON lower(s.name) = n
+        WHERE coalesce(s.context = 'user', strpos(n, '.') > 0 AND NOT starts_with(n, 'mtm.')) AND current_setting(n, true) IS NOT NULL);
+END $$;
+
+-- Begins to watch a statement, and completes the message that announces it.
+CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    place tid;
+    command cid;
+BEGIN
+    INSERT INTO mtm.said (prefix, content) VALUES ('', '') RETURNING ctid, cmin INTO place, command; -- only a row tells the command id
+    DELETE FROM mtm.said WHERE ctid = place;
+    PERFORM set_config('mtm.ddl_since', command::text, true), set_config('mtm.ddl_tag', '', true), set_config('mtm.ddl_touched', '', true),
+        set_config('mtm.ddl_effects', '', true), set_config('mtm.ddl_writes', mtm.write_counts()::text, true),
+        set_config('mtm.ddl_words', (SELECT coalesce(string_agg(w, ' '), '') FROM unnest('{attach,like,pg_temp}'::text[]) w
+            WHERE message ->> 'text' ~* (E'\\m' || w || E'\\M')), true);
+    RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
+        'named_settings', mtm.named_settings(message ->> 'text'));
+END $$;
+
+-- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.
+CREATE OR REPLACE FUNCTION mtm.is_watched() RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    stack text;
+BEGIN
+    IF coalesce(current_setting('mtm.ddl_open', true), '') = '' AND current_setting('mtm.ddl_replay', true) IS DISTINCT FROM 'on' THEN
+        RETURN false;
+    END IF;
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    RETURN stack !~ E'\\mmtm\\.(set_sequence|renew_block|set_watches|set_truncates)\\(';
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.append_setting(name text, more text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM set_config(name, coalesce(current_setting(name, true), '') || more, true) WHERE more IS NOT NULL;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STABLE AS $$
+    SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
+$$;
+
+-- An entry of mtm.ddl_effects. alike: all versions of PostgreSQL report it.
+CREATE OR REPLACE FUNCTION mtm.effect(verb text, type text, identity text, scripted boolean) RETURNS text LANGUAGE sql STABLE AS $$
+    SELECT ',' || jsonb_build_object('what', format('%s %s %s', verb, type, identity),
+        'alike', NOT scripted AND type IN ('table', 'view', 'materialized view', 'foreign table', 'schema', 'function', 'procedure', 'extension'))::text
+$$;
+
+-- For mtm.on_ddl.
+CREATE OR REPLACE FUNCTION mtm.note_touched(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+BEGIN
+    IF NOT mtm.is_watched() THEN
+        RETURN;
+    END IF;
+    PERFORM set_config('mtm.ddl_tag', tag, true),
+        mtm.append_setting('mtm.ddl_touched', string_agg(',' || jsonb_build_object('class', classid, 'object', objid, 'tag', tag, 'type', object_type)::text, '')),
+        mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('created', object_type, object_identity, in_extension), '')
+            FILTER (WHERE command_tag ~ '^(CREATE|SELECT) '))
+    FROM pg_event_trigger_ddl_commands()
+    WHERE schema_name IS DISTINCT FROM 'mtm' AND (classid IS NULL OR NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp'));
+END $$;
+
+-- For mtm.on_drop: what was named, and the relations that went with it.
+CREATE OR REPLACE FUNCTION mtm.note_dropped(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+BEGIN
+    IF NOT mtm.is_watched() THEN
+        RETURN;
+    END IF;
+    PERFORM set_config('mtm.ddl_tag', tag, true),
+        mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity, tag ~ 'EXTENSION' AND NOT original), ''))
+    FROM pg_event_trigger_dropped_objects()
+    WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)
+        AND (original AND object_type <> 'default value' OR classid = 'pg_class'::regclass AND objsubid = 0);
+END $$;
+
+-- The objects whose parts a statement may have changed. PostgreSQL names the table of an ALTER TABLE, but neither its children nor its
+-- indexes; of GRANT it names only the kind of object.
+CREATE OR REPLACE FUNCTION mtm.touched_objects(touched jsonb, since bigint) RETURNS TABLE (class regclass, object oid) LANGUAGE plpgsql AS $$
+DECLARE
+    t record;
+    rels oid[] := '{}';
+BEGIN
+    FOR t IN SELECT DISTINCT x.class::regclass, x.object, x.type FROM jsonb_to_recordset(touched) x (class oid, object oid, type text) LOOP
+        IF t.class IS NULL AND t.type IN ('TABLE', 'SEQUENCE') THEN
+            RETURN QUERY SELECT c.tableoid::regclass, c.oid FROM pg_class c WHERE c.relacl IS NOT NULL AND c.relpersistence <> 't' AND mtm.written_since(c.xmin, c.cmin, since);
+        ELSIF t.class IS NULL AND t.type IN ('FUNCTION', 'PROCEDURE', 'ROUTINE') THEN
+            RETURN QUERY SELECT p.tableoid::regclass, p.oid FROM pg_proc p WHERE p.proacl IS NOT NULL AND mtm.written_since(p.xmin, p.cmin, since);
+        ELSIF t.class IS NULL AND t.type = 'SCHEMA' THEN
+            RETURN QUERY SELECT n.tableoid::regclass, n.oid FROM pg_namespace n WHERE mtm.written_since(n.xmin, n.cmin, since);
+        ELSIF t.class = 'pg_class'::regclass THEN
+            rels := rels || t.object;
+        ELSIF t.class IN ('pg_trigger'::regclass, 'pg_rewrite'::regclass, 'pg_policy'::regclass, 'pg_constraint'::regclass) THEN
+            rels := rels || ARRAY(SELECT d.refobjid FROM pg_depend d
+                WHERE d.classid = t.class AND d.objid = t.object AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i'));
+        ELSIF t.class IS NOT NULL THEN
+            RETURN QUERY SELECT t.class, t.object;
+            rels := rels || ARRAY(SELECT y.typrelid FROM pg_type y WHERE y.oid = t.object AND t.class = 'pg_type'::regclass AND y.typrelid <> 0);
+        END IF;
+    END LOOP;
+    rels := mtm.family(rels);
+    RETURN QUERY SELECT c.tableoid::regclass, c.oid FROM pg_class c WHERE c.relpersistence <> 't'
+        AND c.oid = ANY (rels || ARRAY(SELECT x.indexrelid FROM pg_index x WHERE x.indrelid = ANY (rels)));
+END $$;
+
+-- The parts that a statement wrote. Those of an extension's objects, and of PostgreSQL's own, are not alike in all versions.
+CREATE OR REPLACE FUNCTION mtm.touched_parts(touched jsonb, since bigint, tag text) RETURNS jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+BEGIN
+    RETURN (SELECT coalesce(jsonb_agg(jsonb_build_object('class', o.class, 'name', mtm.object_name(o.class, o.object), 'part', d.part, 'shape', d.shape, 'printed', d.printed,
+            'alike', o.object >= 16384 AND (tag !~ 'EXTENSION' OR d.part = 'extension')
+                AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = o.class AND e.objid = o.object AND e.deptype = 'e'))), '[]')
+        FROM (SELECT DISTINCT * FROM mtm.touched_objects(touched, since)) o, mtm.describe(o.class, o.object, since) d
+        WHERE mtm.object_name(o.class, o.object) !~ E'^(mtm|pg_temp\\w*)(\\.|$)' AND (d.part <> 'privileges' OR tag ~ '^(GRANT|REVOKE|CREATE (TABLE|SCHEMA|SEQUENCE))'));
+END $$;
+
+-- A permanent object that needs a temporary one goes, or loses a part, when this session ends: on this node alone. A column's default may
+-- do so, for the other nodes never get it.
+CREATE OR REPLACE FUNCTION mtm.refuse_temporary_needs(since bigint) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    need record;
+BEGIN
+    WITH own (class, object) AS (
+        SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()
+    ), temporary (class, object) AS (
+        TABLE own UNION ALL SELECT 'pg_type'::regclass, c.reltype FROM own JOIN pg_class c ON c.oid = own.object WHERE own.class = 'pg_class'::regclass
+    )
+    SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS permanent, pg_describe_object(t.class, t.object, 0) AS temporary INTO need
+    FROM temporary t JOIN pg_depend d ON d.refclassid = t.class AND d.refobjid = t.object, pg_identify_object(d.classid, d.objid, 0) o
+    WHERE d.deptype = 'n' AND d.classid <> 'pg_attrdef'::regclass AND mtm.written_since(d.xmin, d.cmin, since)
+        AND d.classid NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) AND coalesce(o.schema, '') !~ '^pg_temp' AND o.identity !~ E' on pg_temp\\w*\\.';
+    IF FOUND THEN
+        RAISE EXCEPTION '% cannot depend on temporary %', need.permanent, need.temporary USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'The other nodes do not have the temporary object.', HINT = 'Make it permanent, and drop it when it is no longer needed.';
+    END IF;
+END $$;
+
+-- Statements that the other nodes run in place of the text, which reads what they may lack: a query's temporary tables, variables and
+-- parameters, a foreign server, a temporary table as a model. NULL: they run the text.
+CREATE OR REPLACE FUNCTION mtm.instead_of_text(touched jsonb, tag text) RETURNS text[] LANGUAGE plpgsql AS $$
+DECLARE
+    statements text[] := '{}';
+    one text[];
+BEGIN
+    IF tag NOT IN ('CREATE TABLE AS', 'SELECT INTO', 'IMPORT FOREIGN SCHEMA')
+        AND NOT (tag = 'CREATE TABLE' AND pg_my_temp_schema() <> 0 AND current_setting('mtm.ddl_words') ~ 'like') THEN
+        RETURN NULL;
+    END IF;
+    FOR one IN SELECT mtm.create_statements(c.oid) FROM pg_class c WHERE c.oid IN (SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, type text, tag text)
+        WHERE x.type IN ('table', 'foreign table') AND x.tag = instead_of_text.tag) ORDER BY c.oid
+    LOOP
+        IF one IS NULL THEN
+            RETURN NULL;
+        END IF;
+        statements := statements || one;
+    END LOOP;
+    RETURN statements;
+END $$;
+
+-- The CHECK constraints that a statement validated, if one of them may judge otherwise elsewhere or later. The other nodes have the same
+-- rows, and take them for valid.
+CREATE OR REPLACE FUNCTION mtm.validated_checks(rels oid[], types oid[], since bigint) RETURNS jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF cardinality(mtm.replicated(rels)) <> (SELECT count(*) FROM pg_class WHERE oid = ANY (rels) AND relkind = 'r') THEN
+        RETURN NULL;
+    END IF;
+    RETURN (SELECT jsonb_agg(jsonb_build_object('table', nullif(k.conrelid, 0)::regclass, 'domain', nullif(k.contypid, 0)::regtype, 'name', k.conname))
+        FROM pg_constraint k WHERE (k.conrelid = ANY (rels) OR k.contypid = ANY (types)) AND k.contype = 'c' AND k.convalidated
+            AND mtm.written_since(k.xmin, k.cmin, since) HAVING bool_or(mtm.varies(k.conbin::text)));
+END $$;
+
+-- Sends the values that a statement computed, and returns the tables that the other nodes are to empty before they replay it: then they
+-- compute nothing. They cannot where some rows are each node's own, or a foreign key to the table is validated anew.
+CREATE OR REPLACE FUNCTION mtm.send_values(touched jsonb, since bigint, tag text, altered oid[]) RETURNS jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    filled oid[] := mtm.filled_tables();
+    whole oid[] := '{}';
+    sent oid[];
+BEGIN
+    PERFORM mtm.send_missing(rel) FROM unnest(altered) rel;
+    PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relkind = 'm' AND c.relispopulated AND c.oid = ANY (ARRAY(
+        SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, tag text) WHERE x.tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')));
+    IF tag NOT IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN -- of these, each change is applied
+        whole := mtm.written_tables();
+    END IF;
+    IF tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'pg_temp' AND cardinality(filled) = 0 THEN
+        filled := ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (mtm.family(altered)) AND relkind = 'r');
+        whole := whole || mtm.replicated(filled);
+    END IF;
+    sent := mtm.replicated(filled);
+    PERFORM mtm.send_rows(rel) FROM unnest(sent) rel WHERE rel <> ALL (whole);
+    PERFORM mtm.send_whole(ARRAY(SELECT DISTINCT unnest(whole) ORDER BY 1));
+    PERFORM mtm.send_bounds(array_agg(DISTINCT x.object)) FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text)
+    WHERE x.class = 'pg_class'::regclass AND (x.tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA')
+        OR x.tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'attach') HAVING count(*) > 0;
+    IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 OR NOT sent @> filled OR EXISTS (SELECT FROM pg_constraint k
+        WHERE k.contype = 'f' AND k.confrelid = ANY (sent) AND k.conrelid <> ALL (sent) AND mtm.written_since(k.xmin, k.cmin, since)) THEN
+        RETURN NULL;
+    END IF;
+    RETURN (SELECT jsonb_agg(jsonb_build_object('schema', n.nspname, 'name', c.relname))
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY (sent));
+END $$;
+
+-- Tells what the statement did, once. Of one that fired no event trigger (roles, the database's owner) there is nothing to tell.
+CREATE OR REPLACE FUNCTION mtm.report_ddl() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+DECLARE
+    tag text := coalesce(current_setting('mtm.ddl_tag', true), '');
+    since bigint := nullif(current_setting('mtm.ddl_since', true), '');
+    touched jsonb;
+    altered oid[];
+    domains oid[];
+    emptied jsonb;
+BEGIN
+    PERFORM set_config('mtm.ddl_tag', '', true);
+    IF tag = '' OR since IS NULL OR current_setting('mtm.ddl_scope', true) IN ('temporary', 'nothing') THEN
+        RETURN;
+    END IF;
+    IF pg_my_temp_schema() <> 0 THEN
+        PERFORM mtm.refuse_temporary_needs(since);
+    END IF;
+    touched := mtm.listed('mtm.ddl_touched');
+    SELECT array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_class'::regclass AND x.tag = 'ALTER TABLE'),
+        array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_type'::regclass AND x.tag = 'ALTER DOMAIN') INTO altered, domains
+    FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text);
+    emptied := mtm.send_values(touched, since, tag, altered);
+    PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
+        'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, since, tag), 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
+        'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.append_setting, mtm.listed, mtm.effect, mtm.note_touched,
+    mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.refuse_temporary_needs, mtm.instead_of_text, mtm.validated_checks, mtm.send_values,
+    mtm.report_ddl FROM public;
