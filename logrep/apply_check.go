@@ -189,7 +189,7 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		rel.facts, rel.state = facts, t.state
 		rel.leaveOut(facts.Generated)
 		rel.compareBy(facts.Equal)
-		rel.identity = facts.Identity
+		rel.numberBy(facts.Identity)
 		rel.fks = rel.fks[:0]
 		for _, fk := range facts.ForeignKeys {
 			if index := rel.columnsOf(fk); index != nil {

@@ -42,10 +42,8 @@ type applyStmt struct {
 type quirk uint8
 
 const (
-	// quirkReinsert: a GENERATED ALWAYS identity column outside the key cannot be set by UPDATE; delete and insert.
-	quirkReinsert quirk = 1 << iota
 	// quirkTextKey: the parameter type that PostgreSQL infers for a key column is not the column's.
-	quirkTextKey
+	quirkTextKey quirk = 1 << iota
 	// quirkPath: a function that an index or a trigger calls names things without a schema.
 	quirkPath
 	// quirkUnchecked: a CHECK constraint has refused a row that the origin accepted.
@@ -76,6 +74,8 @@ type rowChange struct {
 	set    []byte // per column: 's' set, '-' left alone; empty for a DELETE
 	where  []byte // per column: one of where…
 	params [][]byte
+
+	renumbered bool // an identity column may have changed whose old value the payload does not have
 }
 
 // errNoIdentity is a change that cannot be traced to a row.
@@ -89,25 +89,33 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 	if len(u.New) != len(rel.Columns) || u.OldKind != 0 && len(u.Old) != len(rel.Columns) {
 		return fmt.Errorf("update of %s: %w", rel.name, pgoutput.ErrMalformed)
 	}
+	var assumed []int
 	for i, v := range u.New {
+		identity := rel.isIdentity(i)
+		hasOld := u.OldKind == 'O' || u.OldKind == 'K' && rel.Columns[i].Key && identity
 		switch {
 		case v.Kind == pgoutput.Unchanged,
 			u.OldKind == 0 && rel.Columns[i].Key,
-			u.OldKind == 'O' && v.Kind == u.Old[i].Kind && bytes.Equal(v.Data, u.Old[i].Data):
+			hasOld && v.Kind == u.Old[i].Kind && bytes.Equal(v.Data, u.Old[i].Data):
 			c.set = append(c.set, '-')
+		case identity && !hasOld && !c.renumbered:
+			c.set, assumed = append(c.set, '-'), append(assumed, i)
 		default:
 			c.set = append(c.set, 's')
 			c.params = append(c.params, v.Data)
 		}
 	}
 	if u.OldKind == 0 {
-		return c.identify('K', u.New)
+		return c.identify('K', u.New, assumed...)
 	}
-	return c.identify(u.OldKind, u.Old)
+	for _, i := range assumed {
+		u.Old[i] = u.New[i]
+	}
+	return c.identify(u.OldKind, u.Old, assumed...)
 }
 
-// identify says how the row is found: by its key ('K'), or by all that it was ('O').
-func (c *rowChange) identify(kind byte, old pgoutput.Tuple) error {
+// identify says how the row is found: by its key ('K'), or by all that it was ('O'). The columns also count as part of the key.
+func (c *rowChange) identify(kind byte, old pgoutput.Tuple, also ...int) error {
 	if len(old) != len(c.rel.Columns) {
 		return fmt.Errorf("change of %s: %w", c.rel.name, pgoutput.ErrMalformed)
 	}
@@ -115,7 +123,7 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple) error {
 	for i, v := range old {
 		how := byte(whereNot)
 		switch {
-		case kind == 'K' && !c.rel.Columns[i].Key:
+		case kind == 'K' && !c.rel.Columns[i].Key && !slices.Contains(also, i):
 		case v.Kind == pgoutput.Null:
 			how = whereNull
 		case v.Kind != pgoutput.Text:
@@ -208,7 +216,7 @@ func (c *rowChange) sql() (with, sql string) {
 		return "", "DELETE FROM ONLY " + c.rel.name + " WHERE " + where
 	case len(set) == 0 && c.touch() != "": // nothing to change, but the row must be there, and stay
 		return "", "UPDATE ONLY " + c.rel.name + " SET " + c.touch() + " WHERE " + where
-	case len(set) == 0 || c.rel.quirk&quirkReinsert != 0:
+	case len(set) == 0 || c.setsIdentity():
 		return c.reinsertSQL(where)
 	}
 	return "", "UPDATE ONLY " + c.rel.name + " SET " + strings.Join(set, ", ") + " WHERE " + where
@@ -216,8 +224,8 @@ func (c *rowChange) sql() (with, sql string) {
 
 // touch sets a column to itself; empty: UPDATE may set none.
 func (c *rowChange) touch() string {
-	for _, col := range c.rel.Columns {
-		if !slices.Contains(c.rel.identity, col.Name) {
+	for i, col := range c.rel.Columns {
+		if !c.rel.isIdentity(i) {
 			return quoteIdent(col.Name) + " = " + quoteIdent(col.Name)
 		}
 	}

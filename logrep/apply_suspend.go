@@ -60,10 +60,14 @@ type suspensions struct {
 	lapses  int
 	domains map[string]bool // the checks of its domains are to be disabled
 	bounds  map[string]bool // its partition bounds are
+
+	renumbered map[string]bool // see mayBeRenumbered
 }
 
 func newSuspensions() suspensions {
-	return suspensions{cached: map[string]bool{}, relied: map[string]bool{}, domains: map[string]bool{}, bounds: map[string]bool{}}
+	return suspensions{
+		cached: map[string]bool{}, relied: map[string]bool{}, domains: map[string]bool{}, bounds: map[string]bool{}, renumbered: map[string]bool{},
+	}
 }
 
 // nextTransaction forgets what the last one needed.
@@ -72,6 +76,7 @@ func (s *suspensions) nextTransaction() {
 	clear(s.relied)
 	clear(s.domains)
 	clear(s.bounds)
+	clear(s.renumbered)
 }
 
 // suspend keeps rel's triggers, rules and checks from running, as far as is needed, until resume.

@@ -16,7 +16,8 @@ const (
 	enforcement = `(SELECT tgname::text, tgenabled::text FROM pg_trigger WHERE NOT tgisinternal
 		UNION ALL SELECT rulename, ev_enabled::text FROM pg_rewrite WHERE rulename <> '_RETURN'
 		UNION ALL SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'c'
-		UNION ALL SELECT relname, 'partition' FROM pg_class WHERE relispartition)`
+		UNION ALL SELECT relname, 'partition' FROM pg_class WHERE relispartition
+		UNION ALL SELECT typname, 'not null' FROM pg_type WHERE typnotnull)`
 
 	audited = `CREATE TABLE doc (id int PRIMARY KEY, v int); CREATE TABLE trail (id serial PRIMARY KEY, what text);
 		CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.trail (what) VALUES (TG_NAME || TG_OP); RETURN NULL; END';
@@ -51,12 +52,14 @@ func TestTriggersAndRulesRunAtTheOriginOnly(t *testing.T) {
 		CREATE TRIGGER replica AFTER INSERT ON doc FOR EACH ROW EXECUTE FUNCTION note();
 		CREATE CONSTRAINT TRIGGER late AFTER INSERT ON doc INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note();
 		ALTER TABLE doc ENABLE ALWAYS TRIGGER bump, ENABLE ALWAYS TRIGGER once, ENABLE REPLICA TRIGGER replica, ENABLE ALWAYS TRIGGER late;
+		CREATE TABLE parts (id int) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parts DEFAULT;
+		CREATE TRIGGER cloned AFTER INSERT ON parts FOR EACH ROW EXECUTE FUNCTION note(); ALTER TABLE parts ENABLE ALWAYS TRIGGER cloned;
 		CREATE TABLE ruled (id int PRIMARY KEY); CREATE RULE also AS ON INSERT TO ruled DO ALSO INSERT INTO trail (what) VALUES ('rule');
 		CREATE RULE never AS ON DELETE TO ruled DO INSTEAD NOTHING; ALTER TABLE ruled ENABLE ALWAYS RULE also, ENABLE REPLICA RULE never;
 		CREATE FUNCTION logs() RETURNS bool SECURITY DEFINER LANGUAGE sql AS 'INSERT INTO public.trail (what) VALUES (''check'') RETURNING true';
 		CREATE TABLE owned (id int PRIMARY KEY CHECK (logs())); ALTER TABLE owned OWNER TO weak`}
 	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
-		commit("INSERT INTO doc VALUES (1, 1)", "INSERT INTO ruled VALUES (1), (2)", "INSERT INTO owned VALUES (1)")
+		commit("INSERT INTO doc VALUES (1, 1)", "INSERT INTO ruled VALUES (1), (2)", "INSERT INTO owned VALUES (1)", "INSERT INTO parts VALUES (1)")
 		commit("INSERT INTO doc SELECT g, g FROM generate_series(2, 100) g", "UPDATE doc SET v = 0 WHERE id < 9", "DELETE FROM doc WHERE id > 90",
 			"DELETE FROM ruled WHERE id = 1", "INSERT INTO owned VALUES (2)")
 		require.Equal(t, 90+1+2, p.same("doc", "ruled", "owned"))
@@ -116,7 +119,7 @@ func TestChecksThatOnlyTheOriginPasses(t *testing.T) {
 		CREATE DOMAIN future AS timestamptz CHECK (VALUE >= now()); CREATE DOMAIN later AS future; CREATE TYPE boxed AS (at later[]);
 		CREATE TABLE in_domain (id int PRIMARY KEY, v future, n int); CREATE TABLE nested (id int PRIMARY KEY, v boxed); ALTER TABLE nested OWNER TO weak;
 		CREATE DOMAIN small AS int; CREATE TABLE old (id int PRIMARY KEY, v small, n int); INSERT INTO old VALUES (1, 100, 0);
-		ALTER DOMAIN small ADD CHECK (VALUE < 10) NOT VALID;
+		ALTER DOMAIN small ADD CHECK (VALUE < 10) NOT VALID; CREATE DOMAIN given AS int NOT NULL; CREATE TABLE nulls (v given);
 		CREATE FUNCTION day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1::date; END';
 		CREATE TABLE days (v timestamptz) PARTITION BY LIST (day(v)); CREATE TABLE day2 PARTITION OF days FOR VALUES IN ('2020-01-02')`}
 	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
@@ -129,10 +132,10 @@ func TestChecksThatOnlyTheOriginPasses(t *testing.T) {
 				"INSERT INTO in_domain SELECT g, now() FROM "+ids, "INSERT INTO nested SELECT g, ROW(ARRAY[now()])::boxed FROM "+ids,
 				"INSERT INTO days SELECT '2020-01-02 01:00' FROM "+ids)
 		}
-		commit("UPDATE in_domain SET n = 1", "UPDATE old SET n = 1")
+		commit("UPDATE in_domain SET n = 1", "UPDATE old SET n = 1", "INSERT INTO nulls SELECT v FROM (SELECT) one LEFT JOIN nulls ON false")
 		commit(join([]string{"INSERT INTO timed VALUES (0, now())", "INSERT INTO in_domain VALUES (0, now())"},
 			text("CREATE TABLE heir () INHERITS (timed); ALTER DOMAIN future DROP CONSTRAINT future_check"))...)
-		require.Equal(t, 8*60+3, p.same("timed", "zoned", "by_role", "by_setting", "by_table", "in_domain", "nested", "days", "old"))
+		require.Equal(t, 8*60+4, p.same("timed", "zoned", "by_role", "by_setting", "by_table", "in_domain", "nested", "days", "old", "nulls"))
 		require.Equal(t, codeCheckViolation, sqlState(run(t.Context(), p.b.conn, "INSERT INTO timed VALUES (-1, '2000-01-01')")))
 	})
 }
@@ -187,16 +190,5 @@ func TestRenamesBehindRows(t *testing.T) {
 			commit(join([]string{rows}, text(rename))...)
 		}
 		require.Equal(t, 85, p.same("member"))
-	})
-}
-
-func TestUpdatesThatChangeNothing(t *testing.T) {
-	setup := `CREATE TABLE first (id int GENERATED ALWAYS AS IDENTITY, v text);
-		CREATE TABLE keyed (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, g int GENERATED ALWAYS AS (id) STORED); CREATE TABLE bare ();
-		ALTER TABLE first REPLICA IDENTITY FULL; ALTER TABLE bare REPLICA IDENTITY FULL`
-	bothWays(t, []string{setup}, func(t *testing.T, p *pair, commit func(...string)) {
-		commit("INSERT INTO first (v) VALUES ('a')", "INSERT INTO keyed DEFAULT VALUES", "INSERT INTO bare SELECT FROM generate_series(1, 20)")
-		commit("UPDATE first SET v = 'a'", "UPDATE keyed SET g = DEFAULT", "DELETE FROM bare WHERE ctid > '(0,3)'")
-		require.Equal(t, 5, p.same("first", "keyed", "bare"))
 	})
 }

@@ -207,7 +207,7 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 		return err
 	}
 	m.Old, m.New = rel.strip(m.Old), rel.strip(m.New)
-	c := &rowChange{rel: rel}
+	c := &rowChange{rel: rel, renumbered: t.waived.renumbered[rel.name]}
 	if len(rel.Columns) == 0 { // all are generated: nothing can have changed
 		return nil
 	}

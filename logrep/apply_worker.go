@@ -210,6 +210,9 @@ func (a *Applier) curable(s *applySession, err error) (again, news bool) {
 	if errors.As(err, &broken) {
 		return true, false // connection lost before PREPARE, or PREPARE certainly undone
 	}
+	if s != nil && s.mayBeRenumbered(err) {
+		return true, true
+	}
 	var st *stmtError
 	if !errors.As(err, &st) || s == nil {
 		return false, false
@@ -244,8 +247,6 @@ func (a *Applier) curable(s *applySession, err error) (again, news bool) {
 // learnFrom notes what an error says of its table, and reports whether that was news.
 func (s *applySession) learnFrom(st *stmtError) bool {
 	switch {
-	case st.err.Code == "428C9":
-		return s.learn(st.rel, quirkReinsert)
 	case st.rel.oddKey() && st.rel.cannotCompare(st.err) && s.learn(st.rel, quirkTextKey):
 		return true
 	case NeedsPath(st.err):

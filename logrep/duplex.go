@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,7 @@ type duplex struct {
 	w      io.Writer
 	onWait func() // a dropped notice told of a lock wait; may be nil
 	slow   *time.Timer
-	calls  atomic.Uint64 // counts entries to and returns from Read and Write: odd during a call
+	calls  atomic.Uint64 // odd during a Read or Write; it changes with each call, and whenever one makes progress
 
 	// These belong to readAhead while it runs.
 	in   *bufio.Reader
@@ -37,6 +38,7 @@ type duplex struct {
 
 const (
 	slowWrite     = 2 * time.Millisecond // after which a write counts as blocked
+	writePart     = 256 << 10            // bytes that count as progress of a large write
 	messageHeader = 5                    // type and length
 	noticeHead    = 512                  // bytes of a notice that tell whether it is about a lock wait
 )
@@ -52,7 +54,7 @@ func newDuplex(r io.Reader, w io.Writer, onWait func()) *duplex {
 // frontend is the codec on top of d.
 func (d *duplex) frontend() *pgproto3.Frontend { return pgproto3.NewFrontend(d, d) }
 
-// pending identifies the Read or Write that is under way; 0: none is.
+// pending identifies the Read or Write that is under way, and how far it is; 0: none is.
 func (d *duplex) pending() uint64 {
 	if n := d.calls.Load(); n%2 == 1 {
 		return n
@@ -68,7 +70,15 @@ func (d *duplex) Write(b []byte) (int, error) {
 	defer d.setWriting(false)
 	d.slow.Reset(slowWrite)
 	defer d.slow.Stop()
-	return d.w.Write(b)
+	written := 0
+	for part := range slices.Chunk(b, writePart) {
+		n, err := d.w.Write(part)
+		if written += n; err != nil {
+			return written, err
+		}
+		d.calls.Add(2)
+	}
+	return written, nil
 }
 
 func (d *duplex) setWriting(on bool) {
@@ -128,6 +138,7 @@ func (d *duplex) readAhead() {
 		if !dropped && err == nil {
 			n, err = d.readPart(part)
 		}
+		d.calls.Add(2)
 		d.mu.Lock()
 		d.ahead.Write(part[:n])
 		d.err = err

@@ -91,7 +91,7 @@ func (t *applyTxn) gatherChange(c *rowChange, key byte) (bool, error) {
 		return false, err
 	}
 	sets := slices.Contains(c.set, 's')
-	if key == 'O' || c.moves() || c.rel.oddKey() || len(c.set) > 0 && !sets || slices.Contains(c.where, whereNull) {
+	if key == 'O' || c.moves() || c.setsIdentity() || c.rel.oddKey() || len(c.set) > 0 && !sets || slices.Contains(c.where, whereNull) {
 		return false, t.gather.flushTable(t.gather.tables[c.rel.name])
 	}
 	shape := string(kindOf(c, false)) + string(c.set) + "/" + string(c.where)

@@ -167,6 +167,9 @@ func (s *recoverSession) apply(job recoverJob, together *gather) error {
 
 // learned prepares s for another try, if something was learned from err that may make it succeed.
 func (s *recoverSession) learned(err error) bool {
+	if s.mayBeRenumbered(err) {
+		return true
+	}
 	var st *stmtError
 	if !errors.As(err, &st) {
 		return false

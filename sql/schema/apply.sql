@@ -27,6 +27,9 @@ BEGIN
     WHEN 'check' THEN
         SELECT conbin INTO was FROM pg_constraint WHERE oid = id FOR UPDATE;
         UPDATE pg_constraint SET conbin = mtm.node_tree(textout(coalesce(value, passes))) WHERE oid = id;
+    WHEN 'not null' THEN
+        SELECT typnotnull INTO was FROM pg_type WHERE oid = id FOR UPDATE;
+        UPDATE pg_type SET typnotnull = value::boolean WHERE oid = id;
     WHEN 'partition' THEN
         SELECT relispartition INTO was FROM pg_class WHERE oid = id FOR UPDATE;
         UPDATE pg_class SET relispartition = value::boolean WHERE oid = id;
@@ -58,7 +61,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WHERE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgtype & 32 <> 0 AND tgenabled IN ('A', 'R') AND NOT tgisinternal)
 $$;
 
--- The CHECK constraints of all domains in the columns of a table, at any depth.
+-- The constraints of all domains in the columns of a table, at any depth. An outer join gets a NULL past a domain's NOT NULL.
 CREATE OR REPLACE FUNCTION mtm.disable_domain_checks(rel regclass) RETURNS SETOF text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH RECURSIVE used (typ) AS (
@@ -70,6 +73,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     )
     SELECT mtm.set_enforcement('check', oid, NULL)
     FROM (SELECT oid FROM pg_constraint WHERE contypid IN (SELECT typ FROM used WHERE typ <> 0) AND contype = 'c' ORDER BY oid) c
+    UNION ALL SELECT mtm.set_enforcement('not null', oid, 'false')
+    FROM (SELECT oid FROM pg_type WHERE oid IN (SELECT typ FROM used) AND typnotnull ORDER BY oid) d
 $$;
 
 -- True while mtm.suspend plans its probe. It is declared IMMUTABLE so that the plan keeps the value.
