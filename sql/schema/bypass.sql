@@ -221,7 +221,7 @@ BEGIN
         hint := 'Use bytea.';
     ELSIF kind = 'role' THEN
         message := 'a change of roles, or of the database''s owner or privileges, in a function cannot be replicated';
-        hint := 'Run the statement by itself, or in DO.';
+        hint := 'Run the statement by itself, or write it out in a DO block.';
     ELSE
         message := 'a change of an event trigger in a function or DO cannot be replicated';
         hint := 'Run the statement by itself.';

@@ -14,7 +14,8 @@
 //     lock (publish.go, status.sql).
 //   - Nothing here is replicated. The event trigger fires on every node, on the applying side too, and what it
 //     does it does on each node by itself. Capture drops changes of the schema "mtm".
-//   - Nobody but a superuser can change what is stored here.
+//   - Nobody but a superuser on a direct connection can change what is stored here, or put anything beside it (protect.sql).
+//   - A client's transaction that changed what neither logical decoding nor announced DDL carries does not commit (bypass.sql).
 //
 // It never creates or reads the replication slot (logrep does; Uninstall drops it), and holds no goroutine.
 package schema

@@ -107,7 +107,7 @@ BEGIN
     IF tg_tag = 'DROP SCHEMA' AND 'mtm' IN (SELECT mtm.names_after(E'\\mdrop\\s+schema\\M(?:\\s+if\\s+exists\\M)?', sql)) THEN
         PERFORM mtm.refuse_change('schema mtm');
     ELSIF tg_tag IN ('DROP EXTENSION', 'DROP LANGUAGE')
-        AND 'plpgsql' IN (SELECT mtm.names_after(E'\\m(?:extension|language)\\M(?:\\s+if\\s+exists\\M)?', sql)) THEN
+        AND 'plpgsql' IN (SELECT mtm.names_after(E'\\mdrop\\s+(?:extension|(?:procedural\\s+)?language)\\M(?:\\s+if\\s+exists\\M)?', sql)) THEN
         PERFORM mtm.refuse_change('language plpgsql');
     ELSIF tg_tag = 'DROP OWNED' THEN
         SELECT pg_get_userbyid(nspowner) INTO owner FROM pg_namespace WHERE nspname = 'mtm';
@@ -148,13 +148,22 @@ BEGIN
         LIMIT 1);
 END $$;
 
+-- Refuses what this transaction has put into schema mtm, also where no event trigger is told of it: an extension, a shell type, the table
+-- of EXPLAIN ANALYZE CREATE TABLE AS.
+CREATE OR REPLACE FUNCTION mtm.refuse_new_members() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM mtm.refuse_change('the schema of ' || pg_describe_object(classid, objid, 0)) FROM pg_depend
+    WHERE refclassid = 'pg_namespace'::regclass AND refobjid = 'mtm'::regnamespace AND age(xmin) <= 0 AND mtm.is_own(xmin);
+END $$;
+
 -- Refuses a statement that has made or changed something in schema mtm, or has taken one of our objects away from it.
 CREATE OR REPLACE FUNCTION mtm.protect_after_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     object text;
 BEGIN
-    IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' THEN
+    IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' OR tg_tag = 'REINDEX' THEN
         RETURN;
     ELSIF to_regprocedure('mtm.refuse_change(text)') IS NULL THEN
         RAISE EXCEPTION 'permission denied: schema mtm and its functions are reserved for mtm' USING ERRCODE = 'insufficient_privilege',
@@ -164,10 +173,7 @@ BEGIN
     INTO object FROM pg_event_trigger_ddl_commands() c
     WHERE c.schema_name = 'mtm' OR c.object_type IN ('schema', 'publication') AND c.object_identity IN ('mtm', '"mtm"')
         OR c.object_type IN ('trigger', 'rule', 'policy') AND c.object_identity ~ E' on "?mtm"?\\.("[^"]*"|[^" ]+)$';
-    IF object IS NULL THEN -- made on the side, such as an extension or a shell type
-        SELECT 'the schema of ' || pg_describe_object(classid, objid, 0) INTO object FROM pg_depend
-        WHERE refclassid = 'pg_namespace'::regclass AND refobjid = 'mtm'::regnamespace AND age(xmin) <= 0 AND mtm.is_own(xmin);
-    END IF;
+    PERFORM mtm.refuse_new_members();
     IF object IS NULL AND tg_tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE FOREIGN TABLE', 'ALTER FOREIGN TABLE') THEN
         SELECT 'table ' || t.oid::regclass INTO object FROM pg_event_trigger_ddl_commands() c, LATERAL (
             SELECT inhparent FROM pg_inherits WHERE inhrelid = c.objid UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent = c.objid
@@ -194,6 +200,9 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.protect_without_events() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF mtm.rows_written('pg_depend') > 0 THEN
+        PERFORM mtm.refuse_new_members();
+    END IF;
     IF mtm.rows_written('pg_event_trigger') > 0 THEN
         PERFORM mtm.refuse_change(format('event trigger %I', evtname)) FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_' AND mtm.is_own(xmin);
         PERFORM mtm.refuse_change(format('the event trigger of function %s', p.oid::regprocedure)) FROM pg_proc p
@@ -268,8 +277,9 @@ BEGIN
     END LOOP;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.blocking_locks, mtm.end_lock_holders, mtm.switch_search_path, mtm.restore_search_path, mtm.protect_before_drop, mtm.protect_after_drop, mtm.granted_on, mtm.protect_after_ddl,
-    mtm.protect_without_events, mtm.is_own_write FROM public;
+REVOKE ALL ON FUNCTION mtm.blocking_locks, mtm.end_lock_holders, mtm.switch_search_path, mtm.restore_search_path,
+    mtm.protect_before_drop, mtm.protect_after_drop, mtm.granted_on, mtm.protect_after_ddl,
+    mtm.refuse_new_members, mtm.protect_without_events, mtm.is_own_write FROM public;
 
 -- Ours is what the installing transaction wrote, what was ours before, and the relations that an upgrade does not write.
 DO $$

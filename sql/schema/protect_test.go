@@ -83,7 +83,7 @@ func TestOwnObjectsAreSafeFromSuperusers(t *testing.T) {
 	conn := gatewaySession(t, node, "postgres")
 	for _, sql := range []string{
 		`CREATE TABLE mtm.t ()`, `CREATE FUNCTION mtm.f() RETURNS int RETURN 1`, `CREATE TYPE r AS RANGE (subtype = int, multirange_type_name = mtm.rs)`,
-		`ALTER TABLE mine SET SCHEMA mtm`, `CREATE EXTENSION tsm_system_rows SCHEMA mtm`, `ALTER EXTENSION tsm_system_time SET SCHEMA mtm`,
+		`EXPLAIN ANALYZE CREATE TABLE mtm.t AS SELECT 1`, `ALTER TABLE mine SET SCHEMA mtm`, `CREATE EXTENSION tsm_system_rows SCHEMA mtm`, `ALTER EXTENSION tsm_system_time SET SCHEMA mtm`,
 		`DROP SCHEMA mtm CASCADE`, `DROP SCHEMA IF EXISTS public, "mtm" CASCADE`, `ALTER SCHEMA mtm RENAME TO x`, `ALTER SCHEMA mtm OWNER TO postgres`,
 		`DROP TABLE mtm.peers CASCADE`, `DROP VIEW mtm.in_doubt`, `DROP INDEX mtm.sequences_bounded`, `DROP TRIGGER guard ON mtm.version`,
 		`ALTER TABLE mtm.said RENAME TO x`, `ALTER TABLE mtm.peers SET SCHEMA public`, `ALTER TABLE mtm.node DROP cluster`, `ALTER TABLE mtm.blocks DISABLE TRIGGER ALL`,
@@ -99,7 +99,7 @@ func TestOwnObjectsAreSafeFromSuperusers(t *testing.T) {
 		`ALTER ROLE mtm_admin RENAME TO x`, `ALTER ROLE mtm_admin LOGIN`, `ALTER ROLE installer NOSUPERUSER`,
 	} {
 		require.Equal(t, "42501", sqlState(tryCommit(t, conn, topLevel(sql))), sql)
-		require.Equal(t, "42501", sqlState(tryCommit(t, conn, inDo(sql))), "in DO: "+sql)
+		require.Equal(t, "42501", sqlState(tryCommit(t, conn, inDo(`EXECUTE $x$`+sql+`$x$`))), "in DO: "+sql)
 	}
 	for _, role := range []string{"origin", "replica"} {
 		mustExec(t, conn, `SET session_replication_role = `+role)
@@ -113,7 +113,7 @@ func TestOwnObjectsAreSafeFromSuperusers(t *testing.T) {
 	}
 	mustExec(t, conn, `RESET session_replication_role`)
 	for _, sql := range []string{
-		`CREATE SCHEMA mtm2; DROP SCHEMA mtm2`, `CREATE TABLE peers (); CREATE SCHEMA s; ALTER TABLE peers SET SCHEMA s; DROP SCHEMA s CASCADE`,
+		`REINDEX TABLE mtm.peers`, `CREATE SCHEMA mtm2; DROP SCHEMA mtm2`, `CREATE TABLE peers (); CREATE SCHEMA s; ALTER TABLE peers SET SCHEMA s; DROP SCHEMA s CASCADE`,
 		`CREATE VIEW v AS SELECT * FROM mtm.in_doubt`, `GRANT mtm_admin TO installer`, `ALTER ROLE installer PASSWORD 'x'`, `GRANT ALL ON mine TO public`,
 		`CREATE FUNCTION e() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; CREATE EVENT TRIGGER e ON sql_drop EXECUTE FUNCTION e(); DROP EVENT TRIGGER e`,
 	} {
