@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# make test: vet, unit tests, the simulator, tests on real clusters; in that order, each told as it goes.
+# make test: vet, lint, unit tests, the simulator, tests on real clusters; in that order, each told as it goes.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 SEEDS=${SEEDS:-20000}
@@ -34,6 +34,7 @@ step "build" go build -o bin/ ./cmd/...
 [ ${#failed[@]} -eq 0 ] || exit 1
 step "format" formatted
 step "vet" go vet ./...
+step "lint" scripts/lint.sh
 step "drivers of other languages" scripts/drivers.sh
 export MTM_NODE_PATH=$PWD/.cache/node/node_modules
 [ -d "$MTM_NODE_PATH/pg" ] || unset MTM_NODE_PATH
