@@ -26,7 +26,11 @@ func (v *verifier) definitions(ctx context.Context) error {
 	if !exact {
 		v.Progress("the servers are of different major versions: expressions that they print are not compared")
 	}
-	all := func(i int, _ []string) (map[string]reading, error) { return v.readDefinitions(ctx, i, exact) }
+	own, err := v.sameSchema(ctx)
+	if err != nil {
+		return err
+	}
+	all := func(i int, _ []string) (map[string]reading, error) { return v.readDefinitions(ctx, i, exact, own) }
 	first := make([]map[string]reading, len(v.conns))
 	if err := v.each(func(i int) (err error) { first[i], err = all(i, nil); return err }); err != nil {
 		return err
@@ -59,21 +63,21 @@ func definition(w *watched, undecided bool) Difference {
 }
 
 // readDefinitions reads them all; one that is dropped meanwhile may make the server fail: then it is read again.
-func (v *verifier) readDefinitions(ctx context.Context, i int, exact bool) (map[string]reading, error) {
+func (v *verifier) readDefinitions(ctx context.Context, i int, exact, own bool) (map[string]reading, error) {
 	for try := 1; ; try++ {
-		all, err := v.readDefinitionsOnce(ctx, i, exact)
+		all, err := v.readDefinitionsOnce(ctx, i, exact, own)
 		if err == nil || try == maxPasses || !changedUnderway(err) {
 			return all, err
 		}
 	}
 }
 
-func (v *verifier) readDefinitionsOnce(ctx context.Context, i int, exact bool) (map[string]reading, error) {
+func (v *verifier) readDefinitionsOnce(ctx context.Context, i int, exact, own bool) (map[string]reading, error) {
 	local, err := v.localTables(ctx, i)
 	if err != nil {
 		return nil, err
 	}
-	rows, err := v.conns[i].Query(ctx, catalogSQL, exact)
+	rows, err := v.conns[i].Query(ctx, catalogSQL, exact, own)
 	if err != nil {
 		return nil, err
 	}

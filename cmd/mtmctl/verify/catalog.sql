@@ -1,5 +1,5 @@
 -- The definitions of all objects of a database: kind, name, definition. $1: servers are of one major version, so what they
--- print of an expression can be compared.
+-- print of an expression can be compared. $2: all have the same version of schema mtm, so its event triggers can be compared.
 WITH ns AS (
     SELECT oid, nspname FROM pg_namespace WHERE nspname NOT IN ('information_schema', 'mtm') AND nspname NOT LIKE 'pg\_%'
 ), rel AS (
@@ -73,7 +73,7 @@ SELECT 'statistics', format('%I.%I', n.nspname, stxname), CASE WHEN $1 THEN pg_g
 FROM pg_statistic_ext s JOIN ns n ON n.oid = stxnamespace
 UNION ALL
 SELECT 'event trigger', format('%I', evtname), concat_ws(' ', evtevent, evtenabled, evttags, evtfoid::regproc)
-FROM pg_event_trigger WHERE evtname NOT LIKE 'mtm\_%'
+FROM pg_event_trigger WHERE $2 OR evtname !~ '^[!~]mtm_'
 UNION ALL
 SELECT 'extension', format('%I', extname), concat_ws(' ', extnamespace::regnamespace, CASE WHEN $1 THEN extversion END)
 FROM pg_extension WHERE extname <> 'plpgsql'
