@@ -125,7 +125,7 @@ func (c *checker) role() {
 	c.fatal("superuser", c.f.Superuser, "connected as "+c.f.User,
 		"Let mtmd connect as a superuser, or: ALTER ROLE "+pgx.Identifier{c.f.User}.Sanitize()+" SUPERUSER;")
 	identity := c.f.LoginMethod == "peer" || c.f.LoginMethod == "ident"
-	c.fatal("pg_hba", !identity, fmt.Sprintf("pg_hba.conf lets %s in by the local socket without a password (%s): through the gateway anybody with an account on this machine would be %[1]s",
+	c.fatal("pg_hba", !identity, fmt.Sprintf("pg_hba.conf lets %s in by the local socket without a password (%s): that proves mtmd's identity, not a client's, so the gateway could let no client in",
 		c.f.User, c.f.LoginMethod), "Put \"local all all scram-sha-256\" above that line, reload PostgreSQL, and give the password in mtmd's setting postgres.")
 	state := "primary"
 	if c.f.InRecovery {
