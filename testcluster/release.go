@@ -1,0 +1,59 @@
+package testcluster
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// BuildRelease builds mtmd and mtmctl of a commit of this repository, and gives their directory. They are kept in .cache.
+func BuildRelease(ctx context.Context, commit string) (dir string, err error) {
+	top, err := output(ctx, "", nil, "git", "rev-parse", "--show-toplevel")
+	if err != nil {
+		return "", fmt.Errorf("release %s is built from git history, and this is no clone: %w", commit, err)
+	}
+	root := strings.TrimSpace(string(top))
+	dir = filepath.Join(root, ".cache", "release-"+commit)
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
+	}
+	archive, err := output(ctx, root, nil, "git", "archive", commit)
+	if err != nil {
+		return "", fmt.Errorf("commit %s is not in this clone (if it is shallow: git fetch --unshallow): %w", commit, err)
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return "", err
+	}
+	source, err := os.MkdirTemp(filepath.Dir(dir), "source-")
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(source)) }()
+	if _, err := output(ctx, source, archive, "tar", "-x"); err != nil {
+		return "", err
+	}
+	if _, err := output(ctx, source, nil, "go", "build", "-buildvcs=false", "-ldflags", "-X main.version="+commit, "-o", "bin/", "./cmd/mtmd", "./cmd/mtmctl"); err != nil {
+		return "", err
+	}
+	if err := os.Rename(filepath.Join(source, "bin"), dir); err != nil && !errors.Is(err, os.ErrExist) { // another test may have been faster
+		return "", err
+	}
+	return dir, nil
+}
+
+// output runs a program in dir, and gives its standard output.
+func output(ctx context.Context, dir string, input []byte, program string, args ...string) ([]byte, error) {
+	var said bytes.Buffer
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir, cmd.Stdin, cmd.Stderr = dir, bytes.NewReader(input), &said
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w: %s", program, args[0], err, bytes.TrimSpace(said.Bytes()))
+	}
+	return out, nil
+}
