@@ -37,7 +37,7 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	execAll(t, c.Node(1).Connect(), releasedState...)
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE mtm.orders (id serial PRIMARY KEY, node int)")
 	for _, n := range c.Nodes() {
-		execSQL(t, n.Connect(), "INSERT INTO mtm.orders (node) VALUES ($1)", n.ID)
+		execSQL(t, n.Connect(), "INSERT INTO mtm.orders VALUES ($1, $1)", n.ID)
 	}
 	u.load.start(t)
 	u.write(1)
@@ -160,9 +160,11 @@ func (u *upgrade) moveMisplaced() {
 	}
 	out, err := cmd.CombinedOutput()
 	require.NoError(u.t, err, "%s", out)
-	execSQL(u.t, u.c.Node(2).Connect(), "INSERT INTO public.orders (node) VALUES (4)")
 	for _, n := range u.c.Nodes() {
-		require.Equal(u.t, []int{1, 2, 3, 4}, one[[]int](u.t, n.Connect(), "SELECT array_agg(node ORDER BY node) FROM public.orders"))
+		execSQL(u.t, n.Connect(), "INSERT INTO public.orders (node) VALUES ($1)", n.ID+3)
+	}
+	for _, n := range u.c.Nodes() {
+		require.Equal(u.t, []int{1, 2, 3, 4, 5, 6}, one[[]int](u.t, n.Connect(), "SELECT array_agg(node ORDER BY node) FROM public.orders"))
 	}
 }
 
