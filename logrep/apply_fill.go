@@ -32,7 +32,7 @@ type missingMessage struct {
 	Schema string `json:"schema"`
 	Name   string `json:"name"`
 	Column string `json:"column"`
-	Value  string `json:"value"` // an array of one
+	Value  string `json:"value"` // an array of one; "": NULL
 }
 
 // fill takes rows over. Nothing but REFRESH writes to a materialized view: it is a table meanwhile, for this transaction only.
@@ -51,10 +51,10 @@ func (t *applyTxn) fill(content []byte) error {
 	became := func(what string) string {
 		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = pg_catalog.to_regclass(" + quoteLiteral(rel.name) + ")"
 	}
-	switch {
-	case m.Head.View:
+	if m.Head.View {
 		t.sendOnce(became("relkind = 'r', relispopulated = true"), sentStmt{one: true})
-	case m.First:
+	}
+	if m.First { // a script may have filled a view, too
 		if err := t.empty(rel); err != nil {
 			return err
 		}
@@ -71,8 +71,9 @@ func (t *applyTxn) fill(content []byte) error {
 	return t.drain()
 }
 
-// empty deletes all rows of a table.
+// empty deletes all rows of a table. Writers wait for the table: one that waited for a row would find it gone, and miss the one in its place.
 func (t *applyTxn) empty(rel *applyRel) error {
+	t.sendOnce("LOCK TABLE ONLY "+rel.name+" IN SHARE ROW EXCLUSIVE MODE", sentStmt{})
 	if err := t.learnFacts(rel); err != nil {
 		return err
 	}
@@ -118,7 +119,7 @@ func (t *applyTxn) fillMissing(content []byte) error {
 		return fmt.Errorf("%w: %s: %v", ErrPayload, prefixMissing, err)
 	}
 	value := "atthasmissing = true, attmissingval = pg_catalog.array_in(" + quoteLiteral(m.Value) + ", atttypid, atttypmod)"
-	if m.Value == "{NULL}" {
+	if m.Value == "" {
 		value = "atthasmissing = false, attmissingval = NULL"
 	}
 	t.sendOnce("UPDATE pg_catalog.pg_attribute SET "+value+" WHERE attrelid = pg_catalog.to_regclass("+

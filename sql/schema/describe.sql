@@ -179,7 +179,8 @@ BEGIN
     kind := CASE WHEN c.relkind = 'f' THEN 'FOREIGN TABLE' WHEN c.relpersistence = 'u' THEN 'UNLOGGED TABLE' ELSE 'TABLE' END;
     SELECT string_agg(concat_ws(' ', quote_ident(a.attname), format_type(a.atttypid, a.atttypmod),
             'COMPRESSION ' || CASE a.attcompression WHEN 'p' THEN 'pglz' WHEN 'l' THEN 'lz4' END, 'OPTIONS (' || mtm.option_list(a.attfdwoptions, ' ') || ')',
-            'COLLATE ' || nullif(a.attcollation, t.typcollation)::regcollation, CASE WHEN a.attnotnull THEN 'NOT NULL' END,
+            'COLLATE ' || nullif(a.attcollation, t.typcollation)::regcollation,
+            (SELECT format('CONSTRAINT %I', conname) FROM pg_constraint WHERE conrelid = rel AND contype = 'n' AND conkey[1] = a.attnum), CASE WHEN a.attnotnull THEN 'NOT NULL' END,
             CASE a.attgenerated WHEN '' THEN 'DEFAULT ' ELSE 'GENERATED ALWAYS AS ' END || '(' || pg_get_expr(d.adbin, rel) || ')',
             CASE a.attgenerated WHEN 's' THEN 'STORED' END), ', ' ORDER BY a.attnum) INTO columns
     FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid

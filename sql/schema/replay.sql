@@ -67,13 +67,15 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     place tid;
     command cid;
+    words text; -- of the text, that say which of the costlier looks are needed
 BEGIN
     INSERT INTO mtm.said (prefix, content) VALUES ('', '') RETURNING ctid, cmin INTO place, command; -- only a row tells the command id
     DELETE FROM mtm.said WHERE ctid = place;
+    SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '') INTO words
+    FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|pg_temp)\\M|[(,/]\\s*(like)\\M', 'gi') m;
     PERFORM set_config('mtm.ddl_since', command::text, true), set_config('mtm.ddl_tag', '', true), set_config('mtm.ddl_touched', '', true),
-        set_config('mtm.ddl_effects', '', true), set_config('mtm.ddl_writes', mtm.write_counts()::text, true),
-        set_config('mtm.ddl_words', (SELECT coalesce(string_agg(w, ' '), '') FROM unnest('{attach,like,pg_temp}'::text[]) w
-            WHERE message ->> 'text' ~* (E'\\m' || w || E'\\M')), true);
+        set_config('mtm.ddl_effects', '', true), set_config('mtm.ddl_words', words, true),
+        set_config('mtm.ddl_writes', CASE WHEN words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
         'named_settings', mtm.named_settings(message ->> 'text'));
 END $$;
@@ -221,46 +223,54 @@ END $$;
 -- rows, and take them for valid.
 CREATE OR REPLACE FUNCTION mtm.validated_checks(rels oid[], types oid[], since bigint) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    checks jsonb;
 BEGIN
-    IF cardinality(mtm.replicated(rels)) <> (SELECT count(*) FROM pg_class WHERE oid = ANY (rels) AND relkind = 'r') THEN
-        RETURN NULL;
-    END IF;
-    RETURN (SELECT jsonb_agg(jsonb_build_object('table', nullif(k.conrelid, 0)::regclass, 'domain', nullif(k.contypid, 0)::regtype, 'name', k.conname))
-        FROM pg_constraint k WHERE (k.conrelid = ANY (rels) OR k.contypid = ANY (types)) AND k.contype = 'c' AND k.convalidated
-            AND mtm.written_since(k.xmin, k.cmin, since) HAVING bool_or(mtm.varies(k.conbin::text)));
+    SELECT jsonb_agg(jsonb_build_object('table', nullif(k.conrelid, 0)::regclass, 'domain', nullif(k.contypid, 0)::regtype, 'name', k.conname)) INTO checks
+    FROM pg_constraint k WHERE (k.conrelid = ANY (rels) OR k.contypid = ANY (types)) AND k.contype = 'c' AND k.convalidated
+        AND mtm.written_since(k.xmin, k.cmin, since) HAVING bool_or(mtm.varies(k.conbin::text));
+    RETURN CASE WHEN checks IS NOT NULL AND mtm.replicated(rels) @> mtm.tables_of(rels) THEN checks END;
 END $$;
 
 -- Sends the values that a statement computed, and returns the tables that the other nodes are to empty before they replay it: then they
--- compute nothing. They cannot where some rows are each node's own, or a foreign key to the table is validated anew.
+-- compute nothing. They cannot where the rows of one of the altered tables are not sent, or a foreign key to the table is validated anew.
 CREATE OR REPLACE FUNCTION mtm.send_values(touched jsonb, since bigint, tag text, altered oid[]) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     filled oid[] := mtm.filled_tables();
     whole oid[] := '{}';
     sent oid[];
+    tables oid[];
 BEGIN
-    PERFORM mtm.send_missing(rel) FROM unnest(altered) rel;
+    PERFORM mtm.send_missing(rel) FROM unnest(altered) rel WHERE current_setting('mtm.ddl_words') ~ 'add';
     PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relkind = 'm' AND c.relispopulated AND c.oid = ANY (ARRAY(
         SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, tag text) WHERE x.tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')));
-    IF tag NOT IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN -- of these, each change is applied
+    IF current_setting('mtm.ddl_writes') <> ''
+        AND tag NOT IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN -- of these, each change is applied
         whole := mtm.written_tables();
     END IF;
     IF tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'pg_temp' AND cardinality(filled) = 0 THEN
-        filled := ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (mtm.family(altered)) AND relkind = 'r');
+        filled := mtm.tables_of(altered);
         whole := whole || mtm.replicated(filled);
     END IF;
     sent := mtm.replicated(filled);
     PERFORM mtm.send_rows(rel) FROM unnest(sent) rel WHERE rel <> ALL (whole);
-    PERFORM mtm.send_whole(ARRAY(SELECT DISTINCT unnest(whole) ORDER BY 1));
+    IF cardinality(whole) > 0 THEN
+        PERFORM mtm.send_whole(ARRAY(SELECT DISTINCT unnest(whole) ORDER BY 1));
+    END IF;
     PERFORM mtm.send_bounds(array_agg(DISTINCT x.object)) FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text)
     WHERE x.class = 'pg_class'::regclass AND (x.tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA')
         OR x.tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'attach') HAVING count(*) > 0;
-    IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 OR NOT sent @> filled OR EXISTS (SELECT FROM pg_constraint k
-        WHERE k.contype = 'f' AND k.confrelid = ANY (sent) AND k.conrelid <> ALL (sent) AND mtm.written_since(k.xmin, k.cmin, since)) THEN
+    IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 THEN
+        RETURN NULL;
+    END IF;
+    tables := mtm.tables_of(altered);
+    IF NOT sent @> tables OR EXISTS (SELECT FROM pg_constraint k
+        WHERE k.contype = 'f' AND k.confrelid = ANY (tables) AND k.conrelid <> ALL (tables) AND mtm.written_since(k.xmin, k.cmin, since)) THEN
         RETURN NULL;
     END IF;
     RETURN (SELECT jsonb_agg(jsonb_build_object('schema', n.nspname, 'name', c.relname))
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY (sent));
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY (tables));
 END $$;
 
 -- Tells what the statement did, once. Of one that fired no event trigger (roles, the database's owner) there is nothing to tell.

@@ -67,7 +67,7 @@ BEGIN
     LOOP
         EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %I.%I WHERE %I IS DISTINCT FROM NULL)', col.nspname, col.relname, col.attname) INTO filled;
         IF NOT filled THEN
-            PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'value', '{NULL}')::text);
+            PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'value', '')::text);
         END IF;
     END LOOP;
 END $$;
@@ -196,6 +196,7 @@ BEGIN
     END LOOP;
 END $$;
 
+-- These relations and all that inherit from them.
 CREATE OR REPLACE FUNCTION mtm.family(rels oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN ARRAY(WITH RECURSIVE family(member) AS (
@@ -203,5 +204,10 @@ BEGIN
         SELECT member FROM family);
 END $$;
 
+-- Those of the family that have rows.
+CREATE OR REPLACE FUNCTION mtm.tables_of(rels oid[]) RETURNS oid[] LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (mtm.family(rels)) AND relkind = 'r')
+$$;
+
 REVOKE ALL ON FUNCTION mtm.send_rows, mtm.send_missing, mtm.send_bounds, mtm.varies, mtm.computes, mtm.on_rewrite, mtm.send_filled, mtm.filled_tables,
-    mtm.write_counts, mtm.replicated, mtm.written_tables, mtm.send_whole, mtm.family FROM public;
+    mtm.write_counts, mtm.replicated, mtm.written_tables, mtm.send_whole, mtm.family, mtm.tables_of FROM public;

@@ -91,6 +91,10 @@ var replayCases = []replayCase{
 		"CREATE FUNCTION dice(float8) RETURNS float8 IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN random(); END'",
 		"ALTER TABLE t ALTER v TYPE numeric USING dice(v)", "ALTER TABLE t ADD w float8 DEFAULT dice(1)",
 	}, "SELECT t FROM t", ""},
+	{"a new type for a family of which one table is sent", []string{
+		"CREATE TABLE t (v int); CREATE TABLE child (r float8 DEFAULT random()) INHERITS (t); INSERT INTO t VALUES (1); INSERT INTO child VALUES (2)",
+		"ALTER TABLE t ADD g int GENERATED ALWAYS AS (0) STORED, ALTER v TYPE bigint USING v + 10",
+	}, "SELECT sum(v) FROM t", "23"},
 	{"checks that hold at the origin only", []string{
 		"CREATE DOMAIN d AS int; CREATE TABLE t (a d); INSERT INTO t VALUES (1)",
 		"ALTER TABLE t ADD CONSTRAINT here CHECK (current_setting('mtm.gateway', true) IS NOT NULL)",
@@ -187,6 +191,7 @@ func otherEffectsAreRefused(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
 	execAll(t, db, "CREATE TABLE model (a int); CREATE TABLE base (a int); INSERT INTO base VALUES (1); CREATE TABLE witness (a int)",
 		"CREATE FUNCTION elsewhere() RETURNS int LANGUAGE sql AS $$ INSERT INTO public.witness SELECT 1 WHERE current_setting('mtm.gateway', true) IS NULL; SELECT 1 $$",
+		"CREATE FUNCTION drops() RETURNS int LANGUAGE plpgsql AS 'BEGIN DROP TABLE public.model; RETURN 1; END'",
 		"CREATE FUNCTION everywhere() RETURNS int LANGUAGE sql AS 'INSERT INTO public.witness VALUES (1) RETURNING a'",
 		"CREATE FUNCTION stable_elsewhere() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.elsewhere(); END'")
 	c.ExcuseIncidents("committed directly")
@@ -196,6 +201,7 @@ func otherEffectsAreRefused(t *testing.T, c *testcluster.Cluster) {
 		"CREATE TABLE copy (LIKE model)":                        `column a of public.copy is "integer" at the origin and "bigint" here`,
 		"DROP TABLE base CASCADE":                               "it dropped view public.on_base here only",
 		"CREATE TABLE IF NOT EXISTS present (a int)":            "it created table public.present at the origin only",
+		"CREATE TABLE copy AS SELECT drops()":                   "it dropped table public.model at the origin only",
 		"ALTER TABLE base ADD b int DEFAULT stable_elsewhere()": `it wrote to table "public"."witness" here only`,
 
 		"CREATE FUNCTION pg_temp.ok(int) RETURNS boolean LANGUAGE sql RETURN $1 > 0; ALTER TABLE base ADD CHECK (pg_temp.ok(a))": "cannot depend on temporary function",
