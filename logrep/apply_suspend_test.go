@@ -170,7 +170,9 @@ func TestParentsThatAreReplacedMeanwhile(t *testing.T) {
 		for wait(t, p.sink.blocked, "Blocked")[0] != c.gid {
 		}
 		p.b.exec("COMMIT PREPARED 'mtm-2-1-77'")
-		require.Equal(t, mtm.CodeSerialization, wait(t, p.sink.applied, "Applied").err.Code)
+		err := wait(t, p.sink.applied, "Applied").err
+		require.NotNil(t, err)
+		require.Equal(t, mtm.CodeSerialization, err.Code)
 		p.finish(c.gid, false)
 	}
 }
