@@ -90,9 +90,11 @@ func TestABackendThatFreezesWithLocks(t *testing.T) {
 	frozen(p.apply(behind))
 	p.finish(behind.gid, false)
 
+	p.b.exec("BEGIN; " + c.gid.SQL("PREPARE TRANSACTION")) // as a backend does that froze past its last check for signals
 	resume()
-	p.awaitSessions(0, "pid = "+pid)
+	until(t, "what it prepared is rolled back", func() bool {
+		return len(p.b.rows("SELECT gid FROM pg_prepared_xacts WHERE database = current_database()")) == 0
+	})
 	p.commit("UPDATE t SET u = 7 WHERE id = 1")
 	require.Equal(t, 2, p.same("t"))
-	require.Empty(t, p.b.rows("SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"))
 }
