@@ -15,13 +15,16 @@ CREATE OR REPLACE FUNCTION mtm.rows_written(catalog regclass) RETURNS bigint LAN
 RETURN CASE WHEN current_setting('track_counts') = 'off' THEN 1
     ELSE pg_stat_get_xact_tuples_inserted(catalog) + pg_stat_get_xact_tuples_updated(catalog) + pg_stat_get_xact_tuples_deleted(catalog) END;
 
--- The catalogs that must be the same on all nodes. The others are about one server, or are statistics.
-CREATE OR REPLACE FUNCTION mtm.common_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE
-RETURN ARRAY(SELECT oid FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
-    AND relname <> ALL ('{pg_statistic,pg_statistic_ext_data,pg_subscription,pg_subscription_rel,pg_replication_origin,pg_tablespace}'));
+-- mtm.common_catalogs() are those that must be the same on all nodes, as a constant. The others are about one server, or are statistics.
+DO $$
+BEGIN
+    EXECUTE format('CREATE OR REPLACE FUNCTION mtm.common_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE RETURN %L::oid[]', ARRAY(
+        SELECT oid FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
+            AND relname <> ALL ('{pg_statistic,pg_statistic_ext_data,pg_subscription,pg_subscription_rel,pg_replication_origin,pg_tablespace}') ORDER BY oid));
+END $$;
 
--- The sum of mtm.rows_written over them; NULL if PostgreSQL does not count. Every commit calls this: the list is computed when the query is
--- planned, and nothing is looked up in search_path, since a SET clause takes time.
+-- The sum of mtm.rows_written over them; NULL if PostgreSQL does not count. Every commit calls this: it looks nothing up in
+-- search_path, since a SET clause takes time.
 CREATE OR REPLACE FUNCTION mtm.catalog_rows_written() RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
     RETURN (SELECT pg_catalog.sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c)
@@ -32,51 +35,82 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.explained() RETURNS text[] LANGUAGE sql VOLATILE
 RETURN coalesce(nullif(current_setting('mtm.explained', true), ''), '{}')::text[];
 
--- The traces that are not explained, each as "kind:object:detail".
+-- The traces in shared and small catalogs: rows that this transaction has written. Here and below each query stands behind a test that
+-- is mostly false, because planning it would take longer than the DDL.
+CREATE OR REPLACE FUNCTION mtm.row_traces(known text[], database_locks int) RETURNS SETOF text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    catalog regclass;
+BEGIN
+    FOREACH catalog IN ARRAY '{pg_authid,pg_auth_members,pg_db_role_setting,pg_parameter_acl,pg_event_trigger,pg_largeobject_metadata,pg_namespace}'::regclass[] LOOP
+        CONTINUE WHEN mtm.rows_written(catalog) = 0;
+        RETURN QUERY EXECUTE format('SELECT $1 || ctid FROM %s WHERE CASE WHEN age(xmin) <= 0 AND $1 || ctid <> ALL ($2) THEN mtm.is_own(xmin) END %s', catalog,
+            CASE catalog::text WHEN 'pg_db_role_setting' THEN 'AND setrole <> 0' WHEN 'pg_namespace' THEN 'AND nspname !~ ''^pg_''' END)
+        USING CASE catalog::text WHEN 'pg_parameter_acl' THEN 'catalog' WHEN 'pg_event_trigger' THEN 'event trigger' WHEN 'pg_namespace' THEN 'schema'
+            WHEN 'pg_largeobject_metadata' THEN 'large object' ELSE 'role' END || ':' || catalog::oid || ':', known;
+    END LOOP;
+    IF mtm.rows_written('pg_database') > 0 THEN
+        -- ALTER DATABASE keeps the lock on the table alone, and is one node's own but for the owner; GRANT keeps none.
+        RETURN QUERY SELECT t.trace FROM pg_database d, LATERAL (
+            SELECT format('%s:%s:%s', CASE database_locks WHEN 0 THEN 'role' ELSE 'catalog' END, d.tableoid, d.ctid), d.xmin WHERE database_locks <> 1
+            UNION ALL SELECT format('role:%s:%s', s.tableoid, s.ctid), s.xmin FROM pg_shdepend s WHERE (s.dbid, s.classid, s.objid) = (0, d.tableoid, d.oid)
+        ) t (trace, wrote) WHERE d.datname = current_database() AND t.trace <> ALL (known) AND mtm.is_own(t.wrote);
+    END IF;
+END $$;
+
+-- The traces that are not explained, each as "kind:catalog:detail".
 --
 -- Of a catalog's locks, PostgreSQL's commands keep at most that on the table; UPDATE, DELETE and MERGE also keep those on its indexes. That
 -- tells them apart in a transaction that has both. Reading the locks takes time in proportion to their number, so a transaction that has
 -- more than 2,000 is watched no further: the trace "*". Nor is one that has run DDL and then lost our settings to RESET ALL.
 CREATE OR REPLACE FUNCTION mtm.new_traces() RETURNS SETOF text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     known text[] := mtm.explained();
+    traces text[] := '{}';
+    locks bigint;
+    writing oid[];
+    exclusive oid[];
+    dropped text[];
+    locked oid;
+    catalog regclass;
+    database_locks int := 0;
+    wrote xid;
 BEGIN
     IF '*' = ANY (known) THEN
         RETURN;
     END IF;
-    RETURN QUERY
-    WITH held AS MATERIALIZED (SELECT relation, classid, objid, mode FROM pg_lock_status() WHERE pid = pg_backend_pid()),
-    catalog AS (
-        SELECT h.relation, coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = h.relation), h.relation)::regclass AS rel
-        FROM held h WHERE h.mode = 'RowExclusiveLock' AND h.relation < 12000),
-    trace (trace, wrote) AS (
-        SELECT '*', NULL::xid WHERE (SELECT count(*) FROM held) > 2000
-            OR concat(current_setting('mtm.watch_depth', true), current_setting('mtm.ddl_nested', true)) = ''
-                AND EXISTS (SELECT FROM held WHERE mode = 'RowExclusiveLock' AND relation IN ('mtm.said'::regclass, 'pg_default_acl'::regclass))
-        UNION ALL SELECT format('%s:%s:%s', CASE WHEN rel = 'pg_largeobject'::regclass THEN 'large object'
-                WHEN rel = relation AND rel::text IN ('pg_authid', 'pg_auth_members', 'pg_shdescription') THEN 'role' ELSE 'catalog' END, rel::oid, relation), NULL
-        FROM catalog WHERE rel = ANY (mtm.common_catalogs()) AND rel <> 'pg_database'::regclass AND mtm.rows_written(rel) > 0
-            AND (rel <> relation OR rel::text NOT IN ('pg_default_acl', 'pg_db_role_setting', 'pg_shdepend'))
-        UNION ALL SELECT format('%s::%s', CASE classid WHEN 'pg_authid'::regclass THEN 'role' WHEN 'pg_largeobject'::regclass THEN 'large object'
-                ELSE 'event trigger' END, objid), NULL -- dropped
-        FROM held WHERE mode = 'AccessExclusiveLock' AND classid IN ('pg_authid'::regclass, 'pg_event_trigger'::regclass, 'pg_largeobject'::regclass)
-        UNION ALL SELECT format('table:%s:', h.relation), (SELECT t.xmin FROM pg_class c JOIN pg_type t ON t.oid = c.reltype WHERE c.oid = h.relation AND c.relpersistence <> 't')
-        FROM held h WHERE h.mode = 'AccessExclusiveLock' AND mtm.rows_written('pg_type') > 0 AND format('table:%s:', h.relation) <> ALL (known)
-            AND (SELECT reltype <> 0 AND relpersistence <> 't' FROM pg_class WHERE oid = h.relation)
-        UNION ALL SELECT 'role::r' || ctid, xmin FROM pg_authid WHERE mtm.rows_written('pg_authid') > 0 AND age(xmin) <= 0
-        UNION ALL SELECT 'role::m' || ctid, xmin FROM pg_auth_members WHERE mtm.rows_written('pg_auth_members') > 0 AND age(xmin) <= 0
-        UNION ALL SELECT 'role::s' || ctid, xmin FROM pg_db_role_setting WHERE setrole <> 0 AND age(xmin) <= 0
-        -- This database. ALTER DATABASE keeps the lock on the table alone, and is one node's own but for the owner; GRANT keeps none.
-        UNION ALL SELECT format('%s:%s:%s', CASE locks.n WHEN 0 THEN 'role' ELSE 'catalog' END, d.tableoid, d.ctid), d.xmin
-        FROM pg_database d, (SELECT count(*) FROM catalog WHERE rel = 'pg_database'::regclass) locks (n)
-        WHERE d.datname = current_database() AND age(d.xmin) <= 0 AND locks.n <> 1
-        UNION ALL SELECT 'role::d' || ctid, xmin FROM pg_shdepend WHERE (SELECT mtm.rows_written('pg_database') > 0) AND age(xmin) <= 0
-            AND (dbid, classid) = (0, 'pg_database'::regclass) AND objid = (SELECT oid FROM pg_database WHERE datname = current_database())
-        UNION ALL SELECT format('catalog:%s:%s', tableoid, ctid), xmin FROM pg_parameter_acl WHERE age(xmin) <= 0
-        UNION ALL SELECT 'event trigger::' || ctid, xmin FROM pg_event_trigger WHERE age(xmin) <= 0
-        UNION ALL SELECT 'large object::' || ctid, xmin FROM pg_largeobject_metadata WHERE (SELECT mtm.rows_written('pg_largeobject_metadata') > 0) AND age(xmin) <= 0)
-    SELECT t.trace FROM trace t WHERE CASE WHEN t.trace = ANY (known) THEN false ELSE t.wrote IS NULL OR mtm.is_own(t.wrote) END;
+    SELECT count(*), array_agg(relation) FILTER (WHERE mode = 'RowExclusiveLock' AND (relation < 12000 OR relation = 'mtm.said'::regclass)),
+        array_agg(relation) FILTER (WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL),
+        array_agg(format('%s:%s:%s', CASE classid WHEN 'pg_authid'::regclass THEN 'role' WHEN 'pg_event_trigger'::regclass THEN 'event trigger' ELSE 'large object' END,
+            CASE classid WHEN 'pg_largeobject'::regclass THEN 'pg_largeobject_metadata'::regclass::oid ELSE classid END, objid))
+            FILTER (WHERE mode = 'AccessExclusiveLock' AND classid = ANY ('{pg_authid,pg_event_trigger,pg_largeobject}'::regclass[]))
+    INTO locks, writing, exclusive, dropped FROM pg_lock_status() WHERE pid = pg_backend_pid();
+    IF locks > 2000 OR concat(current_setting('mtm.watch_depth', true), current_setting('mtm.ddl_nested', true)) = ''
+        AND writing && ARRAY['mtm.said'::regclass, 'pg_default_acl'::regclass]::oid[] THEN
+        RETURN NEXT '*';
+        RETURN;
+    END IF;
+    FOREACH locked IN ARRAY coalesce(writing, '{}') LOOP
+        CONTINUE WHEN locked >= 12000 OR locked = ANY ('{pg_default_acl,pg_db_role_setting,pg_shdepend}'::regclass[]);
+        catalog := coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = locked), locked);
+        IF catalog = 'pg_database'::regclass THEN
+            database_locks := database_locks + 1;
+        ELSIF catalog = ANY (mtm.common_catalogs()) THEN
+            traces := traces || format('%s:%s:%s', CASE WHEN catalog = 'pg_largeobject'::regclass THEN 'large object'
+                WHEN locked = ANY ('{pg_authid,pg_auth_members,pg_shdescription}'::regclass[]) THEN 'role' ELSE 'catalog' END, catalog::oid, locked);
+        END IF;
+    END LOOP;
+    IF mtm.rows_written('pg_type') > 0 THEN -- a table that is new, or has a new owner
+        FOREACH locked IN ARRAY coalesce(exclusive, '{}') LOOP
+            CONTINUE WHEN format('table:%s:%s', 'pg_type'::regclass::oid, locked) = ANY (known);
+            wrote := (SELECT xmin FROM pg_type WHERE oid = (SELECT reltype FROM pg_class WHERE oid = locked AND relpersistence <> 't'));
+            IF wrote IS NOT NULL AND mtm.is_own(wrote) THEN
+                traces := traces || format('table:%s:%s', 'pg_type'::regclass::oid, locked);
+            END IF;
+        END LOOP;
+    END IF;
+    RETURN QUERY SELECT t FROM unnest(traces || dropped) t WHERE t <> ALL (known) UNION ALL SELECT mtm.row_traces(known, database_locks);
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.explain_traces(traces text[]) RETURNS void
@@ -117,9 +151,10 @@ BEGIN
     END IF;
     IF '*' = ANY (traces) THEN
         PERFORM mtm.explain_traces('{*}');
-    ELSIF traces <> '{}' THEN
-        PERFORM set_config('mtm.bypassed', coalesce(min(t), ''), true) FROM unnest(traces) t
-        WHERE NOT (starts_with(t, 'role:') AND current_setting('mtm.roles_noted', true) IS NOT DISTINCT FROM 'on');
+    ELSIF traces <> '{}' AND NOT mtm.explain_reassignments() THEN
+        PERFORM set_config('mtm.bypassed', coalesce(min(t) FILTER (WHERE t ~ '^table:'), min(t), ''), true) FROM unnest(traces) t
+        WHERE mtm.rows_written(split_part(t, ':', 2)::oid) > 0 -- else it is only a lock
+            AND NOT (starts_with(t, 'role:') AND current_setting('mtm.roles_noted', true) IS NOT DISTINCT FROM 'on');
     END IF;
     PERFORM set_config('mtm.watch_depth', '0', true);
 END $$;
@@ -159,6 +194,9 @@ BEGIN
         PERFORM mtm.note_bypass();
     ELSIF depth = 0 THEN
         PERFORM mtm.explain_traces(ARRAY(SELECT mtm.new_traces()));
+        IF current_setting('mtm.roles_noted', true) = 'on' THEN
+            PERFORM mtm.note_owners();
+        END IF;
         PERFORM set_config('mtm.watched_rows', coalesce(mtm.catalog_rows_written(), 0)::text, true);
     END IF;
     PERFORM set_config('mtm.watch_depth', depth::text, true);
@@ -213,9 +251,10 @@ BEGIN
     IF kind = 'catalog' THEN
         message := format('a direct change of system catalog %s cannot be replicated', split_part(trace, ':', 2)::oid::regclass);
         hint := 'Use the DDL statement that has this effect, or make the change on a direct connection to each node.';
-    ELSIF kind = 'table' THEN
-        message := format('the way in which table %s was created or changed cannot be replicated', split_part(trace, ':', 2)::oid::regclass);
-        hint := 'Run EXPLAIN ANALYZE of SELECT INTO or CREATE TABLE AS, and REASSIGN OWNED, outside of functions and DO. Leave event_triggers on.';
+    ELSIF kind IN ('table', 'schema') THEN
+        message := format('the way in which %s was created or changed cannot be replicated',
+            CASE kind WHEN 'table' THEN 'table ' || split_part(trace, ':', 3)::oid::regclass ELSE 'a schema' END);
+        hint := 'Run EXPLAIN ANALYZE of SELECT INTO or CREATE TABLE AS by itself, and REASSIGN OWNED by itself or in DO. Leave event_triggers on.';
     ELSIF kind = 'large object' THEN
         message := 'a change of a large object cannot be replicated';
         hint := 'Use bytea.';
@@ -238,5 +277,5 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.rows_written, mtm.explained, mtm.new_traces, mtm.explain_traces, mtm.allow_writes, mtm.note_bypass, mtm.refuse_unwatched_ddl,
+REVOKE ALL ON FUNCTION mtm.rows_written, mtm.explained, mtm.row_traces, mtm.new_traces, mtm.explain_traces, mtm.allow_writes, mtm.note_bypass, mtm.refuse_unwatched_ddl,
     mtm.set_watch_depth, mtm.watch_ddl_start, mtm.watch_ddl_end, mtm.on_ddl_begin, mtm.on_ddl_end FROM public;

@@ -66,18 +66,19 @@ func TestWhatFunctionsWouldKeepOnOneNodeIsRefused(t *testing.T) {
 		`ALTER ROLE somebody NOLOGIN`:                                "roles",
 		`ALTER ROLE somebody SET work_mem = 999`:                     "roles",
 		`GRANT pg_monitor TO somebody`:                               "roles",
-		`DROP ROLE earlier`:                                          "roles",
+		`DROP ROLE idle`:                                             "roles",
 		`CREATE EVENT TRIGGER e ON sql_drop EXECUTE FUNCTION noop()`: "event trigger",
 		`ALTER EVENT TRIGGER theirs DISABLE`:                         "event trigger",
 		`DROP EVENT TRIGGER theirs`:                                  "event trigger",
 		`GRANT SET ON PARAMETER work_mem TO somebody`:                "pg_parameter_acl",
 		`REASSIGN OWNED BY somebody TO postgres`:                     "table public.theirs",
+		`REASSIGN OWNED BY earlier TO postgres`:                      "a schema",
 		`EXPLAIN ANALYZE SELECT 1 INTO made`:                         "table public.made",
 		`SELECT lo_create(0)`:                                        "large object",
 		`SELECT lo_put(4711, 0, 'y')`:                                "large object",
 		`SELECT lo_unlink(4711)`:                                     "large object",
 	} {
-		err := tryCommit(t, conn, topLevel(`CREATE ROLE earlier`), inFunction(sql))
+		err := tryCommit(t, conn, topLevel(`CREATE ROLE earlier; CREATE ROLE idle; CREATE SCHEMA AUTHORIZATION earlier`), inFunction(sql))
 		require.Equal(t, "0A000", sqlState(err), "%s: %v", sql, err)
 		require.ErrorContains(t, err, cause, sql)
 	}

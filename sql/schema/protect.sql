@@ -148,19 +148,27 @@ BEGIN
         LIMIT 1);
 END $$;
 
--- Refuses what this transaction has put into schema mtm, also where no event trigger is told of it: an extension, a shell type, the table
--- of EXPLAIN ANALYZE CREATE TABLE AS.
-CREATE OR REPLACE FUNCTION mtm.refuse_new_members() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- A table of ours that rel inherits from, has as a child, or references by a foreign key; NULL if there is none.
+CREATE OR REPLACE FUNCTION mtm.own_relative(rel oid) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    other regclass;
 BEGIN
-    PERFORM mtm.refuse_change('the schema of ' || pg_describe_object(classid, objid, 0)) FROM pg_depend
-    WHERE refclassid = 'pg_namespace'::regclass AND refobjid = 'mtm'::regnamespace AND age(xmin) <= 0 AND mtm.is_own(xmin);
+    FOR other IN SELECT inhparent FROM pg_inherits WHERE inhrelid = rel UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent = rel
+        UNION ALL SELECT confrelid FROM pg_constraint WHERE conrelid = rel AND contype = 'f'
+    LOOP
+        IF mtm.object_key('table', other::text) = ANY (mtm.own_objects()) THEN
+            RETURN 'table ' || other;
+        END IF;
+    END LOOP;
+    RETURN NULL;
 END $$;
 
 -- Refuses a statement that has made or changed something in schema mtm, or has taken one of our objects away from it.
 CREATE OR REPLACE FUNCTION mtm.protect_after_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    c record;
     object text;
 BEGIN
     IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' OR tg_tag = 'REINDEX' THEN
@@ -169,24 +177,27 @@ BEGIN
         RAISE EXCEPTION 'permission denied: schema mtm and its functions are reserved for mtm' USING ERRCODE = 'insufficient_privilege',
             DETAIL = 'Replication depends on them.', HINT = 'In scripts that visit all objects, leave out schema mtm.';
     END IF;
-    SELECT CASE WHEN c.schema_name = 'mtm' THEN format('the schema of %s %s', c.object_type, c.object_identity) ELSE c.object_type || ' ' || c.object_identity END
-    INTO object FROM pg_event_trigger_ddl_commands() c
-    WHERE c.schema_name = 'mtm' OR c.object_type IN ('schema', 'publication') AND c.object_identity IN ('mtm', '"mtm"')
-        OR c.object_type IN ('trigger', 'rule', 'policy') AND c.object_identity ~ E' on "?mtm"?\\.("[^"]*"|[^" ]+)$';
-    PERFORM mtm.refuse_new_members();
-    IF object IS NULL AND tg_tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE FOREIGN TABLE', 'ALTER FOREIGN TABLE') THEN
-        SELECT 'table ' || t.oid::regclass INTO object FROM pg_event_trigger_ddl_commands() c, LATERAL (
-            SELECT inhparent FROM pg_inherits WHERE inhrelid = c.objid UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent = c.objid
-            UNION ALL SELECT confrelid FROM pg_constraint WHERE conrelid = c.objid AND contype = 'f') r (relid) JOIN pg_class t ON t.oid = r.relid
-        WHERE c.classid = 'pg_class'::regclass AND t.relnamespace = 'mtm'::regnamespace AND 'table mtm.' || t.relname = ANY (mtm.own_objects());
-    END IF;
-    IF object IS NULL AND tg_tag ~ '^ALTER ' THEN -- SET SCHEMA: the name is one of ours, and ours is gone
-        SELECT was.key INTO object FROM pg_event_trigger_ddl_commands() c,
-            mtm.object_key(c.object_type, 'mtm' || substr(translate(c.object_identity, '"', ''), length(translate(c.schema_name, '"', '')) + 1)) was (key)
-        WHERE CASE WHEN was.key IN (SELECT unnest(mtm.own_objects())) THEN was.key NOT IN (SELECT key FROM mtm.schema_members()) END;
-    END IF;
-    IF tg_tag = 'ALTER PUBLICATION' AND NOT EXISTS (SELECT FROM pg_publication WHERE pubname = 'mtm') THEN
-        object := 'publication mtm';
+    FOR c IN SELECT objid, object_type AS type, schema_name AS schema, object_identity AS identity FROM pg_event_trigger_ddl_commands() LOOP
+        IF c.schema = 'mtm' THEN
+            object := format('the schema of %s %s', c.type, c.identity);
+        ELSIF c.type IN ('schema', 'publication') AND c.identity IN ('mtm', '"mtm"')
+            OR c.type IN ('trigger', 'rule', 'policy') AND c.identity ~ E' on "?mtm"?\\.("[^"]*"|[^" ]+)$' THEN
+            object := c.type || ' ' || c.identity;
+        ELSIF starts_with(tg_tag, 'ALTER ') THEN -- SET SCHEMA: the name is one of ours, and ours is gone
+            object := mtm.object_key(c.type, 'mtm' || substr(translate(c.identity, '"', ''), length(translate(c.schema, '"', '')) + 1));
+            IF object = ANY (mtm.own_objects()) THEN
+                object := (SELECT object EXCEPT SELECT key FROM mtm.schema_members());
+            ELSE
+                object := NULL;
+            END IF;
+        END IF;
+        IF object IS NULL AND c.type IN ('table', 'foreign table') AND mtm.rows_written('pg_inherits') + mtm.rows_written('pg_trigger') > 0 THEN
+            object := mtm.own_relative(c.objid);
+        END IF;
+        EXIT WHEN object IS NOT NULL;
+    END LOOP;
+    IF tg_tag = 'ALTER PUBLICATION' THEN
+        object := coalesce(object, (SELECT 'publication mtm' WHERE NOT EXISTS (SELECT FROM pg_publication WHERE pubname = 'mtm')));
     ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP OWNED', 'ALTER DEFAULT PRIVILEGES') THEN
         object := mtm.granted_on();
     END IF;
@@ -195,13 +206,14 @@ BEGIN
     END IF;
 END $$;
 
--- Refuses changes of our event triggers and roles, for which PostgreSQL fires no event trigger. REASSIGN OWNED is among them, as it changes
--- the owner of the event triggers. It is called when an announced statement ends, and at commit.
+-- Refuses what PostgreSQL tells no event trigger of: some new objects in schema mtm, and changes of our event triggers and roles. REASSIGN
+-- OWNED is among them, as it changes the owner of the event triggers. It is called when an announced statement ends, and at commit.
 CREATE OR REPLACE FUNCTION mtm.protect_without_events() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF mtm.rows_written('pg_depend') > 0 THEN
-        PERFORM mtm.refuse_new_members();
+    IF mtm.rows_written('pg_depend') > 0 THEN -- an extension, a shell type, the table of EXPLAIN ANALYZE CREATE TABLE AS
+        PERFORM mtm.refuse_change('the schema of ' || pg_describe_object(classid, objid, 0)) FROM pg_depend
+        WHERE refclassid = 'pg_namespace'::regclass AND refobjid = 'mtm'::regnamespace AND age(xmin) <= 0 AND mtm.is_own(xmin);
     END IF;
     IF mtm.rows_written('pg_event_trigger') > 0 THEN
         PERFORM mtm.refuse_change(format('event trigger %I', evtname)) FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_' AND mtm.is_own(xmin);
@@ -279,7 +291,7 @@ END $$;
 
 REVOKE ALL ON FUNCTION mtm.blocking_locks, mtm.end_lock_holders, mtm.switch_search_path, mtm.restore_search_path,
     mtm.protect_before_drop, mtm.protect_after_drop, mtm.granted_on, mtm.protect_after_ddl,
-    mtm.refuse_new_members, mtm.protect_without_events, mtm.is_own_write FROM public;
+    mtm.own_relative, mtm.protect_without_events, mtm.is_own_write FROM public;
 
 -- Ours is what the installing transaction wrote, what was ours before, and the relations that an upgrade does not write.
 DO $$

@@ -61,6 +61,50 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, 
     GROUP BY g.grantee, g.privilege_type, d.xmin
 $$;
 
+-- REASSIGN OWNED gives away all objects of a role, so one object of each shows it. mtm.owned keeps those as "role:catalog:object". DDL may
+-- change them too: they are chosen anew after each statement.
+CREATE OR REPLACE FUNCTION mtm.note_owners() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    db oid := (SELECT oid FROM pg_database WHERE datname = current_database());
+BEGIN
+    PERFORM set_config('mtm.owned', ARRAY(SELECT (
+        SELECT concat_ws(':', r.oid, s.classid, s.objid) FROM pg_shdepend s
+        WHERE (s.refclassid, s.refobjid, s.dbid, s.deptype) = (r.tableoid, r.oid, db, 'o')
+            AND s.classid <> ALL ('{pg_default_acl,pg_user_mapping,pg_largeobject,pg_event_trigger,pg_subscription}'::regclass[])
+            AND coalesce((pg_identify_object(s.classid, s.objid, 0)).schema, '') !~ '^pg_temp' LIMIT 1)
+        FROM pg_authid r WHERE r.oid >= 16384)::text, true);
+END $$;
+
+-- What REASSIGN OWNED has done in this transaction since mtm.note_owners.
+CREATE OR REPLACE FUNCTION mtm.reassignments(OUT giver oid, OUT heir oid) RETURNS SETOF record
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    owned oid[];
+BEGIN
+    FOR owned IN SELECT o FROM unnest(nullif(current_setting('mtm.owned', true), '')::text[]) t, CAST(string_to_array(t, ':') AS oid[]) o
+        WHERE t IS NOT NULL AND NOT EXISTS (SELECT FROM pg_shdepend s
+            WHERE s.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND (s.classid, s.objid, s.refobjid, s.deptype) = (o[2], o[3], o[1], 'o'))
+    LOOP
+        RETURN QUERY EXECUTE format('SELECT $1, %I FROM %s WHERE oid = $2 AND mtm.is_own(xmin)',
+            (SELECT attname FROM pg_attribute WHERE attrelid = owned[2] AND attname ~ 'owner$'), owned[2]::regclass) USING owned[1], owned[3];
+    END LOOP;
+END $$;
+
+-- Whether a DO has run REASSIGN OWNED, which mtm.tell_roles will send; then that explains the traces (bypass.sql).
+CREATE OR REPLACE FUNCTION mtm.explain_reassignments() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('mtm.roles_noted', true) IS DISTINCT FROM 'on' OR NOT EXISTS (SELECT FROM mtm.reassignments()) THEN
+        RETURN false;
+    ELSIF EXISTS (SELECT FROM mtm.reassignments() a JOIN mtm.reassignments() b ON a.heir = b.giver) THEN
+        RAISE EXCEPTION 'REASSIGN OWNED both by and to one role cannot be replicated from one DO' USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'The order of the statements is not known.', HINT = 'Run them one by one.';
+    END IF;
+    PERFORM mtm.explain_traces(ARRAY(SELECT mtm.new_traces()));
+    RETURN true;
+END $$;
+
 -- Notes them, for tell_roles.
 CREATE OR REPLACE FUNCTION mtm.note_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -68,7 +112,7 @@ BEGIN
     IF current_setting('transaction_read_only') = 'off' AND current_setting('mtm.gateway', true) = 'on' THEN
         PERFORM mtm.note_bypass();
         INSERT INTO mtm.noted_roles SELECT pg_current_xact_id(), n.kind, n.a, n.b, n.item, n.name, n.value FROM mtm.roles_now() n;
-        PERFORM set_config('mtm.roles_noted', 'on', true);
+        PERFORM mtm.note_owners(), set_config('mtm.roles_noted', 'on', true);
     END IF;
 END $$;
 
@@ -85,6 +129,7 @@ BEGIN
     IF current_setting('mtm.roles_noted', true) IS DISTINCT FROM 'on' THEN
         RETURN told;
     END IF;
+    PERFORM mtm.explain_reassignments();
     PERFORM set_config('mtm.roles_noted', '', true);
     FOR one IN
         WITH x AS (
@@ -94,6 +139,12 @@ BEGIN
                 FULL JOIN mtm.roles_now() n ON (o.kind, o.a, o.b, o.item) = (n.kind, n.a, n.b, n.item)
             WHERE (o.kind, CASE WHEN o.kind = 'r' THEN o.name END, o.value) IS DISTINCT FROM (n.kind, CASE WHEN n.kind = 'r' THEN n.name END, n.value)
                 AND (n.wrote IS NULL OR mtm.is_own(n.wrote))
+            UNION ALL -- 'w': REASSIGN OWNED. was: to a role that was there, so it can be done before any is dropped or renamed
+            SELECT h.name IS NOT NULL, true, 'w', r.giver, r.heir, '', CASE WHEN h.name IS NULL THEN coalesce(n.rolname, g.name) ELSE g.name END,
+                coalesce(h.name, pg_get_userbyid(r.heir)), NULL, NULL
+            FROM mtm.reassignments() r LEFT JOIN pg_authid n ON n.oid = r.giver
+                JOIN mtm.noted_roles g ON (g.xid, g.kind, g.a) = (pg_current_xact_id(), 'r', r.giver)
+                LEFT JOIN mtm.noted_roles h ON (h.xid, h.kind, h.a) = (g.xid, 'r', r.heir)
         ), gone AS (SELECT role FROM x WHERE kind = 'r' AND was AND NOT there)
         SELECT t.text FROM x CROSS JOIN LATERAL (
             SELECT 1, format('REVOKE %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.old_name::json ->> 2), '') ELSE '' END
@@ -102,6 +153,7 @@ BEGIN
             UNION ALL SELECT 1, format('REVOKE %s ON DATABASE %I FROM %I CASCADE', x.item, current_database(), x.old_name) WHERE x.kind = 'g' AND x.was
             UNION ALL SELECT 2, format('ALTER DATABASE %I OWNER TO CURRENT_USER', current_database()) -- so that the old one can be dropped
             WHERE x.kind = 'o' AND x.old IN (SELECT role::text FROM gone)
+            UNION ALL SELECT CASE WHEN x.was THEN 2 ELSE 6 END, format('REASSIGN OWNED BY %I TO %I', x.old_name, x.name) WHERE x.kind = 'w'
             UNION ALL SELECT 2, format('%s RESET %I', x.old_name, x.item) WHERE x.kind = 's' AND NOT x.there
             UNION ALL SELECT 2, format('COMMENT ON ROLE %I IS NULL', x.old_name) WHERE x.kind = 'c' AND NOT x.there
             UNION ALL SELECT 3, format('DROP ROLE IF EXISTS %I', x.old_name) WHERE x.kind = 'r' AND NOT x.there
@@ -133,4 +185,4 @@ BEGIN
     RETURN told;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.is_own FROM public;
+REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.is_own, mtm.note_owners, mtm.reassignments, mtm.explain_reassignments FROM public;

@@ -86,7 +86,7 @@ func classify(text string, tokens []token) *Statement {
 }
 
 // rolesIn finds what a DO must name to change roles, in its text.
-var rolesIn = regexp.MustCompile(`(?i)role|user|group|grant|revoke|alter\s+database`)
+var rolesIn = regexp.MustCompile(`(?i)role|user|group|grant|revoke|reassign|alter\s+database`)
 
 // classifyOther is for statements known by their first word.
 func classifyOther(w words, s *Statement) {

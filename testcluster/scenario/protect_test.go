@@ -15,6 +15,7 @@ func TestProtection(t *testing.T) {
 	t.Run("reset scripts", func(t *testing.T) { resetScripts(t, c.For(t)) })
 	t.Run("changes that replication would miss", func(t *testing.T) { bypasses(t, c.For(t)) })
 	t.Run("the database's owner and privileges in DO", func(t *testing.T) { databaseInDo(t, c.For(t)) })
+	t.Run("REASSIGN OWNED in DO", func(t *testing.T) { reassignInDo(t, c.For(t)) })
 	t.Run("PREPARE TRANSACTION under SET LOCAL ROLE", func(t *testing.T) { preparedUnderLocalRole(t, c.For(t)) })
 }
 
@@ -84,6 +85,21 @@ func databaseInDo(t *testing.T, c *testcluster.Cluster) {
 		EXECUTE format('REVOKE GRANT OPTION FOR CREATE ON DATABASE %I FROM guest', current_database());
 		EXECUTE format('GRANT TEMP ON DATABASE %I TO public', current_database()); END $$`)
 	requireOnAllNodes(t, c, "heir f t", state)
+}
+
+func reassignInDo(t *testing.T, c *testcluster.Cluster) {
+	const owners = "SELECT concat_ws(' ', (SELECT relowner::regrole FROM pg_class WHERE relname = 'handed'), " +
+		"(SELECT proowner::regrole FROM pg_proc WHERE proname = 'handed'), to_regrole('leaver'))"
+	db := c.Node(1).Connect()
+	execAll(t, db, "CREATE ROLE leaver", "CREATE TABLE handed (id serial)", "CREATE FUNCTION handed() RETURNS int RETURN 1",
+		"ALTER TABLE handed OWNER TO leaver", "ALTER FUNCTION handed OWNER TO leaver",
+		"DO 'BEGIN CREATE ROLE successor; REASSIGN OWNED BY leaver TO successor; DROP OWNED BY leaver; DROP ROLE leaver; END'")
+	requireOnAllNodes(t, c, "successor successor", owners)
+	execSQL(t, db, "DO 'BEGIN CREATE ROLE leaver; ALTER TABLE handed OWNER TO leaver; END'")
+	requireOnAllNodes(t, c, "leaver successor leaver", owners)
+	require.Equal(t, "0A000", stateOf(t, db, "DO 'BEGIN REASSIGN OWNED BY successor TO postgres; REASSIGN OWNED BY leaver TO successor; END'"))
+	execSQL(t, db, "DO 'BEGIN REASSIGN OWNED BY leaver, successor TO postgres; DROP ROLE leaver; END'")
+	requireOnAllNodes(t, c, "postgres postgres", owners)
 }
 
 func preparedUnderLocalRole(t *testing.T, c *testcluster.Cluster) {
