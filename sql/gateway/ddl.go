@@ -114,14 +114,14 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 		s.inject(injShowOff, roleOurs)
 	}
 	if st.Kind == statement.DDL && tx != 'E' {
-		s.injectDDL(st, piece)
+		s.beforeDDL(st, piece)
 	}
 	s.toBackend = appendQuery(s.toBackend, piece)
 	s.mu.Lock()
 	s.push(expect{op: 'Q', quiet: true, shift: characters(text[:st.Start]), read: st.Kind == statement.Read})
 	s.mu.Unlock()
 	if st.Kind == statement.DDL && tx != 'E' {
-		s.injectDDLEnd(st)
+		s.afterDDL(st)
 		s.sync(true)
 	}
 	err := s.send()

@@ -52,6 +52,7 @@ const (
 	injEmitChecked
 	injLocksChecked
 	injDoubt
+	injSwapGuard
 	injCount
 )
 
@@ -89,6 +90,7 @@ var injectedText = [injCount]string{
 	injAdmin: "SELECT pg_catalog.pg_has_role(session_user, oid, 'MEMBER') FROM pg_catalog.pg_roles " +
 		"WHERE rolname OPERATOR(pg_catalog.=) '" + adminName + "'",
 	injDoubt:     doubtProbe,
+	injSwapGuard: "SELECT mtm.swap_guard($1::pg_catalog.bool)",
 	injOpen:      openProbe,
 	injImmediate: "SET CONSTRAINTS ALL IMMEDIATE",
 	injPatient: "SELECT pg_catalog.count(pg_catalog.set_config(name, CASE name WHEN 'synchronous_commit' THEN 'local' ELSE '0' END, true)) " +
@@ -129,7 +131,7 @@ var injectedName = [injCount]string{
 	"_mtm_ddl_end", "_mtm_note_roles", "_mtm_tell_roles", "_mtm_guard_on", "_mtm_guard_off", "_mtm_show_off", "_mtm_no_bodies", "_mtm_characteristics", "_mtm_admin",
 	"_mtm_open", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_forbid", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
-	"_mtm_writers", "_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt",
+	"_mtm_writers", "_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard",
 }
 
 // ownPortal is for what is injected: the client's unnamed portal may be alive. It is closed behind each statement, so that there is an answer

@@ -311,7 +311,7 @@ func (s *session) inBlock(u *unit) error {
 			s.inject(injShowOff, roleOurs)
 		}
 		if ddl {
-			s.injectDDL(st, ddlText(st, u.text))
+			s.beforeDDL(st, ddlText(st, u.text))
 		}
 	})
 	s.toBackend = append(s.toBackend, s.batch...)
@@ -323,7 +323,7 @@ func (s *session) inBlock(u *unit) error {
 	s.push(expect{op: 'Q', quiet: ours, read: st.Kind == statement.Read})
 	s.mu.Unlock()
 	if ddl {
-		s.inPipeline(func() { s.injectDDLEnd(st) })
+		s.inPipeline(func() { s.afterDDL(st) })
 	}
 	if ours {
 		s.sync(false)

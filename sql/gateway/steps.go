@@ -200,9 +200,9 @@ func (s *session) executeStep(ctx context.Context, m *meta, last bool, end byte)
 		s.ext.ended = true
 	case statement.DDL:
 		if tx == 'T' {
-			s.inPipeline(func() { s.injectDDL(m.def.stmt, m.def.text) })
+			s.inPipeline(func() { s.beforeDDL(m.def.stmt, m.def.text) })
 			s.appendMeta(*m)
-			s.inPipeline(func() { s.injectDDLEnd(m.def.stmt) })
+			s.inPipeline(func() { s.afterDDL(m.def.stmt) })
 			s.ext.ran = true
 			return end, nil
 		}

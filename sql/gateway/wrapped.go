@@ -83,11 +83,11 @@ func (s *session) attempt(ctx context.Context, u *unit, fast bool, age uint64, n
 		s.inject(injNoBodies, roleOurs)
 	}
 	if st := u.stmts[0]; st != nil && st.Kind == statement.DDL && !u.ext {
-		s.injectDDL(st, ddlText(st, u.text))
+		s.beforeDDL(st, ddlText(st, u.text))
 	}
 	s.appendUnit(u)
 	if st := u.stmts[0]; st != nil && st.Kind == statement.DDL && !u.ext {
-		s.injectDDLEnd(st)
+		s.afterDDL(st)
 		s.sync(true)
 	}
 	if fast {

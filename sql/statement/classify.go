@@ -76,6 +76,7 @@ func classify(text string, tokens []token) *Statement {
 		classifyOther(w, s)
 	}
 	mentions(w, s)
+	slots(w, s)
 	settings(w, s)
 	calls(w, s)
 	effects(w, s)

@@ -57,6 +57,7 @@ const (
 	ResetsAll                        // Session: RESET ALL, DISCARD ALL
 	DeallocatesAll                   // Session: DEALLOCATE ALL
 	ChecksClient                     // may set client_connection_check_interval
+	SetsGuard                        // DDL: ALTER DATABASE, or a DO with one, that may change default_transaction_read_only, on this node only
 )
 
 // Has reports whether all of f is set.

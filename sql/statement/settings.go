@@ -1,13 +1,23 @@
 package statement
 
 import (
+	"regexp"
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
 )
 
+var altersGuard = regexp.MustCompile(`(?is)\balter\s+database\b[^;]*\b(?:default_transaction_read_only|reset\s+all)\b`)
+
 // settings notes what a statement does to settings that the gateway must know of.
 func settings(w words, s *Statement) {
+	if w.is(0, t.Token_ALTER, t.Token_DATABASE) && (w.at(3) == t.Token_SET || w.at(3) == t.Token_RESET) &&
+		(w.at(4) == t.Token_ALL || containsFold(w.word(4), "default_transaction_read_only")) {
+		s.Kind, s.Flags = DDL, SetsGuard
+	}
+	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end]) {
+		s.Flags |= SetsGuard
+	}
 	const name = "client_connection_check_interval"
 	off := w.at(0) == t.Token_SET && strings.Trim(w.word(len(w.tokens)-1), "'") == "0"
 	for i, tok := range w.tokens {
