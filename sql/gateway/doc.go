@@ -36,10 +36,14 @@
 // A single DML statement goes out with BEGIN before and PREPARE TRANSACTION behind it, in one write. It then holds a
 // permit while it runs; if it runs for longer than Config.SlowStatement it is cancelled and run again without one.
 //
+// What a function, trigger or foreign table may keep from being prepared is held open instead (effects.go). That, the rules of pg_hba.conf
+// (identity.go) and the settings with which a session starts (defaults.go) are read by one connection of the gateway's own (own.go).
+//
 // # Never
 //
 //   - COMMIT PREPARED and ROLLBACK PREPARED are not run here.
 //   - A statement is not parsed: sql/statement looks at tokens. What it cannot tell runs as if it wrote, and alone.
+//   - A client does not get in by the gateway's identity: its operating system user or its certificate.
 //   - A permit is not lost: each is answered by Commits.Prepared, once, also when the session breaks.
 //   - No message is buffered whole because a client says that it is long, but statement texts up to
 //     statement.MaxText and batches up to 64 KiB.

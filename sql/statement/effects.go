@@ -119,6 +119,8 @@ func (c *Code) tidy() {
 func effects(w words, s *Statement) {
 	c := &s.Body
 	switch {
+	case w.at(0) == t.Token_IMPORT_P: // it opens a transaction on the foreign server
+		c.Effects = Unpreparable
 	case s.Kind == Savepoint && w.has(t.Token_TO):
 		c.Effects = Undoes
 	case s.Has(OwnSchema), s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter":
