@@ -2,6 +2,7 @@ package logrep
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"strings"
@@ -27,6 +28,9 @@ func reservedPrefix(prefix string) bool {
 
 // clientMessage adds a message of the client's. An *mtm.Error refuses the transaction.
 func (t *capturedTxn) clientMessage(subxid uint32, m *pgoutput.Logical) error {
+	if t.told { // a cursor WITH HOLD emits it at COMMIT
+		t.late, t.table = true, cmp.Or(t.table, "a logical message")
+	}
 	if t.out == nil {
 		return nil
 	}
