@@ -36,6 +36,7 @@ type Capture struct {
 	heard     atomic.Uint64                           // messages of walsenders, and attempts to reach one
 	moved     atomic.Uint64                           // those of the messages that show progress
 	receiving atomic.Bool                             // the reader waits for the walsender
+	inXID     atomic.Uint32                           // the transaction that the walsender is in; 0: none
 	echoing   atomic.Bool                             // the walsender is in a transaction that this node applied for another
 
 	walsender atomic.Uint32   // its process, or 0
@@ -109,6 +110,9 @@ func (c *Capture) Run(ctx context.Context) error {
 		if errors.Is(err, errRenewed) || errors.Is(err, errRestart) {
 			n, gone = 0, time.Time{}
 			continue
+		}
+		if sqlState(err) == codeLockTimeout { // no stream can start while a catalog is locked, whose holder may wait for these
+			c.giveWay()
 		}
 		slotGone := errors.Is(err, errSlotGone)
 		if lasts := slotGone && c.awaited() || refusesConnection(err); !lasts {
@@ -189,6 +193,7 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 	c.walsender.Store(conn.PID())
 	defer c.walsender.Store(0)
 	defer c.echoing.Store(false)
+	defer c.inXID.Store(0)
 	var passed mtm.LSN
 	if xid, cause := c.resume.streamed, c.resume.cause; xid != 0 {
 		g.Go(func() error {

@@ -157,6 +157,19 @@ func TestDecodingWaitsForALockOnlySoLong(t *testing.T) {
 	require.NoError(t, run(t.Context(), holder, "COMMIT"))
 }
 
+func TestWhatWaitsGivesWayWhileNoStreamCanStart(t *testing.T) {
+	o := newOrigin(t, "CREATE TABLE t (v text)", func(l *captureLimits) { l.lock = 200 * time.Millisecond })
+	o.goesOn()
+	holder, gid := o.a.session(), o.gid()
+	require.NoError(t, run(t.Context(), holder, "BEGIN; LOCK TABLE pg_class"))
+	require.NoError(t, syscall.Kill(int(o.capture.walsender.Load()), syscall.SIGTERM))
+	o.capture.Expect(gid)
+	refused := wait(t, o.sink.refused, "Refused")
+	require.NoError(t, run(t.Context(), holder, "COMMIT"))
+	require.Equal(t, applied{gid, errGivesWay}, refused)
+	o.goesOn()
+}
+
 // The worker that alters the table waits for a prepared transaction, that for the walsender, and the walsender behind the worker.
 func TestWhatAnApplyWorkerAndDecodingWaitForGivesWay(t *testing.T) {
 	o := newOrigin(t, "CREATE TABLE t (v text); CREATE TABLE item (a int); CREATE TABLE history (was item)",

@@ -170,9 +170,13 @@ func (c *Capture) endAwaited(ctx context.Context, conn *pgconn.PgConn, pid uint3
 }
 
 // working reports whether session pid, that the walsender waits for, may end by itself. If not young, it must be seen to rewrite a table or
-// to make an index.
+// to make an index. One whose own transaction is being decoded never does: it would keep the lock when prepared.
 func (c *Capture) working(ctx context.Context, conn *pgconn.PgConn, pid uint32, walsender string, young bool) (bool, error) {
-	rows, err := prepared(ctx, conn, askWorking, strconv.Itoa(int(pid)), walsender, strconv.FormatBool(young))
+	rows, err := prepared(ctx, conn, askRuns, strconv.Itoa(int(pid)), strconv.FormatUint(uint64(c.inXID.Load()), 10))
+	if err != nil || len(rows) > 0 {
+		return false, err
+	}
+	rows, err = prepared(ctx, conn, askWorking, strconv.Itoa(int(pid)), walsender, strconv.FormatBool(young))
 	if err != nil {
 		return false, err
 	}

@@ -148,6 +148,7 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 	if s.current() == nil {
 		s.at = decoding{}
 	}
+	s.inXID.Store(s.at.xid)
 	s.echoing.Store(s.at.txn != nil && s.at.txn.origin)
 	return nil
 }

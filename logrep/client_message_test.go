@@ -105,7 +105,7 @@ func TestAMessageThatOlderRowsFollowIsNotDecodedAgain(t *testing.T) {
 	require.True(t, m.doubtful)
 }
 
-func TestARelationOfAnAbortedSubtransactionIsForgotten(t *testing.T) {
+func TestAStreamedTransactionLeavesNoStaleRelation(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (v text); CREATE TABLE u (id int PRIMARY KEY)")
 	long, gid := p.a.session(), p.gid()
 	require.NoError(t, run(t.Context(), long, "BEGIN; INSERT INTO t VALUES ('a'); SAVEPOINT s; ALTER TABLE u ADD x int; INSERT INTO u VALUES (1, 1); "+streamed))
@@ -117,4 +117,17 @@ func TestARelationOfAnAbortedSubtransactionIsForgotten(t *testing.T) {
 	p.commit("INSERT INTO u VALUES (3)")
 	p.finish(gid, true)
 	require.Equal(t, 3, p.same("t", "u"))
+
+	// Its schema can be renamed while a transaction writes to a table.
+	p.commit(text("CREATE SCHEMA early; CREATE TABLE early.w (id int PRIMARY KEY)")...)
+	require.NoError(t, run(t.Context(), long, "BEGIN; INSERT INTO early.w VALUES (1); "+streamed))
+	p.stream()
+	p.commit(text("ALTER SCHEMA early RENAME TO late")...)
+	p.commit("INSERT INTO late.w VALUES (2)")
+	gid = p.gid()
+	require.NoError(t, run(t.Context(), long, gid.SQL("PREPARE TRANSACTION")))
+	wait(t, p.sink.captured, "Captured")
+	p.finish(gid, false)
+	p.commit("INSERT INTO late.w VALUES (3)")
+	require.Equal(t, 2, p.same("late.w"))
 }

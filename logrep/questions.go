@@ -10,6 +10,7 @@ import (
 const (
 	askBlockers  = "blockers"  // for whom the processes $1 wait: a lockWait each
 	askWorking   = "working"   // whether session $1 may end by itself
+	askRuns      = "runs"      // whether session $1 runs transaction $2
 	askCancel    = "cancel"    // cancels what $1 runs, if $2 waits for it or is 0
 	askTerminate = "terminate" // ends session $1, if $2 waits for it
 )
@@ -21,6 +22,7 @@ var questions = []struct {
 }{
 	{askBlockers, blockersSQL, []string{"{}"}},
 	{askWorking, workingSQL, []string{"0", "0", "true"}},
+	{askRuns, "SELECT FROM pg_stat_activity WHERE pid = $1::int4 AND backend_xid = $2::xid", []string{"0", "0"}},
 	{askCancel, "SELECT pg_cancel_backend($1::int4) WHERE $2::int4 = 0 OR $1::int4 = ANY (pg_blocking_pids($2::int4))", []string{"0", "1"}},
 	{askTerminate, "SELECT pg_terminate_backend($1::int4) WHERE $1::int4 = ANY (pg_blocking_pids($2::int4))", []string{"0", "1"}},
 }
