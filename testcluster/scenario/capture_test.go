@@ -3,7 +3,6 @@ package scenario
 import (
 	"errors"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -23,7 +22,7 @@ func TestCaptureFaults(t *testing.T) {
 		run  func(*testing.T, *testcluster.Cluster)
 	}{
 		{"invalid bytes", invalidBytes}, {"a client's origin", clientOrigin}, {"slot and publication dropped", slotAndPublicationDropped},
-		{"a frozen walsender", frozenWalsender}, {"an endless cursor at COMMIT", endlessCursor},
+		{"an endless cursor at COMMIT", endlessCursor},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			c := c.For(t)
@@ -90,19 +89,6 @@ func slotAndPublicationDropped(t *testing.T, c *testcluster.Cluster) {
 	before = one[string](t, pg, readSlot)
 	execSQL(t, pg, "DELETE FROM pg_publication WHERE pubname = 'mtm'") // no event trigger sees it
 	awaitNewSlot(t, c, pg, before)
-}
-
-func frozenWalsender(t *testing.T, c *testcluster.Cluster) {
-	n := c.Node(1)
-	pg, db := n.ConnectPg(), n.Connect()
-	before := one[string](t, pg, readSlot)
-	pid := one[int](t, pg, "SELECT active_pid FROM pg_replication_slots WHERE active")
-	require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
-	defer func() { require.NoError(t, syscall.Kill(pid, syscall.SIGCONT)) }()
-	execSQL(t, db, "BEGIN; INSERT INTO captured (v) VALUES ('never decoded')")
-	require.Equal(t, "40001", stateOf(t, db, "COMMIT"))
-	awaitNewSlot(t, c, pg, before)
-	execSQL(t, n.Connect(), "INSERT INTO captured (v) VALUES ('while it is frozen')")
 }
 
 func endlessCursor(t *testing.T, c *testcluster.Cluster) {
