@@ -236,7 +236,7 @@ func (s *applySession) drain() error {
 
 func (s *applySession) flush() error {
 	s.bytes = 0
-	if err := s.fe.Flush(); err != nil {
+	if err := s.wire.flush(s.fe); err != nil {
 		return &brokenError{err}
 	}
 	return nil

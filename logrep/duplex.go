@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// duplex lies between a session's protocol codec and its socket, and reads while a write is blocked. A backend that cannot send a
+// duplex lies between a session's protocol codec and its socket, and reads while a flush is blocked. A backend that cannot send a
 // NOTICE stops reading, so without it both sides would wait for each other.
 //
 // Notices that are read that way are dropped. What is kept are answers, of which there is one per statement in flight.
@@ -62,14 +62,20 @@ func (d *duplex) pending() uint64 {
 	return 0
 }
 
-// Write implements io.Writer.
-func (d *duplex) Write(b []byte) (int, error) {
-	d.calls.Add(1)
-	defer d.calls.Add(1)
+// flush writes what fe has buffered, and reads while that is blocked. pgconn's own writes do not come this way: it has a background
+// reader for them, and waits for that to start, which it cannot while readAhead is in a read.
+func (d *duplex) flush(fe *pgproto3.Frontend) error {
 	d.setWriting(true)
 	defer d.setWriting(false)
 	d.slow.Reset(slowWrite)
 	defer d.slow.Stop()
+	return fe.Flush()
+}
+
+// Write implements io.Writer.
+func (d *duplex) Write(b []byte) (int, error) {
+	d.calls.Add(1)
+	defer d.calls.Add(1)
 	written := 0
 	for part := range slices.Chunk(b, writePart) {
 		n, err := d.w.Write(part)
@@ -122,7 +128,7 @@ func (d *duplex) readPart(b []byte) (int, error) {
 
 func messageSize(head []byte) int { return 1 + int(binary.BigEndian.Uint32(head[1:])) }
 
-// readAhead reads for as long as a write is under way. Its last read may outlast the write: Read then waits for it.
+// readAhead reads for as long as a flush is under way. Its last read may outlast the flush: Read then waits for it.
 func (d *duplex) readAhead() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
