@@ -233,7 +233,8 @@ BEGIN
 END $$;
 
 -- Sends the values that a statement computed, and returns the tables that the other nodes are to empty before they replay it: then they
--- compute nothing. They cannot where the rows of one of the altered tables are not sent, or a foreign key to the table is validated anew.
+-- compute nothing. They cannot where the rows of one of the altered tables are not sent, a new sequence has to count past the rows,
+-- or a foreign key to the table is validated anew.
 CREATE OR REPLACE FUNCTION mtm.send_values(touched jsonb, since bigint, tag text, altered oid[]) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -261,7 +262,7 @@ BEGIN
     PERFORM mtm.send_bounds(array_agg(DISTINCT x.object)) FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text)
     WHERE x.class = 'pg_class'::regclass AND (x.tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA')
         OR x.tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'attach') HAVING count(*) > 0;
-    IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 THEN
+    IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 OR touched @> '[{"type": "sequence"}]' THEN
         RETURN NULL;
     END IF;
     tables := mtm.tables_of(altered);

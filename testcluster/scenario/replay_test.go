@@ -95,6 +95,8 @@ var replayCases = []replayCase{
 		"CREATE TABLE t (v int); CREATE TABLE child (r float8 DEFAULT random()) INHERITS (t); INSERT INTO t VALUES (1); INSERT INTO child VALUES (2)",
 		"ALTER TABLE t ADD g int GENERATED ALWAYS AS (0) STORED, ALTER v TYPE bigint USING v + 10",
 	}, "SELECT sum(v) FROM t", "23"},
+	{"a serial column for rows that are there", []string{"CREATE TABLE t AS SELECT generate_series(1, 40) AS k", "ALTER TABLE t ADD v serial"},
+		"SELECT last_value >= (SELECT max(v) FROM t) FROM t_v_seq", "t"},
 	{"checks that hold at the origin only", []string{
 		"CREATE DOMAIN d AS int; CREATE TABLE t (a d); INSERT INTO t VALUES (1)",
 		"ALTER TABLE t ADD CONSTRAINT here CHECK (current_setting('mtm.gateway', true) IS NOT NULL)",
