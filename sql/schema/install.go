@@ -250,7 +250,19 @@ func installed(ctx context.Context, conn *pgx.Conn) (version int, outdated bool,
 func migrate(ctx context.Context, tx pgx.Tx, from int) error {
 	const quietly = `SET LOCAL lock_timeout = '5s'; SET LOCAL session_replication_role = replica;
 		SELECT set_config(name, 'off', true) FROM pg_settings WHERE name = 'event_triggers'` // from 17 on: a user's may be ENABLE ALWAYS
-	if err := execAll(ctx, tx, quietly); err != nil {
+	// mtm's own ALWAYS triggers would fire between the scripts, and call functions of which only some are new yet.
+	const suspend = `DO $$ DECLARE names text[] := ARRAY(SELECT evtname FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_' AND evtenabled = 'A'); name text;
+		BEGIN
+			PERFORM set_config('mtm.suspended', names::text, true);
+			FOREACH name IN ARRAY names LOOP EXECUTE format('ALTER EVENT TRIGGER %I DISABLE', name); END LOOP;
+		END $$`
+	const resume = `DO $$ DECLARE name text;
+		BEGIN
+			FOR name IN SELECT evtname FROM pg_event_trigger WHERE evtname = ANY (current_setting('mtm.suspended')::text[]) LOOP
+				EXECUTE format('ALTER EVENT TRIGGER %I ENABLE ALWAYS', name);
+			END LOOP;
+		END $$`
+	if err := execAll(ctx, tx, quietly, suspend); err != nil {
 		return err
 	}
 	for v := from; v < SchemaVersion; v++ {
@@ -259,6 +271,9 @@ func migrate(ctx context.Context, tx pgx.Tx, from int) error {
 		}
 	}
 	if err := execAll(ctx, tx, functionsSQL...); err != nil {
+		return err
+	}
+	if err := execAll(ctx, tx, resume); err != nil {
 		return err
 	}
 	_, err := tx.Exec(ctx, `UPDATE mtm.version SET version = $1, functions = $2`, SchemaVersion, functionsDigest())
