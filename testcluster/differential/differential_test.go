@@ -51,7 +51,8 @@ func TestClusterEqualsPlainServer(t *testing.T) {
 	counts := newTally()
 	p.end = time.Now().Add(p.duration)
 	for findings := 0; findings < maxFindings; findings++ { // a finding may leave the nodes different, so a new cluster follows it
-		if t.Run(fmt.Sprint("from seed ", p.seed), func(t *testing.T) { p.runEpisodes(t, counts) }) || p.over() {
+		passed := t.Run(fmt.Sprint("from seed ", p.seed), func(t *testing.T) { p.runEpisodes(t, counts) })
+		if passed || p.over() || counts.transactions == 0 { // what fails before the first transaction would fail with any seed
 			break
 		}
 	}
