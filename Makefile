@@ -9,7 +9,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build test test-matrix demo bench sim soak differential away fuzz fmt proto deps clean
+.PHONY: help build test test-matrix demo bench sim soak differential away fuzz lint fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -47,6 +47,9 @@ away: deps ## a node comes back under full load after AWAY=60s, or after MIB= of
 
 fuzz: ## fuzz every parser for MINUTES each, JOBS=1 at a time; TARGETS= is a pattern
 	@MINUTES=$(MINUTES) scripts/fuzz.sh
+
+lint: ## run golangci-lint on the newer Go files
+	@scripts/lint.sh
 
 fmt: ## format the code
 	gofmt -w $$(git ls-files '*.go')

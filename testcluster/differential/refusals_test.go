@@ -20,9 +20,12 @@ type refusal struct {
 // refusals is the complete list. Its patterns are narrow, so that it excuses no more than the manual does.
 var refusals = []refusal{
 	{"0A000", `^cannot PREPARE a transaction that has`, `SERIALIZABLE`, "if the transaction is `SERIALIZABLE`"},
-	{"0A000", `cannot be sent to the other nodes from where it is`, `RETURNS void LANGUAGE sql`, "an SQL function of several statements"},
+	{"0A000", `needs isolation level READ COMMITTED`, `REPEATABLE READ|SERIALIZABLE`, "needs isolation level READ COMMITTED"},
+	{"0A000", `^the way in which table .* cannot be replicated`, `\$b\$.*REASSIGN OWNED`, "and `REASSIGN OWNED`, in a function"},
+	{"0A000", `^a direct change of system catalog pg_enum`, `UPDATE pg_enum`, "on a system catalog"},
+	{"0A000", `cannot depend on temporary`, ``, "cannot depend on temporary"},
 	{"0A000", `keeps PostgreSQL from decoding`, `\by\d+`, "a composite type made, altered or locked"},
-	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE ALWAYS`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
+	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
 }
 

@@ -7,7 +7,7 @@ const (
 	alone      place = iota // outside of any block, and not drafted
 	ownRequest              // it has parameters or COPY data
 	topLevel                // sent by the client itself
-	inDo                    // also in DO; roles that a stored function changes stay on their node (docs/sql.md)
+	inDo                    // also in DO; a stored function may not change roles (docs/sql.md)
 	anywhere
 )
 
@@ -242,9 +242,10 @@ var features = []feature{
 		`DROP TRIGGER IF EXISTS a0 ON {table} ;; DROP TRIGGER {trigger} ON {table}`,
 		`CREATE RULE u{id} AS ON DELETE TO {table} DO ALSO INSERT INTO fixture.journal (c1) VALUES (OLD.{k})`,
 	}},
-	{"ALWAYS triggers", 3, anywhere, []string{
+	{"ALWAYS and REPLICA triggers", 3, anywhere, []string{
 		`CREATE TRIGGER a{id} AFTER {events} ON {table} FOR EACH ROW EXECUTE FUNCTION fixture.audit() ;; ALTER TABLE {table} ENABLE ALWAYS TRIGGER a{id} ;; UPDATE {table} SET {k} = {k} WHERE {where}`,
 		`ALTER TABLE {table} ENABLE ALWAYS TRIGGER {trigger} ;; INSERT INTO {table} ({k}) VALUES ({key})`,
+		`ALTER TABLE {table} ENABLE REPLICA TRIGGER {trigger} ;; DELETE FROM {table} WHERE {where}`,
 		`ALTER TABLE {table} ENABLE ALWAYS RULE {rule} ;; DELETE FROM {table} WHERE {where}`,
 	}},
 	{"event triggers", 1, topLevel, []string{
@@ -290,6 +291,7 @@ var features = []feature{
 	}},
 	{"SET ROLE", 3, topLevel, []string{`SET LOCAL ROLE {role}`, `SET LOCAL SESSION AUTHORIZATION {role}`, `SET LOCAL ROLE NONE`}},
 	{"database owner", 1, topLevel, []string{`ALTER DATABASE postgres OWNER TO {role}`}},
+	{"catalog writes", 1, topLevel, []string{`UPDATE pg_enum SET enumlabel = 'l{id}' WHERE enumtypid = '{enum}'::regtype AND enumlabel = 'a'`}},
 	{"notifications and messages", 2, anywhere, []string{
 		`NOTIFY jobs, '{id}'`,
 		`SELECT FROM pg_notify('jobs', '{id}')`,
