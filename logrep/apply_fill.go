@@ -51,10 +51,13 @@ func (t *applyTxn) fill(content []byte) error {
 	became := func(what string) string {
 		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = pg_catalog.to_regclass(" + quoteLiteral(rel.name) + ")"
 	}
-	if m.Head.View {
+	switch {
+	case m.Head.View:
+		if m.First && t.skip > 0 { // part of another statement, whose replay has filled it
+			t.sendOnce("REFRESH MATERIALIZED VIEW "+rel.name+" WITH NO DATA", sentStmt{})
+		}
 		t.sendOnce(became("relkind = 'r', relispopulated = true"), sentStmt{one: true})
-	}
-	if m.First { // a script may have filled a view, too
+	case m.First:
 		if err := t.empty(rel); err != nil {
 			return err
 		}

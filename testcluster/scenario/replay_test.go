@@ -97,6 +97,10 @@ var replayCases = []replayCase{
 	}, "SELECT sum(v) FROM t", "23"},
 	{"a serial column for rows that are there", []string{"CREATE TABLE t AS SELECT generate_series(1, 40) AS k", "ALTER TABLE t ADD v serial"},
 		"SELECT last_value >= (SELECT max(v) FROM t) FROM t_v_seq", "t"},
+	{"materialized views, also inside another statement", []string{
+		"CREATE MATERIALIZED VIEW m AS SELECT random() AS r", "CREATE TABLE t AS SELECT 1 AS k",
+		"CREATE FUNCTION again() RETURNS int LANGUAGE plpgsql AS 'BEGIN REFRESH MATERIALIZED VIEW #.m; RETURN 1; END'", "ALTER TABLE t ADD CHECK (k > 0), ADD v int CHECK (again() > 0)",
+	}, "SELECT sum(r) FROM m", ""},
 	{"checks that hold at the origin only", []string{
 		"CREATE DOMAIN d AS int; CREATE TABLE t (a d); INSERT INTO t VALUES (1)",
 		"ALTER TABLE t ADD CONSTRAINT here CHECK (current_setting('mtm.gateway', true) IS NOT NULL)",
