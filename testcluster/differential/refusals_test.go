@@ -21,7 +21,6 @@ type refusal struct {
 var refusals = []refusal{
 	{"0A000", `^cannot PREPARE a transaction that has`, `SERIALIZABLE`, "if the transaction is `SERIALIZABLE`"},
 	{"0A000", `needs isolation level READ COMMITTED`, `REPEATABLE READ|SERIALIZABLE`, "needs isolation level READ COMMITTED"},
-	{"0A000", `^the way in which table .* cannot be replicated`, `\$b\$.*REASSIGN OWNED`, "and `REASSIGN OWNED`, in a function"},
 	{"0A000", `^a direct change of system catalog pg_enum`, `UPDATE pg_enum`, "on a system catalog"},
 	{"0A000", `cannot depend on temporary`, ``, "cannot depend on temporary"},
 	{"0A000", `keeps PostgreSQL from decoding`, `\by\d+`, "a composite type made, altered or locked"},
