@@ -145,7 +145,7 @@ func (t *Target) Mark(ctx context.Context, d Description, pre, post string) erro
 	return t.inside(ctx, func(conn *pgx.Conn) error {
 		return run(ctx, conn, "CREATE SCHEMA "+copying+` CREATE TABLE done (piece int PRIMARY KEY, relation text, parts int)
 			CREATE TABLE kept (relation text PRIMARY KEY) CREATE TABLE rest (script text, imprint text)`,
-			"INSERT INTO "+copying+".rest VALUES ("+literal(post)+", "+literal(imprint(d, pre, post))+")")
+			"INSERT INTO "+copying+".rest VALUES ("+literal(post)+", "+literal(imprint(d, pre, post))+")", waiveChecksSQL)
 	})
 }
 
@@ -164,7 +164,7 @@ func (t *Target) Unmark(ctx context.Context) (rest string, err error) {
 		if err := conn.QueryRow(ctx, "SELECT script FROM "+copying+".rest").Scan(&rest); err != nil {
 			return err
 		}
-		return run(ctx, conn, "DROP SCHEMA "+copying+" CASCADE")
+		return run(ctx, conn, restoreChecksSQL, "DROP SCHEMA "+copying+" CASCADE")
 	})
 }
 
