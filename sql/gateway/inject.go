@@ -40,7 +40,6 @@ const (
 	injCursorLimit
 	injHold
 	injPing
-	injForbid
 	injChannels
 	injRole
 	injSessionUser
@@ -103,7 +102,6 @@ var injectedText = [injCount]string{
 	injCursorLimit: cursorLimit,
 	injPing:        "SELECT 'here'",
 	injRole:        "SELECT current_user", injSessionUser: "SELECT session_user", injSearchPath: "SELECT pg_catalog.current_setting('search_path')",
-	injForbid: "SELECT pg_catalog.pg_notify('mtm', '')",
 	injChannels: "SELECT pg_catalog.encode(pg_catalog.convert_to(c, 'UTF8'), 'hex') FROM pg_catalog.pg_listening_channels() AS c LIMIT " +
 		strconv.Itoa(2*maxSessionChannels),
 	injNoBodies: "SET LOCAL check_function_bodies = off",
@@ -129,7 +127,7 @@ func init() {
 var injectedName = [injCount]string{
 	"_mtm_begin", "_mtm_begin_default", "_mtm_commit", "_mtm_rollback", "_mtm_emit", "_mtm_locks", "_mtm_ddl", "_mtm_ddl_unless_temp", "_mtm_ddl_like", "_mtm_ddl_several", "_mtm_ddl_execute",
 	"_mtm_ddl_end", "_mtm_note_roles", "_mtm_tell_roles", "_mtm_guard_on", "_mtm_guard_off", "_mtm_show_off", "_mtm_no_bodies", "_mtm_characteristics", "_mtm_admin",
-	"_mtm_open", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_forbid", "_mtm_channels",
+	"_mtm_open", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
 	"_mtm_writers", "_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard",
 }

@@ -248,19 +248,3 @@ func (s *Server) Holds(pid int32) (mtm.GID, bool) {
 	defer sess.mu.Unlock()
 	return sess.held, !sess.held.IsZero()
 }
-
-// prepareInVain lets PostgreSQL itself refuse a user's PREPARE TRANSACTION of what cannot be prepared. A notification makes sure
-// that it does.
-func (s *session) prepareInVain() error {
-	st, err := s.do(roleOurs, injForbid)
-	if err == nil && st.err == nil {
-		return s.forward(false)
-	}
-	if err == nil {
-		err = s.rollback()
-	}
-	if err == nil {
-		s.fail(st.err, 'I')
-	}
-	return err
-}

@@ -133,21 +133,6 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		}
 		return s.forwardAs(expect{op: 'Q', brief: isBrief(st.Kind)})
 	}
-	if st.Kind == statement.PrepareTx && tx == 'T' && !strings.HasPrefix(st.GID, mtm.GIDPrefix) {
-		open, failure, err := s.staysOpen()
-		switch {
-		case err != nil:
-			return err
-		case failure != nil:
-			if err := s.rollback(); err != nil {
-				return err
-			}
-			s.fail(failure, 'I')
-			return nil
-		case open:
-			return s.prepareInVain()
-		}
-	}
 	if e := s.refusal(ctx, st, tx); e != nil {
 		return s.refuse(e)
 	}

@@ -186,20 +186,7 @@ func (s *session) userStep(ctx context.Context, m *meta) error {
 	var failure *mtm.Error
 	var err error
 	if st.Kind == statement.PrepareTx {
-		var open bool
-		if open, failure, err = s.staysOpen(); err == nil && failure == nil && open {
-			s.inPipeline(func() { s.inject(injForbid, roleOurs) })
-			s.appendMeta(*m)
-			s.ext.cur, s.ext.wrapped = 'I', false
-			return s.drain()
-		}
-		switch {
-		case err != nil:
-		case failure != nil:
-			s.inPipeline(func() { s.inject(injRollback, roleOurs) })
-		default:
-			failure, err = s.prepareUser(ctx, st.GID)
-		}
+		failure, err = s.prepareUser(ctx, st.GID)
 	} else {
 		tag = finishTag(st)
 		failure, err = s.finishUser(ctx, st.GID, st.Has(statement.Commits))
@@ -224,12 +211,7 @@ func (s *session) userPiece(ctx context.Context, st *statement.Statement, implic
 	if implicit {
 		s.warnNoBlock()
 	}
-	open, failure, err := s.staysOpen()
-	if open {
-		failure, err = s.forbidden(st)
-	} else if err == nil && failure == nil {
-		failure, err = s.prepareUser(ctx, st.GID)
-	}
+	failure, err := s.prepareUser(ctx, st.GID)
 	if err != nil {
 		return true, err
 	}
@@ -239,13 +221,4 @@ func (s *session) userPiece(ctx context.Context, st *statement.Statement, implic
 	}
 	s.release(appendComplete(nil, "PREPARE TRANSACTION"))
 	return false, nil
-}
-
-// forbidden is PostgreSQL's error for a block that it does not prepare.
-func (s *session) forbidden(st *statement.Statement) (*mtm.Error, error) {
-	s.resetStep(false)
-	s.inject(injForbid, roleOurs)
-	s.injectText("PREPARE TRANSACTION "+quoteLiteral(st.GID), roleOurs)
-	res, err := s.carry()
-	return res.err, err
 }
