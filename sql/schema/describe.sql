@@ -140,20 +140,30 @@ CREATE OR REPLACE FUNCTION mtm.object_name(class regclass, object oid) RETURNS t
 BEGIN
     IF class = 'pg_extension'::regclass THEN
         RETURN (SELECT extname FROM pg_extension WHERE oid = object);
+    ELSIF class = 'pg_type'::regclass THEN
+        RETURN (SELECT format('%s.%I', typnamespace::regnamespace, typname) FROM pg_type WHERE oid = object);
     END IF;
     RETURN CASE class WHEN 'pg_class'::regclass THEN object::regclass::text WHEN 'pg_proc'::regclass THEN object::regprocedure::text
-        WHEN 'pg_type'::regclass THEN object::regtype::text WHEN 'pg_namespace'::regclass THEN object::regnamespace::text END;
+        WHEN 'pg_namespace'::regclass THEN object::regnamespace::text END;
 END $$;
 
+-- Not by to_regtype and to_regprocedure, which know no shell types.
 CREATE OR REPLACE FUNCTION mtm.find_object(class regclass, name text) RETURNS oid LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    path name[];
 BEGIN
     IF class = 'pg_extension'::regclass THEN
         RETURN (SELECT oid FROM pg_extension WHERE extname = find_object.name);
+    ELSIF class = 'pg_namespace'::regclass THEN
+        RETURN to_regnamespace(name);
+    ELSIF class = 'pg_class'::regclass THEN
+        RETURN to_regclass(name);
     END IF;
-    RETURN CASE class WHEN 'pg_class'::regclass THEN to_regclass(name)::oid WHEN 'pg_proc'::regclass THEN to_regprocedure(name)::oid
-        WHEN 'pg_type'::regclass THEN to_regtype(name)::oid WHEN 'pg_namespace'::regclass THEN to_regnamespace(name)::oid END;
-EXCEPTION WHEN undefined_object OR invalid_schema_name THEN -- a type of its arguments
-    RETURN NULL;
+    path := parse_ident(name, false);
+    IF class = 'pg_proc'::regclass THEN
+        RETURN (SELECT p.oid FROM pg_proc p WHERE p.proname = path[cardinality(path)] AND p.oid::regprocedure::text = find_object.name);
+    END IF;
+    RETURN (SELECT t.oid FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE n.nspname = path[1] AND t.typname = path[2]);
 END $$;
 
 -- Options, as the catalogs keep them, in the form of WITH (separator '=') or OPTIONS (separator ' ').

@@ -46,7 +46,7 @@ $$;
 
 -- Ends the watch, and tells each way in which the statement's effect here differs from the report.
 CREATE OR REPLACE FUNCTION mtm.end_replay(report jsonb) RETURNS SETOF text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET quote_all_identifiers = off AS $$
 DECLARE
     same_version boolean := (report ->> 'major')::int = current_setting('server_version_num')::int / 10000;
     -- Statements printed from a table make its indexes in another way than LIKE does.
