@@ -122,7 +122,7 @@ BEGIN
     WHERE schema_name IS DISTINCT FROM 'mtm' AND (classid IS NULL OR NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp'));
 END $$;
 
--- For mtm.on_drop: what was named, and the relations that went with it.
+-- For mtm.on_drop: what was named, and the relations that went with it. The names of PostgreSQL's own triggers have OIDs in them.
 CREATE OR REPLACE FUNCTION mtm.note_dropped(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
 BEGIN
@@ -133,7 +133,8 @@ BEGIN
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity, tag ~ 'EXTENSION' AND NOT original), ''))
     FROM pg_event_trigger_dropped_objects()
     WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)
-        AND (original AND object_type <> 'default value' OR classid = 'pg_class'::regclass AND objsubid = 0);
+        AND (original AND object_type <> 'default value' AND (object_type <> 'trigger' OR tag = 'DROP TRIGGER')
+            OR classid = 'pg_class'::regclass AND objsubid = 0);
 END $$;
 
 -- The objects whose parts a statement may have changed. PostgreSQL names the table of an ALTER TABLE, but neither its children nor its

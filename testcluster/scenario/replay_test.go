@@ -115,6 +115,10 @@ var replayCases = []replayCase{
 		"CREATE EVENT TRIGGER #_drop ON sql_drop EXECUTE FUNCTION note()", "ALTER EVENT TRIGGER #_drop ENABLE ALWAYS",
 		"ALTER TABLE t DROP c, ADD s float8 DEFAULT random()", "DROP EVENT TRIGGER #_drop",
 	}, "SELECT count(*) FROM log", "3"},
+	{"a partition that brings its foreign key", []string{
+		"CREATE TABLE up (k int PRIMARY KEY); CREATE TABLE t (k int REFERENCES up) PARTITION BY LIST (k); CREATE TABLE part (k int REFERENCES up)",
+		"ALTER TABLE t ATTACH PARTITION part DEFAULT",
+	}, "SELECT relispartition FROM pg_class WHERE oid = 'part'::regclass", "t"},
 	{"a base type", []string{`CREATE TYPE "N"`,
 		`CREATE FUNCTION n_in(cstring) RETURNS "N" STRICT IMMUTABLE LANGUAGE internal AS 'int4in'`,
 		`CREATE FUNCTION "n.out"("N") RETURNS cstring STRICT IMMUTABLE LANGUAGE internal AS 'int4out'`,
