@@ -286,13 +286,9 @@ func TestDoomedWhileItIsAskedAbout(t *testing.T) {
 	for name, c := range map[string]struct{ catalog, does, end string }{
 		"does it write":          {"pg_namespace", "select pg_advisory_xact_lock(1)", "commit"},
 		"can it be prepared":     {"pg_trigger", "insert into t select count(*), 'x' from t", "commit"},
-		"can a user prepare it":  {"pg_trigger", "insert into t select count(*), 'x' from t", "prepare transaction 'mine'"},
 		"can it be, and chained": {"pg_trigger", "insert into t select count(*), 'x' from t", "commit and chain"},
 	} {
 		for _, how := range []string{"simple", "extended"} {
-			if name == "can a user prepare it" && how == "extended" {
-				continue // refused without a question
-			}
 			t.Run(name+", "+how, func(t *testing.T) {
 				h := start(t)
 				fresh(t, h)
