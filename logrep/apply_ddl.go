@@ -197,8 +197,11 @@ func (d *ddlMessage) enter() string {
 	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('enable_seqscan', 'on')")
 	for _, name := range d.names() {
 		value := d.Settings[name]
-		if name == "search_path" {
+		switch name {
+		case "search_path":
 			value = d.SearchPath
+		case "check_function_bodies": // the origin has, and a body may name its temporary tables
+			value = "off"
 		}
 		fmt.Fprintf(&b, ", (%s, %s)", quoteLiteral(name), quoteLiteral(value))
 	}

@@ -66,6 +66,9 @@ var replayCases = []replayCase{
 		"ALTER TABLE t ALTER v TYPE int USING pg_temp.conv(v) + 1, ADD w int CHECK (w > 0)",
 		"ALTER TABLE t ADD x int NOT NULL DEFAULT pg_temp.conv('b')", "ALTER TABLE t ALTER x DROP DEFAULT",
 	}, "SELECT string_agg(t::text, '' ORDER BY id) FROM t", "(1,11,,20)(2,21,,20)"},
+	{"a function whose body names a temporary table", []string{
+		"CREATE TEMP TABLE x (k int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT k FROM x'",
+	}, "SELECT to_regproc('f')", "f"},
 	{"tables made from temporary ones", []string{
 		`CREATE TEMP TABLE staging (id int PRIMARY KEY, "V" varchar(5) COLLATE "C" DEFAULT 'x' CHECK ("V" <> ''), g int GENERATED ALWAYS AS (id * 2) STORED)`,
 		`CREATE INDEX ON staging ("V"); COMMENT ON COLUMN staging.id IS 'it''s'; INSERT INTO staging VALUES (1)`,
