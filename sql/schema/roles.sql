@@ -68,12 +68,12 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     db oid := (SELECT oid FROM pg_database WHERE datname = current_database());
 BEGIN
-    PERFORM set_config('mtm.owned', ARRAY(SELECT (
+    PERFORM set_config('mtm.owned', array_remove(ARRAY(SELECT (
         SELECT concat_ws(':', r.oid, s.classid, s.objid) FROM pg_shdepend s
         WHERE (s.refclassid, s.refobjid, s.dbid, s.deptype) = (r.tableoid, r.oid, db, 'o')
             AND s.classid <> ALL ('{pg_default_acl,pg_user_mapping,pg_largeobject,pg_event_trigger,pg_subscription}'::regclass[])
             AND coalesce((pg_identify_object(s.classid, s.objid, 0)).schema, '') !~ '^pg_temp' LIMIT 1)
-        FROM pg_authid r WHERE r.oid >= 16384)::text, true);
+        FROM pg_authid r WHERE r.oid >= 16384), NULL)::text, true); -- array_nulls may be off when it is read
 END $$;
 
 -- What REASSIGN OWNED has done in this transaction since mtm.note_owners.
@@ -83,7 +83,7 @@ DECLARE
     owned oid[];
 BEGIN
     FOR owned IN SELECT o FROM unnest(nullif(current_setting('mtm.owned', true), '')::text[]) t, CAST(string_to_array(t, ':') AS oid[]) o
-        WHERE t IS NOT NULL AND NOT EXISTS (SELECT FROM pg_shdepend s
+        WHERE NOT EXISTS (SELECT FROM pg_shdepend s
             WHERE s.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND (s.classid, s.objid, s.refobjid, s.deptype) = (o[2], o[3], o[1], 'o'))
     LOOP
         RETURN QUERY EXECUTE format('SELECT $1, %I FROM %s WHERE oid = $2 AND mtm.is_own(xmin)',

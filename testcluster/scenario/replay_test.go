@@ -82,6 +82,8 @@ var replayCases = []replayCase{
 		"CREATE INDEX ON t (b) WHERE a > 'now'", "CREATE DOMAIN d AS timestamptz DEFAULT 'now'",
 		"CREATE FUNCTION f(at timestamptz DEFAULT 'now') RETURNS timestamptz LANGUAGE sql AS 'SELECT now()'",
 	}, allDefinitions, ""},
+	{"a DO about roles, with array_nulls off", []string{"CREATE ROLE #_idle", "SET array_nulls = off", "DO 'BEGIN CREATE ROLE #_r; END'"},
+		"SELECT to_regrole('#_r') IS NOT NULL", "t"},
 	{"the end of a password", []string{"CREATE ROLE #_r VALID UNTIL 'now'"}, "SELECT rolvaliduntil FROM pg_roles WHERE rolname = '#_r'", ""},
 	{"functions that DDL calls write", []string{
 		"CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE log (id serial PRIMARY KEY, r float8); CREATE TABLE n AS SELECT 0 AS n",
