@@ -53,6 +53,8 @@ DECLARE
     same_events boolean := same_version AND NOT (report ->> 'tag' = 'CREATE TABLE' AND report ->> 'instead' IS NOT NULL);
 BEGIN
     PERFORM set_config('mtm.ddl_replay', '', true);
+    -- Uses a command id. ALTER DOMAIN leaves invalidations pending until then, and no subtransaction could change a catalog.
+    PERFORM FROM mtm.said WHERE false FOR UPDATE;
     RETURN QUERY WITH there AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(report -> 'effects') x (what text, alike boolean) WHERE x.alike OR same_events),
             here AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(mtm.listed('mtm.ddl_effects')) x (what text, alike boolean) WHERE x.alike OR same_events)
         SELECT format('it %s %s', coalesce(there.what, here.what), CASE WHEN here.what IS NULL THEN 'at the origin only' ELSE 'here only' END)

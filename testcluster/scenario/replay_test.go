@@ -84,6 +84,12 @@ var replayCases = []replayCase{
 	}, allDefinitions, ""},
 	{"a DO about roles, with array_nulls off", []string{"CREATE ROLE #_idle", "SET array_nulls = off", "DO 'BEGIN CREATE ROLE #_r; END'"},
 		"SELECT to_regrole('#_r') IS NOT NULL", "t"},
+	{"a trigger that fires always, behind ALTER DOMAIN", []string{
+		"CREATE DOMAIN d AS int CONSTRAINT c CHECK (VALUE > 0); CREATE TABLE t (k int); CREATE TABLE log (k int)",
+		"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO #.log VALUES (1); RETURN NULL; END'",
+		"CREATE TRIGGER note AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION note(); ALTER TABLE t ENABLE ALWAYS TRIGGER note",
+		"ALTER DOMAIN d DROP CONSTRAINT c; INSERT INTO t VALUES (1)",
+	}, "SELECT count(*) FROM log", "1"},
 	{"the end of a password", []string{"CREATE ROLE #_r VALID UNTIL 'now'"}, "SELECT rolvaliduntil FROM pg_roles WHERE rolname = '#_r'", ""},
 	{"functions that DDL calls write", []string{
 		"CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE log (id serial PRIMARY KEY, r float8); CREATE TABLE n AS SELECT 0 AS n",
