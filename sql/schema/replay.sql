@@ -102,9 +102,9 @@ CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STAB
 $$;
 
 -- An entry of mtm.ddl_effects. alike: all versions of PostgreSQL report it.
-CREATE OR REPLACE FUNCTION mtm.effect(verb text, type text, identity text, scripted boolean) RETURNS text LANGUAGE sql STABLE AS $$
+CREATE OR REPLACE FUNCTION mtm.effect(verb text, type text, identity text) RETURNS text LANGUAGE sql STABLE AS $$
     SELECT ',' || jsonb_build_object('what', format('%s %s %s', verb, type, identity),
-        'alike', NOT scripted AND type IN ('table', 'view', 'materialized view', 'foreign table', 'schema', 'function', 'procedure', 'extension'))::text
+        'alike', type IN ('table', 'view', 'materialized view', 'foreign table', 'schema', 'function', 'procedure', 'extension'))::text
 $$;
 
 -- For mtm.on_ddl.
@@ -116,7 +116,7 @@ BEGIN
     END IF;
     PERFORM set_config('mtm.ddl_tag', tag, true),
         mtm.append_setting('mtm.ddl_touched', string_agg(',' || jsonb_build_object('class', classid, 'object', objid, 'tag', tag, 'type', object_type)::text, '')),
-        mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('created', object_type, object_identity, in_extension), '')
+        mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('created', object_type, object_identity), '')
             FILTER (WHERE command_tag ~ '^(CREATE|SELECT) '))
     FROM pg_event_trigger_ddl_commands()
     WHERE schema_name IS DISTINCT FROM 'mtm' AND (classid IS NULL OR NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp'));
@@ -130,7 +130,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM set_config('mtm.ddl_tag', tag, true),
-        mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity, tag ~ 'EXTENSION' AND NOT original), ''))
+        mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity), ''))
     FROM pg_event_trigger_dropped_objects()
     WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)
         AND (original AND object_type <> 'default value' AND (object_type <> 'trigger' OR tag = 'DROP TRIGGER')

@@ -49,14 +49,17 @@ CREATE OR REPLACE FUNCTION mtm.end_replay(report jsonb) RETURNS SETOF text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET quote_all_identifiers = off AS $$
 DECLARE
     same_version boolean := (report ->> 'major')::int = current_setting('server_version_num')::int / 10000;
+    scripted boolean := report ->> 'tag' ~ 'EXTENSION'; -- each version has scripts of its own
     -- Statements printed from a table make its indexes in another way than LIKE does.
     same_events boolean := same_version AND NOT (report ->> 'tag' = 'CREATE TABLE' AND report ->> 'instead' IS NOT NULL);
 BEGIN
     PERFORM set_config('mtm.ddl_replay', '', true);
     -- Uses a command id. ALTER DOMAIN leaves invalidations pending until then, and no subtransaction could change a catalog.
     PERFORM FROM mtm.said WHERE false FOR UPDATE;
-    RETURN QUERY WITH there AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(report -> 'effects') x (what text, alike boolean) WHERE x.alike OR same_events),
-            here AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(mtm.listed('mtm.ddl_effects')) x (what text, alike boolean) WHERE x.alike OR same_events)
+    RETURN QUERY WITH there AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(report -> 'effects') x (what text, alike boolean)
+                WHERE same_events OR x.alike AND (NOT scripted OR x.what ~ '^[a-z]+ extension ')),
+            here AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(mtm.listed('mtm.ddl_effects')) x (what text, alike boolean)
+                WHERE same_events OR x.alike AND (NOT scripted OR x.what ~ '^[a-z]+ extension '))
         SELECT format('it %s %s', coalesce(there.what, here.what), CASE WHEN here.what IS NULL THEN 'at the origin only' ELSE 'here only' END)
         FROM there FULL JOIN here ON here.what = there.what WHERE here.what IS NULL OR there.what IS NULL;
     RETURN QUERY WITH there AS (
