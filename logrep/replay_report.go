@@ -20,6 +20,7 @@ type ddlReport struct {
 	Parts     []definitionPart  `json:"parts"`
 	Instead   []string          `json:"instead"`   // statements to run in place of the text; nil: the text runs
 	Emptied   []tableName       `json:"emptied"`   // tables whose rows follow, and need not be computed here
+	RunsCode  bool              `json:"runs_code"` // the replay may call functions that write
 	Validated []json.RawMessage `json:"validated"` // CHECK constraints that need not be validated here
 
 	raw string
@@ -161,7 +162,7 @@ func (t *applyTxn) takeForValid(report *ddlReport) error {
 // checkWrites makes sure that the origin's rows will take the place of all that the replay wrote.
 func (t *applyTxn) checkWrites() error {
 	e := t.replay.ending
-	if e.report == nil {
+	if e.report == nil || !e.report.RunsCode {
 		return nil
 	}
 	written, err := t.rows("SELECT mtm.replay_wrote()")

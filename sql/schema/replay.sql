@@ -233,6 +233,12 @@ BEGIN
     RETURN CASE WHEN checks IS NOT NULL AND mtm.replicated(rels) @> mtm.tables_of(rels) THEN checks END;
 END $$;
 
+-- Whether the replay of the statement that has just ended may run users' code. That of CREATE TABLE AS and materialized views does not: each
+-- change of theirs is applied.
+CREATE OR REPLACE FUNCTION mtm.runs_code(tag text) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT current_setting('mtm.ddl_writes') <> '' AND tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|DOMAIN|TYPE|EXTENSION)$'
+$$;
+
 -- Sends the values that a statement computed, and returns the tables that the other nodes are to empty before they replay it: then they
 -- compute nothing. They cannot where the rows of one of the altered tables are not sent, a new sequence has to count past the rows,
 -- or a foreign key to the table is validated anew.
@@ -247,9 +253,8 @@ BEGIN
     PERFORM mtm.send_missing(rel) FROM unnest(altered) rel WHERE current_setting('mtm.ddl_words') ~ 'add';
     PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relkind = 'm' AND c.relispopulated AND c.oid = ANY (ARRAY(
         SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, tag text) WHERE x.tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')));
-    IF current_setting('mtm.ddl_writes') <> ''
-        AND tag NOT IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN -- of these, each change is applied
-        whole := mtm.written_tables();
+    IF mtm.runs_code(tag) THEN
+        whole := mtm.written_tables(true);
     END IF;
     IF tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'pg_temp' AND cardinality(filled) = 0 THEN
         filled := mtm.tables_of(altered);
@@ -300,9 +305,9 @@ BEGIN
     emptied := mtm.send_values(touched, since, tag, altered);
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, since, tag), 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
-        'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
+        'runs_code', mtm.runs_code(tag), 'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.append_setting, mtm.listed, mtm.effect, mtm.note_touched,
     mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.refuse_temporary_needs, mtm.instead_of_text, mtm.validated_checks, mtm.send_values,
-    mtm.report_ddl FROM public;
+    mtm.runs_code, mtm.report_ddl FROM public;

@@ -20,7 +20,7 @@ END $$;
 -- The replicated tables that the statement has written to here.
 CREATE OR REPLACE FUNCTION mtm.replay_wrote() RETURNS SETOF json LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    written oid[] := mtm.written_tables();
+    written oid[] := mtm.written_tables(false);
 BEGIN
     RETURN QUERY SELECT json_build_object('schema', n.nspname, 'name', c.relname)
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY (written);

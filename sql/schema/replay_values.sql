@@ -170,12 +170,14 @@ BEGIN
     RETURN rels;
 END $$;
 
--- The replicated tables that were written to since mtm.write_counts gave mtm.ddl_writes.
-CREATE OR REPLACE FUNCTION mtm.written_tables() RETURNS oid[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- The replicated tables that were written to since mtm.write_counts gave mtm.ddl_writes. The count of one that was not locked then may
+-- be left over from earlier transactions. So the origin sends all such tables (if_locked), and another node has no doubt to resolve.
+CREATE OR REPLACE FUNCTION mtm.written_tables(if_locked boolean) RETURNS oid[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     before jsonb := nullif(current_setting('mtm.ddl_writes', true), '');
 BEGIN
-    RETURN mtm.replicated(ARRAY(SELECT key::oid FROM jsonb_each(mtm.write_counts()) WHERE value <> coalesce(before -> key, '0')));
+    RETURN mtm.replicated(ARRAY(SELECT key::oid FROM jsonb_each(mtm.write_counts())
+        WHERE value <> coalesce(before -> key, '0') OR if_locked AND NOT before ? key));
 END $$;
 
 -- Sends all rows of tables that a statement wrote to through a function or a script: the other nodes run that too, with results of their

@@ -90,6 +90,10 @@ var replayCases = []replayCase{
 		"CREATE TRIGGER note AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION note(); ALTER TABLE t ENABLE ALWAYS TRIGGER note",
 		"ALTER DOMAIN d DROP CONSTRAINT c; INSERT INTO t VALUES (1)",
 	}, "SELECT count(*) FROM log", "1"},
+	{"DDL that locks a table for writing and writes nothing", []string{
+		"CREATE TABLE t (k int); CREATE TABLE u AS SELECT 1 AS k", "INSERT INTO t VALUES (1)", "CREATE RULE r AS ON INSERT TO u DO ALSO DELETE FROM t",
+		"CREATE FUNCTION f() RETURNS int LANGUAGE sql BEGIN ATOMIC DELETE FROM t WHERE false; SELECT 1; END", "ALTER TABLE u ADD v int DEFAULT f(), ADD s serial",
+	}, "SELECT count(*) FROM t", "1"},
 	{"the end of a password", []string{"CREATE ROLE #_r VALID UNTIL 'now'"}, "SELECT rolvaliduntil FROM pg_roles WHERE rolname = '#_r'", ""},
 	{"functions that DDL calls write", []string{
 		"CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE log (id serial PRIMARY KEY, r float8); CREATE TABLE n AS SELECT 0 AS n",
@@ -219,7 +223,8 @@ func (rc replayCase) check(t *testing.T, c *testcluster.Cluster, schema string) 
 func otherEffectsAreRefused(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
 	execAll(t, db, "CREATE TABLE model (a int); CREATE TABLE base (a int); INSERT INTO base VALUES (1); CREATE TABLE witness (a int)",
-		"CREATE FUNCTION elsewhere() RETURNS int LANGUAGE sql AS $$ INSERT INTO public.witness SELECT 1 WHERE current_setting('mtm.gateway', true) IS NULL; SELECT 1 $$",
+		"CREATE FUNCTION elsewhere() RETURNS int LANGUAGE plpgsql AS $$ BEGIN "+
+			"IF current_setting('mtm.gateway', true) IS NULL THEN INSERT INTO public.witness VALUES (1); END IF; RETURN 1; END $$",
 		"CREATE FUNCTION drops() RETURNS int LANGUAGE plpgsql AS 'BEGIN DROP TABLE public.model; RETURN 1; END'",
 		"CREATE FUNCTION everywhere() RETURNS int LANGUAGE sql AS 'INSERT INTO public.witness VALUES (1) RETURNING a'",
 		"CREATE FUNCTION stable_elsewhere() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.elsewhere(); END'")
