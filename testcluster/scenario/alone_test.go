@@ -56,6 +56,9 @@ var alones = []struct{ before, script string }{
 
 // nothingAlone: what was written is on all nodes, or on none, by whatever way PostgreSQL may commit. The cluster's own end looks for incidents.
 func nothingAlone(t *testing.T, c *testcluster.Cluster) {
+	defer func() { // the setting is this node's own, and verify compares it
+		execSQL(t, c.Node(1).Connect(), "ALTER DATABASE postgres RESET vacuum_cost_page_hit")
+	}()
 	execAll(t, c.Node(1).Connect(), "CREATE TABLE alone (id int PRIMARY KEY)", "CREATE TABLE information_schema.alone (id int PRIMARY KEY)", "CREATE TABLE lone_log (id int PRIMARY KEY)",
 		"CREATE FUNCTION lone(x int) RETURNS void LANGUAGE sql AS 'INSERT INTO alone VALUES (x)'",
 		"CREATE FUNCTION lone() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM lone(NEW.id); RETURN NULL; END'",
