@@ -90,6 +90,9 @@ func (t *applyTxn) runDDL(d ddlMessage) error {
 			first = err
 		}
 	}
+	if st, is := first.(*stmtError); is {
+		st.replayed = true
+	}
 	if first != nil {
 		return first
 	}

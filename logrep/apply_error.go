@@ -23,6 +23,8 @@ type (
 		rel *applyRel   // nil: not about one table
 		fk  *foreignKey // it was the check of this one
 		err *pgconn.PgError
+
+		replayed bool // it was the text of a DDL statement
 	}
 )
 

@@ -59,6 +59,9 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 		return mtm.Conflict(fmt.Sprintf("node %d: cancelled", a.cfg.Node))
 	}
 	a.cfg.Log.Debug("apply failed", keyGID, job.gid.String(), keyError, err)
+	if early := namedEarly(a.cfg.Node, job.payload, err); early != nil {
+		return early
+	}
 	return applyError(a.cfg.Node, err)
 }
 

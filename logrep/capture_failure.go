@@ -97,6 +97,8 @@ func (c *Capture) undecodable(err error) *mtm.Error {
 	switch {
 	case pg.Code == codeLockTimeout:
 		return mtm.Conflict(fmt.Sprintf("Logical decoding waited %v for a lock on a row type or a catalog that it needs for this transaction.", c.limits.lock))
+	case seesTwoVersions(pg):
+		return mtm.Conflict(decodedEarlyDetail + ": " + pg.Message)
 	case strings.HasPrefix(pg.Code, "22"):
 		e.Code, e.Hint = pg.Code, "Text is replicated as UTF-8. Correct the value, or store it as bytea."
 	case pg.Code == codeLimitExceeded, strings.Contains(pg.Message, "invalid memory alloc request size"):

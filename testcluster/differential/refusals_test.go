@@ -12,7 +12,7 @@ import (
 // refusal is an error that the cluster may give where PostgreSQL gives none.
 type refusal struct {
 	code    string
-	message string // a pattern for the error's message and, on the next line, its detail
+	message string // a pattern for the error's message
 	sql     string // a pattern for the transaction
 	cites   string // the words of docs/sql.md that allow it
 }
@@ -25,13 +25,12 @@ var refusals = []refusal{
 	{"0A000", `cannot depend on temporary`, ``, "cannot depend on temporary"},
 	{"0A000", `keeps PostgreSQL from decoding`, `\by\d+`, "a composite type made, altered or locked"},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
-	{"58000", `failed with: unexpected duplicate for tablespace`, `EXCEPTION|ROLLBACK TO`, "unexpected duplicate for tablespace"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
 }
 
 func findRefusal(err *pgconn.PgError, txn transaction) (refusal, bool) {
 	for _, r := range refusals {
-		if r.code == err.Code && regexp.MustCompile(r.message).MatchString(err.Message+"\n"+err.Detail) && regexp.MustCompile(r.sql).MatchString(txn.String()) {
+		if r.code == err.Code && regexp.MustCompile(r.message).MatchString(err.Message) && regexp.MustCompile(r.sql).MatchString(txn.String()) {
 			return r, true
 		}
 	}
