@@ -176,7 +176,11 @@ DECLARE
 BEGIN
     IF temporary OR identity ~ E' on pg_temp\\.' OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
         RETURN true;
-    ELSIF class IS NULL THEN -- GRANT and REVOKE do not say; the gateway may know
+    ELSIF class IS NULL THEN -- GRANT and REVOKE do not say; the gateway may know, and else the rows that they wrote tell
+        IF pg_my_temp_schema() <> 0 AND current_setting('mtm.ddl_open', true) = 'nested' AND current_setting('mtm.ddl_depth', true) = '1' THEN
+            RETURN (SELECT coalesce(bool_and(c.relpersistence = 't'), false) FROM pg_class c
+                WHERE c.relacl IS NOT NULL AND mtm.written_since(c.xmin, c.cmin, current_setting('mtm.ddl_since')::bigint));
+        END IF;
         RETURN current_setting('mtm.ddl_scope', true) = 'temporary';
     ELSIF class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) THEN
         RETURN false;

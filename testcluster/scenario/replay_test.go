@@ -94,6 +94,9 @@ var replayCases = []replayCase{
 		"CREATE TABLE t (k int); CREATE TABLE u AS SELECT 1 AS k", "INSERT INTO t VALUES (1)", "CREATE RULE r AS ON INSERT TO u DO ALSO DELETE FROM t",
 		"CREATE FUNCTION f() RETURNS int LANGUAGE sql BEGIN ATOMIC DELETE FROM t WHERE false; SELECT 1; END", "ALTER TABLE u ADD v int DEFAULT f(), ADD s serial",
 	}, "SELECT count(*) FROM t", "1"},
+	{"GRANT in DO, on a temporary and on a permanent table", []string{"CREATE TABLE t (k int)", "CREATE TEMP TABLE x (k int)",
+		"DO 'BEGIN GRANT SELECT ON x TO PUBLIC; GRANT SELECT ON t TO PUBLIC; REVOKE SELECT ON x FROM PUBLIC; END'",
+	}, "SELECT has_table_privilege('public', 't', 'SELECT')", "t"},
 	{"the end of a password", []string{"CREATE ROLE #_r VALID UNTIL 'now'"}, "SELECT rolvaliduntil FROM pg_roles WHERE rolname = '#_r'", ""},
 	{"functions that DDL calls write", []string{
 		"CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE log (id serial PRIMARY KEY, r float8); CREATE TABLE n AS SELECT 0 AS n",
