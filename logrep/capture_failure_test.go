@@ -248,7 +248,7 @@ func (o *origin) repaired(gid mtm.GID) {
 	require.Contains(o.t, string(c.p.Data), "repaired")
 	o.a.exec(next.SQL("COMMIT PREPARED"))
 	for len(o.lost) > 0 {
-		<-o.lost
+		require.Error(o.t, <-o.lost)
 	}
 }
 
