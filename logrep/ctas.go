@@ -14,15 +14,8 @@ import (
 // It reads PostgreSQL's tokens (a lexer, which needs no bound on nesting), never the grammar. escapes: a backslash is one in plain strings, too
 // (standard_conforming_strings = off), which the lexer does not know; outside of strings it ends nothing, so none of them matters.
 func withoutRows(text string, escapes bool) (sql string, ok bool) {
-	read := text
-	if escapes {
-		read = strings.NewReplacer(`\\`, "xx", `\'`, "xx").Replace(text)
-	}
-	scanned, err := pg_query.Scan(read)
-	if err != nil {
-		return text, false
-	}
-	tokens := topLevel(text, scanned.Tokens)
+	scanned := scanText(text, escapes)
+	tokens := topLevel(text, scanned.tokens)
 	if len(tokens) > 0 && tokens[0].Token == pg_query.Token_EXPLAIN { // ANALYZE, or it would not be here
 		for k, tok := range tokens {
 			switch tok.Token {
@@ -39,7 +32,7 @@ func withoutRows(text string, escapes bool) (sql string, ok bool) {
 	if len(tokens) == 0 {
 		return text, false
 	}
-	statement := text[:textEnd(scanned.Tokens)] // not to be scanned again: that would not be how it was read
+	statement := text[:textEnd(scanned.tokens)] // not to be scanned again: that would not be how it was read
 	switch tokens[0].Token {
 	case pg_query.Token_CREATE:
 		sql, ok = ctasWithoutRows(statement, tokens)
