@@ -1,11 +1,5 @@
 package gateway
 
-import (
-	"context"
-
-	"github.com/jackc/pgx/v5"
-)
-
 // mtm.check_commit() refuses a transaction that changed what the other nodes would not hear of. It runs before the end of each transaction
 // that has an id, together with statements that are sent anyway: injEmit's place on the way to PREPARE or to being held open, and the second
 // look at the locks before a plain commit.
@@ -20,10 +14,7 @@ func (s *Server) withCheck(which injected) injected {
 		return which
 	}
 	if !s.hasCheck.Load() {
-		found := false
-		err := s.own.use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
-			return conn.QueryRow(ctx, "SELECT to_regprocedure('mtm.check_commit()') IS NOT NULL").Scan(&found)
-		})
+		found, err := s.own.holds("SELECT to_regprocedure('mtm.check_commit()') IS NOT NULL")
 		if err == nil && !found {
 			return which
 		}

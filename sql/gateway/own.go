@@ -11,6 +11,7 @@ import (
 const (
 	ownTimeout = 15 * time.Second // for one use, the wait for other users included
 	ownIdle    = 30 * time.Second // unused for so long, it is closed
+	ownBrief   = 2 * time.Second  // how long a running session waits for a lookup
 )
 
 // ownConn is the gateway's own superuser connection, for what a client's session cannot tell: rules of pg_hba.conf, settings that
@@ -50,6 +51,38 @@ func (o *ownConn) use(ctx context.Context, f func(context.Context, *pgx.Conn) er
 		return err
 	}
 	return f(ctx, o.conn)
+}
+
+// lookUp is use for a session that may hold locks. The lookup can queue behind a lock request that waits for that very session, a deadlock
+// that PostgreSQL cannot see. So the session waits for ownBrief only, and the lookup goes on without it.
+func lookUp[T any](o *ownConn, f func(context.Context, *pgx.Conn) (T, error)) (value T, err error) {
+	type result struct {
+		value T
+		err   error
+	}
+	done := make(chan result, 1)
+	go func() {
+		var r result
+		r.err = o.use(context.Background(), func(ctx context.Context, conn *pgx.Conn) (err error) {
+			r.value, err = f(ctx, conn)
+			return err
+		})
+		done <- r
+	}()
+	select {
+	case r := <-done:
+		return r.value, r.err
+	case <-time.After(ownBrief):
+		return value, context.DeadlineExceeded
+	}
+}
+
+// holds looks up a query that gives one boolean.
+func (o *ownConn) holds(query string) (bool, error) {
+	return lookUp(o, func(ctx context.Context, conn *pgx.Conn) (is bool, err error) {
+		err = conn.QueryRow(ctx, query).Scan(&is)
+		return is, err
+	})
 }
 
 func (o *ownConn) open(ctx context.Context) error {

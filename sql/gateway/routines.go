@@ -62,29 +62,34 @@ const routinesRetry = 5 * time.Second
 
 // currentRoutines reads the catalog again if it has changed.
 func (s *Server) currentRoutines() *routines {
-	if known := s.routines.Load(); s.own == nil || s.conf.Catalog == nil || known.current() {
+	known := s.routines.Load()
+	if s.own == nil || s.conf.Catalog == nil || known.current() {
 		return known
 	}
-	err := s.own.use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
-		old := s.routines.Load()
-		if old.current() {
-			return nil
-		}
-		state := s.conf.Catalog()
-		fresh, err := readRoutines(ctx, conn, old.sources)
-		if err == nil {
-			fresh.current = func() bool { return s.conf.Catalog() == state }
-			s.routines.Store(fresh)
-		}
-		return err
-	})
-	if err != nil {
-		s.conf.Log.Warn("cannot read the functions of the database; a transaction in which a new one notifies may be refused", keyError, err)
-		stale, until := *s.routines.Load(), time.Now().Add(routinesRetry)
-		stale.current = func() bool { return time.Now().Before(until) }
-		s.routines.Store(&stale)
+	fresh, err := lookUp(s.own, s.refreshRoutines)
+	if err == nil {
+		return fresh
 	}
+	s.conf.Log.Warn("cannot read the functions of the database; a transaction in which a new one notifies may be refused", keyError, err)
+	stale, until := *known, time.Now().Add(routinesRetry)
+	stale.current = func() bool { return time.Now().Before(until) }
+	s.routines.CompareAndSwap(known, &stale)
 	return s.routines.Load()
+}
+
+func (s *Server) refreshRoutines(ctx context.Context, conn *pgx.Conn) (*routines, error) {
+	old := s.routines.Load()
+	if old.current() {
+		return old, nil
+	}
+	state := s.conf.Catalog()
+	fresh, err := readRoutines(ctx, conn, old.sources)
+	if err != nil {
+		return nil, err
+	}
+	fresh.current = func() bool { return s.conf.Catalog() == state }
+	s.routines.Store(fresh)
+	return fresh, nil
 }
 
 // eventEffects is what the user's event triggers may do. Without any, a series of DDL statements does not read the catalog after each.
@@ -92,14 +97,14 @@ func (s *Server) eventEffects() statement.Effects {
 	if s.own == nil || s.conf.Catalog == nil {
 		return 0
 	}
-	found := false
-	err := s.own.use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, injectedText[injFires]).Scan(&found)
-	})
-	if err != nil || !found {
-		return 0
+	found, err := s.own.holds(injectedText[injFires])
+	switch {
+	case err != nil:
+		return s.routines.Load().effects[object{kind: byDDL}]
+	case found:
+		return s.currentRoutines().effects[object{kind: byDDL}]
 	}
-	return s.currentRoutines().effects[object{kind: byDDL}]
+	return 0
 }
 
 // suspect notes that PostgreSQL would not prepare a transaction that called these functions, for a reason that their text does not show.
