@@ -130,3 +130,19 @@ func TestHiddenWritesAreNotLost(t *testing.T) {
 		require.Equal(t, before+1, h.Stats().Prepared, script)
 	}
 }
+
+func TestTemporaryTableUsedBeforeAnErrorInASavepoint(t *testing.T) {
+	h, _ := withHiddenCode(t)
+	fresh(t, h)
+	conn, err := pgx.Connect(bg, h.url("postgres"))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, conn.Close(bg)) }()
+	exec := execIn(conn)
+	for _, sql := range []string{"create temp table made (a int)", "begin", "insert into t values (1, 'x')", "savepoint s", "table made"} {
+		require.NoError(t, exec(sql), sql)
+	}
+	require.Equal(t, "22012", code(exec("select 1 / 0")))
+	require.NoError(t, exec("rollback to s"))
+	require.NoError(t, exec("commit"))
+	require.Equal(t, 1, h.direct(t, "select count(*) from t"))
+}

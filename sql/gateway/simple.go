@@ -131,6 +131,9 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 			s.release(appendReady(nil, s.status()))
 			return nil
 		}
+		if st.Kind == statement.Savepoint { // all that a failed block runs and goes on after
+			s.noteEffects(st)
+		}
 		return s.forwardAs(expect{op: 'Q', brief: isBrief(st.Kind)})
 	}
 	if e := s.refusal(ctx, st, tx); e != nil {
