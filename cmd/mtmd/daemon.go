@@ -422,6 +422,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 	watch := &pgWatch{
 		connect: func(ctx context.Context) (*pgx.Conn, error) { return d.connectKnown(ctx, "mtm_watch") },
 		late:    look.late,
+		stuck:   d.gate.holds.stuck,
 		end:     d.gateway.EndAll,
 		suspend: func(err error) {
 			judge.pause(true)

@@ -81,6 +81,7 @@ func newGate(id mtm.NodeID, post func(coordinator.Event), m *metrics, l *lease, 
 		changed: make(chan struct{}), reason: mtm.NotOnline(mtm.StatusDisabled, "The node is starting."),
 	}
 	g.holds.ending, g.holds.xids, g.holds.overdue = map[mtm.GID]bool{}, map[mtm.GID]uint64{}, make(chan goneTxn)
+	g.holds.since = map[mtm.GID]time.Time{}
 	g.holds.obey, g.holds.more = map[mtm.GID]func(gateway.Order){}, make(chan struct{}, 1)
 	return g
 }

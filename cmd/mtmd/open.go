@@ -20,11 +20,12 @@ import (
 type holds struct {
 	mu      sync.Mutex
 	obey    map[mtm.GID]func(gateway.Order)
-	gone    []goneTxn          // whose sessions were lost: PostgreSQL is to be asked
-	more    chan struct{}      // gone is not empty
-	ending  map[mtm.GID]bool   // their sessions were told to end them
-	xids    map[mtm.GID]uint64 // of those in obey
-	overdue chan goneTxn       // whose COMMIT is to be cancelled
+	gone    []goneTxn             // whose sessions were lost: PostgreSQL is to be asked
+	more    chan struct{}         // gone is not empty
+	ending  map[mtm.GID]bool      // their sessions were told to end them
+	xids    map[mtm.GID]uint64    // of those in obey
+	overdue chan goneTxn          // whose COMMIT is to be cancelled
+	since   map[mtm.GID]time.Time // when it was first found to be
 	catalog atomic.Pointer[logrep.Catalog]
 
 	finished func(mtm.GID) // one of ending has ended, and the brain was told
@@ -129,6 +130,7 @@ func (h *holds) drop(gid mtm.GID) {
 	h.mu.Lock()
 	delete(h.obey, gid)
 	delete(h.xids, gid)
+	delete(h.since, gid)
 	h.mu.Unlock()
 }
 

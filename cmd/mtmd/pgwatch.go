@@ -37,6 +37,7 @@ var errLocked = &mtm.Error{
 type pgWatch struct {
 	connect func(context.Context) (*pgx.Conn, error)
 	late    func() time.Duration // how long PostgreSQL owes an answer that needs its catalogs
+	stuck   func() error         // why it cannot commit, though it answers
 	suspend func(error)
 	resume  func()
 	end     func(*mtm.Error) // all that clients do
@@ -116,7 +117,11 @@ func (w *pgWatch) watch(ctx context.Context, conn *pgx.Conn) error {
 		if err != nil {
 			return err
 		}
-		w.heed(w.late())
+		if err := w.stuck(); err != nil {
+			w.leave(err)
+		} else {
+			w.heed(w.late())
+		}
 	}
 }
 

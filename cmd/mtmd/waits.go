@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"mtm"
@@ -38,6 +39,7 @@ func (g *gate) limitOpenCommit(gid mtm.GID) {
 			return
 		}
 		if g.othersWait(gid) {
+			h.noteOverdue(gid)
 			select {
 			case h.overdue <- goneTxn{gid, xid}:
 			default: // the next look repeats it
@@ -45,6 +47,26 @@ func (g *gate) limitOpenCommit(gid mtm.GID) {
 		}
 		g.limitOpenCommit(gid)
 	})
+}
+
+func (h *holds) noteOverdue(gid mtm.GID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if _, running := h.xids[gid]; running && h.since[gid].IsZero() {
+		h.since[gid] = time.Now()
+	}
+}
+
+// stuck names a COMMIT that has not ended within openCommitLimit of its cancellation: its backend is frozen, and this node cannot commit.
+func (h *holds) stuck() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for gid, since := range h.since {
+		if time.Since(since) > openCommitLimit {
+			return fmt.Errorf("the backend that commits %v (transaction id %d) ignores a cancel request: resume or terminate it", gid, h.xids[gid])
+		}
+	}
+	return nil
 }
 
 // othersWait reports whether a commit other than gid was captured openCommitLimit ago, and is not accepted yet.

@@ -34,6 +34,7 @@ func TestOneCluster(t *testing.T) {
 		{"nothing commits on its node alone", nothingAlone},
 		{"the COMMIT of what is held open fails", openCommitFails},
 		{"the COMMIT of what is held open waits", openCommitWaits},
+		{"a backend freezes in the COMMIT of what is held open", openCommitFreezes},
 		{"a client hangs up in the COMMIT of what is held open", openCommitIsLeft},
 		{"status and nodes on all", statusOnAll},
 		{"numbers of serial and identity columns never meet", numbersNeverMeet},
