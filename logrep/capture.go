@@ -32,6 +32,7 @@ type Capture struct {
 
 	limits    captureLimits
 	resume    resumption                              // Run's
+	misreads  misreads                                // Run's
 	endStream atomic.Pointer[context.CancelCauseFunc] // nil: there is no stream, nor an attempt at one
 	heard     atomic.Uint64                           // messages of walsenders, and attempts to reach one
 	moved     atomic.Uint64                           // those of the messages that show progress

@@ -35,7 +35,7 @@ type decoding struct {
 type resumption struct {
 	at       mtm.LSN    // transactions that ended before are not sent; 0: where the slot was confirmed
 	streamed uint32     // a streamed transaction that cannot be decoded: no streaming until it has ended; 0: none
-	cause    *mtm.Error // for its client
+	cause    *mtm.Error // for its client; nil: it is left running, and streaming is off only up to the present end of WAL
 	failed   uint32     // the transaction in which the last stream failed
 }
 
@@ -45,6 +45,7 @@ const (
 	codeUndefined     = "42704"
 	codeLimitExceeded = "54000"
 	codeSystemError   = "58000"
+	codeInternal      = "XX000"
 )
 
 // streamFailed deals with the error that ended a stream in transaction at. It returns errRestart if the next stream avoids it.
@@ -57,6 +58,11 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 	case at.xid == 0:
 		c.noteFailure(err)
 		return err
+	}
+	if at.end == 0 && c.misreads.again(at.xid, err) {
+		c.cfg.Log.Info("PostgreSQL failed to stream a transaction; decoding it again", "xid", at.xid, keyError, err)
+		c.resume.streamed, c.resume.cause = at.xid, nil
+		return errRestart
 	}
 	repeated := c.resume.failed == at.xid
 	c.resume.failed = at.xid
@@ -101,10 +107,14 @@ func (c *Capture) undecodable(err error) *mtm.Error {
 		return mtm.Conflict(decodedEarlyDetail + ": " + pg.Message)
 	case strings.HasPrefix(pg.Code, "22"):
 		e.Code, e.Hint = pg.Code, "Text is replicated as UTF-8. Correct the value, or store it as bytea."
-	case pg.Code == codeLimitExceeded, strings.Contains(pg.Message, "invalid memory alloc request size"):
+	case tooLarge(pg):
 		e.Code, e.Hint = codeLimitExceeded, "A changed row must be under 1 GB in text form, in which bytea takes twice its size. Split the value over several rows."
 	}
 	return e
+}
+
+func tooLarge(pg *pgconn.PgError) bool {
+	return pg.Code == codeLimitExceeded || strings.Contains(pg.Message, "invalid memory alloc request size")
 }
 
 // skip makes the next stream start behind a transaction that has ended, and refuses it if it is this node's.
@@ -147,14 +157,14 @@ const abortPause = 100 * time.Millisecond
 // sessionOfSQL finds the session that runs transaction $1, and whether it is one that applies what other nodes committed.
 const sessionOfSQL = "SELECT pid::text, (usename = current_user AND application_name IN ($2, $3))::text FROM pg_stat_activity WHERE backend_xid = $1::xid"
 
-// outlast ends the streamed transaction xid, and returns once the stream has passed its end: with where that is.
+// outlast ends the streamed transaction xid, if there is a cause, and returns once the stream has passed the end of WAL: with where that is.
 func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mtm.LSN, error) {
 	conn, err := c.cfg.connect(ctx, appCaptureMonitor, nil)
 	if err != nil {
 		return 0, err
 	}
 	defer closeConn(conn)
-	for ended := false; !ended; {
+	for ended := cause == nil; !ended; {
 		if ended, err = c.abortSession(ctx, conn, xid, cause); err != nil {
 			return 0, err
 		}
