@@ -166,6 +166,20 @@ BEGIN
     END IF;
 END $$;
 
+-- Whether the GRANT or REVOKE that ends now changed temporary objects only; NULL: it changed nothing that can be temporary.
+CREATE OR REPLACE FUNCTION mtm.grants_temporary(since bigint) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    kinds text[] := ARRAY(SELECT object_type FROM pg_event_trigger_ddl_commands() WHERE classid IS NULL);
+BEGIN
+    RETURN (SELECT bool_and(schema = pg_my_temp_schema()) FROM (
+        SELECT relnamespace FROM pg_class WHERE kinds <@ '{TABLE,SEQUENCE}' AND relacl IS NOT NULL AND mtm.written_since(xmin, cmin, since)
+        UNION ALL SELECT (SELECT relnamespace FROM pg_class WHERE oid = attrelid) FROM pg_attribute
+            WHERE kinds <@ '{TABLE,SEQUENCE}' AND mtm.written_since(xmin, cmin, since)
+        UNION ALL SELECT pronamespace FROM pg_proc WHERE kinds <@ '{FUNCTION,PROCEDURE,ROUTINE}' AND mtm.written_since(xmin, cmin, since)
+        UNION ALL SELECT typnamespace FROM pg_type WHERE kinds <@ '{TYPE,DOMAIN}' AND mtm.written_since(xmin, cmin, since)) changed (schema));
+END $$;
+
 -- Whether an object is as short-lived as a temporary one: it is one, it belongs to one (a policy, rule or trigger has no schema of its
 -- own), or it is a function whose signature, or a domain whose type, names one and goes with it. Those are remembered by the session, as
 -- long as they can live.
@@ -177,9 +191,8 @@ BEGIN
     IF temporary OR identity ~ E' on pg_temp\\.' OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
         RETURN true;
     ELSIF class IS NULL THEN -- GRANT and REVOKE do not say; the gateway may know, and else the rows that they wrote tell
-        IF pg_my_temp_schema() <> 0 AND current_setting('mtm.ddl_open', true) = 'nested' AND current_setting('mtm.ddl_depth', true) = '1' THEN
-            RETURN (SELECT coalesce(bool_and(c.relpersistence = 't'), false) FROM pg_class c
-                WHERE c.relacl IS NOT NULL AND mtm.written_since(c.xmin, c.cmin, current_setting('mtm.ddl_since')::bigint));
+        IF pg_my_temp_schema() <> 0 AND current_setting('mtm.ddl_open', true) <> '' AND current_setting('mtm.ddl_depth', true) = '1' THEN
+            RETURN coalesce(mtm.grants_temporary(current_setting('mtm.ddl_since')::bigint), current_setting('mtm.ddl_scope', true) = 'temporary');
         END IF;
         RETURN current_setting('mtm.ddl_scope', true) = 'temporary';
     ELSIF class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) THEN
@@ -485,4 +498,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

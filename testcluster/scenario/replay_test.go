@@ -97,6 +97,13 @@ var replayCases = []replayCase{
 	{"GRANT in DO, on a temporary and on a permanent table", []string{"CREATE TABLE t (k int)", "CREATE TEMP TABLE x (k int)",
 		"DO 'BEGIN GRANT SELECT ON x TO PUBLIC; GRANT SELECT ON t TO PUBLIC; REVOKE SELECT ON x FROM PUBLIC; END'",
 	}, "SELECT has_table_privilege('public', 't', 'SELECT')", "t"},
+	{"GRANT on temporary columns, functions and types", []string{
+		"CREATE TABLE t (k int); CREATE FUNCTION f() RETURNS int RETURN 1", "CREATE TEMP TABLE x (k int)",
+		"CREATE FUNCTION pg_temp.g() RETURNS int RETURN 1", "CREATE DOMAIN pg_temp.d AS int",
+		"DO 'BEGIN GRANT UPDATE (k) ON x TO PUBLIC; REVOKE UPDATE (k) ON x FROM PUBLIC; GRANT UPDATE (k) ON t TO PUBLIC; END'",
+		"REVOKE ALL ON FUNCTION pg_temp.g FROM PUBLIC", "REVOKE ALL ON DOMAIN pg_temp.d FROM PUBLIC", "GRANT USAGE ON SCHEMA # TO PUBLIC",
+		"DO 'BEGIN GRANT ALL ON FUNCTION pg_temp.g TO PUBLIC; GRANT ALL ON TYPE pg_temp.d TO PUBLIC; REVOKE ALL ON FUNCTION f FROM PUBLIC; END'",
+	}, "SELECT concat(has_column_privilege('public', 't', 'k', 'UPDATE'), has_function_privilege('public', 'f()', 'EXECUTE'), has_schema_privilege('public', '#', 'USAGE'))", "tft"},
 	{"the end of a password", []string{"CREATE ROLE #_r VALID UNTIL 'now'"}, "SELECT rolvaliduntil FROM pg_roles WHERE rolname = '#_r'", ""},
 	{"functions that DDL calls write", []string{
 		"CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE log (id serial PRIMARY KEY, r float8); CREATE TABLE n AS SELECT 0 AS n",
