@@ -122,10 +122,6 @@ func (s *session) runOnce(ctx context.Context, txn transaction) (outcome, error)
 		if err != nil {
 			return "", fmt.Errorf("the plain server: %w", err)
 		}
-		if got.status == 'T' && plainServerFault(want) {
-			s.tally.refuse(refusal{cites: "(a fault of the plain server)"})
-			return refused, nil
-		}
 		if !got.agrees(want) {
 			return "", fmt.Errorf("the answers differ to %.100q:\n  the plain server: %v\n  node %d: %v", r, want, s.node, got)
 		}
@@ -137,12 +133,6 @@ func (s *session) runOnce(ctx context.Context, txn transaction) (outcome, error)
 		}
 	}
 	return outcomeOf(got), nil
-}
-
-// plainServerFault recognises an internal error of PostgreSQL itself, which leaves nothing to compare with: DDL fails in a savepoint that
-// directly follows ALTER DOMAIN … DROP CONSTRAINT. The row that announces DDL keeps the cluster from meeting it.
-func plainServerFault(a answer) bool {
-	return a.err != nil && a.err.Code == "XX000" && a.err.Message == "cannot start a subtransaction when there are unprocessed inval messages"
 }
 
 func ask(ctx context.Context, db *pgx.Conn, r request) (answer, error) {

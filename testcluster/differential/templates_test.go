@@ -229,7 +229,8 @@ var features = []feature{
 		`ALTER TABLE {table} ALTER {intcol} TYPE bigint USING fixture.note({intcol})`,
 		`ALTER TABLE {table} ADD CONSTRAINT n{id} CHECK (fixture.note({intcol}) > 0) ;; ALTER TABLE {table} DROP CONSTRAINT n{id}`,
 		`CREATE TABLE {newtable} AS SELECT fixture.note(g) AS k FROM {keys}`,
-		`ALTER DOMAIN {domain} ADD CONSTRAINT n{id} CHECK (fixture.note(VALUE) > 0) ;; ALTER DOMAIN {domain} DROP CONSTRAINT n{id}`,
+		// Without a write behind this DROP CONSTRAINT, plain PostgreSQL fails DDL in the next savepoint with an internal error.
+		`ALTER DOMAIN {domain} ADD CONSTRAINT n{id} CHECK (fixture.note(VALUE) > 0) ;; ALTER DOMAIN {domain} DROP CONSTRAINT n{id} ;; DELETE FROM fixture.journal WHERE false`,
 		`CREATE MATERIALIZED VIEW {in}m{id} AS SELECT fixture.note(g) AS k FROM {keys}`,
 	}},
 	{"checks that write", 1, anywhere, []string{`ALTER TABLE {table} ADD CHECK (fixture.note({intcol}) > 0)`}},
