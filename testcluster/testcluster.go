@@ -92,7 +92,7 @@ func Start(t testing.TB, o Options) *Cluster {
 			t.Error(err)
 		}
 		for _, line := range cluster.incidents() {
-			t.Errorf("a write went past the cluster: %s", line)
+			t.Errorf("unreplicated write bypassed the gateway: %s", line)
 		}
 		keepOrRemove(t, dir, t.Failed())
 	})
@@ -118,6 +118,12 @@ func keepOrRemove(t testing.TB, dir string, failed bool) {
 // ExcuseIncidents: an incident whose text has this in it is what the test is about. Any other fails the test that started the cluster.
 func (c *Cluster) ExcuseIncidents(about string) { *c.excused = append(*c.excused, about) }
 
+// isIncident reports whether a log line is an incident, in the current wording or in that of mtmd 0.1.0.
+func isIncident(line string) bool {
+	return strings.Contains(line, "incident: unreplicated write bypassed the gateway") ||
+		strings.Contains(line, "incident: a write went past the cluster")
+}
+
 // incidents are those that the nodes logged, of all lives of theirs, but for excused ones: each is what mtm_incidents_total counts.
 func (c *Cluster) incidents() (lines []string) {
 	for _, n := range c.Nodes() {
@@ -126,7 +132,7 @@ func (c *Cluster) incidents() (lines []string) {
 			continue // it was never started
 		}
 		for line := range strings.Lines(string(text)) {
-			if strings.Contains(line, "incident: a write went past the cluster") && !slices.ContainsFunc(*c.excused, func(about string) bool { return strings.Contains(line, about) }) {
+			if isIncident(line) && !slices.ContainsFunc(*c.excused, func(about string) bool { return strings.Contains(line, about) }) {
 				lines = append(lines, fmt.Sprintf("node %d: %s", n.ID, strings.TrimSpace(line)))
 			}
 		}

@@ -68,7 +68,7 @@ func (d *daemon) addSelf(ctx context.Context, req addRequest, tell func(addProgr
 		return err
 	}
 	if len(req.Donors) == 0 {
-		return errors.New("no node to copy was named")
+		return errors.New("no donor node was specified")
 	}
 	old, err := d.loadAdding() // of an earlier life
 	if err != nil {
@@ -105,7 +105,7 @@ func (d *daemon) addSelf(ctx context.Context, req addRequest, tell func(addProgr
 		if last {
 			return err
 		}
-		d.log.Warn("the copy is begun anew", keyError, err, "keeps_tables", old != nil)
+		d.log.Warn("restarting the copy", keyError, err, "keeps_tables", old != nil)
 		if err := tell(addProgress{Phase: "retry", Donor: int(donor.ID), Note: err.Error()}); err != nil {
 			return err
 		}
@@ -553,10 +553,10 @@ func (a *adder) become(ctx context.Context) error {
 	}
 	strangers, err := a.target.AlignRoles(ctx, a.start.What) // last: it cannot be undone
 	if err != nil {
-		return fmt.Errorf("make the roles those of node %d: %w", a.from.ID, err)
+		return fmt.Errorf("synchronize roles with node %d: %w", a.from.ID, err)
 	}
 	if len(strangers) > 0 {
-		d.log.Warn("roles that the other nodes do not have stay", "roles", strangers)
+		d.log.Warn("keeping roles that do not exist on the other nodes", "roles", strangers)
 	}
 	if err := ctx.Err(); err != nil {
 		return err
@@ -566,7 +566,7 @@ func (a *adder) become(ctx context.Context) error {
 	}
 	failPoint("add-saved")
 	if err := d.endAdd(context.WithoutCancel(ctx)); err != nil { // tidyMember does it: this is a node now
-		d.log.Info("what was there before the copy is not removed yet", keyError, err)
+		d.log.Info("could not remove the data replaced by the copy yet", keyError, err)
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func (d *daemon) undoLater(ctx context.Context) error {
 func (d *daemon) tidy(ctx context.Context) error {
 	if s, err := d.loadAdding(); err != nil || s != nil && s.Copy != "" {
 		if err == nil {
-			d.log.Info("a copy was interrupted: mtmctl add-node can go on with it", "for", copyGrace.String())
+			d.log.Info("a copy was interrupted: mtmctl add-node can resume it", "for", copyGrace.String())
 		}
 		return err // undoLater
 	}
@@ -122,11 +122,11 @@ func (d *daemon) tidyUntil(ctx context.Context, do func(context.Context) error, 
 			return err
 		}
 		if err = do(ctx); err == nil {
-			d.log.Info("tidied up after an interrupted add-node")
+			d.log.Info("cleaned up after an interrupted add-node")
 			return nil
 		}
 		if !said {
-			d.log.Warn("tidy up after an interrupted add-node: tried again until PostgreSQL can do it", keyError, err)
+			d.log.Warn("could not clean up after an interrupted add-node; retrying", keyError, err)
 			said = true
 		}
 		select {

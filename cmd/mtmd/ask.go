@@ -44,7 +44,7 @@ const (
 // outcomeHere is what this node alone knows: as mtm.outcome(), "" for NULL.
 func (d *daemon) outcomeHere(ctx context.Context, gid mtm.GID) (string, error) {
 	if l := d.current.Load(); l == nil || l.status.Load() == nil {
-		return "", fmt.Errorf("node %d is not part of a cluster that serves", d.cfg.NodeID)
+		return "", fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)
 	}
 	q := outcomeQuestion{gid: gid, answer: make(chan outcomeAnswer, 1)}
 	d.mail.post(q)

@@ -294,7 +294,7 @@ func (b *blocks) draw(ctx context.Context, conn *pgx.Conn, query string, args ..
 func refusedDraw(err error) (*mtm.Error, error) {
 	var e *pgconn.PgError
 	if !errors.As(err, &e) || e.Severity == "FATAL" {
-		return nil, fmt.Errorf("draw numbers: %w", err)
+		return nil, fmt.Errorf("allocate a sequence range: %w", err)
 	}
 	code := e.Code
 	if code == "55P03" || code == "57014" || code == "40P01" { // somebody else has the row

@@ -127,7 +127,7 @@ func (c *checks) call(ctx context.Context, d *daemon, method string, req checkRe
 		one := c.open[req.ID]
 		c.mu.Unlock()
 		if one == nil {
-			return a, errors.New("the comparison is over, or this mtmd was restarted")
+			return a, errors.New("the comparison has ended, or this mtmd was restarted")
 		}
 		if method == "check_end" {
 			c.end(req.ID)

@@ -67,7 +67,7 @@ type setting struct {
 var settings = []setting{
 	{"node_id", 0, "this node's number in the cluster, 1 to 16"},
 	{"cluster", "mtm", "name of the cluster, the same on every node and in its certificates"},
-	{"data_dir", "", "directory of the journal; mtmd's own, on a disk that honours fsync"},
+	{"data_dir", "", "directory of the journal; used only by mtmd, on a disk that honours fsync"},
 	{"postgres", "", "connection string of a superuser to the replicated database on the local PostgreSQL"},
 	{"listen", "127.0.0.1:5433", "address for clients (the gateway)"},
 	{"peer_listen", "127.0.0.1:7433", "address for the other nodes and for mtmctl (mutual TLS)"},
@@ -78,19 +78,19 @@ var settings = []setting{
 	{"tls_key", "", "its private key"},
 	{"client_tls_cert", "", "certificate shown to clients; empty: no TLS to clients"},
 	{"client_tls_key", "", "its private key"},
-	{"referee", "", "of two nodes: host:port of their referee; true: this mtmd is the referee, without a PostgreSQL"},
+	{"referee", "", "host:port of the referee of a two-node cluster; true: run as the referee, without PostgreSQL"},
 	{"log_level", "info", "debug, info, warn or error"},
 	{"log_format", "text", "text or json"},
-	{"log_min_commit_duration", time.Second, "a commit that takes at least so long is logged, with what took long; 0s: none is"},
-	{"trust_remote", false, "let clients of other machines in where pg_hba.conf asks the gateway for no proof"},
+	{"log_min_commit_duration", time.Second, "log a commit that takes at least this long, with the cause of the delay; 0s: disabled"},
+	{"trust_remote", false, "accept remote clients even if pg_hba.conf requires no authentication from the gateway"},
 	{"heartbeat_send_timeout", 50 * time.Millisecond, "time between two heartbeats"},
-	{"heartbeat_recv_timeout", 700 * time.Millisecond, "silence after which a peer counts as lost"},
+	{"heartbeat_recv_timeout", 700 * time.Millisecond, "time without heartbeats after which a peer is considered unreachable"},
 	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
-	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it waits on while the node is online"},
-	{"max_workers", 100, "connections that apply the other nodes' transactions, at most"},
-	{"journal_retention", "16GB", "how much of the journal is kept for nodes that are away: kB, MB, GB or TB"},
-	{"journal_retention_time", 24 * time.Hour, "for how long it is kept"},
-	{"retry_autocommit", 5, "how often the gateway repeats a single statement that lost a conflict"},
+	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
+	{"max_workers", 100, "maximum number of connections that apply the other nodes' transactions"},
+	{"journal_retention", "16GB", "how much of the journal is kept for offline nodes: kB, MB, GB or TB"},
+	{"journal_retention_time", 24 * time.Hour, "how long the journal is kept for offline nodes"},
+	{"retry_autocommit", 5, "maximum number of retries of an autocommit statement aborted by a conflict"},
 }
 
 // newFlags declares a flag for each setting.
@@ -302,7 +302,7 @@ func (c config) checkCertificate(want string) error {
 		if errors.Is(err, os.ErrPermission) {
 			return fmt.Errorf("setting %s: %w (the user that runs mtmd must be able to read it)", s.key, err)
 		} else if err != nil {
-			return fmt.Errorf("setting %s: %w (make it with: mtmctl cert issue)", s.key, err)
+			return fmt.Errorf("setting %s: %w (create it with: mtmctl cert issue)", s.key, err)
 		}
 		f.Close()
 	}
@@ -330,7 +330,7 @@ func parseSize(text string) (int64, error) {
 			return n << shift, nil
 		}
 	}
-	return 0, fmt.Errorf("%q is no size: it must be a number above 0 with kB, MB, GB or TB", text)
+	return 0, fmt.Errorf("%q is not a valid size: it must be a number above 0 with kB, MB, GB or TB", text)
 }
 
 func (c config) checkLog() error {

@@ -85,7 +85,7 @@ func newDaemon(cfg config, log *slog.Logger) (*daemon, error) {
 
 func (d *daemon) close() {
 	if err := d.journal.Close(); err != nil {
-		d.log.Error("close the journal", keyError, err)
+		d.log.Error("could not close the journal", keyError, err)
 	}
 }
 
@@ -117,7 +117,7 @@ func (d *daemon) depart() {
 	select {
 	case <-l.gone:
 	case <-time.After(departLimit):
-		d.log.Warn("the other nodes have not gone on without this node yet; stopping all the same")
+		d.log.Warn("the other nodes have not excluded this node yet; stopping anyway")
 	}
 }
 
@@ -306,9 +306,9 @@ func (d *daemon) serveMember(ctx context.Context, cluster *clusterState) error {
 		return err
 	}
 	if estate.SlotError != nil {
-		d.log.Error("this node commits nothing until its slot is made", keyError, estate.SlotError)
+		d.log.Error("this node commits nothing until its replication slot is created", keyError, estate.SlotError)
 	} else if estate.SlotMade {
-		d.log.Warn("the slot was missing, and is made again")
+		d.log.Warn("recreated the missing replication slot")
 	}
 	gen := mtm.Generation{Num: 1, Members: cluster.members(), Configured: cluster.members()}
 	node := coordinator.New(coordinator.Config{
@@ -356,7 +356,7 @@ func (d *daemon) noteEnd(ctx context.Context) {
 		closeNow(conn)
 	}
 	if err != nil {
-		d.log.Warn("how far PostgreSQL and the journal are could not be noted", keyError, err)
+		d.log.Warn("could not persist WAL and journal positions", keyError, err)
 	}
 }
 
@@ -428,7 +428,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *clusterState, node *coor
 			judge.pause(true)
 			queue.Suspend(err)
 			if err := d.past.away(); err != nil {
-				d.log.Warn("how far PostgreSQL was could not be noted", keyError, err)
+				d.log.Warn("could not persist the WAL position", keyError, err)
 			}
 		},
 		resume: func() { d.revival.Tell(); judge.pause(false); queue.Resume() },

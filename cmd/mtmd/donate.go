@@ -134,7 +134,7 @@ func (d *daemon) heldCopy(ctx context.Context, req copyRequest) (*heldCopy, erro
 		if try == copyTries || ctx.Err() != nil {
 			return nil, err
 		}
-		d.log.Info("a snapshot is tried again", keyNode, req.NodeID, keyError, err)
+		d.log.Info("retrying the snapshot", keyNode, req.NodeID, keyError, err)
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -150,7 +150,7 @@ func (d *daemon) heldCopy(ctx context.Context, req copyRequest) (*heldCopy, erro
 		d.copies.Store(c.name, c)
 		select {
 		case d.keeping <- c:
-			d.log.Info("a new node copies this one", keyNode, req.NodeID, "bytes", start.What.Bytes)
+			d.log.Info("a new node is copying this node", keyNode, req.NodeID, "bytes", start.What.Bytes)
 			return c, nil
 		case <-ctx.Done():
 			d.copies.Delete(c.name)

@@ -52,7 +52,7 @@ func (d *daemon) cancelSession(pid int32) error {
 	if l := d.current.Load(); l != nil {
 		return l.applier.CancelSession(uint32(pid))
 	}
-	return errors.New("the node does not serve yet")
+	return errors.New("the node is not ready yet")
 }
 
 // catalogState implements gateway.Config.Catalog.

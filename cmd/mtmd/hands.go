@@ -47,7 +47,7 @@ func (s *sink) Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error) {
 
 func (s *sink) Incident(text string) {
 	s.metrics.incident.Inc()
-	s.log.Error("incident: a write went past the cluster", "what", text)
+	s.log.Error("incident: unreplicated write bypassed the gateway", "what", text)
 }
 
 func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {
@@ -165,7 +165,7 @@ func (a *actor) act(action coordinator.Action) {
 		a.gate.release()
 	case coordinator.DropPayload:
 		if err := a.journal.DropSpill(x.Spill); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			a.log.Warn("remove a spill file", keyError, err)
+			a.log.Warn("could not remove a spill file", keyError, err)
 		}
 	case coordinator.ApplyRecovered:
 		a.warm() // soon this node applies what the others commit

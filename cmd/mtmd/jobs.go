@@ -199,7 +199,7 @@ func (j *jobs) begin(pid int32, do func(context.Context, func(string)) (string, 
 	select {
 	case j.todo <- one:
 	default: // nobody does them: the node does not serve
-		return &mtm.Error{Code: "55000", Msg: "this node is not part of a cluster that serves"}
+		return &mtm.Error{Code: "55000", Msg: "this node is not part of a running cluster"}
 	}
 	j.now = one
 	return nil

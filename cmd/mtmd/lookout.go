@@ -43,7 +43,7 @@ func (l *lookout) Run(ctx context.Context) error {
 			return err
 		}
 		if told = told && !answered; !told && ctx.Err() == nil {
-			l.log.Info("cannot look who keeps PostgreSQL from decoding; trying again", keyError, err)
+			l.log.Info("could not check for sessions that block logical decoding; retrying", keyError, err)
 			told = true
 		}
 		select {
@@ -96,7 +96,7 @@ func (l *lookout) noteJournal(ctx context.Context, conn *pgx.Conn) error {
 	}
 	l.noted = time.Now()
 	if err != nil {
-		l.log.Info("PostgreSQL could not note how far the journal is; trying again later", keyError, err)
+		l.log.Info("could not persist the journal position in PostgreSQL; retrying later", keyError, err)
 	}
 	return nil
 }

@@ -42,8 +42,8 @@ func newCommand() *cobra.Command {
 		Use:   "mtmd",
 		Short: "Makes the PostgreSQL beside it a node of a synchronous multimaster cluster",
 		Long: "mtmd makes the PostgreSQL beside it a node of a synchronous multimaster cluster.\n\n" +
-			"Every setting is a key of the TOML file, a flag, or MTM_NAME in the environment; flags win over the\n" +
-			"environment, and that over the file. SIGHUP reads log_level, peers and the certificate for clients again; SIGTERM stops.",
+			"Every setting is a key of the TOML file, a flag, or MTM_NAME in the environment; flags override the\n" +
+			"environment, which overrides the file. SIGHUP reloads log_level, peers and the certificate for clients; SIGTERM stops mtmd.",
 		Version: version, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := loadConfig(file, cmd.Flags())
@@ -132,7 +132,7 @@ func (d *daemon) reload(read func() (config, error), level *slog.LevelVar) {
 		}
 	}
 	if err != nil {
-		d.log.Error("configuration not reloaded: the old one stays", keyError, err)
+		d.log.Error("configuration not reloaded: keeping the previous settings", keyError, err)
 		return
 	}
 	d.log.Info("configuration reloaded", "log_level", cfg.LogLevel)

@@ -31,7 +31,7 @@ const dropWait = 30 * time.Second
 func (d *daemon) dropNode(ctx context.Context, id mtm.NodeID) (dropAnswer, error) {
 	l := d.current.Load()
 	if l == nil || l.status.Load() == nil {
-		return dropAnswer{}, fmt.Errorf("node %d is not part of a cluster that serves", d.cfg.NodeID)
+		return dropAnswer{}, fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)
 	}
 	if s := l.status.Load(); !s.Generation.Configured.Has(id) && l.roster.now.Load().awaits(id) {
 		return dropAnswer{Dropped: int(id), GenNum: s.Generation.Num, Configured: ints(s.Generation.Configured)}, l.roster.forget(id)

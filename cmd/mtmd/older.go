@@ -58,7 +58,7 @@ func loadMarks(j *journal.Journal) (last map[mtm.NodeID]dmq.Mark, err error) {
 		err = json.Unmarshal(text, &last)
 	}
 	if err != nil {
-		err = fmt.Errorf("how far the other nodes were: %w", err)
+		err = fmt.Errorf("read the saved positions of the other nodes: %w", err)
 	}
 	return last, err
 }
@@ -78,7 +78,7 @@ func (m *marks) run(ctx context.Context) error {
 		case <-time.After(marksEvery):
 		}
 		if err := m.save(); err != nil {
-			m.log.Warn("how far the other nodes are could not be noted", keyError, err)
+			m.log.Warn("could not persist the positions of the other nodes", keyError, err)
 		}
 	}
 	return ctx.Err()

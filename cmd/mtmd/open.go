@@ -174,7 +174,7 @@ func (f *fates) find(ctx context.Context, t goneTxn) error {
 			}
 			return nil
 		}
-		f.log.Warn("cannot find out yet what became of a transaction whose session was lost", "gid", t.gid.String(), keyError, err)
+		f.log.Warn("could not yet determine the outcome of a transaction whose session was lost", "gid", t.gid.String(), keyError, err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -22,7 +22,7 @@ func (d *daemon) holds() (bool, error) {
 func (d *daemon) hold(ctx context.Context, on bool) error {
 	l := d.current.Load()
 	if l == nil || l.status.Load() == nil {
-		return fmt.Errorf("node %d is not part of a cluster that serves", d.cfg.NodeID)
+		return fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)
 	}
 	var text []byte
 	if on {

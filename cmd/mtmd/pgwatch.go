@@ -131,10 +131,10 @@ func (w *pgWatch) heed(late time.Duration) {
 	case late < pgLocked:
 		w.back()
 	case !w.away:
-		w.leave(fmt.Errorf("its system catalogs have been locked for %v: cancel who runs VACUUM FULL, CLUSTER or REINDEX of them, or of the whole database",
+		w.leave(fmt.Errorf("its system catalogs have been locked for %v: cancel the session that runs VACUUM FULL, CLUSTER or REINDEX of them, or of the whole database",
 			late.Round(time.Second)))
 	case late > pgLockedEnd && !w.ended:
-		w.log.Warn("PostgreSQL's system catalogs stay locked: ending what clients do")
+		w.log.Warn("PostgreSQL's system catalogs remain locked: aborting client work")
 		w.end(errLocked)
 		w.ended = true
 	}

@@ -73,7 +73,7 @@ const invalidIndexes = `SELECT indexrelid::int8 FROM pg_index i JOIN pg_class c 
 func (d *daemon) reindex(ctx context.Context, o gateway.Reindex) (reindexed, error) {
 	stmts, ok := statement.Split(o.Text)
 	if !ok || len(stmts) != 1 || !stmts[0].Has(statement.Everywhere) {
-		return reindexed{}, fmt.Errorf("%.100q is no REINDEX CONCURRENTLY", o.Text)
+		return reindexed{}, fmt.Errorf("%.100q is not a REINDEX CONCURRENTLY statement", o.Text)
 	}
 	conn, err := d.connect(ctx, "mtm_reindex")
 	if err != nil {
@@ -114,7 +114,7 @@ func (d *daemon) tidyIndexes(before []int64) {
 	ctx, cancel := context.WithTimeout(context.Background(), tidyFor)
 	defer cancel()
 	if err := d.dropInvalid(ctx, before); err != nil {
-		d.log.Warn("invalid indexes are left of a REINDEX CONCURRENTLY that failed", keyError, err)
+		d.log.Warn("a failed REINDEX CONCURRENTLY left invalid indexes", keyError, err)
 	}
 }
 

@@ -54,7 +54,7 @@ func (r *renewer) run(ctx context.Context) error {
 		}
 		r.missing.Store(false)
 		if err != nil {
-			r.log.Warn("what this node commits may wait for what it has caught up with to be decoded", keyError, err)
+			r.log.Warn("could not recreate the slot; commits may be delayed", keyError, err)
 		}
 		r.post(coordinator.Recaptured{Prepared: prepared, Failed: err != nil})
 	}

@@ -117,7 +117,7 @@ func (r *roster) introduce(n nodeState) error {
 	s := r.status()
 	switch {
 	case s == nil:
-		return fmt.Errorf("node %d does not serve yet", r.d.cfg.NodeID)
+		return fmt.Errorf("node %d is not ready yet", r.d.cfg.NodeID)
 	case s.Generation.Configured.Has(n.ID):
 		return fmt.Errorf("there is a node %d already: the cluster has nodes %v", n.ID, s.Generation.Configured)
 	}
@@ -236,7 +236,7 @@ func (d *daemon) rosterOf() (*roster, error) {
 	if l := d.current.Load(); l != nil {
 		return l.roster, nil
 	}
-	return nil, fmt.Errorf("node %d is not part of a cluster that serves", d.cfg.NodeID)
+	return nil, fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)
 }
 
 // introduce lets a node in that is to be added, or takes that back.

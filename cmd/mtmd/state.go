@@ -87,7 +87,7 @@ func (d *daemon) incarnation() (uint64, error) {
 	}
 	last, err := strconv.ParseUint(string(text), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("journal in %s: its number of starts is damaged: %w", d.cfg.DataDir, err)
+		return 0, fmt.Errorf("journal in %s: its start counter is damaged: %w", d.cfg.DataDir, err)
 	}
 	return last, nil
 }
