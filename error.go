@@ -65,7 +65,7 @@ func Unknown(gid GID, cause string) *Error {
 func NotOnline(status Status, detail string) *Error {
 	msg := fmt.Sprintf("multimaster node is not online: current status %q", status)
 	if status == StatusOnline {
-		msg = "multimaster commits nothing at the moment"
+		msg = "multimaster node cannot commit at the moment"
 	}
 	return &Error{
 		Code: CodeCannotConnect, Msg: msg,

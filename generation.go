@@ -23,7 +23,7 @@ func (l LSN) String() string { return fmt.Sprintf("%X/%X", uint32(l>>32), uint32
 // Status is what a node says of itself, in the words of mtm.status().
 type Status string
 
-// The values of Status (REFERENCE: mtm.status()).
+// The values of Status (as in mtm.status()).
 const (
 	StatusOnline   Status = "online"   // member of its generation, serving
 	StatusIsolated Status = "isolated" // online in its generation, but some members are out of reach

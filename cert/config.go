@@ -99,7 +99,7 @@ func ClientConfig(f Files, serverName string) (*tls.Config, error) {
 // PeerName is the name, and the cluster (empty: none), in the certificate that the other side of cs has proven.
 func PeerName(cs tls.ConnectionState) (name, cluster string, err error) {
 	if len(cs.PeerCertificates) == 0 {
-		return "", "", errors.New("cert: the other side showed no certificate")
+		return "", "", errors.New("cert: the peer presented no certificate")
 	}
 	subject := cs.PeerCertificates[0].Subject
 	if len(subject.Organization) > 0 {
@@ -183,7 +183,7 @@ func (s *store) load() (l loaded, err error) {
 	}
 	l.pool = x509.NewCertPool()
 	if !l.pool.AppendCertsFromPEM(text) {
-		return loaded{}, fmt.Errorf("cert: %s holds no certificate", s.files.CA)
+		return loaded{}, fmt.Errorf("cert: %s contains no certificate", s.files.CA)
 	}
 	l.cert = &pair
 	return l, nil
@@ -191,7 +191,7 @@ func (s *store) load() (l loaded, err error) {
 
 func (s *store) verify(cs tls.ConnectionState, name string, usage x509.ExtKeyUsage) error {
 	if len(cs.PeerCertificates) == 0 {
-		return errors.New("cert: the other side showed no certificate")
+		return errors.New("cert: the peer presented no certificate")
 	}
 	between := x509.NewCertPool()
 	for _, c := range cs.PeerCertificates[1:] {

@@ -37,14 +37,14 @@ var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 // an error that wraps os.ErrExist, and stays as it is.
 func InitCA(dir, cluster string) error {
 	if len(cluster) > 64 {
-		return fmt.Errorf("cert: cluster name of %d bytes: at most 64 fit into a certificate", len(cluster))
+		return fmt.Errorf("cert: cluster name is too long for a certificate (%d bytes, at most 64)", len(cluster))
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("cert: %w", err)
 	}
 	for _, name := range []string{"ca.crt", "ca.key"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			return fmt.Errorf("cert: %s: %w; a new authority would lock out every node that trusts this one",
+			return fmt.Errorf("cert: %s: %w; a new certificate authority would lock out every node that trusts the existing one",
 				filepath.Join(dir, name), os.ErrExist)
 		}
 	}
@@ -66,7 +66,7 @@ func InitCA(dir, cluster string) error {
 // hosts are the names and addresses under which others reach it. A renewal gets a new key.
 func Issue(dir, name string, hosts ...string) error {
 	if !validName.MatchString(name) || name == "ca" {
-		return fmt.Errorf("cert: %q cannot name a certificate: use small letters, digits and dashes", name)
+		return fmt.Errorf("cert: invalid certificate name %q: use lowercase letters, digits and hyphens", name)
 	}
 	ca, caKey, err := loadCA(dir)
 	if err != nil {
@@ -119,7 +119,7 @@ func newTemplate(name, cluster string, life time.Duration) (*x509.Certificate, e
 func loadCA(dir string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	ca, err := readCertificate(filepath.Join(dir, "ca.crt"))
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil, fmt.Errorf("%w; make the authority first: mtmctl cert init", err)
+		return nil, nil, fmt.Errorf("%w; create the certificate authority first: mtmctl cert init", err)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -131,7 +131,7 @@ func loadCA(dir string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	}
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return nil, nil, fmt.Errorf("cert: %s holds no PEM block", path)
+		return nil, nil, fmt.Errorf("cert: %s contains no PEM block", path)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
@@ -151,7 +151,7 @@ func readCertificate(path string) (*x509.Certificate, error) {
 	}
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != "CERTIFICATE" {
-		return nil, fmt.Errorf("cert: %s holds no certificate", path)
+		return nil, fmt.Errorf("cert: %s contains no certificate", path)
 	}
 	c, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {

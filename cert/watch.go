@@ -52,7 +52,7 @@ func (w *Watch) look(now time.Time) {
 		failed = fmt.Sprint(stamps, err)
 	}
 	if failed != "" && failed != w.failed {
-		w.log.Warn("changed certificate files cannot be used: the old ones stay", "error", err)
+		w.log.Warn("the changed certificate files cannot be used; the previous certificates remain in use", "error", err)
 	}
 	w.failed = failed
 	if end := used.cert.Leaf.NotAfter; end.Sub(now) < warnBefore && now.Sub(w.warned) >= warnEvery {

@@ -36,7 +36,7 @@ func (n *Node) recaptured(ev Recaptured) {
 			}
 		case t.journaled:
 		case t.coord != nil && t.outcome == undecided:
-			n.abort(t, mtm.Conflict("The node came back meanwhile."))
+			n.abort(t, mtm.Conflict("Logical decoding on this node was restarted before the transaction was decoded."))
 		case t.outcome != committed && (t.local == localFinished || t.local == localFinishing || t.local == localNone):
 			n.do(Finish{GID: gid})
 		}

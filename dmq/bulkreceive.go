@@ -60,7 +60,7 @@ func (q *Queue) bulkHead(rpc grpc.ClientStreamingServer[mtmpb.BulkChunk, mtmpb.B
 		return nil, status.Error(codes.DataLoss, err.Error())
 	}
 	if payloadOf(m.Body).Spill == "" || head.Seq == 0 {
-		return nil, status.Error(codes.DataLoss, "dmq: no large payload")
+		return nil, status.Error(codes.DataLoss, "dmq: the message has no large payload")
 	}
 	if q.cfg.Spills == nil {
 		return nil, status.Error(codes.DataLoss, "dmq: no spill files are configured")
@@ -84,7 +84,7 @@ func (a *arrival) claim() (fresh bool, err error) {
 	}
 	delivered, known := l.inBulk[a.seq]
 	if known && !delivered {
-		return false, status.Error(codes.Aborted, "dmq: the payload is arriving by another connection")
+		return false, status.Error(codes.Aborted, "dmq: the payload is arriving on another connection")
 	}
 	if !known && len(l.inBulk) > l.cfg.MaxQueue {
 		return false, status.Error(codes.ResourceExhausted, "dmq: too many large payloads")

@@ -154,7 +154,7 @@ func sendChunks(rpc grpc.ClientStreamingClient[mtmpb.BulkChunk, mtmpb.BulkAck], 
 	for left > 0 {
 		n, err := io.ReadFull(file, buf[:min(left, bulkChunk)])
 		if err != nil {
-			return status.Errorf(codes.DataLoss, "dmq: spill file: %v with %d bytes of %d to come", err, left, size)
+			return status.Errorf(codes.DataLoss, "dmq: spill file: %v with %d of %d bytes remaining", err, left, size)
 		}
 		left -= int64(n)
 		sum = crc32.Update(sum, castagnoli, buf[:n])

@@ -116,7 +116,7 @@ func (c *Config) check() error {
 	case c.Listener == nil || c.Sink == nil:
 		return errors.New("dmq: no listener, or no sink")
 	case c.ServerTLS == nil || c.ClientTLS == nil:
-		return errors.New("dmq: peers talk over mutual TLS only, and there are no certificates")
+		return errors.New("dmq: no certificates are configured; peer connections require mutual TLS")
 	}
 	for id, addr := range c.Peers {
 		if err := c.checkPeer(id, addr); err != nil {

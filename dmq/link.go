@@ -124,7 +124,7 @@ func (l *link) hello() (mine end, first uint64) {
 }
 
 // errStale ends a stream whose ends are no longer what they were when it began; the next attempt knows better.
-var errStale = errors.New("the link has changed meanwhile")
+var errStale = errors.New("the link was reset concurrently")
 
 // welcomed makes s the stream to the peer, which has answered that it is at theirs and has everything up to received.
 func (l *link) welcomed(s *stream, mine, theirs end, received uint64) error {
@@ -141,7 +141,7 @@ func (l *link) welcomed(s *stream, mine, theirs end, received uint64) error {
 		}
 	}
 	if received+1 < l.first || received >= l.first+uint64(len(l.queue)) {
-		err := fmt.Errorf("peer says that it has %d, but we are at %d", received, l.first)
+		err := fmt.Errorf("peer acknowledges message %d, but the send queue starts at %d", received, l.first)
 		l.downLocked(err)
 		return err
 	}
@@ -160,7 +160,7 @@ var ErrOlder = errors.New("dmq: this node is an older copy of itself")
 const codeOlder = codes.OutOfRange // nothing else on a Link has it
 
 // errTwin ends a stream of a second process that has the peer's number and certificate: an old machine, or a copy of one.
-var errTwin = errors.New("another process is this node, and its link works: two machines have the same node_id and certificate")
+var errTwin = errors.New("another process is already connected as this node: two machines have the same node_id and certificate")
 
 // greeted makes s the stream from the peer, which is at theirs, and says what to answer.
 func (l *link) greeted(s *stream, h *mtmpb.Hello) (mine end, received uint64, err error) {
@@ -204,7 +204,7 @@ func (l *link) twin(addr string) {
 		return
 	}
 	l.twinAt = time.Now()
-	l.logger().Warn("a second process says that it is this peer, and is refused: stop the one that should not run", keyAddr, addr)
+	l.logger().Warn("refused a second process that identifies as this peer: stop the duplicate", keyAddr, addr)
 }
 
 // address is where to dial the peer; empty: nowhere.
@@ -327,7 +327,7 @@ func (l *link) ended(s *stream) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.mine == session && l.grace != nil && (l.out == nil || l.in == nil) {
-			l.downLocked(errors.New("the connection did not come back"))
+			l.downLocked(errors.New("the connection was not reestablished in time"))
 		}
 	})
 }

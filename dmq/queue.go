@@ -173,7 +173,7 @@ func (q *Queue) Send(m mtm.Message) {
 	m.From = q.cfg.Node
 	l := q.link(m.To)
 	if l == nil {
-		q.cfg.Logger.Error("message to a node that is no peer", keyPeer, int(m.To), keyBody, fmt.Sprintf("%T", m.Body))
+		q.cfg.Logger.Error("dropped a message to a node that is not a peer", keyPeer, int(m.To), keyBody, fmt.Sprintf("%T", m.Body))
 		return
 	}
 	if up, _ := l.isUp(); !up {
@@ -181,7 +181,7 @@ func (q *Queue) Send(m mtm.Message) {
 	}
 	p := proto.EncodeMessage(m)
 	if _, err := proto.DecodeMessage(p); err != nil {
-		q.cfg.Logger.Error("message that cannot be sent", keyPeer, int(m.To), keyError, err)
+		q.cfg.Logger.Error("dropped an invalid outgoing message", keyPeer, int(m.To), keyError, err)
 		return
 	}
 	if urgent(m.Body) {

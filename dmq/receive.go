@@ -53,7 +53,7 @@ func (s *server) Link(rpc grpc.BidiStreamingServer[mtmpb.LinkFrame, mtmpb.LinkAc
 }
 
 // errResting tells a peer that there is no use in waiting for the link to come back at once.
-var errResting = status.Error(codes.FailedPrecondition, "dmq: the node cannot work at the moment")
+var errResting = status.Error(codes.FailedPrecondition, "dmq: the node is temporarily unavailable")
 
 var errStopping = status.Error(codes.Unavailable, "dmq: the node is stopping")
 
@@ -87,7 +87,7 @@ func (s *server) serve(in *incoming) error {
 	defer l.ended(in.s)
 	in.acked = received
 	in.silence = newSilence(l.cfg.RecvTimeout, func() {
-		err := fmt.Errorf("nothing heard for %v", l.cfg.RecvTimeout)
+		err := fmt.Errorf("nothing received for %v", l.cfg.RecvTimeout)
 		l.downIf(in.s, err)
 		in.s.cancel(err)
 	})
@@ -125,11 +125,11 @@ func (q *Queue) hello(ctx context.Context, h *mtmpb.Hello) (*link, error) {
 	case h.Version < proto.MinWireVersion:
 		return refuse("the peer speaks version %d, this daemon %d to %d", h.Version, proto.MinWireVersion, proto.WireVersion)
 	case name != nodeName(from):
-		return refuse("the certificate is of %q, the peer says that it is node %d", name, from)
+		return refuse("the certificate is for %q, but the peer says that it is node %d", name, from)
 	case h.Cluster != q.cfg.Cluster:
-		return refuse("the peer is of cluster %q, this is %q", h.Cluster, q.cfg.Cluster)
+		return refuse("the peer is a node of cluster %q, but this cluster is %q", h.Cluster, q.cfg.Cluster)
 	case mtm.NodeID(h.To) != q.cfg.Node:
-		return refuse("the peer looks for node %d, this is node %d", h.To, q.cfg.Node)
+		return refuse("the peer looks for node %d, but this is node %d", h.To, q.cfg.Node)
 	}
 	l := q.link(from)
 	if l == nil {
@@ -187,7 +187,7 @@ func (in *incoming) messages(f *mtmpb.LinkFrame) (received uint64, err error) {
 func (l *link) decode(p *mtmpb.Message) (mtm.Message, error) {
 	m, err := proto.DecodeMessage(p)
 	if err == nil && (m.From != l.node || m.To != l.cfg.Node) {
-		err = fmt.Errorf("a message from node %d to node %d", m.From, m.To)
+		err = fmt.Errorf("misrouted message from node %d to node %d", m.From, m.To)
 	}
 	return m, err
 }

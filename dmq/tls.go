@@ -49,11 +49,11 @@ func (c *Config) clientTLS(node mtm.NodeID) *tls.Config {
 // identity is the name in the certificate, which must be of our cluster if it names one.
 func (c *Config) identity(cs tls.ConnectionState) (string, error) {
 	if len(cs.PeerCertificates) == 0 {
-		return "", errors.New("dmq: the other side showed no certificate")
+		return "", errors.New("dmq: the peer presented no certificate")
 	}
 	subject := cs.PeerCertificates[0].Subject
 	if org := subject.Organization; len(org) > 0 && org[0] != c.Cluster {
-		return "", fmt.Errorf("dmq: %s has a certificate of cluster %q, this is %q", subject.CommonName, org[0], c.Cluster)
+		return "", fmt.Errorf("dmq: %s has a certificate of cluster %q, but this cluster is %q", subject.CommonName, org[0], c.Cluster)
 	}
 	return subject.CommonName, nil
 }

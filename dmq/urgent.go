@@ -50,7 +50,7 @@ func (l *link) takeUrgent(s *stream) []byte {
 	}
 	text, err := protobuf.Marshal(&f)
 	if err != nil {
-		l.logger().Error("urgent messages that cannot be sent", keyError, err)
+		l.logger().Error("could not encode urgent messages", keyError, err)
 	}
 	return text
 }
@@ -58,7 +58,7 @@ func (l *link) takeUrgent(s *stream) []byte {
 // gotUrgent hands on what a frame carries besides its messages.
 func (in *incoming) gotUrgent(text []byte) error {
 	if len(text) > maxState {
-		return fmt.Errorf("%d bytes of urgent messages", len(text))
+		return fmt.Errorf("urgent messages are too large (%d bytes)", len(text))
 	}
 	var f mtmpb.LinkFrame
 	if err := protobuf.Unmarshal(text, &f); err != nil {
@@ -70,7 +70,7 @@ func (in *incoming) gotUrgent(text []byte) error {
 			return err
 		}
 		if !urgent(m.Body) {
-			return fmt.Errorf("%T among urgent messages", m.Body)
+			return fmt.Errorf("unexpected %T among urgent messages", m.Body)
 		}
 		if up, _ := in.l.isUp(); up {
 			in.l.cfg.Sink.Urgent(m)

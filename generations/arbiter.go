@@ -46,7 +46,7 @@ func (a *Arbiter) Ask(r mtm.RefereeRequest) (ans mtm.RefereeAnswer, changed bool
 func (a *Arbiter) refuse(r mtm.RefereeRequest) string {
 	switch {
 	case r.Configured.Len() != 2:
-		return fmt.Sprintf("a referee is for two nodes, and %v are configured", r.Configured)
+		return fmt.Sprintf("a referee is for two nodes, but nodes %v are configured", r.Configured)
 	case !r.Configured.Has(r.Node):
 		return fmt.Sprintf("node %d is not one of %v", r.Node, r.Configured)
 	case r.Kind == mtm.RefereeClear:
@@ -56,7 +56,7 @@ func (a *Arbiter) refuse(r mtm.RefereeRequest) string {
 	case r.Configured != a.st.Pair:
 		return fmt.Sprintf("the referee serves nodes %v, not %v", a.st.Pair, r.Configured)
 	case r.Since > a.st.Floor: // the peer may not know yet that the third one is dropped, and go on with it
-		return fmt.Sprintf("both nodes have to be online together once since nodes %v are configured", r.Configured)
+		return fmt.Sprintf("both nodes have to be online together once since the configuration changed to nodes %v", r.Configured)
 	case r.LastOnline < a.st.Floor: // a disk of long ago, or a machine that another one has replaced
 		return fmt.Sprintf("both nodes were online in generation %d, and node %d says that it was online last in generation %d: it is an older copy", a.st.Floor, r.Node, r.LastOnline)
 	case a.st.Holder != 0 && a.st.Holder != r.Node && r.LastOnline <= a.st.Gen:
@@ -74,7 +74,7 @@ func (a *Arbiter) take(r mtm.RefereeRequest) string {
 	case mtm.RefereeClear:
 		return a.clear(r)
 	}
-	return fmt.Sprintf("the referee does not know request %d", int(r.Kind))
+	return fmt.Sprintf("unrecognized referee request %d", int(r.Kind))
 }
 
 // grant: the row is empty, or the asking node's own. A number is granted once, and none at or below the floor, which

@@ -174,14 +174,14 @@ func (d *decoder) have(all []*mtmpb.OriginHave) []mtm.OriginHave {
 
 func (d *decoder) fate(n uint32) mtm.Fate {
 	if n > uint32(mtm.FateAborted) {
-		d.note(fmt.Errorf("fate %d is unknown", n))
+		d.note(fmt.Errorf("unrecognized transaction outcome %d", n))
 	}
 	return mtm.Fate(n)
 }
 
 func (d *decoder) leave(n uint32) mtm.Leave {
 	if n > uint32(mtm.Left) {
-		d.note(fmt.Errorf("step %d of leaving is unknown", n))
+		d.note(fmt.Errorf("unrecognized shutdown step %d", n))
 	}
 	return mtm.Leave(n)
 }

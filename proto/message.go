@@ -113,7 +113,7 @@ func decodeBody(p *mtmpb.Message) (mtm.Body, error) {
 // ParseMessage is DecodeMessage of encoded bytes, at most MaxRecord of them.
 func ParseMessage(data []byte) (mtm.Message, error) {
 	if len(data) > MaxRecord {
-		return mtm.Message{}, fmt.Errorf("message of %d bytes: at most %d may be", len(data), MaxRecord)
+		return mtm.Message{}, fmt.Errorf("message is too large (%d bytes, at most %d)", len(data), MaxRecord)
 	}
 	var p mtmpb.Message
 	if err := proto.Unmarshal(data, &p); err != nil {

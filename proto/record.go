@@ -56,13 +56,13 @@ func encodeRecord(r mtm.Record) *mtmpb.Record {
 // ParseRecord reads what AppendRecord appended. Its error names what is wrong. The record shares no bytes with data.
 func ParseRecord(data []byte) (mtm.Record, error) {
 	if len(data) == 0 {
-		return nil, errors.New("record of no bytes")
+		return nil, errors.New("empty record")
 	}
 	if v := data[0]; v < MinRecordVersion || v > RecordVersion {
 		return nil, fmt.Errorf("record of version %d: this daemon reads %d to %d", v, MinRecordVersion, RecordVersion)
 	}
 	if len(data) > MaxRecord {
-		return nil, fmt.Errorf("record of %d bytes: at most %d may be", len(data), MaxRecord)
+		return nil, fmt.Errorf("record is too large (%d bytes, at most %d)", len(data), MaxRecord)
 	}
 	var p mtmpb.Record
 	if err := proto.Unmarshal(data[1:], &p); err != nil {

@@ -20,7 +20,7 @@ func EncodeRefereeRequest(r mtm.RefereeRequest) *mtmpb.RefereeRequest {
 // DecodeRefereeRequest reads one; an error says what is not well formed. An unknown kind is passed on, to be refused.
 func DecodeRefereeRequest(p *mtmpb.RefereeRequest) (mtm.RefereeRequest, error) {
 	if v := p.GetVersion(); v < MinWireVersion || v > WireVersion {
-		return mtm.RefereeRequest{}, fmt.Errorf("version %d of the referee's protocol is not known: %d to %d are", v, MinWireVersion, WireVersion)
+		return mtm.RefereeRequest{}, fmt.Errorf("unsupported referee protocol version %d (supported: %d to %d)", v, MinWireVersion, WireVersion)
 	}
 	var d decoder
 	r := mtm.RefereeRequest{
@@ -40,7 +40,7 @@ func EncodeRefereeAnswer(a mtm.RefereeAnswer) *mtmpb.RefereeAnswer {
 // DecodeRefereeAnswer reads the answer to q.
 func DecodeRefereeAnswer(q mtm.RefereeRequest, p *mtmpb.RefereeAnswer) (mtm.RefereeAnswer, error) {
 	if v := p.GetVersion(); v < MinWireVersion || v > WireVersion {
-		return mtm.RefereeAnswer{}, fmt.Errorf("version %d of the referee's protocol is not known: %d to %d are", v, MinWireVersion, WireVersion)
+		return mtm.RefereeAnswer{}, fmt.Errorf("unsupported referee protocol version %d (supported: %d to %d)", v, MinWireVersion, WireVersion)
 	}
 	var d decoder
 	a := mtm.RefereeAnswer{

@@ -165,7 +165,7 @@ func decodePayload(p *mtmpb.Payload) (mtm.Payload, error) {
 	case p == nil:
 		return mtm.Payload{}, fmt.Errorf("payload: %w", errMissing)
 	case len(p.Data) > MaxInline:
-		return mtm.Payload{}, fmt.Errorf("payload: %d bytes inline, at most %d may be", len(p.Data), MaxInline)
+		return mtm.Payload{}, fmt.Errorf("payload: inline data is too large (%d bytes, at most %d)", len(p.Data), MaxInline)
 	case p.Spill == "" && p.Size != int64(len(p.Data)):
 		return mtm.Payload{}, fmt.Errorf("payload: size %d with %d bytes of data", p.Size, len(p.Data))
 	case p.Spill != "" && (len(p.Data) > 0 || p.Size < 0):
@@ -201,7 +201,7 @@ func decodeGeneration(p *mtmpb.Generation) (mtm.Generation, error) {
 	}
 	members, configured := mtm.NodeSet(p.Members), mtm.NodeSet(p.Configured)
 	if !allNodes.Contains(members.Union(configured)) {
-		return mtm.Generation{}, fmt.Errorf("generation %d: impossible nodes", p.Num)
+		return mtm.Generation{}, fmt.Errorf("generation %d: impossible node set", p.Num)
 	}
 	return mtm.Generation{Num: p.Num, Members: members, Configured: configured}, nil
 }

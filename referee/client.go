@@ -61,7 +61,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 		cfg.Logger = slog.Default()
 	}
 	if cfg.Addr == "" || cfg.TLS == nil || cfg.Answer == nil {
-		return nil, errors.New("referee: no address, no certificates, or nobody to answer to")
+		return nil, errors.New("referee: an address, certificates and an answer callback are required")
 	}
 	c := &Client{cfg: cfg, log: cfg.Logger, queue: make(chan mtm.RefereeRequest, askParallel)}
 	conn, err := cfg.dial()
@@ -179,7 +179,7 @@ func (c *Client) note(conn *grpc.ClientConn, a mtm.RefereeAnswer, err error) {
 	case err == nil:
 		c.last = a
 		if !was {
-			c.log.Info("the referee answers", "addr", c.cfg.Addr)
+			c.log.Info("the referee is reachable", "addr", c.cfg.Addr)
 		}
 		return
 	case status.Code(err) == codes.Canceled:

@@ -144,7 +144,7 @@ func (s *Server) admit(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 func (s *Server) caller(ctx context.Context) (string, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		return "", errors.New("nobody calls")
+		return "", errors.New("the caller is unknown")
 	}
 	info, ok := p.AuthInfo.(credentials.TLSInfo)
 	if !ok {
@@ -157,7 +157,7 @@ func (s *Server) caller(ctx context.Context) (string, error) {
 func ofCluster(cs tls.ConnectionState, cluster string) (string, error) {
 	name, of, err := cert.PeerName(cs)
 	if err == nil && of != "" && of != cluster {
-		err = fmt.Errorf("%s has a certificate of cluster %q, this is %q", name, of, cluster)
+		err = fmt.Errorf("%s has a certificate of cluster %q, but this cluster is %q", name, of, cluster)
 	}
 	return name, err
 }
@@ -202,11 +202,11 @@ func (s *Server) tell(r mtm.RefereeRequest, a mtm.RefereeAnswer, before mtm.Refe
 	case !a.OK:
 		if r.Kind != mtm.RefereeClear && r.Gen > 0 && s.told[r.Node] != a.Why {
 			s.told[r.Node] = a.Why
-			s.log.Warn("refused to let a node go on alone", keyNode, int(r.Node), keyAsk, r.Kind.String(), keyWhy, a.Why)
+			s.log.Warn("refused a node the grant to continue alone", keyNode, int(r.Node), keyAsk, r.Kind.String(), keyWhy, a.Why)
 		}
 		return
 	case r.Kind == mtm.RefereeGrant:
-		s.log.Info("a node may go on alone", keyNode, int(r.Node), keyGen, r.Gen)
+		s.log.Info("issued a node the grant to continue alone", keyNode, int(r.Node), keyGen, r.Gen)
 	case before.Pair != after.Pair:
 		s.log.Info("serving two nodes from now on", "nodes", after.Pair.String(), keyGen, r.Gen)
 	case before.Holder != after.Holder:

@@ -66,13 +66,13 @@ func (s *store) load() (st mtm.RefereeState, err error) {
 	}
 	var row stored
 	if err := json.Unmarshal(text, &row); err != nil {
-		return st, fmt.Errorf("its row is damaged: %w", err)
+		return st, fmt.Errorf("the stored state is damaged: %w", err)
 	}
 	switch {
 	case row.Version != storeVersion:
 		return st, fmt.Errorf("it was written by another version of mtmd (%d)", row.Version)
 	case row.Cluster != s.cluster:
-		return st, fmt.Errorf("it belongs to cluster %q, and setting cluster is %q", row.Cluster, s.cluster)
+		return st, fmt.Errorf("it belongs to cluster %q, but the setting \"cluster\" is %q", row.Cluster, s.cluster)
 	}
 	return mtm.RefereeState{Pair: mtm.NodeSet(row.Pair), Holder: mtm.NodeID(row.Holder), Gen: row.Gen, Floor: row.Floor}, nil
 }

@@ -35,32 +35,32 @@ on() { # on NODE SQL: shows the statement and its result
 	"$psql" -X -v ON_ERROR_STOP=1 -q "$(url "$1")" -c "$2"
 }
 
-say "1. Three empty, stock PostgreSQL and three mtmd, on free ports of this machine"
+say "1. Start three empty, stock PostgreSQL servers and three mtmd on free ports of this machine"
 "$mtmctl" devcluster start --dir "$dir" --nodes 3
 
 say "2. A table and its first rows, written on node 1"
 on 1 "CREATE TABLE book (id serial PRIMARY KEY, title text NOT NULL, written_on int)"
 on 1 "INSERT INTO book (title, written_on) VALUES ('Paxos Made Simple', 1), ('Time, Clocks', 1) RETURNING *"
 
-say "3. They are on nodes 2 and 3 when node 1 has said COMMIT"
+say "3. The rows are on nodes 2 and 3 once COMMIT returns on node 1"
 on 2 "SELECT * FROM book ORDER BY id"
 on 3 "SELECT * FROM book ORDER BY id"
 
-say "4. The others write too; serial numbers of different nodes never meet"
+say "4. The other nodes accept writes too; their sequence values never collide"
 on 2 "INSERT INTO book (title, written_on) VALUES ('Increasing the Resilience', 2) RETURNING *"
 on 3 "UPDATE book SET title = 'Time, Clocks, and the Ordering of Events' WHERE title = 'Time, Clocks' RETURNING *"
 on 1 "SELECT * FROM book ORDER BY id"
 on 2 "SELECT count(*) AS rows_on_node_2 FROM book"
 on 3 "SELECT count(*) AS rows_on_node_3 FROM book"
 
-say "5. A constraint of one holds for all: this must fail"
+say "5. Constraints hold across nodes: this must fail"
 printf "node 3=> INSERT INTO book (id, title) SELECT id, 'a copy' FROM book LIMIT 1\n"
 if "$psql" -X -q "$(url 3)" -c "INSERT INTO book (id, title) SELECT id, 'a copy' FROM book LIMIT 1"; then
 	echo "it did not fail" >&2
 	exit 1
 fi
 
-say "6. Each node tells how it is"
+say "6. The status of each node"
 for n in 1 2 3; do on $n "SELECT my_node_id, status, connected, gen_num, gen_members FROM mtm.status()"; done
 
 say "7. pgbench on all three at once, five seconds"
@@ -75,7 +75,7 @@ for n in 1 2 3; do
 	printf 'node %s: %s, %s\n' "$n" "$(grep -o 'number of transactions actually processed: [0-9]*' "$dir/pgbench$n")" "$(grep -o 'tps = [0-9.]*' "$dir/pgbench$n")"
 done
 
-say "8. Every row of every table, on every node"
+say "8. Compare every row of every table across the nodes"
 "$mtmctl" devcluster compare --dir "$dir" --wait 10s
 on 1 "SELECT count(*) AS history FROM pgbench_history"
 on 2 "SELECT count(*) AS history FROM pgbench_history"
@@ -87,7 +87,7 @@ on 1 "INSERT INTO book (title, written_on) VALUES ('Written while node 3 was dea
 on 2 "SELECT my_node_id, status, gen_num, gen_members FROM mtm.status()"
 on 2 "UPDATE book SET title = title || ' (2nd edition)' WHERE written_on = 2 RETURNING *"
 
-say "10. It comes back, catches up by itself, and has the rows"
+say "10. Node 3 restarts and catches up automatically"
 "$mtmctl" devcluster start-node --dir "$dir" --node 3 --wait 1m
 on 3 "SELECT * FROM book ORDER BY id"
 on 3 "SELECT my_node_id, status, gen_num, gen_members FROM mtm.status()"
@@ -97,4 +97,4 @@ say "11. Stop"
 "$mtmctl" devcluster stop --dir "$dir" --all
 "$mtmctl" devcluster info --dir "$dir"
 echo
-echo "Done. For one that stays: bin/mtmctl devcluster start --dir /var/tmp/mtm-dev"
+echo "Done. For a persistent cluster: bin/mtmctl devcluster start --dir /var/tmp/mtm-dev"

@@ -28,19 +28,24 @@ func newAddNode() *cobra.Command {
 	var dryRun bool
 	var wait time.Duration
 	cmd := &cobra.Command{
-		Use: "add-node ID=HOST:PORT", Short: "Add a node to a cluster that goes on meanwhile",
-		Long: `add-node makes the PostgreSQL of a running mtmd that waits, whose database must be empty, a further node of the cluster of the
-nodes that are given by --node: all of these, or at least one that is online; those that are away hear of it when they are back.
-It checks every prerequisite first, and changes nothing if one is not met. Then the new node copies another one, whose clients go
-on, takes over what is committed meanwhile, and becomes a member. Roles that it lacks are copied, too; tablespaces are not.
-A change of the schema on the copied node during the copy begins it anew, three times at most. If that node is lost another one is copied, and only
-what differs there of the tables that are complete. If the copy fails, or add-node is
-interrupted, nothing is left behind; once the copy is complete, repeat add-node. The new node may be of another PostgreSQL version.
-With --dev the node is one of the dev cluster (devcluster add-node makes it and does all this), and its number is enough.`,
+		Use: "add-node ID=HOST:PORT", Short: "Add a node to a running cluster",
+		Long: `add-node adds a node to the cluster. The new node's mtmd must be running, and its database must be empty.
+It may run a different PostgreSQL version. Specify the existing nodes with --node: all of them, or at least
+one that is online. Offline nodes learn of the new node when they return.
+
+All prerequisites are checked first; if one is not met, nothing is changed. The new node then copies a donor
+node, catches up on the commits made since, and becomes a member. The donor keeps serving clients. Missing
+roles are copied; tablespaces are not.
+
+A schema change on the donor restarts the copy, at most three times. If the donor fails, the copy continues
+from another node; of the completed tables, only the differences are copied. If the copy fails or add-node is
+interrupted, the new node is cleaned up. If the copy was already complete, run add-node again to finish.
+
+With --dev, specify only the ID of a node in the dev cluster. "devcluster add-node" both creates and adds one.`,
 		Example: "  mtmctl add-node 4=db4:7433 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError{errors.New("which node? Give it as id=host:port")}
+				return usageError{errors.New("which node? Specify it as id=host:port")}
 			}
 			return nil
 		},
@@ -53,7 +58,7 @@ With --dev the node is one of the dev cluster (devcluster add-node makes it and 
 			r := addResult{DryRun: dryRun}
 			var checks error
 			if r.Nodes, checks = admin.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && !dryRun {
-				ctx, cancel := context.WithTimeoutCause(cmd.Context(), wait, fmt.Errorf("--wait %v is over", wait))
+				ctx, cancel := context.WithTimeoutCause(cmd.Context(), wait, fmt.Errorf("timed out after --wait %v", wait))
 				defer cancel()
 				o.Progress = addProgress(cmd)
 				if err = admin.Add(ctx, fresh, nodes, o); err == nil {
@@ -71,11 +76,11 @@ With --dev the node is one of the dev cluster (devcluster add-node makes it and 
 	}
 	t.addFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.Cluster, "cluster", "", "name of the cluster; empty: that of the new node's configuration")
-	f.BoolVar(&dryRun, "dry-run", false, "check only, and change nothing; --output json lists all that is checked")
-	f.IntVar(&o.Donor, "donor", 0, "number of the node to copy; 0: any that is online")
-	f.IntVar(&o.Jobs, "jobs", 4, "tables, or parts of large ones, that are copied at once, at most 32")
-	f.DurationVar(&wait, "wait", 24*time.Hour, "give up after this time")
+	f.StringVar(&o.Cluster, "cluster", "", "cluster name (default: from the new node's configuration)")
+	f.BoolVar(&dryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
+	f.IntVar(&o.Donor, "donor", 0, "ID of the node to copy (default: any online node)")
+	f.IntVar(&o.Jobs, "jobs", 4, "number of tables, or parts of large tables, to copy in parallel; at most 32")
+	f.DurationVar(&wait, "wait", 24*time.Hour, "maximum time to wait")
 	return cmd
 }
 
@@ -105,9 +110,9 @@ func (t *target) openFor(word string) (fresh admin.Node, others []admin.Node, er
 	}
 	switch {
 	case !found:
-		err = usageError{fmt.Errorf("there is no node %d in %s (devcluster add-node makes one)", fresh.ID, t.dev)}
+		err = usageError{fmt.Errorf("there is no node %d in %s (devcluster add-node creates one)", fresh.ID, t.dev)}
 	case len(others) == 0:
-		err = usageError{errors.New("which cluster? Give its nodes by --node")}
+		err = usageError{errors.New("no existing nodes specified: list them with --node")}
 	}
 	if err != nil {
 		t.close()

@@ -14,16 +14,16 @@ import (
 )
 
 func newCert() *cobra.Command {
-	return group("cert", "Make the cluster's authority and certificates",
-		`Nodes and mtmctl prove to each other who they are with certificates of the cluster's own authority. Make the authority
-once ("init"), a certificate per node and one named admin for mtmctl ("issue"), and give each machine its own files and
-ca.crt. Keep ca.key where no node is.`, newCertInit(), newCertIssue())
+	return group("cert", "Create the cluster's certificate authority and certificates",
+		`Nodes and mtmctl authenticate each other with certificates from the cluster's own certificate authority.
+Create the authority once ("init"), then a certificate for each node and one named admin for mtmctl ("issue").
+Copy to each machine its own certificate and key, and ca.crt. Do not store ca.key on a node.`, newCertInit(), newCertIssue())
 }
 
 func newCertInit() *cobra.Command {
 	var dir, cluster string
 	cmd := &cobra.Command{
-		Use: "init", Short: "Make the authority: ca.crt and ca.key", Args: noArgs,
+		Use: "init", Short: "Create the certificate authority: ca.crt and ca.key", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := cert.InitCA(dir, cluster); errors.Is(err, os.ErrExist) {
 				return fmt.Errorf("%w (nothing was changed)", err)
@@ -33,7 +33,7 @@ func newCertInit() *cobra.Command {
 			return showFiles(cmd, filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key"))
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", ".", "where to put them")
+	cmd.Flags().StringVar(&dir, "dir", ".", "output directory")
 	cmd.Flags().StringVar(&cluster, "cluster", "mtm", "name of the cluster, as in the nodes' configuration")
 	return cmd
 }
@@ -43,7 +43,7 @@ func newCertIssue() *cobra.Command {
 	var node int
 	var hosts []string
 	cmd := &cobra.Command{
-		Use: "issue", Short: "Make or renew the certificate of a node, of mtmctl (admin), or of the referee", Args: noArgs,
+		Use: "issue", Short: "Issue or renew the certificate of a node, of mtmctl (admin), or of the referee", Args: noArgs,
 		Example: "  mtmctl cert issue --dir certs --node 1 --host db1.example.com --host 10.0.0.1\n" +
 			"  mtmctl cert issue --dir certs --name admin\n  mtmctl cert issue --dir certs --name referee --host db3.example.com",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -60,9 +60,9 @@ func newCertIssue() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", ".", "directory with ca.crt and ca.key")
-	cmd.Flags().StringVar(&name, "name", "", "admin, for mtmctl, or referee")
-	cmd.Flags().IntVar(&node, "node", 0, "number of the node, as in its mtmd.toml")
-	cmd.Flags().StringArrayVar(&hosts, "host", nil, "name or address under which others reach it; repeated")
+	cmd.Flags().StringVar(&name, "name", "", "certificate name: admin (for mtmctl) or referee")
+	cmd.Flags().IntVar(&node, "node", 0, "node ID, as in its mtmd.toml")
+	cmd.Flags().StringArrayVar(&hosts, "host", nil, "host name or IP address to include in the certificate; repeatable")
 	cmd.MarkFlagsOneRequired("name", "node")
 	cmd.MarkFlagsMutuallyExclusive("name", "node")
 	return cmd

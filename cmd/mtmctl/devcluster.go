@@ -18,12 +18,13 @@ import (
 
 func newDevcluster() *cobra.Command {
 	cmd := group("devcluster", "Run a whole cluster on this machine",
-		`devcluster runs N PostgreSQL and N mtmd on free loopback ports, with a fault proxy on every link between two mtmd,
-in one directory. For trying mtm out, for its own tests, and for yours. As root it runs PostgreSQL as the user postgres.`,
+		`devcluster runs a cluster in one directory, for evaluation and testing: one PostgreSQL server and one mtmd per
+node, on free loopback ports, with a fault-injection proxy on every link between nodes. When run as root, it
+runs PostgreSQL as the user postgres.`,
 		newDevStart(), newDevInfo(), newDevURL(), newDevStop(), newDevStartNode(), newDevAddNode(), newDevAddReferee(),
-		newDevAct("kill", "End processes of a node by SIGKILL", "PostgreSQL is killed with all its children, as in a power cut.", (*devcluster.Cluster).Kill),
-		newDevAct("freeze", "Stop processes of a node by SIGSTOP", "They keep their connections and say nothing.", (*devcluster.Cluster).Freeze),
-		newDevAct("thaw", "Let frozen processes of a node go on", "", (*devcluster.Cluster).Thaw),
+		newDevAct("kill", "Kill a node's processes with SIGKILL", "PostgreSQL is killed with all its children, as in a power cut.", (*devcluster.Cluster).Kill),
+		newDevAct("freeze", "Suspend a node's processes with SIGSTOP", "Their connections stay open, but they do not respond.", (*devcluster.Cluster).Freeze),
+		newDevAct("thaw", "Resume a node's frozen processes", "", (*devcluster.Cluster).Thaw),
 		newDevPartition(), newDevSlow(), newDevHeal(), newDevCompare(), newDevDestroy(), newDevProxy())
 	cmd.PersistentFlags().String("dir", "", "directory of the cluster (required)")
 	cmd.MarkPersistentFlagRequired("dir") //nolint:errcheck // the flag is there
@@ -42,14 +43,14 @@ func progress(cmd *cobra.Command) func(string, ...any) {
 func newDevStart() *cobra.Command {
 	var o devcluster.Options
 	cmd := &cobra.Command{
-		Use: "start", Short: "Make a cluster, start it, and leave it running", Args: noArgs,
-		Long: `start initialises N PostgreSQL and N mtmd in --dir, which must be empty or absent, waits until all are online,
-prints where they are, and leaves them running. On a cluster that was stopped ("stop --all") it starts it again.`,
+		Use: "start", Short: "Create and start a cluster, or restart a stopped one", Args: noArgs,
+		Long: `start creates the nodes in --dir, which must be empty or absent, waits until all are online, prints their
+addresses, and leaves them running. If --dir contains a stopped cluster ("stop --all"), start restarts it.`,
 		Example: "  mtmctl devcluster start --dir /tmp/dc --nodes 3 --set shared_buffers=64MB\n" +
 			"  psql \"$(mtmctl devcluster url --dir /tmp/dc --node 1)\"",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Referee && o.Nodes != 2 {
-				return usageError{fmt.Errorf("--referee: a referee is for two nodes, and --nodes is %d", o.Nodes)}
+				return usageError{fmt.Errorf("--referee: a referee is for two nodes, but --nodes is %d", o.Nodes)}
 			}
 			o.Progress = progress(cmd)
 			self, err := os.Executable()
@@ -66,21 +67,21 @@ prints where they are, and leaves them running. On a cluster that was stopped ("
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.Nodes, "nodes", 3, "number of nodes, 1 to 16")
-	f.BoolVar(&o.Referee, "referee", false, "add a referee; with --nodes 2")
-	f.StringArrayVar(&o.PgBins, "pg-bin", nil, "directory of PostgreSQL's programs; repeated: one per node, the last for the rest")
-	f.StringVar(&o.Database, "database", "postgres", "the replicated database; created if need be")
+	f.BoolVar(&o.Referee, "referee", false, "add a referee; requires --nodes 2")
+	f.StringArrayVar(&o.PgBins, "pg-bin", nil, "PostgreSQL bin directory; repeatable, one per node; the last applies to the remaining nodes")
+	f.StringVar(&o.Database, "database", "postgres", "the replicated database; created if missing")
 	f.StringVar(&o.Locale, "locale", "C", "locale of the databases")
-	f.StringArrayVar(&o.Settings, "set", nil, "key=value for postgresql.conf")
+	f.StringArrayVar(&o.Settings, "set", nil, "key=value for postgresql.conf; repeatable")
 	f.StringVar(&o.Mtmd, "mtmd", "", "path of mtmd (default: $MTM_MTMD, beside mtmctl, in PATH, or built from source)")
-	f.StringArrayVar(&o.MtmdSettings, "mtmd-set", nil, "key=value for mtmd.toml")
-	f.StringArrayVar(&o.HBA, "hba", nil, "line for the top of pg_hba.conf (what is not matched is trusted, on loopback)")
+	f.StringArrayVar(&o.MtmdSettings, "mtmd-set", nil, "key=value for mtmd.toml; repeatable")
+	f.StringArrayVar(&o.HBA, "hba", nil, "line to prepend to pg_hba.conf; repeatable (other loopback connections use trust)")
 	f.BoolVar(&o.PostgresOnly, "postgres-only", false, "start PostgreSQL only")
-	f.BoolVar(&o.NoInit, "no-init", false, "start mtmd, but do not make a cluster of them")
-	f.BoolVar(&o.Socket, "socket", false, "let mtmd reach PostgreSQL by a Unix socket in the node's directory")
-	f.BoolVar(&o.OwnCPUs, "own-cpus", false, "keep nodes on processors of their own, as far as there are enough, and let none of their processes interrupt another, for measurements")
-	f.BoolVar(&o.EqualCPU, "equal-cpu", false, "give each node an equal share of the processors, as machines of their own have, for measurements (root only)")
-	f.IntVar(&o.SpareWAL, "spare-wal", 0, "files of 16 MiB for the next WAL that each PostgreSQL has from the start, 0 to 254, for measurements: it stops commits for each that it makes")
-	f.BoolVar(&o.NoProxy, "no-proxy", false, "let peers dial each other directly, for measurements; faults of the network are refused")
+	f.BoolVar(&o.NoInit, "no-init", false, "start mtmd, but do not run init-cluster")
+	f.BoolVar(&o.Socket, "socket", false, "connect mtmd to PostgreSQL through a Unix socket in the node's directory")
+	f.BoolVar(&o.OwnCPUs, "own-cpus", false, "for benchmarks: pin nodes to separate CPUs, if there are enough, and keep their processes from preempting each other")
+	f.BoolVar(&o.EqualCPU, "equal-cpu", false, "for benchmarks: give each node an equal share of CPU time (root only)")
+	f.IntVar(&o.SpareWAL, "spare-wal", 0, "for benchmarks: 16 MiB WAL segments to preallocate per node, 0 to 254 (creating one stalls commits)")
+	f.BoolVar(&o.NoProxy, "no-proxy", false, "for benchmarks: connect peers directly, without the fault proxy; network faults are unavailable")
 	return cmd
 }
 
@@ -95,7 +96,7 @@ func startOrResume(cmd *cobra.Command, o devcluster.Options) (*devcluster.Cluste
 			return nil, fmt.Errorf("the dev cluster in %s is running; stop or destroy it first", c.Dir())
 		}
 	}
-	o.Progress("starting the cluster that is in %s again", c.Dir())
+	o.Progress("restarting the cluster in %s", c.Dir())
 	return c, c.StartAll(cmd.Context())
 }
 
@@ -107,7 +108,7 @@ func newDevInfo() *cobra.Command {
 func newDevURL() *cobra.Command {
 	var node int
 	var direct bool
-	cmd := devCommand("url", "Print the address of a node, for psql and drivers", "",
+	cmd := devCommand("url", "Print the connection URL of a node, for psql and drivers", "",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			for _, n := range c.Info(cmd.Context()).Nodes {
 				if n.ID != node {
@@ -121,8 +122,8 @@ func newDevURL() *cobra.Command {
 			}
 			return fmt.Errorf("no node %d in %s", node, c.Dir())
 		})
-	cmd.Flags().IntVar(&node, "node", 1, "number of the node")
-	cmd.Flags().BoolVar(&direct, "direct", false, "straight to PostgreSQL instead of through the gateway")
+	cmd.Flags().IntVar(&node, "node", 1, "node ID")
+	cmd.Flags().BoolVar(&direct, "direct", false, "print the URL of PostgreSQL instead of the gateway")
 	return cmd
 }
 
@@ -164,8 +165,8 @@ func pid(p int) string {
 
 // nodeFlags are --node and --what.
 func nodeFlags(cmd *cobra.Command, node *int, what *string) {
-	cmd.Flags().IntVar(node, "node", 0, "number of the node (required, but for the referee)")
-	cmd.Flags().StringVar(what, "what", "both", "mtmd, postgres or both; or referee, without --node")
+	cmd.Flags().IntVar(node, "node", 0, "node ID (required, except with --what referee)")
+	cmd.Flags().StringVar(what, "what", "both", "processes to act on: mtmd, postgres or both; or referee, without --node")
 }
 
 func checkWhat(what string) (devcluster.What, error) {
@@ -196,7 +197,7 @@ func newDevAct(use, short, long string, act func(*devcluster.Cluster, context.Co
 func needNode(cmd *cobra.Command, node *int, what *string) {
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		if all, _ := cmd.Flags().GetBool("all"); !all && *node == 0 && devcluster.What(*what) != devcluster.Referee {
-			return usageError{errors.New("which node? Give --node, or --what referee")}
+			return usageError{errors.New("which node? Specify --node, or --what referee")}
 		}
 		return nil
 	}
@@ -206,7 +207,7 @@ func newDevStop() *cobra.Command {
 	var node int
 	var what string
 	var all bool
-	cmd := devCommand("stop", "Stop processes of a node, or all, in an orderly way", "The data stays; start-node, or start, goes on with it.",
+	cmd := devCommand("stop", "Shut down a node's processes, or the whole cluster", "The data is kept. Restart with start-node or start.",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			w, err := checkWhat(what)
 			if err != nil {
@@ -219,7 +220,7 @@ func newDevStop() *cobra.Command {
 		})
 	nodeFlags(cmd, &node, &what)
 	needNode(cmd, &node, &what)
-	cmd.Flags().BoolVar(&all, "all", false, "everything: all nodes and the fault proxy")
+	cmd.Flags().BoolVar(&all, "all", false, "stop all nodes and the fault proxy")
 	cmd.MarkFlagsMutuallyExclusive("node", "all")
 	return cmd
 }
@@ -227,7 +228,7 @@ func newDevStop() *cobra.Command {
 func newDevStartNode() *cobra.Command {
 	var wait time.Duration
 	var env []string
-	cmd := newDevAct("start-node", "Start what does not run of a node", "It returns when they answer, and with --wait when the node is online.",
+	cmd := newDevAct("start-node", "Start a node's stopped processes", "start-node returns when the processes respond or, with --wait, when the node is online.",
 		func(c *devcluster.Cluster, ctx context.Context, id int, w devcluster.What) error {
 			if err := c.StartNode(ctx, id, w, env...); err != nil || wait == 0 || w == devcluster.Referee {
 				return err
@@ -236,15 +237,15 @@ func newDevStartNode() *cobra.Command {
 			defer cancel()
 			return c.WaitStatus(ctx, "online", id)
 		})
-	cmd.Flags().StringArrayVar(&env, "env", nil, "NAME=value for mtmd's environment, this time only (MTM_FAIL_AT=vote-persisted)")
+	cmd.Flags().StringArrayVar(&env, "env", nil, "NAME=value for mtmd's environment, for this start only (e.g. MTM_FAIL_AT=vote-persisted)")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait this long for the node to be online")
 	return cmd
 }
 
 func newDevAddNode() *cobra.Command {
 	var o devcluster.AddOptions
-	cmd := devCommand("add-node", "Make one more PostgreSQL and mtmd, and add them to the cluster, which goes on",
-		"It returns when the new node is a member. With --no-join, \"mtmctl add-node N --dev DIR\" does the rest.",
+	cmd := devCommand("add-node", "Create a node and add it to the running cluster",
+		"add-node returns when the new node is a member. With --no-join, \"mtmctl add-node N --dev DIR\" does the rest.",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			o.Progress = addProgress(cmd)
 			if _, err := c.AddNode(cmd.Context(), o); err != nil {
@@ -253,14 +254,14 @@ func newDevAddNode() *cobra.Command {
 			return showInfo(cmd, c)
 		})
 	f := cmd.Flags()
-	f.StringVar(&o.PgBin, "pg-bin", "", "directory of PostgreSQL's programs (default: that of the last node of the start)")
-	f.IntVar(&o.Donor, "donor", 0, "number of the node to copy; 0: any that is online")
-	f.BoolVar(&o.NoJoin, "no-join", false, "start it, and do not add it to the cluster")
+	f.StringVar(&o.PgBin, "pg-bin", "", "PostgreSQL bin directory (default: that of the last node created by start)")
+	f.IntVar(&o.Donor, "donor", 0, "ID of the node to copy (default: any online node)")
+	f.BoolVar(&o.NoJoin, "no-join", false, "start the node, but do not add it to the cluster")
 	return cmd
 }
 
 func newDevAddReferee() *cobra.Command {
-	return devCommand("add-referee", "Give a cluster of two nodes a referee", "The two nodes' mtmd are restarted, one after the other.",
+	return devCommand("add-referee", "Add a referee to a two-node cluster", "mtmd is restarted on both nodes, one after the other.",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			if err := c.AddReferee(cmd.Context()); err != nil {
 				return err
@@ -273,13 +274,13 @@ func newDevPartition() *cobra.Command {
 	var sides string
 	var oneWay bool
 	cmd := devCommand("partition", "Cut the network between nodes",
-		`Nodes on different sides do not hear each other: bytes are held silently, also the end of connections, and arrive
-after "heal", as TCP would deliver them. Clients are not cut off. A second partition adds to the first.`,
+		`Traffic between the sides, including the closing of connections, is buffered without an error and delivered
+after "heal", as TCP would deliver it. Clients are not affected. A second partition adds to the first.`,
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			return c.Partition(cmd.Context(), sides, oneWay)
 		})
 	cmd.Flags().StringVar(&sides, "sides", "", "the sides, like 1,2/3, or 1,referee/2 (required)")
-	cmd.Flags().BoolVar(&oneWay, "one-way", false, "only what the first side sends to the second is held")
+	cmd.Flags().BoolVar(&oneWay, "one-way", false, "block only traffic from the first side to the second")
 	cmd.MarkFlagRequired("sides") //nolint:errcheck // the flag is there
 	return cmd
 }
@@ -288,9 +289,9 @@ func newDevSlow() *cobra.Command {
 	var link, loss string
 	var delay time.Duration
 	cmd := devCommand("slow", "Make the link between two nodes slow or lossy",
-		`Each direction takes --delay longer, so a round trip takes twice that. Links are TCP, which hides loss: a lost segment
-(1448 bytes), and all behind it, arrives later by a retransmission timeout, 200 ms, and twice as much for each
-further loss. A later "slow" of the same link replaces this one.`,
+		`--delay applies to each direction, so it adds twice that to a round trip. Loss appears as delay, as in TCP:
+a lost segment (1448 bytes) and all data after it arrive after a retransmission timeout of 200 ms, which doubles
+with each further loss. A later "slow" on the same link replaces these settings.`,
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			share, err := parsePercent(loss)
 			if err != nil {
@@ -299,8 +300,8 @@ further loss. A later "slow" of the same link replaces this one.`,
 			return c.Slow(cmd.Context(), link, delay, share)
 		})
 	cmd.Flags().StringVar(&link, "link", "", "the two nodes, like 1-2 (required)")
-	cmd.Flags().DurationVar(&delay, "delay", 0, "one way, like 50ms")
-	cmd.Flags().StringVar(&loss, "loss", "0%", "share of segments that are lost, like 5%")
+	cmd.Flags().DurationVar(&delay, "delay", 0, "one-way delay, like 50ms")
+	cmd.Flags().StringVar(&loss, "loss", "0%", "percentage of TCP segments lost, like 5%")
 	cmd.MarkFlagRequired("link") //nolint:errcheck // the flag is there
 	return cmd
 }
@@ -310,7 +311,7 @@ func parsePercent(text string) (float64, error) {
 	number, percent := strings.CutSuffix(strings.TrimSpace(text), "%")
 	v, err := strconv.ParseFloat(number, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%q: must be a share, like 5%%", text)
+		return 0, fmt.Errorf("%q: must be a percentage, like 5%%", text)
 	}
 	if percent {
 		v /= 100
@@ -322,14 +323,14 @@ func parsePercent(text string) (float64, error) {
 }
 
 func newDevHeal() *cobra.Command {
-	return devCommand("heal", "Make the network good: end partitions, delay and loss", "",
+	return devCommand("heal", "Remove all partitions, delay and loss", "",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error { return c.Heal(cmd.Context()) })
 }
 
 func newDevCompare() *cobra.Command {
 	var wait time.Duration
 	cmd := devCommand("compare", "Check that all nodes hold the same rows, and no prepared transaction of mtm is left",
-		"It reads every user table on every node, straight from PostgreSQL. Load should have ended.",
+		"compare reads every user table on every node over a direct connection. Stop the workload first.",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), max(wait, time.Minute))
 			defer cancel()
@@ -345,7 +346,7 @@ func newDevCompare() *cobra.Command {
 }
 
 func newDevDestroy() *cobra.Command {
-	return devCommand("destroy", "Kill everything and remove the directory", "",
+	return devCommand("destroy", "Kill all processes of the cluster and remove the directory", "",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error { return c.Destroy(cmd.Context()) })
 }
 

@@ -17,16 +17,20 @@ import (
 func newDropNode() *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: "drop-node NODE", Short: "Take a node, dead or alive, out of the cluster for ever",
-		Long: `drop-node makes the other nodes go on without NODE, a number: it counts for no majority any more. It asks the nodes
-that are given, in turn, until one does it. A majority of the nodes must be online.
-A node that is dropped while it lives refuses its clients from then on, and says why. To come back it has to be made anew.
-drop-node waits until no transaction that was begun with NODE is in doubt on the nodes that are given. If that takes longer than
-30 seconds it says so: leave NODE running until then, or, if it is dead, bring back the others that have failed.`,
+		Use: "drop-node NODE", Short: "Permanently remove a node, running or not, from the cluster",
+		Long: `drop-node removes the node with ID NODE from the cluster, so that it no longer counts toward a majority.
+The specified nodes are tried in turn until one performs the removal. A majority of the nodes must be online.
+
+A running node that is dropped refuses clients from then on, with an error that gives the reason. To rejoin,
+it must be recreated and added with add-node.
+
+drop-node waits until the specified nodes have no in-doubt transaction that involves NODE. If some remain after
+30 seconds, it reports that: leave NODE running until they are resolved or, if NODE is down, restart the other
+failed nodes.`,
 		Example: "  mtmctl drop-node 3 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError{errors.New("which node? Give its number")}
+				return usageError{errors.New("which node? Specify its ID")}
 			}
 			if id, err := strconv.Atoi(args[0]); err != nil || !mtm.NodeID(id).Valid() {
 				return usageError{fmt.Errorf("node %q: must be a number from 1 to %d", args[0], mtm.MaxNodes)}
@@ -53,7 +57,7 @@ drop-node waits until no transaction that was begun with NODE is in doubt on the
 			return show(cmd, r, func(w io.Writer) {
 				fmt.Fprintf(w, "node %d is dropped; the cluster has nodes %s\n", r.Dropped, ids(r.Configured))
 				if len(r.NeededBy) > 0 {
-					fmt.Fprintf(w, "but %s may hold transactions in doubt that count on it: leave node %d running until mtmctl status shows none\n",
+					fmt.Fprintf(w, "but %s may have in-doubt transactions that need its vote: leave node %d running until mtmctl status shows none\n",
 						strings.Join(r.NeededBy, ", "), r.Dropped)
 				}
 			})

@@ -21,11 +21,13 @@ func newInitCluster() *cobra.Command {
 	t := target{needsEachNode: true}
 	var r initResult
 	cmd := &cobra.Command{
-		Use: "init-cluster", Short: "Make one cluster of nodes", Args: noArgs,
-		Long: `init-cluster makes one cluster of the nodes whose mtmd are running and wait. It checks every prerequisite on every
-node first and changes nothing if one is not met; if joining fails half-way it undoes what was done. If it was killed, give the same command again.
-Their databases must be empty. A node that is given alone may hold data: it becomes a cluster of one, to which
-add-node adds the others while it serves.`,
+		Use: "init-cluster", Short: "Create a cluster from running nodes", Args: noArgs,
+		Long: `init-cluster creates a cluster from nodes whose mtmd is running and does not belong to a cluster yet. All
+prerequisites are checked on every node first; if one is not met, nothing is changed. If a node fails to join,
+all nodes are rolled back. If init-cluster was killed, run the same command again.
+
+The databases must be empty, unless only one node is specified. That node may contain data: it becomes a
+one-node cluster, and add-node adds the others while it serves clients.`,
 		Example: "  mtmctl init-cluster --cluster shop --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			nodes, err := t.open()
@@ -49,7 +51,7 @@ add-node adds the others while it serves.`,
 	}
 	t.addFlags(cmd)
 	cmd.Flags().StringVar(&r.Cluster, "cluster", "mtm", "name of the cluster, as in the nodes' configuration")
-	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "check only, and change nothing; --output json lists all that is checked")
+	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
 	return cmd
 }
 

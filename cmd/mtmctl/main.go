@@ -99,11 +99,17 @@ func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "mtmctl",
 		Short: "Operate mtm, synchronous multimaster for PostgreSQL",
-		Long: `mtmctl makes a cluster of nodes, asks them how they are, makes certificates, and runs whole clusters on this
-machine for trying and testing (devcluster).
+		Long: `mtmctl creates and operates mtm clusters, issues their certificates, and runs local clusters for
+development and testing (devcluster).
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 a node could not be reached, 4 a prerequisite is not met, 5 nodes differ
-(verify), 6 it could not be decided whether they do (verify).`,
+Exit codes:
+  0  success
+  1  failure
+  2  invalid usage
+  3  a node could not be reached
+  4  a prerequisite is not met; nothing was changed
+  5  verify: the nodes differ
+  6  verify: undecided, because data kept changing`,
 		SilenceErrors: true, SilenceUsage: true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			if o := outputOf(cmd); o != "text" && o != "json" {
@@ -112,7 +118,7 @@ Exit codes: 0 done, 1 failed, 2 wrong usage, 3 a node could not be reached, 4 a 
 			return nil
 		},
 	}
-	root.PersistentFlags().String("output", "text", "form of results: text or json")
+	root.PersistentFlags().String("output", "text", "output format: text or json")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.SetHelpCommand(&cobra.Command{
 		Use: "help [command]", Short: "Help about any command",
@@ -144,7 +150,7 @@ func group(use, short, long string, children ...*cobra.Command) *cobra.Command {
 			if len(args) > 0 {
 				return usageError{fmt.Errorf("unknown command %q", args[0])}
 			}
-			return usageError{errors.New("which one? It needs a command")}
+			return usageError{errors.New("this command group needs a command")}
 		},
 	}
 	cmd.AddCommand(children...)

@@ -21,17 +21,18 @@ type outcomeResult struct {
 func newOutcome() *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: "outcome GID", Short: "Tell what became of a transaction",
-		Long: `outcome asks the nodes that are given, in turn, what became of transaction GID (SQLSTATE 08007 names it in its DETAIL,
-mtm.last_gid() tells it), until one knows: committed, aborted, in progress, or unknown, if none does. Nodes remember as far back as
-their journals reach. It is mtm.outcome() for an operator.`,
+		Use: "outcome GID", Short: "Show whether a transaction committed or aborted",
+		Long: `outcome prints the outcome of transaction GID: committed, aborted, in progress, or unknown if no node has a
+record of it. The specified nodes are queried in turn. A node knows the outcomes that its journal still retains.
+
+The GID is in the DETAIL of SQLSTATE 08007, and mtm.last_gid() returns it. The SQL equivalent is mtm.outcome().`,
 		Example: "  mtmctl outcome mtm-1-7-42 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError{errors.New("which transaction? Give its name, such as mtm-1-7-42")}
+				return usageError{errors.New("no transaction specified: give its GID, such as mtm-1-7-42")}
 			}
 			if _, ok := mtm.ParseGID(args[0]); !ok {
-				return usageError{fmt.Errorf("%q is not the name of a transaction: it looks like mtm-1-7-42", args[0])}
+				return usageError{fmt.Errorf("%q is not a valid transaction identifier: a GID looks like mtm-1-7-42", args[0])}
 			}
 			return nil
 		},

@@ -12,15 +12,18 @@ import (
 )
 
 func newPause() *cobra.Command {
-	return holdCommand("pause", "Stop elections for planned work, until resume",
-		`pause has the nodes that are given stand for no election and vote in none, so that a node that is restarted meanwhile is not
-excluded and need not catch up. It outlives restarts, and mtmctl status shows it. Give all nodes.
-WARNING: until resume, losing a node stops the commits of all others: they wait for it, and fail after permit_timeout.`,
-		"elections are on hold: a node that is lost stops the commits of all until it is back, or until mtmctl resume")
+	return holdCommand("pause", "Pause elections for planned maintenance",
+		`pause stops the specified nodes from starting or voting in elections, so that a node can be restarted without
+being excluded and having to catch up. The pause persists across restarts, and mtmctl status shows it.
+Specify all nodes.
+
+WARNING: until resume, losing a node blocks commits on all other nodes. They wait for that node, and fail
+after permit_timeout.`,
+		"elections are paused: losing a node blocks commits on all nodes until it returns, or until mtmctl resume")
 }
 
 func newResume() *cobra.Command {
-	return holdCommand("resume", "End a pause", "resume lets the nodes that are given elect again. Give all nodes.", "elections go on")
+	return holdCommand("resume", "Resume elections after a pause", "resume enables elections again on the specified nodes. Specify all nodes.", "elections are resumed")
 }
 
 func holdCommand(method, short, long, done string) *cobra.Command {
@@ -53,7 +56,7 @@ func hold(ctx context.Context, nodes []admin.Node, method string) error {
 		}
 	}
 	if failed != nil {
-		return fmt.Errorf("%w\nSuch nodes stay as they were, also when they are back: run mtmctl %s again then. The others did as they were told", failed, method)
+		return fmt.Errorf("%w\nThese nodes keep their previous state, even after a restart: run mtmctl %s again when they are reachable. It succeeded on any other nodes", failed, method)
 	}
 	return nil
 }

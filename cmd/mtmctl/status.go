@@ -38,11 +38,22 @@ func (n nodeStatus) MarshalJSON() ([]byte, error) {
 func newStatus() *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: "status", Short: "Ask nodes how they are", Args: noArgs,
-		Long: `status asks the nodes that are given, and prints what each says of itself. STATUS is online; isolated (online, but some members
-are out of reach); catchup (excluded, and catching up); recovery (a member again, with little to catch up); disabled (it does not
-serve, and the lines below the table say why); unreachable. MEMBERS decide and commit, ONLINE are those of them that serve,
-CONNECTED are in touch with the node, BEHIND is what it still has to catch up. It fails with 3 when a node does not answer.`,
+		Use: "status", Short: "Show the status of nodes", Args: noArgs,
+		Long: `status prints the status that each specified node reports. It exits with code 3 if a node does not respond.
+
+STATUS is one of:
+  online       serving clients
+  isolated     online, but some members are unreachable
+  catchup      excluded, and catching up
+  recovery     a member again, with little left to catch up
+  disabled     not serving; the reason is printed below the table
+  unreachable  did not respond
+
+Other columns:
+  MEMBERS      nodes of the current generation, which take part in every commit
+  ONLINE       members that serve clients
+  CONNECTED    nodes that this node is connected to
+  BEHIND       how much this node has left to catch up`,
 		Example: "  mtmctl status --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			nodes, err := t.open()
@@ -151,7 +162,7 @@ func statusText(w io.Writer, all []nodeStatus) {
 		fmt.Fprintf(w, "\n%s", strings.Join(notes, ""))
 	}
 	if len(doubts) > 0 {
-		fmt.Fprintf(w, "\nin doubt, their origin being lost:\n%s", strings.Join(doubts, ""))
+		fmt.Fprintf(w, "\ntransactions in doubt (origin node lost):\n%s", strings.Join(doubts, ""))
 	}
 }
 
@@ -183,8 +194,8 @@ func ids(list []int) string {
 func newNodes() *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
-		Use: "nodes", Short: "List the nodes of the cluster, as one of them knows it", Args: noArgs,
-		Long: "nodes asks the nodes that are given, in turn, until one answers.",
+		Use: "nodes", Short: "List the configured nodes of the cluster", Args: noArgs,
+		Long: "nodes prints the node list of the first specified node that responds.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			nodes, err := t.open()
 			if err != nil {

@@ -27,12 +27,12 @@ type target struct {
 
 func (t *target) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringArrayVar(&t.nodes, "node", strings.Fields(os.Getenv("MTM_NODES")), "a node, as id=host:port, its peer_listen address; repeated (default $MTM_NODES, with spaces between)")
+	f.StringArrayVar(&t.nodes, "node", strings.Fields(os.Getenv("MTM_NODES")), "node as id=host:port (its peer_listen address); repeatable (default $MTM_NODES, space-separated)")
 	f.StringVar(&t.certDir, "cert-dir", os.Getenv("MTM_CERT_DIR"), "directory with ca.crt, admin.crt and admin.key (default $MTM_CERT_DIR)")
-	f.StringVar(&t.ca, "ca", "", "the cluster's authority, instead of ca.crt in --cert-dir")
-	f.StringVar(&t.crt, "admin-cert", "", "the operator's certificate, instead of admin.crt in --cert-dir")
-	f.StringVar(&t.key, "admin-key", "", "its key, instead of admin.key in --cert-dir")
-	f.StringVar(&t.dev, "dev", "", "directory of a dev cluster: all its nodes, instead of the flags above")
+	f.StringVar(&t.ca, "ca", "", "CA certificate file, instead of ca.crt in --cert-dir")
+	f.StringVar(&t.crt, "admin-cert", "", "admin certificate file, instead of admin.crt in --cert-dir")
+	f.StringVar(&t.key, "admin-key", "", "admin private key file, instead of admin.key in --cert-dir")
+	f.StringVar(&t.dev, "dev", "", "directory of a dev cluster; replaces --node and --cert-dir")
 }
 
 // open prepares to call the nodes. The caller calls close.
@@ -70,7 +70,7 @@ func (t *target) files() (cert.Files, error) {
 		dir = filepath.Join(t.dev, "certs")
 	}
 	if dir == "" && (t.ca == "" || t.crt == "" || t.key == "") {
-		return cert.Files{}, usageError{errors.New("how to prove who you are: give --cert-dir, or --ca, --admin-cert and --admin-key")}
+		return cert.Files{}, usageError{errors.New("no admin certificate specified: use --cert-dir, or --ca, --admin-cert and --admin-key")}
 	}
 	files := cert.In(dir, cert.AdminName)
 	for _, one := range []struct{ flag, path *string }{{&t.ca, &files.CA}, {&t.crt, &files.Cert}, {&t.key, &files.Key}} {
@@ -96,7 +96,7 @@ func (t *target) parse() ([]admin.Node, error) {
 		return nodes, nil
 	}
 	if len(t.nodes) == 0 {
-		return nil, usageError{errors.New("which nodes? Give --node id=host:port, once for each, or put them into $MTM_NODES")}
+		return nil, usageError{errors.New("which nodes? Specify --node id=host:port for each, or set $MTM_NODES")}
 	}
 	var nodes []admin.Node
 	for _, text := range t.nodes {

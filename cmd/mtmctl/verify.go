@@ -24,7 +24,7 @@ import (
 
 var (
 	errDiffer    = errors.New("nodes differ")
-	errUndecided = errors.New("nothing differs for certain, but some of it changed all the time: try again with a longer --settle, or under less load")
+	errUndecided = errors.New("no difference was confirmed, but some data kept changing and could not be compared: try again with a longer --settle, or under less load")
 )
 
 // verifyFlags are what verify takes besides the flags of target.
@@ -41,17 +41,20 @@ type verifyFlags struct {
 func newVerify() *cobra.Command {
 	var f verifyFlags
 	cmd := &cobra.Command{
-		Use: "verify", Short: "Compare all definitions and rows of all nodes, while they are in use", Args: noArgs,
-		Long: `verify compares the definitions of all objects of a database, its owner and settings, and the rows of all its replicated
-tables by key, on all nodes. It only reads. Clients may go on writing: what differs at the first look is read again until it is equal, or has
-stayed different for --settle. Each row that differs is printed, with what each node has.
+		Use: "verify", Short: "Compare definitions and rows across nodes, while they are in use", Args: noArgs,
+		Long: `verify compares a database across all nodes: its owner and settings, all object definitions, and the rows of all
+replicated tables, by key. It only reads, and clients may keep writing: a difference is rechecked until it
+disappears or has persisted for --settle. Each differing row is printed with its value on each node.
 
-Which nodes: --url, once for each (any PostgreSQL); or --dev (straight to each PostgreSQL); or --node and --cert-dir: one
-node is enough, it says how to reach the others through their gateways. PGUSER, PGPASSWORD and the like are heeded.
+Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq variables apply.
+  --url                   once per node; works with any PostgreSQL server
+  --dev                   connects directly to each PostgreSQL of a dev cluster
+  --node and --cert-dir   one node is enough; it supplies the gateway addresses of the others
 
-Not compared: unlogged and temporary tables, values and steps of sequences, passwords, tablespaces, schema mtm.
-User objects in schema mtm are not replicated: each is named, and counts as a difference.
-Exit codes: 0 equal, 5 different, 6 not decided since something changed all the time; 1, 2, 3 as always.`,
+Not compared: unlogged and temporary tables, sequence values and increments, passwords, tablespaces, schema mtm.
+User objects in schema mtm are not replicated: each is listed, and counts as a difference.
+
+Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 and 3 as for other commands.`,
 		Example: "  mtmctl verify --cert-dir /etc/mtm/certs --node db1:7433\n" +
 			"  mtmctl verify --url postgres://db1/shop --url postgres://db2/shop --url postgres://db3/shop\n" +
 			"  mtmctl verify --dev /tmp/dc --database regression",
@@ -59,12 +62,12 @@ Exit codes: 0 equal, 5 different, 6 not decided since something changed all the 
 	}
 	f.addFlags(cmd)
 	fl := cmd.Flags()
-	fl.StringArrayVar(&f.urls, "url", nil, "how to reach a node's PostgreSQL, as a URL or keywords; repeated, instead of --node or --dev")
-	fl.StringArrayVar(&f.skip, "skip", nil, "number of a node to leave out; repeated")
-	fl.StringVar(&f.database, "database", "", "the database to compare, instead of that of the addresses")
-	fl.DurationVar(&f.settle, "settle", 5*time.Second, "how long a difference must stay to count")
-	fl.IntVar(&f.rows, "max-rows", 10000, "how many differing rows of a table are followed and printed at most")
-	fl.BoolVar(&f.quiet, "quiet", false, "do not tell what is being compared")
+	fl.StringArrayVar(&f.urls, "url", nil, "connection string of a node's PostgreSQL; repeatable; replaces --node and --dev")
+	fl.StringArrayVar(&f.skip, "skip", nil, "ID of a node to skip; repeatable")
+	fl.StringVar(&f.database, "database", "", "database to compare (default: from the connection strings)")
+	fl.DurationVar(&f.settle, "settle", 5*time.Second, "how long a difference must persist to be reported")
+	fl.IntVar(&f.rows, "max-rows", 10000, "maximum number of differing rows to recheck and print per table")
+	fl.BoolVar(&f.quiet, "quiet", false, "do not print progress")
 	return cmd
 }
 
@@ -153,7 +156,7 @@ func (f *verifyFlags) memberSources(ctx context.Context) (all []verify.Source, e
 		}
 		for _, row := range rows {
 			if row.Conninfo == "" {
-				return nil, fmt.Errorf("node %d does not say how clients reach node %d: give --url for each node", n.ID, row.ID)
+				return nil, fmt.Errorf("node %d has no connection string for node %d: specify --url for each node", n.ID, row.ID)
 			}
 			all = append(all, verify.Source{Name: strconv.Itoa(row.ID), URL: row.Conninfo})
 		}
@@ -244,7 +247,7 @@ func verifyText(w io.Writer, r *verify.Result) {
 func differenceText(w io.Writer, indent string, nodes []string, d verify.Difference) {
 	note := ""
 	if d.Undecided {
-		note = " (not decided: it changed all the time)"
+		note = " (not decided: it kept changing)"
 	}
 	fmt.Fprintf(w, "%s%s %s%s\n", indent, d.Kind, d.Name, note)
 	for i, on := range d.On {

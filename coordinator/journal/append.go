@@ -52,7 +52,7 @@ func (j *Journal) encode(recs []mtm.Record) error {
 			return undo(err)
 		}
 		if size := len(j.pending) - at - frameHeader; size > proto.MaxRecord {
-			return undo(fmt.Errorf("%T of %d bytes: at most %d may be", r, size, proto.MaxRecord))
+			return undo(fmt.Errorf("%T is too large (%d bytes, at most %d)", r, size, proto.MaxRecord))
 		}
 		j.pending = endFrame(j.pending, at, j.next, j.durable.Load())
 		j.ends = append(j.ends, len(j.pending))
@@ -195,7 +195,7 @@ func (j *Journal) note(offset int64) {
 
 // fail makes err the journal's last word.
 func (j *Journal) fail(what string, err error) error {
-	j.failed = fmt.Errorf("journal: %s in %s: %w; the journal takes nothing more until the process is started anew",
+	j.failed = fmt.Errorf("journal: %s in %s: %w; the journal accepts no more writes until mtmd is restarted",
 		what, j.dir, err)
 	j.wakeWatchers()
 	return j.failed

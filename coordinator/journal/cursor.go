@@ -84,7 +84,7 @@ func (c *cursor) look() (bool, error) {
 		c.close()
 		f, err := os.Open(seg.path)
 		if errors.Is(err, os.ErrNotExist) {
-			return false, fmt.Errorf("%w: record %d was truncated meanwhile", ErrTruncated, c.index)
+			return false, fmt.Errorf("%w: record %d was truncated concurrently", ErrTruncated, c.index)
 		}
 		if err != nil {
 			return false, fmt.Errorf("journal: %w", err)
@@ -151,7 +151,7 @@ func readAt(p place) (r mtm.Record, err error) {
 	p.seg.sparse, p.seg.count = nil, 0
 	f, err := os.Open(p.seg.path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%w: record %d was truncated meanwhile", ErrTruncated, p.index)
+		return nil, fmt.Errorf("%w: record %d was truncated concurrently", ErrTruncated, p.index)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)

@@ -115,7 +115,7 @@ func Open(dir string, opts Options) (*Journal, error) {
 		opts.SegmentSize = defaultSegment
 	}
 	if opts.SegmentSize < minSegment {
-		return nil, fmt.Errorf("journal: segment size %d: at least %d bytes", opts.SegmentSize, minSegment)
+		return nil, fmt.Errorf("journal: segment size %d is below the minimum of %d bytes", opts.SegmentSize, minSegment)
 	}
 	if opts.Logger == nil {
 		opts.Logger = slog.Default()
@@ -166,7 +166,7 @@ func (j *Journal) open() (err error) {
 // begin starts the log of a new journal.
 func (j *Journal) begin(fresh bool) error {
 	if !fresh {
-		return &CorruptError{Path: j.logDir(), Index: j.first, What: "the log's files are gone"}
+		return &CorruptError{Path: j.logDir(), Index: j.first, What: "the segment files are gone"}
 	}
 	s, f, err := j.newSegment(1)
 	if err == nil { // the directories themselves, and state.db

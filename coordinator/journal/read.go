@@ -16,7 +16,7 @@ import (
 // recover reads the last segment, finds the end of the log, and makes what is beyond it zero.
 func (j *Journal) recover() error {
 	if j.first < j.segments[0].base {
-		return &CorruptError{Path: j.logDir(), Index: j.first, What: "the file with this record is gone"}
+		return &CorruptError{Path: j.logDir(), Index: j.first, What: "the segment file of this record is gone"}
 	}
 	for _, s := range j.segments[:len(j.segments)-1] {
 		if err := j.checkSealed(s); err != nil {
@@ -128,10 +128,10 @@ func (j *Journal) cutTail(last *segment) error {
 	for at := 0; at < end; at += frameAlign {
 		if f, ok := parseFrame(rest[at:]); ok && f.index > j.next && f.durable >= j.next {
 			return &CorruptError{Path: last.path, Offset: j.offset, Index: j.next,
-				What: fmt.Sprintf("the record is damaged, though record %d, written after it was synced, is not", f.index)}
+				What: fmt.Sprintf("the record is damaged although it had been synced: the later record %d is intact", f.index)}
 		}
 	}
-	j.log.Warn("journal: dropped what a crash left half written", "path", last.path, "offset", j.offset, "bytes", end,
+	j.log.Warn("journal: discarded an incomplete write left by a crash", "path", last.path, "offset", j.offset, "bytes", end,
 		"next", j.next)
 	if _, err := j.tail.WriteAt(make([]byte, end), j.offset); err != nil {
 		return fmt.Errorf("journal: %w", err)
@@ -214,7 +214,7 @@ func replaySegment(s segment, from, upto uint64, fn func(uint64, mtm.Record) err
 	}
 	f, err := os.Open(s.path)
 	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w: it was truncated meanwhile", ErrTruncated)
+		return fmt.Errorf("%w: it was truncated concurrently", ErrTruncated)
 	}
 	if err != nil {
 		return fmt.Errorf("journal: %w", err)

@@ -61,7 +61,7 @@ func checkSegHeader(f *os.File, s *segment, id string) error {
 	case string(h[:7]) == segMagic[:7] && h[7] != segMagic[7]:
 		what = fmt.Sprintf("the segment has format %d, this daemon reads %d", h[7], segMagic[7])
 	case bytes.Equal(h, encodeSegHeader(binary.LittleEndian.Uint64(h[8:]), string(h[16:48]))):
-		what = "the segment is of another journal, or another place in it"
+		what = "the segment belongs to another journal, or to another position in this one"
 	}
 	return &CorruptError{Path: s.path, Offset: 0, Index: s.base, What: what}
 }
@@ -140,7 +140,7 @@ func listSegments(dir string) ([]*segment, error) {
 		digits, found := strings.CutSuffix(e.Name(), segSuffix)
 		base, err := strconv.ParseUint(digits, 10, 64)
 		if !found || err != nil || segmentPath(dir, base) != filepath.Join(dir, e.Name()) {
-			return nil, fmt.Errorf("journal: %s is no part of a journal; move it away", filepath.Join(dir, e.Name()))
+			return nil, fmt.Errorf("journal: %s is not a journal file; move it out of the directory", filepath.Join(dir, e.Name()))
 		}
 		info, err := e.Info()
 		if err != nil {

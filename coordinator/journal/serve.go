@@ -210,7 +210,7 @@ func (s *stream) start() (uint64, error) {
 		return 0, fmt.Errorf("%w: the mark of generation %d, for which node %d waits", ErrTruncated, s.req.Gen, s.to)
 	}
 	if !s.have.covers(s.j.gone.Commits) {
-		return 0, fmt.Errorf("%w: node %d lacks transactions of before record %d", ErrTruncated, s.to, s.j.first)
+		return 0, fmt.Errorf("%w: node %d lacks transactions from before record %d", ErrTruncated, s.to, s.j.first)
 	}
 	return s.j.skip(max(from, s.j.segments[0].base), s.needless), nil
 }

@@ -97,7 +97,7 @@ func (j *Journal) Put(key string, value []byte) error {
 		return fmt.Errorf("journal: put %q: %d bytes, at most %d", key, len(value), maxValue)
 	}
 	if key == "" || len(key) > bbolt.MaxKeySize {
-		return fmt.Errorf("journal: put: a key of %d bytes", len(key))
+		return fmt.Errorf("journal: put: invalid key length of %d bytes", len(key))
 	}
 	j.mu.Lock()
 	err := j.failed

@@ -111,7 +111,7 @@ func (s *Streamer) Stream(a coordinator.StreamJournal) {
 	s.start(func(ctx context.Context) {
 		err := st.run(ctx)
 		if err != nil && ctx.Err() == nil {
-			s.cfg.Log.Error("journal: cannot bring a node up to date", "node", a.To, "error", err)
+			s.cfg.Log.Error("journal: could not send recovery data to a node", "node", a.To, "error", err)
 			if errors.Is(err, ErrTruncated) {
 				s.cfg.Send(mtm.Message{To: a.To, Body: mtm.RecoverDone{Stream: a.Request.Stream, Life: a.Life, Truncated: true}})
 			}

@@ -41,7 +41,7 @@ func (r *Relay) have(ctx context.Context) (Position, error) {
 			return at, ctx.Err()
 		}
 		if !said {
-			r.cfg.Log.Warn("notifications wait: it is not known yet what they follow", keyError, err)
+			r.cfg.Log.Warn("notifications are delayed: could not determine which commits precede them", keyError, err)
 		}
 		rest(ctx, retryAfter)
 	}
@@ -100,7 +100,7 @@ func (r *Relay) sendBatches(ctx context.Context, p *peer) {
 			if err == nil {
 				break
 			}
-			r.cfg.Log.Debug("send notifications", keyNode, p.id, keyError, err)
+			r.cfg.Log.Debug("could not send notifications", keyNode, p.id, keyError, err)
 			rest(ctx, retryAfter)
 			gone := false
 			if r.up(ctx, p, func() bool { gone = p.life != life; return true }) != nil {
@@ -134,7 +134,7 @@ func (r *Relay) receiveBatch(ctx context.Context, from mtm.NodeID, life uint64, 
 		return true
 	})
 	if err != nil {
-		return fmt.Errorf("notifications: too many wait on node %d: %w", r.cfg.Node, err)
+		return fmt.Errorf("notifications: too many are queued on node %d: %w", r.cfg.Node, err)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (r *Relay) sayArrived(ctx context.Context, p *peer) {
 			if ctx.Err() != nil {
 				return
 			}
-			r.cfg.Log.Debug("wait for what notifications follow", keyNode, p.id, keyError, err)
+			r.cfg.Log.Debug("could not wait for the commits that precede notifications", keyNode, p.id, keyError, err)
 			rest(ctx, retryAfter)
 			continue
 		}

@@ -76,8 +76,8 @@ func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
 		if len(r.own.holders) >= MaxChannels {
 			r.mu.Unlock()
 			return &mtm.Error{
-				Code: "53400", Msg: fmt.Sprintf("the clients of this node listen to %d channels already", MaxChannels),
-				Hint: "UNLISTEN what is not needed, or tell things apart by the payload instead of the channel.",
+				Code: "53400", Msg: fmt.Sprintf("too many channels: the clients of this node already listen on %d", MaxChannels),
+				Hint: "UNLISTEN unused channels, or distinguish notifications by payload instead of by channel.",
 			}
 		}
 		r.own.note(channel, true)
@@ -97,7 +97,7 @@ func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
 		return true
 	})
 	if err != nil {
-		r.cfg.Log.Warn("not all nodes in reach have heard yet that a client listens", keyChannel, channel, keyError, err)
+		r.cfg.Log.Warn("not all reachable nodes have acknowledged LISTEN yet", keyChannel, channel, keyError, err)
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func (r *Relay) tellChannels(ctx context.Context, p *peer) {
 		r.changed.tell()
 		r.mu.Unlock()
 		if err != nil {
-			r.cfg.Log.Debug("tell a node which channels clients listen to", keyNode, p.id, keyError, err)
+			r.cfg.Log.Debug("could not send the channel list to a node", keyNode, p.id, keyError, err)
 			rest(ctx, retryAfter)
 		}
 	}
@@ -154,7 +154,7 @@ func (r *Relay) receiveChannels(ctx context.Context, from mtm.NodeID, life uint6
 	r.mu.Lock()
 	if len(r.stale) > maxStale {
 		r.mu.Unlock()
-		return Answer{}, fmt.Errorf("notifications: node %d has much to listen to already", r.cfg.Node)
+		return Answer{}, fmt.Errorf("notifications: node %d has too many pending channel changes", r.cfg.Node)
 	}
 	p := r.peer(from)
 	switch {

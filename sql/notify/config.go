@@ -123,21 +123,21 @@ func (n Note) check() error {
 		return err
 	}
 	if len(n.Payload) > maxPayload {
-		return fmt.Errorf("a payload of %d bytes: at most %d may be", len(n.Payload), maxPayload)
+		return fmt.Errorf("payload is too long (%d bytes, at most %d)", len(n.Payload), maxPayload)
 	}
 	return checkText(n.Payload)
 }
 
 func checkName(name []byte) error {
 	if len(name) == 0 || len(name) > maxName {
-		return fmt.Errorf("a channel's name of %d bytes: 1 to %d may be", len(name), maxName)
+		return fmt.Errorf("invalid channel name length (%d bytes, must be 1 to %d)", len(name), maxName)
 	}
 	return checkText(name)
 }
 
 func checkText(text []byte) error {
 	if !utf8.Valid(text) || strings.IndexByte(string(text), 0) >= 0 {
-		return errors.New("text that is not UTF-8")
+		return errors.New("text is not valid UTF-8")
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func checkText(text []byte) error {
 func (m *Message) check() error {
 	switch {
 	case !m.From.Valid():
-		return fmt.Errorf("from node %d: a number must be 1 to %d", m.From, mtm.MaxNodes)
+		return fmt.Errorf("from node %d: the node ID must be 1 to %d", m.From, mtm.MaxNodes)
 	case m.Life == 0 || (m.Channels == nil) == (m.Batch == nil):
 		return errors.New("neither channels nor notifications")
 	case m.Batch != nil:
@@ -159,7 +159,7 @@ func (m *Message) check() error {
 	}
 	for _, names := range [][][]byte{m.Channels.Add, m.Channels.Drop} {
 		if len(names) > MaxChannels {
-			return fmt.Errorf("%d channels: at most %d may be", len(names), MaxChannels)
+			return fmt.Errorf("too many channels (%d, at most %d)", len(names), MaxChannels)
 		}
 		for _, name := range names {
 			if err := checkName(name); err != nil {

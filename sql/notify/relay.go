@@ -166,7 +166,7 @@ func (r *Relay) reached(p *peer, in bool) {
 func (r *Relay) forget(p *peer) {
 	if n := len(p.queue); n > 0 {
 		r.cfg.Lost(n)
-		r.cfg.Log.Warn("notifications for a node that is out of reach are dropped", keyNode, p.id, keyCount, n)
+		r.cfg.Log.Warn("dropped notifications for an unreachable node", keyNode, p.id, keyCount, n)
 	}
 	p.queue, p.marks, p.bytes = nil, nil, 0
 	for name := range p.channels {

@@ -40,9 +40,9 @@ func (r *Relay) sessions(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if lost {
-			r.cfg.Log.Warn("the session for notifications was lost: what is notified until there is another does not reach other nodes", keyError, err)
+			r.cfg.Log.Warn("lost the notification session: notifications do not reach other nodes until it reconnects", keyError, err)
 		} else {
-			r.cfg.Log.Debug("connect for notifications", keyError, err)
+			r.cfg.Log.Debug("could not open the notification session", keyError, err)
 		}
 		rest(ctx, retryAfter)
 	}
@@ -140,7 +140,7 @@ func (r *Relay) each(ctx context.Context, conn *pgx.Conn, statements []string) e
 			if !refused(err) {
 				return err
 			}
-			r.cfg.Log.Warn("cannot listen for another node", keyChannel, text, keyError, err)
+			r.cfg.Log.Warn("could not LISTEN on behalf of another node", keyChannel, text, keyError, err)
 		}
 	}
 	return nil
@@ -193,7 +193,7 @@ func (r *Relay) hear(n Note) {
 // lost tells of a queue that is full; mu is held. node 0: this one's.
 func (r *Relay) lost(node int, n int) {
 	r.cfg.Lost(n)
-	r.cfg.Log.Warn("notifications are lost: too many wait", keyNode, node, keyCount, n)
+	r.cfg.Log.Warn("dropped notifications: the queue is full", keyNode, node, keyCount, n)
 }
 
 // say says what is to be said.
@@ -232,7 +232,7 @@ func (r *Relay) sayAll(ctx context.Context, conn *pgx.Conn, notes []Note) error 
 		err := sayOnce(ctx, conn, notes[:n])
 		for i := 0; refused(err) && n > 1 && i < n; i++ { // which one was it?
 			if one := sayOnce(ctx, conn, notes[i:i+1]); one != nil {
-				r.cfg.Log.Warn("cannot say another node's notification", keyChannel, string(notes[i].Channel), keyError, one)
+				r.cfg.Log.Warn("could not deliver a notification from another node", keyChannel, string(notes[i].Channel), keyError, one)
 				r.cfg.Lost(1)
 				if !refused(one) {
 					return one
@@ -244,7 +244,7 @@ func (r *Relay) sayAll(ctx context.Context, conn *pgx.Conn, notes []Note) error 
 			r.cfg.Lost(len(notes))
 			return err
 		case err != nil && n == 1:
-			r.cfg.Log.Warn("cannot say another node's notification", keyChannel, string(notes[0].Channel), keyError, err)
+			r.cfg.Log.Warn("could not deliver a notification from another node", keyChannel, string(notes[0].Channel), keyError, err)
 			r.cfg.Lost(1)
 		}
 		notes = notes[n:]

@@ -120,7 +120,7 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 			return err
 		}
 		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.set_truncates()`); err != nil {
-			return fmt.Errorf("take the other node's numbers away: %w", err)
+			return fmt.Errorf("discard the donor's sequence ranges: %w", err)
 		}
 		return tx.QueryRow(ctx, `SELECT coalesce(array_agg(c.oid::regclass::text), '{}')
 			FROM (SELECT c.oid, mtm.set_sequence(c.oid, false, 'off') FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -146,7 +146,7 @@ func CheckNonePrepared(ctx context.Context, conn *pgx.Conn) error {
 	var names []string
 	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT name FROM mtm.prepared ORDER BY prepared LIMIT 10)`).Scan(&names)
 	if err != nil {
-		return fmt.Errorf("list what users prepared: %w", err)
+		return fmt.Errorf("list user-prepared transactions: %w", err)
 	}
 	if len(names) == 0 {
 		return nil

@@ -72,7 +72,7 @@ func (d *Desk) Look(ctx context.Context) (fresh []Question, err error) {
 			coalesce(substr(application_name, 11, 12) = mtm.proof(pid, substr(application_name, 5, 6), substr(application_name, 24)), false)
 		FROM pg_stat_activity WHERE application_name LIKE 'mtm?%' AND pid IS NOT NULL AND datname = current_database() ORDER BY pid`)
 	if err != nil {
-		return nil, fmt.Errorf("look for questions: %w", err)
+		return nil, fmt.Errorf("poll for requests from SQL functions: %w", err)
 	}
 	asked := map[Question]bool{}
 	var pid int32
@@ -94,7 +94,7 @@ func (d *Desk) Look(ctx context.Context) (fresh []Question, err error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("look for questions: %w", err)
+		return nil, fmt.Errorf("poll for requests from SQL functions: %w", err)
 	}
 	for q, keys := range d.open {
 		if asked[q] {
@@ -161,7 +161,7 @@ func (d *Desk) unlock(ctx context.Context, pid int32, keys []int32) error {
 	_, err := d.conn.Exec(ctx, `SELECT pg_advisory_unlock_shared($1, u.k) FROM
 		(SELECT k FROM unnest($2::int[]) WITH ORDINALITY AS u(k, o) ORDER BY o) AS u`, pid, keys)
 	if err != nil {
-		return fmt.Errorf("take an answer back: %w", err)
+		return fmt.Errorf("release the locks of an answer: %w", err)
 	}
 	return nil
 }

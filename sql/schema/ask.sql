@@ -65,8 +65,8 @@ LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, 
 AS $$
 BEGIN
     IF gid !~ '^mtm-[1-9][0-9]?-[0-9]{1,20}-[0-9]{1,20}$' THEN
-        RAISE EXCEPTION '"%" is not the name of a transaction of the cluster', gid USING ERRCODE = '22023',
-            HINT = 'Such a name looks like mtm-1-7-42. It is in the DETAIL of SQLSTATE 08007, and mtm.last_gid() tells it.';
+        RAISE EXCEPTION '"%" is not a valid cluster transaction identifier', gid USING ERRCODE = '22023',
+            HINT = 'An identifier looks like mtm-1-7-42. It is in the DETAIL of SQLSTATE 08007, and mtm.last_gid() returns it.';
     END IF;
     RETURN mtm.ask('o' || gid);
 END $$;

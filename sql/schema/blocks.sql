@@ -154,8 +154,8 @@ BEGIN
     ELSIF start IS NULL THEN
         PERFORM mtm.renew_block(seq), mtm.empty_block(seq);
     ELSIF (start - b.next) * sign((SELECT seqincrement FROM pg_sequence WHERE seqrelid = seq)) < 0 THEN
-        RAISE EXCEPTION 'numbers from % on of sequence % have been drawn already', start, seq::regclass USING ERRCODE = 'serialization_failure',
-            DETAIL = format('Here those from %s on are free.', b.next), HINT = 'The transaction might succeed if retried.';
+        RAISE EXCEPTION 'the range starting at % of sequence % is already allocated', start, seq::regclass USING ERRCODE = 'serialization_failure',
+            DETAIL = format('On this node, the first unallocated value is %s.', b.next), HINT = 'The transaction might succeed if retried.';
     END IF;
     UPDATE mtm.blocks SET next = upto WHERE seqid = seq;
 END $$;
@@ -192,8 +192,8 @@ BEGIN
     SELECT * INTO cat FROM pg_sequence WHERE seqrelid = seq;
     SELECT * INTO old FROM mtm.sequences WHERE seqid = seq;
     IF cat.seqcycle OR (SELECT relpersistence <> 'p' FROM pg_class WHERE oid = seq) THEN
-        RAISE EXCEPTION 'a sequence of mode block cannot become CYCLE or UNLOGGED' USING ERRCODE = 'feature_not_supported',
-            DETAIL = 'Its numbers would come again, on other nodes.', HINT = 'Create one with mtm.sequence_mode = step.';
+        RAISE EXCEPTION 'a sequence in block mode cannot become CYCLE or UNLOGGED' USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'Its values would be repeated on other nodes.', HINT = 'Create one with mtm.sequence_mode = step.';
     END IF;
     UPDATE mtm.sequences SET user_increment = s.user_increment, user_start = s.user_start, user_min = s.user_min, user_max = s.user_max WHERE seqid = seq;
     IF NOT place.called AND place.last = old.set_start AND cat.seqstart = old.set_start THEN
@@ -460,10 +460,10 @@ BEGIN
     IF NOT has_sequence_privilege(who, seq, 'USAGE') THEN
         RAISE EXCEPTION 'permission denied for sequence %', seq USING ERRCODE = 'insufficient_privilege';
     ELSIF n NOT BETWEEN 2 AND 1000000000 THEN
-        RAISE EXCEPTION '% numbers cannot be reserved', n USING ERRCODE = 'invalid_parameter_value', HINT = 'From 2 to 1000000000 can.';
+        RAISE EXCEPTION 'cannot reserve % sequence values', n USING ERRCODE = 'invalid_parameter_value', HINT = 'The count must be between 2 and 1000000000.';
     ELSIF b.seqid IS NULL THEN
-        RAISE EXCEPTION 'sequence % has no mode block', seq USING ERRCODE = 'object_not_in_prerequisite_state',
-            HINT = 'Its numbers need not be reserved.';
+        RAISE EXCEPTION 'sequence % is not in block mode', seq USING ERRCODE = 'object_not_in_prerequisite_state',
+            HINT = 'Its values do not need to be reserved.';
     ELSIF NOT b.open THEN
         PERFORM mtm.ask('b' || seq::oid || ' ' || n);
     END IF;

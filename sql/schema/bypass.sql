@@ -260,13 +260,13 @@ BEGIN
         hint := 'Use bytea.';
     ELSIF kind = 'role' THEN
         message := 'a change of roles, or of the database''s owner or privileges, in a function cannot be replicated';
-        hint := 'Run the statement by itself, or write it out in a DO block.';
+        hint := 'Run the statement by itself, or directly in a DO block.';
     ELSE
         message := 'a change of an event trigger in a function or DO cannot be replicated';
         hint := 'Run the statement by itself.';
     END IF;
     RAISE EXCEPTION USING ERRCODE = 'feature_not_supported', MESSAGE = message, HINT = hint,
-        DETAIL = 'It would stay on this node, so the transaction is rolled back.';
+        DETAIL = 'The change would apply to this node only, so the transaction is rolled back.';
 END $$;
 
 -- The gateway calls this before the end of each transaction that has an id.

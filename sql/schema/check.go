@@ -125,7 +125,7 @@ func (c *checker) role() {
 	c.fatal("superuser", c.f.Superuser, "connected as "+c.f.User,
 		"Let mtmd connect as a superuser, or: ALTER ROLE "+pgx.Identifier{c.f.User}.Sanitize()+" SUPERUSER;")
 	identity := c.f.LoginMethod == "peer" || c.f.LoginMethod == "ident"
-	c.fatal("pg_hba", !identity, fmt.Sprintf("pg_hba.conf lets %s in by the local socket without a password (%s): that proves mtmd's identity, not a client's, so the gateway could let no client in",
+	c.fatal("pg_hba", !identity, fmt.Sprintf("pg_hba.conf admits %s on the local socket without a password (%s): that authenticates mtmd, not the client, so the gateway would have to refuse all clients",
 		c.f.User, c.f.LoginMethod), "Put \"local all all scram-sha-256\" above that line, reload PostgreSQL, and give the password in mtmd's setting postgres.")
 	state := "primary"
 	if c.f.InRecovery {
@@ -171,7 +171,7 @@ func (c *checker) capacity() {
 	c.free("replication_origins", origins, used, least)
 	left, all := c.setting(origins, 0)-used, c.p.Workers+otherOrigins
 	c.warn("replication_origins_of_workers", left >= all || left < least, fmt.Sprintf("%s = %d, in use %d, used by mtmd %d at most", origins, left+used, used, all),
-		"What a worker without an origin applies is sent to mtmd once more, for nothing: "+restart(origins, used+all))
+		"Changes applied by a worker without a replication origin are needlessly decoded again: "+restart(origins, used+all))
 
 	reserved := c.setting("superuser_reserved_connections", 0) + c.setting("reserved_connections", 0)
 	limit := c.setting("max_connections", 0)
@@ -193,7 +193,7 @@ func (c *checker) free(name, setting string, used, need int) {
 func (c *checker) slots() {
 	keep := c.setting("max_slot_wal_keep_size", -1)
 	c.warn("max_slot_wal_keep_size", keep < 0, fmt.Sprintf("max_slot_wal_keep_size = %d MB", keep),
-		"A slot that falls behind so far is lost, and the node needs a fresh copy: "+reload("max_slot_wal_keep_size", "-1"))
+		"A slot that falls this far behind is invalidated, and the node needs a fresh copy: "+reload("max_slot_wal_keep_size", "-1"))
 	idle := c.setting("idle_replication_slot_timeout", 0)
 	c.warn("idle_replication_slot_timeout", idle == 0, fmt.Sprintf("idle_replication_slot_timeout = %d s", idle),
 		"While mtmd is down its slot may be lost: "+reload("idle_replication_slot_timeout", "0"))
@@ -203,15 +203,15 @@ func (c *checker) slots() {
 func (c *checker) cluster() {
 	c.fatal("not_in_cluster", c.f.Installed == 0, fmt.Sprintf("schema mtm: version %d", c.f.Installed),
 		"This database belongs to a cluster already. Choose another, or take it out of that cluster first.")
-	c.fatal("name_mtm", !c.f.ForeignSchema && (!c.f.HasPublication || c.f.Installed != 0), "schema or publication \"mtm\" of the user's",
+	c.fatal("name_mtm", !c.f.ForeignSchema && (!c.f.HasPublication || c.f.Installed != 0), "user-defined schema or publication named \"mtm\"",
 		"ALTER SCHEMA mtm RENAME TO …; or ALTER PUBLICATION mtm RENAME TO …;")
 	c.fatal("no_old_slots", len(c.f.MtmSlots) == 0, list(c.f.MtmSlots),
 		"Left by an earlier cluster. For each: SELECT pg_drop_replication_slot('…');")
 	c.fatal("no_old_origins", len(c.f.MtmOrigins) == 0, list(c.f.MtmOrigins),
-		"Left by an earlier cluster, or of one in another database of this server. For each: "+
+		"Left by an earlier cluster, or used by a cluster in another database of this server. For each: "+
 			"SELECT pg_replication_origin_drop('…');")
 	c.fatal("no_prepared_transactions", len(c.f.Prepared) == 0, list(c.f.Prepared),
-		"A replication slot cannot be made before they end. For each: COMMIT PREPARED '…'; or ROLLBACK PREPARED '…';")
+		"A replication slot cannot be created until they finish. For each: COMMIT PREPARED '…'; or ROLLBACK PREPARED '…';")
 }
 
 func (c *checker) content() {
@@ -221,7 +221,7 @@ func (c *checker) content() {
 		detail = fmt.Sprintf("%d objects: %s", len(found), list(found))
 	}
 	c.fatal("empty", c.f.Empty() || c.p.MayHoldData, detail,
-		"The database must hold nothing when a cluster of several is made. Begin with the node that has the data, alone (init-cluster with "+
+		"The database must hold nothing when a cluster of several nodes is created. Start with only the node that has the data (init-cluster with "+
 			"that --node only), and let add-node copy it to the others, whose databases are empty.")
 	c.warn("large_objects", c.f.LargeObjects == 0, fmt.Sprintf("%d large objects", c.f.LargeObjects),
 		"Large objects are not replicated. Use bytea.")
@@ -231,11 +231,11 @@ func (c *checker) content() {
 	c.warn("unlogged_tables", len(c.f.Unlogged) == 0, list(c.f.Unlogged),
 		"Unlogged tables are local to each node. If that is not wanted: ALTER TABLE … SET LOGGED;")
 	c.warn("subscriptions", len(c.f.Subscriptions) == 0, list(c.f.Subscriptions),
-		"What a subscription writes does not pass through the gateway, and reaches this node only. DROP SUBSCRIPTION …;")
+		"A subscription's writes bypass the gateway and are not replicated. DROP SUBSCRIPTION …;")
 	c.warn("read_only_guard", len(c.f.GuardOff) == 0, list(c.f.GuardOff),
-		"These roles can write past the gateway. For each: ALTER ROLE … RESET default_transaction_read_only;")
+		"These roles can make unreplicated writes on a direct connection. For each: ALTER ROLE … RESET default_transaction_read_only;")
 	c.warn("direct_sessions", len(c.f.Sessions) == 0, list(c.f.Sessions),
-		"What is connected already can go on writing past the gateway. Once the cluster is made, end it: SELECT pg_terminate_backend(PID);")
+		"Existing direct connections can still make unreplicated writes. Terminate them once the cluster is created: SELECT pg_terminate_backend(PID);")
 }
 
 // list shows the first few of names.

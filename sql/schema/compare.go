@@ -75,14 +75,14 @@ func (c *comparer) equal(name string, s Severity, by string, value func(Facts) s
 func compareFix(name, by string) string {
 	switch {
 	case by != "":
-		return "Make the databases alike: " + by
+		return "Make the databases match: " + by
 	case name == "collation_version":
-		return "Text sorts differently on these nodes, and indexes and partitions with it. Use the same operating system release " +
+		return "Text sorts differently on these nodes, which affects indexes and partitions. Use the same operating system release " +
 			"(the same libc and ICU) on all, or a database with LOCALE 'C', or the builtin provider from PostgreSQL 17."
 	case name == "major_version":
-		return "It works, and is meant for upgrades; what only the newer version understands fails on the older."
+		return "Mixed versions are supported for upgrades; statements that need the newer version fail on the older one."
 	}
-	return "It works, but clients will see a difference between nodes."
+	return "This is supported, but clients will see a difference between nodes."
 }
 
 // distinct checks that no two nodes are one server: slots, origins and roles would meet.
@@ -94,7 +94,7 @@ func (c *comparer) distinct() {
 		if other, found := seen[system]; found {
 			r.OK = false
 			r.Detail = fmt.Sprintf("node %d and node %d have the same system identifier %s", other, id, system)
-			r.Fix = "Each node needs a PostgreSQL of its own, made by initdb: not a copy of another, nor a database in the same one."
+			r.Fix = "Each node needs its own PostgreSQL instance, created by initdb: not a copy of another, nor a database in the same one."
 		}
 		seen[system] = id
 	}

@@ -158,7 +158,7 @@ BEGIN
         GET DIAGNOSTICS stack = PG_CONTEXT;
         IF stack !~ E'\\mmtm\\.(?!note_ddl|on_ddl|on_drop|is_temporary)\\w+\\(' THEN
             RAISE EXCEPTION 'DDL in a function or DO needs session_replication_role = origin' USING ERRCODE = 'feature_not_supported',
-                DETAIL = 'The other nodes would not hear of it.', HINT = 'Set it so before, or run the statement by itself.';
+                DETAIL = 'The change would not be replicated.', HINT = 'Set session_replication_role to origin first, or run the statement by itself.';
         END IF;
     END IF;
     IF permanent OR coalesce(current_setting('mtm.ddl_scope', true), '') IN ('', 'nothing') THEN
@@ -325,8 +325,8 @@ BEGIN
         END IF;
     END IF;
     IF coalesce(sent, '') = '' THEN
-        RAISE EXCEPTION '% cannot be sent to the other nodes from where it is', tg_tag USING ERRCODE = 'feature_not_supported',
-            DETAIL = 'Its text cannot be told.', HINT = 'Use a function in PL/pgSQL, or run the statement by itself.';
+        RAISE EXCEPTION '% cannot be replicated from this context', tg_tag USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'The text of the statement could not be determined.', HINT = 'Use a PL/pgSQL function, or run the statement by itself.';
     END IF;
     PERFORM set_config('mtm.ddl_scope', '', true), set_config('mtm.ddl_open', 'nested', true), set_config('mtm.ddl_depth', '1', true),
         mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
@@ -344,7 +344,7 @@ BEGIN
         OR EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() d JOIN pg_catalog.pg_rewrite r ON r.ev_class OPERATOR(pg_catalog.=) d.objid
             WHERE r.ev_enabled OPERATOR(pg_catalog.=) ANY ('{A,R}'::pg_catalog."char"[]))) THEN
         RAISE EXCEPTION 'permission denied to enable a trigger or rule ALWAYS or REPLICA' USING ERRCODE = '42501',
-            DETAIL = 'Other nodes would run it as a superuser.', HINT = 'Have a superuser do it.';
+            DETAIL = 'Other nodes would run it as a superuser.', HINT = 'Run the statement as a superuser.';
     END IF;
 END $$;
 REVOKE ALL ON FUNCTION mtm.may_ddl() FROM public;

@@ -162,7 +162,7 @@ func ReadFacts(ctx context.Context, conn *pgx.Conn) (Facts, error) {
 		return tx.QueryRow(ctx, loginSQL).Scan(&f.LoginMethod)
 	})
 	if err != nil {
-		return Facts{}, fmt.Errorf("read the facts of the server: %w", err)
+		return Facts{}, fmt.Errorf("read the server's configuration and catalogs: %w", err)
 	}
 	return f, nil
 }

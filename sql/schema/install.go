@@ -200,7 +200,7 @@ func Version(ctx context.Context, conn *pgx.Conn) (int, error) {
 		return 0, nil
 	}
 	if !ours {
-		return 0, &mtm.Error{Code: "42P06", Msg: `a schema "mtm" exists that is not of the multimaster`,
+		return 0, &mtm.Error{Code: "42P06", Msg: `schema "mtm" already exists and was not created by mtm`,
 			Hint: "Rename it: ALTER SCHEMA mtm RENAME TO ..."}
 	}
 	var version int
@@ -235,8 +235,8 @@ func installed(ctx context.Context, conn *pgx.Conn) (version int, outdated bool,
 		return 0, false, &mtm.Error{Code: "3F000", Msg: "this database belongs to no cluster"}
 	case version > SchemaVersion:
 		return 0, false, &mtm.Error{Code: mtm.CodeNotSupported,
-			Msg:  fmt.Sprintf("the schema mtm has version %d, this program knows %d", version, SchemaVersion),
-			Hint: "Start the newer mtmd that made it."}
+			Msg:  fmt.Sprintf("the schema mtm has version %d, but this program supports version %d", version, SchemaVersion),
+			Hint: "Start the newer mtmd that created it."}
 	case version < SchemaVersion:
 		return version, true, nil
 	}

@@ -23,7 +23,7 @@ func ReadJournal(ctx context.Context, conn *pgx.Conn) (m JournalMark, err error)
 		return JournalMark{}, nil
 	}
 	if err != nil {
-		return m, fmt.Errorf("read how far the journal was: %w", err)
+		return m, fmt.Errorf("read the journal position: %w", err)
 	}
 	return m, nil
 }
@@ -40,7 +40,7 @@ func NoteJournal(ctx context.Context, conn *pgx.Conn, m JournalMark) error {
 		return tx.SendBatch(ctx, b).Close()
 	})
 	if err != nil && !notMade(err) {
-		return fmt.Errorf("note how far the journal is: %w", err)
+		return fmt.Errorf("persist the journal position: %w", err)
 	}
 	return nil
 }

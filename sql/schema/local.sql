@@ -21,16 +21,16 @@ DECLARE
     key record;
 BEGIN
     IF EXISTS (SELECT FROM pg_inherits WHERE inhrelid = rel OR inhparent = rel) THEN
-        RAISE EXCEPTION '% cannot be a local table, for it is part of an inheritance tree', rel USING ERRCODE = 'feature_not_supported',
-            DETAIL = 'Some rows of one table would be on all nodes, others on one.', HINT = 'Use a table of its own.';
+        RAISE EXCEPTION '% cannot be a local table because it is part of an inheritance tree', rel USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'Some rows of one table would be on all nodes, others on one.', HINT = 'Use a table without inheritance or partitioning.';
     END IF;
     SELECT conname, conrelid::regclass, confrelid::regclass INTO key FROM pg_constraint
     WHERE contype = 'f' AND (conrelid = rel OR confrelid = rel) AND (conrelid = rel) <> (confrelid = rel)
         AND CASE conrelid WHEN rel THEN confrelid ELSE conrelid END NOT IN (SELECT relid FROM mtm.local_tables);
     IF FOUND THEN
         RAISE EXCEPTION 'foreign key "%" cannot be between a local and a replicated table', key.conname USING ERRCODE = 'feature_not_supported',
-            DETAIL = format('It is of %s and references %s; it could not hold on every node.', key.conrelid, key.confrelid),
-            HINT = 'Drop the foreign key. If both tables are to be local, make them so, and add it again.';
+            DETAIL = format('It is defined on %s and references %s; it could not be enforced on every node.', key.conrelid, key.confrelid),
+            HINT = 'Drop the foreign key. If both tables are to be local, make both local, then add it again.';
     END IF;
 END $$;
 
@@ -46,8 +46,8 @@ BEGIN
     ELSIF NOT pg_has_role(t.relowner, 'USAGE') THEN
         RAISE EXCEPTION 'must be owner of table %', t.relname USING ERRCODE = 'insufficient_privilege';
     ELSIF current_setting('session_replication_role') <> 'replica' AND current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' THEN
-        RAISE EXCEPTION 'a table cannot be made local past the gateway' USING ERRCODE = 'object_not_in_prerequisite_state',
-            DETAIL = 'The other nodes would not hear of it.', HINT = 'Connect to mtmd.';
+        RAISE EXCEPTION 'a table cannot be made local on a direct connection' USING ERRCODE = 'object_not_in_prerequisite_state',
+            DETAIL = 'The change would not be replicated.', HINT = 'Connect through the gateway (mtmd).';
     END IF;
     RETURN NEW;
 END $$;
@@ -63,7 +63,7 @@ BEGIN
             HINT = 'Use a table without partitions.';
     ELSIF t.relkind <> 'r' OR t.oid < 16384 OR t.relpersistence = 't' OR t.relnamespace = 'mtm'::regnamespace THEN
         RAISE EXCEPTION '% cannot be made local', NEW.relid USING ERRCODE = 'wrong_object_type',
-            DETAIL = 'It is not an ordinary table of a user.';
+            DETAIL = 'It is not an ordinary user table.';
     END IF;
     EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', NEW.relid);
     PERFORM mtm.check_local(NEW.relid);

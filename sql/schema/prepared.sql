@@ -26,7 +26,7 @@ CREATE OR REPLACE FUNCTION mtm.by_itself(stack text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF strpos(stack, E'\n') > 0 THEN
-        RAISE EXCEPTION 'what becomes of a prepared transaction cannot be said in a function' USING ERRCODE = '0A000',
+        RAISE EXCEPTION 'a transaction cannot be prepared or finished from a function' USING ERRCODE = '0A000',
             HINT = 'Use PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED.';
     END IF;
 END $$;
@@ -62,7 +62,7 @@ BEGIN
     END IF;
     IF (SELECT count(*) FROM mtm.prepared) >= current_setting('max_prepared_transactions')::int / 10 THEN
         RAISE EXCEPTION 'maximum number of prepared transactions reached' USING ERRCODE = '53200',
-            DETAIL = 'A tenth of max_prepared_transactions is for those that users prepare.',
+            DETAIL = 'User-prepared transactions are limited to a tenth of max_prepared_transactions.',
             HINT = format('Increase max_prepared_transactions (currently %s).', current_setting('max_prepared_transactions'));
     END IF;
     INSERT INTO mtm.prepared VALUES (name, gid, x.owner, x.prepared) ON CONFLICT (name) DO NOTHING;
@@ -93,7 +93,7 @@ BEGIN
     END IF;
     IF NOT EXISTS (SELECT FROM pg_prepared_xacts p WHERE p.gid = x.gid) THEN
         RAISE EXCEPTION 'prepared transaction "%" is missing on this node', name USING ERRCODE = '55000',
-            DETAIL = format('PostgreSQL does not have "%s" any more; somebody ended it there.', x.gid);
+            DETAIL = format('PostgreSQL does not have "%s" any more; it was finished on a direct connection.', x.gid);
     END IF;
     UPDATE mtm.prepared p SET commits = finish_prepared.commits WHERE p.name = x.name;
     PERFORM set_config('mtm.ddl_nested', 'on', true); -- the other nodes must hear of it, whoever calls this

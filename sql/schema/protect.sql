@@ -284,7 +284,7 @@ BEGIN
         PERFORM pg_sleep(0.05);
     END LOOP;
     FOR l IN SELECT b.pid, min(b.rel::text) AS rel FROM mtm.blocking_locks() b WHERE b::text = ANY (held) GROUP BY b.pid LOOP
-        RAISE LOG 'mtm ends process %, which keeps table % locked', l.pid, l.rel USING HINT = 'Replication depends on it. Leave out schema mtm.';
+        RAISE LOG 'mtm is terminating process %, which holds a lock on table %', l.pid, l.rel USING HINT = 'Replication depends on it. Leave out schema mtm.';
         PERFORM pg_terminate_backend(l.pid);
     END LOOP;
 END $$;

@@ -22,7 +22,7 @@ const holderSQL = `SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND clas
 // ReceiverMode is what a node does with the transactions of a peer, in the words of mtm.nodes().
 type ReceiverMode string
 
-// The values of ReceiverMode (REFERENCE: mtm.nodes()).
+// The values of ReceiverMode (as in mtm.nodes()).
 const (
 	ReceiverDisabled ReceiverMode = "disabled"
 	ReceiverRecovery ReceiverMode = "recovery"
@@ -103,7 +103,7 @@ func lockedError(ctx context.Context, conn *pgx.Conn, cause error) error {
 		return fmt.Errorf("take the daemon's lock: %w", cause)
 	}
 	return &mtm.Error{Code: "55006", Msg: "another mtmd serves this database", Err: cause,
-		Detail: fmt.Sprintf("Its session is process %d of PostgreSQL.", holder), Hint: "Only one mtmd may run beside a database."}
+		Detail: fmt.Sprintf("Its session is process %d of PostgreSQL.", holder), Hint: "Only one mtmd may run per database."}
 }
 
 // Publish stores what status() and nodes() show, in unlogged tables and without waiting for the disk. It may use
@@ -140,7 +140,7 @@ func Publish(ctx context.Context, conn *pgx.Conn, s State) error {
 		err := tx.SendBatch(ctx, b).Close()
 		var pg *pgconn.PgError
 		if errors.As(err, &pg) && pg.Code == "23502" { // nobody holds the lock
-			return &mtm.Error{Code: "55000", Msg: "the session that announced the daemon is gone", Err: err}
+			return &mtm.Error{Code: "55000", Msg: "the session that held mtmd's advisory lock has ended", Err: err}
 		}
 		if err != nil {
 			return fmt.Errorf("publish the state: %w", err)

@@ -98,7 +98,7 @@ BEGIN
     IF current_setting('mtm.roles_noted', true) IS DISTINCT FROM 'on' OR NOT EXISTS (SELECT FROM mtm.reassignments()) THEN
         RETURN false;
     ELSIF EXISTS (SELECT FROM mtm.reassignments() a JOIN mtm.reassignments() b ON a.heir = b.giver) THEN
-        RAISE EXCEPTION 'REASSIGN OWNED both by and to one role cannot be replicated from one DO' USING ERRCODE = 'feature_not_supported',
+        RAISE EXCEPTION 'REASSIGN OWNED both by and to the same role cannot be replicated from one DO block' USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The order of the statements is not known.', HINT = 'Run them one by one.';
     END IF;
     PERFORM mtm.explain_traces(ARRAY(SELECT mtm.new_traces()));

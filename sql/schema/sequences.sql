@@ -225,9 +225,9 @@ CREATE OR REPLACE FUNCTION mtm.alter_sequences() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF mtm.sequence_mode() = 'block' THEN
-        RAISE EXCEPTION 'a sequence that exists cannot become one of mode block' USING ERRCODE = 'feature_not_supported',
-            DETAIL = 'A node that is away may have given values that the others do not know of.',
-            HINT = 'Create a sequence that starts behind all values that were given, and make it the default of the column.';
+        RAISE EXCEPTION 'an existing sequence cannot be changed to block mode' USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'An offline node may have issued values that the other nodes do not know of.',
+            HINT = 'Create a sequence that starts after all issued values, and make it the default of the column.';
     END IF;
     PERFORM mtm.allow_writes('pg_class'), mtm.allow_writes('pg_trigger'); -- for mtm.set_watches
     PERFORM mtm.adapt_sequences(mtm.sequence_mode(), false);

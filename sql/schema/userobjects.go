@@ -8,7 +8,7 @@ import (
 )
 
 // UserObjectsFix is the advice that goes with what UserObjects finds.
-const UserObjectsFix = `Move them out as docs/install.md says under "User objects in schema mtm".`
+const UserObjectsFix = `Move them to another schema, as described in docs/install.md under "User objects in schema mtm".`
 
 // UserObjects names the objects of users in schema mtm, as "table mtm.orders", at most 1,000. The rows of such tables are not replicated,
 // dumped or copied. It gives none where the schema is absent, or of a version that cannot tell.

@@ -250,7 +250,7 @@ func classifyTransaction(w words, s *Statement) {
 	if s.Kind == PrepareTx || s.Kind == FinishPrepared {
 		gid, plain := plainLiteral(w.word(2))
 		if s.GID = gid; !plain {
-			s.Kind, s.Why = Refused, "the identifier of a prepared transaction must be a plain string"
+			s.Kind, s.Why = Refused, "the identifier of a prepared transaction must be a plain string literal"
 		}
 		if w.at(0) == t.Token_COMMIT {
 			s.Flags |= Commits

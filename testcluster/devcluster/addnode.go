@@ -69,7 +69,7 @@ func (c *Cluster) makeNode(ctx context.Context, o AddOptions) (id int, err error
 	}
 	defer unlock()
 	if c.st.PostgresOnly {
-		return 0, errors.New("this cluster is of PostgreSQL only")
+		return 0, errors.New("this cluster was started with --postgres-only")
 	}
 	id = len(c.st.Nodes) + 1
 	n, links, err := c.planOne(ctx, id, o)
@@ -126,7 +126,7 @@ func (c *Cluster) planOne(ctx context.Context, id int, o AddOptions) (*node, []f
 		return nil, nil, err
 	}
 	if _, err := os.Stat(filepath.Dir(n.PgData)); err == nil {
-		return nil, nil, fmt.Errorf("%s is there already: a node that could not be made; remove it", filepath.Dir(n.PgData))
+		return nil, nil, fmt.Errorf("%s already exists, left by a failed add-node; remove it", filepath.Dir(n.PgData))
 	}
 	others := c.st.Nodes
 	c.st.Nodes = append(others[:len(others):len(others)], n)

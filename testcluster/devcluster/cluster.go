@@ -102,7 +102,7 @@ func (c *Cluster) makeDir(ctx context.Context) error {
 			return fmt.Errorf("there is a dev cluster in %s already (mtmctl devcluster destroy --dir %s)", c.dir, c.dir)
 		}
 		if e.Name() != "cluster.lock" {
-			return fmt.Errorf("%s is not empty (it holds %s)", c.dir, e.Name())
+			return fmt.Errorf("%s is not empty (it contains %s)", c.dir, e.Name())
 		}
 	}
 	return mayEnter(ctx, c.dir, c.cred)
@@ -253,7 +253,7 @@ func (c *Cluster) startAll(ctx context.Context) error {
 	if err = errors.Join(err, c.st.save(c.dir)); err != nil || o.NoInit {
 		return err
 	}
-	o.Progress("making a cluster of them")
+	o.Progress("initializing the cluster")
 	if err := c.Init(ctx); err != nil {
 		return err
 	}

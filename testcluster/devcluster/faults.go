@@ -17,7 +17,7 @@ import (
 
 const proxyWait = 20 * time.Second
 
-var errNoProxy = errors.New("this cluster runs without a fault proxy (it was started with PostgreSQL only, or without one for measurement)")
+var errNoProxy = errors.New("this cluster runs without a fault proxy (it was started with --postgres-only or --no-proxy)")
 
 // ServeProxy runs the fault proxy of the cluster in dir until ctx is over. It is the body of the hidden command that
 // Options.ProxyCommand names.
@@ -62,7 +62,7 @@ func (c *Cluster) startProxy(ctx context.Context) error {
 		return err
 	})
 	if err == nil && !proc.Alive() {
-		err = errors.New("the fault proxy ended")
+		err = errors.New("the fault proxy exited")
 	}
 	if err != nil {
 		return fmt.Errorf("%w\n--- %s:\n%s", err, log, tail(log, 10))

@@ -99,12 +99,12 @@ func (c *Cluster) WaitFor(ctx context.Context, what string, ok func(Status) bool
 			st, err := n.status(ctx)
 			switch {
 			case err != nil && !n.Mtmd.Alive():
-				dead = fmt.Errorf("mtmd of node %d ended", id)
+				dead = fmt.Errorf("mtmd of node %d exited", id)
 				return nil
 			case err != nil:
 				return err
 			case !ok(st):
-				return fmt.Errorf("it says %s", st.Raw)
+				return fmt.Errorf("its status is %s", st.Raw)
 			}
 			return nil
 		})

@@ -42,7 +42,7 @@ func FindMtmd(ctx context.Context) (string, error) {
 	}
 	path, err := BuildMtmd(ctx)
 	if err != nil {
-		return "", fmt.Errorf("no mtmd beside this program, in PATH, nor from source: %w (run make build, or set MTM_MTMD)", err)
+		return "", fmt.Errorf("could not find mtmd next to this program or in PATH, or build it from source: %w (run make build, or set MTM_MTMD)", err)
 	}
 	return path, nil
 }
@@ -140,7 +140,7 @@ func (n *node) startMtmd(ctx context.Context, mtmd string, env []string, die boo
 	var ended error
 	err = poll(ctx, fmt.Sprintf("mtmd of node %d", n.ID), func(ctx context.Context) error {
 		if !p.Alive() {
-			ended = fmt.Errorf("mtmd of node %d ended", n.ID)
+			ended = fmt.Errorf("mtmd of node %d exited", n.ID)
 			return nil
 		}
 		_, err := n.status(ctx)

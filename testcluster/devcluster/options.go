@@ -52,7 +52,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("%d nodes: must be 1 to %d", o.Nodes, mtm.MaxNodes)
 	}
 	if o.Referee && (o.Nodes != 2 || o.PostgresOnly) {
-		return o, fmt.Errorf("a referee is for two nodes: give it with exactly 2 (there are %d), and with mtmd", o.Nodes)
+		return o, fmt.Errorf("a referee is for two nodes: it requires exactly 2 (not %d), running mtmd", o.Nodes)
 	}
 	if o.SpareWAL < 0 || o.SpareWAL > 254 {
 		return o, fmt.Errorf("%d spare WAL files: must be 0 to 254", o.SpareWAL)

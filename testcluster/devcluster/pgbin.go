@@ -51,7 +51,7 @@ func FindPgBin() (string, error) {
 		}
 	}
 	return "", fmt.Errorf("no PostgreSQL %d to %d found (looked at $MTM_PG_BIN, /usr/lib/postgresql/*/bin and PATH): "+
-		"install it (Debian: apt-get install postgresql), or name its directory of programs with --pg-bin", MinPgMajor, MaxPgMajor)
+		"install it (Debian: apt-get install postgresql), or specify its bin directory with --pg-bin", MinPgMajor, MaxPgMajor)
 }
 
 // pgVersion asks the server program in dir for its version, as the user that will run it: "15.18", 15.
@@ -102,8 +102,8 @@ func mayEnter(ctx context.Context, dir string, cred *syscall.Credential) error {
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred}
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("the user postgres cannot reach %s, where PostgreSQL's data shall be: %s "+
-			"(choose a directory under /tmp or /var/tmp, or make those above it enterable: chmod o+x)", dir, strings.TrimSpace(string(out)))
+		return fmt.Errorf("the user postgres cannot reach %s, the location for PostgreSQL's data: %s "+
+			"(choose a directory under /tmp or /var/tmp, or make its parent directories searchable: chmod o+x)", dir, strings.TrimSpace(string(out)))
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func (p Proc) WaitGone(ctx context.Context) error {
 	})
 }
 
-var errStillRuns = fmt.Errorf("it still runs")
+var errStillRuns = fmt.Errorf("it is still running")
 
 // family is p and all its descendants. Parents come first.
 func (p Proc) family() []Proc {

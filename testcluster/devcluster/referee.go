@@ -131,7 +131,7 @@ func (c *Cluster) AddReferee(ctx context.Context) error {
 	return poll(ctx, "the referee", func(ctx context.Context) error {
 		st, err := c.st.Referee.status(ctx)
 		if err == nil && st.Status != "idle" {
-			err = fmt.Errorf("it says %s", st.Raw)
+			err = fmt.Errorf("its status is %s", st.Raw)
 		}
 		return err
 	})
@@ -181,7 +181,7 @@ func (c *Cluster) side(word string) (int, error) {
 	}
 	id, err := strconv.Atoi(word)
 	if err != nil {
-		return 0, fmt.Errorf("%q is no node", word)
+		return 0, fmt.Errorf("invalid node %q", word)
 	}
 	_, err = c.node(id)
 	return id, err

@@ -164,12 +164,12 @@ func findOnline(nodes []Node, says []memberStatus) (memberStatus, *Node) {
 // mayAdd is what the cluster itself has to fulfil.
 func mayAdd(st memberStatus, id int) []Check {
 	if st.Status == "" {
-		return []Check{{Name: "online", Detail: "none of the nodes that were given is online", Fix: "give those that are, or wait until they are"}}
+		return []Check{{Name: "online", Detail: "none of the specified nodes is online", Fix: "specify an online node, or wait until one is online"}}
 	}
 	checks := []Check{{Name: "online", OK: true, Detail: fmt.Sprintf("node %d is online in generation %d", st.NodeID, st.GenNum)}}
 	free := Check{Name: "number", OK: !slices.Contains(st.Configured, id), Detail: fmt.Sprintf("the cluster has nodes %v, the new one is %d", st.Configured, id)}
 	if !free.OK {
-		free.Fix = "give the new node a number that no other has, in its mtmd.toml and certificate"
+		free.Fix = "give the new node an unused ID, in its mtmd.toml and certificate"
 	}
 	room := Check{Name: "room", OK: len(st.Configured) < mtm.MaxNodes, Detail: fmt.Sprintf("%d of %d nodes", len(st.Configured), mtm.MaxNodes)}
 	if !room.OK {
@@ -186,7 +186,7 @@ func Add(ctx context.Context, fresh Node, nodes []Node, o AddOptions) error {
 	}
 	watcher, ok := fresh.Admin.(Watcher)
 	if !ok {
-		return errors.New("the new node cannot be watched")
+		return errors.New("the connection to the new node does not support progress reports")
 	}
 	fresh.findClients(ctx)
 	donors, err := introduce(ctx, fresh, nodes)
@@ -198,7 +198,7 @@ func Add(ctx context.Context, fresh Node, nodes []Node, o AddOptions) error {
 			donors = slices.DeleteFunc(donors, func(n Node) bool { return n.ID != o.Donor })
 		}
 		if len(donors) == 0 {
-			err = errors.New("no node that could be copied is online")
+			err = errors.New("no donor node is online")
 		}
 	}
 	if err == nil {
@@ -213,7 +213,7 @@ func Add(ctx context.Context, fresh Node, nodes []Node, o AddOptions) error {
 		})
 	}
 	if errors.Is(err, ErrNotReachable) && len(donors) > 0 && ctx.Err() == nil {
-		return fmt.Errorf("node %d (%s): %w: start its mtmd, which undoes or completes what it began, and run add-node again", fresh.ID, fresh.Peer, err)
+		return fmt.Errorf("node %d (%s): %w: start its mtmd, which rolls back or completes the operation, and run add-node again", fresh.ID, fresh.Peer, err)
 	}
 	if errors.Is(err, ErrAdding) { // the nodes must go on knowing of it
 		return fmt.Errorf("node %d (%s): %w: wait for it", fresh.ID, fresh.Peer, err)
@@ -273,7 +273,7 @@ func withdraw(ctx context.Context, fresh Node, nodes []Node) error {
 		}
 	}
 	if len(left) > 0 {
-		return fmt.Errorf("some nodes still know of it (run add-node again, or leave it so): %s", strings.Join(left, "; "))
+		return fmt.Errorf("some nodes still list the new node as a peer (run add-node again, or ignore this): %s", strings.Join(left, "; "))
 	}
 	return nil
 }
@@ -293,7 +293,7 @@ func waitMember(ctx context.Context, fresh Node, nodes []Node, progress func(Add
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("node %d (%s) has its copy but is no member yet: it says %q (%w); it goes on trying: see its log, and mtmctl status",
+			return fmt.Errorf("node %d (%s) has its copy but is not a member yet: its status is %q (%w); it goes on trying to join: see its log, and mtmctl status",
 				fresh.ID, fresh.Peer, st.Status, errors.Join(err, ctx.Err()))
 		case <-tick.C:
 		}

@@ -64,7 +64,7 @@ func (c *Conn) Call(ctx context.Context, method string, in, out any) error {
 		return nil
 	}
 	if err := json.Unmarshal(answer.GetJson(), out); err != nil {
-		return fmt.Errorf("mtmd at %s answered %q with what is not understood: %w", c.peer, method, err)
+		return fmt.Errorf("mtmd at %s sent an invalid response to %q: %w", c.peer, method, err)
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func (c *Conn) Watch(ctx context.Context, method string, in any, each func([]byt
 // Errors of a node that a caller tells from others. They travel as gRPC codes.
 var (
 	ErrMember = errors.New("this node belongs to a cluster already (mtmctl status shows it)")
-	ErrAdding = errors.New("another init-cluster or add-node of this node is under way, or being undone")
+	ErrAdding = errors.New("another init-cluster or add-node of this node is under way or being rolled back")
 )
 
 // Refusal is how a node answers a call that failed; explain reads it.
@@ -122,7 +122,7 @@ func (c *Conn) explain(method string, err error) error {
 		return fmt.Errorf("%w: mtmd at %s does not answer: %s (is it running, and is that its peer_listen address?)",
 			ErrNotReachable, c.peer, st.Message())
 	case codes.Unimplemented:
-		return fmt.Errorf("mtmd at %s does not know %q: it is of another version than this mtmctl", c.peer, method)
+		return fmt.Errorf("mtmd at %s does not support %q: its version differs from that of mtmctl", c.peer, method)
 	case codes.AlreadyExists:
 		return ErrMember
 	case codes.Aborted:

@@ -42,7 +42,7 @@ func without(nodes []Node, id int) []Node {
 func drop(ctx context.Context, others []Node, id int, r *Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, dropWait)
 	defer cancel()
-	err := fmt.Errorf("%w: give another node than %d", ErrDropsItself, id)
+	err := fmt.Errorf("%w: specify a node other than %d with --node", ErrDropsItself, id)
 	for _, n := range others {
 		failed := n.Admin.Call(ctx, "drop_node", map[string]int{"drop": id}, r)
 		if failed == nil {

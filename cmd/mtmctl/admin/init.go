@@ -201,7 +201,7 @@ func waitOnline(ctx context.Context, n Node) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("node %d (%s) is part of the cluster but not online yet: it says %q (%w): see its log", n.ID, n.Peer, st.Status, errors.Join(err, ctx.Err()))
+			return fmt.Errorf("node %d (%s) is part of the cluster but not online yet: its status is %q (%w): see its log", n.ID, n.Peer, st.Status, errors.Join(err, ctx.Err()))
 		case <-tick.C:
 		}
 	}

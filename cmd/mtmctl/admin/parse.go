@@ -18,7 +18,7 @@ func ParseNode(text string, needID bool) (Node, error) {
 	case found:
 		id, err := strconv.Atoi(first)
 		if err != nil || !mtm.NodeID(id).Valid() {
-			return n, fmt.Errorf("the number must be 1 to %d", mtm.MaxNodes)
+			return n, fmt.Errorf("the node ID must be 1 to %d", mtm.MaxNodes)
 		}
 		n.ID, n.Peer = id, rest
 	case needID:

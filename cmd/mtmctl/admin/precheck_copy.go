@@ -38,9 +38,9 @@ func precheckCopy(ctx context.Context, fresh Node, nodes []Node, says []memberSt
 		}
 	}
 	asking.Wait()
-	usable := Check{Name: "donor", Detail: "no node can be copied", Fix: "mend pg_dump on a node that is online"}
+	usable := Check{Name: "donor", Detail: "no node can be copied", Fix: "fix pg_dump on an online node"}
 	if donor != 0 {
-		usable.Detail, usable.Fix = fmt.Sprintf("node %d cannot be copied", donor), "choose a --donor among the nodes given that is online and whose pg_dump works"
+		usable.Detail, usable.Fix = fmt.Sprintf("node %d cannot be copied", donor), "set --donor to a specified node that is online and has a working pg_dump"
 	}
 	for i, a := range answers {
 		noDump := slices.ContainsFunc(a.Checks, func(c Check) bool { return c.Name == CheckPgDump && !c.OK })
@@ -64,7 +64,7 @@ func precheckCopy(ctx context.Context, fresh Node, nodes []Node, says []memberSt
 // askCopy gives a warning for a node that cannot answer, as an older mtmd cannot: the copy may succeed all the same.
 func askCopy(ctx context.Context, n Node, req CopyRequest) (a CopyAnswer) {
 	if err := n.Admin.Call(ctx, "precheck_copy", req, &a); err != nil {
-		a.Checks = []Check{{Name: "copy", Severity: "warning", Detail: "its part in the copy could not be checked: " + err.Error()}}
+		a.Checks = []Check{{Name: "copy", Severity: "warning", Detail: "the node's prerequisites for the copy could not be checked: " + err.Error()}}
 	}
 	return a
 }

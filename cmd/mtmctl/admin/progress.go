@@ -13,7 +13,7 @@ func ProgressLine(p AddProgress) string {
 	case "catching up":
 		return fmt.Sprintf("catching up: %s behind", Size(p.Bytes))
 	case "retry":
-		return "beginning anew: " + strings.ReplaceAll(p.Note, "\n", " ")
+		return "restarting the copy: " + strings.ReplaceAll(p.Note, "\n", " ")
 	case "joining":
 		return "the copy is complete"
 	}

@@ -24,7 +24,7 @@ func (v *verifier) definitions(ctx context.Context) error {
 		return err
 	}
 	if !exact {
-		v.Progress("the servers are of different major versions: expressions that they print are not compared")
+		v.Progress("the servers have different major versions: deparsed expressions are not compared")
 	}
 	own, err := v.sameSchema(ctx)
 	if err != nil {
