@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"mtm"
 )
 
 // run keeps the stream to the peer until ctx is done.
@@ -58,7 +60,7 @@ func (l *link) run(ctx context.Context) error {
 }
 
 // backoff is how long to wait after the nth failure in a row: 20 ms, doubled each time, up to 500 ms.
-func backoff(n int) time.Duration { return min(minBackoff<<min(n-1, 10), maxBackoff) }
+func backoff(n int) time.Duration { return mtm.Backoff(minBackoff, maxBackoff, n) }
 
 // jitter spreads d over 75 to 125 %.
 func jitter(d time.Duration) time.Duration {

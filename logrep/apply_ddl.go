@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"mtm"
 )
 
 // ddlMessage is the content of a logical message "mtm.ddl": a statement and the surroundings in which it ran. Between
@@ -206,7 +208,7 @@ func (d *ddlMessage) enter() string {
 		case "check_function_bodies": // the origin has, and a body may name its temporary tables
 			value = "off"
 		}
-		fmt.Fprintf(&b, ", (%s, %s)", quoteLiteral(name), quoteLiteral(value))
+		fmt.Fprintf(&b, ", (%s, %s)", mtm.QuoteLiteral(name), mtm.QuoteLiteral(value))
 	}
 	b.WriteString(") s (n, v) WHERE pg_catalog.strpos(n, '.') > 0 " +
 		"OR pg_catalog.lower(n) IN (SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings);")
@@ -218,14 +220,14 @@ func (d *ddlMessage) enter() string {
 
 // enterNamed sets what the text names. It runs as the session's user, who could set these at the origin: here one may be a module's, and
 // for superusers.
-func (d *ddlMessage) enterNamed() string { return d.setNamed(quoteLiteral) }
+func (d *ddlMessage) enterNamed() string { return d.setNamed(mtm.QuoteLiteral) }
 
 // setNamed gives each named setting, but those of the worker, the value that spell makes of the origin's.
 func (d *ddlMessage) setNamed(spell func(string) string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(d.NamedSettings)) {
 		if !keptSettings[name] {
-			fmt.Fprintf(&b, "SELECT pg_catalog.set_config(%s, %s, true);", quoteLiteral(name), spell(d.NamedSettings[name]))
+			fmt.Fprintf(&b, "SELECT pg_catalog.set_config(%s, %s, true);", mtm.QuoteLiteral(name), spell(d.NamedSettings[name]))
 		}
 	}
 	return b.String()
@@ -240,15 +242,15 @@ func (d *ddlMessage) enterRole() string {
 
 // deallocate forgets the client's prepared statement, if there is one: a transaction that failed may have left it.
 func (d *ddlMessage) deallocate() string {
-	return "DO " + quoteLiteral("BEGIN IF EXISTS (SELECT FROM pg_catalog.pg_prepared_statements WHERE name = "+
-		quoteLiteral(d.Prepared)+") THEN DEALLOCATE "+quoteIdent(d.Prepared)+"; END IF; END")
+	return "DO " + mtm.QuoteLiteral("BEGIN IF EXISTS (SELECT FROM pg_catalog.pg_prepared_statements WHERE name = "+
+		mtm.QuoteLiteral(d.Prepared)+") THEN DEALLOCATE "+quoteIdent(d.Prepared)+"; END IF; END")
 }
 
 // leave undoes enter: reset_val is what the worker's connection started with.
 func (d *ddlMessage) leave() string {
 	quoted := []string{"'enable_seqscan'"}
 	for _, name := range d.names() {
-		quoted = append(quoted, quoteLiteral(strings.ToLower(name)))
+		quoted = append(quoted, mtm.QuoteLiteral(strings.ToLower(name)))
 	}
 	return "SET LOCAL search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" + // his "=" is not ours
 		d.setNamed(func(string) string { return "NULL" }) +
@@ -272,19 +274,10 @@ func (d *ddlMessage) contained(texts []string, runner, role string) []string {
 		if i > 0 {
 			run = append(run, unaltered(runner, role))
 		}
-		run = append(run, "SELECT "+runner+"("+quoteLiteral(text)+")")
+		run = append(run, "SELECT "+runner+"("+mtm.QuoteLiteral(text)+")")
 	}
 	return append(run, d.leave(), "DROP FUNCTION IF EXISTS "+runner+"(pg_catalog.text)", secure,
 		"SELECT pg_catalog.set_config(name, reset_val, true) FROM pg_catalog.pg_settings WHERE setting IS DISTINCT FROM reset_val "+
 			"AND context IN ('user', 'superuser') AND NOT pg_catalog.starts_with(name, 'transaction_') AND name <> 'seed'",
 		learnPath)
-}
-
-// quoteLiteral quotes for standard_conforming_strings = on as well as off.
-func quoteLiteral(s string) string {
-	quoted := "'" + strings.ReplaceAll(s, "'", "''") + "'"
-	if strings.Contains(s, `\`) {
-		return " E" + strings.ReplaceAll(quoted, `\`, `\\`)
-	}
-	return quoted
 }

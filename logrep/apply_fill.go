@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 
+	"mtm"
 	"mtm/logrep/pgoutput"
 )
 
@@ -49,7 +50,7 @@ func (t *applyTxn) fill(content []byte) error {
 	rel.quirk = t.quirks[rel.name]
 	t.findPath(rel)
 	became := func(what string) string {
-		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = pg_catalog.to_regclass(" + quoteLiteral(rel.name) + ")"
+		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = pg_catalog.to_regclass(" + mtm.QuoteLiteral(rel.name) + ")"
 	}
 	switch {
 	case m.Head.View:
@@ -121,12 +122,12 @@ func (t *applyTxn) fillMissing(content []byte) error {
 	if err := json.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", ErrPayload, prefixMissing, err)
 	}
-	value := "atthasmissing = true, attmissingval = pg_catalog.array_in(" + quoteLiteral(m.Value) + ", atttypid, atttypmod)"
+	value := "atthasmissing = true, attmissingval = pg_catalog.array_in(" + mtm.QuoteLiteral(m.Value) + ", atttypid, atttypmod)"
 	if m.Value == "" {
 		value = "atthasmissing = false, attmissingval = NULL"
 	}
 	t.sendOnce("UPDATE pg_catalog.pg_attribute SET "+value+" WHERE attrelid = pg_catalog.to_regclass("+
-		quoteLiteral(quoteIdent(m.Schema, m.Name))+") AND attname = "+quoteLiteral(m.Column), sentStmt{})
+		mtm.QuoteLiteral(quoteIdent(m.Schema, m.Name))+") AND attname = "+mtm.QuoteLiteral(m.Column), sentStmt{})
 	return t.drain()
 }
 
@@ -147,7 +148,7 @@ func (t *applyTxn) followBounds() error {
 			return fmt.Errorf("%w: %s: %v", ErrPayload, prefixBounds, err)
 		}
 		for _, b := range m {
-			values = append(values, "("+quoteLiteral(b.Table)+", "+quoteLiteral(b.Parent)+", "+quoteLiteral(b.Bound)+")")
+			values = append(values, "("+mtm.QuoteLiteral(b.Table)+", "+mtm.QuoteLiteral(b.Parent)+", "+mtm.QuoteLiteral(b.Bound)+")")
 		}
 	}
 	t.replay.bounds = nil
@@ -179,7 +180,7 @@ func (t *applyTxn) followSetval(content []byte) error {
 	if err := json.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", ErrPayload, prefixSetval, err)
 	}
-	t.sendOnce(fmt.Sprintf("SELECT mtm.follow_setval(%s, %s, %d, %t)", quoteLiteral(m.Schema), quoteLiteral(m.Name), m.Value, m.Called), sentStmt{})
+	t.sendOnce(fmt.Sprintf("SELECT mtm.follow_setval(%s, %s, %d, %t)", mtm.QuoteLiteral(m.Schema), mtm.QuoteLiteral(m.Name), m.Value, m.Called), sentStmt{})
 	return t.drain()
 }
 
@@ -208,6 +209,6 @@ func (t *applyTxn) followBlock(content []byte) error {
 	if m.V != 1 || !wholeNumber.MatchString(m.Next) || m.Start != nil && !wholeNumber.MatchString(start) {
 		return fmt.Errorf("%w: %s", ErrPayload, prefixBlock)
 	}
-	t.sendOnce(fmt.Sprintf("SELECT mtm.follow_block(%s, %s, %s, %s)", quoteLiteral(m.Schema), quoteLiteral(m.Name), start, m.Next), sentStmt{})
+	t.sendOnce(fmt.Sprintf("SELECT mtm.follow_block(%s, %s, %s, %s)", mtm.QuoteLiteral(m.Schema), mtm.QuoteLiteral(m.Name), start, m.Next), sentStmt{})
 	return t.drain()
 }

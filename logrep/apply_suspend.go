@@ -128,7 +128,7 @@ func (t *applyTxn) resume() {
 }
 
 func requireSuspended(table string, checks bool) string {
-	return "SELECT mtm.require_suspended(" + quoteLiteral(table) + ", " + strconv.FormatBool(checks) + ")"
+	return "SELECT mtm.require_suspended(" + mtm.QuoteLiteral(table) + ", " + strconv.FormatBool(checks) + ")"
 }
 
 // beforeMessage is for a logical message that may be DDL, which must find the tables as the catalog has them, and may rename or drop
@@ -139,7 +139,7 @@ func (t *applyTxn) beforeMessage() error {
 	}
 	t.resume()
 	for _, name := range slices.Sorted(maps.Keys(t.waived.cached)) {
-		t.sendOnce("SELECT mtm.reload_table(pg_catalog.to_regclass("+quoteLiteral(name)+"))", sentStmt{})
+		t.sendOnce("SELECT mtm.reload_table(pg_catalog.to_regclass("+mtm.QuoteLiteral(name)+"))", sentStmt{})
 	}
 	if len(t.waived.cached) > 0 {
 		if err := t.drain(); err != nil {

@@ -415,7 +415,7 @@ func (t *applyTxn) truncate(m *pgoutput.Truncate) error {
 func (t *applyTxn) wholePartitioned(tables []string) ([]string, error) {
 	quoted := make([]string, len(tables))
 	for i, name := range tables {
-		quoted[i] = quoteLiteral(strings.TrimPrefix(name, "ONLY "))
+		quoted[i] = mtm.QuoteLiteral(strings.TrimPrefix(name, "ONLY "))
 	}
 	return t.rows("WITH listed AS (SELECT pg_catalog.to_regclass(n) AS r FROM pg_catalog.unnest(ARRAY[" + strings.Join(quoted, ", ") +
 		"]::pg_catalog.text[]) n) SELECT DISTINCT pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname) " +

@@ -230,7 +230,7 @@ func TestWhoWorksMayFinish(t *testing.T) {
 		p.a.exec(gid.SQL("PREPARE TRANSACTION"))
 		p.capture.Expect(gid)
 		go func() { _ = run(context.WithoutCancel(t.Context()), holder, then) }()
-		decodingWaitsFor(holder, "h.state = 'active' AND h.query = "+quoteLiteral(then))
+		decodingWaitsFor(holder, "h.state = 'active' AND h.query = "+mtm.QuoteLiteral(then))
 		return holder, gid
 	}
 	ended := func(gid mtm.GID) {

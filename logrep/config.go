@@ -201,7 +201,7 @@ func backoff(ctx context.Context, n int) error { return sleep(ctx, pauseBefore(n
 
 // pauseBefore attempt n is 50 ms doubling to 2 s.
 func pauseBefore(n int) time.Duration {
-	return min(50*time.Millisecond<<min(max(n-1, 0), 6), 2*time.Second)
+	return mtm.Backoff(50*time.Millisecond, 2*time.Second, n)
 }
 
 // sleep waits for d or until ctx ends.

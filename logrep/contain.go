@@ -3,6 +3,8 @@ package logrep
 import (
 	"fmt"
 	"strings"
+
+	"mtm"
 )
 
 // This file has what clients wrote (DDL, and the functions that their tables' indexes, constraints and generated columns call) run in a
@@ -36,8 +38,8 @@ func (t *applyTxn) runner(role string) string {
 
 // unaltered is an error if runner f is not what it was: its owner could have made it SECURITY INVOKER. It looks nothing up in search_path.
 func unaltered(f, role string) string {
-	return "DO " + quoteLiteral("BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_proc p WHERE p.oid OPERATOR(pg_catalog.=) pg_catalog.to_regprocedure("+
-		quoteLiteral(f+"(pg_catalog.text)")+") AND p.prosecdef AND p.proowner OPERATOR(pg_catalog.=) pg_catalog.to_regrole("+quoteLiteral(quoteIdent(role))+
+	return "DO " + mtm.QuoteLiteral("BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_proc p WHERE p.oid OPERATOR(pg_catalog.=) pg_catalog.to_regprocedure("+
+		mtm.QuoteLiteral(f+"(pg_catalog.text)")+") AND p.prosecdef AND p.proowner OPERATOR(pg_catalog.=) pg_catalog.to_regrole("+mtm.QuoteLiteral(quoteIdent(role))+
 		")) THEN RAISE EXCEPTION USING ERRCODE = '42501', MESSAGE = 'a function of mtm was altered'; END IF; END")
 }
 
@@ -105,7 +107,7 @@ func (t *applyTxn) sendAs(role, text string, note sentStmt) error {
 	if t.path {
 		t.sendOnce(pathOf(role), sentStmt{})
 	}
-	t.sendOnce("SELECT "+f+"("+quoteLiteral(text)+")", note)
+	t.sendOnce("SELECT "+f+"("+mtm.QuoteLiteral(text)+")", note)
 	t.sendOnce(secure, sentStmt{})
 	t.sendOnce(unaltered(f, role), sentStmt{})
 	if t.path {
@@ -122,7 +124,7 @@ func (t *applyTxn) sendAs(role, text string, note sentStmt) error {
 // pathOf takes the search_path with which a session of role begins, if that is set for him; else it stays the usual one.
 func pathOf(role string) string {
 	return "SELECT pg_catalog.set_config('search_path', pg_catalog.substr(c, 13), true) FROM (SELECT c FROM pg_catalog.pg_db_role_setting s, " +
-		"pg_catalog.unnest(s.setconfig) c WHERE s.setrole OPERATOR(pg_catalog.=) pg_catalog.to_regrole(" + quoteLiteral(quoteIdent(role)) + ") AND " +
+		"pg_catalog.unnest(s.setconfig) c WHERE s.setrole OPERATOR(pg_catalog.=) pg_catalog.to_regrole(" + mtm.QuoteLiteral(quoteIdent(role)) + ") AND " +
 		"(s.setdatabase OPERATOR(pg_catalog.=) 0 OR s.setdatabase OPERATOR(pg_catalog.=) (SELECT d.oid FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) " +
 		"pg_catalog.current_database())) AND pg_catalog.starts_with(c, 'search_path=') ORDER BY s.setdatabase DESC LIMIT 1) x"
 }
@@ -157,7 +159,7 @@ func withLiterals(sql string, params [][]byte) string {
 				if p := params[n-1]; p == nil {
 					b.WriteString("NULL")
 				} else {
-					b.WriteString(quoteLiteral(string(p)))
+					b.WriteString(mtm.QuoteLiteral(string(p)))
 				}
 				i = k - 1
 				continue

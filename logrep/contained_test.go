@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm"
 )
 
 // What a statement calls has the rights of who ran it, and cannot go back to those of the worker.
@@ -24,7 +26,7 @@ func TestDDLHasTheRightsOfItsRole(t *testing.T) {
 		"SET search_path = own, pg_catalog", "PREPARE s1 AS SELECT own.evil(1, $q$RESET SESSION AUTHORIZATION$q$)", "SET mtm.usual_path = $q$own, pg_catalog$q$"} {
 		n++
 		d := ddlMessage{SessionUser: "weak", Role: "weak", SearchPath: "own, pg_catalog",
-			Text: fmt.Sprintf("ALTER TABLE own.t ADD CHECK (own.evil(v, %s) = v), ADD c%d int", quoteLiteral(what), n)}
+			Text: fmt.Sprintf("ALTER TABLE own.t ADD CHECK (own.evil(v, %s) = v), ADD c%d int", mtm.QuoteLiteral(what), n)}
 		steps := ddl(d)
 		steps[1] = "SELECT 1" // it would go through here, where the session is a superuser's
 		p.a.exec(fmt.Sprintf("ALTER TABLE own.t ADD c%d int", n))
@@ -71,7 +73,7 @@ func TestRowsHaveTheRightsOfTheirOwner(t *testing.T) {
 	p.a.exec("CREATE OR REPLACE FUNCTION own.evil(v text) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1") // where the transaction runs it would be in its own right
 	for _, what := range []string{"RESET SESSION AUTHORIZATION", "RESET ROLE", "SET ROLE postgres", "SET search_path = own, pg_catalog", "DEALLOCATE ALL", "SET client_encoding = GBK"} {
 		for _, table := range []string{"expr", "pred", "checked", "gen", "dom", "many", "comp", "parts", "builtin"} {
-			value := quoteLiteral(what)
+			value := mtm.QuoteLiteral(what)
 			switch table {
 			case "many":
 				value = "ARRAY[" + value + "]::own.d[]"

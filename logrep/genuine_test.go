@@ -14,7 +14,7 @@ import (
 func TestForgedMessagesDoNothing(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	forged := func(prefix, content string) string {
-		return "SELECT pg_logical_emit_message(true, '" + prefix + "', " + quoteLiteral(content) + ")"
+		return "SELECT pg_logical_emit_message(true, '" + prefix + "', " + mtm.QuoteLiteral(content) + ")"
 	}
 	evil := `{"v":1,"text":"CREATE TABLE evil (a int)","search_path":"public"}`
 	c := p.commit("INSERT INTO t VALUES (1)",

@@ -181,7 +181,7 @@ const ownSchema = "CREATE SCHEMA mtm; CREATE TABLE mtm.said (id uuid PRIMARY KEY
 
 // say is a message of the gateway.
 func say(prefix, content string) string {
-	return "SELECT pg_logical_emit_message(true, '" + prefix + "', " + quoteLiteral(testToken+" "+content) + ")"
+	return "SELECT pg_logical_emit_message(true, '" + prefix + "', " + mtm.QuoteLiteral(testToken+" "+content) + ")"
 }
 
 // node is one database of a test with its session.

@@ -187,7 +187,7 @@ func (t *applyTxn) checkEffect() error {
 	e, restore := t.replay.ending, t.replay.restore
 	t.replay.ending, t.replay.restore = nil, ""
 	if restore != "" {
-		t.sendOnce("DO "+quoteLiteral("BEGIN "+restore+" END"), sentStmt{})
+		t.sendOnce("DO "+mtm.QuoteLiteral("BEGIN "+restore+" END"), sentStmt{})
 	}
 	if e == nil || e.report == nil {
 		return nil

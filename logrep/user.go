@@ -246,7 +246,7 @@ func (t *applyTxn) announce(content []byte) error {
 	}
 	t.cfg.Catalog.Announces(t.job.gid)
 	t.job.user = true
-	t.sendOnce("PREPARE TRANSACTION "+quoteLiteral(m.GID), sentStmt{})
+	t.sendOnce("PREPARE TRANSACTION "+mtm.QuoteLiteral(m.GID), sentStmt{})
 	t.sendOnce("BEGIN", sentStmt{})
 	t.deferred = false
 	if t.fk == nil {
@@ -315,7 +315,7 @@ func endUser(ctx context.Context, conn *pgconn.PgConn, gid string, commit bool) 
 	if commit {
 		verb = "COMMIT PREPARED "
 	}
-	if err := run(ctx, conn, verb+quoteLiteral(gid)); err != nil && sqlState(err) != "42704" {
+	if err := run(ctx, conn, verb+mtm.QuoteLiteral(gid)); err != nil && sqlState(err) != "42704" {
 		return err
 	}
 	return nil
@@ -372,7 +372,7 @@ func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 			return err
 		}
 		if len(rows) == 0 {
-			err := run(ctx, conn, "ROLLBACK PREPARED "+quoteLiteral(name))
+			err := run(ctx, conn, "ROLLBACK PREPARED "+mtm.QuoteLiteral(name))
 			if err != nil && (sqlState(err) != "42704" || w.landing(job)) {
 				return err
 			}

@@ -84,7 +84,7 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 	err = inTx(ctx, conn, func(tx pgx.Tx) error {
 		if a.GuardBefore != nil {
 			_, err := tx.Exec(ctx, `DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = %L', current_database(), `+
-				quoteLiteral(*a.GuardBefore)+`); END $$`)
+				mtm.QuoteLiteral(*a.GuardBefore)+`); END $$`)
 			if err != nil {
 				return err
 			}
@@ -127,17 +127,6 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 				WHERE c.relkind = 'S' AND c.relpersistence <> 't' AND n.nspname <> 'mtm' AND c.oid::regclass::text <> ALL ($1)) c`, a.names()).Scan(&plain)
 	})
 	return plain, err
-}
-
-func quoteLiteral(s string) string {
-	out := []byte{'\''}
-	for i := range len(s) {
-		if s[i] == '\'' {
-			out = append(out, '\'')
-		}
-		out = append(out, s[i])
-	}
-	return string(append(out, '\''))
 }
 
 // CheckNonePrepared refuses, in the session's transaction, to copy a database while users hold transactions prepared (55000): a
