@@ -9,7 +9,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build test test-matrix demo bench sim soak differential away fuzz lint fmt proto deps clean
+.PHONY: help build test test-quick test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -20,8 +20,11 @@ build: ## build bin/mtmd and bin/mtmctl
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: deps ## vet, unit tests, simulator, real clusters
+test: deps ## vet, lint, unit tests with -race, simulator, real clusters
 	@SEEDS=$(SEEDS) scripts/test.sh
+
+test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster
+	@scripts/test.sh quick
 
 test-matrix: deps build ## core scenarios on PostgreSQL 15 to 18
 	@scripts/test-matrix.sh
@@ -50,6 +53,9 @@ fuzz: ## fuzz every parser for MINUTES each, JOBS=1 at a time; TARGETS= is a pat
 
 lint: ## run golangci-lint on the newer Go files
 	@scripts/lint.sh
+
+apidiff: ## fail if the exported Go API is incompatible with release 0.1.0
+	@scripts/apidiff.sh
 
 fmt: ## format the code
 	gofmt -w $$(git ls-files '*.go')

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the PostgreSQL drivers of other languages that TestDrivers of sql/gateway uses, where that is possible, and says what is
-# missing where it is not. Never fails: the tests of what is missing are skipped.
+# missing where it is not. Never fails: the tests of what is missing are skipped, or fail in CI.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 node=.cache/node
@@ -26,6 +26,6 @@ if ! [ -d $node/node_modules/pg ] && command -v npm >/dev/null; then
 fi
 
 packages=$(absent)
-[ -z "$packages" ] || echo "missing, so that their tests are skipped: apt-get install" $packages
-[ -d $node/node_modules/pg ] || echo "missing, so that its test is skipped: npm install --prefix $node pg@8"
+[ -z "$packages" ] || echo "missing, so that their tests are skipped (in CI they fail): apt-get install" $packages
+[ -d $node/node_modules/pg ] || echo "missing, so that its test is skipped (in CI it fails): npm install --prefix $node pg@8"
 exit 0

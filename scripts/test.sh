@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
-# make test: vet, lint, unit tests, the simulator, tests on real clusters; in that order, each told as it goes.
+# make test: vet, unit tests and one cluster with -race, then all tests on real clusters, with the linter and the simulator beside them.
+# make test-quick (argument "quick"): vet, unit tests, some simulator seeds, one real cluster.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 SEEDS=${SEEDS:-20000}
 start=$SECONDS
 failed=()
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+tmp=$(mktemp -d)
+log=$tmp/log
+trap 'for pid in "${pids[@]}"; do kill -- "-$pid" 2>/dev/null; done; rm -rf "$tmp"' EXIT
 
 step() {
 	local name=$1 from=$SECONDS
@@ -27,20 +29,68 @@ formatted() {
 }
 
 # Packages that start whole clusters run one at a time, so that none starves another of processor and disk.
-clusters=$(go list ./testcluster/... ./cmd/... | grep -v /testcluster/sim)
-others=$(go list ./... | grep -vxF "$clusters")
+clusters=$(go list ./testcluster/... | grep -v /testcluster/sim)
+units=$(go list ./... | grep -vxF "$clusters" | grep -v -e /testcluster/sim -e ^mtm/cmd/)
+one_cluster=(-count=1 -timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
+
+race_cluster() {
+	go build -race -o .cache/bin/mtmd-race ./cmd/mtmd && MTM_MTMD=$PWD/.cache/bin/mtmd-race go test -race "${one_cluster[@]}"
+}
+
+# background NAME COMMAND... runs a command that has no time limits, on processor time that nothing else wants. collect NAME waits for it.
+declare -A pids
+background() {
+	local name=$1 idle=(nice -n 19)
+	shift
+	if chrt --idle 0 true 2>/dev/null; then idle=(chrt --idle 0); fi
+	set -m # a process group of its own, which the EXIT trap ends
+	"${idle[@]}" "$@" >"$tmp/$name" 2>&1 </dev/null &
+	pids[$name]=$!
+	set +m
+}
+
+collect() {
+	local code=0
+	wait "${pids[$1]}" || code=$?
+	unset "pids[$1]"
+	step "$1" replay "$1" $code
+}
+
+replay() {
+	cat "$tmp/$1"
+	return "$2"
+}
+
+find_node_driver() {
+	[ ! -d .cache/node/node_modules/pg ] || export MTM_NODE_PATH=$PWD/.cache/node/node_modules
+}
+
+quick() {
+	find_node_driver
+	step "unit tests" go test -short -timeout 10m $units ./cmd/mtmd/...
+	step "simulator, 400 seeds" env SEEDS=400 scripts/sim.sh
+	step "one real cluster" go test "${one_cluster[@]}"
+}
+
+full() {
+	step "drivers of other languages" scripts/drivers.sh
+	find_node_driver
+	step "unit tests, -race" go test -race -count=1 -timeout 15m $units
+	step "commands, -race" go test -race -count=1 -p 1 -timeout 15m ./cmd/...
+	step "one real cluster, -race" race_cluster
+	background "lint" scripts/lint.sh
+	background "simulator, $SEEDS seeds" env SEEDS="$SEEDS" scripts/sim.sh
+	# No -race here: a simulated cluster runs in one goroutine.
+	background "tests of the simulator" go test -count=1 -timeout 60m ./testcluster/sim/...
+	step "real clusters" go test -count=1 -p 1 -timeout 60m $clusters
+	for name in "${!pids[@]}"; do collect "$name"; done
+}
 
 step "build" go build -o bin/ ./cmd/...
 [ ${#failed[@]} -eq 0 ] || exit 1
 step "format" formatted
 step "vet" go vet ./...
-step "lint" scripts/lint.sh
-step "drivers of other languages" scripts/drivers.sh
-export MTM_NODE_PATH=$PWD/.cache/node/node_modules
-[ -d "$MTM_NODE_PATH/pg" ] || unset MTM_NODE_PATH
-step "unit tests" go test -count=1 -timeout 10m $others
-step "simulator, $SEEDS seeds" env SEEDS="$SEEDS" scripts/sim.sh
-step "real clusters" go test -count=1 -p 1 -timeout 60m $clusters
+if [ "${1:-}" = quick ]; then quick; else full; fi
 
 if [ ${#failed[@]} -gt 0 ]; then
 	echo "=== what failed first" # CI keeps only the end of the output

@@ -94,6 +94,13 @@ func Start(t testing.TB, o Options) *Cluster {
 		for _, line := range cluster.incidents() {
 			t.Errorf("unreplicated write bypassed the gateway: %s", line)
 		}
+		for _, n := range cluster.Nodes() {
+			log, _ := os.ReadFile(n.Info().MtmdLog) // there is none if it was never started
+			if _, report, found := strings.Cut(string(log), "WARNING: DATA RACE"); found {
+				report, _, _ = strings.Cut(report, "==================")
+				t.Errorf("node %d: data race in mtmd:%s", n.ID, report)
+			}
+		}
 		keepOrRemove(t, dir, t.Failed())
 	})
 	if limited, ok := t.(*testing.T); ok {

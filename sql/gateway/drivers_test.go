@@ -13,7 +13,7 @@ import (
 )
 
 // TestDrivers runs programs that use other people's drivers, which scripts/drivers.sh installs where it can; one that is not there
-// is skipped. MTM_NODE_PATH is a node_modules folder with pg in it.
+// is skipped, but fails in CI. MTM_NODE_PATH is a node_modules folder with pg in it.
 func TestDrivers(t *testing.T) {
 	h := start(t)
 	const python, jar = "/usr/bin/python3", "/usr/share/java/postgresql.jar"
@@ -32,6 +32,7 @@ func TestDrivers(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if !c.has {
+				require.Empty(t, os.Getenv("CI"), "CI needs every driver: scripts/drivers.sh says what is missing")
 				t.Skip("not installed: scripts/drivers.sh says what is missing")
 			}
 			fresh(t, h)

@@ -16,7 +16,7 @@ import (
 )
 
 // TestKeysHoldAcrossNodes proves that what PostgreSQL promises of rows that depend on one another holds when they are
-// changed on several nodes at once, and what each client is told (REFERENCE.md, the last table).
+// changed on several nodes at once, and what each client is told (from the comparison with Postgres Pro multimaster).
 func TestKeysHoldAcrossNodes(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{})
 	for _, one := range []struct {

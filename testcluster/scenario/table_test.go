@@ -11,7 +11,7 @@ import (
 	"mtm/testcluster"
 )
 
-// TestReferenceTable has the rows of REFERENCE.md's last table, by their names, that no other test is named after (docs/testing.md lists those).
+// TestReferenceTable has the rows of the comparison with Postgres Pro multimaster, by their names, that no other test is named after.
 func TestReferenceTable(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{})
 	for _, one := range []struct {

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -35,6 +36,9 @@ func driversPrepare(t *testing.T, c *testcluster.Cluster) {
 	if runs("test", "-e", jar) && runs("java", "--describe-module", "jdk.compiler") {
 		commands = append(commands, []string{"java", "-cp", jar, "testdata/xa/XA.java", port(1), port(2)})
 		want = append(want, "java one phase", "javatrue")
+	}
+	if os.Getenv("CI") != "" {
+		require.Len(t, commands, 3, "CI needs every driver: scripts/drivers.sh says what is missing")
 	}
 	if len(commands) == 0 {
 		t.Log("no driver is installed: scripts/drivers.sh says what is missing")
