@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The import rules of docs/design.md, section 7, as a failing test.
+// The import rules of CONTRIBUTING.md, as a failing test.
 
 // layers names the folders of the module and their layer; the longest prefix counts. Two folders of layer 3 may
 // import each other only if they have the same owner.
@@ -136,6 +136,9 @@ func importsOfModule(t *testing.T) map[string][]string {
 		dir := filepath.ToSlash(filepath.Dir(name))
 		if dir == "." {
 			dir = ""
+		}
+		if all[dir] == nil {
+			all[dir] = []string{} // a package without imports is listed too
 		}
 		for _, spec := range file.Imports {
 			imp, err := strconv.Unquote(spec.Path.Value)
