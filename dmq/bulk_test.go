@@ -3,6 +3,7 @@ package dmq
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -26,8 +27,9 @@ import (
 func large(t testing.TB, n *node, seq uint64, size int) (mtm.Message, []byte) {
 	t.Helper()
 	data := make([]byte, size)
+	// Eight random digits at a time, without fmt, which takes a second per MiB under the race detector.
 	for i := 0; i+8 <= size; i += 8 {
-		copy(data[i:], fmt.Appendf(nil, "%08d", rand.IntN(1e8)))
+		binary.LittleEndian.PutUint64(data[i:], rand.Uint64()&0x0707070707070707|0x3030303030303030)
 	}
 	name := fmt.Sprintf("large%d", seq)
 	require.NoError(t, os.WriteFile(filepath.Join(n.dir, name), data, 0o600))
