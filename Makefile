@@ -9,7 +9,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build test test-quick test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build test test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -20,11 +20,14 @@ build: ## build bin/mtmd and bin/mtmctl
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: deps ## vet, lint, unit tests with -race, simulator, real clusters
+test: deps ## vet, lint, unit tests, simulator, real clusters
 	@SEEDS=$(SEEDS) scripts/test.sh
 
 test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster
 	@scripts/test.sh quick
+
+test-race: deps ## unit tests and one real cluster with -race
+	@scripts/test.sh race
 
 test-matrix: deps build ## core scenarios on PostgreSQL 15 to 18
 	@scripts/test-matrix.sh

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# make test: vet, unit tests and one cluster with -race, then all tests on real clusters, with the linter and the simulator beside them.
+# make test: vet, unit tests, then all tests on real clusters, with the linter and the simulator beside them.
 # make test-quick (argument "quick"): vet, unit tests, some simulator seeds, one real cluster.
+# make test-race (argument "race"): unit tests and one real cluster with -race.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 SEEDS=${SEEDS:-20000}
@@ -72,15 +73,20 @@ quick() {
 	step "one real cluster" go test "${one_cluster[@]}"
 }
 
-full() {
-	step "drivers of other languages" scripts/drivers.sh
+race() {
 	find_node_driver
 	step "unit tests, -race" go test -race -count=1 -timeout 15m $units
 	step "commands, -race" go test -race -count=1 -p 1 -timeout 15m ./cmd/...
 	step "one real cluster, -race" race_cluster
+}
+
+full() {
+	step "drivers of other languages" scripts/drivers.sh
+	find_node_driver
+	step "unit tests" go test -count=1 -timeout 15m $units
+	step "commands" go test -count=1 -p 1 -timeout 15m ./cmd/...
 	background "lint" scripts/lint.sh
 	background "simulator, $SEEDS seeds" env SEEDS="$SEEDS" scripts/sim.sh
-	# No -race here: a simulated cluster runs in one goroutine.
 	background "tests of the simulator" go test -count=1 -timeout 60m ./testcluster/sim/...
 	step "real clusters" go test -count=1 -p 1 -timeout 60m $clusters
 	for name in "${!pids[@]}"; do collect "$name"; done
@@ -90,7 +96,7 @@ step "build" go build -o bin/ ./cmd/...
 [ ${#failed[@]} -eq 0 ] || exit 1
 step "format" formatted
 step "vet" go vet ./...
-if [ "${1:-}" = quick ]; then quick; else full; fi
+case ${1:-} in quick) quick ;; race) race ;; *) full ;; esac
 
 if [ ${#failed[@]} -gt 0 ]; then
 	echo "=== what failed first" # CI keeps only the end of the output
