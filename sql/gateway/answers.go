@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -16,21 +18,21 @@ import (
 // his, and notes the rest for the client's goroutine.
 func (s *session) answers() error {
 	for {
-		if s.br.buffered() < 5 {
+		if s.br.Buffered() < 5 {
 			s.flushOut()
 		}
-		typ, size, err := s.br.header()
+		typ, size, err := s.br.Header()
 		if err != nil {
 			return err
 		}
-		if s.br.buffered() < size {
+		if s.br.Buffered() < size {
 			s.flushOut()
 		}
-		if !fits(size) {
+		if !wire.Fits(size) {
 			err = s.large(typ, size)
 		} else {
 			var msg []byte
-			if msg, err = s.br.take(size); err == nil {
+			if msg, err = s.br.Take(size); err == nil {
 				err = s.answer(typ, msg)
 			}
 		}
@@ -64,17 +66,17 @@ func (s *session) front() (e expect, ok bool) {
 func (s *session) large(typ byte, size int) error {
 	e, ok := s.front()
 	if data := typ == 'D' || typ == 'd' || typ == 'V'; !data || !ok || e.role != roleClient {
-		msg, err := s.br.appendTo(make([]byte, 0, size), size)
+		msg, err := s.br.AppendTo(make([]byte, 0, size), size)
 		if err != nil {
 			return err
 		}
 		return s.answer(typ, msg)
 	}
 	for size > 0 {
-		if s.br.buffered() == 0 {
+		if s.br.Buffered() == 0 {
 			s.flushOut()
 		}
-		p, err := s.br.piece(size)
+		p, err := s.br.Piece(size)
 		if err != nil {
 			return err
 		}
@@ -289,8 +291,8 @@ func (s *session) forgetStatements() {
 
 // failed: an ErrorResponse. It is the client's, or replaced by what he is told instead, or kept.
 func (s *session) failed(e expect, msg []byte) {
-	code := field(msg[5:], 'C')
-	short := code == codeUsedUp && s.managed && s.srv.conf.Numbers != nil && s.srv.conf.Numbers.Short(context.Background(), field(msg[5:], 'M'), s.encoding)
+	code := wire.Field(msg[5:], 'C')
+	short := code == codeUsedUp && s.managed && s.srv.conf.Numbers != nil && s.srv.conf.Numbers.Short(context.Background(), wire.Field(msg[5:], 'M'), s.encoding)
 	if e.role != roleClient && e.role != rolePrepare { // that has no parameters, and runs the client's deferred triggers
 		msg = withoutContext(msg)
 	}
@@ -303,7 +305,7 @@ func (s *session) failed(e expect, msg []byte) {
 	}
 	msg = s.asSent(e, msg)
 	s.copyIn = false
-	if severity := field(msg[5:], 'V'); severity == "FATAL" || severity == "PANIC" {
+	if severity := wire.Field(msg[5:], 'V'); severity == "FATAL" || severity == "PANIC" {
 		s.fatal = bytes.Clone(msg)
 		s.mu.Unlock()
 		return
@@ -311,7 +313,7 @@ func (s *session) failed(e expect, msg []byte) {
 	if e.op != 'Q' && e.op != 'F' {
 		s.skipping = true
 	}
-	if e.role != roleClient && e.err == nil && code == "26000" && strings.Contains(field(msg[5:], 'M'), `"_mtm_`) {
+	if e.role != roleClient && e.err == nil && code == "26000" && strings.Contains(wire.Field(msg[5:], 'M'), `"_mtm_`) {
 		s.have = [injCount]bool{} // somebody deallocated them (an error that was provoked is of a statement that never was)
 	}
 	cause := e.err
@@ -326,13 +328,13 @@ func (s *session) failed(e expect, msg []byte) {
 	}
 	var perr *mtm.Error
 	if cause != nil {
-		perr, msg = cause, appendError(nil, 'E', "ERROR", cause)
+		perr, msg = cause, wire.AppendError(nil, 'E', "ERROR", cause)
 	} else {
-		if fits(len(msg)) { // else it is not in the reader's buffer
+		if wire.Fits(len(msg)) { // else it is not in the reader's buffer
 			msg = bytes.Clone(msg)
 		}
-		perr = parseError(msg[5:])
-		perr.Err = rawError(msg)
+		perr = wire.ParseError(msg[5:])
+		perr.Err = wire.RawError(msg)
 	}
 	if e.op == 'B' && code == codeDuplicateCursor {
 		s.portals[e.name] = e.parse // it is what it was
@@ -453,8 +455,8 @@ func (s *session) popReady() (expect, bool) {
 
 // parameter: a setting that PostgreSQL reports has a new value. The guard's is ours alone.
 func (s *session) parameter(msg []byte) {
-	name, rest, _ := cut(msg[5:])
-	value, _, _ := cut(rest)
+	name, rest, _ := wire.Cut(msg[5:])
+	value, _, _ := wire.Cut(rest)
 	switch string(name) {
 	case "default_transaction_read_only":
 		s.mu.Lock()
@@ -485,7 +487,7 @@ func plainEncoding(name string) bool {
 // fromFunction puts right what PostgreSQL says of a statement in a function that cannot run in a block: the block is ours, the client
 // has none.
 func fromFunction(msg []byte) []byte {
-	if field(msg[5:], 'W') == "" {
+	if wire.Field(msg[5:], 'W') == "" {
 		return msg
 	}
 	const block, function = " cannot run inside a transaction block\x00", " cannot be executed from a function\x00"
@@ -496,13 +498,13 @@ func fromFunction(msg []byte) []byte {
 
 // fromProcedure explains an error of a COMMIT or ROLLBACK in CALL or DO, which runs in a block of ours, to a client who knows of no block.
 func fromProcedure(msg []byte) []byte {
-	if field(msg[5:], 'D') != "" || field(msg[5:], 'H') != "" {
+	if wire.Field(msg[5:], 'D') != "" || wire.Field(msg[5:], 'H') != "" {
 		return msg
 	}
 	b := bytes.Clone(msg[:len(msg)-1])
-	b = cstring(append(b, 'D'), "COMMIT and ROLLBACK inside of CALL or DO are PostgreSQL's own, where no other node could be asked.")
-	b = cstring(append(b, 'H'), "Have the client call it once per transaction, without COMMIT inside; or let it run each part over dblink, through the gateway.")
-	return end(append(b, 0), 1)
+	b = wire.CString(append(b, 'D'), "COMMIT and ROLLBACK inside of CALL or DO are PostgreSQL's own, where no other node could be asked.")
+	b = wire.CString(append(b, 'H'), "Have the client call it once per transaction, without COMMIT inside; or let it run each part over dblink, through the gateway.")
+	return wire.End(append(b, 0), 1)
 }
 
 // tellsToken: what PostgreSQL logs, and its client asked to see (client_min_messages), can show the parameters of a statement of ours,
@@ -512,13 +514,13 @@ func (s *session) tellsToken(msg []byte) bool {
 		return true
 	}
 	e, ok := s.front()
-	severity := field(msg[5:], 'V')
+	severity := wire.Field(msg[5:], 'V')
 	return ok && e.role != roleClient && (severity == "LOG" || strings.HasPrefix(severity, "DEBUG"))
 }
 
 // withoutContext takes the context out of an error of a statement of ours: it may show the parameters (log_parameter_max_length_on_error).
 func withoutContext(msg []byte) []byte {
-	if field(msg[5:], 'W') == "" {
+	if wire.Field(msg[5:], 'W') == "" {
 		return msg
 	}
 	out := append([]byte(nil), msg[:5]...)

@@ -1,6 +1,9 @@
 package gateway
 
-import "mtm"
+import (
+	"mtm"
+	"mtm/sql/gateway/internal/wire"
+)
 
 // The notice by which mtm.ask() says that its session waits for the daemon: package schema's AskNotice and AskMessage.
 const (
@@ -11,7 +14,7 @@ const (
 // asks reports whether a notice, without its type and length, is that of mtm.ask(): it is not for the client. Who raises one of that
 // form himself only has the daemon look in vain.
 func (s *session) asks(notice []byte) bool {
-	if !s.managed || len(notice) > 4096 || field(notice, 'C') != askNotice || field(notice, 'M') != askMessage {
+	if !s.managed || len(notice) > 4096 || wire.Field(notice, 'C') != askNotice || wire.Field(notice, 'M') != askMessage {
 		return false
 	}
 	if asked := s.srv.conf.Asked; asked != nil {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"mtm/sql/gateway/internal/wire"
 )
 
 // The kinds of Authentication messages that matter here.
@@ -24,12 +26,12 @@ func (s *session) authenticate(timeout time.Duration) error {
 	s.back.SetDeadline(time.Now().Add(timeout))
 	defer s.back.SetDeadline(time.Time{})
 	for {
-		typ, size, err := s.br.header()
+		typ, size, err := s.br.Header()
 		if err != nil {
 			s.flushOut()
 			return fmt.Errorf("PostgreSQL hung up during startup: %w", err)
 		}
-		msg, err := s.br.appendTo(nil, size)
+		msg, err := s.br.AppendTo(nil, size)
 		if err != nil {
 			return err
 		}
@@ -54,7 +56,7 @@ func (s *session) authenticate(timeout time.Duration) error {
 		case 'E':
 			s.emit(msg)
 			s.flushOut()
-			return parseError(msg[5:])
+			return wire.ParseError(msg[5:])
 		default: // N, v
 			s.emit(msg)
 			if typ == 'v' {
@@ -70,7 +72,7 @@ func (s *session) authenticate(timeout time.Duration) error {
 // startParameter is parameter, during startup: the guard shows as what the client asked for, or
 // as a node that does not serve.
 func (s *session) startParameter(msg []byte) {
-	switch name, _, _ := cut(msg[5:]); {
+	switch name, _, _ := wire.Cut(msg[5:]); {
 	case !s.managed:
 		s.emit(msg)
 		return
@@ -80,7 +82,7 @@ func (s *session) startParameter(msg []byte) {
 		if s.clientReadOnly || !s.wantsAdmin && s.srv.conf.Commits.Refused() != nil {
 			value = "on" // drivers that look for a node to write on go elsewhere
 		}
-		s.emit(appendParameter(nil, string(name), value))
+		s.emit(wire.AppendParameter(nil, string(name), value))
 		return
 	}
 	s.parameter(msg)
@@ -108,16 +110,16 @@ func (s *session) authStep(msg []byte, asked *bool) error {
 	if code == authSASLFinal {
 		return nil
 	}
-	typ, size, err := s.cr.header()
+	typ, size, err := s.cr.Header()
 	if err != nil {
 		return errGone
 	}
 	if typ != 'p' || size > maxPassword {
-		e := protocolError(fmt.Sprintf("expected password response, got message type %d", typ))
+		e := wire.ProtocolError(fmt.Sprintf("expected password response, got message type %d", typ))
 		tell(s.client, e)
 		return e
 	}
-	answer, err := s.cr.appendTo(nil, size)
+	answer, err := s.cr.AppendTo(nil, size)
 	if err != nil {
 		return errGone
 	}
@@ -127,20 +129,20 @@ func (s *session) authStep(msg []byte, asked *bool) error {
 
 // withoutChannelBinding takes SCRAM-SHA-256-PLUS off the list: it would bind to the wrong certificate.
 func withoutChannelBinding(msg []byte) []byte {
-	out, at := begin(nil, 'R')
+	out, at := wire.Begin(nil, 'R')
 	out = append(out, msg[5:9]...)
 	rest := msg[9:]
 	for len(rest) > 0 && rest[0] != 0 {
-		name, r, ok := cut(rest)
+		name, r, ok := wire.Cut(rest)
 		if !ok {
 			break
 		}
 		if string(name) != scramPlus {
-			out = cstring(out, string(name))
+			out = wire.CString(out, string(name))
 		}
 		rest = r
 	}
-	return end(append(out, 0), at)
+	return wire.End(append(out, 0), at)
 }
 
 // isNear reports whether the client is on this machine.

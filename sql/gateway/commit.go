@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -188,7 +189,7 @@ func (s *session) warnSerializable(level string) {
 		return
 	}
 	s.warned = true
-	s.emit(appendError(nil, 'N', "WARNING", serializableWarning))
+	s.emit(wire.AppendError(nil, 'N', "WARNING", serializableWarning))
 }
 
 // takeGID is the prepared transaction that is to be waited for.
@@ -244,8 +245,8 @@ func (s *session) watchClient(gid mtm.GID) (stop func()) {
 	done := make(chan struct{})
 	timer := time.AfterFunc(goneAfter, func() {
 		defer close(done)
-		for s.cr.w-s.cr.r < len(s.cr.buf) {
-			err := s.cr.more()
+		for s.cr.Buffered() < wire.ReadBuffer {
+			err := s.cr.More()
 			if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {
 				return
 			}
@@ -441,7 +442,7 @@ func (s *session) commitQuery(ctx context.Context, st *statement.Statement) erro
 			return err
 		}
 	}
-	s.release(appendReady(appendComplete(nil, "COMMIT"), s.status()))
+	s.release(wire.AppendReady(wire.AppendComplete(nil, "COMMIT"), s.status()))
 	return nil
 }
 
@@ -505,6 +506,6 @@ func (s *session) chainFailed(st *statement.Statement) (done bool, err error) {
 	if err := s.chain(characteristics); err != nil {
 		return false, err
 	}
-	s.release(appendComplete(nil, "ROLLBACK"))
+	s.release(wire.AppendComplete(nil, "ROLLBACK"))
 	return true, nil
 }

@@ -121,11 +121,9 @@ const (
 
 // Sizes, in bytes.
 const (
-	readBuffer  = 8 << 10  // for each direction: what PostgreSQL itself sends at once
 	flushAt     = 16 << 10 // output is written when it reaches this, whatever follows
 	holdLimit   = 16 << 10 // of an answer held back so that its statement can be tried again
 	batchLimit  = 64 << 10 // of a statement kept to be tried again, and of extended messages looked at together
-	maxMessage  = 1 << 30  // what PostgreSQL accepts
 	maxStartup  = 10000    // MAX_STARTUP_PACKET_LENGTH
 	maxPassword = 64 << 10 // PG_MAX_AUTH_TOKEN_LENGTH
 )

@@ -2,6 +2,8 @@ package gateway
 
 import (
 	"context"
+
+	"mtm/sql/gateway/internal/wire"
 )
 
 // copyFrom passes on what the client sends for a COPY FROM STDIN that was just begun, up to its end or its failure. It
@@ -14,7 +16,7 @@ func (s *session) copyFrom(ctx context.Context) error {
 	s.setWakeOnDone(true)
 	defer s.setWakeOnDone(false)
 	for s.copying() {
-		if s.cr.buffered() < 5 {
+		if s.cr.Buffered() < 5 {
 			if err := s.send(); err != nil {
 				return err
 			}
@@ -41,12 +43,12 @@ func (s *session) copyFrom(ctx context.Context) error {
 				return s.send()
 			}
 		case 'H', 'S':
-			if err := s.cr.discard(size); err != nil { // as PostgreSQL does during COPY
+			if err := s.cr.Discard(size); err != nil { // as PostgreSQL does during COPY
 				return err
 			}
 		default:
 			// PostgreSQL says what it thinks of it: 08P01, and hangs up.
-			return protocolError("unexpected message type during COPY from stdin: " + quoteByte(typ))
+			return wire.ProtocolError("unexpected message type during COPY from stdin: " + quoteByte(typ))
 		}
 	}
 	return nil
@@ -75,13 +77,13 @@ func (s *session) endCopy() {
 // relay passes a message of the client on, in pieces, many small ones in one write. It waits for PostgreSQL to take them.
 func (s *session) relay(size int) error {
 	for size > 0 {
-		p, err := s.cr.piece(size)
+		p, err := s.cr.Piece(size)
 		if err != nil {
 			return err
 		}
 		size -= len(p)
 		s.toBackend = append(s.toBackend, p...)
-		if len(s.toBackend) >= flushAt || s.cr.buffered() == 0 {
+		if len(s.toBackend) >= flushAt || s.cr.Buffered() == 0 {
 			if err := s.send(); err != nil {
 				return err
 			}
@@ -97,12 +99,12 @@ func (s *session) copyMessage(typ byte, size int) error {
 		return err
 	}
 	if !s.copying() {
-		return s.cr.discard(size)
+		return s.cr.Discard(size)
 	}
 	if typ != 'd' {
 		s.endCopy()
 	}
-	if err := s.relay(size); err != nil || typ == 'd' && s.cr.buffered() >= 5 { // more comes at once
+	if err := s.relay(size); err != nil || typ == 'd' && s.cr.Buffered() >= 5 { // more comes at once
 		return err
 	}
 	return s.send()

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -37,7 +38,7 @@ func (s *session) pieces(ctx context.Context, stmts []*statement.Statement, text
 			return s.failAtEnd(&unit{}, failure)
 		}
 	}
-	s.release(appendReady(nil, s.status()))
+	s.release(wire.AppendReady(nil, s.status()))
 	return nil
 }
 
@@ -48,7 +49,7 @@ func (s *session) endPieces(implicit bool) error {
 			return err
 		}
 	}
-	s.release(appendReady(nil, s.status()))
+	s.release(wire.AppendReady(nil, s.status()))
 	return nil
 }
 
@@ -61,7 +62,7 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	}
 	s.noteTemporary(st)
 	if e := outsideBlock(st, piece); e != nil && implicit && tx != 'E' {
-		s.release(appendError(nil, 'E', "ERROR", e))
+		s.release(wire.AppendError(nil, 'E', "ERROR", e))
 		return true, true, nil
 	}
 	if done, err := s.chainFailed(st); err != nil || done {
@@ -116,9 +117,9 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	if st.Kind == statement.DDL && tx != 'E' {
 		s.beforeDDL(st, piece)
 	}
-	s.toBackend = appendQuery(s.toBackend, piece)
+	s.toBackend = wire.AppendQuery(s.toBackend, piece)
 	s.mu.Lock()
-	s.push(expect{op: 'Q', quiet: true, shift: characters(text[:st.Start]), read: st.Kind == statement.Read})
+	s.push(expect{op: 'Q', quiet: true, shift: wire.Characters(text[:st.Start]), read: st.Kind == statement.Read})
 	s.mu.Unlock()
 	if st.Kind == statement.DDL && tx != 'E' {
 		s.afterDDL(st)
@@ -167,7 +168,7 @@ func (s *session) beginPiece(st *statement.Statement, text string) (stop bool, e
 			return true, nil
 		}
 	}
-	s.release(appendComplete(nil, strings.ToUpper(st.Verb)))
+	s.release(wire.AppendComplete(nil, strings.ToUpper(st.Verb)))
 	return false, nil
 }
 
@@ -194,7 +195,7 @@ func outsideBlock(st *statement.Statement, text string) *mtm.Error {
 
 // warnNoBlock says what PostgreSQL says to an end of a block that nobody began.
 func (s *session) warnNoBlock() {
-	s.release(appendError(nil, 'N', "WARNING", &mtm.Error{Code: "25P01", Msg: "there is no transaction in progress"}))
+	s.release(wire.AppendError(nil, 'N', "WARNING", &mtm.Error{Code: "25P01", Msg: "there is no transaction in progress"}))
 }
 
 // commitPiece is a COMMIT among several statements.
@@ -212,7 +213,7 @@ func (s *session) commitPiece(ctx context.Context, st *statement.Statement, age 
 		return false, true, err
 	}
 	if failure != nil {
-		s.release(appendError(nil, 'E', "ERROR", failure))
+		s.release(wire.AppendError(nil, 'E', "ERROR", failure))
 		return false, true, nil
 	}
 	if st.Has(statement.Chain) {
@@ -220,6 +221,6 @@ func (s *session) commitPiece(ctx context.Context, st *statement.Statement, age 
 			return false, true, err
 		}
 	}
-	s.release(appendComplete(nil, "COMMIT"))
+	s.release(wire.AppendComplete(nil, "COMMIT"))
 	return false, false, nil
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -13,7 +15,7 @@ import (
 
 // fromPostgres reports whether e is passed on as PostgreSQL raised it.
 func fromPostgres(e *mtm.Error) bool {
-	_, raw := e.Err.(rawError)
+	_, raw := e.Err.(wire.RawError)
 	return raw
 }
 
@@ -26,7 +28,7 @@ func (s *session) failAtEnd(u *unit, e *mtm.Error) error {
 	if !u.ext || u.metas[0].silent {
 		s.dropLastComplete()
 	}
-	s.release(appendReady(appendError(s.finishCloses(u.metas), 'E', "ERROR", e), 'I'))
+	s.release(wire.AppendReady(wire.AppendError(s.finishCloses(u.metas), 'E', "ERROR", e), 'I'))
 	return s.send()
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -147,7 +148,7 @@ func (s *session) doom(rival Rival) bool {
 		return true
 	}
 	if s.copyIn && s.stalls() {
-		s.fatal = appendError(nil, 'E', "FATAL", cause)
+		s.fatal = wire.AppendError(nil, 'E', "FATAL", cause)
 		s.back.Close()
 		s.mu.Unlock()
 		return true

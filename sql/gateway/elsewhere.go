@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -38,7 +40,7 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	if head[0] != 'C' {
 		return nil
 	}
-	switch tag, _, _ := cut(head[5:]); string(tag) {
+	switch tag, _, _ := wire.Cut(head[5:]); string(tag) {
 	case "CREATE ROLE", "ALTER ROLE", "DROP ROLE", "GRANT ROLE", "REVOKE ROLE":
 	case "GRANT", "REVOKE", "ALTER DATABASE", "DO":
 		if !w.named.Load() {
@@ -47,7 +49,7 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	default:
 		return nil
 	}
-	return appendError(nil, 'N', "WARNING", &mtm.Error{
+	return wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
 		Code: "01000", Msg: "this change of roles or privileges stays on this node",
 		Detail: "Only what is done in database \"" + w.database + "\" is replicated.",
 		Hint:   "Connect to that database to change roles and privileges on all nodes.",
@@ -55,36 +57,36 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 }
 
 // copyMessages copies messages until either side ends. look sees the first readBuffer bytes of each, and gives what is to precede it.
-func copyMessages(dst *bufio.Writer, src *reader, look func(head []byte) (before []byte)) error {
+func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (before []byte)) error {
 	defer func() { _ = dst.Flush() }()
 	need := func(n int) error { // nothing stays buffered while more is waited for
-		if src.buffered() >= n {
+		if src.Buffered() >= n {
 			return nil
 		}
 		if err := dst.Flush(); err != nil {
 			return err
 		}
-		return src.fill(n)
+		return src.Fill(n)
 	}
 	for {
 		if err := need(5); err != nil {
 			return err
 		}
-		_, size, err := src.header()
+		_, size, err := src.Header()
 		if err == nil {
-			err = need(min(size, readBuffer))
+			err = need(min(size, wire.ReadBuffer))
 		}
 		if err != nil {
 			return err
 		}
-		if _, err := dst.Write(look(src.buf[src.r : src.r+min(size, readBuffer)])); err != nil {
+		if _, err := dst.Write(look(src.Peek()[:min(size, wire.ReadBuffer)])); err != nil {
 			return err
 		}
 		for size > 0 {
 			if err := need(1); err != nil {
 				return err
 			}
-			p, err := src.piece(size)
+			p, err := src.Piece(size)
 			if err == nil {
 				_, err = dst.Write(p)
 			}

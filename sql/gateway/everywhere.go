@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -59,10 +60,10 @@ func (s *session) everywhere(ctx context.Context, text string) error {
 			*one.to = st.value
 		}
 		for _, e := range ask(ctx, o) {
-			warnings = appendError(warnings, 'N', "WARNING", e)
+			warnings = wire.AppendError(warnings, 'N', "WARNING", e)
 		}
 	}
-	s.release(appendReady(warnings, s.status()))
+	s.release(wire.AppendReady(warnings, s.status()))
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -49,24 +50,24 @@ func (s *session) extendedMessage(ctx context.Context, typ byte, size int) error
 	}
 	switch {
 	case typ == 'S':
-		if err := s.cr.discard(size); err != nil {
+		if err := s.cr.Discard(size); err != nil {
 			return err
 		}
 		return s.syncBatch(ctx)
 	case typ == 'H':
-		if err := s.cr.discard(size); err != nil {
+		if err := s.cr.Discard(size); err != nil {
 			return err
 		}
 		err := s.steps(ctx, 'H')
 		s.flushOut() // he waits, and perhaps PostgreSQL has nothing more to say
 		return err
 	case s.ext.failed:
-		return s.cr.discard(size)
+		return s.cr.Discard(size)
 	}
 	if len(s.ext.metas) > 0 && (len(s.batch)+size > batchLimit || len(s.ext.metas) >= maxMetas) {
 		if err := s.steps(ctx, 0); err != nil || s.ext.failed {
 			if err == nil {
-				err = s.cr.discard(size)
+				err = s.cr.Discard(size)
 			}
 			return err
 		}
@@ -76,11 +77,11 @@ func (s *session) extendedMessage(ctx context.Context, typ byte, size int) error
 	}
 	m := meta{typ: typ, off: len(s.batch), n: size}
 	var err error
-	if s.batch, err = s.cr.appendTo(s.batch, size); err != nil {
+	if s.batch, err = s.cr.AppendTo(s.batch, size); err != nil {
 		return err
 	}
 	if !s.describeMessage(&m, s.batch[m.off+5:]) {
-		return protocolError("invalid message format")
+		return wire.ProtocolError("invalid message format")
 	}
 	s.ext.metas = append(s.ext.metas, m)
 	return nil
@@ -90,22 +91,22 @@ func (s *session) extendedMessage(ctx context.Context, typ byte, size int) error
 func (s *session) describeMessage(m *meta, body []byte) bool {
 	switch m.typ {
 	case 'P':
-		name, rest, ok := cut(body)
-		text, rest, ok2 := cut(rest)
+		name, rest, ok := wire.Cut(body)
+		text, rest, ok2 := wire.Cut(rest)
 		if !ok || !ok2 || len(rest) < 2 {
 			return false
 		}
 		m.name = string(name)
 		s.describeParse(m, string(text), rest)
 	case 'B':
-		portal, rest, ok := cut(body)
-		source, _, ok2 := cut(rest)
+		portal, rest, ok := wire.Cut(body)
+		source, _, ok2 := wire.Cut(rest)
 		if !ok || !ok2 {
 			return false
 		}
 		m.name, m.source = string(portal), string(source)
 	case 'E':
-		portal, rest, ok := cut(body)
+		portal, rest, ok := wire.Cut(body)
 		if !ok || len(rest) < 4 {
 			return false
 		}
@@ -114,7 +115,7 @@ func (s *session) describeMessage(m *meta, body []byte) bool {
 		if len(body) < 2 {
 			return false
 		}
-		name, _, ok := cut(body[1:])
+		name, _, ok := wire.Cut(body[1:])
 		if !ok {
 			return false
 		}
@@ -171,9 +172,9 @@ func (s *session) describeParse(m *meta, text string, params []byte) {
 // replaceParse gives the Parse that was gathered last another text.
 func (s *session) replaceParse(m *meta, text string, params []byte) {
 	rest := string(params)
-	b, at := begin(s.batch[:m.off], 'P')
-	b = cstring(cstring(b, m.name), text)
-	s.batch = end(append(b, rest...), at)
+	b, at := wire.Begin(s.batch[:m.off], 'P')
+	b = wire.CString(wire.CString(b, m.name), text)
+	s.batch = wire.End(append(b, rest...), at)
 	m.n = len(s.batch) - m.off
 }
 
@@ -240,7 +241,7 @@ func (s *session) unprepare(metas []meta) {
 	defer s.mu.Unlock()
 	for _, m := range metas {
 		if m.typ == 'P' && m.name != "" {
-			s.toBackend = appendClose(s.toBackend, 'S', m.name)
+			s.toBackend = wire.AppendClose(s.toBackend, 'S', m.name)
 			s.push(expect{op: 'C', role: roleOurs})
 		}
 	}
@@ -473,20 +474,20 @@ func (s *session) refusalOf(ctx context.Context, m *meta, tx byte) *mtm.Error {
 
 // largeBind passes on a Bind with large parameters, in pieces.
 func (s *session) largeBind(ctx context.Context, size int) error {
-	if err := s.cr.fill(readBuffer); err != nil {
+	if err := s.cr.Fill(wire.ReadBuffer); err != nil {
 		return err
 	}
-	head := s.cr.buf[s.cr.r : s.cr.r+readBuffer]
+	head := s.cr.Peek()
 	m := meta{typ: 'B'}
 	if !s.describeMessage(&m, head[5:]) {
-		return protocolError("invalid message format")
+		return wire.ProtocolError("invalid message format")
 	}
 	s.ext.metas = append(s.ext.metas, m)
 	if err := s.steps(ctx, 0); err != nil {
 		return err
 	}
 	if s.ext.failed {
-		return s.cr.discard(size)
+		return s.cr.Discard(size)
 	}
 	s.mu.Lock()
 	s.push(expect{op: 'B'})
@@ -505,9 +506,9 @@ func (s *session) leaveBatch(ctx context.Context, size int) (bool, error) {
 	if s.ext.open && !s.ext.failed {
 		switch {
 		case s.ext.wrapped: // PostgreSQL would commit both together
-			return false, protocolError("Query or FunctionCall after what was bound or executed without a Sync")
+			return false, wire.ProtocolError("Query or FunctionCall after what was bound or executed without a Sync")
 		case s.copying():
-			return false, protocolError("unexpected Query or FunctionCall during COPY from stdin")
+			return false, wire.ProtocolError("unexpected Query or FunctionCall during COPY from stdin")
 		}
 		if err := s.syncAndWait(true); err != nil {
 			return false, err
@@ -515,7 +516,7 @@ func (s *session) leaveBatch(ctx context.Context, size int) (bool, error) {
 		s.ext.failed = s.hasFailed()
 	}
 	if s.ext.failed {
-		return false, s.cr.discard(size)
+		return false, s.cr.Discard(size)
 	}
 	s.ext = extended{metas: s.ext.metas[:0]}
 	return true, nil
@@ -532,18 +533,18 @@ func (s *session) functionCall(ctx context.Context, size int) error {
 	s.newUnit()
 	tx := s.status()
 	e := s.untold(nil)
-	if err := s.cr.fill(min(size, 9)); err != nil {
+	if err := s.cr.Fill(min(size, 9)); err != nil {
 		return err
 	}
 	if e == nil && tx != 'E' {
-		if size >= 9 && writesLargeObject[binary.BigEndian.Uint32(s.cr.buf[s.cr.r+5:])] {
+		if size >= 9 && writesLargeObject[binary.BigEndian.Uint32(s.cr.Peek()[5:])] {
 			e = &mtm.Error{Code: mtm.CodeNotSupported, Msg: statement.LargeObjects, Hint: "Use a column of type bytea."}
 		} else {
 			e = s.admit(ctx, true)
 		}
 	}
 	if e != nil {
-		if err := s.cr.discard(size); err != nil {
+		if err := s.cr.Discard(size); err != nil {
 			return err
 		}
 		return s.refuse(e)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -47,7 +49,7 @@ func (s *session) mayTell() bool {
 	}
 	e = s.orUnknown(e)
 	s.client.SetWriteDeadline(time.Now().Add(time.Second))
-	_, _ = s.client.Write(appendError(nil, 'E', "FATAL", e))
+	_, _ = s.client.Write(wire.AppendError(nil, 'E', "FATAL", e))
 	if c, ok := s.client.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite()
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -12,22 +13,22 @@ func FuzzReader(f *testing.F) {
 	f.Add([]byte{'Q', 0, 0, 0, 5, 0})
 	f.Add([]byte{'Q', 255, 255, 255, 255, 0})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		r := newReader(bytes.NewReader(data))
+		r := wire.NewReader(bytes.NewReader(data))
 		used := 0
 		for {
-			_, size, err := r.header()
+			_, size, err := r.Header()
 			if err != nil {
 				return
 			}
-			if fits(size) {
-				msg, err := r.take(size)
+			if wire.Fits(size) {
+				msg, err := r.Take(size)
 				if err != nil {
 					return
 				}
 				if !bytes.Equal(msg, data[used:used+size]) {
 					t.Fatal("not what was sent")
 				}
-			} else if r.discard(size) != nil {
+			} else if r.Discard(size) != nil {
 				return
 			}
 			used += size
@@ -71,15 +72,15 @@ func FuzzStartup(f *testing.F) {
 }
 
 func FuzzError(f *testing.F) {
-	f.Add(appendError(nil, 'E', "ERROR", &mtm.Error{Code: "42601", Msg: "m", Detail: "d", Hint: "h"})[5:])
+	f.Add(wire.AppendError(nil, 'E', "ERROR", &mtm.Error{Code: "42601", Msg: "m", Detail: "d", Hint: "h"})[5:])
 	f.Add([]byte("P12\x00\x00"))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		e := parseError(body)
-		msg, at := begin(nil, 'E')
-		msg = end(append(msg, body...), at)
-		shiftPosition(msg, 5)
+		e := wire.ParseError(body)
+		msg, at := wire.Begin(nil, 'E')
+		msg = wire.End(append(msg, body...), at)
+		wire.ShiftPosition(msg, 5)
 		withoutChannelBinding(append(msg, 0, 0, 0, 0))
-		round := parseError(appendError(nil, 'E', "ERROR", e)[5:])
+		round := wire.ParseError(wire.AppendError(nil, 'E', "ERROR", e)[5:])
 		if round.Code != e.Code || round.Msg != e.Msg {
 			t.Fatalf("%v becomes %v", e, round)
 		}

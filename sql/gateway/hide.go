@@ -3,6 +3,7 @@ package gateway
 import (
 	"slices"
 
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -26,7 +27,7 @@ func (s *session) hideOurs(stmts []*statement.Statement, text string) {
 		}
 	}
 	if h != nil {
-		s.batch = appendQuery(s.batch[:0], statement.Apply(text, h.patches))
+		s.batch = wire.AppendQuery(s.batch[:0], statement.Apply(text, h.patches))
 	}
 	s.mu.Lock()
 	s.hide = h
@@ -59,11 +60,11 @@ func ddlText(st *statement.Statement, text string) string {
 func (h *hidden) position(n int) int {
 	before, done := 0, 0 // characters of the text sent, bytes of the client's
 	for _, p := range h.patches {
-		before += characters(h.text[done:p.At])
+		before += wire.Characters(h.text[done:p.At])
 		if n-1 < before {
 			break
 		}
-		long, short := characters(p.Text), characters(h.text[p.At:p.At+p.Len])
+		long, short := wire.Characters(p.Text), wire.Characters(h.text[p.At:p.At+p.Len])
 		if n-1 < before+long {
 			return n - (n - 1 - before) // the name itself
 		}
@@ -79,13 +80,13 @@ func (s *session) asSent(e expect, msg []byte) []byte {
 	switch {
 	case e.op == 'Q':
 		if s.hide != nil && e.role == roleClient {
-			msg = mapPosition(msg, s.hide.position)
+			msg = wire.MapPosition(msg, s.hide.position)
 		}
 		if e.shift != 0 {
-			msg = shiftPosition(msg, e.shift)
+			msg = wire.ShiftPosition(msg, e.shift)
 		}
 	case e.op == 'P' && e.parse != nil && e.parse.hide != nil:
-		return mapPosition(msg, e.parse.hide.position)
+		return wire.MapPosition(msg, e.parse.hide.position)
 	}
 	return msg
 }

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
@@ -166,7 +168,7 @@ func (s *session) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Er
 	case err != nil:
 		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "PostgreSQL does not answer", Detail: err.Error()}
 	case answer[0] == 'E':
-		return parseError(answer[5:])
+		return wire.ParseError(answer[5:])
 	case len(answer) >= 9 && binary.BigEndian.Uint32(answer[5:]) != authOK:
 		return nil
 	}
@@ -187,12 +189,12 @@ func (s *Server) firstAnswer(ctx context.Context, st *startup) ([]byte, error) {
 	if _, err := conn.Write(st.packet()); err != nil {
 		return nil, err
 	}
-	for r := newReader(conn); ; {
-		typ, size, err := r.header()
+	for r := wire.NewReader(conn); ; {
+		typ, size, err := r.Header()
 		if err != nil {
 			return nil, err
 		}
-		if msg, err := r.appendTo(nil, size); err != nil || typ == 'E' || typ == 'R' {
+		if msg, err := r.AppendTo(nil, size); err != nil || typ == 'E' || typ == 'R' {
 			return msg, err
 		}
 	}
@@ -202,7 +204,7 @@ func (s *Server) firstAnswer(ctx context.Context, st *startup) ([]byte, error) {
 func (st *startup) packet() []byte {
 	b := binary.BigEndian.AppendUint32(nil, st.version)
 	for _, p := range st.params {
-		b = cstring(cstring(b, p[0]), p[1])
+		b = wire.CString(wire.CString(b, p[0]), p[1])
 	}
 	return plainPacket(append(b, 0))
 }

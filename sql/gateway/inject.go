@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -149,17 +151,17 @@ func (s *session) inject(which injected, r role, params ...string) {
 	s.mu.Lock()
 	if !s.have[which] {
 		s.have[which] = true
-		s.toBackend = appendClose(s.toBackend, 'S', name) // what an error left in doubt may be there all the same
-		s.toBackend = appendParse(s.toBackend, name, injectedText[which])
+		s.toBackend = wire.AppendClose(s.toBackend, 'S', name) // what an error left in doubt may be there all the same
+		s.toBackend = wire.AppendParse(s.toBackend, name, injectedText[which])
 		s.push(expect{op: 'C', role: roleOurs, his: s.asHis}, expect{op: 'P', role: roleOurs, inj: which, his: s.asHis})
 	}
 	portal := ownPortal
 	if which == injRollback { // what failed may have left that one behind
 		portal = ""
 	}
-	s.toBackend = appendBind(s.toBackend, portal, name, params...)
-	s.toBackend = appendExecute(s.toBackend, portal)
-	s.toBackend = appendClose(s.toBackend, 'P', ownPortal)
+	s.toBackend = wire.AppendBind(s.toBackend, portal, name, params...)
+	s.toBackend = wire.AppendExecute(s.toBackend, portal)
+	s.toBackend = wire.AppendClose(s.toBackend, 'P', ownPortal)
 	s.push(expect{op: 'B', role: roleOurs, his: s.asHis}, expect{op: 'E', role: r, his: s.asHis}, expect{op: 'C', role: roleOurs, his: s.asHis})
 	s.mu.Unlock()
 }
@@ -179,10 +181,10 @@ const ownText = "_mtm_once"
 // injectText runs a text of ours once.
 func (s *session) injectText(text string, r role) {
 	s.mu.Lock()
-	s.toBackend = appendClose(s.toBackend, 'S', ownText)
-	s.toBackend = appendParse(s.toBackend, ownText, text)
-	s.toBackend = appendBind(s.toBackend, "", ownText)
-	s.toBackend = appendExecute(s.toBackend, "")
+	s.toBackend = wire.AppendClose(s.toBackend, 'S', ownText)
+	s.toBackend = wire.AppendParse(s.toBackend, ownText, text)
+	s.toBackend = wire.AppendBind(s.toBackend, "", ownText)
+	s.toBackend = wire.AppendExecute(s.toBackend, "")
 	s.push(expect{op: 'C', role: roleOurs, his: s.asHis}, expect{op: 'P', role: roleOurs, inj: injCount, his: s.asHis},
 		expect{op: 'B', role: roleOurs, his: s.asHis}, expect{op: 'E', role: r, his: s.asHis})
 	s.mu.Unlock()
@@ -202,7 +204,7 @@ func (s *session) provoke(cause error, quiet bool) {
 	if quiet {
 		e.role = roleOurs
 	}
-	s.toBackend = appendBind(s.toBackend, ownPortal, missing)
+	s.toBackend = wire.AppendBind(s.toBackend, ownPortal, missing)
 	s.push(e)
 	s.mu.Unlock()
 }
@@ -214,7 +216,7 @@ func (s *session) sync(quiet bool) {
 		e.role = roleOurs
 	}
 	s.mu.Lock()
-	s.toBackend = appendSync(s.toBackend)
+	s.toBackend = wire.AppendSync(s.toBackend)
 	s.push(e)
 	s.mu.Unlock()
 }

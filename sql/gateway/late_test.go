@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
@@ -45,15 +47,15 @@ func newLateCancel(t *testing.T) *lateCancel {
 			go relayMessages(server, client, false, func(msg []byte) []byte {
 				switch {
 				case msg[0] == 'E' && p.after.Add(-1) == 0:
-					return appendBind(msg, "", missing)
+					return wire.AppendBind(msg, "", missing)
 				case msg[0] == 'Q' && !control.Match(msg[5:]) && p.after.Add(-1) == 0:
-					return appendQuery(nil, string(msg[5:len(msg)-1])+"; execute "+missing)
+					return wire.AppendQuery(nil, string(msg[5:len(msg)-1])+"; execute "+missing)
 				}
 				return msg
 			})
 			go relayMessages(client, server, true, func(msg []byte) []byte {
 				if msg[0] == 'E' && bytes.Contains(msg, []byte(`"`+missing+`"`)) {
-					return appendError(nil, 'E', "ERROR", &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement due to user request"})
+					return wire.AppendError(nil, 'E', "ERROR", &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement due to user request"})
 				}
 				return msg
 			})

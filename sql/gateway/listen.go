@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -93,7 +94,7 @@ func (s *session) relistened(ctx context.Context) error {
 	s.mu.Unlock()
 	for _, name := range fresh {
 		if e := s.holdChannel(ctx, name); e != nil {
-			s.emit(appendError(nil, 'N', "WARNING", e))
+			s.emit(wire.AppendError(nil, 'N', "WARNING", e))
 			return nil
 		}
 	}
@@ -123,7 +124,7 @@ func (s *session) noteHeard(msg []byte) {
 	if s.srv.conf.Channels == nil || len(msg) < 4 {
 		return
 	}
-	channel, _, ok := cut(msg[4:])
+	channel, _, ok := wire.Cut(msg[4:])
 	s.mu.Lock()
 	if ok && !s.channels[string(channel)] && !s.relisten && s.reads(string(channel)) {
 		s.relisten = true

@@ -4,6 +4,8 @@ import (
 	"context"
 	"strconv"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -227,7 +229,7 @@ func (s *session) carryOut(o Order) (ok bool, failure *mtm.Error, err error) {
 func (s *session) afterFailedCommit(failure, e *mtm.Error) *mtm.Error {
 	switch {
 	case e == nil: // all nodes have its rows; what concerns the session alone is lost
-		s.emit(appendError(nil, 'N', "WARNING", &mtm.Error{
+		s.emit(wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: failure.Msg,
 		}))
 	case e.Code == mtm.CodeConnectionLost: // aborted with its loss, since there was nothing for the others in it

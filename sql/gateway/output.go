@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -166,5 +168,5 @@ func (s *session) fail(e *mtm.Error, status byte) {
 	if !s.dropResults() && s.intact() {
 		s.leased.Store(false) // nothing is left of what was read
 	}
-	s.release(appendReady(appendError(nil, 'E', "ERROR", e), status))
+	s.release(wire.AppendReady(wire.AppendError(nil, 'E', "ERROR", e), status))
 }

@@ -4,9 +4,10 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"io"
 	"net"
 	"time"
+
+	"mtm/sql/gateway/internal/wire"
 
 	"golang.org/x/sync/errgroup"
 
@@ -71,7 +72,7 @@ func (s *Server) stops() *mtm.Error {
 // dismiss ends the session of a client who goes on while the node stops. He is told at once; PostgreSQL's process ends in its turn.
 func (s *session) dismiss(e *mtm.Error) error {
 	s.drop()
-	s.release(appendError(nil, 'E', "FATAL", s.orUnknown(e)))
+	s.release(wire.AppendError(nil, 'E', "FATAL", s.orUnknown(e)))
 	linger(s.client)
 	s.turn.Do(s.srv.conf.Ending)
 	return errGone
@@ -93,7 +94,7 @@ func (s *session) goodbye(ctx context.Context, err error) {
 		e := &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to PostgreSQL was lost", Err: err}
 		s.srv.conf.Commits.Prepared(gid, e, true)
 		// It is aborted, whatever PostgreSQL made of it: what is not known to be prepared is never precommitted.
-		fatal = appendError(nil, 'E', "FATAL", mtm.Conflict("The connection to PostgreSQL was lost during PREPARE TRANSACTION."))
+		fatal = wire.AppendError(nil, 'E', "FATAL", mtm.Conflict("The connection to PostgreSQL was lost during PREPARE TRANSACTION."))
 	}
 	if errors.Is(err, errGone) && gid.IsZero() {
 		s.client.Close()
@@ -105,13 +106,13 @@ func (s *session) goodbye(ctx context.Context, err error) {
 	switch {
 	case len(fatal) > 0:
 	case ctx.Err() != nil:
-		fatal = appendError(nil, 'E', "FATAL", &mtm.Error{
+		fatal = wire.AppendError(nil, 'E', "FATAL", &mtm.Error{
 			Code: mtm.CodeAdminShutdown, Msg: "terminating connection due to administrator command",
 		})
 	case e != nil:
-		fatal = appendError(nil, 'E', "FATAL", e)
+		fatal = wire.AppendError(nil, 'E', "FATAL", e)
 	default:
-		fatal = appendError(nil, 'E', "FATAL", &mtm.Error{
+		fatal = wire.AppendError(nil, 'E', "FATAL", &mtm.Error{
 			Code: "57P02", Msg: "connection to PostgreSQL was lost", Detail: err.Error(),
 		})
 	}
@@ -130,9 +131,9 @@ func (s *session) passThrough(ctx context.Context) error {
 	})
 	defer stop()
 	watch := &sharedWatch{database: s.srv.conf.Database}
-	relay := func(dst net.Conn, src *reader, look func([]byte) []byte) error {
+	relay := func(dst net.Conn, src *wire.Reader, look func([]byte) []byte) error {
 		if s.physical {
-			return pump(dst, src)
+			return src.CopyTo(dst)
 		}
 		return copyMessages(bufio.NewWriterSize(dst, flushAt), src, look)
 	}
@@ -147,14 +148,4 @@ func (s *session) passThrough(ctx context.Context) error {
 	})
 	_ = g.Wait()
 	return errGone
-}
-
-func pump(dst net.Conn, src *reader) error {
-	if src.buffered() > 0 {
-		if _, err := dst.Write(src.buf[src.r:src.w]); err != nil {
-			return err
-		}
-	}
-	_, err := io.CopyBuffer(struct{ io.Writer }{dst}, src.src, src.buf)
-	return err
 }

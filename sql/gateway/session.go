@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -85,9 +86,9 @@ type session struct {
 	pid    int32
 	secret []byte
 	client net.Conn
-	cr     *reader
+	cr     *wire.Reader
 	back   net.Conn
-	br     *reader
+	br     *wire.Reader
 
 	unasked func() *mtm.Error // see unaskedRefusal
 
@@ -252,7 +253,7 @@ func (s *session) wait(done func() bool) error {
 			// One of ours failed, and nobody has sent the Sync that PostgreSQL waits for.
 			s.push(expect{op: 'S', quiet: true})
 			s.mu.Unlock()
-			_, err := s.back.Write(appendSync(nil))
+			_, err := s.back.Write(wire.AppendSync(nil))
 			s.mu.Lock()
 			if err != nil && s.dead == nil {
 				s.cond.Wait()
@@ -321,7 +322,7 @@ func (s *session) next() (typ byte, size int, err error) {
 	}
 	s.reading = true
 	s.mu.Unlock()
-	typ, size, err = s.cr.header()
+	typ, size, err = s.cr.Header()
 	s.mu.Lock()
 	s.reading = false
 	woken := s.woken
@@ -403,8 +404,8 @@ func (s *session) serve(ctx context.Context) error {
 				return ctx.Err()
 			}
 			err = s.settle(ctx)
-		case err == errLength:
-			return protocolError("invalid message length")
+		case err == wire.ErrLength:
+			return wire.ProtocolError("invalid message length")
 		case err != nil:
 			return s.leave(ctx)
 		case typ == 'X':
@@ -454,7 +455,7 @@ func (s *session) message(ctx context.Context, typ byte, size int) error {
 		}
 		return s.copyMessage(typ, size)
 	}
-	return protocolError("invalid frontend message type " + quoteByte(typ))
+	return wire.ProtocolError("invalid frontend message type " + quoteByte(typ))
 }
 
 func asError(err error) *mtm.Error {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -50,12 +51,12 @@ func (s *session) query(ctx context.Context, size int) error {
 		return s.longQuery(ctx, size)
 	}
 	var err error
-	if s.batch, err = s.cr.appendTo(s.batch[:0], size); err != nil {
+	if s.batch, err = s.cr.AppendTo(s.batch[:0], size); err != nil {
 		return err
 	}
-	body, _, ok := cut(s.batch[5:])
+	body, _, ok := wire.Cut(s.batch[5:])
 	if !ok {
-		return protocolError("invalid string in message")
+		return wire.ProtocolError("invalid string in message")
 	}
 	text := string(body)
 	s.mu.Lock()
@@ -66,7 +67,7 @@ func (s *session) query(ctx context.Context, size int) error {
 		if bare, control := statement.Control(text); control {
 			if stmts, ok = s.split(bare); bare != "" && ok {
 				text = bare
-				s.batch = appendQuery(s.batch[:0], text)
+				s.batch = wire.AppendQuery(s.batch[:0], text)
 			} else if s.status() != 'E' {
 				return s.refuse(errUnreadable())
 			}
@@ -128,7 +129,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		if done, err := s.chainFailed(st); err != nil {
 			return err
 		} else if done {
-			s.release(appendReady(nil, s.status()))
+			s.release(wire.AppendReady(nil, s.status()))
 			return nil
 		}
 		if st.Kind == statement.Savepoint { // all that a failed block runs and goes on after
@@ -236,7 +237,7 @@ func (s *session) beginBlock(st *statement.Statement, text string) error {
 	s.block.readOnly = tx == 'I' && st.SaysReadOnly() // in a block it warns, but does what it says of modes
 	s.mu.Unlock()
 	if tx == 'I' && !st.Has(statement.AccessMode) && !s.clientReadOnly {
-		s.batch = appendQuery(s.batch[:0], writable(st, text))
+		s.batch = wire.AppendQuery(s.batch[:0], writable(st, text))
 	}
 	return s.forwardAs(expect{op: 'Q', read: true, brief: true})
 }
@@ -386,13 +387,13 @@ func (s *session) unknownQuery(ctx context.Context, text string) error {
 	st := &statement.Statement{Kind: statement.Unknown, End: len(text)}
 	u := &unit{stmts: []*statement.Statement{st}, text: text}
 	// Replayable like a batch, but the answers to Parse and Bind are not for the client.
-	s.batch = appendParse(s.batch[:0], "", text)
+	s.batch = wire.AppendParse(s.batch[:0], "", text)
 	at := []int{0, len(s.batch)}
-	s.batch = appendBind(s.batch, "", "")
+	s.batch = wire.AppendBind(s.batch, "", "")
 	at = append(at, len(s.batch))
-	s.batch = appendDescribe(s.batch, 'P', "")
+	s.batch = wire.AppendDescribe(s.batch, 'P', "")
 	at = append(at, len(s.batch))
-	s.batch = appendExecute(s.batch, "")
+	s.batch = wire.AppendExecute(s.batch, "")
 	at = append(at, len(s.batch))
 	for i, typ := range []byte("PBDE") {
 		u.metas = append(u.metas, meta{typ: typ, off: at[i], n: at[i+1] - at[i], silent: typ != 'E' && typ != 'D', simple: true})
@@ -411,17 +412,17 @@ func (s *session) unknownQuery(ctx context.Context, text string) error {
 // tried again.
 func (s *session) longQuery(ctx context.Context, size int) error {
 	e := s.untold(nil)
-	if err := s.cr.fill(readBuffer); err != nil {
+	if err := s.cr.Fill(wire.ReadBuffer); err != nil {
 		return err
 	}
-	if _, control := statement.Control(string(s.cr.buf[s.cr.r+5 : s.cr.r+readBuffer])); e == nil && control && s.status() != 'E' {
+	if _, control := statement.Control(string(s.cr.Peek()[5:])); e == nil && control && s.status() != 'E' {
 		e = errUnreadable()
 	}
 	if e == nil {
 		e = s.admit(ctx, true)
 	}
 	if e != nil {
-		if err := s.cr.discard(size); err != nil {
+		if err := s.cr.Discard(size); err != nil {
 			return err
 		}
 		return s.refuse(e)
@@ -433,7 +434,7 @@ func (s *session) longQuery(ctx context.Context, size int) error {
 		s.hold(true)
 		s.injectBegin()
 	}
-	if err := s.cr.discard(5); err != nil {
+	if err := s.cr.Discard(5); err != nil {
 		return err
 	}
 	text := size - 5
@@ -450,9 +451,9 @@ func (s *session) longQuery(ctx context.Context, size int) error {
 		return err
 	}
 	s.toBackend = append(s.toBackend, 0, 0) // no parameter types
-	s.toBackend = appendBind(s.toBackend, "", "")
-	s.toBackend = appendDescribe(s.toBackend, 'P', "")
-	s.toBackend = appendExecute(s.toBackend, "")
+	s.toBackend = wire.AppendBind(s.toBackend, "", "")
+	s.toBackend = wire.AppendDescribe(s.toBackend, 'P', "")
+	s.toBackend = wire.AppendExecute(s.toBackend, "")
 	s.sync(wrap)
 	if err := s.send(); err != nil || !wrap {
 		return err
@@ -552,7 +553,7 @@ func quoteByte(b byte) string { return fmt.Sprint(b) }
 func (s *session) hidePrepared() {
 	s.mu.Lock()
 	for _, name := range append(injectedName[:], ownText) {
-		s.toBackend = appendClose(s.toBackend, 'S', name)
+		s.toBackend = wire.AppendClose(s.toBackend, 'S', name)
 		s.push(expect{op: 'C', role: roleOurs})
 	}
 	s.have = [injCount]bool{}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"mtm"
 )
 
@@ -64,7 +66,7 @@ func (s *Server) greet(ctx context.Context, conn net.Conn) (net.Conn, []byte, er
 		}
 		packet, err := readPacket(conn, first)
 		if err != nil {
-			tell(conn, protocolError(err.Error()))
+			tell(conn, wire.ProtocolError(err.Error()))
 			return nil, nil, err
 		}
 		switch binary.BigEndian.Uint32(packet) {
@@ -151,7 +153,7 @@ func (c *prefixConn) Read(b []byte) (int, error) {
 // tell sends a client a fatal error, as far as he still listens.
 func tell(conn net.Conn, e *mtm.Error) {
 	conn.SetWriteDeadline(time.Now().Add(time.Second))
-	_, _ = conn.Write(appendError(nil, 'E', "FATAL", e))
+	_, _ = conn.Write(wire.AppendError(nil, 'E', "FATAL", e))
 	linger(conn)
 }
 
@@ -178,8 +180,8 @@ func parseStartup(packet []byte) (*startup, error) {
 	}
 	rest := packet[4:]
 	for len(rest) > 0 && rest[0] != 0 {
-		name, r, ok := cut(rest)
-		value, r2, ok2 := cut(r)
+		name, r, ok := wire.Cut(rest)
+		value, r2, ok2 := wire.Cut(r)
 		if !ok || !ok2 {
 			return nil, errors.New("invalid startup packet layout: expected terminator as last byte")
 		}
@@ -226,10 +228,10 @@ func (st *startup) guarded() []byte {
 		case strings.ToLower(p[0]) == "default_transaction_read_only":
 			continue
 		}
-		b = cstring(cstring(b, p[0]), p[1])
+		b = wire.CString(wire.CString(b, p[0]), p[1])
 	}
 	if !option {
-		b = cstring(cstring(b, "options"), guardOption)
+		b = wire.CString(wire.CString(b, "options"), guardOption)
 	}
 	b = append(b, 0)
 	binary.BigEndian.PutUint32(b, uint32(len(b)))
@@ -245,7 +247,7 @@ func plainPacket(packet []byte) []byte {
 func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) error {
 	st, err := parseStartup(packet)
 	if err != nil {
-		tell(client, protocolError(err.Error()))
+		tell(client, wire.ProtocolError(err.Error()))
 		return err
 	}
 	replication := strings.ToLower(st.get("replication"))
@@ -311,7 +313,7 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 
 func (s *Server) newSession(client, back net.Conn) *session {
 	sess := &session{
-		srv: s, client: client, cr: newReader(client), back: back, br: newReader(back), holdAt: -1,
+		srv: s, client: client, cr: wire.NewReader(client), back: back, br: wire.NewReader(back), holdAt: -1,
 		tx: 'I', stmts: make(map[string]*prepared), portals: make(map[string]*prepared), lexSafe: true, over: make(chan struct{}),
 	}
 	sess.cond.L = &sess.mu

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -51,7 +52,7 @@ func (s *session) steps(ctx context.Context, end byte) error {
 	}
 	if s.ext.failed {
 		if end == 'H' {
-			s.toBackend = appendFlush(s.toBackend)
+			s.toBackend = wire.AppendFlush(s.toBackend)
 		}
 		return s.send()
 	}
@@ -68,7 +69,7 @@ func (s *session) steps(ctx context.Context, end byte) error {
 		return nil
 	}
 	if end == 'H' {
-		s.toBackend = appendFlush(s.toBackend)
+		s.toBackend = wire.AppendFlush(s.toBackend)
 	}
 	s.ext.sent = true
 	return s.send()
@@ -303,7 +304,7 @@ func (s *session) copyStep(m *meta, end byte) (byte, error) {
 	s.mu.Lock()
 	s.block.ran = true
 	s.mu.Unlock()
-	s.toBackend = appendFlush(s.toBackend)
+	s.toBackend = wire.AppendFlush(s.toBackend)
 	if err := s.send(); err != nil {
 		return end, err
 	}
@@ -319,10 +320,10 @@ func (s *session) copyStep(m *meta, end byte) (byte, error) {
 // drain waits until everything that was sent is answered; ext.failed says if something failed.
 func (s *session) drain() error {
 	s.mu.Lock()
-	s.toBackend = appendClose(s.toBackend, 'P', ownPortal) // behind its answer no late error comes
+	s.toBackend = wire.AppendClose(s.toBackend, 'P', ownPortal) // behind its answer no late error comes
 	s.push(expect{op: 'C', role: roleOurs, his: true})
 	s.mu.Unlock()
-	s.toBackend = appendFlush(s.toBackend)
+	s.toBackend = wire.AppendFlush(s.toBackend)
 	if err := s.send(); err != nil {
 		return err
 	}
@@ -364,7 +365,7 @@ func (s *session) commitStep(ctx context.Context, m *meta, tx byte, last bool) e
 				return err
 			}
 			if s.ext.failed = failure != nil; s.ext.failed {
-				s.emit(appendError(nil, 'E', "ERROR", failure))
+				s.emit(wire.AppendError(nil, 'E', "ERROR", failure))
 				return nil
 			}
 			return s.committedStep(true, text)
@@ -424,7 +425,7 @@ func (s *session) chainStep(characteristics string) error {
 		return err
 	}
 	s.chained(characteristics)
-	s.emit(appendComplete(nil, "ROLLBACK"))
+	s.emit(wire.AppendComplete(nil, "ROLLBACK"))
 	return nil
 }
 
@@ -514,7 +515,7 @@ func (s *session) beginAgain(m *meta) error {
 		}
 		return nil
 	}
-	s.emit(appendComplete(nil, strings.ToUpper(m.def.stmt.Verb)))
+	s.emit(wire.AppendComplete(nil, strings.ToUpper(m.def.stmt.Verb)))
 	return nil
 }
 
@@ -543,7 +544,7 @@ func (s *session) prepareStep(ctx context.Context, chain bool, characteristics s
 	if e := s.outcome(ctx, s.takeGID()); e != nil {
 		s.ext.failed = true
 		if s.ext.synced {
-			s.emit(appendError(nil, 'E', "ERROR", e))
+			s.emit(wire.AppendError(nil, 'E', "ERROR", e))
 		} else {
 			s.provoke(e, false)
 		}
@@ -554,7 +555,7 @@ func (s *session) prepareStep(ctx context.Context, chain bool, characteristics s
 
 // committedStep answers the Execute of a COMMIT that is done.
 func (s *session) committedStep(chain bool, characteristics string) error {
-	s.emit(appendComplete(nil, "COMMIT"))
+	s.emit(wire.AppendComplete(nil, "COMMIT"))
 	if chain {
 		s.inPipeline(func() { s.injectText("BEGIN READ WRITE"+characteristics, roleOurs) })
 		s.ext.cur = 'T'
@@ -572,7 +573,7 @@ func (s *session) endBatch(ctx context.Context) error {
 	defer func() { s.ext = extended{metas: s.ext.metas[:0]} }()
 	switch {
 	case s.ext.synced:
-		s.release(appendReady(nil, s.status()))
+		s.release(wire.AppendReady(nil, s.status()))
 		return nil
 	case s.ext.reindex != "":
 		return s.reindexBatch(ctx, s.ext.reindex)
@@ -587,7 +588,7 @@ func (s *session) endBatch(ctx context.Context) error {
 		if err := s.rollback(); err != nil {
 			return err
 		}
-		s.release(appendReady(nil, 'I'))
+		s.release(wire.AppendReady(nil, 'I'))
 		return nil
 	}
 	failure := s.untold(nil)
@@ -601,9 +602,9 @@ func (s *session) endBatch(ctx context.Context) error {
 		return err
 	}
 	if failure != nil {
-		s.release(appendReady(appendError(nil, 'E', "ERROR", failure), 'I'))
+		s.release(wire.AppendReady(wire.AppendError(nil, 'E', "ERROR", failure), 'I'))
 		return nil
 	}
-	s.release(appendReady(nil, 'I'))
+	s.release(wire.AppendReady(nil, 'I'))
 	return nil
 }

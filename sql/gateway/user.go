@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -170,7 +171,7 @@ func (s *session) aboutUser(ctx context.Context, st *statement.Statement) error 
 	case failure != nil:
 		s.fail(failure, 'I')
 	default:
-		s.release(appendReady(appendComplete(nil, tag), s.status()))
+		s.release(wire.AppendReady(wire.AppendComplete(nil, tag), s.status()))
 	}
 	return nil
 }
@@ -201,7 +202,7 @@ func (s *session) userStep(ctx context.Context, m *meta) error {
 		return nil
 	}
 	s.chained("")
-	s.emit(appendComplete(nil, tag))
+	s.emit(wire.AppendComplete(nil, tag))
 	return nil
 }
 
@@ -216,9 +217,9 @@ func (s *session) userPiece(ctx context.Context, st *statement.Statement, implic
 		return true, err
 	}
 	if failure != nil {
-		s.release(appendError(nil, 'E', "ERROR", failure))
+		s.release(wire.AppendError(nil, 'E', "ERROR", failure))
 		return true, s.rollback()
 	}
-	s.release(appendComplete(nil, "PREPARE TRANSACTION"))
+	s.release(wire.AppendComplete(nil, "PREPARE TRANSACTION"))
 	return false, nil
 }

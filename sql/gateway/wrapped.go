@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -149,13 +150,13 @@ func (s *session) conclude(ctx context.Context, u *unit, st step, fast bool, age
 		if st.shown {
 			msg = nil
 		} else if canceled && st.err == errSlow { // the client's own request came while ours was under way
-			msg = appendError(nil, 'E', "ERROR", asError(context.Canceled))
+			msg = wire.AppendError(nil, 'E', "ERROR", asError(context.Canceled))
 		} else if st.err.Code == "25001" && len(u.stmts) == 1 {
 			msg = fromFunction(msg)
 		} else if st.err.Code == "2D000" {
 			msg = fromProcedure(msg)
 		}
-		s.release(appendReady(msg, 'I'))
+		s.release(wire.AppendReady(msg, 'I'))
 		return false, nil
 	}
 	gid := s.takeGID()
@@ -167,7 +168,7 @@ func (s *session) conclude(ctx context.Context, u *unit, st step, fast bool, age
 	}
 	switch {
 	case failure == nil:
-		s.release(appendReady(s.finishCloses(u.metas), 'I'))
+		s.release(wire.AppendReady(s.finishCloses(u.metas), 'I'))
 		return false, s.send()
 	case s.tryAgain(u, failure, n), u.mayBeTemporary(failure) && s.fallback(u, failure.Code):
 		return true, nil
@@ -231,7 +232,7 @@ func (s *session) fallback(u *unit, code string) bool {
 		u.bare = true
 		if len(st.Without) > 0 {
 			u.text = statement.Apply(u.text, st.Without)
-			s.batch = appendQuery(s.batch[:0], u.text)
+			s.batch = wire.AppendQuery(s.batch[:0], u.text)
 			return true
 		}
 		if st.Has(statement.Routine) {

@@ -1,0 +1,182 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/binary"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"mtm"
+)
+
+// Messages are appended to a buffer: Begin writes the type and leaves room for the length, End fills it in.
+func Begin(b []byte, typ byte) ([]byte, int) {
+	return append(b, typ, 0, 0, 0, 0), len(b) + 1
+}
+
+func End(b []byte, at int) []byte {
+	binary.BigEndian.PutUint32(b[at:], uint32(len(b)-at))
+	return b
+}
+
+func CString(b []byte, s string) []byte { return append(append(b, s...), 0) }
+
+func AppendParse(b []byte, name, text string) []byte {
+	b, at := Begin(b, 'P')
+	b = CString(CString(b, name), text)
+	return End(append(b, 0, 0), at) // no parameter types
+}
+
+// AppendBind binds text parameters; results come as text.
+func AppendBind(b []byte, portal, name string, params ...string) []byte {
+	b, at := Begin(b, 'B')
+	b = CString(CString(b, portal), name)
+	b = append(b, 0, 0) // all parameters are text
+	b = binary.BigEndian.AppendUint16(b, uint16(len(params)))
+	for _, p := range params {
+		b = binary.BigEndian.AppendUint32(b, uint32(len(p)))
+		b = append(b, p...)
+	}
+	return End(append(b, 0, 0), at)
+}
+
+func AppendExecute(b []byte, portal string) []byte {
+	b, at := Begin(b, 'E')
+	return End(append(CString(b, portal), 0, 0, 0, 0), at) // all rows
+}
+
+// AppendClose closes a statement (kind 'S') or portal ('P').
+func AppendClose(b []byte, kind byte, name string) []byte {
+	b, at := Begin(b, 'C')
+	return End(CString(append(b, kind), name), at)
+}
+
+func AppendDescribe(b []byte, kind byte, name string) []byte {
+	b, at := Begin(b, 'D')
+	return End(CString(append(b, kind), name), at)
+}
+
+func AppendQuery(b []byte, text string) []byte {
+	b, at := Begin(b, 'Q')
+	return End(CString(b, text), at)
+}
+
+func AppendSync(b []byte) []byte  { return append(b, 'S', 0, 0, 0, 4) }
+func AppendFlush(b []byte) []byte { return append(b, 'H', 0, 0, 0, 4) }
+
+func AppendReady(b []byte, status byte) []byte { return append(b, 'Z', 0, 0, 0, 5, status) }
+
+func AppendComplete(b []byte, tag string) []byte {
+	b, at := Begin(b, 'C')
+	return End(CString(b, tag), at)
+}
+
+func AppendParameter(b []byte, name, value string) []byte {
+	b, at := Begin(b, 'S')
+	return End(CString(CString(b, name), value), at)
+}
+
+// AppendError writes e as an ErrorResponse ('E') or NoticeResponse ('N') of the given severity.
+func AppendError(b []byte, typ byte, severity string, e *mtm.Error) []byte {
+	if raw, ok := e.Err.(RawError); ok && typ == 'E' && severity == "ERROR" {
+		return append(b, raw...)
+	}
+	b, at := Begin(b, typ)
+	b = CString(append(b, 'S'), severity)
+	b = CString(append(b, 'V'), severity)
+	b = CString(append(b, 'C'), e.Code)
+	b = CString(append(b, 'M'), clean(e.Msg))
+	if e.Detail != "" {
+		b = CString(append(b, 'D'), clean(e.Detail))
+	}
+	if e.Hint != "" {
+		b = CString(append(b, 'H'), clean(e.Hint))
+	}
+	return End(append(b, 0), at)
+}
+
+// clean makes s fit for a message: no NUL.
+func clean(s string) string {
+	if bytes.IndexByte([]byte(s), 0) < 0 {
+		return s
+	}
+	return string(bytes.ReplaceAll([]byte(s), []byte{0}, []byte{'?'}))
+}
+
+// Field finds a field of an ErrorResponse's body; empty if it has none.
+func Field(body []byte, code byte) string {
+	for len(body) > 1 && body[0] != 0 {
+		n := bytes.IndexByte(body[1:], 0)
+		if n < 0 {
+			return ""
+		}
+		if body[0] == code {
+			return string(body[1 : 1+n])
+		}
+		body = body[n+2:]
+	}
+	return ""
+}
+
+// ParseError turns an ErrorResponse's body into what the rest of mtm understands.
+func ParseError(body []byte) *mtm.Error {
+	text := func(code byte) string {
+		t := Field(body, code)
+		if len(t) > maxErrorText {
+			t = strings.ToValidUTF8(t[:maxErrorText], "") + "..."
+		}
+		return t
+	}
+	return &mtm.Error{Code: Field(body, 'C'), Msg: text('M'), Detail: text('D'), Hint: text('H')}
+}
+
+// maxErrorText bounds each text of an error that the rest of mtm is told, in bytes. The client gets PostgreSQL's message whole.
+const maxErrorText = 64 << 10
+
+// RawError is the cause of an error of PostgreSQL's own: the whole message, with the fields that mtm.Error has not.
+type RawError []byte
+
+func (e RawError) Error() string { return "from PostgreSQL" }
+
+// ShiftPosition rewrites an ErrorResponse (a whole message) so that its position counts shift characters more.
+func ShiftPosition(msg []byte, shift int) []byte {
+	return MapPosition(msg, func(position int) int { return position + shift })
+}
+
+// MapPosition rewrites an ErrorResponse (a whole message) so that its position, if it has one, is what f makes of it.
+func MapPosition(msg []byte, f func(int) int) []byte {
+	position, err := strconv.Atoi(Field(msg[5:], 'P'))
+	if err != nil || f(position) == position {
+		return msg
+	}
+	out, at := Begin(make([]byte, 0, len(msg)+4), 'E')
+	body := msg[5:]
+	for len(body) > 1 && body[0] != 0 {
+		n := bytes.IndexByte(body[1:], 0)
+		if n < 0 {
+			return msg
+		}
+		if body[0] == 'P' {
+			out = CString(append(out, 'P'), strconv.Itoa(f(position)))
+		} else {
+			out = append(out, body[:n+2]...)
+		}
+		body = body[n+2:]
+	}
+	return End(append(out, 0), at)
+}
+
+// Characters counts as PostgreSQL counts positions.
+func Characters(text string) int { return utf8.RuneCountInString(text) }
+
+// Cut takes a string off the front of a body; ok is false if it is not ended.
+func Cut(body []byte) (s, rest []byte, ok bool) {
+	i := bytes.IndexByte(body, 0)
+	if i < 0 {
+		return nil, nil, false
+	}
+	return body[:i], body[i+1:], true
+}
+
+func ProtocolError(msg string) *mtm.Error { return &mtm.Error{Code: mtm.CodeProtocol, Msg: msg} }
