@@ -33,15 +33,6 @@ func refusalOfGID(gid string) *mtm.Error {
 	return nil
 }
 
-// quoteLiteral quotes for standard_conforming_strings = on as well as off.
-func quoteLiteral(text string) string {
-	quoted := "'" + strings.ReplaceAll(text, "'", "''") + "'"
-	if strings.Contains(text, `\`) {
-		return " E" + strings.ReplaceAll(quoted, `\`, `\\`)
-	}
-	return quoted
-}
-
 // prepareUser prepares the open block for the client, as name, on all nodes. failure: it is rolled back everywhere.
 func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Error, err error) {
 	e := refusalOfGID(name)
@@ -53,7 +44,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 	}
 	s.setCalm(true)
 	defer s.setCalm(false)
-	user := quoteLiteral(s.gid.UserName())
+	user := mtm.QuoteLiteral(s.gid.UserName())
 	s.srv.conf.Commits.Announce(s.gid)
 	s.resetStep(false)
 	s.inject(s.srv.withCheck(injEmit), roleAsk)
@@ -68,7 +59,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 	s.warnSerializable(st.value)
 	s.resetStep(false)
 	s.injectText("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE", roleOurs)
-	s.injectText("SELECT mtm.announce_prepared("+user+", "+quoteLiteral(name)+")", roleOurs)
+	s.injectText("SELECT mtm.announce_prepared("+user+", "+mtm.QuoteLiteral(name)+")", roleOurs)
 	s.appendPrepare()
 	if st, err = s.carry(); err != nil {
 		return nil, err
@@ -124,7 +115,7 @@ func (s *session) finishUser(ctx context.Context, name string, commit bool) (fai
 		s.mu.Unlock()
 		s.resetStep(false)
 		s.injectText("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE", roleOurs)
-		s.injectText("SELECT mtm.finish_prepared("+quoteLiteral(name)+", "+strconv.FormatBool(commit)+")", roleOurs)
+		s.injectText("SELECT mtm.finish_prepared("+mtm.QuoteLiteral(name)+", "+strconv.FormatBool(commit)+")", roleOurs)
 		st, err := s.carry()
 		if err != nil {
 			return nil, err
