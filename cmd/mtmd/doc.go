@@ -1,6 +1,5 @@
 // Command mtmd runs beside one PostgreSQL and makes it a node of a synchronous multimaster cluster.
 //
-// This package is assembly: it joins the brain (coordinator) with its drivers (journal, dmq, logrep, sql), which do
-// not know each other. main.go reads the configuration, daemon.go brings the parts up and down, loop.go owns the
-// brain, gate.go stands between client sessions and the brain.
+// This package only connects the parts, which are under internal. main.go reads the configuration, parts.go lists the parts and what
+// each one needs, daemon.go takes the process from its start to its shutdown, and front.go configures the gateway.
 package main

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -24,11 +23,11 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
 	}
 	cfg := gateway.Config{
-		Listen: []string{d.cfg.Listen}, Backend: backendAddress(pg), Database: pg.Database, Commits: d.gate,
-		TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: d.ring, Token: d.tokens.give, Channels: d.relay, Numbers: d.blocks, Log: d.log,
-		Everywhere: d.reindexOthers, ReindexFailed: func() { go d.tidyIndexes([]int64{}) }, Ending: d.end,
-		Cancel: d.cancelSession, Catalog: d.catalogState,
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.connect(ctx, "mtm_gateway") },
+		Listen: []string{d.cfg.Listen}, Backend: backendAddress(pg), Database: pg.Database, Commits: d.engine.Commits(),
+		TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: d.reporter.Asked, Token: d.tokens.give, Channels: d.relay, Numbers: d.blocks, Log: d.log,
+		Everywhere: d.admin.ReindexOthers, ReindexFailed: func() { go d.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
+		Cancel: d.engine.CancelSession, Catalog: d.engine.CatalogState,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, "mtm_gateway") },
 	}
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" needs none beside the server
 		cfg.BackendTLS = pg.TLSConfig
@@ -46,17 +45,6 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	}
 	return g, nil
 }
-
-// cancelSession implements gateway.Config.Cancel.
-func (d *daemon) cancelSession(pid int32) error {
-	if l := d.current.Load(); l != nil {
-		return l.applier.CancelSession(uint32(pid))
-	}
-	return errors.New("the node is not ready yet")
-}
-
-// catalogState implements gateway.Config.Catalog.
-func (d *daemon) catalogState() any { return d.gate.holds.catalog.Load().State() }
 
 func backendAddress(pg *pgconn.Config) string {
 	port := strconv.Itoa(int(pg.Port))

@@ -11,7 +11,13 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
+
+	"mtm/cmd/mtmd/internal/config"
+	"mtm/cmd/mtmd/internal/logkey"
 )
+
+// version is set at link time.
+var version = "0.1.0-dev"
 
 // Exit codes of mtmd.
 const (
@@ -46,7 +52,7 @@ func newCommand() *cobra.Command {
 			"environment, which overrides the file. SIGHUP reloads log_level, peers and the certificate for clients; SIGTERM stops mtmd.",
 		Version: version, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := loadConfig(file, cmd.Flags())
+			cfg, err := config.Load(file, cmd.Flags())
 			if err != nil {
 				return errUsage{err}
 			}
@@ -54,10 +60,10 @@ func newCommand() *cobra.Command {
 				fmt.Println("configuration is valid")
 				return nil
 			}
-			if cfg.isReferee() {
+			if cfg.IsReferee() {
 				return runReferee(cfg)
 			}
-			return run(cfg, func() (config, error) { return loadConfig(file, cmd.Flags()) })
+			return run(cfg, func() (config.Config, error) { return config.Load(file, cmd.Flags()) })
 		},
 	}
 	cmd.Args = func(_ *cobra.Command, args []string) error {
@@ -69,16 +75,16 @@ func newCommand() *cobra.Command {
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return errUsage{err} })
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (TOML)")
 	cmd.Flags().BoolVar(&checkOnly, "check-config", false, "check the configuration and exit")
-	newFlags(cmd.Flags())
+	config.AddFlags(cmd.Flags())
 	return cmd
 }
 
 // run brings the daemon up, and returns when it has stopped.
-func run(cfg config, reload func() (config, error)) error {
+func run(cfg config.Config, reload func() (config.Config, error)) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	level := new(slog.LevelVar)
-	l, err := cfg.level()
+	l, err := cfg.Level()
 	if err != nil {
 		return errUsage{err}
 	}
@@ -107,7 +113,7 @@ func run(cfg config, reload func() (config, error)) error {
 	return err
 }
 
-func newLogger(cfg config, level slog.Leveler) *slog.Logger {
+func newLogger(cfg config.Config, level slog.Leveler) *slog.Logger {
 	opts := &slog.HandlerOptions{Level: level}
 	if cfg.LogFormat == "json" {
 		return slog.New(slog.NewJSONHandler(os.Stderr, opts))
@@ -117,22 +123,19 @@ func newLogger(cfg config, level slog.Leveler) *slog.Logger {
 
 // reload takes over what may change while mtmd runs: the log level, the addresses of peers and the certificate shown to clients. Certificates
 // between nodes are read again by themselves when their files change.
-func (d *daemon) reload(read func() (config, error), level *slog.LevelVar) {
+func (d *daemon) reload(read func() (config.Config, error), level *slog.LevelVar) {
 	cfg, err := read()
 	if err == nil {
-		if l, lerr := cfg.level(); lerr == nil {
+		if l, lerr := cfg.Level(); lerr == nil {
 			level.Set(l)
 		}
-		d.peers.Store(&cfg.Peers)
-		if l := d.current.Load(); l != nil {
-			l.roster.relink()
-		}
+		d.members.SetPeers(cfg.Peers)
 		if c := d.clientCert; c != nil {
 			err = c.load()
 		}
 	}
 	if err != nil {
-		d.log.Error("configuration not reloaded: keeping the previous settings", keyError, err)
+		d.log.Error("configuration not reloaded: keeping the previous settings", logkey.Error, err)
 		return
 	}
 	d.log.Info("configuration reloaded", "log_level", cfg.LogLevel)

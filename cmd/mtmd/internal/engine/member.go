@@ -1,0 +1,143 @@
+package engine
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/journal"
+	"mtm/dmq"
+	"mtm/logrep"
+	"mtm/sql/gateway"
+)
+
+// Links connects a Member to the parts of the daemon around it. Except for Upgrade, no function may block.
+type Links struct {
+	Gateway  *gateway.Server
+	NewQueue func(dmq.Sink) (*dmq.Queue, error)
+	Upgrade  func(context.Context) error // upgrades the schema mtm; nil: it is current
+	PeerUp   func(mtm.NodeID)
+	PeerDown func()
+	Status   func(coordinator.Status) // gets each new status
+	Changed  func()                   // more than the progress of a recovery has changed
+}
+
+// Member is the event loop with its drivers, for one incarnation in a cluster.
+type Member struct {
+	Queue    *dmq.Queue
+	Capture  *logrep.Capture
+	Finisher *logrep.Finisher
+
+	applier  *logrep.Applier
+	finishes *finishes
+	catchUp  *catchUp
+	referee  *judge
+	holds    *holds
+	gone     chan struct{} // closed when the other nodes go on without this one
+	older    chan struct{} // closed when this node turns out to be an older copy
+	parts    []func(context.Context) error
+}
+
+// Attach connects the state machine to its drivers. The caller runs the Parts of the result.
+func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
+	lr, log := r.logrep, e.cfg.Log
+	sink := &sink{mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, metrics: e.cfg.Metrics, log: log}
+	queue, err := links.NewQueue(sink)
+	if err != nil {
+		return nil, err
+	}
+	sink.streams = journal.NewStreamer(e.cfg.Journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: log})
+	var renew *renewer
+	lr.AbortSession = sink.abortSession
+	lr.SlotLost = func(cause error) { renew.slotLost(cause, links.Gateway.EndAll) }
+	m := &Member{Queue: queue, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
+	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
+	m.applier.Begin(r.prepared)
+	m.Finisher = logrep.NewFinisher(lr, sink)
+	recoverer := logrep.NewRecoverer(lr, sink)
+	e.gate.attach(m.Capture, lr.Catalog)
+	fates := &fates{gate: e.gate, log: log, ask: func(ctx context.Context, xid uint64) (bool, error) { return logrep.Committed(ctx, lr, xid) }}
+	if m.referee, err = e.newJudge(); err != nil {
+		return nil, err
+	}
+	m.catchUp, m.finishes = &catchUp{taken: recoverer.Taken}, &finishes{to: m.Finisher, open: e.gate.end}
+	sink.finishes, e.gate.holds.finished = m.finishes, m.finishes.finished
+	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
+	acts := &actor{
+		capture: m.Capture, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, gateway: links.Gateway,
+		journal: e.cfg.Journal, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
+		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }),
+	}
+	effects := hands{send: queue.Send, act: acts.act, reply: e.gate.reply, mark: e.gate.mark, heard: e.gate.heard}
+	loop := newLoop(r.node, e.mail, e.cfg.Journal, effects, e.cfg.Metrics, log, e.gate.lease.clock)
+	e.upgrading.on.Store(links.Upgrade != nil)
+	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }
+	loop.shown = e.upgrading.status
+	loop.status = func(s coordinator.Status) {
+		m.catchUp.note(time.Now(), s)
+		if s.Donor != 0 {
+			recoverer.Warm()
+		}
+		m.Capture.Rest(s.Rests)
+		e.onStatus(e.status.Swap(&s), s, links.Changed)
+		links.Status(s)
+	}
+	m.parts = []func(context.Context) error{
+		loop.Run, queue.Run, m.Capture.Run, m.Capture.TendSlot, m.applier.Run, m.Finisher.Run, recoverer.Run, sink.streams.Run,
+		m.referee.run, fates.run, e.cancelOverdue, renew.run, m.failIfOlder,
+	}
+	if links.Upgrade != nil {
+		m.parts = append(m.parts, func(ctx context.Context) error { return e.upgrading.run(ctx, links.Upgrade) })
+	}
+	e.current.Store(m)
+	return m, nil
+}
+
+// attach lets the gate tell logrep about the sessions' transactions.
+func (g *gate) attach(capture *logrep.Capture, catalog *logrep.Catalog) {
+	expect, expectOpen := capture.Expect, capture.ExpectOpen
+	yield := func(ctx context.Context, gid mtm.GID, quiet, limit time.Duration) bool {
+		return catalog.Yield(ctx, g.id, gid, quiet, limit)
+	}
+	announce := func(gid mtm.GID, does bool) {
+		if does {
+			catalog.Announces(gid)
+		} else {
+			catalog.AnnouncesNot(gid)
+		}
+	}
+	g.expect.Store(&expect)
+	g.yield.Store(&yield)
+	g.announce.Store(&announce)
+	g.expectOpen.Store(&expectOpen)
+	g.holds.catalog.Store(catalog)
+}
+
+// Parts must all run, until the first error. dmq.ErrOlder means that the node is an older copy of itself.
+func (m *Member) Parts() []func(context.Context) error { return m.parts }
+
+func (m *Member) failIfOlder(ctx context.Context) error {
+	select {
+	case <-m.older:
+		return dmq.ErrOlder
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Suspend takes the node out of the cluster until Resume.
+func (m *Member) Suspend(why error) {
+	m.referee.pause(true)
+	m.Queue.Suspend(why)
+}
+
+// Resume undoes Suspend.
+func (m *Member) Resume() {
+	m.referee.pause(false)
+	m.Queue.Resume()
+}
+
+// Stuck says why the node cannot commit although PostgreSQL answers; nil: it can.
+func (m *Member) Stuck() error { return m.holds.stuck() }

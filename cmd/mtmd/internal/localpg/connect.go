@@ -1,0 +1,96 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/logrep"
+)
+
+// Retry is the pause between two attempts at something that needs PostgreSQL.
+const Retry = 500 * time.Millisecond
+
+// ConnectFunc opens a session whose application_name is app. Server.Connect is one.
+type ConnectFunc func(ctx context.Context, app string) (*pgx.Conn, error)
+
+// Server is the PostgreSQL beside this mtmd.
+type Server struct {
+	dsn      string
+	stopping func() bool
+	ending   pace
+}
+
+// New prepares to connect to dsn. stopping reports whether the node is shutting down.
+func New(dsn string, stopping func() bool) *Server { return &Server{dsn: dsn, stopping: stopping} }
+
+// Connect implements ConnectFunc.
+func (s *Server) Connect(ctx context.Context, app string) (*pgx.Conn, error) {
+	cfg, err := pgx.ParseConfig(s.dsn)
+	if err != nil {
+		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
+	}
+	cfg.RuntimeParams["application_name"] = app
+	cfg.RuntimeParams["default_transaction_read_only"] = "off"
+	cfg.ConnectTimeout = 5 * time.Second
+	cfg.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error { // from here on triggers fire
+		_, err := conn.Exec(ctx, "SET session_replication_role = origin").ReadAll()
+		return err
+	}
+	cfg.DialFunc = logrep.InTurn(cfg.DialFunc, s.End)
+	conn, err := logrep.Own(&cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
+	var pg *pgconn.PgError
+	if errors.As(err, &pg) && pg.Code == "42501" { // no superuser: what is checked when a cluster is made says so better
+		delete(cfg.RuntimeParams, "session_replication_role")
+		cfg.AfterConnect = nil
+		return pgx.ConnectConfig(ctx, cfg)
+	}
+	return conn, err
+}
+
+// End is called before a connection to PostgreSQL is closed. Only a node that stops takes its time.
+func (s *Server) End() {
+	if s.stopping() {
+		s.ending.wait()
+	}
+}
+
+// CloseNow does not wait for a PostgreSQL that may not answer.
+func CloseNow(conn *pgx.Conn) {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = conn.Close(ctx)
+}
+
+// Facts is what the daemon must know of its PostgreSQL.
+type Facts struct {
+	MaxPrepared int
+	SystemID    string
+}
+
+// ReadFacts reads them in a session of its own.
+func ReadFacts(ctx context.Context, connect ConnectFunc) (Facts, error) {
+	conn, err := connect(ctx, "mtm_start")
+	if err != nil {
+		return Facts{}, err
+	}
+	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
+	return FactsOf(ctx, conn)
+}
+
+// FactsOf reads them in the session conn.
+func FactsOf(ctx context.Context, conn *pgx.Conn) (f Facts, err error) {
+	var prepared string
+	err = conn.QueryRow(ctx, `SELECT current_setting('max_prepared_transactions'), system_identifier::text FROM pg_control_system()`).
+		Scan(&prepared, &f.SystemID)
+	if err != nil {
+		return f, err
+	}
+	f.MaxPrepared, err = strconv.Atoi(prepared)
+	return f, err
+}

@@ -1,0 +1,67 @@
+package metrics
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"mtm"
+	"mtm/cert"
+)
+
+// Metrics are what Prometheus reads at /metrics.
+type Metrics struct {
+	Registry *prometheus.Registry
+	phases   *prometheus.HistogramVec
+	outcomes *prometheus.CounterVec
+	Incident prometheus.Counter
+	Unheard  prometheus.Counter
+}
+
+// New registers the metrics in a new registry.
+func New() *Metrics {
+	m := &Metrics{
+		Registry: prometheus.NewRegistry(),
+		phases: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "mtm_commit_phase_seconds", Help: "Time spent in each phase of commits that began on this node, and of journal writes.",
+			Buckets: prometheus.ExponentialBuckets(50e-6, 1.6, 24),
+		}, []string{"phase"}),
+		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "mtm_commits_total", Help: "Commits that began on this node, by SQLSTATE of the answer (00000: committed).",
+		}, []string{"sqlstate"}),
+		Incident: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "mtm_incidents_total", Help: "Writes that PostgreSQL committed without the cluster.",
+		}),
+		Unheard: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "mtm_notifications_lost_total", Help: "Notifications that did not reach another node's listeners, or not certainly.",
+		}),
+	}
+	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return m
+}
+
+// Phase records how long a phase took.
+func (m *Metrics) Phase(name string, d time.Duration) {
+	m.phases.WithLabelValues(name).Observe(d.Seconds())
+}
+
+// Committed counts a commit of this node that got its permit at began; err is its outcome.
+func (m *Metrics) Committed(began time.Time, err *mtm.Error) {
+	code := "00000"
+	if err != nil {
+		code = err.Code
+	}
+	m.outcomes.WithLabelValues(code).Inc()
+	if err == nil {
+		m.Phase("total", time.Since(began))
+	}
+}
+
+// ExpiryGauge is for alerts, on nodes and referees.
+func ExpiryGauge(w *cert.Watch) prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "mtm_certificate_expiry_timestamp_seconds", Help: "When the certificate that this node shows to the others expires, in Unix time.",
+	}, func() float64 { return float64(w.Expiry().Unix()) })
+}

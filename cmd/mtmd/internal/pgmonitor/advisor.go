@@ -1,0 +1,96 @@
+package pgmonitor
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/sql/schema"
+)
+
+const (
+	adviseEvery = 5 * time.Second
+	adviseWait  = 10 * time.Second // for one look at PostgreSQL
+)
+
+// advisor watches PostgreSQL for what an operator must put right although the node runs. It logs each finding once, and status shows
+// it for as long as it holds.
+type advisor struct {
+	found atomic.Pointer[[]string]
+}
+
+// warnings are the findings of the latest look.
+func (a *advisor) warnings() []string {
+	if found := a.found.Load(); found != nil {
+		return *found
+	}
+	return nil
+}
+
+// run watches until ctx ends. A look that fails changes nothing: other parts report a PostgreSQL that is away.
+func (a *advisor) run(ctx context.Context, mon *Monitor) error {
+	for {
+		err := a.watch(ctx, mon)
+		mon.cfg.Log.Debug("cannot check PostgreSQL's configuration", logkey.Error, err)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(adviseEvery):
+		}
+	}
+}
+
+func (a *advisor) watch(ctx context.Context, mon *Monitor) error {
+	conn, err := mon.cfg.Connect(ctx, "mtm_advisor")
+	if err != nil {
+		return err
+	}
+	defer localpg.CloseNow(conn)
+	for {
+		found, err := findWarnings(ctx, conn)
+		if err != nil {
+			return err
+		}
+		a.note(found, mon.cfg.Log)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(adviseEvery):
+		}
+	}
+}
+
+func (a *advisor) note(found []string, log *slog.Logger) {
+	for _, warning := range found {
+		if !slices.Contains(a.warnings(), warning) {
+			log.Warn(warning)
+		}
+	}
+	a.found.Store(&found)
+}
+
+func findWarnings(ctx context.Context, conn *pgx.Conn) (found []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, adviseWait)
+	defer cancel()
+	var standbys string
+	// lock_timeout: a backend that waits for a lock would stay when this session is given up.
+	err = conn.QueryRow(ctx, `SELECT pg_catalog.current_setting('synchronous_standby_names') FROM pg_catalog.set_config('lock_timeout', '1s', false)`).Scan(&standbys)
+	if err != nil {
+		return nil, err
+	}
+	if r := schema.CheckStandbys(standbys); r.Severity == schema.Fatal {
+		found = append(found, r.Detail+". "+r.Fix)
+	}
+	objects, err := schema.UserObjects(ctx, conn)
+	if len(objects) > 0 {
+		found = append(found, "user objects in schema mtm are not replicated or dumped: "+strings.Join(objects, ", ")+". "+schema.UserObjectsFix)
+	}
+	return found, err
+}

@@ -1,0 +1,104 @@
+package pgmonitor
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/cmd/mtmd/internal/store"
+	"mtm/coordinator/journal"
+	"mtm/logrep"
+)
+
+// Config is what a Monitor needs.
+type Config struct {
+	DataDir string // for messages
+	Journal *journal.Journal
+	Store   *store.Store
+	Connect localpg.ConnectFunc
+	Log     *slog.Logger
+}
+
+// Monitor watches the local PostgreSQL.
+type Monitor struct {
+	cfg     Config
+	past    *pasts // set by Verify
+	advisor advisor
+}
+
+// New makes a Monitor. Until Verify has succeeded only Warnings may be called.
+func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
+
+// Facts is what Verify finds.
+type Facts struct {
+	localpg.Facts
+	Outdated bool // the schema mtm is of another version of mtmd
+}
+
+// Verify waits until PostgreSQL answers, and fails if it or the journal is not the one that this node last ran with.
+func (mon *Monitor) Verify(ctx context.Context, cluster *store.Cluster) (Facts, error) {
+	err := mon.meetVerdict()
+	if err != nil {
+		return Facts{}, err
+	}
+	if mon.past, err = mon.loadPasts(); err != nil {
+		return Facts{}, err
+	}
+	return mon.meetPostgres(ctx, cluster)
+}
+
+// Hooks is how the Monitor acts on the node.
+type Hooks struct {
+	Capture     *logrep.Capture
+	Stuck       func() error     // why the node cannot commit although PostgreSQL answers
+	Suspend     func(error)      // PostgreSQL is unavailable
+	Resume      func()           // it is back
+	Reconnected func()           // the monitor's session broke, so others may have
+	AbortAll    func(*mtm.Error) // aborts the transactions of all clients
+}
+
+// Parts must all run while the node is a member. They fail if PostgreSQL was replaced by an older copy.
+func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
+	look := &lookout{
+		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, "mtm_lookout") },
+		capture: h.Capture, past: mon.past, note: mon.noteJournal, log: mon.cfg.Log,
+	}
+	watch := &pgWatch{
+		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, "mtm_watch") },
+		suspend: func(err error) {
+			h.Suspend(err)
+			if err := mon.past.away(); err != nil {
+				mon.cfg.Log.Warn("could not persist the WAL position", logkey.Error, err)
+			}
+		},
+		late: look.late, stuck: h.Stuck, end: h.AbortAll, resume: h.Resume, again: h.Reconnected, log: mon.cfg.Log,
+	}
+	return []func(context.Context) error{watch.Run, look.Run, func(ctx context.Context) error { return mon.advisor.run(ctx, mon) }}
+}
+
+// Warnings lists what an operator must correct in PostgreSQL although the node runs.
+func (mon *Monitor) Warnings() []string { return mon.advisor.warnings() }
+
+// stopLimit bounds NoteEnd.
+const stopLimit = time.Second
+
+// NoteEnd: this node has done what it does in PostgreSQL. Where that cannot be noted, the next start takes it for a crash.
+func (mon *Monitor) NoteEnd(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, stopLimit)
+	defer cancel()
+	conn, err := mon.cfg.Connect(ctx, "mtm_stop")
+	if err == nil {
+		if err = mon.past.stopped(ctx, conn); err == nil {
+			err = mon.noteJournal(ctx, conn)
+		}
+		localpg.CloseNow(conn)
+	}
+	if err != nil {
+		mon.cfg.Log.Warn("could not persist WAL and journal positions", logkey.Error, err)
+	}
+}

@@ -1,0 +1,108 @@
+package pgmonitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/cmd/mtmd/internal/store"
+	"mtm/sql/schema"
+)
+
+// connectKnown connects to a PostgreSQL that is what it was; goneBackError: it is not.
+func (mon *Monitor) connectKnown(ctx context.Context, app string) (*pgx.Conn, error) {
+	conn, err := mon.cfg.Connect(ctx, app)
+	if err != nil {
+		return nil, err
+	}
+	if err := mon.past.met(ctx, conn); err != nil {
+		localpg.CloseNow(conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// meetPostgres waits until PostgreSQL answers, and makes sure that it is the one that the journal belongs to.
+func (mon *Monitor) meetPostgres(ctx context.Context, cluster *store.Cluster) (Facts, error) {
+	for said := false; ; {
+		facts, err := mon.meet(ctx, cluster)
+		if err == nil {
+			return facts, nil
+		}
+		if permanent(err) {
+			return facts, fmt.Errorf("setting postgres: %w", err)
+		}
+		if !said {
+			mon.cfg.Log.Warn("waiting for PostgreSQL", logkey.Error, err)
+			said = true
+		}
+		select {
+		case <-ctx.Done():
+			return facts, ctx.Err()
+		case <-time.After(localpg.Retry):
+		}
+	}
+}
+
+func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, err error) {
+	conn, err := mon.cfg.Connect(ctx, "mtm_start")
+	if err != nil {
+		return f, err
+	}
+	defer localpg.CloseNow(conn)
+	if f.Facts, err = localpg.FactsOf(ctx, conn); err != nil {
+		return f, err
+	}
+	if f.SystemID != cluster.SystemIdentifier {
+		return f, &goneBackError{fmt.Errorf("PostgreSQL is another one (system identifier %s) than the journal in %s belongs to (%s): "+
+			"they must be kept, and restored, together", f.SystemID, mon.cfg.DataDir, cluster.SystemIdentifier)}
+	}
+	if err := mon.meetJournal(ctx, conn); err != nil { // first: an older copy may take a sound PostgreSQL for another one
+		return f, err
+	}
+	if err := mon.past.met(ctx, conn); err != nil {
+		return f, err
+	}
+	f.Outdated, err = schema.Outdated(ctx, conn)
+	return f, err
+}
+
+// UpgradeSchema runs beside the other parts: it needs locks that a commit of an earlier life may keep until they have ended it.
+func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
+	for said := false; ; said = true {
+		conn, err := mon.connectKnown(ctx, "mtm_upgrade")
+		if err == nil {
+			if err = schema.Upgrade(ctx, conn); err == nil {
+				err = mon.noteJournal(ctx, conn) // the lookout may have come before the table
+			}
+			localpg.CloseNow(conn)
+		}
+		if err == nil {
+			mon.cfg.Log.Info("the schema mtm was brought to the version of this mtmd")
+			return nil
+		}
+		if !said {
+			mon.cfg.Log.Warn("the schema mtm is of another version of mtmd, and cannot be upgraded yet", logkey.Error, err)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(localpg.Retry):
+		}
+	}
+}
+
+// permanent reports whether waiting will not help: a wrong password, role or database, or a schema mtm that is not of this cluster, or of a newer mtmd.
+func permanent(err error) bool {
+	var pg *pgconn.PgError
+	var ours *mtm.Error
+	back := (*goneBackError)(nil)
+	return errors.As(err, &back) || errors.As(err, &ours) || errors.As(err, &pg) && (pg.Code[:2] == "28" || pg.Code == "3D000" || pg.Code == "42501")
+}

@@ -1,0 +1,247 @@
+package reporting
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/cmd/mtmd/internal/engine"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/cmd/mtmd/internal/store"
+	"mtm/coordinator"
+	"mtm/logrep"
+	"mtm/sql/schema"
+)
+
+// progressEvery is how often at most a recovery's progress is published.
+const progressEvery = 250 * time.Millisecond
+
+// maxInDoubt is how many transactions in doubt are shown at most.
+const maxInDoubt = 1000
+
+// Publisher keeps mtm.status() and mtm.nodes() true: it holds the session that says that the daemon lives.
+type Publisher struct {
+	rep     *Reporter
+	cluster func() *store.Cluster
+	answer  AnswerFunc
+	news    chan coordinator.Status
+
+	configured mtm.NodeSet    // as mtm.nodes() shows it; none: not known
+	shown      *store.Cluster // likewise
+}
+
+// NewPublisher makes the Publisher of a member. cluster gives the current list of nodes.
+func (rep *Reporter) NewPublisher(cluster func() *store.Cluster, answer AnswerFunc) *Publisher {
+	return &Publisher{rep: rep, cluster: cluster, answer: answer, news: make(chan coordinator.Status, 1)}
+}
+
+// Changed leaves s for Run; only the newest counts. It never blocks, and has one caller.
+func (p *Publisher) Changed(s coordinator.Status) {
+	select {
+	case <-p.news:
+	default:
+	}
+	p.news <- s
+}
+
+// Run publishes until ctx ends; a PostgreSQL that is away is tried again.
+func (p *Publisher) Run(ctx context.Context) error {
+	var last coordinator.Status
+	for {
+		err := p.session(ctx, &last)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		p.rep.cfg.Log.Log(ctx, logrep.Severity(err), "status is not published to PostgreSQL", logkey.Error, err)
+		if err := p.rep.cfg.Revival.Wait(ctx, localpg.Retry); err != nil {
+			return err
+		}
+	}
+}
+
+func (p *Publisher) session(ctx context.Context, last *coordinator.Status) error {
+	conn, err := p.rep.cfg.Connect(ctx, "mtm_status")
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	if err := schema.Announce(ctx, conn, p.rep.cfg.Version, 5*time.Second); err != nil {
+		return err
+	}
+	if last.ID != 0 {
+		if err := p.publish(ctx, conn, *last); err != nil {
+			return err
+		}
+	}
+	desk := newQuestions(p.answer, schema.NewDesk(conn))
+	defer desk.wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	alive := time.NewTicker(time.Second)
+	defer alive.Stop()
+	var said time.Time
+	late := false // *last is not published yet
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case s := <-p.news:
+			progress := *last
+			progress.Behind, progress.InDoubt = s.Behind, s.InDoubt
+			only := engine.SameStatus(progress, s)
+			if *last = s; only && time.Since(said) < progressEvery {
+				late = true
+				continue
+			}
+			said, late = time.Now(), false
+			err = p.publish(ctx, conn, s)
+		case <-alive.C:
+			if late {
+				late = false
+				err = p.publish(ctx, conn, *last)
+			} else {
+				err = desk.look(ctx) // also, a PostgreSQL that was restarted forgot us
+			}
+		case <-p.rep.asked:
+			err = desk.look(ctx)
+		case a := <-desk.ready:
+			err = desk.desk.Answer(ctx, a.question, a.text, a.failure)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (p *Publisher) publish(ctx context.Context, conn *pgx.Conn, s coordinator.Status) error {
+	state := schema.State{
+		Status: s.Status, Connected: inReach(s), Generation: s.Generation, Online: s.Online, Donor: s.Donor, Behind: s.Behind,
+	}
+	ahead := p.rep.cfg.Core.Progress(s)
+	state.Rows, state.Rate, state.Left = ahead.Rows, ahead.Rate, ahead.Left
+	cluster := p.cluster()
+	if p.configured != s.Generation.Configured || p.shown != cluster {
+		if err := schema.SetNodes(ctx, conn, cluster.ConfiguredNodes(s.Generation)); err != nil {
+			return err
+		}
+		p.configured, p.shown = s.Generation.Configured, cluster
+	}
+	for _, n := range cluster.Nodes {
+		if !s.Generation.Configured.Has(n.ID) {
+			continue // dropped
+		}
+		mode := schema.ReceiverDisabled
+		switch {
+		case n.ID == s.Donor:
+			mode = schema.ReceiverRecovery
+		case s.Connected.Has(n.ID) && s.Online.Has(p.rep.cfg.NodeID):
+			mode = schema.ReceiverNormal
+		}
+		state.Peers = append(state.Peers, schema.PeerState{
+			ID: n.ID, Enabled: s.Generation.Members.Has(n.ID), Connected: s.Connected.Has(n.ID), Mode: mode,
+		})
+	}
+	for _, t := range s.InDoubt[:min(len(s.InDoubt), maxInDoubt)] {
+		state.InDoubt = append(state.InDoubt, schema.InDoubt{GID: t.GID, Began: p.rep.cfg.Core.Began(t.Age), Prepared: t.Prepared, Votes: t.Votes, WaitsFor: t.WaitsFor})
+	}
+	return schema.Publish(ctx, conn, state)
+}
+
+// inReach are the nodes of the cluster with a working link, and this one. Who was dropped, or is being added, has a link, too.
+func inReach(s coordinator.Status) mtm.NodeSet {
+	return s.Connected.Intersect(s.Generation.Configured.With(s.ID))
+}
+
+// Report is the node's status as JSON tells it.
+type Report struct {
+	NodeID           int           `json:"node_id"`
+	Status           string        `json:"status"`
+	Connected        []int         `json:"connected"`
+	GenNum           uint64        `json:"gen_num"`
+	GenMembers       []int         `json:"gen_members"`
+	GenMembersOnline []int         `json:"gen_members_online"`
+	GenConfigured    []int         `json:"gen_configured"`
+	Cluster          string        `json:"cluster"`
+	Version          string        `json:"version"`
+	Conninfo         string        `json:"conninfo,omitempty"` // where clients find it
+	Detail           string        `json:"detail,omitempty"`
+	Warnings         []string      `json:"warnings,omitempty"` // what an operator must put right
+	InFlight         int           `json:"in_flight"`
+	InDoubt          int           `json:"in_doubt"`
+	Doubts           []doubtReport `json:"in_doubt_list,omitempty"`
+	Paused           bool          `json:"paused,omitempty"`       // elections are on hold here
+	CountsOn         []int         `json:"counts_on"`              // the nodes that decide what is undecided here
+	Joining          bool          `json:"joining,omitempty"`      // it has its copy, and is no member yet
+	Donor            int           `json:"donor,omitempty"`        // whom it recovers from
+	Behind           uint64        `json:"bytes_behind,omitempty"` // of the donor's journal
+	RowsBehind       uint64        `json:"rows_behind,omitempty"`  // about
+	Rate             uint64        `json:"bytes_per_second,omitempty"`
+	Left             float64       `json:"seconds_left,omitempty"`
+
+	Referee *engine.RefereeReport `json:"referee,omitempty"`
+}
+
+// Report is the status now.
+func (rep *Reporter) Report() Report {
+	r := Report{NodeID: int(rep.cfg.NodeID), Status: string(mtm.StatusDisabled), Cluster: rep.cfg.Cluster, Version: rep.cfg.Version, Conninfo: rep.cfg.Conninfo}
+	if e := rep.cfg.Core.Refusal(); e != nil {
+		r.Detail = e.Detail
+	}
+	s := rep.cfg.Core.Status()
+	if s == nil {
+		c, err := rep.cfg.Store.LoadCluster()
+		r.Joining = err == nil && c != nil && c.Seed != nil
+		return r
+	}
+	r.Warnings = rep.cfg.Warnings()
+	r.Status, r.Detail = string(s.Status), ""
+	if s.Dropped {
+		r.Detail = engine.DroppedDetail
+	}
+	if missing := s.Generation.Members.Minus(s.Connected); missing != 0 && !s.Dropped {
+		r.Detail = fmt.Sprintf("nodes %v are out of reach", missing)
+	}
+	if s.Truncated && !s.Dropped {
+		r.Detail = engine.TruncatedDetail
+	}
+	if r.Referee = rep.cfg.Core.Referee(); s.Generation.Sole() && s.Generation.Members.Has(rep.cfg.NodeID) {
+		r.Detail = "it goes on alone, by the referee's grant: what it commits is on no other node until the other one is back"
+	}
+	r.Connected, r.GenMembers, r.GenMembersOnline = store.Numbers(inReach(*s)), store.Numbers(s.Generation.Members), store.Numbers(s.Online)
+	r.GenNum, r.GenConfigured = s.Generation.Num, store.Numbers(s.Generation.Configured)
+	r.CountsOn, r.Joining, r.Paused = store.Numbers(s.CountsOn), s.Joining, s.Held
+	for _, t := range s.InDoubt[:min(len(s.InDoubt), maxInDoubt)] {
+		r.Doubts = append(r.Doubts, rep.reportDoubt(t))
+	}
+	r.InFlight, r.InDoubt, r.Donor, r.Behind = s.InFlight, len(s.InDoubt), int(s.Donor), s.Behind
+	ahead := rep.cfg.Core.Progress(*s)
+	r.RowsBehind, r.Rate, r.Left = ahead.Rows, ahead.Rate, math.Ceil(ahead.Left.Seconds())
+	return r
+}
+
+// serves reports whether clients are answered: an isolated node with a lease, as there are in a pause, answers reads.
+func (rep *Reporter) serves(r Report) bool {
+	return r.Status == string(mtm.StatusOnline) || r.Status == string(mtm.StatusIsolated) && rep.cfg.Core.LeaseHeld()
+}
+
+// doubtReport is a transaction in doubt, as mtm.in_doubt shows it.
+type doubtReport struct {
+	GID      string  `json:"gid"`
+	Age      float64 `json:"age_seconds,omitempty"`
+	Prepared bool    `json:"prepared"`
+	Votes    []int   `json:"votes"`
+	WaitsFor []int   `json:"waits_for"`
+}
+
+func (rep *Reporter) reportDoubt(t coordinator.Doubt) doubtReport {
+	r := doubtReport{GID: t.GID.String(), Prepared: t.Prepared, Votes: store.Numbers(t.Votes), WaitsFor: store.Numbers(t.WaitsFor)}
+	if began := rep.cfg.Core.Began(t.Age); began > 0 {
+		r.Age = time.Since(time.UnixMicro(int64(began))).Seconds()
+	}
+	return r
+}

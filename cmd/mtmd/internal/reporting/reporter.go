@@ -1,0 +1,80 @@
+package reporting
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"mtm"
+	"mtm/cmd/mtmd/internal/engine"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/store"
+	"mtm/coordinator"
+	"mtm/logrep"
+	"mtm/sql/schema"
+)
+
+// Core is the state machine, as engine.Engine offers it.
+type Core interface {
+	Status() *coordinator.Status
+	Refusal() *mtm.Error
+	LeaseHeld() bool
+	Began(age uint64) uint64
+	Progress(coordinator.Status) engine.Progress
+	Referee() *engine.RefereeReport
+}
+
+// Config is what a Reporter needs.
+type Config struct {
+	NodeID   mtm.NodeID
+	Cluster  string
+	Version  string
+	Conninfo string // where clients find this node
+	Core     Core
+	Warnings func() []string
+	Store    *store.Store
+	Registry *prometheus.Registry
+	Connect  localpg.ConnectFunc
+	Revival  *logrep.Revival
+	Log      *slog.Logger
+}
+
+// Reporter describes the node's status. It is safe for concurrent use.
+type Reporter struct {
+	cfg   Config
+	asked chan struct{} // a session has a question
+}
+
+// New makes a Reporter. It starts no goroutine.
+func New(cfg Config) *Reporter { return &Reporter{cfg: cfg, asked: make(chan struct{}, 1)} }
+
+// AnswerFunc answers a question that a session asks in SQL; "" is NULL.
+type AnswerFunc func(context.Context, schema.Question) (string, *mtm.Error)
+
+// Asked has the Publisher look for questions. It never blocks.
+func (rep *Reporter) Asked() {
+	select {
+	case rep.asked <- struct{}{}:
+	default:
+	}
+}
+
+// gauges tell of the node what its status does, for alerts.
+func (rep *Reporter) gauges() []prometheus.Collector {
+	gauge := func(name, help string, value func(Report) float64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return value(rep.Report()) })
+	}
+	return []prometheus.Collector{
+		gauge("mtm_online", "1 when the node serves, else 0.", func(r Report) float64 {
+			if rep.serves(r) {
+				return 1
+			}
+			return 0
+		}),
+		gauge("mtm_nodes_connected", "Nodes that this one is in touch with, itself included.", func(r Report) float64 { return float64(len(r.Connected)) }),
+		gauge("mtm_nodes_configured", "Nodes of the cluster.", func(r Report) float64 { return float64(len(r.GenConfigured)) }),
+		gauge("mtm_in_doubt", "Transactions whose origin is lost, and that wait for a majority.", func(r Report) float64 { return float64(r.InDoubt) }),
+		gauge("mtm_bytes_behind", "What the node has still to catch up.", func(r Report) float64 { return float64(r.Behind) }),
+	}
+}

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+
+	sd "github.com/coreos/go-systemd/v22/daemon"
+	"golang.org/x/sync/errgroup"
+
+	"mtm"
+	"mtm/cert"
+	"mtm/cmd/mtmd/internal/admin"
+	"mtm/cmd/mtmd/internal/config"
+	"mtm/cmd/mtmd/internal/engine"
+	"mtm/cmd/mtmd/internal/fault"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/membership"
+	"mtm/cmd/mtmd/internal/metrics"
+	"mtm/cmd/mtmd/internal/notifyrelay"
+	"mtm/cmd/mtmd/internal/pgmonitor"
+	"mtm/cmd/mtmd/internal/reporting"
+	"mtm/cmd/mtmd/internal/seqalloc"
+	"mtm/cmd/mtmd/internal/store"
+	"mtm/coordinator"
+	"mtm/coordinator/journal"
+	"mtm/dmq"
+	"mtm/logrep"
+	"mtm/referee"
+)
+
+// newDaemon opens the journal and makes the parts that live as long as the process, each after those that it needs. None runs yet.
+func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
+	before, synced := fault.Disk()
+	j, err := journal.Open(cfg.DataDir, journal.Options{
+		Retention: journal.Retention{Size: cfg.RetentionSize, Age: cfg.RetentionTime}, Logger: log, Before: before, Synced: synced,
+	})
+	if err != nil {
+		return nil, err
+	}
+	d := &daemon{cfg: cfg, log: log, metrics: metrics.New(), tokens: newTokens(), journal: j}
+	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
+	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
+	d.engine = engine.New(engine.Config{
+		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
+		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
+		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Log: log,
+	})
+	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log})
+	d.members = membership.New(membership.Config{
+		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
+		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
+		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Log: log,
+	})
+	d.relay = notifyrelay.New(notifyrelay.Config{
+		NodeID: cfg.NodeID, Nodes: d.members, Core: d.engine, Connect: d.pg.Connect, Lost: d.metrics.Unheard, Log: log,
+	})
+	d.blocks = seqalloc.New(seqalloc.Config{Commits: d.engine.Commits(), Connect: d.pg.Connect, Log: log})
+	d.reporter = reporting.New(reporting.Config{
+		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
+		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
+	})
+	d.admin = admin.New(admin.Config{
+		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
+		Core: d.engine, Members: d.members, Report: d.reporter.Report, Notify: d.relay.Receive, Reserve: d.blocks.Reserve,
+		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: d.pg.Connect, Log: log,
+	})
+	return d, nil
+}
+
+// serveMember runs one incarnation of this node in its cluster.
+func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error {
+	pg, err := d.monitor.Verify(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	if err := d.store.Bootstrap(cluster); err != nil {
+		return err
+	}
+	incarnation, err := d.store.NextIncarnation()
+	if err != nil {
+		return err
+	}
+	restored, err := d.engine.Restore(ctx, engine.Startup{
+		Nodes: cluster.Members(), Incarnation: incarnation, MaxPrepared: pg.MaxPrepared, Logrep: d.logrepConfig(),
+	})
+	if err != nil {
+		return err
+	}
+	err = d.runParts(ctx, cluster, restored, pg.Outdated)
+	if d.engine.Stopping() {
+		d.monitor.NoteEnd(context.WithoutCancel(ctx))
+	}
+	return err
+}
+
+// runParts starts everything that makes up a member, and waits for all of it. outdated: the schema mtm needs an upgrade.
+func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored *engine.Restored, outdated bool) error {
+	var ( // they need the member's queue, and are set before anything runs
+		roster *membership.Roster
+		marks  *pgmonitor.Marks
+	)
+	publisher := d.reporter.NewPublisher(func() *store.Cluster { return roster.Cluster() }, d.admin.Answer)
+	links := engine.Links{
+		Gateway:  d.gateway,
+		NewQueue: func(sink dmq.Sink) (*dmq.Queue, error) { return d.newQueue(cluster, sink) },
+		PeerUp:   func(id mtm.NodeID) { roster.Wake(id); marks.Wake() },
+		PeerDown: func() { marks.Wake() },
+		Status:   publisher.Changed,
+		Changed:  d.relay.Look,
+	}
+	if outdated {
+		links.Upgrade = d.monitor.UpgradeSchema
+	}
+	member, err := d.engine.Attach(restored, links)
+	if err != nil {
+		return err
+	}
+	roster, marks = d.members.Attach(cluster, member.Queue), pgmonitor.NewMarks(d.journal, member.Queue.Stats, d.log)
+	g, ctx := errgroup.WithContext(ctx)
+	for _, run := range slices.Concat(
+		member.Parts(),
+		d.members.Parts(),
+		d.monitor.Parts(pgmonitor.Hooks{
+			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
+			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
+		}),
+		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.admin.Run},
+	) {
+		g.Go(func() error { return run(ctx) })
+	}
+	_, _ = sd.SdNotify(false, sd.SdNotifyReady)
+	if err = g.Wait(); errors.Is(err, dmq.ErrOlder) {
+		return d.monitor.MarkOutdated()
+	}
+	return err
+}
+
+func (d *daemon) logrepConfig() logrep.Config {
+	return logrep.Config{
+		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
+		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Genuine: d.tokens.genuine, Ending: d.pg.End,
+		Revival: &d.revival,
+	}
+}
+
+// logrepSpills gives the journal's spill files the shape that logrep declares.
+type logrepSpills struct{ *journal.Spills }
+
+func (s logrepSpills) Create() (logrep.SpillWriter, error) { return s.Spills.Create() }
+
+func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
+	tls, err := cert.ClientConfig(d.cfg.CertFiles(), referee.Name)
+	return referee.ClientConfig{
+		Cluster: d.cfg.Cluster, Addr: d.cfg.Referee, TLS: tls, Logger: d.log,
+		Answer: func(a mtm.RefereeAnswer) { d.engine.Post(coordinator.RefereeSaid{Answer: a}) },
+	}, err
+}
