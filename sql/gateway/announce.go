@@ -58,7 +58,7 @@ func (s *session) injectDDL(st *statement.Statement, text string) {
 		return
 	}
 	s.mu.Lock()
-	temporary := s.temporary
+	temporary := s.tx.temporary
 	s.mu.Unlock()
 	if like := st.Like; temporary && like.Len > 0 {
 		at := like.At - st.Start

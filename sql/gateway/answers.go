@@ -19,14 +19,14 @@ import (
 func (s *session) answers() error {
 	for {
 		if s.br.Buffered() < 5 {
-			s.flushOut()
+			s.out.flushOut()
 		}
 		typ, size, err := s.br.Header()
 		if err != nil {
 			return err
 		}
 		if s.br.Buffered() < size {
-			s.flushOut()
+			s.out.flushOut()
 		}
 		if !wire.Fits(size) {
 			err = s.large(typ, size)
@@ -45,7 +45,7 @@ func (s *session) answers() error {
 // ended tells the client's goroutine that PostgreSQL's is no more.
 func (s *session) ended(err error) {
 	s.mu.Lock()
-	s.dead = err
+	s.queue.dead = err
 	s.wake()
 	s.cond.Broadcast()
 	s.mu.Unlock()
@@ -55,10 +55,10 @@ func (s *session) ended(err error) {
 func (s *session) front() (e expect, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.owed() == 0 {
+	if s.queue.owed() == 0 {
 		return e, false
 	}
-	return s.queue[s.head], true
+	return s.queue.pending()[0], true
 }
 
 // large deals with a message that does not fit the buffer. The client's data passes in pieces; anything else is looked at whole,
@@ -74,14 +74,14 @@ func (s *session) large(typ byte, size int) error {
 	}
 	for size > 0 {
 		if s.br.Buffered() == 0 {
-			s.flushOut()
+			s.out.flushOut()
 		}
 		p, err := s.br.Piece(size)
 		if err != nil {
 			return err
 		}
 		size -= len(p)
-		s.emit(p)
+		s.out.emit(p)
 	}
 	return nil
 }
@@ -89,8 +89,8 @@ func (s *session) large(typ byte, size int) error {
 // finish1 takes the first answer off the queue: it is complete.
 func (s *session) finish1() {
 	s.mu.Lock()
-	s.pop()
-	if s.owed() == 0 {
+	s.queue.pop()
+	if s.queue.owed() == 0 {
 		s.cond.Broadcast()
 	}
 	s.mu.Unlock()
@@ -105,10 +105,10 @@ func (s *session) answer(typ byte, msg []byte) error {
 		}
 		if typ == 'A' {
 			s.noteHeard(msg[5:])
-			s.emitAside(msg)
+			s.out.emitAside(msg)
 			return nil
 		}
-		s.emitNotice(msg)
+		s.out.emitNotice(msg)
 		return nil
 	case 'S':
 		s.parameter(msg)
@@ -142,17 +142,17 @@ func (s *session) answer(typ byte, msg []byte) error {
 		return s.pass(visible, msg)
 	case 'C', 'I':
 		if visible {
-			s.holdComplete(len(msg))
+			s.out.holdComplete(len(msg))
 		}
 		s.completed(e, strings.TrimRight(string(msg[5:]), "\x00"))
 		return s.pass(visible, msg)
 	case 'G', 'W':
 		if visible {
-			s.emit(msg)
-			s.spill()
+			s.out.emit(msg)
+			s.out.spill()
 		}
 		s.mu.Lock()
-		s.copyIn, s.stalled = true, time.Time{}
+		s.queue.mode, s.conflict.stalled = backendCopyIn, time.Time{}
 		s.cond.Broadcast()
 		s.mu.Unlock()
 		return nil
@@ -170,7 +170,7 @@ func (s *session) answer(typ byte, msg []byte) error {
 
 func (s *session) pass(visible bool, msg []byte) error {
 	if visible {
-		s.emit(msg)
+		s.out.emit(msg)
 	}
 	return nil
 }
@@ -186,37 +186,24 @@ func (s *session) note(msg []byte, more bool) {
 	}
 	s.mu.Lock()
 	if more {
-		value = s.step.value + " " + value
+		value = s.unit.step.value + " " + value
 	}
-	s.step.value = value
+	s.unit.step.value = value
 	s.mu.Unlock()
-}
-
-// holdComplete holds back from here on, if what preceded was too long to be held back with size bytes more.
-func (s *session) holdComplete(size int) {
-	s.outMu.Lock()
-	if s.strict && s.holdAt >= 0 && len(s.out)-s.holdAt+size > holdLimit {
-		s.holdAt, s.spilled = -1, true
-	}
-	if s.strict && s.holdAt < 0 {
-		s.writeOut()
-		s.holdAt = len(s.out)
-	}
-	s.outMu.Unlock()
 }
 
 // acknowledged: ParseComplete, BindComplete, CloseComplete.
 func (s *session) acknowledged(e expect) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pop()
+	s.queue.pop()
 	switch {
 	case e.op == 'P' && e.role == roleClient:
-		s.stmts[e.name] = e.parse
+		s.stmts.byName[e.name] = e.parse
 	case e.op == 'C' && e.role == roleClient && e.read: // a statement, not a portal
-		delete(s.stmts, e.name)
+		delete(s.stmts.byName, e.name)
 	}
-	if s.owed() == 0 {
+	if s.queue.owed() == 0 {
 		s.cond.Broadcast()
 	}
 }
@@ -225,106 +212,73 @@ func (s *session) acknowledged(e expect) {
 func (s *session) completed(e expect, tag string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.copyIn = false
+	s.queue.endCopy()
 	if e.op != 'Q' {
-		s.pop()
+		s.queue.pop()
 	}
-	s.undone = tag == "ROLLBACK"
-	switch tag {
-	case "BEGIN", "START TRANSACTION":
-		s.began = true
-	case "COMMIT", "PREPARE TRANSACTION": // a ROLLBACK may be one to a savepoint
-		s.began = e.chain
-	}
-	s.step.over = e.role != roleClient && (tag == "COMMIT" || tag == "PREPARE TRANSACTION")
+	s.tx.completed(e, tag)
+	s.unit.step.over = e.role != roleClient && (tag == "COMMIT" || tag == "PREPARE TRANSACTION")
 	switch e.role {
 	case roleClient:
-		s.step.done = true
-		s.noteTag(e, tag)
+		s.unit.step.done = true
+		s.noteListen(tag)
+		s.tx.noteTag(e, tag)
+		if tag == "DISCARD ALL" || tag == "DEALLOCATE ALL" {
+			s.stmts.forgetNamed()
+		}
 	case rolePrepare:
-		s.step.prepare = tag == "PREPARE TRANSACTION"
+		s.unit.step.prepare = tag == "PREPARE TRANSACTION"
 	case roleTag:
-		s.step.value = tag
+		s.unit.step.value = tag
 	case roleDDLEnd:
-		switch s.step.value {
+		switch s.unit.step.value {
 		case "temporary":
-			s.temporary, s.block.temporary = true, true
+			s.tx.temporary, s.tx.block.temporary = true, true
 		case "nothing":
 		default:
-			s.block.ddl = true
+			s.tx.block.ddl = true
 		}
-		s.step.value = ""
+		s.unit.step.value = ""
 	}
 	s.cond.Broadcast()
-}
-
-// noteTag learns from a command's tag what the block did; mu is held.
-func (s *session) noteTag(e expect, tag string) {
-	s.noteListen(tag)
-	switch word, count, _ := strings.Cut(tag, " "); word {
-	case "INSERT", "UPDATE", "DELETE", "MERGE":
-		s.block.ran = true
-		s.block.wrote = s.block.wrote || !strings.HasSuffix(count, " 0") && count != "0"
-	case "SET", "SHOW", "BEGIN", "START", "SAVEPOINT", "RELEASE", "ROLLBACK", "COMMIT", "DECLARE", "CLOSE", "":
-	case "RESET":
-		s.block.forgot = true
-	case "PREPARE", "DEALLOCATE", "DISCARD", "LISTEN", "UNLISTEN", "NOTIFY":
-		if tag == "DISCARD ALL" || tag == "DEALLOCATE ALL" {
-			s.forgetStatements()
-		}
-		s.temporary = s.temporary && tag != "DISCARD ALL" // which no block can undo
-	default:
-		s.block.ran = true
-		s.block.wrote = s.block.wrote || strings.HasPrefix(tag, "TRUNCATE") || word == "COPY" && !e.read
-	}
-}
-
-// forgetStatements: every named prepared statement is gone, ours among them; mu is held.
-func (s *session) forgetStatements() {
-	s.have = [injCount]bool{}
-	unnamed := s.stmts[""]
-	clear(s.stmts)
-	if unnamed != nil {
-		s.stmts[""] = unnamed
-	}
 }
 
 // failed: an ErrorResponse. It is the client's, or replaced by what he is told instead, or kept.
 func (s *session) failed(e expect, msg []byte) {
 	code := wire.Field(msg[5:], 'C')
-	short := code == codeUsedUp && s.managed && s.srv.conf.Numbers != nil && s.srv.conf.Numbers.Short(context.Background(), wire.Field(msg[5:], 'M'), s.encoding)
+	short := code == codeUsedUp && s.profile.replicated() && s.srv.conf.Numbers != nil && s.srv.conf.Numbers.Short(context.Background(), wire.Field(msg[5:], 'M'), s.params.encoding)
 	if e.role != roleClient && e.role != rolePrepare { // that has no parameters, and runs the client's deferred triggers
 		msg = withoutContext(msg)
 	}
 	s.mu.Lock()
 	if s.late(e) && code == mtm.CodeQueryCanceled {
-		s.cause, s.skipping = nil, true
+		s.conflict.cause, s.queue.mode = nil, backendSkipping
 		s.cond.Broadcast()
 		s.mu.Unlock()
 		return
 	}
 	msg = s.asSent(e, msg)
-	s.copyIn = false
+	s.queue.endCopy()
 	if severity := wire.Field(msg[5:], 'V'); severity == "FATAL" || severity == "PANIC" {
-		s.fatal = bytes.Clone(msg)
+		s.queue.fatal = bytes.Clone(msg)
 		s.mu.Unlock()
 		return
 	}
 	if e.op != 'Q' && e.op != 'F' {
-		s.skipping = true
+		s.queue.mode = backendSkipping
 	}
 	if e.role != roleClient && e.err == nil && code == "26000" && strings.Contains(wire.Field(msg[5:], 'M'), `"_mtm_`) {
-		s.have = [injCount]bool{} // somebody deallocated them (an error that was provoked is of a statement that never was)
+		s.stmts.forgetInjected() // somebody deallocated them (an error that was provoked is of a statement that never was)
 	}
 	cause := e.err
 	switch {
-	case code == mtm.CodeQueryCanceled && s.cause != nil && !s.canceled:
-		cause, s.cause = s.cause, nil
-		s.noteLoss(cause, now())
+	case code == mtm.CodeQueryCanceled && s.conflict.cause != nil && !s.cancel.byClient:
+		cause, s.conflict.cause = s.conflict.cause, nil
+		s.conflict.noteLoss(cause, now())
 	case short && cause == nil:
 		cause = errShort
-	case s.told != nil && e.role == roleClient && (code == "25P02" || s.tx == 'T' && e.err == nil):
-		cause, s.told = s.told, nil // what the client knows is gone with his block: a table, a portal
+	case s.conflict.unreported != nil && e.role == roleClient && (code == "25P02" || s.tx.status == 'T' && e.err == nil):
+		cause, s.conflict.unreported = s.conflict.unreported, nil // what the client knows is gone with his block: a table, a portal
 	}
 	var perr *mtm.Error
 	if cause != nil {
@@ -337,28 +291,28 @@ func (s *session) failed(e expect, msg []byte) {
 		perr.Err = wire.RawError(msg)
 	}
 	if e.op == 'B' && code == codeDuplicateCursor {
-		s.portals[e.name] = e.parse // it is what it was
+		s.stmts.portals[e.name] = e.parse // it is what it was
 	}
-	if s.guarded != nil && code == mtm.CodeReadOnly {
-		s.guarded.markWrote()
+	if s.unit.guarded != nil && code == mtm.CodeReadOnly {
+		s.unit.guarded.markWrote()
 	}
-	s.undone = true
-	first := s.step.err == nil
+	s.tx.undone = true
+	first := s.unit.step.err == nil
 	if first {
-		s.step.err, s.step.raw = perr, slices.Clip(msg)
+		s.unit.step.err, s.unit.step.raw = perr, slices.Clip(msg)
 	}
 	his := e.role == roleClient || e.his && first
-	show := his && (!s.catch || !first)
+	show := his && (!s.unit.catch || !first)
 	s.cond.Broadcast()
 	s.mu.Unlock()
 	if his && !show {
-		show = !s.intact()
+		show = !s.out.intact()
 	}
 	if show {
 		s.mu.Lock()
-		s.step.shown = s.step.shown || first
+		s.unit.step.shown = s.unit.step.shown || first
 		s.mu.Unlock()
-		s.emit(msg)
+		s.out.emit(msg)
 	}
 }
 
@@ -366,7 +320,7 @@ func (s *session) failed(e expect, msg []byte) {
 // comes so late, and yet PostgreSQL heeds it, where it logs how long a statement took (log_min_duration_statement, log_duration): the error
 // follows CommandComplete. Who took the transaction for failed, and ran it again, would have it twice.
 func (s *session) late(e expect) bool {
-	return s.step.over && (e.op == 'S' || e.op == 'C' && e.role == roleOurs)
+	return s.unit.step.over && (e.op == 'S' || e.op == 'C' && e.role == roleOurs)
 }
 
 // codeDuplicateCursor is what PostgreSQL says of a Bind to a named portal that there is.
@@ -384,73 +338,46 @@ var errShort = &mtm.Error{
 // ready: ReadyForQuery ends the answer to a Query or a Sync. What it gives the client is in his buffer before anybody
 // can know of it: the next unit may hold its own output back.
 func (s *session) ready(msg []byte) error {
-	s.outMu.Lock()
-	defer s.outMu.Unlock()
+	s.out.mu.Lock()
+	defer s.out.mu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e, ok := s.popReady()
+	e, ok := s.queue.popReady(&s.stmts)
 	if !ok {
 		return fmt.Errorf("ReadyForQuery from PostgreSQL that nobody asked for")
 	}
-	s.tx = msg[5]
-	s.began = s.tx != 'I'
-	s.skipping, s.copyIn = false, false
-	if s.tx == 'I' {
-		s.block, s.told, s.sparedTo = block{}, nil, time.Time{}
-		clear(s.portals)
+	s.tx.ready(msg[5])
+	s.queue.mode = backendNormal
+	if s.tx.status == 'I' {
+		s.conflict.endTransaction()
+		clear(s.stmts.portals)
 	}
 	s.cond.Broadcast()
-	if s.guarded != nil && s.syncs == 0 {
-		if s.step.err != nil && !s.step.shown && s.step.err.Code == mtm.CodeReadOnly {
-			s.repeat = true
+	if s.unit.guarded != nil && s.queue.syncs == 0 {
+		if s.unit.step.err != nil && !s.unit.step.shown && s.unit.step.err.Code == mtm.CodeReadOnly {
+			s.unit.repeat = true
 			s.wake()
 			return nil
 		}
-		if !s.step.shown {
-			s.out = append(s.out, s.step.raw...)
+		if !s.unit.step.shown {
+			s.out.add(s.unit.step.raw)
 		}
-		s.guarded, s.catch = nil, false
-		s.holdAt = -1
+		s.unit.guarded, s.unit.catch = nil, false
+		s.out.endHold()
 	}
-	if s.cause != nil && s.tx == 'T' && !e.quiet && s.syncs == 0 {
-		s.doomed = true // the cancel came too late for the statement
+	if s.conflict.cause != nil && s.tx.status == 'T' && !e.quiet && s.queue.syncs == 0 {
+		s.conflict.rollbackDue = true // the cancel came too late for the statement
 	}
-	if s.doomed || s.wakeOnDone && s.syncs == 0 || s.relisten && s.tx == 'I' {
+	if s.conflict.rollbackDue || s.wakeup.onDone && s.queue.syncs == 0 || s.listens.stale && s.tx.status == 'I' {
 		s.wake()
 	}
-	if e.skipped && !s.step.shown {
-		s.out = append(s.out, s.step.raw...)
+	if e.skipped && !s.unit.step.shown {
+		s.out.add(s.unit.step.raw)
 	}
 	if !e.quiet {
-		s.out = append(s.out, msg...)
+		s.out.add(msg)
 	}
 	return nil
-}
-
-// popReady takes off the queue what this ReadyForQuery answers, and what was skipped before it; mu is held.
-func (s *session) popReady() (expect, bool) {
-	skipped := false // a statement of the client, who has no answer yet: one of ours failed before it
-	for s.owed() > 0 {
-		e := s.pop()
-		switch {
-		case e.op == 'S' && skipped:
-			e.quiet, e.skipped = false, true
-			s.syncs--
-			return e, true
-		case e.op == 'S', !s.skipping && (e.op == 'Q' || e.op == 'F'):
-			s.syncs--
-			return e, true
-		case e.op == 'Q' || e.op == 'F':
-			s.syncs--
-			skipped = skipped || e.role == roleClient && !e.quiet
-		case e.op == 'P' && e.role == roleOurs && e.inj < injCount:
-			s.have[e.inj] = false
-		}
-		if !s.skipping {
-			return e, false
-		}
-	}
-	return expect{}, false
 }
 
 // parameter: a setting that PostgreSQL reports has a new value. The guard's is ours alone.
@@ -460,19 +387,19 @@ func (s *session) parameter(msg []byte) {
 	switch string(name) {
 	case "default_transaction_read_only":
 		s.mu.Lock()
-		s.guardOff = string(value) == "off"
+		s.params.guardOff = string(value) == "off"
 		s.mu.Unlock()
 		return
 	case "standard_conforming_strings":
 		s.mu.Lock()
-		s.lexSafe = string(value) == "on"
+		s.params.lexSafe = string(value) == "on"
 		s.mu.Unlock()
 	case "client_encoding":
 		s.mu.Lock()
-		s.encoding = string(value)
+		s.params.encoding = string(value)
 		s.mu.Unlock()
 	}
-	s.emitAside(msg)
+	s.out.emitAside(msg)
 }
 
 // plainEncoding reports whether, in texts of this encoding, a byte below 128 always is the ASCII character.

@@ -14,7 +14,7 @@ const (
 // asks reports whether a notice, without its type and length, is that of mtm.ask(): it is not for the client. Who raises one of that
 // form himself only has the daemon look in vain.
 func (s *session) asks(notice []byte) bool {
-	if !s.managed || len(notice) > 4096 || wire.Field(notice, 'C') != askNotice || wire.Field(notice, 'M') != askMessage {
+	if !s.profile.replicated() || len(notice) > 4096 || wire.Field(notice, 'C') != askNotice || wire.Field(notice, 'M') != askMessage {
 		return false
 	}
 	if asked := s.srv.conf.Asked; asked != nil {
@@ -33,5 +33,5 @@ func (s *Server) LastGID(pid int32) mtm.GID {
 	}
 	sess.mu.Lock()
 	defer sess.mu.Unlock()
-	return sess.lastGID
+	return sess.commit.lastGID
 }

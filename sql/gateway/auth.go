@@ -28,7 +28,7 @@ func (s *session) authenticate(timeout time.Duration) error {
 	for {
 		typ, size, err := s.br.Header()
 		if err != nil {
-			s.flushOut()
+			s.out.flushOut()
 			return fmt.Errorf("PostgreSQL hung up during startup: %w", err)
 		}
 		msg, err := s.br.AppendTo(nil, size)
@@ -45,22 +45,22 @@ func (s *session) authenticate(timeout time.Duration) error {
 			if len(msg) < 9 {
 				return errors.New("cancel key from PostgreSQL is malformed")
 			}
-			s.pid, s.secret = int32(binary.BigEndian.Uint32(msg[5:])), bytes.Clone(msg[9:])
-			s.emit(msg)
+			s.pid, s.cancel.secret = int32(binary.BigEndian.Uint32(msg[5:])), bytes.Clone(msg[9:])
+			s.out.emit(msg)
 		case 'S':
 			s.startParameter(msg)
 		case 'Z':
-			s.emit(msg)
-			s.flushOut()
-			return s.lost
+			s.out.emit(msg)
+			s.out.flushOut()
+			return s.out.err()
 		case 'E':
-			s.emit(msg)
-			s.flushOut()
+			s.out.emit(msg)
+			s.out.flushOut()
 			return wire.ParseError(msg[5:])
 		default: // N, v
-			s.emit(msg)
+			s.out.emit(msg)
 			if typ == 'v' {
-				s.flushOut()
+				s.out.flushOut()
 			}
 		}
 		if err != nil {
@@ -73,16 +73,16 @@ func (s *session) authenticate(timeout time.Duration) error {
 // as a node that does not serve.
 func (s *session) startParameter(msg []byte) {
 	switch name, _, _ := wire.Cut(msg[5:]); {
-	case !s.managed:
-		s.emit(msg)
+	case !s.profile.replicated():
+		s.out.emit(msg)
 		return
 	case string(name) == "default_transaction_read_only":
 		s.parameter(msg)
 		value := "off"
-		if s.clientReadOnly || !s.wantsAdmin && s.srv.conf.Commits.Refused() != nil {
+		if s.readOnly.current || s.profile.admin == adminNone && s.srv.conf.Commits.Refused() != nil {
 			value = "on" // drivers that look for a node to write on go elsewhere
 		}
-		s.emit(wire.AppendParameter(nil, string(name), value))
+		s.out.emit(wire.AppendParameter(nil, string(name), value))
 		return
 	}
 	s.parameter(msg)
@@ -94,19 +94,19 @@ func (s *session) authStep(msg []byte, asked *bool) error {
 	switch code {
 	case authOK:
 		if !*asked {
-			if e := s.unasked(); e != nil {
+			if e := s.profile.unasked(); e != nil {
 				tell(s.client, e)
 				return e
 			}
 		}
-		s.emit(msg)
+		s.out.emit(msg)
 		return nil
 	case authSASL:
 		msg = withoutChannelBinding(msg)
 	}
 	*asked = true
-	s.emit(msg)
-	s.flushOut()
+	s.out.emit(msg)
+	s.out.flushOut()
 	if code == authSASLFinal {
 		return nil
 	}

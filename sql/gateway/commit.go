@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"mtm"
@@ -14,136 +13,37 @@ import (
 	"mtm/sql/statement"
 )
 
-// retryWithin is how soon after a conflict a client's next transaction counts as another try of the one that lost. It then
-// keeps its age, so that it is the oldest some day, and wins.
-const retryWithin = 5 * time.Second
-
-// noteLoss notes that the client's transaction of that age lost against another, if that is what e says; mu is held.
-func (s *session) noteLoss(e *mtm.Error, age uint64) {
-	if e == nil || !mtm.SafeToRetry(e) {
-		return
-	}
-	if !s.lostLately() {
-		s.since, s.losses = age, 0
-	}
-	s.lostAt = time.Now()
-	s.losses++
-}
-
-// lostLately reports whether what comes counts as another try; mu is held.
-func (s *session) lostLately() bool { return s.since > 0 && time.Since(s.lostAt) < retryWithin }
-
-// How long a client who lost waits before he tries again, see session.yield: by how long a commit takes these days, so that a
-// turn is a few commits on a slow machine too.
-const (
-	yieldQuiet = 10 * time.Millisecond  // at least; else two commits, and 10 times that at most
-	yieldMax   = 200 * time.Millisecond // at least; else ten commits, and 5 times that at most
-)
-
-// pace is how long commits take: from PREPARE's answer to the client's, smoothed.
-type pace struct{ mean atomic.Int64 }
-
-func (p *pace) note(d time.Duration) {
-	old := p.mean.Load()
-	p.mean.CompareAndSwap(old, old+(int64(d)-old)/16)
-}
-
-// turn is how long nobody must come before it is a client's turn, and after how long it is in any case.
-func (p *pace) turn() (quiet, limit time.Duration) {
-	mean := time.Duration(p.mean.Load())
-	return min(max(2*mean, yieldQuiet), 10*yieldQuiet), min(max(10*mean, yieldMax), 5*yieldMax)
-}
-
-// slow is how long a statement may hold a permit: least, or as long as a commit takes these days, up to 25 times that.
-func (p *pace) slow(least time.Duration) time.Duration {
-	return min(max(time.Duration(p.mean.Load()), least), 25*least)
-}
-
-// yield lets those pass that the client's last transaction lost against, before he tries again: sooner he would only lose
-// once more, and cost them the time it takes to end him. So he waits for a moment in which nobody of another node comes: if the
-// row is hot, the other node's clients have their turn, one commit after the other without a conflict. When that takes too long it
-// is his turn (spared).
-//
-// The error is that of a client who has cancelled.
-func (s *session) yield(ctx context.Context) *mtm.Error {
-	s.mu.Lock()
-	gid, lately, canceled := s.lostTo, s.lostLately(), s.canceled
-	s.lostTo = mtm.GID{}
-	s.mu.Unlock()
-	if canceled {
-		return asError(context.Canceled)
-	}
-	if gid.IsZero() || !lately {
-		return nil
-	}
-	quiet, limit := s.srv.pace.turn()
-	ctx, done := s.abortable(ctx)
-	calm := s.srv.conf.Commits.Yield(ctx, gid, quiet, limit)
-	done()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.pressing = !calm
-	if s.canceled {
-		return asError(context.Canceled)
-	}
-	return nil
-}
-
-// abortable gives a context for a wait that PostgreSQL knows nothing of: a cancel request ends it, and Doom. done is to be called
-// after the wait.
-func (s *session) abortable(ctx context.Context) (_ context.Context, done func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.abort = cancel
-	if s.canceled || s.doomed && s.cause != nil {
-		cancel()
-	}
-	return ctx, func() {
-		cancel()
-		s.mu.Lock()
-		s.abort = nil
-		s.mu.Unlock()
-	}
-}
-
-// permit asks for the right to send PREPARE TRANSACTION; session.gid is then set, until reportPrepared.
+// permit asks for the right to send PREPARE TRANSACTION; reportPrepared answers it.
 func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 	s.awaitCancels() // not with the permit in hand
 	s.mu.Lock()
-	if s.lostLately() {
-		age = min(age, s.since)
-	}
-	s.age = age
+	age = s.conflict.commitAge(age)
 	s.mu.Unlock()
 	ctx, done := s.abortable(ctx)
 	gid, err := s.srv.conf.Commits.Permit(ctx, age)
 	done()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil && s.doomed && s.cause != nil {
-		e := s.cause
-		s.cause, s.doomed = nil, false
-		s.noteLoss(e, s.age)
-		return e
+	if err != nil && s.conflict.aborting() {
+		return s.conflict.takeCause(age)
 	}
 	if err != nil {
 		return asError(err)
 	}
-	s.gid, s.permitted = gid, time.Now()
+	s.commit.permit(gid)
 	return nil
 }
 
 // appendPrepare appends the message that makes the transaction visible to logical decoding, and PREPARE TRANSACTION.
 func (s *session) appendPrepare() {
 	s.inject(s.srv.withCheck(injEmit), roleAsk)
-	s.injectText(s.gid.SQL("PREPARE TRANSACTION"), rolePrepare)
+	s.injectText(s.commit.gid.SQL("PREPARE TRANSACTION"), rolePrepare)
 }
 
-// reportPrepared tells how PREPARE TRANSACTION was answered. session.gid stays set if it is prepared.
+// reportPrepared tells how PREPARE TRANSACTION was answered. If it is prepared, outcome must follow.
 func (s *session) reportPrepared(st step) {
-	gid, called := s.gid, s.lastCalled
-	s.lastCalled = nil
+	gid, called := s.commit.gid, s.commit.called
+	s.commit.called = nil
 	if st.prepare {
 		s.warnSerializable(st.value)
 		s.srv.count.prepared.Add(1)
@@ -164,7 +64,7 @@ func (s *session) reportPrepared(st step) {
 		}
 	}
 	s.mu.Lock()
-	s.gid, s.preparing = mtm.GID{}, false
+	s.commit.end()
 	s.mu.Unlock()
 	s.srv.conf.Commits.Prepared(gid, e, false)
 }
@@ -185,28 +85,20 @@ var serializableWarning = &mtm.Error{
 // warnSerializable warns a client, once, who commits a transaction of that isolation level while other nodes do so too: on
 // one node alone it is true.
 func (s *session) warnSerializable(level string) {
-	if level != "serializable" || s.warned || time.Now().UnixNano()-s.srv.serializable.Load() > int64(serializableFor) {
+	if level != "serializable" || s.commit.warned || time.Now().UnixNano()-s.srv.serializable.Load() > int64(serializableFor) {
 		return
 	}
-	s.warned = true
-	s.emit(wire.AppendError(nil, 'N', "WARNING", serializableWarning))
-}
-
-// takeGID is the prepared transaction that is to be waited for.
-func (s *session) takeGID() mtm.GID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	gid := s.gid
-	s.gid = mtm.GID{}
-	return gid
+	s.commit.warned = true
+	s.out.emit(wire.AppendError(nil, 'N', "WARNING", serializableWarning))
 }
 
 // outcome waits for the fate of a prepared transaction. If the client cancels or goes away meanwhile, it is aborted if
 // that is still possible.
-func (s *session) outcome(ctx context.Context, gid mtm.GID) *mtm.Error {
+func (s *session) outcome(ctx context.Context) *mtm.Error {
+	gid := s.commit.gid
 	s.mu.Lock()
-	s.waiting, s.preparing, s.cause = gid, false, nil // Doom came too late
-	canceled := s.canceled
+	s.commit.phase, s.conflict.cause = commitWaiting, nil // Doom came too late
+	canceled := s.cancel.byClient
 	s.mu.Unlock()
 	if canceled {
 		s.srv.conf.Commits.Cancel(gid)
@@ -216,16 +108,15 @@ func (s *session) outcome(ctx context.Context, gid mtm.GID) *mtm.Error {
 	failure := s.obey(ctx)
 	e := s.srv.conf.Commits.Wait(ctx, gid)
 	stop()
-	s.leased.Store(false)
+	s.out.leased.Store(false)
 	if failure != nil {
 		e = s.afterFailedCommit(failure, e)
 	}
 	s.mu.Lock()
-	s.waiting = mtm.GID{}
-	if s.noteLoss(e, s.age); e == nil {
-		s.since, s.lostTo, s.pressing, s.lastGID = 0, mtm.GID{}, false, gid
-	} else if mtm.SafeToRetry(e) {
-		s.lostTo = gid
+	s.commit.end()
+	s.conflict.noteOutcome(gid, e)
+	if e == nil {
+		s.commit.lastGID = gid
 	}
 	s.mu.Unlock()
 	if e == nil {
@@ -303,8 +194,8 @@ func (s *session) prepareBlock(ctx context.Context, age uint64) (failure *mtm.Er
 	if e := s.mayPrepare(ctx, age); e != nil {
 		return e, s.rollback()
 	}
-	s.setCalm(true)
-	defer s.setCalm(false)
+	s.out.setCalm(true)
+	defer s.out.setCalm(false)
 	s.resetStep(false)
 	s.appendPrepare()
 	st, err := s.carry()
@@ -318,7 +209,7 @@ func (s *session) prepareBlock(ctx context.Context, age uint64) (failure *mtm.Er
 		}
 		return st.err, s.rollback()
 	}
-	return s.outcome(ctx, s.takeGID()), nil
+	return s.outcome(ctx), nil
 }
 
 // mayPrepare asks for the right to prepare the open block, if Doom has not ended it.
@@ -337,13 +228,10 @@ func (s *session) mayPrepare(ctx context.Context, age uint64) *mtm.Error {
 func (s *session) tooLate() *mtm.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.cause != nil {
-		e := s.cause
-		s.cause, s.doomed = nil, false
-		s.noteLoss(e, now())
+	if e := s.conflict.takeCause(now()); e != nil {
 		return e
 	}
-	s.preparing = true
+	s.commit.phase = commitPreparing
 	return nil
 }
 
@@ -378,7 +266,7 @@ func (b block) fate(value string) fate {
 // askFate finds out how the open block may commit. It asks PostgreSQL only when the tags of what ran leave it open.
 func (s *session) askFate() (f fate, failure *mtm.Error, err error) {
 	s.mu.Lock()
-	b, temporary := s.block, s.temporary
+	b, temporary := s.tx.block, s.tx.temporary
 	s.mu.Unlock()
 	switch {
 	case b.ddl:
@@ -434,7 +322,7 @@ func (s *session) commitQuery(ctx context.Context, st *statement.Statement) erro
 		return err
 	}
 	if failure != nil {
-		s.fail(failure, 'I')
+		s.out.fail(failure, 'I')
 		return nil
 	}
 	if chain {
@@ -442,7 +330,7 @@ func (s *session) commitQuery(ctx context.Context, st *statement.Statement) erro
 			return err
 		}
 	}
-	s.release(wire.AppendReady(wire.AppendComplete(nil, "COMMIT"), s.status()))
+	s.out.release(wire.AppendReady(wire.AppendComplete(nil, "COMMIT"), s.status()))
 	return nil
 }
 
@@ -481,7 +369,7 @@ func (s *session) chain(characteristics string) error {
 
 func (s *session) chained(characteristics string) {
 	s.mu.Lock()
-	s.block = block{chain: characteristics}
+	s.tx.block = block{chain: characteristics}
 	s.mu.Unlock()
 }
 
@@ -490,8 +378,8 @@ func (s *session) chained(characteristics string) {
 func (s *session) chainAfterFailure(st *statement.Statement) (characteristics string, ours bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ours = s.tx == 'E' && st.Has(statement.Chain) && !s.block.native && (!s.clientReadOnly || s.block.chain != "")
-	return s.block.chain, ours
+	ours = s.tx.status == 'E' && st.Has(statement.Chain) && !s.tx.block.native && (!s.readOnly.current || s.tx.block.chain != "")
+	return s.tx.block.chain, ours
 }
 
 // chainFailed runs COMMIT or ROLLBACK AND CHAIN in a failed block, if that is for the gateway to do.
@@ -506,6 +394,6 @@ func (s *session) chainFailed(st *statement.Statement) (done bool, err error) {
 	if err := s.chain(characteristics); err != nil {
 		return false, err
 	}
-	s.release(wire.AppendComplete(nil, "ROLLBACK"))
+	s.out.release(wire.AppendComplete(nil, "ROLLBACK"))
 	return true, nil
 }

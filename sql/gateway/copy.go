@@ -9,7 +9,7 @@ import (
 // copyFrom passes on what the client sends for a COPY FROM STDIN that was just begun, up to its end or its failure. It
 // returns at once if the COPY reads a file.
 func (s *session) copyFrom(ctx context.Context) error {
-	err := s.wait(func() bool { return s.copyIn || s.syncs == 0 || s.step.err != nil })
+	err := s.wait(func() bool { return s.queue.copyIn() || s.queue.syncs == 0 || s.unit.step.err != nil })
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (s *session) copyFrom(ctx context.Context) error {
 
 func (s *session) setWakeOnDone(on bool) {
 	s.mu.Lock()
-	s.wakeOnDone = on
+	s.wakeup.onDone = on
 	s.mu.Unlock()
 }
 
@@ -64,13 +64,13 @@ func (s *session) setWakeOnDone(on bool) {
 func (s *session) copying() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.copyIn && s.dead == nil
+	return s.queue.copyIn() && s.queue.dead == nil
 }
 
 // endCopy: what comes next is not for this COPY, even if PostgreSQL has not answered yet.
 func (s *session) endCopy() {
 	s.mu.Lock()
-	s.copyIn = false
+	s.queue.endCopy()
 	s.mu.Unlock()
 }
 
@@ -95,7 +95,7 @@ func (s *session) relay(size int) error {
 // copyMessage is CopyData, CopyDone or CopyFail outside of copyFrom: of a COPY in the client's own block, or of one
 // that has failed meanwhile, whose rest is dropped.
 func (s *session) copyMessage(typ byte, size int) error {
-	if err := s.wait(func() bool { return s.copyIn || s.syncs == 0 || s.skipping }); err != nil {
+	if err := s.wait(func() bool { return s.queue.copyIn() || s.queue.syncs == 0 || s.queue.skipping() }); err != nil {
 		return err
 	}
 	if !s.copying() {

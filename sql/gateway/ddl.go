@@ -16,7 +16,7 @@ func (s *session) pieces(ctx context.Context, stmts []*statement.Statement, text
 	implicit := false
 	age := now()
 	s.mu.Lock()
-	s.hide = nil // the pieces are sent as they are, but for setval
+	s.unit.hide = nil // the pieces are sent as they are, but for setval
 	s.mu.Unlock()
 	for _, st := range stmts {
 		var stop bool
@@ -38,7 +38,7 @@ func (s *session) pieces(ctx context.Context, stmts []*statement.Statement, text
 			return s.failAtEnd(&unit{}, failure)
 		}
 	}
-	s.release(wire.AppendReady(nil, s.status()))
+	s.out.release(wire.AppendReady(nil, s.status()))
 	return nil
 }
 
@@ -49,7 +49,7 @@ func (s *session) endPieces(implicit bool) error {
 			return err
 		}
 	}
-	s.release(wire.AppendReady(nil, s.status()))
+	s.out.release(wire.AppendReady(nil, s.status()))
 	return nil
 }
 
@@ -62,7 +62,7 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	}
 	s.noteTemporary(st)
 	if e := outsideBlock(st, piece); e != nil && implicit && tx != 'E' {
-		s.release(wire.AppendError(nil, 'E', "ERROR", e))
+		s.out.release(wire.AppendError(nil, 'E', "ERROR", e))
 		return true, true, nil
 	}
 	if done, err := s.chainFailed(st); err != nil || done {
@@ -78,7 +78,7 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 		return stop, stop, err
 	case st.Kind == statement.Begin && tx == 'I':
 		s.setBlock(st.SaysReadOnly())
-		if !st.Has(statement.AccessMode) && !s.clientReadOnly {
+		if !st.Has(statement.AccessMode) && !s.readOnly.current {
 			piece += " READ WRITE"
 		}
 	case st.Kind == statement.Commit && tx == 'T' && !native:
@@ -100,7 +100,7 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 		s.injectBegin()
 		implicit = true
 	}
-	if st.ReadsOrWrites() && tx != 'E' && !s.leased.Load() { // a commit among them has ended what was asked for before
+	if st.ReadsOrWrites() && tx != 'E' && !s.out.leased.Load() { // a commit among them has ended what was asked for before
 		if e := s.admit(ctx, st.Kind != statement.Read); e != nil {
 			return implicit, true, s.failPiece(e)
 		}
@@ -109,9 +109,9 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 		s.noteSet(st)
 	}
 	defer s.noteDefaults([]*statement.Statement{st}, text)
-	s.hold(true)
+	s.out.hold(true)
 	s.resetStep(false)
-	if st.Has(statement.ShowsReadOnly) && st.Kind != statement.Begin && !s.clientReadOnly {
+	if st.Has(statement.ShowsReadOnly) && st.Kind != statement.Begin && !s.readOnly.current {
 		s.inject(injShowOff, roleOurs)
 	}
 	if st.Kind == statement.DDL && tx != 'E' {
@@ -119,7 +119,7 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	}
 	s.toBackend = wire.AppendQuery(s.toBackend, piece)
 	s.mu.Lock()
-	s.push(expect{op: 'Q', quiet: true, shift: wire.Characters(text[:st.Start]), read: st.Kind == statement.Read})
+	s.queue.push(expect{op: 'Q', quiet: true, shift: wire.Characters(text[:st.Start]), read: st.Kind == statement.Read})
 	s.mu.Unlock()
 	if st.Kind == statement.DDL && tx != 'E' {
 		s.afterDDL(st)
@@ -134,7 +134,7 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	}
 	done := s.takeStep()
 	if err == nil && done.err != nil && !done.shown {
-		s.release(done.raw) // of a statement of ours
+		s.out.release(done.raw) // of a statement of ours
 	}
 	return implicit, done.err != nil, err
 }
@@ -154,7 +154,7 @@ const blank = `(?:\s|--[^\n]*\n|/\*.*?\*/)`
 // beginPiece makes the block that the client does not see an explicit one, as PostgreSQL does with an implicit one. text is the BEGIN, st.
 func (s *session) beginPiece(st *statement.Statement, text string) (stop bool, err error) {
 	if modes := blockModes.FindStringSubmatch(text); len(modes) > 0 && modes[1] != "" {
-		s.hold(true)
+		s.out.hold(true)
 		s.resetStep(false)
 		s.injectText("SET TRANSACTION "+modes[1], roleOurs)
 		done, err := s.carry()
@@ -163,12 +163,12 @@ func (s *session) beginPiece(st *statement.Statement, text string) (stop bool, e
 		}
 		if done.err != nil {
 			if !done.shown {
-				s.release(done.raw)
+				s.out.release(done.raw)
 			}
 			return true, nil
 		}
 	}
-	s.release(wire.AppendComplete(nil, strings.ToUpper(st.Verb)))
+	s.out.release(wire.AppendComplete(nil, strings.ToUpper(st.Verb)))
 	return false, nil
 }
 
@@ -195,12 +195,12 @@ func outsideBlock(st *statement.Statement, text string) *mtm.Error {
 
 // warnNoBlock says what PostgreSQL says to an end of a block that nobody began.
 func (s *session) warnNoBlock() {
-	s.release(wire.AppendError(nil, 'N', "WARNING", &mtm.Error{Code: "25P01", Msg: "there is no transaction in progress"}))
+	s.out.release(wire.AppendError(nil, 'N', "WARNING", &mtm.Error{Code: "25P01", Msg: "there is no transaction in progress"}))
 }
 
 // commitPiece is a COMMIT among several statements.
 func (s *session) commitPiece(ctx context.Context, st *statement.Statement, age uint64) (implicit, stop bool, err error) {
-	s.release(nil)
+	s.out.release(nil)
 	var characteristics string
 	var failure *mtm.Error
 	if st.Has(statement.Chain) {
@@ -213,7 +213,7 @@ func (s *session) commitPiece(ctx context.Context, st *statement.Statement, age 
 		return false, true, err
 	}
 	if failure != nil {
-		s.release(wire.AppendError(nil, 'E', "ERROR", failure))
+		s.out.release(wire.AppendError(nil, 'E', "ERROR", failure))
 		return false, true, nil
 	}
 	if st.Has(statement.Chain) {
@@ -221,6 +221,6 @@ func (s *session) commitPiece(ctx context.Context, st *statement.Statement, age 
 			return false, true, err
 		}
 	}
-	s.release(wire.AppendComplete(nil, "COMMIT"))
+	s.out.release(wire.AppendComplete(nil, "COMMIT"))
 	return false, false, nil
 }

@@ -142,10 +142,10 @@ func splitOptions(options string) (words []string) {
 
 // applyDefaults makes the session behave as its settings say, and returns its startup packet for PostgreSQL.
 func (s *session) applyDefaults(who login, st *startup, values settings) []byte {
-	s.startReadOnly = meansOnValue(values[settingReadOnly])
-	s.clientReadOnly, s.idleReadOnly = s.startReadOnly, s.startReadOnly
+	s.readOnly.atStart = meansOnValue(values[settingReadOnly])
+	s.readOnly.current, s.readOnly.atIdle = s.readOnly.atStart, s.readOnly.atStart
 	interval := values[settingClientCheck]
-	s.checksClient = interval != "" && interval != "0"
+	s.profile.checksClient = interval != "" && interval != "0"
 	if who.user == ownSchema {
 		path, set := values[settingSearchPath]
 		if !set {

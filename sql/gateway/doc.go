@@ -19,6 +19,17 @@
 //
 // Nobody deadlocks with a client that sends much before it reads: PostgreSQL's answers go out while more is sent.
 //
+// # The parts of a session
+//
+// Each part owns its fields, and its type says who may use them. Methods of session combine the parts.
+//
+//   - answerQueue (queue.go): the answers that PostgreSQL owes.
+//   - transaction (transaction.go): the transaction's status, and what its block did.
+//   - commitState (commitstate.go): the phase of the distributed commit.
+//   - conflictState (conflict.go): aborts for remote transactions, and the priority of retries.
+//   - cancellation (cancel.go): cancel requests.
+//   - output (output.go): the buffer for the client. It has its own lock; session.mu guards the others.
+//
 // # What is injected
 //
 // Statements of our own (inject.go) are extended messages of named prepared statements: they neither replace the

@@ -134,7 +134,7 @@ func TestDoomedBeforeItsCopy(t *testing.T) {
 	h.Server.mu.Lock()
 	for _, s := range h.sessions {
 		s.mu.Lock()
-		s.cause, s.doomed = mtm.Conflict("a transaction of node 2 was first"), true // as Doom would a moment later
+		s.conflict.cause, s.conflict.rollbackDue = mtm.Conflict("a transaction of node 2 was first"), true // as Doom would a moment later
 		s.mu.Unlock()
 	}
 	h.Server.mu.Unlock()

@@ -36,7 +36,7 @@ func (s *session) effectsOf(st *statement.Statement) statement.Effects {
 	known := s.srv.currentRoutines()
 	effects := known.effectsOf(st.Body)
 	if st.Timing == statement.Prepared {
-		effects |= known.effectsOf(s.preparedCode)
+		effects |= known.effectsOf(s.stmts.code)
 	}
 	return effects
 }
@@ -44,7 +44,7 @@ func (s *session) effectsOf(st *statement.Statement) statement.Effects {
 // noteEffects notes what st, which is about to run, may do to its transaction.
 func (s *session) noteEffects(st *statement.Statement) {
 	if st.Timing == statement.Stored && st.Kind == statement.Session {
-		remember(&s.preparedCode, st.Body)
+		remember(&s.stmts.code, st.Body)
 		return
 	}
 	effects := s.effectsOf(st)
@@ -52,7 +52,7 @@ func (s *session) noteEffects(st *statement.Statement) {
 		effects = st.Body.Effects
 	}
 	s.mu.Lock()
-	defined := s.block.defined
+	defined := s.tx.block.defined
 	s.mu.Unlock()
 	if st.ReadsOrWrites() && st.Verb == "" && (defined.Effects != 0 || len(defined.Calls) > 0) { // it may run what the transaction has defined
 		effects |= s.srv.currentRoutines().effectsOf(defined)
@@ -60,7 +60,7 @@ func (s *session) noteEffects(st *statement.Statement) {
 	known := s.srv.routines.Load()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	b := &s.block
+	b := &s.tx.block
 	if st.Timing == statement.Stored {
 		remember(&b.defined, st.Body)
 		return
@@ -71,16 +71,11 @@ func (s *session) noteEffects(st *statement.Statement) {
 		}
 	}
 	b.effects |= effects
-	s.temporary = s.temporary || effects&statement.MakesTemporary != 0
-	s.sessionLocks = s.sessionLocks || effects&statement.SessionLock != 0
+	s.tx.temporary = s.tx.temporary || effects&statement.MakesTemporary != 0
+	s.tx.sessionLocks = s.tx.sessionLocks || effects&statement.SessionLock != 0
 	if effects&statement.Emits != 0 {
 		b.wrote, b.forgot = true, true // so that it is prepared, whatever its locks say
 	}
-}
-
-// unpreparable reports whether a transaction of this session with those effects may be refused by PREPARE TRANSACTION; mu is held.
-func (s *session) unpreparable(e statement.Effects) bool {
-	return e&statement.Unpreparable != 0 || e&statement.Undoes != 0 && s.temporary || e&statement.TransactionLock != 0 && (s.sessionLocks || e&statement.SessionLock != 0)
 }
 
 // mayPrepareAtOnce reports whether PREPARE TRANSACTION may be sent together with st.
@@ -88,7 +83,7 @@ func (s *session) mayPrepareAtOnce(st *statement.Statement) bool {
 	effects := s.effectsOf(st)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.unpreparable(effects)
+	return !s.tx.unpreparable(effects)
 }
 
 // doubtProbe says whether the transaction is to be held open: $1 says so, or it has used one of the relations $2, or written one of $3.
@@ -104,15 +99,15 @@ func (s *session) commitsOpen() (open bool, failure *mtm.Error, err error) {
 		return open, failure, err
 	}
 	s.mu.Lock()
-	b := s.block
+	b := s.tx.block
 	s.mu.Unlock()
 	if b.ddl {
 		b.effects |= s.srv.eventEffects()
 	}
 	s.mu.Lock()
-	doubt := s.unpreparable(b.effects)
+	doubt := s.tx.unpreparable(b.effects)
 	s.mu.Unlock()
-	s.lastCalled = b.called
+	s.commit.called = b.called
 	known := s.srv.routines.Load()
 	if !doubt && len(known.whenUsed)+len(known.whenWritten) == 0 {
 		return false, nil, nil

@@ -17,11 +17,11 @@ type Reindex struct {
 
 // reindexQuery runs a REINDEX CONCURRENTLY here, then has the other nodes run it.
 func (s *session) reindexQuery(ctx context.Context, text string) error {
-	s.hold(true)
+	s.out.hold(true)
 	s.resetStep(false)
 	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
-	s.push(expect{op: 'Q', quiet: true, read: true})
+	s.queue.push(expect{op: 'Q', quiet: true, read: true})
 	s.mu.Unlock()
 	if err := s.send(); err != nil {
 		return err
@@ -63,11 +63,11 @@ func (s *session) everywhere(ctx context.Context, text string) error {
 			warnings = wire.AppendError(warnings, 'N', "WARNING", e)
 		}
 	}
-	s.release(wire.AppendReady(warnings, s.status()))
+	s.out.release(wire.AppendReady(warnings, s.status()))
 	return nil
 }
 
 // reindexes reports whether st is a REINDEX CONCURRENTLY that runs outside of a block.
 func (s *session) reindexes(st *statement.Statement, tx byte) bool {
-	return st != nil && st.Has(statement.Everywhere) && tx == 'I' && !s.clientReadOnly
+	return st != nil && st.Has(statement.Everywhere) && tx == 'I' && !s.readOnly.current
 }

@@ -45,7 +45,7 @@ func (s *session) extendedMessage(ctx context.Context, typ byte, size int) error
 		if err := s.settle(ctx); err != nil {
 			return err
 		}
-		s.newUnit()
+		s.out.newUnit()
 		s.batch = s.batch[:0]
 	}
 	switch {
@@ -59,7 +59,7 @@ func (s *session) extendedMessage(ctx context.Context, typ byte, size int) error
 			return err
 		}
 		err := s.steps(ctx, 'H')
-		s.flushOut() // he waits, and perhaps PostgreSQL has nothing more to say
+		s.out.flushOut() // he waits, and perhaps PostgreSQL has nothing more to say
 		return err
 	case s.ext.failed:
 		return s.cr.Discard(size)
@@ -160,7 +160,7 @@ func (s *session) describeParse(m *meta, text string, params []byte) {
 		m.def.text = st.Text(text)
 	}
 	switch {
-	case st.Kind == statement.Begin && !st.Has(statement.AccessMode) && !s.clientReadOnly:
+	case st.Kind == statement.Begin && !st.Has(statement.AccessMode) && !s.readOnly.current:
 		m.def.writable = true
 		s.replaceParse(m, writable(st, text), params)
 	case len(st.Hide) > 0:
@@ -194,10 +194,10 @@ func (s *session) resolve() {
 		case 'B':
 			def := parsed[m.source]
 			if def == nil {
-				def = s.pendingParse(m.source)
+				def = s.queue.pendingParse(m.source)
 			}
 			if def == nil {
-				def = s.stmts[m.source]
+				def = s.stmts.byName[m.source]
 			}
 			if def == nil && m.source == "" { // PostgreSQL may have one by that name that a Query should have taken away
 				def = &prepared{stmt: &statement.Statement{Kind: statement.Refused, Why: "unnamed prepared statement does not exist", Code: "26000"}}
@@ -206,26 +206,16 @@ func (s *session) resolve() {
 				def = &prepared{}
 			}
 			if m.def == nil {
-				m.was = s.portals[m.name]
+				m.was = s.stmts.portals[m.name]
 			}
-			s.portals[m.name], m.def = def, def
+			s.stmts.portals[m.name], m.def = def, def
 		case 'E':
-			m.def = s.portals[m.name]
+			m.def = s.stmts.portals[m.name]
 			if m.def == nil {
 				m.def = &prepared{}
 			}
 		}
 	}
-}
-
-// pendingParse finds a Parse that was sent and not answered yet; mu is held.
-func (s *session) pendingParse(name string) (def *prepared) {
-	for _, e := range s.queue[s.head:] {
-		if e.op == 'P' && e.role == roleClient && e.name == name {
-			def = e.parse
-		}
-	}
-	return def
 }
 
 // appendBatch appends messages as they are.
@@ -242,7 +232,7 @@ func (s *session) unprepare(metas []meta) {
 	for _, m := range metas {
 		if m.typ == 'P' && m.name != "" {
 			s.toBackend = wire.AppendClose(s.toBackend, 'S', m.name)
-			s.push(expect{op: 'C', role: roleOurs})
+			s.queue.push(expect{op: 'C', role: roleOurs})
 		}
 	}
 }
@@ -263,8 +253,8 @@ func (s *session) finishCloses(metas []meta) (answers []byte) {
 		answers = append(answers, '3', 0, 0, 0, 4)
 		if !m.portal { // the end of the transaction has closed those
 			s.toBackend = append(s.toBackend, s.batch[m.off:m.off+m.n]...)
-			s.push(expect{op: 'C', role: roleOurs})
-			delete(s.stmts, m.name)
+			s.queue.push(expect{op: 'C', role: roleOurs})
+			delete(s.stmts.byName, m.name)
 		}
 	}
 	s.mu.Unlock()
@@ -321,18 +311,18 @@ func (s *session) appendMeta(m meta) {
 		e.read = !m.portal
 	case 'D':
 		e.quiet = m.simple
-		if s.owed() > 0 { // that of another statement may wait for a lock
-			last := s.queue[len(s.queue)-1]
+		if owed := s.queue.pending(); len(owed) > 0 { // that of another statement may wait for a lock
+			last := owed[len(owed)-1]
 			e.brief = last.brief && last.name == m.name
 		}
 	case 'E':
 		e.read = m.kind() == statement.Read
 		e.chain = m.kind() == statement.Commit && m.def.stmt.Has(statement.Chain)
 		if m.kind() == statement.Session && m.def.stmt.Has(statement.DeallocatesAll) {
-			s.have = [injCount]bool{} // ours may follow before it is answered
+			s.stmts.forgetInjected() // ours may follow before it is answered
 		}
 	}
-	s.push(e)
+	s.queue.push(e)
 }
 
 // kind is that of what an Execute runs.
@@ -420,7 +410,7 @@ func (s *session) syncBatch(ctx context.Context) error {
 	case tx == 'T' && s.hasUntold():
 		return s.steps(ctx, 'S')
 	case tx == 'E' && !special || len(ran) == 0, len(ran) == 1 && bound == 1 && s.showsNotServing(ran[0], tx):
-	case unguarded && tx == 'I' && !s.clientReadOnly && len(ran) == 1 && bound == 1:
+	case unguarded && tx == 'I' && !s.readOnly.current && len(ran) == 1 && bound == 1:
 		return s.unguardedBatch(ctx, metas)
 	case special:
 		return s.steps(ctx, 'S')
@@ -434,7 +424,7 @@ func (s *session) syncBatch(ctx context.Context) error {
 		if plain && (len(ran) == 1 || !u.once()) { // it may have to be repeated
 			return s.guardBatch(ctx, u)
 		}
-		u.fast = !s.clientReadOnly && len(ran) == 1 && ran[0] != nil && ran[0].Has(statement.PlainDML) && ran[0].Kind == statement.Write
+		u.fast = !s.readOnly.current && len(ran) == 1 && ran[0] != nil && ran[0].Has(statement.PlainDML) && ran[0].Kind == statement.Write
 		s.ext.metas = nil
 		err := s.runWrapped(ctx, u)
 		s.ext.metas = metas[:0]
@@ -449,10 +439,10 @@ func (s *session) syncBatch(ctx context.Context) error {
 
 // guardBatch is guard, for a batch.
 func (s *session) guardBatch(ctx context.Context, u *unit) error {
-	s.hold(false)
+	s.out.hold(false)
 	s.mu.Lock()
-	s.step = step{}
-	s.catch, s.guarded = true, u
+	s.unit.step = step{}
+	s.unit.catch, s.unit.guarded = true, u
 	s.mu.Unlock()
 	s.appendBatch(u.metas)
 	s.ext.metas = nil // the unit keeps them
@@ -490,7 +480,7 @@ func (s *session) largeBind(ctx context.Context, size int) error {
 		return s.cr.Discard(size)
 	}
 	s.mu.Lock()
-	s.push(expect{op: 'B'})
+	s.queue.push(expect{op: 'B'})
 	s.mu.Unlock()
 	return s.relay(size)
 }
@@ -530,7 +520,7 @@ func (s *session) functionCall(ctx context.Context, size int) error {
 	if err := s.settle(ctx); err != nil {
 		return err
 	}
-	s.newUnit()
+	s.out.newUnit()
 	tx := s.status()
 	e := s.untold(nil)
 	if err := s.cr.Fill(min(size, 9)); err != nil {
@@ -551,13 +541,13 @@ func (s *session) functionCall(ctx context.Context, size int) error {
 	}
 	wrap := tx == 'I'
 	if wrap {
-		s.hold(true)
+		s.out.hold(true)
 		s.injectBegin()
 	}
 	s.resetStep(wrap)
 	s.mu.Lock()
-	s.block.ran = true
-	s.push(expect{op: 'F', quiet: wrap})
+	s.tx.block.ran = true
+	s.queue.push(expect{op: 'F', quiet: wrap})
 	s.mu.Unlock()
 	if err := s.relay(size); err != nil {
 		return err

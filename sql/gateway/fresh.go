@@ -15,37 +15,38 @@ import (
 
 // admit lets a statement that reads or writes data run, or says why not.
 func (s *session) admit(ctx context.Context, write bool) *mtm.Error {
-	if s.admin {
+	if s.profile.admin == adminVerified {
 		return nil
 	}
 	if e := asErrorOrNil(s.srv.conf.Commits.Admit(ctx, write)); e != nil {
 		return e
 	}
-	s.leased.Store(true)
+	s.out.leased.Store(true)
 	return nil
 }
 
-// newUnit begins a unit: what the one before has read is written first, if any of it still lies here.
-func (s *session) newUnit() {
-	s.forgetNotices()
-	if !s.leased.Load() {
-		return
+// deliver writes output to the client; output.mu is held. After an error nothing more is written.
+func (s *session) deliver(b []byte) error {
+	err := s.checkLease()
+	if err == nil {
+		_, err = s.client.Write(b)
+		s.srv.count.toClient.Add(int64(len(b)))
 	}
-	s.outMu.Lock()
-	s.writeOut()
-	s.outMu.Unlock()
-	s.leased.Store(false)
+	if err != nil {
+		s.abandon()
+	}
+	return err
 }
 
-// mayTell asks once more before an answer goes out; outMu is held. If it may not go, the client is told so instead, and
+// checkLease asks once more before an answer goes out. If it may not go, the client is told so instead, and
 // the session ends: he may have seen part of the answer.
-func (s *session) mayTell() bool {
-	if !s.leased.Load() {
-		return true
+func (s *session) checkLease() error {
+	if !s.out.leased.Load() {
+		return nil
 	}
 	e := asErrorOrNil(s.srv.conf.Commits.Admit(context.Background(), false))
 	if e == nil {
-		return true
+		return nil
 	}
 	e = s.orUnknown(e)
 	s.client.SetWriteDeadline(time.Now().Add(time.Second))
@@ -53,31 +54,36 @@ func (s *session) mayTell() bool {
 	if c, ok := s.client.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite()
 	}
-	s.lost = e
-	s.abandon()
-	return false
+	return e
+}
+
+// abandon ends what runs for a client that nobody can reach any more, unless it is being committed.
+func (s *session) abandon() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.commit.phase == commitIdle {
+		s.back.Close()
+	}
 }
 
 // orUnknown is what ends the session: e, unless something may still be committed.
 func (s *session) orUnknown(e *mtm.Error) *mtm.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	gid := s.gid
-	if gid.IsZero() {
-		gid = s.waiting
-	}
-	if gid.IsZero() {
+	if s.commit.phase == commitIdle {
 		return e
 	}
-	return mtm.Unknown(gid, e.Msg)
+	return mtm.Unknown(s.commit.gid, e.Msg)
 }
 
 // askAdmin finds out whether the client is an operator, who gets in while the node is not online.
 func (s *session) askAdmin() error {
-	if !s.wantsAdmin {
+	if s.profile.admin == adminNone {
 		return nil
 	}
 	st, err := s.do(roleAsk, injAdmin)
-	s.admin = err == nil && st.err == nil && st.value == "t"
+	if err == nil && st.err == nil && st.value == "t" {
+		s.profile.admin = adminVerified
+	}
 	return err
 }

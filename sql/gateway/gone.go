@@ -15,7 +15,7 @@ const goneInterval = 200 * time.Millisecond
 
 // watchHangUp starts the watch, once. It ends with the connection to PostgreSQL.
 func (s *session) watchHangUp() {
-	s.watching.Do(func() {
+	s.cancel.hangUpWatch.Do(func() {
 		s.srv.background(func() {
 			tick := time.NewTicker(goneInterval)
 			defer tick.Stop()
@@ -37,17 +37,17 @@ func (s *session) watchHangUp() {
 func (s *session) runsStatement() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.owed() > 0
+	return s.queue.owed() > 0
 }
 
 // passHangUp closes the sending side of the connection to PostgreSQL, if a statement runs and no commit is under way: outcome sees to that.
 func (s *session) passHangUp() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.owed() == 0 || !s.gid.IsZero() || !s.waiting.IsZero() || !s.held.IsZero() {
+	if s.queue.owed() == 0 || s.commit.phase != commitIdle {
 		return false
 	}
-	s.canceled = true // it is not run again
+	s.cancel.byClient = true // it is not run again
 	half, ok := socketOf(s.back).(interface{ CloseWrite() error })
 	return ok && half.CloseWrite() == nil
 }

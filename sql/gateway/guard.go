@@ -11,12 +11,28 @@ import (
 // Sessions run with default_transaction_read_only = on, so that nothing can commit outside of a block that the gateway
 // knows of. The client must not notice.
 
+// readOnlyDefault is the client's own default_transaction_read_only, which the guard masks. It belongs to the client's goroutine.
+type readOnlyDefault struct {
+	current bool
+	atStart bool // when the client connected, to which RESET and DISCARD ALL go back
+	atIdle  bool // before the last transaction, to which a rollback goes back
+}
+
+// endTransaction keeps or, if the transaction was undone, takes back what it set. guardOff: it turned the setting off, by set_config() for one.
+func (r *readOnlyDefault) endTransaction(undone, guardOff bool) {
+	if undone {
+		r.current = r.atIdle
+	}
+	r.current = r.current && !guardOff
+	r.atIdle = r.current
+}
+
 // aboutReadOnly deals with SHOW and SET of what the guard uses.
 func (s *session) aboutReadOnly(ctx context.Context, u *unit, tx byte) error {
 	st := u.stmts[0]
 	if st.Has(statement.Show) {
-		u.show = !s.clientReadOnly
-		if s.clientReadOnly || s.showsNotServing(st, tx) {
+		u.show = !s.readOnly.current
+		if s.readOnly.current || s.showsNotServing(st, tx) {
 			return s.forward(true)
 		}
 		if tx == 'T' {
@@ -31,7 +47,7 @@ func (s *session) aboutReadOnly(ctx context.Context, u *unit, tx byte) error {
 // showsNotServing reports whether st is a SHOW that is to say read-only because the node does not serve: drivers that look for a node to
 // write on ask so (target_session_attrs), and go elsewhere. The guard gives that answer.
 func (s *session) showsNotServing(st *statement.Statement, tx byte) bool {
-	return tx == 'I' && st != nil && st.Has(statement.Show|statement.ShowsReadOnly) && !s.wantsAdmin && s.srv.conf.Commits.Refused() != nil
+	return tx == 'I' && st != nil && st.Has(statement.Show|statement.ShowsReadOnly) && s.profile.admin == adminNone && s.srv.conf.Commits.Refused() != nil
 }
 
 // noteDefault notes what SET or RESET makes of the client's own default_transaction_read_only. PostgreSQL runs it, and settle puts the guard up
@@ -39,9 +55,9 @@ func (s *session) showsNotServing(st *statement.Statement, tx byte) bool {
 func (s *session) noteDefault(st *statement.Statement, text string) {
 	text = strings.ToUpper(text)
 	if (st.Has(statement.AccessMode) || strings.Contains(text, "DEFAULT_TRANSACTION_READ_ONLY")) && !strings.HasPrefix(text, "SET LOCAL") {
-		s.clientReadOnly = meansOn(st, text)
+		s.readOnly.current = meansOn(st, text)
 		if strings.HasPrefix(text, "RESET") || strings.HasSuffix(text, "DEFAULT") {
-			s.clientReadOnly = s.startReadOnly
+			s.readOnly.current = s.readOnly.atStart
 		}
 	}
 }
@@ -50,7 +66,7 @@ func (s *session) noteDefault(st *statement.Statement, text string) {
 func (s *session) noteSet(st *statement.Statement) {
 	s.setBlock(false)
 	if st != nil && st.Has(statement.ResetsAll) {
-		s.clientReadOnly = s.startReadOnly
+		s.readOnly.current = s.readOnly.atStart
 	}
 }
 
@@ -89,7 +105,7 @@ func (s *session) unguarded(ctx context.Context, u *unit) error {
 	s.turnGuardOff()
 	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
-	s.push(expect{op: 'Q'})
+	s.queue.push(expect{op: 'Q'})
 	s.mu.Unlock()
 	return s.turnGuardOn()
 }
@@ -143,7 +159,7 @@ func (s *session) guardAgain() error {
 		}
 		if s.status() == 'E' { // the SET is undone with his block, and he is told why it failed
 			s.mu.Lock()
-			s.told = st.err
+			s.conflict.unreported = st.err
 			s.mu.Unlock()
 			return nil
 		}

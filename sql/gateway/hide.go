@@ -30,7 +30,7 @@ func (s *session) hideOurs(stmts []*statement.Statement, text string) {
 		s.batch = wire.AppendQuery(s.batch[:0], statement.Apply(text, h.patches))
 	}
 	s.mu.Lock()
-	s.hide = h
+	s.unit.hide = h
 	s.mu.Unlock()
 }
 
@@ -39,7 +39,7 @@ func (s *session) hidePiece(st *statement.Statement, text string) string {
 	piece := st.Text(text)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.hide = nil
+	s.unit.hide = nil
 	if st.Kind != statement.Write || len(st.Hide) == 0 {
 		return piece
 	}
@@ -47,7 +47,7 @@ func (s *session) hidePiece(st *statement.Statement, text string) string {
 	for i := range patches {
 		patches[i].At -= st.Start
 	}
-	s.hide = newHidden(piece, patches)
+	s.unit.hide = newHidden(piece, patches)
 	return statement.Apply(piece, patches)
 }
 
@@ -79,8 +79,8 @@ func (h *hidden) position(n int) int {
 func (s *session) asSent(e expect, msg []byte) []byte {
 	switch {
 	case e.op == 'Q':
-		if s.hide != nil && e.role == roleClient {
-			msg = wire.MapPosition(msg, s.hide.position)
+		if s.unit.hide != nil && e.role == roleClient {
+			msg = wire.MapPosition(msg, s.unit.hide.position)
 		}
 		if e.shift != 0 {
 			msg = wire.ShiftPosition(msg, e.shift)

@@ -159,7 +159,7 @@ func (s *session) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Er
 	if len(bare.params) == len(st.params) {
 		return nil
 	}
-	refusal := s.unasked()
+	refusal := s.profile.unasked()
 	if refusal == nil {
 		return nil
 	}

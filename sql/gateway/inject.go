@@ -149,11 +149,11 @@ func (s *session) inject(which injected, r role, params ...string) {
 	}
 	name := injectedName[which]
 	s.mu.Lock()
-	if !s.have[which] {
-		s.have[which] = true
+	if !s.stmts.injected[which] {
+		s.stmts.injected[which] = true
 		s.toBackend = wire.AppendClose(s.toBackend, 'S', name) // what an error left in doubt may be there all the same
 		s.toBackend = wire.AppendParse(s.toBackend, name, injectedText[which])
-		s.push(expect{op: 'C', role: roleOurs, his: s.asHis}, expect{op: 'P', role: roleOurs, inj: which, his: s.asHis})
+		s.queue.push(expect{op: 'C', role: roleOurs, his: s.asHis}, expect{op: 'P', role: roleOurs, inj: which, his: s.asHis})
 	}
 	portal := ownPortal
 	if which == injRollback { // what failed may have left that one behind
@@ -162,14 +162,14 @@ func (s *session) inject(which injected, r role, params ...string) {
 	s.toBackend = wire.AppendBind(s.toBackend, portal, name, params...)
 	s.toBackend = wire.AppendExecute(s.toBackend, portal)
 	s.toBackend = wire.AppendClose(s.toBackend, 'P', ownPortal)
-	s.push(expect{op: 'B', role: roleOurs, his: s.asHis}, expect{op: 'E', role: r, his: s.asHis}, expect{op: 'C', role: roleOurs, his: s.asHis})
+	s.queue.push(expect{op: 'B', role: roleOurs, his: s.asHis}, expect{op: 'E', role: r, his: s.asHis}, expect{op: 'C', role: roleOurs, his: s.asHis})
 	s.mu.Unlock()
 }
 
 // injectBegin begins a block of the gateway's, in which the client's statement may do what it may outside of one.
 func (s *session) injectBegin() {
 	which := injBegin
-	if s.clientReadOnly {
+	if s.readOnly.current {
 		which = injBeginDefault
 	}
 	s.inject(which, roleOurs)
@@ -185,7 +185,7 @@ func (s *session) injectText(text string, r role) {
 	s.toBackend = wire.AppendParse(s.toBackend, ownText, text)
 	s.toBackend = wire.AppendBind(s.toBackend, "", ownText)
 	s.toBackend = wire.AppendExecute(s.toBackend, "")
-	s.push(expect{op: 'C', role: roleOurs, his: s.asHis}, expect{op: 'P', role: roleOurs, inj: injCount, his: s.asHis},
+	s.queue.push(expect{op: 'C', role: roleOurs, his: s.asHis}, expect{op: 'P', role: roleOurs, inj: injCount, his: s.asHis},
 		expect{op: 'B', role: roleOurs, his: s.asHis}, expect{op: 'E', role: r, his: s.asHis})
 	s.mu.Unlock()
 }
@@ -205,7 +205,7 @@ func (s *session) provoke(cause error, quiet bool) {
 		e.role = roleOurs
 	}
 	s.toBackend = wire.AppendBind(s.toBackend, ownPortal, missing)
-	s.push(e)
+	s.queue.push(e)
 	s.mu.Unlock()
 }
 
@@ -217,6 +217,6 @@ func (s *session) sync(quiet bool) {
 	}
 	s.mu.Lock()
 	s.toBackend = wire.AppendSync(s.toBackend)
-	s.push(e)
+	s.queue.push(e)
 	s.mu.Unlock()
 }

@@ -15,14 +15,20 @@ import (
 // This file tells the rest of mtm which channels clients listen to. A LISTEN is announced before it runs, so that it counts for all
 // nodes when it is answered. PostgreSQL is asked afterwards what came of it, and of what happened out of sight (in DO, for one).
 
+// subscriptions is the channels that the session listens to. session.mu guards it.
+type subscriptions struct {
+	channels map[string]bool // as far as the other nodes know
+	stale    bool            // PostgreSQL is to be asked
+}
+
 // announce has the other nodes tell of the channel of a LISTEN that is about to run.
 func (s *session) announce(ctx context.Context, st *statement.Statement) *mtm.Error {
 	if s.srv.conf.Channels == nil || st.Channel == "" && !st.Has(statement.MayListen) {
 		return nil
 	}
 	s.mu.Lock()
-	s.relisten = s.relisten || st.Has(statement.MayListen)
-	known := st.Channel == "" || s.channels[st.Channel] || !s.reads(st.Channel)
+	s.listens.stale = s.listens.stale || st.Has(statement.MayListen)
+	known := st.Channel == "" || s.listens.channels[st.Channel] || !s.reads(st.Channel)
 	s.mu.Unlock()
 	if known {
 		return nil
@@ -32,7 +38,7 @@ func (s *session) announce(ctx context.Context, st *statement.Statement) *mtm.Er
 
 // reads reports whether a name means the same in UTF-8 as in the client's encoding; mu is held.
 func (s *session) reads(name string) bool {
-	return s.encoding == "UTF8" || strings.IndexFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) < 0
+	return s.params.encoding == "UTF8" || strings.IndexFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) < 0
 }
 
 // maxSessionChannels bounds what one session may listen to: the channels of a node are bounded, and for all its clients.
@@ -40,7 +46,7 @@ const maxSessionChannels = 1000
 
 func (s *session) holdChannel(ctx context.Context, channel string) *mtm.Error {
 	s.mu.Lock()
-	many := len(s.channels) >= maxSessionChannels
+	many := len(s.listens.channels) >= maxSessionChannels
 	s.mu.Unlock()
 	if many {
 		return &mtm.Error{Code: "53400", Msg: fmt.Sprintf("this session listens to %d channels already", maxSessionChannels),
@@ -50,23 +56,23 @@ func (s *session) holdChannel(ctx context.Context, channel string) *mtm.Error {
 		return e
 	}
 	s.mu.Lock()
-	if s.channels == nil {
-		s.channels = map[string]bool{}
+	if s.listens.channels == nil {
+		s.listens.channels = map[string]bool{}
 	}
-	s.channels[channel] = true
+	s.listens.channels[channel] = true
 	s.mu.Unlock()
 	return nil
 }
 
 // relistens: PostgreSQL is to be asked what the session listens to, and it can be; mu is held. For the client's goroutine.
 func (s *session) relistens() bool {
-	return s.relisten && s.tx == 'I' && s.syncs == 0 && !s.ext.open && len(s.ext.metas) == 0
+	return s.listens.stale && s.tx.status == 'I' && s.queue.syncs == 0 && !s.ext.open && len(s.ext.metas) == 0
 }
 
 // relistened makes the list of channels what PostgreSQL says.
 func (s *session) relistened(ctx context.Context) error {
 	s.mu.Lock()
-	s.relisten = false
+	s.listens.stale = false
 	s.mu.Unlock()
 	st, err := s.do(roleRows, injChannels)
 	if err != nil || st.err != nil {
@@ -80,21 +86,21 @@ func (s *session) relistened(ctx context.Context) error {
 	}
 	var fresh []string
 	s.mu.Lock()
-	for name := range s.channels {
+	for name := range s.listens.channels {
 		if !listens[name] {
-			delete(s.channels, name)
+			delete(s.listens.channels, name)
 			s.srv.conf.Channels.Unlisten(name)
 		}
 	}
 	for name := range listens {
-		if !s.channels[name] {
+		if !s.listens.channels[name] {
 			fresh = append(fresh, name)
 		}
 	}
 	s.mu.Unlock()
 	for _, name := range fresh {
 		if e := s.holdChannel(ctx, name); e != nil {
-			s.emit(wire.AppendError(nil, 'N', "WARNING", e))
+			s.out.emit(wire.AppendError(nil, 'N', "WARNING", e))
 			return nil
 		}
 	}
@@ -105,17 +111,17 @@ func (s *session) relistened(ctx context.Context) error {
 func (s *session) listensNoMore() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for name := range s.channels {
+	for name := range s.listens.channels {
 		s.srv.conf.Channels.Unlisten(name)
 	}
-	s.channels = nil
+	s.listens.channels = nil
 }
 
 // noteListen notes that a command may have changed what the session listens to; mu is held.
 func (s *session) noteListen(tag string) {
 	switch tag {
 	case "LISTEN", "UNLISTEN", "DISCARD ALL":
-		s.relisten = s.srv.conf.Channels != nil
+		s.listens.stale = s.srv.conf.Channels != nil
 	}
 }
 
@@ -126,9 +132,9 @@ func (s *session) noteHeard(msg []byte) {
 	}
 	channel, _, ok := wire.Cut(msg[4:])
 	s.mu.Lock()
-	if ok && !s.channels[string(channel)] && !s.relisten && s.reads(string(channel)) {
-		s.relisten = true
-		if s.tx == 'I' && s.syncs == 0 {
+	if ok && !s.listens.channels[string(channel)] && !s.listens.stale && s.reads(string(channel)) {
+		s.listens.stale = true
+		if s.tx.status == 'I' && s.queue.syncs == 0 {
 			s.wake()
 		}
 	}

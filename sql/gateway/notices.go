@@ -16,7 +16,7 @@ const (
 	maxSentNotices = 4096                  // of one unit that are remembered; a repetition sends later ones again
 )
 
-// notices is what is known of the current unit's notices; outMu guards it.
+// notices is what is known of the current unit's notices; output.mu guards it.
 type notices struct {
 	timer *time.Timer // runs while some are buffered
 	sent  []uint32    // checksums of those that were sent ahead
@@ -24,45 +24,42 @@ type notices struct {
 }
 
 // emitNotice gives the client a NoticeResponse.
-func (s *session) emitNotice(msg []byte) {
-	s.outMu.Lock()
-	defer s.outMu.Unlock()
-	n := &s.notices
+func (o *output) emitNotice(msg []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	n := &o.notices
 	if n.next < len(n.sent) && n.sent[n.next] == crc32.ChecksumIEEE(msg) {
 		n.next++
 		return
 	}
 	n.sent = n.sent[:n.next]
-	if s.holdAt < 0 {
-		s.appendOut(msg)
+	if o.holdAt < 0 {
+		o.appendOut(msg)
 		return
 	}
-	s.out = append(s.out, msg...)
-	if len(s.out)-s.holdAt > holdLimit {
-		s.sendNoticesAhead()
+	o.buf = append(o.buf, msg...)
+	if len(o.buf)-o.holdAt > holdLimit {
+		o.sendNoticesAhead()
 	} else if n.timer == nil {
-		n.timer = time.AfterFunc(noticeDelay, s.noticesAreDue)
+		n.timer = time.AfterFunc(noticeDelay, o.noticesAreDue)
 	}
 }
 
-func (s *session) noticesAreDue() {
-	s.outMu.Lock()
-	defer s.outMu.Unlock()
-	s.notices.timer = nil
-	s.mu.Lock()
-	running := s.owed() > 0 && s.dead == nil
-	s.mu.Unlock()
-	if running && s.holdAt >= 0 && !s.calm {
-		s.sendNoticesAhead()
+func (o *output) noticesAreDue() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.notices.timer = nil
+	if o.running() && o.holdAt >= 0 && !o.calm {
+		o.sendNoticesAhead()
 	}
 }
 
-// sendNoticesAhead writes the buffered notices and keeps the rest; outMu is held.
-func (s *session) sendNoticesAhead() {
-	n := &s.notices
+// sendNoticesAhead writes the buffered notices and keeps the rest; mu is held.
+func (o *output) sendNoticesAhead() {
+	n := &o.notices
 	var rest []byte
-	buffered := slices.Clone(s.out[s.holdAt:])
-	s.out = s.out[:s.holdAt]
+	buffered := slices.Clone(o.buf[o.holdAt:])
+	o.buf = o.buf[:o.holdAt]
 	for len(buffered) > 0 {
 		size := min(1+int(binary.BigEndian.Uint32(buffered[1:])), len(buffered)) // a long row comes in pieces
 		msg := buffered[:size]
@@ -70,23 +67,23 @@ func (s *session) sendNoticesAhead() {
 			rest = append(rest, msg...)
 			continue
 		}
-		s.out = append(s.out, msg...)
+		o.buf = append(o.buf, msg...)
 		if len(n.sent) < maxSentNotices {
 			n.sent = append(n.sent, crc32.ChecksumIEEE(msg))
 			n.next = len(n.sent)
 		}
 	}
-	s.holdAt = len(s.out)
-	s.out = append(s.out, rest...)
-	s.writeOut()
+	o.holdAt = len(o.buf)
+	o.buf = append(o.buf, rest...)
+	o.writeOut()
 }
 
 // forgetNotices is for the beginning of a unit.
-func (s *session) forgetNotices() {
-	s.outMu.Lock()
-	defer s.outMu.Unlock()
-	if s.notices.timer != nil {
-		s.notices.timer.Stop()
+func (o *output) forgetNotices() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.notices.timer != nil {
+		o.notices.timer.Stop()
 	}
-	s.notices = notices{}
+	o.notices = notices{}
 }

@@ -76,7 +76,7 @@ func (s *session) syncAndWait(his bool) error {
 // Doom for one.
 func (s *session) staysOpen() (open bool, failure *mtm.Error, err error) {
 	s.mu.Lock()
-	touched, temporary := s.block.temporary, s.temporary
+	touched, temporary := s.tx.block.temporary, s.tx.temporary
 	s.mu.Unlock()
 	if !touched && !temporary && !s.srv.notifies.Load() {
 		return false, nil, nil
@@ -97,13 +97,13 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 		}
 		return st.err, s.rollback()
 	}
-	s.cursors, s.heldLast, s.lastCalled = st.value != "", true, nil
+	s.commit.cursors, s.commit.heldLast, s.commit.called = st.value != "", true, nil
 	if e := s.mayPrepare(ctx, age); e != nil {
 		return e, s.rollback()
 	}
-	s.setCalm(true)
-	defer s.setCalm(false)
-	gid := s.gid
+	s.out.setCalm(true)
+	defer s.out.setCalm(false)
+	gid := s.commit.gid
 	s.resetStep(false)
 	s.inject(s.srv.withCheck(injEmit), roleAsk)
 	s.inject(injHold, roleAsk, gid.String())
@@ -122,11 +122,11 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 		return st.err, s.rollback()
 	}
 	s.mu.Lock()
-	s.gid, s.held, s.xid, s.orders = mtm.GID{}, gid, xid, nil
+	s.commit.held = heldTransaction{gid: gid, xid: xid}
 	s.mu.Unlock()
 	s.srv.count.prepared.Add(1)
 	s.srv.conf.Commits.Held(gid, xid, s.order)
-	return s.outcome(ctx, gid), nil
+	return s.outcome(ctx), nil
 }
 
 // openStep is the Execute of a COMMIT of such a block.
@@ -147,7 +147,7 @@ func (s *session) openStep(ctx context.Context, chain bool, characteristics stri
 // order takes an order for the transaction that is held open. It may be called by anybody.
 func (s *session) order(o Order) {
 	s.mu.Lock()
-	s.orders = append(s.orders, o)
+	s.commit.held.orders = append(s.commit.held.orders, o)
 	s.cond.Broadcast()
 	s.mu.Unlock()
 }
@@ -155,14 +155,14 @@ func (s *session) order(o Order) {
 // obey carries out orders until the transaction that is held open has ended, if there is one. It returns the error of its COMMIT, if that failed.
 func (s *session) obey(ctx context.Context) *mtm.Error {
 	s.mu.Lock()
-	gid, xid := s.held, s.xid
+	gid, xid := s.commit.held.gid, s.commit.held.xid
 	s.mu.Unlock()
 	if gid.IsZero() {
 		return nil
 	}
 	defer func() {
 		s.mu.Lock()
-		s.held = mtm.GID{}
+		s.commit.held = heldTransaction{}
 		s.mu.Unlock()
 	}()
 	defer context.AfterFunc(ctx, func() {
@@ -175,7 +175,7 @@ func (s *session) obey(ctx context.Context) *mtm.Error {
 		s.srv.conf.Commits.Gone(gid, xid, !sentCommit)
 	}
 	for {
-		err := s.wait(func() bool { return len(s.orders) > 0 || ctx.Err() != nil })
+		err := s.wait(func() bool { return len(s.commit.held.orders) > 0 || ctx.Err() != nil })
 		if err == nil && ctx.Err() != nil {
 			return nil // the server stops; the next life asks PostgreSQL what became of it
 		}
@@ -184,8 +184,8 @@ func (s *session) obey(ctx context.Context) *mtm.Error {
 			return nil
 		}
 		s.mu.Lock()
-		o := s.orders[0]
-		s.orders = s.orders[1:]
+		o := s.commit.held.orders[0]
+		s.commit.held.orders = s.commit.held.orders[1:]
 		s.mu.Unlock()
 		ok, failure, err := s.carryOut(o)
 		switch {
@@ -209,9 +209,9 @@ func (s *session) carryOut(o Order) (ok bool, failure *mtm.Error, err error) {
 	case OrderAbort:
 		return true, nil, s.rollback()
 	case OrderCommit:
-		s.fills.Store(s.cursors)
+		s.commit.fills.Store(s.commit.cursors)
 		st, err := s.do(roleTag, injCommit)
-		s.fills.Store(false)
+		s.commit.fills.Store(false)
 		if err != nil || st.err == nil && st.value == "COMMIT" {
 			return true, nil, err
 		}
@@ -229,7 +229,7 @@ func (s *session) carryOut(o Order) (ok bool, failure *mtm.Error, err error) {
 func (s *session) afterFailedCommit(failure, e *mtm.Error) *mtm.Error {
 	switch {
 	case e == nil: // all nodes have its rows; what concerns the session alone is lost
-		s.emit(wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
+		s.out.emit(wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: failure.Msg,
 		}))
 	case e.Code == mtm.CodeConnectionLost: // aborted with its loss, since there was nothing for the others in it
@@ -248,5 +248,5 @@ func (s *Server) Holds(pid int32) (mtm.GID, bool) {
 	}
 	sess.mu.Lock()
 	defer sess.mu.Unlock()
-	return sess.held, !sess.held.IsZero()
+	return sess.commit.held.gid, !sess.commit.held.gid.IsZero()
 }

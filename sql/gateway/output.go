@@ -3,170 +3,237 @@ package gateway
 import (
 	"encoding/binary"
 	"slices"
-
-	"mtm/sql/gateway/internal/wire"
+	"sync"
+	"sync/atomic"
 
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 )
 
+// output buffers the messages for the client. It can hold back the answer to a unit, so that the unit can be run again unnoticed.
+//
+// Both goroutines and the notice timer use it. Its methods take mu, unless they say that it is held. mu is taken before session.mu,
+// and stays held during a write to the client.
+type output struct {
+	deliver func([]byte) error // writes to the client; called with mu held
+	running func() bool        // reports whether PostgreSQL still owes an answer; called with mu held
+	leased  atomic.Bool        // the unit's answer needs a lease when it goes out
+
+	mu      sync.Mutex
+	buf     []byte // not written yet
+	holdAt  int    // buf is held back from here on; -1: nothing is
+	strict  bool   // hold the client's CommandComplete back, however long what precedes it
+	calm    bool   // what is in buf waits for more
+	spilled bool   // some of what was to be held back was sent
+	lost    error  // writing to the client failed
+	notices notices
+}
+
+// newUnit begins a unit: what the one before has read is written first, if any of it still lies here.
+func (o *output) newUnit() {
+	o.forgetNotices()
+	if o.leased.Load() {
+		o.writeNow()
+		o.leased.Store(false)
+	}
+}
+
+// writeNow writes what is not held back, even while a commit is under way.
+func (o *output) writeNow() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.writeOut()
+}
+
+// add buffers msg and never writes, so it may be called under session.mu; mu is held.
+func (o *output) add(msg []byte) { o.buf = append(o.buf, msg...) }
+
+// endHold stops holding output back, without writing it; mu is held.
+func (o *output) endHold() { o.holdAt = -1 }
+
+// err is why the client cannot be written to, if so.
+func (o *output) err() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.lost
+}
+
 // emit gives a message to the client, later: when nothing more comes from PostgreSQL at once, or much has gathered.
-func (s *session) emit(msg []byte) {
-	s.outMu.Lock()
-	s.appendOut(msg)
-	s.outMu.Unlock()
+func (o *output) emit(msg []byte) {
+	o.mu.Lock()
+	o.appendOut(msg)
+	o.mu.Unlock()
 }
 
 // emitAside gives the client what belongs to no answer, as notifications do. It is neither held back nor thrown away with what is.
-func (s *session) emitAside(msg []byte) {
-	s.outMu.Lock()
-	defer s.outMu.Unlock()
-	if s.holdAt < 0 {
-		s.appendOut(msg)
+func (o *output) emitAside(msg []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.holdAt < 0 {
+		o.appendOut(msg)
 		return
 	}
-	s.out = slices.Insert(s.out, s.holdAt, msg...)
-	s.holdAt += len(msg)
+	o.buf = slices.Insert(o.buf, o.holdAt, msg...)
+	o.holdAt += len(msg)
 }
 
-// appendOut is emit with outMu held.
-func (s *session) appendOut(msg []byte) {
-	s.out = append(s.out, msg...)
-	if s.holdAt >= 0 && len(s.out)-s.holdAt > holdLimit {
-		s.holdAt, s.spilled = -1, true
+// appendOut is emit with mu held.
+func (o *output) appendOut(msg []byte) {
+	o.buf = append(o.buf, msg...)
+	if o.holdAt >= 0 && len(o.buf)-o.holdAt > holdLimit {
+		o.holdAt, o.spilled = -1, true
 	}
-	if s.holdAt < 0 && len(s.out) >= flushAt {
-		s.writeOut()
+	if o.holdAt < 0 && len(o.buf) >= flushAt {
+		o.writeOut()
 	}
 }
 
 // flushOut writes what is not held back.
-func (s *session) flushOut() {
-	s.outMu.Lock()
-	if len(s.out) > 0 && s.holdAt != 0 && !s.calm {
-		s.writeOut()
+func (o *output) flushOut() {
+	o.mu.Lock()
+	if len(o.buf) > 0 && o.holdAt != 0 && !o.calm {
+		o.writeOut()
 	}
-	s.outMu.Unlock()
+	o.mu.Unlock()
 }
 
 // setCalm: while a commit is under way, a few bytes before its answer are not worth waking the client for.
-func (s *session) setCalm(calm bool) {
-	s.outMu.Lock()
-	s.calm = calm
-	s.outMu.Unlock()
+func (o *output) setCalm(calm bool) {
+	o.mu.Lock()
+	o.calm = calm
+	o.mu.Unlock()
 }
 
-// writeOut writes up to what is held back; outMu is held. A client that is gone loses it.
-func (s *session) writeOut() {
-	n := len(s.out)
-	if s.holdAt >= 0 {
-		n = s.holdAt
+// writeOut writes up to what is held back; mu is held. A client that is gone loses it.
+func (o *output) writeOut() {
+	n := len(o.buf)
+	if o.holdAt >= 0 {
+		n = o.holdAt
 	}
-	if s.lost == nil && n > 0 && s.mayTell() {
-		if _, err := s.client.Write(s.out[:n]); err != nil {
-			s.lost = err
-			s.abandon()
-		}
-		s.srv.count.toClient.Add(int64(n))
+	if o.lost == nil && n > 0 {
+		o.lost = o.deliver(o.buf[:n])
 	}
-	s.out = s.out[:copy(s.out, s.out[n:])]
-	if s.holdAt >= 0 {
-		s.holdAt = 0
+	o.buf = o.buf[:copy(o.buf, o.buf[n:])]
+	if o.holdAt >= 0 {
+		o.holdAt = 0
 	}
-	if cap(s.out) > 4*flushAt && len(s.out) < flushAt {
-		s.out = append(make([]byte, 0, flushAt), s.out...)
-	}
-}
-
-// abandon ends what runs for a client that nobody can reach any more, unless it is being committed.
-func (s *session) abandon() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.gid.IsZero() && s.waiting.IsZero() {
-		s.back.Close()
+	if cap(o.buf) > 4*flushAt && len(o.buf) < flushAt {
+		o.buf = append(make([]byte, 0, flushAt), o.buf...)
 	}
 }
 
 // hold keeps the client's output back from now on, so that it can be thrown away; strict: CommandComplete is kept back
 // even if so much preceded it that the rest was sent.
-func (s *session) hold(strict bool) {
-	s.outMu.Lock()
-	s.holdAt, s.strict, s.spilled = len(s.out), strict, false
-	s.outMu.Unlock()
+func (o *output) hold(strict bool) {
+	o.mu.Lock()
+	o.holdAt, o.strict, o.spilled = len(o.buf), strict, false
+	o.mu.Unlock()
 }
 
 // spill sends what is held back: the client has to act on it.
-func (s *session) spill() {
-	s.outMu.Lock()
-	if s.holdAt >= 0 {
-		s.holdAt, s.spilled = -1, true
+func (o *output) spill() {
+	o.mu.Lock()
+	if o.holdAt >= 0 {
+		o.holdAt, o.spilled = -1, true
 	}
-	s.writeOut()
-	s.outMu.Unlock()
+	o.writeOut()
+	o.mu.Unlock()
 }
 
-// unread reports whether the client was sent part of an answer that was to be held back. It does not wait for outMu: who
+// unread reports whether the client was sent part of an answer that was to be held back. It does not wait for mu: who
 // has that is sending him more.
-func (s *session) unread() bool {
-	if !s.outMu.TryLock() {
+func (o *output) unread() bool {
+	if !o.mu.TryLock() {
 		return true
 	}
-	defer s.outMu.Unlock()
-	return s.spilled
+	defer o.mu.Unlock()
+	return o.spilled
 }
 
 // intact reports whether all output since hold is still here.
-func (s *session) intact() bool {
-	s.outMu.Lock()
-	defer s.outMu.Unlock()
-	return s.holdAt >= 0 && !s.spilled
+func (o *output) intact() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.holdAt >= 0 && !o.spilled
 }
 
 // drop throws away what is held back.
-func (s *session) drop() {
-	s.outMu.Lock()
-	if s.holdAt >= 0 {
-		s.out = s.out[:s.holdAt]
+func (o *output) drop() {
+	o.mu.Lock()
+	if o.holdAt >= 0 {
+		o.buf = o.buf[:o.holdAt]
 	}
-	s.notices.next = 0
-	s.outMu.Unlock()
+	o.notices.next = 0
+	o.mu.Unlock()
 }
 
 // release ends the hold, adds msg, and writes all.
-func (s *session) release(msg []byte) {
-	s.outMu.Lock()
-	s.holdAt, s.strict = -1, false
-	s.out = append(s.out, msg...)
-	s.writeOut()
-	s.outMu.Unlock()
+func (o *output) release(msg []byte) {
+	o.mu.Lock()
+	o.holdAt, o.strict = -1, false
+	o.buf = append(o.buf, msg...)
+	o.writeOut()
+	o.mu.Unlock()
 }
 
 // dropResults throws away the results, held back, of what has failed: a CommandComplete says that a Query is committed, and some drivers take an
 // error behind it for a broken connection. Which statements are prepared or closed the client must know: that stays, with all before it.
 // left: results are among that.
-func (s *session) dropResults() (left bool) {
-	s.outMu.Lock()
-	defer s.outMu.Unlock()
-	if s.holdAt < 0 {
+func (o *output) dropResults() (left bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.holdAt < 0 {
 		return false
 	}
-	first := len(s.out)
-	for at := s.holdAt; at < len(s.out); at += 1 + int(binary.BigEndian.Uint32(s.out[at+1:])) {
-		switch s.out[at] {
+	first := len(o.buf)
+	for at := o.holdAt; at < len(o.buf); at += 1 + int(binary.BigEndian.Uint32(o.buf[at+1:])) {
+		switch o.buf[at] {
 		case '1', '3': // ParseComplete, CloseComplete
 			left = left || first < at
-			first = len(s.out)
+			first = len(o.buf)
 		case 'D', 'C', 'I', 's', 'H', 'V':
 			first = min(first, at)
 		}
 	}
-	s.out = s.out[:first]
+	o.buf = o.buf[:first]
 	return left
 }
 
 // fail tells the client e instead of the results that are held back, then status.
-func (s *session) fail(e *mtm.Error, status byte) {
-	if !s.dropResults() && s.intact() {
-		s.leased.Store(false) // nothing is left of what was read
+func (o *output) fail(e *mtm.Error, status byte) {
+	if !o.dropResults() && o.intact() {
+		o.leased.Store(false) // nothing is left of what was read
 	}
-	s.release(wire.AppendReady(wire.AppendError(nil, 'E', "ERROR", e), status))
+	o.release(wire.AppendReady(wire.AppendError(nil, 'E', "ERROR", e), status))
+}
+
+// holdComplete holds back from here on, if what preceded was too long to be held back with size bytes more.
+func (o *output) holdComplete(size int) {
+	o.mu.Lock()
+	if o.strict && o.holdAt >= 0 && len(o.buf)-o.holdAt+size > holdLimit {
+		o.holdAt, o.spilled = -1, true
+	}
+	if o.strict && o.holdAt < 0 {
+		o.writeOut()
+		o.holdAt = len(o.buf)
+	}
+	o.mu.Unlock()
+}
+
+// dropLastComplete removes the last CommandComplete from what is buffered.
+func (o *output) dropLastComplete() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.holdAt < 0 {
+		return
+	}
+	from, to := 0, 0
+	for at := o.holdAt; at < len(o.buf); {
+		next := at + 1 + int(binary.BigEndian.Uint32(o.buf[at+1:]))
+		if o.buf[at] == 'C' {
+			from, to = at, next
+		}
+		at = next
+	}
+	o.buf = slices.Delete(o.buf, from, to)
 }

@@ -18,13 +18,13 @@ import (
 func (s *session) run(ctx context.Context) error {
 	s.srv.register(s)
 	defer s.srv.unregister(s)
-	if !s.managed {
+	if !s.profile.replicated() {
 		return s.passThrough(ctx)
 	}
 	defer s.listensNoMore()
 	stop := context.AfterFunc(ctx, s.shutDown)
 	defer stop()
-	if s.checksClient {
+	if s.profile.checksClient {
 		s.watchHangUp()
 	}
 	go func() {
@@ -45,15 +45,15 @@ func (s *session) run(ctx context.Context) error {
 func (s *session) shutDown() {
 	s.turn.Do(s.srv.conf.Ending)
 	s.mu.Lock()
-	cut := s.waiting.IsZero() && !s.preparing
-	runs := cut && (s.owed() > 0 || s.syncs > 0)
+	cut := s.commit.phase == commitIdle || s.commit.phase == commitPermitted
+	runs := cut && !s.queue.idle()
 	if cut {
 		s.back.Close()
 	}
 	if runs {
-		s.cancels++
+		s.cancel.inFlight++
 	}
-	s.closing = true
+	s.wakeup.closing = true
 	s.wake()
 	s.mu.Unlock()
 	if runs {
@@ -71,8 +71,8 @@ func (s *Server) stops() *mtm.Error {
 
 // dismiss ends the session of a client who goes on while the node stops. He is told at once; PostgreSQL's process ends in its turn.
 func (s *session) dismiss(e *mtm.Error) error {
-	s.drop()
-	s.release(wire.AppendError(nil, 'E', "FATAL", s.orUnknown(e)))
+	s.out.drop()
+	s.out.release(wire.AppendError(nil, 'E', "FATAL", s.orUnknown(e)))
 	linger(s.client)
 	s.turn.Do(s.srv.conf.Ending)
 	return errGone
@@ -83,9 +83,8 @@ func (s *session) goodbye(ctx context.Context, err error) {
 	_, _ = s.back.Write([]byte{'X', 0, 0, 0, 4})
 	s.back.Close()
 	s.mu.Lock()
-	gid, fatal := s.gid, s.fatal
-	s.gid = mtm.GID{}
-	for s.cancels > 0 {
+	gid, fatal := s.commit.end(), s.queue.fatal
+	for s.cancel.inFlight > 0 {
 		s.cond.Wait()
 	}
 	s.mu.Unlock()
@@ -116,8 +115,8 @@ func (s *session) goodbye(ctx context.Context, err error) {
 			Code: "57P02", Msg: "connection to PostgreSQL was lost", Detail: err.Error(),
 		})
 	}
-	s.drop()
-	s.release(fatal)
+	s.out.drop()
+	s.out.release(fatal)
 	if e != nil && e.Code == mtm.CodeProtocol {
 		linger(s.client)
 	}
@@ -132,7 +131,7 @@ func (s *session) passThrough(ctx context.Context) error {
 	defer stop()
 	watch := &sharedWatch{database: s.srv.conf.Database}
 	relay := func(dst net.Conn, src *wire.Reader, look func([]byte) []byte) error {
-		if s.physical {
+		if s.profile.mode == modePhysical {
 			return src.CopyTo(dst)
 		}
 		return copyMessages(bufio.NewWriterSize(dst, flushAt), src, look)

@@ -45,7 +45,7 @@ func (s *session) query(ctx context.Context, size int) error {
 	if err := s.settle(ctx); err != nil {
 		return err
 	}
-	s.newUnit()
+	s.out.newUnit()
 	s.srv.count.statements.Add(1)
 	if size > statement.MaxText+6 {
 		return s.longQuery(ctx, size)
@@ -60,7 +60,7 @@ func (s *session) query(ctx context.Context, size int) error {
 	}
 	text := string(body)
 	s.mu.Lock()
-	delete(s.stmts, "") // as PostgreSQL does
+	delete(s.stmts.byName, "") // as PostgreSQL does
 	s.mu.Unlock()
 	stmts, ok := s.split(text)
 	if !ok {
@@ -104,7 +104,7 @@ func (s *session) split(text string) ([]*statement.Statement, bool) {
 func (s *session) misread(text string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return (!s.lexSafe || !plainEncoding(s.encoding)) && strings.IndexByte(text, '\\') >= 0
+	return (!s.params.lexSafe || !plainEncoding(s.params.encoding)) && strings.IndexByte(text, '\\') >= 0
 }
 
 // forward passes session.batch on as it is; read: its tags are no sign of writing.
@@ -113,8 +113,8 @@ func (s *session) forward(read bool) error { return s.forwardAs(expect{op: 'Q', 
 func (s *session) forwardAs(e expect) error {
 	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
-	s.step = step{}
-	s.push(e)
+	s.unit.step = step{}
+	s.queue.push(e)
 	s.mu.Unlock()
 	return s.send()
 }
@@ -129,7 +129,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		if done, err := s.chainFailed(st); err != nil {
 			return err
 		} else if done {
-			s.release(wire.AppendReady(nil, s.status()))
+			s.out.release(wire.AppendReady(nil, s.status()))
 			return nil
 		}
 		if st.Kind == statement.Savepoint { // all that a failed block runs and goes on after
@@ -174,7 +174,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		}
 		return s.forward(true)
 	case statement.Local:
-		if st.Has(statement.Unguarded) && tx == 'I' && !s.clientReadOnly {
+		if st.Has(statement.Unguarded) && tx == 'I' && !s.readOnly.current {
 			return s.unguarded(ctx, u)
 		}
 		if s.reindexes(st, tx) {
@@ -186,7 +186,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 			s.hidePrepared()
 		}
 		if st.Has(statement.ShowsReadOnly) {
-			u.show = !s.clientReadOnly
+			u.show = !s.readOnly.current
 		} else if tx == 'T' {
 			return s.forward(true)
 		} else if !st.Wrote() {
@@ -196,7 +196,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 	if tx == 'T' {
 		return s.inBlock(u)
 	}
-	u.fast, u.wrote = st.Has(statement.PlainDML) && st.Kind == statement.Write && !s.clientReadOnly, st.Kind == statement.Write
+	u.fast, u.wrote = st.Has(statement.PlainDML) && st.Kind == statement.Write && !s.readOnly.current, st.Kind == statement.Write
 	return s.runWrapped(ctx, u)
 }
 
@@ -206,10 +206,10 @@ func (s *session) guard(u *unit) error {
 	if len(s.batch) > batchLimit {
 		return s.runWrapped(context.Background(), u)
 	}
-	s.hold(false)
+	s.out.hold(false)
 	s.mu.Lock()
-	s.step = step{}
-	s.catch, s.guarded = true, u
+	s.unit.step = step{}
+	s.unit.catch, s.unit.guarded = true, u
 	s.mu.Unlock()
 	s.appendUnit(u)
 	return s.send()
@@ -223,20 +223,20 @@ func (s *session) appendUnit(u *unit) {
 	}
 	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
-	s.push(expect{op: 'Q', quiet: s.guarded == nil, read: !u.wrote && u.stmts[0] != nil && u.stmts[0].Kind == statement.Read})
+	s.queue.push(expect{op: 'Q', quiet: s.unit.guarded == nil, read: !u.wrote && u.stmts[0] != nil && u.stmts[0].Kind == statement.Read})
 	s.mu.Unlock()
 }
 
 // beginBlock opens a block that may write, unless the client says otherwise.
 func (s *session) beginBlock(st *statement.Statement, text string) error {
 	s.mu.Lock()
-	tx := s.tx
+	tx := s.tx.status
 	if tx == 'I' {
-		s.block = block{}
+		s.tx.block = block{}
 	}
-	s.block.readOnly = tx == 'I' && st.SaysReadOnly() // in a block it warns, but does what it says of modes
+	s.tx.block.readOnly = tx == 'I' && st.SaysReadOnly() // in a block it warns, but does what it says of modes
 	s.mu.Unlock()
-	if tx == 'I' && !st.Has(statement.AccessMode) && !s.clientReadOnly {
+	if tx == 'I' && !st.Has(statement.AccessMode) && !s.readOnly.current {
 		s.batch = wire.AppendQuery(s.batch[:0], writable(st, text))
 	}
 	return s.forwardAs(expect{op: 'Q', read: true, brief: true})
@@ -251,7 +251,7 @@ func writable(st *statement.Statement, text string) string {
 func (s *session) noteChain(st *statement.Statement, tx byte) {
 	if tx == 'T' && st.Has(statement.Chain) {
 		s.mu.Lock()
-		s.block = block{native: true, readOnly: s.block.readOnly}
+		s.tx.block = block{native: true, readOnly: s.tx.block.readOnly}
 		s.mu.Unlock()
 	}
 }
@@ -260,14 +260,14 @@ func (s *session) noteChain(st *statement.Statement, tx byte) {
 func (s *session) staysReadOnly(st *statement.Statement) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return st.Has(statement.Chain) && s.block.readOnly && !s.block.wrote && !s.block.ddl
+	return st.Has(statement.Chain) && s.tx.block.readOnly && !s.tx.block.wrote && !s.tx.block.ddl
 }
 
 // setBlock notes whether nothing in the block can write: it was begun READ ONLY, and no SET, which may have made it READ WRITE, came since. One that was
 // made READ ONLY later may have written before, or be as it was after ROLLBACK TO SAVEPOINT.
 func (s *session) setBlock(readOnly bool) {
 	s.mu.Lock()
-	s.block.readOnly = readOnly
+	s.tx.block.readOnly = readOnly
 	s.mu.Unlock()
 }
 
@@ -275,7 +275,7 @@ func (s *session) setBlock(readOnly bool) {
 // wrote, which would only be asked once more.
 func (s *session) newBlock(readOnly bool) {
 	s.mu.Lock()
-	s.block.readOnly, s.block.native, s.block.chain = readOnly, false, ""
+	s.tx.block.readOnly, s.tx.block.native, s.tx.block.chain = readOnly, false, ""
 	s.mu.Unlock()
 }
 
@@ -284,8 +284,8 @@ func (s *session) noteTemporary(st *statement.Statement) {
 	s.noteEffects(st)
 	if st.Has(statement.Temporary) {
 		s.mu.Lock()
-		s.temporary = s.temporary || st.Kind != statement.Session
-		s.block.temporary = true
+		s.tx.temporary = s.tx.temporary || st.Kind != statement.Session
+		s.tx.block.temporary = true
 		s.mu.Unlock()
 	}
 }
@@ -305,11 +305,11 @@ func (s *session) inBlock(u *unit) error {
 	})
 	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
-	s.step = step{}
+	s.unit.step = step{}
 	if st.Kind == statement.CopyFrom || st.Kind == statement.Write {
-		s.block.ran = true
+		s.tx.block.ran = true
 	}
-	s.push(expect{op: 'Q', quiet: ours, read: st.Kind == statement.Read})
+	s.queue.push(expect{op: 'Q', quiet: ours, read: st.Kind == statement.Read})
 	s.mu.Unlock()
 	if ddl {
 		s.inPipeline(func() { s.afterDDL(st) })
@@ -353,7 +353,7 @@ func (s *session) many(ctx context.Context, stmts []*statement.Statement, text s
 			return s.pieces(ctx, stmts, text)
 		}
 		s.noteTemporary(st)
-		u.show = u.show || st.Has(statement.ShowsReadOnly) && !s.clientReadOnly && (st.Kind == statement.Read || st.Has(statement.Show))
+		u.show = u.show || st.Has(statement.ShowsReadOnly) && !s.readOnly.current && (st.Kind == statement.Read || st.Has(statement.Show))
 	}
 	if tx == 'T' && u.show {
 		return s.pieces(ctx, stmts, text)
@@ -362,7 +362,7 @@ func (s *session) many(ctx context.Context, stmts []*statement.Statement, text s
 	switch {
 	case tx != 'I':
 		s.mu.Lock()
-		s.block.ran = true
+		s.tx.block.ran = true
 		s.mu.Unlock()
 		return s.forward(false)
 	case reads && !u.show:
@@ -431,7 +431,7 @@ func (s *session) longQuery(ctx context.Context, size int) error {
 	wrap := s.status() == 'I'
 	s.resetStep(wrap)
 	if wrap {
-		s.hold(true)
+		s.out.hold(true)
 		s.injectBegin()
 	}
 	if err := s.cr.Discard(5); err != nil {
@@ -442,9 +442,9 @@ func (s *session) longQuery(ctx context.Context, size int) error {
 	s.toBackend = binary.BigEndian.AppendUint32(s.toBackend, uint32(4+1+text+2))
 	s.toBackend = append(s.toBackend, 0) // the unnamed statement
 	s.mu.Lock()
-	delete(s.stmts, "")
-	s.block.ran = true
-	s.push(expect{op: 'P', role: roleOurs, inj: injCount, his: true}, expect{op: 'B', role: roleOurs, his: true}, expect{op: 'D', quiet: true},
+	delete(s.stmts.byName, "")
+	s.tx.block.ran = true
+	s.queue.push(expect{op: 'P', role: roleOurs, inj: injCount, his: true}, expect{op: 'B', role: roleOurs, his: true}, expect{op: 'D', quiet: true},
 		expect{op: 'E'})
 	s.mu.Unlock()
 	if err := s.relay(text); err != nil {
@@ -554,9 +554,9 @@ func (s *session) hidePrepared() {
 	s.mu.Lock()
 	for _, name := range append(injectedName[:], ownText) {
 		s.toBackend = wire.AppendClose(s.toBackend, 'S', name)
-		s.push(expect{op: 'C', role: roleOurs})
+		s.queue.push(expect{op: 'C', role: roleOurs})
 	}
-	s.have = [injCount]bool{}
+	s.stmts.forgetInjected()
 	s.mu.Unlock()
 	s.sync(true)
 }

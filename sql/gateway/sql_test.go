@@ -485,7 +485,7 @@ func TestCancel(t *testing.T) {
 			defer h.Server.mu.Unlock()
 			for _, s := range h.sessions {
 				s.mu.Lock()
-				waits := s.abort != nil
+				waits := s.cancel.stopWait != nil
 				s.mu.Unlock()
 				if waits {
 					return true

@@ -278,17 +278,22 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 	}
 	defer back.Close()
 	sess := s.newSession(client, back)
-	sess.managed = !physical && (s.conf.Database == "" || clipName(s.conf.Database) == who.database)
-	sess.unasked = sess.unaskedRefusal(ctx, who)
+	if physical {
+		sess.profile.mode = modePhysical
+	} else if s.conf.Database == "" || clipName(s.conf.Database) == who.database {
+		sess.profile.mode = modeReplicated
+	}
+	sess.profile.unasked = sess.unaskedRefusal(ctx, who)
 	if e := sess.refusalBeforeStartup(ctx, st); e != nil {
 		s.count.rejected.Add(1)
 		tell(client, e)
 		return e
 	}
-	sess.physical = physical
-	sess.wantsAdmin = st.get("application_name") == adminName
+	if st.get("application_name") == adminName {
+		sess.profile.admin = adminClaimed
+	}
 	hello := plainPacket(packet)
-	if sess.managed {
+	if sess.profile.replicated() {
 		values, err := s.sessionDefaults(ctx, who.user, st)
 		if err != nil {
 			e := s.cannotLookUp("the settings of the role and the database", err)
@@ -313,9 +318,12 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 
 func (s *Server) newSession(client, back net.Conn) *session {
 	sess := &session{
-		srv: s, client: client, cr: wire.NewReader(client), back: back, br: wire.NewReader(back), holdAt: -1,
-		tx: 'I', stmts: make(map[string]*prepared), portals: make(map[string]*prepared), lexSafe: true, over: make(chan struct{}),
+		srv: s, client: client, cr: wire.NewReader(client), back: back, br: wire.NewReader(back), over: make(chan struct{}),
+		tx:     transaction{status: 'I'},
+		stmts:  preparedStatements{byName: make(map[string]*prepared), portals: make(map[string]*prepared)},
+		params: parameters{lexSafe: true},
 	}
+	sess.out = output{deliver: sess.deliver, running: sess.awaitsAnswer, holdAt: -1}
 	sess.cond.L = &sess.mu
 	return sess
 }

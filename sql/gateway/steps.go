@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
@@ -78,7 +77,7 @@ func (s *session) steps(ctx context.Context, end byte) error {
 func (s *session) hasFailed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.step.err != nil
+	return s.unit.step.err != nil
 }
 
 // needsBlock reports whether what comes, up to the next transaction control, must run in a block. If not all of it is
@@ -126,7 +125,7 @@ func controls(metas []meta) bool {
 func (s *session) step1(ctx context.Context, m *meta, last bool, end byte) (byte, error) {
 	if m.typ == 'B' { // what came before it may have ended a transaction, and all portals with it
 		s.mu.Lock()
-		s.portals[m.name] = m.def
+		s.stmts.portals[m.name] = m.def
 		s.mu.Unlock()
 	}
 	if m.typ == 'B' && s.tellBind(m) || m.n == 0 { // a large Bind follows
@@ -216,7 +215,7 @@ func (s *session) executeStep(ctx context.Context, m *meta, last bool, end byte)
 	case statement.Read, statement.Session:
 		if m.def.setsDefault() {
 			defer s.noteDefault(m.def.stmt, m.def.text)
-		} else if m.def.stmt.Has(statement.ShowsReadOnly) && tx == 'T' && !s.clientReadOnly {
+		} else if m.def.stmt.Has(statement.ShowsReadOnly) && tx == 'T' && !s.readOnly.current {
 			s.inPipeline(func() { s.inject(injShowOff, roleOurs) })
 		}
 	}
@@ -242,9 +241,9 @@ func (s *session) beginStep(ctx context.Context, m *meta, tx byte) error {
 		return s.beginAgain(m)
 	}
 	s.appendMeta(*m)
-	if tx == 'I' && !m.def.stmt.Has(statement.AccessMode) && m.def.writable == s.clientReadOnly { // the client's mode was another when he prepared it
+	if tx == 'I' && !m.def.stmt.Has(statement.AccessMode) && m.def.writable == s.readOnly.current { // the client's mode was another when he prepared it
 		which := injReadWrite
-		if s.clientReadOnly {
+		if s.readOnly.current {
 			which = injReadOnly
 		}
 		s.inPipeline(func() { s.inject(which, roleOurs) })
@@ -302,13 +301,13 @@ func (s *session) copyStep(m *meta, end byte) (byte, error) {
 	s.appendMeta(*m)
 	s.ext.ran = true
 	s.mu.Lock()
-	s.block.ran = true
+	s.tx.block.ran = true
 	s.mu.Unlock()
 	s.toBackend = wire.AppendFlush(s.toBackend)
 	if err := s.send(); err != nil {
 		return end, err
 	}
-	if err := s.wait(func() bool { return s.copyIn || s.skipping || s.owed() == 0 }); err != nil {
+	if err := s.wait(func() bool { return s.queue.copyIn() || s.queue.skipping() || s.queue.owed() == 0 }); err != nil {
 		return end, err
 	}
 	if s.copying() && end == 'S' {
@@ -321,7 +320,7 @@ func (s *session) copyStep(m *meta, end byte) (byte, error) {
 func (s *session) drain() error {
 	s.mu.Lock()
 	s.toBackend = wire.AppendClose(s.toBackend, 'P', ownPortal) // behind its answer no late error comes
-	s.push(expect{op: 'C', role: roleOurs, his: true})
+	s.queue.push(expect{op: 'C', role: roleOurs, his: true})
 	s.mu.Unlock()
 	s.toBackend = wire.AppendFlush(s.toBackend)
 	if err := s.send(); err != nil {
@@ -338,7 +337,7 @@ func (s *session) drain() error {
 func (s *session) isSkipping() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.skipping
+	return s.queue.skipping()
 }
 
 // commitStep is the Execute of a COMMIT. Whatever precedes it has been answered before the right to prepare is asked for.
@@ -352,7 +351,7 @@ func (s *session) commitStep(ctx context.Context, m *meta, tx byte, last bool) e
 	chain := m.def.stmt.Has(statement.Chain)
 	characteristics := ""
 	s.mu.Lock()
-	b, temporary := s.block, s.temporary
+	b, temporary := s.tx.block, s.tx.temporary
 	s.mu.Unlock()
 	if chain || !b.ddl && (b.readOnly || temporary || !b.wrote) {
 		fate, text, err := s.probeStep(b, temporary, chain)
@@ -365,7 +364,7 @@ func (s *session) commitStep(ctx context.Context, m *meta, tx byte, last bool) e
 				return err
 			}
 			if s.ext.failed = failure != nil; s.ext.failed {
-				s.emit(wire.AppendError(nil, 'E', "ERROR", failure))
+				s.out.emit(wire.AppendError(nil, 'E', "ERROR", failure))
 				return nil
 			}
 			return s.committedStep(true, text)
@@ -425,33 +424,8 @@ func (s *session) chainStep(characteristics string) error {
 		return err
 	}
 	s.chained(characteristics)
-	s.emit(wire.AppendComplete(nil, "ROLLBACK"))
+	s.out.emit(wire.AppendComplete(nil, "ROLLBACK"))
 	return nil
-}
-
-// knownE reports whether answers are owed that may fail the block, other than to Parse and Bind.
-func (s *session) knownE() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, e := range s.queue[s.head:] {
-		if e.op == 'E' {
-			return true
-		}
-	}
-	return false
-}
-
-// earlier reports whether answers are owed to messages before those about def, of which one may be an error.
-func (s *session) earlier(def *prepared) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	queue := s.queue[s.head:]
-	for i := len(queue) - 1; i >= 0; i-- {
-		if queue[i].op == 'B' {
-			return slices.ContainsFunc(queue[:i], func(e expect) bool { return e.op != 'C' && (e.op != 'P' || e.parse != def) })
-		}
-	}
-	return len(queue) > 0
 }
 
 // probeStep asks how the block may commit, and for its characteristics.
@@ -467,7 +441,7 @@ func (s *session) probeStep(b block, temporary, chain bool) (f fate, text string
 		err := s.drain()
 		st := s.takeStep()
 		if err == nil && s.ext.failed && !st.shown { // nothing of the client's has failed before the COMMIT: so it does, and that ends the block
-			s.emit(st.raw)
+			s.out.emit(st.raw)
 			s.ext.cur, s.ext.wrapped = 'I', false
 			if err = s.syncAndWait(false); err == nil {
 				err = s.rollback()
@@ -511,11 +485,11 @@ func (s *session) beginAgain(m *meta) error {
 	}
 	if s.ext.failed {
 		if st := s.takeStep(); !st.shown {
-			s.emit(st.raw)
+			s.out.emit(st.raw)
 		}
 		return nil
 	}
-	s.emit(wire.AppendComplete(nil, strings.ToUpper(m.def.stmt.Verb)))
+	s.out.emit(wire.AppendComplete(nil, strings.ToUpper(m.def.stmt.Verb)))
 	return nil
 }
 
@@ -537,14 +511,14 @@ func (s *session) prepareStep(ctx context.Context, chain bool, characteristics s
 			return nil // a Parse before it failed, so the COMMIT is skipped as well, and his block stays
 		}
 		if !st.shown {
-			s.emit(st.raw)
+			s.out.emit(st.raw)
 		}
 		return s.rollback()
 	}
-	if e := s.outcome(ctx, s.takeGID()); e != nil {
+	if e := s.outcome(ctx); e != nil {
 		s.ext.failed = true
 		if s.ext.synced {
-			s.emit(wire.AppendError(nil, 'E', "ERROR", e))
+			s.out.emit(wire.AppendError(nil, 'E', "ERROR", e))
 		} else {
 			s.provoke(e, false)
 		}
@@ -555,7 +529,7 @@ func (s *session) prepareStep(ctx context.Context, chain bool, characteristics s
 
 // committedStep answers the Execute of a COMMIT that is done.
 func (s *session) committedStep(chain bool, characteristics string) error {
-	s.emit(wire.AppendComplete(nil, "COMMIT"))
+	s.out.emit(wire.AppendComplete(nil, "COMMIT"))
 	if chain {
 		s.inPipeline(func() { s.injectText("BEGIN READ WRITE"+characteristics, roleOurs) })
 		s.ext.cur = 'T'
@@ -573,7 +547,7 @@ func (s *session) endBatch(ctx context.Context) error {
 	defer func() { s.ext = extended{metas: s.ext.metas[:0]} }()
 	switch {
 	case s.ext.synced:
-		s.release(wire.AppendReady(nil, s.status()))
+		s.out.release(wire.AppendReady(nil, s.status()))
 		return nil
 	case s.ext.reindex != "":
 		return s.reindexBatch(ctx, s.ext.reindex)
@@ -588,7 +562,7 @@ func (s *session) endBatch(ctx context.Context) error {
 		if err := s.rollback(); err != nil {
 			return err
 		}
-		s.release(wire.AppendReady(nil, 'I'))
+		s.out.release(wire.AppendReady(nil, 'I'))
 		return nil
 	}
 	failure := s.untold(nil)
@@ -602,9 +576,23 @@ func (s *session) endBatch(ctx context.Context) error {
 		return err
 	}
 	if failure != nil {
-		s.release(wire.AppendReady(wire.AppendError(nil, 'E', "ERROR", failure), 'I'))
+		s.out.release(wire.AppendReady(wire.AppendError(nil, 'E', "ERROR", failure), 'I'))
 		return nil
 	}
-	s.release(wire.AppendReady(nil, 'I'))
+	s.out.release(wire.AppendReady(nil, 'I'))
 	return nil
+}
+
+// knownE is answerQueue.knownE, under mu.
+func (s *session) knownE() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.queue.knownE()
+}
+
+// earlier is answerQueue.earlier, under mu.
+func (s *session) earlier(def *prepared) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.queue.earlier(def)
 }

@@ -42,10 +42,10 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 	if e != nil {
 		return e, s.rollback()
 	}
-	s.setCalm(true)
-	defer s.setCalm(false)
-	user := mtm.QuoteLiteral(s.gid.UserName())
-	s.srv.conf.Commits.Announce(s.gid)
+	s.out.setCalm(true)
+	defer s.out.setCalm(false)
+	user := mtm.QuoteLiteral(s.commit.gid.UserName())
+	s.srv.conf.Commits.Announce(s.commit.gid)
 	s.resetStep(false)
 	s.inject(s.srv.withCheck(injEmit), roleAsk)
 	s.injectText("PREPARE TRANSACTION "+user, rolePrepare)
@@ -77,8 +77,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 		}
 		if undo.err != nil { // the daemon does it
 			s.mu.Lock()
-			gid := s.gid
-			s.gid = mtm.GID{}
+			gid := s.commit.end()
 			s.mu.Unlock()
 			s.srv.conf.Commits.Prepared(gid, st.err, true)
 			return st.err, nil
@@ -86,7 +85,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 		return s.notPrepared(st)
 	}
 	s.reportPrepared(st)
-	return s.outcome(ctx, s.takeGID()), nil
+	return s.outcome(ctx), nil
 }
 
 // notPrepared ends a try that failed in this PostgreSQL.
@@ -111,7 +110,7 @@ func (s *session) finishUser(ctx context.Context, name string, commit bool) (fai
 	age := now()
 	for n := 0; ; n++ {
 		s.mu.Lock()
-		s.block, s.cause = block{}, nil
+		s.tx.block, s.conflict.cause = block{}, nil
 		s.mu.Unlock()
 		s.resetStep(false)
 		s.injectText("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE", roleOurs)
@@ -127,7 +126,7 @@ func (s *session) finishUser(ctx context.Context, name string, commit bool) (fai
 			failure, err = s.prepareBlock(ctx, age)
 		}
 		s.mu.Lock()
-		canceled := s.canceled
+		canceled := s.cancel.byClient
 		s.mu.Unlock()
 		if err != nil || failure == nil || canceled || !mtm.SafeToRetry(failure) || n >= s.srv.conf.RetryAutocommit {
 			return failure, err
@@ -160,9 +159,9 @@ func (s *session) aboutUser(ctx context.Context, st *statement.Statement) error 
 	case err != nil:
 		return err
 	case failure != nil:
-		s.fail(failure, 'I')
+		s.out.fail(failure, 'I')
 	default:
-		s.release(wire.AppendReady(wire.AppendComplete(nil, tag), s.status()))
+		s.out.release(wire.AppendReady(wire.AppendComplete(nil, tag), s.status()))
 	}
 	return nil
 }
@@ -193,13 +192,13 @@ func (s *session) userStep(ctx context.Context, m *meta) error {
 		return nil
 	}
 	s.chained("")
-	s.emit(wire.AppendComplete(nil, tag))
+	s.out.emit(wire.AppendComplete(nil, tag))
 	return nil
 }
 
 // userPiece is PREPARE TRANSACTION among several statements. Of a block that nobody began PostgreSQL warns, and prepares it.
 func (s *session) userPiece(ctx context.Context, st *statement.Statement, implicit bool) (stop bool, err error) {
-	s.release(nil)
+	s.out.release(nil)
 	if implicit {
 		s.warnNoBlock()
 	}
@@ -208,9 +207,9 @@ func (s *session) userPiece(ctx context.Context, st *statement.Statement, implic
 		return true, err
 	}
 	if failure != nil {
-		s.release(wire.AppendError(nil, 'E', "ERROR", failure))
+		s.out.release(wire.AppendError(nil, 'E', "ERROR", failure))
 		return true, s.rollback()
 	}
-	s.release(wire.AppendComplete(nil, "PREPARE TRANSACTION"))
+	s.out.release(wire.AppendComplete(nil, "PREPARE TRANSACTION"))
 	return false, nil
 }

@@ -15,19 +15,19 @@ import (
 func (s *session) runWrapped(ctx context.Context, u *unit) error {
 	s.srv.count.wrapped.Add(1)
 	if !u.again { // else what was answered the first time is still held back
-		s.hold(true)
+		s.out.hold(true)
 	}
 	if e := s.yield(ctx); e != nil {
-		s.fail(e, 'I')
+		s.out.fail(e, 'I')
 		return nil
 	}
 	age := uint64(time.Now().UnixMicro())
 	u.temporary = s.isTemporary()
 	// Not the first time: one that is cancelled for taking long has used up its values of sequences.
 	fast := u.fast && !u.temporary && u.stmts[0].Seen() && !u.stmts[0].Slow() && len(s.batch) <= batchLimit && s.mayPrepareAtOnce(u.stmts[0])
-	s.heldLast = false
+	s.commit.heldLast = false
 	defer func() {
-		if u.fast && s.heldLast { // by a trigger, perhaps: the next time too
+		if u.fast && s.commit.heldLast { // by a trigger, perhaps: the next time too
 			u.stmts[0].MarkSlow()
 		}
 	}()
@@ -37,7 +37,7 @@ func (s *session) runWrapped(ctx context.Context, u *unit) error {
 			return err
 		}
 		if e := s.yield(ctx); e != nil {
-			s.fail(e, 'I')
+			s.out.fail(e, 'I')
 			return nil
 		}
 		fast = false
@@ -47,7 +47,7 @@ func (s *session) runWrapped(ctx context.Context, u *unit) error {
 func (s *session) isTemporary() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.temporary
+	return s.tx.temporary
 }
 
 // attempt runs the unit once; again: it is to be run once more, and the client knows nothing yet.
@@ -57,16 +57,16 @@ func (s *session) isTemporary() bool {
 func (s *session) attempt(ctx context.Context, u *unit, fast bool, age uint64, n int) (again bool, err error) {
 	if fast {
 		if e := s.permit(ctx, age); e != nil {
-			s.fail(e, 'I')
+			s.out.fail(e, 'I')
 			return false, nil
 		}
 	}
-	s.drop()
-	s.hold(true)
+	s.out.drop()
+	s.out.hold(true)
 	s.resetStep(true)
 	s.mu.Lock()
-	s.cause = nil
-	s.block.temporary = s.block.temporary || u.open
+	s.conflict.cause = nil
+	s.tx.block.temporary = s.tx.block.temporary || u.open
 	s.mu.Unlock()
 	for _, st := range u.stmts {
 		if st != nil {
@@ -141,11 +141,11 @@ func (s *session) conclude(ctx context.Context, u *unit, st step, fast bool, age
 			return false, s.failAtEnd(u, st.err)
 		}
 		if st.done && len(u.stmts) == 1 { // what followed failed
-			s.dropResults()
+			s.out.dropResults()
 		}
 		msg := st.raw
 		s.mu.Lock()
-		canceled := s.canceled
+		canceled := s.cancel.byClient
 		s.mu.Unlock()
 		if st.shown {
 			msg = nil
@@ -156,19 +156,18 @@ func (s *session) conclude(ctx context.Context, u *unit, st step, fast bool, age
 		} else if st.err.Code == "2D000" {
 			msg = fromProcedure(msg)
 		}
-		s.release(wire.AppendReady(msg, 'I'))
+		s.out.release(wire.AppendReady(msg, 'I'))
 		return false, nil
 	}
-	gid := s.takeGID()
 	var failure *mtm.Error
 	if fast {
-		failure = s.outcome(ctx, gid)
+		failure = s.outcome(ctx)
 	} else if failure, err = s.finish(ctx, age); err != nil {
 		return false, err
 	}
 	switch {
 	case failure == nil:
-		s.release(wire.AppendReady(s.finishCloses(u.metas), 'I'))
+		s.out.release(wire.AppendReady(s.finishCloses(u.metas), 'I'))
 		return false, s.send()
 	case s.tryAgain(u, failure, n), u.mayBeTemporary(failure) && s.fallback(u, failure.Code):
 		return true, nil
@@ -179,12 +178,10 @@ func (s *session) conclude(ctx context.Context, u *unit, st step, fast bool, age
 // tryAgain decides whether the unit that ended with e is run again, after its n-th repetition.
 func (s *session) tryAgain(u *unit, e *mtm.Error, n int) bool {
 	s.mu.Lock()
-	slow, canceled := s.slow, s.canceled
-	s.slow = false
-	gone := s.lost
-	lostOurs := e.Code == "26000" && s.have == [injCount]bool{}
+	slow, canceled := s.cancel.takeSlow(), s.cancel.byClient
+	lostOurs := e.Code == "26000" && s.stmts.noneInjected()
 	s.mu.Unlock()
-	if canceled || gone != nil || !s.intact() || len(s.batch) > batchLimit || u.once() {
+	if canceled || s.out.err() != nil || !s.out.intact() || len(s.batch) > batchLimit || u.once() {
 		return false
 	}
 	switch {
@@ -218,10 +215,10 @@ func (u *unit) mayBeTemporary(failure *mtm.Error) bool {
 // checked by now; REFRESH without CONCURRENTLY needs no temporary table.
 func (s *session) fallback(u *unit, code string) bool {
 	s.mu.Lock()
-	gone := s.lost != nil || s.canceled
+	canceled := s.cancel.byClient
 	s.mu.Unlock()
 	st := u.stmts[0]
-	if gone || !s.intact() || len(s.batch) > batchLimit || u.once() || st == nil {
+	if canceled || s.out.err() != nil || !s.out.intact() || len(s.batch) > batchLimit || u.once() || st == nil {
 		return false
 	}
 	if !u.temporary {
@@ -294,27 +291,27 @@ func (s *session) watchSlow() (stop func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	timer = time.AfterFunc(after, func() {
-		unread := s.unread()
+		unread := s.out.unread()
 		wait := unread && times < unreadLimit
 		times++
 		s.mu.Lock()
-		if ended || s.step.done || s.syncs == 0 || s.dead != nil {
+		if ended || s.unit.step.done || s.queue.syncs == 0 || s.queue.dead != nil {
 			s.mu.Unlock()
 			return
 		}
 		if !wait && s.srv.slowCancels.TryAcquire(1) {
-			s.slow = true
-			if s.cause == nil {
-				s.cause = errSlow
+			s.cancel.slow = true
+			if s.conflict.cause == nil {
+				s.conflict.cause = errSlow
 			}
-			s.cancels++
+			s.cancel.inFlight++
 			s.mu.Unlock()
 			s.cancelBackend()
 			s.srv.slowCancels.Release(1)
 			after = min(2*after, time.Second)
 			s.mu.Lock()
 		}
-		if unread && times > 2*unreadLimit && !ended && !s.step.done {
+		if unread && times > 2*unreadLimit && !ended && !s.unit.step.done {
 			s.back.Close() // PostgreSQL heeds no cancel request while it waits to send
 		}
 		if !ended {
