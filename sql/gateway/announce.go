@@ -57,9 +57,7 @@ func (s *session) injectDDL(st *statement.Statement, text string) {
 		s.inject(injNoteRoles, roleOurs)
 		return
 	}
-	s.mu.Lock()
-	temporary := s.tx.temporary
-	s.mu.Unlock()
+	temporary := s.isTemporary(st)
 	if like := st.Like; temporary && like.Len > 0 {
 		at := like.At - st.Start
 		s.inject(injDDLLike, roleOurs, text[:at], st.Target, text[at+like.Len:], like.Text)

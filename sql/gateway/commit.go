@@ -34,9 +34,14 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 	return nil
 }
 
-// appendPrepare appends the message that makes the transaction visible to logical decoding, and PREPARE TRANSACTION.
+// beforePrepare appends the last that a transaction runs before PREPARE TRANSACTION, or before it is held open instead: the commit check,
+// and the message that makes it visible to logical decoding. Every distributed commit passes here, with its permit. The statement before
+// may be unsent (attempt), so nothing may be waited for; mayPrepare is the place for that.
+func (s *session) beforePrepare() { s.inject(s.srv.withCheck(injEmit), roleAsk) }
+
+// appendPrepare appends the end of a transaction that has its permit.
 func (s *session) appendPrepare() {
-	s.inject(s.srv.withCheck(injEmit), roleAsk)
+	s.beforePrepare()
 	s.injectText(s.commit.gid.SQL("PREPARE TRANSACTION"), rolePrepare)
 }
 
@@ -67,29 +72,6 @@ func (s *session) reportPrepared(st step) {
 	s.commit.end()
 	s.mu.Unlock()
 	s.srv.conf.Commits.Prepared(gid, e, false)
-}
-
-// serializableFor is for how long a node counts as one where SERIALIZABLE transactions run, after it committed one.
-const serializableFor = time.Hour
-
-// SerializableElsewhere notes that another node commits a SERIALIZABLE transaction.
-func (s *Server) SerializableElsewhere() { s.serializable.Store(time.Now().UnixNano()) }
-
-// serializableWarning is what SERIALIZABLE covers: PostgreSQL's predicate locks do not leave their node.
-var serializableWarning = &mtm.Error{
-	Code: "01000", Msg: "SERIALIZABLE is true among the transactions of one node, and covers changes of the same rows on all nodes",
-	Detail: "Two transactions on different nodes that each read what the other changes can both commit (write skew).",
-	Hint:   "Lock what is read, by SELECT ... FOR UPDATE or FOR SHARE, or run such transactions on one node.",
-}
-
-// warnSerializable warns a client, once, who commits a transaction of that isolation level while other nodes do so too: on
-// one node alone it is true.
-func (s *session) warnSerializable(level string) {
-	if level != "serializable" || s.commit.warned || time.Now().UnixNano()-s.srv.serializable.Load() > int64(serializableFor) {
-		return
-	}
-	s.commit.warned = true
-	s.out.emit(wire.AppendError(nil, 'N', "WARNING", serializableWarning))
 }
 
 // outcome waits for the fate of a prepared transaction. If the client cancels or goes away meanwhile, it is aborted if
@@ -157,17 +139,100 @@ func (s *session) watchClient(gid mtm.GID) (stop func()) {
 	}
 }
 
-// finish commits the open block: plainly if it wrote nothing that is replicated, else by PREPARE. The error that the
-// client is to be told comes first; err: the connection has ended.
-func (s *session) finish(ctx context.Context, age uint64) (failure *mtm.Error, err error) {
+// commitRequest says how the open block is to be committed.
+type commitRequest struct {
+	age        uint64 // of the transaction, in microseconds since 1970
+	chain      bool   // AND CHAIN: begin the next block with the same characteristics
+	canForward bool   // the caller can pass the client's own COMMIT on to PostgreSQL
+}
+
+// commitVerdict says what commitBlock has done, and what is left for its caller.
+type commitVerdict uint8
+
+const (
+	verdictCommitted commitVerdict = iota // tell the client
+	verdictFailed                         // the block has ended; tell the client the failure
+	verdictForward                        // nothing was done: the block needs no other node, so pass the client's COMMIT on
+	verdictSkipped                        // the client's Parse or Bind of the COMMIT failed, and it has that error; the block remains
+)
+
+type commitResult struct {
+	verdict commitVerdict
+	failure *mtm.Error // of verdictFailed and verdictSkipped
+}
+
+// commitBlock commits the open block: on this node alone if it wrote nothing that is replicated, else on all nodes. It serves every
+// COMMIT of both protocols, and the blocks that the gateway began itself. All statements before it must have been answered.
+// An error means that the session must end.
+func (s *session) commitBlock(ctx context.Context, req commitRequest) (commitResult, error) {
+	var characteristics string
+	var failure *mtm.Error
+	var err error
+	if req.chain && (!req.canForward || !s.onlyReads()) { // before the block is made READ ONLY
+		if characteristics, failure, err = s.characteristics(); failure != nil || err != nil {
+			return s.failedCommit(failure), err
+		}
+	}
 	f, failure, err := s.askFate()
-	if err != nil || failure != nil {
-		return failure, err
+	switch {
+	case failure != nil || err != nil:
+	case req.canForward && (f == fatePlain || f == fateHolds && !req.chain):
+		s.srv.count.plainCommits.Add(1)
+		return commitResult{verdict: verdictForward}, nil
+	case f == fatePrepare:
+		failure, err = s.prepareBlock(ctx, req.age)
+	default:
+		failure, err = s.commitPlain()
 	}
-	if f != fatePrepare {
-		return s.commitPlain()
+	if failure != nil || err != nil {
+		return s.failedCommit(failure), err
 	}
-	return s.prepareBlock(ctx, age)
+	if req.chain {
+		err = s.chain(characteristics)
+	}
+	return commitResult{verdict: verdictCommitted}, err
+}
+
+// finish commits a block that the gateway began. The error that the client is to be told comes first; err: the connection has ended.
+func (s *session) finish(ctx context.Context, age uint64) (failure *mtm.Error, err error) {
+	res, err := s.commitBlock(ctx, commitRequest{age: age})
+	return res.failure, err
+}
+
+func (s *session) failedCommit(failure *mtm.Error) commitResult {
+	if s.clientHas(failure) {
+		return commitResult{verdictSkipped, failure}
+	}
+	return commitResult{verdictFailed, failure}
+}
+
+// clientHas reports whether e is the answer to a message of the client, and was passed on.
+func (s *session) clientHas(e *mtm.Error) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.unit.step.shown && s.unit.step.err == e
+}
+
+// abortCommit rolls back the block whose commit failed before it was prepared, and returns what the client is to be told.
+// In the extended protocol the client's Parse and Bind of the COMMIT are answered first. If one of them fails, PostgreSQL
+// would skip the COMMIT, so the block remains.
+func (s *session) abortCommit(failure *mtm.Error) (*mtm.Error, error) {
+	s.mu.Lock()
+	unsynced := s.queue.owed() > 0 || s.tx.began && s.tx.status == 'I'
+	s.mu.Unlock()
+	if unsynced {
+		st, err := s.do(roleOurs)
+		if err != nil {
+			return nil, err
+		}
+		if st.shown {
+			failure = st.err
+		}
+	}
+	if s.clientHas(failure) {
+		return failure, nil
+	}
+	return failure, s.rollback()
 }
 
 // commitPlain commits the open block on this node alone.
@@ -187,12 +252,12 @@ func (s *session) prepareBlock(ctx context.Context, age uint64) (failure *mtm.Er
 	case err != nil:
 		return nil, err
 	case failure != nil:
-		return failure, s.rollback()
+		return s.abortCommit(failure)
 	case open:
 		return s.commitOpen(ctx, age)
 	}
 	if e := s.mayPrepare(ctx, age); e != nil {
-		return e, s.rollback()
+		return s.abortCommit(e)
 	}
 	s.out.setCalm(true)
 	defer s.out.setCalm(false)
@@ -207,12 +272,13 @@ func (s *session) prepareBlock(ctx context.Context, age uint64) (failure *mtm.Er
 		if st.err == nil {
 			st.err = &mtm.Error{Code: "25P02", Msg: "transaction was rolled back"}
 		}
-		return st.err, s.rollback()
+		return s.abortCommit(st.err)
 	}
 	return s.outcome(ctx), nil
 }
 
-// mayPrepare asks for the right to prepare the open block, if Doom has not ended it.
+// mayPrepare asks for the right to prepare the open block, if Doom has not ended it. Every distributed commit passes here, but for a statement
+// that mayPrepareAtOnce.
 func (s *session) mayPrepare(ctx context.Context, age uint64) *mtm.Error {
 	if e := s.permit(ctx, age); e != nil {
 		return e
@@ -271,7 +337,7 @@ func (s *session) askFate() (f fate, failure *mtm.Error, err error) {
 	switch {
 	case b.ddl:
 		return fatePrepare, nil, nil
-	case b.readOnly && !b.wrote:
+	case b.onlyReads():
 		return fatePlain, nil, nil
 	case b.wrote && !temporary:
 		return fatePrepare, nil, nil
@@ -287,113 +353,7 @@ func (s *session) askFate() (f fate, failure *mtm.Error, err error) {
 		return f, nil, err
 	}
 	if st.err != nil {
-		return f, st.err, s.rollback()
+		failure, err = s.abortCommit(st.err)
 	}
-	return f, nil, nil
-}
-
-// commitQuery deals with a COMMIT that is a simple Query.
-func (s *session) commitQuery(ctx context.Context, st *statement.Statement) error {
-	chain := st.Has(statement.Chain)
-	characteristics := ""
-	var f fate
-	var failure *mtm.Error
-	var err error
-	if chain { // before it is made READ ONLY
-		characteristics, failure, err = s.characteristics()
-	}
-	if failure == nil && err == nil {
-		f, failure, err = s.askFate()
-	}
-	if err != nil {
-		return err
-	}
-	if failure == nil && (f == fatePlain || f == fateHolds && !chain) {
-		s.srv.count.plainCommits.Add(1)
-		s.noteChain(st, 'T')
-		return s.forward(false)
-	}
-	if failure == nil && f == fateHolds {
-		failure, err = s.commitPlain()
-	} else if failure == nil {
-		failure, err = s.prepareBlock(ctx, uint64(time.Now().UnixMicro()))
-	}
-	if err != nil {
-		return err
-	}
-	if failure != nil {
-		s.out.fail(failure, 'I')
-		return nil
-	}
-	if chain {
-		if err := s.chain(characteristics); err != nil {
-			return err
-		}
-	}
-	s.out.release(wire.AppendReady(wire.AppendComplete(nil, "COMMIT"), s.status()))
-	return nil
-}
-
-// characteristics asks for those of the open transaction, to give them to the one that AND CHAIN begins.
-func (s *session) characteristics() (text string, failure *mtm.Error, err error) {
-	st, err := s.do(roleAsk, injCharacteristics)
-	if err != nil {
-		return "", nil, err
-	}
-	if st.err != nil {
-		return "", st.err, s.rollback()
-	}
-	return st.value, nil, nil
-}
-
-// chain begins the next block of AND CHAIN.
-func (s *session) chain(characteristics string) error {
-	var st step
-	for range oursTries {
-		s.resetStep(false)
-		s.injectText("BEGIN READ WRITE"+characteristics, roleOurs)
-		var err error
-		if st, err = s.carry(); err != nil {
-			return err
-		}
-		if st.err == nil {
-			s.chained(characteristics)
-			return nil
-		}
-		if err := s.rollback(); err != nil {
-			return err
-		}
-	}
-	return st.err
-}
-
-func (s *session) chained(characteristics string) {
-	s.mu.Lock()
-	s.tx.block = block{chain: characteristics}
-	s.mu.Unlock()
-}
-
-// chainAfterFailure says whether the gateway must begin the block that follows a failed one by AND CHAIN, and with what
-// characteristics. PostgreSQL gives it the session's defaults, the guard among them, unless it had begun the failed one by AND CHAIN.
-func (s *session) chainAfterFailure(st *statement.Statement) (characteristics string, ours bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	ours = s.tx.status == 'E' && st.Has(statement.Chain) && !s.tx.block.native && (!s.readOnly.current || s.tx.block.chain != "")
-	return s.tx.block.chain, ours
-}
-
-// chainFailed runs COMMIT or ROLLBACK AND CHAIN in a failed block, if that is for the gateway to do.
-func (s *session) chainFailed(st *statement.Statement) (done bool, err error) {
-	characteristics, ours := s.chainAfterFailure(st)
-	if !ours {
-		return false, nil
-	}
-	if err := s.rollback(); err != nil {
-		return false, err
-	}
-	if err := s.chain(characteristics); err != nil {
-		return false, err
-	}
-	s.out.release(wire.AppendComplete(nil, "ROLLBACK"))
-	return true, nil
+	return f, failure, err
 }

@@ -60,7 +60,6 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	if s.misread(piece) { // since a SET before it: there may be a COMMIT in what was a string
 		return implicit, true, s.failPiece(errUnreadable())
 	}
-	s.noteTemporary(st)
 	if e := outsideBlock(st, piece); e != nil && implicit && tx != 'E' {
 		s.out.release(wire.AppendError(nil, 'E', "ERROR", e))
 		return true, true, nil
@@ -68,7 +67,7 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	if done, err := s.chainFailed(st); err != nil || done {
 		return false, err != nil, err
 	}
-	native := st.Kind == statement.Rollback || st.Kind == statement.Commit && s.staysReadOnly(st)
+	native := st.Kind == statement.Rollback || st.Kind == statement.Commit && st.Has(statement.Chain) && s.onlyReads()
 	if native {
 		s.noteChain(st, tx)
 	}
@@ -85,7 +84,8 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 		if implicit {
 			s.warnNoBlock()
 		}
-		return s.commitPiece(ctx, st, age)
+		stop, err := s.commitPiece(ctx, st, age)
+		return false, stop, err
 	case st.Kind == statement.PrepareTx && tx == 'T':
 		stop, err := s.userPiece(ctx, st, implicit)
 		return false, stop, err
@@ -117,10 +117,8 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	if st.Kind == statement.DDL && tx != 'E' {
 		s.beforeDDL(st, piece)
 	}
-	s.toBackend = wire.AppendQuery(s.toBackend, piece)
-	s.mu.Lock()
-	s.queue.push(expect{op: 'Q', quiet: true, shift: wire.Characters(text[:st.Start]), read: st.Kind == statement.Read})
-	s.mu.Unlock()
+	s.appendQuery(wire.AppendQuery(nil, piece), []*statement.Statement{st},
+		expect{op: 'Q', quiet: true, shift: wire.Characters(text[:st.Start]), read: st.Kind == statement.Read})
 	if st.Kind == statement.DDL && tx != 'E' {
 		s.afterDDL(st)
 		s.sync(true)
@@ -196,31 +194,4 @@ func outsideBlock(st *statement.Statement, text string) *mtm.Error {
 // warnNoBlock says what PostgreSQL says to an end of a block that nobody began.
 func (s *session) warnNoBlock() {
 	s.out.release(wire.AppendError(nil, 'N', "WARNING", &mtm.Error{Code: "25P01", Msg: "there is no transaction in progress"}))
-}
-
-// commitPiece is a COMMIT among several statements.
-func (s *session) commitPiece(ctx context.Context, st *statement.Statement, age uint64) (implicit, stop bool, err error) {
-	s.out.release(nil)
-	var characteristics string
-	var failure *mtm.Error
-	if st.Has(statement.Chain) {
-		characteristics, failure, err = s.characteristics()
-	}
-	if failure == nil && err == nil {
-		failure, err = s.finish(ctx, age)
-	}
-	if err != nil {
-		return false, true, err
-	}
-	if failure != nil {
-		s.out.release(wire.AppendError(nil, 'E', "ERROR", failure))
-		return false, true, nil
-	}
-	if st.Has(statement.Chain) {
-		if err := s.chain(characteristics); err != nil {
-			return false, true, err
-		}
-	}
-	s.out.release(wire.AppendComplete(nil, "COMMIT"))
-	return false, false, nil
 }

@@ -44,6 +44,9 @@
 // complete, and are run again in a block if PostgreSQL says 25006, which is remembered for the text. Those that call a function which may write have a
 // block at once (writers.go).
 //
+// commitBlock (commit.go) commits every block, for both protocols; commitreply.go has their answers. Each statement of the client passes
+// beforeStatement (forward.go) on its way to PostgreSQL, and each distributed commit passes beforePrepare.
+//
 // A single DML statement goes out with BEGIN before and PREPARE TRANSACTION behind it, in one write. It then holds a
 // permit while it runs; if it runs for longer than Config.SlowStatement it is cancelled and run again without one.
 //

@@ -44,8 +44,7 @@ func (s *session) effectsOf(st *statement.Statement) statement.Effects {
 // noteEffects notes what st, which is about to run, may do to its transaction.
 func (s *session) noteEffects(st *statement.Statement) {
 	if st.Timing == statement.Stored && st.Kind == statement.Session {
-		remember(&s.stmts.code, st.Body)
-		return
+		return // PREPARE: split has remembered its code
 	}
 	effects := s.effectsOf(st)
 	if st.Kind == statement.Savepoint {
@@ -76,6 +75,26 @@ func (s *session) noteEffects(st *statement.Statement) {
 	if effects&statement.Emits != 0 {
 		b.wrote, b.forgot = true, true // so that it is prepared, whatever its locks say
 	}
+}
+
+// noteTemporary notes what PostgreSQL cannot prepare. LISTEN, UNLISTEN and NOTIFY concern their own transaction only: every pool says UNLISTEN.
+func (s *session) noteTemporary(st *statement.Statement) {
+	if st.Has(statement.Temporary) {
+		s.mu.Lock()
+		s.tx.temporary = s.tx.temporary || st.Kind != statement.Session
+		s.tx.block.temporary = true
+		s.mu.Unlock()
+	}
+}
+
+// isTemporary reports whether the session may have temporary objects, now or once the statements next have run.
+func (s *session) isTemporary(next ...*statement.Statement) bool {
+	s.mu.Lock()
+	temporary := s.tx.temporary
+	s.mu.Unlock()
+	return temporary || slices.ContainsFunc(next, func(st *statement.Statement) bool {
+		return st != nil && (st.Has(statement.Temporary) && st.Kind != statement.Session || s.effectsOf(st)&statement.MakesTemporary != 0)
+	})
 }
 
 // mayPrepareAtOnce reports whether PREPARE TRANSACTION may be sent together with st.

@@ -19,10 +19,7 @@ type Reindex struct {
 func (s *session) reindexQuery(ctx context.Context, text string) error {
 	s.out.hold(true)
 	s.resetStep(false)
-	s.toBackend = append(s.toBackend, s.batch...)
-	s.mu.Lock()
-	s.queue.push(expect{op: 'Q', quiet: true, read: true})
-	s.mu.Unlock()
+	s.appendQuery(s.batch, s.queried, expect{op: 'Q', quiet: true, read: true})
 	if err := s.send(); err != nil {
 		return err
 	}

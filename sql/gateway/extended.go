@@ -2,9 +2,7 @@ package gateway
 
 import (
 	"context"
-	"encoding/binary"
 
-	"mtm"
 	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
@@ -31,6 +29,7 @@ type meta struct {
 	source string    // B: of the statement
 	def    *prepared // P: what it defines; B, E: what it runs
 	was    *prepared // B: what its portal ran before
+	bind   []byte    // E: the Bind of its portal, if that is in session.batch too
 	portal bool      // C: closes a portal
 	silent bool      // the answer is not for the client
 	simple bool      // D: of a Query that runs as a prepared statement; the client is not told NoData
@@ -210,7 +209,7 @@ func (s *session) resolve() {
 			}
 			s.stmts.portals[m.name], m.def = def, def
 		case 'E':
-			m.def = s.stmts.portals[m.name]
+			m.def, m.bind = s.stmts.portals[m.name], s.lastBind(s.ext.metas[:i], m.name)
 			if m.def == nil {
 				m.def = &prepared{}
 			}
@@ -218,11 +217,14 @@ func (s *session) resolve() {
 	}
 }
 
-// appendBatch appends messages as they are.
-func (s *session) appendBatch(metas []meta) {
-	for _, m := range metas {
-		s.appendMeta(m)
+// lastBind is the last Bind of portal among metas; nil if there is none.
+func (s *session) lastBind(metas []meta, portal string) []byte {
+	for i := len(metas) - 1; i >= 0; i-- {
+		if m := &metas[i]; m.typ == 'B' && m.name == portal {
+			return s.batch[m.off : m.off+m.n]
+		}
 	}
+	return nil
 }
 
 // unprepare closes the named statements that a batch prepared when it was sent before.
@@ -292,37 +294,6 @@ func replaces(metas []meta) bool {
 		}
 	}
 	return false
-}
-
-func (s *session) appendMeta(m meta) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.toBackend = append(s.toBackend, s.batch[m.off:m.off+m.n]...)
-	e := expect{op: m.typ, name: m.name, brief: isBrief(m.kind())}
-	if m.silent {
-		e.role, e.his = roleOurs, true
-	}
-	switch m.typ {
-	case 'P':
-		e.parse = m.def
-	case 'B':
-		e.parse = m.was
-	case 'C':
-		e.read = !m.portal
-	case 'D':
-		e.quiet = m.simple
-		if owed := s.queue.pending(); len(owed) > 0 { // that of another statement may wait for a lock
-			last := owed[len(owed)-1]
-			e.brief = last.brief && last.name == m.name
-		}
-	case 'E':
-		e.read = m.kind() == statement.Read
-		e.chain = m.kind() == statement.Commit && m.def.stmt.Has(statement.Chain)
-		if m.kind() == statement.Session && m.def.stmt.Has(statement.DeallocatesAll) {
-			s.stmts.forgetInjected() // ours may follow before it is answered
-		}
-	}
-	s.queue.push(e)
 }
 
 // kind is that of what an Execute runs.
@@ -396,11 +367,8 @@ func (s *session) syncBatch(ctx context.Context) error {
 		plain = plain && m.plain()
 		special = special || m.special()
 		unguarded = unguarded || m.kind() == statement.Local && m.def.stmt.Has(statement.Unguarded)
-		if m.def.stmt != nil {
-			s.noteTemporary(m.def.stmt)
-			if m.def.stmt.Has(statement.ShowsPrepared) {
-				s.hidePrepared()
-			}
+		if m.def.stmt != nil && m.def.stmt.Has(statement.ShowsPrepared) {
+			s.hidePrepared()
 		}
 		if e := s.refusalOf(ctx, m, tx); e != nil {
 			special = true
@@ -448,18 +416,6 @@ func (s *session) guardBatch(ctx context.Context, u *unit) error {
 	s.ext.metas = nil // the unit keeps them
 	s.sync(false)
 	return s.send()
-}
-
-// refusalOf is refusal, for an Execute.
-func (s *session) refusalOf(ctx context.Context, m *meta, tx byte) *mtm.Error {
-	if tx == 'E' {
-		return nil
-	}
-	st := m.def.stmt
-	if st == nil {
-		return s.admit(ctx, true)
-	}
-	return s.refusal(ctx, st, tx)
 }
 
 // largeBind passes on a Bind with large parameters, in pieces.
@@ -510,60 +466,4 @@ func (s *session) leaveBatch(ctx context.Context, size int) (bool, error) {
 	}
 	s.ext = extended{metas: s.ext.metas[:0]}
 	return true, nil
-}
-
-// functionCall is the fast-path interface: large objects use it. It may write, so it runs in a block.
-func (s *session) functionCall(ctx context.Context, size int) error {
-	if ok, err := s.leaveBatch(ctx, size); err != nil || !ok {
-		return err
-	}
-	if err := s.settle(ctx); err != nil {
-		return err
-	}
-	s.out.newUnit()
-	tx := s.status()
-	e := s.untold(nil)
-	if err := s.cr.Fill(min(size, 9)); err != nil {
-		return err
-	}
-	if e == nil && tx != 'E' {
-		if size >= 9 && writesLargeObject[binary.BigEndian.Uint32(s.cr.Peek()[5:])] {
-			e = &mtm.Error{Code: mtm.CodeNotSupported, Msg: statement.LargeObjects, Hint: "Use a column of type bytea."}
-		} else {
-			e = s.admit(ctx, true)
-		}
-	}
-	if e != nil {
-		if err := s.cr.Discard(size); err != nil {
-			return err
-		}
-		return s.refuse(e)
-	}
-	wrap := tx == 'I'
-	if wrap {
-		s.out.hold(true)
-		s.injectBegin()
-	}
-	s.resetStep(wrap)
-	s.mu.Lock()
-	s.tx.block.ran = true
-	s.queue.push(expect{op: 'F', quiet: wrap})
-	s.mu.Unlock()
-	if err := s.relay(size); err != nil {
-		return err
-	}
-	if err := s.send(); err != nil || !wrap {
-		return err
-	}
-	if err := s.waitReady(); err != nil {
-		return err
-	}
-	_, err := s.conclude(ctx, &unit{stmts: []*statement.Statement{nil}}, s.takeStep(), false, now(), s.srv.conf.RetryAutocommit+1)
-	return err
-}
-
-// writesLargeObject has the functions of libpq's interface that write, by their fixed OIDs: lowrite, lo_creat, lo_create, lo_unlink,
-// lo_truncate, lo_truncate64, lo_from_bytea, lo_put.
-var writesLargeObject = map[uint32]bool{
-	955: true, 957: true, 715: true, 964: true, 1004: true, 3172: true, 3457: true, 3460: true,
 }

@@ -103,10 +103,7 @@ func (s *session) unguarded(ctx context.Context, u *unit) error {
 		return s.runWrapped(ctx, u)
 	}
 	s.turnGuardOff()
-	s.toBackend = append(s.toBackend, s.batch...)
-	s.mu.Lock()
-	s.queue.push(expect{op: 'Q'})
-	s.mu.Unlock()
+	s.appendQuery(s.batch, s.queried, expect{op: 'Q'})
 	return s.turnGuardOn()
 }
 

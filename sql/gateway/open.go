@@ -95,17 +95,17 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 		if err != nil {
 			return nil, err
 		}
-		return st.err, s.rollback()
+		return s.abortCommit(st.err)
 	}
 	s.commit.cursors, s.commit.heldLast, s.commit.called = st.value != "", true, nil
 	if e := s.mayPrepare(ctx, age); e != nil {
-		return e, s.rollback()
+		return s.abortCommit(e)
 	}
 	s.out.setCalm(true)
 	defer s.out.setCalm(false)
 	gid := s.commit.gid
 	s.resetStep(false)
-	s.inject(s.srv.withCheck(injEmit), roleAsk)
+	s.beforePrepare()
 	s.inject(injHold, roleAsk, gid.String())
 	s.inject(injReadOnly, roleOurs) // cursors that outlive it run at COMMIT, when it is too late to write
 	st, err = s.carry()
@@ -119,7 +119,7 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 	}
 	if st.err != nil {
 		s.reportPrepared(step{err: st.err})
-		return st.err, s.rollback()
+		return s.abortCommit(st.err)
 	}
 	s.mu.Lock()
 	s.commit.held = heldTransaction{gid: gid, xid: xid}
@@ -127,21 +127,6 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 	s.srv.count.prepared.Add(1)
 	s.srv.conf.Commits.Held(gid, xid, s.order)
 	return s.outcome(ctx), nil
-}
-
-// openStep is the Execute of a COMMIT of such a block.
-func (s *session) openStep(ctx context.Context, chain bool, characteristics string) error {
-	failure, err := s.commitOpen(ctx, now())
-	if err != nil {
-		return err
-	}
-	s.ext.cur, s.ext.wrapped = 'I', false
-	if failure != nil {
-		s.ext.failed = true
-		s.provoke(failure, false)
-		return nil
-	}
-	return s.committedStep(chain, characteristics)
 }
 
 // order takes an order for the transaction that is held open. It may be called by anybody.

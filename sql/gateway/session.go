@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
 )
 
 // step is what has happened since the last resetStep.
@@ -40,7 +41,8 @@ type session struct {
 
 	// These belong to the client's goroutine.
 	cr        *wire.Reader
-	batch     []byte // the messages of the unit being run: a Query, or extended ones
+	batch     []byte                 // the messages of the unit being run: a Query, or extended ones
+	queried   []*statement.Statement // the statements of the Query in batch
 	ext       extended
 	toBackend []byte // not sent yet
 	asHis     bool   // errors of what is injected now are the client's, who would wait for an answer in vain
@@ -193,6 +195,13 @@ func (s *session) resetStep(catch bool) {
 	s.mu.Lock()
 	s.unit.step = step{}
 	s.unit.catch = catch
+	s.mu.Unlock()
+}
+
+// clearStep is resetStep that leaves catch as it is.
+func (s *session) clearStep() {
+	s.mu.Lock()
+	s.unit.step = step{}
 	s.mu.Unlock()
 }
 

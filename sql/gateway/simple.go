@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -73,6 +72,7 @@ func (s *session) query(ctx context.Context, size int) error {
 			}
 		}
 	}
+	s.queried = stmts
 	s.hideOurs(stmts, text)
 	switch {
 	case !ok:
@@ -96,6 +96,9 @@ func (s *session) split(text string) ([]*statement.Statement, bool) {
 		if st.Has(statement.ChecksClient) {
 			s.watchHangUp()
 		}
+		if st.Timing == statement.Stored && st.Kind == statement.Session { // PREPARE, which an EXECUTE in the same unit may run
+			remember(&s.stmts.code, st.Body)
+		}
 	}
 	return stmts, ok
 }
@@ -105,18 +108,6 @@ func (s *session) misread(text string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return (!s.params.lexSafe || !plainEncoding(s.params.encoding)) && strings.IndexByte(text, '\\') >= 0
-}
-
-// forward passes session.batch on as it is; read: its tags are no sign of writing.
-func (s *session) forward(read bool) error { return s.forwardAs(expect{op: 'Q', read: read}) }
-
-func (s *session) forwardAs(e expect) error {
-	s.toBackend = append(s.toBackend, s.batch...)
-	s.mu.Lock()
-	s.unit.step = step{}
-	s.queue.push(e)
-	s.mu.Unlock()
-	return s.send()
 }
 
 // single deals with a Query of one statement.
@@ -132,15 +123,11 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 			s.out.release(wire.AppendReady(nil, s.status()))
 			return nil
 		}
-		if st.Kind == statement.Savepoint { // all that a failed block runs and goes on after
-			s.noteEffects(st)
-		}
 		return s.forwardAs(expect{op: 'Q', brief: isBrief(st.Kind)})
 	}
 	if e := s.refusal(ctx, st, tx); e != nil {
 		return s.refuse(e)
 	}
-	s.noteTemporary(st)
 	if st.Kind == statement.FinishPrepared || st.Kind == statement.PrepareTx && tx == 'T' {
 		return s.aboutUser(ctx, st)
 	}
@@ -215,18 +202,6 @@ func (s *session) guard(u *unit) error {
 	return s.send()
 }
 
-// appendUnit appends the client's messages, but for the Closes that end a batch: what they close must be there if it is sent again.
-func (s *session) appendUnit(u *unit) {
-	if u.ext {
-		s.appendBatch(u.metas[:closesFrom(u.metas)])
-		return
-	}
-	s.toBackend = append(s.toBackend, s.batch...)
-	s.mu.Lock()
-	s.queue.push(expect{op: 'Q', quiet: s.unit.guarded == nil, read: !u.wrote && u.stmts[0] != nil && u.stmts[0].Kind == statement.Read})
-	s.mu.Unlock()
-}
-
 // beginBlock opens a block that may write, unless the client says otherwise.
 func (s *session) beginBlock(st *statement.Statement, text string) error {
 	s.mu.Lock()
@@ -247,49 +222,6 @@ func writable(st *statement.Statement, text string) string {
 	return text[:st.End] + " READ WRITE" + text[st.End:]
 }
 
-// noteChain notes that PostgreSQL begins the next block, if st says AND CHAIN.
-func (s *session) noteChain(st *statement.Statement, tx byte) {
-	if tx == 'T' && st.Has(statement.Chain) {
-		s.mu.Lock()
-		s.tx.block = block{native: true, readOnly: s.tx.block.readOnly}
-		s.mu.Unlock()
-	}
-}
-
-// staysReadOnly reports whether st says AND CHAIN in a block that was begun READ ONLY, and has written nothing: PostgreSQL begins the next one likewise.
-func (s *session) staysReadOnly(st *statement.Statement) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return st.Has(statement.Chain) && s.tx.block.readOnly && !s.tx.block.wrote && !s.tx.block.ddl
-}
-
-// setBlock notes whether nothing in the block can write: it was begun READ ONLY, and no SET, which may have made it READ WRITE, came since. One that was
-// made READ ONLY later may have written before, or be as it was after ROLLBACK TO SAVEPOINT.
-func (s *session) setBlock(readOnly bool) {
-	s.mu.Lock()
-	s.tx.block.readOnly = readOnly
-	s.mu.Unlock()
-}
-
-// newBlock is setBlock for one that begins. Another may have ended in the same batch: what is known of that one says nothing of this one, but that it
-// wrote, which would only be asked once more.
-func (s *session) newBlock(readOnly bool) {
-	s.mu.Lock()
-	s.tx.block.readOnly, s.tx.block.native, s.tx.block.chain = readOnly, false, ""
-	s.mu.Unlock()
-}
-
-// noteTemporary notes what PostgreSQL cannot prepare. LISTEN, UNLISTEN and NOTIFY concern their own transaction only: every pool says UNLISTEN.
-func (s *session) noteTemporary(st *statement.Statement) {
-	s.noteEffects(st)
-	if st.Has(statement.Temporary) {
-		s.mu.Lock()
-		s.tx.temporary = s.tx.temporary || st.Kind != statement.Session
-		s.tx.block.temporary = true
-		s.mu.Unlock()
-	}
-}
-
 // inBlock runs a statement in the client's own block.
 func (s *session) inBlock(u *unit) error {
 	st := u.stmts[0]
@@ -303,14 +235,13 @@ func (s *session) inBlock(u *unit) error {
 			s.beforeDDL(st, ddlText(st, u.text))
 		}
 	})
-	s.toBackend = append(s.toBackend, s.batch...)
 	s.mu.Lock()
 	s.unit.step = step{}
 	if st.Kind == statement.CopyFrom || st.Kind == statement.Write {
 		s.tx.block.ran = true
 	}
-	s.queue.push(expect{op: 'Q', quiet: ours, read: st.Kind == statement.Read})
 	s.mu.Unlock()
+	s.appendQuery(s.batch, u.stmts, expect{op: 'Q', quiet: ours, read: st.Kind == statement.Read})
 	if ddl {
 		s.inPipeline(func() { s.afterDDL(st) })
 	}
@@ -352,7 +283,6 @@ func (s *session) many(ctx context.Context, stmts []*statement.Statement, text s
 		default:
 			return s.pieces(ctx, stmts, text)
 		}
-		s.noteTemporary(st)
 		u.show = u.show || st.Has(statement.ShowsReadOnly) && !s.readOnly.current && (st.Kind == statement.Read || st.Has(statement.Show))
 	}
 	if tx == 'T' && u.show {
@@ -466,85 +396,11 @@ func (s *session) longQuery(ctx context.Context, size int) error {
 	return err
 }
 
-// What is said of transaction control in a text that the lexer does not take.
-const (
-	unreadable     = "transaction control in a text that multimaster cannot read"
-	unreadableHint = "Send it by itself, without comments."
-)
-
-func errUnreadable() *mtm.Error {
-	return &mtm.Error{Code: mtm.CodeNotSupported, Msg: unreadable, Hint: unreadableHint}
-}
-
-// errUnread refuses what must not run without being read; nil: it may.
-func errUnread(text string) *mtm.Error {
-	what := statement.Unread(text)
-	if what == "" {
-		return nil
-	}
-	return &mtm.Error{
-		Code: mtm.CodeNotSupported, Msg: what + " in a text that multimaster cannot read",
-		Hint: "Send it without a backslash, or with standard_conforming_strings = on and client_encoding = UTF8.",
-	}
-}
-
 func asErrorOrNil(err error) *mtm.Error {
 	if err == nil {
 		return nil
 	}
 	return asError(err)
-}
-
-// refuse answers a Query with an error, which in a block makes the block fail.
-func (s *session) refuse(e *mtm.Error) error {
-	s.srv.count.refused.Add(1)
-	s.resetStep(false)
-	s.provoke(e, false)
-	s.sync(false)
-	return s.send()
-}
-
-// refusal says why a statement may not run, if so. tx is the state in which it would.
-func (s *session) refusal(ctx context.Context, st *statement.Statement, tx byte) *mtm.Error {
-	switch st.Kind {
-	case statement.Refused:
-		return &mtm.Error{Code: cmp.Or(st.Code, mtm.CodeNotSupported), Msg: st.Why, Hint: st.Hint}
-	case statement.PrepareTx, statement.FinishPrepared:
-		if st.Kind == statement.PrepareTx && tx == 'T' { // it ends the block, also if it is refused
-			return s.admit(ctx, true)
-		}
-		if e := refusalOfGID(st.GID); e != nil {
-			return e
-		}
-		if st.Kind == statement.FinishPrepared && tx == 'T' {
-			return &mtm.Error{Code: "25001", Msg: finishTag(st) + " cannot run inside a transaction block"}
-		}
-		return s.admit(ctx, true)
-	case statement.Begin, statement.Commit, statement.Rollback, statement.Savepoint:
-		return nil
-	}
-	if tx == 'T' && st.Has(statement.Concurrently) {
-		what := "CREATE INDEX CONCURRENTLY"
-		switch st.Verb {
-		case "drop":
-			what = "DROP INDEX CONCURRENTLY"
-		case "alter":
-			what = "ALTER TABLE ... DETACH CONCURRENTLY"
-		}
-		return &mtm.Error{Code: "25001", Msg: what + " cannot run inside a transaction block"}
-	}
-	if tx == 'T' && st.Has(statement.Exclusive) {
-		return &mtm.Error{
-			Code: mtm.CodeNotSupported, Msg: "a system catalog cannot be locked in a transaction block of a cluster",
-			Detail: "Prepared with such a lock, the transaction would keep everybody out of the database.",
-		}
-	}
-	if st.ReadsOrWrites() {
-		if e := s.admit(ctx, st.Kind != statement.Read); e != nil {
-			return e
-		}
-	}
-	return s.announce(ctx, st)
 }
 
 func quoteByte(b byte) string { return fmt.Sprint(b) }

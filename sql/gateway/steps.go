@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
 	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
@@ -161,9 +160,6 @@ func (s *session) executeStep(ctx context.Context, m *meta, last bool, end byte)
 		s.refuseStep(e)
 		return end, nil
 	}
-	if m.def.stmt != nil {
-		s.noteTemporary(m.def.stmt)
-	}
 	if (m.kind() == statement.Begin || m.kind() == statement.Rollback) && (s.ext.wrapped || s.ext.ran || s.earlier(m.def)) {
 		// If what precedes it has failed it is skipped, and the block is ended at Sync if it is ours, else not at all.
 		ran := s.ext.ran
@@ -186,7 +182,7 @@ func (s *session) executeStep(ctx context.Context, m *meta, last bool, end byte)
 		return end, s.beginStep(ctx, m, tx)
 	case statement.Commit:
 		if tx == 'T' {
-			return end, s.commitStep(ctx, m, tx, last && end == 'S')
+			return end, s.commitStep(ctx, m, last && end == 'S')
 		}
 		s.ext.ended = true
 	case statement.PrepareTx, statement.FinishPrepared:
@@ -259,12 +255,6 @@ func (s *session) beginStep(ctx context.Context, m *meta, tx byte) error {
 		s.ext.cur, s.ext.wrapped = 'T', false
 	}
 	return nil
-}
-
-// refuseStep fails what comes next, as PostgreSQL would.
-func (s *session) refuseStep(e *mtm.Error) {
-	s.provoke(e, false)
-	s.ext.failed = true
 }
 
 // mendStep runs what may mend a failed block, or ends it, and finds out which.
@@ -340,135 +330,12 @@ func (s *session) isSkipping() bool {
 	return s.queue.skipping()
 }
 
-// commitStep is the Execute of a COMMIT. Whatever precedes it has been answered before the right to prepare is asked for.
-func (s *session) commitStep(ctx context.Context, m *meta, tx byte, last bool) error {
-	s.ext.ended = true
-	if s.ext.ran || s.ext.sent || s.knownE() || s.earlier(m.def) {
-		if err := s.drain(); err != nil || s.ext.failed {
-			return err
-		}
-	}
-	chain := m.def.stmt.Has(statement.Chain)
-	characteristics := ""
-	s.mu.Lock()
-	b, temporary := s.tx.block, s.tx.temporary
-	s.mu.Unlock()
-	if chain || !b.ddl && (b.readOnly || temporary || !b.wrote) {
-		fate, text, err := s.probeStep(b, temporary, chain)
-		if err != nil || s.ext.failed {
-			return err
-		}
-		if fate == fateHolds && chain {
-			failure, err := s.commitPlain()
-			if err != nil {
-				return err
-			}
-			if s.ext.failed = failure != nil; s.ext.failed {
-				s.out.emit(wire.AppendError(nil, 'E', "ERROR", failure))
-				return nil
-			}
-			return s.committedStep(true, text)
-		}
-		if fate != fatePrepare {
-			s.srv.count.plainCommits.Add(1)
-			s.noteChain(m.def.stmt, tx)
-			s.appendMeta(*m)
-			if !chain {
-				s.ext.cur, s.ext.wrapped = 'I', false
-			}
-			return nil
-		}
-		characteristics = text
-	}
-	open, failure, err := s.commitsOpen()
-	if err != nil {
-		return err
-	}
-	if failure != nil {
-		s.failCommit(failure)
-		return nil
-	}
-	if open {
-		return s.openStep(ctx, chain, characteristics)
-	}
-	if e := s.mayPrepare(ctx, now()); e != nil {
-		s.failCommit(e)
-		return nil
-	}
-	return s.prepareStep(ctx, chain, characteristics, last)
-}
-
-// failCommit answers the Execute of a COMMIT that fails: that ends the block.
-func (s *session) failCommit(e *mtm.Error) {
-	s.inPipeline(func() { s.inject(injRollback, roleOurs) })
-	s.provoke(e, false)
-	s.ext.cur, s.ext.wrapped, s.ext.failed = 'I', false, true
-}
-
 // outside is the state of the transaction as the client knows it: the block that he does not see is none, for the statement that began it.
 func (s *session) outside(m *meta, tx byte) byte {
 	if s.ext.wrapped && !s.ext.ran && m.def.stmt != nil && m.def.stmt.Has(statement.Concurrently) {
 		return s.ext.cur
 	}
 	return tx
-}
-
-// chainStep is the Execute of COMMIT or ROLLBACK AND CHAIN in a failed block.
-func (s *session) chainStep(characteristics string) error {
-	s.inPipeline(func() {
-		s.inject(injRollback, roleOurs)
-		s.injectText("BEGIN READ WRITE"+characteristics, roleOurs)
-	})
-	s.ext.cur = 'T'
-	if err := s.drain(); err != nil || s.ext.failed {
-		return err
-	}
-	s.chained(characteristics)
-	s.out.emit(wire.AppendComplete(nil, "ROLLBACK"))
-	return nil
-}
-
-// probeStep asks how the block may commit, and for its characteristics.
-func (s *session) probeStep(b block, temporary, chain bool) (f fate, text string, err error) {
-	if b.readOnly && !b.wrote && !b.ddl {
-		return fatePlain, "", nil
-	}
-	ask := func(which ...injected) (string, error) {
-		s.resetStep(false)
-		for _, w := range which {
-			s.inject(w, roleAsk)
-		}
-		err := s.drain()
-		st := s.takeStep()
-		if err == nil && s.ext.failed && !st.shown { // nothing of the client's has failed before the COMMIT: so it does, and that ends the block
-			s.out.emit(st.raw)
-			s.ext.cur, s.ext.wrapped = 'I', false
-			if err = s.syncAndWait(false); err == nil {
-				err = s.rollback()
-			}
-		}
-		return st.value, err
-	}
-	if chain { // before it is made READ ONLY
-		if text, err = ask(injCharacteristics); err != nil || s.ext.failed {
-			return f, "", err
-		}
-	}
-	if !b.ddl && (temporary || !b.wrote) {
-		value, err := ask(injLocks)
-		if (value == wroteElse || value == wroteHolds) && err == nil && !s.ext.failed {
-			value, err = ask(injImmediate, s.srv.withCheck(injLocks))
-		}
-		if f = b.fate(value); err != nil || s.ext.failed {
-			return f, "", err
-		}
-		if f == fateHolds {
-			if _, err := ask(injReadOnly); err != nil || s.ext.failed {
-				return f, "", err
-			}
-		}
-	}
-	return f, text, nil
 }
 
 // beginAgain is the Execute of a BEGIN in a block: PostgreSQL warns, and sets the modes that it says. The text that it knows says READ WRITE.
@@ -490,54 +357,6 @@ func (s *session) beginAgain(m *meta) error {
 		return nil
 	}
 	s.out.emit(wire.AppendComplete(nil, strings.ToUpper(m.def.stmt.Verb)))
-	return nil
-}
-
-// prepareStep prepares the block, waits for its fate, and answers the Execute. last: the client's Sync follows.
-func (s *session) prepareStep(ctx context.Context, chain bool, characteristics string, last bool) error {
-	s.resetStep(false)
-	s.appendPrepare()
-	st, err := s.carry()
-	if err != nil {
-		return err
-	}
-	s.reportPrepared(st)
-	wrapped := s.ext.wrapped
-	s.ext.ran, s.ext.synced = false, last && !chain
-	s.ext.cur, s.ext.wrapped = 'I', false
-	if !st.prepare {
-		s.ext.failed = true // what follows is skipped up to Sync
-		if st.shown && !wrapped {
-			return nil // a Parse before it failed, so the COMMIT is skipped as well, and his block stays
-		}
-		if !st.shown {
-			s.out.emit(st.raw)
-		}
-		return s.rollback()
-	}
-	if e := s.outcome(ctx); e != nil {
-		s.ext.failed = true
-		if s.ext.synced {
-			s.out.emit(wire.AppendError(nil, 'E', "ERROR", e))
-		} else {
-			s.provoke(e, false)
-		}
-		return nil
-	}
-	return s.committedStep(chain, characteristics)
-}
-
-// committedStep answers the Execute of a COMMIT that is done.
-func (s *session) committedStep(chain bool, characteristics string) error {
-	s.out.emit(wire.AppendComplete(nil, "COMMIT"))
-	if chain {
-		s.inPipeline(func() { s.injectText("BEGIN READ WRITE"+characteristics, roleOurs) })
-		s.ext.cur = 'T'
-		if err := s.drain(); err != nil {
-			return err
-		}
-	}
-	s.chained(characteristics)
 	return nil
 }
 

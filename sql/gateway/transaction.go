@@ -76,3 +76,29 @@ func (t *transaction) noteTag(e expect, tag string) {
 func (t *transaction) unpreparable(e statement.Effects) bool {
 	return e&statement.Unpreparable != 0 || e&statement.Undoes != 0 && t.temporary || e&statement.TransactionLock != 0 && (t.sessionLocks || e&statement.SessionLock != 0)
 }
+
+// onlyReads reports whether the block was begun READ ONLY and has written nothing. AND CHAIN begins the next one likewise.
+func (b block) onlyReads() bool { return b.readOnly && !b.wrote && !b.ddl }
+
+// onlyReads is block.onlyReads, under mu.
+func (s *session) onlyReads() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.tx.block.onlyReads()
+}
+
+// setBlock notes whether nothing in the block can write: it was begun READ ONLY, and no SET, which may have made it READ WRITE, came since. One that was
+// made READ ONLY later may have written before, or be as it was after ROLLBACK TO SAVEPOINT.
+func (s *session) setBlock(readOnly bool) {
+	s.mu.Lock()
+	s.tx.block.readOnly = readOnly
+	s.mu.Unlock()
+}
+
+// newBlock is setBlock for one that begins. Another may have ended in the same batch: what is known of that one says nothing of this one, but that it
+// wrote, which would only be asked once more.
+func (s *session) newBlock(readOnly bool) {
+	s.mu.Lock()
+	s.tx.block.readOnly, s.tx.block.native, s.tx.block.chain = readOnly, false, ""
+	s.mu.Unlock()
+}

@@ -47,7 +47,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 	user := mtm.QuoteLiteral(s.commit.gid.UserName())
 	s.srv.conf.Commits.Announce(s.commit.gid)
 	s.resetStep(false)
-	s.inject(s.srv.withCheck(injEmit), roleAsk)
+	s.beforePrepare()
 	s.injectText("PREPARE TRANSACTION "+user, rolePrepare)
 	st, err := s.carry()
 	if err != nil {

@@ -22,7 +22,7 @@ func (s *session) runWrapped(ctx context.Context, u *unit) error {
 		return nil
 	}
 	age := uint64(time.Now().UnixMicro())
-	u.temporary = s.isTemporary()
+	u.temporary = s.isTemporary(u.stmts...)
 	// Not the first time: one that is cancelled for taking long has used up its values of sequences.
 	fast := u.fast && !u.temporary && u.stmts[0].Seen() && !u.stmts[0].Slow() && len(s.batch) <= batchLimit && s.mayPrepareAtOnce(u.stmts[0])
 	s.commit.heldLast = false
@@ -44,12 +44,6 @@ func (s *session) runWrapped(ctx context.Context, u *unit) error {
 	}
 }
 
-func (s *session) isTemporary() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.tx.temporary
-}
-
 // attempt runs the unit once; again: it is to be run once more, and the client knows nothing yet.
 //
 // fast: PREPARE TRANSACTION goes out in the same write as the statement. Then the permit is held while the statement
@@ -68,11 +62,6 @@ func (s *session) attempt(ctx context.Context, u *unit, fast bool, age uint64, n
 	s.conflict.cause = nil
 	s.tx.block.temporary = s.tx.block.temporary || u.open
 	s.mu.Unlock()
-	for _, st := range u.stmts {
-		if st != nil {
-			s.noteTemporary(st) // which the end of the transaction before has made forgotten
-		}
-	}
 	if n > 0 || u.again {
 		s.unprepare(u.metas) // before BEGIN, where no cancel request keeps it from being done
 	}
