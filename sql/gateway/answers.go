@@ -116,7 +116,7 @@ func (s *session) answer(typ byte, msg []byte) error {
 			s.failed(expect{op: 'E'}, msg)
 			return nil
 		}
-		return fmt.Errorf("message %q from PostgreSQL that nobody asked for", typ)
+		return fmt.Errorf("unexpected message %q from PostgreSQL", typ)
 	}
 	visible := e.role == roleClient
 	switch typ {
@@ -159,7 +159,7 @@ func (s *session) answer(typ byte, msg []byte) error {
 	case 'Z':
 		return s.ready(msg)
 	default:
-		return fmt.Errorf("message %q from PostgreSQL is not known", typ)
+		return fmt.Errorf("unknown message type %q from PostgreSQL", typ)
 	}
 	return s.pass(visible, msg)
 }
@@ -248,7 +248,7 @@ func (s *session) ready(msg []byte) error {
 	defer s.mu.Unlock()
 	e, ok := s.queue.popReady(&s.stmts)
 	if !ok {
-		return fmt.Errorf("ReadyForQuery from PostgreSQL that nobody asked for")
+		return fmt.Errorf("unexpected ReadyForQuery from PostgreSQL")
 	}
 	s.tx.ready(msg[5])
 	s.queue.mode = backendNormal

@@ -29,7 +29,7 @@ func (s *session) authenticate(timeout time.Duration) error {
 		typ, size, err := s.br.Header()
 		if err != nil {
 			s.out.flushOut()
-			return fmt.Errorf("PostgreSQL hung up during startup: %w", err)
+			return fmt.Errorf("PostgreSQL closed the connection during startup: %w", err)
 		}
 		msg, err := s.br.AppendTo(nil, size)
 		if err != nil {

@@ -54,7 +54,7 @@ func (s *Server) all() []*session {
 }
 
 // errStuck is for the client of a transaction that EndStuck ends.
-var errStuck = mtm.Conflict("The nodes of the cluster change, and its deferred triggers took long, or waited for another transaction.")
+var errStuck = mtm.Conflict("The transaction delayed a change of cluster membership: its deferred triggers were slow or waited for a lock.")
 
 // EndStuck ends the transactions whose PREPARE TRANSACTION takes long. One that PostgreSQL has not begun yet may survive it.
 func (s *Server) EndStuck() {

@@ -51,7 +51,7 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	}
 	return wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
 		Code: "01000", Msg: "this change of roles or privileges stays on this node",
-		Detail: "Only what is done in database \"" + w.database + "\" is replicated.",
+		Detail: "Only changes made in database \"" + w.database + "\" are replicated.",
 		Hint:   "Connect to that database to change roles and privileges on all nodes.",
 	})
 }

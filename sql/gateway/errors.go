@@ -99,8 +99,8 @@ const codeUsedUp = "2200H"
 
 // errShort is what a client is told when numbers are used up sooner than others could be drawn.
 var errShort = &mtm.Error{
-	Code: mtm.CodeSerialization, Msg: "the numbers of a sequence that this node had are used up",
-	Detail: "A larger block of numbers is being drawn.", Hint: "The transaction might succeed if retried.",
+	Code: mtm.CodeSerialization, Msg: "this node's range of a sequence is exhausted",
+	Detail: "A larger range is being allocated.", Hint: "The transaction might succeed if retried.",
 }
 
 // fromFunction puts right what PostgreSQL says of a statement in a function that cannot run in a block: the block is ours, the client
@@ -121,8 +121,8 @@ func fromProcedure(msg []byte) []byte {
 		return msg
 	}
 	b := bytes.Clone(msg[:len(msg)-1])
-	b = wire.CString(append(b, 'D'), "COMMIT and ROLLBACK inside of CALL or DO are PostgreSQL's own, where no other node could be asked.")
-	b = wire.CString(append(b, 'H'), "Have the client call it once per transaction, without COMMIT inside; or let it run each part over dblink, through the gateway.")
+	b = wire.CString(append(b, 'D'), "COMMIT and ROLLBACK inside of CALL or DO bypass the gateway, so they cannot be replicated.")
+	b = wire.CString(append(b, 'H'), "Remove the COMMIT and call the procedure once per transaction, or run each part over dblink through the gateway.")
 	return wire.End(append(b, 0), 1)
 }
 

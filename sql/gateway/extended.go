@@ -452,7 +452,7 @@ func (s *session) leaveBatch(ctx context.Context, size int) (bool, error) {
 	if s.ext.open && !s.ext.failed {
 		switch {
 		case s.ext.wrapped: // PostgreSQL would commit both together
-			return false, wire.ProtocolError("Query or FunctionCall after what was bound or executed without a Sync")
+			return false, wire.ProtocolError("unexpected Query or FunctionCall: Bind or Execute must be followed by Sync first")
 		case s.copying():
 			return false, wire.ProtocolError("unexpected Query or FunctionCall during COPY from stdin")
 		}

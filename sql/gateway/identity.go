@@ -113,12 +113,12 @@ func (s *Server) trusts(ctx context.Context, who login, back net.Conn) (trust bo
 // unaskedRefusal gives a function that says why the client may not get in if PostgreSQL asks it for nothing; nil: it may.
 func (s *session) unaskedRefusal(ctx context.Context, who login) func() *mtm.Error {
 	return sync.OnceValue(func() *mtm.Error {
-		const msg = "PostgreSQL asked the gateway for no proof of who the client is"
+		const msg = "PostgreSQL did not authenticate the client"
 		if !s.srv.conf.TrustRemote && !s.isNear() {
 			return &mtm.Error{
 				Code: mtm.CodeInvalidAuth, Msg: msg,
-				Detail: "pg_hba.conf lets the gateway's own connection in without a password, and the client is on another machine.",
-				Hint:   "Ask for a password (scram-sha-256) in pg_hba.conf, or configure the gateway to trust remote clients.",
+				Detail: "pg_hba.conf admits the gateway's connection without a password, and the client is on another machine.",
+				Hint:   "Require a password (scram-sha-256) in pg_hba.conf, or configure the gateway to trust remote clients.",
 			}
 		}
 		trust, err := s.srv.trusts(ctx, who, s.back)
@@ -130,17 +130,17 @@ func (s *session) unaskedRefusal(ctx context.Context, who login) func() *mtm.Err
 		}
 		return &mtm.Error{
 			Code: mtm.CodeInvalidAuth, Msg: msg,
-			Detail: fmt.Sprintf("pg_hba.conf does not say trust for user %q and database %q. With peer or ident PostgreSQL has identified mtmd, not the client.",
+			Detail: fmt.Sprintf("pg_hba.conf has no trust rule for user %q and database %q. With peer or ident PostgreSQL has identified mtmd, not the client.",
 				who.user, who.database),
-			Hint: "Ask for a password (scram-sha-256) in pg_hba.conf, for all databases. If the file was edited, correct its errors and reload it.",
+			Hint: "Require a password (scram-sha-256) in pg_hba.conf, for all databases. If the file was edited, correct its errors and reload it.",
 		}
 	})
 }
 
 // cannotLookUp refuses a client because the gateway's own connection failed. The client is not authenticated: the cause goes to the log.
 func (s *Server) cannotLookUp(what string, err error) *mtm.Error {
-	s.conf.Log.Warn("a client is refused: cannot read "+what, keyError, err)
-	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the gateway cannot read " + what, Hint: "Try again. The log of mtmd has the cause.", Err: err}
+	s.conf.Log.Warn("refused a client: could not read "+what, keyError, err)
+	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the gateway could not read " + what, Hint: "Try again. The log of mtmd has the cause.", Err: err}
 }
 
 // inertParams are the startup parameters, in lower case, with which a session does nothing before its first statement.
@@ -166,7 +166,7 @@ func (s *session) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Er
 	answer, err := s.srv.firstAnswer(ctx, bare)
 	switch {
 	case err != nil:
-		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "PostgreSQL does not answer", Detail: err.Error()}
+		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: err.Error()}
 	case answer[0] == 'E':
 		return wire.ParseError(answer[5:])
 	case len(answer) >= 9 && binary.BigEndian.Uint32(answer[5:]) != authOK:

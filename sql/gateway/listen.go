@@ -49,8 +49,8 @@ func (s *session) holdChannel(ctx context.Context, channel string) *mtm.Error {
 	many := len(s.listens.channels) >= maxSessionChannels
 	s.mu.Unlock()
 	if many {
-		return &mtm.Error{Code: "53400", Msg: fmt.Sprintf("this session listens to %d channels already", maxSessionChannels),
-			Hint: "UNLISTEN what is not needed, or tell things apart by the payload instead of the channel."}
+		return &mtm.Error{Code: "53400", Msg: fmt.Sprintf("too many channels: this session already listens on %d", maxSessionChannels),
+			Hint: "UNLISTEN unused channels, or distinguish notifications by payload instead of by channel."}
 	}
 	if e := s.srv.conf.Channels.Listen(ctx, channel); e != nil {
 		return e

@@ -115,7 +115,7 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 	}
 	xid, parse := strconv.ParseUint(st.value, 10, 64)
 	if st.err == nil && parse != nil {
-		st.err = &mtm.Error{Code: "XX000", Msg: "PostgreSQL gave no transaction id", Err: parse}
+		st.err = &mtm.Error{Code: "XX000", Msg: "PostgreSQL returned no transaction ID", Err: parse}
 	}
 	if st.err != nil {
 		s.reportPrepared(step{err: st.err})

@@ -49,7 +49,7 @@ func (s *session) refusal(ctx context.Context, st *statement.Statement, tx byte)
 	if tx == 'T' && st.Has(statement.Exclusive) {
 		return &mtm.Error{
 			Code: mtm.CodeNotSupported, Msg: "a system catalog cannot be locked in a transaction block of a cluster",
-			Detail: "Prepared with such a lock, the transaction would keep everybody out of the database.",
+			Detail: "A prepared transaction that holds such a lock would block all access to the database.",
 		}
 	}
 	if st.ReadsOrWrites() {
@@ -80,7 +80,7 @@ func (s *session) refuseStep(e *mtm.Error) {
 
 // What is said of transaction control in a text that the lexer does not take.
 const (
-	unreadable     = "transaction control in a text that multimaster cannot read"
+	unreadable     = "transaction control in a query that the gateway cannot parse"
 	unreadableHint = "Send it by itself, without comments."
 )
 
@@ -95,7 +95,7 @@ func errUnread(text string) *mtm.Error {
 		return nil
 	}
 	return &mtm.Error{
-		Code: mtm.CodeNotSupported, Msg: what + " in a text that multimaster cannot read",
+		Code: mtm.CodeNotSupported, Msg: what + " in a query that the gateway cannot parse",
 		Hint: "Send it without a backslash, or with standard_conforming_strings = on and client_encoding = UTF8.",
 	}
 }

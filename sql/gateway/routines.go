@@ -70,7 +70,7 @@ func (s *Server) currentRoutines() *routines {
 	if err == nil {
 		return fresh
 	}
-	s.conf.Log.Warn("cannot read the functions of the database; a transaction in which a new one notifies may be refused", keyError, err)
+	s.conf.Log.Warn("could not read function definitions; transactions that send notifications from new functions may fail", keyError, err)
 	stale, until := *known, time.Now().Add(routinesRetry)
 	stale.current = func() bool { return time.Now().Before(until) }
 	s.routines.CompareAndSwap(known, &stale)

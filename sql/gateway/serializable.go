@@ -15,9 +15,9 @@ func (s *Server) SerializableElsewhere() { s.serializable.Store(time.Now().UnixN
 
 // serializableWarning is what SERIALIZABLE covers: PostgreSQL's predicate locks do not leave their node.
 var serializableWarning = &mtm.Error{
-	Code: "01000", Msg: "SERIALIZABLE is true among the transactions of one node, and covers changes of the same rows on all nodes",
+	Code: "01000", Msg: "SERIALIZABLE is enforced within one node; between nodes, only changes to the same rows conflict",
 	Detail: "Two transactions on different nodes that each read what the other changes can both commit (write skew).",
-	Hint:   "Lock what is read, by SELECT ... FOR UPDATE or FOR SHARE, or run such transactions on one node.",
+	Hint:   "Run such transactions on one node.",
 }
 
 // warnSerializable warns a client, once, who commits a transaction of that isolation level while other nodes do so too: on

@@ -117,7 +117,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGro
 			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return nil
 			}
-			s.conf.Log.Warn("cannot accept a client", keyError, err)
+			s.conf.Log.Warn("could not accept a client connection", keyError, err)
 			select {
 			case <-time.After(acceptPause):
 			case <-ctx.Done():

@@ -37,7 +37,7 @@ func (s *Server) connection(ctx context.Context, conn net.Conn) {
 	if err != nil || packet == nil {
 		if err != nil {
 			s.count.rejected.Add(1)
-			log.Info("client did not get in", keyError, err)
+			log.Info("client connection failed during startup", keyError, err)
 		}
 		return
 	}
@@ -187,7 +187,7 @@ func parseStartup(packet []byte) (*startup, error) {
 		}
 		st.params = append(st.params, [2]string{string(name), string(value)})
 		if name := string(name); (name == "user" || name == "database" || name == "replication") && st.has(name) > 1 {
-			return nil, errors.New("invalid startup packet layout: " + name + " is there twice")
+			return nil, errors.New("invalid startup packet layout: " + name + " is specified twice")
 		}
 		rest = r2
 	}
@@ -253,8 +253,8 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 	replication := strings.ToLower(st.get("replication"))
 	if replication == "database" {
 		e := &mtm.Error{
-			Code: mtm.CodeNotSupported, Msg: "logical replication connections are not served by multimaster",
-			Hint: "They can run SQL. Connect to PostgreSQL itself.",
+			Code: mtm.CodeNotSupported, Msg: "the gateway does not support logical replication connections",
+			Hint: "Connect directly to PostgreSQL.",
 		}
 		tell(client, e)
 		return e
@@ -272,7 +272,7 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 	}
 	back, err := s.connectBackend(ctx)
 	if err != nil {
-		e := &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "PostgreSQL does not answer", Detail: err.Error()}
+		e := &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: err.Error()}
 		tell(client, e)
 		return e
 	}
@@ -340,7 +340,7 @@ func (s *Server) connectBackend(ctx context.Context) (net.Conn, error) {
 		_, err = io.ReadFull(conn, answer)
 	}
 	if err == nil && answer[0] != 'S' {
-		err = errors.New("it does not speak TLS, which is required")
+		err = errors.New("the server does not support TLS, but TLS is required")
 	}
 	secure := tls.Client(conn, s.conf.BackendTLS)
 	if err == nil {

@@ -25,7 +25,7 @@ func refusalOfGID(gid string) *mtm.Error {
 	case strings.HasPrefix(gid, mtm.GIDPrefix):
 		return &mtm.Error{
 			Code: mtm.CodeReservedName, Msg: fmt.Sprintf("transaction identifier %q is reserved", gid),
-			Detail: fmt.Sprintf("Identifiers that begin with %q belong to multimaster.", mtm.GIDPrefix),
+			Detail: fmt.Sprintf("Identifiers that begin with %q are reserved for mtm.", mtm.GIDPrefix),
 		}
 	case len(gid) >= maxGID:
 		return &mtm.Error{Code: mtm.CodeReservedName, Msg: fmt.Sprintf("transaction identifier %q is too long", gid)}

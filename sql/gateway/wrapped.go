@@ -257,8 +257,8 @@ func (s *session) rollback() error {
 // errSlow is for the client of a statement that held a permit for too long and cannot be run again, because he has part
 // of its answer: only one who does not read what he asked for meets it.
 var errSlow = &mtm.Error{
-	Code: mtm.CodeSerialization, Msg: "the statement was in the way of other transactions for too long",
-	Detail: "The client did not read its rows.", Hint: "The transaction might succeed if retried.",
+	Code: mtm.CodeSerialization, Msg: "the statement blocked other transactions for too long",
+	Detail: "The client did not read the result rows.", Hint: "The transaction might succeed if retried.",
 }
 
 // unreadLimit is how many times Config.SlowStatement a client may take to read rows while their transaction holds a permit.
@@ -273,9 +273,10 @@ const maxSlowCancels = 4
 // which everything takes long. Once the client has
 // part of the answer the statement has done its work, and only his reading is waited for. stop ends it.
 func (s *session) watchSlow() (stop func()) {
-	after := s.srv.pace.slow(s.srv.conf.SlowStatement)
+	first := s.srv.pace.slow(s.srv.conf.SlowStatement)
+	after := first
 	ended := false // under mu
-	times := 0
+	times, cancelled := 0, 0
 	var timer *time.Timer
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -297,7 +298,8 @@ func (s *session) watchSlow() (stop func()) {
 			s.mu.Unlock()
 			s.cancelBackend()
 			s.srv.slowCancels.Release(1)
-			after = min(2*after, time.Second)
+			cancelled++
+			after = mtm.Backoff(first, time.Second, cancelled+1)
 			s.mu.Lock()
 		}
 		if unread && times > 2*unreadLimit && !ended && !s.unit.step.done {

@@ -148,7 +148,7 @@ func (m *Message) check() error {
 	case !m.From.Valid():
 		return fmt.Errorf("from node %d: the node ID must be 1 to %d", m.From, mtm.MaxNodes)
 	case m.Life == 0 || (m.Channels == nil) == (m.Batch == nil):
-		return errors.New("neither channels nor notifications")
+		return errors.New("the message has neither channels nor notifications")
 	case m.Batch != nil:
 		for _, n := range m.Batch.Notes {
 			if err := n.check(); err != nil {

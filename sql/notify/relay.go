@@ -189,7 +189,7 @@ func (r *Relay) Receive(ctx context.Context, m Message) (Answer, error) {
 		return Answer{}, fmt.Errorf("notifications: %w", err)
 	}
 	if m.From == r.cfg.Node {
-		return Answer{}, errors.New("notifications: from this node itself")
+		return Answer{}, errors.New("notifications: the sender is this node")
 	}
 	ctx, cancel := context.WithTimeout(ctx, effectWait)
 	defer cancel()
