@@ -10,7 +10,7 @@
 // to its input only.
 package proto
 
-//go:generate protoc --go_out=mtmpb --go_opt=paths=source_relative --go-grpc_out=mtmpb --go-grpc_opt=paths=source_relative mtm.proto
+//go:generate protoc --go_out=mtmpb --go_opt=paths=source_relative --go-grpc_out=mtmpb --go-grpc_opt=paths=source_relative mtm.proto operator.proto
 
 // The versions that this daemon writes. It reads MinWireVersion and MinRecordVersion and everything up to its own.
 const (

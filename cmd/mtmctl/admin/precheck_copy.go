@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,17 +11,17 @@ import (
 	"mtm/logrep/initcopy"
 )
 
-// CopyRequest asks a node, by the method precheck_copy, what its part in the copy to a new node would fail on.
+// CopyRequest asks a node, by Operator.PrecheckCopy, what its part in the copy to a new node would fail on.
 type CopyRequest struct {
-	NewNode int            `json:"new_node"`
-	Peer    string         `json:"peer"`  // of the new node
-	Needs   initcopy.Needs `json:"needs"` // for the new node: what a donor answered
+	NewNode int
+	Peer    string         // of the new node
+	Needs   initcopy.Needs // for the new node: what a donor answered
 }
 
 // CopyAnswer is the answer to a CopyRequest.
 type CopyAnswer struct {
-	Checks []Check        `json:"checks"`
-	Needs  initcopy.Needs `json:"needs"` // of a donor
+	Checks []Check
+	Needs  initcopy.Needs // of a donor
 }
 
 // CheckPgDump names the one prerequisite that only the node that is copied has to meet.
@@ -63,7 +64,11 @@ func precheckCopy(ctx context.Context, fresh Node, nodes []Node, says []memberSt
 
 // askCopy gives a warning for a node that cannot answer, as an older mtmd cannot: the copy may succeed all the same.
 func askCopy(ctx context.Context, n Node, req CopyRequest) (a CopyAnswer) {
-	if err := n.Admin.Call(ctx, "precheck_copy", req, &a); err != nil {
+	err := errors.New("the connection does not support this check")
+	if node, ok := n.Admin.(Operator); ok {
+		a, err = node.PrecheckCopy(ctx, req)
+	}
+	if err != nil {
 		a.Checks = []Check{{Name: "copy", Severity: "warning", Detail: "the node's prerequisites for the copy could not be checked: " + err.Error()}}
 	}
 	return a

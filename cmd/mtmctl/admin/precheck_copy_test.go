@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"testing"
 
@@ -11,7 +10,7 @@ import (
 	"mtm/logrep/initcopy"
 )
 
-// copier is a member that answers precheck_copy.
+// copier is a member that implements Operator.
 type copier struct {
 	Caller
 	answer CopyAnswer
@@ -19,13 +18,9 @@ type copier struct {
 	asked  CopyRequest
 }
 
-func (c *copier) Call(ctx context.Context, method string, in, out any) error {
-	if method != "precheck_copy" {
-		return c.Caller.Call(ctx, method, in, out)
-	}
-	c.asked = in.(CopyRequest)
-	text, err := json.Marshal(c.answer)
-	return errors.Join(c.err, err, json.Unmarshal(text, out))
+func (c *copier) PrecheckCopy(_ context.Context, req CopyRequest) (CopyAnswer, error) {
+	c.asked = req
+	return c.answer, c.err
 }
 
 func TestPrecheckOfTheCopy(t *testing.T) {

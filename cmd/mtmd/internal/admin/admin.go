@@ -17,14 +17,17 @@ import (
 	"mtm/sql/notify"
 )
 
-// adminServer is what mtmctl talks to: methods by name, JSON in and out.
+// adminServer is what mtmctl talks to: methods by name, JSON in and out. New calls go into the typed service Operator.
 type adminServer struct {
 	mtmpb.UnimplementedAdminServer
 	svc *Service
 }
 
-// Register adds the gRPC service Admin to s.
-func (svc *Service) Register(s *grpc.Server) { mtmpb.RegisterAdminServer(s, &adminServer{svc: svc}) }
+// Register adds the gRPC services Admin and Operator to s.
+func (svc *Service) Register(s *grpc.Server) {
+	mtmpb.RegisterAdminServer(s, &adminServer{svc: svc})
+	ctl.RegisterOperator(s, svc.cfg.Members)
+}
 
 // Call implements the Admin service.
 func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb.AdminResponse, error) {
@@ -39,8 +42,6 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 	switch req.GetMethod() {
 	case "precheck":
 		out, err = s.svc.cfg.Members.Precheck(ctx, join)
-	case "precheck_copy":
-		out, err = s.svc.cfg.Members.PrecheckCopy(ctx, req.GetJson())
 	case "init":
 		out, err = s.svc.cfg.Members.Join(ctx, join)
 	case "start":

@@ -373,3 +373,10 @@ func (s self) Call(ctx context.Context, method string, in, out any) error {
 	}
 	return json.Unmarshal(answer.GetJson(), out)
 }
+
+var _ ctl.Operator = self{}
+
+// PrecheckCopy implements ctl.Operator.
+func (s self) PrecheckCopy(ctx context.Context, req ctl.CopyRequest) (ctl.CopyAnswer, error) {
+	return s.svc.cfg.Members.PrecheckCopy(ctx, req)
+}

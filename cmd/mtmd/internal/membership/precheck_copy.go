@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -16,11 +15,7 @@ import (
 
 // PrecheckCopy finds out what this node's part in a copy would fail on: as the new node if the request names it, else as a donor.
 // It changes nothing.
-func (mgr *Manager) PrecheckCopy(ctx context.Context, text []byte) (admin.CopyAnswer, error) {
-	var req admin.CopyRequest
-	if err := json.Unmarshal(text, &req); err != nil {
-		return admin.CopyAnswer{}, err
-	}
+func (mgr *Manager) PrecheckCopy(ctx context.Context, req admin.CopyRequest) (admin.CopyAnswer, error) {
 	if mtm.NodeID(req.NewNode) == mgr.cfg.NodeID {
 		return mgr.precheckTarget(ctx, req.Needs)
 	}
