@@ -133,7 +133,7 @@ func (q *Queue) hello(ctx context.Context, h *mtmpb.Hello) (*link, error) {
 	}
 	l := q.link(from)
 	if l == nil {
-		return refuse("node %d is no peer of node %d", from, q.cfg.Node)
+		return refuse("node %d is not a peer of node %d", from, q.cfg.Node)
 	}
 	return l, nil
 }

@@ -92,7 +92,7 @@ func TestWhoIsNotThePeerIsRefused(t *testing.T) {
 	refused("node-2", "looks for node 3", func(h *mtmpb.Hello) { h.To = 3 })
 	refused("node-2", "version 0", func(h *mtmpb.Hello) { h.Version = 0 })
 	refused("node-2", "greeting", func(h *mtmpb.Hello) { h.End = nil })
-	refused("node-1", "no peer", func(h *mtmpb.Hello) { h.From = 1 })
+	refused("node-1", "not a peer", func(h *mtmpb.Hello) { h.From = 1 })
 	refused("node-3", "does not allow", func(h *mtmpb.Hello) { h.From = 3 })
 	refused("admin", "does not allow", func(*mtmpb.Hello) {})
 

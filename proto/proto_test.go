@@ -139,7 +139,7 @@ func TestWhatIsWrongIsNamed(t *testing.T) {
 		{"out of order", msg(mtm.Prepare{GID: gid, Deps: mtm.Deps{{Origin: 1, Upto: 9, Except: []uint64{2, 2}}}})},
 		{"out of order", msg(mtm.Prepare{GID: gid, Deps: mtm.Deps{{Origin: 1, Upto: 9, Except: []uint64{10}}}})},
 		{"exceptions", msg(mtm.Prepare{GID: gid, Deps: mtm.Deps{{Origin: 1, Except: make([]uint64, MaxExcept+1)}}})},
-		{"no SQLSTATE", &mtmpb.Message{From: 1, To: 2, Body: &mtmpb.Message_Vote{
+		{"not a SQLSTATE", &mtmpb.Message{From: 1, To: 2, Body: &mtmpb.Message_Vote{
 			Vote: &mtmpb.Vote{Gid: encodeGID(gid), Err: &mtmpb.Error{Code: "abc"}}}}},
 	} {
 		_, err := DecodeMessage(c.m)

@@ -72,7 +72,7 @@ func decodeError(p *mtmpb.Error) (*mtm.Error, error) {
 		return nil, nil
 	}
 	if !validCode(p.Code) {
-		return nil, fmt.Errorf("error: %q is no SQLSTATE", cut(p.Code))
+		return nil, fmt.Errorf("error: %q is not a SQLSTATE", cut(p.Code))
 	}
 	return &mtm.Error{Code: p.Code, Msg: cut(p.Msg), Detail: cut(p.Detail), Hint: cut(p.Hint)}, nil
 }

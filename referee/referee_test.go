@@ -155,7 +155,7 @@ func TestNobodySpeaksForAnother(t *testing.T) {
 		conn, err := who.client.cfg.dial()
 		require.NoError(t, err)
 		_, err = mtmpb.NewRefereeClient(conn).Ask(t.Context(), &mtmpb.RefereeRequest{Version: 1, Kind: 1, Node: 1, Gen: 5, Configured: 6, LastOnline: 1})
-		require.ErrorContains(t, err, "does not speak for node 1")
+		require.ErrorContains(t, err, "is not valid for node 1")
 		require.NoError(t, conn.Close())
 	}
 	require.Zero(t, b.server.Status().Holder)
@@ -233,7 +233,7 @@ func TestCheckTellsWhetherTheRefereeAnswersThisNode(t *testing.T) {
 	b := newBench(t)
 	one := b.node(1)
 	require.NoError(t, Check(t.Context(), one.client.cfg, 1))
-	require.ErrorContains(t, Check(t.Context(), one.client.cfg, 2), "does not speak for node 2")
+	require.ErrorContains(t, Check(t.Context(), one.client.cfg, 2), "is not valid for node 2")
 	b.stop()
 	require.Error(t, Check(t.Context(), one.client.cfg, 1))
 }

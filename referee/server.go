@@ -136,7 +136,7 @@ func (s *Server) admit(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return nil, status.Error(codes.PermissionDenied, err.Error())
 	}
 	if r, ok := req.(*mtmpb.RefereeRequest); ok && name != cert.NodeName(int(r.GetNode())) {
-		return nil, status.Errorf(codes.PermissionDenied, "the certificate of %q does not speak for node %d", name, r.GetNode())
+		return nil, status.Errorf(codes.PermissionDenied, "the certificate of %q is not valid for node %d", name, r.GetNode())
 	}
 	return next(ctx, req)
 }

@@ -61,7 +61,7 @@ func TestExitCodes(t *testing.T) {
 		{[]string{"status", "--cert-dir", certs, "--node", "1=127.0.0.1:1", "--node", "2=127.0.0.1:2"}, exitNotReachable, "mtmd at 127.0.0.1:2"},
 		{[]string{"drop-node"}, exitUsage, "which node"},
 		{[]string{"drop-node", "17"}, exitUsage, "1 to 16"},
-		{[]string{"drop-node", "1", "--cert-dir", certs, "--node", "1=127.0.0.1:1"}, exitUsage, "does not drop itself"},
+		{[]string{"drop-node", "1", "--cert-dir", certs, "--node", "1=127.0.0.1:1"}, exitUsage, "cannot drop itself"},
 		{[]string{"drop-node", "2", "--cert-dir", certs, "--node", "1=127.0.0.1:1"}, exitNotReachable, "does not answer"},
 		{[]string{"verify"}, exitUsage, "--cert-dir"},
 		{[]string{"verify", "--url", "postgres://h/d"}, exitUsage, "at least two"},

@@ -106,7 +106,7 @@ func PrecheckAddWith(ctx context.Context, fresh Node, nodes []Node, o AddOptions
 	if err := donor.Admin.Call(ctx, "precheck", request{cluster, donor.ID, nodes}, &theirs); err != nil {
 		together.Err = err.Error()
 	} else if theirs.Facts == nil {
-		together.Checks = append(together.Checks, Check{Name: "database", Detail: fmt.Sprintf("node %d does not tell its encoding and locale", st.NodeID),
+		together.Checks = append(together.Checks, Check{Name: "database", Detail: fmt.Sprintf("node %d does not report its encoding and locale", st.NodeID),
 			Fix: "see its log; if its mtmd is older than this program, install a newer one there"})
 	}
 	if theirs.Facts != nil && own.Facts != nil {
@@ -293,7 +293,7 @@ func waitMember(ctx context.Context, fresh Node, nodes []Node, progress func(Add
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("node %d (%s) has its copy but is not a member yet: its status is %q (%w); it goes on trying to join: see its log, and mtmctl status",
+			return fmt.Errorf("node %d (%s) has its copy but is not a member yet: its status is %q (%w); it keeps trying to join: see its log, and mtmctl status",
 				fresh.ID, fresh.Peer, st.Status, errors.Join(err, ctx.Err()))
 		case <-tick.C:
 		}

@@ -68,7 +68,7 @@ func TestPrecheckOfANewNode(t *testing.T) {
 	old[0].facts = nil
 	all, err = PrecheckAdd(t.Context(), "c", node, nodes)
 	require.ErrorIs(t, err, ErrPrecheck)
-	require.Contains(t, Failed(all), "node 1 does not tell its encoding")
+	require.Contains(t, Failed(all), "node 1 does not report its encoding")
 	fresh.facts.Encoding = "UTF8"
 	old[0].facts = &schema.Facts{SystemIdentifier: "1", Encoding: "UTF8"}
 	old[0].fail["status"] = ErrNotReachable
@@ -114,7 +114,7 @@ func TestAddOfANodeThatHasItsCopyWaitsOnly(t *testing.T) {
 		require.Equal(t, "catching up", p.Phase)
 		cancel()
 	}})
-	require.ErrorContains(t, err, "it goes on trying")
+	require.ErrorContains(t, err, "it keeps trying")
 	require.NotContains(t, fresh.asked, "add")
 	require.Equal(t, []string{"introduce"}, old[0].asked)
 }

@@ -24,7 +24,7 @@ type Dropped struct {
 }
 
 // ErrDropsItself: only the node that is to be dropped was given.
-var ErrDropsItself = errors.New("a node does not drop itself")
+var ErrDropsItself = errors.New("a node cannot drop itself")
 
 // Drop has the nodes, asked one after the other until one does it, go on without node id. It returns when no transaction that counts on
 // that is in doubt on them, or after a while. The error is that of the last node that answered.

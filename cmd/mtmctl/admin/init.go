@@ -165,7 +165,7 @@ func Init(ctx context.Context, cluster string, nodes []Node) error {
 		if left := rollback(ctx, cluster, nodes, made); left != nil {
 			return fmt.Errorf("%w\nand it could not be undone everywhere:\n%w", err, left)
 		}
-		return fmt.Errorf("%w\nAll nodes are as they were", err)
+		return fmt.Errorf("%w\nAll nodes were rolled back", err)
 	}
 	return serve(ctx, nodes)
 }

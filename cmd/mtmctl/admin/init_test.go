@@ -91,7 +91,7 @@ func TestInitThatFailsHalfwayLeavesNothing(t *testing.T) {
 	err := Init(t.Context(), "c", nodes)
 	require.ErrorIs(t, err, boom)
 	require.ErrorContains(t, err, "node 2")
-	require.ErrorContains(t, err, "All nodes are as they were")
+	require.ErrorContains(t, err, "All nodes were rolled back")
 	require.Equal(t, []string{"status", "init", "rollback_init"}, fakes[0].asked)
 	require.Equal(t, []string{"status", "init", "rollback_init"}, fakes[1].asked)
 	require.Equal(t, []string{"status"}, fakes[2].asked)
@@ -118,7 +118,7 @@ func TestInitUndoesNothingOfAnotherOne(t *testing.T) {
 		fakes[2].fail["init"] = other
 		err := Init(t.Context(), "c", nodes)
 		require.ErrorIs(t, err, other)
-		require.ErrorContains(t, err, "All nodes are as they were")
+		require.ErrorContains(t, err, "All nodes were rolled back")
 		require.Equal(t, []string{"status", "init"}, fakes[0].asked)
 		require.Equal(t, []string{"status", "init", "rollback_init"}, fakes[1].asked)
 		require.Equal(t, []string{"status", "init"}, fakes[2].asked)

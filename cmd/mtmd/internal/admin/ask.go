@@ -72,7 +72,7 @@ func (svc *Service) outcomeOf(ctx context.Context, r *membership.Roster, id mtm.
 	defer conn.Close() //nolint:errcheck // nothing is lost
 	var a outcomeReport
 	if err := conn.Call(ctx, "outcome_here", outcomeRequest{gid.String()}, &a); err != nil {
-		svc.cfg.Log.Debug("ask for an outcome", logkey.Node, id, logkey.Error, err)
+		svc.cfg.Log.Debug("could not ask a node for an outcome", logkey.Node, id, logkey.Error, err)
 		return ""
 	}
 	return a.Outcome
@@ -82,7 +82,7 @@ func (svc *Service) outcomeOf(ctx context.Context, r *membership.Roster, id mtm.
 func (svc *Service) tellOutcome(ctx context.Context, req outcomeRequest, find func(context.Context, mtm.GID) (string, error)) (outcomeReport, error) {
 	gid, ok := mtm.ParseGID(req.GID)
 	if !ok {
-		return outcomeReport{}, fmt.Errorf("%.100q is not the name of a transaction of the cluster", req.GID)
+		return outcomeReport{}, fmt.Errorf("%.100q is not a valid transaction identifier", req.GID)
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
@@ -110,7 +110,7 @@ func (svc *Service) Answer(ctx context.Context, q schema.Question) (string, *mtm
 	case verb == schema.AskOutcome && strings.HasPrefix(rest, mtm.GIDPrefix):
 		gid, ok := mtm.ParseGID(rest)
 		if !ok {
-			return "", &mtm.Error{Code: "22023", Msg: "\"" + rest + "\" is not the name of a transaction of the cluster"}
+			return "", &mtm.Error{Code: "22023", Msg: "\"" + rest + "\" is not a valid transaction identifier"}
 		}
 		outcome, err := svc.outcome(ctx, gid)
 		if err != nil {
@@ -118,5 +118,5 @@ func (svc *Service) Answer(ctx context.Context, q schema.Question) (string, *mtm
 		}
 		return outcome, nil
 	}
-	return "", &mtm.Error{Code: "0A000", Msg: "this mtmd (" + svc.cfg.Version + ") does not know the question"}
+	return "", &mtm.Error{Code: "0A000", Msg: "this mtmd (" + svc.cfg.Version + ") does not support this request"}
 }

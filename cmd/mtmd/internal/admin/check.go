@@ -188,11 +188,11 @@ func (j *jobs) beginCheck(pid int32) *mtm.Error {
 		err = json.Unmarshal(text, &arg)
 	}
 	if err != nil {
-		return &mtm.Error{Code: "22023", Msg: "the query did not arrive", Err: err}
+		return &mtm.Error{Code: "22023", Msg: "could not read the query argument", Err: err}
 	}
 	stmts, ok := statement.Split(arg.Query)
 	if !ok || len(stmts) != 1 || stmts[0].Kind != statement.Read {
-		return &mtm.Error{Code: "42601", Msg: "only one query that reads can be compared"}
+		return &mtm.Error{Code: "42601", Msg: "only a single read-only query can be compared"}
 	}
 	arg.Query = stmts[0].Text(arg.Query)
 	return j.begin(pid, func(ctx context.Context, tell func(string)) (string, error) {
@@ -246,7 +246,7 @@ func (svc *Service) compareQuery(ctx context.Context, nodes []ctl.Node, q checkQ
 		}
 	}
 	if missing != "" {
-		missing = "not compared, for they are out of reach: nodes" + missing
+		missing = "not compared because they are unreachable: nodes" + missing
 	}
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), peerWait)
@@ -283,7 +283,7 @@ func (svc *Service) compareQuery(ctx context.Context, nodes []ctl.Node, q checkQ
 			return "f" + text, err
 		}
 	}
-	return "", &mtm.Error{Code: "55000", Msg: "the nodes were never at rest together, so it cannot be told whether the results differ", Hint: "Try again.", Err: why}
+	return "", &mtm.Error{Code: "55000", Msg: "could not determine whether the results differ: the nodes were never idle at the same time", Hint: "Try again.", Err: why}
 }
 
 // look reads the query's result on all nodes. still: no transaction was under way anywhere when they took their snapshots.
@@ -355,7 +355,7 @@ func (c *comparison) show(ctx context.Context, bucket int) (string, error) {
 			says = append(says, "node "+strconv.Itoa(n.ID)+": "+strconv.FormatInt(counts[hash][i], 10))
 		}
 		if differ && hash <= last {
-			return fmt.Sprintf("the row %s is there so many times: %s", texts[hash], strings.Join(says, ", ")), nil
+			return fmt.Sprintf("the number of occurrences of row %s differs: %s", texts[hash], strings.Join(says, ", ")), nil
 		}
 	}
 	return "the nodes have different rows", nil

@@ -88,7 +88,7 @@ func (one *job) run(ctx context.Context, patience time.Duration) {
 			alone := time.Since(one.followed) > patience
 			one.mu.Unlock()
 			if alone {
-				cancel(errors.New("the session that asked for it is gone, or was cancelled"))
+				cancel(errors.New("the requesting session has ended or was cancelled"))
 			}
 		}
 	}()
@@ -139,7 +139,7 @@ func (j *jobs) answer(q schema.Question) (text string, failure *mtm.Error, known
 		return "", nil, false
 	}
 	if !q.Admin {
-		return "", &mtm.Error{Code: "42501", Msg: "only superusers and members of " + schema.AdminRole + " may do that"}, true
+		return "", &mtm.Error{Code: "42501", Msg: "only superusers and members of " + schema.AdminRole + " may call this function"}, true
 	}
 	switch verb {
 	case schema.AskArgument, schema.AskMore:
@@ -193,7 +193,7 @@ func (j *jobs) begin(pid int32, do func(context.Context, func(string)) (string, 
 		ended := j.now.ended()
 		j.now.mu.Unlock()
 		if !ended {
-			return &mtm.Error{Code: "55006", Msg: "a node is being added or dropped, or a query compared, by another session of this node"}
+			return &mtm.Error{Code: "55006", Msg: "another session of this node is adding or dropping a node, or comparing a query"}
 		}
 	}
 	one := &job{pid: pid, do: do, followed: time.Now(), answer: "rbeginning"}
@@ -211,7 +211,7 @@ func (j *jobs) of(pid int32) (*job, *mtm.Error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.now == nil || j.now.pid != pid {
-		return nil, &mtm.Error{Code: "55000", Msg: "mtmd was restarted meanwhile: see mtmctl status for what became of it"}
+		return nil, &mtm.Error{Code: "55000", Msg: "mtmd was restarted during the operation: see mtmctl status for the result"}
 	}
 	return j.now, nil
 }
@@ -248,7 +248,7 @@ func (j *jobs) beginDrop(pid int32, number string) *mtm.Error {
 	}
 	return j.begin(pid, func(ctx context.Context, tell func(string)) (string, error) {
 		if mtm.NodeID(id) == j.svc.cfg.NodeID {
-			return "", fmt.Errorf("node %d does not drop itself: ask another node", id)
+			return "", fmt.Errorf("node %d cannot drop itself: use another node", id)
 		}
 		nodes, done, err := j.svc.adminNodes()
 		if err != nil {
@@ -260,7 +260,7 @@ func (j *jobs) beginDrop(pid int32, number string) *mtm.Error {
 		if err != nil || len(r.NeededBy) == 0 {
 			return "", err
 		}
-		return fmt.Sprintf("%.200s may hold transactions in doubt that count on node %d: leave it running until mtmctl status shows none",
+		return fmt.Sprintf("%.200s may have in-doubt transactions that need the vote of node %d: leave it running until mtmctl status shows none",
 			strings.Join(r.NeededBy, ", "), id), nil
 	})
 }

@@ -57,7 +57,7 @@ func TestJobThatNobodyFollowsIsEnded(t *testing.T) {
 	require.Nil(t, j.begin(7, block))
 	require.Equal(t, "55006", j.begin(8, block).Code)
 	require.Equal(t, "55000", func() string { _, f, _ := j.answer(asker(8, "j")); return f.Code }())
-	require.ErrorContains(t, <-ended, "is gone, or was cancelled")
+	require.ErrorContains(t, <-ended, "has ended or was cancelled")
 	text := "r"
 	for strings.HasPrefix(text, "r") {
 		var failure *mtm.Error

@@ -58,13 +58,13 @@ func (svc *Service) reindexOn(ctx context.Context, r *membership.Roster, id mtm.
 	if err == nil {
 		return nil
 	}
-	svc.cfg.Log.Warn("REINDEX CONCURRENTLY failed elsewhere", logkey.Node, id, logkey.Error, err)
+	svc.cfg.Log.Warn("REINDEX CONCURRENTLY failed on another node", logkey.Node, id, logkey.Error, err)
 	code := a.Code
 	if code == "" {
 		code = mtm.CodeConnectionLost
 	}
 	return &mtm.Error{Code: code, Msg: fmt.Sprintf("node %d did not rebuild its indexes", id), Detail: err.Error(),
-		Hint: "They are as they were. Repeat the statement, or connect to that node."}
+		Hint: "The indexes are unchanged. Repeat the statement, or connect to that node."}
 }
 
 // invalidIndexes are those that a failed REINDEX CONCURRENTLY leaves, among others. Who builds one now would wait for whoever wants to drop it.

@@ -21,7 +21,7 @@ func (s *sink) abortSession(pid uint32, cause *mtm.Error) bool {
 // slotPatience is how long clients' open transactions may keep PostgreSQL from making a slot in place of one that is lost.
 const slotPatience = time.Second
 
-var errSlotMade = mtm.NotOnline(mtm.StatusRecovery, "Its replication slot is being made again, for which all open transactions have to end.")
+var errSlotMade = mtm.NotOnline(mtm.StatusRecovery, "Its replication slot is being recreated, which requires all open transactions to end.")
 
 // slotLost implements logrep.Config.SlotLost. endAll aborts the transactions of all clients.
 func (r *renewer) slotLost(cause error, endAll func(*mtm.Error)) {

@@ -222,7 +222,7 @@ func (g *gate) Wait(ctx context.Context, gid mtm.GID) *mtm.Error {
 		g.mu.Unlock()
 	}()
 	if c == nil {
-		return mtm.Unknown(gid, "Nobody waits for it.")
+		return mtm.Unknown(gid, "No session is waiting for it.")
 	}
 	timer := time.NewTimer(g.resolve)
 	defer timer.Stop()
@@ -298,7 +298,7 @@ func (g *gate) tellSlow(gid mtm.GID, c *commit) {
 		}
 		attrs = append(attrs, s.phase, text)
 	}
-	g.log.Info("a commit took long", attrs...)
+	g.log.Info("slow commit", attrs...)
 }
 
 // Yield implements gateway.Commits.
@@ -359,7 +359,7 @@ func (g *gate) still(ctx context.Context, limit time.Duration) (release func() b
 		case <-changed:
 		case <-ctx.Done():
 			end()
-			return nil, fmt.Errorf("transactions were under way for %v", limit)
+			return nil, fmt.Errorf("transactions were still in progress after %v", limit)
 		}
 	}
 }

@@ -123,7 +123,7 @@ func TestSlowCommitIsExplained(t *testing.T) {
 			require.Empty(t, text.String())
 			continue
 		}
-		require.Regexp(t, `a commit took long" gid=`+gid.String()+` took=1h0m0s permit=0s prepare=0s votes="0s \(node 2\)" commit_here=0s\n`, text.String())
+		require.Regexp(t, `slow commit" gid=`+gid.String()+` took=1h0m0s permit=0s prepare=0s votes="0s \(node 2\)" commit_here=0s\n`, text.String())
 	}
 }
 
@@ -145,7 +145,7 @@ func TestStillGateGivesNoPermit(t *testing.T) {
 	_, err := g.Permit(ctx, 0)
 	require.NoError(t, err)
 	_, err = g.still(ctx, time.Millisecond)
-	require.ErrorContains(t, err, "under way")
+	require.ErrorContains(t, err, "in progress")
 	permitted := make(chan error, 1)
 	permit := func() {
 		_, err := g.Permit(ctx, 0)

@@ -71,10 +71,10 @@ func (s *sink) Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() er
 
 // errStalled is told to the client of a transaction that keeps PostgreSQL from decoding.
 var errStalled = &mtm.Error{
-	Code: mtm.CodeNotSupported, Msg: "transaction keeps PostgreSQL from decoding what is committed",
-	Detail: "It creates, alters or locks a composite type, or a table, of which it or another transaction writes values into a column, or it waits " +
+	Code: mtm.CodeNotSupported, Msg: "transaction blocks logical decoding",
+	Detail: "It creates, alters or locks a composite type or a table while it or another transaction writes values of that type, or it waits " +
 		"for a system catalog that a transaction has changed.",
-	Hint: "Use two transactions: one for the type, one for the values. VACUUM FULL and REINDEX of a catalog need a moment without changes of the schema.",
+	Hint: "Use two transactions: one for the type, one for the values. VACUUM FULL and REINDEX of a catalog cannot run concurrently with schema changes.",
 }
 
 func (s *sink) Stalled(gid mtm.GID, pid uint32) bool {

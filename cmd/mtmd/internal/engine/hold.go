@@ -114,7 +114,7 @@ func (f *finishes) tellIdle() {
 
 // hold runs do while nothing is under way. What comes meanwhile waits for it.
 func (f *finishes) hold(ctx context.Context, do func(context.Context) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, holdWait, fmt.Errorf("commits were held back for %v", holdWait))
+	ctx, cancel := context.WithTimeoutCause(ctx, holdWait, fmt.Errorf("commits were paused for %v", holdWait))
 	defer cancel()
 	idle := make(chan struct{})
 	f.mu.Lock()

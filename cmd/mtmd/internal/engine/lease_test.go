@@ -57,7 +57,7 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	}{
 		{coordinator.Status{Status: mtm.StatusOnline, Generation: gen, Connected: mtm.Nodes(1, 2, 3)}, ""},
 		{coordinator.Status{Status: mtm.StatusIsolated, Generation: gen, Connected: mtm.Nodes(1, 2)}, ""}, // an election will tell
-		{coordinator.Status{Status: mtm.StatusIsolated, Generation: gen, Connected: mtm.Nodes(1)}, "Nodes {2,3} are out of reach"},
+		{coordinator.Status{Status: mtm.StatusIsolated, Generation: gen, Connected: mtm.Nodes(1)}, "Nodes {2,3} are unreachable"},
 		{coordinator.Status{Status: mtm.StatusRecovery, Generation: gen, Behind: 77}, "It is 77 bytes behind."},
 		{coordinator.Status{Status: mtm.StatusDisabled, Generation: gen}, "disabled"},
 	} {

@@ -192,7 +192,7 @@ func (l *loop) step(ev coordinator.Event) bool {
 		l.log.Info("peer is up", logkey.Node, ev.Node)
 		return true
 	case coordinator.PeerDown:
-		l.log.Warn("peer is out of reach", logkey.Node, ev.Node)
+		l.log.Warn("peer is unreachable", logkey.Node, ev.Node)
 		return true
 	case coordinator.SlotLost:
 		return true

@@ -68,7 +68,7 @@ func (g *gate) Held(gid mtm.GID, xid uint64, obey func(gateway.Order)) {
 	h.obey[gid], h.xids[gid] = obey, xid
 	h.mu.Unlock()
 	g.ended(coordinator.Prepared{GID: gid, Open: true}, g.expectOpen.Load())
-	late := mtm.Conflict("Its session holds it open, and it did not come to all nodes within " + openTimeout.String() + ".")
+	late := mtm.Conflict("The transaction cannot be prepared, and did not reach all nodes within " + openTimeout.String() + ".")
 	time.AfterFunc(openTimeout, func() { g.post(coordinator.Cancelled{GID: gid, Err: late}) }) // does nothing to what has been accepted by then
 }
 

@@ -31,9 +31,9 @@ func (e *Engine) Pause(ctx context.Context, on bool) error {
 		return err
 	}
 	if on {
-		e.cfg.Log.Warn("elections are on hold")
+		e.cfg.Log.Warn("elections are paused")
 	} else {
-		e.cfg.Log.Info("elections go on")
+		e.cfg.Log.Info("elections are resumed")
 	}
 	e.mail.post(coordinator.Hold{On: on})
 	again := time.NewTicker(5 * time.Millisecond)

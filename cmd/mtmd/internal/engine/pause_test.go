@@ -19,5 +19,5 @@ func TestResumeIsNoWarning(t *testing.T) {
 	e := New(Config{NodeID: 1, Journal: j, Log: slog.New(slog.NewTextHandler(log, nil))})
 	e.status.Store(&coordinator.Status{ID: 1})
 	require.NoError(t, e.Pause(t.Context(), false))
-	require.Contains(t, log.String(), `level=INFO msg="elections go on"`)
+	require.Contains(t, log.String(), `level=INFO msg="elections are resumed"`)
 }

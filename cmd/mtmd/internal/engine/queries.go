@@ -63,7 +63,7 @@ func (e *Engine) OutcomeHere(ctx context.Context, gid mtm.GID) (string, error) {
 
 // HaveNow is what is committed here, all that PostgreSQL has shown to anybody included.
 func (e *Engine) HaveNow(ctx context.Context) (at notify.Position, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, haveWait, errors.New("a commit takes too long"))
+	ctx, cancel := context.WithTimeoutCause(ctx, haveWait, errors.New("timed out waiting for a commit in progress"))
 	defer cancel()
 	if l := e.current.Load(); l != nil {
 		if err := l.finishes.pass(ctx); err != nil {

@@ -20,7 +20,7 @@ func whyEnded(ctx context.Context) error {
 	if _, ours := errors.AsType[*mtm.Error](cause); ours || errors.Is(cause, ctx.Err()) {
 		return cause
 	}
-	return &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because mtmd cannot go on", Err: cause}
+	return &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because mtmd is exiting after an error", Err: cause}
 }
 
 // onStatus tells operators, and lets clients in or turns them away. was is nil at first. changed is called unless only progress differs.
@@ -54,7 +54,7 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 		if s.Connected.IsMajorityOf(s.Generation.Configured) || referee && s.Generation.Configured.Len() == 2 {
 			return nil
 		}
-		return mtm.NotOnline(s.Status, fmt.Sprintf("Nodes %v are out of reach: it is not in touch with a majority.",
+		return mtm.NotOnline(s.Status, fmt.Sprintf("Nodes %v are unreachable: it is not connected to a majority.",
 			s.Generation.Configured.Minus(s.Connected)))
 	case mtm.StatusRecovery:
 		if s.Donor == 0 && !s.Dropped && !s.NoSlot && s.Generation.Members.Has(s.ID) && s.Connected.IsMajorityOf(s.Generation.Configured) {
@@ -70,7 +70,7 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 	} else if s.Behind > 0 {
 		detail = fmt.Sprintf("It is %d bytes behind.", s.Behind)
 	} else if s.NoSlot {
-		detail = "Its replication slot is being made, for which PostgreSQL waits until all open and prepared transactions have ended."
+		detail = "Its replication slot is being created, which requires all open and prepared transactions to end."
 	}
 	return mtm.NotOnline(s.Status, detail)
 }
@@ -86,4 +86,4 @@ func droppedError() *mtm.Error {
 const DroppedDetail = "This node was dropped from the cluster."
 
 // TruncatedDetail is about a node whose journal_retention at the others has run out.
-const TruncatedDetail = "It was away for longer than the other nodes' journals reach back (journal_retention), and needs a fresh copy: " + store.AddAnew + "."
+const TruncatedDetail = "It was offline for longer than the other nodes retain their journals (journal_retention), and needs a fresh copy: " + store.AddAnew + "."

@@ -12,7 +12,7 @@ import (
 // takes part in the cluster meanwhile, since the upgrade may have to wait for a prepared transaction.
 type upgrading struct{ on atomic.Bool }
 
-var errUpgrading = mtm.NotOnline(mtm.StatusRecovery, "Its schema mtm is being upgraded; the log of mtmd says what that waits for.")
+var errUpgrading = mtm.NotOnline(mtm.StatusRecovery, "Its schema mtm is being upgraded; the log of mtmd shows what the upgrade is waiting for.")
 
 // run lets clients in once upgrade has succeeded.
 func (u *upgrading) run(ctx context.Context, upgrade func(context.Context) error) error {

@@ -78,11 +78,11 @@ func (mgr *Manager) AddSelf(ctx context.Context, req AddRequest, tell func(AddPr
 	}
 	if old != nil {
 		if old.Copy != "" {
-			mgr.cfg.Log.Info("going on with the copy of an earlier attempt", logkey.Node, old.Donor.ID)
+			mgr.cfg.Log.Info("resuming the copy of an earlier attempt", logkey.Node, old.Donor.ID)
 			if err = mgr.goOn(ctx, req, tell, errors.New("it was interrupted")); err == nil {
 				return nil
 			}
-			mgr.cfg.Log.Warn("its snapshot is lost", logkey.Error, err)
+			mgr.cfg.Log.Warn("could not resume the copy: its snapshot is lost", logkey.Error, err)
 		}
 		if old, err = mgr.leftOver(ctx, true); err != nil {
 			return err
@@ -130,7 +130,7 @@ func (mgr *Manager) goOn(ctx context.Context, req AddRequest, tell func(AddProgr
 		if err != nil || state == nil || state.Copy == "" {
 			return errors.Join(why, err)
 		}
-		if err := tell(AddProgress{Phase: "retry", Donor: int(state.Donor.ID), Note: "going on after: " + why.Error()}); err != nil {
+		if err := tell(AddProgress{Phase: "retry", Donor: int(state.Donor.ID), Note: "resuming after: " + why.Error()}); err != nil {
 			return err
 		}
 		began := time.Now()
@@ -217,7 +217,7 @@ func (a *adder) release(ctx context.Context, donor *admin.Conn) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinCallWait)
 	defer cancel()
 	if err := donor.Call(ctx, "copy_end", CopyRequest{NodeID: a.mgr.cfg.NodeID, Copy: a.start.Copy}, nil); err != nil {
-		a.mgr.cfg.Log.Debug("end the copy at the donor", logkey.Error, err)
+		a.mgr.cfg.Log.Debug("could not end the copy on the donor", logkey.Error, err)
 	}
 }
 
@@ -438,7 +438,7 @@ func (a *adder) renew(ctx context.Context, jobs int) error {
 		})
 	}
 	err = g.Wait()
-	a.mgr.cfg.Log.Info("rows that were here are kept", "tables", stay.Load(), "of", len(kept))
+	a.mgr.cfg.Log.Info("kept tables from the earlier copy", "tables", stay.Load(), "of", len(kept))
 	return err
 }
 

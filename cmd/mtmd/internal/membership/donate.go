@@ -120,7 +120,7 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 	}
 	r := mgr.roster.Load()
 	if r == nil || !r.now.Load().Members().Has(req.NodeID) {
-		return nil, fmt.Errorf("node %d does not know of node %d, or does not serve", mgr.cfg.NodeID, req.NodeID)
+		return nil, fmt.Errorf("node %d is not running as a member, or does not know node %d", mgr.cfg.NodeID, req.NodeID)
 	}
 	mgr.copies.Range(func(_, v any) bool {
 		if old := v.(*heldCopy); old.node == req.NodeID {
@@ -229,7 +229,7 @@ func (mgr *Manager) snapshot(ctx context.Context, start *copyStart) (*initcopy.S
 	err = mgr.cfg.Core.WhileIdle(ctx, func(ctx context.Context, s coordinator.Status, have []mtm.OriginHave) error {
 		start.Have, start.Generation = have, s.Generation
 		if s.Status != mtm.StatusOnline {
-			return fmt.Errorf("node %d is %s, and only one that is online can be copied", mgr.cfg.NodeID, s.Status)
+			return fmt.Errorf("node %d is %s: only an online node can be copied", mgr.cfg.NodeID, s.Status)
 		}
 		return src.Export(ctx)
 	})

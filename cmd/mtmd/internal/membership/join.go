@@ -99,9 +99,9 @@ func (mgr *Manager) checkIdentity(req JoinRequest) error {
 	case state != nil:
 		return admin.ErrMember
 	case req.Cluster != "" && req.Cluster != mgr.cfg.Cluster:
-		return fmt.Errorf("mtmd serves cluster %q, the command names %q", mgr.cfg.Cluster, req.Cluster)
+		return fmt.Errorf("mtmd is configured for cluster %q, but the command specifies %q", mgr.cfg.Cluster, req.Cluster)
 	case req.NodeID != 0 && req.NodeID != mgr.cfg.NodeID:
-		return fmt.Errorf("mtmd is node %d, the command calls it %d", mgr.cfg.NodeID, req.NodeID)
+		return fmt.Errorf("mtmd is node %d, but the command specifies node %d", mgr.cfg.NodeID, req.NodeID)
 	}
 	return nil
 }
@@ -162,7 +162,7 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 		params.Nodes = append(params.Nodes, schema.Node{ID: n.ID, ConnInfo: n.Conninfo})
 	}
 	if !state.Members().Has(mgr.cfg.NodeID) {
-		return fmt.Errorf("the command does not name node %d", mgr.cfg.NodeID)
+		return fmt.Errorf("the command does not specify node %d", mgr.cfg.NodeID)
 	}
 	facts, err := localpg.ReadFacts(ctx, mgr.cfg.Connect)
 	if err != nil {
@@ -284,7 +284,7 @@ func (mgr *Manager) precheckReferee(ctx context.Context, nodes int) *schema.Chec
 	switch {
 	case nodes != 2:
 		c.Detail = fmt.Sprintf("a referee is for two nodes, and there are %d", nodes)
-		c.Fix = "take referee out of mtmd.toml"
+		c.Fix = "remove referee from mtmd.toml"
 	case err != nil:
 		c.Detail, c.Fix = err.Error(), "start mtmd --referee there, and let its peer port through the firewall"
 	default:

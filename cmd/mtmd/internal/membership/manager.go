@@ -102,7 +102,7 @@ func (mgr *Manager) RefuseClients(cluster *store.Cluster) {
 	if cluster != nil && mgr.waits.Load() {
 		detail = "mtmctl init-cluster has not started the node yet. If it was interrupted, run it again with the same nodes, or restart mtmd on all of them."
 	} else if cluster == nil {
-		detail = "The node belongs to no cluster yet. Make one with: mtmctl init-cluster, or add the node to one with: mtmctl add-node"
+		detail = "The node belongs to no cluster yet. Create one with: mtmctl init-cluster, or add the node to one with: mtmctl add-node"
 	}
 	mgr.cfg.Core.Refuse(mtm.NotOnline(mtm.StatusDisabled, detail))
 }

@@ -54,7 +54,7 @@ func (mgr *Manager) DropNode(ctx context.Context, id mtm.NodeID) (DropAnswer, er
 		select {
 		case <-ctx.Done():
 			mgr.cfg.Core.Post(coordinator.DropNode{})
-			return DropAnswer{}, fmt.Errorf("node %d was not dropped within %v: node %d is %s in %v, online are %v; try again when all other nodes are online",
+			return DropAnswer{}, fmt.Errorf("node %d was not dropped within %v: node %d is %s in %v, and nodes %v are online; try again when all other nodes are online",
 				id, dropWait, mgr.cfg.NodeID, s.Status, s.Generation, s.Online)
 		case <-again.C:
 		}
@@ -68,11 +68,11 @@ func mayDrop(s coordinator.Status, id mtm.NodeID) error {
 	case !s.Generation.Configured.Has(id):
 		return fmt.Errorf("there is no node %d: the cluster has nodes %v", id, s.Generation.Configured)
 	case id == s.ID:
-		return fmt.Errorf("node %d does not drop itself: ask another node", id)
+		return fmt.Errorf("node %d cannot drop itself: use another node", id)
 	case s.Status != mtm.StatusOnline && s.Status != mtm.StatusIsolated:
-		return fmt.Errorf("node %d is %s: ask one that is online", s.ID, s.Status)
+		return fmt.Errorf("node %d is %s: use an online node", s.ID, s.Status)
 	case !s.Online.Without(id).IsMajorityOf(rest):
-		return fmt.Errorf("only nodes %v are online: no majority of %v, which would remain", s.Online.Without(id), rest)
+		return fmt.Errorf("only nodes %v are online: no majority of the remaining nodes %v", s.Online.Without(id), rest)
 	}
 	return nil
 }

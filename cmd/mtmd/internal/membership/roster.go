@@ -101,7 +101,7 @@ func (r *Roster) link(n store.Node) error {
 		r.peers.RemovePeer(n.ID)
 		return nil
 	}
-	r.mgr.cfg.Log.Info("a node is known", logkey.Node, n.ID, "peer", r.mgr.PeerAddress(n))
+	r.mgr.cfg.Log.Info("peer address is set", logkey.Node, n.ID, "peer", r.mgr.PeerAddress(n))
 	return r.peers.AddPeer(n.ID, r.mgr.PeerAddress(n))
 }
 
@@ -181,7 +181,7 @@ func (r *Roster) Run(ctx context.Context) error {
 		due = due.Intersect(r.Others())
 		for _, id := range due.IDs() {
 			if err := r.exchange(ctx, id); err != nil {
-				r.mgr.cfg.Log.Debug("exchange the list of nodes", logkey.Node, id, logkey.Error, err)
+				r.mgr.cfg.Log.Debug("could not exchange the list of nodes", logkey.Node, id, logkey.Error, err)
 				continue
 			}
 			due = due.Without(id)

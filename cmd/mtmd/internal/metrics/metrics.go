@@ -34,7 +34,7 @@ func New() *Metrics {
 			Name: "mtm_incidents_total", Help: "Writes that PostgreSQL committed without the cluster.",
 		}),
 		Unheard: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "mtm_notifications_lost_total", Help: "Notifications that did not reach another node's listeners, or not certainly.",
+			Name: "mtm_notifications_lost_total", Help: "Notifications that may not have reached another node's listeners.",
 		}),
 	}
 	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, collectors.NewGoCollector(),

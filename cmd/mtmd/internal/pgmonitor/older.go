@@ -23,7 +23,7 @@ import (
 // finished since, use numbers twice, and break its word to the others.
 
 // errOutdated is for a PostgreSQL and a data_dir that belong together, and are both of an earlier day: only the other nodes can tell.
-var errOutdated = &goneBackError{errors.New("this node's PostgreSQL and data_dir are an older copy: the other nodes have had more transactions of it than it knows of: " + store.AddAnew)}
+var errOutdated = &goneBackError{errors.New("this node's PostgreSQL and data_dir are an older copy: the other nodes have received transactions from it that it has no record of: " + store.AddAnew)}
 
 const outdatedKey = "outdated"
 
@@ -153,8 +153,8 @@ func reaches(now, was schema.JournalMark, dir string) error {
 	case now.ID != was.ID:
 		return fmt.Errorf("PostgreSQL belongs to journal %s, and data_dir %s holds another one, %s: %s", was.ID, dir, now.ID, mend)
 	case now.Life < was.Life || now.Record < was.Record:
-		return fmt.Errorf("data_dir %s is an older copy: its journal ends at record %d of start %d, and was at record %d of start %d already; this node would do "+
-			"again what it has done since: %s", dir, now.Record, now.Life, was.Record, was.Life, mend)
+		return fmt.Errorf("data_dir %s is an older copy: its journal ends at record %d of start %d, and was at record %d of start %d already; this node would "+
+			"repeat work that it has done since: %s", dir, now.Record, now.Life, was.Record, was.Life, mend)
 	}
 	return nil
 }

@@ -58,11 +58,11 @@ func (p past) follows(now presence) error {
 		if end, ok := endOfTimeline(now.history, p.Timeline); ok && p.Clean && end >= p.LSN {
 			return nil
 		}
-		return fmt.Errorf("PostgreSQL is on timeline %d, and this node's was on timeline %d, at %s at least: it was promoted from a standby, or restored "+
-			"from a backup, and may lack transactions that this node has committed; only a standby that had everything when node and PostgreSQL were "+
+		return fmt.Errorf("PostgreSQL is on timeline %d, but was last seen on timeline %d at %s: it was promoted from a standby, or restored "+
+			"from a backup, and may lack transactions that this node has committed; only a standby that had all WAL when mtmd and PostgreSQL were "+
 			"stopped can take its place: %s", now.Timeline, p.Timeline, p.LSN, store.AddAnew)
 	case now.LSN < p.LSN:
-		return fmt.Errorf("PostgreSQL is at %s, and this node's was at %s already: it was restored from an older copy, and lacks transactions that this "+
+		return fmt.Errorf("PostgreSQL is at %s, but had already reached %s: it was restored from an older copy, and lacks transactions that this "+
 			"node has committed: %s", now.LSN, p.LSN, store.AddAnew)
 	}
 	return nil

@@ -24,7 +24,7 @@ func TestPast(t *testing.T) {
 		"never seen":                    {past{}, now("7", 1, 1, ""), ""},
 		"the same place":                {was, now("7", 2, 0x3000060, ""), ""},
 		"further":                       {was, now("7", 2, 0x4000000, ""), ""},
-		"back":                          {was, now("7", 2, 0x300005f, ""), "PostgreSQL is at 0/300005F, and this node's was at 0/3000060 already"},
+		"back":                          {was, now("7", 2, 0x300005f, ""), "PostgreSQL is at 0/300005F, but had already reached 0/3000060"},
 		"another server":                {was, now("8", 1, 1, ""), ""},
 		"promoted after a clean stop":   {clean, now("7", 3, 0x3000100, history), ""},
 		"promoted, and lacks something": {clean, now("7", 3, 0x3000100, "2\t0/3000000\tx\n"), "timeline 3"},

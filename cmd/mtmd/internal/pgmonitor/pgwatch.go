@@ -30,7 +30,7 @@ const (
 // errLocked is told to them.
 var errLocked = &mtm.Error{
 	Code: mtm.CodeCannotConnect, Msg: "multimaster node is not online: its system catalogs stay locked",
-	Detail: "VACUUM FULL, CLUSTER or REINDEX waits for a transaction that has read or changed them, and everybody else waits for it.",
+	Detail: "VACUUM FULL, CLUSTER or REINDEX waits for a transaction that has read or changed them, and blocks all other sessions.",
 	Hint:   "Repeat it when no transaction stays open for long, or for single tables.",
 }
 
@@ -81,8 +81,8 @@ func (w *pgWatch) Run(ctx context.Context) error {
 
 func (w *pgWatch) leave(err error) {
 	if !w.away {
-		w.log.Error("PostgreSQL is away: this node leaves the cluster until it is back", logkey.Error, err)
-		w.suspend(fmt.Errorf("PostgreSQL is away: %w", err))
+		w.log.Error("PostgreSQL is unavailable: this node leaves the cluster until it is back", logkey.Error, err)
+		w.suspend(fmt.Errorf("PostgreSQL is unavailable: %w", err))
 		w.away = true
 	}
 }

@@ -61,7 +61,7 @@ func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, 
 		return f, err
 	}
 	if f.SystemID != cluster.SystemIdentifier {
-		return f, &goneBackError{fmt.Errorf("PostgreSQL is another one (system identifier %s) than the journal in %s belongs to (%s): "+
+		return f, &goneBackError{fmt.Errorf("PostgreSQL (system identifier %s) is not the server that the journal in %s belongs to (%s): "+
 			"they must be kept, and restored, together", f.SystemID, mon.cfg.DataDir, cluster.SystemIdentifier)}
 	}
 	if err := mon.meetJournal(ctx, conn); err != nil { // first: an older copy may take a sound PostgreSQL for another one
@@ -85,11 +85,11 @@ func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
 			localpg.CloseNow(conn)
 		}
 		if err == nil {
-			mon.cfg.Log.Info("the schema mtm was brought to the version of this mtmd")
+			mon.cfg.Log.Info("upgraded schema mtm")
 			return nil
 		}
 		if !said {
-			mon.cfg.Log.Warn("the schema mtm is of another version of mtmd, and cannot be upgraded yet", logkey.Error, err)
+			mon.cfg.Log.Warn("could not upgrade schema mtm yet; retrying", logkey.Error, err)
 		}
 		select {
 		case <-ctx.Done():

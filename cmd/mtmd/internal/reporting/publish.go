@@ -57,7 +57,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		p.rep.cfg.Log.Log(ctx, logrep.Severity(err), "status is not published to PostgreSQL", logkey.Error, err)
+		p.rep.cfg.Log.Log(ctx, logrep.Severity(err), "could not publish the status to PostgreSQL", logkey.Error, err)
 		if err := p.rep.cfg.Revival.Wait(ctx, localpg.Retry); err != nil {
 			return err
 		}
@@ -204,13 +204,13 @@ func (rep *Reporter) Report() Report {
 		r.Detail = engine.DroppedDetail
 	}
 	if missing := s.Generation.Members.Minus(s.Connected); missing != 0 && !s.Dropped {
-		r.Detail = fmt.Sprintf("nodes %v are out of reach", missing)
+		r.Detail = fmt.Sprintf("nodes %v are unreachable", missing)
 	}
 	if s.Truncated && !s.Dropped {
 		r.Detail = engine.TruncatedDetail
 	}
 	if r.Referee = rep.cfg.Core.Referee(); s.Generation.Sole() && s.Generation.Members.Has(rep.cfg.NodeID) {
-		r.Detail = "it goes on alone, by the referee's grant: what it commits is on no other node until the other one is back"
+		r.Detail = "it continues alone under the referee's grant: its commits are not replicated until the other node returns"
 	}
 	r.Connected, r.GenMembers, r.GenMembersOnline = store.Numbers(inReach(*s)), store.Numbers(s.Generation.Members), store.Numbers(s.Online)
 	r.GenNum, r.GenConfigured = s.Generation.Num, store.Numbers(s.Generation.Configured)

@@ -72,9 +72,9 @@ func (rep *Reporter) gauges() []prometheus.Collector {
 			}
 			return 0
 		}),
-		gauge("mtm_nodes_connected", "Nodes that this one is in touch with, itself included.", func(r Report) float64 { return float64(len(r.Connected)) }),
+		gauge("mtm_nodes_connected", "Nodes that this one is connected to, itself included.", func(r Report) float64 { return float64(len(r.Connected)) }),
 		gauge("mtm_nodes_configured", "Nodes of the cluster.", func(r Report) float64 { return float64(len(r.GenConfigured)) }),
 		gauge("mtm_in_doubt", "Transactions whose origin is lost, and that wait for a majority.", func(r Report) float64 { return float64(r.InDoubt) }),
-		gauge("mtm_bytes_behind", "What the node has still to catch up.", func(r Report) float64 { return float64(r.Behind) }),
+		gauge("mtm_bytes_behind", "Bytes that the node has left to catch up.", func(r Report) float64 { return float64(r.Behind) }),
 	}
 }

@@ -106,7 +106,7 @@ func (b *Blocks) Reserve(ctx context.Context, seq uint32, n int64) *mtm.Error {
 	if e, ok := askBlocks(ctx, b.orders, r, r.done); ok {
 		return e
 	}
-	return &mtm.Error{Code: mtm.CodeSerialization, Msg: "the numbers have not been drawn yet"}
+	return &mtm.Error{Code: mtm.CodeSerialization, Msg: "timed out allocating a sequence range"}
 }
 
 // askBlocks asks q, and waits for its answer, for blocksWait in all. ok: there is one.
@@ -133,7 +133,7 @@ func (b *Blocks) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		b.cfg.Log.Debug("numbers are not drawn", logkey.Error, err)
+		b.cfg.Log.Debug("could not allocate a sequence range", logkey.Error, err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -224,7 +224,7 @@ func (b *Blocks) round(ctx context.Context, conn *pgx.Conn, asked bool) (again, 
 		return false, false, err
 	}
 	if failure != nil {
-		b.cfg.Log.Debug("numbers are not drawn", logkey.Error, failure)
+		b.cfg.Log.Debug("could not allocate a sequence range", logkey.Error, failure)
 		return mtm.SafeToRetry(failure), false, nil
 	}
 	seqs, _, err = tend(ctx, conn, false)
