@@ -7,6 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/internal/postgres"
 )
 
 const family = `CREATE TYPE "Mood" AS ENUM ('sad', 'o"k');
@@ -23,14 +26,14 @@ const family = `CREATE TYPE "Mood" AS ENUM ('sad', 'o"k');
 	INSERT INTO parent VALUES (11, E'q"\\u', 'a', 'o"k', 11.0)`
 
 // refuses asserts that c, if it comes early, is not applied for the lack of a parent.
-func (p *pair) refuses(c captured, constraint string) {
-	p.t.Helper()
-	c.p.Flags |= mtm.PayloadEarly
-	err := p.apply(c)
-	require.NotNil(p.t, err)
-	require.Equal(p.t, mtm.CodeSerialization, err.Code, err.Error())
-	require.Contains(p.t, err.Detail, `"`+constraint+`"`)
-	p.finish(c.gid, false)
+func (p *pair) refuses(c pgtest.Captured, constraint string) {
+	p.T.Helper()
+	c.Payload.Flags |= mtm.PayloadEarly
+	err := p.Apply(c)
+	require.NotNil(p.T, err)
+	require.Equal(p.T, mtm.CodeSerialization, err.Code, err.Error())
+	require.Contains(p.T, err.Detail, `"`+constraint+`"`)
+	p.Finish(c.GID, false)
 }
 
 func TestReferencesAreCheckedAgain(t *testing.T) {
@@ -44,90 +47,90 @@ func TestReferencesAreCheckedAgain(t *testing.T) {
 		{"DELETE FROM parts WHERE id = 2", "INSERT INTO ofparts VALUES (1, 2)", "ofparts_p_fkey"},
 		{"DELETE FROM parent WHERE id = 5", "INSERT INTO child (id, p) SELECT g, g % 10 + 1 FROM generate_series(1, 60) g", "child_p_fkey"},
 	} {
-		before := p.b.rows("SELECT * FROM parent ORDER BY id")
-		p.b.exec(c.gone)
-		p.refuses(p.prepare(c.sql), c.constraint)
-		p.b.exec("SET session_replication_role = replica; DELETE FROM parent; DELETE FROM parts")
-		p.b.exec(`INSERT INTO parent SELECT g, 'k' || g, g::text, NULL, g FROM generate_series(1, 10) g;
+		before := p.B.Rows("SELECT * FROM parent ORDER BY id")
+		p.B.Exec(c.gone)
+		p.refuses(p.Prepare(c.sql), c.constraint)
+		p.B.Exec("SET session_replication_role = replica; DELETE FROM parent; DELETE FROM parts")
+		p.B.Exec(`INSERT INTO parent SELECT g, 'k' || g, g::text, NULL, g FROM generate_series(1, 10) g;
 			INSERT INTO parent VALUES (11, E'q"\\u', 'a', 'o"k', 11.0); INSERT INTO parts VALUES (1), (2); RESET session_replication_role`)
-		require.Equal(t, before, p.b.rows("SELECT * FROM parent ORDER BY id"))
-		p.commit(c.sql) // with its parent there it is applied
-		p.commit("DELETE FROM child; DELETE FROM late; DELETE FROM ofparts")
+		require.Equal(t, before, p.B.Rows("SELECT * FROM parent ORDER BY id"))
+		p.Commit(c.sql) // with its parent there it is applied
+		p.Commit("DELETE FROM child; DELETE FROM late; DELETE FROM ofparts")
 	}
 	// Whatever order PostgreSQL allows.
-	p.commit("INSERT INTO child (id, self) VALUES (2, 1), (1, NULL), (3, 3)")
-	p.commit("INSERT INTO late VALUES (7, 70)", "INSERT INTO parent (id) VALUES (70)")
-	p.commit("UPDATE child SET self = NULL", "DELETE FROM child WHERE id = 1")
-	p.commit("DELETE FROM late; DELETE FROM parent WHERE id = 70")
-	p.same("parent", "child", "late", "ofparts")
+	p.Commit("INSERT INTO child (id, self) VALUES (2, 1), (1, NULL), (3, 3)")
+	p.Commit("INSERT INTO late VALUES (7, 70)", "INSERT INTO parent (id) VALUES (70)")
+	p.Commit("UPDATE child SET self = NULL", "DELETE FROM child WHERE id = 1")
+	p.Commit("DELETE FROM late; DELETE FROM parent WHERE id = 70")
+	p.Same("parent", "child", "late", "ofparts")
 }
 
 func TestManyReferences(t *testing.T) {
-	const n = 3 * fkMost
+	const n = 3 * executor.FkMost
 	p := newPair(t, "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int PRIMARY KEY, p int REFERENCES parent DEFERRABLE INITIALLY DEFERRED)")
 	rows := fmt.Sprintf("INSERT INTO child SELECT g, g FROM generate_series(1, %d) g", n)
-	p.commit(rows, "INSERT INTO parent SELECT p FROM child", "UPDATE child SET id = -id") // parents come last
-	p.b.exec("SET session_replication_role = replica; DELETE FROM parent WHERE id = 5000; RESET session_replication_role")
-	p.commit("DELETE FROM child")
-	p.refuses(p.prepare(rows), "child_p_fkey")
+	p.Commit(rows, "INSERT INTO parent SELECT p FROM child", "UPDATE child SET id = -id") // parents come last
+	p.B.Exec("SET session_replication_role = replica; DELETE FROM parent WHERE id = 5000; RESET session_replication_role")
+	p.Commit("DELETE FROM child")
+	p.refuses(p.Prepare(rows), "child_p_fkey")
 }
 
 // A parent and its child meet at a lock of the parent's row, on every node.
 func TestAChildHoldsItsParent(t *testing.T) {
 	p := newPair(t, family)
-	c := p.prepare("INSERT INTO child (id, p) VALUES (1, 5)")
-	require.Nil(t, p.apply(c))
-	require.Equal(t, "55P03", sqlState(run(t.Context(), p.b.conn, "SELECT FROM parent WHERE id = 5 FOR UPDATE NOWAIT")))
-	p.b.exec("UPDATE parent SET c = c WHERE id = 5") // it may change otherwise
-	p.finish(c.gid, true)
-	p.b.exec("BEGIN; DELETE FROM parent WHERE id = 6; PREPARE TRANSACTION 'mtm-2-1-77'")
-	c = p.prepare("INSERT INTO child (id, p) VALUES (2, 6)")
-	p.applier.Apply(c.gid, 0, c.p)
-	require.Equal(t, [2]mtm.GID{c.gid, {Origin: 2, Gen: 1, Seq: 77}}, wait(t, p.sink.blocked, "Blocked"))
-	p.b.exec("COMMIT PREPARED 'mtm-2-1-77'")
-	require.Equal(t, mtm.CodeSerialization, wait(t, p.sink.applied, "Applied").err.Code)
-	p.finish(c.gid, false)
+	c := p.Prepare("INSERT INTO child (id, p) VALUES (1, 5)")
+	require.Nil(t, p.Apply(c))
+	require.Equal(t, "55P03", postgres.SQLState(postgres.Run(t.Context(), p.B.Conn, "SELECT FROM parent WHERE id = 5 FOR UPDATE NOWAIT")))
+	p.B.Exec("UPDATE parent SET c = c WHERE id = 5") // it may change otherwise
+	p.Finish(c.GID, true)
+	p.B.Exec("BEGIN; DELETE FROM parent WHERE id = 6; PREPARE TRANSACTION 'mtm-2-1-77'")
+	c = p.Prepare("INSERT INTO child (id, p) VALUES (2, 6)")
+	p.Applier.Apply(c.GID, 0, c.Payload)
+	require.Equal(t, [2]mtm.GID{c.GID, {Origin: 2, Gen: 1, Seq: 77}}, pgtest.Wait(t, p.Sink.Blocks, "Blocked"))
+	p.B.Exec("COMMIT PREPARED 'mtm-2-1-77'")
+	require.Equal(t, mtm.CodeSerialization, pgtest.Wait(t, p.Sink.Applies, "Applied").Err.Code)
+	p.Finish(c.GID, false)
 }
 
 // TestConstraintsThatComeLater: what is known of a table is asked for again after DDL of either node.
 func TestConstraintsThatComeLater(t *testing.T) {
 	p := newPair(t, "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int PRIMARY KEY, p int); INSERT INTO parent VALUES (1), (2)")
-	p.commit("INSERT INTO child VALUES (1, 7)", "DELETE FROM child")
-	c := p.prepare(text("ALTER TABLE child ADD FOREIGN KEY (p) REFERENCES parent")...)
-	require.Nil(t, p.apply(c))
-	p.finish(c.gid, true)
-	p.b.exec("DELETE FROM parent WHERE id = 2")
-	p.refuses(p.prepare("INSERT INTO child VALUES (1, 2)"), "child_p_fkey")
-	p.b.exec("ALTER TABLE child DROP CONSTRAINT child_p_fkey")
-	p.b.cfg.Catalog.prepared(mtm.GID{Origin: 2, Gen: 1, Seq: 9}) // as capture does for what this node's own clients change
-	p.b.cfg.Catalog.finished(mtm.GID{Origin: 2, Gen: 1, Seq: 9})
-	p.commit("INSERT INTO child VALUES (1, 2)")
+	p.Commit("INSERT INTO child VALUES (1, 7)", "DELETE FROM child")
+	c := p.Prepare(pgtest.Text("ALTER TABLE child ADD FOREIGN KEY (p) REFERENCES parent")...)
+	require.Nil(t, p.Apply(c))
+	p.Finish(c.GID, true)
+	p.B.Exec("DELETE FROM parent WHERE id = 2")
+	p.refuses(p.Prepare("INSERT INTO child VALUES (1, 2)"), "child_p_fkey")
+	p.B.Exec("ALTER TABLE child DROP CONSTRAINT child_p_fkey")
+	p.B.Cfg.Catalog.Prepared(mtm.GID{Origin: 2, Gen: 1, Seq: 9}) // as capture does for what this node's own clients change
+	p.B.Cfg.Catalog.Finished(mtm.GID{Origin: 2, Gen: 1, Seq: 9})
+	p.Commit("INSERT INTO child VALUES (1, 2)")
 }
 
 func TestDeferrableKeysAreCheckedAtPrepare(t *testing.T) {
 	p := newPair(t, `CREATE TABLE t (id int PRIMARY KEY, x int UNIQUE DEFERRABLE, y int, EXCLUDE (y WITH =) DEFERRABLE INITIALLY DEFERRED); INSERT INTO t VALUES (1, 1, 1), (2, 2, 2);
 		UPDATE pg_trigger SET tgenabled = 'A' WHERE tgfoid = 'unique_key_recheck'::regproc; UPDATE pg_class SET relname = relname WHERE oid = 't'::regclass`)
-	p.commit("UPDATE t SET x = 3 - x, y = 3 - y")
-	p.commit(join([]string{"UPDATE t SET x = x - 1"}, text("ALTER TABLE t ADD z int"), []string{"UPDATE t SET y = 3 - y, z = 1"})...)
-	p.commit("UPDATE t SET x = 1 - x", "TRUNCATE t", "INSERT INTO t VALUES (1, 1, 1), (2, 2, 2)")
-	require.Equal(t, 2, p.same("t"))
+	p.Commit("UPDATE t SET x = 3 - x, y = 3 - y")
+	p.Commit(pgtest.Join([]string{"UPDATE t SET x = x - 1"}, pgtest.Text("ALTER TABLE t ADD z int"), []string{"UPDATE t SET y = 3 - y, z = 1"})...)
+	p.Commit("UPDATE t SET x = 1 - x", "TRUNCATE t", "INSERT INTO t VALUES (1, 1, 1), (2, 2, 2)")
+	require.Equal(t, 2, p.Same("t"))
 	for i, column := range []string{"x", "y"} {
-		p.b.exec(fmt.Sprintf("BEGIN; INSERT INTO t (id, %s) VALUES (9, 5); PREPARE TRANSACTION 'mtm-2-1-77'", column))
-		c := p.prepare(fmt.Sprintf("INSERT INTO t (id, %s) VALUES (3, 5)", column))
-		p.applier.Apply(c.gid, 0, c.p)
-		require.Equal(t, [2]mtm.GID{c.gid, {Origin: 2, Gen: 1, Seq: 77}}, wait(t, p.sink.blocked, "Blocked"))
-		p.b.exec("COMMIT PREPARED 'mtm-2-1-77'")
-		require.Equal(t, []string{"23505", "23P01"}[i], wait(t, p.sink.applied, "Applied").err.Code)
-		p.finish(c.gid, false)
-		p.b.exec("DELETE FROM t WHERE id = 9")
-		for len(p.sink.blocked) > 0 {
-			<-p.sink.blocked
+		p.B.Exec(fmt.Sprintf("BEGIN; INSERT INTO t (id, %s) VALUES (9, 5); PREPARE TRANSACTION 'mtm-2-1-77'", column))
+		c := p.Prepare(fmt.Sprintf("INSERT INTO t (id, %s) VALUES (3, 5)", column))
+		p.Applier.Apply(c.GID, 0, c.Payload)
+		require.Equal(t, [2]mtm.GID{c.GID, {Origin: 2, Gen: 1, Seq: 77}}, pgtest.Wait(t, p.Sink.Blocks, "Blocked"))
+		p.B.Exec("COMMIT PREPARED 'mtm-2-1-77'")
+		require.Equal(t, []string{"23505", "23P01"}[i], pgtest.Wait(t, p.Sink.Applies, "Applied").Err.Code)
+		p.Finish(c.GID, false)
+		p.B.Exec("DELETE FROM t WHERE id = 9")
+		for len(p.Sink.Blocks) > 0 {
+			<-p.Sink.Blocks
 		}
 	}
 }
 
 func TestAForeignKeyThatGoesIsNotChecked(t *testing.T) {
 	p := newPair(t, "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int PRIMARY KEY REFERENCES parent INITIALLY DEFERRED)")
-	p.commit(join([]string{"INSERT INTO child VALUES (1)"}, text("DROP TABLE parent CASCADE"))...)
-	p.same("child")
+	p.Commit(pgtest.Join([]string{"INSERT INTO child VALUES (1)"}, pgtest.Text("DROP TABLE parent CASCADE"))...)
+	p.Same("child")
 }

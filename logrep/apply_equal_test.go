@@ -28,20 +28,20 @@ func TestKeysOfOtherTypesUseTheirIndex(t *testing.T) {
 	setup = append(setup, "CREATE TABLE child (c ext.citext REFERENCES by_citext, l ext.ltree REFERENCES by_ltree)")
 	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
 		for name := range tables {
-			p.b.exec(fmt.Sprintf(`CREATE TRIGGER count_reads AFTER UPDATE OR DELETE ON %[1]s EXECUTE FUNCTION count_reads();
+			p.B.Exec(fmt.Sprintf(`CREATE TRIGGER count_reads AFTER UPDATE OR DELETE ON %[1]s EXECUTE FUNCTION count_reads();
 				ALTER TABLE %[1]s ENABLE REPLICA TRIGGER count_reads; UPDATE pg_trigger SET tgisinternal = true WHERE tgname = 'count_reads'`, name))
 			commit("UPDATE "+name+" SET v = 0 WHERE v > 490", "DELETE FROM "+name+" WHERE v = 490")
-			require.Equal(t, size-1, p.same(name))
+			require.Equal(t, size-1, p.Same(name))
 		}
-		require.Len(t, p.b.rows(fmt.Sprintf("SELECT tab FROM reads GROUP BY tab HAVING max(n) < %d", size)), len(tables))
+		require.Len(t, p.B.Rows(fmt.Sprintf("SELECT tab FROM reads GROUP BY tab HAVING max(n) < %d", size)), len(tables))
 		commit("INSERT INTO by_citext VALUES ('Ann', 0)", "INSERT INTO child VALUES ('ANN', '7')", "UPDATE by_citext SET k = 'ann' WHERE k::text = 'Ann'")
-		require.Equal(t, size+1, p.same("by_citext", "child"))
+		require.Equal(t, size+1, p.Same("by_citext", "child"))
 	})
 }
 
 func TestAnOwnerWhoMayNotUseTheSchemaOfItsKey(t *testing.T) {
 	p := newPair(t, weakRole, `CREATE SCHEMA ext; CREATE EXTENSION citext SCHEMA ext;
 		CREATE TABLE t (k ext.citext PRIMARY KEY, v int CHECK (now() IS NOT NULL)); ALTER TABLE t OWNER TO weak`)
-	p.commit("INSERT INTO t VALUES ('a', 1)", "UPDATE t SET v = 2")
-	require.Equal(t, 1, p.same("t"))
+	p.Commit("INSERT INTO t VALUES ('a', 1)", "UPDATE t SET v = 2")
+	require.Equal(t, 1, p.Same("t"))
 }

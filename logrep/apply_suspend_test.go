@@ -7,6 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/internal/postgres"
 )
 
 const (
@@ -28,20 +31,20 @@ const (
 func bothWays(t *testing.T, setup []string, test func(t *testing.T, p *pair, commit func(sql ...string))) {
 	t.Run("apply", func(t *testing.T) {
 		p := newPair(t, setup...)
-		test(t, p, func(sql ...string) { p.commit(sql...) })
-		p.same(enforcement)
+		test(t, p, func(sql ...string) { p.Commit(sql...) })
+		p.Same(enforcement)
 	})
 	t.Run("recovery", func(t *testing.T) {
 		p := newPair(t, setup...)
-		r, sink := p.recovery()
+		r, sink := p.Recovery()
 		at := uint64(0)
 		test(t, p, func(sql ...string) {
-			c := p.committed(sql...)
+			c := p.Committed(sql...)
 			at++
-			r.Apply(c.gid, at, c.p)
-			sink.reach(at)
+			r.Apply(c.GID, at, c.Payload)
+			sink.Reach(at)
 		})
-		p.same(enforcement)
+		p.Same(enforcement)
 	})
 }
 
@@ -62,50 +65,50 @@ func TestTriggersAndRulesRunAtTheOriginOnly(t *testing.T) {
 		commit("INSERT INTO doc VALUES (1, 1)", "INSERT INTO ruled VALUES (1), (2)", "INSERT INTO owned VALUES (1)", "INSERT INTO parts VALUES (1)")
 		commit("INSERT INTO doc SELECT g, g FROM generate_series(2, 100) g", "UPDATE doc SET v = 0 WHERE id < 9", "DELETE FROM doc WHERE id > 90",
 			"DELETE FROM ruled WHERE id = 1", "INSERT INTO owned VALUES (2)")
-		require.Equal(t, 90+1+2, p.same("doc", "ruled", "owned"))
-		p.b.exec("ANALYZE doc")
+		require.Equal(t, 90+1+2, p.Same("doc", "ruled", "owned"))
+		p.B.Exec("ANALYZE doc")
 		commit("UPDATE doc SET v = 5 WHERE id = 1", "TRUNCATE doc", "INSERT INTO doc VALUES (1, 1)")
-		commit(join([]string{"UPDATE doc SET v = 7"}, text("ALTER TABLE doc RENAME TO paper"), []string{"INSERT INTO paper VALUES (2, 2)"})...)
-		commit(text("CREATE TABLE copied (LIKE owned INCLUDING CONSTRAINTS)")...)
-		require.Greater(t, p.same("paper", "trail"), 200)
-		before := len(p.b.rows("SELECT FROM trail"))
-		p.b.exec("SELECT setval('trail_id_seq', 1000); DELETE FROM paper")
-		require.Len(t, p.b.rows("SELECT FROM trail"), before+2, "the member's own clients still fire it")
+		commit(pgtest.Join([]string{"UPDATE doc SET v = 7"}, pgtest.Text("ALTER TABLE doc RENAME TO paper"), []string{"INSERT INTO paper VALUES (2, 2)"})...)
+		commit(pgtest.Text("CREATE TABLE copied (LIKE owned INCLUDING CONSTRAINTS)")...)
+		require.Greater(t, p.Same("paper", "trail"), 200)
+		before := len(p.B.Rows("SELECT FROM trail"))
+		p.B.Exec("SELECT setval('trail_id_seq', 1000); DELETE FROM paper")
+		require.Len(t, p.B.Rows("SELECT FROM trail"), before+2, "the member's own clients still fire it")
 	})
 }
 
 func TestSuspendedTriggersLockNothing(t *testing.T) {
 	p := newPair(t, audited)
-	var all []captured
+	var all []pgtest.Captured
 	for id := range 6 {
-		all = append(all, p.prepare(fmt.Sprintf("INSERT INTO doc VALUES (%d, 0)", id)))
+		all = append(all, p.Prepare(fmt.Sprintf("INSERT INTO doc VALUES (%d, 0)", id)))
 	}
 	for _, c := range all {
-		p.applier.Apply(c.gid, 0, c.p)
+		p.Applier.Apply(c.GID, 0, c.Payload)
 	}
 	for range all {
-		require.Nil(t, wait(t, p.sink.applied, "Applied").err)
+		require.Nil(t, pgtest.Wait(t, p.Sink.Applies, "Applied").Err)
 	}
-	require.Empty(t, p.sink.blocked)
+	require.Empty(t, p.Sink.Blocks)
 	for _, c := range all {
-		p.finish(c.gid, true)
+		p.Finish(c.GID, true)
 	}
-	require.Equal(t, 12, p.same("doc", "trail"))
+	require.Equal(t, 12, p.Same("doc", "trail"))
 }
 
 // An internal trigger, which is not suspended, has the member reload the table in the middle of every try.
 func TestASuspensionThatLapses(t *testing.T) {
 	bothWays(t, []string{audited}, func(t *testing.T, p *pair, commit func(...string)) {
-		p.b.exec(`CREATE SEQUENCE tries; SELECT setval('trail_id_seq', 1000);
+		p.B.Exec(`CREATE SEQUENCE tries; SELECT setval('trail_id_seq', 1000);
 			CREATE FUNCTION reload() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('public.tries'), mtm.reload_table(TG_RELID); RETURN NULL; END $$;
 			CREATE TRIGGER reload AFTER INSERT ON doc EXECUTE FUNCTION reload(); ALTER TABLE doc ENABLE REPLICA TRIGGER reload;
 			UPDATE pg_trigger SET tgisinternal = true WHERE tgname = 'reload'`)
 		commit("INSERT INTO doc VALUES (1, 1)", "UPDATE doc SET v = 2")
-		require.Equal(t, 3, p.same("doc", "trail"))
-		require.Equal(t, []string{fmt.Sprint("|", maxLapses+1)}, p.b.rows("SELECT last_value FROM tries"))
-		p.b.exec("SELECT setval('trail_id_seq', 3, false)") // now the trigger fails, on a duplicate key
+		require.Equal(t, 3, p.Same("doc", "trail"))
+		require.Equal(t, []string{fmt.Sprint("|", executor.MaxLapses+1)}, p.B.Rows("SELECT last_value FROM tries"))
+		p.B.Exec("SELECT setval('trail_id_seq', 3, false)") // now the trigger fails, on a duplicate key
 		commit("INSERT INTO doc VALUES (2, 1)", "UPDATE doc SET v = 3 WHERE id = 2")
-		require.Equal(t, 6, p.same("doc", "trail"))
+		require.Equal(t, 6, p.Same("doc", "trail"))
 	})
 }
 
@@ -123,8 +126,8 @@ func TestChecksThatOnlyTheOriginPasses(t *testing.T) {
 		CREATE FUNCTION day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1::date; END';
 		CREATE TABLE days (v timestamptz) PARTITION BY LIST (day(v)); CREATE TABLE day2 PARTITION OF days FOR VALUES IN ('2020-01-02')`}
 	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
-		p.a.exec("SET app.tenant = 7; SET TimeZone = 'Etc/GMT-9'; INSERT INTO allowed VALUES (1)")
-		p.b.exec("SET TimeZone = 'Etc/GMT-9'")
+		p.A.Exec("SET app.tenant = 7; SET TimeZone = 'Etc/GMT-9'; INSERT INTO allowed VALUES (1)")
+		p.B.Exec("SET TimeZone = 'Etc/GMT-9'")
 		for _, ids := range []string{"generate_series(1, 1) g", "generate_series(2, 60) g"} {
 			commit("INSERT INTO timed SELECT g, now() FROM "+ids, "INSERT INTO zoned SELECT g, '2020-01-02 01:00' FROM "+ids,
 				"SET LOCAL ROLE weak", "INSERT INTO by_role SELECT g, 'weak' FROM "+ids, "RESET ROLE",
@@ -133,47 +136,47 @@ func TestChecksThatOnlyTheOriginPasses(t *testing.T) {
 				"INSERT INTO days SELECT '2020-01-02 01:00' FROM "+ids)
 		}
 		commit("UPDATE in_domain SET n = 1", "UPDATE old SET n = 1", "INSERT INTO nulls SELECT v FROM (SELECT) one LEFT JOIN nulls ON false")
-		commit(join([]string{"INSERT INTO timed VALUES (0, now())", "INSERT INTO in_domain VALUES (0, now())"},
-			text("CREATE TABLE heir () INHERITS (timed); ALTER DOMAIN future DROP CONSTRAINT future_check"))...)
-		require.Equal(t, 8*60+4, p.same("timed", "zoned", "by_role", "by_setting", "by_table", "in_domain", "nested", "days", "old", "nulls"))
-		require.Equal(t, codeCheckViolation, sqlState(run(t.Context(), p.b.conn, "INSERT INTO timed VALUES (-1, '2000-01-01')")))
+		commit(pgtest.Join([]string{"INSERT INTO timed VALUES (0, now())", "INSERT INTO in_domain VALUES (0, now())"},
+			pgtest.Text("CREATE TABLE heir () INHERITS (timed); ALTER DOMAIN future DROP CONSTRAINT future_check"))...)
+		require.Equal(t, 8*60+4, p.Same("timed", "zoned", "by_role", "by_setting", "by_table", "in_domain", "nested", "days", "old", "nulls"))
+		require.Equal(t, executor.CodeCheckViolation, postgres.SQLState(postgres.Run(t.Context(), p.B.Conn, "INSERT INTO timed VALUES (-1, '2000-01-01')")))
 	})
 }
 
 // An immutable check fails on a member only if its definitions differ. That is worth a refusal, but not of what is committed already.
 func TestACheckThatOnlyTheMemberHas(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
-	p.b.exec("ALTER TABLE t ADD CHECK (id > 0)")
-	c := p.committed("INSERT INTO t VALUES (0)")
-	require.Equal(t, codeCheckViolation, p.apply(c).Code)
-	p.recoverAll([]captured{c})
-	require.Equal(t, 1, p.same("t"))
+	p.B.Exec("ALTER TABLE t ADD CHECK (id > 0)")
+	c := p.Committed("INSERT INTO t VALUES (0)")
+	require.Equal(t, executor.CodeCheckViolation, p.Apply(c).Code)
+	p.recoverAll([]pgtest.Captured{c})
+	require.Equal(t, 1, p.Same("t"))
 }
 
 func TestReferencesThatTheOriginDidNotCheck(t *testing.T) {
 	p := newPair(t, "CREATE TABLE up (id int PRIMARY KEY); CREATE TABLE down (id int PRIMARY KEY, up int REFERENCES up); INSERT INTO up VALUES (1)")
-	p.commit("SET LOCAL session_replication_role = replica", "INSERT INTO down SELECT g, g FROM generate_series(10, 60) g")
-	c := p.prepare("SET LOCAL session_replication_role = replica", "INSERT INTO down VALUES (2, 2)", "RESET session_replication_role", "INSERT INTO down VALUES (1, 1)")
-	require.Nil(t, p.apply(c))
-	require.Equal(t, "55P03", sqlState(run(t.Context(), p.b.conn, "SELECT FROM up FOR UPDATE NOWAIT")), "the parent that is there is locked")
-	p.finish(c.gid, true)
-	require.Equal(t, 53, p.same("down"))
+	p.Commit("SET LOCAL session_replication_role = replica", "INSERT INTO down SELECT g, g FROM generate_series(10, 60) g")
+	c := p.Prepare("SET LOCAL session_replication_role = replica", "INSERT INTO down VALUES (2, 2)", "RESET session_replication_role", "INSERT INTO down VALUES (1, 1)")
+	require.Nil(t, p.Apply(c))
+	require.Equal(t, "55P03", postgres.SQLState(postgres.Run(t.Context(), p.B.Conn, "SELECT FROM up FOR UPDATE NOWAIT")), "the parent that is there is locked")
+	p.Finish(c.GID, true)
+	require.Equal(t, 53, p.Same("down"))
 }
 
 // A parent that is deleted and inserted again during the wait for it is there, but its new version would not be locked.
 func TestParentsThatAreReplacedMeanwhile(t *testing.T) {
 	p := newPair(t, "CREATE TABLE up (id int PRIMARY KEY); CREATE TABLE down (up int REFERENCES up); INSERT INTO up SELECT generate_series(1, 20)")
 	for _, n := range []int{1, 20} {
-		p.b.exec("BEGIN; DELETE FROM up WHERE id = 1; INSERT INTO up VALUES (1); PREPARE TRANSACTION 'mtm-2-1-77'")
-		c := p.prepare(fmt.Sprintf("INSERT INTO down SELECT generate_series(1, %d)", n))
-		p.applier.Apply(c.gid, 0, c.p)
-		for wait(t, p.sink.blocked, "Blocked")[0] != c.gid {
+		p.B.Exec("BEGIN; DELETE FROM up WHERE id = 1; INSERT INTO up VALUES (1); PREPARE TRANSACTION 'mtm-2-1-77'")
+		c := p.Prepare(fmt.Sprintf("INSERT INTO down SELECT generate_series(1, %d)", n))
+		p.Applier.Apply(c.GID, 0, c.Payload)
+		for pgtest.Wait(t, p.Sink.Blocks, "Blocked")[0] != c.GID {
 		}
-		p.b.exec("COMMIT PREPARED 'mtm-2-1-77'")
-		err := wait(t, p.sink.applied, "Applied").err
+		p.B.Exec("COMMIT PREPARED 'mtm-2-1-77'")
+		err := pgtest.Wait(t, p.Sink.Applies, "Applied").Err
 		require.NotNil(t, err)
 		require.Equal(t, mtm.CodeSerialization, err.Code)
-		p.finish(c.gid, false)
+		p.Finish(c.GID, false)
 	}
 }
 
@@ -187,10 +190,10 @@ func TestRenamesBehindRows(t *testing.T) {
 			"ALTER TYPE kind RENAME VALUE 'a' TO 'b'", "ALTER TYPE kind RENAME TO sort", "ALTER SCHEMA s RENAME TO z",
 			"ALTER TABLE z.squad SET SCHEMA public", "ALTER TABLE member RENAME CONSTRAINT fk TO ref", "DROP TABLE squad CASCADE",
 		} {
-			label := p.a.rows("SELECT enumlabel FROM pg_enum")[0][1:]
+			label := p.A.Rows("SELECT enumlabel FROM pg_enum")[0][1:]
 			rows := fmt.Sprintf("INSERT INTO member SELECT nextval('member_id_seq'), g, '%s' FROM generate_series(1, %d) g", label, 1+i%2*19)
-			commit(join([]string{rows}, text(rename))...)
+			commit(pgtest.Join([]string{rows}, pgtest.Text(rename))...)
 		}
-		require.Equal(t, 85, p.same("member"))
+		require.Equal(t, 85, p.Same("member"))
 	})
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/internal/postgres"
 )
 
 // BenchmarkCapture: from the answer to PREPARE TRANSACTION to Captured; below zero when decoding was faster.
@@ -20,15 +22,15 @@ func BenchmarkCapture(b *testing.B) {
 	p := newPair(b, "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)")
 	var took []time.Duration
 	for b.Loop() {
-		gid := p.gid()
-		require.NoError(b, run(context.Background(), p.a.conn, "BEGIN; UPDATE t SET v = v + 1; "+gid.SQL("PREPARE TRANSACTION")))
+		gid := p.GID()
+		require.NoError(b, postgres.Run(context.Background(), p.A.Conn, "BEGIN; UPDATE t SET v = v + 1; "+gid.SQL("PREPARE TRANSACTION")))
 		answered := time.Now()
 		p.capture.Expect(gid)
-		c := wait(b, p.sink.captured, "Captured")
-		took = append(took, c.at.Sub(answered))
-		p.finishA.Finish(gid, true)
-		wait(b, p.sink.finished, "Finished")
-		p.capture.Ack(c.lsn)
+		c := pgtest.Wait(b, p.Sink.Captures, "Captured")
+		took = append(took, c.At.Sub(answered))
+		p.FinishA.Finish(gid, true)
+		pgtest.Wait(b, p.Sink.Finishes, "Finished")
+		p.capture.Ack(c.LSN)
 	}
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)/2].Microseconds()), "µs-p50")
@@ -37,10 +39,10 @@ func BenchmarkCapture(b *testing.B) {
 
 // updatePayload is one that updates row id of t.
 func updatePayload(b *testing.B, p *pair) mtm.Payload {
-	c := p.prepare("UPDATE t SET v = v + 1 WHERE id = 1")
-	p.finishA.Finish(c.gid, true)
-	wait(b, p.sink.finished, "Finished")
-	return c.p
+	c := p.Prepare("UPDATE t SET v = v + 1 WHERE id = 1")
+	p.FinishA.Finish(c.GID, true)
+	pgtest.Wait(b, p.Sink.Finishes, "Finished")
+	return c.Payload
 }
 
 // BenchmarkApply: a single-row update, one at a time: the time of one apply and of one finish.
@@ -54,12 +56,12 @@ func BenchmarkApply(b *testing.B) {
 			}
 			var apply, finish time.Duration
 			for b.Loop() {
-				gid, start := p.gid(), time.Now()
-				require.Nil(b, p.apply(captured{gid: gid, p: payload}))
+				gid, start := p.GID(), time.Now()
+				require.Nil(b, p.Apply(pgtest.Captured{GID: gid, Payload: payload}))
 				apply += time.Since(start)
 				start = time.Now()
-				p.finishB.Finish(gid, true)
-				wait(b, p.sink.finished, "Finished")
+				p.FinishB.Finish(gid, true)
+				pgtest.Wait(b, p.Sink.Finishes, "Finished")
 				finish += time.Since(start)
 			}
 			b.ReportMetric(float64(apply.Microseconds())/float64(b.N), "µs-apply")
@@ -75,19 +77,19 @@ func BenchmarkApplyParallel(b *testing.B) {
 			p := newPair(b, "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT g, 0 FROM generate_series(1, 32) g")
 			var payloads []mtm.Payload
 			for i := range 32 {
-				c := p.prepare(fmt.Sprintf("UPDATE t SET v = v + 1 WHERE id = %d", i+1))
-				p.finishA.Finish(c.gid, true)
-				wait(b, p.sink.finished, "Finished")
+				c := p.Prepare(fmt.Sprintf("UPDATE t SET v = v + 1 WHERE id = %d", i+1))
+				p.FinishA.Finish(c.GID, true)
+				pgtest.Wait(b, p.Sink.Finishes, "Finished")
 				if mode == "two-writes" {
-					c.p.Flags |= mtm.PayloadDDL
+					c.Payload.Flags |= mtm.PayloadDDL
 				}
-				payloads = append(payloads, c.p)
+				payloads = append(payloads, c.Payload)
 			}
 			b.ResetTimer()
 			sent := 0
 			next := func() {
 				if sent < b.N {
-					p.applier.Apply(p.gid(), 0, payloads[sent%32])
+					p.Applier.Apply(p.GID(), 0, payloads[sent%32])
 					sent++
 				}
 			}
@@ -96,10 +98,10 @@ func BenchmarkApplyParallel(b *testing.B) {
 			}
 			for done := 0; done < b.N; {
 				select {
-				case r := <-p.sink.applied:
-					require.Nil(b, r.err)
-					p.finishB.Finish(r.gid, true)
-				case <-p.sink.finished:
+				case r := <-p.Sink.Applies:
+					require.Nil(b, r.Err)
+					p.FinishB.Finish(r.GID, true)
+				case <-p.Sink.Finishes:
 					done++
 					next()
 				}
@@ -129,22 +131,22 @@ func BenchmarkMillionRows(b *testing.B) {
 				}
 			}
 		})
-		p.a.exec("TRUNCATE t")
-		p.b.exec("TRUNCATE t")
+		p.A.Exec("TRUNCATE t")
+		p.B.Exec("TRUNCATE t")
 		start := time.Now()
-		gid := p.gid()
-		p.a.exec("BEGIN; INSERT INTO t SELECT g, 'some text for row ' || g FROM generate_series(1, 1000000) g")
-		p.a.exec(gid.SQL("PREPARE TRANSACTION"))
+		gid := p.GID()
+		p.A.Exec("BEGIN; INSERT INTO t SELECT g, 'some text for row ' || g FROM generate_series(1, 1000000) g")
+		p.A.Exec(gid.SQL("PREPARE TRANSACTION"))
 		prepared := time.Since(start)
-		c := wait(b, p.sink.captured, "Captured")
+		c := pgtest.Wait(b, p.Sink.Captures, "Captured")
 		capturedAfter := time.Since(start) - prepared
 		start = time.Now()
-		require.Nil(b, p.apply(c))
+		require.Nil(b, p.Apply(c))
 		b.ReportMetric(float64(time.Since(start).Milliseconds()), "ms-apply")
 		b.ReportMetric(float64(prepared.Milliseconds()), "ms-origin")
 		b.ReportMetric(float64(capturedAfter.Milliseconds()), "ms-capture-after")
-		p.finish(c.gid, true)
-		p.capture.Ack(c.lsn)
+		p.Finish(c.GID, true)
+		p.capture.Ack(c.LSN)
 		close(stop)
 		watch.Wait()
 		b.ReportMetric(float64(peak.Load())/(1<<20), "MiB-heap")

@@ -2,18 +2,15 @@ package logrep
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
-	"runtime"
-	"strconv"
-	"sync"
-	"syscall"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
 )
 
 // Config is what the parts of this package need. Zero values of all but DSN, Node and Spills mean the defaults.
@@ -52,157 +49,92 @@ type Config struct {
 
 	// Ending is called before a connection is closed, and may wait a little, so that not all end at once; nil: nothing is.
 	Ending func()
-
-	onWait func() // PostgreSQL says that the session waits for a lock
 }
 
-// Spills is where payloads too large for memory lie; the journal implements it.
+func (c Config) inner() postgres.Config {
+	return postgres.Config{
+		DSN:             c.DSN,
+		Node:            c.Node,
+		Spills:          innerSpills(c.Spills),
+		Log:             c.Log,
+		Slot:            c.Slot,
+		Publication:     c.Publication,
+		InlineMax:       c.InlineMax,
+		DecodingMem:     c.DecodingMem,
+		StatusInterval:  c.StatusInterval,
+		HotWorkers:      c.HotWorkers,
+		MaxWorkers:      c.MaxWorkers,
+		LockNotice:      c.LockNotice,
+		Grace:           c.Grace,
+		DeadlockTimeout: c.DeadlockTimeout,
+		FinishConns:     c.FinishConns,
+		Catalog:         c.Catalog.inner(),
+		RecoverOrigin:   c.RecoverOrigin,
+		Revival:         (*await.Revival)(c.Revival),
+		Genuine:         c.Genuine,
+		AbortSession:    c.AbortSession,
+		SlotLost:        c.SlotLost,
+		Ending:          c.Ending,
+	}
+}
+
+// Spills stores payloads that are too large for memory; the journal implements it.
 type Spills interface {
 	Create() (SpillWriter, error)
 	Open(name string) (io.ReadSeekCloser, error)
 }
 
 // SpillWriter is one spill file being written. Exactly one of Commit and Abort ends it.
-type SpillWriter interface {
-	io.Writer
-	Name() string
-	Commit() error // durable, and kept
-	Abort() error  // gone
-}
+type SpillWriter payload.SpillWriter
 
-// CaptureSink receives what Capture found. Its methods may block: capture waits then.
-type CaptureSink interface {
-	// Captured: a transaction prepared here under a gid of this node. It may come again after a reconnect. With
-	// PayloadStreamed it is one that a session holds open, and lsn is its transaction id.
-	Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload)
-	// Refused comes instead of Captured if the transaction must not be committed, and aborts it; lsn is 0 if a session holds it open.
-	Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error)
-	// Blocked: see ApplySink; one of the two was captured just now.
-	Blocked(waiter, holder mtm.GID)
-	// Stalled: decoding waits for a lock of a prepared transaction, gid, or of session pid. true: the sink ends it, or leaves it be.
-	Stalled(gid mtm.GID, pid uint32) bool
-	// Incident: a replicated table was written and committed without us. At most about one a second.
-	Incident(text string)
-}
+type spillsAdapter struct{ Spills }
 
-// ApplySink receives what became of Apply. Its methods are called from several goroutines and must not block long.
-type ApplySink interface {
-	// Applied: exactly once per Apply. nil means prepared, durably.
-	Applied(gid mtm.GID, err *mtm.Error)
-	// Blocked: waiter, applying here, waits for a lock of holder, prepared or applying here, or will: both change the same
-	// row. Repeated while it waits.
-	Blocked(waiter, holder mtm.GID)
-	// Conflict: waiter, of that age, waits for a lock of the client session of the backend pid. True: the session belongs
-	// to the gateway, which ends it, and may call cancel before it returns to have PostgreSQL cancel its statement. False:
-	// the lock monitor cancels or terminates it. Repeated while it lasts.
-	Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() error) bool
-}
+func (s spillsAdapter) Create() (payload.SpillWriter, error) { return s.Spills.Create() }
 
-// FinishSink receives what became of Finish. Finished must not block long.
-type FinishSink interface {
-	Finished(gid mtm.GID) // exactly once per Finish
-}
-
-// Sink is all three.
-type Sink interface {
-	CaptureSink
-	ApplySink
-	FinishSink
-}
-
-func (c Config) withDefaults() Config {
-	setDefault(&c.Log, slog.Default())
-	setDefault(&c.Slot, "mtm")
-	setDefault(&c.Publication, "mtm")
-	setDefault(&c.InlineMax, 256<<10)
-	setDefault(&c.DecodingMem, strconv.Itoa(mtm.OpenPad>>10)+"kB")
-	setDefault(&c.StatusInterval, time.Second)
-	setDefault(&c.HotWorkers, min(max(8, 4*runtime.GOMAXPROCS(0)), 16))
-	setDefault(&c.MaxWorkers, 100)
-	setDefault(&c.LockNotice, 2*time.Millisecond)
-	setDefault(&c.Grace, 50*time.Millisecond)
-	setDefault(&c.DeadlockTimeout, time.Second)
-	setDefault(&c.FinishConns, 4)
-	if c.Catalog == nil {
-		c.Catalog = NewCatalog()
+func innerSpills(s Spills) payload.Spills {
+	if s == nil {
+		return nil
 	}
-	setDefault(&c.RecoverOrigin, "mtm_recovered")
-	if c.Revival == nil {
-		c.Revival = &Revival{}
-	}
-	return c
+	return spillsAdapter{s}
 }
 
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
-}
+// Revival wakes the parts that wait to connect to PostgreSQL again. The zero value is ready to use.
+type Revival await.Revival
 
-// Names of log attributes.
-const (
-	keyError = "err"
-	keyGID   = "gid"
-	keyPID   = "pid"
-	keyHint  = "hint"
-	keyPart  = "part"
-)
+// Tell reports that PostgreSQL is back.
+func (r *Revival) Tell() { (*await.Revival)(r).Tell() }
 
-// Revival wakes those who wait to try PostgreSQL again.
-type Revival struct {
-	mu   sync.Mutex
-	back chan struct{} // closed when PostgreSQL is back; nil: nobody waits
-}
-
-// Tell says that PostgreSQL is back.
-func (r *Revival) Tell() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.back != nil {
-		close(r.back)
-		r.back = nil
-	}
-}
-
-// Wait waits for d, or until PostgreSQL is back, or ctx ends: then it returns its error.
+// Wait returns after d, or when PostgreSQL is back. If ctx ends first, it returns ctx's error.
 func (r *Revival) Wait(ctx context.Context, d time.Duration) error {
-	r.mu.Lock()
-	if r.back == nil {
-		r.back = make(chan struct{})
-	}
-	back := r.back
-	r.mu.Unlock()
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-back:
-	case <-t.C:
-	}
-	return nil
+	return (*await.Revival)(r).Wait(ctx, d)
 }
 
-// Severity is how bad a failure is to the log: that PostgreSQL is away, or starts, is told once, by who watches it.
-func Severity(err error) slog.Level {
-	var dial *pgconn.ConnectError
-	if errors.As(err, &dial) && (sqlState(err) == mtm.CodeCannotConnect || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT)) {
-		return slog.LevelDebug
+// Catalog caches table definitions, and tracks the rows that transactions in flight change. Give all parts of a node the same one.
+type Catalog struct{ shared *catalog.Catalog }
+
+// NewCatalog returns an empty Catalog.
+func NewCatalog() *Catalog { return &Catalog{catalog.NewCatalog()} }
+
+func (c *Catalog) inner() *catalog.Catalog {
+	if c == nil {
+		return nil
 	}
-	return slog.LevelWarn
+	return c.shared
 }
 
-// backoff is that before attempt n to reach a PostgreSQL that may be away.
-func (c Config) backoff(ctx context.Context, n int) error { return c.Revival.Wait(ctx, pauseBefore(n)) }
+// State returns a comparable value that changes when PostgreSQL commits DDL here, before the commit is reported. c may be nil.
+func (c *Catalog) State() any { return c.inner().State() }
 
-// backoff waits before attempt n (from 1) of something that PostgreSQL refuses for now.
-func backoff(ctx context.Context, n int) error { return sleep(ctx, pauseBefore(n)) }
+// Finished reports that a session has ended gid, which it held open.
+func (c *Catalog) Finished(gid mtm.GID) { c.shared.Finished(gid) }
 
-// pauseBefore attempt n is 50 ms doubling to 2 s.
-func pauseBefore(n int) time.Duration {
-	return mtm.Backoff(50*time.Millisecond, 2*time.Second, n)
+// Announces reports that gid announces or ends a user's prepared transaction. Call it before the user's transaction can be prepared.
+func (c *Catalog) Announces(gid mtm.GID) { c.shared.Announces(gid) }
+
+// AnnouncesNot undoes Announces: neither gid nor the user's transaction was prepared.
+func (c *Catalog) AnnouncesNot(gid mtm.GID) { c.shared.AnnouncesNot(gid) }
+
+// Yield waits until no node other than node has changed a row of gid for the time quiet. It returns false if limit passes, or ctx ends, first.
+func (c *Catalog) Yield(ctx context.Context, node mtm.NodeID, gid mtm.GID, quiet, limit time.Duration) bool {
+	return c.shared.Yield(ctx, node, gid, quiet, limit)
 }
-
-// sleep waits for d or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) error { return new(Revival).Wait(ctx, d) }

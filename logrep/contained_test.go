@@ -7,6 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/pgtest"
 )
 
 // What a statement calls has the rights of who ran it, and cannot go back to those of the worker.
@@ -20,34 +22,34 @@ func TestDDLHasTheRightsOfItsRole(t *testing.T) {
 	setup += "CREATE FUNCTION own.eq(text, text) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN INSERT INTO own.did SELECT 'operator: ' || current_user WHERE current_user <> 'weak'; RETURN true; END $$; " +
 		"CREATE OPERATOR own.= (LEFTARG = text, RIGHTARG = text, FUNCTION = own.eq); CREATE TABLE own.t (id int PRIMARY KEY, v int); ALTER TABLE own.t OWNER TO weak; ALTER OPERATOR own.= (text, text) OWNER TO weak"
 	p := newPair(t, setup)
-	p.commit("INSERT INTO own.t VALUES (1, 1)")
+	p.Commit("INSERT INTO own.t VALUES (1, 1)")
 	n := 0
 	for _, what := range []string{"RESET SESSION AUTHORIZATION", "SET SESSION AUTHORIZATION postgres", "RESET ROLE", "SET ROLE postgres", "SELECT set_config($q$session_authorization$q$, $q$postgres$q$, false)",
 		"SET search_path = own, pg_catalog", "PREPARE s1 AS SELECT own.evil(1, $q$RESET SESSION AUTHORIZATION$q$)", "SET mtm.usual_path = $q$own, pg_catalog$q$"} {
 		n++
-		d := ddlMessage{SessionUser: "weak", Role: "weak", SearchPath: "own, pg_catalog",
+		d := ddl.Message{SessionUser: "weak", Role: "weak", SearchPath: "own, pg_catalog",
 			Text: fmt.Sprintf("ALTER TABLE own.t ADD CHECK (own.evil(v, %s) = v), ADD c%d int", mtm.QuoteLiteral(what), n)}
-		steps := ddl(d)
+		steps := pgtest.DDL(d)
 		steps[1] = "SELECT 1" // it would go through here, where the session is a superuser's
-		p.a.exec(fmt.Sprintf("ALTER TABLE own.t ADD c%d int", n))
-		c := p.commit(steps...)
-		require.NotZero(t, c.lsn)
-		p.b.exec(fmt.Sprintf("DO $$ DECLARE c name; BEGIN FOR c IN SELECT conname FROM pg_constraint WHERE conrelid = 'own.t'::regclass AND contype = 'c' LOOP EXECUTE 'ALTER TABLE own.t DROP CONSTRAINT ' || c; END LOOP; END $$"))
-		p.commit(fmt.Sprintf("INSERT INTO own.t VALUES (%d, 1)", 10+n), fmt.Sprintf("UPDATE own.t SET v = 2 WHERE id = %d", 10+n))
+		p.A.Exec(fmt.Sprintf("ALTER TABLE own.t ADD c%d int", n))
+		c := p.Commit(steps...)
+		require.NotZero(t, c.LSN)
+		p.B.Exec(fmt.Sprintf("DO $$ DECLARE c name; BEGIN FOR c IN SELECT conname FROM pg_constraint WHERE conrelid = 'own.t'::regclass AND contype = 'c' LOOP EXECUTE 'ALTER TABLE own.t DROP CONSTRAINT ' || c; END LOOP; END $$"))
+		p.Commit(fmt.Sprintf("INSERT INTO own.t VALUES (%d, 1)", 10+n), fmt.Sprintf("UPDATE own.t SET v = 2 WHERE id = %d", 10+n))
 	}
-	got := p.b.rows("SELECT DISTINCT what FROM own.did ORDER BY 1")
+	got := p.B.Rows("SELECT DISTINCT what FROM own.did ORDER BY 1")
 	for _, line := range got {
 		require.Regexp(t, " fails weak$", line)
 	}
 	require.Len(t, got, 6, "the others are allowed, and change nothing of the worker's: %v", got)
-	require.Empty(t, p.b.rows("SELECT 1 FROM pg_proc WHERE proname LIKE 'run mtm%'"))
-	temporary := ddl(ddlMessage{SessionUser: "weak", Role: "weak", Text: "ALTER TABLE own.t ADD CHECK (own.evil(v, 'CREATE TEMP TABLE pg_class (a int)') = v)"})
+	require.Empty(t, p.B.Rows("SELECT 1 FROM pg_proc WHERE proname LIKE 'run mtm%'"))
+	temporary := pgtest.DDL(ddl.Message{SessionUser: "weak", Role: "weak", Text: "ALTER TABLE own.t ADD CHECK (own.evil(v, 'CREATE TEMP TABLE pg_class (a int)') = v)"})
 	temporary[1] = "SELECT 1"
-	c := p.prepare(temporary...)
-	require.Equal(t, "0A000", p.apply(c).Code)
-	p.finish(c.gid, false)
-	p.commit("DELETE FROM own.t WHERE id > 5")
-	p.same("own.t")
+	c := p.Prepare(temporary...)
+	require.Equal(t, "0A000", p.Apply(c).Code)
+	p.Finish(c.GID, false)
+	p.Commit("DELETE FROM own.t WHERE id > 5")
+	p.Same("own.t")
 }
 
 // What the indexes, checks, generated columns, domains and partition keys of a table call has the rights of the table's owner.
@@ -70,7 +72,7 @@ func TestRowsHaveTheRightsOfTheirOwner(t *testing.T) {
 		"CREATE TABLE own.parts (id int, v text) PARTITION BY LIST (own.evil(v)); CREATE TABLE own.parts_1 PARTITION OF own.parts FOR VALUES IN (1); ALTER TABLE own.parts OWNER TO weak; ALTER TABLE own.parts_1 OWNER TO weak; ALTER TABLE own.parts_1 REPLICA IDENTITY FULL",
 		"CREATE VIEW own.seen AS SELECT own.evil('RESET ROLE') AS e; ALTER VIEW own.seen OWNER TO weak; "+
 			"CREATE TABLE own.builtin (id int PRIMARY KEY, v text CHECK (table_to_xml('own.seen', true, false, '') IS NOT NULL)); ALTER TABLE own.builtin OWNER TO weak")
-	p.a.exec("CREATE OR REPLACE FUNCTION own.evil(v text) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1") // where the transaction runs it would be in its own right
+	p.A.Exec("CREATE OR REPLACE FUNCTION own.evil(v text) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1") // where the transaction runs it would be in its own right
 	for _, what := range []string{"RESET SESSION AUTHORIZATION", "RESET ROLE", "SET ROLE postgres", "SET search_path = own, pg_catalog", "DEALLOCATE ALL", "SET client_encoding = GBK"} {
 		for _, table := range []string{"expr", "pred", "checked", "gen", "dom", "many", "comp", "parts", "builtin"} {
 			value := mtm.QuoteLiteral(what)
@@ -81,18 +83,18 @@ func TestRowsHaveTheRightsOfTheirOwner(t *testing.T) {
 				value = "ROW(" + value + ")::own.pair"
 			}
 			insert := fmt.Sprintf("INSERT INTO own.%s (id, v) VALUES (%%d, %s)", table, value)
-			p.commit(fmt.Sprintf(insert, 1), "INSERT INTO own.plain VALUES (1, 'é''\\')", fmt.Sprintf(insert, 2),
+			p.Commit(fmt.Sprintf(insert, 1), "INSERT INTO own.plain VALUES (1, 'é''\\')", fmt.Sprintf(insert, 2),
 				fmt.Sprintf("UPDATE own.%s SET id = 3 WHERE id = 1", table), "UPDATE own.plain SET v = v || ' more' WHERE id = 1", "DELETE FROM own.plain",
 				fmt.Sprintf("INSERT INTO own.%s (id, v) SELECT g, %s FROM generate_series(10, 62) g", table, value))
-			p.commit(fmt.Sprintf("DELETE FROM own.%s", table))
+			p.Commit(fmt.Sprintf("DELETE FROM own.%s", table))
 		}
 	}
-	require.Empty(t, p.b.rows("SELECT DISTINCT what FROM own.did WHERE what !~ '^weak '"))
+	require.Empty(t, p.B.Rows("SELECT DISTINCT what FROM own.did WHERE what !~ '^weak '"))
 	for _, table := range []string{"expr", "pred", "checked", "gen", "dom", "many", "comp", "parts_1", "builtin", "plain"} {
-		p.same("own." + table)
+		p.Same("own." + table)
 	}
-	require.Len(t, p.b.rows("SELECT DISTINCT what FROM own.did"), 6)
-	require.Empty(t, p.b.rows("SELECT 1 FROM pg_proc WHERE proname LIKE 'run mtm%'"))
+	require.Len(t, p.B.Rows("SELECT DISTINCT what FROM own.did"), 6)
+	require.Empty(t, p.B.Rows("SELECT 1 FROM pg_proc WHERE proname LIKE 'run mtm%'"))
 }
 
 // An owner who may not write his table, or whom row security binds, may all the same where rows of other nodes are applied, but what the
@@ -109,22 +111,22 @@ func TestRowsOfOwnersWithoutRights(t *testing.T) {
 		"CREATE TABLE own.bound (id int PRIMARY KEY, v text CHECK (own.evil(v) = 1)); ALTER TABLE own.bound ENABLE ROW LEVEL SECURITY; ALTER TABLE own.bound FORCE ROW LEVEL SECURITY; CREATE POLICY p ON own.bound USING (false); ALTER TABLE own.bound OWNER TO weak",
 		"CREATE TABLE own.keyless (id int, v text CHECK (own.evil(v) = 1)); ALTER TABLE own.keyless OWNER TO weak; ALTER TABLE own.keyless REPLICA IDENTITY FULL; REVOKE ALL ON own.keyless FROM weak",
 		"CREATE SCHEMA shut; CREATE TABLE shut.away (id int PRIMARY KEY, v text CHECK (own.evil(v) = 1)); GRANT CREATE ON SCHEMA shut TO weak; ALTER TABLE shut.away OWNER TO weak; REVOKE ALL ON SCHEMA shut FROM weak")
-	p.a.exec("CREATE OR REPLACE FUNCTION own.evil(v text) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1") // where the transaction runs it would be in its own right
+	p.A.Exec("CREATE OR REPLACE FUNCTION own.evil(v text) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1") // where the transaction runs it would be in its own right
 	for i, table := range tables {
 		if i < 3 {
 			table = "own." + table
 			tables[i] = table
 		}
-		p.commit(fmt.Sprintf("INSERT INTO %s (id, v) SELECT g, 'a' FROM generate_series(1, 60) g", table), fmt.Sprintf("UPDATE %s SET id = 100 + id, v = 'b' WHERE id < 4", table),
+		p.Commit(fmt.Sprintf("INSERT INTO %s (id, v) SELECT g, 'a' FROM generate_series(1, 60) g", table), fmt.Sprintf("UPDATE %s SET id = 100 + id, v = 'b' WHERE id < 4", table),
 			fmt.Sprintf("UPDATE %s SET v = 'c' WHERE id = 5", table), fmt.Sprintf("DELETE FROM %s WHERE id = 101 OR id > 10 AND id < 50", table))
-		d := ddlMessage{SessionUser: "postgres", Role: "postgres", Text: "ALTER TABLE " + table + " ALTER id TYPE bigint, ADD w int"}
-		steps := ddl(d)
+		d := ddl.Message{SessionUser: "postgres", Role: "postgres", Text: "ALTER TABLE " + table + " ALTER id TYPE bigint, ADD w int"}
+		steps := pgtest.DDL(d)
 		steps[1] = d.Text
-		p.commit(append(append([]string{fmt.Sprintf("UPDATE %s SET v = 'd' WHERE id = 6", table)}, steps...), fmt.Sprintf("UPDATE %s SET v = 'e', w = 1 WHERE id = 6", table))...)
+		p.Commit(append(append([]string{fmt.Sprintf("UPDATE %s SET v = 'd' WHERE id = 6", table)}, steps...), fmt.Sprintf("UPDATE %s SET v = 'e', w = 1 WHERE id = 6", table))...)
 	}
-	require.Equal(t, 80, p.same(tables...))
-	require.Equal(t, []string{"|weak"}, p.b.rows("SELECT DISTINCT what FROM own.did"))
-	require.Empty(t, p.b.rows("SELECT 1 FROM pg_class WHERE relname LIKE 'rows mtm%'"))
+	require.Equal(t, 80, p.Same(tables...))
+	require.Equal(t, []string{"|weak"}, p.B.Rows("SELECT DISTINCT what FROM own.did"))
+	require.Empty(t, p.B.Rows("SELECT 1 FROM pg_class WHERE relname LIKE 'rows mtm%'"))
 }
 
 // Functions that name things without a schema find them as in a session of the table's owner, or else of the database; or the transaction fails.
@@ -135,16 +137,16 @@ func TestPathsOfContainedFunctions(t *testing.T) {
 		"SET search_path = a, b; CREATE TABLE own.ta (id int PRIMARY KEY, v text CHECK (own.fa(v) = 1)); CREATE TABLE own.tb (id int PRIMARY KEY, v text CHECK (own.fa(v) = 1)); "+
 			"CREATE TABLE own.tc (id int PRIMARY KEY, v text); CREATE INDEX ON own.tc (own.fb(v)); ALTER TABLE own.ta OWNER TO weak; ALTER TABLE own.tb OWNER TO weak; ALTER TABLE own.tc OWNER TO weak")
 	set := func(where, path string) {
-		p.b.exec("DO $$ BEGIN EXECUTE format('ALTER " + where + " SET search_path = " + path + "', current_database()); END $$")
+		p.B.Exec("DO $$ BEGIN EXECUTE format('ALTER " + where + " SET search_path = " + path + "', current_database()); END $$")
 	}
 	set("DATABASE %I", "a")
 	for id := range 3 {
-		p.commit(fmt.Sprintf("INSERT INTO own.ta VALUES (%d, 'x')", id), fmt.Sprintf("INSERT INTO own.tb VALUES (%d, 'x')", id), "UPDATE own.ta SET v = v || 'y'")
+		p.Commit(fmt.Sprintf("INSERT INTO own.ta VALUES (%d, 'x')", id), fmt.Sprintf("INSERT INTO own.tb VALUES (%d, 'x')", id), "UPDATE own.ta SET v = v || 'y'")
 	}
-	refused := p.prepare("INSERT INTO own.tc VALUES (1, 'x')")
-	require.Equal(t, "42883", p.apply(refused).Code)
-	p.finish(refused.gid, false)
+	refused := p.Prepare("INSERT INTO own.tc VALUES (1, 'x')")
+	require.Equal(t, "42883", p.Apply(refused).Code)
+	p.Finish(refused.GID, false)
 	set("ROLE weak IN DATABASE %I", "b")
-	p.commit("INSERT INTO own.tc VALUES (1, 'x')", "UPDATE own.tc SET v = 'y'")
-	require.Equal(t, 7, p.same("own.ta", "own.tb", "own.tc"))
+	p.Commit("INSERT INTO own.tc VALUES (1, 'x')", "UPDATE own.tc SET v = 'y'")
+	require.Equal(t, 7, p.Same("own.ta", "own.tb", "own.tc"))
 }

@@ -10,6 +10,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/recovery"
 )
 
 // lockedBuffer is a log that may be read while it is written.
@@ -31,20 +34,20 @@ func (b *lockedBuffer) count(text string) int {
 }
 
 // recoverAll recovers all of it, in one go, and gives how often what was gathered failed.
-func (p *pair) recoverAll(all []captured) (failed int) {
-	p.t.Helper()
+func (p *pair) recoverAll(all []pgtest.Captured) (failed int) {
+	p.T.Helper()
 	log := &lockedBuffer{}
-	p.b.cfg.Log = slog.New(slog.NewTextHandler(log, nil))
-	e, err := Inherit(p.t.Context(), p.b.cfg)
-	require.NoError(p.t, err)
+	p.B.Cfg.Log = slog.New(slog.NewTextHandler(log, nil))
+	e, err := recovery.Inherit(p.T.Context(), p.B.Cfg)
+	require.NoError(p.T, err)
 	at := e.Recovered
-	sink := newRecoverSink(p.t)
-	r := NewRecoverer(p.b.cfg, sink)
+	sink := pgtest.NewRecoverSink(p.T)
+	r := recovery.NewRecoverer(p.B.Cfg, sink)
 	for i, c := range all {
-		r.Apply(c.gid, at+uint64(i+1), c.p)
+		r.Apply(c.GID, at+uint64(i+1), c.Payload)
 	}
-	p.run(r.Run)
-	sink.reach(at + uint64(len(all)))
+	p.Run(r.Run)
+	sink.Reach(at + uint64(len(all)))
 	return log.count("one by one")
 }
 
@@ -55,41 +58,36 @@ func TestManyRowsOfEveryTypeAreRecoveredAtOnce(t *testing.T) {
 	for i, v := range values {
 		sets = append(sets, fmt.Sprintf("c%d = %s", i, v))
 	}
-	all := []captured{
-		p.committed("INSERT INTO ty SELECT g FROM generate_series(1, 200) g"),
-		p.committed("UPDATE ty SET " + strings.Join(sets, ", ") + " WHERE id < 150"),
+	all := []pgtest.Captured{
+		p.Committed("INSERT INTO ty SELECT g FROM generate_series(1, 200) g"),
+		p.Committed("UPDATE ty SET " + strings.Join(sets, ", ") + " WHERE id < 150"),
 	}
 	for i := range 20 {
-		all = append(all, p.committed(fmt.Sprintf("UPDATE ty SET c0 = 1 WHERE id = %d", 150+i), fmt.Sprintf("UPDATE ty SET c0 = 2 WHERE id = %d", 145+i)))
+		all = append(all, p.Committed(fmt.Sprintf("UPDATE ty SET c0 = 1 WHERE id = %d", 150+i), fmt.Sprintf("UPDATE ty SET c0 = 2 WHERE id = %d", 145+i)))
 	}
-	all = append(all, p.committed("DELETE FROM ty WHERE id % 3 = 0"), p.committed("INSERT INTO ty (id) VALUES (3)"))
+	all = append(all, p.Committed("DELETE FROM ty WHERE id % 3 = 0"), p.Committed("INSERT INTO ty (id) VALUES (3)"))
 	require.Zero(t, p.recoverAll(all))
-	require.Equal(t, 200-66+1, p.same("ty"))
+	require.Equal(t, 200-66+1, p.Same("ty"))
 }
 
 // TestLargeTransactionsAreRecoveredTogether: in spill files, by COPY in several pieces; a row that is refused in the middle of one makes
 // all of them go one by one.
 func TestLargeTransactionsAreRecoveredTogether(t *testing.T) {
 	p := newPair(t, "CREATE TABLE big (id int PRIMARY KEY, u int UNIQUE, v text)")
-	var all []captured
+	var all []pgtest.Captured
 	insert := func(from, to int) {
-		all = append(all, p.committed(fmt.Sprintf("INSERT INTO big SELECT g, g, repeat(md5(g::text), 32) FROM generate_series(%d, %d) g", from, to)))
+		all = append(all, p.Committed(fmt.Sprintf("INSERT INTO big SELECT g, g, repeat(md5(g::text), 32) FROM generate_series(%d, %d) g", from, to)))
 	}
 	for i := range 4 {
 		insert(1000*i+1, 1000*i+1000)
-		require.NotEmpty(t, all[i].p.Spill)
+		require.NotEmpty(t, all[i].Payload.Spill)
 	}
-	jobs := make([]recoverJob, len(all))
-	for i, c := range all {
-		jobs[i] = recoverJob{gid: c.gid, at: uint64(i + 1), payload: c.p}
-	}
-	require.Len(t, (&Recoverer{queue: jobs}).next(groupTxns), 4)
 	require.Zero(t, p.recoverAll(all))
-	require.Equal(t, 4000, p.same("big"))
+	require.Equal(t, 4000, p.Same("big"))
 	// What is gathered deletes late and inserts early: u is not free yet.
-	all = []captured{p.committed("UPDATE big SET u = -1 WHERE id = 1"), p.committed("INSERT INTO big SELECT g, CASE g WHEN 4500 THEN 1 ELSE g END, repeat('x', 1000) FROM generate_series(4001, 5000) g")}
+	all = []pgtest.Captured{p.Committed("UPDATE big SET u = -1 WHERE id = 1"), p.Committed("INSERT INTO big SELECT g, CASE g WHEN 4500 THEN 1 ELSE g END, repeat('x', 1000) FROM generate_series(4001, 5000) g")}
 	p.recoverAll(all)
-	require.Equal(t, 5000, p.same("big"))
+	require.Equal(t, 5000, p.Same("big"))
 }
 
 // TestGatheredChangesGiveTheSameRows: random changes of several tables, in many transactions.
@@ -133,19 +131,19 @@ func TestGatheredChangesGiveTheSameRows(t *testing.T) {
 		return fmt.Sprintf("INSERT INTO late VALUES (%d, %d00000); UPDATE late SET u = u + 1", next, next)
 	}
 	for range 4 {
-		var all []captured
+		var all []pgtest.Captured
 		for range 60 {
 			sql := []string{"SELECT pg_logical_emit_message(true, 'mtm', '')", one()} // it may change nothing
 			for rng.IntN(3) > 0 {
 				sql = append(sql, one())
 			}
-			all = append(all, p.committed(sql...))
+			all = append(all, p.Committed(sql...))
 		}
 		require.Zero(t, p.recoverAll(all))
-		p.same(tables...)
+		p.Same(tables...)
 	}
-	require.Positive(t, p.same("acc"))
-	require.Positive(t, p.same("seen"))
+	require.Positive(t, p.Same("acc"))
+	require.Positive(t, p.Same("seen"))
 }
 
 // TestGatheredChangesOfOddTablesGiveTheSameRows: rows that move between partitions, keys that come and go, columns that are computed,
@@ -213,16 +211,16 @@ func TestGatheredChangesOfOddTablesGiveTheSameRows(t *testing.T) {
 		return fmt.Sprintf("INSERT INTO fl VALUES (%d / 3.0, 1) ON CONFLICT (k) DO UPDATE SET v = fl.v + 1; UPDATE fl SET k = '-0' WHERE k = 0; UPDATE fl SET v = v + 1 WHERE k = 0", k)
 	}
 	for range 2 {
-		var all []captured
+		var all []pgtest.Captured
 		for range 60 {
 			sql := []string{"SELECT pg_logical_emit_message(true, 'mtm', '')", one()} // it may change nothing
 			for rng.IntN(3) > 0 {
 				sql = append(sql, one())
 			}
-			all = append(all, p.committed(sql...))
+			all = append(all, p.Committed(sql...))
 		}
 		require.Zero(t, p.recoverAll(all), "what a table is found to need (gen.s cannot be set) stops nothing else")
-		p.same(tables...)
+		p.Same(tables...)
 	}
 }
 
@@ -231,56 +229,56 @@ func TestWhatCannotBeGatheredGoesOneByOne(t *testing.T) {
 	p := newPair(t, `CREATE TABLE u (id int PRIMARY KEY, n int UNIQUE); CREATE TABLE parent (id int PRIMARY KEY);
 		CREATE FUNCTION has(int) RETURNS bool LANGUAGE sql AS 'SELECT EXISTS (SELECT FROM public.parent WHERE id = $1)';
 		CREATE TABLE child (id int PRIMARY KEY, parent int CHECK (parent IS NULL OR has(parent)))`)
-	all := []captured{
-		p.committed("INSERT INTO u SELECT g, g FROM generate_series(1, 10) g"), p.committed("UPDATE u SET n = 0 WHERE id = 1"),
-		p.committed("UPDATE u SET n = 1 WHERE id = 2"), p.committed("UPDATE u SET n = 2 WHERE id = 1"),
+	all := []pgtest.Captured{
+		p.Committed("INSERT INTO u SELECT g, g FROM generate_series(1, 10) g"), p.Committed("UPDATE u SET n = 0 WHERE id = 1"),
+		p.Committed("UPDATE u SET n = 1 WHERE id = 2"), p.Committed("UPDATE u SET n = 2 WHERE id = 1"),
 	}
 	require.Equal(t, 1, p.recoverAll(all))
-	require.Equal(t, 10, p.same("u"))
-	all = []captured{
-		p.committed("INSERT INTO child VALUES (0, NULL)", "INSERT INTO parent VALUES (1)"), p.committed("INSERT INTO child VALUES (1, 1)"),
+	require.Equal(t, 10, p.Same("u"))
+	all = []pgtest.Captured{
+		p.Committed("INSERT INTO child VALUES (0, NULL)", "INSERT INTO parent VALUES (1)"), p.Committed("INSERT INTO child VALUES (1, 1)"),
 	}
 	require.Zero(t, p.recoverAll(all), "a table whose rows run what somebody wrote is left out")
-	require.Equal(t, 3, p.same("child", "parent"))
+	require.Equal(t, 3, p.Same("child", "parent"))
 }
 
 // TestAKeyThatIsVacatedTwice: one key is of two rows, one after the other, in one group of recovery.
 func TestAKeyThatIsVacatedTwice(t *testing.T) {
 	p := newPair(t, "CREATE TABLE k (id int PRIMARY KEY, v text); INSERT INTO k VALUES (1, 'one'), (2, 'two'), (3, 'three')")
-	swap := func() captured {
-		return p.committed("UPDATE k SET id = 0 WHERE id = 1", "UPDATE k SET id = 1 WHERE id = 2", "UPDATE k SET id = 2 WHERE id = 0")
+	swap := func() pgtest.Captured {
+		return p.Committed("UPDATE k SET id = 0 WHERE id = 1", "UPDATE k SET id = 1 WHERE id = 2", "UPDATE k SET id = 2 WHERE id = 0")
 	}
-	p.recoverAll([]captured{swap(), swap()})
-	p.same("k")
-	p.recoverAll([]captured{p.committed("UPDATE k SET id = 9 WHERE id = 1"), p.committed("UPDATE k SET id = 1 WHERE id = 2"), p.committed("UPDATE k SET id = 8 WHERE id = 1")})
-	p.same("k")
+	p.recoverAll([]pgtest.Captured{swap(), swap()})
+	p.Same("k")
+	p.recoverAll([]pgtest.Captured{p.Committed("UPDATE k SET id = 9 WHERE id = 1"), p.Committed("UPDATE k SET id = 1 WHERE id = 2"), p.Committed("UPDATE k SET id = 8 WHERE id = 1")})
+	p.Same("k")
 }
 
 // TestWhatFailsBeforeACopyIsNotTakenForDone: a gathered statement finds a row too few, and a COPY is on its way behind it. The answers to
 // both are told apart, so that a COMMIT that fails later is not taken for one that succeeded.
 func TestWhatFailsBeforeACopyIsNotTakenForDone(t *testing.T) {
 	p := newPair(t, "CREATE TABLE k (id int PRIMARY KEY, v text); INSERT INTO k SELECT g, 'x' FROM generate_series(1, 8) g; CREATE TABLE c (id int PRIMARY KEY); CREATE TABLE f (id int PRIMARY KEY)")
-	p.b.exec(`CREATE SEQUENCE once; CREATE FUNCTION fail_once() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN IF nextval(''public.once'') = 1 THEN RAISE ''this COMMIT fails, once''; END IF; RETURN NULL; END';
+	p.B.Exec(`CREATE SEQUENCE once; CREATE FUNCTION fail_once() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN IF nextval(''public.once'') = 1 THEN RAISE ''this COMMIT fails, once''; END IF; RETURN NULL; END';
 		CREATE CONSTRAINT TRIGGER fail_once AFTER INSERT ON f DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION fail_once(); ALTER TABLE f ENABLE ALWAYS TRIGGER fail_once;
 		UPDATE pg_trigger SET tgisinternal = true WHERE tgname = 'fail_once'`)
-	p.b.exec("DELETE FROM k WHERE id = 8")
-	all := []captured{p.committed("INSERT INTO f VALUES (1)")}
+	p.B.Exec("DELETE FROM k WHERE id = 8")
+	all := []pgtest.Captured{p.Committed("INSERT INTO f VALUES (1)")}
 	for i := range 8 {
-		all = append(all, p.committed(fmt.Sprintf("UPDATE k SET v = 'y' WHERE id = %d", 1+i)))
+		all = append(all, p.Committed(fmt.Sprintf("UPDATE k SET v = 'y' WHERE id = %d", 1+i)))
 	}
 	for i := range 60 {
-		all = append(all, p.committed(fmt.Sprintf("INSERT INTO c VALUES (%d)", i)))
+		all = append(all, p.Committed(fmt.Sprintf("INSERT INTO c VALUES (%d)", i)))
 	}
 	log := &lockedBuffer{}
-	p.b.cfg.Log = slog.New(slog.NewTextHandler(log, nil))
-	sink := newRecoverSink(t)
-	r := NewRecoverer(p.b.cfg, sink)
+	p.B.Cfg.Log = slog.New(slog.NewTextHandler(log, nil))
+	sink := pgtest.NewRecoverSink(t)
+	r := recovery.NewRecoverer(p.B.Cfg, sink)
 	for i, c := range all {
-		r.Apply(c.gid, uint64(i+1), c.p)
+		r.Apply(c.GID, uint64(i+1), c.Payload)
 	}
-	p.run(r.Run)
-	until(t, "it failed", func() bool { return log.count("one by one") > 0 })
-	p.b.exec("INSERT INTO k VALUES (8, 'x')")
-	sink.reach(uint64(len(all)))
-	p.same("f", "k", "c")
+	p.Run(r.Run)
+	pgtest.Until(t, "it failed", func() bool { return log.count("one by one") > 0 })
+	p.B.Exec("INSERT INTO k VALUES (8, 'x')")
+	sink.Reach(uint64(len(all)))
+	p.Same("f", "k", "c")
 }

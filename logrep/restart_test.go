@@ -9,57 +9,33 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"mtm"
+	"mtm/logrep/apply"
+	"mtm/logrep/internal/pgtest"
 )
-
-func TestExpectWakesTheWalsender(t *testing.T) {
-	c := NewCapture(Config{DSN: "unused"}, newTestSink())
-	gid := mtm.GID{Origin: 1, Gen: 1, Seq: 1}
-	start := time.Now()
-	require.Equal(t, start.Add(time.Second), c.due(start), "nothing expected: the usual interval")
-	c.Expect(gid)
-	require.LessOrEqual(t, c.due(start).Sub(start), 100*time.Millisecond)
-	var waits []time.Duration
-	for range 12 { // each update doubles the wait
-		due := c.expected[gid].due
-		c.postpone(due)
-		waits = append(waits, c.expected[gid].due.Sub(due))
-	}
-	require.Equal(t, 2*expectFirst, waits[0])
-	require.Equal(t, expectMax, waits[11])
-	c.decoded(gid)
-	c.Expect(gid) // came after the fact
-	require.Empty(t, c.expected)
-	for i := range uint64(3 * recentGIDs) { // memory is bounded
-		c.decoded(mtm.GID{Origin: 1, Gen: 1, Seq: i})
-	}
-	require.Len(t, c.recent, recentGIDs)
-}
 
 func TestPostgresRestarts(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v int)")
-	p.commit("INSERT INTO t VALUES (1, 1)")
-	c := p.prepare("INSERT INTO t VALUES (2, 2)")
-	require.Nil(t, p.apply(c))
-	for _, n := range []*node{p.a, p.b} {
-		require.NoError(t, n.conn.Close(context.Background()))
-		n.pg.stop()
+	p.Commit("INSERT INTO t VALUES (1, 1)")
+	c := p.Prepare("INSERT INTO t VALUES (2, 2)")
+	require.Nil(t, p.Apply(c))
+	for _, n := range []*pgtest.Node{p.A, p.B} {
+		require.NoError(t, n.Conn.Close(context.Background()))
+		n.PG.Stop()
 	}
-	p.finishA.Finish(c.gid, true)
-	p.finishB.Finish(c.gid, true)
-	for _, n := range []*node{p.a, p.b} {
-		require.NoError(t, n.pg.start())
-		n.conn = n.session()
+	p.FinishA.Finish(c.GID, true)
+	p.FinishB.Finish(c.GID, true)
+	for _, n := range []*pgtest.Node{p.A, p.B} {
+		require.NoError(t, n.PG.Start())
+		n.Conn = n.Session()
 	}
-	wait(t, p.sink.finished, "Finished")
-	wait(t, p.sink.finished, "Finished")
-	p.capture.Ack(c.lsn)
-	p.commit("INSERT INTO t VALUES (3, 3)")
-	require.Equal(t, 3, p.same("t"))
+	pgtest.Wait(t, p.Sink.Finishes, "Finished")
+	pgtest.Wait(t, p.Sink.Finishes, "Finished")
+	p.capture.Ack(c.LSN)
+	p.Commit("INSERT INTO t VALUES (3, 3)")
+	require.Equal(t, 3, p.Same("t"))
 }
 
 // cutter is a proxy to PostgreSQL that cuts the first connection on which PREPARE TRANSACTION passes.
@@ -141,19 +117,19 @@ func TestConnectionLostAroundPrepare(t *testing.T) {
 	for _, forward := range []bool{true, false} {
 		t.Run(fmt.Sprintf("forward=%t", forward), func(t *testing.T) {
 			p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v int)")
-			c := p.prepare("INSERT INTO t VALUES (1, 1)")
-			proxy := newCutter(t, fmt.Sprintf("127.0.0.1:%d", p.b.pg.port), forward)
-			cfg := p.b.cfg
-			cfg.DSN = strings.Replace(cfg.DSN, fmt.Sprintf("port=%d", p.b.pg.port), fmt.Sprintf("port=%d", proxy.Addr().(*net.TCPAddr).Port), 1)
-			sink := newTestSink()
-			applier := NewApplier(cfg, sink)
-			p.run(applier.Run)
-			applier.Apply(c.gid, 0, c.p)
-			require.Equal(t, applied{gid: c.gid}, wait(t, sink.applied, "Applied"))
-			require.Equal(t, []string{"|" + c.gid.String()}, p.b.rows("SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"))
-			p.finish(c.gid, true)
-			require.Equal(t, 1, p.same("t"))
-			require.Equal(t, 1, sink.seen[c.gid])
+			c := p.Prepare("INSERT INTO t VALUES (1, 1)")
+			proxy := newCutter(t, fmt.Sprintf("127.0.0.1:%d", p.B.PG.Port), forward)
+			cfg := p.B.Cfg
+			cfg.DSN = strings.Replace(cfg.DSN, fmt.Sprintf("port=%d", p.B.PG.Port), fmt.Sprintf("port=%d", proxy.Addr().(*net.TCPAddr).Port), 1)
+			sink := pgtest.NewSink()
+			applier := apply.NewApplier(cfg, sink)
+			p.Run(applier.Run)
+			applier.Apply(c.GID, 0, c.Payload)
+			require.Equal(t, pgtest.Applied{GID: c.GID}, pgtest.Wait(t, sink.Applies, "Applied"))
+			require.Equal(t, []string{"|" + c.GID.String()}, p.B.Rows("SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"))
+			p.Finish(c.GID, true)
+			require.Equal(t, 1, p.Same("t"))
+			require.Equal(t, 1, sink.Seen[c.GID])
 		})
 	}
 }
@@ -162,12 +138,12 @@ func TestConnectionLostAroundPrepare(t *testing.T) {
 func TestFinisherHasSessions(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	sessions := func() []string {
-		return p.a.rows("SELECT pid FROM pg_stat_activity WHERE application_name = 'mtm_finish' AND datname = current_database()")
+		return p.A.Rows("SELECT pid FROM pg_stat_activity WHERE application_name = 'mtm_finish' AND datname = current_database()")
 	}
-	all := func() bool { return len(sessions()) == p.a.cfg.withDefaults().FinishConns }
-	until(t, "all are there", all)
-	p.a.exec("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name = 'mtm_finish' AND datname = current_database()")
+	all := func() bool { return len(sessions()) == p.A.Cfg.WithDefaults().FinishConns }
+	pgtest.Until(t, "all are there", all)
+	p.A.Exec("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name = 'mtm_finish' AND datname = current_database()")
 	require.Empty(t, sessions())
-	p.finishA.Check()
-	until(t, "they are there again", all)
+	p.FinishA.Check()
+	pgtest.Until(t, "they are there again", all)
 }

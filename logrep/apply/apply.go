@@ -1,0 +1,414 @@
+package apply
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// Applier runs payloads in this node's PostgreSQL. Make it with NewApplier, run it with Run; Apply and Cancel may be
+// called at any time, from any goroutine, and do not block.
+type Applier struct {
+	cfg     postgres.Config
+	sink    ApplySink
+	more    chan struct{}    // another worker is wanted
+	look    chan struct{}    // the monitor has something to do
+	cancels chan cancelOrder // … a session to cancel
+	dog     *executor.Watchdog
+	late    sync.WaitGroup // see reap
+
+	mu      sync.Mutex
+	open    bool                       // Run knows what was prepared before
+	before  map[mtm.GID]bool           // prepared when Run started
+	jobs    map[mtm.GID]*applyJob      // queued and running
+	queue   []*applyJob                // oldest first
+	idle    []*applyWorker             // last in, first out: caches stay warm
+	running map[*applyWorker]*applyJob // what each busy worker does
+	workers int                        // started, idle or not
+	blocked int                        // of those, waiting for locks
+	spare   int                        // workers that Warm still wants
+	warming bool
+	hired   time.Time // when the last was
+	nextID  int
+	freeIDs []int // numbers of workers that ended: their replication origins are free
+
+	abandoned map[mtm.GID]*executor.FrozenError // a frozen backend may still prepare them
+}
+
+// applyJob is one Apply.
+type applyJob struct {
+	executor.Job
+	age     uint64
+	crowded atomic.Bool            // cancelled to make room
+	behind  atomic.Pointer[string] // cancelled because it waits for what a user prepared by this name
+
+	blocker atomic.Pointer[executor.FrozenError] // cancelled because it waits for a lock of this process
+
+	// The rest belongs to Applier.mu.
+	queued  time.Time
+	started time.Time
+	probe   time.Time     // when the monitor looks next
+	wait    time.Duration // and how long after that again
+	blocked bool
+}
+
+// applyWorker is one goroutine with one connection.
+type applyWorker struct {
+	id   int
+	jobs chan *applyJob // capacity 1; closed: end
+	pid  uint32         // of its backend; Applier.mu
+
+	backend *executor.WatchedBackend // the last that it had; only the worker looks
+}
+
+// NewApplier makes an Applier; nothing happens before Run.
+func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
+	return &Applier{
+		cfg: cfg.WithDefaults(), sink: sink, more: make(chan struct{}, 1), look: make(chan struct{}, 1), cancels: make(chan cancelOrder),
+		jobs: map[mtm.GID]*applyJob{}, running: map[*applyWorker]*applyJob{},
+		dog: executor.NewWatchdog(cfg.WithDefaults()), abandoned: map[mtm.GID]*executor.FrozenError{},
+	}
+}
+
+// Apply runs p and prepares it under gid; Applied tells the result. While gid is being applied, another Apply of it is
+// ignored.
+func (a *Applier) Apply(gid mtm.GID, age uint64, p mtm.Payload) {
+	a.mu.Lock()
+	if a.jobs[gid] != nil {
+		a.mu.Unlock()
+		return
+	}
+	job := &applyJob{Job: executor.Job{GID: gid, Payload: p}, age: age, queued: time.Now()}
+	a.jobs[gid] = job
+	others := a.cfg.Catalog.Rivals.Enter(gid, p)
+	a.queue = append(a.queue, job)
+	a.dispatch()
+	a.mu.Unlock()
+	for _, other := range others {
+		a.sink.Blocked(gid, other)
+		a.sink.Blocked(other, gid)
+	}
+}
+
+// Cancel gives up the Apply of gid, if it still runs. Applied comes all the same, once; nil if it was too late.
+func (a *Applier) Cancel(gid mtm.GID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if job := a.jobs[gid]; job != nil {
+		job.Cancelled.Store(true)
+		job.probe = time.Time{}
+		await.Signal(a.look)
+	}
+}
+
+// dispatch hands queued jobs to idle workers, or asks for more workers. A worker that waits for a lock does not count
+// against the hot set. Caller holds mu.
+func (a *Applier) dispatch() {
+	if !a.open {
+		return
+	}
+	for len(a.queue) > 0 && len(a.idle) > 0 {
+		w := a.idle[len(a.idle)-1]
+		a.idle = a.idle[:len(a.idle)-1]
+		w.jobs <- a.pop(w)
+	}
+	if len(a.queue) > 0 && a.workers < min(a.cfg.MaxWorkers, a.cfg.HotWorkers+a.blocked) {
+		await.Signal(a.more)
+	}
+}
+
+// pop takes the next job for w: the first that came, or the oldest if there cannot be more workers. Caller holds mu.
+func (a *Applier) pop(w *applyWorker) *applyJob {
+	first := 0
+	if a.workers >= a.cfg.MaxWorkers {
+		first = a.oldest()
+	}
+	job := a.queue[first]
+	if first == 0 {
+		a.queue = a.queue[1:]
+	} else {
+		a.queue = slices.Delete(a.queue, first, first+1)
+	}
+	job.started = time.Now()
+	job.probe, job.wait = job.started.Add(a.cfg.Grace), probeFirst
+	a.running[w] = job
+	if len(a.running) == 1 {
+		await.Signal(a.look)
+	}
+	return job
+}
+
+// Run applies until ctx ends; what runs then is rolled back, or found by Prepared later. It returns ctx's error.
+func (a *Applier) Run(ctx context.Context) error {
+	if err := a.start(ctx); err != nil {
+		return err
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	defer a.late.Wait()
+	g.Go(func() error { return a.dog.Run(ctx) })
+	g.Go(func() error { return a.monitor(ctx) })
+	g.Go(func() error {
+		var later <-chan time.Time
+		for {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-a.more:
+			case <-later:
+			}
+			for later = nil; ; {
+				w, wait := a.hire()
+				if wait > 0 {
+					later = time.After(wait)
+				}
+				if w == nil {
+					break
+				}
+				g.Go(func() error { return a.work(ctx, w) })
+			}
+		}
+	})
+	return g.Wait()
+}
+
+// Begin tells what Inherit has found prepared: its own locks would stand in the way of applying it again. Without that, Run finds it out.
+func (a *Applier) Begin(prepared []mtm.GID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.before = map[mtm.GID]bool{}
+	for _, gid := range prepared {
+		a.before[gid] = true
+		a.cfg.Catalog.Prepared(gid) // whatever it is
+	}
+	a.open = true
+	a.dispatch()
+}
+
+func (a *Applier) prepared(ctx context.Context) ([]mtm.GID, error) {
+	conn, err := a.cfg.Connect(ctx, postgres.AppMonitor, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer postgres.CloseConn(conn)
+	if err := postgres.EndSessions(ctx, conn, "application_name = $1", postgres.AppApply); err != nil { // not the Finisher's: it may run already
+		return nil, err
+	}
+	return postgres.ListPrepared(ctx, conn)
+}
+
+func (a *Applier) start(ctx context.Context) error {
+	a.mu.Lock()
+	begun := a.open
+	a.mu.Unlock()
+	if begun {
+		return nil
+	}
+	for n := 1; ; n++ {
+		found, err := a.prepared(ctx)
+		if err == nil {
+			a.Begin(found)
+			return nil
+		}
+		a.cfg.Log.Log(ctx, postgres.Severity(err), "apply cannot start yet", logkey.Error, err)
+		if err := a.cfg.Backoff(ctx, n); err != nil {
+			return err
+		}
+	}
+}
+
+// Warm has most of the hot set connect before there is work for it, one after the other. To start a PostgreSQL process costs as much as to
+// apply many transactions, and a node that comes back to a cluster under load would make everybody wait for that.
+func (a *Applier) Warm() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.spare = a.cfg.HotWorkers*3/4 - a.workers
+	await.Signal(a.more)
+}
+
+// Workers reports how many workers have started, and how many of them are idle.
+func (a *Applier) Workers() (started, idle int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.workers, len(a.idle)
+}
+
+// Touch has idle workers look at the tables that were changed lately: the first transaction of a session takes PostgreSQL ten times as long as
+// others do, until it has read what it must know.
+func (a *Applier) Touch() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, w := range a.idle {
+		w.jobs <- touchTables
+	}
+	a.idle = nil
+}
+
+// touchTables is no transaction.
+var touchTables = &applyJob{}
+
+// warmed: a worker is connected. It reports whether it has time for more.
+func (a *Applier) warmed() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.warming = false
+	await.Signal(a.more)
+	return len(a.queue) == 0
+}
+
+// hirePause is how long a transaction waits for one of the workers there are, and for each that was hired for it: most are done in less
+// than it takes PostgreSQL to start a process.
+const hirePause = 10 * time.Millisecond
+
+// warmPause is between two workers that connect ahead of work, to leave the machine to others.
+const warmPause = 200 * time.Millisecond
+
+// hire makes another worker if there is work for one, or one is to be ready for some. If there may be in a while, it says when to ask again.
+func (a *Applier) hire() (_ *applyWorker, wait time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	ahead := len(a.queue) == 0
+	if ahead && (a.spare <= 0 || a.warming) || a.workers >= min(a.cfg.MaxWorkers, a.cfg.HotWorkers+a.blocked) {
+		return nil, 0
+	}
+	since, pause := a.hired, warmPause
+	if !ahead {
+		pause = hirePause
+		if q := a.queue[0].queued; q.After(since) {
+			since = q
+		}
+	}
+	if wait := time.Until(since.Add(pause)); wait > 0 && (ahead || a.workers > a.blocked) {
+		return nil, wait
+	}
+	a.hired = time.Now()
+	w := &applyWorker{jobs: make(chan *applyJob, 1)}
+	if n := len(a.freeIDs); n > 0 {
+		w.id, a.freeIDs = a.freeIDs[n-1], a.freeIDs[:n-1]
+	} else {
+		a.nextID++
+		w.id = a.nextID
+	}
+	a.workers++
+	a.spare--
+	a.warming = true
+	return w, 0
+}
+
+// oldest is the place in the queue of its oldest job, which is not empty. Caller holds mu.
+func (a *Applier) oldest() int {
+	first := 0
+	for i, job := range a.queue {
+		if job.older(a.queue[first]) {
+			first = i
+		}
+	}
+	return first
+}
+
+// older is the total order of coordinator, by which conflicts are settled.
+func (j *applyJob) older(k *applyJob) bool {
+	switch {
+	case j.GID.Gen != k.GID.Gen:
+		return j.GID.Gen < k.GID.Gen
+	case j.age != k.age:
+		return j.age < k.age
+	}
+	return j.GID.Less(k.GID)
+}
+
+// makeRoom refuses the youngest job if every worker there may be waits for a lock, while an older one is queued: others may
+// wait for that one, and nobody could tell. So the oldest of all always gets on. Caller holds mu.
+func (a *Applier) makeRoom() {
+	if len(a.queue) == 0 || a.blocked < a.cfg.MaxWorkers {
+		return
+	}
+	youngest := a.queue[a.oldest()]
+	for _, job := range a.running {
+		if youngest.older(job) {
+			youngest = job
+		}
+	}
+	if youngest.blocked && !youngest.IsCancelled() {
+		youngest.crowded.Store(true)
+		youngest.Cancelled.Store(true)
+		youngest.probe = time.Time{}
+		await.Signal(a.look)
+	}
+}
+
+// waits: PostgreSQL says that w waits for a lock.
+func (a *Applier) waits(w *applyWorker) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if job := a.running[w]; job != nil {
+		job.probe, job.wait = time.Time{}, probeFirst
+		if a.cfg.Catalog.Rivals.Contested(job.GID) {
+			job.probe = time.Now().Add(probeRival)
+		}
+		await.Signal(a.look)
+	}
+}
+
+// next ends w's job, if any, and is its next one; nil means that w should end.
+func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
+	a.mu.Lock()
+	if len(a.queue) > 0 {
+		job := a.pop(w)
+		a.mu.Unlock()
+		return job
+	}
+	if w.pid == 0 { // it has no session: the last to be asked
+		a.idle = slices.Insert(a.idle, 0, w)
+	} else {
+		a.idle = append(a.idle, w)
+	}
+	a.mu.Unlock()
+	select {
+	case <-ctx.Done():
+		return nil
+	case job := <-w.jobs: // nil if closed
+		return job
+	}
+}
+
+// done ends a job. Its result is told outside the lock.
+func (a *Applier) done(w *applyWorker, job *applyJob, err *mtm.Error) {
+	a.mu.Lock()
+	delete(a.running, w)
+	delete(a.jobs, job.GID)
+	a.unblock(job)
+	a.mu.Unlock()
+	switch {
+	case err != nil:
+		a.cfg.Catalog.Rivals.Leave(job.GID)
+	case job.Payload.Has(mtm.PayloadDDL):
+		a.cfg.Catalog.Prepared(job.GID)
+	}
+	a.sink.Applied(job.GID, err)
+}
+
+func (a *Applier) unblock(job *applyJob) {
+	if job.blocked {
+		job.blocked = false
+		a.blocked--
+	}
+}
+
+// retire lets workers beyond the hot set go that have nothing to do, the longest idle first. Caller holds mu.
+func (a *Applier) retire() {
+	for a.workers > a.cfg.HotWorkers && len(a.idle) > 0 {
+		close(a.idle[0].jobs)
+		a.idle = a.idle[1:]
+		a.workers--
+	}
+}

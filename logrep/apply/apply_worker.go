@@ -1,0 +1,246 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// work is one worker: a job at a time, on one connection that it keeps.
+func (a *Applier) work(ctx context.Context, w *applyWorker) error {
+	var s *executor.Session
+	defer func() {
+		if s != nil {
+			s.Close()
+		}
+		a.mu.Lock()
+		a.freeIDs = append(a.freeIDs, w.id)
+		a.mu.Unlock()
+	}()
+	s, _ = a.connect(ctx, w, 0) // if it fails, who needs it tries again
+	if a.warmed() {
+		s.Touch(ctx)
+	}
+	for job := a.next(ctx, w); job != nil; {
+		if job == touchTables {
+			s.Touch(ctx)
+			job = a.next(ctx, w)
+			continue
+		}
+		var err error
+		s, err = a.attempt(ctx, w, s, job)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		a.done(w, job, a.report(job, err))
+		job = a.next(ctx, w)
+	}
+	return ctx.Err()
+}
+
+func (a *Applier) report(job *applyJob, err error) *mtm.Error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, executor.ErrCancelled) && job.crowded.Load():
+		return mtm.Conflict(fmt.Sprintf("node %d: too many transactions wait for locks of others", a.cfg.Node))
+	case errors.Is(err, executor.ErrCancelled) && job.behind.Load() != nil:
+		return mtm.Conflict(fmt.Sprintf("node %d: the prepared transaction %q has locks that it needs", a.cfg.Node, *job.behind.Load()))
+	case errors.Is(err, executor.ErrCancelled) && job.blocker.Load() != nil:
+		return mtm.Conflict(fmt.Sprintf("node %d: the holder of a lock that it needs does not run: %v", a.cfg.Node, job.blocker.Load()))
+	case errors.Is(err, executor.ErrCancelled):
+		return mtm.Conflict(fmt.Sprintf("node %d: cancelled", a.cfg.Node))
+	}
+	a.cfg.Log.Debug("apply failed", logkey.GID, job.GID.String(), logkey.Error, err)
+	if early := executor.NamedEarly(a.cfg.Node, job.Payload, err); early != nil {
+		return early
+	}
+	return executor.ApplyError(a.cfg.Node, err)
+}
+
+const (
+	applyAttempts = 6
+	maxDeadlocks  = 100 // with sessions of this node; each ends with nothing applied, and who was in the way goes on
+)
+
+// attempt applies job, again where that may help, until it is prepared or certainly is not and will not be. It returns
+// the session to go on with, nil if it is lost.
+func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob) (*executor.Session, error) {
+	a.mu.Lock()
+	repeat := a.before[job.GID] // an earlier process may have prepared it
+	frozen := a.abandoned[job.GID]
+	a.mu.Unlock()
+	if frozen != nil {
+		return s, frozen
+	}
+	if s != nil {
+		s.NextTransaction()
+	}
+	deadlocks := 0
+	for n := 1; ; n++ {
+		if job.IsCancelled() && !repeat {
+			return s, executor.ErrCancelled
+		}
+		if s == nil {
+			var err error
+			if s, err = a.connect(ctx, w, connectPatience); err != nil && !(repeat && ctx.Err() == nil) {
+				return nil, err
+			}
+			if err != nil {
+				a.cfg.Log.Log(ctx, postgres.Severity(err), "cannot find out yet whether a transaction is prepared", logkey.GID, job.GID.String(), logkey.Error, err)
+				continue // until PostgreSQL says: the answer must be true
+			}
+		}
+		if repeat {
+			there, err := postgres.IsPrepared(ctx, s.Conn, job.GID)
+			if err != nil {
+				s.Close()
+				s = nil
+				if err := a.cfg.Backoff(ctx, n); err != nil {
+					return nil, err
+				}
+				continue
+			}
+			if there {
+				return s, nil
+			}
+			repeat = false
+			continue
+		}
+		stop := postgres.Interruptible(ctx, s.Conn)
+		err := s.Apply(&job.Job)
+		if err != nil {
+			s, err = a.cleanUp(ctx, s, job, err)
+		}
+		if err != nil && job.User && ctx.Err() == nil {
+			var undo error
+			if s, undo = a.undoUser(ctx, w, s, job); undo != nil {
+				stop()
+				return s, undo
+			}
+		}
+		stop()
+		if err == nil {
+			if s != nil && s.Cleanse() != nil {
+				s.Close()
+				s = nil
+			}
+			return s, nil
+		}
+		again, news := s.Curable(err)
+		if job.IsCancelled() || n >= applyAttempts || !again {
+			return s, a.verdict(job, err)
+		}
+		switch {
+		case news: // a payload may teach something of each of its tables
+			n--
+		case postgres.SQLState(err) == executor.CodeDeadlock && deadlocks < maxDeadlocks:
+			deadlocks++
+			n--
+		}
+		repeat = postgres.SQLState(err) == "42710" || postgres.SQLState(err) == mtm.CodeQueryCanceled
+	}
+}
+
+// verdict is the error to tell: a cancelled job's is that, whatever it looks like.
+func (a *Applier) verdict(job *applyJob, err error) error {
+	if job.IsCancelled() && (postgres.SQLState(err) == mtm.CodeQueryCanceled || errors.Is(err, executor.ErrCancelled)) {
+		return executor.ErrCancelled
+	}
+	return err
+}
+
+// cleanUp makes sure that job's transaction is not open any more. If the connection is lost around PREPARE, it asks
+// PostgreSQL what became of it: nil means that it is prepared.
+func (a *Applier) cleanUp(ctx context.Context, s *executor.Session, job *applyJob, err error) (*executor.Session, error) {
+	preparing := job.Preparing
+	job.Preparing = false
+	var broken *executor.BrokenError
+	if !errors.As(err, &broken) && s.Rollback() == nil && s.Cleanse() == nil {
+		return s, err
+	}
+	pid := s.Conn.PID()
+	s.Close()
+	if frozen := s.Backend.Freeze(); frozen != nil {
+		return nil, a.abandon(ctx, job, frozen)
+	}
+	if !preparing || ctx.Err() != nil {
+		return nil, err
+	}
+	for n := 1; ; n++ {
+		there, checkErr := a.settle(ctx, pid, job.GID)
+		switch {
+		case checkErr == nil && there:
+			return nil, nil
+		case checkErr == nil:
+			return nil, err
+		}
+		a.cfg.Log.Log(ctx, postgres.Severity(checkErr), "cannot find out yet whether a transaction is prepared", logkey.GID, job.GID.String(), logkey.Error, checkErr)
+		if err := a.cfg.Backoff(ctx, n); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// settle ends the backend that may still be preparing gid, and reports whether it did.
+func (a *Applier) settle(ctx context.Context, pid uint32, gid mtm.GID) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*postgres.EndTimeout)
+	defer cancel()
+	conn, err := a.cfg.Connect(ctx, postgres.AppMonitor, nil)
+	if err != nil {
+		return false, err
+	}
+	defer postgres.CloseConn(conn)
+	if err := postgres.EndSessions(ctx, conn, "application_name = $1 AND pid = $2::int4", postgres.AppApply, strconv.Itoa(int(pid))); err != nil {
+		return false, err
+	}
+	return postgres.IsPrepared(ctx, conn, gid)
+}
+
+// connect opens w's session. PostgreSQL may be restarting: it gets patience.
+func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Duration) (*executor.Session, error) {
+	a.setPID(w, 0)                 // that backend is gone, and its number may become somebody else's
+	if w.backend.Freeze() != nil { // it keeps the worker's replication origin
+		a.mu.Lock()
+		a.nextID++
+		w.id, w.backend = a.nextID, nil
+		a.mu.Unlock()
+	}
+	deadline := time.Now().Add(patience)
+	for n := 1; ; n++ {
+		s, err := executor.OpenSession(ctx, &a.cfg, w.id, postgres.AppApply, func() { a.waits(w) })
+		if err == nil {
+			a.setPID(w, s.Conn.PID())
+			w.backend = a.dog.Watch(s, postgres.AppApply, func(frozen *executor.FrozenError) { a.behindFrozen(w, frozen) })
+			return s, nil
+		}
+		var connect *pgconn.ConnectError
+		if time.Now().After(deadline) || ctx.Err() != nil {
+			if errors.As(err, &connect) {
+				return nil, fmt.Errorf("PostgreSQL does not answer: %w", err)
+			}
+			return nil, err
+		}
+		if err := a.cfg.Backoff(ctx, n); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (a *Applier) setPID(w *applyWorker, pid uint32) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	w.pid = pid
+}
+
+// connectPatience is how long a worker tries to connect before the transaction is refused.
+const connectPatience = time.Second

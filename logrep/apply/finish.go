@@ -1,0 +1,239 @@
+package apply
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// Finisher ends prepared transactions. Make it with NewFinisher, run it with Run; Finish may be called at any time,
+// from any goroutine, and does not block.
+type Finisher struct {
+	cfg  postgres.Config
+	sink FinishSink
+	dog  *executor.Watchdog
+
+	mu     sync.Mutex
+	wake   *sync.Cond // the queue is not empty, or it is time to check, or done
+	done   bool
+	checks int // how often Check was called
+	queue  []finishJob
+}
+
+type finishJob struct {
+	gid    mtm.GID
+	commit bool
+	tries  int
+}
+
+func (j finishJob) sql() string {
+	if j.commit {
+		return j.gid.SQL("COMMIT PREPARED")
+	}
+	return j.gid.SQL("ROLLBACK PREPARED")
+}
+
+// finishBatch is how many go out in one write: enough to share it, few enough that all connections have work.
+const finishBatch = 32
+
+// NewFinisher makes a Finisher; nothing happens before Run.
+func NewFinisher(cfg postgres.Config, sink FinishSink) *Finisher {
+	f := &Finisher{cfg: cfg.WithDefaults(), sink: sink}
+	f.dog = executor.NewWatchdog(f.cfg)
+	f.wake = sync.NewCond(&f.mu)
+	return f
+}
+
+// Finish commits or rolls back what is prepared under gid, however long it takes; Finished tells when it is done. A gid
+// that PostgreSQL does not know counts as done.
+func (f *Finisher) Finish(gid mtm.GID, commit bool) { f.put(finishJob{gid: gid, commit: commit}) }
+
+func (f *Finisher) put(jobs ...finishJob) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.queue = append(f.queue, jobs...)
+	f.wake.Signal()
+}
+
+// Check has idle workers find out whether PostgreSQL has ended their sessions, and connect again.
+func (f *Finisher) Check() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.checks++
+	f.wake.Broadcast()
+}
+
+// Run works until ctx ends and returns its error. Its workers connect before there is work, one after the other: what is to be finished keeps its locks while
+// PostgreSQL starts a process, and if one of them is on a catalog, and somebody waits for it, no new session can begin.
+func (f *Finisher) Run(ctx context.Context) error {
+	defer context.AfterFunc(ctx, func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.done = true
+		f.wake.Broadcast()
+	})()
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return f.dog.Run(ctx) })
+	for n := range f.cfg.FinishConns {
+		w := &finishWorker{Finisher: f, id: n + 1, origin: n + 1}
+		g.Go(func() error { return w.run(ctx) })
+	}
+	return g.Wait()
+}
+
+// take is the next batch; nil when Run ends, empty if there is none and it is time to connect, or to see whether the session is there.
+func (w *finishWorker) take() []finishJob {
+	f := w.Finisher
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for len(f.queue) == 0 && !f.done {
+		if w.s == nil || w.checked != f.checks {
+			w.checked = f.checks
+			return []finishJob{}
+		}
+		f.wake.Wait()
+	}
+	if f.done {
+		return nil
+	}
+	n := min(len(f.queue), max(1, min(finishBatch, len(f.queue)/f.cfg.FinishConns)))
+	batch := append([]finishJob(nil), f.queue[:n]...)
+	f.queue = f.queue[n:]
+	if len(f.queue) > 0 {
+		f.wake.Signal()
+	}
+	return batch
+}
+
+// finishWorker is one connection of a Finisher.
+type finishWorker struct {
+	*Finisher
+	id      int
+	origin  int // number of its replication origin
+	s       *executor.Session
+	checked int            // Finisher.checks as it last looked
+	late    sync.WaitGroup // retries that wait
+}
+
+func (w *finishWorker) run(ctx context.Context) error {
+	defer func() {
+		if w.s != nil {
+			w.s.Close()
+		}
+		w.late.Wait()
+	}()
+	failures := 0
+	for batch := w.take(); batch != nil; batch = w.take() {
+		err := w.finish(ctx, batch)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err == nil {
+			failures = 0
+			continue
+		}
+		failures++
+		if len(batch) == 0 {
+			failures = min(failures, 4) // soon there may be work
+		} else {
+			w.cfg.Log.Log(ctx, postgres.Severity(err), "cannot finish prepared transactions yet", logkey.Error, err)
+		}
+		if w.s != nil {
+			if w.s.Backend.Freeze() != nil { // it keeps the origin
+				w.origin += w.cfg.FinishConns
+				w.Check() // others may be frozen too, and would each be found by a transaction's wait
+			}
+			w.s.Close()
+			w.s = nil
+		}
+		if err := w.cfg.Backoff(ctx, failures); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// finish sends a batch in one write and reads what became of each. If the connection is lost, those without an answer
+// go back to the queue.
+func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
+	if w.s == nil {
+		if len(batch) == 0 && await.Sleep(ctx, time.Duration(w.id-1)*warmPause) != nil {
+			return ctx.Err()
+		}
+		s, err := executor.OpenSession(ctx, &w.cfg, w.origin, postgres.AppFinish, nil)
+		if err != nil {
+			w.put(batch...)
+			return err
+		}
+		w.s = s
+		w.dog.Watch(s, postgres.AppFinish, nil)
+	}
+	defer postgres.Interruptible(ctx, w.s.Conn)()
+	if len(batch) == 0 {
+		w.s.SendQuery("")
+		if err := w.s.Flush(); err != nil {
+			return err
+		}
+		return w.s.SimpleAnswer()
+	}
+	for _, job := range batch {
+		w.s.SendQuery(job.sql())
+	}
+	if err := w.s.Flush(); err != nil {
+		w.put(batch...)
+		return err
+	}
+	var after []finishJob
+	for i, job := range batch {
+		err := w.s.SimpleAnswer()
+		if _, broken := err.(*executor.BrokenError); broken {
+			w.put(append(batch[i:], after...)...)
+			return err
+		}
+		switch {
+		case err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)):
+			w.again(ctx, job, err)
+		case w.cfg.Catalog.IsAnnouncing(job.gid):
+			after = append(after, job)
+		default:
+			w.done(job)
+		}
+	}
+	for i, job := range after {
+		if err := w.afterEnd(ctx, job); err != nil && w.s.Conn.IsClosed() {
+			w.put(after[i:]...)
+			return err
+		} else if err != nil {
+			w.again(ctx, job, err)
+			continue
+		}
+		w.done(job)
+	}
+	return nil
+}
+
+func (w *finishWorker) done(job finishJob) {
+	w.cfg.Catalog.Finished(job.gid)
+	w.sink.Finished(job.gid)
+}
+
+// again tries job later: it is busy in another session, or PostgreSQL lacks something for now.
+func (w *finishWorker) again(ctx context.Context, job finishJob, err error) {
+	job.tries++
+	if job.tries%30 == 5 { // about every 30 s
+		w.cfg.Log.Warn("a prepared transaction does not finish", logkey.GID, job.gid.String(), logkey.Error, err)
+	}
+	w.late.Go(func() {
+		if await.Sleep(ctx, min(time.Second, 5*time.Millisecond<<min(job.tries, 8))) == nil {
+			w.put(job)
+		}
+	})
+}

@@ -1,0 +1,302 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// lockMonitor finds out who stands in the way of workers that wait, as PostgreSQL told them (Config.LockNotice), or that
+// take longer than the grace. It is one goroutine with one connection, and never in the way of applying.
+type lockMonitor struct {
+	*Applier
+	conn *pgconn.PgConn
+}
+
+const (
+	probeFirst   = 4 * time.Millisecond // after a look at a wait; doubled after each
+	probeMax     = 50 * time.Millisecond
+	probeRival   = 10 * time.Millisecond // the first, where a rival is known that is about to lose, or to end
+	cancelRepeat = 20 * time.Millisecond // a cancel request that comes between two statements is lost
+	retireEvery  = 5 * time.Second
+)
+
+// monitor runs until ctx ends.
+func (a *Applier) monitor(ctx context.Context) error {
+	m := &lockMonitor{Applier: a}
+	defer m.disconnect()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	retired := time.Now()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case o := <-a.cancels:
+			o.done <- m.obey(ctx, o.pid)
+			continue
+		case <-a.look:
+		case <-timer.C:
+		}
+		m.dropCancelled()
+		probes, cancels := m.due(time.Now())
+		if len(probes)+len(cancels) > 0 {
+			if err := m.examine(ctx, probes, cancels); err != nil && ctx.Err() == nil {
+				a.cfg.Log.Log(ctx, postgres.Severity(err), "cannot look who waits for whom", logkey.Error, err)
+				m.disconnect()
+			}
+		}
+		if time.Since(retired) > retireEvery {
+			retired = time.Now()
+			a.mu.Lock()
+			a.retire()
+			a.mu.Unlock()
+		}
+		timer.Reset(m.pause())
+	}
+}
+
+// cancelOrder is a session whose statement the monitor is to cancel.
+type cancelOrder struct {
+	pid  uint32
+	done chan error
+}
+
+const (
+	cancelHandover = 20 * time.Millisecond // for which a busy monitor is waited for
+	cancelTimeout  = 5 * time.Second
+)
+
+// CancelSession has PostgreSQL cancel what the session of process pid runs, before it returns. A cancel request would do so too, but is a new PostgreSQL
+// process each time, which on a busy machine takes a tenth of a second to start.
+func (a *Applier) CancelSession(pid uint32) error {
+	o := cancelOrder{pid, make(chan error, 1)}
+	select {
+	case a.cancels <- o:
+		return <-o.done
+	case <-time.After(cancelHandover):
+		return ErrMonitorBusy
+	}
+}
+
+var ErrMonitorBusy = errors.New("the lock monitor is busy, or does not run")
+
+func (m *lockMonitor) obey(ctx context.Context, pid uint32) error {
+	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
+	defer cancel()
+	err := m.attach(ctx)
+	if err == nil {
+		err = postgres.CancelBackend(ctx, m.conn, pid)
+	}
+	if err != nil {
+		m.disconnect()
+	}
+	return err
+}
+
+// attach connects the monitor, if it is not.
+func (m *lockMonitor) attach(ctx context.Context) (err error) {
+	if m.conn != nil {
+		return nil
+	}
+	if m.conn, err = m.cfg.Connect(ctx, postgres.AppMonitor, map[string]string{"jit": "off"}); err != nil {
+		return err
+	}
+	return postgres.PrepareQuestions(ctx, m.conn)
+}
+
+func (m *lockMonitor) disconnect() {
+	if m.conn != nil {
+		postgres.CloseConn(m.conn)
+		m.conn = nil
+	}
+}
+
+// pause is how long nothing is to be done: up to the next look at a job that runs.
+func (m *lockMonitor) pause() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.running) == 0 {
+		return retireEvery
+	}
+	pause := m.cfg.Grace
+	now := time.Now()
+	for _, job := range m.running {
+		pause = min(pause, job.probe.Sub(now))
+	}
+	return max(pause, time.Millisecond)
+}
+
+// dropCancelled ends cancelled jobs that no worker has taken.
+func (m *lockMonitor) dropCancelled() {
+	m.mu.Lock()
+	var dropped []*applyJob
+	kept := m.queue[:0:0]
+	for _, job := range m.queue {
+		if job.IsCancelled() && !m.before[job.GID] { // what may be prepared needs a worker, to find out
+			dropped = append(dropped, job)
+			delete(m.jobs, job.GID)
+		} else {
+			kept = append(kept, job)
+		}
+	}
+	m.queue = kept
+	m.mu.Unlock()
+	for _, job := range dropped {
+		m.sink.Applied(job.GID, m.report(job, executor.ErrCancelled))
+	}
+}
+
+// suspect is a busy worker's backend.
+type suspect struct {
+	pid uint32
+	job *applyJob
+}
+
+// due lists who has run too long and was not looked at just now, and who must be cancelled.
+func (m *lockMonitor) due(now time.Time) (probes, cancels []suspect) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for w, job := range m.running {
+		if w.pid == 0 || now.Before(job.probe) {
+			continue
+		}
+		if job.IsCancelled() {
+			job.probe = now.Add(cancelRepeat)
+			cancels = append(cancels, suspect{w.pid, job})
+			continue
+		}
+		probes = append(probes, suspect{w.pid, job})
+		job.probe = now.Add(job.wait)
+		job.wait = min(2*job.wait, probeMax)
+	}
+	return probes, cancels
+}
+
+// examine asks PostgreSQL about all of them at once.
+func (m *lockMonitor) examine(ctx context.Context, probes, cancels []suspect) error {
+	ctx, cancel := context.WithTimeout(ctx, executor.WatchTimeout)
+	defer cancel()
+	if err := m.attach(ctx); err != nil {
+		return err
+	}
+	for _, c := range cancels {
+		if err := postgres.CancelBackend(ctx, m.conn, c.pid); err != nil {
+			return err
+		}
+	}
+	if len(probes) == 0 {
+		return nil
+	}
+	pids := make([]string, len(probes))
+	byPID := make(map[uint32]*applyJob, len(probes))
+	for i, p := range probes {
+		pids[i] = strconv.Itoa(int(p.pid))
+		byPID[p.pid] = p.job
+	}
+	rows, err := postgres.Ask(ctx, m.conn, postgres.AskBlockers, "{"+strings.Join(pids, ",")+"}")
+	if err != nil {
+		return err
+	}
+	waits := make([]postgres.LockWait, 0, len(rows))
+	for _, row := range rows {
+		waits = append(waits, postgres.ParseWait(row))
+	}
+	m.mark(probes, waits)
+	for _, w := range waits {
+		if job := byPID[w.PID]; job != nil && m.runs(job) {
+			if err := m.tell(ctx, job, w); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// runs reports whether job is not done: else its worker waits for another's sake.
+func (m *lockMonitor) runs(job *applyJob) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.jobs[job.GID] == job
+}
+
+// mark counts the workers that wait, so that the pool may grow by as many.
+func (m *lockMonitor) mark(probes []suspect, waits []postgres.LockWait) {
+	waiting := map[uint32]bool{}
+	for _, w := range waits {
+		waiting[w.PID] = true
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range probes {
+		if m.jobs[p.job.GID] != p.job || p.job.blocked == waiting[p.pid] {
+			continue
+		}
+		p.job.blocked = waiting[p.pid]
+		if p.job.blocked {
+			m.blocked++
+		} else {
+			m.blocked--
+		}
+	}
+	m.makeRoom()
+	m.dispatch()
+}
+
+// tell reports one wait, or ends what causes it.
+func (m *lockMonitor) tell(ctx context.Context, job *applyJob, w postgres.LockWait) error {
+	if w.Blocker == 0 {
+		user, users := mtm.ParseUserName(w.GID)
+		holder, ours := mtm.ParseGID(w.GID)
+		if users && user != job.GID && postgres.LockConflict(w.Mode, w.Held) {
+			return m.behindUser(ctx, job, user)
+		}
+		if !ours || !postgres.LockConflict(w.Mode, w.Held) {
+			return nil
+		}
+		if holder == job.GID { // prepared by an earlier process: stop, and look
+			return postgres.CancelBackend(ctx, m.conn, w.PID)
+		}
+		m.sink.Blocked(job.GID, holder)
+		return nil
+	}
+	if holder, found := m.jobOf(w.Blocker); found {
+		if holder != job.GID {
+			m.sink.Blocked(job.GID, holder)
+		}
+		return nil
+	}
+	switch {
+	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
+		return postgres.CancelBackend(ctx, m.conn, w.Blocker)
+	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish:
+		return nil
+	case m.sink.Conflict(job.GID, job.age, w.Blocker, func() error { return postgres.CancelBackend(ctx, m.conn, w.Blocker) }):
+		return nil
+	case strings.HasPrefix(w.State, "idle in transaction"):
+		m.cfg.Log.Info("ending a session that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
+		return postgres.StopBlocker(ctx, m.conn, postgres.AskTerminate, w)
+	}
+	m.cfg.Log.Info("cancelling a statement that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
+	return postgres.StopBlocker(ctx, m.conn, postgres.AskCancel, w)
+}
+
+func (m *lockMonitor) jobOf(pid uint32) (mtm.GID, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for w, job := range m.running {
+		if w.pid == pid {
+			return job.GID, true
+		}
+	}
+	return mtm.GID{}, false
+}

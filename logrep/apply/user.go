@@ -1,0 +1,89 @@
+package apply
+
+import (
+	"context"
+	"time"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// landing: a session of this node may be ending its PREPARE: the WAL is flushed, and decoded, a moment before the gid can be
+// seen. So a rollback of our own that finds nothing looks again a few times.
+func (w *finishWorker) landing(job finishJob) bool {
+	return !job.commit && job.gid.Origin == w.cfg.Node && job.tries < 4
+}
+
+// afterEnd does what the end of job asks for, if it concerns a user's transaction.
+func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
+	conn := w.s.Conn
+	if !job.commit {
+		name := job.gid.UserName()
+		rows, err := postgres.Query(ctx, conn, "SELECT 1 FROM mtm.prepared WHERE gid = $1", name)
+		if err != nil {
+			return err
+		}
+		if len(rows) == 0 {
+			err := postgres.Run(ctx, conn, "ROLLBACK PREPARED "+mtm.QuoteLiteral(name))
+			if err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)) {
+				return err
+			}
+		}
+	}
+	if err := postgres.CarryOut(ctx, conn, w.cfg.Catalog); err != nil {
+		return err
+	}
+	w.cfg.Catalog.AnnouncesNot(job.gid)
+	return nil
+}
+
+// undoUser makes sure that the user's transaction of a job that failed is not prepared: over s, or another session if that is lost.
+func (a *Applier) undoUser(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob) (*executor.Session, error) {
+	for n := 1; ; n++ {
+		var err error
+		if s == nil {
+			s, err = a.connect(ctx, w, connectPatience)
+		}
+		if err == nil {
+			if err = postgres.EndUser(ctx, s.Conn, job.GID.UserName(), false); err == nil {
+				job.User = false
+				return s, nil
+			}
+			if s.Conn.IsClosed() {
+				s.Close()
+				s = nil
+			}
+		}
+		a.cfg.Log.Log(ctx, postgres.Severity(err), "cannot undo yet what a user prepared", logkey.GID, job.GID.String(), logkey.Error, err)
+		if err := a.cfg.Backoff(ctx, n); err != nil {
+			return s, err
+		}
+	}
+}
+
+// behindUser deals with a job that waits for what a user prepared: that may last for ever, so the job is refused, unless the
+// user's transaction is about to be prepared, or to end.
+func (m *lockMonitor) behindUser(ctx context.Context, job *applyJob, gid mtm.GID) error {
+	rows, err := postgres.Query(ctx, m.conn, "SELECT name FROM mtm.prepared WHERE gid = $1", gid.UserName())
+	if err != nil {
+		return err
+	}
+	if len(rows) == 0 {
+		m.sink.Blocked(job.GID, gid)
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(job.started) < m.cfg.DeadlockTimeout || job.IsCancelled() {
+		return nil
+	}
+	name := string(rows[0][0])
+	job.behind.Store(&name)
+	job.Cancelled.Store(true)
+	job.probe = time.Time{}
+	await.Signal(m.look)
+	return nil
+}

@@ -1,0 +1,186 @@
+package capture
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// blocker holds a lock that the walsender waits for: a prepared transaction, or a session.
+type blocker struct {
+	gid mtm.GID
+	pid uint32
+}
+
+const (
+	stalledLooks = 2  // in a row that find a blocker, before it is ended
+	workingLooks = 60 // the same, if it works, and so may end by itself
+
+	// catalogPatience is how long an answer may take that needs PostgreSQL's catalogs: longer than one that needs none.
+	catalogPatience = 4 * time.Second
+)
+
+// errGivesWay is for a transaction that somebody waits for who keeps PostgreSQL from decoding it. It is nowhere but here yet.
+var errGivesWay = mtm.Conflict("PostgreSQL cannot decode it: an exclusive lock on a table or a catalog (ALTER TABLE, VACUUM FULL, CLUSTER, REINDEX) is in the way.")
+
+// Attend runs ask, which needs PostgreSQL's catalogs. Who wants one of them to himself waits for each transaction that has changed it, and keeps
+// everybody else waiting, new sessions and the walsender included: if that is to decode such a transaction, for ever. So while ask has no answer, what is
+// prepared and not decoded gives way.
+func (c *Capture) Attend(ask func() error) error {
+	done := make(chan struct{})
+	defer close(done)
+	go func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-time.After(catalogPatience):
+				c.giveWay()
+			}
+		}
+	}()
+	return ask()
+}
+
+func (c *Capture) giveWay() {
+	c.mu.Lock()
+	var late []mtm.GID
+	for gid, e := range c.expected {
+		if time.Since(e.since) > catalogPatience/2 {
+			late = append(late, gid)
+		}
+	}
+	c.mu.Unlock()
+	for _, gid := range late {
+		c.givesWay(gid, "PostgreSQL's catalogs are locked, or it stands still")
+	}
+}
+
+// givesWay ends what is prepared and not decoded, once; false: it is neither, or was ended.
+func (c *Capture) givesWay(gid mtm.GID, why string) bool {
+	c.mu.Lock()
+	e := c.expected[gid]
+	first := e != nil && !e.gaveWay
+	if first {
+		e.gaveWay = true
+	}
+	c.mu.Unlock()
+	if first {
+		c.cfg.Log.Warn("a prepared transaction gives way", logkey.GID, gid.String(), "why", why)
+		c.sink.Refused(gid, 0, errGivesWay)
+	}
+	return first
+}
+
+// Unblock looks, over conn, for who keeps PostgreSQL from decoding, and ends what two looks in a row have found. A walsender opens
+// the row type of each composite value that it has not met before: a transaction that makes, alters or locks such a type, or its
+// table, and writes a value of it, keeps its own decoding waiting, and with it all that comes later; for ever, once it is
+// prepared. It is to be called about once a second, by one goroutine; its error is conn's.
+//
+// A session that works, as VACUUM FULL of a catalog does, is given longer, and one that rewrites a table or makes an index all the time it needs.
+// It does not work if it waits for its client, or for a lock whose holder does not work.
+func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
+	if c.asks != conn {
+		if err := postgres.PrepareQuestions(ctx, conn); err != nil {
+			return err
+		}
+		c.asks = conn
+	}
+	walsender := strconv.Itoa(int(c.walsender.Load()))
+	rows, err := postgres.Ask(ctx, conn, postgres.AskBlockers, "{"+walsender+"}")
+	if err != nil {
+		return err
+	}
+	found := map[blocker]int{}
+	for _, row := range rows {
+		w := postgres.ParseWait(row)
+		b := blocker{pid: w.Blocker}
+		gid, ours := mtm.ParseGID(w.GID)
+		if user, ok := mtm.ParseUserName(w.GID); ok { // the announcement that has not come is to be aborted
+			gid, ours = user, true
+		}
+		switch {
+		case w.Blocker == 0 && ours && postgres.LockConflict(w.Mode, w.Held):
+			b.gid = gid
+		case w.Blocker == 0:
+			continue
+		case w.Backend != "client backend", strings.HasPrefix(w.App, "mtm_"):
+			// It is not to be ended, but it may wait for a transaction that is not decoded: an apply worker that alters its table does.
+			if _, err := c.endAwaited(ctx, conn, b.pid); err != nil {
+				return err
+			}
+			continue
+		}
+		found[b] = c.blockers[b] + 1
+		if b.pid != 0 {
+			if gaveWay, err := c.endAwaited(ctx, conn, b.pid); err != nil {
+				return err
+			} else if gaveWay {
+				found[b] = 0 // its end takes a moment
+				continue
+			}
+		}
+		if found[b] < stalledLooks {
+			continue
+		}
+		if b.pid != 0 {
+			spared, err := c.working(ctx, conn, b.pid, walsender, found[b] < workingLooks)
+			if err != nil {
+				return err
+			}
+			if spared {
+				continue
+			}
+		}
+		if b.pid == 0 && c.echoing.Load() && c.givesWay(b.gid, "decoding needs its lock for a transaction of another node") {
+			continue
+		}
+		if b.pid == 0 {
+			c.cfg.Log.Warn("a prepared transaction keeps PostgreSQL from decoding", logkey.GID, w.GID,
+				logkey.Hint, "if it is a user's, end it: ROLLBACK PREPARED, from another node, its name in mtm.prepared")
+		}
+		if c.sink.Stalled(b.gid, b.pid) || b.pid == 0 {
+			continue
+		}
+		c.cfg.Log.Warn("ending a session that keeps PostgreSQL from decoding", logkey.PID, b.pid)
+		if _, err := postgres.Ask(ctx, conn, postgres.AskTerminate, strconv.Itoa(int(b.pid)), walsender); err != nil {
+			return err
+		}
+	}
+	c.blockers = found
+	return nil
+}
+
+// endAwaited has those give way that session pid waits for, and that are not decoded as the walsender waits for pid.
+func (c *Capture) endAwaited(ctx context.Context, conn *pgconn.PgConn, pid uint32) (found bool, err error) {
+	rows, err := postgres.Ask(ctx, conn, postgres.AskBlockers, "{"+strconv.Itoa(int(pid))+"}")
+	for _, row := range rows {
+		w := postgres.ParseWait(row)
+		gid, ours := mtm.ParseGID(w.GID)
+		if ours && postgres.LockConflict(w.Mode, w.Held) && c.givesWay(gid, "a session that keeps PostgreSQL from decoding waits for it") {
+			found = true
+		}
+	}
+	return found, err
+}
+
+// working reports whether session pid, that the walsender waits for, may end by itself. If not young, it must be seen to rewrite a table or
+// to make an index. One whose own transaction is being decoded never does: it would keep the lock when prepared.
+func (c *Capture) working(ctx context.Context, conn *pgconn.PgConn, pid uint32, walsender string, young bool) (bool, error) {
+	rows, err := postgres.Ask(ctx, conn, postgres.AskRuns, strconv.Itoa(int(pid)), strconv.FormatUint(uint64(c.inXID.Load()), 10))
+	if err != nil || len(rows) > 0 {
+		return false, err
+	}
+	rows, err = postgres.Ask(ctx, conn, postgres.AskWorking, strconv.Itoa(int(pid)), walsender, strconv.FormatBool(young))
+	if err != nil {
+		return false, err
+	}
+	return len(rows) == 1, nil
+}

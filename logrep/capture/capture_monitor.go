@@ -1,0 +1,150 @@
+package capture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+const appCaptureMonitor = "mtm_capture_monitor"
+
+// captureLimits bound the waits of capture.
+type captureLimits struct {
+	tick    time.Duration // between two checks; a transaction that is not decoded by the second is looked for
+	lock    time.Duration // for a lock that decoding needs: then the transaction that is being decoded is refused
+	frozen  time.Duration // for an answer of a walsender that says it is idle: then the stream starts again
+	silence time.Duration // for any message of a walsender: the same
+	stall   time.Duration // for a stream that gets no further: then what waits for it is refused
+}
+
+var defaultCaptureLimits = captureLimits{
+	tick: 500 * time.Millisecond, lock: 5 * time.Second, frozen: 5 * time.Second, silence: 30 * time.Second, stall: time.Minute,
+}
+
+// questionLimit bounds a question of the monitor, with its connection.
+const questionLimit = 3 * time.Second
+
+var (
+	errSilent = errors.New("the walsender does not answer")
+
+	errPassedOver = mtm.Conflict("The replication slot of this node passed over the transaction: the slot was advanced, " +
+		"its stream was started again, or the session uses a replication origin of mtm's.")
+)
+
+// captureMonitor notices a stream that stands still and transactions that it will never deliver. It counts its own ticks, not the
+// clock: this process may have stood still itself.
+type captureMonitor struct {
+	*Capture
+	heardBefore, movedBefore uint64
+	silent, stalled          time.Duration
+}
+
+// run checks until ctx ends. It has no connection while all is well.
+func (m *captureMonitor) run(ctx context.Context) {
+	for await.Sleep(ctx, m.limits.tick) == nil {
+		m.checkSilence(ctx)
+		m.checkExpected(ctx)
+	}
+}
+
+// checkSilence ends a stream whose walsender sends nothing, though each status update asks it for a reply.
+func (m *captureMonitor) checkSilence(ctx context.Context) {
+	heard, end := m.heard.Load(), m.endStream.Load()
+	if heard != m.heardBefore || end == nil || m.resting.Load() != nil {
+		m.heardBefore, m.silent = heard, 0
+		return
+	}
+	m.silent += m.limits.tick
+	if m.silent >= m.limits.silence || m.silent >= m.limits.frozen && m.receiving.Load() && m.walsenderIdle(ctx) && m.heard.Load() == heard {
+		(*end)(fmt.Errorf("%w: process %d has sent nothing for %v", errSilent, m.walsender.Load(), m.silent))
+		m.silent = 0
+	}
+}
+
+// walsenderIdle reports whether the walsender is known to wait for WAL, where it answers at once unless it is frozen.
+func (m *captureMonitor) walsenderIdle(ctx context.Context) (idle bool) {
+	m.ask(ctx, func(ctx context.Context, conn *pgconn.PgConn) error {
+		rows, err := postgres.Query(ctx, conn, "SELECT FROM pg_stat_activity WHERE pid = $1::int4 AND wait_event ILIKE 'WalSenderWaitForWAL'",
+			strconv.FormatUint(uint64(m.walsender.Load()), 10))
+		idle = len(rows) > 0
+		return err
+	})
+	return idle
+}
+
+// ask runs a question over a connection of its own. One that fails is asked again at a later tick.
+func (m *captureMonitor) ask(ctx context.Context, question func(context.Context, *pgconn.PgConn) error) {
+	ctx, cancel := context.WithTimeout(ctx, questionLimit)
+	defer cancel()
+	conn, err := m.cfg.Connect(ctx, appCaptureMonitor, map[string]string{"lock_timeout": postgres.Milliseconds(questionLimit)})
+	if err == nil {
+		err = question(ctx, conn)
+		postgres.CloseConn(conn)
+	}
+	if err != nil {
+		m.cfg.Log.Debug("cannot check the replication stream now", logkey.Error, err)
+	}
+}
+
+// checkExpected refuses what the stream has passed over, and what has waited too long for a stream that gets no further.
+func (m *captureMonitor) checkExpected(ctx context.Context) {
+	if moved := m.moved.Load(); moved != m.movedBefore || !m.awaited() {
+		m.movedBefore, m.stalled = moved, 0
+	} else {
+		m.stalled += m.limits.tick
+	}
+	if m.stalled >= m.limits.stall {
+		cause := mtm.Conflict(fmt.Sprintf("Logical decoding on this node has made no progress for %v.", m.limits.stall))
+		m.refuseExpected(cause, func(*expectation) bool { return true })
+	}
+	m.refuseExpected(errPassedOver, func(e *expectation) bool { return e.before != 0 && m.idle >= e.before })
+	if late := m.unlocated(); len(late) > 0 {
+		m.ask(ctx, func(ctx context.Context, conn *pgconn.PgConn) (err error) {
+			end, err := flushedWAL(ctx, conn)
+			for _, e := range late {
+				e.before = end
+			}
+			return err
+		})
+	}
+}
+
+// unlocated lists what is late, and of which it is not known yet how far the stream has to get for it.
+func (m *captureMonitor) unlocated() (late []*expectation) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range m.expected {
+		if e.before == 0 && time.Since(e.since) > m.limits.tick {
+			late = append(late, e)
+		}
+	}
+	return late
+}
+
+// refuseExpected refuses the expected transactions that lost, called with mu held, is true of.
+func (c *Capture) refuseExpected(cause *mtm.Error, lost func(*expectation) bool) {
+	var refused []mtm.GID
+	c.mu.Lock()
+	for gid, e := range c.expected {
+		if lost(e) {
+			delete(c.expected, gid)
+			if !e.gaveWay {
+				refused = append(refused, gid)
+			}
+		}
+	}
+	c.mu.Unlock()
+	for _, gid := range refused {
+		c.cfg.Log.Warn("a transaction was not decoded, and is aborted", logkey.GID, gid.String(), "why", cause.Detail)
+		c.sink.Refused(gid, 0, cause)
+	}
+}

@@ -1,0 +1,144 @@
+package capture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/postgres"
+)
+
+// A slot that is gone or cannot be read, and a publication that is gone or altered, are repaired in one way: capture reports it
+// (Config.SlotLost), the node stops serving and aborts what was not captured, and Renew makes a new slot. A new publication needs a
+// new slot too: PostgreSQL decodes each change by the catalog as it was when the change was made.
+
+// slotHealth is what is known against the slot that is being read.
+type slotHealth struct {
+	failures    int     // of streams in a row, outside any transaction
+	at          mtm.LSN // how far they got
+	unpublished bool    // the publication was found missing or altered since the slot was made
+}
+
+// failuresUnreadable is how many streams must fail at one place before the slot is replaced.
+const failuresUnreadable = 2
+
+var (
+	errPublication = errors.New("mtm's publication was dropped or altered")
+	errUnreadable  = mtm.Conflict("The replication slot of this node cannot be read, and is being replaced.")
+)
+
+// noteFailure counts the failure of a stream against the slot, unless the cause is one that passes: a lock, a cancel, a shutdown.
+func (c *Capture) noteFailure(err error) {
+	code := postgres.SQLState(err)
+	passes := code == "" || code == codeLockTimeout || strings.HasPrefix(code, "57") || strings.HasPrefix(code, "40")
+	if passes && !errors.Is(err, errSilent) {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if at := max(c.idle, c.delivered); at != c.health.at {
+		c.health.failures, c.health.at = 0, at
+	}
+	c.health.failures++
+}
+
+// unreadable reports whether the slot has to be replaced though it exists.
+func (c *Capture) unreadable() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	stuck := c.health.failures >= failuresUnreadable && c.health.at == max(c.idle, c.delivered)
+	return c.from == 0 && (stuck || c.health.unpublished)
+}
+
+// refusesConnection reports whether PostgreSQL is up and turns a connection down: no walsender is free, or pg_hba.conf forbids it.
+func refusesConnection(err error) bool {
+	_, connecting := errors.AsType[*pgconn.ConnectError](err)
+	code := postgres.SQLState(err)
+	return connecting && code != "" && code != codeLockTimeout && !strings.HasPrefix(code, "57")
+}
+
+// missesPublication reports whether a stream failed for the lack of its publication.
+func missesPublication(err error) bool {
+	pg, is := errors.AsType[*pgconn.PgError](err)
+	return is && (pg.Routine == "LoadPublications" || pg.Code == codeUndefined && strings.Contains(strings.ToLower(pg.Routine), "publication"))
+}
+
+// publicationFailed notes that the publication was not as it must be, which cause tells of.
+func (c *Capture) publicationFailed(cause error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.health.unpublished = true
+	return fmt.Errorf("%w: %w", errPublication, cause)
+}
+
+// publicationSQL gives no row if publication $1 is missing; else whether it covers all tables, and all kinds of change.
+const publicationSQL = "SELECT puballtables::text, (pubinsert AND pubupdate AND pubdelete AND pubtruncate AND NOT pubviaroot)::text " +
+	"FROM pg_catalog.pg_publication WHERE pubname = $1"
+
+// publicationRepair gives the statements that put the publication right; none if it is.
+func publicationRepair(ctx context.Context, conn *pgconn.PgConn, publication string) (string, error) {
+	name := slotName(publication)
+	rows, err := postgres.Query(ctx, conn, publicationSQL, name)
+	if err != nil {
+		return "", fmt.Errorf("read publication %q: %w", name, err)
+	}
+	options := "publish = 'insert, update, delete, truncate', publish_via_partition_root = false"
+	if postgres.ServerVersion(conn) >= 18 {
+		options += ", publish_generated_columns = stored"
+	}
+	create := fmt.Sprintf(`CREATE PUBLICATION "%s" FOR ALL TABLES WITH (%s)`, name, options)
+	switch {
+	case len(rows) == 0:
+		return create, nil
+	case string(rows[0][0]) != "true":
+		return fmt.Sprintf(`DROP PUBLICATION "%s"; %s`, name, create), nil
+	case string(rows[0][1]) != "true":
+		return fmt.Sprintf(`ALTER PUBLICATION "%s" SET (%s)`, name, options), nil
+	}
+	return "", nil
+}
+
+// CheckPublication reports to Config.SlotLost a publication that was dropped or altered: PostgreSQL leaves out the changes that it no
+// longer covers without an error. It is to be called about once a second; its error is conn's.
+func (c *Capture) CheckPublication(ctx context.Context, conn *pgconn.PgConn) error {
+	repair, err := publicationRepair(ctx, conn, c.cfg.Publication)
+	if err != nil || c.cfg.SlotLost == nil {
+		return err
+	}
+	if repair != "" {
+		c.cfg.SlotLost(c.publicationFailed(errors.New("if it was altered, transactions of the last second may lack changes on the other nodes: run mtmctl verify")))
+	} else if c.unreadable() {
+		c.cfg.SlotLost(errUnreadable)
+	}
+	return nil
+}
+
+// clearForSlot does what must precede a new slot in place of one that is lost. It repairs the publication, and refuses what is prepared
+// and was not delivered: it never will be, and PostgreSQL makes no slot before it has ended.
+func (c *Capture) clearForSlot(ctx context.Context, conn *pgconn.PgConn) error {
+	repair, err := publicationRepair(ctx, conn, c.cfg.Publication)
+	if err != nil {
+		return err
+	}
+	if repair != "" {
+		if err := postgres.Run(ctx, conn, repair); err != nil {
+			return fmt.Errorf("%w, and cannot be repaired: %w", errPublication, err)
+		}
+		c.cfg.Log.Warn("the publication was repaired", "by", repair)
+	}
+	own, err := c.ownPrepared(ctx, conn)
+	for _, gid := range own {
+		c.mu.Lock()
+		_, delivered := c.recent[gid]
+		acked := max(c.acked, 1) // acknowledging it again moves nothing
+		c.mu.Unlock()
+		if !delivered {
+			c.sink.Refused(gid, acked, errUnreadable)
+		}
+	}
+	return err
+}

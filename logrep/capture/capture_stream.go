@@ -1,0 +1,433 @@
+package capture
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"mtm"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/pgoutput"
+)
+
+// captureStream is the state of one replication stream. Only its reader touches it.
+type captureStream struct {
+	*Capture
+	conn    *pgconn.PgConn
+	parser  pgoutput.Parser
+	rels    map[uint32]*relation
+	txn     *capturedTxn            // between begin and end, not streamed
+	streams map[uint32]*capturedTxn // streamed, by top-level xid
+	chunk   *capturedTxn            // between StreamStart and StreamStop
+	at      decoding                // which transaction a failure now would be due to
+	sent    mtm.LSN                 // what the last keepalive said
+	serial  uint64                  // of the last relation message
+}
+
+// drop throws away what was not complete when the stream broke: it comes again, from its start.
+func (s *captureStream) drop() {
+	err := s.txn.abort()
+	for _, t := range s.streams {
+		err = errors.Join(err, t.abort())
+	}
+	if err != nil {
+		s.cfg.Log.Warn("could not remove a spill file", logkey.Error, err)
+	}
+}
+
+// read takes messages until the stream breaks.
+func (s *captureStream) read(ctx context.Context) error {
+	for {
+		if err := s.rested(ctx); err != nil {
+			return err
+		}
+		s.receiving.Store(true)
+		msg, err := s.conn.ReceiveMessage(context.Background())
+		s.receiving.Store(false)
+		if err != nil {
+			return err
+		}
+		s.heard.Add(1)
+		switch msg := msg.(type) {
+		case *pgproto3.CopyData:
+			err = s.copyData(ctx, msg.Data)
+		case *pgproto3.ErrorResponse:
+			err = pgconn.ErrorResponseToPgError(msg)
+		case *pgproto3.NoticeResponse: // from 18 on a missing publication is a warning, and the changes are left out
+			if warning := pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(msg)); missesPublication(warning) {
+				err = warning
+			}
+		case *pgproto3.CopyDone:
+			err = errStreamEnded
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// copyData takes one message of the streaming replication protocol (PostgreSQL manual, 55.4).
+func (s *captureStream) copyData(ctx context.Context, b []byte) error {
+	switch {
+	case len(b) >= 1+8+8+8 && b[0] == 'w':
+		s.moved.Add(1)
+		return s.message(ctx, b[25:])
+	case len(b) == 1+8+8+1 && b[0] == 'k':
+		s.keepalive(mtm.LSN(binary.BigEndian.Uint64(b[1:])), b[17] != 0)
+		return nil
+	}
+	return fmt.Errorf("replication stream: %w", pgoutput.ErrMalformed)
+}
+
+// keepalive: all WAL up to end has been decoded. Inside a transaction that says nothing yet.
+func (s *captureStream) keepalive(end mtm.LSN, wantReply bool) {
+	if end != s.sent {
+		s.sent = end
+		s.moved.Add(1)
+	}
+	if s.txn == nil && s.chunk == nil {
+		s.mu.Lock()
+		s.idle = max(s.idle, end)
+		s.mu.Unlock()
+	}
+	if wantReply {
+		s.mu.Lock()
+		s.asked = true
+		s.mu.Unlock()
+		s.wake()
+	}
+}
+
+// message routes one pgoutput message. Changes stay as they are; only what frames them is decoded.
+func (s *captureStream) message(ctx context.Context, b []byte) error {
+	kind, subxid, body, err := pgoutput.Peek(b, s.chunk != nil)
+	if err != nil {
+		return err
+	}
+	switch kind {
+	case 'I', 'U', 'D':
+		if s.chunk != nil {
+			s.chunk.messages.change(subxid)
+		}
+		return s.row(subxid, kind, body)
+	case 'Y':
+		return nil // names find everything on the other side
+	}
+	m, err := s.parser.Parse(kind, body)
+	if err != nil {
+		return err
+	}
+	switch m := m.(type) {
+	case pgoutput.Relation:
+		return s.relation(ctx, subxid, body, m)
+	case *pgoutput.Truncate:
+		return s.truncate(subxid, body, m)
+	case *pgoutput.Logical:
+		if t := s.current(); t != nil && m.Transactional {
+			return s.logical(t, subxid, m)
+		}
+		return nil
+	case pgoutput.Origin:
+		if t := s.current(); t != nil {
+			t.origin = t.origin || ownOrigin(&s.cfg, m.Name)
+			t.imported = true
+			if t.origin && s.chunk != nil { // nobody wants its content
+				err, t.out = t.abort(), nil
+			}
+			s.echoing.Store(t.origin)
+		}
+		return err
+	}
+	if err := s.boundary(m); err != nil {
+		return err
+	}
+	if s.current() == nil {
+		s.at = decoding{}
+	}
+	s.inXID.Store(s.at.xid)
+	s.echoing.Store(s.at.txn != nil && s.at.txn.origin)
+	return nil
+}
+
+// boundary handles the messages that begin and end transactions and chunks.
+func (s *captureStream) boundary(m pgoutput.Message) error {
+	switch m := m.(type) {
+	case pgoutput.Begin:
+		s.txn = newCapturedTxn(nil)
+		s.at = decoding{xid: m.XID, end: mtm.LSN(m.FinalLSN) + 1, txn: s.txn}
+	case pgoutput.Commit:
+		return s.committed(s.takeTxn(), mtm.LSN(m.EndLSN))
+	case pgoutput.BeginPrepare:
+		s.txn = newCapturedTxn(s.writerFor(m.GID))
+		s.at = decoding{xid: m.XID, gid: m.GID, end: mtm.LSN(m.EndLSN), txn: s.txn}
+	case pgoutput.Prepare:
+		return s.prepared(s.takeTxn(), m)
+	case pgoutput.CommitPrepared:
+		return s.forgetUser(m.GID)
+	case pgoutput.RollbackPrepared:
+		return s.forgetUser(m.GID)
+	case pgoutput.StreamStart:
+		if s.streams[m.XID] == nil {
+			s.streams[m.XID] = newCapturedTxn(payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax))
+			s.streams[m.XID].messages.top = m.XID
+		}
+		s.chunk = s.streams[m.XID]
+		s.at = decoding{xid: m.XID, txn: s.chunk}
+	case pgoutput.StreamStop:
+		t := s.chunk
+		s.chunk = nil
+		return s.heldOpen(t)
+	case pgoutput.StreamAbort:
+		return s.streamAbort(m)
+	case pgoutput.StreamCommit:
+		t := s.takeStream(m.XID)
+		if t != nil && t.out == nil {
+			return s.committed(t, mtm.LSN(m.EndLSN))
+		}
+		return errors.Join(t.abort(), s.committed(t, mtm.LSN(m.EndLSN)))
+	case pgoutput.StreamPrepare:
+		t := s.takeStream(m.XID)
+		if t != nil {
+			s.at = decoding{xid: m.XID, gid: m.GID, end: mtm.LSN(m.EndLSN), txn: t}
+			if gid, ours := parsePreparedName(m.GID); ours && gid.Origin == s.cfg.Node && t.messages.doubtful {
+				return s.reread(t, mtm.LSN(m.PrepareLSN))
+			}
+		}
+		return s.prepared(t, pgoutput.Prepare(m))
+	}
+	return nil
+}
+
+func (s *captureStream) current() *capturedTxn {
+	if s.chunk != nil {
+		return s.chunk
+	}
+	return s.txn
+}
+
+func (s *captureStream) takeTxn() *capturedTxn {
+	t := s.txn
+	s.txn = nil
+	return t
+}
+
+// takeStream ends a streamed transaction. What it said of relations now holds for all, unless something newer was said:
+// PostgreSQL does not repeat it.
+func (s *captureStream) takeStream(xid uint32) *capturedTxn {
+	t := s.streams[xid]
+	delete(s.streams, xid)
+	if t != nil {
+		for id, rel := range t.rels {
+			if known := s.rels[id]; known == nil || known.serial < rel.serial {
+				s.rels[id] = rel
+			}
+		}
+	}
+	return t
+}
+
+// writerFor is nil for what another node prepared, or somebody who went past the gateway: nobody wants its content.
+func (s *captureStream) writerFor(gid string) *payload.Writer {
+	g, ours := parsePreparedName(gid)
+	if !ours || g.Origin != s.cfg.Node {
+		return nil
+	}
+	return payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax)
+}
+
+func (s *captureStream) streamAbort(m pgoutput.StreamAbort) error {
+	t := s.streams[m.XID]
+	if t == nil {
+		return nil
+	}
+	if m.XID != m.SubXID {
+		t.rollbackTo(m.SubXID)
+		return nil
+	}
+	delete(s.streams, m.XID)
+	return t.abort()
+}
+
+// prepared ends a transaction that was prepared, and delivers it if it is ours.
+func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
+	if t == nil {
+		return fmt.Errorf("prepare of %q that never began: %w", m.GID, pgoutput.ErrMalformed)
+	}
+	if user, ok := mtm.ParseUserName(m.GID); ok {
+		return s.userPrepared(t, user, mtm.LSN(mtm.LSN(m.EndLSN)))
+	}
+	gid, ours := mtm.ParseGID(m.GID)
+	if !ours && t.replicated() && !t.origin && !t.imported {
+		s.incident(fmt.Sprintf("a transaction prepared directly as %q changed %s", m.GID, t.table))
+	}
+	if !ours || gid.Origin != s.cfg.Node || t.origin || t.out == nil {
+		return t.abort()
+	}
+	lsn := mtm.LSN(mtm.LSN(m.EndLSN))
+	s.mu.Lock()
+	again := lsn <= s.delivered
+	s.mu.Unlock()
+	if again { // PostgreSQL sends again what was not confirmed when the connection broke
+		s.decoded(gid)
+		return t.abort()
+	}
+	t, err := s.withUser(gid, t)
+	if refusal, is := err.(*mtm.Error); is {
+		s.mu.Lock()
+		s.delivered = lsn
+		s.mu.Unlock()
+		s.decoded(gid)
+		s.sink.Refused(gid, lsn, refusal)
+		return t.abort()
+	}
+	if err != nil {
+		return err
+	}
+	p, err := t.finish()
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	s.delivered = lsn
+	s.mu.Unlock()
+	s.decoded(gid)
+	if p.Has(mtm.PayloadDDL) {
+		s.cfg.Catalog.Prepared(gid)
+	}
+	for _, other := range s.cfg.Catalog.Rivals.Enter(gid, p) { // first: what has lost by then is not sent at all
+		s.sink.Blocked(other, gid)
+		s.sink.Blocked(gid, other)
+	}
+	s.sink.Captured(gid, lsn, p)
+	return nil
+}
+
+// heldOpen delivers a transaction that a session of ours holds open, when all of it is here.
+func (s *captureStream) heldOpen(t *capturedTxn) error {
+	if t == nil || t.told || t.out == nil || t.open.Origin != s.cfg.Node {
+		return nil
+	}
+	if t.messages.doubtful {
+		return s.rereadOpen(t)
+	}
+	t.told = true
+	t.flags |= mtm.PayloadStreamed
+	if len(t.orders) > 0 || len(t.announced) > 0 {
+		s.decoded(t.open)
+		s.sink.Refused(t.open, 0, errHeldOrder)
+		err := t.abort()
+		t.out = nil
+		return err
+	}
+	p, err := t.finish()
+	t.out = nil
+	if err != nil {
+		return err
+	}
+	s.decoded(t.open)
+	if p.Has(mtm.PayloadDDL) {
+		s.cfg.Catalog.Prepared(t.open)
+	}
+	s.sink.Captured(t.open, mtm.LSN(t.xid), p)
+	return nil
+}
+
+// committed ends a transaction that committed plainly, before end: without us, unless it came by replication, or an earlier life of ours
+// had its session hold it open. PostgreSQL sends again what that had not acknowledged.
+func (s *captureStream) committed(t *capturedTxn, end mtm.LSN) error {
+	if t == nil {
+		return nil
+	}
+	if t.late {
+		s.incident(fmt.Sprintf("transaction %v changed %s at its COMMIT: that is on this node only", t.open, t.table))
+	} else if t.replicated() && !t.origin && !t.imported && t.open.IsZero() && (!t.claims || end > s.began) {
+		s.incident(fmt.Sprintf("a transaction committed directly in PostgreSQL changed %s: it is on this node only", t.table))
+	}
+	return nil
+}
+
+// relation remembers a relation message: for the chunk's transaction, which may have altered the table, or for all.
+func (s *captureStream) relation(ctx context.Context, subxid uint32, body []byte, m pgoutput.Relation) error {
+	name := m.Schema + "." + m.Name
+	s.serial++
+	rel := &relation{body: slices.Clone(body), name: name, replicated: !isOwn(name), serial: s.serial, subxid: subxid}
+	if rel.replicated && s.lists != nil {
+		local, err := isLocal(ctx, s.lists, m.ID)
+		if err != nil {
+			return err
+		}
+		rel.replicated = !local
+	}
+	if name == tableSaid || name == tablePrepared {
+		rel.own = &m
+	}
+	if s.chunk != nil {
+		s.chunk.rels[m.ID] = rel
+	} else {
+		s.rels[m.ID] = rel
+	}
+	return nil
+}
+
+func (s *captureStream) find(t *capturedTxn, id uint32) *relation {
+	if rel := t.rels[id]; rel != nil {
+		return rel
+	}
+	return s.rels[id]
+}
+
+func (s *captureStream) row(subxid uint32, kind byte, body []byte) error {
+	id, ok := pgoutput.RelationID(body)
+	t := s.current()
+	if !ok || t == nil {
+		return pgoutput.ErrMalformed
+	}
+	rel := s.find(t, id)
+	if rel == nil {
+		return fmt.Errorf("change of unknown relation %d: %w", id, pgoutput.ErrMalformed)
+	}
+	if rel.name == localList && kind == 'I' && !t.origin {
+		m, err := s.parser.Parse(kind, body)
+		if err != nil {
+			return err
+		}
+		return t.becomesLocal(subxid, m.(*pgoutput.Insert).New)
+	}
+	if rel.own != nil {
+		return s.ownRow(t, subxid, kind, body, rel.own)
+	}
+	if !rel.replicated {
+		return nil
+	}
+	return t.change(subxid, kind, body, rel)
+}
+
+// truncate keeps the replicated relations of a truncate.
+func (s *captureStream) truncate(subxid uint32, body []byte, m *pgoutput.Truncate) error {
+	t := s.current()
+	if t == nil {
+		return pgoutput.ErrMalformed
+	}
+	var rels []*relation
+	var ids []uint32
+	for _, id := range m.Relations {
+		rel := s.find(t, id)
+		if rel == nil {
+			return fmt.Errorf("truncate of unknown relation %d: %w", id, pgoutput.ErrMalformed)
+		}
+		if rel.replicated {
+			rels, ids = append(rels, rel), append(ids, id)
+		}
+	}
+	if len(rels) == 0 {
+		return nil
+	}
+	m.Relations = ids
+	return t.change(subxid, 'T', pgoutput.Append(nil, m, false, 0)[1:], rels...)
+}

@@ -1,0 +1,42 @@
+package capture
+
+import (
+	"cmp"
+	"fmt"
+
+	"mtm"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/pgoutput"
+)
+
+// A client's transactional logical message travels with its rows, and every node emits it in the transaction that applies them. So
+// it reaches each node's slots exactly once, by recovery too.
+
+// maxClientMessage bounds the content of one, in bytes: it is applied in hexadecimal, and PostgreSQL takes no parameter of 1 GB.
+const maxClientMessage = 500 << 20
+
+// clientMessage adds a message of the client's. An *mtm.Error refuses the transaction.
+func (t *capturedTxn) clientMessage(subxid uint32, m *pgoutput.Logical) error {
+	if t.told { // a cursor WITH HOLD emits it at COMMIT
+		t.late, t.table = true, cmp.Or(t.table, "a logical message")
+	}
+	if t.out == nil {
+		return nil
+	}
+	if len(m.Content) > maxClientMessage {
+		return &mtm.Error{
+			Code: codeLimitExceeded, Msg: "cannot replicate the transaction: a logical message is too large",
+			Detail: fmt.Sprintf("The message with prefix %q has %d bytes; the limit is %d.", m.Prefix, len(m.Content), maxClientMessage),
+			Hint:   "Split it into several messages.",
+		}
+	}
+	if !t.before {
+		if err := t.sendDDL(); err != nil {
+			return err
+		}
+	}
+	t.emitted = true
+	t.messages.add()
+	content := append(append([]byte(m.Prefix), 0), m.Content...)
+	return t.out.Frame(subxid, 'M', logicalBody(&pgoutput.Logical{Transactional: true, Prefix: payload.PrefixClient, Content: content}))
+}

@@ -1,0 +1,96 @@
+package capture
+
+import (
+	"strings"
+
+	"mtm"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/pgoutput"
+)
+
+// What the other nodes believe must come from mtm, and anybody may write logical messages, under any prefix. So capture heeds
+//
+//   - rows of tables that only their owner can write: mtm.prepared, and mtm.said, through which functions of the schema that
+//     clients cannot call (event triggers) speak;
+//   - messages of the gateway, which runs in the client's own session: they begin with a token that the gateway gave out for this one
+//     message, and that the client does not know (Config.Genuine);
+//   - notes (payload.PrefixNote) of anybody: they say of a transaction what its client may say of it.
+
+// The tables of ours whose rows speak to the other nodes.
+const (
+	tableSaid     = "mtm.said"
+	tablePrepared = "mtm.prepared"
+)
+
+// logical takes a logical message.
+func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logical) error {
+	switch m.Prefix {
+	case payload.PrefixNote:
+		t.messages.lastNote = mtm.LSN(m.LSN)
+		if flags := noteFlags(string(m.Content)); flags != 0 {
+			t.flags |= flags
+			t.messages.add()
+		}
+	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix:
+		token, content, _ := strings.Cut(string(m.Content), " ")
+		if s.cfg.Genuine == nil || !s.cfg.Genuine(token) {
+			t.claims = t.claims || m.Prefix == mtm.OpenPrefix
+			return nil
+		}
+		m.Content = []byte(content)
+		return t.said(subxid, m)
+	default:
+		if !payload.ReservedPrefix(m.Prefix) {
+			return t.clientMessage(subxid, m)
+		}
+	}
+	return nil
+}
+
+// ownRow takes a change of a table of ours.
+func (s *captureStream) ownRow(t *capturedTxn, subxid uint32, kind byte, body []byte, rel *pgoutput.Relation) error {
+	if kind == 'D' || t.origin {
+		return nil
+	}
+	m, err := s.parser.Parse(kind, body)
+	if err != nil {
+		return err
+	}
+	var tuple pgoutput.Tuple
+	insert, inserted := m.(*pgoutput.Insert)
+	if inserted {
+		tuple = insert.New
+	} else {
+		tuple = m.(*pgoutput.Update).New
+	}
+	if len(tuple) != len(rel.Columns) {
+		return pgoutput.ErrMalformed
+	}
+	row := map[string]pgoutput.Value{}
+	for i, c := range rel.Columns {
+		row[c.Name] = tuple[i]
+	}
+	if rel.Name == "prepared" {
+		return t.preparedRow(subxid, inserted, row)
+	}
+	if !inserted {
+		return nil
+	}
+	said := &pgoutput.Logical{Transactional: true, Prefix: string(row["prefix"].Data), Content: row["content"].Data}
+	if said.Prefix == prefixGateway {
+		return s.announced(t, subxid, said.Content)
+	}
+	return t.said(subxid, said)
+}
+
+// prefixGateway is that of a row which mtm.announce wrote: a prefix, a blank, and a message of the gateway, token first.
+const prefixGateway = "mtm.gateway"
+
+// announced takes such a row. Anybody can have one written, so it counts for no more than a logical message.
+func (s *captureStream) announced(t *capturedTxn, subxid uint32, row []byte) error {
+	prefix, content, _ := strings.Cut(string(row), " ")
+	if prefix != payload.PrefixDDL && prefix != payload.PrefixDDLEnd {
+		return nil
+	}
+	return s.logical(t, subxid, &pgoutput.Logical{Transactional: true, Prefix: prefix, Content: []byte(content)})
+}

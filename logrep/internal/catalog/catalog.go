@@ -1,0 +1,112 @@
+package catalog
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"mtm"
+)
+
+// Catalog is what Capture, Applier, Finisher and Recoverer of one node know together: of its tables, which are asked for again
+// after each DDL, and of the rows that transactions in flight change. Give all of them the same one.
+type Catalog struct {
+	now    atomic.Pointer[State]
+	Rivals Rivals
+	mu     sync.Mutex
+	ddl    map[mtm.GID]bool // prepared here, and may change tables
+	user   map[mtm.GID]bool // see Announces
+}
+
+// State is what is known between two DDLs.
+type State struct {
+	mu     sync.Mutex
+	tables map[string]*TableFacts // by quoted name
+}
+
+// NewCatalog makes a Catalog that knows nothing yet.
+func NewCatalog() *Catalog {
+	c := &Catalog{ddl: map[mtm.GID]bool{}, user: map[mtm.GID]bool{}}
+	c.Changed()
+	return c
+}
+
+func NewState() *State { return &State{tables: map[string]*TableFacts{}} }
+
+// Changed: the tables may be different from now on.
+func (c *Catalog) Changed() { c.now.Store(NewState()) }
+
+// Current is what is known of tables until the next DDL.
+func (c *Catalog) Current() *State { return c.now.Load() }
+
+// State is another after each transaction with DDL that PostgreSQL commits here, before anybody hears of the commit. c may be nil.
+func (c *Catalog) State() any {
+	if c == nil {
+		return nil
+	}
+	return c.now.Load()
+}
+
+// Prepared: gid, prepared here, may change tables when it is committed.
+func (c *Catalog) Prepared(gid mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ddl[gid] = true
+}
+
+// Finished: PostgreSQL has committed gid or rolled it back. It is called before anybody hears of that: who depends on gid
+// asks again.
+func (c *Catalog) Finished(gid mtm.GID) {
+	c.Rivals.Leave(gid)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ddl[gid] {
+		delete(c.ddl, gid)
+		c.Changed()
+	}
+}
+
+func (s *State) Get(name string) *TableFacts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.tables[name]
+}
+
+func (s *State) Put(name string, f *TableFacts) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.tables[name] = f
+}
+
+// Names are those of at most n tables.
+func (s *State) Names(n int) (names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name := range s.tables {
+		if len(names) == n {
+			break
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+// Announces says that gid announces, or orders, something about a user's transaction: when it ends, mtm.prepared is to be
+// looked at. It is said before the user's transaction can be prepared.
+func (c *Catalog) Announces(gid mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.user[gid] = true
+}
+
+func (c *Catalog) IsAnnouncing(gid mtm.GID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.user[gid]
+}
+
+// AnnouncesNot takes that back: gid was not prepared, nor is anything that it was to announce.
+func (c *Catalog) AnnouncesNot(gid mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.user, gid)
+}

@@ -1,0 +1,142 @@
+package ddl
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	pg_query "github.com/pganalyze/pg_query_go/v6"
+)
+
+// RunningStatement cuts the text of an "mtm.ddl" message down to the statement that runs. PostgreSQL's error context, from which the
+// text of DDL in a function is taken, has the whole string of an EXECUTE and the whole body of an SQL function.
+func RunningStatement(content []byte) []byte {
+	var d Message
+	if json.Unmarshal(content, &d) != nil || d.Nth == 0 || !strings.Contains(d.Text, ";") {
+		return content
+	}
+	all := splitStatements(d.Text, d.Escapes())
+	if !d.CountsAll {
+		all = slices.DeleteFunc(all, func(s Text) bool { return !s.FiresEventTriggers() })
+	}
+	if len(all) == 0 {
+		return content
+	}
+	d.Text, d.Nth = all[(d.Nth-1)%len(all)].String(), 0
+	one, err := json.Marshal(d)
+	if err != nil {
+		return content
+	}
+	return one
+}
+
+// Text is a run of tokens, without comments, and the text that they are of.
+type Text struct {
+	text   string
+	tokens []*pg_query.ScanToken
+}
+
+// ScanText reads PostgreSQL's tokens; it has none if the lexer refuses the text. For escapes see WithoutRows.
+func ScanText(text string, escapes bool) Text {
+	read := text
+	if escapes {
+		read = strings.NewReplacer(`\\`, "xx", `\'`, "xx").Replace(text)
+	}
+	scanned, err := pg_query.Scan(read)
+	if err != nil {
+		return Text{text: text}
+	}
+	return Text{text, slices.DeleteFunc(scanned.Tokens, func(tok *pg_query.ScanToken) bool {
+		return tok.Token == pg_query.Token_SQL_COMMENT || tok.Token == pg_query.Token_C_COMMENT
+	})}
+}
+
+// String is the text from the first token to the last.
+func (s Text) String() string { return s.text[s.tokens[0].Start:s.tokens[len(s.tokens)-1].End] }
+
+// word is token i in lower case, or "" beyond the ends.
+func (s Text) word(i int) string {
+	if i < 0 || i >= len(s.tokens) {
+		return ""
+	}
+	return strings.ToLower(s.text[s.tokens[i].Start:s.tokens[i].End])
+}
+
+// nesting is what token i adds to the depth of parentheses and brackets.
+func (s Text) nesting(i int) int {
+	switch s.tokens[i].Token {
+	case pg_query.Token_ASCII_40, pg_query.Token_ASCII_91:
+		return 1
+	case pg_query.Token_ASCII_41, pg_query.Token_ASCII_93:
+		return -1
+	}
+	return 0
+}
+
+// splitStatements splits at the semicolons outside of parentheses and of BEGIN ATOMIC … END.
+func splitStatements(text string, escapes bool) (all []Text) {
+	s := ScanText(text, escapes)
+	depth, atomic, first := 0, false, 0
+	for i := range s.tokens {
+		depth += s.nesting(i)
+		switch word := s.word(i); {
+		case depth > 0:
+		case word == "atomic" && s.word(i-1) == "begin" && s.word(first) == "create":
+			atomic = true
+		case word == "end" && (s.word(i-1) == ";" || s.word(i-1) == "atomic"):
+			atomic = false
+		case word == ";" && !atomic:
+			if i > first {
+				all = append(all, Text{text, s.tokens[first:i]})
+			}
+			first = i + 1
+		}
+	}
+	if first < len(s.tokens) {
+		all = append(all, Text{text, s.tokens[first:]})
+	}
+	return all
+}
+
+// FiresEventTriggers reports whether mtm.nested_ddl counts the statement (PostgreSQL manual, "Event Trigger Firing Matrix").
+func (s Text) FiresEventTriggers() bool {
+	switch s.word(0) {
+	case "create", "alter", "drop":
+		return !s.namesUncounted(1)
+	case "comment", "security":
+		return !s.namesUncounted(s.find("on") + 1)
+	case "grant", "revoke":
+		on := s.find("on")
+		return on > 0 && (!s.namesUncounted(on+1) || slices.Contains([]string{"to", "from", ",", "."}, s.word(on+2)))
+	case "refresh", "import":
+		return true
+	case "select", "with":
+		into := s.find("into")
+		return into > 0 && s.word(into-1) != "insert" && s.word(into-1) != "merge"
+	}
+	return false
+}
+
+// namesUncounted reports whether token i begins a kind of object that has no event triggers, or that is each node's own.
+func (s Text) namesUncounted(i int) bool {
+	switch s.word(i) {
+	case "role", "group", "database", "tablespace", "parameter", "system", "subscription":
+		return true
+	case "user":
+		return s.word(i+1) != "mapping"
+	case "event":
+		return s.word(i+1) == "trigger"
+	}
+	return false
+}
+
+// find is the first token outside of parentheses that is word, or -1.
+func (s Text) find(word string) int {
+	depth := 0
+	for i := range s.tokens {
+		if depth += s.nesting(i); depth == 0 && s.word(i) == word {
+			return i
+		}
+	}
+	return -1
+}

@@ -1,0 +1,54 @@
+package ddl
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestRunningStatement(t *testing.T) {
+	const atomic = "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 1 END; SELECT 2; END"
+	const rule = "CREATE RULE r AS ON INSERT TO t DO (NOTIFY a; NOTIFY b)"
+	text := "INSERT INTO t VALUES (';'); CREATE ROLE r; GRANT r TO s; " + atomic + "; /* ; */ " + rule + ";; COMMENT ON ROLE r IS ''; " +
+		"GRANT ALL ON DATABASE d TO r; GRANT ALL ON database TO r; CREATE USER MAPPING FOR r SERVER s; SELECT 1 INTO x; SET a.b = 1"
+	running := func(d Message) string {
+		content, err := json.Marshal(d)
+		require.NoError(t, err)
+		require.NoError(t, json.Unmarshal(RunningStatement(content), &d))
+		return d.Text
+	}
+	for i, want := range []string{atomic, rule, "GRANT ALL ON database TO r", "CREATE USER MAPPING FOR r SERVER s", "SELECT 1 INTO x", atomic} {
+		require.Equal(t, want, running(Message{Text: text, Nth: i + 1}))
+	}
+	require.Equal(t, atomic, running(Message{Text: text, Nth: 4, CountsAll: true}))
+	require.Equal(t, text, running(Message{Text: text}))
+	require.Equal(t, `COMMENT ON TABLE t IS 'a\';b'`, running(Message{
+		Text: `SELECT 1; COMMENT ON TABLE t IS 'a\';b'`, Nth: 1, Settings: map[string]string{"standard_conforming_strings": "off"}}))
+}
+
+func TestEditsOfReplayedText(t *testing.T) {
+	dated := &Report{Parts: []DefinitionPart{{Printed: "'2001-02-28'::date"}, {Printed: "'now'::text"}}}
+	validated := &Report{Validated: []json.RawMessage{nil}}
+	for _, c := range []struct {
+		report   *Report
+		emptied  bool
+		in, want string
+	}{
+		{dated, false, "CREATE TABLE t (a date DEFAULT 'Tomorrow', b text DEFAULT 'now', c time DEFAULT 'now'::time)",
+			"CREATE TABLE t (a date DEFAULT '2001-03-01', b text DEFAULT 'now', c time DEFAULT '2001-02-28 10:00:00+01'::time)"},
+		{dated, false, "CREATE FUNCTION f() RETURNS date AS 'SELECT today()'", ""},
+		{nil, false, "COMMENT ON TABLE t IS 'today'", ""},
+		{nil, false, "ALTER ROLE r PASSWORD 'today' VALID UNTIL 'yesterday'", "ALTER ROLE r PASSWORD 'today' VALID UNTIL '2001-02-27'"},
+		{nil, true, "ALTER TABLE t ALTER a TYPE int USING f(a, b) + 1, ADD type int DEFAULT pg_temp.g(1, (2)), ADD EXCLUDE USING gist (type WITH =);",
+			"ALTER TABLE t ALTER a TYPE int USING  NULL, ADD type int DEFAULT NULL, ADD EXCLUDE USING gist (type WITH =);"},
+		{validated, false, "ALTER TABLE t ADD CHECK (a IN (1, 2)), ADD CONSTRAINT c CHECK (b) NOT VALID, ADD d int CHECK (d > 0) -- x",
+			"ALTER TABLE t ADD CHECK (a IN (1, 2)) NOT VALID, ADD CONSTRAINT c CHECK (b) NOT VALID, ADD d int CHECK (d > 0) -- x"},
+	} {
+		if c.want == "" {
+			c.want = c.in
+		}
+		s := ScanText(c.in, false)
+		require.Equal(t, c.want, s.Edited(c.report.Edits(s, "2001-02-28 10:00:00+01", c.emptied)))
+	}
+}

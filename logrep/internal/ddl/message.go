@@ -1,0 +1,183 @@
+package ddl
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"mtm"
+	"mtm/logrep/internal/postgres"
+)
+
+// Message is the content of a logical message "mtm.ddl": a statement and the surroundings in which it ran. Between
+// it and "mtm.ddlend" come the row changes that PostgreSQL made for it; running the text makes them here, so they are
+// left out, but for statements whose text runs without its rows (see WithoutRows).
+type Message struct {
+	V           int               `json:"v"` // 1
+	Text        string            `json:"text"`
+	Role        string            `json:"role"`         // current_user; empty: as session_user
+	SessionUser string            `json:"session_user"` // empty: ours
+	SearchPath  string            `json:"search_path"`
+	Settings    map[string]string `json:"settings"`
+	// Of CREATE TABLE … AS EXECUTE: the name of the prepared statement, and the PREPARE that makes it.
+	Prepared string `json:"prepared,omitempty"`
+	Prepare  string `json:"prepare,omitempty"`
+	// The origin's database; the start of the transaction, in the session's time zone; and the settings that the text names.
+	Database      string            `json:"database,omitempty"`
+	Now           string            `json:"now,omitempty"`
+	NamedSettings map[string]string `json:"named_settings,omitempty"`
+	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only
+	// those count that fire event triggers, unless CountsAll.
+	Nth       int  `json:"nth,omitempty"`
+	CountsAll bool `json:"counts_all,omitempty"`
+}
+
+// Escapes reports whether a backslash is an escape in the plain strings of Text.
+func (d *Message) Escapes() bool { return d.Settings["standard_conforming_strings"] == "off" }
+
+// These belong to the worker, whatever the client had.
+var keptSettings = map[string]bool{
+	"session_replication_role": true, "client_encoding": true, "role": true, "session_authorization": true,
+	"application_name": true, "client_min_messages": true, "statement_timeout": true, "lock_timeout": true,
+	"idle_in_transaction_session_timeout": true, "idle_session_timeout": true, "transaction_timeout": true,
+	"default_transaction_read_only": true, "transaction_read_only": true, "transaction_isolation": true,
+	"transaction_deferrable": true, "default_transaction_isolation": true, "search_path": true, "is_superuser": true,
+}
+
+// lockRoles makes transactions about roles meet, in one order on all nodes. PostgreSQL's own locks let GRANT, REVOKE and DROP OWNED pass a DROP ROLE of the
+// role that they name; whoever recovers such transactions one after the other could then find the role gone, and never get on. At its origin each writes to one of
+// these tables, mostly, and so holds a lock that this one waits for. Nobody who reads them, as every login does, waits for either.
+const lockRoles = "LOCK TABLE pg_catalog.pg_authid, pg_catalog.pg_auth_members IN SHARE ROW EXCLUSIVE MODE"
+
+// lockOne and lockMany make what GRANT ON ALL TABLES IN SCHEMA and ALTER DEFAULT PRIVILEGES come to the same on all nodes: a transaction that makes an object
+// is before such a one everywhere, or behind it. Where they run, schema mtm's event trigger takes the same locks.
+const (
+	lockOne  = "LOCK TABLE pg_catalog.pg_default_acl IN ROW EXCLUSIVE MODE"
+	lockMany = "LOCK TABLE pg_catalog.pg_default_acl IN SHARE ROW EXCLUSIVE MODE"
+)
+
+// Locks is what must be locked before the statement runs, so that it is in the same order with others on all nodes.
+func (d *Message) Locks() string {
+	sql := lockOne
+	if d.aboutMany() {
+		sql = lockMany
+	}
+	if d.aboutRoles() {
+		sql += "; " + lockRoles
+	}
+	return sql
+}
+
+// aboutMany reports whether what the statement does depends on which objects there are.
+func (d *Message) aboutMany() bool {
+	words := strings.Fields(strings.ToLower(d.Text))
+	if len(words) < 2 {
+		return false
+	}
+	switch words[0] {
+	case "alter":
+		return words[1] == "default"
+	case "drop":
+		return words[1] == "owned"
+	case "reassign":
+		return true
+	case "grant", "revoke":
+		all := slices.Index(words, "all")
+		return all > 0 && slices.Contains(words[all:], "schema")
+	}
+	return false
+}
+
+// aboutRoles reports whether the statement names roles without a lock on them.
+func (d *Message) aboutRoles() bool {
+	words := strings.Fields(strings.ToLower(d.Text))
+	if len(words) < 2 {
+		return false
+	}
+	switch words[0] {
+	case "create", "alter":
+		return words[1] == "role" || words[1] == "user" || words[1] == "group"
+	case "drop":
+		return words[1] == "role" || words[1] == "user" || words[1] == "group" || words[1] == "owned"
+	case "reassign":
+		return true
+	case "grant", "revoke":
+		return !slices.Contains(words, "on") // of membership
+	}
+	return false
+}
+
+func (d *Message) names() []string {
+	names := []string{"search_path"}
+	for name := range d.Settings {
+		if !keptSettings[strings.ToLower(name)] {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names[1:])
+	return names
+}
+
+// Enter sets everything as the client had it, until leave or the end of the transaction. What this version of PostgreSQL
+// does not have is passed over. Planning is for whatever the text does, not for finding rows by key.
+func (d *Message) Enter() string {
+	var b strings.Builder
+	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('enable_seqscan', 'on')")
+	for _, name := range d.names() {
+		value := d.Settings[name]
+		switch name {
+		case "search_path":
+			value = d.SearchPath
+		case "check_function_bodies": // the origin has, and a body may name its temporary tables
+			value = "off"
+		}
+		fmt.Fprintf(&b, ", (%s, %s)", mtm.QuoteLiteral(name), mtm.QuoteLiteral(value))
+	}
+	b.WriteString(") s (n, v) WHERE pg_catalog.strpos(n, '.') > 0 " +
+		"OR pg_catalog.lower(n) IN (SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings);")
+	if d.SessionUser != "" {
+		fmt.Fprintf(&b, "SET LOCAL SESSION AUTHORIZATION %s;", postgres.QuoteIdent(d.SessionUser))
+	}
+	return b.String()
+}
+
+// EnterNamed sets what the text names. It runs as the session's user, who could set these at the origin: here one may be a module's, and
+// for superusers.
+func (d *Message) EnterNamed() string { return d.setNamed(mtm.QuoteLiteral) }
+
+// setNamed gives each named setting, but those of the worker, the value that spell makes of the origin's.
+func (d *Message) setNamed(spell func(string) string) string {
+	var b strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(d.NamedSettings)) {
+		if !keptSettings[name] {
+			fmt.Fprintf(&b, "SELECT pg_catalog.set_config(%s, %s, true);", mtm.QuoteLiteral(name), spell(d.NamedSettings[name]))
+		}
+	}
+	return b.String()
+}
+
+func (d *Message) EnterRole() string {
+	if d.Role == "" || d.Role == d.SessionUser {
+		return ""
+	}
+	return "SET LOCAL ROLE " + postgres.QuoteIdent(d.Role)
+}
+
+// Deallocate forgets the client's prepared statement, if there is one: a transaction that failed may have left it.
+func (d *Message) Deallocate() string {
+	return "DO " + mtm.QuoteLiteral("BEGIN IF EXISTS (SELECT FROM pg_catalog.pg_prepared_statements WHERE name = "+
+		mtm.QuoteLiteral(d.Prepared)+") THEN DEALLOCATE "+postgres.QuoteIdent(d.Prepared)+"; END IF; END")
+}
+
+// Leave undoes enter: reset_val is what the worker's connection started with.
+func (d *Message) Leave() string {
+	quoted := []string{"'enable_seqscan'"}
+	for _, name := range d.names() {
+		quoted = append(quoted, mtm.QuoteLiteral(strings.ToLower(name)))
+	}
+	return "SET LOCAL search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" + // his "=" is not ours
+		d.setNamed(func(string) string { return "NULL" }) +
+		"SELECT pg_catalog.set_config(name, reset_val, true) FROM pg_catalog.pg_settings WHERE pg_catalog.lower(name) IN (" +
+		strings.Join(quoted, ", ") + ")"
+}

@@ -1,0 +1,111 @@
+package executor
+
+import (
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"mtm"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/postgres"
+)
+
+// runDDL runs the text of d.
+func (t *applyTxn) runDDL(d ddl.Message) error {
+	t.dropViews()
+	t.settle()
+	if err := t.drain(); err != nil {
+		return err
+	}
+	run := []string{d.Text}
+	if d.Prepare != "" {
+		run = []string{d.Deallocate(), d.Prepare, d.Text, d.Deallocate()}
+	}
+	trusted, err := t.trusts(d.SessionUser)
+	if err != nil {
+		return err
+	}
+	if trusted {
+		run = slices.Concat([]string{d.Enter() + d.EnterNamed() + d.EnterRole()}, run, []string{d.Leave()})
+	} else {
+		role := d.Role
+		if role == "" {
+			role = d.SessionUser
+		}
+		t.tainted = true
+		run = contained(&d, run, t.runner(role), role)
+		delete(t.runners, role)
+		if err := t.drain(); err != nil {
+			return err
+		}
+	}
+	run = append([]string{d.Locks()}, run...)
+	for _, sql := range run {
+		t.fe.SendQuery(&pgproto3.Query{String: sql})
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	var first error
+	for range run {
+		err := t.SimpleAnswer()
+		if _, broken := err.(*BrokenError); broken {
+			return err
+		}
+		if first == nil {
+			first = err
+		}
+	}
+	if st, is := first.(*stmtError); is {
+		st.replayed = true
+	}
+	if first != nil {
+		return first
+	}
+	return t.relationsAgain()
+}
+
+// relationsAgain drops the prepared statements, which the DDL may have made wrong, but not what the payload said of
+// its relations: PostgreSQL repeats that only for those that changed.
+func (t *applyTxn) relationsAgain() error {
+	old := t.known
+	t.rels, t.state = map[uint32]*applyRel{}, catalog.NewState()
+	if err := t.forget(); err != nil {
+		return err
+	}
+	t.known, t.path = map[uint32][]byte{}, false
+	for _, body := range old {
+		rel, id, err := t.relation(body)
+		if err != nil {
+			return err
+		}
+		t.rels[id], t.known[id] = rel, body
+		t.findPath(rel)
+	}
+	return nil
+}
+
+// trusts reports whether a session of user may do here what it likes: there is none, or he is a superuser.
+func (t *applyTxn) trusts(user string) (bool, error) {
+	if user == "" {
+		return true, nil
+	}
+	super, err := t.rows("SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = $1", user)
+	return len(super) == 1 && super[0] == "t", err
+}
+
+// contained has texts run with the rights of role, by a runner of his, which goes afterwards if it has not gone with DROP OWNED.
+func contained(d *ddl.Message, texts []string, runner, role string) []string {
+	run := []string{"GRANT EXECUTE ON FUNCTION " + runner + "(pg_catalog.text) TO " + postgres.QuoteIdent(d.SessionUser), d.Enter() + d.EnterNamed()}
+	for i, text := range texts {
+		if i > 0 {
+			run = append(run, unaltered(runner, role))
+		}
+		run = append(run, "SELECT "+runner+"("+mtm.QuoteLiteral(text)+")")
+	}
+	return append(run, d.Leave(), "DROP FUNCTION IF EXISTS "+runner+"(pg_catalog.text)", secure,
+		"SELECT pg_catalog.set_config(name, reset_val, true) FROM pg_catalog.pg_settings WHERE setting IS DISTINCT FROM reset_val "+
+			"AND context IN ('user', 'superuser') AND NOT pg_catalog.starts_with(name, 'transaction_') AND name <> 'seed'",
+		learnPath)
+}

@@ -1,0 +1,78 @@
+package executor
+
+import (
+	"maps"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/postgres"
+)
+
+// equalSQL is the catalog.IndexEquality of each column of table r that a B-tree or hash index has. The index of the replica identity comes first.
+const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
+    SELECT DISTINCT ON (a.attname) a.attname, pg_catalog.json_build_object(
+      'operator', pg_catalog.format('OPERATOR(%I.%s)', n.nspname, o.oprname),
+      'type', pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT a.atttypid UNION ALL
+          SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
+        SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1)) AS how
+    FROM pg_catalog.pg_index x
+    CROSS JOIN ROWS FROM (pg_catalog.unnest(x.indkey::pg_catalog.int2[]), pg_catalog.unnest(x.indclass::pg_catalog.oid[])) k (attnum, class)
+    JOIN pg_catalog.pg_attribute a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
+    JOIN pg_catalog.pg_opclass c ON c.oid = k.class JOIN pg_catalog.pg_am m ON m.oid = c.opcmethod
+    JOIN pg_catalog.pg_amop p ON p.amopfamily = c.opcfamily AND p.amoplefttype = c.opcintype AND p.amoprighttype = c.opcintype
+      AND p.amopstrategy = CASE m.amname WHEN 'btree' THEN 3 WHEN 'hash' THEN 1 END
+    JOIN pg_catalog.pg_operator o ON o.oid = p.amopopr JOIN pg_catalog.pg_namespace n ON n.oid = o.oprnamespace
+    WHERE x.indrelid = r.oid AND x.indisvalid
+    ORDER BY a.attname, x.indisreplident DESC, x.indisprimary DESC, x.indexrelid) e)`
+
+// compareBy has rel's statements compare columns that way.
+func (rel *applyRel) compareBy(equal map[string]catalog.IndexEquality) {
+	if !maps.Equal(rel.equal, equal) {
+		rel.equal, rel.stmts = equal, map[string]*applyStmt{}
+	}
+}
+
+// indexed reports whether an index may find column i by a value that has the same text.
+func (rel *applyRel) indexed(i int) bool {
+	_, known := rel.equal[rel.Columns[i].Name]
+	return sameAsText[rel.Columns[i].Type] || known && rel.quirk&quirkTextKey == 0
+}
+
+// cannotCompare reports whether err may come from comparing rel's key by an operator, so that its text has to do.
+func (rel *applyRel) cannotCompare(err *pgconn.PgError) bool {
+	if !rel.keyIndexed() && keyTypeTrouble[err.Code] {
+		return true
+	}
+	switch err.Code {
+	case "42725": // ambiguous_function
+		return true
+	case "42883": // an element or a field has no equality
+		return strings.HasPrefix(err.Message, "could not identify")
+	case "42501": // to the table's owner
+		return strings.HasPrefix(err.Message, "permission denied for schema")
+	}
+	return false
+}
+
+// keyIndexed reports whether the equality of every column of the key is known.
+func (rel *applyRel) keyIndexed() bool {
+	for _, c := range rel.Columns {
+		if _, known := rel.equal[c.Name]; c.Key && !known {
+			return false
+		}
+	}
+	return true
+}
+
+// equals is the condition that column i equals parameter n.
+func (rel *applyRel) equals(i, n int) string {
+	col, param := postgres.QuoteIdent(rel.Columns[i].Name), "$"+strconv.Itoa(n)
+	how, known := rel.equal[rel.Columns[i].Name]
+	if !known || sameAsText[rel.Columns[i].Type] {
+		return col + " = " + param
+	}
+	return col + "::" + how.Type + " " + how.Operator + " " + param + "::" + how.Type
+}

@@ -1,0 +1,132 @@
+package executor
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
+)
+
+// The ways in which an apply fails.
+type (
+	BrokenError struct{ Err error } // the connection is lost
+	rowError    struct{ rel *applyRel }
+	parentError struct {
+		rel *applyRel
+		fk  *catalog.ForeignKey
+	}
+	stmtError struct {
+		rel *applyRel           // nil: not about one table
+		fk  *catalog.ForeignKey // it was the check of this one
+		err *pgconn.PgError
+
+		replayed bool // it was the text of a DDL statement
+	}
+)
+
+func (e *BrokenError) Error() string { return "connection to PostgreSQL lost: " + e.Err.Error() }
+func (e *BrokenError) Unwrap() error { return e.Err }
+func (e *rowError) Error() string    { return "row not found in " + e.rel.name }
+func (e *parentError) Error() string {
+	return "no parent for foreign key " + e.fk.Name + " of " + e.rel.name
+}
+func (e *stmtError) Error() string { return e.err.Error() }
+func (e *stmtError) Unwrap() error { return e.err }
+
+// missingRow reports whether err says that a change did not find its row.
+func missingRow(err error) (*applyRel, bool) {
+	var row *rowError
+	if errors.As(err, &row) {
+		return row.rel, true
+	}
+	var st *stmtError
+	if errors.As(err, &st) && st.rel != nil && st.err.Code == "22P02" && strings.Contains(st.err.Message, wrongCount) {
+		return st.rel, true
+	}
+	return nil, false
+}
+
+// missingParent reports whether err says that a row's foreign key refers to nothing.
+func missingParent(err error) (*applyRel, *catalog.ForeignKey, bool) {
+	var parent *parentError
+	if errors.As(err, &parent) {
+		return parent.rel, parent.fk, true
+	}
+	var st *stmtError
+	if errors.As(err, &st) && st.fk != nil && st.err.Code == "22P02" && strings.Contains(st.err.Message, noParent) {
+		return st.rel, st.fk, true
+	}
+	return nil, nil, false
+}
+
+// ApplyError is err as the origin's client will see it. node is this one. Failures that another try may not meet get
+// 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
+func ApplyError(node mtm.NodeID, err error) *mtm.Error {
+	if rel, ok := missingRow(err); ok {
+		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
+	}
+	if rel, fk, ok := missingParent(err); ok {
+		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row that foreign key %s refers to is not there any more", node, rel.name, postgres.QuoteIdent(fk.Name)))
+	}
+	var st *stmtError
+	var own *mtm.Error
+	switch {
+	case errors.As(err, &st) && !transient(st.err.Code):
+		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint}
+	case errors.As(err, &st):
+		return mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
+	case errors.As(err, &own):
+		return &mtm.Error{Code: own.Code, Msg: own.Msg, Detail: fmt.Sprintf("node %d", node) + joinDetail(own.Detail), Hint: own.Hint, Err: own.Err}
+	case errors.Is(err, payload.ErrPayload), errors.Is(err, pgoutput.ErrMalformed):
+		return &mtm.Error{Code: "XX001", Msg: err.Error(), Detail: fmt.Sprintf("node %d", node)}
+	}
+	return mtm.Conflict(fmt.Sprintf("node %d: %v", node, err))
+}
+
+func joinDetail(detail string) string {
+	if detail == "" {
+		return ""
+	}
+	return ": " + detail
+}
+
+func where(node mtm.NodeID, st *stmtError) string {
+	text := fmt.Sprintf("node %d", node)
+	switch {
+	case st.err.TableName != "":
+		return text + ", table " + postgres.QuoteIdent(st.err.SchemaName, st.err.TableName)
+	case st.rel != nil:
+		return text + ", table " + st.rel.name
+	}
+	return text
+}
+
+// transient tells failures of the moment from failures of the data (PostgreSQL manual, appendix A).
+func transient(code string) bool {
+	switch {
+	case code == "55P03", code == "55006", code == mtm.CodeQueryCanceled:
+		return true
+	}
+	switch code[:2] {
+	case "08", "40", "53", "57":
+		return true
+	}
+	return false
+}
+
+// NamedEarly is the refusal of a transaction with DDL whose rows name what does not exist at their place in it; nil for any other failure.
+func NamedEarly(node mtm.NodeID, p mtm.Payload, err error) *mtm.Error {
+	st, is := errors.AsType[*stmtError](err)
+	if !is || !p.Has(mtm.PayloadDDL) || st.replayed || st.err.Where != "" || st.err.Code != "42P01" && st.err.Code != "42703" {
+		return nil
+	}
+	return mtm.Conflict(fmt.Sprintf("node %d: %s. Either %s, or the nodes differ (mtmctl verify)", node, st.err.Message, ddl.DecodedEarlyDetail))
+}

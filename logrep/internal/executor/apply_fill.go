@@ -1,0 +1,216 @@
+package executor
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"mtm"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
+)
+
+// rowsMessage is the content of a logical message "mtm.rows": rows that a DDL statement computed at its origin, and that take the
+// place of what its text makes here. With First, all that is there goes before.
+type rowsMessage struct {
+	Head struct {
+		V       int    `json:"v"` // 1
+		Schema  string `json:"schema"`
+		Name    string `json:"name"`
+		View    bool   `json:"view"` // it is a materialized view
+		Columns []struct {
+			Name string `json:"name"`
+			Type uint32 `json:"type"` // OID at the origin
+		} `json:"columns"`
+	} `json:"head"`
+	First bool        `json:"first"`
+	Rows  [][]*string `json:"rows"` // as the types' output functions write them
+}
+
+// missingMessage is the content of a logical message "mtm.missing": what a column that was added holds in the rows that were there before.
+type missingMessage struct {
+	V      int    `json:"v"` // 1
+	Schema string `json:"schema"`
+	Name   string `json:"name"`
+	Column string `json:"column"`
+	Value  string `json:"value"` // an array of one; "": NULL
+}
+
+// fill takes rows over. Nothing but REFRESH writes to a materialized view: it is a table meanwhile, for this transaction only.
+func (t *applyTxn) fill(content []byte) error {
+	var m rowsMessage
+	if err := json.Unmarshal(content, &m); err != nil {
+		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixRows, err)
+	}
+	r := pgoutput.Relation{Schema: m.Head.Schema, Name: m.Head.Name}
+	for _, c := range m.Head.Columns {
+		r.Columns = append(r.Columns, pgoutput.Column{Name: c.Name, Type: c.Type})
+	}
+	rel := newApplyRel(r, 0)
+	rel.quirk = t.quirks[rel.name]
+	t.findPath(rel)
+	became := func(what string) string {
+		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = pg_catalog.to_regclass(" + mtm.QuoteLiteral(rel.name) + ")"
+	}
+	switch {
+	case m.Head.View:
+		if m.First && t.skip > 0 { // part of another statement, whose replay has filled it
+			t.sendOnce("REFRESH MATERIALIZED VIEW "+rel.name+" WITH NO DATA", sentStmt{})
+		}
+		t.sendOnce(became("relkind = 'r', relispopulated = true"), sentStmt{one: true})
+	case m.First:
+		if err := t.empty(rel); err != nil {
+			return err
+		}
+	}
+	if err := t.learnFacts(rel); err != nil {
+		return err
+	}
+	if err := t.fillRows(rel, m.Rows); err != nil {
+		return err
+	}
+	if m.Head.View {
+		t.sendOnce(became("relkind = 'm'"), sentStmt{one: true})
+	}
+	return t.drain()
+}
+
+// empty deletes all rows of a table. Writers wait for the table: one that waited for a row would find it gone, and miss the one in its place.
+func (t *applyTxn) empty(rel *applyRel) error {
+	t.sendOnce("LOCK TABLE ONLY "+rel.name+" IN SHARE ROW EXCLUSIVE MODE", sentStmt{})
+	if err := t.learnFacts(rel); err != nil {
+		return err
+	}
+	return t.sendRow(&applyStmt{sql: "DELETE FROM ONLY " + t.through(rel).name}, nil, sentStmt{rel: rel})
+}
+
+func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
+	var buf []byte
+	tuple := make(pgoutput.Tuple, len(rel.Columns))
+	params := make([][]byte, len(rel.Columns))
+	for _, row := range rows {
+		if len(row) != len(rel.Columns) {
+			return fmt.Errorf("%w: %s: %d values for %d columns", payload.ErrPayload, payload.PrefixRows, len(row), len(rel.Columns))
+		}
+		for i, v := range row {
+			tuple[i], params[i] = pgoutput.Value{Kind: pgoutput.Null}, nil
+			if v != nil {
+				params[i] = []byte(*v)
+				tuple[i] = pgoutput.Value{Kind: pgoutput.Text, Data: params[i]}
+			}
+		}
+		if !rel.byCopy() || t.guarded(rel) {
+			if err := t.sendRow(t.through(rel).insert(), params, sentStmt{rel: rel}); err != nil {
+				return err
+			}
+			continue
+		}
+		var err error
+		if buf, err = appendCopyRow(buf, tuple); err != nil {
+			return err
+		}
+	}
+	if len(buf) == 0 {
+		return t.drain()
+	}
+	return t.copyAll(rel, buf)
+}
+
+// fillMissing sets a value as PostgreSQL keeps it, in the catalog. The default may have given NULL on one node only.
+func (t *applyTxn) fillMissing(content []byte) error {
+	var m missingMessage
+	if err := json.Unmarshal(content, &m); err != nil {
+		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixMissing, err)
+	}
+	value := "atthasmissing = true, attmissingval = pg_catalog.array_in(" + mtm.QuoteLiteral(m.Value) + ", atttypid, atttypmod)"
+	if m.Value == "" {
+		value = "atthasmissing = false, attmissingval = NULL"
+	}
+	t.sendOnce("UPDATE pg_catalog.pg_attribute SET "+value+" WHERE attrelid = pg_catalog.to_regclass("+
+		mtm.QuoteLiteral(postgres.QuoteIdent(m.Schema, m.Name))+") AND attname = "+mtm.QuoteLiteral(m.Column), sentStmt{})
+	return t.drain()
+}
+
+// boundsMessage is the content of a logical message "mtm.bounds": which rows belong to partitions.
+type boundsMessage []struct {
+	Table  string `json:"table"` // quoted, as is Parent
+	Parent string `json:"parent"`
+	Bound  string `json:"bound"` // FOR VALUES …, or DEFAULT
+}
+
+// followBounds gives partitions the bounds that they have at the origin, with the rights of who made them there. It also attaches those that ATTACH
+// PARTITION attached: the bounds that its text computes today may not fit the rows.
+func (t *applyTxn) followBounds() error {
+	var values []string
+	for _, content := range t.replay.bounds {
+		var m boundsMessage
+		if err := json.Unmarshal(content, &m); err != nil {
+			return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixBounds, err)
+		}
+		for _, b := range m {
+			values = append(values, "("+mtm.QuoteLiteral(b.Table)+", "+mtm.QuoteLiteral(b.Parent)+", "+mtm.QuoteLiteral(b.Bound)+")")
+		}
+	}
+	t.replay.bounds = nil
+	if len(values) == 0 {
+		return nil
+	}
+	texts, err := t.rows("SELECT 'ALTER TABLE ' || parent || what FROM (VALUES " + strings.Join(values, ", ") + ") v (part, parent, bound) " +
+		"JOIN pg_catalog.pg_class c ON c.oid = pg_catalog.to_regclass(part), " +
+		"LATERAL (VALUES (1, ' DETACH PARTITION ' || part), (2, ' ATTACH PARTITION ' || part || ' ' || bound)) w (n, what) " +
+		"WHERE CASE WHEN c.relispartition THEN pg_catalog.pg_get_expr(c.relpartbound, c.oid) <> bound ELSE n = 2 END ORDER BY n, part")
+	if err != nil {
+		return err
+	}
+	return t.runPrinted(texts)
+}
+
+// setvalMessage is the content of a logical message "mtm.setval".
+type setvalMessage struct {
+	V      int    `json:"v"` // 1
+	Schema string `json:"schema"`
+	Name   string `json:"name"`
+	Value  int64  `json:"value"`
+	Called bool   `json:"called"`
+}
+
+// followSetval moves this node's sequence on, to where the client wanted it.
+func (t *applyTxn) followSetval(content []byte) error {
+	var m setvalMessage
+	if err := json.Unmarshal(content, &m); err != nil {
+		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixSetval, err)
+	}
+	t.sendOnce(fmt.Sprintf("SELECT mtm.follow_setval(%s, %s, %d, %t)", mtm.QuoteLiteral(m.Schema), mtm.QuoteLiteral(m.Name), m.Value, m.Called), sentStmt{})
+	return t.drain()
+}
+
+// blockMessage is the content of a logical message "mtm.block", of a sequence of mode block.
+type blockMessage struct {
+	V      int     `json:"v"` // 1
+	Schema string  `json:"schema"`
+	Name   string  `json:"name"`
+	Start  *string `json:"start"` // the first value drawn, a whole number; nil: the sequence begins anew
+	Next   string  `json:"next"`  // the first that is not, perhaps past the end of bigint
+}
+
+// wholeNumber is as blockMessage has them.
+var wholeNumber = regexp.MustCompile(`^-?[0-9]{1,30}$`)
+
+// followBlock notes what was drawn, so that this node does not draw it.
+func (t *applyTxn) followBlock(content []byte) error {
+	var m blockMessage
+	if err := json.Unmarshal(content, &m); err != nil {
+		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixBlock, err)
+	}
+	start := "NULL"
+	if m.Start != nil {
+		start = *m.Start
+	}
+	if m.V != 1 || !wholeNumber.MatchString(m.Next) || m.Start != nil && !wholeNumber.MatchString(start) {
+		return fmt.Errorf("%w: %s", payload.ErrPayload, payload.PrefixBlock)
+	}
+	t.sendOnce(fmt.Sprintf("SELECT mtm.follow_block(%s, %s, %s, %s)", mtm.QuoteLiteral(m.Schema), mtm.QuoteLiteral(m.Name), start, m.Next), sentStmt{})
+	return t.drain()
+}

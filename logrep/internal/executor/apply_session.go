@@ -1,0 +1,403 @@
+package executor
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
+)
+
+// Session is one worker's connection, with its prepared statements. It speaks the extended protocol itself, so
+// that any number of statements go out in one write.
+type Session struct {
+	cfg    *postgres.Config
+	Conn   *pgconn.PgConn
+	fe     *pgproto3.Frontend
+	wire   *duplex
+	rels   map[string]*applyRel  // by relation message less the sender's OID
+	quirks map[string]quirk      // by quoted name
+	texts  map[string]*applyStmt // by text
+	nstmt  int
+
+	fresh  []*applyStmt // prepared in the transaction that is running
+	sent   []sentStmt   // whose answers have not been read
+	syncs  int          // sent, their ReadyForQuery not read
+	bytes  int          // about what is buffered since the last write
+	status byte         // of the transaction, after simpleAnswer: I, T or E
+	stale  bool         // a statement prepared in an earlier transaction was used in this one
+
+	tainted bool // what is no superuser's ran in it: see cleanse
+
+	waived  suspensions
+	Backend *WatchedBackend // nil: no watchdog knows of it
+}
+
+// sentStmt is what must be known of a statement when its answer comes.
+type sentStmt struct {
+	rel  *applyRel
+	one  bool                // it must hit one row
+	rows int64               // it must hit so many; 0: any number
+	fk   *catalog.ForeignKey // it is this one's check
+}
+
+const (
+	batchBytes = 64 << 10 // of statements that go out in one write
+	batchStmts = 256      // sent before their answers are read
+	maxStmts   = 2000     // prepared on one connection; past it all are dropped
+)
+
+// OpenSession connects worker number n and gives it a replication origin of its own, if there is one to be had.
+func OpenSession(ctx context.Context, c *postgres.Config, n int, app string, onWait func()) (*Session, error) {
+	params := map[string]string{
+		"deadlock_timeout": postgres.Milliseconds(c.DeadlockTimeout),
+		"enable_seqscan":   "off", "jit": "off", "lc_messages": "C",
+	}
+	if onWait != nil {
+		postgres.NoticeWaits(params, c.LockNotice)
+	}
+	ctx, cancel := context.WithTimeout(ctx, OpenTimeout)
+	defer cancel()
+	s, err := NewSession(ctx, c, app, params, onWait)
+	if err != nil {
+		return nil, err
+	}
+	if err := postgres.SetOrigin(ctx, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(app), n)); err != nil {
+		if !noOriginLeft(err) {
+			s.Close()
+			return nil, err
+		}
+		c.Log.Warn("no replication origin left: raise max_replication_slots (max_active_replication_origins from 18)",
+			logkey.Error, err)
+	}
+	return s, nil
+}
+
+// NewSession connects a session that reads while it writes.
+func NewSession(ctx context.Context, c *postgres.Config, app string, params map[string]string, onWait func()) (*Session, error) {
+	s := &Session{cfg: c, rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{}, waived: newSuspensions()}
+	conn, err := c.ConnectBy(ctx, app, params, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+		s.wire = newDuplex(r, w, onWait)
+		return s.wire.frontend()
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.Conn, s.fe = conn, conn.Frontend()
+	return s, nil
+}
+
+// Touch makes PostgreSQL load what it has to know of the tables that are changed here. s may be nil.
+func (s *Session) Touch(ctx context.Context) {
+	if s == nil {
+		return
+	}
+	defer postgres.Interruptible(ctx, s.Conn)()
+	for _, name := range s.cfg.Catalog.Current().Names(touchMost) {
+		// One string is one transaction. Who is held up by DDL would take no work.
+		err := postgres.Run(ctx, s.Conn, "SET LOCAL lock_timeout = 1; SELECT FROM ONLY "+name+" LIMIT 0")
+		if err != nil && postgres.SQLState(err) == "" {
+			return // whoever needs the session finds it broken
+		}
+	}
+}
+
+const touchMost = 32 // tables
+
+func noOriginLeft(err error) bool {
+	code := postgres.SQLState(err)
+	return code == "53400" || code == "54000"
+}
+
+func (s *Session) Close() {
+	s.Backend.release()
+	postgres.CloseConn(s.Conn)
+}
+
+// relation finds or makes what the session knows of the table that an 'R' message describes.
+func (s *Session) relation(body []byte) (*applyRel, uint32, error) {
+	id, ok := pgoutput.RelationID(body)
+	if !ok {
+		return nil, 0, pgoutput.ErrMalformed
+	}
+	if rel := s.rels[string(body[4:])]; rel != nil {
+		return rel, id, nil
+	}
+	m, err := new(pgoutput.Parser).Parse('R', body)
+	if err != nil {
+		return nil, 0, err
+	}
+	rel := newApplyRel(m.(pgoutput.Relation), 0)
+	rel.quirk = s.quirks[rel.name]
+	s.rels[string(body[4:])] = rel
+	return rel, id, nil
+}
+
+// send queues a statement, preparing it if it was not.
+func (s *Session) send(st *applyStmt, params [][]byte, note sentStmt) error {
+	name := ""
+	if s.tainted { // a name may not be ours any more
+		s.fe.SendParse(&pgproto3.Parse{Query: st.sql})
+		s.bytes += len(st.sql)
+	} else {
+		name = s.named(st)
+	}
+	s.fe.SendBind(&pgproto3.Bind{PreparedStatement: name, Parameters: params})
+	s.fe.SendExecute(&pgproto3.Execute{})
+	for _, p := range params {
+		s.bytes += len(p) + 4
+	}
+	s.bytes += 32
+	s.sent = append(s.sent, note)
+	switch {
+	case len(s.sent) >= batchStmts:
+		return s.drain()
+	case s.bytes >= batchBytes:
+		return s.Flush() // PostgreSQL works meanwhile
+	}
+	return nil
+}
+
+// named prepares st if it was not, and gives its name.
+func (s *Session) named(st *applyStmt) string {
+	if !st.parsed {
+		s.nstmt++
+		st.name = "mtm_" + strconv.Itoa(s.nstmt)
+		s.fe.SendParse(&pgproto3.Parse{Name: st.name, Query: st.sql})
+		st.parsed = true
+		s.bytes += len(st.sql)
+		s.fresh = append(s.fresh, st)
+	}
+	s.stale = s.stale || st.old
+	return st.name
+}
+
+// sendOnce queues a statement that will not come again.
+func (s *Session) sendOnce(sql string, note sentStmt) {
+	s.fe.SendParse(&pgproto3.Parse{Query: sql})
+	s.fe.SendBind(&pgproto3.Bind{})
+	s.fe.SendExecute(&pgproto3.Execute{})
+	s.sent = append(s.sent, note)
+}
+
+// drain writes what is queued and reads all answers.
+func (s *Session) drain() error {
+	if len(s.sent) == 0 {
+		return nil
+	}
+	s.fe.Send(&pgproto3.Flush{})
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	return s.answers()
+}
+
+// SendQuery queues a simple query. simpleAnswer reads its result, after flush.
+func (s *Session) SendQuery(sql string) { s.fe.SendQuery(&pgproto3.Query{String: sql}) }
+
+// NextTransaction forgets the constraints that the last transaction had waived.
+func (s *Session) NextTransaction() { s.waived.nextTransaction() }
+
+func (s *Session) Flush() error {
+	s.bytes = 0
+	if err := s.wire.flush(s.fe); err != nil {
+		return &BrokenError{err}
+	}
+	return nil
+}
+
+// answers reads the answers to all that was sent, up to the first error.
+func (s *Session) answers() error {
+	defer func() { s.sent = s.sent[:0] }()
+	for _, note := range s.sent {
+		if err := s.answer(note); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *Session) answer(note sentStmt) error {
+	for {
+		msg, err := postgres.Receive(s.Conn)
+		if err != nil {
+			return &BrokenError{err}
+		}
+		switch msg := msg.(type) {
+		case *pgproto3.CommandComplete:
+			if note.one {
+				note.rows = 1
+			}
+			if note.rows > 0 && pgconn.NewCommandTag(string(msg.CommandTag)).RowsAffected() != note.rows {
+				return &rowError{rel: note.rel}
+			}
+			return nil
+		case *pgproto3.EmptyQueryResponse:
+			return nil
+		case *pgproto3.ErrorResponse:
+			return &stmtError{rel: note.rel, fk: note.fk, err: pgconn.ErrorResponseToPgError(msg)}
+		}
+	}
+}
+
+// ready reads up to ReadyForQuery.
+func (s *Session) ready() error {
+	for {
+		msg, err := postgres.Receive(s.Conn)
+		if err != nil {
+			return &BrokenError{err}
+		}
+		if _, ok := msg.(*pgproto3.ReadyForQuery); ok {
+			s.syncs--
+			return nil
+		}
+	}
+}
+
+// sync ends a pipeline: PostgreSQL stops ignoring what comes after an error.
+func (s *Session) sync() {
+	s.fe.SendSync(&pgproto3.Sync{})
+	s.syncs++
+}
+
+// simple runs a simple query, nothing else being on its way, and returns the first error.
+func (s *Session) simple(sql string) error {
+	s.fe.SendQuery(&pgproto3.Query{String: sql})
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	return s.SimpleAnswer()
+}
+
+func (s *Session) SimpleAnswer() error {
+	var first error
+	for {
+		msg, err := postgres.Receive(s.Conn)
+		if err != nil {
+			return &BrokenError{err}
+		}
+		switch msg := msg.(type) {
+		case *pgproto3.ErrorResponse:
+			if first == nil {
+				first = &stmtError{err: pgconn.ErrorResponseToPgError(msg)}
+			}
+		case *pgproto3.CopyInResponse: // DDL text is no place for it
+			s.fe.Send(&pgproto3.CopyFail{Message: "COPY FROM STDIN is not possible here"})
+			if err := s.Flush(); err != nil {
+				return err
+			}
+		case *pgproto3.ReadyForQuery:
+			s.status = msg.TxStatus
+			return first
+		}
+	}
+}
+
+// Rollback ends whatever transaction is open and leaves the session ready.
+//
+// A statement whose Parse PostgreSQL may have skipped is prepared again, under a new name.
+func (s *Session) Rollback() error {
+	s.sent = s.sent[:0]
+	for _, st := range s.fresh {
+		st.parsed = false
+	}
+	s.fresh = s.fresh[:0]
+	if s.syncs == 0 {
+		s.sync()
+	}
+	for s.status = 'T'; s.status != 'I'; { // a cancel that comes late may hit the ROLLBACK
+		s.fe.SendQuery(&pgproto3.Query{String: "ROLLBACK"})
+		if err := s.Flush(); err != nil {
+			return err
+		}
+		for s.syncs > 0 {
+			if err := s.ready(); err != nil {
+				return err
+			}
+		}
+		if err, broken := s.SimpleAnswer().(*BrokenError); broken {
+			return err
+		}
+	}
+	return nil
+}
+
+// settled: the transaction ended well, so what was prepared in it stays.
+func (s *Session) settled() {
+	for _, st := range s.fresh {
+		st.old = true
+	}
+	s.fresh, s.stale = s.fresh[:0], false
+}
+
+// forget drops every prepared statement: tables have changed, or there are too many. Not while answers are on their way.
+func (s *Session) forget() error {
+	s.rels, s.texts = map[string]*applyRel{}, map[string]*applyStmt{}
+	s.fresh, s.nstmt = s.fresh[:0], 0
+	return s.simple("DEALLOCATE ALL")
+}
+
+// rows runs a query inside the transaction and returns its rows of one column.
+func (s *Session) rows(sql string, params ...string) ([]string, error) {
+	if err := s.drain(); err != nil {
+		return nil, err
+	}
+	s.fe.SendParse(&pgproto3.Parse{Query: sql})
+	return s.fetch("", params)
+}
+
+// rowsAgain is rows for a text that comes again and again, and takes long to plan.
+func (s *Session) rowsAgain(sql string, params ...string) ([]string, error) {
+	if s.tainted {
+		return s.rows(sql, params...)
+	}
+	if err := s.drain(); err != nil {
+		return nil, err
+	}
+	return s.fetch(s.named(s.statement(sql)), params)
+}
+
+// statement is the one with this text.
+func (s *Session) statement(sql string) *applyStmt {
+	st := s.texts[sql]
+	if st == nil {
+		st = &applyStmt{sql: sql}
+		s.texts[sql] = st
+	}
+	return st
+}
+
+func (s *Session) fetch(name string, params []string) ([]string, error) {
+	args := make([][]byte, len(params))
+	for i, p := range params {
+		args[i] = []byte(p)
+	}
+	s.fe.SendBind(&pgproto3.Bind{PreparedStatement: name, Parameters: args})
+	s.fe.SendExecute(&pgproto3.Execute{})
+	s.fe.Send(&pgproto3.Flush{})
+	if err := s.Flush(); err != nil {
+		return nil, err
+	}
+	var out []string
+	for {
+		msg, err := postgres.Receive(s.Conn)
+		if err != nil {
+			return nil, &BrokenError{err}
+		}
+		switch msg := msg.(type) {
+		case *pgproto3.DataRow:
+			out = append(out, string(msg.Values[0]))
+		case *pgproto3.CommandComplete:
+			return out, nil
+		case *pgproto3.ErrorResponse:
+			return nil, &stmtError{err: pgconn.ErrorResponseToPgError(msg)}
+		}
+	}
+}

@@ -1,0 +1,181 @@
+package executor
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	"mtm"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
+)
+
+// The origin has run a table's triggers, rules and checks, and its payload holds all that they did. session_replication_role keeps
+// most triggers from running again here, but not those that are ENABLE ALWAYS or REPLICA, nor a CHECK whose result depends on the
+// time, the session or other tables. Stock PostgreSQL has no setting for those, so there are two ways, both in sql/schema/apply.sql:
+//
+//   - To suspend: the catalog is changed in a subtransaction, the session caches the table, and the subtransaction is rolled back. That
+//     holds no lock and nobody else sees it. It lasts until the session reloads the table, which ANALYZE can cause at any time. So a
+//     transaction verifies at its end that this did not happen, and is repeated if it did.
+//   - To disable: the catalog is changed in the transaction itself, and put back before the transaction ends or runs DDL. That always
+//     works, but locks catalog rows, so two such transactions conflict. It is for a transaction whose suspensions keep lapsing, for
+//     TRUNCATE, and for what cannot be suspended: the checks of domains and the bounds of a partition.
+//
+// Checks run until one fails, unless they call a volatile function, which may write.
+
+// checksSQL is the catalog.CheckKind of table r.
+const checksSQL = `(SELECT COALESCE(pg_catalog.max(GREATEST(
+    CASE WHEN c.convalidated AND c.conbin::pg_catalog.text !~ '[{](SQLVALUEFUNCTION|COERCEVIAIO|COERCETODOMAIN) ' THEN 1 ELSE 2 END,
+    (SELECT pg_catalog.max(CASE WHEN p.oid >= 16384 AND p.provolatile = 'v' THEN 3 WHEN p.oid >= 16384 OR p.provolatile <> 'i' THEN 2 END)
+      FROM pg_catalog.regexp_matches(c.conbin::pg_catalog.text, ':(?:op)?funcid (\d+)', 'g') f (n)
+      JOIN pg_catalog.pg_proc p ON p.oid = f.n[1]::pg_catalog.oid))), 0)
+  FROM pg_catalog.pg_constraint c WHERE c.conrelid = r.oid AND c.contype = 'c')`
+
+// replaysSQL reports whether table r has a user's trigger or rule that would fire in a session that replicates.
+const replaysSQL = `(EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal)
+  OR EXISTS (SELECT FROM pg_catalog.pg_rewrite w WHERE w.ev_class = r.oid AND w.ev_enabled IN ('A', 'R')))`
+
+const (
+	codeLapsed         = "MTM01" // of mtm.require_suspended
+	CodeCheckViolation = "23514"
+	MaxLapses          = 2     // of one transaction; then it disables
+	firstUserOID       = 16384 // PostgreSQL's FirstNormalObjectId
+)
+
+// suspensions is what a session knows of that. Tables go by quoted name.
+type suspensions struct {
+	cached map[string]bool // the session's cache may differ from the catalog
+
+	// Of the transaction that is being tried:
+	relied  map[string]bool // suspended in this try; true: with their checks
+	lapses  int
+	domains map[string]bool // the checks of its domains are to be disabled
+	bounds  map[string]bool // its partition bounds are
+
+	renumbered map[string]bool // see mayBeRenumbered
+}
+
+func newSuspensions() suspensions {
+	return suspensions{
+		cached: map[string]bool{}, relied: map[string]bool{}, domains: map[string]bool{}, bounds: map[string]bool{}, renumbered: map[string]bool{},
+	}
+}
+
+// nextTransaction forgets what the last one needed.
+func (s *suspensions) nextTransaction() {
+	s.lapses = 0
+	clear(s.relied)
+	clear(s.domains)
+	clear(s.bounds)
+	clear(s.renumbered)
+}
+
+// suspend keeps rel's triggers, rules and checks from running, as far as is needed, until resume.
+func (t *applyTxn) suspend(rel *applyRel) error {
+	checks := rel.facts.Checks == catalog.ChecksVolatile || rel.quirk&quirkUnchecked != 0
+	code, domains, bounds := checks || rel.facts.Replays, t.waived.domains[rel.name], t.waived.bounds[rel.name]
+	if !code && !domains && !bounds || slices.Contains(t.quiet, rel.name) {
+		return nil
+	}
+	t.quiet = append(t.quiet, rel.name)
+	if domains {
+		if err := t.disable("SELECT mtm.disable_domain_checks($1)", rel.name); err != nil {
+			return err
+		}
+	}
+	if bounds {
+		if err := t.disable("SELECT mtm.set_enforcement('partition', $1::pg_catalog.regclass, 'false')", rel.name); err != nil {
+			return err
+		}
+	}
+	switch {
+	case !code:
+		return nil
+	case t.waived.lapses >= MaxLapses:
+		return t.disable("SELECT mtm.disable_table_code($1, $2)", rel.name, strconv.FormatBool(checks))
+	}
+	t.waived.cached[rel.name], t.waived.relied[rel.name] = true, checks
+	return t.send(t.statement("SELECT mtm.suspend($1, $2)"), postgres.Texts([]string{rel.name, strconv.FormatBool(checks)}), sentStmt{})
+}
+
+// disable runs a query that changes the catalog, and keeps the statements that it returns for resume.
+func (t *applyTxn) disable(sql string, params ...string) error {
+	undo, err := t.rowsAgain(sql, params...)
+	t.undo = append(undo, t.undo...) // the last first: two tables may have changed the same domain
+	return err
+}
+
+// resume verifies what was suspended and puts back what was disabled. No row may be held back.
+func (t *applyTxn) resume() {
+	for _, name := range t.quiet {
+		if checks, relied := t.waived.relied[name]; relied {
+			t.sendOnce(requireSuspended(name, checks), sentStmt{})
+		}
+	}
+	for _, sql := range t.undo {
+		t.sendOnce(sql, sentStmt{})
+	}
+	t.quiet, t.undo = nil, nil
+}
+
+func requireSuspended(table string, checks bool) string {
+	return "SELECT mtm.require_suspended(" + mtm.QuoteLiteral(table) + ", " + strconv.FormatBool(checks) + ")"
+}
+
+// beforeMessage is for a logical message that may be DDL, which must find the tables as the catalog has them, and may rename or drop
+// what the rows so far refer to.
+func (t *applyTxn) beforeMessage() error {
+	if !t.job.Payload.Has(mtm.PayloadDDL) {
+		return nil
+	}
+	t.resume()
+	for _, name := range slices.Sorted(maps.Keys(t.waived.cached)) {
+		t.sendOnce("SELECT mtm.reload_table(pg_catalog.to_regclass("+mtm.QuoteLiteral(name)+"))", sentStmt{})
+	}
+	if len(t.waived.cached) > 0 {
+		if err := t.drain(); err != nil {
+			return err
+		}
+		clear(t.waived.cached)
+	}
+	return t.checkReferences()
+}
+
+// lapsed reports whether a suspension ended during a transaction that failed with st and was rolled back. Then a trigger may have caused
+// the failure, whatever it looks like, and the transaction is to be repeated.
+func (s *Session) lapsed(st *stmtError) bool {
+	lapsed := st.err.Code == codeLapsed
+	for name, checks := range s.waived.relied {
+		lapsed = lapsed || postgres.SQLState(s.simple(requireSuspended(name, checks))) == codeLapsed
+	}
+	clear(s.waived.relied)
+	if lapsed {
+		s.waived.lapses++
+	}
+	return lapsed
+}
+
+// waive has the next try leave out constraints that may have caused st, and reports whether there were any. A check fails with whatever
+// its functions raise. from is the least kind of check that is waived.
+func (s *Session) waive(st *stmtError, from catalog.CheckKind) bool {
+	rel, code := st.rel, st.err.Code
+	if rel == nil || rel.facts == nil || st.fk != nil || transient(code) || st.err.ConstraintName != "" && code != CodeCheckViolation {
+		return false
+	}
+	switch {
+	case code == CodeCheckViolation && st.err.Routine == "ExecPartitionCheckEmitError":
+		return addOnce(s.waived.bounds, rel.name)
+	case st.err.DataTypeName == "" && rel.facts.Checks >= from && s.learn(rel, quirkUnchecked):
+		return true
+	}
+	userType := func(c pgoutput.Column) bool { return c.Type >= firstUserOID }
+	return (slices.ContainsFunc(rel.Columns, userType) || len(rel.facts.Generated) > 0) && addOnce(s.waived.domains, rel.name)
+}
+
+// addOnce reports whether name is new in set.
+func addOnce(set map[string]bool, name string) bool {
+	had := set[name]
+	set[name] = true
+	return !had
+}

@@ -1,0 +1,28 @@
+package executor
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"mtm"
+)
+
+// Job is one payload to run and prepare.
+type Job struct {
+	GID       mtm.GID
+	Payload   mtm.Payload
+	Cancelled atomic.Bool
+	Preparing bool // PREPARE TRANSACTION was sent; only the worker looks
+	User      bool // … of what a user prepared; only the worker looks
+}
+
+func (j *Job) IsCancelled() bool { return j.Cancelled.Load() }
+
+var ErrCancelled = errors.New("cancelled")
+
+// RecoverJob is one transaction that a donor sent, with its position.
+type RecoverJob struct {
+	GID     mtm.GID
+	At      uint64
+	Payload mtm.Payload
+}

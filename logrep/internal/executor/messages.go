@@ -1,0 +1,46 @@
+package executor
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/pgoutput"
+)
+
+// logical applies a message frame. One with an unknown prefix is passed over.
+func (t *applyTxn) logical(m *pgoutput.Logical) error {
+	switch {
+	case m.Prefix == payload.PrefixUserPrepare && t.skip == 0:
+		return t.announce(m.Content)
+	case m.Prefix == payload.PrefixUserFinish && t.skip == 0:
+		return t.order(m.Content, t.fk != nil)
+	case m.Prefix == payload.PrefixLocal && t.skip == 0:
+		return t.makeLocal(string(m.Content))
+	case m.Prefix == payload.PrefixClient && t.skip == 0: // else the statement that is replayed emits it
+		return t.emit(m.Content)
+	case m.Prefix == payload.PrefixSetval:
+		return t.followSetval(m.Content)
+	case m.Prefix == payload.PrefixBlock:
+		return t.followBlock(m.Content)
+	}
+	return t.ddlFrame(m)
+}
+
+// makeLocal lists a table here.
+func (t *applyTxn) makeLocal(name string) error {
+	_, err := t.rows("INSERT INTO mtm.local_tables VALUES ($1::pg_catalog.regclass) ON CONFLICT DO NOTHING", name)
+	return err
+}
+
+const emitClientMessage = "SELECT FROM pg_catalog.pg_logical_emit_message(true, $1::pg_catalog.text, $2::pg_catalog.bytea)"
+
+// emit writes a client's message here.
+func (t *applyTxn) emit(frame []byte) error {
+	prefix, content, whole := bytes.Cut(frame, []byte{0})
+	if !whole || payload.ReservedPrefix(string(prefix)) {
+		return fmt.Errorf("%w: a client's logical message", payload.ErrPayload)
+	}
+	return t.send(t.statement(emitClientMessage), [][]byte{prefix, hex.AppendEncode([]byte(`\x`), content)}, sentStmt{})
+}

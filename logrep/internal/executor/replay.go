@@ -1,0 +1,135 @@
+package executor
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"mtm"
+	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
+)
+
+// A DDL statement comes as these frames: "mtm.ddl" with its text; the row changes that PostgreSQL made for it; the values that it
+// computed (apply_fill.go); "mtm.report" with what it did; "mtm.ddlend". The text is replayed at the first, with the knowledge of the
+// others (replay_report.go), and its effect is compared with the report at the last. An origin of the first release sends no report.
+
+// ddlReplay is the state of the DDL statements that a transaction replays.
+type ddlReplay struct {
+	ahead   []*ddlEnding // of the statements that have not begun; nil before the first
+	ending  *ddlEnding   // of the outermost one, until its effect is compared
+	last    ddl.Message  // that one
+	bounds  [][]byte     // its boundsMessages
+	attach  bool         // it is ATTACH PARTITION, for them to do
+	restore string       // what mtm.begin_replay wants run at its end
+}
+
+// ddlFrame applies a message frame that belongs to a DDL statement.
+func (t *applyTxn) ddlFrame(m *pgoutput.Logical) error {
+	switch m.Prefix {
+	case payload.PrefixDDL:
+		return t.beginDDL(m.Content)
+	case payload.PrefixDDLEnd:
+		return t.endDDL()
+	case payload.PrefixBounds:
+		if t.skip > 0 {
+			t.replay.bounds = append(t.replay.bounds, m.Content)
+		}
+	case payload.PrefixRows:
+		return t.fill(m.Content)
+	case payload.PrefixMissing:
+		return t.fillMissing(m.Content)
+	}
+	return nil
+}
+
+// beginDDL replays a statement, unless it is part of another.
+func (t *applyTxn) beginDDL(content []byte) error {
+	ending, err := t.nextEnding()
+	if err != nil {
+		return err
+	}
+	if t.skip > 0 {
+		t.skip++
+		return nil
+	}
+	var d ddl.Message
+	if err := json.Unmarshal(content, &d); err != nil {
+		return fmt.Errorf("%w: mtm.ddl: %v", payload.ErrPayload, err)
+	}
+	if d.V != 1 {
+		return &mtm.Error{Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("DDL message version %d is not known", d.V),
+			Hint: "Upgrade mtmd on this node."}
+	}
+	if ending.local {
+		return nil // what its functions wrote to replicated tables follows
+	}
+	t.replay.last, t.replay.ending = d, ending
+	if err := t.beginReplay(); err != nil {
+		return err
+	}
+	if err := t.replayText(d, ending.report); err != nil {
+		return err
+	}
+	return t.checkWrites()
+}
+
+// replayText runs what stands for the statement here. report may be nil.
+func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
+	text, bare := ddl.WithoutRows(d.Text, d.Escapes())
+	if !bare && !report.RowsFollow() {
+		t.skip++
+	}
+	if report != nil && report.Instead != nil {
+		return t.runPrinted(report.Instead)
+	}
+	if t.replay.attach = text == ""; t.replay.attach {
+		return nil
+	}
+	s := ddl.ScanText(text, d.Escapes())
+	if name, named := s.OwnedDatabase(); named && d.Database != "" {
+		if name != d.Database {
+			return nil // another database of that server
+		}
+		here, err := t.rows("SELECT pg_catalog.current_database()")
+		if err != nil {
+			return err
+		}
+		d.Text = s.Edited([]ddl.Edit{{First: 2, Last: 2, Text: postgres.QuoteIdent(here[0])}})
+		return t.runDDL(d)
+	}
+	d.Text = s.Edited(report.Edits(s, d.Now, t.replay.ending.empties()))
+	return t.runDDL(d)
+}
+
+// runPrinted runs statements that were printed from a catalog, with the rights of the statement that is replayed. They are spelled for the
+// worker's own settings.
+func (t *applyTxn) runPrinted(statements []string) error {
+	if len(statements) == 0 {
+		return nil
+	}
+	last := t.replay.last
+	return t.runDDL(ddl.Message{Text: strings.Join(statements, ";\n"), Role: last.Role, SessionUser: last.SessionUser})
+}
+
+// endDDL completes the outermost statement, and compares its effect.
+func (t *applyTxn) endDDL() error {
+	if t.skip = max(t.skip-1, 0); t.skip > 0 {
+		return nil
+	}
+	r := &t.replay
+	attach := r.attach
+	r.attach = false
+	var err error
+	if r.bounds != nil {
+		err = t.followBounds()
+	} else if attach { // where it ran no event trigger did
+		err = t.runDDL(r.last)
+	}
+	if err != nil {
+		return err
+	}
+	return t.checkEffect()
+}

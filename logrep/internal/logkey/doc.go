@@ -1,0 +1,2 @@
+// Package logkey names the log attributes that the packages of logrep share.
+package logkey

@@ -1,0 +1,225 @@
+package pgtest
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"mtm"
+	"mtm/logrep/apply"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/slots"
+)
+
+// Pair is an origin (node 1) and a member (node 2) with all parts running; the test plays the coordinator.
+type Pair struct {
+	T       testing.TB
+	A, B    *Node
+	source  Capturer
+	Applier *apply.Applier
+	FinishA *apply.Finisher
+	FinishB *apply.Finisher
+	Sink    *Sink
+	seq     uint64
+}
+
+// Sink turns callbacks into channels that tests wait on.
+type Sink struct {
+	Captures  chan Captured
+	Incidents chan string
+	Applies   chan Applied
+	Finishes  chan mtm.GID
+	Blocks    chan [2]mtm.GID
+	Conflicts chan uint32
+	Refusals  chan Applied
+	Handled   bool // what Conflict answers
+
+	mu   sync.Mutex
+	Seen map[mtm.GID]int // Applied calls
+}
+
+// Captured is one call of Sink.Captured.
+type Captured struct {
+	GID     mtm.GID
+	LSN     mtm.LSN
+	Payload mtm.Payload
+	At      time.Time
+}
+
+// Applied is one call of Sink.Applied or Sink.Refused.
+type Applied struct {
+	GID mtm.GID
+	Err *mtm.Error
+}
+
+// NewSink returns a Sink with buffered channels.
+func NewSink() *Sink {
+	return &Sink{
+		Captures: make(chan Captured, 10000), Incidents: make(chan string, 1000), Applies: make(chan Applied, 10000),
+		Finishes: make(chan mtm.GID, 20000), Blocks: make(chan [2]mtm.GID, 100000), Conflicts: make(chan uint32, 100000), Refusals: make(chan Applied, 100),
+		Seen: map[mtm.GID]int{},
+	}
+}
+
+func (s *Sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
+	s.Captures <- Captured{gid, lsn, p, time.Now()}
+}
+func (s *Sink) Refused(gid mtm.GID, _ mtm.LSN, err *mtm.Error) { s.Refusals <- Applied{gid, err} }
+func (s *Sink) Stalled(gid mtm.GID, pid uint32) bool {
+	if pid != 0 {
+		s.Conflicts <- pid
+	} else {
+		s.Blocks <- [2]mtm.GID{gid}
+	}
+	return pid == 0
+}
+func (s *Sink) Incident(text string) { s.Incidents <- text }
+func (s *Sink) Applied(gid mtm.GID, err *mtm.Error) {
+	s.mu.Lock()
+	s.Seen[gid]++
+	s.mu.Unlock()
+	s.Applies <- Applied{gid, err}
+}
+func (s *Sink) Finished(gid mtm.GID)           { s.Finishes <- gid }
+func (s *Sink) Blocked(waiter, holder mtm.GID) { s.Blocks <- [2]mtm.GID{waiter, holder} }
+func (s *Sink) Conflict(_ mtm.GID, _ uint64, pid uint32, _ func() error) bool {
+	s.Conflicts <- pid
+	return s.Handled
+}
+
+// Wait takes the next value, or fails.
+func Wait[T any](t testing.TB, c <-chan T, what string) T {
+	t.Helper()
+	select {
+	case v := <-c:
+		return v
+	case <-time.After(60 * time.Second):
+		require.Fail(t, "nothing came: "+what)
+	}
+	panic("unreachable")
+}
+
+// Capturer is a pair's capture. This package cannot import package capture, whose own tests use it.
+type Capturer interface {
+	Run(ctx context.Context) error
+	Expect(gid mtm.GID)
+	Ack(lsn mtm.LSN)
+}
+
+// NewPair runs setup on both nodes, then starts everything. newCapture makes the origin's capture.
+func NewPair(t testing.TB, newCapture func(postgres.Config, *Sink) Capturer, setup ...string) *Pair {
+	p := &Pair{T: t, A: NewNode(t, ServerA, 1), B: NewNode(t, pgB, 2), Sink: NewSink()}
+	for _, sql := range setup {
+		if strings.Contains(sql, "provider = icu") && len(p.A.Rows("SELECT 1 FROM pg_collation WHERE collname = 'und-x-icu'")) == 0 {
+			t.Skip("this PostgreSQL has no ICU, as conda-forge builds 16")
+		}
+		p.A.Exec(sql)
+		p.B.Exec(sql)
+	}
+	p.A.Exec("CREATE PUBLICATION mtm FOR ALL TABLES")
+	_, err := slots.CreateSlot(t.Context(), p.A.Cfg)
+	require.NoError(t, err)
+	p.B.Cfg.Spills = p.A.Cfg.Spills // as if it had been sent
+	p.source = newCapture(p.A.Cfg, p.Sink)
+	p.Applier = apply.NewApplier(p.B.Cfg, p.Sink)
+	p.FinishA = apply.NewFinisher(p.A.Cfg, p.Sink)
+	p.FinishB = apply.NewFinisher(p.B.Cfg, p.Sink)
+	p.Run(p.source.Run, p.Applier.Run, p.FinishA.Run, p.FinishB.Run)
+	return p
+}
+
+// Run runs parts until the test ends.
+func (p *Pair) Run(parts ...func(context.Context) error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var g errgroup.Group
+	for _, part := range parts {
+		g.Go(func() error { return part(ctx) })
+	}
+	p.T.Cleanup(func() {
+		cancel()
+		require.ErrorIs(p.T, g.Wait(), context.Canceled)
+	})
+}
+
+// GID returns a new GID of the origin.
+func (p *Pair) GID() mtm.GID {
+	p.seq++
+	return mtm.GID{Origin: 1, Gen: 1, Seq: p.seq}
+}
+
+// Prepare runs statements on the origin and prepares them; it returns what was captured.
+func (p *Pair) Prepare(sql ...string) Captured {
+	p.T.Helper()
+	gid := p.GID()
+	p.A.Exec("BEGIN")
+	for _, s := range sql {
+		p.A.Exec(s)
+	}
+	p.A.Exec(gid.SQL("PREPARE TRANSACTION"))
+	p.source.Expect(gid)
+	c := Wait(p.T, p.Sink.Captures, "Captured")
+	require.Equal(p.T, gid, c.GID)
+	return c
+}
+
+// Apply applies what was captured on the member.
+func (p *Pair) Apply(c Captured) *mtm.Error {
+	p.T.Helper()
+	p.Applier.Apply(c.GID, 0, c.Payload)
+	r := Wait(p.T, p.Sink.Applies, "Applied")
+	require.Equal(p.T, c.GID, r.GID)
+	return r.Err
+}
+
+// Finish commits or rolls back gid on both nodes, and waits for that.
+func (p *Pair) Finish(gid mtm.GID, commit bool) {
+	p.T.Helper()
+	p.FinishA.Finish(gid, commit)
+	p.FinishB.Finish(gid, commit)
+	require.Equal(p.T, gid, Wait(p.T, p.Sink.Finishes, "Finished"))
+	require.Equal(p.T, gid, Wait(p.T, p.Sink.Finishes, "Finished"))
+}
+
+// Commit does all of it.
+func (p *Pair) Commit(sql ...string) Captured {
+	p.T.Helper()
+	c := p.Prepare(sql...)
+	if err := p.Apply(c); err != nil {
+		p.Finish(c.GID, false)
+		lines, _ := payload.Describe(c.Payload, p.A.Cfg.Spills, 20)
+		require.Fail(p.T, "not applied", "%+v\n%s", err, strings.Join(lines, "\n"))
+	}
+	p.Finish(c.GID, true)
+	p.source.Ack(c.LSN)
+	return c
+}
+
+// Same asserts that the tables are equal on both nodes, and returns how many rows they have.
+func (p *Pair) Same(tables ...string) int {
+	p.T.Helper()
+	n := 0
+	for _, table := range tables {
+		sql := fmt.Sprintf("SELECT x::text FROM %s x ORDER BY x::text COLLATE \"C\"", table)
+		a, b := p.A.Rows(sql), p.B.Rows(sql)
+		require.Equal(p.T, a, b, table)
+		n += len(a)
+	}
+	return n
+}
+
+// Until polls what PostgreSQL only shows.
+func Until(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	deadline := time.Now().Add(30 * time.Second)
+	for !ok() {
+		require.True(t, time.Now().Before(deadline), what)
+		time.Sleep(5 * time.Millisecond)
+	}
+}

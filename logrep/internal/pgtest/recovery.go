@@ -1,0 +1,84 @@
+package pgtest
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/recovery"
+)
+
+// RecoverSink notes how far recovery is.
+type RecoverSink struct {
+	t       testing.TB
+	handled bool
+
+	Mu        sync.Mutex
+	At        uint64
+	Conflicts int
+	changed   chan struct{}
+}
+
+// NewRecoverSink returns a sink at position 0.
+func NewRecoverSink(t testing.TB) *RecoverSink {
+	return &RecoverSink{t: t, changed: make(chan struct{}, 1)}
+}
+
+func (s *RecoverSink) Recovered(at uint64) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	if at < s.At {
+		s.t.Errorf("recovered %d after %d", at, s.At)
+	}
+	s.At = at
+	await.Signal(s.changed)
+}
+
+func (s *RecoverSink) Conflict(mtm.GID, uint64, uint32, func() error) bool {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	s.Conflicts++
+	return s.handled
+}
+
+// Reach waits until recovery is at at.
+func (s *RecoverSink) Reach(at uint64) {
+	s.t.Helper()
+	deadline := time.After(60 * time.Second)
+	for {
+		s.Mu.Lock()
+		now := s.At
+		s.Mu.Unlock()
+		if now >= at {
+			require.Equal(s.t, at, now)
+			return
+		}
+		select {
+		case <-s.changed:
+		case <-deadline:
+			require.Fail(s.t, "recovery does not get on", "it is at %d, not %d", now, at)
+		}
+	}
+}
+
+// Recovery is node b of a pair being recovered, instead of applying.
+func (p *Pair) Recovery() (*recovery.Recoverer, *RecoverSink) {
+	sink := NewRecoverSink(p.T)
+	r := recovery.NewRecoverer(p.B.Cfg, sink)
+	p.Run(r.Run)
+	return r, sink
+}
+
+// Committed is what the origin commits alone.
+func (p *Pair) Committed(sql ...string) Captured {
+	p.T.Helper()
+	c := p.Prepare(sql...)
+	p.FinishA.Finish(c.GID, true)
+	require.Equal(p.T, c.GID, Wait(p.T, p.Sink.Finishes, "Finished"))
+	p.source.Ack(c.LSN)
+	return c
+}

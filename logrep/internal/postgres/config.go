@@ -1,0 +1,90 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"runtime"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/payload"
+)
+
+// Config is [mtm/logrep.Config], which documents the fields, with the types of the inner packages.
+type Config struct {
+	DSN    string
+	Node   mtm.NodeID
+	Spills payload.Spills
+	Log    *slog.Logger
+
+	Slot           string
+	Publication    string
+	InlineMax      int
+	DecodingMem    string
+	StatusInterval time.Duration
+
+	HotWorkers      int
+	MaxWorkers      int
+	LockNotice      time.Duration
+	Grace           time.Duration
+	DeadlockTimeout time.Duration
+	FinishConns     int
+	Catalog         *catalog.Catalog
+	RecoverOrigin   string
+	Revival         *await.Revival
+	Genuine         func(token string) bool
+	AbortSession    func(pid uint32, cause *mtm.Error) bool
+	SlotLost        func(cause error)
+	Ending          func()
+}
+
+func (c Config) WithDefaults() Config {
+	setDefault(&c.Log, slog.Default())
+	setDefault(&c.Slot, "mtm")
+	setDefault(&c.Publication, "mtm")
+	setDefault(&c.InlineMax, 256<<10)
+	setDefault(&c.DecodingMem, strconv.Itoa(mtm.OpenPad>>10)+"kB")
+	setDefault(&c.StatusInterval, time.Second)
+	setDefault(&c.HotWorkers, min(max(8, 4*runtime.GOMAXPROCS(0)), 16))
+	setDefault(&c.MaxWorkers, 100)
+	setDefault(&c.LockNotice, 2*time.Millisecond)
+	setDefault(&c.Grace, 50*time.Millisecond)
+	setDefault(&c.DeadlockTimeout, time.Second)
+	setDefault(&c.FinishConns, 4)
+	if c.Catalog == nil {
+		c.Catalog = catalog.NewCatalog()
+	}
+	setDefault(&c.RecoverOrigin, "mtm_recovered")
+	if c.Revival == nil {
+		c.Revival = &await.Revival{}
+	}
+	return c
+}
+
+func setDefault[T comparable](field *T, value T) {
+	var zero T
+	if *field == zero {
+		*field = value
+	}
+}
+
+// Severity is how bad a failure is to the log: that PostgreSQL is away, or starts, is told once, by who watches it.
+func Severity(err error) slog.Level {
+	var dial *pgconn.ConnectError
+	if errors.As(err, &dial) && (SQLState(err) == mtm.CodeCannotConnect || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT)) {
+		return slog.LevelDebug
+	}
+	return slog.LevelWarn
+}
+
+// Backoff is that before attempt n to reach a PostgreSQL that may be away.
+func (c Config) Backoff(ctx context.Context, n int) error {
+	return c.Revival.Wait(ctx, await.PauseBefore(n))
+}

@@ -1,0 +1,299 @@
+package postgres
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// Every connection reads and writes values in one fixed notation, so that nodes agree on what they compare.
+// search_path is empty on both ends, so that regclass and the like are spelled with their schema.
+var fixedNotation = map[string]string{
+	"client_encoding": "UTF8", "DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3",
+	"TimeZone": "UTC", "bytea_output": "hex", "lc_monetary": "C", "xmloption": "content", "search_path": "",
+	"array_nulls": "on", "quote_all_identifiers": "off",
+}
+
+// limits are those that a DBA sets for clients.
+var limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout"}
+
+// limitOf17 is another. Earlier versions refuse a session that names it.
+const limitOf17 = "transaction_timeout"
+
+// server is what connecting to one has taught: an attempt in vain costs it a process.
+type server struct {
+	before17 bool
+	plain    bool // it speaks no TLS
+}
+
+var servers sync.Map // by host and port
+
+// opening is held while a session of mtm's own begins: each takes 10 to 40 ms of a processor, and a dozen at once, as when a daemon starts,
+// would keep all else on the machine from theirs. Apply workers are hired one after the other anyway.
+var opening = make(chan struct{}, 1)
+
+// openingLimit is how long one waits for the others.
+const openingLimit = 250 * time.Millisecond
+
+func inLine(app string) (done func()) {
+	if app == AppApply {
+		return func() {}
+	}
+	limit := time.NewTimer(openingLimit)
+	defer limit.Stop()
+	select {
+	case opening <- struct{}{}:
+		return func() { <-opening }
+	case <-limit.C:
+		return func() {}
+	}
+}
+
+// Own opens a session of mtm's own by connect, which uses conf and may be called twice. The limits that a DBA sets for clients are not for
+// us: a worker waits as long as the cluster wants it to. Nor are login event triggers: what they write would be on this node only.
+func Own[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
+	defer inLine(conf.RuntimeParams["application_name"])()
+	for _, name := range limits {
+		if _, set := conf.RuntimeParams[name]; !set {
+			conf.RuntimeParams[name] = "0"
+		}
+	}
+	conf.RuntimeParams["session_replication_role"] = "replica"
+	key := net.JoinHostPort(conf.Host, strconv.Itoa(int(conf.Port)))
+	var known server
+	if v, ok := servers.Load(key); ok {
+		known = v.(server)
+	}
+	if known.plain {
+		plainFirst(conf)
+	}
+	learned := known
+	after := conf.AfterConnect
+	conf.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		_, secure := conn.Conn().(*tls.Conn)
+		learned.plain = !secure
+		if after == nil {
+			return nil
+		}
+		return after(ctx, conn)
+	}
+	if !known.before17 {
+		conf.RuntimeParams[limitOf17] = "0"
+	}
+	c, err := connect()
+	if SQLState(err) == "42704" {
+		delete(conf.RuntimeParams, limitOf17)
+		learned.before17 = true
+		c, err = connect()
+	}
+	if err == nil && learned != known {
+		servers.Store(key, learned)
+	}
+	return c, err
+}
+
+// plainFirst is sslmode "allow" instead of "prefer"; any other stays.
+func plainFirst(conf *pgconn.Config) {
+	if len(conf.Fallbacks) == 0 {
+		return
+	}
+	if f := conf.Fallbacks[0]; f.Host == conf.Host && f.Port == conf.Port && f.TLSConfig == nil {
+		conf.TLSConfig, f.TLSConfig = nil, conf.TLSConfig
+	}
+}
+
+// InTurn has the connections that dial opens wait for turn before they say Terminate, which ends a PostgreSQL process. Inside TLS
+// nobody sees it, and they do not wait.
+func InTurn(dial pgconn.DialFunc, turn func()) pgconn.DialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return turnConn{conn, turn}, nil
+	}
+}
+
+type turnConn struct {
+	net.Conn
+	turn func()
+}
+
+var terminate = []byte{'X', 0, 0, 0, 4}
+
+// Write implements net.Conn.
+func (c turnConn) Write(b []byte) (int, error) {
+	if bytes.Equal(b, terminate) {
+		c.turn()
+	}
+	return c.Conn.Write(b)
+}
+
+// What else a DBA sets for clients, and is not for us.
+var ourWay = map[string]string{
+	"row_security": "off", "default_transaction_read_only": "off", "default_transaction_isolation": "read committed",
+	"default_transaction_deferrable": "off", "client_min_messages": "error", "standard_conforming_strings": "on",
+	"zero_damaged_pages": "off",
+}
+
+// HideConnInfo is an error of pgx.ParseConfig without the connection string, in which pgx does not find every password.
+func HideConnInfo(err error) error {
+	parse := new(pgconn.ParseConfigError)
+	if !errors.As(err, &parse) {
+		return err
+	}
+	hidden := *parse
+	hidden.ConnString = ""
+	text := strings.TrimPrefix(hidden.Error(), "cannot parse ``: ")
+	if strings.HasPrefix(text, "failed to parse") { // the reason may quote a piece of a password
+		text, _, _ = strings.Cut(text, " (")
+		text += " (a value with spaces needs quotes; in a URL special characters are percent-encoded)"
+	}
+	return errors.New(text)
+}
+
+// Connect opens a connection with the settings above and params over them.
+func (c Config) Connect(ctx context.Context, app string, params map[string]string) (*pgconn.PgConn, error) {
+	return c.ConnectBy(ctx, app, params, nil, pgproto3.NewFrontend)
+}
+
+// ConnectBy is connect with the protocol codec that build makes. onWait, unless nil, is called when PostgreSQL reports a lock wait.
+func (c Config) ConnectBy(ctx context.Context, app string, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
+	conf, err := pgconn.ParseConfig(c.DSN)
+	if err != nil {
+		return nil, fmt.Errorf("connection string: %w", HideConnInfo(err))
+	}
+	for _, name := range limits {
+		delete(conf.RuntimeParams, name)
+	}
+	for _, set := range []map[string]string{fixedNotation, ourWay, {"application_name": app}, params} {
+		for k, v := range set {
+			conf.RuntimeParams[k] = v
+		}
+	}
+	if onWait != nil {
+		conf.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+			if n.Code == "00000" && strings.Contains(n.Message, WaitNotice) {
+				onWait()
+			}
+		}
+	}
+	conf.BuildFrontend = build
+	if conf.ConnectTimeout == 0 {
+		conf.ConnectTimeout = 10 * time.Second
+	}
+	if c.Ending != nil {
+		conf.DialFunc = InTurn(conf.DialFunc, c.Ending)
+	}
+	return Own(conf, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, conf) })
+}
+
+// WaitNotice is in PostgreSQL's message about a lock wait longer than deadlock_timeout (log_lock_waits): "process 71
+// still waiting for ShareLock on transaction 747 after 2.1 ms". Sent to us as well as to the log it saves all polling.
+const WaitNotice = " still waiting for "
+
+// NoticeWaits makes a session tell of its lock waits after d, us and not the server's log.
+func NoticeWaits(params map[string]string, d time.Duration) {
+	params["deadlock_timeout"] = Milliseconds(d)
+	params["log_lock_waits"] = "on"
+	params["client_min_messages"] = "log"
+	params["log_min_messages"] = "fatal"
+	maps.Copy(params, logsNothing)
+}
+
+// logsNothing turns off what a DBA may have logged of statements: it would all be sent to us, who may be sending more than PostgreSQL reads meanwhile.
+var logsNothing = map[string]string{
+	"log_statement": "none", "log_duration": "off", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",
+	"log_transaction_sample_rate": "0", "log_temp_files": "-1", "auto_explain.log_min_duration": "-1",
+	"log_statement_stats": "off", "log_parser_stats": "off", "log_planner_stats": "off", "log_executor_stats": "off",
+}
+
+func Milliseconds(d time.Duration) string {
+	return strconv.FormatInt(max(1, d.Milliseconds()), 10) + "ms"
+}
+
+// Interruptible makes ctx's end fail whatever conn is reading or writing. Its result undoes that.
+//
+// pgconn's own way starts a goroutine per call that has a context, which would be one per message here.
+func Interruptible(ctx context.Context, conn *pgconn.PgConn) (undo func() bool) {
+	return context.AfterFunc(ctx, func() { _ = conn.Conn().SetDeadline(time.Unix(1, 0)) })
+}
+
+// CloseConn ends conn, politely if it still listens, and waits until that is done.
+func CloseConn(conn *pgconn.PgConn) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = conn.Close(ctx)
+	defer context.AfterFunc(ctx, func() { _ = conn.Conn().Close() })() // a frozen backend does not close its end
+	<-conn.CleanupDone()
+}
+
+// Query runs one statement with text parameters and returns its rows.
+func Query(ctx context.Context, conn *pgconn.PgConn, sql string, args ...string) ([][][]byte, error) {
+	res := conn.ExecParams(ctx, sql, Texts(args), nil, nil, nil).Read()
+	return res.Rows, res.Err
+}
+
+// Texts are parameters as text.
+func Texts(args []string) [][]byte {
+	params := make([][]byte, len(args))
+	for i, a := range args {
+		params[i] = []byte(a)
+	}
+	return params
+}
+
+// Run runs statements without parameters.
+func Run(ctx context.Context, conn *pgconn.PgConn, sql string) error {
+	_, err := conn.Exec(ctx, sql).ReadAll()
+	return err
+}
+
+// ServerVersion is server_version_num without its minor part: 15, 16, …
+func ServerVersion(conn *pgconn.PgConn) int {
+	text := conn.ParameterStatus("server_version")
+	n := 0
+	for n < len(text) && text[n] >= '0' && text[n] <= '9' {
+		n++
+	}
+	v, _ := strconv.Atoi(text[:n])
+	return v
+}
+
+// Receive reads the next message that is an answer. Errors of PostgreSQL come as messages, not as err.
+func Receive(conn *pgconn.PgConn) (pgproto3.BackendMessage, error) {
+	for {
+		msg, err := conn.ReceiveMessage(context.Background())
+		if err != nil {
+			return nil, err
+		}
+		switch msg.(type) {
+		case *pgproto3.NoticeResponse, *pgproto3.ParameterStatus, *pgproto3.NotificationResponse:
+			continue
+		}
+		return msg, nil
+	}
+}
+
+// SQLState is the SQLSTATE of an error that PostgreSQL sent, or "".
+func SQLState(err error) string {
+	var pg *pgconn.PgError
+	if errors.As(err, &pg) {
+		return pg.Code
+	}
+	return ""
+}
+
+func QuoteIdent(parts ...string) string { return pgx.Identifier(parts).Sanitize() }

@@ -1,0 +1,38 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/logrep/internal/await"
+)
+
+func OriginPrefix(app string) string {
+	if app == AppFinish {
+		return "mtm_f"
+	}
+	return "mtm_w"
+}
+
+// SetOrigin marks what conn writes as replicated, so that nobody replicates it on. One origin is for one session at a time:
+// one that a dead process's backend still holds is waited for.
+func SetOrigin(ctx context.Context, conn *pgconn.PgConn, name string) error {
+	const create = "SELECT pg_replication_origin_create($1) WHERE pg_replication_origin_oid($1) IS NULL"
+	if _, err := Query(ctx, conn, create, name); err != nil && SQLState(err) != "23505" {
+		return fmt.Errorf("create replication origin %s: %w", name, err)
+	}
+	for n := 1; ; n++ {
+		_, err := Query(ctx, conn, "SELECT pg_replication_origin_session_setup($1)", name)
+		if err == nil {
+			return nil
+		}
+		if SQLState(err) != "55006" || n > 8 {
+			return fmt.Errorf("use replication origin %s: %w", name, err)
+		}
+		if err := await.Backoff(ctx, n); err != nil {
+			return err
+		}
+	}
+}

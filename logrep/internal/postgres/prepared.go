@@ -1,0 +1,67 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+)
+
+// Application names of our sessions in PostgreSQL.
+const (
+	AppApply   = "mtm_apply"
+	AppFinish  = "mtm_finish"
+	AppMonitor = "mtm_monitor"
+	AppRecover = "mtm_recover"
+)
+
+func ListPrepared(ctx context.Context, conn *pgconn.PgConn) ([]mtm.GID, error) {
+	rows, err := Query(ctx, conn, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() ORDER BY prepared")
+	if err != nil {
+		return nil, fmt.Errorf("list prepared transactions: %w", err)
+	}
+	var found []mtm.GID
+	for _, row := range rows {
+		if gid, ours := mtm.ParseGID(string(row[0])); ours {
+			found = append(found, gid)
+		}
+	}
+	return found, nil
+}
+
+// EndTimeout is how long a terminated session may take to end.
+const EndTimeout = 30 * time.Second
+
+// EndSessions terminates the sessions of this database that cond (with args from $1) selects, and waits until
+// they are gone, for EndTimeout at most.
+func EndSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
+	deadline := time.Now().Add(EndTimeout)
+	for n := 1; ; n++ {
+		rows, err := Query(ctx, conn, "SELECT pid, application_name, pg_terminate_backend(pid) FROM pg_stat_activity "+
+			"WHERE datname = current_database() AND pid <> pg_backend_pid() AND "+cond, args...)
+		if err != nil {
+			return fmt.Errorf("end old sessions: %w", err)
+		}
+		if len(rows) == 0 {
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("PostgreSQL process %s (%s) has not ended %v after it was terminated: if it is frozen, resume it (SIGCONT) or restart PostgreSQL",
+				rows[0][0], rows[0][1], EndTimeout)
+		}
+		if err := await.Backoff(ctx, min(n, 3)); err != nil {
+			return err
+		}
+	}
+}
+
+// IsPrepared reports whether PostgreSQL holds gid.
+func IsPrepared(ctx context.Context, conn *pgconn.PgConn, gid mtm.GID) (bool, error) {
+	rows, err := Query(ctx, conn,
+		"SELECT 1 FROM pg_prepared_xacts WHERE gid = $1 AND database = current_database()", gid.String())
+	return len(rows) == 1, err
+}

@@ -1,0 +1,116 @@
+package slots
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/postgres"
+)
+
+// CreateSlot makes the logical slot that Capture reads, with two-phase decoding, and returns its consistent point. It
+// waits for every transaction that is open or prepared in the database cluster. The publication must exist when
+// Capture starts. An existing slot is an error (42710).
+func CreateSlot(ctx context.Context, cfg postgres.Config) (mtm.LSN, error) {
+	cfg = cfg.WithDefaults()
+	conn, err := cfg.Connect(ctx, "mtm_slot", nil)
+	if err != nil {
+		return 0, err
+	}
+	defer postgres.CloseConn(conn)
+	return Create(ctx, conn, cfg.Slot)
+}
+
+func Create(ctx context.Context, conn *pgconn.PgConn, name string) (mtm.LSN, error) {
+	rows, err := postgres.Query(ctx, conn,
+		"SELECT (lsn - '0/0')::text FROM pg_create_logical_replication_slot($1, 'pgoutput', false, true)", name)
+	if err != nil {
+		return 0, fmt.Errorf("create slot %q: %w", name, err)
+	}
+	return postgres.ParseLSN(rows[0][0])
+}
+
+// DropSlot removes the slot, ending whoever reads it. A slot that does not exist is no error.
+func DropSlot(ctx context.Context, cfg postgres.Config) error {
+	cfg = cfg.WithDefaults()
+	conn, err := cfg.Connect(ctx, "mtm_slot", nil)
+	if err != nil {
+		return err
+	}
+	defer postgres.CloseConn(conn)
+	for _, name := range Names(cfg.Slot) {
+		if err := Drop(ctx, conn, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Names are the names that the slot has in turn, see Capture.Renew.
+func Names(slot string) []string { return []string{slot, slot + "_2"} }
+
+func Drop(ctx context.Context, conn *pgconn.PgConn, name string) error {
+	for n := 1; ; n++ {
+		_, err := postgres.Query(ctx, conn, "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots "+
+			"WHERE slot_name = $1 AND active_pid IS NOT NULL", name)
+		if err == nil {
+			_, err = postgres.Query(ctx, conn, "SELECT pg_drop_replication_slot($1)", name)
+		}
+		var pg *pgconn.PgError
+		switch {
+		case err == nil:
+			return nil
+		case errors.As(err, &pg) && pg.Code == "42704":
+			return nil
+		case errors.As(err, &pg) && pg.Code == "55006" && n < 10: // somebody reads it again
+			if err := await.Backoff(ctx, n); err != nil {
+				return err
+			}
+		default:
+			return fmt.Errorf("drop slot %q: %w", name, err)
+		}
+	}
+}
+
+// CreateTimeout bounds one attempt to make a slot: it waits for every transaction that is open or prepared.
+const CreateTimeout = 3 * time.Second
+
+// Live gives the names of the slots that can be read, and for each how many bytes of WAL its reader has not got yet, if it has one.
+func Live(ctx context.Context, conn *pgconn.PgConn, slot string) ([][][]byte, error) {
+	names := Names(slot)
+	return postgres.Query(ctx, conn, "SELECT s.slot_name, (pg_current_wal_flush_lsn() - a.sent_lsn)::text FROM pg_replication_slots s "+
+		"LEFT JOIN pg_stat_replication a ON a.pid = s.active_pid WHERE s.slot_name IN ($1, $2) AND s.confirmed_flush_lsn IS NOT NULL "+
+		"AND s.wal_status <> 'lost'", names[0], names[1])
+}
+
+// Ensure makes the slot if it is missing, or PostgreSQL has given it up, before anything is prepared in this life of the daemon. It is an
+// error if something is prepared already: then Capture.Renew makes one, when that has ended.
+func Ensure(ctx context.Context, conn *pgconn.PgConn, slot string) (made bool, err error) {
+	if rows, err := Live(ctx, conn, slot); err != nil || len(rows) > 0 {
+		return false, err
+	}
+	prepared, err := postgres.Query(ctx, conn, "SELECT FROM pg_prepared_xacts")
+	if err != nil {
+		return false, err
+	}
+	if len(prepared) > 0 {
+		return false, fmt.Errorf("slot %q is missing, and cannot be made while %d transactions are prepared", slot, len(prepared))
+	}
+	for _, name := range Names(slot) {
+		if err := Drop(ctx, conn, name); err != nil {
+			return false, err
+		}
+	}
+	if _, err = postgres.Query(ctx, conn, "SET statement_timeout = '"+postgres.Milliseconds(CreateTimeout)+"'"); err != nil {
+		return false, err
+	}
+	_, err = Create(ctx, conn, slot)
+	_, reset := postgres.Query(ctx, conn, "SET statement_timeout = 0")
+	return err == nil, cmp.Or(err, reset)
+}

@@ -1,0 +1,26 @@
+package logrep
+
+import (
+	"testing"
+
+	"mtm/logrep/capture"
+	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/internal/postgres"
+)
+
+func TestMain(m *testing.M) { pgtest.Main(m) }
+
+// pair is a pgtest.Pair with its capture's own type.
+type pair struct {
+	*pgtest.Pair
+	capture *capture.Capture
+}
+
+func newPair(t testing.TB, setup ...string) *pair {
+	p := &pair{}
+	p.Pair = pgtest.NewPair(t, func(cfg postgres.Config, sink *pgtest.Sink) pgtest.Capturer {
+		p.capture = capture.NewCapture(cfg, sink)
+		return p.capture
+	}, setup...)
+	return p
+}

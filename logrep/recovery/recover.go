@@ -1,0 +1,365 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sync/errgroup"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// Recoverer commits what a donor sent, in its order, in this node's PostgreSQL. Make it with NewRecoverer, run it with
+// Run; Apply may be called at any time, from any goroutine, and does not block.
+//
+// Several transactions go into one local transaction, together with the position of the last, its number At, in
+// mtm.recovered. So each is applied once, whatever crashes. PostgreSQL does not wait for the disk as it commits one: another
+// session does, while the next is loaded, and Recovered is told then.
+type Recoverer struct {
+	cfg  postgres.Config
+	sink RecoverSink
+	dog  *executor.Watchdog
+	more chan struct{} // the queue is not empty
+	warm chan struct{} // it is about to be filled
+	done chan struct{} // something is committed, or much is being loaded
+
+	rows, bytes atomic.Uint64 // taken over so far
+
+	mu        sync.Mutex
+	queue     []executor.RecoverJob
+	committed int    // of queue: in PostgreSQL, perhaps not on its disk yet
+	told      uint64 // what Recovered said last
+	busy      busyGroup
+}
+
+// RecoverSink receives what became of Recoverer.Apply. Its methods must not block long.
+type RecoverSink interface {
+	// Recovered: everything up to at is in PostgreSQL, durably. at grows from call to call.
+	Recovered(at uint64)
+	// Conflict: as that of ApplySink.
+	Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() error) bool
+}
+
+// alone: the job shares no local transaction with others. DDL may make what is not usable before it is committed (an
+// enum's new value), and what is large is not done twice for another's sake.
+func alone(j executor.RecoverJob) bool {
+	return j.Payload.Has(mtm.PayloadDDL) || jobBytes(j) > groupBytes
+}
+
+// jobBytes is the size of the payload, wherever it lies.
+func jobBytes(j executor.RecoverJob) int64 { return max(j.Payload.Size, int64(len(j.Payload.Data))) }
+
+const (
+	groupTxns  = 4000    // transactions in one local transaction
+	groupBytes = 8 << 20 // of their payloads
+)
+
+// NewRecoverer makes a Recoverer; nothing happens before Run.
+func NewRecoverer(cfg postgres.Config, sink RecoverSink) *Recoverer {
+	return &Recoverer{
+		cfg: cfg.WithDefaults(), sink: sink, dog: executor.NewWatchdog(cfg.WithDefaults()),
+		more: make(chan struct{}, 1), warm: make(chan struct{}, 1), done: make(chan struct{}, 1),
+	}
+}
+
+// Taken is how many rows this process has recovered, and the bytes of their transactions.
+func (r *Recoverer) Taken() (rows, bytes uint64) { return r.rows.Load(), r.bytes.Load() }
+
+// Warm connects before there is work.
+func (r *Recoverer) Warm() { await.Signal(r.warm) }
+
+// Apply commits p as number at, which grows from call to call. What PostgreSQL's own position covers is not applied
+// again. It is tried until it succeeds: it is committed elsewhere.
+func (r *Recoverer) Apply(gid mtm.GID, at uint64, p mtm.Payload) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.queue = append(r.queue, executor.RecoverJob{GID: gid, At: at, Payload: p})
+	await.Signal(r.more)
+}
+
+// Run works until ctx ends, connecting again whenever PostgreSQL goes away. It returns ctx's error.
+func (r *Recoverer) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return r.dog.Run(ctx) })
+	g.Go(func() error { return r.clearWay(ctx) })
+	g.Go(func() error {
+		for n := 1; ; n++ {
+			if err := r.wait(ctx, r.warm); err != nil {
+				return err
+			}
+			began := time.Now()
+			err := r.session(ctx)
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			r.cfg.Log.Log(ctx, postgres.Severity(err), "recovery lost its connection; connecting again", logkey.Error, err)
+			if time.Since(began) > 10*time.Second {
+				n = 1
+			}
+			if err := r.cfg.Backoff(ctx, n); err != nil {
+				return err
+			}
+		}
+	})
+	return g.Wait()
+}
+
+// wait returns when there is something to do, or warm says that there will be.
+func (r *Recoverer) wait(ctx context.Context, warm <-chan struct{}) error {
+	for {
+		r.mu.Lock()
+		n := len(r.queue) - r.committed
+		r.mu.Unlock()
+		if n > 0 {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-r.more:
+		case <-warm:
+			return nil
+		}
+	}
+}
+
+// session works over one connection, and one that flushes, until one of them breaks.
+func (r *Recoverer) session(ctx context.Context) error {
+	s, at, err := r.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	// Before anything is committed: a crash of PostgreSQL that loses it ends this session, too.
+	flusher, err := executor.NewSession(ctx, &r.cfg, postgres.AppRecover, map[string]string{"synchronous_commit": "on"}, nil)
+	if err != nil {
+		return err
+	}
+	defer flusher.Close()
+	r.dog.Watch(flusher, postgres.AppRecover, nil)
+	r.reached(at)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return r.makeDurable(ctx, flusher.Conn) })
+	g.Go(func() error { return r.work(ctx, s) })
+	err = g.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.committed = 0 // what was not on disk yet may be lost
+	return err
+}
+
+// work commits what is in the queue.
+func (r *Recoverer) work(ctx context.Context, s *executor.RecoverSession) error {
+	defer postgres.Interruptible(ctx, s.Conn)()
+	failures, limit := 0, groupTxns
+	for {
+		if err := r.wait(ctx, nil); err != nil {
+			return err
+		}
+		group := r.next(limit)
+		if len(group) == 0 {
+			continue
+		}
+		together := s.NewGather(group)
+		err := s.RecoverGroup(ctx, group, together)
+		r.setBusy(busyGroup{})
+		if err == nil {
+			failures, limit = 0, min(2*limit, groupTxns)
+			r.rows.Add(s.Rows)
+			for _, job := range group {
+				r.bytes.Add(uint64(jobBytes(job)))
+			}
+			r.mu.Lock()
+			r.committed += len(group)
+			r.mu.Unlock()
+			await.Signal(r.done)
+			continue
+		}
+		tried := 0
+		if together == nil {
+			failures++
+			tried, limit = failures, 1 // whoever it was, the others need not wait for it
+		}
+		if err := r.again(ctx, s, group, err, tried); err != nil {
+			return err
+		}
+	}
+}
+
+// makeDurable flushes what work has committed, and while it loads much, what there is: PostgreSQL's session would else write WAL
+// by itself, whenever its buffers are full, and load nothing meanwhile.
+func (r *Recoverer) makeDurable(ctx context.Context, conn *pgconn.PgConn) error {
+	defer postgres.Interruptible(ctx, conn)()
+	var soon <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-r.done:
+		case <-soon:
+		}
+		r.mu.Lock()
+		at, loading := uint64(0), r.busy.bytes > flushBytes
+		if r.committed > 0 {
+			at = r.queue[r.committed-1].At
+		}
+		r.mu.Unlock()
+		if at == 0 && !loading {
+			soon = nil
+			continue
+		}
+		if err := postgres.Run(ctx, conn, postgres.FlushWAL); err != nil {
+			return err
+		}
+		r.reached(at)
+		soon = time.After(flushEvery)
+	}
+}
+
+const (
+	flushEvery = 20 * time.Millisecond
+	flushBytes = 1 << 20 // of payloads: less fits into PostgreSQL's buffers
+)
+
+// again prepares for another try of group. failures is how often its changes have failed one by one; 0: they were gathered.
+func (r *Recoverer) again(ctx context.Context, s *executor.RecoverSession, group []executor.RecoverJob, err error, failures int) error {
+	var broken *executor.BrokenError
+	if errors.As(err, &broken) {
+		return err
+	}
+	if err := cmp.Or(s.Rollback(), s.Cleanse()); err != nil {
+		return err
+	}
+	at, posErr := position(ctx, s.Conn)
+	if posErr != nil {
+		return posErr
+	}
+	r.reached(at)
+	if s.Learned(err) {
+		return nil
+	}
+	if failures == 0 {
+		r.cfg.Log.Info("recovery sends changes one by one for a while", logkey.GID, group[0].GID.String(), "transactions", len(group), logkey.Error, err)
+		s.Singly()
+		return nil
+	}
+	log := r.cfg.Log.Warn
+	if len(group) == 1 && failures > 3 {
+		log = r.cfg.Log.Error
+	}
+	log("a transaction that is committed elsewhere cannot be recovered yet", logkey.GID, group[0].GID.String(),
+		"transactions", len(group), logkey.Error, executor.ApplyError(r.cfg.Node, err), "detail", err.Error())
+	if len(group) > 1 {
+		return nil
+	}
+	return await.Backoff(ctx, failures)
+}
+
+// next is the next group. It stays in the queue until reached.
+func (r *Recoverer) next(limit int) []executor.RecoverJob {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n, bytes := 0, int64(0)
+	queue := r.queue[r.committed:]
+	for n < len(queue) && n < limit {
+		job := queue[n]
+		bytes += jobBytes(job)
+		if n > 0 && (alone(job) || bytes > groupBytes) {
+			break
+		}
+		n++
+		if alone(job) {
+			break
+		}
+	}
+	group := queue[:n:n]
+	if n > 0 {
+		r.busy = busyGroup{gid: group[0].GID, since: time.Now(), bytes: bytes, pid: r.busy.pid}
+		await.Signal(r.done)
+	}
+	return group
+}
+
+// reached: PostgreSQL has everything up to at, durably.
+func (r *Recoverer) reached(at uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock() // in the order of at
+	n := 0
+	for n < len(r.queue) && r.queue[n].At <= at {
+		n++
+	}
+	clear(r.queue[:n])
+	r.queue, r.committed = r.queue[n:], max(0, r.committed-n)
+	if len(r.queue) == 0 {
+		r.queue = nil
+	}
+	if (n > 0 || at > r.told) && at > 0 {
+		r.told = max(r.told, at)
+		r.sink.Recovered(r.told)
+	}
+}
+
+// position reads how far recovery is, and makes that durable. It is a row, and not PostgreSQL's position of a replication origin: since version 16 a transaction that is
+// aborted moves that, too, so that one whose COMMIT fails would be taken for done.
+func position(ctx context.Context, conn *pgconn.PgConn) (uint64, error) {
+	rows, err := postgres.Query(ctx, conn, "SELECT at::text FROM mtm.recovered")
+	if err != nil {
+		return 0, fmt.Errorf("read the position of recovery: %w", err)
+	}
+	if len(rows) == 0 || rows[0][0] == nil {
+		return 0, nil
+	}
+	at, err := strconv.ParseUint(string(rows[0][0]), 10, 64)
+	if err != nil {
+		return 0, fmt.Errorf("read the position of recovery: %w", err)
+	}
+	if _, err := postgres.Query(ctx, conn, "SELECT set_config('synchronous_commit', 'on', true), "+postgres.EmitFlush); err != nil {
+		return 0, fmt.Errorf("flush what was recovered: %w", err)
+	}
+	return at, nil
+}
+
+// open connects, when no earlier session can commit any more, and reads the position, which is durable then.
+func (r *Recoverer) open(ctx context.Context) (*executor.RecoverSession, uint64, error) {
+	params := map[string]string{"synchronous_commit": "off", "enable_seqscan": "off", "jit": "off", "lc_messages": "C"}
+	postgres.NoticeWaits(params, r.cfg.LockNotice)
+	session, err := executor.NewSession(ctx, &r.cfg, postgres.AppRecover, params, r.waits)
+	if err != nil {
+		return nil, 0, err
+	}
+	s, conn := &executor.RecoverSession{Session: session}, session.Conn
+	r.dog.Watch(session, postgres.AppRecover, nil)
+	err = postgres.EndSessions(ctx, conn, "application_name = $1", postgres.AppRecover)
+	if err == nil {
+		err = postgres.SetOrigin(ctx, conn, r.cfg.RecoverOrigin)
+	}
+	var there bool
+	if err == nil {
+		if there, err = postgres.HasUserTable(ctx, conn); err == nil && there {
+			err = postgres.CarryOut(ctx, conn, r.cfg.Catalog) // what the last transaction that was committed ordered
+		}
+	}
+	var at uint64
+	if err == nil {
+		at, err = position(ctx, conn)
+	}
+	if err != nil {
+		s.Close()
+		return nil, 0, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.busy = busyGroup{pid: conn.PID()}
+	return s, at, nil
+}

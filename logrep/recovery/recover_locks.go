@@ -1,0 +1,142 @@
+package recovery
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
+)
+
+// clearFirst and clearMax bound the pause between two looks at who blocks a group.
+const (
+	clearFirst = 50 * time.Millisecond
+	clearMax   = time.Second
+)
+
+// busyGroup is what recovery's connection is at.
+type busyGroup struct {
+	pid   uint32    // of its backend; 0: none
+	gid   mtm.GID   // the first of the group
+	since time.Time // zero: idle
+	bytes int64     // of its payloads
+	waits bool      // PostgreSQL has said that it waits for a lock
+}
+
+func (r *Recoverer) setBusy(b busyGroup) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	b.pid = r.busy.pid
+	r.busy = b
+}
+
+// waits: PostgreSQL says that recovery's connection waits for a lock.
+func (r *Recoverer) waits() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.busy.waits = true
+}
+
+// late reports whether somebody may stand in the way of what recovery's connection is at. That PostgreSQL waits for a lock is not heard
+// while more is sent than it reads.
+func (r *Recoverer) late() (busyGroup, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at := time.Since(r.busy.since)
+	return r.busy, r.busy.pid != 0 && !r.busy.since.IsZero() && (r.busy.waits && at > clearFirst || at > clearMax)
+}
+
+// clearWay ends local sessions that hold what recovery waits for: what it applies is committed, and they are not.
+func (r *Recoverer) clearWay(ctx context.Context) error {
+	var conn *pgconn.PgConn
+	defer func() {
+		if conn != nil {
+			postgres.CloseConn(conn)
+		}
+	}()
+	var last busyGroup
+	pause := clearFirst
+	for {
+		if err := await.Sleep(ctx, pause); err != nil {
+			return err
+		}
+		b, late := r.late()
+		if !late {
+			pause = clearFirst
+			continue
+		}
+		if pause = min(2*pause, clearMax); b != last {
+			last, pause = b, clearFirst
+		}
+		var err error
+		if conn == nil {
+			opening, cancel := context.WithTimeout(ctx, executor.OpenTimeout)
+			if conn, err = r.cfg.Connect(opening, postgres.AppMonitor, map[string]string{"jit": "off"}); err == nil {
+				err = postgres.PrepareQuestions(opening, conn)
+			}
+			cancel()
+		}
+		if err == nil {
+			err = r.endBlockers(ctx, conn, b)
+		}
+		if err != nil && conn != nil {
+			postgres.CloseConn(conn)
+			conn = nil
+		}
+	}
+}
+
+// endBlockers looks who blocks the group, and ends clients. Prepared transactions are not its business: they wait for
+// their outcome.
+func (r *Recoverer) endBlockers(ctx context.Context, conn *pgconn.PgConn, b busyGroup) error {
+	ctx, cancel := context.WithTimeout(ctx, executor.WatchTimeout)
+	defer cancel()
+	rows, err := postgres.Ask(ctx, conn, postgres.AskBlockers, "{"+strconv.Itoa(int(b.pid))+"}")
+	if err != nil {
+		return err
+	}
+	for _, row := range rows {
+		w := postgres.ParseWait(row)
+		cancel := func() error { return postgres.CancelBackend(ctx, conn, w.Blocker) }
+		switch {
+		case w.Blocker == 0:
+			r.cfg.Log.Info("recovery waits for a prepared transaction", logkey.GID, b.gid.String(), "holder", w.GID)
+			if _, users := mtm.ParseUserName(w.GID); users {
+				err = r.endAhead(ctx, conn, w.GID)
+			}
+		case w.Backend == "autovacuum worker":
+			err = postgres.CancelBackend(ctx, conn, w.Blocker)
+		case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || r.sink.Conflict(b.gid, 0, w.Blocker, cancel):
+			continue
+		default:
+			r.cfg.Log.Info("ending a session that blocks recovery", logkey.PID, w.Blocker, logkey.GID, b.gid.String())
+			err = postgres.StopBlocker(ctx, conn, postgres.AskTerminate, w)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// endAhead ends what a user prepared and recovery waits for, if the order is on its way: until there everybody else waited
+// for its locks, so nothing that comes before the order needs to come before its end. What blocks recovery here are locks
+// that do not travel (FOR UPDATE, LOCK TABLE), of a node that was away meanwhile.
+func (r *Recoverer) endAhead(ctx context.Context, conn *pgconn.PgConn, name string) error {
+	r.mu.Lock()
+	queue := append([]executor.RecoverJob(nil), r.queue...)
+	r.mu.Unlock()
+	for _, job := range queue {
+		if m, ok := payload.OrderIn(job.Payload, name); ok {
+			return postgres.EndUser(ctx, conn, name, m.Commits)
+		}
+	}
+	return nil
+}
