@@ -20,7 +20,7 @@ build: ## build bin/mtmd and bin/mtmctl
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: deps ## vet, lint, unit tests, simulator, real clusters
+test: deps ## vet, lint, simulator, real clusters, unit tests with -race (LONG=1: volume tests at full size)
 	@SEEDS=$(SEEDS) scripts/test.sh
 
 test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# make test: vet, unit tests, then all tests on real clusters, with the linter and the simulator beside them.
+# make test: vet, all tests on real clusters with the linter and the simulator beside them, then all that make test-race runs.
+# LONG=1 runs the two volume tests on real clusters at their full size.
 # make test-quick (argument "quick"): vet, unit tests, some simulator seeds, one real cluster.
 # make test-race (argument "race"): unit tests and one real cluster with -race.
 set -uo pipefail
@@ -75,27 +76,27 @@ quick() {
 
 race() {
 	find_node_driver
-	step "unit tests, -race" go test -race -count=1 -timeout 15m $units
-	step "commands, -race" go test -race -count=1 -p 1 -timeout 15m ./cmd/...
+	step "unit tests, -race" go test -race -count=1 -timeout 15m $units ./cmd/mtmd/...
+	step "mtmctl, -race" go test -race -count=1 -p 1 -timeout 15m ./cmd/mtmctl/...
 	step "one real cluster, -race" race_cluster
 }
 
 full() {
 	step "drivers of other languages" scripts/drivers.sh
-	find_node_driver
-	step "unit tests" go test -count=1 -timeout 15m $units
-	step "commands" go test -count=1 -p 1 -timeout 15m ./cmd/...
+	background "build with -race" go build -race ./...
 	background "lint" scripts/lint.sh
 	background "simulator, $SEEDS seeds" env SEEDS="$SEEDS" scripts/sim.sh
 	background "tests of the simulator" go test -count=1 -timeout 60m ./testcluster/sim/...
-	step "real clusters" go test -count=1 -p 1 -timeout 60m $clusters
+	step "real clusters" go test -count=1 -p 1 -timeout 60m $([ -n "${LONG:-}" ] || echo -short) $clusters
+	collect "build with -race"
+	race
 	for name in "${!pids[@]}"; do collect "$name"; done
 }
 
 step "build" go build -o bin/ ./cmd/...
-[ ${#failed[@]} -eq 0 ] || exit 1
 step "format" formatted
 step "vet" go vet ./...
+[ ${#failed[@]} -eq 0 ] || exit 1
 case ${1:-} in quick) quick ;; race) race ;; *) full ;; esac
 
 if [ ${#failed[@]} -gt 0 ]; then
