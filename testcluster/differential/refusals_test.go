@@ -23,7 +23,7 @@ var refusals = []refusal{
 	{"0A000", `needs isolation level READ COMMITTED`, `REPEATABLE READ|SERIALIZABLE`, "needs isolation level READ COMMITTED"},
 	{"0A000", `^a direct change of system catalog pg_enum`, `UPDATE pg_enum`, "on a system catalog"},
 	{"0A000", `cannot depend on temporary`, ``, "cannot depend on temporary"},
-	{"0A000", `keeps PostgreSQL from decoding`, `\by\d+`, "a composite type made, altered or locked"},
+	{"0A000", `blocks logical decoding`, `\by\d+`, "a composite type made, altered or locked"},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
 }

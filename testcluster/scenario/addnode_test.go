@@ -77,7 +77,7 @@ func TestNodesAreAdded(t *testing.T) {
 	cutOff(t, c, id, devcluster.AddOptions{}, id, "add-saved")
 	said, err := os.ReadFile(c.Node(id).Info().MtmdLog)
 	require.NoError(t, err)
-	require.Contains(t, string(said), "going on with the copy of an earlier attempt")
+	require.Contains(t, string(said), "resuming the copy of an earlier attempt")
 	require.NotContains(t, string(said), "cannot be continued")
 	c.Node(id).WaitStatus("online") // it has its copy, and the others know of it
 
@@ -206,7 +206,7 @@ func TestCopyOutlivesItsDonor(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(said), "keeps_tables=true")
 	require.NotContains(t, string(said), "keeps_tables=false")
-	kept := regexp.MustCompile(`rows that were here are kept" tables=(\d+) of=(\d+)`).FindStringSubmatch(string(said))
+	kept := regexp.MustCompile(`kept tables from the earlier copy" tables=(\d+) of=(\d+)`).FindStringSubmatch(string(said))
 	require.NotNil(t, kept)
 	t.Logf("tables kept: %s of %s", kept[1], kept[2])
 	require.NotEqual(t, "0", kept[1])
@@ -317,7 +317,7 @@ func requireRefused(t testing.TB, c *testcluster.Cluster, db *pgx.Conn) {
 		require.Contains(t, detailOf(err), want, sql)
 	}
 	taken := c.Node(2).Info().Peer
-	refused(db, "SELECT mtm.drop_node(1)", "55000", "node 1 does not drop itself: ask another node")
+	refused(db, "SELECT mtm.drop_node(1)", "55000", "node 1 cannot drop itself: use another node")
 	refused(db, "SELECT mtm.drop_node(9)", "55000", "there is no node 9: the cluster has nodes {1,2,3,4,5}")
 	refused(db, "SELECT mtm.drop_node(17)", "22023", "must be a number from 1 to 16")
 	refused(db, "SELECT mtm.add_node('db4:7001')", "22023", "must be id=host:port")

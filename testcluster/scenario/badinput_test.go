@@ -122,7 +122,7 @@ func TestInitClusterRefuses(t *testing.T) {
 	t.Run("wrong name of the cluster", func(t *testing.T) {
 		out, code := mtmctl(t, "init-cluster", "--dev", c.Dev().Dir(), "--cluster", "other")
 		require.Equal(t, 4, code, out)
-		require.Contains(t, out, `mtmd serves cluster "dev", the command names "other"`)
+		require.Contains(t, out, `mtmd is configured for cluster "dev", but the command specifies "other"`)
 	})
 	t.Run("settings of PostgreSQL", func(t *testing.T) {
 		n := c.For(t).Node(2)

@@ -43,7 +43,7 @@ func checkQueries(t *testing.T, c *testcluster.Cluster) {
 		execSQL(t, n.Connect(), fmt.Sprintf("CREATE UNLOGGED TABLE IF NOT EXISTS own (id int, q text); INSERT INTO own SELECT g, 'ä' FROM generate_series(1, 2000 + %d / 2) g", n.ID))
 	}
 	require.False(t, same("SELECT id AS q FROM own"))
-	require.Equal(t, []string{"the row (2001) is there so many times: node 2: 1, node 1: 0, node 3: 1"}, warnings)
+	require.Equal(t, []string{"the number of occurrences of row (2001) differs: node 2: 1, node 1: 0, node 3: 1"}, warnings)
 	require.True(t, same("SELECT id FROM own WHERE id <= 2000"))
 	execSQL(t, db, "SET search_path = mtm")
 	require.False(t, same("SELECT id FROM node"))

@@ -16,7 +16,7 @@ import (
 
 // failPoints reads the names of the steps from mtmd's source, so that none is forgotten here.
 func failPoints(t *testing.T) []string {
-	text, err := os.ReadFile("../../cmd/mtmd/failpoint.go")
+	text, err := os.ReadFile("../../cmd/mtmd/internal/fault/failpoint.go")
 	require.NoError(t, err)
 	list := regexp.MustCompile(`(?s)var failPoints = \[\]string\{(.*?)\n\}`).FindSubmatch(text)
 	require.NotNil(t, list)

@@ -92,7 +92,7 @@ func released(t *testing.T, program string) string {
 func (u *upgrade) startUpgraded(id int) {
 	u.upgraded[id] = true
 	u.start(id, u.mtmd)
-	u.awaitLog(id, "the schema mtm was brought to the version of this mtmd")
+	u.awaitLog(id, "upgraded schema mtm")
 }
 
 func (u *upgrade) awaitLog(id int, text string) {
