@@ -34,3 +34,18 @@ func TestPipelinedCommitWithoutPermit(t *testing.T) {
 		require.Equal(t, []string{"ParseComplete", "ErrorResponse 08P01", "ReadyForQuery E"}, r.until("ReadyForQuery"))
 	})
 }
+
+// TestChainWhoseBindFailsBeginsNothing: the block that a later ROLLBACK AND CHAIN begins may write, as in PostgreSQL.
+func TestChainWhoseBindFailsBeginsNothing(t *testing.T) {
+	h := start(t)
+	for begin, end := range map[string]string{"begin": "rollback and chain", "begin read only": "commit and chain"} {
+		fresh(t, h)
+		r := dialRaw(t, h.addr).login()
+		r.send(append(pbe(begin), sync_)...)
+		r.until("ReadyForQuery")
+		r.send(parse("", end), &pgproto3.Bind{Parameters: [][]byte{[]byte("surplus")}}, execute, sync_)
+		require.Equal(t, []string{"ParseComplete", "ErrorResponse 08P01", "ReadyForQuery E"}, r.until("ReadyForQuery"), end)
+		r.send(append(pbe("rollback and chain", "insert into t values (1, 'x')", "rollback"), sync_)...)
+		require.Contains(t, r.until("ReadyForQuery"), "CommandComplete INSERT 0 1", end)
+	}
+}

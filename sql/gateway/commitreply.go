@@ -44,12 +44,12 @@ func (s *session) commitPiece(ctx context.Context, st *statement.Statement, age 
 // commitStep answers the Execute of a COMMIT. last: the client's Sync follows.
 func (s *session) commitStep(ctx context.Context, m *meta, last bool) error {
 	s.ext.ended = true
-	if s.ext.ran || s.ext.sent || s.knownE() || s.earlier(m.def) {
+	chain := m.def.stmt.Has(statement.Chain)
+	if chain || s.ext.ran || s.ext.sent || s.knownE() || s.earlier(m.def) {
 		if err := s.drain(); err != nil || s.ext.failed {
 			return err
 		}
 	}
-	chain := m.def.stmt.Has(statement.Chain)
 	res, err := s.commitBlock(ctx, commitRequest{age: now(), chain: chain, canForward: true})
 	if err != nil {
 		return err

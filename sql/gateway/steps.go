@@ -160,8 +160,9 @@ func (s *session) executeStep(ctx context.Context, m *meta, last bool, end byte)
 		s.refuseStep(e)
 		return end, nil
 	}
-	if (m.kind() == statement.Begin || m.kind() == statement.Rollback) && (s.ext.wrapped || s.ext.ran || s.earlier(m.def)) {
+	if (m.kind() == statement.Begin || m.kind() == statement.Rollback) && (s.ext.wrapped || s.ext.ran || m.def.stmt.Has(statement.Chain) || s.earlier(m.def)) {
 		// If what precedes it has failed it is skipped, and the block is ended at Sync if it is ours, else not at all.
+		// AND CHAIN waits for its own Bind too: noteChain must not record a block that never begins.
 		ran := s.ext.ran
 		if err := s.drain(); err != nil || s.ext.failed {
 			return end, err
