@@ -53,7 +53,7 @@ func TestNumbersThatAreUsedUp(t *testing.T) {
 			require.NoError(t, exec("select nextval('few')"))
 			err := exec("select nextval('few')")
 			require.Equal(t, "40001", code(err))
-			require.ErrorContains(t, err, "used up")
+			require.ErrorContains(t, err, "is exhausted")
 			require.Equal(t, "25P02", code(exec("select 1")))
 			require.NoError(t, exec("rollback"))
 			require.EqualValues(t, 3, f.refills.Load())
