@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
@@ -156,15 +157,11 @@ func (c *Capture) session(ctx context.Context) error {
 	}
 	defer postgres.CloseConn(conn)
 	if c.began == 0 {
-		end, err := conn.Exec(ctx, "SELECT (pg_current_wal_flush_lsn() - '0/0')::text").ReadAll()
+		system, err := pglogrepl.IdentifySystem(ctx, conn)
 		if err != nil {
 			return err
 		}
-		lsn, err := strconv.ParseUint(string(end[0].Rows[0][0]), 10, 64)
-		if err != nil {
-			return err
-		}
-		c.began = mtm.LSN(lsn)
+		c.began = mtm.LSN(system.XLogPos)
 	}
 	slot, err := c.choose(ctx, conn)
 	if err != nil {
@@ -229,8 +226,8 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 // evict ends a reader of the slot that an earlier process left behind: only one may read it. Who makes or drops the slot has it, too, and is let be.
 func (c *Capture) evict(ctx context.Context, conn *pgconn.PgConn, slot string) error {
 	// A replication connection takes simple queries only; the slot's name is made of [a-z0-9_].
-	return postgres.Run(ctx, conn, fmt.Sprintf("SELECT pg_terminate_backend(pid, 2000) FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid "+
-		"WHERE slot_name = '%s'", slotName(slot)))
+	return postgres.Run(ctx, conn, "SELECT pg_terminate_backend(pid, 2000) FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid "+
+		"WHERE slot_name = "+mtm.QuoteLiteral(slotName(slot)))
 }
 
 // slotName drops what PostgreSQL allows in no slot's name.

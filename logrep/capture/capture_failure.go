@@ -207,7 +207,7 @@ func (c *Capture) abortSession(ctx context.Context, conn *pgconn.PgConn, xid uin
 // flushedWAL flushes all WAL that has been written, and gives its end.
 func flushedWAL(ctx context.Context, conn *pgconn.PgConn) (mtm.LSN, error) {
 	// The end of a record, which a stream reports when it has got there; the flush position may lie inside one.
-	rows, err := postgres.Query(ctx, conn, "SELECT set_config('synchronous_commit', 'local', true), ("+postgres.EmitFlush+" - '0/0')::text")
+	rows, err := postgres.Query(ctx, conn, "SELECT set_config('synchronous_commit', 'local', true), "+postgres.EmitFlush)
 	if err != nil {
 		return 0, err
 	}

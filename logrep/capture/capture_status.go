@@ -2,46 +2,33 @@ package capture
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"time"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
-	"mtm/logrep/internal/postgres"
 )
 
 // startReplication asks for the slot's changes from where it was confirmed, or from resume if that is later.
 func startReplication(conn *pgconn.PgConn, slot, publication string, resume resumption) error {
-	options := fmt.Sprintf(`proto_version '3', publication_names '"%s"', messages 'on', streaming '%t', two_phase 'on'`,
-		slotName(publication), resume.streamed == 0)
-	conn.Frontend().SendQuery(&pgproto3.Query{
-		String: fmt.Sprintf("START_REPLICATION SLOT %s LOGICAL %s (%s)", slotName(slot), resume.at, options),
-	})
-	if err := conn.Frontend().Flush(); err != nil {
-		return err
+	options := pglogrepl.StartReplicationOptions{Mode: pglogrepl.LogicalReplication, PluginArgs: []string{
+		"proto_version '3'", fmt.Sprintf(`publication_names '"%s"'`, slotName(publication)), "messages 'on'",
+		fmt.Sprintf("streaming '%t'", resume.streamed == 0), "two_phase 'on'",
+	}}
+	// The caller has made conn interruptible. With a context, pgconn would reset the deadline by which that works.
+	if err := pglogrepl.StartReplication(context.Background(), conn, slotName(slot), pglogrepl.LSN(resume.at), options); err != nil {
+		return fmt.Errorf("read slot %q: %w", slot, err)
 	}
-	for {
-		msg, err := postgres.Receive(conn)
-		if err != nil {
-			return err
-		}
-		switch msg := msg.(type) {
-		case *pgproto3.CopyBothResponse:
-			return nil
-		case *pgproto3.ErrorResponse:
-			return fmt.Errorf("read slot %q: %w", slot, pgconn.ErrorResponseToPgError(msg))
-		}
-	}
+	return nil
 }
 
 // status sends status updates: regularly, when the walsender asks, and to wake it.
 func (c *Capture) status(ctx context.Context, conn *pgconn.PgConn) error {
 	for {
 		seen, confirmed := c.positions()
-		if err := sendStatus(conn, seen, confirmed); err != nil {
+		if err := sendStatus(ctx, conn, seen, confirmed); err != nil {
 			return err
 		}
 		last := time.Now()
@@ -116,15 +103,13 @@ func (c *Capture) positions() (seen, confirmed mtm.LSN) {
 // sendStatus writes a standby status update. PostgreSQL takes a flush position of zero as none.
 //
 // It runs beside the reader: pgproto3's sending and receiving halves share nothing.
-func sendStatus(conn *pgconn.PgConn, seen, confirmed mtm.LSN) error {
-	b := make([]byte, 0, 40)
-	b = append(b, 'd', 0, 0, 0, 4+34, 'r')
-	b = binary.BigEndian.AppendUint64(b, uint64(seen))
-	b = binary.BigEndian.AppendUint64(b, uint64(confirmed))
-	b = binary.BigEndian.AppendUint64(b, uint64(confirmed))
-	b = binary.BigEndian.AppendUint64(b, uint64(time.Since(pgEpoch).Microseconds()))
-	b = append(b, 1) // a reply shows that the walsender is alive, and how far it is
-	return conn.Frontend().SendUnbufferedEncodedCopyData(b)
+func sendStatus(ctx context.Context, conn *pgconn.PgConn, seen, confirmed mtm.LSN) error {
+	// pglogrepl replaces a flush position of zero with the write position, which would confirm what was only seen.
+	if confirmed == 0 {
+		seen = 0
+	}
+	return pglogrepl.SendStandbyStatusUpdate(ctx, conn, pglogrepl.StandbyStatusUpdate{
+		WALWritePosition: pglogrepl.LSN(seen), WALFlushPosition: pglogrepl.LSN(confirmed), WALApplyPosition: pglogrepl.LSN(confirmed),
+		ReplyRequested: true, // a reply shows that the walsender is alive, and how far it is
+	})
 }
-
-var pgEpoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)

@@ -1,14 +1,22 @@
 package capture
 
 import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
 )
 
 func TestExpectWakesTheWalsender(t *testing.T) {
@@ -33,4 +41,43 @@ func TestExpectWakesTheWalsender(t *testing.T) {
 		c.decoded(mtm.GID{Origin: 1, Gen: 1, Seq: i})
 	}
 	require.Len(t, c.recent, recentGIDs)
+}
+
+// A slot that is confirmed beyond the acknowledgements forgets transactions that the journal does not have yet.
+func TestStatusUpdatesConfirmOnlyWhatIsAcknowledged(t *testing.T) {
+	const seen = 900
+	for _, confirmed := range []mtm.LSN{0, 500, seen} {
+		var wire bytes.Buffer
+		near, far := net.Pipe()
+		conf, err := pgconn.ParseConfig("host=127.0.0.1")
+		require.NoError(t, err)
+		conf.BuildFrontend = func(r io.Reader, _ io.Writer) *pgproto3.Frontend { return pgproto3.NewFrontend(r, &wire) }
+		conn, err := pgconn.Construct(&pgconn.HijackedConn{Conn: near, Config: conf})
+		require.NoError(t, err)
+		require.NoError(t, sendStatus(t.Context(), conn, seen, confirmed))
+		require.NoError(t, errors.Join(near.Close(), far.Close()))
+
+		var update struct {
+			Kind                byte
+			Write, Flush, Apply mtm.LSN
+			Time                int64
+			ReplyRequested      bool
+		}
+		msg, err := pgproto3.NewBackend(&wire, io.Discard).Receive()
+		require.NoError(t, err)
+		_, err = binary.Decode(msg.(*pgproto3.CopyData).Data, binary.BigEndian, &update)
+		require.NoError(t, err)
+		require.Equal(t, confirmed, update.Flush)
+		require.Equal(t, confirmed, update.Apply)
+		require.True(t, update.ReplyRequested)
+		if confirmed != 0 {
+			require.EqualValues(t, seen, update.Write)
+		}
+	}
+}
+
+func TestMalformedStreamMessagesAreErrors(t *testing.T) {
+	for _, data := range []string{"", "w", "k", "x"} {
+		require.ErrorIs(t, new(captureStream).copyData(t.Context(), []byte(data)), pgoutput.ErrMalformed, "%q", data)
+	}
 }

@@ -2,11 +2,11 @@ package capture
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -75,11 +75,20 @@ func (s *captureStream) read(ctx context.Context) error {
 // copyData takes one message of the streaming replication protocol (PostgreSQL manual, 55.4).
 func (s *captureStream) copyData(ctx context.Context, b []byte) error {
 	switch {
-	case len(b) >= 1+8+8+8 && b[0] == 'w':
+	case len(b) == 0:
+	case b[0] == pglogrepl.XLogDataByteID:
+		data, err := pglogrepl.ParseXLogData(b[1:])
+		if err != nil {
+			return fmt.Errorf("replication stream: %w: %w", pgoutput.ErrMalformed, err)
+		}
 		s.moved.Add(1)
-		return s.message(ctx, b[25:])
-	case len(b) == 1+8+8+1 && b[0] == 'k':
-		s.keepalive(mtm.LSN(binary.BigEndian.Uint64(b[1:])), b[17] != 0)
+		return s.message(ctx, data.WALData)
+	case b[0] == pglogrepl.PrimaryKeepaliveMessageByteID:
+		keepalive, err := pglogrepl.ParsePrimaryKeepaliveMessage(b[1:])
+		if err != nil {
+			return fmt.Errorf("replication stream: %w: %w", pgoutput.ErrMalformed, err)
+		}
+		s.keepalive(mtm.LSN(keepalive.ServerWALEnd), keepalive.ReplyRequested)
 		return nil
 	}
 	return fmt.Errorf("replication stream: %w", pgoutput.ErrMalformed)

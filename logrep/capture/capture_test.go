@@ -101,7 +101,7 @@ func TestNothingIsConfirmedBeforeAck(t *testing.T) {
 	pgtest.Until(t, "the slot moves to what was acknowledged", func() bool { return passed(c.LSN) })
 	// Idle WAL does not stay either, nor does what a user prepared and could not announce.
 	flushed := func() mtm.LSN {
-		lsn, err := postgres.ParseLSN([]byte(p.A.Rows("SELECT pg_current_wal_flush_lsn() - '0/0'")[0][1:]))
+		lsn, err := postgres.ParseLSN([]byte(p.A.Rows("SELECT pg_current_wal_flush_lsn()")[0][1:]))
 		require.NoError(t, err)
 		return lsn
 	}

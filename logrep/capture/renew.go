@@ -196,9 +196,9 @@ func (c *Capture) choose(ctx context.Context, conn *pgconn.PgConn) (string, erro
 	defer c.slots.Unlock()
 	names := slots.Names(c.cfg.Slot)
 	for i := range names {
-		names[i] = slotName(names[i])
+		names[i] = mtm.QuoteLiteral(slotName(names[i]))
 	}
-	res, err := conn.Exec(ctx, fmt.Sprintf("SELECT slot_name FROM pg_replication_slots WHERE slot_name IN ('%s', '%s') "+
+	res, err := conn.Exec(ctx, fmt.Sprintf("SELECT slot_name FROM pg_replication_slots WHERE slot_name IN (%s, %s) "+
 		"AND confirmed_flush_lsn IS NOT NULL AND wal_status <> 'lost' ORDER BY confirmed_flush_lsn DESC LIMIT 1", names[0], names[1])).ReadAll()
 	if err != nil {
 		return "", err

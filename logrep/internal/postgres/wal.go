@@ -1,7 +1,7 @@
 package postgres
 
 import (
-	"fmt"
+	"github.com/jackc/pglogrepl"
 
 	"mtm"
 )
@@ -12,8 +12,8 @@ const (
 	EmitFlush = "pg_logical_emit_message(true, 'mtm.flush', '')"
 )
 
+// ParseLSN reads a value of type pg_lsn.
 func ParseLSN(text []byte) (mtm.LSN, error) {
-	var lsn uint64
-	_, err := fmt.Sscan(string(text), &lsn)
+	lsn, err := pglogrepl.ParseLSN(string(text))
 	return mtm.LSN(lsn), err
 }

@@ -29,7 +29,7 @@ func CreateSlot(ctx context.Context, cfg postgres.Config) (mtm.LSN, error) {
 
 func Create(ctx context.Context, conn *pgconn.PgConn, name string) (mtm.LSN, error) {
 	rows, err := postgres.Query(ctx, conn,
-		"SELECT (lsn - '0/0')::text FROM pg_create_logical_replication_slot($1, 'pgoutput', false, true)", name)
+		"SELECT lsn FROM pg_create_logical_replication_slot($1, 'pgoutput', false, true)", name)
 	if err != nil {
 		return 0, fmt.Errorf("create slot %q: %w", name, err)
 	}
