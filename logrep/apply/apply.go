@@ -57,8 +57,8 @@ type applyJob struct {
 	// The rest belongs to Applier.mu.
 	queued  time.Time
 	started time.Time
-	probe   time.Time     // when the monitor looks next
-	wait    time.Duration // and how long after that again
+	probe   time.Time // when the monitor looks next
+	probes  int       // how often it has looked at this wait
 	blocked bool
 }
 
@@ -140,7 +140,7 @@ func (a *Applier) pop(w *applyWorker) *applyJob {
 		a.queue = slices.Delete(a.queue, first, first+1)
 	}
 	job.started = time.Now()
-	job.probe, job.wait = job.started.Add(a.cfg.Grace), probeFirst
+	job.probe, job.probes = job.started.Add(a.cfg.Grace), 0
 	a.running[w] = job
 	if len(a.running) == 1 {
 		await.Signal(a.look)
@@ -351,7 +351,7 @@ func (a *Applier) waits(w *applyWorker) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if job := a.running[w]; job != nil {
-		job.probe, job.wait = time.Time{}, probeFirst
+		job.probe, job.probes = time.Time{}, 0
 		if a.cfg.Catalog.Rivals.Contested(job.GID) {
 			job.probe = time.Now().Add(probeRival)
 		}

@@ -232,7 +232,7 @@ func (w *finishWorker) again(ctx context.Context, job finishJob, err error) {
 		w.cfg.Log.Warn("a prepared transaction does not finish", logkey.GID, job.gid.String(), logkey.Error, err)
 	}
 	w.late.Go(func() {
-		if await.Sleep(ctx, min(time.Second, 5*time.Millisecond<<min(job.tries, 8))) == nil {
+		if await.Sleep(ctx, mtm.Backoff(10*time.Millisecond, time.Second, job.tries)) == nil {
 			w.put(job)
 		}
 	})

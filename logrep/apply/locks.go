@@ -176,8 +176,8 @@ func (m *lockMonitor) due(now time.Time) (probes, cancels []suspect) {
 			continue
 		}
 		probes = append(probes, suspect{w.pid, job})
-		job.probe = now.Add(job.wait)
-		job.wait = min(2*job.wait, probeMax)
+		job.probes++
+		job.probe = now.Add(mtm.Backoff(probeFirst, probeMax, job.probes))
 	}
 	return probes, cancels
 }

@@ -71,7 +71,7 @@ type Capture struct {
 // expectation is a prepared transaction that the walsender should be sending.
 type expectation struct {
 	due, since time.Time
-	wait       time.Duration
+	updates    int // status updates that were sent for it
 	gaveWay    bool
 	before     mtm.LSN // its last record lies before this; 0: not known. Only the monitor touches it
 }
@@ -305,7 +305,7 @@ func (c *Capture) Expect(gid mtm.GID) {
 		return
 	}
 	now := time.Now()
-	c.expected[gid] = &expectation{due: now.Add(expectFirst), since: now, wait: expectFirst}
+	c.expected[gid] = &expectation{due: now.Add(expectFirst), since: now}
 	if len(c.expected) == 1 {
 		c.wake()
 	}

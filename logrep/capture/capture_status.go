@@ -82,8 +82,8 @@ func (c *Capture) postpone(now time.Time) {
 	c.asked = false
 	for _, e := range c.expected {
 		if !now.Before(e.due) {
-			e.wait = min(2*e.wait, expectMax)
-			e.due = now.Add(e.wait)
+			e.updates++
+			e.due = now.Add(mtm.Backoff(expectFirst, expectMax, e.updates+1))
 		}
 	}
 }

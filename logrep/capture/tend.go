@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -34,9 +35,9 @@ const standstillSQL = `SELECT restart_lsn::text, (confirmed_flush_lsn - restart_
 
 // TendSlot keeps PostgreSQL from keeping, or decoding again, more WAL than need be, until ctx ends; it returns ctx's error.
 func (c *Capture) TendSlot(ctx context.Context) error {
-	last, wait := "", standstillFirst
+	last, tries := "", 1
 	for {
-		if err := await.Sleep(ctx, wait); err != nil {
+		if err := await.Sleep(ctx, mtm.Backoff(standstillFirst, standstillMax, tries)); err != nil {
 			return err
 		}
 		now, moves, err := c.tend(ctx, last)
@@ -44,8 +45,8 @@ func (c *Capture) TendSlot(ctx context.Context) error {
 			c.cfg.Log.Info("cannot look after the slot; trying again", logkey.Error, err)
 		}
 		last = now
-		if wait = min(2*wait, standstillMax); moves {
-			wait = standstillFirst
+		if tries++; moves {
+			tries = 1
 		}
 	}
 }

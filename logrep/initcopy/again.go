@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm"
 )
 
 // This file is about going on with a copy when its snapshot is lost, for the node that kept it is. A snapshot of another moment, perhaps
@@ -183,7 +185,7 @@ func (t *Target) Renew(ctx context.Context, first int, pieces []Piece, theirs io
 			return err
 		}
 		p.Only = have.differ(want)
-		end := "DELETE FROM " + copying + ".kept WHERE relation = " + literal(p.Table) + "; COMMIT"
+		end := "DELETE FROM " + copying + ".kept WHERE relation = " + mtm.QuoteLiteral(p.Table) + "; COMMIT"
 		if len(p.Only) > max(len(want), len(have))/2 {
 			return run(ctx, conn, "TRUNCATE ONLY "+p.Table+"; "+end)
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm"
 )
 
 // Description is what a snapshot holds, but for the schema and the rows. Names are quoted, and have their schema.
@@ -149,7 +151,7 @@ func readSettings(ctx context.Context, conn *pgx.Conn, d *Description) error {
 				return err
 			}
 			if !lists[name] || value == "" {
-				value = literal(value)
+				value = mtm.QuoteLiteral(value)
 			}
 			s.SQL = "SET " + ident(strings.Split(name, ".")...) + " TO " + value
 			d.Settings = append(d.Settings, s)
@@ -263,4 +265,3 @@ func names(ctx context.Context, conn *pgx.Conn, sql string) (all []string, err e
 func ident(parts ...string) string { return pgx.Identifier(parts).Sanitize() }
 
 // literal quotes a string constant, with standard_conforming_strings on.
-func literal(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
 )
 
 // This file finds out what a copy would fail on, without changing anything.
@@ -46,7 +48,7 @@ func (n Needs) Missing(ctx context.Context, dsn string) (missing []string, err e
 func textArray(values []string) string {
 	quoted := make([]string, len(values))
 	for i, v := range values {
-		quoted[i] = literal(v)
+		quoted[i] = mtm.QuoteLiteral(v)
 	}
 	return "ARRAY[" + strings.Join(quoted, ", ") + "]::text[]"
 }

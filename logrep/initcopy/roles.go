@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm"
 )
 
 // Roles makes the roles that are not there; AlignRoles brings those that are in line. It calls note with their names before it does; Undo wants to know them.
@@ -61,7 +63,7 @@ func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []str
 				return err
 			}
 			sql = append(append(sql, revoke...),
-				"UPDATE pg_catalog.pg_authid SET rolpassword = NULL, rolvaliduntil = NULL WHERE rolname = "+literal(r.Name), // r.SQL has them if they are set
+				"UPDATE pg_catalog.pg_authid SET rolpassword = NULL, rolvaliduntil = NULL WHERE rolname = "+mtm.QuoteLiteral(r.Name), // r.SQL has them if they are set
 				"ALTER"+strings.TrimPrefix(r.SQL, "CREATE"), "ALTER ROLE "+ident(r.Name)+" RESET ALL")
 		}
 		sql = append(sql, t.belongingsSQL(d, func(role string) bool { return role != self })...)
@@ -76,7 +78,7 @@ func (t *Target) revokeSQL(member string) string {
 	if t.version >= 160000 { // each grantor's is one of its own
 		by = "' GRANTED BY ' || grantor::regrole"
 	}
-	return "SELECT concat('REVOKE ', roleid::regrole, ' FROM ', member::regrole, " + by + ", ' CASCADE') FROM pg_auth_members WHERE pg_get_userbyid(member) = " + literal(member)
+	return "SELECT concat('REVOKE ', roleid::regrole, ' FROM ', member::regrole, " + by + ", ' CASCADE') FROM pg_auth_members WHERE pg_get_userbyid(member) = " + mtm.QuoteLiteral(member)
 }
 
 // belongingsSQL gives the statements for the memberships and settings of the roles that are wanted.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm"
 	"mtm/logrep"
 )
 
@@ -211,7 +212,7 @@ func (s *Source) copyOut(ctx context.Context, text string, w io.Writer) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is lost
-	sql := "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT " + literal(s.snapshot)
+	sql := "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT " + mtm.QuoteLiteral(s.snapshot)
 	copyTo := func() error {
 		if err := run(ctx, conn, sql); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm"
 	"mtm/logrep"
 )
 
@@ -61,7 +62,7 @@ func (t *Target) Create(ctx context.Context, d Description) error {
 // alone runs a statement that wants a database without sessions.
 func (t *Target) alone(ctx context.Context, conn *pgx.Conn, database, sql string) error {
 	for try := 1; ; try++ {
-		_, err := conn.Exec(ctx, "SELECT pg_terminate_backend(pid, 2000) FROM pg_stat_activity WHERE datname = "+literal(database)+
+		_, err := conn.Exec(ctx, "SELECT pg_terminate_backend(pid, 2000) FROM pg_stat_activity WHERE datname = "+mtm.QuoteLiteral(database)+
 			" AND pid <> pg_backend_pid()")
 		if err == nil {
 			_, err = conn.Exec(ctx, sql)
@@ -145,7 +146,7 @@ func (t *Target) Mark(ctx context.Context, d Description, pre, post string) erro
 	return t.inside(ctx, func(conn *pgx.Conn) error {
 		return run(ctx, conn, "CREATE SCHEMA "+copying+` CREATE TABLE done (piece int PRIMARY KEY, relation text, parts int)
 			CREATE TABLE kept (relation text PRIMARY KEY) CREATE TABLE rest (script text, imprint text)`,
-			"INSERT INTO "+copying+".rest VALUES ("+literal(post)+", "+literal(imprint(d, pre, post))+")", waiveChecksSQL)
+			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")", waiveChecksSQL)
 	})
 }
 
@@ -155,7 +156,7 @@ func (p Piece) doneSQL(n int) string {
 	if p.Filled {
 		relation = ""
 	}
-	return fmt.Sprintf("INSERT INTO %s.done VALUES (%d, %s, %d)", copying, n, literal(relation), p.Of)
+	return fmt.Sprintf("INSERT INTO %s.done VALUES (%d, %s, %d)", copying, n, mtm.QuoteLiteral(relation), p.Of)
 }
 
 // Unmark forgets the pieces, and gives the section of the schema that comes behind the rows.
@@ -234,7 +235,7 @@ func (p Piece) viewSQL(fill bool) string {
 		was, becomes = becomes, was
 	}
 	return fmt.Sprintf("UPDATE pg_catalog.pg_class SET relkind = '%s', relispopulated = true WHERE oid = %s::regclass AND relkind = '%s'",
-		becomes, literal(p.Table), was)
+		becomes, mtm.QuoteLiteral(p.Table), was)
 }
 
 // LateViews takes out of the description, and gives, the materialized views that come only with PostData: those that group by a primary key, and those
@@ -247,7 +248,7 @@ func (t *Target) LateViews(ctx context.Context, d *Description) (late []Piece, e
 				continue
 			}
 			var here bool
-			if err := conn.QueryRow(ctx, "SELECT to_regclass("+literal(p.Table)+") IS NOT NULL").Scan(&here); err != nil {
+			if err := conn.QueryRow(ctx, "SELECT to_regclass("+mtm.QuoteLiteral(p.Table)+") IS NOT NULL").Scan(&here); err != nil {
 				return err
 			}
 			if !here {
@@ -326,15 +327,15 @@ func (t *Target) SetSequences(ctx context.Context, d Description, names []string
 func sequencesSQL(d Description, past bool) (sql []string) {
 	for _, s := range d.Sequences {
 		// Not if it is past the end: a sequence of mode block, which has an end of its own on each node, may have gone on meanwhile.
-		within := fmt.Sprintf("BETWEEN seqmin AND seqmax FROM pg_sequence WHERE seqrelid = %s::regclass", literal(s.Name))
-		sql = append(sql, fmt.Sprintf("SELECT setval(%s, %d, %t) WHERE (SELECT %[2]d %[4]s)", literal(s.Name), s.Last, s.Called, within))
+		within := fmt.Sprintf("BETWEEN seqmin AND seqmax FROM pg_sequence WHERE seqrelid = %s::regclass", mtm.QuoteLiteral(s.Name))
+		sql = append(sql, fmt.Sprintf("SELECT setval(%s, %d, %t) WHERE (SELECT %[2]d %[4]s)", mtm.QuoteLiteral(s.Name), s.Last, s.Called, within))
 		if past && s.Column != "" {
 			extreme, order := "max", ">"
 			if !s.Up {
 				extreme, order = "min", "<"
 			}
 			sql = append(sql, fmt.Sprintf("SELECT setval(%s, v, true) FROM (SELECT %s(%s)::bigint FROM %s) x (v) WHERE v %s %d AND (SELECT v %s)",
-				literal(s.Name), extreme, s.Column, s.Table, order, s.Last, within))
+				mtm.QuoteLiteral(s.Name), extreme, s.Column, s.Table, order, s.Last, within))
 		}
 	}
 	return sql
@@ -367,7 +368,7 @@ func (t *Target) Clean(ctx context.Context) error {
 func (t *Target) Undo(ctx context.Context, roles []string) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		var swapped bool
-		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = "+literal(before)+")").Scan(&swapped); err != nil {
+		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = "+mtm.QuoteLiteral(before)+")").Scan(&swapped); err != nil {
 			return err
 		}
 		if swapped {

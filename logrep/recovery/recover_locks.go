@@ -62,18 +62,18 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 		}
 	}()
 	var last busyGroup
-	pause := clearFirst
+	looks := 1
 	for {
-		if err := await.Sleep(ctx, pause); err != nil {
+		if err := await.Sleep(ctx, mtm.Backoff(clearFirst, clearMax, looks)); err != nil {
 			return err
 		}
 		b, late := r.late()
 		if !late {
-			pause = clearFirst
+			looks = 1
 			continue
 		}
-		if pause = min(2*pause, clearMax); b != last {
-			last, pause = b, clearFirst
+		if looks++; b != last {
+			last, looks = b, 1
 		}
 		var err error
 		if conn == nil {
