@@ -219,7 +219,7 @@ func (a *Applier) start(ctx context.Context) error {
 			a.Begin(found)
 			return nil
 		}
-		a.cfg.Log.Log(ctx, postgres.Severity(err), "apply cannot start yet", logkey.Error, err)
+		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not start the applier; retrying", logkey.Error, err)
 		if err := a.cfg.Backoff(ctx, n); err != nil {
 			return err
 		}

@@ -52,11 +52,11 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 	case err == nil:
 		return nil
 	case errors.Is(err, executor.ErrCancelled) && job.crowded.Load():
-		return mtm.Conflict(fmt.Sprintf("node %d: too many transactions wait for locks of others", a.cfg.Node))
+		return mtm.Conflict(fmt.Sprintf("node %d: too many replicated transactions are waiting for locks", a.cfg.Node))
 	case errors.Is(err, executor.ErrCancelled) && job.behind.Load() != nil:
-		return mtm.Conflict(fmt.Sprintf("node %d: the prepared transaction %q has locks that it needs", a.cfg.Node, *job.behind.Load()))
+		return mtm.Conflict(fmt.Sprintf("node %d: blocked by a lock of prepared transaction %q", a.cfg.Node, *job.behind.Load()))
 	case errors.Is(err, executor.ErrCancelled) && job.blocker.Load() != nil:
-		return mtm.Conflict(fmt.Sprintf("node %d: the holder of a lock that it needs does not run: %v", a.cfg.Node, job.blocker.Load()))
+		return mtm.Conflict(fmt.Sprintf("node %d: blocked by a lock of a frozen process: %v", a.cfg.Node, job.blocker.Load()))
 	case errors.Is(err, executor.ErrCancelled):
 		return mtm.Conflict(fmt.Sprintf("node %d: cancelled", a.cfg.Node))
 	}
@@ -96,7 +96,7 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 				return nil, err
 			}
 			if err != nil {
-				a.cfg.Log.Log(ctx, postgres.Severity(err), "cannot find out yet whether a transaction is prepared", logkey.GID, job.GID.String(), logkey.Error, err)
+				a.cfg.Log.Log(ctx, postgres.Severity(err), "could not check whether a transaction is prepared; retrying", logkey.GID, job.GID.String(), logkey.Error, err)
 				continue // until PostgreSQL says: the answer must be true
 			}
 		}
@@ -184,7 +184,7 @@ func (a *Applier) cleanUp(ctx context.Context, s *executor.Session, job *applyJo
 		case checkErr == nil:
 			return nil, err
 		}
-		a.cfg.Log.Log(ctx, postgres.Severity(checkErr), "cannot find out yet whether a transaction is prepared", logkey.GID, job.GID.String(), logkey.Error, checkErr)
+		a.cfg.Log.Log(ctx, postgres.Severity(checkErr), "could not check whether a transaction is prepared; retrying", logkey.GID, job.GID.String(), logkey.Error, checkErr)
 		if err := a.cfg.Backoff(ctx, n); err != nil {
 			return nil, err
 		}
@@ -226,7 +226,7 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 		var connect *pgconn.ConnectError
 		if time.Now().After(deadline) || ctx.Err() != nil {
 			if errors.As(err, &connect) {
-				return nil, fmt.Errorf("PostgreSQL does not answer: %w", err)
+				return nil, fmt.Errorf("could not connect to PostgreSQL: %w", err)
 			}
 			return nil, err
 		}

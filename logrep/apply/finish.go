@@ -144,7 +144,7 @@ func (w *finishWorker) run(ctx context.Context) error {
 		if len(batch) == 0 {
 			failures = min(failures, 4) // soon there may be work
 		} else {
-			w.cfg.Log.Log(ctx, postgres.Severity(err), "cannot finish prepared transactions yet", logkey.Error, err)
+			w.cfg.Log.Log(ctx, postgres.Severity(err), "could not finish prepared transactions; retrying", logkey.Error, err)
 		}
 		if w.s != nil {
 			if w.s.Backend.Freeze() != nil { // it keeps the origin
@@ -229,7 +229,7 @@ func (w *finishWorker) done(job finishJob) {
 func (w *finishWorker) again(ctx context.Context, job finishJob, err error) {
 	job.tries++
 	if job.tries%30 == 5 { // about every 30 s
-		w.cfg.Log.Warn("a prepared transaction does not finish", logkey.GID, job.gid.String(), logkey.Error, err)
+		w.cfg.Log.Warn("could not finish a prepared transaction; retrying", logkey.GID, job.gid.String(), logkey.Error, err)
 	}
 	w.late.Go(func() {
 		if await.Sleep(ctx, mtm.Backoff(10*time.Millisecond, time.Second, job.tries)) == nil {

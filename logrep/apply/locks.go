@@ -51,7 +51,7 @@ func (a *Applier) monitor(ctx context.Context) error {
 		probes, cancels := m.due(time.Now())
 		if len(probes)+len(cancels) > 0 {
 			if err := m.examine(ctx, probes, cancels); err != nil && ctx.Err() == nil {
-				a.cfg.Log.Log(ctx, postgres.Severity(err), "cannot look who waits for whom", logkey.Error, err)
+				a.cfg.Log.Log(ctx, postgres.Severity(err), "could not read lock waits", logkey.Error, err)
 				m.disconnect()
 			}
 		}
@@ -88,7 +88,7 @@ func (a *Applier) CancelSession(pid uint32) error {
 	}
 }
 
-var ErrMonitorBusy = errors.New("the lock monitor is busy, or does not run")
+var ErrMonitorBusy = errors.New("the lock monitor is busy or not running")
 
 func (m *lockMonitor) obey(ctx context.Context, pid uint32) error {
 	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
@@ -283,7 +283,7 @@ func (m *lockMonitor) tell(ctx context.Context, job *applyJob, w postgres.LockWa
 	case m.sink.Conflict(job.GID, job.age, w.Blocker, func() error { return postgres.CancelBackend(ctx, m.conn, w.Blocker) }):
 		return nil
 	case strings.HasPrefix(w.State, "idle in transaction"):
-		m.cfg.Log.Info("ending a session that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
+		m.cfg.Log.Info("terminating a session that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
 		return postgres.StopBlocker(ctx, m.conn, postgres.AskTerminate, w)
 	}
 	m.cfg.Log.Info("cancelling a statement that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())

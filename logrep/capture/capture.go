@@ -134,7 +134,7 @@ func (c *Capture) Run(ctx context.Context) error {
 		if time.Since(start) > 10*time.Second {
 			n = 1
 		}
-		c.cfg.Log.Log(ctx, postgres.Severity(err), "capture lost its replication stream; connecting again", logkey.Error, err)
+		c.cfg.Log.Log(ctx, postgres.Severity(err), "capture lost its replication stream; reconnecting", logkey.Error, err)
 		if err := c.cfg.Backoff(ctx, n); err != nil {
 			return err
 		}
@@ -353,7 +353,7 @@ func (c *Capture) incident(text string) {
 		return
 	}
 	if c.muted > 0 {
-		text = fmt.Sprintf("%s (and %d more like it before)", text, c.muted)
+		text = fmt.Sprintf("%s (%d similar events were suppressed)", text, c.muted)
 	}
 	c.quiet, c.muted = now.Add(incidentPeriod), 0
 	c.mu.Unlock()

@@ -25,7 +25,7 @@ import (
 // has ended; if it was prepared or committed first, it fails once more, now with a known end.
 
 // errRestart ends a stream that is to be started again at once, as Capture.resume says.
-var errRestart = errors.New("the replication stream starts again")
+var errRestart = errors.New("the replication stream is restarting")
 
 // decoding is the transaction that a stream is in the middle of; the zero value is none.
 type decoding struct {
@@ -74,7 +74,7 @@ func (c *Capture) streamFailed(at decoding, err error) error {
 		return err
 	}
 	cause := c.undecodable(err)
-	c.cfg.Log.Warn("PostgreSQL cannot decode a transaction; capture goes on without it", "xid", at.xid, logkey.GID, at.gid, logkey.Error, err)
+	c.cfg.Log.Warn("PostgreSQL cannot decode a transaction; capture skips it", "xid", at.xid, logkey.GID, at.gid, logkey.Error, err)
 	if at.end == 0 {
 		c.resume.streamed, c.resume.cause = at.xid, cause
 	} else {
@@ -131,7 +131,7 @@ func (c *Capture) skip(at decoding, cause *mtm.Error) {
 	switch {
 	case at.txn.origin:
 	case !ours:
-		c.incident("a transaction on a direct connection cannot be decoded: what it changed is on this node only. " + cause.Detail)
+		c.incident("a transaction on a direct connection cannot be decoded: its changes are on this node only. " + cause.Detail)
 	case gid.Origin == c.cfg.Node && c.deliverOnce(at.end):
 		c.decoded(gid)
 		c.sink.Refused(gid, at.end, cause)
@@ -196,7 +196,7 @@ func (c *Capture) abortSession(ctx context.Context, conn *pgconn.PgConn, xid uin
 	}
 	applies := string(rows[0][1]) == "true"
 	if !applies && (c.cfg.AbortSession == nil || !c.cfg.AbortSession(uint32(pid), cause)) {
-		c.cfg.Log.Warn("ending a direct connection whose open transaction cannot be decoded", logkey.PID, pid)
+		c.cfg.Log.Warn("terminating a direct connection whose open transaction cannot be decoded", logkey.PID, pid)
 		if _, err := postgres.Query(ctx, conn, "SELECT pg_terminate_backend(pid, 1000) FROM pg_stat_activity WHERE backend_xid = $1::xid", id); err != nil {
 			return false, err
 		}

@@ -28,7 +28,7 @@ const (
 )
 
 // errGivesWay is for a transaction that somebody waits for who keeps PostgreSQL from decoding it. It is nowhere but here yet.
-var errGivesWay = mtm.Conflict("PostgreSQL cannot decode it: an exclusive lock on a table or a catalog (ALTER TABLE, VACUUM FULL, CLUSTER, REINDEX) is in the way.")
+var errGivesWay = mtm.Conflict("Logical decoding of the transaction is blocked by an exclusive lock on a table or a catalog (ALTER TABLE, VACUUM FULL, CLUSTER, REINDEX).")
 
 // Attend runs ask, which needs PostgreSQL's catalogs. Who wants one of them to himself waits for each transaction that has changed it, and keeps
 // everybody else waiting, new sessions and the walsender included: if that is to decode such a transaction, for ever. So while ask has no answer, what is
@@ -59,7 +59,7 @@ func (c *Capture) giveWay() {
 	}
 	c.mu.Unlock()
 	for _, gid := range late {
-		c.givesWay(gid, "PostgreSQL's catalogs are locked, or it stands still")
+		c.givesWay(gid, "the system catalogs are locked, or PostgreSQL is not responding")
 	}
 }
 
@@ -73,7 +73,7 @@ func (c *Capture) givesWay(gid mtm.GID, why string) bool {
 	}
 	c.mu.Unlock()
 	if first {
-		c.cfg.Log.Warn("a prepared transaction gives way", logkey.GID, gid.String(), "why", why)
+		c.cfg.Log.Warn("aborting a prepared transaction to unblock logical decoding", logkey.GID, gid.String(), "why", why)
 		c.sink.Refused(gid, 0, errGivesWay)
 	}
 	return first
@@ -143,13 +143,13 @@ func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
 			continue
 		}
 		if b.pid == 0 {
-			c.cfg.Log.Warn("a prepared transaction keeps PostgreSQL from decoding", logkey.GID, w.GID,
-				logkey.Hint, "if it is a user's, end it: ROLLBACK PREPARED, from another node, its name in mtm.prepared")
+			c.cfg.Log.Warn("a prepared transaction blocks logical decoding", logkey.GID, w.GID,
+				logkey.Hint, "if a user prepared it, find its name in mtm.prepared and run ROLLBACK PREPARED on another node")
 		}
 		if c.sink.Stalled(b.gid, b.pid) || b.pid == 0 {
 			continue
 		}
-		c.cfg.Log.Warn("ending a session that keeps PostgreSQL from decoding", logkey.PID, b.pid)
+		c.cfg.Log.Warn("terminating a session that blocks logical decoding", logkey.PID, b.pid)
 		if _, err := postgres.Ask(ctx, conn, postgres.AskTerminate, strconv.Itoa(int(b.pid)), walsender); err != nil {
 			return err
 		}
@@ -164,7 +164,7 @@ func (c *Capture) endAwaited(ctx context.Context, conn *pgconn.PgConn, pid uint3
 	for _, row := range rows {
 		w := postgres.ParseWait(row)
 		gid, ours := mtm.ParseGID(w.GID)
-		if ours && postgres.LockConflict(w.Mode, w.Held) && c.givesWay(gid, "a session that keeps PostgreSQL from decoding waits for it") {
+		if ours && postgres.LockConflict(w.Mode, w.Held) && c.givesWay(gid, "a session that blocks logical decoding is waiting for it") {
 			found = true
 		}
 	}

@@ -34,10 +34,10 @@ var defaultCaptureLimits = captureLimits{
 const questionLimit = 3 * time.Second
 
 var (
-	errSilent = errors.New("the walsender does not answer")
+	errSilent = errors.New("the walsender is not responding")
 
-	errPassedOver = mtm.Conflict("The replication slot of this node passed over the transaction: the slot was advanced, " +
-		"its stream was started again, or the session uses a replication origin of mtm's.")
+	errPassedOver = mtm.Conflict("The replication slot of this node skipped the transaction: the slot was advanced, " +
+		"its stream was restarted, or the session uses one of mtm's replication origins.")
 )
 
 // captureMonitor notices a stream that stands still and transactions that it will never deliver. It counts its own ticks, not the
@@ -91,7 +91,7 @@ func (m *captureMonitor) ask(ctx context.Context, question func(context.Context,
 		postgres.CloseConn(conn)
 	}
 	if err != nil {
-		m.cfg.Log.Debug("cannot check the replication stream now", logkey.Error, err)
+		m.cfg.Log.Debug("could not check the replication stream", logkey.Error, err)
 	}
 }
 

@@ -354,9 +354,9 @@ func (s *captureStream) committed(t *capturedTxn, end mtm.LSN) error {
 		return nil
 	}
 	if t.late {
-		s.incident(fmt.Sprintf("transaction %v changed %s at its COMMIT: that is on this node only", t.open, t.table))
+		s.incident(fmt.Sprintf("transaction %v changed %s during COMMIT: that change is on this node only", t.open, t.table))
 	} else if t.replicated() && !t.origin && !t.imported && t.open.IsZero() && (!t.claims || end > s.began) {
-		s.incident(fmt.Sprintf("a transaction committed directly in PostgreSQL changed %s: it is on this node only", t.table))
+		s.incident(fmt.Sprintf("unreplicated write bypassed the gateway: a transaction committed directly in PostgreSQL changed %s on this node only", t.table))
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (c *Capture) flush(ctx context.Context) error {
 		if conn == nil {
 			var err error
 			if conn, err = c.cfg.Connect(ctx, "mtm_capture_flush", map[string]string{"synchronous_commit": "local"}); err != nil {
-				c.cfg.Log.Warn("cannot flush WAL now; PostgreSQL does it by itself in a while", logkey.Error, err)
+				c.cfg.Log.Warn("could not flush WAL; commits may be delayed until PostgreSQL flushes it", logkey.Error, err)
 				continue
 			}
 		}
@@ -67,7 +67,7 @@ func Committed(ctx context.Context, cfg postgres.Config, xid uint64) (bool, erro
 	for n := 1; ; n++ {
 		rows, err := postgres.Query(ctx, conn, "SELECT pg_xact_status($1::text::xid8)", id)
 		if err != nil || len(rows) != 1 {
-			return false, fmt.Errorf("fate of transaction %s: %w", id, err)
+			return false, fmt.Errorf("read the status of transaction %s: %w", id, err)
 		}
 		switch status := string(rows[0][0]); status {
 		case "committed":
@@ -76,7 +76,7 @@ func Committed(ctx context.Context, cfg postgres.Config, xid uint64) (bool, erro
 			return false, nil
 		case "in progress":
 		default:
-			return false, fmt.Errorf("PostgreSQL has forgotten the fate of transaction %s", id)
+			return false, fmt.Errorf("PostgreSQL no longer has the commit status of transaction %s", id)
 		}
 		if _, err := postgres.Query(ctx, conn, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_xid = $1::text::xid8::xid", id); err != nil {
 			return false, err

@@ -27,7 +27,7 @@ const (
 
 var (
 	errRenewed       = errors.New("the slot was replaced")
-	errUsersPrepared = errors.New("the slot cannot be replaced, for users have prepared transactions")
+	errUsersPrepared = errors.New("cannot replace the slot while users have prepared transactions")
 )
 
 // Renew makes sure that what is prepared from now on is delivered soon: it replaces the slot if there is much to decode yet. It
@@ -86,14 +86,14 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 					return nil, err
 				}
 				if done && lag == noSlot {
-					log.Info("a new slot was made")
+					log.Info("created a new replication slot")
 					return c.ownPrepared(ctx, conn)
 				}
 				if done {
-					log.Info("the slot was replaced, for what this node has caught up with need not be decoded")
+					log.Info("replaced the replication slot to skip decoding of recovered transactions")
 					return c.ownPrepared(ctx, conn)
 				}
-				log.Info("the slot cannot be replaced yet", logkey.Error, err)
+				log.Info("could not replace the replication slot; retrying", logkey.Error, err)
 			}
 		}
 		if err := await.Sleep(ctx, pause); err != nil {
@@ -164,7 +164,7 @@ func (c *Capture) replace(ctx context.Context, conn *pgconn.PgConn, dead bool) (
 	default:
 	}
 	if err := slots.Drop(ctx, conn, old); err != nil { // TendSlot does it
-		c.cfg.Log.Warn("the old slot is dropped later", logkey.Error, err)
+		c.cfg.Log.Warn("could not drop the old replication slot; will retry", logkey.Error, err)
 	}
 	return true, nil
 }
@@ -187,7 +187,7 @@ func (c *Capture) slotNow() string {
 }
 
 // errSlotGone: what is prepared now would wait for ever. A new slot can be made only when nothing is prepared, as at the start of a daemon.
-var errSlotGone = errors.New("the slot is gone: somebody dropped it, or PostgreSQL gave it up (max_slot_wal_keep_size)")
+var errSlotGone = errors.New("the replication slot is lost: it was dropped, or PostgreSQL invalidated it (max_slot_wal_keep_size)")
 
 // choose finds the slot to read: of two, which a crash may leave, the newer. It takes over where a new one begins. A replication connection takes
 // simple queries only. errSlotGone: there is none.

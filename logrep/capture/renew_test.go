@@ -120,7 +120,7 @@ func TestAMissingSlotIsMade(t *testing.T) {
 	p.A.Exec("PREPARE TRANSACTION 'x'")
 	e, err = recovery.Inherit(t.Context(), p.A.Cfg)
 	require.NoError(t, err)
-	require.ErrorContains(t, e.SlotError, "cannot be made while 1 transactions are prepared")
+	require.ErrorContains(t, e.SlotError, "cannot be created while 1 transactions are prepared")
 	p.A.Exec("ROLLBACK PREPARED 'x'")
 }
 

@@ -42,7 +42,7 @@ func (c *Capture) TendSlot(ctx context.Context) error {
 		}
 		now, moves, err := c.tend(ctx, last)
 		if err != nil && ctx.Err() == nil {
-			c.cfg.Log.Info("cannot look after the slot; trying again", logkey.Error, err)
+			c.cfg.Log.Info("could not maintain the replication slot; retrying", logkey.Error, err)
 		}
 		last = now
 		if tries++; moves {

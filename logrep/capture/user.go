@@ -118,7 +118,7 @@ var (
 		Hint: "mtm.announce_prepared() is for the gateway. Use PREPARE TRANSACTION.",
 	}
 	errLostUser = &mtm.Error{
-		Code: "40001", Msg: "what was to be prepared did not come out of the write-ahead log", Hint: "Repeat the transaction.",
+		Code: "40001", Msg: "the prepared transaction was not decoded from the write-ahead log", Hint: "Retry the transaction.",
 	}
 )
 

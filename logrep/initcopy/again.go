@@ -24,7 +24,7 @@ import (
 // comes again.
 
 // ErrOtherSchema: the new snapshot shows another schema, so nothing of the old copy is of use.
-var ErrOtherSchema = errors.New("the schema is not what it was when the copy was begun")
+var ErrOtherSchema = errors.New("the schema has changed since the copy began")
 
 // buckets is into how many parts the rows of a table fall, by their hash.
 const buckets = 1 << 16

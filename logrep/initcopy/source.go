@@ -76,7 +76,7 @@ func (s *Source) findPgDump(ctx context.Context, conn *pgx.Conn) error {
 	s.pgDump = filepath.Join(dir, "pg_dump")
 	if _, err := os.Stat(s.pgDump); err != nil {
 		if s.pgDump, err = exec.LookPath("pg_dump"); err != nil {
-			return fmt.Errorf("no pg_dump in %s nor in PATH: install PostgreSQL's client programs there: %w", dir, err)
+			return fmt.Errorf("pg_dump not found in %s or in PATH: install PostgreSQL's client programs there: %w", dir, err)
 		}
 	}
 	return nil
@@ -174,7 +174,7 @@ func (s *Source) Wait(ctx context.Context) error {
 	cancel(err)
 	<-done
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
-		return fmt.Errorf("%w: the session that held it ended: %w", ErrChanged, err)
+		return fmt.Errorf("%w: the session that held the table locks ended: %w", ErrChanged, err)
 	}
 	return ctx.Err()
 }

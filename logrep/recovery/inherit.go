@@ -64,7 +64,7 @@ func startUser(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalo
 	rows, err := postgres.Query(ctx, conn, "SELECT x.gid FROM pg_catalog.pg_prepared_xacts x WHERE x.database = pg_catalog.current_database() "+
 		"AND x.gid ~ '^mtm-.*-user$' AND NOT EXISTS (SELECT FROM mtm.prepared p WHERE p.gid = x.gid)")
 	if err != nil {
-		return fmt.Errorf("list what users prepared: %w", err)
+		return fmt.Errorf("list users' prepared transactions: %w", err)
 	}
 	for _, row := range rows {
 		gid, ours := mtm.ParseUserName(string(row[0]))
@@ -76,7 +76,7 @@ func startUser(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalo
 			err = postgres.EndUser(ctx, conn, string(row[0]), false)
 		}
 		if err != nil {
-			return fmt.Errorf("end what users prepared: %w", err)
+			return fmt.Errorf("finish users' prepared transactions: %w", err)
 		}
 	}
 	found, err := postgres.ListPrepared(ctx, conn)

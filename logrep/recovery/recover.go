@@ -103,7 +103,7 @@ func (r *Recoverer) Run(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			r.cfg.Log.Log(ctx, postgres.Severity(err), "recovery lost its connection; connecting again", logkey.Error, err)
+			r.cfg.Log.Log(ctx, postgres.Severity(err), "recovery lost its connection; reconnecting", logkey.Error, err)
 			if time.Since(began) > 10*time.Second {
 				n = 1
 			}
@@ -250,7 +250,7 @@ func (r *Recoverer) again(ctx context.Context, s *executor.RecoverSession, group
 		return nil
 	}
 	if failures == 0 {
-		r.cfg.Log.Info("recovery sends changes one by one for a while", logkey.GID, group[0].GID.String(), "transactions", len(group), logkey.Error, err)
+		r.cfg.Log.Info("batched recovery failed; temporarily applying changes one by one", logkey.GID, group[0].GID.String(), "transactions", len(group), logkey.Error, err)
 		s.Singly()
 		return nil
 	}
@@ -258,7 +258,7 @@ func (r *Recoverer) again(ctx context.Context, s *executor.RecoverSession, group
 	if len(group) == 1 && failures > 3 {
 		log = r.cfg.Log.Error
 	}
-	log("a transaction that is committed elsewhere cannot be recovered yet", logkey.GID, group[0].GID.String(),
+	log("could not recover a transaction that other nodes committed; retrying", logkey.GID, group[0].GID.String(),
 		"transactions", len(group), logkey.Error, executor.ApplyError(r.cfg.Node, err), "detail", err.Error())
 	if len(group) > 1 {
 		return nil
@@ -325,7 +325,7 @@ func position(ctx context.Context, conn *pgconn.PgConn) (uint64, error) {
 		return 0, fmt.Errorf("read the position of recovery: %w", err)
 	}
 	if _, err := postgres.Query(ctx, conn, "SELECT set_config('synchronous_commit', 'on', true), "+postgres.EmitFlush); err != nil {
-		return 0, fmt.Errorf("flush what was recovered: %w", err)
+		return 0, fmt.Errorf("flush recovered transactions: %w", err)
 	}
 	return at, nil
 }

@@ -116,7 +116,7 @@ func (r *Recoverer) endBlockers(ctx context.Context, conn *pgconn.PgConn, b busy
 		case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || r.sink.Conflict(b.gid, 0, w.Blocker, cancel):
 			continue
 		default:
-			r.cfg.Log.Info("ending a session that blocks recovery", logkey.PID, w.Blocker, logkey.GID, b.gid.String())
+			r.cfg.Log.Info("terminating a session that blocks recovery", logkey.PID, w.Blocker, logkey.GID, b.gid.String())
 			err = postgres.StopBlocker(ctx, conn, postgres.AskTerminate, w)
 		}
 		if err != nil {

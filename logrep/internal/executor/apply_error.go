@@ -74,7 +74,7 @@ func ApplyError(node mtm.NodeID, err error) *mtm.Error {
 		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
 	}
 	if rel, fk, ok := missingParent(err); ok {
-		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row that foreign key %s refers to is not there any more", node, rel.name, postgres.QuoteIdent(fk.Name)))
+		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row referenced by foreign key %s no longer exists", node, rel.name, postgres.QuoteIdent(fk.Name)))
 	}
 	var st *stmtError
 	var own *mtm.Error

@@ -136,7 +136,7 @@ const secure = `DO 'BEGIN PERFORM pg_catalog.set_config(''search_path'', '''', t
 	`pg_catalog.set_config(''IntervalStyle'', ''postgres'', true), pg_catalog.set_config(''TimeZone'', ''UTC'', true), ` +
 	`pg_catalog.set_config(''lc_monetary'', ''C'', true), pg_catalog.set_config(''row_security'', ''off'', true); ` +
 	`IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN RAISE EXCEPTION USING ERRCODE = ''0A000'', ` +
-	`MESSAGE = ''what a statement calls where other nodes apply it has made temporary objects''; END IF; END'`
+	`MESSAGE = ''a function created temporary objects while another node applied the transaction''; END IF; END'`
 
 // withLiterals puts params into sql, which is ours, in place of $1, $2 and so on.
 func withLiterals(sql string, params [][]byte) string {

@@ -44,7 +44,7 @@ func (t *applyTxn) nextEnding() (*ddlEnding, error) {
 		}
 	}
 	if len(r.ahead) == 0 {
-		return nil, fmt.Errorf("%w: more DDL than at the first reading", payload.ErrPayload)
+		return nil, fmt.Errorf("%w: the number of DDL statements changed between two reads", payload.ErrPayload)
 	}
 	next := r.ahead[0]
 	r.ahead = r.ahead[1:]
@@ -188,5 +188,5 @@ func (t *applyTxn) differs(report *ddl.Report, differences []string) error {
 		return nil
 	}
 	return &mtm.Error{Code: mtm.CodeNotSupported, Msg: report.Tag + " would not have the same effect on all nodes", Detail: detail,
-		Hint: "Write out what the statement takes from its session, its server or the time. If the nodes differ already, mtmctl verify shows where."}
+		Hint: "Use constants in place of values that depend on the session, the server or the time. If the nodes already differ, mtmctl verify shows where."}
 }

@@ -66,7 +66,7 @@ func (t *applyTxn) order(content []byte, check bool) error {
 		}
 		if len(rows) == 0 {
 			return &mtm.Error{Code: "55000", Msg: "the prepared transaction is missing on another node",
-				Detail: fmt.Sprintf("PostgreSQL does not have %q any more; somebody ended it there.", m.GID)}
+				Detail: fmt.Sprintf("Prepared transaction %q was committed or rolled back directly on that node.", m.GID)}
 		}
 	}
 	rows, err := t.rows("UPDATE mtm.prepared SET commits = $2::pg_catalog.bool WHERE gid = $1 AND commits IS NULL RETURNING '1'",

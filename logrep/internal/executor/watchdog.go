@@ -117,7 +117,7 @@ func (d *Watchdog) Run(ctx context.Context) error {
 		}
 		for _, b := range silent {
 			if err := d.examine(ctx, b); err != nil && ctx.Err() == nil {
-				d.cfg.Log.Log(ctx, postgres.Severity(err), "cannot find out why PostgreSQL does not answer", logkey.Part, b.app, logkey.PID, b.conn.PID(), logkey.Error, err)
+				d.cfg.Log.Log(ctx, postgres.Severity(err), "could not check an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.PID, b.conn.PID(), logkey.Error, err)
 				d.disconnect()
 				break
 			}
@@ -208,7 +208,7 @@ func (d *Watchdog) giveUp(ctx context.Context, b *WatchedBackend) error {
 		return err
 	}
 	frozen.Wrote, frozen.Query = string(rows[0][0]) == "t", string(rows[0][1])
-	d.cfg.Log.Error("replacing a PostgreSQL process that does not answer", logkey.Part, b.app, logkey.Error, frozen)
+	d.cfg.Log.Error("replacing an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.Error, frozen)
 	b.frozen.Store(frozen)
 	b.release()
 	_ = b.conn.Conn().SetDeadline(time.Unix(1, 0)) // fails only if it is closed

@@ -60,7 +60,7 @@ func (w *Writer) drain(limit int) error {
 			return nil
 		}
 		if w.spills == nil {
-			return errors.New("a large transaction, and nowhere to spill it")
+			return errors.New("cannot spill a large transaction: no spill storage is configured")
 		}
 		spill, err := w.spills.Create()
 		if err != nil {
@@ -130,7 +130,7 @@ func Open(p mtm.Payload, spills Spills) (*Reader, error) {
 		return OpenInline(p.Data)
 	}
 	if spills == nil {
-		return nil, errors.New("a spilled payload, and nowhere to find it")
+		return nil, errors.New("cannot read a spilled payload: no spill storage is configured")
 	}
 	file, err := spills.Open(p.Spill)
 	if err != nil {
@@ -237,7 +237,7 @@ func (r *Reader) Next() (Frame, error) {
 // end checks that the end marker is where the frames end.
 func (r *Reader) end() error {
 	if len(r.data) != 0 || r.left != 0 {
-		return fmt.Errorf("%w: bytes after its end", ErrPayload)
+		return fmt.Errorf("%w: trailing bytes", ErrPayload)
 	}
 	return io.EOF
 }
@@ -245,14 +245,14 @@ func (r *Reader) end() error {
 func (r *Reader) take(n int) ([]byte, error) {
 	if r.in == nil {
 		if n > len(r.data) {
-			return nil, fmt.Errorf("%w: cut short", ErrPayload)
+			return nil, fmt.Errorf("%w: truncated", ErrPayload)
 		}
 		b := r.data[:n:n]
 		r.data = r.data[n:]
 		return b, nil
 	}
 	if int64(n) > r.left {
-		return nil, fmt.Errorf("%w: cut short", ErrPayload)
+		return nil, fmt.Errorf("%w: truncated", ErrPayload)
 	}
 	r.left -= int64(n)
 	b := make([]byte, n)

@@ -44,7 +44,7 @@ func EndSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...
 		rows, err := Query(ctx, conn, "SELECT pid, application_name, pg_terminate_backend(pid) FROM pg_stat_activity "+
 			"WHERE datname = current_database() AND pid <> pg_backend_pid() AND "+cond, args...)
 		if err != nil {
-			return fmt.Errorf("end old sessions: %w", err)
+			return fmt.Errorf("terminate old sessions: %w", err)
 		}
 		if len(rows) == 0 {
 			return nil

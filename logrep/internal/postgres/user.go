@@ -29,7 +29,7 @@ func CarryOut(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("end what users prepared: %w", err)
+		return fmt.Errorf("finish users' prepared transactions: %w", err)
 	}
 	return nil
 }

@@ -100,7 +100,7 @@ func Ensure(ctx context.Context, conn *pgconn.PgConn, slot string) (made bool, e
 		return false, err
 	}
 	if len(prepared) > 0 {
-		return false, fmt.Errorf("slot %q is missing, and cannot be made while %d transactions are prepared", slot, len(prepared))
+		return false, fmt.Errorf("slot %q is missing, and cannot be created while %d transactions are prepared", slot, len(prepared))
 	}
 	for _, name := range Names(slot) {
 		if err := Drop(ctx, conn, name); err != nil {
