@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -221,7 +222,9 @@ func TestWhoWorksMayFinish(t *testing.T) {
 		require.NoError(t, postgres.Run(t.Context(), holder, fmt.Sprintf("SET my.sleep = 600; BEGIN; ALTER TYPE known%d RENAME ATTRIBUTE a TO b", known)))
 		p.A.Exec(gid.SQL("PREPARE TRANSACTION"))
 		p.capture.Expect(gid)
-		go func() { _ = postgres.Run(context.WithoutCancel(t.Context()), holder, then) }()
+		var running sync.WaitGroup
+		running.Go(func() { _ = postgres.Run(t.Context(), holder, then) })
+		t.Cleanup(running.Wait) // before holder is closed
 		decodingWaitsFor(holder, "h.state = 'active' AND h.query = "+mtm.QuoteLiteral(then))
 		return holder, gid
 	}
