@@ -16,6 +16,7 @@ import (
 
 // plan says what is measured.
 type plan struct {
+	against   string // a commit; empty: none
 	systems   []string
 	workloads []workload
 	clients   []int
@@ -57,13 +58,14 @@ func run(ctx context.Context, args []string) error {
 	scale := fs.Int("scale", 10, "pgbench's scale: 100,000 accounts each")
 	out := fs.String("o", "", "write the report to this file too")
 	check := fs.Bool("check", false, "exit 1 if a floor is missed")
+	against := fs.String("against", "", "hash of a commit whose mtmd takes turns with this tree's")
 	var settings, mtmdSet list
 	fs.Var(&settings, "set", "key=value for every PostgreSQL; repeated")
 	fs.Var(&mtmdSet, "mtmd-set", "key=value for mtmd; repeated")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
-	p := plan{scale: *scale, seconds: 5, rounds: 2, clients: []int{1, 4, 16, 64}, settings: settings, mtmdSet: mtmdSet, check: *check}
+	p := plan{scale: *scale, seconds: 5, rounds: 2, clients: []int{1, 4, 16, 64}, settings: settings, mtmdSet: mtmdSet, check: *check, against: *against}
 	if *quick {
 		p.seconds, p.rounds, p.clients, p.scale = 2, 2, []int{1, 4, 16}, min(*scale, 5)
 	}
@@ -79,6 +81,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	if p.systems, err = chooseSystems(*systems); err != nil {
 		return err
+	}
+	if p.against != "" {
+		p.systems = withCounterparts(p.systems)
 	}
 	if p.clients, err = chooseClients(*clients, p.clients); err != nil {
 		return err
@@ -122,7 +127,7 @@ func measure(ctx context.Context, p plan, report io.Writer) (err error) {
 	if p.check && (missed > 0 || equal != nil) {
 		return errors.New("a floor was missed, or the nodes differ")
 	}
-	return nil
+	return writeComparison(report, p.against, cells)
 }
 
 func chooseSystems(text string) ([]string, error) {

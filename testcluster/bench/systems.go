@@ -30,6 +30,7 @@ var systemNames = []string{stock, sync2, mtmOne, mtm3}
 var systemTitles = map[string]string{
 	bare2pc: "bare 2PC on three stock", bareRelay: "stock behind a bare relay",
 	stock: "stock, single", sync2: "stock, ANY 2 remote_apply", mtmOne: "mtm, clients on one node", mtm3: "mtm, clients on three nodes",
+	otherOne: "other commit, one node", otherSpread: "other commit, three nodes",
 }
 
 // common is set on every PostgreSQL: memory, and no checkpoint in the middle of a turn.
@@ -52,13 +53,16 @@ type cell struct {
 	workload string
 	clients  int
 	result
-	phases phases // of mtmOne
+	phases phases    // of mtmOne
+	turns  []float64 // the rate of each turn
 }
 
 func clusterOf(system string) string {
 	switch system {
 	case mtmOne, mtm3:
 		return "mtm"
+	case otherOne, otherSpread:
+		return otherCluster
 	case bareRelay:
 		return stock
 	}
@@ -91,11 +95,11 @@ func (b *bench) start(ctx context.Context) error {
 					return err
 				}
 				b.urls[system] = []string{behind}
-			case name != "mtm" && n.ID == 1:
+			case name != "mtm" && name != otherCluster && n.ID == 1:
 				b.urls[system] = []string{n.PgURL}
-			case system == mtmOne && n.ID == 1:
+			case (system == mtmOne || system == otherOne) && n.ID == 1:
 				b.urls[system] = []string{n.URL}
-			case system == mtm3:
+			case system == mtm3 || system == otherSpread:
 				b.urls[system] = append(b.urls[system], n.URL)
 			}
 		}
@@ -112,6 +116,12 @@ func (b *bench) startCluster(ctx context.Context, name string) error {
 		if o.Mtmd, err = devcluster.FindMtmd(ctx); err != nil {
 			return err
 		}
+	case otherCluster:
+		dir, err := testcluster.BuildRelease(ctx, b.against)
+		if err != nil {
+			return err
+		}
+		o.Nodes, o.PostgresOnly, o.NoProxy, o.Socket, o.MtmdSettings, o.Mtmd = 3, false, true, true, b.mtmdSet, filepath.Join(dir, "mtmd")
 	case bare2pc:
 		o.Nodes = 3
 	default:
@@ -126,6 +136,9 @@ func (b *bench) startCluster(ctx context.Context, name string) error {
 	url := first.PgURL
 	if name == "mtm" {
 		url, b.http = first.URL, first.HTTP
+	}
+	if name == otherCluster {
+		url = first.URL
 	}
 	if name == sync2 {
 		if err := b.addStandbys(ctx, c, url); err != nil {
@@ -191,12 +204,14 @@ func (b *bench) run(ctx context.Context) ([]cell, error) {
 				for i, system := range b.systems {
 					one := &group[i]
 					one.system, one.workload, one.clients = system, w.name, clients
-					if system == mtm3 && clients < len(b.urls[system]) || system == bare2pc && w.name != "N" {
+					if (system == mtm3 || system == otherSpread) && clients < len(b.urls[system]) || system == bare2pc && w.name != "N" {
 						continue // nothing to spread, or not what it does
 					}
+					sum := one.tps
 					if err := b.turn(ctx, one, w); err != nil {
 						return nil, fmt.Errorf("%s, %s, %d clients: %w", system, w.title, clients, err)
 					}
+					one.turns = append(one.turns, one.tps-sum)
 					b.log("%-6s %2d clients, round %d: %-10s %8.0f tps on average so far", w.name, clients, round+1, system, one.tps/float64(round+1))
 				}
 			}
