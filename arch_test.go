@@ -65,6 +65,37 @@ func TestImportsFollowTheLayers(t *testing.T) {
 	}
 }
 
+// levels orders the parts inside logrep and cmd/mtmd. A part imports only parts of a lower level of the same tree.
+var levels = map[string]int{
+	"logrep/pgoutput": 0, "logrep/internal/await": 0, "logrep/internal/logkey": 0,
+	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
+	"logrep/internal/slots": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
+	"logrep/capture": 6, "logrep/apply": 6, "logrep/recovery": 6,
+	"logrep": 7, "logrep/initcopy": 8, "logrep/internal/pgtest": 8,
+
+	"cmd/mtmd/internal/config": 0, "cmd/mtmd/internal/fault": 0, "cmd/mtmd/internal/localpg": 0, "cmd/mtmd/internal/logkey": 0,
+	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/store": 0,
+	"cmd/mtmd/internal/engine": 1, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
+	"cmd/mtmd/internal/notifyrelay": 2, "cmd/mtmd/internal/reporting": 2,
+	"cmd/mtmd/internal/admin": 3, "cmd/mtmd": 4,
+}
+
+func TestPartsImportOnlyLowerLevels(t *testing.T) {
+	for dir, imports := range importsOfModule(t) {
+		for _, tree := range []string{"logrep", "cmd/mtmd"} {
+			if !within(dir, tree) {
+				continue
+			}
+			require.Contains(t, levels, dir, "name its level in arch_test.go")
+			for _, imp := range imports {
+				if to, _ := insideModule(imp); within(to, tree) && levels[to] >= levels[dir] {
+					t.Errorf("%s (level %d) imports %s (level %d)", dir, levels[dir], to, levels[to])
+				}
+			}
+		}
+	}
+}
+
 func TestDecidingCodeIsPure(t *testing.T) {
 	all := importsOfModule(t)
 	for _, dir := range pure {

@@ -14,7 +14,7 @@ import (
 
 // This file is about the client's own two-phase commit. PREPARE TRANSACTION 'x' prepares the block under a name of ours, then
 // commits, as any transaction is committed, one that announces it by the client's name. COMMIT PREPARED and ROLLBACK PREPARED are a
-// transaction that orders it. Package logrep's user.go says what the nodes make of that.
+// transaction that orders it. Package logrep/capture/user.go says what the nodes make of that.
 
 // maxGID is PostgreSQL's GIDSIZE, in bytes.
 const maxGID = 200

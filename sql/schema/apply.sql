@@ -1,4 +1,4 @@
--- What sessions that apply the rows of other nodes call. logrep/apply_suspend.go says when, and why it is safe.
+-- What sessions that apply the rows of other nodes call. logrep/internal/executor/apply_suspend.go says when, and why it is safe.
 
 -- Has this session, and no other, read the definition of a table again. It leaves no lock behind.
 CREATE OR REPLACE FUNCTION mtm.reload_table(rel oid) RETURNS void

@@ -1,5 +1,5 @@
 -- Transactions that users prepared (PREPARE TRANSACTION 'x'). PostgreSQL holds such a transaction under a name of ours on every
--- node, until a transaction of its own orders what becomes of it; logrep's user.go is the other side.
+-- node, until a transaction of its own orders what becomes of it; logrep/capture/user.go is the other side.
 
 CREATE TABLE IF NOT EXISTS mtm.prepared (
     name text PRIMARY KEY,          -- as the user gave it

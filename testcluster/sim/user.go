@@ -10,7 +10,7 @@ import (
 
 // This file is about transactions that users prepare and end later, from any node. The brain knows nothing of them: each is
 // announced by an ordinary transaction, which inserts a row for its name, and ended by another, the order, which deletes that row.
-// PostgreSQL holds the user's transaction with its locks in between. logrep's user.go is what is modelled here: in what order
+// PostgreSQL holds the user's transaction with its locks in between. logrep/capture/user.go is what is modelled here: in what order
 // the two are prepared and ended, and what a restart makes of what it finds.
 //
 // To the checker an order to commit is the transaction that does what the user's did.
