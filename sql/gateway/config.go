@@ -48,6 +48,10 @@ type Config struct {
 	Token func() string
 	// Channels learns what clients LISTEN to; nil: nobody does.
 	Channels Channels
+	// Locks grants locks that hold on all nodes; nil: all locks are local.
+	Locks Locks
+	// ClusterLocks reports, cheaply, whether advisory locks, row locks and SERIALIZABLE hold across nodes; nil: they do not.
+	ClusterLocks func() bool
 	// Numbers draws numbers for sequences of mode block; nil: there are none.
 	Numbers Numbers
 	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap. nil: that is never
