@@ -158,13 +158,13 @@ func (s *session) describeParse(m *meta, text string, params []byte) {
 	} else if m.def.setsDefault() || st.Kind == statement.Begin {
 		m.def.text = st.Text(text)
 	}
-	switch {
+	switch patches := s.patches(st, text, st.Hide); {
 	case st.Kind == statement.Begin && !st.Has(statement.AccessMode) && !s.readOnly.current:
 		m.def.writable = true
 		s.replaceParse(m, writable(st, text), params)
-	case len(st.Hide) > 0:
-		m.def.hide = newHidden(text, st.Hide)
-		s.replaceParse(m, statement.Apply(text, st.Hide), params)
+	case len(patches) > 0:
+		m.def.hide = newHidden(text, patches)
+		s.replaceParse(m, statement.Apply(text, patches), params)
 	}
 }
 

@@ -19,11 +19,12 @@ func newHidden(text string, patches []statement.Patch) *hidden { return &hidden{
 func (s *session) hideOurs(stmts []*statement.Statement, text string) {
 	var h *hidden
 	for _, st := range stmts {
-		if len(st.Hide) > 0 && h == nil {
+		patches := s.patches(st, text, st.Hide)
+		if len(patches) > 0 && h == nil {
 			h = newHidden(text, nil)
 		}
 		if h != nil {
-			h.patches = append(h.patches, st.Hide...)
+			h.patches = append(h.patches, patches...)
 		}
 	}
 	if h != nil {
@@ -37,13 +38,17 @@ func (s *session) hideOurs(stmts []*statement.Statement, text string) {
 // hidePiece is the text of one statement of several, which is run by itself.
 func (s *session) hidePiece(st *statement.Statement, text string) string {
 	piece := st.Text(text)
+	var hide []statement.Patch
+	if st.Kind == statement.Write {
+		hide = st.Hide
+	}
+	patches := slices.Clone(s.patches(st, text, hide))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unit.hide = nil
-	if st.Kind != statement.Write || len(st.Hide) == 0 {
+	if len(patches) == 0 {
 		return piece
 	}
-	patches := slices.Clone(st.Hide)
 	for i := range patches {
 		patches[i].At -= st.Start
 	}

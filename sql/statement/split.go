@@ -31,6 +31,8 @@ type Statement struct {
 	// Hide changes the text that the statement was found in. Read: so that what is ours does not show in the catalog. DDL: CONCURRENTLY
 	// becomes blanks.
 	Hide []Patch
+	// Locking changes that text too, but only while locks hold across nodes. Its patches overlap neither each other nor those of Hide.
+	Locking []Patch
 	// Like is where CREATE TABLE says LIKE and the name of a table, which Target is, and no INCLUDING; its Text is that. Len is 0 otherwise.
 	Like Patch
 	// Several are the names in a DROP TABLE, VIEW, SEQUENCE or INDEX of more than one, as written, and SeveralAt is where they stand.
