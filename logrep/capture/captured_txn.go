@@ -125,6 +125,8 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		}
 		t.changes[subxid]++
 		t.late = t.late || t.told
+	case mtm.FootprintPrefix:
+		return t.footprint(subxid, m)
 	case mtm.OpenPrefix:
 		t.sayOpen(string(m.Content))
 		return nil

@@ -31,7 +31,7 @@ func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logic
 			t.flags |= flags
 			t.messages.add()
 		}
-	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix:
+	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix:
 		token, content, _ := strings.Cut(string(m.Content), " ")
 		if s.cfg.Genuine == nil || !s.cfg.Genuine(token) {
 			t.claims = t.claims || m.Prefix == mtm.OpenPrefix

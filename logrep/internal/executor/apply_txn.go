@@ -131,7 +131,7 @@ func (t *applyTxn) prepare() error {
 
 // frame applies one message.
 func (t *applyTxn) frame(f payload.Frame) error {
-	if t.skip > 0 && f.Kind != 'M' && f.Kind != 'R' {
+	if t.skip > 0 && f.Kind != 'M' && f.Kind != 'R' || t.fk == nil && f.IsFootprint() { // recovery has no t.fk, and takes no such locks
 		return nil
 	}
 	if f.Kind != 'D' && len(t.gone) > 0 {

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 
+	"mtm"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -20,6 +21,8 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 		return t.makeLocal(string(m.Content))
 	case m.Prefix == payload.PrefixClient && t.skip == 0: // else the statement that is replayed emits it
 		return t.emit(m.Content)
+	case m.Prefix == mtm.FootprintPrefix:
+		return t.footprint(m.Content)
 	case m.Prefix == payload.PrefixSetval:
 		return t.followSetval(m.Content)
 	case m.Prefix == payload.PrefixBlock:

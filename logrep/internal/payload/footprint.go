@@ -1,0 +1,36 @@
+package payload
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+
+	"mtm"
+)
+
+// logicalHeader is the bytes of a logical message before its prefix: flags and LSN.
+const logicalHeader = 1 + 8
+
+// IsFootprint reports whether f holds an mtm.Footprint.
+func (f Frame) IsFootprint() bool {
+	return f.Kind == 'M' && len(f.Body) > logicalHeader && bytes.HasPrefix(f.Body[logicalHeader:], []byte(mtm.FootprintPrefix+"\x00"))
+}
+
+// ParseFootprint reads the content of a message with the prefix mtm.FootprintPrefix. Its advisory and table locks are valid.
+func ParseFootprint(content []byte) (mtm.Footprint, error) {
+	var f mtm.Footprint
+	if err := json.Unmarshal(content, &f); err != nil {
+		return f, fmt.Errorf("%w: footprint: %w", ErrPayload, err)
+	}
+	for _, l := range f.Advisory {
+		if l.Mode != mtm.LockShare && l.Mode != mtm.LockExclusive || l.ObjSubID != 1 && l.ObjSubID != 2 {
+			return f, fmt.Errorf("%w: footprint: invalid advisory lock %+v", ErrPayload, l)
+		}
+	}
+	for _, l := range f.Tables {
+		if !l.Mode.Valid() {
+			return f, fmt.Errorf("%w: footprint: no lock mode for table %s.%s", ErrPayload, l.Schema, l.Name)
+		}
+	}
+	return f, nil
+}
