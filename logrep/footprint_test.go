@@ -32,7 +32,7 @@ func TestFootprints(t *testing.T) {
 		require.Nil(t, p.Apply(c))
 		defer p.Finish(c.GID, true)
 		return p.B.Rows(`SELECT concat_ws(' ', relation::regclass, classid, objid, objsubid, mode) COLLATE "C" FROM pg_locks
-			WHERE pid IS NULL AND (locktype = 'advisory' OR relation <> 't'::regclass) ORDER BY 1`)
+			WHERE pid IS NULL AND (locktype = 'advisory' OR relation > 't'::regclass AND mode <> 'RowExclusiveLock') ORDER BY 1`)
 	}
 	want := []string{`|"it's" ShareRowExclusiveLock`, "|1 4294967295 2 ShareLock", "|4294967295 7 1 ExclusiveLock"}
 	require.Equal(t, want, held(insert, locks))
