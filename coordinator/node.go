@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mtm"
+	"mtm/coordinator/locks"
 	"mtm/generations"
 )
 
@@ -49,6 +50,8 @@ type Plant struct {
 	OwnForgotten    bool // after a restart, leave what this node had committed as origin, and not synced, to the resolver
 	SoftAbort       bool // roll back what this origin had accepted before that is durable
 	NoPromises      bool // leave promises out of checkpoints
+
+	Locks locks.Plant
 }
 
 func (c Config) withDefaults() Config {
@@ -75,6 +78,7 @@ type Node struct {
 	gen   mtm.Generation
 	now   uint64
 	ready Ready
+	locks *locks.Manager
 
 	txns      map[mtm.GID]*txn
 	outcomes  map[mtm.GID]bool      // finished here, not yet everywhere; true is committed
@@ -128,6 +132,7 @@ type Node struct {
 // New makes a Node that knows nothing yet.
 func New(cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), gen: cfg.Generation, noSlot: cfg.NoSlot, peers: map[mtm.NodeID]uint64{}}
+	n.locks = n.newLocks()
 	n.reset()
 	return n
 }
@@ -212,6 +217,7 @@ func (n *Node) Step(ev Event) {
 		n.driveLeave()
 		n.turn()
 	}
+	n.stepLocks(ev)
 }
 
 func (n *Node) receive(m mtm.Message) {

@@ -167,6 +167,7 @@ type Received struct {
 type PeerUp struct {
 	Node        mtm.NodeID
 	Incarnation uint64
+	Locks       bool // the peer has a lock manager
 }
 
 // PeerDown: the link to a peer is lost, or the peer is silent for heartbeat_recv_timeout.

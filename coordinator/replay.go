@@ -104,6 +104,7 @@ func (n *Node) Start(prepared []mtm.GID, committed ...mtm.GID) {
 	n.started = true
 	n.endReplay()
 	n.startMachine()
+	n.enterLocks()
 	slices.SortFunc(prepared, func(a, b mtm.GID) int {
 		if a.Less(b) {
 			return -1

@@ -71,6 +71,7 @@ func (n *Node) leave() {
 	n.gen = n.m.State().Gen
 	clear(n.served) // what was asked for in an earlier generation is refused, so a node that is added again may count from anywhere
 	n.changeStream()
+	n.enterLocks()
 	why := mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen))
 	n.checkGate()
 	for _, t := range sorted(n.txns) {

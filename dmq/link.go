@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
 
@@ -70,7 +71,8 @@ type link struct {
 	inSeq  uint64          // highest received from theirs
 	inBulk map[uint64]bool // large payloads of theirs: false: arriving, true: delivered
 
-	mark Mark // the most that the peer said of its journal
+	mark     Mark // the most that the peer said of its journal
+	features proto.Features
 
 	answered  time.Time // when the peer last answered a greeting or a heartbeat
 	lastAck   time.Time
@@ -188,7 +190,7 @@ func (l *link) greeted(s *stream, h *mtmpb.Hello) (mine end, received uint64, er
 	if l.in != nil {
 		l.in.cancel(errors.New("the peer has connected again"))
 	}
-	l.in = s
+	l.in, l.features = s, proto.Features(h.Features)
 	l.joinLocked()
 	if l.out == nil {
 		signal(l.call)

@@ -179,6 +179,9 @@ func (q *Queue) Send(m mtm.Message) {
 	if up, _ := l.isUp(); !up {
 		return
 	}
+	if need := proto.Needs(m.Body); need != 0 && !q.Features(m.To).Has(need) {
+		return
+	}
 	p := proto.EncodeMessage(m)
 	if _, err := proto.DecodeMessage(p); err != nil {
 		q.cfg.Logger.Error("dropped an invalid outgoing message", keyPeer, int(m.To), keyError, err)

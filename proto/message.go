@@ -43,6 +43,10 @@ func EncodeMessage(m mtm.Message) *mtmpb.Message {
 		p.Body = &mtmpb.Message_Wound{Wound: &mtmpb.Wound{Gid: encodeGID(b.GID), For: encodeGID(b.For)}}
 	case mtm.Forget:
 		p.Body = &mtmpb.Message_Forget{Forget: &mtmpb.Forget{Upto: b.Upto, Gen: b.Gen}}
+	case mtm.LockReport:
+		p.Body = encodeLockReport(b)
+	case mtm.LockReply:
+		p.Body = encodeLockReply(b)
 	default:
 		encodeGenerations(p, m.Body)
 	}
@@ -98,6 +102,10 @@ func decodeBody(p *mtmpb.Message) (mtm.Body, error) {
 		body = mtm.Wound{GID: d.gid(b.Wound.GetGid()), For: d.gid(b.Wound.GetFor())}
 	case *mtmpb.Message_Forget:
 		body = mtm.Forget{Upto: b.Forget.GetUpto(), Gen: b.Forget.GetGen()}
+	case *mtmpb.Message_LockReport:
+		body = d.lockReport(b.LockReport)
+	case *mtmpb.Message_LockReply:
+		body = decodeLockReply(b.LockReply)
 	default:
 		body = d.generations(p)
 	}

@@ -187,10 +187,11 @@ type Hello struct {
 	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	From          uint32                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
 	To            uint32                 `protobuf:"varint,4,opt,name=to,proto3" json:"to,omitempty"`
-	End           *End                   `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`        // the caller's
-	First         uint64                 `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"`   // the lowest sequence that the caller can still send
-	Member        string                 `protobuf:"bytes,7,opt,name=member,proto3" json:"member,omitempty"`  // the caller since it was added; a copy of it has the same
-	Record        uint64                 `protobuf:"varint,8,opt,name=record,proto3" json:"record,omitempty"` // of its journal, the last that is on disk
+	End           *End                   `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`            // the caller's
+	First         uint64                 `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"`       // the lowest sequence that the caller can still send
+	Member        string                 `protobuf:"bytes,7,opt,name=member,proto3" json:"member,omitempty"`      // the caller since it was added; a copy of it has the same
+	Record        uint64                 `protobuf:"varint,8,opt,name=record,proto3" json:"record,omitempty"`     // of its journal, the last that is on disk
+	Features      uint64                 `protobuf:"varint,9,opt,name=features,proto3" json:"features,omitempty"` // proto.Features
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -277,6 +278,13 @@ func (x *Hello) GetMember() string {
 func (x *Hello) GetRecord() uint64 {
 	if x != nil {
 		return x.Record
+	}
+	return 0
+}
+
+func (x *Hello) GetFeatures() uint64 {
+	if x != nil {
+		return x.Features
 	}
 	return 0
 }
@@ -1139,6 +1147,8 @@ type Message struct {
 	//	*Message_RecoverTxn
 	//	*Message_RecoverDone
 	//	*Message_RecoverAck
+	//	*Message_LockReport
+	//	*Message_LockReply
 	Body          isMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1375,6 +1385,24 @@ func (x *Message) GetRecoverAck() *RecoverAck {
 	return nil
 }
 
+func (x *Message) GetLockReport() *LockReport {
+	if x != nil {
+		if x, ok := x.Body.(*Message_LockReport); ok {
+			return x.LockReport
+		}
+	}
+	return nil
+}
+
+func (x *Message) GetLockReply() *LockReply {
+	if x != nil {
+		if x, ok := x.Body.(*Message_LockReply); ok {
+			return x.LockReply
+		}
+	}
+	return nil
+}
+
 type isMessage_Body interface {
 	isMessage_Body()
 }
@@ -1459,6 +1487,14 @@ type Message_RecoverAck struct {
 	RecoverAck *RecoverAck `protobuf:"bytes,35,opt,name=recover_ack,json=recoverAck,proto3,oneof"`
 }
 
+type Message_LockReport struct {
+	LockReport *LockReport `protobuf:"bytes,36,opt,name=lock_report,json=lockReport,proto3,oneof"` // only to a peer with FeatureLocks
+}
+
+type Message_LockReply struct {
+	LockReply *LockReply `protobuf:"bytes,37,opt,name=lock_reply,json=lockReply,proto3,oneof"` // likewise
+}
+
 func (*Message_Prepare) isMessage_Body() {}
 
 func (*Message_Vote) isMessage_Body() {}
@@ -1498,6 +1534,10 @@ func (*Message_RecoverTxn) isMessage_Body() {}
 func (*Message_RecoverDone) isMessage_Body() {}
 
 func (*Message_RecoverAck) isMessage_Body() {}
+
+func (*Message_LockReport) isMessage_Body() {}
+
+func (*Message_LockReply) isMessage_Body() {}
 
 type Prepare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2884,6 +2924,350 @@ func (x *RecoverAck) GetSeq() uint64 {
 	return 0
 }
 
+type LockEpoch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gen           uint64                 `protobuf:"varint,1,opt,name=gen,proto3" json:"gen,omitempty"`
+	Master        uint64                 `protobuf:"varint,2,opt,name=master,proto3" json:"master,omitempty"`
+	Member        uint64                 `protobuf:"varint,3,opt,name=member,proto3" json:"member,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockEpoch) Reset() {
+	*x = LockEpoch{}
+	mi := &file_mtm_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockEpoch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockEpoch) ProtoMessage() {}
+
+func (x *LockEpoch) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockEpoch.ProtoReflect.Descriptor instead.
+func (*LockEpoch) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *LockEpoch) GetGen() uint64 {
+	if x != nil {
+		return x.Gen
+	}
+	return 0
+}
+
+func (x *LockEpoch) GetMaster() uint64 {
+	if x != nil {
+		return x.Master
+	}
+	return 0
+}
+
+func (x *LockEpoch) GetMember() uint64 {
+	if x != nil {
+		return x.Member
+	}
+	return 0
+}
+
+type LockClaim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ticket        uint64                 `protobuf:"varint,1,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	Pid           uint32                 `protobuf:"varint,2,opt,name=pid,proto3" json:"pid,omitempty"`
+	Mode          uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"` // mtm.LockMode
+	Try           bool                   `protobuf:"varint,4,opt,name=try,proto3" json:"try,omitempty"`
+	Held          bool                   `protobuf:"varint,5,opt,name=held,proto3" json:"held,omitempty"`
+	ClassId       uint32                 `protobuf:"varint,6,opt,name=class_id,json=classId,proto3" json:"class_id,omitempty"`
+	ObjId         uint32                 `protobuf:"varint,7,opt,name=obj_id,json=objId,proto3" json:"obj_id,omitempty"`
+	ObjSubId      uint32                 `protobuf:"varint,8,opt,name=obj_sub_id,json=objSubId,proto3" json:"obj_sub_id,omitempty"` // 0: a table
+	Schema        []byte                 `protobuf:"bytes,9,opt,name=schema,proto3" json:"schema,omitempty"`
+	Table         []byte                 `protobuf:"bytes,10,opt,name=table,proto3" json:"table,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockClaim) Reset() {
+	*x = LockClaim{}
+	mi := &file_mtm_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockClaim) ProtoMessage() {}
+
+func (x *LockClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockClaim.ProtoReflect.Descriptor instead.
+func (*LockClaim) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *LockClaim) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
+}
+
+func (x *LockClaim) GetPid() uint32 {
+	if x != nil {
+		return x.Pid
+	}
+	return 0
+}
+
+func (x *LockClaim) GetMode() uint32 {
+	if x != nil {
+		return x.Mode
+	}
+	return 0
+}
+
+func (x *LockClaim) GetTry() bool {
+	if x != nil {
+		return x.Try
+	}
+	return false
+}
+
+func (x *LockClaim) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
+func (x *LockClaim) GetClassId() uint32 {
+	if x != nil {
+		return x.ClassId
+	}
+	return 0
+}
+
+func (x *LockClaim) GetObjId() uint32 {
+	if x != nil {
+		return x.ObjId
+	}
+	return 0
+}
+
+func (x *LockClaim) GetObjSubId() uint32 {
+	if x != nil {
+		return x.ObjSubId
+	}
+	return 0
+}
+
+func (x *LockClaim) GetSchema() []byte {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *LockClaim) GetTable() []byte {
+	if x != nil {
+		return x.Table
+	}
+	return nil
+}
+
+type LockReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         *LockEpoch             `protobuf:"bytes,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Full          bool                   `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`
+	Dropped       []uint64               `protobuf:"varint,4,rep,packed,name=dropped,proto3" json:"dropped,omitempty"`
+	Claims        []*LockClaim           `protobuf:"bytes,5,rep,name=claims,proto3" json:"claims,omitempty"`
+	Probe         uint64                 `protobuf:"varint,6,opt,name=probe,proto3" json:"probe,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockReport) Reset() {
+	*x = LockReport{}
+	mi := &file_mtm_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockReport) ProtoMessage() {}
+
+func (x *LockReport) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockReport.ProtoReflect.Descriptor instead.
+func (*LockReport) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *LockReport) GetEpoch() *LockEpoch {
+	if x != nil {
+		return x.Epoch
+	}
+	return nil
+}
+
+func (x *LockReport) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *LockReport) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *LockReport) GetDropped() []uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return nil
+}
+
+func (x *LockReport) GetClaims() []*LockClaim {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *LockReport) GetProbe() uint64 {
+	if x != nil {
+		return x.Probe
+	}
+	return 0
+}
+
+type LockReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         *LockEpoch             `protobuf:"bytes,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Poll          bool                   `protobuf:"varint,3,opt,name=poll,proto3" json:"poll,omitempty"`
+	Probe         uint64                 `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"`
+	Granted       []uint64               `protobuf:"varint,5,rep,packed,name=granted,proto3" json:"granted,omitempty"`
+	Denied        []uint64               `protobuf:"varint,6,rep,packed,name=denied,proto3" json:"denied,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockReply) Reset() {
+	*x = LockReply{}
+	mi := &file_mtm_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockReply) ProtoMessage() {}
+
+func (x *LockReply) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockReply.ProtoReflect.Descriptor instead.
+func (*LockReply) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *LockReply) GetEpoch() *LockEpoch {
+	if x != nil {
+		return x.Epoch
+	}
+	return nil
+}
+
+func (x *LockReply) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *LockReply) GetPoll() bool {
+	if x != nil {
+		return x.Poll
+	}
+	return false
+}
+
+func (x *LockReply) GetProbe() uint64 {
+	if x != nil {
+		return x.Probe
+	}
+	return 0
+}
+
+func (x *LockReply) GetGranted() []uint64 {
+	if x != nil {
+		return x.Granted
+	}
+	return nil
+}
+
+func (x *LockReply) GetDenied() []uint64 {
+	if x != nil {
+		return x.Denied
+	}
+	return nil
+}
+
 // Record is one entry of the journal. On disk it follows one byte: the version of the format.
 type Record struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2910,7 +3294,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +3306,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2935,7 +3319,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{41}
+	return file_mtm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Record) GetBody() isRecord_Body {
@@ -3174,7 +3558,7 @@ type RecPrepare struct {
 
 func (x *RecPrepare) Reset() {
 	*x = RecPrepare{}
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3186,7 +3570,7 @@ func (x *RecPrepare) String() string {
 func (*RecPrepare) ProtoMessage() {}
 
 func (x *RecPrepare) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3199,7 +3583,7 @@ func (x *RecPrepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPrepare.ProtoReflect.Descriptor instead.
 func (*RecPrepare) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{42}
+	return file_mtm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RecPrepare) GetGid() *GID {
@@ -3262,7 +3646,7 @@ type RecPromise struct {
 
 func (x *RecPromise) Reset() {
 	*x = RecPromise{}
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3658,7 @@ func (x *RecPromise) String() string {
 func (*RecPromise) ProtoMessage() {}
 
 func (x *RecPromise) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3671,7 @@ func (x *RecPromise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPromise.ProtoReflect.Descriptor instead.
 func (*RecPromise) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{43}
+	return file_mtm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RecPromise) GetGid() *GID {
@@ -3323,7 +3707,7 @@ type RecAccept struct {
 
 func (x *RecAccept) Reset() {
 	*x = RecAccept{}
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3335,7 +3719,7 @@ func (x *RecAccept) String() string {
 func (*RecAccept) ProtoMessage() {}
 
 func (x *RecAccept) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3348,7 +3732,7 @@ func (x *RecAccept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecAccept.ProtoReflect.Descriptor instead.
 func (*RecAccept) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{44}
+	return file_mtm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RecAccept) GetGid() *GID {
@@ -3389,7 +3773,7 @@ type RecDecide struct {
 
 func (x *RecDecide) Reset() {
 	*x = RecDecide{}
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +3785,7 @@ func (x *RecDecide) String() string {
 func (*RecDecide) ProtoMessage() {}
 
 func (x *RecDecide) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3798,7 @@ func (x *RecDecide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecDecide.ProtoReflect.Descriptor instead.
 func (*RecDecide) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{45}
+	return file_mtm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RecDecide) GetGid() *GID {
@@ -3440,7 +3824,7 @@ type RecReserve struct {
 
 func (x *RecReserve) Reset() {
 	*x = RecReserve{}
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3836,7 @@ func (x *RecReserve) String() string {
 func (*RecReserve) ProtoMessage() {}
 
 func (x *RecReserve) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3849,7 @@ func (x *RecReserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecReserve.ProtoReflect.Descriptor instead.
 func (*RecReserve) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{46}
+	return file_mtm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecReserve) GetUpto() uint64 {
@@ -3485,7 +3869,7 @@ type RecForget struct {
 
 func (x *RecForget) Reset() {
 	*x = RecForget{}
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3497,7 +3881,7 @@ func (x *RecForget) String() string {
 func (*RecForget) ProtoMessage() {}
 
 func (x *RecForget) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +3894,7 @@ func (x *RecForget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecForget.ProtoReflect.Descriptor instead.
 func (*RecForget) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{47}
+	return file_mtm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecForget) GetOrigin() uint32 {
@@ -3536,7 +3920,7 @@ type RecCheckpoint struct {
 
 func (x *RecCheckpoint) Reset() {
 	*x = RecCheckpoint{}
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3548,7 +3932,7 @@ func (x *RecCheckpoint) String() string {
 func (*RecCheckpoint) ProtoMessage() {}
 
 func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3561,7 +3945,7 @@ func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpoint.ProtoReflect.Descriptor instead.
 func (*RecCheckpoint) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{48}
+	return file_mtm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RecCheckpoint) GetGeneration() *Generation {
@@ -3579,7 +3963,7 @@ type RecCheckpointEnd struct {
 
 func (x *RecCheckpointEnd) Reset() {
 	*x = RecCheckpointEnd{}
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3591,7 +3975,7 @@ func (x *RecCheckpointEnd) String() string {
 func (*RecCheckpointEnd) ProtoMessage() {}
 
 func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3604,7 +3988,7 @@ func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpointEnd.ProtoReflect.Descriptor instead.
 func (*RecCheckpointEnd) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{49}
+	return file_mtm_proto_rawDescGZIP(), []int{53}
 }
 
 type RecGeneration struct {
@@ -3621,7 +4005,7 @@ type RecGeneration struct {
 
 func (x *RecGeneration) Reset() {
 	*x = RecGeneration{}
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +4017,7 @@ func (x *RecGeneration) String() string {
 func (*RecGeneration) ProtoMessage() {}
 
 func (x *RecGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +4030,7 @@ func (x *RecGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecGeneration.ProtoReflect.Descriptor instead.
 func (*RecGeneration) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{50}
+	return file_mtm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RecGeneration) GetGen() *Generation {
@@ -3702,7 +4086,7 @@ type RecMark struct {
 
 func (x *RecMark) Reset() {
 	*x = RecMark{}
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3714,7 +4098,7 @@ func (x *RecMark) String() string {
 func (*RecMark) ProtoMessage() {}
 
 func (x *RecMark) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3727,7 +4111,7 @@ func (x *RecMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecMark.ProtoReflect.Descriptor instead.
 func (*RecMark) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{51}
+	return file_mtm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecMark) GetGen() *Generation {
@@ -3764,7 +4148,7 @@ type RecRecover struct {
 
 func (x *RecRecover) Reset() {
 	*x = RecRecover{}
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3776,7 +4160,7 @@ func (x *RecRecover) String() string {
 func (*RecRecover) ProtoMessage() {}
 
 func (x *RecRecover) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3789,7 +4173,7 @@ func (x *RecRecover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecRecover.ProtoReflect.Descriptor instead.
 func (*RecRecover) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{52}
+	return file_mtm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecRecover) GetGid() *GID {
@@ -3836,7 +4220,7 @@ type RecVoid struct {
 
 func (x *RecVoid) Reset() {
 	*x = RecVoid{}
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3848,7 +4232,7 @@ func (x *RecVoid) String() string {
 func (*RecVoid) ProtoMessage() {}
 
 func (x *RecVoid) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3861,7 +4245,7 @@ func (x *RecVoid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecVoid.ProtoReflect.Descriptor instead.
 func (*RecVoid) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{53}
+	return file_mtm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecVoid) GetAbove() uint64 {
@@ -3881,7 +4265,7 @@ type RecBase struct {
 
 func (x *RecBase) Reset() {
 	*x = RecBase{}
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3893,7 +4277,7 @@ func (x *RecBase) String() string {
 func (*RecBase) ProtoMessage() {}
 
 func (x *RecBase) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3906,7 +4290,7 @@ func (x *RecBase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecBase.ProtoReflect.Descriptor instead.
 func (*RecBase) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{54}
+	return file_mtm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RecBase) GetHave() []*OriginHave {
@@ -3933,7 +4317,7 @@ type RecHave struct {
 
 func (x *RecHave) Reset() {
 	*x = RecHave{}
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3945,7 +4329,7 @@ func (x *RecHave) String() string {
 func (*RecHave) ProtoMessage() {}
 
 func (x *RecHave) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3958,7 +4342,7 @@ func (x *RecHave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecHave.ProtoReflect.Descriptor instead.
 func (*RecHave) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{55}
+	return file_mtm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RecHave) GetOrigin() uint32 {
@@ -3988,7 +4372,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"A\n" +
 	"\x03End\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x18\n" +
-	"\asession\x18\x02 \x01(\x04R\asession\"\xc4\x01\n" +
+	"\asession\x18\x02 \x01(\x04R\asession\"\xe0\x01\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
@@ -3997,7 +4381,8 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03end\x18\x05 \x01(\v2\v.mtm.v1.EndR\x03end\x12\x14\n" +
 	"\x05first\x18\x06 \x01(\x04R\x05first\x12\x16\n" +
 	"\x06member\x18\a \x01(\tR\x06member\x12\x16\n" +
-	"\x06record\x18\b \x01(\x04R\x06record\"^\n" +
+	"\x06record\x18\b \x01(\x04R\x06record\x12\x1a\n" +
+	"\bfeatures\x18\t \x01(\x04R\bfeatures\"^\n" +
 	"\aWelcome\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\x03end\x18\x02 \x01(\v2\v.mtm.v1.EndR\x03end\x12\x1a\n" +
@@ -4056,7 +4441,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x01(\x04R\amembers\x12\x1e\n" +
 	"\n" +
 	"configured\x18\x03 \x01(\x04R\n" +
-	"configured\"\xdc\a\n" +
+	"configured\"\xc7\b\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12+\n" +
@@ -4081,7 +4466,11 @@ const file_mtm_proto_rawDesc = "" +
 	"recoverTxn\x128\n" +
 	"\frecover_done\x18\" \x01(\v2\x13.mtm.v1.RecoverDoneH\x00R\vrecoverDone\x125\n" +
 	"\vrecover_ack\x18# \x01(\v2\x12.mtm.v1.RecoverAckH\x00R\n" +
-	"recoverAckB\x06\n" +
+	"recoverAck\x125\n" +
+	"\vlock_report\x18$ \x01(\v2\x12.mtm.v1.LockReportH\x00R\n" +
+	"lockReport\x122\n" +
+	"\n" +
+	"lock_reply\x18% \x01(\v2\x11.mtm.v1.LockReplyH\x00R\tlockReplyB\x06\n" +
 	"\x04body\"\xab\x01\n" +
 	"\aPrepare\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x10\n" +
@@ -4184,7 +4573,39 @@ const file_mtm_proto_rawDesc = "" +
 	"\n" +
 	"RecoverAck\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\x04R\x06stream\x12\x10\n" +
-	"\x03seq\x18\x02 \x01(\x04R\x03seq\"\xa8\x05\n" +
+	"\x03seq\x18\x02 \x01(\x04R\x03seq\"M\n" +
+	"\tLockEpoch\x12\x10\n" +
+	"\x03gen\x18\x01 \x01(\x04R\x03gen\x12\x16\n" +
+	"\x06master\x18\x02 \x01(\x04R\x06master\x12\x16\n" +
+	"\x06member\x18\x03 \x01(\x04R\x06member\"\xed\x01\n" +
+	"\tLockClaim\x12\x16\n" +
+	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\x12\x10\n" +
+	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x12\n" +
+	"\x04mode\x18\x03 \x01(\rR\x04mode\x12\x10\n" +
+	"\x03try\x18\x04 \x01(\bR\x03try\x12\x12\n" +
+	"\x04held\x18\x05 \x01(\bR\x04held\x12\x19\n" +
+	"\bclass_id\x18\x06 \x01(\rR\aclassId\x12\x15\n" +
+	"\x06obj_id\x18\a \x01(\rR\x05objId\x12\x1c\n" +
+	"\n" +
+	"obj_sub_id\x18\b \x01(\rR\bobjSubId\x12\x16\n" +
+	"\x06schema\x18\t \x01(\fR\x06schema\x12\x14\n" +
+	"\x05table\x18\n" +
+	" \x01(\fR\x05table\"\xb6\x01\n" +
+	"\n" +
+	"LockReport\x12'\n" +
+	"\x05epoch\x18\x01 \x01(\v2\x11.mtm.v1.LockEpochR\x05epoch\x12\x10\n" +
+	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x12\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\x12\x18\n" +
+	"\adropped\x18\x04 \x03(\x04R\adropped\x12)\n" +
+	"\x06claims\x18\x05 \x03(\v2\x11.mtm.v1.LockClaimR\x06claims\x12\x14\n" +
+	"\x05probe\x18\x06 \x01(\x04R\x05probe\"\xa2\x01\n" +
+	"\tLockReply\x12'\n" +
+	"\x05epoch\x18\x01 \x01(\v2\x11.mtm.v1.LockEpochR\x05epoch\x12\x10\n" +
+	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x12\n" +
+	"\x04poll\x18\x03 \x01(\bR\x04poll\x12\x14\n" +
+	"\x05probe\x18\x04 \x01(\x04R\x05probe\x12\x18\n" +
+	"\agranted\x18\x05 \x03(\x04R\agranted\x12\x16\n" +
+	"\x06denied\x18\x06 \x03(\x04R\x06denied\"\xa8\x05\n" +
 	"\x06Record\x12.\n" +
 	"\aprepare\x18\x01 \x01(\v2\x12.mtm.v1.RecPrepareH\x00R\aprepare\x12.\n" +
 	"\apromise\x18\x02 \x01(\v2\x12.mtm.v1.RecPromiseH\x00R\apromise\x12+\n" +
@@ -4285,7 +4706,7 @@ func file_mtm_proto_rawDescGZIP() []byte {
 	return file_mtm_proto_rawDescData
 }
 
-var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_mtm_proto_goTypes = []any{
 	(*AdminRequest)(nil),     // 0: mtm.v1.AdminRequest
 	(*AdminResponse)(nil),    // 1: mtm.v1.AdminResponse
@@ -4328,21 +4749,25 @@ var file_mtm_proto_goTypes = []any{
 	(*RecoverTxn)(nil),       // 38: mtm.v1.RecoverTxn
 	(*RecoverDone)(nil),      // 39: mtm.v1.RecoverDone
 	(*RecoverAck)(nil),       // 40: mtm.v1.RecoverAck
-	(*Record)(nil),           // 41: mtm.v1.Record
-	(*RecPrepare)(nil),       // 42: mtm.v1.RecPrepare
-	(*RecPromise)(nil),       // 43: mtm.v1.RecPromise
-	(*RecAccept)(nil),        // 44: mtm.v1.RecAccept
-	(*RecDecide)(nil),        // 45: mtm.v1.RecDecide
-	(*RecReserve)(nil),       // 46: mtm.v1.RecReserve
-	(*RecForget)(nil),        // 47: mtm.v1.RecForget
-	(*RecCheckpoint)(nil),    // 48: mtm.v1.RecCheckpoint
-	(*RecCheckpointEnd)(nil), // 49: mtm.v1.RecCheckpointEnd
-	(*RecGeneration)(nil),    // 50: mtm.v1.RecGeneration
-	(*RecMark)(nil),          // 51: mtm.v1.RecMark
-	(*RecRecover)(nil),       // 52: mtm.v1.RecRecover
-	(*RecVoid)(nil),          // 53: mtm.v1.RecVoid
-	(*RecBase)(nil),          // 54: mtm.v1.RecBase
-	(*RecHave)(nil),          // 55: mtm.v1.RecHave
+	(*LockEpoch)(nil),        // 41: mtm.v1.LockEpoch
+	(*LockClaim)(nil),        // 42: mtm.v1.LockClaim
+	(*LockReport)(nil),       // 43: mtm.v1.LockReport
+	(*LockReply)(nil),        // 44: mtm.v1.LockReply
+	(*Record)(nil),           // 45: mtm.v1.Record
+	(*RecPrepare)(nil),       // 46: mtm.v1.RecPrepare
+	(*RecPromise)(nil),       // 47: mtm.v1.RecPromise
+	(*RecAccept)(nil),        // 48: mtm.v1.RecAccept
+	(*RecDecide)(nil),        // 49: mtm.v1.RecDecide
+	(*RecReserve)(nil),       // 50: mtm.v1.RecReserve
+	(*RecForget)(nil),        // 51: mtm.v1.RecForget
+	(*RecCheckpoint)(nil),    // 52: mtm.v1.RecCheckpoint
+	(*RecCheckpointEnd)(nil), // 53: mtm.v1.RecCheckpointEnd
+	(*RecGeneration)(nil),    // 54: mtm.v1.RecGeneration
+	(*RecMark)(nil),          // 55: mtm.v1.RecMark
+	(*RecRecover)(nil),       // 56: mtm.v1.RecRecover
+	(*RecVoid)(nil),          // 57: mtm.v1.RecVoid
+	(*RecBase)(nil),          // 58: mtm.v1.RecBase
+	(*RecHave)(nil),          // 59: mtm.v1.RecHave
 }
 var file_mtm_proto_depIdxs = []int32{
 	2,   // 0: mtm.v1.Hello.end:type_name -> mtm.v1.End
@@ -4376,84 +4801,89 @@ var file_mtm_proto_depIdxs = []int32{
 	38,  // 28: mtm.v1.Message.recover_txn:type_name -> mtm.v1.RecoverTxn
 	39,  // 29: mtm.v1.Message.recover_done:type_name -> mtm.v1.RecoverDone
 	40,  // 30: mtm.v1.Message.recover_ack:type_name -> mtm.v1.RecoverAck
-	12,  // 31: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
-	15,  // 32: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 33: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
-	12,  // 34: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
-	14,  // 35: mtm.v1.Vote.err:type_name -> mtm.v1.Error
-	12,  // 36: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
-	13,  // 37: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 38: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
-	13,  // 39: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
-	12,  // 40: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
-	13,  // 41: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
-	12,  // 42: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
-	13,  // 43: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
-	13,  // 44: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
-	12,  // 45: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
-	13,  // 46: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
-	13,  // 47: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
-	12,  // 48: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
-	12,  // 49: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
-	12,  // 50: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
-	12,  // 51: mtm.v1.Wound.for:type_name -> mtm.v1.GID
-	17,  // 52: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
-	17,  // 53: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	17,  // 54: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	17,  // 55: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	35,  // 56: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
-	36,  // 57: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	12,  // 58: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	12,  // 59: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	15,  // 60: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 61: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	15,  // 62: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
-	42,  // 63: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
-	43,  // 64: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
-	44,  // 65: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
-	45,  // 66: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
-	46,  // 67: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
-	47,  // 68: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
-	48,  // 69: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
-	49,  // 70: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
-	50,  // 71: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
-	51,  // 72: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
-	52,  // 73: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
-	53,  // 74: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
-	55,  // 75: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
-	54,  // 76: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
-	12,  // 77: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
-	15,  // 78: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 79: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
-	12,  // 80: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
-	13,  // 81: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
-	12,  // 82: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
-	13,  // 83: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 84: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
-	17,  // 85: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
-	17,  // 86: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
-	17,  // 87: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
-	17,  // 88: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
-	12,  // 89: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
-	15,  // 90: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
-	12,  // 91: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
-	15,  // 92: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 93: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
-	36,  // 94: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
-	35,  // 95: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
-	6,   // 96: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
-	8,   // 97: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
-	0,   // 98: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
-	0,   // 99: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
-	7,   // 100: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	11,  // 101: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	1,   // 102: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
-	1,   // 103: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
-	100, // [100:104] is the sub-list for method output_type
-	96,  // [96:100] is the sub-list for method input_type
-	96,  // [96:96] is the sub-list for extension type_name
-	96,  // [96:96] is the sub-list for extension extendee
-	0,   // [0:96] is the sub-list for field type_name
+	43,  // 31: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
+	44,  // 32: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
+	12,  // 33: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
+	15,  // 34: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
+	16,  // 35: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
+	12,  // 36: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
+	14,  // 37: mtm.v1.Vote.err:type_name -> mtm.v1.Error
+	12,  // 38: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
+	13,  // 39: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 40: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
+	13,  // 41: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
+	12,  // 42: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
+	13,  // 43: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
+	12,  // 44: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
+	13,  // 45: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
+	13,  // 46: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
+	12,  // 47: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
+	13,  // 48: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
+	13,  // 49: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
+	12,  // 50: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
+	12,  // 51: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
+	12,  // 52: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
+	12,  // 53: mtm.v1.Wound.for:type_name -> mtm.v1.GID
+	17,  // 54: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
+	17,  // 55: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	17,  // 56: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	17,  // 57: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	35,  // 58: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
+	36,  // 59: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	12,  // 60: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	12,  // 61: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	15,  // 62: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	16,  // 63: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	15,  // 64: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	41,  // 65: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
+	42,  // 66: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
+	41,  // 67: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
+	46,  // 68: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
+	47,  // 69: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
+	48,  // 70: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
+	49,  // 71: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
+	50,  // 72: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
+	51,  // 73: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
+	52,  // 74: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
+	53,  // 75: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
+	54,  // 76: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
+	55,  // 77: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
+	56,  // 78: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
+	57,  // 79: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
+	59,  // 80: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
+	58,  // 81: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
+	12,  // 82: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
+	15,  // 83: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
+	16,  // 84: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
+	12,  // 85: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
+	13,  // 86: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
+	12,  // 87: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
+	13,  // 88: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 89: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
+	17,  // 90: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
+	17,  // 91: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
+	17,  // 92: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
+	17,  // 93: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
+	12,  // 94: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
+	15,  // 95: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
+	12,  // 96: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
+	15,  // 97: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
+	16,  // 98: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
+	36,  // 99: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
+	35,  // 100: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
+	6,   // 101: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
+	8,   // 102: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
+	0,   // 103: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
+	0,   // 104: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
+	7,   // 105: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	11,  // 106: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	1,   // 107: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
+	1,   // 108: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
+	105, // [105:109] is the sub-list for method output_type
+	101, // [101:105] is the sub-list for method input_type
+	101, // [101:101] is the sub-list for extension type_name
+	101, // [101:101] is the sub-list for extension extendee
+	0,   // [0:101] is the sub-list for field type_name
 }
 
 func init() { file_mtm_proto_init() }
@@ -4482,8 +4912,10 @@ func file_mtm_proto_init() {
 		(*Message_RecoverTxn)(nil),
 		(*Message_RecoverDone)(nil),
 		(*Message_RecoverAck)(nil),
+		(*Message_LockReport)(nil),
+		(*Message_LockReply)(nil),
 	}
-	file_mtm_proto_msgTypes[41].OneofWrappers = []any{
+	file_mtm_proto_msgTypes[45].OneofWrappers = []any{
 		(*Record_Prepare)(nil),
 		(*Record_Promise)(nil),
 		(*Record_Accept)(nil),
@@ -4505,7 +4937,7 @@ func file_mtm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mtm_proto_rawDesc), len(file_mtm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   56,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

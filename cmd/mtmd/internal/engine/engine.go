@@ -39,6 +39,7 @@ type Engine struct {
 	cfg       Config
 	mail      *mailbox
 	gate      *gate
+	locks     *lockClient
 	upgrading upgrading
 	stopping  atomic.Bool
 	current   atomic.Pointer[Member]             // nil until Attach
@@ -50,6 +51,7 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
+	e.locks = newLockClient(e.mail.post, e.gate.lease)
 	return e
 }
 

@@ -13,6 +13,7 @@ import (
 	"mtm/coordinator/journal"
 	"mtm/dmq"
 	"mtm/logrep"
+	"mtm/proto"
 	"mtm/sql/gateway"
 )
 
@@ -24,6 +25,7 @@ type sink struct {
 	ages     *ages
 	peerUp   func(mtm.NodeID)
 	peerDown func()
+	features func(mtm.NodeID) proto.Features
 	finishes *finishes
 	metrics  *metrics.Metrics
 	log      *slog.Logger
@@ -100,7 +102,7 @@ func (s *sink) Received(m mtm.Message) { s.mail.post(coordinator.Received{Messag
 func (s *sink) Urgent(m mtm.Message) { s.mail.post(coordinator.Received{Message: m}) }
 
 func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
-	s.mail.post(coordinator.PeerUp{Node: id, Incarnation: incarnation})
+	s.mail.post(coordinator.PeerUp{Node: id, Incarnation: incarnation, Locks: s.features(id).Has(proto.FeatureLocks)})
 	s.peerUp(id)
 }
 
@@ -117,6 +119,7 @@ type actor struct {
 	finishes  *finishes
 	recoverer *logrep.Recoverer
 	gate      *gate
+	locks     *lockClient
 	gateway   *gateway.Server
 	journal   *journal.Journal
 	streams   *journal.Streamer
@@ -182,6 +185,12 @@ func (a *actor) act(action coordinator.Action) {
 	case coordinator.Recapture:
 		a.renew.want()
 		a.applier.Touch()
+	case coordinator.LockAnswered:
+		a.locks.answered(x.Answer)
+	case coordinator.LocksLost:
+		for _, pid := range x.PIDs {
+			a.gateway.LocksLost(int32(pid))
+		}
 	case coordinator.Outdated:
 		a.outdated()
 	case coordinator.Gone:

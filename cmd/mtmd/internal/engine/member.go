@@ -48,6 +48,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
+	sink.features = queue.Features
 	sink.streams = journal.NewStreamer(e.cfg.Journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: log})
 	var renew *renewer
 	lr.AbortSession = sink.abortSession
@@ -66,7 +67,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	sink.finishes, e.gate.holds.finished = m.finishes, m.finishes.finished
 	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
 	acts := &actor{
-		capture: m.Capture, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, gateway: links.Gateway,
+		capture: m.Capture, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
 		journal: e.cfg.Journal, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
 		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }),
 	}

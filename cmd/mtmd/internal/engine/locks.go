@@ -1,0 +1,95 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/locks"
+	"mtm/sql/gateway"
+)
+
+// lockClient stands between client sessions and the lock manager of the state machine. It implements gateway.Locks.
+type lockClient struct {
+	post  func(coordinator.Event)
+	lease *lease
+
+	mu      sync.Mutex
+	last    mtm.LockTicket
+	waiting map[mtm.LockTicket]chan locks.Answer // each has room for its answer
+}
+
+// leaseCheckEvery is how often a session that waits for a lock checks that its node still serves.
+const leaseCheckEvery = 250 * time.Millisecond
+
+func newLockClient(post func(coordinator.Event), l *lease) *lockClient {
+	return &lockClient{post: post, lease: l, waiting: map[mtm.LockTicket]chan locks.Answer{}}
+}
+
+// Locks is the cluster's lock manager.
+func (e *Engine) Locks() gateway.Locks { return e.locks }
+
+// Acquire implements gateway.Locks. On a node without a lease it fails as a statement does, after permit_timeout at most.
+func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error) {
+	if !mode.Valid() || key.Advisory.ObjSubID > 2 {
+		return false, &mtm.Error{Code: "XX000", Msg: fmt.Sprintf("invalid request for %v on %v", mode, key)}
+	}
+	ticket, answer := c.ask(locks.Request{PID: uint32(pid), Key: key, Mode: mode, Try: try})
+	check := time.NewTicker(leaseCheckEvery)
+	defer check.Stop()
+	for {
+		select {
+		case a := <-answer:
+			return a.Granted, a.Err
+		case <-check.C:
+			if why, ok := c.lease.hold(ctx).(*mtm.Error); ok && ctx.Err() == nil {
+				c.withdraw(ticket)
+				return false, why
+			}
+		case <-ctx.Done():
+			c.withdraw(ticket)
+			return false, &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement while it waits for " + key.String(), Err: context.Cause(ctx)}
+		}
+	}
+}
+
+// ask posts under the lock, so that the state machine meets the tickets in order.
+func (c *lockClient) ask(r locks.Request) (mtm.LockTicket, <-chan locks.Answer) {
+	answer := make(chan locks.Answer, 1)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last++
+	r.Ticket, c.waiting[c.last] = c.last, answer
+	c.post(coordinator.AcquireLock{Request: r})
+	return r.Ticket, answer
+}
+
+func (c *lockClient) withdraw(ticket mtm.LockTicket) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.waiting, ticket)
+	c.post(coordinator.WithdrawLock{Ticket: ticket})
+}
+
+// answered carries out coordinator.LockAnswered.
+func (c *lockClient) answered(a locks.Answer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if answer := c.waiting[a.Ticket]; answer != nil {
+		delete(c.waiting, a.Ticket)
+		answer <- a
+	}
+}
+
+// Release implements gateway.Locks.
+func (c *lockClient) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID) {
+	c.post(coordinator.ReleaseLock{PID: uint32(pid), Key: key, Mode: mode, After: after})
+}
+
+// ReleaseAll implements gateway.Locks.
+func (c *lockClient) ReleaseAll(pid int32, after mtm.GID) {
+	c.post(coordinator.ReleaseLocks{PID: uint32(pid), After: after})
+}

@@ -1,0 +1,21 @@
+// Package locks is the cluster's lock manager. It is pure, like coordinator, which owns a Manager and drives it. It stores nothing:
+// a lock belongs to a session, and no session outlives its daemon.
+//
+// The lowest member of the generation is the master, which keeps a queue per key. Each member, the master included, reports its
+// sessions' claims to it: in full at first and after any gap, and otherwise as numbered changes. So messages may be lost, repeated
+// and reordered.
+//
+// # Rules, each kept by the line that names it
+//
+//   - K1: a master grants nothing until every member has reported in full, in this generation and to this incarnation of the master.
+//   - K2: a member takes a grant only from the generation and the incarnation of the master that it reports to.
+//   - K3: a member reports only when it is online, has finished all transactions of earlier generations, and all members have
+//     finished those of its earlier incarnations. So a new holder sees all that a lost holder committed.
+//   - K4: a node keeps its locks in a new generation only if it is a donor. A master that granted had all its members online (K1, K3),
+//     so a node that was left out meanwhile is no donor.
+//   - K5: a lock is released only when all members have finished its holder's transactions.
+//   - K6: a try is denied only after the nodes in its way have reported again. So it does not fail for a lock whose release a client
+//     has already seen.
+//
+// docs/design.md says how the gateway and the appliers use it.
+package locks

@@ -1,0 +1,227 @@
+package locks
+
+import (
+	"maps"
+	"slices"
+
+	"mtm"
+)
+
+// master grants the locks of one generation. It knows only what the members report.
+type master struct {
+	m        *Manager
+	members  [mtm.MaxNodes + 1]reporter
+	reported mtm.NodeSet
+	queues   map[mtm.LockKey]queue
+	tries    []*entry // that wait for their probe
+	probes   uint64
+
+	touched []mtm.LockKey                    // by the report at hand
+	replies [mtm.MaxNodes + 1]*mtm.LockReply // that follow from it
+}
+
+// reporter is what the master knows of a member.
+type reporter struct {
+	incarnation uint64
+	seq         uint64
+	probe       uint64
+	entries     map[mtm.LockTicket]*entry
+}
+
+func newMaster(m *Manager) *master { return &master{m: m, queues: map[mtm.LockKey]queue{}} }
+
+func (s *master) onReport(from mtm.NodeID, r mtm.LockReport) {
+	p := &s.members[from]
+	same := r.Epoch.Member == p.incarnation
+	switch {
+	case r.Epoch.Member < p.incarnation || same && r.Seq <= p.seq:
+		return
+	case r.Epoch.Master != s.m.cfg.Incarnation, !r.Full && (!same || r.Seq != p.seq+1):
+		s.poll(from)
+		return
+	}
+	wasOpen := s.open()
+	if !same {
+		s.dropExcept(from, nil)
+		*p = reporter{incarnation: r.Epoch.Member, entries: map[mtm.LockTicket]*entry{}}
+	}
+	s.reported, p.seq, p.probe = s.reported.With(from), r.Seq, max(p.probe, r.Probe)
+	s.replyTo(from)
+	if r.Full {
+		s.dropExcept(from, r.Claims)
+	}
+	for _, ticket := range r.Dropped {
+		if e := p.entries[ticket]; e != nil {
+			s.remove(e)
+		}
+	}
+	for _, c := range r.Claims {
+		s.take(from, c)
+	}
+	if !wasOpen && s.open() {
+		s.touched = s.keys()
+	}
+	s.grant()
+	s.sendReplies()
+}
+
+// open reports whether locks may be granted (K1).
+func (s *master) open() bool {
+	return s.reported.Contains(s.m.gen.Members) || s.m.cfg.Plant.GrantsEarly
+}
+
+// take adds a claim. Of one that is known, it repeats the grant that the member lacks.
+func (s *master) take(from mtm.NodeID, c mtm.LockClaim) {
+	if e := s.members[from].entries[c.Ticket]; e != nil {
+		if e.Held && !c.Held {
+			s.tellGranted(e)
+		}
+		return
+	}
+	e := &entry{LockClaim: c, node: from}
+	s.members[from].entries[c.Ticket] = e
+	s.queues[c.Key] = append(s.queues[c.Key], e)
+	s.touched = append(s.touched, c.Key)
+}
+
+func (s *master) remove(e *entry) {
+	delete(s.members[e.node].entries, e.Ticket)
+	if s.queues[e.Key] = slices.DeleteFunc(s.queues[e.Key], func(o *entry) bool { return o == e }); len(s.queues[e.Key]) == 0 {
+		delete(s.queues, e.Key)
+	}
+	s.touched = append(s.touched, e.Key)
+}
+
+func (s *master) dropExcept(id mtm.NodeID, keep []mtm.LockClaim) {
+	kept := make(map[mtm.LockTicket]bool, len(keep))
+	for _, c := range keep {
+		kept[c.Ticket] = true
+	}
+	for _, e := range s.entriesOf(id) {
+		if !kept[e.Ticket] {
+			s.remove(e)
+		}
+	}
+}
+
+// entriesOf lists a member's entries by ticket, so that a run can be repeated.
+func (s *master) entriesOf(id mtm.NodeID) (list []*entry) {
+	entries := s.members[id].entries
+	for _, ticket := range slices.Sorted(maps.Keys(entries)) {
+		list = append(list, entries[ticket])
+	}
+	return list
+}
+
+// keys lists the keys that somebody waits for.
+func (s *master) keys() (keys []mtm.LockKey) {
+	for _, id := range s.reported.IDs() {
+		for _, e := range s.entriesOf(id) {
+			if !e.Held {
+				keys = append(keys, e.Key)
+			}
+		}
+	}
+	return keys
+}
+
+// grant answers what can be answered on the touched keys.
+func (s *master) grant() {
+	touched := s.touched
+	if s.touched = nil; !s.open() {
+		return
+	}
+	for _, key := range touched {
+		q := s.queues[key]
+		for _, e := range q {
+			switch {
+			case e.Held:
+			case !q.blocked(e):
+				e.Held = true
+				s.tellGranted(e)
+			case e.Try && e.probe == 0:
+				s.probe(q, e)
+			}
+		}
+	}
+	s.tries = slices.DeleteFunc(s.tries, s.endTry)
+	s.touched = nil // nobody waits for a try
+}
+
+// probe asks the nodes in a try's way to report again (K6). Its own node has just done so, and the master's reports take no time.
+func (s *master) probe(q queue, e *entry) {
+	s.probes++
+	e.probe = s.probes
+	for o := range q.blockers(e) {
+		e.probed = e.probed.With(o.node)
+	}
+	e.probed = e.probed.Without(e.node).Without(s.m.cfg.ID)
+	for _, id := range e.probed.IDs() {
+		s.replyTo(id).Probe = e.probe
+	}
+	s.tries = append(s.tries, e)
+}
+
+// unanswered is who has yet to repeat a try's probe.
+func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
+	for _, id := range e.probed.IDs() {
+		if s.members[id].probe < e.probe {
+			nodes = nodes.With(id)
+		}
+	}
+	return nodes
+}
+
+// endTry denies a try whose probe is answered, and reports whether the try is over.
+func (s *master) endTry(e *entry) bool {
+	if e.Held || s.members[e.node].entries[e.Ticket] != e {
+		return true
+	}
+	if s.unanswered(e) != 0 {
+		return false
+	}
+	s.remove(e)
+	r := s.replyTo(e.node)
+	r.Denied = append(r.Denied, e.Ticket)
+	return true
+}
+
+func (s *master) tellGranted(e *entry) {
+	r := s.replyTo(e.node)
+	r.Granted = append(r.Granted, e.Ticket)
+}
+
+func (s *master) replyTo(id mtm.NodeID) *mtm.LockReply {
+	if s.replies[id] == nil {
+		p := &s.members[id]
+		s.replies[id] = &mtm.LockReply{Epoch: mtm.LockEpoch{Gen: s.m.gen.Num, Master: s.m.cfg.Incarnation, Member: p.incarnation}, Seq: p.seq}
+	}
+	return s.replies[id]
+}
+
+func (s *master) sendReplies() {
+	for id, r := range s.replies {
+		if r != nil {
+			s.replies[id] = nil
+			s.m.send(mtm.NodeID(id), *r)
+		}
+	}
+}
+
+// poll asks a member for a full report.
+func (s *master) poll(id mtm.NodeID) {
+	r := s.replyTo(id)
+	r.Poll, r.Probe = true, s.probes
+	s.sendReplies()
+}
+
+// repeat polls the members that the master waits for.
+func (s *master) repeat() {
+	late := s.m.gen.Members.Minus(s.reported)
+	for _, e := range s.tries {
+		late = late.Union(s.unanswered(e))
+	}
+	for _, id := range late.IDs() {
+		s.poll(id)
+	}
+}

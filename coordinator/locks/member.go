@@ -1,0 +1,226 @@
+package locks
+
+import (
+	"fmt"
+	"slices"
+
+	"mtm"
+)
+
+// This file is a member's side: its sessions' requests, and its reports to the master.
+
+type reportKind uint8
+
+const (
+	reportNothing reportKind = iota
+	reportChanges
+	reportFull
+)
+
+// masterLink is what a member knows of the master of its generation.
+type masterLink struct {
+	settled bool   // K3
+	master  uint64 // its incarnation; 0: not known yet
+	seq     uint64 // of the last report
+	acked   uint64
+	probe   uint64
+
+	due     reportKind
+	added   []mtm.LockClaim // since the last report
+	dropped []mtm.LockTicket
+
+	retryAt       uint64
+	overdue       uint64         // a report that should be acknowledged by retryAt
+	overdueTicket mtm.LockTicket // a request whose answer may be lost if it has not come by then
+}
+
+var errTooMany = &mtm.Error{
+	Code: "53200", Msg: "too many cluster-wide locks",
+	Detail: fmt.Sprintf("The sessions of one node may hold or wait for %d of them.", MaxClaims), Hint: "Release locks sooner, or use fewer keys.",
+}
+
+// Acquire asks for a lock. One Answer follows, unless it is withdrawn first.
+func (m *Manager) Acquire(r Request) {
+	if err := m.unavailable(); err != nil {
+		m.answer(Answer{Ticket: r.Ticket, Err: err})
+		return
+	}
+	if slices.ContainsFunc(m.own.on(r.PID, r.Key), func(c *claim) bool { return c.state == held && c.Mode == r.Mode }) {
+		m.answer(Answer{Ticket: r.Ticket, Granted: true})
+		return
+	}
+	if !m.own.hasRoom(r.Key) {
+		m.answer(Answer{Ticket: r.Ticket, Err: errTooMany})
+		return
+	}
+	c := &claim{Request: r, since: m.now}
+	m.own.add(c)
+	m.ask(c)
+}
+
+// ask reports a claim, unless its session still counts as a holder of the key: it would pass the queue, and so would a new session with
+// the same process id.
+func (m *Manager) ask(c *claim) {
+	if c.state == deferred && !m.own.isReleasing(c.PID, c.Key) {
+		c.state = waiting
+		m.link.added = append(m.link.added, c.encode())
+		m.link.due = max(m.link.due, reportChanges)
+	}
+}
+
+// Withdraw takes back a request whose answer nobody will read. If it was granted meanwhile, the lock is released.
+func (m *Manager) Withdraw(ticket mtm.LockTicket) {
+	if c := m.own.byTicket[ticket]; c != nil && c.state != releasing {
+		m.drop(c)
+	}
+}
+
+// Release gives a lock up once all members have finished the session's transactions up to after.
+func (m *Manager) Release(pid uint32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID) {
+	for _, c := range m.own.on(pid, key) {
+		if c.state == held && c.Mode == mode {
+			m.release(c, after)
+		}
+	}
+}
+
+// ReleaseAll is Release for all that the session holds. What it waits for fails.
+func (m *Manager) ReleaseAll(pid uint32, after mtm.GID) {
+	for _, c := range m.own.of(pid) {
+		switch c.state {
+		case held:
+			m.release(c, after)
+		case deferred, waiting:
+			m.fail(c, &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling the wait for " + c.Key.String() + ": the session released all its locks"})
+		case releasing:
+		}
+	}
+}
+
+func (m *Manager) release(c *claim, after mtm.GID) {
+	c.state, c.after = releasing, after
+	m.own.releasing = append(m.own.releasing, c)
+}
+
+// finishReleases drops the locks whose transactions are finished (K5).
+func (m *Manager) finishReleases() {
+	var last mtm.GID // a session that ends releases many locks after one transaction
+	finished := true
+	m.own.releasing = slices.DeleteFunc(m.own.releasing, func(c *claim) bool {
+		if c.after != last {
+			last, finished = c.after, c.after.IsZero() || m.cfg.Plant.ReleasesEarly || m.cfg.Finished(c.after)
+		}
+		if finished {
+			m.drop(c)
+			for _, next := range m.own.on(c.PID, c.Key) {
+				m.ask(next)
+			}
+		}
+		return finished
+	})
+}
+
+func (m *Manager) drop(c *claim) {
+	m.own.remove(c)
+	m.link.added = slices.DeleteFunc(m.link.added, func(a mtm.LockClaim) bool { return a.Ticket == c.Ticket })
+	m.link.dropped = append(m.link.dropped, c.Ticket)
+	m.link.due = max(m.link.due, reportChanges)
+}
+
+func (m *Manager) answer(a Answer) { m.ready.Answers = append(m.ready.Answers, a) }
+
+func (m *Manager) fail(c *claim, why *mtm.Error) {
+	m.drop(c)
+	m.answer(Answer{Ticket: c.Ticket, Err: why})
+}
+
+// refuseWaiting fails the requests that cannot be granted in this generation.
+func (m *Manager) refuseWaiting() {
+	why := m.unavailable()
+	if why == nil {
+		return
+	}
+	for _, c := range m.own.all() {
+		if !c.granted() {
+			m.fail(c, why)
+		}
+	}
+}
+
+// loseAll forgets the locks that this node holds: others may have held them meanwhile.
+func (m *Manager) loseAll() {
+	var lost []uint32
+	for _, c := range m.own.all() {
+		if c.state == held {
+			lost = append(lost, c.PID)
+		}
+		if c.granted() {
+			m.own.remove(c)
+		}
+	}
+	m.own.releasing = nil
+	for _, c := range m.own.all() {
+		m.ask(c)
+	}
+	slices.Sort(lost)
+	m.ready.Lost = append(m.ready.Lost, slices.Compact(lost)...)
+}
+
+// flush sends the report that is due.
+func (m *Manager) flush() {
+	m.finishReleases()
+	l := &m.link
+	if l.due == reportNothing {
+		return
+	}
+	r := mtm.LockReport{
+		Epoch: mtm.LockEpoch{Gen: m.gen.Num, Master: l.master, Member: m.cfg.Incarnation},
+		Full:  l.due == reportFull, Probe: l.probe, Claims: l.added, Dropped: l.dropped,
+	}
+	l.due, l.added, l.dropped = reportNothing, nil, nil
+	if !l.settled { // K3; Settle brings a full report
+		return
+	}
+	if r.Full {
+		r.Claims, r.Dropped = nil, nil
+		for _, c := range m.own.all() {
+			if c.state != deferred {
+				r.Claims = append(r.Claims, c.encode())
+			}
+		}
+	}
+	l.seq++
+	r.Seq = l.seq
+	m.send(m.masterID(), r)
+}
+
+func (m *Manager) onReply(r mtm.LockReply) {
+	l := &m.link
+	if r.Epoch.Master < l.master { // K2
+		return
+	}
+	if r.Epoch.Master > l.master {
+		l.master, l.acked, l.probe, l.due = r.Epoch.Master, 0, 0, reportFull
+	}
+	if r.Poll {
+		l.due = reportFull
+	}
+	if r.Probe > l.probe {
+		l.probe, l.due = r.Probe, max(l.due, reportChanges)
+	}
+	if r.Epoch.Member != m.cfg.Incarnation {
+		return // the tickets are those of another process
+	}
+	l.acked = max(l.acked, r.Seq)
+	for _, ticket := range r.Granted {
+		if c := m.own.byTicket[ticket]; c != nil && c.state == waiting {
+			c.state = held
+			m.answer(Answer{Ticket: ticket, Granted: true})
+		}
+	}
+	for _, ticket := range r.Denied {
+		if c := m.own.byTicket[ticket]; c != nil && c.state == waiting {
+			m.fail(c, nil) // the master hears of the drop: it may have granted a repetition of the request
+		}
+	}
+}

@@ -1,0 +1,45 @@
+package locks
+
+import "mtm"
+
+// Claim is a lock that a session of this node holds or waits for.
+type Claim struct {
+	Request
+	Granted bool
+	Age     uint64 // milliseconds since it was asked for
+}
+
+// Wait says that a request cannot be granted before Blocker has released the key, or has had its turn.
+type Wait struct {
+	Waiter, Blocker mtm.LockOwner
+	Ticket          mtm.LockTicket // of the waiter's request
+	Key             mtm.LockKey
+	Mode            mtm.LockMode // that the waiter wants
+}
+
+// Claims lists this node's claims, oldest first.
+func (m *Manager) Claims() (list []Claim) {
+	for _, c := range m.own.all() {
+		list = append(list, Claim{Request: c.Request, Granted: c.granted(), Age: m.now - c.since})
+	}
+	return list
+}
+
+// Waits lists who waits for whom in the whole cluster. Only the master knows; the others list nothing.
+func (m *Manager) Waits() (list []Wait) {
+	s := m.master
+	if s == nil {
+		return nil
+	}
+	for _, id := range s.reported.IDs() {
+		for _, e := range s.entriesOf(id) {
+			if e.Held || e.Try {
+				continue
+			}
+			for o := range s.queues[e.Key].blockers(e) {
+				list = append(list, Wait{Waiter: e.owner(), Blocker: o.owner(), Ticket: e.Ticket, Key: e.Key, Mode: e.Mode})
+			}
+		}
+	}
+	return list
+}

@@ -1,0 +1,98 @@
+package proto
+
+import (
+	"fmt"
+
+	"mtm"
+	"mtm/proto/mtmpb"
+)
+
+// This file maps the messages of the lock manager.
+
+// Features is what a daemon understands beyond release 0.1.0. It is told in Hello.
+type Features uint64
+
+// The features. AllFeatures are those of this daemon.
+const (
+	FeatureLocks Features = 1 << iota // LockReport and LockReply
+
+	AllFeatures = FeatureLocks
+)
+
+// Has reports whether f includes all of need.
+func (f Features) Has(need Features) bool { return f&need == need }
+
+// Needs is what a peer must have to be sent body. One that lacks it would drop the link.
+func Needs(body mtm.Body) Features {
+	switch body.(type) {
+	case mtm.LockReport, mtm.LockReply:
+		return FeatureLocks
+	}
+	return 0
+}
+
+func encodeLockReport(r mtm.LockReport) *mtmpb.Message_LockReport {
+	p := &mtmpb.LockReport{Epoch: encodeLockEpoch(r.Epoch), Seq: r.Seq, Full: r.Full, Probe: r.Probe, Dropped: convert[uint64](r.Dropped)}
+	for _, c := range r.Claims {
+		a := c.Key.Advisory
+		p.Claims = append(p.Claims, &mtmpb.LockClaim{
+			Ticket: uint64(c.Ticket), Pid: c.PID, Mode: uint32(c.Mode), Try: c.Try, Held: c.Held,
+			ClassId: a.ClassID, ObjId: a.ObjID, ObjSubId: uint32(a.ObjSubID), Schema: []byte(c.Key.Table.Schema), Table: []byte(c.Key.Table.Name),
+		})
+	}
+	return &mtmpb.Message_LockReport{LockReport: p}
+}
+
+func encodeLockReply(r mtm.LockReply) *mtmpb.Message_LockReply {
+	return &mtmpb.Message_LockReply{LockReply: &mtmpb.LockReply{
+		Epoch: encodeLockEpoch(r.Epoch), Seq: r.Seq, Poll: r.Poll, Probe: r.Probe, Granted: convert[uint64](r.Granted), Denied: convert[uint64](r.Denied),
+	}}
+}
+
+func encodeLockEpoch(e mtm.LockEpoch) *mtmpb.LockEpoch {
+	return &mtmpb.LockEpoch{Gen: e.Gen, Master: e.Master, Member: e.Member}
+}
+
+func decodeLockEpoch(p *mtmpb.LockEpoch) mtm.LockEpoch {
+	return mtm.LockEpoch{Gen: p.GetGen(), Master: p.GetMaster(), Member: p.GetMember()}
+}
+
+func (d *decoder) lockReport(p *mtmpb.LockReport) mtm.LockReport {
+	r := mtm.LockReport{
+		Epoch: decodeLockEpoch(p.GetEpoch()), Seq: p.GetSeq(), Full: p.GetFull(), Probe: p.GetProbe(), Dropped: convert[mtm.LockTicket](p.GetDropped()),
+	}
+	if r.Epoch.Member == 0 {
+		d.note(fmt.Errorf("incarnation: %w", errMissing))
+	}
+	for _, c := range p.GetClaims() {
+		r.Claims = append(r.Claims, d.lockClaim(c))
+	}
+	return r
+}
+
+func (d *decoder) lockClaim(p *mtmpb.LockClaim) mtm.LockClaim {
+	if p.GetMode() < uint32(mtm.LockAccessShare) || p.GetMode() > uint32(mtm.LockAccessExclusive) || p.GetObjSubId() > 2 {
+		d.note(fmt.Errorf("lock with mode %d and objsubid %d", p.GetMode(), p.GetObjSubId()))
+	}
+	return mtm.LockClaim{
+		Ticket: mtm.LockTicket(p.GetTicket()), PID: p.GetPid(), Mode: mtm.LockMode(p.GetMode()), Try: p.GetTry(), Held: p.GetHeld(),
+		Key: mtm.LockKey{
+			Advisory: mtm.AdvisoryKey{ClassID: p.GetClassId(), ObjID: p.GetObjId(), ObjSubID: uint8(p.GetObjSubId())},
+			Table:    mtm.TableName{Schema: string(p.GetSchema()), Name: string(p.GetTable())},
+		},
+	}
+}
+
+func decodeLockReply(p *mtmpb.LockReply) mtm.LockReply {
+	return mtm.LockReply{
+		Epoch: decodeLockEpoch(p.GetEpoch()), Seq: p.GetSeq(), Poll: p.GetPoll(), Probe: p.GetProbe(),
+		Granted: convert[mtm.LockTicket](p.GetGranted()), Denied: convert[mtm.LockTicket](p.GetDenied()),
+	}
+}
+
+func convert[To, From ~uint64](from []From) (to []To) {
+	for _, v := range from {
+		to = append(to, To(v))
+	}
+	return to
+}
