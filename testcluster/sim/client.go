@@ -23,6 +23,7 @@ type client struct {
 	user   bool // it is prepared for its user, who ends it later
 	orders bool // it ends what a user prepared
 	age    uint64
+	lock   *lockSession // that it holds or waits for
 	serial
 }
 
@@ -44,8 +45,14 @@ func (c *client) begin() {
 		return
 	}
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
+	if c.lock != nil {
+		n = c.lock.n
+	}
 	if !n.alive || !n.pg.up || w.elections && !n.readable() {
-		w.after(w.between(5*ms, 60*ms), c.begin)
+		w.after(w.between(5*ms, 60*ms)+w.locks.pause(c), c.begin)
+		return
+	}
+	if !w.locks.begin(c, n) {
 		return
 	}
 	c.left--
@@ -53,7 +60,7 @@ func (c *client) begin() {
 	c.n, c.life, c.gid, c.waits = n, n.life, mtm.GID{}, false
 	c.empty, c.local = w.chance(w.plan.empty), w.chance(w.waitLoc)
 	c.open = w.chance(w.plan.streamed)
-	c.user = !c.empty && !c.open && w.chance(w.user)
+	c.user = !c.empty && !c.open && c.lock == nil && w.chance(w.user)
 	c.age = w.now + w.between(0, 20*ms)
 	n.sessions = append(n.sessions, c)
 	c.x = n.pg.begin(true)
@@ -118,6 +125,9 @@ func (c *client) permitted(gid mtm.GID) {
 		return
 	}
 	w.check.begin(gid, c.x.images, c.local)
+	if c.lock != nil {
+		c.lock.gids = append(c.lock.gids, gid)
+	}
 	w.tracef("n%d client %d asks to commit as %s %v", c.n.id, c.id, gid, c.x.images)
 	c.n.push(coordinator.Permitted{GID: gid, Age: c.age})
 	var fails *mtm.Error
@@ -202,5 +212,5 @@ func (c *client) again() {
 		c.w.clients = slices.DeleteFunc(c.w.clients, func(other *client) bool { return other == c })
 		return
 	}
-	c.w.after(c.w.between(1*ms, 120*ms), c.begin)
+	c.w.after(c.w.between(1*ms, 120*ms)+c.w.locks.pause(c), c.begin)
 }

@@ -15,6 +15,8 @@
 // docs/design.md, see check.go) are made at each effect and at the end. Every mtmd crash loses the journal's unsynced
 // tail, or all but a few records of it.
 //
+// In two of five runs with elections, clients also take cluster-wide locks (locks.go).
+//
 // What it does not model: a referee that loses its disk; changes of the configured nodes; a journal that is too short for who comes
 // back; the bound of the apply pool; secondary
 // unique keys, foreign keys and DDL; serializable sessions; savepoints; the wire format of payloads; torn single records

@@ -35,6 +35,10 @@ func (n *node) act(a coordinator.Action) {
 		n.applyRecovered(a)
 	case coordinator.Recapture:
 		n.recapture()
+	case coordinator.LockAnswered:
+		n.w.locks.answered(a.Answer)
+	case coordinator.LocksLost:
+		n.w.locks.lost(n, a.PIDs)
 	case coordinator.Outdated:
 		n.w.fail("n%d takes itself for an older copy", n.id)
 	case coordinator.Gone:

@@ -98,6 +98,7 @@ func (n *node) crash() {
 		w.check.durable(n, r) // it reached the disk after all
 	}
 	n.pg.clientsGone()
+	w.locks.crashed(n)
 	for _, c := range append([]*client(nil), n.sessions...) {
 		c.lost()
 	}

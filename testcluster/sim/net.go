@@ -112,7 +112,7 @@ func (t *network) look(i, j mtm.NodeID, d uint64) {
 		t.broken[i][j] = false
 		if inc := w.node(j).life; up && t.told[i][j] != inc {
 			t.told[i][j] = inc
-			n.push(coordinator.PeerUp{Node: j, Incarnation: inc})
+			n.push(coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0})
 		}
 	})
 }

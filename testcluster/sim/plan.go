@@ -66,7 +66,7 @@ const (
 
 var memberPlants = []string{plantAcceptors, plantAnyBase, plantCopy}
 
-var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants)
+var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, lockPlants)
 
 const (
 	ms     = 1000
@@ -192,6 +192,7 @@ func (p plan) config() coordinator.Config {
 			OwnForgotten:    p.plant == plantOwn,
 			SoftAbort:       p.plant == plantSoft,
 			NoPromises:      p.plant == plantNoPromise,
+			Locks:           lockPlant(p.plant),
 		},
 	}
 }

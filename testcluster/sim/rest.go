@@ -104,6 +104,9 @@ func (n *node) unrest(away mtm.NodeID) string {
 			return fmt.Sprintf("remembers %T%+v", r, r)
 		}
 	}
+	if claims := n.brain.LockClaims(); len(claims) > 0 {
+		return fmt.Sprintf("has locks: %+v", claims)
+	}
 	if st.InFlight != 0 || st.Undecided != 0 {
 		return fmt.Sprintf("has %d in flight, %d undecided", st.InFlight, st.Undecided)
 	}

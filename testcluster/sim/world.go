@@ -27,6 +27,7 @@ type world struct {
 	traps    []*trap
 	check    checker
 	users    users
+	locks    lockWorkload
 	payloads [][]image // what Payload.Data and Payload.Spill stand for
 	calm     bool      // the second phase: no more faults
 	done     bool
@@ -67,7 +68,7 @@ func newWorld(seed uint64, o options) *world {
 		o.mode = modeAmnesia
 	}
 	w := &world{seed: seed, rng: rng, curious: rand.New(rand.NewPCG(seed, 1)), plan: newPlan(rng, nodesFor(seed, o.nodes), o.plant, o.mode), out: o.trace}
-	if o.elections || slices.Contains(electionPlants, o.plant) {
+	if o.elections || slices.Contains(electionPlants, o.plant) || slices.Contains(lockPlants, o.plant) {
 		w.setElections(rng)
 	}
 	if o.referee {
@@ -79,6 +80,10 @@ func newWorld(seed uint64, o options) *world {
 	w.users = newUsers()
 	if w.elections && !o.members && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
 		w.user = 0.25
+	}
+	w.locks.w = w
+	if w.elections && o.plant == "" && seed%5 < 2 || slices.Contains(lockPlants, o.plant) {
+		w.locks.chance = 0.6
 	}
 	w.check = newChecker(w)
 	for i := 1; i <= w.plan.nodes; i++ {
@@ -222,5 +227,6 @@ func (w *world) waitFor(limit uint64, why func() string, then func()) {
 
 func (w *world) end() {
 	w.check.final()
+	w.locks.final()
 	w.done = true
 }
