@@ -158,6 +158,7 @@ func statusText(w io.Writer, all []nodeStatus) {
 		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%s\t%s\t%s\n", name, s.Status, s.Gen, ids(s.Members), ids(s.Online), ids(s.Connected), behind)
 	}
 	t.Flush()
+	notes = append(notes, settingNotes(all)...)
 	if len(notes) > 0 {
 		fmt.Fprintf(w, "\n%s", strings.Join(notes, ""))
 	}

@@ -23,6 +23,7 @@ import (
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/seqalloc"
+	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
@@ -45,6 +46,7 @@ type daemon struct {
 	blocks   *seqalloc.Blocks
 	reporter *reporting.Reporter
 	admin    *admin.Service
+	settings *settings.Cluster
 
 	gateway    *gateway.Server // set by serve
 	tokens     *tokens
@@ -176,7 +178,7 @@ func (d *daemon) newQueue(cluster *store.Cluster, sink dmq.Sink) (*dmq.Queue, er
 	}
 	cfg := dmq.Config{
 		Node: d.cfg.NodeID, Cluster: d.cfg.Cluster, Listener: l, Peers: map[mtm.NodeID]string{}, ServerTLS: server,
-		ClientTLS: client, Sink: sink, Spills: d.journal.Spills(), Marks: last, Register: d.admin.Register, Logger: d.log,
+		ClientTLS: client, Sink: sink, Spills: d.journal.Spills(), Marks: last, Register: d.register, Logger: d.log,
 		HeartbeatInterval: d.cfg.HeartbeatSend, RecvTimeout: d.cfg.HeartbeatRecv, Waits: cluster == nil,
 	}
 	if cluster != nil {

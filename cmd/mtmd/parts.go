@@ -8,6 +8,7 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 
 	"mtm"
 	"mtm/cert"
@@ -22,6 +23,7 @@ import (
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/seqalloc"
+	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
@@ -57,9 +59,14 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 		NodeID: cfg.NodeID, Nodes: d.members, Core: d.engine, Connect: d.pg.Connect, Lost: d.metrics.Unheard, Log: log,
 	})
 	d.blocks = seqalloc.New(seqalloc.Config{Commits: d.engine.Commits(), Connect: d.pg.Connect, Log: log})
+	d.settings = settings.New(settings.Config{
+		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
+		Connect: d.pg.Connect, Log: log,
+	})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
+		ClusterLocks: d.settings.ClusterLocks,
 	})
 	d.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
@@ -126,7 +133,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
-		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.admin.Run},
+		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.admin.Run, d.settings.Run},
 	) {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -156,4 +163,10 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 		Cluster: d.cfg.Cluster, Addr: d.cfg.Referee, TLS: tls, Logger: d.log,
 		Answer: func(a mtm.RefereeAnswer) { d.engine.Post(coordinator.RefereeSaid{Answer: a}) },
 	}, err
+}
+
+// register adds the services of the peer port, besides that of the queue.
+func (d *daemon) register(s *grpc.Server) {
+	d.admin.Register(s)
+	d.settings.Register(s)
 }

@@ -18,6 +18,7 @@ type Adaptations struct {
 	FullIdentity []string // tables whose REPLICA IDENTITY FULL is our doing
 	LocalTables  []string // quoted, with their schemas
 	GuardBefore  *string  // the database's own default_transaction_read_only
+	Settings     Settings // of the cluster
 }
 
 // AdaptedSequence is a row of mtm.sequences.
@@ -33,6 +34,9 @@ type AdaptedSequence struct {
 func ReadAdaptations(ctx context.Context, conn *pgx.Conn) (a Adaptations, err error) {
 	if err := conn.QueryRow(ctx, `SELECT guard_before FROM mtm.node`).Scan(&a.GuardBefore); err != nil {
 		return a, fmt.Errorf("read the installation: %w", err)
+	}
+	if a.Settings, err = ReadSettings(ctx, conn); err != nil {
+		return a, err
 	}
 	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT relid::regclass::text FROM mtm.full_identity m JOIN pg_class c ON c.oid = m.relid ORDER BY 1)`).Scan(&a.FullIdentity)
 	if err != nil {
@@ -115,6 +119,9 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 			if _, err := tx.Exec(ctx, `INSERT INTO mtm.local_tables VALUES ($1::text::regclass)`, t); err != nil {
 				return fmt.Errorf("table %s: %w", t, err)
 			}
+		}
+		if err := writeSettings(ctx, tx, a.Settings); err != nil {
+			return err
 		}
 		if err := finishInstall(ctx, tx, p); err != nil {
 			return err

@@ -17,7 +17,7 @@ import (
 )
 
 // SchemaVersion is the version of the tables that Install makes and Upgrade leads to. Functions have none: Upgrade knows them by their text.
-const SchemaVersion = 4
+const SchemaVersion = 5
 
 // Publication is the name of the publication that the slot reads.
 const Publication = "mtm"
@@ -77,7 +77,7 @@ var (
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
 	statusSQL, askSQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL,
-	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, preparedSQL, readOnlySQL, journalSQL, bypassSQL, protectSQL,
+	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, bypassSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
@@ -85,6 +85,7 @@ var migrations = []string{
 	`ALTER TABLE mtm.version ADD functions text NOT NULL DEFAULT ''`,
 	`ALTER TABLE mtm.setvals ENABLE ALWAYS TRIGGER a_may, ENABLE ALWAYS TRIGGER b_say; ALTER EVENT TRIGGER "!mtm_rewrite" ENABLE ALWAYS`,
 	`SELECT`, // no table changes; functionsSQL adds event triggers that an older mtmd would not know
+	`SELECT`, // functionsSQL adds mtm.cluster_settings, which an older mtmd would ignore
 }
 
 // functionsDigest tells one functionsSQL from another.
@@ -145,7 +146,10 @@ func install(ctx context.Context, tx pgx.Tx, p Params) error {
 	if err := execAll(ctx, tx, roleSQL, tablesSQL); err != nil {
 		return err
 	}
-	return finishInstall(ctx, tx, p)
+	if err := finishInstall(ctx, tx, p); err != nil {
+		return err
+	}
+	return writeSettings(ctx, tx, initialSettings(p.Nodes))
 }
 
 // finishInstall does all that comes after the tables.

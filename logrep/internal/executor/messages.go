@@ -23,6 +23,9 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 		return t.emit(m.Content)
 	case m.Prefix == mtm.FootprintPrefix:
 		return t.footprint(m.Content)
+	case m.Prefix == payload.PrefixSetting:
+		_, err := t.rows("SELECT mtm.apply_setting($1)", string(m.Content))
+		return err
 	case m.Prefix == payload.PrefixSetval:
 		return t.followSetval(m.Content)
 	case m.Prefix == payload.PrefixBlock:

@@ -229,7 +229,7 @@ func (a *adder) fill(ctx context.Context) error {
 	started := make(chan struct{})
 	errDone := errors.New("done")
 	g.Go(func() error {
-		req := CopyRequest{NodeID: a.mgr.cfg.NodeID}
+		req := CopyRequest{NodeID: a.mgr.cfg.NodeID, Settings: true}
 		if a.resume {
 			req.Copy = a.state.Copy
 		}

@@ -26,10 +26,11 @@ import (
 
 // CopyRequest is what the new node asks for.
 type CopyRequest struct {
-	NodeID  mtm.NodeID       `json:"node_id"`
-	Copy    string           `json:"copy"`    // which copy; of method copy: one to go on with, empty: a new one
-	Section initcopy.Section `json:"section"` // of copy_schema
-	Piece   initcopy.Piece   `json:"piece"`   // of copy_rows, copy_digest
+	NodeID   mtm.NodeID       `json:"node_id"`
+	Copy     string           `json:"copy"`     // which copy; of method copy: one to go on with, empty: a new one
+	Section  initcopy.Section `json:"section"`  // of copy_schema
+	Piece    initcopy.Piece   `json:"piece"`    // of copy_rows, copy_digest
+	Settings bool             `json:"settings"` // of copy: the new node can keep the settings of the cluster
 }
 
 // copyStart is what the new node is told first.
@@ -144,6 +145,10 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 			return nil, ctx.Err()
 		case <-time.After(copyPause):
 		}
+	}
+	if len(start.Adaptations.Settings) > 0 && !req.Settings {
+		src.Close()
+		return nil, fmt.Errorf("node %d would lose the cluster's settings: %w", req.NodeID, admin.ErrTooOld)
 	}
 	start.Copy, start.Nodes = rand.Text(), r.now.Load().Nodes
 	text, err := json.Marshal(start)

@@ -19,7 +19,8 @@ import (
 // TestIsolatedNodeWithALeaseServes reads: so it is during mtmctl pause, while a node is restarted.
 func TestIsolatedNodeWithALeaseServes(t *testing.T) {
 	core := &isolated{Engine: engine.New(engine.Config{NodeID: 1})}
-	rep := New(Config{NodeID: 1, Core: core, Registry: prometheus.NewRegistry(), Warnings: func() []string { return nil }})
+	rep := New(Config{NodeID: 1, Core: core, Registry: prometheus.NewRegistry(), Warnings: func() []string { return nil },
+		ClusterLocks: func() bool { return false }})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -183,6 +183,8 @@ type Report struct {
 	Rate             uint64        `json:"bytes_per_second,omitempty"`
 	Left             float64       `json:"seconds_left,omitempty"`
 
+	ClusterLocks bool `json:"cluster_locks"`
+
 	Referee *engine.RefereeReport `json:"referee,omitempty"`
 }
 
@@ -198,7 +200,7 @@ func (rep *Reporter) Report() Report {
 		r.Joining = err == nil && c != nil && c.Seed != nil
 		return r
 	}
-	r.Warnings = rep.cfg.Warnings()
+	r.Warnings, r.ClusterLocks = rep.cfg.Warnings(), rep.cfg.ClusterLocks()
 	r.Status, r.Detail = string(s.Status), ""
 	if s.Dropped {
 		r.Detail = engine.DroppedDetail

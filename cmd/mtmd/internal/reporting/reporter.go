@@ -38,6 +38,8 @@ type Config struct {
 	Connect  localpg.ConnectFunc
 	Revival  *logrep.Revival
 	Log      *slog.Logger
+
+	ClusterLocks func() bool
 }
 
 // Reporter describes the node's status. It is safe for concurrent use.

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"mtm/cmd/mtmctl/admin"
+)
+
+// changeWait bounds one node's attempt at a change of the whole cluster.
+const changeWait = 30 * time.Second
+
+func newClusterLocks() *cobra.Command {
+	var t target
+	cmd := &cobra.Command{
+		Use: "cluster-locks [on|off]", Short: "Show or change whether locks and SERIALIZABLE hold across nodes",
+		Long: `cluster-locks shows or changes the setting cluster_locks. While it is on, advisory locks, SELECT ... FOR UPDATE
+and SERIALIZABLE hold across nodes. While it is off, they hold within each node, as in release 0.1.0.
+
+It is on in a new cluster, and off in one that was upgraded from 0.1.0. It cannot be turned on until every node
+is upgraded. One reachable node is enough: the change is replicated, and survives restarts. Locks that sessions
+already hold keep their scope.`,
+		Example: "  mtmctl cluster-locks on --cert-dir /etc/mtm/certs --node 1=db1:7433",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 1 || len(args) == 1 && args[0] != "on" && args[0] != "off" {
+				return usageError{errors.New("specify on, off, or nothing to show the setting")}
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var on bool
+			err := t.firstToSucceed(cmd.Context(), func(ctx context.Context, node *admin.Conn) (err error) {
+				if len(args) == 0 {
+					on, err = node.ClusterLocks(ctx)
+					return err
+				}
+				on = args[0] == "on"
+				return node.SetClusterLocks(ctx, on)
+			})
+			if err != nil {
+				return err
+			}
+			return show(cmd, map[string]bool{"cluster_locks": on}, func(w io.Writer) { _, _ = fmt.Fprintln(w, "cluster_locks is", onOff(on)) })
+		},
+	}
+	t.addFlags(cmd)
+	return cmd
+}
+
+func onOff(on bool) string {
+	if on {
+		return "on"
+	}
+	return "off"
+}
+
+// firstToSucceed tries call on the specified nodes in turn. The error is that of all.
+func (t *target) firstToSucceed(ctx context.Context, call func(context.Context, *admin.Conn) error) error {
+	nodes, err := t.open()
+	if err != nil {
+		return err
+	}
+	defer t.close()
+	var failed error
+	for _, n := range nodes {
+		limited, cancel := context.WithTimeout(ctx, changeWait)
+		err := call(limited, n.Admin.(*admin.Conn)) // open makes no other kind
+		cancel()
+		if err == nil {
+			return nil
+		}
+		failed = errors.Join(failed, fmt.Errorf("%s: %w", n.Peer, err))
+	}
+	return failed
+}
+
+// settingNotes are the lines of status about the whole cluster, as the online node of the latest generation reports it.
+func settingNotes(all []nodeStatus) (notes []string) {
+	var latest uint64
+	for _, n := range all {
+		var s struct {
+			Status       string `json:"status"`
+			Gen          uint64 `json:"gen_num"`
+			ClusterLocks *bool  `json:"cluster_locks"`
+		}
+		if json.Unmarshal(n.Raw, &s) != nil || s.Status != "online" || s.ClusterLocks == nil || s.Gen <= latest {
+			continue
+		}
+		latest, notes = s.Gen, []string{"cluster_locks: " + onOff(*s.ClusterLocks) + "\n"}
+	}
+	return notes
+}

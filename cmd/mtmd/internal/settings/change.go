@@ -1,0 +1,114 @@
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/sql/schema"
+)
+
+const (
+	changeLimit = 20 * time.Second // for a change, with its checks
+	askLimit    = 3 * time.Second  // for the answer of one node
+)
+
+// ErrChanged means that another change of the setting came first.
+var ErrChanged = errors.New("the setting was changed concurrently: try again")
+
+// Change gives a setting a new value on all nodes, if it still has the one that it has in seen.
+func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.Setting, value string) error {
+	ctx, cancel := context.WithTimeout(ctx, changeLimit)
+	defer cancel()
+	if refusal := c.cfg.Commits.Refused(); refusal != nil {
+		return refusal
+	}
+	if len(seen) == 0 {
+		if err := c.checkNodes(ctx, true); err != nil {
+			return err
+		}
+	}
+	conn, err := c.cfg.Connect(ctx, "mtm_settings")
+	if err != nil {
+		return err
+	}
+	defer localpg.CloseNow(conn) // rolls back what is not prepared
+	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+	if err != nil {
+		return err
+	}
+	switch changed, err := schema.ChangeSetting(ctx, tx, seen, name, value); {
+	case err != nil:
+		return err
+	case !changed:
+		return ErrChanged
+	}
+	if err := c.commit(ctx, conn); err != nil {
+		return err
+	}
+	c.cfg.Log.Info("changed a setting of the cluster", "setting", name, "value", value)
+	return nil
+}
+
+// commit commits the transaction of conn on all nodes.
+func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn) error {
+	gid, err := c.cfg.Commits.Permit(ctx, 0)
+	if err != nil {
+		return err
+	}
+	if _, err := conn.PgConn().Exec(ctx, gid.SQL("PREPARE TRANSACTION")).ReadAll(); err != nil {
+		// Reported as unknown, it is rolled back if PostgreSQL did prepare it.
+		c.cfg.Commits.Prepared(gid, &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "could not prepare the change of a setting", Err: err}, true)
+		return err
+	}
+	c.cfg.Commits.Prepared(gid, nil, false)
+	if failure := c.cfg.Commits.Wait(ctx, gid); failure != nil {
+		return failure
+	}
+	return nil
+}
+
+// checkNodes fails if a configured node is too old for settings. With all it also fails for one that cannot tell.
+func (c *Cluster) checkNodes(ctx context.Context, all bool) error {
+	status := c.cfg.Status()
+	if status == nil {
+		return fmt.Errorf("node %d is not part of a running cluster", c.cfg.NodeID)
+	}
+	others := status.Generation.Configured.Without(c.cfg.NodeID).IDs()
+	answers := make(chan error, len(others))
+	for _, id := range others {
+		go func() {
+			switch err := c.ask(ctx, id); {
+			case errors.Is(err, admin.ErrTooOld):
+				answers <- fmt.Errorf("node %d: %w", id, err)
+			case err != nil && all:
+				answers <- fmt.Errorf("could not verify that node %d is upgraded (start it, or drop it): %v", id, err)
+			default:
+				answers <- nil
+			}
+		}()
+	}
+	var failed error
+	for range others { // each ends within askLimit
+		failed = errors.Join(failed, <-answers)
+	}
+	return failed
+}
+
+func (c *Cluster) ask(ctx context.Context, id mtm.NodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
+	defer cancel()
+	conn, err := c.cfg.Dial(id)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	_, err = conn.ClusterLocks(ctx)
+	return err
+}

@@ -1,0 +1,33 @@
+-- Settings of the whole cluster. Only mtmd changes them, each in a replicated transaction. A missing row is the setting's default. The
+-- table is empty until every node runs a release that has it.
+CREATE TABLE IF NOT EXISTS mtm.cluster_settings (
+    name text PRIMARY KEY,
+    value text NOT NULL
+);
+REVOKE ALL ON mtm.cluster_settings FROM public;
+GRANT SELECT ON mtm.cluster_settings TO public;
+
+-- Applies the message mtm.setting, whose content is name=value.
+CREATE OR REPLACE FUNCTION mtm.apply_setting(content text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO mtm.cluster_settings VALUES (split_part(content, '=', 1), substr(content, strpos(content, '=') + 1))
+    ON CONFLICT (name) DO UPDATE SET value = excluded.value
+$$;
+
+-- Changes a setting on all nodes if its value is still old (NULL: it has no row), and returns whether it was.
+CREATE OR REPLACE FUNCTION mtm.change_setting(setting text, old text, new text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF old IS NULL THEN
+        INSERT INTO mtm.cluster_settings VALUES (setting, new) ON CONFLICT DO NOTHING;
+    ELSE
+        UPDATE mtm.cluster_settings SET value = new WHERE name = setting AND value = old;
+    END IF;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM mtm.say('mtm.setting', setting || '=' || new);
+    RETURN true;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.apply_setting, mtm.change_setting FROM public;
