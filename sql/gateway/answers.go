@@ -94,9 +94,10 @@ func (s *session) finish1() {
 
 // answer deals with one message of PostgreSQL.
 func (s *session) answer(typ byte, msg []byte) error {
+	s.advisoryAnswer(typ, msg)
 	switch typ {
 	case 'N', 'A':
-		if typ == 'N' && (s.asks(msg[5:]) || s.tellsToken(msg)) {
+		if typ == 'N' && (s.advisoryMessage(msg[5:]) || s.asks(msg[5:]) || s.tellsToken(msg)) {
 			return nil
 		}
 		if typ == 'A' {

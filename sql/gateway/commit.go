@@ -15,6 +15,9 @@ import (
 
 // permit asks for the right to send PREPARE TRANSACTION; reportPrepared answers it.
 func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
+	if e := s.locksLost(); e != nil {
+		return e
+	}
 	s.awaitCancels() // not with the permit in hand
 	s.mu.Lock()
 	age = s.conflict.commitAge(age)
@@ -37,7 +40,10 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 // beforePrepare appends the last that a transaction runs before PREPARE TRANSACTION, or before it is held open instead: the commit check,
 // and the message that makes it visible to logical decoding. Every distributed commit passes here, with its permit. The statement before
 // may be unsent (attempt), so nothing may be waited for; mayPrepare is the place for that.
-func (s *session) beforePrepare() { s.inject(s.srv.withCheck(injEmit), roleAsk) }
+func (s *session) beforePrepare() {
+	s.carryAdvisoryLocks()
+	s.inject(s.srv.withCheck(injEmit), roleAsk)
+}
 
 // appendPrepare appends the end of a transaction that has its permit.
 func (s *session) appendPrepare() {
@@ -72,6 +78,7 @@ func (s *session) reportPrepared(st step) {
 	s.commit.end()
 	s.mu.Unlock()
 	s.srv.conf.Commits.Prepared(gid, e, false)
+	s.releaseEnded(0)
 }
 
 // outcome waits for the fate of a prepared transaction. If the client cancels or goes away meanwhile, it is aborted if
@@ -100,7 +107,11 @@ func (s *session) outcome(ctx context.Context) *mtm.Error {
 	if e == nil {
 		s.commit.lastGID = gid
 	}
+	if e == nil || !mtm.SafeToRetry(e) {
+		s.commit.owner.lastLive = gid
+	}
 	s.mu.Unlock()
+	s.releaseEnded(s.status())
 	if e == nil {
 		s.srv.pace.note(time.Since(began))
 		s.srv.count.committed.Add(1)

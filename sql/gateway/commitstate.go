@@ -24,6 +24,7 @@ type commitState struct {
 	gid         mtm.GID   // zero in commitIdle
 	permittedAt time.Time // when the permit was given
 	held        heldTransaction
+	owner       lockOwner
 	lastGID     mtm.GID // of the last transaction that committed
 
 	fills atomic.Bool // the COMMIT of the held transaction runs a cursor's query, which the client may cancel

@@ -70,6 +70,9 @@ func (s *session) noteEffects(st *statement.Statement) {
 		}
 	}
 	b.effects |= effects
+	if effects&(statement.Unlocks|statement.UnlocksAll) != 0 {
+		s.advisory.hiddenUnlock.Store(true)
+	}
 	s.tx.temporary = s.tx.temporary || effects&statement.MakesTemporary != 0
 	s.tx.sessionLocks = s.tx.sessionLocks || effects&statement.SessionLock != 0
 	if effects&statement.Emits != 0 {
@@ -100,6 +103,9 @@ func (s *session) isTemporary(next ...*statement.Statement) bool {
 // mayPrepareAtOnce reports whether PREPARE TRANSACTION may be sent together with st.
 func (s *session) mayPrepareAtOnce(st *statement.Statement) bool {
 	effects := s.effectsOf(st)
+	if effects&takesLock != 0 && s.srv.clusterLocks() { // it may wait for another node
+		return false
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.tx.unpreparable(effects)

@@ -35,6 +35,8 @@ type routines struct {
 	whenUsed    []string                  // OIDs of relations whose use may keep a transaction from being prepared
 	whenWritten []string                  // … and whose change may
 	sources     map[string]statement.Code // by OID and xmin, so that each is read once
+
+	locksByRelation bool // see anyRelationLocks
 }
 
 func (r *routines) has(function string) bool {
@@ -205,6 +207,7 @@ func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statem
 		return nil, err
 	}
 	r.link(functions, slices.DeleteFunc(edges, func(e edgeRow) bool { return e.Name == "" && e.Kind != byDDL }))
+	r.locksByRelation = r.anyRelationLocks()
 	return r, nil
 }
 

@@ -22,6 +22,7 @@ func (s *session) run(ctx context.Context) error {
 		return s.passThrough(ctx)
 	}
 	defer s.listensNoMore()
+	defer s.releaseAllLocks()
 	stop := context.AfterFunc(ctx, s.shutDown)
 	defer stop()
 	if s.profile.checksClient {

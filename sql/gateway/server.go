@@ -24,6 +24,7 @@ type Server struct {
 	cache     *statement.Cache
 	files     serverSettings // belongs to who uses own
 	own       *ownConn       // nil without Config.Connect
+	signals   *ownConn       // likewise; see advisorysignal.go
 	pace      pace
 	count     counters
 	writers   atomic.Pointer[writers]
@@ -51,7 +52,7 @@ func New(conf Config) (*Server, error) {
 	}
 	conf.BackendTLS = withoutCertificate(conf.BackendTLS)
 	s := &Server{
-		own:  newOwnConn(conf.Connect),
+		own: newOwnConn(conf.Connect), signals: newOwnConn(conf.Connect),
 		conf: conf, cache: statement.NewCache(conf.CacheBytes), sessions: make(map[int32]*session), slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
 	s.routines.Store(&routines{current: func() bool { return false }})
@@ -100,6 +101,7 @@ func (s *Server) Run(ctx context.Context) error {
 	s.work.Wait()
 	if s.own != nil {
 		s.own.close()
+		s.signals.close()
 	}
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil

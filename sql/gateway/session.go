@@ -50,6 +50,8 @@ type session struct {
 
 	out output // has its own lock, which is taken before mu
 
+	advisory advisoryLocks // likewise
+
 	// One lock guards the parts below, because an answer of PostgreSQL, or an abort, changes several of them at once.
 	// Their methods never take it.
 	mu       sync.Mutex

@@ -23,6 +23,7 @@ type unit struct {
 	wrote bool // known to write
 	again bool // it was sent before, and what it prepared is there
 
+	locks     bool // it changes session-level advisory locks, which no rollback undoes
 	temporary bool // the session was known to use temporary objects
 	open      bool // PostgreSQL would not prepare it: its session holds it open
 	bare      bool // the statement is run in a way that touches fewer temporary objects: see fallback

@@ -35,6 +35,7 @@ func refusalOfGID(gid string) *mtm.Error {
 
 // prepareUser prepares the open block for the client, as name, on all nodes. failure: it is rolled back everywhere.
 func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Error, err error) {
+	defer s.forUserTwoPhase()()
 	e := refusalOfGID(name)
 	if e == nil {
 		e = s.mayPrepare(ctx, now())
@@ -107,6 +108,7 @@ func without(e *mtm.Error) *mtm.Error {
 
 // finishUser ends what a client prepared as name, on all nodes. No block may be open.
 func (s *session) finishUser(ctx context.Context, name string, commit bool) (failure *mtm.Error, err error) {
+	defer s.forUserTwoPhase()()
 	age := now()
 	for n := 0; ; n++ {
 		s.mu.Lock()

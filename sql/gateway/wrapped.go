@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,8 +24,9 @@ func (s *session) runWrapped(ctx context.Context, u *unit) error {
 	}
 	age := uint64(time.Now().UnixMicro())
 	u.temporary = s.isTemporary(u.stmts...)
+	u.locks = slices.ContainsFunc(u.stmts, s.changesSessionLocks)
 	// Not the first time: one that is cancelled for taking long has used up its values of sequences.
-	fast := u.fast && !u.temporary && u.stmts[0].Seen() && !u.stmts[0].Slow() && len(s.batch) <= batchLimit && s.mayPrepareAtOnce(u.stmts[0])
+	fast := u.fast && !u.locks && !u.temporary && u.stmts[0].Seen() && !u.stmts[0].Slow() && len(s.batch) <= batchLimit && s.mayPrepareAtOnce(u.stmts[0])
 	s.commit.heldLast = false
 	defer func() {
 		if u.fast && s.commit.heldLast { // by a trigger, perhaps: the next time too
@@ -237,7 +239,7 @@ func (u *unit) once() bool {
 			return true
 		}
 	}
-	return false
+	return u.locks
 }
 
 // rollback ends the block on PostgreSQL's side, if there still is one. The client is not told.

@@ -36,6 +36,9 @@ func (s *session) markWriters(tx byte, stmts ...*statement.Statement) error {
 		if st != nil && st.Kind == statement.Read && !st.Wrote() && s.effectsOf(st)&(statement.Writes|statement.Emits) != 0 {
 			st.MarkWrote()
 		}
+		if s.changesSessionLocks(st) { // it must not run under the guard first
+			st.MarkWrote()
+		}
 		if st == nil || len(st.Calls) == 0 || st.Wrote() || s.srv.conf.Catalog == nil {
 			continue
 		}

@@ -76,7 +76,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	statusSQL, askSQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL,
+	statusSQL, askSQL, advisorySQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL,
 	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, bypassSQL, protectSQL,
 }
 

@@ -83,6 +83,7 @@ func classify(text string, tokens []token) *Statement {
 	hide(w, s)
 	protect(w, s)
 	setval(w, s)
+	advisory(w, s)
 	return s
 }
 

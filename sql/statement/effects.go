@@ -10,7 +10,7 @@ import (
 
 // Effects are what code may do that bears on how its transaction commits, and that PostgreSQL does not show. They are read from the code's
 // text, so they err towards too many: each only makes the gateway choose a slower way that is right in any case.
-type Effects uint8
+type Effects uint16
 
 // The effects.
 const (
@@ -21,6 +21,8 @@ const (
 	TransactionLock                     // takes one for the transaction; with both on one key, it cannot be prepared
 	Emits                               // writes a logical message, which no tag and no lock shows
 	Writes                              // calls a VOLATILE function of the user's
+	Unlocks                             // releases a session-level advisory lock
+	UnlocksAll                          // releases all of them
 )
 
 // Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
@@ -44,7 +46,8 @@ const (
 var builtinEffects = map[string]Effects{
 	"pg_notify": Unpreparable, "pg_export_snapshot": Unpreparable, "triggered_change_notification": Unpreparable,
 	"pg_logical_emit_message": Emits,
-	"pg_advisory_lock":        SessionLock, "pg_advisory_lock_shared": SessionLock, "pg_try_advisory_lock": SessionLock, "pg_try_advisory_lock_shared": SessionLock,
+	"pg_advisory_unlock":      Unlocks, "pg_advisory_unlock_shared": Unlocks, "pg_advisory_unlock_all": UnlocksAll,
+	"pg_advisory_lock": SessionLock, "pg_advisory_lock_shared": SessionLock, "pg_try_advisory_lock": SessionLock, "pg_try_advisory_lock_shared": SessionLock,
 	"pg_advisory_xact_lock": TransactionLock, "pg_advisory_xact_lock_shared": TransactionLock,
 	"pg_try_advisory_xact_lock": TransactionLock, "pg_try_advisory_xact_lock_shared": TransactionLock,
 }

@@ -1,0 +1,123 @@
+-- Advisory locks that hold on all nodes. The gateway redirects a client's calls of PostgreSQL's advisory lock functions to those of the same
+-- names here. They run with the caller's privileges. Package gateway's advisory.go is the other side.
+--
+-- They talk to the gateway by messages of SQLSTATE MTM02, which it keeps from the client. INFO is sent whatever client_min_messages says.
+--
+--   acquire TICKET KEY1 KEY2 SHARED XACT TRY   asks for the cluster's lock. KEY2 is "-" for a bigint key
+--   taken                                      the answer was read; if it was "granted", the local lock is held
+--   changed                                    the answer was read, if any, and a lock may no longer be held
+--
+-- The gateway answers by holding an advisory lock in a session of its own: TICKET for "granted", TICKET + 1 for "busy". It reports an error
+-- by cancelling the statement.
+
+-- Takes the local lock: key1 alone, or two integers.
+CREATE OR REPLACE FUNCTION mtm.advisory_local(key1 int8, key2 int4, shared boolean, xact boolean, try boolean) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF try THEN
+        RETURN CASE
+            WHEN key2 IS NULL AND xact AND shared THEN pg_try_advisory_xact_lock_shared(key1)
+            WHEN key2 IS NULL AND xact THEN pg_try_advisory_xact_lock(key1)
+            WHEN key2 IS NULL AND shared THEN pg_try_advisory_lock_shared(key1)
+            WHEN key2 IS NULL THEN pg_try_advisory_lock(key1)
+            WHEN xact AND shared THEN pg_try_advisory_xact_lock_shared(key1::int4, key2)
+            WHEN xact THEN pg_try_advisory_xact_lock(key1::int4, key2)
+            WHEN shared THEN pg_try_advisory_lock_shared(key1::int4, key2)
+            ELSE pg_try_advisory_lock(key1::int4, key2) END;
+    END IF;
+    RETURN CASE
+        WHEN key2 IS NULL AND xact AND shared THEN pg_advisory_xact_lock_shared(key1)
+        WHEN key2 IS NULL AND xact THEN pg_advisory_xact_lock(key1)
+        WHEN key2 IS NULL AND shared THEN pg_advisory_lock_shared(key1)
+        WHEN key2 IS NULL THEN pg_advisory_lock(key1)
+        WHEN xact AND shared THEN pg_advisory_xact_lock_shared(key1::int4, key2)
+        WHEN xact THEN pg_advisory_xact_lock(key1::int4, key2)
+        WHEN shared THEN pg_advisory_lock_shared(key1::int4, key2)
+        ELSE pg_advisory_lock(key1::int4, key2) END IS NOT NULL;
+END $$;
+
+-- Waits in PostgreSQL's queue while another process of this node holds the lock exclusively, and does not keep it: the applier of the
+-- cluster's holder needs it. Queueing behind a shared holder would block the appliers of the other shared holders.
+CREATE OR REPLACE FUNCTION mtm.advisory_queue(key1 int8, key2 int4, shared boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT mtm.advisory_local(key1, key2, true, true, true) THEN
+        PERFORM mtm.advisory_local(key1, key2, shared, true, false);
+    END IF;
+    RAISE SQLSTATE 'MTM02'; -- only a rollback releases a transaction-level lock
+EXCEPTION WHEN SQLSTATE 'MTM02' THEN
+    NULL;
+END $$;
+
+-- Takes the cluster's lock, then the local one.
+CREATE OR REPLACE FUNCTION mtm.advisory_acquire(key1 int8, key2 int4, shared boolean, xact boolean, try boolean) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    began timestamptz := clock_timestamp();
+    waited interval;
+    ticket int8;
+    granted boolean;
+BEGIN
+    IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' THEN
+        RETURN mtm.advisory_local(key1, key2, shared, xact, try);
+    END IF;
+    IF NOT try THEN
+        PERFORM mtm.advisory_queue(key1, key2, shared);
+    END IF;
+    ticket := hashtextextended(gen_random_uuid()::text, 0) & ~1::int8; -- random() would disturb the client's setseed()
+    RAISE INFO 'acquire % % % % % %', ticket, key1, coalesce(key2::text, '-'), shared, xact, try USING ERRCODE = 'MTM02';
+    LOOP
+        waited := clock_timestamp() - began;
+        PERFORM pg_sleep(least(greatest(extract(epoch FROM waited) / 10, 0.0005), 0.05));
+        granted := CASE
+            WHEN NOT (pg_try_advisory_lock_shared(ticket) AND pg_advisory_unlock_shared(ticket)) THEN true
+            WHEN NOT try THEN NULL
+            WHEN NOT (pg_try_advisory_lock_shared(ticket + 1) AND pg_advisory_unlock_shared(ticket + 1)) THEN false END;
+        EXIT WHEN granted IS NOT NULL;
+        CONTINUE WHEN try;
+        IF clock_timestamp() - began >= nullif(current_setting('lock_timeout'), '0')::interval THEN
+            RAISE EXCEPTION 'canceling statement due to lock timeout' USING ERRCODE = 'lock_not_available';
+        END IF;
+        PERFORM mtm.advisory_queue(key1, key2, shared);
+    END LOOP;
+    IF granted THEN
+        IF mtm.advisory_local(key1, key2, shared, xact, try) THEN
+            RAISE INFO 'taken' USING ERRCODE = 'MTM02';
+            RETURN true;
+        END IF;
+    END IF;
+    RAISE INFO '%', CASE WHEN granted THEN 'changed' ELSE 'taken' END USING ERRCODE = 'MTM02';
+    RETURN false;
+END $$;
+
+-- Tells the gateway of an unlock, and passes its result on.
+CREATE OR REPLACE FUNCTION mtm.advisory_released(released boolean) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF released AND current_setting('mtm.gateway', true) = 'on' THEN
+        RAISE INFO 'changed' USING ERRCODE = 'MTM02';
+    END IF;
+    RETURN released;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.pg_advisory_unlock_all() RETURNS void LANGUAGE plpgsql VOLATILE AS $$
+BEGIN
+    PERFORM mtm.advisory_released(pg_catalog.pg_advisory_unlock_all() IS NOT NULL);
+END $$;
+
+-- The other twenty have the signatures of PostgreSQL's. They name everything with its schema, and so need no search_path.
+DO $$
+DECLARE
+    f record;
+BEGIN
+    FOR f IN SELECT proname::text AS name, pronargs = 1 AS one_key, prorettype = 'void'::regtype AS is_void FROM pg_proc
+        WHERE pronamespace = 'pg_catalog'::regnamespace AND pronargs > 0 AND proname ~ '^pg_(try_)?advisory_(xact_)?(un)?lock(_shared)?$'
+    LOOP
+        EXECUTE format('CREATE OR REPLACE FUNCTION mtm.%I(%s) RETURNS %s LANGUAGE plpgsql VOLATILE STRICT AS %L',
+            f.name, CASE WHEN f.one_key THEN 'int8' ELSE 'int4, int4' END, CASE WHEN f.is_void THEN 'void' ELSE 'boolean' END,
+            format('BEGIN %s %s; END', CASE WHEN f.is_void THEN 'PERFORM' ELSE 'RETURN' END, CASE
+                WHEN f.name ~ 'unlock' THEN format('mtm.advisory_released(pg_catalog.%I(%s))', f.name, CASE WHEN f.one_key THEN '$1' ELSE '$1, $2' END)
+                ELSE format('mtm.advisory_acquire($1, %s, %s, %s, %s)', CASE WHEN f.one_key THEN 'NULL' ELSE '$2' END,
+                    (f.name ~ 'shared')::text, (f.name ~ 'xact')::text, (f.name ~ 'try')::text) END));
+    END LOOP;
+END $$;

@@ -1,0 +1,28 @@
+package statement
+
+import (
+	t "github.com/pganalyze/pg_query_go/v6"
+)
+
+// AdvisoryEffects are those of PostgreSQL's advisory lock functions.
+const AdvisoryEffects = SessionLock | TransactionLock | Unlocks | UnlocksAll
+
+// advisory redirects the calls of advisory lock functions in a query, a DML statement or a PREPARE to the functions of the same names
+// in schema mtm. The names of result columns stay as they are. DDL is left alone: what it stores must not refer to schema mtm.
+func advisory(w words, s *Statement) {
+	if s.Body.Effects&AdvisoryEffects == 0 || s.Kind != Read && s.Kind != Write && w.at(0) != t.Token_PREPARE {
+		return
+	}
+	for i, tok := range w.tokens {
+		if tok.code != t.Token_IDENT || w.at(i+1) != '(' || builtinEffects[identifier(w.word(i))]&AdvisoryEffects == 0 {
+			continue
+		}
+		switch {
+		case w.at(i-1) != '.':
+			s.Locking = append(s.Locking, Patch{At: tok.start, Len: tok.end - tok.start, Text: " mtm." + w.word(i)})
+		case identifier(w.word(i-2)) == "pg_catalog":
+			schema := w.tokens[i-2]
+			s.Locking = append(s.Locking, Patch{At: schema.start, Len: schema.end - schema.start, Text: " mtm"})
+		}
+	}
+}
