@@ -39,7 +39,7 @@ var layers = []struct {
 }
 
 // pure are the folders that decide: no clock, no socket, no goroutine's tools, no chance, no log.
-var pure = []string{"", "generations", "coordinator", "coordinator/locks"}
+var pure = []string{"", "generations", "coordinator", "coordinator/certify", "coordinator/locks"}
 
 var impure = []string{"time", "net", "os", "sync", "log", "math/rand", "io/ioutil", "syscall", "runtime", "context"}
 

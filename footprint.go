@@ -43,7 +43,7 @@ type RowLocks struct {
 	Keys    [][]string  `json:"keys"`    // of each row, the values of Columns as text
 }
 
-// Access is the tables that a transaction read and wrote.
+// Access is the tables that a transaction read and wrote. The zero TableName stands for all tables.
 type Access struct {
 	Reads  []TableName `json:"reads"`
 	Writes []TableName `json:"writes"`

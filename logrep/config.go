@@ -39,6 +39,9 @@ type Config struct {
 	// Genuine tells whether this node's gateway has given out a token, for a message to the other nodes; nil: none is.
 	Genuine func(token string) bool
 
+	// Certify is asked before the applier prepares a SERIALIZABLE transaction; an error refuses it. It must not block. nil: all pass.
+	Certify func(gid mtm.GID, access mtm.Access) *mtm.Error
+
 	// AbortSession is asked to abort the transaction of backend pid, which cannot be decoded; it is repeated while that lasts. False, or
 	// nil: the session is not the gateway's, and Capture terminates it.
 	AbortSession func(pid uint32, cause *mtm.Error) bool
@@ -72,6 +75,7 @@ func (c Config) inner() postgres.Config {
 		RecoverOrigin:   c.RecoverOrigin,
 		Revival:         (*await.Revival)(c.Revival),
 		Genuine:         c.Genuine,
+		Certify:         c.Certify,
 		AbortSession:    c.AbortSession,
 		SlotLost:        c.SlotLost,
 		Ending:          c.Ending,

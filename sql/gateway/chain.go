@@ -41,6 +41,7 @@ func (s *session) chain(characteristics string) error {
 }
 
 func (s *session) chained(characteristics string) {
+	s.markSnapshot()
 	s.mu.Lock()
 	s.tx.block = block{chain: characteristics}
 	s.mu.Unlock()

@@ -42,7 +42,7 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 // may be unsent (attempt), so nothing may be waited for; mayPrepare is the place for that.
 func (s *session) beforePrepare() {
 	s.carryAdvisoryLocks()
-	s.inject(s.srv.withCheck(injEmit), roleAsk)
+	s.injectAccess(s.srv.withCheck(injEmit))
 }
 
 // appendPrepare appends the end of a transaction that has its permit.
@@ -56,7 +56,7 @@ func (s *session) reportPrepared(st step) {
 	gid, called := s.commit.gid, s.commit.called
 	s.commit.called = nil
 	if st.prepare {
-		s.warnSerializable(st.value)
+		s.certify(gid, st.value)
 		s.srv.count.prepared.Add(1)
 		s.srv.conf.Commits.Prepared(gid, nil, false)
 		return

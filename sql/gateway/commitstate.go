@@ -34,6 +34,7 @@ type commitState struct {
 	heldLast bool     // the last commit was one without a PREPARE
 	cursors  bool     // the held transaction has declared a cursor WITH HOLD
 	warned   bool     // the client was told what SERIALIZABLE covers
+	serial   serialState
 }
 
 // heldTransaction is a transaction that is held open instead of being prepared (open.go). Its zero value is none.

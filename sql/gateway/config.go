@@ -52,6 +52,8 @@ type Config struct {
 	Locks Locks
 	// ClusterLocks reports, cheaply, whether advisory locks, row locks and SERIALIZABLE hold across nodes; nil: they do not.
 	ClusterLocks func() bool
+	// Certifier checks SERIALIZABLE transactions while ClusterLocks says so; nil: that level holds within this node.
+	Certifier Certifier
 	// Numbers draws numbers for sequences of mode block; nil: there are none.
 	Numbers Numbers
 	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap. nil: that is never

@@ -19,7 +19,7 @@ const (
 	settingClientCheck setting = "client_connection_check_interval"
 )
 
-var knownSettings = []string{string(settingReadOnly), string(settingSearchPath), string(settingClientCheck)}
+var knownSettings = []string{string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation)}
 
 // settings are values by name; a missing one has PostgreSQL's built-in default.
 type settings map[setting]string
@@ -144,6 +144,7 @@ func splitOptions(options string) (words []string) {
 func (s *session) applyDefaults(who login, st *startup, values settings) []byte {
 	s.readOnly.atStart = meansOnValue(values[settingReadOnly])
 	s.readOnly.current, s.readOnly.atIdle = s.readOnly.atStart, s.readOnly.atStart
+	s.commit.serial.likely = strings.EqualFold(values[settingIsolation], "serializable")
 	interval := values[settingClientCheck]
 	s.profile.checksClient = interval != "" && interval != "0"
 	if who.user == ownSchema {

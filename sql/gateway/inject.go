@@ -38,6 +38,7 @@ const (
 	injAdmin
 	injAdvisory
 	injOpen
+	injAccess
 	injImmediate
 	injPatient
 	injCursorLimit
@@ -64,7 +65,7 @@ var injectedText = [injCount]string{
 	injCommit:       "COMMIT",
 	injRollback:     "ROLLBACK",
 	// Without it, a transaction that only locks would never be seen by logical decoding.
-	// Its first column is for warnSerializable.
+	// Its first column is for certify.
 	injEmit: "SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' OPERATOR(pg_catalog.||) " +
 		"COALESCE(pg_catalog.current_setting('mtm.wait_peer_commits', true), '') OPERATOR(pg_catalog.||) " +
 		"CASE pg_catalog.current_setting('transaction_isolation') WHEN 'serializable' THEN ' isolation=serializable' ELSE '' END)",
@@ -94,6 +95,7 @@ var injectedText = [injCount]string{
 	injDoubt:     doubtProbe,
 	injSwapGuard: "SELECT mtm.swap_guard($1::pg_catalog.bool)",
 	injAdvisory:  advisoryFootprint,
+	injAccess:    accessText,
 	injOpen:      openProbe,
 	injImmediate: "SET CONSTRAINTS ALL IMMEDIATE",
 	injPatient: "SELECT pg_catalog.count(pg_catalog.set_config(name, CASE name WHEN 'synchronous_commit' THEN 'local' ELSE '0' END, true)) " +
@@ -117,7 +119,7 @@ var injectedText = [injCount]string{
 // tokenAt is the parameter in which those have their token that the other nodes, or capture, are to believe.
 var tokenAt = map[injected]int{
 	injAdvisory: 2,
-	injDDL:      2, injDDLUnlessTemp: 3, injDDLLike: 5, injDDLSeveral: 4, injDDLExecute: 3, injDDLEnd: 1, injHold: 2,
+	injDDL:      2, injDDLUnlessTemp: 3, injDDLLike: 5, injDDLSeveral: 4, injDDLExecute: 3, injDDLEnd: 1, injHold: 2, injAccess: 1,
 }
 
 func init() {
@@ -133,7 +135,7 @@ var injectedName = [injCount]string{
 	"_mtm_begin", "_mtm_begin_default", "_mtm_commit", "_mtm_rollback", "_mtm_emit", "_mtm_locks", "_mtm_ddl", "_mtm_ddl_unless_temp", "_mtm_ddl_like", "_mtm_ddl_several", "_mtm_ddl_execute",
 	"_mtm_ddl_end", "_mtm_note_roles", "_mtm_tell_roles", "_mtm_guard_on", "_mtm_guard_off", "_mtm_show_off", "_mtm_no_bodies", "_mtm_characteristics", "_mtm_admin",
 	"_mtm_advisory",
-	"_mtm_open", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",
+	"_mtm_open", "_mtm_access", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
 	"_mtm_writers", "_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard",
 }

@@ -17,7 +17,7 @@ func (s *Server) SerializableElsewhere() { s.serializable.Store(time.Now().UnixN
 var serializableWarning = &mtm.Error{
 	Code: "01000", Msg: "SERIALIZABLE is enforced within one node; between nodes, only changes to the same rows conflict",
 	Detail: "Two transactions on different nodes that each read what the other changes can both commit (write skew).",
-	Hint:   "Run such transactions on one node.",
+	Hint:   `Run "mtmctl cluster-locks on", or run such transactions on one node. Until then, FOR UPDATE helps only if the other one changes a locked row.`,
 }
 
 // warnSerializable warns a client, once, who commits a transaction of that isolation level while other nodes do so too: on

@@ -260,6 +260,7 @@ func (s *session) settle(ctx context.Context) error {
 	if err := s.waitReady(); err != nil {
 		return err
 	}
+	s.markBetweenUnits()
 	s.mu.Lock()
 	relisten := s.relistens()
 	repeat, doomed, guardOff := s.unit.repeat, s.conflict.rollbackDue, s.params.guardOff && s.tx.status != 'E'

@@ -93,6 +93,7 @@ func (s *session) split(text string) ([]*statement.Statement, bool) {
 		return nil, false
 	}
 	stmts, ok := s.srv.cache.Split(text)
+	s.noteIsolation(stmts, text)
 	for _, st := range stmts {
 		if st.Has(statement.ChecksClient) {
 			s.watchHangUp()
@@ -212,6 +213,7 @@ func (s *session) beginBlock(st *statement.Statement, text string) error {
 	}
 	s.tx.block.readOnly = tx == 'I' && st.SaysReadOnly() // in a block it warns, but does what it says of modes
 	s.mu.Unlock()
+	s.commit.serial.begun = tx == 'I'
 	if tx == 'I' && !st.Has(statement.AccessMode) && !s.readOnly.current {
 		s.batch = wire.AppendQuery(s.batch[:0], writable(st, text))
 	}

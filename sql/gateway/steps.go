@@ -231,6 +231,7 @@ func (s *session) beginStep(ctx context.Context, m *meta, tx byte) error {
 	}
 	if s.ext.cur == 'I' && !s.ext.wrapped {
 		s.newBlock(!s.ext.ran && m.def.stmt.SaysReadOnly())
+		s.markBeforeBegin()
 	} else {
 		s.setBlock(false)
 	}

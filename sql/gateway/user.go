@@ -57,7 +57,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 	if !st.prepare {
 		return s.notPrepared(st)
 	}
-	s.warnSerializable(st.value)
+	access := st.value
 	s.resetStep(false)
 	s.injectText("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE", roleOurs)
 	s.injectText("SELECT mtm.announce_prepared("+user+", "+mtm.QuoteLiteral(name)+")", roleOurs)
@@ -85,6 +85,7 @@ func (s *session) prepareUser(ctx context.Context, name string) (failure *mtm.Er
 		}
 		return s.notPrepared(st)
 	}
+	st.value = access // the announcement is certified for the client's transaction
 	s.reportPrepared(st)
 	return s.outcome(ctx), nil
 }

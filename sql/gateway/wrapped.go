@@ -67,6 +67,7 @@ func (s *session) attempt(ctx context.Context, u *unit, fast bool, age uint64, n
 	if n > 0 || u.again {
 		s.unprepare(u.metas) // before BEGIN, where no cancel request keeps it from being done
 	}
+	s.markSnapshot()
 	s.injectBegin()
 	if u.show {
 		s.inject(injShowOff, roleOurs)

@@ -160,8 +160,9 @@ func duplicateKey(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, rounds, one[int](t, db[1], "SELECT count(*) FROM unique_id"))
 }
 
-// writeSkew: it cannot be prevented between nodes, so the client is warned, and told what does prevent it.
+// writeSkew: with cluster_locks off it is not prevented between nodes, so the client is warned, and told what does prevent it.
 func writeSkew(t *testing.T, c *testcluster.Cluster) {
+	operate(t, c, "cluster-locks", "off")
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE on_call (id int PRIMARY KEY, here boolean); INSERT INTO on_call VALUES (1, true), (2, true)")
 	var warnings []*pgconn.Notice
 	db := connectAs(t, c.Node(1), "postgres", nil, func(n *pgconn.Notice) { warnings = append(warnings, n) })

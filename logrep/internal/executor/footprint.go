@@ -15,6 +15,11 @@ func (t *applyTxn) footprint(content []byte) error {
 	if err != nil {
 		return err
 	}
+	if f.Access != nil && t.cfg.Certify != nil {
+		if refusal := t.cfg.Certify(t.job.GID, *f.Access); refusal != nil {
+			return refusal
+		}
+	}
 	for _, l := range f.Advisory {
 		if err := t.lockAdvisory(l); err != nil {
 			return err

@@ -30,6 +30,7 @@ type gate struct {
 	expectOpen atomic.Pointer[func(mtm.GID)] // … of one that its session holds open
 	holds      holds
 	ages       ages
+	serial     *certifier
 	lease      *lease
 	announce   atomic.Pointer[func(mtm.GID, bool)]                                               // tells logrep that a session prepares something for its client, or that it does not; nil before the node serves
 	yield      atomic.Pointer[func(context.Context, mtm.GID, time.Duration, time.Duration) bool] // nil before the node serves
@@ -54,6 +55,7 @@ type commit struct {
 	done  chan *mtm.Error
 	asked time.Time // for the permit
 	began time.Time
+	age   uint64
 	last  time.Time  // when the last phase ended; zero until it is prepared
 	from  mtm.NodeID // whose word about it came last
 	spans []span     // so far
@@ -80,7 +82,7 @@ func (c *commit) end(phase string, took time.Duration) {
 func newGate(id mtm.NodeID, post func(coordinator.Event), m *metrics.Metrics, l *lease, timeout, resolve time.Duration) *gate {
 	g := &gate{
 		id: id, log: slog.New(slog.DiscardHandler), post: post, metrics: m, lease: l, timeout: timeout, resolve: resolve, waiting: map[mtm.GID]*commit{},
-		changed: make(chan struct{}), reason: mtm.NotOnline(mtm.StatusDisabled, "The node is starting."),
+		serial: newCertifier(post), changed: make(chan struct{}), reason: mtm.NotOnline(mtm.StatusDisabled, "The node is starting."),
 	}
 	g.holds.ending, g.holds.xids, g.holds.overdue = map[mtm.GID]bool{}, map[mtm.GID]uint64{}, make(chan goneTxn)
 	g.holds.since = map[mtm.GID]time.Time{}
@@ -146,7 +148,8 @@ func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
 			c := &commit{done: make(chan *mtm.Error, 1), asked: asked, began: time.Now(), spans: make([]span, 0, 7)}
 			c.end("permit", c.began.Sub(asked))
 			g.waiting[gid] = c
-			g.post(coordinator.Permitted{GID: gid, Age: g.ages.of(age)})
+			c.age = g.ages.of(age)
+			g.post(coordinator.Permitted{GID: gid, Age: c.age})
 			g.mu.Unlock()
 			fault.Point("permit")
 			return gid, nil

@@ -23,6 +23,7 @@ type sink struct {
 	streams  *journal.Streamer
 	gateway  *gateway.Server
 	ages     *ages
+	serial   *certifier
 	peerUp   func(mtm.NodeID)
 	peerDown func()
 	features func(mtm.NodeID) proto.Features
@@ -38,6 +39,7 @@ var (
 )
 
 func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
+	s.serial.captured(gid, p)
 	s.mail.post(coordinator.Captured{GID: gid, LSN: lsn, Payload: p})
 }
 
@@ -90,9 +92,13 @@ func (s *sink) Stalled(gid mtm.GID, pid uint32) bool {
 	return true
 }
 
-func (s *sink) Recovered(at uint64) { s.mail.post(coordinator.Recovered{At: at}) }
+func (s *sink) Recovered(at uint64) {
+	s.serial.recovered()
+	s.mail.post(coordinator.Recovered{At: at})
+}
 
 func (s *sink) Finished(gid mtm.GID) {
+	s.serial.finished(gid)
 	s.mail.post(coordinator.Finished{GID: gid})
 	s.finishes.finished(gid)
 }
@@ -145,6 +151,7 @@ func (a *actor) hurry(seq uint64) {
 }
 
 func (a *actor) act(action coordinator.Action) {
+	a.gate.serial.observe(action)
 	switch x := action.(type) {
 	case coordinator.Apply:
 		if x.Payload.Has(mtm.PayloadSerializable) {

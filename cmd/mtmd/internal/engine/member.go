@@ -51,6 +51,8 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	sink.features = queue.Features
 	sink.streams = journal.NewStreamer(e.cfg.Journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: log})
 	var renew *renewer
+	sink.serial, lr.Certify = e.gate.serial, e.gate.serial.arrive
+	e.gate.serial.inherit(r.prepared)
 	lr.AbortSession = sink.abortSession
 	lr.SlotLost = func(cause error) { renew.slotLost(cause, links.Gateway.EndAll) }
 	m := &Member{Queue: queue, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}

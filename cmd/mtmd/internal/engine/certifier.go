@@ -1,0 +1,150 @@
+package engine
+
+import (
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/certify"
+	"mtm/sql/gateway"
+)
+
+// certifier drives a certify.History for the sessions, the appliers and the event loop. It implements gateway.Certifier.
+type certifier struct {
+	post func(coordinator.Event)
+	now  atomic.Uint64 // history.Mark, which sessions read before each transaction
+
+	mu      sync.Mutex
+	history certify.History
+	ages    map[mtm.GID]uint64 // of the serializable transactions that are being applied
+	ddl     map[mtm.GID]bool   // the transactions in flight that may rename tables, or announce a user's prepared transaction
+}
+
+func newCertifier(post func(coordinator.Event)) *certifier {
+	return &certifier{post: post, ages: map[mtm.GID]uint64{}, ddl: map[mtm.GID]bool{}}
+}
+
+// Certifier is how sessions have SERIALIZABLE transactions checked against those of other nodes.
+func (e *Engine) Certifier() gateway.Certifier { return sessionCertifier{e.gate} }
+
+// sessionCertifier adds what the gate knows of a transaction.
+type sessionCertifier struct{ gate *gate }
+
+func (s sessionCertifier) Mark() uint64 { return s.gate.serial.now.Load() }
+
+func (s sessionCertifier) Certify(gid mtm.GID, since uint64, access mtm.Access, pending []mtm.GID) {
+	t := certify.Transaction{GID: gid, Access: access, Pending: pending}
+	s.gate.mu.Lock()
+	if c := s.gate.waiting[gid]; c != nil {
+		t.Age = c.age
+	}
+	s.gate.mu.Unlock()
+	s.gate.serial.register(t, certify.Mark(since))
+}
+
+func (s sessionCertifier) Abort(gid mtm.GID, cause *mtm.Error) {
+	s.gate.post(coordinator.Cancelled{GID: gid, Err: cause})
+}
+
+func (c *certifier) register(t certify.Transaction, since certify.Mark) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if conflict, found := c.history.Register(t, since); found {
+		c.post(coordinator.Cancelled{GID: t.GID, Err: serializationFailure(conflict)})
+	}
+}
+
+// arrive implements logrep.Config.Certify. The state machine gets the aborts before the result of the apply, so before it votes.
+func (c *certifier) arrive(gid mtm.GID, access mtm.Access) *mtm.Error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	victims, refusal := c.history.Arrive(certify.Transaction{GID: gid, Age: c.ages[gid], Access: access})
+	if refusal != nil {
+		return serializationFailure(*refusal)
+	}
+	for _, v := range victims {
+		c.post(coordinator.Cancelled{GID: v.GID, Err: serializationFailure(v.Conflict)})
+	}
+	return nil
+}
+
+// inherit takes the transactions that an earlier incarnation left prepared.
+func (c *certifier) inherit(prepared []mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, gid := range prepared {
+		c.history.Inherit(gid)
+	}
+}
+
+// ddlWindow bounds certifier.ddl, in sequence numbers of one origin: what is captured after its rollback is never finished again.
+const ddlWindow = 1 << 20
+
+// captured takes the payload of a transaction.
+func (c *certifier) captured(gid mtm.GID, p mtm.Payload) {
+	if p.Has(mtm.PayloadDDL) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		maps.DeleteFunc(c.ddl, func(old mtm.GID, _ bool) bool { return old.Origin == gid.Origin && old.Seq+ddlWindow < gid.Seq })
+		c.ddl[gid] = true
+	}
+}
+
+// observe takes each action of the state machine before it is carried out.
+func (c *certifier) observe(action coordinator.Action) {
+	switch x := action.(type) {
+	case coordinator.Apply:
+		c.captured(x.GID, x.Payload)
+		if x.Payload.Has(mtm.PayloadSerializable) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.ages[x.GID] = x.Age
+		}
+	case coordinator.Finish:
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if x.Commit && c.ddl[x.GID] {
+			c.history.Renamed()
+			c.history.MayAnnounce(x.GID)
+		}
+		delete(c.ddl, x.GID)
+		delete(c.ages, x.GID)
+		c.history.Decided(x.GID, x.Commit)
+	}
+}
+
+// finished must precede the event: a client that is told of a commit may begin its next transaction here.
+func (c *certifier) finished(gid mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.history.Finished(gid)
+	c.now.Store(uint64(c.history.Mark()))
+}
+
+func (c *certifier) recovered() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.history.Recovered()
+	c.now.Store(uint64(c.history.Mark()))
+}
+
+// serializationFailure has the message of PostgreSQL's own.
+func serializationFailure(c certify.Conflict) *mtm.Error {
+	e := mtm.Conflict("This node recovered transactions of other nodes while the transaction was open.")
+	e.Msg = "could not serialize access due to read/write dependencies among transactions"
+	switch {
+	case c.With.IsZero():
+	case c.Pending:
+		e.Detail = fmt.Sprintf("A transaction of node %d was prepared, and not finished, when this one began. Its gid in mtm.prepared is %s.",
+			c.With.Origin, c.With.UserName())
+	case c.Table == mtm.TableName{}:
+		e.Detail = fmt.Sprintf("Transaction %v of node %d ran concurrently, and may have used the same tables.", c.With, c.With.Origin)
+	default:
+		e.Detail = fmt.Sprintf("Transaction %v of node %d ran concurrently. One of the two wrote table %s.%s, and the other read it.",
+			c.With, c.With.Origin, c.Table.Schema, c.Table.Name)
+	}
+	return e
+}

@@ -1,0 +1,96 @@
+package certify
+
+import "mtm"
+
+// maxTables bounds the tables of one usage. Past it, they merge into anyTable.
+const maxTables = 4096
+
+// anyTable stands for every table.
+var anyTable mtm.TableName
+
+// everything is the access of a transaction of which nothing is known.
+var everything = mtm.Access{Reads: []mtm.TableName{anyTable}, Writes: []mtm.TableName{anyTable}}
+
+// stamp says which transaction used a table last, and when it became visible.
+type stamp struct {
+	gid mtm.GID
+	at  Mark
+}
+
+// usage is the last use of each table, in one way: by reading, or by writing.
+type usage struct {
+	tables map[mtm.TableName]stamp
+	last   stamp
+}
+
+func (u *usage) add(table mtm.TableName, s stamp) {
+	if len(u.tables) >= maxTables {
+		u.forgetNames()
+	}
+	if u.tables == nil {
+		u.tables = map[mtm.TableName]stamp{}
+	}
+	u.tables[table], u.last = s, s
+}
+
+// forgetNames makes the last use count for every table.
+func (u *usage) forgetNames() {
+	if len(u.tables) > 0 {
+		u.tables = map[mtm.TableName]stamp{anyTable: u.last}
+	}
+}
+
+// after finds a use of one of tables that became visible after since.
+func (u *usage) after(since Mark, tables []mtm.TableName) (Conflict, bool) {
+	for _, table := range tables {
+		if s := u.tables[table]; s.at > since {
+			return Conflict{With: s.gid, Table: table}, true
+		}
+		s := u.tables[anyTable]
+		if table == anyTable {
+			s = u.last
+		}
+		if s.at > since {
+			return Conflict{With: s.gid}, true
+		}
+	}
+	return Conflict{}, false
+}
+
+// summary is what some transactions read and wrote.
+type summary struct{ reads, writes usage }
+
+// summarize describes a transaction that no snapshot has.
+func summarize(gid mtm.GID, access mtm.Access) summary {
+	var s summary
+	for _, table := range access.Reads {
+		s.reads.add(table, stamp{gid, never})
+	}
+	for _, table := range access.Writes {
+		s.writes.add(table, stamp{gid, never})
+	}
+	return s
+}
+
+// merge adds the transactions of other, as visible from at on.
+func (s *summary) merge(other summary, at Mark) {
+	for table, use := range other.reads.tables {
+		s.reads.add(table, stamp{use.gid, at})
+	}
+	for table, use := range other.writes.tables {
+		s.writes.add(table, stamp{use.gid, at})
+	}
+}
+
+func (s *summary) forgetNames() {
+	s.reads.forgetNames()
+	s.writes.forgetNames()
+}
+
+// conflict finds a read-write dependency, in either direction, with a transaction that became visible after since.
+func (s *summary) conflict(since Mark, access mtm.Access) (Conflict, bool) {
+	if c, found := s.writes.after(since, access.Reads); found {
+		return c, true
+	}
+	return s.reads.after(since, access.Writes)
+}
