@@ -88,11 +88,15 @@ func settingNotes(all []nodeStatus) (notes []string) {
 			Status       string `json:"status"`
 			Gen          uint64 `json:"gen_num"`
 			ClusterLocks *bool  `json:"cluster_locks"`
+			Leader       int    `json:"leader"`
 		}
 		if json.Unmarshal(n.Raw, &s) != nil || s.Status != "online" || s.ClusterLocks == nil || s.Gen <= latest {
 			continue
 		}
 		latest, notes = s.Gen, []string{"cluster_locks: " + onOff(*s.ClusterLocks) + "\n"}
+		if s.Leader != 0 {
+			notes = append(notes, fmt.Sprintf("leader: node %d\n", s.Leader))
+		}
 	}
 	return notes
 }

@@ -130,7 +130,7 @@ Exit codes:
 			return cmd.Help()
 		},
 	})
-	root.AddCommand(newInitCluster(), newStatus(), newNodes(), newAddNode(), newDropNode(), newOutcome(), newPause(), newResume(), newClusterLocks(), newVerify(), newCert(), newDevcluster(), newVersion())
+	root.AddCommand(newInitCluster(), newStatus(), newNodes(), newAddNode(), newDropNode(), newOutcome(), newPause(), newResume(), newClusterLocks(), newSwitchover(), newVerify(), newCert(), newDevcluster(), newVersion())
 	return root
 }
 

@@ -22,6 +22,7 @@ import (
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/reporting"
+	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/seqalloc"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
@@ -47,6 +48,7 @@ type daemon struct {
 	reporter *reporting.Reporter
 	admin    *admin.Service
 	settings *settings.Cluster
+	router   *routing.Router
 
 	gateway    *gateway.Server // set by serve
 	tokens     *tokens

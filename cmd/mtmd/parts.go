@@ -22,6 +22,7 @@ import (
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/reporting"
+	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/seqalloc"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
@@ -63,10 +64,13 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
 		Connect: d.pg.Connect, Log: log,
 	})
+	d.router = routing.New(routing.Config{
+		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Log: log,
+	})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
-		ClusterLocks: d.settings.ClusterLocks,
+		ClusterLocks: d.settings.ClusterLocks, Leader: d.router.Leader, Primary: d.router.Primary,
 	})
 	d.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
@@ -133,7 +137,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
-		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.admin.Run, d.settings.Run},
+		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.admin.Run, d.settings.Run, d.router.Run},
 	) {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -169,4 +173,5 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
 	d.settings.Register(s)
+	d.router.Register(s)
 }

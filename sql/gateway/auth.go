@@ -147,6 +147,9 @@ func withoutChannelBinding(msg []byte) []byte {
 
 // isNear reports whether the client is on this machine.
 func (s *session) isNear() bool {
+	if f, ok := s.client.(*Forwarded); ok {
+		return f.Near
+	}
 	addr, ok := s.client.RemoteAddr().(*net.TCPAddr)
 	return ok && addr.IP.IsLoopback()
 }

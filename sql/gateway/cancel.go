@@ -114,6 +114,7 @@ func (s *Server) cancel(client net.Conn, body []byte) {
 	sess := s.sessions[pid]
 	s.mu.Unlock()
 	if sess == nil || subtle.ConstantTimeCompare(sess.cancel.secret, secret) != 1 {
+		s.cancelElsewhere(client, pid, secret)
 		return
 	}
 	s.count.cancelled.Add(1)

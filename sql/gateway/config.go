@@ -54,6 +54,8 @@ type Config struct {
 	ClusterLocks func() bool
 	// Certifier checks SERIALIZABLE transactions while ClusterLocks says so; nil: that level holds within this node.
 	Certifier Certifier
+	// Router finds the node for sessions with mtm.route = leader; nil: all sessions are served here.
+	Router Router
 	// Numbers draws numbers for sequences of mode block; nil: there are none.
 	Numbers Numbers
 	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap. nil: that is never

@@ -19,7 +19,7 @@ const (
 	settingClientCheck setting = "client_connection_check_interval"
 )
 
-var knownSettings = []string{string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation)}
+var knownSettings = []string{string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation), string(settingRoute)}
 
 // settings are values by name; a missing one has PostgreSQL's built-in default.
 type settings map[setting]string

@@ -114,6 +114,9 @@ func (s *Server) trusts(ctx context.Context, who login, back net.Conn) (trust bo
 func (s *session) unaskedRefusal(ctx context.Context, who login) func() *mtm.Error {
 	return sync.OnceValue(func() *mtm.Error {
 		const msg = "PostgreSQL did not authenticate the client"
+		if e := s.untrustedForward(); e != nil {
+			return e
+		}
 		if !s.srv.conf.TrustRemote && !s.isNear() {
 			return &mtm.Error{
 				Code: mtm.CodeInvalidAuth, Msg: msg,

@@ -85,6 +85,9 @@ func (s *Server) Close() {
 	for _, l := range s.listeners {
 		l.Close()
 	}
+	if s.conf.Router != nil {
+		s.conf.Router.Forwarded().Close()
+	}
 }
 
 // Run serves until ctx ends, then tells each client 57P01 and returns when all sessions have ended.
@@ -95,6 +98,9 @@ func (s *Server) Run(ctx context.Context) error {
 	var conns sync.WaitGroup
 	for _, l := range s.listeners {
 		g.Go(func() error { return s.accept(ctx, l, &conns) })
+	}
+	if s.conf.Router != nil {
+		g.Go(func() error { return s.accept(ctx, s.conf.Router.Forwarded(), &conns) })
 	}
 	err := g.Wait()
 	conns.Wait()

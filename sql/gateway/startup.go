@@ -293,8 +293,9 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 		sess.profile.admin = adminClaimed
 	}
 	hello := plainPacket(packet)
+	var values settings
 	if sess.profile.replicated() {
-		values, err := s.sessionDefaults(ctx, who.user, st)
+		values, err = s.sessionDefaults(ctx, who.user, st)
 		if err != nil {
 			e := s.cannotLookUp("the settings of the role and the database", err)
 			tell(client, e)
@@ -302,17 +303,22 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 		}
 		hello = sess.applyDefaults(who, st, values)
 	}
-	if _, err := back.Write(hello); err != nil {
+	return sess.routed(ctx, values, packet, func(ctx context.Context) error { return s.serveHere(ctx, sess, hello) })
+}
+
+// serveHere opens a session in this node's PostgreSQL with the startup packet hello, and serves it.
+func (s *Server) serveHere(ctx context.Context, sess *session, hello []byte) error {
+	if _, err := sess.back.Write(hello); err != nil {
 		return err
 	}
-	stop := context.AfterFunc(ctx, func() { back.Close() })
-	err = sess.authenticate(s.conf.StartupTimeout)
+	stop := context.AfterFunc(ctx, func() { sess.back.Close() })
+	err := sess.authenticate(s.conf.StartupTimeout)
 	stop()
 	if err != nil {
 		s.count.rejected.Add(1)
 		return err
 	}
-	client.SetDeadline(time.Time{})
+	sess.client.SetDeadline(time.Time{})
 	return sess.run(ctx)
 }
 

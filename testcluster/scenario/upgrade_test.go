@@ -48,6 +48,7 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	u.write(1, 3)
 	u.requireNothingLost()
 	u.requireMisplaced("1") // the old nodes cannot tell
+	u.requireNoClusterLocksYet()
 	u.load.start(t)
 
 	c.Node(2).KillMtmd() // the new mtmd ends what the old one left undecided
@@ -67,6 +68,7 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	u.requireNothingLost()
 	u.requireMisplaced("1, 2, 3")
 	u.moveMisplaced()
+	u.turnOnClusterLocks()
 	u.load.check(t, c)
 	u.requireReleasedState()
 	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")

@@ -45,9 +45,9 @@ func (r *Report) Edits(s Text, now string, emptied bool) []Edit {
 	return append(edits, s.frozenMoments(now, r)...)
 }
 
-// OwnedDatabase is the database of ALTER DATABASE … OWNER TO.
+// OwnedDatabase is the database of ALTER DATABASE … OWNER TO, SET or RESET.
 func (s Text) OwnedDatabase() (name string, is bool) {
-	if s.word(0) != "alter" || s.word(1) != "database" || s.word(3) != "owner" {
+	if s.word(0) != "alter" || s.word(1) != "database" || s.word(3) != "owner" && s.word(3) != "set" && s.word(3) != "reset" {
 		return "", false
 	}
 	name = s.text[s.tokens[2].Start:s.tokens[2].End]

@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// RunHTTP answers /metrics, /status, /healthz and /debug/pprof until ctx ends. Nothing can be changed through it.
+// RunHTTP answers /metrics, /status, /healthz, /primary, /replica and /debug/pprof until ctx ends.
 func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 	rep.cfg.Registry.MustRegister(rep.gauges()...)
 	mux := http.NewServeMux()
@@ -28,6 +28,7 @@ func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 		}
 		_, _ = w.Write([]byte(s.Status + "\n"))
 	})
+	rep.handleRoles(mux)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)

@@ -20,7 +20,7 @@ import (
 func TestIsolatedNodeWithALeaseServes(t *testing.T) {
 	core := &isolated{Engine: engine.New(engine.Config{NodeID: 1})}
 	rep := New(Config{NodeID: 1, Core: core, Registry: prometheus.NewRegistry(), Warnings: func() []string { return nil },
-		ClusterLocks: func() bool { return false }})
+		ClusterLocks: func() bool { return false }, Leader: func() mtm.NodeID { return 0 }})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())

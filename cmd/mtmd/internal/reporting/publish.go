@@ -184,6 +184,7 @@ type Report struct {
 	Left             float64       `json:"seconds_left,omitempty"`
 
 	ClusterLocks bool `json:"cluster_locks"`
+	Leader       int  `json:"leader,omitempty"` // serves sessions with mtm.route = leader
 
 	Referee *engine.RefereeReport `json:"referee,omitempty"`
 }
@@ -200,7 +201,7 @@ func (rep *Reporter) Report() Report {
 		r.Joining = err == nil && c != nil && c.Seed != nil
 		return r
 	}
-	r.Warnings, r.ClusterLocks = rep.cfg.Warnings(), rep.cfg.ClusterLocks()
+	r.Warnings, r.ClusterLocks, r.Leader = rep.cfg.Warnings(), rep.cfg.ClusterLocks(), int(rep.cfg.Leader())
 	r.Status, r.Detail = string(s.Status), ""
 	if s.Dropped {
 		r.Detail = engine.DroppedDetail

@@ -40,6 +40,8 @@ type Config struct {
 	Log      *slog.Logger
 
 	ClusterLocks func() bool
+	Leader       func() mtm.NodeID // 0: none is known
+	Primary      func() bool       // this node is the leader; a load balancer asks
 }
 
 // Reporter describes the node's status. It is safe for concurrent use.

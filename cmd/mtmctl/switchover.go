@@ -1,0 +1,51 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"mtm"
+	"mtm/cmd/mtmctl/admin"
+	"mtm/proto/mtmpb"
+)
+
+func newSwitchover() *cobra.Command {
+	var t target
+	cmd := &cobra.Command{
+		Use: "switchover [NODE]", Short: "Make another node the leader",
+		Long: `switchover makes the node with ID NODE the leader, which serves all sessions with mtm.route = leader. NODE must be
+online. Without NODE, the lowest online node other than the leader is chosen.
+
+The former leader finishes the commits in progress, and then ends those sessions with SQLSTATE 57P01. Their open
+transactions are rolled back. Clients that connect meanwhile wait for the new leader. Other sessions stay open.`,
+		Example: "  mtmctl switchover 2 --cert-dir /etc/mtm/certs --node 1=db1:7433",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 {
+				return usageError{fmt.Errorf("unexpected argument %q", args[1])}
+			}
+			req := &mtmpb.SwitchoverRequest{}
+			if len(args) == 1 {
+				id, err := strconv.Atoi(args[0])
+				if err != nil || id < 1 || id > mtm.MaxNodes {
+					return usageError{fmt.Errorf("node %q: must be a number from 1 to %d", args[0], mtm.MaxNodes)}
+				}
+				req.To = uint32(id)
+			}
+			var leader int
+			err := t.firstToSucceed(cmd.Context(), func(ctx context.Context, node *admin.Conn) (err error) {
+				leader, err = node.Switchover(ctx, req)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return show(cmd, map[string]int{"leader": leader}, func(w io.Writer) { _, _ = fmt.Fprintf(w, "node %d is the leader\n", leader) })
+		},
+	}
+	t.addFlags(cmd)
+	return cmd
+}

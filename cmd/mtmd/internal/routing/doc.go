@@ -1,0 +1,9 @@
+// Package routing serves sessions with mtm.route = leader on one node.
+//
+// The leader is the node that the cluster's setting names, while that node is a member of the generation. When it is not, a member
+// elects another by changing the setting, a replicated compare-and-set (elect.go). So all nodes agree on the leader, and it stays
+// when a former one returns. Other gateways relay their sessions to it over the peer port (relay.go).
+//
+// Each session has a term (router.go), which ends when its leader is no longer the leader. No data depends on any of this: the
+// transactions of a routed session commit like all others.
+package routing
