@@ -438,7 +438,7 @@ func (s *session) largeBind(ctx context.Context, size int) error {
 	s.mu.Lock()
 	s.queue.push(expect{op: 'B'})
 	s.mu.Unlock()
-	return s.relay(size)
+	return s.relayBind(m.name, size)
 }
 
 // leaveBatch ends what was gathered, or sent, since the last Sync, before a Query or a FunctionCall that comes without one (asyncpg

@@ -1,12 +1,14 @@
 package gateway
 
 import (
+	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
 // clientStatement is a statement of the client that is about to go to PostgreSQL.
 type clientStatement struct {
 	stmt *statement.Statement // nil: the lexer could not read it
+	def  *prepared            // nil in the simple protocol
 
 	// bind is the Bind message with its parameters, valid during the call. It is nil in the simple protocol, and if the Bind was
 	// sent ahead of its Execute: before a Flush or a Sync, or because of batchLimit or maxMetas.
@@ -21,6 +23,7 @@ func (s *session) beforeStatement(c clientStatement) {
 		return
 	}
 	s.noteEffects(c.stmt)
+	s.noteRowLocks(c)
 	s.noteTemporary(c.stmt)
 }
 
@@ -38,7 +41,7 @@ func (s *session) appendQuery(msg []byte, stmts []*statement.Statement, e expect
 // appendMeta appends an extended message of the client.
 func (s *session) appendMeta(m meta) {
 	if m.typ == 'E' && m.def != nil {
-		s.beforeStatement(clientStatement{stmt: m.def.stmt, bind: m.bind})
+		s.beforeStatement(clientStatement{stmt: m.def.stmt, def: m.def, bind: m.bind})
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,6 +55,9 @@ func (s *session) appendMeta(m meta) {
 		e.parse = m.def
 	case 'B':
 		e.parse = m.was
+		if m.def.hasRowColumn() {
+			s.toBackend = wire.AddResultFormat(s.toBackend, len(s.toBackend)-m.n)
+		}
 	case 'C':
 		e.read = !m.portal
 	case 'D':
@@ -61,7 +67,7 @@ func (s *session) appendMeta(m meta) {
 			e.brief = last.brief && last.name == m.name
 		}
 	case 'E':
-		e.read = m.kind() == statement.Read
+		e.read, e.rowColumn = m.kind() == statement.Read, m.def.hasRowColumn()
 		e.chain = m.kind() == statement.Commit && m.def.stmt.Has(statement.Chain)
 		if m.kind() == statement.Session && m.def.stmt.Has(statement.DeallocatesAll) {
 			s.stmts.forgetInjected() // ours may follow before it is answered

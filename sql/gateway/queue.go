@@ -34,6 +34,8 @@ type expect struct {
 	brief   bool       // op Q, P, B, D, E: of a client's statement that isBrief
 	his     bool       // roleOurs, but an error of it is the client's
 	skipped bool       // op S: the client waits for it, since his Query was skipped
+
+	rowColumn bool // op E: its rows end with the row column
 }
 
 // backendMode says how PostgreSQL treats the messages that it receives.

@@ -16,6 +16,7 @@ func (s *session) lockPatches(st *statement.Statement, text string) []statement.
 	}
 	var patches []statement.Patch
 	patches = append(patches, st.Locking...)
+	patches = append(patches, s.rowPatches(st, text)...)
 	return patches
 }
 

@@ -36,7 +36,8 @@ type routines struct {
 	whenWritten []string                  // … and whose change may
 	sources     map[string]statement.Code // by OID and xmin, so that each is read once
 
-	locksByRelation bool // see anyRelationLocks
+	locksByRelation bool     // see anyRelationLocks
+	lockWhenWritten []string // OIDs of relations whose change may lock rows, by a trigger
 }
 
 func (r *routines) has(function string) bool {
@@ -133,7 +134,8 @@ const (
 	// sourcesSQL gives the text of the functions $1. A function in C has its symbol, and a body that is stored parsed the calls of PostgreSQL's
 	// own functions: to print it would lock the tables that it names.
 	sourcesSQL = `SELECT key, concat(prosrc, CASE WHEN probin IS NULL THEN ' ' ELSE '()' END, (SELECT string_agg(f.proname || '(', ' ')
-			FROM regexp_matches(p.prosqlbody::text, ':funcid (\d+)', 'g') m JOIN pg_proc f ON f.oid = m[1]::oid))
+			FROM regexp_matches(p.prosqlbody::text, ':funcid (\d+)', 'g') m JOIN pg_proc f ON f.oid = m[1]::oid),
+			CASE WHEN p.prosqlbody::text ~ ':hasForUpdate true' THEN ' for update' END)
 		FROM unnest($1::text[]) key JOIN pg_proc p ON p.oid = split_part(key, '/', 1)::oid`
 
 	// edgesSQL lists what runs what, beside the calls in sources: kind, OID and name of the one; kind and name of the other. An empty kind
@@ -246,6 +248,9 @@ func (r *routines) link(functions []functionRow, edges []edgeRow) {
 		}
 	}
 	for _, e := range edges {
+		if e.Kind == byWrite && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksRows != 0 {
+			r.lockWhenWritten = append(r.lockWhenWritten, e.OID)
+		}
 		switch unpreparable := r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.Unpreparable != 0; {
 		case unpreparable && e.Kind == byUse:
 			r.whenUsed = append(r.whenUsed, e.OID)

@@ -33,6 +33,8 @@ type Server struct {
 	notifies  atomic.Bool    // a transaction was refused by PREPARE because of NOTIFY, perhaps by a trigger
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 
+	tableNames tableNames
+
 	slowCancels *semaphore.Weighted // see watchSlow
 
 	serializable atomic.Int64 // when another node committed a SERIALIZABLE transaction, in nanoseconds since 1970; 0: never

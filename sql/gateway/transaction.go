@@ -15,6 +15,8 @@ type transaction struct {
 	undone bool // what ran last has failed, or was rolled back
 	block  block
 
+	rowColumn bool // the rows of the running Query end with the row column; belongs to PostgreSQL's goroutine
+
 	// These outlast the transaction.
 	temporary    bool // a transaction of this session may be such as cannot be prepared
 	sessionLocks bool // the session may hold advisory locks beyond its transactions
@@ -22,14 +24,15 @@ type transaction struct {
 
 // block is what the open transaction block did.
 type block struct {
-	readOnly  bool   // BEGIN READ ONLY
-	ran       bool   // some statement ran that may have written
-	wrote     bool   // some statement wrote, by its tag
-	ddl       bool   // the other nodes must run a DDL statement
-	temporary bool   // PostgreSQL cannot prepare it, as far as can be told
-	native    bool   // PostgreSQL itself began it, by ROLLBACK AND CHAIN
-	forgot    bool   // RESET ALL may have undone what says that it ran DDL in a function
-	chain     string // the characteristics with which we began it, for AND CHAIN
+	readOnly  bool       // BEGIN READ ONLY
+	ran       bool       // some statement ran that may have written
+	wrote     bool       // some statement wrote, by its tag
+	ddl       bool       // the other nodes must run a DDL statement
+	temporary bool       // PostgreSQL cannot prepare it, as far as can be told
+	rows      lockedRows // what it locked with FOR UPDATE and its relatives
+	native    bool       // PostgreSQL itself began it, by ROLLBACK AND CHAIN
+	forgot    bool       // RESET ALL may have undone what says that it ran DDL in a function
+	chain     string     // the characteristics with which we began it, for AND CHAIN
 
 	effects statement.Effects // what its statements may have done out of sight
 	defined statement.Code    // in the functions, triggers and rules that it has created

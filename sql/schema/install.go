@@ -60,6 +60,8 @@ var (
 	applySQL string
 	//go:embed protect.sql
 	protectSQL string
+	//go:embed rowlocks.sql
+	rowLocksSQL string
 	//go:embed bypass.sql
 	bypassSQL string
 	//go:embed prepared.sql
@@ -76,7 +78,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	statusSQL, askSQL, advisorySQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, ddlSQL,
+	statusSQL, askSQL, advisorySQL, adminSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rowLocksSQL, rolesSQL, ddlSQL,
 	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, bypassSQL, protectSQL,
 }
 

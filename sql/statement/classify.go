@@ -80,6 +80,7 @@ func classify(text string, tokens []token) *Statement {
 	settings(w, s)
 	calls(w, s)
 	effects(w, s)
+	rowLocks(w, s)
 	hide(w, s)
 	protect(w, s)
 	setval(w, s)

@@ -16,6 +16,7 @@ type Effects uint16
 const (
 	Unpreparable    Effects = 1 << iota // PostgreSQL refuses to prepare the transaction
 	MakesTemporary                      // creates a temporary object
+	LocksRows                           // locks rows with a locking clause that Statement.Select does not describe
 	Undoes                              // rolls a subtransaction back, and with it the locks that show what it touched
 	SessionLock                         // takes an advisory lock for the session
 	TransactionLock                     // takes one for the transaction; with both on one key, it cannot be prepared
@@ -63,6 +64,7 @@ var phrases = []struct {
 	{"listen", regexp.MustCompile(`\b(?:un)?listen\s+(?:["%']|[^\s;,'$]+\s*(?:[;'$]|--|/\*|$))`), Unpreparable},
 	{"hold", regexp.MustCompile(`\bwith\s+hold\b`), Unpreparable},
 	{"concurrently", regexp.MustCompile(`\bview\s+concurrently\b`), Unpreparable},
+	{"for", regexp.MustCompile(`\bfor\s+(?:(?:no\s+key\s+)?update|(?:key\s+)?share)\b`), LocksRows},
 	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
 	{"exception", regexp.MustCompile(`\bexception(?:\s|--[^\n]*\n|/\*[^*]*\*/)+when\b`), Undoes},
 }

@@ -25,6 +25,8 @@ type Statement struct {
 
 	Calls []string // Read: the functions that it calls by name, each once, as CalledAs gives them; empty: by a name that is not known
 
+	Select *LockingSelect // Write: what it locks, if it is a SELECT with a locking clause at its top level
+
 	Body   Code   // what it may do out of sight
 	Timing Timing // … and when
 

@@ -139,14 +139,19 @@ type relFK struct {
 	index []int
 }
 
-// learnFacts makes sure that rel's facts are known, and what they ask for is done.
-func (t *applyTxn) learnFacts(rel *applyRel) error {
+// learnState chooses where the transaction keeps what it learns of tables.
+func (t *applyTxn) learnState() {
 	if t.state == nil {
 		t.state = t.cfg.Catalog.Current()
 		if t.job.Payload.Has(mtm.PayloadDDL) {
 			t.state = catalog.NewState() // what is not committed is not for others
 		}
 	}
+}
+
+// learnFacts makes sure that rel's facts are known, and what they ask for is done.
+func (t *applyTxn) learnFacts(rel *applyRel) error {
+	t.learnState()
 	if rel.state != t.state {
 		facts, err := t.loadFacts(rel.name)
 		if err != nil {

@@ -252,8 +252,17 @@ func (c *rowChange) reinsertSQL(where string) (with, sql string) {
 
 // whereSQL finds the row; parameters start after n. Without a key there may be several like it: one is taken.
 func (c *rowChange) whereSQL(n int) string {
+	where, byContent := c.conditions(n)
+	if !byContent {
+		return where
+	}
+	return "ctid = (SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + " LIMIT 1 FOR UPDATE)"
+}
+
+// conditions is what the row must fulfil. byContent: several rows may.
+func (c *rowChange) conditions(n int) (where string, byContent bool) {
 	var terms []string
-	byContent := len(c.where) == 0
+	byContent = len(c.where) == 0
 	for i, how := range c.where {
 		col := postgres.QuoteIdent(c.rel.Columns[i].Name)
 		if how != whereNot && how != whereNull {
@@ -275,11 +284,7 @@ func (c *rowChange) whereSQL(n int) string {
 			terms = append(terms, col+" IS NOT DISTINCT FROM NULL")
 		}
 	}
-	where := cmp.Or(strings.Join(terms, " AND "), "true")
-	if !byContent {
-		return where
-	}
-	return "ctid = (SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + " LIMIT 1 FOR UPDATE)"
+	return cmp.Or(strings.Join(terms, " AND "), "true"), byContent
 }
 
 // textOf is the text of a value as its output function writes it, which is what pgoutput sent. A cast to text is not: it

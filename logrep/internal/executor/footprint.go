@@ -25,6 +25,11 @@ func (t *applyTxn) footprint(content []byte) error {
 			return err
 		}
 	}
+	for _, l := range f.Rows {
+		if err := t.lockRows(l); err != nil {
+			return err
+		}
+	}
 	for _, l := range f.Tables {
 		if err := t.lockTable(l); err != nil {
 			return err

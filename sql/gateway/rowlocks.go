@@ -1,0 +1,91 @@
+package gateway
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mtm/sql/statement"
+)
+
+// maxLockedRows bounds the rows that are remembered for one transaction. A table with rows beyond that is locked whole on the other nodes.
+const maxLockedRows = 100_000
+
+// sendRowLocks puts the keys of the locked rows into the transaction's footprint (sql/schema/rowlocks.sql).
+const sendRowLocks = "SELECT mtm.send_row_locks($token::pg_catalog.text, $1::pg_catalog.oid[], $2::pg_catalog.tid[], $3::pg_catalog.int4[], " +
+	"$4::pg_catalog.oid[], $5::pg_catalog.bool, $6::pg_catalog.oid[])"
+
+// rowVersion is a version of a row on this node. It cannot move while the transaction has a lock on its table.
+type rowVersion struct{ table, ctid string }
+
+// lockedRows is what a transaction has locked with SELECT … FOR UPDATE and its relatives. ROLLBACK TO removes nothing from it.
+type lockedRows struct {
+	rows   map[rowVersion]statement.RowStrength
+	whole  map[string]bool // OIDs of the tables with rows beyond maxLockedRows
+	unseen bool            // a statement locked rows that no row column reported
+}
+
+// note adds the rows in a value of the row column.
+func (l *lockedRows) note(value string) {
+	for entry := range strings.SplitSeq(value, ";") {
+		fields := strings.Fields(entry)
+		if len(fields) != 3 {
+			continue
+		}
+		if l.rows == nil {
+			l.rows, l.whole = map[rowVersion]statement.RowStrength{}, map[string]bool{}
+		}
+		row := rowVersion{fields[1], fields[2]}
+		if before, known := l.rows[row]; known || len(l.rows) < maxLockedRows {
+			l.rows[row] = max(before, statement.RowStrength(fields[0][0]-'0'))
+		} else if len(l.whole) < maxLockedRows {
+			l.whole[row.table] = true
+		}
+	}
+}
+
+// arrays gives the first four parameters of sendRowLocks.
+func (l *lockedRows) arrays() []string {
+	var tables, ctids, strengths []string
+	for row, strength := range l.rows {
+		if !l.whole[row.table] {
+			tables, ctids, strengths = append(tables, row.table), append(ctids, `"`+row.ctid+`"`), append(strengths, strconv.Itoa(int(strength)))
+		}
+	}
+	return []string{oidArray(tables), oidArray(ctids), oidArray(strengths), oidArray(slices.Collect(maps.Keys(l.whole)))}
+}
+
+// noteRowLocks notes whether c, which is about to run, locks rows that its row column does not report.
+func (s *session) noteRowLocks(c clientStatement) {
+	sel := c.stmt.Select
+	if sel == nil || len(sel.Tables) == 0 && !sel.Partial {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	text := s.unit.hide
+	if c.def != nil {
+		text = c.def.hide
+	}
+	s.tx.block.rows.unseen = s.tx.block.rows.unseen || !text.reportsAll(sel)
+}
+
+// injectRowLocks has the transaction's row locks travel with it. It injects nothing if there can be none.
+func (s *session) injectRowLocks() {
+	if !s.srv.clusterLocks() {
+		return
+	}
+	triggering := s.srv.routines.Load().lockWhenWritten
+	s.mu.Lock()
+	locked := &s.tx.block.rows
+	unseen := locked.unseen || s.tx.block.effects&statement.LocksRows != 0
+	var params []string
+	if unseen || len(locked.rows) > 0 || len(triggering) > 0 {
+		params = append(locked.arrays(), strconv.FormatBool(unseen), oidArray(triggering))
+	}
+	s.mu.Unlock()
+	if params != nil {
+		s.inject(injRowLocks, roleOurs, params...)
+	}
+}

@@ -1,0 +1,162 @@
+package scenario
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+const rowLockTables = `
+	CREATE TABLE done (id uuid PRIMARY KEY DEFAULT gen_random_uuid());
+	CREATE TABLE account (id int PRIMARY KEY, rank int, note text);
+	INSERT INTO account SELECT i, -i, repeat('x', 100000 / i) FROM generate_series(1, 3) i;
+	CREATE TABLE large (id int PRIMARY KEY, note char(1000) DEFAULT '') WITH (fillfactor = 10);
+	INSERT INTO large (id) SELECT generate_series(1, 200);
+	CREATE TABLE entry (id serial PRIMARY KEY, large int REFERENCES large);
+	CREATE TABLE "Odd" ("a b" text, at timestamptz, PRIMARY KEY ("a b", at)) PARTITION BY LIST ("a b");
+	CREATE TABLE odd1 PARTITION OF "Odd" DEFAULT;
+	INSERT INTO "Odd" VALUES ('', '2001-02-03'), ('"ü''', '2001-02-03');
+	CREATE TABLE keyless AS SELECT 1 AS n;
+	CREATE TABLE audit (id serial PRIMARY KEY);
+	CREATE VIEW accounts AS SELECT id FROM account;
+	CREATE SCHEMA api;
+	CREATE VIEW api.large AS SELECT id FROM account;
+	CREATE FUNCTION guard(int) RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM account WHERE id = $1 FOR UPDATE; EXCEPTION WHEN no_data_found THEN END';
+	CREATE FUNCTION guard_first() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM guard(1); RETURN NEW; END';
+	CREATE TRIGGER guard BEFORE INSERT ON audit FOR EACH ROW EXECUTE FUNCTION guard_first();
+	CREATE ROLE narrow;
+	GRANT SELECT (id), UPDATE (rank) ON account TO narrow;
+	GRANT INSERT ON done TO narrow;
+	CREATE ROLE keeper;
+	CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+	CREATE TYPE pair AS (a positive, b text);
+	CREATE TABLE owned (id pair PRIMARY KEY);
+	ALTER TABLE owned OWNER TO keeper`
+
+// rowLockCase is a transaction on node 1, and a row lock on node 2 that it must conflict with, or must not.
+type rowLockCase struct{ name, locks, conflicts, spares string }
+
+func accountLock(id, strength string) string {
+	return "SELECT FROM account WHERE id = " + id + " FOR " + strength
+}
+
+var (
+	firstAccount, secondAccount = accountLock("1", "SHARE"), accountLock("2", "UPDATE")
+
+	rowLockCases = []rowLockCase{
+		{"empty select list", accountLock("1", "UPDATE"), accountLock("1", "KEY SHARE"), secondAccount},
+		{"NO KEY UPDATE", accountLock("1", "NO KEY UPDATE"), firstAccount, accountLock("1", "KEY SHARE")},
+		{"SHARE", firstAccount, accountLock("1", "NO KEY UPDATE"), firstAccount},
+		{"KEY SHARE", accountLock("1", "KEY SHARE"), accountLock("1", "UPDATE"), accountLock("1", "NO KEY UPDATE")},
+		{"sort and LIMIT", "SELECT * FROM account ORDER BY rank DESC LIMIT 1 FOR UPDATE", firstAccount, secondAccount},
+		{"join with OF", "SELECT 1 FROM account a JOIN public.large l ON l.id = 2 WHERE a.id = 1 FOR UPDATE OF l",
+			"SELECT FROM large WHERE id = 2 FOR SHARE", firstAccount},
+		{"locked, then updated", accountLock("1", "UPDATE") + "; UPDATE account SET rank = rank WHERE id = 1", accountLock("1", "KEY SHARE"), secondAccount},
+		{"a table that has a view's name, with a child row", "SELECT FROM large WHERE id = 1 FOR UPDATE; INSERT INTO entry (large) VALUES (2)",
+			"SELECT FROM large WHERE id = 1 FOR SHARE", "SELECT FROM large WHERE id = 2 FOR SHARE"},
+		{"partition, and the session's formats", `SET LOCAL DateStyle = 'SQL, DMY'; SELECT FROM "Odd" WHERE "a b" = '' FOR UPDATE`,
+			`SELECT FROM odd1 WHERE "a b" = '' FOR SHARE`, `SELECT FROM odd1 WHERE "a b" <> '' FOR UPDATE`},
+		{"composite key of another owner", "SELECT FROM owned WHERE (id).a = 1 FOR UPDATE", "SELECT FROM owned WHERE (id).a = 1 FOR SHARE",
+			"SELECT FROM owned WHERE (id).a = 2 FOR UPDATE"},
+		{"no key", "SELECT FROM keyless FOR UPDATE", "SELECT FROM keyless FOR SHARE", firstAccount},
+		{"view", "SELECT id FROM accounts WHERE id = 1 FOR UPDATE", firstAccount, secondAccount},
+		{"view that has a table's name", "SET LOCAL search_path = api, public; SELECT FROM large WHERE id = 1 FOR UPDATE", firstAccount, secondAccount},
+		{"subquery", "SELECT count(*) FROM (" + accountLock("1", "UPDATE") + ") a", firstAccount, secondAccount},
+		{"cursor", "DECLARE c CURSOR FOR " + accountLock("1", "UPDATE") + "; FETCH c", firstAccount, secondAccount},
+		{"function with a subtransaction", "SELECT guard(1)", firstAccount, secondAccount},
+		{"multixact", firstAccount + "; SELECT guard(1)", firstAccount, secondAccount},
+		{"trigger", "INSERT INTO audit DEFAULT VALUES", firstAccount, secondAccount},
+		{"column privileges", "SET LOCAL ROLE narrow; " + accountLock("1", "UPDATE"), firstAccount, secondAccount},
+	}
+)
+
+// TestRowLocksHoldAcrossNodes checks that a transaction takes its row locks, and no others, on the other nodes.
+func TestRowLocksHoldAcrossNodes(t *testing.T) {
+	c := testcluster.Start(t, testcluster.Options{})
+	first, second := c.Node(1).Connect(), c.Node(2).Connect()
+	execSQL(t, first, rowLockTables)
+	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)')") // a new type cannot be decoded in its own transaction
+	t.Run("results are unchanged", func(t *testing.T) { sameResults(t, c.For(t).Node(1).Connect().PgConn()) })
+	for i, tc := range rowLockCases {
+		mode := []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec}[i%2]
+		t.Run(tc.name, func(t *testing.T) {
+			locks := func() {
+				for sql := range strings.SplitSeq(tc.locks, "; ") {
+					execSQL(t, first, sql, mode)
+				}
+			}
+			require.False(t, bothCommit(t, first, second, locks, tc.conflicts), "both committed beside %s", tc.conflicts)
+			require.True(t, bothCommit(t, first, second, locks, tc.spares), "conflict with %s", tc.spares)
+		})
+	}
+	t.Run("skipped rows stay behind", func(t *testing.T) {
+		holder := c.For(t).Node(1).Connect()
+		claim := func() {
+			execSQL(t, holder, "BEGIN; "+firstAccount)
+			defer execSQL(t, holder, "ROLLBACK")
+			require.Equal(t, 2, one[int](t, first, "SELECT id FROM account ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED", 1))
+		}
+		require.True(t, bothCommit(t, first, second, claim, firstAccount))
+		require.False(t, bothCommit(t, first, second, claim, secondAccount))
+	})
+	c.RequireEqual()
+}
+
+// bothCommit runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.
+func bothCommit(t *testing.T, first, second *pgx.Conn, locks func(), other string) bool {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), longestWait)
+	defer cancel()
+	const write = "INSERT INTO public.done DEFAULT VALUES"
+	execSQL(t, first, "ROLLBACK; BEGIN")
+	locks()
+	execSQL(t, first, write)
+	execSQL(t, second, "ROLLBACK; BEGIN; "+other+"; "+write)
+	failed := 0
+	for _, db := range []*pgx.Conn{first, second} {
+		if _, err := db.Exec(ctx, "COMMIT"); err != nil {
+			require.Equal(t, "40001", sqlState(err), "%v", err)
+			failed++
+		}
+	}
+	require.Less(t, failed, 2, "neither committed")
+	return failed == 0
+}
+
+// sameResults checks that a client sees nothing of the column that reports locked rows.
+func sameResults(t *testing.T, db *pgconn.PgConn) {
+	ctx, cancel := context.WithTimeout(t.Context(), longestWait)
+	defer cancel()
+	const query, locking = "SELECT id, note, NULL FROM account WHERE $1 <> '' ORDER BY 1", " FOR UPDATE"
+	for _, formats := range [][]int16{nil, {1}, {1, 0, 1}} {
+		for _, param := range []string{"short", strings.Repeat("long", 50_000)} {
+			params := [][]byte{[]byte(param)}
+			want := db.ExecParams(ctx, query, params, nil, nil, formats).Read()
+			require.NoError(t, want.Err)
+			require.Equal(t, want, db.ExecParams(ctx, query+locking, params, nil, nil, formats).Read())
+		}
+	}
+	plain, err := db.Prepare(ctx, "plain", query, nil)
+	require.NoError(t, err)
+	described, err := db.Prepare(ctx, "locking", query+locking, nil)
+	require.NoError(t, err)
+	require.Equal(t, plain.Fields, described.Fields)
+
+	want, err := db.Exec(ctx, "SELECT * FROM account; SELECT 1, 2; SELECT FROM account").ReadAll()
+	require.NoError(t, err)
+	got, err := db.Exec(ctx, "SELECT * FROM account FOR SHARE; SELECT 1, 2; SELECT FROM account FOR UPDATE").ReadAll()
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+
+	const wrong = "SELECT id FROM account WHERE nothing FOR UPDATE"
+	_, err = db.Exec(ctx, wrong).ReadAll()
+	var pg *pgconn.PgError
+	require.ErrorAs(t, err, &pg)
+	require.EqualValues(t, strings.Index(wrong, "nothing")+1, pg.Position)
+}
