@@ -22,6 +22,7 @@ import (
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/reporting"
+	"mtm/cmd/mtmd/internal/reserve"
 	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/seqalloc"
 	"mtm/cmd/mtmd/internal/settings"
@@ -45,6 +46,7 @@ type daemon struct {
 	members  *membership.Manager
 	relay    notifyrelay.Relay
 	blocks   *seqalloc.Blocks
+	reserve  *reserve.Service
 	reporter *reporting.Reporter
 	admin    *admin.Service
 	settings *settings.Cluster

@@ -28,6 +28,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		Everywhere: d.admin.ReindexOthers, ReindexFailed: func() { go d.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
 		Cancel: d.engine.CancelSession, Catalog: d.engine.CatalogState, Certifier: d.engine.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: d.engine.Locks(),
 		Router:  d.router,
+		Reserve: d.reserve.Begin,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, "mtm_gateway") },
 	}
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" needs none beside the server

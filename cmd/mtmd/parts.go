@@ -22,6 +22,7 @@ import (
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/reporting"
+	"mtm/cmd/mtmd/internal/reserve"
 	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/seqalloc"
 	"mtm/cmd/mtmd/internal/settings"
@@ -67,6 +68,7 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Log: log,
 	})
+	d.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: d.members.Dial, Reserve: d.engine.Reserve, Log: log})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
@@ -118,7 +120,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		NewQueue: func(sink dmq.Sink) (*dmq.Queue, error) { return d.newQueue(cluster, sink) },
 		PeerUp:   func(id mtm.NodeID) { roster.Wake(id); marks.Wake() },
 		PeerDown: func() { marks.Wake() },
-		Status:   publisher.Changed,
+		Status:   func(s coordinator.Status) { d.reserve.Changed(s); publisher.Changed(s) },
 		Changed:  d.relay.Look,
 	}
 	if outdated {
@@ -137,7 +139,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
-		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.admin.Run, d.settings.Run, d.router.Run},
+		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.reserve.Run, d.admin.Run, d.settings.Run, d.router.Run},
 	) {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -172,6 +174,7 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 // register adds the services of the peer port, besides that of the queue.
 func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
+	d.reserve.Register(s)
 	d.settings.Register(s)
 	d.router.Register(s)
 }

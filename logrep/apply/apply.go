@@ -43,6 +43,7 @@ type Applier struct {
 	freeIDs []int // numbers of workers that ended: their replication origins are free
 
 	abandoned map[mtm.GID]*executor.FrozenError // a frozen backend may still prepare them
+	reserved  []*Reservation                    // queued and held
 }
 
 // applyJob is one Apply.
@@ -53,6 +54,8 @@ type applyJob struct {
 	behind  atomic.Pointer[string] // cancelled because it waits for what a user prepared by this name
 
 	blocker atomic.Pointer[executor.FrozenError] // cancelled because it waits for a lock of this process
+
+	reservation *Reservation // not nil: the job is no transaction, but to hold this
 
 	// The rest belongs to Applier.mu.
 	queued  time.Time
@@ -91,7 +94,9 @@ func (a *Applier) Apply(gid mtm.GID, age uint64, p mtm.Payload) {
 	job := &applyJob{Job: executor.Job{GID: gid, Payload: p}, age: age, queued: time.Now()}
 	a.jobs[gid] = job
 	others := a.cfg.Catalog.Rivals.Enter(gid, p)
-	a.queue = append(a.queue, job)
+	if !a.handOver(job) {
+		a.queue = append(a.queue, job)
+	}
 	a.dispatch()
 	a.mu.Unlock()
 	for _, other := range others {

@@ -36,6 +36,12 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 			job = a.next(ctx, w)
 			continue
 		}
+		if job.reservation != nil {
+			if s, job = a.hold(ctx, w, s, job.reservation); job == nil {
+				job = a.next(ctx, w)
+				continue
+			}
+		}
 		var err error
 		s, err = a.attempt(ctx, w, s, job)
 		if ctx.Err() != nil {

@@ -275,6 +275,9 @@ func (m *lockMonitor) tell(ctx context.Context, job *applyJob, w postgres.LockWa
 		}
 		return nil
 	}
+	if m.behindReservation(job, w.Blocker) {
+		return nil
+	}
 	switch {
 	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
 		return postgres.CancelBackend(ctx, m.conn, w.Blocker)

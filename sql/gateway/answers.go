@@ -276,7 +276,7 @@ func (s *session) ready(msg []byte) error {
 	if s.conflict.cause != nil && s.tx.status == 'T' && !e.quiet && s.queue.syncs == 0 {
 		s.conflict.rollbackDue = true // the cancel came too late for the statement
 	}
-	if s.conflict.rollbackDue || s.wakeup.onDone && s.queue.syncs == 0 || s.listens.stale && s.tx.status == 'I' {
+	if s.conflict.rollbackDue || s.wakeup.onDone && s.queue.syncs == 0 || s.listens.stale && s.tx.status == 'I' || s.tx.tables.stale {
 		s.wake()
 	}
 	if e.skipped && !s.unit.step.shown {

@@ -43,6 +43,7 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 func (s *session) beforePrepare() {
 	s.carryAdvisoryLocks()
 	s.injectRowLocks()
+	s.emitTableLocks()
 	s.injectAccess(s.srv.withCheck(injEmit))
 }
 
@@ -98,6 +99,7 @@ func (s *session) outcome(ctx context.Context) *mtm.Error {
 	failure := s.obey(ctx)
 	e := s.srv.conf.Commits.Wait(ctx, gid)
 	stop()
+	s.keepTables(0)
 	s.out.leased.Store(false)
 	if failure != nil {
 		e = s.afterFailedCommit(failure, e)
@@ -295,6 +297,7 @@ func (s *session) mayPrepare(ctx context.Context, age uint64) *mtm.Error {
 	if e := s.permit(ctx, age); e != nil {
 		return e
 	}
+	s.bindTables()
 	e := s.tooLate()
 	if e != nil {
 		s.reportPrepared(step{err: e})

@@ -50,6 +50,8 @@ type Config struct {
 	Channels Channels
 	// Locks grants locks that hold on all nodes; nil: all locks are local.
 	Locks Locks
+	// Reserve begins a Reservation for the transaction of process pid; nil, or without Locks: tables are locked on this node only.
+	Reserve func(pid int32) Reservation
 	// ClusterLocks reports, cheaply, whether advisory locks, row locks and SERIALIZABLE hold across nodes; nil: they do not.
 	ClusterLocks func() bool
 	// Certifier checks SERIALIZABLE transactions while ClusterLocks says so; nil: that level holds within this node.

@@ -111,6 +111,9 @@ func (s *session) piece(ctx context.Context, st *statement.Statement, text strin
 	defer s.noteDefaults([]*statement.Statement{st}, text)
 	s.out.hold(true)
 	s.resetStep(false)
+	if tx != 'E' {
+		s.lockTables(ctx, st)
+	}
 	if st.Has(statement.ShowsReadOnly) && st.Kind != statement.Begin && !s.readOnly.current {
 		s.inject(injShowOff, roleOurs)
 	}

@@ -365,7 +365,7 @@ func (s *session) syncBatch(ctx context.Context) error {
 		}
 		ran = append(ran, m.def.stmt)
 		plain = plain && m.plain()
-		special = special || m.special()
+		special = special || m.special() || tx != 'I' && locksTables(m.def.stmt)
 		unguarded = unguarded || m.kind() == statement.Local && m.def.stmt.Has(statement.Unguarded)
 		if m.def.stmt != nil && m.def.stmt.Has(statement.ShowsPrepared) {
 			s.hidePrepared()

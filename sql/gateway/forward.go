@@ -25,6 +25,7 @@ func (s *session) beforeStatement(c clientStatement) {
 	s.noteEffects(c.stmt)
 	s.noteRowLocks(c)
 	s.noteTemporary(c.stmt)
+	s.noteTableLocks(c.stmt)
 }
 
 // appendQuery appends msg, a Query of the client that consists of stmts. e is its answer.

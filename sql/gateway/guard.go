@@ -36,7 +36,7 @@ func (s *session) aboutReadOnly(ctx context.Context, u *unit, tx byte) error {
 			return s.forward(true)
 		}
 		if tx == 'T' {
-			return s.inBlock(u)
+			return s.inBlock(ctx, u)
 		}
 		return s.runWrapped(ctx, u)
 	}

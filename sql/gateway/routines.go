@@ -34,6 +34,7 @@ type routines struct {
 	effects     map[object]statement.Effects
 	whenUsed    []string                  // OIDs of relations whose use may keep a transaction from being prepared
 	whenWritten []string                  // … and whose change may
+	locksTables bool                      // a trigger, rule, default, policy or view may run LOCK TABLE
 	sources     map[string]statement.Code // by OID and xmin, so that each is read once
 
 	locksByRelation bool     // see anyRelationLocks
@@ -251,6 +252,7 @@ func (r *routines) link(functions []functionRow, edges []edgeRow) {
 		if e.Kind == byWrite && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksRows != 0 {
 			r.lockWhenWritten = append(r.lockWhenWritten, e.OID)
 		}
+		r.locksTables = r.locksTables || e.Kind != byCall && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksTable != 0
 		switch unpreparable := r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.Unpreparable != 0; {
 		case unpreparable && e.Kind == byUse:
 			r.whenUsed = append(r.whenUsed, e.OID)

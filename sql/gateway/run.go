@@ -23,6 +23,7 @@ func (s *session) run(ctx context.Context) error {
 	}
 	defer s.listensNoMore()
 	defer s.releaseAllLocks()
+	defer s.keepTables(0)
 	stop := context.AfterFunc(ctx, s.shutDown)
 	defer stop()
 	if s.profile.checksClient {

@@ -252,7 +252,7 @@ func (s *session) pendingEvent() bool {
 	if s.wakeup.onDone {
 		return s.queue.syncs == 0 || s.queue.dead != nil || s.wakeup.closing
 	}
-	return s.unit.repeat || s.conflict.rollbackDue && s.queue.syncs == 0 && !s.queue.copyIn() || s.queue.dead != nil || s.wakeup.closing || s.relistens()
+	return s.unit.repeat || s.conflict.rollbackDue && s.queue.syncs == 0 && !s.queue.copyIn() || s.queue.dead != nil || s.wakeup.closing || s.relistens() || s.tablesDue()
 }
 
 // settle ends what came before: every answer is in, reads that turned out to write are repeated, and the guard is up.
@@ -260,6 +260,7 @@ func (s *session) settle(ctx context.Context) error {
 	if err := s.waitReady(); err != nil {
 		return err
 	}
+	s.reviewTables()
 	s.markBetweenUnits()
 	s.mu.Lock()
 	relisten := s.relistens()

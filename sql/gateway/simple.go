@@ -176,14 +176,14 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		}
 		if st.Has(statement.ShowsReadOnly) {
 			u.show = !s.readOnly.current
-		} else if tx == 'T' {
+		} else if tx == 'T' && !locksTables(st) {
 			return s.forward(true)
-		} else if !st.Wrote() {
+		} else if tx != 'T' && !st.Wrote() {
 			return s.guard(u)
 		}
 	}
 	if tx == 'T' {
-		return s.inBlock(u)
+		return s.inBlock(ctx, u)
 	}
 	u.fast, u.wrote = st.Has(statement.PlainDML) && st.Kind == statement.Write && !s.readOnly.current, st.Kind == statement.Write
 	return s.runWrapped(ctx, u)
@@ -226,10 +226,12 @@ func writable(st *statement.Statement, text string) string {
 }
 
 // inBlock runs a statement in the client's own block.
-func (s *session) inBlock(u *unit) error {
+func (s *session) inBlock(ctx context.Context, u *unit) error {
 	st := u.stmts[0]
 	ddl := st.Kind == statement.DDL
-	ours := ddl || u.show // a Query behind them is skipped if one fails, and its ReadyForQuery with it
+	ours := ddl || u.show || locksTables(st) // a Query behind them is skipped if one fails, and its ReadyForQuery with it
+	s.clearStep()
+	s.lockTables(ctx, st)
 	s.inPipeline(func() {
 		if u.show {
 			s.inject(injShowOff, roleOurs)
@@ -239,7 +241,6 @@ func (s *session) inBlock(u *unit) error {
 		}
 	})
 	s.mu.Lock()
-	s.unit.step = step{}
 	if st.Kind == statement.CopyFrom || st.Kind == statement.Write {
 		s.tx.block.ran = true
 	}
@@ -277,6 +278,9 @@ func (s *session) many(ctx context.Context, stmts []*statement.Statement, text s
 	for _, st := range stmts {
 		if st.Kind == statement.Session {
 			s.noteSet(st)
+		}
+		if locksTables(st) && (tx != 'I' || st.Kind == statement.Read) {
+			return s.pieces(ctx, stmts, text)
 		}
 		switch st.Kind {
 		case statement.Read, statement.Session:

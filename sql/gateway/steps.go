@@ -172,6 +172,9 @@ func (s *session) executeStep(ctx context.Context, m *meta, last bool, end byte)
 	if m.sets() {
 		s.noteSet(m.def.stmt)
 	}
+	if tx == 'T' {
+		s.lockTables(ctx, m.def.stmt)
+	}
 	if m.kind() == statement.Rollback {
 		s.noteChain(m.def.stmt, tx)
 	}

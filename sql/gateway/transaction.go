@@ -14,6 +14,7 @@ type transaction struct {
 	began  bool // PostgreSQL is in a transaction block, also where no ReadyForQuery has said so
 	undone bool // what ran last has failed, or was rolled back
 	block  block
+	tables tableLocks // until reviewTables
 
 	rowColumn bool // the rows of the running Query end with the row column; belongs to PostgreSQL's goroutine
 
@@ -33,6 +34,7 @@ type block struct {
 	native    bool       // PostgreSQL itself began it, by ROLLBACK AND CHAIN
 	forgot    bool       // RESET ALL may have undone what says that it ran DDL in a function
 	chain     string     // the characteristics with which we began it, for AND CHAIN
+	locked    bool       // it may hold table locks that no change stands for
 
 	effects statement.Effects // what its statements may have done out of sight
 	defined statement.Code    // in the functions, triggers and rules that it has created
@@ -42,6 +44,7 @@ type block struct {
 // ready records the status of a ReadyForQuery.
 func (t *transaction) ready(status byte) {
 	t.status, t.began = status, status != 'I'
+	t.tables.doubt(status != 'T')
 	if status == 'I' {
 		t.block = block{}
 	}
@@ -50,6 +53,7 @@ func (t *transaction) ready(status byte) {
 // completed records that a statement, the client's or ours, ended with tag.
 func (t *transaction) completed(e expect, tag string) {
 	t.undone = tag == "ROLLBACK"
+	t.tables.doubt(tag == "ROLLBACK" || tag == "COMMIT")
 	switch tag {
 	case "BEGIN", "START TRANSACTION":
 		t.began = true

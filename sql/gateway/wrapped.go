@@ -69,6 +69,7 @@ func (s *session) attempt(ctx context.Context, u *unit, fast bool, age uint64, n
 	}
 	s.markSnapshot()
 	s.injectBegin()
+	s.lockTables(ctx, u.stmts...)
 	if u.show {
 		s.inject(injShowOff, roleOurs)
 	}
@@ -254,6 +255,7 @@ func (s *session) rollback() error {
 			return st.err
 		}
 	}
+	s.keepTables(0)
 	return nil
 }
 

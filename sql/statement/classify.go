@@ -85,6 +85,7 @@ func classify(text string, tokens []token) *Statement {
 	protect(w, s)
 	setval(w, s)
 	advisory(w, s)
+	tableLocks(w, s)
 	return s
 }
 

@@ -24,6 +24,7 @@ const (
 	Writes                              // calls a VOLATILE function of the user's
 	Unlocks                             // releases a session-level advisory lock
 	UnlocksAll                          // releases all of them
+	LocksTable                          // runs LOCK TABLE
 )
 
 // Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
@@ -66,6 +67,7 @@ var phrases = []struct {
 	{"concurrently", regexp.MustCompile(`\bview\s+concurrently\b`), Unpreparable},
 	{"for", regexp.MustCompile(`\bfor\s+(?:(?:no\s+key\s+)?update|(?:key\s+)?share)\b`), LocksRows},
 	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
+	{"lock", regexp.MustCompile(`\block\s+(?:table\b|only\b|["%']|[^\s;,]+\s*(?:[;,'$]|(?:in|nowait)\b|$))`), LocksTable},
 	{"exception", regexp.MustCompile(`\bexception(?:\s|--[^\n]*\n|/\*[^*]*\*/)+when\b`), Undoes},
 }
 

@@ -21,6 +21,8 @@ type Statement struct {
 	Runs   string // DDL: CREATE TABLE … AS EXECUTE: the name of the prepared statement
 	Verb   string // DDL: the first word, in lower case; Begin: its tag, in lower case
 
+	Locks *TableLocks // DDL, LOCK TABLE and TRUNCATE: the table locks that its text shows; nil: none
+
 	Channel string // LISTEN: its channel, as PostgreSQL reads it in UTF-8; empty: not known
 
 	Calls []string // Read: the functions that it calls by name, each once, as CalledAs gives them; empty: by a name that is not known

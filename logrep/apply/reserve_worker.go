@@ -1,0 +1,217 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"mtm"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+// reserver is a worker while it holds a Reservation. Its session is in a transaction, with one savepoint per step.
+type reserver struct {
+	*Reservation
+	session *executor.Session
+	steps   []reserveOrder
+}
+
+const (
+	codeLockNotAvailable = "55P03"
+	// A worker looks for a deadlock after a few milliseconds, and so also finds those that the lock monitor is about to end.
+	reserveDeadlocks = 20
+)
+
+// errYielded ends the wait of a step that lets an applier pass.
+var errYielded = errors.New("gave way to a replicated transaction")
+
+// hold serves r until it ends. It returns the session to go on with, and r's payload if that has arrived: then the session still has the locks.
+func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session, r *Reservation) (*executor.Session, *applyJob) {
+	a.mu.Lock()
+	delete(a.running, w)
+	r.worker = w
+	a.blocked++ // the pool may grow meanwhile
+	a.dispatch()
+	a.mu.Unlock()
+
+	s, err := a.beginReserved(ctx, w, s)
+	h := &reserver{Reservation: r, session: s}
+	if err == nil {
+		defer postgres.Interruptible(ctx, s.Conn)()
+		err = h.serve(ctx)
+	}
+	close(r.ended)
+
+	a.mu.Lock()
+	a.reserved = slices.DeleteFunc(a.reserved, func(other *Reservation) bool { return other == r })
+	job := r.job
+	if job == nil {
+		a.blocked--
+	}
+	a.mu.Unlock()
+
+	switch {
+	case err != nil:
+	case job == nil || job.IsCancelled():
+		err = postgres.Run(ctx, s.Conn, "ROLLBACK")
+	case len(h.steps) > 0: // the payload runs outside of subtransactions, as it does without a reservation
+		err = postgres.Run(ctx, s.Conn, "RELEASE "+h.steps[0].savepoint())
+	}
+	if err != nil && ctx.Err() == nil {
+		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not hold table locks for "+r.owner.String(), logkey.Error, err)
+	}
+	if err != nil && s != nil {
+		s.Close()
+		s = nil
+	}
+	return s, job
+}
+
+// beginReserved opens a transaction in s, or in a new session if s is lost.
+func (a *Applier) beginReserved(ctx context.Context, w *applyWorker, s *executor.Session) (*executor.Session, error) {
+	if s != nil {
+		if postgres.Run(ctx, s.Conn, "BEGIN") == nil {
+			return s, nil
+		}
+		s.Close()
+	}
+	s, err := a.connect(ctx, w, connectPatience)
+	if err != nil {
+		return nil, err
+	}
+	return s, postgres.Run(ctx, s.Conn, "BEGIN")
+}
+
+// serve carries out orders until the payload arrives or the reservation is closed. An error means that the session is unusable.
+func (h *reserver) serve(ctx context.Context) (err error) {
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-h.closed:
+			return nil
+		case <-h.payload:
+			return nil
+		case <-h.yield:
+			err = h.giveWay(ctx)
+		case o := <-h.orders:
+			var refusal *mtm.Error
+			refusal, err = h.obey(ctx, o)
+			o.done <- refusal
+		}
+	}
+	return err
+}
+
+func (h *reserver) obey(ctx context.Context, o reserveOrder) (*mtm.Error, error) {
+	if err := h.dropFrom(ctx, o.step); err != nil || len(o.tables) == 0 {
+		return nil, err
+	}
+	h.applier.mu.Lock()
+	h.asked, h.passes = time.Now(), map[mtm.GID]int{}
+	h.applier.mu.Unlock()
+	return h.take(ctx, o)
+}
+
+// giveWay releases the last step, which grants the lock to those who wait, and queues behind them.
+func (h *reserver) giveWay(ctx context.Context) error {
+	if len(h.steps) == 0 {
+		return nil
+	}
+	o := h.steps[len(h.steps)-1]
+	if err := h.dropFrom(ctx, o.step); err != nil {
+		return err
+	}
+	o.nowait, o.withdrawn = false, nil
+	_, err := h.take(ctx, o)
+	return err
+}
+
+// dropFrom releases the steps with that number or a higher one.
+func (h *reserver) dropFrom(ctx context.Context, step int) error {
+	first := slices.IndexFunc(h.steps, func(o reserveOrder) bool { return o.step >= step })
+	if first < 0 {
+		return nil
+	}
+	savepoint := h.steps[first].savepoint()
+	h.steps = h.steps[:first]
+	return postgres.Run(ctx, h.session.Conn, "ROLLBACK TO "+savepoint+"; RELEASE "+savepoint)
+}
+
+// take adds the step o, or leaves the steps as they were.
+func (h *reserver) take(ctx context.Context, o reserveOrder) (*mtm.Error, error) {
+	for deadlocks := 0; ; {
+		if err := postgres.Run(ctx, h.session.Conn, "SAVEPOINT "+o.savepoint()); err != nil {
+			return nil, err
+		}
+		h.steps = append(h.steps, o)
+		failure := h.wait(ctx, o)
+		if failure == nil {
+			return nil, nil
+		}
+		if err := h.dropFrom(ctx, o.step); err != nil {
+			return nil, err
+		}
+		switch code := postgres.SQLState(failure); {
+		case errors.Is(failure, errYielded):
+		case code == executor.CodeDeadlock && deadlocks < reserveDeadlocks:
+			deadlocks++
+		case code == executor.CodeDeadlock:
+			return &mtm.Error{Code: code, Msg: "deadlock detected", Detail: h.inUse(o)}, nil
+		case code == codeLockNotAvailable:
+			return &mtm.Error{Code: code, Msg: fmt.Sprintf("could not obtain lock on relation %q", o.tables[0].Name), Detail: h.inUse(o)}, nil
+		default: // withdrawn, or a table is not here yet
+			return nil, nil
+		}
+	}
+}
+
+func (h *reserver) inUse(o reserveOrder) string {
+	what := mtm.LockKey{Table: o.tables[0].TableName}.String()
+	if len(o.tables) > 1 {
+		what += ", or on another table of the statement"
+	}
+	return fmt.Sprintf("A transaction on node %d holds a conflicting lock on %s.", h.applier.cfg.Node, what)
+}
+
+// wait runs the LOCK TABLE of o. It cancels that if the order is withdrawn, the reservation is closed, or an applier is to pass.
+func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
+	done := make(chan error, 1)
+	go func() { done <- postgres.Run(ctx, h.session.Conn, o.sql()) }()
+	cause := executor.ErrCancelled
+	select {
+	case err := <-done:
+		return err
+	case <-h.yield:
+		cause = errYielded
+	case <-o.withdrawn:
+	case <-h.closed:
+	}
+	for {
+		_ = h.applier.CancelSession(h.session.Conn.PID()) // repeated: the monitor may be busy, or the statement may not have begun
+		select {
+		case <-done:
+			return cause
+		case <-time.After(cancelRepeat):
+		}
+	}
+}
+
+func (o reserveOrder) savepoint() string { return fmt.Sprintf("step%d", o.step) }
+
+func (o reserveOrder) sql() string {
+	var b strings.Builder
+	for _, t := range o.tables {
+		b.WriteString("LOCK TABLE ONLY " + postgres.QuoteIdent(t.Schema, t.Name) + " IN " + t.Mode.SQL() + " MODE")
+		if o.nowait {
+			b.WriteString(" NOWAIT")
+		}
+		b.WriteString(";")
+	}
+	return b.String()
+}
