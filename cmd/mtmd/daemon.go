@@ -15,6 +15,7 @@ import (
 	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/engine"
+	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/membership"
@@ -47,6 +48,7 @@ type daemon struct {
 	relay    notifyrelay.Relay
 	blocks   *seqalloc.Blocks
 	reserve  *reserve.Service
+	indexes  *indexbuild.Service
 	reporter *reporting.Reporter
 	admin    *admin.Service
 	settings *settings.Cluster

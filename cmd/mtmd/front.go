@@ -24,7 +24,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	}
 	cfg := gateway.Config{
 		Listen: []string{d.cfg.Listen}, Backend: backendAddress(pg), Database: pg.Database, Commits: d.engine.Commits(),
-		TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: d.reporter.Asked, Token: d.tokens.give, Channels: d.relay, Numbers: d.blocks, Log: d.log,
+		TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: d.reporter.Asked, Token: d.tokens.give, Channels: d.relay, Indexes: d.indexes, Numbers: d.blocks, Log: d.log,
 		Everywhere: d.admin.ReindexOthers, ReindexFailed: func() { go d.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
 		Cancel: d.engine.CancelSession, Catalog: d.engine.CatalogState, Certifier: d.engine.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: d.engine.Locks(),
 		Router:  d.router,

@@ -16,6 +16,7 @@ import (
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/fault"
+	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/metrics"
@@ -69,6 +70,7 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Log: log,
 	})
 	d.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: d.members.Dial, Reserve: d.engine.Reserve, Log: log})
+	d.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
@@ -139,7 +141,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
-		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.reserve.Run, d.admin.Run, d.settings.Run, d.router.Run},
+		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.reserve.Run, d.indexes.Run, d.admin.Run, d.settings.Run, d.router.Run},
 	) {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -175,6 +177,7 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
 	d.reserve.Register(s)
+	d.indexes.Register(s)
 	d.settings.Register(s)
 	d.router.Register(s)
 }

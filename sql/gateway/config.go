@@ -58,6 +58,8 @@ type Config struct {
 	Certifier Certifier
 	// Router finds the node for sessions with mtm.route = leader; nil: all sessions are served here.
 	Router Router
+	// Indexes makes CREATE INDEX and DROP INDEX concurrent on all nodes; nil: they run without CONCURRENTLY.
+	Indexes Indexes
 	// Numbers draws numbers for sequences of mode block; nil: there are none.
 	Numbers Numbers
 	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap. nil: that is never

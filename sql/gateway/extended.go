@@ -381,7 +381,7 @@ func (s *session) syncBatch(ctx context.Context) error {
 	case unguarded && tx == 'I' && !s.readOnly.current && len(ran) == 1 && bound == 1:
 		return s.unguardedBatch(ctx, metas)
 	case special:
-		return s.steps(ctx, 'S')
+		return s.specialBatch(ctx)
 	case tx == 'I' && replaces(metas[:closesFrom(metas)]): // it cannot be sent again, so it has a block at once
 		if err := s.steps(ctx, 0); err != nil {
 			return err

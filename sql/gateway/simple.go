@@ -185,6 +185,9 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 	if tx == 'T' {
 		return s.inBlock(ctx, u)
 	}
+	if st.Has(statement.Concurrently) {
+		return s.ddlQuery(ctx, u)
+	}
 	u.fast, u.wrote = st.Has(statement.PlainDML) && st.Kind == statement.Write && !s.readOnly.current, st.Kind == statement.Write
 	return s.runWrapped(ctx, u)
 }

@@ -207,6 +207,8 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('mtm.gateway', true) = 'on' THEN
         PERFORM mtm.set_watch_depth(coalesce(nullif(current_setting('mtm.watch_depth', true), '')::int, 0) + 1);
+    ELSIF current_setting('mtm.index_build', true) <> '' THEN
+        PERFORM mtm.on_index_build(tg_event);
     END IF;
 END $$;
 
@@ -215,6 +217,8 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('mtm.gateway', true) = 'on' THEN
         PERFORM mtm.set_watch_depth(coalesce(nullif(current_setting('mtm.watch_depth', true), '')::int, 1) - 1);
+    ELSIF current_setting('mtm.index_build', true) <> '' THEN
+        PERFORM mtm.on_index_build(tg_event);
     END IF;
 END $$;
 

@@ -133,6 +133,7 @@ BEGIN
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity), ''))
     FROM pg_event_trigger_dropped_objects()
     WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)
+        AND NOT mtm.is_hidden_index(object_name)
         AND (original AND object_type <> 'default value' AND (object_type <> 'trigger' OR tag = 'DROP TRIGGER')
             OR classid = 'pg_class'::regclass AND objsubid = 0);
 END $$;
@@ -162,7 +163,7 @@ BEGIN
         END IF;
     END LOOP;
     rels := mtm.family(rels);
-    RETURN QUERY SELECT c.tableoid::regclass, c.oid FROM pg_class c WHERE c.relpersistence <> 't'
+    RETURN QUERY SELECT c.tableoid::regclass, c.oid FROM pg_class c WHERE c.relpersistence <> 't' AND NOT mtm.is_hidden_index(c.relname)
         AND c.oid = ANY (rels || ARRAY(SELECT x.indexrelid FROM pg_index x WHERE x.indrelid = ANY (rels)));
 END $$;
 

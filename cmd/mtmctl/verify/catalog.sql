@@ -41,6 +41,7 @@ SELECT 'index', format('%I.%I', n.nspname, i.relname),
     concat_ws(' ', CASE WHEN indisvalid THEN 'valid' ELSE 'not valid' END, CASE WHEN indisreplident THEN 'replica identity' END,
         CASE WHEN indisclustered THEN 'clustered' END, CASE WHEN $1 THEN pg_get_indexdef(indexrelid) END)
 FROM pg_index JOIN rel ON rel.oid = indrelid JOIN pg_class i ON i.oid = indexrelid JOIN ns n ON n.oid = i.relnamespace
+WHERE i.relname !~ '^_mtm_(build|ready|stale)_[0-9a-f]{16}$' -- each node builds and drops these at its own pace
 UNION ALL
 SELECT 'sequence', rel.name, concat_ws(' ', format_type(seqtypid, NULL), CASE WHEN seqcycle THEN 'cycle' END, seqcache,
     pg_get_userbyid(relowner), (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(relacl) a))

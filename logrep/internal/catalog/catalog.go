@@ -15,6 +15,8 @@ type Catalog struct {
 	mu     sync.Mutex
 	ddl    map[mtm.GID]bool // prepared here, and may change tables
 	user   map[mtm.GID]bool // see Announces
+
+	expected expectations
 }
 
 // State is what is known between two DDLs.

@@ -12,6 +12,7 @@ type Report struct {
 	Emptied   []TableName       `json:"emptied"`   // tables whose rows follow, and need not be computed here
 	RunsCode  bool              `json:"runs_code"` // the replay may call functions that write
 	Validated []json.RawMessage `json:"validated"` // CHECK constraints that need not be validated here
+	Index     json.RawMessage   `json:"index"`     // for mtm.switch_index, which may stand for the text
 
 	Raw string `json:"-"`
 }

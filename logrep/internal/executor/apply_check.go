@@ -224,6 +224,7 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 	if f := t.state.Get(name); f != nil {
 		return f, nil
 	}
+	expected := t.cfg.Catalog.ExpectsCode() // before the catalog is read
 	rows, err := t.rowsAgain(factsSQL, name)
 	if err != nil {
 		return nil, err
@@ -237,6 +238,7 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 	for _, fk := range f.ForeignKeys {
 		initForeignKey(fk, name)
 	}
+	f.Code = f.Code || expected
 	t.state.Put(name, f)
 	return f, nil
 }

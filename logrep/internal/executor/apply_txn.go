@@ -67,6 +67,7 @@ func (s *Session) Apply(job *Job) error {
 		}
 	}
 	s.stale = false
+	defer s.cfg.Catalog.Applying()()
 	in, err := payload.Open(job.Payload, s.cfg.Spills)
 	if err != nil {
 		return err

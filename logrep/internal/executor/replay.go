@@ -82,6 +82,9 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	if !bare && !report.RowsFollow() {
 		t.skip++
 	}
+	if switched, err := t.switchIndex(report); switched || err != nil {
+		return err
+	}
 	if report != nil && report.Instead != nil {
 		return t.runPrinted(report.Instead)
 	}

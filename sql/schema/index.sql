@@ -1,0 +1,210 @@
+-- CREATE INDEX CONCURRENTLY and DROP INDEX CONCURRENTLY. Each node does the long part by itself, outside replication, on a hidden index;
+-- one short replicated transaction turns that into the user's index, or the user's index into a hidden one. Its name says its state:
+--   _mtm_build_ID  PostgreSQL builds it, or has failed to
+--   _mtm_ready_ID  it has every row and is kept up to date
+--   _mtm_stale_ID  it is to be dropped
+-- A hidden index is not valid, so no plan, foreign key or dump uses it. cmd/mtmd/internal/indexbuild builds and drops them.
+
+CREATE OR REPLACE FUNCTION mtm.is_hidden_index(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN coalesce(name ~ '^_mtm_(build|ready|stale)_[0-9a-f]{16}$', false);
+
+CREATE OR REPLACE FUNCTION mtm.hidden_indexes(OUT index regclass, OUT id text, OUT rel regclass) RETURNS SETOF record
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT c.oid, right(c.relname, 16), x.indrelid FROM pg_class c JOIN pg_index x ON x.indexrelid = c.oid
+    WHERE c.relname >= '_mtm_' AND c.relname < '_mtm`' AND mtm.is_hidden_index(c.relname) AND c.relkind = 'i' AND c.relpersistence <> 't'
+$$;
+
+-- Whether a table or materialized view is a permanent one of a user, and the session's role owns it.
+CREATE OR REPLACE FUNCTION mtm.may_index(rel oid) RETURNS boolean LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM pg_class WHERE oid = rel AND oid >= 16384 AND relkind IN ('r', 'm') AND relpersistence <> 't'
+        AND relnamespace <> 'mtm'::regnamespace AND pg_has_role(mtm.client_role(), relowner, 'USAGE'))
+$$;
+
+-- Whether nothing needs an index: no constraint, extension, partitioned index or replica identity.
+CREATE OR REPLACE FUNCTION mtm.is_loose_index(index oid) RETURNS boolean LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM pg_index WHERE indexrelid = index AND NOT indisreplident)
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = index AND deptype NOT IN ('a', 'n', 'x'))
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = index)
+$$;
+
+-- The table of a statement that can be concurrent; NULL if it is to run without CONCURRENTLY, which also raises PostgreSQL's own errors.
+-- target is the table of CREATE or the index of DROP; written is the name of CREATE, or ''. A user's event trigger must see the statement itself.
+CREATE OR REPLACE FUNCTION mtm.concurrent_table(tag text, target regclass, written text) RETURNS json
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+DECLARE
+    rel oid := target;
+    schema oid := (SELECT relnamespace FROM pg_class WHERE oid = target);
+BEGIN
+    IF tag = 'DROP INDEX' THEN
+        rel := (SELECT indrelid FROM pg_index WHERE indexrelid = target AND mtm.is_loose_index(target));
+    ELSIF written <> '' AND EXISTS (SELECT FROM pg_class WHERE relnamespace = schema AND relname = (parse_ident(written))[1]::name) THEN
+        RETURN NULL;
+    END IF;
+    IF NOT mtm.may_index(rel) OR current_setting('event_triggers', true) = 'off' OR EXISTS (SELECT FROM pg_event_trigger
+        WHERE evtname !~ '^[!~]mtm_' AND evtenabled <> 'D' AND coalesce(tag = ANY (evttags), true)
+            AND (evtevent ~ '^ddl_command_' OR evtevent = 'sql_drop' AND tag = 'DROP INDEX')) THEN
+        RETURN NULL;
+    END IF;
+    RETURN json_build_object('schema', schema::regnamespace, 'table', rel::regclass);
+END $$;
+
+-- The settings of this session for a build, beside mtm.ddl_settings.
+CREATE OR REPLACE FUNCTION mtm.index_settings(sent text) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce(mtm.named_settings(sent), '{}') || coalesce(jsonb_object_agg(name, setting), '{}') FROM pg_settings
+    WHERE name IN ('maintenance_work_mem', 'max_parallel_maintenance_workers') AND source IN ('session', 'client', 'user', 'database', 'database user')
+$$;
+
+-- At the start of a build. Its session has logged in as a superuser. PostgreSQL evaluates an index's expressions as the table's owner, where
+-- the role cannot be changed; but before that it reads the string constants, and one of an array or row type runs the checks of domains.
+-- So there must be no such check with a user's code. The locks last until the constants are read: the build then commits for the first time.
+CREATE OR REPLACE FUNCTION mtm.guard_index_constants(rel regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT mtm.may_index(rel) THEN
+        RAISE EXCEPTION 'must be owner of table %', rel USING ERRCODE = 'insufficient_privilege';
+    END IF;
+    IF (SELECT relkind FROM pg_class WHERE oid = rel) = 'r' THEN -- first, so that no DDL waits while this does
+        EXECUTE format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE', rel);
+    END IF;
+    PERFORM mtm.lock_many();
+    IF EXISTS (SELECT FROM pg_constraint k JOIN pg_type t ON t.oid = k.contypid
+        WHERE k.contypid >= 16384 AND k.contype = 'c' AND mtm.varies(k.conbin::text) AND EXISTS (SELECT FROM pg_roles o WHERE NOT o.rolsuper
+            AND (o.oid = t.typowner OR o.oid IN (SELECT p.proowner FROM regexp_matches(k.conbin::text, E':(?:op)?funcid (\\d+)', 'g') f
+                JOIN pg_proc p ON p.oid = f[1]::oid)))) THEN
+        RAISE EXCEPTION 'a constant of the index could run the check of a domain' USING ERRCODE = 'feature_not_supported';
+    END IF;
+END $$;
+
+-- For the event triggers of bypass.sql, in a session that builds. mtm.index_build is the table if its constants need the guard, else '-'.
+-- The end runs in the transaction that makes the index valid, so no other session sees it valid.
+CREATE OR REPLACE FUNCTION mtm.on_index_build(event text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    built oid;
+BEGIN
+    IF event = 'ddl_command_start' THEN
+        PERFORM mtm.guard_index_constants(rel::regclass) FROM current_setting('mtm.index_build') rel WHERE rel <> '-';
+        RETURN;
+    END IF;
+    FOR built IN SELECT c.oid FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid
+        WHERE d.command_tag = 'CREATE INDEX' AND mtm.is_hidden_index(c.relname)
+    LOOP
+        UPDATE pg_class SET relname = '_mtm_ready_' || right(relname, 16) WHERE oid = built;
+        UPDATE pg_index SET indisvalid = false WHERE indexrelid = built;
+    END LOOP;
+END $$;
+
+-- The name that PostgreSQL would give an index (ChooseIndexName): the longer part is cut until it fits, and a number makes it unique.
+CREATE OR REPLACE FUNCTION mtm.default_index_name(index oid) RETURNS name
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    most CONSTANT int := current_setting('max_identifier_length');
+    t record;
+    columns text := (SELECT string_agg(attname, '_' ORDER BY attnum) FROM pg_attribute WHERE attrelid = index);
+    label text := '_idx';
+    parts text[];
+    bytes int[];
+    longer int;
+    pass int := 0;
+    chosen name;
+BEGIN
+    SELECT c.relname::text, c.relnamespace INTO t FROM pg_index x JOIN pg_class c ON c.oid = x.indrelid WHERE x.indexrelid = index;
+    LOOP
+        parts := ARRAY[t.relname, columns];
+        bytes := ARRAY[octet_length(parts[1]), octet_length(parts[2])];
+        WHILE bytes[1] + 1 + bytes[2] + length(label) > most LOOP
+            longer := CASE WHEN bytes[1] > bytes[2] THEN 1 ELSE 2 END;
+            bytes[longer] := bytes[longer] - 1;
+        END LOOP;
+        FOR i IN 1..2 LOOP
+            WHILE octet_length(parts[i]) > bytes[i] LOOP
+                parts[i] := left(parts[i], -1);
+            END LOOP;
+        END LOOP;
+        chosen := parts[1] || '_' || parts[2] || label;
+        IF NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = t.relnamespace AND relname = chosen) THEN
+            RETURN chosen;
+        END IF;
+        pass := pass + 1;
+        label := '_idx' || pass;
+    END LOOP;
+END $$;
+
+-- This node's part of the replicated transaction: renames an index, and makes it valid or hidden. change is the report's field "index".
+-- false: the index is not here as it must be, and nothing was changed; the statement's text then runs instead. No lock that it takes blocks a writer.
+CREATE OR REPLACE FUNCTION mtm.switch_index(change jsonb) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica SET quote_all_identifiers = off AS $$
+DECLARE
+    hides CONSTANT boolean := change ->> 'verb' = 'dropped';
+    old CONSTANT text := format('%I.%I', change ->> 'schema', change ->> 'from');
+    new CONSTANT text := format('%I.%I', change ->> 'schema', change ->> 'to');
+    rel CONSTANT regclass := (SELECT indrelid FROM pg_index WHERE indexrelid = to_regclass(old));
+BEGIN
+    IF rel IS DISTINCT FROM to_regclass(change ->> 'table') OR rel IS NULL THEN
+        RETURN false;
+    END IF;
+    LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE; -- as all DDL does
+    IF (SELECT relkind FROM pg_class WHERE oid = rel) = 'r' THEN -- other DDL on the table comes before this or after it on all nodes
+        EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', rel);
+    END IF;
+    EXECUTE format('ALTER INDEX %s RENAME TO %I', old, change ->> 'to'); -- its lock keeps out a DROP INDEX CONCURRENTLY
+    UPDATE pg_index SET indisvalid = NOT hides, indisclustered = false
+    WHERE indexrelid = to_regclass(new) AND indrelid = rel AND CASE WHEN hides THEN mtm.is_loose_index(indexrelid) ELSE indisready AND indislive END;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION USING ERRCODE = 'MTM00';
+    END IF;
+    UPDATE pg_attribute SET attnum = attnum WHERE attrelid = rel AND attnum = -2; -- sessions plan again; mtm.reload_table uses -1
+    PERFORM mtm.append_setting('mtm.ddl_effects', mtm.effect(change ->> 'verb', 'index', CASE WHEN hides THEN old ELSE new END));
+    RETURN true;
+EXCEPTION WHEN SQLSTATE 'MTM00' OR undefined_table OR duplicate_table THEN
+    RETURN false;
+END $$;
+
+-- The origin's part, which the gateway runs in place of the announced statement. The arguments are those of mtm.concurrent_table, and the
+-- hidden index's ID. false: the statement cannot be concurrent any more.
+CREATE OR REPLACE FUNCTION mtm.publish_index(tag text, target regclass, written text, id text) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+DECLARE
+    place CONSTANT jsonb := mtm.concurrent_table(tag, target, written);
+    ready CONSTANT regclass := to_regclass((place ->> 'schema') || '.' || quote_ident('_mtm_ready_' || id));
+    change jsonb;
+    touched jsonb := '[]';
+BEGIN
+    IF place IS NULL OR current_setting('mtm.ddl_open', true) IS DISTINCT FROM 'gateway' OR NOT mtm.is_hidden_index('_mtm_ready_' || id) THEN
+        RETURN false;
+    ELSIF tag = 'DROP INDEX' THEN
+        change := jsonb_build_object('verb', 'dropped', 'from', (SELECT relname FROM pg_class WHERE oid = target), 'to', '_mtm_stale_' || id);
+    ELSIF ready IS NOT NULL THEN
+        change := jsonb_build_object('verb', 'created', 'from', '_mtm_ready_' || id,
+            'to', CASE written WHEN '' THEN mtm.default_index_name(ready) ELSE (parse_ident(written))[1]::name END);
+        touched := jsonb_build_array(jsonb_build_object('class', 'pg_class'::regclass::oid, 'object', ready::oid, 'type', 'index'));
+    ELSE
+        RETURN false;
+    END IF;
+    change := change || jsonb_build_object('schema', (parse_ident(place ->> 'schema'))[1], 'table', place ->> 'table');
+    IF NOT mtm.switch_index(change) THEN
+        RETURN false;
+    END IF;
+    PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
+        'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, current_setting('mtm.ddl_since')::bigint, tag),
+        'runs_code', tag = 'CREATE INDEX', 'index', change)::text);
+    PERFORM set_config('mtm.ddl_tag', '', true); -- mtm.report_ddl has nothing to add
+    RETURN true;
+END $$;
+
+-- For a node that recovers: a hidden index could refuse rows that the others have committed, and cannot be dropped while a prepared
+-- transaction has written its table. This makes writers ignore it, without waiting. A prepared mtm.switch_index keeps its index.
+CREATE OR REPLACE FUNCTION mtm.disable_hidden_index(index oid) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM FROM pg_index WHERE indexrelid = index FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND OR NOT mtm.is_hidden_index((SELECT relname FROM pg_class WHERE oid = index)) THEN
+        RETURN false;
+    END IF;
+    UPDATE pg_index SET indisvalid = false, indisready = false WHERE indexrelid = index AND (indisvalid OR indisready);
+    RETURN true;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.hidden_indexes, mtm.may_index, mtm.is_loose_index, mtm.guard_index_constants, mtm.on_index_build,
+    mtm.default_index_name, mtm.switch_index, mtm.disable_hidden_index FROM public;
