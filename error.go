@@ -12,6 +12,7 @@ type Error struct {
 	Detail string
 	Hint   string
 	Err    error
+	Winner *Winner // the long work that the transaction lost against; nil: none
 }
 
 // Error implements error: "message (SQLSTATE 40001): cause".

@@ -311,7 +311,7 @@ func (n *Node) settleOwn(t *txn) {
 	}
 	if !c.replied && c.done.Contains(n.waitedFor(t)) {
 		c.replied = true
-		n.ready.Reply = append(n.ready.Reply, Reply{GID: t.gid, Err: n.replyError(t)})
+		n.ready.Reply = append(n.ready.Reply, Reply{GID: t.gid, Err: n.replyError(t), LostTo: c.lostTo})
 	}
 	if c.replied && c.done.Contains(n.holdersOf(t)) {
 		n.outcomes[t.gid] = t.outcome == committed

@@ -154,7 +154,7 @@ func (n *Node) lost(gid mtm.GID) {
 func (n *Node) prepareAgain(t *txn) {
 	t.local = localApplying
 	n.committing[t.gid] = true
-	n.ready.Start = append(n.ready.Start, Apply{GID: t.gid, Age: t.age, Payload: t.payload})
+	n.ready.Start = append(n.ready.Start, Apply{GID: t.gid, Age: t.age, Payload: t.payload, Insist: true})
 }
 
 // returns reports whether a transaction that was accepted here is being prepared again.

@@ -61,6 +61,9 @@ func (n *Node) blocked(ev Blocked) {
 
 func (n *Node) onWound(w mtm.Wound) {
 	if t := n.txns[w.GID]; t != nil {
+		if t.coord != nil && t.outcome == undecided {
+			t.coord.lostTo = w.For
+		}
 		n.abort(t, mtm.Conflict(fmt.Sprintf("Transaction %s of node %d is older and changes the same rows.", w.For, w.For.Origin)))
 	}
 }

@@ -26,6 +26,7 @@ type Apply struct {
 	GID     mtm.GID
 	Age     uint64
 	Payload mtm.Payload
+	Insist  bool // it may be committed already, so it wins against every local session
 }
 
 // CancelApply gives up an Apply that is still running; Applied comes all the same, once. Unknown GIDs are ignored.
@@ -146,8 +147,9 @@ func (DropPayload) action()    {}
 
 // Reply tells a waiting client how its transaction ended: Err nil means committed where it must be.
 type Reply struct {
-	GID mtm.GID
-	Err *mtm.Error
+	GID    mtm.GID
+	Err    *mtm.Error
+	LostTo mtm.GID // the older transaction for which it was aborted, if any
 }
 
 // Event is what happened; the loop hands it to Node.Step.

@@ -422,7 +422,7 @@ func (n *Node) takeUndecided(t *txn, b mtm.RecoverTxn) bool {
 	n.learnDeps(b.GID.Origin, b.Deps)
 	n.persist(mtm.RecPrepare{GID: t.gid, Age: t.age, Deps: t.deps, Payload: t.payload, Recovered: true, Acceptors: t.acceptors})
 	t.local = localApplying
-	n.ready.Start = append(n.ready.Start, Apply{GID: t.gid, Age: t.age, Payload: t.payload})
+	n.ready.Start = append(n.ready.Start, Apply{GID: t.gid, Age: t.age, Payload: t.payload, Insist: true})
 	t.payload.Data = nil
 	if !t.orphan {
 		n.makeOrphan(t)

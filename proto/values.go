@@ -64,7 +64,7 @@ func encodeError(e *mtm.Error) *mtmpb.Error {
 	if !validCode(code) {
 		code = "XX000"
 	}
-	return &mtmpb.Error{Code: code, Msg: cut(e.Msg), Detail: cut(detail), Hint: cut(e.Hint)}
+	return &mtmpb.Error{Code: code, Msg: cut(e.Msg), Detail: cut(detail), Hint: cut(e.Hint), Winner: EncodeWinner(e.Winner)}
 }
 
 func decodeError(p *mtmpb.Error) (*mtm.Error, error) {
@@ -74,7 +74,8 @@ func decodeError(p *mtmpb.Error) (*mtm.Error, error) {
 	if !validCode(p.Code) {
 		return nil, fmt.Errorf("error: %q is not a SQLSTATE", cut(p.Code))
 	}
-	return &mtm.Error{Code: p.Code, Msg: cut(p.Msg), Detail: cut(p.Detail), Hint: cut(p.Hint)}, nil
+	winner, err := DecodeWinner(p.Winner)
+	return &mtm.Error{Code: p.Code, Msg: cut(p.Msg), Detail: cut(p.Detail), Hint: cut(p.Hint), Winner: winner}, err
 }
 
 func validCode(code string) bool {

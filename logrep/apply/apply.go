@@ -21,9 +21,10 @@ import (
 type Applier struct {
 	cfg     postgres.Config
 	sink    ApplySink
-	more    chan struct{}    // another worker is wanted
-	look    chan struct{}    // the monitor has something to do
-	cancels chan cancelOrder // … a session to cancel
+	arbiter func(Contest) Verdict // see SetArbiter
+	more    chan struct{}         // another worker is wanted
+	look    chan struct{}         // the monitor has something to do
+	cancels chan cancelOrder      // … a session to cancel
 	dog     *executor.Watchdog
 	late    sync.WaitGroup // see reap
 
@@ -55,7 +56,9 @@ type applyJob struct {
 
 	blocker atomic.Pointer[executor.FrozenError] // cancelled because it waits for a lock of this process
 
-	reservation *Reservation // not nil: the job is no transaction, but to hold this
+	reservation *Reservation              // not nil: the job is no transaction, but to hold this
+	insists     bool                      // see Insist
+	refusal     atomic.Pointer[mtm.Error] // cancelled because it lost against a session
 
 	// The rest belongs to Applier.mu.
 	queued  time.Time
@@ -85,13 +88,15 @@ func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
 
 // Apply runs p and prepares it under gid; Applied tells the result. While gid is being applied, another Apply of it is
 // ignored.
-func (a *Applier) Apply(gid mtm.GID, age uint64, p mtm.Payload) {
+func (a *Applier) Apply(gid mtm.GID, age uint64, p mtm.Payload) { a.enqueue(gid, age, p, false) }
+
+func (a *Applier) enqueue(gid mtm.GID, age uint64, p mtm.Payload, insists bool) {
 	a.mu.Lock()
 	if a.jobs[gid] != nil {
 		a.mu.Unlock()
 		return
 	}
-	job := &applyJob{Job: executor.Job{GID: gid, Payload: p}, age: age, queued: time.Now()}
+	job := &applyJob{Job: executor.Job{GID: gid, Payload: p}, age: age, insists: insists, queued: time.Now()}
 	a.jobs[gid] = job
 	others := a.cfg.Catalog.Rivals.Enter(gid, p)
 	if !a.handOver(job) {

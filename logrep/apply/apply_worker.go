@@ -57,6 +57,8 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 	switch {
 	case err == nil:
 		return nil
+	case errors.Is(err, executor.ErrCancelled) && job.refusal.Load() != nil:
+		return job.refusal.Load()
 	case errors.Is(err, executor.ErrCancelled) && job.crowded.Load():
 		return mtm.Conflict(fmt.Sprintf("node %d: too many replicated transactions are waiting for locks", a.cfg.Node))
 	case errors.Is(err, executor.ErrCancelled) && job.behind.Load() != nil:

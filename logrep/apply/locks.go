@@ -283,6 +283,11 @@ func (m *lockMonitor) tell(ctx context.Context, job *applyJob, w postgres.LockWa
 		return postgres.CancelBackend(ctx, m.conn, w.Blocker)
 	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish:
 		return nil
+	}
+	if spared, err := m.spares(ctx, job, w); spared {
+		return err
+	}
+	switch {
 	case m.sink.Conflict(job.GID, job.age, w.Blocker, func() error { return postgres.CancelBackend(ctx, m.conn, w.Blocker) }):
 		return nil
 	case strings.HasPrefix(w.State, "idle in transaction"):

@@ -871,6 +871,7 @@ type Error struct {
 	Msg           string                 `protobuf:"bytes,2,opt,name=msg,proto3" json:"msg,omitempty"`
 	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
 	Hint          string                 `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	Winner        *Winner                `protobuf:"bytes,5,opt,name=winner,proto3" json:"winner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -933,6 +934,82 @@ func (x *Error) GetHint() string {
 	return ""
 }
 
+func (x *Error) GetWinner() *Winner {
+	if x != nil {
+		return x.Winner
+	}
+	return nil
+}
+
+// A session's transaction that another one lost against.
+type Winner struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Pid           uint32                 `protobuf:"varint,2,opt,name=pid,proto3" json:"pid,omitempty"`
+	Began         int64                  `protobuf:"varint,3,opt,name=began,proto3" json:"began,omitempty"`
+	Advisory      bool                   `protobuf:"varint,4,opt,name=advisory,proto3" json:"advisory,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Winner) Reset() {
+	*x = Winner{}
+	mi := &file_mtm_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Winner) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Winner) ProtoMessage() {}
+
+func (x *Winner) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Winner.ProtoReflect.Descriptor instead.
+func (*Winner) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Winner) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *Winner) GetPid() uint32 {
+	if x != nil {
+		return x.Pid
+	}
+	return 0
+}
+
+func (x *Winner) GetBegan() int64 {
+	if x != nil {
+		return x.Began
+	}
+	return 0
+}
+
+func (x *Winner) GetAdvisory() bool {
+	if x != nil {
+		return x.Advisory
+	}
+	return false
+}
+
 type OriginDeps struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Origin        uint32                 `protobuf:"varint,1,opt,name=origin,proto3" json:"origin,omitempty"`
@@ -944,7 +1021,7 @@ type OriginDeps struct {
 
 func (x *OriginDeps) Reset() {
 	*x = OriginDeps{}
-	mi := &file_mtm_proto_msgTypes[15]
+	mi := &file_mtm_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1033,7 @@ func (x *OriginDeps) String() string {
 func (*OriginDeps) ProtoMessage() {}
 
 func (x *OriginDeps) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[15]
+	mi := &file_mtm_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1046,7 @@ func (x *OriginDeps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OriginDeps.ProtoReflect.Descriptor instead.
 func (*OriginDeps) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{15}
+	return file_mtm_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *OriginDeps) GetOrigin() uint32 {
@@ -1005,7 +1082,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_mtm_proto_msgTypes[16]
+	mi := &file_mtm_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1017,7 +1094,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[16]
+	mi := &file_mtm_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1030,7 +1107,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{16}
+	return file_mtm_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Payload) GetData() []byte {
@@ -1072,7 +1149,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_mtm_proto_msgTypes[17]
+	mi := &file_mtm_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1161,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[17]
+	mi := &file_mtm_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1174,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{17}
+	return file_mtm_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Generation) GetNum() uint64 {
@@ -1156,7 +1233,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_mtm_proto_msgTypes[18]
+	mi := &file_mtm_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1168,7 +1245,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[18]
+	mi := &file_mtm_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1181,7 +1258,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{18}
+	return file_mtm_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Message) GetFrom() uint32 {
@@ -1552,7 +1629,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_mtm_proto_msgTypes[19]
+	mi := &file_mtm_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1641,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[19]
+	mi := &file_mtm_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1654,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{19}
+	return file_mtm_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Prepare) GetGid() *GID {
@@ -1625,7 +1702,7 @@ type Vote struct {
 
 func (x *Vote) Reset() {
 	*x = Vote{}
-	mi := &file_mtm_proto_msgTypes[20]
+	mi := &file_mtm_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1714,7 @@ func (x *Vote) String() string {
 func (*Vote) ProtoMessage() {}
 
 func (x *Vote) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[20]
+	mi := &file_mtm_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1727,7 @@ func (x *Vote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vote.ProtoReflect.Descriptor instead.
 func (*Vote) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{20}
+	return file_mtm_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Vote) GetGid() *GID {
@@ -1679,7 +1756,7 @@ type Accept struct {
 
 func (x *Accept) Reset() {
 	*x = Accept{}
-	mi := &file_mtm_proto_msgTypes[21]
+	mi := &file_mtm_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +1768,7 @@ func (x *Accept) String() string {
 func (*Accept) ProtoMessage() {}
 
 func (x *Accept) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[21]
+	mi := &file_mtm_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1704,7 +1781,7 @@ func (x *Accept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accept.ProtoReflect.Descriptor instead.
 func (*Accept) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{21}
+	return file_mtm_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Accept) GetGid() *GID {
@@ -1746,7 +1823,7 @@ type Accepted struct {
 
 func (x *Accepted) Reset() {
 	*x = Accepted{}
-	mi := &file_mtm_proto_msgTypes[22]
+	mi := &file_mtm_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1835,7 @@ func (x *Accepted) String() string {
 func (*Accepted) ProtoMessage() {}
 
 func (x *Accepted) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[22]
+	mi := &file_mtm_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1848,7 @@ func (x *Accepted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accepted.ProtoReflect.Descriptor instead.
 func (*Accepted) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{22}
+	return file_mtm_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Accepted) GetGid() *GID {
@@ -1806,7 +1883,7 @@ type Collect struct {
 
 func (x *Collect) Reset() {
 	*x = Collect{}
-	mi := &file_mtm_proto_msgTypes[23]
+	mi := &file_mtm_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +1895,7 @@ func (x *Collect) String() string {
 func (*Collect) ProtoMessage() {}
 
 func (x *Collect) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[23]
+	mi := &file_mtm_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +1908,7 @@ func (x *Collect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collect.ProtoReflect.Descriptor instead.
 func (*Collect) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{23}
+	return file_mtm_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Collect) GetGid() *GID {
@@ -1867,7 +1944,7 @@ type Promised struct {
 
 func (x *Promised) Reset() {
 	*x = Promised{}
-	mi := &file_mtm_proto_msgTypes[24]
+	mi := &file_mtm_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +1956,7 @@ func (x *Promised) String() string {
 func (*Promised) ProtoMessage() {}
 
 func (x *Promised) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[24]
+	mi := &file_mtm_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +1969,7 @@ func (x *Promised) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promised.ProtoReflect.Descriptor instead.
 func (*Promised) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{24}
+	return file_mtm_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Promised) GetGid() *GID {
@@ -1934,7 +2011,7 @@ type Rejected struct {
 
 func (x *Rejected) Reset() {
 	*x = Rejected{}
-	mi := &file_mtm_proto_msgTypes[25]
+	mi := &file_mtm_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2023,7 @@ func (x *Rejected) String() string {
 func (*Rejected) ProtoMessage() {}
 
 func (x *Rejected) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[25]
+	mi := &file_mtm_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2036,7 @@ func (x *Rejected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejected.ProtoReflect.Descriptor instead.
 func (*Rejected) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{25}
+	return file_mtm_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Rejected) GetGid() *GID {
@@ -1993,7 +2070,7 @@ type Decided struct {
 
 func (x *Decided) Reset() {
 	*x = Decided{}
-	mi := &file_mtm_proto_msgTypes[26]
+	mi := &file_mtm_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2082,7 @@ func (x *Decided) String() string {
 func (*Decided) ProtoMessage() {}
 
 func (x *Decided) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[26]
+	mi := &file_mtm_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2095,7 @@ func (x *Decided) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decided.ProtoReflect.Descriptor instead.
 func (*Decided) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{26}
+	return file_mtm_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Decided) GetGid() *GID {
@@ -2044,7 +2121,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_mtm_proto_msgTypes[27]
+	mi := &file_mtm_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2133,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[27]
+	mi := &file_mtm_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2146,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{27}
+	return file_mtm_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Finished) GetGid() *GID {
@@ -2089,7 +2166,7 @@ type Wound struct {
 
 func (x *Wound) Reset() {
 	*x = Wound{}
-	mi := &file_mtm_proto_msgTypes[28]
+	mi := &file_mtm_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2101,7 +2178,7 @@ func (x *Wound) String() string {
 func (*Wound) ProtoMessage() {}
 
 func (x *Wound) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[28]
+	mi := &file_mtm_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2191,7 @@ func (x *Wound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Wound.ProtoReflect.Descriptor instead.
 func (*Wound) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{28}
+	return file_mtm_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Wound) GetGid() *GID {
@@ -2141,7 +2218,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_mtm_proto_msgTypes[29]
+	mi := &file_mtm_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2153,7 +2230,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[29]
+	mi := &file_mtm_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2166,7 +2243,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{29}
+	return file_mtm_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Forget) GetUpto() uint64 {
@@ -2198,7 +2275,7 @@ type Beat struct {
 
 func (x *Beat) Reset() {
 	*x = Beat{}
-	mi := &file_mtm_proto_msgTypes[30]
+	mi := &file_mtm_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2210,7 +2287,7 @@ func (x *Beat) String() string {
 func (*Beat) ProtoMessage() {}
 
 func (x *Beat) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[30]
+	mi := &file_mtm_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2223,7 +2300,7 @@ func (x *Beat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Beat.ProtoReflect.Descriptor instead.
 func (*Beat) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{30}
+	return file_mtm_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Beat) GetSent() uint64 {
@@ -2277,7 +2354,7 @@ type BeatAck struct {
 
 func (x *BeatAck) Reset() {
 	*x = BeatAck{}
-	mi := &file_mtm_proto_msgTypes[31]
+	mi := &file_mtm_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2289,7 +2366,7 @@ func (x *BeatAck) String() string {
 func (*BeatAck) ProtoMessage() {}
 
 func (x *BeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[31]
+	mi := &file_mtm_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2302,7 +2379,7 @@ func (x *BeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeatAck.ProtoReflect.Descriptor instead.
 func (*BeatAck) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{31}
+	return file_mtm_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BeatAck) GetSent() uint64 {
@@ -2321,7 +2398,7 @@ type Campaign struct {
 
 func (x *Campaign) Reset() {
 	*x = Campaign{}
-	mi := &file_mtm_proto_msgTypes[32]
+	mi := &file_mtm_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2410,7 @@ func (x *Campaign) String() string {
 func (*Campaign) ProtoMessage() {}
 
 func (x *Campaign) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[32]
+	mi := &file_mtm_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2423,7 @@ func (x *Campaign) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Campaign.ProtoReflect.Descriptor instead.
 func (*Campaign) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{32}
+	return file_mtm_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Campaign) GetGen() *Generation {
@@ -2368,7 +2445,7 @@ type CampaignVote struct {
 
 func (x *CampaignVote) Reset() {
 	*x = CampaignVote{}
-	mi := &file_mtm_proto_msgTypes[33]
+	mi := &file_mtm_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2380,7 +2457,7 @@ func (x *CampaignVote) String() string {
 func (*CampaignVote) ProtoMessage() {}
 
 func (x *CampaignVote) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[33]
+	mi := &file_mtm_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2393,7 +2470,7 @@ func (x *CampaignVote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CampaignVote.ProtoReflect.Descriptor instead.
 func (*CampaignVote) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{33}
+	return file_mtm_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CampaignVote) GetGen() *Generation {
@@ -2434,7 +2511,7 @@ type Elected struct {
 
 func (x *Elected) Reset() {
 	*x = Elected{}
-	mi := &file_mtm_proto_msgTypes[34]
+	mi := &file_mtm_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2446,7 +2523,7 @@ func (x *Elected) String() string {
 func (*Elected) ProtoMessage() {}
 
 func (x *Elected) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[34]
+	mi := &file_mtm_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2459,7 +2536,7 @@ func (x *Elected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elected.ProtoReflect.Descriptor instead.
 func (*Elected) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{34}
+	return file_mtm_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Elected) GetGen() *Generation {
@@ -2486,7 +2563,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_mtm_proto_msgTypes[35]
+	mi := &file_mtm_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2575,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[35]
+	mi := &file_mtm_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2588,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{35}
+	return file_mtm_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -2539,7 +2616,7 @@ type OriginHave struct {
 
 func (x *OriginHave) Reset() {
 	*x = OriginHave{}
-	mi := &file_mtm_proto_msgTypes[36]
+	mi := &file_mtm_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2551,7 +2628,7 @@ func (x *OriginHave) String() string {
 func (*OriginHave) ProtoMessage() {}
 
 func (x *OriginHave) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[36]
+	mi := &file_mtm_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2564,7 +2641,7 @@ func (x *OriginHave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OriginHave.ProtoReflect.Descriptor instead.
 func (*OriginHave) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{36}
+	return file_mtm_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *OriginHave) GetOrigin() uint32 {
@@ -2601,7 +2678,7 @@ type Recover struct {
 
 func (x *Recover) Reset() {
 	*x = Recover{}
-	mi := &file_mtm_proto_msgTypes[37]
+	mi := &file_mtm_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2613,7 +2690,7 @@ func (x *Recover) String() string {
 func (*Recover) ProtoMessage() {}
 
 func (x *Recover) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[37]
+	mi := &file_mtm_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2626,7 +2703,7 @@ func (x *Recover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recover.ProtoReflect.Descriptor instead.
 func (*Recover) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{37}
+	return file_mtm_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Recover) GetStream() uint64 {
@@ -2681,7 +2758,7 @@ type RecoverTxn struct {
 
 func (x *RecoverTxn) Reset() {
 	*x = RecoverTxn{}
-	mi := &file_mtm_proto_msgTypes[38]
+	mi := &file_mtm_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2693,7 +2770,7 @@ func (x *RecoverTxn) String() string {
 func (*RecoverTxn) ProtoMessage() {}
 
 func (x *RecoverTxn) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[38]
+	mi := &file_mtm_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2706,7 +2783,7 @@ func (x *RecoverTxn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverTxn.ProtoReflect.Descriptor instead.
 func (*RecoverTxn) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{38}
+	return file_mtm_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RecoverTxn) GetStream() uint64 {
@@ -2788,7 +2865,7 @@ type RecoverDone struct {
 
 func (x *RecoverDone) Reset() {
 	*x = RecoverDone{}
-	mi := &file_mtm_proto_msgTypes[39]
+	mi := &file_mtm_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2800,7 +2877,7 @@ func (x *RecoverDone) String() string {
 func (*RecoverDone) ProtoMessage() {}
 
 func (x *RecoverDone) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[39]
+	mi := &file_mtm_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2813,7 +2890,7 @@ func (x *RecoverDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverDone.ProtoReflect.Descriptor instead.
 func (*RecoverDone) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{39}
+	return file_mtm_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RecoverDone) GetStream() uint64 {
@@ -2882,7 +2959,7 @@ type RecoverAck struct {
 
 func (x *RecoverAck) Reset() {
 	*x = RecoverAck{}
-	mi := &file_mtm_proto_msgTypes[40]
+	mi := &file_mtm_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +2971,7 @@ func (x *RecoverAck) String() string {
 func (*RecoverAck) ProtoMessage() {}
 
 func (x *RecoverAck) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[40]
+	mi := &file_mtm_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +2984,7 @@ func (x *RecoverAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverAck.ProtoReflect.Descriptor instead.
 func (*RecoverAck) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{40}
+	return file_mtm_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RecoverAck) GetStream() uint64 {
@@ -2935,7 +3012,7 @@ type LockEpoch struct {
 
 func (x *LockEpoch) Reset() {
 	*x = LockEpoch{}
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2947,7 +3024,7 @@ func (x *LockEpoch) String() string {
 func (*LockEpoch) ProtoMessage() {}
 
 func (x *LockEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2960,7 +3037,7 @@ func (x *LockEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockEpoch.ProtoReflect.Descriptor instead.
 func (*LockEpoch) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{41}
+	return file_mtm_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LockEpoch) GetGen() uint64 {
@@ -3002,7 +3079,7 @@ type LockClaim struct {
 
 func (x *LockClaim) Reset() {
 	*x = LockClaim{}
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3014,7 +3091,7 @@ func (x *LockClaim) String() string {
 func (*LockClaim) ProtoMessage() {}
 
 func (x *LockClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3027,7 +3104,7 @@ func (x *LockClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockClaim.ProtoReflect.Descriptor instead.
 func (*LockClaim) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{42}
+	return file_mtm_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LockClaim) GetTicket() uint64 {
@@ -3114,7 +3191,7 @@ type LockReport struct {
 
 func (x *LockReport) Reset() {
 	*x = LockReport{}
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3126,7 +3203,7 @@ func (x *LockReport) String() string {
 func (*LockReport) ProtoMessage() {}
 
 func (x *LockReport) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3139,7 +3216,7 @@ func (x *LockReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReport.ProtoReflect.Descriptor instead.
 func (*LockReport) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{43}
+	return file_mtm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LockReport) GetEpoch() *LockEpoch {
@@ -3198,7 +3275,7 @@ type LockReply struct {
 
 func (x *LockReply) Reset() {
 	*x = LockReply{}
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3287,7 @@ func (x *LockReply) String() string {
 func (*LockReply) ProtoMessage() {}
 
 func (x *LockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3223,7 +3300,7 @@ func (x *LockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReply.ProtoReflect.Descriptor instead.
 func (*LockReply) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{44}
+	return file_mtm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LockReply) GetEpoch() *LockEpoch {
@@ -3294,7 +3371,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3306,7 +3383,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3319,7 +3396,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{45}
+	return file_mtm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Record) GetBody() isRecord_Body {
@@ -3558,7 +3635,7 @@ type RecPrepare struct {
 
 func (x *RecPrepare) Reset() {
 	*x = RecPrepare{}
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3570,7 +3647,7 @@ func (x *RecPrepare) String() string {
 func (*RecPrepare) ProtoMessage() {}
 
 func (x *RecPrepare) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3583,7 +3660,7 @@ func (x *RecPrepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPrepare.ProtoReflect.Descriptor instead.
 func (*RecPrepare) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{46}
+	return file_mtm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RecPrepare) GetGid() *GID {
@@ -3646,7 +3723,7 @@ type RecPromise struct {
 
 func (x *RecPromise) Reset() {
 	*x = RecPromise{}
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3658,7 +3735,7 @@ func (x *RecPromise) String() string {
 func (*RecPromise) ProtoMessage() {}
 
 func (x *RecPromise) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3671,7 +3748,7 @@ func (x *RecPromise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPromise.ProtoReflect.Descriptor instead.
 func (*RecPromise) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{47}
+	return file_mtm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RecPromise) GetGid() *GID {
@@ -3707,7 +3784,7 @@ type RecAccept struct {
 
 func (x *RecAccept) Reset() {
 	*x = RecAccept{}
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3796,7 @@ func (x *RecAccept) String() string {
 func (*RecAccept) ProtoMessage() {}
 
 func (x *RecAccept) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3809,7 @@ func (x *RecAccept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecAccept.ProtoReflect.Descriptor instead.
 func (*RecAccept) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{48}
+	return file_mtm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RecAccept) GetGid() *GID {
@@ -3773,7 +3850,7 @@ type RecDecide struct {
 
 func (x *RecDecide) Reset() {
 	*x = RecDecide{}
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3785,7 +3862,7 @@ func (x *RecDecide) String() string {
 func (*RecDecide) ProtoMessage() {}
 
 func (x *RecDecide) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3798,7 +3875,7 @@ func (x *RecDecide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecDecide.ProtoReflect.Descriptor instead.
 func (*RecDecide) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{49}
+	return file_mtm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecDecide) GetGid() *GID {
@@ -3824,7 +3901,7 @@ type RecReserve struct {
 
 func (x *RecReserve) Reset() {
 	*x = RecReserve{}
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3913,7 @@ func (x *RecReserve) String() string {
 func (*RecReserve) ProtoMessage() {}
 
 func (x *RecReserve) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3926,7 @@ func (x *RecReserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecReserve.ProtoReflect.Descriptor instead.
 func (*RecReserve) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{50}
+	return file_mtm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecReserve) GetUpto() uint64 {
@@ -3869,7 +3946,7 @@ type RecForget struct {
 
 func (x *RecForget) Reset() {
 	*x = RecForget{}
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3881,7 +3958,7 @@ func (x *RecForget) String() string {
 func (*RecForget) ProtoMessage() {}
 
 func (x *RecForget) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3894,7 +3971,7 @@ func (x *RecForget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecForget.ProtoReflect.Descriptor instead.
 func (*RecForget) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{51}
+	return file_mtm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RecForget) GetOrigin() uint32 {
@@ -3920,7 +3997,7 @@ type RecCheckpoint struct {
 
 func (x *RecCheckpoint) Reset() {
 	*x = RecCheckpoint{}
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3932,7 +4009,7 @@ func (x *RecCheckpoint) String() string {
 func (*RecCheckpoint) ProtoMessage() {}
 
 func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3945,7 +4022,7 @@ func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpoint.ProtoReflect.Descriptor instead.
 func (*RecCheckpoint) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{52}
+	return file_mtm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RecCheckpoint) GetGeneration() *Generation {
@@ -3963,7 +4040,7 @@ type RecCheckpointEnd struct {
 
 func (x *RecCheckpointEnd) Reset() {
 	*x = RecCheckpointEnd{}
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3975,7 +4052,7 @@ func (x *RecCheckpointEnd) String() string {
 func (*RecCheckpointEnd) ProtoMessage() {}
 
 func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3988,7 +4065,7 @@ func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpointEnd.ProtoReflect.Descriptor instead.
 func (*RecCheckpointEnd) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{53}
+	return file_mtm_proto_rawDescGZIP(), []int{54}
 }
 
 type RecGeneration struct {
@@ -4005,7 +4082,7 @@ type RecGeneration struct {
 
 func (x *RecGeneration) Reset() {
 	*x = RecGeneration{}
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4094,7 @@ func (x *RecGeneration) String() string {
 func (*RecGeneration) ProtoMessage() {}
 
 func (x *RecGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4107,7 @@ func (x *RecGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecGeneration.ProtoReflect.Descriptor instead.
 func (*RecGeneration) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{54}
+	return file_mtm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecGeneration) GetGen() *Generation {
@@ -4086,7 +4163,7 @@ type RecMark struct {
 
 func (x *RecMark) Reset() {
 	*x = RecMark{}
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +4175,7 @@ func (x *RecMark) String() string {
 func (*RecMark) ProtoMessage() {}
 
 func (x *RecMark) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4188,7 @@ func (x *RecMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecMark.ProtoReflect.Descriptor instead.
 func (*RecMark) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{55}
+	return file_mtm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecMark) GetGen() *Generation {
@@ -4148,7 +4225,7 @@ type RecRecover struct {
 
 func (x *RecRecover) Reset() {
 	*x = RecRecover{}
-	mi := &file_mtm_proto_msgTypes[56]
+	mi := &file_mtm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4160,7 +4237,7 @@ func (x *RecRecover) String() string {
 func (*RecRecover) ProtoMessage() {}
 
 func (x *RecRecover) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[56]
+	mi := &file_mtm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4173,7 +4250,7 @@ func (x *RecRecover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecRecover.ProtoReflect.Descriptor instead.
 func (*RecRecover) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{56}
+	return file_mtm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecRecover) GetGid() *GID {
@@ -4220,7 +4297,7 @@ type RecVoid struct {
 
 func (x *RecVoid) Reset() {
 	*x = RecVoid{}
-	mi := &file_mtm_proto_msgTypes[57]
+	mi := &file_mtm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4232,7 +4309,7 @@ func (x *RecVoid) String() string {
 func (*RecVoid) ProtoMessage() {}
 
 func (x *RecVoid) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[57]
+	mi := &file_mtm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4245,7 +4322,7 @@ func (x *RecVoid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecVoid.ProtoReflect.Descriptor instead.
 func (*RecVoid) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{57}
+	return file_mtm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RecVoid) GetAbove() uint64 {
@@ -4265,7 +4342,7 @@ type RecBase struct {
 
 func (x *RecBase) Reset() {
 	*x = RecBase{}
-	mi := &file_mtm_proto_msgTypes[58]
+	mi := &file_mtm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4277,7 +4354,7 @@ func (x *RecBase) String() string {
 func (*RecBase) ProtoMessage() {}
 
 func (x *RecBase) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[58]
+	mi := &file_mtm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4290,7 +4367,7 @@ func (x *RecBase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecBase.ProtoReflect.Descriptor instead.
 func (*RecBase) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{58}
+	return file_mtm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RecBase) GetHave() []*OriginHave {
@@ -4317,7 +4394,7 @@ type RecHave struct {
 
 func (x *RecHave) Reset() {
 	*x = RecHave{}
-	mi := &file_mtm_proto_msgTypes[59]
+	mi := &file_mtm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4406,7 @@ func (x *RecHave) String() string {
 func (*RecHave) ProtoMessage() {}
 
 func (x *RecHave) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[59]
+	mi := &file_mtm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4419,7 @@ func (x *RecHave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecHave.ProtoReflect.Descriptor instead.
 func (*RecHave) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{59}
+	return file_mtm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RecHave) GetOrigin() uint32 {
@@ -4419,12 +4496,18 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\"*\n" +
 	"\x06Ballot\x12\f\n" +
 	"\x01n\x18\x01 \x01(\x04R\x01n\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\rR\x04node\"Y\n" +
+	"\x04node\x18\x02 \x01(\rR\x04node\"\x81\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x10\n" +
 	"\x03msg\x18\x02 \x01(\tR\x03msg\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x12\n" +
-	"\x04hint\x18\x04 \x01(\tR\x04hint\"P\n" +
+	"\x04hint\x18\x04 \x01(\tR\x04hint\x12&\n" +
+	"\x06winner\x18\x05 \x01(\v2\x0e.mtm.v1.WinnerR\x06winner\"`\n" +
+	"\x06Winner\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x10\n" +
+	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x14\n" +
+	"\x05began\x18\x03 \x01(\x03R\x05began\x12\x1a\n" +
+	"\badvisory\x18\x04 \x01(\bR\badvisory\"P\n" +
 	"\n" +
 	"OriginDeps\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\x12\n" +
@@ -4706,7 +4789,7 @@ func file_mtm_proto_rawDescGZIP() []byte {
 	return file_mtm_proto_rawDescData
 }
 
-var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_mtm_proto_goTypes = []any{
 	(*AdminRequest)(nil),     // 0: mtm.v1.AdminRequest
 	(*AdminResponse)(nil),    // 1: mtm.v1.AdminResponse
@@ -4723,167 +4806,169 @@ var file_mtm_proto_goTypes = []any{
 	(*GID)(nil),              // 12: mtm.v1.GID
 	(*Ballot)(nil),           // 13: mtm.v1.Ballot
 	(*Error)(nil),            // 14: mtm.v1.Error
-	(*OriginDeps)(nil),       // 15: mtm.v1.OriginDeps
-	(*Payload)(nil),          // 16: mtm.v1.Payload
-	(*Generation)(nil),       // 17: mtm.v1.Generation
-	(*Message)(nil),          // 18: mtm.v1.Message
-	(*Prepare)(nil),          // 19: mtm.v1.Prepare
-	(*Vote)(nil),             // 20: mtm.v1.Vote
-	(*Accept)(nil),           // 21: mtm.v1.Accept
-	(*Accepted)(nil),         // 22: mtm.v1.Accepted
-	(*Collect)(nil),          // 23: mtm.v1.Collect
-	(*Promised)(nil),         // 24: mtm.v1.Promised
-	(*Rejected)(nil),         // 25: mtm.v1.Rejected
-	(*Decided)(nil),          // 26: mtm.v1.Decided
-	(*Finished)(nil),         // 27: mtm.v1.Finished
-	(*Wound)(nil),            // 28: mtm.v1.Wound
-	(*Forget)(nil),           // 29: mtm.v1.Forget
-	(*Beat)(nil),             // 30: mtm.v1.Beat
-	(*BeatAck)(nil),          // 31: mtm.v1.BeatAck
-	(*Campaign)(nil),         // 32: mtm.v1.Campaign
-	(*CampaignVote)(nil),     // 33: mtm.v1.CampaignVote
-	(*Elected)(nil),          // 34: mtm.v1.Elected
-	(*Span)(nil),             // 35: mtm.v1.Span
-	(*OriginHave)(nil),       // 36: mtm.v1.OriginHave
-	(*Recover)(nil),          // 37: mtm.v1.Recover
-	(*RecoverTxn)(nil),       // 38: mtm.v1.RecoverTxn
-	(*RecoverDone)(nil),      // 39: mtm.v1.RecoverDone
-	(*RecoverAck)(nil),       // 40: mtm.v1.RecoverAck
-	(*LockEpoch)(nil),        // 41: mtm.v1.LockEpoch
-	(*LockClaim)(nil),        // 42: mtm.v1.LockClaim
-	(*LockReport)(nil),       // 43: mtm.v1.LockReport
-	(*LockReply)(nil),        // 44: mtm.v1.LockReply
-	(*Record)(nil),           // 45: mtm.v1.Record
-	(*RecPrepare)(nil),       // 46: mtm.v1.RecPrepare
-	(*RecPromise)(nil),       // 47: mtm.v1.RecPromise
-	(*RecAccept)(nil),        // 48: mtm.v1.RecAccept
-	(*RecDecide)(nil),        // 49: mtm.v1.RecDecide
-	(*RecReserve)(nil),       // 50: mtm.v1.RecReserve
-	(*RecForget)(nil),        // 51: mtm.v1.RecForget
-	(*RecCheckpoint)(nil),    // 52: mtm.v1.RecCheckpoint
-	(*RecCheckpointEnd)(nil), // 53: mtm.v1.RecCheckpointEnd
-	(*RecGeneration)(nil),    // 54: mtm.v1.RecGeneration
-	(*RecMark)(nil),          // 55: mtm.v1.RecMark
-	(*RecRecover)(nil),       // 56: mtm.v1.RecRecover
-	(*RecVoid)(nil),          // 57: mtm.v1.RecVoid
-	(*RecBase)(nil),          // 58: mtm.v1.RecBase
-	(*RecHave)(nil),          // 59: mtm.v1.RecHave
+	(*Winner)(nil),           // 15: mtm.v1.Winner
+	(*OriginDeps)(nil),       // 16: mtm.v1.OriginDeps
+	(*Payload)(nil),          // 17: mtm.v1.Payload
+	(*Generation)(nil),       // 18: mtm.v1.Generation
+	(*Message)(nil),          // 19: mtm.v1.Message
+	(*Prepare)(nil),          // 20: mtm.v1.Prepare
+	(*Vote)(nil),             // 21: mtm.v1.Vote
+	(*Accept)(nil),           // 22: mtm.v1.Accept
+	(*Accepted)(nil),         // 23: mtm.v1.Accepted
+	(*Collect)(nil),          // 24: mtm.v1.Collect
+	(*Promised)(nil),         // 25: mtm.v1.Promised
+	(*Rejected)(nil),         // 26: mtm.v1.Rejected
+	(*Decided)(nil),          // 27: mtm.v1.Decided
+	(*Finished)(nil),         // 28: mtm.v1.Finished
+	(*Wound)(nil),            // 29: mtm.v1.Wound
+	(*Forget)(nil),           // 30: mtm.v1.Forget
+	(*Beat)(nil),             // 31: mtm.v1.Beat
+	(*BeatAck)(nil),          // 32: mtm.v1.BeatAck
+	(*Campaign)(nil),         // 33: mtm.v1.Campaign
+	(*CampaignVote)(nil),     // 34: mtm.v1.CampaignVote
+	(*Elected)(nil),          // 35: mtm.v1.Elected
+	(*Span)(nil),             // 36: mtm.v1.Span
+	(*OriginHave)(nil),       // 37: mtm.v1.OriginHave
+	(*Recover)(nil),          // 38: mtm.v1.Recover
+	(*RecoverTxn)(nil),       // 39: mtm.v1.RecoverTxn
+	(*RecoverDone)(nil),      // 40: mtm.v1.RecoverDone
+	(*RecoverAck)(nil),       // 41: mtm.v1.RecoverAck
+	(*LockEpoch)(nil),        // 42: mtm.v1.LockEpoch
+	(*LockClaim)(nil),        // 43: mtm.v1.LockClaim
+	(*LockReport)(nil),       // 44: mtm.v1.LockReport
+	(*LockReply)(nil),        // 45: mtm.v1.LockReply
+	(*Record)(nil),           // 46: mtm.v1.Record
+	(*RecPrepare)(nil),       // 47: mtm.v1.RecPrepare
+	(*RecPromise)(nil),       // 48: mtm.v1.RecPromise
+	(*RecAccept)(nil),        // 49: mtm.v1.RecAccept
+	(*RecDecide)(nil),        // 50: mtm.v1.RecDecide
+	(*RecReserve)(nil),       // 51: mtm.v1.RecReserve
+	(*RecForget)(nil),        // 52: mtm.v1.RecForget
+	(*RecCheckpoint)(nil),    // 53: mtm.v1.RecCheckpoint
+	(*RecCheckpointEnd)(nil), // 54: mtm.v1.RecCheckpointEnd
+	(*RecGeneration)(nil),    // 55: mtm.v1.RecGeneration
+	(*RecMark)(nil),          // 56: mtm.v1.RecMark
+	(*RecRecover)(nil),       // 57: mtm.v1.RecRecover
+	(*RecVoid)(nil),          // 58: mtm.v1.RecVoid
+	(*RecBase)(nil),          // 59: mtm.v1.RecBase
+	(*RecHave)(nil),          // 60: mtm.v1.RecHave
 }
 var file_mtm_proto_depIdxs = []int32{
 	2,   // 0: mtm.v1.Hello.end:type_name -> mtm.v1.End
 	2,   // 1: mtm.v1.Welcome.end:type_name -> mtm.v1.End
 	3,   // 2: mtm.v1.LinkFrame.hello:type_name -> mtm.v1.Hello
-	18,  // 3: mtm.v1.LinkFrame.messages:type_name -> mtm.v1.Message
+	19,  // 3: mtm.v1.LinkFrame.messages:type_name -> mtm.v1.Message
 	5,   // 4: mtm.v1.LinkFrame.heartbeat:type_name -> mtm.v1.Heartbeat
 	4,   // 5: mtm.v1.LinkAck.welcome:type_name -> mtm.v1.Welcome
 	9,   // 6: mtm.v1.BulkChunk.head:type_name -> mtm.v1.BulkHead
 	10,  // 7: mtm.v1.BulkChunk.tail:type_name -> mtm.v1.BulkTail
 	3,   // 8: mtm.v1.BulkHead.hello:type_name -> mtm.v1.Hello
 	2,   // 9: mtm.v1.BulkHead.peer:type_name -> mtm.v1.End
-	18,  // 10: mtm.v1.BulkHead.message:type_name -> mtm.v1.Message
-	19,  // 11: mtm.v1.Message.prepare:type_name -> mtm.v1.Prepare
-	20,  // 12: mtm.v1.Message.vote:type_name -> mtm.v1.Vote
-	21,  // 13: mtm.v1.Message.accept:type_name -> mtm.v1.Accept
-	22,  // 14: mtm.v1.Message.accepted:type_name -> mtm.v1.Accepted
-	23,  // 15: mtm.v1.Message.collect:type_name -> mtm.v1.Collect
-	24,  // 16: mtm.v1.Message.promised:type_name -> mtm.v1.Promised
-	25,  // 17: mtm.v1.Message.rejected:type_name -> mtm.v1.Rejected
-	26,  // 18: mtm.v1.Message.decided:type_name -> mtm.v1.Decided
-	27,  // 19: mtm.v1.Message.finished:type_name -> mtm.v1.Finished
-	28,  // 20: mtm.v1.Message.wound:type_name -> mtm.v1.Wound
-	29,  // 21: mtm.v1.Message.forget:type_name -> mtm.v1.Forget
-	30,  // 22: mtm.v1.Message.beat:type_name -> mtm.v1.Beat
-	31,  // 23: mtm.v1.Message.beat_ack:type_name -> mtm.v1.BeatAck
-	32,  // 24: mtm.v1.Message.campaign:type_name -> mtm.v1.Campaign
-	33,  // 25: mtm.v1.Message.campaign_vote:type_name -> mtm.v1.CampaignVote
-	34,  // 26: mtm.v1.Message.elected:type_name -> mtm.v1.Elected
-	37,  // 27: mtm.v1.Message.recover:type_name -> mtm.v1.Recover
-	38,  // 28: mtm.v1.Message.recover_txn:type_name -> mtm.v1.RecoverTxn
-	39,  // 29: mtm.v1.Message.recover_done:type_name -> mtm.v1.RecoverDone
-	40,  // 30: mtm.v1.Message.recover_ack:type_name -> mtm.v1.RecoverAck
-	43,  // 31: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
-	44,  // 32: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
-	12,  // 33: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
-	15,  // 34: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 35: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
-	12,  // 36: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
-	14,  // 37: mtm.v1.Vote.err:type_name -> mtm.v1.Error
-	12,  // 38: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
-	13,  // 39: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 40: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
-	13,  // 41: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
-	12,  // 42: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
-	13,  // 43: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
-	12,  // 44: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
-	13,  // 45: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
-	13,  // 46: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
-	12,  // 47: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
-	13,  // 48: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
-	13,  // 49: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
-	12,  // 50: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
-	12,  // 51: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
-	12,  // 52: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
-	12,  // 53: mtm.v1.Wound.for:type_name -> mtm.v1.GID
-	17,  // 54: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
-	17,  // 55: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	17,  // 56: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	17,  // 57: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	35,  // 58: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
-	36,  // 59: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	12,  // 60: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	12,  // 61: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	15,  // 62: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 63: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	15,  // 64: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
-	41,  // 65: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
-	42,  // 66: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
-	41,  // 67: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
-	46,  // 68: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
-	47,  // 69: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
-	48,  // 70: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
-	49,  // 71: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
-	50,  // 72: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
-	51,  // 73: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
-	52,  // 74: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
-	53,  // 75: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
-	54,  // 76: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
-	55,  // 77: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
-	56,  // 78: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
-	57,  // 79: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
-	59,  // 80: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
-	58,  // 81: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
-	12,  // 82: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
-	15,  // 83: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 84: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
-	12,  // 85: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
-	13,  // 86: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
-	12,  // 87: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
-	13,  // 88: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 89: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
-	17,  // 90: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
-	17,  // 91: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
-	17,  // 92: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
-	17,  // 93: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
-	12,  // 94: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
-	15,  // 95: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
-	12,  // 96: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
-	15,  // 97: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
-	16,  // 98: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
-	36,  // 99: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
-	35,  // 100: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
-	6,   // 101: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
-	8,   // 102: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
-	0,   // 103: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
-	0,   // 104: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
-	7,   // 105: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	11,  // 106: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	1,   // 107: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
-	1,   // 108: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
-	105, // [105:109] is the sub-list for method output_type
-	101, // [101:105] is the sub-list for method input_type
-	101, // [101:101] is the sub-list for extension type_name
-	101, // [101:101] is the sub-list for extension extendee
-	0,   // [0:101] is the sub-list for field type_name
+	19,  // 10: mtm.v1.BulkHead.message:type_name -> mtm.v1.Message
+	15,  // 11: mtm.v1.Error.winner:type_name -> mtm.v1.Winner
+	20,  // 12: mtm.v1.Message.prepare:type_name -> mtm.v1.Prepare
+	21,  // 13: mtm.v1.Message.vote:type_name -> mtm.v1.Vote
+	22,  // 14: mtm.v1.Message.accept:type_name -> mtm.v1.Accept
+	23,  // 15: mtm.v1.Message.accepted:type_name -> mtm.v1.Accepted
+	24,  // 16: mtm.v1.Message.collect:type_name -> mtm.v1.Collect
+	25,  // 17: mtm.v1.Message.promised:type_name -> mtm.v1.Promised
+	26,  // 18: mtm.v1.Message.rejected:type_name -> mtm.v1.Rejected
+	27,  // 19: mtm.v1.Message.decided:type_name -> mtm.v1.Decided
+	28,  // 20: mtm.v1.Message.finished:type_name -> mtm.v1.Finished
+	29,  // 21: mtm.v1.Message.wound:type_name -> mtm.v1.Wound
+	30,  // 22: mtm.v1.Message.forget:type_name -> mtm.v1.Forget
+	31,  // 23: mtm.v1.Message.beat:type_name -> mtm.v1.Beat
+	32,  // 24: mtm.v1.Message.beat_ack:type_name -> mtm.v1.BeatAck
+	33,  // 25: mtm.v1.Message.campaign:type_name -> mtm.v1.Campaign
+	34,  // 26: mtm.v1.Message.campaign_vote:type_name -> mtm.v1.CampaignVote
+	35,  // 27: mtm.v1.Message.elected:type_name -> mtm.v1.Elected
+	38,  // 28: mtm.v1.Message.recover:type_name -> mtm.v1.Recover
+	39,  // 29: mtm.v1.Message.recover_txn:type_name -> mtm.v1.RecoverTxn
+	40,  // 30: mtm.v1.Message.recover_done:type_name -> mtm.v1.RecoverDone
+	41,  // 31: mtm.v1.Message.recover_ack:type_name -> mtm.v1.RecoverAck
+	44,  // 32: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
+	45,  // 33: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
+	12,  // 34: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
+	16,  // 35: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 36: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
+	12,  // 37: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
+	14,  // 38: mtm.v1.Vote.err:type_name -> mtm.v1.Error
+	12,  // 39: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
+	13,  // 40: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 41: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
+	13,  // 42: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
+	12,  // 43: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
+	13,  // 44: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
+	12,  // 45: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
+	13,  // 46: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
+	13,  // 47: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
+	12,  // 48: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
+	13,  // 49: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
+	13,  // 50: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
+	12,  // 51: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
+	12,  // 52: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
+	12,  // 53: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
+	12,  // 54: mtm.v1.Wound.for:type_name -> mtm.v1.GID
+	18,  // 55: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
+	18,  // 56: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	18,  // 57: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	18,  // 58: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	36,  // 59: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
+	37,  // 60: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	12,  // 61: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	12,  // 62: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	16,  // 63: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 64: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	16,  // 65: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	42,  // 66: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
+	43,  // 67: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
+	42,  // 68: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
+	47,  // 69: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
+	48,  // 70: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
+	49,  // 71: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
+	50,  // 72: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
+	51,  // 73: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
+	52,  // 74: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
+	53,  // 75: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
+	54,  // 76: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
+	55,  // 77: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
+	56,  // 78: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
+	57,  // 79: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
+	58,  // 80: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
+	60,  // 81: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
+	59,  // 82: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
+	12,  // 83: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
+	16,  // 84: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 85: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
+	12,  // 86: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
+	13,  // 87: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
+	12,  // 88: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
+	13,  // 89: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 90: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
+	18,  // 91: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
+	18,  // 92: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
+	18,  // 93: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
+	18,  // 94: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
+	12,  // 95: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
+	16,  // 96: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
+	12,  // 97: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
+	16,  // 98: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 99: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
+	37,  // 100: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
+	36,  // 101: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
+	6,   // 102: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
+	8,   // 103: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
+	0,   // 104: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
+	0,   // 105: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
+	7,   // 106: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	11,  // 107: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	1,   // 108: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
+	1,   // 109: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
+	106, // [106:110] is the sub-list for method output_type
+	102, // [102:106] is the sub-list for method input_type
+	102, // [102:102] is the sub-list for extension type_name
+	102, // [102:102] is the sub-list for extension extendee
+	0,   // [0:102] is the sub-list for field type_name
 }
 
 func init() { file_mtm_proto_init() }
@@ -4891,7 +4976,7 @@ func file_mtm_proto_init() {
 	if File_mtm_proto != nil {
 		return
 	}
-	file_mtm_proto_msgTypes[18].OneofWrappers = []any{
+	file_mtm_proto_msgTypes[19].OneofWrappers = []any{
 		(*Message_Prepare)(nil),
 		(*Message_Vote)(nil),
 		(*Message_Accept)(nil),
@@ -4915,7 +5000,7 @@ func file_mtm_proto_init() {
 		(*Message_LockReport)(nil),
 		(*Message_LockReply)(nil),
 	}
-	file_mtm_proto_msgTypes[45].OneofWrappers = []any{
+	file_mtm_proto_msgTypes[46].OneofWrappers = []any{
 		(*Record_Prepare)(nil),
 		(*Record_Promise)(nil),
 		(*Record_Accept)(nil),
@@ -4937,7 +5022,7 @@ func file_mtm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mtm_proto_rawDesc), len(file_mtm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

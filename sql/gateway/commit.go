@@ -20,7 +20,7 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 	}
 	s.awaitCancels() // not with the permit in hand
 	s.mu.Lock()
-	age = s.conflict.commitAge(age)
+	age = s.conflict.commitAge(s.workAge(age))
 	s.mu.Unlock()
 	ctx, done := s.abortable(ctx)
 	gid, err := s.srv.conf.Commits.Permit(ctx, age)

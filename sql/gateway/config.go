@@ -60,6 +60,8 @@ type Config struct {
 	Router Router
 	// Indexes makes CREATE INDEX and DROP INDEX concurrent on all nodes; nil: they run without CONCURRENTLY.
 	Indexes Indexes
+	// AwaitWinner returns nil when long work that a statement lost against has ended, and an error if it cannot tell; nil: nobody waits.
+	AwaitWinner func(context.Context, mtm.Winner) error
 	// Numbers draws numbers for sequences of mode block; nil: there are none.
 	Numbers Numbers
 	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap. nil: that is never

@@ -29,6 +29,8 @@ type conflictState struct {
 	lostTo   mtm.GID   // the winner, or the client's own losing transaction; zero once it was waited for
 	pressing bool      // that wait timed out
 	sparedTo time.Time // until then the transaction is not aborted
+
+	awaits *winnerWait // nil: it waits for no winner
 }
 
 // aborting reports whether an idle block is to be rolled back for a known cause.

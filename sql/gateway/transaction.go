@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"strings"
+	"time"
 
 	"mtm/sql/statement"
 )
@@ -16,7 +17,8 @@ type transaction struct {
 	block  block
 	tables tableLocks // until reviewTables
 
-	rowColumn bool // the rows of the running Query end with the row column; belongs to PostgreSQL's goroutine
+	rowColumn bool      // the rows of the running Query end with the row column; belongs to PostgreSQL's goroutine
+	beganAt   time.Time // of the block
 
 	// These outlast the transaction.
 	temporary    bool // a transaction of this session may be such as cannot be prepared
@@ -35,6 +37,7 @@ type block struct {
 	forgot    bool       // RESET ALL may have undone what says that it ran DDL in a function
 	chain     string     // the characteristics with which we began it, for AND CHAIN
 	locked    bool       // it may hold table locks that no change stands for
+	tableLock bool       // it has run TRUNCATE or LOCK TABLE
 
 	effects statement.Effects // what its statements may have done out of sight
 	defined statement.Code    // in the functions, triggers and rules that it has created
@@ -56,9 +59,12 @@ func (t *transaction) completed(e expect, tag string) {
 	t.tables.doubt(tag == "ROLLBACK" || tag == "COMMIT")
 	switch tag {
 	case "BEGIN", "START TRANSACTION":
+		if !t.began {
+			t.beganAt = time.Now()
+		}
 		t.began = true
 	case "COMMIT", "PREPARE TRANSACTION": // a ROLLBACK may be one to a savepoint
-		t.began = e.chain
+		t.began, t.beganAt = e.chain, time.Now()
 	}
 }
 
@@ -75,6 +81,7 @@ func (t *transaction) noteTag(e expect, tag string) {
 		t.temporary = t.temporary && tag != "DISCARD ALL" // which no block can undo
 	default:
 		t.block.ran = true
+		t.block.tableLock = t.block.tableLock || word == "TRUNCATE" || word == "LOCK"
 		t.block.wrote = t.block.wrote || strings.HasPrefix(tag, "TRUNCATE") || word == "COPY" && !e.read
 	}
 }

@@ -38,7 +38,14 @@ func (s *session) runWrapped(ctx context.Context, u *unit) error {
 		if err != nil || !again {
 			return err
 		}
-		if e := s.yield(ctx); e != nil {
+		e, err := s.awaitWinner(ctx, u, time.UnixMicro(int64(age)))
+		if err != nil {
+			return err
+		}
+		if e == nil {
+			e = s.yield(ctx)
+		}
+		if e != nil {
 			s.out.fail(e, 'I')
 			return nil
 		}
@@ -177,6 +184,7 @@ func (s *session) tryAgain(u *unit, e *mtm.Error, n int) bool {
 	if canceled || s.out.err() != nil || !s.out.intact() || len(s.batch) > batchLimit || u.once() {
 		return false
 	}
+	n -= u.waits
 	switch {
 	case slow && e == errSlow:
 		s.srv.count.slow.Add(1)
@@ -190,6 +198,7 @@ func (s *session) tryAgain(u *unit, e *mtm.Error, n int) bool {
 		return true
 	case mtm.SafeToRetry(e) && n < s.srv.conf.RetryAutocommit:
 		s.srv.count.retried.Add(1)
+		u.lost = e
 		time.Sleep(time.Duration(n*n) * time.Millisecond)
 		return true
 	}

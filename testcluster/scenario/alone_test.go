@@ -117,8 +117,10 @@ func nothingAlone(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, db, "DO 'BEGIN INSERT INTO lone_new VALUES (1); END'", "COMMIT")
 	require.Equal(t, 1, one[int](t, c.Node(2).Connect(), "SELECT * FROM lone_new"))
 
+	older := c.Node(2).Connect()
+	execAll(t, older, "BEGIN", becomeLong)
 	execAll(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY", "SELECT * FROM lone_log")
-	execSQL(t, c.Node(2).Connect(), "TRUNCATE lone_log") // it is in the way
+	execAll(t, older, "DO 'BEGIN TRUNCATE lone_log; END'", "COMMIT") // it is in the way; a plain TRUNCATE would wait for it
 	execSQL(t, db, "ROLLBACK AND CHAIN")
 	require.Equal(t, "on repeatable read", one[string](t, db, "SELECT concat(current_setting('transaction_read_only'), ' ', current_setting('transaction_isolation'))"))
 	execSQL(t, db, "ROLLBACK")

@@ -378,8 +378,9 @@ func rightsOfMany(t *testing.T, c *testcluster.Cluster) {
 		create := fmt.Sprintf("CREATE TABLE swept.t%d (id int PRIMARY KEY)", i)
 		for j, order := range [][2]string{{create, many}, {many, strings.Replace(create, ".t", ".u", 1)}} {
 			slow, quick := c.Node(2).Connect(), c.Node(1).Connect()
+			execSQL(t, quick, "BEGIN") // the older wins; the younger would wait
 			execAll(t, slow, "BEGIN", order[0])
-			execSQL(t, quick, order[1])
+			execAll(t, quick, order[1], "COMMIT")
 			state := stateOf(t, slow, "COMMIT")
 			require.Contains(t, []string{"", "40001"}, state, "%d, %s", j, many)
 			want := one[string](t, quick, rights)

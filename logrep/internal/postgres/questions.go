@@ -21,6 +21,7 @@ var questions = []struct {
 	try       []string
 }{
 	{AskBlockers, blockersSQL, []string{"{}"}},
+	{AskHolder, holderSQL, []string{"0", "0"}},
 	{AskWorking, workingSQL, []string{"0", "0", "true"}},
 	{AskRuns, "SELECT FROM pg_stat_activity WHERE pid = $1::int4 AND backend_xid = $2::xid", []string{"0", "0"}},
 	{AskCancel, "SELECT pg_cancel_backend($1::int4) WHERE $2::int4 = 0 OR $1::int4 = ANY (pg_blocking_pids($2::int4))", []string{"0", "1"}},

@@ -26,6 +26,7 @@ type adminServer struct {
 // Register adds the gRPC services Admin and Operator to s.
 func (svc *Service) Register(s *grpc.Server) {
 	mtmpb.RegisterAdminServer(s, &adminServer{svc: svc})
+	mtmpb.RegisterWinnersServer(s, winnersServer{svc: svc})
 	ctl.RegisterOperator(s, svc.cfg.Members)
 }
 

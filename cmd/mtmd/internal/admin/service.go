@@ -16,6 +16,8 @@ import (
 
 // Core is the state machine, as engine.Engine offers it.
 type Core interface {
+	AwaitWinner(context.Context, mtm.Winner) error
+	CommitsWith(mtm.NodeID) bool
 	Status() *coordinator.Status
 	Pause(ctx context.Context, on bool) error
 	OutcomeHere(context.Context, mtm.GID) (string, error)

@@ -41,6 +41,7 @@ type Engine struct {
 	gate      *gate
 	locks     *lockClient
 	upgrading upgrading
+	activity  activity
 	stopping  atomic.Bool
 	current   atomic.Pointer[Member]             // nil until Attach
 	status    atomic.Pointer[coordinator.Status] // nil until the event loop runs
@@ -74,7 +75,9 @@ func (e *Engine) Refusal() *mtm.Error { return e.gate.lease.why() }
 func (e *Engine) LeaseHeld() bool { return e.gate.lease.held() }
 
 // Began is when a transaction of that age began by this node's clock, in microseconds since 1970; 0: unknown.
-func (e *Engine) Began(age uint64) uint64 { return e.gate.ages.wall(age) }
+func (e *Engine) Began(age uint64) uint64 {
+	return mtm.StartOf(e.gate.ages.wall(age), uint64(time.Now().UnixMicro()))
+}
 
 // Quiesce keeps new commits waiting, and returns when none of this node is in progress; each of the two lasts limit at most.
 // release lets them go on, and reports whether they had waited until then.

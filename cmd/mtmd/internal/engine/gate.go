@@ -31,6 +31,7 @@ type gate struct {
 	holds      holds
 	ages       ages
 	serial     *certifier
+	large      largeTransactions
 	lease      *lease
 	announce   atomic.Pointer[func(mtm.GID, bool)]                                               // tells logrep that a session prepares something for its client, or that it does not; nil before the node serves
 	yield      atomic.Pointer[func(context.Context, mtm.GID, time.Duration, time.Duration) bool] // nil before the node serves
@@ -318,7 +319,7 @@ func (g *gate) reply(r coordinator.Reply) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if c := g.waiting[r.GID]; c != nil {
-		c.done <- r.Err
+		c.done <- g.large.lostTo(r.Err, r.LostTo)
 	}
 }
 

@@ -19,6 +19,8 @@ import (
 
 // sink turns what the drivers report into events for the brain.
 type sink struct {
+	node     mtm.NodeID
+	large    *largeTransactions
 	mail     *mailbox
 	streams  *journal.Streamer
 	gateway  *gateway.Server
@@ -57,6 +59,9 @@ func (s *sink) Incident(text string) {
 }
 
 func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {
+	if err != nil {
+		s.large.end(gid)
+	}
 	s.mail.post(coordinator.Applied{GID: gid, Err: err})
 }
 
@@ -69,7 +74,7 @@ func (s *sink) Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() er
 		s.Blocked(waiter, holder) // as good as prepared
 		return true
 	}
-	why := mtm.Conflict("Transaction " + waiter.String() + " of another node changes the same rows.")
+	why := s.large.lostTo(mtm.Conflict("Transaction "+waiter.String()+" of another node changes the same rows."), waiter)
 	return s.gateway.Doom(int32(pid), gateway.Rival{GID: waiter, Cause: why, Age: s.ages.wall(age), Cancel: cancel}) || s.gateway.Owns(int32(pid))
 }
 
@@ -101,6 +106,7 @@ func (s *sink) Finished(gid mtm.GID) {
 	s.serial.finished(gid)
 	s.mail.post(coordinator.Finished{GID: gid})
 	s.finishes.finished(gid)
+	s.large.end(gid)
 }
 
 func (s *sink) Received(m mtm.Message) { s.mail.post(coordinator.Received{Message: m}) }
@@ -158,7 +164,12 @@ func (a *actor) act(action coordinator.Action) {
 			a.gateway.SerializableElsewhere()
 		}
 		a.gate.ages.witness(x.Age, time.Now())
-		a.applier.Apply(x.GID, x.Age, x.Payload)
+		a.gate.large.begin(x)
+		if x.Insist {
+			a.applier.Insist(x.GID, x.Age, x.Payload)
+		} else {
+			a.applier.Apply(x.GID, x.Age, x.Payload)
+		}
 	case coordinator.CancelApply:
 		a.applier.Cancel(x.GID)
 	case coordinator.Finish:

@@ -30,6 +30,7 @@ type Member struct {
 	Capture  *logrep.Capture
 	Finisher *logrep.Finisher
 
+	gateway  *gateway.Server
 	applier  *logrep.Applier
 	finishes *finishes
 	catchUp  *catchUp
@@ -43,7 +44,7 @@ type Member struct {
 // Attach connects the state machine to its drivers. The caller runs the Parts of the result.
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.logrep, e.cfg.Log
-	sink := &sink{mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, metrics: e.cfg.Metrics, log: log}
+	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, metrics: e.cfg.Metrics, log: log}
 	queue, err := links.NewQueue(sink)
 	if err != nil {
 		return nil, err
@@ -55,8 +56,9 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	e.gate.serial.inherit(r.prepared)
 	lr.AbortSession = sink.abortSession
 	lr.SlotLost = func(cause error) { renew.slotLost(cause, links.Gateway.EndAll) }
-	m := &Member{Queue: queue, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
+	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
 	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
+	m.applier.SetArbiter(sink.arbitrate)
 	m.applier.Begin(r.prepared)
 	m.Finisher = logrep.NewFinisher(lr, sink)
 	recoverer := logrep.NewRecoverer(lr, sink)

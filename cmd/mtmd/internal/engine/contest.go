@@ -1,0 +1,56 @@
+package engine
+
+import (
+	"fmt"
+	"time"
+
+	"mtm"
+	"mtm/logrep"
+	"mtm/sql/gateway"
+)
+
+// busyAfter is how long a statement must have run to be given the time to become long work.
+const busyAfter = 5 * time.Millisecond
+
+// arbitrate settles a conflict between a remote transaction that is being applied and a local session that blocks it. To refuse the remote
+// one is always safe, because this node has not voted for it.
+func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
+	if _, open := s.gateway.Holds(int32(c.PID)); open {
+		return logrep.Verdict{} // as good as prepared
+	}
+	return rules{node: s.node, now: uint64(time.Now().UnixMicro()), longAfter: s.gateway.LongAfter()}.
+		judge(c, s.ages.wall(c.Age), s.gateway.Standing(int32(c.PID)))
+}
+
+// rules decides contests at one moment. Ages are by this node's clock.
+type rules struct {
+	node      mtm.NodeID
+	now       uint64
+	longAfter time.Duration
+}
+
+// judge lets the holder win if it holds a table lock or has worked for long, and would also win once both are prepared. The zero verdict
+// ends the holder's transaction. remote is the age of the transaction that waits.
+func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) logrep.Verdict {
+	winner := mtm.Winner{LockOwner: mtm.LockOwner{Node: r.node, PID: c.PID}, Began: c.Began}
+	if c.Advisory && (c.Began == 0 || holder.Direct || holder.KeepsAdvisoryLocks) { // to end its transaction would not release the lock
+		winner.Advisory = true
+		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds an advisory lock")}
+	}
+	if c.Began == 0 || holder.Committing && c.Waits { // a commit that waits for a lock also delays a change of generation
+		return logrep.Verdict{}
+	}
+	start := r.now - min(uint64(c.Elapsed.Microseconds()), r.now)
+	if holder.FirstTry != 0 {
+		start = min(start, mtm.StartOf(holder.FirstTry, r.now))
+	}
+	older := start < mtm.StartOf(remote, r.now)
+	switch {
+	case (c.TableLock || holder.TableLock) && start-mtm.HeadStart < remote:
+		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds a table lock")}
+	case older && c.Worked >= r.longAfter:
+		why := fmt.Sprintf("is older and has been running for %v", c.Elapsed.Round(time.Millisecond))
+		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
+	}
+	return logrep.Verdict{Wait: older && !c.Waits && c.Busy >= busyAfter}
+}

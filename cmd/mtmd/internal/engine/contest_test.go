@@ -1,0 +1,54 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/logrep"
+	"mtm/sql/gateway"
+)
+
+func TestWhoWinsAgainstAnApplier(t *testing.T) {
+	const now, ms = uint64(1_800_000_000_000_000), time.Millisecond
+	ago := func(d time.Duration) uint64 { return now - uint64(d.Microseconds()) }
+	ran := func(d time.Duration) logrep.Contest { return logrep.Contest{Began: 1, Elapsed: d, Worked: d} }
+	with := func(c logrep.Contest, change func(*logrep.Contest)) logrep.Contest { change(&c); return c }
+	table := func(c *logrep.Contest) { c.TableLock = true }
+	advisory := func(c *logrep.Contest) { c.Advisory = true }
+	busy := func(c *logrep.Contest) { c.Busy = c.Elapsed }
+	waits := func(c *logrep.Contest) { c.Waits = true }
+	for name, c := range map[string]struct {
+		contest logrep.Contest
+		remote  uint64
+		holder  gateway.Standing
+		want    string
+	}{
+		"short":                         {contest: ran(50 * ms), remote: now, want: "loses"},
+		"long":                          {contest: ran(100 * ms), remote: now, want: "is older"},
+		"long, but younger":             {contest: ran(100 * ms), remote: ago(200 * ms), want: "loses"},
+		"long, and first tried earlier": {ran(100 * ms), ago(200 * ms), gateway.Standing{FirstTry: ago(300 * ms)}, "is older"},
+		"long only by its lock wait":    {contest: logrep.Contest{Began: 1, Elapsed: time.Second, Worked: ms, Busy: time.Second, Waits: true}, remote: now, want: "loses"},
+		"long, against younger DDL":     {contest: ran(100 * ms), remote: now - mtm.HeadStart, want: "is older"},
+		"long, and its commit is stuck": {with(ran(time.Second), waits), now, gateway.Standing{Committing: true}, "loses"},
+		"busy":                          {contest: with(ran(20*ms), busy), remote: now, want: "waits"},
+		"busy, but younger":             {contest: with(ran(20*ms), busy), remote: ago(30 * ms), want: "loses"},
+		"table lock, older writer":      {contest: with(ran(ms), table), remote: ago(time.Hour), want: "table lock"},
+		"lock on another table":         {ran(ms), ago(time.Hour), gateway.Standing{TableLock: true}, "table lock"},
+		"table lock, younger DDL":       {contest: with(ran(2*ms), table), remote: ago(ms) - mtm.HeadStart, want: "table lock"},
+		"table lock, older DDL":         {contest: with(ran(ms), table), remote: ago(2*ms) - mtm.HeadStart, want: "loses"},
+		"hidden advisory lock":          {contest: with(ran(ms), advisory), remote: now, want: "loses"},
+		"session's advisory lock":       {with(ran(ms), advisory), now, gateway.Standing{KeepsAdvisoryLocks: true}, "advisory lock"},
+		"idle, with an advisory lock":   {contest: logrep.Contest{Advisory: true}, remote: now, want: "advisory lock"},
+	} {
+		verdict, got := rules{node: 1, now: now, longAfter: 100 * ms}.judge(c.contest, c.remote, c.holder), "loses"
+		if verdict.Wait {
+			got = "waits"
+		} else if verdict.Refuse != nil {
+			got = verdict.Refuse.Detail
+		}
+		require.Contains(t, got, c.want, name)
+	}
+}

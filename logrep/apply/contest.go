@@ -1,0 +1,80 @@
+package apply
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/postgres"
+)
+
+// Contest is a transaction that is being applied, and a client's session that blocks it.
+type Contest struct {
+	Age uint64 // of the transaction that is being applied
+	PID uint32 // of the session
+
+	Began   int64         // of the session's transaction, as mtm.Winner.Began; 0: it is in none, and the durations are 0
+	Elapsed time.Duration // since then
+	Worked  time.Duration // Elapsed, without the lock wait that the session is in
+	Busy    time.Duration // how long its statement has been running; 0: none is
+
+	Waits     bool // the session waits for a lock itself
+	TableLock bool // the wait is for a table, which the session holds or awaits in a mode that DML does not take
+	Advisory  bool // the wait is for an advisory lock
+}
+
+// Verdict is the outcome of a Contest. With the zero value the session loses, as ApplySink.Conflict describes.
+type Verdict struct {
+	Refuse *mtm.Error // the Apply fails with this
+	Wait   bool       // nobody loses yet; the arbiter is asked again while the wait lasts
+}
+
+// SetArbiter lets arbiter decide each Contest; it must not block. Without one the session always loses. Call it before Run.
+func (a *Applier) SetArbiter(arbiter func(Contest) Verdict) { a.arbiter = arbiter }
+
+// Insist is Apply for a transaction that may be committed elsewhere already. No session wins against it.
+func (a *Applier) Insist(gid mtm.GID, age uint64, p mtm.Payload) { a.enqueue(gid, age, p, true) }
+
+// refuse fails job with why, unless it has been cancelled already, or is prepared first.
+func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if job.IsCancelled() {
+		return
+	}
+	job.refusal.Store(why)
+	job.Cancelled.Store(true)
+	job.probe = time.Time{}
+	await.Signal(a.look)
+}
+
+// spares reports whether the session that blocks job keeps its transaction for now.
+func (m *lockMonitor) spares(ctx context.Context, job *applyJob, w postgres.LockWait) (bool, error) {
+	if m.arbiter == nil || job.insists {
+		return false, nil
+	}
+	rows, err := postgres.Ask(ctx, m.conn, postgres.AskHolder, strconv.Itoa(int(w.Blocker)), strconv.Itoa(int(w.PID)))
+	if err != nil || len(rows) == 0 || job.IsCancelled() { // no row: the wait is over
+		return true, err
+	}
+	verdict := m.arbiter(parseContest(job.age, w.Blocker, rows[0]))
+	if verdict.Refuse != nil {
+		m.refuse(job, verdict.Refuse)
+	}
+	return verdict != Verdict{}, nil
+}
+
+// parseContest reads a row of postgres.AskHolder.
+func parseContest(age uint64, pid uint32, row [][]byte) Contest {
+	number := func(i int) int64 {
+		n, _ := strconv.ParseInt(string(row[i]), 10, 64) // NULL: 0
+		return n
+	}
+	micros := func(i int) time.Duration { return time.Duration(max(number(i), 0)) * time.Microsecond }
+	is := func(i int) bool { return string(row[i]) == "t" }
+	return Contest{
+		Age: age, PID: pid, Began: number(0), Elapsed: micros(1), Worked: micros(2), Busy: micros(3), Waits: is(4), TableLock: is(5), Advisory: is(6),
+	}
+}
