@@ -12,7 +12,7 @@ func (n *Node) permitted(ev Permitted) {
 	t := n.newTxn(ev.GID)
 	t.age, t.acceptors = ev.Age, n.gen.Configured
 	t.local = localSession
-	t.coord = &coord{members: n.gen.Members, permitted: true}
+	t.coord = &coord{members: n.gen.Members, permitted: true, ddlAge: ev.DDLAge}
 	n.next = max(n.next, ev.GID.Seq+1)
 	if n.stale(t) || !n.online() {
 		n.abort(t, mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen)))
@@ -148,6 +148,9 @@ func (n *Node) distribute(t *txn, ev Captured) {
 		t.coord.members = mtm.Nodes(n.cfg.ID)
 		n.tryPrecommit(t)
 		return
+	}
+	if t.payload.Has(mtm.PayloadDDL) && t.coord.ddlAge != 0 {
+		t.age = t.coord.ddlAge // no other node has heard of it yet
 	}
 	t.deps = n.depsNow()
 	n.journal(t)

@@ -181,6 +181,8 @@ type PeerDown struct {
 type Permitted struct {
 	GID mtm.GID
 	Age uint64 // microseconds since 1970 when the client first asked to commit
+
+	DDLAge uint64 // its age if the payload turns out to have DDL, as of a function; 0: Age
 }
 
 // Prepared: the session's PREPARE TRANSACTION was answered. Err set: it failed, or nobody knows.

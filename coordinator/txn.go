@@ -78,6 +78,7 @@ type coord struct {
 	accepts   mtm.NodeSet // accepted ballot 0
 	done      mtm.NodeSet // have finished it
 	lostTo    mtm.GID     // who wounded it
+	ddlAge    uint64      // see Permitted
 	prepared  bool        // PREPARE TRANSACTION was answered
 	unknown   bool        // … by a connection that broke: it may be prepared, or be so in a moment
 	replied   bool

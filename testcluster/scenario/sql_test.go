@@ -378,11 +378,12 @@ func rightsOfMany(t *testing.T, c *testcluster.Cluster) {
 		create := fmt.Sprintf("CREATE TABLE swept.t%d (id int PRIMARY KEY)", i)
 		for j, order := range [][2]string{{create, many}, {many, strings.Replace(create, ".t", ".u", 1)}} {
 			slow, quick := c.Node(2).Connect(), c.Node(1).Connect()
-			execSQL(t, quick, "BEGIN") // the older wins; the younger would wait
+			execSQL(t, quick, "BEGIN") // a single statement would wait for slow
 			execAll(t, slow, "BEGIN", order[0])
-			execAll(t, quick, order[1], "COMMIT")
-			state := stateOf(t, slow, "COMMIT")
-			require.Contains(t, []string{"", "40001"}, state, "%d, %s", j, many)
+			execSQL(t, quick, order[1])
+			states := []string{stateOf(t, quick, "COMMIT"), stateOf(t, slow, "COMMIT")}
+			require.Subset(t, []string{"", "40001"}, states, "%d, %s", j, many)
+			require.Contains(t, states, "", "%d, %s", j, many)
 			want := one[string](t, quick, rights)
 			for _, n := range c.Nodes() {
 				require.Equal(t, want, one[string](t, n.Connect(), rights), "node %d, %s", n.ID, order)

@@ -22,6 +22,15 @@ func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 		judge(c, s.ages.wall(c.Age), s.gateway.Standing(int32(c.PID)))
 }
 
+// ofDDL is of, with the head start of a transaction that holds a table lock; 0 if wall is no clock's.
+func (a *ages) ofDDL(wall uint64) uint64 {
+	start := mtm.StartOf(wall, uint64(time.Now().UnixMicro()))
+	if start <= mtm.HeadStart {
+		return 0
+	}
+	return a.of(start - mtm.HeadStart)
+}
+
 // rules decides contests at one moment. Ages are by this node's clock.
 type rules struct {
 	node      mtm.NodeID

@@ -150,7 +150,7 @@ func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
 			c.end("permit", c.began.Sub(asked))
 			g.waiting[gid] = c
 			c.age = g.ages.of(age)
-			g.post(coordinator.Permitted{GID: gid, Age: c.age})
+			g.post(coordinator.Permitted{GID: gid, Age: c.age, DDLAge: g.ages.ofDDL(age)})
 			g.mu.Unlock()
 			fault.Point("permit")
 			return gid, nil

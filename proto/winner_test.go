@@ -1,0 +1,19 @@
+package proto
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/proto/mtmpb"
+)
+
+func TestAnErrorKeepsItsWinner(t *testing.T) {
+	sent := mtm.LostTo(1, mtm.Winner{LockOwner: mtm.LockOwner{Node: 2, PID: 7}, Began: 99, Advisory: true}, "holds an advisory lock")
+	got, err := decodeError(encodeError(sent))
+	require.NoError(t, err)
+	require.Equal(t, sent, got)
+	_, err = decodeError(&mtmpb.Error{Code: "40001", Winner: &mtmpb.Winner{}})
+	require.Error(t, err, "there is no node 0")
+}
