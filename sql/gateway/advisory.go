@@ -95,6 +95,9 @@ func (s *session) advisoryMessage(notice []byte) bool {
 		return false
 	}
 	text := wire.Field(notice, 'M')
+	if text == "waiting" {
+		return true
+	}
 	r, acquire := parseLockRequest(text)
 	if !acquire && text != "taken" && text != "changed" {
 		return false

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
@@ -305,4 +306,26 @@ func TestTransactionsCarryTheirAdvisoryLocks(t *testing.T) {
 	for range 2 { // the second time with PREPARE TRANSACTION in the same write
 		require.Equal(t, "6E", carried(h, "insert into al.fired values (6)"))
 	}
+}
+
+// TestAdvisoryWaiterEndsWithoutItsGateway: nobody would ever answer it, and it would keep its other locks.
+func TestAdvisoryWaiterEndsWithoutItsGateway(t *testing.T) {
+	h, _, _ := withAdvisoryLocks(t)
+	r := dialRaw(t, fmt.Sprint("127.0.0.1:", pg.port)).login()
+	r.send(&pgproto3.Query{String: "set mtm.gateway = on; select mtm.pg_advisory_lock(1)"})
+	waiters := func(n int) func() bool {
+		return func() bool {
+			return h.direct(t, "select count(*) from pg_stat_activity where query like 'set mtm.gateway%'") == n
+		}
+	}
+	require.Eventually(t, waiters(1), 30*time.Second, 10*time.Millisecond)
+	for {
+		m, err := r.Receive()
+		require.NoError(t, err)
+		if _, asks := m.(*pgproto3.NoticeResponse); asks {
+			break
+		}
+	}
+	require.NoError(t, r.Close())
+	require.Eventually(t, waiters(0), 30*time.Second, 10*time.Millisecond)
 }

@@ -4,6 +4,7 @@
 -- They talk to the gateway by messages of SQLSTATE MTM02, which it keeps from the client. INFO is sent whatever client_min_messages says.
 --
 --   acquire TICKET KEY1 KEY2 SHARED XACT TRY   asks for the cluster's lock. KEY2 is "-" for a bigint key
+--   waiting                                    each second; the write fails if the gateway is gone, which ends the backend
 --   taken                                      the answer was read; if it was "granted", the local lock is held
 --   changed                                    the answer was read, if any, and a lock may no longer be held
 --
@@ -55,6 +56,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     began timestamptz := clock_timestamp();
     waited interval;
+    told interval := '0';
     ticket int8;
     granted boolean;
 BEGIN
@@ -74,6 +76,10 @@ BEGIN
             WHEN NOT try THEN NULL
             WHEN NOT (pg_try_advisory_lock_shared(ticket + 1) AND pg_advisory_unlock_shared(ticket + 1)) THEN false END;
         EXIT WHEN granted IS NOT NULL;
+        IF waited > told + interval '1 s' THEN
+            told := waited;
+            RAISE INFO 'waiting' USING ERRCODE = 'MTM02';
+        END IF;
         CONTINUE WHEN try;
         IF clock_timestamp() - began >= nullif(current_setting('lock_timeout'), '0')::interval THEN
             RAISE EXCEPTION 'canceling statement due to lock timeout' USING ERRCODE = 'lock_not_available';
