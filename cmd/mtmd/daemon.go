@@ -17,6 +17,7 @@ import (
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/lockwatch"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/metrics"
@@ -43,6 +44,7 @@ type daemon struct {
 	store    *store.Store
 	pg       *localpg.Server
 	engine   *engine.Engine
+	locks    *lockwatch.Watcher
 	monitor  *pgmonitor.Monitor
 	members  *membership.Manager
 	relay    notifyrelay.Relay

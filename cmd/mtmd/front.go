@@ -31,6 +31,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		Router:  d.router, AwaitWinner: d.admin.AwaitWinner,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, "mtm_gateway") },
 	}
+	d.locks.Observe(&cfg)
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" needs none beside the server
 		cfg.BackendTLS = pg.TLSConfig
 	}

@@ -18,6 +18,7 @@ import (
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/lockwatch"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/cmd/mtmd/internal/notifyrelay"
@@ -57,6 +58,10 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Log: log,
+	})
+	d.locks = lockwatch.New(lockwatch.Config{
+		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,
+		Connect: d.pg.Connect, Metrics: d.metrics.Locks, Log: log,
 	})
 	d.relay = notifyrelay.New(notifyrelay.Config{
 		NodeID: cfg.NodeID, Nodes: d.members, Core: d.engine, Connect: d.pg.Connect, Lost: d.metrics.Unheard, Log: log,
@@ -116,7 +121,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		roster *membership.Roster
 		marks  *pgmonitor.Marks
 	)
-	publisher := d.reporter.NewPublisher(func() *store.Cluster { return roster.Cluster() }, d.admin.Answer)
+	publisher := d.reporter.NewPublisher(func() *store.Cluster { return roster.Cluster() }, d.locks.Answering(d.admin.Answer))
 	links := engine.Links{
 		Gateway:  d.gateway,
 		NewQueue: func(sink dmq.Sink) (*dmq.Queue, error) { return d.newQueue(cluster, sink) },
@@ -141,7 +146,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
-		[]func(context.Context) error{marks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.reserve.Run, d.indexes.Run, d.admin.Run, d.settings.Run, d.router.Run},
+		[]func(context.Context) error{marks.Run, d.locks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.reserve.Run, d.indexes.Run, d.admin.Run, d.settings.Run, d.router.Run},
 	) {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -176,6 +181,7 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 // register adds the services of the peer port, besides that of the queue.
 func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
+	d.locks.Register(s)
 	d.reserve.Register(s)
 	d.indexes.Register(s)
 	d.settings.Register(s)

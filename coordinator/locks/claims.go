@@ -28,7 +28,6 @@ const (
 type claim struct {
 	Request
 	state claimState
-	since uint64  // when it was made
 	after mtm.GID // while releasing
 }
 

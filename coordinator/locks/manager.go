@@ -50,7 +50,6 @@ type Ready struct {
 type Manager struct {
 	cfg     Config
 	gen     mtm.Generation
-	now     uint64
 	capable mtm.NodeSet // peers in reach that have a lock manager
 	older   mtm.NodeSet // peers in reach that have none
 	own     claims
@@ -120,7 +119,6 @@ func (m *Manager) PeerDown(id mtm.NodeID) {
 
 // Tick tells the time, and repeats what was not answered.
 func (m *Manager) Tick(now uint64) {
-	m.now = now
 	if l := &m.link; now >= l.retryAt {
 		l.retryAt = now + m.cfg.Retransmit
 		if l.acked < l.overdue || m.own.waitsSince(l.overdueTicket) {

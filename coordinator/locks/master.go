@@ -131,7 +131,12 @@ func (s *master) grant() {
 	if s.touched = nil; !s.open() {
 		return
 	}
+	seen := map[mtm.LockKey]bool{}
 	for _, key := range touched {
+		if seen[key] {
+			continue
+		}
+		seen[key] = true
 		q := s.queues[key]
 		for _, e := range q {
 			switch {

@@ -53,7 +53,7 @@ func (m *Manager) Acquire(r Request) {
 		m.answer(Answer{Ticket: r.Ticket, Err: errTooMany})
 		return
 	}
-	c := &claim{Request: r, since: m.now}
+	c := &claim{Request: r}
 	m.own.add(c)
 	m.ask(c)
 }

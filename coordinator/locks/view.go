@@ -2,25 +2,25 @@ package locks
 
 import "mtm"
 
+// MaxBlockers bounds the Waits of one request.
+const MaxBlockers = 64
+
 // Claim is a lock that a session of this node holds or waits for.
 type Claim struct {
 	Request
 	Granted bool
-	Age     uint64 // milliseconds since it was asked for
 }
 
 // Wait says that a request cannot be granted before Blocker has released the key, or has had its turn.
 type Wait struct {
 	Waiter, Blocker mtm.LockOwner
 	Ticket          mtm.LockTicket // of the waiter's request
-	Key             mtm.LockKey
-	Mode            mtm.LockMode // that the waiter wants
 }
 
 // Claims lists this node's claims, oldest first.
 func (m *Manager) Claims() (list []Claim) {
 	for _, c := range m.own.all() {
-		list = append(list, Claim{Request: c.Request, Granted: c.granted(), Age: m.now - c.since})
+		list = append(list, Claim{Request: c.Request, Granted: c.granted()})
 	}
 	return list
 }
@@ -36,8 +36,12 @@ func (m *Manager) Waits() (list []Wait) {
 			if e.Held || e.Try {
 				continue
 			}
+			full := len(list) + MaxBlockers
 			for o := range s.queues[e.Key].blockers(e) {
-				list = append(list, Wait{Waiter: e.owner(), Blocker: o.owner(), Ticket: e.Ticket, Key: e.Key, Mode: e.Mode})
+				if len(list) == full {
+					break
+				}
+				list = append(list, Wait{Waiter: e.owner(), Blocker: o.owner(), Ticket: e.Ticket})
 			}
 		}
 	}

@@ -52,7 +52,7 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
-	e.locks = newLockClient(e.mail.post, e.gate.lease)
+	e.locks = newLockClient(e.mail.post, e.gate.lease, cfg.Metrics.Locks)
 	return e
 }
 

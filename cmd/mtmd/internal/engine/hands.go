@@ -206,6 +206,7 @@ func (a *actor) act(action coordinator.Action) {
 	case coordinator.LockAnswered:
 		a.locks.answered(x.Answer)
 	case coordinator.LocksLost:
+		a.locks.metrics.Lost.Add(float64(len(x.PIDs)))
 		for _, pid := range x.PIDs {
 			a.gateway.LocksLost(int32(pid))
 		}

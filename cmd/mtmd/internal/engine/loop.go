@@ -117,6 +117,10 @@ func (l *loop) think(ctx context.Context) error {
 				l.answers = append(l.answers, q.ask(l.node))
 				continue
 			}
+			if q, ok := ev.(lockQuestion); ok {
+				q.ask(l.node)
+				continue
+			}
 			if ask, ok := ev.(haveAsk); ok {
 				ask.answer <- haveAnswer{l.node.Status(), l.node.Have()}
 				continue

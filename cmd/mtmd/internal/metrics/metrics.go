@@ -17,6 +17,7 @@ type Metrics struct {
 	outcomes *prometheus.CounterVec
 	Incident prometheus.Counter
 	Unheard  prometheus.Counter
+	Locks    *Locks
 }
 
 // New registers the metrics in a new registry.
@@ -39,6 +40,7 @@ func New() *Metrics {
 	}
 	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.Locks = newLocks(m.Registry)
 	return m
 }
 

@@ -1,0 +1,51 @@
+package schema
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+//go:embed lockview.sql
+var lockViewSQL string
+
+// AskLocks is the question of mtm.locks, proved as those of administrators are. The daemon calls PublishLocks, and then answers what is
+// missing from them, or NULL.
+const AskLocks = "w"
+
+// Lock is a row of mtm.locks. A zero value that is omitted is NULL there.
+type Lock struct {
+	Node          mtm.NodeID   `json:"node"`
+	PID           uint32       `json:"pid,omitempty"`
+	GID           string       `json:"gid,omitempty"`
+	Scope         string       `json:"scope"`
+	Type          string       `json:"locktype"`
+	Object        string       `json:"object,omitempty"`
+	Mode          string       `json:"mode,omitempty"`
+	Granted       bool         `json:"granted"`
+	Waited        int64        `json:"waited,omitempty"` // microseconds
+	BlockingNodes []mtm.NodeID `json:"blocking_nodes,omitempty"`
+	BlockingPIDs  []uint32     `json:"blocking_pids,omitempty"`
+	OwnerNode     mtm.NodeID   `json:"owner_node,omitempty"`
+	OwnerPID      uint32       `json:"owner_pid,omitempty"`
+	User          string       `json:"usename,omitempty"`
+	Application   string       `json:"application_name,omitempty"`
+	Query         string       `json:"query,omitempty"`
+}
+
+// PublishLocks replaces the rows of mtm.locks.
+func PublishLocks(ctx context.Context, conn *pgx.Conn, locks []Lock) error {
+	text, err := json.Marshal(append([]Lock{}, locks...)) // none is [], not null
+	if err != nil {
+		return fmt.Errorf("encode the locks: %w", err)
+	}
+	return inTx(ctx, conn, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, `INSERT INTO mtm.lock_state (locks) VALUES ($1) ON CONFLICT (only_row) DO UPDATE SET locks = excluded.locks`, string(text))
+		return err
+	})
+}
