@@ -135,12 +135,12 @@ func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 	switch {
 	case r == nil:
 		return false
-	case job.GID.Origin == m.cfg.Node: // a held-open transaction that is restored: it may be decided
+	case job.insists:
 		r.Close()
 	case passes:
 		await.Signal(r.yield)
 	default:
-		m.refuseFor(job, r.owner)
+		m.refuse(job, mtm.LostTo(m.cfg.Node, mtm.Winner{LockOwner: r.owner}, "holds a table lock"))
 	}
 	return true
 }
@@ -154,5 +154,3 @@ func (r *Reservation) letsPass(job *applyJob) bool {
 	r.passes[job.GID]++
 	return true
 }
-
-func (m *lockMonitor) refuseFor(job *applyJob, _ mtm.LockOwner) { m.Cancel(job.GID) }

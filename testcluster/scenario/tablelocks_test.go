@@ -3,6 +3,8 @@ package scenario
 import (
 	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -37,6 +39,7 @@ func TestTableLocksHoldOnAllNodes(t *testing.T) {
 		{"what is left out", tableLocksLeaveOut},
 		{"snapshot follows the lock", tableLockPrecedesSnapshot},
 		{"hidden locks travel", tableHiddenLocksTravel},
+		{"migrations beside blocks", tableMigrationsBesideBlocks},
 		{"origin dies", tableLockOriginDies},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, lockedCluster{c.For(t), direct}) })
@@ -232,6 +235,45 @@ func tableHiddenLocksTravel(t *testing.T, c lockedCluster) {
 	sendEach(t, second, "BEGIN", "DO 'BEGIN LOCK guard IN EXCLUSIVE MODE; END'", "INSERT INTO booked VALUES (2)")
 	require.ElementsMatch(t, []string{"", "40001"}, []string{sqlState(sendOnce(t, second, "COMMIT")), sqlState(sendOnce(t, first, "COMMIT"))})
 	require.Equal(t, 1, one[int](t, first, "SELECT count(*) FROM booked"))
+}
+
+func tableMigrationsBesideBlocks(t *testing.T, c lockedCluster) {
+	db := c.Node(1).Connect()
+	sendEach(t, db, "CREATE TABLE loaded (id int PRIMARY KEY, n int); INSERT INTO loaded SELECT g, 0 FROM generate_series(1, 3) g")
+	var writers sync.WaitGroup
+	var stop atomic.Bool
+	var commits atomic.Int64
+	halt := func() { stop.Store(true); writers.Wait() }
+	defer halt()
+	for _, n := range c.Nodes() {
+		conn := n.Connect()
+		writers.Go(func() {
+			for !stop.Load() {
+				err := execIn(t.Context(), conn, true, fmt.Sprintf("UPDATE loaded SET n = n + 1 WHERE id = %d", n.ID))
+				if err == nil {
+					commits.Add(1)
+				} else if sqlState(err) != "40001" {
+					t.Errorf("writer on node %d: %v", n.ID, err)
+					return
+				}
+			}
+		})
+	}
+	for _, job := range [][]string{
+		{"ALTER TABLE loaded ADD note text"}, {"CREATE INDEX ON loaded (note)"}, {"ALTER TABLE loaded ALTER n TYPE bigint"},
+		{"BEGIN", "LOCK loaded IN SHARE ROW EXCLUSIVE MODE", "UPDATE loaded SET note = 'x'", "ALTER TABLE loaded DROP note", "COMMIT"},
+	} {
+		before := commits.Load()
+		await(t, c.Cluster, "the writers", func() error {
+			if n := commits.Load() - before; n < 6 {
+				return fmt.Errorf("%d commits", n)
+			}
+			return nil
+		})
+		sendEach(t, db, job...)
+	}
+	halt()
+	require.Equal(t, commits.Load(), one[int64](t, db, "SELECT sum(n)::int8 FROM loaded"))
 }
 
 func tableLockOriginDies(t *testing.T, c lockedCluster) {
