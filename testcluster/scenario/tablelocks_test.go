@@ -129,7 +129,7 @@ func tableLocksInEveryProtocol(t *testing.T, c lockedCluster) {
 func tableDDLWaitsForWriter(t *testing.T, c lockedCluster) {
 	migration, writer := c.Node(1).Connect(), c.Node(2).Connect()
 	sendEach(t, migration, "CREATE TABLE awaited (id int PRIMARY KEY)")
-	sendEach(t, writer, "BEGIN", "INSERT INTO awaited VALUES (1)")
+	sendEach(t, writer, "BEGIN", "INSERT INTO awaited VALUES (1)", becomeLong)
 	altered := sendAside(t, migration, "ALTER TABLE awaited ADD v int")
 	c.awaitLocks(t, 2, "awaited", "RowExclusiveLock AccessExclusiveLock?")
 	c.awaitLocks(t, 3, "awaited", "AccessExclusiveLock")
@@ -216,7 +216,7 @@ func tableLocksLeaveOut(t *testing.T, c lockedCluster) {
 func tableLockPrecedesSnapshot(t *testing.T, c lockedCluster) {
 	db, writer := c.Node(1).Connect(), c.Node(2).Connect()
 	sendEach(t, db, "CREATE TABLE counted (id int PRIMARY KEY)", "BEGIN")
-	sendEach(t, writer, "BEGIN", "INSERT INTO counted VALUES (1)")
+	sendEach(t, writer, "BEGIN", "INSERT INTO counted VALUES (1)", becomeLong)
 	locked := sendAside(t, db, "LOCK counted IN SHARE MODE")
 	c.awaitLocks(t, 2, "counted", "RowExclusiveLock ShareLock?")
 	sendEach(t, writer, "COMMIT")
