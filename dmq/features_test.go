@@ -19,6 +19,11 @@ func TestAPeerIsSentOnlyWhatItUnderstands(t *testing.T) {
 	l.mu.Unlock()
 	a.Send(mtm.Message{To: 2, Body: mtm.LockReply{Seq: 2}})
 	a.Send(msg(2, 3))
-	got := b.sink.waitMessages(t, 2)
-	require.Equal(t, []mtm.Body{mtm.LockReply{Seq: 1}, msg(2, 3).Body}, []mtm.Body{got[0].Body, got[1].Body})
+	var got []mtm.Body
+	for _, s := range b.sink.waitMessages(t, 2) {
+		if s.message.Body != nil {
+			got = append(got, s.message.Body)
+		}
+	}
+	require.Equal(t, []mtm.Body{mtm.LockReply{Seq: 1}, msg(2, 3).Body}, got)
 }
