@@ -124,7 +124,7 @@ var injectedText = [injCount]string{
 var tokenAt = map[injected]int{
 	injAdvisory: 2,
 	injDDL:      2, injDDLUnlessTemp: 3, injDDLLike: 5, injDDLSeveral: 4, injDDLExecute: 3, injDDLEnd: 1, injHold: 2, injAccess: 1,
-	injRowLocks: 7,
+	injRowLocks: 8,
 }
 
 func init() {

@@ -39,6 +39,7 @@ type routines struct {
 
 	locksByRelation bool     // see anyRelationLocks
 	lockWhenWritten []string // OIDs of relations whose change may lock rows, by a trigger
+	lockedNames     []string // the Code.Locked of all functions
 }
 
 func (r *routines) has(function string) bool {
@@ -226,6 +227,9 @@ func (r *routines) link(functions []functionRow, edges []edgeRow) {
 	for _, f := range functions {
 		function := object{byCall, statement.CodeName(f.Name)}
 		r.effects[function] |= r.sources[f.Key].Effects
+		if names := r.sources[f.Key].Locked; names != nil {
+			r.lockedNames = statement.MergeLocked(r.lockedNames, names)
+		}
 		if f.Writes {
 			r.effects[function] |= statement.Writes
 		}

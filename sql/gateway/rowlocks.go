@@ -14,7 +14,7 @@ const maxLockedRows = 100_000
 
 // sendRowLocks puts the keys of the locked rows into the transaction's footprint (sql/schema/rowlocks.sql).
 const sendRowLocks = "SELECT mtm.send_row_locks($token::pg_catalog.text, $1::pg_catalog.oid[], $2::pg_catalog.tid[], $3::pg_catalog.int4[], " +
-	"$4::pg_catalog.oid[], $5::pg_catalog.bool, $6::pg_catalog.oid[])"
+	"$4::pg_catalog.oid[], $5::pg_catalog.bool, $6::pg_catalog.oid[], $7::pg_catalog.text[])"
 
 // rowVersion is a version of a row on this node. It cannot move while the transaction has a lock on its table.
 type rowVersion struct{ table, ctid string }
@@ -24,6 +24,7 @@ type lockedRows struct {
 	rows   map[rowVersion]statement.RowStrength
 	whole  map[string]bool // OIDs of the tables with rows beyond maxLockedRows
 	unseen bool            // a statement locked rows that no row column reported
+	names  []string        // of the tables in which it may have, as statement.Code.Locked
 }
 
 // note adds the rows in a value of the row column.
@@ -58,8 +59,8 @@ func (l *lockedRows) arrays() []string {
 
 // noteRowLocks notes whether c, which is about to run, locks rows that its row column does not report.
 func (s *session) noteRowLocks(c clientStatement) {
-	sel := c.stmt.Select
-	if sel == nil || len(sel.Tables) == 0 && !sel.Partial {
+	sel, names := c.stmt.Select, c.stmt.Body.Locked
+	if sel == nil && names == nil {
 		return
 	}
 	s.mu.Lock()
@@ -68,7 +69,13 @@ func (s *session) noteRowLocks(c clientStatement) {
 	if c.def != nil {
 		text = c.def.hide
 	}
-	s.tx.block.rows.unseen = s.tx.block.rows.unseen || !text.reportsAll(sel)
+	locked := &s.tx.block.rows
+	if sel != nil && (sel.Partial || len(sel.Tables) > 0) && !text.reportsAll(sel) {
+		locked.unseen, names = true, []string{statement.AnyTable}
+	}
+	if names != nil {
+		locked.names = statement.MergeLocked(locked.names, names)
+	}
 }
 
 // injectRowLocks has the transaction's row locks travel with it. It injects nothing if there can be none.
@@ -76,13 +83,17 @@ func (s *session) injectRowLocks() {
 	if !s.srv.clusterLocks() {
 		return
 	}
-	triggering := s.srv.routines.Load().lockWhenWritten
+	known := s.srv.routines.Load()
 	s.mu.Lock()
 	locked := &s.tx.block.rows
 	unseen := locked.unseen || s.tx.block.effects&statement.LocksRows != 0
 	var params []string
-	if unseen || len(locked.rows) > 0 || len(triggering) > 0 {
-		params = append(locked.arrays(), strconv.FormatBool(unseen), oidArray(triggering))
+	if unseen || len(locked.rows) > 0 || len(known.lockWhenWritten) > 0 {
+		var names []string
+		if unseen || len(known.lockWhenWritten) > 0 {
+			names = slices.Concat(locked.names, known.lockedNames, s.stmts.code.Locked)
+		}
+		params = append(locked.arrays(), strconv.FormatBool(unseen), oidArray(known.lockWhenWritten), arrayOf(names))
 	}
 	s.mu.Unlock()
 	if params != nil {

@@ -12,8 +12,8 @@ END $$;
 
 -- Searches a table for rows that this transaction has locked. It errs towards too many: SQL does not show whether an xmax is a
 -- transaction or a multixact, so it is tried as both; and a released subtransaction does not show whose it is. Only a multixact
--- tells the strength; the others get "assumed".
-CREATE OR REPLACE FUNCTION mtm.find_row_locks(rel regclass, assumed int) RETURNS TABLE (place tid, strength int)
+-- tells the strength; the others count as UPDATE.
+CREATE OR REPLACE FUNCTION mtm.find_row_locks(rel regclass) RETURNS TABLE (place tid, strength int)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     me xid8 := pg_current_xact_id_if_assigned();
@@ -29,7 +29,7 @@ BEGIN
     FOR found_lock IN
         SELECT l.strength, array_agg(mark) AS marks
         FROM unnest(marks) mark, LATERAL (
-            SELECT mark, assumed
+            SELECT mark, 4
             UNION ALL
             SELECT m.xid, CASE m.mode WHEN 'keysh' THEN 1 WHEN 'sh' THEN 2 WHEN 'fornokeyupd' THEN 3 WHEN 'nokeyupd' THEN 3 ELSE 4 END
             FROM pg_get_multixact_members(CASE WHEN mxid_age(mark) BETWEEN 1 AND oldest_multi THEN mark END) m) l (locker, strength)
@@ -41,6 +41,20 @@ BEGIN
         RETURN QUERY EXECUTE format('SELECT ctid, $2 FROM ONLY %s WHERE xmax = ANY ($1) AND xmin <> $3', rel)
             USING found_lock.marks, found_lock.strength, me::xid;
     END LOOP;
+END $$;
+
+-- Whether the locks in a table are taken for those of foreign key checks, which appliers repeat by themselves: a key joins it to one of the
+-- tables "written", and neither it nor a table above it is "named".
+CREATE OR REPLACE FUNCTION mtm.locked_by_foreign_key(rel regclass, written oid[], named text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    family oid[] := ARRAY(SELECT relid::oid FROM pg_partition_ancestors(rel)) || rel::oid;
+BEGIN
+    RETURN '*' <> ALL (named)
+        AND NOT EXISTS (SELECT FROM pg_class WHERE oid = ANY (family) AND (relname !~ '^[A-Za-z_0-9]+$'
+            OR translate(lower(relname), '0123456789', '') = ANY (named)))
+        AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (family) AND (tgconstrrelid = ANY (written)
+            OR tgconstrrelid IN (SELECT pg_partition_root(w) FROM unnest(written) w)));
 END $$;
 
 -- The columns of a unique index that identifies every row of a table; NULL if there is none. Their names come from PostgreSQL's caches:
@@ -86,11 +100,13 @@ BEGIN
 END $$;
 
 -- "tables", "places" and "strengths" list the rows that the gateway saw, and "whole" the tables with too many. If the transaction may have
--- locked others ("unseen", or it wrote one of "triggering"), small tables are searched.
+-- locked others ("unseen", or it wrote one of "triggering"), small tables are searched. "named" has the words, without digits, of the
+-- statements that may have locked them, or an asterisk.
 --
 -- Anyone may call it: it returns nothing, reads only tables in which the caller has locked rows, and capture ignores a message without
 -- the gateway's token. The settings are those with which keys are read on the other nodes.
-CREATE OR REPLACE FUNCTION mtm.send_row_locks(token text, tables oid[], places tid[], strengths int[], whole oid[], unseen boolean, triggering oid[])
+CREATE OR REPLACE FUNCTION mtm.send_row_locks(token text, tables oid[], places tid[], strengths int[], whole oid[], unseen boolean, triggering oid[],
+    named text[])
 RETURNS void LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
 SET extra_float_digits = 3 SET lc_monetary = 'C' SET quote_all_identifiers = off SET enable_seqscan = off SET enable_tidscan = on SET jit = off
@@ -102,8 +118,7 @@ DECLARE
     written oid[];
     exclusive oid[];
     rel regclass;
-    referenced boolean;
-    explained boolean;
+    changed boolean;
     search boolean;
 BEGIN
     SELECT array_agg(relation) FILTER (WHERE mode = 'RowShareLock'), array_agg(relation) FILTER (WHERE mode = 'RowExclusiveLock'),
@@ -122,13 +137,10 @@ BEGIN
             CONTINUE;
         END IF;
         search := false;
-        IF unseen THEN
-            -- The check of a foreign key locks rows too, and a queue changes the rows that it locks: neither is worth a long search.
-            referenced := EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = rel AND (g.tgconstrrelid = ANY (written)
-                OR g.tgconstrrelid IN (SELECT pg_partition_root(w) FROM unnest(written) w)));
-            explained := referenced OR coalesce(rel = ANY (written), false);
-            search := pg_relation_size(rel) <= CASE WHEN explained THEN 1 ELSE 16 END * 1024 * 1024;
-            IF NOT search AND NOT explained AND rel <> ALL (tables) THEN
+        IF unseen AND NOT mtm.locked_by_foreign_key(rel, written, named) THEN
+            changed := coalesce(rel = ANY (written), false); -- a queue changes the rows that it locks, and must not be slowed down
+            search := pg_relation_size(rel) <= CASE WHEN changed THEN 1 ELSE 16 END * 1024 * 1024;
+            IF NOT search AND NOT changed AND rel <> ALL (tables) THEN
                 RAISE WARNING 'row locks on table % were not sent to the other nodes', rel
                     USING DETAIL = 'They were not taken by a top-level SELECT, and the table is too large to search for them.',
                     HINT = 'Lock the rows with a top-level SELECT on the table, or update them.';
@@ -136,8 +148,8 @@ BEGIN
         END IF;
         PERFORM mtm.send_footprint_part(token, mtm.row_footprint(rel, strength, CASE WHEN count(*) <= most_rows THEN array_agg(place) END))
         FROM (SELECT place, strength FROM unnest(tables, places, strengths) seen (id, place, strength) WHERE id = rel
-            UNION SELECT * FROM mtm.find_row_locks(rel, CASE WHEN referenced THEN 3 ELSE 4 END) WHERE search) r
+            UNION SELECT * FROM mtm.find_row_locks(rel) WHERE search) r
         GROUP BY strength;
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION mtm.is_running, mtm.find_row_locks, mtm.row_key, mtm.row_footprint, mtm.send_footprint_part FROM public;
+REVOKE ALL ON FUNCTION mtm.is_running, mtm.find_row_locks, mtm.locked_by_foreign_key, mtm.row_key, mtm.row_footprint, mtm.send_footprint_part FROM public;

@@ -32,6 +32,7 @@ type Code struct {
 	Effects Effects  // its own, and those of PostgreSQL's functions that it calls
 	Calls   []string // names that a parenthesis follows
 	Names   []string // other names, which may be those of views; of a statement, only if it is a Read
+	Locked  []string // with LocksRows: see lockedNames
 }
 
 // Timing says when the code of a statement runs.
@@ -65,7 +66,7 @@ var phrases = []struct {
 	{"listen", regexp.MustCompile(`\b(?:un)?listen\s+(?:["%']|[^\s;,'$]+\s*(?:[;'$]|--|/\*|$))`), Unpreparable},
 	{"hold", regexp.MustCompile(`\bwith\s+hold\b`), Unpreparable},
 	{"concurrently", regexp.MustCompile(`\bview\s+concurrently\b`), Unpreparable},
-	{"for", regexp.MustCompile(`\bfor\s+(?:(?:no\s+key\s+)?update|(?:key\s+)?share)\b`), LocksRows},
+	{"for", lockingPhrase, LocksRows},
 	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
 	{"lock", regexp.MustCompile(`\block\s+(?:table\b|only\b|["%']|[^\s;,]+\s*(?:[;,'$]|(?:in|nowait)\b|$))`), LocksTable},
 	{"exception", regexp.MustCompile(`\bexception(?:\s|--[^\n]*\n|/\*[^*]*\*/)+when\b`), Undoes},
@@ -79,6 +80,9 @@ func ReadCode(source string) Code {
 		if strings.Contains(lower, p.word) && p.pattern.MatchString(lower) {
 			c.Effects |= p.effects
 		}
+	}
+	if c.Effects&LocksRows != 0 {
+		c.Locked = lockedNames(lower)
 	}
 	for rest := lower; ; {
 		start := strings.IndexFunc(rest, func(r rune) bool { return !notInName(r) })

@@ -1,6 +1,7 @@
 package statement
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -52,7 +53,46 @@ func rowLocks(w words, s *Statement) {
 	}
 	if top && s.Select == nil || len(nested) > 0 && !w.claimsOnly(nested) {
 		s.Body.Effects |= LocksRows
+		s.Body.Locked = lockedNames(strings.ToLower(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end]))
 	}
+}
+
+// AnyTable in Code.Locked stands for tables whose names are not known.
+const AnyTable = "*"
+
+// MaxLockedNames bounds Code.Locked. AnyTable stands for more.
+const MaxLockedNames = 500
+
+var (
+	lockingPhrase = regexp.MustCompile(`\bfor\s+(?:(?:no\s+key\s+)?update|(?:key\s+)?share)\b`)
+	plainWord     = regexp.MustCompile(`[a-z_][a-z_0-9]*`)
+	digitRun      = regexp.MustCompile(`[0-9]+`)
+)
+
+// lockedNames is the words, without digits, of those statements in a source that have a locking clause. The source is in lower case.
+func lockedNames(source string) (names []string) {
+	for stmt := range strings.SplitSeq(source, ";") {
+		if !lockingPhrase.MatchString(stmt) {
+			continue
+		}
+		if !strings.Contains(stmt, "from") || strings.Contains(stmt, "execute") || strings.Contains(stmt, "||") || strings.Contains(stmt, "format") {
+			return []string{AnyTable} // it may be put together at run time
+		}
+		names = append(names, plainWord.FindAllString(digitRun.ReplaceAllString(stmt, ""), -1)...)
+	}
+	if names == nil { // a comment interrupts the clause
+		return []string{AnyTable}
+	}
+	return MergeLocked(nil, names)
+}
+
+// MergeLocked returns the union of two Code.Locked.
+func MergeLocked(a, b []string) []string {
+	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+	if len(all) > MaxLockedNames {
+		return []string{AnyTable}
+	}
+	return slices.Clone(all)
 }
 
 // keyword is the code of token i, but IDENT where a keyword would be a name.

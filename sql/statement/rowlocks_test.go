@@ -70,6 +70,16 @@ func TestLockingSelectsAreNotFolded(t *testing.T) {
 	}
 }
 
+func TestNamesInLockingStatements(t *testing.T) {
+	for source, want := range map[string][]string{
+		"PERFORM FROM Acc2 FOR SHARE; DELETE FROM other": {"acc", "for", "from", "perform", "share"},
+		"EXECUTE 'SELECT FROM ' || t || ' FOR UPDATE'":   {AnyTable},
+		"DELETE FROM other":                              nil,
+	} {
+		require.Equal(t, want, ReadCode(source).Locked, source)
+	}
+}
+
 func FuzzRowLocks(f *testing.F) {
 	for _, tc := range rowLockTexts {
 		f.Add(tc.text)

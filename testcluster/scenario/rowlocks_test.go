@@ -18,7 +18,11 @@ const rowLockTables = `
 	INSERT INTO account SELECT i, -i, repeat('x', 100000 / i) FROM generate_series(1, 3) i;
 	CREATE TABLE large (id int PRIMARY KEY, note char(1000) DEFAULT '') WITH (fillfactor = 10);
 	INSERT INTO large (id) SELECT generate_series(1, 200);
-	CREATE TABLE entry (id serial PRIMARY KEY, large int REFERENCES large);
+	CREATE TABLE small (id int PRIMARY KEY);
+	INSERT INTO small VALUES (1);
+	CREATE TABLE many (id int PRIMARY KEY);
+	INSERT INTO many SELECT generate_series(0, 100000);
+	CREATE TABLE entry (id serial PRIMARY KEY, large int REFERENCES large, small int REFERENCES small);
 	CREATE TABLE "Odd" ("a b" text, at timestamptz, PRIMARY KEY ("a b", at)) PARTITION BY LIST ("a b");
 	CREATE TABLE odd1 PARTITION OF "Odd" DEFAULT;
 	INSERT INTO "Odd" VALUES ('', '2001-02-03'), ('"ü''', '2001-02-03');
@@ -58,8 +62,7 @@ var (
 		{"join with OF", "SELECT 1 FROM account a JOIN public.large l ON l.id = 2 WHERE a.id = 1 FOR UPDATE OF l",
 			"SELECT FROM large WHERE id = 2 FOR SHARE", firstAccount},
 		{"locked, then updated", accountLock("1", "UPDATE") + "; UPDATE account SET rank = rank WHERE id = 1", accountLock("1", "KEY SHARE"), secondAccount},
-		{"a table that has a view's name, with a child row", "SELECT FROM large WHERE id = 1 FOR UPDATE; INSERT INTO entry (large) VALUES (2)",
-			"SELECT FROM large WHERE id = 1 FOR SHARE", "SELECT FROM large WHERE id = 2 FOR SHARE"},
+		{"table that has a view's name", "SELECT FROM large WHERE id = 1 FOR SHARE", "SELECT FROM large WHERE id = 1 FOR UPDATE", "SELECT FROM large FOR SHARE"},
 		{"partition, and the session's formats", `SET LOCAL DateStyle = 'SQL, DMY'; SELECT FROM "Odd" WHERE "a b" = '' FOR UPDATE`,
 			`SELECT FROM odd1 WHERE "a b" = '' FOR SHARE`, `SELECT FROM odd1 WHERE "a b" <> '' FOR UPDATE`},
 		{"composite key of another owner", "SELECT FROM owned WHERE (id).a = 1 FOR UPDATE", "SELECT FROM owned WHERE (id).a = 1 FOR SHARE",
@@ -71,6 +74,12 @@ var (
 		{"cursor", "DECLARE c CURSOR FOR " + accountLock("1", "UPDATE") + "; FETCH c", firstAccount, secondAccount},
 		{"function with a subtransaction", "SELECT guard(1)", firstAccount, secondAccount},
 		{"multixact", firstAccount + "; SELECT guard(1)", firstAccount, secondAccount},
+		{"function beside a foreign key", "SELECT guard(1); INSERT INTO entry (small) VALUES (1)", firstAccount, "SELECT FROM small FOR SHARE"},
+		{"subquery on the parent of a new row", "INSERT INTO entry (large) SELECT id FROM large WHERE id = 1 FOR UPDATE",
+			"SELECT FROM large WHERE id = 1 FOR SHARE", "SELECT FROM large WHERE id = 2 FOR UPDATE"},
+		{"claim of a job", "UPDATE account SET rank = rank WHERE id = (SELECT min(id) FROM (SELECT id FROM account ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) j)",
+			firstAccount, secondAccount},
+		{"more rows than are listed", "SELECT FROM many FOR KEY SHARE", "SELECT FROM many WHERE id = 1 FOR KEY SHARE", firstAccount},
 		{"trigger", "INSERT INTO audit DEFAULT VALUES", firstAccount, secondAccount},
 		{"column privileges", "SET LOCAL ROLE narrow; " + accountLock("1", "UPDATE"), firstAccount, secondAccount},
 	}
@@ -105,7 +114,20 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 		require.True(t, bothCommit(t, first, second, claim, firstAccount))
 		require.False(t, bothCommit(t, first, second, claim, secondAccount))
 	})
-	c.RequireEqual()
+	t.Run("a table too large to search", func(t *testing.T) { warnsOfUnsentLocks(t, c.For(t).Node(1)) })
+}
+
+func warnsOfUnsentLocks(t *testing.T, n *testcluster.Node) {
+	config, err := pgx.ParseConfig(n.URL())
+	require.NoError(t, err)
+	var notices []string
+	config.OnNotice = func(_ *pgconn.PgConn, notice *pgconn.Notice) { notices = append(notices, notice.Message) }
+	db, err := pgx.ConnectConfig(t.Context(), config)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, db.Close(t.Context())) }()
+	execSQL(t, db, "INSERT INTO large (id) SELECT generate_series(201, 2100)") // a page each
+	execSQL(t, db, "INSERT INTO done SELECT FROM large WHERE id = 1 FOR UPDATE")
+	require.Equal(t, []string{"row locks on table public.large were not sent to the other nodes"}, notices)
 }
 
 // bothCommit runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.
