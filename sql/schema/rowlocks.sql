@@ -93,6 +93,22 @@ BEGIN
     RETURN CASE WHEN unchanged THEN jsonb_build_object('tables', jsonb_build_array(target || '{"mode": "ExclusiveLock"}')) END;
 END $$;
 
+-- Whether the transaction has changed all of these rows, which it has locked against changes of others, in a table that no foreign key
+-- refers to. Then a lock would only add a conflict with FOR KEY SHARE. This is the short way for queues.
+CREATE OR REPLACE FUNCTION mtm.changes_suffice(rel regclass, places tid[]) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    on_delete CONSTANT int := 8; -- in tgtype
+    changed boolean := false;
+BEGIN
+    IF EXISTS (SELECT FROM pg_class WHERE oid = rel AND relkind = 'r' AND has_table_privilege(session_user, oid, 'SELECT')
+        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgconstrrelid <> 0 AND tgtype & on_delete <> 0))
+    THEN
+        EXECUTE format('SELECT NOT EXISTS (SELECT FROM ONLY %s WHERE ctid = ANY ($1))', rel) INTO changed USING places;
+    END IF;
+    RETURN changed;
+END $$;
+
 CREATE OR REPLACE FUNCTION mtm.send_footprint_part(token text, footprint jsonb) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -103,8 +119,8 @@ END $$;
 -- locked others ("unseen", or it wrote one of "triggering"), small tables are searched. "named" has the words, without digits, of the
 -- statements that may have locked them, or an asterisk.
 --
--- Anyone may call it: it returns nothing, reads only tables in which the caller has locked rows, and capture ignores a message without
--- the gateway's token. The settings are those with which keys are read on the other nodes.
+-- Anyone may call it: it returns nothing, reads only tables that the caller may read or has locked rows in, and capture ignores a message
+-- without the gateway's token. The settings are those with which keys are read on the other nodes.
 CREATE OR REPLACE FUNCTION mtm.send_row_locks(token text, tables oid[], places tid[], strengths int[], whole oid[], unseen boolean, triggering oid[],
     named text[])
 RETURNS void LANGUAGE plpgsql SECURITY DEFINER
@@ -121,6 +137,11 @@ DECLARE
     changed boolean;
     search boolean;
 BEGIN
+    IF NOT unseen AND whole = '{}' AND triggering = '{}' AND 1 <> ALL (strengths) AND tables[1] = ALL (tables) THEN
+        IF mtm.changes_suffice(tables[1], places) THEN
+            RETURN;
+        END IF;
+    END IF;
     SELECT array_agg(relation) FILTER (WHERE mode = 'RowShareLock'), array_agg(relation) FILTER (WHERE mode = 'RowExclusiveLock'),
         array_agg(relation) FILTER (WHERE mode = 'AccessExclusiveLock')
     INTO locked, written, exclusive FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation';
@@ -152,4 +173,5 @@ BEGIN
         GROUP BY strength;
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION mtm.is_running, mtm.find_row_locks, mtm.locked_by_foreign_key, mtm.row_key, mtm.row_footprint, mtm.send_footprint_part FROM public;
+REVOKE ALL ON FUNCTION mtm.is_running, mtm.find_row_locks, mtm.locked_by_foreign_key, mtm.row_key, mtm.row_footprint, mtm.changes_suffice,
+    mtm.send_footprint_part FROM public;

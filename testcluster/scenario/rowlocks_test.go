@@ -33,7 +33,6 @@ const rowLockTables = `
 	CREATE VIEW api.large AS SELECT id FROM account;
 	CREATE FUNCTION guard(int) RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM account WHERE id = $1 FOR UPDATE; EXCEPTION WHEN no_data_found THEN END';
 	CREATE FUNCTION guard_first() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM guard(1); RETURN NEW; END';
-	CREATE TRIGGER guard BEFORE INSERT ON audit FOR EACH ROW EXECUTE FUNCTION guard_first();
 	CREATE ROLE narrow;
 	GRANT SELECT (id), UPDATE (rank) ON account TO narrow;
 	GRANT INSERT ON done TO narrow;
@@ -61,7 +60,9 @@ var (
 		{"sort and LIMIT", "SELECT * FROM account ORDER BY rank DESC LIMIT 1 FOR UPDATE", firstAccount, secondAccount},
 		{"join with OF", "SELECT 1 FROM account a JOIN public.large l ON l.id = 2 WHERE a.id = 1 FOR UPDATE OF l",
 			"SELECT FROM large WHERE id = 2 FOR SHARE", firstAccount},
-		{"locked, then updated", accountLock("1", "UPDATE") + "; UPDATE account SET rank = rank WHERE id = 1", accountLock("1", "KEY SHARE"), secondAccount},
+		{"parent locked, then updated", "SELECT FROM small FOR UPDATE; UPDATE small SET id = id", "INSERT INTO entry (small) VALUES (1)", secondAccount},
+		{"two locked, one updated", "SELECT FROM account WHERE id < 3 FOR UPDATE; UPDATE account SET rank = rank WHERE id = 2", firstAccount, accountLock("3", "UPDATE")},
+		{"locked, then updated", accountLock("1", "UPDATE") + "; UPDATE account SET rank = rank WHERE id = 1", firstAccount, accountLock("1", "KEY SHARE")},
 		{"table that has a view's name", "SELECT FROM large WHERE id = 1 FOR SHARE", "SELECT FROM large WHERE id = 1 FOR UPDATE", "SELECT FROM large FOR SHARE"},
 		{"partition, and the session's formats", `SET LOCAL DateStyle = 'SQL, DMY'; SELECT FROM "Odd" WHERE "a b" = '' FOR UPDATE`,
 			`SELECT FROM odd1 WHERE "a b" = '' FOR SHARE`, `SELECT FROM odd1 WHERE "a b" <> '' FOR UPDATE`},
@@ -80,7 +81,6 @@ var (
 		{"claim of a job", "UPDATE account SET rank = rank WHERE id = (SELECT min(id) FROM (SELECT id FROM account ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) j)",
 			firstAccount, secondAccount},
 		{"more rows than are listed", "SELECT FROM many FOR KEY SHARE", "SELECT FROM many WHERE id = 1 FOR KEY SHARE", firstAccount},
-		{"trigger", "INSERT INTO audit DEFAULT VALUES", firstAccount, secondAccount},
 		{"column privileges", "SET LOCAL ROLE narrow; " + accountLock("1", "UPDATE"), firstAccount, secondAccount},
 	}
 )
@@ -113,6 +113,12 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 		}
 		require.True(t, bothCommit(t, first, second, claim, firstAccount))
 		require.False(t, bothCommit(t, first, second, claim, secondAccount))
+	})
+	t.Run("trigger", func(t *testing.T) { // after the others: with such a trigger, every commit looks for row locks
+		execSQL(t, first, "CREATE TRIGGER guard BEFORE INSERT ON audit FOR EACH ROW EXECUTE FUNCTION guard_first()")
+		insert := func() { execSQL(t, first, "INSERT INTO audit DEFAULT VALUES") }
+		require.False(t, bothCommit(t, first, second, insert, firstAccount))
+		require.True(t, bothCommit(t, first, second, insert, secondAccount))
 	})
 	t.Run("a table too large to search", func(t *testing.T) { warnsOfUnsentLocks(t, c.For(t).Node(1)) })
 }

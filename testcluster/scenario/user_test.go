@@ -162,11 +162,21 @@ func heldRace(t *testing.T, c *testcluster.Cluster) {
 	t.Logf("%d of 12 were committed", commits)
 }
 
-// heldLocks: a row lock of a transaction that did not change the row is on its own node only. What another node commits must
+// prepareWithLocalLocks is prepareAs while cluster_locks is off.
+func prepareWithLocalLocks(t *testing.T, c *testcluster.Cluster, node int, name, sql string) {
+	operate(t, c, "cluster-locks", "off")
+	prepareAs(t, c.Node(node), name, sql)
+	operate(t, c, "cluster-locks", "on")
+}
+
+// heldLocks: a row lock is on every node, but without cluster_locks on its own node only. What another node commits must
 // not wait for it without end.
 func heldLocks(t *testing.T, c *testcluster.Cluster) {
-	prepareAs(t, c.Node(1), "locks", "SELECT * FROM held WHERE id = 110 FOR UPDATE")
 	db := c.Node(2).Connect()
+	prepareAs(t, c.Node(1), "travels", "SELECT * FROM held WHERE id = 110 FOR UPDATE")
+	require.Equal(t, "55P03", stateOf(t, db, "SELECT FROM held WHERE id = 110 FOR SHARE NOWAIT"))
+	execSQL(t, db, "COMMIT PREPARED 'travels'")
+	prepareWithLocalLocks(t, c, 1, "locks", "SELECT * FROM held WHERE id = 110 FOR UPDATE")
 	execSQL(t, db, "BEGIN")
 	execSQL(t, db, "UPDATE held SET v = 'new' WHERE id = 110")
 	require.Equal(t, "40001", stateOf(t, db, "COMMIT"))
@@ -257,7 +267,7 @@ func awaitWrite(t testing.TB, c *testcluster.Cluster, node int) {
 }
 
 func heldRecovered(t *testing.T, c *testcluster.Cluster) {
-	prepareAs(t, c.Node(3), "before", "SELECT * FROM held WHERE id = 115 FOR UPDATE")
+	prepareWithLocalLocks(t, c, 3, "before", "SELECT * FROM held WHERE id = 115 FOR UPDATE")
 	c.Node(3).Kill()
 	awaitWrite(t, c, 1)
 	prepareAs(t, c.Node(1), "away", "INSERT INTO held VALUES (20, 'twenty'); CREATE TABLE away (a int PRIMARY KEY)")
