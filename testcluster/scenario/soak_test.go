@@ -166,16 +166,17 @@ func TestFaults(t *testing.T) {
 	w.tell(t)
 }
 
-// workloads are all three on one cluster.
+// workloads are all four on one cluster.
 type workloads struct {
 	c *testcluster.Cluster
 	l *load
 	b *bulk
 	r *registers
+	g *guards
 }
 
 func newWorkloads(t testing.TB, c *testcluster.Cluster) *workloads {
-	w := &workloads{c: c, l: newLoad(t, c, 2), b: newBulk(t, c, 1000), r: newRegisters(t, c)}
+	w := &workloads{c: c, l: newLoad(t, c, 2), b: newBulk(t, c, 1000), r: newRegisters(t, c), g: newGuards(t, c)}
 	w.l.users = true
 	return w
 }
@@ -184,6 +185,7 @@ func (w *workloads) finish() {
 	w.l.finish()
 	w.b.finish()
 	w.r.finish()
+	w.g.finish()
 }
 
 func (w *workloads) tell(t testing.TB) {
@@ -204,6 +206,7 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm b
 	l.start(t)
 	w.b.start(t)
 	w.r.start(t, c)
+	w.g.start(t)
 	l.awaitProgress(t, c, 5)
 	require.NoError(t, in.Strike(t.Context(), strikes), logs(c))
 	if calm {
@@ -220,6 +223,7 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm b
 	l.check(t, c)
 	w.b.check(t, c)
 	w.r.check(t, c)
+	w.g.check(t, c)
 	t.Logf("%s checked in %v", time.Now().Format("15:04:05.000"), time.Since(began).Round(time.Millisecond))
 	require.False(t, t.Failed())
 }
