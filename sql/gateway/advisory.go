@@ -37,6 +37,7 @@ const (
 type advisoryLocks struct {
 	used    atomic.Bool // the session has asked for one; until then the fields under mu are not looked at
 	holding atomic.Bool // held is not empty
+	lasting atomic.Bool // one of held is of session level
 
 	// mu is held during queries on Server.signals. It is taken before session.mu, and never with output.mu.
 	mu      sync.Mutex
@@ -171,6 +172,9 @@ func (s *session) acquireAdvisory(ctx context.Context, r *lockRequest) (bool, *m
 	}
 	a.held[r.lock] |= r.level
 	a.holding.Store(true)
+	if r.level == levelSession {
+		a.lasting.Store(true)
+	}
 	return true, nil
 }
 
@@ -289,8 +293,20 @@ func (a *advisoryLocks) removeEnded(local []mtm.AdvisoryLock, read bool, status 
 		}
 	}
 	a.unlocks, a.undone = false, false
-	a.holding.Store(len(a.held) > 0)
+	a.noteHeld()
 	return ended
+}
+
+// noteHeld publishes a change of held; mu is held.
+func (a *advisoryLocks) noteHeld() {
+	lasting := false
+	for _, levels := range a.held {
+		if lasting = levels&levelSession != 0; lasting {
+			break
+		}
+	}
+	a.holding.Store(len(a.held) > 0)
+	a.lasting.Store(lasting)
 }
 
 // KeepsAdvisoryLocks reports whether the session of that PostgreSQL process may hold an advisory lock that a remote transaction must not take

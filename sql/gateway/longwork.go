@@ -27,6 +27,7 @@ func (s *Server) LongAfter() time.Duration {
 type Standing struct {
 	Direct             bool    // it is no session of the gateway's, and nothing else is known
 	TableLock          bool    // its transaction has run DDL, TRUNCATE or LOCK TABLE
+	SessionLock        bool    // it holds a cluster-wide advisory lock of session level, as migration tools do, which cannot retry
 	KeepsAdvisoryLocks bool    // Doom would not release its advisory locks
 	Committing         bool    // it has a permit
 	FirstTry           uint64  // the age of the client's first try, if this is a later one; else 0
@@ -46,6 +47,7 @@ func (s *Server) Standing(pid int32) Standing {
 	defer sess.mu.Unlock()
 	st := Standing{
 		TableLock: sess.tx.block.locksTables(), KeepsAdvisoryLocks: keeps, Committing: sess.commit.hasPermit(), Commit: sess.commit.gid,
+		SessionLock: sess.advisory.lasting.Load(),
 	}
 	if sess.conflict.lostLately() {
 		st.FirstTry = sess.conflict.since
@@ -62,7 +64,7 @@ func (s *session) workAge(age uint64) uint64 {
 	}
 	start := min(age, uint64(s.tx.beganAt.UnixMicro()))
 	switch {
-	case s.tx.block.locksTables():
+	case s.tx.block.locksTables() || s.advisory.lasting.Load():
 		if s.conflict.lostLately() {
 			start = min(start, mtm.StartOf(s.conflict.since, start))
 		}

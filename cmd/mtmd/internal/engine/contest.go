@@ -57,6 +57,8 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	switch {
 	case (c.TableLock || holder.TableLock) && start-mtm.HeadStart < remote:
 		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds a table lock")}
+	case holder.SessionLock && start-mtm.HeadStart < remote:
+		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds a session-level advisory lock")}
 	case older && c.Worked >= r.longAfter:
 		why := fmt.Sprintf("is older and has been running for %v", c.Elapsed.Round(time.Millisecond))
 		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
