@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
 )
 
 // TestLeaderAndClusterSettings shares one cluster between the setting cluster_locks and mtm.route = leader.
@@ -31,6 +32,7 @@ func TestLeaderAndClusterSettings(t *testing.T) {
 	t.Run("pgbench without retries", func(t *testing.T) { routedPgbench(t, c.For(t)) })
 	t.Run("switchover", func(t *testing.T) { switchover(t, c.For(t)) })
 	t.Run("the leader is killed", func(t *testing.T) { leaderIsKilled(t, c.For(t)) })
+	t.Run("an added node has the settings", func(t *testing.T) { addedNodeHasTheSettings(t, c.For(t)) })
 }
 
 // sharedStatus is what a node's status says of the whole cluster.
@@ -273,4 +275,12 @@ func (u *upgrade) turnOnClusterLocks() {
 	operate(u.t, u.c, "cluster-locks", "on")
 	requireClusterLocks(u.t, u.c, true)
 	require.Equal(u.t, "node 1 is the leader\n", operate(u.t, u.c, "switchover"))
+}
+
+func addedNodeHasTheSettings(t *testing.T, c *testcluster.Cluster) {
+	id, err := c.Dev().AddNode(t.Context(), devcluster.AddOptions{})
+	require.NoError(t, err)
+	c.WaitOnline()
+	requireClusterLocks(t, c, true)
+	requireLeader(t, 1, c.Node(id))
 }
