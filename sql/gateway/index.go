@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"strings"
 	"time"
 
@@ -47,6 +46,7 @@ type HiddenIndex struct {
 type indexJob struct {
 	HiddenIndex
 	StatementTimeout time.Duration `json:"statement_timeout"`
+	IdleTimeout      time.Duration `json:"idle_session_timeout"`
 
 	stmt  *statement.Statement
 	text  string // Text, in the client's encoding
@@ -59,7 +59,7 @@ const (
 		'text', $4::pg_catalog.text, 'role', current_user, 'session_user', session_user, 'search_path', pg_catalog.current_setting('search_path'),
 		'settings', mtm.ddl_settings()::pg_catalog.jsonb OPERATOR(pg_catalog.||) mtm.index_settings($4)) OPERATOR(pg_catalog.||) (
 			SELECT pg_catalog.jsonb_object_agg(name, setting::pg_catalog.int8 OPERATOR(pg_catalog.*) 1000000) FROM pg_catalog.pg_settings
-			WHERE name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout}'::pg_catalog.text[])))::pg_catalog.text, 'UTF8'), 'hex')
+			WHERE name OPERATOR(pg_catalog.=) ANY ('{lock_timeout,statement_timeout,idle_session_timeout}'::pg_catalog.text[])))::pg_catalog.text, 'UTF8'), 'hex')
 		FROM mtm.concurrent_table($1, pg_catalog.to_regclass($2), $3) place WHERE place IS NOT NULL`
 	// indexPublish takes indexJob.arguments and the ID.
 	indexPublish = `SELECT mtm.publish_index($1, pg_catalog.to_regclass($2), $3, $4)`
@@ -202,20 +202,17 @@ func (s *session) runIndexJob(ctx context.Context, job *indexJob, plain *unit) e
 }
 
 func (s *session) createIndex(ctx context.Context, job *indexJob) (failure *mtm.Error, err error) {
-	waiting, done := s.indexWait(ctx, job)
-	release, failure := s.srv.conf.Indexes.Build(waiting, job.HiddenIndex)
+	var release func()
+	interrupted, err := s.awaitNodes(ctx, job, func(ctx context.Context) { release, failure = s.srv.conf.Indexes.Build(ctx, job.HiddenIndex) })
 	switch {
+	case interrupted != nil || err != nil:
+		failure = interrupted
 	case failure == nil:
-	case errors.Is(waiting.Err(), context.DeadlineExceeded):
-		failure = &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement due to statement timeout"}
-	case waiting.Err() != nil:
-		failure = asError(context.Canceled)
+		failure, err = s.publishIndex(ctx, job)
 	case RejectsDefinition(failure.Code): // the plain statement fails at once too, with all fields of the error
 		failure = errNotConcurrent
 	}
-	done()
-	if failure == nil {
-		failure, err = s.publishIndex(ctx, job)
+	if release != nil {
 		release()
 	}
 	if failure != nil {
@@ -236,20 +233,47 @@ func (s *session) dropIndex(ctx context.Context, job *indexJob) (*mtm.Error, err
 	if failure, err := s.publishIndex(ctx, job); failure != nil || err != nil {
 		return failure, err
 	}
-	waiting, done := s.indexWait(ctx, job)
-	defer done()
-	s.srv.conf.Indexes.Drop(waiting, job.HiddenIndex)
-	return nil, nil
+	_, err := s.awaitNodes(ctx, job, func(ctx context.Context) { s.srv.conf.Indexes.Drop(ctx, job.HiddenIndex) })
+	return nil, err
 }
 
-// indexWait is abortable, under the client's statement_timeout.
-func (s *session) indexWait(ctx context.Context, job *indexJob) (_ context.Context, done func()) {
-	if job.StatementTimeout == 0 {
-		return s.abortable(ctx)
+// awaitNodes runs work, which waits for the nodes, as if the session ran a statement: a cancel request, statement_timeout and the end of the
+// session's backend end its context, and idle_session_timeout does not strike. interrupted is the client's error if it was ended.
+func (s *session) awaitNodes(ctx context.Context, job *indexJob, work func(context.Context)) (interrupted *mtm.Error, err error) {
+	ctx, done := s.abortable(ctx)
+	defer done()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var timeout, ping <-chan time.Time
+	if job.StatementTimeout > 0 {
+		timeout = time.After(job.StatementTimeout)
 	}
-	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
-	ctx, stop := s.abortable(ctx)
-	return ctx, func() { stop(); cancel() }
+	if job.IdleTimeout > 0 {
+		ping = time.Tick(job.IdleTimeout / 4)
+	}
+	finished := make(chan struct{})
+	go func() {
+		defer close(finished)
+		work(ctx)
+	}()
+	for interrupted == nil && err == nil {
+		select {
+		case <-finished:
+			if ctx.Err() == nil {
+				return nil, nil
+			}
+			interrupted = asError(context.Canceled)
+		case <-timeout:
+			interrupted = &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement due to statement timeout"}
+		case <-ping:
+			_, err = s.do(roleOurs)
+		case <-s.over:
+			err = s.wait(func() bool { return false }) // says why the connection has ended
+		}
+	}
+	cancel()
+	<-finished
+	return interrupted, err
 }
 
 // publishIndex commits the short transaction, and repeats it after a conflict.

@@ -200,6 +200,14 @@ func indexCanceled(t *testing.T, c *testcluster.Cluster) {
 	awaitIndexes(t, c, "_mtm_ready!", 1, 3)
 	require.NoError(t, db.PgConn().CancelRequest(t.Context()))
 	require.Equal(t, "57014", sqlState(wait()))
+	release()
+	awaitIndexes(t, c, "", 1, 2, 3)
+
+	release = holdIndexes(t, c.Node(2))
+	wait = startDDL(t, db, create, false)
+	awaitIndexes(t, c, "_mtm_ready!", 1, 3)
+	execSQL(t, c.Node(1).ConnectPg(), "SELECT pg_terminate_backend($1)", db.PgConn().PID())
+	require.Equal(t, "57P01", sqlState(wait()))
 	for setting, code := range map[string]string{"statement_timeout": "57014", "lock_timeout": "55P03"} {
 		db := c.Node(1).Connect()
 		execSQL(t, db, "SET "+setting+" = '300ms'")
