@@ -189,6 +189,7 @@ var upgradeWrites = []string{
 var upgradedWrites = []string{
 	`BEGIN; SAVEPOINT s; DROP TABLE #.emptied; INSERT INTO #.t (v) SELECT md5(i::text) FROM generate_series(1, 6000) i; ROLLBACK TO s;
 		UPDATE #.u SET n = n WHERE id = 1; COMMIT`,
+	"CREATE UNIQUE INDEX CONCURRENTLY ON #.copied (i)", "CREATE INDEX CONCURRENTLY brief ON #.copied (r)", "DROP INDEX CONCURRENTLY #.brief",
 }
 
 // write runs them through each of the nodes.
