@@ -15,7 +15,7 @@
 //     so a node that was left out meanwhile is no donor.
 //   - K5: a lock is released only when all members have finished its holder's transactions.
 //   - K6: a try is denied only after the nodes in its way have reported again. So it does not fail for a lock whose release a client
-//     has already seen.
+//     has already seen, unless K5 still delays it.
 //
 // docs/design.md says how the gateway and the appliers use it.
 package locks
