@@ -41,8 +41,11 @@ BEGIN
         RETURN NULL;
     END IF;
     IF NOT mtm.may_index(rel) OR current_setting('event_triggers', true) = 'off' OR EXISTS (SELECT FROM pg_event_trigger
-        WHERE evtname !~ '^[!~]mtm_' AND evtenabled <> 'D' AND coalesce(tag = ANY (evttags), true)
-            AND (evtevent ~ '^ddl_command_' OR evtevent = 'sql_drop' AND tag = 'DROP INDEX')) THEN
+        WHERE evtname !~ '^[!~]mtm_' AND CASE evtenabled
+            WHEN 'O' THEN coalesce(tag = ANY (evttags), true) AND (evtevent ~ '^ddl_command_' OR evtevent = 'sql_drop' AND tag = 'DROP INDEX')
+            WHEN 'D' THEN false
+            -- It would also fire for the hidden index, and what it writes then would stay on one node.
+            ELSE evtevent ~ '^(ddl_command_|sql_drop)' AND coalesce(evttags && '{CREATE INDEX,ALTER INDEX,DROP INDEX}', true) END) THEN
         RETURN NULL;
     END IF;
     RETURN json_build_object('schema', schema::regnamespace, 'table', rel::regclass);
