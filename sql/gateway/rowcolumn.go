@@ -146,9 +146,15 @@ func (s *session) showsCtid(t statement.LockedTable, first bool) bool {
 	if mayAsk && (private || kind == nameAmbiguous) {
 		s.resetStep(false)
 		s.inject(injShowsCtid, roleAsk, t.Schema, t.Name)
-		if st, err := s.carry(); err == nil && st.err == nil { // the client's statement meets a lost connection or a failed block itself
+		st, err := s.carry() // the client's statement meets a lost connection itself
+		if err == nil && st.err == nil {
 			return st.value == "t"
 		}
+		s.mu.Lock()
+		if st.err != nil && s.tx.status == 'E' {
+			s.conflict.unreported = st.err
+		}
+		s.mu.Unlock()
 	}
 	return kind == nameTable
 }

@@ -12,9 +12,15 @@ import (
 // maxLockedRows bounds the rows that are remembered for one transaction. A table with rows beyond that is locked whole on the other nodes.
 const maxLockedRows = 100_000
 
-// sendRowLocks puts the keys of the locked rows into the transaction's footprint (sql/schema/rowlocks.sql).
-const sendRowLocks = "SELECT mtm.send_row_locks($token::pg_catalog.text, $1::pg_catalog.oid[], $2::pg_catalog.tid[], $3::pg_catalog.int4[], " +
-	"$4::pg_catalog.oid[], $5::pg_catalog.bool, $6::pg_catalog.oid[], $7::pg_catalog.text[])"
+// These put the keys of the locked rows into the transaction's footprint (sql/schema/rowlocks.sql). The first may run users' code, which
+// could read a token from its error context.
+const (
+	rowLockParams = "$1::pg_catalog.oid[], $2::pg_catalog.tid[], $3::pg_catalog.int4[], $4::pg_catalog.oid[], $5::pg_catalog.bool, " +
+		"$6::pg_catalog.oid[], $7::pg_catalog.text[]"
+	readRowLocks = "SELECT pg_catalog.set_config('mtm.row_footprints', pg_catalog.concat(pg_catalog.jsonb_agg(f)), true) IS NULL " +
+		"FROM mtm.row_footprints(false, " + rowLockParams + ") f"
+	sendRowLocks = "SELECT mtm.send_row_locks($token::pg_catalog.text, " + rowLockParams + ")"
+)
 
 // rowVersion is a version of a row on this node. It cannot move while the transaction has a lock on its table.
 type rowVersion struct{ table, ctid string }
@@ -97,6 +103,7 @@ func (s *session) injectRowLocks() {
 	}
 	s.mu.Unlock()
 	if params != nil {
+		s.inject(injReadRowLocks, roleOurs, params...)
 		s.inject(injRowLocks, roleOurs, params...)
 	}
 }

@@ -1,5 +1,8 @@
--- Row locks travel with their transaction: before it is prepared, the gateway calls mtm.send_row_locks(), which writes the keys of the
--- locked rows into footprint messages. Strengths are numbered 1 to 4: KEY SHARE, SHARE, NO KEY UPDATE, UPDATE.
+-- Row locks travel with their transaction: before it is prepared, the keys of the locked rows go into footprint messages.
+-- Strengths are numbered 1 to 4: KEY SHARE, SHARE, NO KEY UPDATE, UPDATE.
+--
+-- Planning a query on a table can run its owner's code, such as an index expression. So the gateway calls mtm.row_footprints() with the
+-- client's rights, and without its token. Then mtm.send_row_locks() emits the result, and reads only superusers' tables itself.
 
 -- Whether the transaction with this id has not ended. NULL if the id has not been assigned.
 CREATE OR REPLACE FUNCTION mtm.is_running(id int8) RETURNS boolean
@@ -69,28 +72,51 @@ BEGIN
         ORDER BY x.indisreplident DESC, x.indisprimary DESC LIMIT 1);
 END $$;
 
--- The footprint for rows of one table; NULL if they need none. Without "places", or without a key, it locks the table.
+-- The table through which the current role can read the rows of rel: rel, or the root of its partition tree. NULL if there is none.
+CREATE OR REPLACE FUNCTION mtm.readable_source(rel regclass) RETURNS regclass
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT oid FROM pg_class WHERE oid IN (rel, pg_partition_root(rel))
+        AND has_table_privilege(oid, 'SELECT') AND has_schema_privilege(relnamespace, 'USAGE') ORDER BY oid = rel DESC LIMIT 1);
+END $$;
+
+-- The footprint for rows of one table; NULL if they need none. It locks the table if there are no "places", or if their keys cannot be read.
 CREATE OR REPLACE FUNCTION mtm.row_footprint(rel regclass, strength int, places tid[]) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     names text[] := (pg_identify_object_as_address('pg_class'::regclass, rel, 0)).object_names;
     target jsonb := jsonb_build_object('schema', names[1], 'name', names[2]);
     key text[] := mtm.row_key(rel);
+    source regclass := mtm.readable_source(rel);
     pages int8 := pg_relation_size(rel) / current_setting('block_size')::int;
+    wanted int := cardinality(places);
     keys jsonb;
-    unchanged boolean := true;
 BEGIN
-    IF places IS NOT NULL AND key IS NOT NULL THEN
-        -- An update has moved the row: this transaction's, or another's beside KEY SHARE. After ROLLBACK TO, its page may be gone.
-        places := places || ARRAY(SELECT currtid2(rel::text, p) FROM unnest(places) p WHERE p < format('(%s,0)', pages)::tid);
-        EXECUTE format('SELECT jsonb_agg(ARRAY[%s]) FROM ONLY %s WHERE ctid = ANY ($1)',
-            (SELECT string_agg(format('concat(%I)', c), ', ') FROM unnest(key) c), rel) INTO keys USING places;
-        RETURN CASE WHEN keys IS NOT NULL THEN jsonb_build_object('rows', jsonb_build_array(target || jsonb_build_object(
-            'mode', (ARRAY['KEY SHARE', 'SHARE', 'NO KEY UPDATE', 'UPDATE'])[strength], 'columns', key, 'keys', keys))) END;
-    ELSIF places IS NOT NULL THEN
-        EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s WHERE ctid = ANY ($1))', rel) INTO unchanged USING places;
+    IF places IS NOT NULL AND source IS NOT NULL THEN
+        IF key IS NOT NULL AND source = rel THEN
+            -- An update has moved the row: this transaction's, or another's beside KEY SHARE. After ROLLBACK TO, its page may be gone.
+            places := places || ARRAY(SELECT currtid2(rel::text, p) FROM unnest(places) p WHERE p < format('(%s,0)', pages)::tid);
+        END IF;
+        EXECUTE format('SELECT jsonb_agg(ARRAY[%s]::text[]) FROM %s %s WHERE ctid = ANY ($1) AND tableoid = $2',
+            (SELECT string_agg(format('concat(%I)', c), ', ') FROM unnest(key) c), CASE WHEN source = rel THEN 'ONLY' END, source)
+        INTO keys USING places, rel::oid;
+        IF row_security_active(source) AND coalesce(jsonb_array_length(keys), 0) < wanted THEN
+            NULL; -- a policy may hide a row that was not changed
+        ELSIF keys IS NULL THEN
+            RETURN NULL;
+        ELSIF key IS NOT NULL THEN
+            RETURN jsonb_build_object('rows', jsonb_build_array(target || jsonb_build_object(
+                'mode', (ARRAY['KEY SHARE', 'SHARE', 'NO KEY UPDATE', 'UPDATE'])[strength], 'columns', key, 'keys', keys)));
+        END IF;
     END IF;
-    RETURN CASE WHEN unchanged THEN jsonb_build_object('tables', jsonb_build_array(target || '{"mode": "ExclusiveLock"}')) END;
+    RETURN jsonb_build_object('tables', jsonb_build_array(target || '{"mode": "ExclusiveLock"}'));
+END $$;
+
+-- Whether the current role sees every row of a table.
+CREATE OR REPLACE FUNCTION mtm.sees_all_rows(rel regclass) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN mtm.readable_source(rel) IS NOT DISTINCT FROM rel AND NOT row_security_active(rel);
 END $$;
 
 -- Whether the transaction has changed all of these rows, which it has locked against changes of others, in a table that no foreign key
@@ -101,35 +127,40 @@ DECLARE
     on_delete CONSTANT int := 8; -- in tgtype
     changed boolean := false;
 BEGIN
-    IF EXISTS (SELECT FROM pg_class WHERE oid = rel AND relkind = 'r' AND has_table_privilege(session_user, oid, 'SELECT')
-        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgconstrrelid <> 0 AND tgtype & on_delete <> 0))
-    THEN
+    IF mtm.sees_all_rows(rel) AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgconstrrelid <> 0 AND tgtype & on_delete <> 0) THEN
         EXECUTE format('SELECT NOT EXISTS (SELECT FROM ONLY %s WHERE ctid = ANY ($1))', rel) INTO changed USING places;
     END IF;
     RETURN changed;
 END $$;
 
-CREATE OR REPLACE FUNCTION mtm.send_footprint_part(token text, footprint jsonb) RETURNS void
-LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+-- Those of rels that are replicated tables, and that a superuser owns, or not, as "trusted" says.
+CREATE OR REPLACE FUNCTION mtm.replicated_tables(rels oid[], trusted boolean) RETURNS oid[]
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    PERFORM pg_logical_emit_message(true, 'mtm.footprint', convert_to(token || ' ' || footprint::text, 'UTF8'));
+    RETURN ARRAY(SELECT c.oid FROM pg_class c
+        WHERE c.oid = ANY (rels) AND c.relkind = 'r' AND pg_relation_is_publishable(c.oid) AND c.relnamespace <> 'mtm'::regnamespace
+            AND trusted = EXISTS (SELECT FROM pg_authid o WHERE o.oid = c.relowner AND o.rolsuper)
+            AND NOT EXISTS (SELECT FROM mtm.local_tables l WHERE l.relid = c.oid)
+        ORDER BY c.relname);
 END $$;
 
+-- The footprints for the transaction's row locks in superusers' tables, or in the others, as "trusted" says. Some may be NULL.
+--
 -- "tables", "places" and "strengths" list the rows that the gateway saw, and "whole" the tables with too many. If the transaction may have
 -- locked others ("unseen", or it wrote one of "triggering"), small tables are searched. "named" has the words, without digits, of the
--- statements that may have locked them, or an asterisk.
---
--- Anyone may call it: it returns nothing, reads only tables that the caller may read or has locked rows in, and capture ignores a message
--- without the gateway's token. The settings are those with which keys are read on the other nodes.
-CREATE OR REPLACE FUNCTION mtm.send_row_locks(token text, tables oid[], places tid[], strengths int[], whole oid[], unseen boolean, triggering oid[],
-    named text[])
-RETURNS void LANGUAGE plpgsql SECURITY DEFINER
+-- statements that may have locked them, or an asterisk. The settings are those with which keys are read on the other nodes.
+CREATE OR REPLACE FUNCTION mtm.row_footprints(trusted boolean, tables oid[], places tid[], strengths int[], whole oid[], unseen boolean,
+    triggering oid[], named text[])
+RETURNS SETOF jsonb LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
 SET extra_float_digits = 3 SET lc_monetary = 'C' SET quote_all_identifiers = off SET enable_seqscan = off SET enable_tidscan = on SET jit = off
-SET plan_cache_mode = force_generic_plan
+SET plan_cache_mode = force_generic_plan SET constraint_exclusion = off SET row_security = on
 AS $$
 DECLARE
     most_rows CONSTANT int := 100000;
+    megabyte CONSTANT int8 := 1024 * 1024;
+    budget int8 := 32 * megabyte; -- for all searches
+    seen oid[] := mtm.replicated_tables(tables || whole, trusted);
     locked oid[];
     written oid[];
     exclusive oid[];
@@ -137,9 +168,13 @@ DECLARE
     changed boolean;
     search boolean;
 BEGIN
-    IF NOT unseen AND whole = '{}' AND triggering = '{}' AND 1 <> ALL (strengths) AND tables[1] = ALL (tables) THEN
-        IF mtm.changes_suffice(tables[1], places) THEN
+    IF NOT unseen AND triggering = '{}' THEN
+        IF seen = '{}' THEN
             RETURN;
+        ELSIF cardinality(seen) = 1 AND whole = '{}' AND 1 <> ALL (strengths) THEN
+            IF mtm.changes_suffice(seen[1], places) THEN
+                RETURN;
+            END IF;
         END IF;
     END IF;
     SELECT array_agg(relation) FILTER (WHERE mode = 'RowShareLock'), array_agg(relation) FILTER (WHERE mode = 'RowExclusiveLock'),
@@ -147,31 +182,49 @@ BEGIN
     INTO locked, written, exclusive FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation';
     unseen := unseen OR coalesce(written && triggering, false);
     whole := whole || exclusive; -- the transaction may have rewritten them
-    FOR rel IN SELECT c.oid FROM pg_class c
-        WHERE c.oid = ANY (locked) AND (unseen OR c.oid = ANY (tables || whole))
-            AND c.relkind = 'r' AND pg_relation_is_publishable(c.oid) AND c.relnamespace <> 'mtm'::regnamespace
-            AND NOT EXISTS (SELECT FROM mtm.local_tables l WHERE l.relid = c.oid)
-        ORDER BY c.relname
-    LOOP
+    FOREACH rel IN ARRAY mtm.replicated_tables(locked, trusted) LOOP
+        CONTINUE WHEN NOT unseen AND rel <> ALL (seen);
         IF rel = ANY (whole) THEN
-            PERFORM mtm.send_footprint_part(token, mtm.row_footprint(rel, NULL, NULL));
+            RETURN NEXT mtm.row_footprint(rel, NULL, NULL);
             CONTINUE;
         END IF;
         search := false;
         IF unseen AND NOT mtm.locked_by_foreign_key(rel, written, named) THEN
             changed := coalesce(rel = ANY (written), false); -- a queue changes the rows that it locks, and must not be slowed down
-            search := pg_relation_size(rel) <= CASE WHEN changed THEN 1 ELSE 16 END * 1024 * 1024;
-            IF NOT search AND NOT changed AND rel <> ALL (tables) THEN
+            search := pg_relation_size(rel) <= least(budget, CASE WHEN changed THEN 1 ELSE 16 END * megabyte) AND mtm.sees_all_rows(rel);
+            IF search THEN
+                budget := budget - pg_relation_size(rel);
+            ELSIF NOT changed AND rel <> ALL (seen) THEN
                 RAISE WARNING 'row locks on table % were not sent to the other nodes', rel
-                    USING DETAIL = 'They were not taken by a top-level SELECT, and the table is too large to search for them.',
+                    USING DETAIL = 'They were not taken by a top-level SELECT, and the table is too large to search, or the role cannot read all of it.',
                     HINT = 'Lock the rows with a top-level SELECT on the table, or update them.';
             END IF;
         END IF;
-        PERFORM mtm.send_footprint_part(token, mtm.row_footprint(rel, strength, CASE WHEN count(*) <= most_rows THEN array_agg(place) END))
-        FROM (SELECT place, strength FROM unnest(tables, places, strengths) seen (id, place, strength) WHERE id = rel
+        RETURN QUERY SELECT mtm.row_footprint(rel, strength, CASE WHEN count(*) <= most_rows THEN array_agg(place) END)
+        FROM (SELECT place, strength FROM unnest(tables, places, strengths) listed (id, place, strength) WHERE id = rel
             UNION SELECT * FROM mtm.find_row_locks(rel) WHERE search) r
         GROUP BY strength;
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION mtm.is_running, mtm.find_row_locks, mtm.locked_by_foreign_key, mtm.row_key, mtm.row_footprint, mtm.changes_suffice,
-    mtm.send_footprint_part FROM public;
+
+-- Emits the footprints for superusers' tables, and those in the setting mtm.row_footprints. A table owner's code may have changed the
+-- latter, so they are kept to tables in which the transaction has locked rows.
+--
+-- Anyone may call it: it returns nothing, and capture ignores a message without the gateway's token.
+CREATE OR REPLACE FUNCTION mtm.send_row_locks(token text, tables oid[], places tid[], strengths int[], whole oid[], unseen boolean, triggering oid[],
+    named text[])
+RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    given jsonb := nullif(current_setting('mtm.row_footprints', true), '');
+    footprints jsonb[] := ARRAY(SELECT mtm.row_footprints(true, tables, places, strengths, whole, unseen, triggering, named));
+BEGIN
+    IF given IS NOT NULL THEN
+        footprints := footprints || ARRAY(SELECT jsonb_build_object(kind, jsonb_build_array(part))
+            FROM jsonb_array_elements(given) f, unnest('{rows,tables}'::text[]) kind, LATERAL (SELECT f -> kind -> 0) p (part)
+            WHERE ARRAY[part ->> 'schema', part ->> 'name'] IN (
+                    SELECT (pg_identify_object_as_address('pg_class'::regclass, relation, 0)).object_names
+                    FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'RowShareLock')
+                AND part - '{schema,name,mode,columns,keys}'::text[] = '{}' AND (kind = 'rows' OR part ->> 'mode' = 'ExclusiveLock'));
+    END IF;
+    PERFORM pg_logical_emit_message(true, 'mtm.footprint', convert_to(token || ' ' || f::text, 'UTF8')) FROM unnest(footprints) f WHERE f IS NOT NULL;
+END $$;

@@ -40,7 +40,19 @@ const rowLockTables = `
 	CREATE DOMAIN positive AS int CHECK (VALUE > 0);
 	CREATE TYPE pair AS (a positive, b text);
 	CREATE TABLE owned (id pair PRIMARY KEY);
-	ALTER TABLE owned OWNER TO keeper`
+	ALTER TABLE owned OWNER TO keeper;
+	GRANT INSERT ON done TO keeper;
+	CREATE FUNCTION planned() RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+		'BEGIN ASSERT current_setting(''role'') IN (''none'', current_user), ''ran as '' || current_user; RETURN 0; END';
+	CREATE TABLE tenant (id int PRIMARY KEY) PARTITION BY RANGE (id);
+	CREATE TABLE tenant1 PARTITION OF tenant DEFAULT;
+	CREATE STATISTICS planned ON (id + public.planned()) FROM tenant1;
+	INSERT INTO tenant VALUES (1), (2);
+	ALTER TABLE tenant OWNER TO keeper;
+	ALTER TABLE tenant1 OWNER TO keeper;
+	ALTER TABLE tenant ENABLE ROW LEVEL SECURITY;
+	CREATE POLICY shown ON tenant USING (current_setting('application_name') <> 'hide');
+	GRANT SELECT, UPDATE ON tenant TO narrow`
 
 // rowLockCase is a transaction on node 1, and a row lock on node 2 that it must conflict with, or must not.
 type rowLockCase struct{ name, locks, conflicts, spares string }
@@ -51,6 +63,7 @@ func accountLock(id, strength string) string {
 
 var (
 	firstAccount, secondAccount = accountLock("1", "SHARE"), accountLock("2", "UPDATE")
+	firstTenant, secondTenant   = "SELECT FROM tenant WHERE id = 1 FOR SHARE", "SELECT FROM tenant WHERE id = 2 FOR UPDATE"
 
 	rowLockCases = []rowLockCase{
 		{"empty select list", accountLock("1", "UPDATE"), accountLock("1", "KEY SHARE"), secondAccount},
@@ -68,6 +81,11 @@ var (
 			`SELECT FROM odd1 WHERE "a b" = '' FOR SHARE`, `SELECT FROM odd1 WHERE "a b" <> '' FOR UPDATE`},
 		{"composite key of another owner", "SELECT FROM owned WHERE (id).a = 1 FOR UPDATE", "SELECT FROM owned WHERE (id).a = 1 FOR SHARE",
 			"SELECT FROM owned WHERE (id).a = 2 FOR UPDATE"},
+		{"the owner's code keeps the client's rights", "SET LOCAL ROLE keeper; SELECT FROM tenant WHERE id = 1 FOR UPDATE", firstTenant, secondTenant},
+		{"search with the client's rights", "SET LOCAL ROLE keeper; (SELECT FROM tenant WHERE id = 1 FOR UPDATE)", firstTenant, secondTenant},
+		{"rights on the parent only", "SET LOCAL ROLE narrow; SELECT FROM tenant WHERE id = 1 FOR UPDATE", firstTenant, secondTenant},
+		{"row that a policy hides at the end", "SET LOCAL ROLE narrow; SELECT FROM tenant WHERE id = 1 FOR UPDATE; SET LOCAL application_name = hide",
+			firstTenant, secondAccount},
 		{"no key", "SELECT FROM keyless FOR UPDATE", "SELECT FROM keyless FOR SHARE", firstAccount},
 		{"view", "SELECT id FROM accounts WHERE id = 1 FOR UPDATE", firstAccount, secondAccount},
 		{"view that has a table's name", "SET LOCAL search_path = api, public; SELECT FROM large WHERE id = 1 FOR UPDATE", firstAccount, secondAccount},
