@@ -36,14 +36,16 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 			job = a.next(ctx, w)
 			continue
 		}
+		attempt := a.attempt
 		if job.reservation != nil {
+			attempt = a.attemptReserved
 			if s, job = a.hold(ctx, w, s, job.reservation); job == nil {
 				job = a.next(ctx, w)
 				continue
 			}
 		}
 		var err error
-		s, err = a.attempt(ctx, w, s, job)
+		s, err = attempt(ctx, w, s, job)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -17,6 +17,7 @@ import (
 type Reservation struct {
 	applier *Applier
 	owner   mtm.LockOwner
+	ageOf   func(wall uint64) uint64
 	orders  chan reserveOrder
 	yield   chan struct{} // the last step is to let an applier pass
 	payload chan struct{} // job is set
@@ -49,9 +50,10 @@ const (
 )
 
 // Reserve begins a reservation for the session owner. The caller must Close it. It fails if half of the workers hold one already.
-func (a *Applier) Reserve(owner mtm.LockOwner) (*Reservation, error) {
+// ageOf gives the age of a transaction that began here at wall, in microseconds since 1970.
+func (a *Applier) Reserve(owner mtm.LockOwner, ageOf func(wall uint64) uint64) (*Reservation, error) {
 	r := &Reservation{
-		applier: a, owner: owner, orders: make(chan reserveOrder), yield: make(chan struct{}, 1), payload: make(chan struct{}, 1),
+		applier: a, owner: owner, ageOf: ageOf, orders: make(chan reserveOrder), yield: make(chan struct{}, 1), payload: make(chan struct{}, 1),
 		closed: make(chan struct{}), ended: make(chan struct{}),
 	}
 	r.close = sync.OnceFunc(func() { close(r.closed) })
@@ -147,7 +149,7 @@ func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 
 // letsPass reports whether the last step gives way to job, and counts that. Caller holds Applier.mu.
 func (r *Reservation) letsPass(job *applyJob) bool {
-	older := job.age < uint64(r.asked.UnixMicro())
+	older := job.age < r.ageOf(uint64(r.asked.UnixMicro()))
 	if r.passes == nil || r.passes[job.GID] >= maxPasses || !older && time.Since(r.asked) > reserveCourtesy {
 		return false
 	}

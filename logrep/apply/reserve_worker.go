@@ -57,7 +57,7 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 
 	switch {
 	case err != nil:
-	case job == nil || job.IsCancelled():
+	case job == nil:
 		err = postgres.Run(ctx, s.Conn, "ROLLBACK")
 	case len(h.steps) > 0: // the payload runs outside of subtransactions, as it does without a reservation
 		err = postgres.Run(ctx, s.Conn, "RELEASE "+h.steps[0].savepoint())
@@ -70,6 +70,20 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 		s = nil
 	}
 	return s, job
+}
+
+// attemptReserved is attempt in the session that hold returned. A job that fails before it runs must not leave the locks behind.
+func (a *Applier) attemptReserved(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob) (*executor.Session, error) {
+	s, err := a.attempt(ctx, w, s, job)
+	if err == nil || s == nil {
+		return s, err
+	}
+	defer postgres.Interruptible(ctx, s.Conn)()
+	if s.Rollback() != nil {
+		s.Close()
+		s = nil
+	}
+	return s, err
 }
 
 // beginReserved opens a transaction in s, or in a new session if s is lost.

@@ -68,7 +68,7 @@ var phrases = []struct {
 	{"concurrently", regexp.MustCompile(`\bview\s+concurrently\b`), Unpreparable},
 	{"for", lockingPhrase, LocksRows},
 	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
-	{"lock", regexp.MustCompile(`\block\s+(?:table\b|only\b|["%']|[^\s;,]+\s*(?:[;,'$]|(?:in|nowait)\b|$))`), LocksTable},
+	{"lock", regexp.MustCompile(`(?:^|[;'$\n]|\*/|\b(?:begin|then|else|loop)\s)\s*lock\s+(?:table\b|only\b|["%']|[^\s;,]+\s*(?:[;,'$]|(?:in|nowait)\b|$))`), LocksTable},
 	{"exception", regexp.MustCompile(`\bexception(?:\s|--[^\n]*\n|/\*[^*]*\*/)+when\b`), Undoes},
 }
 

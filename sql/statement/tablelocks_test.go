@@ -80,7 +80,7 @@ func TestSourceShowsLockTable(t *testing.T) {
 	for source, want := range map[string]bool{
 		"BEGIN LOCK TABLE t; END": true, "BEGIN lock s.t; END": true, "LOCK t IN SHARE MODE": true, "LOCK a, b": true,
 		"EXECUTE format('LOCK %I', name)": true, "EXECUTE 'LOCK ' || name": true,
-		"PERFORM pg_advisory_lock (1)": false, "-- we lock the row first": false, "UPDATE t SET lock = 1": false,
+		"RAISE 'could not lock row'": false, "PERFORM pg_advisory_lock (1)": false, "-- we lock the row first": false, "UPDATE t SET lock = 1": false,
 	} {
 		require.Equal(t, want, statement.ReadCode(source).Effects&statement.LocksTable != 0, source)
 	}

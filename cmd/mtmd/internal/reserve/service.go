@@ -52,7 +52,7 @@ func (svc *Service) Run(ctx context.Context) error {
 // Changed takes each new status of this node, and ends the reservations that have lost their link or generation.
 func (svc *Service) Changed(s coordinator.Status) {
 	peers := s.Generation.Members.Intersect(s.Connected).Without(svc.cfg.NodeID)
-	if !s.Generation.Members.Has(svc.cfg.NodeID) {
+	if s.Status != mtm.StatusOnline { // recovery would wait for a reservation, and the payload that ends it for recovery
 		peers = 0
 	}
 	svc.mu.Lock()
