@@ -44,7 +44,7 @@ const maxLockedTables = 1000
 var catalogOperators = strings.NewReplacer(" = ", " OPERATOR(pg_catalog.=) ", " <> ", " OPERATOR(pg_catalog.<>) ", " || ", " OPERATOR(pg_catalog.||) ")
 
 // namedTables resolves names $1 with modes $2, reaches $3 and privileges $4 for the session of process $5. It gives a JSON array of
-// lockedTable, in hex. It leaves out what the role may not lock, what is not replicated, and what the transaction has locked so already,
+// lockedTable, in hex. It leaves out what the role may not lock, what is not logged, and what the transaction has locked so already,
 // as it has every table that it created. In another session, to_regclass does not see that a temporary table hides a name; the session's
 // temporary schema has the number with which its virtual transaction ID begins.
 var namedTables = catalogOperators.Replace(`WITH RECURSIVE held AS MATERIALIZED (
@@ -68,7 +68,6 @@ var namedTables = catalogOperators.Replace(`WITH RECURSIVE held AS MATERIALIZED 
     pg_catalog.has_table_privilege(c.oid, '` + string(statement.LockPrivileges) + `') AND pg_catalog.has_schema_privilege(n.oid, 'USAGE') AS lockable
   FROM tree t JOIN pg_catalog.pg_class c ON c.oid = t.rel JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
   WHERE pg_catalog.pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm'
-    AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid::pg_catalog.oid = c.oid)
     AND NOT EXISTS (SELECT FROM held h WHERE h.relation = c.oid AND (h.mode = t.mode OR h.mode = 'AccessExclusiveLock'))
   LIMIT ` + strconv.Itoa(maxLockedTables) + `
 )
@@ -128,6 +127,7 @@ func (s *session) planLocks(locks *statement.TableLocks) (plan lockPlan, ok bool
 	if text, err := hex.DecodeString(found); !ok || err != nil || json.Unmarshal(text, &plan.tables) != nil || len(plan.tables) == 0 {
 		return lockPlan{}, ok
 	}
+	plan.tables = s.srv.withoutLocal(plan.tables)
 	slices.SortFunc(plan.tables, inKeyOrder)
 	plan.nowait = locks.NoWait
 	for _, limit := range []struct{ setting, code, name string }{
@@ -170,6 +170,18 @@ func (s *session) resolveOutside(params [5]string) (found string, ok bool) {
 		s.srv.conf.Log.Debug("could not resolve the tables of LOCK TABLE", keyError, err)
 	}
 	return found, true
+}
+
+// withoutLocal removes the local tables, or none if it cannot tell. In the client's session the query would leave a lock behind.
+func (s *Server) withoutLocal(tables []lockedTable) []lockedTable {
+	if s.own == nil {
+		return tables
+	}
+	local, err := lookUp(s.own, func(ctx context.Context, conn *pgx.Conn) ([]uint32, error) {
+		rows, _ := conn.Query(ctx, "SELECT relid::oid FROM mtm.local_tables") // rows has the error
+		return pgx.CollectRows(rows, pgx.RowTo[uint32])
+	})
+	return slices.DeleteFunc(tables, func(t lockedTable) bool { return err == nil && slices.Contains(local, t.OID) })
 }
 
 // stepsHeld counts the steps up to the last of which PostgreSQL still holds a lock for the session. If it cannot tell, that is all.

@@ -47,7 +47,7 @@ BEGIN;
 ALTER TABLE x ALTER id SET STATISTICS 10;
 ALTER TABLE u ADD n int;
 CREATE VIEW my_locks AS SELECT relname, mode FROM pg_locks l JOIN pg_class c ON c.oid = l.relation WHERE pid = pg_backend_pid() AND relnamespace <> 'pg_catalog'::regnamespace;
-SELECT * FROM my_locks WHERE relname !~ 'toast' AND relname <> 'said' ORDER BY 1, 2; -- DDL is announced by a row of mtm.said
+SELECT * FROM my_locks WHERE relname !~ 'toast' AND relname NOT IN ('said', 'said_pkey') ORDER BY 1, 2; -- DDL is announced by a row of mtm.said
 ROLLBACK;
 CREATE FUNCTION vacuumed() RETURNS void LANGUAGE sql AS 'VACUUM';
 \set VERBOSITY default
