@@ -9,6 +9,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/internal/postgres"
 )
 
 func sayFootprint(t *testing.T, f mtm.Footprint) string {
@@ -55,4 +56,17 @@ func TestFootprints(t *testing.T) {
 	r.Apply(c.GID, 1, c.Payload)
 	sink.Reach(1)
 	p.Same("t")
+}
+
+func TestWhatMayBeCommittedWinsAgainstEverySession(t *testing.T) {
+	p := newPair(t, "CREATE TABLE t (v text)")
+	holder := p.B.Session()
+	require.NoError(t, postgres.Run(t.Context(), holder, "SELECT pg_advisory_lock(7)"))
+	c := p.Prepare("INSERT INTO t VALUES ('a')", sayFootprint(t, mtm.Footprint{Advisory: []mtm.AdvisoryLock{
+		{AdvisoryKey: mtm.AdvisoryKey{ObjID: 7, ObjSubID: 1}, Mode: mtm.LockExclusive},
+	}}))
+	p.Applier.Insist(c.GID, 0, c.Payload)
+	require.Nil(t, pgtest.Wait(t, p.Sink.Applies, "Applied").Err)
+	p.Finish(c.GID, true)
+	require.Error(t, postgres.Run(t.Context(), holder, "SELECT"), "the holder was terminated")
 }

@@ -7,6 +7,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -50,16 +51,25 @@ func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
 	await.Signal(a.look)
 }
 
-// spares reports whether the session that blocks job keeps its transaction for now.
+// spares reports whether the wait of job for a session is settled for now, so that the session's transaction is not to be aborted.
 func (m *lockMonitor) spares(ctx context.Context, job *applyJob, w postgres.LockWait) (bool, error) {
-	if m.arbiter == nil || job.insists {
+	if m.arbiter == nil && !job.insists {
 		return false, nil
 	}
 	rows, err := postgres.Ask(ctx, m.conn, postgres.AskHolder, strconv.Itoa(int(w.Blocker)), strconv.Itoa(int(w.PID)))
 	if err != nil || len(rows) == 0 || job.IsCancelled() { // no row: the wait is over
 		return true, err
 	}
-	verdict := m.arbiter(parseContest(job.age, w.Blocker, rows[0]))
+	contest := parseContest(job.age, w.Blocker, rows[0])
+	if job.insists {
+		if !contest.Advisory {
+			return false, nil
+		}
+		// The lock may be of session level, which only the end of the session releases. To go on without it would let two holders commit.
+		m.cfg.Log.Warn("terminating a session whose advisory lock blocks a transaction that may be committed", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
+		return true, postgres.StopBlocker(ctx, m.conn, postgres.AskTerminate, w)
+	}
+	verdict := m.arbiter(contest)
 	if verdict.Refuse != nil {
 		m.refuse(job, verdict.Refuse)
 	}

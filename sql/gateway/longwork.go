@@ -81,6 +81,23 @@ type winnerWait struct {
 	end    context.CancelCauseFunc
 }
 
+// awaitedWinner is the winner that a statement waited for last. Waits in a row for the same one are one wait to lock_timeout.
+type awaitedWinner struct {
+	winner mtm.Winner
+	since  time.Time
+}
+
+// begin notes a wait for winner, and returns how long it has been waited for already.
+func (a *awaitedWinner) begin(winner mtm.Winner) time.Duration {
+	if winner.Advisory {
+		winner.Began = 0 // the lock outlasts its transactions
+	}
+	if a.since.IsZero() || a.winner != winner {
+		*a = awaitedWinner{winner, time.Now()}
+	}
+	return time.Since(a.since)
+}
+
 // RetryWaits lists the sessions, by PostgreSQL process, that wait for a winner before their statement is repeated.
 func (s *Server) RetryWaits() map[int32]mtm.Winner {
 	waits := map[int32]mtm.Winner{}
@@ -139,6 +156,9 @@ func (s *session) askTimeouts() (t clientTimeouts, failure *mtm.Error, err error
 	return clientTimeouts{t.idle * time.Millisecond, t.lock * time.Millisecond, t.statement * time.Millisecond}, nil, nil
 }
 
+// maxWaitPause bounds the pause, in milliseconds, that keeps repetitions from spinning if each winner has ended before it is waited for.
+const maxWaitPause = 100
+
 // waitCheck is how often a waiting session checks that it may go on. That also keeps it from idle_session_timeout.
 const waitCheck = time.Second
 
@@ -162,8 +182,8 @@ func (s *session) awaitWinner(ctx context.Context, u *unit, began time.Time) (fa
 			end(&mtm.Error{Code: code, Msg: "canceling statement due to " + setting + " timeout", Detail: lost.Detail})
 		})
 	}
-	if timeouts.lock > 0 {
-		defer expire(timeouts.lock, "55P03", "lock").Stop()
+	if waited := u.awaited.begin(*lost.Winner); timeouts.lock > 0 {
+		defer expire(timeouts.lock-waited, "55P03", "lock").Stop()
 	}
 	if timeouts.statement > 0 {
 		left := timeouts.statement - time.Since(began)

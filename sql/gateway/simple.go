@@ -28,8 +28,9 @@ type unit struct {
 	open      bool // PostgreSQL would not prepare it: its session holds it open
 	bare      bool // the statement is run in a way that touches fewer temporary objects: see fallback
 
-	lost  *mtm.Error // why it is repeated, if it lost a conflict
-	waits int        // repetitions that followed the end of a winner, and do not count
+	lost    *mtm.Error // why it is repeated, if it lost a conflict
+	waits   int        // repetitions that followed the end of a winner, and do not count
+	awaited awaitedWinner
 }
 
 func (u *unit) markWrote() {

@@ -199,7 +199,7 @@ func (s *session) tryAgain(u *unit, e *mtm.Error, n int) bool {
 	case mtm.SafeToRetry(e) && n < s.srv.conf.RetryAutocommit:
 		s.srv.count.retried.Add(1)
 		u.lost = e
-		time.Sleep(time.Duration(n*n) * time.Millisecond)
+		time.Sleep(time.Duration(n*n+min(u.waits*u.waits, maxWaitPause)) * time.Millisecond)
 		return true
 	}
 	return false

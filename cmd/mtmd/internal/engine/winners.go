@@ -28,7 +28,7 @@ func (e *Engine) AwaitWinner(ctx context.Context, w mtm.Winner) error {
 	if m == nil {
 		return errors.New("the node is not ready yet")
 	}
-	defer e.activity.use()()
+	defer e.activity.use(w.Advisory)()
 	tick := time.NewTicker(winnerPoll)
 	defer tick.Stop()
 	var commit mtm.GID
@@ -69,6 +69,7 @@ func (e *Engine) CommitsWith(node mtm.NodeID) bool {
 type activity struct {
 	mu       sync.Mutex
 	users    int
+	advisory int // of those, how many need pg_locks
 	conn     *pgx.Conn
 	readAt   time.Time
 	sessions map[uint32]sessionActivity // by process; replaced, never changed
@@ -76,19 +77,26 @@ type activity struct {
 
 type sessionActivity struct {
 	began    int64 // as mtm.Winner.Began; 0: it is in no transaction
-	advisory bool  // it holds an advisory lock
+	advisory bool  // it holds or awaits an advisory lock; known only while somebody waits for such a winner
 }
 
 const activitySQL = `SELECT pid, COALESCE((extract(epoch FROM xact_start) * 1000000)::int8, 0),
-	pid IN (SELECT l.pid FROM pg_catalog.pg_locks l WHERE locktype = 'advisory' AND granted AND l.pid IS NOT NULL) FROM pg_catalog.pg_stat_activity`
+	$1 AND pid IN (SELECT l.pid FROM pg_catalog.pg_locks l WHERE $1 AND locktype = 'advisory' AND l.pid IS NOT NULL) FROM pg_catalog.pg_stat_activity`
 
-func (a *activity) use() (done func()) {
+func (a *activity) use(advisory bool) (done func()) {
+	locks := 0
+	if advisory {
+		locks = 1
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.users++
+	a.advisory += locks
+	a.readAt = time.Time{} // what was read may lack the locks
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
+		a.advisory -= locks
 		if a.users--; a.users == 0 {
 			a.disconnect()
 		}
@@ -122,7 +130,7 @@ func (a *activity) read(ctx context.Context, connect localpg.ConnectFunc, after 
 	var pid uint32
 	var one sessionActivity
 	sessions, now := map[uint32]sessionActivity{}, time.Now()
-	rows, _ := a.conn.Query(ctx, activitySQL) // ForEachRow returns its error
+	rows, _ := a.conn.Query(ctx, activitySQL, a.advisory > 0) // ForEachRow returns its error
 	if _, err := pgx.ForEachRow(rows, []any{&pid, &one.began, &one.advisory}, func() error { sessions[pid] = one; return nil }); err != nil {
 		a.disconnect()
 		return nil, err
