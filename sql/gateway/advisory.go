@@ -35,7 +35,7 @@ const (
 
 // advisoryLocks is the cluster-wide advisory locks of one session.
 type advisoryLocks struct {
-	used    atomic.Bool // the session has asked for one; until then the fields under mu are not looked at
+	used    atomic.Bool // the session has asked for one, or may have taken one out of sight; until then the fields under mu are not looked at
 	holding atomic.Bool // held is not empty
 	lasting atomic.Bool // one of held is of session level
 
@@ -48,6 +48,7 @@ type advisoryLocks struct {
 	closed  bool         // the session has ended
 
 	hiddenUnlock atomic.Bool // the unit that runs may unlock without telling
+	recheck      bool        // belongs to PostgreSQL's goroutine: recheckSessionLocks is due
 	twoPhase     bool        // belongs to the client's goroutine: see forUserTwoPhase
 }
 
@@ -215,12 +216,21 @@ func (s *session) advisoryAnswer(typ byte, msg []byte) {
 	}
 	if typ == 'Z' {
 		s.endRequest(false)
-		a.note(a.hiddenUnlock.Swap(false), msg[5] != 'T')
+		last, unlocks := s.answersLast(), a.hiddenUnlock.Load()
+		if last { // else the statement may come behind this ReadyForQuery
+			a.hiddenUnlock.Store(false)
+		}
+		a.note(unlocks, msg[5] != 'T')
 		s.releaseEnded(msg[5])
+		if a.recheck = a.recheck || unlocks; a.recheck && last && msg[5] == 'I' {
+			a.recheck = false
+			s.recheckSessionLocks()
+		}
 		return
 	}
 	switch tag, _, _ := wire.Cut(msg[5:]); string(tag) {
 	case "DISCARD ALL":
+		a.recheck = true
 		a.note(true, false)
 	case "COMMIT", "ROLLBACK", "PREPARE TRANSACTION":
 		a.note(false, true)
@@ -229,6 +239,29 @@ func (s *session) advisoryAnswer(typ byte, msg []byte) {
 	}
 	if s.br.Buffered() == 0 { // in a pipeline no ReadyForQuery need follow
 		s.releaseEnded(0)
+	}
+}
+
+// answersLast reports whether the next ReadyForQuery is the last answer that is owed.
+func (s *session) answersLast() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	owed := s.queue.pending()
+	return s.queue.syncs == 1 && strings.IndexByte("QSF", owed[len(owed)-1].op) >= 0
+}
+
+// recheckSessionLocks lets the commits of an idle backend that holds no advisory lock go without a look at its locks again.
+func (s *session) recheckSessionLocks() {
+	s.mu.Lock()
+	may := s.tx.sessionLocks
+	s.mu.Unlock()
+	if !may || s.srv.signals == nil || s.advisory.holding.Load() {
+		return
+	}
+	if locks, err := s.srv.backendLocks(s.pid); err == nil && len(locks) == 0 {
+		s.mu.Lock()
+		s.tx.sessionLocks = false
+		s.mu.Unlock()
 	}
 }
 

@@ -142,20 +142,21 @@ func TestAdvisoryLocksEndWithTheLocalOnes(t *testing.T) {
 	h, m, _ := withAdvisoryLocks(t)
 	const write = "insert into t values (1, 'x') on conflict (id) do update set v = 'y'"
 	for name, script := range map[string]string{
-		"counted":        "select pg_advisory_lock(1) => 1|select pg_try_advisory_lock(1) => 1|select pg_advisory_unlock(1) => 1|select pg_advisory_unlock(1) =>",
-		"forms":          `select pg_catalog.pg_advisory_lock(-1, -2), "pg_advisory_lock_shared"(-5000000000) => -1,-2 -5000000000s|select pg_advisory_unlock_all() =>`,
-		"both modes":     "select pg_advisory_lock_shared(1) => 1s|select from PG_ADVISORY_LOCK(1) => 1 1s|select pg_advisory_unlock_shared(1) => 1|discard all =>",
-		"autocommit":     "select pg_advisory_xact_lock(1) =>|insert into t select 2, 'x' where pg_try_advisory_xact_lock(1) on conflict do nothing =>",
-		"commit":         "begin =>|select pg_advisory_xact_lock(1) => 1|commit =>|begin =>|select pg_advisory_xact_lock_shared(1, 2) => 1,2s|" + write + " => 1,2s|commit =>",
-		"chain":          "begin =>|select pg_advisory_xact_lock(1) => 1|commit and chain =>|select pg_advisory_xact_lock(2) => 2|" + write + " => 2|commit and chain =>|rollback =>",
-		"savepoint":      "begin =>|select pg_advisory_xact_lock(1) => 1|savepoint s => 1|select pg_advisory_xact_lock(2), pg_advisory_lock(3) => 1 2 3|rollback to s => 1 3|rollback => 3|discard all =>",
-		"error":          "begin =>|select pg_advisory_xact_lock(1) => 1|savepoint s => 1|select pg_advisory_xact_lock(2) => 1 2|!select 1/0 => 1|rollback =>",
-		"failed prepare": "begin =>|select pg_advisory_xact_lock(1) => 1|insert into child values (1, 77) => 1|!commit =>",
-		"both levels":    "select pg_advisory_lock(1) => 1|begin => 1|select pg_advisory_xact_lock(1) => 1|select pg_advisory_unlock(1) => 1|commit =>",
-		"held open":      "select pg_advisory_lock(1) => 1|begin => 1|select pg_advisory_xact_lock(1), pg_advisory_xact_lock(2) => 1 2|" + write + " => 1 2|commit => 1|discard all =>",
-		"hidden unlock":  "select pg_advisory_lock(1) => 1|select al.unlocks(1) =>",
-		"SQL PREPARE":    "prepare p (int) as select pg_advisory_lock($1) =>|execute p (4) => 4|select pg_advisory_unlock(4) =>",
-		"runs once":      "select pg_advisory_lock(1), pg_catalog.query_to_xml('select writes()', true, true, '') => 1|select pg_advisory_unlock(1) =>",
+		"counted":         "select pg_advisory_lock(1) => 1|select pg_try_advisory_lock(1) => 1|select pg_advisory_unlock(1) => 1|select pg_advisory_unlock(1) =>",
+		"forms":           `select pg_catalog.pg_advisory_lock(-1, -2), "pg_advisory_lock_shared"(-5000000000) => -1,-2 -5000000000s|select pg_advisory_unlock_all() =>`,
+		"both modes":      "select pg_advisory_lock_shared(1) => 1s|select from PG_ADVISORY_LOCK(1) => 1 1s|select pg_advisory_unlock_shared(1) => 1|discard all =>",
+		"autocommit":      "select pg_advisory_xact_lock(1) =>|insert into t select 2, 'x' where pg_try_advisory_xact_lock(1) on conflict do nothing =>",
+		"commit":          "begin =>|select pg_advisory_xact_lock(1) => 1|commit =>|begin =>|select pg_advisory_xact_lock_shared(1, 2) => 1,2s|" + write + " => 1,2s|commit =>",
+		"chain":           "begin =>|select pg_advisory_xact_lock(1) => 1|commit and chain =>|select pg_advisory_xact_lock(2) => 2|" + write + " => 2|commit and chain =>|rollback =>",
+		"savepoint":       "begin =>|select pg_advisory_xact_lock(1) => 1|savepoint s => 1|select pg_advisory_xact_lock(2), pg_advisory_lock(3) => 1 2 3|rollback to s => 1 3|rollback => 3|discard all =>",
+		"error":           "begin =>|select pg_advisory_xact_lock(1) => 1|savepoint s => 1|select pg_advisory_xact_lock(2) => 1 2|!select 1/0 => 1|rollback =>",
+		"failed prepare":  "begin =>|select pg_advisory_xact_lock(1) => 1|insert into child values (1, 77) => 1|!commit =>",
+		"both levels":     "select pg_advisory_lock(1) => 1|begin => 1|select pg_advisory_xact_lock(1) => 1|select pg_advisory_unlock(1) => 1|commit =>",
+		"held open":       "select pg_advisory_lock(1) => 1|begin => 1|select pg_advisory_xact_lock(1), pg_advisory_xact_lock(2) => 1 2|" + write + " => 1 2|commit => 1|discard all =>",
+		"hidden unlock":   "select pg_advisory_lock(1) => 1|select al.unlocks(1) =>",
+		"behind our Sync": "select pg_advisory_lock(1) => 1|select pg_sleep(0.05), al.unlocks(1), (select count(*) from pg_prepared_statements) =>",
+		"SQL PREPARE":     "prepare p (int) as select pg_advisory_lock($1) =>|execute p (4) => 4|select pg_advisory_unlock(4) =>",
+		"runs once":       "select pg_advisory_lock(1), pg_catalog.query_to_xml('select writes()', true, true, '') => 1|select pg_advisory_unlock(1) =>",
 	} {
 		for _, extended := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " ", extended), func(t *testing.T) {
@@ -206,11 +207,13 @@ func TestAdvisoryLockWaitsForAnotherNode(t *testing.T) {
 	require.Equal(t, "2", m.holds())
 	require.True(t, h.KeepsAdvisoryLocks(int32(conn.PgConn().PID())))
 
+	release = m.takeRemotely("2") // the manager makes it wait, too
 	second := later(h.connect(t, pgx.QueryExecModeExec), "select pg_advisory_xact_lock(2)")
 	require.Eventually(t, func() bool {
 		return h.direct(t, "select count(*) from pg_locks where locktype = 'advisory' and objid = 2 and mode = 'ExclusiveLock' and not granted") == 1
 	}, 30*time.Second, time.Millisecond, "a waiter on the holder's node shows in pg_locks")
 	require.NoError(t, conn.Close(bg))
+	release()
 	require.NoError(t, <-second)
 	require.Eventually(t, func() bool { return m.holds() == "" }, 30*time.Second, time.Millisecond)
 }
@@ -328,4 +331,34 @@ func TestAdvisoryWaiterEndsWithoutItsGateway(t *testing.T) {
 	}
 	require.NoError(t, r.Close())
 	require.Eventually(t, waiters(0), 30*time.Second, 10*time.Millisecond)
+}
+
+func TestAdvisoryWaiterDoesNotQueueBehindAPreparedTransaction(t *testing.T) {
+	h, m, _ := withAdvisoryLocks(t)
+	applier := mustExec(t, direct(t))
+	applier("begin; select pg_advisory_xact_lock(2); prepare transaction 'applied'")
+	release := m.takeRemotely("2")
+	done := later(h.connect(t, pgx.QueryExecModeExec), "select pg_advisory_xact_lock(2)")
+	m.awaitWaiting(t, 1)
+	require.Never(t, func() bool {
+		return h.direct(t, "select count(*) from pg_locks where locktype = 'advisory' and not granted") > 0
+	}, 200*time.Millisecond, 10*time.Millisecond, "it would be in the way of the holder's next transaction")
+	applier("commit prepared 'applied'")
+	release()
+	require.NoError(t, <-done)
+}
+
+func TestSessionWithoutAdvisoryLocksIsOrdinaryAgain(t *testing.T) {
+	h, _, _ := withAdvisoryLocks(t)
+	conn := h.connect(t, pgx.QueryExecModeExec)
+	for _, step := range []struct {
+		sql   string
+		keeps bool
+	}{
+		{"select pg_advisory_lock(1)", true}, {"select pg_advisory_unlock(1)", false},
+		{"select al.keeps(1), al.keeps(2)", true}, {"select al.unlocks(1)", true}, {"discard all", false},
+	} {
+		mustExec(t, conn)(step.sql)
+		require.Equal(t, step.keeps, h.KeepsAdvisoryLocks(int32(conn.PgConn().PID())), step.sql)
+	}
 }

@@ -59,7 +59,7 @@ func (s *session) noteEffects(st *statement.Statement) {
 	if st.ReadsOrWrites() && st.Verb == "" && (defined.Effects != 0 || len(defined.Calls) > 0) { // it may run what the transaction has defined
 		effects |= s.srv.currentRoutines().effectsOf(defined)
 	}
-	known := s.srv.routines.Load()
+	known, clusterLocks := s.srv.routines.Load(), s.srv.clusterLocks()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b := &s.tx.block
@@ -73,6 +73,9 @@ func (s *session) noteEffects(st *statement.Statement) {
 		}
 	}
 	b.effects |= effects
+	if effects&statement.SessionLock != 0 && clusterLocks {
+		s.advisory.used.Store(true)
+	}
 	if effects&(statement.Unlocks|statement.UnlocksAll) != 0 {
 		s.advisory.hiddenUnlock.Store(true)
 	}

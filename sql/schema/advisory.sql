@@ -37,12 +37,19 @@ BEGIN
         ELSE pg_advisory_lock(key1::int4, key2) END IS NOT NULL;
 END $$;
 
--- Waits in PostgreSQL's queue while another process of this node holds the lock exclusively, and does not keep it: the applier of the
--- cluster's holder needs it. Queueing behind a shared holder would block the appliers of the other shared holders.
+-- Waits in PostgreSQL's queue while another client of this node holds the lock exclusively, and does not keep it: the applier of the
+-- cluster's holder needs it. Queueing behind a shared holder, an applier or a prepared transaction would block the next applier.
 CREATE OR REPLACE FUNCTION mtm.advisory_queue(key1 int8, key2 int4, shared boolean) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF NOT mtm.advisory_local(key1, key2, true, true, true) THEN
+    IF EXISTS (SELECT FROM pg_locks l
+        WHERE locktype = 'advisory' AND mode = 'ExclusiveLock' AND granted AND l.pid <> pg_backend_pid()
+            AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+            AND objsubid = CASE WHEN key2 IS NULL THEN 1 ELSE 2 END
+            AND classid::int8 = CASE WHEN key2 IS NULL THEN key1 >> 32 ELSE key1 END & 4294967295
+            AND objid::int8 = coalesce(key2, key1) & 4294967295
+            AND (SELECT application_name FROM pg_stat_get_activity(l.pid)) IS DISTINCT FROM 'mtm_apply')
+    THEN
         PERFORM mtm.advisory_local(key1, key2, shared, true, false);
     END IF;
     RAISE SQLSTATE 'MTM02'; -- only a rollback releases a transaction-level lock
@@ -62,9 +69,6 @@ DECLARE
 BEGIN
     IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' THEN
         RETURN mtm.advisory_local(key1, key2, shared, xact, try);
-    END IF;
-    IF NOT try THEN
-        PERFORM mtm.advisory_queue(key1, key2, shared);
     END IF;
     ticket := hashtextextended(gen_random_uuid()::text, 0) & ~1::int8; -- random() would disturb the client's setseed()
     RAISE INFO 'acquire % % % % % %', ticket, key1, coalesce(key2::text, '-'), shared, xact, try USING ERRCODE = 'MTM02';
