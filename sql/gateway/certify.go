@@ -29,11 +29,10 @@ type Certifier interface {
 // serialState is what a session needs to have its transactions certified. It belongs to the client's goroutine, which changes since under
 // session.mu.
 type serialState struct {
-	since    uint64  // Certifier.Mark, before the snapshot of the open transaction
-	imported *uint64 // the same for a snapshot that SET TRANSACTION SNAPSHOT imports
-	begun    bool    // the last unit was a BEGIN alone, which takes no snapshot
-	likely   bool    // the session has asked for SERIALIZABLE; others are spared accessText
-	enforced bool    // the setting was on when the commit began
+	since    uint64 // Certifier.Mark, before the snapshot of the open transaction
+	begun    bool   // the last unit was a BEGIN alone, which takes no snapshot
+	likely   bool   // the session has asked for SERIALIZABLE; others are spared accessText
+	enforced bool   // the setting was on when the commit began
 }
 
 // settingIsolation is read at the start of a session.
@@ -80,7 +79,7 @@ var errUnseenIsolation = &mtm.Error{
 
 func (s *Server) certifies() bool { return s.conf.Certifier != nil && s.clusterLocks() }
 
-// noteIsolation looks in the statements of text for what chooses SERIALIZABLE, or imports a snapshot.
+// noteIsolation looks in the statements of text for what chooses SERIALIZABLE.
 func (s *session) noteIsolation(stmts []*statement.Statement, text string) {
 	serial, configures := &s.commit.serial, false
 	for _, st := range stmts {
@@ -88,13 +87,19 @@ func (s *session) noteIsolation(stmts []*statement.Statement, text string) {
 		if st.Kind != statement.Begin && st.Kind != statement.Session {
 			continue
 		}
-		words := strings.ToLower(st.Text(text))
-		serial.likely = serial.likely || strings.Contains(words, "serializable")
-		if strings.Contains(words, "snapshot") && strings.Contains(words, "transaction") {
-			serial.imported = new(s.srv.oldestMark())
-		}
+		serial.likely = serial.likely || strings.Contains(strings.ToLower(st.Text(text)), "serializable")
 	}
 	serial.likely = serial.likely || configures && strings.Contains(strings.ToLower(text), "transaction_isolation")
+}
+
+// noteImport moves the mark back if st, which is about to run, imports the snapshot of another open transaction.
+func (s *session) noteImport(st *statement.Statement) {
+	if st.Has(statement.ImportsSnapshot) {
+		oldest := s.srv.oldestMark()
+		s.mu.Lock()
+		s.commit.serial.since = min(s.commit.serial.since, oldest)
+		s.mu.Unlock()
+	}
 }
 
 // oldestMark precedes the snapshots of all open transactions.
@@ -158,10 +163,6 @@ func (s *session) injectAccess(check injected) {
 // certify has a prepared transaction checked if it is serializable. answer is that of the statements of injectAccess.
 func (s *session) certify(gid mtm.GID, answer string) {
 	serial := &s.commit.serial
-	since := serial.since
-	if serial.imported != nil {
-		since, serial.imported = min(since, *serial.imported), nil
-	}
 	if !serial.enforced {
 		s.warnSerializable(answer)
 		return
@@ -171,7 +172,7 @@ func (s *session) certify(gid mtm.GID, answer string) {
 	}
 	serial.likely = true
 	if access, pending, ok := parseAccess(answer); ok {
-		s.srv.conf.Certifier.Certify(gid, since, access, pending)
+		s.srv.conf.Certifier.Certify(gid, serial.since, access, pending)
 	} else {
 		s.srv.conf.Certifier.Abort(gid, errUnseenIsolation)
 	}

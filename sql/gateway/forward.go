@@ -23,6 +23,7 @@ func (s *session) beforeStatement(c clientStatement) {
 		return
 	}
 	s.noteEffects(c.stmt)
+	s.noteImport(c.stmt)
 	s.noteRowLocks(c)
 	s.noteTemporary(c.stmt)
 	s.noteTableLocks(c.stmt)

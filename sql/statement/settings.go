@@ -18,6 +18,9 @@ func settings(w words, s *Statement) {
 	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end]) {
 		s.Flags |= SetsGuard
 	}
+	if w.at(0) == t.Token_SET && (w.is(1, t.Token_TRANSACTION, t.Token_SNAPSHOT) || w.is(2, t.Token_TRANSACTION, t.Token_SNAPSHOT)) {
+		s.Flags |= ImportsSnapshot
+	}
 	const name = "client_connection_check_interval"
 	off := w.at(0) == t.Token_SET && strings.Trim(w.word(len(w.tokens)-1), "'") == "0"
 	for i, tok := range w.tokens {

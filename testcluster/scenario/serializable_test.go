@@ -156,8 +156,12 @@ func serialImport(t *testing.T, c *testcluster.Cluster) {
 	execOnce(t, exporter, beginSerializable)
 	snapshot := one[string](t, exporter, "SELECT pg_export_snapshot()")
 	execOnce(t, c.Node(2).Connect(), beginSerializable, "INSERT INTO a VALUES (1)", "COMMIT")
-	execOnce(t, importer, beginSerializable, "SET TRANSACTION SNAPSHOT '"+snapshot+"'", "INSERT INTO b SELECT count(*) FROM a")
-	requireNotSerializable(t, importer, "public.a")
+	_, err := importer.Prepare(t.Context(), "import", "SET TRANSACTION SNAPSHOT '"+snapshot+"'")
+	require.NoError(t, err)
+	for range 2 { // the retry sends no Parse
+		execOnce(t, importer, beginSerializable, "import", "INSERT INTO b SELECT count(*) FROM a")
+		requireNotSerializable(t, importer, "public.a")
+	}
 	execOnce(t, exporter, "ROLLBACK")
 }
 
