@@ -69,7 +69,7 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	d.blocks = seqalloc.New(seqalloc.Config{Commits: d.engine.Commits(), Connect: d.pg.Connect, Log: log})
 	d.settings = settings.New(settings.Config{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
-		Connect: d.pg.Connect, Log: log,
+		Adding: d.members.Adding, Connect: d.pg.Connect, Log: log,
 	})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Log: log,
@@ -79,7 +79,7 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
-		ClusterLocks: d.settings.ClusterLocks, Leader: d.router.Leader, Primary: d.router.Primary,
+		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
 	})
 	d.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),

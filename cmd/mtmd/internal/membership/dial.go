@@ -13,3 +13,16 @@ func (mgr *Manager) Dial(id mtm.NodeID) (*admin.Conn, error) {
 	}
 	return mgr.DialNode(r.Cluster(), id)
 }
+
+// Adding are the nodes that add-node has introduced, whether or not they have become members since.
+func (mgr *Manager) Adding() (nodes mtm.NodeSet) {
+	if r := mgr.roster.Load(); r != nil {
+		cluster := r.Cluster()
+		for _, n := range cluster.Nodes {
+			if cluster.Awaits(n.ID) {
+				nodes = nodes.With(n.ID)
+			}
+		}
+	}
+	return nodes
+}

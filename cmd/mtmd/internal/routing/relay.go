@@ -89,7 +89,7 @@ func (up *upstream) relay(client net.Conn) {
 // Cancel implements gateway.Router.
 func (r *Router) Cancel(packet []byte) {
 	leader := r.Leader()
-	if leader == 0 || leader == r.cfg.NodeID {
+	if leader == 0 || leader == r.cfg.NodeID || !r.wanted.Load() && !r.cfg.Settings.Current().Routed {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), cancelLimit)

@@ -20,7 +20,7 @@ import (
 
 const (
 	readLimit = 2 * time.Second        // for one read; a session may wait for it
-	readPause = 200 * time.Millisecond // after a failed read, the previous values are used this long
+	readPause = 200 * time.Millisecond // between two attempts after a failed read
 )
 
 // Commits commits a transaction on all nodes; it is a part of gateway.Commits.
@@ -37,6 +37,7 @@ type Config struct {
 	Status  func() *coordinator.Status
 	Catalog func() any // as gateway.Config.Catalog
 	Commits Commits
+	Adding  func() mtm.NodeSet // nodes that add-node may be adding
 	Dial    func(mtm.NodeID) (*admin.Conn, error)
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
@@ -44,12 +45,12 @@ type Config struct {
 
 // Cluster is this node's access to the settings. It is safe for concurrent use.
 type Cluster struct {
-	cfg  Config
-	last atomic.Pointer[reading]
+	cfg     Config
+	last    atomic.Pointer[reading]
+	failing atomic.Bool // the last read failed: Run repeats it, and nobody else waits for one
 
-	mu     sync.Mutex // held during a read; guards the rest
-	conn   *pgx.Conn  // opened on demand
-	failed time.Time
+	mu   sync.Mutex // held during a read; guards the rest
+	conn *pgx.Conn  // opened on demand
 }
 
 // Values is what the cache holds. The map must not be changed.
@@ -70,23 +71,36 @@ func New(cfg Config) *Cluster {
 	return c
 }
 
-// ClusterLocks implements gateway.Config.ClusterLocks.
-func (c *Cluster) ClusterLocks() bool { return c.Current().ClusterLocks() }
-
-// Current gives the committed values. It reads them only after DDL, for readLimit at most; if that fails it gives the previous ones.
-func (c *Cluster) Current() Values {
-	if last := c.last.Load(); last.catalog == c.cfg.Catalog() {
-		return last.Values
+// ClusterLocks implements gateway.Config.ClusterLocks. While the setting cannot be read it counts as on, so that no lock is taken on one
+// node only, unless the cluster was last seen without settings: then some nodes may be too old for cluster-wide locks.
+func (c *Cluster) ClusterLocks() bool {
+	values := c.Current()
+	if c.failing.Load() && (len(values.Settings) > 0 || c.last.Load().catalog == nil) {
+		return true
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.last.Load().catalog != c.cfg.Catalog() && time.Since(c.failed) > readPause {
-		if _, err := c.refresh(); err != nil {
-			c.failed = time.Now()
-			c.cfg.Log.Debug("could not read the cluster's settings", logkey.Error, err)
+	return values.ClusterLocks()
+}
+
+// Current gives the committed values. It reads them only after DDL, for readLimit at most. If that fails it gives the previous ones, at
+// once, until Run has read them.
+func (c *Cluster) Current() Values {
+	due := func() bool { return c.last.Load().catalog != c.cfg.Catalog() && !c.failing.Load() }
+	if due() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if due() {
+			c.update()
 		}
 	}
 	return c.last.Load().Values
+}
+
+// update is refresh for the cache's own sake; mu is held.
+func (c *Cluster) update() {
+	_, err := c.refresh()
+	if was := c.failing.Swap(err != nil); err != nil && !was {
+		c.cfg.Log.Warn("could not read the cluster's settings; retrying", logkey.Error, err)
+	}
 }
 
 // read is Current without the cache.
@@ -146,11 +160,22 @@ func (c *Cluster) disconnect() {
 	}
 }
 
-// Run closes the session in PostgreSQL when ctx ends.
+// Run repeats a failed read, and closes the session in PostgreSQL when ctx ends.
 func (c *Cluster) Run(ctx context.Context) error {
-	<-ctx.Done()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.disconnect()
+	tick := time.NewTicker(readPause)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+		}
+		c.mu.Lock()
+		if ctx.Err() != nil {
+			c.disconnect()
+		} else if c.failing.Load() {
+			c.update()
+		}
+		c.mu.Unlock()
+	}
 	return ctx.Err()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -74,20 +75,22 @@ func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// checkNodes fails if a configured node is too old for settings. With all it also fails for one that cannot tell.
+// checkNodes fails if a node is too old for settings, also one that is being added. With all it also fails for a configured node that
+// cannot tell.
 func (c *Cluster) checkNodes(ctx context.Context, all bool) error {
 	status := c.cfg.Status()
 	if status == nil {
 		return fmt.Errorf("node %d is not part of a running cluster", c.cfg.NodeID)
 	}
-	others := status.Generation.Configured.Without(c.cfg.NodeID).IDs()
+	configured := status.Generation.Configured
+	others := slices.Concat(configured.Without(c.cfg.NodeID).IDs(), c.cfg.Adding().Minus(configured).IDs())
 	answers := make(chan error, len(others))
 	for _, id := range others {
 		go func() {
 			switch err := c.ask(ctx, id); {
 			case errors.Is(err, admin.ErrTooOld):
 				answers <- fmt.Errorf("node %d: %w", id, err)
-			case err != nil && all:
+			case err != nil && all && configured.Has(id):
 				answers <- fmt.Errorf("could not verify that node %d is upgraded (start it, or drop it): %v", id, err)
 			default:
 				answers <- nil
