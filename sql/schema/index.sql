@@ -3,7 +3,8 @@
 --   _mtm_build_ID  PostgreSQL builds it, or has failed to
 --   _mtm_ready_ID  it has every row and is kept up to date
 --   _mtm_stale_ID  it is to be dropped
--- A hidden index is not valid, so no plan, foreign key or dump uses it. cmd/mtmd/internal/indexbuild builds and drops them.
+-- A hidden index is not valid, so no plan, foreign key or dump uses it, unless TRUNCATE or a rewrite of its table has rebuilt it.
+-- cmd/mtmd/internal/indexbuild builds and drops them.
 
 CREATE OR REPLACE FUNCTION mtm.is_hidden_index(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN coalesce(name ~ '^_mtm_(build|ready|stale)_[0-9a-f]{16}$', false);
@@ -196,6 +197,21 @@ BEGIN
     RETURN true;
 END $$;
 
+-- For a statement with LIKE, which touched those objects. INCLUDING INDEXES copies a hidden index too, and a node that is away has none.
+-- PostgreSQL does not say which table was the model, only that it is locked.
+CREATE OR REPLACE FUNCTION mtm.refuse_hidden_copy(touched jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    model regclass;
+BEGIN
+    SELECT h.rel INTO model FROM mtm.hidden_indexes() h
+    WHERE touched @> '[{"type": "index"}]' AND h.rel IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid());
+    IF FOUND THEN
+        RAISE EXCEPTION 'cannot copy indexes while an index of table % is built or dropped concurrently', model USING ERRCODE = 'object_in_use',
+            HINT = 'Repeat the statement when that has ended.';
+    END IF;
+END $$;
+
 -- For a node that recovers: a hidden index could refuse rows that the others have committed, and cannot be dropped while a prepared
 -- transaction has written its table. This makes writers ignore it, without waiting. A prepared mtm.switch_index keeps its index.
 CREATE OR REPLACE FUNCTION mtm.disable_hidden_index(index oid) RETURNS boolean
@@ -210,4 +226,4 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.hidden_indexes, mtm.may_index, mtm.is_loose_index, mtm.guard_index_constants, mtm.on_index_build,
-    mtm.default_index_name, mtm.switch_index, mtm.disable_hidden_index FROM public;
+    mtm.default_index_name, mtm.switch_index, mtm.refuse_hidden_copy, mtm.disable_hidden_index FROM public;

@@ -22,3 +22,17 @@ func TestAnIndexIsNotConcurrentIfAUsersEventTriggerWouldFire(t *testing.T) {
 	mustExec(t, conn, `CREATE EVENT TRIGGER everything ON ddl_command_start EXECUTE FUNCTION audit()`)
 	require.False(t, concurrent())
 }
+
+func TestLikeDoesNotCopyAHiddenIndex(t *testing.T) {
+	ctx, conn := testContext(t), newNode(t, 2)
+	mustExec(t, conn, `CREATE TABLE items (v int); CREATE TABLE other (v int UNIQUE); CREATE INDEX _mtm_ready_0123456789abcdef ON items (v)`)
+	run := func(sql string) error {
+		mustExec(t, conn, `BEGIN READ WRITE; SET LOCAL mtm.gateway = on`)
+		defer mustExec(t, conn, `ROLLBACK`)
+		_, err := conn.Exec(ctx, sql)
+		return err
+	}
+	require.ErrorContains(t, run(`CREATE TABLE copied (LIKE items INCLUDING ALL)`), "SQLSTATE 55006")
+	require.NoError(t, run(`CREATE TABLE copied (LIKE items)`))
+	require.NoError(t, run(`CREATE TABLE copied (LIKE other INCLUDING ALL)`))
+}

@@ -300,6 +300,9 @@ BEGIN
         PERFORM mtm.refuse_temporary_needs(since);
     END IF;
     touched := mtm.listed('mtm.ddl_touched');
+    IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND current_setting('mtm.ddl_words') ~ 'like' THEN
+        PERFORM mtm.refuse_hidden_copy(touched);
+    END IF;
     SELECT array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_class'::regclass AND x.tag = 'ALTER TABLE'),
         array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_type'::regclass AND x.tag = 'ALTER DOMAIN') INTO altered, domains
     FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text);
