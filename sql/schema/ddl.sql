@@ -475,6 +475,9 @@ BEGIN
         has := CASE WHEN NOT r.fresh THEN (SELECT m.mode FROM mtm.sequences m WHERE m.seqid = r.objid) END;
         IF r.relpersistence = 't' THEN
             CONTINUE;
+        ELSIF r.fresh AND (SELECT relnamespace FROM pg_class WHERE oid = r.objid) = to_regnamespace('repack') THEN
+            -- pg_repack replays its log in the order of this sequence, which must be that of each row's changes, whichever node made them.
+            PERFORM mtm.set_sequence(r.objid, true, 'monotonic');
         ELSIF mode <> 'off' OR has = 'block' THEN
             PERFORM mtm.set_sequence(r.objid, r.fresh, coalesce(has, mode));
         ELSIF r.fresh THEN -- of a dropped sequence with the same oid
