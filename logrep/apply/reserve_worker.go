@@ -209,7 +209,7 @@ func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
 	for {
 		_ = h.applier.CancelSession(h.session.Conn.PID()) // repeated: the monitor may be busy, or the statement may not have begun
 		select {
-		case <-done:
+		case <-done: //nolint:errcheck // the lock is given up, whatever the statement gave
 			return cause
 		case <-time.After(cancelRepeat):
 		}

@@ -214,7 +214,7 @@ func (s *session) awaitWinner(ctx context.Context, u *unit, began time.Time) (fa
 		}
 		if _, failure, err = s.askTimeouts(); err != nil {
 			end(err)
-			<-ended
+			<-ended //nolint:errcheck // the session is over, whatever the wait gave
 			return nil, err
 		}
 		if failure == nil {
