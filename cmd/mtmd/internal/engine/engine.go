@@ -49,6 +49,9 @@ type Engine struct {
 
 // New makes an Engine. It starts no goroutine.
 func New(cfg Config) *Engine {
+	if cfg.Metrics == nil {
+		cfg.Metrics = metrics.New()
+	}
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
