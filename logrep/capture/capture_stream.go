@@ -356,7 +356,7 @@ func (s *captureStream) committed(t *capturedTxn, end mtm.LSN) error {
 	if t.late {
 		s.incident(fmt.Sprintf("transaction %v changed %s during COMMIT: that change is on this node only", t.open, t.table))
 	} else if t.replicated() && !t.origin && !t.imported && t.open.IsZero() && (!t.claims || end > s.began) {
-		s.incident(fmt.Sprintf("unreplicated write bypassed the gateway: a transaction committed directly in PostgreSQL changed %s on this node only", t.table))
+		s.incident(fmt.Sprintf("a transaction committed directly in PostgreSQL changed %s: that change is on this node only", t.table))
 	}
 	return nil
 }
