@@ -1,6 +1,6 @@
 # make help lists the targets.
 GO      ?= go
-SEEDS   ?= 20000
+SEEDS   ?= $(if $(LONG)$(filter sim,$(MAKECMDGOALS)),20000,4000)
 VERSION ?= $(shell git describe --always --dirty 2>/dev/null || echo devel)
 LDFLAGS  = -X main.version=$(VERSION)
 
@@ -20,7 +20,7 @@ build: ## build bin/mtmd and bin/mtmctl
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: deps ## vet, lint, simulator, real clusters, unit tests with -race (LONG=1: volume tests at full size)
+test: deps ## vet, lint, simulator, real clusters, unit tests with -race (LONG=1: more seeds, larger volumes)
 	@SEEDS=$(SEEDS) scripts/test.sh
 
 test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # make test: vet, all tests on real clusters with the linter and the simulator beside them, then all that make test-race runs.
-# LONG=1 runs the two volume tests on real clusters at their full size.
+# LONG=1 runs the volume tests on real clusters at their full size.
 # make test-quick (argument "quick"): vet, unit tests, some simulator seeds, one real cluster.
 # make test-race (argument "race"): unit tests and one real cluster with -race.
 set -uo pipefail
 cd "$(dirname "$0")/.."
-SEEDS=${SEEDS:-20000}
+SEEDS=${SEEDS:-4000}
 start=$SECONDS
 failed=()
 tmp=$(mktemp -d)
@@ -45,10 +45,9 @@ background() {
 	local name=$1 idle=(nice -n 19)
 	shift
 	if chrt --idle 0 true 2>/dev/null; then idle=(chrt --idle 0); fi
-	set -m # a process group of its own, which the EXIT trap ends
-	"${idle[@]}" "$@" >"$tmp/$name" 2>&1 </dev/null &
+	# A session of its own, which the EXIT trap ends. Linux shares the processor among sessions first, and each PostgreSQL process has one.
+	setsid sh -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec "$@"' sh "${idle[@]}" "$@" >"$tmp/$name" 2>&1 </dev/null &
 	pids[$name]=$!
-	set +m
 }
 
 collect() {

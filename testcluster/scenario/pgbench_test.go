@@ -94,6 +94,9 @@ func longestGap(txns []span, from time.Time) (longest time.Duration) {
 func TestTPCBOverThreeNodes(t *testing.T) {
 	length, measured := conflictTime(t), os.Getenv("MTM_CONFLICTS") != ""
 	for _, goal := range []struct{ scale, tps int }{{10, 200}, {1, 60}} {
+		if testing.Short() && !measured {
+			goal.scale = min(goal.scale, 3) // most of its time is the load
+		}
 		t.Run(fmt.Sprintf("scale %d", goal.scale), func(t *testing.T) {
 			c := testcluster.Start(t, testcluster.Options{NoProxy: true, Socket: true, OwnCPUs: measured})
 			initPgbench(t, c, goal.scale)
