@@ -17,9 +17,10 @@ const maxLockedRows = 100_000
 const (
 	rowLockParams = "$1::pg_catalog.oid[], $2::pg_catalog.tid[], $3::pg_catalog.int4[], $4::pg_catalog.oid[], $5::pg_catalog.bool, " +
 		"$6::pg_catalog.oid[], $7::pg_catalog.text[]"
-	readRowLocks = "SELECT pg_catalog.set_config('mtm.row_footprints', pg_catalog.concat(pg_catalog.jsonb_agg(f)), true) IS NULL " +
-		"FROM mtm.row_footprints(false, " + rowLockParams + ") f"
-	sendRowLocks = "SELECT mtm.send_row_locks($token::pg_catalog.text, " + rowLockParams + ")"
+	readRowLocks = "SELECT pg_catalog.set_config('mtm.row_footprints', CASE WHEN mtm.changes_suffice(" + rowLockParams + ") THEN 'none' " +
+		"ELSE (SELECT pg_catalog.concat(pg_catalog.jsonb_agg(f)) FROM mtm.row_footprints(false, " + rowLockParams + ") f) END, true) IS NULL"
+	sendRowLocks = "SELECT mtm.send_row_locks($token::pg_catalog.text, " + rowLockParams + ") " +
+		"WHERE pg_catalog.current_setting('mtm.row_footprints') OPERATOR(pg_catalog.<>) 'none'"
 )
 
 // rowVersion is a version of a row on this node. It cannot move while the transaction has a lock on its table.

@@ -121,13 +121,21 @@ END $$;
 
 -- Whether the transaction has changed all of these rows, which it has locked against changes of others, in a table that no foreign key
 -- refers to. Then a lock would only add a conflict with FOR KEY SHARE. This is the short way for queues.
-CREATE OR REPLACE FUNCTION mtm.changes_suffice(rel regclass, places tid[]) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- It takes the parameters of mtm.row_footprints(), and runs with the client's rights.
+CREATE OR REPLACE FUNCTION mtm.changes_suffice(tables oid[], places tid[], strengths int[], whole oid[], unseen boolean, triggering oid[], named text[])
+RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_tidscan = on SET jit = off AS $$
 DECLARE
+    rel CONSTANT regclass := tables[1];
     on_delete CONSTANT int := 8; -- in tgtype
     changed boolean := false;
 BEGIN
-    IF mtm.sees_all_rows(rel) AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgconstrrelid <> 0 AND tgtype & on_delete <> 0) THEN
+    IF unseen OR triggering <> '{}' OR whole <> '{}' OR 1 = ANY (strengths) OR rel IS NULL OR rel::oid <> ANY (tables) THEN
+        RETURN false;
+    END IF;
+    IF EXISTS (SELECT FROM pg_class WHERE oid = rel AND relkind = 'r' AND has_table_privilege(oid, 'SELECT')
+        AND has_schema_privilege(relnamespace, 'USAGE') AND NOT row_security_active(oid)
+        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgconstrrelid <> 0 AND tgtype & on_delete <> 0))
+    THEN
         EXECUTE format('SELECT NOT EXISTS (SELECT FROM ONLY %s WHERE ctid = ANY ($1))', rel) INTO changed USING places;
     END IF;
     RETURN changed;
@@ -168,14 +176,8 @@ DECLARE
     changed boolean;
     search boolean;
 BEGIN
-    IF NOT unseen AND triggering = '{}' THEN
-        IF seen = '{}' THEN
-            RETURN;
-        ELSIF cardinality(seen) = 1 AND whole = '{}' AND 1 <> ALL (strengths) THEN
-            IF mtm.changes_suffice(seen[1], places) THEN
-                RETURN;
-            END IF;
-        END IF;
+    IF NOT unseen AND triggering = '{}' AND seen = '{}' THEN
+        RETURN;
     END IF;
     SELECT array_agg(relation) FILTER (WHERE mode = 'RowShareLock'), array_agg(relation) FILTER (WHERE mode = 'RowExclusiveLock'),
         array_agg(relation) FILTER (WHERE mode = 'AccessExclusiveLock')
