@@ -9,9 +9,11 @@
 CREATE OR REPLACE FUNCTION mtm.is_hidden_index(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN coalesce(name ~ '^_mtm_(build|ready|stale)_[0-9a-f]{16}$', false);
 
-CREATE OR REPLACE FUNCTION mtm.hidden_indexes(OUT index regclass, OUT id text, OUT rel regclass) RETURNS SETOF record
+-- Drop one by its column "name", which is of the snapshot. The text of a regclass is the newest name, and may be that of a published index.
+CREATE OR REPLACE FUNCTION mtm.hidden_indexes(OUT index regclass, OUT name text, OUT id text, OUT rel regclass) RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT c.oid, right(c.relname, 16), x.indrelid FROM pg_class c JOIN pg_index x ON x.indexrelid = c.oid
+    SELECT c.oid, format('%s.%I', c.relnamespace::regnamespace, c.relname), right(c.relname, 16), x.indrelid
+    FROM pg_class c JOIN pg_index x ON x.indexrelid = c.oid
     WHERE c.relname >= '_mtm_' AND c.relname < '_mtm`' AND mtm.is_hidden_index(c.relname) AND c.relkind = 'i' AND c.relpersistence <> 't'
 $$;
 

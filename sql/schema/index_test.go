@@ -36,3 +36,15 @@ func TestLikeDoesNotCopyAHiddenIndex(t *testing.T) {
 	require.NoError(t, run(`CREATE TABLE copied (LIKE items)`))
 	require.NoError(t, run(`CREATE TABLE copied (LIKE other INCLUDING ALL)`))
 }
+
+// The daemon drops what this lists, by name. An index may be published between the snapshot and the output of its row.
+func TestAHiddenIndexIsNeverListedByItsPublishedName(t *testing.T) {
+	sweeper := newNode(t, 2)
+	mustExec(t, sweeper, `CREATE TABLE items (v int); CREATE INDEX _mtm_ready_0123456789abcdef ON items (v)`)
+	publisher := connectAs(t, sweeper.Config().Database, sweeper.Config().User)
+	mustExec(t, sweeper, `BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT`)
+	mustExec(t, publisher, `SET session_replication_role = replica; BEGIN READ WRITE; ALTER INDEX _mtm_ready_0123456789abcdef RENAME TO published; COMMIT`)
+	require.Equal(t, []string{"published"}, query(t, sweeper, `SELECT index::text FROM mtm.hidden_indexes()`), "regclass ignores the snapshot")
+	require.Equal(t, []string{"public._mtm_ready_0123456789abcdef"}, query(t, sweeper, `SELECT name FROM mtm.hidden_indexes()`))
+	mustExec(t, sweeper, `ROLLBACK`)
+}

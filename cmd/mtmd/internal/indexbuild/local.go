@@ -207,7 +207,7 @@ func (svc *Service) drop(ctx context.Context, x *mtmpb.HiddenIndex) error {
 
 // dropByID goes by name: if a prepared transaction renames the index, PostgreSQL waits for it, and then finds nothing to drop.
 func dropByID(ctx context.Context, conn *pgx.Conn, id string) error {
-	rows, _ := conn.Query(ctx, "SELECT index::text FROM mtm.hidden_indexes() WHERE id = $1", id)
+	rows, _ := conn.Query(ctx, "SELECT name FROM mtm.hidden_indexes() WHERE id = $1", id)
 	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	for _, name := range names {
 		if err == nil {

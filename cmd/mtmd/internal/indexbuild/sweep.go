@@ -78,7 +78,7 @@ func (svc *Service) sweep(ctx context.Context, recovering bool) error {
 	if err := conn.QueryRow(ctx, "SELECT to_regproc('mtm.hidden_indexes') IS NOT NULL").Scan(&upgraded); err != nil || !upgraded {
 		return err
 	}
-	rows, _ := conn.Query(ctx, "SELECT index::oid, index::text, id, rel::text FROM mtm.hidden_indexes()")
+	rows, _ := conn.Query(ctx, "SELECT index::oid, name, id, rel::text FROM mtm.hidden_indexes()")
 	leftovers, err := pgx.CollectRows(rows, pgx.RowToStructByPos[leftover])
 	for _, l := range leftovers {
 		err = errors.Join(err, svc.dropLeftover(ctx, conn, l, recovering))
