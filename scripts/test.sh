@@ -68,7 +68,7 @@ find_node_driver() {
 
 quick() {
 	find_node_driver
-	step "unit tests" go test -short -timeout 10m $units ./cmd/mtmd/...
+	step "unit tests" go test -short -p 6 -timeout 10m $units ./cmd/mtmd/... # most of their time is waiting
 	step "simulator, 400 seeds" env SEEDS=400 scripts/sim.sh
 	step "one real cluster" go test "${one_cluster[@]}"
 }
