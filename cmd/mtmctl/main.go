@@ -26,6 +26,8 @@ const (
 	exitPrecheck     = 4
 	exitDiffer       = 5
 	exitUndecided    = 6
+	exitDeclined     = 7
+	exitTimedOut     = 8
 )
 
 // version is set by the linker (Makefile).
@@ -60,6 +62,9 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if err == nil {
 		return exitOK
 	}
+	if status, ok := errors.AsType[exitStatus](err); ok {
+		return int(status)
+	}
 	fmt.Fprintf(errOut, "mtmctl: %v\n", err)
 	code := exitCode(err)
 	if code == exitUsage {
@@ -81,6 +86,10 @@ func exitCode(err error) int {
 		return exitUndecided
 	case errors.Is(err, admin.ErrPrecheck):
 		return exitPrecheck
+	case errors.Is(err, errDeclined):
+		return exitDeclined
+	case errors.Is(err, errTimedOut):
+		return exitTimedOut
 	}
 	return exitFailure
 }
@@ -109,7 +118,9 @@ Exit codes:
   3  a node could not be reached
   4  a prerequisite is not met; nothing was changed
   5  verify: the nodes differ
-  6  verify: undecided, because data kept changing`,
+  6  verify: undecided, because data kept changing
+  7  not confirmed; nothing was changed
+  8  the time given by --timeout has passed`,
 		SilenceErrors: true, SilenceUsage: true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			if o := outputOf(cmd); o != "text" && o != "json" {
@@ -130,7 +141,33 @@ Exit codes:
 			return cmd.Help()
 		},
 	})
-	root.AddCommand(newInitCluster(), newStatus(), newNodes(), newAddNode(), newDropNode(), newOutcome(), newPause(), newResume(), newClusterLocks(), newSwitchover(), newVerify(), newCert(), newDevcluster(), newVersion())
+	root.AddCommand(
+		// Installation
+		newCert(),
+		newInitCluster(),
+
+		// State
+		newStatus(),
+		newNodes(),
+		newOutcome(),
+
+		// Members
+		newAddNode(),
+		newDropNode(),
+
+		// Planned work
+		newPause(),
+		newResume(),
+		newSwitchover(),
+		newClusterLocks(),
+
+		// Disasters
+		newVerify(),
+
+		// Development
+		newDevcluster(),
+		newVersion(),
+	)
 	return root
 }
 
