@@ -77,7 +77,11 @@ func (r *reservation) lockOn(ctx context.Context, l *link, h *hold, req *mtmpb.R
 	err := r.open(ctx, l, h)
 	if err == nil {
 		req.Id = h.id
-		answer, err = h.client.Lock(ctx, req)
+		// gRPC gets no deadline: it could act on one before ctx ends, and the member would be passed over as failed.
+		call, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		defer context.AfterFunc(ctx, cancel)()
+		answer, err = h.client.Lock(call, req)
 	}
 	if err != nil && ctx.Err() == nil {
 		level := slog.LevelDebug // an older release, or a lost link, which is logged elsewhere
