@@ -250,6 +250,7 @@ func TestWhoWorksMayFinish(t *testing.T) {
 	p.A.Exec(gid.SQL("ROLLBACK PREPARED"))
 
 	holder, gid = holds("UPDATE uses SET id = 3") // waits for the prepared one, whose decoding waits for it
+	decodingWaitsFor(holder, "h.wait_event_type = 'Lock'")
 	looks(1)
 	require.Equal(t, gid, pgtest.Wait(t, p.Sink.Refusals, "Refused").GID)
 	p.A.Exec(gid.SQL("ROLLBACK PREPARED"))
