@@ -4,6 +4,9 @@ SEEDS   ?= $(if $(LONG)$(filter sim,$(MAKECMDGOALS)),20000,4000)
 VERSION ?= $(shell git describe --always --dirty 2>/dev/null || echo devel)
 LDFLAGS  = -X main.version=$(VERSION)
 
+# Programs that scripts/deps.sh has unpacked.
+export PATH := $(PATH):$(CURDIR)/.cache/tools/bin
+
 MINUTES ?= 10
 NODES   ?=
 AWAY    ?= 60s
@@ -20,7 +23,8 @@ build: ## build bin/mtmd and bin/mtmctl
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: deps ## vet, lint, simulator, real clusters, unit tests with -race (LONG=1: more seeds, larger volumes)
+test: ## vet, lint, simulator, real clusters, unit tests with -race (LONG=1: more seeds, larger volumes)
+	@scripts/deps.sh test
 	@SEEDS=$(SEEDS) scripts/test.sh
 
 test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster

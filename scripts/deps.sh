@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Finds what the tests, the demo and the benchmark need, installs PostgreSQL where that is possible, and says exactly
-# what is missing where it is not.
+# what is missing where it is not. With the argument "test" it also provides the programs that only make test needs.
 set -euo pipefail
 . "$(dirname "$0")/pgbin.sh"
 
@@ -9,17 +9,68 @@ have() { command -v "$1" >/dev/null 2>&1; }
 
 install() {
 	echo "installing $* (apt-get)" >&2
-	# Debian's package starts a cluster of its own, which nobody here needs.
-	mkdir -p /etc/postgresql-common
-	[ -e /etc/postgresql-common/createcluster.conf ] || echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf
-	DEBIAN_FRONTEND=noninteractive apt-get update -qq >&2
+	update_lists
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >&2
+}
+
+can_install() { [ "$(id -u)" = 0 ] && have apt-get; }
+
+updated=
+update_lists() {
+	if [ -z "$updated" ] && can_install; then apt-get update -qq >&2; fi
+	updated=yes
+}
+
+# The Makefile adds $tools/bin to the end of PATH.
+tools=$(cd "$(dirname "$0")/.." && pwd)/.cache/tools
+libraries=$tools/root/usr/lib/$(uname -m)-linux-gnu
+PATH=$PATH:$tools/bin
+
+# unpack "PROGRAM..." PACKAGE... provides programs of Debian packages whose installation would start a service. It needs no root.
+unpack() {
+	local programs=$1 program deb
+	shift
+	have apt-get || return 1
+	echo "unpacking $* into $tools" >&2
+	update_lists
+	rm -rf "$tools/debs"
+	mkdir -p "$tools/debs" "$tools/bin"
+	(cd "$tools/debs" && apt-get download -qq -o APT::Sandbox::User="$(id -un)" "$@" >&2) || return 1
+	for deb in "$tools"/debs/*.deb; do dpkg-deb -x "$deb" "$tools/root" || return 1; done
+	rm -r "$tools/debs"
+	for program in $programs; do
+		cat >"$tools/bin/$program" <<-END
+			#!/bin/sh
+			export LD_LIBRARY_PATH="$libraries" ${exports:-}
+			exec "$(echo "$tools"/root/usr/*bin/"$program")" "\$@"
+		END
+		chmod +x "$tools/bin/$program"
+	done
+}
+
+unpack_kerberos() {
+	# The KDC would look for its database module in /usr/lib. A second profile, after the caller's, says where it is.
+	local exports="KRB5_CONFIG=\"\${KRB5_CONFIG:-/etc/krb5.conf}:$tools/kdc.conf\""
+	mkdir -p "$tools"
+	printf '[dbmodules]\ndb_module_dir = %s\n' "$libraries/krb5/plugins/kdb" >"$tools/kdc.conf"
+	unpack "krb5kdc kdb5_util kadmin.local kinit klist" krb5-kdc krb5-admin-server krb5-user libkrb5-3 libk5crypto3 libkrb5support0 \
+		libgssapi-krb5-2 libgssrpc4 libkdb5-10 libkadm5srv-mit12 libkadm5clnt-mit12 libss2 libverto1 libverto-libev1 libev4
+}
+
+test_programs() {
+	have chromium || { can_install && install chromium; } || missing+=("chromium (Debian: sudo apt-get install chromium)")
+	have promtool || unpack promtool prometheus || missing+=("promtool, which comes with Prometheus")
+	{ have krb5kdc && have kdb5_util && have kadmin.local && have kinit; } || unpack_kerberos ||
+		missing+=("MIT Kerberos: krb5kdc, kdb5_util, kadmin.local and kinit")
 }
 
 have go || missing+=("go 1.26 or newer (https://go.dev/dl)")
 have gcc || have cc || missing+=("a C compiler (Debian: apt-get install gcc libc6-dev)")
 if [ -z "$(pg_bin)" ] || ! [ -x "$(pg_bin)/pgbench" ]; then
-	if [ "$(id -u)" = 0 ] && have apt-get; then
+	if can_install; then
+		# Debian's package starts a cluster of its own, which nobody here needs.
+		mkdir -p /etc/postgresql-common
+		[ -e /etc/postgresql-common/createcluster.conf ] || echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf
 		install postgresql postgresql-contrib || true
 	fi
 fi
@@ -34,6 +85,7 @@ fi
 if [ "$(id -u)" = 0 ] && ! id postgres >/dev/null 2>&1; then
 	missing+=("a user postgres, because PostgreSQL refuses to run as root (adduser --system --group postgres)")
 fi
+[ "${1:-}" != test ] || test_programs
 
 if [ ${#missing[@]} -gt 0 ]; then
 	echo "missing:" >&2
