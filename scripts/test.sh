@@ -10,6 +10,8 @@ start=$SECONDS
 failed=()
 tmp=$(mktemp -d)
 log=$tmp/log
+export MTM_INITDB_CACHE=$tmp/initdb
+chmod 711 "$tmp" && mkdir -m 1777 "$MTM_INITDB_CACHE"
 trap 'for pid in "${pids[@]}"; do kill -- "-$pid" 2>/dev/null; done; rm -rf "$tmp"' EXIT
 
 step() {

@@ -35,11 +35,7 @@ func (n *node) initdb(ctx context.Context, o Options, cred *syscall.Credential) 
 			return err
 		}
 	}
-	// --no-sync: initdb's own fsyncs take seconds, and what matters is written later, with fsync on.
-	err := command{path: filepath.Join(n.PgBin, "initdb"), cred: cred, args: []string{
-		"-D", n.PgData, "-U", superuser, "-A", "trust", "-E", o.Encoding, "--locale", o.Locale, "--no-sync",
-	}}.run(ctx)
-	if err != nil {
+	if err := n.makeDataDir(ctx, o, cred); err != nil {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
 	if err := appendFile(filepath.Join(n.PgData, "postgresql.conf"), n.pgConf(o.Settings)); err != nil {
