@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"mtm/cert"
 	"mtm/cmd/mtmctl/admin"
@@ -27,13 +28,36 @@ type target struct {
 
 func (t *target) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringArrayVar(&t.nodes, "node", strings.Fields(os.Getenv("MTM_NODES")), "node as id=host:port (its peer_listen address); repeatable (default $MTM_NODES, space-separated)")
+	f.StringArrayVar(&t.nodes, "node", splitNodes(os.Getenv("MTM_NODES")), "node as id=host:port (its peer_listen address); repeatable, or a list with commas or spaces (default $MTM_NODES)")
+	node := f.Lookup("node")
+	node.Value = nodeList{node.Value}
+	if len(t.nodes) == 0 {
+		node.DefValue = "" // or the help would show "[]"
+	}
 	f.StringVar(&t.certDir, "cert-dir", os.Getenv("MTM_CERT_DIR"), "directory with ca.crt, admin.crt and admin.key (default $MTM_CERT_DIR)")
 	f.StringVar(&t.ca, "ca", "", "CA certificate file, instead of ca.crt in --cert-dir")
 	f.StringVar(&t.crt, "admin-cert", "", "admin certificate file, instead of admin.crt in --cert-dir")
 	f.StringVar(&t.key, "admin-key", "", "admin private key file, instead of admin.key in --cert-dir")
 	f.StringVar(&t.dev, "dev", "", "directory of a dev cluster; replaces --node and --cert-dir")
 }
+
+// nodeList is the value of --node, which takes several nodes at once.
+type nodeList struct{ pflag.Value }
+
+func (l nodeList) Set(text string) error {
+	nodes := splitNodes(text)
+	if len(nodes) == 0 {
+		return errors.New("must be id=host:port")
+	}
+	for _, n := range nodes {
+		if err := l.Value.Set(n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func splitNodes(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 // open prepares to call the nodes. The caller calls close.
 func (t *target) open() ([]admin.Node, error) {

@@ -19,6 +19,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/cmd/internal/units"
 	"mtm/generations"
 	"mtm/logrep"
 	"mtm/referee"
@@ -110,6 +111,7 @@ func AddFlags(fs *pflag.FlagSet) {
 		}
 	}
 	fs.Lookup("referee").NoOptDefVal = beReferee
+	units.ExtendFlags(fs)
 }
 
 // Load reads file (may be empty), the environment and the flags, and checks the whole.
@@ -126,20 +128,25 @@ func Load(file string, fs *pflag.FlagSet) (Config, error) {
 			}
 		}
 	}
+	var source configFile
 	if file != "" {
-		v.SetConfigFile(file)
-		if err := v.ReadInConfig(); err != nil {
-			return Config{}, fmt.Errorf("configuration file %s: %w", file, err)
+		var err error
+		if source, err = readFile(v, file); err != nil {
+			return Config{}, err
 		}
-		if err := checkKeys(v, file); err != nil {
+		if err := checkKeys(v, source); err != nil {
 			return Config{}, err
 		}
 	}
-	return readConfig(v)
+	c, err := readConfig(v)
+	if err != nil {
+		return c, withSource(err, source, fs)
+	}
+	return c, nil
 }
 
 // checkKeys refuses misspelt settings: a setting that is silently ignored is worse than none.
-func checkKeys(v *viper.Viper, file string) error {
+func checkKeys(v *viper.Viper, file configFile) error {
 	known := map[string]bool{}
 	for _, s := range settings {
 		known[s.key] = true
@@ -152,34 +159,13 @@ func checkKeys(v *viper.Viper, file string) error {
 	}
 	if len(bad) > 0 {
 		sort.Strings(bad)
-		return fmt.Errorf("configuration file %s: unknown setting %s (mtmd --help lists them)", file, strings.Join(bad, ", "))
-	}
-	return nil
-}
-
-// checkTypes refuses values that viper would read as 0, or a number without a unit as nanoseconds.
-func checkTypes(v *viper.Viper) error {
-	for _, s := range settings {
-		switch text := v.GetString(s.key); s.def.(type) {
-		case int:
-			if _, err := strconv.Atoi(text); err != nil {
-				return fmt.Errorf("setting %s is %q: it must be a whole number", s.key, text)
-			}
-		case bool:
-			if _, err := strconv.ParseBool(text); err != nil {
-				return fmt.Errorf("setting %s is %q: it must be true or false", s.key, text)
-			}
-		case time.Duration:
-			if _, err := time.ParseDuration(text); err != nil {
-				return fmt.Errorf("setting %s is %q: it must be a duration with its unit, such as 50ms or 10s", s.key, text)
-			}
-		}
+		return file.errorAt(file.lines[bad[0]], fmt.Errorf("unknown setting %s (mtmd --help lists them)", strings.Join(bad, ", ")))
 	}
 	return nil
 }
 
 func readConfig(v *viper.Viper) (Config, error) {
-	if err := checkTypes(v); err != nil {
+	if err := parseValues(v); err != nil {
 		return Config{}, err
 	}
 	c := Config{
@@ -197,8 +183,8 @@ func readConfig(v *viper.Viper) (Config, error) {
 		c.Referee = ""
 	}
 	var err error
-	if c.RetentionSize, err = parseSize(v.GetString("journal_retention")); err != nil {
-		return c, fmt.Errorf("setting journal_retention: %w", err)
+	if c.RetentionSize, err = units.ParseSize(v.GetString("journal_retention")); err != nil {
+		return c, fmt.Errorf("setting journal_retention is %q: %w", v.GetString("journal_retention"), err)
 	}
 	c.RetentionTime = v.GetDuration("journal_retention_time")
 	if c.PeerAdvertise == "" {
@@ -318,21 +304,6 @@ func (c Config) checkCertificate(want string) error {
 		return fmt.Errorf("setting cluster is %q, but %s is a certificate of cluster %q: they must be the same", c.Cluster, c.TLSCert, cluster)
 	}
 	return nil
-}
-
-// parseSize reads "16GB", as PostgreSQL's settings are written: a number above 0 and a unit.
-func parseSize(text string) (int64, error) {
-	for i, unit := range []string{"kB", "MB", "GB", "TB"} {
-		number, ok := strings.CutSuffix(text, unit)
-		if !ok {
-			continue
-		}
-		n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64)
-		if shift := 10 * (i + 1); err == nil && n > 0 && n < 1<<(62-shift) {
-			return n << shift, nil
-		}
-	}
-	return 0, fmt.Errorf("%q is not a valid size: it must be a number above 0 with kB, MB, GB or TB", text)
 }
 
 func (c Config) checkLog() error {

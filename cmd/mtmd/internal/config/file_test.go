@@ -1,0 +1,90 @@
+package config
+
+import (
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf16"
+
+	"github.com/spf13/viper"
+	"github.com/stretchr/testify/require"
+)
+
+func TestValuesAsPeopleTypeThem(t *testing.T) {
+	check := func(t *testing.T, file string, args ...string) {
+		t.Helper()
+		c, err := load(t, file, args...)
+		require.NoError(t, err)
+		require.EqualValues(t, 3<<30, c.RetentionSize)
+		require.Equal(t, 48*time.Hour, c.RetentionTime)
+		require.Equal(t, 30*time.Minute, c.ResolveTimeout)
+		require.True(t, c.TrustRemote)
+		require.Empty(t, c.Referee)
+	}
+	const quoted = "journal_retention = '3GiB'\njournal_retention_time = '2d'\nresolve_timeout = '30min'\ntrust_remote = 'on'\nreferee = 'off'"
+	t.Run("file", func(t *testing.T) { check(t, writeConfig(t, quoted)) })
+	t.Run("without quotes", func(t *testing.T) {
+		check(t, writeConfig(t, "journal_retention = 3 GiB # of disk\r\njournal_retention_time=1d 24h\r\nresolve_timeout = 30min\ntrust_remote = ON\nreferee = off"))
+	})
+	t.Run("byte order mark", func(t *testing.T) { check(t, writeConfig(t, "\ufeff"+quoted)) })
+	t.Run("UTF-16", func(t *testing.T) {
+		file := writeConfig(t, "\ufeff"+quoted)
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		text, err = binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(string(text))))
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(file, text, 0o600))
+		check(t, file)
+	})
+	t.Run("flags", func(t *testing.T) {
+		check(t, writeConfig(t, ""), "--journal-retention=3GiB", "--journal-retention-time=2d", "--resolve-timeout=30min", "--trust-remote=on", "--referee=off")
+	})
+	t.Run("environment", func(t *testing.T) {
+		for line := range strings.SplitSeq(quoted, "\n") {
+			key, value, _ := strings.Cut(line, " = ")
+			t.Setenv("MTM_"+strings.ToUpper(key), strings.Trim(value, "'"))
+		}
+		check(t, writeConfig(t, ""))
+	})
+}
+
+func TestErrorsSayWhereTheValueIs(t *testing.T) {
+	for more, want := range map[string]string{
+		"\n\nlisten = db1:5433":                    "line 3: ",
+		"# comment\nlog_level = \"info":            "line 2: ",
+		"max_workers = 5\n\nmax_workers = 6":       "line 3: key max_workers is already defined",
+		"\nLisen = 'x:1'":                          "line 2: unknown setting lisen",
+		"\n\n\npermit_timeout = 10":                "line 4: setting permit_timeout",
+		"\njournal_retention = 16 bananas":         `line 2: setting journal_retention is "16 bananas"`,
+		"log_format = '''\nx'''\nmax_workers = 3x": "line 3: setting max_workers",
+		"postgres = password=secret":               "line 1: ",
+	} {
+		_, err := load(t, writeConfig(t, more))
+		require.ErrorContains(t, err, "mtmd.toml, "+want, more)
+		require.NotContains(t, err.Error(), "secret")
+	}
+	file := writeConfig(t, "log_level = 'info'")
+	t.Setenv("MTM_LOG_LEVEL", "loud")
+	_, err := load(t, file)
+	require.ErrorContains(t, err, "environment variable MTM_LOG_LEVEL: setting log_level")
+	_, err = load(t, file, "--log-level=louder")
+	require.Regexp(t, `^setting log_level is "louder"`, err.Error())
+}
+
+func FuzzReadFile(f *testing.F) {
+	for _, seed := range []string{"a = on\n[b]\nc = 1d # x", "a=1\na=2", "\xff\xfea\x00", "a = [\n", "[[a]]\n\"\" = {b = 1}"} {
+		f.Add([]byte(seed))
+	}
+	path := filepath.Join(f.TempDir(), "mtmd.toml")
+	f.Fuzz(func(t *testing.T, text []byte) {
+		require.NoError(t, os.WriteFile(path, text, 0o600))
+		v := viper.New()
+		v.SetConfigType("toml")
+		if _, err := readFile(v, path); err != nil {
+			require.ErrorContains(t, err, path)
+		}
+	})
+}
