@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mtm/cmd/internal/units"
 	"mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmctl/verify"
 )
@@ -168,6 +169,7 @@ Exit codes:
 		newDevcluster(),
 		newVersion(),
 	)
+	units.ExtendCommand(root)
 	return root
 }
 
