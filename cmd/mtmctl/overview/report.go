@@ -1,0 +1,88 @@
+package overview
+
+import "time"
+
+// Details is the part of a node's status that release 0.1.0 lacks.
+type Details struct {
+	Host     string    `json:"host,omitempty"` // the machine's name
+	Postgres *Postgres `json:"postgres,omitempty"`
+	Peers    []Peer    `json:"peers,omitempty"`    // the other configured nodes
+	Problems []Warning `json:"problems,omitempty"` // what the node knows about itself
+	Latency  []Phase   `json:"latency,omitempty"`
+}
+
+// Postgres is a node's server.
+type Postgres struct {
+	Up      bool   `json:"up"`
+	Version string `json:"version,omitempty"` // as last seen
+}
+
+// Peer is another node, as a node sees it.
+type Peer struct {
+	ID        int      `json:"id"`
+	Address   string   `json:"address"` // the advertised one
+	Connected bool     `json:"connected"`
+	RTT       float64  `json:"rtt_seconds,omitempty"`
+	Silent    *float64 `json:"silent_seconds,omitempty"` // since its last heartbeat; nil: none since this mtmd started
+	Error     string   `json:"error,omitempty"`          // why the link is down
+	Exit      *Exit    `json:"exit,omitempty"`           // what its mtmd said last, if it was not heard since
+}
+
+// Exit is why an mtmd ended.
+type Exit struct {
+	Time  time.Time `json:"time"`
+	Error string    `json:"error,omitempty"` // empty: it was told to stop
+}
+
+// Phase is the latency of one phase of a node's commits in the last five to ten minutes. Quantiles are estimated from a histogram.
+type Phase struct {
+	Name  string  `json:"phase"`
+	Count uint64  `json:"count"`
+	Mean  float64 `json:"mean_seconds"`
+	P50   float64 `json:"p50_seconds"`
+	P99   float64 `json:"p99_seconds"`
+}
+
+// Doubt is a transaction whose origin is lost, and that waits for a majority.
+type Doubt struct {
+	GID      string  `json:"gid"`
+	Age      float64 `json:"age_seconds,omitempty"`
+	Prepared bool    `json:"prepared"`
+	Votes    []int   `json:"votes"`
+	WaitsFor []int   `json:"waits_for"`
+}
+
+// report is what is read of the status of a node or referee, of any release.
+type report struct {
+	Details
+	ID           int      `json:"node_id"` // 0: a referee
+	Cluster      string   `json:"cluster"`
+	Version      string   `json:"version"`
+	Status       string   `json:"status"`
+	Gen          uint64   `json:"gen_num"`
+	Members      []int    `json:"gen_members"`
+	Online       []int    `json:"gen_members_online"`
+	Configured   []int    `json:"gen_configured"`
+	Connected    []int    `json:"connected"`
+	Paused       bool     `json:"paused"`
+	Detail       string   `json:"detail"`
+	Warnings     []string `json:"warnings"`
+	Doubts       []Doubt  `json:"in_doubt_list"`
+	Donor        int      `json:"donor"`
+	Behind       uint64   `json:"bytes_behind"`
+	Rows         uint64   `json:"rows_behind"`
+	Rate         uint64   `json:"bytes_per_second"`
+	Left         float64  `json:"seconds_left"`
+	ClusterLocks *bool    `json:"cluster_locks"`
+	Leader       int      `json:"leader"`
+	Holder       int      `json:"holder"` // of a referee
+	Referee      *struct {
+		Address   string `json:"address"`
+		Reachable bool   `json:"reachable"`
+		Holder    int    `json:"holder"`
+	} `json:"referee"`
+}
+
+func (r *report) generation() Generation {
+	return Generation{Num: r.Gen, Members: r.Members, Configured: r.Configured}
+}

@@ -1,0 +1,79 @@
+package overview
+
+// Severity says how much attention a warning or an event needs.
+type Severity string
+
+// The severities, in rising order.
+const (
+	OK       Severity = "ok"       // only as Overview.Health
+	Notice   Severity = "notice"   // nothing to do
+	Warn     Severity = "warning"  // the cluster serves, but needs attention
+	Critical Severity = "critical" // the cluster does not serve, is about to stop, or its nodes may differ
+)
+
+func (s Severity) rank() int {
+	switch s {
+	case OK, Notice:
+		return 0
+	case Critical:
+		return 2
+	}
+	return 1 // also a severity of a later release
+}
+
+// Code names the cause of a warning, for scripts and alerts.
+type Code string
+
+// Causes that keep the node that reports them from serving.
+const (
+	CodePostgresDown Code = "postgres_down"
+	CodeNoSlot       Code = "no_slot"
+	CodeTooFarBehind Code = "too_far_behind"
+	CodeDropped      Code = "dropped"
+	CodeDraining     Code = "draining"
+	CodeNotServing   Code = "not_serving" // for the reason in the message
+	CodeNotInCluster Code = "not_in_cluster"
+)
+
+// Causes that Compute finds.
+const (
+	CodeRecovering   Code = "recovering"
+	CodeMtmdStopped  Code = "mtmd_stopped"
+	CodeMtmdFailed   Code = "mtmd_failed" // it exited with an error, such as a full disk or a restored copy
+	CodeUnreachable  Code = "unreachable"
+	CodeTLSRefused   Code = "tls_refused"
+	CodeNoWrites     Code = "no_writes" // of the whole cluster
+	CodeOtherCluster Code = "other_cluster"
+	CodeLinkDown     Code = "link_down"
+	CodeRefereeDown  Code = "referee_down"
+)
+
+// Causes that a serving node may report.
+const (
+	CodeIncidents     Code = "incidents"
+	CodeDiskSpace     Code = "disk_space"
+	CodeCertificate   Code = "certificate_expiry"
+	CodePaused        Code = "paused"
+	CodeAlone         Code = "alone" // under the referee's grant
+	CodeInDoubt       Code = "in_doubt"
+	CodeConfiguration Code = "configuration"
+	CodeVersions      Code = "mixed_versions"
+)
+
+// Warning is something that an operator should know.
+type Warning struct {
+	Severity Severity `json:"severity"`
+	Code     Code     `json:"code"`
+	Node     int      `json:"node,omitempty"` // 0: about the cluster or the referee
+	Message  string   `json:"message"`        // without the node's number
+	Hint     string   `json:"hint,omitempty"` // what to do
+}
+
+// stopsNode reports whether the warning explains why its node does not serve.
+func (w Warning) stopsNode() bool {
+	switch w.Code {
+	case CodePostgresDown, CodeNoSlot, CodeTooFarBehind, CodeDropped, CodeDraining, CodeNotServing, CodeNotInCluster:
+		return true
+	}
+	return false
+}
