@@ -74,7 +74,7 @@ var levels = map[string]int{
 	"logrep": 7, "logrep/initcopy": 8, "logrep/internal/pgtest": 8,
 
 	"cmd/mtmd/internal/config": 0, "cmd/mtmd/internal/fault": 0, "cmd/mtmd/internal/localpg": 0, "cmd/mtmd/internal/logkey": 0,
-	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/store": 0,
+	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/events": 0, "cmd/mtmd/internal/store": 0,
 	"cmd/mtmd/internal/engine": 1, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
 	"cmd/mtmd/internal/settings":   1,
 	"cmd/mtmd/internal/indexbuild": 2, "cmd/mtmd/internal/notifyrelay": 2, "cmd/mtmd/internal/reporting": 2, "cmd/mtmd/internal/routing": 2,

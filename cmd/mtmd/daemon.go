@@ -15,6 +15,7 @@ import (
 	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/engine"
+	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/lockwatch"
@@ -41,6 +42,7 @@ type daemon struct {
 	log      *slog.Logger
 	metrics  *metrics.Metrics
 	journal  *journal.Journal
+	events   *events.Log
 	store    *store.Store
 	pg       *localpg.Server
 	engine   *engine.Engine
@@ -63,6 +65,7 @@ type daemon struct {
 }
 
 func (d *daemon) close() {
+	d.events.Close()
 	if err := d.journal.Close(); err != nil {
 		d.log.Error("could not close the journal", logkey.Error, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/engine"
+	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
@@ -45,7 +46,9 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &daemon{cfg: cfg, log: log, metrics: metrics.New(), tokens: newTokens(), journal: j}
+	history := events.Open(cfg.DataDir, cfg.NodeID, log)
+	log = history.Logger()
+	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
 	d.engine = engine.New(engine.Config{
