@@ -39,6 +39,7 @@ func (n *Node) driveLeave() {
 		}
 		return
 	}
+	n.driveLull()
 	if leavers := n.m.Leavers(); leavers != n.leavers {
 		n.leavers = leavers
 		n.checkGate()
@@ -54,7 +55,7 @@ func (n *Node) driveLeave() {
 		}
 	}
 	n.takeMachine()
-	if n.leaving && n.m.HasLeft() && !n.gone && (n.now >= n.leaveBy || !n.gen.Members.Has(n.cfg.ID) || n.up() == mtm.Nodes(n.cfg.ID)) {
+	if n.planned.outing == outingStopped && n.m.HasLeft() && !n.gone && (n.now >= n.leaveBy || !n.gen.Members.Has(n.cfg.ID) || n.up() == mtm.Nodes(n.cfg.ID)) {
 		n.gone = true
 		n.do(Gone{})
 	}

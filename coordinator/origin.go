@@ -51,7 +51,7 @@ func (n *Node) limit() int {
 // checkGate opens the gate when every member is in reach and there is a slot, and closes it when one is not.
 func (n *Node) checkGate() {
 	missing := n.gen.Members.Minus(n.up())
-	may := n.started && missing == 0 && n.online() && !n.noSlot && !n.leaving && n.leavers == 0
+	may := n.started && missing == 0 && n.online() && !n.noSlot && !n.leaving && n.leavers == 0 && !n.planned.lull
 	switch {
 	case may && !n.gateOpen:
 		n.openGate()
@@ -61,6 +61,9 @@ func (n *Node) checkGate() {
 		why := fmt.Sprintf("Nodes %v are out of reach.", missing)
 		if missing == 0 {
 			why = fmt.Sprintf("Nodes %v are being stopped.", n.leavers)
+		}
+		if missing == 0 && n.leavers == 0 {
+			why = "A node is about to join or leave."
 		}
 		if n.m != nil && n.m.Held() {
 			why += " Elections are paused: commits wait for these nodes, or for mtmctl resume."

@@ -11,7 +11,7 @@ import "mtm"
 //
 // A heartbeat that is late or comes twice does no harm: who left says so of one life, and a lease counts for one life.
 
-// Leave says that this node is being stopped. There is no way back in this life.
+// Leave says that this node is being stopped. There is no way back in this life; see Return.
 func (m *Machine) Leave() {
 	if m.leave == mtm.Staying || m.leave == mtm.Drained {
 		m.leave = mtm.Leaving
@@ -26,6 +26,19 @@ func (m *Machine) GiveBack() {
 		m.leave = mtm.Left
 		m.beat()
 	}
+}
+
+// Return undoes Leave and GiveBack, and withdraws a lull. For leases the node begins another life, as by a restart: nothing that was
+// acknowledged before counts, and what it said of leaving ends no lease that it gets from now on.
+func (m *Machine) Return(life uint64) {
+	if m.leave == mtm.Leaving || m.leave == mtm.Left {
+		m.leave, m.cfg.Life = mtm.Staying, life
+		for _, p := range m.peers {
+			p.acked, p.hasAcked = 0, false
+		}
+	}
+	m.lull = lull{quiet: m.lull.quiet}
+	m.beat()
 }
 
 // HasLeft reports whether the lease was given back.
@@ -70,11 +83,15 @@ func (p *peer) leaves(step mtm.Leave) bool { return p.up && p.hasBeaten && p.bea
 
 // heardLeave takes in what a heartbeat says of leaving; before is what the one before it said.
 func (m *Machine) heardLeave(p *peer, b mtm.Heartbeat, before mtm.Leave) {
+	same := p.hasLife && b.Sent>>lifeShift == p.life
 	if b.Leave != mtm.Left {
+		if p.hasLife && !same {
+			p.earlier = p.promised // this heartbeat may be a late one, and the other life the one that runs
+		}
 		return
 	}
-	if life := b.Sent >> lifeShift; p.hasLife && life == p.life {
-		p.promised = 0
+	if same {
+		p.promised = p.earlier
 	}
 	if before != mtm.Left {
 		m.standSoon()
