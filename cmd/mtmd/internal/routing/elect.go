@@ -109,12 +109,7 @@ func (r *Router) askLeader(ctx context.Context, leader, to mtm.NodeID) error {
 
 // drain ends all routed sessions, between two commits if it can, and takes no new one until resume is called.
 func (r *Router) drain(ctx context.Context) (resume func()) {
-	setDraining := func(on bool) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.draining = on
-	}
-	setDraining(true)
+	r.setDraining(true)
 	if open := r.openTerms(); len(open) > 0 {
 		if release, err := r.cfg.Core.Quiesce(ctx, drainLimit); err == nil {
 			defer release()
@@ -131,5 +126,5 @@ func (r *Router) drain(ctx context.Context) (resume func()) {
 			}
 		}
 	}
-	return func() { setDraining(false) }
+	return func() { r.setDraining(false) }
 }

@@ -53,6 +53,7 @@ type Router struct {
 	incoming  *listener
 	cancels   chan struct{}         // one entry for each cancel request that is being passed on
 	wanted    atomic.Bool           // a client or a load balancer has asked this node for the leader
+	leaving   atomic.Bool           // see SetLeaving
 	vacancy   atomic.Pointer[error] // why the last election failed; nil: it did not
 	switching sync.Mutex            // held during a switchover
 
@@ -172,9 +173,9 @@ func (r *Router) checkTerms() {
 	if len(open) == 0 || r.cfg.Core.Stopping() { // a shutdown lets commits finish, and ends the sessions itself
 		return
 	}
-	leader := r.Leader()
+	leader, members := r.Leader(), r.cfg.Core.Status().Generation.Members
 	for _, t := range open {
-		if t.leader != leader || !r.cfg.Core.Status().Generation.Members.Has(t.via) {
+		if t.leader != leader && !r.outlasts(t, members) || !members.Has(t.via) {
 			t.end()
 		}
 	}
