@@ -1,0 +1,6 @@
+package schema
+
+import _ "embed" // for initClusterSQL
+
+//go:embed initcluster.sql
+var initClusterSQL string
