@@ -20,26 +20,55 @@ Create the authority once ("init"), then a certificate for each node and one nam
 Copy to each machine its own certificate and key, and ca.crt. Do not store ca.key on a node.`, newCertInit(), newCertIssue())
 }
 
+// certFlags is the flags that both commands have.
+type certFlags struct {
+	change
+	dir, dev string
+}
+
+func (c *certFlags) addDirFlags(cmd *cobra.Command, help string) {
+	cmd.Flags().StringVar(&c.dir, "dir", ".", help)
+	cmd.Flags().StringVar(&c.dev, "dev", "", "directory of a dev cluster, whose certificates are meant; replaces --dir")
+	cmd.MarkFlagsMutuallyExclusive("dir", "dev")
+}
+
+func (c *certFlags) directory() string {
+	if c.dev != "" {
+		return filepath.Join(c.dev, "certs")
+	}
+	return c.dir
+}
+
 func newCertInit() *cobra.Command {
-	var dir, cluster string
+	var flags certFlags
+	var cluster string
 	cmd := &cobra.Command{
 		Use: "init", Short: "Create the certificate authority: ca.crt and ca.key", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cert.InitCA(dir, cluster); errors.Is(err, os.ErrExist) {
+			dir, initCA := flags.directory(), cert.InitCA
+			if flags.dryRun {
+				initCA = cert.CheckInitCA
+			}
+			if err := initCA(dir, cluster); errors.Is(err, os.ErrExist) {
 				return fmt.Errorf("%w (nothing was changed)", err)
 			} else if err != nil {
 				return err
 			}
+			if flags.dryRun {
+				return showDryRun(cmd, "create ca.crt and ca.key in "+dir)
+			}
 			return showFiles(cmd, filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key"))
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", ".", "output directory")
+	flags.addFlags(cmd)
+	flags.addDirFlags(cmd, "output directory")
 	cmd.Flags().StringVar(&cluster, "cluster", "mtm", "name of the cluster, as in the nodes' configuration")
-	return cmd
+	return withExitCodes(cmd)
 }
 
 func newCertIssue() *cobra.Command {
-	var dir, name string
+	var flags certFlags
+	var name string
 	var node int
 	var hosts []string
 	cmd := &cobra.Command{
@@ -53,19 +82,41 @@ func newCertIssue() *cobra.Command {
 				}
 				name = cert.NodeName(node)
 			}
-			if err := cert.Issue(dir, name, hosts...); err != nil {
-				return err
-			}
-			return showFiles(cmd, filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key"))
+			return flags.issue(cmd, name, hosts)
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", ".", "directory with ca.crt and ca.key")
+	flags.addDestructiveFlags(cmd)
+	flags.addDirFlags(cmd, "directory with ca.crt and ca.key")
 	cmd.Flags().StringVar(&name, "name", "", "certificate name: admin (for mtmctl) or referee")
 	cmd.Flags().IntVar(&node, "node", 0, "node ID, as in its mtmd.toml")
 	cmd.Flags().StringArrayVar(&hosts, "host", nil, "host name or IP address to include in the certificate; repeatable")
 	cmd.MarkFlagsOneRequired("name", "node")
 	cmd.MarkFlagsMutuallyExclusive("name", "node")
-	return cmd
+	return withExitCodes(cmd, exitDeclined)
+}
+
+// issue asks before a renewal, which replaces the key.
+func (c *certFlags) issue(cmd *cobra.Command, name string, hosts []string) error {
+	dir := c.directory()
+	if err := cert.CheckIssue(dir, name); err != nil {
+		return err
+	}
+	crt, key := filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key")
+	_, err := os.Lstat(key)
+	switch renews := err == nil; {
+	case c.dryRun && renews:
+		return showDryRun(cmd, "replace "+crt+" and "+key)
+	case c.dryRun:
+		return showDryRun(cmd, "create "+crt+" and "+key)
+	case renews:
+		if err := c.confirmOnTerminal(cmd, "Replace "+crt+" and its key?"); err != nil {
+			return err
+		}
+	}
+	if err := cert.Issue(dir, name, hosts...); err != nil {
+		return err
+	}
+	return showFiles(cmd, crt, key)
 }
 
 func showFiles(cmd *cobra.Command, crt, key string) error {

@@ -18,6 +18,7 @@ const changeWait = 30 * time.Second
 
 func newClusterLocks() *cobra.Command {
 	var t target
+	var flags change
 	cmd := &cobra.Command{
 		Use: "cluster-locks [on|off]", Short: "Show or change whether locks and SERIALIZABLE hold across nodes",
 		Long: `cluster-locks shows or changes the setting cluster_locks. While it is on, advisory locks, SELECT ... FOR UPDATE
@@ -34,6 +35,9 @@ already hold keep their scope.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if flags.dryRun && len(args) == 1 {
+				return t.dryRunClusterLocks(cmd, args[0] == "on")
+			}
 			var on bool
 			err := t.firstToSucceed(cmd.Context(), func(ctx context.Context, node *admin.Conn) (err error) {
 				if len(args) == 0 {
@@ -50,7 +54,36 @@ already hold keep their scope.`,
 		},
 	}
 	t.addFlags(cmd)
-	return cmd
+	flags.addFlags(cmd)
+	return withExitCodes(cmd, exitNotReachable)
+}
+
+// dryRunClusterLocks checks that a node answers and, for on, that none of those specified is too old.
+func (t *target) dryRunClusterLocks(cmd *cobra.Command, on bool) error {
+	nodes, err := t.open()
+	if err != nil {
+		return err
+	}
+	defer t.close()
+	var failed error
+	now := ""
+	for _, n := range nodes {
+		ctx, cancel := context.WithTimeout(cmd.Context(), changeWait)
+		is, err := n.Admin.(*admin.Conn).ClusterLocks(ctx) // open makes no other kind
+		cancel()
+		switch {
+		case err == nil:
+			now = onOff(is)
+		case on && errors.Is(err, admin.ErrTooOld):
+			return err
+		default:
+			failed = errors.Join(failed, fmt.Errorf("%s: %w", n.Peer, err))
+		}
+	}
+	if now == "" {
+		return failed
+	}
+	return showDryRun(cmd, fmt.Sprintf("turn cluster_locks %s; it is %s", onOff(on), now))
 }
 
 func onOff(on bool) string {

@@ -26,7 +26,8 @@ runs PostgreSQL as the user postgres.`,
 		newDevAct("freeze", "Suspend a node's processes with SIGSTOP", "Their connections stay open, but they do not respond.", (*devcluster.Cluster).Freeze),
 		newDevAct("thaw", "Resume a node's frozen processes", "", (*devcluster.Cluster).Thaw),
 		newDevPartition(), newDevSlow(), newDevHeal(), newDevCompare(), newDevDestroy(), newDevProxy())
-	cmd.PersistentFlags().String("dir", "", "directory of the cluster (required)")
+	cmd.PersistentFlags().String("dir", "", "directory of the cluster (required); --dev means the same")
+	cmd.SetGlobalNormalizationFunc(devIsDir)
 	cmd.MarkPersistentFlagRequired("dir") //nolint:errcheck // the flag is there
 	return cmd
 }
@@ -42,6 +43,7 @@ func progress(cmd *cobra.Command) func(string, ...any) {
 
 func newDevStart() *cobra.Command {
 	var o devcluster.Options
+	var flags change
 	cmd := &cobra.Command{
 		Use: "start", Short: "Create and start a cluster, or restart a stopped one", Args: noArgs,
 		Long: `start creates the nodes in --dir, which must be empty or absent, waits until all are online, prints their
@@ -51,6 +53,9 @@ addresses, and leaves them running. If --dir contains a stopped cluster ("stop -
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Referee && o.Nodes != 2 {
 				return usageError{fmt.Errorf("--referee: a referee is for two nodes, but --nodes is %d", o.Nodes)}
+			}
+			if flags.dryRun {
+				return dryRunStart(cmd, o)
 			}
 			o.Progress = progress(cmd)
 			self, err := os.Executable()
@@ -82,7 +87,8 @@ addresses, and leaves them running. If --dir contains a stopped cluster ("stop -
 	f.BoolVar(&o.EqualCPU, "equal-cpu", false, "for benchmarks: give each node an equal share of CPU time (root only)")
 	f.IntVar(&o.SpareWAL, "spare-wal", 0, "for benchmarks: 16 MiB WAL segments to preallocate per node, 0 to 254 (creating one stalls commits)")
 	f.BoolVar(&o.NoProxy, "no-proxy", false, "for benchmarks: connect peers directly, without the fault proxy; network faults are unavailable")
-	return cmd
+	flags.addFlags(cmd)
+	return withExitCodes(cmd)
 }
 
 // startOrResume makes a cluster, or starts one again that is there and was stopped.
@@ -91,10 +97,8 @@ func startOrResume(cmd *cobra.Command, o devcluster.Options) (*devcluster.Cluste
 	if err != nil {
 		return devcluster.Start(cmd.Context(), dirOf(cmd), o)
 	}
-	for _, n := range c.Info(cmd.Context()).Nodes {
-		if n.MtmdPid != 0 || n.PostgresPid != 0 {
-			return nil, fmt.Errorf("the dev cluster in %s is running; stop or destroy it first", c.Dir())
-		}
+	if err := checkStopped(cmd, c); err != nil {
+		return nil, err
 	}
 	o.Progress("restarting the cluster in %s", c.Dir())
 	return c, c.StartAll(cmd.Context())
@@ -190,7 +194,9 @@ func newDevAct(use, short, long string, act func(*devcluster.Cluster, context.Co
 	})
 	nodeFlags(cmd, &node, &what)
 	needNode(cmd, &node, &what)
-	return cmd
+	return devChange(cmd, devSilent, func(c *devcluster.Cluster) (string, error) {
+		return planAct(c, strings.TrimSuffix(use, "-node"), node, what)
+	})
 }
 
 // needNode refuses a command that says neither which node nor that the referee is meant.
@@ -222,7 +228,12 @@ func newDevStop() *cobra.Command {
 	needNode(cmd, &node, &what)
 	cmd.Flags().BoolVar(&all, "all", false, "stop all nodes and the fault proxy")
 	cmd.MarkFlagsMutuallyExclusive("node", "all")
-	return cmd
+	return devChange(cmd, devSilent, func(c *devcluster.Cluster) (string, error) {
+		if all {
+			return "stop all nodes and the fault proxy", nil
+		}
+		return planAct(c, "stop", node, what)
+	})
 }
 
 func newDevStartNode() *cobra.Command {
@@ -257,17 +268,25 @@ func newDevAddNode() *cobra.Command {
 	f.StringVar(&o.PgBin, "pg-bin", "", "PostgreSQL bin directory (default: that of the last node created by start)")
 	f.IntVar(&o.Donor, "donor", 0, "ID of the node to copy (default: any online node)")
 	f.BoolVar(&o.NoJoin, "no-join", false, "start the node, but do not add it to the cluster")
-	return cmd
+	return devChange(cmd, devPrints, func(c *devcluster.Cluster) (string, error) {
+		if o.Donor == 0 {
+			return "create a node", nil
+		}
+		return fmt.Sprintf("create a node as a copy of node %d", o.Donor), c.CheckTarget(o.Donor, devcluster.Both)
+	})
 }
 
 func newDevAddReferee() *cobra.Command {
-	return devCommand("add-referee", "Add a referee to a two-node cluster", "mtmd is restarted on both nodes, one after the other.",
+	cmd := devCommand("add-referee", "Add a referee to a two-node cluster", "mtmd is restarted on both nodes, one after the other.",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
 			if err := c.AddReferee(cmd.Context()); err != nil {
 				return err
 			}
 			return showInfo(cmd, c)
 		})
+	return devChange(cmd, devPrints, func(c *devcluster.Cluster) (string, error) {
+		return "add a referee, and restart mtmd on both nodes", c.CheckReferee()
+	})
 }
 
 func newDevPartition() *cobra.Command {
@@ -282,28 +301,32 @@ after "heal", as TCP would deliver it. Clients are not affected. A second partit
 	cmd.Flags().StringVar(&sides, "sides", "", "the sides, like 1,2/3, or 1,referee/2 (required)")
 	cmd.Flags().BoolVar(&oneWay, "one-way", false, "block only traffic from the first side to the second")
 	cmd.MarkFlagRequired("sides") //nolint:errcheck // the flag is there
-	return cmd
+	return devChange(cmd, devSilent, func(c *devcluster.Cluster) (string, error) {
+		return "cut the network between " + sides, c.CheckSides(sides, oneWay)
+	})
 }
 
 func newDevSlow() *cobra.Command {
 	var link, loss string
+	var share float64
 	var delay time.Duration
 	cmd := devCommand("slow", "Make the link between two nodes slow or lossy",
 		`--delay applies to each direction, so it adds twice that to a round trip. Loss appears as delay, as in TCP:
 a lost segment (1448 bytes) and all data after it arrive after a retransmission timeout of 200 ms, which doubles
 with each further loss. A later "slow" on the same link replaces these settings.`,
 		func(cmd *cobra.Command, c *devcluster.Cluster) error {
-			share, err := parsePercent(loss)
-			if err != nil {
-				return usageError{fmt.Errorf("--loss: %w", err)}
-			}
 			return c.Slow(cmd.Context(), link, delay, share)
 		})
 	cmd.Flags().StringVar(&link, "link", "", "the two nodes, like 1-2 (required)")
 	cmd.Flags().DurationVar(&delay, "delay", 0, "one-way delay, like 50ms")
 	cmd.Flags().StringVar(&loss, "loss", "0%", "percentage of TCP segments lost, like 5%")
 	cmd.MarkFlagRequired("link") //nolint:errcheck // the flag is there
-	return cmd
+	return devChange(cmd, devSilent, func(c *devcluster.Cluster) (action string, err error) {
+		if share, err = parsePercent(loss); err != nil {
+			return "", usageError{fmt.Errorf("--loss: %w", err)}
+		}
+		return fmt.Sprintf("give link %s a delay of %v and a loss of %s", link, delay, loss), c.CheckLink(link)
+	})
 }
 
 // parsePercent reads "5%" or "0.05".
@@ -323,8 +346,9 @@ func parsePercent(text string) (float64, error) {
 }
 
 func newDevHeal() *cobra.Command {
-	return devCommand("heal", "Remove all partitions, delay and loss", "",
+	cmd := devCommand("heal", "Remove all partitions, delay and loss", "",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error { return c.Heal(cmd.Context()) })
+	return devChange(cmd, devSilent, func(*devcluster.Cluster) (string, error) { return "remove all partitions, delay and loss", nil })
 }
 
 func newDevCompare() *cobra.Command {
@@ -346,8 +370,11 @@ func newDevCompare() *cobra.Command {
 }
 
 func newDevDestroy() *cobra.Command {
-	return devCommand("destroy", "Kill all processes of the cluster and remove the directory", "",
+	cmd := devCommand("destroy", "Kill all processes of the cluster and remove the directory", "",
 		func(cmd *cobra.Command, c *devcluster.Cluster) error { return c.Destroy(cmd.Context()) })
+	return devChange(cmd, devDestructive, func(c *devcluster.Cluster) (string, error) {
+		return "kill all processes of the cluster, and remove " + c.Dir(), nil
+	})
 }
 
 func newDevProxy() *cobra.Command {

@@ -37,6 +37,7 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 			defer t.close()
 			var checks error
 			if r.Nodes, checks = admin.Precheck(cmd.Context(), r.Cluster, nodes); checks == nil && !r.DryRun {
+				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
 				err = admin.Init(cmd.Context(), r.Cluster, nodes)
 				r.Done = err == nil
 			}
@@ -52,7 +53,7 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 	t.addFlags(cmd)
 	cmd.Flags().StringVar(&r.Cluster, "cluster", "mtm", "name of the cluster, as in the nodes' configuration")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
-	return cmd
+	return withExitCodes(cmd, exitNotReachable, exitPrecheck)
 }
 
 // text prints what is not as it should be, and how to mend it. JSON has all that was checked.

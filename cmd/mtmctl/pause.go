@@ -28,6 +28,7 @@ func newResume() *cobra.Command {
 
 func holdCommand(method, short, long, done string) *cobra.Command {
 	var t target
+	var flags change
 	cmd := &cobra.Command{
 		Use: method, Short: short, Long: long, Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -36,6 +37,9 @@ func holdCommand(method, short, long, done string) *cobra.Command {
 				return err
 			}
 			defer t.close()
+			if flags.dryRun {
+				return dryRunHold(cmd, nodes, method)
+			}
 			if err := hold(cmd.Context(), nodes, method); err != nil {
 				return err
 			}
@@ -43,7 +47,22 @@ func holdCommand(method, short, long, done string) *cobra.Command {
 		},
 	}
 	t.addFlags(cmd)
-	return cmd
+	flags.addFlags(cmd)
+	return withExitCodes(cmd, exitNotReachable)
+}
+
+// dryRunHold checks that every node answers.
+func dryRunHold(cmd *cobra.Command, nodes []admin.Node, method string) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), changeWait)
+	defer cancel()
+	var failed error
+	for _, n := range nodes {
+		failed = errors.Join(failed, n.Admin.Call(ctx, "status", nil, nil))
+	}
+	if failed != nil {
+		return failed
+	}
+	return showDryRun(cmd, fmt.Sprintf("%s elections on %d nodes", method, len(nodes)))
 }
 
 // hold tells every node, and what failed.
