@@ -106,6 +106,7 @@ type Heartbeat struct {
 	LastOnline uint64
 	Connected  NodeSet // whom the sender hears, itself counted
 	Leave      Leave
+	Lull       Lull
 }
 
 // Leave is how far a node that is being stopped has come, or, of the others, what they do about it.

@@ -36,17 +36,11 @@ var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 // goes into every certificate; when it is empty, certificates name no cluster. An authority that is already there is
 // an error that wraps os.ErrExist, and stays as it is.
 func InitCA(dir, cluster string) error {
-	if len(cluster) > 64 {
-		return fmt.Errorf("cert: cluster name is too long for a certificate (%d bytes, at most 64)", len(cluster))
+	if err := CheckInitCA(dir, cluster); err != nil {
+		return err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("cert: %w", err)
-	}
-	for _, name := range []string{"ca.crt", "ca.key"} {
-		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			return fmt.Errorf("cert: %s: %w; a new certificate authority would lock out every node that trusts the existing one",
-				filepath.Join(dir, name), os.ErrExist)
-		}
 	}
 	template, err := newTemplate("mtm CA", cluster, caLife)
 	if err != nil {
@@ -62,13 +56,38 @@ func InitCA(dir, cluster string) error {
 	return writePair(dir, "ca", template, template, key, key, false)
 }
 
+// CheckInitCA refuses what InitCA would, and writes nothing.
+func CheckInitCA(dir, cluster string) error {
+	if len(cluster) > 64 {
+		return fmt.Errorf("cert: cluster name is too long for a certificate (%d bytes, at most 64)", len(cluster))
+	}
+	for _, name := range []string{"ca.crt", "ca.key"} {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+			return fmt.Errorf("cert: %s: %w; a new certificate authority would lock out every node that trusts the existing one",
+				filepath.Join(dir, name), os.ErrExist)
+		}
+	}
+	return nil
+}
+
+// CheckIssue refuses what Issue would, and writes nothing.
+func CheckIssue(dir, name string) error {
+	_, _, err := issuerOf(dir, name)
+	return err
+}
+
+// issuerOf loads the authority in dir, to sign a certificate of that name.
+func issuerOf(dir, name string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
+	if !validName.MatchString(name) || name == "ca" {
+		return nil, nil, fmt.Errorf("cert: invalid certificate name %q: use lowercase letters, digits and hyphens", name)
+	}
+	return loadCA(dir)
+}
+
 // Issue makes, or renews, the certificate and key of name ("node-<id>", "admin") in dir, signed by the authority there.
 // hosts are the names and addresses under which others reach it. A renewal gets a new key.
 func Issue(dir, name string, hosts ...string) error {
-	if !validName.MatchString(name) || name == "ca" {
-		return fmt.Errorf("cert: invalid certificate name %q: use lowercase letters, digits and hyphens", name)
-	}
-	ca, caKey, err := loadCA(dir)
+	ca, caKey, err := issuerOf(dir, name)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,7 @@ type Config struct {
 	ForgetEvery  uint64 // between two Forget messages; default 200
 	RecoverAfter uint64 // silence of a donor after which another is asked; default 1000
 	LeaveAfter   uint64 // how long a node that is being stopped waits for commits under way; default 150
+	Lull         uint64 // see generations.Config
 	RestBytes    uint64 // bytes of recovered payloads after which a slot that rests is replaced; default 256 MiB
 	Plant        Plant  // faults planted by tests; none in production
 
@@ -49,6 +50,7 @@ type Plant struct {
 	CopyDonor       bool // be a donor for who lacks what this node began with
 	OwnForgotten    bool // after a restart, leave what this node had committed as origin, and not synced, to the resolver
 	SoftAbort       bool // roll back what this origin had accepted before that is durable
+	QuietEarly      bool // grant a lull while a commit waits for votes
 	NoPromises      bool // leave promises out of checkpoints
 
 	Locks locks.Plant
@@ -109,13 +111,14 @@ type Node struct {
 	pending     []pendingTxn
 	taken       uint64 // bytes of payloads that went there
 	capture     captureState
-	noSlot      bool                     // see Config
-	retriesAt   uint64                   // when to look next who waits too long
-	capturedAt  uint64                   // when it was new last
-	takenThen   uint64                   // taken, at capturedAt
-	leavers     mtm.NodeSet              // members that are being stopped
-	leaving     bool                     // this node is
-	leaveBy     uint64                   // it waits no longer for the next step
+	noSlot      bool        // see Config
+	retriesAt   uint64      // when to look next who waits too long
+	capturedAt  uint64      // when it was new last
+	takenThen   uint64      // taken, at capturedAt
+	leavers     mtm.NodeSet // members that are being stopped
+	leaving     bool        // this node is
+	leaveBy     uint64      // it waits no longer for the next step
+	planned     planned
 	gone        bool                     // it has told so
 	recoverAt   uint64                   // the last ApplyRecovered.At that was given
 	have        map[mtm.NodeID]mtm.Spans // per origin: recovered, and in PostgreSQL
@@ -210,7 +213,12 @@ func (n *Node) Step(ev Event) {
 			n.m.Drop(ev.Node)
 		}
 	case Leave:
+		n.planned.outing = outingStopped
 		n.beginLeaving()
+	case StepOut:
+		n.stepOut(ev)
+	case StepIn:
+		n.stepIn(ev)
 	}
 	n.turn()
 	if n.started {

@@ -18,6 +18,7 @@ type Status struct {
 	CountsOn   mtm.NodeSet // the nodes that decide what is undecided: one that is dropped must not go away yet
 	Dropped    bool        // it is configured no more, and never will be again
 	Held       bool        // elections are on hold here
+	Out        bool        // it has given its lease back, after StepOut or Leave
 	Joining    bool        // it is not configured yet
 	NoSlot     bool        // it serves nobody before PostgreSQL has made its slot: Config.NoSlot
 	Truncated  bool        // no donor's journal reaches back to what it lacks: it needs a fresh copy
@@ -63,7 +64,7 @@ func (n *Node) Status() Status {
 			s.Behind = n.rec.behind + n.toApply()
 		}
 		s.Dropped, s.Joining, s.Held = n.m.Dropped(), n.m.Joining(), n.m.Held()
-		s.NoSlot = n.noSlot
+		s.NoSlot, s.Out = n.noSlot, n.m.HasLeft()
 		s.Truncated = !n.m.Online() && n.needsCopy()
 		s.Rests = n.farBehind() && n.capture == captureOld && n.now < n.rec.moved+restStuck
 	}

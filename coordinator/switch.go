@@ -16,7 +16,7 @@ func (n *Node) startMachine() {
 		return
 	}
 	cfg := generations.Config{
-		ID: n.cfg.ID, Initial: n.cfg.Generation, Heartbeat: n.cfg.Heartbeat, Silence: n.cfg.Silence,
+		ID: n.cfg.ID, Initial: n.cfg.Generation, Heartbeat: n.cfg.Heartbeat, Silence: n.cfg.Silence, Lull: n.cfg.Lull,
 		Referee: n.cfg.Referee, Life: n.cfg.Incarnation, AnyBase: n.cfg.Plant.AnyBase, ServeOn: n.cfg.Plant.ServeOn,
 	}
 	first := n.saved.Gen.Num == 0

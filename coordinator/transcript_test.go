@@ -37,13 +37,14 @@ import (
 //	stream node= [gid= committed|aborted|undecided] [mark=] [end]    the donor's next message to a node that recovers
 //	dropnode node= target=        an operator asks node to have target configured no more
 //	referee node= kind=grant gen= [ok] [holder= holdergen=]    the referee's answer (cluster nodes=2 elections referee)
+//	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var s *stage
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "cluster" {
-				s = newStage(t, argInt(d, "nodes", 3), Config{Elections: d.HasArg("elections"), Referee: d.HasArg("referee")})
+				s = newStage(t, argInt(d, "nodes", 3), Config{Elections: d.HasArg("elections"), Referee: d.HasArg("referee"), Lull: uint64(argInt(d, "lull", 0))})
 				s.out.Reset()
 				return "ok\n"
 			}
@@ -240,6 +241,10 @@ func (s *stage) command(d *datadriven.TestData) {
 		s.step(id, Recovered{At: uint64(argInt(d, "at", 0))})
 	case "leave":
 		s.step(id, Leave{})
+	case "stepout":
+		s.step(id, StepOut{Patience: uint64(argInt(d, "patience", 0))})
+	case "stepin":
+		s.step(id, StepIn{Life: uint64(argInt(d, "life", 0))})
 	case "slotlost":
 		s.step(id, SlotLost{})
 	case "recaptured":

@@ -54,7 +54,7 @@ func (m *Machine) maybeChange() {
 	switch {
 	case m.Joining() && m.caughtUp && g.Configured.Len() < mtm.MaxNodes:
 		gen := mtm.Generation{Members: g.Members.With(m.cfg.ID), Configured: g.Configured.With(m.cfg.ID)}
-		if (m.OnlinePeers().Contains(g.Members) || m.cfg.AnyBase) && m.cliqueOf(gen.Configured).Contains(gen.Members) {
+		if (m.OnlinePeers().Contains(g.Members) || m.cfg.AnyBase) && m.cliqueOf(gen.Configured).Contains(gen.Members) && m.mayChange() {
 			m.stand(gen, gen.Members, g.Num)
 		}
 	case (m.Online() || m.cfg.AnyBase) && m.dropping != 0:
@@ -64,7 +64,7 @@ func (m *Machine) maybeChange() {
 			voters = g.Members // the one that goes must agree
 		}
 		if gen.Members.IsMajorityOf(gen.Configured) && (voters.IsMajorityOf(g.Configured) || m.Sole()) &&
-			(m.OnlinePeers().Contains(voters) || m.cfg.AnyBase) && m.clique().Contains(voters) {
+			(m.OnlinePeers().Contains(voters) || m.cfg.AnyBase) && m.clique().Contains(voters) && m.mayChange() {
 			m.stand(gen, voters, g.Num)
 		}
 	}

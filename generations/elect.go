@@ -13,6 +13,7 @@ func (m *Machine) Tick(now uint64) {
 	if c := m.campaign; c != nil && (m.now >= c.until || c.asked && m.clique().Contains(c.gen.Configured)) {
 		m.failed(60) // too late, or the peer is back before the referee has answered
 	}
+	m.expireLull()
 	m.tellReferee()
 	m.tryCampaign()
 }
@@ -97,6 +98,7 @@ func (m *Machine) onHeartbeat(from mtm.NodeID, p *peer, b mtm.Heartbeat) {
 	if p.hasBeaten {
 		before = p.beat.Leave
 	}
+	b.Lull.Ask = p.asks(b)
 	p.beat, p.hasBeaten = b, true
 	m.heardLeave(p, b, before)
 	m.highest = max(m.highest, b.Gen.Num)
@@ -146,7 +148,7 @@ func (m *Machine) learn(g mtm.Generation, donors mtm.NodeSet) {
 	if m.campaign != nil && m.campaign.gen.Num <= g.Num {
 		m.campaign = nil
 	}
-	m.probe = probing{}
+	m.probe, m.lull = probing{}, lull{}
 	m.persist()
 	m.ready.Switch = true
 	m.beat()
@@ -262,6 +264,9 @@ func (m *Machine) maybeCampaign() {
 		(m.now > m.votedAt+patience || m.st.Vote.Sole())
 	if m.Sole() || !lost && !join && !stuck && !unsettled {
 		m.maybeChange()
+		return
+	}
+	if planned := members.Contains(g.Members) && (join || m.Online() && m.st.Barred == 0); planned && !m.mayChange() {
 		return
 	}
 	if members.IsMajorityOf(g.Configured) || m.alone(members) && m.mayStandAlone() {

@@ -11,6 +11,7 @@ type Config struct {
 	Initial   mtm.Generation // the first generation, in which every member is online
 	Heartbeat uint64         // between two heartbeats; default 50, under Lease
 	Silence   uint64         // after which a peer counts as lost; default 700, at most MaxSilence
+	Lull      uint64         // the longest pause in commits that it asks for before a planned change; 0: it asks for none, and keeps none
 	Referee   bool           // two nodes and a referee: one of them may go on alone, by its grant
 }
 
@@ -61,6 +62,7 @@ type Machine struct {
 	campaigns uint64     // how many were begun, to spread them
 	failures  uint64     // how many of them failed, since the last that was won
 	probe     probing
+	lull      lull
 
 	held     bool       // the operator wants no elections
 	leave    mtm.Leave  // this node is being stopped, or another is
@@ -76,6 +78,7 @@ type peer struct {
 	promised  uint64 // until when we keep to the lease we gave it
 	life      uint64 // of its process, to which we gave the lease
 	hasLife   bool
+	earlier   uint64 // promised, as it was when life last changed
 	beat      mtm.Heartbeat
 	hasBeaten bool
 	askedAt   uint64 // when it first asked for the generation that it stands for
@@ -308,7 +311,7 @@ func (m *Machine) others() []mtm.NodeID {
 func (m *Machine) beat() {
 	for _, id := range m.others() {
 		if m.peers[id].up {
-			m.send(id, mtm.Heartbeat{Sent: m.stamp(), Gen: m.st.Gen, Donors: m.st.Donors, LastOnline: m.st.LastOnline, Connected: m.Connected(), Leave: m.leave})
+			m.send(id, mtm.Heartbeat{Sent: m.stamp(), Gen: m.st.Gen, Donors: m.st.Donors, LastOnline: m.st.LastOnline, Connected: m.Connected(), Leave: m.leave, Lull: m.lullFor(m.peers[id])})
 		}
 	}
 	m.beatAt = m.now + m.cfg.Heartbeat

@@ -13,7 +13,8 @@ func encodeGenerations(p *mtmpb.Message, body mtm.Body) {
 	switch b := body.(type) {
 	case mtm.Heartbeat:
 		p.Body = &mtmpb.Message_Beat{Beat: &mtmpb.Beat{Sent: b.Sent, Gen: encodeGeneration(b.Gen), Donors: uint64(b.Donors),
-			LastOnline: b.LastOnline, Connected: uint64(b.Connected), Leave: uint32(b.Leave)}}
+			LastOnline: b.LastOnline, Connected: uint64(b.Connected), Leave: uint32(b.Leave),
+			LullOffered: b.Lull.Offered, LullAsk: b.Lull.Ask, LullQuiet: b.Lull.Quiet}}
 	case mtm.HeartbeatAck:
 		p.Body = &mtmpb.Message_BeatAck{BeatAck: &mtmpb.BeatAck{Sent: b.Sent}}
 	case mtm.Campaign:
@@ -43,7 +44,8 @@ func (d *decoder) generations(p *mtmpb.Message) mtm.Body {
 	switch b := p.GetBody().(type) {
 	case *mtmpb.Message_Beat:
 		return mtm.Heartbeat{Sent: b.Beat.GetSent(), Gen: d.generation(b.Beat.GetGen()), Donors: d.nodes(b.Beat.GetDonors()),
-			LastOnline: b.Beat.GetLastOnline(), Connected: d.nodes(b.Beat.GetConnected()), Leave: d.leave(b.Beat.GetLeave())}
+			LastOnline: b.Beat.GetLastOnline(), Connected: d.nodes(b.Beat.GetConnected()), Leave: d.leave(b.Beat.GetLeave()),
+			Lull: mtm.Lull{Offered: b.Beat.GetLullOffered(), Ask: b.Beat.GetLullAsk(), Quiet: b.Beat.GetLullQuiet()}}
 	case *mtmpb.Message_BeatAck:
 		return mtm.HeartbeatAck{Sent: b.BeatAck.GetSent()}
 	case *mtmpb.Message_Campaign:

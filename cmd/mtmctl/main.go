@@ -157,6 +157,7 @@ Exit codes:
 		newDropNode(),
 
 		// Planned work
+		newDrain(),
 		newPause(),
 		newResume(),
 		newSwitchover(),

@@ -14,6 +14,7 @@ import (
 	"mtm/cert"
 	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/config"
+	"mtm/cmd/mtmd/internal/drain"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/indexbuild"
@@ -57,6 +58,7 @@ type daemon struct {
 	admin    *admin.Service
 	settings *settings.Cluster
 	router   *routing.Router
+	drain    *drain.Service
 
 	gateway    *gateway.Server // set by serve
 	tokens     *tokens
@@ -79,6 +81,7 @@ func (d *daemon) outlive(ctx context.Context) context.Context {
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() {
 		defer cancel(engine.ErrStopping)
+		d.drain.BeforeStop(inner, d.cfg.DrainOnStop)
 		d.engine.Depart()
 	})
 	return inner
@@ -92,6 +95,11 @@ func (d *daemon) serve(ctx context.Context) error {
 	d.members.RefuseClients(cluster)
 	if d.gateway, err = d.newGateway(); err != nil {
 		return err
+	}
+	if cluster != nil {
+		if err := d.drain.Restore(); err != nil {
+			return err
+		}
 	}
 	watch, err := cert.NewWatch(d.cfg.CertFiles(), d.log)
 	if err != nil {

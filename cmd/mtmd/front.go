@@ -46,6 +46,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("setting listen: %w", err)
 	}
+	g.SetFounder(d.admin)
 	return g, nil
 }
 

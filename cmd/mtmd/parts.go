@@ -14,6 +14,7 @@ import (
 	"mtm/cert"
 	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/config"
+	"mtm/cmd/mtmd/internal/drain"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/fault"
@@ -76,6 +77,10 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Log: log,
+	})
+	d.drain = drain.New(drain.Config{
+		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
+		Ask: drain.AskBy(d.members.Dial), NextIncarnation: d.store.NextIncarnation, State: j, Log: log,
 	})
 	d.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: d.members.Dial, Reserve: d.engine.Reserve, Log: log})
 	d.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log})
@@ -145,6 +150,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	for _, run := range slices.Concat(
 		member.Parts(),
 		d.members.Parts(),
+		[]func(context.Context) error{d.drain.Run},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
@@ -185,6 +191,7 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
 	d.locks.Register(s)
+	d.drain.Register(s)
 	d.reserve.Register(s)
 	d.indexes.Register(s)
 	d.settings.Register(s)

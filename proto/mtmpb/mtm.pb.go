@@ -2269,6 +2269,9 @@ type Beat struct {
 	LastOnline    uint64                 `protobuf:"varint,4,opt,name=last_online,json=lastOnline,proto3" json:"last_online,omitempty"`
 	Connected     uint64                 `protobuf:"varint,5,opt,name=connected,proto3" json:"connected,omitempty"`
 	Leave         uint32                 `protobuf:"varint,6,opt,name=leave,proto3" json:"leave,omitempty"`
+	LullOffered   bool                   `protobuf:"varint,10,opt,name=lull_offered,json=lullOffered,proto3" json:"lull_offered,omitempty"`
+	LullAsk       uint64                 `protobuf:"varint,11,opt,name=lull_ask,json=lullAsk,proto3" json:"lull_ask,omitempty"`
+	LullQuiet     uint64                 `protobuf:"varint,12,opt,name=lull_quiet,json=lullQuiet,proto3" json:"lull_quiet,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2341,6 +2344,27 @@ func (x *Beat) GetConnected() uint64 {
 func (x *Beat) GetLeave() uint32 {
 	if x != nil {
 		return x.Leave
+	}
+	return 0
+}
+
+func (x *Beat) GetLullOffered() bool {
+	if x != nil {
+		return x.LullOffered
+	}
+	return false
+}
+
+func (x *Beat) GetLullAsk() uint64 {
+	if x != nil {
+		return x.LullAsk
+	}
+	return 0
+}
+
+func (x *Beat) GetLullQuiet() uint64 {
+	if x != nil {
+		return x.LullQuiet
 	}
 	return 0
 }
@@ -4596,7 +4620,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03for\x18\x02 \x01(\v2\v.mtm.v1.GIDR\x03for\".\n" +
 	"\x06Forget\x12\x12\n" +
 	"\x04upto\x18\x01 \x01(\x04R\x04upto\x12\x10\n" +
-	"\x03gen\x18\x02 \x01(\x04R\x03gen\"\xad\x01\n" +
+	"\x03gen\x18\x02 \x01(\x04R\x03gen\"\x8a\x02\n" +
 	"\x04Beat\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\x04R\x04sent\x12$\n" +
 	"\x03gen\x18\x02 \x01(\v2\x12.mtm.v1.GenerationR\x03gen\x12\x16\n" +
@@ -4604,7 +4628,12 @@ const file_mtm_proto_rawDesc = "" +
 	"\vlast_online\x18\x04 \x01(\x04R\n" +
 	"lastOnline\x12\x1c\n" +
 	"\tconnected\x18\x05 \x01(\x04R\tconnected\x12\x14\n" +
-	"\x05leave\x18\x06 \x01(\rR\x05leave\"\x1d\n" +
+	"\x05leave\x18\x06 \x01(\rR\x05leave\x12!\n" +
+	"\flull_offered\x18\n" +
+	" \x01(\bR\vlullOffered\x12\x19\n" +
+	"\blull_ask\x18\v \x01(\x04R\alullAsk\x12\x1d\n" +
+	"\n" +
+	"lull_quiet\x18\f \x01(\x04R\tlullQuiet\"\x1d\n" +
 	"\aBeatAck\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\x04R\x04sent\"0\n" +
 	"\bCampaign\x12$\n" +

@@ -279,6 +279,7 @@ func (s *session) ready(msg []byte) error {
 	if s.conflict.rollbackDue || s.wakeup.onDone && s.queue.syncs == 0 || s.listens.stale && s.tx.status == 'I' || s.tx.tables.stale {
 		s.wake()
 	}
+	s.wakeIfDrained()
 	if e.skipped && !s.unit.step.shown {
 		s.out.add(s.unit.step.raw)
 	}

@@ -31,8 +31,10 @@ type meta struct {
 	was    *prepared // B: what its portal ran before
 	bind   []byte    // E: the Bind of its portal, if that is in session.batch too
 	portal bool      // C: closes a portal
-	silent bool      // the answer is not for the client
-	simple bool      // D: of a Query that runs as a prepared statement; the client is not told NoData
+
+	inited *clusterInit // E: see executeInit
+	silent bool         // the answer is not for the client
+	simple bool         // D: of a Query that runs as a prepared statement; the client is not told NoData
 }
 
 // maxMetas bounds how many messages are looked at together.
@@ -125,7 +127,12 @@ func (s *session) describeMessage(m *meta, body []byte) bool {
 
 // describeParse classifies the text of a Parse, and gives a BEGIN the access mode that the guard would take from it.
 func (s *session) describeParse(m *meta, text string, params []byte) {
-	m.def = &prepared{}
+	m.def = &prepared{init: s.initCall(text)}
+	if m.def.init != nil {
+		text = initClusterResult
+		s.replaceParse(m, text, params)
+		params = s.batch[m.off+m.n-len(params) : m.off+m.n]
+	}
 	stmts, ok := s.split(text)
 	if !ok {
 		if bare, control := statement.Control(text); control {

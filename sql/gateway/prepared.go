@@ -10,6 +10,7 @@ type prepared struct {
 	text     string               // of what other nodes are told: DDL, REINDEX CONCURRENTLY
 	writable bool                 // BEGIN: the gateway has made it READ WRITE
 	hide     *hidden
+	init     *clusterInit // what it stands in for, if anything
 }
 
 // preparedStatements is the prepared statements and portals that exist in PostgreSQL. session.mu guards it, except for code.

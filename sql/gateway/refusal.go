@@ -65,6 +65,9 @@ func (s *session) refusalOf(ctx context.Context, m *meta, tx byte) *mtm.Error {
 	if tx == 'E' {
 		return nil
 	}
+	if e := s.executeInit(ctx, m); e != nil {
+		return e
+	}
 	st := m.def.stmt
 	if st == nil {
 		return s.admit(ctx, true)

@@ -95,7 +95,7 @@ func (s *session) routed(ctx context.Context, values settings, packet []byte, he
 		trusted := s.profile.unasked() == nil
 		_ = s.back.Close()
 		_ = s.client.SetDeadline(time.Time{}) // the leader bounds the startup
-		route.Relay(ctx, s.client, plainPacket(packet), trusted)
+		route.Relay(ctx, s.watchStream(1), plainPacket(packet), trusted)
 		return nil
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

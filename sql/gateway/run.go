@@ -4,7 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"net"
+	"io"
 	"time"
 
 	"mtm/sql/gateway/internal/wire"
@@ -34,6 +34,9 @@ func (s *session) run(ctx context.Context) error {
 		s.ended(s.answers())
 	}()
 	err := s.askAdmin()
+	if s.profile.admin == adminVerified {
+		s.srv.drain.forget(s)
+	}
 	if err == nil {
 		err = s.serve(ctx)
 	}
@@ -132,7 +135,12 @@ func (s *session) passThrough(ctx context.Context) error {
 	})
 	defer stop()
 	watch := &sharedWatch{database: s.srv.conf.Database}
-	relay := func(dst net.Conn, src *wire.Reader, look func([]byte) []byte) error {
+	var toBackend, toClient io.Writer = s.back, s.client
+	if s.profile.mode != modePhysical {
+		client := s.watchStream(0)
+		toBackend, toClient = client.toServer(s.back), client
+	}
+	relay := func(dst io.Writer, src *wire.Reader, look func([]byte) []byte) error {
 		if s.profile.mode == modePhysical {
 			return src.CopyTo(dst)
 		}
@@ -141,11 +149,11 @@ func (s *session) passThrough(ctx context.Context) error {
 	var g errgroup.Group
 	g.Go(func() error {
 		defer s.back.Close()
-		return relay(s.back, s.cr, watch.fromClient)
+		return relay(toBackend, s.cr, watch.fromClient)
 	})
 	g.Go(func() error {
 		defer s.client.Close()
-		return relay(s.client, s.br, watch.fromBackend)
+		return relay(toClient, s.br, watch.fromBackend)
 	})
 	_ = g.Wait()
 	return errGone

@@ -34,6 +34,8 @@ type Server struct {
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 
 	tableNames tableNames
+	drain      drainer
+	founder    Founder // nil: none
 
 	slowCancels *semaphore.Weighted // see watchSlow
 

@@ -252,7 +252,7 @@ func (s *session) pendingEvent() bool {
 	if s.wakeup.onDone {
 		return s.queue.syncs == 0 || s.queue.dead != nil || s.wakeup.closing
 	}
-	return s.unit.repeat || s.conflict.rollbackDue && s.queue.syncs == 0 && !s.queue.copyIn() || s.queue.dead != nil || s.wakeup.closing || s.relistens() || s.tablesDue()
+	return s.unit.repeat || s.conflict.rollbackDue && s.queue.syncs == 0 && !s.queue.copyIn() || s.queue.dead != nil || s.wakeup.closing || s.relistens() || s.tablesDue() || s.drained()
 }
 
 // settle ends what came before: every answer is in, reads that turned out to write are repeated, and the guard is up.
@@ -312,7 +312,9 @@ func (s *session) serve(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			err = s.settle(ctx)
+			if err = s.settle(ctx); err == nil {
+				err = s.dismissIfDrained(ctx)
+			}
 		case err == wire.ErrLength:
 			return wire.ProtocolError("invalid message length")
 		case err != nil:
@@ -322,6 +324,11 @@ func (s *session) serve(ctx context.Context) error {
 		default:
 			if e := s.srv.stops(); e != nil {
 				return s.dismiss(e)
+			}
+			if beginsWork(typ) {
+				if err := s.dismissIfDrained(ctx); err != nil {
+					return err
+				}
 			}
 			s.srv.count.fromClient.Add(int64(size))
 			err = s.message(ctx, typ, size)

@@ -66,6 +66,13 @@ func (s *session) query(ctx context.Context, size int) error {
 	s.mu.Lock()
 	delete(s.stmts.byName, "") // as PostgreSQL does
 	s.mu.Unlock()
+	if call := s.initCall(text); call != nil {
+		if e := s.runInit(ctx, call); e != nil {
+			return s.refuse(e)
+		}
+		text = initClusterResult
+		s.batch = wire.AppendQuery(s.batch[:0], text)
+	}
 	stmts, ok := s.split(text)
 	if !ok {
 		if bare, control := statement.Control(text); control {

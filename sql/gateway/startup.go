@@ -303,7 +303,9 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 		}
 		hello = sess.applyDefaults(who, st, values)
 	}
-	return sess.routed(ctx, values, packet, func(ctx context.Context) error { return s.serveHere(ctx, sess, hello) })
+	return sess.drainable(ctx, func(ctx context.Context) error {
+		return sess.routed(ctx, values, packet, func(ctx context.Context) error { return s.serveHere(ctx, sess, hello) })
+	})
 }
 
 // serveHere opens a session in this node's PostgreSQL with the startup packet hello, and serves it.

@@ -128,17 +128,23 @@ func (c *Cluster) Reject(ctx context.Context, sides string) error {
 	return c.between(ctx, sides, false, func(r *faultproxy.Rule) { r.Rejected = true })
 }
 
+// sides reads the sides of a partition.
+func (c *Cluster) sides(text string, oneWay bool) ([][]int, error) {
+	if c.st.Proxy == nil {
+		return nil, errNoProxy
+	}
+	parts, err := c.parseSides(text)
+	if err == nil && oneWay && len(parts) != 2 {
+		return nil, fmt.Errorf("sides %q: one-way needs two sides, from/to", text)
+	}
+	return parts, err
+}
+
 // between changes the rules between sides.
 func (c *Cluster) between(ctx context.Context, sides string, oneWay bool, change func(*faultproxy.Rule)) error {
-	if c.st.Proxy == nil {
-		return errNoProxy
-	}
-	parts, err := c.parseSides(sides)
+	parts, err := c.sides(sides, oneWay)
 	if err != nil {
 		return err
-	}
-	if oneWay && len(parts) != 2 {
-		return fmt.Errorf("sides %q: one-way needs two sides, from/to", sides)
 	}
 	rules := map[faultproxy.Direction]faultproxy.Rule{}
 	for i, from := range parts {

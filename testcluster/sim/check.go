@@ -259,6 +259,7 @@ func (c *checker) acknowledged(n *node, gid mtm.GID) {
 func (c *checker) failed(n *node, gid mtm.GID, err *mtm.Error) {
 	r := c.txns[gid]
 	r.failed = err
+	c.w.checkPlanned(gid, err)
 	if r.committed != 0 {
 		c.w.fail("S4 %s is reported as failed, and committed on %v", gid, r.committed)
 	}

@@ -193,6 +193,10 @@ func (w *world) cutFor(a, b mtm.NodeID, both bool, d uint64) {
 
 // scheduleFaults starts the faults that come by the clock.
 func (w *world) scheduleFaults() {
+	if w.mode == modeRolling {
+		w.roll(0)
+		return
+	}
 	w.repeatFault(w.linkEvery, w.linkFault)
 	w.repeatFault(w.crashEvery, w.crashFault)
 	w.repeatFault(w.refereeEvery, w.refereeFault)
@@ -259,8 +263,12 @@ func (w *world) leaveFault() {
 	if !n.alive {
 		return
 	}
-	w.tracef("n%d LEAVES", n.id)
-	n.push(coordinator.Leave{})
+	if w.lull > 0 && w.chance(0.5) {
+		n.stepOutFault()
+	} else {
+		w.tracef("n%d LEAVES", n.id)
+		n.push(coordinator.Leave{})
+	}
 	if w.chance(0.4) {
 		w.after(w.between(0, 200*ms), func() {
 			for _, o := range w.nodes {

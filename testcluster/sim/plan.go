@@ -66,7 +66,7 @@ const (
 
 var memberPlants = []string{plantAcceptors, plantAnyBase, plantCopy}
 
-var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, lockPlants)
+var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants)
 
 const (
 	ms     = 1000
@@ -102,6 +102,7 @@ type plan struct {
 	freezeEvery uint64  // mean time between freezes of a process; 0: none
 	streamed    float64 // chance that PostgreSQL cannot prepare a transaction
 	leaveEvery  uint64  // mean time between orderly stops; 0: none
+	lull        uint64  // Config.Lull
 	longAway    float64 // chance that a crashed node stays away long enough to be excluded
 	user        float64 // chance that a user prepares a transaction and ends it later
 	drift       float64 // clocks run faster or slower by up to this
@@ -175,7 +176,7 @@ func (p *plan) setFaults(r *rand.Rand) {
 
 func (p plan) config() coordinator.Config {
 	return coordinator.Config{
-		Elections: p.elections, RecoverAfter: 300, RestBytes: 10, Referee: p.hasReferee,
+		Elections: p.elections, RecoverAfter: 300, RestBytes: 10, Lull: p.lull, Referee: p.hasReferee,
 		MaxInFlight: p.limit, Reserve: p.reserve, Retransmit: p.repeat, ResolveAfter: p.resolve, ForgetEvery: 50,
 		Plant: coordinator.Plant{
 			MajorityPrepare: p.plant == plantMajority,
@@ -191,6 +192,7 @@ func (p plan) config() coordinator.Config {
 			EarlyDecide:     p.plant == plantEarly,
 			OwnForgotten:    p.plant == plantOwn,
 			SoftAbort:       p.plant == plantSoft,
+			QuietEarly:      p.plant == plantQuietEarly,
 			NoPromises:      p.plant == plantNoPromise,
 			Locks:           lockPlant(p.plant),
 		},

@@ -34,6 +34,7 @@ type world struct {
 	failure  error
 	out      io.Writer // the trace, or nil
 	events   uint64
+	stepIns  uint64 // how often a node came back after stepping out
 }
 
 // options of a run, from flags.
@@ -64,11 +65,14 @@ func newWorld(seed uint64, o options) *world {
 	if o.members {
 		o.nodes, o.elections = firstNodes, true
 	}
+	if o.plant == plantQuietEarly {
+		o.mode = modeRolling
+	}
 	if o.plant == plantNoPromise {
 		o.mode = modeAmnesia
 	}
 	w := &world{seed: seed, rng: rng, curious: rand.New(rand.NewPCG(seed, 1)), plan: newPlan(rng, nodesFor(seed, o.nodes), o.plant, o.mode), out: o.trace}
-	if o.elections || slices.Contains(electionPlants, o.plant) || slices.Contains(lockPlants, o.plant) {
+	if o.elections || o.mode == modeRolling || slices.Contains(electionPlants, o.plant) || slices.Contains(lockPlants, o.plant) {
 		w.setElections(rng)
 	}
 	if o.referee {
@@ -77,6 +81,7 @@ func newWorld(seed uint64, o options) *world {
 	if o.members {
 		w.setMembers()
 	}
+	w.setLulls()
 	w.users = newUsers()
 	if w.elections && !o.members && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
 		w.user = 0.25

@@ -53,6 +53,7 @@ type Config struct {
 	PermitTimeout  time.Duration
 	ResolveTimeout time.Duration
 	LogMinCommit   time.Duration
+	DrainOnStop    time.Duration
 	MaxWorkers     int
 	RetryAuto      int
 	RetentionSize  int64 // bytes
@@ -88,6 +89,7 @@ var settings = []setting{
 	{"heartbeat_send_timeout", 50 * time.Millisecond, "time between two heartbeats"},
 	{"heartbeat_recv_timeout", 700 * time.Millisecond, "time without heartbeats after which a peer is considered unreachable"},
 	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
+	{"drain_on_stop", time.Duration(0), "on SIGTERM, drain the node first, and let open transactions take this long; 0s: do not drain"},
 	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
 	{"max_workers", 100, "maximum number of connections that apply the other nodes' transactions"},
 	{"journal_retention", "16GB", "how much of the journal is kept for offline nodes: kB, MB, GB or TB"},
@@ -177,7 +179,8 @@ func readConfig(v *viper.Viper) (Config, error) {
 		TrustRemote: v.GetBool("trust_remote"), HeartbeatSend: v.GetDuration("heartbeat_send_timeout"),
 		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), PermitTimeout: v.GetDuration("permit_timeout"),
 		ResolveTimeout: v.GetDuration("resolve_timeout"), LogMinCommit: v.GetDuration("log_min_commit_duration"), MaxWorkers: v.GetInt("max_workers"),
-		RetryAuto: v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
+		DrainOnStop: v.GetDuration("drain_on_stop"),
+		RetryAuto:   v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
 	}
 	if c.Referee == "false" {
 		c.Referee = ""
@@ -271,6 +274,9 @@ func (c Config) check() error {
 	}
 	if c.RetentionTime <= 0 {
 		return fmt.Errorf("setting journal_retention_time is %v: it must be above 0", c.RetentionTime)
+	}
+	if c.DrainOnStop < 0 {
+		return fmt.Errorf("setting drain_on_stop: %v is below 0", c.DrainOnStop)
 	}
 	if c.MaxWorkers < 2 || c.RetryAuto < 0 || c.PermitTimeout <= 0 || c.ResolveTimeout <= 0 || c.LogMinCommit < 0 {
 		return fmt.Errorf("settings max_workers (at least 2), retry_autocommit and log_min_commit_duration (at least 0), permit_timeout and resolve_timeout (above 0): out of range")

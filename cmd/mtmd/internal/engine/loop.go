@@ -234,7 +234,7 @@ func (l *loop) checkpoint() {
 
 func SameStatus(a, b coordinator.Status) bool {
 	return a.Status == b.Status && a.Connected == b.Connected && a.Generation == b.Generation && a.Online == b.Online &&
-		a.Donor == b.Donor && a.Behind == b.Behind && a.Dropped == b.Dropped && a.Held == b.Held && a.Rests == b.Rests && a.NoSlot == b.NoSlot && a.Truncated == b.Truncated && slices.Equal(a.InDoubt, b.InDoubt)
+		a.Donor == b.Donor && a.Behind == b.Behind && a.Dropped == b.Dropped && a.Held == b.Held && a.Out == b.Out && a.Rests == b.Rests && a.NoSlot == b.NoSlot && a.Truncated == b.Truncated && slices.Equal(a.InDoubt, b.InDoubt)
 }
 
 // hand starts what may start at once, and queues the rest.

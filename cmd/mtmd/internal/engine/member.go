@@ -36,6 +36,7 @@ type Member struct {
 	catchUp  *catchUp
 	referee  *judge
 	holds    *holds
+	absence  absence
 	gone     chan struct{} // closed when the other nodes go on without this one
 	older    chan struct{} // closed when this node turns out to be an older copy
 	parts    []func(context.Context) error
@@ -135,13 +136,13 @@ func (m *Member) failIfOlder(ctx context.Context) error {
 // Suspend takes the node out of the cluster until Resume.
 func (m *Member) Suspend(why error) {
 	m.referee.pause(true)
-	m.Queue.Suspend(why)
+	m.absence.set(m.Queue, &m.absence.postgres, why)
 }
 
 // Resume undoes Suspend.
 func (m *Member) Resume() {
 	m.referee.pause(false)
-	m.Queue.Resume()
+	m.absence.set(m.Queue, &m.absence.postgres, nil)
 }
 
 // Stuck says why the node cannot commit although PostgreSQL answers; nil: it can.
