@@ -33,7 +33,8 @@ type GenerationStart struct {
 	Time time.Time `json:"time"`
 }
 
-// Unreachable is the status of a node or referee that did not answer. The others are those of mtm.Status.
+// Unreachable is the status of a node or referee that did not answer. The others of a node are those of mtm.Status, draining
+// and drained.
 const Unreachable = "unreachable"
 
 // Node is one node. Of an unreachable one, only ID, Name, Address, Status, Member and LastSeen are known.

@@ -1,6 +1,10 @@
 package overview
 
-import "time"
+import (
+	"slices"
+
+	"mtm"
+)
 
 // Details is the part of a node's status that release 0.1.0 lacks.
 type Details struct {
@@ -30,8 +34,8 @@ type Peer struct {
 
 // Exit is why an mtmd ended.
 type Exit struct {
-	Time  time.Time `json:"time"`
-	Error string    `json:"error,omitempty"` // empty: it was told to stop
+	Age   float64 `json:"age_seconds"`
+	Error string  `json:"error,omitempty"` // empty: it was told to stop
 }
 
 // Phase is the latency of one phase of a node's commits in the last five to ten minutes. Quantiles are estimated from a histogram.
@@ -65,9 +69,12 @@ type report struct {
 	Configured   []int    `json:"gen_configured"`
 	Connected    []int    `json:"connected"`
 	Paused       bool     `json:"paused"`
+	Drain        string   `json:"drain"`
 	Detail       string   `json:"detail"`
 	Warnings     []string `json:"warnings"`
 	Doubts       []Doubt  `json:"in_doubt_list"`
+	InDoubt      int      `json:"in_doubt"`
+	Joining      bool     `json:"joining"`
 	Donor        int      `json:"donor"`
 	Behind       uint64   `json:"bytes_behind"`
 	Rows         uint64   `json:"rows_behind"`
@@ -85,4 +92,31 @@ type report struct {
 
 func (r *report) generation() Generation {
 	return Generation{Num: r.Gen, Members: r.Members, Configured: r.Configured}
+}
+
+// newerThan reports whether r is the better source for the current generation.
+func (r *report) newerThan(other *report) bool {
+	if r.online() != other.online() {
+		return r.online()
+	}
+	return r.Gen > other.Gen
+}
+
+// online reports whether the node accepts new sessions and writes.
+func (r *report) online() bool { return r.Status == string(mtm.StatusOnline) && !r.stopped() }
+
+// stopped reports whether the node knows a cause of its own for not serving.
+func (r *report) stopped() bool { return slices.ContainsFunc(r.Problems, Warning.StopsNode) }
+
+func (r *report) has(code Code) bool {
+	return slices.ContainsFunc(r.Problems, func(w Warning) bool { return w.Code == code })
+}
+
+func (r *report) peer(id int) (Peer, bool) {
+	for _, p := range r.Peers {
+		if p.ID == id {
+			return p, true
+		}
+	}
+	return Peer{}, false
 }

@@ -57,6 +57,7 @@ const (
 	CodeAlone         Code = "alone" // under the referee's grant
 	CodeInDoubt       Code = "in_doubt"
 	CodeConfiguration Code = "configuration"
+	CodeOlderNode     Code = "older_node" // a node of an older release has named a cause in words only
 	CodeVersions      Code = "mixed_versions"
 )
 
@@ -69,11 +70,19 @@ type Warning struct {
 	Hint     string   `json:"hint,omitempty"` // what to do
 }
 
-// stopsNode reports whether the warning explains why its node does not serve.
-func (w Warning) stopsNode() bool {
+// StopsNode reports whether the warning explains why its node does not serve.
+func (w Warning) StopsNode() bool {
 	switch w.Code {
 	case CodePostgresDown, CodeNoSlot, CodeTooFarBehind, CodeDropped, CodeDraining, CodeNotServing, CodeNotInCluster:
 		return true
 	}
 	return false
+}
+
+// order puts a cause before what follows from it.
+func (c Code) order() int {
+	if c == CodeRecovering || c == CodeAlone {
+		return 1
+	}
+	return 0
 }

@@ -29,9 +29,10 @@ type Monitor struct {
 	cfg     Config
 	past    *pasts // set by Verify
 	advisor advisor
+	outage  outage
 }
 
-// New makes a Monitor. Until Verify has succeeded only Warnings may be called.
+// New makes a Monitor. Until Verify has succeeded only Warnings and Outage may be called.
 func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
 
 // Facts is what Verify finds.
@@ -69,14 +70,23 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 		capture: h.Capture, past: mon.past, note: mon.noteJournal, log: mon.cfg.Log,
 	}
 	watch := &pgWatch{
-		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, "mtm_watch") },
+		connect: func(ctx context.Context) (*pgx.Conn, error) {
+			conn, err := mon.connectKnown(ctx, "mtm_watch")
+			mon.outage.update(err)
+			return conn, err
+		},
+		resume: func() {
+			mon.outage.set(nil)
+			h.Resume()
+		},
 		suspend: func(err error) {
+			mon.outage.suspended(err)
 			h.Suspend(err)
 			if err := mon.past.away(); err != nil {
 				mon.cfg.Log.Warn("could not persist the WAL position", logkey.Error, err)
 			}
 		},
-		late: look.late, stuck: h.Stuck, end: h.AbortAll, resume: h.Resume, again: h.Reconnected, log: mon.cfg.Log,
+		late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
 	}
 	return []func(context.Context) error{watch.Run, look.Run, func(ctx context.Context) error { return mon.advisor.run(ctx, mon) }}
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 )
@@ -81,7 +83,7 @@ func (w *pgWatch) Run(ctx context.Context) error {
 
 func (w *pgWatch) leave(err error) {
 	if !w.away {
-		w.log.Error("PostgreSQL is unavailable: this node leaves the cluster until it is back", logkey.Error, err)
+		w.log.Error("PostgreSQL is unavailable: this node leaves the cluster until it is back", events.Key, overview.EventPostgres, logkey.Error, err)
 		w.suspend(fmt.Errorf("PostgreSQL is unavailable: %w", err))
 		w.away = true
 	}
@@ -89,7 +91,7 @@ func (w *pgWatch) leave(err error) {
 
 func (w *pgWatch) back() {
 	if w.away {
-		w.log.Info("PostgreSQL is back")
+		w.log.Info("PostgreSQL is back", events.Key, overview.EventPostgres)
 		w.resume()
 		w.away, w.ended = false, false
 	}

@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
@@ -31,6 +33,7 @@ func (mon *Monitor) connectKnown(ctx context.Context, app string) (*pgx.Conn, er
 
 // meetPostgres waits until PostgreSQL answers, and makes sure that it is the one that the journal belongs to.
 func (mon *Monitor) meetPostgres(ctx context.Context, cluster *store.Cluster) (Facts, error) {
+	defer mon.outage.set(nil)
 	for said := false; ; {
 		facts, err := mon.meet(ctx, cluster)
 		if err == nil {
@@ -39,8 +42,9 @@ func (mon *Monitor) meetPostgres(ctx context.Context, cluster *store.Cluster) (F
 		if permanent(err) {
 			return facts, fmt.Errorf("setting postgres: %w", err)
 		}
+		mon.outage.set(err)
 		if !said {
-			mon.cfg.Log.Warn("waiting for PostgreSQL", logkey.Error, err)
+			mon.cfg.Log.Warn("waiting for PostgreSQL", events.Key, overview.EventPostgres, logkey.Error, err)
 			said = true
 		}
 		select {

@@ -1,6 +1,7 @@
 package reporting
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,7 +27,7 @@ func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 		if !rep.serves(s) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_, _ = w.Write([]byte(s.Status + "\n"))
+		_, _ = w.Write([]byte(cmp.Or(s.Drain, s.Status) + "\n"))
 	})
 	rep.handleRoles(mux)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/cmd/mtmctl/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
@@ -30,6 +32,7 @@ type Publisher struct {
 	cluster func() *store.Cluster
 	answer  AnswerFunc
 	news    chan coordinator.Status
+	history *statusHistory
 
 	configured mtm.NodeSet    // as mtm.nodes() shows it; none: not known
 	shown      *store.Cluster // likewise
@@ -37,11 +40,12 @@ type Publisher struct {
 
 // NewPublisher makes the Publisher of a member. cluster gives the current list of nodes.
 func (rep *Reporter) NewPublisher(cluster func() *store.Cluster, answer AnswerFunc) *Publisher {
-	return &Publisher{rep: rep, cluster: cluster, answer: answer, news: make(chan coordinator.Status, 1)}
+	return &Publisher{rep: rep, cluster: cluster, answer: answer, news: make(chan coordinator.Status, 1), history: rep.newStatusHistory()}
 }
 
-// Changed leaves s for Run; only the newest counts. It never blocks, and has one caller.
+// Changed records its events, and leaves s for Run; only the newest counts. It never blocks, and has one caller.
 func (p *Publisher) Changed(s coordinator.Status) {
+	p.history.note(s)
 	select {
 	case <-p.news:
 	default:
@@ -78,6 +82,10 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status) error
 			return err
 		}
 	}
+	if err := p.rep.noteServer(ctx, conn); err != nil {
+		return err
+	}
+	mirror := &eventMirror{rep: p.rep, conn: conn}
 	desk := newQuestions(p.answer, schema.NewDesk(conn))
 	defer desk.wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -106,6 +114,9 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status) error
 				err = p.publish(ctx, conn, *last)
 			} else {
 				err = desk.look(ctx) // also, a PostgreSQL that was restarted forgot us
+			}
+			if err == nil {
+				err = mirror.update(ctx)
 			}
 		case <-p.rep.asked:
 			err = desk.look(ctx)
@@ -187,15 +198,28 @@ type Report struct {
 	Leader       int  `json:"leader,omitempty"` // serves sessions with mtm.route = leader
 
 	Referee *engine.RefereeReport `json:"referee,omitempty"`
+
+	Drain string `json:"drain,omitempty"` // draining or drained
+	overview.Details
 }
 
 // Report is the status now.
 func (rep *Reporter) Report() Report {
+	s := rep.cfg.Core.Status()
+	r := rep.coreReport(s)
+	r.Drain, r.Details = rep.drain(), rep.details(s)
+	if at := slices.IndexFunc(r.Problems, overview.Warning.StopsNode); at >= 0 {
+		r.Detail = r.Problems[at].Message // lost links are only its effect
+	}
+	return r
+}
+
+// coreReport is the part of a Report that the state machine's status s gives.
+func (rep *Reporter) coreReport(s *coordinator.Status) Report {
 	r := Report{NodeID: int(rep.cfg.NodeID), Status: string(mtm.StatusDisabled), Cluster: rep.cfg.Cluster, Version: rep.cfg.Version, Conninfo: rep.cfg.Conninfo}
 	if e := rep.cfg.Core.Refusal(); e != nil {
 		r.Detail = e.Detail
 	}
-	s := rep.cfg.Core.Status()
 	if s == nil {
 		c, err := rep.cfg.Store.LoadCluster()
 		r.Joining = err == nil && c != nil && c.Seed != nil
@@ -213,7 +237,7 @@ func (rep *Reporter) Report() Report {
 		r.Detail = engine.TruncatedDetail
 	}
 	if r.Referee = rep.cfg.Core.Referee(); s.Generation.Sole() && s.Generation.Members.Has(rep.cfg.NodeID) {
-		r.Detail = "it continues alone under the referee's grant: its commits are not replicated until the other node returns"
+		r.Detail = aloneDetail
 	}
 	r.Connected, r.GenMembers, r.GenMembersOnline = store.Numbers(inReach(*s)), store.Numbers(s.Generation.Members), store.Numbers(s.Online)
 	r.GenNum, r.GenConfigured = s.Generation.Num, store.Numbers(s.Generation.Configured)
@@ -229,6 +253,9 @@ func (rep *Reporter) Report() Report {
 
 // serves reports whether clients are answered: an isolated node with a lease, as there are in a pause, answers reads.
 func (rep *Reporter) serves(r Report) bool {
+	if r.Drain != "" || !r.Postgres.Up {
+		return false
+	}
 	return r.Status == string(mtm.StatusOnline) || r.Status == string(mtm.StatusIsolated) && rep.cfg.Core.LeaseHeld()
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"mtm"
+	"mtm/cmd/mtmctl/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
@@ -42,12 +43,18 @@ type Config struct {
 	ClusterLocks func() bool
 	Leader       func() mtm.NodeID // 0: none is known
 	Primary      func() bool       // this node is the leader; a load balancer asks
+
+	Drain      func() string               // "draining", "drained" or ""; nil: always ""
+	Checks     []func() []overview.Warning // the problems that other parts know of; none may block
+	Monitoring Monitoring
 }
 
 // Reporter describes the node's status. It is safe for concurrent use.
 type Reporter struct {
 	cfg   Config
 	asked chan struct{} // a session has a question
+	seen  observed
+	cache overviewCache
 }
 
 // New makes a Reporter. It starts no goroutine.
@@ -70,6 +77,7 @@ func (rep *Reporter) gauges() []prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return value(rep.Report()) })
 	}
 	return []prometheus.Collector{
+		causeGauges{rep},
 		gauge("mtm_online", "1 when the node serves, else 0.", func(r Report) float64 {
 			if rep.serves(r) {
 				return 1

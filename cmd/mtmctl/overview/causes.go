@@ -1,0 +1,251 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"mtm"
+)
+
+// doubtCritical is the age, in seconds, from which a transaction in doubt is critical: a majority decides one within moments.
+const doubtCritical = 60
+
+func (c *cluster) warnings(o Overview) []Warning {
+	all := []Warning{}
+	if len(o.Serving()) == 0 {
+		all = append(all, c.whyNoWrites(o))
+	}
+	for _, s := range c.nodes {
+		if s.report == nil {
+			all = append(all, c.whySilent(s))
+		} else {
+			all = append(all, c.aboutNode(s.report)...)
+		}
+	}
+	return slices.Concat(all, c.aboutLinks(), c.aboutReferee(o.Referee), aboutPause(o), aboutVersions(o))
+}
+
+// whyNoWrites explains a cluster in which no node serves.
+func (c *cluster) whyNoWrites(o Overview) Warning {
+	w := Warning{Severity: Critical, Code: CodeNoWrites, Message: "no node accepts writes"}
+	if c.current == nil {
+		w.Message = "no node answers"
+		return w
+	}
+	if slices.ContainsFunc(o.Nodes, func(n Node) bool { return !n.Answered() }) {
+		w.Message = "no node that answers accepts writes"
+	}
+	var able, missing []int
+	paused := false
+	for _, r := range c.reports() {
+		if paused = paused || r.Paused; !r.stopped() && !c.foreign(r.ID) {
+			able = append(able, r.ID)
+		}
+	}
+	for _, id := range o.Generation.Members {
+		if !slices.Contains(able, id) {
+			missing = append(missing, id)
+		}
+	}
+	const forceQuorum = "Bring the missing nodes back. If they are lost for good, see mtmctl force-quorum."
+	configured := o.Generation.Configured
+	pair := o.Referee != nil && len(configured) == 2 && len(able) == 1
+	switch {
+	case len(able) == 0 || len(configured) == 0: // the nodes' own warnings say why
+	case paused && len(missing) > 0 && (pair || 2*len(able) > len(configured)):
+		w.Message += ": elections are paused, so the cluster cannot continue without " + NodeList(missing)
+		w.Hint = "Bring the missing nodes back, or run mtmctl resume."
+	case pair && o.Referee.Holder != 0 && o.Referee.Holder != able[0]:
+		w.Message += fmt.Sprintf(": node %d holds the referee's grant, and may have commits that node %d lacks", o.Referee.Holder, able[0])
+		w.Hint = forceQuorum
+	case pair && len(o.Referee.ReachedBy) == 0:
+		w.Message += fmt.Sprintf(": node %d reaches neither the other node nor the referee", able[0])
+		w.Hint = "Bring one of them back."
+	case !pair && 2*len(able) <= len(configured):
+		w.Message += fmt.Sprintf(": of nodes %s only %s can take part, which is no majority", List(configured), NodeList(able))
+		w.Hint = forceQuorum
+	}
+	return w
+}
+
+// whySilent explains a node that did not answer.
+func (c *cluster) whySilent(s source) Warning {
+	w := Warning{Severity: Warn, Code: CodeUnreachable, Node: s.ID}
+	if c.foreign(s.ID) {
+		w.Severity, w.Code, w.Message = Notice, CodeDropped, "it does not answer, and is not one of the cluster's nodes"
+		w.Hint = "If it was dropped, remove it from --node and MTM_NODES."
+		return w
+	}
+	failure := ""
+	if s.err != nil {
+		failure = s.err.Error()
+	}
+	if by := c.connectedTo(s.ID); len(by) > 0 {
+		if s.Discovered {
+			w.Severity = Notice
+		}
+		if s.err == nil {
+			w.Message, w.Hint = "it was not asked, but is connected to "+NodeList(by), "Name it with --node."
+			return w
+		}
+		w.Message = fmt.Sprintf("it is connected to %s, but cannot be asked from here: %s", NodeList(by), Cause(failure))
+		return w
+	}
+	var exit *Exit
+	for _, p := range c.views(s.ID) {
+		if failure = cmp.Or(failure, p.Error); p.Exit != nil && (exit == nil || p.Exit.Age < exit.Age) {
+			exit = p.Exit
+		}
+	}
+	switch {
+	case isTLS(failure): // so it runs, whatever it said last
+		w.Code, w.Message, w.Hint = CodeTLSRefused, Cause(failure), certificateHint
+	case exit != nil && exit.Error != "":
+		w.Code, w.Message = CodeMtmdFailed, fmt.Sprintf("mtmd exited %s ago: %s", seconds(exit.Age), exit.Error)
+		w.Hint = "Remove the cause, and start mtmd."
+	case exit != nil:
+		w.Code, w.Message, w.Hint = CodeMtmdStopped, fmt.Sprintf("mtmd was stopped %s ago", seconds(exit.Age)), "Start mtmd."
+	default:
+		w.Message, w.Hint = cmp.Or(Cause(failure), "it is not connected to any node that answered"), "See the machine, and the log of its mtmd."
+	}
+	if s.ID == 0 {
+		w.Message = s.Address + ": " + w.Message
+	}
+	return w
+}
+
+// aboutNode lists what a node that answered knows about itself.
+func (c *cluster) aboutNode(r *report) (all []Warning) {
+	add := func(severity Severity, code Code, message, hint string) {
+		all = append(all, Warning{Severity: severity, Code: code, Node: r.ID, Message: message, Hint: hint})
+	}
+	if r.Cluster != c.current.Cluster {
+		add(Warn, CodeOtherCluster, fmt.Sprintf("it belongs to cluster %q, not to %q", r.Cluster, c.current.Cluster), "Check --node and MTM_NODES.")
+	}
+	for _, w := range r.Problems {
+		if w.Code != CodePaused { // said once, for the cluster
+			add(w.Severity, w.Code, w.Message, w.Hint)
+		}
+	}
+	if r.Postgres == nil { // an older release, which has no Problems
+		if r.Detail != "" {
+			add(Warn, CodeOlderNode, r.Detail, "")
+		}
+		for _, text := range r.Warnings {
+			add(Warn, CodeConfiguration, text, "")
+		}
+	}
+	switch {
+	case r.stopped() || r.online() && !c.foreign(r.ID):
+	case r.Donor != 0:
+		add(Warn, CodeRecovering, fmt.Sprintf("it is catching up from node %d, and serves no client until it is done", r.Donor), "")
+	case c.foreign(r.ID) && r.Joining:
+		add(Warn, CodeRecovering, "it has its copy, and is joining the cluster", "")
+	case c.foreign(r.ID):
+		add(Warn, CodeDropped, "it is not one of the cluster's nodes", "If it was dropped, stop its mtmd.")
+	case c.current.online():
+		add(Warn, CodeNotServing, "it does not serve: its status is "+r.Status, "")
+	}
+	if len(r.Doubts) > 0 {
+		severity := Warn
+		if slices.ContainsFunc(r.Doubts, func(d Doubt) bool { return d.Age >= doubtCritical }) {
+			severity = Critical
+		}
+		add(severity, CodeInDoubt, fmt.Sprintf("transactions in doubt, which keep their locks: %d", max(r.InDoubt, len(r.Doubts))), "Bring back a majority of the nodes.")
+	}
+	return all
+}
+
+// aboutLinks reports links that are down although both of their nodes could work.
+func (c *cluster) aboutLinks() (all []Warning) {
+	able := func(s source) bool {
+		if s.report == nil {
+			return len(c.connectedTo(s.ID)) > 0 && !c.foreign(s.ID)
+		}
+		return s.report.Gen > 0 && !s.report.stopped() && !c.foreign(s.ID)
+	}
+	for i, a := range c.nodes {
+		for _, b := range c.nodes[i+1:] {
+			there, whyThere := a.lacksLink(b.ID)
+			back, whyBack := b.lacksLink(a.ID)
+			if !able(a) || !able(b) || !there && !back {
+				continue
+			}
+			w := Warning{Severity: Warn, Code: CodeLinkDown, Hint: "See mtmctl crosscheck."}
+			why := cmp.Or(whyThere, whyBack)
+			if isTLS(whyBack) {
+				why = whyBack
+			}
+			if isTLS(why) {
+				w.Code, w.Hint = CodeTLSRefused, certificateHint
+			}
+			if w.Message = fmt.Sprintf("the link between nodes %d and %d is down", a.ID, b.ID); why != "" {
+				w.Message += ": " + why
+			}
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+func (s source) lacksLink(to int) (lacks bool, why string) {
+	if s.report == nil || slices.Contains(s.report.Connected, to) {
+		return false, ""
+	}
+	p, _ := s.report.peer(to)
+	return true, p.Error
+}
+
+func (c *cluster) aboutReferee(ref *Referee) (all []Warning) {
+	if ref == nil {
+		return nil
+	}
+	const hint = "Until it does, the loss of a node stops the cluster."
+	if ref.Status == "failed" {
+		return []Warning{{Severity: Warn, Code: CodeRefereeDown, Message: "the referee's disk has failed", Hint: "See the log of its mtmd."}}
+	}
+	if s := c.referee; s != nil && s.report == nil && len(ref.ReachedBy) == 0 {
+		return []Warning{{Severity: Warn, Code: CodeRefereeDown, Hint: hint,
+			Message: fmt.Sprintf("the referee at %s does not answer: %s", ref.Address, Cause(s.err.Error()))}}
+	}
+	for _, r := range c.reports() {
+		// Only an online node asks the referee.
+		if asks := r.online() || r.Status == string(mtm.StatusIsolated) && !r.stopped(); asks && r.Referee != nil && !r.Referee.Reachable {
+			all = append(all, Warning{Severity: Warn, Code: CodeRefereeDown, Node: r.ID, Hint: hint,
+				Message: fmt.Sprintf("the referee at %s does not answer", r.Referee.Address)})
+		}
+	}
+	return all
+}
+
+func aboutPause(o Overview) []Warning {
+	var paused []int
+	for _, n := range o.Nodes {
+		if n.Paused {
+			paused = append(paused, n.ID)
+		}
+	}
+	if len(paused) == 0 {
+		return nil
+	}
+	return []Warning{{Severity: Warn, Code: CodePaused, Hint: "Run mtmctl resume when the work is done.",
+		Message: fmt.Sprintf("elections are paused on %s: the loss of a member stops all writes", NodeList(paused))}}
+}
+
+func aboutVersions(o Overview) []Warning {
+	var versions []string
+	for _, n := range o.Nodes {
+		if n.Version != "" && !slices.Contains(versions, n.Version) {
+			versions = append(versions, n.Version)
+		}
+	}
+	if len(versions) < 2 {
+		return nil
+	}
+	return []Warning{{Severity: Notice, Code: CodeVersions, Message: "the nodes run different versions of mtmd: " + strings.Join(versions, ", ")}}
+}
+
+func seconds(s float64) string { return Span(time.Duration(s * float64(time.Second))) }

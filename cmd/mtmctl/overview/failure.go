@@ -1,0 +1,48 @@
+package overview
+
+import (
+	"regexp"
+	"strings"
+)
+
+// gRPC passes on only the text of a failure to connect, so causes are told by their words.
+
+const certificateHint = "Check the certificates of both sides, their authority, and the clocks. mtmctl cert issue renews a certificate."
+
+var tlsFailure = regexp.MustCompile(`(x509|cert|tls): (\\"|[^"])*|has a certificate of cluster.*|does not allow /.*`)
+
+func isTLS(failure string) bool { return tlsFailure.MatchString(failure) }
+
+// Cause says in an operator's words why a call to a node or referee has failed, given the text of its error.
+func Cause(failure string) string {
+	has := func(words ...string) bool {
+		for _, w := range words {
+			if strings.Contains(failure, w) {
+				return true
+			}
+		}
+		return false
+	}
+	switch {
+	case has("remote error: tls"):
+		return "it refuses the caller's certificate (" + unquote(tlsFailure.FindString(failure)) + ")"
+	case has("has a certificate of cluster", "does not allow /"):
+		return failure
+	case isTLS(failure):
+		return "its certificate is refused (" + unquote(tlsFailure.FindString(failure)) + ")"
+	case has("connection refused"):
+		return "the connection is refused: mtmd is not running, or listens on another address"
+	case has("no such host", "server misbehaving"):
+		return "its host name cannot be resolved"
+	case has("no route to host", "network is unreachable"):
+		return "there is no route to its machine"
+	case has("deadline exceeded", "DeadlineExceeded", "i/o timeout"):
+		return "no answer in time: its machine or the network is down, or mtmd hangs"
+	case has("connection reset", "broken pipe", "EOF"):
+		return "the connection was closed before an answer"
+	}
+	return failure
+}
+
+// unquote undoes gRPC's quoting of an error's text.
+func unquote(text string) string { return strings.ReplaceAll(text, `\"`, `"`) }

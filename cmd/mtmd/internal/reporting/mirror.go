@@ -1,0 +1,58 @@
+package reporting
+
+import (
+	"context"
+	"net"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/sql/schema"
+)
+
+// eventMirror keeps mtm.events up to date during one session in PostgreSQL.
+type eventMirror struct {
+	rep  *Reporter
+	conn *pgx.Conn
+	seq  uint64 // of the newest event that it has stored; 0: it has stored none yet
+}
+
+// update fails only if the session has broken. Otherwise the next call makes up for a failure, as before schema mtm is upgraded.
+func (m *eventMirror) update(ctx context.Context) error {
+	log := m.rep.cfg.Monitoring.Events
+	if log.Seq() == m.seq {
+		return nil
+	}
+	var rows []schema.Event
+	for _, e := range log.All() {
+		rows = append(rows, schema.Event{Seq: e.Seq, Time: e.Time, Node: e.Node, Kind: string(e.Kind), Severity: string(e.Severity), Message: e.Message})
+	}
+	err := schema.PublishEvents(ctx, m.conn, rows, m.seq)
+	switch {
+	case err == nil:
+		m.seq = rows[len(rows)-1].Seq
+	case m.conn.IsClosed():
+		return err
+	default:
+		m.rep.cfg.Log.Debug("could not update mtm.events; retrying", logkey.Error, err)
+	}
+	return nil
+}
+
+// noteServer remembers what is shown of PostgreSQL also while it is down.
+func (rep *Reporter) noteServer(ctx context.Context, conn *pgx.Conn) error {
+	pg := server{version: conn.PgConn().ParameterStatus("server_version")}
+	if isLocal(conn.PgConn().Conn()) {
+		if err := conn.QueryRow(ctx, `SELECT pg_catalog.current_setting('data_directory')`).Scan(&pg.dataDir); err != nil {
+			return err
+		}
+	}
+	rep.seen.server.Store(&pg)
+	return nil
+}
+
+func isLocal(conn net.Conn) bool {
+	remote, tcp := conn.RemoteAddr().(*net.TCPAddr)
+	local, _ := conn.LocalAddr().(*net.TCPAddr)
+	return !tcp || remote.IP.IsLoopback() || local != nil && remote.IP.Equal(local.IP)
+}
