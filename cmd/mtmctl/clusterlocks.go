@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -111,25 +110,4 @@ func (t *target) firstToSucceed(ctx context.Context, call func(context.Context, 
 		failed = errors.Join(failed, fmt.Errorf("%s: %w", n.Peer, err))
 	}
 	return failed
-}
-
-// settingNotes are the lines of status about the whole cluster, as the online node of the latest generation reports it.
-func settingNotes(all []nodeStatus) (notes []string) {
-	var latest uint64
-	for _, n := range all {
-		var s struct {
-			Status       string `json:"status"`
-			Gen          uint64 `json:"gen_num"`
-			ClusterLocks *bool  `json:"cluster_locks"`
-			Leader       int    `json:"leader"`
-		}
-		if json.Unmarshal(n.Raw, &s) != nil || s.Status != "online" || s.ClusterLocks == nil || s.Gen <= latest {
-			continue
-		}
-		latest, notes = s.Gen, []string{"cluster_locks: " + onOff(*s.ClusterLocks) + "\n"}
-		if s.Leader != 0 {
-			notes = append(notes, fmt.Sprintf("leader: node %d\n", s.Leader))
-		}
-	}
-	return notes
 }

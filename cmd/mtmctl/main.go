@@ -149,6 +149,10 @@ Exit codes:
 
 		// State
 		newStatus(),
+		newCrosscheck(),
+		newEvents(),
+		newCheck(),
+		newWait(),
 		newNodes(),
 		newOutcome(),
 

@@ -74,7 +74,11 @@ func (d *daemon) close() {
 }
 
 // Run serves until ctx ends, or until it cannot go on. At the end of ctx it first leaves the others in an orderly way.
-func (d *daemon) Run(ctx context.Context) error { return d.serve(d.outlive(ctx)) }
+func (d *daemon) Run(ctx context.Context) error {
+	err := d.serve(d.outlive(ctx))
+	d.reporter.Exiting(ctx, err)
+	return err
+}
 
 // outlive gives a context that ends when ctx has ended and this node has left the others. Its cause is what clients are told.
 func (d *daemon) outlive(ctx context.Context) context.Context {
@@ -109,6 +113,7 @@ func (d *daemon) serve(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { d.engine.Refuse(engine.ErrStopping) })()
 	g.Go(func() error { return watch.Run(ctx) })
+	g.Go(func() error { return d.reporter.Watch(ctx, watch) })
 	if d.cfg.HTTPListen != "" {
 		l, err := net.Listen("tcp", d.cfg.HTTPListen)
 		if err != nil {

@@ -88,6 +88,10 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
+		Monitoring: reporting.Monitoring{
+			Events: d.events, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
+			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Certs: cfg.CertFiles(),
+		},
 	})
 	d.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
@@ -99,7 +103,9 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 
 // serveMember runs one incarnation of this node in its cluster.
 func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error {
+	freePort := d.reporter.AnswerWhileStarting(ctx)
 	pg, err := d.monitor.Verify(ctx, cluster)
+	freePort()
 	if err != nil {
 		return err
 	}
@@ -145,6 +151,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	if err != nil {
 		return err
 	}
+	d.reporter.Attach(member.Queue)
 	roster, marks = d.members.Attach(cluster, member.Queue), pgmonitor.NewMarks(d.journal, member.Queue.Stats, d.log)
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range slices.Concat(
@@ -190,6 +197,7 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 // register adds the services of the peer port, besides that of the queue.
 func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
+	d.reporter.Register(s)
 	d.locks.Register(s)
 	d.drain.Register(s)
 	d.reserve.Register(s)
