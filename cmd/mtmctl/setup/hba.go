@@ -1,0 +1,138 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+const (
+	hbaComment = "# mtmctl setup: clients of mtmd's gateway arrive on the local socket, and must give a password"
+	hbaLine    = "local all all scram-sha-256"
+)
+
+// hbaRule is a row of pg_hba_file_rules.
+type hbaRule struct {
+	File             string
+	Line             int // 0: the end of the file
+	Type             string
+	Databases, Users []string
+	Method           string
+	Options          []string
+	Problem          string
+}
+
+// hbaSQL lists the rules in the order in which they apply. From PostgreSQL 16 on they can be in included files.
+const hbaSQL = `SELECT coalesce(to_jsonb(r) ->> 'file_name', current_setting('hba_file')), coalesce(line_number, 0), coalesce(type, ''),
+		database, user_name, coalesce(auth_method, ''), options, coalesce(error, CASE WHEN type IS NULL THEN 'invalid rule' END, '')
+	FROM pg_hba_file_rules r ORDER BY coalesce((to_jsonb(r) ->> 'rule_number')::int, line_number)`
+
+// asksNothing reports whether the rule would judge the gateway instead of its client.
+func (r hbaRule) asksNothing() bool {
+	return slices.Contains([]string{"peer", "ident", "trust"}, r.Method)
+}
+
+func (r hbaRule) covers(database, user string) bool {
+	return r.Type == "local" && (slices.Contains(r.Databases, "all") || slices.Contains(r.Databases, database)) &&
+		(slices.Contains(r.Users, "all") || slices.Contains(r.Users, user))
+}
+
+func (pg *postgres) planHBA(ctx context.Context) error {
+	if !isSocket(pg.mtmd.Host) {
+		pg.keep("pg_hba.conf: mtmd connects to %s, where it must ask all roles for a password, in all databases", pg.mtmd.Host)
+		return nil
+	}
+	rows, _ := pg.conn.Query(ctx, hbaSQL)
+	rules, err := pgx.CollectRows(rows, pgx.RowToStructByPos[hbaRule])
+	if err != nil {
+		return err
+	}
+	var mainFile string
+	if err := pg.conn.QueryRow(ctx, `SHOW hba_file`).Scan(&mainFile); err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(rules, func(r hbaRule) bool { return r.Problem != "" }); i >= 0 {
+		return refuse("%s, line %d: %s", rules[i].File, rules[i].Line, rules[i].Problem)
+	}
+	// general is the rule for all local connections; no later one applies to them.
+	general := hbaRule{File: mainFile}
+	if i := slices.IndexFunc(rules, func(r hbaRule) bool { return r.covers("all", "all") }); i >= 0 {
+		general, rules = rules[i], rules[:i]
+	}
+	for _, r := range rules {
+		if r.asksNothing() && r.covers(pg.mtmd.Database, pg.mtmd.User) {
+			pg.leave("%s, line %d admits role %s without a password (%s), which does not work through the gateway: remove it", r.File, r.Line, pg.mtmd.User, r.Method)
+		}
+	}
+	if general.Line != 0 && !general.asksNothing() {
+		if general.Method != "scram-sha-256" {
+			pg.keep("%s, line %d: local connections use %s", general.File, general.Line, general.Method)
+		}
+		return pg.planPendingReload(ctx, general.File)
+	}
+	return pg.planHBALines(general, rules)
+}
+
+// planHBALines puts our line above the general rule, which follows the rules earlier.
+func (pg *postgres) planHBALines(general hbaRule, earlier []hbaRule) error {
+	lines, detail := []string{hbaComment, hbaLine}, "add at the end, and reload"
+	if general.Line != 0 {
+		detail = fmt.Sprintf("add above line %d, and reload; local logins that it admitted by %s then need a password", general.Line, general.Method)
+		if !slices.ContainsFunc(earlier, func(r hbaRule) bool { return r.covers("all", pg.superuser) }) {
+			// The superuser may have no password, and must not be locked out.
+			own := []string{"local all", quoteHBA(pg.superuser), general.Method}
+			for _, option := range general.Options {
+				name, value, _ := strings.Cut(option, "=")
+				own = append(own, name+"="+quoteHBA(value))
+			}
+			lines = []string{hbaComment, strings.Join(own, " "), hbaLine}
+		}
+	}
+	var old []byte
+	err := pg.system.act(func() (err error) {
+		old, err = os.ReadFile(general.File)
+		return err
+	})
+	if err != nil {
+		return refuse("%w: add the line %q yourself, above any other for all local connections, and repeat the command", err, hbaLine)
+	}
+	pg.add(KindHBA, general.File, detail, func(ctx context.Context) error {
+		if err := pg.system.act(func() error { return editFile(general.File, old, insertLines(old, general.Line, lines)) }); err != nil {
+			return err
+		}
+		return pg.exec("SELECT pg_reload_conf()")(ctx)
+	}, lines...)
+	return nil
+}
+
+// planPendingReload completes a run that was interrupted between editing the file and loading it.
+func (pg *postgres) planPendingReload(ctx context.Context, file string) error {
+	var pending bool
+	err := pg.system.act(func() error {
+		info, err := os.Stat(file)
+		if err != nil {
+			return nil // then we have not edited it
+		}
+		return pg.conn.QueryRow(ctx, `SELECT pg_conf_load_time() < $1`, info.ModTime()).Scan(&pending)
+	})
+	if pending {
+		pg.add(KindHBA, file, "reload, since it has changed after PostgreSQL read it", pg.exec("SELECT pg_reload_conf()"))
+	}
+	return err
+}
+
+func quoteHBA(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+
+// insertLines puts lines above the line with the given number, or at the end for 0.
+func insertLines(text []byte, number int, lines []string) []byte {
+	all := slices.Collect(strings.Lines(string(text)))
+	added := strings.Join(lines, "\n") + "\n"
+	if number == 0 || number > len(all) {
+		return []byte(string(text) + "\n" + added)
+	}
+	return []byte(strings.Join(slices.Insert(all, number-1, added), ""))
+}

@@ -1,0 +1,188 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Defaults of Server.
+const (
+	DefaultHost      = "/var/run/postgresql"
+	DefaultPort      = 5432
+	DefaultSuperuser = "postgres"
+)
+
+const (
+	connectTimeout = 30 * time.Second
+	// loginTimeout is how long PostgreSQL may take to load pg_hba.conf, or to accept connections after a restart.
+	loginTimeout = 30 * time.Second
+	// The supported versions, as server_version_num: from minVersion, below maxVersion.
+	minVersion, maxVersion = 150000, 190000
+)
+
+// Server says how to reach the local PostgreSQL. A zero Host or Port is that of mtmd's configuration, or the default.
+type Server struct {
+	Host      string // directory of the socket, or a host
+	Port      uint16
+	Superuser string // root connects as the system user of that name, if there is one
+}
+
+func (s Server) conninfo() string {
+	return fmt.Sprintf("host=%s port=%d", quoteParameter(cmp.Or(s.Host, DefaultHost)), cmp.Or(s.Port, DefaultPort))
+}
+
+// postgres plans the changes to the local server.
+type postgres struct {
+	*Plan
+	conn          *pgx.Conn
+	superuser     string
+	system        *account        // the superuser's; nil: there is none
+	mtmd          *pgx.ConnConfig // how mtmd connects
+	awaitsRestart bool            // which is left to the operator
+}
+
+func isSocket(host string) bool { return strings.HasPrefix(host, "/") }
+
+func (m *Machine) planPostgres(ctx context.Context) error {
+	mtmd, err := pgx.ParseConfig(m.config.values["postgres"])
+	if err != nil || m.config.values["postgres"] == "" { // the error could quote the password
+		return refuse("%s: setting postgres is missing, or is not a valid connection string", m.o.Config)
+	}
+	mtmd.Database = cmp.Or(mtmd.Database, mtmd.User)
+	server := m.o.Server
+	if server.Port != 0 && server.Port != mtmd.Port || isSocket(server.Host) && isSocket(mtmd.Host) && server.Host != mtmd.Host {
+		return refuse("%s: setting postgres names another server (%s, port %d) than --pg-host and --pg-port: change it, or omit them", m.o.Config, mtmd.Host, mtmd.Port)
+	}
+	if server.Port = mtmd.Port; server.Host == "" && isSocket(mtmd.Host) {
+		server.Host = mtmd.Host
+	}
+	pg := &postgres{Plan: m.Plan, superuser: server.Superuser, mtmd: mtmd}
+	pg.system, _ = lookupAccount(server.Superuser)
+	if err := pg.connect(ctx, server); err != nil {
+		return fmt.Errorf("%w: %w\nStart it, or name it with --pg-host, --pg-port and --pg-user; PGPASSWORD applies", ErrConnect, err)
+	}
+	m.pg = pg
+	if err := pg.checkServer(ctx); err != nil {
+		return err
+	}
+	restart, err := pg.planSettings(ctx)
+	if err != nil {
+		return err
+	}
+	if err := pg.planRole(ctx, slices.Contains(m.config.added, "postgres")); err != nil {
+		return err
+	}
+	if err := pg.planDatabase(ctx); err != nil {
+		return err
+	}
+	if err := pg.planHBA(ctx); err != nil {
+		return err
+	}
+	m.checks = append(m.checks, m.checkLogin)
+	if restart {
+		return pg.planRestart(ctx, m.o.NoRestart)
+	}
+	return nil
+}
+
+func (pg *postgres) connect(ctx context.Context, s Server) error {
+	config, err := pgx.ParseConfig(s.conninfo() + " dbname=postgres user=" + quoteParameter(s.Superuser))
+	if err != nil {
+		return err
+	}
+	config.ConnectTimeout = connectTimeout
+	// Database postgres may be the replicated one, where direct connections are read-only by default.
+	config.RuntimeParams = map[string]string{"application_name": "mtm_setup", "default_transaction_read_only": "off", "search_path": "pg_catalog"}
+	return pg.system.act(func() error {
+		pg.conn, err = pgx.ConnectConfig(ctx, config)
+		return err
+	})
+}
+
+func (pg *postgres) checkServer(ctx context.Context) error {
+	var version int
+	var superuser, standby bool
+	err := pg.conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int, current_setting('is_superuser')::bool, pg_is_in_recovery()`).
+		Scan(&version, &superuser, &standby)
+	switch {
+	case err != nil:
+		return err
+	case version < minVersion || version >= maxVersion:
+		return refuse("this is PostgreSQL %d: mtm needs 15 to 18", version/10000)
+	case !superuser:
+		return refuse("role %s is not a superuser: name one with --pg-user", pg.superuser)
+	case standby:
+		return refuse("this PostgreSQL is a standby: a node needs a primary of its own")
+	}
+	return nil
+}
+
+func (pg *postgres) exec(sql string) action {
+	return func(ctx context.Context) error {
+		_, err := pg.conn.Exec(ctx, sql)
+		return err
+	}
+}
+
+func (pg *postgres) addSQL(sql, comment string) {
+	pg.add(KindSQL, "PostgreSQL", sql+comment, pg.exec(sql))
+}
+
+func (pg *postgres) planDatabase(ctx context.Context) error {
+	var exists bool
+	if err := pg.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)`, pg.mtmd.Database).Scan(&exists); err != nil || exists {
+		return err
+	}
+	// The nodes must sort text alike, whatever locale each server was created with.
+	pg.addSQL("CREATE DATABASE "+pgx.Identifier{pg.mtmd.Database}.Sanitize()+" TEMPLATE template0 ENCODING 'UTF8' LOCALE_PROVIDER libc LOCALE 'C.UTF-8'", "")
+	return nil
+}
+
+func (pg *postgres) planRestart(ctx context.Context, byOperator bool) error {
+	var configFile string
+	if err := pg.conn.QueryRow(ctx, `SHOW config_file`).Scan(&configFile); err != nil {
+		return err
+	}
+	cgroup, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pg.conn.PgConn().PID()))
+	words := restartCommand(configFile, string(cgroup))
+	if pg.awaitsRestart = byOperator || words == nil; !pg.awaitsRestart {
+		pg.addCommand(KindRestart, "PostgreSQL", words...)
+	} else if words != nil {
+		pg.leave("restart PostgreSQL: %s", strings.Join(words, " "))
+	} else {
+		pg.leave("restart PostgreSQL")
+	}
+	return nil
+}
+
+// checkLogin connects as mtmd will.
+func (m *Machine) checkLogin(ctx context.Context) error {
+	owner, err := lookupAccount(m.o.User)
+	if err != nil {
+		return err
+	}
+	m.pg.mtmd.ConnectTimeout = connectTimeout
+	tick := time.NewTicker(200 * time.Millisecond)
+	defer tick.Stop()
+	for end := time.Now().Add(loginTimeout); ; <-tick.C {
+		err := owner.act(func() error {
+			conn, err := pgx.ConnectConfig(ctx, m.pg.mtmd)
+			if err != nil {
+				return err
+			}
+			return conn.Close(ctx)
+		})
+		if err == nil {
+			return nil
+		} else if ctx.Err() != nil || time.Now().After(end) || !m.Disrupts() {
+			return fmt.Errorf("mtmd cannot log in with setting postgres of %s: %w. Correct that or pg_hba.conf, and repeat the command", m.o.Config, err)
+		}
+	}
+}
