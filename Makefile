@@ -7,18 +7,29 @@ LDFLAGS  = -X main.version=$(VERSION)
 # Programs that scripts/deps.sh has unpacked.
 export PATH := $(PATH):$(CURDIR)/.cache/tools/bin
 
+PREFIX  ?= /usr/local
+DESTDIR ?=
+BIN     ?= bin
+DIST    ?= dist
+
 MINUTES ?= 10
 NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build test test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build install dist test test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
 
 build: ## build bin/mtmd and bin/mtmctl
-	$(GO) build -ldflags "$(LDFLAGS)" -o bin/ ./cmd/...
+	$(GO) build -ldflags "$(LDFLAGS)" -o "$(BIN)/" ./cmd/...
+
+install: build ## install programs, units, man pages and completions below PREFIX=/usr/local (and DESTDIR=)
+	BIN="$(BIN)" PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scripts/install.sh
+
+dist: ## build the Debian packages and a tarball into dist/ (VERSION= names a release)
+	@GO="$(GO)" VERSION="$(VERSION)" DIST="$(DIST)" scripts/dist.sh
 
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
@@ -71,4 +82,4 @@ proto: ## generate proto/mtmpb
 	$(GO) generate ./proto/...
 
 clean: ## remove what was built
-	rm -rf bin .cache
+	rm -rf bin dist .cache
