@@ -1,85 +1,99 @@
 package manual
 
 import (
-	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-const exitPrecheck = 4
+// Exit codes of mtmctl.
+const (
+	exitUsage        = 2
+	exitNotReachable = 3
+	exitPrecheck     = 4
+	exitDeclined     = 7
+)
 
 func TestInstallationManual(t *testing.T) {
-	p := readPage(t, "../../docs/install.md")
-	postgres, certificates := p.take("1. PostgreSQL, on each machine", 2), p.take("2. Certificates, once", 1)[0]
-	mtmd, cluster := p.take("3. mtmd, on each machine", 1)[0], p.take("4. The cluster", 2)
-	more, upgrade := p.take("One more node", 2), p.take("Upgrading mtmd", 1)[0]
+	t.Parallel()
+	p := readPage(t, manualPath)
+	three, first, more := p.take("Three nodes", 3), p.take("First steps", 1), p.take("One more node", 4)
+	upgrade, renew, byHand := p.take("Upgrading mtmd", 1), p.take("Renewing a certificate", 2), p.take("What setup does", 2)
 	require.ElementsMatch(t, []string{"Two nodes and a referee", "User objects in schema mtm"}, slices.Collect(maps.Keys(p.blocks)),
 		"sections whose commands this test does not run")
 	s := newSite(t)
-	prepare := func(id int) *machine {
-		m := s.newMachine(id)
-		m.setUpPostgres(postgres[0], postgres[1])
-		m.shell(mtmd)
-		return m
-	}
+	db1, _, db3 := s.bootServer("db1"), s.bootServer("db2"), s.bootServer("db3")
 
-	s.run(certificates)
-	db1, _, db3 := prepare(1), prepare(2), prepare(3)
-	require.Contains(t, s.run(cluster[0]), "dry run: nothing was changed")
-	refusesCaptureAsStandby(s, db3, cluster[0])
-	require.Contains(t, s.run(cluster[1]), `cluster "shop" has 3 nodes`)
-	s.query(1, `CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1), (2)`)
+	out := s.follow(three[:2]...)
+	require.Contains(t, out, `node-3 of cluster "shop" is set up`)
+	require.NotContains(t, out, strings.TrimSpace(s.operator.run("cut -d : -f 5 certs/pgpass")))
+	refusesCaptureAsStandby(s, db3)
+	out = s.follow(three[2])
+	require.Contains(t, out, `cluster "shop" has 3 nodes`)
+	require.NotContains(t, out, "warn")
+	require.Contains(t, s.follow(first...), "hello from node 1")
 	for id := 1; id <= 3; id++ {
-		s.query(id, `ALTER DATABASE shop OWNER TO app`)
-		s.query(id, `ALTER DATABASE shop SET work_mem = '5MB'`)
+		s.query(id, `ALTER DATABASE shop OWNER TO app; ALTER DATABASE shop SET work_mem = '5MB'`)
 	}
+	require.Equal(t, "nothing to change\n", db1.run("mtmctl setup node-1.bundle"))
+	require.Equal(t, "nothing to change\n", db1.run("mtmctl setup"))
+	require.Equal(t, "mtm 600\nmtm 600\nmtm 700\n", db1.run("stat -c '%U %a' /etc/mtm/mtmd.toml /etc/mtm/certs/node-1.key /var/lib/mtm"))
 
-	s.run("mtmctl cert issue --dir certs --node 4 --host db4")
-	db4 := prepare(4)
-	dryRun, _, _ := strings.Cut(more[0], "\n")
-	db4.setHBA("local shop all scram-sha-256\n")
-	db4.sql("SELECT pg_reload_conf()")
-	if out, code := s.try(dryRun); s.superuser != "mtm" { // who gets in by peer
-		require.Equal(t, exitPrecheck, code, out)
-		require.Contains(t, out, "FAIL  copy_logins")
-	}
-	db4.setHBA(postgres[1])
-	db4.sql("SELECT pg_reload_conf()")
-	addsNode4(s, more[0])
+	renewsCertificate(s, db1, renew)
+	addsNode4(s, more, byHand[1])
 
-	s.run("mtmctl drop-node 4")
-	db4.stopMtmd(syscall.SIGTERM)
-	require.NoError(t, os.RemoveAll(db4.path("var/lib/mtm")))
-	require.NoError(t, os.Mkdir(db4.path("var/lib/mtm"), 0o700))
-	db4.sql(more[1])
-	db4.startMtmd()
-	addsNode4(s, more[0])
-
-	db1.shell(upgrade)
-	s.await("node 1", func() bool { out, _ := s.try("mtmctl status"); return strings.Count(out, " online ") == 3 })
-	require.Equal(t, "2", s.query(1, "SELECT count(*) FROM public.orders"))
+	before := db1.run("cat /run/units/mtmd.pid")
+	require.Contains(t, s.follow(upgrade...), "The previous mtmd is still running")
+	require.NotEqual(t, before, db1.run("cat /run/units/mtmd.pid"))
+	s.await("node 1", func() bool {
+		out, _ := s.operator.try(`psql -h db1 -p 5433 shop -XAtc "SELECT status, text FROM mtm.status(), greeting"`)
+		return out == "online|hello from node 1\n"
+	})
+	db1.run("systemctl reload mtmd")
+	s.await("the reload", func() bool { return strings.Contains(db1.run("cat /var/log/mtmd.log"), "configuration reloaded") })
 	warnsOfCaptureAsStandby(s, db3)
+
+	require.Contains(t, db3.run("dpkg --purge mtm"), "/var/lib/mtm is kept")
+	db3.run(`[ ! -e /usr/bin/mtmd ] && [ ! -e "/proc/$(cat /run/units/mtmd.pid)" ] && [ -s /etc/mtm/mtmd.toml ] && [ -n "$(ls /var/lib/mtm)" ]`)
 }
 
-// query runs SQL through the gateway of a node, as the page's role mtm.
-func (s *site) query(id int, sql string) string {
-	s.t.Helper()
-	return strings.TrimSpace(s.run(fmt.Sprintf("psql -h db%d -p 5433 -U mtm shop -Atq -v ON_ERROR_STOP=1 <<'END'\n%s\nEND", id, sql)))
+func renewsCertificate(s *site, db1 *machine, blocks []string) {
+	require.Contains(s.t, s.follow(blocks...), "install the certificate of node-1")
+	require.Equal(s.t, s.operator.run("cat certs/node-1.crt"), db1.run("cat /etc/mtm/certs/node-1.crt"))
 }
 
-func addsNode4(s *site, block string) {
-	out := s.run(block)
-	require.Contains(s.t, out, "node 4 is added")
-	require.NotContains(s.t, out, "could not be checked")
-	require.Equal(s.t, "2|app|5MB", s.query(4,
-		`SELECT (SELECT count(*) FROM public.orders), datdba::regrole, current_setting('work_mem') FROM pg_database WHERE datname = 'shop'`))
-	require.Contains(s.t, s.run("PGUSER=mtm mtmctl verify --quiet"), "4 nodes, 1 tables, 2 rows: equal")
+func addsNode4(s *site, blocks []string, hbaLine string) {
+	db4 := s.bootServer("db4")
+	s.follow(blocks[:2]...)
+	add := func() {
+		out := s.follow(blocks[2])
+		require.Contains(s.t, out, "node 4 is added")
+		require.NotContains(s.t, out, "could not be checked")
+		require.Equal(s.t, "1|app|5MB", s.query(4,
+			`SELECT (SELECT count(*) FROM public.greeting), datdba::regrole, current_setting('work_mem') FROM pg_database WHERE datname = 'shop'`))
+		require.Contains(s.t, s.operator.run("mtmctl verify --quiet"), "4 nodes, 1 tables, 1 rows: equal")
+	}
+
+	// The line of release 0.1.0 is too narrow for add-node, and setup mends that.
+	db4.run("sed -i 's/^" + strings.Join(strings.Fields(hbaLine), " ") + "$/local shop all scram-sha-256/' /etc/postgresql/*/main/pg_hba.conf")
+	db4.run("sed -i '/^local *all *all *peer/d' /etc/postgresql/*/main/pg_hba.conf")
+	db4.sql("SELECT pg_reload_conf()")
+	dryRun, _, _ := strings.Cut(blocks[2], "\n")
+	s.operator.fails(dryRun, exitPrecheck, "FAIL  copy_logins")
+	db4.run("mtmctl setup")
+	add()
+
+	s.operator.run("mtmctl drop-node 4")
+	if testing.Short() {
+		return
+	}
+	db4.run("systemctl stop mtmd; rm -r /var/lib/mtm/*")
+	db4.sql(blocks[3])
+	db4.run("systemctl start mtmd")
+	add()
 }
 
 const (
@@ -88,17 +102,41 @@ const (
 	asStandby  = "(mtm_capture) a synchronous standby"
 )
 
-func refusesCaptureAsStandby(s *site, m *machine, dryRun string) {
+func refusesCaptureAsStandby(s *site, m *machine) {
 	m.sql(anyStandby)
-	out, code := s.try(dryRun)
-	require.Equal(s.t, exitPrecheck, code, out)
-	require.Contains(s.t, out, asStandby)
+	s.operator.fails("mtmctl init-cluster --cluster shop --dry-run", exitPrecheck, asStandby)
 	m.sql(noStandby)
 }
 
 func warnsOfCaptureAsStandby(s *site, m *machine) {
 	m.sql(anyStandby)
-	s.await("the warning", func() bool { return strings.Contains(s.run("mtmctl status"), asStandby) })
-	require.Contains(s.t, m.read("log"), asStandby)
+	s.await("the warning", func() bool { out, _ := s.operator.try("mtmctl status"); return strings.Contains(out, asStandby) })
+	require.Contains(s.t, m.run("cat /var/log/mtmd.log"), asStandby)
 	m.sql(noStandby)
+}
+
+func TestRefereeManual(t *testing.T) {
+	t.Parallel()
+	blocks := readPage(t, manualPath).take("Two nodes and a referee", 3)
+	s := newSite(t)
+	db1, db2, db3 := s.boot("db1"), s.boot("db2"), s.boot("db3")
+	db3.chooseAddresses()
+	db3.run("mount -t tmpfs tmpfs /usr/lib/postgresql")
+	s.operator.run("make dist; dpkg -i dist/mtm_*.deb")
+	s.follow(blocks[0])
+	require.Equal(t, []string{"db1", "db2", "db3"}, machinesOf(blocks[1]))
+	require.Contains(t, db3.run(blocks[1]), `referee of cluster "shop" is set up`)
+	require.NotContains(t, db3.run("dpkg-deb --field mtm*.deb Depends Pre-Depends Recommends Suggests"), "postgres")
+	require.Equal(t, "nothing to change\n", db3.run("systemctl is-active mtm-referee; mtmctl setup referee.bundle"))
+	if testing.Short() {
+		return
+	}
+
+	for _, m := range []*machine{db1, db2} {
+		m.createPostgres()
+		require.Contains(t, m.run(blocks[1]), `referee = "db3:7433"`)
+	}
+	require.Contains(t, s.follow(blocks[2]), `cluster "shop" has 2 nodes`)
+	s.query(1, "CREATE TABLE t AS SELECT 7 AS n")
+	require.Equal(t, "7", s.query(2, "TABLE t"))
 }

@@ -2,11 +2,14 @@ package manual
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
+
+const manualPath = checkout + "/docs/install.md"
 
 // page is the fenced blocks of a Markdown file, by the heading above them.
 type page struct {
@@ -37,4 +40,29 @@ func (p *page) take(heading string, n int) []string {
 	require.Len(p.t, blocks, n, "blocks under %q", heading)
 	delete(p.blocks, heading)
 	return blocks
+}
+
+// machinesOf lists the machines that the first line of a block names; nil is the operator's.
+func machinesOf(block string) []string {
+	first, _, _ := strings.Cut(block, "\n")
+	if names, ok := strings.CutPrefix(first, "# on "); ok {
+		return strings.Split(names, ", ")
+	}
+	return nil
+}
+
+// TestFifteenCommands counts a command once for each machine on which it is typed.
+func TestFifteenCommands(t *testing.T) {
+	compound := regexp.MustCompile("[;&|(`]|^(for|while|ssh|sh|bash) ")
+	count := 0
+	for _, block := range readPage(t, manualPath).blocks["Three nodes"] {
+		for line := range strings.Lines(block) {
+			if command, _, _ := strings.Cut(line, "#"); strings.TrimSpace(command) != "" {
+				require.NotRegexp(t, compound, command, "one command on a line")
+				count += max(1, len(machinesOf(block)))
+			}
+		}
+	}
+	require.Positive(t, count)
+	require.LessOrEqual(t, count, 15)
 }

@@ -4,109 +4,119 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"mtm/testcluster"
-	"mtm/testcluster/devcluster"
 )
 
-// patience bounds every command and wait.
-const patience = 3 * time.Minute
+const (
+	// patience bounds every command and wait.
+	patience = 3 * time.Minute
+	// buildPatience bounds make, which may have to compile nfpm.
+	buildPatience = 20 * time.Minute
+	checkout      = "../.."
+)
 
-// site is the operator's directory, with bin, packaging and certs, and what all machines have in common.
-type site struct {
-	t         *testing.T
-	dir       string
-	pgBin     string
-	superuser string              // PostgreSQL's own
-	postgres  *syscall.Credential // who runs PostgreSQL; nil: the user of the test
-	network   string              // "127.a.b."
-	ports     map[string]string   // ":5433" and so on, to free ones
-	exports   string              // the operator's export commands so far
+// distDir is where make dist builds, once for all tests.
+var distDir string
+
+func TestMain(m *testing.M) {
+	var err error
+	if distDir, err = os.MkdirTemp("", "mtm-dist-"); err != nil {
+		panic(err)
+	}
+	defer func() { _ = os.RemoveAll(distDir) }()
+	m.Run()
 }
 
-func newSite(t *testing.T) *site {
-	pgBin, err := devcluster.FindPgBin()
+var makeDist = sync.OnceValue(func() error { return runMake("dist", "DIST="+distDir) })
+
+func runMake(args ...string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), buildPatience)
+	defer cancel()
+	if out, err := exec.CommandContext(ctx, "make", append([]string{"-C", checkout}, args...)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("make %v: %w\n%s", args, err, out)
+	}
+	return nil
+}
+
+// skipOutsideCI skips a test that this machine cannot run.
+func skipOutsideCI(t *testing.T, err error) {
+	t.Helper()
 	if err != nil && os.Getenv("CI") == "" {
 		t.Skip(err)
 	}
 	require.NoError(t, err)
-	dir, err := os.MkdirTemp("", "mtm-") // not t.TempDir: the user postgres must enter it, and a socket's path must be short
+}
+
+// sharedTempDir is a directory that the users postgres and mtm can enter, with a path short enough for sockets.
+func sharedTempDir(t *testing.T) string {
+	dir, err := os.MkdirTemp("/tmp", "mtm-")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o755))
-	s := &site{t: t, dir: dir, pgBin: pgBin, network: fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250)), ports: map[string]string{}}
-	s.superuser, s.postgres = postgresUser(t)
-	for _, port := range []string{":5433", ":7433", ":8433"} {
-		l, err := net.Listen("tcp", s.address(1)+":0")
-		require.NoError(t, err)
-		defer func() { require.NoError(t, l.Close()) }()
-		s.ports[port] = fmt.Sprint(":", l.Addr().(*net.TCPAddr).Port)
+	return dir
+}
+
+// site is the operator's machine and the machines db1 to db4.
+type site struct {
+	t        *testing.T
+	dir      string
+	network  string // "127.a.b."
+	operator *machine
+	machines map[string]*machine
+}
+
+func newSite(t *testing.T) *site {
+	_, err := exec.LookPath("pg_createcluster")
+	skipOutsideCI(t, err)
+	if out, err := exec.CommandContext(t.Context(), "unshare", "--mount", "--pid", "--fork", "true").CombinedOutput(); err != nil {
+		skipOutsideCI(t, fmt.Errorf("namespaces need root: %w: %s", err, out))
 	}
-	require.NoError(t, os.CopyFS(filepath.Join(dir, "packaging"), os.DirFS("../../packaging")))
-	out, err := exec.CommandContext(t.Context(), "go", "build", "-o", filepath.Join(dir, "bin")+"/", "mtm/cmd/mtmd", "mtm/cmd/mtmctl").CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	require.NoError(t, makeDist())
+	s := &site{t: t, dir: sharedTempDir(t), network: fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250)), machines: map[string]*machine{}}
+	s.operator = s.boot("operator")
 	return s
 }
 
-func (s *site) address(id int) string { return fmt.Sprint(s.network, id) }
-
-// substitutions are the pairs of old and new text for hosts and ports.
-func (s *site) substitutions() []string {
-	pairs := []string{"-p 5433", "-p " + s.ports[":5433"][1:]}
-	for port, free := range s.ports {
-		pairs = append(pairs, port, free)
-	}
+func (s *site) hosts() string {
+	text := "127.0.0.1 localhost"
 	for id := 1; id <= 4; id++ {
-		pairs = append(pairs, fmt.Sprint("db", id), s.address(id))
+		text += fmt.Sprintf("\n%s%d db%[2]d", s.network, id)
 	}
-	return pairs
+	return text
 }
 
-// try runs a block in the operator's shell, and gives its output and exit code.
-func (s *site) try(block string) (string, int) {
-	block = strings.NewReplacer(s.substitutions()...).Replace(block)
-	script := s.exports + block
-	for line := range strings.Lines(block) {
-		if strings.HasPrefix(line, "export ") {
-			s.exports += line
+// follow runs blocks of the page where they say, and returns their output.
+func (s *site) follow(blocks ...string) (out string) {
+	s.t.Helper()
+	for _, block := range blocks {
+		names := machinesOf(block)
+		if names == nil {
+			out += s.operator.run(block)
+		}
+		for _, name := range names {
+			out += s.machines[name].run(block)
 		}
 	}
-	path := strings.Join([]string{filepath.Join(s.dir, "bin"), filepath.Dir(testcluster.Program(s.pgBin, "psql")), os.Getenv("PATH")}, ":")
-	return s.bash(script, "PATH="+path, "PGPASSWORD=secret", "PSQLRC="+os.DevNull)
-}
-
-// run is try for a block that must succeed.
-func (s *site) run(block string) string {
-	s.t.Helper()
-	out, code := s.try(block)
-	require.Zero(s.t, code, "%s\n%s", block, out)
 	return out
 }
 
-func (s *site) bash(script string, env ...string) (string, int) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-euc", script)
-	cmd.Dir, cmd.Env, cmd.WaitDelay = s.dir, append(environment(), env...), time.Second
-	out, err := cmd.CombinedOutput()
-	require.NotNil(s.t, cmd.ProcessState, "%v", err)
-	return string(out), cmd.ProcessState.ExitCode()
+// query runs SQL through the gateway of a node, as the page's role mtm.
+func (s *site) query(id int, sql string) string {
+	s.t.Helper()
+	return strings.TrimSpace(s.operator.run(fmt.Sprintf("PGPASSFILE=certs/pgpass psql -h db%d -p 5433 -U mtm shop -XAtq -v ON_ERROR_STOP=1 <<'END'\n%s\nEND", id, sql)))
 }
 
 func (s *site) await(what string, done func() bool) {
 	s.t.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
+	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(patience); !done(); <-tick.C {
 		require.True(s.t, time.Now().Before(end), "waited %v for %s", patience, what)
@@ -116,9 +126,4 @@ func (s *site) await(what string, done func() bool) {
 // environment is ours without what would configure mtm or libpq.
 func environment() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MTM_") || strings.HasPrefix(v, "PG") })
-}
-
-func listens(address string) bool {
-	conn, err := net.DialTimeout("tcp", address, time.Second)
-	return err == nil && conn.Close() == nil
 }
