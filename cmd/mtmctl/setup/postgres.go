@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/user"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -50,8 +52,25 @@ type postgres struct {
 
 func isSocket(host string) bool { return strings.HasPrefix(host, "/") }
 
+// parseAsService reads a connection string as mtmd will: with its user's password file, and without the operator's libpq variables.
+func parseAsService(conninfo, name string) (*pgx.ConnConfig, error) {
+	for _, variable := range os.Environ() {
+		if key, value, _ := strings.Cut(variable, "="); strings.HasPrefix(key, "PG") {
+			_ = os.Unsetenv(key)
+			defer func() { _ = os.Setenv(key, value) }()
+		}
+	}
+	home := defaultDataDir
+	if u, err := user.Lookup(name); err == nil {
+		home = u.HomeDir
+	}
+	_, _ = os.Setenv("PGPASSFILE", filepath.Join(home, ".pgpass")), os.Setenv("PGUSER", name)
+	defer func() { _, _ = os.Unsetenv("PGPASSFILE"), os.Unsetenv("PGUSER") }()
+	return pgx.ParseConfig(conninfo)
+}
+
 func (m *Machine) planPostgres(ctx context.Context) error {
-	mtmd, err := pgx.ParseConfig(m.config.values["postgres"])
+	mtmd, err := parseAsService(m.config.values["postgres"], m.o.User)
 	if err != nil || m.config.values["postgres"] == "" { // the error could quote the password
 		return refuse("%s: setting postgres is missing, or is not a valid connection string", m.o.Config)
 	}

@@ -181,3 +181,14 @@ func TestRestartCommand(t *testing.T) {
 		require.Equal(t, c.want, strings.Join(restartCommand(c.config, c.cgroup), " "))
 	}
 }
+
+func TestOperatorsVariablesDoNotChooseTheServer(t *testing.T) {
+	t.Setenv("PGPORT", "1")
+	t.Setenv("PGPASSWORD", "the superuser's")
+	t.Setenv("PGUSER", "operator")
+	config, err := parseAsService("host=/nowhere", "no-such-user")
+	require.NoError(t, err)
+	require.EqualValues(t, DefaultPort, config.Port)
+	require.Equal(t, []string{"no-such-user", ""}, []string{config.User, config.Password})
+	require.Equal(t, "operator", os.Getenv("PGUSER"))
+}
