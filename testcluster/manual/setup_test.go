@@ -40,6 +40,9 @@ END
 		m.fails(setup, exitPrecheck, message)
 		m.run("sed -i '$d' /etc/postgresql/*/main/" + file)
 	}
+	m.run("chown root /etc/postgresql/*/main/pg_hba.conf")
+	m.fails(setup, exitPrecheck, "does not belong to PostgreSQL's user")
+	m.run("chown postgres /etc/postgresql/*/main/pg_hba.conf")
 	m.fails(setup+" </dev/null", exitDeclined, "use --yes")
 	require.Contains(t, m.run(setup+" --dry-run"), "kept: PostgreSQL: max_connections = 200")
 	require.Equal(t, before, m.run(snapshot))

@@ -94,11 +94,14 @@ func (pg *postgres) planHBALines(general hbaRule, earlier []hbaRule) error {
 	}
 	var old []byte
 	err := pg.system.act(func() (err error) {
+		if info, err := os.Stat(general.File); err == nil && os.Geteuid() != 0 && ownerOf(info).uid != os.Geteuid() {
+			return fmt.Errorf("%s does not belong to PostgreSQL's user", general.File)
+		}
 		old, err = os.ReadFile(general.File)
 		return err
 	})
 	if err != nil {
-		return refuse("%w: add the line %q yourself, above any other for all local connections, and repeat the command", err, hbaLine)
+		return refuse("%w: add %q yourself, above the rule for all local connections, and repeat the command", err, lines[1:])
 	}
 	pg.add(KindHBA, general.File, detail, func(ctx context.Context) error {
 		if err := pg.system.act(func() error { return editFile(general.File, old, insertLines(old, general.Line, lines)) }); err != nil {
