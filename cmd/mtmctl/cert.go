@@ -16,8 +16,9 @@ import (
 func newCert() *cobra.Command {
 	return group("cert", "Create the cluster's certificate authority and certificates",
 		`Nodes and mtmctl authenticate each other with certificates from the cluster's own certificate authority.
-Create the authority once ("init"), then a certificate for each node and one named admin for mtmctl ("issue").
-Copy to each machine its own certificate and key, and ca.crt. Do not store ca.key on a node.`, newCertInit(), newCertIssue())
+"bundle" makes all that "mtmctl setup" needs. By hand: create the authority once ("init"), then a
+certificate for each node and one named admin for mtmctl ("issue").
+Copy to each machine its own certificate and key, and ca.crt. Do not store ca.key on a node.`, newCertBundle(), newCertInit(), newCertIssue())
 }
 
 // certFlags is the flags that both commands have.

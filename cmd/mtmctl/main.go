@@ -145,6 +145,7 @@ Exit codes:
 	root.AddCommand(
 		// Installation
 		newCert(),
+		newSetup(),
 		newInitCluster(),
 
 		// State
@@ -173,6 +174,7 @@ Exit codes:
 		// Development
 		newDevcluster(),
 		newVersion(),
+		newMan(),
 	)
 	units.ExtendCommand(root)
 	return root
