@@ -36,6 +36,7 @@ type verifyFlags struct {
 	settle   time.Duration
 	rows     int
 	quiet    bool
+	fix      repairFlags
 }
 
 func newVerify() *cobra.Command {
@@ -43,8 +44,8 @@ func newVerify() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "verify", Short: "Compare definitions and rows across nodes, while they are in use", Args: noArgs,
 		Long: `verify compares a database across all nodes: its owner and settings, all object definitions, and the rows of all
-replicated tables, by key. It only reads, and clients may keep writing: a difference is rechecked until it
-disappears or has persisted for --settle. Each differing row is printed with its value on each node.
+replicated tables, by key. By default it only reads, and clients may keep writing: a difference is rechecked until
+it disappears or has persisted for --settle. Each differing row is printed with its value on each node.
 
 Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq variables apply.
   --url                   once per node; works with any PostgreSQL server
@@ -54,9 +55,12 @@ Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq va
 Not compared: unlogged and temporary tables, sequence values and increments, passwords, tablespaces, schema mtm.
 User objects in schema mtm are not replicated: each is listed, and counts as a difference.
 
-Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 and 3 as for other commands.`,
+Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 and 3 as for other commands.
+
+` + repairHelp,
 		Example: "  mtmctl verify --cert-dir /etc/mtm/certs --node db1:7433\n" +
 			"  mtmctl verify --url postgres://db1/shop --url postgres://db2/shop --url postgres://db3/shop\n" +
+			"  mtmctl verify --repair-from 1 --dry-run\n" +
 			"  mtmctl verify --dev /tmp/dc --database regression",
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
@@ -68,12 +72,17 @@ Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 a
 	fl.DurationVar(&f.settle, "settle", 5*time.Second, "how long a difference must persist to be reported")
 	fl.IntVar(&f.rows, "max-rows", 10000, "maximum number of differing rows to recheck and print per table")
 	fl.BoolVar(&f.quiet, "quiet", false, "do not print progress")
+	f.fix.addTo(cmd)
 	return cmd
 }
 
 func (f *verifyFlags) run(cmd *cobra.Command) error {
 	if f.settle <= 0 || f.rows <= 0 {
 		return usageError{errors.New("--settle and --max-rows must be more than 0")}
+	}
+	repair, err := f.fix.wanted(cmd, f)
+	if err != nil {
+		return err
 	}
 	sources, err := f.sources(cmd.Context())
 	if err != nil {
@@ -86,6 +95,9 @@ func (f *verifyFlags) run(cmd *cobra.Command) error {
 	if !f.quiet {
 		o.Progress = progress(cmd)
 	}
+	if repair {
+		return f.repair(cmd, sources, o)
+	}
 	r, err := verify.Run(cmd.Context(), sources, o)
 	if err != nil {
 		return err
@@ -93,6 +105,11 @@ func (f *verifyFlags) run(cmd *cobra.Command) error {
 	if err := show(cmd, r, func(w io.Writer) { verifyText(w, r) }); err != nil {
 		return err
 	}
+	return verdictOf(r)
+}
+
+// verdictOf is the error that gives a comparison its exit code.
+func verdictOf(r *verify.Result) error {
 	switch {
 	case r.Equal:
 		return nil

@@ -281,7 +281,7 @@ func (m *lockMonitor) tell(ctx context.Context, job *applyJob, w postgres.LockWa
 	switch {
 	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
 		return postgres.CancelBackend(ctx, m.conn, w.Blocker)
-	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish:
+	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || w.App == postgres.AppRepair:
 		return nil
 	}
 	if spared, err := m.spares(ctx, job, w); spared {

@@ -17,6 +17,7 @@ const (
 	AppFinish  = "mtm_finish"
 	AppMonitor = "mtm_monitor"
 	AppRecover = "mtm_recover"
+	AppRepair  = "mtm_repair"
 )
 
 func ListPrepared(ctx context.Context, conn *pgconn.PgConn) ([]mtm.GID, error) {

@@ -30,6 +30,7 @@ type Config struct {
 	Journal        *journal.Journal
 	Connect        localpg.ConnectFunc
 	Metrics        *metrics.Metrics
+	Incident       func(text string) // records a write that bypassed the gateway
 	Log            *slog.Logger
 }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/coordinator"
@@ -31,6 +33,7 @@ type sink struct {
 	features func(mtm.NodeID) proto.Features
 	finishes *finishes
 	metrics  *metrics.Metrics
+	incident func(text string)
 	log      *slog.Logger
 }
 
@@ -55,7 +58,8 @@ func (s *sink) Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error) {
 
 func (s *sink) Incident(text string) {
 	s.metrics.Incident.Inc()
-	s.log.Error("incident: unreplicated write bypassed the gateway", "what", text)
+	s.log.Error("incident: unreplicated write bypassed the gateway", events.Key, overview.EventIncident, "what", text)
+	s.incident(text)
 }
 
 func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {

@@ -1,0 +1,68 @@
+package executor
+
+import (
+	"errors"
+
+	"mtm"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/pgoutput"
+)
+
+// UsualPath sets the search_path with which the database's sessions begin, up to the end of the transaction.
+const UsualPath = learnPath + "; " + usualPath
+
+// MarkOwnWrite tells capture that the open transaction is mtm's own work, and so no incident.
+const MarkOwnWrite = sayRecovered
+
+// Mend deletes the rows at ctids from a table, and then inserts rows, which are bodies of Insert messages. It runs in the open
+// transaction, as recovery would: no trigger or rule fires, no foreign key is checked, and users' code has its owner's rights.
+// After an error the caller must call MendAgain.
+func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
+	t := &applyTxn{Session: s, job: &Job{GID: mtm.GID{Origin: s.cfg.Node}}, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}}
+	if err := t.mend(table, ctids, rows); err != nil {
+		return errors.Join(err, t.stopCopy())
+	}
+	s.sync()
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	return s.ready()
+}
+
+func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
+	rel, id, err := t.relation(pgoutput.Append(nil, table, false, 0)[1:])
+	if err != nil {
+		return err
+	}
+	t.rels[id] = rel
+	t.findPath(rel)
+	if err := t.learnFacts(rel); err != nil {
+		return err
+	}
+	if len(ctids) > 0 {
+		remove := t.statement("DELETE FROM ONLY " + t.through(rel).name + " WHERE ctid OPERATOR(pg_catalog.=) ANY ($1::pg_catalog.tid[])")
+		if err := t.sendRow(remove, [][]byte{textArray(ctids)}, sentStmt{rel: rel}); err != nil {
+			return err
+		}
+	}
+	for _, row := range rows {
+		if err := t.insert(row); err != nil {
+			return err
+		}
+	}
+	if err := t.endHeld(); err != nil {
+		return err
+	}
+	t.dropViews()
+	t.dropRunners()
+	return t.drain()
+}
+
+// MendAgain rolls back after an error, and reports whether the session has learned something that may make the transaction succeed.
+func (s *Session) MendAgain(cause error) (bool, error) {
+	if err := errors.Join(s.Rollback(), s.Cleanse()); err != nil {
+		return false, err
+	}
+	st, ok := errors.AsType[*stmtError](cause)
+	return ok && (s.lapsed(st) || st.rel != nil && s.learnFrom(st) || s.waive(st, catalog.ChecksImmutable)), nil
+}

@@ -1,0 +1,167 @@
+package rowsync
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// A batch ends at either limit. A single row may be larger.
+const (
+	batchRows  = 1000
+	batchBytes = 8 << 20
+)
+
+// difference is a row that only this node has, one that only the source has, or one of each with the same key.
+type difference struct {
+	local, source *Fingerprint
+	row           []byte // the source's, once it is fetched
+}
+
+// Counts says how many rows are mended in which way.
+type Counts struct{ Inserted, Updated, Deleted int64 }
+
+func (c *Counts) add(batch []difference) {
+	for _, d := range batch {
+		switch {
+		case d.local == nil:
+			c.Inserted++
+		case d.source == nil:
+			c.Deleted++
+		default:
+			c.Updated++
+		}
+	}
+}
+
+// comparison is two snapshots of a table that hold the same commits.
+type comparison struct {
+	local, source Reader
+	buckets       []int32 // that differ
+}
+
+func compare(ctx context.Context, local, source Reader) (*comparison, error) {
+	var here, there map[int32]string
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() (err error) { here, err = local.Digests(ctx); return err })
+	g.Go(func() (err error) { there, err = source.Digests(ctx); return err })
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	all := maps.Clone(here)
+	maps.Copy(all, there)
+	c := &comparison{local: local, source: source}
+	for _, bucket := range slices.Sorted(maps.Keys(all)) {
+		if here[bucket] != there[bucket] {
+			c.buckets = append(c.buckets, bucket)
+		}
+	}
+	return c, nil
+}
+
+// eachBatch scans both snapshots, and calls do with all differences, a batch at a time.
+func (c *comparison) eachBatch(ctx context.Context, do func([]difference) error) error {
+	if len(c.buckets) == 0 {
+		return nil
+	}
+	local, source := &scan{reader: c.local}, &scan{reader: c.source}
+	for _, s := range []*scan{local, source} {
+		if err := s.reader.Scan(ctx, c.buckets); err != nil {
+			return err
+		}
+	}
+	var batch []difference
+	var size int64
+	for {
+		d, err := nextDifference(ctx, local, source)
+		if err != nil {
+			return err
+		}
+		end := d.local == nil && d.source == nil
+		if len(batch) > 0 && (end || len(batch) == batchRows || size >= batchBytes) {
+			if err := do(batch); err != nil {
+				return err
+			}
+			batch, size = nil, 0
+		}
+		if end {
+			return nil
+		}
+		if batch = append(batch, d); d.source != nil {
+			size += d.source.Size
+		}
+	}
+}
+
+// fetch reads the source's rows of a batch.
+func (c *comparison) fetch(ctx context.Context, batch []difference) error {
+	var ctids []string
+	for _, d := range batch {
+		if d.source != nil {
+			ctids = append(ctids, d.source.CTID)
+		}
+	}
+	if len(ctids) == 0 {
+		return nil
+	}
+	rows, err := c.source.Rows(ctx, ctids)
+	if err != nil {
+		return err
+	}
+	for i := range batch {
+		if batch[i].source != nil {
+			batch[i].row, rows = rows[0], rows[1:]
+		}
+	}
+	return nil
+}
+
+// nextDifference merges two scans up to their next difference. It returns the zero value at their end.
+func nextDifference(ctx context.Context, local, source *scan) (difference, error) {
+	for {
+		here, err := local.peek(ctx)
+		if err != nil {
+			return difference{}, err
+		}
+		there, err := source.peek(ctx)
+		switch {
+		case err != nil || here == nil && there == nil:
+			return difference{}, err
+		case there == nil || here != nil && here.Key < there.Key:
+			return difference{local: local.take()}, nil
+		case here == nil || there.Key < here.Key:
+			return difference{source: source.take()}, nil
+		case here.Row != there.Row:
+			return difference{local: local.take(), source: source.take()}, nil
+		}
+		local.rest, source.rest = local.rest[1:], source.rest[1:]
+	}
+}
+
+// scan reads fingerprints one at a time.
+type scan struct {
+	reader Reader
+	rest   []Fingerprint
+	ended  bool
+}
+
+// peek returns nil at the end.
+func (s *scan) peek(ctx context.Context) (_ *Fingerprint, err error) {
+	if len(s.rest) == 0 && !s.ended {
+		s.rest, err = s.reader.Next(ctx)
+		s.ended = len(s.rest) == 0
+	}
+	if s.ended {
+		return nil, err
+	}
+	return &s.rest[0], nil
+}
+
+// take returns a copy, so that a batch does not keep every list alive that it has a row from.
+func (s *scan) take() *Fingerprint {
+	first := s.rest[0]
+	s.rest = s.rest[1:]
+	return &first
+}

@@ -1,0 +1,256 @@
+package rowsync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
+)
+
+const (
+	appReader = "mtm_compare"
+	buckets   = 1 << 14 // that the keys of a table are hashed into
+	fetchSize = 5000    // fingerprints at a time
+)
+
+// Fingerprint stands for one row of a snapshot.
+type Fingerprint struct {
+	Key, Row int64  // hashes; in a table without a key they are equal
+	Size     int64  // of the row's text, in bytes
+	CTID     string // where it is
+	Xmin     string // tells it from a later row in the same place
+}
+
+// Reader reads a table in one snapshot.
+type Reader interface {
+	// Digests sums up the rows of each bucket that has any.
+	Digests(ctx context.Context) (map[int32]string, error)
+	// Scan starts to list the rows of these buckets, ordered by Key and Row.
+	Scan(ctx context.Context, buckets []int32) error
+	// Next continues the list. It returns nothing at the end.
+	Next(ctx context.Context) ([]Fingerprint, error)
+	// Rows returns the rows at ctids as bodies of pgoutput's Insert messages, in the same order.
+	Rows(ctx context.Context, ctids []string) ([][]byte, error)
+}
+
+// Snapshot is the Reader of a table in the local PostgreSQL. It keeps the table from being altered until Close.
+type Snapshot struct {
+	conn  *pgconn.PgConn
+	name  string // quoted
+	table pgoutput.Relation
+	keyed bool
+}
+
+var _ Reader = (*Snapshot)(nil)
+
+// ErrMaterialized is the error for a materialized view, whose rows cannot be written.
+var ErrMaterialized = errors.New("it is a materialized view: run REFRESH MATERIALIZED VIEW through a gateway")
+
+// Open prepares to read a table, which is named as in SQL. Take must come next.
+func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
+	conn, err := n.cfg.Connect(ctx, appReader, map[string]string{
+		"lock_timeout": postgres.Milliseconds(holdLimit), "jit": "off", "client_connection_check_interval": "1s",
+	})
+	if err != nil {
+		return nil, err
+	}
+	s := &Snapshot{conn: conn}
+	if err := s.begin(ctx, table); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+const findSQL = `SELECT n.nspname, c.relname, c.relkind, c.relpersistence = 'p' AND n.nspname NOT IN ('mtm', 'information_schema')
+	AND n.nspname NOT LIKE 'pg\_%' AND NOT EXISTS (SELECT FROM mtm.local_tables l WHERE l.relid = c.oid)
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = to_regclass($1)`
+
+func (s *Snapshot) begin(ctx context.Context, table string) error {
+	found, err := postgres.Query(ctx, s.conn, findSQL, table)
+	switch {
+	case err != nil:
+		return err
+	case len(found) == 0:
+		return errors.New("the table does not exist")
+	case string(found[0][2]) == "m":
+		return ErrMaterialized
+	case string(found[0][2]) != "r" || string(found[0][3]) != "t":
+		return errors.New("it is not a table with replicated rows")
+	}
+	s.table.Schema, s.table.Name = string(found[0][0]), string(found[0][1])
+	s.name = postgres.QuoteIdent(s.table.Schema, s.table.Name)
+	// LOCK takes no snapshot.
+	return postgres.Run(ctx, s.conn, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; LOCK TABLE ONLY "+s.name+" IN ACCESS SHARE MODE")
+}
+
+// columnsSQL lists the columns that are not generated. The key is that by which appliers find rows, or else the primary key;
+// one with a generated column does not count.
+const columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false)
+FROM pg_attribute a LEFT JOIN (
+	SELECT (i.indkey::int2[])[0:i.indnkeyatts - 1] AS columns FROM pg_index i
+	WHERE i.indrelid = $1::regclass AND (i.indisreplident OR i.indisprimary)
+		AND NOT EXISTS (SELECT FROM pg_attribute g WHERE g.attrelid = i.indrelid AND g.attgenerated <> '' AND g.attnum = ANY (i.indkey))
+	ORDER BY i.indisreplident DESC LIMIT 1) k ON true
+WHERE a.attrelid = $1::regclass AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' ORDER BY a.attnum`
+
+// Take takes the snapshot, and describes the table's columns and key. Rows of two nodes are comparable if the descriptions are equal.
+func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
+	rows, err := postgres.Query(ctx, s.conn, columnsSQL, s.name)
+	if err != nil {
+		return "", err
+	}
+	var described []string
+	for _, row := range rows {
+		typ, err := strconv.ParseUint(string(row[1]), 10, 32)
+		if err != nil {
+			return "", err
+		}
+		c := pgoutput.Column{Name: string(row[0]), Type: uint32(typ), Key: string(row[3]) == "t"}
+		s.table.Columns = append(s.table.Columns, c)
+		text := postgres.QuoteIdent(c.Name) + " " + string(row[2])
+		if c.Key {
+			s.keyed, text = true, text+" (key)"
+		}
+		described = append(described, text)
+	}
+	return strings.Join(described, ", "), nil
+}
+
+// Close ends the snapshot.
+func (s *Snapshot) Close() { postgres.CloseConn(s.conn) }
+
+// columns lists the table's columns, or those of its key, for a query that calls it t.
+func (s *Snapshot) columns(onlyKey bool) string {
+	var list []string
+	for _, c := range s.table.Columns {
+		if c.Key || !onlyKey {
+			list = append(list, "t."+postgres.QuoteIdent(c.Name))
+		}
+	}
+	return strings.Join(list, ", ")
+}
+
+func (s *Snapshot) text(onlyKey bool) string {
+	return "ROW(" + s.columns(onlyKey) + `)::pg_catalog.text COLLATE pg_catalog."C"`
+}
+
+func (s *Snapshot) hash(onlyKey bool) string {
+	return "pg_catalog.hashtextextended(" + s.text(onlyKey) + ", 0)"
+}
+
+func (s *Snapshot) bucket() string {
+	return fmt.Sprintf("(%s OPERATOR(pg_catalog.&) %d::pg_catalog.int8)", s.hash(s.keyed), buckets-1)
+}
+
+// declare opens a cursor. The planner looks into the functions of the table's indexes, which may rely on the usual search_path, so
+// query must qualify all names. Rows are fetched with an empty path, because the text of some values depends on it.
+func declare(ctx context.Context, conn *pgconn.PgConn, cursor, query string) error {
+	return postgres.Run(ctx, conn, executor.UsualPath+"; DECLARE "+cursor+" NO SCROLL CURSOR FOR "+query+"; SET LOCAL search_path = ''")
+}
+
+// fetchAll runs a query on a user's table, inside a transaction.
+func fetchAll(ctx context.Context, conn *pgconn.PgConn, query string) ([][][]byte, error) {
+	if err := declare(ctx, conn, "whole", query); err != nil {
+		return nil, err
+	}
+	results, err := conn.Exec(ctx, "FETCH ALL FROM whole; CLOSE whole").ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	return results[0].Rows, nil
+}
+
+// atPlaces is the end of a query for the rows at ctids.
+func atPlaces(table string, ctids []string) string {
+	list := mtm.QuoteLiteral(`{"` + strings.Join(ctids, `","`) + `"}`)
+	return " FROM ONLY " + table + " t WHERE t.ctid OPERATOR(pg_catalog.=) ANY (" + list + "::pg_catalog.tid[])"
+}
+
+// Digests implements Reader.
+func (s *Snapshot) Digests(ctx context.Context) (map[int32]string, error) {
+	rows, err := fetchAll(ctx, s.conn, fmt.Sprintf("SELECT %s, pg_catalog.count(*), pg_catalog.sum(%s) FROM ONLY %s t GROUP BY 1", s.bucket(), s.hash(false), s.name))
+	if err != nil {
+		return nil, err
+	}
+	digests := make(map[int32]string, len(rows))
+	for _, row := range rows {
+		bucket, err := strconv.ParseInt(string(row[0]), 10, 32)
+		if err != nil {
+			return nil, err
+		}
+		digests[int32(bucket)] = string(row[1]) + " " + string(row[2])
+	}
+	return digests, nil
+}
+
+// Scan implements Reader.
+func (s *Snapshot) Scan(ctx context.Context, which []int32) error {
+	list := make([]string, len(which))
+	for i, bucket := range which {
+		list[i] = strconv.Itoa(int(bucket))
+	}
+	if err := postgres.Run(ctx, s.conn, "CLOSE ALL"); err != nil {
+		return err
+	}
+	return declare(ctx, s.conn, "scan", fmt.Sprintf(
+		"SELECT %s, %s, pg_catalog.octet_length(%s), t.ctid, t.xmin FROM ONLY %s t WHERE %s OPERATOR(pg_catalog.=) ANY ('{%s}'::pg_catalog.int8[]) ORDER BY 1, 2",
+		s.hash(s.keyed), s.hash(false), s.text(false), s.name, s.bucket(), strings.Join(list, ",")))
+}
+
+// Next implements Reader.
+func (s *Snapshot) Next(ctx context.Context) ([]Fingerprint, error) {
+	rows, err := postgres.Query(ctx, s.conn, fmt.Sprintf("FETCH %d FROM scan", fetchSize))
+	if err != nil {
+		return nil, err
+	}
+	prints := make([]Fingerprint, len(rows))
+	for i, row := range rows {
+		p := &prints[i]
+		for column, to := range []*int64{&p.Key, &p.Row, &p.Size} {
+			if *to, err = strconv.ParseInt(string(row[column]), 10, 64); err != nil {
+				return nil, err
+			}
+		}
+		p.CTID, p.Xmin = string(row[3]), string(row[4])
+	}
+	return prints, nil
+}
+
+// Rows implements Reader.
+func (s *Snapshot) Rows(ctx context.Context, ctids []string) ([][]byte, error) {
+	if len(ctids) > batchRows {
+		return nil, fmt.Errorf("%d rows were requested at once: at most %d are allowed", len(ctids), batchRows)
+	}
+	found, err := fetchAll(ctx, s.conn, "SELECT "+strings.TrimSuffix("t.ctid, "+s.columns(false), ", ")+atPlaces(s.name, ctids))
+	if err != nil {
+		return nil, err
+	}
+	byPlace := make(map[string][]byte, len(found))
+	for _, row := range found {
+		var insert pgoutput.Insert
+		for _, text := range row[1:] {
+			value := pgoutput.Value{Kind: pgoutput.Text, Data: text}
+			if text == nil {
+				value.Kind = pgoutput.Null
+			}
+			insert.New = append(insert.New, value)
+		}
+		byPlace[string(row[0])] = pgoutput.Append(nil, &insert, false, 0)[1:]
+	}
+	rows := make([][]byte, len(ctids))
+	for i, ctid := range ctids {
+		if rows[i] = byPlace[ctid]; rows[i] == nil {
+			return nil, fmt.Errorf("the snapshot has no row at %s", ctid)
+		}
+	}
+	return rows, nil
+}
