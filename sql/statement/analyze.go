@@ -1,0 +1,57 @@
+package statement
+
+import (
+	"slices"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+)
+
+// Analysis is what ANALYZE, or VACUUM with that option, collects statistics of.
+type Analysis struct {
+	Tables     []string // as written, each with its list of columns; none: all of the database
+	SkipLocked bool
+}
+
+// analysis reads a statement that begins with VACUUM or ANALYZE. It returns nil for one that collects no statistics.
+func (w words) analysis() *Analysis {
+	var a Analysis
+	analyzes, i := w.at(0) != t.Token_VACUUM, 1
+	if w.at(i) == '(' {
+		for _, option := range w.inside(i).list() {
+			on := !slices.Contains([]string{"false", "off", "0"}, strings.ToLower(strings.Trim(option.word(1), `'"`)))
+			switch identifier(option.word(0)) {
+			case "analyze", "analyse":
+				analyzes = on
+			case "skip_locked":
+				a.SkipLocked = on
+			}
+		}
+		i = w.after(i)
+	}
+	for ; slices.Contains([]t.Token{t.Token_FULL, t.Token_FREEZE, t.Token_VERBOSE, t.Token_ANALYZE, t.Token_ANALYSE}, w.at(i)); i++ {
+		analyzes = analyzes || w.at(i) == t.Token_ANALYZE || w.at(i) == t.Token_ANALYSE
+	}
+	if !analyzes {
+		return nil
+	}
+	for _, table := range (words{w.text, w.tokens[i:]}).list() {
+		a.Tables = append(a.Tables, w.text[table.tokens[0].start:table.tokens[len(table.tokens)-1].end])
+	}
+	return &a
+}
+
+// list splits w at the commas outside of parentheses, and leaves out empty items.
+func (w words) list() (items []words) {
+	for start := 0; start < len(w.tokens); {
+		end := start
+		for end < len(w.tokens) && w.at(end) != ',' {
+			end = w.after(end)
+		}
+		if end > start {
+			items = append(items, words{w.text, w.tokens[start:end]})
+		}
+		start = end + 1
+	}
+	return items
+}
