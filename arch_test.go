@@ -70,7 +70,7 @@ var levels = map[string]int{
 	"logrep/pgoutput": 0, "logrep/internal/await": 0, "logrep/internal/logkey": 0,
 	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
 	"logrep/internal/slots": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
-	"logrep/capture": 6, "logrep/apply": 6, "logrep/recovery": 6,
+	"logrep/capture": 6, "logrep/apply": 6, "logrep/recovery": 6, "logrep/rowsync": 6,
 	"logrep": 7, "logrep/initcopy": 8, "logrep/internal/pgtest": 8,
 
 	"cmd/mtmd/internal/config": 0, "cmd/mtmd/internal/fault": 0, "cmd/mtmd/internal/localpg": 0, "cmd/mtmd/internal/logkey": 0,
@@ -79,6 +79,7 @@ var levels = map[string]int{
 	"cmd/mtmd/internal/settings":   1,
 	"cmd/mtmd/internal/indexbuild": 2, "cmd/mtmd/internal/notifyrelay": 2, "cmd/mtmd/internal/reporting": 2, "cmd/mtmd/internal/routing": 2,
 	"cmd/mtmd/internal/lockwatch": 2, "cmd/mtmd/internal/drain": 2, "cmd/mtmd/internal/reserve": 2,
+	"cmd/mtmd/internal/repair": 2, "cmd/mtmd/internal/analyze": 2,
 	"cmd/mtmd/internal/admin": 3, "cmd/mtmd": 4,
 }
 

@@ -25,6 +25,7 @@ import (
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
+	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
 	"mtm/cmd/mtmd/internal/routing"
@@ -54,6 +55,7 @@ type daemon struct {
 	blocks   *seqalloc.Blocks
 	reserve  *reserve.Service
 	indexes  *indexbuild.Service
+	repair   *repair.Service
 	reporter *reporting.Reporter
 	admin    *admin.Service
 	settings *settings.Cluster

@@ -28,6 +28,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		Everywhere: d.admin.ReindexOthers, ReindexFailed: func() { go d.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
 		Cancel: d.engine.CancelSession, Catalog: d.engine.CatalogState, Certifier: d.engine.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: d.engine.Locks(),
 		Reserve: d.reserve.Begin,
+		Analyze: d.statistics().OnOthers,
 		Router:  d.router, AwaitWinner: d.admin.AwaitWinner,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, "mtm_gateway") },
 	}

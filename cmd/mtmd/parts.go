@@ -12,7 +12,9 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/cmd/mtmctl/overview"
 	"mtm/cmd/mtmd/internal/admin"
+	"mtm/cmd/mtmd/internal/analyze"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/drain"
 	"mtm/cmd/mtmd/internal/engine"
@@ -25,6 +27,7 @@ import (
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
+	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
 	"mtm/cmd/mtmd/internal/routing"
@@ -52,10 +55,11 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
+	incidents := repair.OpenIncidents(cfg.DataDir, log)
 	d.engine = engine.New(engine.Config{
 		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
-		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Log: log,
+		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: incidents.Record, Log: log,
 	})
 	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log})
 	d.members = membership.New(membership.Config{
@@ -84,10 +88,12 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	})
 	d.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: d.members.Dial, Reserve: d.engine.Reserve, Log: log})
 	d.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log})
+	d.repair = repair.New(repair.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Logrep: d.logrepConfig, Incidents: incidents, Log: log})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
+		Checks: []func() []overview.Warning{incidents.Problems},
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
 			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Certs: cfg.CertFiles(),
@@ -173,6 +179,10 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	return err
 }
 
+func (d *daemon) statistics() *analyze.Service {
+	return &analyze.Service{Status: d.engine.Status, Dial: d.members.Dial, Connect: d.pg.Connect}
+}
+
 func (d *daemon) logrepConfig() logrep.Config {
 	return logrep.Config{
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
@@ -202,6 +212,8 @@ func (d *daemon) register(s *grpc.Server) {
 	d.drain.Register(s)
 	d.reserve.Register(s)
 	d.indexes.Register(s)
+	d.repair.Register(s)
+	d.statistics().Register(s)
 	d.settings.Register(s)
 	d.router.Register(s)
 }

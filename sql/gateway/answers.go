@@ -222,6 +222,7 @@ func (s *session) completed(e expect, tag string) {
 	case roleClient:
 		s.unit.step.done = true
 		s.noteListen(tag)
+		s.unit.analyses.noteTag(tag)
 		s.tx.noteTag(e, tag)
 		if tag == "DISCARD ALL" || tag == "DEALLOCATE ALL" {
 			s.stmts.forgetNamed()
@@ -280,6 +281,9 @@ func (s *session) ready(msg []byte) error {
 		s.wake()
 	}
 	s.wakeIfDrained()
+	if s.unit.analyses.ran && s.tx.status == 'I' {
+		s.wake()
+	}
 	if e.skipped && !s.unit.step.shown {
 		s.out.add(s.unit.step.raw)
 	}

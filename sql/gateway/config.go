@@ -36,6 +36,8 @@ type Config struct {
 	Asked func()
 	// Everywhere has the other nodes run what this one has run, and waits for them; it says what failed. nil: nobody does.
 	Everywhere func(ctx context.Context, o Reindex) []*mtm.Error
+	// Analyze has the other nodes repeat ANALYZE, waits for them, and returns a warning for each that failed. nil: statistics stay local.
+	Analyze func(context.Context, Analyze) []*mtm.Error
 	// ReindexFailed is told when REINDEX CONCURRENTLY failed here, or was cancelled; it must not block. nil: nobody is.
 	ReindexFailed func()
 	// Ending is called before a session's PostgreSQL process is ended because the node stops, and may wait a little, so that not all end

@@ -389,6 +389,8 @@ func (s *session) syncBatch(ctx context.Context) error {
 		return s.unguardedBatch(ctx, metas)
 	case special:
 		return s.specialBatch(ctx)
+	case len(ran) == 1 && bound == 1 && s.analyzesAlone(ran[0], tx):
+		return s.analyzeBatch(ctx, metas)
 	case tx == 'I' && replaces(metas[:closesFrom(metas)]): // it cannot be sent again, so it has a block at once
 		if err := s.steps(ctx, 0); err != nil {
 			return err

@@ -19,6 +19,7 @@ func (s *session) refuse(e *mtm.Error) error {
 
 // refusal says why a statement may not run, if so. tx is the state in which it would.
 func (s *session) refusal(ctx context.Context, st *statement.Statement, tx byte) *mtm.Error {
+	s.noteAnalysis(st)
 	switch st.Kind {
 	case statement.Refused:
 		return &mtm.Error{Code: cmp.Or(st.Code, mtm.CodeNotSupported), Msg: st.Why, Hint: st.Hint}

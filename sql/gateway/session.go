@@ -103,6 +103,8 @@ type unitState struct {
 	guarded *unit   // a read that runs unwrapped; 25006 means to repeat it
 	repeat  bool    // guarded is to be repeated
 	hide    *hidden // of the Query that runs
+
+	analyses analyses // kept until the transaction ends
 }
 
 // parameters is the settings that PostgreSQL reports and the gateway depends on. PostgreSQL's goroutine writes them under session.mu.
@@ -252,6 +254,9 @@ func (s *session) pendingEvent() bool {
 	if s.wakeup.onDone {
 		return s.queue.syncs == 0 || s.queue.dead != nil || s.wakeup.closing
 	}
+	if s.analysesDue() {
+		return true
+	}
 	return s.unit.repeat || s.conflict.rollbackDue && s.queue.syncs == 0 && !s.queue.copyIn() || s.queue.dead != nil || s.wakeup.closing || s.relistens() || s.tablesDue() || s.drained()
 }
 
@@ -290,6 +295,9 @@ func (s *session) settle(ctx context.Context) error {
 		if err := s.guardAgain(); err != nil {
 			return err
 		}
+	}
+	if err := s.analyzeElsewhere(ctx); err != nil {
+		return err
 	}
 	if relisten {
 		return s.relistened(ctx)

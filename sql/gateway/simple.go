@@ -177,6 +177,9 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 		if st.Has(statement.Unguarded) && tx == 'I' && !s.readOnly.current {
 			return s.unguarded(ctx, u)
 		}
+		if s.analyzesAlone(st, tx) {
+			return s.analyzeQuery(ctx)
+		}
 		if s.reindexes(st, tx) {
 			return s.reindexQuery(ctx, text)
 		}

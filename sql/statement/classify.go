@@ -156,6 +156,9 @@ func classifyOther(w words, s *Statement) {
 		if w.at(0) == t.Token_REINDEX && w.has(t.Token_CONCURRENTLY) {
 			s.Flags |= Everywhere
 		}
+		if w.at(0) == t.Token_VACUUM || w.at(0) == t.Token_ANALYZE || w.at(0) == t.Token_ANALYSE {
+			s.Analysis = w.analysis()
+		}
 		s.catalog(w, 1)
 	}
 }

@@ -23,6 +23,8 @@ type Statement struct {
 
 	Locks *TableLocks // DDL, LOCK TABLE and TRUNCATE: the table locks that its text shows; nil: none
 
+	Analysis *Analysis // Local: what it collects statistics of; nil: nothing
+
 	Channel string // LISTEN: its channel, as PostgreSQL reads it in UTF-8; empty: not known
 
 	Calls []string // Read: the functions that it calls by name, each once, as CalledAs gives them; empty: by a name that is not known
