@@ -28,7 +28,9 @@ DECLARE
     answer text;
     hex text := lpad(to_hex(nonce), 6, '0');
 BEGIN
-    IF NOT (SELECT alive FROM mtm.daemon()) THEN
+    IF pg_is_in_recovery() THEN
+        RAISE EXCEPTION 'this server cannot answer: it is a standby, without an mtmd' USING ERRCODE = '55000', HINT = 'Ask a node.';
+    ELSIF NOT (SELECT alive FROM mtm.daemon()) THEN
         RAISE EXCEPTION 'this node cannot answer: its mtmd is not running' USING ERRCODE = '55000', HINT = 'Ask another node.';
     END IF;
     PERFORM set_config('application_name', 'mtm?' || hex

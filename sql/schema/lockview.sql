@@ -17,7 +17,9 @@ DECLARE
     reader name := coalesce(nullif(current_setting('role'), 'none'), session_user);
     missing text;
 BEGIN
-    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    IF pg_is_in_recovery() THEN -- a standby is not a node, and holds no lock of the cluster
+        RETURN;
+    ELSIF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
         RAISE EXCEPTION 'mtm.locks cannot be read at isolation level %', upper(current_setting('transaction_isolation'))
             USING ERRCODE = '0A000', HINT = 'Read it after BEGIN ISOLATION LEVEL READ COMMITTED.';
     END IF;

@@ -1,5 +1,18 @@
 -- What a user asks a node about itself. Readable by every role, in read-only transactions, with any search_path.
 
+-- The daemon's tables are unlogged, and a standby refuses to plan a query of those. These give their rows, and none on a standby.
+DO $$
+DECLARE
+    name text;
+BEGIN
+    FOREACH name IN ARRAY ARRAY['daemon', 'node', 'peer', 'in_doubt'] LOOP
+        EXECUTE format($f$CREATE OR REPLACE FUNCTION mtm.%1$s_rows() RETURNS SETOF mtm.%1$s_state
+            LANGUAGE plpgsql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
+            AS 'BEGIN IF NOT pg_is_in_recovery() THEN RETURN QUERY TABLE mtm.%1$s_state; END IF; END';
+            REVOKE ALL ON FUNCTION mtm.%1$s_rows FROM public$f$, name);
+    END LOOP;
+END $$;
+
 -- The daemon lives while its session holds the advisory lock (classid 1836346733 "mtmm", objid 1). A user may take the same
 -- lock, but he cannot write mtm.daemon_state, so the pid would not match.
 CREATE OR REPLACE FUNCTION mtm.daemon(OUT alive boolean, OUT since timestamptz, OUT version text, OUT last_seen timestamptz)
@@ -8,8 +21,8 @@ BEGIN ATOMIC
     SELECT l.pid IS NOT NULL, d.since, d.version,
            CASE WHEN l.pid IS NOT NULL THEN clock_timestamp() ELSE coalesce(s.written, d.since) END
     FROM (VALUES (true)) AS one(x)
-    LEFT JOIN mtm.daemon_state d ON true
-    LEFT JOIN mtm.node_state s ON s.pid = d.pid
+    LEFT JOIN mtm.daemon_rows() d ON true
+    LEFT JOIN mtm.node_rows() s ON s.pid = d.pid
     LEFT JOIN pg_locks l ON l.locktype = 'advisory' AND l.classid = 1836346733 AND l.objid = 1 AND l.objsubid = 2
         AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
         AND l.mode = 'ExclusiveLock' AND l.granted AND l.pid = d.pid;
@@ -22,7 +35,7 @@ CREATE OR REPLACE FUNCTION mtm.status(OUT my_node_id int, OUT status text, OUT c
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT n.id,
-           CASE WHEN live.yes THEN s.status ELSE 'disabled' END,
+           CASE WHEN live.yes THEN s.status WHEN pg_is_in_recovery() THEN 'standby' ELSE 'disabled' END,
            CASE WHEN live.yes THEN s.connected ELSE '{}' END,
            s.gen_num,
            s.gen_members,
@@ -30,8 +43,8 @@ BEGIN ATOMIC
            coalesce(s.gen_configured, ARRAY(SELECT p.id FROM mtm.peers p ORDER BY p.id))
     FROM mtm.node n
     CROSS JOIN mtm.daemon() d
-    LEFT JOIN mtm.daemon_state ds ON true
-    LEFT JOIN mtm.node_state s ON true
+    LEFT JOIN mtm.daemon_rows() ds ON true
+    LEFT JOIN mtm.node_rows() s ON true
     CROSS JOIN LATERAL (SELECT d.alive AND coalesce(s.pid = ds.pid, false)) AS live(yes);
 END;
 
@@ -42,8 +55,8 @@ BEGIN ATOMIC
     SELECT s.donor, s.behind, s.rows_behind, s.rate, s.time_left
     FROM mtm.node n
     CROSS JOIN mtm.daemon() d
-    LEFT JOIN mtm.daemon_state ds ON true
-    LEFT JOIN mtm.node_state s ON d.alive AND s.pid = ds.pid AND s.donor IS NOT NULL;
+    LEFT JOIN mtm.daemon_rows() ds ON true
+    LEFT JOIN mtm.node_rows() s ON d.alive AND s.pid = ds.pid AND s.donor IS NOT NULL;
 END;
 
 CREATE OR REPLACE FUNCTION mtm.nodes(OUT id int, OUT conninfo text, OUT is_self boolean, OUT enabled boolean,
@@ -60,11 +73,11 @@ BEGIN ATOMIC
            CASE WHEN live.yes THEN coalesce(t.receiver_mode, 'disabled') ELSE 'disabled' END
     FROM mtm.node n
     CROSS JOIN mtm.daemon() d
-    LEFT JOIN mtm.daemon_state ds ON true
-    LEFT JOIN mtm.node_state s ON true
+    LEFT JOIN mtm.daemon_rows() ds ON true
+    LEFT JOIN mtm.node_rows() s ON true
     CROSS JOIN LATERAL (SELECT d.alive AND coalesce(s.pid = ds.pid, false)) AS live(yes)
     CROSS JOIN mtm.peers p
-    LEFT JOIN mtm.peer_state t ON t.id = p.id
+    LEFT JOIN mtm.peer_rows() t ON t.id = p.id
     ORDER BY p.id;
 END;
 
@@ -75,16 +88,16 @@ RETURNS SETOF record
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT t.gid, split_part(t.gid, '-', 2)::int, clock_timestamp() - t.began, t.prepared, t.votes, t.waits_for
-    FROM mtm.in_doubt_state t
+    FROM mtm.in_doubt_rows() t
     CROSS JOIN mtm.daemon() d
-    JOIN mtm.daemon_state ds ON true
-    JOIN mtm.node_state s ON s.pid = ds.pid
+    JOIN mtm.daemon_rows() ds ON true
+    JOIN mtm.node_rows() s ON s.pid = ds.pid
     WHERE d.alive
     UNION ALL
     SELECT x.gid, split_part(x.gid, '-', 2)::int, clock_timestamp() - x.prepared, true, NULL, NULL
     FROM pg_prepared_xacts x
     CROSS JOIN mtm.daemon() d
-    WHERE NOT d.alive AND x.database = current_database() AND x.gid ~ '^mtm-[1-9][0-9]?-[0-9]+-[0-9]+$'
+    WHERE NOT d.alive AND NOT pg_is_in_recovery() AND x.database = current_database() AND x.gid ~ '^mtm-[1-9][0-9]?-[0-9]+-[0-9]+$'
     ORDER BY 1;
 END;
 
