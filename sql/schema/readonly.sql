@@ -21,3 +21,14 @@ BEGIN
     EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only TO %s', db.datname, coalesce(quote_literal(wanted), 'DEFAULT'));
     RETURN 'nothing'; -- for the other nodes
 END $$;
+
+-- The settings of a row of pg_db_role_setting as the user made them: for this database, with its own value in the place of the guard. The
+-- gateway shows these to clients, so that pg_dump --create and pg_dumpall do not carry the guard. NULL: there are none.
+CREATE OR REPLACE FUNCTION mtm.user_settings(database oid, role oid, settings text[]) RETURNS text[]
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN role <> 0 OR database <> (SELECT oid FROM pg_database WHERE datname = current_database()) THEN settings
+        ELSE (SELECT array_agg(own ORDER BY n) FROM unnest(settings) WITH ORDINALITY s (setting, n),
+            LATERAL (SELECT CASE WHEN starts_with(setting, 'default_transaction_read_only=')
+                THEN 'default_transaction_read_only=' || (SELECT guard_before FROM mtm.node) ELSE setting END) o (own)
+            WHERE own IS NOT NULL) END
+$$;

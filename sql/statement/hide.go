@@ -43,6 +43,9 @@ var hidden = map[string]string{
 	"pg_publication":        `(SELECT %s* FROM pg_catalog.pg_publication WHERE pubname OPERATOR(pg_catalog.<>) 'mtm')`,
 	"pg_publication_tables": `(SELECT %s* FROM pg_catalog.pg_publication_tables WHERE pubname OPERATOR(pg_catalog.<>) 'mtm')`,
 	"pg_event_trigger":      `(SELECT %s* FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_')`,
+	// The database's default_transaction_read_only shows as the user set it (schema's readonly.sql).
+	"pg_db_role_setting": `(SELECT %ssetdatabase, setrole, u.setconfig FROM pg_catalog.pg_db_role_setting s, ` +
+		`mtm.user_settings(setdatabase, setrole, s.setconfig) u (setconfig) WHERE u.setconfig IS NOT NULL)`,
 	// What users prepared shows by their names.
 	"pg_prepared_xacts": `(SELECT %s* FROM (SELECT x.transaction, COALESCE(p.name, x.gid) AS gid, COALESCE(p.prepared, x.prepared) AS prepared, ` +
 		`COALESCE(p.owner, x.owner) AS owner, x.database FROM pg_catalog.pg_prepared_xacts x LEFT JOIN mtm.prepared p ` +
