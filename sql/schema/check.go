@@ -3,10 +3,13 @@ package schema
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm"
 )
 
 // The versions of PostgreSQL that are supported, as server_version_num: from minVersion, below maxVersion.
@@ -115,6 +118,7 @@ func CheckFacts(f Facts, p CheckParams) []CheckResult {
 	c.slots()
 	c.cluster()
 	c.content()
+	c.earlier()
 	return c.out
 }
 
@@ -202,16 +206,19 @@ func (c *checker) slots() {
 // cluster checks that nothing of ours is here, from a cluster that lives or one that died.
 func (c *checker) cluster() {
 	c.fatal("not_in_cluster", c.f.Installed == 0, fmt.Sprintf("schema mtm: version %d", c.f.Installed),
-		"This database belongs to a cluster already. Choose another, or take it out of that cluster first.")
+		"This database belongs to a cluster already. "+removalFix)
 	c.fatal("name_mtm", !c.f.ForeignSchema && (!c.f.HasPublication || c.f.Installed != 0), "user-defined schema or publication named \"mtm\"",
 		"ALTER SCHEMA mtm RENAME TO …; or ALTER PUBLICATION mtm RENAME TO …;")
 	c.fatal("no_old_slots", len(c.f.MtmSlots) == 0, list(c.f.MtmSlots),
-		"Left by an earlier cluster. For each: SELECT pg_drop_replication_slot('…');")
+		"Left by an earlier cluster. "+removalFix+" Or, for each: SELECT pg_drop_replication_slot('…');")
 	c.fatal("no_old_origins", len(c.f.MtmOrigins) == 0, list(c.f.MtmOrigins),
 		"Left by an earlier cluster, or used by a cluster in another database of this server. For each: "+
 			"SELECT pg_replication_origin_drop('…');")
-	c.fatal("no_prepared_transactions", len(c.f.Prepared) == 0, list(c.f.Prepared),
-		"A replication slot cannot be created until they finish. For each: COMMIT PREPARED '…'; or ROLLBACK PREPARED '…';")
+	fix := "For each: COMMIT PREPARED '…'; or ROLLBACK PREPARED '…';"
+	if slices.ContainsFunc(c.f.Prepared, func(gid string) bool { return strings.HasPrefix(gid, mtm.GIDPrefix) }) {
+		fix = "Do not commit those named mtm-…: after a restore, one may be the very change that the restore undoes. " + removalFix
+	}
+	c.fatal("no_prepared_transactions", len(c.f.Prepared) == 0, list(c.f.Prepared), "A replication slot cannot be created until they finish. "+fix)
 }
 
 func (c *checker) content() {

@@ -468,6 +468,9 @@ BEGIN
     LOOP
         IF r.relkind <> 'S' THEN
             PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
+            IF tg_tag = 'ALTER TABLE' AND mtm.names_full_identity(r.objid) THEN
+                PERFORM mtm.set_identity(r.objid, 'forget');
+            END IF;
             PERFORM mtm.set_checks(r.objid);
             CONTINUE;
         END IF;

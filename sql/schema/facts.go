@@ -52,6 +52,8 @@ type Facts struct {
 	Installed      int      // Version()
 	ForeignSchema  bool     // a schema mtm that is not ours
 	HasPublication bool     // a publication mtm
+	EarlierSteps   []string // sequences whose increment looks like the step of an earlier cluster
+	ReadOnly       bool     // the database's own default_transaction_read_only is on
 }
 
 // Empty reports whether the database holds nothing of a user's.
@@ -125,7 +127,9 @@ var factsSQL = `SELECT current_setting('server_version_num')::int,
 	EXISTS (SELECT FROM pg_publication WHERE pubname = 'mtm'),
 	pg_get_userbyid(d.datdba)::text,
 	ARRAY(SELECT c FROM pg_db_role_setting s, unnest(s.setconfig) c WHERE s.setdatabase = d.oid AND s.setrole = 0
-		AND c NOT LIKE 'default_transaction_read_only=%' ORDER BY c COLLATE "C" LIMIT $2)
+		AND c NOT LIKE 'default_transaction_read_only=%' ORDER BY c COLLATE "C" LIMIT $2),
+	ARRAY(SELECT p.seqrelid::regclass::text FROM ` + earlierSteps + ` ORDER BY 1 LIMIT $2),
+	EXISTS (SELECT FROM pg_db_role_setting WHERE setdatabase = d.oid AND setrole = 0 AND 'default_transaction_read_only=on' = ANY (setconfig))
 FROM pg_database d WHERE d.datname = current_database()`
 
 // loginSQL finds the line of pg_hba.conf that counts for this session, if that came by the local socket. Lines about groups and patterns are passed over.
@@ -155,7 +159,8 @@ func ReadFacts(ctx context.Context, conn *pgx.Conn) (Facts, error) {
 		err := tx.QueryRow(ctx, factsSQL, settingNames, listLimit).Scan(&f.Version, &f.SystemIdentifier, &f.Database, &f.User, &f.Superuser,
 			&f.InRecovery, &f.Settings, &f.Encoding, &f.Collate, &f.Ctype, &f.Provider, &f.Locale, &f.CollationVersion,
 			&f.SlotsUsed, &f.OriginsUsed, &f.SendersUsed, &f.Connections, &f.ConnLimit, &f.Tables, &f.Keyless, &f.Unlogged, &f.OtherObjects,
-			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Subscriptions, &f.GuardOff, &f.Sessions, &f.Roles, &f.HasPublication, &f.Owner, &f.DatabaseSettings)
+			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Subscriptions, &f.GuardOff, &f.Sessions, &f.Roles, &f.HasPublication, &f.Owner, &f.DatabaseSettings,
+			&f.EarlierSteps, &f.ReadOnly)
 		if err != nil || !f.Superuser {
 			return err
 		}

@@ -46,6 +46,32 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WHERE d.classid = 'pg_class'::regclass AND d.objid = seq AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i')
 $$;
 
+-- The stepped sequence from which LIKE ... INCLUDING IDENTITY has just copied this node's values to another; NULL if there is none. Only the
+-- text of the statement tells. The copy counts in wider steps, but what the user asked for is the source's.
+CREATE OR REPLACE FUNCTION mtm.copied_sequence(copy pg_sequence) RETURNS mtm.sequences
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    sent text;
+    source mtm.sequences;
+BEGIN
+    GET DIAGNOSTICS sent = PG_CONTEXT; -- has the statement, if it is in a function
+    sent := current_query() || ';' || sent;
+    SELECT m.* INTO source FROM mtm.sequences m
+        JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = m.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i'
+        JOIN pg_class t ON t.oid = d.refobjid
+    WHERE m.stepped AND m.mode <> 'block' AND mtm.sequence_mode() <> 'block' AND m.seqid <> copy.seqrelid
+        AND m.user_max::numeric - m.user_min >= 16 * abs(m.set_increment::numeric)
+        AND (m.set_min, m.set_max, m.set_start, m.set_increment) = (copy.seqmin, copy.seqmax, copy.seqstart, copy.seqincrement)
+        AND (SELECT a FROM mtm.owner_of(m.seqid) a) = (SELECT a FROM mtm.owner_of(copy.seqrelid) a)
+        AND sent ~* (E'\\mlike\\s+' || mtm.name_pattern(t.relname) || E'\\s+(excluding\\s+\\w+\\s+|including\\s+\\w+\\s+)*including\\s+(all|identity)\\M')
+    LIMIT 1;
+    RETURN source;
+END $$;
+
+-- A regular expression for a relation's name as a statement may spell it, with or without quotes and a schema.
+CREATE OR REPLACE FUNCTION mtm.name_pattern(relname name) RETURNS text LANGUAGE sql IMMUTABLE
+RETURN E'(("[^"]*"|[\\w$]+)\\s*\\.\\s*)?"?' || regexp_replace(replace(relname, '"', '""'), E'([][\\\\^$.|?*+(){}])', E'\\\\\\1', 'g') || '"?';
+
 -- What the user wants of a sequence now, from the catalog and from what is remembered. fresh: it has just been created.
 CREATE OR REPLACE FUNCTION mtm.sequence_wish(seq oid, fresh boolean) RETURNS mtm.sequences
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -54,7 +80,16 @@ DECLARE
     s mtm.sequences;
 BEGIN
     SELECT * INTO STRICT cat FROM pg_sequence WHERE seqrelid = seq;
-    IF NOT fresh THEN
+    IF fresh AND cat.seqincrement % 16 = 0 THEN
+        s := mtm.copied_sequence(cat);
+    END IF;
+    IF s.seqid IS NOT NULL THEN
+        -- Its classes are made of the copied values, so they do not depend on whether a node has found the source.
+        s.seqid := seq;
+        s.anchor := cat.seqstart;
+        s.grain := cat.seqincrement;
+        RETURN s;
+    ELSIF NOT fresh THEN
         SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
     ELSE -- LIKE ... INCLUDING IDENTITY copies the range that this node has of a block sequence, of a column of that name and type
         SELECT * INTO s FROM mtm.sequences m WHERE m.mode = 'block' AND m.seqid <> seq
@@ -95,6 +130,9 @@ DECLARE
     up boolean := s.user_increment > 0;
     first numeric;
 BEGIN
+    IF abs(s.user_increment::numeric) = width THEN -- it stays in its class as it is: the step of an earlier cluster (earlier.go)
+        step := s.user_increment;
+    END IF;
     s.set_increment := s.user_increment;
     s.set_start := s.user_start;
     s.set_min := s.user_min;
@@ -326,7 +364,7 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.owner_of, mtm.sequence_wish, mtm.sequence_plan, mtm.sequence_restart, mtm.set_sequence, mtm.adapt_sequences, mtm.alter_sequences, mtm.follow_setval,
+REVOKE ALL ON FUNCTION mtm.owner_of, mtm.copied_sequence, mtm.sequence_wish, mtm.sequence_plan, mtm.sequence_restart, mtm.set_sequence, mtm.adapt_sequences, mtm.alter_sequences, mtm.follow_setval,
     mtm.may_setval, mtm.say_setval
     FROM public;
 GRANT EXECUTE ON FUNCTION mtm.alter_sequences TO mtm_admin;

@@ -19,6 +19,11 @@ DO $$
 DECLARE
     t record;
 BEGIN
+    IF to_regprocedure('mtm.hidden_indexes()') IS NOT NULL THEN
+        FOR t IN SELECT name FROM mtm.hidden_indexes() LOOP
+            EXECUTE 'DROP INDEX ' || t.name;
+        END LOOP;
+    END IF;
     PERFORM mtm.release_block(seqid) FROM mtm.blocks;
     PERFORM mtm.set_truncates();
     PERFORM set_config('mtm.sequence_mode', 'off', true);
@@ -43,17 +48,15 @@ END $$;
 
 DROP PUBLICATION IF EXISTS mtm;
 
+SELECT set_config('mtm.made_role', made_role::text, true) FROM mtm.node;
+DROP SCHEMA mtm CASCADE;
+
 -- The role is the whole server's. It stays if others made it, or if somebody gave it rights that we do not know.
 DO $$
 BEGIN
-    IF (SELECT made_role FROM mtm.node) THEN
-        REVOKE ALL ON FUNCTION mtm.alter_sequences, mtm.add_node, mtm.drop_node FROM mtm_admin;
+    IF current_setting('mtm.made_role', true) = 'true' THEN
         DROP ROLE mtm_admin;
     END IF;
 EXCEPTION WHEN dependent_objects_still_exist OR undefined_object THEN
     NULL;
 END $$;
-
-DROP SCHEMA mtm CASCADE;
-
-SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname ~ '^mtm([^a-z].*)?$';

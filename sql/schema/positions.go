@@ -1,0 +1,158 @@
+package schema
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Position is where a sequence stands, as setval takes it.
+type Position struct {
+	Value      int64
+	Called     bool // Value has been given
+	Descending bool
+	Unbound    bool // no column tells which of its values other nodes have used
+}
+
+// beyond reports whether p has given values that q has not.
+func (p Position) beyond(q Position) bool {
+	if p.Value == q.Value {
+		return p.Called && !q.Called
+	}
+	return p.Value > q.Value != q.Descending
+}
+
+// Positions are by the sequences' names, quoted and with their schemas.
+type Positions map[string]Position
+
+// Advance moves each of ps to its position in others, if that is further or the only one.
+func (ps Positions) Advance(others Positions) {
+	for name, p := range others {
+		if known, ok := ps[name]; !ok || p.beyond(known) {
+			ps[name] = p
+		}
+	}
+}
+
+// ReadPositions gives for each sequence the furthest of its own position and the values in the columns that it fills: rows tell of nodes that
+// are lost or were dropped. It reads a whole table if such a column has no index. conn is as for Inspect.
+func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
+	if err := setUpRemoval(ctx, conn); err != nil {
+		return nil, err
+	}
+	version, err := Version(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	positions, err := ownPositions(ctx, conn, version != 0)
+	if err != nil {
+		return nil, explainLock(err)
+	}
+	queries, err := namedQueries(ctx, conn, filledColumnsSQL)
+	if err != nil {
+		return nil, explainLock(err)
+	}
+	for _, q := range queries {
+		var used *int64
+		if err := conn.QueryRow(ctx, q.SQL).Scan(&used); err != nil {
+			return nil, explainLock(fmt.Errorf("read the used values of sequence %s: %w", q.Sequence, err))
+		}
+		p := positions[q.Sequence]
+		p.Unbound = false
+		if used != nil {
+			if seen := (Position{Value: *used, Called: true, Descending: p.Descending}); seen.beyond(p) {
+				p = seen
+			}
+		}
+		positions[q.Sequence] = p
+	}
+	return positions, nil
+}
+
+// filledColumnsSQL makes a query for the furthest value in each numeric column that a sequence fills: as its identity, as its plain default, or
+// as its owner without a default. The sequence's last value is left out, because a row that has it is a sentinel. A cycle has no furthest value.
+const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
+		SELECT s.seqrelid, a.attrelid, a.attname FROM pg_sequence s
+			JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = s.seqrelid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
+			JOIN pg_attribute a ON (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid) AND NOT a.atthasdef
+		UNION SELECT s.seqrelid, a.attrelid, a.attname FROM pg_sequence s
+			JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = s.seqrelid
+			JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
+			WHERE pg_get_expr(f.adbin, f.adrelid) ~ '^[(]*nextval[(]''([^'']|'''')*''::regclass[)]([)]::[a-z]+)?$'
+		UNION SELECT f.seq, i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
+	SELECT f.seq::regclass::text, format('SELECT %s(%2$I)::bigint FROM ONLY %3$s WHERE %2$I BETWEEN %4$s AND %5$s',
+		CASE WHEN s.seqincrement > 0 THEN 'max' ELSE 'min' END, f.col, f.rel::regclass,
+		s.seqmin + (s.seqincrement < 0)::int, s.seqmax - (s.seqincrement > 0)::int)
+	FROM family f JOIN pg_sequence s ON s.seqrelid = f.seq AND NOT s.seqcycle
+		JOIN pg_class c ON c.oid = f.rel AND c.relkind = 'r' AND c.relpersistence <> 't' AND c.relnamespace::regnamespace::text <> 'mtm'
+		JOIN pg_attribute a ON a.attrelid = f.rel AND a.attname = f.col
+		JOIN pg_type t ON t.oid = a.atttypid AND coalesce(nullif(t.typbasetype, 0), t.oid) = ANY ('{int2,int4,int8,numeric}'::regtype[])`
+
+// The queries of ownPositions. A stepped sequence at its node's first value has given none, and stands at the user's START. A block sequence
+// stands at the first value that no node has allocated. A row of mtm.sequences counts only if it fits the catalog: see restoredSQL.
+const (
+	plainSequencesSQL = `SELECT c.oid::regclass::text, format('SELECT last_value, is_called, %L::boolean FROM %s', p.seqincrement < 0, c.oid::regclass)
+		FROM pg_sequence p JOIN pg_class c ON c.oid = p.seqrelid WHERE c.relpersistence <> 't'`
+	adaptedSequencesSQL = `SELECT c.oid::regclass::text, CASE WHEN b.seqid IS NOT NULL
+			THEN format('SELECT %L::bigint, %L::boolean, %L::boolean', greatest(m.user_min, least(m.user_max, b.next)),
+				b.next NOT BETWEEN m.user_min AND m.user_max, p.seqincrement < 0)
+			ELSE format('SELECT CASE WHEN NOT is_called AND last_value = %L THEN %L ELSE last_value END, is_called, %L::boolean FROM %s',
+				m.set_start, m.user_start, p.seqincrement < 0, c.oid::regclass) END
+		FROM pg_sequence p JOIN pg_class c ON c.oid = p.seqrelid
+			LEFT JOIN mtm.sequences m ON (m.seqid, m.set_increment, m.set_start, m.set_min, m.set_max) = (c.oid, p.seqincrement, p.seqstart, p.seqmin, p.seqmax)
+			LEFT JOIN mtm.blocks b ON b.seqid = m.seqid
+		WHERE c.relpersistence <> 't' AND c.relnamespace <> 'mtm'::regnamespace`
+)
+
+func ownPositions(ctx context.Context, conn *pgx.Conn, installed bool) (Positions, error) {
+	list := plainSequencesSQL
+	if installed {
+		list = adaptedSequencesSQL
+	}
+	queries, err := namedQueries(ctx, conn, list)
+	if err != nil {
+		return nil, err
+	}
+	positions := Positions{}
+	for _, q := range queries {
+		p := Position{Unbound: true}
+		if err := conn.QueryRow(ctx, q.SQL).Scan(&p.Value, &p.Called, &p.Descending); err != nil {
+			return nil, fmt.Errorf("read sequence %s: %w", q.Sequence, err)
+		}
+		positions[q.Sequence] = p
+	}
+	return positions, nil
+}
+
+type namedQuery struct{ Sequence, SQL string }
+
+func namedQueries(ctx context.Context, conn *pgx.Conn, list string) ([]namedQuery, error) {
+	rows, _ := conn.Query(ctx, list)
+	queries, err := pgx.CollectRows(rows, pgx.RowToStructByPos[namedQuery])
+	if err != nil {
+		return nil, fmt.Errorf("list sequences: %w", err)
+	}
+	return queries, nil
+}
+
+// setPositions sets each sequence of own to its position in furthest if that is further. The others are set to their position in own, if all is true.
+func setPositions(ctx context.Context, conn *pgx.Conn, own, furthest Positions, all bool) error {
+	for _, name := range slices.Sorted(maps.Keys(own)) {
+		p := own[name]
+		if other, ok := furthest[name]; ok && other.beyond(p) {
+			p = other
+		} else if !all {
+			continue
+		}
+		_, err := conn.Exec(ctx, `SELECT setval(seqrelid, greatest(seqmin, least(seqmax, $2::bigint)),
+			$3::boolean OR CASE WHEN seqincrement > 0 THEN $2::bigint > seqmax ELSE $2::bigint < seqmin END)
+			FROM pg_sequence WHERE seqrelid = $1::text::regclass`, name, p.Value, p.Called)
+		if err != nil {
+			return fmt.Errorf("set sequence %s: %w", name, err)
+		}
+	}
+	return nil
+}
