@@ -147,6 +147,7 @@ Exit codes:
 		newCert(),
 		newSetup(),
 		newInitCluster(),
+		newUninstall(),
 
 		// State
 		newStatus(),
@@ -170,6 +171,7 @@ Exit codes:
 
 		// Disasters
 		newVerify(),
+		newFinishRestore(),
 
 		// Development
 		newDevcluster(),

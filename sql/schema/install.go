@@ -70,6 +70,8 @@ var (
 	readOnlySQL string
 	//go:embed journal.sql
 	journalSQL string
+	//go:embed identity.sql
+	identitySQL string
 	//go:embed index.sql
 	indexSQL string
 	//go:embed setup.sql
@@ -80,7 +82,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	statusSQL, askSQL, lockViewSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rowLocksSQL, rolesSQL, ddlSQL,
+	statusSQL, askSQL, lockViewSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rowLocksSQL, rolesSQL, identitySQL, ddlSQL,
 	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL, protectSQL,
 }
 
@@ -147,13 +149,16 @@ func Install(ctx context.Context, conn *pgx.Conn, p Params) error {
 }
 
 func install(ctx context.Context, tx pgx.Tx, p Params) error {
-	if err := execAll(ctx, tx, roleSQL, tablesSQL); err != nil {
+	if err := execAll(ctx, tx, roleSQL, tablesSQL, adoptStepsSQL); err != nil {
 		return err
 	}
 	if err := finishInstall(ctx, tx, p); err != nil {
 		return err
 	}
-	return writeSettings(ctx, tx, initialSettings(p.Nodes))
+	if err := writeSettings(ctx, tx, initialSettings(p.Nodes)); err != nil {
+		return err
+	}
+	return execAll(ctx, tx, restoreModesSQL, forgetModesSQL)
 }
 
 // finishInstall does all that comes after the tables.
@@ -240,7 +245,8 @@ func installed(ctx context.Context, conn *pgx.Conn) (version int, outdated bool,
 	case err != nil:
 		return 0, false, err
 	case version == 0:
-		return 0, false, &mtm.Error{Code: "3F000", Msg: "this database belongs to no cluster"}
+		return 0, false, &mtm.Error{Code: "3F000", Msg: "this database belongs to no cluster, but mtmd's data_dir does",
+			Detail: "Check the setting postgres. After mtmctl uninstall or finish-restore, empty data_dir."}
 	case version > SchemaVersion:
 		return 0, false, &mtm.Error{Code: mtm.CodeNotSupported,
 			Msg:  fmt.Sprintf("the schema mtm has version %d, but this program supports version %d", version, SchemaVersion),
@@ -305,12 +311,7 @@ func Uninstall(ctx context.Context, conn *pgx.Conn) error {
 			return err
 		}
 	}
-	_, err = conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
-		WHERE slot_name ~ '^mtm(_.*)?$' AND database = current_database()`)
-	if err != nil {
-		return fmt.Errorf("drop the replication slot: %w", err)
-	}
-	return nil
+	return dropReplication(ctx, conn)
 }
 
 // checkIdle refuses while somebody still works with what Uninstall would remove.
@@ -329,7 +330,7 @@ func checkIdle(ctx context.Context, conn *pgx.Conn) error {
 	case prepared != 0:
 		return &mtm.Error{Code: "55000",
 			Msg:  fmt.Sprintf("%d transactions of the cluster are prepared here and not finished", prepared),
-			Hint: "Start mtmd, which finishes them; or end each with ROLLBACK PREPARED, if the cluster is gone."}
+			Hint: "Start mtmd, which finishes them. " + removalFix}
 	}
 	return nil
 }
