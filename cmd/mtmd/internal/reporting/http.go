@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"mtm/cmd/mtmd/internal/statuspage"
 )
 
-// RunHTTP answers /metrics, /status, /healthz, /primary, /replica and /debug/pprof until ctx ends.
+// RunHTTP answers the status page, /cluster, /metrics, /status, /healthz, /primary, /replica and /debug/pprof until ctx ends.
 func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 	rep.cfg.Registry.MustRegister(rep.gauges()...)
 	mux := http.NewServeMux()
@@ -30,6 +32,7 @@ func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 		_, _ = w.Write([]byte(cmp.Or(s.Drain, s.Status) + "\n"))
 	})
 	rep.handleRoles(mux)
+	statuspage.Register(mux, int(rep.cfg.NodeID), rep.Overview)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
