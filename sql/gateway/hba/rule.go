@@ -1,0 +1,161 @@
+package hba
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// Method is the proof that a rule demands. PostgreSQL asks for it; the gateway refuses a client that PostgreSQL asks for less.
+type Method string
+
+// The methods. The method cert is read as Trust with VerifyFull, which is what it means in PostgreSQL.
+const (
+	Reject   Method = "reject"        // the client is refused
+	Trust    Method = "trust"         // whatever PostgreSQL asks for, even nothing
+	Password Method = "password"      // a password in any form
+	MD5      Method = "md5"           // MD5 or SCRAM
+	SCRAM    Method = "scram-sha-256" // SCRAM only
+	GSS      Method = "gss"           // Kerberos
+)
+
+// CertCheck is what a rule demands of the client's certificate.
+type CertCheck uint8
+
+// The values of the option clientcert.
+const (
+	NoCert     CertCheck = iota
+	VerifyCA             // a trusted authority has signed it
+	VerifyFull           // and its common name is the user's name
+)
+
+// transport is the first field of a line.
+type transport uint8
+
+const (
+	anyTransport transport = iota
+	onlyTLS
+	onlyPlain
+)
+
+// addressKind says how a rule names its addresses.
+type addressKind uint8
+
+const (
+	allAddresses addressKind = iota
+	inPrefix
+	sameHost
+	sameNet
+)
+
+// Rule is one line of a file.
+type Rule struct {
+	Line   int // counted from 1
+	Method Method
+	Cert   CertCheck
+
+	transport        transport
+	databases, users field
+	addresses        addressKind
+	prefix           netip.Prefix // of inPrefix
+}
+
+// NeedsTLS reports whether the rule is for TLS connections only.
+func (r *Rule) NeedsTLS() bool { return r.transport == onlyTLS }
+
+// Rules are the rules of a file, in order.
+type Rules []Rule
+
+// Connection is what rules look at.
+type Connection struct {
+	Addr           netip.Addr
+	TLS            bool
+	User, Database string
+	Physical       bool // a physical replication connection
+	// Roles lists the user and the roles that it is a member of, directly or not; none if there is no such user. It is called at most
+	// once, and only if the outcome depends on it.
+	Roles func() ([]string, error)
+}
+
+// Match returns the first rule that applies to c; nil: none does. After an error nothing is known, and the client must be refused.
+func (rules Rules) Match(c Connection) (*Rule, error) {
+	c.Addr = c.Addr.Unmap().WithZone("")
+	m := matcher{Connection: c, roles: sync.OnceValues(c.Roles), networks: sync.OnceValues(net.InterfaceAddrs)}
+	for i := range rules {
+		r := &rules[i]
+		applies := m.transport(r) && m.address(r) && slices.ContainsFunc(r.databases, m.database) && slices.ContainsFunc(r.users, m.user)
+		if m.err != nil {
+			return nil, fmt.Errorf("line %d: %w", r.Line, m.err)
+		}
+		if applies {
+			return r, nil
+		}
+	}
+	return nil, nil
+}
+
+// matcher compares one connection with the fields of rules.
+type matcher struct {
+	Connection
+	roles    func() ([]string, error)
+	networks func() ([]net.Addr, error)
+	err      error // of a failed lookup
+}
+
+func (m *matcher) transport(r *Rule) bool {
+	return r.transport == anyTransport || r.NeedsTLS() == m.TLS
+}
+
+func (m *matcher) address(r *Rule) bool {
+	switch r.addresses {
+	case allAddresses:
+		return true
+	case inPrefix:
+		return r.prefix.Contains(m.Addr)
+	}
+	networks, err := m.networks()
+	if err != nil {
+		m.err = err
+	}
+	ip := net.IP(m.Addr.AsSlice())
+	return slices.ContainsFunc(networks, func(a net.Addr) bool {
+		own, ok := a.(*net.IPNet)
+		return ok && (own.IP.Equal(ip) || r.addresses == sameNet && own.Contains(ip))
+	})
+}
+
+func (m *matcher) database(t token) bool {
+	replication := !t.quoted && t.text == "replication"
+	switch {
+	case m.Physical || replication:
+		return m.Physical && replication
+	case t.quoted:
+		return t.text == m.Database
+	case t.text == "sameuser":
+		return m.Database == m.User
+	case t.text == "samerole" || t.text == "samegroup":
+		return m.member(m.Database)
+	}
+	return t.text == "all" || t.text == m.Database
+}
+
+func (m *matcher) user(t token) bool {
+	if t.quoted {
+		return t.text == m.User
+	}
+	if role, ok := strings.CutPrefix(t.text, "+"); ok {
+		return m.member(role)
+	}
+	return t.text == "all" || t.text == m.User
+}
+
+func (m *matcher) member(role string) bool {
+	roles, err := m.roles()
+	if err != nil {
+		m.err = err
+	}
+	return slices.Contains(roles, role)
+}
