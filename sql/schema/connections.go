@@ -1,0 +1,34 @@
+package schema
+
+import "fmt"
+
+// OwnConnections is how many sessions mtmd opens besides those of its apply workers and of clients. Table locks that are reserved for other
+// nodes are held by apply workers. The replication connection counts against max_wal_senders instead.
+const OwnConnections = 0 +
+	4 + // capture: catalog, monitor, flush, slot
+	4 + // COMMIT PREPARED and ROLLBACK PREPARED
+	4 + // lock waits of apply and of recovery, recovery itself, and cancelling
+	3 + // watching PostgreSQL: outages, restarts, settings
+	2 + // the gateway's lookups and signals
+	3 + // status and events, mtm.locks and deadlocks, mtm.sessions
+	2 + // the cluster's settings: reading, changing
+	3 + // long work, sequence ranges, NOTIFY
+	3 + // an index build, the sweep after failed builds, REINDEX; each further build at the same time needs another
+	2 // operators' checks and jobs
+
+// leastWorkers is the lower bound of the setting max_workers.
+const leastWorkers = 2
+
+// connections checks that mtmd's sessions fit into max_connections. Workers are opened on demand, so too little room for all is a warning.
+// It returns how many sessions must fit.
+func (c *checker) connections() (least int) {
+	limit, reserved := c.setting("max_connections", 0), c.setting("superuser_reserved_connections", 0)+c.setting("reserved_connections", 0)
+	taken := c.f.Connections + reserved
+	least = max(c.p.Connections, OwnConnections+leastWorkers)
+	most := max(least, OwnConnections+c.p.Workers)
+	found := fmt.Sprintf("max_connections = %d, in use %d, reserved %d", limit, c.f.Connections, reserved)
+	c.fatal("max_connections", limit >= taken+least, fmt.Sprintf("%s, needed by mtmd %d", found, least), restart("max_connections", taken+most))
+	c.warn("max_connections_of_workers", limit >= taken+most || limit < taken+least, fmt.Sprintf("%s, used by mtmd %d at most", found, most),
+		"Under load, mtmd's apply workers can take all connections. Lower max_workers, or add room for your clients to this: "+restart("max_connections", taken+most))
+	return least
+}
