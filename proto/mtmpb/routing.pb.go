@@ -26,9 +26,10 @@ const (
 type SessionChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`        // of PostgreSQL's frontend/backend protocol, without TLS
-	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"`    // first chunk only: the client's address, for the log
+	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"`    // first chunk only: the client's address and port; empty for a cancel request
 	Trusted       bool                   `protobuf:"varint,3,opt,name=trusted,proto3" json:"trusted,omitempty"` // first chunk only: the caller's gateway would admit the client without a password
-	Near          bool                   `protobuf:"varint,4,opt,name=near,proto3" json:"near,omitempty"`       // first chunk only: the client is on the caller's machine
+	Method        string                 `protobuf:"bytes,5,opt,name=method,proto3" json:"method,omitempty"`    // first chunk only: the method that the caller's hba_file demands of the client; empty: it has none
+	Tls           *SessionTLS            `protobuf:"bytes,6,opt,name=tls,proto3" json:"tls,omitempty"`          // first chunk only; absent: the client's connection is not encrypted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -84,11 +85,87 @@ func (x *SessionChunk) GetTrusted() bool {
 	return false
 }
 
-func (x *SessionChunk) GetNear() bool {
+func (x *SessionChunk) GetMethod() string {
 	if x != nil {
-		return x.Near
+		return x.Method
 	}
-	return false
+	return ""
+}
+
+func (x *SessionChunk) GetTls() *SessionTLS {
+	if x != nil {
+		return x.Tls
+	}
+	return nil
+}
+
+// The state of a client's TLS connection to the gateway that it dialed.
+type SessionTLS struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`          // as in the TLS protocol
+	Cipher        uint32                 `protobuf:"varint,2,opt,name=cipher,proto3" json:"cipher,omitempty"`            // likewise
+	Binding       []byte                 `protobuf:"bytes,3,opt,name=binding,proto3" json:"binding,omitempty"`           // tls-server-end-point (RFC 5929) of that gateway's certificate; empty: it has none
+	Certificates  [][]byte               `protobuf:"bytes,4,rep,name=certificates,proto3" json:"certificates,omitempty"` // the client's chain, in DER. It has proved that it has the key of the first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SessionTLS) Reset() {
+	*x = SessionTLS{}
+	mi := &file_routing_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SessionTLS) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SessionTLS) ProtoMessage() {}
+
+func (x *SessionTLS) ProtoReflect() protoreflect.Message {
+	mi := &file_routing_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SessionTLS.ProtoReflect.Descriptor instead.
+func (*SessionTLS) Descriptor() ([]byte, []int) {
+	return file_routing_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *SessionTLS) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *SessionTLS) GetCipher() uint32 {
+	if x != nil {
+		return x.Cipher
+	}
+	return 0
+}
+
+func (x *SessionTLS) GetBinding() []byte {
+	if x != nil {
+		return x.Binding
+	}
+	return nil
+}
+
+func (x *SessionTLS) GetCertificates() [][]byte {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
 }
 
 type SwitchoverRequest struct {
@@ -101,7 +178,7 @@ type SwitchoverRequest struct {
 
 func (x *SwitchoverRequest) Reset() {
 	*x = SwitchoverRequest{}
-	mi := &file_routing_proto_msgTypes[1]
+	mi := &file_routing_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -113,7 +190,7 @@ func (x *SwitchoverRequest) String() string {
 func (*SwitchoverRequest) ProtoMessage() {}
 
 func (x *SwitchoverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_routing_proto_msgTypes[1]
+	mi := &file_routing_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -126,7 +203,7 @@ func (x *SwitchoverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchoverRequest.ProtoReflect.Descriptor instead.
 func (*SwitchoverRequest) Descriptor() ([]byte, []int) {
-	return file_routing_proto_rawDescGZIP(), []int{1}
+	return file_routing_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SwitchoverRequest) GetTo() uint32 {
@@ -152,7 +229,7 @@ type SwitchoverResponse struct {
 
 func (x *SwitchoverResponse) Reset() {
 	*x = SwitchoverResponse{}
-	mi := &file_routing_proto_msgTypes[2]
+	mi := &file_routing_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -164,7 +241,7 @@ func (x *SwitchoverResponse) String() string {
 func (*SwitchoverResponse) ProtoMessage() {}
 
 func (x *SwitchoverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_routing_proto_msgTypes[2]
+	mi := &file_routing_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -177,7 +254,7 @@ func (x *SwitchoverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchoverResponse.ProtoReflect.Descriptor instead.
 func (*SwitchoverResponse) Descriptor() ([]byte, []int) {
-	return file_routing_proto_rawDescGZIP(), []int{2}
+	return file_routing_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SwitchoverResponse) GetLeader() uint32 {
@@ -191,12 +268,19 @@ var File_routing_proto protoreflect.FileDescriptor
 
 const file_routing_proto_rawDesc = "" +
 	"\n" +
-	"\rrouting.proto\x12\x06mtm.v1\"h\n" +
+	"\rrouting.proto\x12\x06mtm.v1\"\x98\x01\n" +
 	"\fSessionChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\x18\n" +
-	"\atrusted\x18\x03 \x01(\bR\atrusted\x12\x12\n" +
-	"\x04near\x18\x04 \x01(\bR\x04near\"A\n" +
+	"\atrusted\x18\x03 \x01(\bR\atrusted\x12\x16\n" +
+	"\x06method\x18\x05 \x01(\tR\x06method\x12$\n" +
+	"\x03tls\x18\x06 \x01(\v2\x12.mtm.v1.SessionTLSR\x03tlsJ\x04\b\x04\x10\x05\"|\n" +
+	"\n" +
+	"SessionTLS\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
+	"\x06cipher\x18\x02 \x01(\rR\x06cipher\x12\x18\n" +
+	"\abinding\x18\x03 \x01(\fR\abinding\x12\"\n" +
+	"\fcertificates\x18\x04 \x03(\fR\fcertificates\"A\n" +
 	"\x11SwitchoverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1c\n" +
 	"\tforwarded\x18\x02 \x01(\bR\tforwarded\",\n" +
@@ -219,22 +303,24 @@ func file_routing_proto_rawDescGZIP() []byte {
 	return file_routing_proto_rawDescData
 }
 
-var file_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_routing_proto_goTypes = []any{
 	(*SessionChunk)(nil),       // 0: mtm.v1.SessionChunk
-	(*SwitchoverRequest)(nil),  // 1: mtm.v1.SwitchoverRequest
-	(*SwitchoverResponse)(nil), // 2: mtm.v1.SwitchoverResponse
+	(*SessionTLS)(nil),         // 1: mtm.v1.SessionTLS
+	(*SwitchoverRequest)(nil),  // 2: mtm.v1.SwitchoverRequest
+	(*SwitchoverResponse)(nil), // 3: mtm.v1.SwitchoverResponse
 }
 var file_routing_proto_depIdxs = []int32{
-	0, // 0: mtm.v1.Routing.Forward:input_type -> mtm.v1.SessionChunk
-	1, // 1: mtm.v1.Routing.Switchover:input_type -> mtm.v1.SwitchoverRequest
-	0, // 2: mtm.v1.Routing.Forward:output_type -> mtm.v1.SessionChunk
-	2, // 3: mtm.v1.Routing.Switchover:output_type -> mtm.v1.SwitchoverResponse
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	1, // 0: mtm.v1.SessionChunk.tls:type_name -> mtm.v1.SessionTLS
+	0, // 1: mtm.v1.Routing.Forward:input_type -> mtm.v1.SessionChunk
+	2, // 2: mtm.v1.Routing.Switchover:input_type -> mtm.v1.SwitchoverRequest
+	0, // 3: mtm.v1.Routing.Forward:output_type -> mtm.v1.SessionChunk
+	3, // 4: mtm.v1.Routing.Switchover:output_type -> mtm.v1.SwitchoverResponse
+	3, // [3:5] is the sub-list for method output_type
+	1, // [1:3] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_routing_proto_init() }
@@ -248,7 +334,7 @@ func file_routing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_routing_proto_rawDesc), len(file_routing_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2,33 +2,29 @@ package gateway
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 
+	"mtm"
 	"mtm/sql/gateway/internal/wire"
-)
-
-// The kinds of Authentication messages that matter here.
-const (
-	authOK        = 0
-	authSASL      = 10
-	authSASLFinal = 12
-	scramPlus     = "SCRAM-SHA-256-PLUS"
 )
 
 // authenticate relays what PostgreSQL and the client have to say to each other until the session is open. Nothing is
 // kept of it but the key for cancel requests.
-func (s *session) authenticate(timeout time.Duration) error {
-	asked := false
-	s.back.SetDeadline(time.Now().Add(timeout))
+func (s *session) authenticate(ctx context.Context) error {
+	relay := authRelay{session: s}
+	s.back.SetDeadline(s.profile.arrival.deadline)
 	defer s.back.SetDeadline(time.Time{})
 	for {
 		typ, size, err := s.br.Header()
 		if err != nil {
 			s.out.flushOut()
+			if s.timedOut() {
+				return s.refuseLogin(err)
+			}
 			return fmt.Errorf("PostgreSQL closed the connection during startup: %w", err)
 		}
 		msg, err := s.br.AppendTo(nil, size)
@@ -37,10 +33,9 @@ func (s *session) authenticate(timeout time.Duration) error {
 		}
 		switch typ {
 		case 'R':
-			if len(msg) < 9 {
-				return errors.New("authentication request from PostgreSQL is malformed")
+			if err := relay.step(ctx, msg); err != nil {
+				return s.refuseLogin(err)
 			}
-			err = s.authStep(msg, &asked)
 		case 'K':
 			if len(msg) < 9 {
 				return errors.New("cancel key from PostgreSQL is malformed")
@@ -63,10 +58,20 @@ func (s *session) authenticate(timeout time.Duration) error {
 				s.out.flushOut()
 			}
 		}
-		if err != nil {
-			return err
-		}
 	}
+}
+
+func (s *session) timedOut() bool { return !time.Now().Before(s.profile.arrival.deadline) }
+
+// refuseLogin tells the client why its authentication ends, if the cause is for it to know, and returns the cause.
+func (s *session) refuseLogin(err error) error {
+	if s.timedOut() {
+		err = &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling authentication due to timeout"}
+	}
+	if e, ok := errors.AsType[*mtm.Error](err); ok {
+		tell(s.client, e)
+	}
+	return err
 }
 
 // startParameter is parameter, during startup: the guard shows as what the client asked for, or
@@ -88,45 +93,6 @@ func (s *session) startParameter(msg []byte) {
 	s.parameter(msg)
 }
 
-// authStep passes one request on, and its answer back if it wants one.
-func (s *session) authStep(msg []byte, asked *bool) error {
-	code := binary.BigEndian.Uint32(msg[5:])
-	switch code {
-	case authOK:
-		if !*asked {
-			if e := s.profile.unasked(); e != nil {
-				tell(s.client, e)
-				return e
-			}
-		}
-		s.out.emit(msg)
-		return nil
-	case authSASL:
-		msg = withoutChannelBinding(msg)
-	}
-	*asked = true
-	s.out.emit(msg)
-	s.out.flushOut()
-	if code == authSASLFinal {
-		return nil
-	}
-	typ, size, err := s.cr.Header()
-	if err != nil {
-		return errGone
-	}
-	if typ != 'p' || size > maxPassword {
-		e := wire.ProtocolError(fmt.Sprintf("expected password response, got message type %d", typ))
-		tell(s.client, e)
-		return e
-	}
-	answer, err := s.cr.AppendTo(nil, size)
-	if err != nil {
-		return errGone
-	}
-	_, err = s.back.Write(answer)
-	return err
-}
-
 // withoutChannelBinding takes SCRAM-SHA-256-PLUS off the list: it would bind to the wrong certificate.
 func withoutChannelBinding(msg []byte) []byte {
 	out, at := wire.Begin(nil, 'R')
@@ -145,11 +111,5 @@ func withoutChannelBinding(msg []byte) []byte {
 	return wire.End(append(out, 0), at)
 }
 
-// isNear reports whether the client is on this machine.
-func (s *session) isNear() bool {
-	if f, ok := s.client.(*Forwarded); ok {
-		return f.Near
-	}
-	addr, ok := s.client.RemoteAddr().(*net.TCPAddr)
-	return ok && addr.IP.IsLoopback()
-}
+// isNear reports whether the client is on the machine of the gateway that it dialed.
+func (s *session) isNear() bool { return s.profile.arrival.client.Addr.Addr().IsLoopback() }

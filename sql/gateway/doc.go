@@ -30,6 +30,11 @@
 //   - cancellation (cancel.go): cancel requests.
 //   - output (output.go): the buffer for the client. It has its own lock; session.mu guards the others.
 //
+// # Before a session
+//
+// An arrival (arrival.go) is counted (limits.go), may begin TLS, and is checked against the gateway's rules (access.go) before PostgreSQL
+// hears of it. Then PostgreSQL authenticates it (authrelay.go); only SCRAM is translated on the way (scram.go).
+//
 // # What is injected
 //
 // Statements of our own (inject.go) are extended messages of named prepared statements: they neither replace the

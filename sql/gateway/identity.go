@@ -9,13 +9,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"mtm/sql/gateway/internal/wire"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/sql/gateway/hba"
 )
 
 // PostgreSQL authenticates the gateway's connection, not the client's. What it learns from that connection alone (the operating system
@@ -45,14 +45,15 @@ const maxName = 63
 func clipName(name string) string { return name[:min(len(name), maxName)] }
 
 // rulesSQL lists, in order, the rules of pg_hba.conf that may apply to user $1 and database $2 ($3: physical replication) from address $4
-// (empty: the Unix socket; $5: by TLS), and whether each applies for certain. A line with an error has no method.
+// (empty: the Unix socket; $5: by TLS), and whether each applies for certain. A line that PostgreSQL cannot load has no method;
+// hostssl while ssl is off is listed with an error too, but loads.
 const rulesSQL = `WITH RECURSIVE member (oid) AS (
 	SELECT oid FROM pg_roles WHERE rolname::text = $1 UNION SELECT m.roleid FROM pg_auth_members m JOIN member ON m.member = member.oid
 ), groups AS (SELECT rolname::text AS name FROM pg_roles JOIN member USING (oid))
-SELECT CASE WHEN r.error IS NULL THEN r.auth_method ELSE '' END,
+SELECT coalesce(r.auth_method, ''),
 	coalesce(r.type = 'local' OR r.address = 'all' OR r.netmask IS NOT NULL OR r.address IN ('samehost', 'samenet') AND $4 IN ('127.0.0.1', '::1'), false)
 FROM pg_hba_file_rules() WITH ORDINALITY r
-WHERE r.error IS NOT NULL OR
+WHERE r.auth_method IS NULL OR
 	CASE WHEN $4 = '' THEN r.type = 'local'
 		WHEN r.type NOT IN ('host', 'hostnogssenc', CASE WHEN $5 THEN 'hostssl' ELSE 'hostnossl' END) THEN false
 		WHEN r.netmask IS NULL THEN true
@@ -93,31 +94,41 @@ func onlyTrust(rules []hbaRule) bool {
 }
 
 // trusts reports whether pg_hba.conf says trust for that login on the connection back.
-func (s *Server) trusts(ctx context.Context, who login, back net.Conn) (trust bool, err error) {
+func (s *Server) trusts(ctx context.Context, who login, back net.Conn) (bool, error) {
+	if s.own == nil {
+		_, tcp := back.LocalAddr().(*net.TCPAddr)
+		return tcp, nil
+	}
+	_, secure := back.(*tls.Conn)
+	rules, err := s.backendRules(ctx, who, back, secure)
+	return onlyTrust(rules), err
+}
+
+// backendRules lists the rules of pg_hba.conf that may apply to that login from the address of back, with TLS or without.
+func (s *Server) backendRules(ctx context.Context, who login, back net.Conn, secure bool) (rules []hbaRule, err error) {
 	address := ""
 	if tcp, ok := back.LocalAddr().(*net.TCPAddr); ok {
 		address = tcp.IP.String()
 	}
-	if s.own == nil {
-		return address != "", nil
-	}
-	err = s.own.use(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		rows, _ := conn.Query(ctx, rulesSQL, who.user, who.database, who.physical, address, s.conf.BackendTLS != nil)
-		rules, err := pgx.CollectRows(rows, pgx.RowToStructByPos[hbaRule])
-		trust = onlyTrust(rules)
+	err = s.own.use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		rows, _ := conn.Query(ctx, rulesSQL, who.user, who.database, who.physical, address, secure)
+		rules, err = pgx.CollectRows(rows, pgx.RowToStructByPos[hbaRule])
 		return err
 	})
-	return trust, err
+	return rules, err
 }
 
 // unaskedRefusal gives a function that says why the client may not get in if PostgreSQL asks it for nothing; nil: it may.
 func (s *session) unaskedRefusal(ctx context.Context, who login) func() *mtm.Error {
 	return sync.OnceValue(func() *mtm.Error {
 		const msg = "PostgreSQL did not authenticate the client"
+		if e := s.profile.arrival.checkMethod(authRequest{code: authOK}); e != nil {
+			return e
+		}
 		if e := s.untrustedForward(); e != nil {
 			return e
 		}
-		if !s.srv.conf.TrustRemote && !s.isNear() {
+		if !s.srv.conf.TrustRemote && !s.isNear() && s.profile.arrival.method() != hba.Trust {
 			return &mtm.Error{
 				Code: mtm.CodeInvalidAuth, Msg: msg,
 				Detail: "pg_hba.conf admits the gateway's connection without a password, and the client is on another machine.",
@@ -166,27 +177,28 @@ func (s *session) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Er
 	if refusal == nil {
 		return nil
 	}
-	answer, err := s.srv.firstAnswer(ctx, bare)
+	answer, err := s.srv.firstAnswer(ctx, s.profile.arrival, bare)
 	switch {
 	case err != nil:
 		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: err.Error()}
 	case answer[0] == 'E':
 		return wire.ParseError(answer[5:])
-	case len(answer) >= 9 && binary.BigEndian.Uint32(answer[5:]) != authOK:
+	}
+	if request, err := parseAuthRequest(answer); err == nil && request.code != authOK {
 		return nil
 	}
 	return refusal
 }
 
 // firstAnswer sends PostgreSQL a startup packet, and hangs up at its first Authentication message or error, which it returns.
-func (s *Server) firstAnswer(ctx context.Context, st *startup) ([]byte, error) {
-	conn, err := s.connectBackend(ctx)
+func (s *Server) firstAnswer(ctx context.Context, a *arrival, st *startup) ([]byte, error) {
+	conn, err := s.connectBackend(ctx, a)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if err := conn.SetDeadline(time.Now().Add(s.conf.StartupTimeout)); err != nil {
+	if err := conn.SetDeadline(a.deadline); err != nil {
 		return nil, err
 	}
 	if _, err := conn.Write(st.packet()); err != nil {

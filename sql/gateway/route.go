@@ -29,8 +29,8 @@ type Router interface {
 type Route struct {
 	// Term ends when the session must end, because the leader changes.
 	Term context.Context
-	// Relay serves the client, whose first packet was read, until the session ends. trusted is as in Forwarded. nil: this node is the leader.
-	Relay func(ctx context.Context, client net.Conn, packet []byte, trusted bool)
+	// Relay serves the client, whose first packet was read, until the session ends. The leader is told about it. nil: this node is the leader.
+	Relay func(ctx context.Context, client net.Conn, packet []byte, about Client)
 	// Done is called when the session has ended.
 	Done func()
 }
@@ -38,14 +38,18 @@ type Route struct {
 // Forwarded is the connection of a client of another gateway.
 type Forwarded struct {
 	*net.UnixConn
-	Client  net.Addr
-	Trusted bool  // the other gateway would admit the client without a password; this one must too
-	Near    bool  // the client is on the other gateway's machine
-	Route   Route // its Relay is nil
+	Client Client
+	Route  Route // its Relay is nil
 }
 
 // RemoteAddr implements net.Conn.
-func (f *Forwarded) RemoteAddr() net.Addr { return f.Client }
+func (f *Forwarded) RemoteAddr() net.Addr { return forwardedAddr(f.Client) }
+
+// forwardedAddr names a relayed client in the log.
+type forwardedAddr Client
+
+func (forwardedAddr) Network() string  { return "forwarded" }
+func (a forwardedAddr) String() string { return fmt.Sprintf("%v via node %d", a.Addr, a.Via) }
 
 // Close implements net.Conn.
 func (f *Forwarded) Close() error {
@@ -92,10 +96,12 @@ func (s *session) routed(ctx context.Context, values settings, packet []byte, he
 		defer route.Done()
 	}
 	if route.Relay != nil {
-		trusted := s.profile.unasked() == nil
+		about := s.profile.arrival.client
+		about.Method, about.Trusted = s.profile.arrival.method(), s.profile.unasked() == nil
+		s.profile.arrival.ticket.settle() // it is pending on the leader now
 		_ = s.back.Close()
 		_ = s.client.SetDeadline(time.Time{}) // the leader bounds the startup
-		route.Relay(ctx, s.watchStream(1), plainPacket(packet), trusted)
+		route.Relay(ctx, s.watchStream(1), plainPacket(packet), about)
 		return nil
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -113,7 +119,7 @@ func (s *Server) cancelElsewhere(client net.Conn, pid int32, secret []byte) {
 
 // untrustedForward refuses a client without a password whom the gateway that it dialed would not admit so.
 func (s *session) untrustedForward() *mtm.Error {
-	if f, ok := s.client.(*Forwarded); !ok || f.Trusted {
+	if f, ok := s.client.(*Forwarded); !ok || f.Client.Trusted {
 		return nil
 	}
 	return &mtm.Error{

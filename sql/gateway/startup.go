@@ -3,7 +3,6 @@ package gateway
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -30,38 +29,39 @@ const (
 func (s *Server) connection(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	log := s.conf.Log.With(keyClient, conn.RemoteAddr().String())
-	conn.SetDeadline(time.Now().Add(s.conf.StartupTimeout))
+	a := s.arrive(conn)
+	defer a.ticket.release()
+	conn.SetDeadline(a.deadline)
 	stop := context.AfterFunc(ctx, func() { conn.SetReadDeadline(time.Unix(1, 0)) })
-	client, packet, err := s.greet(ctx, conn)
+	client, packet, err := s.greet(ctx, a, conn)
 	stop()
 	if err != nil || packet == nil {
 		if err != nil {
 			s.count.rejected.Add(1)
-			log.Info("client connection failed during startup", keyError, err)
+			log.Info("client connection failed during startup", keyError, a.cause(err))
 		}
 		return
 	}
 	defer client.Close()
-	if err := s.session(ctx, client, packet); err != nil && !errors.Is(err, errGone) {
+	if err := a.cause(s.session(ctx, a, client, packet)); err != nil && !errors.Is(err, errGone) {
 		log.Info("session ended", keyError, err)
 	}
 }
 
 // greet answers the requests that come before a startup packet, and returns that packet without its length. A nil one:
 // the client wanted no more.
-func (s *Server) greet(ctx context.Context, conn net.Conn) (net.Conn, []byte, error) {
-	secure := false
+func (s *Server) greet(ctx context.Context, a *arrival, conn net.Conn) (net.Conn, []byte, error) {
 	for range 4 {
 		first := make([]byte, 1, 4)
 		if _, err := io.ReadFull(conn, first); err != nil {
 			return nil, nil, silent(err)
 		}
-		if first[0] == 0x16 && !secure && s.tls != nil { // a TLS handshake, without asking
-			direct, err := s.handshake(ctx, &prefixConn{Conn: conn, prefix: first}, true)
+		if first[0] == 0x16 && s.offersTLS(a) { // a TLS handshake, without asking
+			direct, err := s.handshake(ctx, a, &prefixConn{Conn: conn, prefix: first}, true)
 			if err != nil {
 				return nil, nil, err
 			}
-			conn, secure = direct, true
+			conn = direct
 			continue
 		}
 		packet, err := readPacket(conn, first)
@@ -78,7 +78,7 @@ func (s *Server) greet(ctx context.Context, conn net.Conn) (net.Conn, []byte, er
 				return nil, nil, err
 			}
 		case sslCode:
-			if s.tls == nil || secure {
+			if !s.offersTLS(a) {
 				if _, err := conn.Write([]byte{'N'}); err != nil {
 					return nil, nil, err
 				}
@@ -87,10 +87,9 @@ func (s *Server) greet(ctx context.Context, conn net.Conn) (net.Conn, []byte, er
 			if _, err := conn.Write([]byte{'S'}); err != nil {
 				return nil, nil, err
 			}
-			if conn, err = s.handshake(ctx, conn, false); err != nil {
+			if conn, err = s.handshake(ctx, a, conn, false); err != nil {
 				return nil, nil, err
 			}
-			secure = true
 		default:
 			return conn, packet, nil
 		}
@@ -121,17 +120,6 @@ func readPacket(conn net.Conn, first []byte) ([]byte, error) {
 		return nil, fmt.Errorf("incomplete startup packet: %w", err)
 	}
 	return packet, nil
-}
-
-func (s *Server) handshake(ctx context.Context, conn net.Conn, direct bool) (net.Conn, error) {
-	secure := tls.Server(conn, s.tls)
-	if err := secure.HandshakeContext(ctx); err != nil {
-		return nil, fmt.Errorf("TLS handshake: %w", err)
-	}
-	if direct && secure.ConnectionState().NegotiatedProtocol != alpn {
-		return nil, fmt.Errorf("direct TLS without ALPN protocol %q", alpn)
-	}
-	return secure, nil
 }
 
 // prefixConn gives back what was read to look at it.
@@ -244,7 +232,7 @@ func plainPacket(packet []byte) []byte {
 }
 
 // session serves a client who has said who he is.
-func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) error {
+func (s *Server) session(ctx context.Context, a *arrival, client net.Conn, packet []byte) error {
 	st, err := parseStartup(packet)
 	if err != nil {
 		tell(client, wire.ProtocolError(err.Error()))
@@ -270,7 +258,11 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 		tell(client, e)
 		return e
 	}
-	back, err := s.connectBackend(ctx)
+	a.who = who
+	if err := s.letIn(ctx, a, client, st); err != nil {
+		return err
+	}
+	back, err := s.connectBackend(ctx, a)
 	if err != nil {
 		e := &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: err.Error()}
 		tell(client, e)
@@ -278,6 +270,7 @@ func (s *Server) session(ctx context.Context, client net.Conn, packet []byte) er
 	}
 	defer back.Close()
 	sess := s.newSession(client, back)
+	sess.profile.arrival = a
 	if physical {
 		sess.profile.mode = modePhysical
 	} else if s.conf.Database == "" || clipName(s.conf.Database) == who.database {
@@ -314,7 +307,7 @@ func (s *Server) serveHere(ctx context.Context, sess *session, hello []byte) err
 		return err
 	}
 	stop := context.AfterFunc(ctx, func() { sess.back.Close() })
-	err := sess.authenticate(s.conf.StartupTimeout)
+	err := sess.authenticate(ctx)
 	stop()
 	if err != nil {
 		s.count.rejected.Add(1)
@@ -334,30 +327,4 @@ func (s *Server) newSession(client, back net.Conn) *session {
 	sess.out = output{deliver: sess.deliver, running: sess.awaitsAnswer, holdAt: -1}
 	sess.cond.L = &sess.mu
 	return sess
-}
-
-// connectBackend opens a connection to PostgreSQL, by TLS if so configured.
-func (s *Server) connectBackend(ctx context.Context) (net.Conn, error) {
-	conn, err := s.dialBackend()
-	if err != nil || s.conf.BackendTLS == nil {
-		return conn, err
-	}
-	conn.SetDeadline(time.Now().Add(s.conf.StartupTimeout))
-	answer := []byte{0}
-	if _, err = conn.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, sslCode)); err == nil {
-		_, err = io.ReadFull(conn, answer)
-	}
-	if err == nil && answer[0] != 'S' {
-		err = errors.New("the server does not support TLS, but TLS is required")
-	}
-	secure := tls.Client(conn, s.conf.BackendTLS)
-	if err == nil {
-		err = secure.HandshakeContext(ctx)
-	}
-	if err != nil {
-		conn.Close()
-		return nil, err
-	}
-	conn.SetDeadline(time.Time{})
-	return secure, nil
 }

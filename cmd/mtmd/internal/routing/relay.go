@@ -56,12 +56,11 @@ func (r *Router) openRelay(ctx context.Context, leader mtm.NodeID, route gateway
 	return gateway.Route{
 		Term: route.Term,
 		Done: func() { up.close(); route.Done() },
-		Relay: func(ctx context.Context, client net.Conn, packet []byte, trusted bool) {
+		Relay: func(ctx context.Context, client net.Conn, packet []byte, about gateway.Client) {
 			stop := func() { up.close(); _ = client.Close() }
 			defer context.AfterFunc(ctx, stop)()
 			defer context.AfterFunc(route.Term, func() { time.AfterFunc(termGrace, stop) })()
-			addr, tcp := client.RemoteAddr().(*net.TCPAddr)
-			if up.Send(&mtmpb.SessionChunk{Data: packet, Client: client.RemoteAddr().String(), Trusted: trusted, Near: tcp && addr.IP.IsLoopback()}) == nil {
+			if up.Send(firstChunk(packet, about)) == nil {
 				up.relay(client)
 			}
 		},

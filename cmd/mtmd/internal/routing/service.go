@@ -3,7 +3,6 @@ package routing
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"os"
 	"sync"
@@ -79,14 +78,15 @@ func (r *Router) admit(stream mtmpb.Routing_ForwardServer, route gateway.Route, 
 	if err != nil {
 		return nil, err
 	}
+	client, err := clientOf(first, via)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
 	ours, theirs, err := socketPair()
 	if err != nil {
 		return nil, err
 	}
-	client := clientAddr(fmt.Sprintf("%.100s via node %d", first.GetClient(), via))
-	err = r.incoming.offer(stream.Context(), &gateway.Forwarded{
-		UnixConn: theirs, Client: client, Trusted: first.GetTrusted(), Near: first.GetNear(), Route: route,
-	})
+	err = r.incoming.offer(stream.Context(), &gateway.Forwarded{UnixConn: theirs, Client: client, Route: route})
 	if err != nil {
 		return nil, errors.Join(err, ours.Close(), theirs.Close())
 	}
@@ -137,12 +137,6 @@ func socketPair() (a, b *net.UnixConn, err error) {
 	return conns[0], conns[1], nil
 }
 
-// clientAddr names a forwarded client in the log. It is no TCP address, so that nothing takes the client for a local one.
-type clientAddr string
-
-func (clientAddr) Network() string  { return "forwarded" }
-func (a clientAddr) String() string { return string(a) }
-
 // Forwarded implements gateway.Router.
 func (r *Router) Forwarded() net.Listener { return r.incoming }
 
@@ -182,4 +176,4 @@ func (l *listener) Close() error {
 	return nil
 }
 
-func (l *listener) Addr() net.Addr { return clientAddr("the peer port") }
+func (l *listener) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: "the peer port"} }

@@ -1,0 +1,168 @@
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/sql/gateway/hba"
+)
+
+// Access says who may connect, and how. A connection keeps the Access with which it began. The zero value leaves all to Config and to
+// PostgreSQL.
+type Access struct {
+	Rules       hba.Rules        // checked before PostgreSQL hears of a client; nil: none are
+	Certificate *tls.Certificate // shown to clients; nil: Config.TLS applies
+	ClientCAs   *x509.CertPool   // the authorities of clients' certificates; nil: no certificate is valid
+	// BackendTLS is used, without Config.BackendTLS, for the logins that PostgreSQL's pg_hba.conf refuses without TLS.
+	BackendTLS *tls.Config
+
+	MaxClients     int           // connections past their startup packet; operators have OperatorSlots more. 0: no limit
+	MaxPending     int           // connections that are not authenticated yet. 0: no limit
+	StartupTimeout time.Duration // 0: Config.StartupTimeout
+}
+
+// SetAccess has the Server ask current, which must be cheap, for the Access of each new connection.
+func (s *Server) SetAccess(current func() Access) { s.access.Store(&current) }
+
+// currentAccess is the Access for a new connection.
+func (s *Server) currentAccess() (a Access) {
+	if current := s.access.Load(); current != nil {
+		a = (*current)()
+	}
+	if a.StartupTimeout == 0 {
+		a.StartupTimeout = s.conf.StartupTimeout
+	}
+	return a
+}
+
+// checkRules refuses a client that the rules do not admit, and notes in a what else they demand.
+func (s *Server) checkRules(ctx context.Context, a *arrival) *mtm.Error {
+	certErr := a.verifyCertificate()
+	if a.access.Rules == nil {
+		return nil
+	}
+	rule, err := a.access.Rules.Match(hba.Connection{
+		Addr: a.client.Addr.Addr(), TLS: a.client.TLS != nil, User: a.who.user, Database: a.who.database, Physical: a.who.physical,
+		Roles: func() ([]string, error) { return s.rolesOf(ctx, a.who.user) },
+	})
+	switch {
+	case err != nil:
+		return s.cannotLookUp("what the rules of hba_file refer to", err)
+	case rule == nil:
+		return a.refusal("no entry of the gateway's hba_file for "+a.describe(), errors.New("no rule matches"))
+	case rule.Method == hba.Reject:
+		return a.refusal("the gateway's hba_file rejects connection for "+a.describe(), fmt.Errorf("line %d", rule.Line))
+	case rule.Cert != hba.NoCert && certErr != nil:
+		return a.refusal("connection requires a valid client certificate", fmt.Errorf("line %d: %w", rule.Line, certErr))
+	case rule.Cert == hba.VerifyFull && a.verified.Subject.CommonName != a.who.user:
+		return a.refusal(fmt.Sprintf("certificate authentication failed for user %q", a.who.user),
+			fmt.Errorf("line %d: the certificate is that of %q", rule.Line, a.verified.Subject.CommonName))
+	}
+	a.rule = rule
+	return nil
+}
+
+// refusal is what the client is told. The cause is for the log only.
+func (a *arrival) refusal(msg string, cause error) *mtm.Error {
+	e := &mtm.Error{Code: mtm.CodeInvalidAuth, Msg: msg, Err: cause}
+	if a.client.Via != 0 {
+		e.Detail = "The session is routed to the leader, whose rules apply too."
+	}
+	return e
+}
+
+// describe names the connection as PostgreSQL does in its refusals.
+func (a *arrival) describe() string {
+	what, encryption := fmt.Sprintf("database %q", a.who.database), "no encryption"
+	if a.who.physical {
+		what = "replication"
+	}
+	if a.client.TLS != nil {
+		encryption = "SSL encryption"
+	}
+	return fmt.Sprintf("host %q, user %q, %s, %s", a.client.Addr.Addr().String(), a.who.user, what, encryption)
+}
+
+// verifyCertificate sets a.verified, or says why not. The TLS handshake has proved only that the client has the certificate's key.
+func (a *arrival) verifyCertificate() error {
+	if a.client.TLS == nil || len(a.client.TLS.Certificates) == 0 {
+		return errors.New("the client sent no certificate")
+	}
+	if a.access.ClientCAs == nil { // to x509 that would mean the system's authorities
+		return errors.New("no authority is configured")
+	}
+	chain, between := a.client.TLS.Certificates, x509.NewCertPool()
+	for _, c := range chain[1:] {
+		between.AddCert(c)
+	}
+	_, err := chain[0].Verify(x509.VerifyOptions{Roots: a.access.ClientCAs, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	if err == nil {
+		a.verified = chain[0]
+	}
+	return err
+}
+
+// rolesSQL lists role $1 and those that it is a member of. As in pg_hba.conf, a superuser is not thereby a member.
+const rolesSQL = `WITH RECURSIVE member (oid) AS (
+	SELECT oid FROM pg_roles WHERE rolname = $1::text::name UNION SELECT m.roleid FROM pg_auth_members m JOIN member ON m.member = member.oid
+) SELECT rolname::text FROM pg_roles JOIN member USING (oid)`
+
+var errNoOwnConn = errors.New("the gateway has no connection of its own to PostgreSQL")
+
+func (s *Server) rolesOf(ctx context.Context, user string) (roles []string, err error) {
+	if s.own == nil {
+		return nil, errNoOwnConn
+	}
+	err = s.own.use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		rows, _ := conn.Query(ctx, rolesSQL, user)
+		roles, err = pgx.CollectRows(rows, pgx.RowTo[string])
+		return err
+	})
+	return roles, err
+}
+
+// method is what this gateway's rule demands; empty: it has no rules.
+func (a *arrival) method() hba.Method {
+	if a.rule == nil {
+		return ""
+	}
+	return a.rule.Method
+}
+
+// checkMethod refuses a client if PostgreSQL's first Authentication message, request, asks for less than a rule demands: this gateway's, or
+// that of the gateway that relays the client.
+func (a *arrival) checkMethod(request authRequest) *mtm.Error {
+	for _, demanded := range []hba.Method{a.method(), a.client.Method} {
+		if !request.satisfies(demanded) {
+			return &mtm.Error{
+				Code: mtm.CodeInvalidAuth, Msg: fmt.Sprintf("the gateway's hba_file demands %s authentication, which PostgreSQL did not ask for", demanded),
+				Hint: fmt.Sprintf("Use %s in PostgreSQL's pg_hba.conf too, in the line that the gateway's connection matches.", demanded),
+			}
+		}
+	}
+	return nil
+}
+
+// satisfies reports whether a client that answers r has given the proof that method demands.
+func (r authRequest) satisfies(method hba.Method) bool {
+	switch method {
+	case "", hba.Trust:
+		return true
+	case hba.Password:
+		return r.code == authCleartext || r.code == authMD5 || r.offersSCRAM()
+	case hba.MD5:
+		return r.code == authMD5 || r.offersSCRAM()
+	case hba.SCRAM:
+		return r.offersSCRAM()
+	case hba.GSS:
+		return r.code == authGSS
+	}
+	return false
+}

@@ -1,0 +1,191 @@
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"mtm"
+	"mtm/sql/gateway/internal/wire"
+)
+
+// The kinds of Authentication messages (PostgreSQL manual, "Message Formats").
+const (
+	authOK           = 0
+	authCleartext    = 3
+	authMD5          = 5
+	authGSS          = 7
+	authGSSContinue  = 8
+	authSASL         = 10
+	authSASLContinue = 11
+	authSASLFinal    = 12
+)
+
+// authRequest is an Authentication message.
+type authRequest struct {
+	code uint32
+	data []byte
+}
+
+func parseAuthRequest(msg []byte) (authRequest, error) {
+	if len(msg) < 9 {
+		return authRequest{}, errors.New("authentication request from PostgreSQL is malformed")
+	}
+	return authRequest{code: binary.BigEndian.Uint32(msg[5:]), data: msg[9:]}, nil
+}
+
+func (r authRequest) message() []byte {
+	out, at := wire.Begin(nil, 'R')
+	return wire.End(append(binary.BigEndian.AppendUint32(out, r.code), r.data...), at)
+}
+
+func (r authRequest) offersSCRAM() bool {
+	return r.code == authSASL && slices.Contains(strings.Split(string(r.data), "\x00"), scramPlain)
+}
+
+// authRelay carries PostgreSQL's requests for proof to the client, and its answers back.
+type authRelay struct {
+	*session
+	asked bool         // PostgreSQL has asked for something
+	scram *scramBridge // nil: messages pass as they are
+}
+
+// step handles one Authentication message, and returns when PostgreSQL has more to say. An *mtm.Error is for the client.
+func (r *authRelay) step(ctx context.Context, msg []byte) error {
+	request, err := parseAuthRequest(msg)
+	if err != nil {
+		return err
+	}
+	if request.code == authOK {
+		return r.admit(ctx, msg)
+	}
+	if !r.asked {
+		if e := r.profile.arrival.checkMethod(request); e != nil {
+			return e
+		}
+		r.asked = true
+	}
+	if msg, err = r.forClient(ctx, request); err != nil {
+		return err
+	}
+	r.out.emit(msg)
+	r.out.flushOut()
+	if request.code == authSASLFinal {
+		return nil
+	}
+	return r.awaitAnswer(request.code)
+}
+
+// admit passes AuthenticationOk on, unless the gateway has a reason of its own to refuse the client.
+func (r *authRelay) admit(ctx context.Context, msg []byte) error {
+	if !r.asked {
+		if e := r.profile.unasked(); e != nil {
+			return e
+		}
+	}
+	if e := r.srv.confirmSlot(ctx, r.profile.arrival); e != nil {
+		return e
+	}
+	r.profile.arrival.ticket.settle()
+	r.out.emit(msg)
+	return nil
+}
+
+// forClient is the message by which the client gets a request.
+func (r *authRelay) forClient(ctx context.Context, request authRequest) (msg []byte, err error) {
+	if request.offersSCRAM() {
+		if e := r.beginSCRAM(ctx); e != nil {
+			return nil, e
+		}
+	}
+	switch {
+	case r.scram == nil && request.code == authSASL:
+		return withoutChannelBinding(request.message()), nil
+	case r.scram == nil:
+	case request.code == authSASL:
+		request.data = r.scram.mechanisms()
+	case request.code == authSASLContinue:
+		r.scram.serverFirst(request.data)
+	case request.code == authSASLFinal:
+		request.data, err = r.scram.serverFinal(request.data)
+	}
+	return request.message(), err
+}
+
+// beginSCRAM sets up the translation for a client with TLS. Without it such a client can still log in, unbound, if PostgreSQL's
+// connection has no TLS.
+func (r *authRelay) beginSCRAM(ctx context.Context) *mtm.Error {
+	a := r.profile.arrival
+	_, required := r.back.(*tls.Conn)
+	if a.client.TLS == nil || a.client.TLS.Binding == nil && !required {
+		return nil
+	}
+	keys, err := r.srv.scramKeysOf(ctx, a.who.user)
+	switch {
+	case err == nil:
+		r.scram = &scramBridge{keys: keys, binding: a.client.TLS.Binding}
+	case required && r.srv.own != nil:
+		return r.srv.cannotLookUp("the role's SCRAM keys", err)
+	}
+	return nil
+}
+
+// awaitAnswer passes the client's answer on, if one comes before PostgreSQL's next message. It must watch both: only the GSSAPI libraries know
+// whether a GSSContinue is the last, and PostgreSQL may give up on a silent client.
+func (r *authRelay) awaitAnswer(code uint32) error {
+	woken, done := make(chan struct{}), make(chan error, 1)
+	go func() {
+		err := r.passAnswer(code)
+		select {
+		case <-woken:
+			err = nil // what PostgreSQL has said counts
+		default:
+		}
+		if err != nil {
+			_ = r.back.SetReadDeadline(time.Unix(1, 0))
+		}
+		done <- err
+	}()
+	_, _, _ = r.br.Header() // the caller meets its error again
+	close(woken)
+	_ = r.client.SetReadDeadline(time.Unix(1, 0))
+	err := <-done
+	_ = r.client.SetReadDeadline(r.profile.arrival.deadline)
+	return err
+}
+
+// passAnswer waits for the client's answer to a request, and sends it to PostgreSQL.
+func (r *authRelay) passAnswer(code uint32) error {
+	typ, size, err := r.cr.Header()
+	switch {
+	case err != nil:
+		return errGone
+	case typ != 'p' && code == authGSSContinue:
+		return nil // the exchange is over for the client: this is for the session
+	case typ != 'p' || size > maxPassword:
+		return wire.ProtocolError(fmt.Sprintf("expected password response, got message type %d", typ))
+	}
+	answer, err := r.cr.AppendTo(nil, size)
+	if err != nil {
+		return errGone
+	}
+	if r.scram != nil {
+		translate := r.scram.clientFinal
+		if code == authSASL {
+			translate = r.scram.clientFirst
+		}
+		body, e := translate(answer[5:])
+		if e != nil {
+			return e
+		}
+		out, at := wire.Begin(nil, 'p')
+		answer = wire.End(append(out, body...), at)
+	}
+	_, err = r.back.Write(answer)
+	return err
+}
