@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"sync/atomic"
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sync/errgroup"
@@ -62,10 +63,10 @@ type daemon struct {
 	router   *routing.Router
 	drain    *drain.Service
 
-	gateway    *gateway.Server // set by serve
-	tokens     *tokens
-	clientCert *certFile      // nil: no TLS to clients
-	revival    logrep.Revival // of PostgreSQL
+	gateway *gateway.Server // set by serve
+	tokens  *tokens
+	access  atomic.Pointer[gateway.Access] // from the last reload; nil: that of cfg
+	revival logrep.Revival                 // of PostgreSQL
 }
 
 func (d *daemon) close() {

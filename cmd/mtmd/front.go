@@ -1,13 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"net"
 	"path/filepath"
 	"strconv"
-	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -33,21 +33,23 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, "mtm_gateway") },
 	}
 	d.locks.Observe(&cfg)
-	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" needs none beside the server
+	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" uses it only where pg_hba.conf demands it
 		cfg.BackendTLS = pg.TLSConfig
-	}
-	if d.cfg.ClientTLSCert != "" {
-		d.clientCert = &certFile{cert: d.cfg.ClientTLSCert, key: d.cfg.ClientTLSKey}
-		if err := d.clientCert.load(); err != nil {
-			return nil, fmt.Errorf("setting client_tls_cert: %w", err)
-		}
-		cfg.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: d.clientCert.get}
 	}
 	g, err := gateway.New(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("setting listen: %w", err)
 	}
 	g.SetFounder(d.admin)
+	onDemand := anyTLS(pg)
+	g.SetAccess(func() gateway.Access {
+		access := d.cfg.Access
+		if reloaded := d.access.Load(); reloaded != nil {
+			access = *reloaded
+		}
+		access.BackendTLS = onDemand
+		return access
+	})
 	return g, nil
 }
 
@@ -59,26 +61,12 @@ func backendAddress(pg *pgconn.Config) string {
 	return net.JoinHostPort(pg.Host, port)
 }
 
-// certFile is a certificate that SIGHUP reads again.
-type certFile struct {
-	cert, key string
-	mu        sync.Mutex
-	pair      *tls.Certificate
-}
-
-func (c *certFile) load() error {
-	pair, err := tls.LoadX509KeyPair(c.cert, c.key)
-	if err != nil {
-		return err
+// anyTLS is the TLS configuration for the server of pg; nil: its sslmode allows none, or it is on a Unix socket.
+func anyTLS(pg *pgconn.Config) *tls.Config {
+	for _, other := range pg.Fallbacks {
+		if other.TLSConfig != nil && other.Host == pg.Host {
+			return cmp.Or(pg.TLSConfig, other.TLSConfig)
+		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.pair = &pair
-	return nil
-}
-
-func (c *certFile) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.pair, nil
+	return pg.TLSConfig
 }

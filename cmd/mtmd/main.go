@@ -49,7 +49,8 @@ func newCommand() *cobra.Command {
 		Short: "Makes the PostgreSQL beside it a node of a synchronous multimaster cluster",
 		Long: "mtmd makes the PostgreSQL beside it a node of a synchronous multimaster cluster.\n\n" +
 			"Every setting is a key of the TOML file, a flag, or MTM_NAME in the environment; flags override the\n" +
-			"environment, which overrides the file. SIGHUP reloads log_level, peers and the certificate for clients; SIGTERM stops mtmd.",
+			"environment, which overrides the file. SIGHUP reloads log_level, peers, and the rules, certificates and limits\n" +
+			"for clients; SIGTERM stops mtmd.",
 		Version: version, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(file, cmd.Flags())
@@ -121,7 +122,7 @@ func newLogger(cfg config.Config, level slog.Leveler) *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, opts))
 }
 
-// reload takes over what may change while mtmd runs: the log level, the addresses of peers and the certificate shown to clients. Certificates
+// reload takes over what may change while mtmd runs: the log level, the addresses of peers and the access of clients. Certificates
 // between nodes are read again by themselves when their files change.
 func (d *daemon) reload(read func() (config.Config, error), level *slog.LevelVar) {
 	cfg, err := read()
@@ -130,9 +131,7 @@ func (d *daemon) reload(read func() (config.Config, error), level *slog.LevelVar
 			level.Set(l)
 		}
 		d.members.SetPeers(cfg.Peers)
-		if c := d.clientCert; c != nil {
-			err = c.load()
-		}
+		d.access.Store(&cfg.Access)
 	}
 	if err != nil {
 		d.log.Error("configuration not reloaded: keeping the previous settings", logkey.Error, err)

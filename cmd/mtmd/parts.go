@@ -32,6 +32,7 @@ import (
 	"mtm/cmd/mtmd/internal/reserve"
 	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/seqalloc"
+	"mtm/cmd/mtmd/internal/sessionview"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
@@ -141,7 +142,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		roster *membership.Roster
 		marks  *pgmonitor.Marks
 	)
-	publisher := d.reporter.NewPublisher(func() *store.Cluster { return roster.Cluster() }, d.locks.Answering(d.admin.Answer))
+	publisher := d.reporter.NewPublisher(func() *store.Cluster { return roster.Cluster() }, d.locks.Answering(sessionview.Answering(d.gateway.Sessions, d.pg.Connect, d.admin.Answer)))
 	links := engine.Links{
 		Gateway:  d.gateway,
 		NewQueue: func(sink dmq.Sink) (*dmq.Queue, error) { return d.newQueue(cluster, sink) },

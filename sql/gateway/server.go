@@ -27,6 +27,8 @@ type Server struct {
 	signals   *ownConn       // likewise; see advisorysignal.go
 	pace      pace
 	count     counters
+	limits    limits
+	access    atomic.Pointer[func() Access]
 	writers   atomic.Pointer[writers]
 	routines  atomic.Pointer[routines]
 	hasCheck  atomic.Bool    // schema mtm has check_commit()

@@ -92,6 +92,7 @@ type profile struct {
 	admin        adminStatus
 	checksClient bool              // it starts with client_connection_check_interval
 	unasked      func() *mtm.Error // see unaskedRefusal
+	arrival      *arrival
 }
 
 func (p *profile) replicated() bool { return p.mode == modeReplicated }

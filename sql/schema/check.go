@@ -51,7 +51,7 @@ type CheckParams struct {
 	Nodes       int  // configured nodes
 	Prepared    int  // transactions in flight at a time on this node, those of peers counted; at least 100 are asked for
 	Workers     int  // apply workers at most, each of which should have a replication origin
-	Connections int  // sessions that mtmd opens: gateway, workers, its own
+	Connections int  // sessions that must fit: clients, workers, mtmd's own; at least OwnConnections and two workers are asked for
 	MayHoldData bool // it is the only node: the others, which come later, get its data
 }
 
@@ -177,12 +177,8 @@ func (c *checker) capacity() {
 	c.warn("replication_origins_of_workers", left >= all || left < least, fmt.Sprintf("%s = %d, in use %d, used by mtmd %d at most", origins, left+used, used, all),
 		"Changes applied by a worker without a replication origin are needlessly decoded again: "+restart(origins, used+all))
 
-	reserved := c.setting("superuser_reserved_connections", 0) + c.setting("reserved_connections", 0)
-	limit := c.setting("max_connections", 0)
-	need := c.f.Connections + reserved + c.p.Connections
-	c.fatal("max_connections", limit >= need, fmt.Sprintf("max_connections = %d, in use %d, reserved %d, needed by mtmd %d",
-		limit, c.f.Connections, reserved, c.p.Connections), restart("max_connections", need))
-	c.warn("connection_limit", c.f.ConnLimit < 0 || c.f.ConnLimit >= c.p.Connections,
+	need := c.connections()
+	c.warn("connection_limit", c.f.ConnLimit < 0 || c.f.ConnLimit >= need,
 		fmt.Sprintf("connection limit of the database: %d", c.f.ConnLimit),
 		"ALTER DATABASE "+pgx.Identifier{c.f.Database}.Sanitize()+" CONNECTION LIMIT -1;")
 }

@@ -82,7 +82,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	statusSQL, askSQL, lockViewSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rowLocksSQL, rolesSQL, identitySQL, ddlSQL,
+	statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rowLocksSQL, rolesSQL, identitySQL, ddlSQL,
 	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL, protectSQL,
 }
 

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,6 +22,7 @@ import (
 	"mtm/generations"
 	"mtm/logrep"
 	"mtm/referee"
+	"mtm/sql/gateway"
 )
 
 // Config is everything an operator can set: in the file, as --flag-with-dashes, or as MTM_NAME in the environment
@@ -58,6 +58,8 @@ type Config struct {
 	RetryAuto      int
 	RetentionSize  int64 // bytes
 	RetentionTime  time.Duration
+
+	Access gateway.Access // the rules, certificates and limits for clients, with their files read
 }
 
 // setting describes one key: its default and what it means. The type of the default is the type of the flag.
@@ -81,6 +83,11 @@ var settings = []setting{
 	{"tls_key", "", "its private key"},
 	{"client_tls_cert", "", "certificate shown to clients; empty: no TLS to clients"},
 	{"client_tls_key", "", "its private key"},
+	{"client_tls_ca", "", "certificates of the authorities that sign clients' certificates; empty: clients are not asked for one"},
+	{"hba_file", "", "the gateway's rules for clients, in the syntax of pg_hba.conf; empty: only PostgreSQL's own rules apply"},
+	{"max_client_connections", 0, "maximum number of clients of the gateway, besides 3 operators; 0: no limit"},
+	{"max_pending_connections", 1000, "maximum number of connections that are not authenticated yet; a further one displaces an old one; 0: no limit"},
+	{"authentication_timeout", time.Minute, "how long a client may take to connect and authenticate"},
 	{"referee", "", "host:port of the referee of a two-node cluster; true: run as the referee, without PostgreSQL"},
 	{"log_level", "info", "debug, info, warn or error"},
 	{"log_format", "text", "text or json"},
@@ -204,7 +211,10 @@ func readConfig(v *viper.Viper) (Config, error) {
 		return c, err
 	}
 	c.Conninfo = c.clientAddress()
-	return c, nil
+	if !c.IsReferee() {
+		c.Access, err = readAccess(v)
+	}
+	return c, err
 }
 
 // clientAddress is the gateway's, on the host that the other nodes dial if it listens on all. Empty: that is not known either.
@@ -260,11 +270,6 @@ func (c Config) check() error {
 	}
 	if (c.ClientTLSCert == "") != (c.ClientTLSKey == "") {
 		return fmt.Errorf("settings client_tls_cert and client_tls_key: set both, or neither")
-	}
-	if c.ClientTLSCert != "" {
-		if _, err := tls.LoadX509KeyPair(c.ClientTLSCert, c.ClientTLSKey); err != nil {
-			return fmt.Errorf("settings client_tls_cert and client_tls_key: %w", err)
-		}
 	}
 	if c.HeartbeatSend <= 0 || uint64(c.HeartbeatSend.Milliseconds()) > generations.Lease/2 {
 		return fmt.Errorf("setting heartbeat_send_timeout is %v: it must be above 0 and at most %d ms, or reads would wait for heartbeats", c.HeartbeatSend, generations.Lease/2)
