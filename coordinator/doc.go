@@ -34,6 +34,7 @@
 //   - A commit that is not held here is never called finished: recovery brings it.
 //   - Nobody forgets, nor takes for forgotten, what a member of its generation has not finished.
 //   - Reads wait until what a node came back with undecided is finished here.
+//   - No transaction crosses a forced quorum (force.go).
 //
 // What it never does: act on PostgreSQL, read a clock, log.
 package coordinator

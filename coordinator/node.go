@@ -52,6 +52,8 @@ type Plant struct {
 	SoftAbort       bool // roll back what this origin had accepted before that is durable
 	QuietEarly      bool // grant a lull while a commit waits for votes
 	NoPromises      bool // leave promises out of checkpoints
+	HearsLost       bool // go on with the commit protocol for transactions that a forced quorum decides
+	AnyEpoch        bool // see generations.Config
 
 	Locks locks.Plant
 }
@@ -130,6 +132,7 @@ type Node struct {
 	base        []mtm.OriginHave         // what this node began with, as a copy: its journal does not have it
 	baseGen     uint64                   // see mtm.RecBase
 	strays      map[mtm.GID]bool         // left prepared by a recovery of an earlier life; being rolled back
+	forcing     *Force                   // being carried out
 }
 
 // New makes a Node that knows nothing yet.
@@ -219,6 +222,8 @@ func (n *Node) Step(ev Event) {
 		n.stepOut(ev)
 	case StepIn:
 		n.stepIn(ev)
+	case Seal, Force, LaterEpoch:
+		n.stepForce(ev)
 	}
 	n.turn()
 	if n.started {
@@ -235,7 +240,7 @@ func (n *Node) receive(m mtm.Message) {
 		}
 		return
 	}
-	if n.m != nil && n.m.Receive(m.From, m.Body) {
+	if n.m != nil && n.m.Receive(m.From, m.Body) || n.receiveAcrossEpochs(m) {
 		return
 	}
 	switch b := m.Body.(type) {

@@ -314,6 +314,8 @@ func (n *Node) takeUp(b mtm.Body) bool {
 	case mtm.RecoverTxn:
 		t := n.txns[b.GID]
 		switch {
+		case b.GID.Gen > n.gen.Num && !n.cfg.Plant.AnyDonor:
+			return false // its generation bounds what a node has, for PlanForce
 		case t == nil && (n.isForgotten(b.GID) || n.finished(b.GID)):
 			n.drop(b.Payload)
 			return true

@@ -17,6 +17,8 @@ type Status struct {
 	InDoubt    []Doubt     // undecided ones whose origin is lost, ascending
 	CountsOn   mtm.NodeSet // the nodes that decide what is undecided: one that is dropped must not go away yet
 	Dropped    bool        // it is configured no more, and never will be again
+	Superseded bool        // it is Dropped because a quorum was forced without it
+	Sealed     bool        // a forced quorum was begun here, and is not finished
 	Held       bool        // elections are on hold here
 	Out        bool        // it has given its lease back, after StepOut or Leave
 	Joining    bool        // it is not configured yet
@@ -64,6 +66,7 @@ func (n *Node) Status() Status {
 			s.Behind = n.rec.behind + n.toApply()
 		}
 		s.Dropped, s.Joining, s.Held = n.m.Dropped(), n.m.Joining(), n.m.Held()
+		s.Superseded, s.Sealed = n.m.Superseded(), n.m.Sealed()
 		s.NoSlot, s.Out = n.noSlot, n.m.HasLeft()
 		s.Truncated = !n.m.Online() && n.needsCopy()
 		s.Rests = n.farBehind() && n.capture == captureOld && n.now < n.rec.moved+restStuck

@@ -18,6 +18,7 @@ func (n *Node) startMachine() {
 	cfg := generations.Config{
 		ID: n.cfg.ID, Initial: n.cfg.Generation, Heartbeat: n.cfg.Heartbeat, Silence: n.cfg.Silence, Lull: n.cfg.Lull,
 		Referee: n.cfg.Referee, Life: n.cfg.Incarnation, AnyBase: n.cfg.Plant.AnyBase, ServeOn: n.cfg.Plant.ServeOn,
+		AnyEpoch: n.cfg.Plant.AnyEpoch,
 	}
 	first := n.saved.Gen.Num == 0
 	n.m = generations.New(cfg, n.saved, n.now)
@@ -131,6 +132,9 @@ func (n *Node) advance() bool {
 	if !n.started || n.dropped() || n.leaving {
 		return false
 	}
+	if n.sealed() {
+		return n.driveForce()
+	}
 	if !n.complete() {
 		n.driveRecovery()
 	}
@@ -158,6 +162,7 @@ func (n *Node) becomeOnline() {
 		}
 	}
 	n.stopRecovery()
+	n.endEarlierEpochs(nil) // all their commits are here by now
 	n.capture = captureOld
 	n.mark()
 	n.m.BecomeOnline()
@@ -235,7 +240,7 @@ func (n *Node) lease() uint64 {
 // statusOf is the word for a node with elections.
 func (n *Node) statusOf() mtm.Status {
 	switch {
-	case !n.started:
+	case !n.started, n.m.Detached():
 		return mtm.StatusDisabled
 	case n.m.Online() && n.noSlot:
 		return mtm.StatusRecovery

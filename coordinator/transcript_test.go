@@ -39,6 +39,7 @@ import (
 //	referee node= kind=grant gen= [ok] [holder= holdergen=]    the referee's answer (cluster nodes=2 elections referee)
 //	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
+//	plan keep= | seal keep= | force keep=    the steps of mtmctl force-quorum
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var s *stage
@@ -292,6 +293,8 @@ func (s *stage) command(d *datadriven.TestData) {
 		fmt.Fprintf(&s.out, "%v\n", s.nodes[id].Behind(of.gen.Num, of.Have()))
 	case "outcome":
 		fmt.Fprintf(&s.out, "%q\n", s.nodes[id].Outcome(gid))
+	case "plan", "seal", "force":
+		s.forceQuorum(d)
 	default:
 		d.Fatalf(s.t, "unknown command")
 	}

@@ -32,10 +32,11 @@ func (a *Arbiter) State() mtm.RefereeState { return a.st }
 
 // Ask answers a request; changed: State has to be durable before the answer is sent.
 func (a *Arbiter) Ask(r mtm.RefereeRequest) (ans mtm.RefereeAnswer, changed bool) {
-	why := a.refuse(r)
-	before := a.st
-	if why == "" {
-		why = a.take(r)
+	before, why := a.st, ""
+	if !a.enterEpoch(r) {
+		if why = a.refuse(r); why == "" {
+			why = a.take(r)
+		}
 	}
 	return mtm.RefereeAnswer{
 		Kind: r.Kind, Gen: r.Gen, OK: why == "", Holder: a.st.Holder, HolderGen: a.st.Gen, Floor: a.st.Floor, Why: why,

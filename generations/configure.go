@@ -18,7 +18,7 @@ func (m *Machine) Drop(id mtm.NodeID) {
 
 // Joining reports whether this node has never been configured: it recovers, and asks to be added.
 func (m *Machine) Joining() bool {
-	return !m.st.Gen.Configured.Has(m.cfg.ID) && m.st.LastOnline == 0
+	return !m.st.Gen.Configured.Has(m.cfg.ID) && m.st.LastOnline == 0 && !m.Superseded()
 }
 
 // added: the addition of this node cannot be undone any more, for enough of the others are online in it. Had it been online
@@ -30,7 +30,7 @@ func (m *Machine) added() bool {
 
 // Dropped reports whether this node was configured once, and is no more.
 func (m *Machine) Dropped() bool {
-	return !m.st.Gen.Configured.Has(m.cfg.ID) && m.st.LastOnline != 0
+	return !m.st.Gen.Configured.Has(m.cfg.ID) && m.st.LastOnline != 0 || m.Superseded()
 }
 
 // configure follows a generation to its configured nodes. What was promised to a node that is dropped stays promised.

@@ -23,6 +23,7 @@
 //   - D1: donors are the voters with the highest LastOnline; they hold everything that was ever committed, since every
 //     commit was prepared by all members of its generation.
 //   - L1: a lease runs from the sending of the newest heartbeat that a majority (self counted) has acknowledged.
+//   - F1 to F3: see force.go.
 //
 // The theory is Postgres Pro multimaster's (generations, campaigner); the leases are ours.
 package generations

@@ -15,6 +15,7 @@ func (m *Machine) Tick(now uint64) {
 	}
 	m.expireLull()
 	m.tellReferee()
+	m.tellEpoch()
 	m.tryCampaign()
 }
 
@@ -39,7 +40,7 @@ func (m *Machine) stoodStill(now uint64) {
 
 // tryCampaign stands for a generation if one is needed, and this node may now.
 func (m *Machine) tryCampaign() {
-	if m.campaign == nil && m.now >= m.retryAt && !m.held && (m.leave == mtm.Staying || m.leave == mtm.Drained) {
+	if m.campaign == nil && m.now >= m.retryAt && !m.held && !m.Detached() && (m.leave == mtm.Staying || m.leave == mtm.Drained) {
 		m.maybeCampaign()
 	}
 }
@@ -71,6 +72,9 @@ func (m *Machine) Receive(from mtm.NodeID, b mtm.Body) bool {
 		return false
 	}
 	p.heard = m.now
+	if m.Detached() {
+		return m.receiveDetached(from, p, b)
+	}
 	switch b := b.(type) {
 	case mtm.Heartbeat:
 		m.onHeartbeat(from, p, b)
@@ -107,7 +111,7 @@ func (m *Machine) onHeartbeat(from mtm.NodeID, p *peer, b mtm.Heartbeat) {
 		m.considerAll()
 		m.tryCampaign() // who is first in the row need not wait for a tick
 	}
-	if b.Gen.Num != m.st.Gen.Num || !m.st.Gen.Members.Has(from) || m.excluding(from) || b.Leave == mtm.Left {
+	if m.Superseded() || b.Gen.Num != m.st.Gen.Num || !m.st.Gen.Members.Has(from) || m.excluding(from) || b.Leave == mtm.Left {
 		return // V3: no lease for whom a newer generation excludes, or one that is voted or asked for
 	}
 	p.promised = m.now + promise
@@ -198,7 +202,7 @@ func (m *Machine) acceptable(from mtm.NodeID, g mtm.Generation) bool {
 	if g == m.st.Vote && g.Num > m.st.Gen.Num {
 		return true
 	}
-	if g.Num <= m.st.Gen.Num || g.Num <= m.st.Vote.Num {
+	if g.Num <= m.st.Gen.Num || g.Num <= m.st.Vote.Num || !m.mayVote(g) || m.Detached() {
 		return false
 	}
 	if g.Configured != m.st.Gen.Configured {
@@ -302,6 +306,10 @@ func (m *Machine) onVote(from mtm.NodeID, v mtm.CampaignVote) {
 		if _, ok := c.votes[id]; !ok {
 			return
 		}
+	}
+	if !m.hasDonor(c) {
+		m.failed(30)
+		return
 	}
 	if !c.gen.Members.IsMajorityOf(c.gen.Configured) {
 		m.askGrant(c)

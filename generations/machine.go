@@ -7,6 +7,7 @@ type Config struct {
 	ID        mtm.NodeID
 	AnyBase   bool           // a fault for tests: changes do not look whether anybody is online
 	ServeOn   bool           // a fault for tests: who gave its lease back keeps it
+	AnyEpoch  bool           // a fault for tests: an election needs no voter that was online in its epoch
 	Life      uint64         // of this process: differs from those of its earlier lives
 	Initial   mtm.Generation // the first generation, in which every member is online
 	Heartbeat uint64         // between two heartbeats; default 50, under Lease
@@ -120,7 +121,7 @@ func (m *Machine) Ready() Ready {
 
 // Online reports whether this node may commit in its generation.
 func (m *Machine) Online() bool {
-	return m.st.LastOnline == m.st.Gen.Num && m.st.Gen.Members.Has(m.cfg.ID)
+	return m.st.LastOnline == m.st.Gen.Num && m.st.Gen.Members.Has(m.cfg.ID) && !m.Sealed()
 }
 
 // Recovering reports whether this node is elected, and has yet to get what its donors have.
@@ -311,7 +312,7 @@ func (m *Machine) others() []mtm.NodeID {
 func (m *Machine) beat() {
 	for _, id := range m.others() {
 		if m.peers[id].up {
-			m.send(id, mtm.Heartbeat{Sent: m.stamp(), Gen: m.st.Gen, Donors: m.st.Donors, LastOnline: m.st.LastOnline, Connected: m.Connected(), Leave: m.leave, Lull: m.lullFor(m.peers[id])})
+			m.send(id, mtm.Heartbeat{Sent: m.stamp(), Gen: m.st.Gen, Donors: m.st.Donors, LastOnline: m.st.LastOnline, Connected: m.announced(), Leave: m.leave, Lull: m.lullFor(m.peers[id])})
 		}
 	}
 	m.beatAt = m.now + m.cfg.Heartbeat

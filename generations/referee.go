@@ -16,6 +16,7 @@ type probing struct {
 	at    uint64 // not to ask before
 	fresh uint64 // until when "a grant would be given" counts
 	tell  uint64 // when to say again that both nodes are online
+	epoch uint64 // when tellEpoch is due
 }
 
 // Sole reports whether this node goes on alone by a grant: it needs nobody's lease, vote or acceptance. Nobody else
@@ -60,6 +61,9 @@ func (m *Machine) askGrant(c *campaign) {
 
 // RefereeSaid takes in the referee's answer.
 func (m *Machine) RefereeSaid(a mtm.RefereeAnswer) {
+	if m.Detached() || m.heardEpoch(a) {
+		return
+	}
 	m.highest = max(m.highest, a.HolderGen, a.Floor)
 	switch a.Kind {
 	case mtm.RefereeProbe:

@@ -18,6 +18,11 @@ type record struct {
 	rolled    mtm.NodeSet
 	toldYes   mtm.NodeSet // these say that it is committed, in their journals or to who asked
 	toldNo    mtm.NodeSet // … that it is aborted
+
+	owed          mtm.NodeSet // were members when it was acknowledged, and waited for
+	lostCommitted bool        // by a node that is lost for good
+	lostAborted   bool
+	forced        bool // a forced quorum had a verdict on it
 }
 
 // checker asserts S1 to S9 of docs/design.md at each effect, and at the end.
@@ -52,7 +57,7 @@ func (c *checker) begin(gid mtm.GID, images []image, waitLocal bool) {
 }
 
 func (c *checker) prepared(n *node, gid mtm.GID) {
-	if r := c.txns[gid]; r != nil {
+	if r := c.txns[gid]; r != nil && !n.lost {
 		r.prepared = r.prepared.With(n.id)
 		r.rolled = r.rolled.Without(n.id) // an early Apply that failed is rolled back, and applied again in its turn
 	}
@@ -60,6 +65,10 @@ func (c *checker) prepared(n *node, gid mtm.GID) {
 
 // durable: a record has reached the journal's disk.
 func (c *checker) durable(n *node, rec mtm.Record) {
+	if n.lost {
+		n.lostDurable(rec)
+		return
+	}
 	if g, ok := rec.(mtm.RecGeneration); ok {
 		c.generation(n, g)
 	}
@@ -75,7 +84,7 @@ func (c *checker) durable(n *node, rec mtm.Record) {
 // Without elections a member that lost what it had decided says "aborted" for a moment.
 func (c *checker) told(n *node, gid mtm.GID, commit bool) {
 	r := c.txns[gid]
-	if r == nil || len(r.images) == 0 || !c.w.elections {
+	if r == nil || len(r.images) == 0 || !c.w.elections || n.lost {
 		return
 	}
 	if commit {
@@ -122,7 +131,7 @@ func (c *checker) quorum(gid mtm.GID, r *record) bool {
 			return true
 		}
 	}
-	return r.accepted.IsMajorityOf(c.configured(gid))
+	return r.accepted.IsMajorityOf(c.configured(gid)) || r.forced && r.accepted != 0
 }
 
 // members are who has to prepare a transaction.
@@ -137,6 +146,8 @@ func (c *checker) members(gid mtm.GID) mtm.NodeSet {
 func (c *checker) recovered(n *node, it recoverItem) {
 	r := c.txns[it.gid]
 	switch {
+	case n.lost:
+		return
 	case r == nil:
 		c.w.fail("S9 n%d recovers %s, which no client asked for", n.id, it.gid)
 		return
@@ -159,6 +170,8 @@ func (c *checker) recovered(n *node, it recoverItem) {
 func (c *checker) commit(n *node, x *xact) {
 	gid, r := x.gid, c.txns[x.gid]
 	switch {
+	case n.lost:
+		return
 	case r == nil:
 		c.w.fail("S9 n%d commits %s, which no client asked for", n.id, gid)
 		return
@@ -184,6 +197,9 @@ func (c *checker) commit(n *node, x *xact) {
 
 // version: on n, gid is the next to change row k.
 func (c *checker) version(n *node, gid mtm.GID, k int, images []image) {
+	if n.lost {
+		return
+	}
 	i := n.pg.rows[k].version
 	if i < len(c.order[k]) {
 		if c.order[k][i] != gid {
@@ -209,7 +225,7 @@ func sameImages(a, b []image) bool {
 
 func (c *checker) rolledBack(n *node, gid mtm.GID, atMark bool) {
 	r := c.txns[gid]
-	if r == nil || atMark {
+	if r == nil || atMark || n.lost {
 		return // it comes again, or was aborted
 	}
 	r.rolled = r.rolled.With(n.id)
@@ -236,6 +252,9 @@ func (c *checker) acknowledged(n *node, gid mtm.GID) {
 			c.w.fail("S2 %s is acknowledged, and not committed at home", gid)
 		}
 		return
+	}
+	if c.w.forcer != nil {
+		r.owed = c.stillMembers(gid)
 	}
 	lacking := c.w.all.Minus(r.committed)
 	if c.w.elections {

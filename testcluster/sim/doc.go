@@ -5,6 +5,7 @@
 //	go run ./testcluster/sim -seed 4711 -trace       run one seed and print what happens
 //	go run ./testcluster/sim -elections              with generations that change, exclusion, leases and recovery
 //	go run ./testcluster/sim -referee                two nodes and a referee, which fails too
+//	go run ./testcluster/sim -force                  a majority is lost for good, and a quorum is forced (force.go)
 //	go run ./testcluster/sim -mode duel              only one kind of trouble (plan.go lists them)
 //	go run ./testcluster/sim -plant stale-ballot     with a fault planted that must be found
 //

@@ -45,6 +45,8 @@ func (n *node) act(a coordinator.Action) {
 		n.left()
 	case coordinator.TellOutcome:
 		n.tellOutcome(a)
+	case survivorAnswer:
+		a.tell()
 	case outcomeAnswer:
 		n.w.check.told(n, a.gid, a.commit)
 	case coordinator.AskReferee:

@@ -32,6 +32,11 @@ type node struct {
 	crashed  bool // ever
 	absent   bool // not added yet, or gone for ever
 	noSlot   bool // before the first recapture
+
+	lost         bool   // a quorum is forced without it: no client uses it, and the checker ignores it
+	superseded   bool   // it knows that, durably
+	supersededIn uint64 // since this incarnation
+	answers      []coordinator.Action
 }
 
 func newNode(w *world, id mtm.NodeID) *node {
@@ -55,7 +60,7 @@ func (n *node) start() {
 	}
 	n.life++
 	n.alive, n.busy, n.born, n.inbox = true, true, w.now, nil
-	n.outbox, n.writing = nil, false
+	n.outbox, n.writing, n.answers = nil, false, nil
 	n.gate = gate{n: n}
 	n.streams, n.recQueue, n.recBusy, n.frozen = map[mtm.NodeID]*stream{}, nil, false, 0
 	cfg := w.plan.config()
@@ -178,8 +183,15 @@ func (n *node) received(m mtm.Message) {
 func (n *node) turn() {
 	k := min(len(n.inbox), 1+n.w.rng.IntN(n.w.batch))
 	for _, ev := range n.inbox[:k] {
+		if q, ok := ev.(survivorQuestion); ok {
+			n.answers = append(n.answers, n.answer(q))
+			continue
+		}
 		n.w.traceEvent(n, ev)
 		n.brain.Step(ev)
+	}
+	if n.lost {
+		n.lostTurn()
 	}
 	n.inbox = append(n.inbox[:0], n.inbox[k:]...)
 	n.hand()
@@ -194,6 +206,7 @@ func (n *node) hand() {
 		r.Persist = append(r.Persist, n.brain.Checkpoint()...)
 	}
 	r.Do = append(r.Do, n.askOutcome()...)
+	r.Do, n.answers = append(r.Do, n.answers...), nil
 	if !n.sendAll(r.Forward) || !n.actAll(r.Start) {
 		return
 	}
@@ -271,7 +284,7 @@ func (n *node) readable() bool {
 	if !n.w.elections {
 		return true
 	}
-	if !n.alive || n.brain == nil || !n.pg.up || n.frozen > n.w.now {
+	if !n.alive || n.lost || n.brain == nil || !n.pg.up || n.frozen > n.w.now {
 		return false
 	}
 	st := n.brain.Status()

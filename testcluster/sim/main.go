@@ -21,6 +21,7 @@ func main() {
 	nodes := flag.Int("nodes", 0, "1 to 16; 0: mostly three, sometimes two, four or five")
 	referee := flag.Bool("referee", false, "two nodes and a referee; -elections is implied")
 	members := flag.Bool("members", false, "nodes are added and dropped: 3, 4, 5, 3; -elections is implied")
+	force := flag.Bool("force", false, "a majority is lost for good, and a quorum is forced; -elections is implied")
 	elections := flag.Bool("elections", false, "the generation changes: members are excluded, recover and come back")
 	workers := flag.Int("workers", runtime.NumCPU(), "seeds run at a time")
 	flag.Parse()
@@ -39,7 +40,7 @@ func main() {
 	if one {
 		first, count = *seed, 1
 	}
-	o := options{nodes: *nodes, elections: *elections, referee: *referee, members: *members, plant: *plant, mode: *mode}
+	o := options{nodes: *nodes, elections: *elections, referee: *referee, members: *members, force: *force, plant: *plant, mode: *mode}
 	if *trace {
 		o.trace = os.Stdout
 		*workers = 1
@@ -59,6 +60,9 @@ func main() {
 		}
 		if *members {
 			again += " -members"
+		}
+		if *force {
+			again += " -force"
 		}
 		if *referee {
 			again += " -referee"

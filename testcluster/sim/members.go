@@ -150,7 +150,7 @@ func (n *node) leaveForEver() {
 func (o *operator) copyTo(n *node) bool {
 	w := o.w
 	donor := w.nodes[w.rng.IntN(len(w.nodes))]
-	if !donor.alive || !donor.pg.up || donor.absent || donor.brain.Status().Status != mtm.StatusOnline {
+	if !donor.alive || !donor.pg.up || donor.absent || donor.lost || donor.brain.Status().Status != mtm.StatusOnline {
 		return false
 	}
 	have := donor.brain.Have()

@@ -66,7 +66,7 @@ const (
 
 var memberPlants = []string{plantAcceptors, plantAnyBase, plantCopy}
 
-var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants)
+var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants, forcePlants)
 
 const (
 	ms     = 1000
@@ -194,6 +194,8 @@ func (p plan) config() coordinator.Config {
 			SoftAbort:       p.plant == plantSoft,
 			QuietEarly:      p.plant == plantQuietEarly,
 			NoPromises:      p.plant == plantNoPromise,
+			HearsLost:       p.plant == plantHearsLost,
+			AnyEpoch:        p.plant == plantAnyEpoch,
 			Locks:           lockPlant(p.plant),
 		},
 	}

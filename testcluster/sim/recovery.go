@@ -90,6 +90,9 @@ func (n *node) askOutcome() []coordinator.Action {
 	gid := w.check.gids[len(w.check.gids)-1-w.curious.IntN(min(8, len(w.check.gids)))]
 	switch n.brain.Outcome(gid) {
 	case coordinator.OutcomeCommitted:
+		if w.forcer != nil && n.pg.prepared[gid] == nil && !w.check.txns[gid].committed.Has(n.id) {
+			return nil // the node has only heard of it, so it is lost with the others
+		}
 		return []coordinator.Action{outcomeAnswer{gid: gid, commit: true}}
 	case coordinator.OutcomeAborted:
 		return []coordinator.Action{outcomeAnswer{gid: gid}}

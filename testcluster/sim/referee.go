@@ -46,7 +46,7 @@ func (r *referee) crash() {
 // ask is the driver of coordinator.AskReferee on node n.
 func (n *node) ask(q mtm.RefereeRequest) {
 	w, r := n.w, &n.w.referee
-	if !r.alive {
+	if !r.alive || w.plant == plantNotTold && q.Configured.Len() == 1 {
 		return
 	}
 	nodeLife, life := n.life, r.life

@@ -8,6 +8,11 @@ import (
 
 // unrest says what still keeps the run from its end, or "".
 func (w *world) unrest() string {
+	if w.forcer != nil {
+		if why := w.forcer.unrest(); why != "" {
+			return why
+		}
+	}
 	for _, c := range w.clients {
 		if !c.idle() {
 			return fmt.Sprintf("client %d of %d waits for %s", c.id, len(w.clients), c.gid)

@@ -22,6 +22,7 @@ type world struct {
 	all      mtm.NodeSet // configured, when all that operators asked for is done
 	initial  mtm.NodeSet // configured at first
 	operator *operator   // changes them; nil: nobody does
+	forcer   *forcer     // forces a quorum; nil: no majority is lost for good
 	net      network
 	referee  referee
 	traps    []*trap
@@ -45,6 +46,7 @@ type options struct {
 	elections bool
 	referee   bool
 	members   bool
+	force     bool
 	trace     io.Writer
 }
 
@@ -57,6 +59,10 @@ func run(seed uint64, o options) (uint64, error) {
 
 func newWorld(seed uint64, o options) *world {
 	rng := rand.New(rand.NewPCG(seed, 0x6d746d))
+	if o.force = o.force || slices.Contains(forcePlants, o.plant); o.force && o.nodes == 0 && !o.referee {
+		o.nodes, o.referee = forceNodes(seed, o.plant)
+	}
+	o.elections = o.elections || o.force
 	o.referee = o.referee || slices.Contains(refereePlants, o.plant)
 	if o.referee {
 		o.nodes, o.elections = 2, true
@@ -82,8 +88,11 @@ func newWorld(seed uint64, o options) *world {
 		w.setMembers()
 	}
 	w.setLulls()
+	if o.force {
+		w.setForce()
+	}
 	w.users = newUsers()
-	if w.elections && !o.members && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
+	if w.elections && !o.members && !o.force && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
 		w.user = 0.25
 	}
 	w.locks.w = w
@@ -116,6 +125,9 @@ func (w *world) play() {
 	}
 	if w.operator != nil {
 		w.operator.start()
+	}
+	if w.forcer != nil {
+		w.forcer.start()
 	}
 	for i := 0; i < w.plan.clients; i++ {
 		newClient(w, i)
@@ -233,5 +245,8 @@ func (w *world) waitFor(limit uint64, why func() string, then func()) {
 func (w *world) end() {
 	w.check.final()
 	w.locks.final()
+	if w.forcer != nil {
+		w.forcer.final()
+	}
 	w.done = true
 }
