@@ -207,6 +207,8 @@ func (s *Server) tell(r mtm.RefereeRequest, a mtm.RefereeAnswer, before mtm.Refe
 		return
 	case r.Kind == mtm.RefereeGrant:
 		s.log.Info("issued a node the grant to continue alone", keyNode, int(r.Node), keyGen, r.Gen)
+	case mtm.Epoch(before.Floor) != mtm.Epoch(after.Floor):
+		s.log.Warn("a quorum was forced: nodes that were left out get no grant", keyNode, int(r.Node), keyGen, r.Gen)
 	case before.Pair != after.Pair:
 		s.log.Info("serving two nodes from now on", "nodes", after.Pair.String(), keyGen, r.Gen)
 	case before.Holder != after.Holder:

@@ -117,6 +117,10 @@ func (l *loop) think(ctx context.Context) error {
 				l.answers = append(l.answers, q.ask(l.node))
 				continue
 			}
+			if q, ok := ev.(surveyQuestion); ok {
+				l.answers = append(l.answers, q.ask(l.node))
+				continue
+			}
 			if q, ok := ev.(lockQuestion); ok {
 				q.ask(l.node)
 				continue
@@ -234,7 +238,7 @@ func (l *loop) checkpoint() {
 
 func SameStatus(a, b coordinator.Status) bool {
 	return a.Status == b.Status && a.Connected == b.Connected && a.Generation == b.Generation && a.Online == b.Online &&
-		a.Donor == b.Donor && a.Behind == b.Behind && a.Dropped == b.Dropped && a.Held == b.Held && a.Out == b.Out && a.Rests == b.Rests && a.NoSlot == b.NoSlot && a.Truncated == b.Truncated && slices.Equal(a.InDoubt, b.InDoubt)
+		a.Donor == b.Donor && a.Behind == b.Behind && a.Dropped == b.Dropped && a.Sealed == b.Sealed && a.Held == b.Held && a.Out == b.Out && a.Rests == b.Rests && a.NoSlot == b.NoSlot && a.Truncated == b.Truncated && slices.Equal(a.InDoubt, b.InDoubt)
 }
 
 // hand starts what may start at once, and queues the rest.
@@ -438,7 +442,7 @@ func (l *loop) release(r *coordinator.Ready) {
 		fault.Point("after-send")
 	}
 	for _, a := range r.Do {
-		if a, ok := a.(outcomeAnswer); ok {
+		if a, ok := a.(interface{ tell() }); ok {
 			a.tell()
 			continue
 		}

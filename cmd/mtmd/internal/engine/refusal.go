@@ -39,6 +39,9 @@ func (e *Engine) onStatus(was *coordinator.Status, s coordinator.Status, changed
 	}
 	changed()
 	e.cfg.Log.Info("node status", logkey.Status, s.Status, "connected", s.Connected.String(), "generation", s.Generation.String())
+	if s.Superseded && (was == nil || !was.Superseded) {
+		e.cfg.Log.Error(SupersededDetail)
+	}
 	if s.Truncated && (was == nil || !was.Truncated) {
 		e.cfg.Log.Error(TruncatedDetail)
 	}
@@ -62,10 +65,12 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 		}
 	}
 	if s.Dropped {
-		return droppedError()
+		return droppedError(s)
 	}
 	detail := ""
-	if s.Truncated {
+	if s.Sealed {
+		detail = SealedDetail
+	} else if s.Truncated {
 		detail = TruncatedDetail
 	} else if s.Behind > 0 {
 		detail = fmt.Sprintf("It is %d bytes behind.", s.Behind)
@@ -76,9 +81,12 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 }
 
 // droppedError is what clients of a dropped node are told.
-func droppedError() *mtm.Error {
+func droppedError(s coordinator.Status) *mtm.Error {
 	err := mtm.NotOnline(mtm.StatusDisabled, DroppedDetail)
 	err.Hint = "Connect to another node."
+	if s.Superseded {
+		err.Detail, err.Hint = SupersededDetail, "Connect to another node. mtmctl reinit gives this one a fresh copy."
+	}
 	return err
 }
 
