@@ -170,6 +170,7 @@ Exit codes:
 		newClusterLocks(),
 
 		// Disasters
+		newForceQuorum(),
 		newVerify(),
 		newFinishRestore(),
 

@@ -26,6 +26,7 @@ import (
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
+	"mtm/cmd/mtmd/internal/quorum"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
@@ -54,6 +55,7 @@ type daemon struct {
 	members  *membership.Manager
 	relay    notifyrelay.Relay
 	blocks   *seqalloc.Blocks
+	quorum   *quorum.Service
 	reserve  *reserve.Service
 	indexes  *indexbuild.Service
 	repair   *repair.Service

@@ -27,6 +27,7 @@ import (
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
+	"mtm/cmd/mtmd/internal/quorum"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
@@ -87,6 +88,9 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
 		Ask: drain.AskBy(d.members.Dial), NextIncarnation: d.store.NextIncarnation, State: j, Log: log,
 	})
+	d.quorum = quorum.New(quorum.Config{
+		NodeID: cfg.NodeID, Core: d.engine, Cluster: d.store.LoadCluster, Dial: d.members.DialNode, RefereeConfig: d.refereeConfig, Connect: d.pg.Connect, Log: log,
+	})
 	d.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: d.members.Dial, Reserve: d.engine.Reserve, Log: log})
 	d.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log})
 	d.repair = repair.New(repair.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Logrep: d.logrepConfig, Incidents: incidents, Log: log})
@@ -129,6 +133,7 @@ func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error 
 	if err != nil {
 		return err
 	}
+	d.quorum.CheckAtStart(ctx, restored.Status())
 	err = d.runParts(ctx, cluster, restored, pg.Outdated)
 	if d.engine.Stopping() {
 		d.monitor.NoteEnd(context.WithoutCancel(ctx))
@@ -164,7 +169,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	for _, run := range slices.Concat(
 		member.Parts(),
 		d.members.Parts(),
-		[]func(context.Context) error{d.drain.Run},
+		[]func(context.Context) error{d.drain.Run, d.quorum.Run},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
@@ -211,6 +216,7 @@ func (d *daemon) register(s *grpc.Server) {
 	d.reporter.Register(s)
 	d.locks.Register(s)
 	d.drain.Register(s)
+	d.quorum.Register(s)
 	d.reserve.Register(s)
 	d.indexes.Register(s)
 	d.repair.Register(s)
