@@ -21,7 +21,7 @@ func TestInstallationManual(t *testing.T) {
 	t.Parallel()
 	p := readPage(t, manualPath)
 	three, first, more := p.take("Three nodes", 3), p.take("First steps", 1), p.take("One more node", 4)
-	upgrade, renew, byHand := p.take("Upgrading mtmd", 1), p.take("Renewing a certificate", 2), p.take("What setup does", 2)
+	upgrade, renew, byHand := p.take("Upgrading mtmd", 2), p.take("Renewing a certificate", 2), p.take("What setup does", 2)
 	require.ElementsMatch(t, []string{"Two nodes and a referee", "User objects in schema mtm"}, slices.Collect(maps.Keys(p.blocks)),
 		"sections whose commands this test does not run")
 	s := newSite(t)
@@ -48,16 +48,26 @@ func TestInstallationManual(t *testing.T) {
 	before := db1.run("cat /run/units/mtmd.pid")
 	require.Contains(t, s.follow(upgrade...), "The previous mtmd is still running")
 	require.NotEqual(t, before, db1.run("cat /run/units/mtmd.pid"))
-	s.await("node 1", func() bool {
-		out, _ := s.operator.try(`psql -h db1 -p 5433 shop -XAtc "SELECT status, text FROM mtm.status(), greeting"`)
-		return out == "online|hello from node 1\n"
-	})
+	require.Equal(t, "hello from node 1", s.query(1, "TABLE greeting"))
 	db1.run("systemctl reload mtmd")
 	s.await("the reload", func() bool { return strings.Contains(db1.run("cat /var/log/mtmd.log"), "configuration reloaded") })
 	warnsOfCaptureAsStandby(s, db3)
 
-	require.Contains(t, db3.run("dpkg --purge mtm"), "/var/lib/mtm is kept")
-	db3.run(`[ ! -e /usr/bin/mtmd ] && [ ! -e "/proc/$(cat /run/units/mtmd.pid)" ] && [ -s /etc/mtm/mtmd.toml ] && [ -n "$(ls /var/lib/mtm)" ]`)
+	drainsOnStop(s, db3)
+	require.Contains(t, db1.run("dpkg --purge mtm"), "/var/lib/mtm is kept")
+	db1.run(`[ ! -e /usr/bin/mtmd ] && [ ! -e "/proc/$(cat /run/units/mtmd.pid)" ] && [ -s /etc/mtm/mtmd.toml ] && [ -n "$(ls /var/lib/mtm)" ]`)
+}
+
+// drainsOnStop commits a transaction after the stopping unit has begun to turn sessions away.
+func drainsOnStop(s *site, m *machine) {
+	m.run(`PGPASSFILE=../operator/certs/pgpass PGHOST=` + m.name + ` PGPORT=5433 PGUSER=mtm psql -X -v ON_ERROR_STOP=1 shop <<'END'
+BEGIN;
+INSERT INTO greeting VALUES ('drained');
+\! systemctl stop mtmd >/dev/null 2>&1 & while psql -X shop -c ''; do :; done
+COMMIT;
+END
+systemctl stop mtmd`)
+	require.Equal(s.t, "1", s.query(2, "SELECT count(*) FROM greeting WHERE text = 'drained'"))
 }
 
 func renewsCertificate(s *site, db1 *machine, blocks []string) {
