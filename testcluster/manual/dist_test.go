@@ -65,6 +65,7 @@ func requireInstalled(t *testing.T, dir, prefix string) {
 		"share/zsh/site-functions/_mtmd":              "#compdef mtmd",
 		"share/fish/vendor_completions.d/mtmctl.fish": "complete -c mtmctl",
 		"share/doc/mtm/docs/install.md":               "mtmctl setup",
+		"share/mtm/monitoring/mtm-alerts.yml":         "alert:",
 	} {
 		text, err := os.ReadFile(filepath.Join(dir, file))
 		require.NoError(t, err)
