@@ -157,7 +157,7 @@ func tableText(w io.Writer, raw json.RawMessage) {
 		for i, c := range columns {
 			cells[i] = "-"
 			if v := row[c]; v != nil {
-				cells[i] = fmt.Sprint(v)
+				cells[i] = overview.Printable(fmt.Sprint(v))
 			}
 		}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))

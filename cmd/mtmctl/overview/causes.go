@@ -92,7 +92,7 @@ func (c *cluster) whySilent(s source) Warning {
 			return w
 		}
 		w.Message = fmt.Sprintf("it is connected to %s, but cannot be asked from here: %s", NodeList(by), Cause(failure))
-		return w
+		return refusedCertificate(w, failure)
 	}
 	var exit *Exit
 	for _, p := range c.views(s.ID) {
@@ -102,7 +102,8 @@ func (c *cluster) whySilent(s source) Warning {
 	}
 	switch {
 	case isTLS(failure): // so it runs, whatever it said last
-		w.Code, w.Message, w.Hint = CodeTLSRefused, Cause(failure), certificateHint
+		w.Message = Cause(failure)
+		w = refusedCertificate(w, failure)
 	case exit != nil && exit.Error != "":
 		w.Code, w.Message = CodeMtmdFailed, fmt.Sprintf("mtmd exited %s ago: %s", seconds(exit.Age), exit.Error)
 		w.Hint = "Remove the cause, and start mtmd."
@@ -179,13 +180,10 @@ func (c *cluster) aboutLinks() (all []Warning) {
 			if isTLS(whyBack) {
 				why = whyBack
 			}
-			if isTLS(why) {
-				w.Code, w.Hint = CodeTLSRefused, certificateHint
-			}
 			if w.Message = fmt.Sprintf("the link between nodes %d and %d is down", a.ID, b.ID); why != "" {
 				w.Message += ": " + why
 			}
-			all = append(all, w)
+			all = append(all, refusedCertificate(w, why))
 		}
 	}
 	return all

@@ -9,9 +9,21 @@ import (
 
 const certificateHint = "Check the certificates of both sides, their authority, and the clocks. mtmctl cert issue renews a certificate."
 
-var tlsFailure = regexp.MustCompile(`(x509|cert|tls): (\\"|[^"])*|has a certificate of cluster.*|does not allow /.*`)
+var tlsFailure = regexp.MustCompile(`(x509: |cert: |tls: [a-z ]*certificate)(\\"|[^"])*|has a certificate of cluster.*|does not allow /.*`)
 
 func isTLS(failure string) bool { return tlsFailure.MatchString(failure) }
+
+// refusedCertificate makes w a warning about a certificate, if failure is one.
+func refusedCertificate(w Warning, failure string) Warning {
+	if !isTLS(failure) {
+		return w
+	}
+	w.Severity, w.Code, w.Hint = Warn, CodeTLSRefused, certificateHint
+	if strings.Contains(failure, "expired") {
+		w.Severity = Critical // as it was just before
+	}
+	return w
+}
 
 // Cause says in an operator's words why a call to a node or referee has failed, given the text of its error.
 func Cause(failure string) string {
@@ -24,7 +36,7 @@ func Cause(failure string) string {
 		return false
 	}
 	switch {
-	case has("remote error: tls"):
+	case isTLS(failure) && has("remote error: tls"):
 		return "it refuses the caller's certificate (" + unquote(tlsFailure.FindString(failure)) + ")"
 	case has("has a certificate of cluster", "does not allow /"):
 		return failure

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm/cmd/mtmctl/overview"
+)
+
+// absentCluster makes MTM_NODES a node that refuses connections.
+func absentCluster(t *testing.T) {
+	certs := t.TempDir()
+	for _, args := range [][]string{{"init"}, {"issue", "--name", "admin"}} {
+		code, _, errOut := mtmctl(t, append([]string{"cert", "--dir", certs}, args...)...)
+		require.Equal(t, exitOK, code, errOut)
+	}
+	t.Setenv("MTM_CERT_DIR", certs)
+	t.Setenv("MTM_NODES", "1=127.0.0.1:1")
+}
+
+func TestCheckIsUnknownForInvalidUsage(t *testing.T) {
+	absentCluster(t)
+	for _, args := range []string{"--nonsense", "extra", "--output xml", "--timeout soon", "--timeout 0", "--node 17=h:1", "--cert-dir " + t.TempDir()} {
+		code, out, _ := mtmctl(t, strings.Fields("check "+args)...)
+		require.EqualValues(t, pluginUnknown, code, args)
+		require.Regexp(t, `^MTM UNKNOWN - .+\n$`, out)
+	}
+}
+
+func TestCheckIsCriticalWithoutAnAnswer(t *testing.T) {
+	absentCluster(t)
+	code, out, _ := mtmctl(t, "check", "--output", "json")
+	require.EqualValues(t, pluginCritical, code)
+	var r checkResult
+	require.NoError(t, json.Unmarshal([]byte(out), &r))
+	require.Equal(t, "CRITICAL: 0 of 1 nodes serve; no node answers", r.State+": "+r.Summary)
+}
+
+func TestExitCodesOfWaitEventsAndCrosscheck(t *testing.T) {
+	absentCluster(t)
+	for args, want := range map[string]int{
+		"wait": exitUsage, "wait sunny": exitUsage, "wait online 17": exitUsage, "wait excluded": exitUsage, "wait healthy 1": exitUsage,
+		"wait online --timeout -1s": exitUsage, "wait excluded 1 --timeout 10ms": exitTimedOut,
+		"events --kind weather": exitUsage, "events --of 0": exitUsage, "events --limit -1": exitUsage, "events": exitNotReachable,
+		"crosscheck": exitNotReachable,
+	} {
+		code, _, errOut := mtmctl(t, strings.Fields(args)...)
+		require.Equal(t, want, code, "%s: %s", args, errOut)
+	}
+}
+
+func TestTextOfUsersDoesNotControlTheTerminal(t *testing.T) {
+	all := []nodeStatus{{Raw: []byte(`{"node_id": 1, "status": "online", "cluster": "a\u001b[2J", "host": "b\r\tc", "postgres": {"up": true},
+		"problems": [{"severity": "critical", "message": "table \"x|y\u001b\nMTM OK\"", "hint": "\u0007"}]}`)}}
+	var status, check, events bytes.Buffer
+	statusText(&status, all)
+	judge(overviewOf(all)).text(&check)
+	eventsText(&events, []overview.Event{{Message: "\x1b]0;title\a\n"}})
+	require.NotRegexp(t, `[\x00-\x09\x0b-\x1f]`, status.String()+check.String()+events.String())
+	require.Regexp(t, `^MTM CRITICAL - [^|\n]*x/y\\x1b MTM OK" \| serving=[^|\n]*\n$`, check.String())
+}
+
+func TestWaitOnlineNeedsOneGeneration(t *testing.T) {
+	o := overview.Overview{Generation: overview.Generation{Num: 5, Configured: []int{1, 2}}, Nodes: []overview.Node{
+		{ID: 1, Serving: true, Generation: overview.Generation{Num: 5}}, {ID: 2, Serving: true, Generation: overview.Generation{Num: 4}},
+	}}
+	require.Equal(t, "node 2 is not in generation 5 yet", awaited{State: stateOnline}.pending(o))
+	require.Empty(t, awaited{State: stateOnline, Nodes: []int{1}}.pending(o))
+	require.Contains(t, awaited{State: stateOnline, Nodes: []int{3}}.pending(o), "not one of the cluster's nodes")
+}
+
+func TestEventFilter(t *testing.T) {
+	now := time.Now()
+	events := []overview.Event{
+		{Seq: 4, Kind: "link", Time: now}, {Seq: 1, Kind: "mtmd", Time: now.Add(-time.Hour)}, {Seq: 3, Kind: "mtmd", Time: now.Add(-time.Second)},
+	}
+	require.Equal(t, []overview.Event{events[2], events[0]}, eventFilter{limit: 2}.apply(events, now))
+	require.Equal(t, events[2:], eventFilter{since: time.Minute, kinds: []string{"mtmd"}}.apply(events, now))
+}
