@@ -123,7 +123,7 @@ func (r checkResult) end(cmd *cobra.Command) error {
 
 func (r checkResult) text(w io.Writer) {
 	plain := strings.NewReplacer("|", "/").Replace // a bar would begin the performance data
-	line := "MTM " + r.State + " - " + plain(r.Summary)
+	line := "MTM " + r.Code.String() + " - " + plain(r.Summary)
 	if r.Perfdata != "" {
 		line += " | " + r.Perfdata
 	}
