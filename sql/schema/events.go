@@ -3,6 +3,7 @@ package schema
 import (
 	"context"
 	_ "embed"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -32,11 +33,15 @@ func PublishEvents(ctx context.Context, conn *pgx.Conn, events []Event, stored u
 			fresh = append(fresh, e)
 		}
 	}
-	err := inTx(ctx, conn, func(tx pgx.Tx) error {
+	text, err := json.Marshal(fresh)
+	if err != nil {
+		return fmt.Errorf("encode the events: %w", err)
+	}
+	err = inTx(ctx, conn, func(tx pgx.Tx) error {
 		b := &pgx.Batch{}
 		b.Queue(`SET LOCAL synchronous_commit = off`)
 		b.Queue(`DELETE FROM mtm.event_state WHERE seq <> ALL ($1)`, kept)
-		b.Queue(`INSERT INTO mtm.event_state SELECT * FROM json_populate_recordset(NULL::mtm.event_state, $1)`, fresh)
+		b.Queue(`INSERT INTO mtm.event_state SELECT * FROM json_populate_recordset(NULL::mtm.event_state, $1)`, string(text))
 		if _, err := tx.Exec(ctx, `SET LOCAL lock_timeout = '100ms'`); err != nil { // before the batch is parsed
 			return err
 		}
