@@ -71,7 +71,10 @@ func (s survey) crosscheck(ctx context.Context) crosscheck {
 		row := &result.Nodes[i]
 		row.ID, row.Name, row.Address, row.Probes = n.ID, n.Name, n.Address, append([]overview.Probe{}, row.Probes...)
 		if errs[i] != nil {
-			row.Error = errs[i].Error()
+			row.Error = overview.Cause(errs[i].Error())
+		}
+		for j, p := range row.Probes {
+			row.Probes[j].Error = overview.Cause(p.Error)
 		}
 		result.OK = result.OK && !slices.ContainsFunc(row.Probes, func(p overview.Probe) bool { return p.Error != "" })
 	}
@@ -99,7 +102,7 @@ func (c crosscheck) text(w io.Writer) {
 		}
 		t.row(cells...)
 		if row.Error != "" {
-			causes = append(causes, fmt.Sprintf("node %s cannot be asked: %s", from, overview.Cause(row.Error)))
+			causes = append(causes, fmt.Sprintf("node %s cannot be asked: %s", from, row.Error))
 		}
 		for _, p := range row.Probes {
 			to := "the referee"
@@ -107,7 +110,7 @@ func (c crosscheck) text(w io.Writer) {
 				to = fmt.Sprintf("node %d", p.To)
 			}
 			if p.Error != "" {
-				causes = append(causes, fmt.Sprintf("node %s does not reach %s at %s: %s", from, to, p.Address, overview.Cause(p.Error)))
+				causes = append(causes, fmt.Sprintf("node %s does not reach %s at %s: %s", from, to, p.Address, p.Error))
 			}
 		}
 	}

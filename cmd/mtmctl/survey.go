@@ -106,7 +106,7 @@ func failures(all []nodeStatus) (failed error) {
 // printableError has a text of another process, escaped for a terminal.
 type printableError struct{ error }
 
-func (e printableError) Error() string { return overview.Printable(e.error.Error()) }
+func (e printableError) Error() string { return overview.Printable(overview.Plain(e.error.Error())) }
 func (e printableError) Unwrap() error { return e.error }
 
 func printable(err error) error {

@@ -81,7 +81,7 @@ func waitForAState(t *testing.T, c *testcluster.Cluster) {
 	m.awaitOutput("mtmctl check", 1, `^MTM WARNING - 2 of 3 nodes serve; node 3: PostgreSQL is unavailable.* \| serving=2;`)
 	m.awaitOutput("mtmctl wait online --timeout 1s", 8, "timed out after 1s: node 3 has status disabled; PostgreSQL is unavailable")
 	require.Equal(t, "mtm_postgres_up 0\n"+`mtm_problem{code="postgres_down",severity="warning"} 1`+"\n",
-		m.sh("curl -fsS http://db3:8433/metrics | grep '^mtm_p.*postgres'"))
+		m.sh("curl -fsS http://db3:8433/metrics | grep '^mtm_.*postgres_'"))
 	m.next()
 	require.Equal(t, "2", c.Node(3).Psql("SELECT count(*) FROM t"))
 	m.verify()
@@ -190,7 +190,7 @@ func TestStatusNamesRareCauses(t *testing.T) {
 	c.Node(3).KillMtmd()
 	m.sh(fmt.Sprintf("rm -r %[1]s; mv new %[1]s", dataDir))
 
-	m.sh(`cp -a "$MTM_CERT_DIR" good; mtmctl cert init --dir other; mtmctl cert issue --dir other --node 3; cp other/node-3.* "$MTM_CERT_DIR"`)
+	m.sh(`cp -a "$MTM_CERT_DIR" good; mtmctl cert init --dir other --cluster dev; mtmctl cert issue --dir other --node 3; cp other/node-3.* "$MTM_CERT_DIR"`)
 	c.Node(3).LaunchMtmd()
 	m.awaitOutput("mtmctl check", 1, "node 3: its certificate is refused .*unknown authority")
 	m.awaitOutput("mtmctl crosscheck", 3, "node 1 does not reach node 3 .*its certificate is refused")

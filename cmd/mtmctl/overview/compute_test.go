@@ -144,6 +144,15 @@ func TestPrintable(t *testing.T) {
 	require.Equal(t, `Größe 表 \x1b[2J a b \u202e\u009b`+"\uFFFD", Printable("Größe 表 \x1b[2J a\nb\t\u202e\u009b\xff"))
 }
 
+func TestPlain(t *testing.T) {
+	for wrapped, want := range map[string]string{
+		"rpc error: code = FailedPrecondition desc = dmq: the node is temporarily unavailable":                 "the other node is drained, or its PostgreSQL is unavailable",
+		`at db1: connection error: desc = "transport: Error while dialing: dial \"db1\": refused" (is it up?)`: `at db1: dial "db1": refused (is it up?)`,
+	} {
+		require.Equal(t, want, Plain(wrapped))
+	}
+}
+
 func FuzzCompute(f *testing.F) {
 	f.Add(string(says(1, "").Status), string(says(2, pair+`"status": "disabled", "referee": {}`).Status))
 	f.Add(`null`, `{"node_id": -1, "problems": [{"severity": "new", "message": "\u001b"}]}`)

@@ -39,7 +39,7 @@ func Cause(failure string) string {
 	case isTLS(failure) && has("remote error: tls"):
 		return "it refuses the caller's certificate (" + unquote(tlsFailure.FindString(failure)) + ")"
 	case has("has a certificate of cluster", "does not allow /"):
-		return failure
+		return Plain(failure)
 	case isTLS(failure):
 		return "its certificate is refused (" + unquote(tlsFailure.FindString(failure)) + ")"
 	case has("connection refused"):
@@ -53,7 +53,19 @@ func Cause(failure string) string {
 	case has("connection reset", "broken pipe", "EOF"):
 		return "the connection was closed before an answer"
 	}
-	return failure
+	return Plain(failure)
+}
+
+var (
+	rpcWrapping        = regexp.MustCompile(`rpc error: code = \w+ desc = |dmq: `)
+	connectionWrapping = regexp.MustCompile(`connection error: desc = "(?:transport: (?:Error while dialing: )?)?((?:\\"|[^"])*)"`)
+)
+
+// Plain removes from the text of an error what the transport has wrapped it in.
+func Plain(failure string) string {
+	failure = unquote(connectionWrapping.ReplaceAllString(failure, "$1"))
+	failure = strings.ReplaceAll(failure, "dmq: the node is temporarily unavailable", "the other node is drained, or its PostgreSQL is unavailable")
+	return rpcWrapping.ReplaceAllString(failure, "")
 }
 
 // unquote undoes gRPC's quoting of an error's text.

@@ -127,6 +127,7 @@ func (rep *Reporter) link(id mtm.NodeID) (dmq.PeerStats, time.Time) {
 	if links := rep.seen.links.Load(); links != nil {
 		for _, stats := range links.Stats() {
 			if stats.Node == id {
+				stats.LastError = overview.Plain(stats.LastError)
 				return stats, links.LastHeard(id)
 			}
 		}
