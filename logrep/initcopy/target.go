@@ -62,11 +62,10 @@ func (t *Target) Create(ctx context.Context, d Description) error {
 // alone runs a statement that wants a database without sessions.
 func (t *Target) alone(ctx context.Context, conn *pgx.Conn, database, sql string) error {
 	for try := 1; ; try++ {
-		_, err := conn.Exec(ctx, "SELECT pg_terminate_backend(pid, 2000) FROM pg_stat_activity WHERE datname = "+mtm.QuoteLiteral(database)+
-			" AND pid <> pg_backend_pid()")
-		if err == nil {
-			_, err = conn.Exec(ctx, sql)
-		}
+		err := t.evicting(ctx, database, func() error {
+			_, err := conn.Exec(ctx, sql)
+			return err
+		})
 		var pg *pgconn.PgError
 		if err == nil || !errors.As(err, &pg) || pg.Code != "55006" || try == 10 { // object_in_use
 			return err
