@@ -169,7 +169,7 @@ func (l *link) greeted(s *stream, h *mtmpb.Hello) (mine end, received uint64, er
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	mark := Mark{h.Member, h.Record}
-	if mark.ID != "" && mark.ID == l.mark.ID && mark.Record < l.mark.Record {
+	if mark.olderThan(l.mark) {
 		l.logger().Warn("an older copy of this peer is refused", keyRecord, mark.Record, keyWas, l.mark.Record)
 		return end{}, 0, status.Error(codeOlder, ErrOlder.Error())
 	}

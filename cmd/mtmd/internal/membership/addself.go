@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +22,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/dmq"
 	"mtm/logrep"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
@@ -298,6 +298,7 @@ func (a *adder) load(ctx context.Context) error {
 		func() error { return t.Schema(ctx, post) },
 		func() error { return a.lateViews(ctx, late) },
 		func() error { return t.Complete(ctx, what, a.usedBefore()) },
+		func() error { return a.advanceSequences(ctx) },
 		func() error { return a.install(ctx) },
 	}
 	for _, step := range steps {
@@ -550,7 +551,7 @@ func (a *adder) become(ctx context.Context) error {
 		return err
 	}
 	state := &store.Cluster{
-		Name: mgr.cfg.Cluster, NodeID: mgr.cfg.NodeID, Nodes: a.nodes(), SystemIdentifier: facts.SystemID, Member: rand.Text(),
+		Name: mgr.cfg.Cluster, NodeID: mgr.cfg.NodeID, Nodes: a.nodes(), SystemIdentifier: facts.SystemID, Member: dmq.NewMarkID(a.start.Generation.Num),
 		Seed: &store.Seed{Generation: a.start.Generation, Have: a.start.Have},
 	}
 	strangers, err := a.target.AlignRoles(ctx, a.start.What) // last: it cannot be undone

@@ -13,6 +13,7 @@ import (
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/logrep"
+	"mtm/logrep/initcopy"
 	"mtm/referee"
 )
 
@@ -40,6 +41,7 @@ type Config struct {
 	Journal       *journal.Journal
 	Store         *store.Store
 	Core          Core
+	Positions     func() initcopy.Positions // of the sequences of an earlier node in this data_dir; may be nil
 	Log           *slog.Logger
 }
 
@@ -102,7 +104,8 @@ func (mgr *Manager) RefuseClients(cluster *store.Cluster) {
 	if cluster != nil && mgr.waits.Load() {
 		detail = "mtmctl init-cluster has not started the node yet. If it was interrupted, run it again with the same nodes, or restart mtmd on all of them."
 	} else if cluster == nil {
-		detail = "The node belongs to no cluster yet. Create one with: mtmctl init-cluster, or add the node to one with: mtmctl add-node"
+		detail = "The node belongs to no cluster yet. Create one with: mtmctl init-cluster, or add the node to one with: mtmctl add-node. " +
+			"If it was a member and has lost its data_dir: mtmctl reinit"
 	}
 	mgr.cfg.Core.Refuse(mtm.NotOnline(mtm.StatusDisabled, detail))
 }

@@ -1,0 +1,65 @@
+package initcopy
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// A node that replaces another with its number draws the same class of values from each sequence. The donor's sequences do not show how
+// far the former node had counted, so this file moves them past all that is known of it.
+
+// Positions are the last values that a node's sequences have issued, by quoted name with schema.
+type Positions map[string]int64
+
+// ReadPositions reads those of the session's database. Sequences that have issued nothing are left out.
+func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
+	all := Positions{}
+	err := each(ctx, conn, `SELECT pg_catalog.format('%I.%I', schemaname, sequencename), last_value FROM pg_catalog.pg_sequences
+		WHERE schemaname <> 'mtm' AND schemaname !~ '^pg_temp' AND last_value IS NOT NULL`, func(rows pgx.Rows) error {
+		var name string
+		var last int64
+		err := rows.Scan(&name, &last)
+		all[name] = last
+		return err
+	})
+	return all, err
+}
+
+// Advance moves the named sequences of the filled database past their former positions, and past the values of the integer columns
+// that use them in a default without owning them. Complete has done that for the owners. Cycling sequences stay as they are.
+func (t *Target) Advance(ctx context.Context, sequences []string, former Positions) error {
+	return t.inside(ctx, func(conn *pgx.Conn) error {
+		for _, name := range sequences {
+			values, err := names(ctx, conn, fmt.Sprintf(extremesSQL, mtm.QuoteLiteral(name)))
+			if err != nil {
+				return fmt.Errorf("sequence %s: %w", name, err)
+			}
+			if last, known := former[name]; known {
+				values = append(values, fmt.Sprintf("SELECT (%d)::bigint", last))
+			}
+			for _, value := range values {
+				if err := run(ctx, conn, fmt.Sprintf(advanceSQL, mtm.QuoteLiteral(name), name, value)); err != nil {
+					return fmt.Errorf("sequence %s: %w", name, err)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// extremesSQL gives a query for the furthest value of each column that uses a sequence without owning it.
+const extremesSQL = `SELECT format('SELECT %%s(%%I)::bigint FROM ONLY %%s', CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname, attrelid::regclass)
+	FROM pg_sequence JOIN pg_depend d ON (d.refclassid, d.refobjid, d.classid) = ('pg_class'::regclass, seqrelid, 'pg_attrdef'::regclass)
+	JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) JOIN pg_class c ON c.oid = attrelid
+	WHERE seqrelid = %s::regclass AND relkind = 'r' AND atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+		AND pg_get_expr(adbin, adrelid) = format('nextval(%%L::regclass)', seqrelid::regclass)
+		AND NOT EXISTS (SELECT FROM pg_depend o WHERE (o.classid, o.objid, o.refobjid, o.refobjsubid) = ('pg_class'::regclass, seqrelid, attrelid, attnum))`
+
+// advanceSQL sets a sequence to the value of a query, unless that is behind it or outside its range.
+const advanceSQL = `SELECT setval(seqrelid, v, true) FROM pg_sequence, %[2]s s, (%[3]s) x (v)
+	WHERE seqrelid = %[1]s::regclass AND NOT seqcycle AND v BETWEEN seqmin AND seqmax
+		AND CASE WHEN seqincrement > 0 THEN v >= s.last_value ELSE v <= s.last_value END`
