@@ -25,7 +25,7 @@ type addResult struct {
 func newAddNode() *cobra.Command {
 	t := target{}
 	var o admin.AddOptions
-	var dryRun bool
+	var c change
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use: "add-node ID=HOST:PORT", Short: "Add a node to a running cluster",
@@ -41,7 +41,14 @@ A schema change on the donor restarts the copy, at most three times. If the dono
 from another node; of the completed tables, only the differences are copied. If the copy fails or add-node is
 interrupted, the new node is cleaned up. If the copy was already complete, run add-node again to finish.
 
-With --dev, specify only the ID of a node in the dev cluster. "devcluster add-node" both creates and adds one.`,
+With --dev, specify only the ID of a node in the dev cluster. "devcluster add-node" both creates and adds one.
+
+Exit codes:
+  0  the node is added; with --dry-run: the prerequisites are met
+  1  failure, or --wait has passed; run add-node again
+  2  invalid usage
+  3  a node could not be reached
+  4  a prerequisite is not met; nothing was changed`,
 		Example: "  mtmctl add-node 4=db4:7433 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
@@ -55,9 +62,9 @@ With --dev, specify only the ID of a node in the dev cluster. "devcluster add-no
 				return err
 			}
 			defer t.close()
-			r := addResult{DryRun: dryRun}
+			r := addResult{DryRun: c.dryRun}
 			var checks error
-			if r.Nodes, checks = admin.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && !dryRun {
+			if r.Nodes, checks = admin.PrecheckAddWith(cmd.Context(), fresh, nodes, o); checks == nil && !c.dryRun {
 				ctx, cancel := context.WithTimeoutCause(cmd.Context(), wait, fmt.Errorf("timed out after --wait %v", wait))
 				defer cancel()
 				o.Progress = addProgress(cmd)
@@ -77,7 +84,8 @@ With --dev, specify only the ID of a node in the dev cluster. "devcluster add-no
 	t.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.Cluster, "cluster", "", "cluster name (default: from the new node's configuration)")
-	f.BoolVar(&dryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
+	f.BoolVar(&c.dryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
+	f.BoolVarP(&c.yes, "yes", "y", false, "accepted for scripts: add-node destroys nothing, and never asks")
 	f.IntVar(&o.Donor, "donor", 0, "ID of the node to copy (default: any online node)")
 	f.IntVar(&o.Jobs, "jobs", 4, "number of tables, or parts of large tables, to copy in parallel; at most 32")
 	f.DurationVar(&wait, "wait", 24*time.Hour, "maximum time to wait")

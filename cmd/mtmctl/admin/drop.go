@@ -29,10 +29,31 @@ var ErrDropsItself = errors.New("a node cannot drop itself")
 // Drop has the nodes, asked one after the other until one does it, go on without node id. It returns when no transaction that counts on
 // that is in doubt on them, or after a while. The error is that of the last node that answered.
 func Drop(ctx context.Context, nodes []Node, id int) (r Dropped, err error) {
-	if err = drop(ctx, without(nodes, id), id, &r); err == nil {
-		r.NeededBy = waitUnneeded(ctx, without(nodes, id), id)
+	return DropWithProgress(ctx, nodes, id, func(string) {})
+}
+
+// DropWithProgress is Drop, and tells report of each step that takes longer than a second.
+func DropWithProgress(ctx context.Context, nodes []Node, id int, report func(line string)) (r Dropped, err error) {
+	others := without(nodes, id)
+	reportIfSlow(report, fmt.Sprintf("waiting for the other nodes to elect a generation without node %d", id), func() { err = drop(ctx, others, id, &r) })
+	if err == nil {
+		reportIfSlow(report, fmt.Sprintf("waiting for the transactions that count on node %d", id), func() { r.NeededBy = waitUnneeded(ctx, others, id) })
 	}
 	return r, err
+}
+
+func reportIfSlow(report func(string), line string, step func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		step()
+	}()
+	select {
+	case <-done:
+	case <-time.After(time.Second):
+		report(line)
+		<-done
+	}
 }
 
 func without(nodes []Node, id int) []Node {
