@@ -169,7 +169,7 @@ func mayAdd(st memberStatus, id int) []Check {
 	checks := []Check{{Name: "online", OK: true, Detail: fmt.Sprintf("node %d is online in generation %d", st.NodeID, st.GenNum)}}
 	free := Check{Name: "number", OK: !slices.Contains(st.Configured, id), Detail: fmt.Sprintf("the cluster has nodes %v, the new one is %d", st.Configured, id)}
 	if !free.OK {
-		free.Fix = "give the new node an unused ID, in its mtmd.toml and certificate"
+		free.Fix = "give the new node an unused ID, in its mtmd.toml and certificate; to replace a node, use mtmctl reinit"
 	}
 	room := Check{Name: "room", OK: len(st.Configured) < mtm.MaxNodes, Detail: fmt.Sprintf("%d of %d nodes", len(st.Configured), mtm.MaxNodes)}
 	if !room.OK {

@@ -29,6 +29,12 @@ const CheckPgDump = "pg_dump"
 
 // precheckCopy asks the nodes that are online, and then the new one, about the copy itself. donor is the node to copy; 0: any.
 func precheckCopy(ctx context.Context, fresh Node, nodes []Node, says []memberStatus, donor int) (own, cluster []Check) {
+	needs, cluster := precheckDonors(ctx, fresh, nodes, says, donor)
+	return askCopy(ctx, fresh, CopyRequest{NewNode: fresh.ID, Peer: fresh.Peer, Needs: needs}).Checks, cluster
+}
+
+// precheckDonors is the part of precheckCopy that does not ask the new node.
+func precheckDonors(ctx context.Context, fresh Node, nodes []Node, says []memberStatus, donor int) (needs initcopy.Needs, cluster []Check) {
 	req := CopyRequest{NewNode: fresh.ID, Peer: fresh.Peer}
 	answers := make([]CopyAnswer, len(nodes))
 	online := func(i int) bool { return says[i].Status == string(mtm.StatusOnline) }
@@ -49,7 +55,7 @@ func precheckCopy(ctx context.Context, fresh Node, nodes []Node, says []memberSt
 			usable = Check{Name: "donor", OK: true, Detail: fmt.Sprintf("node %d can be copied", says[i].NodeID)}
 		}
 		if len(a.Needs.Extensions)+len(a.Needs.Collations) > 0 {
-			req.Needs = a.Needs
+			needs = a.Needs
 		}
 		for _, c := range a.Checks {
 			if c.Name == CheckPgDump {
@@ -59,7 +65,7 @@ func precheckCopy(ctx context.Context, fresh Node, nodes []Node, says []memberSt
 			cluster = append(cluster, c)
 		}
 	}
-	return askCopy(ctx, fresh, req).Checks, append(cluster, usable)
+	return needs, append(cluster, usable)
 }
 
 // askCopy gives a warning for a node that cannot answer, as an older mtmd cannot: the copy may succeed all the same.

@@ -23,7 +23,7 @@ type Store struct{ cfg Config }
 func New(cfg Config) *Store { return &Store{cfg: cfg} }
 
 // AddAnew is the remedy for a node whose stored state is of no more use.
-const AddAnew = "drop the node (mtmctl drop-node, on another one), and add it again with an empty data_dir and an empty PostgreSQL (mtmctl add-node)"
+const AddAnew = "run mtmctl reinit with this node's ID"
 
 const walMarkKey = "postgres"
 

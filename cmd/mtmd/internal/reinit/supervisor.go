@@ -1,0 +1,239 @@
+package reinit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	ctl "mtm/cmd/mtmctl/admin"
+	"mtm/cmd/mtmd/internal/config"
+	"mtm/cmd/mtmd/internal/fault"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/cmd/mtmd/internal/pgmonitor"
+	"mtm/coordinator/journal"
+	"mtm/logrep/initcopy"
+)
+
+const (
+	orderFile = "discard.order"
+
+	lingerUnasked = 3 * time.Second // how long an mtmd that cannot start waits for mtmctl
+	lingerAsked   = 5 * time.Minute // and how long after its last call: the operator is reading a question
+)
+
+// Supervisor runs the daemon, and starts it anew after it has discarded the node's copy.
+type Supervisor struct {
+	cfg     config.Config
+	version string
+	log     *slog.Logger
+
+	asked    chan struct{} // capacity 1: mtmctl reinit has called
+	ordered  chan struct{} // capacity 1: the order was written
+	ordering sync.Mutex    // held from the checks of an order until it is written
+}
+
+// New makes a Supervisor. It starts no goroutine.
+func New(cfg config.Config, version string, log *slog.Logger) *Supervisor {
+	return &Supervisor{cfg: cfg, version: version, log: log, asked: make(chan struct{}, 1), ordered: make(chan struct{}, 1)}
+}
+
+// Run returns what daemon returns, unless an order has ended it. daemon must have closed the journal and its listeners by then.
+// reload reads the settings for each further start.
+func (sup *Supervisor) Run(ctx context.Context, reload func() (config.Config, error), daemon func(context.Context, config.Config) error) error {
+	for cfg := sup.cfg; ; cfg = sup.reloaded(cfg, reload) {
+		if sup.hasOrder() {
+			if err := sup.standBy(ctx, ctl.CopyDiscarding, nil, sup.discard); err != nil {
+				return err
+			}
+		}
+		err := sup.untilOrdered(ctx, func(ctx context.Context) error { return daemon(ctx, cfg) })
+		if ctx.Err() == nil && !sup.hasOrder() && (pgmonitor.Unusable(err) || journal.Damaged(err)) {
+			if failed := sup.standBy(ctx, ctl.CopyUnusable, err, sup.linger); failed != nil {
+				sup.log.Debug("stopped waiting for mtmctl reinit", logkey.Error, failed)
+			}
+		}
+		if ctx.Err() != nil || !sup.hasOrder() {
+			return err
+		}
+	}
+}
+
+// reloaded keeps a new daemon from losing what SIGHUP has changed. The node must stay the one that was discarded.
+func (sup *Supervisor) reloaded(last config.Config, reload func() (config.Config, error)) config.Config {
+	cfg, err := reload()
+	if err != nil || cfg.NodeID != last.NodeID || cfg.Cluster != last.Cluster || cfg.DataDir != last.DataDir || cfg.Postgres != last.Postgres {
+		return last
+	}
+	return cfg
+}
+
+// ForgetCluster has the journal discarded, and the daemon started anew to wait for a cluster. PostgreSQL is left alone. The order is
+// durable when it returns, and ends the running daemon's context.
+func (sup *Supervisor) ForgetCluster() error {
+	sup.ordering.Lock()
+	defer sup.ordering.Unlock()
+	if sup.hasOrder() {
+		return nil
+	}
+	return sup.order(journalOnly)
+}
+
+// scope is what an order destroys. It is the content of the order's file.
+type scope string
+
+const (
+	journalOnly        scope = "journal\n"
+	databaseAndJournal scope = "database and journal\n"
+)
+
+func (sup *Supervisor) order(what scope) error {
+	if err := sup.writeFile(orderFile, []byte(what)); err != nil {
+		return err
+	}
+	notify(sup.ordered)
+	return nil
+}
+
+// untilOrdered runs daemon with a context that an order ends.
+func (sup *Supervisor) untilOrdered(ctx context.Context, daemon func(context.Context) error) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() {
+		select {
+		case <-sup.ordered:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return daemon(ctx)
+}
+
+// linger returns when there is an order, or when mtmctl has not called for a while.
+func (sup *Supervisor) linger(ctx context.Context, _ func(error)) error {
+	for wait := lingerUnasked; ; wait = lingerAsked {
+		select {
+		case <-sup.asked:
+		case <-sup.ordered:
+			return nil
+		case <-time.After(wait):
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// discard carries out the order. It tries until PostgreSQL lets it, and tells report why it does not.
+func (sup *Supervisor) discard(ctx context.Context, report func(error)) error {
+	what, err := os.ReadFile(sup.path(orderFile))
+	if err != nil {
+		return err
+	}
+	sup.log.Warn("discarding the node's stored state, as mtmctl has ordered", "what", strings.TrimSpace(string(what)))
+	fault.Point("reinit-ordered")
+	err = journal.Discard(sup.cfg.DataDir, func() error {
+		for said := ""; scope(what) == databaseAndJournal; {
+			err := sup.discardDatabase(ctx)
+			if err == nil {
+				fault.Point("reinit-database")
+				return nil
+			}
+			if report(err); err.Error() != said {
+				said = err.Error()
+				sup.log.Warn("could not discard the database yet; retrying", logkey.Error, err)
+			}
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(localpg.Retry):
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if scope(what) == journalOnly { // they would mislead a node of another cluster
+		if err := os.RemoveAll(sup.path(positionsFile)); err != nil {
+			return err
+		}
+	}
+	fault.Point("reinit-journal")
+	sup.ordering.Lock()
+	defer sup.ordering.Unlock()
+	for _, signal := range []chan struct{}{sup.ordered, sup.asked} {
+		select {
+		case <-signal:
+		default:
+		}
+	}
+	if err := os.Remove(sup.path(orderFile)); err != nil {
+		return err
+	}
+	return syncDir(sup.cfg.DataDir)
+}
+
+func (sup *Supervisor) discardDatabase(ctx context.Context) error {
+	target, err := initcopy.NewTarget(ctx, sup.cfg.Postgres)
+	if err != nil {
+		return err
+	}
+	return target.Discard(ctx, func(conn *pgx.Conn) error {
+		if err := sup.savePositions(ctx, conn); err != nil { // a damaged database must go all the same
+			sup.log.Warn("could not save the positions of the old copy's sequences", logkey.Error, err)
+		}
+		fault.Point("reinit-vacated")
+		return ctx.Err()
+	})
+}
+
+func (sup *Supervisor) path(name string) string { return filepath.Join(sup.cfg.DataDir, name) }
+
+// hasOrder is false if data_dir cannot be read: opening the journal reports that.
+func (sup *Supervisor) hasOrder() bool {
+	_, err := os.Stat(sup.path(orderFile))
+	return err == nil
+}
+
+// writeFile replaces a file in data_dir atomically and durably.
+func (sup *Supervisor) writeFile(name string, text []byte) error {
+	temp := sup.path(name + ".new")
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return fmt.Errorf("write %s: %w", temp, err)
+	}
+	if err := os.Rename(temp, sup.path(name)); err != nil {
+		return err
+	}
+	return syncDir(sup.cfg.DataDir)
+}
+
+func syncDir(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+func notify(signal chan<- struct{}) {
+	select {
+	case signal <- struct{}{}:
+	default:
+	}
+}

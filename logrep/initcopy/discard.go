@@ -1,0 +1,133 @@
+package initcopy
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// This file replaces a node's old copy by an empty database, in two steps: PrepareBlank destroys nothing, and Discard does nothing
+// unless PrepareBlank has run on this server.
+
+// blank is the database that takes the place of an old copy.
+const blank = "mtm_blank"
+
+// Locale is how a database stores and compares text.
+type Locale struct {
+	Encoding string
+	Provider string // libc, icu or builtin
+	Collate  string
+	Ctype    string
+	Locale   string // of icu and builtin
+}
+
+// Presence is what a target's server holds under the name of the database.
+type Presence struct {
+	Database    string
+	Exists      bool // and is not half dropped
+	Bytes       int64
+	ActiveSlots []string // users' logical slots in use, which keep it from being dropped
+	OtherCopies []string // other databases with a slot of mtm
+}
+
+// ourSlot is the condition that a row of pg_replication_slots is mtm's.
+const ourSlot = `slot_name ~ '^mtm(_.*)?$'`
+
+// Presence looks at the database from outside, so it need not exist.
+func (t *Target) Presence(ctx context.Context) (p Presence, err error) {
+	p.Database = t.database
+	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, `SELECT d.oid IS NOT NULL, coalesce(pg_database_size(d.oid), 0),
+				ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE datoid = d.oid AND active AND NOT `+ourSlot+` ORDER BY 1),
+				ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE database <> $1 AND `+ourSlot+` ORDER BY 1)
+			FROM (SELECT) one LEFT JOIN pg_database d ON datname = $1 AND datconnlimit <> -2`, // -2: DROP DATABASE was interrupted
+			t.database).Scan(&p.Exists, &p.Bytes, &p.ActiveSlots, &p.OtherCopies)
+	})
+	return p, err
+}
+
+// Visit runs f in a session with the database if p says that it exists, else with another database of the server.
+func (t *Target) Visit(ctx context.Context, p Presence, f func(*pgx.Conn) error) error {
+	if p.Exists {
+		return session(ctx, t.dsn, "", f)
+	}
+	return t.elsewhere(ctx, f)
+}
+
+// PrepareBlank creates the empty database that Discard puts in place, in the tablespace of the old one.
+func (t *Target) PrepareBlank(ctx context.Context, l Locale) error {
+	sql := fmt.Sprintf("CREATE DATABASE %s TEMPLATE template0 ENCODING %s LOCALE_PROVIDER %s LC_COLLATE %s LC_CTYPE %s", ident(blank),
+		mtm.QuoteLiteral(l.Encoding), mtm.QuoteLiteral(l.Provider), mtm.QuoteLiteral(l.Collate), mtm.QuoteLiteral(l.Ctype))
+	switch l.Provider {
+	case "icu":
+		sql += " ICU_LOCALE " + mtm.QuoteLiteral(l.Locale)
+	case "builtin":
+		sql += " BUILTIN_LOCALE " + mtm.QuoteLiteral(l.Locale)
+	}
+	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
+		spaces, err := names(ctx, conn, "SELECT spcname::text FROM pg_database d JOIN pg_tablespace s ON s.oid = dattablespace WHERE datname = "+
+			mtm.QuoteLiteral(t.database))
+		if err != nil {
+			return err
+		}
+		for _, name := range spaces {
+			sql += " TABLESPACE " + ident(name)
+		}
+		if err := drop(ctx, conn, blank); err != nil {
+			return err
+		}
+		return run(ctx, conn, durable, sql)
+	})
+}
+
+// durable makes a session wait for the disk: the caller records elsewhere that the work is done.
+const durable = "SET synchronous_commit = local"
+
+// Discard destroys the database with its prepared transactions, slots and mtm's replication origins, and gives its name to the one of
+// PrepareBlank. last may read the database when no transaction holds a lock there any more. Discard may be repeated.
+func (t *Target) Discard(ctx context.Context, last func(*pgx.Conn) error) error {
+	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
+		ready, err := names(ctx, conn, "SELECT datname::text FROM pg_database WHERE datname = "+mtm.QuoteLiteral(blank))
+		if err != nil || len(ready) == 0 {
+			return err
+		}
+		if err := t.vacate(ctx, last); err != nil {
+			return err
+		}
+		for _, database := range []string{t.database, filling, before} {
+			if err := drop(ctx, conn, database); err != nil {
+				return err
+			}
+		}
+		err = run(ctx, conn, durable, `SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname ~ '^mtm([^a-z].*)?$'`)
+		if err != nil {
+			return err
+		}
+		return t.alone(ctx, conn, blank, rename(blank, t.database))
+	})
+}
+
+// vacate ends the sessions and the prepared transactions of the database, if it exists.
+func (t *Target) vacate(ctx context.Context, last func(*pgx.Conn) error) error {
+	p, err := t.Presence(ctx)
+	if err != nil || !p.Exists {
+		return err
+	}
+	return t.Visit(ctx, p, func(conn *pgx.Conn) error {
+		err := run(ctx, conn, "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
+		if err != nil {
+			return err
+		}
+		rollbacks, err := names(ctx, conn, "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database()")
+		if err != nil {
+			return err
+		}
+		if err := run(ctx, conn, rollbacks...); err != nil {
+			return err
+		}
+		return last(conn)
+	})
+}
