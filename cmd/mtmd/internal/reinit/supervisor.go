@@ -19,6 +19,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/pgmonitor"
+	"mtm/cmd/mtmd/internal/repair"
 	"mtm/coordinator/journal"
 	"mtm/logrep/initcopy"
 )
@@ -168,6 +169,9 @@ func (sup *Supervisor) discard(ctx context.Context, report func(error)) error {
 		if err := os.RemoveAll(sup.path(positionsFile)); err != nil {
 			return err
 		}
+	}
+	if err := repair.ForgetIncidents(sup.cfg.DataDir); err != nil {
+		return err
 	}
 	fault.Point("reinit-journal")
 	sup.ordering.Lock()
