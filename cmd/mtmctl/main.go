@@ -171,6 +171,7 @@ Exit codes:
 
 		// Disasters
 		newForceQuorum(),
+		newReinit(),
 		newVerify(),
 		newFinishRestore(),
 

@@ -27,6 +27,7 @@ import (
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/quorum"
+	"mtm/cmd/mtmd/internal/reinit"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
@@ -48,6 +49,7 @@ type daemon struct {
 	journal  *journal.Journal
 	events   *events.Log
 	store    *store.Store
+	reinit   *reinit.Supervisor
 	pg       *localpg.Server
 	engine   *engine.Engine
 	locks    *lockwatch.Watcher

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
@@ -14,6 +15,7 @@ import (
 
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/cmd/mtmd/internal/reinit"
 )
 
 // version is set at link time.
@@ -91,21 +93,29 @@ func run(cfg config.Config, reload func() (config.Config, error)) error {
 	}
 	level.Set(l)
 	log := newLogger(cfg, level)
-	d, err := newDaemon(cfg, log)
-	if err != nil {
-		return err
-	}
-	defer d.close()
 	collectSeldom()
+	var running atomic.Pointer[daemon]
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
 	go func() { // ends with the process
 		for range hup {
-			d.reload(reload, level)
+			if d := running.Load(); d != nil {
+				d.reload(reload, level)
+			}
 		}
 	}()
-	err = d.Run(ctx)
+	supervisor := reinit.New(cfg, version, log)
+	err = supervisor.Run(ctx, reload, func(ctx context.Context, cfg config.Config) error {
+		d, err := newDaemon(cfg, log, supervisor)
+		if err != nil {
+			return err
+		}
+		defer d.close()
+		running.Store(d)
+		defer running.Store(nil)
+		return d.Run(ctx)
+	})
 	_, _ = sd.SdNotify(false, sd.SdNotifyStopping)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info("stopped")

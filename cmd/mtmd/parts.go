@@ -28,6 +28,7 @@ import (
 	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/quorum"
+	"mtm/cmd/mtmd/internal/reinit"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
@@ -44,7 +45,7 @@ import (
 )
 
 // newDaemon opens the journal and makes the parts that live as long as the process, each after those that it needs. None runs yet.
-func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
+func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Supervisor) (*daemon, error) {
 	before, synced := fault.Disk()
 	j, err := journal.Open(cfg.DataDir, journal.Options{
 		Retention: journal.Retention{Size: cfg.RetentionSize, Age: cfg.RetentionTime}, Logger: log, Before: before, Synced: synced,
@@ -54,7 +55,7 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	}
 	history := events.Open(cfg.DataDir, cfg.NodeID, log)
 	log = history.Logger()
-	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j}
+	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
 	incidents := repair.OpenIncidents(cfg.DataDir, log)
@@ -67,7 +68,7 @@ func newDaemon(cfg config.Config, log *slog.Logger) (*daemon, error) {
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
-		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Log: log,
+		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Positions: supervisor.Positions, Log: log,
 	})
 	d.locks = lockwatch.New(lockwatch.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,
@@ -137,6 +138,7 @@ func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error 
 	err = d.runParts(ctx, cluster, restored, pg.Outdated)
 	if d.engine.Stopping() {
 		d.monitor.NoteEnd(context.WithoutCancel(ctx))
+		d.reinit.NoteEnd(context.WithoutCancel(ctx), d.pg.Connect)
 	}
 	return err
 }
@@ -214,6 +216,7 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
 	d.reporter.Register(s)
+	d.reinit.Register(s, d.store, d.engine.Status)
 	d.locks.Register(s)
 	d.drain.Register(s)
 	d.quorum.Register(s)

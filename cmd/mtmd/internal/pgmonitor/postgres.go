@@ -39,6 +39,9 @@ func (mon *Monitor) meetPostgres(ctx context.Context, cluster *store.Cluster) (F
 		if err == nil {
 			return facts, nil
 		}
+		if _, hinted := errors.AsType[*goneBackError](err); Unusable(err) && !hinted {
+			return facts, fmt.Errorf("setting postgres: %w; if the node's database is lost, %s", err, store.AddAnew)
+		}
 		if permanent(err) {
 			return facts, fmt.Errorf("setting postgres: %w", err)
 		}
@@ -66,7 +69,7 @@ func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, 
 	}
 	if f.SystemID != cluster.SystemIdentifier {
 		return f, &goneBackError{fmt.Errorf("PostgreSQL (system identifier %s) is not the server that the journal in %s belongs to (%s): "+
-			"they must be kept, and restored, together", f.SystemID, mon.cfg.DataDir, cluster.SystemIdentifier)}
+			"they must be kept, and restored, together; for a fresh copy on this server, %s", f.SystemID, mon.cfg.DataDir, cluster.SystemIdentifier, store.AddAnew)}
 	}
 	if err := mon.meetJournal(ctx, conn); err != nil { // first: an older copy may take a sound PostgreSQL for another one
 		return f, err
