@@ -287,6 +287,9 @@ func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
 		return t.abort()
 	}
 	t, err := s.withUser(gid, t)
+	if err == nil && s.uncovered(t, lsn) {
+		err = errUncovered
+	}
 	if refusal, is := err.(*mtm.Error); is {
 		s.mu.Lock()
 		s.delivered = lsn
@@ -327,9 +330,15 @@ func (s *captureStream) heldOpen(t *capturedTxn) error {
 	}
 	t.told = true
 	t.flags |= mtm.PayloadStreamed
+	var refusal *mtm.Error
 	if len(t.orders) > 0 || len(t.announced) > 0 {
+		refusal = errHeldOrder
+	} else if len(t.coverage.uncovered) > 0 {
+		refusal = errUncovered
+	}
+	if refusal != nil {
 		s.decoded(t.open)
-		s.sink.Refused(t.open, 0, errHeldOrder)
+		s.sink.Refused(t.open, 0, refusal)
 		err := t.abort()
 		t.out = nil
 		return err
@@ -357,6 +366,8 @@ func (s *captureStream) committed(t *capturedTxn, end mtm.LSN) error {
 		s.incident(fmt.Sprintf("transaction %v changed %s during COMMIT: that change is on this node only", t.open, t.table))
 	} else if t.replicated() && !t.origin && !t.imported && t.open.IsZero() && (!t.claims || end > s.began) {
 		s.incident(fmt.Sprintf("a transaction committed directly in PostgreSQL changed %s: that change is on this node only", t.table))
+	} else if s.uncovered(t, end) {
+		s.incident("a session changed mtm.ddl_open and ran DDL: that change is on this node only")
 	}
 	return nil
 }

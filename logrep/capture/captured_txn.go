@@ -45,6 +45,7 @@ type capturedTxn struct {
 	emitted   bool   // it holds a logical message of its client's
 	beforeXID uint32 // the subtransaction that set before
 	messages  streamedMessages
+	coverage  coverage
 
 	announced []announcement // of what users prepared
 	orders    map[uint32]int // how many it holds of what is to become of such transactions, by sub-transaction
@@ -101,13 +102,18 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
+		t.coverage.set(true, subxid)
 		m.Content = ddl.RunningStatement(m.Content)
 		t.ddl, t.ddlXID, t.before = logicalBody(m), subxid, false
 		return nil
 	case payload.PrefixDDLBefore, payload.PrefixDDLRun:
 		t.before, t.beforeXID = m.Prefix == payload.PrefixDDLBefore, subxid
 		return nil
+	case payload.PrefixCovered:
+		t.coverage.claim(subxid)
+		return nil
 	case payload.PrefixDDLEnd:
+		t.coverage.set(false, subxid)
 		if scope := string(m.Content); t.ddl != nil && (scope == payload.ScopeTemporary || scope == payload.ScopeNothing) {
 			t.ddl = nil // it is about this session's own objects, or IF EXISTS found none
 			return nil
@@ -208,6 +214,7 @@ func (t *capturedTxn) rollbackTo(subxid uint32) {
 	}
 	t.before = t.before && t.beforeXID != subxid
 	t.messages.abort(subxid)
+	t.coverage.rollbackTo(subxid)
 	t.announced = slices.DeleteFunc(t.announced, func(a announcement) bool { return a.subxid == subxid })
 	t.aborted = append(t.aborted, subxid)
 }
