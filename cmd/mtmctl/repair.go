@@ -181,9 +181,10 @@ func (r *repairer) compare(ctx context.Context) error {
 // repairRows plans, asks, repairs, and compares again.
 func (r *repairer) repairRows(ctx context.Context) error {
 	var plan []tableRepair
+	source := slices.Index(r.ids, r.from)
 	for _, t := range r.result.Differing {
-		for _, id := range r.ids {
-			if id == r.from {
+		for i, id := range r.ids {
+			if i == source || !t.More && !slices.ContainsFunc(t.Rows, func(d verify.Difference) bool { return d.Undecided || d.On[i] != d.On[source] }) {
 				continue
 			}
 			step, err := r.repairTable(ctx, t.Name, id, true)

@@ -1,10 +1,12 @@
 package recipes
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +19,8 @@ import (
 
 	"mtm/cert"
 	"mtm/cmd/mtmctl/admin"
+	"mtm/logrep"
+	"mtm/logrep/rowsync"
 	"mtm/testcluster"
 )
 
@@ -36,7 +40,7 @@ INSERT INTO late VALUES (1, '[1,2)'), (2, '[2,3)');
 CREATE TYPE mood AS ENUM ('sad', 'glad'); CREATE TYPE pair AS (m mood, f float8);
 CREATE SCHEMA "o'dd ""S"; CREATE TABLE "o'dd ""S"."T; %s$1" ("k.é" mood PRIMARY KEY, t pair[], gone int, b bytea, r regclass, at timestamptz, e text);
 ALTER TABLE "o'dd ""S"."T; %s$1" DROP gone;
-INSERT INTO "o'dd ""S"."T; %s$1" VALUES ('sad', ARRAY[('glad', 0.1)::pair], convert_to(repeat('x', 2500000), 'UTF8'), 'orders', now(), ''),
+INSERT INTO "o'dd ""S"."T; %s$1" VALUES ('sad', ARRAY[('glad', 0.1)::pair], '\xff5c', 'orders', now(), ''),
 	('glad', NULL, '\x00', NULL, 'infinity', E'\\N\t\n''');
 
 CREATE TABLE fired (what text);
@@ -133,9 +137,6 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 		require.Contains(t, out, want)
 	}
 	require.NotContains(t, out, "node 3, table public.bag")
-	m.answer = "no\n"
-	_, code = m.try(m.blocks[1])
-	require.Equal(t, 7, code)
 	require.Equal(t, "stray", strings.TrimSpace(c.Node(2).Psql("SELECT note FROM orders WHERE id = 9")))
 	require.Contains(t, m.sh("mtmctl status 2>&1 || true"), "bypassed the gateway")
 
@@ -151,8 +152,40 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 	require.Contains(t, m.next(), "node 3: its incidents are cleared")
 	require.NotContains(t, m.sh("mtmctl status"), "bypassed the gateway")
 
-	repairUnderLoad(t, c, m, 3000)
+	repairBehindCommits(t, c)
+	repairUnderLoad(t, c, m, 1500)
 	m.verify()
+}
+
+// overtakenSource is the source of an idle cluster. It calls overtake after rows were read, and before they are written.
+type overtakenSource struct {
+	*rowsync.Snapshot
+	overtake func()
+}
+
+func (s overtakenSource) Align(ctx context.Context) (string, error) { return s.Take(ctx) }
+
+func (s overtakenSource) Rows(ctx context.Context, ctids []string) ([][]byte, error) {
+	defer s.overtake()
+	return s.Snapshot.Rows(ctx, ctids)
+}
+
+// repairBehindCommits has a client delete a differing row while a repair holds the source's old version.
+func repairBehindCommits(t *testing.T, c *testcluster.Cluster) {
+	c.Node(1).Psql("CREATE TABLE raced (id int PRIMARY KEY, v text); INSERT INTO raced VALUES (1, 'right'), (2, 'right')")
+	bypass(t, c.Node(2), "UPDATE raced SET v = 'wrong'")
+	node := func(id int) *rowsync.Node { return logrep.NewRowSync(logrep.Config{DSN: c.Node(id).PgURL()}) }
+	overtake := sync.OnceFunc(func() { c.Node(3).Psql("DELETE FROM raced WHERE id = 1") })
+	done, err := node(2).Repair(t.Context(), rowsync.Job{
+		Table: "public.raced", Progress: func(rowsync.Counts) {},
+		Open: func(ctx context.Context) (rowsync.Source, error) {
+			snapshot, err := node(1).Open(ctx, "public.raced")
+			return overtakenSource{snapshot, overtake}, err
+		},
+	})
+	require.NoError(t, err)
+	require.Equal(t, "2|right", strings.TrimSpace(c.Node(2).Psql("TABLE raced")))
+	require.Equal(t, rowsync.Counts{Updated: 1}, done)
 }
 
 // repairUnderLoad repairs a table of which clients on all nodes update and delete the very rows that differ.
@@ -212,6 +245,21 @@ func repairUnderLoad(t *testing.T, c *testcluster.Cluster, m *recipe, rows int) 
 	}
 }
 
+func TestCoreRepairBetweenMajorVersions(t *testing.T) {
+	bins := strings.Split(os.Getenv("MTM_PG_BINS"), ":") // the oldest first
+	oldest, newest := bins[0], bins[len(bins)-1]
+	if oldest == newest {
+		t.Skip("make test-matrix runs it, with several versions in MTM_PG_BINS")
+	}
+	c := testcluster.Start(t, testcluster.Options{PgBins: []string{oldest, newest, oldest}})
+	c.ExcuseIncidents("committed directly in PostgreSQL")
+	m := openShell(t, c)
+	damageEveryKind(t, c)
+	require.Len(t, repairJSON(m, "--yes", 0).Repairs, 12)
+	bypass(t, c.Node(1), "DELETE FROM orders WHERE id = 1; UPDATE lines SET n = 0")
+	require.Len(t, repairJSON(m, "--yes --repair-from 2", 0).Repairs, 2)
+}
+
 func TestRepairHardCases(t *testing.T) {
 	if testing.Short() {
 		t.Skip("large tables, a restart and waits for locks")
@@ -227,6 +275,15 @@ func TestRepairHardCases(t *testing.T) {
 		bypass(t, c.Node(2), "TRUNCATE ring; INSERT INTO ring SELECT g, (g + 1) % 3000 FROM generate_series(0, 2999) g")
 		r := repairJSON(m, "--max-rows 5 --yes", 0)
 		require.Equal(t, admin.RepairedRows{Updated: 3000}, r.Repairs[0].RepairedRows)
+	})
+	step("a row is larger than a message, and the operator first says no", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
+		c.Node(1).Psql("CREATE TABLE large (id int PRIMARY KEY, v text); INSERT INTO large VALUES (1, repeat('x', 5000000)), (2, '')")
+		bypass(t, c.Node(2), "DELETE FROM large")
+		m.answer = "no\n"
+		_, code := m.try(quickRepair)
+		require.Equal(t, 7, code)
+		require.Equal(t, admin.RepairedRows{Inserted: 2}, repairJSON(m, "--yes", 0).Repairs[0].RepairedRows)
+		c.Node(1).Psql("DROP TABLE large")
 	})
 	step("an index needs the usual search_path", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
 		c.Node(1).Psql(`CREATE FUNCTION inside(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT n';

@@ -67,12 +67,6 @@ func (in *Incidents) Record(text string) {
 	}
 }
 
-// Forget clears all incidents, for a node whose database is replaced.
-func (in *Incidents) Forget() error {
-	_, err := in.clear(in.now.Load().Total)
-	return err
-}
-
 // Problems returns the warning of a node with incidents that were not cleared.
 func (in *Incidents) Problems() []overview.Warning {
 	r := in.now.Load()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"sync"
 	"time"
 
@@ -146,6 +147,12 @@ func (svc *Service) whileBothOnline(ctx context.Context, source mtm.NodeID) (_ c
 		}
 	})
 	return ctx, func() { cancel(nil); watcher.Wait() }
+}
+
+// ForgetIncidents is for a node that belongs to no cluster: its earlier incidents say nothing about the data that it will get.
+func (svc *Service) ForgetIncidents() error {
+	_, err := svc.cfg.Incidents.clear(math.MaxUint64)
+	return err
 }
 
 // GetIncidents implements the service Repair.
