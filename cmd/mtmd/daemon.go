@@ -136,7 +136,7 @@ func (d *daemon) serve(ctx context.Context) error {
 // live goes through the phases.
 func (d *daemon) live(ctx context.Context, cluster *store.Cluster) error {
 	if cluster == nil {
-		if err := d.members.Tidy(ctx); err != nil {
+		if err := errors.Join(d.members.Tidy(ctx), d.repair.ForgetIncidents()); err != nil {
 			return err
 		}
 	}

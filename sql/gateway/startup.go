@@ -213,7 +213,7 @@ func (st *startup) guarded() []byte {
 		case p[0] == "options": // in this case only; names of settings may have any
 			p[1] = strings.TrimRight(p[1], " ") + " " + guardOption
 			option = true
-		case strings.ToLower(p[0]) == "default_transaction_read_only":
+		case strings.ToLower(p[0]) == "default_transaction_read_only", strings.ToLower(p[0]) == "mtm.gateway":
 			continue
 		}
 		b = wire.CString(wire.CString(b, p[0]), p[1])

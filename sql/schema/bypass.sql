@@ -205,6 +205,9 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.watch_ddl_start() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF current_setting('mtm.gateway', true) <> 'on' THEN -- a client may have set it: the value at login counts
+        PERFORM set_config('mtm.gateway', NULL, true);
+    END IF;
     IF current_setting('mtm.gateway', true) = 'on' THEN
         PERFORM mtm.set_watch_depth(coalesce(nullif(current_setting('mtm.watch_depth', true), '')::int, 0) + 1);
     ELSIF current_setting('mtm.index_build', true) <> '' THEN

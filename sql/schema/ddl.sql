@@ -161,6 +161,9 @@ BEGIN
                 DETAIL = 'The change would not be replicated.', HINT = 'Set session_replication_role to origin first, or run the statement by itself.';
         END IF;
     END IF;
+    IF permanent AND current_setting('mtm.ddl_open', true) <> '' THEN -- if that is a client's doing, capture must see it before the commit
+        PERFORM set_config('mtm.ddl_nested', 'on', true);
+    END IF;
     IF permanent OR coalesce(current_setting('mtm.ddl_scope', true), '') IN ('', 'nothing') THEN
         PERFORM set_config('mtm.ddl_scope', CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END, true);
     END IF;
@@ -295,6 +298,9 @@ BEGIN
         END IF;
     END IF;
     IF current_setting('mtm.ddl_open', true) <> '' THEN -- told, or part of what was
+        IF current_setting('mtm.gateway', true) = 'on' AND tg_tag <> 'REINDEX' THEN -- anybody can set it, so capture checks that
+            PERFORM mtm.say('mtm.covered', '');
+        END IF;
         n := nullif(current_setting('mtm.ddl_depth', true), '');
         PERFORM set_config('mtm.ddl_depth', (n + 1)::text, true);
         IF current_setting('mtm.ddl_before', true) = 'on' THEN
