@@ -189,10 +189,11 @@ func TestStatusNamesRareCauses(t *testing.T) {
 	m.awaitOutput("mtmctl check", 1, "node 3: .*is an older copy")
 	c.Node(3).KillMtmd()
 	m.sh(fmt.Sprintf("rm -r %[1]s; mv new %[1]s", dataDir))
+	c.Node(3).StartMtmd()
+	m.sh("mtmctl wait healthy")
 
 	m.sh(`cp -a "$MTM_CERT_DIR" good; mtmctl cert init --dir other --cluster dev; mtmctl cert issue --dir other --node 3; cp other/node-3.* "$MTM_CERT_DIR"`)
-	c.Node(3).LaunchMtmd()
-	m.awaitOutput("mtmctl check", 1, "node 3: its certificate is refused .*unknown authority")
+	m.awaitOutput("mtmctl check", 1, "node 3: .*its certificate is refused .*unknown authority")
 	m.awaitOutput("mtmctl crosscheck", 3, "node 1 does not reach node 3 .*its certificate is refused")
 	m.sh(`cp good/node-3.* "$MTM_CERT_DIR"; mtmctl wait healthy`)
 

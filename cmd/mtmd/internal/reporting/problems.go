@@ -1,7 +1,6 @@
 package reporting
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -86,8 +85,12 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 	case s == nil && told != "":
 		return []overview.Warning{warn(overview.CodeNotServing, told, "")}
 	case s == nil:
+	case s.Superseded:
+		return []overview.Warning{warn(overview.CodeDropped, engine.SupersededDetail, fmt.Sprintf("mtmctl reinit %d gives it a fresh copy.", s.ID))}
+	case s.Sealed:
+		return []overview.Warning{warn(overview.CodeNotServing, engine.SealedDetail, "")}
 	case s.Dropped:
-		return []overview.Warning{warn(overview.CodeDropped, cmp.Or(told, engine.DroppedDetail), "Stop its mtmd, and remove it from --node and MTM_NODES.")}
+		return []overview.Warning{warn(overview.CodeDropped, engine.DroppedDetail, "Stop its mtmd, and remove it from --node and MTM_NODES.")}
 	case s.Truncated:
 		return []overview.Warning{warn(overview.CodeTooFarBehind, engine.TruncatedDetail, "")}
 	case s.NoSlot:

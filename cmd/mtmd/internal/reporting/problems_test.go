@@ -106,3 +106,14 @@ func TestOverviewIsCached(t *testing.T) {
 	rep.cache.last.Time = time.Now().Add(-overviewFresh)
 	require.Len(t, rep.Overview(t.Context()).Events, 1)
 }
+
+func TestStatesOfTheCoreAreNamed(t *testing.T) {
+	for detail, s := range map[string]coordinator.Status{
+		engine.DroppedDetail: {Dropped: true}, engine.SupersededDetail: {Dropped: true, Superseded: true},
+		engine.SealedDetail: {Sealed: true}, engine.TruncatedDetail: {Truncated: true},
+	} {
+		r := reporterOf(t, s).Report()
+		require.Equal(t, detail, r.Detail)
+		require.True(t, r.Problems[0].StopsNode())
+	}
+}
