@@ -46,6 +46,9 @@ func TestTarballRunsADevCluster(t *testing.T) {
 }
 
 func TestMakeInstall(t *testing.T) {
+	if testing.Short() {
+		t.Skip("links both programs again; the tarball is made by the same script")
+	}
 	t.Parallel()
 	dir := t.TempDir()
 	require.NoError(t, runMake("install", "BIN="+filepath.Join(dir, "bin"), "DESTDIR="+filepath.Join(dir, "a stage"), "PREFIX=/opt/mtm"))
