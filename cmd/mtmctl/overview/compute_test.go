@@ -52,10 +52,12 @@ func TestWarningsNameTheCause(t *testing.T) {
 		codes   []Code
 		first   string
 	}{
-		"well":                    {[]Answer{says(1, ""), says(2, ""), says(3, "")}, OK, nil, ""},
-		"postgres down":           {rest(problem(CodePostgresDown), ""), Warn, []Code{CodePostgresDown}, "node 3: why"},
-		"too far behind":          {rest(problem(CodeTooFarBehind), ""), Warn, []Code{CodeTooFarBehind}, "node 3: why"},
-		"drained":                 {rest(problem(CodeDraining), ""), Warn, []Code{CodeDraining}, "node 3: why"},
+		"well":           {[]Answer{says(1, ""), says(2, ""), says(3, "")}, OK, nil, ""},
+		"postgres down":  {rest(problem(CodePostgresDown), ""), Warn, []Code{CodePostgresDown}, "node 3: why"},
+		"too far behind": {rest(problem(CodeTooFarBehind), ""), Warn, []Code{CodeTooFarBehind}, "node 3: why"},
+		"drained":        {rest(problem(CodeDraining), ""), Warn, []Code{CodeDraining}, "node 3: why"},
+		"awaits reinit": {rest(Answer{Status: json.RawMessage(`{"node_id": 3, "cluster": "shop", "status": "disabled", "detail": "older copy"}`)}, ""),
+			Warn, []Code{CodeNotServing}, "node 3: older copy"},
 		"killed":                  {rest(silent(3, errRefused), ""), Warn, []Code{CodeUnreachable}, "mtmd is not running"},
 		"hangs":                   {rest(silent(3, context.DeadlineExceeded), ""), Warn, []Code{CodeUnreachable}, "no answer in time"},
 		"stopped":                 {rest(silent(3, errRefused), `, "exit": {"age_seconds": 300}`), Warn, []Code{CodeMtmdStopped}, "stopped 5 min ago"},

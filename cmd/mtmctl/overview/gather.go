@@ -97,5 +97,8 @@ func (a Answer) report() (*report, error) {
 	if err := json.Unmarshal(a.Status, &r); err != nil {
 		return nil, err
 	}
+	if r.Postgres == nil && r.Status == string(mtm.StatusDisabled) && r.Gen == 0 && r.Detail != "" { // an mtmd that runs no member, and says why in words only
+		r.Problems, r.Detail = []Warning{{Severity: Warn, Code: CodeNotServing, Message: r.Detail}}, ""
+	}
 	return &r, nil
 }
