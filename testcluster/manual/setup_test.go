@@ -75,6 +75,7 @@ END
 ` + byHand[1] + `' >/etc/postgresql/*/main/pg_hba.conf
 		sed -i '/^postgres/d' /etc/mtm/mtmd.toml; grep ^postgres /usr/local/share/mtm/mtmd.toml >>/etc/mtm/mtmd.toml`)
 	out = m.run("mtmctl setup")
+	require.Contains(t, out, "--no-block mtmd")
 	require.Contains(t, out, "reload, since it has changed")
 	require.NotRegexp(t, "CREATE|ALTER SYSTEM SET (wal|max_[cpr])|  \\+ ", out)
 }

@@ -37,6 +37,12 @@ func (m *Machine) planService(ctx context.Context) {
 		m.leave("start mtmd: systemctl enable --now %s", unit)
 		return
 	}
+	// With a journal, mtmd may read it for long, or refuse a new PostgreSQL and wait for reinit. It does not become ready meanwhile.
+	if _, err := os.Stat(filepath.Join(m.config.file("data_dir"), "state.db")); err == nil && !m.config.isReferee() {
+		m.addCommand(KindService, "mtmd", "systemctl", "enable", "--now", "--no-block", unit)
+		m.leave("mtmd starts with its old journal: see mtmctl status. If this PostgreSQL is new, run: mtmctl reinit %s", m.config.values["node_id"])
+		return
+	}
 	m.addCommand(KindService, "mtmd", "systemctl", "enable", "--now", unit)
 }
 
