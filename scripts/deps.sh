@@ -59,6 +59,8 @@ unpack_kerberos() {
 
 test_programs() {
 	have chromium || { can_install && install chromium; } || missing+=("chromium (Debian: sudo apt-get install chromium)")
+	have curl || { can_install && install curl; } || missing+=("curl")
+	{ have setpriv && have nsenter; } || missing+=("setpriv and nsenter (Debian: apt-get install util-linux)")
 	have promtool || unpack promtool prometheus || missing+=("promtool, which comes with Prometheus")
 	{ have krb5kdc && have kdb5_util && have kadmin.local && have kinit; } || unpack_kerberos ||
 		missing+=("MIT Kerberos: krb5kdc, kdb5_util, kadmin.local and kinit")
