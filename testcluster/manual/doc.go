@@ -1,7 +1,8 @@
 // Package manual tests docs/install.md and what make dist builds: it extracts the page's commands and runs them as printed. It has tests only.
 //
 // A machine is a mount and PID namespace with private copies of /etc, /usr, /var and /run, so dpkg, useradd, pg_ctlcluster and mtmctl setup are the
-// real ones, and this machine stays as it is. That needs root and Debian's PostgreSQL; the tests are skipped without them, except in CI.
+// real ones, and this machine stays as it is. The tests are skipped where namespaces or mounts are denied, as they are without root, and
+// outside CI also without Debian's PostgreSQL.
 // A machine differs from a real one in these ways, and no others:
 //
 //   - db1 to db4 are loopback addresses. Since the machines share a network, each mtmd.toml has the addresses to listen on before setup runs,

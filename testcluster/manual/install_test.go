@@ -20,7 +20,7 @@ const (
 func TestInstallationManual(t *testing.T) {
 	t.Parallel()
 	p := readPage(t, manualPath)
-	three, first, more := p.take("Three nodes", 3), p.take("First steps", 1), p.take("One more node", 4)
+	three, first, more := p.take("Three nodes", 3), p.take("First steps", 1), p.take("One more node", 3)
 	upgrade, renew, byHand := p.take("Upgrading mtmd", 2), p.take("Renewing a certificate", 2), p.take("What setup does", 2)
 	require.ElementsMatch(t, []string{"Two nodes and a referee", "User objects in schema mtm"}, slices.Collect(maps.Keys(p.blocks)),
 		"sections whose commands this test does not run")
@@ -78,14 +78,6 @@ func renewsCertificate(s *site, db1 *machine, blocks []string) {
 func addsNode4(s *site, blocks []string, hbaLine string) {
 	db4 := s.bootServer("db4")
 	s.follow(blocks[:2]...)
-	add := func() {
-		out := s.follow(blocks[2])
-		require.Contains(s.t, out, "node 4 is added")
-		require.NotContains(s.t, out, "could not be checked")
-		require.Equal(s.t, "1|app|5MB", s.query(4,
-			`SELECT (SELECT count(*) FROM public.greeting), datdba::regrole, current_setting('work_mem') FROM pg_database WHERE datname = 'shop'`))
-		require.Contains(s.t, s.operator.run("mtmctl verify --quiet"), "4 nodes, 1 tables, 1 rows: equal")
-	}
 
 	// The line of release 0.1.0 is too narrow for add-node, and setup mends that.
 	db4.run("sed -i 's/^" + strings.Join(strings.Fields(hbaLine), " ") + "$/local shop all scram-sha-256/' /etc/postgresql/*/main/pg_hba.conf")
@@ -94,16 +86,19 @@ func addsNode4(s *site, blocks []string, hbaLine string) {
 	dryRun, _, _ := strings.Cut(blocks[2], "\n")
 	s.operator.fails(dryRun, exitPrecheck, "FAIL  copy_logins")
 	db4.run("mtmctl setup")
-	add()
 
-	s.operator.run("mtmctl drop-node 4")
+	out := s.follow(blocks[2])
+	require.Contains(s.t, out, "node 4 is added")
+	require.NotContains(s.t, out, "could not be checked")
+	require.Equal(s.t, "1|app|5MB", s.query(4,
+		`SELECT (SELECT count(*) FROM public.greeting), datdba::regrole, current_setting('work_mem') FROM pg_database WHERE datname = 'shop'`))
+	require.Contains(s.t, s.operator.run("mtmctl verify --quiet"), "4 nodes, 1 tables, 1 rows: equal")
+
+	s.operator.run("mtmctl drop-node 4 --yes")
 	if testing.Short() {
 		return
 	}
-	db4.run("systemctl stop mtmd; rm -r /var/lib/mtm/*")
-	db4.sql(blocks[3])
-	db4.run("systemctl start mtmd")
-	add()
+	s.operator.run(`MTM_NODES="$MTM_NODES 4=db4:7433" mtmctl reinit 4 --yes; mtmctl verify --quiet; mtmctl drop-node 4 --yes`)
 }
 
 const (

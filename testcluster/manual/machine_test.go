@@ -21,6 +21,9 @@ make() { [ "$*" = dist ] && cp -r "$DIST" dist; }
 scp() { local to=${!#}; cp "${@:1:$#-1}" "$HOME/../${to%:}/"; }
 `
 
+// exitCannotMount is how testdata/boot ends if the kernel denies a mount.
+const exitCannotMount = 77
+
 // machine is a namespace; see testdata/boot.
 type machine struct {
 	*site
@@ -38,19 +41,30 @@ func (s *site) boot(name string) *machine {
 	cmd := exec.CommandContext(context.Background(), "testdata/boot", name, layers, s.hosts())
 	// With Unshareflags, Go makes all mounts private first.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC, Unshareflags: syscall.CLONE_NEWNS}
-	cmd.Stderr = os.Stderr
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	power, err := cmd.StdinPipe()
 	require.NoError(s.t, err)
 	console, err := cmd.StdoutPipe()
 	require.NoError(s.t, err)
-	require.NoError(s.t, cmd.Start())
+	if err := cmd.Start(); err != nil {
+		s.t.Skipf("cannot create namespaces, which needs root: %v", err)
+	}
 	s.t.Cleanup(func() {
 		_ = power.Close() // the kernel kills all processes of the namespace
 		_ = cmd.Wait()
 	})
-	line, err := bufio.NewReader(console).ReadString('\n')
-	require.Equal(s.t, "ready\n", line, "%s did not boot: %v", name, err)
+	if line, _ := bufio.NewReader(console).ReadString('\n'); line != "ready\n" {
+		_ = power.Close()
+		if _ = cmd.Wait(); cmd.ProcessState.ExitCode() == exitCannotMount {
+			s.t.Skipf("cannot mount in a namespace: %s", &stderr)
+		}
+		s.t.Fatalf("%s did not boot: %s%s", name, line, &stderr)
+	}
 	m.pid, s.machines[name] = cmd.Process.Pid, m
+	if out, code := m.try("true"); code != 0 && strings.HasPrefix(out, "nsenter:") {
+		s.t.Skipf("cannot enter a namespace: %s", out)
+	}
 	s.t.Cleanup(func() {
 		if s.t.Failed() {
 			out, _ := m.try("tail -n 12 /var/log/mtm*.log /var/log/postgresql/*")

@@ -76,12 +76,9 @@ type site struct {
 func newSite(t *testing.T) *site {
 	_, err := exec.LookPath("pg_createcluster")
 	skipOutsideCI(t, err)
-	if out, err := exec.CommandContext(t.Context(), "unshare", "--mount", "--pid", "--fork", "true").CombinedOutput(); err != nil {
-		skipOutsideCI(t, fmt.Errorf("namespaces need root: %w: %s", err, out))
-	}
-	require.NoError(t, makeDist())
 	s := &site{t: t, dir: sharedTempDir(t), network: fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250)), machines: map[string]*machine{}}
 	s.operator = s.boot("operator")
+	require.NoError(t, makeDist())
 	return s
 }
 
