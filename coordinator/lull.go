@@ -25,9 +25,10 @@ const (
 
 // planned is what a node knows of planned changes.
 type planned struct {
-	outing outing
-	outBy  uint64 // when outingWaits ends without a lull
-	lull   bool   // somebody asks for a lull, so the gate is closed
+	outing  outing
+	outBy   uint64 // when outingWaits ends without a lull
+	lull    bool   // somebody asks for a lull, so the gate is closed
+	closing bool   // the last CloseGate was only for that
 }
 
 func (n *Node) stepOut(ev StepOut) {

@@ -51,18 +51,21 @@ func (n *Node) limit() int {
 // checkGate opens the gate when every member is in reach and there is a slot, and closes it when one is not.
 func (n *Node) checkGate() {
 	missing := n.gen.Members.Minus(n.up())
-	may := n.started && missing == 0 && n.online() && !n.noSlot && !n.leaving && n.leavers == 0 && !n.planned.lull
+	may := n.started && missing == 0 && n.online() && !n.noSlot && !n.leaving && n.leavers == 0
+	lull := may && n.planned.lull
 	switch {
-	case may && !n.gateOpen:
-		n.openGate()
-	case !may && n.gateOpen:
-		n.gateOpen = false
+	case may && !lull:
+		if !n.gateOpen {
+			n.openGate()
+		}
+	case n.gateOpen, !may && n.planned.closing && !n.gateClosed:
+		n.gateOpen, n.planned.closing = false, lull
 		n.closes++
 		why := fmt.Sprintf("Nodes %v are out of reach.", missing)
 		if missing == 0 {
 			why = fmt.Sprintf("Nodes %v are being stopped.", n.leavers)
 		}
-		if missing == 0 && n.leavers == 0 {
+		if lull {
 			why = "A node is about to join or leave."
 		}
 		if n.m != nil && n.m.Held() {
@@ -80,7 +83,7 @@ func (n *Node) checkGate() {
 		if n.dropped() {
 			why = "This node was dropped from the cluster."
 		}
-		n.do(CloseGate{Reason: mtm.NotOnline(n.Status().Status, why), Seq: n.closes})
+		n.do(CloseGate{Reason: mtm.NotOnline(n.Status().Status, why), Seq: n.closes, Lull: lull})
 	}
 }
 

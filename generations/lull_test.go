@@ -90,3 +90,18 @@ func TestLateWordsOfALifeThatLeftEndNoLaterLease(t *testing.T) {
 	ms[1].Receive(3, b)
 	require.GreaterOrEqual(t, ms[1].peers[3].promised, ms[3].LeaseEnd())
 }
+
+func TestACampaignEndsWithItsLull(t *testing.T) {
+	ms := returning(t)
+	elapseAll(ms, 30)
+	ms[1].SetQuiet(true)
+	ms[2].SetQuiet(true)
+	carry(ms)
+	ms[3].highest += 5
+	ms[3].Tick(ms[3].now + 1)
+	require.NotNil(t, ms[3].campaign)
+	other := ms[3].State().Gen
+	other.Num++
+	ms[3].Receive(1, mtm.Elected{Gen: other, Donors: other.Members})
+	require.Nil(t, ms[3].campaign, "the members commit again")
+}
