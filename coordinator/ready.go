@@ -67,6 +67,7 @@ type OpenGate struct {
 type CloseGate struct {
 	Reason *mtm.Error // what sessions are told if it lasts
 	Seq    uint64
+	Lull   bool // it is for a lull, so no slow PREPARE may be ended for it; a CloseGate without may follow
 }
 
 // Release lets the gate give another permit: GID, which it gave, is finished on every node that held it. No event

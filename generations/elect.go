@@ -149,7 +149,7 @@ func (m *Machine) learn(g mtm.Generation, donors mtm.NodeSet) {
 	if m.st.Vote.Num <= g.Num {
 		m.st.Barred = 0
 	}
-	if m.campaign != nil && m.campaign.gen.Num <= g.Num {
+	if m.campaign != nil && (m.campaign.gen.Num <= g.Num || m.lull.granted) { // its lull ends with the generation
 		m.campaign = nil
 	}
 	m.probe, m.lull = probing{}, lull{}

@@ -100,6 +100,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
 		Checks: []func() []overview.Warning{incidents.Problems},
+		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
 			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Certs: cfg.CertFiles(),

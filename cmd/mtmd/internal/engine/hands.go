@@ -186,7 +186,9 @@ func (a *actor) act(action coordinator.Action) {
 		a.gate.allow(x)
 	case coordinator.CloseGate:
 		a.gate.forbid(x)
-		a.hurry(x.Seq)
+		if !x.Lull {
+			a.hurry(x.Seq)
+		}
 	case coordinator.Release:
 		a.gate.release()
 	case coordinator.DropPayload:
