@@ -20,6 +20,8 @@ type Access struct {
 	Rules       hba.Rules        // checked before PostgreSQL hears of a client; nil: none are
 	Certificate *tls.Certificate // shown to clients; nil: Config.TLS applies
 	ClientCAs   *x509.CertPool   // the authorities of clients' certificates; nil: no certificate is valid
+	// ChannelBinding offers SCRAM's channel binding to Certificate. Clients then use it unasked, and fail behind a proxy that shows them another.
+	ChannelBinding bool
 	// BackendTLS is used, without Config.BackendTLS, for the logins that PostgreSQL's pg_hba.conf refuses without TLS.
 	BackendTLS *tls.Config
 

@@ -27,7 +27,7 @@ type Client struct {
 // ClientTLS is the state of a client's TLS connection.
 type ClientTLS struct {
 	Version, Cipher uint16              // as in crypto/tls
-	Binding         []byte              // for SCRAM, of the certificate that the client was shown; nil: it has none
+	Binding         []byte              // for SCRAM, of the certificate that the client was shown; nil: none is offered
 	Certificates    []*x509.Certificate // as the client sent them, its own first; not verified
 }
 
@@ -105,8 +105,9 @@ func (s *Server) handshake(ctx context.Context, a *arrival, conn net.Conn, direc
 	if direct && state.NegotiatedProtocol != alpn {
 		return nil, fmt.Errorf("direct TLS without ALPN protocol %q", alpn)
 	}
-	a.client.TLS = &ClientTLS{
-		Version: state.Version, Cipher: state.CipherSuite, Certificates: state.PeerCertificates, Binding: channelBinding(a.access.Certificate),
+	a.client.TLS = &ClientTLS{Version: state.Version, Cipher: state.CipherSuite, Certificates: state.PeerCertificates}
+	if a.access.ChannelBinding {
+		a.client.TLS.Binding = channelBinding(a.access.Certificate)
 	}
 	return secure, nil
 }

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"mtm"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -99,9 +98,7 @@ func (r *authRelay) admit(ctx context.Context, msg []byte) error {
 // forClient is the message by which the client gets a request.
 func (r *authRelay) forClient(ctx context.Context, request authRequest) (msg []byte, err error) {
 	if request.offersSCRAM() {
-		if e := r.beginSCRAM(ctx); e != nil {
-			return nil, e
-		}
+		r.beginSCRAM(ctx)
 	}
 	switch {
 	case r.scram == nil && request.code == authSASL:
@@ -117,22 +114,19 @@ func (r *authRelay) forClient(ctx context.Context, request authRequest) (msg []b
 	return request.message(), err
 }
 
-// beginSCRAM sets up the translation for a client with TLS. Without it such a client can still log in, unbound, if PostgreSQL's
-// connection has no TLS.
-func (r *authRelay) beginSCRAM(ctx context.Context) *mtm.Error {
+// beginSCRAM sets up the translation for a client with TLS, if it is offered channel binding or PostgreSQL's connection has TLS too. If
+// the keys cannot be read, the exchange passes as it is, which may still succeed.
+func (r *authRelay) beginSCRAM(ctx context.Context) {
 	a := r.profile.arrival
-	_, required := r.back.(*tls.Conn)
-	if a.client.TLS == nil || a.client.TLS.Binding == nil && !required {
-		return nil
+	if _, secure := r.back.(*tls.Conn); a.client.TLS == nil || a.client.TLS.Binding == nil && !secure {
+		return
 	}
 	keys, err := r.srv.scramKeysOf(ctx, a.who.user)
-	switch {
-	case err == nil:
-		r.scram = &scramBridge{keys: keys, binding: a.client.TLS.Binding}
-	case required && r.srv.own != nil:
-		return r.srv.cannotLookUp("the role's SCRAM keys", err)
+	if err != nil {
+		r.srv.conf.Log.Warn("could not read a role's SCRAM keys: its client may fail with a channel binding error", keyError, err)
+		return
 	}
-	return nil
+	r.scram = &scramBridge{keys: keys, binding: a.client.TLS.Binding}
 }
 
 // awaitAnswer passes the client's answer on, if one comes before PostgreSQL's next message. It must watch both: only the GSSAPI libraries know

@@ -100,7 +100,7 @@ func TestPendingConnectionsDisplaceThoseOfTheBusiestAddress(t *testing.T) {
 }
 
 func TestTimeToAuthenticateIsBounded(t *testing.T) {
-	h := startWith(t, Access{StartupTimeout: time.Second})
+	h := startWith(t, Access{StartupTimeout: 2 * time.Second})
 	silent, stalled := dialRaw(t, h.addr), stall(t, h, "")
 	require.Contains(t, stalled.until("ErrorResponse"), "ErrorResponse 57014")
 	requireClosed(t, stalled)

@@ -35,14 +35,14 @@ func TestSCRAMWithTLSOnBothSides(t *testing.T) {
 	ca := newAuthority(t)
 	front, _ := ca.issue("gateway")
 	_, files := ca.issue("postgres")
-	access := Access{Certificate: front}
+	access := Access{Certificate: front, ChannelBinding: true}
 	backend := &tls.Config{InsecureSkipVerify: true}
 	plain := startWith(t, access)
 	plain.prepend(t, "postgresql.conf", fmt.Sprintf("ssl = on\nssl_cert_file = '%s'\nssl_key_file = '%s'", giveToPostgres(t, files.Cert), giveToPostgres(t, files.Key)))
 	plain.prepend(t, "pg_hba.conf", "hostssl all secure,unknown all scram-sha-256\nhost all secure all reject")
 	plain.run(t, "create role secure login password 'secret'", "drop role secure")
 	always := startWith(t, access, func(c *Config) { c.BackendTLS = backend })
-	unbindable := start(t, func(c *Config) { c.TLS, c.BackendTLS = certificate(t), backend })
+	unoffered := startWith(t, Access{Certificate: front}, func(c *Config) { c.BackendTLS = backend })
 	access.BackendTLS = backend
 	onDemand := startWith(t, access)
 
@@ -61,8 +61,8 @@ func TestSCRAMWithTLSOnBothSides(t *testing.T) {
 		{onDemand, "user=secure", "t\n"},
 		{onDemand, "user=secure options=-cwork_mem=99", "t\n"},
 		{onDemand, "user=scrammer", "f\n"},
-		{unbindable, "user=secure sslmode=require", "t\n"},
-		{unbindable, "user=secure sslmode=require channel_binding=require", "channel binding is required"},
+		{unoffered, "user=secure sslmode=require", "t\n"},
+		{unoffered, "user=secure sslmode=require channel_binding=require", "channel binding is required"},
 	} {
 		out := libpqLogin(t, c.h, c.params, "PGPASSWORD=secret")
 		if len(c.want) == len("t\n") {

@@ -143,7 +143,7 @@ echo 'ssl = on' >> /var/lib/postgresql/15/main/postgresql.auto.conf
 systemctl reload postgresql
 systemctl restart mtmd
 # on db1
-sed -i '1i client_tls_ca = "%[2]s"' /etc/mtm/mtmd.toml`, both, filepath.Join(s.certs, "ca.crt")))
+sed -i -e '1i client_tls_ca = "%[2]s"' -e '1i client_tls_channel_binding = true' /etc/mtm/mtmd.toml`, both, filepath.Join(s.certs, "ca.crt")))
 	s.reloading(1, "configuration reloaded", func() { s.writeRules(1, both+"host all app,secure,weak 127.0.0.0/30 scram-sha-256") })
 	s.c.WaitOnline()
 	s.sh("mtmctl switchover 2")

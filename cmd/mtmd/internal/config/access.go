@@ -20,7 +20,7 @@ import (
 func readAccess(v *viper.Viper) (a gateway.Access, err error) {
 	a = gateway.Access{
 		MaxClients: v.GetInt("max_client_connections"), MaxPending: v.GetInt("max_pending_connections"),
-		StartupTimeout: v.GetDuration("authentication_timeout"),
+		StartupTimeout: v.GetDuration("authentication_timeout"), ChannelBinding: v.GetBool("client_tls_channel_binding"),
 	}
 	switch {
 	case a.MaxClients < 0:

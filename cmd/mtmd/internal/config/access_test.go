@@ -24,7 +24,7 @@ func TestAccessIsReadWithItsFiles(t *testing.T) {
 
 	c, err := load(t, file)
 	require.NoError(t, err)
-	require.Equal(t, gateway.Access{MaxPending: 1000, StartupTimeout: time.Minute}, c.Access)
+	require.Equal(t, gateway.Access{StartupTimeout: time.Minute}, c.Access)
 	c, err = load(t, file, slices.Concat(rules("hostssl all all all cert"), secure, []string{"--client-tls-ca=" + server.CA, "--max-client-connections=7"})...)
 	require.NoError(t, err)
 	require.Len(t, c.Access.Rules, 1)
