@@ -106,7 +106,9 @@ func (m *Machine) onHeartbeat(from mtm.NodeID, p *peer, b mtm.Heartbeat) {
 	p.beat, p.hasBeaten = b, true
 	m.heardLeave(p, b, before)
 	m.highest = max(m.highest, b.Gen.Num)
-	m.learn(b.Gen, b.Donors)
+	if !m.isHearsay(b) {
+		m.learn(b.Gen, b.Donors)
+	}
 	if b.Leave == mtm.Left {
 		m.considerAll()
 		m.tryCampaign() // who is first in the row need not wait for a tick

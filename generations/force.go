@@ -56,9 +56,15 @@ func (m *Machine) Supersede(g mtm.Generation) {
 	}
 }
 
+// isHearsay reports whether b names a generation of this node's forced epoch without its donors, as a superseded node does. To learn
+// it that way could leave the generation without a donor.
+func (m *Machine) isHearsay(b mtm.Heartbeat) bool {
+	return b.Donors == 0 && m.Epoch() > 0 && mtm.Epoch(b.Gen.Num) == m.Epoch()
+}
+
 // learnDetached moves a detached node on. Only another kept node can tell a sealed one who the donors are.
 func (m *Machine) learnDetached(from mtm.NodeID, g mtm.Generation, donors mtm.NodeSet) {
-	if m.Supersede(g); m.Sealed() && mtm.Epoch(g.Num) == m.Epoch() && m.st.Vote.Members.Has(from) {
+	if m.Supersede(g); m.Sealed() && mtm.Epoch(g.Num) == m.Epoch() && m.st.Vote.Members.Has(from) && donors != 0 {
 		m.learn(g, donors)
 	}
 }

@@ -41,3 +41,12 @@ func TestOnlyAWinnerIsSupersededByTheReferee(t *testing.T) {
 		require.EqualValues(t, 5, m.State().Vote.Num)
 	}
 }
+
+func TestAKeptNodeLearnsNoGenerationFromASupersededOne(t *testing.T) {
+	gen := mtm.Generation{Num: mtm.EpochSize, Members: forcedPair, Configured: forcedPair}
+	m := New(Config{ID: 1}, mtm.RecGeneration{Gen: gen, Vote: gen, LastOnline: gen.Num}, 0)
+	m.PeerUp(3)
+	gen.Num++
+	m.Receive(3, mtm.Heartbeat{Gen: gen, LastOnline: 1})
+	require.EqualValues(t, mtm.EpochSize, m.State().Gen.Num)
+}

@@ -159,7 +159,7 @@ func (q ForcedQuorum) force(ctx context.Context, gen mtm.Generation) (QuorumPlan
 		return p, nil
 	}
 	p.Gen = gen
-	q.Progress(fmt.Sprintf("node %d ends %d transactions in doubt", p.Source, len(p.Verdicts)))
+	q.Progress(fmt.Sprintf("node %d ends what is in doubt, and begins generation %d", p.Source, gen.Num))
 	ctx, cancel := context.WithTimeout(ctx, quorumCallWait)
 	defer cancel()
 	if _, err := q.Nodes[p.Source].Force(ctx, p.Force()); err != nil {

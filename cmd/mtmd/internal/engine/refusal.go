@@ -83,9 +83,9 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 // droppedError is what clients of a dropped node are told.
 func droppedError(s coordinator.Status) *mtm.Error {
 	err := mtm.NotOnline(mtm.StatusDisabled, DroppedDetail)
-	err.Hint = "Connect to another node."
+	err.Hint = "Connect to another node. mtmctl reinit gives this one a fresh copy."
 	if s.Superseded {
-		err.Detail, err.Hint = SupersededDetail, "Connect to another node. mtmctl reinit gives this one a fresh copy."
+		err.Detail = SupersededDetail
 	}
 	return err
 }
