@@ -72,6 +72,30 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.name_pattern(relname name) RETURNS text LANGUAGE sql IMMUTABLE
 RETURN E'(("[^"]*"|[\\w$]+)\\s*\\.\\s*)?"?' || regexp_replace(replace(relname, '"', '""'), E'([][\\\\^$.|?*+(){}])', E'\\\\\\1', 'g') || '"?';
 
+-- Whether the user's running ALTER gives an option of a stepped sequence the very value that was set here in the place of the user's, such
+-- as INCREMENT BY 16. The catalog does not change then, so only the text of the statement tells.
+CREATE OR REPLACE FUNCTION mtm.names_value(s mtm.sequences, option text, ours bigint, users bigint) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    stack text;
+    clause text := E'\\m' || option || E'\\s+((by|with)\\s+)?' || ours || E'\\M';
+BEGIN
+    IF ours = users OR s.mode = 'block' THEN
+        RETURN false;
+    END IF;
+    GET DIAGNOSTICS stack = PG_CONTEXT; -- has the statement, if it is in a function
+    IF stack !~ E'on_ddl"?\\(' OR stack ~ E'on_ddl"?\\(.*set_sequence"?\\(' THEN -- no ALTER, or ours
+        RETURN false;
+    END IF;
+    stack := current_query() || ';' || stack;
+    RETURN stack ~* clause AND stack ~* (SELECT E'\\malter\\s+(sequence\\s+(if\\s+exists\\s+)?' || mtm.name_pattern(c.relname)
+            || coalesce(E'|table\\s+(if\\s+exists\\s+)?(only\\s+)?' || mtm.name_pattern(t.relname), '') || E')\\s[^;]*' || clause
+        FROM pg_class c
+            LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i'
+            LEFT JOIN pg_class t ON t.oid = d.refobjid
+        WHERE c.oid = s.seqid);
+END $$;
+
 -- What the user wants of a sequence now, from the catalog and from what is remembered. fresh: it has just been created.
 CREATE OR REPLACE FUNCTION mtm.sequence_wish(seq oid, fresh boolean) RETURNS mtm.sequences
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -112,10 +136,14 @@ BEGIN
         s.user_min := cat.seqmin;
         s.user_max := cat.seqmax;
     END IF;
-    IF cat.seqincrement <> s.set_increment THEN s.user_increment := cat.seqincrement; END IF;
+    IF cat.seqincrement <> s.set_increment OR mtm.names_value(s, 'increment', s.set_increment, s.user_increment) THEN
+        s.user_increment := cat.seqincrement;
+    END IF;
     IF cat.seqmin <> s.set_min THEN s.user_min := cat.seqmin; END IF;
     IF cat.seqmax <> s.set_max THEN s.user_max := cat.seqmax; END IF;
-    IF cat.seqstart <> s.set_start THEN s.user_start := cat.seqstart; END IF;
+    IF cat.seqstart <> s.set_start OR mtm.names_value(s, 'start', s.set_start, s.user_start) THEN
+        s.user_start := cat.seqstart;
+    END IF;
     s.user_start := greatest(s.user_min, least(s.user_max, s.user_start));
     RETURN s;
 END $$;
@@ -364,7 +392,7 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.owner_of, mtm.copied_sequence, mtm.sequence_wish, mtm.sequence_plan, mtm.sequence_restart, mtm.set_sequence, mtm.adapt_sequences, mtm.alter_sequences, mtm.follow_setval,
+REVOKE ALL ON FUNCTION mtm.owner_of, mtm.copied_sequence, mtm.names_value, mtm.sequence_wish, mtm.sequence_plan, mtm.sequence_restart, mtm.set_sequence, mtm.adapt_sequences, mtm.alter_sequences, mtm.follow_setval,
     mtm.may_setval, mtm.say_setval
     FROM public;
 GRANT EXECUTE ON FUNCTION mtm.alter_sequences TO mtm_admin;
