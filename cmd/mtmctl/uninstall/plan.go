@@ -12,8 +12,10 @@ import (
 	"mtm/sql/schema"
 )
 
-// inspectWait bounds the inspection of one server.
-const inspectWait = time.Minute
+const (
+	inspectWait = time.Minute     // for the inspection of one server
+	changeWait  = 5 * time.Second // for an mtmd that has just been started, or dropped
+)
 
 // Server is one PostgreSQL, and the way to it.
 type Server struct {
@@ -49,7 +51,7 @@ func NewPlan(ctx context.Context, servers []Server, o Options) (*Plan, error) {
 	for i := range p.Servers {
 		s := &p.Servers[i]
 		var err error
-		if s.Installation, err = inspect(ctx, *s); errors.Is(err, admin.ErrTooOld) {
+		if s.Installation, err = inspectSteady(ctx, *s); errors.Is(err, admin.ErrTooOld) {
 			return nil, fmt.Errorf("%w; or stop mtmd on all nodes, and use --url", err)
 		} else if err != nil {
 			return nil, fmt.Errorf("%s: %w", s.Name, err)
@@ -66,6 +68,21 @@ func NewPlan(ctx context.Context, servers []Server, o Options) (*Plan, error) {
 	p.checkMembers()
 	p.checkDecisions()
 	return p, nil
+}
+
+// inspectSteady gives an mtmd that does not answer, or is not online, a moment to get where it is going.
+func inspectSteady(ctx context.Context, s Server) (in admin.Installation, err error) {
+	_, direct := s.Uninstaller.(Direct)
+	patience, cancel := context.WithTimeout(ctx, changeWait)
+	defer cancel()
+	_ = poll(patience, func() error { // the last inspection counts
+		in, err = inspect(ctx, s)
+		if !direct && (errors.Is(err, admin.ErrNotReachable) || in.Membership == admin.MemberOffline) {
+			return admin.ErrNotReachable
+		}
+		return nil
+	})
+	return in, err
 }
 
 func inspect(ctx context.Context, s Server) (admin.Installation, error) {
