@@ -91,7 +91,7 @@ var views = map[string]bool{
 }
 
 // hiddenIdentity is hidden["pg_class"] for who asks for the replica identity: that FULL is our doing does not show. The columns
-// are those of PostgreSQL 15; none was taken away since.
+// are those of PostgreSQL 15; none was taken away since. The one that 18 added is there for who names it, as pg_dump does.
 const hiddenIdentity = `(SELECT %soid, relname, relnamespace, reltype, reloftype, relowner, relam, relfilenode, reltablespace, ` +
 	`relpages, reltuples, relallvisible, reltoastrelid, relhasindex, relisshared, relpersistence, relkind, relnatts, relchecks, ` +
 	`relhasrules, relhastriggers, relhassubclass, relrowsecurity, relforcerowsecurity, relispopulated, ` +
@@ -232,6 +232,9 @@ func (w words) hiddenAt(first, last int, system []string, identity bool) (p Patc
 	}
 	if name == "pg_class" && identity {
 		sub = hiddenIdentity
+		if w.mentions("relallfrozen") {
+			sub = strings.Replace(sub, "relallvisible, ", "relallvisible, relallfrozen, ", 1)
+		}
 	}
 	columns, of := "", ""
 	if name == "pg_sequence" {

@@ -80,3 +80,9 @@ func TestSetval(t *testing.T) {
 	stmts, _ := Split(`select "setval"('s', 1), pg_catalog."setval"('s', 1), relname from pg_class`)
 	require.Len(t, stmts[0].Hide, 3)
 }
+
+func TestHideGivesANewerColumnToWhoNamesIt(t *testing.T) {
+	stmts, _ := Split("select relreplident, c.relallfrozen from pg_class c; select relreplident from pg_class")
+	require.Contains(t, stmts[0].Hide[0].Text, "relallfrozen")
+	require.NotContains(t, stmts[1].Hide[0].Text, "relallfrozen")
+}
