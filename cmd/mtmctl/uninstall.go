@@ -56,7 +56,7 @@ Select the servers in one of two ways:
                           Empty mtmd's data_dir before you start it again.
 
 ` + removalExitCodes,
-		Example: "  mtmctl uninstall --dry-run\n  mtmctl uninstall --node 3=db3:7433\n  mtmctl uninstall --url 'host=db1 port=5432 user=postgres dbname=shop'",
+		Example: "  mtmctl uninstall --dry-run\n  mtmctl uninstall --node 3=db3:7433\n  mtmctl uninstall --url 'host=/var/run/postgresql dbname=shop'",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return c.run(cmd) },
 	}
 	c.addRemovalFlags(cmd)
@@ -83,7 +83,7 @@ the local tables and the cluster's settings.
 Name the server with --url, or with --node if its mtmd runs with an empty data_dir.
 
 ` + removalExitCodes,
-		Example: "  mtmctl finish-restore --url 'host=db1 port=5432 user=postgres dbname=shop' --dry-run",
+		Example: "  mtmctl finish-restore --url 'host=/var/run/postgresql dbname=shop' --dry-run",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return c.run(cmd) },
 	}
 	c.addRemovalFlags(cmd)

@@ -92,8 +92,10 @@ func insertUntilRefused(t *testing.T, nodes ...*testcluster.Node) func() int64 {
 
 func TestUninstall(t *testing.T) {
 	t.Parallel()
-	c := startShop(t, testcluster.Options{Nodes: 3})
+	c := startShop(t, testcluster.Options{Nodes: 3, MtmdSettings: []string{`drain_on_stop="10m"`}})
 	m := openRecipe(t, c, "Uninstall")
+	m.replace("sudo -u postgres mtmctl", "mtmctl") // that user may not reach the checkout
+	m.replace("host=/var/run/postgresql ", "")
 	want := m.loadRichSchema()
 	const fill = `INSERT INTO orders DEFAULT VALUES; INSERT INTO items DEFAULT VALUES; INSERT INTO events (at) VALUES ('2020-01-01');
 		INSERT INTO ascending DEFAULT VALUES; INSERT INTO dense DEFAULT VALUES;`
@@ -118,6 +120,8 @@ func TestUninstall(t *testing.T) {
 	m.requirePlain(3, want)
 	m.ask("-h db3 -p 5432", fill)
 
+	_, err := c.Node(2).Connect().Exec(t.Context(), "BEGIN; INSERT INTO keyless VALUES (1)") // a drain would wait for it
+	require.NoError(t, err)
 	acknowledged := insertUntilRefused(t, c.Node(1), c.Node(2))
 	m.next() // the whole cluster
 	rows := fmt.Sprint(acknowledged())
@@ -138,6 +142,9 @@ func TestUninstall(t *testing.T) {
 	m.sh(firstDay)
 	require.Equal(t, "16", m.ask("-h db1 -p 5432", step))
 	c.Node(1).Psql(fill)
+	m.sh("systemctl stop mtmd")
+	require.Contains(t, m.sh("mtmctl finish-restore --url 'host=db1 port=5432' --dry-run || true"), "not the restored copy")
+	m.sh("systemctl start mtmd")
 	m.next() // without mtmd
 	m.requirePlain(1, want)
 	m.sh("systemctl start mtmd\nuntil mtmctl uninstall --dry-run; do sleep 0.1; done\n" + firstDay)

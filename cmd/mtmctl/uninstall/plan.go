@@ -120,6 +120,10 @@ func (p *Plan) checkServer(s Server) {
 			p.refuse(s, fmt.Sprintf("role %s has prepared transaction %q, and not ended it. Ask its transaction manager, then name it in --commit or --rollback.", t.Owner, t.Name))
 		}
 	}
+	if p.opts.KeepModes && s.Installed && s.Slots > 0 {
+		p.Warnings = append(p.Warnings, s.Name+": the server has mtm's replication slot, which a base backup lacks. Unless it was restored from a "+
+			"snapshot of its disk, this is the node itself, and not the restored copy.")
+	}
 	if !s.Installed && s.Slots > 0 {
 		p.Warnings = append(p.Warnings, s.Name+": schema mtm is gone already. If it was dropped by hand, reset the sequences' INCREMENT, "+
 			"REPLICA IDENTITY FULL and the database's default_transaction_read_only yourself.")
