@@ -82,7 +82,7 @@ var levels = map[string]int{
 	"cmd/mtmd/internal/indexbuild": 2, "cmd/mtmd/internal/notifyrelay": 2, "cmd/mtmd/internal/reporting": 2, "cmd/mtmd/internal/routing": 2,
 	"cmd/mtmd/internal/lockwatch": 2, "cmd/mtmd/internal/drain": 2, "cmd/mtmd/internal/reserve": 2,
 	"cmd/mtmd/internal/repair": 2, "cmd/mtmd/internal/analyze": 2, "cmd/mtmd/internal/quorum": 2,
-	"cmd/mtmd/internal/admin": 3, "cmd/mtmd/internal/reinit": 3, "cmd/mtmd": 4,
+	"cmd/mtmd/internal/admin": 3, "cmd/mtmd/internal/removal": 3, "cmd/mtmd/internal/reinit": 3, "cmd/mtmd": 4,
 }
 
 func TestPartsImportOnlyLowerLevels(t *testing.T) {

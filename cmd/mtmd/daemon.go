@@ -92,7 +92,9 @@ func (d *daemon) outlive(ctx context.Context) context.Context {
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() {
 		defer cancel(engine.ErrStopping)
-		d.drain.BeforeStop(inner, d.cfg.DrainOnStop)
+		if !errors.Is(context.Cause(ctx), reinit.ErrOrdered) { // else no transaction can commit, and a drain could outlast uninstall's hold
+			d.drain.BeforeStop(inner, d.cfg.DrainOnStop)
+		}
 		d.engine.Depart()
 	})
 	return inner

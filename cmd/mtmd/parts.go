@@ -29,6 +29,7 @@ import (
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/quorum"
 	"mtm/cmd/mtmd/internal/reinit"
+	"mtm/cmd/mtmd/internal/removal"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
@@ -218,6 +219,7 @@ func (d *daemon) register(s *grpc.Server) {
 	d.admin.Register(s)
 	d.reporter.Register(s)
 	d.reinit.Register(s, d.store, d.engine.Status)
+	removal.Register(s, removal.Config{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
 	d.locks.Register(s)
 	d.drain.Register(s)
 	d.quorum.Register(s)

@@ -104,16 +104,19 @@ func (sup *Supervisor) order(what scope) error {
 	return nil
 }
 
+// ErrOrdered is the cause of a daemon's context that an order has ended.
+var ErrOrdered = errors.New("the node's journal is to be discarded")
+
 // untilOrdered runs daemon with a context that an order ends.
 func (sup *Supervisor) untilOrdered(ctx context.Context, daemon func(context.Context) error) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	watching.Go(func() {
 		select {
 		case <-sup.ordered:
-			cancel()
+			cancel(ErrOrdered)
 		case <-ctx.Done():
 		}
 	})
