@@ -105,6 +105,10 @@ func TestForceIsRefused(t *testing.T) {
 		"an unfinished attempt keeps nodes {1}": func(kept []Survivor) {
 			kept[0].State.Vote = mtm.Generation{Num: mtm.EpochSize, Members: mtm.Nodes(1), Configured: mtm.Nodes(1)}
 		},
+		"if they serve, run mtmctl reinit 1": func(kept []Survivor) {
+			kept[0].State.Vote = mtm.Generation{Num: mtm.EpochSize, Members: mtm.Nodes(1, 2), Configured: mtm.Nodes(1, 2)}
+			kept[0].Connected = mtm.Nodes(1, 2, 3, 4)
+		},
 		"nodes {4} are alive": func(kept []Survivor) {
 			kept[0].State.Gen.Configured, kept[1].Connected = mtm.Nodes(1, 2, 3, 4, 5, 6), mtm.Nodes(1, 2, 4)
 		},

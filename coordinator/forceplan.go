@@ -185,6 +185,8 @@ func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bo
 			return fmt.Errorf("node %d reaches nodes %v, a majority of %v: no force is needed; remove lost nodes with drop-node", s.ID, reached, last.Configured)
 		case electable && last.Sole() && last.Members.Has(s.ID):
 			return fmt.Errorf("node %d holds the referee's grant: no force is needed; remove its peer with drop-node", s.ID)
+		case !keep.Contains(reached) && s.Sealed():
+			return fmt.Errorf("nodes %v have returned during an unfinished attempt: if they serve, run mtmctl reinit %d; if not, stop them for good", reached.Minus(keep), s.ID)
 		case !keep.Contains(reached):
 			return fmt.Errorf("nodes %v are alive, and connected to node %d: keep them too, or stop them for good", reached.Minus(keep), s.ID)
 		}

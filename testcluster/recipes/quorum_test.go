@@ -144,6 +144,12 @@ func TestRecoverFromALostMajority(t *testing.T) {
 	stopLoad()
 	load.writers.Wait()
 
+	c.Node(2).LaunchMtmd() // as after a power cut, while its PostgreSQL recovers
+	require.Eventually(t, func() bool {
+		out, code := m.try("mtmctl force-quorum --keep 1 --dry-run")
+		return code == 4 && strings.Contains(out, "nodes {2} are alive")
+	}, time.Minute, 100*time.Millisecond)
+	c.Node(2).KillMtmd()
 	requireForceFails(m, "--keep 1,2 --yes", 3, "kept node 2")
 	requireForceFails(m, "--keep 1", 7, "not confirmed")
 	require.Contains(t, m.next(), "All that nodes {2,3} committed")

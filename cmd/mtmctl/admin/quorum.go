@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/cmd/mtmctl/overview"
 	"mtm/coordinator"
 	"mtm/proto/mtmpb"
 )
@@ -29,12 +31,13 @@ type Quorum interface {
 type Standing struct {
 	Generation mtm.Generation // zero: it is not part of a running cluster
 	Dropped    bool
+	Starting   bool // its mtmd waits for PostgreSQL, and knows no generation yet
 }
 
 // Alive reports whether a node that gave this answer to Quorum.Standing may take part in its cluster. One that is too old to tell
 // may.
 func Alive(m Standing, err error) bool {
-	return errors.Is(err, ErrTooOld) || err == nil && m.Generation.Num != 0 && !m.Dropped
+	return errors.Is(err, ErrTooOld) || err == nil && (m.Starting || m.Generation.Num != 0 && !m.Dropped)
 }
 
 const forceQuorum = "force-quorum"
@@ -42,7 +45,19 @@ const forceQuorum = "force-quorum"
 // Standing implements Quorum.
 func (c *Conn) Standing(ctx context.Context) (Standing, error) {
 	m, err := mtmpb.NewQuorumClient(c.conn).GetMembership(ctx, &mtmpb.GetMembershipRequest{})
+	if status.Code(err) == codes.Unavailable && c.waitsForPostgres(ctx) {
+		return Standing{Starting: true}, nil
+	}
 	return Standing{Generation: decodeQuorumGeneration(m.GetGeneration()), Dropped: m.GetDropped()}, c.explainTyped(forceQuorum, err)
+}
+
+// waitsForPostgres asks the status, which is all that a node answers then.
+func (c *Conn) waitsForPostgres(ctx context.Context) bool {
+	var report struct {
+		Problems []overview.Warning `json:"problems"`
+	}
+	return c.Call(ctx, "status", nil, &report) == nil &&
+		slices.ContainsFunc(report.Problems, func(w overview.Warning) bool { return w.Code == overview.CodePostgresDown })
 }
 
 // FindAlive implements Quorum.

@@ -51,6 +51,7 @@ type RefereeReport struct {
 	Address   string `json:"address"`
 	Reachable bool   `json:"reachable"`
 	Holder    int    `json:"holder"` // who may go on alone, by its last answer; 0: nobody
+	Floor     uint64 `json:"-"`      // of its last answer
 }
 
 func (j *judge) report() *RefereeReport {
@@ -58,5 +59,5 @@ func (j *judge) report() *RefereeReport {
 		return nil
 	}
 	r := j.client.Reach()
-	return &RefereeReport{Address: j.addr, Reachable: r.Reachable, Holder: int(r.Answer.Holder)}
+	return &RefereeReport{Address: j.addr, Reachable: r.Reachable, Holder: int(r.Answer.Holder), Floor: r.Answer.Floor}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // SealedDetail is about a node on which a forced quorum was begun.
-const SealedDetail = "mtmctl force-quorum was begun on this node. If it was interrupted, run it again."
+const SealedDetail = "mtmctl force-quorum was begun on this node. If it was interrupted, run it again; but if the other nodes serve again, run mtmctl reinit for this one."
 
 // SupersededDetail is about a node without which a quorum was forced.
 const SupersededDetail = DroppedDetail + " mtmctl force-quorum left it out, so it may hold commits that the cluster lacks."

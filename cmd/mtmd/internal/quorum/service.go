@@ -11,6 +11,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"
@@ -23,6 +24,7 @@ import (
 type Core interface {
 	Status() *coordinator.Status
 	Post(coordinator.Event)
+	Referee() *engine.RefereeReport
 	Survey(context.Context, []mtm.GID) (coordinator.Survivor, error)
 }
 
