@@ -119,12 +119,6 @@ func (m *recipe) next() string {
 	return out
 }
 
-// again repeats block i, counted from 0.
-func (m *recipe) again(i int) string {
-	m.t.Helper()
-	return m.sh(m.blocks[i])
-}
-
 // sh runs commands that must succeed.
 func (m *recipe) sh(block string) string {
 	m.t.Helper()

@@ -48,7 +48,7 @@ func forceNodes(seed uint64, plant string) (nodes int, referee bool) {
 
 func (w *world) setForce() {
 	w.awayChance, w.refereeGone = 0, 0
-	w.plan.txns += 6
+	w.txns += 6
 	w.forcer = &forcer{w: w}
 }
 
