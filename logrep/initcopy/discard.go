@@ -26,11 +26,12 @@ type Locale struct {
 
 // Presence is what a target's server holds under the name of the database.
 type Presence struct {
-	Database    string
-	Exists      bool // and is not half dropped
-	Bytes       int64
-	ActiveSlots []string // users' logical slots in use, which keep it from being dropped
-	OtherCopies []string // other databases with a slot of mtm
+	SystemIdentifier string // of the server
+	Database         string
+	Exists           bool // and is not half dropped
+	Bytes            int64
+	ActiveSlots      []string // users' logical slots in use, which keep it from being dropped
+	OtherCopies      []string // other databases with a slot of mtm
 }
 
 // ourSlot is the condition that a row of pg_replication_slots is mtm's.
@@ -40,11 +41,11 @@ const ourSlot = `slot_name ~ '^mtm(_.*)?$'`
 func (t *Target) Presence(ctx context.Context) (p Presence, err error) {
 	p.Database = t.database
 	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, `SELECT d.oid IS NOT NULL, coalesce(pg_database_size(d.oid), 0),
+		return conn.QueryRow(ctx, `SELECT system_identifier::text, d.oid IS NOT NULL, coalesce(pg_database_size(d.oid), 0),
 				ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE datoid = d.oid AND active AND NOT `+ourSlot+` ORDER BY 1),
 				ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE database <> $1 AND `+ourSlot+` ORDER BY 1)
-			FROM (SELECT) one LEFT JOIN pg_database d ON datname = $1 AND datconnlimit <> -2`, // -2: DROP DATABASE was interrupted
-			t.database).Scan(&p.Exists, &p.Bytes, &p.ActiveSlots, &p.OtherCopies)
+			FROM pg_control_system() LEFT JOIN pg_database d ON datname = $1 AND datconnlimit <> -2`, // -2: DROP DATABASE was interrupted
+			t.database).Scan(&p.SystemIdentifier, &p.Exists, &p.Bytes, &p.ActiveSlots, &p.OtherCopies)
 	})
 	return p, err
 }

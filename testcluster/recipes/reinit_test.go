@@ -139,22 +139,40 @@ func TestFreshCopyIsRepeated(t *testing.T) {
 	if testing.Short() {
 		t.Skip("make test LONG=1 runs it")
 	}
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{Database: "shop"})
 	m, n := openShell(t, c), c.Node(3)
 	load := startTickets(t, c)
-	for point := range strings.FieldsSeq("reinit-ordered reinit-vacated reinit-database reinit-journal add-rows add-swapped add-saved") {
-		loose := load.runAhead(3)
+	interrupt := func(point string) {
 		n.StopMtmd()
 		n.StartMtmd("MTM_FAIL_AT=" + point)
 		awaitMembers(c, 1, 2, 3)
-		m.sh("mtmctl reinit 3 --yes >first 2>&1 & echo $! >pid")
+		first := make(chan string, 1)
+		go func() {
+			out, _ := m.try("echo $$ >pid; exec mtmctl reinit 3 --yes")
+			first <- out
+		}()
 		n.WaitMtmdGone()
-		m.sh("kill -9 $(cat pid) || true; cat first")
+		openShell(t, c).sh("kill -9 $(cat " + filepath.Join(m.dir, "pid") + ") || true") // it may have given up already
+		require.NotContains(t, <-first, "has a fresh copy")
+	}
+	for point := range strings.FieldsSeq("reinit-ordered reinit-vacated reinit-database reinit-journal add-rows add-swapped add-saved") {
+		loose := load.runAhead(3)
+		interrupt(point)
 		n.LaunchMtmd()
 		m.sh("mtmctl reinit 3 --yes")
 		load.requireBeyond(3, loose)
 		load.awaitAll()
 	}
+
+	t.Log("an order does not follow the settings to another database")
+	m.sh(`psql -h db3 -p 5432 template1 -c "CREATE DATABASE other" -c '\c other' -c "CREATE TABLE precious (a int)"`)
+	interrupt("reinit-ordered")
+	n.StartMtmd("MTM_POSTGRES=" + strings.Replace(n.PgURL(), "/shop", "/other", 1))
+	n.StopMtmd()
+	m.sh(`psql -h db3 -p 5432 other -c "TABLE precious"`)
+	n.StartMtmd()
+	requireExit(m, "mtmctl reinit 3 --yes --admin-cert $MTM_CERT_DIR/node-1.crt --admin-key $MTM_CERT_DIR/node-1.key", 1, "only the admin certificate")
+	m.sh("mtmctl reinit 3 --yes")
 	load.finish()
 	m.verify(1, 2, 3)
 }

@@ -7,8 +7,11 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
 
 	"mtm"
+	"mtm/cert"
 	ctl "mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
@@ -60,6 +63,9 @@ func (s service) InspectCopy(ctx context.Context, req ctl.InspectRequest) (ctl.C
 
 // DiscardCopy implements ctl.Reiniter. It repeats the checks that protect data, whatever mtmctl has seen.
 func (s service) DiscardCopy(ctx context.Context, req ctl.DiscardRequest) error {
+	if !fromOperator(ctx) {
+		return errors.New("only the admin certificate may discard a node's copy")
+	}
 	sup := s.sup
 	notify(sup.asked)
 	sup.ordering.Lock()
@@ -85,7 +91,18 @@ func (s service) DiscardCopy(ctx context.Context, req ctl.DiscardRequest) error 
 	if err != nil {
 		return fmt.Errorf("create a database with the cluster's encoding and locale: %w", err)
 	}
-	return sup.order(databaseAndJournal)
+	return sup.saveOrder(order{SystemIdentifier: state.SystemIdentifier, Database: state.Database})
+}
+
+// fromOperator reports whether a call was made with the admin certificate. The peer port also admits nodes, even dropped ones.
+func fromOperator(ctx context.Context) bool {
+	caller, ok := peer.FromContext(ctx)
+	if !ok {
+		return false
+	}
+	info, _ := caller.AuthInfo.(credentials.TLSInfo)
+	name, _, err := cert.PeerName(info.State)
+	return err == nil && name == cert.AdminName
 }
 
 // mayDiscard refuses if the node may hold commits that the others, online without it in generation without, lack.

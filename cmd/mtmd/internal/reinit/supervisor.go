@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -25,8 +24,6 @@ import (
 )
 
 const (
-	orderFile = "discard.order"
-
 	lingerUnasked = 3 * time.Second // how long an mtmd that cannot start waits for mtmctl
 	lingerAsked   = 5 * time.Minute // and how long after its last call: the operator is reading a question
 )
@@ -58,6 +55,7 @@ func (sup *Supervisor) Run(ctx context.Context, reload func() (config.Config, er
 		}
 		err := sup.untilOrdered(ctx, func(ctx context.Context) error { return daemon(ctx, cfg) })
 		if ctx.Err() == nil && !sup.hasOrder() && (pgmonitor.Unusable(err) || journal.Damaged(err)) {
+			dismiss(sup.asked) // of a call to the daemon
 			if failed := sup.standBy(ctx, ctl.CopyUnusable, err, sup.linger); failed != nil {
 				sup.log.Debug("stopped waiting for mtmctl reinit", logkey.Error, failed)
 			}
@@ -76,36 +74,6 @@ func (sup *Supervisor) reloaded(last config.Config, reload func() (config.Config
 	}
 	return cfg
 }
-
-// ForgetCluster has the journal discarded, and the daemon started anew to wait for a cluster. PostgreSQL is left alone. The order is
-// durable when it returns, and ends the running daemon's context.
-func (sup *Supervisor) ForgetCluster() error {
-	sup.ordering.Lock()
-	defer sup.ordering.Unlock()
-	if sup.hasOrder() {
-		return nil
-	}
-	return sup.order(journalOnly)
-}
-
-// scope is what an order destroys. It is the content of the order's file.
-type scope string
-
-const (
-	journalOnly        scope = "journal\n"
-	databaseAndJournal scope = "database and journal\n"
-)
-
-func (sup *Supervisor) order(what scope) error {
-	if err := sup.writeFile(orderFile, []byte(what)); err != nil {
-		return err
-	}
-	notify(sup.ordered)
-	return nil
-}
-
-// ErrOrdered is the cause of a daemon's context that an order has ended.
-var ErrOrdered = errors.New("the node's journal is to be discarded")
 
 // untilOrdered runs daemon with a context that an order ends.
 func (sup *Supervisor) untilOrdered(ctx context.Context, daemon func(context.Context) error) error {
@@ -140,15 +108,15 @@ func (sup *Supervisor) linger(ctx context.Context, _ func(error)) error {
 
 // discard carries out the order. It tries until PostgreSQL lets it, and tells report why it does not.
 func (sup *Supervisor) discard(ctx context.Context, report func(error)) error {
-	what, err := os.ReadFile(sup.path(orderFile))
+	o, err := sup.loadOrder()
 	if err != nil {
 		return err
 	}
-	sup.log.Warn("discarding the node's stored state, as mtmctl has ordered", "what", strings.TrimSpace(string(what)))
+	sup.log.Warn("discarding the node's stored state, as mtmctl has ordered", "database", o.Database)
 	fault.Point("reinit-ordered")
 	err = journal.Discard(sup.cfg.DataDir, func() error {
-		for said := ""; scope(what) == databaseAndJournal; {
-			err := sup.discardDatabase(ctx)
+		for said := ""; o.Database != ""; {
+			err := sup.discardDatabase(ctx, o)
 			if err == nil {
 				fault.Point("reinit-database")
 				return nil
@@ -168,7 +136,7 @@ func (sup *Supervisor) discard(ctx context.Context, report func(error)) error {
 	if err != nil {
 		return err
 	}
-	if scope(what) == journalOnly { // they would mislead a node of another cluster
+	if o.Database == "" { // they would mislead a node of another cluster
 		if err := os.RemoveAll(sup.path(positionsFile)); err != nil {
 			return err
 		}
@@ -179,22 +147,25 @@ func (sup *Supervisor) discard(ctx context.Context, report func(error)) error {
 	fault.Point("reinit-journal")
 	sup.ordering.Lock()
 	defer sup.ordering.Unlock()
-	for _, signal := range []chan struct{}{sup.ordered, sup.asked} {
-		select {
-		case <-signal:
-		default:
-		}
-	}
+	dismiss(sup.ordered)
 	if err := os.Remove(sup.path(orderFile)); err != nil {
 		return err
 	}
 	return syncDir(sup.cfg.DataDir)
 }
 
-func (sup *Supervisor) discardDatabase(ctx context.Context) error {
+func (sup *Supervisor) discardDatabase(ctx context.Context, o order) error {
 	target, err := initcopy.NewTarget(ctx, sup.cfg.Postgres)
 	if err != nil {
 		return err
+	}
+	now, err := target.Presence(ctx)
+	if err != nil {
+		return err
+	}
+	if now.SystemIdentifier != o.SystemIdentifier || now.Database != o.Database {
+		sup.log.Warn("the setting postgres names another database than the order did: it is left alone; run mtmctl reinit again", "database", now.Database)
+		return nil
 	}
 	return target.Discard(ctx, func(conn *pgx.Conn) error {
 		if err := sup.savePositions(ctx, conn); err != nil { // a damaged database must go all the same
@@ -206,12 +177,6 @@ func (sup *Supervisor) discardDatabase(ctx context.Context) error {
 }
 
 func (sup *Supervisor) path(name string) string { return filepath.Join(sup.cfg.DataDir, name) }
-
-// hasOrder is false if data_dir cannot be read: opening the journal reports that.
-func (sup *Supervisor) hasOrder() bool {
-	_, err := os.Stat(sup.path(orderFile))
-	return err == nil
-}
 
 // writeFile replaces a file in data_dir atomically and durably.
 func (sup *Supervisor) writeFile(name string, text []byte) error {
@@ -236,6 +201,13 @@ func syncDir(dir string) error {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close())
+}
+
+func dismiss(signal <-chan struct{}) {
+	select {
+	case <-signal:
+	default:
+	}
 }
 
 func notify(signal chan<- struct{}) {
