@@ -90,7 +90,7 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 	case s.Sealed:
 		return []overview.Warning{warn(overview.CodeNotServing, engine.SealedDetail, "")}
 	case s.Dropped:
-		return []overview.Warning{warn(overview.CodeDropped, engine.DroppedDetail, "Stop its mtmd, and remove it from --node and MTM_NODES.")}
+		return []overview.Warning{warn(overview.CodeDropped, engine.DroppedDetail, "Stop its mtmd, and remove it from --node and MTM_NODES. Or bring it back with mtmctl reinit.")}
 	case s.Truncated:
 		return []overview.Warning{warn(overview.CodeTooFarBehind, engine.TruncatedDetail, "")}
 	case s.NoSlot:
