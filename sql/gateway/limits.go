@@ -13,12 +13,13 @@ import (
 	"mtm"
 )
 
-// Two limits bound a gateway's connections, and clients that never authenticate can use neither to keep others out for long:
+// Two limits bound a gateway's connections, and clients that never authenticate can use neither to keep out those of another address:
 //
 //   - Access.MaxPending counts those that are not authenticated. A new one is never refused: it displaces the oldest one of the address that
 //     has the most. So a cancel request, which needs one round trip, gets through.
-//   - Access.MaxClients counts those that have sent a startup packet, since each costs a PostgreSQL process. Beyond it only a client that claims
-//     to be an operator gets a slot. That claim is checked after authentication, and until then a later one may displace it.
+//   - Access.MaxClients counts those that have sent a startup packet, since each costs a PostgreSQL process. At the limit, a new one takes the
+//     slot of a pending one whose address has more pending connections than its own. Otherwise only a client that claims to be an operator
+//     gets a slot. That claim is checked after authentication, and until then a later one may displace it.
 
 // OperatorSlots is how many operators get in beyond Access.MaxClients.
 const OperatorSlots = 3
@@ -91,7 +92,7 @@ func (t *ticket) takeSlot(limit int, claimsOperator bool) slotKind {
 	defer l.mu.Unlock()
 	switch {
 	case t.displaced:
-	case limit == 0 || l.clients < limit:
+	case limit == 0 || l.clients < limit || l.clients == limit && l.freeSlotFor(t):
 		t.slot = clientSlot
 		l.clients++
 	case claimsOperator:
@@ -106,6 +107,25 @@ func (t *ticket) takeSlot(limit int, claimsOperator bool) slotKind {
 		l.operators = append(l.operators, t)
 	}
 	return t.slot
+}
+
+// freeSlotFor displaces the oldest pending holder of a client's slot, of the busiest address that has more pending connections than that of t.
+// It reports whether there was one, and needs the lock.
+func (l *limits) freeSlotFor(t *ticket) bool {
+	var victim *ticket
+	most := len(l.pending[t.addr])
+	for _, list := range l.pending {
+		if len(list) <= most {
+			continue
+		}
+		if i := slices.IndexFunc(list, func(other *ticket) bool { return other.slot == clientSlot }); i >= 0 {
+			victim, most = list[i], len(list)
+		}
+	}
+	if victim != nil {
+		victim.displace()
+	}
+	return victim != nil
 }
 
 // settle ends the time in which the connection is pending and may be displaced.

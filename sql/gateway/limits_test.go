@@ -99,6 +99,19 @@ func TestPendingConnectionsDisplaceThoseOfTheBusiestAddress(t *testing.T) {
 	require.NoError(t, open.Ping(bg))
 }
 
+func TestStalledLoginsGiveWayToAnotherAddress(t *testing.T) {
+	h := startWith(t, Access{MaxClients: 2})
+	var stalled []*raw
+	for i := range 2 {
+		stalled = append(stalled, stall(t, h, ""))
+		stalled[i].until("AuthenticationSASL")
+	}
+	_, err := visitor{user: "scrammer", from: 2}.connect(t, h)
+	require.NoError(t, err)
+	requireClosed(t, stalled[0])
+	visitor{user: "scrammer", from: 3}.expect(t, h, "53300") // one login in progress is no flood
+}
+
 func TestTimeToAuthenticateIsBounded(t *testing.T) {
 	h := startWith(t, Access{StartupTimeout: 2 * time.Second})
 	silent, stalled := dialRaw(t, h.addr), stall(t, h, "")
