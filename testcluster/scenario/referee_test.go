@@ -7,8 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -78,7 +76,7 @@ func (w *writer) insert(ctx context.Context, db **pgx.Conn, url string, id int64
 
 // newDuo starts the cluster and its clients; all is checked when the test ends.
 func newDuo(t *testing.T) *duo {
-	d := &duo{t: t, Cluster: testcluster.Start(t, testcluster.Options{Nodes: 2, Referee: true, Mtmd: mtmdInSmallPages(t)})}
+	d := &duo{t: t, Cluster: testcluster.Start(t, testcluster.Options{Nodes: 2, Referee: true})}
 	execSQL(t, d.Node(1).Connect(), "CREATE TABLE journal (id bigint PRIMARY KEY)")
 	ctx, stop := context.WithCancel(context.Background())
 	var group sync.WaitGroup
@@ -297,22 +295,6 @@ func requireExpiry(t *testing.T, base string) {
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(t, err)
 	require.Regexp(t, `(?m)^mtm_certificate_expiry_timestamp_seconds [1-9]`, string(text))
-}
-
-// mtmdInSmallPages copies mtmd page by page. Linux may cache a file that was just written in large pieces as huge pages, and then counts
-// nearly all of it as resident before main runs. A program that is read from disk, like this copy, is charged for what it touches.
-func mtmdInSmallPages(t *testing.T) string {
-	built := os.Getenv("MTM_MTMD")
-	if built == "" {
-		var err error
-		built, err = devcluster.BuildMtmd(t.Context())
-		require.NoError(t, err)
-	}
-	path := filepath.Join(t.TempDir(), "mtmd")
-	out, err := exec.CommandContext(t.Context(), "dd", "if="+built, "of="+path, "bs=4096").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	require.NoError(t, os.Chmod(path, 0o755))
-	return path
 }
 
 // requireSmall: a referee fits into 32 MiB.
