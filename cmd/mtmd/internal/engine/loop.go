@@ -45,7 +45,7 @@ type loop struct {
 	records  atomic.Int64          // written since the last checkpoint
 	due      atomic.Int64          // so many make the next one due
 	ticked   uint64                // when the brain was told the time last
-	unsaid   atomic.Int64          // records of generations that are queued, and not durable yet
+	unsaid   atomic.Int64          // records of generations that are queued, and not durable yet; and leavingBeats
 	marking  atomic.Bool           // a checkpoint is on its way
 	extra    []mtm.Record          // the checkpoint, to go after what Ready holds
 	answers  []coordinator.Action  // to questions, to go after what Ready holds
@@ -270,7 +270,7 @@ func (l *loop) hand(ctx context.Context) error {
 		return l.carry([]coordinator.Ready{r}) // nobody is before it, and it need not wait for the disk
 	}
 	l.queued.Add(1)
-	l.unsaid.Add(generationsOf(r))
+	l.unsaid.Add(generationsOf(r) + leavingBeats(r))
 	select {
 	case l.ready <- r:
 		return nil
@@ -305,6 +305,17 @@ func (l *loop) sendBeats(r coordinator.Ready) []mtm.Message {
 func generationsOf(r coordinator.Ready) (n int64) {
 	for _, rec := range r.Persist {
 		if _, ok := rec.(mtm.RecGeneration); ok {
+			n++
+		}
+	}
+	return n
+}
+
+// leavingBeats counts the heartbeats of r that say that this node leaves. No later one may overtake them: a peer of release 0.1.0 would
+// end the lease that it has given the node since its return.
+func leavingBeats(r coordinator.Ready) (n int64) {
+	for _, m := range r.Send {
+		if b, ok := m.Body.(mtm.Heartbeat); ok && (b.Leave == mtm.Leaving || b.Leave == mtm.Left) {
 			n++
 		}
 	}
@@ -358,7 +369,7 @@ func (l *loop) carryOut(ctx context.Context) error {
 			return err
 		}
 		for _, r := range batch {
-			l.unsaid.Add(-generationsOf(r))
+			l.unsaid.Add(-generationsOf(r) - leavingBeats(r))
 		}
 		l.queued.Add(-int64(len(batch)))
 	}
