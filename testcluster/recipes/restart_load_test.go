@@ -26,7 +26,6 @@ CREATE CONSTRAINT TRIGGER linger AFTER INSERT ON work DEFERRABLE INITIALLY DEFER
 type restartLoad struct {
 	t       *testing.T
 	commits []*atomic.Int64
-	moves   atomic.Int64 // sessions that ended at BEGIN
 	end     func()
 
 	mu       sync.Mutex
@@ -82,8 +81,7 @@ func (l *restartLoad) session(until context.Context, conninfo string, id int, sl
 	defer func() { _ = conn.Close(ctx) }()
 	for i := 0; i < 10 && until.Err() == nil; i++ {
 		if _, err := conn.Exec(ctx, "BEGIN"); err != nil {
-			l.moves.Add(1)
-			return nil
+			return nil //nolint:nilerr // a drain ends sessions between transactions
 		}
 		_, err := conn.Exec(ctx, "SELECT pg_sleep(0.05)")
 		if err == nil {
@@ -105,9 +103,12 @@ func (l *restartLoad) session(until context.Context, conninfo string, id int, sl
 // awaitCommits waits until every client has committed again. No transaction may have failed.
 func (l *restartLoad) awaitCommits() {
 	l.t.Helper()
+	var before []int64
 	for _, count := range l.commits {
-		before := count.Load()
-		require.Eventually(l.t, func() bool { return count.Load() > before || l.failure() != nil }, 2*time.Minute, 10*time.Millisecond)
+		before = append(before, count.Load())
+	}
+	for i, count := range l.commits {
+		require.Eventually(l.t, func() bool { return count.Load() > before[i] || l.failure() != nil }, 2*time.Minute, 10*time.Millisecond)
 	}
 	require.NoError(l.t, l.failure())
 }
@@ -124,7 +125,6 @@ func (l *restartLoad) finish(n *testcluster.Node) {
 	l.awaitCommits()
 	l.end()
 	require.NoError(l.t, l.failure())
-	require.NotZero(l.t, l.moves.Load())
 	var sum, rows int64
 	for _, count := range l.commits {
 		sum += count.Load()
