@@ -129,23 +129,18 @@ func (s accessSite) sessionsAreVisibleAsInPgStatActivity(app *pgx.Conn) {
 	require.ErrorContains(s.t, err, "0A000")
 }
 
-// rulesHoldOnTheLeader makes node 2 the leader, with a PostgreSQL that admits role secure only by TLS.
+// rulesHoldOnTheLeader makes node 2 the leader, with other rules than node 1.
 func (s accessSite) rulesHoldOnTheLeader() {
 	const both = "hostssl all certified 127.0.0.2/32 cert\nhost all postgres 127.0.0.1/32 trust\n"
 	s.sh(fmt.Sprintf(`# on db2
 echo '%[1]shost all app all reject
 hostssl all all 127.0.0.0/30 trust' > /etc/mtm/hba.conf
-sed -i -e 's/sslmode=disable/sslmode=prefer/' -e '1i hba_file = "/etc/mtm/hba.conf"' -e '1i client_tls_ca = "%[2]s"' \
+sed -i -e '1i hba_file = "/etc/mtm/hba.conf"' -e '1i client_tls_ca = "%[2]s"' \
 	-e '1i client_tls_cert = "/etc/mtm/server.crt"' -e '1i client_tls_key = "/etc/mtm/server.key"' /etc/mtm/mtmd.toml
-cp /etc/mtm/server.{crt,key} /var/lib/postgresql/15/main
-chown --reference /var/lib/postgresql/15/main /var/lib/postgresql/15/main/server.{crt,key}
-echo 'ssl = on' >> /var/lib/postgresql/15/main/postgresql.auto.conf
-systemctl reload postgresql
-systemctl restart mtmd
 # on db1
 sed -i -e '1i client_tls_ca = "%[2]s"' -e '1i client_tls_channel_binding = true' /etc/mtm/mtmd.toml`, both, filepath.Join(s.certs, "ca.crt")))
 	s.reloading(1, "configuration reloaded", func() { s.writeRules(1, both+"host all app,secure,weak 127.0.0.0/30 scram-sha-256") })
-	s.c.WaitOnline()
+	s.reloading(2, "configuration reloaded", func() { s.sh("# on db2\nsystemctl reload mtmd") })
 	s.sh("mtmctl switchover 2")
 
 	const routed, mine = " mtm.route=leader", `SELECT concat_ws(' ', client_addr, via_node, ssl, client_dn, hba_line) FROM mtm.sessions WHERE pid = pg_backend_pid()`
@@ -161,7 +156,20 @@ sed -i -e '1i client_tls_ca = "%[2]s"' -e '1i client_tls_channel_binding = true'
 	s.admitted(1, "user=app")
 	s.refused(1, "user=app"+routed, "rejects connection") // by the leader's rules
 	s.refused(1, "user=secure sslmode=disable", `hba_file for host "127.0.0.2", user "secure", database "shop", no encryption`)
+	if testing.Short() {
+		return
+	}
 
+	// The leader's PostgreSQL admits role secure only by TLS.
+	s.sh(`# on db2
+sed -i 's/sslmode=disable/sslmode=prefer/' /etc/mtm/mtmd.toml
+cp /etc/mtm/server.{crt,key} /var/lib/postgresql/15/main
+chown --reference /var/lib/postgresql/15/main /var/lib/postgresql/15/main/server.{crt,key}
+echo 'ssl = on' >> /var/lib/postgresql/15/main/postgresql.auto.conf
+systemctl reload postgresql
+systemctl restart mtmd`)
+	s.c.WaitOnline()
+	s.sh("mtmctl switchover 2") // the restart may have moved the leader
 	out := s.sh(`psql -At -h db1 -p 5433 -U secure -d "channel_binding=require" -c "` + mine + `"`)
 	require.Equal(s.t, "127.0.0.1 1 t 4\n", out)
 }
