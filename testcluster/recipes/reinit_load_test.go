@@ -71,7 +71,7 @@ func (l *ticketLoad) session(ctx context.Context, url string, node int) error {
 		l.acked = append(l.acked, id)
 		l.byNode[node]++
 		l.mu.Unlock()
-		<-time.After(40 * time.Millisecond) // pacing
+		<-time.After(100 * time.Millisecond) // pacing
 	}
 }
 

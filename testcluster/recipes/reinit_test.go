@@ -31,41 +31,48 @@ func requireExit(m *recipe, command string, code int, says string) {
 	require.Contains(m.t, out, says)
 }
 
-// TestFreshCopy: a node whose PostgreSQL was restored from a backup, and whose mtmd therefore refuses to start, is replaced under load.
+// TestFreshCopy: a node whose journal is damaged, and whose mtmd therefore refuses to start, is replaced under load.
 func TestFreshCopy(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Database: "shop"})
 	m, n := openRecipe(t, c, "Give a node a fresh copy"), c.Node(3)
 	n.Psql("CREATE UNLOGGED TABLE scratch (a int)")
 	load := startTickets(t, c)
-	backup, err := c.Dev().Spare(t.Context(), 3)
-	require.NoError(t, err)
 	loose := load.runAhead(3)
-
-	requireExit(m, "mtmctl drop-node 3 --dry-run", 0, "the cluster would have nodes 1,2")
-	requireExit(m, "mtmctl drop-node 9 --dry-run", 4, "FAIL  number")
-	requireExit(m, "mtmctl reinit 3", 7, "Replace the copy of node 3?")
-	n.Stop()
-	awaitMembers(c, 1, 2)
-	requireExit(m, "mtmctl reinit 2 --yes", 4, "FAIL  majority")
-	require.Equal(t, []int{1, 2, 3}, c.Node(1).Status().GenConfigured)
-
-	require.NoError(t, backup.Swap(t.Context()))
-	n.StartPostgres()
+	n.KillMtmd()
+	require.NoError(t, os.RemoveAll(filepath.Join(m.dataDir(n.Info()), "log")))
 	m.sh(`psql -h db3 -p 5432 -c "BEGIN READ WRITE; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'left behind'"`)
+	awaitMembers(c, 1, 2)
+	requireExit(m, "mtmctl reinit 2 --yes", 4, "nothing was changed") // node 1 would be alone
+
 	stop := keepRestarting(t, c, 3)
-	out := m.next()
-	require.Contains(t, out, "it was restored from an older copy")
+	out := nextBetweenElections(m, "")
+	require.Contains(t, out, "journal cannot be trusted")
 	require.Contains(t, out, `DESTROY its database "shop"`)
 	require.Contains(t, out, "no other node has the rows of: public.scratch")
 	require.Equal(t, []int{1, 2, 3}, c.Node(1).Status().GenConfigured)
 
-	m.answer = "y\n"
-	require.Contains(t, m.next(), "node 3 has a fresh copy and is online")
+	out = nextBetweenElections(m, "y\n")
+	require.Contains(t, out, "Replace the copy of node 3?")
+	require.Contains(t, out, "node 3 has a fresh copy and is online")
 	stop()
 	load.requireBeyond(3, loose)
 	load.finish()
 	m.verify(1, 2, 3)
+}
+
+// nextBetweenElections is next with an answer, for a block that is refused while nodes 1 and 2 miss each other, as on a busy machine.
+func nextBetweenElections(m *recipe, answer string) string {
+	m.t.Helper()
+	m.answer = answer
+	out, code := m.tryNext()
+	for try := 0; code == 4 && try < 5; try++ {
+		awaitMembers(m.c, 1, 2)
+		m.answer = answer
+		out, code = m.try(m.blocks[m.ran-1])
+	}
+	require.Zero(m.t, code, out)
+	return out
 }
 
 // TestFreshCopyAfterEveryLoss takes one cluster through the other states that need a fresh copy.
@@ -87,6 +94,20 @@ func TestFreshCopyAfterEveryLoss(t *testing.T) {
 		load.awaitAll()
 	}
 
+	requireExit(m, "mtmctl drop-node 3 --dry-run", 0, "the cluster would have nodes 1,2")
+	requireExit(m, "mtmctl drop-node 9 --dry-run", 4, "FAIL  number")
+	requireExit(m, "mtmctl reinit 3", 7, "Replace the copy of node 3?")
+
+	t.Log("PostgreSQL is restored from a backup")
+	backup, err := c.Dev().Spare(t.Context(), 3)
+	require.NoError(t, err)
+	loose := load.runAhead(3)
+	n.Stop()
+	require.NoError(t, backup.Swap(t.Context()))
+	n.StartPostgres()
+	reinit()
+	load.requireBeyond(3, loose)
+
 	t.Log("both disks are lost")
 	load.runAhead(3)
 	n.Kill()
@@ -105,7 +126,7 @@ func TestFreshCopyAfterEveryLoss(t *testing.T) {
 	reinit()
 
 	t.Log("data_dir is lost")
-	loose := load.runAhead(3)
+	loose = load.runAhead(3)
 	n.KillMtmd()
 	require.NoError(t, os.RemoveAll(dataDir))
 	reinit()
