@@ -14,7 +14,7 @@ import (
 
 const (
 	inspectWait = time.Minute     // for the inspection of one server
-	changeWait  = 5 * time.Second // for an mtmd that has just been started, or dropped
+	changeWait  = 5 * time.Second // for an mtmd that has just been started, stopped or dropped
 )
 
 // Server is one PostgreSQL, and the way to it.
@@ -70,14 +70,15 @@ func NewPlan(ctx context.Context, servers []Server, o Options) (*Plan, error) {
 	return p, nil
 }
 
-// inspectSteady gives an mtmd that does not answer, or is not online, a moment to get where it is going.
+// inspectSteady gives an mtmd a moment to get where it is going, and PostgreSQL to end the sessions of one that has stopped.
 func inspectSteady(ctx context.Context, s Server) (in admin.Installation, err error) {
 	_, direct := s.Uninstaller.(Direct)
 	patience, cancel := context.WithTimeout(ctx, changeWait)
 	defer cancel()
 	_ = poll(patience, func() error { // the last inspection counts
 		in, err = inspect(ctx, s)
-		if !direct && (errors.Is(err, admin.ErrNotReachable) || in.Membership == admin.MemberOffline) {
+		starting := !direct && errors.Is(err, admin.ErrNotReachable)
+		if starting || in.Membership == admin.MemberOffline || in.Running && in.Membership == admin.MemberNone {
 			return admin.ErrNotReachable
 		}
 		return nil
