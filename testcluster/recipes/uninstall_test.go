@@ -90,19 +90,9 @@ func insertUntilRefused(t *testing.T, nodes ...*testcluster.Node) func() int64 {
 	return func() int64 { writers.Wait(); return acknowledged.Load() }
 }
 
-func TestUninstall(t *testing.T) {
-	t.Parallel()
-	c := startShop(t, testcluster.Options{Nodes: 3, MtmdSettings: []string{`drain_on_stop="10m"`}})
-	m := openRecipe(t, c, "Uninstall")
-	m.replace("sudo -u postgres mtmctl", "mtmctl") // that user may not reach the checkout
-	m.replace("host=/var/run/postgresql ", "")
-	want := m.loadRichSchema()
-	const fill = `INSERT INTO orders DEFAULT VALUES; INSERT INTO items DEFAULT VALUES; INSERT INTO events (at) VALUES ('2020-01-01');
-		INSERT INTO ascending DEFAULT VALUES; INSERT INTO dense DEFAULT VALUES;`
-	c.Node(1).Psql(fill)
-	c.Node(3).Psql(fill + fill + fill)
-	require.Equal(t, "2\n18", c.Node(2).Psql("SELECT nextval('tickets') FROM generate_series(1, 2)"))
-
+// requireRefusalsToUninstall is for a running cluster of three.
+func (m *recipe) requireRefusalsToUninstall() {
+	t := m.t
 	for command, refusal := range map[string]string{
 		"mtmctl uninstall --node 3=db3:7433 --yes":                 "drop-node",
 		"mtmctl uninstall --url 'host=db1 port=5432' --yes":        "an mtmd serves this database",
@@ -115,9 +105,31 @@ func TestUninstall(t *testing.T) {
 	}
 	_, code := m.try("mtmctl uninstall")
 	require.Equal(t, 7, code)
+}
+
+func TestUninstall(t *testing.T) {
+	t.Parallel()
+	c := startShop(t, testcluster.Options{Nodes: 3, MtmdSettings: []string{`drain_on_stop="10m"`}})
+	m := openRecipe(t, c, "Uninstall")
+	m.replace("sudo -u postgres mtmctl", "mtmctl") // that user may not reach the checkout
+	m.replace("host=/var/run/postgresql ", "")
+	// A dropped node learns of that by itself, which may take longer on a busy machine than the command waits.
+	m.replace("mtmctl drop-node 3", "mtmctl drop-node 3; until mtmctl uninstall --dry-run --only 3 --dev "+c.Dev().Dir()+"; do sleep 0.1; done")
+	want := m.loadRichSchema()
+	const fill = `INSERT INTO orders DEFAULT VALUES; INSERT INTO items DEFAULT VALUES; INSERT INTO events (at) VALUES ('2020-01-01');
+		INSERT INTO ascending DEFAULT VALUES; INSERT INTO dense DEFAULT VALUES;`
+	c.Node(1).Psql(fill)
+	c.Node(3).Psql(fill + fill + fill)
+	require.Equal(t, "2\n18", c.Node(2).Psql("SELECT nextval('tickets') FROM generate_series(1, 2)"))
+
+	if !testing.Short() {
+		m.requireRefusalsToUninstall()
+	}
 
 	m.next() // one node
-	m.requirePlain(3, want)
+	if !testing.Short() {
+		m.requirePlain(3, want)
+	}
 	m.ask("-h db3 -p 5432", fill)
 
 	_, err := c.Node(2).Connect().Exec(t.Context(), "BEGIN; INSERT INTO keyless VALUES (1)") // a drain would wait for it
@@ -141,12 +153,17 @@ func TestUninstall(t *testing.T) {
 	const step = "SELECT increment_by FROM pg_sequences WHERE sequencename = 'tickets'"
 	m.sh(firstDay)
 	require.Equal(t, "16", m.ask("-h db1 -p 5432", step))
-	c.Node(1).Psql(fill)
-	m.sh("systemctl stop mtmd")
-	require.Contains(t, m.sh("mtmctl finish-restore --url 'host=db1 port=5432' --dry-run || true"), "not the restored copy")
-	m.sh("systemctl start mtmd")
+	if !testing.Short() {
+		c.Node(1).Psql(fill)
+		m.sh("systemctl stop mtmd")
+		require.Contains(t, m.sh("mtmctl finish-restore --url 'host=db1 port=5432' --dry-run || true"), "not the restored copy")
+		m.sh("systemctl start mtmd")
+	}
 	m.next() // without mtmd
 	m.requirePlain(1, want)
+	if testing.Short() {
+		return
+	}
 	m.sh("systemctl start mtmd\nuntil mtmctl uninstall --dry-run; do sleep 0.1; done\n" + firstDay)
 	require.Equal(t, "16", m.ask("-h db1 -p 5432", step))
 }
