@@ -22,7 +22,7 @@ MIB     ?=
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
 
-build: ## build bin/mtmd and bin/mtmctl
+build: ## build mtmd, mtmctl and mtm-referee into bin/
 	$(GO) build -ldflags "$(LDFLAGS)" -o "$(BIN)/" ./cmd/...
 
 install: build ## install programs, units, man pages and completions below PREFIX=/usr/local (and DESTDIR=)

@@ -21,7 +21,7 @@ DEB_VERSION=$(sed -E 's/-(alpha|beta|rc)/~\1/; s/-/+/g' <<<"$VERSION")
 
 # Only the linker's flags differ from make build, so the compiled packages are reused.
 export BIN=$work/bin
-$go build -ldflags "-s -w -X main.version=$VERSION" -o "$BIN/" ./cmd/mtmd ./cmd/mtmctl
+$go build -ldflags "-s -w -X main.version=$VERSION" -o "$BIN/" ./cmd/...
 nfpm=$PWD/.cache/bin/nfpm
 $go build -modfile=scripts/nfpm.mod -o "$nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
 GLIBC=$(grep -aoh 'GLIBC_2\.[0-9]*' "$BIN"/* | sort -uV | tail -1 | cut -d _ -f 2) || GLIBC=2.17

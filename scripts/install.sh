@@ -14,40 +14,38 @@ to=${DESTDIR:-}$prefix
 # put FILE writes standard input to a file below the prefix.
 put() { install -D -m 644 /dev/stdin "$to/$1"; }
 
-# A unit names mtmd where it is installed. In ExecStart, a space ends a word and % starts a specifier.
-unit() {
-	local text program=${prefix//%/%%}/bin/mtmd
-	[[ $program != *' '* ]] || program=\"$program\"
-	text=$(<"packaging/$1")
-	put "lib/systemd/system/$1" <<<"${text//\/usr\/bin\/mtmd/"$program"}"
+program() {
+	install -D -m 755 -t "$to/bin" "$bin/$1"
+	"$bin/$1" completion bash | put "share/bash-completion/completions/$1"
+	"$bin/$1" completion zsh | put "share/zsh/site-functions/_$1"
+	"$bin/$1" completion fish | put "share/fish/vendor_completions.d/$1.fish"
 }
 
-mtmd_manual() {
-	sed '/^@HELP@$/,$d' packaging/mtmd.8
-	"$bin/mtmd" --help | sed -e 's/\\/\\e/g' -e 's/-/\\-/g' -e 's/^/\\\&/'
-	sed '1,/^@HELP@$/d' packaging/mtmd.8
+# daemon NAME installs a program with its unit, sample configuration and man page.
+daemon() {
+	local text path=${prefix//%/%%}/bin/$1 # in ExecStart, % starts a specifier and a space ends a word
+	[[ $path != *' '* ]] || path=\"$path\"
+	program "$1"
+	text=$(<"packaging/$1.service")
+	put "lib/systemd/system/$1.service" <<<"${text//"/usr/bin/$1"/"$path"}"
+	put "share/mtm/$1.toml" <"packaging/$1.toml"
+	{
+		sed -e '/^@HELP@$/,$d' -e "s/@NAME@/$1/" packaging/mtmd.8
+		"$bin/$1" --help | sed -e 's/\\/\\e/g' -e 's/-/\\-/g' -e 's/^/\\\&/'
+		sed '1,/^@HELP@$/d' packaging/mtmd.8
+	} | put "share/man/man8/$1.8"
 }
 
-install -D -m 755 -t "$to/bin" "$bin/mtmd" "$bin/mtmctl"
+program mtmctl
 put lib/sysusers.d/mtm.conf <packaging/mtm.sysusers
 put share/doc/mtm/copyright <LICENSE
 install -D -m 644 -t "$to/share/doc/mtm" ./*.md
 mkdir -p "$to/share/man/man1"
 "$bin/mtmctl" man "$to/share/man/man1"
-mtmd_manual | put share/man/man8/mtmd.8
-for program in mtmctl mtmd; do
-	"$bin/$program" completion bash | put "share/bash-completion/completions/$program"
-	"$bin/$program" completion zsh | put "share/zsh/site-functions/_$program"
-	"$bin/$program" completion fish | put "share/fish/vendor_completions.d/$program.fish"
-done
 find docs -type f | while read -r file; do put "share/doc/mtm/$file" <"$file"; done
 
 if [ "$role" != referee ]; then
-	unit mtmd.service
-	put share/mtm/mtmd.toml <packaging/mtmd.toml
+	daemon mtmd
 	find packaging -type f -path 'packaging/monitoring/*' ! -name '*.go' ! -name '*_test.*' | while read -r file; do put "share/mtm/${file#packaging/}" <"$file"; done
 fi
-if [ "$role" != node ]; then
-	unit mtm-referee.service
-	put share/mtm/mtm-referee.toml <packaging/mtm-referee.toml
-fi
+[ "$role" = node ] || daemon mtm-referee

@@ -10,7 +10,7 @@ license: PostgreSQL
 description: |
   ${SUMMARY}
   mtm makes stock PostgreSQL 15 to 18 servers one cluster in which every node
-  accepts writes. This package has the daemon mtmd and the command mtmctl.
+  accepts writes. This package has the daemon and the command mtmctl.
   It starts nothing until "mtmctl setup" has configured the machine.
 depends:
   - libc6 (>= ${GLIBC})

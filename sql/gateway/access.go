@@ -2,11 +2,9 @@ package gateway
 
 import (
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -14,21 +12,8 @@ import (
 	"mtm/sql/gateway/hba"
 )
 
-// Access says who may connect, and how. A connection keeps the Access with which it began. The zero value leaves all to Config and to
-// PostgreSQL.
-type Access struct {
-	Rules       hba.Rules        // checked before PostgreSQL hears of a client; nil: none are
-	Certificate *tls.Certificate // shown to clients; nil: Config.TLS applies
-	ClientCAs   *x509.CertPool   // the authorities of clients' certificates; nil: no certificate is valid
-	// ChannelBinding offers SCRAM's channel binding to Certificate. Clients then use it unasked, and fail behind a proxy that shows them another.
-	ChannelBinding bool
-	// BackendTLS is used, without Config.BackendTLS, for the logins that PostgreSQL's pg_hba.conf refuses without TLS.
-	BackendTLS *tls.Config
-
-	MaxClients     int           // connections past their startup packet; operators have OperatorSlots more. 0: no limit
-	MaxPending     int           // connections that are not authenticated yet. 0: no limit
-	StartupTimeout time.Duration // 0: Config.StartupTimeout
-}
+// Access says who may connect, and how.
+type Access = hba.Access
 
 // SetAccess has the Server ask current, which must be cheap, for the Access of each new connection.
 func (s *Server) SetAccess(current func() Access) { s.access.Store(&current) }

@@ -47,7 +47,7 @@ func FindMtmd(ctx context.Context) (string, error) {
 	return path, nil
 }
 
-// BuildMtmd builds mtmd from the source around the working directory, into that tree's .cache.
+// BuildMtmd builds mtmd, and mtm-referee beside it, from the source around the working directory, into that tree's .cache.
 func BuildMtmd(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
 	if err != nil {
@@ -62,14 +62,29 @@ func BuildMtmd(ctx context.Context) (string, error) {
 		return "", err
 	}
 	// Built aside and moved: another test may run the old one now.
-	temp := filepath.Join(dir, fmt.Sprintf("mtmd.%d", os.Getpid()))
-	build := exec.CommandContext(ctx, "go", "build", "-o", temp, "./cmd/mtmd")
+	temp, err := os.MkdirTemp(dir, "build-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(temp)
+	build := exec.CommandContext(ctx, "go", "build", "-o", temp+"/", "./cmd/mtmd", "./cmd/mtmd/"+refereeProgram)
 	build.Dir = root
 	if text, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build ./cmd/mtmd: %w\n%s", err, text)
 	}
-	path := filepath.Join(dir, "mtmd")
-	return path, os.Rename(temp, path)
+	move := func(name string) error { return os.Rename(filepath.Join(temp, name), filepath.Join(dir, name)) }
+	return filepath.Join(dir, "mtmd"), errors.Join(move(refereeProgram), move("mtmd"))
+}
+
+const refereeProgram = "mtm-referee"
+
+// refereeBeside is the mtm-referee that was built or installed with mtmd. Without one, mtmd is the referee.
+func refereeBeside(mtmd string) string {
+	path := filepath.Join(filepath.Dir(mtmd), refereeProgram)
+	if _, err := os.Stat(path); err != nil || filepath.Base(mtmd) != "mtmd" {
+		return mtmd
+	}
+	return path
 }
 
 var plainTOML = regexp.MustCompile(`^(true|false|[+-]?[0-9][0-9_]*(\.[0-9]+)?|["'\[{].*)$`)
@@ -116,6 +131,9 @@ func (n *node) writeMtmdConf(s *state, files cert.Files, dial map[int]string, ex
 func (n *node) launchMtmd(mtmd string, env []string, die bool) error {
 	if n.Mtmd.Alive() {
 		return nil
+	}
+	if n.ID == refereeID {
+		mtmd = refereeBeside(mtmd)
 	}
 	p, err := command{
 		path: mtmd, args: []string{"--config", n.MtmdConf}, env: append(n.diskEnv(""), env...), log: n.MtmdLog,

@@ -2,6 +2,8 @@ package manual
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,6 +45,21 @@ func TestTarballRunsADevCluster(t *testing.T) {
 	require.Contains(t, out, filepath.Join(dir, "bin/mtmd"))
 	require.Contains(t, out, "from one")
 	requireInstalled(t, dir, "/usr/local")
+	bothProgramsAreReferees(t, dir)
+}
+
+// bothProgramsAreReferees starts each with the same file, flags, variables and data directory.
+func bothProgramsAreReferees(t *testing.T, dir string) {
+	host := fmt.Sprintf("127.%d.%d.9", 1+rand.IntN(250), rand.IntN(250))
+	shell(t, dir, `bin/mtmctl cert init --dir c; bin/mtmctl cert issue --dir c --name referee
+		printf 'tls_ca = "c/ca.crt"\ntls_cert = "c/referee.crt"\ntls_key = "c/referee.key"\n' >referee.toml`)
+	for _, program := range []string{"mtmd --referee", "mtm-referee --referee", "mtm-referee"} {
+		out := shell(t, dir, `bin/`+program+` --config referee.toml --peer-listen $HOST:7433 --http-listen $HOST:8433 &
+			trap 'kill $! 2>/dev/null || true' EXIT
+			until curl -fs --noproxy '*' http://$HOST:8433/status; do kill -0 $!; sleep 0.05; done
+			kill $!; wait $!`, "HOST="+host, "MTM_DATA_DIR=vote")
+		require.Contains(t, out, `"status":"new"`, program)
+	}
 }
 
 func TestMakeInstall(t *testing.T) {
@@ -60,9 +77,10 @@ func requireInstalled(t *testing.T, dir, prefix string) {
 	t.Helper()
 	for file, want := range map[string]string{
 		"lib/systemd/system/mtmd.service":             "\nExecStart=" + prefix + "/bin/mtmd --config",
-		"lib/systemd/system/mtm-referee.service":      "\nExecStart=" + prefix + "/bin/mtmd --config",
+		"lib/systemd/system/mtm-referee.service":      "\nExecStart=" + prefix + "/bin/mtm-referee --config",
 		"lib/sysusers.d/mtm.conf":                     "u mtm ",
 		"share/man/man1/mtmctl-setup.1":               "pg_hba.conf",
+		"share/man/man8/mtm-referee.8":                `\-\-peer\-listen`,
 		"share/man/man8/mtmd.8":                       `\-\-node\-id`,
 		"share/bash-completion/completions/mtmctl":    "__start_mtmctl",
 		"share/zsh/site-functions/_mtmd":              "#compdef mtmd",

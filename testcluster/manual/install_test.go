@@ -46,7 +46,7 @@ func TestInstallationManual(t *testing.T) {
 	addsNode4(s, more, byHand[1])
 
 	before := db1.run("cat /run/units/mtmd.pid")
-	require.Contains(t, s.follow(upgrade...), "The previous mtmd is still running")
+	require.Contains(t, s.follow(upgrade...), "The previous version is still running")
 	require.NotEqual(t, before, db1.run("cat /run/units/mtmd.pid"))
 	require.Equal(t, "hello from node 1", s.query(1, "TABLE greeting"))
 	db1.run("systemctl reload mtmd")

@@ -14,14 +14,19 @@ func hasSystemd() bool {
 	return err == nil
 }
 
-func (m *Machine) planService(ctx context.Context) {
-	unit := "mtmd"
+// daemon is the name of this machine's program and of its unit.
+func (m *Machine) daemon() string {
 	if m.config.isReferee() {
-		unit = "mtm-referee"
+		return "mtm-referee"
 	}
+	return "mtmd"
+}
+
+func (m *Machine) planService(ctx context.Context) {
+	unit := m.daemon()
 	systemctl := func(verb string) bool { return command("systemctl", verb, unit)(ctx) == nil }
 	if m.o.Config != DefaultConfig || m.o.User != DefaultUser || !hasSystemd() || !systemctl("cat") {
-		m.leave("no systemd unit fits this setup; unless mtmd runs already, start it as user %s: mtmd --config %s", m.o.User, m.o.Config)
+		m.leave("no systemd unit fits this setup; unless it runs already, start as user %s: %s --config %s", m.o.User, unit, m.o.Config)
 		return
 	}
 	if systemctl("is-active") {
@@ -39,23 +44,23 @@ func (m *Machine) planService(ctx context.Context) {
 	}
 	// With a journal, mtmd may read it for long, or refuse a new PostgreSQL and wait for reinit. It does not become ready meanwhile.
 	if _, err := os.Stat(filepath.Join(m.config.file("data_dir"), "state.db")); err == nil && !m.config.isReferee() {
-		m.addCommand(KindService, "mtmd", "systemctl", "enable", "--now", "--no-block", unit)
+		m.addCommand(KindService, unit, "systemctl", "enable", "--now", "--no-block", unit)
 		m.leave("mtmd starts with its old journal: see mtmctl status. If this PostgreSQL is new, run: mtmctl reinit %s", m.config.values["node_id"])
 		return
 	}
-	m.addCommand(KindService, "mtmd", "systemctl", "enable", "--now", unit)
+	m.addCommand(KindService, unit, "systemctl", "enable", "--now", unit)
 }
 
-// checkConfig lets the mtmd beside this program, or in PATH, judge the configuration with the rights that it will have.
+// checkConfig lets the daemon beside this program, or in PATH, judge the configuration with the rights that it will have.
 func (m *Machine) checkConfig(ctx context.Context) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	mtmd, err := exec.LookPath(filepath.Join(filepath.Dir(self), "mtmd"))
+	mtmd, err := exec.LookPath(filepath.Join(filepath.Dir(self), m.daemon()))
 	if err != nil {
-		if mtmd, err = exec.LookPath("mtmd"); err != nil {
-			m.leave("install mtmd, which is neither beside mtmctl nor in PATH")
+		if mtmd, err = exec.LookPath(m.daemon()); err != nil {
+			m.leave("install %s, which is neither beside mtmctl nor in PATH", m.daemon())
 			return nil
 		}
 	}
@@ -64,7 +69,7 @@ func (m *Machine) checkConfig(ctx context.Context) error {
 		return err
 	}
 	if err := owner.run(ctx, mtmd, "--check-config", "--config", m.o.Config); err != nil {
-		return fmt.Errorf("mtmd --check-config, as user %s: %w", m.o.User, err)
+		return fmt.Errorf("%s --check-config, as user %s: %w", m.daemon(), m.o.User, err)
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"mtm/logrep/conninfo"
 )
 
 // Every connection reads and writes values in one fixed notation, so that nodes agree on what they compare.
@@ -149,20 +151,7 @@ var ourWay = map[string]string{
 }
 
 // HideConnInfo is an error of pgx.ParseConfig without the connection string, in which pgx does not find every password.
-func HideConnInfo(err error) error {
-	parse := new(pgconn.ParseConfigError)
-	if !errors.As(err, &parse) {
-		return err
-	}
-	hidden := *parse
-	hidden.ConnString = ""
-	text := strings.TrimPrefix(hidden.Error(), "cannot parse ``: ")
-	if strings.HasPrefix(text, "failed to parse") { // the reason may quote a piece of a password
-		text, _, _ = strings.Cut(text, " (")
-		text += " (a value with spaces needs quotes; in a URL special characters are percent-encoded)"
-	}
-	return errors.New(text)
-}
+func HideConnInfo(err error) error { return conninfo.Hide(err) }
 
 // Connect opens a connection with the settings above and params over them.
 func (c Config) Connect(ctx context.Context, app string, params map[string]string) (*pgconn.PgConn, error) {

@@ -11,14 +11,13 @@ import (
 
 	"github.com/spf13/viper"
 
-	"mtm/sql/gateway"
 	"mtm/sql/gateway/hba"
 )
 
 // readAccess reads the settings for clients, and the files that they name. So a file with a mistake fails the whole configuration, and a
 // reload never takes over a part of it.
-func readAccess(v *viper.Viper) (a gateway.Access, err error) {
-	a = gateway.Access{
+func readAccess(v *viper.Viper) (a hba.Access, err error) {
+	a = hba.Access{
 		MaxClients: v.GetInt("max_client_connections"), MaxPending: v.GetInt("max_pending_connections"),
 		StartupTimeout: v.GetDuration("authentication_timeout"), ChannelBinding: v.GetBool("client_tls_channel_binding"),
 	}
@@ -66,7 +65,7 @@ func readAuthorities(file string) (*x509.CertPool, error) {
 }
 
 // readRules also refuses rules that could never admit anybody with the certificates of a.
-func readRules(file string, a gateway.Access) (hba.Rules, error) {
+func readRules(file string, a hba.Access) (hba.Rules, error) {
 	text, err := readBounded(file)
 	if err != nil {
 		return nil, err

@@ -20,9 +20,9 @@ import (
 	"mtm/cert"
 	"mtm/cmd/internal/units"
 	"mtm/generations"
-	"mtm/logrep"
+	"mtm/logrep/conninfo"
 	"mtm/referee"
-	"mtm/sql/gateway"
+	"mtm/sql/gateway/hba"
 )
 
 // Config is everything an operator can set: in the file, as --flag-with-dashes, or as MTM_NAME in the environment
@@ -59,7 +59,7 @@ type Config struct {
 	RetentionSize  int64 // bytes
 	RetentionTime  time.Duration
 
-	Access gateway.Access // the rules, certificates and limits for clients, with their files read
+	Access hba.Access // the rules, certificates and limits for clients, with their files read
 }
 
 // setting describes one key: its default and what it means. The type of the default is the type of the flag.
@@ -267,7 +267,7 @@ func (c Config) check() error {
 		return err
 	}
 	if _, err := pgconn.ParseConfig(c.Postgres); err != nil {
-		return fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
+		return fmt.Errorf("setting postgres: %w", conninfo.Hide(err))
 	}
 	if (c.ClientTLSCert == "") != (c.ClientTLSKey == "") {
 		return fmt.Errorf("settings client_tls_cert and client_tls_key: set both, or neither")

@@ -1,4 +1,4 @@
-package main
+package program
 
 import (
 	"context"
@@ -23,13 +23,13 @@ import (
 	"mtm/referee"
 )
 
-// This file is mtmd as a referee, on a machine without PostgreSQL.
+// This file is the referee, on a machine without PostgreSQL.
 
 // refereeHeap bounds the heap of a referee, in bytes: it shall fit into the smallest virtual machine.
 const refereeHeap = 8 << 20
 
 // runReferee serves until it is told to stop, or its disk fails.
-func runReferee(cfg config.Config) error {
+func runReferee(cfg config.Config, version string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	signal.Ignore(syscall.SIGHUP) // certificates are read again by themselves
@@ -39,7 +39,7 @@ func runReferee(cfg config.Config) error {
 	if err != nil {
 		return errUsage{err}
 	}
-	log := newLogger(cfg, level)
+	log := NewLogger(cfg, level)
 	tls, err := cert.ServerConfig(cfg.CertFiles())
 	if err != nil {
 		return err
