@@ -14,7 +14,7 @@ import (
 const doubtCritical = 60
 
 func (c *cluster) warnings(o Overview) []Warning {
-	all := []Warning{}
+	var all []Warning
 	if len(o.Serving()) == 0 {
 		all = append(all, c.whyNoWrites(o))
 	}

@@ -38,7 +38,7 @@ func Compute(answers []Answer, now time.Time) Overview {
 		o.Nodes = append(o.Nodes, c.describe(s))
 		o.Links = append(o.Links, s.links()...)
 	}
-	o.Warnings = c.warnings(o)
+	o.Warnings = append([]Warning{}, c.warnings(o)...) // none is [] in JSON, not null
 	slices.SortStableFunc(o.Warnings, func(a, b Warning) int {
 		return cmp.Or(b.Severity.rank()-a.Severity.rank(), a.Code.order()-b.Code.order())
 	})
