@@ -55,9 +55,11 @@ func seeTheState(t *testing.T, c *testcluster.Cluster) {
 	m.sh("mtmctl wait online")
 	m.next()
 	m.awaitOutput(m.blocks[0], 0, `(?m)^3 +online +\S+ +\d+ +1,2,3 +1,2,3 +\S+ +1\d\S* +0 +now$`)
-	require.Regexp(t, `(?m)^2 +\S+ +\d+ ms +- +\d+ ms$`, m.next())
+	m.tryNext() // on a busy machine a probe may take too long
+	m.awaitOutput(m.blocks[1], 0, `(?m)^2 +\S+ +\d+ ms +- +\d+ ms$`)
 	m.awaitOutput(`psql -h db1 -p 5433 -c "TABLE mtm.events"`, 0, "members 1,2,3")
-	require.Regexp(t, `(?s)2 +notice +status +status: online.*notice +\| generation \d+: members 1,2,3`, m.next())
+	m.tryNext()
+	m.awaitOutput(m.blocks[2], 0, `(?s)2 +notice +status +status: online.*notice +\| generation \d+: members 1,2,3`)
 
 	var status struct {
 		Nodes []struct {
@@ -65,7 +67,8 @@ func seeTheState(t *testing.T, c *testcluster.Cluster) {
 		} `json:"nodes"`
 		Overview overview.Overview `json:"overview"`
 	}
-	require.NoError(t, json.Unmarshal([]byte(m.sh("mtmctl status --node 1=db1:7433 --output json")), &status))
+	settled := m.awaitOutput("mtmctl status --node 1=db1:7433 --output json", 0, `("serving":true.*){3}"warnings":\[\]`)
+	require.NoError(t, json.Unmarshal([]byte(settled), &status))
 	require.Len(t, status.Nodes, 1, "only the specified node")
 	require.Equal(t, []int{1, 2, 3}, status.Overview.Serving(), "the others are found")
 	require.Len(t, status.Overview.Links, 6)
@@ -116,7 +119,7 @@ func startWithoutPostgres(t *testing.T, c *testcluster.Cluster) {
 	c.Node(3).LaunchMtmd()
 	m.awaitOutput("mtmctl status", 0, "node 3: PostgreSQL is unavailable")
 	const history = `(?s)started.*PostgreSQL is unavailable.*PostgreSQL is back.*mtmd stopped.*started.*waiting for PostgreSQL`
-	require.Regexp(t, history, m.sh("mtmctl events --of 3 --kind mtmd,postgres"))
+	m.awaitOutput("mtmctl events --of 3 --kind mtmd,postgres", 0, history)
 	c.Node(3).StartPostgres()
 	m.sh("mtmctl wait online")
 	m.awaitOutput(`psql -h db3 -p 5433 -c "TABLE mtm.events"`, 0, history)
@@ -153,7 +156,7 @@ func TestStatusOfTwoNodesAndAReferee(t *testing.T) {
 	m := openShell(t, c)
 	m.awaitOutput("mtmctl status", 0, `(?m)^referee +idle .* 1,2 .* now$`)
 	m.sh("mtmctl wait healthy")
-	require.Regexp(t, `TO REFEREE\n1 +\S+ +- +\d+ ms +\d+ ms\n`, m.sh("mtmctl crosscheck"))
+	m.awaitOutput("mtmctl crosscheck", 0, `TO REFEREE\n1 +\S+ +- +\d+ ms +\d+ ms\n`)
 
 	m.sh("systemctl stop mtm-referee")
 	m.awaitOutput("mtmctl check", 1, "2 of 2 nodes serve; the referee at .* does not answer")

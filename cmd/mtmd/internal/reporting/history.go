@@ -96,9 +96,8 @@ func (h *statusHistory) noteStatus(s coordinator.Status) {
 	h.status = s.Status
 }
 
-// Watch records the start of the daemon. It then measures the disks, and records the warnings that begin and end, until ctx ends.
+// Watch measures the disks, and records the warnings that begin and end, until ctx ends.
 func (rep *Reporter) Watch(ctx context.Context, certificate *cert.Watch) error {
-	rep.record(overview.EventMtmd, overview.Notice, "mtmd %s started", rep.cfg.Version)
 	rep.seen.certificate.Store(certificate)
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()

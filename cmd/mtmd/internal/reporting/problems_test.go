@@ -32,7 +32,7 @@ func reporterOf(t *testing.T, s coordinator.Status) *Reporter {
 	log := events.Open(t.TempDir(), 1, slog.New(slog.DiscardHandler))
 	t.Cleanup(log.Close)
 	return New(Config{
-		NodeID: 1, Core: fixedCore{engine.New(engine.Config{NodeID: 1}), s}, Warnings: func() []string { return nil },
+		NodeID: 1, Version: "1.0", Core: fixedCore{engine.New(engine.Config{NodeID: 1}), s}, Warnings: func() []string { return nil },
 		ClusterLocks: func() bool { return false }, Leader: func() mtm.NodeID { return 0 }, Monitoring: Monitoring{Events: log},
 	})
 }
@@ -91,7 +91,7 @@ func TestChangesOfStatusBecomeEvents(t *testing.T) {
 		got = append(got, e.Message)
 	}
 	require.Equal(t, []string{
-		"connected to node 2", "connected to node 3", "generation 1: members 1,2,3", "status: online",
+		"mtmd 1.0 started", "connected to node 2", "connected to node 3", "generation 1: members 1,2,3", "status: online",
 		"lost the link to node 3", "generation 2: members 1,2, without node 3",
 		"generation 3: members 1, without node 2", "node 3 was dropped", "full", "no longer true: full",
 	}, got)
@@ -102,9 +102,9 @@ func TestOverviewIsCached(t *testing.T) {
 	require.Equal(t, []int{1}, rep.Overview(t.Context()).Serving())
 	rep.record(overview.EventStatus, overview.Notice, "later")
 	rep.cache.last.Time = time.Now().Add(time.Hour) // however slow the machine is
-	require.Empty(t, rep.Overview(t.Context()).Events)
-	rep.cache.last.Time = time.Now().Add(-overviewFresh)
 	require.Len(t, rep.Overview(t.Context()).Events, 1)
+	rep.cache.last.Time = time.Now().Add(-overviewFresh)
+	require.Len(t, rep.Overview(t.Context()).Events, 2)
 }
 
 func TestStatesOfTheCoreAreNamed(t *testing.T) {

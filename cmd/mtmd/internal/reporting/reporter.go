@@ -57,8 +57,14 @@ type Reporter struct {
 	cache overviewCache
 }
 
-// New makes a Reporter. It starts no goroutine.
-func New(cfg Config) *Reporter { return &Reporter{cfg: cfg, asked: make(chan struct{}, 1)} }
+// New makes a Reporter. It starts no goroutine, and records the daemon's start: no part runs yet, so that event comes first.
+func New(cfg Config) *Reporter {
+	rep := &Reporter{cfg: cfg, asked: make(chan struct{}, 1)}
+	if cfg.Monitoring.Events != nil {
+		rep.record(overview.EventMtmd, overview.Notice, "mtmd %s started", cfg.Version)
+	}
+	return rep
+}
 
 // AnswerFunc answers a question that a session asks in SQL; "" is NULL.
 type AnswerFunc func(context.Context, schema.Question) (string, *mtm.Error)
