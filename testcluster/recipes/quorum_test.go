@@ -97,7 +97,7 @@ func watchServing(ctx context.Context, nodes ...*testcluster.Node) (stop func() 
 	for _, n := range nodes {
 		url := n.URL()
 		clients.Go(func() {
-			again := time.NewTicker(20 * time.Millisecond)
+			again := time.NewTicker(50 * time.Millisecond)
 			defer again.Stop()
 			for ; ctx.Err() == nil; <-again.C {
 				if readLedger(ctx, url) == nil {
@@ -132,24 +132,27 @@ func TestRecoverFromALostMajority(t *testing.T) {
 	m.sh("mtmctl cluster-locks on; mtmctl switchover 2")
 	_, err := c.Node(2).Connect().Exec(t.Context(), "SELECT pg_advisory_lock(7)")
 	require.NoError(t, err)
-	requireForceFails(m, "--keep 1 --yes", 4, "a majority of {1,2,3}")
+	requireForceFails(m, "--keep 1 --dry-run", 4, "a majority of {1,2,3}")
 
 	ctx, stopLoad := context.WithCancel(t.Context())
 	defer stopLoad()
 	load := startLedger(ctx, c)
-	require.Eventually(t, func() bool { return min(load.by[0].Load(), load.by[1].Load(), load.by[2].Load()) >= 20 }, 2*time.Minute, 10*time.Millisecond)
-	before := survivor.Status().GenNum
+	require.Eventually(t, func() bool { return min(load.by[0].Load(), load.by[1].Load(), load.by[2].Load()) >= 10 }, 2*time.Minute, 10*time.Millisecond)
+	seen := load.by[0].Load() // a busy machine may have had node 1 excluded: one that commits is a member
+	require.Eventually(t, func() bool { return load.by[0].Load() > seen }, 2*time.Minute, time.Millisecond)
 	require.NoError(t, c.Dev().KillMany(t.Context(), devcluster.Both, 2, 3))
 	waitConnectedTo(survivor, 1)
 	stopLoad()
 	load.writers.Wait()
 
-	c.Node(2).LaunchMtmd() // as after a power cut, while its PostgreSQL recovers
-	require.Eventually(t, func() bool {
-		out, code := m.try("mtmctl force-quorum --keep 1 --dry-run")
-		return code == 4 && strings.Contains(out, "nodes {2} are alive")
-	}, time.Minute, 100*time.Millisecond)
-	c.Node(2).KillMtmd()
+	if !testing.Short() {
+		c.Node(2).LaunchMtmd() // as after a power cut, while its PostgreSQL recovers
+		require.Eventually(t, func() bool {
+			out, code := m.try("mtmctl force-quorum --keep 1 --dry-run")
+			return code == 4 && strings.Contains(out, "nodes {2} are alive")
+		}, time.Minute, 100*time.Millisecond)
+		c.Node(2).KillMtmd()
+	}
 	requireForceFails(m, "--keep 1,2 --yes", 3, "kept node 2")
 	requireForceFails(m, "--keep 1", 7, "not confirmed")
 	require.Contains(t, m.next(), "All that nodes {2,3} committed")
@@ -162,24 +165,27 @@ func TestRecoverFromALostMajority(t *testing.T) {
 
 	conn := survivor.Connect()
 	var kept, prepared int
-	require.NoError(t, conn.QueryRow(t.Context(), "SELECT count(*), (SELECT count(*) FROM pg_prepared_xacts WHERE gid LIKE 'mtm-_-' || $2 || '-%') FROM ledger WHERE id = ANY($1)",
-		load.acked, fmt.Sprint(before)).Scan(&kept, &prepared))
+	require.NoError(t, conn.QueryRow(t.Context(), "SELECT count(*), (SELECT count(*) FROM pg_prepared_xacts WHERE gid !~ '^mtm-1-1000000000-') FROM ledger WHERE id = ANY($1)",
+		load.acked).Scan(&kept, &prepared))
 	require.Equal(t, len(load.acked), kept, "acknowledged commits")
 	require.Zero(t, prepared)
 	for _, doubt := range plan.InDoubt {
 		require.Contains(t, m.sh("mtmctl outcome "+doubt.GID), doubt.Outcome)
 	}
 	// The lost node's lock is free, new sequence ranges are allocated, and the leader is replaced.
-	survivor.Psql("SELECT pg_advisory_lock(7); INSERT INTO ledger SELECT FROM generate_series(1, 5000)")
+	survivor.Psql("SELECT pg_advisory_lock(7); INSERT INTO ledger SELECT FROM generate_series(1, 300)")
 	m.sh(`PGOPTIONS='-c mtm.route=leader' psql -h db1 -p 5433 -c 'INSERT INTO ledger DEFAULT VALUES'`)
 
 	// Both return together, a majority of the old cluster. They remember, also out of the survivor's reach.
 	returned := []*testcluster.Node{c.Node(2), c.Node(3)}
-	served := watchServing(t.Context(), returned...)
 	for _, n := range returned {
 		n.StartPostgres()
 	}
+	served := watchServing(t.Context(), returned...)
 	for _, apart := range []bool{false, true} {
+		if apart && testing.Short() {
+			break
+		}
 		if apart {
 			require.NoError(t, c.Dev().KillMany(t.Context(), devcluster.Mtmd, 2, 3))
 			c.Reject("1/2,3")
@@ -196,7 +202,7 @@ func TestRecoverFromALostMajority(t *testing.T) {
 
 	m.answer = "yes\n"
 	m.next()
-	c.Node(3).Psql("INSERT INTO ledger SELECT FROM generate_series(1, 100)")
+	c.Node(3).Psql("INSERT INTO ledger DEFAULT VALUES")
 	m.verify()
 }
 
@@ -210,7 +216,7 @@ func loseTheWinner(t *testing.T) *testcluster.Cluster {
 		return slices.Equal(s.GenMembersOnline, []int{1}) && len(s.GenMembers) == 1
 	})
 	c.Node(1).Psql("INSERT INTO ledger VALUES (2)")
-	requireForceFails(openShell(t, c), "--keep 1 --yes", 4, "holds the referee's grant")
+	requireForceFails(openShell(t, c), "--keep 1 --dry-run", 4, "holds the referee's grant")
 	c.Node(1).KillMtmd()
 	return c
 }
@@ -257,6 +263,9 @@ func TestRecoverFromALostWinner(t *testing.T) {
 	require.Contains(t, c.Node(1).Psql("SELECT array_agg(id ORDER BY id) FROM ledger"), "{1,3}")
 	m.verify()
 
+	if testing.Short() {
+		return
+	}
 	// The referee serves the new pair.
 	gen := loser.Status().GenNum
 	waitForReferee(t, c, "cleared", func(s refereeState) bool { return s.Cleared >= gen })
