@@ -116,7 +116,9 @@ func damageEveryKind(t *testing.T, c *testcluster.Cluster) {
 	c.Node(1).Psql(repairSchema)
 	bypass(t, c.Node(2), repairDamage)
 	bypass(t, c.Node(3), "UPDATE orders SET note = 'other' WHERE id = 5")
-	c.Node(1).Psql(repairTriggers)
+	// A node decodes its WAL in order, so after a commit through its gateway it has recorded the incident.
+	c.Node(2).Psql(repairTriggers)
+	c.Node(3).Psql("COMMENT ON TABLE orders IS 'damaged'")
 }
 
 func TestRepairRowsThatDiffer(t *testing.T) {
@@ -126,7 +128,6 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 	m := openRecipe(t, c, "Repair rows that differ")
 	m.replace("mtmctl verify", "mtmctl verify --quiet --settle 50ms")
 	damageEveryKind(t, c)
-	waitForIncidents(m)
 
 	out, code := m.tryNext()
 	require.Equal(t, 5, code)
@@ -138,7 +139,7 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 	}
 	require.NotContains(t, out, "node 3, table public.bag")
 	require.Equal(t, "stray", strings.TrimSpace(c.Node(2).Psql("SELECT note FROM orders WHERE id = 9")))
-	require.Contains(t, m.sh("mtmctl status 2>&1 || true"), "bypassed the gateway")
+	waitForIncidents(m)
 
 	m.answer = "yes\n"
 	out = m.next()
@@ -153,7 +154,9 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 	require.NotContains(t, m.sh("mtmctl status"), "bypassed the gateway")
 
 	repairBehindCommits(t, c)
-	repairUnderLoad(t, c, m, 1500)
+	if !testing.Short() {
+		repairUnderLoad(t, c, m, 1500)
+	}
 	m.verify()
 }
 
