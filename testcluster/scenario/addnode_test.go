@@ -170,6 +170,9 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 // TestCopyOutlivesItsDonor: the node that is copied dies in the middle of it. Another copy goes on with the tables that are there, though they
 // have changed meanwhile.
 func TestCopyOutlivesItsDonor(t *testing.T) {
+	if testing.Short() {
+		t.Skip("TestNodesAreAdded interrupts a copy too")
+	}
 	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
 	dev, db := c.Dev(), c.Node(2).Connect()
 	const tables = 12

@@ -23,10 +23,10 @@ import (
 // are inserted one by one on all three nodes at once, all three mtmd are killed and restarted in the middle, and each
 // acknowledged row is on all nodes, once.
 func TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons(t *testing.T) {
-	want := int64(100_000)
 	if testing.Short() {
-		want = 10_000
+		t.Skip("TestCoreAllDaemonsKilledDuringInserts is its small form")
 	}
+	want := int64(100_000)
 	c := testcluster.Start(t, testcluster.Options{})
 	l := newLoad(t, c, 24)
 	l.simple = true

@@ -41,7 +41,7 @@ func TestKilledAtEveryStepAndRestarted(t *testing.T) {
 			count = 5 + i%3
 		}
 		for _, both := range []bool{false, true} {
-			if both && testing.Short() && i%4 != 0 {
+			if both && testing.Short() && i%8 != 4 {
 				continue
 			}
 			test := name

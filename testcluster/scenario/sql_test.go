@@ -424,6 +424,9 @@ func catalogsLocked(t *testing.T, c *testcluster.Cluster) {
 // catalogsStayLocked: VACUUM FULL of all tables waits for whoever has read pg_class, and everybody else of the node behind it, for what was rewritten before has to be
 // looked up again. The others go on without the node.
 func catalogsStayLocked(t *testing.T, c *testcluster.Cluster) {
+	if testing.Short() {
+		t.Skip("it waits for most of a minute")
+	}
 	const vacuum = "VACUUM FULL pg_authid, pg_operator, pg_namespace, pg_class" // as of all tables, in an order that hurts
 	node, other := c.Node(1), c.Node(2).Connect()
 	execSQL(t, other, "CREATE TABLE meanwhile (id serial PRIMARY KEY)")
@@ -561,10 +564,14 @@ func scripts(t *testing.T, c *testcluster.Cluster) {
 	require.NoError(t, err)
 	more, err := filepath.Glob("../../sql/testdata/*.sql")
 	require.NoError(t, err)
-	for _, file := range append(files, more...) {
+	for i, file := range append(files, more...) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			want := runScript(t, stock.Info().PgBin, stock.PgURL(), file)
-			for _, n := range c.Nodes() {
+			nodes := c.Nodes()
+			if testing.Short() { // the nodes take turns
+				nodes = nodes[i%len(nodes):][:1]
+			}
+			for _, n := range nodes {
 				got := runScript(t, n.Info().PgBin, n.URL(), file)
 				require.Equal(t, want, got, "node %d", n.ID)
 				c.For(t).RequireEqual()
