@@ -51,6 +51,9 @@ const addSchema = `
 // TestNodesAreAdded: 3, 4, 5 and 3 nodes under load that never stops. The first copy is cut off at each of its steps, on both sides: nothing
 // is left behind, or the new node goes on by itself.
 func TestNodesAreAdded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the recipes add nodes too")
+	}
 	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
 	dev := c.Dev()
 	execSQL(t, c.Node(1).Connect(), addSchema)
@@ -171,7 +174,7 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 // have changed meanwhile.
 func TestCopyOutlivesItsDonor(t *testing.T) {
 	if testing.Short() {
-		t.Skip("TestNodesAreAdded interrupts a copy too")
+		t.Skip("it takes a minute")
 	}
 	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
 	dev, db := c.Dev(), c.Node(2).Connect()

@@ -104,6 +104,9 @@ func peaks(t testing.TB, c *testcluster.Cluster) []int {
 // TestMillionRowCopyInBoundedMemory proves that one COPY of a million rows through the gateway commits everywhere, and that no
 // mtmd grows with it.
 func TestMillionRowCopyInBoundedMemory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("TestVolumesInBoundedMemory is its small form")
+	}
 	const rows = 1_000_000
 	c := testcluster.Start(t, testcluster.Options{})
 	db := c.Node(1).Connect()
