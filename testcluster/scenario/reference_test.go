@@ -446,10 +446,6 @@ func lastLines(t *testing.T, n *testcluster.Node) string {
 
 // rollingUpgrade: node after node is stopped and started with another mtmd. Who writes on the others sees no error, and both versions work together.
 func rollingUpgrade(t *testing.T, c *testcluster.Cluster, l *load) {
-	if testing.Short() {
-		l.finish()
-		t.Skip("make test LONG=1 runs it; TestUpgradeFromLastRelease upgrades node by node too")
-	}
 	path := filepath.Join(toolDir, "mtmd-next")
 	out, err := exec.Command("go", "build", "-ldflags", "-X main.version=9.9.9-next", "-o", path, "mtm/cmd/mtmd").CombinedOutput()
 	require.NoError(t, err, "%s", out)
