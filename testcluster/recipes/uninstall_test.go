@@ -175,8 +175,9 @@ func TestUninstallRestoredDirectDump(t *testing.T) {
 	t.Parallel()
 	m := openShell(t, startShop(t, testcluster.Options{Nodes: 2}))
 	m.loadRichSchema()
-	for _, where := range []string{"-h db2 -p 5433", "-h db1 -p 5432 -d plain"} { // a dump does not tell these from mtm's FULL
+	for _, where := range []string{"-h db2 -p 5433", "-h db1 -p 5432 -d plain"} { // a dump does not tell these from mtm's FULL and step
 		m.ask(where, `DROP TABLE chosen_full, "Odd schema"."full (too)"`)
+		m.ask(where, "ALTER SEQUENCE as_stepped INCREMENT BY 5; ALTER TABLE as_stepped_too ALTER id SET INCREMENT 5")
 	}
 	m.sh(`createdb -h db2 -p 5432 --maintenance-db postgres copy
 pg_dump -h db2 -p 5432 shop | psql -q -v ON_ERROR_STOP=1 -h db2 -p 5432 copy
