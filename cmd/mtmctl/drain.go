@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"mtm"
 	"mtm/cmd/mtmctl/admin"
 	"mtm/proto/mtmpb"
 )
@@ -68,8 +66,8 @@ Exit codes:
 			if len(args) != 1 {
 				return usageError{errors.New("specify the ID of one node")}
 			}
-			if d.result.Node, err = strconv.Atoi(args[0]); err != nil || d.result.Node < 1 || d.result.Node > mtm.MaxNodes {
-				return usageError{fmt.Errorf("node %q: must be a number from 1 to %d", args[0], mtm.MaxNodes)}
+			if d.result.Node, err = parseNodeID(args[0]); err != nil {
+				return err
 			}
 			if d.timeout < 0 || d.timeout > drainMaxTimeout {
 				return usageError{fmt.Errorf("--timeout %v: must be 0 to %v", d.timeout, drainMaxTimeout)}

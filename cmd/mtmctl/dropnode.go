@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
 	"mtm/cmd/mtmctl/admin"
 )
 
@@ -41,10 +40,8 @@ Exit codes:
 			if len(args) != 1 {
 				return usageError{errors.New("which node? Specify its ID")}
 			}
-			if id, err := strconv.Atoi(args[0]); err != nil || !mtm.NodeID(id).Valid() {
-				return usageError{fmt.Errorf("node %q: must be a number from 1 to %d", args[0], mtm.MaxNodes)}
-			}
-			return nil
+			_, err := parseNodeID(args[0])
+			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, _ := strconv.Atoi(args[0])

@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm"
 	"mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmctl/overview"
 )
@@ -64,8 +63,8 @@ func newReinit() *cobra.Command {
 			if len(args) != 1 {
 				return usageError{errors.New("which node? Specify its ID")}
 			}
-			if id, err := strconv.Atoi(args[0]); err != nil || !mtm.NodeID(id).Valid() {
-				return usageError{fmt.Errorf("node %q: must be a number from 1 to %d", args[0], mtm.MaxNodes)}
+			if _, err := parseNodeID(args[0]); err != nil {
+				return err
 			}
 			if c.timeout <= 0 {
 				return usageError{fmt.Errorf("--timeout %v: must be positive", c.timeout)}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -31,9 +30,9 @@ transactions are rolled back. Clients that connect meanwhile wait for the new le
 			}
 			req := &mtmpb.SwitchoverRequest{}
 			if len(args) == 1 {
-				id, err := strconv.Atoi(args[0])
-				if err != nil || id < 1 || id > mtm.MaxNodes {
-					return usageError{fmt.Errorf("node %q: must be a number from 1 to %d", args[0], mtm.MaxNodes)}
+				id, err := parseNodeID(args[0])
+				if err != nil {
+					return err
 				}
 				req.To = uint32(id)
 			}
