@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"mtm/internal/socket"
 	"mtm/sql/statement"
 )
 
@@ -139,7 +140,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGro
 			continue
 		}
 		s.count.accepted.Add(1)
-		conns.Go(func() { s.connection(ctx, conn) })
+		conns.Go(func() { s.connection(ctx, socket.Wrap(conn)) })
 	}
 }
 
@@ -152,7 +153,11 @@ func (s *Server) dialBackend() (net.Conn, error) {
 	if strings.HasPrefix(s.conf.Backend, "/") {
 		network = "unix"
 	}
-	return net.DialTimeout(network, s.conf.Backend, cancelTimeout)
+	conn, err := net.DialTimeout(network, s.conf.Backend, cancelTimeout)
+	if err != nil {
+		return nil, err
+	}
+	return socket.Wrap(conn), nil
 }
 
 // register makes a session known to cancel requests and to Doom.

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package socket
+
+import "net"
+
+// Wrap returns conn: only Linux has the cheaper calls.
+func Wrap(conn net.Conn) net.Conn { return conn }
