@@ -29,6 +29,7 @@ var layers = []struct {
 	{"proto", 1, "proto"},
 	{"coordinator", 2, "coordinator"},
 	{"cert", 2, "cert"},
+	{"internal/socket", 2, "socket"},
 	{"coordinator/journal", 3, "journal"},
 	{"dmq", 3, "dmq"},
 	{"logrep", 3, "logrep"},

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,10 +16,11 @@ func newClock() clock { return clock{zero: bootNanos()} }
 // now is in milliseconds.
 func (c clock) now() uint64 { return uint64(bootNanos()-c.zero) / 1e6 }
 
+// bootNanos runs twice for each statement of a client. The call cannot block, so the scheduler is not told of it: see package socket.
 func bootNanos() int64 {
 	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		panic("mtmd: CLOCK_BOOTTIME: " + err.Error()) // Linux has it since 2.6.39
+	if _, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); errno != 0 {
+		panic("mtmd: CLOCK_BOOTTIME: " + errno.Error()) // Linux has it since 2.6.39
 	}
 	return ts.Nano()
 }
