@@ -66,6 +66,7 @@ type Config struct {
 	Waits       bool                // this node is of no cluster yet: while it has no peers, any node of Cluster may do what the operator may
 	Register    func(*grpc.Server)  // adds services to the listener; nil: none
 	Logger      *slog.Logger        // nil: slog.Default()
+	Direct      bool                // Sink.Received never blocks, so the goroutine that reads the stream may call it
 
 	HeartbeatInterval time.Duration // default 50 ms
 	RecvTimeout       time.Duration // heartbeat_recv_timeout: silence that means PeerDown; default 700 ms

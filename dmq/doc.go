@@ -18,6 +18,9 @@
 // Messages of elections and leases are urgent: they overtake the others, and are lost with the connection that they were
 // sent on.
 //
+// With Config.Direct the goroutine that reads a stream calls the sink itself; otherwise, and for PeerUp and PeerDown, one
+// goroutine per peer does (inbox.go).
+//
 // Suspend is for a node that lives and cannot work: it takes all links down and keeps them so.
 //
 // What it costs: a message there and one back took 31 µs, and 6.6 µs each with 256 under way (TLS, loopback, both nodes

@@ -61,7 +61,7 @@ func TestCutConnectionsLoseAndRepeatNothing(t *testing.T) {
 }
 
 func testCuts(t *testing.T, grace time.Duration) {
-	a, b, toA, toB := pair(t, func(c *Config) { c.DownGrace = grace })
+	a, b, toA, toB := pair(t, func(c *Config) { c.DownGrace, c.Direct = grace, c.Node == 1 })
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { flood(ctx, a, 2) })

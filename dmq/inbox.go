@@ -2,6 +2,7 @@ package dmq
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"mtm"
@@ -18,12 +19,14 @@ type event struct {
 // inbox keeps the order of what one peer's link brings, until the sink takes it. put never waits, so that the link's
 // state can change at any time; who receives from the network asks for room first.
 type inbox struct {
-	mu     sync.Mutex
-	events []event
-	bytes  int
-	limit  int
-	filled chan struct{} // capacity 1
-	room   chan struct{} // capacity 1
+	mu      sync.Mutex
+	events  []event
+	spare   []event // the next buffer for events
+	claimed bool    // a goroutine is calling the sink
+	bytes   int
+	limit   int
+	filled  chan struct{} // capacity 1
+	room    chan struct{} // capacity 1
 }
 
 func newInbox(limit int) *inbox {
@@ -31,13 +34,18 @@ func newInbox(limit int) *inbox {
 }
 
 func (b *inbox) put(all ...event) {
+	b.add(all...)
+	signal(b.filled)
+}
+
+// add is put for a caller that sees to the delivery.
+func (b *inbox) add(all ...event) {
 	b.mu.Lock()
+	defer b.mu.Unlock()
 	for _, e := range all {
 		b.bytes += e.size
 	}
 	b.events = append(b.events, all...)
-	b.mu.Unlock()
-	signal(b.filled)
 }
 
 // waitRoom returns when less than the limit is undelivered, or done is closed. One goroutine at a time may wait.
@@ -59,16 +67,17 @@ func (b *inbox) waitRoom(done <-chan struct{}) {
 
 // deliver calls the sink until ctx is done.
 func (b *inbox) deliver(ctx context.Context, node mtm.NodeID, sink Sink) {
-	var batch []event
 	for {
-		b.mu.Lock()
-		batch, b.events = b.events, batch[:0]
-		b.mu.Unlock()
-		for i := range batch {
+		select {
+		case <-b.filled:
+		case <-ctx.Done():
+			return
+		}
+		batch := b.claim(false)
+		for _, e := range batch {
 			if ctx.Err() != nil {
 				return
 			}
-			e := &batch[i]
 			switch {
 			case e.up:
 				sink.PeerUp(node, e.incarnation)
@@ -78,16 +87,48 @@ func (b *inbox) deliver(ctx context.Context, node mtm.NodeID, sink Sink) {
 				sink.Received(e.message)
 			}
 			b.taken(e.size)
-			*e = event{} // lets the payload go
 		}
-		if len(batch) > 0 {
-			continue
-		}
-		select {
-		case <-b.filled:
-		case <-ctx.Done():
-			return
-		}
+		b.release(batch)
+	}
+}
+
+// deliverMessages calls the sink in the caller's goroutine. If the sink is being called already, or a change of the link waits, it
+// leaves all to deliver.
+func (b *inbox) deliverMessages(sink Sink) {
+	batch := b.claim(true)
+	for _, e := range batch {
+		sink.Received(e.message)
+		b.taken(e.size)
+	}
+	b.release(batch)
+}
+
+// claim takes all events, and with them the right to call the sink until release. It gives none while another goroutine has that right.
+func (b *inbox) claim(onlyMessages bool) []event {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.claimed || len(b.events) == 0 {
+		return nil
+	}
+	if onlyMessages && slices.ContainsFunc(b.events, func(e event) bool { return e.up || e.down }) {
+		return nil // put has woken deliver
+	}
+	batch := b.events
+	b.events, b.spare, b.claimed = b.spare, nil, true
+	return batch
+}
+
+// release ends a claim, and has deliver take what came meanwhile.
+func (b *inbox) release(batch []event) {
+	if len(batch) == 0 {
+		return
+	}
+	clear(batch) // lets the payloads go
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.spare, b.claimed = batch[:0], false
+	if len(b.events) > 0 {
+		signal(b.filled)
 	}
 }
 

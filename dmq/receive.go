@@ -180,7 +180,13 @@ func (in *incoming) messages(f *mtmpb.LinkFrame) (received uint64, err error) {
 		in.l.awaitUp(in.s)
 		in.l.box.waitRoom(in.s.done)
 	}
-	return in.l.arrived(in.s, f.First, events)
+	received, err = in.l.arrived(in.s, f.First, events)
+	if in.l.cfg.Direct {
+		in.l.box.deliverMessages(in.l.cfg.Sink)
+	} else {
+		signal(in.l.box.filled)
+	}
+	return received, err
 }
 
 // decode checks what a peer sent in its own name.
@@ -207,7 +213,7 @@ func (l *link) awaitUp(s *stream) {
 	}
 }
 
-// arrived delivers events, the first of which has sequence first, if s is still the stream from the peer.
+// arrived adds events to the inbox, the first of which has sequence first, if s is still the stream from the peer.
 func (l *link) arrived(s *stream, first uint64, events []event) (received uint64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -222,7 +228,7 @@ func (l *link) arrived(s *stream, first uint64, events []event) (received uint64
 	}
 	l.inSeq += uint64(len(events))
 	l.stats.received += uint64(len(events))
-	l.box.put(events...)
+	l.box.add(events...)
 	return l.inSeq, nil
 }
 
