@@ -40,6 +40,7 @@ type Applier struct {
 	spare   int                        // workers that Warm still wants
 	warming bool
 	hired   time.Time // when the last was
+	watch   watchState
 	nextID  int
 	freeIDs []int // numbers of workers that ended: their replication origins are free
 
@@ -152,9 +153,10 @@ func (a *Applier) pop(w *applyWorker) *applyJob {
 	job.started = time.Now()
 	job.probe, job.probes = job.started.Add(a.cfg.Grace), 0
 	a.running[w] = job
-	if len(a.running) == 1 {
+	if a.watch == watchAsleep {
 		await.Signal(a.look)
 	}
+	a.watch = watchNeeded
 	return job
 }
 

@@ -22,7 +22,8 @@ type Finisher struct {
 	dog  *executor.Watchdog
 
 	mu     sync.Mutex
-	wake   *sync.Cond // the queue is not empty, or it is time to check, or done
+	idle   []*finishWorker // last in, first out: lone commits keep one backend's caches warm
+	taken  int             // jobs that workers have now
 	done   bool
 	checks int // how often Check was called
 	queue  []finishJob
@@ -48,7 +49,6 @@ const finishBatch = 32
 func NewFinisher(cfg postgres.Config, sink FinishSink) *Finisher {
 	f := &Finisher{cfg: cfg.WithDefaults(), sink: sink}
 	f.dog = executor.NewWatchdog(f.cfg)
-	f.wake = sync.NewCond(&f.mu)
 	return f
 }
 
@@ -60,7 +60,22 @@ func (f *Finisher) put(jobs ...finishJob) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.queue = append(f.queue, jobs...)
-	f.wake.Signal()
+	f.wakeOne()
+}
+
+// wakeOne wakes the worker that was busy last, which wakes the next if it leaves work. Caller holds mu.
+func (f *Finisher) wakeOne() {
+	if n := len(f.idle); n > 0 {
+		await.Signal(f.idle[n-1].wake)
+		f.idle = f.idle[:n-1]
+	}
+}
+
+// wakeAll wakes every idle worker. Caller holds mu.
+func (f *Finisher) wakeAll() {
+	for len(f.idle) > 0 {
+		f.wakeOne()
+	}
 }
 
 // Check has idle workers find out whether PostgreSQL has ended their sessions, and connect again.
@@ -68,7 +83,7 @@ func (f *Finisher) Check() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.checks++
-	f.wake.Broadcast()
+	f.wakeAll()
 }
 
 // Run works until ctx ends and returns its error. Its workers connect before there is work, one after the other: what is to be finished keeps its locks while
@@ -78,12 +93,12 @@ func (f *Finisher) Run(ctx context.Context) error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.done = true
-		f.wake.Broadcast()
+		f.wakeAll()
 	})()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return f.dog.Run(ctx) })
 	for n := range f.cfg.FinishConns {
-		w := &finishWorker{Finisher: f, id: n + 1, origin: n + 1}
+		w := &finishWorker{Finisher: f, id: n + 1, origin: n + 1, wake: make(chan struct{}, 1)}
 		g.Go(func() error { return w.run(ctx) })
 	}
 	return g.Wait()
@@ -94,21 +109,28 @@ func (w *finishWorker) take() []finishJob {
 	f := w.Finisher
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.taken, w.has = f.taken-w.has, 0
 	for len(f.queue) == 0 && !f.done {
 		if w.s == nil || w.checked != f.checks {
 			w.checked = f.checks
 			return []finishJob{}
 		}
-		f.wake.Wait()
+		f.idle = append(f.idle, w)
+		f.mu.Unlock()
+		<-w.wake
+		f.mu.Lock()
 	}
 	if f.done {
 		return nil
 	}
-	n := min(len(f.queue), max(1, min(finishBatch, len(f.queue)/f.cfg.FinishConns)))
+	// Each statement waits for its own WAL flush, and only different connections share one: all get an equal part.
+	share := (len(f.queue) + f.taken + f.cfg.FinishConns - 1) / f.cfg.FinishConns
+	n := min(len(f.queue), share, finishBatch)
+	f.taken, w.has = f.taken+n, n
 	batch := append([]finishJob(nil), f.queue[:n]...)
 	f.queue = f.queue[n:]
 	if len(f.queue) > 0 {
-		f.wake.Signal()
+		f.wakeOne()
 	}
 	return batch
 }
@@ -119,6 +141,8 @@ type finishWorker struct {
 	id      int
 	origin  int // number of its replication origin
 	s       *executor.Session
+	wake    chan struct{}  // capacity 1: it was taken from Finisher.idle
+	has     int            // its part of Finisher.taken
 	checked int            // Finisher.checks as it last looked
 	late    sync.WaitGroup // retries that wait
 }

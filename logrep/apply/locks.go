@@ -121,13 +121,25 @@ func (m *lockMonitor) disconnect() {
 	}
 }
 
+// watchState says whether a job that starts must wake the monitor. While jobs keep coming it looks every Grace by itself, which is
+// in time for each of them.
+type watchState int
+
+const (
+	watchAsleep watchState = iota // it looks only when woken
+	watchAwake                    // it looks again within Grace
+	watchNeeded                   // the same, and a job has started since its last look
+)
+
 // pause is how long nothing is to be done: up to the next look at a job that runs.
 func (m *lockMonitor) pause() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.running) == 0 {
+	if len(m.running) == 0 && m.watch != watchNeeded {
+		m.watch = watchAsleep
 		return retireEvery
 	}
+	m.watch = watchAwake
 	pause := m.cfg.Grace
 	now := time.Now()
 	for _, job := range m.running {

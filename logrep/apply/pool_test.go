@@ -1,0 +1,73 @@
+package apply
+
+import (
+	"runtime"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/postgres"
+)
+
+func connectedWorker(f *Finisher) *finishWorker {
+	return &finishWorker{Finisher: f, s: &executor.Session{}, wake: make(chan struct{}, 1)}
+}
+
+func TestABurstOfFinishesTakesOneWritePerConnection(t *testing.T) {
+	f := NewFinisher(postgres.Config{FinishConns: 4}, nil)
+	workers := []*finishWorker{connectedWorker(f), connectedWorker(f), connectedWorker(f), connectedWorker(f)}
+	for range 2 { // the second burst must not count the first
+		for seq := range uint64(16) {
+			f.Finish(mtm.GID{Origin: 1, Gen: 1, Seq: seq + 1}, true)
+		}
+		for _, w := range workers {
+			require.Len(t, w.take(), 4)
+		}
+		for _, w := range workers {
+			w.checked = -1 // so that take returns without work
+			require.Empty(t, w.take())
+		}
+	}
+}
+
+func TestALoneFinishGoesToTheConnectionUsedLast(t *testing.T) {
+	f := NewFinisher(postgres.Config{FinishConns: 2}, nil)
+	idle := func() int {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return len(f.idle)
+	}
+	took := make(chan int)
+	for n := range 2 {
+		go func() { connectedWorker(f).take(); took <- n }()
+		for idle() <= n {
+			runtime.Gosched()
+		}
+	}
+	for _, want := range []int{1, 0} {
+		f.Finish(mtm.GID{Origin: 1, Gen: 1, Seq: 1}, true)
+		require.Equal(t, want, <-took)
+	}
+}
+
+func TestOnlyAJobAfterALullWakesTheLockMonitor(t *testing.T) {
+	a := NewApplier(postgres.Config{}, nil)
+	m, w := &lockMonitor{Applier: a}, &applyWorker{}
+	runJob := func() (woke bool) {
+		a.queue = []*applyJob{{}}
+		a.pop(w)
+		delete(a.running, w)
+		if woke = len(a.look) > 0; woke {
+			<-a.look
+		}
+		return woke
+	}
+	require.True(t, runJob())
+	require.Equal(t, a.cfg.Grace, m.pause(), "it stays awake for the next job")
+	require.False(t, runJob())
+	require.Equal(t, a.cfg.Grace, m.pause())
+	require.Equal(t, retireEvery, m.pause(), "no job came")
+	require.True(t, runJob())
+}
