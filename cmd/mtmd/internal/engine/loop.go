@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"log/slog"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -357,6 +358,7 @@ func (l *loop) carryOut(ctx context.Context) error {
 		case r := <-l.ready:
 			batch = append(batch, r)
 		}
+		yieldToSenders()
 		for more := true; more && len(batch) < 256; {
 			select {
 			case r := <-l.ready:
@@ -375,8 +377,23 @@ func (l *loop) carryOut(ctx context.Context) error {
 	}
 }
 
-// carry writes what batch has to remember, and only then lets the rest of it happen.
+// yieldToSenders lets the goroutines that Forward and Start have woken write to their sockets before a sync takes the thread, so that
+// the peers and PostgreSQL work meanwhile. It yields twice, because gRPC's writer yields once before it flushes.
+func yieldToSenders() {
+	runtime.Gosched()
+	runtime.Gosched()
+}
+
+// carry lets each Ready of batch happen once its records, and all before them, are written. The Readys ahead of the first that needs a
+// sync rest on nothing that it writes, and do not wait for it.
 func (l *loop) carry(batch []coordinator.Ready) error {
+	if n := slices.IndexFunc(batch, needsSync); n > 0 {
+		if err := l.carry(batch[:n]); err != nil {
+			return err
+		}
+		batch = batch[n:]
+		yieldToSenders()
+	}
 	if err := l.write(batch); err != nil {
 		return err
 	}

@@ -181,3 +181,22 @@ func TestOutcomeIsToldWhenItIsDurable(t *testing.T) {
 	require.NoError(t, j.Replay(0, func(_ uint64, r mtm.Record) error { restarted.Replay(r); return nil }))
 	require.Equal(t, "committed", restarted.Outcome(gid))
 }
+
+// What is queued ahead of a record that needs a sync leaves before that sync; what is queued behind it may rest on it, and waits.
+func TestOnlyLaterOutputWaitsForASync(t *testing.T) {
+	j, err := journal.Open(t.TempDir(), journal.Options{})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, j.Close()) }()
+	var durable []uint64 // at each send
+	h := hands{send: func(mtm.Message) { durable = append(durable, j.Durable()) }}
+	l := newLoop(nil, newMailbox(), j, h, metrics.New(), slog.New(slog.DiscardHandler), newClock())
+	send := []mtm.Message{{To: 2, Body: mtm.Forget{}}}
+	records := []mtm.Record{mtm.RecDecide{GID: mtm.GID{Origin: 1, Gen: 1, Seq: 1}}, mtm.RecReserve{Upto: 9}}
+	require.NoError(t, l.carry([]coordinator.Ready{{Persist: records[:1], Send: send}, {Persist: records[1:], Send: send}, {Send: send}}))
+	require.Equal(t, []uint64{0, 2, 2}, durable)
+	_, syncs := j.Waited()
+	require.EqualValues(t, 1, syncs)
+	var written []mtm.Record
+	require.NoError(t, j.Replay(0, func(_ uint64, r mtm.Record) error { written = append(written, r); return nil }))
+	require.Equal(t, records, written)
+}
