@@ -3,6 +3,7 @@ package journal
 import (
 	"fmt"
 	"syscall"
+	"time"
 
 	"mtm"
 	"mtm/proto"
@@ -99,12 +100,20 @@ func (j *Journal) syncLocked() error {
 	return j.syncTail(j.next - 1)
 }
 
+// Waited is how long all syncs of the log have taken since Open, and how many there were. It never blocks.
+func (j *Journal) Waited() (total time.Duration, syncs int64) {
+	return time.Duration(j.waited.Load()), j.syncs.Load()
+}
+
 // syncTail makes the last segment durable, and with it every record up to upto.
 func (j *Journal) syncTail(upto uint64) error {
+	began := time.Now()
 	err := j.before("sync")
 	if err == nil {
 		err = syscall.Fdatasync(int(j.tail.Fd()))
 	}
+	j.waited.Add(int64(time.Since(began)))
+	j.syncs.Add(1)
 	if err != nil {
 		return j.fail("fdatasync", err)
 	}

@@ -83,6 +83,8 @@ type Journal struct {
 
 	rewritten int64        // bytes that Open wrote again; see writeAgain
 	grown     atomic.Int64 // see Grown
+	waited    atomic.Int64 // nanoseconds; see Waited
+	syncs     atomic.Int64
 
 	durable atomic.Uint64 // everything up to it is synced; written under mu
 

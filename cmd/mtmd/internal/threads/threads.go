@@ -1,0 +1,86 @@
+package threads
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"syscall"
+	"time"
+)
+
+const (
+	sampleEvery = 100 * time.Millisecond
+	busyPercent = 75               // of one thread's time: above it, all processors are used
+	calmPercent = 60               // below it, one is enough; the same work costs more on several
+	calmSamples = 5                // in a row, before the daemon returns to one thread
+	slowSync    = time.Millisecond // a mean above it is too long for other work to wait
+)
+
+// Disk reports how long the journal has waited for its disk so far, and in how many syncs.
+type Disk func() (waited time.Duration, syncs int64)
+
+// Run sets GOMAXPROCS by the load until ctx ends, and then restores the default.
+func Run(ctx context.Context, disk Disk) error {
+	if os.Getenv("GOMAXPROCS") != "" {
+		return nil
+	}
+	tick := time.NewTicker(sampleEvery)
+	defer tick.Stop()
+	start := time.Now()
+	govern(ctx, tick.C, func() usage {
+		u := usage{wall: time.Since(start), cpu: processorTime()}
+		u.disk, u.syncs = disk()
+		return u
+	})
+	return ctx.Err()
+}
+
+// govern takes a sample at each tick. A change stops the world for some microseconds, and there are at most two in calmSamples ticks.
+func govern(ctx context.Context, tick <-chan time.Time, sample func() usage) {
+	defer runtime.SetDefaultGOMAXPROCS()
+	last, calm := sample(), 0 // calm == calmSamples: on one thread
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		}
+		now := sample()
+		used := now.since(last)
+		last = now
+		switch {
+		case calm == calmSamples:
+			if used.exceeds(busyPercent) {
+				calm = 0
+				runtime.SetDefaultGOMAXPROCS()
+			}
+		case used.exceeds(calmPercent):
+			calm = 0
+		default:
+			if calm++; calm == calmSamples {
+				runtime.GOMAXPROCS(1)
+			}
+		}
+	}
+}
+
+// usage is what the process has used in a span of wall time.
+type usage struct {
+	wall, cpu, disk time.Duration
+	syncs           int64
+}
+
+func (u usage) since(before usage) usage {
+	return usage{wall: u.wall - before.wall, cpu: u.cpu - before.cpu, disk: u.disk - before.disk, syncs: u.syncs - before.syncs}
+}
+
+// exceeds reports whether u takes more than percent of one thread, or has slow syncs.
+func (u usage) exceeds(percent time.Duration) bool {
+	return 100*(u.cpu+u.disk) > percent*u.wall || u.disk > time.Duration(u.syncs)*slowSync
+}
+
+func processorTime() time.Duration {
+	var r syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r) // fails only for a bad argument
+	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
+}
