@@ -211,7 +211,7 @@ func (d *daemon) newQueue(cluster *store.Cluster, sink dmq.Sink) (*dmq.Queue, er
 	}
 	cfg := dmq.Config{
 		Node: d.cfg.NodeID, Cluster: d.cfg.Cluster, Listener: l, Peers: map[mtm.NodeID]string{}, ServerTLS: server,
-		ClientTLS: client, Sink: sink, Spills: d.journal.Spills(), Marks: last, Register: d.register, Logger: d.log,
+		ClientTLS: client, Sink: sink, Direct: true, Spills: d.journal.Spills(), Marks: last, Register: d.register, Logger: d.log,
 		HeartbeatInterval: d.cfg.HeartbeatSend, RecvTimeout: d.cfg.HeartbeatRecv, Waits: cluster == nil,
 	}
 	if cluster != nil {

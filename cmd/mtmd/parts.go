@@ -38,6 +38,7 @@ import (
 	"mtm/cmd/mtmd/internal/sessionview"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/cmd/mtmd/internal/threads"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
@@ -173,7 +174,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	for _, run := range slices.Concat(
 		member.Parts(),
 		d.members.Parts(),
-		[]func(context.Context) error{d.drain.Run, d.quorum.Run},
+		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },

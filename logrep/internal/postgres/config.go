@@ -46,6 +46,9 @@ type Config struct {
 	Ending          func()
 }
 
+// processors is read at the start: the daemon lowers GOMAXPROCS while its load is light.
+var processors = runtime.GOMAXPROCS(0)
+
 func (c Config) WithDefaults() Config {
 	setDefault(&c.Log, slog.Default())
 	setDefault(&c.Slot, "mtm")
@@ -53,7 +56,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.InlineMax, 256<<10)
 	setDefault(&c.DecodingMem, strconv.Itoa(mtm.OpenPad>>10)+"kB")
 	setDefault(&c.StatusInterval, time.Second)
-	setDefault(&c.HotWorkers, min(max(8, 4*runtime.GOMAXPROCS(0)), 16))
+	setDefault(&c.HotWorkers, min(max(8, 4*processors), 16))
 	setDefault(&c.MaxWorkers, 100)
 	setDefault(&c.LockNotice, 2*time.Millisecond)
 	setDefault(&c.Grace, 50*time.Millisecond)
