@@ -3,7 +3,7 @@ package mtm
 import "fmt"
 
 // Ballot orders the attempts to decide one transaction (Lamport, Paxos Made Simple, 2001). Ballot {0, origin} is the
-// coordinator's own and carries only commit; resolvers use N > 0.
+// coordinator's own and carries only commit, or the abort of what was offered (Offer); resolvers use N > 0.
 type Ballot struct {
 	N    uint64
 	Node NodeID

@@ -24,7 +24,7 @@ type Vote struct {
 	Err *Error
 }
 
-// Accept is Paxos phase 2a: accept this outcome at this ballot. At ballot {0, origin} it is the precommit.
+// Accept is Paxos phase 2a: accept this outcome at this ballot. At ballot {0, origin} it is the precommit, or withdraws an Offer.
 type Accept struct {
 	GID       GID
 	Ballot    Ballot
@@ -52,6 +52,7 @@ type Promised struct {
 	Ballot         Ballot // the ballot promised, as asked
 	Accepted       Ballot // zero: nothing accepted yet
 	AcceptedCommit bool
+	Voted          bool // the sender has a RecVote
 }
 
 // Rejected answers Collect or Accept: the sender has promised a higher ballot.

@@ -8,6 +8,7 @@ type Payload struct {
 	Spill string // name of the spill file; empty for a small payload
 	Size  int64  // bytes of framed messages, wherever they lie
 	Flags PayloadFlags
+	Parts Parts // of a group: whose changes these are
 }
 
 // PayloadFlags say what the deciding code must know of the content.
@@ -21,6 +22,7 @@ const (
 	PayloadStreamed                              // PostgreSQL cannot prepare it: an open session of its origin holds it
 	PayloadSerializable                          // its isolation level was SERIALIZABLE
 	PayloadEarly                                 // for Apply only: what it may have seen is not finished here, so whatever misses something must fail
+	PayloadOneTrip                               // the votes for it carry their acceptance: see Offer
 )
 
 // OpenPrefix is the prefix of the logical message with which a session says that it has done all that a transaction does

@@ -19,6 +19,7 @@ type RecPrepare struct {
 	// it was never prepared here.
 	Recovered bool
 	Acceptors NodeSet // as in Prepare
+	Soft      bool    // it need not be synced, because a RecVote precedes the vote; not stored
 }
 
 // RecPromise: no ballot below Ballot will be accepted for GID.
@@ -42,6 +43,7 @@ type RecDecide struct {
 	GID    GID
 	Commit bool
 	Firm   bool
+	Parts  Parts // of a group
 }
 
 // RecReserve: sequences below Upto may have been used by this node; after a restart it continues at Upto.
@@ -65,7 +67,7 @@ type RecCheckpoint struct {
 type RecCheckpointEnd struct{}
 
 // Sync implements Record.
-func (RecPrepare) Sync() bool       { return true }
+func (r RecPrepare) Sync() bool     { return !r.Soft }
 func (RecPromise) Sync() bool       { return true }
 func (RecAccept) Sync() bool        { return true }
 func (r RecDecide) Sync() bool      { return r.Firm }

@@ -50,8 +50,10 @@ func (n *Node) onAccepted(from mtm.NodeID, a mtm.Accepted) {
 		return
 	}
 	if t.coord != nil && a.Ballot == (mtm.Ballot{Node: n.cfg.ID}) {
-		t.coord.accepts = t.coord.accepts.With(from)
-		n.countPrecommit(t)
+		if a.Commit != t.coord.withdrawn {
+			t.coord.accepts = t.coord.accepts.With(from)
+			n.countPrecommit(t)
+		}
 		return
 	}
 	if at := t.attempt; at != nil && at.phase2 && at.ballot == a.Ballot {
@@ -73,15 +75,17 @@ func (n *Node) onCollect(from mtm.NodeID, c mtm.Collect) {
 	if t.coord != nil && t.accepted.IsZero() {
 		// Nobody has accepted ballot 0, and now nobody will: the origin ends it at once.
 		n.abort(t, mtm.Conflict("Another node has begun to resolve the transaction."))
-		n.send(from, mtm.Decided{GID: c.GID, Commit: false})
-		return
+		if t.outcome == aborted { // what was offered needs the ballot
+			n.send(from, mtm.Decided{GID: c.GID, Commit: false})
+			return
+		}
 	}
 	if t.promised != c.Ballot {
 		t.promised = c.Ballot
 		n.persist(mtm.RecPromise{GID: c.GID, Ballot: c.Ballot, Acceptors: t.acceptors})
 	}
 	n.mindResolver(t, c.Ballot)
-	n.send(from, mtm.Promised{GID: c.GID, Ballot: c.Ballot, Accepted: t.accepted, AcceptedCommit: t.acceptVal})
+	n.send(from, mtm.Promised{GID: c.GID, Ballot: c.Ballot, Accepted: t.accepted, AcceptedCommit: t.acceptVal, Voted: t.voted})
 }
 
 // acceptorTxn finds, or makes, the state in which this node accepts; nil when the outcome is known, after telling it.

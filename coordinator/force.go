@@ -150,6 +150,8 @@ func subjectOf(body mtm.Body) (gid mtm.GID, asks bool) {
 		return b.GID, true
 	case mtm.Collect:
 		return b.GID, true
+	case mtm.Offer:
+		return b.GID, true
 	case mtm.Accepted:
 		return b.GID, false
 	case mtm.Promised:

@@ -69,6 +69,9 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	e := Evidence{Outcome: n.Outcome(gid), Finished: n.isForgotten(gid) || n.inBase(gid)}
 	if t := n.txns[gid]; t != nil {
 		e.Accepted, e.AcceptedCommit = t.accepted, t.acceptVal
+		if t.accepted.IsZero() && (t.voted || t.isOffered()) { // a vote is an acceptance, and so is the withdrawal of an offer
+			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
+		}
 	}
 	return e
 }
@@ -222,7 +225,7 @@ func verdictOn(gid mtm.GID, source Survivor, kept []Survivor) (Verdict, error) {
 			return v, nil
 		case e.Finished:
 			return v, fmt.Errorf("node %d has finished transaction %v, and its journal no longer tells how: keep only one node, and add the others again", s.ID, gid)
-		case v.Reason != ReasonNeverAgreed && best.Less(e.Accepted):
+		case v.Reason != ReasonNeverAgreed && (best.Less(e.Accepted) || best == e.Accepted && v.Commit):
 			best, v.Commit, v.Reason = e.Accepted, e.AcceptedCommit, ReasonAccepted
 		}
 	}

@@ -113,12 +113,14 @@ func (n *Node) hasEarlierWork() bool {
 // finishedUpTo reports whether all members have finished a session's last transaction, and the earlier ones whose clients were
 // answered before that (PayloadWaitLocal). Which session those belong to is not known here, so all count.
 func (n *Node) finishedUpTo(last mtm.GID) bool {
-	if n.txns[last] != nil {
+	if n.txnOrPart(last) != nil {
 		return false
 	}
-	for _, t := range n.txns {
-		if t.coord != nil && t.coord.replied && t.outcome == committed && t.gid.Seq < last.Seq {
-			return false
+	for _, txns := range []map[mtm.GID]*txn{n.txns, n.parts} {
+		for _, t := range txns {
+			if t.coord != nil && t.coord.replied && t.outcome == committed && t.gid.Seq < last.Seq {
+				return false
+			}
 		}
 	}
 	return true

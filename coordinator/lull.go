@@ -70,7 +70,7 @@ func (n *Node) keepLull() {
 // hasAbortable reports whether a switch would abort a client's commit.
 func (n *Node) hasAbortable() bool {
 	for _, t := range n.txns {
-		if t.coord != nil && t.coord.permitted && t.outcome == undecided && t.accepted.IsZero() {
+		if t.coord != nil && t.coord.permitted && (t.outcome == undecided && t.accepted.IsZero() || t.outcome == aborted && len(t.coord.parts) > 0) {
 			return true
 		}
 	}

@@ -135,6 +135,10 @@ func (n *Node) applied(ev Applied) {
 func (n *Node) vote(t *txn) {
 	switch t.local {
 	case localPrepared:
+		if t.payload.Has(mtm.PayloadOneTrip) {
+			n.voteOneTrip(t)
+			return
+		}
 		n.send(t.gid.Origin, mtm.Vote{GID: t.gid})
 	case localFailed, localLost:
 		why := t.failure
@@ -168,7 +172,7 @@ func (n *Node) decide(t *txn, commit bool) {
 // two are a majority it knows of enough when it accepts. Should the link be lost meanwhile, repeat tells it. What is not
 // journaled there, or held open here, waits to be told (notYet), and so may one that has seen a higher ballot.
 func (n *Node) findOut(t *txn) mtm.NodeSet {
-	if t.accepted != (mtm.Ballot{Node: n.cfg.ID}) || t.payload.Has(mtm.PayloadStreamed) || t.acceptors.Len() > 3 || !t.acceptors.Has(n.cfg.ID) || t.seenN > 0 {
+	if t.accepted != (mtm.Ballot{Node: n.cfg.ID}) || t.payload.Has(mtm.PayloadStreamed) || t.isOffered() || t.acceptors.Len() > 3 || !t.acceptors.Has(n.cfg.ID) || t.seenN > 0 {
 		return 0
 	}
 	return t.acceptors.Intersect(t.coord.votes)
@@ -203,19 +207,20 @@ func (n *Node) setOutcome(t *txn, commit bool) {
 		// What is open and accepted would be prepared again after a crash, from a payload that is dropped when it is aborted.
 		firm := commit && n.m != nil || t.open && !t.accepted.IsZero()
 		if n.m != nil && t.tellsItself(n.cfg.ID) {
-			firm = !commit && !n.cfg.Plant.SoftAbort
+			firm = !commit && !n.cfg.Plant.SoftAbort || t.voted && !n.online()
 		}
-		n.persist(mtm.RecDecide{GID: t.gid, Commit: commit, Firm: firm})
+		n.persist(mtm.RecDecide{GID: t.gid, Commit: commit, Firm: firm, Parts: t.payload.Parts})
 	}
 	n.finish(t)
 }
 
-// tellsItself reports whether a restart finds out that an own transaction was committed here, without RecDecide: its acceptance
-// at ballot 0 is durable, PostgreSQL had it prepared then, and has it no more. So that this means "committed", an abort is durable before it
+// tellsItself reports whether a restart finds out that a transaction was committed here, without RecDecide: this origin's acceptance
+// at ballot 0, its offer, or this member's RecVote is durable, PostgreSQL had it prepared then, and has it no more.
+// So that this means "committed", an abort is durable before it
 // is rolled back. In the journal the decision still precedes whatever saw it: that is written later, and a crash loses a tail.
 func (t *txn) tellsItself(self mtm.NodeID) bool {
-	return t.gid.Origin == self && t.accepted == mtm.Ballot{Node: self} && t.acceptVal && t.journaled && !t.recovered &&
-		!t.payload.Has(mtm.PayloadStreamed)
+	bound := t.accepted == mtm.Ballot{Node: self} && t.acceptVal || t.payload.Has(mtm.PayloadOneTrip)
+	return t.voted || t.gid.Origin == self && bound && t.journaled && !t.recovered && !t.payload.Has(mtm.PayloadStreamed)
 }
 
 // finish brings the outcome into this node's PostgreSQL, as soon as nothing else is under way for it.
@@ -229,6 +234,10 @@ func (n *Node) finish(t *txn) {
 		if t.outcome == committed && len(t.waitsFor) > 0 && n.online() {
 			return // nobody may see it before what it saw itself
 		}
+		if t.coord != nil && t.coord.isGroup {
+			n.finishGroup(t)
+			return
+		}
 		// A lost one may have been finished before the restart, and a failed one may be prepared all the same, if
 		// PostgreSQL crashed before it answered; Finish does not mind.
 		if t.open && t.local == localLost { // its session is gone, and it was to be prepared again: nobody would answer
@@ -236,7 +245,7 @@ func (n *Node) finish(t *txn) {
 			defer n.endCommitting(t)
 		}
 		t.local = localFinishing
-		n.do(Finish{GID: t.gid, Commit: t.outcome == committed, Open: t.open})
+		n.doSoon(n.needsNoRecord(t), Finish{GID: t.gid, Commit: t.outcome == committed, Open: t.open})
 	case localNone, localWaiting:
 		n.settled(t)
 	}
@@ -246,6 +255,8 @@ func (n *Node) finishedHere(gid mtm.GID) {
 	t := n.txns[gid]
 	delete(n.strays, gid)
 	switch {
+	case n.parts[gid] != nil:
+		n.finishedPart(n.parts[gid])
 	case t == nil:
 	case t.local == localFinishing && t.open && t.outcome == undecided:
 		n.committedOpen(t)
@@ -262,6 +273,9 @@ func (n *Node) finishedHere(gid mtm.GID) {
 func (n *Node) settled(t *txn) {
 	t.local = localFinished
 	delete(n.waiting, t.gid)
+	if t.outcome == committed {
+		n.haveParts(t.gid, t.payload.Parts)
+	}
 	for _, w := range sorted(n.waiting) {
 		if w.waitsFor[t.gid] {
 			delete(w.waitsFor, t.gid)
@@ -274,7 +288,7 @@ func (n *Node) settled(t *txn) {
 		}
 		delete(n.txns, t.gid)
 		n.drop(t.payload)
-		n.send(t.gid.Origin, mtm.Finished{GID: t.gid})
+		n.sendSoon(n.needsNoRecord(t), t.gid.Origin, mtm.Finished{GID: t.gid})
 		return
 	}
 	n.doneBy(t, n.cfg.ID)
@@ -309,9 +323,12 @@ func (n *Node) settleOwn(t *txn) {
 	if t.local != localFinished {
 		return
 	}
+	if c.isGroup {
+		n.settleGroup(t)
+		return
+	}
 	if !c.replied && c.done.Contains(n.waitedFor(t)) {
-		c.replied = true
-		n.ready.Reply = append(n.ready.Reply, Reply{GID: t.gid, Err: n.replyError(t), LostTo: c.lostTo})
+		n.replySoon(n.needsNoRecord(t), t)
 	}
 	if c.replied && c.done.Contains(n.holdersOf(t)) {
 		n.outcomes[t.gid] = t.outcome == committed
@@ -321,7 +338,7 @@ func (n *Node) settleOwn(t *txn) {
 		delete(n.txns, t.gid)
 		n.drop(t.payload)
 		if c.permitted {
-			n.do(Release{GID: t.gid})
+			n.doSoon(n.needsNoRecord(t), Release{GID: t.gid})
 		}
 	}
 }

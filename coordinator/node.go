@@ -33,6 +33,12 @@ type Config struct {
 	Silence     uint64
 	Referee     bool // two nodes and a referee
 	NoSlot      bool // nothing that is prepared here can be captured before the first Recaptured
+
+	// With Elections, and peers that understand them (queue.go):
+	OneTrip bool   // let votes carry their acceptance where that is safe
+	Joiner  Joiner // lets transactions leave in groups; nil: each leaves alone
+	Linger  uint64 // how long at most a group holds back the next; default 10
+	Wary    int    // how many transactions do without both after a conflict
 }
 
 // Plant names faults that the simulator must be able to find.
@@ -55,6 +61,14 @@ type Plant struct {
 	HearsLost       bool // go on with the commit protocol for transactions that a forced quorum decides
 	AnyEpoch        bool // see generations.Config
 
+	VotesIgnored     bool // a resolver aborts what all but its origin have voted for
+	VoteAfterPromise bool // vote with an acceptance after a promise
+	OfferEarly       bool // offer before the payload is durable
+	AbortAlone       bool // abort what was offered without another acceptor
+	OneTripOfMany    bool // offer with more than three acceptors
+	PartsAsStrays    bool // after a restart, roll back the parts of a group
+	HalfGroup        bool // after a restart, take a group that is partly committed for undecided
+
 	Locks locks.Plant
 }
 
@@ -71,6 +85,7 @@ func (c Config) withDefaults() Config {
 	def(&c.RecoverAfter, 1000)
 	def(&c.LeaveAfter, 150)
 	def(&c.RestBytes, 256<<20)
+	def(&c.Linger, 10)
 	c.MaxInFlight = max(c.MaxInFlight, 1)
 	return c
 }
@@ -100,6 +115,10 @@ type Node struct {
 	shadow       *Node            // while a checkpoint is replayed
 	waiting      map[mtm.GID]*txn // those that are localWaiting
 	committing   map[mtm.GID]bool // own ones that are accepted, and whose session commits, or that are prepared again
+
+	queue queue
+	parts map[mtm.GID]*txn // own ones that share the fate of a group
+	able  abilities
 
 	// With elections.
 	m           *generations.Machine
@@ -145,6 +164,7 @@ func New(cfg Config) *Node {
 
 func (n *Node) reset() {
 	n.txns = map[mtm.GID]*txn{}
+	n.parts = map[mtm.GID]*txn{}
 	n.outcomes = map[mtm.GID]bool{}
 	n.forgotten = map[mtm.NodeID]uint64{}
 	n.seen = map[mtm.NodeID]*seen{}
@@ -172,11 +192,14 @@ func (n *Node) Step(ev Event) {
 	case Received:
 		n.receive(ev.Message)
 	case PeerUp:
+		n.able.note(ev)
 		n.peerUp(ev.Node, ev.Incarnation)
 	case PeerDown:
 		n.peerDown(ev.Node)
 	case Permitted:
 		n.permitted(ev)
+	case Numbered:
+		n.numbered(ev.GID)
 	case Prepared:
 		n.prepared(ev)
 	case Captured:
@@ -227,6 +250,7 @@ func (n *Node) Step(ev Event) {
 	}
 	n.turn()
 	if n.started {
+		n.driveQueue()
 		n.driveLeave()
 		n.turn()
 	}
@@ -254,6 +278,8 @@ func (n *Node) receive(m mtm.Message) {
 		n.onRecoverItem(m.From, b.Stream, b.Life, b.Seq, b)
 	case mtm.Prepare:
 		n.onPrepare(m.From, b)
+	case mtm.Offer:
+		n.onOffer(m.From, b)
 	case mtm.Vote:
 		n.onVote(m.From, b)
 	case mtm.Accept:

@@ -119,7 +119,7 @@ func (n *Node) prepared(ev Prepared) {
 }
 
 func (n *Node) captured(ev Captured) {
-	t := n.txns[ev.GID]
+	t := n.txnOrPart(ev.GID)
 	switch {
 	case ev.Payload.Has(mtm.PayloadStreamed):
 		n.capturedOpen(t, ev)
@@ -132,7 +132,7 @@ func (n *Node) captured(ev Captured) {
 		n.drop(ev.Payload)
 		n.do(AckCapture{LSN: ev.LSN})
 		return
-	case t.journaled || t.outcome != undecided:
+	case t.wasCaptured() || t.outcome != undecided:
 		if t.outcome == aborted && (t.coord == nil || !t.coord.permitted || t.coord.unknown) && (t.local == localFinished || t.local == localFinishing) {
 			// The rollback may have come too early and found nothing: nobody of this life was told that it is prepared.
 			n.do(Finish{GID: ev.GID, Commit: false})
@@ -147,7 +147,7 @@ func (n *Node) captured(ev Captured) {
 	n.distribute(t, ev)
 }
 
-// distribute journals what was captured, and hands it to the members, unless it is empty.
+// distribute hands what was captured to the members, now or through the queue, unless it is empty.
 func (n *Node) distribute(t *txn, ev Captured) {
 	t.payload, t.lsn = ev.Payload, ev.LSN
 	if t.payload.Has(mtm.PayloadEmpty) {
@@ -157,6 +157,27 @@ func (n *Node) distribute(t *txn, ev Captured) {
 	}
 	if t.payload.Has(mtm.PayloadDDL) && t.coord.ddlAge != 0 {
 		t.age = t.coord.ddlAge // no other node has heard of it yet
+	}
+	if !n.enqueue(t) {
+		n.sendOut(t, false)
+	}
+}
+
+// cannotSend says why an own transaction that has not left yet cannot commit any more; nil: it can.
+func (n *Node) cannotSend(t *txn) *mtm.Error {
+	if n.stale(t) || !n.online() {
+		return mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen))
+	}
+	if missing := t.coord.members.Minus(n.up()); missing != 0 {
+		return mtm.Conflict(fmt.Sprintf("Nodes %v are out of reach.", missing))
+	}
+	return nil
+}
+
+// sendOut journals an own transaction, and hands it to the members.
+func (n *Node) sendOut(t *txn, oneTrip bool) {
+	if oneTrip && n.cannotSend(t) == nil {
+		t.payload.Flags |= mtm.PayloadOneTrip
 	}
 	t.deps = n.depsNow()
 	n.journal(t)
@@ -170,7 +191,8 @@ func (n *Node) distribute(t *txn, ev Captured) {
 
 func (n *Node) journal(t *txn) {
 	t.journaled = true
-	n.persist(mtm.RecPrepare{GID: t.gid, Age: t.age, Deps: t.deps, Payload: t.payload, LSN: t.lsn, Acceptors: t.acceptors})
+	soft := t.coord == nil && t.payload.Has(mtm.PayloadOneTrip)
+	n.persist(mtm.RecPrepare{GID: t.gid, Age: t.age, Deps: t.deps, Payload: t.payload, LSN: t.lsn, Acceptors: t.acceptors, Soft: soft})
 }
 
 // forwardPrepare hands the payload to the members that have not voted.
@@ -182,6 +204,9 @@ func (n *Node) forwardPrepare(t *txn) {
 		t.coord.sent = t.coord.sent.With(id)
 		body := mtm.Prepare{GID: t.gid, Age: t.age, Deps: t.deps, Payload: t.payload, Acceptors: t.acceptors}
 		n.ready.Forward = append(n.ready.Forward, mtm.Message{From: n.cfg.ID, To: id, Body: body})
+	}
+	if t.isOffered() {
+		n.offer(t)
 	}
 }
 
@@ -205,6 +230,7 @@ func (n *Node) onVote(from mtm.NodeID, v mtm.Vote) {
 	case t.coord == nil || !t.accepted.IsZero():
 		// Precommitted: an acceptance, or the resolver, answers.
 	case v.Err != nil:
+		n.sawConflict()
 		n.abort(t, v.Err)
 	default:
 		t.coord.votes = t.coord.votes.With(from)
@@ -215,7 +241,7 @@ func (n *Node) onVote(from mtm.NodeID, v mtm.Vote) {
 // tryPrecommit persists the origin's own acceptance at ballot 0 once every member has prepared (S5).
 func (n *Node) tryPrecommit(t *txn) {
 	c := t.coord
-	if c == nil || !c.prepared || t.outcome != undecided || !t.accepted.IsZero() {
+	if c == nil || !c.prepared || c.withdrawn || t.outcome != undecided || !t.accepted.IsZero() {
 		return
 	}
 	if t.payload.Has(mtm.PayloadEmpty) {
@@ -238,7 +264,11 @@ func (n *Node) tryPrecommit(t *txn) {
 	}
 	n.accept(t, ballot, true)
 	c.accepts = mtm.Nodes(n.cfg.ID)
-	n.sendAll(t.acceptors, mtm.Accept{GID: t.gid, Ballot: ballot, Commit: true, Acceptors: t.acceptors})
+	if t.isOffered() {
+		c.accepts = c.accepts.Union(c.votes) // T2
+	} else {
+		n.sendAll(t.acceptors, mtm.Accept{GID: t.gid, Ballot: ballot, Commit: true, Acceptors: t.acceptors})
+	}
 	n.countPrecommit(t)
 }
 
@@ -251,8 +281,8 @@ func (n *Node) allVoted(c *coord) bool {
 }
 
 func (n *Node) countPrecommit(t *txn) {
-	if t.outcome == undecided && n.quorum(t, t.coord.accepts) {
-		n.decide(t, true)
+	if t.outcome == undecided && n.quorum(t, t.coord.accepts.With(n.cfg.ID)) {
+		n.decide(t, !t.coord.withdrawn)
 	}
 }
 
@@ -261,12 +291,19 @@ func (n *Node) abort(t *txn, why *mtm.Error) {
 	if t.coord == nil || t.outcome != undecided || !t.accepted.IsZero() {
 		return
 	}
-	t.failure = why
-	n.decide(t, false)
+	switch {
+	case t.coord.group != nil:
+		n.abortPart(t, why)
+	case t.isOffered() && !n.cfg.Plant.AbortAlone:
+		n.withdraw(t, why)
+	default:
+		t.failure = why
+		n.decide(t, false)
+	}
 }
 
 func (n *Node) cancelled(ev Cancelled) {
-	t, why := n.txns[ev.GID], ev.Err
+	t, why := n.txnOrPart(ev.GID), ev.Err
 	if why == nil {
 		why = &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement due to user request"}
 	}

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"fmt"
 
 	"mtm"
@@ -38,7 +39,11 @@ func (n *Node) peerDown(id mtm.NodeID) {
 		n.m.PeerDown(id)
 	}
 	for _, t := range sorted(n.txns) {
-		if t.coord != nil && t.journaled && t.coord.members.Has(id) && !t.coord.votes.Has(id) {
+		switch {
+		case t.coord == nil:
+		case t.coord.isGroup && t.outcome == aborted:
+			n.settleOwn(t) // its parts wait no longer
+		case t.wasCaptured() && t.coord.members.Has(id) && !t.coord.votes.Has(id):
 			n.abort(t, mtm.Conflict(fmt.Sprintf("Node %d was lost before it voted.", id)))
 		}
 	}
@@ -46,10 +51,21 @@ func (n *Node) peerDown(id mtm.NodeID) {
 	n.checkGate()
 }
 
-// blocked settles a conflict: the older transaction wins, unless the younger cannot lose any more.
+// blocked settles a conflict: the older transaction wins, unless the younger cannot lose any more. A group that would have to wait is
+// taken apart instead.
 func (n *Node) blocked(ev Blocked) {
-	w, h := n.txns[ev.Waiter], n.txns[ev.Holder]
-	if w == nil || h == nil || h.outcome != undecided || !h.accepted.IsZero() || !older(w, h) && !w.returns() {
+	w, h := n.txnOrPart(ev.Waiter), n.txnOrPart(ev.Holder)
+	if w == nil || h == nil || h.outcome != undecided || !h.accepted.IsZero() {
+		return
+	}
+	if !w.returns() && (w.deps.Covers(h.gid) || h.deps.Covers(w.gid)) {
+		return // one was decided before the other, and this node has yet to hear how
+	}
+	n.sawConflict()
+	if !older(w, h) && !w.returns() {
+		if !w.payload.Parts.IsZero() && w.local == localApplying {
+			n.send(w.gid.Origin, mtm.Wound{GID: w.gid, For: h.gid})
+		}
 		return
 	}
 	if h.coord != nil {
@@ -60,7 +76,8 @@ func (n *Node) blocked(ev Blocked) {
 }
 
 func (n *Node) onWound(w mtm.Wound) {
-	if t := n.txns[w.GID]; t != nil {
+	if t := n.txnOrPart(w.GID); t != nil {
+		n.sawConflict()
 		if t.coord != nil && t.outcome == undecided {
 			t.coord.lostTo = w.For
 		}
@@ -100,6 +117,9 @@ func (n *Node) retryAll() {
 			n.startAttempt(t)
 			continue
 		}
+		if t.coord != nil && t.coord.isGroup {
+			n.abort(t, mtm.Conflict("The group took too long.")) // one of its parts may hold up the others
+		}
 		t.backoff = min(2*t.backoff, 16*n.cfg.Retransmit)
 		t.retryAt = now + t.backoff
 		n.repeat(t)
@@ -123,6 +143,8 @@ func (n *Node) repeat(t *txn) {
 		if b := (mtm.Ballot{Node: n.cfg.ID}); t.accepted == b {
 			n.sendAll(t.acceptors.Minus(c.accepts), mtm.Accept{GID: t.gid, Ballot: b, Commit: true, Acceptors: t.acceptors})
 		}
+	case c.withdrawn:
+		n.proposeAbort(t)
 	case t.journaled && t.payload.Spill == "":
 		n.forwardPrepare(t)
 	case t.journaled:
@@ -139,9 +161,9 @@ func (n *Node) tellForget() {
 		return
 	}
 	upto := n.next - 1
-	for gid := range n.txns {
+	for gid, t := range n.txns {
 		if gid.Origin == n.cfg.ID {
-			upto = min(upto, gid.Seq-1)
+			upto = min(upto, cmp.Or(t.payload.Parts.First, gid.Seq)-1)
 		}
 	}
 	if upto > n.forgotten[n.cfg.ID] {

@@ -5,7 +5,8 @@ import "mtm"
 // Ready is what a step asks the loop to do, its fields in the order in which the loop owes them.
 type Ready struct {
 	Forward []mtm.Message // data that promises nothing: may leave before Persist
-	Start   []Action      // work that can be undone and that nobody was told of: may begin before Persist
+	Start   []Action      // work that can be undone, or that rests on no record: may begin before Persist
+	Early   []Reply       // answers that rest on no record: may be given before Persist
 	Persist []mtm.Record  // 1. durable first (one fsync for the batch, if any record wants it)
 	Send    []mtm.Message // 2. only then tell peers
 	Do      []Action      // 3. then touch PostgreSQL
@@ -14,7 +15,7 @@ type Ready struct {
 
 // Empty reports whether there is nothing to do.
 func (r Ready) Empty() bool {
-	return len(r.Forward) == 0 && len(r.Start) == 0 && len(r.Persist) == 0 && len(r.Send) == 0 &&
+	return len(r.Forward) == 0 && len(r.Start) == 0 && len(r.Early) == 0 && len(r.Persist) == 0 && len(r.Send) == 0 &&
 		len(r.Do) == 0 && len(r.Reply) == 0
 }
 
@@ -171,6 +172,8 @@ type PeerUp struct {
 	Node        mtm.NodeID
 	Incarnation uint64
 	Locks       bool // the peer has a lock manager
+	Groups      bool // … understands groups
+	OneTrip     bool // … and PayloadOneTrip
 }
 
 // PeerDown: the link to a peer is lost, or the peer is silent for heartbeat_recv_timeout.

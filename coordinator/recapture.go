@@ -28,13 +28,13 @@ func (n *Node) recapture() bool {
 // recaptured: capture goes on behind what is prepared here.
 func (n *Node) recaptured(ev Recaptured) {
 	for _, gid := range ev.Prepared {
-		switch t := n.txns[gid]; {
+		switch t := n.txnOrPart(gid); {
 		case gid.Origin != n.cfg.ID:
 		case t == nil:
 			if !n.outcomes[gid] { // prepared before a crash and never journaled, or rolled back too early
 				n.do(Finish{GID: gid})
 			}
-		case t.journaled:
+		case t.wasCaptured():
 		case t.coord != nil && t.outcome == undecided:
 			n.abort(t, mtm.Conflict("Logical decoding on this node was restarted before the transaction was decoded."))
 		case t.outcome != committed && (t.local == localFinished || t.local == localFinishing || t.local == localNone):
@@ -64,7 +64,7 @@ func (n *Node) slotLost() {
 	n.noSlot = true
 	n.checkGate()
 	for _, t := range sorted(n.txns) {
-		if !t.journaled {
+		if !t.wasCaptured() {
 			n.abort(t, errSlotLost)
 		}
 	}

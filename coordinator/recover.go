@@ -550,7 +550,7 @@ func (n *Node) replayRecovery(r mtm.Record) {
 		}
 	case mtm.RecRecover:
 		n.recoverAt = max(n.recoverAt, r.At)
-		n.pending = append(n.pending, pendingTxn{gid: r.GID, at: r.At})
+		n.pending = append(n.pending, pendingTxn{gid: r.GID, at: r.At, payload: mtm.Payload{Parts: r.Payload.Parts}})
 	case mtm.RecVoid:
 		n.applyUpto(r.Above)
 		n.pending = nil
@@ -560,13 +560,14 @@ func (n *Node) replayRecovery(r mtm.Record) {
 // applyUpto: PostgreSQL has what was numbered up to at.
 func (n *Node) applyUpto(at uint64) {
 	for len(n.pending) > 0 && n.pending[0].at <= at {
-		gid := n.pending[0].gid
+		gid, parts := n.pending[0].gid, n.pending[0].payload.Parts
 		n.pending = n.pending[1:]
 		if gid.Seq > n.forgotten[gid.Origin] {
 			n.have[gid.Origin] = n.have[gid.Origin].AddOne(gid.Seq)
 		}
 		n.seenOf(gid.Origin).hear(gid.Seq)
 		n.seenOf(gid.Origin).decided(gid.Seq)
+		n.haveParts(gid, parts)
 		delete(n.txns, gid)
 	}
 }

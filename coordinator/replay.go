@@ -41,6 +41,10 @@ func (n *Node) replayOne(r mtm.Record) {
 			t.acceptedBy(r.Acceptors)
 			n.learnDeps(r.GID.Origin, r.Deps)
 		}
+	case mtm.RecVote:
+		if t := n.replayTxn(r.GID); t != nil {
+			t.voted = true
+		}
 	case mtm.RecPromise:
 		if t := n.replayTxn(r.GID); t != nil {
 			t.promised = r.Ballot
@@ -114,13 +118,20 @@ func (n *Node) Start(prepared []mtm.GID, committed ...mtm.GID) {
 	held := map[mtm.GID]bool{}
 	for _, gid := range prepared {
 		held[gid] = true
+		if g := n.groupOf(gid); g != nil && n.isOwnGroup(g) && !n.cfg.Plant.PartsAsStrays {
+			continue
+		}
 		if t := n.txns[gid]; t == nil || !t.journaled && t.outcome == undecided {
 			n.rollBackStray(gid)
 		}
 	}
 	n.startOpen(held, committed)
 	for _, t := range sorted(n.txns) {
-		if t.local == localNone {
+		switch {
+		case t.local != localNone:
+		case n.isOwnGroup(t):
+			n.startGroup(t, held)
+		default:
 			n.startTxn(t, held[t.gid])
 		}
 	}
@@ -197,14 +208,17 @@ func (n *Node) startTxn(t *txn, held bool) {
 		n.finish(t)
 	case t.outcome != undecided:
 		n.settled(t)
-	case t.coord != nil && t.accepted.IsZero():
-		t.open = false
-		n.decide(t, false)
 	case n.m != nil && !held && t.tellsItself(n.cfg.ID) && !n.cfg.Plant.OwnForgotten:
 		// It was finished in an earlier life, whose last record is lost. Here it comes before all that this life journals.
 		t.outcome = committed
-		n.persist(mtm.RecDecide{GID: t.gid, Commit: true, Firm: true})
+		n.persist(mtm.RecDecide{GID: t.gid, Commit: true, Firm: true, Parts: t.payload.Parts})
 		n.settled(t)
+	case t.isOffered() && t.accepted.IsZero():
+		n.makeOrphan(t)
+		n.abort(t, errRestarted)
+	case t.coord != nil && t.accepted.IsZero():
+		t.open = false
+		n.decide(t, false)
 	default:
 		n.makeOrphan(t)
 		if t.open {
@@ -265,6 +279,9 @@ func (t *txn) records(promises bool) []mtm.Record {
 		}
 		recs = append(recs, mtm.RecPrepare{GID: t.gid, Age: t.age, Deps: t.deps, Payload: p, LSN: t.lsn, Recovered: t.recovered, Acceptors: t.acceptors})
 	}
+	if t.voted {
+		recs = append(recs, mtm.RecVote{GID: t.gid})
+	}
 	if !t.accepted.IsZero() {
 		recs = append(recs, mtm.RecAccept{GID: t.gid, Ballot: t.accepted, Commit: t.acceptVal, Acceptors: t.acceptors})
 	}
@@ -272,7 +289,7 @@ func (t *txn) records(promises bool) []mtm.Record {
 		recs = append(recs, mtm.RecPromise{GID: t.gid, Ballot: t.promised, Acceptors: t.acceptors})
 	}
 	if t.outcome != undecided && t.local != localMissed && t.local != localRecovering {
-		recs = append(recs, mtm.RecDecide{GID: t.gid, Commit: t.outcome == committed})
+		recs = append(recs, mtm.RecDecide{GID: t.gid, Commit: t.outcome == committed, Parts: t.payload.Parts})
 	}
 	return recs
 }

@@ -54,6 +54,9 @@ func (n *Node) startAttempt(t *txn) {
 	t.seenN = max(t.seenN, t.promised.N) + 1
 	at := &attempt{ballot: mtm.Ballot{N: t.seenN, Node: n.cfg.ID}, promises: mtm.Nodes(n.cfg.ID)}
 	at.best, at.commit = t.accepted, t.acceptVal
+	if t.voted {
+		at.voted = at.promises
+	}
 	t.attempt = at
 	t.promised = at.ballot
 	n.persist(mtm.RecPromise{GID: t.gid, Ballot: at.ballot, Acceptors: t.acceptors})
@@ -68,6 +71,9 @@ func (n *Node) onPromised(from mtm.NodeID, p mtm.Promised) {
 	}
 	at := t.attempt
 	at.promises = at.promises.With(from)
+	if p.Voted {
+		at.voted = at.voted.With(from)
+	}
 	if !p.Accepted.IsZero() && (at.best.IsZero() || at.best.Less(p.Accepted)) {
 		at.best, at.commit = p.Accepted, p.AcceptedCommit
 	}
@@ -84,7 +90,7 @@ func (n *Node) countAttempt(t *txn) {
 		}
 		at.phase2 = true
 		if at.best.IsZero() {
-			at.commit = false
+			at.commit = n.allButOriginVoted(t, at)
 		}
 		n.accept(t, at.ballot, at.commit)
 		at.accepts = mtm.Nodes(n.cfg.ID)

@@ -83,7 +83,7 @@ func (n *Node) Status() Status {
 	}
 	doubtful := func(t *txn) bool {
 		if t.coord != nil {
-			s.InFlight++
+			s.InFlight += max(1, len(t.coord.parts))
 		}
 		if t.outcome == undecided {
 			s.Undecided++
@@ -98,7 +98,10 @@ func (n *Node) Status() Status {
 }
 
 // InJournal reports whether all nodes have finished the transaction, this one too, and it has forgotten how: the journal may tell.
-func (n *Node) InJournal(gid mtm.GID) bool { return !n.inBase(gid) && n.isForgotten(gid) }
+// So it may of one of an earlier generation that is unknown here: it can have been part of an aborted group.
+func (n *Node) InJournal(gid mtm.GID) bool {
+	return !n.inBase(gid) && (n.isForgotten(gid) || n.m != nil && n.online() && gid.Gen < n.gen.Num && n.Outcome(gid) == "")
+}
 
 // What Outcome tells.
 const (
@@ -122,7 +125,11 @@ func (n *Node) Outcome(gid mtm.GID) string {
 		}
 		return OutcomeAborted
 	}
-	if n.txns[gid] != nil {
+	g := n.groupOf(gid)
+	if g != nil && g.outcome == committed {
+		return OutcomeCommitted
+	}
+	if g != nil || n.txnOrPart(gid) != nil {
 		return OutcomeInProgress
 	}
 	return ""

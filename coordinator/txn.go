@@ -61,6 +61,8 @@ type txn struct {
 	open      bool             // own: a session holds it open, or held it, instead of a PREPARE (open.go)
 	chosen    bool             // open, and a majority accepted commit
 	told      bool             // streamed, of another node: somebody says that it is committed
+	offered   bool             // of another node: its Offer has come
+	voted     bool             // RecVote was handed out
 	coord     *coord           // on the origin
 	attempt   *attempt         // while this node resolves it
 	orphan    bool             // its origin is lost, or forgot it: the resolver may decide
@@ -85,14 +87,22 @@ type coord struct {
 	asked     bool // of one that a session holds open: Confirm was asked for
 	confirmed bool // … and answered
 	permitted bool // by the gate of this life, which counts it
+	withdrawn bool // it was offered, and this node will never accept its commit
+
+	queued   bool // it was captured, and went into the queue
+	joinable bool // … and may be part of a group
+	group    *txn // of a part
+	isGroup  bool
+	parts    []*txn // of a group: those that share its fate
 }
 
 // attempt is one ballot of a resolver.
 type attempt struct {
 	ballot   mtm.Ballot
 	promises mtm.NodeSet
-	best     mtm.Ballot // highest accepted ballot that a promise told of
-	commit   bool       // its value
+	best     mtm.Ballot  // highest accepted ballot that a promise told of
+	commit   bool        // its value
+	voted    mtm.NodeSet // promised, and had voted with an acceptance
 	accepts  mtm.NodeSet
 	phase2   bool
 }
@@ -107,6 +117,9 @@ func older(a, b *txn) bool {
 	}
 	return a.gid.Less(b.gid)
 }
+
+// wasCaptured reports whether the slot has delivered the transaction, or need not.
+func (t *txn) wasCaptured() bool { return t.journaled || t.coord != nil && t.coord.queued }
 
 // holdsOrWill reports whether the transaction may still change what others see in this PostgreSQL.
 func (t *txn) holdsOrWill() bool {

@@ -19,6 +19,9 @@ type record struct {
 	toldYes   mtm.NodeSet // these say that it is committed, in their journals or to who asked
 	toldNo    mtm.NodeSet // … that it is aborted
 
+	group *record   // in which it left its origin last
+	parts []mtm.GID // of a group
+
 	owed          mtm.NodeSet // were members when it was acknowledged, and waited for
 	lostCommitted bool        // by a node that is lost for good
 	lostAborted   bool
@@ -75,6 +78,12 @@ func (c *checker) durable(n *node, rec mtm.Record) {
 	if a, ok := rec.(mtm.RecAccept); ok && a.Commit && c.txns[a.GID] != nil {
 		c.txns[a.GID].accepted = c.txns[a.GID].accepted.With(n.id)
 	}
+	if v, ok := rec.(mtm.RecVote); ok {
+		c.txns[v.GID].accepted = c.txns[v.GID].accepted.With(n.id)
+	}
+	if p, ok := rec.(mtm.RecPrepare); ok && p.GID.Origin == n.id && p.Payload.Has(mtm.PayloadOneTrip) && !p.Recovered {
+		c.txns[p.GID].accepted = c.txns[p.GID].accepted.With(n.id) // its offer
+	}
 	if d, ok := rec.(mtm.RecDecide); ok {
 		c.told(n, d.GID, d.Commit)
 	}
@@ -126,6 +135,7 @@ func (c *checker) generation(n *node, g mtm.RecGeneration) {
 
 // quorum is S5: a majority of the configured nodes accepted it, or one that went on alone in its generation or later.
 func (c *checker) quorum(gid mtm.GID, r *record) bool {
+	r = r.unit()
 	for id, num := range c.alone {
 		if num >= gid.Gen && r.accepted.Has(id) {
 			return true
@@ -164,6 +174,7 @@ func (c *checker) recovered(n *node, it recoverItem) {
 	}
 	r.committed = r.committed.With(n.id)
 	c.agree(it.gid, r)
+	c.committedParts(n, r)
 }
 
 // commit: COMMIT PREPARED ran on n.
@@ -181,7 +192,7 @@ func (c *checker) commit(n *node, x *xact) {
 		c.w.fail("S1 n%d commits %s, which %v rolled back", n.id, gid, r.rolled)
 	case r.failed != nil:
 		c.w.fail("S4 n%d commits %s, which was reported as failed: %v", n.id, gid, r.failed)
-	case !r.prepared.Contains(c.members(gid)):
+	case !r.unit().prepared.Contains(c.members(gid)) && !r.unit().forced:
 		c.w.fail("S5 n%d commits %s, which only %v prepared", n.id, gid, r.prepared)
 	case !c.quorum(gid, r):
 		c.w.fail("S5 n%d commits %s, which only %v accepted", n.id, gid, r.accepted)
@@ -190,6 +201,7 @@ func (c *checker) commit(n *node, x *xact) {
 	}
 	r.committed = r.committed.With(n.id)
 	c.agree(gid, r)
+	c.committedParts(n, r)
 	for _, k := range x.held {
 		c.version(n, gid, k, r.images)
 	}
@@ -200,6 +212,7 @@ func (c *checker) version(n *node, gid mtm.GID, k int, images []image) {
 	if n.lost {
 		return
 	}
+	gid = c.writer(gid, k)
 	i := n.pg.rows[k].version
 	if i < len(c.order[k]) {
 		if c.order[k][i] != gid {

@@ -44,7 +44,7 @@ func (c *client) begin() {
 	if c.left == 0 {
 		return
 	}
-	n := w.nodes[w.rng.IntN(len(w.nodes))]
+	n := w.pickNode()
 	if c.lock != nil {
 		n = c.lock.n
 	}
@@ -212,5 +212,5 @@ func (c *client) again() {
 		c.w.clients = slices.DeleteFunc(c.w.clients, func(other *client) bool { return other == c })
 		return
 	}
-	c.w.after(c.w.between(1*ms, 120*ms)+c.w.locks.pause(c), c.begin)
+	c.w.after(c.w.thinkTime()+c.w.locks.pause(c), c.begin)
 }

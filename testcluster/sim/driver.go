@@ -17,6 +17,14 @@ func (n *node) act(a coordinator.Action) {
 		n.cancelApply(a.GID)
 	case coordinator.Finish:
 		n.finish(a, n.life)
+	case coordinator.FinishGroup:
+		for _, gid := range a.Parts {
+			n.finish(coordinator.Finish{GID: gid, Commit: true}, n.life)
+		}
+	case coordinator.AskNumber:
+		n.gate.number()
+	case partAnswer:
+		n.tellPart(a.gid)
 	case coordinator.Confirm:
 		n.confirmOpen(a.GID)
 	case coordinator.AckCapture:

@@ -88,7 +88,7 @@ func kindOf(effect any) string {
 	switch effect.(type) {
 	case mtm.RecPrepare:
 		return "RecPrepare"
-	case mtm.RecAccept:
+	case mtm.RecAccept, mtm.RecVote:
 		return "RecAccept"
 	case mtm.RecPromise:
 		return "RecPromise"
@@ -102,7 +102,7 @@ func kindOf(effect any) string {
 		return "Prepare"
 	case mtm.Vote:
 		return "Vote"
-	case mtm.Accept:
+	case mtm.Accept, mtm.Offer:
 		return "Accept"
 	case mtm.Accepted:
 		return "Accepted"
@@ -118,7 +118,7 @@ func kindOf(effect any) string {
 		return "Forget"
 	case coordinator.Apply:
 		return "Apply"
-	case coordinator.Finish:
+	case coordinator.Finish, coordinator.FinishGroup:
 		return "Finish"
 	case coordinator.AckCapture:
 		return "AckCapture"

@@ -54,6 +54,9 @@ func (c *checker) planned(plan coordinator.ForcePlan) {
 		}
 		if v.Reason == coordinator.ReasonAccepted && !c.w.all.Has(v.GID.Origin) {
 			r.failed = nil
+			for _, part := range r.parts {
+				c.txns[part].failed = nil
+			}
 		}
 		r.forced = true
 	}

@@ -67,6 +67,7 @@ func (n *node) start() {
 	cfg.ID = n.id
 	cfg.Generation = mtm.Generation{Num: 1, Members: w.initial, Configured: w.initial}
 	cfg.Incarnation = n.life
+	w.shortcuts.configure(n, &cfg)
 	n.pg.endAll() // nothing of the earlier life may prepare after this
 	cfg.Recovered = n.pg.recovered
 	if cfg.NoSlot = w.elections && w.user == 0 && n.life > 1 && w.chance(0.1); cfg.NoSlot {
@@ -201,13 +202,18 @@ func (n *node) turn() {
 func (n *node) hand() {
 	r := n.brain.Ready()
 	n.w.traceReady(n, r)
+	for _, rec := range r.Persist {
+		if p, ok := rec.(mtm.RecPrepare); ok {
+			n.w.check.leaving(n, p)
+		}
+	}
 	if n.w.chance(n.w.compact) && len(n.disk.records) > 6 {
 		n.w.tracef("   n%d checkpoint", n.id)
 		r.Persist = append(r.Persist, n.brain.Checkpoint()...)
 	}
 	r.Do = append(r.Do, n.askOutcome()...)
 	r.Do, n.answers = append(r.Do, n.answers...), nil
-	if !n.sendAll(r.Forward) || !n.actAll(r.Start) {
+	if !n.sendAll(r.Forward) || !n.actAll(r.Start) || !n.replyAll(r.Early) {
 		return
 	}
 	if n.w.plant == plantSend {
@@ -309,14 +315,8 @@ func (n *node) synced() bool {
 // release is what follows Persist.
 func (n *node) release(batch []coordinator.Ready) {
 	for _, r := range batch {
-		if !n.sendAll(r.Send) || !n.actAll(r.Do) {
+		if !n.sendAll(r.Send) || !n.actAll(r.Do) || !n.replyAll(r.Reply) {
 			return
-		}
-		for _, rep := range r.Reply {
-			if !n.point(rep, 0) {
-				return
-			}
-			n.reply(rep)
 		}
 	}
 	n.writing = false
@@ -350,6 +350,16 @@ func (n *node) actAll(list []coordinator.Action) bool {
 			return false
 		}
 		n.act(a)
+	}
+	return true
+}
+
+func (n *node) replyAll(list []coordinator.Reply) bool {
+	for _, rep := range list {
+		if !n.point(rep, 0) {
+			return false
+		}
+		n.reply(rep)
 	}
 	return true
 }

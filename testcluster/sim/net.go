@@ -112,7 +112,8 @@ func (t *network) look(i, j mtm.NodeID, d uint64) {
 		t.broken[i][j] = false
 		if inc := w.node(j).life; up && t.told[i][j] != inc {
 			t.told[i][j] = inc
-			n.push(coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0})
+			knows := w.shortcuts.knownTo(w.node(j))
+			n.push(coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0, Groups: knows, OneTrip: knows})
 		}
 	})
 }

@@ -182,7 +182,7 @@ func (pg *postgres) finish(gid mtm.GID, commit bool) {
 func (pg *postgres) publish(x *xact) {
 	for _, k := range x.held {
 		r := &pg.rows[k]
-		r.exists, r.val, r.last = r.pending.exists, r.pending.val, x.gid
+		r.exists, r.val, r.last = r.pending.exists, r.pending.val, pg.w.check.writer(x.gid, k)
 		r.version++
 	}
 }

@@ -66,7 +66,7 @@ const (
 
 var memberPlants = []string{plantAcceptors, plantAnyBase, plantCopy}
 
-var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants, forcePlants)
+var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants, forcePlants, groupPlants)
 
 const (
 	ms     = 1000
@@ -106,6 +106,8 @@ type plan struct {
 	longAway    float64 // chance that a crashed node stays away long enough to be excluded
 	user        float64 // chance that a user prepares a transaction and ends it later
 	drift       float64 // clocks run faster or slower by up to this
+
+	shortcuts shortcuts
 
 	hasReferee   bool
 	refereeEvery uint64  // mean time between faults of the referee; 0: none

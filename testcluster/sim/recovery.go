@@ -96,6 +96,10 @@ func (n *node) askOutcome() []coordinator.Action {
 		return []coordinator.Action{outcomeAnswer{gid: gid, commit: true}}
 	case coordinator.OutcomeAborted:
 		return []coordinator.Action{outcomeAnswer{gid: gid}}
+	case "":
+		if w.check.txns[gid].group != nil && w.forcer == nil && n.brain.InJournal(gid) {
+			return []coordinator.Action{partAnswer{gid: gid}}
+		}
 	}
 	return nil
 }
@@ -364,7 +368,7 @@ func (pg *postgres) publishRecovered(x *xact) {
 	for _, it := range x.items {
 		for _, k := range keysOf(it.images) {
 			pg.w.check.version(pg.n, it.gid, k, it.images)
-			pg.rows[k].last = it.gid
+			pg.rows[k].last = pg.w.check.writer(it.gid, k)
 			pg.rows[k].version++
 		}
 	}

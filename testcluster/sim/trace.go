@@ -16,7 +16,7 @@ func body(v any) string {
 	case mtm.Prepare:
 		return fmt.Sprintf("%s %s age=%d deps=%v %s%s", name, v.GID, v.Age, v.Deps, v.Payload.Data, v.Payload.Spill)
 	case mtm.RecPrepare:
-		return fmt.Sprintf("%s %s %s%s", name, v.GID, v.Payload.Data, v.Payload.Spill)
+		return fmt.Sprintf("%s %s %s%s flags=%b %v", name, v.GID, v.Payload.Data, v.Payload.Spill, v.Payload.Flags, v.Payload.Parts.Of(v.GID))
 	case coordinator.Apply:
 		return fmt.Sprintf("%s %s %s%s", name, v.GID, v.Payload.Data, v.Payload.Spill)
 	}
@@ -49,6 +49,9 @@ func (w *world) traceReady(n *node, r coordinator.Ready) {
 	}
 	for _, a := range r.Start {
 		w.tracef("   n%d start %s", n.id, body(a))
+	}
+	for _, rep := range r.Early {
+		w.tracef("   n%d reply early %s %v", n.id, rep.GID, rep.Err)
 	}
 	for _, rec := range r.Persist {
 		w.tracef("   n%d persist %s", n.id, body(rec))

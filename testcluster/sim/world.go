@@ -74,6 +74,13 @@ func newWorld(seed uint64, o options) *world {
 	if o.plant == plantQuietEarly {
 		o.mode = modeRolling
 	}
+	if o.plant == plantLateVote {
+		o.mode = "duel"
+	}
+	if o.plant == plantOneTripMany {
+		o.nodes = 5
+	}
+	o.elections = o.elections || slices.Contains(groupPlants, o.plant)
 	if o.plant == plantNoPromise {
 		o.mode = modeAmnesia
 	}
@@ -91,6 +98,7 @@ func newWorld(seed uint64, o options) *world {
 	if o.force {
 		w.setForce()
 	}
+	w.setShortcuts()
 	w.users = newUsers()
 	if w.elections && !o.members && !o.force && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
 		w.user = 0.25

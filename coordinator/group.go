@@ -1,0 +1,186 @@
+package coordinator
+
+import (
+	"cmp"
+	"slices"
+
+	"mtm"
+)
+
+// This file is about groups. For every other node a group is one ordinary transaction, with a GID and a Paxos instance of its own. On
+// its origin PostgreSQL holds its parts instead, each prepared by its client.
+//
+//   - G1. Parts were prepared side by side, so none has seen or locked anything of another, and one transaction can do what all did.
+//   - G2. While its group is not aborted, a part has no fate of its own. It is in Node.parts, not in Node.txns, and no message names it.
+//   - G3. An aborted group is taken apart: each part leaves again alone, under its own GID, unless it has lost itself.
+
+// FinishGroup is Finish with Commit for each of Parts. Nothing that needs PostgreSQL to be at rest may come between them.
+// → Finished, for each.
+type FinishGroup struct {
+	Parts []mtm.GID
+}
+
+func (FinishGroup) action() {}
+
+// newGroup has the age of its youngest part, so that it wins no conflict that any part would lose.
+func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
+	g := n.newTxn(gid)
+	g.local = localPrepared
+	g.coord = &coord{members: n.gen.Members, prepared: true, permitted: true, isGroup: true, parts: parts}
+	names := mtm.Parts{First: slices.MinFunc(parts, func(a, b *txn) int { return cmp.Compare(a.gid.Seq, b.gid.Seq) }).gid.Seq}
+	payloads := make([]mtm.Payload, len(parts))
+	for i, p := range parts {
+		payloads[i], g.age = p.payload, max(g.age, p.age)
+		names.Mask |= 1 << (p.gid.Seq - names.First)
+		p.coord.group, n.parts[p.gid] = g, p
+		delete(n.txns, p.gid)
+	}
+	g.payload = n.cfg.Joiner.Join(payloads)
+	g.payload.Flags, g.payload.Parts = 0, names
+	return g
+}
+
+// txnOrPart finds a transaction that is not finished everywhere.
+func (n *Node) txnOrPart(gid mtm.GID) *txn { return cmp.Or(n.txns[gid], n.parts[gid]) }
+
+// groupOf finds the group, of any origin, that decides gid.
+func (n *Node) groupOf(gid mtm.GID) *txn {
+	for _, t := range n.txns {
+		if t.gid.Origin == gid.Origin && t.gid.Gen == gid.Gen && t.payload.Parts.Has(gid.Seq) && t.outcome != aborted {
+			return t
+		}
+	}
+	return nil
+}
+
+// abortPart has p fail, unless its group commits.
+func (n *Node) abortPart(p *txn, why *mtm.Error) {
+	p.failure = cmp.Or(p.failure, why)
+	if g := p.coord.group; g.outcome == aborted {
+		n.settleOwn(g)
+	} else {
+		n.abort(g, why)
+	}
+}
+
+// finishGroup is finish for a group of this node.
+func (n *Node) finishGroup(g *txn) {
+	if g.outcome == aborted || len(g.coord.parts) == 0 {
+		n.settled(g)
+		return
+	}
+	g.local = localFinishing
+	var a FinishGroup
+	for _, p := range g.coord.parts {
+		p.outcome, p.local, p.payload.Data = committed, localFinishing, nil
+		a.Parts = append(a.Parts, p.gid)
+	}
+	n.doSoon(n.needsNoRecord(g), a)
+}
+
+func (n *Node) finishedPart(p *txn) {
+	if p.local != localFinishing {
+		return
+	}
+	p.local = localFinished
+	if g := p.coord.group; !slices.ContainsFunc(g.coord.parts, func(p *txn) bool { return p.local != localFinished }) {
+		n.settled(g)
+	}
+}
+
+// haveParts notes that PostgreSQL has committed the parts of a group, of any origin.
+func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
+	for _, gid := range parts.Of(group) {
+		if gid.Seq > n.forgotten[gid.Origin] {
+			n.have[gid.Origin] = n.have[gid.Origin].AddOne(gid.Seq)
+		}
+		n.seenOf(gid.Origin).decided(gid.Seq)
+	}
+}
+
+// settleGroup is settleOwn for a group.
+func (n *Node) settleGroup(g *txn) {
+	c := g.coord
+	over := c.done.Contains(n.holdersOf(g))
+	if g.outcome == aborted {
+		n.takeApart(g, over)
+	}
+	soon := n.needsNoRecord(g)
+	c.replied = true
+	for _, p := range c.parts {
+		if !p.coord.replied && g.outcome == committed && c.done.Contains(n.waitedFor(p)) {
+			n.replySoon(soon, p)
+		}
+		c.replied = c.replied && p.coord.replied
+	}
+	if !c.replied || !over {
+		return
+	}
+	n.outcomes[g.gid] = g.outcome == committed
+	delete(n.txns, g.gid)
+	for _, p := range c.parts {
+		delete(n.parts, p.gid)
+		if p.coord.permitted {
+			n.doSoon(soon, Release{GID: p.gid})
+		}
+	}
+	c.parts = nil
+}
+
+// takeApart gives the parts of an aborted group their own fates (G3). They leave only when it is over, rolled back on all members:
+// it would block them there.
+func (n *Node) takeApart(g *txn, over bool) {
+	hopeless := n.cannotSend(g)
+	parts := g.coord.parts
+	g.coord.parts = nil
+	for _, p := range parts {
+		why := cmp.Or(p.failure, hopeless)
+		if why == nil && !over {
+			g.coord.parts = append(g.coord.parts, p)
+			continue
+		}
+		delete(n.parts, p.gid)
+		n.txns[p.gid], p.coord.group = p, nil
+		if why != nil {
+			n.abort(p, why)
+		} else {
+			n.sendOut(p, false)
+		}
+	}
+}
+
+// isOwnGroup reports whether PostgreSQL holds the parts of t, and not t. One that this node had not journaled may come back whole, at a mark.
+func (n *Node) isOwnGroup(t *txn) bool {
+	return t.gid.Origin == n.cfg.ID && !t.payload.Parts.IsZero() && !t.recovered
+}
+
+var errRestarted = mtm.Conflict("The node was restarted.")
+
+// startGroup is startTxn for a group of this node. If one of its parts is no longer prepared, that was committed.
+func (n *Node) startGroup(g *txn, held map[mtm.GID]bool) {
+	g.local = localPrepared
+	g.veils = g.gid.Gen < n.gen.Num
+	n.veiled = n.veiled || g.veils
+	c := &coord{members: n.gen.Members, sent: n.gen.Configured, prepared: true, replied: true, isGroup: true}
+	g.coord = c
+	for _, gid := range g.payload.Parts.Of(g.gid) {
+		if held[gid] && n.txns[gid] == nil && g.outcome != aborted {
+			p := &txn{gid: gid, local: localPrepared, failure: errRestarted, acceptors: g.acceptors, backoff: n.cfg.Retransmit}
+			p.coord = &coord{members: n.gen.Members, prepared: true, replied: true, queued: true, group: g}
+			c.parts, n.parts[gid] = append(c.parts, p), p
+		}
+	}
+	begun := len(c.parts) < g.payload.Parts.Len()
+	if n.cfg.Plant.HalfGroup {
+		begun = len(c.parts) == 0
+	}
+	switch {
+	case g.outcome != undecided:
+		n.finish(g)
+	case begun && g.tellsItself(n.cfg.ID):
+		n.setOutcome(g, true)
+	default:
+		n.makeOrphan(g)
+		n.abort(g, errRestarted)
+	}
+}

@@ -1,0 +1,196 @@
+package main
+
+import (
+	"slices"
+
+	"mtm"
+	"mtm/coordinator"
+)
+
+// This file is about groups and about commits in one round trip: which runs have them, what the drivers do, and what must hold.
+
+// Faults that can be planted in them.
+const (
+	plantVotesIgnored = "votes-ignored"      // a resolver aborts what the origin may have committed
+	plantLateVote     = "vote-after-promise" // a member votes although it has told a resolver that it had not
+	plantOfferEarly   = "offer-early"        // the offer leaves before the origin's journal has the payload
+	plantAbortAlone   = "abort-alone"        // the origin aborts what it has offered
+	plantOneTripMany  = "one-trip-of-five"   // with five nodes, the votes of a majority count as those of all
+	plantStrayParts   = "parts-as-strays"    // a restart rolls back the parts of a group
+	plantHalfGroup    = "half-group"         // a restart takes a group that is partly committed for undecided
+)
+
+var groupPlants = []string{plantVotesIgnored, plantLateVote, plantOfferEarly, plantAbortAlone, plantOneTripMany, plantStrayParts, plantHalfGroup}
+
+// shortcuts says how a run uses groups and one round trip.
+type shortcuts struct {
+	groups, oneTrip bool
+	old             mtm.NodeID // knows neither before its second start; 0: none
+	wary            int        // Config.Wary
+	crowd           bool       // many clients prefer one node, and seldom meet
+}
+
+// setShortcuts leaves one run in seven without them, and all with a fault planted elsewhere.
+func (w *world) setShortcuts() {
+	planted := slices.Contains(groupPlants, w.plant)
+	if !w.elections || !planted && (w.plant != "" || w.seed%7 == 0) {
+		return
+	}
+	s := &w.shortcuts
+	s.groups, s.oneTrip, s.wary = planted || w.chance(0.9), planted || w.chance(0.8), pick(w.rng, 0, 0, 1, 4)
+	if !planted && w.chance(0.1) {
+		s.old = 2
+	}
+	if s.crowd = w.chance(0.5); s.crowd {
+		w.plan.clients, w.keys, w.txns = 2*w.plan.clients, pick(w.rng, 8, 20, 60), (w.txns+1)/2
+		w.limit, w.streamed = max(w.limit, 4), w.streamed/4
+	}
+}
+
+func (s shortcuts) knownTo(n *node) bool { return n.id != s.old || n.life > 1 }
+
+func (s shortcuts) configure(n *node, cfg *coordinator.Config) {
+	if s.knownTo(n) {
+		cfg.OneTrip, cfg.Wary, cfg.Linger = s.oneTrip, s.wary, max(10, n.w.delay/ms)
+		if s.groups {
+			cfg.Joiner = joiner{n}
+		}
+	}
+	p := &cfg.Plant
+	p.VotesIgnored, p.VoteAfterPromise, p.OfferEarly = n.w.plant == plantVotesIgnored, n.w.plant == plantLateVote, n.w.plant == plantOfferEarly
+	p.AbortAlone, p.OneTripOfMany = n.w.plant == plantAbortAlone, n.w.plant == plantOneTripMany
+	p.PartsAsStrays, p.HalfGroup = n.w.plant == plantStrayParts, n.w.plant == plantHalfGroup
+}
+
+// pickNode is where a client begins its next transaction.
+func (w *world) pickNode() *node {
+	if w.shortcuts.crowd && w.chance(0.8) {
+		return w.nodes[int(w.now/second)%len(w.nodes)]
+	}
+	return w.nodes[w.rng.IntN(len(w.nodes))]
+}
+
+// thinkTime lets the clients of a crowd begin together.
+func (w *world) thinkTime() uint64 {
+	if w.shortcuts.crowd {
+		const beat = 150 * ms
+		return beat - w.now%beat + w.between(0, 8*ms)
+	}
+	return w.between(1*ms, 120*ms)
+}
+
+// joiner is coordinator.Joiner for the simulator's payloads.
+type joiner struct{ n *node }
+
+func (joiner) Joinable(p mtm.Payload) bool { return p.Size%10 != 0 }
+
+func (j joiner) Join(parts []mtm.Payload) mtm.Payload {
+	var all []image
+	for _, p := range parts {
+		images, _ := j.n.content(p)
+		all = append(all, images...)
+	}
+	j.n.w.payloads = append(j.n.w.payloads, all)
+	return j.n.inline(mtm.Payload{Size: int64(len(j.n.w.payloads) - 1)})
+}
+
+// number carries out coordinator.AskNumber.
+func (g *gate) number() {
+	var ev coordinator.Numbered
+	if g.opened && g.next < g.below {
+		ev.GID = mtm.GID{Origin: g.n.id, Gen: g.gen, Seq: g.next}
+		g.next++
+	}
+	g.n.push(ev)
+}
+
+// leaving: an origin is about to send and journal what rec holds.
+func (c *checker) leaving(n *node, rec mtm.RecPrepare) {
+	if rec.GID.Origin != n.id || rec.Recovered {
+		return
+	}
+	if rec.Payload.Parts.IsZero() {
+		c.txns[rec.GID].group = nil
+		return
+	}
+	parts := rec.Payload.Parts.Of(rec.GID)
+	var images []image
+	for _, gid := range parts {
+		images = append(images, c.txns[gid].images...)
+	}
+	sent, _ := n.content(rec.Payload)
+	byKey := func(a, b image) int { return a.key - b.key }
+	if !sameImages(slices.SortedStableFunc(slices.Values(sent), byKey), slices.SortedStableFunc(slices.Values(images), byKey)) {
+		c.w.fail("S9 group %s has %v, and its parts %v", rec.GID, sent, images)
+	}
+	c.begin(rec.GID, sent, false)
+	g := c.txns[rec.GID]
+	g.parts, g.prepared = parts, mtm.Nodes(n.id)
+	for _, gid := range parts {
+		c.txns[gid].group = g
+	}
+}
+
+// unit is what was voted on and accepted for r.
+func (r *record) unit() *record {
+	if r.group != nil {
+		return r.group
+	}
+	return r
+}
+
+// committedParts: n has committed r, which may be a group, or a part of one.
+func (c *checker) committedParts(n *node, r *record) {
+	if g := r.group; g != nil {
+		if g.committed = g.committed.With(n.id); g.rolled != 0 || g.toldNo != 0 {
+			c.w.fail("S1 n%d commits a part of group %v, which is aborted", n.id, g.parts)
+		}
+	}
+	for _, gid := range r.parts {
+		p := c.txns[gid]
+		if p.failed != nil || p.rolled != 0 || p.group != r {
+			c.w.fail("S1 n%d commits a group with %s, which has failed (%v), was rolled back (%v), or has left it", n.id, gid, p.failed, p.rolled)
+		}
+		p.committed = p.committed.With(n.id)
+		c.agree(gid, p)
+	}
+}
+
+// writer is the client's transaction that changes row k for gid.
+func (c *checker) writer(gid mtm.GID, k int) mtm.GID {
+	if r := c.txns[gid]; r != nil {
+		for _, part := range r.parts {
+			if slices.ContainsFunc(c.txns[part].images, func(im image) bool { return im.key == k }) {
+				return part
+			}
+		}
+	}
+	return gid
+}
+
+// partAnswer is like outcomeAnswer, for a part of which only the journal knows.
+type partAnswer struct {
+	coordinator.Action
+	gid mtm.GID
+}
+
+// tellPart does what journal.Journal.Fate does.
+func (n *node) tellPart(gid mtm.GID) {
+	names := func(whole mtm.GID, parts mtm.Parts) bool {
+		return whole == gid || whole.Origin == gid.Origin && parts.Has(gid.Seq)
+	}
+	touched, committed := false, false
+	for _, rec := range n.disk.records[:n.disk.durable] {
+		switch rec := rec.(type) {
+		case mtm.RecPrepare:
+			touched = touched || names(rec.GID, rec.Payload.Parts)
+		case mtm.RecRecover:
+			committed = committed || names(rec.GID, rec.Payload.Parts)
+		case mtm.RecDecide:
+			committed = committed || rec.Commit && names(rec.GID, rec.Parts)
+		}
+	}
+	if touched || committed {
+		n.w.check.told(n, gid, committed)
+	}
+}
