@@ -14,9 +14,11 @@ type Features uint64
 
 // The features. AllFeatures are those of this daemon.
 const (
-	FeatureLocks Features = 1 << iota // LockReport and LockReply
+	FeatureLocks   Features = 1 << iota // LockReport and LockReply
+	FeatureGroups                       // Payload.Parts
+	FeatureOneTrip                      // PayloadOneTrip and Offer
 
-	AllFeatures = FeatureLocks
+	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip
 )
 
 // Has reports whether f includes all of need.
@@ -27,6 +29,8 @@ func Needs(body mtm.Body) Features {
 	switch body.(type) {
 	case mtm.LockReport, mtm.LockReply:
 		return FeatureLocks
+	case mtm.Offer:
+		return FeatureOneTrip
 	}
 	return 0
 }

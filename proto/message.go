@@ -18,6 +18,8 @@ func EncodeMessage(m mtm.Message) *mtmpb.Message {
 		p.Body = &mtmpb.Message_Prepare{Prepare: &mtmpb.Prepare{
 			Gid: encodeGID(b.GID), Age: b.Age, Deps: encodeDeps(b.Deps), Payload: encodePayload(b.Payload),
 			Acceptors: uint64(b.Acceptors)}}
+	case mtm.Offer:
+		p.Body = &mtmpb.Message_Offer{Offer: &mtmpb.Offer{Gid: encodeGID(b.GID), Acceptors: uint64(b.Acceptors)}}
 	case mtm.Vote:
 		p.Body = &mtmpb.Message_Vote{Vote: &mtmpb.Vote{Gid: encodeGID(b.GID), Err: encodeError(b.Err)}}
 	case mtm.Accept:
@@ -31,7 +33,7 @@ func EncodeMessage(m mtm.Message) *mtmpb.Message {
 			Gid: encodeGID(b.GID), Ballot: encodeBallot(b.Ballot), Acceptors: uint64(b.Acceptors)}}
 	case mtm.Promised:
 		p.Body = &mtmpb.Message_Promised{Promised: &mtmpb.Promised{Gid: encodeGID(b.GID),
-			Ballot: encodeBallot(b.Ballot), Accepted: encodeBallot(b.Accepted), AcceptedCommit: b.AcceptedCommit}}
+			Ballot: encodeBallot(b.Ballot), Accepted: encodeBallot(b.Accepted), AcceptedCommit: b.AcceptedCommit, Voted: b.Voted}}
 	case mtm.Rejected:
 		p.Body = &mtmpb.Message_Rejected{Rejected: &mtmpb.Rejected{
 			Gid: encodeGID(b.GID), Ballot: encodeBallot(b.Ballot), Promised: encodeBallot(b.Promised)}}
@@ -77,6 +79,8 @@ func decodeBody(p *mtmpb.Message) (mtm.Body, error) {
 	case *mtmpb.Message_Prepare:
 		body = mtm.Prepare{GID: d.gid(b.Prepare.GetGid()), Age: b.Prepare.GetAge(),
 			Deps: d.deps(b.Prepare.GetDeps()), Payload: d.payload(b.Prepare.GetPayload()), Acceptors: d.nodes(b.Prepare.GetAcceptors())}
+	case *mtmpb.Message_Offer:
+		body = mtm.Offer{GID: d.gid(b.Offer.GetGid()), Acceptors: d.nodes(b.Offer.GetAcceptors())}
 	case *mtmpb.Message_Vote:
 		body = mtm.Vote{GID: d.gid(b.Vote.GetGid()), Err: d.error(b.Vote.GetErr())}
 	case *mtmpb.Message_Accept:
@@ -90,7 +94,7 @@ func decodeBody(p *mtmpb.Message) (mtm.Body, error) {
 			Acceptors: d.nodes(b.Collect.GetAcceptors())}
 	case *mtmpb.Message_Promised:
 		body = mtm.Promised{GID: d.gid(b.Promised.GetGid()), Ballot: d.ballot(b.Promised.GetBallot()),
-			Accepted: d.optBallot(b.Promised.GetAccepted()), AcceptedCommit: b.Promised.GetAcceptedCommit()}
+			Accepted: d.optBallot(b.Promised.GetAccepted()), AcceptedCommit: b.Promised.GetAcceptedCommit(), Voted: b.Promised.GetVoted()}
 	case *mtmpb.Message_Rejected:
 		body = mtm.Rejected{GID: d.gid(b.Rejected.GetGid()), Ballot: d.ballot(b.Rejected.GetBallot()),
 			Promised: d.ballot(b.Rejected.GetPromised())}

@@ -156,7 +156,7 @@ func TestRecordOfAnotherVersion(t *testing.T) {
 	require.Error(t, err)
 	data, err := AppendRecord(nil, mtm.RecCheckpointEnd{})
 	require.NoError(t, err)
-	data[0] = RecordVersion + 1
+	data[0] = GroupRecordVersion + 1
 	_, err = ParseRecord(data)
 	require.ErrorContains(t, err, "version 2: this daemon reads 1 to 1")
 	_, err = ParseRecord([]byte{RecordVersion})

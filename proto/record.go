@@ -17,7 +17,7 @@ func AppendRecord(buf []byte, r mtm.Record) ([]byte, error) {
 	if _, err := decodeRecord(p); err != nil {
 		return buf, err
 	}
-	return proto.MarshalOptions{}.MarshalAppend(append(buf, RecordVersion), p)
+	return proto.MarshalOptions{}.MarshalAppend(append(buf, versionOf(r)), p)
 }
 
 func encodeRecord(r mtm.Record) *mtmpb.Record {
@@ -34,7 +34,9 @@ func encodeRecord(r mtm.Record) *mtmpb.Record {
 			Gid: encodeGID(r.GID), Ballot: encodeBallot(r.Ballot), Commit: r.Commit, Acceptors: uint64(r.Acceptors)}}}
 	case mtm.RecDecide:
 		return &mtmpb.Record{Body: &mtmpb.Record_Decide{Decide: &mtmpb.RecDecide{
-			Gid: encodeGID(r.GID), Commit: r.Commit}}}
+			Gid: encodeGID(r.GID), Commit: r.Commit, Parts: encodeParts(r.Parts)}}}
+	case mtm.RecVote:
+		return &mtmpb.Record{Body: &mtmpb.Record_Vote{Vote: &mtmpb.RecVote{Gid: encodeGID(r.GID)}}}
 	case mtm.RecReserve:
 		return &mtmpb.Record{Body: &mtmpb.Record_Reserve{Reserve: &mtmpb.RecReserve{Upto: r.Upto}}}
 	case mtm.RecForget:
@@ -58,8 +60,8 @@ func ParseRecord(data []byte) (mtm.Record, error) {
 	if len(data) == 0 {
 		return nil, errors.New("empty record")
 	}
-	if v := data[0]; v < MinRecordVersion || v > RecordVersion {
-		return nil, fmt.Errorf("record of version %d: this daemon reads %d to %d", v, MinRecordVersion, RecordVersion)
+	if v := data[0]; v < MinRecordVersion || v > GroupRecordVersion {
+		return nil, fmt.Errorf("record of version %d: this daemon reads %d to %d", v, MinRecordVersion, GroupRecordVersion)
 	}
 	if len(data) > MaxRecord {
 		return nil, fmt.Errorf("record is too large (%d bytes, at most %d)", len(data), MaxRecord)
@@ -86,7 +88,9 @@ func decodeRecord(p *mtmpb.Record) (mtm.Record, error) {
 		rec = mtm.RecAccept{GID: d.gid(b.Accept.GetGid()), Ballot: d.ballot(b.Accept.GetBallot()),
 			Commit: b.Accept.GetCommit(), Acceptors: d.nodes(b.Accept.GetAcceptors())}
 	case *mtmpb.Record_Decide:
-		rec = mtm.RecDecide{GID: d.gid(b.Decide.GetGid()), Commit: b.Decide.GetCommit()}
+		rec = mtm.RecDecide{GID: d.gid(b.Decide.GetGid()), Commit: b.Decide.GetCommit(), Parts: d.parts(b.Decide.GetParts())}
+	case *mtmpb.Record_Vote:
+		rec = mtm.RecVote{GID: d.gid(b.Vote.GetGid())}
 	case *mtmpb.Record_Reserve:
 		rec = mtm.RecReserve{Upto: b.Reserve.GetUpto()}
 	case *mtmpb.Record_Forget:
@@ -99,7 +103,7 @@ func decodeRecord(p *mtmpb.Record) (mtm.Record, error) {
 		rec = d.recovery(p)
 	}
 	if rec == nil {
-		return nil, fmt.Errorf("record of an unknown kind, perhaps of a newer version than %d", RecordVersion)
+		return nil, fmt.Errorf("record of an unknown kind, perhaps of a newer version than %d", GroupRecordVersion)
 	}
 	if d.err != nil {
 		return nil, fmt.Errorf("%T: %w", rec, d.err)
@@ -114,7 +118,7 @@ func AboutRecovery(data []byte) bool {
 		return true // ParseRecord says what is wrong
 	}
 	switch data[1] >> 3 {
-	case 2, 3, 5, 6, 7, 8, 9, 12, 13: // mtm.proto, message Record: promise, accept, reserve, …
+	case 2, 3, 5, 6, 7, 8, 9, 12, 13, 15: // mtm.proto, message Record: promise, accept, reserve, …
 		return false
 	}
 	return true

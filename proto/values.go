@@ -157,7 +157,7 @@ func encodePayload(p mtm.Payload) *mtmpb.Payload {
 	if p.Spill == "" {
 		p.Size = int64(len(p.Data))
 	}
-	return &mtmpb.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: uint32(p.Flags)}
+	return &mtmpb.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: uint32(p.Flags), Parts: encodeParts(p.Parts)}
 }
 
 // decodePayload holds Size to Data where there is data, so that nobody need check it again.
@@ -174,7 +174,8 @@ func decodePayload(p *mtmpb.Payload) (mtm.Payload, error) {
 	case p.Spill != "" && !validSpill(p.Spill):
 		return mtm.Payload{}, fmt.Errorf("payload: %q cannot name a spill file", cut(p.Spill))
 	}
-	return mtm.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: mtm.PayloadFlags(p.Flags)}, nil
+	parts, err := decodeParts(p.Parts)
+	return mtm.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: mtm.PayloadFlags(p.Flags), Parts: parts}, err
 }
 
 // validSpill keeps a name from leading out of the spill directory.

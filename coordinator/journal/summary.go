@@ -36,7 +36,8 @@ func newSummary() *summary {
 
 // fact is what a summary keeps of one record.
 type fact struct {
-	gid     mtm.GID // zero: none
+	gid     mtm.GID   // zero: none
+	parts   mtm.Parts // of it, if it is a group
 	commits bool
 	spill   string
 	size    int64
@@ -46,11 +47,11 @@ type fact struct {
 func factOf(r mtm.Record) fact {
 	switch r := r.(type) {
 	case mtm.RecPrepare:
-		return fact{gid: r.GID, spill: r.Payload.Spill, size: r.Payload.Size}
+		return fact{gid: r.GID, parts: r.Payload.Parts, spill: r.Payload.Spill, size: r.Payload.Size}
 	case mtm.RecRecover:
-		return fact{gid: r.GID, commits: true, spill: r.Payload.Spill, size: r.Payload.Size}
+		return fact{gid: r.GID, parts: r.Payload.Parts, commits: true, spill: r.Payload.Spill, size: r.Payload.Size}
 	case mtm.RecDecide:
-		return fact{gid: r.GID, commits: r.Commit}
+		return fact{gid: r.GID, parts: r.Parts, commits: r.Commit}
 	case mtm.RecMark:
 		return fact{mark: r.Gen}
 	}
@@ -64,9 +65,11 @@ func (s *summary) note(index uint64, f fact) {
 	if f.gid.IsZero() {
 		return
 	}
-	s.Touched.add(f.gid)
-	if f.commits {
-		s.Commits.add(f.gid)
+	for _, gid := range append(f.parts.Of(f.gid), f.gid) {
+		s.Touched.add(gid)
+		if f.commits {
+			s.Commits.add(gid)
+		}
 	}
 	if f.spill != "" {
 		s.spilled += f.size - s.Spills[f.spill].Size

@@ -1076,6 +1076,7 @@ type Payload struct {
 	Spill         string                 `protobuf:"bytes,2,opt,name=spill,proto3" json:"spill,omitempty"`
 	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
 	Flags         uint32                 `protobuf:"varint,4,opt,name=flags,proto3" json:"flags,omitempty"`
+	Parts         *Parts                 `protobuf:"bytes,5,opt,name=parts,proto3" json:"parts,omitempty"` // only if all nodes have FeatureGroups
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1138,6 +1139,66 @@ func (x *Payload) GetFlags() uint32 {
 	return 0
 }
 
+func (x *Payload) GetParts() *Parts {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+// The transactions of a group: bit i of mask stands for the sequence number first + i.
+type Parts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	Mask          uint64                 `protobuf:"varint,2,opt,name=mask,proto3" json:"mask,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Parts) Reset() {
+	*x = Parts{}
+	mi := &file_mtm_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Parts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Parts) ProtoMessage() {}
+
+func (x *Parts) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Parts.ProtoReflect.Descriptor instead.
+func (*Parts) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Parts) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Parts) GetMask() uint64 {
+	if x != nil {
+		return x.Mask
+	}
+	return 0
+}
+
 type Generation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Num           uint64                 `protobuf:"varint,1,opt,name=num,proto3" json:"num,omitempty"`
@@ -1149,7 +1210,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_mtm_proto_msgTypes[18]
+	mi := &file_mtm_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1222,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[18]
+	mi := &file_mtm_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1235,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{18}
+	return file_mtm_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Generation) GetNum() uint64 {
@@ -1226,6 +1287,7 @@ type Message struct {
 	//	*Message_RecoverAck
 	//	*Message_LockReport
 	//	*Message_LockReply
+	//	*Message_Offer
 	Body          isMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1233,7 +1295,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_mtm_proto_msgTypes[19]
+	mi := &file_mtm_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1307,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[19]
+	mi := &file_mtm_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1320,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{19}
+	return file_mtm_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Message) GetFrom() uint32 {
@@ -1480,6 +1542,15 @@ func (x *Message) GetLockReply() *LockReply {
 	return nil
 }
 
+func (x *Message) GetOffer() *Offer {
+	if x != nil {
+		if x, ok := x.Body.(*Message_Offer); ok {
+			return x.Offer
+		}
+	}
+	return nil
+}
+
 type isMessage_Body interface {
 	isMessage_Body()
 }
@@ -1572,6 +1643,10 @@ type Message_LockReply struct {
 	LockReply *LockReply `protobuf:"bytes,37,opt,name=lock_reply,json=lockReply,proto3,oneof"` // likewise
 }
 
+type Message_Offer struct {
+	Offer *Offer `protobuf:"bytes,38,opt,name=offer,proto3,oneof"` // only to a peer with FeatureOneTrip
+}
+
 func (*Message_Prepare) isMessage_Body() {}
 
 func (*Message_Vote) isMessage_Body() {}
@@ -1616,6 +1691,8 @@ func (*Message_LockReport) isMessage_Body() {}
 
 func (*Message_LockReply) isMessage_Body() {}
 
+func (*Message_Offer) isMessage_Body() {}
+
 type Prepare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
@@ -1629,7 +1706,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_mtm_proto_msgTypes[20]
+	mi := &file_mtm_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1718,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[20]
+	mi := &file_mtm_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1731,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{20}
+	return file_mtm_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Prepare) GetGid() *GID {
@@ -1692,6 +1769,58 @@ func (x *Prepare) GetAcceptors() uint64 {
 	return 0
 }
 
+type Offer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
+	Acceptors     uint64                 `protobuf:"varint,2,opt,name=acceptors,proto3" json:"acceptors,omitempty"` // set of nodes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Offer) Reset() {
+	*x = Offer{}
+	mi := &file_mtm_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Offer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Offer) ProtoMessage() {}
+
+func (x *Offer) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Offer.ProtoReflect.Descriptor instead.
+func (*Offer) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Offer) GetGid() *GID {
+	if x != nil {
+		return x.Gid
+	}
+	return nil
+}
+
+func (x *Offer) GetAcceptors() uint64 {
+	if x != nil {
+		return x.Acceptors
+	}
+	return 0
+}
+
 type Vote struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
@@ -1702,7 +1831,7 @@ type Vote struct {
 
 func (x *Vote) Reset() {
 	*x = Vote{}
-	mi := &file_mtm_proto_msgTypes[21]
+	mi := &file_mtm_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1843,7 @@ func (x *Vote) String() string {
 func (*Vote) ProtoMessage() {}
 
 func (x *Vote) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[21]
+	mi := &file_mtm_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1856,7 @@ func (x *Vote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vote.ProtoReflect.Descriptor instead.
 func (*Vote) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{21}
+	return file_mtm_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Vote) GetGid() *GID {
@@ -1756,7 +1885,7 @@ type Accept struct {
 
 func (x *Accept) Reset() {
 	*x = Accept{}
-	mi := &file_mtm_proto_msgTypes[22]
+	mi := &file_mtm_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1897,7 @@ func (x *Accept) String() string {
 func (*Accept) ProtoMessage() {}
 
 func (x *Accept) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[22]
+	mi := &file_mtm_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1910,7 @@ func (x *Accept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accept.ProtoReflect.Descriptor instead.
 func (*Accept) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{22}
+	return file_mtm_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Accept) GetGid() *GID {
@@ -1823,7 +1952,7 @@ type Accepted struct {
 
 func (x *Accepted) Reset() {
 	*x = Accepted{}
-	mi := &file_mtm_proto_msgTypes[23]
+	mi := &file_mtm_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +1964,7 @@ func (x *Accepted) String() string {
 func (*Accepted) ProtoMessage() {}
 
 func (x *Accepted) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[23]
+	mi := &file_mtm_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +1977,7 @@ func (x *Accepted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Accepted.ProtoReflect.Descriptor instead.
 func (*Accepted) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{23}
+	return file_mtm_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Accepted) GetGid() *GID {
@@ -1883,7 +2012,7 @@ type Collect struct {
 
 func (x *Collect) Reset() {
 	*x = Collect{}
-	mi := &file_mtm_proto_msgTypes[24]
+	mi := &file_mtm_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +2024,7 @@ func (x *Collect) String() string {
 func (*Collect) ProtoMessage() {}
 
 func (x *Collect) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[24]
+	mi := &file_mtm_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +2037,7 @@ func (x *Collect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collect.ProtoReflect.Descriptor instead.
 func (*Collect) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{24}
+	return file_mtm_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Collect) GetGid() *GID {
@@ -1938,13 +2067,14 @@ type Promised struct {
 	Ballot         *Ballot                `protobuf:"bytes,2,opt,name=ballot,proto3" json:"ballot,omitempty"`
 	Accepted       *Ballot                `protobuf:"bytes,3,opt,name=accepted,proto3" json:"accepted,omitempty"`
 	AcceptedCommit bool                   `protobuf:"varint,4,opt,name=accepted_commit,json=acceptedCommit,proto3" json:"accepted_commit,omitempty"`
+	Voted          bool                   `protobuf:"varint,5,opt,name=voted,proto3" json:"voted,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Promised) Reset() {
 	*x = Promised{}
-	mi := &file_mtm_proto_msgTypes[25]
+	mi := &file_mtm_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2086,7 @@ func (x *Promised) String() string {
 func (*Promised) ProtoMessage() {}
 
 func (x *Promised) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[25]
+	mi := &file_mtm_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2099,7 @@ func (x *Promised) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promised.ProtoReflect.Descriptor instead.
 func (*Promised) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{25}
+	return file_mtm_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Promised) GetGid() *GID {
@@ -2000,6 +2130,13 @@ func (x *Promised) GetAcceptedCommit() bool {
 	return false
 }
 
+func (x *Promised) GetVoted() bool {
+	if x != nil {
+		return x.Voted
+	}
+	return false
+}
+
 type Rejected struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
@@ -2011,7 +2148,7 @@ type Rejected struct {
 
 func (x *Rejected) Reset() {
 	*x = Rejected{}
-	mi := &file_mtm_proto_msgTypes[26]
+	mi := &file_mtm_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2023,7 +2160,7 @@ func (x *Rejected) String() string {
 func (*Rejected) ProtoMessage() {}
 
 func (x *Rejected) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[26]
+	mi := &file_mtm_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2036,7 +2173,7 @@ func (x *Rejected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejected.ProtoReflect.Descriptor instead.
 func (*Rejected) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{26}
+	return file_mtm_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Rejected) GetGid() *GID {
@@ -2070,7 +2207,7 @@ type Decided struct {
 
 func (x *Decided) Reset() {
 	*x = Decided{}
-	mi := &file_mtm_proto_msgTypes[27]
+	mi := &file_mtm_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2219,7 @@ func (x *Decided) String() string {
 func (*Decided) ProtoMessage() {}
 
 func (x *Decided) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[27]
+	mi := &file_mtm_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2232,7 @@ func (x *Decided) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decided.ProtoReflect.Descriptor instead.
 func (*Decided) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{27}
+	return file_mtm_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Decided) GetGid() *GID {
@@ -2121,7 +2258,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_mtm_proto_msgTypes[28]
+	mi := &file_mtm_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2270,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[28]
+	mi := &file_mtm_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2283,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{28}
+	return file_mtm_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Finished) GetGid() *GID {
@@ -2166,7 +2303,7 @@ type Wound struct {
 
 func (x *Wound) Reset() {
 	*x = Wound{}
-	mi := &file_mtm_proto_msgTypes[29]
+	mi := &file_mtm_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2178,7 +2315,7 @@ func (x *Wound) String() string {
 func (*Wound) ProtoMessage() {}
 
 func (x *Wound) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[29]
+	mi := &file_mtm_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2191,7 +2328,7 @@ func (x *Wound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Wound.ProtoReflect.Descriptor instead.
 func (*Wound) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{29}
+	return file_mtm_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Wound) GetGid() *GID {
@@ -2218,7 +2355,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_mtm_proto_msgTypes[30]
+	mi := &file_mtm_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2367,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[30]
+	mi := &file_mtm_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2380,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{30}
+	return file_mtm_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Forget) GetUpto() uint64 {
@@ -2278,7 +2415,7 @@ type Beat struct {
 
 func (x *Beat) Reset() {
 	*x = Beat{}
-	mi := &file_mtm_proto_msgTypes[31]
+	mi := &file_mtm_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2290,7 +2427,7 @@ func (x *Beat) String() string {
 func (*Beat) ProtoMessage() {}
 
 func (x *Beat) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[31]
+	mi := &file_mtm_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2303,7 +2440,7 @@ func (x *Beat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Beat.ProtoReflect.Descriptor instead.
 func (*Beat) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{31}
+	return file_mtm_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Beat) GetSent() uint64 {
@@ -2378,7 +2515,7 @@ type BeatAck struct {
 
 func (x *BeatAck) Reset() {
 	*x = BeatAck{}
-	mi := &file_mtm_proto_msgTypes[32]
+	mi := &file_mtm_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2390,7 +2527,7 @@ func (x *BeatAck) String() string {
 func (*BeatAck) ProtoMessage() {}
 
 func (x *BeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[32]
+	mi := &file_mtm_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2403,7 +2540,7 @@ func (x *BeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeatAck.ProtoReflect.Descriptor instead.
 func (*BeatAck) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{32}
+	return file_mtm_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BeatAck) GetSent() uint64 {
@@ -2422,7 +2559,7 @@ type Campaign struct {
 
 func (x *Campaign) Reset() {
 	*x = Campaign{}
-	mi := &file_mtm_proto_msgTypes[33]
+	mi := &file_mtm_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2571,7 @@ func (x *Campaign) String() string {
 func (*Campaign) ProtoMessage() {}
 
 func (x *Campaign) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[33]
+	mi := &file_mtm_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2584,7 @@ func (x *Campaign) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Campaign.ProtoReflect.Descriptor instead.
 func (*Campaign) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{33}
+	return file_mtm_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Campaign) GetGen() *Generation {
@@ -2469,7 +2606,7 @@ type CampaignVote struct {
 
 func (x *CampaignVote) Reset() {
 	*x = CampaignVote{}
-	mi := &file_mtm_proto_msgTypes[34]
+	mi := &file_mtm_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2618,7 @@ func (x *CampaignVote) String() string {
 func (*CampaignVote) ProtoMessage() {}
 
 func (x *CampaignVote) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[34]
+	mi := &file_mtm_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2631,7 @@ func (x *CampaignVote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CampaignVote.ProtoReflect.Descriptor instead.
 func (*CampaignVote) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{34}
+	return file_mtm_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CampaignVote) GetGen() *Generation {
@@ -2535,7 +2672,7 @@ type Elected struct {
 
 func (x *Elected) Reset() {
 	*x = Elected{}
-	mi := &file_mtm_proto_msgTypes[35]
+	mi := &file_mtm_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2684,7 @@ func (x *Elected) String() string {
 func (*Elected) ProtoMessage() {}
 
 func (x *Elected) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[35]
+	mi := &file_mtm_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2697,7 @@ func (x *Elected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elected.ProtoReflect.Descriptor instead.
 func (*Elected) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{35}
+	return file_mtm_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Elected) GetGen() *Generation {
@@ -2587,7 +2724,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_mtm_proto_msgTypes[36]
+	mi := &file_mtm_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2736,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[36]
+	mi := &file_mtm_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2749,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{36}
+	return file_mtm_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -2640,7 +2777,7 @@ type OriginHave struct {
 
 func (x *OriginHave) Reset() {
 	*x = OriginHave{}
-	mi := &file_mtm_proto_msgTypes[37]
+	mi := &file_mtm_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2652,7 +2789,7 @@ func (x *OriginHave) String() string {
 func (*OriginHave) ProtoMessage() {}
 
 func (x *OriginHave) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[37]
+	mi := &file_mtm_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2665,7 +2802,7 @@ func (x *OriginHave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OriginHave.ProtoReflect.Descriptor instead.
 func (*OriginHave) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{37}
+	return file_mtm_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OriginHave) GetOrigin() uint32 {
@@ -2702,7 +2839,7 @@ type Recover struct {
 
 func (x *Recover) Reset() {
 	*x = Recover{}
-	mi := &file_mtm_proto_msgTypes[38]
+	mi := &file_mtm_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2714,7 +2851,7 @@ func (x *Recover) String() string {
 func (*Recover) ProtoMessage() {}
 
 func (x *Recover) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[38]
+	mi := &file_mtm_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2727,7 +2864,7 @@ func (x *Recover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recover.ProtoReflect.Descriptor instead.
 func (*Recover) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{38}
+	return file_mtm_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Recover) GetStream() uint64 {
@@ -2782,7 +2919,7 @@ type RecoverTxn struct {
 
 func (x *RecoverTxn) Reset() {
 	*x = RecoverTxn{}
-	mi := &file_mtm_proto_msgTypes[39]
+	mi := &file_mtm_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2794,7 +2931,7 @@ func (x *RecoverTxn) String() string {
 func (*RecoverTxn) ProtoMessage() {}
 
 func (x *RecoverTxn) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[39]
+	mi := &file_mtm_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2807,7 +2944,7 @@ func (x *RecoverTxn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverTxn.ProtoReflect.Descriptor instead.
 func (*RecoverTxn) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{39}
+	return file_mtm_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RecoverTxn) GetStream() uint64 {
@@ -2889,7 +3026,7 @@ type RecoverDone struct {
 
 func (x *RecoverDone) Reset() {
 	*x = RecoverDone{}
-	mi := &file_mtm_proto_msgTypes[40]
+	mi := &file_mtm_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2901,7 +3038,7 @@ func (x *RecoverDone) String() string {
 func (*RecoverDone) ProtoMessage() {}
 
 func (x *RecoverDone) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[40]
+	mi := &file_mtm_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2914,7 +3051,7 @@ func (x *RecoverDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverDone.ProtoReflect.Descriptor instead.
 func (*RecoverDone) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{40}
+	return file_mtm_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RecoverDone) GetStream() uint64 {
@@ -2983,7 +3120,7 @@ type RecoverAck struct {
 
 func (x *RecoverAck) Reset() {
 	*x = RecoverAck{}
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3132,7 @@ func (x *RecoverAck) String() string {
 func (*RecoverAck) ProtoMessage() {}
 
 func (x *RecoverAck) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[41]
+	mi := &file_mtm_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3145,7 @@ func (x *RecoverAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverAck.ProtoReflect.Descriptor instead.
 func (*RecoverAck) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{41}
+	return file_mtm_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RecoverAck) GetStream() uint64 {
@@ -3036,7 +3173,7 @@ type LockEpoch struct {
 
 func (x *LockEpoch) Reset() {
 	*x = LockEpoch{}
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3048,7 +3185,7 @@ func (x *LockEpoch) String() string {
 func (*LockEpoch) ProtoMessage() {}
 
 func (x *LockEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[42]
+	mi := &file_mtm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3061,7 +3198,7 @@ func (x *LockEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockEpoch.ProtoReflect.Descriptor instead.
 func (*LockEpoch) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{42}
+	return file_mtm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LockEpoch) GetGen() uint64 {
@@ -3103,7 +3240,7 @@ type LockClaim struct {
 
 func (x *LockClaim) Reset() {
 	*x = LockClaim{}
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3252,7 @@ func (x *LockClaim) String() string {
 func (*LockClaim) ProtoMessage() {}
 
 func (x *LockClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[43]
+	mi := &file_mtm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3128,7 +3265,7 @@ func (x *LockClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockClaim.ProtoReflect.Descriptor instead.
 func (*LockClaim) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{43}
+	return file_mtm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LockClaim) GetTicket() uint64 {
@@ -3215,7 +3352,7 @@ type LockReport struct {
 
 func (x *LockReport) Reset() {
 	*x = LockReport{}
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3227,7 +3364,7 @@ func (x *LockReport) String() string {
 func (*LockReport) ProtoMessage() {}
 
 func (x *LockReport) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[44]
+	mi := &file_mtm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3240,7 +3377,7 @@ func (x *LockReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReport.ProtoReflect.Descriptor instead.
 func (*LockReport) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{44}
+	return file_mtm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LockReport) GetEpoch() *LockEpoch {
@@ -3299,7 +3436,7 @@ type LockReply struct {
 
 func (x *LockReply) Reset() {
 	*x = LockReply{}
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3448,7 @@ func (x *LockReply) String() string {
 func (*LockReply) ProtoMessage() {}
 
 func (x *LockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[45]
+	mi := &file_mtm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3461,7 @@ func (x *LockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockReply.ProtoReflect.Descriptor instead.
 func (*LockReply) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{45}
+	return file_mtm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LockReply) GetEpoch() *LockEpoch {
@@ -3388,6 +3525,7 @@ type Record struct {
 	//	*Record_Void
 	//	*Record_Have
 	//	*Record_Base
+	//	*Record_Vote
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3395,7 +3533,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3545,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[46]
+	mi := &file_mtm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3558,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{46}
+	return file_mtm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Record) GetBody() isRecord_Body {
@@ -3556,6 +3694,15 @@ func (x *Record) GetBase() *RecBase {
 	return nil
 }
 
+func (x *Record) GetVote() *RecVote {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Vote); ok {
+			return x.Vote
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -3616,6 +3763,10 @@ type Record_Base struct {
 	Base *RecBase `protobuf:"bytes,14,opt,name=base,proto3,oneof"`
 }
 
+type Record_Vote struct {
+	Vote *RecVote `protobuf:"bytes,15,opt,name=vote,proto3,oneof"`
+}
+
 func (*Record_Prepare) isRecord_Body() {}
 
 func (*Record_Promise) isRecord_Body() {}
@@ -3644,6 +3795,8 @@ func (*Record_Have) isRecord_Body() {}
 
 func (*Record_Base) isRecord_Body() {}
 
+func (*Record_Vote) isRecord_Body() {}
+
 type RecPrepare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
@@ -3659,7 +3812,7 @@ type RecPrepare struct {
 
 func (x *RecPrepare) Reset() {
 	*x = RecPrepare{}
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3824,7 @@ func (x *RecPrepare) String() string {
 func (*RecPrepare) ProtoMessage() {}
 
 func (x *RecPrepare) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[47]
+	mi := &file_mtm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3837,7 @@ func (x *RecPrepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPrepare.ProtoReflect.Descriptor instead.
 func (*RecPrepare) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{47}
+	return file_mtm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RecPrepare) GetGid() *GID {
@@ -3747,7 +3900,7 @@ type RecPromise struct {
 
 func (x *RecPromise) Reset() {
 	*x = RecPromise{}
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3759,7 +3912,7 @@ func (x *RecPromise) String() string {
 func (*RecPromise) ProtoMessage() {}
 
 func (x *RecPromise) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[48]
+	mi := &file_mtm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3772,7 +3925,7 @@ func (x *RecPromise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecPromise.ProtoReflect.Descriptor instead.
 func (*RecPromise) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{48}
+	return file_mtm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecPromise) GetGid() *GID {
@@ -3808,7 +3961,7 @@ type RecAccept struct {
 
 func (x *RecAccept) Reset() {
 	*x = RecAccept{}
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3820,7 +3973,7 @@ func (x *RecAccept) String() string {
 func (*RecAccept) ProtoMessage() {}
 
 func (x *RecAccept) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[49]
+	mi := &file_mtm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3833,7 +3986,7 @@ func (x *RecAccept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecAccept.ProtoReflect.Descriptor instead.
 func (*RecAccept) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{49}
+	return file_mtm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecAccept) GetGid() *GID {
@@ -3864,17 +4017,62 @@ func (x *RecAccept) GetAcceptors() uint64 {
 	return 0
 }
 
+type RecVote struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecVote) Reset() {
+	*x = RecVote{}
+	mi := &file_mtm_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecVote) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecVote) ProtoMessage() {}
+
+func (x *RecVote) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecVote.ProtoReflect.Descriptor instead.
+func (*RecVote) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *RecVote) GetGid() *GID {
+	if x != nil {
+		return x.Gid
+	}
+	return nil
+}
+
 type RecDecide struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
 	Commit        bool                   `protobuf:"varint,2,opt,name=commit,proto3" json:"commit,omitempty"`
+	Parts         *Parts                 `protobuf:"bytes,3,opt,name=parts,proto3" json:"parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecDecide) Reset() {
 	*x = RecDecide{}
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3886,7 +4084,7 @@ func (x *RecDecide) String() string {
 func (*RecDecide) ProtoMessage() {}
 
 func (x *RecDecide) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[50]
+	mi := &file_mtm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3899,7 +4097,7 @@ func (x *RecDecide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecDecide.ProtoReflect.Descriptor instead.
 func (*RecDecide) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{50}
+	return file_mtm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RecDecide) GetGid() *GID {
@@ -3916,6 +4114,13 @@ func (x *RecDecide) GetCommit() bool {
 	return false
 }
 
+func (x *RecDecide) GetParts() *Parts {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
 type RecReserve struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Upto          uint64                 `protobuf:"varint,1,opt,name=upto,proto3" json:"upto,omitempty"`
@@ -3925,7 +4130,7 @@ type RecReserve struct {
 
 func (x *RecReserve) Reset() {
 	*x = RecReserve{}
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4142,7 @@ func (x *RecReserve) String() string {
 func (*RecReserve) ProtoMessage() {}
 
 func (x *RecReserve) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[51]
+	mi := &file_mtm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4155,7 @@ func (x *RecReserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecReserve.ProtoReflect.Descriptor instead.
 func (*RecReserve) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{51}
+	return file_mtm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RecReserve) GetUpto() uint64 {
@@ -3970,7 +4175,7 @@ type RecForget struct {
 
 func (x *RecForget) Reset() {
 	*x = RecForget{}
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3982,7 +4187,7 @@ func (x *RecForget) String() string {
 func (*RecForget) ProtoMessage() {}
 
 func (x *RecForget) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[52]
+	mi := &file_mtm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3995,7 +4200,7 @@ func (x *RecForget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecForget.ProtoReflect.Descriptor instead.
 func (*RecForget) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{52}
+	return file_mtm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecForget) GetOrigin() uint32 {
@@ -4021,7 +4226,7 @@ type RecCheckpoint struct {
 
 func (x *RecCheckpoint) Reset() {
 	*x = RecCheckpoint{}
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4238,7 @@ func (x *RecCheckpoint) String() string {
 func (*RecCheckpoint) ProtoMessage() {}
 
 func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[53]
+	mi := &file_mtm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4046,7 +4251,7 @@ func (x *RecCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpoint.ProtoReflect.Descriptor instead.
 func (*RecCheckpoint) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{53}
+	return file_mtm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecCheckpoint) GetGeneration() *Generation {
@@ -4064,7 +4269,7 @@ type RecCheckpointEnd struct {
 
 func (x *RecCheckpointEnd) Reset() {
 	*x = RecCheckpointEnd{}
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4076,7 +4281,7 @@ func (x *RecCheckpointEnd) String() string {
 func (*RecCheckpointEnd) ProtoMessage() {}
 
 func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[54]
+	mi := &file_mtm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4089,7 +4294,7 @@ func (x *RecCheckpointEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecCheckpointEnd.ProtoReflect.Descriptor instead.
 func (*RecCheckpointEnd) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{54}
+	return file_mtm_proto_rawDescGZIP(), []int{57}
 }
 
 type RecGeneration struct {
@@ -4106,7 +4311,7 @@ type RecGeneration struct {
 
 func (x *RecGeneration) Reset() {
 	*x = RecGeneration{}
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4323,7 @@ func (x *RecGeneration) String() string {
 func (*RecGeneration) ProtoMessage() {}
 
 func (x *RecGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[55]
+	mi := &file_mtm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4336,7 @@ func (x *RecGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecGeneration.ProtoReflect.Descriptor instead.
 func (*RecGeneration) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{55}
+	return file_mtm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RecGeneration) GetGen() *Generation {
@@ -4187,7 +4392,7 @@ type RecMark struct {
 
 func (x *RecMark) Reset() {
 	*x = RecMark{}
-	mi := &file_mtm_proto_msgTypes[56]
+	mi := &file_mtm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4199,7 +4404,7 @@ func (x *RecMark) String() string {
 func (*RecMark) ProtoMessage() {}
 
 func (x *RecMark) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[56]
+	mi := &file_mtm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4212,7 +4417,7 @@ func (x *RecMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecMark.ProtoReflect.Descriptor instead.
 func (*RecMark) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{56}
+	return file_mtm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RecMark) GetGen() *Generation {
@@ -4249,7 +4454,7 @@ type RecRecover struct {
 
 func (x *RecRecover) Reset() {
 	*x = RecRecover{}
-	mi := &file_mtm_proto_msgTypes[57]
+	mi := &file_mtm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4466,7 @@ func (x *RecRecover) String() string {
 func (*RecRecover) ProtoMessage() {}
 
 func (x *RecRecover) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[57]
+	mi := &file_mtm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4274,7 +4479,7 @@ func (x *RecRecover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecRecover.ProtoReflect.Descriptor instead.
 func (*RecRecover) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{57}
+	return file_mtm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RecRecover) GetGid() *GID {
@@ -4321,7 +4526,7 @@ type RecVoid struct {
 
 func (x *RecVoid) Reset() {
 	*x = RecVoid{}
-	mi := &file_mtm_proto_msgTypes[58]
+	mi := &file_mtm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4333,7 +4538,7 @@ func (x *RecVoid) String() string {
 func (*RecVoid) ProtoMessage() {}
 
 func (x *RecVoid) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[58]
+	mi := &file_mtm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4346,7 +4551,7 @@ func (x *RecVoid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecVoid.ProtoReflect.Descriptor instead.
 func (*RecVoid) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{58}
+	return file_mtm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RecVoid) GetAbove() uint64 {
@@ -4366,7 +4571,7 @@ type RecBase struct {
 
 func (x *RecBase) Reset() {
 	*x = RecBase{}
-	mi := &file_mtm_proto_msgTypes[59]
+	mi := &file_mtm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4378,7 +4583,7 @@ func (x *RecBase) String() string {
 func (*RecBase) ProtoMessage() {}
 
 func (x *RecBase) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[59]
+	mi := &file_mtm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4391,7 +4596,7 @@ func (x *RecBase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecBase.ProtoReflect.Descriptor instead.
 func (*RecBase) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{59}
+	return file_mtm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RecBase) GetHave() []*OriginHave {
@@ -4418,7 +4623,7 @@ type RecHave struct {
 
 func (x *RecHave) Reset() {
 	*x = RecHave{}
-	mi := &file_mtm_proto_msgTypes[60]
+	mi := &file_mtm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4430,7 +4635,7 @@ func (x *RecHave) String() string {
 func (*RecHave) ProtoMessage() {}
 
 func (x *RecHave) ProtoReflect() protoreflect.Message {
-	mi := &file_mtm_proto_msgTypes[60]
+	mi := &file_mtm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4443,7 +4648,7 @@ func (x *RecHave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecHave.ProtoReflect.Descriptor instead.
 func (*RecHave) Descriptor() ([]byte, []int) {
-	return file_mtm_proto_rawDescGZIP(), []int{60}
+	return file_mtm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RecHave) GetOrigin() uint32 {
@@ -4536,19 +4741,23 @@ const file_mtm_proto_rawDesc = "" +
 	"OriginDeps\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\x12\n" +
 	"\x04upto\x18\x02 \x01(\x04R\x04upto\x12\x16\n" +
-	"\x06except\x18\x03 \x03(\x04R\x06except\"]\n" +
+	"\x06except\x18\x03 \x03(\x04R\x06except\"\x82\x01\n" +
 	"\aPayload\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x14\n" +
 	"\x05spill\x18\x02 \x01(\tR\x05spill\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05flags\x18\x04 \x01(\rR\x05flags\"X\n" +
+	"\x05flags\x18\x04 \x01(\rR\x05flags\x12#\n" +
+	"\x05parts\x18\x05 \x01(\v2\r.mtm.v1.PartsR\x05parts\"1\n" +
+	"\x05Parts\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04mask\x18\x02 \x01(\x04R\x04mask\"X\n" +
 	"\n" +
 	"Generation\x12\x10\n" +
 	"\x03num\x18\x01 \x01(\x04R\x03num\x12\x18\n" +
 	"\amembers\x18\x02 \x01(\x04R\amembers\x12\x1e\n" +
 	"\n" +
 	"configured\x18\x03 \x01(\x04R\n" +
-	"configured\"\xc7\b\n" +
+	"configured\"\xee\b\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12+\n" +
@@ -4577,14 +4786,18 @@ const file_mtm_proto_rawDesc = "" +
 	"\vlock_report\x18$ \x01(\v2\x12.mtm.v1.LockReportH\x00R\n" +
 	"lockReport\x122\n" +
 	"\n" +
-	"lock_reply\x18% \x01(\v2\x11.mtm.v1.LockReplyH\x00R\tlockReplyB\x06\n" +
+	"lock_reply\x18% \x01(\v2\x11.mtm.v1.LockReplyH\x00R\tlockReply\x12%\n" +
+	"\x05offer\x18& \x01(\v2\r.mtm.v1.OfferH\x00R\x05offerB\x06\n" +
 	"\x04body\"\xab\x01\n" +
 	"\aPrepare\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x10\n" +
 	"\x03age\x18\x02 \x01(\x04R\x03age\x12&\n" +
 	"\x04deps\x18\x03 \x03(\v2\x12.mtm.v1.OriginDepsR\x04deps\x12)\n" +
 	"\apayload\x18\x04 \x01(\v2\x0f.mtm.v1.PayloadR\apayload\x12\x1c\n" +
-	"\tacceptors\x18\x05 \x01(\x04R\tacceptors\"F\n" +
+	"\tacceptors\x18\x05 \x01(\x04R\tacceptors\"D\n" +
+	"\x05Offer\x12\x1d\n" +
+	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x1c\n" +
+	"\tacceptors\x18\x02 \x01(\x04R\tacceptors\"F\n" +
 	"\x04Vote\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x1f\n" +
 	"\x03err\x18\x02 \x01(\v2\r.mtm.v1.ErrorR\x03err\"\x85\x01\n" +
@@ -4600,12 +4813,13 @@ const file_mtm_proto_rawDesc = "" +
 	"\aCollect\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12&\n" +
 	"\x06ballot\x18\x02 \x01(\v2\x0e.mtm.v1.BallotR\x06ballot\x12\x1c\n" +
-	"\tacceptors\x18\x03 \x01(\x04R\tacceptors\"\xa6\x01\n" +
+	"\tacceptors\x18\x03 \x01(\x04R\tacceptors\"\xbc\x01\n" +
 	"\bPromised\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12&\n" +
 	"\x06ballot\x18\x02 \x01(\v2\x0e.mtm.v1.BallotR\x06ballot\x12*\n" +
 	"\baccepted\x18\x03 \x01(\v2\x0e.mtm.v1.BallotR\baccepted\x12'\n" +
-	"\x0faccepted_commit\x18\x04 \x01(\bR\x0eacceptedCommit\"}\n" +
+	"\x0faccepted_commit\x18\x04 \x01(\bR\x0eacceptedCommit\x12\x14\n" +
+	"\x05voted\x18\x05 \x01(\bR\x05voted\"}\n" +
 	"\bRejected\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12&\n" +
 	"\x06ballot\x18\x02 \x01(\v2\x0e.mtm.v1.BallotR\x06ballot\x12*\n" +
@@ -4717,7 +4931,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x04poll\x18\x03 \x01(\bR\x04poll\x12\x14\n" +
 	"\x05probe\x18\x04 \x01(\x04R\x05probe\x12\x18\n" +
 	"\agranted\x18\x05 \x03(\x04R\agranted\x12\x16\n" +
-	"\x06denied\x18\x06 \x03(\x04R\x06denied\"\xa8\x05\n" +
+	"\x06denied\x18\x06 \x03(\x04R\x06denied\"\xcf\x05\n" +
 	"\x06Record\x12.\n" +
 	"\aprepare\x18\x01 \x01(\v2\x12.mtm.v1.RecPrepareH\x00R\aprepare\x12.\n" +
 	"\apromise\x18\x02 \x01(\v2\x12.mtm.v1.RecPromiseH\x00R\apromise\x12+\n" +
@@ -4737,7 +4951,8 @@ const file_mtm_proto_rawDesc = "" +
 	"\arecover\x18\v \x01(\v2\x12.mtm.v1.RecRecoverH\x00R\arecover\x12%\n" +
 	"\x04void\x18\f \x01(\v2\x0f.mtm.v1.RecVoidH\x00R\x04void\x12%\n" +
 	"\x04have\x18\r \x01(\v2\x0f.mtm.v1.RecHaveH\x00R\x04have\x12%\n" +
-	"\x04base\x18\x0e \x01(\v2\x0f.mtm.v1.RecBaseH\x00R\x04baseB\x06\n" +
+	"\x04base\x18\x0e \x01(\v2\x0f.mtm.v1.RecBaseH\x00R\x04base\x12%\n" +
+	"\x04vote\x18\x0f \x01(\v2\x0f.mtm.v1.RecVoteH\x00R\x04voteB\x06\n" +
 	"\x04body\"\xde\x01\n" +
 	"\n" +
 	"RecPrepare\x12\x1d\n" +
@@ -4757,10 +4972,13 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12&\n" +
 	"\x06ballot\x18\x02 \x01(\v2\x0e.mtm.v1.BallotR\x06ballot\x12\x16\n" +
 	"\x06commit\x18\x03 \x01(\bR\x06commit\x12\x1c\n" +
-	"\tacceptors\x18\x04 \x01(\x04R\tacceptors\"B\n" +
+	"\tacceptors\x18\x04 \x01(\x04R\tacceptors\"(\n" +
+	"\aRecVote\x12\x1d\n" +
+	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\"g\n" +
 	"\tRecDecide\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x16\n" +
-	"\x06commit\x18\x02 \x01(\bR\x06commit\" \n" +
+	"\x06commit\x18\x02 \x01(\bR\x06commit\x12#\n" +
+	"\x05parts\x18\x03 \x01(\v2\r.mtm.v1.PartsR\x05parts\" \n" +
 	"\n" +
 	"RecReserve\x12\x12\n" +
 	"\x04upto\x18\x01 \x01(\x04R\x04upto\"7\n" +
@@ -4818,7 +5036,7 @@ func file_mtm_proto_rawDescGZIP() []byte {
 	return file_mtm_proto_rawDescData
 }
 
-var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_mtm_proto_goTypes = []any{
 	(*AdminRequest)(nil),     // 0: mtm.v1.AdminRequest
 	(*AdminResponse)(nil),    // 1: mtm.v1.AdminResponse
@@ -4838,166 +5056,175 @@ var file_mtm_proto_goTypes = []any{
 	(*Winner)(nil),           // 15: mtm.v1.Winner
 	(*OriginDeps)(nil),       // 16: mtm.v1.OriginDeps
 	(*Payload)(nil),          // 17: mtm.v1.Payload
-	(*Generation)(nil),       // 18: mtm.v1.Generation
-	(*Message)(nil),          // 19: mtm.v1.Message
-	(*Prepare)(nil),          // 20: mtm.v1.Prepare
-	(*Vote)(nil),             // 21: mtm.v1.Vote
-	(*Accept)(nil),           // 22: mtm.v1.Accept
-	(*Accepted)(nil),         // 23: mtm.v1.Accepted
-	(*Collect)(nil),          // 24: mtm.v1.Collect
-	(*Promised)(nil),         // 25: mtm.v1.Promised
-	(*Rejected)(nil),         // 26: mtm.v1.Rejected
-	(*Decided)(nil),          // 27: mtm.v1.Decided
-	(*Finished)(nil),         // 28: mtm.v1.Finished
-	(*Wound)(nil),            // 29: mtm.v1.Wound
-	(*Forget)(nil),           // 30: mtm.v1.Forget
-	(*Beat)(nil),             // 31: mtm.v1.Beat
-	(*BeatAck)(nil),          // 32: mtm.v1.BeatAck
-	(*Campaign)(nil),         // 33: mtm.v1.Campaign
-	(*CampaignVote)(nil),     // 34: mtm.v1.CampaignVote
-	(*Elected)(nil),          // 35: mtm.v1.Elected
-	(*Span)(nil),             // 36: mtm.v1.Span
-	(*OriginHave)(nil),       // 37: mtm.v1.OriginHave
-	(*Recover)(nil),          // 38: mtm.v1.Recover
-	(*RecoverTxn)(nil),       // 39: mtm.v1.RecoverTxn
-	(*RecoverDone)(nil),      // 40: mtm.v1.RecoverDone
-	(*RecoverAck)(nil),       // 41: mtm.v1.RecoverAck
-	(*LockEpoch)(nil),        // 42: mtm.v1.LockEpoch
-	(*LockClaim)(nil),        // 43: mtm.v1.LockClaim
-	(*LockReport)(nil),       // 44: mtm.v1.LockReport
-	(*LockReply)(nil),        // 45: mtm.v1.LockReply
-	(*Record)(nil),           // 46: mtm.v1.Record
-	(*RecPrepare)(nil),       // 47: mtm.v1.RecPrepare
-	(*RecPromise)(nil),       // 48: mtm.v1.RecPromise
-	(*RecAccept)(nil),        // 49: mtm.v1.RecAccept
-	(*RecDecide)(nil),        // 50: mtm.v1.RecDecide
-	(*RecReserve)(nil),       // 51: mtm.v1.RecReserve
-	(*RecForget)(nil),        // 52: mtm.v1.RecForget
-	(*RecCheckpoint)(nil),    // 53: mtm.v1.RecCheckpoint
-	(*RecCheckpointEnd)(nil), // 54: mtm.v1.RecCheckpointEnd
-	(*RecGeneration)(nil),    // 55: mtm.v1.RecGeneration
-	(*RecMark)(nil),          // 56: mtm.v1.RecMark
-	(*RecRecover)(nil),       // 57: mtm.v1.RecRecover
-	(*RecVoid)(nil),          // 58: mtm.v1.RecVoid
-	(*RecBase)(nil),          // 59: mtm.v1.RecBase
-	(*RecHave)(nil),          // 60: mtm.v1.RecHave
+	(*Parts)(nil),            // 18: mtm.v1.Parts
+	(*Generation)(nil),       // 19: mtm.v1.Generation
+	(*Message)(nil),          // 20: mtm.v1.Message
+	(*Prepare)(nil),          // 21: mtm.v1.Prepare
+	(*Offer)(nil),            // 22: mtm.v1.Offer
+	(*Vote)(nil),             // 23: mtm.v1.Vote
+	(*Accept)(nil),           // 24: mtm.v1.Accept
+	(*Accepted)(nil),         // 25: mtm.v1.Accepted
+	(*Collect)(nil),          // 26: mtm.v1.Collect
+	(*Promised)(nil),         // 27: mtm.v1.Promised
+	(*Rejected)(nil),         // 28: mtm.v1.Rejected
+	(*Decided)(nil),          // 29: mtm.v1.Decided
+	(*Finished)(nil),         // 30: mtm.v1.Finished
+	(*Wound)(nil),            // 31: mtm.v1.Wound
+	(*Forget)(nil),           // 32: mtm.v1.Forget
+	(*Beat)(nil),             // 33: mtm.v1.Beat
+	(*BeatAck)(nil),          // 34: mtm.v1.BeatAck
+	(*Campaign)(nil),         // 35: mtm.v1.Campaign
+	(*CampaignVote)(nil),     // 36: mtm.v1.CampaignVote
+	(*Elected)(nil),          // 37: mtm.v1.Elected
+	(*Span)(nil),             // 38: mtm.v1.Span
+	(*OriginHave)(nil),       // 39: mtm.v1.OriginHave
+	(*Recover)(nil),          // 40: mtm.v1.Recover
+	(*RecoverTxn)(nil),       // 41: mtm.v1.RecoverTxn
+	(*RecoverDone)(nil),      // 42: mtm.v1.RecoverDone
+	(*RecoverAck)(nil),       // 43: mtm.v1.RecoverAck
+	(*LockEpoch)(nil),        // 44: mtm.v1.LockEpoch
+	(*LockClaim)(nil),        // 45: mtm.v1.LockClaim
+	(*LockReport)(nil),       // 46: mtm.v1.LockReport
+	(*LockReply)(nil),        // 47: mtm.v1.LockReply
+	(*Record)(nil),           // 48: mtm.v1.Record
+	(*RecPrepare)(nil),       // 49: mtm.v1.RecPrepare
+	(*RecPromise)(nil),       // 50: mtm.v1.RecPromise
+	(*RecAccept)(nil),        // 51: mtm.v1.RecAccept
+	(*RecVote)(nil),          // 52: mtm.v1.RecVote
+	(*RecDecide)(nil),        // 53: mtm.v1.RecDecide
+	(*RecReserve)(nil),       // 54: mtm.v1.RecReserve
+	(*RecForget)(nil),        // 55: mtm.v1.RecForget
+	(*RecCheckpoint)(nil),    // 56: mtm.v1.RecCheckpoint
+	(*RecCheckpointEnd)(nil), // 57: mtm.v1.RecCheckpointEnd
+	(*RecGeneration)(nil),    // 58: mtm.v1.RecGeneration
+	(*RecMark)(nil),          // 59: mtm.v1.RecMark
+	(*RecRecover)(nil),       // 60: mtm.v1.RecRecover
+	(*RecVoid)(nil),          // 61: mtm.v1.RecVoid
+	(*RecBase)(nil),          // 62: mtm.v1.RecBase
+	(*RecHave)(nil),          // 63: mtm.v1.RecHave
 }
 var file_mtm_proto_depIdxs = []int32{
 	2,   // 0: mtm.v1.Hello.end:type_name -> mtm.v1.End
 	2,   // 1: mtm.v1.Welcome.end:type_name -> mtm.v1.End
 	3,   // 2: mtm.v1.LinkFrame.hello:type_name -> mtm.v1.Hello
-	19,  // 3: mtm.v1.LinkFrame.messages:type_name -> mtm.v1.Message
+	20,  // 3: mtm.v1.LinkFrame.messages:type_name -> mtm.v1.Message
 	5,   // 4: mtm.v1.LinkFrame.heartbeat:type_name -> mtm.v1.Heartbeat
 	4,   // 5: mtm.v1.LinkAck.welcome:type_name -> mtm.v1.Welcome
 	9,   // 6: mtm.v1.BulkChunk.head:type_name -> mtm.v1.BulkHead
 	10,  // 7: mtm.v1.BulkChunk.tail:type_name -> mtm.v1.BulkTail
 	3,   // 8: mtm.v1.BulkHead.hello:type_name -> mtm.v1.Hello
 	2,   // 9: mtm.v1.BulkHead.peer:type_name -> mtm.v1.End
-	19,  // 10: mtm.v1.BulkHead.message:type_name -> mtm.v1.Message
+	20,  // 10: mtm.v1.BulkHead.message:type_name -> mtm.v1.Message
 	15,  // 11: mtm.v1.Error.winner:type_name -> mtm.v1.Winner
-	20,  // 12: mtm.v1.Message.prepare:type_name -> mtm.v1.Prepare
-	21,  // 13: mtm.v1.Message.vote:type_name -> mtm.v1.Vote
-	22,  // 14: mtm.v1.Message.accept:type_name -> mtm.v1.Accept
-	23,  // 15: mtm.v1.Message.accepted:type_name -> mtm.v1.Accepted
-	24,  // 16: mtm.v1.Message.collect:type_name -> mtm.v1.Collect
-	25,  // 17: mtm.v1.Message.promised:type_name -> mtm.v1.Promised
-	26,  // 18: mtm.v1.Message.rejected:type_name -> mtm.v1.Rejected
-	27,  // 19: mtm.v1.Message.decided:type_name -> mtm.v1.Decided
-	28,  // 20: mtm.v1.Message.finished:type_name -> mtm.v1.Finished
-	29,  // 21: mtm.v1.Message.wound:type_name -> mtm.v1.Wound
-	30,  // 22: mtm.v1.Message.forget:type_name -> mtm.v1.Forget
-	31,  // 23: mtm.v1.Message.beat:type_name -> mtm.v1.Beat
-	32,  // 24: mtm.v1.Message.beat_ack:type_name -> mtm.v1.BeatAck
-	33,  // 25: mtm.v1.Message.campaign:type_name -> mtm.v1.Campaign
-	34,  // 26: mtm.v1.Message.campaign_vote:type_name -> mtm.v1.CampaignVote
-	35,  // 27: mtm.v1.Message.elected:type_name -> mtm.v1.Elected
-	38,  // 28: mtm.v1.Message.recover:type_name -> mtm.v1.Recover
-	39,  // 29: mtm.v1.Message.recover_txn:type_name -> mtm.v1.RecoverTxn
-	40,  // 30: mtm.v1.Message.recover_done:type_name -> mtm.v1.RecoverDone
-	41,  // 31: mtm.v1.Message.recover_ack:type_name -> mtm.v1.RecoverAck
-	44,  // 32: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
-	45,  // 33: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
-	12,  // 34: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
-	16,  // 35: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 36: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
-	12,  // 37: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
-	14,  // 38: mtm.v1.Vote.err:type_name -> mtm.v1.Error
-	12,  // 39: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
-	13,  // 40: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 41: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
-	13,  // 42: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
-	12,  // 43: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
-	13,  // 44: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
-	12,  // 45: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
-	13,  // 46: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
-	13,  // 47: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
-	12,  // 48: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
-	13,  // 49: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
-	13,  // 50: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
-	12,  // 51: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
-	12,  // 52: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
-	12,  // 53: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
-	12,  // 54: mtm.v1.Wound.for:type_name -> mtm.v1.GID
-	18,  // 55: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
-	18,  // 56: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	18,  // 57: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	18,  // 58: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	36,  // 59: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
-	37,  // 60: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	12,  // 61: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	12,  // 62: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	16,  // 63: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 64: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	16,  // 65: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
-	42,  // 66: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
-	43,  // 67: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
-	42,  // 68: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
-	47,  // 69: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
-	48,  // 70: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
-	49,  // 71: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
-	50,  // 72: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
-	51,  // 73: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
-	52,  // 74: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
-	53,  // 75: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
-	54,  // 76: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
-	55,  // 77: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
-	56,  // 78: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
-	57,  // 79: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
-	58,  // 80: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
-	60,  // 81: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
-	59,  // 82: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
-	12,  // 83: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
-	16,  // 84: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 85: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
-	12,  // 86: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
-	13,  // 87: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
-	12,  // 88: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
-	13,  // 89: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 90: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
-	18,  // 91: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
-	18,  // 92: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
-	18,  // 93: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
-	18,  // 94: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
-	12,  // 95: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
-	16,  // 96: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
-	12,  // 97: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
-	16,  // 98: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 99: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
-	37,  // 100: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
-	36,  // 101: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
-	6,   // 102: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
-	8,   // 103: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
-	0,   // 104: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
-	0,   // 105: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
-	7,   // 106: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	11,  // 107: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	1,   // 108: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
-	1,   // 109: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
-	106, // [106:110] is the sub-list for method output_type
-	102, // [102:106] is the sub-list for method input_type
-	102, // [102:102] is the sub-list for extension type_name
-	102, // [102:102] is the sub-list for extension extendee
-	0,   // [0:102] is the sub-list for field type_name
+	18,  // 12: mtm.v1.Payload.parts:type_name -> mtm.v1.Parts
+	21,  // 13: mtm.v1.Message.prepare:type_name -> mtm.v1.Prepare
+	23,  // 14: mtm.v1.Message.vote:type_name -> mtm.v1.Vote
+	24,  // 15: mtm.v1.Message.accept:type_name -> mtm.v1.Accept
+	25,  // 16: mtm.v1.Message.accepted:type_name -> mtm.v1.Accepted
+	26,  // 17: mtm.v1.Message.collect:type_name -> mtm.v1.Collect
+	27,  // 18: mtm.v1.Message.promised:type_name -> mtm.v1.Promised
+	28,  // 19: mtm.v1.Message.rejected:type_name -> mtm.v1.Rejected
+	29,  // 20: mtm.v1.Message.decided:type_name -> mtm.v1.Decided
+	30,  // 21: mtm.v1.Message.finished:type_name -> mtm.v1.Finished
+	31,  // 22: mtm.v1.Message.wound:type_name -> mtm.v1.Wound
+	32,  // 23: mtm.v1.Message.forget:type_name -> mtm.v1.Forget
+	33,  // 24: mtm.v1.Message.beat:type_name -> mtm.v1.Beat
+	34,  // 25: mtm.v1.Message.beat_ack:type_name -> mtm.v1.BeatAck
+	35,  // 26: mtm.v1.Message.campaign:type_name -> mtm.v1.Campaign
+	36,  // 27: mtm.v1.Message.campaign_vote:type_name -> mtm.v1.CampaignVote
+	37,  // 28: mtm.v1.Message.elected:type_name -> mtm.v1.Elected
+	40,  // 29: mtm.v1.Message.recover:type_name -> mtm.v1.Recover
+	41,  // 30: mtm.v1.Message.recover_txn:type_name -> mtm.v1.RecoverTxn
+	42,  // 31: mtm.v1.Message.recover_done:type_name -> mtm.v1.RecoverDone
+	43,  // 32: mtm.v1.Message.recover_ack:type_name -> mtm.v1.RecoverAck
+	46,  // 33: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
+	47,  // 34: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
+	22,  // 35: mtm.v1.Message.offer:type_name -> mtm.v1.Offer
+	12,  // 36: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
+	16,  // 37: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 38: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
+	12,  // 39: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
+	12,  // 40: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
+	14,  // 41: mtm.v1.Vote.err:type_name -> mtm.v1.Error
+	12,  // 42: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
+	13,  // 43: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 44: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
+	13,  // 45: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
+	12,  // 46: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
+	13,  // 47: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
+	12,  // 48: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
+	13,  // 49: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
+	13,  // 50: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
+	12,  // 51: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
+	13,  // 52: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
+	13,  // 53: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
+	12,  // 54: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
+	12,  // 55: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
+	12,  // 56: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
+	12,  // 57: mtm.v1.Wound.for:type_name -> mtm.v1.GID
+	19,  // 58: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
+	19,  // 59: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	19,  // 60: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	19,  // 61: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	38,  // 62: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
+	39,  // 63: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	12,  // 64: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	12,  // 65: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	16,  // 66: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 67: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	16,  // 68: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	44,  // 69: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
+	45,  // 70: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
+	44,  // 71: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
+	49,  // 72: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
+	50,  // 73: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
+	51,  // 74: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
+	53,  // 75: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
+	54,  // 76: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
+	55,  // 77: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
+	56,  // 78: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
+	57,  // 79: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
+	58,  // 80: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
+	59,  // 81: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
+	60,  // 82: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
+	61,  // 83: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
+	63,  // 84: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
+	62,  // 85: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
+	52,  // 86: mtm.v1.Record.vote:type_name -> mtm.v1.RecVote
+	12,  // 87: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
+	16,  // 88: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 89: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
+	12,  // 90: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
+	13,  // 91: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
+	12,  // 92: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
+	13,  // 93: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 94: mtm.v1.RecVote.gid:type_name -> mtm.v1.GID
+	12,  // 95: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
+	18,  // 96: mtm.v1.RecDecide.parts:type_name -> mtm.v1.Parts
+	19,  // 97: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
+	19,  // 98: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
+	19,  // 99: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
+	19,  // 100: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
+	12,  // 101: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
+	16,  // 102: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
+	12,  // 103: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
+	16,  // 104: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 105: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
+	39,  // 106: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
+	38,  // 107: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
+	6,   // 108: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
+	8,   // 109: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
+	0,   // 110: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
+	0,   // 111: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
+	7,   // 112: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	11,  // 113: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	1,   // 114: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
+	1,   // 115: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
+	112, // [112:116] is the sub-list for method output_type
+	108, // [108:112] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_mtm_proto_init() }
@@ -5005,7 +5232,7 @@ func file_mtm_proto_init() {
 	if File_mtm_proto != nil {
 		return
 	}
-	file_mtm_proto_msgTypes[19].OneofWrappers = []any{
+	file_mtm_proto_msgTypes[20].OneofWrappers = []any{
 		(*Message_Prepare)(nil),
 		(*Message_Vote)(nil),
 		(*Message_Accept)(nil),
@@ -5028,8 +5255,9 @@ func file_mtm_proto_init() {
 		(*Message_RecoverAck)(nil),
 		(*Message_LockReport)(nil),
 		(*Message_LockReply)(nil),
+		(*Message_Offer)(nil),
 	}
-	file_mtm_proto_msgTypes[46].OneofWrappers = []any{
+	file_mtm_proto_msgTypes[48].OneofWrappers = []any{
 		(*Record_Prepare)(nil),
 		(*Record_Promise)(nil),
 		(*Record_Accept)(nil),
@@ -5044,6 +5272,7 @@ func file_mtm_proto_init() {
 		(*Record_Void)(nil),
 		(*Record_Have)(nil),
 		(*Record_Base)(nil),
+		(*Record_Vote)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -5051,7 +5280,7 @@ func file_mtm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mtm_proto_rawDesc), len(file_mtm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   61,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
