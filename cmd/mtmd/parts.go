@@ -63,7 +63,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	incidents := repair.OpenIncidents(cfg.DataDir, log)
 	d.engine = engine.New(engine.Config{
 		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
-		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
+		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: incidents.Record, Log: log,
 	})
 	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log})

@@ -48,18 +48,24 @@ type Config struct {
 	Referee       string // host:port of it; beReferee: this mtmd is one
 	Conninfo      string // where clients find this node, as far as it can tell
 
-	HeartbeatSend  time.Duration
-	HeartbeatRecv  time.Duration
+	HeartbeatSend time.Duration
+	HeartbeatRecv time.Duration
+	DrainOnStop   time.Duration
+	MaxWorkers    int
+	RetryAuto     int
+	RetentionSize int64 // bytes
+	RetentionTime time.Duration
+
+	Commits
+	Access hba.Access // the rules, certificates and limits for clients, with their files read
+}
+
+// Commits are the settings for this node's own commits.
+type Commits struct {
 	PermitTimeout  time.Duration
 	ResolveTimeout time.Duration
 	LogMinCommit   time.Duration
-	DrainOnStop    time.Duration
-	MaxWorkers     int
-	RetryAuto      int
-	RetentionSize  int64 // bytes
-	RetentionTime  time.Duration
-
-	Access hba.Access // the rules, certificates and limits for clients, with their files read
+	OneRoundTrip   bool
 }
 
 // setting describes one key: its default and what it means. The type of the default is the type of the flag.
@@ -99,6 +105,7 @@ var settings = []setting{
 	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
 	{"drain_on_stop", time.Duration(0), "on SIGTERM, drain the node first, and let open transactions take this long; 0s: do not drain"},
 	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
+	{"one_round_trip", true, "with two or three nodes, decide commits after one round trip; false: after two, but a node that is cut off can abort more of them by itself"},
 	{"max_workers", 100, "maximum number of connections that apply the other nodes' transactions"},
 	{"journal_retention", "16GB", "how much of the journal is kept for offline nodes: kB, MB, GB or TB"},
 	{"journal_retention_time", 24 * time.Hour, "how long the journal is kept for offline nodes"},
@@ -185,8 +192,11 @@ func readConfig(v *viper.Viper) (Config, error) {
 		TLSCert: v.GetString("tls_cert"), TLSKey: v.GetString("tls_key"), ClientTLSCert: v.GetString("client_tls_cert"),
 		ClientTLSKey: v.GetString("client_tls_key"), LogLevel: v.GetString("log_level"), LogFormat: v.GetString("log_format"),
 		TrustRemote: v.GetBool("trust_remote"), HeartbeatSend: v.GetDuration("heartbeat_send_timeout"),
-		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), PermitTimeout: v.GetDuration("permit_timeout"),
-		ResolveTimeout: v.GetDuration("resolve_timeout"), LogMinCommit: v.GetDuration("log_min_commit_duration"), MaxWorkers: v.GetInt("max_workers"),
+		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), MaxWorkers: v.GetInt("max_workers"),
+		Commits: Commits{
+			PermitTimeout: v.GetDuration("permit_timeout"), ResolveTimeout: v.GetDuration("resolve_timeout"),
+			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"),
+		},
 		DrainOnStop: v.GetDuration("drain_on_stop"),
 		RetryAuto:   v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
 	}

@@ -25,6 +25,7 @@ type Config struct {
 	PermitTimeout  time.Duration
 	ResolveTimeout time.Duration
 	LogMinCommit   time.Duration
+	OneRoundTrip   bool
 	Referee        string // host:port; empty: none
 	RefereeConfig  func() (referee.ClientConfig, error)
 	Journal        *journal.Journal

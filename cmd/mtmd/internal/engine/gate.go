@@ -61,7 +61,8 @@ type commit struct {
 	from  mtm.NodeID // whose word about it came last
 	spans []span     // so far
 
-	reached string // the last phase that the loop has marked
+	sentAs  mtm.GID // under which name it left last: its own, or that of its group
+	reached string  // the last phase that the loop has marked
 }
 
 // span is how long a phase took, and which node was waited for last, if others were.
@@ -256,13 +257,11 @@ func (g *gate) mark(gid mtm.GID, phase string) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c := g.waiting[gid]
-	if c == nil {
-		return
-	}
-	if c.reached = phase; !c.last.IsZero() {
-		g.endPhase(c, phase)
-	}
+	g.eachCommit(gid, func(c *commit) {
+		if c.reached = phase; !c.last.IsZero() {
+			g.endPhase(c, phase)
+		}
+	})
 }
 
 // endPhase ends a phase of c that began with the end of the last one; mu is held.
@@ -280,9 +279,7 @@ func (g *gate) heard(gid mtm.GID, from mtm.NodeID) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c := g.waiting[gid]; c != nil {
-		c.from = from
-	}
+	g.eachCommit(gid, func(c *commit) { c.from = from })
 }
 
 // tellSlow logs a commit that took long, and what took so long.

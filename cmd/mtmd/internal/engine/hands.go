@@ -118,7 +118,10 @@ func (s *sink) Received(m mtm.Message) { s.mail.post(coordinator.Received{Messag
 func (s *sink) Urgent(m mtm.Message) { s.mail.post(coordinator.Received{Message: m}) }
 
 func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
-	s.mail.post(coordinator.PeerUp{Node: id, Incarnation: incarnation, Locks: s.features(id).Has(proto.FeatureLocks)})
+	has := s.features(id).Has
+	s.mail.post(coordinator.PeerUp{
+		Node: id, Incarnation: incarnation, Locks: has(proto.FeatureLocks), Groups: has(proto.FeatureGroups), OneTrip: has(proto.FeatureOneTrip),
+	})
 	s.peerUp(id)
 }
 
@@ -178,6 +181,14 @@ func (a *actor) act(action coordinator.Action) {
 		a.applier.Cancel(x.GID)
 	case coordinator.Finish:
 		a.finishes.finish(x)
+	case coordinator.FinishGroup:
+		parts := make([]coordinator.Finish, len(x.Parts))
+		for i, gid := range x.Parts {
+			parts[i] = coordinator.Finish{GID: gid, Commit: true}
+		}
+		a.finishes.finish(parts...)
+	case coordinator.AskNumber:
+		a.gate.number()
 	case coordinator.Confirm:
 		a.gate.confirm(x.GID)
 	case coordinator.AckCapture:

@@ -35,14 +35,17 @@ type finisher interface {
 const holdWait = 500 * time.Millisecond
 
 // finish carries out coordinator.Finish, soon.
-func (f *finishes) finish(x coordinator.Finish) {
+// No hold begins between those of one call.
+func (f *finishes) finish(all ...coordinator.Finish) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.held {
-		f.waiting = append(f.waiting, x)
+		f.waiting = append(f.waiting, all...)
 		return
 	}
-	f.start(x)
+	for _, x := range all {
+		f.start(x)
+	}
 }
 
 // start carries it out; mu is held. A session that holds the transaction open, and is lost, has told, or will tell.

@@ -254,6 +254,7 @@ func (l *loop) hand(ctx context.Context) error {
 	}
 	for _, m := range r.Forward {
 		fault.Point("forward")
+		failSend(m)
 		l.hands.send(m)
 	}
 	for _, a := range r.Start {
@@ -262,8 +263,9 @@ func (l *loop) hand(ctx context.Context) error {
 		}
 		l.hands.act(a)
 	}
+	l.answer(r.Early)
 	r.Send = l.sendBeats(r)
-	r.Forward, r.Start = nil, nil
+	r.Forward, r.Start, r.Early = nil, nil, nil
 	if r.Empty() {
 		return nil
 	}
@@ -342,8 +344,10 @@ func (l *loop) markPhases(r coordinator.Ready) {
 			l.hands.mark(rec.GID, "precommit")
 		}
 	}
-	for _, rep := range r.Reply {
-		l.hands.mark(rep.GID, "commit_peers")
+	for _, replies := range [][]coordinator.Reply{r.Early, r.Reply} {
+		for _, rep := range replies {
+			l.hands.mark(rep.GID, "commit_peers")
+		}
 	}
 }
 
@@ -479,7 +483,11 @@ func (l *loop) release(r *coordinator.Ready) {
 	if len(r.Do) > 0 {
 		fault.Point("after-do")
 	}
-	for _, rep := range r.Reply {
+	l.answer(r.Reply)
+}
+
+func (l *loop) answer(replies []coordinator.Reply) {
+	for _, rep := range replies {
 		fault.Point("before-reply")
 		l.hands.reply(rep)
 	}
@@ -492,7 +500,7 @@ func failSend(m mtm.Message) {
 	switch m.Body.(type) {
 	case mtm.Vote:
 		fault.Point("vote-persisted")
-	case mtm.Accept:
+	case mtm.Accept, mtm.Offer:
 		fault.Point("before-accept-send")
 	case mtm.Finished:
 		fault.Point("finish-sent")

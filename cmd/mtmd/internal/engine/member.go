@@ -76,7 +76,13 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		journal: e.cfg.Journal, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
 		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }),
 	}
-	effects := hands{send: queue.Send, act: acts.act, reply: e.gate.reply, mark: e.gate.mark, heard: e.gate.heard}
+	send := func(m mtm.Message) {
+		if p, ok := m.Body.(mtm.Prepare); ok {
+			e.gate.sending(p)
+		}
+		queue.Send(m)
+	}
+	effects := hands{send: send, act: acts.act, reply: e.gate.reply, mark: e.gate.mark, heard: e.gate.heard}
 	loop := newLoop(r.node, e.mail, e.cfg.Journal, effects, e.cfg.Metrics, log, e.gate.lease.clock)
 	e.upgrading.on.Store(links.Upgrade != nil)
 	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }

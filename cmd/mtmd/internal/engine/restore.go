@@ -45,6 +45,7 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 		ID: e.cfg.NodeID, Generation: gen, MaxPrepared: from.MaxPrepared * 9 / 10,
 		Lull: e.lull(), Elections: true, Incarnation: from.Incarnation, Recovered: estate.Recovered, Heartbeat: millis(e.cfg.HeartbeatSend),
 		Silence: millis(e.cfg.HeartbeatRecv), RecoverAfter: millis(recoverAfter), Referee: e.cfg.Referee != "", NoSlot: estate.SlotError != nil,
+		OneTrip: e.cfg.OneRoundTrip, Joiner: logrep.Joiner{}, Wary: waryFor,
 	})
 	if err := e.cfg.Journal.Replay(0, func(_ uint64, r mtm.Record) error { node.Replay(r); return nil }); err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ type Metrics struct {
 	Incident prometheus.Counter
 	Unheard  prometheus.Counter
 	Locks    *Locks
+	Groups   *Groups
 }
 
 // New registers the metrics in a new registry.
@@ -40,7 +41,7 @@ func New() *Metrics {
 	}
 	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	m.Locks = newLocks(m.Registry)
+	m.Locks, m.Groups = newLocks(m.Registry), newGroups(m.Registry)
 	return m
 }
 
