@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/socket"
 )
 
 // run keeps the stream to the peer until ctx is done.
@@ -103,7 +104,7 @@ func (l *link) dial(ctx context.Context) (cc *grpc.ClientConn, closeConn func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	conn := tls.Client(raw, l.cfg.clientTLS(l.node))
+	conn := tls.Client(socket.Wrap(raw), l.cfg.clientTLS(l.node))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
 		return nil, nil, err

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/socket"
 	"mtm/proto/mtmpb"
 )
 
@@ -142,7 +143,7 @@ type loggedTLS struct {
 }
 
 func (t loggedTLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
+	conn, info, err := t.TransportCredentials.ServerHandshake(socket.Wrap(raw)) // here, so that gRPC still sets its options on raw
 	switch {
 	case errors.Is(err, io.EOF): // somebody only looked whether the port is open
 		t.log.Debug("connection without a handshake", keyAddr, raw.RemoteAddr().String())

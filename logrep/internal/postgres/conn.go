@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"mtm/internal/socket"
 	"mtm/logrep/conninfo"
 )
 
@@ -182,6 +183,14 @@ func (c Config) ConnectBy(ctx context.Context, app string, params map[string]str
 	conf.BuildFrontend = build
 	if conf.ConnectTimeout == 0 {
 		conf.ConnectTimeout = 10 * time.Second
+	}
+	dial := conf.DialFunc
+	conf.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return socket.Wrap(conn), nil
 	}
 	if c.Ending != nil {
 		conf.DialFunc = InTurn(conf.DialFunc, c.Ending)
