@@ -17,7 +17,7 @@ import (
 )
 
 // SchemaVersion is the version of the tables that Install makes and Upgrade leads to. Functions have none: Upgrade knows them by their text.
-const SchemaVersion = 5
+const SchemaVersion = 6
 
 // Publication is the name of the publication that the slot reads.
 const Publication = "mtm"
@@ -92,6 +92,7 @@ var migrations = []string{
 	`ALTER TABLE mtm.setvals ENABLE ALWAYS TRIGGER a_may, ENABLE ALWAYS TRIGGER b_say; ALTER EVENT TRIGGER "!mtm_rewrite" ENABLE ALWAYS`,
 	`SELECT`, // no table changes; functionsSQL adds event triggers that an older mtmd would not know
 	`SELECT`, // functionsSQL adds mtm.cluster_settings, which an older mtmd would ignore
+	`SELECT`, // functionsSQL adds an event trigger and procedures that an older mtmd would not maintain
 }
 
 // functionsDigest tells one functionsSQL from another.

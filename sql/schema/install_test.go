@@ -122,7 +122,7 @@ func TestReplicaRoleHidesNothing(t *testing.T) {
 // TestTablesHaveAVersion: who changes what only Install runs writes a migration, raises SchemaVersion, and puts the new digest here.
 func TestTablesHaveAVersion(t *testing.T) {
 	sum := sha256.Sum256([]byte(roleSQL + tablesSQL + setupSQL))
-	require.Equal(t, "5 b14bd60d", fmt.Sprintf("%d %x", SchemaVersion, sum[:4]))
+	require.Equal(t, "6 b14bd60d", fmt.Sprintf("%d %x", SchemaVersion, sum[:4]))
 }
 
 func TestUpgrade(t *testing.T) {
@@ -136,6 +136,7 @@ func TestUpgrade(t *testing.T) {
 
 	for name, earlier := range map[string]string{
 		"other functions": `UPDATE mtm.version SET functions = 'others'`,
+		"version 5":       `UPDATE mtm.version SET version = 5`,
 		"other tables":    `UPDATE mtm.version SET version = 1; ALTER TABLE mtm.version DROP functions`,
 	} {
 		mustExec(t, conn, earlier+`; DROP FUNCTION mtm.ddl_settings()`)
