@@ -73,7 +73,7 @@ func TestRowsHaveTheRightsOfTheirOwner(t *testing.T) {
 		"CREATE VIEW own.seen AS SELECT own.evil('RESET ROLE') AS e; ALTER VIEW own.seen OWNER TO weak; "+
 			"CREATE TABLE own.builtin (id int PRIMARY KEY, v text CHECK (table_to_xml('own.seen', true, false, '') IS NOT NULL)); ALTER TABLE own.builtin OWNER TO weak")
 	p.A.Exec("CREATE OR REPLACE FUNCTION own.evil(v text) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1") // where the transaction runs it would be in its own right
-	for _, what := range []string{"RESET SESSION AUTHORIZATION", "RESET ROLE", "SET ROLE postgres", "SET search_path = own, pg_catalog", "DEALLOCATE ALL", "SET client_encoding = GBK"} {
+	for _, what := range []string{"RESET SESSION AUTHORIZATION", "RESET ROLE", "SET ROLE postgres", "SET search_path = own, pg_catalog", "SET client_encoding = GBK", "DEALLOCATE ALL"} {
 		for _, table := range []string{"expr", "pred", "checked", "gen", "dom", "many", "comp", "parts", "builtin"} {
 			value := mtm.QuoteLiteral(what)
 			switch table {

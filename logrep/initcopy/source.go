@@ -134,7 +134,8 @@ const fingerprintSQL = `WITH temp_schemas AS (SELECT oid FROM pg_namespace WHERE
 	temp_relations AS (SELECT oid FROM pg_class WHERE relpersistence = 't')
 SELECT md5(concat(
 	(SELECT string_agg(concat(oid, ':', xmin), ',' ORDER BY oid) FROM pg_class WHERE relpersistence <> 't' AND relkind NOT IN ('t', 'i', 'I')),
-	(SELECT string_agg(concat(oid, ':', xmin), ',' ORDER BY oid) FROM pg_proc WHERE oid >= 16384 AND pronamespace NOT IN (TABLE temp_schemas)),
+	(SELECT string_agg(concat(oid, ':', xmin), ',' ORDER BY oid) FROM pg_proc WHERE oid >= 16384 AND pronamespace NOT IN (TABLE temp_schemas)
+		AND pronamespace IS DISTINCT FROM to_regnamespace('mtm')),
 	(SELECT string_agg(concat(oid, ':', xmin), ',' ORDER BY oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_class NOT IN (TABLE temp_relations)),
 	(SELECT string_agg(concat(oid, ':', xmin), ',' ORDER BY oid) FROM pg_type WHERE oid >= 16384 AND typrelid = 0 AND typelem = 0 AND typnamespace NOT IN (TABLE temp_schemas)),
 	(SELECT string_agg(concat(oid, ':', xmin), ',' ORDER BY oid) FROM pg_constraint WHERE oid >= 16384 AND connamespace NOT IN (TABLE temp_schemas)),

@@ -32,6 +32,13 @@ BEGIN
         FROM (SELECT pg_catalog.unnest(mtm.common_catalogs())) x (c) WHERE pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.=) 'on');
 END $$;
 
+-- The same for our own functions. A function that is called under two search paths in turn is planned each time.
+CREATE OR REPLACE FUNCTION mtm.watched_rows() RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (SELECT sum(pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_updated(c) + pg_stat_get_xact_tuples_deleted(c))
+        FROM (SELECT unnest(mtm.common_catalogs())) x (c) WHERE current_setting('track_counts') = 'on');
+END $$;
+
 CREATE OR REPLACE FUNCTION mtm.explained() RETURNS text[] LANGUAGE sql VOLATILE
 RETURN coalesce(nullif(current_setting('mtm.explained', true), ''), '{}')::text[];
 
@@ -146,7 +153,7 @@ BEGIN
     IF coalesce(current_setting('mtm.watch_depth', true), '') NOT IN ('', '0') OR current_setting('mtm.bypassed', true) <> '' THEN
         RETURN;
     ELSIF pg_current_xact_id_if_assigned() IS NOT NULL
-        AND mtm.catalog_rows_written() IS DISTINCT FROM coalesce(nullif(current_setting('mtm.watched_rows', true), ''), '0')::bigint THEN
+        AND mtm.watched_rows() IS DISTINCT FROM coalesce(nullif(current_setting('mtm.watched_rows', true), ''), '0')::bigint THEN
         traces := ARRAY(SELECT mtm.new_traces());
     END IF;
     IF '*' = ANY (traces) THEN
@@ -197,7 +204,7 @@ BEGIN
         IF current_setting('mtm.roles_noted', true) = 'on' THEN
             PERFORM mtm.note_owners();
         END IF;
-        PERFORM set_config('mtm.watched_rows', coalesce(mtm.catalog_rows_written(), 0)::text, true);
+        PERFORM set_config('mtm.watched_rows', coalesce(mtm.watched_rows(), 0)::text, true);
     END IF;
     PERFORM set_config('mtm.watch_depth', depth::text, true);
 END $$;
@@ -284,5 +291,5 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.rows_written, mtm.explained, mtm.row_traces, mtm.new_traces, mtm.explain_traces, mtm.allow_writes, mtm.note_bypass, mtm.refuse_unwatched_ddl,
+REVOKE ALL ON FUNCTION mtm.rows_written, mtm.watched_rows, mtm.explained, mtm.row_traces, mtm.new_traces, mtm.explain_traces, mtm.allow_writes, mtm.note_bypass, mtm.refuse_unwatched_ddl,
     mtm.set_watch_depth, mtm.watch_ddl_start, mtm.watch_ddl_end, mtm.on_ddl_begin, mtm.on_ddl_end FROM public;

@@ -32,7 +32,7 @@ EXCEPTION WHEN SQLSTATE 'MTM00' THEN
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.set_identity(rel oid, action text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF action = 'full' THEN
         INSERT INTO mtm.full_identity VALUES (rel) ON CONFLICT DO NOTHING;
@@ -102,7 +102,7 @@ BEGIN
     sent := lower(current_query());
     any_of_them := tg_tag = 'ALTER SEQUENCE' AND sent !~ E'alter\\s+sequence';
     restarts := sent || lower(stack) ~ E'\\mrestart\\M' AND current_setting('mtm.gateway', true) = 'on'
-        AND current_setting('session_replication_role') <> 'replica';
+        AND current_setting('session_replication_role') <> 'replica' AND strpos(stack, 'mtm.set_sequence(oid,boolean,text)') = 0;
     PERFORM set_config('mtm.restarts', CASE WHEN restarts THEN 'on' ELSE '' END, true);
     IF strpos(stack, 'mtm.renew_block(oid)') > 0 OR strpos(stack, 'mtm.set_sequence(oid,boolean,text)') > 0 THEN
         RETURN; -- an ALTER of ours has set all bounds that it needs; other sequences it must neither lock nor advance
@@ -358,9 +358,10 @@ REVOKE ALL ON FUNCTION mtm.may_ddl() FROM public;
 -- Event triggers of the user fire where the statement ran only; what they do travels by itself, rows as rows and DDL as nested DDL. So what
 -- the statement itself did ends before the first of them runs, and begins after the last that runs before it: the names of our event
 -- triggers, which are the order in which PostgreSQL fires them, begin with ! or ~.
-CREATE OR REPLACE FUNCTION mtm.others_fire(event text) RETURNS boolean LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM pg_event_trigger WHERE evtname !~ '^[!~]mtm_' AND evtenabled IN ('O', 'A') AND strpos(event, evtevent) > 0)
-$$;
+CREATE OR REPLACE FUNCTION mtm.others_fire(event text) RETURNS boolean LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_event_trigger WHERE evtname !~ '^[!~]mtm_' AND evtenabled IN ('O', 'A') AND strpos(event, evtevent) > 0);
+END $$;
 
 -- A value of pg_node_tree, for who applies rows: they come from a table of that type. Nobody else may: PostgreSQL trusts what is in one.
 CREATE OR REPLACE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin';

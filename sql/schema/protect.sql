@@ -206,6 +206,20 @@ BEGIN
     END IF;
 END $$;
 
+-- Refuses a change of a runner (runners.sql) in any session: its owner can connect directly, and its code runs in workers.
+CREATE OR REPLACE FUNCTION mtm.protect_runners() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    runners CONSTANT oid[] := ARRAY(SELECT mtm.runners());
+BEGIN
+    PERFORM mtm.refuse_change(format('procedure %s', p.oid::regprocedure)) FROM pg_proc p
+    WHERE p.oid = ANY (runners || ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_proc'::regclass))
+        AND CASE WHEN p.oid = ANY (runners) THEN mtm.is_own(p.xmin)
+                OR p.oid IN (SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_proc'::regclass)
+                OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = p.tableoid AND d.objid = p.oid AND d.deptype <> 'i')
+            ELSE p.pronamespace = 'mtm'::regnamespace AND starts_with(p.proname, 'run as ') END; -- OR REPLACE has made it an ordinary one
+END $$;
+
 -- Refuses what PostgreSQL tells no event trigger of: some new objects in schema mtm, and changes of our event triggers and roles. REASSIGN
 -- OWNED is among them, as it changes the owner of the event triggers. It is called when an announced statement ends, and at commit.
 CREATE OR REPLACE FUNCTION mtm.protect_without_events() RETURNS void
@@ -291,7 +305,7 @@ END $$;
 
 REVOKE ALL ON FUNCTION mtm.blocking_locks, mtm.end_lock_holders, mtm.switch_search_path, mtm.restore_search_path,
     mtm.protect_before_drop, mtm.protect_after_drop, mtm.granted_on, mtm.protect_after_ddl,
-    mtm.own_relative, mtm.protect_without_events, mtm.is_own_write FROM public;
+    mtm.protect_runners, mtm.own_relative, mtm.protect_without_events, mtm.is_own_write FROM public;
 
 -- Ours is what the installing transaction wrote, what was ours before, and the relations that an upgrade does not write.
 DO $$
@@ -348,6 +362,8 @@ BEGIN
         ('!mtm_a_protect_start', $w$ddl_command_start WHEN TAG IN ('DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION', 'DROP LANGUAGE')$w$, 'protect_before_drop'),
         ('!mtm_a_protect_drop', 'sql_drop', 'protect_after_drop'),
         ('!mtm_a_protect_end', 'ddl_command_end', 'protect_after_ddl'),
+        ('!mtm_a_protect_runners', $w$ddl_command_end WHEN TAG IN ('CREATE PROCEDURE', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER EXTENSION',
+            'GRANT', 'REVOKE', 'COMMENT', 'SECURITY LABEL')$w$, 'protect_runners'),
         ('!mtm_a_watch', 'ddl_command_start', 'watch_ddl_start'),
         ('~mtm_z_watch', 'ddl_command_end', 'watch_ddl_end'),
         ('~mtm_z_path', 'ddl_command_end', 'restore_search_path')) v (name, event, function)

@@ -282,8 +282,9 @@ BEGIN
 END $$;
 
 -- Tells what the statement did, once. Of one that fired no event trigger (roles, the database's owner) there is nothing to tell.
+-- Its plans outlive the growth of the catalogs, so they must use indexes however small those are at first.
 CREATE OR REPLACE FUNCTION mtm.report_ddl() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     tag text := coalesce(current_setting('mtm.ddl_tag', true), '');
     since bigint := nullif(current_setting('mtm.ddl_since', true), '');

@@ -2,13 +2,15 @@
 
 -- Begins to watch. Event triggers of users are off until the statement that this returns is run, even those that fire always: what they did at
 -- the origin comes with the transaction.
-CREATE OR REPLACE FUNCTION mtm.begin_replay() RETURNS text
+-- runs_code: mtm.replay_wrote will be asked.
+DROP FUNCTION IF EXISTS mtm.begin_replay();
+CREATE OR REPLACE FUNCTION mtm.begin_replay(runs_code boolean DEFAULT true) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     restore text;
 BEGIN
     PERFORM set_config('track_counts', 'on', true), set_config('mtm.ddl_replay', 'on', true), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true);
-    PERFORM set_config('mtm.ddl_writes', mtm.write_counts()::text, true);
+    PERFORM set_config('mtm.ddl_writes', CASE WHEN runs_code THEN mtm.write_counts()::text ELSE '' END, true);
     SELECT string_agg(format('UPDATE pg_catalog.pg_event_trigger SET evtenabled = %L WHERE oid = %s;', evtenabled, oid), '') INTO restore
     FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_';
     IF restore IS NOT NULL THEN

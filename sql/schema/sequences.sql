@@ -205,19 +205,33 @@ BEGIN
     RETURN NULL; -- exhausted
 END $$;
 
+CREATE OR REPLACE FUNCTION mtm.as_replica(statement text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+BEGIN
+    EXECUTE statement;
+END $$;
+
 -- Brings one sequence to the given mode. It runs the ALTER with session_replication_role = replica, so that event triggers of the
 -- user do not see it. Our own does, and finds nothing left to do: the row is written first.
+--
+-- A change of that setting drops all plans of the session. So the commonest case goes without: a new stepped sequence, inside a statement
+-- that the gateway has announced, in a database without users' event triggers.
 CREATE OR REPLACE FUNCTION mtm.set_sequence(seq oid, fresh boolean, mode text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     cat pg_sequence;
     s mtm.sequences := mtm.sequence_wish(seq, fresh);
     k int := (SELECT id FROM mtm.node);
+    command text;
     last bigint;
     called boolean;
     target bigint;
     changed boolean;
 BEGIN
+    IF mode = 'block' AND current_setting('session_replication_role') <> 'replica' THEN
+        PERFORM mtm.as_replica(format('SELECT mtm.set_sequence(%L, %L, %L)', seq, fresh, mode));
+        RETURN;
+    END IF;
     IF fresh THEN
         DELETE FROM mtm.blocks WHERE seqid = seq; -- of a dropped sequence with the same oid
     ELSIF mode = 'block' AND EXISTS (SELECT FROM mtm.blocks WHERE seqid = seq) THEN
@@ -257,9 +271,14 @@ BEGIN
     changed := (cat.seqincrement, cat.seqstart, cat.seqmin, cat.seqmax)
         IS DISTINCT FROM (s.set_increment, s.set_start, s.set_min, s.set_max);
     IF changed OR target IS NOT NULL THEN
-        EXECUTE format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
+        command := format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
             seq::regclass, s.set_increment, s.set_min, s.set_max, s.set_start)
             || coalesce(' RESTART WITH ' || target, '');
+        IF fresh AND mode = 'step' AND current_setting('mtm.ddl_open', true) = 'gateway' AND NOT mtm.others_fire('ddl_command_start,ddl_command_end') THEN
+            EXECUTE command;
+        ELSE
+            PERFORM mtm.as_replica(command);
+        END IF;
     END IF;
     IF s.stepped AND target IS NULL AND NOT called
         AND last <> mtm.in_class(last, s.anchor::numeric + (k - 1) * s.grain::numeric, 16 * abs(s.grain::numeric), true) THEN
@@ -392,7 +411,7 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.owner_of, mtm.copied_sequence, mtm.names_value, mtm.sequence_wish, mtm.sequence_plan, mtm.sequence_restart, mtm.set_sequence, mtm.adapt_sequences, mtm.alter_sequences, mtm.follow_setval,
+REVOKE ALL ON FUNCTION mtm.as_replica, mtm.owner_of, mtm.copied_sequence, mtm.names_value, mtm.sequence_wish, mtm.sequence_plan, mtm.sequence_restart, mtm.set_sequence, mtm.adapt_sequences, mtm.alter_sequences, mtm.follow_setval,
     mtm.may_setval, mtm.say_setval
     FROM public;
 GRANT EXECUTE ON FUNCTION mtm.alter_sequences TO mtm_admin;

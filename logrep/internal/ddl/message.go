@@ -135,7 +135,7 @@ func (d *Message) Enter() string {
 		fmt.Fprintf(&b, ", (%s, %s)", mtm.QuoteLiteral(name), mtm.QuoteLiteral(value))
 	}
 	b.WriteString(") s (n, v) WHERE pg_catalog.strpos(n, '.') > 0 " +
-		"OR pg_catalog.lower(n) IN (SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings);")
+		"OR pg_catalog.current_setting(n, true) IS NOT NULL;")
 	if d.SessionUser != "" {
 		fmt.Fprintf(&b, "SET LOCAL SESSION AUTHORIZATION %s;", postgres.QuoteIdent(d.SessionUser))
 	}
@@ -170,14 +170,16 @@ func (d *Message) Deallocate() string {
 		mtm.QuoteLiteral(d.Prepared)+") THEN DEALLOCATE "+postgres.QuoteIdent(d.Prepared)+"; END IF; END")
 }
 
-// Leave undoes enter: reset_val is what the worker's connection started with.
+// Leave undoes Enter: NULL stands for what the worker's connection started with. Neither reads pg_settings, which takes a millisecond.
 func (d *Message) Leave() string {
 	quoted := []string{"'enable_seqscan'"}
 	for _, name := range d.names() {
-		quoted = append(quoted, mtm.QuoteLiteral(strings.ToLower(name)))
+		if !strings.Contains(name, ".") { // mtm.sequence_mode also holds for what completes the statement
+			quoted = append(quoted, mtm.QuoteLiteral(name))
+		}
 	}
 	return "SET LOCAL search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" + // his "=" is not ours
 		d.setNamed(func(string) string { return "NULL" }) +
-		"SELECT pg_catalog.set_config(name, reset_val, true) FROM pg_catalog.pg_settings WHERE pg_catalog.lower(name) IN (" +
-		strings.Join(quoted, ", ") + ")"
+		"SELECT pg_catalog.set_config(n, NULL, true) FROM pg_catalog.unnest(ARRAY[" + strings.Join(quoted, ", ") +
+		"]) n WHERE pg_catalog.current_setting(n, true) IS NOT NULL"
 }

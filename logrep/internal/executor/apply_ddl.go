@@ -35,6 +35,9 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 		}
 		t.tainted = true
 		run = contained(&d, run, t.runner(role), role)
+		if t.knowsPath() {
+			run = append(run, learnPath)
+		}
 		delete(t.runners, role)
 		if err := t.drain(); err != nil {
 			return err
@@ -91,7 +94,7 @@ func (t *applyTxn) trusts(user string) (bool, error) {
 	if user == "" {
 		return true, nil
 	}
-	super, err := t.rows("SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = $1", user)
+	super, err := t.rows("SELECT rolsuper FROM pg_catalog.pg_authid WHERE rolname = $1", user)
 	return len(super) == 1 && super[0] == "t", err
 }
 
@@ -106,6 +109,5 @@ func contained(d *ddl.Message, texts []string, runner, role string) []string {
 	}
 	return append(run, d.Leave(), "DROP FUNCTION IF EXISTS "+runner+"(pg_catalog.text)", secure,
 		"SELECT pg_catalog.set_config(name, reset_val, true) FROM pg_catalog.pg_settings WHERE setting IS DISTINCT FROM reset_val "+
-			"AND context IN ('user', 'superuser') AND NOT pg_catalog.starts_with(name, 'transaction_') AND name <> 'seed'",
-		learnPath)
+			"AND context IN ('user', 'superuser') AND NOT pg_catalog.starts_with(name, 'transaction_') AND name <> 'seed'")
 }

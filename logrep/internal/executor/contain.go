@@ -12,8 +12,8 @@ import (
 // worker with the rights of their role and no more.
 //
 // A worker has logged in as a superuser, and whatever runs in it can go back to that, by RESET SESSION AUTHORIZATION: but not inside a
-// function that is SECURITY DEFINER, where PostgreSQL forbids it, at any depth. So each transaction makes itself such a function for
-// each role that it needs, which runs the texts it is given, and drops it again.
+// function that is SECURITY DEFINER, where PostgreSQL forbids it, at any depth. Such a function runs the texts it is given. For
+// rows it is mostly one that the node keeps (runners.go). Otherwise a transaction makes itself one for each role that it needs, and drops it again.
 //
 // Code of a client's can change what the session does next: settings (search_path leads to operators of his, client_encoding changes where
 // a literal ends), prepared statements, temporary objects, which come before PostgreSQL's. So after each text the settings are put
@@ -48,7 +48,7 @@ func unaltered(f, role string) string {
 // table, or row security may bind him too, and still he changes what somebody changed elsewhere. What is allowed through a view is what its
 // own owner may, a superuser; but the functions that a change calls run as who makes it.
 func (t *applyTxn) through(rel *applyRel) *applyRel {
-	if !t.guarded(rel) {
+	if !t.guarded(rel) || t.keptRunner(rel).Direct {
 		return rel
 	}
 	if v := t.views[rel]; v != nil {
@@ -98,7 +98,11 @@ func (t *applyTxn) sendRow(st *applyStmt, params [][]byte, note sentStmt) error 
 	if !t.guarded(note.rel) {
 		return t.send(st, params, note)
 	}
-	return t.sendAs(note.rel.facts.Owner, withLiterals(st.sql, params), note)
+	text := withLiterals(st.sql, params)
+	if r := t.keptRunner(note.rel); r.Made {
+		return t.sendKept(r, text, note)
+	}
+	return t.sendAs(note.rel.facts.Owner, text, note)
 }
 
 // sendAs runs a text as role.
@@ -134,7 +138,7 @@ func pathOf(role string) string {
 const secure = `DO 'BEGIN PERFORM pg_catalog.set_config(''search_path'', '''', true), pg_catalog.set_config(''client_encoding'', ''UTF8'', true), ` +
 	`pg_catalog.set_config(''standard_conforming_strings'', ''on'', true), pg_catalog.set_config(''DateStyle'', ''ISO, MDY'', true), ` +
 	`pg_catalog.set_config(''IntervalStyle'', ''postgres'', true), pg_catalog.set_config(''TimeZone'', ''UTC'', true), ` +
-	`pg_catalog.set_config(''lc_monetary'', ''C'', true), pg_catalog.set_config(''row_security'', ''off'', true); ` +
+	`pg_catalog.set_config(''lc_monetary'', ''C'', true), pg_catalog.set_config(''row_security'', ''off'', true); EXECUTE ''CLOSE ALL''; ` +
 	`IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN RAISE EXCEPTION USING ERRCODE = ''0A000'', ` +
 	`MESSAGE = ''a function created temporary objects while another node applied the transaction''; END IF; END'`
 
@@ -171,23 +175,36 @@ func withLiterals(sql string, params [][]byte) string {
 	return b.String()
 }
 
+// discard is DISCARD ALL but for the plans, which PostgreSQL verifies before each use. Those of mtm's event triggers take longer to make
+// than a DDL statement to run.
+const discard = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; DEALLOCATE ALL; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; " +
+	"SELECT pg_catalog.pg_advisory_unlock_all()"
+
 // Cleanse gives a session that ran texts of clients its own state back. Nothing else may run in it before.
 func (s *Session) Cleanse() error {
-	if !s.tainted {
+	if !s.tainted && !s.kept.called && (!s.kept.used || s.nstmt <= runnerStmts) {
 		return nil
 	}
-	if err := s.simple("DISCARD ALL"); err != nil {
+	s.kept.called, s.kept.used = false, false
+	if err := s.simple(discard); err != nil {
 		return &BrokenError{err}
 	}
 	s.rels, s.texts = map[string]*applyRel{}, map[string]*applyStmt{}
 	s.fresh, s.nstmt, s.tainted = s.fresh[:0], 0, false
-	for _, q := range s.quirks { // they stay: what is learned twice would be tried for ever
-		if q&quirkPath != 0 {
-			if err := s.simple(learnPath); err != nil {
-				return &BrokenError{err}
-			}
-			break
+	if s.knowsPath() { // quirks stay: what is learned twice would be tried for ever
+		if err := s.simple(learnPath); err != nil {
+			return &BrokenError{err}
 		}
 	}
 	return nil
+}
+
+// knowsPath reports whether a table of the session needs what learnPath keeps.
+func (s *Session) knowsPath() bool {
+	for _, q := range s.quirks {
+		if q&quirkPath != 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 
 	"mtm"
@@ -119,7 +120,7 @@ func (t *applyTxn) beginReplay() error {
 	if err := t.takeForValid(e.report); err != nil { // then VALIDATE CONSTRAINT has nothing to do
 		return err
 	}
-	restore, err := t.rows("SELECT mtm.begin_replay()")
+	restore, err := t.rows("SELECT mtm.begin_replay($1)", strconv.FormatBool(e.report != nil && e.report.RunsCode))
 	t.replay.restore = strings.Join(restore, "")
 	return err
 }

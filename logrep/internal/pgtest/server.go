@@ -227,6 +227,9 @@ func NewNode(t testing.TB, pg *Server, id mtm.NodeID) *Node {
 	functions, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema/apply.sql"))
 	require.NoError(t, err)
 	n.Exec(string(functions) + "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'")
+	runners, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema/runners.sql"))
+	require.NoError(t, err)
+	n.Exec(string(runners))
 	t.Cleanup(func() {
 		ctx := context.Background()
 		_ = n.Conn.Close(ctx)
