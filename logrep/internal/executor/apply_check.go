@@ -172,6 +172,9 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		t.deferred = true
 		t.sendOnce("SET CONSTRAINTS ALL DEFERRED", sentStmt{})
 	}
+	if err := t.learnRunner(rel); err != nil {
+		return err
+	}
 	return t.suspend(rel)
 }
 

@@ -35,6 +35,7 @@ type Session struct {
 	stale  bool         // a statement prepared in an earlier transaction was used in this one
 
 	tainted bool // what is no superuser's ran in it: see cleanse
+	kept    keptRunners
 
 	waived  suspensions
 	Backend *WatchedBackend // nil: no watchdog knows of it
@@ -335,6 +336,7 @@ func (s *Session) settled() {
 		st.old = true
 	}
 	s.fresh, s.stale = s.fresh[:0], false
+	s.kept.called = false
 }
 
 // forget drops every prepared statement: tables have changed, or there are too many. Not while answers are on their way.

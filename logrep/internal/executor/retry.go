@@ -56,6 +56,8 @@ func (s *Session) Curable(err error) (again, news bool) {
 // learnFrom notes what an error says of its table, and reports whether that was news.
 func (s *Session) learnFrom(st *stmtError) bool {
 	switch {
+	case s.kept.giveUp(st):
+		return true
 	case st.rel.oddKey() && st.rel.cannotCompare(st.err) && s.learn(st.rel, quirkTextKey):
 		return true
 	case NeedsPath(st.err):
