@@ -35,3 +35,13 @@ func grow(mutual map[mtm.NodeID]mtm.NodeSet, in, may, not mtm.NodeSet, best *mtm
 		may, not = may.Without(id), not.With(id)
 	}
 }
+
+// allSeeEachOther reports whether nodes, which this node sees, are a clique with it. That is asked at every tick, and is mostly so.
+func (m *Machine) allSeeEachOther(nodes mtm.NodeSet) bool {
+	for _, id := range nodes.Without(m.cfg.ID).IDs() {
+		if p := m.peers[id]; p == nil || !p.hasBeaten || !p.beat.Connected.With(id).Contains(nodes) {
+			return false
+		}
+	}
+	return nodes.Has(m.cfg.ID)
+}

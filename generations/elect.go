@@ -238,6 +238,9 @@ func (m *Machine) clique() mtm.NodeSet { return m.cliqueOf(m.st.Gen.Configured) 
 
 func (m *Machine) cliqueOf(among mtm.NodeSet) mtm.NodeSet {
 	connected := m.Connected().Intersect(among)
+	if m.allSeeEachOther(connected) {
+		return connected
+	}
 	links := map[mtm.NodeID]mtm.NodeSet{m.cfg.ID: connected}
 	for id, p := range m.peers {
 		if connected.Has(id) && p.hasBeaten {
