@@ -39,13 +39,15 @@ import (
 //	referee node= kind=grant gen= [ok] [holder= holdergen=]    the referee's answer (cluster nodes=2 elections referee)
 //	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
+//	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=]; up [old])
 //	plan keep= | seal keep= | force keep=    the steps of mtmctl force-quorum
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var s *stage
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "cluster" {
-				s = newStage(t, argInt(d, "nodes", 3), Config{Elections: d.HasArg("elections"), Referee: d.HasArg("referee"), Lull: uint64(argInt(d, "lull", 0))})
+				cfg := Config{Elections: d.HasArg("elections"), Referee: d.HasArg("referee"), Lull: uint64(argInt(d, "lull", 0))}
+				s = newStage(t, argInt(d, "nodes", 3), withShortcuts(cfg, d))
 				s.out.Reset()
 				return "ok\n"
 			}
@@ -111,7 +113,7 @@ func (s *stage) startWith(id mtm.NodeID, prepared, committed []mtm.GID) {
 
 func (s *stage) linkUp(id mtm.NodeID) {
 	for _, peer := range s.all.Without(id).IDs() {
-		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer]})
+		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true})
 	}
 }
 
@@ -134,6 +136,9 @@ func (s *stage) drain(id mtm.NodeID) {
 	}
 	for _, a := range r.Start {
 		say("start %s", describe(a))
+	}
+	for _, rep := range r.Early {
+		say("reply early %s", describe(rep))
 	}
 	for _, rec := range r.Persist {
 		say("persist %s", describe(rec))
@@ -255,7 +260,10 @@ func (s *stage) command(d *datadriven.TestData) {
 	case "elapse":
 		s.elapse(strings.Split(argString(d, "nodes"), ","), uint64(argInt(d, "to", 0)))
 	case "up":
-		s.step(id, PeerUp{Node: mtm.NodeID(argInt(d, "peer", 0)), Incarnation: uint64(argInt(d, "incarnation", 1))})
+		s.step(id, PeerUp{Node: mtm.NodeID(argInt(d, "peer", 0)), Incarnation: uint64(argInt(d, "incarnation", 1)),
+			Groups: !d.HasArg("old"), OneTrip: !d.HasArg("old")})
+	case "numbered":
+		s.step(id, Numbered{GID: gid})
 	case "down":
 		s.step(id, PeerDown{Node: mtm.NodeID(argInt(d, "peer", 0))})
 	case "deliver":
@@ -419,6 +427,9 @@ func word(commit bool) string {
 
 // describe writes a message, a record, an action or a reply in one line.
 func describe(v any) string {
+	if text := describeShortcut(v); text != "" {
+		return text
+	}
 	switch v := v.(type) {
 	case mtm.Prepare:
 		return fmt.Sprintf("Prepare %s deps %s", v.GID, describeDeps(v.Deps))

@@ -76,6 +76,9 @@ func (c *client) statements() []stmt {
 	if c.empty {
 		return []stmt{{op: opRead, key: key()}}
 	}
+	if w.shortcuts.crowd && w.chance(0.6) {
+		return []stmt{{op: opUpdate, key: key() &^ 1, val: 1}} // even rows exist at first
+	}
 	var list []stmt
 	for range 1 + w.rng.IntN(2) {
 		switch w.rng.IntN(7) {

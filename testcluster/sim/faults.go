@@ -14,10 +14,11 @@ const (
 	trapCrash trapAction = iota // mtmd ends before the effect
 	trapPower                   // mtmd and PostgreSQL end
 	trapPostgres
-	trapCut   // the link breaks, one way
-	trapApart // the link breaks, both ways
-	trapLose  // this message is lost
-	trapStorm // the node is cut off, and short faults hit everybody for a while
+	trapCut       // the link breaks, one way
+	trapApart     // the link breaks, both ways
+	trapLose      // this message is lost
+	trapStorm     // the node is cut off, and short faults hit everybody for a while
+	trapLateOffer // see node.lateOffer
 )
 
 // trap waits for an effect of a kind on a node, lets some of them pass, and then does harm.
@@ -37,6 +38,7 @@ var trapKinds = []string{
 }
 
 func (w *world) setTraps() {
+	w.setGroupTraps()
 	for range w.plan.traps {
 		t := &trap{kind: pick(w.rng, trapKinds...), after: w.rng.IntN(8)}
 		if w.mode == modeAmnesia {
@@ -59,6 +61,9 @@ func (w *world) setTraps() {
 func (w *world) setStorms() {
 	for i := range w.plan.storms {
 		t := &trap{kind: pick(w.rng, "Accept", "Accept", "RecAccept", "Synced", "Vote"), after: w.rng.IntN(4), do: trapStorm}
+		if t.kind == "Accept" && w.shortcuts.oneTrip {
+			t.kind = pick(w.rng, "Offer", "Decided")
+		}
 		w.at(uint64(i)*700*ms, func() { w.traps = append(w.traps, t) })
 	}
 }
@@ -102,7 +107,9 @@ func kindOf(effect any) string {
 		return "Prepare"
 	case mtm.Vote:
 		return "Vote"
-	case mtm.Accept, mtm.Offer:
+	case mtm.Offer:
+		return "Offer"
+	case mtm.Accept:
 		return "Accept"
 	case mtm.Accepted:
 		return "Accepted"
@@ -118,7 +125,9 @@ func kindOf(effect any) string {
 		return "Forget"
 	case coordinator.Apply:
 		return "Apply"
-	case coordinator.Finish, coordinator.FinishGroup:
+	case coordinator.FinishGroup:
+		return "FinishGroup"
+	case coordinator.Finish:
 		return "Finish"
 	case coordinator.AckCapture:
 		return "AckCapture"
@@ -169,6 +178,8 @@ func (n *node) harm(do trapAction, to mtm.NodeID) {
 	case do == trapPower:
 		n.pg.crash()
 		n.crash()
+	case do == trapLateOffer:
+		n.lateOffer(to)
 	case do == trapStorm:
 		w.storm(n)
 	case do == trapCrash || to == 0:

@@ -27,6 +27,7 @@ type shortcuts struct {
 	groups, oneTrip bool
 	old             mtm.NodeID // knows neither before its second start; 0: none
 	wary            int        // Config.Wary
+	linger          uint64     // Config.Linger
 	crowd           bool       // many clients prefer one node, and seldom meet
 }
 
@@ -41,9 +42,33 @@ func (w *world) setShortcuts() {
 	if !planted && w.chance(0.1) {
 		s.old = 2
 	}
-	if s.crowd = w.chance(0.5); s.crowd {
-		w.plan.clients, w.keys, w.txns = 2*w.plan.clients, pick(w.rng, 8, 20, 60), (w.txns+1)/2
-		w.limit, w.streamed = max(w.limit, 4), w.streamed/4
+	s.linger = pick[uint64](w.rng, 10, 100, 100)
+	if s.crowd = w.chance(0.5) || w.plant == plantHalfGroup; s.crowd {
+		w.plan.clients, w.keys, w.txns = 14, pick(w.rng, 16, 60, 200), (w.txns+1)/2
+		w.limit, w.streamed, w.spill = pick(w.rng, 6, 100), w.streamed/8, w.spill/4
+	}
+}
+
+// setGroupTraps lets an origin die between the commits of a group's parts, and cuts it off for a moment just when it offers.
+func (w *world) setGroupTraps() {
+	if !w.shortcuts.groups && !w.shortcuts.oneTrip || w.mode == "calm" || w.mode == modeRolling {
+		return
+	}
+	w.traps = append(w.traps, &trap{kind: "FinishGroup", after: w.rng.IntN(3), do: pick(w.rng, trapCrash, trapPower), late: w.between(1, 2*ms)})
+	for range w.rng.IntN(3) {
+		w.traps = append(w.traps, &trap{kind: "Offer", after: w.rng.IntN(20), do: trapLateOffer})
+	}
+}
+
+// lateOffer has the members resolve what n offers while n hears nothing of that, and the offers to one of them arrive meanwhile.
+func (n *node) lateOffer(to mtm.NodeID) {
+	w := n.w
+	w.net.slowTo, w.net.slowUntil = to, w.now+w.between(20*ms, 3*w.resolve*ms)
+	for _, o := range w.nodes {
+		if o != n {
+			w.net.broken[o.id][n.id] = true
+			w.net.look(o.id, n.id, w.between(1*ms, 10*ms))
+		}
 	}
 }
 
@@ -51,7 +76,7 @@ func (s shortcuts) knownTo(n *node) bool { return n.id != s.old || n.life > 1 }
 
 func (s shortcuts) configure(n *node, cfg *coordinator.Config) {
 	if s.knownTo(n) {
-		cfg.OneTrip, cfg.Wary, cfg.Linger = s.oneTrip, s.wary, max(10, n.w.delay/ms)
+		cfg.OneTrip, cfg.Wary, cfg.Linger = s.oneTrip, s.wary, s.linger
 		if s.groups {
 			cfg.Joiner = joiner{n}
 		}
@@ -73,8 +98,8 @@ func (w *world) pickNode() *node {
 // thinkTime lets the clients of a crowd begin together.
 func (w *world) thinkTime() uint64 {
 	if w.shortcuts.crowd {
-		const beat = 150 * ms
-		return beat - w.now%beat + w.between(0, 8*ms)
+		const beat = 250 * ms
+		return beat - w.now%beat + w.between(0, 4*ms)
 	}
 	return w.between(1*ms, 120*ms)
 }

@@ -5,12 +5,16 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 )
+
+// gcPercent: a run keeps about a megabyte, so the collector would run all the time.
+const gcPercent = 1600
 
 func main() {
 	seeds := flag.Uint64("seeds", 1000, "how many seeds to run")
@@ -25,6 +29,7 @@ func main() {
 	elections := flag.Bool("elections", false, "the generation changes: members are excluded, recover and come back")
 	workers := flag.Int("workers", runtime.NumCPU(), "seeds run at a time")
 	flag.Parse()
+	debug.SetGCPercent(gcPercent)
 	if *plant != "" && !slices.Contains(allPlants, *plant) {
 		fmt.Fprintf(os.Stderr, "sim: unknown fault %q; there are %s\n", *plant, strings.Join(allPlants, ", "))
 		os.Exit(2)

@@ -16,6 +16,9 @@ type network struct {
 	loseTo  mtm.NodeID // the next message to this node is lost; 0: none
 	broken  [mtm.MaxNodes + 1][mtm.MaxNodes + 1]bool
 	ordered [mtm.MaxNodes + 1][mtm.MaxNodes + 1]uint64 // when the last message of a recovery arrives
+
+	slowTo    mtm.NodeID // offers to it, and all questions of resolvers to an origin, arrive no sooner than
+	slowUntil uint64
 }
 
 func (t *network) init(w *world) { t.w = w }
@@ -47,7 +50,15 @@ func (t *network) deliver(m mtm.Message) {
 	if !w.calm && w.chance(w.spike) {
 		d = w.between(w.delay, w.spikeMax)
 	}
-	switch m.Body.(type) {
+	switch b := m.Body.(type) {
+	case mtm.Offer:
+		if m.To == t.slowTo && t.slowUntil > w.now {
+			d += t.slowUntil - w.now
+		}
+	case mtm.Collect:
+		if m.To == b.GID.Origin && t.slowUntil > w.now {
+			d += t.slowUntil - w.now + 50*ms
+		}
 	case mtm.RecoverTxn, mtm.RecoverDone: // links keep the order; all other messages are proof against disorder
 		at := max(w.now+d, t.ordered[m.From][m.To]+1)
 		t.ordered[m.From][m.To] = at

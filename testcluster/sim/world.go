@@ -74,9 +74,6 @@ func newWorld(seed uint64, o options) *world {
 	if o.plant == plantQuietEarly {
 		o.mode = modeRolling
 	}
-	if o.plant == plantLateVote {
-		o.mode = "duel"
-	}
 	if o.plant == plantOneTripMany {
 		o.nodes = 5
 	}
@@ -106,6 +103,9 @@ func newWorld(seed uint64, o options) *world {
 	w.locks.w = w
 	if w.elections && o.plant == "" && seed%5 < 2 || slices.Contains(lockPlants, o.plant) {
 		w.locks.chance = 0.6
+		if w.shortcuts.crowd {
+			w.locks.chance = 0.15 // its clients would take turns
+		}
 	}
 	w.check = newChecker(w)
 	for i := 1; i <= w.plan.nodes; i++ {
