@@ -8,6 +8,9 @@
 // and asks the others to; once a majority of the configured nodes accepted, the outcome is decided. Then COMMIT
 // PREPARED runs everywhere.
 //
+// Small transactions leave in groups (queue.go, group.go), and with up to three nodes their votes carry the acceptance (onetrip.go).
+// Those files state how they change the invariants below.
+//
 // # Invariants, each kept by the line that names it
 //
 //   - Only the origin proposes at ballot 0, and only commit; it persists its own acceptance before it tells anybody, so

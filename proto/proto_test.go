@@ -29,6 +29,9 @@ var bodies = []mtm.Body{
 	mtm.Prepare{GID: gid, Age: 1, Deps: deps, Payload: inline, Acceptors: mtm.Nodes(1, 16)},
 	mtm.Prepare{GID: gid, Payload: spill},
 	mtm.Prepare{GID: gid},
+	mtm.Prepare{GID: gid, Payload: mtm.Payload{Flags: mtm.PayloadOneTrip, Parts: mtm.Parts{First: 2, Mask: 1<<63 | 1}}},
+	mtm.Offer{GID: gid, Acceptors: mtm.Nodes(1, 3)},
+	mtm.Promised{GID: gid, Ballot: ballot, Voted: true},
 	mtm.Vote{GID: gid},
 	mtm.Vote{GID: gid, Err: &mtm.Error{Code: "23505", Msg: "m", Detail: "d", Hint: "h"}},
 	mtm.Accept{GID: gid, Ballot: mtm.Ballot{N: 0, Node: 3}, Commit: true, Acceptors: mtm.Nodes(2)},
@@ -65,6 +68,7 @@ var records = []mtm.Record{
 	mtm.RecPromise{GID: gid, Ballot: ballot, Acceptors: mtm.Nodes(5)},
 	mtm.RecAccept{GID: gid, Ballot: mtm.Ballot{Node: 3}, Commit: true, Acceptors: mtm.Nodes(6)},
 	mtm.RecDecide{GID: gid, Commit: true},
+	mtm.RecVote{GID: gid},
 	mtm.RecReserve{Upto: 1},
 	mtm.RecForget{Origin: 2, Upto: 3},
 	mtm.RecCheckpoint{},
@@ -158,7 +162,7 @@ func TestRecordOfAnotherVersion(t *testing.T) {
 	require.NoError(t, err)
 	data[0] = GroupRecordVersion + 1
 	_, err = ParseRecord(data)
-	require.ErrorContains(t, err, "version 2: this daemon reads 1 to 1")
+	require.ErrorContains(t, err, "version 3: this daemon reads 1 to 2")
 	_, err = ParseRecord([]byte{RecordVersion})
 	require.ErrorContains(t, err, "unknown kind")
 	_, err = ParseRecord(append([]byte{RecordVersion}, make([]byte, MaxRecord)...))

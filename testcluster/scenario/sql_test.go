@@ -46,6 +46,7 @@ func TestOneCluster(t *testing.T) {
 		{"settings that DDL depends on", settingsOfDDL},
 		{"rights on all tables", rightsOfMany},
 		{"outcomes are asked", outcomesAreAsked},
+		{"groups commit, and are taken apart", groupsCommit},
 		{"scripts print what stock PostgreSQL prints", scripts},
 		{"dumped and restored", dumpAndRestore},
 		{"what PostgreSQL cannot decode stops nobody", undecodable},

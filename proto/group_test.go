@@ -1,0 +1,40 @@
+package proto
+
+import (
+	"math"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+)
+
+// What release 0.1.0 understands keeps its version, and what it would misread does not.
+func TestOnlyNewRecordsHaveTheNewVersion(t *testing.T) {
+	parts := mtm.Parts{First: 3, Mask: 0b11}
+	for version, list := range map[byte][]mtm.Record{
+		RecordVersion: {mtm.RecPrepare{GID: gid, Payload: inline}, mtm.RecDecide{GID: gid}, mtm.RecRecover{GID: gid}, mtm.RecReserve{}},
+		GroupRecordVersion: {
+			mtm.RecVote{GID: gid}, mtm.RecDecide{GID: gid, Parts: parts}, mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts}},
+			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Parts: parts}}, mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Flags: mtm.PayloadOneTrip}},
+		},
+	} {
+		for _, r := range list {
+			data, err := AppendRecord(nil, r)
+			require.NoError(t, err)
+			require.Equal(t, version, data[0], "%+v", r)
+			back, err := ParseRecord(data)
+			require.NoError(t, err)
+			require.Equal(t, r, back)
+		}
+	}
+}
+
+func TestMalformedPartsAreRefused(t *testing.T) {
+	for _, parts := range []mtm.Parts{{First: 0, Mask: 1}, {First: 1, Mask: 0b10}, {First: math.MaxUint64, Mask: 0b11}} {
+		_, err := AppendRecord(nil, mtm.RecDecide{GID: gid, Parts: parts})
+		require.ErrorContains(t, err, "parts of a group")
+		_, err = DecodeMessage(EncodeMessage(mtm.Message{From: 1, To: 2, Body: mtm.Prepare{GID: gid, Payload: mtm.Payload{Parts: parts}}}))
+		require.ErrorContains(t, err, "parts of a group")
+	}
+}
