@@ -1,6 +1,7 @@
 package dmq
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -50,8 +51,12 @@ func (q *Queue) bulkHead(rpc grpc.ClientStreamingServer[mtmpb.BulkChunk, mtmpb.B
 	if err != nil {
 		return nil, err
 	}
-	head := first.GetHead()
-	l, err := q.hello(rpc.Context(), head.GetHello())
+	return q.arrivalOf(rpc.Context(), first.GetHead())
+}
+
+// arrivalOf checks the caller and the message of head.
+func (q *Queue) arrivalOf(ctx context.Context, head *mtmpb.BulkHead) (*arrival, error) {
+	l, err := q.hello(ctx, head.GetHello())
 	if err != nil {
 		return nil, err
 	}
@@ -111,24 +116,32 @@ func (a *arrival) release() {
 
 // receive fills a spill file and delivers the message.
 func (a *arrival) receive(rpc grpc.ClientStreamingServer[mtmpb.BulkChunk, mtmpb.BulkAck], spills Spills) error {
-	payload := payloadOf(a.message.Body)
 	w, err := spills.Create()
 	if err != nil {
 		return status.Error(codes.ResourceExhausted, err.Error())
 	}
 	defer w.Abort() // nothing, after Commit
-	if err := receiveChunks(rpc, w, payload.Size); err != nil {
+	if err := receiveChunks(rpc, w, payloadOf(a.message.Body).Size); err != nil {
 		return err
 	}
+	if err := a.commit(w); err != nil {
+		return err
+	}
+	return a.deliver()
+}
+
+// commit makes w durable, and the payload of the message.
+func (a *arrival) commit(w SpillWriter) error {
 	if !a.stillCurrent() {
 		return errStale
 	}
 	if err := w.Commit(); err != nil {
 		return status.Error(codes.ResourceExhausted, err.Error())
 	}
+	payload := payloadOf(a.message.Body)
 	payload.Spill = w.Name()
 	a.message.Body = withPayload(a.message.Body, payload)
-	return a.deliver()
+	return nil
 }
 
 // payloadOf is the payload of a message that may carry a large one; else it is empty.
@@ -173,6 +186,10 @@ func (a *arrival) deliver() error {
 	return nil
 }
 
+func errDamaged(size, gotSize int64, sum, gotSum uint32) error {
+	return status.Errorf(codes.DataLoss, "dmq: large payload of %d bytes: %d arrived, checksum %08x, not %08x", size, gotSize, gotSum, sum)
+}
+
 // receiveChunks takes exactly size bytes and compares their checksum.
 func receiveChunks(rpc grpc.ClientStreamingServer[mtmpb.BulkChunk, mtmpb.BulkAck], w SpillWriter, size int64) error {
 	sum, got := uint32(0), int64(0)
@@ -183,8 +200,7 @@ func receiveChunks(rpc grpc.ClientStreamingServer[mtmpb.BulkChunk, mtmpb.BulkAck
 		}
 		if t := chunk.Tail; t != nil {
 			if got != size || t.Crc32C != sum {
-				return status.Errorf(codes.DataLoss, "dmq: large payload of %d bytes: %d arrived, checksum %08x, not %08x",
-					size, got, sum, t.Crc32C)
+				return errDamaged(size, got, t.Crc32C, sum)
 			}
 			return nil
 		}

@@ -61,6 +61,10 @@ func (l *link) takeJob(cancel context.CancelFunc) (job, bool) {
 
 // runJob sends j, again if the connection breaks, until the peer has it or ctx, the session's, is done.
 func (l *link) runJob(ctx context.Context, j job) {
+	if l.finishAhead(ctx, j) {
+		l.jobDone(j)
+		return
+	}
 	for n := 1; ctx.Err() == nil; n++ {
 		err := l.sendBulk(ctx, j)
 		switch code := status.Code(err); {
@@ -108,6 +112,15 @@ func spilledIn(m *mtmpb.Message) *mtmpb.Payload {
 	return m.GetPrepare().GetPayload()
 }
 
+// bulkHello is the greeting on the connection of a large payload.
+func (l *link) bulkHello(mine end) *mtmpb.Hello {
+	return &mtmpb.Hello{Version: proto.WireVersion, Cluster: l.cfg.Cluster, From: uint32(l.cfg.Node), To: uint32(l.node), End: mine.encode()}
+}
+
+func (l *link) bulkHead(j job) *mtmpb.BulkHead {
+	return &mtmpb.BulkHead{Hello: l.bulkHello(j.mine), Peer: j.theirs.encode(), Seq: j.seq, Floor: j.floor, Message: j.message}
+}
+
 // sendBulk makes one attempt, on a connection of its own.
 func (l *link) sendBulk(ctx context.Context, j job) error {
 	payload := spilledIn(j.message)
@@ -132,11 +145,7 @@ func (l *link) sendBulk(ctx context.Context, j job) error {
 	if err != nil {
 		return cause(ctx, err)
 	}
-	err = rpc.Send(&mtmpb.BulkChunk{Head: &mtmpb.BulkHead{
-		Hello: &mtmpb.Hello{Version: proto.WireVersion, Cluster: l.cfg.Cluster, From: uint32(l.cfg.Node),
-			To: uint32(l.node), End: j.mine.encode()},
-		Peer: j.theirs.encode(), Seq: j.seq, Floor: j.floor, Message: j.message,
-	}})
+	err = rpc.Send(&mtmpb.BulkChunk{Head: l.bulkHead(j)})
 	if err == nil {
 		err = sendChunks(rpc, file, payload.Size, func() { stall.Reset(bulkStall) })
 	}

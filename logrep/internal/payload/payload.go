@@ -25,6 +25,7 @@ import (
 const (
 	payloadVersion = 1
 	frameHeader    = 8
+	readBlock      = 16 << 10      // bytes that small frames share, to save allocations
 	maxFrame       = 1<<30 + 1<<20 // PostgreSQL makes no message larger than 1 GiB
 )
 
@@ -38,6 +39,7 @@ type Writer struct {
 	data   []byte
 	spill  SpillWriter
 	size   int64
+	follow following
 }
 
 func NewWriter(spills Spills, limit int) *Writer {
@@ -76,6 +78,7 @@ func (w *Writer) drain(limit int) error {
 	if err != nil {
 		return fmt.Errorf("spill file: %w", err)
 	}
+	w.follow.grew(w.spill.Name(), w.size)
 	return nil
 }
 
@@ -90,10 +93,12 @@ func (w *Writer) Finish(aborted []uint32, flags mtm.PayloadFlags) (mtm.Payload, 
 	if w.spill == nil {
 		return mtm.Payload{Data: slices.Clip(w.data), Size: w.size, Flags: flags}, nil
 	}
+	w.Follow(nil) // too late to begin
 	err := w.drain(0)
 	if err == nil {
 		err = w.spill.Commit()
 	}
+	w.follow.end(err == nil)
 	if err != nil {
 		return mtm.Payload{}, errors.Join(fmt.Errorf("spill file: %w", err), w.spill.Abort())
 	}
@@ -103,6 +108,7 @@ func (w *Writer) Finish(aborted []uint32, flags mtm.PayloadFlags) (mtm.Payload, 
 // Abort throws away what was written.
 func (w *Writer) Abort() error {
 	w.data = nil
+	w.follow.end(false)
 	if w.spill == nil {
 		return nil
 	}
@@ -120,7 +126,8 @@ type Reader struct {
 	data    []byte // inline: what is left
 	in      *bufio.Reader
 	file    io.Closer
-	left    int64 // of the spill file
+	left    int64  // of the spill file
+	block   []byte // allocated for the next frames of the spill file
 	aborted map[uint32]bool
 }
 
@@ -255,7 +262,11 @@ func (r *Reader) take(n int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: truncated", ErrPayload)
 	}
 	r.left -= int64(n)
-	b := make([]byte, n)
+	if n > len(r.block) {
+		r.block = make([]byte, max(n, readBlock))
+	}
+	b := r.block[:n:n]
+	r.block = r.block[n:]
 	if _, err := io.ReadFull(r.in, b); err != nil {
 		return nil, fmt.Errorf("spill file: %w", err)
 	}

@@ -1,0 +1,99 @@
+package ahead
+
+import (
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/dmq"
+	"mtm/logrep/apply"
+)
+
+// Core is the node's state machine, with its applier.
+type Core interface {
+	Status() *coordinator.Status // nil: the node is not part of a running cluster
+	ApplyAhead(apply.Growing) mtm.Follower
+}
+
+// Config is what a Service needs.
+type Config struct {
+	Timeout  time.Duration // apply_ahead_timeout; 0: this node neither sends nor applies ahead
+	Core     Core
+	Open     func(spill string) (io.ReadCloser, error) // also a file that still grows
+	Registry prometheus.Registerer
+}
+
+// Service sends this node's large transactions ahead, and has those of others applied. It is safe for concurrent use.
+type Service struct {
+	cfg      Config
+	queue    atomic.Pointer[dmq.Queue]
+	open     prometheus.Gauge
+	outcomes *prometheus.CounterVec
+}
+
+// New makes a Service, and registers its metrics. It starts no goroutine.
+func New(cfg Config) *Service {
+	svc := &Service{
+		cfg: cfg,
+		open: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "mtm_apply_ahead_open", Help: "Large transactions of other nodes that this node has begun to apply before their commit.",
+		}),
+		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "mtm_apply_ahead_total", Help: "Early starts on large transactions of other nodes, by outcome: adopted, or why the work was discarded.",
+		}, []string{"outcome"}),
+	}
+	for _, outcome := range apply.AheadOutcomes() { // so that they are listed from the start
+		svc.outcomes.WithLabelValues(string(outcome))
+	}
+	cfg.Registry.MustRegister(svc.open, svc.outcomes)
+	return svc
+}
+
+// Transport is for dmq.Config.Ahead.
+func (svc *Service) Transport() dmq.Ahead {
+	if svc.cfg.Timeout == 0 {
+		return dmq.Ahead{}
+	}
+	return dmq.Ahead{Open: svc.cfg.Open, Idle: svc.cfg.Timeout, Receive: svc.receive}
+}
+
+// Attach gives the queue of the running member.
+func (svc *Service) Attach(q *dmq.Queue) { svc.queue.Store(q) }
+
+// Send is for logrep.Config.Follow: it sends a spill file to the other members as it grows.
+func (svc *Service) Send(spill string) mtm.Follower {
+	q, s := svc.queue.Load(), svc.cfg.Core.Status()
+	if q == nil || s == nil || s.Status != mtm.StatusOnline {
+		return nil
+	}
+	return q.SendAhead(s.Generation.Members, spill)
+}
+
+// receive makes an early start on a spill file that origin fills.
+func (svc *Service) receive(origin mtm.NodeID, spill string) mtm.Follower {
+	began := svc.cfg.Core.Status()
+	if !commitsWith(began, origin) {
+		return nil
+	}
+	svc.open.Inc()
+	return svc.cfg.Core.ApplyAhead(apply.Growing{
+		Origin: origin, Gen: began.Generation.Num, Spill: spill, Open: svc.cfg.Open, Idle: svc.cfg.Timeout,
+		Valid: func() bool {
+			s := svc.cfg.Core.Status()
+			return commitsWith(s, origin) && s.Generation.Num == began.Generation.Num
+		},
+		Done: func(outcome apply.AheadOutcome) {
+			svc.open.Dec()
+			svc.outcomes.WithLabelValues(string(outcome)).Inc()
+		},
+	})
+}
+
+// commitsWith reports whether the node of s is online, and origin a member that it reaches.
+func commitsWith(s *coordinator.Status, origin mtm.NodeID) bool {
+	return s != nil && s.Status == mtm.StatusOnline && s.Generation.Members.Intersect(s.Connected).Has(origin)
+}

@@ -1,0 +1,131 @@
+package payload
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+)
+
+// PrefixReader reads the rows at the start of a payload that is still being written. It stops before any frame that is no
+// relation, insert, update or delete; Rest reads on from there when the payload is complete.
+type PrefixReader struct {
+	file    io.Reader
+	read    int64  // bytes taken from file
+	buf     []byte // the last of them, not passed yet
+	skipped map[uint32]bool
+	newest  uint32 // the youngest subtransaction of a frame that was returned; 0: none
+}
+
+// What stops a PrefixReader.
+var (
+	ErrIncomplete = errors.New("the next frame is not written yet")
+	ErrNoRow      = errors.New("the next frame is no row")
+	ErrTakenBack  = errors.New("rows that were read may have been rolled back to a savepoint")
+)
+
+const prefixBuffer = 64 << 10
+
+// NewPrefixReader reads file, which is at its start.
+func NewPrefixReader(file io.Reader) *PrefixReader {
+	return &PrefixReader{file: file, skipped: map[uint32]bool{}}
+}
+
+// Next is the next frame that counts within the first size bytes of the file. The frame stays valid.
+func (r *PrefixReader) Next(size int64) (Frame, error) {
+	if r.offset() == 0 {
+		if err := r.fill(1, size); err != nil {
+			return Frame{}, err
+		}
+		if r.buf[0] != payloadVersion {
+			return Frame{}, fmt.Errorf("%w: version %d", ErrPayload, r.buf[0])
+		}
+		r.buf = r.buf[1:]
+	}
+	for {
+		if err := r.fill(frameHeader+1, size); err != nil {
+			return Frame{}, err
+		}
+		n, subxid, kind := binary.BigEndian.Uint32(r.buf), binary.BigEndian.Uint32(r.buf[4:]), r.buf[frameHeader]
+		switch {
+		case n > maxFrame:
+			return Frame{}, fmt.Errorf("%w: a frame of %d bytes", ErrPayload, n)
+		case n == 0 || kind != 'R' && kind != 'I' && kind != 'U' && kind != 'D':
+			return Frame{}, ErrNoRow
+		}
+		end := frameHeader + int(n)
+		if err := r.fill(end, size); err != nil {
+			return Frame{}, err
+		}
+		f := Frame{Kind: kind, Body: r.buf[frameHeader+1 : end : end]}
+		r.buf = r.buf[end:]
+		switch {
+		case subxid == 0 || kind == 'R':
+		case r.skipped[subxid]:
+			continue
+		case r.isNew(subxid):
+			r.newest = subxid
+		}
+		return f, nil
+	}
+}
+
+// offset is that of the next frame.
+func (r *PrefixReader) offset() int64 { return r.read - int64(len(r.buf)) }
+
+// fill makes n bytes available. It takes a new buffer, because frames refer to the former.
+func (r *PrefixReader) fill(n int, size int64) error {
+	if len(r.buf) >= n {
+		return nil
+	}
+	left := size - r.offset()
+	if left < int64(n) {
+		return ErrIncomplete
+	}
+	buf := make([]byte, min(left, int64(max(n, prefixBuffer))))
+	got, err := io.ReadFull(r.file, buf[copy(buf, r.buf):])
+	if err != nil {
+		return fmt.Errorf("spill file: %w", err)
+	}
+	r.buf, r.read = buf, r.read+int64(got)
+	return nil
+}
+
+// isNew reports whether subxid is younger than every frame that was returned, and so has none of them. Transaction ids wrap around.
+func (r *PrefixReader) isNew(subxid uint32) bool { return r.newest == 0 || int32(subxid-r.newest) > 0 }
+
+// RollBack skips the frames of a subtransaction from now on. The error is ErrTakenBack if that may be too late.
+func (r *PrefixReader) RollBack(subxid uint32) error {
+	if !r.skipped[subxid] && !r.isNew(subxid) {
+		return ErrTakenBack
+	}
+	r.skipped[subxid] = true
+	return nil
+}
+
+// Rest reads the frames that r has not passed. file is r's own, complete and opened anew; on an error the caller closes it.
+// It fails unless the frames that r returned are exactly those that the payload's own list of rollbacks lets count.
+func (r *PrefixReader) Rest(file io.ReadSeekCloser) (*Reader, error) {
+	rest, err := OpenSpill(file)
+	if err != nil {
+		return nil, err
+	}
+	for subxid := range r.skipped {
+		if !rest.aborted[subxid] {
+			return nil, fmt.Errorf("%w: subtransaction %d was not rolled back", ErrPayload, subxid)
+		}
+	}
+	for subxid := range rest.aborted {
+		if err := r.RollBack(subxid); err != nil {
+			return nil, err
+		}
+	}
+	at := max(r.offset(), 1)
+	if rest.left -= at - 1; rest.left < 4 {
+		return nil, fmt.Errorf("%w: truncated", ErrPayload)
+	}
+	if _, err := file.Seek(at, io.SeekStart); err != nil {
+		return nil, fmt.Errorf("spill file: %w", err)
+	}
+	return rest, nil
+}
