@@ -76,7 +76,7 @@ var levels = map[string]int{
 
 	"cmd/mtmd/internal/config": 0, "cmd/mtmd/internal/fault": 0, "cmd/mtmd/internal/localpg": 0, "cmd/mtmd/internal/logkey": 0,
 	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/events": 0, "cmd/mtmd/internal/store": 0,
-	"cmd/mtmd/internal/statuspage": 0, "cmd/mtmd/internal/threads": 0,
+	"cmd/mtmd/internal/statuspage": 0, "cmd/mtmd/internal/threads": 0, "cmd/mtmd/internal/ahead": 0,
 
 	"cmd/mtmd/internal/engine": 1, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
 	"cmd/mtmd/internal/settings": 1, "cmd/mtmd/internal/sessionview": 1, "cmd/mtmd/internal/program": 1,

@@ -60,6 +60,7 @@ type Config struct {
 	Sink      Sink
 
 	Spills      Spills              // nil: large payloads are refused
+	Ahead       Ahead               // for payloads that are still being written
 	Incarnation uint64              // differs at each start of the process; 0: chosen at random
 	Mark        func() Mark         // of this node, now; it must not block. nil: it has none
 	Marks       map[mtm.NodeID]Mark // of the peers, as PeerStats had them in an earlier life

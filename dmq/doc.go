@@ -1,7 +1,8 @@
 // Package dmq is the message queue between the nodes: gRPC streams over mutual TLS, one per direction and pair of nodes.
 //
 // Each node dials each other one. The stream A→B carries A's messages and heartbeats; B's acknowledgements come back on
-// it. A payload that lies in a spill file travels on a connection of its own, so that nothing waits behind it.
+// it. A payload that lies in a spill file travels on a connection of its own, so that nothing waits behind it. It may set out
+// while it is still being written (Ahead).
 //
 // What the sink may rely on, for each peer:
 //

@@ -68,6 +68,7 @@ type link struct {
 	sent   int // of queue, on the present stream
 	bytes  int // of queue and large
 	large  largeQueue
+	ahead  aheadQueue
 	inSeq  uint64          // highest received from theirs
 	inBulk map[uint64]bool // large payloads of theirs: false: arriving, true: delivered
 
@@ -90,7 +91,7 @@ func newLink(cfg *Config, node mtm.NodeID, addr string, r *rest) *link {
 	l := &link{cfg: cfg, node: node, addr: addr, rest: r, box: newInbox(cfg.MaxQueueBytes), wake: make(chan struct{}, 1),
 		call: make(chan struct{}, 1), bulk: make(chan struct{}, bulkTransfers), mine: end{cfg.Incarnation, 1}, changed: make(chan struct{}), first: 1, mark: cfg.Marks[node]}
 	l.large.reset()
-	l.inBulk = map[uint64]bool{}
+	l.inBulk, l.ahead = map[uint64]bool{}, newAheadQueue()
 	return l
 }
 

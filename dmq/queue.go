@@ -131,6 +131,7 @@ func (q *Queue) Run(ctx context.Context) error {
 func (q *Queue) start(ctx context.Context, g *errgroup.Group, l *link) {
 	g.Go(func() error { return l.run(ctx) })
 	g.Go(func() error { l.box.deliver(ctx, l.node, q.cfg.Sink); return nil })
+	g.Go(func() error { return l.runAhead(ctx) })
 	for range bulkTransfers {
 		g.Go(func() error { return l.runBulk(ctx) })
 	}
@@ -149,6 +150,7 @@ func (q *Queue) newServer() *grpc.Server {
 			MaxConnectionIdle: 10 * time.Second, Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)
 	mtmpb.RegisterPeerServer(s, &server{q: q})
+	mtmpb.RegisterAheadServer(s, aheadServer{q: q})
 	if q.cfg.Register != nil {
 		q.cfg.Register(s)
 	}

@@ -50,6 +50,10 @@ type Config struct {
 	// fails when a transaction waits for a slot that is gone.
 	SlotLost func(cause error)
 
+	// Follow is told of the spill file of a large transaction of this node that may still run, and its result how the file grows. It must
+	// not block. It may be nil, or return nil.
+	Follow func(spill string) mtm.Follower
+
 	// Ending is called before a connection is closed, and may wait a little, so that not all end at once; nil: nothing is.
 	Ending func()
 }
@@ -78,6 +82,7 @@ func (c Config) inner() postgres.Config {
 		Certify:         c.Certify,
 		AbortSession:    c.AbortSession,
 		SlotLost:        c.SlotLost,
+		Follow:          c.Follow,
 		Ending:          c.Ending,
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/cmd/mtmd/internal/admin"
+	"mtm/cmd/mtmd/internal/ahead"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/drain"
 	"mtm/cmd/mtmd/internal/engine"
@@ -59,6 +60,7 @@ type daemon struct {
 	blocks   *seqalloc.Blocks
 	quorum   *quorum.Service
 	reserve  *reserve.Service
+	ahead    *ahead.Service
 	indexes  *indexbuild.Service
 	repair   *repair.Service
 	reporter *reporting.Reporter
@@ -212,7 +214,7 @@ func (d *daemon) newQueue(cluster *store.Cluster, sink dmq.Sink) (*dmq.Queue, er
 	cfg := dmq.Config{
 		Node: d.cfg.NodeID, Cluster: d.cfg.Cluster, Listener: l, Peers: map[mtm.NodeID]string{}, ServerTLS: server,
 		ClientTLS: client, Sink: sink, Direct: true, Spills: d.journal.Spills(), Marks: last, Register: d.register, Logger: d.log,
-		HeartbeatInterval: d.cfg.HeartbeatSend, RecvTimeout: d.cfg.HeartbeatRecv, Waits: cluster == nil,
+		HeartbeatInterval: d.cfg.HeartbeatSend, RecvTimeout: d.cfg.HeartbeatRecv, Waits: cluster == nil, Ahead: d.ahead.Transport(),
 	}
 	if cluster != nil {
 		cfg.Mark = func() dmq.Mark { return dmq.Mark{ID: cluster.Member, Record: d.journal.Durable()} }

@@ -14,6 +14,7 @@ import (
 	"mtm/cert"
 	"mtm/cmd/mtmctl/overview"
 	"mtm/cmd/mtmd/internal/admin"
+	"mtm/cmd/mtmd/internal/ahead"
 	"mtm/cmd/mtmd/internal/analyze"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/drain"
@@ -66,6 +67,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: incidents.Record, Log: log,
 	})
+	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log})
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
@@ -169,6 +171,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		return err
 	}
 	d.reporter.Attach(member.Queue)
+	d.ahead.Attach(member.Queue)
 	roster, marks = d.members.Attach(cluster, member.Queue), pgmonitor.NewMarks(d.journal, member.Queue.Stats, d.log)
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range slices.Concat(
@@ -198,7 +201,7 @@ func (d *daemon) logrepConfig() logrep.Config {
 	return logrep.Config{
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
 		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Genuine: d.tokens.genuine, Ending: d.pg.End,
-		Revival: &d.revival,
+		Revival: &d.revival, Follow: d.ahead.Send,
 	}
 }
 

@@ -253,6 +253,7 @@ func (j *Journal) Close() error {
 
 // release gives back what the operating system lent.
 func (j *Journal) release() error {
+	j.spills.wait()
 	var all []error
 	if j.tail != nil {
 		all = append(all, j.tail.Close())

@@ -46,6 +46,7 @@ type Applier struct {
 
 	abandoned map[mtm.GID]*executor.FrozenError // a frozen backend may still prepare them
 	reserved  []*Reservation                    // queued and held
+	ahead     earlyStarts
 }
 
 // applyJob is one Apply.
@@ -58,6 +59,7 @@ type applyJob struct {
 	blocker atomic.Pointer[executor.FrozenError] // cancelled because it waits for a lock of this process
 
 	reservation *Reservation              // not nil: the job is no transaction, but to hold this
+	ahead       *earlyStart               // not nil: the job is no transaction, but to run this
 	insists     bool                      // see Insist
 	refusal     atomic.Pointer[mtm.Error] // cancelled because it lost against a session
 
@@ -84,6 +86,7 @@ func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
 		cfg: cfg.WithDefaults(), sink: sink, more: make(chan struct{}, 1), look: make(chan struct{}, 1), cancels: make(chan cancelOrder),
 		jobs: map[mtm.GID]*applyJob{}, running: map[*applyWorker]*applyJob{},
 		dog: executor.NewWatchdog(cfg.WithDefaults()), abandoned: map[mtm.GID]*executor.FrozenError{},
+		ahead: earlyStarts{look: make(chan struct{}, 1)},
 	}
 }
 
@@ -100,7 +103,7 @@ func (a *Applier) enqueue(gid mtm.GID, age uint64, p mtm.Payload, insists bool) 
 	job := &applyJob{Job: executor.Job{GID: gid, Payload: p}, age: age, insists: insists, queued: time.Now()}
 	a.jobs[gid] = job
 	others := a.cfg.Catalog.Rivals.Enter(gid, p)
-	if !a.handOver(job) {
+	if !a.adopt(job) && !a.handOver(job) {
 		a.queue = append(a.queue, job)
 	}
 	a.dispatch()
@@ -169,6 +172,7 @@ func (a *Applier) Run(ctx context.Context) error {
 	defer a.late.Wait()
 	g.Go(func() error { return a.dog.Run(ctx) })
 	g.Go(func() error { return a.monitor(ctx) })
+	g.Go(func() error { return a.watchAhead(ctx) })
 	g.Go(func() error {
 		var later <-chan time.Time
 		for {

@@ -36,6 +36,11 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 			job = a.next(ctx, w)
 			continue
 		}
+		if job.ahead != nil {
+			s = a.startEarly(ctx, w, s, job.ahead)
+			job = a.next(ctx, w)
+			continue
+		}
 		attempt := a.attempt
 		if job.reservation != nil {
 			attempt = a.attemptReserved

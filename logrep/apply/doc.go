@@ -1,6 +1,7 @@
 // Package apply runs the transactions of other nodes in this node's PostgreSQL. Create its parts through [mtm/logrep].
 //
 //   - Applier runs payloads in a pool of workers, and prepares each under its GID. Its lock monitor finds what blocks a worker.
+//   - Applier.Ahead begins a large payload before it is complete; the Apply of that payload adopts the work (ahead.go).
 //   - Finisher runs COMMIT PREPARED and ROLLBACK PREPARED until PostgreSQL has them.
 //
 // Invariants: Applied comes exactly once for each Apply. It reports success only if PostgreSQL holds the prepared transaction durably,

@@ -84,6 +84,9 @@ func (a *Applier) Reservations() map[uint32]mtm.LockOwner {
 // Lock waits until the tables are locked, as step number step; that step and later ones are released first. The error is 55P03 if nowait
 // is set and a lock is taken, or 40P01. Without an error nothing may be locked: ctx or the reservation has ended, or a table is missing.
 func (r *Reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error {
+	if nowait { // the transaction's own early start must not refuse it
+		r.applier.clearAhead()
+	}
 	o := reserveOrder{step: step, tables: tables, nowait: nowait, withdrawn: ctx.Done(), done: make(chan *mtm.Error, 1)}
 	select {
 	case r.orders <- o:

@@ -146,6 +146,7 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 		if t := s.current(); t != nil {
 			t.origin = t.origin || ownOrigin(&s.cfg, m.Name)
 			t.imported = true
+			t.out.Follow(nil)
 			if t.origin && s.chunk != nil { // nobody wants its content
 				err, t.out = t.abort(), nil
 			}
@@ -185,6 +186,7 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 		if s.streams[m.XID] == nil {
 			s.streams[m.XID] = newCapturedTxn(payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax))
 			s.streams[m.XID].messages.top = m.XID
+			s.streams[m.XID].out.Follow(s.cfg.Follow)
 		}
 		s.chunk = s.streams[m.XID]
 		s.at = decoding{xid: m.XID, txn: s.chunk}

@@ -217,6 +217,7 @@ func (t *capturedTxn) rollbackTo(subxid uint32) {
 	t.coverage.rollbackTo(subxid)
 	t.announced = slices.DeleteFunc(t.announced, func(a announcement) bool { return a.subxid == subxid })
 	t.aborted = append(t.aborted, subxid)
+	t.out.RolledBack(subxid)
 }
 
 func (t *capturedTxn) finish() (mtm.Payload, error) {

@@ -68,14 +68,14 @@ func (s *Session) Apply(job *Job) error {
 	}
 	s.stale = false
 	defer s.cfg.Catalog.Applying()()
-	in, err := payload.Open(job.Payload, s.cfg.Spills)
+	t := &applyTxn{Session: s, job: job, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}}
+	t.fk = &fkChecks{seen: map[string]bool{}}
+	t.checked = job.Payload.Spill == "" && len(job.Payload.Data) <= checkedBytes && !job.Payload.Has(mtm.PayloadDDL)
+	in, err := t.open()
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	t := &applyTxn{Session: s, job: job, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}}
-	t.fk = &fkChecks{seen: map[string]bool{}}
-	t.checked = job.Payload.Spill == "" && len(job.Payload.Data) <= checkedBytes && !job.Payload.Has(mtm.PayloadDDL)
 	t.sendOnce("BEGIN", sentStmt{})
 	if err := t.frames(in); err != nil {
 		return errors.Join(err, t.stopCopy())
@@ -85,7 +85,7 @@ func (s *Session) Apply(job *Job) error {
 }
 
 // frames applies all of the payload and prepares it.
-func (t *applyTxn) frames(in *payload.Reader) error {
+func (t *applyTxn) frames(in frameReader) error {
 	for {
 		f, err := in.Next()
 		if err == io.EOF {

@@ -11,6 +11,7 @@ import (
 type Job struct {
 	GID       mtm.GID
 	Payload   mtm.Payload
+	Source    Source // not nil: the payload is still being written, and this gives its rows
 	Cancelled atomic.Bool
 	Preparing bool // PREPARE TRANSACTION was sent; only the worker looks
 	User      bool // … of what a user prepared; only the worker looks

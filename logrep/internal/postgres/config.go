@@ -43,6 +43,7 @@ type Config struct {
 	Certify         func(gid mtm.GID, access mtm.Access) *mtm.Error
 	AbortSession    func(pid uint32, cause *mtm.Error) bool
 	SlotLost        func(cause error)
+	Follow          func(spill string) mtm.Follower
 	Ending          func()
 }
 

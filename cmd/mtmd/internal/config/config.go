@@ -66,6 +66,7 @@ type Commits struct {
 	ResolveTimeout time.Duration
 	LogMinCommit   time.Duration
 	OneRoundTrip   bool
+	ApplyAhead     time.Duration
 }
 
 // setting describes one key: its default and what it means. The type of the default is the type of the flag.
@@ -107,6 +108,7 @@ var settings = []setting{
 	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
 	{"one_round_trip", true, "with two or three nodes, decide commits after one round trip; false: after two, but a node that is cut off can abort more of them by itself"},
 	{"max_workers", 100, "maximum number of connections that apply the other nodes' transactions"},
+	{"apply_ahead_timeout", 30 * time.Second, "how long the other nodes keep what they have applied of a large transaction that writes nothing more; 0s: apply only at commit"},
 	{"journal_retention", "16GB", "how much of the journal is kept for offline nodes: kB, MB, GB or TB"},
 	{"journal_retention_time", 24 * time.Hour, "how long the journal is kept for offline nodes"},
 	{"retry_autocommit", 5, "maximum number of retries of an autocommit statement aborted by a conflict"},
@@ -195,7 +197,7 @@ func readConfig(v *viper.Viper) (Config, error) {
 		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), MaxWorkers: v.GetInt("max_workers"),
 		Commits: Commits{
 			PermitTimeout: v.GetDuration("permit_timeout"), ResolveTimeout: v.GetDuration("resolve_timeout"),
-			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"),
+			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"), ApplyAhead: v.GetDuration("apply_ahead_timeout"),
 		},
 		DrainOnStop: v.GetDuration("drain_on_stop"),
 		RetryAuto:   v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
@@ -290,6 +292,9 @@ func (c Config) check() error {
 	}
 	if c.RetentionTime <= 0 {
 		return fmt.Errorf("setting journal_retention_time is %v: it must be above 0", c.RetentionTime)
+	}
+	if c.ApplyAhead < 0 {
+		return fmt.Errorf("setting apply_ahead_timeout: %v is below 0", c.ApplyAhead)
 	}
 	if c.DrainOnStop < 0 {
 		return fmt.Errorf("setting drain_on_stop: %v is below 0", c.DrainOnStop)
