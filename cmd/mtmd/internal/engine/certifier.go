@@ -103,6 +103,10 @@ func (c *certifier) observe(action coordinator.Action) {
 			defer c.mu.Unlock()
 			c.ages[x.GID] = x.Age
 		}
+	case coordinator.FinishGroup: // parts that an earlier incarnation left prepared are known here
+		for _, gid := range x.Parts {
+			c.observe(coordinator.Finish{GID: gid, Commit: true})
+		}
 	case coordinator.Finish:
 		c.mu.Lock()
 		defer c.mu.Unlock()
