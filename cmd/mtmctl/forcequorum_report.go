@@ -44,7 +44,7 @@ type doubtfulTxn struct {
 var verdictReasons = map[coordinator.Reason]string{
 	coordinator.ReasonKnown:       "a kept node knows the outcome",
 	coordinator.ReasonNeverAgreed: "it cannot have committed anywhere",
-	coordinator.ReasonAccepted:    "a kept node had accepted this outcome; the lost nodes may have decided otherwise",
+	coordinator.ReasonAccepted:    "a kept node had accepted or voted for this outcome; the lost nodes may have told its client otherwise",
 	coordinator.ReasonNotAccepted: "no kept node had accepted a commit; the lost nodes may have committed it",
 }
 
