@@ -7,8 +7,11 @@ type TableFacts struct {
 	Owner       string        `json:"owner"`      // empty: a superuser
 	Code        bool          `json:"code"`       // a change of a row may run what somebody wrote
 
-	Fires bool              `json:"fires"` // it has triggers that fire in a session that replicates
-	Types map[string]string `json:"types"` // of its columns, quoted, without modifiers
+	Fires bool                  `json:"fires"` // it has triggers that fire in a session that replicates
+	Types map[string]ColumnType `json:"types"` // by column
+
+	Key        []string `json:"key"`        // columns of the replica identity's index, or else of the primary key, in the index's order
+	Referenced bool     `json:"referenced"` // by a foreign key
 
 	Generated []string `json:"generated"` // columns
 	Identity  []string `json:"identity"`  // columns that are GENERATED ALWAYS AS IDENTITY
@@ -16,6 +19,13 @@ type TableFacts struct {
 	Equal   map[string]IndexEquality `json:"equal"` // by column
 	Checks  CheckKind                `json:"checks"`
 	Replays bool                     `json:"replays"` // a user's trigger or rule would fire again here
+}
+
+// ColumnType is the type of a column on this node.
+type ColumnType struct {
+	Name  string `json:"name"` // quoted, without modifiers
+	OID   uint32 `json:"oid"`
+	Array uint32 `json:"array"` // OID of its array type; 0: it has none whose elements commas separate
 }
 
 // ForeignKey is one that a table's rows must fulfil.

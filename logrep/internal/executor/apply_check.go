@@ -3,6 +3,7 @@ package executor
 import (
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -50,9 +51,15 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
   'code', ` + codeSQL + `,
   'fires', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R')
       AND t.tgfoid <> 'pg_catalog.unique_key_recheck'::pg_catalog.regproc),
-  'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.format('%I.%I', n.nspname, y.typname)) FROM pg_catalog.pg_attribute a
+  'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.json_build_object('name', pg_catalog.format('%I.%I', n.nspname, y.typname),
+        'oid', y.oid::pg_catalog.int8, 'array', CASE y.typdelim WHEN ',' THEN y.typarray::pg_catalog.int8 ELSE 0 END)) FROM pg_catalog.pg_attribute a
       JOIN pg_catalog.pg_type y ON y.oid = a.atttypid JOIN pg_catalog.pg_namespace n ON n.oid = y.typnamespace
       WHERE a.attrelid = r.oid AND a.attnum > 0),
+  'key', (SELECT pg_catalog.json_agg(a.attname ORDER BY k.n) FROM (SELECT x.indkey, x.indnkeyatts FROM pg_catalog.pg_index x
+        WHERE x.indrelid = r.oid AND (x.indisreplident OR x.indisprimary) AND x.indisvalid AND x.indimmediate ORDER BY x.indisreplident DESC LIMIT 1) x
+      CROSS JOIN pg_catalog.unnest(x.indkey::pg_catalog.int2[]) WITH ORDINALITY k (attnum, n)
+      JOIN pg_catalog.pg_attribute a ON a.attrelid = r.oid AND a.attnum = k.attnum WHERE k.n <= x.indnkeyatts),
+  'referenced', EXISTS (SELECT FROM pg_catalog.pg_constraint c WHERE c.confrelid = r.oid),
   'equal', ` + equalSQL + `, 'checks', ` + checksSQL + `, 'replays', ` + replaysSQL + `,
   'identity', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attidentity = 'a'),
   'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> ''))
@@ -129,7 +136,7 @@ type fkChecks struct {
 }
 
 const (
-	fkSingles = 8    // so many are checked one by one, in the write that prepares
+	fkSingles = 64   // so many are checked one by one, in the write that prepares
 	FkMost    = 4096 // so many are held back; then they are checked, and those kept that have no parent yet
 )
 
@@ -157,10 +164,14 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		if err != nil {
 			return err
 		}
+		if !reflect.DeepEqual(rel.facts, facts) {
+			rel.stmts = map[string]*applyStmt{}
+		}
 		rel.facts, rel.state = facts, t.state
 		rel.leaveOut(facts.Generated)
 		rel.compareBy(facts.Equal)
 		rel.numberBy(facts.Identity)
+		rel.finder = rel.newFinder()
 		rel.fks = rel.fks[:0]
 		for _, fk := range facts.ForeignKeys {
 			if index := rel.columnsOf(fk); index != nil {
@@ -298,11 +309,14 @@ func (f relFK) values(row pgoutput.Tuple, set []byte) ([][]byte, bool) {
 	return values, changed
 }
 
-// fkFull reports whether references should be checked before more come.
-func (t *applyTxn) fkFull() bool { return t.fk != nil && len(t.fk.todo) >= FkMost }
-
-// checkSoFar checks what was noted; what has no parent yet is kept.
-func (t *applyTxn) checkSoFar() error {
+// checkIfFull checks what was noted, if that is much; what has no parent yet is kept.
+func (t *applyTxn) checkIfFull() error {
+	if t.fk == nil || len(t.fk.todo) < FkMost {
+		return nil
+	}
+	if err := t.endHeld(); err != nil {
+		return err
+	}
 	missing, err := t.missingParents(t.fk.todo)
 	t.fk.open = append(t.fk.open, missing...)
 	t.fk.todo, t.fk.seen = nil, map[string]bool{}

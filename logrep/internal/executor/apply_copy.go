@@ -1,120 +1,57 @@
 package executor
 
 import (
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
-
-	"mtm/logrep/internal/postgres"
 )
 
-// startCopy opens a COPY and gives it what was held back.
-func (t *applyTxn) startCopy() error {
-	rel, err := t.rel(t.runRel)
-	if err != nil {
-		return err
-	}
-	if !rel.byCopy() || t.guarded(rel) {
-		return t.endRun()
-	}
-	if err := t.drain(); err != nil {
-		return err
-	}
-	t.fe.SendQuery(&pgproto3.Query{String: rel.copySQL()})
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	if err := t.copyAnswer(rel); err != nil {
-		return err
-	}
-	t.copying = true
-	for _, body := range t.run {
-		if err := t.copyRow(body); err != nil {
-			return err
-		}
-	}
-	t.run, t.runBytes = nil, 0
-	return nil
-}
+// copyFrom is how many INSERTs into one table are worth a COPY.
+const copyFrom = 50
 
-// copyAnswer waits until PostgreSQL takes rows, or says why not.
-func (t *applyTxn) copyAnswer(rel *applyRel) error {
-	for {
-		msg, err := postgres.Receive(t.Conn)
+// insertAll sends INSERTs of one table: by COPY, as a set, or one by one.
+func (t *applyTxn) insertAll(rel *applyRel, bodies [][]byte) error {
+	switch {
+	case len(bodies) >= copyFrom && rel.byCopy() && !t.guarded(rel):
+		return t.copyRows(rel, bodies)
+	case t.worthArrays(rel, len(bodies)) && t.insertsSet(rel, bodies):
+		return t.insertSet(rel, bodies)
+	}
+	for _, body := range bodies {
+		row, err := t.parseRow(rel, body)
 		if err != nil {
-			return &BrokenError{err}
+			return err
 		}
-		switch msg := msg.(type) {
-		case *pgproto3.CopyInResponse:
-			return nil
-		case *pgproto3.ErrorResponse:
-			err := &stmtError{rel: rel, err: pgconn.ErrorResponseToPgError(msg)}
-			if e, broken := t.SimpleAnswer().(*BrokenError); broken { // reads up to ReadyForQuery
-				return e
-			}
+		if err := t.insertRow(rel, row); err != nil {
 			return err
 		}
 	}
-}
-
-func (t *applyTxn) copyRow(body []byte) error {
-	_, row, err := t.parseInsert(body)
-	if err != nil {
-		return err
-	}
-	if t.copyBuf, err = appendCopyRow(t.copyBuf, row); err != nil {
-		return err
-	}
-	if len(t.copyBuf) < batchBytes {
-		return nil
-	}
-	return t.copyWrite()
-}
-
-func (t *applyTxn) copyWrite() error {
-	if t.job.IsCancelled() {
-		return ErrCancelled
-	}
-	if len(t.copyBuf) == 0 {
-		return nil
-	}
-	t.fe.Send(&pgproto3.CopyData{Data: t.copyBuf})
-	t.copyBuf = t.copyBuf[:0]
-	return t.Flush()
-}
-
-// endCopy closes the COPY and learns what became of it.
-func (t *applyTxn) endCopy() error {
-	rel, err := t.rel(t.runRel)
-	if err != nil {
-		return err
-	}
-	if err := t.copyWrite(); err != nil {
-		return err
-	}
-	t.copying = false
-	t.fe.Send(&pgproto3.CopyDone{})
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	err = t.SimpleAnswer()
-	if st, ok := err.(*stmtError); ok {
-		st.rel = rel
-	}
-	return err
-}
-
-// stopCopy gives up a COPY that is open, so that the session can roll back. Its error is not news.
-func (t *applyTxn) stopCopy() error {
-	if !t.copying {
-		return nil
-	}
-	t.copying = false
-	t.fe.Send(&pgproto3.CopyFail{Message: "apply failed"})
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	if err, broken := t.SimpleAnswer().(*BrokenError); broken {
-		return err
-	}
 	return nil
+}
+
+// copyRows loads rows of rel by COPY.
+func (t *applyTxn) copyRows(rel *applyRel, bodies [][]byte) error {
+	size := 0
+	for _, body := range bodies {
+		size += len(body)
+	}
+	buf := make([]byte, 0, size)
+	for _, body := range bodies {
+		row, err := t.parseRow(rel, body)
+		if err != nil {
+			return err
+		}
+		if buf, err = appendCopyRow(buf, row); err != nil {
+			return err
+		}
+	}
+	return t.sendCopy(rel, buf)
+}
+
+// sendCopy queues a whole COPY, with rows in its text format. It needs no round trip: in the extended protocol PostgreSQL skips
+// the rows if it refuses the COPY, or if an earlier statement has failed.
+func (s *Session) sendCopy(rel *applyRel, rows []byte) error {
+	s.queue(s.statement(rel.copySQL()), nil, sentStmt{rel: rel})
+	s.fe.Send(&pgproto3.CopyData{Data: rows})
+	s.fe.Send(&pgproto3.CopyDone{})
+	s.bytes += len(rows)
+	return s.pace()
 }

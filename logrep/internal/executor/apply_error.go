@@ -27,6 +27,7 @@ type (
 		rel *applyRel           // nil: not about one table
 		fk  *catalog.ForeignKey // it was the check of this one
 		err *pgconn.PgError
+		set setKind
 
 		replayed bool // it was the text of a DDL statement
 	}

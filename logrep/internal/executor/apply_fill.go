@@ -115,7 +115,10 @@ func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
 	if len(buf) == 0 {
 		return t.drain()
 	}
-	return t.copyAll(rel, buf)
+	if err := t.sendCopy(rel, buf); err != nil {
+		return err
+	}
+	return t.drain()
 }
 
 // fillMissing sets a value as PostgreSQL keeps it, in the catalog. The default may have given NULL on one node only.

@@ -31,6 +31,7 @@ type Session struct {
 	sent   []sentStmt   // whose answers have not been read
 	syncs  int          // sent, their ReadyForQuery not read
 	bytes  int          // about what is buffered since the last write
+	unread int          // about what was written since answers were last read
 	status byte         // of the transaction, after simpleAnswer: I, T or E
 	stale  bool         // a statement prepared in an earlier transaction was used in this one
 
@@ -47,11 +48,13 @@ type sentStmt struct {
 	one  bool                // it must hit one row
 	rows int64               // it must hit so many; 0: any number
 	fk   *catalog.ForeignKey // it is this one's check
+	set  setKind
 }
 
 const (
 	batchBytes = 64 << 10 // of statements that go out in one write
-	batchStmts = 256      // sent before their answers are read
+	batchStmts = 1024     // sent before their answers are read
+	batchAhead = 4 << 20  // bytes, likewise
 	maxStmts   = 2000     // prepared on one connection; past it all are dropped
 )
 
@@ -143,9 +146,15 @@ func (s *Session) relation(body []byte) (*applyRel, uint32, error) {
 
 // send queues a statement, preparing it if it was not.
 func (s *Session) send(st *applyStmt, params [][]byte, note sentStmt) error {
+	s.queue(st, params, note)
+	return s.pace()
+}
+
+// queue is send without a write.
+func (s *Session) queue(st *applyStmt, params [][]byte, note sentStmt) {
 	name := ""
 	if s.tainted { // a name may not be ours any more
-		s.fe.SendParse(&pgproto3.Parse{Query: st.sql})
+		s.fe.SendParse(&pgproto3.Parse{Query: st.sql, ParameterOIDs: st.types})
 		s.bytes += len(st.sql)
 	} else {
 		name = s.named(st)
@@ -157,8 +166,12 @@ func (s *Session) send(st *applyStmt, params [][]byte, note sentStmt) error {
 	}
 	s.bytes += 32
 	s.sent = append(s.sent, note)
+}
+
+// pace writes what is queued if that is much, and bounds how late a failure is noticed.
+func (s *Session) pace() error {
 	switch {
-	case len(s.sent) >= batchStmts:
+	case len(s.sent) >= batchStmts, s.unread >= batchAhead:
 		return s.drain()
 	case s.bytes >= batchBytes:
 		return s.Flush() // PostgreSQL works meanwhile
@@ -171,7 +184,7 @@ func (s *Session) named(st *applyStmt) string {
 	if !st.parsed {
 		s.nstmt++
 		st.name = "mtm_" + strconv.Itoa(s.nstmt)
-		s.fe.SendParse(&pgproto3.Parse{Name: st.name, Query: st.sql})
+		s.fe.SendParse(&pgproto3.Parse{Name: st.name, Query: st.sql, ParameterOIDs: st.types})
 		st.parsed = true
 		s.bytes += len(st.sql)
 		s.fresh = append(s.fresh, st)
@@ -207,7 +220,7 @@ func (s *Session) SendQuery(sql string) { s.fe.SendQuery(&pgproto3.Query{String:
 func (s *Session) NextTransaction() { s.waived.nextTransaction() }
 
 func (s *Session) Flush() error {
-	s.bytes = 0
+	s.unread, s.bytes = s.unread+s.bytes, 0
 	if err := s.wire.flush(s.fe); err != nil {
 		return &BrokenError{err}
 	}
@@ -216,7 +229,7 @@ func (s *Session) Flush() error {
 
 // answers reads the answers to all that was sent, up to the first error.
 func (s *Session) answers() error {
-	defer func() { s.sent = s.sent[:0] }()
+	defer func() { s.sent, s.unread = s.sent[:0], 0 }()
 	for _, note := range s.sent {
 		if err := s.answer(note); err != nil {
 			return err
@@ -243,7 +256,7 @@ func (s *Session) answer(note sentStmt) error {
 		case *pgproto3.EmptyQueryResponse:
 			return nil
 		case *pgproto3.ErrorResponse:
-			return &stmtError{rel: note.rel, fk: note.fk, err: pgconn.ErrorResponseToPgError(msg)}
+			return &stmtError{rel: note.rel, fk: note.fk, set: note.set, err: pgconn.ErrorResponseToPgError(msg)}
 		}
 	}
 }

@@ -27,6 +27,8 @@ type applyRel struct {
 	facts *catalog.TableFacts
 	fks   []relFK
 
+	finder rowFinder
+
 	equal    map[string]catalog.IndexEquality // by column
 	identity []string                         // columns that are GENERATED ALWAYS AS IDENTITY
 }
@@ -34,6 +36,7 @@ type applyRel struct {
 // applyStmt is a statement that may have been prepared on the connection.
 type applyStmt struct {
 	name, sql string
+	types     []uint32 // of its first parameters; 0: PostgreSQL infers it
 	parsed    bool
 	old       bool // in an earlier transaction
 }
@@ -72,8 +75,12 @@ type rowChange struct {
 	set    []byte // per column: 's' set, '-' left alone; empty for a DELETE
 	where  []byte // per column: one of where…
 	params [][]byte
+	values int      // how many of params are new values; the others find the row
+	find   [][]byte // see findIn
 
-	renumbered bool // an identity column may have changed whose old value the payload does not have
+	byContent    bool // the payload has the whole old row
+	locksParents bool // see canLockParents
+	renumbered   bool // an identity column may have changed whose old value the payload does not have
 }
 
 // errNoIdentity is a change that cannot be traced to a row.
@@ -88,6 +95,7 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 		return fmt.Errorf("update of %s: %w", rel.name, pgoutput.ErrMalformed)
 	}
 	var assumed []int
+	c.set, c.params = make([]byte, 0, len(u.New)), make([][]byte, 0, len(u.New))
 	for i, v := range u.New {
 		identity := rel.isIdentity(i)
 		hasOld := u.OldKind == 'O' || u.OldKind == 'K' && rel.Columns[i].Key && identity
@@ -103,6 +111,7 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 			c.params = append(c.params, v.Data)
 		}
 	}
+	c.values = len(c.params)
 	if u.OldKind == 0 {
 		return c.identify('K', u.New, assumed...)
 	}
@@ -117,6 +126,7 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple, also ...int) error {
 	if len(old) != len(c.rel.Columns) {
 		return fmt.Errorf("change of %s: %w", c.rel.name, pgoutput.ErrMalformed)
 	}
+	c.byContent, c.where = kind == 'O', make([]byte, 0, len(old))
 	found := kind == 'O' && len(old) == 0 // rows without columns are all alike
 	for i, v := range old {
 		how := byte(whereNot)
@@ -157,9 +167,7 @@ var sameAsText = map[uint32]bool{
 
 // stmt finds or makes the statement for c. checked makes the statement itself fail unless it hits exactly one row.
 func (c *rowChange) stmt(checked bool) *applyStmt {
-	key := make([]byte, 0, 2+len(c.set)+len(c.where))
-	key = append(key, kindOf(c, checked))
-	key = append(append(key, c.set...), c.where...)
+	key := c.shape(checked)
 	if st := c.rel.stmts[string(key)]; st != nil {
 		return st
 	}
@@ -173,13 +181,36 @@ func (c *rowChange) stmt(checked bool) *applyStmt {
 		sql = "WITH " + with + " " + sql
 	}
 	st := &applyStmt{sql: sql}
+	for i, s := range c.set {
+		if s == 's' && c.locksParents { // WHERE, which is analyzed first, does not tell the types of a foreign key's values
+			var oid uint32
+			if c.rel.refers(i) {
+				oid = c.rel.facts.Types[c.rel.Columns[i].Name].OID
+			}
+			st.types = append(st.types, oid)
+		}
+	}
 	c.rel.stmts[string(key)] = st
 	return st
 }
 
+// shape is the same for changes that have the same statement.
+func (c *rowChange) shape(checked bool) []byte {
+	key := make([]byte, 0, 2+len(c.set)+len(c.where))
+	key = append(key, kindOf(c, checked))
+	key = append(append(key, c.set...), c.where...)
+	if c.locksParents {
+		key = append(key, 'p')
+	}
+	return key
+}
+
 // check makes a statement fail unless it hits exactly one row.
-func check(sql string) string {
-	return "u AS (" + sql + " RETURNING 1) SELECT CASE pg_catalog.count(*) WHEN 1 THEN 1 ELSE ('" + wrongCount +
+func check(sql string) string { return checkCount(sql, "1") }
+
+// checkCount makes a statement fail unless it hits as many rows as the expression says.
+func checkCount(sql, rows string) string {
+	return "u AS (" + sql + " RETURNING 1) SELECT CASE pg_catalog.count(*) WHEN " + rows + " THEN 1 ELSE ('" + wrongCount +
 		"' || pg_catalog.count(*))::pg_catalog.int4 END FROM u"
 }
 
@@ -202,10 +233,12 @@ func kindOf(c *rowChange, checked bool) byte {
 func (c *rowChange) sql() (with, sql string) {
 	n := 0
 	var set []string
+	values := map[int]string{}
 	for i, s := range c.set {
 		if s == 's' {
 			n++
-			set = append(set, postgres.QuoteIdent(c.rel.Columns[i].Name)+" = "+c.rel.param(i, n))
+			values[i] = c.rel.param(i, n)
+			set = append(set, postgres.QuoteIdent(c.rel.Columns[i].Name)+" = "+values[i])
 		}
 	}
 	where := c.whereSQL(n)
@@ -216,6 +249,9 @@ func (c *rowChange) sql() (with, sql string) {
 		return "", "UPDATE ONLY " + c.rel.name + " SET " + c.touch() + " WHERE " + where
 	case len(set) == 0 || c.setsIdentity():
 		return c.reinsertSQL(where)
+	case c.locksParents:
+		return "", "UPDATE ONLY " + c.rel.name + " t SET " + strings.Join(set, ", ") + " WHERE " + where + " AND " +
+			strings.Join(c.rel.parentLocks(values), " AND ")
 	}
 	return "", "UPDATE ONLY " + c.rel.name + " SET " + strings.Join(set, ", ") + " WHERE " + where
 }

@@ -54,11 +54,14 @@ type suspensions struct {
 	bounds  map[string]bool // its partition bounds are
 
 	renumbered map[string]bool // see mayBeRenumbered
+	referring  map[string]bool // see mayLackParent
+	singly     map[string]bool // see setFailed
 }
 
 func newSuspensions() suspensions {
 	return suspensions{
 		cached: map[string]bool{}, relied: map[string]bool{}, domains: map[string]bool{}, bounds: map[string]bool{}, renumbered: map[string]bool{},
+		referring: map[string]bool{}, singly: map[string]bool{},
 	}
 }
 
@@ -69,6 +72,8 @@ func (s *suspensions) nextTransaction() {
 	clear(s.domains)
 	clear(s.bounds)
 	clear(s.renumbered)
+	clear(s.referring)
+	clear(s.singly)
 }
 
 // suspend keeps rel's triggers, rules and checks from running, as far as is needed, until resume.

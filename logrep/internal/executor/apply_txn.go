@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -25,23 +24,13 @@ type applyTxn struct {
 	known   map[uint32][]byte    // the relation messages they came from
 	checked bool
 
-	run      [][]byte // consecutive INSERTs into runRel, not sent yet
-	runRel   uint32
-	runBytes int
-	copying  bool   // they go by COPY: it is open
-	copyBuf  []byte // rows not written yet
-
-	gone      []*rowChange // consecutive DELETEs by content, of one table, not sent yet
-	goneKeys  []string     // their rows
-	goneBytes int
-
 	skip   int // depth of DDL whose own row changes are not applied
 	replay ddlReplay
 
 	state    *catalog.State // what is known of tables
 	deferred bool           // SET CONSTRAINTS was sent
 	path     bool           // search_path is the usual one, not empty
-	gather   *Gather        // of recovery; nil: every change is sent by itself
+	gather   *Gather        // what is held back
 	fk       *fkChecks      // nil: foreign keys are not checked
 
 	runners map[string]string       // by role, see runner
@@ -53,11 +42,12 @@ type applyTxn struct {
 	undo  []string // statements that enable what it has disabled
 }
 
-const (
-	copyFrom     = 50      // consecutive INSERTs into one table that are worth a COPY
-	runMaxBytes  = 1 << 20 // of INSERTs held back to see whether there will be that many
-	checkedBytes = 32 << 10
-)
+// checkedBytes is the size up to which a payload's statements are checked.
+const checkedBytes = 256 << 10
+
+func (s *Session) newTxn(job *Job, gather *Gather) *applyTxn {
+	return &applyTxn{Session: s, job: job, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}, gather: gather}
+}
 
 // Apply runs the payload and prepares it.
 func (s *Session) Apply(job *Job) error {
@@ -68,7 +58,7 @@ func (s *Session) Apply(job *Job) error {
 	}
 	s.stale = false
 	defer s.cfg.Catalog.Applying()()
-	t := &applyTxn{Session: s, job: job, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}}
+	t := s.newTxn(job, newGather(gatherSets))
 	t.fk = &fkChecks{seen: map[string]bool{}}
 	t.checked = job.Payload.Spill == "" && len(job.Payload.Data) <= checkedBytes && !job.Payload.Has(mtm.PayloadDDL)
 	in, err := t.open()
@@ -78,7 +68,7 @@ func (s *Session) Apply(job *Job) error {
 	defer in.Close()
 	t.sendOnce("BEGIN", sentStmt{})
 	if err := t.frames(in); err != nil {
-		return errors.Join(err, t.stopCopy())
+		return err
 	}
 	s.settled()
 	return nil
@@ -135,11 +125,6 @@ func (t *applyTxn) frame(f payload.Frame) error {
 	if t.skip > 0 && f.Kind != 'M' && f.Kind != 'R' || t.fk == nil && f.IsFootprint() { // recovery has no t.fk, and takes no such locks
 		return nil
 	}
-	if f.Kind != 'D' && len(t.gone) > 0 {
-		if err := t.endGone(); err != nil {
-			return err
-		}
-	}
 	if f.Kind == 'I' {
 		return t.insert(f.Body)
 	}
@@ -151,18 +136,17 @@ func (t *applyTxn) frame(f payload.Frame) error {
 		if t.rels[id] == rel {
 			return nil
 		}
-		if err := t.endRun(); err != nil {
-			return err
+		if rel.quirk&quirkPath != 0 { // search_path may change, and with it who must write what is held
+			if err := t.endHeld(); err != nil {
+				return err
+			}
 		}
 		t.rels[id], t.known[id] = rel, f.Body
 		t.findPath(rel)
 		return nil
 	}
-	if err := t.endRun(); err != nil {
-		return err
-	}
 	if f.Kind != 'U' && f.Kind != 'D' {
-		if err := t.gather.flush(); err != nil {
+		if err := t.endHeld(); err != nil {
 			return err
 		}
 	}
@@ -217,14 +201,17 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 	if err := c.update(m); err != nil {
 		return err
 	}
-	if held, err := t.gatherChange(c, m.OldKind); held || err != nil {
+	if c.locksParents = t.canLockParents(c); !c.locksParents {
+		t.refer(rel, m.New, c.set)
+	}
+	before := m.Old
+	if m.OldKind == 0 {
+		before = m.New
+	}
+	if err := t.holdChange(c, before, m.New); err != nil {
 		return err
 	}
-	t.refer(rel, m.New, c.set)
-	if err := t.change(c); err != nil || !t.fkFull() {
-		return err
-	}
-	return t.checkSoFar()
+	return t.checkIfFull()
 }
 
 func (t *applyTxn) delete(m *pgoutput.Delete) error {
@@ -240,13 +227,7 @@ func (t *applyTxn) delete(m *pgoutput.Delete) error {
 	if err := c.identify(m.OldKind, m.Old); err != nil {
 		return err
 	}
-	if held, err := t.gatherChange(c, m.OldKind); held || err != nil {
-		return err
-	}
-	if held, err := t.hold(c, m); held || err != nil {
-		return err
-	}
-	return t.change(c)
+	return t.holdChange(c, m.Old, nil)
 }
 
 func (t *applyTxn) change(c *rowChange) error {
@@ -261,72 +242,24 @@ func (t *applyTxn) insert(body []byte) error {
 	if !ok {
 		return pgoutput.ErrMalformed
 	}
-	if (t.copying || len(t.run) > 0) && id != t.runRel {
-		if err := t.endRun(); err != nil {
-			return err
-		}
-	}
-	if t.gather != nil {
-		if held, err := t.gatherInsert(id, body); held || err != nil {
-			return err
-		}
-	}
-	if t.fkFull() {
-		if err := t.endRun(); err != nil {
-			return err
-		}
-		if err := t.checkSoFar(); err != nil {
-			return err
-		}
-	}
-	t.runRel = id
-	if t.copying {
-		return t.copyRow(body)
-	}
-	if len(t.run) == 0 {
-		rel, err := t.rel(id)
-		if err != nil {
-			return err
-		}
-		if err := t.learnFacts(rel); err != nil {
-			return err
-		}
-	}
-	t.run = append(t.run, body)
-	t.runBytes += len(body)
-	switch {
-	case len(t.run) >= copyFrom:
-		return t.startCopy()
-	case t.runBytes > runMaxBytes:
-		return t.endRun()
-	}
-	return nil
-}
-
-// endHeld sends all that was held back.
-func (t *applyTxn) endHeld() error {
-	if err := t.endRun(); err != nil {
+	rel, err := t.rel(id)
+	if err != nil {
 		return err
 	}
-	return t.endGone()
-}
-
-// endRun sends the INSERTs that were held back, or ends their COPY.
-func (t *applyTxn) endRun() error {
-	if t.copying {
-		return t.endCopy()
+	if err := t.learnFacts(rel); err != nil {
+		return err
 	}
-	for _, body := range t.run {
-		rel, row, err := t.parseInsert(body)
+	if t.fk != nil && len(rel.fks) > 0 {
+		row, err := t.parseRow(rel, body)
 		if err != nil {
 			return err
 		}
-		if err := t.insertRow(rel, row); err != nil {
-			return err
-		}
+		t.refer(rel, row, nil)
 	}
-	t.run, t.runBytes = t.run[:0], 0
-	return nil
+	if err := t.holdInsert(rel, body); err != nil {
+		return err
+	}
+	return t.checkIfFull()
 }
 
 func (t *applyTxn) insertRow(rel *applyRel, row pgoutput.Tuple) error {
@@ -335,24 +268,6 @@ func (t *applyTxn) insertRow(rel *applyRel, row pgoutput.Tuple) error {
 		params[i] = v.Data
 	}
 	return t.sendRow(t.through(rel).insert(), params, sentStmt{rel: rel})
-}
-
-func (t *applyTxn) parseInsert(body []byte) (*applyRel, pgoutput.Tuple, error) {
-	m, err := t.parser.Parse('I', body)
-	if err != nil {
-		return nil, nil, err
-	}
-	in := m.(*pgoutput.Insert)
-	rel, err := t.rel(in.Relation)
-	if err != nil {
-		return nil, nil, err
-	}
-	row, err := rel.check(in.New)
-	if err != nil {
-		return nil, nil, err
-	}
-	t.refer(rel, row, nil)
-	return rel, row, nil
 }
 
 // check makes sure that row can be inserted into rel.

@@ -18,9 +18,9 @@ const MarkOwnWrite = sayRecovered
 // transaction, as recovery would: no trigger or rule fires, no foreign key is checked, and users' code has its owner's rights.
 // After an error the caller must call MendAgain.
 func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
-	t := &applyTxn{Session: s, job: &Job{GID: mtm.GID{Origin: s.cfg.Node}}, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}}
+	t := s.newTxn(&Job{GID: mtm.GID{Origin: s.cfg.Node}}, newGather(gatherRuns))
 	if err := t.mend(table, ctids, rows); err != nil {
-		return errors.Join(err, t.stopCopy())
+		return err
 	}
 	s.sync()
 	if err := s.Flush(); err != nil {

@@ -44,8 +44,10 @@ func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, t
 			return fmt.Errorf("%s: %w", job.GID, err)
 		}
 	}
-	if err := together.flush(); err != nil {
-		return err
+	if together != nil {
+		if err := s.newTxn(&Job{}, together).endHeld(); err != nil {
+			return err
+		}
 	}
 	if err := s.drain(); err != nil { // the answers are counted before anything is committed
 		return err
@@ -91,7 +93,7 @@ func (s *RecoverSession) NewGather(group []RecoverJob) *Gather {
 	if group[0].Payload.Has(mtm.PayloadDDL) {
 		return nil
 	}
-	return newGather(s.Session)
+	return newGather(gatherMerged)
 }
 
 // Singly: gathering has failed.
@@ -107,14 +109,21 @@ func (s *RecoverSession) apply(job RecoverJob, together *Gather) error {
 		return err
 	}
 	defer in.Close()
-	t := &applyTxn{
-		Session: s.Session, job: &Job{GID: job.GID, Payload: job.Payload},
-		rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}, gather: together,
+	gather := together
+	switch {
+	case together != nil:
+	case job.Payload.Has(mtm.PayloadDDL):
+		gather = newGather(gatherSets)
+	default:
+		gather = newGather(gatherRuns)
 	}
+	t := s.newTxn(&Job{GID: job.GID, Payload: job.Payload}, gather)
 	for {
 		f, err := in.Next()
 		if err == io.EOF {
-			err = t.endHeld()
+			if err = nil; together == nil || together.fixed != nil { // movable rows wait for those of the next payload
+				err = t.endHeld()
+			}
 			if err == nil {
 				t.dropViews()
 				t.dropRunners()
@@ -127,7 +136,7 @@ func (s *RecoverSession) apply(job RecoverJob, together *Gather) error {
 			err = t.frame(f)
 		}
 		if err != nil {
-			return errors.Join(err, t.stopCopy())
+			return err
 		}
 	}
 }
@@ -141,7 +150,7 @@ func (s *RecoverSession) Learned(err error) bool {
 	if !errors.As(err, &st) {
 		return false
 	}
-	if s.lapsed(st) {
+	if s.lapsed(st) || s.setFailed(err) {
 		return true
 	}
 	if _, missing := missingRow(err); missing {

@@ -19,7 +19,7 @@ func (s *Session) Curable(err error) (again, news bool) {
 	if errors.As(err, &broken) {
 		return true, false // connection lost before PREPARE, or PREPARE certainly undone
 	}
-	if s != nil && s.mayBeRenumbered(err) {
+	if s != nil && (s.mayBeRenumbered(err) || s.mayLackParent(err)) {
 		return true, true
 	}
 	var st *stmtError
@@ -30,7 +30,7 @@ func (s *Session) Curable(err error) (again, news bool) {
 	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
 		return true, false // somebody else's cancel; prepared before, see attempt; a cycle within this node
 	}
-	if s.lapsed(st) {
+	if s.lapsed(st) || s.setFailed(err) {
 		return true, true
 	}
 	if _, missing := missingRow(err); missing {
