@@ -49,21 +49,33 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
+	subjectList := fs.String("subjects", "", "what to measure: any of "+strings.Join(subjectNames(), ",")+"; "+requiredSubjects+" is all but growth; "+pgbenchSubject+
+		" is the comparison with stock PostgreSQL (default "+requiredSubjects+", but "+pgbenchSubject+" with -"+strings.Join(pgbenchFlags, ", -")+")")
+	spread := fs.Bool("spread", false, "sysbench: clients on all three nodes of each system, not on one")
+	alone := fs.Bool("alone", false, "leave out the systems that the subjects compare mtm with")
+	rows := fs.Int("rows", 0, "rows of a large transaction (default 1000000 for bulk, 500000 for growth)")
 	quick := fs.Bool("quick", false, "fewer and shorter cells: about three minutes")
 	systems := fs.String("systems", strings.Join(systemNames, ","), "which systems; there are also "+bare2pc+" and "+bareRelay+", the least that any such system costs")
 	workloads := fs.String("workloads", "", "which workloads (default all): "+strings.Join(workloadNames(), ","))
-	clients := fs.String("clients", "", "numbers of clients (default 1,4,16,64)")
-	seconds := fs.Int("seconds", 0, "length of one turn (default 5)")
-	rounds := fs.Int("rounds", 0, "turns of each system per cell (default 2)")
+	clients := fs.String("clients", "", "numbers of clients (default by subject; 1,4,16,64 for pgbench)")
+	seconds := fs.Int("seconds", 0, "length of one turn (default 2 to 5, by subject)")
+	rounds := fs.Int("rounds", 0, "turns of each system per cell (default 3; 2 for pgbench)")
 	scale := fs.Int("scale", 10, "pgbench's scale: 100,000 accounts each")
 	out := fs.String("o", "", "write the report to this file too")
-	check := fs.Bool("check", false, "exit 1 if a floor is missed")
-	against := fs.String("against", "", "hash of a commit whose mtmd takes turns with this tree's")
+	check := fs.Bool("check", false, "exit 1 if a required value is missed, or the nodes differ")
+	against := fs.String("against", "", "hash of a commit whose mtmd takes turns with this tree's, in pgbench and tpcb (default for tpcb: release 0.1.0)")
 	var settings, mtmdSet list
 	fs.Var(&settings, "set", "key=value for every PostgreSQL; repeated")
 	fs.Var(&mtmdSet, "mtmd-set", "key=value for mtmd; repeated")
 	if err := fs.Parse(args); err != nil {
 		return err
+	}
+	chosen, err := subjectsOf(fs, *subjectList)
+	if err != nil {
+		return err
+	}
+	if *rows != 0 && *rows < growthFactor {
+		return fmt.Errorf("rows %d: must be at least %d", *rows, growthFactor)
 	}
 	p := plan{scale: *scale, seconds: 5, rounds: 2, clients: []int{1, 4, 16, 64}, settings: settings, mtmdSet: mtmdSet, check: *check, against: *against}
 	if *quick {
@@ -75,7 +87,6 @@ func run(ctx context.Context, args []string) error {
 	if *rounds > 0 {
 		p.rounds = *rounds
 	}
-	var err error
 	if p.workloads, err = chooseWorkloads(*workloads); err != nil {
 		return err
 	}
@@ -97,7 +108,18 @@ func run(ctx context.Context, args []string) error {
 		defer f.Close()
 		report = io.MultiWriter(os.Stdout, f)
 	}
-	return measure(ctx, p, report)
+	if chosen == nil {
+		return measure(ctx, p, report)
+	}
+	c := choices{rounds: 3, seconds: *seconds, rows: *rows, scale: p.scale, quick: *quick, spread: *spread, alone: *alone,
+		check: *check, against: *against, settings: settings, mtmdSet: mtmdSet}
+	if *rounds > 0 {
+		c.rounds = *rounds
+	}
+	if *clients != "" {
+		c.clients = p.clients
+	}
+	return measureSubjects(ctx, chosen, c, report)
 }
 
 // measure runs the whole plan and writes the report.

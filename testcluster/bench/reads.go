@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+
+	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
+)
+
+// readsTarget is "level with PgBouncer": turns of the same program differ by more than the 5 % that it allows.
+var readsTarget = target{direction: atLeast, required: 0.95}
+
+var readAccount = workload{script: fmt.Sprintf("\\set id random(1, %d)\nSELECT balance FROM accounts WHERE id = :id;\n", accountRows)}
+
+func readsPrograms(c choices) error {
+	if c.alone {
+		return nil
+	}
+	_, err := findProgram("pgbouncer", "pgbouncer")
+	return err
+}
+
+// proxy is a way to node 1's PostgreSQL.
+type proxy struct {
+	processes
+	title, url string
+}
+
+// reads compares the gateway with PgBouncer in front of the same PostgreSQL.
+func (l *lab) reads(ctx context.Context) (goals []goal, err error) {
+	ours, err := l.mtm(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := ours.fillAccounts(ctx); err != nil {
+		return nil, err
+	}
+	proxies := []proxy{{processes{ours.servers[:1], ours.daemons[:1]}, ours.title, ours.urls[0]}}
+	if !l.alone {
+		bouncer, address, err := startPgBouncer(ctx, l.dir, ours.cluster.Info(ctx).Nodes[0])
+		if err != nil {
+			return nil, err
+		}
+		defer bouncer.stop()
+		proxies = append(proxies, proxy{processes{ours.servers[:1], []int{bouncer.cmd.Process.Pid}}, versionOf(ctx, bouncer.cmd.Path), address})
+	}
+	seconds := l.turnSeconds(3)
+	table := section("Reads", fmt.Sprintf("`pgbench -M prepared` selects one of 100,000 rows by its key, in turns of %d s. "+
+		"Both proxies reach the same PostgreSQL by its Unix socket; PgBouncer is in session mode. Processor time is per statement, connecting included.", seconds),
+		"clients | through | statements a second | CPU, ms | server | proxy | client", 2)
+	for _, clients := range l.clientCounts(1, 16) {
+		turns, err := alternate(l.rounds, len(proxies), func(i, _ int) (sample, error) {
+			s, err := proxies[i].metered(func() (sample, error) { return l.pgbenchTurn(ctx, proxies[i].url, readAccount, clients, seconds) })
+			l.progress(fmt.Sprintf("reads, %s, %s: %.0f a second", clientsText(clients), proxies[i].title, s.rate))
+			return s, err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for i, p := range proxies {
+			table += fmt.Sprintf("| %d | %s | %s | %s |\n", clients, p.title, seriesOf(turns[i], rateOf), cpuCells(turns[i]))
+		}
+		if !l.alone {
+			goals = append(goals, ratioGoal("reads, "+clientsText(clients), readsTarget, "tps", seriesOf(turns[0], rateOf), "PgBouncer", seriesOf(turns[1], rateOf)))
+		}
+	}
+	l.print(table)
+	return goals, nil
+}
+
+func (l *lab) pgbenchTurn(ctx context.Context, url string, w workload, clients, seconds int) (sample, error) {
+	r, err := pgbench(ctx, testcluster.Program(l.pgBin, "pgbench"), l.dir, url, w, clients, seconds, l.scale)
+	return sample{count: len(r.latencies), retries: r.retries, rate: r.tps}, err
+}
+
+// startPgBouncer puts PgBouncer in front of a node's PostgreSQL, and gives the URL for its clients.
+func startPgBouncer(ctx context.Context, dir string, node devcluster.NodeInfo) (*server, string, error) {
+	program, err := findProgram("pgbouncer", "pgbouncer")
+	if err != nil {
+		return nil, "", err
+	}
+	ports, err := freePorts(ctx, 1)
+	if err != nil {
+		return nil, "", err
+	}
+	u, err := url.Parse(node.PgURL)
+	if err != nil {
+		return nil, "", err
+	}
+	config := filepath.Join(dir, "pgbouncer.ini")
+	text := fmt.Sprintf(`[databases]
+* = host='%s' port=%s user=%s
+[pgbouncer]
+listen_addr = %s
+listen_port = %d
+unix_socket_dir =
+auth_type = any
+pool_mode = session
+default_pool_size = 200
+max_client_conn = 300
+`, filepath.Dir(node.PgData), u.Port(), u.User.Username(), loopback, ports[0])
+	if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
+		return nil, "", err
+	}
+	s, err := startServer(ctx, filepath.Join(dir, "pgbouncer.log"), program, config)
+	if err != nil {
+		return nil, "", err
+	}
+	u.Host = loopbackAddr(ports[0])
+	if err := s.await(ctx, func(ctx context.Context) error { return execute(ctx, u.String(), "SELECT 1") }); err != nil {
+		s.stop()
+		return nil, "", err
+	}
+	return s, u.String(), nil
+}

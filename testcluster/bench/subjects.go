@@ -1,0 +1,178 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+)
+
+// subject is one thing that can be measured alone. It prints its own table, and gives its lines of the table of goals.
+type subject struct {
+	name    string
+	measure func(*lab, context.Context) ([]goal, error)
+	// programs reports what is missing of the programs that it needs besides PostgreSQL's; may be nil.
+	programs func(choices) error
+	// ownClusters says that it starts clusters of its own, beside which the shared one must not run.
+	ownClusters bool
+}
+
+// Words of -subjects that are not in subjects.
+const (
+	requiredSubjects = "required" // all but growth
+	pgbenchSubject   = "pgbench"  // the comparison with stock PostgreSQL
+)
+
+// subjects are measured in this order. The last one on the shared cluster is the one that leaves most behind.
+var subjects = []subject{
+	{name: "sysbench", measure: (*lab).sysbench, programs: sysbenchPrograms},
+	{name: "reads", measure: (*lab).reads, programs: readsPrograms},
+	{name: "function", measure: (*lab).function},
+	{name: "ddl", measure: (*lab).ddl},
+	{name: "bulk", measure: (*lab).bulk},
+	{name: "roundtrips", measure: (*lab).roundTrips, ownClusters: true},
+	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true},
+	{name: "growth", measure: (*lab).growth, ownClusters: true},
+}
+
+func subjectNames() (names []string) {
+	for _, s := range subjects {
+		names = append(names, s.name)
+	}
+	return names
+}
+
+// pgbenchFlags ask for the comparison with stock PostgreSQL, unless -subjects is given.
+var pgbenchFlags = []string{"systems", "workloads", "clients", "scale", "against"}
+
+// subjectsOf gives the subjects that the flags ask for, or none for the comparison with stock PostgreSQL. It refuses flags that would be ignored.
+func subjectsOf(fs *flag.FlagSet, text string) ([]subject, error) {
+	given := func(names ...string) (found string) {
+		fs.Visit(func(f *flag.Flag) {
+			if slices.Contains(names, f.Name) {
+				found = f.Name
+			}
+		})
+		return found
+	}
+	if text == pgbenchSubject || text == "" && given(pgbenchFlags...) != "" {
+		if name := given("spread", "alone", "rows"); name != "" {
+			return nil, fmt.Errorf("-%s does not apply to the subject %s: name others with -subjects", name, pgbenchSubject)
+		}
+		return nil, nil
+	}
+	if name := given("systems", "workloads"); name != "" {
+		return nil, fmt.Errorf("-%s applies only to -subjects %s", name, pgbenchSubject)
+	}
+	return chooseSubjects(cmp.Or(text, requiredSubjects))
+}
+
+// chooseSubjects reads the value of -subjects.
+func chooseSubjects(text string) ([]subject, error) {
+	names := strings.Split(text, ",")
+	for _, name := range names {
+		if name != requiredSubjects && !slices.Contains(subjectNames(), name) {
+			return nil, fmt.Errorf("subject %q: there are %s; %s is all but growth; %s must stand alone",
+				name, strings.Join(subjectNames(), ", "), requiredSubjects, pgbenchSubject)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(subjects), func(s subject) bool {
+		return !slices.Contains(names, s.name) && (s.name == "growth" || !slices.Contains(names, requiredSubjects))
+	}), nil
+}
+
+// choices are the flags that subjects read. Where one is zero, each subject has its own default.
+type choices struct {
+	rounds   int
+	seconds  int
+	rows     int
+	scale    int
+	clients  []int
+	quick    bool
+	spread   bool // sysbench's clients are on all nodes
+	alone    bool // the systems that mtm is compared with are left out
+	check    bool
+	against  string
+	settings []string
+	mtmdSet  []string
+}
+
+// turnSeconds is the length of a turn for a subject whose default is usual.
+func (c choices) turnSeconds(usual int) int {
+	switch {
+	case c.seconds > 0:
+		return c.seconds
+	case c.quick:
+		return max(1, usual/2)
+	}
+	return usual
+}
+
+// largeRows is the size of a large transaction for a subject whose default is usual.
+func (c choices) largeRows(usual int) int {
+	switch {
+	case c.rows > 0:
+		return c.rows
+	case c.quick:
+		return usual / 10
+	}
+	return usual
+}
+
+func (c choices) clientCounts(usual ...int) []int {
+	if len(c.clients) > 0 {
+		return c.clients
+	}
+	return usual
+}
+
+// measureSubjects writes the table of each subject as soon as it has it, and that of the goals at the end. A subject that fails does not stop the others.
+func measureSubjects(ctx context.Context, chosen []subject, c choices, report io.Writer) (err error) {
+	for _, s := range chosen {
+		if s.programs != nil {
+			err = errors.Join(err, s.programs(c))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "mtm-bench-")
+	if err != nil {
+		return err
+	}
+	l := &lab{choices: c, dir: dir, report: report, started: time.Now()}
+	defer func() { err = errors.Join(err, l.stopShared(ctx), os.RemoveAll(dir)) }()
+	if err := os.Chmod(dir, 0o755); err != nil { // the user postgres must enter it
+		return err
+	}
+	if err := l.introduce(ctx); err != nil {
+		return err
+	}
+	var goals []goal
+	for _, s := range chosen {
+		if s.ownClusters {
+			err = errors.Join(err, l.stopShared(ctx))
+		}
+		reached, failed := s.measure(l, ctx)
+		goals = append(goals, reached...)
+		if failed != nil {
+			l.progress(fmt.Sprintf("%s: %v", s.name, failed))
+			l.print(fmt.Sprintf("\n**%s failed.**\n", s.name))
+			err = errors.Join(err, fmt.Errorf("%s failed", s.name), l.stopShared(ctx))
+		}
+		if ctx.Err() != nil {
+			return errors.Join(err, ctx.Err())
+		}
+	}
+	l.print(goalTable(goals))
+	if c.check && slices.ContainsFunc(goals, func(g goal) bool { return !g.met() }) {
+		err = errors.Join(err, errors.New("a required value was missed"))
+	}
+	return errors.Join(err, l.reportErr)
+}

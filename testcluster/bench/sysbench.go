@@ -1,0 +1,217 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// sysbenchTable is the same for both systems. Both would leave gaps in generated keys, and an update of a missing row commits nothing.
+var sysbenchTable = []string{"--tables=1", "--table-size=100000", "--rand-type=uniform", "--auto_inc=off"}
+
+var sysbenchTests = []string{"oltp_update_index", "oltp_write_only"}
+
+// sysbenchTargets are shares of Galera's rate, by the number of clients.
+var sysbenchTargets = map[int]target{1: {atLeast, 0.45, 0.7}, 16: {atLeast, 0.6, 1}}
+
+func sysbenchPrograms(c choices) error {
+	_, err := findProgram("sysbench", "sysbench")
+	if c.alone {
+		return err
+	}
+	_, missing := findGalera()
+	return errors.Join(err, missing)
+}
+
+// sysbenchSystem is a cluster as sysbench sees it.
+type sysbenchSystem struct {
+	processes
+	title  string
+	nodes  [][]string                  // the options that lead to each node
+	settle func(context.Context) error // waits until all nodes have the table
+}
+
+// sysbench compares mtm with Galera.
+func (l *lab) sysbench(ctx context.Context) (goals []goal, err error) {
+	ours, err := l.sysbenchOnMtm(ctx)
+	if err != nil {
+		return nil, err
+	}
+	systems, versions := []sysbenchSystem{ours}, versionOf(ctx, "sysbench")
+	if !l.alone {
+		l.progress("starting Galera")
+		g, err := startGalera(ctx, filepath.Join(l.dir, "galera"))
+		if err != nil {
+			return nil, err
+		}
+		defer g.stop()
+		systems, versions = append(systems, sysbenchOnGalera(g)), versions+", "+versionOf(ctx, g.server)
+	}
+	for _, s := range systems {
+		if err := l.prepareSysbench(ctx, s); err != nil {
+			return nil, fmt.Errorf("%s: %w", s.title, err)
+		}
+	}
+	where := "on one node"
+	if l.spread {
+		where = "on all three nodes"
+	}
+	table := section("sysbench", fmt.Sprintf("%s. 100,000 rows, uniform keys, clients %s, turns of %d s. Processor time is per commit, over all nodes.",
+		versions, where, l.turnSeconds(5)), "test | system | tps | retries | "+cpuColumns, 2)
+	for _, test := range sysbenchTests {
+		for _, clients := range l.clientCounts(1, 16) {
+			what := fmt.Sprintf("`%s`, %s", test, clientsText(clients))
+			turns, err := alternate(l.rounds, len(systems), func(i, _ int) (sample, error) {
+				s, err := l.sysbenchTurn(ctx, systems[i], test, clients, l.turnSeconds(5))
+				l.progress(fmt.Sprintf("%s, %s: %.0f tps", what, systems[i].title, s.rate))
+				return s, err
+			})
+			if err != nil {
+				return nil, err
+			}
+			for i, s := range systems {
+				retries := median(seriesOf(turns[i], func(s sample) float64 { return float64(s.retries) }))
+				table += fmt.Sprintf("| %s | %s | %s | %.0f | %s |\n", what, s.title, seriesOf(turns[i], rateOf), retries, cpuCells(turns[i]))
+			}
+			if !l.alone {
+				goals = append(goals, ratioGoal("sysbench "+what+", "+where, sysbenchTargets[clients], "tps", seriesOf(turns[0], rateOf), "Galera", seriesOf(turns[1], rateOf)))
+			}
+		}
+	}
+	l.print(table)
+	for _, s := range systems {
+		err = errors.Join(err, s.settle(ctx))
+	}
+	return goals, err
+}
+
+func (l *lab) sysbenchOnMtm(ctx context.Context) (sysbenchSystem, error) {
+	ours, err := l.mtm(ctx)
+	if err != nil {
+		return sysbenchSystem{}, err
+	}
+	s := sysbenchSystem{processes: ours.processes, title: ours.title, settle: ours.settle}
+	for _, text := range ours.urls {
+		u, err := url.Parse(text)
+		if err != nil {
+			return sysbenchSystem{}, err
+		}
+		s.nodes = append(s.nodes, []string{"--db-driver=pgsql", "--pgsql-host=" + u.Hostname(), "--pgsql-port=" + u.Port(),
+			"--pgsql-user=" + u.User.Username(), "--pgsql-db=" + strings.TrimPrefix(u.Path, "/")})
+	}
+	return s, nil
+}
+
+func sysbenchOnGalera(g *galera) sysbenchSystem {
+	s := sysbenchSystem{processes: g.processes, title: "Galera", settle: g.verify}
+	for _, n := range g.nodes {
+		s.nodes = append(s.nodes, []string{"--db-driver=mysql", "--mysql-host=" + loopback, "--mysql-port=" + strconv.Itoa(n.port), "--mysql-user=sb", "--mysql-db=sb"})
+	}
+	return s
+}
+
+// prepareSysbench fills the table, and runs a turn that does not count, in which workers start and caches fill.
+func (l *lab) prepareSysbench(ctx context.Context, s sysbenchSystem) error {
+	l.progress("filling " + s.title)
+	if _, err := runProgram(ctx, "sysbench", slices.Concat(s.nodes[0], sysbenchTable, []string{sysbenchTests[0], "prepare"})...); err != nil {
+		return err
+	}
+	if err := s.settle(ctx); err != nil {
+		return err
+	}
+	_, err := l.sysbenchTurn(ctx, s, "oltp_write_only", slices.Max(l.clientCounts(16)), 2)
+	return err
+}
+
+// sysbenchTurn runs one sysbench for each node that has clients. The servers' processor time counts from when the first has connected.
+func (l *lab) sysbenchTurn(ctx context.Context, s sysbenchSystem, test string, clients, seconds int) (sum sample, err error) {
+	nodes := s.nodes[:1]
+	if l.spread {
+		nodes = s.nodes
+	}
+	shares := shareOut(clients, len(nodes))
+	parts := make([]sample, len(shares))
+	atStart := sync.OnceValues(s.startMeter)
+	g, running := errgroup.WithContext(ctx)
+	for i, share := range shares {
+		g.Go(func() (err error) {
+			args := slices.Concat(nodes[i], sysbenchTable, []string{"--threads=" + strconv.Itoa(share), "--time=" + strconv.Itoa(seconds), test, "run"})
+			parts[i], err = runSysbench(running, args, time.Duration(seconds)*time.Second, func() { _, _ = atStart() })
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return sample{}, fmt.Errorf("%s: %w", s.title, err)
+	}
+	m, err := atStart()
+	if err != nil {
+		return sample{}, err
+	}
+	sum = together(parts)
+	sum.cpu, err = m.read()
+	return sum, err
+}
+
+// shareOut divides clients among nodes, and leaves out the nodes that get none.
+func shareOut(clients, nodes int) []int {
+	shares := make([]int, min(clients, nodes))
+	for i := range clients {
+		shares[i%len(shares)]++
+	}
+	return shares
+}
+
+// runSysbench calls connected when all clients are about to begin.
+func runSysbench(ctx context.Context, args []string, length time.Duration, connected func()) (sample, error) {
+	ctx, cancel := context.WithTimeout(ctx, length+statementWait)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "sysbench", args...)
+	pipe, err := cmd.StdoutPipe()
+	if err != nil {
+		return sample{}, err
+	}
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Start(); err != nil {
+		return sample{}, err
+	}
+	var out strings.Builder
+	lines := bufio.NewScanner(pipe)
+	for lines.Scan() {
+		if lines.Text() == sysbenchStarted {
+			connected()
+		}
+		out.WriteString(lines.Text() + "\n")
+	}
+	if err := errors.Join(lines.Err(), cmd.Wait()); err != nil {
+		return sample{}, fmt.Errorf("sysbench: %w\n%s", err, out.String())
+	}
+	return parseSysbench(out.String())
+}
+
+const sysbenchStarted = "Threads started!"
+
+var sysbenchTotals = regexp.MustCompile(`(?s)` + sysbenchStarted + `.*transactions: +(\d+) +\(([0-9.]+) per sec.*ignored errors: +(\d+) `)
+
+// parseSysbench reads sysbench's report. A client that fails ends only its own thread, so the exit code does not tell.
+func parseSysbench(out string) (sample, error) {
+	m := sysbenchTotals.FindStringSubmatch(out)
+	if m == nil || m[1] == "0" || strings.Contains(out, "FATAL") {
+		return sample{}, fmt.Errorf("sysbench failed, or committed nothing:\n%s", out)
+	}
+	count, err1 := strconv.Atoi(m[1])
+	rate, err2 := strconv.ParseFloat(m[2], 64)
+	retries, err3 := strconv.Atoi(m[3])
+	return sample{count: count, rate: rate, retries: retries}, errors.Join(err1, err2, err3)
+}

@@ -1,0 +1,90 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strconv"
+
+	"golang.org/x/sync/errgroup"
+
+	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
+)
+
+// lastRelease is the commit of release 0.1.0, with which TPC-B is compared unless -against names another.
+const lastRelease = "a5c4038"
+
+var tpcbTarget = target{direction: atLeast, required: 1}
+
+// tpcb compares conflicting transactions on three nodes with the same under an earlier mtmd. Both clusters are new.
+func (l *lab) tpcb(ctx context.Context) (goals []goal, err error) {
+	earlier := cmp.Or(l.against, lastRelease)
+	titles, daemons := []string{"mtm"}, []string{l.mtmd}
+	if !l.alone {
+		l.progress("building " + earlier)
+		dir, err := testcluster.BuildRelease(ctx, earlier)
+		if err != nil {
+			return nil, err
+		}
+		titles, daemons = append(titles, cmp.Or(l.against, "release 0.1.0")), append(daemons, filepath.Join(dir, "mtmd"))
+	}
+	var systems []*system
+	defer func() {
+		for _, s := range systems {
+			err = errors.Join(err, s.stop(ctx))
+		}
+	}()
+	for i, mtmd := range daemons {
+		s, err := l.start(ctx, titles[i], devcluster.Options{Nodes: 3, NoProxy: true, Mtmd: mtmd})
+		if err != nil {
+			return nil, err
+		}
+		systems = append(systems, s)
+		l.progress(fmt.Sprintf("filling %s, scale %d", s.title, l.scale))
+		if _, err := runProgram(ctx, testcluster.Program(l.pgBin, "pgbench"), "-i", "-q", "-s", strconv.Itoa(l.scale), s.urls[0]); err != nil {
+			return nil, err
+		}
+		if err := s.settle(ctx); err != nil {
+			return nil, err
+		}
+	}
+	seconds := l.turnSeconds(5)
+	table := section("TPC-B", fmt.Sprintf("`pgbench -M prepared` at scale %d, with clients on all three nodes, in turns of %d s. "+
+		"Processor time is per commit, over all nodes, connecting included.", l.scale, seconds), "clients | system | tps | retries per commit | "+cpuColumns, 2)
+	for _, clients := range l.clientCounts(16) {
+		turns, err := alternate(l.rounds, len(systems), func(i, _ int) (sample, error) {
+			s, err := systems[i].metered(func() (sample, error) { return l.tpcbTurn(ctx, systems[i], clients, seconds) })
+			l.progress(fmt.Sprintf("TPC-B, %s, %s: %.0f tps", clientsText(clients), systems[i].title, s.rate))
+			return s, err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for i, s := range systems {
+			retries := median(seriesOf(turns[i], func(s sample) float64 { return float64(s.retries) / float64(s.count) }))
+			table += fmt.Sprintf("| %d | %s | %s | %.2f | %s |\n", clients, s.title, seriesOf(turns[i], rateOf), retries, cpuCells(turns[i]))
+		}
+		if !l.alone {
+			goals = append(goals, ratioGoal("TPC-B on three nodes, "+clientsText(clients), tpcbTarget, "tps", seriesOf(turns[0], rateOf), titles[1], seriesOf(turns[1], rateOf)))
+		}
+	}
+	l.print(table)
+	return goals, nil
+}
+
+func (l *lab) tpcbTurn(ctx context.Context, s *system, clients, seconds int) (sample, error) {
+	shares := shareOut(clients, len(s.urls))
+	parts := make([]sample, len(shares))
+	g, ctx := errgroup.WithContext(ctx)
+	for i, share := range shares {
+		g.Go(func() (err error) {
+			parts[i], err = l.pgbenchTurn(ctx, s.urls[i], workload{}, share, seconds) // pgbench's default
+			return err
+		})
+	}
+	err := g.Wait()
+	return together(parts), err
+}
