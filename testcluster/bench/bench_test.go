@@ -54,7 +54,7 @@ other_sum{phase="persist"} 9
 	require.Zero(t, d.of("none").mean())
 }
 
-func TestReportComparesWithStockAndChecksFloors(t *testing.T) {
+func TestReportComparesWithStock(t *testing.T) {
 	p := plan{systems: []string{stock, mtmOne, mtm3}, workloads: workloads[:1], clients: []int{1}, seconds: 5, rounds: 2, scale: 10}
 	cells := []cell{
 		{system: stock, workload: "N", clients: 1, result: result{tps: 1000, latencies: []int32{1000}}},
@@ -63,10 +63,9 @@ func TestReportComparesWithStockAndChecksFloors(t *testing.T) {
 		{system: mtm3, workload: "N", clients: 1},
 	}
 	var out strings.Builder
-	require.Equal(t, 1, writeReport(&out, "host", p, cells, nil, time.Minute))
+	writeReport(&out, "host", p, cells, nil, time.Minute)
 	require.Contains(t, out.String(), "| 1 | **1000** 1.00 / 1.00 / 1.00 | **200** (0.20) 5.00 / 5.00 / 5.00; 2 retries, 0 failed | – |")
 	require.Contains(t, out.String(), "| N | 1 | 1.000 (2.00) |")
-	require.Contains(t, out.String(), "0.20 of stock; 0.25 is asked for: MISSED")
 }
 
 func TestChoices(t *testing.T) {

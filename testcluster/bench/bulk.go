@@ -77,7 +77,7 @@ func (l *lab) bulk(ctx context.Context) (goals []goal, err error) {
 	for j, job := range jobs {
 		runs := make([][]jobRun, len(systems))
 		for i, s := range systems {
-			runs[i] = runsOfJob(turns[i], j)
+			runs[i] = column(turns[i], j)
 			table += fmt.Sprintf("| %s | %s | %s | %s | %.1f | %.1f |\n", job.name, s.title, seriesOf(runs[i], tookOf), seriesOf(runs[i], pauseOf),
 				median(seriesOf(runs[i], func(r jobRun) float64 { return r.cpu.servers.Seconds() })),
 				median(seriesOf(runs[i], func(r jobRun) float64 { return r.cpu.daemons.Seconds() })))
@@ -94,16 +94,6 @@ func (l *lab) bulk(ctx context.Context) (goals []goal, err error) {
 	}
 	l.print(table)
 	return append(goals, pauses...), nil
-}
-
-// runsOfJob picks job j out of the turns that ran it.
-func runsOfJob(turns [][]jobRun, j int) (runs []jobRun) {
-	for _, turn := range turns {
-		if j < len(turn) {
-			runs = append(runs, turn[j])
-		}
-	}
-	return runs
 }
 
 // bulkTurn runs jobs on new tables.

@@ -1,7 +1,12 @@
-// Command bench measures mtm against stock PostgreSQL on this machine, in one run, interleaved: for each workload and
-// number of clients, every system has its turn, and then again, so that a machine that grows slower does so for all.
+// Command bench measures mtm beside other systems on this machine, in one run: every system has its turn, and then
+// again, so that a machine that grows slower does so for all. docs/performance.md has the methods and the results.
 //
-// The systems: one stock PostgreSQL; a primary with two streaming standbys that both must have applied a commit
+// A subject (subjects.go, and one file for each) compares medians of turns, and prints Markdown: its own table, and its
+// lines in the table of goals. Its targets stand at the top of its file. Everything listens on loopback, lives in one
+// temporary directory, and ends with the run. A run fails if a cluster's nodes differ afterwards, or one was excluded.
+//
+// The subject "pgbench" (systems.go, report.go) has no goals. Its systems: one
+// stock PostgreSQL; a primary with two streaming standbys that both must have applied a commit
 // (synchronous_standby_names = ANY 2, synchronous_commit = remote_apply); mtm with three nodes, with all clients on
 // one of them, and with clients spread over the three. All run pgbench -M prepared; the fault proxy is left out.
 //

@@ -27,11 +27,11 @@ func findGalera() (p galeraPrograms, err error) {
 	if p.client, err = findProgram("mariadb", "mariadb-client-core"); err != nil {
 		return p, err
 	}
-	if _, err = findProgram("rsync", "rsync"); err != nil {
-		return p, err
+	bases := []string{filepath.Dir(filepath.Dir(p.install))}
+	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
+		bases = append(bases, filepath.Join(dir, "../root/usr")) // where scripts/deps.sh unpacks
 	}
-	prefix := filepath.Dir(filepath.Dir(p.install))
-	for _, p.base = range []string{filepath.Join(prefix, "root/usr"), prefix, "/usr"} { // the first is where scripts/deps.sh unpacks
+	for _, p.base = range append(bases, "/usr") {
 		p.library = filepath.Join(p.base, "lib/galera/libgalera_smm.so")
 		if _, err := os.Stat(p.library); err == nil {
 			return p, nil

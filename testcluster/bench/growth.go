@@ -36,22 +36,22 @@ func (l *lab) growth(ctx context.Context) (goals []goal, err error) {
 		"nodes | round trip, ms | "+strings.Join(columns, " | "), 2)
 	sizes := section("A transaction ten times as large", "One `INSERT`, without delay. Memory is the largest resident size of any mtmd; "+
 		"for the smaller transaction it is that of the first turn, because a process keeps memory for a while.", "nodes | rows | time, s | memory, MiB", 2)
+	defer func() { l.print(small + sizes) }() // what was measured, also after a failure
 	for _, nodes := range growthNodes {
 		s, err := l.startLinked(ctx, nodes)
 		if err != nil {
-			return nil, err
+			return goals, err
 		}
 		sizeRows, reached, err := l.growSize(ctx, s, large)
 		var smallRows string
 		if err == nil {
 			smallRows, err = l.growClients(ctx, s, counts, seconds)
 		}
-		if err := errors.Join(err, s.stop(ctx)); err != nil {
-			return nil, fmt.Errorf("%d nodes: %w", nodes, err)
-		}
 		small, sizes, goals = small+smallRows, sizes+sizeRows, append(goals, reached...)
+		if err := errors.Join(err, s.stop(ctx)); err != nil {
+			return goals, fmt.Errorf("%d nodes: %w", nodes, err)
+		}
 	}
-	l.print(small + sizes)
 	return goals, nil
 }
 

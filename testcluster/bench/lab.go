@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -28,15 +26,6 @@ type lab struct {
 	pgBin     string
 	shared    *system // three nodes, linked directly
 	single    *system // one stock PostgreSQL
-}
-
-// system is a running cluster of mtm, or one stock PostgreSQL.
-type system struct {
-	processes
-	title   string
-	cluster *devcluster.Cluster
-	urls    []string // where clients go, by node
-	hasRole bool     // ordinaryRole has made it
 }
 
 // progress tells the operator what is being done.
@@ -95,6 +84,11 @@ func (l *lab) start(ctx context.Context, title string, o devcluster.Options) (*s
 			s.urls, s.daemons = append(s.urls, n.URL), append(s.daemons, n.MtmdPid)
 		}
 	}
+	if !o.PostgresOnly {
+		if err := s.awaitAllNodes(ctx); err != nil {
+			return nil, errors.Join(err, s.stop(ctx))
+		}
+	}
 	return s, nil
 }
 
@@ -122,69 +116,4 @@ func (l *lab) stopShared(ctx context.Context) error {
 	err := errors.Join(l.shared.stop(ctx), l.single.stop(ctx))
 	l.shared, l.single = nil, nil
 	return err
-}
-
-// stop ends a system, if there is one, and deletes its files. It fails if the nodes differ: their figures would mean nothing.
-func (s *system) stop(ctx context.Context) (err error) {
-	if s == nil {
-		return nil
-	}
-	if len(s.daemons) > 0 && ctx.Err() == nil {
-		err = s.cluster.WaitEqual(ctx, 30*time.Second, s.cluster.IDs()...)
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-	defer cancel()
-	return errors.Join(err, s.cluster.Destroy(ctx))
-}
-
-// settle returns when each node has committed. Until then a node may be decoding earlier work, at the cost of the next turn.
-func (s *system) settle(ctx context.Context) error {
-	if err := execute(ctx, s.urls[0], "CREATE TABLE IF NOT EXISTS settled (node int PRIMARY KEY)"); err != nil {
-		return err
-	}
-	for i, node := range s.urls {
-		if err := execute(ctx, node, fmt.Sprintf("INSERT INTO settled VALUES (%d) ON CONFLICT (node) DO UPDATE SET node = excluded.node", i)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// findProgram looks in PATH, and where Debian puts servers.
-func findProgram(name, debianPackage string) (string, error) {
-	for _, candidate := range []string{name, "/usr/sbin/" + name} {
-		if path, err := exec.LookPath(candidate); err == nil {
-			return path, nil
-		}
-	}
-	return "", fmt.Errorf("%s is not in PATH: make bench unpacks it on Debian (package %s); or leave its subject out with -subjects", name, debianPackage)
-}
-
-// versionOf is what a program says of its version, without its path and its platform.
-func versionOf(ctx context.Context, program string) string {
-	out, err := exec.CommandContext(ctx, program, "--version").Output()
-	if err != nil {
-		return filepath.Base(program) + " of an unknown version"
-	}
-	line, _, _ := strings.Cut(string(out), "\n")
-	line, _, _ = strings.Cut(line, " for ")
-	words := strings.Fields(line)
-	if len(words) > 0 {
-		words[0] = filepath.Base(words[0])
-	}
-	return strings.Join(words, " ")
-}
-
-// ordinaryRole makes the role app as docs/install.md does, unless it exists, and gives its URL on node 1.
-func (s *system) ordinaryRole(ctx context.Context) (string, error) {
-	u, err := url.Parse(s.urls[0])
-	if err != nil {
-		return "", err
-	}
-	u.User = url.User("app")
-	if !s.hasRole {
-		err = execute(ctx, s.urls[0], "CREATE ROLE app LOGIN", "GRANT CREATE ON SCHEMA public TO app")
-		s.hasRole = err == nil
-	}
-	return u.String(), err
 }

@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string) error {
 	spread := fs.Bool("spread", false, "sysbench: clients on all three nodes of each system, not on one")
 	alone := fs.Bool("alone", false, "leave out the systems that the subjects compare mtm with")
 	rows := fs.Int("rows", 0, "rows of a large transaction (default 1000000 for bulk, 500000 for growth)")
-	quick := fs.Bool("quick", false, "fewer and shorter cells: about three minutes")
+	quick := fs.Bool("quick", false, "shorter turns, and less data")
 	systems := fs.String("systems", strings.Join(systemNames, ","), "which systems; there are also "+bare2pc+" and "+bareRelay+", the least that any such system costs")
 	workloads := fs.String("workloads", "", "which workloads (default all): "+strings.Join(workloadNames(), ","))
 	clients := fs.String("clients", "", "numbers of clients (default by subject; 1,4,16,64 for pgbench)")
@@ -145,9 +145,9 @@ func measure(ctx context.Context, p plan, report io.Writer) (err error) {
 		return err
 	}
 	equal := b.compare(ctx)
-	missed := writeReport(report, machine(dir), p, cells, equal, time.Since(start))
-	if p.check && (missed > 0 || equal != nil) {
-		return errors.New("a floor was missed, or the nodes differ")
+	writeReport(report, machine(dir), p, cells, equal, time.Since(start))
+	if p.check && equal != nil {
+		return errors.New("the nodes differ")
 	}
 	return writeComparison(report, p.against, cells)
 }

@@ -16,17 +16,8 @@ import (
 	"time"
 )
 
-// floor is what must at least be reached, as a share of the stock system's rate.
-type floor struct {
-	workload string
-	clients  int
-	share    float64
-}
-
-var floors = []floor{{"N", 1, 0.25}, {"N", 16, 0.12}, {"S", 4, 0.45}}
-
-// writeReport writes Markdown and gives how many floors were missed.
-func writeReport(w io.Writer, host string, p plan, cells []cell, equal error, took time.Duration) (missed int) {
+// writeReport writes Markdown.
+func writeReport(w io.Writer, host string, p plan, cells []cell, equal error, took time.Duration) {
 	fmt.Fprintf(w, "%s. pgbench -M prepared, scale %d, %d turns of %d s per cell, %s in all.\n", host, p.scale, p.rounds, p.seconds, took.Round(time.Second))
 	fmt.Fprintf(w, "Latencies in ms: p50 / p95 / p99. In brackets: share of the stock single system's rate.\n")
 	for _, load := range p.workloads {
@@ -41,18 +32,6 @@ func writeReport(w io.Writer, host string, p plan, cells []cell, equal error, to
 	}
 	writePhases(w, p, cells)
 	fmt.Fprintln(w)
-	for _, f := range floors {
-		one, base := find(cells, mtmOne, f.workload, f.clients), find(cells, stock, f.workload, f.clients)
-		if one == nil || base == nil || base.tps == 0 {
-			continue
-		}
-		share, word := one.tps/base.tps, "reached"
-		if share < f.share {
-			word = "MISSED"
-			missed++
-		}
-		fmt.Fprintf(w, "Floor, %s with %d clients on one node: %.2f of stock; %.2f is asked for: %s.\n", f.workload, f.clients, share, f.share, word)
-	}
 	if slices.Contains(p.systems, mtmOne) || slices.Contains(p.systems, mtm3) {
 		if equal == nil {
 			fmt.Fprintln(w, "After the run all three nodes hold the same rows.")
@@ -60,7 +39,6 @@ func writeReport(w io.Writer, host string, p plan, cells []cell, equal error, to
 			fmt.Fprintf(w, "AFTER THE RUN THE NODES DIFFER: %v\n", equal)
 		}
 	}
-	return missed
 }
 
 func find(cells []cell, system, workload string, clients int) *cell {

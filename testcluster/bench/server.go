@@ -10,7 +10,9 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
+	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -145,4 +147,29 @@ func runProgram(ctx context.Context, program string, args ...string) (string, er
 		return "", fmt.Errorf("%s: %w\n%s", program, err, bytes.TrimSpace(out))
 	}
 	return string(bytes.TrimSpace(out)), nil
+}
+
+// findProgram looks in PATH, and where Debian puts servers.
+func findProgram(name, debianPackage string) (string, error) {
+	for _, candidate := range []string{name, "/usr/sbin/" + name} {
+		if path, err := exec.LookPath(candidate); err == nil {
+			return path, nil
+		}
+	}
+	return "", fmt.Errorf("%s is not in PATH: make bench unpacks it on Debian (package %s); or leave its subject out with -subjects", name, debianPackage)
+}
+
+// versionOf is what a program says of its version, without its path and its platform.
+func versionOf(ctx context.Context, program string) string {
+	out, err := exec.CommandContext(ctx, program, "--version").Output()
+	if err != nil {
+		return filepath.Base(program) + " of an unknown version"
+	}
+	line, _, _ := strings.Cut(string(out), "\n")
+	line, _, _ = strings.Cut(line, " for ")
+	words := strings.Fields(line)
+	if len(words) > 0 {
+		words[0] = filepath.Base(words[0])
+	}
+	return strings.Join(words, " ")
 }

@@ -154,25 +154,40 @@ func measureSubjects(ctx context.Context, chosen []subject, c choices, report io
 	if err := l.introduce(ctx); err != nil {
 		return err
 	}
+	return l.measureAll(ctx, chosen)
+}
+
+func (l *lab) measureAll(ctx context.Context, chosen []subject) error {
 	var goals []goal
+	var failed []string
+	note := func(what string, err error) {
+		if err != nil {
+			l.progress(fmt.Sprintf("%s: %v", what, err))
+			failed = append(failed, what)
+		}
+	}
+	const shared = "the check of the shared cluster"
 	for _, s := range chosen {
 		if s.ownClusters {
-			err = errors.Join(err, l.stopShared(ctx))
+			note(shared, l.stopShared(ctx))
 		}
-		reached, failed := s.measure(l, ctx)
-		goals = append(goals, reached...)
-		if failed != nil {
-			l.progress(fmt.Sprintf("%s: %v", s.name, failed))
-			l.print(fmt.Sprintf("\n**%s failed.**\n", s.name))
-			err = errors.Join(err, fmt.Errorf("%s failed", s.name), l.stopShared(ctx))
-		}
+		reached, err := s.measure(l, ctx)
 		if ctx.Err() != nil {
-			return errors.Join(err, ctx.Err())
+			return ctx.Err()
+		}
+		goals = append(goals, reached...)
+		if err != nil {
+			note(s.name, errors.Join(err, l.stopShared(ctx)))
 		}
 	}
+	note(shared, l.stopShared(ctx))
 	l.print(goalTable(goals))
-	if c.check && slices.ContainsFunc(goals, func(g goal) bool { return !g.met() }) {
-		err = errors.Join(err, errors.New("a required value was missed"))
+	if len(failed) > 0 {
+		l.print("\n**Not to be relied on: " + strings.Join(failed, ", ") + " failed.**\n")
+		return fmt.Errorf("%s failed; see above", strings.Join(failed, ", "))
 	}
-	return errors.Join(err, l.reportErr)
+	if l.check && slices.ContainsFunc(goals, func(g goal) bool { return !g.met() }) {
+		return errors.New("a required value was missed")
+	}
+	return l.reportErr
 }

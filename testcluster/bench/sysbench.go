@@ -40,7 +40,7 @@ type sysbenchSystem struct {
 	processes
 	title  string
 	nodes  [][]string                  // the options that lead to each node
-	settle func(context.Context) error // waits until all nodes have the table
+	settle func(context.Context) error // waits until all nodes have caught up
 }
 
 // sysbench compares mtm with Galera.
@@ -60,41 +60,64 @@ func (l *lab) sysbench(ctx context.Context) (goals []goal, err error) {
 		systems, versions = append(systems, sysbenchOnGalera(g)), versions+", "+versionOf(ctx, g.server)
 	}
 	for _, s := range systems {
-		if err := l.prepareSysbench(ctx, s); err != nil {
+		l.progress("filling " + s.title)
+		if err := s.fill(ctx); err != nil {
 			return nil, fmt.Errorf("%s: %w", s.title, err)
 		}
 	}
+	var cells []sysbenchCell
+	for _, test := range sysbenchTests {
+		for _, clients := range l.clientCounts(1, 16) {
+			cells = append(cells, sysbenchCell{test, clients})
+		}
+	}
+	turns, err := alternate(l.rounds, len(systems), func(i, _ int) (samples []sample, err error) {
+		if i == 0 {
+			return l.sysbenchCells(ctx, systems[i], cells)
+		}
+		// An idle mtmd exchanges heartbeats and leases. Galera must not lose the processor time that this takes.
+		err = l.shared.whileFrozen(ctx, func() (err error) {
+			samples, err = l.sysbenchCells(ctx, systems[i], cells)
+			return err
+		})
+		return samples, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return l.reportSysbench(versions, systems, cells, turns), nil
+}
+
+// sysbenchCell is one test with one number of clients.
+type sysbenchCell struct {
+	test    string
+	clients int
+}
+
+func (c sysbenchCell) String() string { return fmt.Sprintf("`%s`, %s", c.test, clientsText(c.clients)) }
+
+// reportSysbench takes samples by system, round and cell.
+func (l *lab) reportSysbench(versions string, systems []sysbenchSystem, cells []sysbenchCell, samples [][][]sample) (goals []goal) {
 	where := "on one node"
 	if l.spread {
 		where = "on all three nodes"
 	}
 	table := section("sysbench", fmt.Sprintf("%s. 100,000 rows, uniform keys, clients %s, turns of %d s. Processor time is per commit, over all nodes.",
 		versions, where, l.turnSeconds(5)), "test | system | tps | retries | "+cpuColumns, 2)
-	for _, test := range sysbenchTests {
-		for _, clients := range l.clientCounts(1, 16) {
-			what := fmt.Sprintf("`%s`, %s", test, clientsText(clients))
-			turns, err := alternate(l.rounds, len(systems), func(i, _ int) (sample, error) {
-				s, err := l.sysbenchTurn(ctx, systems[i], test, clients, l.turnSeconds(5))
-				l.progress(fmt.Sprintf("%s, %s: %.0f tps", what, systems[i].title, s.rate))
-				return s, err
-			})
-			if err != nil {
-				return nil, err
-			}
-			for i, s := range systems {
-				retries := median(seriesOf(turns[i], func(s sample) float64 { return float64(s.retries) }))
-				table += fmt.Sprintf("| %s | %s | %s | %.0f | %s |\n", what, s.title, seriesOf(turns[i], rateOf), retries, cpuCells(turns[i]))
-			}
-			if !l.alone {
-				goals = append(goals, ratioGoal("sysbench "+what+", "+where, sysbenchTargets[clients], "tps", seriesOf(turns[0], rateOf), "Galera", seriesOf(turns[1], rateOf)))
-			}
+	for c, cell := range cells {
+		var rates []series
+		for i, s := range systems {
+			turns := column(samples[i], c)
+			rates = append(rates, seriesOf(turns, rateOf))
+			retries := median(seriesOf(turns, func(s sample) float64 { return float64(s.retries) }))
+			table += fmt.Sprintf("| %s | %s | %s | %.0f | %s |\n", cell, s.title, rates[i], retries, cpuCells(turns))
+		}
+		if !l.alone {
+			goals = append(goals, ratioGoal(fmt.Sprintf("sysbench %s %s", cell, where), sysbenchTargets[cell.clients], "tps", rates[0], "Galera", rates[1]))
 		}
 	}
 	l.print(table)
-	for _, s := range systems {
-		err = errors.Join(err, s.settle(ctx))
-	}
-	return goals, err
+	return goals
 }
 
 func (l *lab) sysbenchOnMtm(ctx context.Context) (sysbenchSystem, error) {
@@ -122,17 +145,27 @@ func sysbenchOnGalera(g *galera) sysbenchSystem {
 	return s
 }
 
-// prepareSysbench fills the table, and runs a turn that does not count, in which workers start and caches fill.
-func (l *lab) prepareSysbench(ctx context.Context, s sysbenchSystem) error {
-	l.progress("filling " + s.title)
+func (s sysbenchSystem) fill(ctx context.Context) error {
 	if _, err := runProgram(ctx, "sysbench", slices.Concat(s.nodes[0], sysbenchTable, []string{sysbenchTests[0], "prepare"})...); err != nil {
 		return err
 	}
-	if err := s.settle(ctx); err != nil {
-		return err
+	return s.settle(ctx)
+}
+
+// sysbenchCells measures every cell once, after a turn that does not count, in which workers start and caches fill.
+func (l *lab) sysbenchCells(ctx context.Context, s sysbenchSystem, cells []sysbenchCell) (samples []sample, err error) {
+	if _, err := l.sysbenchTurn(ctx, s, "oltp_write_only", slices.Max(l.clientCounts(16)), 2); err != nil {
+		return nil, err
 	}
-	_, err := l.sysbenchTurn(ctx, s, "oltp_write_only", slices.Max(l.clientCounts(16)), 2)
-	return err
+	for _, cell := range cells {
+		one, err := l.sysbenchTurn(ctx, s, cell.test, cell.clients, l.turnSeconds(5))
+		if err != nil {
+			return nil, err
+		}
+		l.progress(fmt.Sprintf("%s, %s: %.0f tps", cell, s.title, one.rate))
+		samples = append(samples, one)
+	}
+	return samples, s.settle(ctx)
 }
 
 // sysbenchTurn runs one sysbench for each node that has clients. The servers' processor time counts from when the first has connected.

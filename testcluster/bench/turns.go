@@ -36,6 +36,16 @@ func alternate[T any](rounds, n int, turn func(contender, round int) (T, error))
 	return results, nil
 }
 
+// column picks element i out of the rows that have one.
+func column[T any](rows [][]T, i int) (picked []T) {
+	for _, row := range rows {
+		if i < len(row) {
+			picked = append(picked, row[i])
+		}
+	}
+	return picked
+}
+
 // series is one figure of every turn of a contender.
 type series []float64
 

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"time"
+
+	"mtm/testcluster/devcluster"
+)
+
+// system is a running cluster of mtm, or one stock PostgreSQL.
+type system struct {
+	processes
+	title      string
+	cluster    *devcluster.Cluster
+	urls       []string // where clients go, by node
+	generation uint64   // see awaitAllNodes
+	disturbed  error    // what checkGeneration found before a freeze
+	hasRole    bool     // ordinaryRole has made it
+}
+
+// stop ends a system, if there is one, and deletes its files. It fails if the nodes differ or one was excluded: the figures would mean nothing.
+func (s *system) stop(ctx context.Context) (err error) {
+	if s == nil {
+		return nil
+	}
+	if len(s.daemons) > 0 && ctx.Err() == nil {
+		err = errors.Join(s.disturbed, s.checkGeneration(ctx), s.cluster.WaitEqual(ctx, 30*time.Second, s.cluster.IDs()...))
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	return errors.Join(err, s.cluster.Destroy(ctx))
+}
+
+// settle returns when each node has committed. Until then a node may be decoding earlier work, at the cost of the next turn.
+func (s *system) settle(ctx context.Context) error {
+	if err := execute(ctx, s.urls[0], "CREATE TABLE IF NOT EXISTS settled (node int PRIMARY KEY)"); err != nil {
+		return err
+	}
+	for i, node := range s.urls {
+		if err := execute(ctx, node, fmt.Sprintf("INSERT INTO settled VALUES (%d) ON CONFLICT (node) DO UPDATE SET node = excluded.node", i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// whileFrozen runs f while no mtmd gets any processor time, and returns when all nodes are members again.
+func (s *system) whileFrozen(ctx context.Context, f func() error) (err error) {
+	s.disturbed = errors.Join(s.disturbed, s.checkGeneration(ctx))
+	ids := s.cluster.IDs()
+	for _, id := range ids {
+		err = errors.Join(err, s.cluster.Freeze(ctx, id, devcluster.Mtmd))
+	}
+	if err == nil {
+		err = f()
+	}
+	for _, id := range ids {
+		err = errors.Join(err, s.cluster.Thaw(context.WithoutCancel(ctx), id, devcluster.Mtmd))
+	}
+	if err != nil {
+		return err
+	}
+	// The status may still be that from before the freeze, and commits fail while leases are renewed or a generation is elected.
+	for deadline := time.Now().Add(serverWait); ; time.Sleep(100 * time.Millisecond) {
+		if err = s.settle(ctx); err == nil {
+			return s.awaitAllNodes(ctx)
+		}
+		if ctx.Err() != nil || time.Now().After(deadline) {
+			return fmt.Errorf("after the freeze: %w", err)
+		}
+	}
+}
+
+// awaitAllNodes waits for a generation in which all nodes are online, and notes it.
+func (s *system) awaitAllNodes(ctx context.Context) error {
+	return s.cluster.WaitFor(ctx, "all nodes online", func(st devcluster.Status) bool {
+		s.generation = st.GenNum
+		return len(st.GenMembersOnline) == len(s.urls)
+	}, s.cluster.IDs()...)
+}
+
+// checkGeneration fails if there was an election since awaitAllNodes: a cluster that has excluded a node commits with less work.
+func (s *system) checkGeneration(ctx context.Context) error {
+	st, err := s.cluster.Status(ctx, 1)
+	if err == nil && st.GenNum != s.generation {
+		return fmt.Errorf("%s went from generation %d to %d, so some turns may have run without a node: measure again, on a quieter machine", s.title, s.generation, st.GenNum)
+	}
+	return err
+}
+
+// ordinaryRole makes the role app as docs/install.md does, unless it exists, and gives its URL on node 1.
+func (s *system) ordinaryRole(ctx context.Context) (string, error) {
+	u, err := url.Parse(s.urls[0])
+	if err != nil {
+		return "", err
+	}
+	u.User = url.User("app")
+	if !s.hasRole {
+		err = execute(ctx, s.urls[0], "CREATE ROLE app LOGIN", "GRANT CREATE ON SCHEMA public TO app")
+		s.hasRole = err == nil
+	}
+	return u.String(), err
+}
