@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Finds what the tests, the demo and the benchmark need, installs PostgreSQL where that is possible, and says exactly
-# what is missing where it is not. With the argument "test" it also provides the programs that only make test needs.
+# what is missing where it is not. With the argument "test" it also provides the programs that only make test needs,
+# and with "bench" those that make bench compares mtm with.
 set -euo pipefail
 . "$(dirname "$0")/pgbin.sh"
 
@@ -66,6 +67,35 @@ test_programs() {
 		missing+=("MIT Kerberos: krb5kdc, kdb5_util, kadmin.local and kinit")
 }
 
+# with_needs PACKAGE... prints these packages, and those that they need and the machine lacks.
+with_needs() {
+	{
+		printf '%s\n' "$@"
+		apt-get install -s --no-install-recommends "$@" | awk '$1 == "Inst" { print $2 }'
+	} | sort -u
+}
+
+# provide "PROGRAM..." PACKAGE... unpacks the packages unless all programs are there. Only some subjects of the benchmark
+# need each program, so a failure is a warning here, and an error there.
+provide() {
+	local programs=$1 program absent=
+	shift
+	for program in $programs; do have "$program" || [ -x "/usr/sbin/$program" ] || absent=yes; done
+	[ -n "$absent" ] || return 0
+	# shellcheck disable=SC2046 # one word per package
+	{ have apt-get && update_lists && unpack "$programs" $(with_needs "$@"); } ||
+		echo "warning: could not provide $programs (Debian's packages: $*)" >&2
+}
+
+bench_programs() {
+	local exports="LUA_PATH=\"$tools/root/usr/share/sysbench/?.lua;;\""
+	provide sysbench sysbench
+	# MariaDB runs its scripts for a state transfer, and their helpers, from PATH.
+	exports="PATH=\"\$PATH:$tools/root/usr/bin:$tools/root/bin\""
+	provide pgbouncer pgbouncer
+	provide "mariadbd mariadb-install-db mariadb wsrep_sst_rsync" mariadb-server mariadb-server-core mariadb-client-core galera-4
+}
+
 have go || missing+=("go 1.26 or newer (https://go.dev/dl)")
 have gcc || have cc || missing+=("a C compiler (Debian: apt-get install gcc libc6-dev)")
 if [ -z "$(pg_bin)" ] || ! [ -x "$(pg_bin)/pgbench" ]; then
@@ -88,6 +118,7 @@ if [ "$(id -u)" = 0 ] && ! id postgres >/dev/null 2>&1; then
 	missing+=("a user postgres, because PostgreSQL refuses to run as root (adduser --system --group postgres)")
 fi
 [ "${1:-}" != test ] || test_programs
+[ "${1:-}" != bench ] || bench_programs
 
 if [ ${#missing[@]} -gt 0 ]; then
 	echo "missing:" >&2
