@@ -50,7 +50,8 @@ test-matrix: deps build ## core scenarios on PostgreSQL 15 to 18
 demo: deps build ## three nodes, in one minute
 	@scripts/demo.sh
 
-bench: deps build ## measure against stock PostgreSQL (QUICK=1: a few short cells)
+bench: deps build ## measure against Galera, PgBouncer and one PostgreSQL (QUICK=1: shorter; BENCH=-h lists the options)
+	@scripts/deps.sh bench
 	@$(GO) run ./testcluster/bench $(if $(QUICK),-quick) $(BENCH)
 
 sim: ## simulate SEEDS seeds: crashes and cuts, elections and recovery, members, a referee
