@@ -150,8 +150,8 @@ func earlyStartEndsWithASavepoint(t *testing.T, c *testcluster.Cluster) {
 	x.ended(aheadPeers, apply.AheadSavepoint)
 }
 
-// TestEarlyStartsAreGivenUp: however an early start ends, the transaction has the same effect on every node.
-func TestEarlyStartsAreGivenUp(t *testing.T) {
+// TestEarlyStarts: however an early start ends, the transaction has the same effect on every node.
+func TestEarlyStarts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("TestLongWorkWins has its small form")
 	}
@@ -160,6 +160,9 @@ func TestEarlyStartsAreGivenUp(t *testing.T) {
 		name string
 		run  func(*largeTxn)
 	}{
+		{"it runs a user's code", aheadUsersCode},
+		{"it is held open", aheadHeldOpen},
+		{"a parent comes late", aheadLateParent},
 		{"the origin rolls back", aheadRolledBack},
 		{"it waits for a client", aheadBlocked},
 		{"a slot is created", aheadBlocksASlot},
@@ -179,6 +182,33 @@ func TestEarlyStartsAreGivenUp(t *testing.T) {
 		})
 	}
 	c.RequireEqual()
+}
+
+// The function of the index refuses to run as a superuser.
+func aheadUsersCode(x *largeTxn) {
+	execAll(x.t, x.db, "ROLLBACK", "CREATE ROLE plain", "ALTER TABLE "+x.table+" OWNER TO plain",
+		`CREATE FUNCTION public.as_owner(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+		$$ BEGIN IF current_user <> 'plain' THEN RAISE 'runs as %', current_user; END IF; RETURN $1; END $$`,
+		"CREATE INDEX ON "+x.table+" (public.as_owner(id))", "BEGIN", "SET LOCAL ROLE plain")
+	x.load(aheadPeers...)
+	x.commit(aheadRows + 1)
+	x.ended(aheadPeers, apply.AheadAdopted)
+}
+
+func aheadHeldOpen(x *largeTxn) {
+	x.load(aheadPeers...)
+	execAll(x.t, x.db, "NOTIFY loaded", "SELECT pg_logical_emit_message(true, 'note', 'between the rows')", x.fill(1))
+	x.commit(2*aheadRows + 1)
+	x.ended(aheadPeers, apply.AheadAdopted)
+}
+
+func aheadLateParent(x *largeTxn) {
+	execAll(x.t, x.db, "ROLLBACK", fmt.Sprintf("ALTER TABLE %[1]s ALTER CONSTRAINT %[1]s_parent_fkey INITIALLY DEFERRED", x.table),
+		"BEGIN", "INSERT INTO "+x.table+" VALUES (-1, -2)")
+	x.load(aheadPeers...)
+	execAll(x.t, x.db, "INSERT INTO "+x.table+" VALUES (-2)")
+	x.commit(aheadRows + 3)
+	x.ended(aheadPeers, apply.AheadAdopted)
 }
 
 func aheadRolledBack(x *largeTxn) {
