@@ -107,7 +107,7 @@ func (l *loop) think(ctx context.Context) error {
 		}
 		// The time comes first: after a pause of the process, what was promised before it may be over.
 		now := l.clock.now()
-		l.tell(now, age)
+		told := l.tell(now, age)
 		changed := first || ticked || now >= looked+lookEvery // while events never run out there is no tick
 		for _, ev := range events {
 			if t, ok := ev.(coordinator.Tick); ok {
@@ -136,7 +136,8 @@ func (l *loop) think(ctx context.Context) error {
 			}
 			changed = l.step(ev) || changed
 		}
-		if e := l.node.Electing(); e != soon {
+		// While events bring the time along, the ticker is put off and wakes nobody. An election needs its shorter period kept.
+		if e := l.node.Electing(); e != soon || told && !ticked && !soon {
 			soon = e
 			if soon {
 				ticker.Reset(tickSoon)
