@@ -33,6 +33,7 @@ type Capture struct {
 
 	lists *pgconn.PgConn // Run's: where to ask which tables are local; nil: there is no list
 
+	batch     batching
 	limits    captureLimits
 	resume    resumption                              // Run's
 	misreads  misreads                                // Run's
@@ -89,10 +90,12 @@ const (
 // NewCapture makes a Capture; nothing happens before Run.
 func NewCapture(cfg postgres.Config, sink CaptureSink) *Capture {
 	cfg = cfg.WithDefaults()
-	return &Capture{
+	c := &Capture{
 		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, restWAL: restWAL, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),
 		limits: defaultCaptureLimits, expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
 	}
+	c.batch.hurry, c.batch.overdue = make(chan struct{}, 1), time.AfterFunc(expectFirst, c.wake)
+	return c
 }
 
 // Run reads the slot until ctx ends, connecting again whenever PostgreSQL goes away. It returns ctx's error or, without Config.SlotLost,
@@ -102,6 +105,7 @@ func (c *Capture) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var monitor sync.WaitGroup
 	monitor.Go(func() { (&captureMonitor{Capture: c}).run(ctx) })
+	monitor.Go(func() { c.watchBacklog(ctx) })
 	defer monitor.Wait()
 	defer cancel()
 	var gone time.Time // since when there is no slot for what is prepared, or no connection to read it
@@ -148,10 +152,10 @@ func (c *Capture) session(ctx context.Context) error {
 	c.heard.Add(1)
 	c.endStream.Store(&end)
 	defer c.endStream.Store(nil)
-	conn, err := c.cfg.Connect(ctx, "mtm_capture", map[string]string{
+	conn, err := c.cfg.ConnectThrough(ctx, "mtm_capture", map[string]string{
 		"replication": "database", "logical_decoding_work_mem": c.cfg.DecodingMem,
 		"lock_timeout": postgres.Milliseconds(c.limits.lock), "client_min_messages": "warning",
-	})
+	}, c.inBatches)
 	if err != nil {
 		return err
 	}
@@ -190,6 +194,9 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 	if err := startReplication(conn, slot, c.cfg.Publication, c.resume); err != nil {
 		return err
 	}
+	c.batch.follow(s)
+	c.batch.on.Store(true)
+	defer c.batch.on.Store(false)
 	c.walsender.Store(conn.PID())
 	defer c.walsender.Store(0)
 	defer c.echoing.Store(false)
@@ -307,7 +314,7 @@ func (c *Capture) Expect(gid mtm.GID) {
 	now := time.Now()
 	c.expected[gid] = &expectation{due: now.Add(expectFirst), since: now}
 	if len(c.expected) == 1 {
-		c.wake()
+		c.batch.expect()
 	}
 }
 
@@ -323,6 +330,9 @@ func (c *Capture) decoded(gid mtm.GID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.expected, gid)
+	if len(c.expected) == 0 {
+		c.batch.overdue.Stop()
+	}
 	if _, again := c.recent[gid]; again {
 		return
 	}

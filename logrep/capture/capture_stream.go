@@ -57,6 +57,7 @@ func (s *captureStream) read(ctx context.Context) error {
 		switch msg := msg.(type) {
 		case *pgproto3.CopyData:
 			err = s.copyData(ctx, msg.Data)
+			s.batch.follow(s)
 		case *pgproto3.ErrorResponse:
 			err = pgconn.ErrorResponseToPgError(msg)
 		case *pgproto3.NoticeResponse: // from 18 on a missing publication is a warning, and the changes are left out
@@ -410,6 +411,7 @@ func (s *captureStream) row(subxid uint32, kind byte, body []byte) error {
 	if !ok || t == nil {
 		return pgoutput.ErrMalformed
 	}
+	t.rows++
 	rel := s.find(t, id)
 	if rel == nil {
 		return fmt.Errorf("change of unknown relation %d: %w", id, pgoutput.ErrMalformed)

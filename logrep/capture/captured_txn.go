@@ -28,6 +28,7 @@ type capturedTxn struct {
 	rels    map[uint32]*relation
 	wrote   map[uint32]*relation // which relation message the payload holds last
 	changes map[uint32]int       // what is replicated in it, by sub-transaction (0 if it is not streamed)
+	rows    int                  // that the walsender has sent of it
 	aborted []uint32
 	flags   mtm.PayloadFlags
 	origin  bool    // this node applied it for another

@@ -76,12 +76,14 @@ func (s *Session) Apply(job *Job) error {
 
 // frames applies all of the payload and prepares it.
 func (t *applyTxn) frames(in frameReader) error {
+	var pacer catalog.Pacer
 	for {
 		f, err := in.Next()
 		if err == io.EOF {
 			return t.prepare()
 		}
 		if err == nil {
+			pacer.Step(&t.cfg.Catalog.Backlog, len(f.Body))
 			err = t.frame(f)
 		}
 		if err != nil {

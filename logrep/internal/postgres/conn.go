@@ -161,6 +161,24 @@ func (c Config) Connect(ctx context.Context, app string, params map[string]strin
 
 // ConnectBy is connect with the protocol codec that build makes. onWait, unless nil, is called when PostgreSQL reports a lock wait.
 func (c Config) ConnectBy(ctx context.Context, app string, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
+	conf, err := c.sessionConfig(app, params, onWait, build)
+	if err != nil {
+		return nil, err
+	}
+	return c.open(ctx, conf)
+}
+
+// ConnectThrough is Connect with the dialer that wrap makes of the usual one.
+func (c Config) ConnectThrough(ctx context.Context, app string, params map[string]string, wrap func(pgconn.DialFunc) pgconn.DialFunc) (*pgconn.PgConn, error) {
+	conf, err := c.sessionConfig(app, params, nil, pgproto3.NewFrontend)
+	if err != nil {
+		return nil, err
+	}
+	conf.DialFunc = wrap(conf.DialFunc)
+	return c.open(ctx, conf)
+}
+
+func (c Config) sessionConfig(app string, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.Config, error) {
 	conf, err := pgconn.ParseConfig(c.DSN)
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", HideConnInfo(err))
@@ -192,6 +210,10 @@ func (c Config) ConnectBy(ctx context.Context, app string, params map[string]str
 		}
 		return socket.Wrap(conn), nil
 	}
+	return conf, nil
+}
+
+func (c Config) open(ctx context.Context, conf *pgconn.Config) (*pgconn.PgConn, error) {
 	if c.Ending != nil {
 		conf.DialFunc = InTurn(conf.DialFunc, c.Ending)
 	}

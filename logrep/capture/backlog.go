@@ -1,0 +1,75 @@
+package capture
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+)
+
+const (
+	backlogBytes = 1 << 20               // of WAL left to read, from which large applies wait: some 50 ms of the walsender's work
+	backlogEvery = 20 * time.Millisecond // between two measurements
+	backlogIdle  = time.Second           // without a large apply: measuring ends. Also the pause after a failure
+)
+
+// behindSQL gives a row if walsender $1 has more than $2 bytes left. It reads only what is flushed, and no table.
+const behindSQL = "SELECT FROM pg_stat_get_wal_senders() WHERE pid = $1::int4 AND pg_current_wal_flush_lsn() - sent_lsn > $2::int8"
+
+// watchBacklog tells large applies whether the walsender is behind, until ctx ends. It has a connection only while there are any.
+func (c *Capture) watchBacklog(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.cfg.Catalog.Backlog.Wanted():
+		}
+		if err := c.measureBacklog(ctx); err != nil && ctx.Err() == nil {
+			c.cfg.Log.Debug("could not measure how far logical decoding is behind", logkey.Error, err)
+			_ = await.Sleep(ctx, backlogIdle)
+		}
+	}
+}
+
+// measureBacklog measures until nobody has asked for backlogIdle. What is not known counts as not behind.
+func (c *Capture) measureBacklog(ctx context.Context) error {
+	backlog := &c.cfg.Catalog.Backlog
+	defer backlog.SetBehind(false)
+	conn, err := c.cfg.Connect(ctx, appCaptureMonitor, nil)
+	if err != nil {
+		return err
+	}
+	defer postgres.CloseConn(conn)
+	for asked := time.Now(); time.Since(asked) < backlogIdle; {
+		behind, err := c.behind(ctx, conn)
+		if err != nil {
+			return err
+		}
+		backlog.SetBehind(behind)
+		if err := await.Sleep(ctx, backlogEvery); err != nil {
+			return err
+		}
+		select {
+		case <-backlog.Wanted():
+			asked = time.Now()
+		default:
+		}
+	}
+	return nil
+}
+
+// behind reports whether waiting for the walsender would serve this node's commits. During a rest there are none.
+func (c *Capture) behind(ctx context.Context, conn *pgconn.PgConn) (bool, error) {
+	if c.resting.Load() != nil {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, questionLimit)
+	defer cancel()
+	rows, err := postgres.Query(ctx, conn, behindSQL, strconv.FormatUint(uint64(c.walsender.Load()), 10), strconv.Itoa(backlogBytes))
+	return len(rows) > 0, err
+}
