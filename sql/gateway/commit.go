@@ -5,12 +5,10 @@ import (
 	"errors"
 	"net"
 	"os"
-	"strings"
 	"time"
 
 	"mtm"
 	"mtm/sql/gateway/internal/wire"
-	"mtm/sql/statement"
 )
 
 // permit asks for the right to send PREPARE TRANSACTION; reportPrepared answers it.
@@ -68,13 +66,7 @@ func (s *session) reportPrepared(st step) {
 		e = &mtm.Error{Code: "25P02", Msg: "transaction was rolled back"}
 	}
 	if e.Code == mtm.CodeNotSupported {
-		if strings.Contains(e.Msg, "PREPARE") {
-			s.srv.suspect(called)
-		}
-		s.noteTemporary(&statement.Statement{Flags: statement.Temporary})
-		if strings.Contains(e.Msg, "NOTIFY") {
-			s.srv.notifies.Store(true)
-		}
+		s.learnFromRefusal(e, called, st.value)
 	}
 	s.mu.Lock()
 	s.commit.end()

@@ -55,8 +55,9 @@
 // A single DML statement goes out with BEGIN before and PREPARE TRANSACTION behind it, in one write. It then holds a
 // permit while it runs; if it runs for longer than Config.SlowStatement it is cancelled and run again without one.
 //
-// What a function, trigger or foreign table may keep from being prepared is held open instead (effects.go). That, the rules of pg_hba.conf
-// (identity.go) and the settings with which a session starts (defaults.go) are read by one connection of the gateway's own (own.go).
+// What a function, trigger or foreign table may keep from being prepared is held open instead (effects.go). Only blocks whose names lead
+// to one pay for the question (reach.go), and a refused PREPARE TRANSACTION teaches about functions and tables only (lessons.go). That,
+// the rules of pg_hba.conf (identity.go) and the settings with which a session starts (defaults.go) are read by one connection of the gateway's own (own.go).
 //
 // # Never
 //

@@ -292,7 +292,6 @@ func TestDoomedWhileItIsAskedAbout(t *testing.T) {
 			t.Run(name+", "+how, func(t *testing.T) {
 				h := start(t)
 				fresh(t, h)
-				h.notifies.Store(true)
 				conn := h.connect(t, pgx.QueryExecModeSimpleProtocol).PgConn()
 				pid := int32(conn.PID())
 				exec := func(sql string) error {
@@ -303,7 +302,7 @@ func TestDoomedWhileItIsAskedAbout(t *testing.T) {
 					return err
 				}
 				// Whatever it prepares is prepared before the lock.
-				for _, sql := range []string{"begin", "select 1", c.does, c.end, "begin", c.does} {
+				for _, sql := range []string{"create temp table asked ()", "begin", "select 1", c.does, c.end, "begin", c.does} {
 					if err := exec(sql); sql != c.end {
 						require.NoError(t, err)
 					} else if conn.TxStatus() != 'I' {

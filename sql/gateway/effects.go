@@ -63,6 +63,7 @@ func (s *session) noteEffects(st *statement.Statement) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b := &s.tx.block
+	b.reach.note(known, st)
 	if st.Timing == statement.Stored {
 		remember(&b.defined, st.Body)
 		return
@@ -140,7 +141,7 @@ func (s *session) commitsOpen() (open bool, failure *mtm.Error, err error) {
 	s.mu.Unlock()
 	s.commit.called = b.called
 	known := s.srv.routines.Load()
-	if !doubt && len(known.whenUsed)+len(known.whenWritten) == 0 {
+	if !doubt && !b.mayHaveTouched(known) {
 		return false, nil, nil
 	}
 	s.resetStep(false)

@@ -20,6 +20,9 @@ type clientStatement struct {
 // Statements that the gateway refuses or carries out itself do not pass here; nor do longQuery and functionCall, which are not read.
 func (s *session) beforeStatement(c clientStatement) {
 	if c.stmt == nil {
+		s.mu.Lock()
+		s.tx.block.reach.may = true
+		s.mu.Unlock()
 		return
 	}
 	s.noteEffects(c.stmt)
@@ -44,6 +47,8 @@ func (s *session) appendQuery(msg []byte, stmts []*statement.Statement, e expect
 func (s *session) appendMeta(m meta) {
 	if m.typ == 'E' && m.def != nil {
 		s.beforeStatement(clientStatement{stmt: m.def.stmt, def: m.def, bind: m.bind})
+	} else if m.typ == 'E' { // of unknownQuery
+		s.beforeStatement(clientStatement{})
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

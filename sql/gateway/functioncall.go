@@ -42,7 +42,7 @@ func (s *session) functionCall(ctx context.Context, size int) error {
 	}
 	s.resetStep(wrap)
 	s.mu.Lock()
-	s.tx.block.ran = true
+	s.tx.block.ran, s.tx.block.reach.may = true, true
 	s.queue.push(expect{op: 'F', quiet: wrap})
 	s.mu.Unlock()
 	if err := s.relay(size); err != nil {

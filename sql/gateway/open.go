@@ -78,7 +78,7 @@ func (s *session) staysOpen() (open bool, failure *mtm.Error, err error) {
 	s.mu.Lock()
 	touched, temporary := s.tx.block.temporary, s.tx.temporary
 	s.mu.Unlock()
-	if !touched && !temporary && !s.srv.notifies.Load() {
+	if !touched && !temporary {
 		return false, nil, nil
 	}
 	st, err := s.do(roleAsk, injOpen)

@@ -40,6 +40,10 @@ type routines struct {
 	locksByRelation bool     // see anyRelationLocks
 	lockWhenWritten []string // OIDs of relations whose change may lock rows, by a trigger
 	lockedNames     []string // the Code.Locked of all functions
+
+	leads   map[string]bool // the names that lead to a relation of whenUsed or whenWritten: see reach.go
+	catalog any             // what Config.Catalog gave when it was read
+	lessons lessons
 }
 
 func (r *routines) has(function string) bool {
@@ -65,10 +69,12 @@ func (r *routines) effectsOf(code statement.Code) statement.Effects {
 // routinesRetry is for how long the old knowledge is used when the catalog cannot be read.
 const routinesRetry = 5 * time.Second
 
+func (s *Server) readsRoutines() bool { return s.own != nil && s.conf.Catalog != nil }
+
 // currentRoutines reads the catalog again if it has changed.
 func (s *Server) currentRoutines() *routines {
 	known := s.routines.Load()
-	if s.own == nil || s.conf.Catalog == nil || known.current() {
+	if !s.readsRoutines() || known.current() {
 		return known
 	}
 	fresh, err := lookUp(s.own, s.refreshRoutines)
@@ -88,10 +94,16 @@ func (s *Server) refreshRoutines(ctx context.Context, conn *pgx.Conn) (*routines
 		return old, nil
 	}
 	state := s.conf.Catalog()
-	fresh, err := readRoutines(ctx, conn, old.sources)
+	learned := old.lessons
+	if old.catalog != state {
+		learned.suspects = nil
+	}
+	fresh, err := readRoutines(ctx, conn, old.sources, learned.wary)
 	if err != nil {
 		return nil, err
 	}
+	fresh.catalog = state
+	fresh.learn(learned)
 	fresh.current = func() bool { return s.conf.Catalog() == state }
 	s.routines.Store(fresh)
 	return fresh, nil
@@ -110,21 +122,6 @@ func (s *Server) eventEffects() statement.Effects {
 		return s.currentRoutines().effects[object{kind: byDDL}]
 	}
 	return 0
-}
-
-// suspect notes that PostgreSQL would not prepare a transaction that called these functions, for a reason that their text does not show.
-// Until the catalog changes, transactions that call them are held open.
-func (s *Server) suspect(functions []string) {
-	if len(functions) == 0 {
-		return
-	}
-	old := s.routines.Load()
-	learned := *old
-	learned.effects = maps.Clone(old.effects)
-	for _, name := range functions {
-		learned.effects[object{byCall, name}] |= statement.Unpreparable
-	}
-	s.routines.CompareAndSwap(old, &learned)
 }
 
 const (
@@ -178,8 +175,8 @@ type edgeRow struct {
 	UsedName  string
 }
 
-// readRoutines reads the catalog; sources are those that are known already.
-func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statement.Code) (*routines, error) {
+// readRoutines reads the catalog; sources are those that are known already. wary: see lessons.
+func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statement.Code, wary bool) (*routines, error) {
 	rows, _ := conn.Query(ctx, functionsSQL)
 	functions, err := pgx.CollectRows(rows, pgx.RowToStructByPos[functionRow])
 	if err != nil {
@@ -205,13 +202,22 @@ func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statem
 			return nil, err
 		}
 	}
-	rows, _ = conn.Query(ctx, edgesSQL)
+	query := edgesSQL
+	if wary {
+		query += waryEdgesSQL
+	}
+	rows, _ = conn.Query(ctx, query)
 	edges, err := pgx.CollectRows(rows, pgx.RowToStructByPos[edgeRow])
 	if err != nil {
 		return nil, err
 	}
-	r.link(functions, slices.DeleteFunc(edges, func(e edgeRow) bool { return e.Name == "" && e.Kind != byDDL }))
+	edges = slices.DeleteFunc(edges, func(e edgeRow) bool { return e.Name == "" && e.Kind != byDDL })
+	r.link(functions, edges)
 	r.locksByRelation = r.anyRelationLocks()
+	if err := r.readLeads(ctx, conn, functions, edges); err != nil {
+		return nil, err
+	}
+	delete(r.effects, object{}) // so that effectsOf has nothing to look up in a database without functions
 	return r, nil
 }
 
@@ -257,11 +263,16 @@ func (r *routines) link(functions []functionRow, edges []edgeRow) {
 			r.lockWhenWritten = append(r.lockWhenWritten, e.OID)
 		}
 		r.locksTables = r.locksTables || e.Kind != byCall && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksTable != 0
-		switch unpreparable := r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.Unpreparable != 0; {
-		case unpreparable && e.Kind == byUse:
+		switch watched := r.isWatched(e); {
+		case watched && e.Kind == byUse:
 			r.whenUsed = append(r.whenUsed, e.OID)
-		case unpreparable && e.Kind == byWrite:
+		case watched:
 			r.whenWritten = append(r.whenWritten, e.OID)
 		}
 	}
+}
+
+// isWatched reports whether e leads from a relation to something that cannot be prepared.
+func (r *routines) isWatched(e edgeRow) bool {
+	return (e.Kind == byUse || e.Kind == byWrite) && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.Unpreparable != 0
 }

@@ -33,7 +33,6 @@ type Server struct {
 	writers   atomic.Pointer[writers]
 	routines  atomic.Pointer[routines]
 	hasCheck  atomic.Bool    // schema mtm has check_commit()
-	notifies  atomic.Bool    // a transaction was refused by PREPARE because of NOTIFY, perhaps by a trigger
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 
 	tableNames tableNames

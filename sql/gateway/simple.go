@@ -397,7 +397,7 @@ func (s *session) longQuery(ctx context.Context, size int) error {
 	s.toBackend = append(s.toBackend, 0) // the unnamed statement
 	s.mu.Lock()
 	delete(s.stmts.byName, "")
-	s.tx.block.ran = true
+	s.tx.block.ran, s.tx.block.reach.may = true, true
 	s.queue.push(expect{op: 'P', role: roleOurs, inj: injCount, his: true}, expect{op: 'B', role: roleOurs, his: true}, expect{op: 'D', quiet: true},
 		expect{op: 'E'})
 	s.mu.Unlock()

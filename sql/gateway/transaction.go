@@ -42,6 +42,7 @@ type block struct {
 	effects statement.Effects // what its statements may have done out of sight
 	defined statement.Code    // in the functions, triggers and rules that it has created
 	called  []string          // the user's functions that its statements name
+	reach   reach
 }
 
 // ready records the status of a ReadyForQuery.

@@ -34,7 +34,7 @@ const nameCost = 32
 func (e *entry) cost() int {
 	cost := len(e.key) + entryCost
 	for _, s := range e.stmts {
-		cost += entryCost + nameCost*(len(s.Body.Calls)+len(s.Body.Names)+len(s.Body.Locked))
+		cost += entryCost + nameCost*(len(s.Body.Calls)+len(s.Body.Names)+len(s.Body.Targets)+len(s.Body.Locked))
 	}
 	return cost
 }

@@ -32,6 +32,7 @@ type Code struct {
 	Effects Effects  // its own, and those of PostgreSQL's functions that it calls
 	Calls   []string // names that a parenthesis follows
 	Names   []string // other names, which may be those of views; of a statement, only if it is a Read
+	Targets []string // those other names, if it is a Write or a CopyFrom
 	Locked  []string // with LocksRows: see lockedNames
 }
 
@@ -123,6 +124,8 @@ func (c *Code) add(name string, called bool) {
 func (c *Code) tidy() {
 	slices.Sort(c.Calls)
 	slices.Sort(c.Names)
+	slices.Sort(c.Targets)
+	c.Targets = slices.Clone(slices.Compact(c.Targets))
 	c.Calls, c.Names = slices.Clone(slices.Compact(c.Calls)), slices.Clone(slices.Compact(c.Names))
 }
 
@@ -138,12 +141,19 @@ func effects(w words, s *Statement) {
 		return
 	case w.at(0) == t.Token_DO, s.Has(Routine):
 		*c = ReadCode(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end])
+		if s.Kind == Write {
+			c.Targets = c.Names
+		}
 		c.Names = nil
 	case s.ReadsOrWrites(), w.at(0) == t.Token_PREPARE:
 		for i, tok := range w.tokens {
 			called := w.at(i+1) == '('
-			if (called || s.Kind == Read) && tok.code != t.Token_SCONST && named(w.word(i)) {
+			switch {
+			case tok.code == t.Token_SCONST || !named(w.word(i)):
+			case called || s.Kind == Read:
 				c.add(w.word(i), called)
+			case s.Kind == Write || s.Kind == CopyFrom:
+				c.Targets = append(c.Targets, CodeName(w.word(i)))
 			}
 			if tok.code == t.Token_NOTIFY && s.Kind == DDL { // a rule
 				c.Effects |= Unpreparable
