@@ -241,7 +241,9 @@ func (s *session) completed(e expect, tag string) {
 		}
 		s.unit.step.value = ""
 	}
-	s.cond.Broadcast()
+	if s.queue.owed() == 0 { // nobody waits for one statement among several
+		s.cond.Broadcast()
+	}
 }
 
 // ready: ReadyForQuery ends the answer to a Query or a Sync. What it gives the client is in his buffer before anybody

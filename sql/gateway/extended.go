@@ -422,7 +422,7 @@ func (s *session) guardBatch(ctx context.Context, u *unit) error {
 	s.unit.catch, s.unit.guarded = true, u
 	s.mu.Unlock()
 	s.appendBatch(u.metas)
-	s.ext.metas = nil // the unit keeps them
+	s.ext.metas = u.metas[:0] // like session.batch they are the unit's until it is settled, which precedes the next message
 	s.sync(false)
 	return s.send()
 }
