@@ -46,7 +46,7 @@ func (r *routines) readLeads(ctx context.Context, conn *pgx.Conn, functions []fu
 	if err != nil {
 		return err
 	}
-	todo := []string{"execute"} // dynamic SQL, in a function or DO
+	todo := []string{"execute"}   // dynamic SQL, in a function or DO
 	from := map[string][]string{} // by the name that they lead to
 	link := func(a, b string) { from[b] = append(from[b], a) }
 	for _, l := range links {
