@@ -283,12 +283,38 @@ BEGIN
         DETAIL = 'The change would apply to this node only, so the transaction is rolled back.';
 END $$;
 
--- The gateway calls this before the end of each transaction that has an id.
-CREATE OR REPLACE FUNCTION mtm.check_commit() RETURNS void LANGUAGE plpgsql AS $$
+-- Those of mtm.common_catalogs() that may have no page: all but those in which PostgreSQL keeps rows that cannot be dropped.
+DO $$
 BEGIN
-    IF coalesce(mtm.catalog_rows_written() OPERATOR(pg_catalog.>) 0, true) THEN
-        PERFORM mtm.refuse_bypass();
-    END IF;
+    EXECUTE format('CREATE OR REPLACE FUNCTION mtm.sparse_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE RETURN %L::oid[]', ARRAY(
+        SELECT oid FROM pg_class WHERE oid = ANY (mtm.common_catalogs()) AND relname <> ALL (
+            '{pg_aggregate,pg_am,pg_amop,pg_amproc,pg_attribute,pg_authid,pg_cast,pg_class,pg_collation,pg_constraint,pg_conversion,pg_database,pg_depend,'
+            'pg_description,pg_index,pg_language,pg_namespace,pg_opclass,pg_operator,pg_opfamily,pg_proc,pg_range,pg_rewrite,pg_ts_config,'
+            'pg_ts_config_map,pg_ts_dict,pg_ts_parser,pg_ts_template,pg_type}') ORDER BY oid));
+END $$;
+
+-- The gateway calls this before the end of each transaction that has an id. It calls mtm.refuse_bypass unless mtm.catalog_rows_written() is 0,
+-- and finds that out in half the time: it runs no query, and reads few counters. A catalog of which no page was fetched has not been
+-- written, except by an insert that gave it its first page (16 and later do not count that as a fetch).
+CREATE OR REPLACE FUNCTION mtm.check_commit() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    c pg_catalog.oid;
+BEGIN
+    <<unwritten>>
+    BEGIN
+        EXIT unwritten WHEN pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on';
+        FOREACH c IN ARRAY mtm.common_catalogs() LOOP
+            IF pg_catalog.pg_stat_get_xact_blocks_fetched(c) OPERATOR(pg_catalog.<>) 0 THEN
+                EXIT unwritten WHEN (pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c)
+                    OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)) OPERATOR(pg_catalog.<>) 0;
+            END IF;
+        END LOOP;
+        FOREACH c IN ARRAY mtm.sparse_catalogs() LOOP
+            EXIT unwritten WHEN pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.<>) 0;
+        END LOOP;
+        RETURN;
+    END;
+    PERFORM mtm.refuse_bypass();
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.rows_written, mtm.watched_rows, mtm.explained, mtm.row_traces, mtm.new_traces, mtm.explain_traces, mtm.allow_writes, mtm.note_bypass, mtm.refuse_unwatched_ddl,

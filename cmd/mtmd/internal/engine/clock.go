@@ -16,7 +16,7 @@ func newClock() clock { return clock{zero: bootNanos()} }
 // now is in milliseconds.
 func (c clock) now() uint64 { return uint64(bootNanos()-c.zero) / 1e6 }
 
-// bootNanos runs twice for each statement of a client. The call cannot block, so the scheduler is not told of it: see package socket.
+// bootNanos cannot block, so the scheduler is not told of its system call: see package socket.
 func bootNanos() int64 {
 	var ts unix.Timespec
 	if _, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); errno != 0 {
