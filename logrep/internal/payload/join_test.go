@@ -10,8 +10,8 @@ import (
 	"mtm"
 )
 
-// framed makes a payload of messages whose first letter is their kind.
-func framed(t *testing.T, aborted []uint32, messages ...string) mtm.Payload {
+// ofMessages makes a payload of messages whose first letter is their kind.
+func ofMessages(t *testing.T, aborted []uint32, messages ...string) mtm.Payload {
 	w := NewWriter(nil, 1<<20)
 	for _, m := range messages {
 		require.NoError(t, w.Frame(7, m[0], []byte(m[1:])))
@@ -22,22 +22,22 @@ func framed(t *testing.T, aborted []uint32, messages ...string) mtm.Payload {
 }
 
 func TestOnlySmallRowChangesAreJoinable(t *testing.T) {
-	require.True(t, Joinable(framed(t, nil, "Rt", "Ia", "Ub", "Dc")))
+	require.True(t, Joinable(ofMessages(t, nil, "Rt", "Ia", "Ub", "Dc")))
 	for name, p := range map[string]mtm.Payload{
-		"message":      framed(t, nil, "Rt", "Ia", "Mx"),
-		"truncate":     framed(t, nil, "Rt", "Tt"),
-		"rolled back":  framed(t, []uint32{7}, "Rt", "Ia"),
-		"large":        framed(t, nil, "Rt", "I"+strings.Repeat("x", joinBytes)),
+		"message":      ofMessages(t, nil, "Rt", "Ia", "Mx"),
+		"truncate":     ofMessages(t, nil, "Rt", "Tt"),
+		"rolled back":  ofMessages(t, []uint32{7}, "Rt", "Ia"),
+		"large":        ofMessages(t, nil, "Rt", "I"+strings.Repeat("x", joinBytes)),
 		"spilled":      {Spill: "file", Size: 100},
-		"not complete": {Data: framed(t, nil, "Rt", "Ia").Data[:12]},
+		"not complete": {Data: ofMessages(t, nil, "Rt", "Ia").Data[:12]},
 	} {
 		require.False(t, Joinable(p), name)
 	}
 }
 
 func TestJoinKeepsAllFramesInOrder(t *testing.T) {
-	p := Join([]mtm.Payload{framed(t, nil, "Rt", "Ia"), framed(t, nil), framed(t, nil, "Ru", "Db", "Uc")})
-	require.Equal(t, framed(t, nil, "Rt", "Ia", "Ru", "Db", "Uc"), p)
+	p := Join([]mtm.Payload{ofMessages(t, nil, "Rt", "Ia"), ofMessages(t, nil), ofMessages(t, nil, "Ru", "Db", "Uc")})
+	require.Equal(t, ofMessages(t, nil, "Rt", "Ia", "Ru", "Db", "Uc"), p)
 	r, err := Open(p, nil)
 	require.NoError(t, err)
 	for range 5 {
