@@ -15,8 +15,8 @@ type bytesFile struct{ *bytes.Reader }
 
 func (bytesFile) Close() error { return nil }
 
-// framed is a payload with one insert for each subtransaction, a message where that is 0, and the list of rollbacks.
-func framed(t testing.TB, subxids []uint32, aborted ...uint32) []byte {
+// withRows is a payload with one insert for each subtransaction, a message where that is 0, and the list of rollbacks.
+func withRows(t testing.TB, subxids []uint32, aborted ...uint32) []byte {
 	w := NewWriter(nil, math.MaxInt)
 	for i, subxid := range subxids {
 		kind := byte('I')
@@ -72,7 +72,7 @@ func readWhole(t testing.TB, data []byte) []Frame {
 }
 
 func TestAPrefixAndItsRestAreThePayload(t *testing.T) {
-	data := framed(t, []uint32{10, 11, 10, 12, 0, 10}, 11)
+	data := withRows(t, []uint32{10, 11, 10, 12, 0, 10}, 11)
 	most := 0
 	for size := range len(data) + 1 {
 		frames, early, err := readEarly(data, size, 11)
@@ -85,22 +85,22 @@ func TestAPrefixAndItsRestAreThePayload(t *testing.T) {
 
 func TestAPrefixWithRowsThatWereRolledBackHasNoRest(t *testing.T) {
 	for _, top := range []uint32{10, math.MaxUint32 - 1} { // the second wraps around
-		data := framed(t, []uint32{top, top + 5, top}, top+5)
+		data := withRows(t, []uint32{top, top + 5, top}, top+5)
 		_, _, err := readEarly(data, len(data))
 		require.ErrorIs(t, err, ErrTakenBack)
 		_, early, err := readEarly(data, 1+frameHeader+2)
 		require.NoError(t, err, "the rollback lies behind the prefix")
 		require.Equal(t, 1, early)
 	}
-	data := framed(t, []uint32{10, 11})
+	data := withRows(t, []uint32{10, 11})
 	_, _, err := readEarly(data, len(data), 11)
 	require.ErrorIs(t, err, ErrPayload, "a row was skipped that counts")
 }
 
 // FuzzPrefixReader: whatever can be read in two parts has the frames of the whole.
 func FuzzPrefixReader(f *testing.F) {
-	f.Add(framed(f, []uint32{10, 11, 10, 0}, 11), uint(30), uint32(11))
-	f.Add(framed(f, []uint32{10, 11, 12}, 12), uint(12), uint32(0))
+	f.Add(withRows(f, []uint32{10, 11, 10, 0}, 11), uint(30), uint32(11))
+	f.Add(withRows(f, []uint32{10, 11, 12}, 12), uint(12), uint32(0))
 	f.Fuzz(func(t *testing.T, data []byte, size uint, rolledBack uint32) {
 		known := slices.DeleteFunc([]uint32{rolledBack}, func(subxid uint32) bool { return subxid == 0 })
 		if frames, _, err := readEarly(data, int(size%uint(len(data)+1)), known...); err == nil {
