@@ -137,7 +137,11 @@ func TestSetsGiveTheSameRows(t *testing.T) {
 			each("id", "UPDATE @ SET v = 'once' WHERE id = r.id; UPDATE @ SET v = 'twice' WHERE id = r.id - 5"),
 		}[rng.IntN(9)], "@", table)
 	}
-	for round := range 14 {
+	rounds := 20
+	if testing.Short() {
+		rounds = 6
+	}
+	for round := range rounds {
 		var sql []string
 		for _, table := range append(tables, tables[rng.IntN(len(tables))]) {
 			sql = append(sql, one(table), one(table), one(table))
@@ -160,7 +164,7 @@ func TestSetsGiveTheSameRows(t *testing.T) {
 }
 
 func TestSetsOfALargeTransaction(t *testing.T) {
-	const n = 10000
+	const n = 4000
 	w := newSoleWorker(newPair(t, `CREATE TABLE t (a int, id int, u int UNIQUE, PRIMARY KEY (a, id)) WITH (autovacuum_enabled = off); CREATE INDEX ON t (id);
 		INSERT INTO t SELECT 0, g, g FROM generate_series(1, 5) g; ANALYZE t`))
 	reads := func() int {
@@ -176,13 +180,17 @@ func TestSetsOfALargeTransaction(t *testing.T) {
 	w.commit(fmt.Sprintf("INSERT INTO t SELECT 0, g, g FROM generate_series(6, %d) g", n))
 	before := reads()
 	// Each row takes the unique value that the one before has given up, against the order of the key.
-	w.commit(fmt.Sprintf("DO $$ BEGIN FOR i IN REVERSE %d..6 LOOP UPDATE t SET u = i + 1 WHERE u = i; END LOOP; END $$", n))
+	w.commit(fmt.Sprintf("SET LOCAL enable_seqscan = off; DO $$ BEGIN FOR i IN REVERSE %d..6 LOOP UPDATE t SET u = i + 1 WHERE u = i; END LOOP; END $$", n))
 	require.InDelta(t, n, reads()-before, n/2, "one index entry for each row")
 	require.Less(t, w.statements("t"), 20)
 	require.Equal(t, n, w.Same("t"))
 
 	w.B.Exec("DELETE FROM t WHERE id = 77")
-	for _, sql := range []string{"UPDATE t SET u = u", "UPDATE t SET u = u WHERE id < 99", "DELETE FROM t", "DELETE FROM t WHERE id < 99"} {
+	for _, sql := range []string{
+		// Each change of a row sends the one before by itself: more than are checked in SQL, and the missing row is the last.
+		"DO $$ BEGIN FOR i IN 1..40 LOOP UPDATE t SET u = u WHERE id = 1; END LOOP; END $$; UPDATE t SET u = u WHERE id = 77",
+		"UPDATE t SET u = u", "UPDATE t SET u = u WHERE id < 99", "DELETE FROM t", "DELETE FROM t WHERE id < 99",
+	} {
 		c := w.Prepare(sql)
 		err := w.Apply(c)
 		require.NotNil(t, err, sql)

@@ -52,6 +52,9 @@ func missingRow(err error) (*applyRel, bool) {
 	if errors.As(err, &st) && st.rel != nil && st.err.Code == "22P02" && strings.Contains(st.err.Message, wrongCount) {
 		return st.rel, true
 	}
+	if st != nil && st.rel != nil && st.err.Code == "21000" && st.err.Where == "" { // it found several: see check
+		return st.rel, true
+	}
 	return nil, false
 }
 

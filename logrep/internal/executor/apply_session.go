@@ -193,6 +193,13 @@ func (s *Session) named(st *applyStmt) string {
 	return st.name
 }
 
+// begin queues BEGIN. All earlier answers must have been read.
+func (s *Session) begin() {
+	s.wire.idle()
+	s.queue(s.statement("BEGIN"), nil, sentStmt{})
+	s.stale = false // no DDL outdates BEGIN
+}
+
 // sendOnce queues a statement that will not come again.
 func (s *Session) sendOnce(sql string, note sentStmt) {
 	s.fe.SendParse(&pgproto3.Parse{Query: sql})

@@ -205,8 +205,11 @@ func (c *rowChange) shape(checked bool) []byte {
 	return key
 }
 
-// check makes a statement fail unless it hits exactly one row.
-func check(sql string) string { return checkCount(sql, "1") }
+// check makes a statement fail unless it hits exactly one row. A scalar subquery refuses a second row by itself, and starts
+// faster than an aggregate. concat is not immutable, so the planner does not run the cast.
+func check(sql string) string {
+	return "u AS (" + sql + " RETURNING 1) SELECT COALESCE((SELECT * FROM u), pg_catalog.concat('" + wrongCount + "0')::pg_catalog.int4)"
+}
 
 // checkCount makes a statement fail unless it hits as many rows as the expression says.
 func checkCount(sql, rows string) string {

@@ -23,6 +23,7 @@ type applyTxn struct {
 	rels    map[uint32]*applyRel // by the sender's OID
 	known   map[uint32][]byte    // the relation messages they came from
 	checked bool
+	singles int // UPDATEs and DELETEs that were sent one by one
 
 	skip   int // depth of DDL whose own row changes are not applied
 	replay ddlReplay
@@ -42,8 +43,11 @@ type applyTxn struct {
 	undo  []string // statements that enable what it has disabled
 }
 
-// checkedBytes is the size up to which a payload's statements are checked.
-const checkedBytes = 256 << 10
+// Up to these limits a payload's statements are checked. Beyond them the checks cost more than the round trip that they save.
+const (
+	checkedBytes   = 256 << 10
+	checkedSingles = 32
+)
 
 func (s *Session) newTxn(job *Job, gather *Gather) *applyTxn {
 	return &applyTxn{Session: s, job: job, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}, gather: gather}
@@ -56,7 +60,6 @@ func (s *Session) Apply(job *Job) error {
 			return err
 		}
 	}
-	s.stale = false
 	defer s.cfg.Catalog.Applying()()
 	t := s.newTxn(job, newGather(gatherSets))
 	t.fk = &fkChecks{seen: map[string]bool{}}
@@ -66,7 +69,7 @@ func (s *Session) Apply(job *Job) error {
 		return err
 	}
 	defer in.Close()
-	t.sendOnce("BEGIN", sentStmt{})
+	s.begin()
 	if err := t.frames(in); err != nil {
 		return err
 	}
@@ -233,6 +236,9 @@ func (t *applyTxn) delete(m *pgoutput.Delete) error {
 }
 
 func (t *applyTxn) change(c *rowChange) error {
+	if t.singles++; t.singles > checkedSingles {
+		t.checked = false
+	}
 	rel := c.rel
 	c.rel = t.through(rel)
 	return t.sendRow(c.stmt(t.checked || t.guarded(rel)), c.params, sentStmt{rel: rel, one: true})

@@ -24,6 +24,7 @@ type duplex struct {
 	w      io.Writer
 	onWait func() // a dropped notice told of a lock wait; may be nil
 	slow   *time.Timer
+	room   int           // bytes that the socket certainly takes without blocking
 	calls  atomic.Uint64 // odd during a Read or Write; it changes with each call, and whenever one makes progress
 
 	// These belong to readAhead while it runs.
@@ -40,6 +41,7 @@ type duplex struct {
 
 const (
 	slowWrite     = 2 * time.Millisecond // after which a write counts as blocked
+	idleRoom      = 4 << 10              // bytes that fit into the smallest send buffer
 	writePart     = 256 << 10            // bytes that count as progress of a large write
 	messageHeader = 5                    // type and length
 	noticeHead    = 512                  // bytes of a notice that tell whether it is about a lock wait
@@ -64,12 +66,14 @@ func (d *duplex) pending() uint64 {
 	return 0
 }
 
+// idle says that the backend has read all that was written. A small write then needs no timer, whose start wakes a thread.
+func (d *duplex) idle() { d.room = idleRoom }
+
 // flush writes what fe has buffered, and reads while that is blocked. pgconn's own writes do not come this way: it has a background
 // reader for them, and waits for that to start, which it cannot while readAhead is in a read.
 func (d *duplex) flush(fe *pgproto3.Frontend) error {
 	d.setWriting(true)
 	defer d.setWriting(false)
-	d.slow.Reset(slowWrite)
 	defer d.slow.Stop()
 	return fe.Flush()
 }
@@ -78,6 +82,9 @@ func (d *duplex) flush(fe *pgproto3.Frontend) error {
 func (d *duplex) Write(b []byte) (int, error) {
 	d.calls.Add(1)
 	defer d.calls.Add(1)
+	if d.room = max(d.room-len(b), 0); d.room == 0 && d.writing { // only this goroutine changes d.writing
+		d.slow.Reset(slowWrite)
+	}
 	written := 0
 	for part := range slices.Chunk(b, writePart) {
 		n, err := d.w.Write(part)
