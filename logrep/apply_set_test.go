@@ -171,16 +171,19 @@ func TestSetsOfALargeTransaction(t *testing.T) {
 		require.NoError(t, postgres.Run(t.Context(), w.session.Conn, "SELECT pg_stat_force_next_flush()"))
 		return w.number("SELECT seq_tup_read + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE relname = 't') FROM pg_stat_user_tables WHERE relname = 't'")
 	}
-	for range 7 { // PostgreSQL settles on a plan while the table is tiny
-		c := w.Prepare("UPDATE t SET u = -u")
-		c.Payload.Flags |= mtm.PayloadDDL
+	update := func(sql string) {
+		c := w.Prepare(sql)
+		c.Payload.Flags |= mtm.PayloadDDL // the same statement for a payload of any size
 		w.prepare(c)
 		w.Finish(c.GID, true)
+	}
+	for range 7 { // PostgreSQL settles on a plan while the table is tiny
+		update("UPDATE t SET u = -u")
 	}
 	w.commit(fmt.Sprintf("INSERT INTO t SELECT 0, g, g FROM generate_series(6, %d) g", n))
 	before := reads()
 	// Each row takes the unique value that the one before has given up, against the order of the key.
-	w.commit(fmt.Sprintf("SET LOCAL enable_seqscan = off; DO $$ BEGIN FOR i IN REVERSE %d..6 LOOP UPDATE t SET u = i + 1 WHERE u = i; END LOOP; END $$", n))
+	update(fmt.Sprintf("SET LOCAL enable_seqscan = off; DO $$ BEGIN FOR i IN REVERSE %d..6 LOOP UPDATE t SET u = i + 1 WHERE u = i; END LOOP; END $$", n))
 	require.InDelta(t, n, reads()-before, n/2, "one index entry for each row")
 	require.Less(t, w.statements("t"), 20)
 	require.Equal(t, n, w.Same("t"))
