@@ -1,4 +1,4 @@
--- Runners: the procedures in which apply workers run the code of a table with the rights of its owner
+-- Runners: the procedures in which apply workers run the code of a table with the rights of its owner, and DDL with those of its role
 -- (logrep/internal/executor/runners.go).
 --
 -- A role's runner is a copy of mtm.runner that the role owns. Each node makes its own when it first needs one, so no statement of a user
@@ -8,10 +8,10 @@
 --   - It is a procedure, which no view, default or function can call in a stored expression. It names no table or type of a user.
 --   - It has the privileges of mtm.runner, so only superusers may call it, and mtm.protect_runners (protect.sql) refuses every change of it.
 
--- Outside of SECURITY DEFINER it would have the rights of the worker, who is the session's user.
+-- Without SECURITY DEFINER it would have the rights of the worker.
 CREATE OR REPLACE PROCEDURE mtm.runner(statement pg_catalog.text) LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
-    IF current_user OPERATOR(pg_catalog.=) session_user THEN
+    IF current_user OPERATOR(pg_catalog.=) session_user AND pg_catalog.current_setting('is_superuser') OPERATOR(pg_catalog.=) 'on' THEN
         RAISE EXCEPTION 'a runner of mtm does not have the rights of its role' USING ERRCODE = 'MTM02';
     END IF;
     EXECUTE statement;
@@ -31,17 +31,28 @@ CREATE OR REPLACE FUNCTION mtm.drop_runner(runner oid) RETURNS void LANGUAGE sql
     DELETE FROM pg_proc WHERE oid = runner;
 $$;
 
--- Makes the runner of a role, and removes those of dropped roles. It needs a transaction of its own.
-CREATE OR REPLACE FUNCTION mtm.make_runner(role oid) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- Whether a role has a runner that is as it was made. It may be called under a user's search_path.
+CREATE OR REPLACE FUNCTION mtm.has_runner(role pg_catalog.oid) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM FROM pg_catalog.pg_proc p WHERE p.proname OPERATOR(pg_catalog.=) mtm.runner_name(role)
+        AND p.pronamespace OPERATOR(pg_catalog.=) 'mtm'::pg_catalog.regnamespace::pg_catalog.oid
+        AND p.proowner OPERATOR(pg_catalog.=) role AND p.prosecdef AND p.proconfig IS NULL;
+    RETURN FOUND;
+END $$;
+
+-- Makes the runner of a role, and removes those that are altered or of dropped roles. It needs a transaction of its own.
+-- False: the role is not committed.
+CREATE OR REPLACE FUNCTION mtm.make_runner(role oid) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     model pg_proc;
     copy pg_proc;
 BEGIN
     SELECT * INTO STRICT model FROM pg_proc WHERE oid = 'mtm.runner(text)'::regprocedure FOR UPDATE; -- one maker at a time
     PERFORM mtm.drop_runner(p.oid) FROM pg_proc p
-    WHERE p.oid = ANY (ARRAY(SELECT mtm.runners())) AND NOT EXISTS (SELECT FROM pg_authid r WHERE r.oid = p.proowner);
-    IF EXISTS (SELECT FROM pg_proc WHERE proname = mtm.runner_name(role) AND pronamespace = model.pronamespace) THEN
-        RETURN;
+    WHERE p.oid = ANY (ARRAY(SELECT mtm.runners()))
+        AND NOT (mtm.has_runner(p.proowner) AND p.proname = mtm.runner_name(p.proowner) AND p.proowner IN (SELECT oid FROM pg_authid));
+    IF mtm.has_runner(role) OR NOT EXISTS (SELECT FROM pg_authid WHERE oid = role) THEN
+        RETURN mtm.has_runner(role);
     END IF;
     copy := model;
     copy.oid := pg_nextoid('pg_proc', 'oid', 'pg_proc_oid_index');
@@ -49,16 +60,28 @@ BEGIN
     copy.proowner := role;
     INSERT INTO pg_proc SELECT (copy).*;
     INSERT INTO pg_depend VALUES ('pg_proc'::regclass, copy.oid, 0, 'pg_proc'::regclass, model.oid, 0, 'i');
+    RETURN true;
 END $$;
 
 -- What a worker needs to know to change a table as role. direct: the role may do so without a view.
 CREATE OR REPLACE FUNCTION mtm.runner_for(rel text, role name) RETURNS json LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN (SELECT json_build_object('role', r.oid::bigint,
-            'made', EXISTS (SELECT FROM pg_proc WHERE proname = mtm.runner_name(r.oid) AND oid = ANY (ARRAY(SELECT mtm.runners()))),
+    RETURN (SELECT json_build_object('role', r.oid::bigint, 'made', mtm.has_runner(r.oid),
             'direct', c.relowner = r.oid AND NOT (c.relrowsecurity AND c.relforcerowsecurity) AND has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
                 AND (SELECT bool_and(has_table_privilege(r.oid, c.oid, p)) FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p))
         FROM pg_authid r, pg_class c WHERE r.rolname = role AND c.oid = to_regclass(rel));
+END $$;
+
+-- The same for DDL that login ran as role. NULL: login is a superuser, and needs no runner.
+CREATE OR REPLACE FUNCTION mtm.ddl_runner(login name, role name) RETURNS json LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    id oid;
+BEGIN
+    IF (SELECT rolsuper FROM pg_authid WHERE rolname = login) THEN
+        RETURN NULL;
+    END IF;
+    id := (SELECT oid FROM pg_authid WHERE rolname = role);
+    RETURN json_build_object('role', id::bigint, 'made', mtm.has_runner(id));
 END $$;
 
 -- Runs a statement in the runner of role, and leaves the session as it was when it connected, so that the worker can go on using its
@@ -73,12 +96,10 @@ DECLARE
     before pg_catalog.int8;
     after pg_catalog.int8;
 BEGIN
-    SELECT (SELECT pg_catalog.count(*) FROM pg_catalog.pg_prepared_statements WHERE NOT from_sql) INTO before FROM pg_catalog.pg_proc p
-    WHERE p.proname OPERATOR(pg_catalog.=) runner AND p.pronamespace OPERATOR(pg_catalog.=) 'mtm'::pg_catalog.regnamespace::pg_catalog.oid
-        AND p.proowner OPERATOR(pg_catalog.=) role AND p.prosecdef AND p.proconfig IS NULL;
-    IF NOT FOUND THEN
+    IF NOT mtm.has_runner(role) THEN
         RAISE EXCEPTION 'procedure mtm."%" is missing or was altered', runner USING ERRCODE = 'MTM02';
     END IF;
+    SELECT pg_catalog.count(*) INTO before FROM pg_catalog.pg_prepared_statements WHERE NOT from_sql;
     EXECUTE pg_catalog.format('CALL mtm.%I($1)', runner) USING statement;
     RESET ALL;
     IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
@@ -96,7 +117,38 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON ROUTINE mtm.runner, mtm.runner_name, mtm.runners, mtm.drop_runner, mtm.make_runner, mtm.runner_for, mtm.run_as FROM public;
+CREATE OR REPLACE FUNCTION mtm.after_running(first pg_catalog.text, result pg_catalog.text) RETURNS pg_catalog.text LANGUAGE plpgsql AS $$
+BEGIN
+    EXECUTE first;
+    RETURN result;
+END $$;
+
+-- Runs DDL in the runner of role. enter gives the session the user and the settings that it had at the origin. It runs when the runner's
+-- argument is evaluated: PostgreSQL has then checked the right to call it, which that user lacks.
+-- Of all settings, only those stay that mtm.begin_replay and the event triggers keep. The worker must forget its prepared statements.
+-- Up to RESET ALL, nothing is looked up in search_path.
+CREATE OR REPLACE FUNCTION mtm.replay_as(role oid, enter text, statement text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    before CONSTANT pg_catalog.text[] := ARRAY[pg_catalog.current_setting('track_counts'), pg_catalog.current_setting('mtm.ddl_replay', true),
+        pg_catalog.current_setting('mtm.ddl_writes', true), pg_catalog.current_setting('mtm.usual_path', true)];
+    after pg_catalog.text[];
+BEGIN
+    IF NOT mtm.has_runner(role) THEN
+        RAISE EXCEPTION 'procedure mtm."%" is missing or was altered', mtm.runner_name(role) USING ERRCODE = 'MTM02';
+    END IF;
+    EXECUTE pg_catalog.format('CALL mtm.%I(mtm.after_running($1, $2))', mtm.runner_name(role)) USING enter, statement;
+    after := ARRAY[pg_catalog.current_setting('mtm.ddl_effects', true), pg_catalog.current_setting('mtm.sequence_mode', true)];
+    RESET ALL;
+    IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
+        RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
+    END IF;
+    EXECUTE 'CLOSE ALL; SET LOCAL SESSION AUTHORIZATION DEFAULT';
+    PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_replay', before[2], true), set_config('mtm.ddl_writes', before[3], true),
+        set_config('mtm.usual_path', before[4], false), set_config('mtm.ddl_effects', after[1], true), set_config('mtm.sequence_mode', after[2], true);
+END $$;
+
+REVOKE ALL ON ROUTINE mtm.runner, mtm.runner_name, mtm.runners, mtm.drop_runner, mtm.has_runner, mtm.make_runner, mtm.runner_for, mtm.ddl_runner,
+    mtm.run_as, mtm.after_running, mtm.replay_as FROM public;
 
 -- Copies of an earlier release's mtm.runner.
 SELECT mtm.drop_runner(runner) FROM mtm.runners() runner;

@@ -1,6 +1,8 @@
 package executor
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -22,17 +24,17 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	if d.Prepare != "" {
 		run = []string{d.Deallocate(), d.Prepare, d.Text, d.Deallocate()}
 	}
-	trusted, err := t.trusts(d.SessionUser)
-	if err != nil {
+	role := cmp.Or(d.Role, d.SessionUser)
+	kept, trusted, err := t.ddlRunner(d.SessionUser, role)
+	switch {
+	case err != nil:
 		return err
-	}
-	if trusted {
+	case trusted:
 		run = slices.Concat([]string{d.Enter() + d.EnterNamed() + d.EnterRole()}, run, []string{d.Leave()})
-	} else {
-		role := d.Role
-		if role == "" {
-			role = d.SessionUser
-		}
+	case kept.Made && len(run) == 1:
+		t.tainted = true
+		run = []string{fmt.Sprintf("SELECT mtm.replay_as(%d, %s, %s)", kept.Role, mtm.QuoteLiteral(d.Enter()+d.EnterNamed()), mtm.QuoteLiteral(d.Text))}
+	default:
 		t.tainted = true
 		run = contained(&d, run, t.runner(role), role)
 		if t.knowsPath() {
@@ -87,15 +89,6 @@ func (t *applyTxn) relationsAgain() error {
 		t.findPath(rel)
 	}
 	return nil
-}
-
-// trusts reports whether a session of user may do here what it likes: there is none, or he is a superuser.
-func (t *applyTxn) trusts(user string) (bool, error) {
-	if user == "" {
-		return true, nil
-	}
-	super, err := t.rows("SELECT rolsuper FROM pg_catalog.pg_authid WHERE rolname = $1", user)
-	return len(super) == 1 && super[0] == "t", err
 }
 
 // contained has texts run with the rights of role, by a runner of his, which goes afterwards if it has not gone with DROP OWNED.

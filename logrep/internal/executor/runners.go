@@ -17,8 +17,10 @@ import (
 // transaction costs more than the change, so each node keeps one per role, a runner: sql/schema/runners.sql. mtm.run_as calls it and
 // restores the session, all in one statement, and the session keeps its prepared statements.
 //
-// A transaction still makes a routine of its own if it has DDL, if the runner cannot be made, or if the table's code was found to change
-// prepared statements.
+// DDL of a role that is no superuser runs in that role's runner too, by mtm.replay_as.
+//
+// A transaction still makes a routine of its own if the runner cannot be made, for rows that come with DDL, and for a table whose code was
+// found to change prepared statements.
 
 const (
 	runAsSQL      = "SELECT mtm.run_as($1, $2)"
@@ -32,8 +34,8 @@ const (
 	runnerStmts = 256
 )
 
-// tableRunner is how a session changes one table as its owner. The zero value is without a runner.
-type tableRunner struct {
+// runnerUse is how a session changes one table as its owner, or replays DDL as its role. The zero value is without a runner.
+type runnerUse struct {
 	Role   uint32 `json:"role"`   // its OID on this node
 	Made   bool   `json:"made"`   // the role has a runner
 	Direct bool   `json:"direct"` // the role needs no view to change the table
@@ -43,10 +45,11 @@ type tableRunner struct {
 
 // keptRunners is what a session knows of runners.
 type keptRunners struct {
-	state  *catalog.State         // that tables is of
-	tables map[string]tableRunner // by quoted name
-	called bool                   // by the running transaction. If that fails, mtm.run_as may not have restored the session.
-	used   bool                   // since the session was last cleansed
+	state  *catalog.State       // that tables is of
+	tables map[string]runnerUse // by quoted name
+	called bool                 // by the running transaction. If that fails, mtm.run_as may not have restored the session.
+	used   bool                 // since the session was last cleansed
+	pause  time.Time            // until when no runner is made
 }
 
 // learnRunner finds out how rel is to be changed, and makes the runner of its owner if there is none.
@@ -56,7 +59,7 @@ func (t *applyTxn) learnRunner(rel *applyRel) error {
 	}
 	k := &t.kept
 	if k.state != t.state {
-		k.state, k.tables = t.state, map[string]tableRunner{}
+		k.state, k.tables = t.state, map[string]runnerUse{}
 	}
 	if r, known := k.tables[rel.name]; known && (r.retry.IsZero() || time.Now().Before(r.retry)) {
 		return nil
@@ -65,51 +68,77 @@ func (t *applyTxn) learnRunner(rel *applyRel) error {
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	var r tableRunner
+	var r runnerUse
 	if err := json.Unmarshal([]byte(rows[0]), &r); err != nil {
 		return fmt.Errorf("runner for %s: %w", rel.name, err)
 	}
-	if !r.Made {
-		if err := makeRunner(t.cfg, r.Role); err != nil {
-			t.cfg.Log.Warn("could not prepare to apply rows as their table's owner; they are applied more slowly for a minute",
-				"table", rel.name, logkey.Error, err)
-			r.retry = time.Now().Add(makeRunnerPause)
-		} else {
-			r.Made = true
-		}
+	if r.Made = r.Made || t.makeRunner(r.Role); !r.Made {
+		r.retry = time.Now().Add(makeRunnerPause)
 	}
 	k.tables[rel.name] = r
 	return nil
 }
 
+// ddlRunner is the runner for a statement that login ran as role. trusted: there is no login, or it is a superuser.
+func (t *applyTxn) ddlRunner(login, role string) (r runnerUse, trusted bool, err error) {
+	if login == "" {
+		return r, true, nil
+	}
+	rows, err := t.rows("SELECT r FROM mtm.ddl_runner($1, $2) r WHERE r IS NOT NULL", login, role)
+	if err != nil || len(rows) == 0 {
+		return r, err == nil, err
+	}
+	if err := json.Unmarshal([]byte(rows[0]), &r); err != nil {
+		return r, false, fmt.Errorf("runner of role %s: %w", role, err)
+	}
+	r.Made = r.Made || t.makeRunner(r.Role)
+	return r, false, nil
+}
+
+// makeRunner reports whether role has a runner now. Without one all works, but slowly.
+func (s *Session) makeRunner(role uint32) bool {
+	if time.Now().Before(s.kept.pause) {
+		return false
+	}
+	made, err := makeRunner(s.cfg, role)
+	if err != nil {
+		s.cfg.Log.Warn("could not create a procedure to apply changes as their role; they are applied more slowly for a minute", logkey.Error, err)
+	}
+	if !made {
+		s.kept.pause = time.Now().Add(makeRunnerPause)
+	}
+	return made
+}
+
 // makeRunner uses a connection of its own: the runner must not wait for the outcome of the transaction that needs it first.
-func makeRunner(c *postgres.Config, role uint32) error {
+func makeRunner(c *postgres.Config, role uint32) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), makeRunnerLimit)
 	defer cancel()
 	conn, err := c.Connect(ctx, postgres.AppMonitor, map[string]string{"statement_timeout": postgres.Milliseconds(makeRunnerLimit)})
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer postgres.CloseConn(conn)
-	return postgres.Run(ctx, conn, fmt.Sprintf("SELECT mtm.make_runner(%d)", role))
+	rows, err := postgres.Query(ctx, conn, fmt.Sprintf("SELECT 1 WHERE mtm.make_runner(%d)", role))
+	return len(rows) == 1, err
 }
 
-// mayKeep reports whether the transaction may use runners. The replay of DDL keeps its state in settings, which mtm.run_as resets,
+// mayKeep reports whether the transaction may use runners for rows. The replay of DDL keeps its state in settings, which mtm.run_as resets,
 // and its roles and privileges may be known to no other session.
 func (t *applyTxn) mayKeep() bool {
 	return !t.job.Payload.Has(mtm.PayloadDDL) && t.replay.ahead == nil
 }
 
 // keptRunner is what learnRunner has found out.
-func (t *applyTxn) keptRunner(rel *applyRel) tableRunner {
+func (t *applyTxn) keptRunner(rel *applyRel) runnerUse {
 	if t.kept.state != t.state || !t.mayKeep() {
-		return tableRunner{}
+		return runnerUse{}
 	}
 	return t.kept.tables[rel.name]
 }
 
 // sendKept runs a text in the runner of the owner of note.rel.
-func (t *applyTxn) sendKept(r tableRunner, text string, note sentStmt) error {
+func (t *applyTxn) sendKept(r runnerUse, text string, note sentStmt) error {
 	t.kept.called, t.kept.used = true, true
 	if t.path {
 		if err := t.send(t.statement(pathOf(note.rel.facts.Owner)), nil, sentStmt{}); err != nil {
@@ -128,7 +157,7 @@ func (t *applyTxn) sendKept(r tableRunner, text string, note sentStmt) error {
 func (k *keptRunners) giveUp(st *stmtError) bool {
 	r := k.tables[st.rel.name]
 	if st.err.Code == codeNoRunner && r.Made || st.err.Code == codeForbidden && r.Direct {
-		k.tables[st.rel.name] = tableRunner{}
+		k.tables[st.rel.name] = runnerUse{}
 		return true
 	}
 	return false
