@@ -72,16 +72,17 @@ BEGIN
         FROM pg_authid r, pg_class c WHERE r.rolname = role AND c.oid = to_regclass(rel));
 END $$;
 
--- The same for DDL that login ran as role. NULL: login is a superuser, and needs no runner.
-CREATE OR REPLACE FUNCTION mtm.ddl_runner(login name, role name) RETURNS json LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- The same for DDL that login ran as role. NULL: login is a superuser, and needs no runner. With a search_path of its own,
+-- mtm.has_runner would be planned anew in each call.
+CREATE OR REPLACE FUNCTION mtm.ddl_runner(login name, role name) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    id oid;
+    id pg_catalog.oid;
 BEGIN
-    IF (SELECT rolsuper FROM pg_authid WHERE rolname = login) THEN
+    IF (SELECT rolsuper FROM pg_catalog.pg_authid WHERE rolname OPERATOR(pg_catalog.=) login) THEN
         RETURN NULL;
     END IF;
-    id := (SELECT oid FROM pg_authid WHERE rolname = role);
-    RETURN json_build_object('role', id::bigint, 'made', mtm.has_runner(id));
+    id := (SELECT oid FROM pg_catalog.pg_authid WHERE rolname OPERATOR(pg_catalog.=) role);
+    RETURN pg_catalog.json_build_object('role', id::pg_catalog.int8, 'made', mtm.has_runner(id));
 END $$;
 
 -- Runs a statement in the runner of role, and leaves the session as it was when it connected, so that the worker can go on using its

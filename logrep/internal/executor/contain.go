@@ -12,8 +12,8 @@ import (
 // worker with the rights of their role and no more.
 //
 // A worker has logged in as a superuser, and whatever runs in it can go back to that, by RESET SESSION AUTHORIZATION: but not inside a
-// function that is SECURITY DEFINER, where PostgreSQL forbids it, at any depth. Such a function runs the texts it is given. For
-// rows it is mostly one that the node keeps (runners.go). Otherwise a transaction makes itself one for each role that it needs, and drops it again.
+// function that is SECURITY DEFINER, where PostgreSQL forbids it, at any depth. Such a function runs the texts it is given. It
+// is mostly one that the node keeps (runners.go). Otherwise a transaction makes itself one for each role that it needs, and drops it again.
 //
 // Code of a client's can change what the session does next: settings (search_path leads to operators of his, client_encoding changes where
 // a literal ends), prepared statements, temporary objects, which come before PostgreSQL's. So after each text the settings are put
