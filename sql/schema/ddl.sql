@@ -22,7 +22,7 @@ BEGIN
     FROM t CROSS JOIN LATERAL (SELECT CASE -- full_identity is read only where it must be: SERIALIZABLE transactions meet there
         WHEN t.ident IN ('d', 'i') AND NOT t.has_key THEN 'full'
         WHEN t.ident = 'f' AND NOT t.has_key THEN NULL
-        WHEN NOT EXISTS (SELECT FROM mtm.full_identity m WHERE m.relid = t.oid) THEN NULL
+        WHEN NOT EXISTS (SELECT FROM mtm.full_identity m WHERE m.relid = t.oid OFFSET 0) THEN NULL -- OFFSET: a lookup, not a hash of all
         WHEN t.ident = 'f' THEN 'default'
         ELSE 'forget' END) AS w(action)
     WHERE w.action IS NOT NULL;
@@ -76,7 +76,7 @@ END $$;
 -- the catalog: an ALTER here would fire on_ddl at once. Those concerned are found by name, in the statement that the client
 -- sent; if it calls a function which alters some sequence, it may be any of them. Nearly always there is none.
 CREATE OR REPLACE FUNCTION mtm.has_cycles() RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     found boolean;
 BEGIN
@@ -432,8 +432,9 @@ BEGIN
     END IF;
 END $$;
 
+-- The plans that it makes, and those of what it calls, outlive the growth of our tables: they must use indexes however small those are at first.
 CREATE OR REPLACE FUNCTION mtm.on_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     r record;
     mode text;
