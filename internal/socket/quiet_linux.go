@@ -141,7 +141,7 @@ func (c *quiet) Mute() {
 }
 
 // Gather implements Pause.
-func (c *quiet) Gather() {
+func (c *quiet) Gather() (late time.Duration) {
 	c.Mute()
 	pause := gatherTCP
 	if c.local.Network() == "unix" {
@@ -149,13 +149,14 @@ func (c *quiet) Gather() {
 	}
 	raw, err := c.timer.SyscallConn()
 	if err != nil {
-		return
+		return 0
 	}
-	set := false
+	start, set := time.Now(), false
 	_ = raw.Read(func(fd uintptr) (over bool) { // setting the timer resets it, so it need not be read
 		over, set = set, true
 		return over || unix.TimerfdSettime(int(fd), 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(pause))}, nil) != nil
 	})
+	return max(0, time.Since(start)-pause)
 }
 
 // Write implements net.Conn.

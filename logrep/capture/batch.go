@@ -26,6 +26,7 @@ type batching struct {
 	on        atomic.Bool   // the stream has started: all before is questions and answers
 	large     atomic.Bool   // the walsender is sending a large transaction
 	streaming atomic.Bool   // another chunk of one may follow any moment
+	late      atomic.Int64  // see gathered
 	hurry     chan struct{} // something is expected
 	overdue   *time.Timer   // has the writer of status updates look at what is expected; most is decoded before
 }
@@ -71,7 +72,7 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 			switch c.pauseAfter(heard - before) {
 			case pauseNone:
 			case pauseShort:
-				p.Gather()
+				c.batch.gathered(p.Gather())
 			case pauseLong:
 				p.Mute()
 				timer.Reset(idlePause)

@@ -187,7 +187,7 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 		if s.streams[m.XID] == nil {
 			s.streams[m.XID] = newCapturedTxn(payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax))
 			s.streams[m.XID].messages.top = m.XID
-			s.streams[m.XID].out.Follow(s.cfg.Follow)
+			s.streams[m.XID].out.Follow(s.follower)
 		}
 		s.chunk = s.streams[m.XID]
 		s.at = decoding{xid: m.XID, txn: s.chunk}
