@@ -29,9 +29,10 @@ func (b *Backlog) SetBehind(behind bool) { b.behind.Store(behind) }
 func (b *Backlog) Behind() bool { return b.behind.Load() }
 
 const (
-	paceAfter = 1 << 20  // bytes of payload that are never paced
-	paceEvery = 64 << 10 // bytes between two looks at the backlog
-	paceRatio = 2        // of a wait to the work before it, at most
+	paceAfter = 1 << 20               // bytes of payload that are never paced
+	paceEvery = 64 << 10              // bytes between two looks at the backlog
+	paceRatio = 2                     // of a wait to the work before it
+	paceLeast = 20 * time.Millisecond // that may be waited: rows that only go into a socket's buffer seem to be no work
 	paceLimit = 200 * time.Millisecond
 	pacePoll  = 5 * time.Millisecond
 )
@@ -42,8 +43,8 @@ type Pacer struct {
 	since time.Time // of the last look
 }
 
-// Step counts n bytes of payload, and now and then waits while the walsender is behind. A wait is at most twice as long as the work
-// since the last look, so an apply ends even if the walsender waits for one of its locks, or never catches up.
+// Step counts n bytes of payload, and now and then waits while the walsender is behind. Each wait is bounded,
+// so an apply ends even if the walsender waits for one of its locks, or never catches up.
 func (p *Pacer) Step(b *Backlog, n int) {
 	if p.bytes += n; p.bytes < paceAfter {
 		return
@@ -59,4 +60,6 @@ func (p *Pacer) Step(b *Backlog, n int) {
 }
 
 // allowance is how long an apply may wait after it has worked so long.
-func allowance(worked time.Duration) time.Duration { return min(paceRatio*worked, paceLimit) }
+func allowance(worked time.Duration) time.Duration {
+	return min(max(paceRatio*worked, paceLeast), paceLimit)
+}

@@ -25,6 +25,7 @@ func TestLargeAppliesWaitForTheWalsenderWithinBounds(t *testing.T) {
 		require.Len(t, b.Wanted(), 1)
 
 		require.Equal(t, 24*time.Millisecond, waited(12*time.Millisecond, paceEvery), "a walsender that never catches up")
+		require.Equal(t, paceLeast, waited(0, paceEvery))
 		require.Equal(t, paceLimit, waited(time.Hour, paceEvery))
 		require.Zero(t, waited(time.Second, paceEvery-1))
 
