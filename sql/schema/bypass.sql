@@ -294,7 +294,7 @@ BEGIN
 END $$;
 
 -- The gateway calls this before the end of each transaction that has an id. It calls mtm.refuse_bypass unless mtm.catalog_rows_written() is 0,
--- and finds that out in half the time: it runs no query, and reads few counters. A catalog of which no page was fetched has not been
+-- and finds that out sooner: it runs no query, and reads few counters. A catalog of which no page was fetched has not been
 -- written, except by an insert that gave it its first page (16 and later do not count that as a fetch).
 CREATE OR REPLACE FUNCTION mtm.check_commit() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
