@@ -106,6 +106,9 @@ func (s *captureStream) keepalive(end mtm.LSN, wantReply bool) {
 		s.idle = max(s.idle, end)
 		s.mu.Unlock()
 	}
+	for _, t := range s.streams {
+		t.ahead.settle()
+	}
 	if wantReply {
 		s.mu.Lock()
 		s.asked = true
@@ -187,7 +190,8 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 		if s.streams[m.XID] == nil {
 			s.streams[m.XID] = newCapturedTxn(payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax))
 			s.streams[m.XID].messages.top = m.XID
-			s.streams[m.XID].out.Follow(s.follower)
+			s.streams[m.XID].ahead.capture = s.Capture
+			s.streams[m.XID].out.Follow(s.streams[m.XID].ahead.follow)
 		}
 		s.chunk = s.streams[m.XID]
 		s.at = decoding{xid: m.XID, txn: s.chunk}

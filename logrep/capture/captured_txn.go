@@ -47,6 +47,7 @@ type capturedTxn struct {
 	beforeXID uint32 // the subtransaction that set before
 	messages  streamedMessages
 	coverage  coverage
+	ahead     yielding
 
 	announced []announcement // of what users prepared
 	orders    map[uint32]int // how many it holds of what is to become of such transactions, by sub-transaction

@@ -36,16 +36,22 @@ func (c *Capture) commitsAreLate() bool {
 	return false
 }
 
-// follower begins to send a spill file ahead, as Config.Follow does; nil if nobody follows it.
-func (c *Capture) follower(spill string) mtm.Follower {
-	if c.cfg.Follow == nil {
+// follow begins to send a spill file ahead, as Config.Follow does; nil if nobody follows it.
+func (y *yielding) follow(spill string) mtm.Follower {
+	if begin := y.capture.cfg.Follow; begin != nil {
+		y.to = begin(spill)
+	}
+	if y.to == nil {
 		return nil
 	}
-	to := c.cfg.Follow(spill)
-	if to == nil {
-		return nil
+	return y
+}
+
+// settle tells all of a file that has stopped growing. Each keepalive calls it, so about once a second at least.
+func (y *yielding) settle() {
+	if time.Since(y.grown) > yieldFor {
+		y.tell(len(y.untold))
 	}
-	return &yielding{capture: c, to: to}
 }
 
 // yielding is a follower that may tell of growth later. The order of what it tells stays.
@@ -54,13 +60,15 @@ type yielding struct {
 	to      mtm.Follower
 	untold  []int64 // sizes
 	steps   int
-	until   time.Time
+	grown   time.Time // last
+	until   time.Time // it yields
 }
 
 // Grew implements mtm.Follower.
 func (y *yielding) Grew(size int64) {
 	y.untold = append(y.untold, size)
 	now := time.Now()
+	y.grown = now
 	short := time.Duration(y.capture.batch.late.Load()) > lateReader || now.Before(y.until) // yielding hides the shortage
 	if short && y.capture.commitsAreLate() {
 		y.until = now.Add(yieldFor)
@@ -83,6 +91,7 @@ func (y *yielding) Ended(complete bool) {
 	if complete {
 		y.tell(len(y.untold))
 	}
+	y.untold = nil
 	y.to.Ended(complete)
 }
 

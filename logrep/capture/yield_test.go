@@ -23,7 +23,9 @@ func TestSendingAheadYieldsToLateCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // the clock is fake
 		var peer told
 		c := NewCapture(postgres.Config{Follow: func(string) mtm.Follower { return &peer }}, pgtest.NewSink())
-		f, size := c.follower("spill"), int64(0)
+		txn := &capturedTxn{ahead: yielding{capture: c}}
+		s := &captureStream{Capture: c, streams: map[uint32]*capturedTxn{1: txn}}
+		f, size := txn.ahead.follow("spill"), int64(0)
 		grow := func(steps int) (behind int64) {
 			for range steps {
 				size++
@@ -48,6 +50,11 @@ func TestSendingAheadYieldsToLateCommits(t *testing.T) {
 		c.decoded(gid)
 		time.Sleep(yieldFor)
 		require.EqualValues(t, yieldTrickle-2, grow(yieldTrickle), "it catches up gradually")
+		s.keepalive(1, false)
+		require.Positive(t, grow(0))
+		time.Sleep(yieldFor + 1)
+		s.keepalive(1, false)
+		require.Zero(t, grow(0), "and at once when the file has stopped growing")
 
 		late(3)
 		require.Positive(t, grow(1))
