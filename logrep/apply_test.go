@@ -334,7 +334,7 @@ func TestCancel(t *testing.T) {
 	large := p.Prepare("INSERT INTO t SELECT g, repeat('x', 100) FROM generate_series(1000, 200000) g")
 	applier.Apply(large.GID, 0, large.Payload)
 	pgtest.Until(t, "rows arrive", func() bool {
-		return len(p.B.Rows("SELECT 1 FROM pg_stat_progress_copy WHERE datname = current_database() AND tuples_processed > 0")) > 0
+		return len(p.B.Rows("SELECT 1 WHERE pg_relation_size('t') > 8192")) > 0
 	})
 	applier.Cancel(large.GID)
 	require.NotNil(t, pgtest.Wait(t, sink.Applies, "Applied").Err)
