@@ -320,10 +320,11 @@ func TestEarlyStartBesideAnOldNode(t *testing.T) {
 		t.Skip("dmq's TestAnOldPeerIsSentNothingAhead is its small form")
 	}
 	u := startRelease(t)
+	require.NoError(t, u.c.Dev().UseMtmd(t.Context(), u.mtmd))
 	for id := 1; id <= 2; id++ {
 		u.c.Node(id).StopMtmd()
-		u.startUpgraded(id)
-		u.c.WaitOnline()
+		u.c.Node(id).StartMtmd()
+		whole(t, u.c)
 	}
 	x := newLargeTxn(t, u.c, "mixed")
 	x.load(2)
