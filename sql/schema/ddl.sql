@@ -8,14 +8,14 @@ CREATE OR REPLACE FUNCTION mtm.identity_work(rel oid, OUT relid oid, OUT action 
 LANGUAGE plpgsql STABLE AS $$ -- not SQL, which would plan it anew each time
 BEGIN
     RETURN QUERY WITH RECURSIVE family(member) AS (
-        VALUES (rel) UNION SELECT i.inhrelid FROM family f JOIN pg_inherits i ON i.inhparent = f.member
+        VALUES (rel) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i
     ), t AS (
         SELECT c.oid, c.relreplident AS ident,
             EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND x.indisvalid AND x.indimmediate
                 AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary END
                 -- before 18 generated columns are not decoded, and where rows are applied they are not written
                 AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '' AND a.attnum = ANY (x.indkey))) AS has_key
-        FROM family f JOIN pg_class c ON c.oid = f.member
+        FROM family f, LATERAL (SELECT * FROM pg_class WHERE oid = f.member OFFSET 0) c
         WHERE c.relkind = 'r' AND c.relpersistence = 'p'
     )
     SELECT t.oid, w.action
@@ -470,7 +470,7 @@ BEGIN
     END IF;
     FOR r IN
         SELECT d.objid, c.relkind, c.relpersistence, bool_or(d.command_tag = 'CREATE SEQUENCE') AS fresh
-        FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid
+        FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
         WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('S', 'r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
         GROUP BY 1, 2, 3
     LOOP

@@ -56,7 +56,10 @@ func TestCreateTableDoesNotReadOtherTables(t *testing.T) {
 		t.Skip("creates hundreds of tables")
 	}
 	const others = 200
+	used := free
+	free = nil // a new database: the counts must not depend on what earlier tests left in the catalogs
 	node := newNode(t, 1)
+	free = used
 	origin := gatewaySession(t, node, "postgres")
 	worker := connectWith(t, node.Config().Database, "postgres", "default_transaction_read_only=off", "session_replication_role=replica", "enable_seqscan=off", "jit=off")
 	measure := func() (all []map[string]int) {

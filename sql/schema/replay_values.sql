@@ -78,8 +78,10 @@ CREATE OR REPLACE FUNCTION mtm.send_bounds(rels oid[]) RETURNS void LANGUAGE plp
 BEGIN
     PERFORM mtm.say('mtm.bounds', pg_catalog.json_agg(pg_catalog.json_build_object('table', c.oid::pg_catalog.regclass, 'parent', i.inhparent::pg_catalog.regclass,
         'bound', pg_catalog.pg_get_expr(c.relpartbound, c.oid)))::text)
-    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_inherits i ON i.inhrelid = c.oid
-    WHERE c.relispartition AND c.relpersistence <> 't' AND (c.oid = ANY (rels) OR i.inhparent = ANY (rels)) HAVING count(*) > 0;
+    FROM (SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits WHERE inhrelid = ANY (rels)
+            UNION SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits WHERE inhparent = ANY (rels)) i,
+        LATERAL (SELECT * FROM pg_catalog.pg_class WHERE oid = i.inhrelid OFFSET 0) c -- a lookup, whatever the statistics say
+    WHERE c.relispartition AND c.relpersistence <> 't' HAVING count(*) > 0;
 END $$;
 
 -- Whether ALTER COLUMN TYPE may compute something else on another node: a function that is not immutable, CURRENT_…, or a cast or an operator
