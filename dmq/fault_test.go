@@ -293,7 +293,11 @@ func TestSlowSinkIsBounded(t *testing.T) {
 			a.Send(big)
 		}
 	}
-	require.Less(t, b.link(1).box.bytes, 6<<20)
+	box := b.link(1).box
+	box.mu.Lock()
+	held := box.bytes
+	box.mu.Unlock()
+	require.Less(t, held, 6<<20)
 	close(block)
 	b.sink.waitDown(t, 1)
 	b.sink.waitUp(t, 2)
