@@ -57,15 +57,16 @@ func clientOrigin(t *testing.T, c *testcluster.Cluster) {
 
 const readSlot = "SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid"
 
-// awaitNewSlot waits until node 1 is online with another slot than the one it read before.
-func awaitNewSlot(t *testing.T, c *testcluster.Cluster, pg *pgx.Conn, before string) {
+// awaitNewSlot waits until node 1 is online with another slot than the one it read before, and returns its name.
+func awaitNewSlot(t *testing.T, c *testcluster.Cluster, pg *pgx.Conn, before string) (now string) {
 	await(t, c, "a new slot", func() error {
-		if now := one[string](t, pg, readSlot); now == "" || now == before {
+		if now = one[string](t, pg, readSlot); now == "" || now == before {
 			return errors.New("it reads " + now)
 		}
 		return nil
 	})
 	c.WaitOnline()
+	return now
 }
 
 func slotAndPublicationDropped(t *testing.T, c *testcluster.Cluster) {
@@ -83,10 +84,9 @@ func slotAndPublicationDropped(t *testing.T, c *testcluster.Cluster) {
 	})
 	n.WaitStatus("recovery")
 	execSQL(t, direct, "COMMIT")
-	awaitNewSlot(t, c, pg, before)
+	before = awaitNewSlot(t, c, pg, before) // a second look might find none: capture may connect once more
 	require.NotEmpty(t, stateOf(t, idle, "COMMIT"))
 
-	before = one[string](t, pg, readSlot)
 	execSQL(t, pg, "DELETE FROM pg_publication WHERE pubname = 'mtm'") // no event trigger sees it
 	awaitNewSlot(t, c, pg, before)
 }

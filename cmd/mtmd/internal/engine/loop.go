@@ -134,9 +134,6 @@ func (l *loop) think(ctx context.Context) error {
 				l.behind = append(l.behind, ask)
 				continue
 			}
-			if _, lost := ev.(coordinator.SlotLost); lost {
-				lookAt = 0 // told late, it could follow the new slot, and refuse clients for nothing
-			}
 			changed = l.step(ev) || changed
 		}
 		// While events bring the time along, the ticker is put off and wakes nobody. An election needs its shorter period kept.
