@@ -216,8 +216,8 @@ func (n *Node) setOutcome(t *txn, commit bool) {
 
 // tellsItself reports whether a restart finds out that a transaction was committed here, without RecDecide: this origin's acceptance
 // at ballot 0, its offer, or this member's RecVote is durable, PostgreSQL had it prepared then, and has it no more.
-// So that this means "committed", an abort is durable before it
-// is rolled back. In the journal the decision still precedes whatever saw it: that is written later, and a crash loses a tail.
+// So that this means "committed", an abort is durable before it is rolled back.
+// In the journal the decision still precedes whatever saw it: that is written later, and a crash loses a tail.
 func (t *txn) tellsItself(self mtm.NodeID) bool {
 	bound := t.accepted == mtm.Ballot{Node: self} && t.acceptVal || t.payload.Has(mtm.PayloadOneTrip)
 	return t.voted || t.gid.Origin == self && bound && t.journaled && !t.recovered && !t.payload.Has(mtm.PayloadStreamed)

@@ -168,6 +168,11 @@ func (n *Node) cannotSend(t *txn) *mtm.Error {
 	if n.stale(t) || !n.online() {
 		return mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen))
 	}
+	return n.outOfReach(t)
+}
+
+// outOfReach names the members of an own transaction that are not up; nil: all are.
+func (n *Node) outOfReach(t *txn) *mtm.Error {
 	if missing := t.coord.members.Minus(n.up()); missing != 0 {
 		return mtm.Conflict(fmt.Sprintf("Nodes %v are out of reach.", missing))
 	}
@@ -181,8 +186,8 @@ func (n *Node) sendOut(t *txn, oneTrip bool) {
 	}
 	t.deps = n.depsNow()
 	n.journal(t)
-	if missing := t.coord.members.Minus(n.up()); missing != 0 {
-		n.abort(t, mtm.Conflict(fmt.Sprintf("Nodes %v are out of reach.", missing)))
+	if why := n.outOfReach(t); why != nil {
+		n.abort(t, why)
 		return
 	}
 	n.forwardPrepare(t)
