@@ -53,18 +53,24 @@ func TestAllBytesArriveBeforeEOF(t *testing.T) {
 	})
 }
 
+// runIntoDeadline has a deadline interrupt a write and a read, and clears it. It returns how many bytes were written.
+func runIntoDeadline(t *testing.T, conn net.Conn) int {
+	require.NoError(t, conn.SetDeadline(time.Now().Add(10*time.Millisecond)))
+	n, err := conn.Write(make([]byte, 64<<20))
+	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+	_, err = conn.Read(make([]byte, 1))
+	var timeout net.Error
+	require.ErrorAs(t, err, &timeout)
+	require.True(t, timeout.Timeout())
+
+	require.NoError(t, conn.SetDeadline(time.Time{}))
+	return n
+}
+
 func TestDeadlineInterruptsAndLosesNothing(t *testing.T) {
 	eachPair(t, func(t *testing.T, a, b net.Conn) {
-		require.NoError(t, a.SetDeadline(time.Now().Add(10*time.Millisecond)))
-		n, err := a.Write(make([]byte, 64<<20))
-		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-		_, err = a.Read(make([]byte, 1))
-		var timeout net.Error
-		require.ErrorAs(t, err, &timeout)
-		require.True(t, timeout.Timeout())
-
-		require.NoError(t, a.SetDeadline(time.Time{}))
-		_, err = io.ReadFull(b, make([]byte, n))
+		n := runIntoDeadline(t, a)
+		_, err := io.ReadFull(b, make([]byte, n))
 		require.NoError(t, err)
 		_, err = a.Write([]byte("next"))
 		require.NoError(t, err)

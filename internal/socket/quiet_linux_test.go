@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"io"
 	"net"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -80,15 +79,7 @@ func TestQuietPausesOnceBetweenBatchesAndMissesNothing(t *testing.T) {
 
 func TestQuietIsInterruptedByDeadlinesAndClose(t *testing.T) {
 	eachQuiet(t, gather, func(t *testing.T, quiet, far net.Conn) {
-		require.NoError(t, quiet.SetDeadline(time.Now().Add(10*time.Millisecond)))
-		n, err := quiet.Write(make([]byte, 64<<20))
-		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-		_, err = quiet.Read(make([]byte, 1))
-		var timeout net.Error
-		require.ErrorAs(t, err, &timeout)
-		require.True(t, timeout.Timeout())
-
-		require.NoError(t, quiet.SetDeadline(time.Time{}))
+		n := runIntoDeadline(t, quiet)
 		var g errgroup.Group
 		g.Go(func() error {
 			_, err := quiet.Read(make([]byte, 1))
