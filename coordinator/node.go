@@ -37,7 +37,7 @@ type Config struct {
 	// With Elections, and peers that understand them (queue.go):
 	OneTrip bool   // let votes carry their acceptance where that is safe
 	Joiner  Joiner // lets transactions leave in groups; nil: each leaves alone
-	Linger  uint64 // how long at most a group holds back the next; default 10
+	Linger  uint64 // how long at most a group holds back the next, unless others are about to join that; default 10
 	Wary    int    // how many transactions do without both after a conflict
 }
 

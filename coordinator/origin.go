@@ -13,7 +13,7 @@ func (n *Node) permitted(ev Permitted) {
 	t.age, t.acceptors = ev.Age, n.gen.Configured
 	t.local = localSession
 	t.coord = &coord{members: n.gen.Members, permitted: true, ddlAge: ev.DDLAge}
-	n.next = max(n.next, ev.GID.Seq+1)
+	n.next, n.queue.next = max(n.next, ev.GID.Seq+1), t
 	if n.stale(t) || !n.online() {
 		n.abort(t, mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen)))
 	}

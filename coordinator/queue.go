@@ -50,7 +50,8 @@ func (a *abilities) note(ev PeerUp) {
 type queue struct {
 	txns  []*txn // in the order of capture
 	under *txn   // what left last
-	until uint64 // it holds the others back no longer than this
+	left  uint64 // when it did
+	next  *txn   // what was permitted last
 	asked bool   // AskNumber is under way
 	wary  int    // so many more transactions leave at once, alone, and can be aborted alone
 }
@@ -117,14 +118,32 @@ func (q *queue) tidy() {
 	q.txns = slices.DeleteFunc(q.txns, func(t *txn) bool { return t.outcome != undecided || t.journaled || t.coord.group != nil })
 }
 
-// holdsBack reports whether the queue waits for what left last. That wait is bounded, for it may be blocked.
+// crowdLingers is for how many times Config.Linger the queue may wait while others are about to join.
+const crowdLingers = 3
+
+// holdsBack reports whether the queue waits for what left last: for its votes, and while others are about to join, also for its
+// commit on the members. Those waits are bounded, for it may be blocked.
 func (n *Node) holdsBack() bool {
-	t := n.queue.under
-	return t != nil && t.outcome == undecided && !t.coord.withdrawn && n.now < n.queue.until
+	q := &n.queue
+	t := q.under
+	switch {
+	case t == nil || t.outcome == aborted || t.coord.withdrawn:
+		return false
+	case t.outcome == undecided && n.now < q.left+n.cfg.Linger:
+		return true
+	}
+	return q.awaitsAnother() && !t.coord.done.With(n.cfg.ID).Contains(t.coord.members) && n.now < q.left+crowdLingers*n.cfg.Linger
+}
+
+// awaitsAnother reports whether the transaction that was permitted last has yet to be prepared or captured. An earlier one that is slow
+// delays nobody.
+func (q *queue) awaitsAnother() bool {
+	t := q.next
+	return t != nil && t.outcome == undecided && !t.journaled && (!t.coord.queued || !t.coord.prepared)
 }
 
 func (n *Node) sendUnit(t *txn) {
-	n.queue.under, n.queue.until = t, n.now+n.cfg.Linger
+	n.queue.under, n.queue.left = t, n.now
 	n.sendOut(t, n.oneTripPossible())
 }
 
