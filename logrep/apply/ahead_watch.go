@@ -22,10 +22,12 @@ const (
 )
 
 // aheadSQL tells of each process of $1 whether somebody waits for it, and whether it has waited for a second. Locks on a page or on the
-// extension of a relation are held for an instant, so they do not count.
+// extension of a relation are held for an instant, so they do not count. Reading pg_locks holds up the whole lock manager, so it is
+// skipped while no process waits for a lock.
 const aheadSQL = `
 WITH waits AS MATERIALIZED (
   SELECT pid, waitstart, pg_blocking_pids(pid) AS blockers FROM pg_locks WHERE NOT granted AND locktype NOT IN ('extend', 'page')
+    AND EXISTS (SELECT FROM pg_stat_get_backend_idset() b WHERE pg_stat_get_backend_wait_event_type(b) = 'Lock')
 )
 SELECT p, EXISTS (SELECT FROM waits WHERE p = ANY (blockers)),
   EXISTS (SELECT FROM waits WHERE pid = p AND waitstart < clock_timestamp() - interval '1 s')
