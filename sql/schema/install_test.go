@@ -136,7 +136,6 @@ func TestUpgrade(t *testing.T) {
 
 	for name, earlier := range map[string]string{
 		"other functions": `UPDATE mtm.version SET functions = 'others'`,
-		"version 5":       `UPDATE mtm.version SET version = 5`,
 		"other tables":    `UPDATE mtm.version SET version = 1; ALTER TABLE mtm.version DROP functions`,
 	} {
 		mustExec(t, conn, earlier+`; DROP FUNCTION mtm.ddl_settings()`)

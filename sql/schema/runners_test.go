@@ -63,3 +63,26 @@ func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {
 	require.NoError(t, Uninstall(ctx, node))
 	require.Equal(t, empty, catalog(t, node))
 }
+
+// backToVersion5 takes away what version 6 has added, and restores the function that it has replaced.
+const backToVersion5 = `DROP EVENT TRIGGER "!mtm_a_protect_runners";
+	DROP ROUTINE mtm.protect_runners, mtm.runner, mtm.runner_name, mtm.runners, mtm.drop_runner, mtm.has_runner, mtm.make_runner, mtm.runner_for,
+		mtm.ddl_runner, mtm.run_as, mtm.after_running, mtm.replay_as, mtm.begin_replay;
+	CREATE FUNCTION mtm.begin_replay() RETURNS text LANGUAGE sql RETURN 'version 5';
+	UPDATE mtm.version SET version = 5`
+
+func TestUpgradeFromVersion5AddsRunners(t *testing.T) {
+	node := connectAs(t, newDatabase(t), "postgres")
+	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
+	mustExec(t, node, `CREATE ROLE owner_of_version_5`)
+	mustExec(t, node, backToVersion5)
+
+	require.NoError(t, Upgrade(testContext(t), node))
+	require.Equal(t, []string{""}, query(t, node, `SELECT mtm.begin_replay()`))
+	require.Empty(t, query(t, node, `SELECT mtm.user_objects()`))
+	mustExec(t, node, `SELECT mtm.make_runner('owner_of_version_5'::regrole)`)
+	runners := query(t, node, `SELECT r::regproc FROM mtm.runners() r`)
+	require.Len(t, runners, 1)
+	_, err := node.Exec(testContext(t), `ALTER PROCEDURE `+runners[0]+` SECURITY INVOKER`)
+	require.ErrorContains(t, err, "42501")
+}
