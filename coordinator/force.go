@@ -123,7 +123,11 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	}
 	switch b := m.Body.(type) {
 	case mtm.Prepare:
-		n.drop(b.Payload)
+		// The source may enter the forced generation and commit before this node hears of that. A spilled payload is not sent again.
+		ahead := n.sealed() && !n.ofEarlierEpoch(gid) && n.m.State().Vote.Members.Has(m.From)
+		if !ahead || !n.keep(b) {
+			n.drop(b.Payload)
+		}
 	case mtm.RecoverTxn:
 		n.drop(b.Payload)
 	case mtm.Decided:
