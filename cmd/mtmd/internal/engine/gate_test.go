@@ -123,7 +123,7 @@ func TestSlowCommitIsExplained(t *testing.T) {
 			require.Empty(t, text.String())
 			continue
 		}
-		require.Regexp(t, `slow commit" gid=`+gid.String()+` took=1h0m[\d.]+s permit=\S+s prepare=\S+s votes="\S+s \(node 2\)" commit_here=\S+s\n`, text.String())
+		require.Regexp(t, `slow commit" gid=`+gid.String()+` took=1h0m[\d.]+s permit=[\d.]+m?s prepare=[\d.]+m?s votes="[\d.]+m?s \(node 2\)" commit_here=[\d.]+m?s\n`, text.String())
 	}
 }
 
