@@ -17,7 +17,7 @@ import (
 )
 
 // SchemaVersion is the version of the tables that Install makes and Upgrade leads to. Functions have none: Upgrade knows them by their text.
-const SchemaVersion = 6
+const SchemaVersion = 7
 
 // Publication is the name of the publication that the slot reads.
 const Publication = "mtm"
@@ -95,6 +95,7 @@ var migrations = []string{
 	`SELECT`, // no table changes; functionsSQL adds event triggers that an older mtmd would not know
 	`SELECT`, // functionsSQL adds mtm.cluster_settings, which an older mtmd would ignore
 	`SELECT`, // functionsSQL adds an event trigger and procedures that an older mtmd would not maintain
+	`SELECT`, // functionsSQL changes functions that an older mtmd calls in another way
 }
 
 // functionsDigest tells one functionsSQL from another.
