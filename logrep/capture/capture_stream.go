@@ -123,11 +123,12 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 	if err != nil {
 		return err
 	}
+	if s.chunk != nil && (kind == 'I' || kind == 'U' || kind == 'D' || kind == 'T') {
+		s.chunk.subxacts.change(subxid)
+		s.chunk.messages.change(subxid)
+	}
 	switch kind {
 	case 'I', 'U', 'D':
-		if s.chunk != nil {
-			s.chunk.messages.change(subxid)
-		}
 		return s.row(subxid, kind, body)
 	case 'Y':
 		return nil // names find everything on the other side
@@ -158,7 +159,7 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 		}
 		return err
 	}
-	if err := s.boundary(m); err != nil {
+	if err := s.boundary(ctx, m); err != nil {
 		return err
 	}
 	if s.current() == nil {
@@ -170,7 +171,7 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 }
 
 // boundary handles the messages that begin and end transactions and chunks.
-func (s *captureStream) boundary(m pgoutput.Message) error {
+func (s *captureStream) boundary(ctx context.Context, m pgoutput.Message) error {
 	switch m := m.(type) {
 	case pgoutput.Begin:
 		s.txn = newCapturedTxn(nil)
@@ -189,7 +190,7 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 	case pgoutput.StreamStart:
 		if s.streams[m.XID] == nil {
 			s.streams[m.XID] = newCapturedTxn(payload.NewWriter(s.cfg.Spills, s.cfg.InlineMax))
-			s.streams[m.XID].messages.top = m.XID
+			s.streams[m.XID].subxacts = subxacts{top: m.XID, open: map[uint32]bool{}}
 			s.streams[m.XID].ahead.capture = s.Capture
 			s.streams[m.XID].out.Follow(s.streams[m.XID].ahead.follow)
 		}
@@ -198,11 +199,17 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 	case pgoutput.StreamStop:
 		t := s.chunk
 		s.chunk = nil
-		return s.heldOpen(t)
+		return s.heldOpen(ctx, t)
 	case pgoutput.StreamAbort:
 		return s.streamAbort(m)
 	case pgoutput.StreamCommit:
 		t := s.takeStream(m.XID)
+		if t != nil {
+			t.messages = streamedMessages{} // they stay on this node
+		}
+		if err := s.dropAborted(ctx, t, mtm.LSN(m.LSN)); err != nil {
+			return err
+		}
 		if t != nil && t.out == nil {
 			return s.committed(t, mtm.LSN(m.EndLSN))
 		}
@@ -211,9 +218,9 @@ func (s *captureStream) boundary(m pgoutput.Message) error {
 		t := s.takeStream(m.XID)
 		if t != nil {
 			s.at = decoding{xid: m.XID, gid: m.GID, end: mtm.LSN(m.EndLSN), txn: t}
-			if gid, ours := parsePreparedName(m.GID); ours && gid.Origin == s.cfg.Node && t.messages.doubtful {
-				return s.reread(t, mtm.LSN(m.PrepareLSN))
-			}
+		}
+		if err := s.dropAborted(ctx, t, mtm.LSN(m.PrepareLSN)); err != nil {
+			return err
 		}
 		return s.prepared(t, pgoutput.Prepare(m))
 	}
@@ -297,6 +304,9 @@ func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
 	if err == nil && s.uncovered(t, lsn) {
 		err = errUncovered
 	}
+	if err == nil && t.subxacts.rolledBack {
+		err = errRolledBackEarly
+	}
 	if refusal, is := err.(*mtm.Error); is {
 		s.mu.Lock()
 		s.delivered = lsn
@@ -327,13 +337,17 @@ func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
 	return nil
 }
 
-// heldOpen delivers a transaction that a session of ours holds open, when all of it is here.
-func (s *captureStream) heldOpen(t *capturedTxn) error {
-	if t == nil || t.told || t.out == nil || t.open.Origin != s.cfg.Node {
+// heldOpen ends a chunk of t. It delivers a transaction that a session of ours holds open, when all of it is here.
+func (s *captureStream) heldOpen(ctx context.Context, t *capturedTxn) error {
+	if t == nil {
 		return nil
 	}
-	if t.messages.doubtful {
-		return s.rereadOpen(t)
+	t.messages.endChunk()
+	if t.told || t.out == nil || t.open.Origin != s.cfg.Node {
+		return nil
+	}
+	if err := s.dropAborted(ctx, t, t.messages.lastNote); err != nil {
+		return err
 	}
 	t.told = true
 	t.flags |= mtm.PayloadStreamed
@@ -342,6 +356,8 @@ func (s *captureStream) heldOpen(t *capturedTxn) error {
 		refusal = errHeldOrder
 	} else if len(t.coverage.uncovered) > 0 {
 		refusal = errUncovered
+	} else if t.subxacts.rolledBack {
+		refusal = errRolledBackEarly
 	}
 	if refusal != nil {
 		s.decoded(t.open)

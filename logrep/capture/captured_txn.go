@@ -45,6 +45,7 @@ type capturedTxn struct {
 	imported  bool   // its session has a replication origin, ours or a client's
 	emitted   bool   // it holds a logical message of its client's
 	beforeXID uint32 // the subtransaction that set before
+	subxacts  subxacts
 	messages  streamedMessages
 	coverage  coverage
 	ahead     yielding
@@ -99,6 +100,7 @@ func (t *capturedTxn) change(subxid uint32, kind byte, body []byte, rels ...*rel
 
 // said takes what was certainly said by mtm itself: DDL travels, mtm's own notes to itself are heeded.
 func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
+	t.subxacts.steers(subxid)
 	switch m.Prefix {
 	case payload.PrefixDDL:
 		if err := t.sendDDL(); err != nil {
@@ -206,17 +208,23 @@ func noteFlags(note string) (flags mtm.PayloadFlags) {
 	return flags
 }
 
-// rollbackTo takes back one sub-transaction.
+// rollbackTo takes back one sub-transaction, at the point of the stream where it was aborted.
 func (t *capturedTxn) rollbackTo(subxid uint32) {
-	delete(t.changes, subxid)
-	delete(t.orders, subxid)
 	maps.DeleteFunc(t.rels, func(_ uint32, rel *relation) bool { return rel.subxid == subxid }) // PostgreSQL describes them again
 	if t.ddlXID == subxid {
 		t.ddl = nil
 	}
 	t.before = t.before && t.beforeXID != subxid
-	t.messages.abort(subxid)
 	t.coverage.rollbackTo(subxid)
+	t.discard(subxid)
+}
+
+// discard takes back the changes of an aborted sub-transaction, at any time before finish.
+func (t *capturedTxn) discard(subxid uint32) {
+	delete(t.changes, subxid)
+	delete(t.orders, subxid)
+	delete(t.subxacts.open, subxid)
+	t.messages.abort(subxid)
 	t.announced = slices.DeleteFunc(t.announced, func(a announcement) bool { return a.subxid == subxid })
 	t.aborted = append(t.aborted, subxid)
 	t.out.RolledBack(subxid)

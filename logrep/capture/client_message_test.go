@@ -96,15 +96,27 @@ func TestMessagesRolledBackInAStreamedTransactionStayBehind(t *testing.T) {
 }
 
 func TestAMessageThatOlderRowsFollowIsNotDecodedAgain(t *testing.T) {
-	m := streamedMessages{top: 1<<32 - 2} // the ids wrap around
+	const older, younger = 1<<32 - 1, 7 // the ids wrap around
+	var m streamedMessages
 	m.abort(5)
 	m.add()
-	m.change(m.top + 1)
-	m.change(7)
-	m.abort(7)
-	require.False(t, m.doubtful)
-	m.abort(m.top + 1)
+	m.change(younger)
+	m.change(older)
+	m.endChunk()
+	m.abort(younger)
+	require.False(t, m.doubtful || m.unproven)
+	m.abort(older)
 	require.True(t, m.doubtful)
+}
+
+func TestOnlyTheLastNoteIsAWitness(t *testing.T) {
+	var m streamedMessages
+	m.add()
+	m.note(1)
+	m.endChunk()
+	require.False(t, m.unproven)
+	m.note(2)
+	require.True(t, m.unproven)
 }
 
 func TestAStreamedTransactionLeavesNoStaleRelation(t *testing.T) {

@@ -1,15 +1,24 @@
 package capture
 
-import "mtm"
+import (
+	"slices"
+
+	"mtm"
+)
 
 // The event triggers do not announce DDL that the setting mtm.ddl_open calls announced already. Any role can change that setting, so they
 // also say payload.PrefixCovered, and capture checks that an announcement is open.
 
 // coverage follows the announcements of one transaction.
 type coverage struct {
-	open      bool
-	changedIn uint32          // the sub-transaction that last opened or closed one
+	steps     []coverageStep  // the last one holds
 	uncovered map[uint32]bool // the sub-transactions with DDL outside of any
+}
+
+// coverageStep opens or closes an announcement.
+type coverageStep struct {
+	open   bool
+	subxid uint32
 }
 
 var errUncovered = &mtm.Error{
@@ -18,13 +27,14 @@ var errUncovered = &mtm.Error{
 }
 
 func (c *coverage) set(open bool, subxid uint32) {
-	if c.open != open {
-		c.open, c.changedIn = open, subxid
+	if n := len(c.steps); n > 0 && c.steps[n-1].subxid == subxid {
+		c.steps = c.steps[:n-1]
 	}
+	c.steps = append(c.steps, coverageStep{open, subxid})
 }
 
 func (c *coverage) claim(subxid uint32) {
-	if c.open {
+	if n := len(c.steps); n > 0 && c.steps[n-1].open {
 		return
 	}
 	if c.uncovered == nil {
@@ -33,12 +43,10 @@ func (c *coverage) claim(subxid uint32) {
 	c.uncovered[subxid] = true
 }
 
-// rollbackTo takes back a sub-transaction. If that closed an announcement, it may have been opened outside, so it counts as open again.
+// rollbackTo takes back a sub-transaction.
 func (c *coverage) rollbackTo(subxid uint32) {
 	delete(c.uncovered, subxid)
-	if c.changedIn == subxid {
-		c.open = true
-	}
+	c.steps = slices.DeleteFunc(c.steps, func(s coverageStep) bool { return s.subxid == subxid })
 }
 
 // uncovered reports whether t, which ends at lsn, has DDL that the other nodes would not get. The announcements of an earlier

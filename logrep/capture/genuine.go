@@ -26,11 +26,11 @@ const (
 func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logical) error {
 	switch m.Prefix {
 	case payload.PrefixNote:
-		t.messages.lastNote = mtm.LSN(m.LSN)
 		if flags := noteFlags(string(m.Content)); flags != 0 {
 			t.flags |= flags
 			t.messages.add()
 		}
+		t.messages.note(mtm.LSN(m.LSN))
 	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix:
 		token, content, _ := strings.Cut(string(m.Content), " ")
 		if s.cfg.Genuine == nil || !s.cfg.Genuine(token) {
