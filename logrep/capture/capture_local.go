@@ -11,6 +11,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/wal"
 	"mtm/logrep/pgoutput"
 )
 
@@ -22,28 +23,40 @@ const (
 	localList     = "mtm.local_tables"
 	localListed   = "SELECT 1 WHERE pg_catalog.to_regclass('" + localList + "') IS NOT NULL"
 	localTableSQL = "SELECT 1 FROM " + localList + " WHERE relid = $1::pg_catalog.oid"
+	noLocalSQL    = "SELECT 1 WHERE $1::pg_catalog.oid IS NULL"
 	localTable    = "mtm_local_table" // the prepared statement
 )
 
-// openLists connects to where the list is looked up: the replication connection is busy. There is no such connection if there is no
-// list.
+// openLists connects to where the list is looked up, and the log is read: the replication connection is busy.
 func (c *Capture) openLists(ctx context.Context) error {
 	if c.lists != nil && !c.lists.IsClosed() {
 		return nil // that of the slot before
 	}
-	conn, err := c.cfg.Connect(ctx, "mtm_capture_aux", map[string]string{"lock_timeout": postgres.Milliseconds(c.limits.lock)})
+	conn, err := c.cfg.Connect(ctx, "mtm_capture_aux", map[string]string{"lock_timeout": postgres.Milliseconds(c.limits.lock), "plan_cache_mode": "force_generic_plan"})
 	if err != nil {
 		return err
 	}
-	rows, err := postgres.Query(ctx, conn, localListed)
-	if err == nil && len(rows) == 1 {
-		if _, err = conn.Prepare(ctx, localTable, localTableSQL, nil); err == nil {
-			c.lists = conn
-			return nil
-		}
+	if err := prepareLists(ctx, conn); err != nil {
+		postgres.CloseConn(conn)
+		return err
 	}
-	postgres.CloseConn(conn)
-	return err
+	c.lists = conn
+	return nil
+}
+
+func prepareLists(ctx context.Context, conn *pgconn.PgConn) error {
+	rows, err := postgres.Query(ctx, conn, localListed)
+	if err != nil {
+		return err
+	}
+	sql := localTableSQL
+	if len(rows) == 0 {
+		sql = noLocalSQL
+	}
+	if _, err := conn.Prepare(ctx, localTable, sql, nil); err != nil {
+		return err
+	}
+	return wal.Prepare(ctx, conn)
 }
 
 func (c *Capture) closeLists() {

@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/wal"
 )
 
 // A slot that is gone or cannot be read, and a publication that is gone or altered, are repaired in one way: capture reports it
@@ -35,7 +36,7 @@ var (
 func (c *Capture) noteFailure(err error) {
 	code := postgres.SQLState(err)
 	passes := code == "" || code == codeLockTimeout || strings.HasPrefix(code, "57") || strings.HasPrefix(code, "40")
-	if passes && !errors.Is(err, errSilent) {
+	if passes && !errors.Is(err, errSilent) && !errors.Is(err, wal.ErrFormat) {
 		return
 	}
 	c.mu.Lock()

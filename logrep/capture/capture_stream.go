@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/wal"
 	"mtm/logrep/pgoutput"
 )
 
@@ -20,6 +21,7 @@ import (
 type captureStream struct {
 	*Capture
 	conn    *pgconn.PgConn
+	log     *wal.Reader
 	parser  pgoutput.Parser
 	rels    map[uint32]*relation
 	txn     *capturedTxn            // between begin and end, not streamed
@@ -43,6 +45,9 @@ func (s *captureStream) drop() {
 
 // read takes messages until the stream breaks.
 func (s *captureStream) read(ctx context.Context) error {
+	if err := s.openLog(ctx); err != nil {
+		return err
+	}
 	for {
 		if err := s.rested(ctx); err != nil {
 			return err
@@ -83,11 +88,17 @@ func (s *captureStream) copyData(ctx context.Context, b []byte) error {
 			return fmt.Errorf("replication stream: %w: %w", pgoutput.ErrMalformed, err)
 		}
 		s.moved.Add(1)
-		return s.message(ctx, data.WALData)
+		if err := s.message(ctx, data.WALData); err != nil {
+			return err
+		}
+		return s.followLog(ctx, mtm.LSN(data.WALStart))
 	case b[0] == pglogrepl.PrimaryKeepaliveMessageByteID:
 		keepalive, err := pglogrepl.ParsePrimaryKeepaliveMessage(b[1:])
 		if err != nil {
 			return fmt.Errorf("replication stream: %w: %w", pgoutput.ErrMalformed, err)
+		}
+		if err := s.followLog(ctx, mtm.LSN(keepalive.ServerWALEnd)); err != nil {
+			return err
 		}
 		s.keepalive(mtm.LSN(keepalive.ServerWALEnd), keepalive.ReplyRequested)
 		return nil
@@ -182,7 +193,7 @@ func (s *captureStream) boundary(ctx context.Context, m pgoutput.Message) error 
 		s.txn = newCapturedTxn(s.writerFor(m.GID))
 		s.at = decoding{xid: m.XID, gid: m.GID, end: mtm.LSN(m.EndLSN), txn: s.txn}
 	case pgoutput.Prepare:
-		return s.prepared(s.takeTxn(), m)
+		return s.prepared(ctx, s.takeTxn(), m)
 	case pgoutput.CommitPrepared:
 		return s.forgetUser(m.GID)
 	case pgoutput.RollbackPrepared:
@@ -222,7 +233,7 @@ func (s *captureStream) boundary(ctx context.Context, m pgoutput.Message) error 
 		if err := s.dropAborted(ctx, t, mtm.LSN(m.PrepareLSN)); err != nil {
 			return err
 		}
-		return s.prepared(t, pgoutput.Prepare(m))
+		return s.prepared(ctx, t, pgoutput.Prepare(m))
 	}
 	return nil
 }
@@ -278,12 +289,12 @@ func (s *captureStream) streamAbort(m pgoutput.StreamAbort) error {
 }
 
 // prepared ends a transaction that was prepared, and delivers it if it is ours.
-func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
+func (s *captureStream) prepared(ctx context.Context, t *capturedTxn, m pgoutput.Prepare) error {
 	if t == nil {
 		return fmt.Errorf("prepare of %q that never began: %w", m.GID, pgoutput.ErrMalformed)
 	}
 	if user, ok := mtm.ParseUserName(m.GID); ok {
-		return s.userPrepared(t, user, mtm.LSN(mtm.LSN(m.EndLSN)))
+		return s.userPrepared(ctx, t, user, m.XID, mtm.LSN(m.EndLSN))
 	}
 	gid, ours := mtm.ParseGID(m.GID)
 	if !ours && t.replicated() && !t.origin && !t.imported {
@@ -300,7 +311,10 @@ func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
 		s.decoded(gid)
 		return t.abort()
 	}
-	t, err := s.withUser(gid, t)
+	err := s.addUndecoded(ctx, t, m.XID, lsn)
+	if err == nil {
+		t, err = s.withUser(gid, t)
+	}
 	if err == nil && s.uncovered(t, lsn) {
 		err = errUncovered
 	}
@@ -316,7 +330,7 @@ func (s *captureStream) prepared(t *capturedTxn, m pgoutput.Prepare) error {
 		return t.abort()
 	}
 	if err != nil {
-		return err
+		return errors.Join(err, t.abort())
 	}
 	p, err := t.finish()
 	if err != nil {
@@ -358,6 +372,8 @@ func (s *captureStream) heldOpen(ctx context.Context, t *capturedTxn) error {
 		refusal = errUncovered
 	} else if t.subxacts.rolledBack {
 		refusal = errRolledBackEarly
+	} else if err := s.addUndecoded(ctx, t, uint32(t.xid), t.openAt); err != nil && !errors.As(err, &refusal) {
+		return err
 	}
 	if refusal != nil {
 		s.decoded(t.open)
@@ -400,7 +416,7 @@ func (s *captureStream) relation(ctx context.Context, subxid uint32, body []byte
 	name := m.Schema + "." + m.Name
 	s.serial++
 	rel := &relation{body: slices.Clone(body), name: name, replicated: !isOwn(name), serial: s.serial, subxid: subxid}
-	if rel.replicated && s.lists != nil {
+	if rel.replicated {
 		local, err := isLocal(ctx, s.lists, m.ID)
 		if err != nil {
 			return err

@@ -38,6 +38,7 @@ type capturedTxn struct {
 	before  bool    // what changes now comes before it: event triggers do it
 	open    mtm.GID // a session says that it holds it open, and that this is all
 	xid     uint64  // … and its transaction id
+	openAt  mtm.LSN // … and where it says so
 	told    bool    // … and it was delivered
 	late    bool    // … and it changed something all the same
 	claims  bool    // … or so it says: that cannot be verified of an earlier life
@@ -50,6 +51,7 @@ type capturedTxn struct {
 	coverage  coverage
 	ahead     yielding
 
+	refusal   *mtm.Error     // of a transaction that a user prepared, for its announcement
 	announced []announcement // of what users prepared
 	orders    map[uint32]int // how many it holds of what is to become of such transactions, by sub-transaction
 }
@@ -142,6 +144,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		return t.footprint(subxid, m)
 	case mtm.OpenPrefix:
 		t.sayOpen(string(m.Content))
+		t.openAt = mtm.LSN(m.LSN)
 		return nil
 	case payload.PrefixRecovered:
 		t.origin = true

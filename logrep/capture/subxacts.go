@@ -76,14 +76,7 @@ func (s *captureStream) askAborted(ctx context.Context, t *capturedTxn) (exact b
 	if len(t.subxacts.open) == 0 && !t.messages.unproven {
 		return !t.messages.doubtful, nil
 	}
-	conn := s.lists
-	if conn == nil {
-		if conn, err = s.cfg.Connect(ctx, "mtm_capture_aux", nil); err != nil {
-			return false, err
-		}
-		defer postgres.CloseConn(conn)
-	}
-	log, err := openCommitLog(ctx, conn)
+	log, err := openCommitLog(ctx, s.lists)
 	if err != nil {
 		return false, err
 	}

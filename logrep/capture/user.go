@@ -2,6 +2,7 @@ package capture
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 
@@ -29,7 +30,7 @@ import (
 // The coordinator knows nothing of this: a user's transaction is not in doubt, blocks no switch and no number.
 
 // userPrepared keeps what a user prepared here until its announcement comes, which is a moment later, or its rollback.
-func (s *captureStream) userPrepared(t *capturedTxn, gid mtm.GID, lsn mtm.LSN) error {
+func (s *captureStream) userPrepared(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, lsn mtm.LSN) error {
 	if gid.Origin != s.cfg.Node || t.origin || t.out == nil {
 		return t.abort()
 	}
@@ -49,6 +50,9 @@ func (s *captureStream) userPrepared(t *capturedTxn, gid mtm.GID, lsn mtm.LSN) e
 					return err
 				}
 			}
+		}
+		if err := s.addUndecoded(ctx, t, xid, lsn); err != nil && !errors.As(err, &t.refusal) {
+			return errors.Join(err, t.abort())
 		}
 		s.user[gid] = t
 		return nil
@@ -137,6 +141,8 @@ func (s *captureStream) withUser(gid mtm.GID, t *capturedTxn) (*capturedTxn, err
 		return t, cmp.Or[error](user.abort(), errForeignAnnouncement)
 	case user == nil:
 		return t, errLostUser
+	case user.refusal != nil:
+		return t, cmp.Or[error](user.abort(), user.refusal)
 	case len(user.orders) > 0 || len(user.announced) > 0:
 		return t, cmp.Or[error](user.abort(), errPreparedOrder)
 	}

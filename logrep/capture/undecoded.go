@@ -1,0 +1,37 @@
+package capture
+
+import (
+	"context"
+
+	"mtm"
+	"mtm/logrep/internal/wal"
+)
+
+// Logical decoding leaves out row locks and writes to catalogs. Capture reads those from the write-ahead log itself.
+
+// openLog starts reading the log where the slot does.
+func (s *captureStream) openLog(ctx context.Context) (err error) {
+	s.log, err = wal.NewReader(ctx, s.lists, s.slotNow(), s.progress)
+	return err
+}
+
+// progress tells the monitor that the stream is not stuck, although no message is taken from it.
+func (s *captureStream) progress() {
+	s.heard.Add(1)
+	s.moved.Add(1)
+}
+
+// followLog keeps the reader near the stream's position, between transactions. So no commit waits for much of the log, and the slot is
+// never confirmed beyond a segment that the reader needs.
+func (s *captureStream) followLog(ctx context.Context, at mtm.LSN) error {
+	if s.current() != nil || !s.log.Behind(at) {
+		return nil
+	}
+	return s.log.CatchUp(ctx, at)
+}
+
+// addUndecoded completes t, a transaction of this node's gateway that has made its last change before end, with what the log says of it.
+// An *mtm.Error refuses it.
+func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
+	return s.log.CatchUp(ctx, end)
+}

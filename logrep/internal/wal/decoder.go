@@ -1,0 +1,150 @@
+package wal
+
+import (
+	"fmt"
+	"hash/crc32"
+
+	"mtm"
+)
+
+// format is what differs between major versions.
+type format struct {
+	magic     uint16 // the first field of each page
+	statsItem int    // bytes of an entry in a commit record's list of dropped statistics
+}
+
+var formats = map[int]format{15: {0xd110, 12}, 16: {0xd113, 12}, 17: {0xd116, 12}, 18: {0xd118, 16}}
+
+// The header of a page; the first of a segment has the long one.
+const (
+	pageHeader     = 24
+	longPageHeader = 40
+
+	pageContinues  = 0x0001 // it begins with the rest of a record
+	pageOverwrites = 0x0008 // it should, but that rest was lost in a crash
+)
+
+const (
+	alignment  = 8
+	infoSwitch = 0x40 // of managerXLOG: the rest of the segment is unused
+
+	// keptBytes bounds what is buffered of a record, which may have 1 GB. The headers, the pages of a heap record and the start of its
+	// main data fit. A transaction's last record is kept whole, for its list of subtransactions.
+	keptBytes = 256 << 10
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// layout is what a server's log depends on.
+type layout struct {
+	magic                 uint16
+	pageSize, segmentSize mtm.LSN
+}
+
+// decoder cuts the bytes of the log into records.
+type decoder struct {
+	layout
+	at mtm.LSN // of the next byte that it needs
+
+	// The record that is being read.
+	record      record
+	kept        []byte
+	total, seen int // its length, and how much of that has passed; both 0 between records
+	crc         uint32
+}
+
+// feed takes the bytes from d.at on, and calls each for the records that end in them. It may leave a few, which must be fed again.
+func (d *decoder) feed(b []byte, each func(*record) error) error {
+	for base := d.at; d.at-base < mtm.LSN(len(b)); {
+		rest := b[d.at-base:]
+		if d.at%d.pageSize == 0 {
+			if len(rest) < d.headerSize() {
+				return nil
+			}
+			if err := d.enterPage(rest); err != nil {
+				return err
+			}
+			continue
+		}
+		if d.total == 0 {
+			if len(rest) < 4 {
+				return nil
+			}
+			d.record.start, d.total = d.at, int(order.Uint32(rest)) // the length never crosses a page
+			if d.total < recordHeader {
+				return fmt.Errorf("%w: a record of %d bytes at %v", ErrFormat, d.total, d.at)
+			}
+		}
+		d.add(rest[:min(len(rest), d.total-d.seen, int(d.pageSize-d.at%d.pageSize))])
+		if d.seen == d.total {
+			if err := d.finish(each); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (d *decoder) headerSize() int {
+	if d.at%d.segmentSize == 0 {
+		return longPageHeader
+	}
+	return pageHeader
+}
+
+// enterPage checks and skips the header of a page.
+func (d *decoder) enterPage(b []byte) error {
+	magic, flags, address, rest := order.Uint16(b), order.Uint16(b[2:]), mtm.LSN(order.Uint64(b[8:])), int(order.Uint32(b[16:]))
+	if magic != d.magic || address != d.at {
+		return fmt.Errorf("%w: the page at %v has format %#x and address %v; expected format %#x", ErrFormat, d.at, magic, address, d.magic)
+	}
+	if flags&pageOverwrites != 0 {
+		d.reset()
+	}
+	if flags&pageContinues == 0 {
+		rest = 0
+	}
+	if rest != d.total-d.seen {
+		return fmt.Errorf("%w: the page at %v continues a record with %d bytes; expected %d", ErrFormat, d.at, rest, d.total-d.seen)
+	}
+	d.at += mtm.LSN(d.headerSize())
+	return nil
+}
+
+// add takes the next bytes of the record.
+func (d *decoder) add(b []byte) {
+	if len(d.kept) < keptBytes || manager(d.kept[offsetManager]) == managerXact {
+		d.kept = append(d.kept, b...)
+	}
+	if header := recordHeader - d.seen; header < len(b) {
+		d.crc = crc32.Update(d.crc, castagnoli, b[max(header, 0):])
+	}
+	d.seen += len(b)
+	d.at += mtm.LSN(len(b))
+}
+
+// finish checks the record, hands it on, and moves to where the next one starts.
+func (d *decoder) finish(each func(*record) error) error {
+	r := &d.record
+	if crc32.Update(d.crc, castagnoli, d.kept[:offsetCRC]) != order.Uint32(d.kept[offsetCRC:]) {
+		return fmt.Errorf("%w: wrong checksum of the record at %v", ErrFormat, r.start)
+	}
+	if err := r.parse(d.kept, d.total); err != nil {
+		return err
+	}
+	step := mtm.LSN(alignment)
+	if r.manager == managerXLOG && r.info == infoSwitch {
+		step = d.segmentSize
+	}
+	d.at = (d.at + step - 1) / step * step
+	r.end = d.at
+	defer d.reset()
+	return each(r)
+}
+
+func (d *decoder) reset() {
+	if cap(d.kept) > 2*keptBytes {
+		d.kept = nil
+	}
+	d.kept, d.total, d.seen, d.crc = d.kept[:0], 0, 0, 0
+}

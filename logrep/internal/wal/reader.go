@@ -1,0 +1,120 @@
+package wal
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/postgres"
+)
+
+const (
+	fetchBytes   = 1 << 20
+	fetchTimeout = 30 * time.Second
+	// slackBytes is how far a reader may stay behind: reading that much delays a commit by a fraction of a millisecond.
+	slackBytes = 128 << 10
+)
+
+const (
+	startSQL = `SELECT restart_lsn, datoid, c.wal_block_size, c.bytes_per_wal_segment FROM pg_replication_slots, pg_control_init() c
+		WHERE slot_name = $1 AND restart_lsn IS NOT NULL`
+
+	// fetchSQL gives up to $3 flushed bytes from position $1, which is offset $2 of its segment. At the start of a segment, versions
+	// differ in which file they name; one byte later they agree.
+	fetchSQL = `SELECT CASE WHEN flushed > $1::pg_lsn THEN
+		pg_read_binary_file('pg_wal/' || pg_walfile_name($1 + 1), $2::int8, least(flushed - $1, $3::int8)::int8) END FROM pg_current_wal_flush_lsn() flushed`
+)
+
+// Reader follows the transactions of one database through the log. One goroutine may use it. After an error it is of no more use.
+type Reader struct {
+	conn     *pgconn.PgConn
+	progress func()
+	decoder  decoder
+	tracker  *tracker
+}
+
+// fetchStatement is fetchSQL, prepared.
+const fetchStatement = "mtm_wal"
+
+// Prepare makes conn, a superuser's session with an empty search_path, ready for readers. Call it once.
+func Prepare(ctx context.Context, conn *pgconn.PgConn) error {
+	_, err := conn.Prepare(ctx, fetchStatement, fetchSQL, nil)
+	return err
+}
+
+// NewReader starts at the restart_lsn of a logical slot. conn has passed Prepare, and may run other queries between the reader's calls.
+// progress is called for each piece of the log.
+func NewReader(ctx context.Context, conn *pgconn.PgConn, slot string, progress func()) (*Reader, error) {
+	version, known := formats[postgres.ServerVersion(conn)]
+	if !known {
+		return nil, fmt.Errorf("%w: PostgreSQL %d is not supported", ErrFormat, postgres.ServerVersion(conn))
+	}
+	rows, err := postgres.Query(ctx, conn, startSQL, slot)
+	if err != nil {
+		return nil, fmt.Errorf("find the start of slot %q: %w", slot, err)
+	}
+	if len(rows) == 0 {
+		return nil, fmt.Errorf("slot %q is missing, or keeps no WAL", slot)
+	}
+	r := &Reader{conn: conn, progress: progress, decoder: decoder{layout: layout{magic: version.magic}}}
+	if r.decoder.at, err = postgres.ParseLSN(rows[0][0]); err != nil {
+		return nil, err
+	}
+	var numbers [3]uint64
+	for i := range numbers {
+		if numbers[i], err = strconv.ParseUint(string(rows[0][i+1]), 10, 32); err != nil {
+			return nil, fmt.Errorf("find the start of slot %q: %w", slot, err)
+		}
+	}
+	r.tracker, r.decoder.pageSize, r.decoder.segmentSize = newTracker(uint32(numbers[0]), version), mtm.LSN(numbers[1]), mtm.LSN(numbers[2])
+	return r, nil
+}
+
+// Behind reports whether the reader should catch up with lsn although nobody has a question: it is far behind, or PostgreSQL could
+// remove its segment once the slot has passed lsn.
+func (r *Reader) Behind(lsn mtm.LSN) bool {
+	at, segment := r.decoder.at, r.decoder.segmentSize
+	return lsn > at && (lsn-at > slackBytes || lsn/segment != at/segment)
+}
+
+// CatchUp reads at least up to lsn, which must be flushed. It may read further.
+func (r *Reader) CatchUp(ctx context.Context, lsn mtm.LSN) error {
+	for r.decoder.at < lsn {
+		from := r.decoder.at
+		if err := r.fetch(ctx); err != nil {
+			return fmt.Errorf("read the write-ahead log at %v: %w", from, err)
+		}
+		if r.decoder.at == from {
+			return fmt.Errorf("read the write-ahead log at %v: it ends before %v", from, lsn)
+		}
+		r.progress()
+	}
+	return nil
+}
+
+// fetch reads one piece, which ends at the flush position or at a multiple of fetchBytes. No segment is smaller than that.
+func (r *Reader) fetch(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	at, inBinary := uint64(r.decoder.at), []int16{1}
+	number := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+	params := [][]byte{number(at), number(at % uint64(r.decoder.segmentSize)), number(fetchBytes - at%fetchBytes)}
+	result := r.conn.ExecPrepared(ctx, fetchStatement, params, inBinary, inBinary)
+	var malformed error
+	if result.NextRow() {
+		malformed = r.decoder.feed(result.Values()[0], r.tracker.add)
+	}
+	if _, err := result.Close(); err != nil {
+		return err
+	}
+	return malformed
+}
+
+// Transaction is what the top-level transaction xid has done as far as the log was read. It is nil if the transaction has been committed
+// or rolled back by then. CatchUp changes it.
+func (r *Reader) Transaction(xid uint32) *Transaction { return r.tracker.open[xid] }

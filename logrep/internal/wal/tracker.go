@@ -1,0 +1,230 @@
+package wal
+
+import "fmt"
+
+// The kinds of records that matter, by resource manager.
+const (
+	opMask = 0x70 // of the managers Xact, Heap and Heap2
+
+	xactCommit         = 0x00
+	xactAbort          = 0x20
+	xactCommitPrepared = 0x30
+	xactAbortPrepared  = 0x40
+	xactHasInfo        = 0x80
+
+	heapInsert    = 0x00
+	heapDelete    = 0x10
+	heapUpdate    = 0x20
+	heapHotUpdate = 0x40
+	heapLock      = 0x60
+
+	heap2LockUpdated = 0x60
+	heap2NewCID      = 0x70
+
+	multiXactCreate = 0x20
+
+	standbyLock    = 0x00
+	standbyRunning = 0x10
+)
+
+// The optional parts of a commit or abort record.
+const (
+	hasDatabase      = 1 << 0
+	hasSubxacts      = 1 << 1
+	hasFiles         = 1 << 2
+	hasInvalidations = 1 << 3
+	hasDroppedStats  = 1 << 8
+)
+
+// tracker keeps what the open transactions have done in one database.
+type tracker struct {
+	database uint32
+	format   format
+	open     map[uint32]*Transaction // by top-level id
+	subs     map[uint32]*Transaction // by the ids of subtransactions
+	rows     lockTable
+}
+
+func newTracker(database uint32, f format) *tracker {
+	return &tracker{database: database, format: f, open: map[uint32]*Transaction{}, subs: map[uint32]*Transaction{}, rows: newLockTable()}
+}
+
+// add takes the next record.
+func (k *tracker) add(r *record) error {
+	c := cursor{b: r.data}
+	switch r.manager {
+	case managerXact:
+		k.xact(r, &c)
+	case managerStandby:
+		k.standby(r, &c)
+	case managerMultiXact:
+		if r.info == multiXactCreate {
+			k.rows.multis.add(&c)
+		}
+	case managerHeap:
+		k.heap(r, &c)
+	case managerHeap2:
+		k.heap2(r, &c)
+	}
+	if r.manager != managerXact {
+		k.owner(r)
+	}
+	if c.short {
+		return fmt.Errorf("%w: the record at %v is too short for its kind", ErrFormat, r.start)
+	}
+	return nil
+}
+
+// owner is the transaction that wrote r; nil if none did. A subtransaction's first record names its top-level transaction.
+func (k *tracker) owner(r *record) *Transaction {
+	if t := k.subs[r.xid]; t != nil || r.xid == 0 {
+		return t
+	}
+	top := r.xid
+	if r.top != 0 {
+		top = r.top
+	}
+	t := k.open[top]
+	if t == nil {
+		t = &Transaction{xid: top}
+		k.open[top] = t
+	}
+	if top != r.xid {
+		k.subs[r.xid], t.subs = t, append(t.subs, r.xid)
+	}
+	return t
+}
+
+func (k *tracker) end(xid uint32) {
+	t := k.open[xid]
+	if t == nil {
+		return
+	}
+	for _, sub := range t.subs {
+		delete(k.subs, sub)
+	}
+	k.rows.release(t)
+	delete(k.open, xid)
+}
+
+func (k *tracker) xact(r *record, c *cursor) {
+	switch r.info & opMask {
+	case xactCommit:
+		k.end(r.xid)
+	case xactAbort: // of a transaction, or of a subtransaction with those that were released into it
+		k.end(r.xid)
+		k.abortSub(r.xid)
+		for range subxactCount(r, c) {
+			k.abortSub(c.u32())
+		}
+	case xactCommitPrepared, xactAbortPrepared:
+		k.end(k.preparedXID(r, c))
+	default:
+		k.owner(r)
+	}
+}
+
+func (k *tracker) abortSub(xid uint32) {
+	t := k.subs[xid]
+	if t == nil {
+		return
+	}
+	if t.aborted == nil {
+		t.aborted = map[uint32]bool{}
+	}
+	t.aborted[xid] = true
+}
+
+// endFlags reads the start of a commit or abort record, up to its list of subtransactions, and returns which parts it has.
+func endFlags(r *record, c *cursor) (flags uint32) {
+	c.take(8) // the time
+	if r.info&xactHasInfo != 0 {
+		flags = c.u32()
+	}
+	if flags&hasDatabase != 0 {
+		c.take(8)
+	}
+	return flags
+}
+
+func subxactCount(r *record, c *cursor) int {
+	if endFlags(r, c)&hasSubxacts == 0 {
+		return 0
+	}
+	return c.count(4)
+}
+
+// preparedXID is the transaction that a COMMIT PREPARED or ROLLBACK PREPARED ends. It follows four optional arrays.
+func (k *tracker) preparedXID(r *record, c *cursor) uint32 {
+	flags := endFlags(r, c)
+	for _, array := range [...]struct {
+		flag uint32
+		size int
+	}{{hasSubxacts, 4}, {hasFiles, 12}, {hasDroppedStats, k.format.statsItem}, {hasInvalidations, 16}} {
+		if flags&array.flag != 0 {
+			n := c.count(array.size)
+			c.b = c.b[n*array.size:]
+		}
+	}
+	return c.u32()
+}
+
+func (k *tracker) standby(r *record, c *cursor) {
+	switch {
+	case r.info == standbyLock && r.xid != 0: // without an id, it repeats the locks of all transactions
+		t := k.owner(r)
+		for range c.count(12) {
+			if xid, database, relation := c.u32(), c.u32(), c.u32(); database == k.database {
+				t.exclusive = append(t.exclusive, exclusiveLock{xid, relation})
+			}
+		}
+	case r.info == standbyRunning: // a transaction that ended in a crash has no last record
+		c.take(16)
+		oldest := c.u32()
+		for xid := range k.open {
+			if int32(xid-oldest) < 0 && !c.short {
+				k.end(xid)
+			}
+		}
+	}
+}
+
+// inDatabase reports whether a record about a row belongs to a transaction in the tracker's database.
+func (k *tracker) inDatabase(r *record) bool {
+	return r.xid != 0 && len(r.pages) > 0 && r.pages[0].file.Database == k.database
+}
+
+func (k *tracker) heap(r *record, c *cursor) {
+	if !k.inDatabase(r) {
+		return
+	}
+	switch t := k.owner(r); r.info & opMask {
+	case heapInsert:
+		k.rows.inserted(t, r, c)
+	case heapDelete:
+		k.rows.deleted(t, r, c)
+	case heapUpdate, heapHotUpdate:
+		k.rows.updated(t, r, c)
+	case heapLock:
+		k.rows.locked(t, r, c)
+	}
+}
+
+// noCommand is the command id of what has not happened to a row version.
+const noCommand = ^uint32(0)
+
+func (k *tracker) heap2(r *record, c *cursor) {
+	switch op := r.info & opMask; {
+	case op == heap2LockUpdated && k.inDatabase(r):
+		k.rows.locked(k.owner(r), r, c)
+	case op == heap2NewCID && r.xid != 0:
+		c.take(8) // the top-level transaction, and the inserting command
+		w := CatalogWrite{LSN: r.start, XID: r.xid, Deleted: c.u32() != noCommand}
+		c.u32() // the combo id
+		w.File, w.TID = c.file(), TID{uint32(c.u16())<<16 | uint32(c.u16()), c.u16()}
+		if w.File.Database == k.database || w.File.Database == 0 {
+			t := k.owner(r)
+			t.catalog = append(t.catalog, w)
+		}
+	}
+}
