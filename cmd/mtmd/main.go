@@ -18,7 +18,7 @@ import (
 )
 
 // version is set at link time.
-var version = "0.1.0-dev"
+var version = "devel"
 
 func main() {
 	program.Program{

@@ -4,7 +4,7 @@ package main
 import "mtm/cmd/mtmd/internal/program"
 
 // version is set at link time.
-var version = "0.1.0-dev"
+var version = "devel"
 
 func main() {
 	program.Program{
