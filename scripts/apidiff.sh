@@ -1,19 +1,28 @@
 #!/usr/bin/env bash
-# Fails if the exported API of an importable package is incompatible with that of the commit below. The version of apidiff is pinned in
+# Fails if the exported API of an importable package is incompatible with that of a release. The version of apidiff is pinned in
 # scripts/apidiff.mod.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-base=a5c4038
+releases=(0.1.0=a5c4038 0.2.0=da77b3b)
 
-git cat-file -e "$base^{commit}" 2>/dev/null || { echo "commit $base is not in this clone (if it is shallow: git fetch --unshallow)" >&2; exit 1; }
 apidiff=$(go tool -modfile=scripts/apidiff.mod -n apidiff)
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-mkdir "$dir/base"
-git archive "$base" | tar -x -C "$dir/base"
-(cd "$dir/base" && "$apidiff" -m -w "$dir/old" mtm)
 "$apidiff" -m -w "$dir/new" mtm
-changes=$("$apidiff" -m -incompatible "$dir/old" "$dir/new")
-changes=$(grep -v '^- ./sql/schema.SchemaVersion: value changed' <<<"$changes" || true) # it grows with each upgrade of the schema
-[ -z "$changes" ] || { printf 'incompatible with %s:\n%s\n' "$base" "$changes"; exit 1; }
-echo "the exported API is compatible with $base"
+code=0
+for release in "${releases[@]}"; do
+	version=${release%=*} commit=${release#*=}
+	git cat-file -e "$commit^{commit}" 2>/dev/null || { echo "commit $commit is not in this clone (if it is shallow: git fetch --unshallow)" >&2; exit 1; }
+	mkdir "$dir/$commit"
+	git archive "$commit" | tar -x -C "$dir/$commit"
+	(cd "$dir/$commit" && "$apidiff" -m -w "$dir/old" mtm)
+	changes=$("$apidiff" -m -incompatible "$dir/old" "$dir/new")
+	changes=$(grep -v '^- ./sql/schema.SchemaVersion: value changed' <<<"$changes" || true) # it grows with each upgrade of the schema
+	if [ -z "$changes" ]; then
+		echo "the exported API is compatible with release $version ($commit)"
+	else
+		printf 'incompatible with release %s (%s):\n%s\n' "$version" "$commit" "$changes"
+		code=1
+	fi
+done
+exit $code
