@@ -42,6 +42,7 @@ func requireRows(t *testing.T, c *testcluster.Cluster, sql, want string) {
 
 // TestCoreSQL is one cluster and one table or more for each thing that clients do.
 func TestCoreSQL(t *testing.T) {
+	t.Parallel()
 	c := three(t)
 	for _, one := range []struct {
 		name string
@@ -193,6 +194,7 @@ func pgbenchOnAll(t *testing.T, c *testcluster.Cluster) {
 // TestCoreAllDaemonsKilledDuringInserts: what was acknowledged is there, once, on all nodes. MTM_ROWS sets the number of
 // rows; CI runs a part of the hundred thousand of a full run.
 func TestCoreAllDaemonsKilledDuringInserts(t *testing.T) {
+	t.Parallel()
 	rows := 6000
 	if text := os.Getenv("MTM_ROWS"); text != "" {
 		var err error
@@ -213,6 +215,7 @@ func TestCoreAllDaemonsKilledDuringInserts(t *testing.T) {
 }
 
 func TestCorePostgresAndDaemonKilledDuringInserts(t *testing.T) {
+	t.Parallel()
 	c := three(t)
 	load := startInserts(t, c, 4, 0)
 	for _, n := range c.Nodes() {
@@ -226,6 +229,7 @@ func TestCorePostgresAndDaemonKilledDuringInserts(t *testing.T) {
 }
 
 func TestCoreFreezeAndPartitionDuringInserts(t *testing.T) {
+	t.Parallel()
 	c := three(t)
 	load := startInserts(t, c, 4, 0)
 	load.waitAcked(100)

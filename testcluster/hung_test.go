@@ -16,6 +16,7 @@ type complaints struct {
 func (c complaints) Errorf(format string, args ...any) { c.said <- fmt.Sprintf(format, args...) }
 
 func TestAHungTestIsEndedAndToldWhy(t *testing.T) {
+	t.Parallel()
 	c := Start(t, Options{Nodes: 1})
 	db := c.Node(1).Connect()
 	_, err := db.Exec(t.Context(), "SET application_name = sleeper; BEGIN")

@@ -22,6 +22,7 @@ import (
 
 // TestGarbageOnBothPorts: nothing that is sent to a port may end mtmd, or grow it.
 func TestGarbageOnBothPorts(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 1})
 	n := c.Node(1)
 	before := n.Info()
@@ -63,6 +64,7 @@ func TestGarbageOnBothPorts(t *testing.T) {
 }
 
 func TestWrongPasswordIsRefusedAsPostgresDoes(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 1, HBA: []string{"host all alice 127.0.0.1/32 scram-sha-256"}})
 	n := c.Node(1)
 	execute(t, n, "CREATE ROLE alice LOGIN PASSWORD 'right'")
@@ -101,6 +103,7 @@ func requireNothingLeft(t *testing.T, c *testcluster.Cluster) {
 }
 
 func TestInitRefusesWhatCannotWork(t *testing.T) {
+	t.Parallel()
 	c, nodes := uninitialised(t, 2, "wal_level=replica")
 	all, err := admin.Precheck(t.Context(), c.Dev().Name(), nodes)
 	require.ErrorIs(t, err, admin.ErrPrecheck)
@@ -109,6 +112,7 @@ func TestInitRefusesWhatCannotWork(t *testing.T) {
 }
 
 func TestInitRefusesPeerThatIsNotEmpty(t *testing.T) {
+	t.Parallel()
 	c, nodes := uninitialised(t, 2)
 	_, err := c.Node(2).ConnectPg().Exec(t.Context(), "CREATE TABLE theirs (x int)")
 	require.NoError(t, err)
@@ -130,6 +134,7 @@ func TestInitRefusesPeerThatIsNotEmpty(t *testing.T) {
 }
 
 func TestInitWithUnreachablePeerChangesNothing(t *testing.T) {
+	t.Parallel()
 	c, nodes := uninitialised(t, 2)
 	c.Node(2).KillMtmd()
 	all, err := admin.Precheck(t.Context(), c.Dev().Name(), nodes)
@@ -141,6 +146,7 @@ func TestInitWithUnreachablePeerChangesNothing(t *testing.T) {
 
 // TestWrongConfigIsToldPlainly runs mtmd --check-config on files with one mistake each.
 func TestWrongConfigIsToldPlainly(t *testing.T) {
+	t.Parallel()
 	c, _ := uninitialised(t, 1)
 	good, err := os.ReadFile(c.Node(1).Info().MtmdConf)
 	require.NoError(t, err)

@@ -21,6 +21,7 @@ func postgres(t *testing.T, nodes int, set ...string) *testcluster.Cluster {
 }
 
 func TestPostgresIsConfiguredForMtm(t *testing.T) {
+	t.Parallel()
 	c := postgres(t, 1, "work_mem=7MB", "log_line_prefix='it''s %m'")
 	db := c.Node(1).ConnectPg()
 	for name, want := range map[string]string{
@@ -35,6 +36,7 @@ func TestPostgresIsConfiguredForMtm(t *testing.T) {
 }
 
 func TestKilledPostgresComesBackWithItsData(t *testing.T) {
+	t.Parallel()
 	c := postgres(t, 1)
 	n := c.Node(1)
 	ctx := t.Context()
@@ -53,6 +55,7 @@ func TestKilledPostgresComesBackWithItsData(t *testing.T) {
 }
 
 func TestFrozenPostgresAnswersWhenThawed(t *testing.T) {
+	t.Parallel()
 	c := postgres(t, 1)
 	n := c.Node(1)
 	db := n.ConnectPg()
@@ -66,6 +69,7 @@ func TestFrozenPostgresAnswersWhenThawed(t *testing.T) {
 }
 
 func TestCompareTablesSeesEveryDifference(t *testing.T) {
+	t.Parallel()
 	c := postgres(t, 2)
 	a, b := c.Node(1).ConnectPg(), c.Node(2).ConnectPg()
 	ctx := t.Context()
@@ -105,6 +109,7 @@ func TestCompareTablesSeesEveryDifference(t *testing.T) {
 }
 
 func TestStartRefuses(t *testing.T) {
+	t.Parallel()
 	full := t.TempDir()
 	require.NoError(t, os.WriteFile(full+"/x", nil, 0o600))
 	for name, one := range map[string]struct {
@@ -134,6 +139,7 @@ func TestStartRefuses(t *testing.T) {
 }
 
 func TestUnknownNodeAndMissingProxyAreToldPlainly(t *testing.T) {
+	t.Parallel()
 	c := postgres(t, 1)
 	d := c.Dev()
 	ctx := t.Context()

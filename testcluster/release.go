@@ -9,10 +9,22 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 )
+
+// The commits of the releases whose clusters this version takes over.
+const (
+	FirstRelease = "a5c4038" // 0.1.0
+	LastRelease  = "da77b3b" // 0.2.0
+)
+
+// building keeps tests that overlap from building one release twice.
+var building sync.Mutex
 
 // BuildRelease builds mtmd and mtmctl of a commit of this repository, and gives their directory. They are kept in .cache.
 func BuildRelease(ctx context.Context, commit string) (dir string, err error) {
+	building.Lock()
+	defer building.Unlock()
 	top, err := output(ctx, "", nil, "git", "rev-parse", "--show-toplevel")
 	if err != nil {
 		return "", fmt.Errorf("release %s is built from git history, and this is no clone: %w", commit, err)

@@ -10,12 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestBenchmark prints what pgbench makes of PostgreSQL and of the gateway, in turns. It runs when MTM_BENCH is set to
-// the seconds that each run takes.
+// TestBenchmark prints what pgbench makes of PostgreSQL and of the gateway, in turns. MTM_BENCH is the seconds that each
+// run takes. Without it each run has a few transactions, and only shows that it works.
 func TestBenchmark(t *testing.T) {
-	seconds := os.Getenv("MTM_BENCH")
-	if seconds == "" {
-		t.Skip("MTM_BENCH is not set")
+	scale, length := "1", "--transactions=10"
+	if seconds := os.Getenv("MTM_BENCH"); seconds != "" {
+		scale, length = "5", "--time="+seconds
 	}
 	h := start(t)
 	bench := func(port int, args ...string) string {
@@ -24,12 +24,12 @@ func TestBenchmark(t *testing.T) {
 		require.NoError(t, err, string(out))
 		return string(regexp.MustCompile(`tps = (\d+)`).FindString(string(out)))
 	}
-	bench(pg.port, "-i", "-s", "5", "-q")
+	bench(pg.port, "-i", "-s", scale, "-q")
 	for _, mode := range []string{"simple", "extended", "prepared"} {
 		for _, script := range []string{"select-only", "simple-update"} {
 			for _, clients := range []string{"1", "4"} {
 				for range 2 {
-					args := []string{"-n", "-M", mode, "-b", script, "-c", clients, "-T", seconds}
+					args := []string{"-n", "-M", mode, "-b", script, "-c", clients, length}
 					t.Logf("%-9s %-14s %s clients: direct %s, gateway %s", mode, script, clients, bench(pg.port, args...), bench(h.port, args...))
 				}
 			}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
 )
 
 func TestSubjectsAreChosenInTheirOwnOrder(t *testing.T) {
@@ -133,6 +135,7 @@ func TestAChildCountsWhileItRunsAndAfterItHasEnded(t *testing.T) {
 }
 
 func TestEverySubjectRuns(t *testing.T) {
+	testcluster.Long(t)
 	if os.Getenv("MTM_BENCH") == "" {
 		t.Skip("takes minutes, and the programs that make bench provides: set MTM_BENCH=1")
 	}

@@ -63,9 +63,7 @@ func bothProgramsAreReferees(t *testing.T, dir string) {
 }
 
 func TestMakeInstall(t *testing.T) {
-	if testing.Short() {
-		t.Skip("links both programs again; the tarball is made by the same script")
-	}
+	testcluster.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	require.NoError(t, runMake("install", "BIN="+filepath.Join(dir, "bin"), "DESTDIR="+filepath.Join(dir, "a stage"), "PREFIX=/opt/mtm"))

@@ -95,9 +95,6 @@ func addsNode4(s *site, blocks []string, hbaLine string) {
 	require.Contains(s.t, s.operator.run("mtmctl verify --quiet"), "4 nodes, 1 tables, 1 rows: equal")
 
 	s.operator.run("mtmctl drop-node 4 --yes")
-	if testing.Short() {
-		return
-	}
 	s.operator.run(`MTM_NODES="$MTM_NODES 4=db4:7433" mtmctl reinit 4 --yes; mtmctl verify --quiet; mtmctl drop-node 4 --yes`)
 }
 
@@ -133,9 +130,6 @@ func TestRefereeManual(t *testing.T) {
 	require.Contains(t, db3.run(blocks[1]), `referee of cluster "shop" is set up`)
 	require.NotContains(t, db3.run("dpkg-deb --field mtm*.deb Depends Pre-Depends Recommends Suggests"), "postgres")
 	require.Equal(t, "nothing to change\n", db3.run("systemctl is-active mtm-referee; mtmctl setup referee.bundle"))
-	if testing.Short() {
-		return
-	}
 
 	for _, m := range []*machine{db1, db2} {
 		m.createPostgres()

@@ -156,9 +156,6 @@ sed -i -e '1i client_tls_ca = "%[2]s"' -e '1i client_tls_channel_binding = true'
 	s.admitted(1, "user=app")
 	s.refused(1, "user=app"+routed, "rejects connection") // by the leader's rules
 	s.refused(1, "user=secure sslmode=disable", `hba_file for host "127.0.0.2", user "secure", database "shop", no encryption`)
-	if testing.Short() {
-		return
-	}
 
 	// The leader's PostgreSQL admits role secure only by TLS.
 	s.sh(`# on db2

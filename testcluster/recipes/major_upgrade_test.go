@@ -5,8 +5,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
 	"path"
 	"strconv"
 	"strings"
@@ -15,28 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/testcluster"
-	"mtm/testcluster/devcluster"
 )
-
-// upgradeVersions gives the programs of the oldest and the newest PostgreSQL: those of MTM_PG_BINS, or the machine's and version 18.
-func upgradeVersions(t *testing.T) (oldest, newest string) {
-	bins := strings.Split(os.Getenv("MTM_PG_BINS"), ":")
-	if oldest, newest = bins[0], bins[len(bins)-1]; oldest != newest {
-		return oldest, newest
-	}
-	oldest, err := devcluster.FindPgBin()
-	if err != nil {
-		t.Skip(err)
-	}
-	if _, err := exec.LookPath("micromamba"); err != nil {
-		t.Skip("scripts/fetch-pg.sh needs micromamba; or name two versions in MTM_PG_BINS")
-	}
-	fetch := exec.CommandContext(t.Context(), "../../scripts/fetch-pg.sh", "18")
-	fetch.Stderr = t.Output()
-	out, err := fetch.Output()
-	require.NoError(t, err)
-	return oldest, strings.TrimSpace(string(out))
-}
 
 // playDebian stands in for Debian's programs that manage servers. pg_createcluster puts a server of bin in the place of the node's.
 func playDebian(m *recipe, bin string) {
@@ -62,10 +39,9 @@ systemctl start postgresql`, m.port(server.URL)))
 
 // TestMajorUpgrade replaces the PostgreSQL of one node after the other while clients write through all gateways.
 func TestMajorUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make test LONG=1 runs it")
-	}
-	oldest, newest := upgradeVersions(t)
+	testcluster.Long(t)
+	t.Parallel()
+	oldest, newest := testcluster.TwoVersions(t)
 	c := testcluster.Start(t, testcluster.Options{Database: "shop", PgBins: []string{oldest}})
 	m := openRecipe(t, c, "Upgrade PostgreSQL to a new major version")
 	playDebian(m, newest)

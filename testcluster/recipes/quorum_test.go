@@ -145,14 +145,12 @@ func TestRecoverFromALostMajority(t *testing.T) {
 	stopLoad()
 	load.writers.Wait()
 
-	if !testing.Short() {
-		c.Node(2).LaunchMtmd() // as after a power cut, while its PostgreSQL recovers
-		require.Eventually(t, func() bool {
-			out, code := m.try("mtmctl force-quorum --keep 1 --dry-run")
-			return code == 4 && strings.Contains(out, "nodes {2} are alive")
-		}, time.Minute, 100*time.Millisecond)
-		c.Node(2).KillMtmd()
-	}
+	c.Node(2).LaunchMtmd() // as after a power cut, while its PostgreSQL recovers
+	require.Eventually(t, func() bool {
+		out, code := m.try("mtmctl force-quorum --keep 1 --dry-run")
+		return code == 4 && strings.Contains(out, "nodes {2} are alive")
+	}, time.Minute, 100*time.Millisecond)
+	c.Node(2).KillMtmd()
 	requireForceFails(m, "--keep 1,2 --yes", 3, "kept node 2")
 	requireForceFails(m, "--keep 1", 7, "not confirmed")
 	require.Contains(t, m.next(), "All that nodes {2,3} committed")
@@ -183,9 +181,6 @@ func TestRecoverFromALostMajority(t *testing.T) {
 	}
 	served := watchServing(t.Context(), returned...)
 	for _, apart := range []bool{false, true} {
-		if apart && testing.Short() {
-			break
-		}
 		if apart {
 			require.NoError(t, c.Dev().KillMany(t.Context(), devcluster.Mtmd, 2, 3))
 			c.Reject("1/2,3")
@@ -263,9 +258,6 @@ func TestRecoverFromALostWinner(t *testing.T) {
 	require.Contains(t, c.Node(1).Psql("SELECT array_agg(id ORDER BY id) FROM ledger"), "{1,3}")
 	m.verify()
 
-	if testing.Short() {
-		return
-	}
 	// The referee serves the new pair.
 	gen := loser.Status().GenNum
 	waitForReferee(t, c, "cleared", func(s refereeState) bool { return s.Cleared >= gen })
@@ -274,9 +266,7 @@ func TestRecoverFromALostWinner(t *testing.T) {
 }
 
 func TestForceQuorumWithoutTheReferee(t *testing.T) {
-	if testing.Short() {
-		t.Skip("one more cluster")
-	}
+	testcluster.Long(t)
 	t.Parallel()
 	c := loseTheWinner(t)
 	require.NoError(t, c.Dev().Kill(t.Context(), 0, devcluster.Referee))
@@ -291,9 +281,7 @@ func TestForceQuorumWithoutTheReferee(t *testing.T) {
 
 // Two of four are kept. Node 2 is behind, node 1 holds a transaction in doubt, and it crashes at each step.
 func TestForceQuorumIsRepeatedAfterCrashes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("four nodes, and many restarts")
-	}
+	testcluster.Long(t)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 4})
 	m := openShell(t, c)

@@ -77,9 +77,8 @@ func nextBetweenElections(m *recipe, answer string) string {
 
 // TestFreshCopyAfterEveryLoss takes one cluster through the other states that need a fresh copy.
 func TestFreshCopyAfterEveryLoss(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make test LONG=1 runs it")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Database: "shop"})
 	m, n := openShell(t, c), c.Node(3)
 	dataDir, pgData := m.dataDir(n.Info()), n.Info().PgData
@@ -157,9 +156,8 @@ func TestFreshCopyAfterEveryLoss(t *testing.T) {
 
 // TestFreshCopyIsRepeated kills the node's mtmd at each step, and runs the command again.
 func TestFreshCopyIsRepeated(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make test LONG=1 runs it")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Database: "shop"})
 	m, n := openShell(t, c), c.Node(3)
 	load := startTickets(t, c)
@@ -200,9 +198,8 @@ func TestFreshCopyIsRepeated(t *testing.T) {
 
 // TestFreshCopyWithAReferee: the winner of a 2+1 is never replaced, its peer is, and the referee then serves the new pair.
 func TestFreshCopyWithAReferee(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make test LONG=1 runs it")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, Referee: true})
 	m := openShell(t, c)
 	load := startTickets(t, c)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -154,9 +153,7 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 	require.NotContains(t, m.sh("mtmctl status"), "bypassed the gateway")
 
 	repairBehindCommits(t, c)
-	if !testing.Short() {
-		repairUnderLoad(t, c, m, 1500)
-	}
+	repairUnderLoad(t, c, m, 1500)
 	m.verify()
 }
 
@@ -249,11 +246,9 @@ func repairUnderLoad(t *testing.T, c *testcluster.Cluster, m *recipe, rows int) 
 }
 
 func TestCoreRepairBetweenMajorVersions(t *testing.T) {
-	bins := strings.Split(os.Getenv("MTM_PG_BINS"), ":") // the oldest first
-	oldest, newest := bins[0], bins[len(bins)-1]
-	if oldest == newest {
-		t.Skip("make test-matrix runs it, with several versions in MTM_PG_BINS")
-	}
+	testcluster.Long(t)
+	t.Parallel()
+	oldest, newest := testcluster.TwoVersions(t)
 	c := testcluster.Start(t, testcluster.Options{PgBins: []string{oldest, newest, oldest}})
 	c.ExcuseIncidents("committed directly in PostgreSQL")
 	m := openShell(t, c)
@@ -264,9 +259,7 @@ func TestCoreRepairBetweenMajorVersions(t *testing.T) {
 }
 
 func TestRepairHardCases(t *testing.T) {
-	if testing.Short() {
-		t.Skip("large tables, a restart and waits for locks")
-	}
+	testcluster.Long(t)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	c.ExcuseIncidents("committed directly in PostgreSQL")

@@ -26,18 +26,10 @@ func TestRestartANode(t *testing.T) {
 	for _, id := range []string{"1", "2"} {
 		load.awaitCommits()
 		block := strings.NewReplacer("drain 3", "drain "+id, "db3", "db"+id).Replace(m.blocks[0])
-		if testing.Short() {
-			block = strings.Replace(block, "systemctl restart postgresql\n", "", 1)
-		}
 		require.NotContains(t, m.sh(block), "warning: ")
 	}
-	if testing.Short() {
-		load.finish(c.Node(2))
-		require.Contains(t, m.next(), "node 2 is online")
-	} else {
-		require.Contains(t, m.next(), "node 2 is online")
-		load.finish(c.Node(2))
-	}
+	require.Contains(t, m.next(), "node 2 is online")
+	load.finish(c.Node(2))
 
 	drainWaitsForOpenTransactions(m)
 	drainKeepsTheMajority(m)
@@ -53,11 +45,6 @@ func TestDrainOnStopWithAReferee(t *testing.T) {
 	m.sh(`psql -h db2 -p 5433 -c "SELECT mtm.init_cluster('db2:7433', '{db1:7433}')"`)
 	load := startRestartLoad(m)
 	m.sh("# on db1\nsystemctl restart mtmd\nmtmctl wait online")
-	if testing.Short() {
-		load.finish(c.Node(1))
-		m.verify()
-		return
-	}
 	load.awaitCommits()
 	require.Eventually(t, func() bool { _, code := m.try("mtmctl drain 2 --dry-run"); return code == 0 }, time.Minute, 100*time.Millisecond)
 	require.NotContains(t, m.sh("mtmctl drain 2"), "warning")
@@ -175,10 +162,6 @@ func drainKeepsTheMajority(m *recipe) {
 	refused("mtmctl drain 1", 4, "nodes {3} are drained")
 	refused("mtmctl drain 1 --force", 7, "--yes")
 	require.Equal(m.t, http.StatusOK, healthOf(m.t, m.c.Node(1)))
-	if testing.Short() {
-		m.sh("mtmctl drain 3 --undo; mtmctl wait online")
-		return
-	}
 	require.Contains(m.t, m.sh("mtmctl drain 1 --force --yes"), "warning: the cluster commits nothing")
 	m.sh("mtmctl drain 1 --undo; mtmctl drain 3 --undo; mtmctl drain 3 --undo; mtmctl wait online; mtmctl pause")
 	refused("mtmctl drain 1", 4, "paused")

@@ -38,10 +38,8 @@ func TestBackUpAndRestore(t *testing.T) {
 		require.NotContains(t, dump, "mtm.", name)
 	}
 	require.Equal(t, "on", backup.ask("-h db1 -p 5432", "SHOW default_transaction_read_only"))
-	if !testing.Short() {
-		c.Node(2).Psql("ALTER DATABASE shop SET default_transaction_read_only = false")
-		require.Contains(t, backup.sh("pg_dump -h db2 -p 5433 -s --create"), "SET default_transaction_read_only TO 'false'", "the user's own value")
-	}
+	c.Node(2).Psql("ALTER DATABASE shop SET default_transaction_read_only = false")
+	require.Contains(t, backup.sh("pg_dump -h db2 -p 5433 -s --create"), "SET default_transaction_read_only TO 'false'", "the user's own value")
 
 	c.Node(3).Psql("INSERT INTO orders SELECT nextval('orders_id_seq') FROM generate_series(1, 10)")
 	kept := c.Node(1).Psql("SELECT count(*), max(id) FROM orders")

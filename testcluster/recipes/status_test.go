@@ -172,9 +172,7 @@ func TestStatusOfTwoNodesAndAReferee(t *testing.T) {
 }
 
 func TestStatusNamesRareCauses(t *testing.T) {
-	if testing.Short() {
-		t.Skip("restarts nodes several times")
-	}
+	testcluster.Long(t)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	m := openShell(t, c)
@@ -209,11 +207,9 @@ func TestStatusNamesRareCauses(t *testing.T) {
 }
 
 func TestStatusOfAnOlderRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the released mtmd")
-	}
+	testcluster.Long(t)
 	t.Parallel()
-	dir, err := testcluster.BuildRelease(t.Context(), "a5c4038")
+	dir, err := testcluster.BuildRelease(t.Context(), testcluster.FirstRelease)
 	require.NoError(t, err)
 	c := testcluster.Start(t, testcluster.Options{Mtmd: filepath.Join(dir, "mtmd"), NoInit: true})
 	m := openShell(t, c)

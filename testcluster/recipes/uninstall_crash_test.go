@@ -45,9 +45,7 @@ func (c cutOff) RemoveInstallation(ctx context.Context, r schema.Removal) error 
 }
 
 func TestUninstallContinuesAfterAFailureAtEachStep(t *testing.T) {
-	if testing.Short() {
-		t.Skip("one more cluster")
-	}
+	testcluster.Long(t)
 	t.Parallel()
 	c := startShop(t, testcluster.Options{Nodes: 3})
 	m := openShell(t, c)

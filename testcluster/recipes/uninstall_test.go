@@ -122,14 +122,10 @@ func TestUninstall(t *testing.T) {
 	c.Node(3).Psql(fill + fill + fill)
 	require.Equal(t, "2\n18", c.Node(2).Psql("SELECT nextval('tickets') FROM generate_series(1, 2)"))
 
-	if !testing.Short() {
-		m.requireRefusalsToUninstall()
-	}
+	m.requireRefusalsToUninstall()
 
 	m.next() // one node
-	if !testing.Short() {
-		m.requirePlain(3, want)
-	}
+	m.requirePlain(3, want)
 	m.ask("-h db3 -p 5432", fill)
 
 	_, err := c.Node(2).Connect().Exec(t.Context(), "BEGIN; INSERT INTO keyless VALUES (1)") // a drain would wait for it
@@ -153,25 +149,18 @@ func TestUninstall(t *testing.T) {
 	const step = "SELECT increment_by FROM pg_sequences WHERE sequencename = 'tickets'"
 	m.sh(firstDay)
 	require.Equal(t, "16", m.ask("-h db1 -p 5432", step))
-	if !testing.Short() {
-		c.Node(1).Psql(fill)
-		m.sh("systemctl stop mtmd")
-		require.Contains(t, m.sh("mtmctl finish-restore --url 'host=db1 port=5432' --dry-run || true"), "not the restored copy")
-		m.sh("systemctl start mtmd")
-	}
+	c.Node(1).Psql(fill)
+	m.sh("systemctl stop mtmd")
+	require.Contains(t, m.sh("mtmctl finish-restore --url 'host=db1 port=5432' --dry-run || true"), "not the restored copy")
+	m.sh("systemctl start mtmd")
 	m.next() // without mtmd
 	m.requirePlain(1, want)
-	if testing.Short() {
-		return
-	}
 	m.sh("systemctl start mtmd\nuntil mtmctl uninstall --dry-run; do sleep 0.1; done\n" + firstDay)
 	require.Equal(t, "16", m.ask("-h db1 -p 5432", step))
 }
 
 func TestUninstallRestoredDirectDump(t *testing.T) {
-	if testing.Short() {
-		t.Skip("one more cluster")
-	}
+	testcluster.Long(t)
 	t.Parallel()
 	m := openShell(t, startShop(t, testcluster.Options{Nodes: 2}))
 	m.loadRichSchema()
@@ -188,11 +177,9 @@ mtmctl uninstall --url 'host=db2 port=5432 dbname=copy' --yes`)
 }
 
 func TestUninstallFirstRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds an earlier release")
-	}
+	testcluster.Long(t)
 	t.Parallel()
-	release, err := testcluster.BuildRelease(t.Context(), "a5c4038")
+	release, err := testcluster.BuildRelease(t.Context(), testcluster.FirstRelease)
 	require.NoError(t, err)
 	c := startShop(t, testcluster.Options{Nodes: 2, Mtmd: filepath.Join(release, "mtmd")})
 	m := openShell(t, c)

@@ -51,9 +51,8 @@ const addSchema = `
 // TestNodesAreAdded: 3, 4, 5 and 3 nodes under load that never stops. The first copy is cut off at each of its steps, on both sides: nothing
 // is left behind, or the new node goes on by itself.
 func TestNodesAreAdded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("the recipes add nodes too")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
 	dev := c.Dev()
 	execSQL(t, c.Node(1).Connect(), addSchema)
@@ -147,11 +146,9 @@ func requireNoPause(t *testing.T, silence time.Duration) {
 
 // TestCoreAddedNodeOfAnotherVersion: to two nodes of the oldest PostgreSQL one of the newest is added, and one of the oldest that copies that one.
 func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
-	bins := strings.Split(os.Getenv("MTM_PG_BINS"), ":") // the oldest first
-	oldest, newest := bins[0], bins[len(bins)-1]
-	if oldest == newest {
-		t.Skip("make test-matrix runs it, with several versions in MTM_PG_BINS")
-	}
+	testcluster.Long(t)
+	t.Parallel()
+	oldest, newest := testcluster.TwoVersions(t)
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, PgBins: []string{oldest}})
 	execSQL(t, c.Node(1).Connect(), addSchema+"; ALTER FUNCTION folded SET search_path = public") // docs/install.md
 	l := newLoad(t, c, 2)
@@ -173,9 +170,8 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 // TestCopyOutlivesItsDonor: the node that is copied dies in the middle of it. Another copy goes on with the tables that are there, though they
 // have changed meanwhile.
 func TestCopyOutlivesItsDonor(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes a minute")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
 	dev, db := c.Dev(), c.Node(2).Connect()
 	const tables = 12
@@ -242,6 +238,7 @@ func TestCopyOutlivesItsDonor(t *testing.T) {
 // TestNewNodeIsComparedWithAMember: a database of another encoding is refused. One that is alike is added while a member is down, which hears of
 // it when it is back.
 func TestNewNodeIsComparedWithAMember(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 3, NoProxy: true}) // which would answer for a node that is down
 	id, err := c.Dev().AddNode(t.Context(), devcluster.AddOptions{NoJoin: true})
 	require.NoError(t, err)

@@ -15,6 +15,7 @@ import (
 
 // TestAdvisoryLocksHoldAcrossNodes proves that an advisory lock has one holder in the cluster.
 func TestAdvisoryLocksHoldAcrossNodes(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	execAll(t, c.Node(1).Connect(), "CREATE TABLE turns (n int)", "CREATE TABLE bookings (room int)",
 		"CREATE FUNCTION lock_room(k int) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_advisory_xact_lock(k); END $$",

@@ -152,9 +152,7 @@ func earlyStartEndsWithASavepoint(t *testing.T, c *testcluster.Cluster) {
 
 // TestEarlyStarts: however an early start ends, the transaction has the same effect on every node.
 func TestEarlyStarts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("TestLongWorkWins has its small form")
-	}
+	testcluster.Long(t)
 	c := testcluster.Start(t, testcluster.Options{})
 	for i, step := range []struct {
 		name string
@@ -314,12 +312,11 @@ func aheadOriginKilled(x *largeTxn) {
 	x.requireRows(1)
 }
 
-// TestEarlyStartBesideAnOldNode: a node of the last release gets a large transaction at its commit.
+// TestEarlyStartBesideAnOldNode: a node of release 0.1.0 gets a large transaction at its commit.
 func TestEarlyStartBesideAnOldNode(t *testing.T) {
-	if testing.Short() {
-		t.Skip("dmq's TestAnOldPeerIsSentNothingAhead is its small form")
-	}
-	u := startRelease(t)
+	testcluster.Long(t)
+	t.Parallel()
+	u := startRelease(t, testcluster.FirstRelease)
 	require.NoError(t, u.c.Dev().UseMtmd(t.Context(), u.mtmd))
 	for id := 1; id <= 2; id++ {
 		u.c.Node(id).StopMtmd()

@@ -25,6 +25,7 @@ import (
 //	MTM_AWAY_MIB    instead: how much is written meanwhile, in transactions of 2000 rows of 1 KB
 //	MTM_AWAY_PPROF  a file for a profile of 5 s of node 3's mtmd as it catches up
 func TestAway(t *testing.T) {
+	testcluster.Long(t)
 	text, mib := os.Getenv("MTM_AWAY"), os.Getenv("MTM_AWAY_MIB")
 	switch {
 	case mib != "":
@@ -36,7 +37,7 @@ func TestAway(t *testing.T) {
 		require.NoError(t, err)
 		awayForTime(t, d)
 	default:
-		t.Skip("make away runs it")
+		awayForVolume(t, 256<<20)
 	}
 }
 

@@ -52,6 +52,7 @@ func catalogs(t testing.TB, c *testcluster.Cluster) (all []string) {
 
 // TestInitClusterRefuses proves that init-cluster says what is wrong, where, and how to mend it, and changes nothing.
 func TestInitClusterRefuses(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoInit: true, Settings: []string{"password_encryption=scram-sha-256"},
 		HBA: []string{"host all stranger 127.0.0.1/32 scram-sha-256"}})
 	before := catalogs(t, c)
@@ -272,6 +273,7 @@ func forge(t *testing.T, cfg *pgx.ConnConfig, change func([]byte) []byte) string
 // TestWrongConfigurationIsRefused proves that mtmd names the setting that is wrong and how to mend it, with exit code 2, and
 // that --check-config starts nothing.
 func TestWrongConfigurationIsRefused(t *testing.T) {
+	t.Parallel()
 	mtmd, err := devcluster.FindMtmd(t.Context())
 	require.NoError(t, err)
 	dir := t.TempDir()

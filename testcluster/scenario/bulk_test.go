@@ -19,13 +19,11 @@ import (
 	"mtm/testcluster"
 )
 
-// TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons proves S1, S2, S4 and S8 at length: 100,000 rows (10,000 with -short)
+// TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons proves S1, S2, S4 and S8 at length: 100,000 rows
 // are inserted one by one on all three nodes at once, all three mtmd are killed and restarted in the middle, and each
 // acknowledged row is on all nodes, once.
 func TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons(t *testing.T) {
-	if testing.Short() {
-		t.Skip("TestCoreAllDaemonsKilledDuringInserts is its small form")
-	}
+	testcluster.Long(t)
 	want := int64(100_000)
 	c := testcluster.Start(t, testcluster.Options{})
 	l := newLoad(t, c, 24)
@@ -104,9 +102,8 @@ func peaks(t testing.TB, c *testcluster.Cluster) []int {
 // TestMillionRowCopyInBoundedMemory proves that one COPY of a million rows through the gateway commits everywhere, and that no
 // mtmd grows with it.
 func TestMillionRowCopyInBoundedMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("TestVolumesInBoundedMemory is its small form")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	const rows = 1_000_000
 	c := testcluster.Start(t, testcluster.Options{})
 	db := c.Node(1).Connect()

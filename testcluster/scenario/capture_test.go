@@ -13,6 +13,7 @@ import (
 
 // TestCaptureFaults: whatever keeps a transaction from being decoded, it fails with the cause and the node goes on.
 func TestCaptureFaults(t *testing.T) {
+	t.Parallel()
 	var o testcluster.Options
 	o.Nodes, o.Encoding = 2, "SQL_ASCII"
 	c := testcluster.Start(t, o)
@@ -110,6 +111,7 @@ func endlessCursor(t *testing.T, c *testcluster.Cluster) {
 
 // TestClientMessages: a consumer on any node gets each of a client's messages once, whatever else its transaction did.
 func TestClientMessages(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2})
 	db := c.Node(1).Connect()
 	execSQL(t, db, "CREATE TABLE orders (id int PRIMARY KEY)")

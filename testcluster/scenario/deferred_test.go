@@ -14,6 +14,7 @@ import (
 // TestAPrepareThatWaitsStopsNobody: a deferred foreign key waits, in PREPARE TRANSACTION, for a client who idles in his block. It gives way
 // to what another node has committed, and to a new generation.
 func TestAPrepareThatWaitsStopsNobody(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	execAll(t, c.Node(1).Connect(), "CREATE TABLE parent (id int PRIMARY KEY)", "CREATE TABLE acc (id int PRIMARY KEY, n int)",
 		"CREATE TABLE child (parent int REFERENCES parent DEFERRABLE INITIALLY DEFERRED, id serial PRIMARY KEY)",

@@ -23,6 +23,7 @@ import (
 
 // TestApplicationsRelyOnLocks runs what applications build on locks, on all nodes at once.
 func TestApplicationsRelyOnLocks(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	t.Run("goose", func(t *testing.T) { gooseOnAllNodes(t, c.For(t)) })
 	t.Run("mutual exclusion and write skew", func(t *testing.T) { guardsNeedTheSetting(t, c.For(t)) })

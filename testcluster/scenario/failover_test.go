@@ -345,6 +345,7 @@ func loseOnce(t *testing.T, c *testcluster.Cluster, l *load, f fault, measured b
 // TestMinorityIsSilent: whom the others cannot reach any more tells nobody what he reads, in whatever way he is asked, but
 // how he is; operators get in.
 func TestMinorityIsSilent(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	n := c.Node(1)
 	execAll(t, n.Connect(), "CREATE TABLE t (id int PRIMARY KEY, v text)", "INSERT INTO t VALUES (1, 'old'), (2, 'old')")
@@ -404,6 +405,7 @@ func TestMinorityIsSilent(t *testing.T) {
 // TestTwoOfThreeDownAndAllRestarted: one node alone commits nothing and loses nothing; with the first that comes back it
 // goes on. A power cut of all ends the same way.
 func TestTwoOfThreeDownAndAllRestarted(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	l := newLoad(t, c, 2)
 	l.start(t)
@@ -449,6 +451,7 @@ func TestTwoOfThreeDownAndAllRestarted(t *testing.T) {
 // TestTheIdOfALostTransactionIsGivenAgain: PostgreSQL dies with a transaction that is held open, of which its disk has nothing. Afterwards another one
 // commits under the same transaction id, which says nothing of the first (soak seed 1798161884737427404).
 func TestTheIdOfALostTransactionIsGivenAgain(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2}) // no election ends it meanwhile
 	n := c.Node(1)
 	db, pg := n.Connect(), n.ConnectPg()

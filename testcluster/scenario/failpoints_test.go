@@ -29,10 +29,22 @@ func failPoints(t *testing.T) []string {
 }
 
 // TestKilledAtEveryStepAndRestarted proves S1 to S8 for restarts: node 1 runs under load on all nodes until it kills itself
-// at a step of the commit, and comes back; the same with its PostgreSQL killed at that moment.
+// at a step of the commit, and comes back.
 func TestKilledAtEveryStepAndRestarted(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	t.Run("left in doubt", func(t *testing.T) { leftInDoubt(t, c.For(t)) })
+	dieAtEveryStep(t, c, false)
+}
+
+// TestKilledWithPostgresAtEveryStep proves the same with the node's PostgreSQL killed at that moment.
+func TestKilledWithPostgresAtEveryStep(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	dieAtEveryStep(t, testcluster.Start(t, testcluster.Options{}), true)
+}
+
+func dieAtEveryStep(t *testing.T, c *testcluster.Cluster, withPostgres bool) {
 	l := newLoad(t, c, 3)
 	l.users = true
 	for i, name := range failPoints(t) {
@@ -40,18 +52,8 @@ func TestKilledAtEveryStepAndRestarted(t *testing.T) {
 		if strings.HasPrefix(name, "open-") { // few transactions of the load are held open
 			count = 5 + i%3
 		}
-		for _, both := range []bool{false, true} {
-			if both && testing.Short() && i%8 != 4 {
-				continue
-			}
-			test := name
-			if both {
-				test += "+PostgreSQL"
-			}
-			ok := t.Run(test, func(t *testing.T) { dieAt(t, c.For(t), l, name, count, both) })
-			if !ok {
-				return // what follows would only repeat it
-			}
+		if !t.Run(name, func(t *testing.T) { dieAt(t, c.For(t), l, name, count, withPostgres) }) {
+			return // what follows would only repeat it
 		}
 	}
 	l.tell(t)
@@ -86,6 +88,7 @@ func dieAt(t *testing.T, c *testcluster.Cluster, l *load, name string, count int
 // TestPostgresKilledUnderRunningDaemon proves the same for a PostgreSQL that dies alone, on each node in turn, and comes
 // back under a daemon that never stopped.
 func TestPostgresKilledUnderRunningDaemon(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	l := newLoad(t, c, 3)
 	for _, n := range c.Nodes() {

@@ -9,6 +9,7 @@ import (
 )
 
 func TestGatewayWithSchemaAndPeers(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	db := c.Node(1).Connect()
 	execAll(t, db, "CREATE TABLE job (id serial PRIMARY KEY)",

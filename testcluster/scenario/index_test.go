@@ -15,6 +15,7 @@ import (
 
 // TestConcurrentIndexes holds a build or a drop up on one node, by an open transaction, and checks what goes on meanwhile.
 func TestConcurrentIndexes(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	for _, one := range []struct {
 		name string

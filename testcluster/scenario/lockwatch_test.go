@@ -19,6 +19,7 @@ import (
 
 // TestLockViewAndDeadlocks shares one cluster between mtm.locks, the metrics of waits, and deadlocks across nodes.
 func TestLockViewAndDeadlocks(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	execAll(t, c.Node(1).Connect(), "CREATE TABLE a (id int PRIMARY KEY)", "CREATE TABLE b (id int PRIMARY KEY)", "INSERT INTO a VALUES (1)",
 		"CREATE ROLE onlooker")

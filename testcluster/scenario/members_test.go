@@ -15,6 +15,7 @@ import (
 // TestNodesAreDropped: of four nodes a living one is dropped under load, and then a dead one. The others go on, the dropped
 // node says that it was dropped and serves nobody, also after a restart; the dead one learns it when it is back.
 func TestNodesAreDropped(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 4})
 	drop := func(id int) (string, int) { return mtmctl(t, "drop-node", strconv.Itoa(id), "--dev", c.Dev().Dir()) }
 	execSQL(t, c.Node(1).Connect(), `CREATE TABLE probe (id serial PRIMARY KEY, node int)`)

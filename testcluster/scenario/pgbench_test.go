@@ -133,9 +133,8 @@ func TestTPCBOverThreeNodes(t *testing.T) {
 
 // TestGrowAndShrinkUnderPgbench: 3, 4, 5 and 3 nodes, with TPC-B on the three that stay.
 func TestGrowAndShrinkUnderPgbench(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make test LONG=1 runs it; TestNodesAreAdded makes the same changes, with faults")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	initPgbench(t, c, 2)
 	var stops []func() []span

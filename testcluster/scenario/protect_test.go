@@ -10,6 +10,7 @@ import (
 
 // TestProtection: clients can neither harm mtm's own objects nor change one node alone.
 func TestProtection(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	t.Run("a role named mtm", func(t *testing.T) { roleNamedMtm(t, c.For(t)) })
 	t.Run("reset scripts", func(t *testing.T) { resetScripts(t, c.For(t)) })

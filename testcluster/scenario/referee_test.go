@@ -177,6 +177,7 @@ func (d *duo) check() {
 
 // TestReferee is every scenario of the reference with a referee, one after the other on one cluster under load.
 func TestReferee(t *testing.T) {
+	t.Parallel()
 	d := newDuo(t)
 	dev := d.Dev()
 	step := func(name string, f func()) {

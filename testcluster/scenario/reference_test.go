@@ -22,9 +22,8 @@ import (
 // TestReferenceScenarios are those that the reference's tests run (and ours have nowhere else), one after the other on one cluster under
 // load: after each, all nodes are online together, commit, and hold the same.
 func TestReferenceScenarios(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes over a minute")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	l := newLoad(t, c, 2)
 	for _, one := range []struct {

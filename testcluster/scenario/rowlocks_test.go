@@ -105,6 +105,7 @@ var (
 
 // TestRowLocksHoldAcrossNodes checks that a transaction takes its row locks, and no others, on the other nodes.
 func TestRowLocksHoldAcrossNodes(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	first, second := c.Node(1).Connect(), c.Node(2).Connect()
 	execSQL(t, first, rowLockTables)

@@ -11,6 +11,7 @@ import (
 // TestALostSlotIsMadeAgain though no new generation follows, and something is prepared that was never captured: two nodes do not go on
 // without each other.
 func TestALostSlotIsMadeAgain(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2})
 	n, other := c.Node(1), c.Node(2).Connect()
 	pg := n.ConnectPg()

@@ -129,14 +129,16 @@ func (b *bulk) check(t testing.TB, c *testcluster.Cluster) {
 // TestSoak does to a cluster under load whatever package faults can, at random, several things at a time, and checks S1 to S9 after each
 // round: three nodes, and two with a referee. It is for "make soak": what it meets differs from run to run. The environment says more:
 //
-//	MTM_SOAK          for how long, of each
+//	MTM_SOAK          for how long, of each; without it, one round of seed 1
 //	MTM_SOAK_SEED     chooses the faults (that of the clock; it is logged). It repeats the faults, not what they meet
 //	MTM_SOAK_ONLY     "cut off,kill": these faults only
 //	MTM_SOAK_STRICT   1: plain reads must be linearizable, too
 func TestSoak(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
 	text, seed := os.Getenv("MTM_SOAK"), uint64(time.Now().UnixNano())
 	if text == "" {
-		t.Skip("make soak runs it")
+		text, seed = "0s", 1
 	}
 	limit, err := time.ParseDuration(text)
 	require.NoError(t, err)
@@ -154,6 +156,7 @@ func TestSoak(t *testing.T) {
 // TestFaults does what no other test here does to a cluster, one after the other, with the workloads and checks of TestSoak. Nodes heal without load,
 // which takes less time; TestSoak and TestALostNodeStopsNobody have them heal under load.
 func TestFaults(t *testing.T) {
+	t.Parallel()
 	w := newWorkloads(t, testcluster.Start(t, testcluster.Options{FaultDisks: true}))
 	for _, name := range []string{"loss", "slow disk", "full disk", "failing fsync", "power loss", "power loss of all", "clock jump"} {
 		ok := t.Run(name, func(t *testing.T) {
@@ -238,7 +241,7 @@ func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64)
 	in := w.injector(t, options)
 	w.r.strict = os.Getenv("MTM_SOAK_STRICT") != ""
 	rounds := 0
-	for end := time.Now().Add(limit); time.Now().Before(end); rounds++ {
+	for end := time.Now().Add(limit); rounds == 0 || time.Now().Before(end); rounds++ {
 		w.round(t, in, 5, false)
 	}
 	w.tell(t)

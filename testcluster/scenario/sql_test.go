@@ -51,7 +51,6 @@ func TestOneCluster(t *testing.T) {
 		{"dumped and restored", dumpAndRestore},
 		{"what PostgreSQL cannot decode stops nobody", undecodable},
 		{"who wants a catalog to himself stops nobody", catalogsLocked},
-		{"a node whose catalogs stay locked leaves and returns", catalogsStayLocked},
 		{"direct connections are read-only", directIsReadOnly},
 		{"a client that cancels while its commit waits", cancelDuringCommit},
 		{"a client that leaves while its commit waits", leaveDuringCommit},
@@ -422,12 +421,12 @@ func catalogsLocked(t *testing.T, c *testcluster.Cluster) {
 	}
 }
 
-// catalogsStayLocked: VACUUM FULL of all tables waits for whoever has read pg_class, and everybody else of the node behind it, for what was rewritten before has to be
+// TestCatalogsStayLocked: VACUUM FULL of all tables waits for whoever has read pg_class, and everybody else of the node behind it, for what was rewritten before has to be
 // looked up again. The others go on without the node.
-func catalogsStayLocked(t *testing.T, c *testcluster.Cluster) {
-	if testing.Short() {
-		t.Skip("it waits for most of a minute")
-	}
+func TestCatalogsStayLocked(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{})
 	const vacuum = "VACUUM FULL pg_authid, pg_operator, pg_namespace, pg_class" // as of all tables, in an order that hurts
 	node, other := c.Node(1), c.Node(2).Connect()
 	execSQL(t, other, "CREATE TABLE meanwhile (id serial PRIMARY KEY)")

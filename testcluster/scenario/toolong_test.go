@@ -19,9 +19,8 @@ import (
 // TestAwayForTooLong: a node that comes back tells how far behind it is. One that has missed more than the others' journals keep says that it
 // needs a fresh copy, serves nobody, and gets one under its own number, as docs/install.md tells.
 func TestAwayForTooLong(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes a minute")
-	}
+	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Database: "shop", MtmdSettings: []string{"journal_retention=1MB"}})
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE missed (id bigserial PRIMARY KEY, v text)")
 	lose := func() {

@@ -16,23 +16,23 @@ import (
 	"mtm/testcluster/devcluster"
 )
 
-// lastRelease is the commit whose clusters this version must take over.
-const lastRelease = "a5c4038"
-
-// upgrade is a cluster on its way from lastRelease to this tree.
+// upgrade is a cluster on its way from a release to this tree.
 type upgrade struct {
 	t        *testing.T
 	c        *testcluster.Cluster
 	load     *load
+	release  string // its commit
 	mtmd     string // of this tree
 	upgraded map[int]bool
 	schemas  []string // that write has made
 }
 
-// TestUpgradeFromLastRelease: a cluster that the released programs made is upgraded node by node while clients write. Old and new
+// TestUpgradeFromFirstRelease: a cluster that release 0.1.0 made is upgraded node by node while clients write. Old and new
 // nodes commit each other's transactions, and catch up from each other.
-func TestUpgradeFromLastRelease(t *testing.T) {
-	u := startRelease(t)
+func TestUpgradeFromFirstRelease(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	u := startRelease(t, testcluster.FirstRelease)
 	c := u.c
 	execAll(t, c.Node(1).Connect(), releasedState...)
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE mtm.orders (id serial PRIMARY KEY, node int)")
@@ -75,18 +75,18 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	require.Zero(t, code, out)
 }
 
-func startRelease(t *testing.T) *upgrade {
+func startRelease(t *testing.T, release string) *upgrade {
 	mtmd, err := devcluster.BuildMtmd(t.Context())
 	require.NoError(t, err)
-	c := testcluster.Start(t, testcluster.Options{Mtmd: released(t, "mtmd"), NoInit: true})
-	out, err := exec.CommandContext(t.Context(), released(t, "mtmctl"), "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name()).CombinedOutput()
+	c := testcluster.Start(t, testcluster.Options{Mtmd: released(t, release, "mtmd"), NoInit: true})
+	out, err := exec.CommandContext(t.Context(), released(t, release, "mtmctl"), "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name()).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	c.WaitOnline()
-	return &upgrade{t: t, c: c, load: newLoad(t, c, 1), mtmd: mtmd, upgraded: map[int]bool{}}
+	return &upgrade{t: t, c: c, load: newLoad(t, c, 1), release: release, mtmd: mtmd, upgraded: map[int]bool{}}
 }
 
-func released(t *testing.T, program string) string {
-	dir, err := testcluster.BuildRelease(t.Context(), lastRelease)
+func released(t *testing.T, release, program string) string {
+	dir, err := testcluster.BuildRelease(t.Context(), release)
 	require.NoError(t, err)
 	return filepath.Join(dir, program)
 }
@@ -107,13 +107,13 @@ func (u *upgrade) awaitLog(id int, text string) {
 	})
 }
 
-func (u *upgrade) restartReleased(id int) { u.start(id, released(u.t, "mtmd")) }
+func (u *upgrade) restartReleased(id int) { u.start(id, released(u.t, u.release, "mtmd")) }
 
 func (u *upgrade) start(id int, mtmd string) {
 	require.NoError(u.t, u.c.Dev().UseMtmd(u.t.Context(), mtmd))
 	u.c.Node(id).StartMtmd()
 	whole(u.t, u.c)
-	require.Equal(u.t, !u.upgraded[id], strings.Contains(string(u.c.Node(id).Status().Raw), `"`+lastRelease+`"`))
+	require.Equal(u.t, !u.upgraded[id], strings.Contains(string(u.c.Node(id).Status().Raw), `"`+u.release+`"`))
 	u.load.awaitProgress(u.t, u.c, 2)
 }
 

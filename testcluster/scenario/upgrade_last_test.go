@@ -1,0 +1,115 @@
+package scenario
+
+import (
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/cmd/mtmctl/setup"
+	"mtm/coordinator/journal"
+	"mtm/proto"
+	"mtm/sql/schema"
+	"mtm/testcluster"
+)
+
+// lastReleaseSchema is the version of the SQL schema that testcluster.LastRelease installs.
+const lastReleaseSchema = 6
+
+// TestUpgradeFromLastRelease: a cluster that release 0.2.0 made is upgraded node by node while clients write. Old and new nodes commit
+// each other's transactions, respect each other's locks, and catch up from each other.
+func TestUpgradeFromLastRelease(t *testing.T) {
+	t.Parallel()
+	u := startRelease(t, testcluster.LastRelease)
+	c := u.c
+	execAll(t, c.Node(1).Connect(), releasedState...)
+	tickets := newGuards(t, c)
+	u.requireSchemas(lastReleaseSchema, lastReleaseSchema, lastReleaseSchema)
+	u.load.start(t)
+	u.write(1)
+
+	c.Node(1).KillMtmd() // the new mtmd ends what the old one left undecided
+	requireRecordVersion(t, c.Node(1), proto.GroupRecordVersion)
+	u.write(2)
+	u.startUpgraded(1) // catches up from old nodes
+	u.requireSchemas(schema.SchemaVersion, lastReleaseSchema, lastReleaseSchema)
+	u.write(1, 3)
+	u.load.finish()
+	tickets.start(t)
+	tickets.awaitTickets(t, c, 3)
+	tickets.finish()
+	tickets.check(t, c)
+	u.load.start(t)
+
+	c.Node(2).StopMtmd()
+	u.startUpgraded(2)
+	c.Node(3).StopMtmd()
+	u.write(2)
+	u.restartReleased(3) // catches up from new nodes
+	u.requireNothingLost()
+
+	c.Node(3).StopMtmd()
+	u.startUpgraded(3)
+	u.requireSchemas(schema.SchemaVersion, schema.SchemaVersion, schema.SchemaVersion)
+	u.write(3)
+	execSQL(t, c.Node(3).Connect(), "COMMIT PREPARED 'before the upgrade'")
+	u.load.finish()
+	u.requireNothingLost()
+	requireClusterLocks(t, c, true)
+	u.load.check(t, c)
+	u.requireReleasedState()
+	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
+	require.Zero(t, code, out)
+}
+
+// requireSchemas takes the version of each node's SQL schema, in the order of the nodes.
+func (u *upgrade) requireSchemas(versions ...int) {
+	for i, n := range u.c.Nodes() {
+		require.Equal(u.t, versions[i], one[int](u.t, n.ConnectPg(), "SELECT version FROM mtm.version"), "node %d", n.ID)
+	}
+}
+
+// requireRecordVersion fails unless the journal of a stopped node holds a record of that version. It reads a copy, because opening a
+// journal repairs its end.
+func requireRecordVersion(t *testing.T, n *testcluster.Node, version byte) {
+	dir := filepath.Join(t.TempDir(), "copy")
+	out, err := exec.CommandContext(t.Context(), "cp", "-a", dataDir(n), dir).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	j, err := journal.Open(dir, journal.Options{})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, j.Close()) }()
+	records := map[byte]int{}
+	require.NoError(t, j.Replay(j.First(), func(_ uint64, r mtm.Record) error {
+		encoded, err := proto.AppendRecord(nil, r)
+		if err == nil {
+			records[encoded[0]]++
+		}
+		return err
+	}))
+	require.Positive(t, records[version], "records by version: %v", records)
+}
+
+// A machine may be set up long after its bundle was made, and the directory of certificates gets more bundles.
+func TestBundlesOfLastReleaseAreRead(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	flags := []string{"cert", "bundle", "--cert-dir", dir, "--cluster", "shop"}
+	out, err := exec.CommandContext(t.Context(), released(t, testcluster.LastRelease, "mtmctl"),
+		append(flags, "--node", "1=db1:7433", "--referee", "db3:7433")...).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	read := func(name string) *setup.Bundle {
+		b, err := setup.ReadBundle(filepath.Join(dir, name+".bundle"))
+		require.NoError(t, err)
+		return b
+	}
+	first := read("node-1")
+	require.Equal(t, []string{"shop", "db1:7433", "db3:7433"}, []string{first.Cluster, first.Address, first.Referee})
+	require.Equal(t, "db3:7433", read("referee").Address)
+
+	text, code := mtmctl(t, append(flags, "--node", "2=db2:7433", "--referee", "db3:7433")...)
+	require.Zero(t, code, text)
+	second := read("node-2")
+	require.Equal(t, []string{first.CA, first.Password}, []string{second.CA, second.Password})
+}
