@@ -17,7 +17,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist test test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build install dist test test-long test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -34,15 +34,20 @@ dist: ## build the Debian packages and a tarball into dist/ (VERSION= names a re
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: ## vet, lint, simulator, real clusters, unit tests with -race (LONG=1: more seeds, larger volumes)
+test: ## vet, lint, simulator, real clusters, unit tests with -race (STEP= runs one step; LONG=1: more seeds, larger volumes, then test-long)
 	@scripts/deps.sh test
-	@SEEDS=$(SEEDS) scripts/test.sh
+	@SEEDS=$(SEEDS) scripts/test.sh test
+	@$(if $(LONG),$(if $(STEP),,scripts/test.sh test-long))
+
+test-long: ## the long cluster tests, the SQL tests on PostgreSQL 18, apidiff (STEP= runs one step)
+	@scripts/deps.sh test
+	@scripts/test.sh test-long
 
 test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster
-	@scripts/test.sh quick
+	@scripts/test.sh test-quick
 
 test-race: deps ## unit tests and one real cluster with -race
-	@scripts/test.sh race
+	@scripts/test.sh test-race
 
 test-matrix: deps build ## core scenarios on PostgreSQL 15 to 18
 	@scripts/test-matrix.sh
@@ -73,7 +78,7 @@ fuzz: ## fuzz every parser for MINUTES each, JOBS=1 at a time; TARGETS= is a pat
 lint: ## run golangci-lint on the newer Go files
 	@scripts/lint.sh
 
-apidiff: ## fail if the exported Go API is incompatible with release 0.1.0
+apidiff: ## fail if the exported Go API is incompatible with release 0.1.0 or 0.2.0
 	@scripts/apidiff.sh
 
 fmt: ## format the code

@@ -22,8 +22,8 @@ update_lists() {
 	updated=yes
 }
 
-# The Makefile adds $tools/bin to the end of PATH.
-tools=$(cd "$(dirname "$0")/.." && pwd)/.cache/tools
+# The Makefile adds $tools/bin to the end of PATH. Whoever names another place in MTM_TOOLS does so too.
+tools=${MTM_TOOLS:-$(cd "$(dirname "$0")/.." && pwd)/.cache/tools}
 libraries=$tools/root/usr/lib/$(uname -m)-linux-gnu
 PATH=$PATH:$tools/bin
 

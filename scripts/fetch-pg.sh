@@ -17,6 +17,8 @@ if [ "$(id -u)" = 0 ] && ! setpriv --reuid=postgres --regid=postgres --clear-gro
 	mkdir -p "$cache"
 fi
 
+exec 9<"$cache" && flock 9 # tests that overlap may ask at the same time
+
 [ $# -gt 0 ] || set -- 16 17 18
 for version in "$@"; do
 	case $version in 16 | 17 | 18) ;; *) echo "fetch-pg: no version $version (there are: 16 17 18)" >&2; exit 2 ;; esac

@@ -1,30 +1,17 @@
 #!/usr/bin/env bash
-# make test: vet, all tests on real clusters with the linter and the simulator beside them, then all that make test-race runs.
-# LONG=1 runs the volume tests on real clusters at their full size.
-# make test-quick (argument "quick"): vet, unit tests, some simulator seeds, one real cluster.
-# make test-race (argument "race"): unit tests and one real cluster with -race.
+# scripts/test.sh [test|test-long|test-quick|test-race] runs the steps of that target of make; docs/testing.md lists them.
+# scripts/test.sh verdict sums up the last runs of test and test-long, and fails if one failed or a test ran in neither.
+#
+#   STEP="NAME..."  only these steps
+#   JOBS=3          so many cluster tests that call t.Parallel run at once
+#   LONG=1          cluster tests take their full size
 set -uo pipefail
 cd "$(dirname "$0")/.."
+. scripts/steps.sh
 SEEDS=${SEEDS:-4000}
-start=$SECONDS
-failed=()
-tmp=$(mktemp -d)
-log=$tmp/log
-export MTM_INITDB_CACHE=$tmp/initdb
-chmod 711 "$tmp" && mkdir -m 1777 "$MTM_INITDB_CACHE"
-trap 'for pid in "${pids[@]}"; do kill -- "-$pid" 2>/dev/null; done; rm -rf "$tmp"' EXIT
+JOBS=${JOBS:-3}
 
-step() {
-	local name=$1 from=$SECONDS
-	shift
-	echo "=== $name"
-	if "$@" 2>&1 | tee -a "$log"; then
-		echo "--- $name: ok ($((SECONDS - from)) s)"
-	else
-		echo "--- $name: FAILED ($((SECONDS - from)) s)"
-		failed+=("$name")
-	fi
-}
+build() { go build -o bin/ ./cmd/... && go build -o "$testlog" ./testcluster/testlog; }
 
 formatted() {
 	local bad
@@ -32,79 +19,120 @@ formatted() {
 	[ -z "$bad" ] || { echo "not formatted (make fmt):"; echo "$bad"; return 1; }
 }
 
-# Packages that start whole clusters run one at a time, so that none starves another of processor and disk.
-clusters=$(go list ./testcluster/... | grep -v /testcluster/sim)
-units=$(go list ./... | grep -vxF "$clusters" | grep -v -e /testcluster/sim -e ^mtm/cmd/)
-one_cluster=(-count=1 -timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
-
-race_cluster() {
-	go build -race -o .cache/bin/mtmd-race ./cmd/mtmd && MTM_MTMD=$PWD/.cache/bin/mtmd-race go test -race "${one_cluster[@]}"
-}
-
-# background NAME COMMAND... runs a command that has no time limits, on processor time that nothing else wants. collect NAME waits for it.
-declare -A pids
-background() {
-	local name=$1 idle=(nice -n 19)
-	shift
-	if chrt --idle 0 true 2>/dev/null; then idle=(chrt --idle 0); fi
-	# A session of its own, which the EXIT trap ends. Linux shares the processor among sessions first, and each PostgreSQL process has one.
-	setsid sh -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec "$@"' sh "${idle[@]}" "$@" >"$tmp/$name" 2>&1 </dev/null &
-	pids[$name]=$!
-}
-
-collect() {
-	local code=0
-	wait "${pids[$1]}" || code=$?
-	unset "pids[$1]"
-	step "$1" replay "$1" $code
-}
-
-replay() {
-	cat "$tmp/$1"
-	return "$2"
+provide_drivers() {
+	always drivers scripts/drivers.sh
+	find_node_driver
 }
 
 find_node_driver() {
 	[ ! -d .cache/node/node_modules/pg ] || export MTM_NODE_PATH=$PWD/.cache/node/node_modules
 }
 
-quick() {
+one_cluster=(-count=1 -timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
+
+race_cluster() {
+	go build -race -o .cache/bin/mtmd-race ./cmd/mtmd && MTM_MTMD=$PWD/.cache/bin/mtmd-race go_test -race "${one_cluster[@]}"
+}
+
+# cluster_tests ARGUMENT... runs one package at a time, so that a test without t.Parallel has the machine to itself.
+cluster_tests() { go_test -count=1 -p 1 -parallel "$JOBS" -timeout 60m "$@"; }
+
+# long_tests prints the directory and the name of each test that calls testcluster.Long.
+long_tests() {
+	find testcluster -name '*_test.go' -exec awk '
+		/^func / { name = $2; sub(/\(.*/, "", name) }
+		/^\t(testcluster\.)?Long\(t\)/ && name ~ /^Test/ { dir = FILENAME; sub(/\/[^\/]*$/, "", dir); print dir, name }' {} + | sort
+}
+
+# long_pattern [DIRECTORY] matches the long tests of one package, or of all.
+long_pattern() { long_tests | awk -v dir="${1:-}" 'dir == "" || $1 == dir { print "^" $2 "$" }' | paste -sd '|'; }
+
+usual_clusters() {
+	local size=(-short)
+	[ -z "${LONG:-}" ] || size=()
+	cluster_tests "${size[@]}" -skip "$(long_pattern)" $(grep -vxF -e mtm/testcluster/sim <<<"$clusters")
+}
+
+long_clusters() { cluster_tests -run "$(long_pattern "$1")" "./$1"; }
+
+# The tools are not unpacked into the clone, which PostgreSQL's user may be unable to read.
+benchmark() {
+	MTM_TOOLS=$tmp/tools scripts/deps.sh bench && PATH=$PATH:$tmp/tools/bin MTM_BENCH=1 long_clusters testcluster/bench
+}
+
+# on_18 COMMAND... repeats tests on the newest PostgreSQL, whose catalogs and WAL differ from those of the oldest.
+on_18() {
+	local bin
+	bin=$(scripts/fetch-pg.sh 18) && MTM_PG_BIN=$bin "$@"
+}
+
+sql_on_clusters='^TestCoreSQL$|^TestReplayedDDL$|^TestReferenceTable$|^TestOneCluster$/^scripts'
+
+test_quick() {
 	find_node_driver
-	step "unit tests" go test -short -p 6 -timeout 10m $units ./cmd/mtmd/... # most of their time is waiting
-	step "simulator, 400 seeds" env SEEDS=400 scripts/sim.sh
-	step "one real cluster" go test "${one_cluster[@]}"
+	step format formatted
+	step vet go vet ./...
+	step units go_test -short -p 6 -timeout 10m $units ./cmd/mtmd/... # most of their time is waiting
+	step simulator env SEEDS=400 scripts/sim.sh
+	step one-cluster go_test "${one_cluster[@]}"
 }
 
-race() {
+test_race() {
 	find_node_driver
-	step "unit tests, -race" go test -race -count=1 -p 3 -timeout 15m $units ./cmd/mtmd/...
-	step "mtmctl, -race" go test -race -count=1 -p 1 -timeout 15m ./cmd/mtmctl/...
-	step "one real cluster, -race" race_cluster
+	step race-units go_test -race -count=1 -p 3 -timeout 20m $units ./cmd/mtmd/...
+	step race-mtmctl go_test -race -count=1 -p 1 -timeout 15m ./cmd/mtmctl/...
+	step race-cluster race_cluster
 }
 
-full() {
-	step "drivers of other languages" scripts/drivers.sh
-	background "build with -race" go build -race ./...
-	background "lint" scripts/lint.sh
-	background "simulator, $SEEDS seeds" env SEEDS="$SEEDS" scripts/sim.sh
-	background "tests of the simulator" go test -count=1 -timeout 60m ./testcluster/sim/...
-	step "real clusters" go test -count=1 -p 1 -timeout 60m $([ -n "${LONG:-}" ] || echo -short) $clusters
-	collect "build with -race"
-	race
-	for name in "${!pids[@]}"; do collect "$name"; done
+test_usual() {
+	provide_drivers
+	step format formatted
+	step vet go vet ./...
+	background race-build go build -race ./...
+	background lint scripts/lint.sh
+	background simulator env SEEDS="$SEEDS" scripts/sim.sh
+	background simulator-tests go_test -count=1 -timeout 80m ./testcluster/sim/...
+	step clusters usual_clusters
+	collect race-build
+	test_race
 }
 
-step "build" go build -o bin/ ./cmd/...
-step "format" formatted
-step "vet" go vet ./...
-[ ${#failed[@]} -eq 0 ] || exit 1
-case ${1:-} in quick) quick ;; race) race ;; *) full ;; esac
+test_long() {
+	local package
+	provide_drivers
+	background apidiff scripts/apidiff.sh
+	step fetch-18 scripts/fetch-pg.sh 18
+	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vx testcluster/bench); do
+		step "${package##*/}" long_clusters "$package"
+	done
+	step sql-on-18 on_18 go_test -count=1 -p 3 -timeout 20m ./sql/... ./logrep/...
+	step clusters-on-18 on_18 cluster_tests -short -run "$sql_on_clusters" ./testcluster ./testcluster/scenario
+	step benchmark benchmark
+}
 
-if [ ${#failed[@]} -gt 0 ]; then
-	echo "=== what failed first" # CI keeps only the end of the output
-	grep -m 1 -A 16 -E '^ *--- FAIL|^panic:' "$log" | cut -c 1-160
-	grep -E '^ *--- FAIL' "$log" | head -n 6
-	echo "FAILED after $((SECONDS - start)) s: ${failed[*]}"
-	exit 1
+target=${1:-test}
+case $target in
+test) steps=test_usual ;;
+test-long) steps=test_long ;;
+test-quick | quick) steps=test_quick ;;
+test-race | race) steps=test_race ;;
+verdict)
+	mapfile -t files < <(events_of test test-long)
+	begin verdict
+	always every-test-ran "$testlog" complete "${files[@]}"
+	summary test test-long verdict
+	exit
+	;;
+*) echo "usage: scripts/test.sh [test|test-long|test-quick|test-race|verdict]" >&2; exit 2 ;;
+esac
+
+begin "$target"
+export MTM_INITDB_CACHE=$tmp/initdb
+mkdir -m 1777 "$MTM_INITDB_CACHE"
+if always build build; then
+	clusters=$(go list ./testcluster/...)
+	units=$(go list ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/)
+	$steps
+	finish
 fi
-echo "all tests passed in $((SECONDS - start)) s"
+summary "$target"
