@@ -30,6 +30,8 @@ var layers = []struct {
 	{"coordinator", 2, "coordinator"},
 	{"cert", 2, "cert"},
 	{"internal/socket", 2, "socket"},
+	{"internal/retry", 2, "retry"},
+	{"internal/remote", 2, "remote"},
 	{"coordinator/journal", 3, "journal"},
 	{"dmq", 3, "dmq"},
 	{"logrep", 3, "logrep"},

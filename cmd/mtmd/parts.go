@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"time"
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sync/errgroup"
@@ -43,12 +44,15 @@ import (
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
+	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/referee"
 )
 
 // newDaemon opens the journal and makes the parts that live as long as the process, each after those that it needs. None runs yet.
 func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Supervisor) (*daemon, error) {
+	retries := retry.NewBoard(time.Now)
+	log = retries.Logger(log)
 	before, synced := fault.Disk()
 	j, err := journal.Open(cfg.DataDir, journal.Options{
 		Retention: journal.Retention{Size: cfg.RetentionSize, Age: cfg.RetentionTime}, Logger: log, Before: before, Synced: synced,
@@ -57,7 +61,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		return nil, err
 	}
 	history := events.Open(cfg.DataDir, cfg.NodeID, log)
-	log = history.Logger()
+	log = retries.Logger(history.Logger())
 	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
@@ -106,7 +110,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Checks: []func() []overview.Warning{d.quorum.Problems, incidents.Problems},
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
-			Events: d.events, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
+			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
 			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Certs: cfg.CertFiles(),
 		},
 	})

@@ -11,7 +11,13 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 )
+
+var taskStream = retry.Task{
+	Failure: "journal: could not send recovery data to a node", Level: slog.LevelError,
+	Hint: "Check the disk of data_dir. If the journal is damaged, run mtmctl reinit for this node.",
+}
 
 // Streamer answers what nodes that recover ask of this one, from the journal: it carries out StreamJournal, StreamAcked
 // and TellOutcome. Make it with NewStreamer, run it with Run; its other methods may be called at any time, from any
@@ -111,8 +117,10 @@ func (s *Streamer) Stream(a coordinator.StreamJournal) {
 	s.start(func(ctx context.Context) {
 		err := st.run(ctx)
 		if err != nil && ctx.Err() == nil {
-			s.cfg.Log.Error("journal: could not send recovery data to a node", "node", a.To, "error", err)
-			if errors.Is(err, ErrTruncated) {
+			if !errors.Is(err, ErrTruncated) {
+				taskStream.Failed(s.cfg.Log, err, "node", a.To)
+			} else { // the other node reports that
+				s.cfg.Log.Error(taskStream.Failure, "node", a.To, "error", err)
 				s.cfg.Send(mtm.Message{To: a.To, Body: mtm.RecoverDone{Stream: a.Request.Stream, Life: a.Life, Truncated: true}})
 			}
 			s.cfg.Failed(a.To, err)

@@ -12,7 +12,6 @@ import (
 	"mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -235,7 +234,7 @@ func (a *Applier) start(ctx context.Context) error {
 			a.Begin(found)
 			return nil
 		}
-		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not start the applier; retrying", logkey.Error, err)
+		a.cfg.Retrying(taskStart, err)
 		if err := a.cfg.Backoff(ctx, n); err != nil {
 			return err
 		}

@@ -37,7 +37,7 @@ func (a *Applier) reap(ctx context.Context, gid mtm.GID, frozen *executor.Frozen
 		if ctx.Err() != nil {
 			return
 		}
-		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not roll back the transaction of a frozen process; retrying", logkey.GID, gid.String(), logkey.Error, err)
+		a.cfg.Retrying(taskReap, err, logkey.GID, gid.String())
 		if a.cfg.Backoff(ctx, n) != nil {
 			return
 		}

@@ -111,7 +111,7 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 				return nil, err
 			}
 			if err != nil {
-				a.cfg.Log.Log(ctx, postgres.Severity(err), "could not check whether a transaction is prepared; retrying", logkey.GID, job.GID.String(), logkey.Error, err)
+				a.cfg.Retrying(taskCheck, err, logkey.GID, job.GID.String())
 				continue // until PostgreSQL says: the answer must be true
 			}
 		}
@@ -199,7 +199,7 @@ func (a *Applier) cleanUp(ctx context.Context, s *executor.Session, job *applyJo
 		case checkErr == nil:
 			return nil, err
 		}
-		a.cfg.Log.Log(ctx, postgres.Severity(checkErr), "could not check whether a transaction is prepared; retrying", logkey.GID, job.GID.String(), logkey.Error, checkErr)
+		a.cfg.Retrying(taskCheck, checkErr, logkey.GID, job.GID.String())
 		if err := a.cfg.Backoff(ctx, n); err != nil {
 			return nil, err
 		}

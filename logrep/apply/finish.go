@@ -168,7 +168,7 @@ func (w *finishWorker) run(ctx context.Context) error {
 		if len(batch) == 0 {
 			failures = min(failures, 4) // soon there may be work
 		} else {
-			w.cfg.Log.Log(ctx, postgres.Severity(err), "could not finish prepared transactions; retrying", logkey.Error, err)
+			w.cfg.Retrying(taskFinishAll, err)
 		}
 		if w.s != nil {
 			if w.s.Backend.Freeze() != nil { // it keeps the origin
@@ -252,8 +252,8 @@ func (w *finishWorker) done(job finishJob) {
 // again tries job later: it is busy in another session, or PostgreSQL lacks something for now.
 func (w *finishWorker) again(ctx context.Context, job finishJob, err error) {
 	job.tries++
-	if job.tries%30 == 5 { // about every 30 s
-		w.cfg.Log.Warn("could not finish a prepared transaction; retrying", logkey.GID, job.gid.String(), logkey.Error, err)
+	if job.tries >= 5 { // fewer are usual
+		w.cfg.Retrying(taskFinish, err, logkey.GID, job.gid.String())
 	}
 	w.late.Go(func() {
 		if await.Sleep(ctx, mtm.Backoff(10*time.Millisecond, time.Second, job.tries)) == nil {

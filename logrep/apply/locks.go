@@ -51,7 +51,7 @@ func (a *Applier) monitor(ctx context.Context) error {
 		probes, cancels := m.due(time.Now())
 		if len(probes)+len(cancels) > 0 {
 			if err := m.examine(ctx, probes, cancels); err != nil && ctx.Err() == nil {
-				a.cfg.Log.Log(ctx, postgres.Severity(err), "could not read lock waits", logkey.Error, err)
+				a.cfg.Retrying(taskLockWaits, err)
 				m.disconnect()
 			}
 		}

@@ -57,7 +57,7 @@ func (a *Applier) undoUser(ctx context.Context, w *applyWorker, s *executor.Sess
 				s = nil
 			}
 		}
-		a.cfg.Log.Log(ctx, postgres.Severity(err), "could not roll back a user's prepared transaction; retrying", logkey.GID, job.GID.String(), logkey.Error, err)
+		a.cfg.Retrying(taskUndoUser, err, logkey.GID, job.GID.String())
 		if err := a.cfg.Backoff(ctx, n); err != nil {
 			return s, err
 		}

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -138,7 +137,7 @@ func (c *Capture) Run(ctx context.Context) error {
 		if time.Since(start) > 10*time.Second {
 			n = 1
 		}
-		c.cfg.Log.Log(ctx, postgres.Severity(err), "capture lost its replication stream; reconnecting", logkey.Error, err)
+		c.cfg.Retrying(taskStream, err)
 		if err := c.cfg.Backoff(ctx, n); err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -93,7 +94,9 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 					log.Info("replaced the replication slot to skip decoding of recovered transactions")
 					return c.ownPrepared(ctx, conn)
 				}
-				log.Info("could not replace the replication slot; retrying", logkey.Error, err)
+				if err != nil {
+					taskReplace.FailedAs(log, slog.LevelInfo, logkey.Error, err)
+				}
 			}
 		}
 		if err := await.Sleep(ctx, pause); err != nil {

@@ -3,6 +3,7 @@ package capture
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strconv"
 	"time"
 
@@ -42,7 +43,9 @@ func (c *Capture) TendSlot(ctx context.Context) error {
 		}
 		now, moves, err := c.tend(ctx, last)
 		if err != nil && ctx.Err() == nil {
-			c.cfg.Log.Info("could not maintain the replication slot; retrying", logkey.Error, err)
+			taskTend.FailedAs(c.cfg.Log, slog.LevelInfo, logkey.Error, err)
+		} else {
+			taskTend.Succeeded(c.cfg.Log)
 		}
 		last = now
 		if tries++; moves {

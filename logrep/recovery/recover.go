@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -95,6 +96,9 @@ func (r *Recoverer) Run(ctx context.Context) error {
 	g.Go(func() error { return r.clearWay(ctx) })
 	g.Go(func() error {
 		for n := 1; ; n++ {
+			if r.idle() {
+				taskConnect.Succeeded(r.cfg.Log) // it is not tried again
+			}
 			if err := r.wait(ctx, r.warm); err != nil {
 				return err
 			}
@@ -103,7 +107,7 @@ func (r *Recoverer) Run(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			r.cfg.Log.Log(ctx, postgres.Severity(err), "recovery lost its connection; reconnecting", logkey.Error, err)
+			r.cfg.Retrying(taskConnect, err)
 			if time.Since(began) > 10*time.Second {
 				n = 1
 			}
@@ -115,13 +119,17 @@ func (r *Recoverer) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
+// idle reports whether all of the queue is committed.
+func (r *Recoverer) idle() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.queue) <= r.committed
+}
+
 // wait returns when there is something to do, or warm says that there will be.
 func (r *Recoverer) wait(ctx context.Context, warm <-chan struct{}) error {
 	for {
-		r.mu.Lock()
-		n := len(r.queue) - r.committed
-		r.mu.Unlock()
-		if n > 0 {
+		if !r.idle() {
 			return nil
 		}
 		select {
@@ -254,12 +262,12 @@ func (r *Recoverer) again(ctx context.Context, s *executor.RecoverSession, group
 		s.Singly()
 		return nil
 	}
-	log := r.cfg.Log.Warn
+	level := slog.LevelWarn
 	if len(group) == 1 && failures > 3 {
-		log = r.cfg.Log.Error
+		level = slog.LevelError
 	}
-	log("could not recover a transaction that other nodes committed; retrying", logkey.GID, group[0].GID.String(),
-		"transactions", len(group), logkey.Error, executor.ApplyError(r.cfg.Node, err), "detail", err.Error())
+	taskRecover.FailedAs(r.cfg.Log, level, logkey.Error, err, logkey.GID, group[0].GID.String(),
+		"transactions", len(group), "detail", executor.ApplyError(r.cfg.Node, err).Detail)
 	if len(group) > 1 {
 		return nil
 	}
@@ -301,6 +309,10 @@ func (r *Recoverer) reached(at uint64) {
 	}
 	clear(r.queue[:n])
 	r.queue, r.committed = r.queue[n:], max(0, r.committed-n)
+	if n > 0 || len(r.queue) == 0 {
+		taskConnect.Succeeded(r.cfg.Log)
+		taskRecover.Succeeded(r.cfg.Log)
+	}
 	if len(r.queue) == 0 {
 		r.queue = nil
 	}

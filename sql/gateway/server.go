@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"log/slog"
 	"net"
 	"strings"
 	"sync"
@@ -13,9 +14,15 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"mtm/internal/retry"
 	"mtm/internal/socket"
 	"mtm/sql/statement"
 )
+
+var taskAccept = retry.Task{
+	Failure: "could not accept a client connection", Level: slog.LevelWarn,
+	Hint: "If mtmd has too many open files, raise its limit (LimitNOFILE).",
+}
 
 // Server listens for clients and serves each with a connection of its own to PostgreSQL.
 type Server struct {
@@ -131,7 +138,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGro
 			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return nil
 			}
-			s.conf.Log.Warn("could not accept a client connection", keyError, err)
+			taskAccept.FailedAs(s.conf.Log, taskAccept.Level, keyError, err)
 			select {
 			case <-time.After(acceptPause):
 			case <-ctx.Done():

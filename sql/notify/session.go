@@ -3,12 +3,17 @@ package notify
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/retry"
 )
+
+var taskSession = retry.Task{Failure: "could not open the notification session", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
 // AppName is the application_name of the session.
 const AppName = "mtm_notify"
@@ -42,7 +47,7 @@ func (r *Relay) sessions(ctx context.Context) error {
 		if lost {
 			r.cfg.Log.Warn("lost the notification session: notifications do not reach other nodes until it reconnects", keyError, err)
 		} else {
-			r.cfg.Log.Debug("could not open the notification session", keyError, err)
+			taskSession.FailedAs(r.cfg.Log, taskSession.Level, keyError, err)
 		}
 		rest(ctx, retryAfter)
 	}

@@ -51,6 +51,7 @@ const (
 // Causes that a serving node may report.
 const (
 	CodeIncidents     Code = "incidents"
+	CodeRetrying      Code = "retrying" // mtmd keeps failing at something that it must do
 	CodeDiskSpace     Code = "disk_space"
 	CodeCertificate   Code = "certificate_expiry"
 	CodePaused        Code = "paused"

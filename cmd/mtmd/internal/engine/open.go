@@ -10,11 +10,16 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"
-	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/gateway"
 )
+
+var taskOutcome = retry.Task{
+	Failure: "could not yet determine the outcome of a transaction whose session was lost", Level: slog.LevelWarn, Slow: true,
+	Hint: retry.SeePostgres,
+}
 
 // This file is about transactions that PostgreSQL cannot prepare: client sessions hold them open, and the brain tells them
 // how to end.
@@ -170,6 +175,7 @@ func (f *fates) find(ctx context.Context, t goneTxn) error {
 		committed, err := f.ask(limited, t.xid)
 		cancel()
 		if err == nil {
+			taskOutcome.Succeeded(f.log)
 			if committed {
 				f.gate.tell(t.gid, coordinator.Finished{GID: t.gid})
 			} else {
@@ -177,7 +183,7 @@ func (f *fates) find(ctx context.Context, t goneTxn) error {
 			}
 			return nil
 		}
-		f.log.Warn("could not yet determine the outcome of a transaction whose session was lost", "gid", t.gid.String(), logkey.Error, err)
+		taskOutcome.Failed(f.log, err, "gid", t.gid.String())
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

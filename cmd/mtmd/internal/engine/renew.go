@@ -9,7 +9,13 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 )
+
+var taskSlot = retry.Task{
+	Failure: "this node still has no slot, and commits nothing", Level: slog.LevelError, Slow: true,
+	Hint: "Remove the cause. A new slot needs room in max_replication_slots, and the end of all open and prepared transactions.",
+}
 
 // renewer carries out coordinator.Recapture.
 type renewer struct {
@@ -43,13 +49,14 @@ func (r *renewer) run(ctx context.Context) error {
 		}
 		prepared, err := r.renew(ctx)
 		for err != nil && r.missing.Load() && ctx.Err() == nil {
-			r.log.Error("this node still has no slot, and commits nothing", logkey.Error, err)
+			taskSlot.Failed(r.log, err)
 			select {
 			case <-ctx.Done():
 			case <-time.After(slotRetry):
 				prepared, err = r.renew(ctx)
 			}
 		}
+		taskSlot.Succeeded(r.log)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -9,7 +9,13 @@ import (
 
 	"mtm"
 	"mtm/cmd/mtmctl/overview"
+	"mtm/internal/retry"
 )
+
+var taskStore = retry.Task{
+	Failure: "could not store events", Level: slog.LevelWarn,
+	Hint: "Check the disk of data_dir. Until then new events are lost when mtmd stops.",
+}
 
 const (
 	// Limit is how many events a node keeps.
@@ -101,22 +107,20 @@ func (l *Log) Seq() uint64 {
 
 // store keeps the file up to date until Close.
 func (l *Log) store(f *file) {
-	var retry <-chan time.Time // nil: the last write succeeded
+	var again <-chan time.Time // nil: the last write succeeded
 	for stopped := false; !stopped; {
 		select {
 		case <-l.wake:
-		case <-retry:
+		case <-again:
 		case <-l.stop:
 			stopped = true
 		}
 		err := f.write(l.All())
 		if err == nil {
-			retry = nil
+			again = nil
 			continue
 		}
-		if retry == nil {
-			l.logger.Warn("could not store events; retrying", "file", f.path, "error", err)
-		}
-		retry = time.After(retryEvery)
+		taskStore.Failed(l.logger, err, "file", f.path)
+		again = time.After(retryEvery)
 	}
 }

@@ -3,14 +3,22 @@ package indexbuild
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/retry"
 )
+
+var taskSweep = retry.Task{
+	Failure: "could not drop the indexes that a concurrent build has left", Level: slog.LevelDebug,
+	Hint: retry.SeePostgres,
+}
 
 const (
 	// sweepInterval is the least time between two sweeps of a node that serves. Each opens a session.
@@ -36,7 +44,11 @@ func (svc *Service) Run(ctx context.Context) error {
 			continue
 		}
 		if err := svc.sweep(ctx, recovering); err != nil {
-			svc.cfg.Log.Debug("hidden indexes are not dropped yet", logkey.Error, err)
+			if pg, _ := errors.AsType[*pgconn.PgError](err); errors.Is(err, errInUse) || pg != nil && pg.Code == "55P03" {
+				svc.cfg.Log.Debug("hidden indexes are not dropped yet", logkey.Error, err)
+			} else {
+				taskSweep.Failed(svc.cfg.Log, err)
+			}
 			svc.setDirty(true)
 		}
 		last = time.Now()

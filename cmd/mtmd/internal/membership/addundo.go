@@ -4,16 +4,22 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/cmd/mtmd/internal/localpg"
-	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/logrep/initcopy"
 )
+
+var taskTidy = retry.Task{
+	Failure: "could not clean up after an interrupted add-node", Level: slog.LevelWarn, Slow: true,
+	Hint: retry.SeePostgres,
+}
 
 // This file remembers what add changes, and makes it undone: after an error, or at the next start after a crash.
 
@@ -121,7 +127,8 @@ func (mgr *Manager) tidyMember(ctx context.Context) error {
 
 // tidyUntil tries again and again until PostgreSQL can do it, or ctx ends.
 func (mgr *Manager) tidyUntil(ctx context.Context, do func(context.Context) error, pause time.Duration) error {
-	for said := false; ; {
+	defer taskTidy.Succeeded(mgr.cfg.Log)
+	for {
 		s, err := mgr.loadAdding()
 		if err != nil || s == nil {
 			return err
@@ -130,10 +137,7 @@ func (mgr *Manager) tidyUntil(ctx context.Context, do func(context.Context) erro
 			mgr.cfg.Log.Info("cleaned up after an interrupted add-node")
 			return nil
 		}
-		if !said {
-			mgr.cfg.Log.Warn("could not clean up after an interrupted add-node; retrying", logkey.Error, err)
-			said = true
-		}
+		taskTidy.Failed(mgr.cfg.Log, err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -2,6 +2,7 @@ package pgmonitor
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -9,11 +10,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/cmd/mtmd/internal/localpg"
-	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
+
+var taskAdvise = retry.Task{Failure: "could not check PostgreSQL's configuration", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
 const (
 	adviseEvery = 5 * time.Second
@@ -38,13 +42,21 @@ func (a *advisor) warnings() []string {
 func (a *advisor) run(ctx context.Context, mon *Monitor) error {
 	for {
 		err := a.watch(ctx, mon)
-		mon.cfg.Log.Debug("cannot check PostgreSQL's configuration", logkey.Error, err)
+		if !passes(err) {
+			taskAdvise.Failed(mon.cfg.Log, err)
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(adviseEvery):
 		}
 	}
+}
+
+// passes reports whether a look has failed for a reason that is no fault: a lock, or the end of the daemon.
+func passes(err error) bool {
+	pg, _ := errors.AsType[*pgconn.PgError](err)
+	return pg != nil && pg.Code == "55P03" || pgconn.Timeout(err) || errors.Is(err, context.Canceled)
 }
 
 func (a *advisor) watch(ctx context.Context, mon *Monitor) error {

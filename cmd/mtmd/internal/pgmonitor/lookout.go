@@ -11,9 +11,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/cmd/mtmd/internal/localpg"
-	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/retry"
 	"mtm/logrep"
 )
+
+var taskNote = retry.Task{Failure: "could not persist the journal position in PostgreSQL", Hint: retry.SeePostgres, Slow: true}
+
+var taskLook = retry.Task{Failure: "could not check for sessions that block logical decoding", Hint: retry.SeePostgres}
 
 // lookout asks PostgreSQL how far it is and who keeps it from decoding. Both need its catalogs, which a session can lock against everybody: so a late answer
 // does not say that PostgreSQL is dead, but that it is of no use. It is waited for as long as it takes: a session that waits for a lock stays when we leave it.
@@ -38,15 +42,13 @@ func (l *lookout) late() time.Duration {
 
 // Run asks once per pgPing until ctx ends, or PostgreSQL is found to be an older copy.
 func (l *lookout) Run(ctx context.Context) error {
-	told := false
 	for {
-		answered, err := l.look(ctx)
+		err := l.look(ctx)
 		if back := (*goneBackError)(nil); errors.As(err, &back) {
 			return err
 		}
-		if told = told && !answered; !told && ctx.Err() == nil {
-			l.log.Info("could not check for sessions that block logical decoding; retrying", logkey.Error, err)
-			told = true
+		if ctx.Err() == nil {
+			taskLook.Failed(l.log, err)
 		}
 		select {
 		case <-time.After(localpg.Retry):
@@ -56,15 +58,15 @@ func (l *lookout) Run(ctx context.Context) error {
 	}
 }
 
-// look returns when its session breaks; answered: it was of use.
-func (l *lookout) look(ctx context.Context) (answered bool, err error) {
+// look returns when its session breaks.
+func (l *lookout) look(ctx context.Context) error {
 	var conn *pgx.Conn
-	err = l.ask(func() (err error) {
+	err := l.ask(func() (err error) {
 		conn, err = l.connect(ctx)
 		return err
 	})
 	if err != nil {
-		return false, err
+		return err
 	}
 	defer localpg.CloseNow(conn)
 	for {
@@ -75,13 +77,12 @@ func (l *lookout) look(ctx context.Context) (answered bool, err error) {
 			return l.noteJournal(ctx, conn)
 		})
 		if err != nil {
-			return answered, err
+			return err
 		}
-		answered = true
 		select {
 		case <-time.After(pgPing):
 		case <-ctx.Done():
-			return answered, ctx.Err()
+			return ctx.Err()
 		}
 	}
 }
@@ -98,7 +99,9 @@ func (l *lookout) noteJournal(ctx context.Context, conn *pgx.Conn) error {
 	}
 	l.noted = time.Now()
 	if err != nil {
-		l.log.Info("could not persist the journal position in PostgreSQL; retrying later", logkey.Error, err)
+		taskNote.Failed(l.log, err)
+	} else {
+		taskNote.Succeeded(l.log)
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 		},
 		late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
 	}
-	return []func(context.Context) error{watch.Run, look.Run, func(ctx context.Context) error { return mon.advisor.run(ctx, mon) }}
+	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advisor.run(ctx, mon) }}
 }
 
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.

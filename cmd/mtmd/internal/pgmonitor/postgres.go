@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,8 +16,14 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
+
+var taskUpgrade = retry.Task{
+	Failure: "could not upgrade schema mtm yet", Level: slog.LevelWarn, Slow: true,
+	Hint: "The node serves no client until it can. End the sessions that hold locks in schema mtm, or remove the other cause.",
+}
 
 // connectKnown connects to a PostgreSQL that is what it was; goneBackError: it is not.
 func (mon *Monitor) connectKnown(ctx context.Context, app string) (*pgx.Conn, error) {
@@ -83,7 +90,8 @@ func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, 
 
 // UpgradeSchema runs beside the other parts: it needs locks that a commit of an earlier life may keep until they have ended it.
 func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
-	for said := false; ; said = true {
+	defer taskUpgrade.Succeeded(mon.cfg.Log)
+	for {
 		conn, err := mon.connectKnown(ctx, "mtm_upgrade")
 		if err == nil {
 			if err = schema.Upgrade(ctx, conn); err == nil {
@@ -95,9 +103,7 @@ func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
 			mon.cfg.Log.Info("upgraded schema mtm")
 			return nil
 		}
-		if !said {
-			mon.cfg.Log.Warn("could not upgrade schema mtm yet; retrying", logkey.Error, err)
-		}
+		taskUpgrade.Failed(mon.cfg.Log, err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -20,8 +20,11 @@ import (
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/coordinator/journal"
+	"mtm/internal/retry"
 	"mtm/logrep/initcopy"
 )
+
+var taskDiscard = retry.Task{Failure: "could not discard the database yet", Hint: retry.SeePostgres, Level: slog.LevelWarn}
 
 const (
 	lingerUnasked = 3 * time.Second // how long an mtmd that cannot start waits for mtmctl
@@ -114,17 +117,16 @@ func (sup *Supervisor) discard(ctx context.Context, report func(error)) error {
 	}
 	sup.log.Warn("discarding the node's stored state, as mtmctl has ordered", "database", o.Database)
 	fault.Point("reinit-ordered")
+	log := retry.NewBoard(time.Now).Logger(sup.log) // only to keep repeats out of the log: report tells mtmctl
 	err = journal.Discard(sup.cfg.DataDir, func() error {
-		for said := ""; o.Database != ""; {
+		for o.Database != "" {
 			err := sup.discardDatabase(ctx, o)
 			if err == nil {
 				fault.Point("reinit-database")
 				return nil
 			}
-			if report(err); err.Error() != said {
-				said = err.Error()
-				sup.log.Warn("could not discard the database yet; retrying", logkey.Error, err)
-			}
+			report(err)
+			taskDiscard.Failed(log, err)
 			select {
 			case <-ctx.Done():
 				return ctx.Err()

@@ -15,11 +15,13 @@ import (
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
 	"mtm/dmq"
+	"mtm/internal/retry"
 )
 
 // Monitoring is what a Reporter needs for the causes of a status, for events, and to ask other nodes.
 type Monitoring struct {
 	Events      *events.Log
+	Retries     *retry.Board // nil: none
 	Latency     *metrics.Latency
 	Outage      func() error            // why PostgreSQL cannot be used
 	PeerAddress func(store.Node) string // where this node dials another

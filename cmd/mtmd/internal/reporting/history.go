@@ -121,16 +121,16 @@ var loggedElsewhere = []overview.Code{
 	overview.CodePostgresDown, overview.CodeDraining, overview.CodePaused, overview.CodeIncidents, overview.CodeNotInCluster, overview.CodeNotServing,
 }
 
-// noteProblems compares by code and severity, since messages have numbers that change.
+// noteProblems compares by cause and severity, since messages have numbers that change.
 func (rep *Reporter) noteProblems(was, now []overview.Warning) {
 	for _, w := range now {
-		known := slices.ContainsFunc(was, func(o overview.Warning) bool { return o.Code == w.Code && o.Severity == w.Severity })
+		known := slices.ContainsFunc(was, func(o overview.Warning) bool { return sameCause(o, w) && o.Severity == w.Severity })
 		if !known && !slices.Contains(loggedElsewhere, w.Code) {
-			rep.record(overview.EventWarning, w.Severity, "%s", w.Message)
+			rep.record(overview.EventWarning, w.Severity, "%s", eventText(w))
 		}
 	}
 	for _, w := range was {
-		lasts := slices.ContainsFunc(now, func(o overview.Warning) bool { return o.Code == w.Code })
+		lasts := slices.ContainsFunc(now, func(o overview.Warning) bool { return sameCause(o, w) })
 		if !lasts && !slices.Contains(loggedElsewhere, w.Code) {
 			rep.record(overview.EventWarning, overview.Notice, "no longer true: %s", w.Message)
 		}

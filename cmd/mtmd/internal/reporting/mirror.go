@@ -2,13 +2,16 @@ package reporting
 
 import (
 	"context"
+	"log/slog"
 	"net"
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
+
+var taskMirror = retry.Task{Failure: "could not update mtm.events", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
 // eventMirror keeps mtm.events up to date during one session in PostgreSQL.
 type eventMirror struct {
@@ -34,7 +37,7 @@ func (m *eventMirror) update(ctx context.Context) error {
 	case m.conn.IsClosed():
 		return err
 	default:
-		m.rep.cfg.Log.Debug("could not update mtm.events; retrying", logkey.Error, err)
+		taskMirror.Failed(m.rep.cfg.Log, err)
 	}
 	return nil
 }

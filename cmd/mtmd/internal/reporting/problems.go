@@ -1,16 +1,20 @@
 package reporting
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"mtm"
 	ctl "mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmctl/overview"
 	"mtm/cmd/mtmd/internal/engine"
+	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"
 )
 
@@ -34,7 +38,7 @@ func warn(code overview.Code, message, hint string) overview.Warning {
 func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	if err := rep.outage(); err != nil {
 		all = append(all, warn(overview.CodePostgresDown, "PostgreSQL is unavailable: "+strings.Join(strings.Fields(err.Error()), " "),
-			"Start PostgreSQL, or see its log. The node then rejoins by itself."))
+			outageHint(err)))
 	}
 	if state := rep.drain(); state != "" {
 		all = append(all, warn(overview.CodeDraining, "it is "+state+", and turns new sessions away",
@@ -46,6 +50,7 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	if !slices.ContainsFunc(all, overview.Warning.StopsNode) {
 		all = append(all, rep.whyNotServing(s)...)
 	}
+	all = append(all, rep.retryProblems()...)
 	if s != nil {
 		if s.Held {
 			all = append(all, warn(overview.CodePaused, "elections are paused", "Run mtmctl resume when the work is done."))
@@ -64,6 +69,13 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 		all = append(all, d.problems()...)
 	}
 	return all
+}
+
+func outageHint(err error) string {
+	if pg, is := errors.AsType[*pgconn.PgError](err); is && strings.HasPrefix(pg.Code, "28") {
+		return localpg.LoginHint
+	}
+	return "Start PostgreSQL, or see its log. The node then rejoins by itself."
 }
 
 func (rep *Reporter) drain() string {

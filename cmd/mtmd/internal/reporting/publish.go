@@ -16,9 +16,12 @@ import (
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )
+
+var taskPublish = retry.Task{Failure: "could not publish the status to PostgreSQL", Hint: retry.SeePostgres}
 
 // progressEvery is how often at most a recovery's progress is published.
 const progressEvery = 250 * time.Millisecond
@@ -61,7 +64,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		p.rep.cfg.Log.Log(ctx, logrep.Severity(err), "could not publish the status to PostgreSQL", logkey.Error, err)
+		taskPublish.FailedAs(p.rep.cfg.Log, logrep.Severity(err), logkey.Error, err)
 		if err := p.rep.cfg.Revival.Wait(ctx, localpg.Retry); err != nil {
 			return err
 		}

@@ -4,15 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"time"
 
 	"mtm"
-	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/settings"
+	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
+
+var taskElect = retry.Task{
+	Failure: "could not elect a leader", Level: slog.LevelWarn,
+	Hint: "Sessions with mtm.route = leader wait meanwhile. Remove the cause.",
+}
 
 const (
 	electDelay = 200 * time.Millisecond // other members leave an election to the lowest one for so long
@@ -53,9 +59,8 @@ func (e *election) step(ctx context.Context, now time.Time) {
 		return
 	}
 	e.next = now.Add(electPause)
-	if e.vacancy.Swap(&err) == nil {
-		e.cfg.Log.Warn("could not elect a leader; retrying", logkey.Error, err)
-	}
+	e.vacancy.Store(&err)
+	taskElect.Failed(e.cfg.Log, err)
 }
 
 func (r *Router) appoint(ctx context.Context, seen schema.Settings, id mtm.NodeID) error {

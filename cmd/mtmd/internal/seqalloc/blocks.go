@@ -16,7 +16,10 @@ import (
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/retry"
 )
+
+var taskAllocate = retry.Task{Failure: "could not allocate a sequence range", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
 // Commits commits a transaction on all nodes; it is a part of gateway.Commits.
 type Commits interface {
@@ -133,7 +136,7 @@ func (b *Blocks) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		b.cfg.Log.Debug("could not allocate a sequence range", logkey.Error, err)
+		taskAllocate.Failed(b.cfg.Log, err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -224,7 +227,11 @@ func (b *Blocks) round(ctx context.Context, conn *pgx.Conn, asked bool) (again, 
 		return false, false, err
 	}
 	if failure != nil {
-		b.cfg.Log.Debug("could not allocate a sequence range", logkey.Error, failure)
+		if mtm.SafeToRetry(failure) { // as after a conflict with another node, which is no fault
+			b.cfg.Log.Debug(taskAllocate.Failure, logkey.Error, failure)
+		} else {
+			taskAllocate.Failed(b.cfg.Log, failure)
+		}
 		return mtm.SafeToRetry(failure), false, nil
 	}
 	seqs, _, err = tend(ctx, conn, false)

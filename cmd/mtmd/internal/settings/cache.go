@@ -13,10 +13,12 @@ import (
 	"mtm"
 	"mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmd/internal/localpg"
-	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
+
+var taskRead = retry.Task{Failure: "could not read the cluster's settings", Hint: retry.SeePostgres, Level: slog.LevelWarn}
 
 const (
 	readLimit = 2 * time.Second        // for one read; a session may wait for it
@@ -98,8 +100,10 @@ func (c *Cluster) Current() Values {
 // update is refresh for the cache's own sake; mu is held.
 func (c *Cluster) update() {
 	_, err := c.refresh()
-	if was := c.failing.Swap(err != nil); err != nil && !was {
-		c.cfg.Log.Warn("could not read the cluster's settings; retrying", logkey.Error, err)
+	if was := c.failing.Swap(err != nil); err != nil {
+		taskRead.Failed(c.cfg.Log, err)
+	} else if was {
+		taskRead.Succeeded(c.cfg.Log)
 	}
 }
 

@@ -1,0 +1,22 @@
+package apply
+
+import (
+	"mtm/internal/retry"
+)
+
+// What this package retries until it succeeds.
+var (
+	taskStart = retry.Task{Failure: "could not start the applier", Hint: retry.SeePostgres}
+	taskReap  = retry.Task{
+		Failure: "could not roll back the transaction of a frozen process",
+		Hint:    "Resume the process (SIGCONT), or restart PostgreSQL.",
+	}
+	taskCheck     = retry.Task{Failure: "could not check whether a transaction is prepared", Hint: retry.SeePostgres}
+	taskFinishAll = retry.Task{Failure: "could not finish prepared transactions", Hint: retry.SeePostgres}
+	taskFinish    = retry.Task{
+		Failure: "could not finish a prepared transaction",
+		Hint:    "It keeps its locks. Remove the cause, but do not commit it or roll it back by hand.",
+	}
+	taskUndoUser  = retry.Task{Failure: "could not roll back a user's prepared transaction", Hint: retry.SeePostgres}
+	taskLockWaits = retry.Task{Failure: "could not read lock waits", Hint: retry.SeePostgres}
+)

@@ -1,0 +1,21 @@
+package capture
+
+import (
+	"mtm/internal/retry"
+)
+
+// What this package retries until it succeeds.
+var (
+	taskStream = retry.Task{
+		Failure: "capture lost its replication stream",
+		Hint:    "The node commits nothing meanwhile. Check max_wal_senders, pg_hba.conf, and the log of its PostgreSQL.",
+	}
+	taskReplace = retry.Task{
+		Failure: "could not replace the replication slot",
+		Hint:    "A new slot needs the end of all transactions that are open or prepared in this node's PostgreSQL, in any database.",
+	}
+	taskTend = retry.Task{
+		Failure: "could not maintain the replication slot", Slow: true,
+		Hint: "PostgreSQL may keep more WAL meanwhile. Remove the cause; its log may say more.",
+	}
+)

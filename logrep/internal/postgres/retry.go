@@ -1,0 +1,11 @@
+package postgres
+
+import (
+	"mtm/internal/retry"
+	"mtm/logrep/internal/logkey"
+)
+
+// Retrying reports that an attempt at task has failed, and that another will follow.
+func (c Config) Retrying(task retry.Task, err error, attrs ...any) {
+	task.FailedAs(c.Log, Severity(err), logkey.Error, err, attrs...)
+}

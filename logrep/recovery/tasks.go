@@ -1,0 +1,14 @@
+package recovery
+
+import (
+	"mtm/internal/retry"
+)
+
+// What this package retries until it succeeds.
+var (
+	taskConnect = retry.Task{Failure: "recovery lost its connection", Hint: retry.SeePostgres, Slow: true}
+	taskRecover = retry.Task{
+		Failure: "could not recover a transaction that other nodes committed", Slow: true,
+		Hint: "The node serves no client until it succeeds. Remove the cause on a direct connection to its PostgreSQL, or give it a fresh copy with mtmctl reinit.",
+	}
+)
