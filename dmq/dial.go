@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/remote"
 	"mtm/internal/socket"
 )
 
@@ -110,8 +111,8 @@ func (l *link) dial(ctx context.Context) (cc *grpc.ClientConn, closeConn func(),
 		return nil, nil, err
 	}
 	once := &oneConn{conn: conn}
-	cc, err = grpc.NewClient("passthrough:///"+nodeName(l.node),
-		grpc.WithContextDialer(once.dial),
+	cc, err = remote.Dial(nodeName(l.node),
+		grpc.WithContextDialer(once.dial), remote.WithOwnHeartbeats(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // conn is TLS already
 		grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithDisableHealthCheck(), grpc.WithNoProxy(),
 		grpc.WithInitialWindowSize(window), grpc.WithInitialConnWindowSize(2*window),

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/keepalive"
 	protobuf "google.golang.org/protobuf/proto"
 
 	"mtm"
+	"mtm/internal/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -138,7 +138,7 @@ func (q *Queue) start(ctx context.Context, g *errgroup.Group, l *link) {
 }
 
 func (q *Queue) newServer() *grpc.Server {
-	s := grpc.NewServer(
+	s := remote.NewServer(10*time.Second,
 		grpc.Creds(loggedTLS{credentials.NewTLS(q.cfg.ServerTLS), q.cfg.Logger}),
 		grpc.StreamInterceptor(q.cfg.admitStream), grpc.UnaryInterceptor(q.cfg.admitUnary),
 		grpc.MaxRecvMsgSize(maxGRPC), grpc.MaxSendMsgSize(maxGRPC),
@@ -146,8 +146,6 @@ func (q *Queue) newServer() *grpc.Server {
 		grpc.WriteBufferSize(64<<10), grpc.ReadBufferSize(64<<10),
 		grpc.MaxConcurrentStreams(64), grpc.MaxHeaderListSize(16<<10), grpc.ConnectionTimeout(2*connectTimeout),
 		grpc.WaitForHandlers(true),
-		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: 10 * time.Second, Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)
 	mtmpb.RegisterPeerServer(s, &server{q: q})
 	mtmpb.RegisterAheadServer(s, aheadServer{q: q})

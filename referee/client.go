@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -82,7 +83,7 @@ func (c *ClientConfig) dial() (*grpc.ClientConn, error) {
 		_, err := ofCluster(cs, c.Cluster)
 		return err
 	}
-	return grpc.NewClient("passthrough:///"+c.Addr, grpc.WithTransportCredentials(credentials.NewTLS(conf)),
+	return remote.Dial(c.Addr, grpc.WithTransportCredentials(credentials.NewTLS(conf)),
 		grpc.WithDisableServiceConfig(), grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{

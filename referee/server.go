@@ -14,13 +14,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"mtm"
 	"mtm/cert"
 	"mtm/generations"
+	"mtm/internal/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -100,12 +100,10 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 
 // Run answers until ctx ends, or the disk fails.
 func (s *Server) Run(ctx context.Context) error {
-	srv := grpc.NewServer(
+	srv := remote.NewServer(0,
 		grpc.Creds(credentials.NewTLS(s.cfg.TLS)), grpc.MaxRecvMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ConnectionTimeout(5*time.Second), grpc.UnaryInterceptor(s.admit), grpc.WaitForHandlers(true),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
 	mtmpb.RegisterRefereeServer(srv, s)
 	mtmpb.RegisterAdminServer(srv, s)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm/cert"
+	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 )
 
@@ -39,7 +40,7 @@ func Dial(peer string, id int, files cert.Files) (*Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w (the operator's certificate: mtmctl cert issue --name admin)", err)
 	}
-	conn, err := grpc.NewClient("passthrough:///"+peer, grpc.WithTransportCredentials(credentials.NewTLS(tls)),
+	conn, err := remote.Dial(peer, grpc.WithTransportCredentials(credentials.NewTLS(tls)),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
 	if err != nil {
 		return nil, err

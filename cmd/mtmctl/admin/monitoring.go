@@ -10,6 +10,7 @@ import (
 
 	"mtm/cert"
 	"mtm/cmd/mtmctl/overview"
+	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 	"mtm/referee"
 )
@@ -20,7 +21,7 @@ func DialReferee(peer string, files cert.Files) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := grpc.NewClient("passthrough:///"+peer, grpc.WithTransportCredentials(credentials.NewTLS(tls)))
+	conn, err := remote.Dial(peer, grpc.WithTransportCredentials(credentials.NewTLS(tls)))
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/cmd/mtmctl/admin"
+	"mtm/internal/remote"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )
@@ -26,6 +27,7 @@ func AtURL(url string) (Server, error) {
 		return Server{}, logrep.HideConnInfo(err)
 	}
 	cfg.RuntimeParams["application_name"] = "mtmctl uninstall"
+	cfg.DialFunc = remote.DialSocket
 	if cfg.ConnectTimeout == 0 {
 		cfg.ConnectTimeout = connectWait
 	}

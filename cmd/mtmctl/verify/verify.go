@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
+
+	"mtm/internal/remote"
 )
 
 // Source is one node: a name for the result, and how to reach its PostgreSQL, straight or through the gateway.
@@ -143,6 +146,7 @@ func (v *verifier) connect(ctx context.Context, sources []Source) error {
 			return err
 		}
 		cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // no cached plan outlives a change of its table
+		cfg.DialFunc, cfg.ConnectTimeout = remote.DialSocket, cmp.Or(cfg.ConnectTimeout, remote.ConnectWait)
 		cfg.RuntimeParams["application_name"] = "mtmctl verify"
 		cfg.RuntimeParams["client_encoding"] = "UTF8"
 		if v.conns[i], err = pgx.ConnectConfig(ctx, cfg); err != nil {

@@ -125,7 +125,11 @@ func (mgr *Manager) leftOver(ctx context.Context, keep bool) (*addState, error) 
 
 // goOn tries to go on with a copy that was interrupted by why, with the donor's same snapshot, for as long as that is kept.
 func (mgr *Manager) goOn(ctx context.Context, req AddRequest, tell func(AddProgress) error, why error) error {
-	for until := time.Now().Add(copyGrace); time.Now().Before(until); {
+	grace := copyGrace
+	if len(req.Donors) > 1 { // another donor can go on with the tables that are here
+		grace /= 2
+	}
+	for until := time.Now().Add(grace); time.Now().Before(until); {
 		state, err := mgr.loadAdding()
 		if err != nil || state == nil || state.Copy == "" {
 			return errors.Join(why, err)
@@ -137,8 +141,8 @@ func (mgr *Manager) goOn(ctx context.Context, req AddRequest, tell func(AddProgr
 		if why = mgr.copyFrom(ctx, req, state.Donor, state, false, tell); why == nil || !resumable(why) || ctx.Err() != nil {
 			return why
 		}
-		if time.Since(began) > copyGrace { // it went on for a while
-			until = time.Now().Add(copyGrace)
+		if time.Since(began) > grace { // it went on for a while
+			until = time.Now().Add(grace)
 		}
 		select {
 		case <-ctx.Done():

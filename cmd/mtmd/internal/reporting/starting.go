@@ -14,6 +14,7 @@ import (
 
 	"mtm/cert"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 )
 
@@ -53,7 +54,7 @@ func (rep *Reporter) serveStarting(ctx context.Context) error {
 		return err
 	}
 	starting := startingServer{rep: rep}
-	s := grpc.NewServer(grpc.Creds(credentials.NewTLS(tls)), grpc.UnaryInterceptor(starting.admit), grpc.WaitForHandlers(true),
+	s := remote.NewServer(0, grpc.Creds(credentials.NewTLS(tls)), grpc.UnaryInterceptor(starting.admit), grpc.WaitForHandlers(true),
 		grpc.ConnectionTimeout(time.Second), // Stop waits for handshakes
 		grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return errStarting }))
 	mtmpb.RegisterAdminServer(s, starting)

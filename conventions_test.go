@@ -35,3 +35,7 @@ func forbid(t *testing.T, pattern, owner, instead string) {
 func TestRetriedErrorsReachTheStatus(t *testing.T) {
 	forbid(t, `; (retrying|reconnecting)[^"\n]*",`, "internal/retry", "report the failure to a retry.Task, so that operators see it")
 }
+
+func TestCallsBetweenMachinesNoticeSilence(t *testing.T) {
+	forbid(t, `grpc\.(NewClient|Dial|DialContext|NewServer)\(`, "internal/remote", "use package remote, whose connections notice a silent peer")
+}

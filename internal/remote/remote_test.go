@@ -1,0 +1,93 @@
+package remote
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+// cable loses all bytes in both directions once it is cut, and tells neither end.
+type cable struct {
+	net.Conn
+	cut *atomic.Bool
+}
+
+func (c cable) Write(b []byte) (int, error) {
+	if c.cut.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+func (c cable) Read(b []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(b); !c.cut.Load() {
+			return n, err
+		} else if err != nil {
+			<-time.After(time.Hour) // nor does the server's goodbye arrive
+			return 0, err
+		}
+	}
+}
+
+func (c cable) Close() error {
+	if c.cut.Load() {
+		time.AfterFunc(time.Hour, func() { _ = c.Conn.Close() })
+		return nil
+	}
+	return c.Conn.Close()
+}
+
+// The servers of earlier releases differ in that they allow a client one ping in five minutes.
+func TestALongCallLastsUntilThePeerIsSilent(t *testing.T) {
+	for name, policy := range map[string]grpc.ServerOption{
+		"this release": grpc.EmptyServerOption{}, "earlier releases": grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{}),
+	} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { longCall(t, policy) }) })
+	}
+}
+
+func longCall(t *testing.T, policy grpc.ServerOption) {
+	l, served, called := bufconn.Listen(1<<16), make(chan time.Time, 1), make(chan error, 1)
+	server := NewServer(0, policy, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+		<-s.Context().Done()
+		served <- time.Now()
+		return nil
+	}))
+	go func() { _ = server.Serve(l) }()
+	var cut atomic.Bool
+	conn, err := Dial("peer", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			c, err := l.DialContext(ctx)
+			return cable{c, &cut}, err
+		}))
+	require.NoError(t, err)
+	defer func() {
+		_ = conn.Close()
+		server.Stop()
+		<-time.After(3 * time.Hour) // of the fake clock: the cable's timers end
+	}()
+	go func() { called <- conn.Invoke(t.Context(), "/test/Wait", &emptypb.Empty{}, &emptypb.Empty{}) }()
+	select {
+	case err := <-called:
+		require.Fail(t, "a call to a live peer has ended", "%v", err)
+	case <-time.After(time.Hour):
+	}
+	cut.Store(true)
+	began := time.Now()
+	require.Equal(t, codes.Unavailable, status.Code(<-called))
+	require.LessOrEqual(t, time.Since(began), Silence)
+	require.LessOrEqual(t, (<-served).Sub(began), Silence)
+}

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package remote
+
+import "syscall"
+
+func limitUnacknowledged(string, string, syscall.RawConn) error { return nil }
