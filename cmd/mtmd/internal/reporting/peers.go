@@ -12,7 +12,6 @@ import (
 	"mtm"
 	ctl "mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmctl/overview"
-	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
 )
 
@@ -111,17 +110,11 @@ func (rep *Reporter) Exiting(ctx context.Context, why error) {
 		if failure == "" && (s == nil || !s.Connected.Has(n.ID)) {
 			wait = exitWaitShort
 		}
-		told.Go(func() {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait)
-			defer cancel()
+		dial := func() (*ctl.Conn, error) {
 			conn, _, err := rep.dial(n.ID)
-			if err == nil {
-				err = errors.Join(conn.ReportExit(ctx, failure), conn.Close())
-			}
-			if err != nil {
-				rep.cfg.Log.Debug("could not tell a node why mtmd exits", logkey.Node, n.ID, logkey.Error, err)
-			}
-		})
+			return conn, err
+		}
+		told.Go(func() { tellExit(ctx, n.ID, dial, failure, wait, rep.cfg.Log) })
 	}
 	told.Wait()
 }
