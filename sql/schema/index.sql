@@ -90,6 +90,7 @@ DECLARE
     built oid;
 BEGIN
     IF event = 'ddl_command_start' THEN
+        PERFORM set_config('mtm.index_since', xid(pg_snapshot_xmin(pg_current_snapshot()))::text, false);
         PERFORM mtm.guard_index_constants(rel::regclass) FROM current_setting('mtm.index_build') rel WHERE rel <> '-';
         RETURN;
     END IF;
@@ -98,6 +99,7 @@ BEGIN
     LOOP
         UPDATE pg_class SET relname = '_mtm_ready_' || right(relname, 16) WHERE oid = built;
         UPDATE pg_index SET indisvalid = false WHERE indexrelid = built;
+        INSERT INTO pg_description VALUES (built, 'pg_class'::regclass, 0, current_setting('mtm.index_since')); -- see mtm.index_text_is_stale
     END LOOP;
 END $$;
 
@@ -138,7 +140,7 @@ BEGIN
 END $$;
 
 -- This node's part of the replicated transaction: renames an index, and makes it valid or hidden. change is the report's field "index".
--- false: the index is not here as it must be, and nothing was changed; the statement's text then runs instead. No lock that it takes blocks a writer.
+-- false: the index is not here as it must be, and nothing was changed; the statement is then replayed instead. No lock that it takes blocks a writer.
 CREATE OR REPLACE FUNCTION mtm.switch_index(change jsonb) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica SET quote_all_identifiers = off AS $$
 DECLARE
@@ -160,12 +162,57 @@ BEGIN
     IF NOT FOUND THEN
         RAISE EXCEPTION USING ERRCODE = 'MTM00';
     END IF;
+    DELETE FROM pg_description WHERE objoid = to_regclass(new) AND classoid = 'pg_class'::regclass AND NOT hides;
     UPDATE pg_attribute SET attnum = attnum WHERE attrelid = rel AND attnum = -2; -- sessions plan again; mtm.reload_table uses -1
     PERFORM mtm.append_setting('mtm.ddl_effects', mtm.effect(change ->> 'verb', 'index', CASE WHEN hides THEN old ELSE new END));
     RETURN true;
 EXCEPTION WHEN SQLSTATE 'MTM00' OR undefined_table OR duplicate_table THEN
     RETURN false;
 END $$;
+
+-- Whether the text that a hidden index was built from may mean something else by now, or nothing: during a long build others can rename or
+-- shadow what it names. The index's comment is the oldest transaction that was running when the text was read.
+CREATE OR REPLACE FUNCTION mtm.index_text_is_stale(index oid) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    since CONSTANT int := age(obj_description(index, 'pg_class')::xid);
+    used record;
+    stale boolean;
+BEGIN
+    IF since IS NULL OR EXISTS (SELECT FROM (SELECT xmin FROM pg_enum UNION ALL SELECT xmin FROM pg_operator
+            UNION ALL SELECT xmin FROM pg_proc WHERE pronamespace <> 'mtm'::regnamespace
+            UNION ALL SELECT xmin FROM pg_namespace WHERE nspname !~ '^pg_(toast_)?temp_'
+            UNION ALL SELECT a.xmin FROM pg_attribute a JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND (d.refobjid, d.refobjsubid) = (a.attrelid, a.attnum)
+                WHERE d.classid = 'pg_class'::regclass AND d.objid = index) changed (by)
+        WHERE age(by) <= since) THEN
+        RETURN true;
+    END IF;
+    FOR used IN SELECT refclassid::regclass AS class, refobjid AS object FROM pg_depend
+        WHERE classid = 'pg_class'::regclass AND objid = index AND deptype = 'n' AND refobjsubid = 0
+    LOOP
+        EXECUTE format('SELECT age(xmin) <= $1 FROM %s WHERE oid = $2', used.class) INTO stale USING since, used.object;
+        IF stale THEN
+            RETURN true;
+        END IF;
+    END LOOP;
+    RETURN false;
+END $$;
+
+-- Whether the session's role could make an index from mtm.index_statements, which name all that it uses.
+CREATE OR REPLACE FUNCTION mtm.may_name_all_of(index oid) RETURNS boolean LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT NOT EXISTS (SELECT FROM pg_depend d, pg_identify_object(d.refclassid, d.refobjid, 0) o
+        WHERE d.classid = 'pg_class'::regclass AND d.objid = index AND (NOT has_schema_privilege(mtm.client_role(), to_regnamespace(o.schema), 'USAGE')
+            OR d.refclassid = 'pg_proc'::regclass AND NOT has_function_privilege(mtm.client_role(), d.refobjid, 'EXECUTE')))
+$$;
+
+-- Statements that make an index as it is now, for a node that lacks the hidden one. They stand in only for a stale text, because PostgreSQL
+-- does not print every expression so that it reads back the same.
+CREATE OR REPLACE FUNCTION mtm.index_statements(index oid) RETURNS text[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC'
+    SET bytea_output = 'hex' SET extra_float_digits = 3 SET lc_monetary = 'C' SET standard_conforming_strings = on AS $$
+    SELECT pg_get_indexdef(index) || ARRAY(SELECT format('ALTER INDEX %s SET TABLESPACE %I', c.oid::regclass, t.spcname)
+        FROM pg_class c JOIN pg_tablespace t ON t.oid = c.reltablespace WHERE c.oid = index)
+$$;
 
 -- The origin's part, which the gateway runs in place of the announced statement. The arguments are those of mtm.concurrent_table, and the
 -- hidden index's ID. false: the statement cannot be concurrent any more.
@@ -176,12 +223,17 @@ DECLARE
     ready CONSTANT regclass := to_regclass((place ->> 'schema') || '.' || quote_ident('_mtm_ready_' || id));
     change jsonb;
     touched jsonb := '[]';
+    stale boolean := false;
 BEGIN
     IF place IS NULL OR current_setting('mtm.ddl_open', true) IS DISTINCT FROM 'gateway' OR NOT mtm.is_hidden_index('_mtm_ready_' || id) THEN
         RETURN false;
     ELSIF tag = 'DROP INDEX' THEN
         change := jsonb_build_object('verb', 'dropped', 'from', (SELECT relname FROM pg_class WHERE oid = target), 'to', '_mtm_stale_' || id);
     ELSIF ready IS NOT NULL THEN
+        stale := mtm.index_text_is_stale(ready);
+        IF stale AND NOT mtm.may_name_all_of(ready) THEN
+            RETURN false;
+        END IF;
         change := jsonb_build_object('verb', 'created', 'from', '_mtm_ready_' || id,
             'to', CASE written WHEN '' THEN mtm.default_index_name(ready) ELSE (parse_ident(written))[1]::name END);
         touched := jsonb_build_array(jsonb_build_object('class', 'pg_class'::regclass::oid, 'object', ready::oid, 'type', 'index'));
@@ -194,7 +246,8 @@ BEGIN
     END IF;
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, current_setting('mtm.ddl_since')::bigint, tag),
-        'runs_code', tag = 'CREATE INDEX', 'index', change)::text);
+        'runs_code', tag = 'CREATE INDEX', 'index', change,
+        'instead', CASE WHEN stale THEN mtm.index_statements(ready) END)::text);
     PERFORM set_config('mtm.ddl_tag', '', true); -- mtm.report_ddl has nothing to add
     RETURN true;
 END $$;
@@ -228,4 +281,5 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.hidden_indexes, mtm.may_index, mtm.is_loose_index, mtm.guard_index_constants, mtm.on_index_build,
-    mtm.default_index_name, mtm.switch_index, mtm.refuse_hidden_copy, mtm.disable_hidden_index FROM public;
+    mtm.default_index_name, mtm.index_text_is_stale, mtm.may_name_all_of, mtm.index_statements,
+    mtm.switch_index, mtm.refuse_hidden_copy, mtm.disable_hidden_index FROM public;
