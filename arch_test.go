@@ -81,7 +81,7 @@ var levels = map[string]int{
 	"cmd/mtmd/internal/statuspage": 0, "cmd/mtmd/internal/threads": 0, "cmd/mtmd/internal/ahead": 0,
 
 	"cmd/mtmd/internal/engine": 1, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
-	"cmd/mtmd/internal/settings": 1, "cmd/mtmd/internal/sessionview": 1, "cmd/mtmd/internal/program": 1,
+	"cmd/mtmd/internal/settings": 1, "cmd/mtmd/internal/sessionview": 1, "cmd/mtmd/internal/program": 1, "cmd/mtmd/internal/room": 1,
 	"cmd/mtmd/internal/indexbuild": 2, "cmd/mtmd/internal/notifyrelay": 2, "cmd/mtmd/internal/reporting": 2, "cmd/mtmd/internal/routing": 2,
 	"cmd/mtmd/internal/lockwatch": 2, "cmd/mtmd/internal/drain": 2, "cmd/mtmd/internal/reserve": 2,
 	"cmd/mtmd/internal/repair": 2, "cmd/mtmd/internal/analyze": 2, "cmd/mtmd/internal/quorum": 2,

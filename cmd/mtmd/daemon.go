@@ -32,6 +32,7 @@ import (
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
+	"mtm/cmd/mtmd/internal/room"
 	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/seqalloc"
 	"mtm/cmd/mtmd/internal/settings"
@@ -48,6 +49,7 @@ type daemon struct {
 	log      *slog.Logger
 	metrics  *metrics.Metrics
 	journal  *journal.Journal
+	room     *room.Guard
 	events   *events.Log
 	store    *store.Store
 	reinit   *reinit.Supervisor
@@ -213,7 +215,7 @@ func (d *daemon) newQueue(cluster *store.Cluster, sink dmq.Sink) (*dmq.Queue, er
 	}
 	cfg := dmq.Config{
 		Node: d.cfg.NodeID, Cluster: d.cfg.Cluster, Listener: l, Peers: map[mtm.NodeID]string{}, ServerTLS: server,
-		ClientTLS: client, Sink: sink, Direct: true, Spills: d.journal.Spills(), Marks: last, Register: d.register, Logger: d.log,
+		ClientTLS: client, Sink: sink, Direct: true, Spills: d.room, Marks: last, Register: d.register, Logger: d.log,
 		HeartbeatInterval: d.cfg.HeartbeatSend, RecvTimeout: d.cfg.HeartbeatRecv, Waits: cluster == nil, Ahead: d.ahead.Transport(),
 	}
 	if cluster != nil {

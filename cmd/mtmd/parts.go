@@ -35,6 +35,7 @@ import (
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
 	"mtm/cmd/mtmd/internal/reserve"
+	"mtm/cmd/mtmd/internal/room"
 	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/seqalloc"
 	"mtm/cmd/mtmd/internal/sessionview"
@@ -58,12 +59,14 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Retention: journal.Retention{Size: cfg.RetentionSize, Age: cfg.RetentionTime}, Logger: log, Before: before, Synced: synced,
 	})
 	if err != nil {
+		reporting.TellFailedStart(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir}, cfg.Peers, cfg.CertFiles(), err, log)
 		return nil, err
 	}
 	history := events.Open(cfg.DataDir, cfg.NodeID, log)
 	log = retries.Logger(history.Logger())
 	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
+	d.room = room.New(j.Spills(), cfg.DataDir, log)
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
 	incidents := repair.OpenIncidents(cfg.DataDir, log)
 	d.engine = engine.New(engine.Config{
@@ -107,7 +110,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, incidents.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, incidents.Problems},
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
@@ -181,6 +184,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	for _, run := range slices.Concat(
 		member.Parts(),
 		d.members.Parts(),
+		[]func(context.Context) error{func(ctx context.Context) error { return d.room.Run(ctx, member.StayAway) }},
 		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,

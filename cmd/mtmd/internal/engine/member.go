@@ -140,16 +140,13 @@ func (m *Member) failIfOlder(ctx context.Context) error {
 }
 
 // Suspend takes the node out of the cluster until Resume.
-func (m *Member) Suspend(why error) {
-	m.referee.pause(true)
-	m.absence.set(m.Queue, &m.absence.postgres, why)
-}
+func (m *Member) Suspend(why error) { m.setUnable(&m.absence.postgres, why) }
 
 // Resume undoes Suspend.
-func (m *Member) Resume() {
-	m.referee.pause(false)
-	m.absence.set(m.Queue, &m.absence.postgres, nil)
-}
+func (m *Member) Resume() { m.setUnable(&m.absence.postgres, nil) }
+
+// StayAway takes the node out of the cluster because of its disk, until it is called with nil.
+func (m *Member) StayAway(why error) { m.setUnable(&m.absence.disk, why) }
 
 // Stuck says why the node cannot commit although PostgreSQL answers; nil: it can.
 func (m *Member) Stuck() error { return m.holds.stuck() }

@@ -39,8 +39,8 @@ func (e *Engine) StepIn(incarnation uint64) {
 
 // absence is why a node's links are closed. They open when no reason is left.
 type absence struct {
-	mu                sync.Mutex
-	postgres, drained error
+	mu                      sync.Mutex
+	postgres, disk, drained error
 }
 
 func (a *absence) set(q *dmq.Queue, reason *error, why error) {
@@ -48,7 +48,17 @@ func (a *absence) set(q *dmq.Queue, reason *error, why error) {
 	defer a.mu.Unlock()
 	if *reason = why; why != nil {
 		q.Suspend(why)
-	} else if a.postgres == nil && a.drained == nil {
+	} else if a.postgres == nil && a.disk == nil && a.drained == nil {
 		q.Resume()
 	}
+}
+
+// setUnable is set for a reason that also keeps the node from continuing alone, under the referee's grant.
+func (m *Member) setUnable(reason *error, why error) {
+	a := &m.absence
+	a.mu.Lock()
+	*reason = why
+	m.referee.pause(a.postgres != nil || a.disk != nil)
+	a.mu.Unlock()
+	a.set(m.Queue, reason, why)
 }
