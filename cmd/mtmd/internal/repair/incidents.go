@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"mtm"
 	"mtm/cmd/mtmctl/overview"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/logkey"
@@ -30,6 +32,7 @@ type record struct {
 	Cleared uint64    `json:"cleared"`
 	Last    string    `json:"last"`
 	At      time.Time `json:"at"`
+	Through mtm.LSN   `json:"through,omitempty"` // where the last transaction ends that was reported or muted
 }
 
 // Incidents is the node's durable count of incidents, and of those that an operator has cleared. It is safe for concurrent use.
@@ -64,6 +67,23 @@ func (in *Incidents) Record(text string) {
 	in.now.Store(&r)
 	if err := in.save(r); err != nil {
 		in.log.Warn("could not store an incident: its warning will end when mtmd stops", logkey.Error, err)
+	}
+}
+
+// Once implements logrep.Config.ReportOnce. The position of a muted incident is stored with the next change, such as its clearing.
+func (in *Incidents) Once(end mtm.LSN, report func()) {
+	before := *in.now.Load()
+	if end <= before.Through {
+		return
+	}
+	report()
+	in.writing.Lock()
+	defer in.writing.Unlock()
+	r := *in.now.Load()
+	r.Through = end
+	in.now.Store(&r)
+	if r.Total > before.Total {
+		_ = in.save(r) // Record has logged why it cannot; the incident may then be reported again
 	}
 }
 
@@ -111,6 +131,19 @@ func (in *Incidents) clear(upTo uint64) (record, error) {
 	in.now.Store(&r)
 	in.log.Info("incidents cleared", events.Key, overview.EventRepair, "count", count)
 	return r, nil
+}
+
+// forget clears all incidents, and their position: the node may get another server, whose WAL is shorter.
+func (in *Incidents) forget() error {
+	if r, err := in.clear(math.MaxUint64); err != nil || r.Through == 0 {
+		return err
+	}
+	in.writing.Lock()
+	defer in.writing.Unlock()
+	r := *in.now.Load()
+	r.Through = 0
+	in.now.Store(&r)
+	return in.save(r)
 }
 
 // save replaces the file, so that a crash leaves the old or the new record.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math"
 	"sync"
 	"time"
 
@@ -151,8 +150,7 @@ func (svc *Service) whileBothOnline(ctx context.Context, source mtm.NodeID) (_ c
 
 // ForgetIncidents is for a node that belongs to no cluster: its earlier incidents say nothing about the data that it will get.
 func (svc *Service) ForgetIncidents() error {
-	_, err := svc.cfg.Incidents.clear(math.MaxUint64)
-	return err
+	return svc.cfg.Incidents.forget()
 }
 
 // GetIncidents implements the service Repair.
