@@ -73,6 +73,7 @@ var levels = map[string]int{
 	"logrep/pgoutput": 0, "logrep/conninfo": 0, "logrep/internal/await": 0, "logrep/internal/logkey": 0,
 	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
 	"logrep/internal/slots": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
+	"logrep/internal/wal": 4, "logrep/internal/rowkeys": 5,
 	"logrep/capture": 6, "logrep/apply": 6, "logrep/recovery": 6, "logrep/rowsync": 6,
 	"logrep": 7, "logrep/initcopy": 8, "logrep/internal/pgtest": 8,
 
@@ -80,12 +81,12 @@ var levels = map[string]int{
 	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/events": 0, "cmd/mtmd/internal/store": 0,
 	"cmd/mtmd/internal/statuspage": 0, "cmd/mtmd/internal/threads": 0, "cmd/mtmd/internal/ahead": 0,
 
-	"cmd/mtmd/internal/engine": 1, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
+	"cmd/mtmd/internal/byhand": 1, "cmd/mtmd/internal/engine": 2, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
 	"cmd/mtmd/internal/settings": 1, "cmd/mtmd/internal/sessionview": 1, "cmd/mtmd/internal/program": 1, "cmd/mtmd/internal/room": 1,
-	"cmd/mtmd/internal/indexbuild": 2, "cmd/mtmd/internal/notifyrelay": 2, "cmd/mtmd/internal/reporting": 2, "cmd/mtmd/internal/routing": 2,
-	"cmd/mtmd/internal/lockwatch": 2, "cmd/mtmd/internal/drain": 2, "cmd/mtmd/internal/reserve": 2,
-	"cmd/mtmd/internal/repair": 2, "cmd/mtmd/internal/analyze": 2, "cmd/mtmd/internal/quorum": 2,
-	"cmd/mtmd/internal/admin": 3, "cmd/mtmd/internal/removal": 3, "cmd/mtmd/internal/reinit": 3, "cmd/mtmd": 4, "cmd/mtmd/mtm-referee": 4,
+	"cmd/mtmd/internal/indexbuild": 3, "cmd/mtmd/internal/notifyrelay": 3, "cmd/mtmd/internal/reporting": 3, "cmd/mtmd/internal/routing": 3,
+	"cmd/mtmd/internal/lockwatch": 3, "cmd/mtmd/internal/drain": 3, "cmd/mtmd/internal/reserve": 3,
+	"cmd/mtmd/internal/repair": 3, "cmd/mtmd/internal/analyze": 3, "cmd/mtmd/internal/quorum": 3,
+	"cmd/mtmd/internal/admin": 4, "cmd/mtmd/internal/removal": 4, "cmd/mtmd/internal/reinit": 4, "cmd/mtmd": 5, "cmd/mtmd/mtm-referee": 5,
 }
 
 func TestPartsImportOnlyLowerLevels(t *testing.T) {

@@ -54,6 +54,17 @@ type Config struct {
 	// not block. It may be nil, or return nil.
 	Follow func(spill string) mtm.Follower
 
+	// Ended is told of each COMMIT PREPARED and ROLLBACK PREPARED of mtm's names since Capture first connected, perhaps more than once.
+	// It must not block, and may be nil.
+	Ended func(mtm.Ended)
+
+	// Missing is told that Finisher was to commit gid and found it not prepared, when the WAL ended at lsn. It must not block, and may be nil.
+	Missing func(gid mtm.GID, lsn mtm.LSN)
+
+	// ReportOnce calls report, unless the incident of the transaction that ends at lsn was reported before, even by an earlier process.
+	// nil: none was.
+	ReportOnce func(lsn mtm.LSN, report func())
+
 	// Ending is called before a connection is closed, and may wait a little, so that not all end at once; nil: nothing is.
 	Ending func()
 }
@@ -83,6 +94,9 @@ func (c Config) inner() postgres.Config {
 		AbortSession:    c.AbortSession,
 		SlotLost:        c.SlotLost,
 		Follow:          c.Follow,
+		Ended:           c.Ended,
+		Missing:         c.Missing,
+		ReportOnce:      c.ReportOnce,
 		Ending:          c.Ending,
 	}
 }

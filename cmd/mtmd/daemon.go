@@ -45,31 +45,32 @@ import (
 
 // daemon is one mtmd. It first waits to be made a node (init-cluster or add-node), and then is a member of its cluster.
 type daemon struct {
-	cfg      config.Config
-	log      *slog.Logger
-	metrics  *metrics.Metrics
-	journal  *journal.Journal
-	room     *room.Guard
-	events   *events.Log
-	store    *store.Store
-	reinit   *reinit.Supervisor
-	pg       *localpg.Server
-	engine   *engine.Engine
-	locks    *lockwatch.Watcher
-	monitor  *pgmonitor.Monitor
-	members  *membership.Manager
-	relay    notifyrelay.Relay
-	blocks   *seqalloc.Blocks
-	quorum   *quorum.Service
-	reserve  *reserve.Service
-	ahead    *ahead.Service
-	indexes  *indexbuild.Service
-	repair   *repair.Service
-	reporter *reporting.Reporter
-	admin    *admin.Service
-	settings *settings.Cluster
-	router   *routing.Router
-	drain    *drain.Service
+	cfg       config.Config
+	log       *slog.Logger
+	metrics   *metrics.Metrics
+	journal   *journal.Journal
+	room      *room.Guard
+	events    *events.Log
+	store     *store.Store
+	reinit    *reinit.Supervisor
+	pg        *localpg.Server
+	engine    *engine.Engine
+	locks     *lockwatch.Watcher
+	monitor   *pgmonitor.Monitor
+	members   *membership.Manager
+	relay     notifyrelay.Relay
+	blocks    *seqalloc.Blocks
+	quorum    *quorum.Service
+	reserve   *reserve.Service
+	ahead     *ahead.Service
+	indexes   *indexbuild.Service
+	incidents *repair.Incidents
+	repair    *repair.Service
+	reporter  *reporting.Reporter
+	admin     *admin.Service
+	settings  *settings.Cluster
+	router    *routing.Router
+	drain     *drain.Service
 
 	gateway *gateway.Server // set by serve
 	tokens  *tokens

@@ -68,11 +68,11 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
 	d.room = room.New(j.Spills(), cfg.DataDir, log)
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
-	incidents := repair.OpenIncidents(cfg.DataDir, log)
+	d.incidents = repair.OpenIncidents(cfg.DataDir, log)
 	d.engine = engine.New(engine.Config{
 		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
-		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: incidents.Record, Log: log,
+		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
 	})
 	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log})
@@ -105,12 +105,12 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: d.members.Dial, Reserve: d.engine.Reserve, Log: log})
 	d.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log})
-	d.repair = repair.New(repair.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Logrep: d.logrepConfig, Incidents: incidents, Log: log})
+	d.repair = repair.New(repair.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Logrep: d.logrepConfig, Incidents: d.incidents, Log: log})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, incidents.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems},
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
@@ -184,11 +184,14 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	for _, run := range slices.Concat(
 		member.Parts(),
 		d.members.Parts(),
-		[]func(context.Context) error{func(ctx context.Context) error { return d.room.Run(ctx, member.StayAway) }},
+		[]func(context.Context) error{
+			func(ctx context.Context) error { return d.room.Run(ctx, member.StayAway) },
+			func(ctx context.Context) error { return restored.ConfirmPresumed(ctx, d.admin.OutcomeElsewhere) },
+		},
 		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
-			Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
+			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
 		[]func(context.Context) error{marks.Run, d.locks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.reserve.Run, d.indexes.Run, d.admin.Run, d.settings.Run, d.router.Run},
 	) {
@@ -209,7 +212,7 @@ func (d *daemon) logrepConfig() logrep.Config {
 	return logrep.Config{
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
 		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Genuine: d.tokens.genuine, Ending: d.pg.End,
-		Revival: &d.revival, Follow: d.ahead.Send,
+		Revival: &d.revival, Follow: d.ahead.Send, ReportOnce: d.incidents.Once,
 	}
 }
 

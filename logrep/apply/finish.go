@@ -30,9 +30,10 @@ type Finisher struct {
 }
 
 type finishJob struct {
-	gid    mtm.GID
-	commit bool
-	tries  int
+	gid     mtm.GID
+	commit  bool
+	tries   int
+	missing bool // it was to be committed, and was not prepared
 }
 
 func (j finishJob) sql() string {
@@ -53,7 +54,7 @@ func NewFinisher(cfg postgres.Config, sink FinishSink) *Finisher {
 }
 
 // Finish commits or rolls back what is prepared under gid, however long it takes; Finished tells when it is done. A gid
-// that PostgreSQL does not know counts as done.
+// that PostgreSQL does not know counts as done; see Config.Missing.
 func (f *Finisher) Finish(gid mtm.GID, commit bool) { f.put(finishJob{gid: gid, commit: commit}) }
 
 func (f *Finisher) put(jobs ...finishJob) {
@@ -222,10 +223,11 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 			w.put(append(batch[i:], after...)...)
 			return err
 		}
+		job.missing = err != nil && job.commit && w.cfg.Missing != nil
 		switch {
 		case err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)):
 			w.again(ctx, job, err)
-		case w.cfg.Catalog.IsAnnouncing(job.gid):
+		case job.missing || w.cfg.Catalog.IsAnnouncing(job.gid):
 			after = append(after, job)
 		default:
 			w.done(job)

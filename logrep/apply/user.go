@@ -17,9 +17,23 @@ func (w *finishWorker) landing(job finishJob) bool {
 	return !job.commit && job.gid.Origin == w.cfg.Node && job.tries < 4
 }
 
-// afterEnd does what the end of job asks for, if it concerns a user's transaction.
+// afterEnd does what the end of job asks for, if it was missing or concerns a user's transaction.
 func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 	conn := w.s.Conn
+	if job.missing {
+		rows, err := postgres.Query(ctx, conn, "SELECT pg_catalog.pg_current_wal_flush_lsn()")
+		if err != nil {
+			return err
+		}
+		lsn, err := postgres.ParseLSN(rows[0][0])
+		if err != nil {
+			return err
+		}
+		w.cfg.Missing(job.gid, lsn)
+	}
+	if !w.cfg.Catalog.IsAnnouncing(job.gid) {
+		return nil
+	}
 	if !job.commit {
 		name := job.gid.UserName()
 		rows, err := postgres.Query(ctx, conn, "SELECT 1 FROM mtm.prepared WHERE gid = $1", name)

@@ -61,6 +61,7 @@ type Capture struct {
 	slot      string                   // the one to read, see Renew
 	from      mtm.LSN                  // where a new one begins; 0: it is not new
 	quiet     time.Time                // no incident is told before
+	ending    mtm.LSN                  // where the transaction ends whose last message is being handled; only the reader touches it
 	began     mtm.LSN                  // where WAL ended as this life began; only the reader touches it
 	health    slotHealth               // of slot
 	muted     int                      // how many were not

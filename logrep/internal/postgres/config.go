@@ -44,6 +44,9 @@ type Config struct {
 	AbortSession    func(pid uint32, cause *mtm.Error) bool
 	SlotLost        func(cause error)
 	Follow          func(spill string) mtm.Follower
+	Ended           func(mtm.Ended)
+	Missing         func(gid mtm.GID, lsn mtm.LSN)
+	ReportOnce      func(lsn mtm.LSN, report func())
 	Ending          func()
 }
 

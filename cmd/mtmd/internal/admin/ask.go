@@ -28,11 +28,16 @@ func (svc *Service) outcome(ctx context.Context, gid mtm.GID) (string, error) {
 	if err != nil || known != "" {
 		return known, err
 	}
+	return svc.OutcomeElsewhere(ctx, gid), nil
+}
+
+// OutcomeElsewhere is what the other nodes in reach know of a transaction; "": nothing.
+func (svc *Service) OutcomeElsewhere(ctx context.Context, gid mtm.GID) (known string) {
 	r, err := svc.cfg.Members.Roster()
 	if err != nil {
-		return "", nil
+		return ""
 	}
-	ctx, cancel = context.WithTimeout(ctx, peerWait)
+	ctx, cancel := context.WithTimeout(ctx, peerWait)
 	defer cancel()
 	others := r.Others().IDs()
 	said := make(chan string, len(others))
@@ -50,7 +55,7 @@ func (svc *Service) outcome(ctx context.Context, gid mtm.GID) (string, error) {
 			}
 		}
 	}
-	return known, nil
+	return known
 }
 
 // outcomeRequest is what the methods outcome and outcome_here are told, and outcomeReport what they answer.

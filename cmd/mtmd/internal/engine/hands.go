@@ -7,10 +7,8 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
-	"mtm/cmd/mtmd/internal/events"
+	"mtm/cmd/mtmd/internal/byhand"
 	"mtm/cmd/mtmd/internal/logkey"
-	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
@@ -32,9 +30,8 @@ type sink struct {
 	peerDown func()
 	features func(mtm.NodeID) proto.Features
 	finishes *finishes
-	metrics  *metrics.Metrics
+	ledger   *byhand.Ledger
 	incident func(text string)
-	log      *slog.Logger
 }
 
 var (
@@ -45,6 +42,9 @@ var (
 
 func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
 	s.serial.captured(gid, p)
+	if !p.Has(mtm.PayloadEmpty) {
+		s.ledger.Captured(gid)
+	}
 	s.mail.post(coordinator.Captured{GID: gid, LSN: lsn, Payload: p})
 }
 
@@ -56,11 +56,7 @@ func (s *sink) Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error) {
 	}
 }
 
-func (s *sink) Incident(text string) {
-	s.metrics.Incident.Inc()
-	s.log.Error("incident: unreplicated write bypassed the gateway", events.Key, overview.EventIncident, "what", text)
-	s.incident(text)
-}
+func (s *sink) Incident(text string) { s.incident(text) }
 
 func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {
 	if err != nil {
@@ -141,6 +137,7 @@ type actor struct {
 	locks     *lockClient
 	gateway   *gateway.Server
 	journal   *journal.Journal
+	ledger    *byhand.Ledger
 	streams   *journal.Streamer
 	referee   *judge
 	renew     *renewer
@@ -180,10 +177,12 @@ func (a *actor) act(action coordinator.Action) {
 	case coordinator.CancelApply:
 		a.applier.Cancel(x.GID)
 	case coordinator.Finish:
+		a.ledger.Ordered(x.GID, x.Commit)
 		a.finishes.finish(x)
 	case coordinator.FinishGroup:
 		parts := make([]coordinator.Finish, len(x.Parts))
 		for i, gid := range x.Parts {
+			a.ledger.Ordered(gid, true)
 			parts[i] = coordinator.Finish{GID: gid, Commit: true}
 		}
 		a.finishes.finish(parts...)
@@ -208,6 +207,7 @@ func (a *actor) act(action coordinator.Action) {
 		}
 	case coordinator.ApplyRecovered:
 		a.warm() // soon this node applies what the others commit
+		a.ledger.Recovers(x.GID)
 		a.recoverer.Apply(x.GID, x.At, x.Payload)
 	case coordinator.StreamJournal:
 		a.streams.Stream(x)

@@ -45,7 +45,7 @@ type Member struct {
 // Attach connects the state machine to its drivers. The caller runs the Parts of the result.
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.logrep, e.cfg.Log
-	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, metrics: e.cfg.Metrics, incident: e.cfg.Incident, log: log}
+	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident}
 	queue, err := links.NewQueue(sink)
 	if err != nil {
 		return nil, err
@@ -55,6 +55,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	var renew *renewer
 	sink.serial, lr.Certify = e.gate.serial, e.gate.serial.arrive
 	e.gate.serial.inherit(r.prepared)
+	lr.Ended, lr.Missing = r.ledger.Ended, r.ledger.Missing
 	lr.AbortSession = sink.abortSession
 	lr.SlotLost = func(cause error) { renew.slotLost(cause, links.Gateway.EndAll) }
 	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
@@ -73,7 +74,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
 	acts := &actor{
 		capture: m.Capture, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
-		journal: e.cfg.Journal, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
+		journal: e.cfg.Journal, ledger: r.ledger, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
 		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }),
 	}
 	send := func(m mtm.Message) {
@@ -99,6 +100,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	m.parts = []func(context.Context) error{
 		loop.Run, queue.Run, m.Capture.Run, m.Capture.TendSlot, m.applier.Run, m.Finisher.Run, recoverer.Run, sink.streams.Run,
 		m.referee.run, fates.run, e.cancelOverdue, renew.run, m.failIfOlder,
+		func(ctx context.Context) error { return r.ledger.Run(ctx, m.Capture.Decoded) },
 	}
 	if links.Upgrade != nil {
 		m.parts = append(m.parts, func(ctx context.Context) error { return e.upgrading.run(ctx, links.Upgrade) })

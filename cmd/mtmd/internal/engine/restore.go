@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/cmd/mtmd/internal/byhand"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/coordinator"
 	"mtm/logrep"
@@ -27,6 +28,9 @@ type Restored struct {
 	node     *coordinator.Node
 	prepared []mtm.GID // what PostgreSQL holds
 	logrep   logrep.Config
+	ledger   *byhand.Ledger
+	users    *byhand.Users
+	presumed []mtm.GID // taken for committed, without a record of that
 }
 
 // Restore rebuilds the state machine from the journal and from what PostgreSQL holds.
@@ -58,8 +62,13 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 			committed = append(committed, o.GID)
 		}
 	}
+	r := &Restored{node: node, prepared: estate.Prepared, logrep: from.Logrep}
+	held, err := e.checkEnds(ctx, r)
+	if err != nil {
+		return nil, err
+	}
 	node.Step(coordinator.Tick{Now: e.gate.lease.clock.now()}) // what an earlier life promised counts from here
-	node.Start(estate.Prepared, committed...)
+	node.Start(held, committed...)
 	paused, err := e.holds()
 	if err != nil {
 		return nil, err
@@ -68,5 +77,5 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 	if err := e.cfg.Journal.SweepSpills(node.Spills()); err != nil {
 		return nil, err
 	}
-	return &Restored{node: node, prepared: estate.Prepared, logrep: from.Logrep}, nil
+	return r, nil
 }

@@ -39,9 +39,9 @@ func (a *advisor) warnings() []string {
 }
 
 // run watches until ctx ends. A look that fails changes nothing: other parts report a PostgreSQL that is away.
-func (a *advisor) run(ctx context.Context, mon *Monitor) error {
+func (a *advisor) run(ctx context.Context, mon *Monitor, check func(context.Context, *pgx.Conn) error) error {
 	for {
-		err := a.watch(ctx, mon)
+		err := a.watch(ctx, mon, check)
 		if !passes(err) {
 			taskAdvise.Failed(mon.cfg.Log, err)
 		}
@@ -59,7 +59,7 @@ func passes(err error) bool {
 	return pg != nil && pg.Code == "55P03" || pgconn.Timeout(err) || errors.Is(err, context.Canceled)
 }
 
-func (a *advisor) watch(ctx context.Context, mon *Monitor) error {
+func (a *advisor) watch(ctx context.Context, mon *Monitor, check func(context.Context, *pgx.Conn) error) error {
 	conn, err := mon.cfg.Connect(ctx, "mtm_advisor")
 	if err != nil {
 		return err
@@ -71,6 +71,9 @@ func (a *advisor) watch(ctx context.Context, mon *Monitor) error {
 			return err
 		}
 		a.note(found, mon.cfg.Log)
+		if err := check(ctx, conn); err != nil {
+			return err
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

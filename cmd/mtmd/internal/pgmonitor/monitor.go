@@ -56,11 +56,12 @@ func (mon *Monitor) Verify(ctx context.Context, cluster *store.Cluster) (Facts, 
 // Hooks is how the Monitor acts on the node.
 type Hooks struct {
 	Capture     *logrep.Capture
-	Stuck       func() error     // why the node cannot commit although PostgreSQL answers
-	Suspend     func(error)      // PostgreSQL is unavailable
-	Resume      func()           // it is back
-	Reconnected func()           // the monitor's session broke, so others may have
-	AbortAll    func(*mtm.Error) // aborts the transactions of all clients
+	Stuck       func() error                           // why the node cannot commit although PostgreSQL answers
+	Suspend     func(error)                            // PostgreSQL is unavailable
+	Resume      func()                                 // it is back
+	Reconnected func()                                 // the monitor's session broke, so others may have
+	Check       func(context.Context, *pgx.Conn) error // is run every few seconds, with a lock timeout
+	AbortAll    func(*mtm.Error)                       // aborts the transactions of all clients
 }
 
 // Parts must all run while the node is a member. They fail if PostgreSQL was replaced by an older copy.
@@ -88,7 +89,7 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 		},
 		late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
 	}
-	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advisor.run(ctx, mon) }}
+	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advisor.run(ctx, mon, h.Check) }}
 }
 
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.
