@@ -30,7 +30,7 @@ const (
 		pg_read_binary_file('pg_wal/' || pg_walfile_name($1 + 1), $2::int8, least(flushed - $1, $3::int8)::int8) END FROM pg_current_wal_flush_lsn() flushed`
 )
 
-// Reader follows the transactions of one database through the log. One goroutine may use it. After an error it is of no more use.
+// Reader follows the transactions of one database through the log. One goroutine at a time may use it. After an error it is of no more use.
 type Reader struct {
 	conn     *pgconn.PgConn
 	progress func()
@@ -84,27 +84,36 @@ func (r *Reader) Behind(lsn mtm.LSN) bool {
 
 // CatchUp reads at least up to lsn, which must be flushed. It may read further.
 func (r *Reader) CatchUp(ctx context.Context, lsn mtm.LSN) error {
+	return r.catchUp(ctx, r.conn, lsn, r.progress)
+}
+
+// CatchUpOn is CatchUp on another session that has passed Prepare, and reports no progress. Losing that session does not harm the reader.
+func (r *Reader) CatchUpOn(ctx context.Context, conn *pgconn.PgConn, lsn mtm.LSN) error {
+	return r.catchUp(ctx, conn, lsn, func() {})
+}
+
+func (r *Reader) catchUp(ctx context.Context, conn *pgconn.PgConn, lsn mtm.LSN, progress func()) error {
 	for r.decoder.at < lsn {
 		from := r.decoder.at
-		if err := r.fetch(ctx); err != nil {
+		if err := r.fetch(ctx, conn); err != nil {
 			return fmt.Errorf("read the write-ahead log at %v: %w", from, err)
 		}
 		if r.decoder.at == from {
 			return fmt.Errorf("read the write-ahead log at %v: it ends before %v", from, lsn)
 		}
-		r.progress()
+		progress()
 	}
 	return nil
 }
 
 // fetch reads one piece, which ends at the flush position or at a multiple of fetchBytes. No segment is smaller than that.
-func (r *Reader) fetch(ctx context.Context) error {
+func (r *Reader) fetch(ctx context.Context, conn *pgconn.PgConn) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	at, inBinary := uint64(r.decoder.at), []int16{1}
 	number := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 	params := [][]byte{number(at), number(at % uint64(r.decoder.segmentSize)), number(fetchBytes - at%fetchBytes)}
-	result := r.conn.ExecPrepared(ctx, fetchStatement, params, inBinary, inBinary)
+	result := conn.ExecPrepared(ctx, fetchStatement, params, inBinary, inBinary)
 	var malformed error
 	if result.NextRow() {
 		malformed = r.decoder.feed(result.Values()[0], r.tracker.add)

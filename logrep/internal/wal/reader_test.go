@@ -3,6 +3,7 @@ package wal_test
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -163,11 +164,23 @@ func TestCatalogWritesAndExclusiveLocks(t *testing.T) {
 	l := newLab(t)
 	txn := l.read(l.begin(l.session(), "SAVEPOINT s; CREATE TABLE u (); ROLLBACK TO s; LOCK TABLE t; UPDATE pg_am SET amname = amname WHERE amname = 'gin'"))
 	require.Equal(t, []uint32{l.number(l.conn, "SELECT 't'::regclass::oid")}, txn.Exclusive())
-	writes := txn.CatalogWrites()
-	require.Len(t, writes, 2)
+	writes, whole := txn.CatalogLog()
+	require.True(t, whole)
+	require.Len(t, writes, 1)
 	require.Equal(t, l.number(l.conn, "SELECT pg_relation_filenode('pg_am')"), writes[0].File.Node)
-	require.Equal(t, []bool{true, false}, []bool{writes[0].Deleted, writes[1].Deleted})
-	l.run(l.conn, "SELECT 1 / count(*) FROM pg_am WHERE amname = 'gin' AND ctid = '"+writes[0].TID.String()+"'")
+	require.Equal(t, wal.Updated, writes[0].Op)
+	l.run(l.conn, "SELECT 1 / count(*) FROM pg_am WHERE amname = 'gin' AND ctid = '"+writes[0].Old.String()+"'")
+}
+
+func TestMarksOfEveryLengthAreRead(t *testing.T) {
+	l := newLab(t)
+	l.run(l.conn, "CREATE TABLE said (id uuid DEFAULT gen_random_uuid(), prefix text, content text); CHECKPOINT")
+	txn := l.read(l.begin(l.session(), "INSERT INTO said (prefix, content) SELECT p, repeat('x', n) FROM generate_series(1, 900) n, unnest('{mtm.mark,mtm.ddl}'::text[]) p ORDER BY n"))
+	marks, _ := txn.CatalogLog()
+	require.Len(t, marks, 900)
+	for i, m := range marks {
+		require.Equal(t, strings.Repeat("x", i+1), m.Mark)
+	}
 }
 
 // The id follows lists of subtransactions, files, statistics and invalidations.

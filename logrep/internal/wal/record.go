@@ -40,6 +40,7 @@ type manager uint8
 const (
 	managerXLOG      manager = 0
 	managerXact      manager = 1
+	managerStorage   manager = 2
 	managerMultiXact manager = 6
 	managerStandby   manager = 8
 	managerHeap2     manager = 9
@@ -54,6 +55,7 @@ type record struct {
 	manager    manager
 	info       uint8  // the manager's four bits
 	pages      []page // the referenced pages of main forks, in the order of their ids
+	blockData  []byte // the data of the last block reference, without its page image; nil if it was cut off
 	data       []byte // the main data; cut short if the record is over keptBytes
 }
 
@@ -121,10 +123,10 @@ func (c *cursor) count(size int) int {
 // parse fills r from b, the first bytes of a record of total bytes.
 func (r *record) parse(b []byte, total int) error {
 	r.xid, r.info, r.manager = order.Uint32(b[offsetXID:]), b[offsetInfo]&0xf0, manager(b[offsetManager])
-	r.top, r.pages, r.data = 0, r.pages[:0], nil
+	r.top, r.pages, r.blockData, r.data = 0, r.pages[:0], nil, nil
 	c := cursor{b: b[recordHeader:]}
 	var file File
-	blockData, mainData := 0, 0
+	blockData, lastData, mainData := 0, 0, 0
 	for !c.short && mainData == 0 && len(b)-len(c.b)+blockData < total {
 		switch id := c.u8(); {
 		case id == idDataShort:
@@ -136,7 +138,9 @@ func (r *record) parse(b []byte, total int) error {
 		case id == idTopXID:
 			r.top = c.u32()
 		case id <= maxBlockID:
-			blockData += r.parseBlock(&c, &file)
+			var image int
+			image, lastData = r.parseBlock(&c, &file)
+			blockData += image + lastData
 		default:
 			return fmt.Errorf("%w: header %d in the record at %v", ErrFormat, id, r.start)
 		}
@@ -144,15 +148,18 @@ func (r *record) parse(b []byte, total int) error {
 	if c.short || len(b)-len(c.b)+blockData+mainData != total {
 		return fmt.Errorf("%w: the parts of the record at %v do not add up to its length", ErrFormat, r.start)
 	}
+	if blockData <= len(c.b) {
+		r.blockData = c.b[blockData-lastData : blockData]
+	}
 	r.data = c.b[min(blockData, len(c.b)):]
 	return nil
 }
 
-// parseBlock reads a block reference, and returns how many bytes of data it announces. file is that of the reference before.
-func (r *record) parseBlock(c *cursor, file *File) int {
+// parseBlock reads a block reference, and returns how many bytes of page image and of data it announces. file is that of the reference before.
+func (r *record) parseBlock(c *cursor, file *File) (imageSize, dataSize int) {
 	flags, size := c.u8(), int(c.u16())
 	if flags&blockHasImage != 0 {
-		size += int(c.u16())
+		imageSize = int(c.u16())
 		c.u16() // where the hole is
 		if image := c.u8(); image&imageHasHole != 0 && image&imageCompressed != 0 {
 			c.u16() // its length
@@ -164,5 +171,5 @@ func (r *record) parseBlock(c *cursor, file *File) int {
 	if block := c.u32(); flags&blockFork == 0 {
 		r.pages = append(r.pages, page{*file, block})
 	}
-	return size
+	return imageSize, size
 }

@@ -43,6 +43,8 @@ type tracker struct {
 	open     map[uint32]*Transaction // by top-level id
 	subs     map[uint32]*Transaction // by the ids of subtransactions
 	rows     lockTable
+
+	ownerless []CatalogEntry // new files whose records name no transaction
 }
 
 func newTracker(database uint32, f format) *tracker {
@@ -55,6 +57,10 @@ func (k *tracker) add(r *record) error {
 	switch r.manager {
 	case managerXact:
 		k.xact(r, &c)
+	case managerStorage:
+		if r.info == storageCreate {
+			k.created(r, &c)
+		}
 	case managerStandby:
 		k.standby(r, &c)
 	case managerMultiXact:
@@ -195,12 +201,16 @@ func (k *tracker) inDatabase(r *record) bool {
 }
 
 func (k *tracker) heap(r *record, c *cursor) {
+	if op := r.info & opMask; (op == heapUpdate || op == heapHotUpdate) && r.xid != 0 && len(r.pages) > 0 { // also of a shared catalog
+		k.catalogUpdate(r)
+	}
 	if !k.inDatabase(r) {
 		return
 	}
 	switch t := k.owner(r); r.info & opMask {
 	case heapInsert:
 		k.rows.inserted(t, r, c)
+		k.marked(t, r)
 	case heapDelete:
 		k.rows.deleted(t, r, c)
 	case heapUpdate, heapHotUpdate:
@@ -210,21 +220,11 @@ func (k *tracker) heap(r *record, c *cursor) {
 	}
 }
 
-// noCommand is the command id of what has not happened to a row version.
-const noCommand = ^uint32(0)
-
 func (k *tracker) heap2(r *record, c *cursor) {
 	switch op := r.info & opMask; {
 	case op == heap2LockUpdated && k.inDatabase(r):
 		k.rows.locked(k.owner(r), r, c)
 	case op == heap2NewCID && r.xid != 0:
-		c.take(8) // the top-level transaction, and the inserting command
-		w := CatalogWrite{LSN: r.start, XID: r.xid, Deleted: c.u32() != noCommand}
-		c.u32() // the combo id
-		w.File, w.TID = c.file(), TID{uint32(c.u16())<<16 | uint32(c.u16()), c.u16()}
-		if w.File.Database == k.database || w.File.Database == 0 {
-			t := k.owner(r)
-			t.catalog = append(t.catalog, w)
-		}
+		k.newCID(r, c)
 	}
 }

@@ -1,10 +1,6 @@
 package wal
 
-import (
-	"slices"
-
-	"mtm"
-)
+import "slices"
 
 // Transaction is what an open or prepared transaction has done. Its methods leave out what was rolled back to a savepoint.
 type Transaction struct {
@@ -14,19 +10,10 @@ type Transaction struct {
 
 	locks     heldLocks
 	exclusive []exclusiveLock
-	catalog   []CatalogWrite
+	catalog   catalogLog
 }
 
 type exclusiveLock struct{ xid, relation uint32 }
-
-// CatalogWrite is the insertion or deletion of a row version in a catalog, or in a table with user_catalog_table. An update is both.
-type CatalogWrite struct {
-	LSN     mtm.LSN
-	XID     uint32 // of the subtransaction
-	File    File
-	TID     TID
-	Deleted bool
-}
 
 // Exclusive lists the OIDs of the relations that it has locked in ACCESS EXCLUSIVE mode.
 func (t *Transaction) Exclusive() []uint32 {
@@ -38,9 +25,4 @@ func (t *Transaction) Exclusive() []uint32 {
 	}
 	slices.Sort(relations)
 	return slices.Compact(relations)
-}
-
-// CatalogWrites lists its writes to catalogs, in order.
-func (t *Transaction) CatalogWrites() []CatalogWrite {
-	return slices.DeleteFunc(slices.Clone(t.catalog), func(w CatalogWrite) bool { return t.aborted[w.XID] })
 }

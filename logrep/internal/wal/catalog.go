@@ -1,0 +1,135 @@
+package wal
+
+import "slices"
+
+// CatalogOp is the kind of a CatalogEntry.
+type CatalogOp uint8
+
+// The kinds of entries. The first three are writes to a catalog, or to a table with user_catalog_table.
+const (
+	Inserted CatalogOp = iota
+	Updated
+	Deleted
+	Created     // File is a new file of a logged relation
+	CreatedInit // … of an unlogged one
+	Marked      // a row that looks like one of mtm.said with markPrefix; the reader must check File
+)
+
+// CatalogEntry is one step in what a transaction has done to definitions.
+type CatalogEntry struct {
+	Op       CatalogOp
+	File     File
+	Old, New TID    // the versions of a row
+	Mark     string // the content of a marking row
+	xid      uint32 // of the subtransaction
+}
+
+// MaxCatalogBytes bounds the entries of one transaction. That is about four million writes.
+const (
+	MaxCatalogBytes = 256 << 20
+	entryBytes      = 64
+)
+
+// catalogLog is a transaction's entries.
+type catalogLog struct {
+	entries []CatalogEntry
+	bytes   int
+}
+
+func (l *catalogLog) add(e CatalogEntry) {
+	if l.bytes += entryBytes + len(e.Mark); l.bytes <= MaxCatalogBytes {
+		l.entries = append(l.entries, e)
+	}
+}
+
+// CatalogLog lists its entries, in order. If whole is false, it has exceeded MaxCatalogBytes and the later ones are missing.
+func (t *Transaction) CatalogLog() (entries []CatalogEntry, whole bool) {
+	entries = slices.DeleteFunc(slices.Clone(t.catalog.entries), func(e CatalogEntry) bool { return t.aborted[e.xid] })
+	return entries, t.catalog.bytes <= MaxCatalogBytes
+}
+
+// noCommand is the command id of what has not happened to a row version.
+const noCommand = ^uint32(0)
+
+// newCID takes the record that precedes the insertion or deletion of a row version in a catalog.
+func (k *tracker) newCID(r *record, c *cursor) {
+	c.take(8) // the top-level transaction, and the inserting command
+	deleted := c.u32() != noCommand
+	c.u32() // the combo id
+	e := CatalogEntry{File: c.file(), xid: r.xid}
+	if tid := (TID{uint32(c.u16())<<16 | uint32(c.u16()), c.u16()}); deleted {
+		e.Op, e.Old = Deleted, tid
+	} else {
+		e.Op, e.New = Inserted, tid
+	}
+	if e.File.Database != k.database && e.File.Database != 0 {
+		return
+	}
+	t := k.owner(r)
+	if all := t.catalog.entries; deleted && len(k.ownerless) > 0 && r.xid != t.xid && (len(all) == 0 || all[len(all)-1].xid != r.xid) {
+		made := k.ownerless[0]
+		k.ownerless, made.xid = k.ownerless[1:], r.xid
+		t.catalog.add(made)
+	}
+	t.catalog.add(e)
+}
+
+// catalogUpdate joins the deletion and the insertion that a record of an update follows.
+func (k *tracker) catalogUpdate(r *record) {
+	l := &k.owner(r).catalog
+	n := len(l.entries)
+	if n < 2 {
+		return
+	}
+	old, fresh := &l.entries[n-2], l.entries[n-1]
+	if old.Op == Deleted && fresh.Op == Inserted && fresh.xid == r.xid && fresh.File == r.pages[0].file && old.File == fresh.File {
+		old.Op, old.New = Updated, fresh.New
+		l.entries = l.entries[:n-1]
+	}
+}
+
+const (
+	storageCreate = 0x10
+	initFork      = 3
+	maxOwnerless  = 64
+)
+
+// created takes the record of a new file. It names no transaction if it is the first record of a subtransaction that had its locks
+// already, as in a second TRUNCATE. The next subtransaction that begins with a catalog update is then taken for its owner.
+func (k *tracker) created(r *record, c *cursor) {
+	e := CatalogEntry{Op: Created, File: c.file(), xid: r.xid}
+	if c.u32() == initFork {
+		e.Op = CreatedInit
+	}
+	switch {
+	case e.File.Database != k.database:
+	case r.xid != 0:
+		k.owner(r).catalog.add(e)
+	default:
+		k.ownerless = append(k.ownerless[max(len(k.ownerless)-maxOwnerless, 0):], e)
+	}
+}
+
+// A row of mtm.said in the record of its insertion: 5 bytes of header, 1 of padding, an id of 16, and two texts. A text of up to 126
+// bytes has a length of 1 byte; a longer one is aligned, and has one of 4. A mark is too short to be compressed.
+const (
+	markPrefix   = "mtm.mark"
+	prefixAt     = 5 + 1 + 16 + 1
+	contentAt    = prefixAt + len(markPrefix)
+	maxShortText = 1 + 126
+	longTextHead = 3 + 4
+)
+
+// marked takes the record of an insertion, if the row looks like a mark.
+func (k *tracker) marked(t *Transaction, r *record) {
+	if len(r.blockData) <= contentAt || string(r.blockData[prefixAt:contentAt]) != markPrefix {
+		return
+	}
+	content := r.blockData[contentAt:]
+	if len(content) <= maxShortText {
+		content = content[1:]
+	} else {
+		content = content[longTextHead:]
+	}
+	t.catalog.add(CatalogEntry{Op: Marked, File: r.pages[0].file, Mark: string(content), xid: r.xid})
+}
