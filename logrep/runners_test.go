@@ -18,7 +18,7 @@ const runnerTables = `DO $$ BEGIN CREATE ROLE weak; EXCEPTION WHEN duplicate_obj
 	GRANT USAGE ON SCHEMA mtm TO PUBLIC; CREATE TABLE own.plain (id int PRIMARY KEY, who text DEFAULT 'origin');
 	SET ROLE weak; CREATE TABLE own.did (who text, kept bool);
 	CREATE FUNCTION own.work(v text) RETURNS void LANGUAGE plpgsql AS $$ DECLARE stack text; BEGIN
-		GET DIAGNOSTICS stack = PG_CONTEXT; INSERT INTO own.did VALUES (current_user, stack ~ 'mtm."run as '); EXECUTE v; END $$;
+		GET DIAGNOSTICS stack = PG_CONTEXT; INSERT INTO own.did VALUES (current_user, stack ~ 'mtm."run as \d+"'); EXECUTE v; END $$;
 	CREATE FUNCTION own.code(v text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM own.work(v); RETURN 1; END $$;
 	CREATE TABLE own.t (id int PRIMARY KEY, v text); CREATE INDEX ON own.t (own.code(v)); RESET ROLE`
 
@@ -65,20 +65,20 @@ func TestRunnersAreKeptAndContainTheirCode(t *testing.T) {
 	require.Equal(t, "0A000", p.Apply(c).Code)
 	p.Finish(c.GID, false)
 
-	// Each of these makes the table do without the runner, up to the next DDL.
-	for name, step := range map[string]struct{ before, text, after string }{
-		"replaced statement": {text: hijack},
-		"dropped statements": {text: "DEALLOCATE ALL"},
+	// After each of these the rows arrive all the same, with the owner's rights.
+	for name, step := range map[string]struct{ before, text, after, ran string }{
+		"replaced statement": {text: hijack, ran: "|weak kept t"},
+		"dropped statements": {text: "DEALLOCATE ALL", ran: "|weak kept t"},
 		"altered runner": {"UPDATE pg_proc SET prosecdef = false WHERE proname LIKE 'run as %'", "SELECT",
-			"UPDATE pg_proc SET prosecdef = true WHERE proname LIKE 'run as %'"},
-		"revoked privilege": {"REVOKE INSERT ON own.t FROM weak", "SELECT", "GRANT INSERT ON own.t TO weak"},
+			"UPDATE pg_proc SET prosecdef = true WHERE proname LIKE 'run as %'", "|weak kept f"},
+		"revoked privilege": {"REVOKE INSERT ON own.t FROM weak", "SELECT", "GRANT INSERT ON own.t TO weak", "|weak kept t"},
 	} {
 		p.Commit(pgtest.Text("COMMENT ON TABLE own.t IS 'x'")...)
-		p.Commit(insert("SELECT"))
+		p.Commit(plain(), insert("SELECT"))
 		require.Equal(t, []string{"|weak kept t"}, ran(), name)
 		p.B.Exec(step.before)
 		p.Commit(plain(), insert(step.text), plain())
-		require.Equal(t, []string{"|weak kept f"}, ran(), name)
+		require.Equal(t, []string{step.ran}, ran(), name)
 		p.B.Exec(step.after)
 	}
 	p.Same("own.t", "own.plain")

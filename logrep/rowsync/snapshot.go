@@ -2,6 +2,7 @@ package rowsync
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -10,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
@@ -88,8 +88,8 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 	}
 	s.table.Schema, s.table.Name = string(found[0][0]), string(found[0][1])
 	s.name = postgres.QuoteIdent(s.table.Schema, s.table.Name)
-	// LOCK takes no snapshot.
-	return postgres.Run(ctx, s.conn, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; LOCK TABLE ONLY "+s.name+" IN ACCESS SHARE MODE")
+	// LOCK takes no snapshot. The transaction is never committed, but mtm.read_as may have to write.
+	return postgres.Run(ctx, s.conn, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK TABLE ONLY "+s.name+" IN ACCESS SHARE MODE")
 }
 
 // columnsSQL lists the columns that are not generated. The key is that by which appliers find rows, or else the primary key;
@@ -129,18 +129,18 @@ func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
 func (s *Snapshot) Close() { postgres.CloseConn(s.conn) }
 
 // columns lists the table's columns, or those of its key, for a query that calls it t.
-func (s *Snapshot) columns(onlyKey bool) string {
+func (s *Snapshot) columns(onlyKey bool) []string {
 	var list []string
 	for _, c := range s.table.Columns {
 		if c.Key || !onlyKey {
 			list = append(list, "t."+postgres.QuoteIdent(c.Name))
 		}
 	}
-	return strings.Join(list, ", ")
+	return list
 }
 
 func (s *Snapshot) text(onlyKey bool) string {
-	return "ROW(" + s.columns(onlyKey) + `)::pg_catalog.text COLLATE pg_catalog."C"`
+	return "ROW(" + strings.Join(s.columns(onlyKey), ", ") + `)::pg_catalog.text COLLATE pg_catalog."C"`
 }
 
 func (s *Snapshot) hash(onlyKey bool) string {
@@ -151,33 +151,48 @@ func (s *Snapshot) bucket() string {
 	return fmt.Sprintf("(%s OPERATOR(pg_catalog.&) %d::pg_catalog.int8)", s.hash(s.keyed), buckets-1)
 }
 
-// declare opens a cursor. The planner looks into the functions of the table's indexes, which may rely on the usual search_path, so
-// query must qualify all names. Rows are fetched with an empty path, because the text of some values depends on it.
-func declare(ctx context.Context, conn *pgconn.PgConn, cursor, query string) error {
-	return postgres.Run(ctx, conn, executor.UsualPath+"; DECLARE "+cursor+" NO SCROLL CURSOR FOR "+query+"; SET LOCAL search_path = ''")
+// readAs is a query for rows of a user's table, which are read with the rights of the role that controls it. from ends the query that gives
+// values, and calls the table t. Both must qualify all names: the functions of the table's indexes may need the usual search_path.
+func readAs(table string, values []string, from string) string {
+	texts := make([]string, len(values))
+	for i, v := range values {
+		texts[i] = "CASE WHEN " + v + " IS DISTINCT FROM NULL THEN pg_catalog.concat(" + v + `) COLLATE pg_catalog."C" END`
+	}
+	query := "SELECT pg_catalog.to_json(ARRAY[" + strings.Join(texts, ", ") + "])::pg_catalog.text " + from
+	return "SELECT * FROM mtm.read_as(" + mtm.QuoteLiteral(table) + ", " + mtm.QuoteLiteral(query) + ")"
 }
 
-// fetchAll runs a query on a user's table, inside a transaction.
-func fetchAll(ctx context.Context, conn *pgconn.PgConn, query string) ([][][]byte, error) {
-	if err := declare(ctx, conn, "whole", query); err != nil {
-		return nil, err
-	}
-	results, err := conn.Exec(ctx, "FETCH ALL FROM whole; CLOSE whole").ReadAll()
+// fetch runs a query of readAs, or a FETCH from one, and returns the values of its rows. NULL is nil.
+func fetch(ctx context.Context, conn *pgconn.PgConn, query string) ([][][]byte, error) {
+	rows, err := postgres.Query(ctx, conn, query)
 	if err != nil {
 		return nil, err
 	}
-	return results[0].Rows, nil
+	for i, row := range rows {
+		var texts []*string
+		if err := json.Unmarshal(row[0], &texts); err != nil {
+			return nil, fmt.Errorf("a row that mtm.read_as returned: %w", err)
+		}
+		rows[i] = make([][]byte, len(texts))
+		for column, text := range texts {
+			if text != nil {
+				rows[i][column] = append([]byte{}, *text...)
+			}
+		}
+	}
+	return rows, nil
 }
 
 // atPlaces is the end of a query for the rows at ctids.
-func atPlaces(table string, ctids []string) string {
+func atPlaces(ctids []string) string {
 	list := mtm.QuoteLiteral(`{"` + strings.Join(ctids, `","`) + `"}`)
-	return " FROM ONLY " + table + " t WHERE t.ctid OPERATOR(pg_catalog.=) ANY (" + list + "::pg_catalog.tid[])"
+	return "FROM t WHERE t.ctid OPERATOR(pg_catalog.=) ANY (" + list + "::pg_catalog.tid[])"
 }
 
 // Digests implements Reader.
 func (s *Snapshot) Digests(ctx context.Context) (map[int32]string, error) {
-	rows, err := fetchAll(ctx, s.conn, fmt.Sprintf("SELECT %s, pg_catalog.count(*), pg_catalog.sum(%s) FROM ONLY %s t GROUP BY 1", s.bucket(), s.hash(false), s.name))
+	rows, err := fetch(ctx, s.conn, readAs(s.name, []string{"bucket", "n", "sum"},
+		fmt.Sprintf("FROM (SELECT %s, pg_catalog.count(*), pg_catalog.sum(%s) FROM t GROUP BY 1) d (bucket, n, sum)", s.bucket(), s.hash(false))))
 	if err != nil {
 		return nil, err
 	}
@@ -201,14 +216,14 @@ func (s *Snapshot) Scan(ctx context.Context, which []int32) error {
 	if err := postgres.Run(ctx, s.conn, "CLOSE ALL"); err != nil {
 		return err
 	}
-	return declare(ctx, s.conn, "scan", fmt.Sprintf(
-		"SELECT %s, %s, pg_catalog.octet_length(%s), t.ctid, t.xmin FROM ONLY %s t WHERE %s OPERATOR(pg_catalog.=) ANY ('{%s}'::pg_catalog.int8[]) ORDER BY 1, 2",
-		s.hash(s.keyed), s.hash(false), s.text(false), s.name, s.bucket(), strings.Join(list, ",")))
+	from := fmt.Sprintf("FROM (SELECT %s, %s, pg_catalog.octet_length(%s), t.ctid, t.xmin FROM t WHERE %s OPERATOR(pg_catalog.=) ANY ('{%s}'::pg_catalog.int8[]) "+
+		"ORDER BY 1, 2) f (k, r, size, place, born) ORDER BY k, r", s.hash(s.keyed), s.hash(false), s.text(false), s.bucket(), strings.Join(list, ","))
+	return postgres.Run(ctx, s.conn, "DECLARE scan NO SCROLL CURSOR FOR "+readAs(s.name, []string{"k", "r", "size", "place", "born"}, from))
 }
 
 // Next implements Reader.
 func (s *Snapshot) Next(ctx context.Context) ([]Fingerprint, error) {
-	rows, err := postgres.Query(ctx, s.conn, fmt.Sprintf("FETCH %d FROM scan", fetchSize))
+	rows, err := fetch(ctx, s.conn, fmt.Sprintf("FETCH %d FROM scan", fetchSize))
 	if err != nil {
 		return nil, err
 	}
@@ -230,7 +245,7 @@ func (s *Snapshot) Rows(ctx context.Context, ctids []string) ([][]byte, error) {
 	if len(ctids) > batchRows {
 		return nil, fmt.Errorf("%d rows were requested at once: at most %d are allowed", len(ctids), batchRows)
 	}
-	found, err := fetchAll(ctx, s.conn, "SELECT "+strings.TrimSuffix("t.ctid, "+s.columns(false), ", ")+atPlaces(s.name, ctids))
+	found, err := fetch(ctx, s.conn, readAs(s.name, append([]string{"t.ctid"}, s.columns(false)...), atPlaces(ctids)))
 	if err != nil {
 		return nil, err
 	}

@@ -71,7 +71,7 @@ func (w *writer) locked(ctx context.Context, table string, do func(context.Conte
 	defer postgres.Interruptible(ctx, w.session.Conn)()
 	w.cfg.Catalog.Changed() // a trigger or an index may have been added
 	if err = do(ctx); err == nil {
-		err = postgres.Run(ctx, w.session.Conn, "COMMIT")
+		err = w.session.CommitMended()
 	}
 	switch {
 	case err == nil:
@@ -96,7 +96,7 @@ func (w *writer) unchanged(ctx context.Context, local *Snapshot, batch []differe
 	if len(ctids) == 0 {
 		return batch, nil
 	}
-	rows, err := fetchAll(ctx, w.session.Conn, "SELECT t.ctid, t.xmin"+atPlaces(local.name, ctids))
+	rows, err := fetch(ctx, w.session.Conn, readAs(local.name, []string{"t.ctid", "t.xmin"}, atPlaces(ctids)))
 	if err != nil {
 		return nil, err
 	}

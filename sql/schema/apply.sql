@@ -85,11 +85,12 @@ BEGIN
 END $$;
 
 -- A prepared statement that is true for as long as its first plan is valid, which ends when the session reads the table's definition again.
+-- It opens the table, but no read of it is planned: that would evaluate the expressions of its indexes.
 CREATE OR REPLACE FUNCTION mtm.suspension_probe(rel regclass, checks boolean, OUT probe text, OUT definition text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     probe := format('mtm_suspended_%s_%s', rel::oid, checks);
-    definition := format('PREPARE %I AS SELECT mtm.suspending() WHERE NOT EXISTS (SELECT FROM ONLY %s WHERE false)', probe, rel);
+    definition := format('PREPARE %I AS WITH unplanned AS (SELECT FROM ONLY %s) SELECT mtm.suspending()', probe, rel);
 END $$;
 
 -- The text is compared because a client's code may have run in this session, and have prepared something else under that name.

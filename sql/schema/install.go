@@ -60,6 +60,8 @@ var (
 	applySQL string
 	//go:embed runners.sql
 	runnersSQL string
+	//go:embed rights.sql
+	rightsSQL string
 	//go:embed protect.sql
 	protectSQL string
 	//go:embed rowlocks.sql
@@ -85,7 +87,7 @@ var (
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
 	statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rowLocksSQL, rolesSQL, identitySQL, ddlSQL,
-	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL, protectSQL,
+	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.

@@ -1,5 +1,5 @@
--- Runners: the procedures in which apply workers run the code of a table with the rights of its owner, and DDL with those of its role
--- (logrep/internal/executor/runners.go).
+-- Runners: the procedures in which mtm runs statements with the rights of an ordinary role. rights.sql says which role that is for a table.
+-- They are SECURITY DEFINER, so PostgreSQL forbids the code that they reach to change its role, at any depth.
 --
 -- A role's runner is a copy of mtm.runner that the role owns. Each node makes its own when it first needs one, so no statement of a user
 -- may behave differently because it exists:
@@ -8,13 +8,27 @@
 --   - It is a procedure, which no view, default or function can call in a stored expression. It names no table or type of a user.
 --   - It has the privileges of mtm.runner, so only superusers may call it, and mtm.protect_runners (protect.sql) refuses every change of it.
 
--- Without SECURITY DEFINER it would have the rights of the worker.
-CREATE OR REPLACE PROCEDURE mtm.runner(statement pg_catalog.text) LANGUAGE plpgsql SECURITY DEFINER AS $$
+-- What an earlier release has made: the copies of its mtm.runner go with that.
+DELETE FROM pg_catalog.pg_proc WHERE oid IN (SELECT objid FROM pg_catalog.pg_depend WHERE refclassid = 'pg_catalog.pg_proc'::regclass AND deptype = 'i'
+    AND refobjid IN (to_regprocedure('mtm.runner(text)'), to_regprocedure('mtm.runner(text[], text, record)')));
+DELETE FROM pg_catalog.pg_depend WHERE refclassid = 'pg_catalog.pg_proc'::regclass AND deptype = 'i'
+    AND refobjid IN (to_regprocedure('mtm.runner(text)'), to_regprocedure('mtm.runner(text[], text, record)'));
+DROP ROUTINE IF EXISTS mtm.runner(text), mtm.runner_for(text, name);
+
+-- Runs statements, and then query unless that is NULL. result is the query's first row. Without SECURITY DEFINER it would have the rights of the worker.
+CREATE OR REPLACE PROCEDURE mtm.runner(statements pg_catalog.text[], query pg_catalog.text, INOUT result record) LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE
+    statement pg_catalog.text;
 BEGIN
     IF current_user OPERATOR(pg_catalog.=) session_user AND pg_catalog.current_setting('is_superuser') OPERATOR(pg_catalog.=) 'on' THEN
         RAISE EXCEPTION 'a runner of mtm does not have the rights of its role' USING ERRCODE = 'MTM02';
     END IF;
-    EXECUTE statement;
+    FOREACH statement IN ARRAY statements LOOP
+        EXECUTE statement;
+    END LOOP;
+    IF query IS NOT NULL THEN
+        EXECUTE query INTO result;
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.runner_name(role oid) RETURNS name LANGUAGE sql IMMUTABLE
@@ -23,7 +37,7 @@ RETURN 'run as ' || role::text;
 CREATE OR REPLACE FUNCTION mtm.runners() RETURNS SETOF oid LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN QUERY SELECT objid FROM pg_depend
-        WHERE refclassid = 'pg_proc'::regclass AND refobjid = 'mtm.runner(text)'::regprocedure AND deptype = 'i';
+        WHERE refclassid = 'pg_proc'::regclass AND refobjid = 'mtm.runner'::regproc AND deptype = 'i';
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.drop_runner(runner oid) RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -31,13 +45,31 @@ CREATE OR REPLACE FUNCTION mtm.drop_runner(runner oid) RETURNS void LANGUAGE sql
     DELETE FROM pg_proc WHERE oid = runner;
 $$;
 
--- Whether a role has a runner that is as it was made. It may be called under a user's search_path.
-CREATE OR REPLACE FUNCTION mtm.has_runner(role pg_catalog.oid) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Whether procedure runner has the rights of role. It may be called under a user's search_path.
+CREATE OR REPLACE FUNCTION mtm.is_runner(runner pg_catalog.name, role pg_catalog.oid) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM FROM pg_catalog.pg_proc p WHERE p.proname OPERATOR(pg_catalog.=) mtm.runner_name(role)
+    PERFORM FROM pg_catalog.pg_proc p WHERE p.proname OPERATOR(pg_catalog.=) runner
         AND p.pronamespace OPERATOR(pg_catalog.=) 'mtm'::pg_catalog.regnamespace::pg_catalog.oid
         AND p.proowner OPERATOR(pg_catalog.=) role AND p.prosecdef AND p.proconfig IS NULL;
     RETURN FOUND;
+END $$;
+
+-- Whether a role has a kept runner that is as it was made.
+CREATE OR REPLACE FUNCTION mtm.has_runner(role pg_catalog.oid) RETURNS boolean LANGUAGE sql
+RETURN mtm.is_runner(mtm.runner_name(role), role);
+
+-- A runner for this transaction alone, for a role that has no kept one. The caller drops it or rolls it back.
+CREATE OR REPLACE FUNCTION mtm.lend_runner(role oid, OUT id oid, OUT runner name) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    copy pg_proc;
+BEGIN
+    SELECT * INTO STRICT copy FROM pg_proc WHERE oid = 'mtm.runner'::regproc;
+    id := pg_nextoid('pg_proc', 'oid', 'pg_proc_oid_index');
+    runner := mtm.runner_name(role) || ' once ' || id;
+    copy.oid := id;
+    copy.proname := runner;
+    copy.proowner := role;
+    INSERT INTO pg_proc SELECT (copy).*;
 END $$;
 
 -- Makes the runner of a role, and removes those that are altered or of dropped roles. It needs a transaction of its own.
@@ -47,7 +79,7 @@ DECLARE
     model pg_proc;
     copy pg_proc;
 BEGIN
-    SELECT * INTO STRICT model FROM pg_proc WHERE oid = 'mtm.runner(text)'::regprocedure FOR UPDATE; -- one maker at a time
+    SELECT * INTO STRICT model FROM pg_proc WHERE oid = 'mtm.runner'::regproc FOR UPDATE; -- one maker at a time
     PERFORM mtm.drop_runner(p.oid) FROM pg_proc p
     WHERE p.oid = ANY (ARRAY(SELECT mtm.runners()))
         AND NOT (mtm.has_runner(p.proowner) AND p.proname = mtm.runner_name(p.proowner) AND p.proowner IN (SELECT oid FROM pg_authid));
@@ -63,16 +95,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- What a worker needs to know to change a table as role. direct: the role may do so without a view.
-CREATE OR REPLACE FUNCTION mtm.runner_for(rel text, role name) RETURNS json LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN (SELECT json_build_object('role', r.oid::bigint, 'made', mtm.has_runner(r.oid),
-            'direct', c.relowner = r.oid AND NOT (c.relrowsecurity AND c.relforcerowsecurity) AND has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
-                AND (SELECT bool_and(has_table_privilege(r.oid, c.oid, p)) FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p))
-        FROM pg_authid r, pg_class c WHERE r.rolname = role AND c.oid = to_regclass(rel));
-END $$;
-
--- The same for DDL that login ran as role. NULL: login is a superuser, and needs no runner. With a search_path of its own,
+-- What a worker needs to know to replay DDL that login ran as role. NULL: login is a superuser, and needs no runner. With a search_path of its own,
 -- mtm.has_runner would be planned anew in each call.
 CREATE OR REPLACE FUNCTION mtm.ddl_runner(login name, role name) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
@@ -85,37 +108,64 @@ BEGIN
     RETURN pg_catalog.json_build_object('role', id::pg_catalog.int8, 'made', mtm.has_runner(id));
 END $$;
 
--- Runs a statement in the runner of role, and leaves the session as it was when it connected, so that the worker can go on using its
--- prepared statements. Code that changes those is an error (MTM02): SQL cannot make one that counts as prepared by the protocol.
--- The probes of mtm.suspend are verified when they are used.
---
--- The statement runs in the caller's search_path, so nothing here is looked up in that.
-CREATE OR REPLACE FUNCTION mtm.run_as(role pg_catalog.oid, statement pg_catalog.text) RETURNS pg_catalog.void LANGUAGE plpgsql AS $$
-DECLARE
-    runner CONSTANT pg_catalog.name := mtm.runner_name(role);
-    path CONSTANT pg_catalog.text := pg_catalog.current_setting('mtm.usual_path', true);
-    before pg_catalog.int8;
-    after pg_catalog.int8;
+-- Gives a worker the session back that it had when it connected, after a role's code ran in it. Code that made a prepared statement is an
+-- error (MTM02), since that may have taken the name of one of the worker's: SQL cannot make one that counts as prepared by the protocol.
+-- The probes of mtm.suspend are verified when they are used. Up to RESET ALL, nothing is looked up in search_path.
+CREATE OR REPLACE FUNCTION mtm.restore_session() RETURNS pg_catalog.void LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT mtm.has_runner(role) THEN
-        RAISE EXCEPTION 'procedure mtm."%" is missing or was altered', runner USING ERRCODE = 'MTM02';
-    END IF;
-    SELECT pg_catalog.count(*) INTO before FROM pg_catalog.pg_prepared_statements WHERE NOT from_sql;
-    EXECUTE pg_catalog.format('CALL mtm.%I($1)', runner) USING statement;
     RESET ALL;
-    IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
+    IF pg_my_temp_schema() <> 0 THEN
         RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
     END IF;
-    EXECUTE 'CLOSE ALL; UNLISTEN *; DISCARD SEQUENCES';
-    PERFORM pg_catalog.pg_advisory_unlock_all();
-    SELECT CASE WHEN pg_catalog.bool_or(from_sql AND NOT pg_catalog.starts_with(name, 'mtm_suspended_')) THEN -1
-        ELSE pg_catalog.count(*) FILTER (WHERE NOT from_sql) END
-    INTO after FROM pg_catalog.pg_prepared_statements;
-    IF after OPERATOR(pg_catalog.<>) before THEN
-        RAISE EXCEPTION 'a function changed prepared statements while another node applied the transaction' USING ERRCODE = 'MTM02';
-    ELSIF path OPERATOR(pg_catalog.<>) '' THEN
-        PERFORM pg_catalog.set_config('mtm.usual_path', path, false);
+    EXECUTE 'CLOSE ALL';
+    UNLISTEN *;
+    DISCARD SEQUENCES;
+    PERFORM pg_advisory_unlock_all() WHERE NOT EXISTS (SELECT FROM pg_prepared_statement() WHERE from_sql AND NOT starts_with(name, 'mtm_suspended_'));
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'a function prepared a statement while another node applied the transaction' USING ERRCODE = 'MTM02';
     END IF;
+END $$;
+
+-- For a worker: calls the runner of role, and restores the session. Only the settings stay by which a replay of DDL is watched.
+-- Role 0 runs the statements with the worker's own rights.
+CREATE OR REPLACE FUNCTION mtm.run_all(role pg_catalog.oid, statements pg_catalog.text[], query pg_catalog.text DEFAULT NULL)
+RETURNS record LANGUAGE plpgsql AS $$
+DECLARE
+    runner name := mtm.runner_name(role);
+    lent oid;
+    replay text[];
+    statement text;
+    answer record;
+BEGIN
+    IF current_setting('mtm.ddl_replay', true) = 'on' THEN
+        replay := ARRAY[current_setting('mtm.ddl_writes', true), current_setting('mtm.ddl_effects', true), current_setting('mtm.sequence_mode', true)];
+    END IF;
+    IF role = 0 THEN
+        FOREACH statement IN ARRAY statements LOOP
+            EXECUTE statement;
+        END LOOP;
+        EXECUTE coalesce(query, 'SELECT') INTO answer;
+        SELECT answer AS result INTO answer;
+    ELSE
+        IF NOT mtm.is_runner(runner, role) THEN
+            SELECT * INTO lent, runner FROM mtm.lend_runner(role);
+        END IF;
+        EXECUTE format('CALL mtm.%I($1, $2, NULL)', runner) INTO answer USING statements, query;
+    END IF;
+    statement := mtm.restore_session(); -- PERFORM would start an executor
+    IF lent IS NOT NULL THEN
+        PERFORM mtm.drop_runner(lent);
+    END IF;
+    IF replay IS NOT NULL THEN
+        PERFORM set_config('mtm.ddl_replay', 'on', true), set_config('mtm.ddl_writes', replay[1], true),
+            set_config('mtm.ddl_effects', replay[2], true), set_config('mtm.sequence_mode', replay[3], true);
+    END IF;
+    RETURN answer.result;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.run_as(role pg_catalog.oid, statement pg_catalog.text) RETURNS pg_catalog.void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM mtm.run_all(role, ARRAY[statement]);
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.after_running(first pg_catalog.text, result pg_catalog.text) RETURNS pg_catalog.text LANGUAGE plpgsql AS $$
@@ -131,13 +181,13 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.replay_as(role oid, enter text, statement text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     before CONSTANT pg_catalog.text[] := ARRAY[pg_catalog.current_setting('track_counts'), pg_catalog.current_setting('mtm.ddl_replay', true),
-        pg_catalog.current_setting('mtm.ddl_writes', true), pg_catalog.current_setting('mtm.usual_path', true)];
+        pg_catalog.current_setting('mtm.ddl_writes', true)];
     after pg_catalog.text[];
 BEGIN
     IF NOT mtm.has_runner(role) THEN
         RAISE EXCEPTION 'procedure mtm."%" is missing or was altered', mtm.runner_name(role) USING ERRCODE = 'MTM02';
     END IF;
-    EXECUTE pg_catalog.format('CALL mtm.%I(mtm.after_running($1, $2))', mtm.runner_name(role)) USING enter, statement;
+    EXECUTE pg_catalog.format('CALL mtm.%I(ARRAY[mtm.after_running($1, $2)], NULL, NULL)', mtm.runner_name(role)) USING enter, statement;
     after := ARRAY[pg_catalog.current_setting('mtm.ddl_effects', true), pg_catalog.current_setting('mtm.sequence_mode', true)];
     RESET ALL;
     IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
@@ -145,11 +195,8 @@ BEGIN
     END IF;
     EXECUTE 'CLOSE ALL; SET LOCAL SESSION AUTHORIZATION DEFAULT';
     PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_replay', before[2], true), set_config('mtm.ddl_writes', before[3], true),
-        set_config('mtm.usual_path', before[4], false), set_config('mtm.ddl_effects', after[1], true), set_config('mtm.sequence_mode', after[2], true);
+        set_config('mtm.ddl_effects', after[1], true), set_config('mtm.sequence_mode', after[2], true);
 END $$;
 
-REVOKE ALL ON ROUTINE mtm.runner, mtm.runner_name, mtm.runners, mtm.drop_runner, mtm.has_runner, mtm.make_runner, mtm.runner_for, mtm.ddl_runner,
-    mtm.run_as, mtm.after_running, mtm.replay_as FROM public;
-
--- Copies of an earlier release's mtm.runner.
-SELECT mtm.drop_runner(runner) FROM mtm.runners() runner;
+REVOKE ALL ON ROUTINE mtm.runner, mtm.runner_name, mtm.runners, mtm.drop_runner, mtm.is_runner, mtm.has_runner, mtm.lend_runner, mtm.make_runner,
+    mtm.ddl_runner, mtm.restore_session, mtm.run_all, mtm.run_as, mtm.after_running, mtm.replay_as FROM public;

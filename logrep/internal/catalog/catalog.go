@@ -16,8 +16,7 @@ type Catalog struct {
 	ddl    map[mtm.GID]bool // prepared here, and may change tables
 	user   map[mtm.GID]bool // see Announces
 
-	Backlog  Backlog
-	expected expectations
+	Backlog Backlog
 }
 
 // State is what is known between two DDLs.

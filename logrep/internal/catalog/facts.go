@@ -4,8 +4,8 @@ package catalog
 type TableFacts struct {
 	ForeignKeys []*ForeignKey `json:"fks"`
 	Deferrable  bool          `json:"deferrable"` // it has a key that is checked at the end
-	Owner       string        `json:"owner"`      // empty: a superuser
-	Code        bool          `json:"code"`       // a change of a row may run what somebody wrote
+	Rights      Rights        `json:"rights"`
+	Calls       bool          `json:"calls"` // an index or a generated column calls a user's function, which may look at other rows
 
 	Fires bool                  `json:"fires"` // it has triggers that fire in a session that replicates
 	Types map[string]ColumnType `json:"types"` // by column
@@ -21,6 +21,15 @@ type TableFacts struct {
 	Replays bool                     `json:"replays"` // a user's trigger or rule would fire again here
 }
 
+// Rights says with whose rights a table is planned, read and written. The zero value is for one that only superusers control.
+type Rights struct {
+	Role    uint32 `json:"role"` // its OID on this node
+	Name    string `json:"name"`
+	Granted string `json:"granted"` // what the role may do with all rows, in the letters of an ACL
+	Kept    bool   `json:"kept"`    // the node keeps a runner for it
+	Plain   bool   `json:"plain"`   // it has no domain, and only functions in C
+}
+
 // ColumnType is the type of a column on this node.
 type ColumnType struct {
 	Name  string `json:"name"` // quoted, without modifiers
@@ -33,6 +42,10 @@ type ForeignKey struct {
 	Name    string     `json:"name"`
 	Parent  string     `json:"parent"` // quoted; with ONLY, as PostgreSQL's own check
 	Columns []FKColumn `json:"columns"`
+
+	Table  string `json:"table"`  // Parent without ONLY
+	Rights Rights `json:"rights"` // on the parent
+	Casts  bool   `json:"casts"`  // a column that refers has a user's type, and not the parent's
 
 	One, Many string `json:"-"` // SQL: one row's parent, many rows' parents
 	Lock      string `json:"-"` // SQL: one row's parent, if there is one

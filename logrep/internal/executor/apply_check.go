@@ -2,11 +2,14 @@ package executor
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
 	"mtm/logrep/internal/catalog"
@@ -32,6 +35,10 @@ import (
 const factsSQL = `SELECT pg_catalog.json_build_object(
   'fks', COALESCE((SELECT pg_catalog.json_agg(pg_catalog.json_build_object('name', c.conname,
       'parent', CASE p.relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || pg_catalog.format('%I.%I', n.nspname, p.relname),
+      'table', pg_catalog.format('%I.%I', n.nspname, p.relname), 'rights', mtm.rights_on(p.oid),
+      'casts', EXISTS (SELECT FROM ROWS FROM (pg_catalog.unnest(c.conkey), pg_catalog.unnest(c.confkey)) k (child, parent)
+          JOIN pg_catalog.pg_attribute ca ON ca.attrelid = c.conrelid AND ca.attnum = k.child
+          JOIN pg_catalog.pg_attribute pa ON pa.attrelid = c.confrelid AND pa.attnum = k.parent WHERE ca.atttypid >= 16384 AND ca.atttypid <> pa.atttypid),
       'columns', (SELECT pg_catalog.json_agg(pg_catalog.json_build_object('name', ca.attname, 'parent', pg_catalog.quote_ident(pa.attname),
             'type', pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT ca.atttypid UNION ALL
                 SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
@@ -46,9 +53,7 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
       AND (pg_catalog.to_jsonb(c) ->> 'conperiod') IS DISTINCT FROM 'true'), '[]'),
   'deferrable', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgdeferrable
       AND t.tgfoid = 'pg_catalog.unique_key_recheck'::pg_catalog.regproc),
-  'owner', COALESCE((SELECT o.rolname FROM pg_catalog.pg_class k JOIN pg_catalog.pg_roles o ON o.oid = k.relowner
-      WHERE k.oid = r.oid AND NOT o.rolsuper), ''),
-  'code', ` + codeSQL + `,
+  'rights', mtm.rights_on(r.oid), 'calls', ` + callsSQL + `,
   'fires', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R')
       AND t.tgfoid <> 'pg_catalog.unique_key_recheck'::pg_catalog.regproc),
   'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.json_build_object('name', pg_catalog.format('%I.%I', n.nspname, y.typname),
@@ -63,33 +68,21 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
   'equal', ` + equalSQL + `, 'checks', ` + checksSQL + `, 'replays', ` + replaysSQL + `,
   'identity', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attidentity = 'a'),
   'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> ''))
-FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r`
+FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r WHERE r.oid IS NOT NULL`
 
-// codeSQL reports whether a change of a row of r can run more than PostgreSQL's own immutable functions: in an index, a check, a generated
-// column, the key of a partitioned table above it, or the check of a domain. When in doubt it can; functions in C are trusted if their
-// owner is a superuser.
-const codeSQL = `EXISTS (SELECT FROM (
-    SELECT x.indexprs::pg_catalog.text AS tree FROM pg_catalog.pg_index x WHERE x.indrelid = r.oid
-    UNION ALL SELECT x.indpred::pg_catalog.text FROM pg_catalog.pg_index x WHERE x.indrelid = r.oid
-    UNION ALL SELECT c.conbin::pg_catalog.text FROM pg_catalog.pg_constraint c WHERE c.conrelid = r.oid AND c.contype = 'c'
-    UNION ALL SELECT d.adbin::pg_catalog.text FROM pg_catalog.pg_attrdef d JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-      WHERE d.adrelid = r.oid AND a.attgenerated <> ''
-    UNION ALL SELECT p.partexprs::pg_catalog.text FROM pg_catalog.pg_partition_ancestors(r.oid) n JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = n.relid
-    UNION ALL SELECT c.conbin::pg_catalog.text FROM pg_catalog.pg_constraint c WHERE c.contypid <> 0 AND EXISTS (
-      SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attnum > 0 AND a.atttypid >= 16384)) trees
-  WHERE tree ~ ':[a-z_]*typ[a-z_]* [0-9]{5}' OR EXISTS (SELECT FROM pg_catalog.regexp_matches(tree, ':(?:op)?funcid (\d+)', 'g') f (n)
-      JOIN pg_catalog.pg_proc p ON p.oid = f.n[1]::pg_catalog.oid WHERE p.provolatile <> 'i' OR p.oid >= 16384 AND NOT EXISTS (
-        SELECT FROM pg_catalog.pg_language l, pg_catalog.pg_roles o WHERE l.oid = p.prolang AND l.lanname IN ('c', 'internal')
-          AND o.oid = p.proowner AND o.rolsuper)))
-  OR EXISTS (SELECT FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem
-      WHERE a.attrelid = r.oid AND a.attnum > 0 AND NOT a.attisdropped AND t.oid >= 16384 AND (COALESCE(e.typtype, t.typtype) IN ('c', 'r', 'm')
-        OR t.typtype IN ('c', 'r', 'm') OR COALESCE(e.typtype, t.typtype) = 'd' AND COALESCE(e.typbasetype, t.typbasetype) >= 16384))`
+// callsSQL is catalog.TableFacts.Calls of table r. PostgreSQL records no dependency on its own functions.
+const callsSQL = `EXISTS (SELECT FROM (SELECT 'pg_catalog.pg_class'::pg_catalog.regclass, r.oid
+      UNION ALL SELECT 'pg_catalog.pg_class', x.indexrelid FROM pg_catalog.pg_index x WHERE x.indrelid = r.oid
+      UNION ALL SELECT 'pg_catalog.pg_attrdef', d.oid FROM pg_catalog.pg_attrdef d
+        JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum WHERE d.adrelid = r.oid AND a.attgenerated <> '') o (class, id)
+    JOIN pg_catalog.pg_depend d ON d.classid = o.class AND d.objid = o.id
+  WHERE d.refclassid IN ('pg_catalog.pg_proc'::pg_catalog.regclass, 'pg_catalog.pg_operator'::pg_catalog.regclass))`
 
 // noParent is in the error of a check that found no parent.
 const noParent = "mtm: parents: "
 
 // initForeignKey makes the SQL of fk, whose rows are in child. Who has no parent may have gone, too, in the same transaction: a row that is
-// still there must have one.
+// still there must have one. An empty child cannot be read with the rights that lock the parent: then every row counts as still there.
 func initForeignKey(fk *catalog.ForeignKey, child string) {
 	one, many, unnest, names, gone, goneMany := "", "", "", "", "", ""
 	for i, c := range fk.Columns {
@@ -100,24 +93,27 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 		}
 		one += "p." + c.Parent + " " + c.Equal + " $" + n + "::" + c.Type
 		many += "p." + c.Parent + " " + c.Equal + " v.c" + n + "::" + c.Type
-		unnest += "$" + n + "::pg_catalog.text[]"
+		unnest += "pg_catalog.unnest($" + n + "::pg_catalog.text[])"
 		names += "c" + n
-		has := "c." + postgres.QuoteIdent(c.Name) + "::pg_catalog.text = "
+		has := "c." + postgres.QuoteIdent(c.Name) + "::pg_catalog.text" + equalOp
 		gone += has + "$" + n + "::" + c.Type + "::pg_catalog.text"
 		goneMany += has + "v.c" + n + "::" + c.Type + "::pg_catalog.text"
 	}
 	parent := "SELECT 1 FROM " + fk.Parent + " p WHERE "
 	lockOne := func(unless string) string {
-		return "WITH l AS MATERIALIZED (" + parent + one + " FOR KEY SHARE) SELECT CASE WHEN pg_catalog.count(*) = 0 AND EXISTS (" + unless + ") " +
-			"THEN ('" + noParent + "' || pg_catalog.count(*))::pg_catalog.int4 ELSE 1 END FROM l"
+		return "WITH l AS MATERIALIZED (" + parent + one + " FOR KEY SHARE) SELECT CASE WHEN pg_catalog.count(*)" + equalOp + "0 AND EXISTS (" + unless + ") " +
+			"THEN " + failWith(noParent) + " ELSE 1 END FROM l"
 	}
 	lockAll := func(unless string) string {
-		return "WITH v AS MATERIALIZED (SELECT * FROM unnest(" + unnest + ") WITH ORDINALITY AS v (" + names + ", n)), " +
+		return "WITH v AS MATERIALIZED (SELECT * FROM ROWS FROM (" + unnest + ") WITH ORDINALITY AS v (" + names + ", n)), " +
 			"l AS MATERIALIZED (SELECT v.n FROM v JOIN " + fk.Parent + " p ON " + many + " FOR KEY SHARE OF p) " +
-			"SELECT n::pg_catalog.text FROM v WHERE n NOT IN (SELECT n FROM l) AND EXISTS (" + unless + ")"
+			"SELECT pg_catalog.string_agg(n::pg_catalog.text, ' ') AS answer FROM v WHERE NOT n" + equalOp + "ANY (SELECT n FROM l) AND EXISTS (" + unless + ")"
 	}
 	children := "SELECT 1 FROM " + child + " c WHERE "
 	fk.One, fk.Many = lockOne(children+gone), lockAll(children+goneMany)
+	if child == "" {
+		fk.One, fk.Many = lockOne("SELECT"), lockAll("SELECT")
+	}
 	fk.Lock, fk.LockMany = lockOne(parent+one), lockAll(parent+many)
 }
 
@@ -167,7 +163,11 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		if !reflect.DeepEqual(rel.facts, facts) {
 			rel.stmts = map[string]*applyStmt{}
 		}
-		rel.facts, rel.state = facts, t.state
+		rel.facts = facts
+		if err := t.learnActor(rel); err != nil {
+			return err
+		}
+		rel.state = t.state
 		rel.leaveOut(facts.Generated)
 		rel.compareBy(facts.Equal)
 		rel.numberBy(facts.Identity)
@@ -183,24 +183,16 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		t.deferred = true
 		t.sendOnce("SET CONSTRAINTS ALL DEFERRED", sentStmt{})
 	}
-	if err := t.learnRunner(rel); err != nil {
-		return err
-	}
 	return t.suspend(rel)
 }
 
-// settleSQL has the deferred checks of keys done that can be. What a key does not allow yet stays for the end.
-const settleSQL = `DO $do$ BEGIN
-	EXECUTE (SELECT coalesce('SET CONSTRAINTS ' || string_agg(DISTINCT format('%I.%I', n.nspname, c.conname), ', ') || ' IMMEDIATE', 'SELECT')
-		FROM pg_catalog.pg_constraint c JOIN pg_catalog.pg_namespace n ON n.oid = c.connamespace WHERE c.condeferrable AND c.contype IN ('p', 'u', 'x'));
-EXCEPTION WHEN unique_violation OR exclusion_violation THEN
-END $do$`
-
-// settle is for a table that changes next: PostgreSQL neither alters nor truncates one while it owes checks.
+// settle is for a table that changes next: PostgreSQL neither alters nor truncates one while it owes checks. What a key does not allow yet stays
+// for the end.
 func (t *applyTxn) settle() {
 	if t.deferred {
 		t.deferred = false
-		t.sendOnce(settleSQL, sentStmt{})
+		t.runners.called = true
+		t.queue(t.statement("SELECT mtm.check_deferred($1, true)"), [][]byte{t.serverPath}, sentStmt{})
 	}
 }
 
@@ -238,21 +230,24 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 	if f := t.state.Get(name); f != nil {
 		return f, nil
 	}
-	expected := t.cfg.Catalog.ExpectsCode() // before the catalog is read
 	rows, err := t.rowsAgain(factsSQL, name)
 	if err != nil {
 		return nil, err
 	}
+	if len(rows) == 0 { // nobody knows who will control a table of that name
+		return nil, &stmtError{err: &pgconn.PgError{Severity: "ERROR", Code: "42P01", Message: "relation " + name + " does not exist"}}
+	}
 	f := &catalog.TableFacts{}
-	if len(rows) == 1 {
-		if err := json.Unmarshal([]byte(rows[0]), f); err != nil {
-			return nil, fmt.Errorf("foreign keys of %s: %w", name, err)
-		}
+	if err := json.Unmarshal([]byte(rows[0]), f); err != nil {
+		return nil, fmt.Errorf("foreign keys of %s: %w", name, err)
 	}
 	for _, fk := range f.ForeignKeys {
-		initForeignKey(fk, name)
+		if reachesParent(actor{Rights: f.Rights}, fk) {
+			initForeignKey(fk, name)
+		} else {
+			initForeignKey(fk, "")
+		}
 	}
-	f.Code = f.Code || expected
 	t.state.Put(name, f)
 	return f, nil
 }
@@ -349,11 +344,15 @@ func (t *applyTxn) checkReferences() error {
 		return err
 	}
 	for _, r := range todo {
-		sql := r.fk.Lock
-		if t.job.Payload.Has(mtm.PayloadEarly) {
-			sql = r.fk.One
+		fk, a, err := t.parentCheck(r.rel, r.fk)
+		if err != nil {
+			return err
 		}
-		if err := t.send(t.statement(sql), r.values, sentStmt{rel: r.rel, fk: r.fk}); err != nil {
+		sql := fk.Lock
+		if t.job.Payload.Has(mtm.PayloadEarly) {
+			sql = fk.One
+		}
+		if err := t.sendAs(a, t.statement(sql), r.values, sentStmt{rel: r.rel, fk: r.fk}); err != nil {
 			return err
 		}
 	}
@@ -377,15 +376,11 @@ func (t *applyTxn) missingParents(refs []reference) (missing []reference, err er
 		for i := range params {
 			params[i] = arrayLiteral(batch, i)
 		}
-		sql := fk.LockMany
-		if t.job.Payload.Has(mtm.PayloadEarly) {
-			sql = fk.Many
-		}
-		found, err := t.rows(sql, params...)
+		found, err := t.lockParents(batch[0].rel, fk, params)
 		if err != nil {
 			return nil, err
 		}
-		for _, text := range found {
+		for text := range strings.FieldsSeq(found) {
 			n, err := strconv.Atoi(text)
 			if err != nil || n < 1 || n > len(batch) {
 				return nil, fmt.Errorf("check of foreign key %s: row %q", fk.Name, text)
@@ -394,6 +389,26 @@ func (t *applyTxn) missingParents(refs []reference) (missing []reference, err er
 		}
 	}
 	return missing, nil
+}
+
+// lockParents locks the parents of the values in arrays, and lists the positions of those that have none, from 1.
+func (t *applyTxn) lockParents(child *applyRel, of *catalog.ForeignKey, arrays []string) (string, error) {
+	fk, a, err := t.parentCheck(child, of)
+	if err != nil {
+		return "", err
+	}
+	if err := t.drain(); err != nil { // any error below is this check's
+		return "", err
+	}
+	sql := fk.LockMany
+	if t.job.Payload.Has(mtm.PayloadEarly) {
+		sql = fk.Many
+	}
+	missing, err := t.askAs(a, t.statement(sql), arrays)
+	if st, is := errors.AsType[*stmtError](err); is {
+		st.rel, st.fk = child, of
+	}
+	return missing, err
 }
 
 // arrayLiteral is the text form of an array of the i-th values.

@@ -12,7 +12,7 @@ func (t *applyTxn) insertAll(rel *applyRel, bodies [][]byte) error {
 	switch {
 	case len(bodies) >= copyFrom && rel.byCopy() && !t.guarded(rel):
 		return t.copyRows(rel, bodies)
-	case t.worthArrays(rel, len(bodies)) && t.insertsSet(rel, bodies):
+	case len(bodies) >= setFrom && t.insertsSet(rel, bodies):
 		return t.insertSet(rel, bodies)
 	}
 	for _, body := range bodies {

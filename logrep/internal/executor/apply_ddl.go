@@ -37,10 +37,6 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	default:
 		t.tainted = true
 		run = contained(&d, run, t.runner(role), role)
-		if t.knowsPath() {
-			run = append(run, learnPath)
-		}
-		delete(t.runners, role)
 		if err := t.drain(); err != nil {
 			return err
 		}
@@ -79,14 +75,13 @@ func (t *applyTxn) relationsAgain() error {
 	if err := t.forget(); err != nil {
 		return err
 	}
-	t.known, t.path = map[uint32][]byte{}, false
+	t.known = map[uint32][]byte{}
 	for _, body := range old {
 		rel, id, err := t.relation(body)
 		if err != nil {
 			return err
 		}
 		t.rels[id], t.known[id] = rel, body
-		t.findPath(rel)
 	}
 	return nil
 }

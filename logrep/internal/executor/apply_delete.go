@@ -29,17 +29,17 @@ func (rel *applyRel) contentKeySQL() string {
 	parts := make([]string, len(rel.Columns))
 	for i, c := range rel.Columns {
 		col := "t." + postgres.QuoteIdent(c.Name)
-		parts[i] = "CASE WHEN " + col + " IS DISTINCT FROM NULL THEN 'v' || pg_catalog.replace(pg_catalog.concat(" + col +
-			`) COLLATE pg_catalog."C", '|', '||') || '|.' ELSE 'n' END`
+		parts[i] = "CASE WHEN " + col + " IS DISTINCT FROM NULL THEN 'v'" + concatOp + "pg_catalog.replace(pg_catalog.concat(" + col +
+			`) COLLATE pg_catalog."C", '|', '||')` + concatOp + `'|.' ELSE 'n' END`
 	}
-	return "(" + strings.Join(parts, " || ") + `) COLLATE pg_catalog."C"`
+	return "(" + strings.Join(parts, concatOp) + `) COLLATE pg_catalog."C"`
 }
 
 // matchByContent adds to each of rows, which are v, the place of a row of rel with this content: of equal rows, another for each.
 // A statement for one such row may scan the whole table; this scans it once for all.
-func (rel *applyRel) matchByContent(rows, content string) string {
+func (rel *applyRel) matchByContent(target, rows, content string) string {
 	return "(WITH v AS MATERIALIZED " + rows + " SELECT d.*, m.place FROM (SELECT place, k, pg_catalog.row_number() OVER (PARTITION BY k) AS n " +
-		"FROM (SELECT t.ctid AS place, " + rel.contentKeySQL() + " AS k FROM ONLY " + rel.name + " t) r " +
+		"FROM (SELECT t.ctid AS place, " + rel.contentKeySQL() + " AS k FROM ONLY " + target + " t) r " +
 		"WHERE (k" + equalOp + "ANY (SELECT " + content + " FROM v)) IS TRUE) m FULL JOIN (" + // both leave the planner no nested loop
 		"SELECT v.*, " + content + " AS k, pg_catalog.row_number() OVER (PARTITION BY " + content + ") AS n FROM v) d " +
 		"ON m.k" + equalOp + "d.k AND m.n" + equalOp + "d.n WHERE COALESCE(d.n, 0) OPERATOR(pg_catalog.>) 0 OFFSET 0)"

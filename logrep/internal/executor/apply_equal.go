@@ -72,7 +72,7 @@ func (rel *applyRel) equals(i, n int) string {
 	col, param := postgres.QuoteIdent(rel.Columns[i].Name), "$"+strconv.Itoa(n)
 	how, known := rel.equal[rel.Columns[i].Name]
 	if !known || sameAsText[rel.Columns[i].Type] {
-		return col + " = " + param
+		return col + equalOp + param
 	}
 	return col + "::" + how.Type + " " + how.Operator + " " + param + "::" + how.Type
 }

@@ -50,7 +50,6 @@ func (t *applyTxn) fill(content []byte) error {
 	}
 	rel := newApplyRel(r, 0)
 	rel.quirk = t.quirks[rel.name]
-	t.findPath(rel)
 	became := func(what string) string {
 		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = pg_catalog.to_regclass(" + mtm.QuoteLiteral(rel.name) + ")"
 	}
@@ -79,11 +78,12 @@ func (t *applyTxn) fill(content []byte) error {
 
 // empty deletes all rows of a table. Writers wait for the table: one that waited for a row would find it gone, and miss the one in its place.
 func (t *applyTxn) empty(rel *applyRel) error {
+	rel.quirk = t.quirks[rel.name]
 	t.sendOnce("LOCK TABLE ONLY "+rel.name+" IN SHARE ROW EXCLUSIVE MODE", sentStmt{})
 	if err := t.learnFacts(rel); err != nil {
 		return err
 	}
-	return t.sendRow(&applyStmt{sql: "DELETE FROM ONLY " + t.through(rel).name}, nil, sentStmt{rel: rel})
+	return t.sendRow(&applyStmt{sql: "DELETE FROM ONLY " + t.through(rel, toChange).name}, nil, sentStmt{rel: rel})
 }
 
 func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
@@ -102,7 +102,7 @@ func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
 			}
 		}
 		if !rel.byCopy() || t.guarded(rel) {
-			if err := t.sendRow(t.through(rel).insert(), params, sentStmt{rel: rel}); err != nil {
+			if err := t.sendRow(t.through(rel, toInsert).insert(), params, sentStmt{rel: rel}); err != nil {
 				return err
 			}
 			continue
@@ -127,12 +127,14 @@ func (t *applyTxn) fillMissing(content []byte) error {
 	if err := json.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixMissing, err)
 	}
-	value := "atthasmissing = true, attmissingval = pg_catalog.array_in(" + mtm.QuoteLiteral(m.Value) + ", atttypid, atttypmod)"
+	table, column := mtm.QuoteLiteral(postgres.QuoteIdent(m.Schema, m.Name)), mtm.QuoteLiteral(m.Column)
 	if m.Value == "" {
-		value = "atthasmissing = false, attmissingval = NULL"
+		t.sendOnce("UPDATE pg_catalog.pg_attribute SET atthasmissing = false, attmissingval = NULL WHERE attrelid = pg_catalog.to_regclass("+
+			table+") AND attname = "+column, sentStmt{})
+	} else {
+		t.runners.called = true
+		t.sendOnce("SELECT mtm.set_missing(pg_catalog.to_regclass("+table+"), "+column+", "+mtm.QuoteLiteral(m.Value)+")", sentStmt{})
 	}
-	t.sendOnce("UPDATE pg_catalog.pg_attribute SET "+value+" WHERE attrelid = pg_catalog.to_regclass("+
-		mtm.QuoteLiteral(postgres.QuoteIdent(m.Schema, m.Name))+") AND attname = "+mtm.QuoteLiteral(m.Column), sentStmt{})
 	return t.drain()
 }
 

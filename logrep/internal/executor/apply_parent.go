@@ -18,12 +18,15 @@ import (
 // canLockParents reports whether c sets a foreign key that may be unchanged, and can find that out itself.
 func (t *applyTxn) canLockParents(c *rowChange) bool {
 	rel := c.rel
-	if t.fk == nil || len(rel.fks) == 0 || c.byContent || t.guarded(rel) || t.waived.referring[rel.name] ||
+	if t.fk == nil || len(rel.fks) == 0 || c.byContent || t.waived.referring[rel.name] ||
 		rel.quirk&quirkTextKey != 0 || c.setsIdentity() {
 		return false
 	}
 	sets := false
 	for _, f := range rel.fks {
+		if rel.as.path || !reachesParent(rel.as, f.fk) || rel.as.Plain && !f.fk.Rights.Plain {
+			return false
+		}
 		for _, i := range f.index {
 			if !rel.typed(i) {
 				return false

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"strconv"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -35,8 +36,9 @@ type Session struct {
 	status byte         // of the transaction, after simpleAnswer: I, T or E
 	stale  bool         // a statement prepared in an earlier transaction was used in this one
 
-	tainted bool // what is no superuser's ran in it: see cleanse
-	kept    keptRunners
+	tainted    bool // DDL of a role that is no superuser ran in it: see Cleanse
+	runners    runnerState
+	serverPath []byte // search_path in the server's configuration; nil until a table needs it
 
 	waived  suspensions
 	Backend *WatchedBackend // nil: no watchdog knows of it
@@ -49,6 +51,7 @@ type sentStmt struct {
 	rows int64               // it must hit so many; 0: any number
 	fk   *catalog.ForeignKey // it is this one's check
 	set  setKind
+	call []sentStmt // it is a call of a runner, for these statements
 }
 
 const (
@@ -87,7 +90,10 @@ func OpenSession(ctx context.Context, c *postgres.Config, n int, app string, onW
 // NewSession connects a session that reads while it writes.
 func NewSession(ctx context.Context, c *postgres.Config, app string, params map[string]string, onWait func()) (*Session, error) {
 	s := &Session{cfg: c, rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{}, waived: newSuspensions()}
-	conn, err := c.ConnectBy(ctx, app, params, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+	s.runners.made = map[uint32]bool{}
+	settings := map[string]string{"track_counts": "on"} // mtm.check_deferred relies on it
+	maps.Copy(settings, params)
+	conn, err := c.ConnectBy(ctx, app, settings, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		s.wire = newDuplex(r, w, onWait)
 		return s.wire.frontend()
 	})
@@ -105,8 +111,8 @@ func (s *Session) Touch(ctx context.Context) {
 	}
 	defer postgres.Interruptible(ctx, s.Conn)()
 	for _, name := range s.cfg.Catalog.Current().Names(touchMost) {
-		// One string is one transaction. Who is held up by DDL would take no work.
-		err := postgres.Run(ctx, s.Conn, "SET LOCAL lock_timeout = 1; SELECT FROM ONLY "+name+" LIMIT 0")
+		// One string is one transaction. Who is held up by DDL would take no work. The table is opened, but no read of it is planned.
+		err := postgres.Run(ctx, s.Conn, "SET LOCAL lock_timeout = 1; WITH unplanned AS (SELECT FROM ONLY "+name+") SELECT")
 		if err != nil && postgres.SQLState(err) == "" {
 			return // whoever needs the session finds it broken
 		}
@@ -152,14 +158,15 @@ func (s *Session) send(st *applyStmt, params [][]byte, note sentStmt) error {
 
 // queue is send without a write.
 func (s *Session) queue(st *applyStmt, params [][]byte, note sentStmt) {
+	s.endCall()
 	name := ""
-	if s.tainted { // a name may not be ours any more
+	if s.waived.wary { // a name may not be ours any more
 		s.fe.SendParse(&pgproto3.Parse{Query: st.sql, ParameterOIDs: st.types})
 		s.bytes += len(st.sql)
 	} else {
 		name = s.named(st)
 	}
-	s.fe.SendBind(&pgproto3.Bind{PreparedStatement: name, Parameters: params})
+	s.fe.SendBind(&pgproto3.Bind{PreparedStatement: name, ParameterFormatCodes: st.formats, Parameters: params})
 	s.fe.SendExecute(&pgproto3.Execute{})
 	for _, p := range params {
 		s.bytes += len(p) + 4
@@ -202,6 +209,7 @@ func (s *Session) begin() {
 
 // sendOnce queues a statement that will not come again.
 func (s *Session) sendOnce(sql string, note sentStmt) {
+	s.endCall()
 	s.fe.SendParse(&pgproto3.Parse{Query: sql})
 	s.fe.SendBind(&pgproto3.Bind{})
 	s.fe.SendExecute(&pgproto3.Execute{})
@@ -210,7 +218,7 @@ func (s *Session) sendOnce(sql string, note sentStmt) {
 
 // drain writes what is queued and reads all answers.
 func (s *Session) drain() error {
-	if len(s.sent) == 0 {
+	if s.endCall(); len(s.sent) == 0 {
 		return nil
 	}
 	s.fe.Send(&pgproto3.Flush{})
@@ -263,7 +271,11 @@ func (s *Session) answer(note sentStmt) error {
 		case *pgproto3.EmptyQueryResponse:
 			return nil
 		case *pgproto3.ErrorResponse:
-			return &stmtError{rel: note.rel, fk: note.fk, set: note.set, err: pgconn.ErrorResponseToPgError(msg)}
+			err := pgconn.ErrorResponseToPgError(msg)
+			if note.call != nil {
+				note = blame(note.call, err)
+			}
+			return &stmtError{rel: note.rel, fk: note.fk, set: note.set, err: err}
 		}
 	}
 }
@@ -325,7 +337,7 @@ func (s *Session) SimpleAnswer() error {
 //
 // A statement whose Parse PostgreSQL may have skipped is prepared again, under a new name.
 func (s *Session) Rollback() error {
-	s.sent = s.sent[:0]
+	s.sent, s.runners.next = s.sent[:0], runnerCall{}
 	for _, st := range s.fresh {
 		st.parsed = false
 	}
@@ -356,7 +368,7 @@ func (s *Session) settled() {
 		st.old = true
 	}
 	s.fresh, s.stale = s.fresh[:0], false
-	s.kept.called = false
+	s.runners.called = false
 }
 
 // forget drops every prepared statement: tables have changed, or there are too many. Not while answers are on their way.
@@ -377,7 +389,7 @@ func (s *Session) rows(sql string, params ...string) ([]string, error) {
 
 // rowsAgain is rows for a text that comes again and again, and takes long to plan.
 func (s *Session) rowsAgain(sql string, params ...string) ([]string, error) {
-	if s.tainted {
+	if s.waived.wary {
 		return s.rows(sql, params...)
 	}
 	if err := s.drain(); err != nil {

@@ -15,9 +15,8 @@ import (
 
 // How many changes are worth a set.
 const (
-	setFrom     = 4
-	guardedFrom = 2 // each statement that runs as the table's owner has a high fixed cost
-	scanFrom    = 8 // the set scans its table
+	setFrom  = 4
+	scanFrom = 8 // the set scans its table
 )
 
 // worthSet reports whether n updates or deletes of rel are cheaper as a set.
@@ -25,12 +24,7 @@ func (t *applyTxn) worthSet(rel *applyRel, n int) bool {
 	if rel.finder.scans {
 		return n >= scanFrom
 	}
-	return t.worthArrays(rel, n)
-}
-
-// worthArrays is worthSet for a statement that scans nothing.
-func (t *applyTxn) worthArrays(rel *applyRel, n int) bool {
-	return n >= setFrom || n >= guardedFrom && t.guarded(rel)
+	return n >= setFrom
 }
 
 // setKind says what a failed statement was, and so whether single rows may succeed in its place.
@@ -97,7 +91,7 @@ func (t *applyTxn) makesSets(rel *applyRel) bool {
 func (t *applyTxn) fitsSet(c *rowChange) bool {
 	rel, f := c.rel, c.rel.finder
 	switch {
-	case len(f.key) == 0, c.byContent != f.full, f.scans && t.guarded(rel):
+	case len(f.key) == 0, c.byContent != f.full:
 		return false
 	case f.scans && len(c.set) == 0: // each single DELETE may scan the table too
 		return true
@@ -223,7 +217,7 @@ func (t *applyTxn) changeSet(changes []*rowChange) error {
 	if first.byContent {
 		shape = "*" + string(kindOf(first, checked)) + string(first.set)
 	}
-	st := t.setStmt(rel, shape, func(b *setBuilder) string { return b.change(first, checked) })
+	st := t.setStmt(rel, toChange, shape, func(b *setBuilder) string { return b.change(first, checked) })
 	return t.sendRow(st, setParams(arrays, len(changes)), note)
 }
 
@@ -249,20 +243,17 @@ func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte) error {
 			arrays[i] = appendElement(arrays[i], v.Data)
 		}
 	}
-	return t.sendRow(t.setStmt(rel, "*I", (*setBuilder).insert), setParams(arrays, len(bodies)), sentStmt{rel: rel, set: keyedSet})
+	return t.sendRow(t.setStmt(rel, toInsert, "*I", (*setBuilder).insert), setParams(arrays, len(bodies)), sentStmt{rel: rel, set: keyedSet})
 }
 
 // setStmt finds or builds the statement for sets of one shape.
-func (t *applyTxn) setStmt(rel *applyRel, shape string, build func(*setBuilder) string) *applyStmt {
-	target, literals := t.through(rel), t.guarded(rel)
-	if literals {
-		shape += "'"
-	}
+func (t *applyTxn) setStmt(rel *applyRel, privileges, shape string, build func(*setBuilder) string) *applyStmt {
+	target := t.through(rel, privileges)
 	st := target.stmts[shape]
 	if st == nil {
-		b := &setBuilder{rel: rel, target: target.name, literals: literals}
+		b := &setBuilder{rel: rel, target: target.name}
 		st = &applyStmt{sql: build(b)}
-		st.types = b.types
+		st.types, st.casts = b.types, b.casts
 		target.stmts[shape] = st
 	}
 	return st

@@ -11,27 +11,24 @@ const (
 	int8OID      = 20
 	textArrayOID = 1009
 	equalOp      = " OPERATOR(pg_catalog.=) "
+	concatOp     = " OPERATOR(pg_catalog.||) "
 )
 
 // setBuilder writes the statement of a set. Its parameters are one array for each column of the row source v, then the number
 // of rows. The table is t.
 type setBuilder struct {
-	rel      *applyRel
-	target   string // the table, or the view by which its owner writes it
-	literals bool   // parameters become literals, so their types must be named
+	rel    *applyRel
+	target string // the table, or the view by which its owner writes it
 
 	source []string // the select list of v
 	types  []uint32 // of the parameters
+	casts  []string // the same by name
 }
 
 // param adds a parameter. Its type goes by OID where it can: a name may be another type's by the time that it is looked up.
 func (b *setBuilder) param(oid uint32, name string) string {
-	b.types = append(b.types, oid)
-	p := "$" + strconv.Itoa(len(b.types))
-	if b.literals {
-		return p + "::" + name
-	}
-	return p
+	b.types, b.casts = append(b.types, oid), append(b.casts, "::"+name)
+	return "$" + strconv.Itoa(len(b.types))
 }
 
 // array adds a column to v. The subquery hides the array's length from the planner, which then keeps one plan for all sets.
@@ -87,7 +84,7 @@ func (b *setBuilder) change(c *rowChange, checked bool) string {
 	rows, count := b.rows()
 	switch {
 	case b.rel.finder.scans:
-		rows, where = b.rel.matchByContent(rows, content), []string{"t.ctid" + equalOp + "v.place"}
+		rows, where = b.rel.matchByContent(b.target, rows, content), []string{"t.ctid" + equalOp + "v.place"}
 	case c.byContent:
 		where = append(where, "("+b.rel.contentKeySQL()+equalOp+content+") IS TRUE") // nothing to hash or sort by
 	}

@@ -26,6 +26,7 @@ type applyRel struct {
 	state *catalog.State // that facts are of
 	facts *catalog.TableFacts
 	fks   []relFK
+	as    actor
 
 	finder rowFinder
 
@@ -37,6 +38,8 @@ type applyRel struct {
 type applyStmt struct {
 	name, sql string
 	types     []uint32 // of its first parameters; 0: PostgreSQL infers it
+	casts     []string // that name those types, for literals; empty where types has 0
+	formats   []int16  // of its parameters; nil: all are text
 	parsed    bool
 	old       bool // in an earlier transaction
 }
@@ -183,11 +186,12 @@ func (c *rowChange) stmt(checked bool) *applyStmt {
 	st := &applyStmt{sql: sql}
 	for i, s := range c.set {
 		if s == 's' && c.locksParents { // WHERE, which is analyzed first, does not tell the types of a foreign key's values
-			var oid uint32
+			oid, cast := uint32(0), ""
 			if c.rel.refers(i) {
-				oid = c.rel.facts.Types[c.rel.Columns[i].Name].OID
+				typ := c.rel.facts.Types[c.rel.Columns[i].Name]
+				oid, cast = typ.OID, "::"+typ.Name
 			}
-			st.types = append(st.types, oid)
+			st.types, st.casts = append(st.types, oid), append(st.casts, cast)
 		}
 	}
 	c.rel.stmts[string(key)] = st
@@ -213,8 +217,12 @@ func check(sql string) string {
 
 // checkCount makes a statement fail unless it hits as many rows as the expression says.
 func checkCount(sql, rows string) string {
-	return "u AS (" + sql + " RETURNING 1) SELECT CASE pg_catalog.count(*) WHEN " + rows + " THEN 1 ELSE ('" + wrongCount +
-		"' || pg_catalog.count(*))::pg_catalog.int4 END FROM u"
+	return "u AS (" + sql + " RETURNING 1) SELECT CASE WHEN pg_catalog.count(*)" + equalOp + rows + " THEN 1 ELSE " + failWith(wrongCount) + " END FROM u"
+}
+
+// failWith is an expression in an aggregate query that fails with message and the number of rows.
+func failWith(message string) string {
+	return "pg_catalog.concat('" + message + "', pg_catalog.count(*))::pg_catalog.int4"
 }
 
 // wrongCount is in the error of a checked statement that did not hit one row.
@@ -295,7 +303,7 @@ func (c *rowChange) whereSQL(n int) string {
 	if !byContent {
 		return where
 	}
-	return "ctid = (SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + " LIMIT 1 FOR UPDATE)"
+	return "ctid" + equalOp + "(SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + " LIMIT 1 FOR UPDATE)"
 }
 
 // conditions is what the row must fulfil. byContent: several rows may.
@@ -313,11 +321,11 @@ func (c *rowChange) conditions(n int) (where string, byContent bool) {
 			terms = append(terms, c.rel.equals(i, n))
 		case whereText:
 			byContent = true
-			terms = append(terms, col+" IS DISTINCT FROM NULL", textOf(col)+" = "+param+"::text")
+			terms = append(terms, col+" IS DISTINCT FROM NULL", textOf(col)+equalOp+param+"::pg_catalog.text")
 		case whereBoth:
 			byContent = true
 			n++
-			terms = append(terms, c.rel.equals(i, n-1), textOf(col)+" = $"+strconv.Itoa(n)+"::text")
+			terms = append(terms, c.rel.equals(i, n-1), textOf(col)+equalOp+"$"+strconv.Itoa(n)+"::pg_catalog.text")
 		case whereNull:
 			byContent = true
 			terms = append(terms, col+" IS NOT DISTINCT FROM NULL")

@@ -56,6 +56,8 @@ type suspensions struct {
 	renumbered map[string]bool // see mayBeRenumbered
 	referring  map[string]bool // see mayLackParent
 	singly     map[string]bool // see setFailed
+	wary       bool            // see tampered
+	reread     bool            // see revoked
 }
 
 func newSuspensions() suspensions {
@@ -67,7 +69,7 @@ func newSuspensions() suspensions {
 
 // nextTransaction forgets what the last one needed.
 func (s *suspensions) nextTransaction() {
-	s.lapses = 0
+	s.lapses, s.wary, s.reread = 0, false, false
 	clear(s.relied)
 	clear(s.domains)
 	clear(s.bounds)

@@ -30,14 +30,13 @@ type applyTxn struct {
 
 	state    *catalog.State // what is known of tables
 	deferred bool           // SET CONSTRAINTS was sent
-	path     bool           // search_path is the usual one, not empty
 	gather   *Gather        // what is held back
 	fk       *fkChecks      // nil: foreign keys are not checked
 
-	runners map[string]string       // by role, see runner
-	nrunner int                     // how many there have been
-	views   map[*applyRel]*applyRel // see through
-	nview   int
+	nrunner  int                     // how many functions runner has made
+	views    map[lentView]string     // their names, see view
+	viewRels map[*applyRel]*applyRel // see through
+	nview    int
 
 	quiet []string // tables that suspend has dealt with
 	undo  []string // statements that enable what it has disabled
@@ -60,7 +59,6 @@ func (s *Session) Apply(job *Job) error {
 			return err
 		}
 	}
-	defer s.cfg.Catalog.Applying()()
 	t := s.newTxn(job, newGather(gatherSets))
 	t.fk = &fkChecks{seen: map[string]bool{}}
 	t.checked = job.Payload.Spill == "" && len(job.Payload.Data) <= checkedBytes && !job.Payload.Has(mtm.PayloadDDL)
@@ -104,7 +102,7 @@ func (t *applyTxn) prepare() error {
 		return err
 	}
 	t.dropViews()
-	t.dropRunners()
+	t.checkDeferred()
 	if !t.checked {
 		if err := t.drain(); err != nil {
 			return err
@@ -138,16 +136,7 @@ func (t *applyTxn) frame(f payload.Frame) error {
 		if err != nil {
 			return err
 		}
-		if t.rels[id] == rel {
-			return nil
-		}
-		if rel.quirk&quirkPath != 0 { // search_path may change, and with it who must write what is held
-			if err := t.endHeld(); err != nil {
-				return err
-			}
-		}
 		t.rels[id], t.known[id] = rel, f.Body
-		t.findPath(rel)
 		return nil
 	}
 	if f.Kind != 'U' && f.Kind != 'D' {
@@ -173,14 +162,6 @@ func (t *applyTxn) frame(f payload.Frame) error {
 		return t.logical(m)
 	}
 	return fmt.Errorf("%w: message %q", payload.ErrPayload, f.Kind)
-}
-
-// findPath has functions of rel find what they name without a schema, as where the row came from.
-func (t *applyTxn) findPath(rel *applyRel) {
-	if rel.quirk&quirkPath != 0 && !t.path {
-		t.path = true
-		t.sendOnce(usualPath, sentStmt{})
-	}
 }
 
 func (t *applyTxn) rel(id uint32) (*applyRel, error) {
@@ -240,7 +221,7 @@ func (t *applyTxn) change(c *rowChange) error {
 		t.checked = false
 	}
 	rel := c.rel
-	c.rel = t.through(rel)
+	c.rel = t.through(rel, toChange)
 	return t.sendRow(c.stmt(t.checked || t.guarded(rel)), c.params, sentStmt{rel: rel, one: true})
 }
 
@@ -275,7 +256,7 @@ func (t *applyTxn) insertRow(rel *applyRel, row pgoutput.Tuple) error {
 	for i, v := range row {
 		params[i] = v.Data
 	}
-	return t.sendRow(t.through(rel).insert(), params, sentStmt{rel: rel})
+	return t.sendRow(t.through(rel, toInsert).insert(), params, sentStmt{rel: rel})
 }
 
 // check makes sure that row can be inserted into rel.

@@ -4,6 +4,7 @@ import (
 	"hash/maphash"
 	"slices"
 
+	"mtm/logrep/internal/catalog"
 	"mtm/logrep/pgoutput"
 )
 
@@ -69,12 +70,12 @@ func newGather(mode gatherMode) *Gather {
 	return &Gather{mode: mode, tables: map[string]*gathered{}}
 }
 
-// movable reports whether rel's changes may change places. User code could look at other rows, and what suspend has done for a
+// movable reports whether rel's changes may change places. User code could look at other rows, and what suspend and through have done for a
 // table ends with the payload.
 func (t *applyTxn) movable(rel *applyRel) bool {
 	f := rel.facts
-	return t.gather.mode != gatherRuns && !f.Fires && !f.Code && !f.Replays && rel.quirk == 0 &&
-		!t.guarded(rel) && !slices.Contains(t.quiet, rel.name)
+	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && f.Checks <= catalog.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
+		rel.as.may(toChange) && !slices.Contains(t.quiet, rel.name)
 }
 
 // heldOf returns where a change of rel is held, after sending what it must not pass.

@@ -8,9 +8,6 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// UsualPath sets the search_path with which the database's sessions begin, up to the end of the transaction.
-const UsualPath = learnPath + "; " + usualPath
-
 // MarkOwnWrite tells capture that the open transaction is mtm's own work, and so no incident.
 const MarkOwnWrite = sayRecovered
 
@@ -35,12 +32,11 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 		return err
 	}
 	t.rels[id] = rel
-	t.findPath(rel)
 	if err := t.learnFacts(rel); err != nil {
 		return err
 	}
 	if len(ctids) > 0 {
-		remove := t.statement("DELETE FROM ONLY " + t.through(rel).name + " WHERE ctid OPERATOR(pg_catalog.=) ANY ($1::pg_catalog.tid[])")
+		remove := t.statement("DELETE FROM ONLY " + t.through(rel, toChange).name + " WHERE ctid OPERATOR(pg_catalog.=) ANY ($1::pg_catalog.tid[])")
 		if err := t.sendRow(remove, [][]byte{textArray(ctids)}, sentStmt{rel: rel}); err != nil {
 			return err
 		}
@@ -54,8 +50,22 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 		return err
 	}
 	t.dropViews()
-	t.dropRunners()
 	return t.drain()
+}
+
+// CommitMended commits the transaction in which Mend has run.
+func (s *Session) CommitMended() error {
+	s.checkDeferred()
+	s.sendOnce("COMMIT", sentStmt{})
+	s.sync()
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	if err := s.answers(); err != nil {
+		return err
+	}
+	s.settled()
+	return s.ready()
 }
 
 // MendAgain rolls back after an error, and reports whether the session has learned something that may make the transaction succeed.
@@ -64,5 +74,5 @@ func (s *Session) MendAgain(cause error) (bool, error) {
 		return false, err
 	}
 	st, ok := errors.AsType[*stmtError](cause)
-	return ok && (s.lapsed(st) || st.rel != nil && s.learnFrom(st) || s.waive(st, catalog.ChecksImmutable)), nil
+	return ok && (s.tampered(st) || s.lapsed(st) || st.rel != nil && s.learnFrom(st) || s.waive(st, catalog.ChecksImmutable)), nil
 }

@@ -49,6 +49,7 @@ func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, t
 			return err
 		}
 	}
+	s.checkDeferred()
 	if err := s.drain(); err != nil { // the answers are counted before anything is committed
 		return err
 	}
@@ -126,7 +127,6 @@ func (s *RecoverSession) apply(job RecoverJob, together *Gather) error {
 			}
 			if err == nil {
 				t.dropViews()
-				t.dropRunners()
 				return nil
 			}
 		} else if err == nil {
@@ -150,7 +150,7 @@ func (s *RecoverSession) Learned(err error) bool {
 	if !errors.As(err, &st) {
 		return false
 	}
-	if s.lapsed(st) || s.setFailed(err) {
+	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) {
 		return true
 	}
 	if _, missing := missingRow(err); missing {

@@ -30,7 +30,7 @@ func (s *Session) Curable(err error) (again, news bool) {
 	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
 		return true, false // somebody else's cancel; prepared before, see attempt; a cycle within this node
 	}
-	if s.lapsed(st) || s.setFailed(err) {
+	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) {
 		return true, true
 	}
 	if _, missing := missingRow(err); missing {
@@ -56,14 +56,12 @@ func (s *Session) Curable(err error) (again, news bool) {
 // learnFrom notes what an error says of its table, and reports whether that was news.
 func (s *Session) learnFrom(st *stmtError) bool {
 	switch {
-	case s.kept.giveUp(st):
-		return true
 	case st.rel.oddKey() && st.rel.cannotCompare(st.err) && s.learn(st.rel, quirkTextKey):
 		return true
 	case NeedsPath(st.err):
-		return s.learn(st.rel, quirkPath) && s.simple(learnPath) == nil
+		return s.learnServerPath() == nil && s.learn(st.rel, quirkPath)
 	}
-	return false
+	return s.revoked(st)
 }
 
 // NeedsPath reports whether a function did not find what it names without a schema: a function, table, type, text search configuration, or a schema of
@@ -72,16 +70,6 @@ func NeedsPath(err error) bool {
 	var pg *pgconn.PgError
 	return errors.As(err, &pg) && pg.Where != "" && slices.Contains([]string{"42883", "42P01", "42704", "3F000"}, pg.Code)
 }
-
-// learnPath keeps the search_path with which a session of this database begins, and usualPath takes it up to the end of the transaction.
-const (
-	learnPath = "SELECT pg_catalog.set_config('mtm.usual_path', COALESCE((SELECT pg_catalog.substr(c, 13) FROM pg_catalog.pg_db_role_setting s, " +
-		"pg_catalog.unnest(s.setconfig) c WHERE s.setrole = 0 AND s.setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database " +
-		"WHERE datname = pg_catalog.current_database())) AND c LIKE 'search_path=%' ORDER BY s.setdatabase DESC LIMIT 1), " +
-		"(SELECT setting FROM pg_catalog.pg_file_settings WHERE name = 'search_path' ORDER BY seqno DESC LIMIT 1), boot_val), false) " +
-		"FROM pg_catalog.pg_settings WHERE name = 'search_path'"
-	usualPath = "SELECT pg_catalog.set_config('search_path', pg_catalog.current_setting('mtm.usual_path'), true)"
-)
 
 // keyTypeTrouble are the errors of "key = $1" when PostgreSQL infers a type for the parameter that cannot read what the
 // key's own type wrote: record for a composite, oid for regclass; and of a key type without "=".

@@ -26,7 +26,7 @@ func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 		return err
 	}
 	early := t.job.Payload.Has(mtm.PayloadEarly)
-	st := t.statement(lockRowSQL(t.through(rel), l.Mode, early))
+	st := t.statement(lockRowSQL(t.through(rel, toLock), l.Mode, early))
 	for _, key := range l.Keys {
 		if len(key) != len(l.Columns) {
 			return fmt.Errorf("%w: key of a locked row of %s", payload.ErrPayload, rel.name)
@@ -57,8 +57,7 @@ func (t *applyTxn) keyRelation(l mtm.RowLocks) (*applyRel, error) {
 		return nil, err
 	}
 	rel.compareBy(rel.facts.Equal)
-	t.findPath(rel)
-	return rel, nil
+	return rel, t.learnActor(rel)
 }
 
 // lockRowSQL locks the row of rel whose key is in the parameters. With required, it fails if there is none.
@@ -73,5 +72,5 @@ func lockRowSQL(rel *applyRel, mode mtm.RowLockMode, required bool) string {
 	if !required {
 		return sql
 	}
-	return "SELECT CASE pg_catalog.count(*) WHEN 0 THEN ('" + wrongCount + "' || pg_catalog.count(*))::pg_catalog.int4 END FROM (" + sql + ") l"
+	return "SELECT CASE WHEN pg_catalog.count(*)" + equalOp + "0 THEN " + failWith(wrongCount) + " END FROM (" + sql + ") l"
 }

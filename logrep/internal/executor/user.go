@@ -29,7 +29,7 @@ func (t *applyTxn) announce(content []byte) error {
 		t.fk = &fkChecks{seen: map[string]bool{}}
 	}
 	t.dropViews()
-	t.dropRunners()
+	t.checkDeferred()
 	if err := t.drain(); err != nil {
 		return err
 	}

@@ -183,7 +183,8 @@ func (s *Server) DSN(db string) string {
 const TestToken = "mtm-token-test"
 
 // ownSchema is of package schema what these tests need.
-const ownSchema = "CREATE SCHEMA mtm; CREATE TABLE mtm.said (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), prefix text NOT NULL, content text NOT NULL); " +
+const ownSchema = "CREATE SCHEMA mtm; GRANT USAGE ON SCHEMA mtm TO PUBLIC; " +
+	"CREATE TABLE mtm.said (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), prefix text NOT NULL, content text NOT NULL); " +
 	"CREATE TABLE mtm.recovered (id bool PRIMARY KEY DEFAULT true, at bigint NOT NULL); " +
 	"CREATE FUNCTION mtm.say(prefix text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO mtm.said (prefix, content) VALUES ($1, $2)'"
 
@@ -227,9 +228,11 @@ func NewNode(t testing.TB, pg *Server, id mtm.NodeID) *Node {
 	functions, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema/apply.sql"))
 	require.NoError(t, err)
 	n.Exec(string(functions) + "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'")
-	runners, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema/runners.sql"))
-	require.NoError(t, err)
-	n.Exec(string(runners))
+	for _, file := range []string{"runners.sql", "rights.sql"} {
+		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
+		require.NoError(t, err)
+		n.Exec(string(script))
+	}
 	t.Cleanup(func() {
 		ctx := context.Background()
 		_ = n.Conn.Close(ctx)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -129,13 +128,6 @@ func (svc *Service) build(ctx context.Context, x *mtmpb.HiddenIndex) error {
 		if err := becomeClient(ctx, conn, x, index); err != nil {
 			return err
 		}
-		if index.Expressions {
-			stop, err := svc.guardAppliers(ctx, x.GetId())
-			if err != nil {
-				return err
-			}
-			defer stop()
-		}
 		// The extended protocol takes one statement only.
 		return conn.PgConn().ExecParams(ctx, index.Concurrently("_mtm_build_"+x.GetId()), nil, nil, nil, nil).Read().Err
 	})
@@ -160,43 +152,6 @@ func becomeClient(ctx context.Context, conn *pgx.Conn, x *mtmpb.HiddenIndex, ind
 	b.Queue(clientSettings, x.GetSettings())
 	b.Queue("SELECT set_config('search_path', $1, false)", x.GetSearchPath())
 	return conn.SendBatch(ctx, &b).Close()
-}
-
-// guardAppliers covers the time in which appliers may not know of the index, whose expressions they must not run as a superuser:
-// until it is in the catalog, or stop is called.
-func (svc *Service) guardAppliers(ctx context.Context, id string) (stop func(), err error) {
-	done, err := svc.cfg.Core.ExpectCode(ctx)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	stopped := make(chan struct{})
-	wg.Go(func() {
-		defer done()
-		if svc.awaitEntry(ctx, id) != nil {
-			<-stopped
-		}
-	})
-	return func() { cancel(); close(stopped); wg.Wait() }, nil
-}
-
-// awaitEntry returns when the hidden index is in the catalog.
-func (svc *Service) awaitEntry(ctx context.Context, id string) error {
-	conn, err := svc.connect(ctx, app, 0)
-	if err != nil {
-		return err
-	}
-	defer localpg.CloseNow(conn)
-	for {
-		var exists bool
-		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM mtm.hidden_indexes() WHERE id = $1)", id).Scan(&exists); err != nil || exists {
-			return err
-		}
-		if !pause(ctx) {
-			return ctx.Err()
-		}
-	}
 }
 
 // drop drops the hidden index here, or leaves it to the sweep.

@@ -24,8 +24,6 @@ import (
 // Core is the state machine and its drivers, as engine.Engine offers them.
 type Core interface {
 	Status() *coordinator.Status
-	// ExpectCode makes appliers treat every table as one whose rows run users' code, until done is called.
-	ExpectCode(ctx context.Context) (done func(), err error)
 	// WatchCatalog returns a function that reports whether DDL was committed here since its last call.
 	WatchCatalog() (changed func() bool)
 }

@@ -1,0 +1,260 @@
+-- With whose rights mtm touches a table. Even a plan for it evaluates expressions (of indexes, statistics, domains, partition keys), so
+-- the question is never what code a table has, only who could give it some. runners.sql has the routines that take on a role's rights.
+
+-- The objects of which a relation is made, by pg_depend: what belongs to it, what that uses, and so on.
+-- Left out are foreign keys, whose parents are locked with their own rights, and triggers that do not fire in mtm's sessions.
+CREATE OR REPLACE FUNCTION mtm.parts_of(rel regclass, OUT class oid, OUT id oid) RETURNS SETOF record
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+    RETURN QUERY WITH RECURSIVE used (class, id, scanned) AS ( -- scanned: a query reads it, and so its partitions
+        SELECT 'pg_class'::regclass::oid, rel::oid, true
+        UNION SELECT n.* FROM used u, LATERAL (
+            SELECT d.refclassid, d.refobjid, u.scanned AND u.class = 'pg_rewrite'::regclass FROM pg_depend d
+            WHERE d.classid = u.class AND d.objid = u.id
+                AND d.refclassid NOT IN ('pg_namespace'::regclass, 'pg_extension'::regclass, 'pg_publication'::regclass)
+            UNION ALL SELECT d.classid, d.objid, u.scanned FROM pg_depend d
+            WHERE d.refclassid = u.class AND d.refobjid = u.id AND d.deptype IN ('a', 'i') AND CASE d.classid
+                WHEN 'pg_constraint'::regclass THEN (SELECT contype <> 'f' FROM pg_constraint WHERE oid = d.objid)
+                WHEN 'pg_trigger'::regclass THEN (SELECT tgenabled IN ('A', 'R') FROM pg_trigger WHERE oid = d.objid)
+                WHEN 'pg_class'::regclass THEN u.scanned OR (SELECT relkind NOT IN ('r', 'p', 'f') FROM pg_class WHERE oid = d.objid)
+                ELSE true END
+            UNION ALL SELECT u.class, i.inhrelid, true FROM pg_inherits i
+            WHERE u.class = 'pg_class'::regclass AND i.inhparent = u.id AND u.scanned AND u.id <> rel
+            OFFSET 0) n
+    )
+    SELECT DISTINCT u.class, u.id FROM used u;
+END $$;
+
+-- The role with whose rights a relation is planned, read and written; 0 if only superusers control it. That is its owner. If the owner is
+-- a superuser, it is an ordinary role that owns any of its parts; the owner of a function comes first.
+-- With path, its functions look for names there, so whoever can put something into those schemas controls it too.
+CREATE OR REPLACE FUNCTION mtm.controlling_role(rel regclass, path text DEFAULT NULL) RETURNS oid
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+DECLARE
+    role oid := (SELECT o.oid FROM pg_class c JOIN pg_authid o ON o.oid = c.relowner WHERE c.oid = rel AND NOT o.rolsuper);
+    schemas name[];
+BEGIN
+    IF role IS NOT NULL THEN
+        RETURN role;
+    END IF;
+    SELECT o.oid INTO role FROM mtm.parts_of(rel) u JOIN pg_authid o ON o.oid = CASE u.class -- pg_shdepend does not list predefined roles
+            WHEN 'pg_proc'::regclass THEN (SELECT proowner FROM pg_proc WHERE oid = u.id)
+            WHEN 'pg_type'::regclass THEN (SELECT typowner FROM pg_type WHERE oid = u.id)
+            WHEN 'pg_class'::regclass THEN (SELECT relowner FROM pg_class WHERE oid = u.id)
+            ELSE (SELECT refobjid FROM pg_shdepend WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+                AND classid = u.class AND objid = u.id AND deptype = 'o') END
+    WHERE NOT o.rolsuper ORDER BY u.class <> 'pg_proc'::regclass, o.rolname LIMIT 1;
+    IF role IS NOT NULL OR path IS NULL THEN
+        RETURN coalesce(role, 0);
+    END IF;
+    PERFORM set_config('search_path', path, true);
+    schemas := pg_catalog.current_schemas(false);
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    SELECT o.oid INTO role FROM pg_namespace n, pg_authid o WHERE n.nspname = ANY (schemas) AND NOT o.rolsuper
+        AND (o.oid >= 16384 AND (has_schema_privilege(o.oid, n.oid, 'CREATE') OR pg_has_role(o.oid, n.nspowner, 'USAGE'))
+            OR o.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = n.oid UNION SELECT typowner FROM pg_type WHERE typnamespace = n.oid))
+    ORDER BY o.rolname LIMIT 1;
+    RETURN coalesce(role, 0);
+END $$;
+
+-- What role may do with all rows of a relation, in the letters of an ACL. For anything else it needs a superuser's view.
+CREATE OR REPLACE FUNCTION mtm.granted(role oid, rel regclass) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT coalesce(string_agg(p.letter, ''), '')
+        FROM pg_authid r, pg_class c, (VALUES ('a', 'INSERT'), ('r', 'SELECT'), ('w', 'UPDATE'), ('d', 'DELETE')) p (letter, privilege)
+        WHERE r.oid = role AND c.oid = rel AND has_schema_privilege(r.oid, c.relnamespace, 'USAGE') AND has_table_privilege(r.oid, c.oid, p.privilege)
+            AND (NOT c.relrowsecurity OR r.rolbypassrls OR c.relowner = r.oid AND NOT c.relforcerowsecurity));
+END $$;
+
+-- All that a worker needs to know of that: catalog.Rights.
+CREATE OR REPLACE FUNCTION mtm.rights_on(rel regclass, path text DEFAULT NULL) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    role CONSTANT oid := mtm.controlling_role(rel, path);
+BEGIN
+    RETURN CASE role WHEN 0 THEN '{}'
+        ELSE json_build_object('role', role::int8, 'name', pg_get_userbyid(role), 'granted', mtm.granted(role, rel), 'kept', mtm.has_runner(role),
+            'plain', NOT EXISTS (SELECT FROM mtm.parts_of(rel) u WHERE CASE u.class
+                WHEN 'pg_proc'::regclass THEN (SELECT lanname NOT IN ('c', 'internal') FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = u.id)
+                WHEN 'pg_type'::regclass THEN (SELECT typtype = 'd' FROM pg_type WHERE oid = u.id) END)) END;
+END $$;
+
+-- The search_path of the server's configuration, which mtm's sessions override. It reads the files.
+CREATE OR REPLACE FUNCTION mtm.server_path() RETURNS text LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((SELECT setting FROM pg_file_settings WHERE name = 'search_path' ORDER BY seqno DESC LIMIT 1), boot_val)
+    FROM pg_settings WHERE name = 'search_path'
+$$;
+
+-- The search_path with which a session of role begins in this database; for role 0, a session of any role. NULL without server_path.
+CREATE OR REPLACE FUNCTION mtm.usual_path(role oid, server_path text) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN coalesce((SELECT substr(c, 13) FROM pg_db_role_setting s, unnest(s.setconfig) c
+        WHERE s.setrole IN (0, role) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+            AND starts_with(c, 'search_path=') ORDER BY s.setrole DESC, s.setdatabase DESC LIMIT 1), server_path);
+END $$;
+
+-- The statement that takes that path, up to the end of a runner's call.
+CREATE OR REPLACE FUNCTION mtm.enter_path(role oid, server_path text) RETURNS text LANGUAGE sql
+RETURN format('SELECT pg_catalog.set_config(''search_path'', %L, true)', mtm.usual_path(role, server_path));
+
+-- For a worker: runs the deferred checks that a role controls, so that none is left for PREPARE TRANSACTION or COMMIT, which have the worker's
+-- rights. A check can defer another, so this goes on until a pass has read no row of any table that has such checks.
+-- With server_path, functions have their role's usual search_path. before_ddl: the checks of superusers' keys run too, and what a key does not
+-- allow yet stays for the end.
+CREATE OR REPLACE FUNCTION mtm.check_deferred(server_path text, before_ddl boolean) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    tables oid[];
+    work numeric;
+    done numeric;
+    roles oid[];
+    lists text[];
+BEGIN
+    FOR pass IN 1..16 LOOP
+        SELECT array_agg(tgrelid), sum(touched) INTO tables, work FROM (SELECT tgrelid,
+                pg_stat_get_xact_blocks_fetched(tgrelid) + pg_stat_get_xact_tuples_inserted(tgrelid) AS touched
+            FROM pg_trigger WHERE tgdeferrable AND tgenabled IN ('A', 'R') OFFSET 0) t WHERE touched > 0;
+        IF work IS NOT DISTINCT FROM done THEN
+            RETURN;
+        END IF;
+        done := work;
+        SELECT array_agg(role ORDER BY role DESC, names), array_agg(names ORDER BY role DESC, names) INTO roles, lists FROM (SELECT role, CASE WHEN role = 0 OR has_schema_privilege(role, c.connamespace, 'USAGE')
+                THEN string_agg(DISTINCT format('%s.%I', c.connamespace::regnamespace, c.conname), ', ') ELSE 'ALL' END AS names
+            FROM pg_trigger t JOIN pg_constraint c ON c.oid = t.tgconstraint,
+                mtm.controlling_role(t.tgrelid, mtm.usual_path(0, server_path)) role
+            WHERE t.tgrelid = ANY (tables) AND t.tgdeferrable AND t.tgenabled IN ('A', 'R')
+                AND (role <> 0 OR (before_ddl OR server_path IS NOT NULL) AND c.contype IN ('p', 'u', 'x')) -- a key's name is unique in its schema
+            GROUP BY role, c.connamespace) checks;
+        FOR i IN 1..coalesce(cardinality(roles), 0) LOOP -- not over a query: mtm.restore_session closes all cursors
+            PERFORM mtm.check_now(roles[i], lists[i], server_path, before_ddl);
+        END LOOP;
+    END LOOP;
+    IF NOT before_ddl THEN
+        RAISE EXCEPTION 'deferred checks kept deferring further checks while another node applied the transaction' USING ERRCODE = '0A000';
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.check_now(role oid, names text, server_path text, lenient boolean) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    statements CONSTANT text[] := CASE WHEN server_path IS NOT NULL THEN ARRAY[mtm.enter_path(role, server_path)] END
+        || format('SET CONSTRAINTS %s IMMEDIATE', names);
+BEGIN
+    IF NOT lenient THEN
+        PERFORM mtm.run_all(role, statements);
+        RETURN;
+    END IF;
+    BEGIN
+        PERFORM mtm.run_all(role, statements);
+    EXCEPTION WHEN unique_violation OR exclusion_violation THEN
+        PERFORM mtm.restore_session() FROM pg_prepared_statement() WHERE from_sql AND NOT starts_with(name, 'mtm_suspended_');
+    END;
+END $$;
+
+-- For a worker: sets what an added column holds in the rows that were there before. value is an array of one, whose input runs domains' checks.
+CREATE OR REPLACE FUNCTION mtm.set_missing(rel regclass, col name, value text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    query CONSTANT text := (SELECT format('SELECT pg_catalog.array_in(%L, %s, %s) AS value', value, atttypid, atttypmod)
+        FROM pg_attribute WHERE attrelid = rel AND attname = col);
+    parsed record;
+BEGIN
+    IF query IS NOT NULL THEN
+        parsed := mtm.run_all(mtm.controlling_role(rel), '{}', query);
+        UPDATE pg_attribute SET atthasmissing = true, attmissingval = parsed.value WHERE attrelid = rel AND attname = col;
+    END IF;
+END $$;
+
+-- The next rows of the cursor of mtm.read_as, up to about a megabyte. It has its caller's rights.
+CREATE OR REPLACE FUNCTION mtm.next_rows() RETURNS text[] LANGUAGE plpgsql SET search_path = '' AS $$
+DECLARE
+    source refcursor := 'mtm.read_as';
+    one pg_catalog.text;
+    rows pg_catalog.text[] := '{}';
+    bytes pg_catalog.int8 := 0;
+BEGIN
+    WHILE bytes < 1000000 LOOP
+        FETCH source INTO one;
+        EXIT WHEN NOT FOUND;
+        rows := array_append(rows, one);
+        bytes := bytes + coalesce(octet_length(one), 0) + 16;
+    END LOOP;
+    RETURN rows;
+END $$;
+GRANT EXECUTE ON FUNCTION mtm.next_rows TO public;
+
+-- The rows of a query, run with the rights of the role that controls rel. It calls that relation t, with ctid and xmin if it has them, and gives one
+-- column of text. It must name everything else with its schema: if a function of the table needs it, it is planned under the usual search_path.
+--
+-- It is for any session of a superuser, and for SECURITY DEFINER functions. All happens in a subtransaction that is rolled back, which
+-- undoes what the role's code did to the session. That may make a runner and a view, so the transaction must be allowed to write.
+CREATE OR REPLACE FUNCTION mtm.read_as(rel regclass, query text) RETURNS SETOF text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    prepared CONSTANT text[] := ARRAY(SELECT name || ' ' || statement FROM pg_prepared_statement() WHERE from_sql);
+    columns CONSTANT text := CASE WHEN (SELECT relkind FROM pg_class WHERE oid = rel) = 'v' THEN '*' ELSE 'ctid, xmin, *' END;
+    server_path text;
+    role oid;
+    runner name;
+    source text;
+    statements text[];
+    answer record;
+    batch record;
+    progress text := 'none'; -- then 'partial', 'complete'
+BEGIN
+    LOOP
+        BEGIN
+            role := mtm.controlling_role(rel, mtm.usual_path(0, server_path));
+            source := format('SELECT %s FROM ONLY %s', columns, rel);
+            runner := mtm.runner_name(role);
+            IF role <> 0 AND NOT mtm.is_runner(runner, role) THEN
+                runner := (mtm.lend_runner(role)).runner;
+            END IF;
+            IF role <> 0 AND strpos(mtm.granted(role, rel), 'r') = 0 THEN
+                source := 'SELECT * FROM ' || mtm.lend_view(source, role);
+            END IF;
+            statements := CASE WHEN server_path IS NOT NULL THEN ARRAY[mtm.enter_path(role, server_path)] END
+                || format('DECLARE "mtm.read_as" NO SCROLL CURSOR FOR WITH t AS NOT MATERIALIZED (%s) %s', source, query);
+            PERFORM set_config('transaction_read_only', 'on', true), set_config('cursor_tuple_fraction', '1', true);
+            LOOP
+                IF role = 0 THEN
+                    EXECUTE array_to_string(statements, ';');
+                    SET LOCAL search_path = pg_catalog, pg_temp;
+                    SELECT mtm.next_rows() AS rows INTO batch;
+                ELSIF mtm.is_runner(runner, role) THEN
+                    EXECUTE format('CALL mtm.%I($1, $2, NULL)', runner) INTO answer USING statements, 'SELECT mtm.next_rows() AS rows';
+                    SET LOCAL search_path = pg_catalog, pg_temp;
+                    batch := answer.result;
+                ELSE
+                    RAISE EXCEPTION 'a function altered procedure mtm."%"', runner USING ERRCODE = 'insufficient_privilege';
+                END IF;
+                IF cardinality(batch.rows) = 0 THEN
+                    progress := 'complete';
+                    RAISE EXCEPTION USING ERRCODE = 'MTM00';
+                END IF;
+                RETURN QUERY SELECT unnest(batch.rows);
+                statements := '{}';
+                progress := 'partial';
+            END LOOP;
+        EXCEPTION WHEN OTHERS OR query_canceled OR assert_failure THEN
+            FOR source IN SELECT name FROM pg_prepared_statement() WHERE from_sql AND name || ' ' || statement <> ALL (prepared) LOOP
+                EXECUTE format('DEALLOCATE %I', source); -- no rollback undoes a PREPARE
+            END LOOP;
+            IF progress = 'complete' THEN
+                RETURN;
+            ELSIF progress = 'partial' OR server_path IS NOT NULL OR SQLSTATE NOT IN ('42883', '42P01', '42704', '3F000') THEN
+                RAISE;
+            END IF;
+        END;
+        server_path := mtm.server_path();
+    END LOOP;
+END $$;
+
+-- Makes a view of a query that role may read, and returns its name. The caller rolls it back.
+CREATE OR REPLACE FUNCTION mtm.lend_view(query text, role oid) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    view CONSTANT pg_catalog.text := pg_catalog.format('mtm.%I', pg_catalog.concat('read ', pg_catalog.gen_random_uuid()));
+BEGIN
+    PERFORM pg_catalog.set_config('mtm.gateway', '', true), pg_catalog.set_config('session_replication_role', 'replica', true);
+    EXECUTE pg_catalog.format('CREATE VIEW %s AS %s', view, query);
+    EXECUTE pg_catalog.format('GRANT SELECT ON %s TO %I', view, pg_catalog.pg_get_userbyid(role));
+    RETURN view;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.parts_of, mtm.controlling_role, mtm.granted, mtm.rights_on, mtm.server_path, mtm.usual_path, mtm.enter_path, mtm.check_deferred,
+    mtm.check_now, mtm.set_missing, mtm.read_as, mtm.lend_view FROM public;
