@@ -171,7 +171,6 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 // have changed meanwhile.
 func TestCopyOutlivesItsDonor(t *testing.T) {
 	testcluster.Long(t)
-	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
 	dev, db := c.Dev(), c.Node(2).Connect()
 	const tables = 12
@@ -192,7 +191,13 @@ func TestCopyOutlivesItsDonor(t *testing.T) {
 	execSQL(t, c.Node(id).ConnectPg(), "CREATE ROLE clerk SUPERUSER PASSWORD 'old'; ALTER DATABASE postgres IS_TEMPLATE true")
 	added := make(chan error, 1)
 	go func() { added <- dev.Join(t.Context(), id, devcluster.AddOptions{}) }()
-	c.Node(1).WaitMtmdGone()
+	await(t, c, "the end of the donor", func() error {
+		require.Empty(t, added, "the copy has ended without that\n%s", tail(c.Node(id).Info().MtmdLog, 25))
+		if c.Node(1).Info().MtmdPid != 0 {
+			return errors.New("it runs")
+		}
+		return nil
+	})
 	db = c.Node(2).Connect()
 	for i := range tables {
 		repeated(t, func() error {

@@ -37,6 +37,7 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	u.requireSchemas(schema.SchemaVersion, lastReleaseSchema, lastReleaseSchema)
 	u.write(1, 3)
 	u.load.finish()
+	execSQL(t, c.Node(3).Connect(), "COMMIT PREPARED 'before the upgrade'") // until then node 1 refuses what is serializable
 	tickets.start(t)
 	tickets.awaitTickets(t, c, 3)
 	tickets.finish()
@@ -54,7 +55,6 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	u.startUpgraded(3)
 	u.requireSchemas(schema.SchemaVersion, schema.SchemaVersion, schema.SchemaVersion)
 	u.write(3)
-	execSQL(t, c.Node(3).Connect(), "COMMIT PREPARED 'before the upgrade'")
 	u.load.finish()
 	u.requireNothingLost()
 	requireClusterLocks(t, c, true)
