@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// hungAfter is several times what the longest test of make test takes.
-const hungAfter = 10 * time.Minute
+// hungAfter is several times what the longest test takes beside others.
+const hungAfter = 15 * time.Minute
 
 // endIfHung fails the test after limit, and kills the cluster, so that its clients return and the other tests run. The timeout of go test
 // would show the clients' stacks, and nothing of the servers.

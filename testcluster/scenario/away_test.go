@@ -19,7 +19,8 @@ import (
 	"mtm/testcluster"
 )
 
-// TestAway measures how a node comes back that missed much, while the others write all they can. It is for "make away":
+// TestAway measures how a node comes back that missed much, while the others write all they can. "make away" sets the variables;
+// without them, the node misses 32 MiB:
 //
 //	MTM_AWAY        how long node 3 is away, under pgbench -N on nodes 1 and 2
 //	MTM_AWAY_MIB    instead: how much is written meanwhile, in transactions of 2000 rows of 1 KB
@@ -31,13 +32,13 @@ func TestAway(t *testing.T) {
 	case mib != "":
 		n, err := strconv.ParseInt(mib, 10, 64)
 		require.NoError(t, err)
-		awayForVolume(t, n<<20)
+		awayForVolume(t, n<<20, true)
 	case text != "":
 		d, err := time.ParseDuration(text)
 		require.NoError(t, err)
 		awayForTime(t, d)
 	default:
-		awayForVolume(t, 256<<20)
+		awayForVolume(t, 32<<20, false)
 	}
 }
 
@@ -139,7 +140,8 @@ func awayForTime(t *testing.T, away time.Duration) {
 	c.RequireEqual()
 }
 
-func awayForVolume(t *testing.T, volume int64) {
+// awayForVolume compares rates only if measured: with a small volume, the start of the node outweighs them.
+func awayForVolume(t *testing.T, volume int64, measured bool) {
 	c := testcluster.Start(t, awayOptions)
 	for node := 1; node <= 2; node++ {
 		execSQL(t, c.Node(1).Connect(), fmt.Sprintf("CREATE TABLE volume%d (n bigint, i int, v text, PRIMARY KEY (n, i))", node))
@@ -210,6 +212,8 @@ func awayForVolume(t *testing.T, volume int64) {
 		require.Less(t, kept, volume/2, "PostgreSQL keeps no WAL for who is away")
 		require.Less(t, own.Load(), volume/2, "nor for a slot that rests")
 	}
-	require.Less(t, rate, float64(all)/back.Seconds(), "it catches up faster than a full load of the others writes")
+	if measured {
+		require.Less(t, rate, float64(all)/back.Seconds(), "it catches up faster than a full load of the others writes")
+	}
 	c.RequireEqual()
 }

@@ -103,7 +103,6 @@ func peaks(t testing.TB, c *testcluster.Cluster) []int {
 // mtmd grows with it.
 func TestMillionRowCopyInBoundedMemory(t *testing.T) {
 	testcluster.Long(t)
-	t.Parallel()
 	const rows = 1_000_000
 	c := testcluster.Start(t, testcluster.Options{})
 	db := c.Node(1).Connect()
