@@ -22,6 +22,7 @@ var sharedText = regexp.MustCompile(`(?is)\b(?:(?:grant|revoke)\b[^;]*\bon\s+(?:
 type sharedWatch struct {
 	database string      // the replicated one
 	named    atomic.Bool // the last text that the client sent matches sharedText
+	spoiled  atomic.Bool // see passLongText
 }
 
 // fromClient looks at the beginning of a message of the client.
@@ -37,6 +38,9 @@ func (w *sharedWatch) fromClient(head []byte) (before []byte) {
 
 // fromBackend looks at the beginning of a message of PostgreSQL, and gives what is to precede it.
 func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
+	if head[0] == 'E' && w.spoiled.Swap(false) {
+		return explainSpoiled()
+	}
 	if head[0] != 'C' {
 		return nil
 	}
@@ -56,8 +60,12 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	})
 }
 
+// textCopier copies the message of size bytes that comes next.
+type textCopier func(dst *bufio.Writer, src *wire.Reader, size int) error
+
 // copyMessages copies messages until either side ends. look sees the first readBuffer bytes of each, and gives what is to precede it.
-func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (before []byte)) error {
+// passText, unless nil, copies each Query and Parse.
+func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (before []byte), passText textCopier) error {
 	defer func() { _ = dst.Flush() }()
 	need := func(n int) error { // nothing stays buffered while more is waited for
 		if src.Buffered() >= n {
@@ -72,7 +80,7 @@ func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (b
 		if err := need(5); err != nil {
 			return err
 		}
-		_, size, err := src.Header()
+		typ, size, err := src.Header()
 		if err == nil {
 			err = need(min(size, wire.ReadBuffer))
 		}
@@ -81,6 +89,12 @@ func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (b
 		}
 		if _, err := dst.Write(look(src.Peek()[:min(size, wire.ReadBuffer)])); err != nil {
 			return err
+		}
+		if passText != nil && (typ == 'Q' || typ == 'P') {
+			if err := passText(dst, src, size); err != nil {
+				return err
+			}
+			continue
 		}
 		for size > 0 {
 			if err := need(1); err != nil {

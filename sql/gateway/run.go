@@ -140,20 +140,20 @@ func (s *session) passThrough(ctx context.Context) error {
 		client := s.watchStream(0)
 		toBackend, toClient = client.toServer(s.back), client
 	}
-	relay := func(dst io.Writer, src *wire.Reader, look func([]byte) []byte) error {
+	relay := func(dst io.Writer, src *wire.Reader, look func([]byte) []byte, passText textCopier) error {
 		if s.profile.mode == modePhysical {
 			return src.CopyTo(dst)
 		}
-		return copyMessages(bufio.NewWriterSize(dst, flushAt), src, look)
+		return copyMessages(bufio.NewWriterSize(dst, flushAt), src, look, passText)
 	}
 	var g errgroup.Group
 	g.Go(func() error {
 		defer s.back.Close()
-		return relay(toBackend, s.cr, watch.fromClient)
+		return relay(toBackend, s.cr, watch.fromClient, watch.passText)
 	})
 	g.Go(func() error {
 		defer s.client.Close()
-		return relay(toClient, s.br, watch.fromBackend)
+		return relay(toClient, s.br, watch.fromBackend, nil)
 	})
 	_ = g.Wait()
 	return errGone

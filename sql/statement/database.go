@@ -1,0 +1,88 @@
+package statement
+
+import (
+	"regexp"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+)
+
+// databaseCommand finds the start of DROP DATABASE and ALTER DATABASE without a lexer. A comment may hide the second word.
+var databaseCommand = regexp.MustCompile(`(?i)\b(?:drop|alter)\s*(?:database\b|/\*|--|\s{32})`)
+
+// DatabaseCommandSpan is how many bytes MayChangeDatabase must see together.
+const DatabaseCommandSpan = 64
+
+// MayChangeDatabase reports whether a part of a text that cannot be split may drop or alter a database.
+func MayChangeDatabase(part []byte) bool { return databaseCommand.Match(part) }
+
+// hiddenRemoval finds what closes or renames a database in DO, or by a write to pg_database.
+var hiddenRemoval = regexp.MustCompile(`(?is)\bdatabase\b.*\b(?:rename|allow_connections)\b|\bdatallowconn\b`)
+
+// RemovesDatabase reports whether text may drop the database of that name, rename it, or close it to connections. A name that cannot be
+// read counts as that one. The text must be one that the lexer reads as PostgreSQL does.
+func RemovesDatabase(text, name string) bool {
+	if !containsFold(text, "database") { // a keyword, or the name of a catalog
+		return false
+	}
+	tokens, ok := scan(text)
+	if !ok {
+		return databaseCommand.MatchString(text)
+	}
+	for len(tokens) > 0 {
+		n := length(tokens)
+		if n > 0 && (words{text, tokens[:n]}).removesDatabase(name) {
+			return true
+		}
+		tokens = tokens[min(n+1, len(tokens)):]
+	}
+	return false
+}
+
+func (w words) removesDatabase(name string) bool {
+	switch {
+	case w.is(0, t.Token_DROP, t.Token_DATABASE, t.Token_IF_P, t.Token_EXISTS):
+		return mayName(w.word(4), name)
+	case w.is(0, t.Token_DROP, t.Token_DATABASE):
+		return mayName(w.word(2), name)
+	case w.is(0, t.Token_ALTER, t.Token_DATABASE):
+		return mayName(w.word(2), name) && (w.has(t.Token_RENAME) || w.forbidsConnections())
+	case w.at(0) == t.Token_DO, w.at(0) == t.Token_UPDATE && w.has(t.Token_FALSE_P, t.Token_SCONST):
+		text := w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end]
+		return hiddenRemoval.MatchString(text) && !reopens.MatchString(text) &&
+			regexp.MustCompile(`(?i)(?:^|[^\w$])`+regexp.QuoteMeta(strings.ToValidUTF8(name, ""))+`(?:$|\W)`).MatchString(text)
+	}
+	return false
+}
+
+// reopens finds the UPDATE of pg_database that opens a database again.
+var reopens = regexp.MustCompile(`(?i)^update\s+\S+\s+set\s+datallowconn\s*=\s*'?t(?:rue)?\b`)
+
+// forbidsConnections reports whether an ALTER DATABASE gives ALLOW_CONNECTIONS a value other than true.
+func (w words) forbidsConnections() bool {
+	if w.at(3) == t.Token_SET || w.at(3) == t.Token_RESET {
+		return false
+	}
+	for i := 3; i < len(w.tokens); i++ {
+		if w.at(i) != t.Token_UIDENT && identifier(w.word(i)) != "allow_connections" {
+			continue
+		}
+		if i++; w.at(i) == '=' {
+			i++
+		}
+		if value := strings.ToLower(strings.Trim(w.word(i), "'")); value != "true" && value != "on" && value != "1" {
+			return true
+		}
+	}
+	return false
+}
+
+// mayName reports whether PostgreSQL may read word as name. What is not ASCII depends on the client's encoding.
+func mayName(word, name string) bool {
+	foreign := func(s string) bool { return strings.IndexFunc(s, func(r rune) bool { return r >= 0x80 }) >= 0 }
+	if foreign(word) && !containsFold(word, `u&"`) {
+		return foreign(name)
+	}
+	read := identifier(word)
+	return read == name || read == "" && word != ""
+}
