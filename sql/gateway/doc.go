@@ -46,8 +46,8 @@
 //
 // Sessions run with default_transaction_read_only = on (the guard): nothing can commit outside of a block that the
 // gateway knows. Statements that write are given one; reads run as they are, their answer held back until it is long or
-// complete, and are run again in a block if PostgreSQL says 25006, which is remembered for the text. Those that call a function which may write have a
-// block at once (writers.go).
+// complete, and are run again in a block if PostgreSQL says 25006, which is remembered for the text. Those that call a function which may write, or
+// may trap that error (traps.go), have a block at once (writers.go).
 //
 // commitBlock (commit.go) commits every block, for both protocols; commitreply.go has their answers. Each statement of the client passes
 // beforeStatement (forward.go) on its way to PostgreSQL, and each distributed commit passes beforePrepare.

@@ -160,6 +160,7 @@ func (s *session) describeParse(m *meta, text string, params []byte) {
 	}
 	st := stmts[0]
 	m.def.stmt = st
+	s.markParameters(st, params)
 	if st.Kind == statement.DDL || st.Has(statement.Everywhere) {
 		m.def.text = ddlText(st, text)
 	} else if m.def.setsDefault() || st.Kind == statement.Begin {
@@ -364,9 +365,7 @@ func (s *session) syncBatch(ctx context.Context) error {
 		if m.typ != 'E' {
 			continue
 		}
-		if err := s.markWriters(tx, m.def.stmt); err != nil {
-			return err
-		}
+		s.markWriters(tx, m.def.stmt)
 		if m.sets() {
 			s.noteSet(m.def.stmt)
 		}

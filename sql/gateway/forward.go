@@ -26,6 +26,7 @@ func (s *session) beforeStatement(c clientStatement) {
 		return
 	}
 	s.noteEffects(c.stmt)
+	s.notePrivate(c.stmt)
 	s.noteImport(c.stmt)
 	s.noteRowLocks(c)
 	s.noteTemporary(c.stmt)

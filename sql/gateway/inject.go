@@ -54,7 +54,6 @@ const (
 	injReadOnly
 	injReadWrite
 	injFires
-	injWriters
 	injEmitChecked
 	injLocksChecked
 	injDoubt
@@ -87,9 +86,8 @@ var injectedText = [injCount]string{
 		"WHEN " + holdsCursor + " THEN '" + wroteHolds + "' " +
 		"WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN '" + wroteElse + "' ELSE '" + wroteNothing + "' END",
 	injReadOnly: "SET TRANSACTION READ ONLY", injReadWrite: "SET TRANSACTION READ WRITE",
-	injFires:   "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_' AND evtenabled OPERATOR(pg_catalog.<>) 'D')",
-	injWriters: writersText,
-	injDDL:     ddlMessage, injDDLUnlessTemp: ddlUnlessTemp, injDDLLike: ddlLike, injDDLSeveral: ddlSeveral, injDDLExecute: ddlExecute,
+	injFires: "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_' AND evtenabled OPERATOR(pg_catalog.<>) 'D')",
+	injDDL:   ddlMessage, injDDLUnlessTemp: ddlUnlessTemp, injDDLLike: ddlLike, injDDLSeveral: ddlSeveral, injDDLExecute: ddlExecute,
 	injDDLEnd:    ddlEnd,
 	injNoteRoles: "SELECT mtm.note_roles()",
 	injTellRoles: "SELECT mtm.tell_roles(true)",
@@ -144,7 +142,7 @@ var injectedName = [injCount]string{
 	"_mtm_advisory",
 	"_mtm_open", "_mtm_access", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
-	"_mtm_writers", "_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard",
+	"_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard",
 }
 
 // ownPortal is for what is injected: the client's unnamed portal may be alive. It is closed behind each statement, so that there is an answer

@@ -44,6 +44,7 @@ type routines struct {
 	leads   map[string]bool // the names that lead to a relation of whenUsed or whenWritten: see reach.go
 	catalog any             // what Config.Catalog gave when it was read
 	lessons lessons
+	traps   *traps
 }
 
 func (r *routines) has(function string) bool {
@@ -83,6 +84,7 @@ func (s *Server) currentRoutines() *routines {
 	}
 	s.conf.Log.Warn("could not read function definitions; transactions that send notifications from new functions may fail", keyError, err)
 	stale, until := *known, time.Now().Add(routinesRetry)
+	stale.traps = unknownTraps
 	stale.current = func() bool { return time.Now().Before(until) }
 	s.routines.CompareAndSwap(known, &stale)
 	return s.routines.Load()
@@ -215,6 +217,9 @@ func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statem
 	r.link(functions, edges)
 	r.locksByRelation = r.anyRelationLocks()
 	if err := r.readLeads(ctx, conn, functions, edges); err != nil {
+		return nil, err
+	}
+	if r.traps, err = readTraps(ctx, conn, r.sources); err != nil {
 		return nil, err
 	}
 	delete(r.effects, object{}) // so that effectsOf has nothing to look up in a database without functions

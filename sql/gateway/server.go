@@ -37,7 +37,6 @@ type Server struct {
 	count     counters
 	limits    limits
 	access    atomic.Pointer[func() Access]
-	writers   atomic.Pointer[writers]
 	routines  atomic.Pointer[routines]
 	hasCheck  atomic.Bool    // schema mtm has check_commit()
 	work      sync.WaitGroup // what runs beside sessions: cancel requests

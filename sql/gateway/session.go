@@ -47,6 +47,7 @@ type session struct {
 	toBackend []byte // not sent yet
 	asHis     bool   // errors of what is injected now are the client's, who would wait for an answer in vain
 	readOnly  readOnlyDefault
+	private   privateCode
 
 	out output // has its own lock, which is taken before mu
 

@@ -147,9 +147,7 @@ func (s *session) single(ctx context.Context, st *statement.Statement, text stri
 	if tx == 'I' && st.Kind == statement.PrepareTx {
 		return s.forward(false)
 	}
-	if err := s.markWriters(tx, st); err != nil {
-		return err
-	}
+	s.markWriters(tx, st)
 	u := &unit{stmts: []*statement.Statement{st}, text: text}
 	switch st.Kind {
 	case statement.Begin:
@@ -279,9 +277,7 @@ func (s *session) many(ctx context.Context, stmts []*statement.Statement, text s
 	if e := s.untold(stmts[0]); e != nil {
 		return s.tellDoom(stmts[0], e)
 	}
-	if err := s.markWriters(tx, stmts...); err != nil {
-		return err
-	}
+	s.markWriters(tx, stmts...)
 	failed := tx == 'E'
 	for _, st := range stmts { // before any of them runs
 		if failed = failed && !st.EndsBlock() && st.Kind != statement.Rollback && st.Kind != statement.Savepoint; !failed {

@@ -1,82 +1,118 @@
 package gateway
 
 import (
+	"encoding/binary"
 	"slices"
-	"strings"
 
+	"mtm"
 	"mtm/sql/statement"
 )
 
-// A read runs under the guard, and again in a block if PostgreSQL says that it writes. A function must not be run so: it may keep that error to
-// itself, and what it writes would be lost; or it did by then what no rollback undoes, such as an advisory lock or a call over dblink, and
-// would do it twice. So reads that call a function which may write have a block at once; so have those that reach one
-// through views, policies or other functions (routines.go).
+// A read runs under the guard, and again in a block if PostgreSQL says that it writes. Two kinds have a block at once: those that may lose
+// writes under the guard (traps.go), and those that name a function which may write (routines.go). By the time of its first write such a
+// function may have done what no rollback undoes, such as a call over dblink, and would do it twice.
 
-// writers are the functions that may write, as statement.CalledAs has them, with the empty one for calls that are not known by name; as of what
-// Config.Catalog gave.
-type writers struct {
-	catalog any
-	names   map[string]bool
-}
-
-// writersText asks for them: each behind a character that none has, and that one if there are none. Those in C neither trap errors nor call others.
-const writersText = "SELECT pg_catalog.concat(pg_catalog.chr(1), pg_catalog.string_agg(DISTINCT CASE WHEN proname::pg_catalog.text OPERATOR(pg_catalog.~) '[^ -~]' " +
-	"THEN '?' ELSE proname::pg_catalog.text END, pg_catalog.chr(1))) " +
-	"FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) p.prolang " +
-	"WHERE p.oid OPERATOR(pg_catalog.>=) 16384 AND provolatile OPERATOR(pg_catalog.=) 'v' AND lanname OPERATOR(pg_catalog.<>) ALL ('{c,internal}'::pg_catalog.name[]) " +
-	"AND prorettype OPERATOR(pg_catalog.<>) ALL ('{trigger,event_trigger}'::pg_catalog.regtype[]::pg_catalog.oid[]) " +
-	"AND pronamespace OPERATOR(pg_catalog.<>) ALL (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.=) 'mtm')"
-
-// markWriters marks those of stmts as writing that call such a function. tx is the session's state: in a block it does not matter.
-func (s *session) markWriters(tx byte, stmts ...*statement.Statement) error {
+// markWriters marks those of stmts as writing that need a block at once. tx is the session's state: in a block it does not matter.
+func (s *session) markWriters(tx byte, stmts ...*statement.Statement) {
 	if tx != 'I' {
-		return nil
+		return
 	}
 	for _, st := range stmts {
-		if st != nil && st.Kind == statement.Read && !st.Wrote() && s.effectsOf(st)&(statement.Writes|statement.Emits) != 0 {
-			st.MarkWrote()
-		}
-		if s.changesSessionLocks(st) { // it must not run under the guard first
-			st.MarkWrote()
-		}
-		if st == nil || len(st.Calls) == 0 || st.Wrote() || s.srv.conf.Catalog == nil {
-			continue
-		}
-		known, err := s.knownWriters()
-		if err != nil {
-			return err
-		}
-		if known == nil || slices.ContainsFunc(st.Calls, func(name string) bool { return known.names[name] }) {
+		if s.changesSessionLocks(st) || st != nil && st.Kind == statement.Read && !st.Wrote() && s.mayWrite(st) {
 			st.MarkWrote()
 		}
 	}
-	return nil
 }
 
-// knownWriters asks PostgreSQL again if functions may have changed. nil: it does not say.
-func (s *session) knownWriters() (*writers, error) {
-	catalog := s.srv.conf.Catalog()
-	known := s.srv.writers.Load()
-	if known != nil && known.catalog == catalog {
-		return known, nil
+func (s *session) mayWrite(read *statement.Statement) bool {
+	effects := s.effectsOf(read)
+	if read.Has(statement.OwnSchema) {
+		effects = s.srv.currentRoutines().effectsOf(read.Body)
 	}
-	known = &writers{catalog: catalog}
-	var st step
-	var err error
-	for range oursTries {
-		if st, err = s.do(roleAsk, injWriters); err != nil || st.err == nil {
-			break
+	return effects&(statement.Writes|statement.Emits) != 0 || !read.Has(statement.BlockOnly) && s.hazardsOf(read) == losesWrites
+}
+
+// hazardsOf is what a read may reach in this session.
+func (s *session) hazardsOf(read *statement.Statement) hazards {
+	known := s.srv.currentRoutines().traps
+	found := known.of(read.Body) | s.private.hazards(known)
+	if known != nil && read.Timing == statement.Prepared {
+		return losesWrites
+	}
+	return found
+}
+
+// markParameters marks a read whose Parse gives a parameter a type that may lose writes. types is the end of that message.
+func (s *session) markParameters(st *statement.Statement, types []byte) {
+	for types = types[2:]; len(types) >= 4 && st.Kind == statement.Read; types = types[4:] {
+		oid := binary.BigEndian.Uint32(types)
+		if oid < firstUserOID {
+			continue
+		}
+		if known := s.srv.currentRoutines().traps; known != nil && known.byType[oid]|s.hazardsOf(st) == losesWrites {
+			st.MarkWrote()
 		}
 	}
-	if err != nil || st.value == "" {
-		return nil, err
+}
+
+// firstUserOID is PostgreSQL's FirstNormalObjectId.
+const firstUserOID = 16384
+
+// refuseHeldTrap refuses a cursor WITH HOLD that may lose writes. Its query runs during COMMIT, when the transaction is read-only.
+func (s *session) refuseHeldTrap(st *statement.Statement) *mtm.Error {
+	if !st.Has(statement.Holds) {
+		return nil
 	}
-	if names := st.value[1:]; names != "" {
-		known.names = map[string]bool{"": true}
-		for name := range strings.SplitSeq(names, "\x01") {
-			known.names[statement.CalledAs(name)] = true
-		}
+	s.mu.Lock()
+	defined := s.tx.block.defined
+	s.mu.Unlock()
+	if s.hazardsOf(st) != losesWrites && defined.Effects&statement.Undoes == 0 {
+		return nil
 	}
-	s.srv.writers.Store(known)
-	return known, nil
+	return &mtm.Error{
+		Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may run a function that writes and traps errors",
+		Detail: "The query runs at COMMIT, when it cannot write, and the function would hide that error.",
+		Hint:   "Declare the cursor without HOLD, or store the rows in a temporary table first. Declare functions that only read STABLE.",
+	}
+}
+
+// privateCode is the code of a session's temporary objects, which the gateway's copy of the catalog lacks. Every read of the session may
+// reach it. It belongs to the client's goroutine.
+type privateCode struct {
+	names    statement.Code // all that their definitions name
+	routines bool           // one is a function with a handler
+
+	known *traps  // of the last call of hazards, unless stale
+	found hazards // its result
+	stale bool
+}
+
+// notePrivate notes what st, which is about to run, may define for this session alone.
+func (s *session) notePrivate(st *statement.Statement) {
+	p := &s.private
+	if st.Has(statement.DiscardsAll) && s.status() == 'I' {
+		*p = privateCode{}
+		return
+	}
+	defines := st.Kind == statement.DDL || st.Kind == statement.TempDDL
+	named := slices.Contains(st.Body.Targets, "pg_temp") || st.Body.Effects&statement.MakesTemporary != 0
+	if defines && !named && !s.isTemporary(st) || !defines && s.effectsOf(st)&statement.MakesTemporary == 0 {
+		return
+	}
+	remember(&p.names, statement.Code{Effects: st.Body.Effects & statement.Obscure, Calls: slices.Concat(st.Body.Calls, st.Body.Names, st.Body.Targets)})
+	p.routines = p.routines || named && st.Has(statement.Routine) && st.Body.Effects&statement.Undoes != 0
+	if len(p.names.Calls) == maxBlockCalls {
+		p.names.Effects |= statement.Obscure
+	}
+	p.stale = true
+}
+
+func (p *privateCode) hazards(known *traps) hazards {
+	if p.routines {
+		return losesWrites
+	}
+	if p.stale || p.known != known {
+		p.known, p.found, p.stale = known, known.of(p.names), false
+	}
+	return p.found
 }

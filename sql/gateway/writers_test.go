@@ -38,13 +38,8 @@ func TestFunctionsThatMayWriteHaveABlockAtOnce(t *testing.T) {
 	ddl("CREATE OR REPLACE FUNCTION calls_trap(i int) RETURNS int LANGUAGE sql VOLATILE AS 'SELECT trap7(i)'")
 	for _, text := range []string{
 		"SELECT trap7(1)", `SELECT public . "trap7" (2)`, "SELECT calls_trap(3)", "SELECT 1; SELECT Trap7(4)", "COPY (SELECT trap7(5)) TO STDOUT", "EXPLAIN ANALYZE SELECT trap7(6)",
-		"DECLARE c CURSOR WITH HOLD FOR SELECT trap7(7)",
 	} {
-		want := 1
-		if text[0] == 'D' {
-			want = 0 // PostgreSQL runs it at COMMIT, read-only
-		}
-		require.Equal(t, want, rows(simple, text), text)
+		require.Equal(t, 1, rows(simple, text), text)
 	}
 	require.Equal(t, 1, rows(extended, "SELECT trap7($1)", 1))
 	_, err := simple.Exec(bg, "PREPARE p AS SELECT trap7(1)")

@@ -114,16 +114,16 @@ func classifyOther(w words, s *Statement) {
 		}
 		s.catalog(w, 1)
 	case t.Token_LOCK_P:
-		s.Kind = Read
+		s.Kind, s.Flags = Read, BlockOnly
 		s.catalog(w, 1)
 	case t.Token_EXECUTE:
 		s.Kind = Read
 	case t.Token_FETCH, t.Token_MOVE:
 		s.Kind, s.Flags = Read, Lasting
 	case t.Token_DECLARE:
-		s.Kind = Read
+		s.Kind, s.Flags = Read, BlockOnly
 		if i := w.find(t.Token_HOLD); i > 0 && w.at(i-1) == t.Token_WITH {
-			s.Flags |= Temporary
+			s.Flags = Temporary | Holds
 		}
 	case t.Token_CLOSE, t.Token_SHOW, t.Token_RESET, t.Token_DISCARD, t.Token_DEALLOCATE:
 		s.Kind = Session
@@ -131,6 +131,9 @@ func classifyOther(w words, s *Statement) {
 		case t.Token_RESET, t.Token_DISCARD:
 			if w.at(1) == t.Token_ALL {
 				s.Flags |= ResetsAll
+			}
+			if w.is(0, t.Token_DISCARD, t.Token_ALL) {
+				s.Flags |= DiscardsAll
 			}
 		case t.Token_DEALLOCATE:
 			s.Flags |= Lasting

@@ -25,6 +25,7 @@ const (
 	Unlocks                             // releases a session-level advisory lock
 	UnlocksAll                          // releases all of them
 	LocksTable                          // runs LOCK TABLE
+	Obscure                             // has a name that PostgreSQL reads otherwise than it is written
 )
 
 // Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
@@ -32,7 +33,7 @@ type Code struct {
 	Effects Effects  // its own, and those of PostgreSQL's functions that it calls
 	Calls   []string // names that a parenthesis follows
 	Names   []string // other names, which may be those of views; of a statement, only if it is a Read
-	Targets []string // those other names, if it is a Write or a CopyFrom
+	Targets []string // those other names, if it is no Read
 	Locked  []string // with LocksRows: see lockedNames
 }
 
@@ -70,7 +71,8 @@ var phrases = []struct {
 	{"for", lockingPhrase, LocksRows},
 	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
 	{"lock", regexp.MustCompile(`(?:^|[;'$\n]|\*/|\b(?:begin|then|else|loop)\s)\s*lock\s+(?:table\b|only\b|["%']|[^\s;,]+\s*(?:[;,'$]|(?:in|nowait)\b|$))`), LocksTable},
-	{"exception", regexp.MustCompile(`\bexception(?:\s|--[^\n]*\n|/\*[^*]*\*/)+when\b`), Undoes},
+	{"exception", regexp.MustCompile(`\bexception\s*(?:when\b|--|/\*)`), Undoes},
+	{`u&"`, regexp.MustCompile(`u&"`), Obscure},
 }
 
 // ReadCode reads the source of a function or DO block, in any language.
@@ -113,6 +115,9 @@ func notInName(r rune) bool {
 }
 
 func (c *Code) add(name string, called bool) {
+	if len(name) > maxIdentifier || len(name) > 2 && name[1:3] == `&"` {
+		c.Effects |= Obscure
+	}
 	if name = CodeName(name); called {
 		c.Effects |= builtinEffects[name]
 		c.Calls = append(c.Calls, name)
@@ -137,22 +142,20 @@ func effects(w words, s *Statement) {
 		c.Effects = Unpreparable
 	case s.Kind == Savepoint && w.has(t.Token_TO):
 		c.Effects = Undoes
-	case s.Has(OwnSchema), s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter":
+	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter":
 		return
 	case w.at(0) == t.Token_DO, s.Has(Routine):
 		*c = ReadCode(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end])
-		if s.Kind == Write {
-			c.Targets = c.Names
-		}
+		c.Targets = c.Names
 		c.Names = nil
-	case s.ReadsOrWrites(), w.at(0) == t.Token_PREPARE:
+	case s.ReadsOrWrites(), s.Kind == Read, w.at(0) == t.Token_PREPARE:
 		for i, tok := range w.tokens {
 			called := w.at(i+1) == '('
 			switch {
 			case tok.code == t.Token_SCONST || !named(w.word(i)):
 			case called || s.Kind == Read:
 				c.add(w.word(i), called)
-			case s.Kind == Write || s.Kind == CopyFrom:
+			default:
 				c.Targets = append(c.Targets, CodeName(w.word(i)))
 			}
 			if tok.code == t.Token_NOTIFY && s.Kind == DDL { // a rule

@@ -59,6 +59,9 @@ const (
 	ChecksClient                      // may set client_connection_check_interval
 	SetsGuard                         // DDL: ALTER DATABASE, or a DO with one, that may change default_transaction_read_only, on this node only
 	ImportsSnapshot                   // Session: SET TRANSACTION SNAPSHOT
+	BlockOnly                         // Read: PostgreSQL refuses it outside a transaction block
+	Holds                             // Read: DECLARE … WITH HOLD
+	DiscardsAll                       // Session: DISCARD ALL
 )
 
 // Has reports whether all of f is set.
