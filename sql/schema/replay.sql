@@ -178,6 +178,16 @@ BEGIN
         WHERE mtm.object_name(o.class, o.object) !~ E'^(mtm|pg_temp\\w*)(\\.|$)' AND (d.part <> 'privileges' OR tag ~ '^(GRANT|REVOKE|CREATE (TABLE|SCHEMA|SEQUENCE))'));
 END $$;
 
+-- The sequences and indexes that the transaction has made for the objects that a statement touched, in the order of their making.
+CREATE OR REPLACE FUNCTION mtm.made_relations(touched jsonb) RETURNS TABLE (relid oid, schema name, name name, kind "char")
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY SELECT c.oid, (SELECT nspname FROM pg_namespace WHERE oid = c.relnamespace), c.relname, c.relkind FROM pg_class c
+        WHERE c.oid = ANY (ARRAY(SELECT o.object FROM mtm.touched_objects(touched, 0) o WHERE o.class = 'pg_class'::regclass)) AND c.relkind IN ('S', 'i', 'I')
+            AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND mtm.written_since(d.xmin, d.cmin, 0) OFFSET 0)
+        ORDER BY c.oid;
+END $$;
+
 -- A permanent object that needs a temporary one goes, or loses a part, when this session ends: on this node alone. A column's default may
 -- do so, for the other nodes never get it.
 CREATE OR REPLACE FUNCTION mtm.refuse_temporary_needs(since bigint) RETURNS void LANGUAGE plpgsql AS $$
@@ -310,9 +320,10 @@ BEGIN
     emptied := mtm.send_values(touched, since, tag, altered);
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, since, tag), 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
+        'made', (SELECT jsonb_agg(to_jsonb(m) - 'relid' ORDER BY m.relid) FROM mtm.made_relations(touched) m WHERE tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|SCHEMA)$'),
         'runs_code', mtm.runs_code(tag), 'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.append_setting, mtm.listed, mtm.effect, mtm.note_touched,
-    mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.refuse_temporary_needs, mtm.instead_of_text, mtm.validated_checks, mtm.send_values,
+    mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.made_relations, mtm.refuse_temporary_needs, mtm.instead_of_text, mtm.validated_checks, mtm.send_values,
     mtm.runs_code, mtm.report_ddl FROM public;

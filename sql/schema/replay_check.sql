@@ -41,6 +41,44 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Gives the origin's names to the sequences and indexes that PostgreSQL has named itself. It avoids names that open transactions have taken,
+-- and those differ between nodes. If such a transaction still has the name, this waits for it, and the conflict is settled like any other.
+-- made is that part of the report. Nothing is renamed unless the two lists differ only in the numbers that PostgreSQL appends.
+CREATE OR REPLACE FUNCTION mtm.follow_names(made jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    label constant text := '_(seq|pkey|key|excl|idx)[0-9]*$';
+    pairs jsonb;
+    p record;
+    effects text := current_setting('mtm.ddl_effects');
+    renamed text := '';
+BEGIN
+    SELECT jsonb_agg(jsonb_build_object('relid', here.relid, 'schema', here.schema, 'here', here.name, 'there', there.name, 'kind', here.kind))
+        FILTER (WHERE here.name <> there.name) INTO pairs
+    FROM mtm.made_relations(mtm.listed('mtm.ddl_touched')) WITH ORDINALITY here (relid, schema, name, kind, n)
+        FULL JOIN ROWS FROM (jsonb_to_recordset(made) AS (schema name, name name, kind "char")) WITH ORDINALITY there (schema, name, kind, n) USING (n)
+    HAVING bool_and(((here.schema, here.kind) = (there.schema, there.kind)
+            AND (here.name = there.name OR substring(here.name, label) = substring(there.name, label))) IS TRUE)
+        AND NOT array_agg(here.name) @> array_agg(there.name);
+    IF pairs IS NULL THEN
+        RETURN;
+    END IF;
+    FOR step IN 1..2 LOOP -- first to a free name, since one of them may get the name of another
+        FOR p IN SELECT x.*, CASE step WHEN 1 THEN '_mtm_rename_' || x.relid ELSE x.there END AS name, CASE x.kind WHEN 'S' THEN 'sequence' ELSE 'index' END AS type
+            FROM jsonb_to_recordset(pairs) x (relid oid, schema text, here text, there text, kind text)
+        LOOP
+            UPDATE pg_class SET relname = p.name WHERE oid = p.relid;
+            UPDATE pg_constraint SET conname = p.name WHERE conrelid = (SELECT indrelid FROM pg_index WHERE indexrelid = p.relid)
+                AND conindid = p.relid AND contype IN ('p', 'u', 'x');
+            IF strpos(effects, mtm.effect('created', p.type, format('%I.%I', p.schema, p.here))) > 0 THEN
+                effects := replace(effects, mtm.effect('created', p.type, format('%I.%I', p.schema, p.here)), '');
+                renamed := renamed || mtm.effect('created', p.type, format('%I.%I', p.schema, p.there));
+            END IF;
+        END LOOP;
+    END LOOP;
+    PERFORM set_config('mtm.ddl_effects', effects || renamed, true);
+END $$;
+
 -- The dates and times in a printed definition, which all versions spell alike.
 CREATE OR REPLACE FUNCTION mtm.moments(printed text) RETURNS text[] LANGUAGE sql IMMUTABLE AS $$
     SELECT ARRAY(SELECT m[1] FROM regexp_matches(printed, E'''([^'']*\\d)''::(?:date|time)', 'g') m)
@@ -58,6 +96,7 @@ BEGIN
     PERFORM set_config('mtm.ddl_replay', '', true);
     -- Uses a command id. ALTER DOMAIN leaves invalidations pending until then, and no subtransaction could change a catalog.
     PERFORM FROM mtm.said WHERE false FOR UPDATE;
+    PERFORM mtm.follow_names(report -> 'made') WHERE report ->> 'made' IS NOT NULL;
     RETURN QUERY WITH there AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(report -> 'effects') x (what text, alike boolean)
                 WHERE same_events OR x.alike AND (NOT scripted OR x.what ~ '^[a-z]+ extension ')),
             here AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(mtm.listed('mtm.ddl_effects')) x (what text, alike boolean)
@@ -77,4 +116,4 @@ BEGIN
             OR here.printed IS DISTINCT FROM there.printed AND (same_version OR mtm.moments(here.printed) <> mtm.moments(there.printed));
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.begin_replay, mtm.replay_wrote, mtm.take_for_valid, mtm.moments, mtm.end_replay FROM public;
+REVOKE ALL ON FUNCTION mtm.begin_replay, mtm.replay_wrote, mtm.take_for_valid, mtm.follow_names, mtm.moments, mtm.end_replay FROM public;

@@ -1,0 +1,55 @@
+package scenario
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// firstCreatorWins: every node runs the same DDL in an open transaction, and the one that began first commits. PostgreSQL chooses names
+// that avoid those of open transactions, so the replay meets other names than the origin did.
+func firstCreatorWins(t *testing.T, c *testcluster.Cluster) {
+	execSQL(t, c.Node(1).Connect(), `CREATE SCHEMA race; CREATE TABLE race.old (a int);
+		CREATE TABLE race.parted (a int) PARTITION BY LIST (a); CREATE TABLE race.part PARTITION OF race.parted DEFAULT`)
+	long := strings.Repeat("n", 60)
+	for _, ddl := range []string{
+		"CREATE TABLE race.item (id serial PRIMARY KEY, n bigserial UNIQUE)",
+		"CREATE TABLE race.ident (id int GENERATED ALWAYS AS IDENTITY)",
+		"CREATE TABLE IF NOT EXISTS race." + long + " (id serial)",
+		"DO $$ BEGIN CREATE INDEX ON race.old (a); CREATE INDEX ON race.old (a); END $$", // in DO nothing is locked in advance
+		"DO $$ BEGIN CREATE INDEX ON race.parted (a); END $$",
+		"CREATE SCHEMA race_2 CREATE TABLE t (id serial)",
+		"CREATE TYPE race.mood AS ENUM ('ok')",
+		"CREATE FUNCTION race.f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+	} {
+		var sessions []*pgx.Conn
+		for id := 1; id <= 3; id++ {
+			db := c.Node(id).Connect()
+			execSQL(t, db, "BEGIN; "+ddl)
+			sessions = append(sessions, db)
+		}
+		execSQL(t, sessions[0], "COMMIT")
+		for _, db := range sessions[1:] {
+			_, err := db.Exec(t.Context(), "COMMIT")
+			require.ErrorContains(t, err, "40001", ddl)
+		}
+	}
+
+	// The origin avoids a name that is free again when the others replay.
+	undone := c.Node(1).Connect()
+	execSQL(t, undone, "BEGIN; CREATE TABLE race.a_b (c serial CONSTRAINT a_pkey PRIMARY KEY)")
+	db := c.Node(1).Connect()
+	execSQL(t, db, "BEGIN; CREATE TABLE race.a (b_c serial PRIMARY KEY); INSERT INTO race.a DEFAULT VALUES")
+	execSQL(t, undone, "ROLLBACK")
+	execSQL(t, db, "COMMIT")
+	const names = `SELECT concat_ws(' ', pg_get_serial_sequence('race.a', 'b_c'), conname, conindid::regclass) FROM pg_constraint
+		WHERE conrelid = 'race.a'::regclass AND contype = 'p'`
+	for id := 2; id <= 3; id++ {
+		require.Equal(t, one[string](t, db, names), one[string](t, c.Node(id).Connect(), names), fmt.Sprint("node ", id))
+	}
+}
