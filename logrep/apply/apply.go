@@ -124,28 +124,25 @@ func (a *Applier) Cancel(gid mtm.GID) {
 	}
 }
 
-// dispatch hands queued jobs to idle workers, or asks for more workers. A worker that waits for a lock does not count
-// against the hot set. Caller holds mu.
+// dispatch hands queued jobs to idle workers, or asks for more workers. See pool.go for how many.
+// Caller holds mu.
 func (a *Applier) dispatch() {
 	if !a.open {
 		return
 	}
-	for len(a.queue) > 0 && len(a.idle) > 0 {
+	next := a.nextInQueue()
+	for ; next >= 0 && len(a.idle) > 0; next = a.nextInQueue() {
 		w := a.idle[len(a.idle)-1]
 		a.idle = a.idle[:len(a.idle)-1]
-		w.jobs <- a.pop(w)
+		w.jobs <- a.pop(w, next)
 	}
-	if len(a.queue) > 0 && a.workers < min(a.cfg.MaxWorkers, a.cfg.HotWorkers+a.blocked) {
+	if next >= 0 && a.workers < a.wanted() {
 		await.Signal(a.more)
 	}
 }
 
-// pop takes the next job for w: the first that came, or the oldest if there cannot be more workers. Caller holds mu.
-func (a *Applier) pop(w *applyWorker) *applyJob {
-	first := 0
-	if a.workers >= a.cfg.MaxWorkers {
-		first = a.oldest()
-	}
+// pop takes the job at that place of the queue for w. Caller holds mu.
+func (a *Applier) pop(w *applyWorker, first int) *applyJob {
 	job := a.queue[first]
 	if first == 0 {
 		a.queue = a.queue[1:]
@@ -291,14 +288,15 @@ const warmPause = 200 * time.Millisecond
 func (a *Applier) hire() (_ *applyWorker, wait time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	ahead := len(a.queue) == 0
-	if ahead && (a.spare <= 0 || a.warming) || a.workers >= min(a.cfg.MaxWorkers, a.cfg.HotWorkers+a.blocked) {
+	next := a.nextInQueue()
+	ahead := next < 0
+	if ahead && (a.spare <= 0 || a.warming) || a.workers >= a.wanted() {
 		return nil, 0
 	}
 	since, pause := a.hired, warmPause
 	if !ahead {
 		pause = hirePause
-		if q := a.queue[0].queued; q.After(since) {
+		if q := a.queue[next].queued; q.After(since) {
 			since = q
 		}
 	}
@@ -354,10 +352,7 @@ func (a *Applier) makeRoom() {
 		}
 	}
 	if youngest.blocked && !youngest.IsCancelled() {
-		youngest.crowded.Store(true)
-		youngest.Cancelled.Store(true)
-		youngest.probe = time.Time{}
-		await.Signal(a.look)
+		a.crowdOut(youngest)
 	}
 }
 
@@ -377,8 +372,8 @@ func (a *Applier) waits(w *applyWorker) {
 // next ends w's job, if any, and is its next one; nil means that w should end.
 func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 	a.mu.Lock()
-	if len(a.queue) > 0 {
-		job := a.pop(w)
+	if next := a.nextInQueue(); next >= 0 {
+		job := a.pop(w, next)
 		a.mu.Unlock()
 		return job
 	}

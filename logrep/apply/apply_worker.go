@@ -67,7 +67,7 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 	case errors.Is(err, executor.ErrCancelled) && job.refusal.Load() != nil:
 		return job.refusal.Load()
 	case errors.Is(err, executor.ErrCancelled) && job.crowded.Load():
-		return mtm.Conflict(fmt.Sprintf("node %d: too many replicated transactions are waiting for locks", a.cfg.Node))
+		return mtm.Conflict(fmt.Sprintf("node %d: too many replicated transactions are slow or waiting for locks", a.cfg.Node))
 	case errors.Is(err, executor.ErrCancelled) && job.behind.Load() != nil:
 		return mtm.Conflict(fmt.Sprintf("node %d: blocked by a lock of prepared transaction %q", a.cfg.Node, *job.behind.Load()))
 	case errors.Is(err, executor.ErrCancelled) && job.blocker.Load() != nil:

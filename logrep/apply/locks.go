@@ -261,6 +261,7 @@ func (m *lockMonitor) mark(probes []suspect, waits []postgres.LockWait) {
 		}
 	}
 	m.makeRoom()
+	m.relieve()
 	m.dispatch()
 }
 
