@@ -159,7 +159,7 @@ func (c *Capture) deliverOnce(lsn mtm.LSN) bool {
 const abortPause = 100 * time.Millisecond
 
 // sessionOfSQL finds the session that runs transaction $1, and whether it is one that applies what other nodes committed.
-const sessionOfSQL = "SELECT pid::text, (usename = current_user AND application_name IN ($2, $3))::text FROM pg_stat_activity WHERE backend_xid = $1::xid"
+const sessionOfSQL = "SELECT pid::text, (application_name IN ($2, $3))::text FROM pg_stat_activity WHERE backend_xid = $1::xid"
 
 // outlast ends the streamed transaction xid, if there is a cause, and returns once the stream has passed the end of WAL: with where that is.
 func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mtm.LSN, error) {
@@ -194,7 +194,7 @@ func (c *Capture) abortSession(ctx context.Context, conn *pgconn.PgConn, xid uin
 	if err != nil {
 		return false, err
 	}
-	applies := string(rows[0][1]) == "true"
+	applies := string(rows[0][1]) == "true" && postgres.IsOwn(uint32(pid))
 	if !applies && (c.cfg.AbortSession == nil || !c.cfg.AbortSession(uint32(pid), cause)) {
 		c.cfg.Log.Warn("terminating a direct connection whose open transaction cannot be decoded", logkey.PID, pid)
 		if _, err := postgres.Query(ctx, conn, "SELECT pg_terminate_backend(pid, 1000) FROM pg_stat_activity WHERE backend_xid = $1::xid", id); err != nil {

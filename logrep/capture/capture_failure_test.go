@@ -182,9 +182,11 @@ func TestWhatAnApplyWorkerAndDecodingWaitForGivesWay(t *testing.T) {
 			return len(o.A.Rows("SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted AND application_name = '"+app+"'")) > 0
 		}
 	}
-	client, worker, gid := o.A.Session(), o.A.Session(), o.GID()
+	client, gid := o.A.Session(), o.GID()
+	worker, err := o.A.Cfg.Connect(t.Context(), postgres.AppApply, map[string]string{"search_path": "public"})
+	require.NoError(t, err)
+	defer postgres.CloseConn(worker)
 	require.NoError(t, postgres.Run(t.Context(), client, "BEGIN; INSERT INTO item VALUES (1); INSERT INTO history SELECT item FROM item"))
-	require.NoError(t, postgres.Run(t.Context(), worker, "SET application_name = "+postgres.AppApply))
 	altered := make(chan error, 1)
 	go func() { altered <- postgres.Run(t.Context(), worker, "ALTER TABLE item ADD b int") }()
 	pgtest.Until(t, "the worker waits", waiting(postgres.AppApply))

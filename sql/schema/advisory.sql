@@ -37,6 +37,11 @@ BEGIN
         ELSE pg_advisory_lock(key1::int4, key2) END IS NOT NULL;
 END $$;
 
+-- Whether the transaction of a process is mtm's own, and has said so by a lock that no client's statement takes, and only a superuser can.
+CREATE OR REPLACE FUNCTION mtm.works_for_mtm(process int) RETURNS boolean LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM pg_locks WHERE pid = process AND relation = 'mtm.said'::regclass AND mode = 'RowShareLock' AND granted)
+$$;
+
 -- Waits in PostgreSQL's queue while another client of this node holds the lock exclusively, and does not keep it: the applier of the
 -- cluster's holder needs it. Queueing behind a shared holder, an applier or a prepared transaction would block the next applier.
 CREATE OR REPLACE FUNCTION mtm.advisory_queue(key1 int8, key2 int4, shared boolean) RETURNS void

@@ -122,7 +122,7 @@ var factsSQL = `SELECT current_setting('server_version_num')::int,
 		WHERE s.setdatabase IN (0, d.oid) AND c IN ('default_transaction_read_only=off', 'default_transaction_read_only=false',
 			'default_transaction_read_only=no', 'default_transaction_read_only=0') ORDER BY 1),
 	ARRAY(SELECT pid || ' ' || quote_literal(application_name) FROM pg_stat_activity WHERE datid = d.oid AND backend_type = 'client backend'
-		AND pid <> pg_backend_pid() AND application_name !~ '^mtm_' ORDER BY pid LIMIT $2),
+		AND pid <> pg_backend_pid() AND pid <> ALL (coalesce($3::int4[], '{}')) ORDER BY pid LIMIT $2),
 	ARRAY(SELECT rolname::text FROM pg_roles WHERE oid >= 16384 OR oid = 10 ORDER BY 1 LIMIT $2),
 	EXISTS (SELECT FROM pg_publication WHERE pubname = 'mtm'),
 	pg_get_userbyid(d.datdba)::text,
@@ -140,6 +140,11 @@ const loginSQL = `SELECT coalesce((SELECT auth_method FROM pg_hba_file_rules r
 
 // ReadFacts collects Facts in a read-only transaction. A user who is no superuser gets those that he may see.
 func ReadFacts(ctx context.Context, conn *pgx.Conn) (Facts, error) {
+	return ReadFactsBeside(ctx, conn, nil)
+}
+
+// ReadFactsBeside is ReadFacts for a program that has other sessions: those of the processes own are not among Facts.Sessions.
+func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, error) {
 	var f Facts
 	version, err := Version(ctx, conn)
 	var e *mtm.Error
@@ -156,7 +161,7 @@ func ReadFacts(ctx context.Context, conn *pgx.Conn) (Facts, error) {
 		if f.Version, err = serverVersion(ctx, tx); err != nil || f.Version < minVersion {
 			return err // the statement below would not be understood
 		}
-		err := tx.QueryRow(ctx, factsSQL, settingNames, listLimit).Scan(&f.Version, &f.SystemIdentifier, &f.Database, &f.User, &f.Superuser,
+		err := tx.QueryRow(ctx, factsSQL, settingNames, listLimit, own).Scan(&f.Version, &f.SystemIdentifier, &f.Database, &f.User, &f.Superuser,
 			&f.InRecovery, &f.Settings, &f.Encoding, &f.Collate, &f.Ctype, &f.Provider, &f.Locale, &f.CollationVersion,
 			&f.SlotsUsed, &f.OriginsUsed, &f.SendersUsed, &f.Connections, &f.ConnLimit, &f.Tables, &f.Keyless, &f.Unlogged, &f.OtherObjects,
 			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Subscriptions, &f.GuardOff, &f.Sessions, &f.Roles, &f.HasPublication, &f.Owner, &f.DatabaseSettings,

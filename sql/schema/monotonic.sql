@@ -148,4 +148,13 @@ BEGIN
     END LOOP;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.has_monotonic, mtm.advance, mtm.catch_up, mtm.watch, mtm.wanted_watches, mtm.set_watches FROM public;
+-- For the sequence of pg_repack's log. On a direct connection that log is this node's alone, and lacks other nodes' changes or their order.
+CREATE OR REPLACE FUNCTION mtm.refuse_direct_repack() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' AND current_setting('session_replication_role') <> 'replica' THEN
+        RAISE EXCEPTION 'pg_repack cannot run on a direct connection' USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'It could lose changes that other nodes make meanwhile.', HINT = 'Connect it to the gateway''s port.';
+    END IF;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.has_monotonic, mtm.advance, mtm.catch_up, mtm.watch, mtm.wanted_watches, mtm.set_watches, mtm.refuse_direct_repack FROM public;

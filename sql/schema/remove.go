@@ -74,7 +74,7 @@ func removeSchema(ctx context.Context, tx pgx.Tx, r Removal) error {
 	if err != nil {
 		return err
 	}
-	if err := execAll(ctx, tx, muteEventTriggers); err != nil {
+	if err := execAll(ctx, tx, workForMtm, muteEventTriggers); err != nil {
 		return err
 	}
 	if outdated {

@@ -87,6 +87,7 @@ func Own[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
 	conf.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
 		_, secure := conn.Conn().(*tls.Conn)
 		learned.plain = !secure
+		noteOwn(conn)
 		if after == nil {
 			return nil
 		}

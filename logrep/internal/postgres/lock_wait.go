@@ -22,7 +22,7 @@ func CancelBackend(ctx context.Context, conn *pgconn.PgConn, pid uint32) error {
 }
 
 // LockWait is a row of blockersSQL: pid waits for blocker, or, if that is 0, in mode for what the prepared transaction
-// gid holds in mode held.
+// gid holds in mode held. App is empty unless the blocker is a session of this program.
 type LockWait struct {
 	PID, Blocker        uint32
 	State, Backend, App string
@@ -32,10 +32,14 @@ type LockWait struct {
 func ParseWait(row [][]byte) LockWait {
 	pid, _ := strconv.ParseUint(string(row[0]), 10, 32)
 	blocker, _ := strconv.ParseUint(string(row[1]), 10, 32)
-	return LockWait{
+	w := LockWait{
 		PID: uint32(pid), Blocker: uint32(blocker), State: string(row[2]), Backend: string(row[3]), App: string(row[4]),
 		GID: string(row[5]), Mode: string(row[6]), Held: string(row[7]),
 	}
+	if !IsOwn(w.Blocker) {
+		w.App = ""
+	}
+	return w
 }
 
 // lockConflicts is the table of PostgreSQL manual, 13.3: which modes a mode does not tolerate.

@@ -37,13 +37,13 @@ func ListPrepared(ctx context.Context, conn *pgconn.PgConn) ([]mtm.GID, error) {
 // EndTimeout is how long a terminated session may take to end.
 const EndTimeout = 30 * time.Second
 
-// EndSessions terminates the sessions of this database that cond (with args from $1) selects, and waits until
+// EndSessions terminates the sessions of this database and role that cond (with args from $1) selects, and waits until
 // they are gone, for EndTimeout at most.
 func EndSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
 	deadline := time.Now().Add(EndTimeout)
 	for n := 1; ; n++ {
 		rows, err := Query(ctx, conn, "SELECT pid, application_name, pg_terminate_backend(pid) FROM pg_stat_activity "+
-			"WHERE datname = current_database() AND pid <> pg_backend_pid() AND "+cond, args...)
+			"WHERE datname = current_database() AND usename = session_user AND pid <> pg_backend_pid() AND "+cond, args...)
 		if err != nil {
 			return fmt.Errorf("terminate old sessions: %w", err)
 		}

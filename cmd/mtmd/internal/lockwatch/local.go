@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/coordinator/locks"
+	"mtm/logrep"
 	"mtm/proto/mtmpb"
 )
 
@@ -129,7 +130,7 @@ const locksSQL = `WITH l AS MATERIALIZED (SELECT * FROM pg_locks)
 	LEFT JOIN pg_class c ON c.oid = l.relation
 	LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
 	WHERE coalesce(a.datname, p.database) = current_database() AND (NOT l.granted OR NOT $1 AND (
-		l.locktype = 'advisory' AND (a.usename = session_user AND a.application_name IN ('mtm_status', 'mtm_gateway')) IS NOT TRUE
+		l.locktype = 'advisory' AND (a.pid = ANY ($4::int4[]) AND a.application_name IN ('mtm_status', 'mtm_gateway')) IS NOT TRUE
 		OR c.relkind IN ('r', 'p', 'm', 'f') AND n.nspname NOT IN ('pg_catalog', 'mtm')
 		OR format('%s %s %s %s', l.locktype, l.relation, l.transactionid, l.virtualxid)
 			IN (SELECT format('%s %s %s %s', w.locktype, w.relation, w.transactionid, w.virtualxid) FROM l w WHERE NOT w.granted AND w.locktype <> 'advisory')))
@@ -137,23 +138,24 @@ const locksSQL = `WITH l AS MATERIALIZED (SELECT * FROM pg_locks)
 
 // indexWorkersSQL lists mtmd's sessions that build or drop an index concurrently. Each names its client's session.
 const indexWorkersSQL = `SELECT pid, split_part(application_name, ' ', 2)::int, split_part(application_name, ' ', 3)::int FROM pg_stat_activity
-	WHERE datname = current_database() AND usename = session_user AND application_name ~ '^mtm_index [1-9][0-9]? [1-9][0-9]{0,8}$'`
+	WHERE pid = ANY ($1::int4[]) AND application_name ~ '^mtm_index [1-9][0-9]? [1-9][0-9]{0,8}$'`
 
 const sessionsSQL = `SELECT pid, coalesce(usename, ''), application_name, left(query, 256) FROM pg_stat_activity WHERE datname = current_database()`
 
 func (w *Watcher) readPostgres(ctx context.Context, conn *pgx.Conn, n *mtmpb.NodeLocks, waitsOnly bool) error {
 	var b pgx.Batch
+	own := logrep.OwnProcesses()
 	b.Queue(`SELECT setting::int8 FROM pg_settings WHERE name = 'deadlock_timeout'`).QueryRow(func(row pgx.Row) error {
 		var ms int64
 		err := row.Scan(&ms)
 		w.timeout.Store(ms * int64(time.Millisecond))
 		return err
 	})
-	b.Queue(locksSQL, waitsOnly, locks.MaxBlockers, maxRows).Query(func(rows pgx.Rows) (err error) {
+	b.Queue(locksSQL, waitsOnly, locks.MaxBlockers, maxRows, own).Query(func(rows pgx.Rows) (err error) {
 		n.Rows, err = pgx.AppendRows(n.Rows, rows, w.scanLock)
 		return err
 	})
-	b.Queue(indexWorkersSQL).Query(func(rows pgx.Rows) error {
+	b.Queue(indexWorkersSQL, own).Query(func(rows pgx.Rows) error {
 		var pid, node, owner uint32
 		_, err := pgx.ForEachRow(rows, []any{&pid, &node, &owner}, func() error {
 			n.IndexWorkers[pid] = &mtmpb.LockProcess{Node: node, Pid: owner}

@@ -80,7 +80,7 @@ func (mgr *Manager) Precheck(ctx context.Context, req JoinRequest) (PrecheckAnsw
 		return ans, nil
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	facts, err := schema.ReadFacts(ctx, conn)
+	facts, err := schema.ReadFactsBeside(ctx, conn, logrep.OwnProcesses())
 	if err != nil {
 		return ans, err
 	}
