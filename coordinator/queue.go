@@ -11,7 +11,7 @@ import (
 
 // Joiner makes one payload of several. It must be pure.
 type Joiner interface {
-	// Joinable reports whether p changes rows and nothing else, so that it means the same next to others.
+	// Joinable reports whether p changes or locks rows and nothing else, so that it means the same next to others.
 	Joinable(p mtm.Payload) bool
 	// Join is a payload with the changes of all parts, in their order.
 	Join(parts []mtm.Payload) mtm.Payload

@@ -16,6 +16,16 @@ func (f Frame) IsFootprint() bool {
 	return f.Kind == 'M' && len(f.Body) > logicalHeader && bytes.HasPrefix(f.Body[logicalHeader:], []byte(mtm.FootprintPrefix+"\x00"))
 }
 
+// onlyLocksRows reports whether f holds a footprint that has nothing but row locks, as those of foreign keys.
+func (f Frame) onlyLocksRows() bool {
+	const content = logicalHeader + len(mtm.FootprintPrefix) + 1 + 4 // behind the prefix, its end, and the length
+	if !f.IsFootprint() || len(f.Body) < content {
+		return false
+	}
+	locks, err := ParseFootprint(f.Body[content:])
+	return err == nil && len(locks.Advisory) == 0 && len(locks.Tables) == 0 && locks.Access == nil
+}
+
 // ParseFootprint reads the content of a message with the prefix mtm.FootprintPrefix. Its advisory and table locks are valid.
 func ParseFootprint(content []byte) (mtm.Footprint, error) {
 	var f mtm.Footprint

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/logrep/pgoutput"
 )
 
 // ofMessages makes a payload of messages whose first letter is their kind.
@@ -21,10 +22,15 @@ func ofMessages(t *testing.T, aborted []uint32, messages ...string) mtm.Payload 
 	return p
 }
 
+func footprintMessage(content string) string {
+	return string(pgoutput.Append(nil, &pgoutput.Logical{Transactional: true, Prefix: mtm.FootprintPrefix, Content: []byte(content)}, false, 0))
+}
+
 func TestOnlySmallRowChangesAreJoinable(t *testing.T) {
-	require.True(t, Joinable(ofMessages(t, nil, "Rt", "Ia", "Ub", "Dc")))
+	require.True(t, Joinable(ofMessages(t, nil, "Rt", "Ia", "Ub", "Dc", footprintMessage(`{"rows": [{"name": "t"}]}`))))
 	for name, p := range map[string]mtm.Payload{
 		"message":      ofMessages(t, nil, "Rt", "Ia", "Mx"),
+		"reads":        ofMessages(t, nil, "Rt", "Ia", footprintMessage(`{"rows": [{"name": "t"}], "access": {}}`)),
 		"truncate":     ofMessages(t, nil, "Rt", "Tt"),
 		"rolled back":  ofMessages(t, []uint32{7}, "Rt", "Ia"),
 		"large":        ofMessages(t, nil, "Rt", "I"+strings.Repeat("x", joinBytes)),
