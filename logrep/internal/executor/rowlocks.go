@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 
 	"mtm"
 	"mtm/logrep/internal/payload"
@@ -26,11 +27,14 @@ func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 		return err
 	}
 	early := t.job.Payload.Has(mtm.PayloadEarly)
+	if slices.ContainsFunc(l.Keys, func(key []string) bool { return len(key) != len(l.Columns) }) {
+		return fmt.Errorf("%w: key of a locked row of %s", payload.ErrPayload, rel.name)
+	}
+	if len(l.Keys) >= setFrom && t.locksSets(rel) {
+		return t.lockSet(rel, l, early)
+	}
 	st := t.statement(lockRowSQL(t.through(rel, toLock), l.Mode, early))
 	for _, key := range l.Keys {
-		if len(key) != len(l.Columns) {
-			return fmt.Errorf("%w: key of a locked row of %s", payload.ErrPayload, rel.name)
-		}
 		params := make([][]byte, len(key))
 		for i, value := range key {
 			params[i] = append([]byte{}, value...) // not nil, which is NULL
@@ -40,6 +44,40 @@ func (t *applyTxn) lockRows(l mtm.RowLocks) error {
 		}
 	}
 	return nil
+}
+
+// locksSets reports whether one statement can find many rows of rel, which has only key columns, through an index.
+func (t *applyTxn) locksSets(rel *applyRel) bool {
+	for i, c := range rel.Columns {
+		if rel.facts.Types[c.Name].Array == 0 || !rel.indexed(i) || strings.HasSuffix(rel.equal[c.Name].Type, "[]") {
+			return false
+		}
+	}
+	return !t.waived.singly[rel.name]
+}
+
+// lockSet locks the rows of l by one statement, as the parents of a bulk load need it. With required, that fails if one is missing.
+func (t *applyTxn) lockSet(rel *applyRel, l mtm.RowLocks, required bool) error {
+	arrays := make([][]byte, len(l.Columns), len(l.Columns)+1)
+	for _, key := range l.Keys {
+		for i, value := range key {
+			arrays[i] = appendElement(arrays[i], append([]byte{}, value...))
+		}
+	}
+	rel.finder = rowFinder{key: []int{0}}
+	st := t.setStmt(rel, toLock, fmt.Sprint("*L", l.Mode, required), func(b *setBuilder) string {
+		where := make([]string, len(l.Columns))
+		for i := range where {
+			where[i] = b.join(i)
+		}
+		rows, count := b.rows()
+		locked := " FROM (SELECT FROM ONLY " + b.target + " t, " + rows + " v WHERE " + strings.Join(where, " AND ") + " FOR " + string(l.Mode) + " OF t) l"
+		if !required {
+			return "SELECT pg_catalog.count(*)" + locked
+		}
+		return "SELECT CASE WHEN pg_catalog.count(*) OPERATOR(pg_catalog.<) " + count + " THEN " + failWith(wrongCount) + " END" + locked
+	})
+	return t.sendRow(st, setParams(arrays, len(l.Keys)), sentStmt{rel: rel, set: keyedSet})
 }
 
 // keyRelation is the table of l, as a relation that has only the columns of its key.
