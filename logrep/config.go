@@ -39,6 +39,9 @@ type Config struct {
 	// Genuine tells whether this node's gateway has given out a token, for a message to the other nodes; nil: none is.
 	Genuine func(token string) bool
 
+	// RowLocks reports, cheaply, whether row locks travel with their transactions; nil: they do not.
+	RowLocks func() bool
+
 	// Certify is asked before the applier prepares a SERIALIZABLE transaction; an error refuses it. It must not block. nil: all pass.
 	Certify func(gid mtm.GID, access mtm.Access) *mtm.Error
 
@@ -90,6 +93,7 @@ func (c Config) inner() postgres.Config {
 		RecoverOrigin:   c.RecoverOrigin,
 		Revival:         (*await.Revival)(c.Revival),
 		Genuine:         c.Genuine,
+		RowLocks:        c.RowLocks,
 		Certify:         c.Certify,
 		AbortSession:    c.AbortSession,
 		SlotLost:        c.SlotLost,

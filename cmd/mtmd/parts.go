@@ -212,7 +212,7 @@ func (d *daemon) logrepConfig() logrep.Config {
 	return logrep.Config{
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
 		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Genuine: d.tokens.genuine, Ending: d.pg.End,
-		Revival: &d.revival, Follow: d.ahead.Send, ReportOnce: d.incidents.Once,
+		Revival: &d.revival, Follow: d.ahead.Send, RowLocks: d.settings.ClusterLocks, ReportOnce: d.incidents.Once,
 	}
 }
 

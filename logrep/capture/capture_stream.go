@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/rowkeys"
 	"mtm/logrep/internal/wal"
 	"mtm/logrep/pgoutput"
 )
@@ -22,6 +23,7 @@ type captureStream struct {
 	*Capture
 	conn    *pgconn.PgConn
 	log     *wal.Reader
+	keys    *rowkeys.Finder
 	parser  pgoutput.Parser
 	rels    map[uint32]*relation
 	txn     *capturedTxn            // between begin and end, not streamed
@@ -45,6 +47,8 @@ func (s *captureStream) drop() {
 
 // read takes messages until the stream breaks.
 func (s *captureStream) read(ctx context.Context) error {
+	s.keys = rowkeys.NewFinder(s.cfg)
+	defer s.keys.Close()
 	if err := s.openLog(ctx); err != nil {
 		return err
 	}

@@ -33,5 +33,8 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN) error {
 // addUndecoded completes t, a transaction of this node's gateway that has made its last change before end, with what the log says of it.
 // An *mtm.Error refuses it.
 func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
-	return s.log.CatchUp(ctx, end)
+	if err := s.log.CatchUp(ctx, end); err != nil {
+		return err
+	}
+	return s.addRowLocks(ctx, t, xid)
 }

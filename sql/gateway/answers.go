@@ -61,7 +61,7 @@ func (s *session) front() (e expect, ok bool) {
 // up to the length that PostgreSQL can send.
 func (s *session) large(typ byte, size int) error {
 	e, ok := s.front()
-	if data := typ == 'D' || typ == 'd' || typ == 'V'; !data || !ok || e.role != roleClient || s.bringsRowColumn(e) {
+	if data := typ == 'D' || typ == 'd' || typ == 'V'; !data || !ok || e.role != roleClient {
 		msg, err := s.br.AppendTo(make([]byte, 0, size), size)
 		if err != nil {
 			return err
@@ -124,12 +124,9 @@ func (s *session) answer(typ byte, msg []byte) error {
 	case 'D':
 		if e.role == roleAsk || e.role == roleDDLEnd || e.role == roleRows {
 			s.note(msg, e.role == roleRows)
-		} else if s.bringsRowColumn(e) {
-			msg = s.withoutRowValue(msg)
 		}
 	case 'd', 't', 'c', 'V':
 	case 'T', 'n':
-		msg = s.withoutRowField(e, msg)
 		if e.op == 'D' {
 			defer s.finish1()
 			visible = visible && !(typ == 'n' && e.quiet)

@@ -40,7 +40,6 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 // may be unsent (attempt), so nothing may be waited for; mayPrepare is the place for that.
 func (s *session) beforePrepare() {
 	s.carryAdvisoryLocks()
-	s.injectRowLocks()
 	s.emitTableLocks()
 	s.injectAccess(s.srv.withCheck(injEmit))
 }

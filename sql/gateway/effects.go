@@ -18,9 +18,6 @@ const maxBlockCalls = 1000
 // remember adds what code calls, and its effects, to kept.
 func remember(kept *statement.Code, code statement.Code) {
 	kept.Effects |= code.Effects
-	if code.Locked != nil {
-		kept.Locked = statement.MergeLocked(kept.Locked, code.Locked)
-	}
 	for _, name := range code.Calls {
 		if len(kept.Calls) < maxBlockCalls && !slices.Contains(kept.Calls, name) {
 			kept.Calls = append(kept.Calls, name)

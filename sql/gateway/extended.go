@@ -166,7 +166,7 @@ func (s *session) describeParse(m *meta, text string, params []byte) {
 	} else if m.def.setsDefault() || st.Kind == statement.Begin {
 		m.def.text = st.Text(text)
 	}
-	switch patches := s.patches(st, text, st.Hide); {
+	switch patches := s.patches(st, st.Hide); {
 	case st.Kind == statement.Begin && !st.Has(statement.AccessMode) && !s.readOnly.current:
 		m.def.writable = true
 		s.replaceParse(m, writable(st, text), params)
@@ -446,7 +446,7 @@ func (s *session) largeBind(ctx context.Context, size int) error {
 	s.mu.Lock()
 	s.queue.push(expect{op: 'B'})
 	s.mu.Unlock()
-	return s.relayBind(m.name, size)
+	return s.relay(size)
 }
 
 // leaveBatch ends what was gathered, or sent, since the last Sync, before a Query or a FunctionCall that comes without one (asyncpg

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
 )
 
@@ -28,7 +27,6 @@ func (s *session) beforeStatement(c clientStatement) {
 	s.noteEffects(c.stmt)
 	s.notePrivate(c.stmt)
 	s.noteImport(c.stmt)
-	s.noteRowLocks(c)
 	s.noteTemporary(c.stmt)
 	s.noteTableLocks(c.stmt)
 }
@@ -63,9 +61,6 @@ func (s *session) appendMeta(m meta) {
 		e.parse = m.def
 	case 'B':
 		e.parse = m.was
-		if m.def.hasRowColumn() {
-			s.toBackend = wire.AddResultFormat(s.toBackend, len(s.toBackend)-m.n)
-		}
 	case 'C':
 		e.read = !m.portal
 	case 'D':
@@ -75,7 +70,7 @@ func (s *session) appendMeta(m meta) {
 			e.brief = last.brief && last.name == m.name
 		}
 	case 'E':
-		e.read, e.rowColumn = m.kind() == statement.Read, m.def.hasRowColumn()
+		e.read = m.kind() == statement.Read
 		e.chain = m.kind() == statement.Commit && m.def.stmt.Has(statement.Chain)
 		if m.kind() == statement.Session && m.def.stmt.Has(statement.DeallocatesAll) {
 			s.stmts.forgetInjected() // ours may follow before it is answered

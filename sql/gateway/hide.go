@@ -19,7 +19,7 @@ func newHidden(text string, patches []statement.Patch) *hidden { return &hidden{
 func (s *session) hideOurs(stmts []*statement.Statement, text string) {
 	var h *hidden
 	for _, st := range stmts {
-		patches := s.patches(st, text, st.Hide)
+		patches := s.patches(st, st.Hide)
 		if len(patches) > 0 && h == nil {
 			h = newHidden(text, nil)
 		}
@@ -42,7 +42,7 @@ func (s *session) hidePiece(st *statement.Statement, text string) string {
 	if st.Kind == statement.Write {
 		hide = st.Hide
 	}
-	patches := slices.Clone(s.patches(st, text, hide))
+	patches := slices.Clone(s.patches(st, hide))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unit.hide = nil

@@ -20,9 +20,6 @@ const (
 	injBeginDefault
 	injCommit
 	injRollback
-	injReadRowLocks
-	injRowLocks
-	injShowsCtid
 	injEmit
 	injLocks
 	injDDL
@@ -66,9 +63,6 @@ var injectedText = [injCount]string{
 	injBeginDefault: "BEGIN",
 	injCommit:       "COMMIT",
 	injRollback:     "ROLLBACK",
-	injRowLocks:     sendRowLocks,
-	injReadRowLocks: readRowLocks,
-	injShowsCtid:    showsCtidSQL,
 	// Without it, a transaction that only locks would never be seen by logical decoding.
 	// Its first column is for certify.
 	injEmit: "SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' OPERATOR(pg_catalog.||) " +
@@ -124,7 +118,6 @@ var injectedText = [injCount]string{
 var tokenAt = map[injected]int{
 	injAdvisory: 2,
 	injDDL:      2, injDDLUnlessTemp: 3, injDDLLike: 5, injDDLSeveral: 4, injDDLExecute: 3, injDDLEnd: 1, injHold: 2, injAccess: 1,
-	injRowLocks: 8,
 }
 
 func init() {
@@ -137,7 +130,7 @@ func init() {
 }
 
 var injectedName = [injCount]string{
-	"_mtm_begin", "_mtm_begin_default", "_mtm_commit", "_mtm_rollback", "_mtm_read_row_locks", "_mtm_row_locks", "_mtm_shows_ctid", "_mtm_emit", "_mtm_locks", "_mtm_ddl", "_mtm_ddl_unless_temp", "_mtm_ddl_like", "_mtm_ddl_several", "_mtm_ddl_execute",
+	"_mtm_begin", "_mtm_begin_default", "_mtm_commit", "_mtm_rollback", "_mtm_emit", "_mtm_locks", "_mtm_ddl", "_mtm_ddl_unless_temp", "_mtm_ddl_like", "_mtm_ddl_several", "_mtm_ddl_execute",
 	"_mtm_ddl_end", "_mtm_note_roles", "_mtm_tell_roles", "_mtm_guard_on", "_mtm_guard_off", "_mtm_show_off", "_mtm_no_bodies", "_mtm_characteristics", "_mtm_admin",
 	"_mtm_advisory",
 	"_mtm_open", "_mtm_access", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",

@@ -35,7 +35,6 @@ type expect struct {
 	his     bool       // roleOurs, but an error of it is the client's
 	skipped bool       // op S: the client waits for it, since his Query was skipped
 
-	rowColumn bool // op E: its rows end with the row column
 }
 
 // backendMode says how PostgreSQL treats the messages that it receives.

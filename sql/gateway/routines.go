@@ -37,9 +37,7 @@ type routines struct {
 	locksTables bool                      // a trigger, rule, default, policy or view may run LOCK TABLE
 	sources     map[string]statement.Code // by OID and xmin, so that each is read once
 
-	locksByRelation bool     // see anyRelationLocks
-	lockWhenWritten []string // OIDs of relations whose change may lock rows, by a trigger
-	lockedNames     []string // the Code.Locked of all functions
+	locksByRelation bool // see anyRelationLocks
 
 	leads   map[string]bool // the names that lead to a relation of whenUsed or whenWritten: see reach.go
 	catalog any             // what Config.Catalog gave when it was read
@@ -135,8 +133,7 @@ const (
 	// sourcesSQL gives the text of the functions $1. A function in C has its symbol, and a body that is stored parsed the calls of PostgreSQL's
 	// own functions: to print it would lock the tables that it names.
 	sourcesSQL = `SELECT key, concat(prosrc, CASE WHEN probin IS NULL THEN ' ' ELSE '()' END, (SELECT string_agg(f.proname || '(', ' ')
-			FROM regexp_matches(p.prosqlbody::text, ':funcid (\d+)', 'g') m JOIN pg_proc f ON f.oid = m[1]::oid),
-			CASE WHEN p.prosqlbody::text ~ ':hasForUpdate true' THEN ' for update' END)
+			FROM regexp_matches(p.prosqlbody::text, ':funcid (\d+)', 'g') m JOIN pg_proc f ON f.oid = m[1]::oid))
 		FROM unnest($1::text[]) key JOIN pg_proc p ON p.oid = split_part(key, '/', 1)::oid`
 
 	// edgesSQL lists what runs what, beside the calls in sources: kind, OID and name of the one; kind and name of the other. An empty kind
@@ -238,9 +235,6 @@ func (r *routines) link(functions []functionRow, edges []edgeRow) {
 	for _, f := range functions {
 		function := object{byCall, statement.CodeName(f.Name)}
 		r.effects[function] |= r.sources[f.Key].Effects
-		if names := r.sources[f.Key].Locked; names != nil {
-			r.lockedNames = statement.MergeLocked(r.lockedNames, names)
-		}
 		if f.Writes {
 			r.effects[function] |= statement.Writes
 		}
@@ -264,9 +258,6 @@ func (r *routines) link(functions []functionRow, edges []edgeRow) {
 		}
 	}
 	for _, e := range edges {
-		if e.Kind == byWrite && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksRows != 0 {
-			r.lockWhenWritten = append(r.lockWhenWritten, e.OID)
-		}
 		r.locksTables = r.locksTables || e.Kind != byCall && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksTable != 0
 		switch watched := r.isWatched(e); {
 		case watched && e.Kind == byUse:

@@ -41,9 +41,8 @@ type Server struct {
 	hasCheck  atomic.Bool    // schema mtm has check_commit()
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 
-	tableNames tableNames
-	drain      drainer
-	founder    Founder // nil: none
+	drain   drainer
+	founder Founder // nil: none
 
 	slowCancels *semaphore.Weighted // see watchSlow
 

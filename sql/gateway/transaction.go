@@ -17,8 +17,7 @@ type transaction struct {
 	block  block
 	tables tableLocks // until reviewTables
 
-	rowColumn bool      // the rows of the running Query end with the row column; belongs to PostgreSQL's goroutine
-	beganAt   time.Time // of the block
+	beganAt time.Time // of the block
 
 	// These outlast the transaction.
 	temporary    bool // a transaction of this session may be such as cannot be prepared
@@ -27,17 +26,16 @@ type transaction struct {
 
 // block is what the open transaction block did.
 type block struct {
-	readOnly  bool       // BEGIN READ ONLY
-	ran       bool       // some statement ran that may have written
-	wrote     bool       // some statement wrote, by its tag
-	ddl       bool       // the other nodes must run a DDL statement
-	temporary bool       // PostgreSQL cannot prepare it, as far as can be told
-	rows      lockedRows // what it locked with FOR UPDATE and its relatives
-	native    bool       // PostgreSQL itself began it, by ROLLBACK AND CHAIN
-	forgot    bool       // RESET ALL may have undone what says that it ran DDL in a function
-	chain     string     // the characteristics with which we began it, for AND CHAIN
-	locked    bool       // it may hold table locks that no change stands for
-	tableLock bool       // it has run TRUNCATE or LOCK TABLE
+	readOnly  bool   // BEGIN READ ONLY
+	ran       bool   // some statement ran that may have written
+	wrote     bool   // some statement wrote, by its tag
+	ddl       bool   // the other nodes must run a DDL statement
+	temporary bool   // PostgreSQL cannot prepare it, as far as can be told
+	native    bool   // PostgreSQL itself began it, by ROLLBACK AND CHAIN
+	forgot    bool   // RESET ALL may have undone what says that it ran DDL in a function
+	chain     string // the characteristics with which we began it, for AND CHAIN
+	locked    bool   // it may hold table locks that no change stands for
+	tableLock bool   // it has run TRUNCATE or LOCK TABLE
 
 	effects statement.Effects // what its statements may have done out of sight
 	defined statement.Code    // in the functions, triggers and rules that it has created

@@ -64,8 +64,6 @@ var (
 	rightsSQL string
 	//go:embed protect.sql
 	protectSQL string
-	//go:embed rowlocks.sql
-	rowLocksSQL string
 	//go:embed bypass.sql
 	bypassSQL string
 	//go:embed prepared.sql
@@ -86,7 +84,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rowLocksSQL, rolesSQL, identitySQL, ddlSQL,
+	statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, identitySQL, ddlSQL,
 	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL, protectSQL,
 }
 
@@ -97,7 +95,8 @@ var migrations = []string{
 	`SELECT`, // no table changes; functionsSQL adds event triggers that an older mtmd would not know
 	`SELECT`, // functionsSQL adds mtm.cluster_settings, which an older mtmd would ignore
 	`SELECT`, // functionsSQL adds an event trigger and procedures that an older mtmd would not maintain
-	`SELECT`, // functionsSQL changes functions that an older mtmd calls in another way
+	`DROP FUNCTION IF EXISTS mtm.is_running, mtm.find_row_locks, mtm.locked_by_foreign_key, mtm.row_key, mtm.readable_source, mtm.row_footprint,
+		mtm.sees_all_rows, mtm.changes_suffice, mtm.replicated_tables, mtm.row_footprints, mtm.send_row_locks`,
 }
 
 // functionsDigest tells one functionsSQL from another.

@@ -21,18 +21,25 @@ const rowLockTables = `
 	CREATE TABLE small (id int PRIMARY KEY);
 	INSERT INTO small VALUES (1);
 	CREATE TABLE many (id int PRIMARY KEY);
-	INSERT INTO many SELECT generate_series(0, 100000);
+	INSERT INTO many SELECT generate_series(0, 25000);
 	CREATE TABLE entry (id serial PRIMARY KEY, large int REFERENCES large, small int REFERENCES small);
 	CREATE TABLE "Odd" ("a b" text, at timestamptz, PRIMARY KEY ("a b", at)) PARTITION BY LIST ("a b");
 	CREATE TABLE odd1 PARTITION OF "Odd" DEFAULT;
 	INSERT INTO "Odd" VALUES ('', '2001-02-03'), ('"ü''', '2001-02-03');
 	CREATE TABLE keyless AS SELECT 1 AS n;
 	CREATE TABLE audit (id serial PRIMARY KEY);
+	CREATE TABLE named (a text UNIQUE, b text UNIQUE);
+	INSERT INTO named VALUES ('a', NULL), (NULL, 'b'), (NULL, NULL);
+	CREATE SCHEMA moving;
+	CREATE TABLE moving.t AS SELECT 1 AS id;
+	ALTER TABLE moving.t ADD PRIMARY KEY (id);
 	CREATE VIEW accounts AS SELECT id FROM account;
 	CREATE SCHEMA api;
 	CREATE VIEW api.large AS SELECT id FROM account;
 	CREATE FUNCTION guard(int) RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM account WHERE id = $1 FOR UPDATE; EXCEPTION WHEN no_data_found THEN END';
 	CREATE FUNCTION guard_first() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM guard(1); RETURN NEW; END';
+	CREATE TRIGGER guard BEFORE INSERT ON audit FOR EACH ROW EXECUTE FUNCTION guard_first();
+	CREATE VIEW guarding AS SELECT guard(1)::text;
 	CREATE ROLE narrow;
 	GRANT SELECT (id), UPDATE (rank) ON account TO narrow;
 	GRANT INSERT ON done TO narrow;
@@ -75,17 +82,18 @@ var (
 			"SELECT FROM large WHERE id = 2 FOR SHARE", firstAccount},
 		{"parent locked, then updated", "SELECT FROM small FOR UPDATE; UPDATE small SET id = id", "INSERT INTO entry (small) VALUES (1)", secondAccount},
 		{"two locked, one updated", "SELECT FROM account WHERE id < 3 FOR UPDATE; UPDATE account SET rank = rank WHERE id = 2", firstAccount, accountLock("3", "UPDATE")},
-		{"locked, then updated", accountLock("1", "UPDATE") + "; UPDATE account SET rank = rank WHERE id = 1", firstAccount, accountLock("1", "KEY SHARE")},
+		{"locked, then updated", accountLock("1", "UPDATE") + "; UPDATE account SET rank = rank WHERE id = 1", accountLock("1", "KEY SHARE"), secondAccount},
+		{"updated, then locked", "UPDATE account SET rank = rank WHERE id = 1; " + accountLock("1", "UPDATE"), accountLock("1", "KEY SHARE"), secondAccount},
 		{"table that has a view's name", "SELECT FROM large WHERE id = 1 FOR SHARE", "SELECT FROM large WHERE id = 1 FOR UPDATE", "SELECT FROM large FOR SHARE"},
 		{"partition, and the session's formats", `SET LOCAL DateStyle = 'SQL, DMY'; SELECT FROM "Odd" WHERE "a b" = '' FOR UPDATE`,
 			`SELECT FROM odd1 WHERE "a b" = '' FOR SHARE`, `SELECT FROM odd1 WHERE "a b" <> '' FOR UPDATE`},
 		{"composite key of another owner", "SELECT FROM owned WHERE (id).a = 1 FOR UPDATE", "SELECT FROM owned WHERE (id).a = 1 FOR SHARE",
 			"SELECT FROM owned WHERE (id).a = 2 FOR UPDATE"},
-		{"the owner's code keeps the client's rights", "SET LOCAL ROLE keeper; SELECT FROM tenant WHERE id = 1 FOR UPDATE", firstTenant, secondTenant},
-		{"search with the client's rights", "SET LOCAL ROLE keeper; (SELECT FROM tenant WHERE id = 1 FOR UPDATE)", firstTenant, secondTenant},
+		{"the owner's code keeps the owner's rights", "SET LOCAL ROLE keeper; SELECT FROM tenant WHERE id = 1 FOR UPDATE", firstTenant, secondTenant},
+		{"in parentheses", "SET LOCAL ROLE keeper; (SELECT FROM tenant WHERE id = 1 FOR UPDATE)", firstTenant, secondTenant},
 		{"rights on the parent only", "SET LOCAL ROLE narrow; SELECT FROM tenant WHERE id = 1 FOR UPDATE", firstTenant, secondTenant},
 		{"row that a policy hides at the end", "SET LOCAL ROLE narrow; SELECT FROM tenant WHERE id = 1 FOR UPDATE; SET LOCAL application_name = hide",
-			firstTenant, secondAccount},
+			firstTenant, secondTenant},
 		{"no key", "SELECT FROM keyless FOR UPDATE", "SELECT FROM keyless FOR SHARE", firstAccount},
 		{"view", "SELECT id FROM accounts WHERE id = 1 FOR UPDATE", firstAccount, secondAccount},
 		{"view that has a table's name", "SET LOCAL search_path = api, public; SELECT FROM large WHERE id = 1 FOR UPDATE", firstAccount, secondAccount},
@@ -98,7 +106,18 @@ var (
 			"SELECT FROM large WHERE id = 1 FOR SHARE", "SELECT FROM large WHERE id = 2 FOR UPDATE"},
 		{"claim of a job", "UPDATE account SET rank = rank WHERE id = (SELECT min(id) FROM (SELECT id FROM account ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) j)",
 			firstAccount, secondAccount},
-		{"more rows than are listed", "SELECT FROM many FOR KEY SHARE", "SELECT FROM many WHERE id = 1 FOR KEY SHARE", firstAccount},
+		{"more rows than one footprint has", "SELECT FROM many WHERE id > 0 FOR SHARE", "SELECT FROM many WHERE id = 25000 FOR NO KEY UPDATE",
+			"SELECT FROM many WHERE id = 0 FOR UPDATE"},
+		{"upsert that changes nothing", "INSERT INTO account VALUES (1) ON CONFLICT (id) DO UPDATE SET rank = 0 WHERE false", firstAccount, secondAccount},
+		{"function behind a view", "INSERT INTO done SELECT FROM guarding WHERE guard = ''", firstAccount, secondAccount},
+		{"trigger", "INSERT INTO audit DEFAULT VALUES", firstAccount, secondAccount},
+		{"rolled back to a savepoint", firstAccount + "; SAVEPOINT s; " + secondAccount + "; ROLLBACK TO s", accountLock("1", "UPDATE"), secondAccount},
+		{"held open", accountLock("1", "UPDATE") + "; NOTIFY locked", firstAccount, secondAccount},
+		{"second of two keys with NULLs", "SELECT FROM named WHERE b = 'b' FOR UPDATE", "SELECT FROM named WHERE b = 'b' FOR SHARE",
+			"SELECT FROM named WHERE a = 'a' FOR UPDATE"},
+		{"all keys NULL", "SELECT FROM named WHERE a IS NULL AND b IS NULL FOR UPDATE", "SELECT FROM named WHERE a IS NULL AND b IS NULL FOR SHARE", firstAccount},
+		{"in a file of the transaction's own", "CLUSTER small USING small_pkey; SELECT FROM small FOR UPDATE", "SELECT FROM small FOR KEY SHARE", firstAccount},
+		{"behind a locked index", "REINDEX TABLE small; SELECT FROM small FOR UPDATE", "SELECT FROM small FOR KEY SHARE", firstAccount},
 		{"column privileges", "SET LOCAL ROLE narrow; " + accountLock("1", "UPDATE"), firstAccount, secondAccount},
 	}
 )
@@ -133,26 +152,21 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 		require.True(t, bothCommit(t, first, second, claim, firstAccount))
 		require.False(t, bothCommit(t, first, second, claim, secondAccount))
 	})
-	t.Run("trigger", func(t *testing.T) { // after the others: with such a trigger, every commit looks for row locks
-		execSQL(t, first, "CREATE TRIGGER guard BEFORE INSERT ON audit FOR EACH ROW EXECUTE FUNCTION guard_first()")
-		insert := func() { execSQL(t, first, "INSERT INTO audit DEFAULT VALUES") }
-		require.False(t, bothCommit(t, first, second, insert, firstAccount))
-		require.True(t, bothCommit(t, first, second, insert, secondAccount))
+	t.Run("KEY SHARE on a row that others keep updating", func(t *testing.T) {
+		updater := c.For(t).Node(1).Connect()
+		share := func() {
+			execSQL(t, first, accountLock("1", "KEY SHARE"))
+			for range 3 {
+				execSQL(t, updater, "UPDATE account SET rank = rank WHERE id = 1")
+			}
+		}
+		require.False(t, bothCommit(t, first, second, share, accountLock("1", "UPDATE")))
+		require.True(t, bothCommit(t, first, second, share, accountLock("1", "NO KEY UPDATE")))
 	})
-	t.Run("a table too large to search", func(t *testing.T) { warnsOfUnsentLocks(t, c.For(t).Node(1)) })
-}
-
-func warnsOfUnsentLocks(t *testing.T, n *testcluster.Node) {
-	config, err := pgx.ParseConfig(n.URL())
-	require.NoError(t, err)
-	var notices []string
-	config.OnNotice = func(_ *pgconn.PgConn, notice *pgconn.Notice) { notices = append(notices, notice.Message) }
-	db, err := pgx.ConnectConfig(t.Context(), config)
-	require.NoError(t, err)
-	defer func() { require.NoError(t, db.Close(t.Context())) }()
-	execSQL(t, db, "INSERT INTO large (id) SELECT generate_series(201, 2100)") // a page each
-	execSQL(t, db, "INSERT INTO done SELECT FROM large WHERE id = 1 FOR UPDATE")
-	require.Equal(t, []string{"row locks on table public.large were not sent to the other nodes"}, notices)
+	t.Run("in a schema that the transaction renames", func(t *testing.T) {
+		execSQL(t, first, "BEGIN; SELECT FROM moving.t FOR UPDATE; ALTER SCHEMA moving RENAME TO moved; COMMIT")
+		require.Equal(t, 1, one[int](t, second, "SELECT id FROM moved.t"))
+	})
 }
 
 // bothCommit runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.
@@ -176,7 +190,7 @@ func bothCommit(t *testing.T, first, second *pgx.Conn, locks func(), other strin
 	return failed == 0
 }
 
-// sameResults checks that a client sees nothing of the column that reports locked rows.
+// sameResults checks that a locking clause changes nothing in a result.
 func sameResults(t *testing.T, db *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(t.Context(), longestWait)
 	defer cancel()

@@ -1,0 +1,214 @@
+package rowkeys
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/wal"
+)
+
+// table is a replicated table in which the transaction may have locked rows.
+type table struct {
+	mtm.TableName
+	OID              uint32
+	Tablespace, Node uint32
+	// Altered: the transaction may have changed its name or its file, and keeps other sessions from reading it.
+	Altered bool
+	// Keys has the columns of unique indexes, the best first. A row is found by the first in which it has no NULL.
+	Keys [][]string
+}
+
+// row is the values of all columns of table.Keys, as text; nil is NULL.
+type row []*string
+
+const (
+	// tablesSQL describes the replicated tables among files $1, $2. $3 has the relations that the transaction has locked ACCESS EXCLUSIVE:
+	// a file that nobody else knows may belong to one of them. $4 has the catalogs in which it has updated rows: a schema may have another name.
+	tablesSQL = `WITH f (rel, tablespace, node) AS (SELECT pg_filenode_relation(s, n)::oid, s, n FROM unnest($1::oid[], $2::oid[]) u (s, n))
+		SELECT pg_current_wal_flush_lsn(), json_agg(json_build_object('schema', n.nspname, 'name', c.relname, 'oid', c.oid::int8,
+			'tablespace', a.tablespace::int8, 'node', a.node::int8,
+			'altered', c.oid = ANY ($3::oid[]) OR pg_relation_filenode('pg_namespace') = ANY ($4::oid[]),
+			'keys', (SELECT json_agg(k.names ORDER BY x.indisreplident DESC, x.indisprimary DESC, x.indimmediate DESC, x.indexrelid)
+				FROM pg_index x, LATERAL (SELECT array_agg(attname ORDER BY array_position(x.indkey::int2[], attnum)) FROM pg_attribute
+					WHERE attrelid = c.oid AND attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1])) k (names)
+				WHERE x.indrelid = c.oid AND x.indisunique AND x.indisvalid AND x.indpred IS NULL AND x.indexprs IS NULL)))
+		FROM (TABLE f UNION ALL SELECT e, 0, 0 FROM unnest($3::oid[]) e WHERE EXISTS (SELECT FROM f WHERE rel IS NULL)) a,
+			LATERAL (SELECT * FROM pg_class WHERE oid = a.rel OFFSET 0) c, LATERAL (SELECT * FROM pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
+		WHERE c.relkind = 'r' AND pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm'`
+	notLocalSQL   = " AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid = c.oid)"
+	hasLocalSQL   = "SELECT WHERE to_regclass('mtm.local_tables') IS NOT NULL"
+	readSQL       = "SELECT * FROM mtm.read_as($1::oid, $2)"
+	keepRunnerSQL = "SELECT mtm.make_runner(r) FROM mtm.controlling_role($1::oid) r WHERE r <> 0 AND NOT mtm.has_runner(r)"
+
+	tablesStatement = "tables"
+	readStatement   = "read"
+)
+
+var errTooManyWrites = &mtm.Error{
+	Code: "54000", Msg: "cannot replicate the transaction: it has changed too many definitions", Hint: "Split it into several transactions.",
+}
+
+// connect opens the session, unless it is open.
+func (f *Finder) connect(ctx context.Context) error {
+	if f.conn != nil && !f.conn.IsClosed() {
+		return nil
+	}
+	conn, err := f.cfg.Connect(ctx, "mtm_capture_keys", map[string]string{
+		"statement_timeout": postgres.Milliseconds(queryLimit), "synchronous_commit": "off",
+		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "enable_tidscan": "on", "jit": "off", "max_parallel_workers_per_gather": "0",
+	})
+	if err != nil {
+		return err
+	}
+	f.conn, f.runners = conn, map[uint32]bool{}
+	sql := tablesSQL
+	listed, err := postgres.Query(ctx, conn, hasLocalSQL)
+	if err != nil {
+		return err
+	}
+	if len(listed) > 0 {
+		sql += notLocalSQL
+	}
+	if _, err := conn.Prepare(ctx, tablesStatement, sql, nil); err != nil {
+		return err
+	}
+	_, err = conn.Prepare(ctx, readStatement, readSQL, nil)
+	return err
+}
+
+// begin takes a snapshot, and describes the tables. All updates that the snapshot sees are in the log before flushed.
+func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks) (tables []table, flushed mtm.LSN, err error) {
+	ctx, cancel := context.WithTimeout(ctx, beginLimit)
+	defer cancel()
+	if err := f.connect(ctx); err != nil {
+		return nil, 0, err
+	}
+	var spaces, nodes, catalogs []uint32
+	for _, l := range locks {
+		spaces, nodes = append(spaces, l.File.Tablespace), append(nodes, l.File.Node)
+	}
+	entries, whole := txn.CatalogLog()
+	if !whole {
+		return nil, 0, errTooManyWrites
+	}
+	for _, e := range entries {
+		if e.Op == wal.Updated && !slices.Contains(catalogs, e.File.Node) {
+			catalogs = append(catalogs, e.File.Node)
+		}
+	}
+	var batch pgconn.Batch
+	batch.ExecParams("BEGIN ISOLATION LEVEL REPEATABLE READ", nil, nil, nil, nil)
+	batch.ExecPrepared(tablesStatement, [][]byte{oids(spaces), oids(nodes), oids(txn.Exclusive()), oids(catalogs)}, nil, nil)
+	batch.ExecParams("SET LOCAL lock_timeout = '1ms'", nil, nil, nil, nil) // whoever is in the way at a table waits for the transaction
+	results, err := f.conn.ExecBatch(ctx, &batch).ReadAll()
+	if err != nil {
+		return nil, 0, err
+	}
+	answer := results[1].Rows[0]
+	if answer[1] != nil {
+		if err := json.Unmarshal(answer[1], &tables); err != nil {
+			return nil, 0, err
+		}
+	}
+	flushed, err = postgres.ParseLSN(answer[0])
+	return tables, flushed, err
+}
+
+func oids(list []uint32) []byte {
+	b := []byte{'{'}
+	for i, id := range list {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = strconv.AppendUint(b, uint64(id), 10)
+	}
+	return append(b, '}')
+}
+
+// inSnapshot reports whether no query has failed since begin.
+func (f *Finder) inSnapshot() bool { return !f.conn.IsClosed() && f.conn.TxStatus() == 'T' }
+
+// read gives the rows that the snapshot sees at the places of locks, by TID. It has the rights of the table's owner.
+func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[string]row, error) {
+	var query strings.Builder
+	query.WriteString("SELECT pg_catalog.to_json(ARRAY[pg_catalog.concat(t.ctid)")
+	columns := slices.Concat(t.Keys...)
+	for _, name := range columns { // concat calls the type's output function; a cast or to_json could call a user's
+		fmt.Fprintf(&query, ", CASE WHEN pg_catalog.num_nulls(t.%s) OPERATOR(pg_catalog.=) 0 THEN pg_catalog.concat(t.%[1]s) END", postgres.QuoteIdent(name))
+	}
+	query.WriteString("])::pg_catalog.text FROM t WHERE t.ctid OPERATOR(pg_catalog.=) ANY ('{")
+	for i, lock := range locks {
+		if i > 0 {
+			query.WriteByte(',')
+		}
+		query.WriteString(`"` + lock.TID.String() + `"`)
+	}
+	query.WriteString("}'::pg_catalog.tid[])")
+
+	limited, cancel := context.WithTimeout(ctx, 2*queryLimit)
+	defer cancel()
+	pid := f.conn.PID()
+	result := f.conn.ExecPrepared(limited, readStatement, [][]byte{strconv.AppendUint(nil, uint64(t.OID), 10), []byte(query.String())}, nil, nil).Read()
+	if pgconn.Timeout(result.Err) {
+		return nil, errors.Join(result.Err, f.terminate(ctx, pid))
+	}
+	if result.Err != nil {
+		return nil, result.Err
+	}
+	found := make(map[string]row, len(result.Rows))
+	for _, text := range result.Rows {
+		var values row
+		if err := json.Unmarshal(text[0], &values); err != nil || len(values) != 1+len(columns) || values[0] == nil {
+			return nil, fmt.Errorf("unexpected key %q", text[0])
+		}
+		found[*values[0]] = values[1:]
+	}
+	if _, used := f.runners[t.OID]; !used {
+		f.runners[t.OID] = false
+	}
+	return found, nil
+}
+
+// terminate ends a backend whose query ignores its timeout.
+func (f *Finder) terminate(ctx context.Context, pid uint32) error {
+	conn, err := f.cfg.Connect(ctx, postgres.AppMonitor, nil)
+	if err != nil {
+		return err
+	}
+	defer postgres.CloseConn(conn)
+	_, err = postgres.Query(ctx, conn, "SELECT pg_terminate_backend($1::int4)", strconv.FormatUint(uint64(pid), 10))
+	return err
+}
+
+// end releases the snapshot, and keeps runners for the tables that were read for the first time.
+func (f *Finder) end(ctx context.Context) error {
+	if f.conn.IsClosed() {
+		f.Close()
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, beginLimit)
+	defer cancel()
+	if err := postgres.Run(ctx, f.conn, "ROLLBACK"); err != nil {
+		return err
+	}
+	for id, kept := range f.runners {
+		if kept {
+			continue
+		}
+		f.runners[id] = true
+		if _, err := postgres.Query(ctx, f.conn, keepRunnerSQL, strconv.FormatUint(uint64(id), 10)); err != nil {
+			f.cfg.Log.Debug("could not keep a runner for reading locked rows", logkey.Error, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,159 @@
+// Package rowkeys turns a transaction's row locks, which the write-ahead log gives by file and TID, into footprints: tables by name and
+// rows by key, as other nodes can lock them.
+//
+// It reads the keys in a session of its own while the transaction is prepared or held open, so it sees the rows and definitions as they
+// were before. Where it cannot tell a key, it locks the table: a lock may grow, but is never lost.
+package rowkeys
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/logkey"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/wal"
+)
+
+const (
+	// batchRows is how many rows one query reads, and one footprint names.
+	batchRows = 10_000
+	// queryLimit bounds a query. Planning it may run a function of the table's owner, and this node's commits wait meanwhile.
+	queryLimit = 3 * time.Second
+	// beginLimit bounds the steps that run no user's code, with connecting.
+	beginLimit = 20 * time.Second
+)
+
+// Finder finds the keys of locked rows. One goroutine may use it. It connects on first use.
+type Finder struct {
+	cfg  postgres.Config
+	conn *pgconn.PgConn
+	// runners has the tables that were read; true: a runner is kept for the owner, which saves making one for each query.
+	runners map[uint32]bool
+}
+
+// NewFinder makes a Finder; Close ends it.
+func NewFinder(cfg postgres.Config) *Finder { return &Finder{cfg: cfg} }
+
+// Close ends the session, if there is one. The Finder may be used again.
+func (f *Finder) Close() {
+	if f.conn != nil {
+		postgres.CloseConn(f.conn)
+		f.conn = nil
+	}
+}
+
+// Footprints calls emit with what other nodes must lock for the row locks of transaction xid. log has passed its last record.
+// An *mtm.Error refuses the transaction.
+func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, emit func(mtm.Footprint) error) (err error) {
+	txn := log.Transaction(xid)
+	if txn == nil {
+		return nil
+	}
+	locks := txn.RowLocks()
+	if len(locks) == 0 {
+		return nil
+	}
+	defer func() {
+		if err != nil {
+			f.Close()
+		}
+	}()
+	tables, flushed, err := f.begin(ctx, txn, locks)
+	if err != nil {
+		return err
+	}
+	// Others may update a row under FOR KEY SHARE. The log up to here has the version that the snapshot sees.
+	if slices.ContainsFunc(locks, hasKeyShare) {
+		if err := log.CatchUp(ctx, flushed); err != nil {
+			return err
+		}
+		locks = txn.RowLocks()
+	}
+	for _, t := range tables {
+		if err := f.lockTable(ctx, t, locks, emit); err != nil {
+			return err
+		}
+	}
+	return f.end(ctx)
+}
+
+func hasKeyShare(locks wal.FileLocks) bool {
+	return slices.ContainsFunc(locks.Rows, func(l wal.RowLock) bool { return l.Strength == wal.KeyShare })
+}
+
+// lockTable emits the footprints of one table.
+func (f *Finder) lockTable(ctx context.Context, t table, all []wal.FileLocks, emit func(mtm.Footprint) error) error {
+	whole := mtm.Footprint{Tables: []mtm.TableLock{{TableName: t.TableName, Mode: mtm.LockExclusive}}}
+	at := slices.IndexFunc(all, func(l wal.FileLocks) bool { return l.File.Node == t.Node && l.File.Tablespace == t.Tablespace })
+	if t.Altered || at >= 0 && (all[at].Partial || !f.inSnapshot()) {
+		return emit(whole)
+	}
+	if at < 0 {
+		return nil
+	}
+	for batch := range slices.Chunk(all[at].Rows, batchRows) {
+		found, err := f.read(ctx, t, batch)
+		if err != nil {
+			f.cfg.Log.Debug("could not read the keys of locked rows; other nodes lock the table", "table", t.Schema+"."+t.Name, logkey.Error, err)
+			return emit(whole)
+		}
+		rows, complete := t.rowLocks(batch, found, all[at].Untraced)
+		if !complete {
+			return emit(whole)
+		}
+		if len(rows) > 0 {
+			if err := emit(mtm.Footprint{Rows: rows}); err != nil {
+				return err
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+var modes = [...]mtm.RowLockMode{wal.KeyShare: mtm.ForKeyShare, wal.Share: mtm.ForShare, wal.NoKeyUpdate: mtm.ForNoKeyUpdate, wal.Update: mtm.ForUpdate}
+
+// rowLocks groups locks by key and strength. found has the rows that existed before the transaction. complete: no lock is left out that
+// another node needs.
+func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool) (rows []mtm.RowLocks, complete bool) {
+	for _, lock := range locks {
+		values, existed := found[lock.TID.String()]
+		if !existed {
+			if untraced && lock.Strength == wal.Update {
+				return nil, false
+			}
+			continue
+		}
+		columns, key := t.keyOf(values)
+		if key == nil {
+			if lock.Updated { // whoever else locks this row locks the table, which conflicts with the update
+				continue
+			}
+			return nil, false
+		}
+		at := slices.IndexFunc(rows, func(r mtm.RowLocks) bool { return r.Mode == modes[lock.Strength] && slices.Equal(r.Columns, columns) })
+		if at < 0 {
+			at, rows = len(rows), append(rows, mtm.RowLocks{TableName: t.TableName, Mode: modes[lock.Strength], Columns: columns})
+		}
+		rows[at].Keys = append(rows[at].Keys, key)
+	}
+	return rows, true
+}
+
+// keyOf is the first of the table's keys in which a row has no NULL, and its values; nil if there is none.
+func (t table) keyOf(values row) (columns, key []string) {
+	for _, columns := range t.Keys {
+		own := values[:len(columns)]
+		if values = values[len(columns):]; slices.Contains(own, nil) {
+			continue
+		}
+		for _, value := range own {
+			key = append(key, *value)
+		}
+		return columns, key
+	}
+	return nil, nil
+}
