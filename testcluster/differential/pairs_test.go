@@ -28,6 +28,7 @@ const (
 // TestPairsConflictAsOnPlainServer runs two transactions at once on two nodes. If the second blocks on one plain server, at most one of
 // them may commit as if it had been alone. If it does not, both must commit.
 func TestPairsConflictAsOnPlainServer(t *testing.T) {
+	t.Parallel()
 	p := planFromEnvironment(t)
 	s := startServers(t)
 	r := newPairRunner(t, s)
