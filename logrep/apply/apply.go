@@ -76,7 +76,8 @@ type applyWorker struct {
 	jobs chan *applyJob // capacity 1; closed: end
 	pid  uint32         // of its backend; Applier.mu
 
-	backend *executor.WatchedBackend // the last that it had; only the worker looks
+	backend   *executor.WatchedBackend // the last that it had; only the worker looks
+	startPath string                   // of its sessions; only the worker looks
 }
 
 // NewApplier makes an Applier; nothing happens before Run.

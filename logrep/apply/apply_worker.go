@@ -133,6 +133,9 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 		}
 		stop := postgres.Interruptible(ctx, s.Conn)
 		err := s.Apply(&job.Job)
+		if needed, ok := errors.AsType[*executor.StartPathError](err); ok {
+			w.startPath = needed.Path
+		}
 		if err != nil {
 			s, err = a.cleanUp(ctx, s, job, err)
 		}
@@ -232,7 +235,7 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 	}
 	deadline := time.Now().Add(patience)
 	for n := 1; ; n++ {
-		s, err := executor.OpenSession(ctx, &a.cfg, w.id, postgres.AppApply, func() { a.waits(w) })
+		s, err := executor.OpenSessionIn(ctx, &a.cfg, w.id, postgres.AppApply, w.startPath, func() { a.waits(w) })
 		if err == nil {
 			a.setPID(w, s.Conn.PID())
 			w.backend = a.dog.Watch(s, postgres.AppApply, func(frozen *executor.FrozenError) { a.behindFrozen(w, frozen) })

@@ -31,9 +31,11 @@ type Recoverer struct {
 	cfg  postgres.Config
 	sink RecoverSink
 	dog  *executor.Watchdog
-	more chan struct{} // the queue is not empty
-	warm chan struct{} // it is about to be filled
-	done chan struct{} // something is committed, or much is being loaded
+
+	startPath string        // of the next session; only Run looks
+	more      chan struct{} // the queue is not empty
+	warm      chan struct{} // it is about to be filled
+	done      chan struct{} // something is committed, or much is being loaded
 
 	rows, bytes atomic.Uint64 // taken over so far
 
@@ -106,6 +108,10 @@ func (r *Recoverer) Run(ctx context.Context) error {
 			err := r.session(ctx)
 			if ctx.Err() != nil {
 				return ctx.Err()
+			}
+			if needed, ok := errors.AsType[*executor.StartPathError](err); ok {
+				r.startPath = needed.Path
+				continue
 			}
 			r.cfg.Retrying(taskConnect, err)
 			if time.Since(began) > 10*time.Second {
@@ -346,6 +352,7 @@ func position(ctx context.Context, conn *pgconn.PgConn) (uint64, error) {
 func (r *Recoverer) open(ctx context.Context) (*executor.RecoverSession, uint64, error) {
 	params := map[string]string{"synchronous_commit": "off", "enable_seqscan": "off", "jit": "off", "lc_messages": "C"}
 	postgres.NoticeWaits(params, r.cfg.LockNotice)
+	params["search_path"] = r.startPath
 	session, err := executor.NewSession(ctx, &r.cfg, postgres.AppRecover, params, r.waits)
 	if err != nil {
 		return nil, 0, err

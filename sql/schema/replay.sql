@@ -77,6 +77,7 @@ BEGIN
         set_config('mtm.ddl_effects', '', true), set_config('mtm.ddl_words', words, true),
         set_config('mtm.ddl_writes', CASE WHEN words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
+        'start_path', CASE WHEN words ~ 'extension' THEN (SELECT reset_val FROM pg_settings WHERE name = 'search_path') END,
         'named_settings', mtm.named_settings(message ->> 'text'));
 END $$;
 

@@ -114,6 +114,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.restore_session() RETURNS pg_catalog.void LANGUAGE plpgsql AS $$
 BEGIN
     RESET ALL;
+    SET search_path = ''; -- the session may have begun with a client's
     IF pg_my_temp_schema() <> 0 THEN
         RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
     END IF;
@@ -190,6 +191,7 @@ BEGIN
     EXECUTE pg_catalog.format('CALL mtm.%I(ARRAY[mtm.after_running($1, $2)], NULL, NULL)', mtm.runner_name(role)) USING enter, statement;
     after := ARRAY[pg_catalog.current_setting('mtm.ddl_effects', true), pg_catalog.current_setting('mtm.sequence_mode', true)];
     RESET ALL;
+    SET search_path = ''; -- the session may have begun with a client's
     IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
         RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
     END IF;

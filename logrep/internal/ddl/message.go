@@ -27,6 +27,8 @@ type Message struct {
 	Database      string            `json:"database,omitempty"`
 	Now           string            `json:"now,omitempty"`
 	NamedSettings map[string]string `json:"named_settings,omitempty"`
+	// Of a statement that may run an extension's script: the search_path with which the session began.
+	StartPath *string `json:"start_path,omitempty"`
 	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only
 	// those count that fire event triggers, unless CountsAll.
 	Nth       int  `json:"nth,omitempty"`
@@ -170,15 +172,15 @@ func (d *Message) Deallocate() string {
 		mtm.QuoteLiteral(d.Prepared)+") THEN DEALLOCATE "+postgres.QuoteIdent(d.Prepared)+"; END IF; END")
 }
 
-// Leave undoes Enter: NULL stands for what the worker's connection started with. Neither reads pg_settings, which takes a millisecond.
+// Leave undoes Enter, and a SET search_path of the statement itself: NULL stands for what the worker's connection started with. Neither reads pg_settings, which takes a millisecond.
 func (d *Message) Leave() string {
 	quoted := []string{"'enable_seqscan'"}
 	for _, name := range d.names() {
-		if !strings.Contains(name, ".") { // mtm.sequence_mode also holds for what completes the statement
+		if !strings.Contains(name, ".") && name != "search_path" { // mtm.sequence_mode also holds for what completes the statement
 			quoted = append(quoted, mtm.QuoteLiteral(name))
 		}
 	}
-	return "SET LOCAL search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" + // his "=" is not ours
+	return "SET search_path = ''; SET LOCAL ROLE none; SET LOCAL SESSION AUTHORIZATION DEFAULT;" + // his "=" is not ours
 		d.setNamed(func(string) string { return "NULL" }) +
 		"SELECT pg_catalog.set_config(n, NULL, true) FROM pg_catalog.unnest(ARRAY[" + strings.Join(quoted, ", ") +
 		"]) n WHERE pg_catalog.current_setting(n, true) IS NOT NULL"

@@ -15,6 +15,9 @@ import (
 
 // runDDL runs the text of d.
 func (t *applyTxn) runDDL(d ddl.Message) error {
+	if err := t.checkStartPath(d); err != nil {
+		return err
+	}
 	t.dropViews()
 	t.settle()
 	if err := t.drain(); err != nil {
@@ -97,5 +100,5 @@ func contained(d *ddl.Message, texts []string, runner, role string) []string {
 	}
 	return append(run, d.Leave(), "DROP FUNCTION IF EXISTS "+runner+"(pg_catalog.text)", secure,
 		"SELECT pg_catalog.set_config(name, reset_val, true) FROM pg_catalog.pg_settings WHERE setting IS DISTINCT FROM reset_val "+
-			"AND context IN ('user', 'superuser') AND NOT pg_catalog.starts_with(name, 'transaction_') AND name <> 'seed'")
+			"AND context IN ('user', 'superuser') AND NOT pg_catalog.starts_with(name, 'transaction_') AND name NOT IN ('seed', 'search_path')")
 }

@@ -40,8 +40,9 @@ type Session struct {
 	runners    runnerState
 	serverPath []byte // search_path in the server's configuration; nil until a table needs it
 
-	waived  suspensions
-	Backend *WatchedBackend // nil: no watchdog knows of it
+	startPath string // the search_path with which it began: see StartPathError
+	waived    suspensions
+	Backend   *WatchedBackend // nil: no watchdog knows of it
 }
 
 // sentStmt is what must be known of a statement when its answer comes.
@@ -63,9 +64,14 @@ const (
 
 // OpenSession connects worker number n and gives it a replication origin of its own, if there is one to be had.
 func OpenSession(ctx context.Context, c *postgres.Config, n int, app string, onWait func()) (*Session, error) {
+	return OpenSessionIn(ctx, c, n, app, "", onWait)
+}
+
+// OpenSessionIn is OpenSession for a session that begins with startPath: see StartPathError.
+func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, app, startPath string, onWait func()) (*Session, error) {
 	params := map[string]string{
 		"deadlock_timeout": postgres.Milliseconds(c.DeadlockTimeout),
-		"enable_seqscan":   "off", "jit": "off", "lc_messages": "C",
+		"enable_seqscan":   "off", "jit": "off", "lc_messages": "C", "search_path": startPath,
 	}
 	if onWait != nil {
 		postgres.NoticeWaits(params, c.LockNotice)
@@ -93,12 +99,19 @@ func NewSession(ctx context.Context, c *postgres.Config, app string, params map[
 	s.runners.made = map[uint32]bool{}
 	settings := map[string]string{"track_counts": "on"} // mtm.check_deferred relies on it
 	maps.Copy(settings, params)
+	s.startPath = params["search_path"]
 	conn, err := c.ConnectBy(ctx, app, settings, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		s.wire = newDuplex(r, w, onWait)
 		return s.wire.frontend()
 	})
 	if err != nil {
 		return nil, err
+	}
+	if s.startPath != "" {
+		if err := postgres.Run(ctx, conn, ownPath); err != nil {
+			postgres.CloseConn(conn)
+			return nil, err
+		}
 	}
 	s.Conn, s.fe = conn, conn.Frontend()
 	return s, nil
@@ -374,8 +387,12 @@ func (s *Session) settled() {
 // forget drops every prepared statement: tables have changed, or there are too many. Not while answers are on their way.
 func (s *Session) forget() error {
 	s.rels, s.texts = map[string]*applyRel{}, map[string]*applyStmt{}
-	s.fresh, s.nstmt = s.fresh[:0], 0
-	return s.simple("DEALLOCATE ALL")
+	s.fresh = s.fresh[:0]
+	if err := s.simple("DEALLOCATE ALL"); err != nil { // cancelled, perhaps: the names are still taken
+		return err
+	}
+	s.nstmt = 0
+	return nil
 }
 
 // rows runs a query inside the transaction and returns its rows of one column.

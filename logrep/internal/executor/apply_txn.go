@@ -18,6 +18,8 @@ import (
 // large one the answers are counted here, before PREPARE is sent.
 type applyTxn struct {
 	*Session
+	pathChecked bool // see checkStartPath
+
 	job     *Job
 	parser  pgoutput.Parser
 	rels    map[uint32]*applyRel // by the sender's OID
