@@ -25,9 +25,12 @@ too, or be restarted again and again, as systemd does: reinit waits 30 seconds f
 other nodes must be online. Specify all nodes with --node.
 
 reinit checks the prerequisites, shows its plan and asks. It then drops the node from the cluster, waits
-until no transaction depends on it, destroys its old copy, and adds it as add-node does. What only that
-node has is lost: the rows of local and unlogged tables, and writes that bypassed the gateway.
+until no transaction depends on it, destroys its old copy, and adds it as add-node does.
 If reinit is interrupted, run it again.
+
+reinit refuses while the node holds data that no other node has: large objects, rows of local and unlogged
+tables, user objects in schema mtm, or writes that bypassed the gateway. Save it with pg_dump, and add
+--discard-local-data.
 
 Exit codes:
   0  the node serves again; with --dry-run: the prerequisites are met
@@ -81,6 +84,7 @@ func newReinit() *cobra.Command {
 	f := cmd.Flags()
 	f.IntVar(&c.options.Donor, "donor", 0, "ID of the node to copy (default: any online node)")
 	f.IntVar(&c.options.Jobs, "jobs", 4, "number of tables, or parts of large tables, to copy in parallel; at most 32")
+	f.BoolVar(&c.options.DiscardLocalData, "discard-local-data", false, "also destroy data that no other node has")
 	f.DurationVar(&c.timeout, "timeout", 24*time.Hour, "maximum time to wait")
 	return cmd
 }

@@ -34,7 +34,8 @@ func Reinit(ctx context.Context, node Node, plan ReinitPlan, o ReinitOptions) er
 	}
 	if plan.Discard {
 		o.report("discarding the old copy of node %d", node.ID)
-		if err := discard(ctx, node, DiscardRequest{SystemIdentifier: plan.system, Generation: generation, Locale: plan.locale}, o); err != nil {
+		req := DiscardRequest{SystemIdentifier: plan.system, Generation: generation, Locale: plan.locale, DiscardLocalData: o.DiscardLocalData}
+		if err := discard(ctx, node, req, o); err != nil {
 			return err
 		}
 	}

@@ -17,6 +17,8 @@ import (
 type ReinitOptions struct {
 	AddOptions
 	Report func(line string) // is told each step, and what it waits for; may be nil
+
+	DiscardLocalData bool // go on although no other node has some of the data
 }
 
 func (o ReinitOptions) report(format string, args ...any) {
@@ -111,7 +113,7 @@ func checkCluster(cluster standing, says []standing, id int) []Check {
 func (plan *ReinitPlan) checkCopy(ctx context.Context, node Node, nodes int, o ReinitOptions) (own, donors []Check, err error) {
 	peers, says := askStatus(ctx, plan.peers)
 	needs, donors := precheckDonors(ctx, node, peers, says, o.Donor)
-	state, err := awaitCopy(ctx, node, InspectRequest{Nodes: nodes, Needs: needs}, o)
+	state, err := awaitCopy(ctx, node, InspectRequest{Nodes: nodes, Needs: needs, DiscardLocalData: o.DiscardLocalData}, o)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -133,6 +135,12 @@ func (plan *ReinitPlan) checkCopy(ctx context.Context, node Node, nodes int, o R
 	plan.Discard = state.Phase != CopyWaiting || !state.Blank || state.Locale != plan.locale
 	if state.SystemIdentifier == "" {
 		return state.Checks, donors, nil
+	}
+	if state.Exists && !state.Blank && !slices.ContainsFunc(state.Checks, func(c Check) bool { return c.Name == CheckOwnData }) {
+		unknown := required(CheckOwnData, false, "its mtmd is too old to tell whether it has large objects or other data that no other node has",
+			"upgrade that mtmd first, or save such data with pg_dump")
+		unknown.Severity = string(schema.Warning)
+		state.Checks = append(state.Checks, unknown)
 	}
 	return append(state.Checks, compareCopy(state, *donor, facts)...), donors, nil
 }

@@ -30,7 +30,12 @@ const (
 type InspectRequest struct {
 	Nodes int
 	Needs initcopy.Needs
+
+	DiscardLocalData bool // CheckOwnData only warns
 }
+
+// CheckOwnData is the check that a node holds no data that the others lack. It is made when InspectRequest.Nodes is set.
+const CheckOwnData = "own_data"
 
 // CopyState describes a node's database. In phase CopyDiscarding only Problem is set.
 type CopyState struct {
@@ -53,6 +58,7 @@ type DiscardRequest struct {
 	SystemIdentifier string          // of the server that was inspected
 	Generation       uint64          // in which the other nodes are online without this one
 	Locale           initcopy.Locale // of the empty database that remains
+	DiscardLocalData bool            // also if no other node has some of its data
 }
 
 // Reiniter has a node's calls for mtmctl reinit. Conn implements it.
@@ -80,7 +86,9 @@ type reinitServer struct {
 
 // InspectCopy implements Reiniter. After ErrNotReachable the next call connects at once, since such a node may listen only for moments.
 func (c *Conn) InspectCopy(ctx context.Context, req InspectRequest) (CopyState, error) {
-	out, err := mtmpb.NewReinitClient(c.conn).InspectCopy(ctx, &mtmpb.InspectCopyRequest{Nodes: uint32(req.Nodes), Needs: encodeNeeds(req.Needs)})
+	out, err := mtmpb.NewReinitClient(c.conn).InspectCopy(ctx, &mtmpb.InspectCopyRequest{
+		Nodes: uint32(req.Nodes), Needs: encodeNeeds(req.Needs), DiscardLocalData: req.DiscardLocalData,
+	})
 	if err = c.explainTyped("reinit", err); errors.Is(err, ErrNotReachable) {
 		c.conn.ResetConnectBackoff()
 	}
@@ -100,7 +108,9 @@ func (c *Conn) InspectCopy(ctx context.Context, req InspectRequest) (CopyState, 
 }
 
 func (s reinitServer) InspectCopy(ctx context.Context, req *mtmpb.InspectCopyRequest) (*mtmpb.CopyState, error) {
-	state, err := s.node.InspectCopy(ctx, InspectRequest{Nodes: int(min(req.GetNodes(), mtm.MaxNodes)), Needs: decodeNeeds(req.GetNeeds())})
+	state, err := s.node.InspectCopy(ctx, InspectRequest{
+		Nodes: int(min(req.GetNodes(), mtm.MaxNodes)), Needs: decodeNeeds(req.GetNeeds()), DiscardLocalData: req.GetDiscardLocalData(),
+	})
 	if err != nil {
 		return nil, Refusal(err)
 	}
@@ -120,7 +130,7 @@ func (s reinitServer) InspectCopy(ctx context.Context, req *mtmpb.InspectCopyReq
 // DiscardCopy implements Reiniter.
 func (c *Conn) DiscardCopy(ctx context.Context, req DiscardRequest) error {
 	_, err := mtmpb.NewReinitClient(c.conn).DiscardCopy(ctx, &mtmpb.DiscardCopyRequest{
-		SystemIdentifier: req.SystemIdentifier, Generation: req.Generation, Locale: encodeLocale(req.Locale),
+		SystemIdentifier: req.SystemIdentifier, Generation: req.Generation, Locale: encodeLocale(req.Locale), DiscardLocalData: req.DiscardLocalData,
 	})
 	return c.explainTyped("reinit", err)
 }
@@ -128,6 +138,7 @@ func (c *Conn) DiscardCopy(ctx context.Context, req DiscardRequest) error {
 func (s reinitServer) DiscardCopy(ctx context.Context, req *mtmpb.DiscardCopyRequest) (*mtmpb.DiscardCopyResponse, error) {
 	err := s.node.DiscardCopy(ctx, DiscardRequest{
 		SystemIdentifier: req.GetSystemIdentifier(), Generation: req.GetGeneration(), Locale: decodeLocale(req.GetLocale()),
+		DiscardLocalData: req.GetDiscardLocalData(),
 	})
 	if err != nil {
 		return nil, Refusal(err)

@@ -57,6 +57,9 @@ func (s service) InspectCopy(ctx context.Context, req ctl.InspectRequest) (ctl.C
 		return ctl.CopyState{Phase: ctl.CopyDiscarding, Problem: now.problem}, nil
 	}
 	state := s.sup.inspect(ctx, req)
+	if req.Nodes > 0 && state.SystemIdentifier != "" {
+		state.Checks = append(state.Checks, s.sup.checkOwnData(ctx, req.DiscardLocalData))
+	}
 	state.Phase, state.Problem = now.phase, now.problem
 	return state, nil
 }
@@ -78,6 +81,7 @@ func (s service) DiscardCopy(ctx context.Context, req ctl.DiscardRequest) error 
 		return err
 	}
 	state := sup.inspect(ctx, ctl.InspectRequest{})
+	state.Checks = append(state.Checks, sup.checkOwnData(ctx, req.DiscardLocalData))
 	if at := slices.IndexFunc(state.Checks, ctl.Check.Fatal); at >= 0 {
 		return fmt.Errorf("%s: %s", state.Checks[at].Name, state.Checks[at].Detail)
 	}
