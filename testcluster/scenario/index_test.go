@@ -27,6 +27,7 @@ func TestConcurrentIndexes(t *testing.T) {
 		{"cancel and timeouts", indexCanceled},
 		{"the client's role", indexAsOwner},
 		{"a member fails", indexLosesMember},
+		{"a name changes during the build", indexOutlivesItsText},
 		{"the origin fails", indexLosesOrigin},
 	} {
 		t.Run(one.name, func(t *testing.T) {
@@ -255,6 +256,29 @@ func indexLosesMember(t *testing.T, c *testcluster.Cluster) {
 	c.Node(3).Start()
 	c.WaitOnline()
 	awaitIndexes(t, c, "items_v", 3)
+}
+
+// indexOutlivesItsText: a node that is away must build the index that the others have, although its labels were swapped meanwhile.
+func indexOutlivesItsText(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	execSQL(t, db, "CREATE TYPE item_state AS ENUM ('open', 'done'); ALTER TABLE items ADD s item_state, ADD kind varchar(9)")
+	c.Node(3).StopMtmd()
+	c.Node(1).WaitFor("members 1 and 2", func(s testcluster.Status) bool { return s.Status == "online" && len(s.GenMembers) == 2 })
+	execSQL(t, db, "CREATE INDEX CONCURRENTLY items_kind ON items (v) WHERE kind IN ('a', 'b')") // PostgreSQL prints this one so that it reads back otherwise
+	release := holdIndexes(t, c.Node(2))
+	wait := startDDL(t, db, "CREATE INDEX CONCURRENTLY items_open ON items (v) WHERE s = 'open'", false)
+	awaitIndexes(t, c, "_mtm_ready! items_kind", 1)
+	awaitIndexes(t, c, "_mtm_build! items_kind", 2)
+	execSQL(t, c.Node(2).Connect(), "ALTER TYPE item_state RENAME VALUE 'open' TO 'active'; ALTER TYPE item_state RENAME VALUE 'done' TO 'open'")
+	release()
+	require.NoError(t, wait())
+	c.Node(3).StartMtmd()
+	c.WaitOnline()
+	const definitions = `SELECT string_agg(concat(pg_get_indexdef(indexrelid), obj_description(indexrelid)), '; ' ORDER BY indexrelid::regclass::text)
+		FROM pg_index WHERE indrelid = 'items'::regclass AND indisvalid`
+	want := one[string](t, db, definitions)
+	require.Contains(t, want, "WHERE (s = 'active'::item_state);")
+	require.Equal(t, want, one[string](t, c.Node(3).Connect(), definitions))
 }
 
 // indexLosesOrigin: the origin returns with a hidden unique index, and must recover a duplicate that the others have committed.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm"
 )
 
 func TestOnlyIncidentsThatWereSeenAreCleared(t *testing.T) {
@@ -43,4 +45,25 @@ func TestADamagedRecordIsAnIncident(t *testing.T) {
 	require.Contains(t, in.Problems()[0].Message, "cannot be read")
 	require.NoError(t, New(Config{Incidents: in}).ForgetIncidents())
 	require.Empty(t, OpenIncidents(dir, log).Problems())
+}
+
+func TestAnIncidentThatIsDecodedAgainIsNotNew(t *testing.T) {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	in := OpenIncidents(dir, log)
+	decode := func(end mtm.LSN) (reported bool) {
+		in.Once(end, func() { reported = true })
+		return reported
+	}
+	in.Once(100, func() { in.Record("first") })
+	in = OpenIncidents(dir, log)
+	require.False(t, decode(100))
+	require.True(t, decode(200)) // and capture mutes it
+	_, err := in.clear(1)
+	require.NoError(t, err)
+	in = OpenIncidents(dir, log)
+	require.False(t, decode(200))
+	require.True(t, decode(201))
+	require.NoError(t, in.forget())
+	in = OpenIncidents(dir, log)
+	require.True(t, decode(100), "of another server")
 }

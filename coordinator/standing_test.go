@@ -1,0 +1,36 @@
+package coordinator
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+)
+
+func TestStandingIsWhatStartWouldMakeOfATransactionThatIsGone(t *testing.T) {
+	all, gid := mtm.Nodes(1, 2, 3), mtm.GID{Origin: 2, Gen: 1, Seq: 7}
+	prepare, vote := mtm.RecPrepare{GID: gid, Acceptors: all}, mtm.RecVote{GID: gid}
+	for name, c := range map[string]struct {
+		journal []mtm.Record
+		want    Standing
+		outcome string // after Start
+	}{
+		"unknown":     {nil, StandingUnheard, ""},
+		"forgotten":   {[]mtm.Record{mtm.RecForget{Origin: 2, Upto: 7}}, StandingClosed, ""},
+		"overtaken":   {[]mtm.Record{mtm.RecPrepare{GID: mtm.GID{Origin: 2, Gen: 1, Seq: 8}}}, StandingClosed, ""},
+		"not voted":   {[]mtm.Record{prepare}, StandingUndecided, OutcomeInProgress},
+		"voted":       {[]mtm.Record{prepare, vote}, StandingPresumed, OutcomeCommitted},
+		"committed":   {[]mtm.Record{prepare, vote, mtm.RecDecide{GID: gid, Commit: true}}, StandingCommitted, OutcomeCommitted},
+		"rolled back": {[]mtm.Record{prepare, vote, mtm.RecDecide{GID: gid}}, StandingAborted, OutcomeAborted},
+	} {
+		n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Elections: true, Incarnation: 2})
+		for _, r := range c.journal {
+			n.Replay(r)
+		}
+		require.Equal(t, c.want, n.Standing(gid), name)
+		require.Equal(t, c.want == StandingPresumed, len(n.Presumed()) == 1, name)
+		n.Start(nil)
+		require.Equal(t, c.outcome, n.Outcome(gid), name)
+	}
+}
