@@ -176,9 +176,9 @@ func committedWhileDown(t *testing.T, c *testcluster.Cluster, m *recipe) {
 }
 
 func rolledBackWhileRunning(t *testing.T, c *testcluster.Cluster, m *recipe) {
-	c.Node(1).Psql(`CREATE FUNCTION unless_held() RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN
+	c.Node(1).Psql(`CREATE FUNCTION unless_held(k int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
 		WHILE EXISTS (SELECT FROM pg_catalog.pg_lock_status() WHERE locktype = 'advisory' AND objid = 4242) LOOP PERFORM pg_sleep(0.01); END LOOP;
-		RETURN true; END $$; CREATE TABLE slow (k int PRIMARY KEY CHECK (unless_held()))`)
+		RETURN k; END $$; CREATE TABLE slow (k int PRIMARY KEY); CREATE INDEX ON slow (unless_held(k))`)
 	holder, db, committed := c.Node(2).ConnectPg(), c.Node(1).Connect(), make(chan error, 1)
 	mustExec(t, holder, "SELECT pg_catalog.pg_advisory_lock(4242)") // node 2 does not vote yet
 	go func() {
