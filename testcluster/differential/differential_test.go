@@ -13,11 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The run of make test: the same episodes every time, or as many of them as begin within its time.
+// The run of make test: the same episodes every time, or as many of them as begin within its time, but leastEpisodes.
 const (
 	shortSeed     = 1
 	shortEpisodes = 8
 	shortTime     = 45 * time.Second
+	leastEpisodes = 3 // so many reach each kind of transaction that tally.check asks for
 )
 
 // maxFindings ends a long run.
@@ -27,15 +28,16 @@ const maxFindings = 10
 type plan struct {
 	seed     uint64
 	episodes int // still to run, at most
+	optional int // so many of the last ones may be left out for lack of time
 	duration time.Duration
 	end      time.Time // no episode begins later
 }
 
 func planFromEnvironment(t *testing.T) plan {
-	p := plan{seed: shortSeed, episodes: shortEpisodes, duration: shortTime}
+	p := plan{seed: shortSeed, episodes: shortEpisodes, optional: shortEpisodes - leastEpisodes, duration: shortTime}
 	var err error
 	if text := os.Getenv("MTM_DIFFERENTIAL"); text != "" {
-		p = plan{seed: uint64(time.Now().Unix()), episodes: math.MaxInt}
+		p = plan{seed: uint64(time.Now().Unix()), episodes: math.MaxInt, optional: math.MaxInt}
 		p.duration, err = time.ParseDuration(text)
 		require.NoError(t, err, "MTM_DIFFERENTIAL must be a duration, such as 10m")
 	}
@@ -62,7 +64,9 @@ func TestClusterEqualsPlainServer(t *testing.T) {
 	}
 }
 
-func (p *plan) over() bool { return p.episodes == 0 || time.Now().After(p.end) }
+func (p *plan) over() bool {
+	return p.episodes == 0 || p.episodes <= p.optional && time.Now().After(p.end)
+}
 
 // runEpisodes runs at least one episode on a new cluster, and stops at the first finding.
 func (p *plan) runEpisodes(t *testing.T, counts *tally) {

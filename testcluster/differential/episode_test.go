@@ -3,6 +3,7 @@ package differential
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -20,6 +21,7 @@ type episode struct {
 }
 
 // run returns the first finding. If the seed is odd, a node is away for a while, and recovers under the transactions that follow.
+// In two of four episodes, an ordinary role owns the fixture and runs most sessions.
 func (e *episode) run(ctx context.Context) error {
 	leaves, returns, online := -1, -1, -1
 	if e.seed%2 == 1 {
@@ -27,10 +29,14 @@ func (e *episode) run(ctx context.Context) error {
 		returns = leaves + 3 + e.rand.IntN(8)
 		online = returns + e.rand.IntN(4)
 	}
-	if err := e.connect(ctx); err != nil {
+	setup, users := fixture, []string{""}
+	if e.seed%4 >= 2 {
+		setup, users = slices.Concat(fixture, ownersFixture), []string{"", owner, owner, owner}
+	}
+	if err := e.connect(ctx, ""); err != nil {
 		return err
 	}
-	if err := e.mustCommit(ctx, fixture); err != nil {
+	if err := e.mustCommit(ctx, setup); err != nil {
 		return err
 	}
 	for i := range episodeLength {
@@ -51,19 +57,19 @@ func (e *episode) run(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := e.step(ctx); err != nil {
+		if err := e.step(ctx, users); err != nil {
 			return err
 		}
 	}
-	if err := e.connect(ctx); err != nil {
+	if err := e.connect(ctx, ""); err != nil {
 		return err
 	}
 	return e.mustCommit(ctx, cleanup)
 }
 
-func (e *episode) step(ctx context.Context) error {
+func (e *episode) step(ctx context.Context, users []string) error {
 	if e.session.gateway == nil || e.oneIn(4) {
-		if err := e.connect(ctx); err != nil {
+		if err := e.connect(ctx, pick(e.rand, users)); err != nil {
 			return err
 		}
 	}
@@ -81,7 +87,7 @@ func (e *episode) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	e.session.tally.ended(txn, result, e.servers.away != 0)
+	e.session.tally.ended(txn, result, e.servers.away != 0, e.session.user)
 	if err := e.servers.compare(ctx); err != nil || result != committed || !strings.Contains(txn.String(), "fixture.ballast") {
 		return err
 	}
@@ -112,9 +118,13 @@ func (e *episode) mustCommit(ctx context.Context, script []string) error {
 	return e.servers.compare(ctx)
 }
 
-func (e *episode) connect(ctx context.Context) error {
+func (e *episode) connect(ctx context.Context, user string) error {
 	node := pick(e.rand, e.servers.present())
 	e.log(fmt.Sprintf(`\connect :node%d`, node))
+	if user != "" {
+		e.log(`\connect - ` + user)
+	}
+	e.session.user = user
 	return e.session.open(ctx, node)
 }
 

@@ -63,6 +63,9 @@ func (g *generator) oneByOne(statements []statement) (txn transaction) {
 		if s.param != "" {
 			r.protocol = extended
 		}
+		if s.then == goOn && g.oneIn(60) {
+			r.statements[0].then = restartAtOnce
+		}
 		txn = append(txn, r)
 	}
 	return txn
@@ -117,7 +120,9 @@ func (g *generator) savepoint(ctx context.Context, at place, depth int) []statem
 	all := []statement{g.control(ctx, "SAVEPOINT "+name)}
 	all = append(all, g.steps(ctx, 1+g.rand.IntN(3), at, depth+1)...)
 	large := g.oneIn(2)
-	if large {
+	if large && at == ownRequest && g.oneIn(6) {
+		all = append(all, g.acrossRestart()...)
+	} else if large {
 		all = append(all, g.ballast())
 	}
 	if g.oneIn(3) {
@@ -126,14 +131,23 @@ func (g *generator) savepoint(ctx context.Context, at place, depth int) []statem
 	if at == ownRequest && g.oneIn(3) { // an error would end a request of several statements
 		all = append(all, g.failing(ctx)...)
 	} else if large {
-		all[len(all)-1].awaitDecoding = true
+		all[len(all)-1].then = awaitDecoding
 	}
 	return append(all, g.control(ctx, "ROLLBACK TO "+name))
 }
 
 // ballast takes a transaction above the streaming threshold. It need not be drafted: nothing reads its table.
 func (g *generator) ballast() statement {
+	if g.oneIn(5) {
+		return statement{sql: g.fill(largeValue)[0], features: []string{largeValues}}
+	}
 	return statement{sql: g.fill(ballast)[0]}
+}
+
+// acrossRestart is ballast of many rows, which a new walsender spills to disk, and a row that makes it stream them.
+func (g *generator) acrossRestart() []statement {
+	sql := g.fill(spilledRows)
+	return []statement{{sql: sql[0], then: restartDecoded}, {sql: sql[1]}}
 }
 
 // fromTemplate gives the statements of a template that can stand at a place and that succeeds; they stay done in the draft.
@@ -149,6 +163,9 @@ func (g *generator) fromTemplate(ctx context.Context, at place) []statement {
 
 // failing gives a statement that fails where the draft stands.
 func (g *generator) failing(ctx context.Context) []statement {
+	if g.oneIn(2) {
+		return []statement{g.violation()}
+	}
 	for range attempts {
 		statements, _ := g.candidate(ctx, topLevel)
 		if len(statements) != 1 {
@@ -162,6 +179,11 @@ func (g *generator) failing(ctx context.Context) []statement {
 		}
 	}
 	return []statement{{sql: "SELECT 1 / 0"}}
+}
+
+// violation gives a statement that violates a constraint, whatever the draft has done.
+func (g *generator) violation() statement {
+	return statement{sql: g.fill("{violation}")[0], features: []string{caughtErrors}}
 }
 
 func (g *generator) candidate(ctx context.Context, at place) (statements []statement, from place) {

@@ -13,6 +13,9 @@ import (
 // ballastRows of 1,000 bytes are well above the size from which PostgreSQL streams a transaction to mtm.
 const ballastRows = 2 * mtm.OpenPad / 1000
 
+// spilledChanges is more than PostgreSQL reads back from disk at once. It sends no abort for a subtransaction that took several reads.
+const spilledChanges = 4500
+
 // holePattern matches {name} and {name2}. Within a template, the same hole is the same text; a digit asks for another choice.
 var holePattern = regexp.MustCompile(`\{([a-z]+)\d?\}`)
 
@@ -72,6 +75,10 @@ func (f *filling) hole(name string) string {
 		return f.series(mtm.OpenPad / 100) // a decoded row takes over 100 bytes
 	case "ballastkeys":
 		return f.series(ballastRows)
+	case "spilledkeys":
+		return f.series(spilledChanges)
+	case "spilledbytes":
+		return strconv.Itoa(spilledChanges * 2000) // a TOAST chunk has a little less
 	}
 	return f.columnHole(name)
 }
@@ -189,6 +196,18 @@ var phrases = map[string][]string{
 	"action":    {"", " ON DELETE CASCADE ON UPDATE CASCADE", " ON DELETE SET NULL", " DEFERRABLE INITIALLY DEFERRED"},
 	"events":    {"INSERT", "INSERT OR UPDATE OR DELETE", "UPDATE OR DELETE"},
 	"firstrows": {"INSERT INTO {newtable} (k, c1, c2) SELECT g, g, g FROM generate_series(1, 8) g"},
+	"violation": {
+		"{failedupsert}", "{failedupsert}", "{failedupsert}",
+		"INSERT INTO fixture.strict VALUES (1, 2, repeat('x', 5000))",
+		"INSERT INTO fixture.strict SELECT g, 5 - g FROM generate_series(2, 4) g",
+		"INSERT INTO fixture.strict VALUES (2, 2), (3, NULL)",
+		"UPDATE fixture.strict SET c2 = repeat('x', 5000), c1 = NULL",
+	},
+	"failedupsert": {
+		"INSERT INTO fixture.strict VALUES (2, 1) ON CONFLICT (k) DO NOTHING",
+		"INSERT INTO fixture.strict VALUES (2, 2, ''), (3, 1, repeat('x', 5000)) ON CONFLICT (k) DO UPDATE SET c2 = excluded.c2",
+	},
+	"caught": {"DO $c$BEGIN {violation}; EXCEPTION WHEN integrity_constraint_violation THEN END$c$"},
 	"type": {
 		"int", "text", "bigint", "numeric", "numeric(12, 2)", "float8", "varchar(40)", "boolean", "bytea", "date", "timestamp", "timestamptz",
 		"interval", "json", "jsonb", "int[]", "point", "int4range", "uuid", `text COLLATE "POSIX"`, "{enum}", "{domain}", "{composite}",

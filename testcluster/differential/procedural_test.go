@@ -66,8 +66,8 @@ func (g *generator) procedural(ctx context.Context) []statement {
 	return outer
 }
 
-// exceptionBlock runs the statements, undoes them by an exception, and at times runs them again in the handler.
-// It traps its own exception only: a refusal must reach the client.
+// exceptionBlock runs the statements, undoes them by an exception or a violated constraint, and at times runs them again in the handler.
+// It traps those only: a refusal must reach the client.
 func (g *generator) exceptionBlock(inner []statement) string {
 	undone, handler := inner, "NULL; "
 	if g.oneIn(2) { // the pause lets PostgreSQL stream the subtransaction before it aborts
@@ -76,7 +76,11 @@ func (g *generator) exceptionBlock(inner []statement) string {
 	if g.oneIn(2) {
 		handler = plpgsql(inner)
 	}
-	return "BEGIN " + plpgsql(undone) + "RAISE 'undo'; EXCEPTION WHEN raise_exception THEN " + handler + "END; "
+	failure := "RAISE 'undo'; EXCEPTION WHEN raise_exception"
+	if g.oneIn(2) {
+		failure = g.violation().sql + "; EXCEPTION WHEN integrity_constraint_violation"
+	}
+	return "BEGIN " + plpgsql(undone) + failure + " THEN " + handler + "END; "
 }
 
 func (g *generator) routine(kind, options, body, call string) []string {

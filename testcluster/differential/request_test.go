@@ -24,11 +24,23 @@ const (
 var protocols = []protocol{simple, extended}
 
 type statement struct {
-	sql           string
-	param         string   // $1, or the line that COPY reads
-	features      []string // that it exercises
-	awaitDecoding bool     // the next request waits until the origin has decoded this statement
+	sql      string
+	param    string   // $1, or the line that COPY reads
+	features []string // that it exercises
+	then     interlude
 }
+
+// interlude is what happens on the origin between a request that begins with the statement and the next one.
+type interlude int
+
+const (
+	goOn           interlude = iota
+	awaitDecoding            // the origin decodes the statement
+	restartAtOnce            // its walsender is terminated
+	restartDecoded           // the same once the slot has passed the statement, so that the next walsender reads it without streaming it
+)
+
+func (i interlude) restarts() bool { return i == restartAtOnce || i == restartDecoded }
 
 // request is what a client sends before it waits for an answer.
 type request struct {
@@ -100,6 +112,13 @@ func (r request) exchange(ctx context.Context, conn *pgconn.PgConn) ([]*pgconn.R
 
 // String is the request as a script for psql, which sends it in the simple protocol unless it has a parameter.
 func (r request) String() string {
+	if r.statements[0].then.restarts() {
+		return r.script() + "\n-- the replication stream restarts"
+	}
+	return r.script()
+}
+
+func (r request) script() string {
 	first := r.statements[0]
 	switch {
 	case strings.HasPrefix(first.sql, "COPY "):

@@ -112,15 +112,32 @@ func (s *servers) rejoin(ctx context.Context) error {
 	return err
 }
 
-// awaitDecoding gives a node a second to decode its WAL, but for the last pages, which PostgreSQL does not flush before a commit.
-func (s *servers) awaitDecoding(ctx context.Context, id int) error {
+// interlude lets a node's replication stream catch up, or restarts it.
+func (s *servers) interlude(ctx context.Context, id int, what interlude) error {
+	if what == goOn {
+		return nil
+	}
 	db, err := s.observer(ctx, id)
 	if err != nil {
 		return err
 	}
+	switch what {
+	case awaitDecoding:
+		return awaitPosition(ctx, db, `SELECT max(sent_lsn) FROM pg_stat_replication`)
+	case restartDecoded:
+		if err := awaitPosition(ctx, db, `SELECT max(confirmed_flush_lsn) FROM pg_replication_slots`); err != nil {
+			return err
+		}
+	}
+	_, err = db.Exec(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication`)
+	return err
+}
+
+// awaitPosition gives a position two seconds to reach the end of WAL, but for the last pages, which PostgreSQL does not flush before a commit.
+func awaitPosition(ctx context.Context, db *pgx.Conn, position string) (err error) {
 	var done bool
-	_ = poll(time.Second, func() error { // a transaction that is decoded later is a valid test, too
-		err = db.QueryRow(ctx, `SELECT coalesce(max(sent_lsn) > pg_current_wal_insert_lsn() - 32768, false) FROM pg_stat_replication`).Scan(&done)
+	_ = poll(2*time.Second, func() error { // a transaction that is decoded later is a valid test, too
+		err = db.QueryRow(ctx, `SELECT coalesce((`+position+`) > pg_current_wal_insert_lsn() - 32768, false)`).Scan(&done)
 		if err == nil && !done {
 			return errors.New("decoding is behind")
 		}

@@ -1,6 +1,7 @@
 package differential
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type session struct {
 	servers        *servers
 	tally          *tally
 	node           int
+	user           string // empty: the superuser
 	gateway, plain *pgx.Conn
 }
 
@@ -45,13 +47,22 @@ func (s *session) open(ctx context.Context, node int) error {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		if s.plain == nil {
-			if s.plain, err = pgx.Connect(ctx, s.servers.direct[plainID]); err != nil {
+			if s.plain, err = s.connect(ctx, s.servers.direct[plainID]); err != nil {
 				return err
 			}
 		}
-		s.gateway, err = pgx.Connect(ctx, s.servers.gateways[node])
+		s.gateway, err = s.connect(ctx, s.servers.gateways[node])
 		return err
 	})
+}
+
+func (s *session) connect(ctx context.Context, url string) (*pgx.Conn, error) {
+	config, err := pgx.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	config.User = cmp.Or(s.user, config.User)
+	return pgx.ConnectConfig(ctx, config)
 }
 
 // close drops temporary objects first: a backend that exits does so while the next session is at work.
@@ -126,10 +137,8 @@ func (s *session) runOnce(ctx context.Context, txn transaction) (outcome, error)
 			return "", fmt.Errorf("the answers differ to %.100q:\n  the plain server: %v\n  node %d: %v", r, want, s.node, got)
 		}
 		s.tally.answered(got)
-		if r.statements[0].awaitDecoding {
-			if err := s.servers.awaitDecoding(ctx, s.node); err != nil {
-				return "", err
-			}
+		if err := s.servers.interlude(ctx, s.node, r.statements[0].then); err != nil {
+			return "", err
 		}
 	}
 	return outcomeOf(got), nil

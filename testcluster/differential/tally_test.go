@@ -40,7 +40,7 @@ func (t *tally) refuse(r refusal) {
 	t.refusals[r.cites]++
 }
 
-func (t *tally) ended(txn transaction, result outcome, nodeAway bool) {
+func (t *tally) ended(txn transaction, result outcome, nodeAway bool, user string) {
 	t.transactions++
 	t.outcomes[result]++
 	if result != committed {
@@ -52,7 +52,13 @@ func (t *tally) ended(txn transaction, result outcome, nodeAway bool) {
 	if strings.Contains(txn.String(), "fixture.ballast") {
 		t.large++
 	}
+	if user != "" {
+		t.features[ordinaryRoles]++
+	}
 	for _, r := range txn {
+		if r.statements[0].then.restarts() {
+			t.features[streamRestarts]++
+		}
 		for _, s := range r.statements {
 			for _, name := range s.features {
 				t.features[name]++
@@ -70,6 +76,11 @@ func (t *tally) check() error {
 	}
 	if share := percent(t.outcomes[committed], t.transactions); share < leastCommitted {
 		return fmt.Errorf("only %d%% of the transactions committed, and %d%% must", share, leastCommitted)
+	}
+	for _, kind := range []string{largeValues, caughtErrors, streamRestarts, ordinaryRoles} {
+		if t.features[kind] == 0 && t.transactions >= leastEpisodes*episodeLength {
+			return fmt.Errorf("none of %d transactions committed with %s", t.transactions, kind)
+		}
 	}
 	return nil
 }

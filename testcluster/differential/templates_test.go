@@ -23,7 +23,9 @@ type feature struct {
 var fixture = []string{
 	`CREATE SCHEMA fixture; CREATE SCHEMA s1; CREATE ROLE r1; CREATE ROLE r2; GRANT ALL ON SCHEMA public, s1, fixture TO PUBLIC`,
 	`CREATE TABLE fixture.journal (v1 bigserial PRIMARY KEY, c1 text); CREATE TABLE fixture.ballast (k int, c1 text)`,
-	`GRANT ALL ON fixture.journal, fixture.journal_v1_seq, fixture.ballast TO PUBLIC`,
+	`CREATE TABLE fixture.strict (k int PRIMARY KEY, c1 int NOT NULL UNIQUE, c2 text); INSERT INTO fixture.strict VALUES (1, 1)`,
+	`ALTER TABLE fixture.ballast ALTER c1 SET STORAGE EXTERNAL; ALTER TABLE fixture.strict ALTER c2 SET STORAGE EXTERNAL`,
+	`GRANT ALL ON fixture.journal, fixture.journal_v1_seq, fixture.ballast, fixture.strict TO PUBLIC`,
 	`CREATE FUNCTION fixture.note(n int) RETURNS int LANGUAGE plpgsql AS 'BEGIN INSERT INTO fixture.journal (c1) VALUES (n); RETURN n; END'`,
 	`CREATE FUNCTION fixture.stable_note(n int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN fixture.note(n); END'`,
 	`CREATE FUNCTION fixture.audit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
@@ -35,21 +37,43 @@ var fixture = []string{
 	`INSERT INTO t1 SELECT g, g, g FROM generate_series(1, 8) g; INSERT INTO s1.t2 TABLE t1; ALTER TABLE s1.t2 OWNER TO r1`,
 }
 
+// owner is an ordinary role. No template names it, so it can always log in.
+const owner = "app"
+
+// ownersFixture follows fixture in an episode that the owner runs.
+var ownersFixture = []string{
+	`CREATE ROLE app LOGIN IN ROLE r1, r2; GRANT CREATE ON DATABASE postgres TO app`,
+	`ALTER SCHEMA s1 OWNER TO app; ALTER TYPE e1 OWNER TO app; ALTER TABLE t1 OWNER TO app`,
+	`ALTER TABLE fixture.journal OWNER TO app; ALTER TABLE fixture.ballast OWNER TO app; ALTER TABLE fixture.strict OWNER TO app`,
+	`ALTER FUNCTION fixture.note OWNER TO app; ALTER FUNCTION fixture.stable_note OWNER TO app`,
+	`ALTER FUNCTION fixture.audit OWNER TO app; ALTER FUNCTION fixture.stamp OWNER TO app`,
+}
+
 // cleanup ends an episode with an empty database.
 var cleanup = []string{
 	`ALTER DATABASE postgres OWNER TO postgres`,
 	`DROP SCHEMA IF EXISTS fixture CASCADE`,
 	`DO $$DECLARE n name; BEGIN
   FOR n IN SELECT nspname FROM pg_namespace WHERE nspname ~ '^([sS]|public$)' LOOP EXECUTE format('DROP SCHEMA %I CASCADE', n); END LOOP;
-  FOR n IN SELECT rolname FROM pg_roles WHERE rolname ~ '^r\d' LOOP EXECUTE format('DROP OWNED BY %I', n); END LOOP;
-  FOR n IN SELECT rolname FROM pg_roles WHERE rolname ~ '^r\d' LOOP EXECUTE format('DROP ROLE %I', n); END LOOP;
+  FOR n IN SELECT rolname FROM pg_roles WHERE rolname ~ '^(r\d|app$)' LOOP EXECUTE format('DROP OWNED BY %I', n); END LOOP;
+  FOR n IN SELECT rolname FROM pg_roles WHERE rolname ~ '^(r\d|app$)' LOOP EXECUTE format('DROP ROLE %I', n); END LOOP;
 END$$`,
 	`CREATE SCHEMA public`,
 }
 
 const (
 	ballast      = `INSERT INTO fixture.ballast SELECT g, repeat('x', 1000) FROM {ballastkeys}`
+	largeValue   = `INSERT INTO fixture.ballast VALUES ({key}, repeat('0123456789', {spilledbytes} / 10))`
+	spilledRows  = `INSERT INTO fixture.ballast SELECT g FROM {spilledkeys} ;; INSERT INTO fixture.ballast VALUES ({key})`
 	emptyBallast = `TRUNCATE fixture.ballast`
+)
+
+// The kinds of transactions that a run must reach.
+const (
+	largeValues    = "values of many MB"
+	caughtErrors   = "caught constraint errors"
+	streamRestarts = "restarts of the stream"
+	ordinaryRoles  = "sessions of an ordinary role"
 )
 
 var features = []feature{
@@ -73,6 +97,8 @@ var features = []feature{
 		`MERGE INTO {table} t USING generate_series({n}, 9) g ON t.{k} = g WHEN MATCHED AND g % 2 = 0 THEN DELETE WHEN MATCHED THEN UPDATE SET {col} = {value} WHEN NOT MATCHED THEN INSERT ({k}) VALUES (g)`,
 	}},
 	{"many rows", 1, anywhere, []string{ballast, `INSERT INTO {table} ({cols}) SELECT {values} FROM {manykeys}`}},
+	{largeValues, 1, anywhere, []string{largeValue, largeValue + ` ;; UPDATE fixture.ballast SET k = -k WHERE k = {key}`}},
+	{caughtErrors, 3, anywhere, []string{`{caught}`, `{caught} ;; NOTIFY jobs`, `DELETE FROM {table} WHERE {where} ;; {caught} ;; NOTIFY jobs`}},
 	{"truncate", 2, anywhere, []string{`TRUNCATE {table}{cascade}`, `TRUNCATE {table}, {table2} RESTART IDENTITY{cascade}`, `TRUNCATE ONLY {table}`}},
 	{"queries", 4, topLevel, []string{
 		`SELECT {k}, {col} FROM {table} WHERE {where}`,
@@ -219,6 +245,7 @@ var features = []feature{
 		`CREATE FUNCTION {in}f{id}(n bigint) RETURNS bigint IMMUTABLE LANGUAGE sql RETURN n + {n}`,
 		`CREATE FUNCTION {in}f{id}(n bigint) RETURNS bigint IMMUTABLE LANGUAGE plpgsql SET search_path FROM CURRENT AS 'BEGIN RETURN -n; END'`,
 		`ALTER FUNCTION {function} RENAME TO f{id}`,
+		`ALTER FUNCTION {function} OWNER TO {role}`,
 		`DROP FUNCTION {function} CASCADE`,
 		`SELECT fixture.note({n})`,
 		`UPDATE {table} SET {intcol} = fixture.note({intcol}) WHERE {where}`,
