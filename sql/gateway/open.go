@@ -43,6 +43,9 @@ const holdsCursor = "EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable
 // COMMIT with their locks held: a deadlock that PostgreSQL cannot see.
 const cursorLimit = "SELECT CASE WHEN " + holdsCursor + " THEN pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('deadlock_timeout'), true) ELSE '' END"
 
+// allowStreaming precedes the message that holds a transaction open. After a failed upsert PostgreSQL would not stream that message.
+const allowStreaming = "SELECT mtm.allow_streaming()"
+
 // do runs injected statements and waits for their end.
 func (s *session) do(r role, which ...injected) (step, error) {
 	s.resetStep(false)
@@ -106,6 +109,7 @@ func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Erro
 	gid := s.commit.gid
 	s.resetStep(false)
 	s.beforePrepare()
+	s.injectText(allowStreaming, roleOurs)
 	s.inject(injHold, roleAsk, gid.String())
 	s.inject(injReadOnly, roleOurs) // cursors that outlive it run at COMMIT, when it is too late to write
 	st, err = s.carry()

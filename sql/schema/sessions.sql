@@ -39,3 +39,14 @@ END $$;
 
 CREATE OR REPLACE VIEW mtm.sessions AS SELECT * FROM mtm.list_sessions();
 GRANT SELECT ON mtm.sessions TO public;
+
+-- Lets PostgreSQL stream the calling transaction, which the gateway is about to hold open. An error between the parts of one row (an upsert
+-- and its confirmation, TOAST chunks and their row, the rows of a COPY batch) leaves the transaction marked as incomplete, even after the
+-- rollback to a savepoint. Logical decoding then streams nothing of it until it inserts another row. This row means nothing to capture.
+CREATE OR REPLACE FUNCTION mtm.allow_streaming() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('transaction_read_only') = 'off' THEN
+        PERFORM mtm.say('', '');
+    END IF;
+END $$;

@@ -66,6 +66,31 @@ SELECT pg_export_snapshot() IS NOT NULL;
 INSERT INTO t VALUES (400, 'exported');
 COMMIT;
 SELECT count(*), sum(id) FROM t;
+-- An error between the parts of a row: an upsert and its confirmation, TOAST chunks and their row, the rows of a COPY batch.
+CREATE TABLE parts (id int PRIMARY KEY, u int UNIQUE, long text, plain text);
+ALTER TABLE parts ALTER long SET STORAGE EXTERNAL, ALTER plain SET STORAGE PLAIN;
+BEGIN;
+INSERT INTO parts VALUES (1, 1);
+DO 'BEGIN INSERT INTO parts VALUES (2, 1) ON CONFLICT (id) DO NOTHING; EXCEPTION WHEN unique_violation THEN END';
+NOTIFY corpus_unpreparable;
+COMMIT;
+BEGIN;
+INSERT INTO parts VALUES (3, 3);
+DO 'BEGIN INSERT INTO parts VALUES (4, 4, repeat(''x'', 9000), repeat(''y'', 9000)); EXCEPTION WHEN program_limit_exceeded THEN END';
+DELETE FROM parts WHERE id = 1;
+NOTIFY corpus_unpreparable;
+COMMIT;
+BEGIN;
+INSERT INTO parts VALUES (5, 5);
+SAVEPOINT s;
+COPY parts (id, u) FROM STDIN;
+6	6
+7	5
+\.
+ROLLBACK TO s;
+NOTIFY corpus_unpreparable;
+COMMIT;
+SELECT id FROM parts ORDER BY id;
 -- Migration tools: an advisory lock, a table of versions, an index CONCURRENTLY.
 CREATE TABLE IF NOT EXISTS versions (version int PRIMARY KEY, dirty boolean NOT NULL);
 SELECT pg_try_advisory_lock(4711);
