@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	attempts  = 40 // templates tried for one that succeeds
-	maxNested = 2  // savepoints within savepoints
+	attempts   = 40 // templates tried for one that succeeds
+	maxNested  = 2  // savepoints within savepoints
+	spillEvery = 15 // of so many transactions one is a spilledRollback, which chance alone makes too seldom
 )
 
 // generator writes the transactions of one episode. Its choices depend on the seed and on the plain server's catalog only.
@@ -22,6 +23,7 @@ type generator struct {
 	features []feature
 	names    int // used for objects so far
 	keys     int // used for rows so far
+	drafted  int // transactions so far
 
 	db      *pgx.Conn // the plain server's session, in which transactions are drafted
 	catalog catalog   // nil if the draft has changed since it was read
@@ -41,7 +43,10 @@ func (g *generator) transaction(ctx context.Context, db *pgx.Conn) (transaction,
 	g.db = db
 	g.control(ctx, "BEGIN")
 	var txn transaction
+	g.drafted++
 	switch n := g.rand.IntN(20); {
+	case g.drafted%spillEvery == spillEvery/2:
+		txn = g.oneByOne(g.spilledRollback(ctx))
 	case n < 10:
 		txn = g.oneByOne(g.block(ctx, ownRequest))
 	case n < 12:
@@ -120,9 +125,7 @@ func (g *generator) savepoint(ctx context.Context, at place, depth int) []statem
 	all := []statement{g.control(ctx, "SAVEPOINT "+name)}
 	all = append(all, g.steps(ctx, 1+g.rand.IntN(3), at, depth+1)...)
 	large := g.oneIn(2)
-	if large && at == ownRequest && g.oneIn(6) {
-		all = append(all, g.acrossRestart()...)
-	} else if large {
+	if large {
 		all = append(all, g.ballast())
 	}
 	if g.oneIn(3) {
@@ -138,16 +141,26 @@ func (g *generator) savepoint(ctx context.Context, at place, depth int) []statem
 
 // ballast takes a transaction above the streaming threshold. It need not be drafted: nothing reads its table.
 func (g *generator) ballast() statement {
-	if g.oneIn(5) {
+	if g.oneIn(10) {
 		return statement{sql: g.fill(largeValue)[0], features: []string{largeValues}}
 	}
 	return statement{sql: g.fill(ballast)[0]}
 }
 
-// acrossRestart is ballast of many rows, which a new walsender spills to disk, and a row that makes it stream them.
-func (g *generator) acrossRestart() []statement {
-	sql := g.fill(spilledRows)
-	return []statement{{sql: sql[0], then: restartDecoded}, {sql: sql[1]}}
+// spilledRollback is a block that rolls back to a savepoint what PostgreSQL has spilled to disk and then streamed: by turns a large value,
+// and many rows that a new walsender has read.
+func (g *generator) spilledRollback(ctx context.Context) []statement {
+	all := append([]statement{{sql: "BEGIN"}}, g.steps(ctx, g.rand.IntN(2), ownRequest, maxNested)...)
+	all = append(all, g.control(ctx, "SAVEPOINT spilled"))
+	if g.drafted/spillEvery%2 == 0 {
+		all = append(all, g.steps(ctx, g.rand.IntN(3), ownRequest, maxNested)...)
+		all = append(all, statement{sql: g.fill(largeValue)[0], features: []string{largeValues}, then: awaitDecoding})
+	} else {
+		sql := g.fill(spilledRows)
+		all = append(all, statement{sql: sql[0], then: restartDecoded}, statement{sql: sql[1], then: awaitDecoding})
+	}
+	all = append(all, g.control(ctx, "ROLLBACK TO spilled"))
+	return append(append(all, g.steps(ctx, 1, ownRequest, maxNested)...), statement{sql: "COMMIT"})
 }
 
 // fromTemplate gives the statements of a template that can stand at a place and that succeeds; they stay done in the draft.

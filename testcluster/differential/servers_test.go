@@ -112,6 +112,9 @@ func (s *servers) rejoin(ctx context.Context) error {
 	return err
 }
 
+// flushWAL lets the walsender see all that an open transaction has written. A commit waits for the flush only if it has written WAL.
+const flushWAL = `SELECT pg_logical_emit_message(true, 'mtm.flush', '')::text`
+
 // interlude lets a node's replication stream catch up, or restarts it.
 func (s *servers) interlude(ctx context.Context, id int, what interlude) error {
 	if what == goOn {
@@ -121,11 +124,15 @@ func (s *servers) interlude(ctx context.Context, id int, what interlude) error {
 	if err != nil {
 		return err
 	}
+	var end string
+	if err := db.QueryRow(ctx, flushWAL).Scan(&end); err != nil {
+		return err
+	}
 	switch what {
 	case awaitDecoding:
-		return awaitPosition(ctx, db, `SELECT max(sent_lsn) FROM pg_stat_replication`)
+		return awaitPosition(ctx, db, `SELECT max(sent_lsn) FROM pg_stat_replication`, end)
 	case restartDecoded:
-		if err := awaitPosition(ctx, db, `SELECT max(confirmed_flush_lsn) FROM pg_replication_slots`); err != nil {
+		if err := awaitPosition(ctx, db, `SELECT max(confirmed_flush_lsn) FROM pg_replication_slots`, end); err != nil {
 			return err
 		}
 	}
@@ -133,11 +140,11 @@ func (s *servers) interlude(ctx context.Context, id int, what interlude) error {
 	return err
 }
 
-// awaitPosition gives a position two seconds to reach the end of WAL, but for the last pages, which PostgreSQL does not flush before a commit.
-func awaitPosition(ctx context.Context, db *pgx.Conn, position string) (err error) {
+// awaitPosition gives a position two seconds to reach end.
+func awaitPosition(ctx context.Context, db *pgx.Conn, position, end string) (err error) {
 	var done bool
 	_ = poll(2*time.Second, func() error { // a transaction that is decoded later is a valid test, too
-		err = db.QueryRow(ctx, `SELECT coalesce((`+position+`) > pg_current_wal_insert_lsn() - 32768, false)`).Scan(&done)
+		err = db.QueryRow(ctx, `SELECT coalesce((`+position+`) >= $1::text::pg_lsn, false)`, end).Scan(&done)
 		if err == nil && !done {
 			return errors.New("decoding is behind")
 		}
