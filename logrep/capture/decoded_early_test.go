@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -8,6 +9,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/pgtest"
+	"mtm/logrep/internal/postgres"
 )
 
 func TestRowsNamedTooEarlyMayBeRepeated(t *testing.T) {
@@ -26,4 +28,23 @@ func TestRowsNamedTooEarlyMayBeRepeated(t *testing.T) {
 
 	duplicate := &pgconn.PgError{Code: "XX000", Message: "unexpected duplicate for tablespace 0, relfilenode 19891"}
 	require.Equal(t, mtm.CodeSerialization, p.capture.undecodable(duplicate).Code)
+}
+
+func TestASwapOfNamesThatDecodingSeesTooEarlyIsRefused(t *testing.T) {
+	// Of two versions that it sees, decoding takes the one in the lower place. The dropped objects leave such places.
+	o := newOrigin(t, `CREATE TYPE gone AS ENUM ('1', '2', '3'); CREATE TABLE x (x gone); CREATE TABLE y (); CREATE TABLE z ();
+		CREATE TYPE e AS ENUM ('a', 'b'); CREATE TABLE a (a e, b e); CREATE TABLE b (LIKE a); DROP TABLE x, y, z; DROP TYPE gone`, nil)
+	vacuum := o.A.Session()
+	for catalog, rename := range map[string]string{
+		"pg_class": "ALTER TABLE %s RENAME TO %s;",
+		"pg_enum":  "ALTER TYPE e RENAME VALUE '%s' TO '%s';",
+	} {
+		swap := fmt.Sprintf(rename, "b", "c") + fmt.Sprintf(rename, "a", "b") + fmt.Sprintf(rename, "c", "a")
+		gid, prune := o.GID(), "VACUUM (INDEX_CLEANUP on) "+catalog
+		o.A.Exec(prune)
+		o.A.Exec("BEGIN; SAVEPOINT s;" + swap + "ROLLBACK TO s; COMMENT ON SCHEMA public IS 'a later command'; INSERT INTO a (a) VALUES ('a')")
+		require.NoError(t, postgres.Run(t.Context(), vacuum, prune))
+		o.A.Exec(swap + gid.SQL("PREPARE TRANSACTION"))
+		require.Equal(t, mtm.CodeSerialization, o.refusal(gid).Code, catalog)
+	}
 }

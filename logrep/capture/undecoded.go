@@ -36,5 +36,8 @@ func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid ui
 	if err := s.log.CatchUp(ctx, end); err != nil {
 		return err
 	}
+	if err := t.checkDefinitions(s.log.Transaction(xid)); err != nil {
+		return err
+	}
 	return s.addRowLocks(ctx, t, xid)
 }
