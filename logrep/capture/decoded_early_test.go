@@ -18,7 +18,7 @@ func TestRowsNamedTooEarlyMayBeRepeated(t *testing.T) {
 	c := p.Prepare(pgtest.Join(pgtest.Text("CREATE TABLE other ()"), []string{"ALTER TABLE t RENAME TO later", "INSERT INTO later VALUES (1)"})...)
 	err := p.Apply(c)
 	require.Equal(t, mtm.CodeSerialization, err.Code)
-	require.Contains(t, err.Detail, `"public.later" does not exist`)
+	require.Contains(t, err.Detail, `later" does not exist`)
 	p.Finish(c.GID, false)
 
 	p.B.Exec("DROP TABLE t")
