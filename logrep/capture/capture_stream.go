@@ -187,6 +187,7 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 
 // boundary handles the messages that begin and end transactions and chunks.
 func (s *captureStream) boundary(ctx context.Context, m pgoutput.Message) error {
+	s.observe(m)
 	switch m := m.(type) {
 	case pgoutput.Begin:
 		s.txn = newCapturedTxn(nil)
