@@ -30,6 +30,8 @@ const rowLockTables = `
 	CREATE TABLE audit (id serial PRIMARY KEY);
 	CREATE TABLE named (a text UNIQUE, b text UNIQUE);
 	INSERT INTO named VALUES ('a', NULL), (NULL, 'b'), (NULL, NULL);
+	CREATE TYPE label AS ENUM ('a', 'b');
+	CREATE TABLE labelled (id label PRIMARY KEY);
 	CREATE SCHEMA moving;
 	CREATE TABLE moving.t AS SELECT 1 AS id;
 	ALTER TABLE moving.t ADD PRIMARY KEY (id);
@@ -112,6 +114,7 @@ var (
 		{"function behind a view", "INSERT INTO done SELECT FROM guarding WHERE guard = ''", firstAccount, secondAccount},
 		{"trigger", "INSERT INTO audit DEFAULT VALUES", firstAccount, secondAccount},
 		{"rolled back to a savepoint", firstAccount + "; SAVEPOINT s; " + secondAccount + "; ROLLBACK TO s", accountLock("1", "UPDATE"), secondAccount},
+		{"beside DDL on another schema", accountLock("1", "UPDATE") + "; GRANT USAGE ON SCHEMA api TO narrow", firstAccount, secondAccount},
 		{"held open", accountLock("1", "UPDATE") + "; NOTIFY locked", firstAccount, secondAccount},
 		{"second of two keys with NULLs", "SELECT FROM named WHERE b = 'b' FOR UPDATE", "SELECT FROM named WHERE b = 'b' FOR SHARE",
 			"SELECT FROM named WHERE a = 'a' FOR UPDATE"},
@@ -128,7 +131,7 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{})
 	first, second := c.Node(1).Connect(), c.Node(2).Connect()
 	execSQL(t, first, rowLockTables)
-	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)')") // a new type cannot be decoded in its own transaction
+	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)'); INSERT INTO labelled VALUES ('a'), ('b')") // a new type cannot be decoded in its own transaction
 	t.Run("results are unchanged", func(t *testing.T) { sameResults(t, c.For(t).Node(1).Connect().PgConn()) })
 	for i, tc := range rowLockCases {
 		mode := []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec}[i%2]
@@ -163,10 +166,14 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 		require.False(t, bothCommit(t, first, second, share, accountLock("1", "UPDATE")))
 		require.True(t, bothCommit(t, first, second, share, accountLock("1", "NO KEY UPDATE")))
 	})
-	t.Run("in a schema that the transaction renames", func(t *testing.T) {
-		execSQL(t, first, "BEGIN; SELECT FROM moving.t FOR UPDATE; ALTER SCHEMA moving RENAME TO moved; COMMIT")
-		require.Equal(t, 1, one[int](t, second, "SELECT id FROM moved.t"))
-	})
+	for name, tc := range map[string]struct{ lock, rename string }{
+		"schema":     {"SELECT FROM moving.t FOR UPDATE", "ALTER SCHEMA moving RENAME TO moved"},
+		"enum label": {"SELECT FROM labelled WHERE id = 'a' FOR UPDATE", "ALTER TYPE label RENAME VALUE 'a' TO 'c'; ALTER TYPE label RENAME VALUE 'b' TO 'a'"},
+	} {
+		t.Run("locked, then renamed: "+name, func(t *testing.T) {
+			require.False(t, bothCommit(t, first, second, func() { execSQL(t, first, tc.lock+"; "+tc.rename) }, tc.lock))
+		})
+	}
 }
 
 // bothCommit runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.

@@ -22,7 +22,7 @@ type table struct {
 	mtm.TableName
 	OID              uint32
 	Tablespace, Node uint32
-	// Altered: the transaction may have changed its name or its file, and keeps other sessions from reading it.
+	// Altered: the transaction may have changed its name, its file, or what the text of a key means. Other nodes lock after its changes.
 	Altered bool
 	// Keys has the columns of unique indexes, the best first. A row is found by the first in which it has no NULL.
 	Keys [][]string
@@ -33,17 +33,20 @@ type row []*string
 
 const (
 	// tablesSQL describes the replicated tables among files $1, $2. $3 has the relations that the transaction has locked ACCESS EXCLUSIVE:
-	// a file that nobody else knows may belong to one of them. $4 has the catalogs in which it has updated rows: a schema may have another name.
+	// a file that nobody else knows may belong to one of them. $4 and $5 have the files and places of the catalog rows that it has
+	// updated, and $6 says whether it has written any. Only PostgreSQL's own types that name no object are beyond the reach of DDL.
 	tablesSQL = `WITH f (rel, tablespace, node) AS (SELECT pg_filenode_relation(s, n)::oid, s, n FROM unnest($1::oid[], $2::oid[]) u (s, n))
 		SELECT pg_current_wal_flush_lsn(), json_agg(json_build_object('schema', n.nspname, 'name', c.relname, 'oid', c.oid::int8,
 			'tablespace', a.tablespace::int8, 'node', a.node::int8,
-			'altered', c.oid = ANY ($3::oid[]) OR pg_relation_filenode('pg_namespace') = ANY ($4::oid[]),
+			'altered', c.oid = ANY ($3::oid[]) OR $6 AND ((pg_relation_filenode('pg_namespace'), n.ctid) IN (SELECT * FROM unnest($4::oid[], $5::tid[]))
+				OR EXISTS (SELECT FROM pg_index x JOIN pg_attribute ON attrelid = x.indrelid AND attnum = ANY (x.indkey) JOIN pg_type t ON t.oid = atttypid
+					WHERE x.indrelid = c.oid AND x.indisunique AND (t.oid >= 10000 OR t.typname ~ '^_?(reg|aclitem)'))),
 			'keys', (SELECT json_agg(k.names ORDER BY x.indisreplident DESC, x.indisprimary DESC, x.indimmediate DESC, x.indexrelid)
 				FROM pg_index x, LATERAL (SELECT array_agg(attname ORDER BY array_position(x.indkey::int2[], attnum)) FROM pg_attribute
 					WHERE attrelid = c.oid AND attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1])) k (names)
 				WHERE x.indrelid = c.oid AND x.indisunique AND x.indisvalid AND x.indpred IS NULL AND x.indexprs IS NULL)))
 		FROM (TABLE f UNION ALL SELECT e, 0, 0 FROM unnest($3::oid[]) e WHERE EXISTS (SELECT FROM f WHERE rel IS NULL)) a,
-			LATERAL (SELECT * FROM pg_class WHERE oid = a.rel OFFSET 0) c, LATERAL (SELECT * FROM pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
+			LATERAL (SELECT * FROM pg_class WHERE oid = a.rel OFFSET 0) c, LATERAL (SELECT ctid, nspname FROM pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
 		WHERE c.relkind = 'r' AND pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm'`
 	notLocalSQL   = " AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid = c.oid)"
 	hasLocalSQL   = "SELECT WHERE to_regclass('mtm.local_tables') IS NOT NULL"
@@ -94,6 +97,7 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 		return nil, 0, err
 	}
 	var spaces, nodes, catalogs []uint32
+	var places []wal.TID
 	for _, l := range locks {
 		spaces, nodes = append(spaces, l.File.Tablespace), append(nodes, l.File.Node)
 	}
@@ -102,13 +106,15 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 		return nil, 0, errTooManyWrites
 	}
 	for _, e := range entries {
-		if e.Op == wal.Updated && !slices.Contains(catalogs, e.File.Node) {
-			catalogs = append(catalogs, e.File.Node)
+		if e.Op == wal.Updated {
+			catalogs, places = append(catalogs, e.File.Node), append(places, e.Old)
 		}
 	}
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL REPEATABLE READ", nil, nil, nil, nil)
-	batch.ExecPrepared(tablesStatement, [][]byte{oids(spaces), oids(nodes), oids(txn.Exclusive()), oids(catalogs)}, nil, nil)
+	batch.ExecPrepared(tablesStatement, [][]byte{
+		array(spaces), array(nodes), array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, len(entries) > 0),
+	}, nil, nil)
 	batch.ExecParams("SET LOCAL lock_timeout = '1ms'", nil, nil, nil, nil) // whoever is in the way at a table waits for the transaction
 	results, err := f.conn.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
@@ -124,13 +130,14 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 	return tables, flushed, err
 }
 
-func oids(list []uint32) []byte {
+// array is the text of an array of OIDs or TIDs.
+func array[T uint32 | wal.TID](list []T) []byte {
 	b := []byte{'{'}
-	for i, id := range list {
+	for i, element := range list {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = strconv.AppendUint(b, uint64(id), 10)
+		b = fmt.Appendf(b, `"%v"`, element)
 	}
 	return append(b, '}')
 }
@@ -146,14 +153,11 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 	for _, name := range columns { // concat calls the type's output function; a cast or to_json could call a user's
 		fmt.Fprintf(&query, ", CASE WHEN pg_catalog.num_nulls(t.%s) OPERATOR(pg_catalog.=) 0 THEN pg_catalog.concat(t.%[1]s) END", postgres.QuoteIdent(name))
 	}
-	query.WriteString("])::pg_catalog.text FROM t WHERE t.ctid OPERATOR(pg_catalog.=) ANY ('{")
+	places := make([]wal.TID, len(locks))
 	for i, lock := range locks {
-		if i > 0 {
-			query.WriteByte(',')
-		}
-		query.WriteString(`"` + lock.TID.String() + `"`)
+		places[i] = lock.TID
 	}
-	query.WriteString("}'::pg_catalog.tid[])")
+	fmt.Fprintf(&query, "])::pg_catalog.text FROM t WHERE t.ctid OPERATOR(pg_catalog.=) ANY ('%s'::pg_catalog.tid[])", array(places))
 
 	limited, cancel := context.WithTimeout(ctx, 2*queryLimit)
 	defer cancel()
