@@ -16,7 +16,7 @@ for release in "${releases[@]}"; do
 	mkdir "$dir/$commit"
 	git archive "$commit" | tar -x -C "$dir/$commit"
 	(cd "$dir/$commit" && "$apidiff" -m -w "$dir/old" mtm)
-	changes=$("$apidiff" -m -incompatible "$dir/old" "$dir/new")
+	changes=$("$apidiff" -m -incompatible "$dir/old" "$dir/new" 2> >(grep -v "^Ignoring internal package" >&2))
 	changes=$(grep -v '^- ./sql/schema.SchemaVersion: value changed' <<<"$changes" || true) # it grows with each upgrade of the schema
 	if [ -z "$changes" ]; then
 		echo "the exported API is compatible with release $version ($commit)"

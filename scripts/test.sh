@@ -3,13 +3,13 @@
 # scripts/test.sh verdict sums up the last runs of test and test-long, and fails if one failed or a test ran in neither.
 #
 #   STEP="NAME..."  only these steps
-#   JOBS=3          so many cluster tests that call t.Parallel run at once
+#   JOBS=2          so many cluster tests that call t.Parallel run at once
 #   LONG=1          cluster tests take their full size
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . scripts/steps.sh
 SEEDS=${SEEDS:-4000}
-JOBS=${JOBS:-3}
+JOBS=${JOBS:-2}
 
 build() { go build -o bin/ ./cmd/... && go build -o "$testlog" ./testcluster/testlog; }
 
@@ -66,7 +66,7 @@ on_18() {
 	bin=$(scripts/fetch-pg.sh 18) && MTM_PG_BIN=$bin "$@"
 }
 
-sql_on_clusters='^TestCoreSQL$|^TestReplayedDDL$|^TestReferenceTable$|^TestOneCluster$/^scripts'
+sql_on_clusters='^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestOneCluster$/^scripts'
 
 test_quick() {
 	find_node_driver
