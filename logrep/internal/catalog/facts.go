@@ -57,6 +57,14 @@ type FKColumn struct {
 	Parent string `json:"parent"` // quoted
 	Type   string `json:"type"`   // of the column that refers
 	Equal  string `json:"equal"`  // the operator, parent = child
+	Left   string `json:"left"`   // a cast to the type of its left operand, or empty
+	Right  string `json:"right"`  // the same for the right one
+}
+
+// Matches is the condition that row p of the parent has value. SQL names an operator but cannot pick it, and anybody who may write
+// its schema could add a closer match. The casts leave no closer one.
+func (c FKColumn) Matches(value string) string {
+	return "p." + c.Parent + c.Left + " " + c.Equal + " " + value + "::" + c.Type + c.Right
 }
 
 // IndexEquality is how a column is compared so that its index is used. A plain "=" is looked up in search_path, which is empty here:

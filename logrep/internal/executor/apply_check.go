@@ -42,7 +42,8 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
       'columns', (SELECT pg_catalog.json_agg(pg_catalog.json_build_object('name', ca.attname, 'parent', pg_catalog.quote_ident(pa.attname),
             'type', pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT ca.atttypid UNION ALL
                 SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
-              SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1), 'equal', pg_catalog.format('OPERATOR(%I.%s)', opn.nspname, o.oprname)) ORDER BY k.n)
+              SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1), 'equal', pg_catalog.format('OPERATOR(%I.%s)', opn.nspname, o.oprname),
+            'left', (SELECT '::' || ` + operandSQL + `o.oprleft), 'right', (SELECT '::' || ` + operandSQL + `o.oprright)) ORDER BY k.n)
           FROM ROWS FROM (pg_catalog.unnest(c.conkey), pg_catalog.unnest(c.confkey), pg_catalog.unnest(c.conpfeqop)) WITH ORDINALITY AS k (child, parent, op, n)
           JOIN pg_catalog.pg_attribute ca ON ca.attrelid = c.conrelid AND ca.attnum = k.child
           JOIN pg_catalog.pg_attribute pa ON pa.attrelid = c.confrelid AND pa.attnum = k.parent
@@ -91,8 +92,8 @@ func initForeignKey(fk *catalog.ForeignKey, child string) {
 			one, many, unnest, names = one+" AND ", many+" AND ", unnest+", ", names+", "
 			gone, goneMany = gone+" AND ", goneMany+" AND "
 		}
-		one += "p." + c.Parent + " " + c.Equal + " $" + n + "::" + c.Type
-		many += "p." + c.Parent + " " + c.Equal + " v.c" + n + "::" + c.Type
+		one += c.Matches("$" + n)
+		many += c.Matches("v.c" + n)
 		unnest += "pg_catalog.unnest($" + n + "::pg_catalog.text[])"
 		names += "c" + n
 		has := "c." + postgres.QuoteIdent(c.Name) + "::pg_catalog.text" + equalOp

@@ -11,13 +11,18 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
+// operandSQL, followed by a type of operator o, selects that type's name if an operand needs it so that no other operator of that name
+// matches better. Only superusers write pg_catalog.
+const operandSQL = `pg_catalog.format_type(y.oid, -1) FROM pg_catalog.pg_type y
+  WHERE y.typtype <> 'p' AND o.oprnamespace <> 'pg_catalog'::pg_catalog.regnamespace AND y.oid = `
+
 // equalSQL is the catalog.IndexEquality of each column of table r that a B-tree or hash index has. The index of the replica identity comes first.
 const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     SELECT DISTINCT ON (a.attname) a.attname, pg_catalog.json_build_object(
       'operator', pg_catalog.format('OPERATOR(%I.%s)', n.nspname, o.oprname),
-      'type', pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT a.atttypid UNION ALL
+      'type', COALESCE((SELECT ` + operandSQL + `o.oprleft), pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT a.atttypid UNION ALL
           SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
-        SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1)) AS how
+        SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1))) AS how
     FROM pg_catalog.pg_index x
     CROSS JOIN ROWS FROM (pg_catalog.unnest(x.indkey::pg_catalog.int2[]), pg_catalog.unnest(x.indclass::pg_catalog.oid[])) k (attnum, class)
     JOIN pg_catalog.pg_attribute a ON a.attrelid = x.indrelid AND a.attnum = k.attnum

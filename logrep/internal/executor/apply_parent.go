@@ -55,8 +55,7 @@ func (rel *applyRel) parentLocks(values map[int]string) (conditions []string) {
 				value = old
 			}
 			null = append(null, value+" IS NOT DISTINCT FROM NULL")
-			c := f.fk.Columns[n]
-			match = append(match, "p."+c.Parent+" "+c.Equal+" "+value+"::"+c.Type)
+			match = append(match, f.fk.Columns[n].Matches(value))
 		}
 		if len(same) == 0 {
 			continue
