@@ -86,6 +86,7 @@ Exit codes:
 	f.StringVar(&o.Cluster, "cluster", "", "cluster name (default: from the new node's configuration)")
 	f.BoolVar(&c.dryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
 	f.BoolVarP(&c.yes, "yes", "y", false, "accepted for scripts: add-node destroys nothing, and never asks")
+	o.OtherDonors = true // not so for reinit, whose donor may have been chosen because the nodes differ
 	f.IntVar(&o.Donor, "donor", 0, "ID of the node to copy (default: any online node)")
 	f.IntVar(&o.Jobs, "jobs", 4, "number of tables, or parts of large tables, to copy in parallel; at most 32")
 	f.DurationVar(&wait, "wait", 24*time.Hour, "maximum time to wait")

@@ -37,6 +37,20 @@ type AddOptions struct {
 	Donor    int // the node to copy; 0: any that is online
 	Jobs     int // tables, or parts of large ones, that are copied at once; 0: the node's own default
 	Progress func(AddProgress)
+
+	OtherDonors bool // if Donor fails during the copy, another node is copied
+}
+
+// order puts the chosen donor first, and the other online nodes after it. It gives none if the chosen one is not among them.
+func (o AddOptions) order(online []Node) []Node {
+	at := slices.IndexFunc(online, func(n Node) bool { return n.ID == o.Donor })
+	switch {
+	case at < 0:
+		return nil
+	case !o.OtherDonors:
+		return online[at : at+1]
+	}
+	return slices.Concat(online[at:], online[:at])
 }
 
 // memberStatus is what matters of a node's status.
@@ -195,7 +209,7 @@ func Add(ctx context.Context, fresh Node, nodes []Node, o AddOptions) error {
 	}
 	if err == nil {
 		if o.Donor != 0 {
-			donors = slices.DeleteFunc(donors, func(n Node) bool { return n.ID != o.Donor })
+			donors = o.order(donors)
 		}
 		if len(donors) == 0 {
 			err = errors.New("no donor node is online")

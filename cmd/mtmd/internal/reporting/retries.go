@@ -1,11 +1,15 @@
 package reporting
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/mtmd/internal/localpg"
 )
 
 // maxRetryError is how many bytes of a task's error are shown.
@@ -26,6 +30,9 @@ func (rep *Reporter) retryProblems() (all []overview.Warning) {
 			text = text[:maxRetryError] + "..."
 		}
 		message := fmt.Sprintf("%s%s%s: %s", s.Failure, failingFor, overview.Span(time.Since(s.Since)), strings.ToValidUTF8(text, "\uFFFD"))
+		if pg, is := errors.AsType[*pgconn.PgError](s.Err); is && strings.HasPrefix(pg.Code, "28") { // whichever task needed the session
+			s.Hint = localpg.LoginHint
+		}
 		all = append(all, warn(overview.CodeRetrying, message, s.Hint))
 	}
 	return all
