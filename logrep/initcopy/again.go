@@ -45,14 +45,14 @@ func (p Piece) among(some []int32) string {
 	return p.bucket() + " = ANY ('{" + strings.Join(list, ",") + "}')"
 }
 
-// digestSQL gives for each bucket how many rows it has, and sums of two hashes of them, which do not depend on any order.
-func (p Piece) digestSQL() string {
-	return fmt.Sprintf("COPY (SELECT %s, count(*), sum(%s), sum(%s) FROM ONLY %s GROUP BY 1) TO STDOUT", p.bucket(), p.rowHash(0), p.rowHash(1), p.Table)
+// digestQuery gives for each bucket how many rows it has, and sums of two hashes of them, which do not depend on any order.
+func (p Piece) digestQuery() tableQuery {
+	return tableQuery{table: p.Table, columns: fmt.Sprintf("%s, count(*), sum(%s), sum(%s)", p.bucket(), p.rowHash(0), p.rowHash(1)), rest: " GROUP BY 1"}
 }
 
 // Digest writes what Target.Renew compares a table's rows by.
 func (s *Source) Digest(ctx context.Context, p Piece, w io.Writer) error {
-	return s.copyOut(ctx, p.digestSQL(), w)
+	return s.copyOut(ctx, p.digestQuery(), w)
 }
 
 // digest is what is in each bucket.
@@ -177,8 +177,11 @@ func (t *Target) Renew(ctx context.Context, first int, pieces []Piece, theirs io
 			return err
 		}
 		var text bytes.Buffer
-		if _, err := conn.PgConn().CopyTo(ctx, &text, p.digestSQL()); err != nil {
+		if _, err := conn.PgConn().CopyTo(ctx, &text, p.digestQuery().direct()); err != nil {
 			return fmt.Errorf("read %s: %w", p.Table, err)
+		}
+		if err := run(ctx, conn, resetSQL); err != nil {
+			return err
 		}
 		have, err := readDigest(&text)
 		if err != nil {
@@ -191,7 +194,7 @@ func (t *Target) Renew(ctx context.Context, first int, pieces []Piece, theirs io
 		}
 		kept = true
 		if len(p.Only) > 0 {
-			if err := run(ctx, conn, "DELETE FROM ONLY "+p.Table+" WHERE "+p.among(p.Only)); err != nil {
+			if err := run(ctx, conn, "DELETE FROM ONLY "+p.Table+" WHERE "+p.among(p.Only), resetSQL); err != nil {
 				return err
 			}
 			if err := fetch(p, func(r io.Reader) error { return copyIn(ctx, conn, p, r) }); err != nil {

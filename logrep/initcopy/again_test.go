@@ -17,7 +17,7 @@ func TestOnlyBucketsThatDifferComeAgain(t *testing.T) {
 	require.Equal(t, []int32{2, 7, 9}, have.differ(want))
 	require.Empty(t, have.differ(have))
 	p := Piece{Table: "t", Columns: "a, b", Only: []int32{2, 7}}
-	require.Equal(t, `COPY (SELECT a, b FROM ONLY t WHERE (hashtextextended(ROW(a, b)::text COLLATE "C", 0) & 65535)::int = ANY ('{2,7}')) TO STDOUT`+rawBytes, p.copySQL())
+	require.Equal(t, `COPY (SELECT a, b FROM ONLY t WHERE (hashtextextended(ROW(a, b)::text COLLATE "C", 0) & 65535)::int = ANY ('{2,7}')) TO STDOUT`+rawBytes, p.query().direct())
 }
 
 // TestImprintIsOfWhatMustBeEqual: each node has numbers of its own in its sequences, and salts in its passwords.

@@ -74,9 +74,9 @@ func TestScriptIsSplitByObjects(t *testing.T) {
 }
 
 func TestPiecesMeetAndDoNotOverlap(t *testing.T) {
-	require.Equal(t, `COPY (SELECT a FROM ONLY t) TO STDOUT`+rawBytes, Piece{Table: "t", Columns: "a"}.copySQL())
-	require.Equal(t, `COPY (SELECT a FROM ONLY t WHERE ctid >= '(0,0)' AND ctid < '(16384,0)') TO STDOUT`+rawBytes, Piece{Table: "t", Columns: "a", To: 16384}.copySQL())
-	require.Equal(t, `COPY (SELECT a FROM ONLY t WHERE ctid >= '(16384,0)') TO STDOUT`+rawBytes, Piece{Table: "t", Columns: "a", From: 16384}.copySQL())
+	require.Equal(t, `COPY t (a) TO STDOUT`+rawBytes, Piece{Table: "t", Columns: "a"}.query().direct())
+	require.Equal(t, `COPY (SELECT a FROM ONLY t WHERE ctid >= '(0,0)' AND ctid < '(16384,0)') TO STDOUT`+rawBytes, Piece{Table: "t", Columns: "a", To: 16384}.query().direct())
+	require.Equal(t, `COPY (SELECT a FROM ONLY t WHERE ctid >= '(16384,0)') TO STDOUT`+rawBytes, Piece{Table: "t", Columns: "a", From: 16384}.query().direct())
 }
 
 func TestNoPasswordOnTheCommandLine(t *testing.T) {

@@ -32,7 +32,7 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 // Advance moves the named sequences of the filled database past their former positions, and past the values of the integer columns
 // that use them in a default without owning them. Complete has done that for the owners. Cycling sequences stay as they are.
 func (t *Target) Advance(ctx context.Context, sequences []string, former Positions) error {
-	return t.inside(ctx, func(conn *pgx.Conn) error {
+	return t.contain(ctx, func(conn *pgx.Conn) error {
 		for _, name := range sequences {
 			values, err := names(ctx, conn, fmt.Sprintf(extremesSQL, mtm.QuoteLiteral(name)))
 			if err != nil {
@@ -42,7 +42,7 @@ func (t *Target) Advance(ctx context.Context, sequences []string, former Positio
 				values = append(values, fmt.Sprintf("SELECT (%d)::bigint", last))
 			}
 			for _, value := range values {
-				if err := run(ctx, conn, fmt.Sprintf(advanceSQL, mtm.QuoteLiteral(name), name, value)); err != nil {
+				if err := run(ctx, conn, fmt.Sprintf(advanceSQL, mtm.QuoteLiteral(name), name, value), resetSQL); err != nil {
 					return fmt.Errorf("sequence %s: %w", name, err)
 				}
 			}

@@ -203,36 +203,54 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 
 // Rows writes the rows of a piece, as COPY writes them.
 func (s *Source) Rows(ctx context.Context, p Piece, w io.Writer) error {
-	return s.copyOut(ctx, p.copySQL(), w)
+	return s.copyOut(ctx, p.query(), w)
 }
 
 // copyOut writes what a COPY gives of the snapshot.
-func (s *Source) copyOut(ctx context.Context, text string, w io.Writer) error {
+func (s *Source) copyOut(ctx context.Context, q tableQuery, w io.Writer) error {
 	conn, err := connect(ctx, s.dsn, "")
 	if err != nil {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is lost
-	sql := "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT " + mtm.QuoteLiteral(s.snapshot)
-	copyTo := func() error {
-		if err := run(ctx, conn, sql); err != nil {
+	var installed bool
+	if err := conn.QueryRow(ctx, "SELECT to_regproc('mtm.read_as') IS NOT NULL").Scan(&installed); err != nil {
+		return err
+	}
+	copyTo := func(lend bool) error {
+		// The transaction is never committed, but mtm.read_as may have to write.
+		if err := run(ctx, conn, "BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT "+mtm.QuoteLiteral(s.snapshot)); err != nil {
 			return err
+		}
+		if installed && !lend && !q.whole {
+			if err := conn.QueryRow(ctx, "SELECT mtm.controlling_role("+mtm.QuoteLiteral(q.table)+") <> 0").Scan(&lend); err != nil {
+				return err
+			}
+		}
+		text := q.direct()
+		if lend {
+			text = q.lent()
 		}
 		_, err := conn.PgConn().CopyTo(ctx, w, text)
 		return err
 	}
-	if err = copyTo(); logrep.NeedsPath(err) { // before the first row
-		if err = run(ctx, conn, "ROLLBACK", usualPath); err == nil {
-			err = copyTo()
-		}
+	if err = copyTo(false); !logrep.NeedsPath(err) { // before the first row
+		return err
 	}
-	return err
+	again := []string{"ROLLBACK"}
+	if !installed {
+		again = append(again, usualPath)
+	}
+	if err := run(ctx, conn, again...); err != nil {
+		return err
+	}
+	return copyTo(installed)
 }
 
 // rawBytes keeps PostgreSQL from converting or judging text: both databases have the same encoding.
 const rawBytes = " WITH (ENCODING 'SQL_ASCII')"
 
-func (p Piece) copySQL() string {
+func (p Piece) query() tableQuery {
 	where := ""
 	if p.From > 0 || p.To > 0 {
 		where = fmt.Sprintf(" WHERE ctid >= '(%d,0)'", p.From)
@@ -243,7 +261,7 @@ func (p Piece) copySQL() string {
 	if p.Only != nil {
 		where = " WHERE " + p.among(p.Only)
 	}
-	return "COPY (SELECT " + p.Columns + " FROM ONLY " + p.Table + where + ") TO STDOUT" + rawBytes
+	return tableQuery{table: p.Table, columns: p.Columns, rest: where, whole: where == "" && p.Columns != "" && !p.View}
 }
 
 // Close ends the copy.

@@ -83,24 +83,24 @@ var entry = regexp.MustCompile(`(?m)^--\n-- Name: (.*); Type: ([A-Z ]+); Schema:
 
 // Schema runs one section of the schema. Objects of mtm are left out.
 func (t *Target) Schema(ctx context.Context, script string) error {
-	conn, err := connect(ctx, t.dsn, filling)
-	if err != nil {
-		return err
-	}
-	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is lost
-	for _, e := range split(script) {
-		if ours(e.kind, e.name) {
-			continue
+	return t.contain(ctx, func(conn *pgx.Conn) error {
+		for _, e := range split(script) {
+			if ours(e.kind, e.name) {
+				continue
+			}
+			err := run(ctx, conn, e.unvalidated())
+			if logrep.NeedsPath(err) {
+				err = run(ctx, conn, usualPath, e.unvalidated())
+			}
+			if err == nil {
+				err = run(ctx, conn, resetSQL, containNewSQL)
+			}
+			if err != nil {
+				return fmt.Errorf("%s %s: %w", strings.ToLower(e.kind), e.name, err)
+			}
 		}
-		err := run(ctx, conn, e.sql)
-		if logrep.NeedsPath(err) {
-			err = run(ctx, conn, usualPath, e.sql, emptyPath)
-		}
-		if err != nil {
-			return fmt.Errorf("%s %s: %w", strings.ToLower(e.kind), e.name, err)
-		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // object is one entry of pg_dump's script.
@@ -143,7 +143,7 @@ const copying = "mtm_copying"
 // Mark begins to remember which pieces are there, and the schema's sections.
 func (t *Target) Mark(ctx context.Context, d Description, pre, post string) error {
 	return t.inside(ctx, func(conn *pgx.Conn) error {
-		return run(ctx, conn, "CREATE SCHEMA "+copying+` CREATE TABLE done (piece int PRIMARY KEY, relation text, parts int)
+		return run(ctx, conn, containSQL, "CREATE SCHEMA "+copying+` CREATE TABLE done (piece int PRIMARY KEY, relation text, parts int)
 			CREATE TABLE kept (relation text PRIMARY KEY) CREATE TABLE rest (script text, imprint text)`,
 			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")", waiveChecksSQL)
 	})
@@ -164,7 +164,7 @@ func (t *Target) Unmark(ctx context.Context) (rest string, err error) {
 		if err := conn.QueryRow(ctx, "SELECT script FROM "+copying+".rest").Scan(&rest); err != nil {
 			return err
 		}
-		return run(ctx, conn, restoreChecksSQL, "DROP SCHEMA "+copying+" CASCADE")
+		return run(ctx, conn, restoreChecksSQL, "DROP SCHEMA "+copying+" CASCADE", releaseSQL)
 	})
 }
 
@@ -213,7 +213,7 @@ func copyIn(ctx context.Context, conn *pgx.Conn, p Piece, r io.Reader) error {
 	if _, err := conn.PgConn().CopyFrom(ctx, r, "COPY "+p.Table+columns+" FROM STDIN"+rawBytes); err != nil {
 		return fmt.Errorf("copy %s: %w", p.Table, err)
 	}
-	return nil
+	return run(ctx, conn, resetSQL)
 }
 
 // Views makes materialized views tables, which can be filled, or views again: their rows are those of the source, however old they
@@ -263,7 +263,7 @@ func (t *Target) LateViews(ctx context.Context, d *Description) (late []Piece, e
 
 // FillLate is Rows for a piece of LateViews.
 func (t *Target) FillLate(ctx context.Context, p Piece, r io.Reader) error {
-	return t.inside(ctx, func(conn *pgx.Conn) error {
+	return t.contain(ctx, func(conn *pgx.Conn) error {
 		if err := run(ctx, conn, "BEGIN; "+p.viewSQL(true)); err != nil {
 			return err
 		}
@@ -287,8 +287,11 @@ func (t *Target) inside(ctx context.Context, f func(*pgx.Conn) error) error {
 // Complete does what is left when the rows are there: sequences, settings, rights, and statistics for the planner. past: sequences that
 // tables count by go past what is in the tables, since this node's numbers may have been another's before.
 func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
-	return t.inside(ctx, func(conn *pgx.Conn) error {
-		sql := sequencesSQL(d, past)
+	return t.contain(ctx, func(conn *pgx.Conn) error {
+		var sql []string
+		for _, step := range sequencesSQL(d, past) {
+			sql = append(sql, step, resetSQL)
+		}
 		for _, s := range d.Settings {
 			switch {
 			case s.Database && s.Role == "":

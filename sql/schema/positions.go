@@ -83,9 +83,10 @@ const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
 			JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
 			WHERE pg_get_expr(f.adbin, f.adrelid) ~ '^[(]*nextval[(]''([^'']|'''')*''::regclass[)]([)]::[a-z]+)?$'
 		UNION SELECT f.seq, i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
-	SELECT f.seq::regclass::text, format('SELECT %s(%2$I)::bigint FROM ONLY %3$s WHERE %2$I BETWEEN %4$s AND %5$s',
-		CASE WHEN s.seqincrement > 0 THEN 'max' ELSE 'min' END, f.col, f.rel::regclass,
-		s.seqmin + (s.seqincrement < 0)::int, s.seqmax - (s.seqincrement > 0)::int)
+	SELECT f.seq::regclass::text, format(CASE WHEN to_regproc('mtm.read_as') IS NULL THEN 'WITH t AS NOT MATERIALIZED (TABLE ONLY %1$s) SELECT (%2$s)::bigint'
+			ELSE 'SELECT v::bigint FROM mtm.read_as(%1$L, %2$L) v' END, f.rel::regclass,
+		format('SELECT %s(%2$I)::bigint::text FROM t WHERE %2$I BETWEEN %3$s AND %4$s', CASE WHEN s.seqincrement > 0 THEN 'max' ELSE 'min' END, f.col,
+			s.seqmin + (s.seqincrement < 0)::int, s.seqmax - (s.seqincrement > 0)::int))
 	FROM family f JOIN pg_sequence s ON s.seqrelid = f.seq AND NOT s.seqcycle
 		JOIN pg_class c ON c.oid = f.rel AND c.relkind = 'r' AND c.relpersistence <> 't' AND c.relnamespace::regnamespace::text <> 'mtm'
 		JOIN pg_attribute a ON a.attrelid = f.rel AND a.attname = f.col

@@ -15,16 +15,16 @@ DECLARE
     first boolean := true;
 BEGIN
     SELECT json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'view', c.relkind = 'm', 'columns', coalesce(a.columns, '[]'))::text,
-        format('SELECT to_json(ARRAY[%s]::text[])::text FROM ONLY %I.%I', a.list, n.nspname, c.relname) INTO head, query
+        format('SELECT to_json(ARRAY[%s]::text[])::text FROM t', a.list) INTO head, query
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace, LATERAL (
         SELECT json_agg(json_build_object('name', a.attname, 'type', a.atttypid::bigint) ORDER BY a.attnum) AS columns,
-            string_agg(format('CASE WHEN %1$I IS DISTINCT FROM NULL THEN concat(%1$I) END', a.attname), ',' ORDER BY a.attnum) AS list
+            string_agg(format('CASE WHEN %1$I IS DISTINCT FROM NULL THEN concat(%1$I) COLLATE "C" END', a.attname), ',' ORDER BY a.attnum) AS list
         FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '') a
     WHERE c.oid = rel;
     IF query IS NULL THEN
         RETURN;
     END IF;
-    FOR one IN EXECUTE query LOOP
+    FOR one IN SELECT * FROM mtm.read_as(rel, query) LOOP
         IF bytes > 262144 THEN
             PERFORM mtm.say('mtm.rows', format('{"head":%s,"first":%s,"rows":[%s]}', head, to_json(first), array_to_string(rows, ',')));
             rows := '{}'; bytes := 0; first := false;
@@ -60,12 +60,12 @@ BEGIN
         WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND NOT mtm.varies(d.adbin::text))
         AND c.oid = ANY (family);
     -- A default that gave NULL here left no such value, and may leave one elsewhere.
-    FOR col IN SELECT n.nspname, c.relname, a.attname FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+    FOR col IN SELECT c.oid, n.nspname, c.relname, a.attname FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
             JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
         WHERE d.adrelid = ANY (family) AND c.relkind = 'r' AND c.relpersistence = 'p' AND NOT a.atthasmissing AND NOT a.attnotnull AND a.attgenerated = ''
             AND mtm.written_since(d.xmin, d.cmin, nullif(current_setting('mtm.ddl_since', true), '')::bigint) AND mtm.varies(d.adbin::text)
     LOOP
-        EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %I.%I WHERE %I IS DISTINCT FROM NULL)', col.nspname, col.relname, col.attname) INTO filled;
+        filled := EXISTS (SELECT FROM mtm.read_as(col.oid, format('SELECT ''''::text FROM t WHERE %I IS DISTINCT FROM NULL LIMIT 1', col.attname)));
         IF NOT filled THEN
             PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'value', '')::text);
         END IF;

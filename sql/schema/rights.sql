@@ -161,34 +161,39 @@ BEGIN
     END IF;
 END $$;
 
--- The next rows of the cursor of mtm.read_as, up to about a megabyte. It has its caller's rights.
-CREATE OR REPLACE FUNCTION mtm.next_rows() RETURNS text[] LANGUAGE plpgsql SET search_path = '' AS $$
+-- The next rows of the cursor of mtm.read_as, up to about a megabyte, read under path. It has its caller's rights.
+CREATE OR REPLACE FUNCTION mtm.next_rows(path text) RETURNS text[] LANGUAGE plpgsql SET search_path = '' AS $$
 DECLARE
-    source refcursor := 'mtm.read_as';
+    source pg_catalog.refcursor := 'mtm.read_as';
     one pg_catalog.text;
     rows pg_catalog.text[] := '{}';
     bytes pg_catalog.int8 := 0;
 BEGIN
-    WHILE bytes < 1000000 LOOP
+    PERFORM set_config('search_path', path, true);
+    WHILE bytes OPERATOR(pg_catalog.<) 1000000 LOOP
         FETCH source INTO one;
         EXIT WHEN NOT FOUND;
-        rows := array_append(rows, one);
-        bytes := bytes + coalesce(octet_length(one), 0) + 16;
+        rows := pg_catalog.array_append(rows, one);
+        bytes := bytes OPERATOR(pg_catalog.+) coalesce(pg_catalog.octet_length(one), 0) OPERATOR(pg_catalog.+) 16;
     END LOOP;
     RETURN rows;
 END $$;
 GRANT EXECUTE ON FUNCTION mtm.next_rows TO public;
 
 -- The rows of a query, run with the rights of the role that controls rel. It calls that relation t, with ctid and xmin if it has them, and gives one
--- column of text. It must name everything else with its schema: if a function of the table needs it, it is planned under the usual search_path.
+-- column of text. Its names are looked up in pg_catalog. If a function that it reaches needs a search_path, it is planned under the usual one, and
+-- read under an empty one, on which the text of some values depends. With path, that is the one for both.
 --
 -- It is for any session of a superuser, and for SECURITY DEFINER functions. All happens in a subtransaction that is rolled back, which
 -- undoes what the role's code did to the session. That may make a runner and a view, so the transaction must be allowed to write.
-CREATE OR REPLACE FUNCTION mtm.read_as(rel regclass, query text) RETURNS SETOF text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.read_as(rel regclass, query text, path text DEFAULT NULL) RETURNS SETOF text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     prepared CONSTANT text[] := ARRAY(SELECT name || ' ' || statement FROM pg_prepared_statement() WHERE from_sql);
     columns CONSTANT text := CASE WHEN (SELECT relkind FROM pg_class WHERE oid = rel) = 'v' THEN '*' ELSE 'ctid, xmin, *' END;
     server_path text;
+    own_path text;
+    next_rows text;
     role oid;
     runner name;
     source text;
@@ -199,25 +204,26 @@ DECLARE
 BEGIN
     LOOP
         BEGIN
-            role := mtm.controlling_role(rel, mtm.usual_path(0, server_path));
-            source := format('SELECT %s FROM ONLY %s', columns, rel);
+            role := mtm.controlling_role(rel, coalesce(own_path, mtm.usual_path(0, server_path)));
+            source := format('WITH t AS NOT MATERIALIZED (SELECT %s FROM ONLY %s) %s', columns, rel, query);
             runner := mtm.runner_name(role);
             IF role <> 0 AND NOT mtm.is_runner(runner, role) THEN
                 runner := (mtm.lend_runner(role)).runner;
             END IF;
-            IF role <> 0 AND strpos(mtm.granted(role, rel), 'r') = 0 THEN
+            IF server_path IS NOT NULL OR role <> 0 AND strpos(mtm.granted(role, rel), 'r') = 0 THEN -- a view also settles the query's names
                 source := 'SELECT * FROM ' || mtm.lend_view(source, role);
             END IF;
-            statements := CASE WHEN server_path IS NOT NULL THEN ARRAY[mtm.enter_path(role, server_path)] END
-                || format('DECLARE "mtm.read_as" NO SCROLL CURSOR FOR WITH t AS NOT MATERIALIZED (%s) %s', source, query);
+            statements := CASE WHEN own_path IS NOT NULL THEN ARRAY[format('SELECT set_config(''search_path'', %L, true)', own_path)]
+                WHEN server_path IS NOT NULL THEN ARRAY[mtm.enter_path(role, server_path)] END || ('DECLARE "mtm.read_as" NO SCROLL CURSOR FOR ' || source);
+            next_rows := format('SELECT mtm.next_rows(%L) AS rows', coalesce(own_path, ''));
             PERFORM set_config('transaction_read_only', 'on', true), set_config('cursor_tuple_fraction', '1', true);
             LOOP
                 IF role = 0 THEN
                     EXECUTE array_to_string(statements, ';');
                     SET LOCAL search_path = pg_catalog, pg_temp;
-                    SELECT mtm.next_rows() AS rows INTO batch;
+                    EXECUTE next_rows INTO batch;
                 ELSIF mtm.is_runner(runner, role) THEN
-                    EXECUTE format('CALL mtm.%I($1, $2, NULL)', runner) INTO answer USING statements, 'SELECT mtm.next_rows() AS rows';
+                    EXECUTE format('CALL mtm.%I($1, $2, NULL)', runner) INTO answer USING statements, next_rows;
                     SET LOCAL search_path = pg_catalog, pg_temp;
                     batch := answer.result;
                 ELSE
@@ -242,6 +248,7 @@ BEGIN
             END IF;
         END;
         server_path := mtm.server_path();
+        own_path := path;
     END LOOP;
 END $$;
 
@@ -250,9 +257,16 @@ CREATE OR REPLACE FUNCTION mtm.lend_view(query text, role oid) RETURNS text LANG
 DECLARE
     view CONSTANT pg_catalog.text := pg_catalog.format('mtm.%I', pg_catalog.concat('read ', pg_catalog.gen_random_uuid()));
 BEGIN
-    PERFORM pg_catalog.set_config('mtm.gateway', '', true), pg_catalog.set_config('session_replication_role', 'replica', true);
+    PERFORM set_config('session_replication_role', 'replica', true);
+    IF current_setting('event_triggers', true) IS NOT NULL THEN -- from PostgreSQL 17 on
+        PERFORM set_config('event_triggers', 'off', true);
+    ELSIF current_setting('mtm.gateway', true) = 'on' THEN -- ours would take it for a client's DDL
+        UPDATE pg_event_trigger SET evtenabled = 'D' WHERE evtname ~ '^[!~]mtm_' AND evtenabled = 'A';
+    END IF;
     EXECUTE pg_catalog.format('CREATE VIEW %s AS %s', view, query);
-    EXECUTE pg_catalog.format('GRANT SELECT ON %s TO %I', view, pg_catalog.pg_get_userbyid(role));
+    IF role <> 0 THEN
+        EXECUTE pg_catalog.format('GRANT SELECT ON %s TO %I', view, pg_catalog.pg_get_userbyid(role));
+    END IF;
     RETURN view;
 END $$;
 

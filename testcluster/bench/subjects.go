@@ -38,6 +38,7 @@ var subjects = []subject{
 	{name: "bulk", measure: (*lab).bulk},
 	{name: "roundtrips", measure: (*lab).roundTrips, ownClusters: true},
 	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true},
+	{name: "owner", measure: (*lab).owner, programs: ownerPrograms, ownClusters: true},
 	{name: "growth", measure: (*lab).growth, ownClusters: true},
 }
 

@@ -19,8 +19,8 @@ import (
 func TestSubjectsAreChosenInTheirOwnOrder(t *testing.T) {
 	for text, want := range map[string]string{
 		"bulk,sysbench,bulk": "sysbench bulk",
-		"required":           "sysbench reads function ddl bulk roundtrips tpcb",
-		"growth,required":    "sysbench reads function ddl bulk roundtrips tpcb growth",
+		"required":           "sysbench reads function ddl bulk roundtrips tpcb owner",
+		"growth,required":    "sysbench reads function ddl bulk roundtrips tpcb owner growth",
 	} {
 		chosen, err := chooseSubjects(text)
 		require.NoError(t, err)
@@ -143,7 +143,7 @@ func TestEverySubjectRuns(t *testing.T) {
 	require.NoError(t, err)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
 	// Lines in the table of goals.
-	for name, goals := range map[string]int{"sysbench": 2, "reads": 1, "function": 1, "ddl": 2, "bulk": 8, "roundtrips": 2, "tpcb": 1, "growth": 4} {
+	for name, goals := range map[string]int{"sysbench": 2, "reads": 1, "function": 1, "ddl": 2, "bulk": 8, "roundtrips": 2, "tpcb": 1, "owner": 1, "growth": 4} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "report.md")
 			require.NoError(t, run(t.Context(), append(strings.Fields("-rounds 1 -seconds 1 -clients 4 -rows 5000 -scale 1 -subjects "+name), "-o", path)))

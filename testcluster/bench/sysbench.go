@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -125,6 +126,11 @@ func (l *lab) sysbenchOnMtm(ctx context.Context) (sysbenchSystem, error) {
 	if err != nil {
 		return sysbenchSystem{}, err
 	}
+	return sysbenchOn(ours, "")
+}
+
+// sysbenchOn is a cluster of mtm whose clients log in as user; empty: as the superuser.
+func sysbenchOn(ours *system, user string) (sysbenchSystem, error) {
 	s := sysbenchSystem{processes: ours.processes, title: ours.title, settle: ours.settle}
 	for _, text := range ours.urls {
 		u, err := url.Parse(text)
@@ -132,7 +138,7 @@ func (l *lab) sysbenchOnMtm(ctx context.Context) (sysbenchSystem, error) {
 			return sysbenchSystem{}, err
 		}
 		s.nodes = append(s.nodes, []string{"--db-driver=pgsql", "--pgsql-host=" + u.Hostname(), "--pgsql-port=" + u.Port(),
-			"--pgsql-user=" + u.User.Username(), "--pgsql-db=" + strings.TrimPrefix(u.Path, "/")})
+			"--pgsql-user=" + cmp.Or(user, u.User.Username()), "--pgsql-db=" + strings.TrimPrefix(u.Path, "/")})
 	}
 	return s, nil
 }

@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 	"math/bits"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm"
 )
 
 const (
@@ -61,8 +64,8 @@ func (t table) bucket() string {
 
 // digests gives what node i has in each bucket.
 func (v *verifier) digests(ctx context.Context, i int, t table) (map[int32]digest, error) {
-	rows, err := v.conns[i].Query(ctx, fmt.Sprintf(`SELECT %s, count(*), sum(%s)::text FROM ONLY %s t GROUP BY 1`,
-		t.bucket(), hashOf(t.rowText()), t.Name))
+	rows, err := v.query(ctx, i, t, []string{"int4", "int8", "text"}, fmt.Sprintf(`SELECT %s, count(*), sum(%s)::text FROM t GROUP BY 1`,
+		t.bucket(), hashOf(t.rowText())))
 	if err != nil {
 		return nil, err
 	}
@@ -83,16 +86,30 @@ type stream struct {
 	now  reading
 }
 
-func openStream(ctx context.Context, conn *pgx.Conn, t table, buckets []int32) (*stream, error) {
+// streamTypes are those of the columns of a stream.
+func (t table) streamTypes() []string {
+	return append([]string{"int8"}, slices.Repeat([]string{"text"}, 2+len(t.Key))...)
+}
+
+// numbers is an array constant.
+func numbers[T int32 | int64](list []T) string {
+	texts := make([]string, len(list))
+	for i, n := range list {
+		texts[i] = strconv.FormatInt(int64(n), 10)
+	}
+	return "'{" + strings.Join(texts, ",") + "}'"
+}
+
+func (v *verifier) openStream(ctx context.Context, i int, t table, buckets []int32) (*stream, error) {
 	var sql string
 	if len(t.Key) == 0 {
-		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM ONLY %s t WHERE %s = ANY ($1) GROUP BY 1 ORDER BY 1`,
-			t.keyHash(), t.rowText(), shownText, t.Name, t.bucket())
+		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %s = ANY (%s) GROUP BY 1 ORDER BY 1`,
+			t.keyHash(), t.rowText(), shownText, t.bucket(), numbers(buckets))
 	} else {
-		sql = fmt.Sprintf(`SELECT %s, %s::text, left(%s, %d), %s FROM ONLY %s t WHERE %s = ANY ($1) ORDER BY 1`,
-			t.keyHash(), hashOf(t.rowText()), t.rowText(), shownText, t.keyList(), t.Name, t.bucket())
+		sql = fmt.Sprintf(`SELECT %s, %s::text, left(%s, %d), %s FROM t WHERE %s = ANY (%s) ORDER BY 1`,
+			t.keyHash(), hashOf(t.rowText()), t.rowText(), shownText, t.keyList(), t.bucket(), numbers(buckets))
 	}
-	rows, err := conn.Query(ctx, sql, buckets)
+	rows, err := v.query(ctx, i, t, t.streamTypes(), sql)
 	if err != nil {
 		return nil, err
 	}
@@ -151,19 +168,17 @@ func nextGroups(streams []*stream) (groups []map[string]reading, end bool, err e
 // readRows gives what node i has under the given keys now.
 func (v *verifier) readRows(ctx context.Context, i int, t table, keys []string) (map[string]reading, error) {
 	var sql string
-	var args []any
 	if len(t.Key) == 0 {
 		hashes := make([]int64, len(keys))
 		for k, key := range keys {
 			hashes[k], _ = strconv.ParseInt(key, 10, 64)
 		}
-		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM ONLY %s t WHERE %[1]s = ANY ($1) GROUP BY 1`,
-			t.keyHash(), t.rowText(), shownText, t.Name)
-		args = []any{hashes}
+		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %[1]s = ANY (%[4]s) GROUP BY 1`,
+			t.keyHash(), t.rowText(), shownText, numbers(hashes))
 	} else {
-		sql, args = t.lookUp(keys)
+		sql = t.lookUp(keys)
 	}
-	rows, err := v.conns[i].Query(ctx, sql, args...)
+	rows, err := v.query(ctx, i, t, t.streamTypes(), sql)
 	if err != nil {
 		return nil, err
 	}
@@ -179,17 +194,16 @@ func (v *verifier) readRows(ctx context.Context, i int, t table, keys []string) 
 }
 
 // lookUp is the query for rows by the text of their keys.
-func (t table) lookUp(keys []string) (sql string, args []any) {
+func (t table) lookUp(keys []string) string {
 	columns := make([][]string, len(t.Key))
 	for _, key := range keys {
 		for c, part := range strings.Split(key, keySeparator) {
-			columns[c] = append(columns[c], part)
+			columns[c] = append(columns[c], mtm.QuoteLiteral(part))
 		}
 	}
 	var arrays, names, equal []string
 	for c := range t.Key {
-		args = append(args, columns[c])
-		arrays = append(arrays, fmt.Sprintf("$%d::text[]", c+1))
+		arrays = append(arrays, "ARRAY["+strings.Join(columns[c], ", ")+"]::text[]")
 		names = append(names, fmt.Sprintf("w%d", c))
 		if len(t.KeyTypes) > 0 {
 			equal = append(equal, fmt.Sprintf("t.%s = w.w%d::%s", t.Key[c], c, t.KeyTypes[c]))
@@ -197,8 +211,7 @@ func (t table) lookUp(keys []string) (sql string, args []any) {
 			equal = append(equal, fmt.Sprintf(`t.%s::text COLLATE "C" = w.w%d COLLATE "C"`, t.Key[c], c))
 		}
 	}
-	sql = fmt.Sprintf(`SELECT 0::int8, %s::text, left(%s, %d), %s FROM ONLY %s t JOIN unnest(%s) AS w (%s) ON %s`,
-		hashOf(t.rowText()), t.rowText(), shownText, t.keyList(), t.Name,
+	return fmt.Sprintf(`SELECT 0::int8, %s::text, left(%s, %d), %s FROM t JOIN unnest(%s) AS w (%s) ON %s`,
+		hashOf(t.rowText()), t.rowText(), shownText, t.keyList(),
 		strings.Join(arrays, ", "), strings.Join(names, ", "), strings.Join(equal, " AND "))
-	return sql, args
 }

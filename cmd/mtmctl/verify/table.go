@@ -127,9 +127,10 @@ func (v *verifier) tables(ctx context.Context) error {
 			if done[t.Name] {
 				continue
 			}
-			err := v.table(ctx, t)
+			compare := func() error { return v.withRights(ctx, func() error { return v.table(ctx, t) }) }
+			err := compare()
 			if needsPath(err) {
-				err = v.usualPath(ctx, func() error { return v.table(ctx, t) })
+				err = v.usualPath(ctx, compare)
 			}
 			if err != nil && changedUnderway(err) {
 				again = fmt.Errorf("table %s: %w", t.Name, err)
@@ -156,10 +157,15 @@ func needsPath(err error) bool {
 	return errors.As(err, &pg) && pg.Where != "" && slices.Contains([]string{"42883", "42P01", "42704", "3F000"}, pg.Code)
 }
 
-// usualPath runs f with the search_path with which sessions begin.
+// usualPath runs f with the search_path with which sessions begin, on the nodes where mtm.read_as does not see to that.
 func (v *verifier) usualPath(ctx context.Context, f func() error) error {
 	set := func(sql string) error {
-		return v.each(func(i int) error { _, err := v.conns[i].Exec(ctx, sql); return err })
+		return v.each(func(i int) (err error) {
+			if !v.lends[i] {
+				_, err = v.conns[i].Exec(ctx, sql)
+			}
+			return err
+		})
 	}
 	if err := set("RESET search_path"); err != nil {
 		return err
@@ -254,7 +260,7 @@ func (v *verifier) differingRows(ctx context.Context, t table, buckets []int32) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	streams := make([]*stream, len(v.conns))
-	err = v.each(func(i int) (err error) { streams[i], err = openStream(ctx, v.conns[i], t, buckets); return err })
+	err = v.each(func(i int) (err error) { streams[i], err = v.openStream(ctx, i, t, buckets); return err })
 	defer func() {
 		for _, s := range streams {
 			if s != nil {

@@ -94,6 +94,7 @@ const (
 type verifier struct {
 	Options
 	conns  []*pgx.Conn // one per source
+	lends  []bool      // per source: see lendsRights
 	result *Result
 }
 
@@ -111,7 +112,7 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	if o.Progress == nil {
 		o.Progress = func(string, ...any) {}
 	}
-	v := &verifier{Options: o, conns: make([]*pgx.Conn, len(sources)), result: &Result{}}
+	v := &verifier{Options: o, conns: make([]*pgx.Conn, len(sources)), lends: make([]bool, len(sources)), result: &Result{}}
 	for _, s := range sources {
 		v.result.Nodes = append(v.result.Nodes, s.Name)
 	}
@@ -133,7 +134,7 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 }
 
 // settings make every node print the same value in the same way.
-const settings = `SELECT set_config(name, value, false) FROM (VALUES ('search_path', 'pg_catalog'), ('datestyle', 'ISO'),
+const settings = `SELECT set_config(name, value, false) FROM (VALUES ('datestyle', 'ISO'),
 	('intervalstyle', 'postgres'), ('timezone', 'UTC'), ('extra_float_digits', '1'), ('bytea_output', 'hex'),
 	('lc_monetary', 'C'), ('row_security', 'off'), ('statement_timeout', '0'), ('lock_timeout', '0'),
 	('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'on')) AS s (name, value)
@@ -152,7 +153,7 @@ func (v *verifier) connect(ctx context.Context, sources []Source) error {
 		if v.conns[i], err = pgx.ConnectConfig(ctx, cfg); err != nil {
 			return fmt.Errorf("%w: %w", ErrConnect, err)
 		}
-		_, err = v.conns[i].Exec(ctx, settings)
+		_, err = v.conns[i].Exec(ctx, "SET search_path = pg_catalog; "+settings)
 		return err
 	})
 }

@@ -74,7 +74,7 @@ type checks struct {
 type check struct {
 	mu      sync.Mutex // one call at a time
 	conn    *pgx.Conn
-	query   string
+	query   checkQuery
 	timer   *time.Timer
 	release func() (was bool) // ends the hold of the gate; nil: there is none
 }
@@ -114,7 +114,7 @@ func (c *checks) begin(ctx context.Context, svc *Service, req checkRequest) erro
 	if err != nil {
 		return err
 	}
-	_, err = conn.Exec(ctx, `SELECT set_config('search_path', $1, false), set_config('extra_float_digits', '1', false)`, req.SearchPath)
+	_, err = conn.Exec(ctx, `SELECT set_config('session_replication_role', 'replica', false), set_config('extra_float_digits', '1', false)`)
 	if err == nil {
 		_, err = conn.PgConn().Exec(ctx, "SET SESSION AUTHORIZATION "+pgx.Identifier{req.User}.Sanitize()).ReadAll()
 	}
@@ -127,7 +127,7 @@ func (c *checks) begin(ctx context.Context, svc *Service, req checkRequest) erro
 		localpg.CloseNow(conn)
 		return err
 	}
-	c.open[req.ID] = &check{conn: conn, query: req.Query, timer: time.AfterFunc(checkPatience, func() { c.end(req.ID) })}
+	c.open[req.ID] = &check{conn: conn, query: req.checkQuery, timer: time.AfterFunc(checkPatience, func() { c.end(req.ID) })}
 	return nil
 }
 
@@ -148,9 +148,30 @@ func (c *checks) end(id string) {
 	localpg.CloseNow(one.conn)
 }
 
-// rows are the hashes and texts of the query's rows.
-func (c *check) rows() string {
-	return `(SELECT hashtextextended(t, 0) AS h, t FROM (SELECT ROW(mtm_row.*)::text COLLATE "C" AS t FROM (` + c.query + "\n) mtm_row) x) y"
+// read runs sql, whose %s stands for the query's rows: their texts in column t, and their hashes in h. Each row of the result
+// goes to row as JSON. The query becomes a view for the moment, so that PostgreSQL knows whose tables and functions it uses:
+// mtm.read_as runs it with that role's rights, and read-only.
+func (c *check) read(ctx context.Context, sql string, row func([]byte) error) error {
+	view := fmt.Sprintf(`mtm."check %d"`, c.conn.PgConn().PID())
+	var b pgconn.Batch // the extended protocol takes one statement only
+	for _, step := range []string{
+		"SAVEPOINT reading", "SELECT set_config('search_path', " + mtm.QuoteLiteral(c.query.SearchPath) + ", true)",
+		"CREATE VIEW " + view + ` AS SELECT ROW(mtm_row.*)::pg_catalog.text COLLATE pg_catalog."C" AS t FROM (` + c.query.Query + "\n) mtm_row",
+		"SET LOCAL search_path = pg_catalog, pg_temp",
+	} {
+		b.ExecParams(step, nil, nil, nil, nil)
+	}
+	if _, err := c.conn.PgConn().ExecBatch(ctx, &b).ReadAll(); err != nil {
+		return err
+	}
+	var one []byte
+	rows, _ := c.conn.Query(ctx, "SELECT * FROM mtm.read_as($1::text::regclass, $2, $3)", pgx.QueryExecModeExec, view,
+		"SELECT to_json(r)::text FROM ("+fmt.Sprintf(sql, "(SELECT hashtextextended(t, 0) AS h, t FROM t) t")+") r", c.query.SearchPath)
+	if _, err := pgx.ForEachRow(rows, []any{&one}, func() error { return row(one) }); err != nil {
+		return err
+	}
+	_, err := c.conn.Exec(ctx, "ROLLBACK TO reading")
+	return err
 }
 
 func (c *check) step(ctx context.Context, svc *Service, method string, req checkRequest) (a checkAnswer, err error) {
@@ -158,7 +179,7 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 	case "check_hold":
 		c.release, err = svc.cfg.Core.Quiesce(ctx, checkHold)
 	case "check_snapshot":
-		_, err = c.conn.PgConn().Exec(ctx, "ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT FROM pg_class LIMIT 1").ReadAll()
+		_, err = c.conn.PgConn().Exec(ctx, "ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM pg_class LIMIT 1").ReadAll()
 		if s := svc.cfg.Core.Status(); s != nil {
 			a.Gen, a.Still = s.Generation.Num, len(s.InDoubt) == 0
 		}
@@ -167,13 +188,21 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 		c.release = nil
 	case "check_digest":
 		a.Buckets = map[int]string{}
-		var bucket int
-		var digest string
-		rows, _ := c.conn.Query(ctx, `SELECT (h & 255)::int, count(*) || ' ' || sum(h) FROM `+c.rows()+` GROUP BY 1`)
-		_, err = pgx.ForEachRow(rows, []any{&bucket, &digest}, func() error { a.Buckets[bucket] = digest; return nil })
+		err = c.read(ctx, `SELECT (h & 255)::int AS bucket, count(*) || ' ' || sum(h) AS digest FROM %s GROUP BY 1`, func(text []byte) error {
+			var r struct {
+				Bucket int
+				Digest string
+			}
+			err := json.Unmarshal(text, &r)
+			a.Buckets[r.Bucket] = r.Digest
+			return err
+		})
 	case "check_rows":
-		rows, _ := c.conn.Query(ctx, `SELECT h, count(*), min(left(t, $2)) FROM `+c.rows()+` WHERE h & 255 = $1 GROUP BY 1 ORDER BY 1 LIMIT $3`, req.Bucket, shownRow, checkRows)
-		a.Rows, err = pgx.CollectRows(rows, pgx.RowToStructByPos[checkRow])
+		sql := fmt.Sprintf(`SELECT h AS hash, count(*), min(left(t, %d)) AS text FROM %%s WHERE h & 255 = %d GROUP BY 1 ORDER BY 1 LIMIT %d`, shownRow, req.Bucket, checkRows)
+		err = c.read(ctx, sql, func(text []byte) error {
+			a.Rows = append(a.Rows, checkRow{})
+			return json.Unmarshal(text, &a.Rows[len(a.Rows)-1])
+		})
 	default:
 		err = fmt.Errorf("this mtmd (%s) has no method %q", svc.cfg.Version, method)
 	}

@@ -37,6 +37,7 @@ func (s *Server) Connect(ctx context.Context, app string) (*pgx.Conn, error) {
 	}
 	cfg.RuntimeParams["application_name"] = app
 	cfg.RuntimeParams["default_transaction_read_only"] = "off"
+	cfg.RuntimeParams["search_path"] = "pg_catalog, pg_temp" // an ordinary role may be able to write the usual schemas
 	cfg.ConnectTimeout = 5 * time.Second
 	cfg.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error { // from here on triggers fire
 		_, err := conn.Exec(ctx, "SET session_replication_role = origin").ReadAll()

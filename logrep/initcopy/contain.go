@@ -1,0 +1,77 @@
+package initcopy
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A superuser fills the database, and much of that evaluates what ordinary roles wrote: COPY, the validation of foreign keys and partitions,
+// even a constant in a definition. Nobody else uses the database meanwhile, so its catalog can be changed instead of each statement:
+//
+//   - Every function of an ordinary role is SECURITY DEFINER. It has that role's rights whoever calls it, and cannot change its role.
+//   - An event trigger refuses DDL of such a role, by which it could undo that, or create another function.
+//   - The checks of domains accept everything, since they can call PostgreSQL's own functions that run any query.
+//
+// All other expressions that a copy evaluates must be immutable.
+
+// contained is the schema that notes what was changed.
+const contained = "mtm_contained"
+
+// containSQL begins that state, unless it has begun.
+const containSQL = `DO $do$ BEGIN IF pg_catalog.to_regnamespace('` + contained + `') IS NULL THEN
+	CREATE SCHEMA ` + contained + ` CREATE TABLE functions (id oid PRIMARY KEY) CREATE TABLE checks (id oid PRIMARY KEY, tree text);
+	CREATE FUNCTION ` + contained + `.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal STRICT AS 'textin';
+	CREATE FUNCTION ` + contained + `.refuse() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+		IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) THEN
+			RAISE EXCEPTION 'a function of role % ran % while the database was copied', current_user, tg_tag USING ERRCODE = 'insufficient_privilege';
+		END IF;
+	END $$;
+	CREATE EVENT TRIGGER ` + contained + ` ON ddl_command_start EXECUTE FUNCTION ` + contained + `.refuse();
+	ALTER EVENT TRIGGER ` + contained + ` ENABLE ALWAYS;
+END IF; END $do$;` + containNewSQL
+
+// containNewSQL extends it to the objects that were created since.
+const containNewSQL = `
+WITH changed AS (UPDATE pg_catalog.pg_proc SET prosecdef = true
+	WHERE oid >= 16384 AND NOT prosecdef AND proowner IN (SELECT oid FROM pg_catalog.pg_authid WHERE NOT rolsuper) RETURNING oid)
+INSERT INTO ` + contained + `.functions SELECT oid FROM changed ON CONFLICT DO NOTHING;
+WITH noted AS (INSERT INTO ` + contained + `.checks SELECT oid, conbin::text FROM pg_catalog.pg_constraint WHERE contypid >= 16384 AND contype = 'c'
+	ON CONFLICT DO NOTHING RETURNING id)
+UPDATE pg_catalog.pg_constraint SET conbin = ` + contained + `.node_tree(
+	'{CONST :consttype 16 :consttypmod -1 :constcollid 0 :constlen 1 :constbyval true :constisnull true :location -1 :constvalue <>}')
+FROM noted WHERE oid = id`
+
+// releaseSQL ends it. The schema goes first, because a user's event trigger may fire for that. A copy that an older mtmd began has none.
+const releaseSQL = `DO $$ DECLARE functions oid[]; BEGIN IF to_regnamespace('` + contained + `') IS NOT NULL THEN
+	UPDATE pg_constraint SET conbin = ` + contained + `.node_tree(textout(tree)) FROM ` + contained + `.checks WHERE oid = id;
+	functions := ARRAY(SELECT id FROM ` + contained + `.functions);
+	DROP SCHEMA ` + contained + ` CASCADE;
+	UPDATE pg_proc SET prosecdef = false WHERE oid = ANY (functions);
+END IF; END $$`
+
+// resetSQL undoes the settings that a role's function may have made.
+const resetSQL = "RESET ALL; " + emptyPath
+
+// contain runs f in a session with the database that is filled, where the code of ordinary roles has only their own rights.
+func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
+	err := t.inside(ctx, func(conn *pgx.Conn) error {
+		if err := run(ctx, conn, containSQL); err != nil {
+			return err
+		}
+		return f(conn)
+	})
+	return errors.Join(err, t.inside(ctx, func(conn *pgx.Conn) error { return run(ctx, conn, releaseSQL) }))
+}
+
+// unvalidated is the SQL of e. A table's CHECK that comes behind the rows is taken for valid, as it is at the source: any query can hide in one.
+func (e object) unvalidated() string {
+	sql := strings.TrimSpace(e.sql)
+	if e.kind != "CHECK CONSTRAINT" || !strings.HasPrefix(sql, "ALTER TABLE ") || !strings.HasSuffix(sql, ");") && !strings.HasSuffix(sql, " NO INHERIT;") {
+		return e.sql
+	}
+	return strings.TrimSuffix(sql, ";") + " NOT VALID; UPDATE pg_catalog.pg_constraint SET convalidated = true " +
+		"WHERE contype = 'c' AND NOT convalidated AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid"
+}

@@ -1,0 +1,60 @@
+package initcopy
+
+import (
+	"fmt"
+	"strings"
+
+	"mtm"
+)
+
+// tableQuery is SELECT columns FROM ONLY table, and then rest.
+type tableQuery struct {
+	table, columns, rest string
+	whole                bool // all rows of plain columns of a table: COPY needs no plan for that, and so evaluates nothing
+}
+
+// direct is the COPY that has the session's own rights.
+func (q tableQuery) direct() string {
+	if q.whole {
+		return "COPY " + q.table + " (" + q.columns + ") TO STDOUT" + rawBytes
+	}
+	return "COPY (SELECT " + q.columns + " FROM ONLY " + q.table + q.rest + ") TO STDOUT" + rawBytes
+}
+
+// lent writes the same, with the rights of the role that controls the table. Each row passes as an array of texts.
+func (q tableQuery) lent() string {
+	n := countColumns(q.columns)
+	names, texts, values := make([]string, n), make([]string, n), make([]string, n)
+	for i := range n {
+		names[i], values[i] = fmt.Sprintf("c%d", i), fmt.Sprintf("r[%d]", i+1)
+		texts[i] = fmt.Sprintf(`CASE WHEN c%d IS DISTINCT FROM NULL THEN concat(c%[1]d) COLLATE "C" END`, i)
+	}
+	query := "SELECT ARRAY[" + strings.Join(texts, ", ") + "]::text[]::text FROM (SELECT " + q.columns + " FROM t" + q.rest + ") q"
+	if n > 0 {
+		query += " (" + strings.Join(names, ", ") + ")"
+	}
+	return "COPY (SELECT " + strings.Join(values, ", ") + " FROM (SELECT one::text[] AS r FROM mtm.read_as(" + mtm.QuoteLiteral(q.table) + ", " +
+		mtm.QuoteLiteral(query) + ") one OFFSET 0) s) TO STDOUT" + rawBytes
+}
+
+// countColumns counts the items of a select list that has no string constants.
+func countColumns(list string) int {
+	if list == "" {
+		return 0
+	}
+	n, depth, quoted := 1, 0, false
+	for _, c := range []byte(list) {
+		switch {
+		case c == '"':
+			quoted = !quoted
+		case quoted:
+		case c == '(':
+			depth++
+		case c == ')':
+			depth--
+		case c == ',' && depth == 0:
+			n++
+		}
+	}
+	return n
+}

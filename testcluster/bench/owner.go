@@ -1,0 +1,85 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
+)
+
+// superuserApplies is the commit of release 0.2.0, which applies a table without users' code as a superuser.
+const superuserApplies = "da77b3b"
+
+var ownerTarget = target{direction: atLeast, required: 0.9}
+
+func ownerPrograms(choices) error {
+	_, err := findProgram("sysbench", "sysbench")
+	return err
+}
+
+// owner compares sysbench on an ordinary role's table with the same under an earlier mtmd. Both clusters are new.
+func (l *lab) owner(ctx context.Context) (goals []goal, err error) {
+	earlier := cmp.Or(l.against, superuserApplies)
+	titles, daemons := []string{"mtm"}, []string{l.mtmd}
+	if !l.alone {
+		l.progress("building " + earlier)
+		dir, err := testcluster.BuildRelease(ctx, earlier)
+		if err != nil {
+			return nil, err
+		}
+		titles, daemons = append(titles, earlier), append(daemons, filepath.Join(dir, "mtmd"))
+	}
+	var clusters []*system
+	defer func() {
+		for _, s := range clusters {
+			err = errors.Join(err, s.stop(ctx))
+		}
+	}()
+	var systems []sysbenchSystem
+	for i, mtmd := range daemons {
+		s, err := l.start(ctx, titles[i], devcluster.Options{Nodes: 3, NoProxy: true, Mtmd: mtmd})
+		if err != nil {
+			return nil, err
+		}
+		clusters = append(clusters, s)
+		if _, err := s.ordinaryRole(ctx); err != nil {
+			return nil, err
+		}
+		one, err := sysbenchOn(s, "app")
+		if err != nil {
+			return nil, err
+		}
+		l.progress("filling " + s.title)
+		if err := one.fill(ctx); err != nil {
+			return nil, fmt.Errorf("%s: %w", s.title, err)
+		}
+		systems = append(systems, one)
+	}
+	var cells []sysbenchCell
+	for _, clients := range l.clientCounts(1, 16) {
+		cells = append(cells, sysbenchCell{"oltp_write_only", clients})
+	}
+	turns, err := alternate(l.rounds, len(systems), func(i, _ int) ([]sample, error) { return l.sysbenchCells(ctx, systems[i], cells) })
+	if err != nil {
+		return nil, err
+	}
+	table := section("An ordinary role's table", fmt.Sprintf("sysbench as a role that owns its table, in turns of %d s. "+
+		"Processor time is per commit, over all nodes.", l.turnSeconds(5)), "test | system | tps | "+cpuColumns, 2)
+	for c, cell := range cells {
+		var rates []series
+		for i, s := range systems {
+			samples := column(turns[i], c)
+			rates = append(rates, seriesOf(samples, rateOf))
+			table += fmt.Sprintf("| %s | %s | %s | %s |\n", cell, s.title, rates[i], cpuCells(samples))
+		}
+		if !l.alone {
+			goals = append(goals, ratioGoal(fmt.Sprintf("sysbench %s, as an ordinary role", cell), ownerTarget, "tps", rates[0], earlier, rates[1]))
+		}
+	}
+	l.print(table)
+	return goals, nil
+}
