@@ -141,7 +141,7 @@ BEGIN
         FROM mtm.wanted_watches() x JOIN pg_sequence s ON s.seqrelid = x.seq JOIN pg_attribute a ON (a.attrelid, a.attnum) = (x.rel, x.attnum)
         WHERE x.tgname LIKE '%insert'
     LOOP
-        EXECUTE format('SELECT %s(%I) FROM ONLY %s', CASE WHEN w.up THEN 'max' ELSE 'min' END, w.attname, w.rel) INTO seen;
+        seen := (SELECT v::bigint FROM mtm.read_as(w.rel, format('SELECT %s(%I)::text FROM t', CASE WHEN w.up THEN 'max' ELSE 'min' END, w.attname)) v);
         IF seen IS NOT NULL THEN
             PERFORM mtm.advance(w.seq, seen);
         END IF;
