@@ -6,6 +6,9 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/logrep"
 )
 
 // A superuser fills the database, and much of that evaluates what ordinary roles wrote: COPY, the validation of foreign keys and partitions,
@@ -25,7 +28,7 @@ const containSQL = `DO $do$ BEGIN IF pg_catalog.to_regnamespace('` + contained +
 	CREATE SCHEMA ` + contained + ` CREATE TABLE functions (id oid PRIMARY KEY) CREATE TABLE checks (id oid PRIMARY KEY, tree text);
 	CREATE FUNCTION ` + contained + `.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal STRICT AS 'textin';
 	CREATE FUNCTION ` + contained + `.refuse() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-		IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) THEN
+		IF current_user <> session_user AND NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) THEN -- a dump's GRANT has its grantor's session
 			RAISE EXCEPTION 'a function of role % ran % while the database was copied', current_user, tg_tag USING ERRCODE = 'insufficient_privilege';
 		END IF;
 	END $$;
@@ -64,6 +67,39 @@ func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
 		return f(conn)
 	})
 	return errors.Join(err, t.inside(ctx, func(conn *pgx.Conn) error { return run(ctx, conn, releaseSQL) }))
+}
+
+// grantEarly runs those of the entries that set privileges on objects that exist by now, and empties them. A dump has them at its end, but
+// a role's function that runs before may need them.
+func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
+	for i, e := range entries {
+		if e.kind == "ACL" && !ours(e.kind, e.name) && run(ctx, conn, e.sql) == nil {
+			entries[i].sql = ""
+		}
+	}
+}
+
+// create runs an entry of a dump. rest are those that follow it.
+func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error {
+	var pathSet, granted bool
+	for {
+		err := run(ctx, conn, e.unvalidated())
+		pg, _ := errors.AsType[*pgconn.PgError](err)
+		switch {
+		case err == nil:
+			return run(ctx, conn, resetSQL, containNewSQL)
+		case !pathSet && logrep.NeedsPath(err):
+			pathSet = true
+			if err := run(ctx, conn, usualPath); err != nil {
+				return err
+			}
+		case !granted && pg != nil && (pg.Code == "42501" || logrep.NeedsPath(err)): // search_path skips a schema without USAGE
+			granted = true
+			grantEarly(ctx, conn, rest)
+		default:
+			return err
+		}
+	}
 }
 
 // unvalidated is the SQL of e. A table's CHECK that comes behind the rows is taken for valid, as it is at the source: any query can hide in one.

@@ -84,18 +84,12 @@ var entry = regexp.MustCompile(`(?m)^--\n-- Name: (.*); Type: ([A-Z ]+); Schema:
 // Schema runs one section of the schema. Objects of mtm are left out.
 func (t *Target) Schema(ctx context.Context, script string) error {
 	return t.contain(ctx, func(conn *pgx.Conn) error {
-		for _, e := range split(script) {
+		entries := split(script)
+		for i, e := range entries {
 			if ours(e.kind, e.name) {
 				continue
 			}
-			err := run(ctx, conn, e.unvalidated())
-			if logrep.NeedsPath(err) {
-				err = run(ctx, conn, usualPath, e.unvalidated())
-			}
-			if err == nil {
-				err = run(ctx, conn, resetSQL, containNewSQL)
-			}
-			if err != nil {
+			if err := create(ctx, conn, e, entries[i+1:]); err != nil {
 				return fmt.Errorf("%s %s: %w", strings.ToLower(e.kind), e.name, err)
 			}
 		}
