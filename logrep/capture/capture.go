@@ -24,6 +24,7 @@ type Capture struct {
 	sink     CaptureSink
 	kick     chan struct{}                 // a status update is wanted now
 	push     chan struct{}                 // WAL is to be flushed now
+	audits   chan auditRequest             // for flush
 	renewed  chan struct{}                 // the slot is another one
 	renewLag int64                         // see Renew
 	resting  atomic.Pointer[chan struct{}] // closed when the rest is over; nil: there is none
@@ -92,7 +93,7 @@ func NewCapture(cfg postgres.Config, sink CaptureSink) *Capture {
 	cfg = cfg.WithDefaults()
 	c := &Capture{
 		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, restWAL: restWAL, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),
-		limits: defaultCaptureLimits, expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
+		audits: make(chan auditRequest), limits: defaultCaptureLimits, expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
 	}
 	c.batch.hurry, c.batch.overdue = make(chan struct{}, 1), time.AfterFunc(expectFirst, c.wake)
 	return c
@@ -194,6 +195,9 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 	if err := startReplication(conn, slot, c.cfg.Publication, c.resume); err != nil {
 		return err
 	}
+	if err := s.openLog(ctx); err != nil {
+		return err
+	}
 	c.batch.follow(s)
 	c.batch.on.Store(true)
 	defer c.batch.on.Store(false)
@@ -214,7 +218,7 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 	}
 	g.Go(func() error { return s.read(ctx) })
 	g.Go(func() error { return c.status(ctx, conn) })
-	g.Go(func() error { return c.flush(ctx) })
+	g.Go(func() error { return s.flush(ctx) })
 	g.Go(func() error {
 		select {
 		case <-ctx.Done():

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
+	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/rowkeys"
@@ -18,11 +20,10 @@ import (
 	"mtm/logrep/pgoutput"
 )
 
-// captureStream is the state of one replication stream. Only its reader touches it.
+// captureStream is the state of one replication stream. Only its reader touches it, but for log.
 type captureStream struct {
 	*Capture
 	conn    *pgconn.PgConn
-	log     *wal.Reader
 	keys    *rowkeys.Finder
 	parser  pgoutput.Parser
 	rels    map[uint32]*relation
@@ -32,6 +33,10 @@ type captureStream struct {
 	at      decoding                // which transaction a failure now would be due to
 	sent    mtm.LSN                 // what the last keepalive said
 	serial  uint64                  // of the last relation message
+	auditor audit.Auditor
+
+	logMu sync.Mutex // flush uses log too
+	log   *wal.Reader
 }
 
 // drop throws away what was not complete when the stream broke: it comes again, from its start.
@@ -49,9 +54,6 @@ func (s *captureStream) drop() {
 func (s *captureStream) read(ctx context.Context) error {
 	s.keys = rowkeys.NewFinder(s.cfg)
 	defer s.keys.Close()
-	if err := s.openLog(ctx); err != nil {
-		return err
-	}
 	for {
 		if err := s.rested(ctx); err != nil {
 			return err
@@ -320,9 +322,6 @@ func (s *captureStream) prepared(ctx context.Context, t *capturedTxn, m pgoutput
 	if err == nil {
 		t, err = s.withUser(gid, t)
 	}
-	if err == nil && s.uncovered(t, lsn) {
-		err = errUncovered
-	}
 	if err == nil && t.subxacts.rolledBack {
 		err = errRolledBackEarly
 	}
@@ -373,8 +372,6 @@ func (s *captureStream) heldOpen(ctx context.Context, t *capturedTxn) error {
 	var refusal *mtm.Error
 	if len(t.orders) > 0 || len(t.announced) > 0 {
 		refusal = errHeldOrder
-	} else if len(t.coverage.uncovered) > 0 {
-		refusal = errUncovered
 	} else if t.subxacts.rolledBack {
 		refusal = errRolledBackEarly
 	} else if err := s.addUndecoded(ctx, t, uint32(t.xid), t.openAt); err != nil && !errors.As(err, &refusal) {
@@ -410,8 +407,6 @@ func (s *captureStream) committed(t *capturedTxn, end mtm.LSN) error {
 		s.incident(fmt.Sprintf("transaction %v changed %s during COMMIT: that change is on this node only", t.open, t.table))
 	} else if t.replicated() && !t.origin && !t.imported && t.open.IsZero() && (!t.claims || end > s.began) {
 		s.incident(fmt.Sprintf("a transaction committed directly in PostgreSQL changed %s: that change is on this node only", t.table))
-	} else if s.uncovered(t, end) {
-		s.incident("a session changed mtm.ddl_open and ran DDL: that change is on this node only")
 	}
 	return nil
 }

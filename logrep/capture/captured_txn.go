@@ -48,7 +48,7 @@ type capturedTxn struct {
 	beforeXID uint32 // the subtransaction that set before
 	subxacts  subxacts
 	messages  streamedMessages
-	coverage  coverage
+	forged    bool // somebody other than the gateway has called mtm.announce
 	ahead     yielding
 
 	refusal   *mtm.Error     // of a transaction that a user prepared, for its announcement
@@ -108,18 +108,13 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
-		t.coverage.set(true, subxid)
 		m.Content = ddl.RunningStatement(m.Content)
 		t.ddl, t.ddlXID, t.before = logicalBody(m), subxid, false
 		return nil
 	case payload.PrefixDDLBefore, payload.PrefixDDLRun:
 		t.before, t.beforeXID = m.Prefix == payload.PrefixDDLBefore, subxid
 		return nil
-	case payload.PrefixCovered:
-		t.coverage.claim(subxid)
-		return nil
 	case payload.PrefixDDLEnd:
-		t.coverage.set(false, subxid)
 		if scope := string(m.Content); t.ddl != nil && (scope == payload.ScopeTemporary || scope == payload.ScopeNothing) {
 			t.ddl = nil // it is about this session's own objects, or IF EXISTS found none
 			return nil
@@ -218,7 +213,6 @@ func (t *capturedTxn) rollbackTo(subxid uint32) {
 		t.ddl = nil
 	}
 	t.before = t.before && t.beforeXID != subxid
-	t.coverage.rollbackTo(subxid)
 	t.discard(subxid)
 }
 

@@ -89,7 +89,9 @@ const prefixGateway = "mtm.gateway"
 // announced takes such a row. Anybody can have one written, so it counts for no more than a logical message.
 func (s *captureStream) announced(t *capturedTxn, subxid uint32, row []byte) error {
 	prefix, content, _ := strings.Cut(string(row), " ")
-	if prefix != payload.PrefixDDL && prefix != payload.PrefixDDLEnd {
+	token, _, _ := strings.Cut(content, " ")
+	if prefix != payload.PrefixDDL && prefix != payload.PrefixDDLEnd || s.cfg.Genuine == nil || !s.cfg.Genuine(token) {
+		t.forged = true
 		return nil
 	}
 	return s.logical(t, subxid, &pgoutput.Logical{Transactional: true, Prefix: prefix, Content: []byte(content)})

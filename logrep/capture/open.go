@@ -9,9 +9,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/wal"
 )
 
 // This file is about transactions that a session holds open instead of a PREPARE.
@@ -26,32 +28,58 @@ func (c *Capture) ExpectOpen(gid mtm.GID) {
 }
 
 // flush flushes WAL whenever that is asked for, by a small commit of its own: what follows the last commit of others would
-// lie there for wal_writer_delay.
-func (c *Capture) flush(ctx context.Context) error {
+// lie there for wal_writer_delay. It also answers Audit, which needs the same.
+func (s *captureStream) flush(ctx context.Context) error {
 	var conn *pgconn.PgConn
+	var auditor audit.Auditor
 	defer func() {
 		if conn != nil {
 			postgres.CloseConn(conn)
 		}
 	}()
 	for {
+		var requests []auditRequest
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-c.push:
+		case <-s.push:
+		case r := <-s.audits:
+			requests = s.waitingAudits([]auditRequest{r})
 		}
-		if conn == nil {
-			var err error
-			if conn, err = c.cfg.Connect(ctx, "mtm_capture_flush", map[string]string{"synchronous_commit": "local"}); err != nil {
-				c.cfg.Log.Warn("could not flush WAL; commits may be delayed until PostgreSQL flushes it", logkey.Error, err)
-				continue
+		end, err := s.flushOn(ctx, &conn)
+		if err != nil && ctx.Err() == nil { // the session may have been ended while it was idle
+			end, err = s.flushOn(ctx, &conn)
+		}
+		if err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("could not flush WAL; commits may be delayed until PostgreSQL flushes it", logkey.Error, err)
+		}
+		for _, r := range requests {
+			if err != nil {
+				r.answer <- auditAnswer{err: unaudited(err)}
+			} else {
+				r.answer <- s.auditOpen(ctx, conn, &auditor, r.xid, end)
 			}
 		}
-		if err := postgres.Run(ctx, conn, postgres.FlushWAL); err != nil {
-			postgres.CloseConn(conn)
-			conn = nil
-		}
 	}
+}
+
+// flushOn flushes WAL and gives its end. It connects if *conn is nil, and leaves it nil after an error.
+func (c *Capture) flushOn(ctx context.Context, conn **pgconn.PgConn) (end mtm.LSN, err error) {
+	if *conn == nil {
+		settings := map[string]string{"synchronous_commit": "local", "lock_timeout": postgres.Milliseconds(c.limits.lock)}
+		if *conn, err = c.cfg.Connect(ctx, "mtm_capture_flush", settings); err != nil {
+			return 0, err
+		}
+		err = wal.Prepare(ctx, *conn)
+	}
+	if err == nil {
+		end, err = flushedWAL(ctx, *conn)
+	}
+	if err != nil {
+		postgres.CloseConn(*conn)
+		*conn = nil
+	}
+	return end, err
 }
 
 // Committed finds out whether PostgreSQL has committed a transaction that a session held open. It ends that session if it

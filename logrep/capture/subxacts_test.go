@@ -141,14 +141,15 @@ func TestATransactionThatIsRolledBackBeforeTheQuestionIsRefused(t *testing.T) {
 	require.Equal(t, pgtest.Applied{GID: gid, Err: errRolledBackEarly}, pgtest.Wait(t, o.Sink.Refusals, "Refused"))
 }
 
-func TestAnAbortedAnnouncementCoversNoDDL(t *testing.T) {
+func TestAnAbortedAnnouncementIsNotSent(t *testing.T) {
 	o := newOrigin(t, subxactTables, nil)
 	for _, rows := range []string{streamed, largeValue} { // with an abort in the stream, and without
 		o.A.Exec("BEGIN; SAVEPOINT s; " + announceCreate + "; " + rows)
 		o.stream()
 		gid := o.GID()
-		o.A.Exec("ROLLBACK TO s; " + say(payload.PrefixCovered, "") + "; " + gid.SQL("PREPARE TRANSACTION"))
-		require.Equal(t, errUncovered, o.refusal(gid))
+		o.A.Exec("ROLLBACK TO s; " + emitted("kept") + "; " + gid.SQL("PREPARE TRANSACTION"))
+		require.False(t, pgtest.Wait(t, o.Sink.Captures, "Captured").Payload.Has(mtm.PayloadDDL))
+		o.A.Exec(gid.SQL("ROLLBACK PREPARED"))
 	}
 }
 

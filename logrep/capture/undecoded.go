@@ -24,6 +24,8 @@ func (s *captureStream) progress() {
 // followLog keeps the reader near the stream's position, between transactions. So no commit waits for much of the log, and the slot is
 // never confirmed beyond a segment that the reader needs.
 func (s *captureStream) followLog(ctx context.Context, at mtm.LSN) error {
+	s.logMu.Lock()
+	defer s.logMu.Unlock()
 	if s.current() != nil || !s.log.Behind(at) {
 		return nil
 	}
@@ -33,10 +35,15 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN) error {
 // addUndecoded completes t, a transaction of this node's gateway that has made its last change before end, with what the log says of it.
 // An *mtm.Error refuses it.
 func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
+	s.logMu.Lock()
+	defer s.logMu.Unlock()
 	if err := s.log.CatchUp(ctx, end); err != nil {
 		return err
 	}
 	if err := t.checkDefinitions(s.log.Transaction(xid)); err != nil {
+		return err
+	}
+	if err := s.auditCatalogs(ctx, t, xid, end); err != nil {
 		return err
 	}
 	return s.addRowLocks(ctx, t, xid)

@@ -8,7 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEveryCommitWithAnIDIsChecked(t *testing.T) {
+// The schema here is one that writes no marks, so nothing else refuses a catalog write.
+func TestEveryCommitWithAnIDIsCheckedBeforeTheUpgrade(t *testing.T) {
 	h := start(t)
 	fresh(t, h)
 	h.run(t, `create unlogged table mine (a int); alter function mtm.check_commit rename to check_commit_aside`,
@@ -44,4 +45,18 @@ func TestEveryCommitWithAnIDIsChecked(t *testing.T) {
 	}
 	require.Zero(t, h.direct(t, "select (select count(*) from t) + (select count(*) from mine)"))
 	mustExec(t, conn)("begin; select 1; commit")
+}
+
+func TestOrdinaryCommitsGoWithoutTheCheck(t *testing.T) {
+	h := start(t)
+	fresh(t, h)
+	h.run(t, `create unlogged table mine (a int); create function mtm.mark(text) returns void language sql as '';
+		create or replace function mtm.check_commit() returns void language plpgsql as 'begin raise sqlstate ''MT027''; end'`,
+		`drop table mine; drop function mtm.mark; create or replace function mtm.check_commit() returns void language plpgsql as 'begin end'`)
+	conn := h.connect(t, pgx.QueryExecModeExec)
+	mustExec(t, conn)("insert into t values (1, 'x')")
+	mustExec(t, conn)("begin; update t set id = 2; commit")
+	for _, sql := range []string{"insert into mine values (1)", "update t set id = 3; notify x", "update t set id = 3; do 'begin end'"} {
+		require.Equal(t, "MT027", code(execIn(conn)("begin; "+sql+"; commit")), sql)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"strings"
 	"time"
 
 	"mtm"
@@ -35,13 +36,13 @@ func (s *session) permit(ctx context.Context, age uint64) *mtm.Error {
 	return nil
 }
 
-// beforePrepare appends the last that a transaction runs before PREPARE TRANSACTION, or before it is held open instead: the commit check,
-// and the message that makes it visible to logical decoding. Every distributed commit passes here, with its permit. The statement before
+// beforePrepare appends the last that a transaction runs before PREPARE TRANSACTION, or before it is held open instead:
+// the message that makes it visible to logical decoding. Every distributed commit passes here, with its permit. The statement before
 // may be unsent (attempt), so nothing may be waited for; mayPrepare is the place for that.
 func (s *session) beforePrepare() {
 	s.carryAdvisoryLocks()
 	s.emitTableLocks()
-	s.injectAccess(s.srv.withCheck(injEmit))
+	s.injectAccess(s.emitStatement())
 }
 
 // appendPrepare appends the end of a transaction that has its permit.
@@ -178,7 +179,7 @@ func (s *session) commitBlock(ctx context.Context, req commitRequest) (commitRes
 			return s.failedCommit(failure), err
 		}
 	}
-	f, failure, err := s.askFate()
+	f, failure, err := s.askFate(ctx)
 	switch {
 	case failure != nil || err != nil:
 	case req.canForward && (f == fatePlain || f == fateHolds && !req.chain):
@@ -336,7 +337,7 @@ func (b block) fate(value string) fate {
 }
 
 // askFate finds out how the open block may commit. It asks PostgreSQL only when the tags of what ran leave it open.
-func (s *session) askFate() (f fate, failure *mtm.Error, err error) {
+func (s *session) askFate(ctx context.Context) (f fate, failure *mtm.Error, err error) {
 	s.mu.Lock()
 	b, temporary := s.tx.block, s.tx.temporary
 	s.mu.Unlock()
@@ -350,9 +351,13 @@ func (s *session) askFate() (f fate, failure *mtm.Error, err error) {
 	}
 	st, err := s.do(roleAsk, injLocks)
 	if err == nil && st.err == nil && (st.value == wroteElse || st.value == wroteHolds) {
-		st, err = s.do(roleAsk, injImmediate, s.srv.withCheck(injLocks)) // what deferred triggers write comes before the end
+		st, err = s.do(roleAsk, injImmediate, s.srv.withCheck(injLocks, injLocksChecked, true)) // what deferred triggers write comes before the end
 	}
-	if f = b.fate(st.value); err == nil && st.err == nil && f == fateHolds {
+	wrote, xid, _ := strings.Cut(st.value, " ")
+	if f = b.fate(wrote); err == nil && st.err == nil {
+		f, st.err = s.auditPlain(ctx, f, xid)
+	}
+	if err == nil && st.err == nil && f == fateHolds {
 		st, err = s.do(roleOurs, injReadOnly)
 	}
 	if err != nil {

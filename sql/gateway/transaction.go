@@ -35,6 +35,7 @@ type block struct {
 	forgot    bool   // RESET ALL may have undone what says that it ran DDL in a function
 	chain     string // the characteristics with which we began it, for AND CHAIN
 	locked    bool   // it may hold table locks that no change stands for
+	alters    bool   // it has run ALTER, DO or CALL
 	tableLock bool   // it has run TRUNCATE or LOCK TABLE
 
 	effects statement.Effects // what its statements may have done out of sight
@@ -80,6 +81,7 @@ func (t *transaction) noteTag(e expect, tag string) {
 		t.temporary = t.temporary && tag != "DISCARD ALL" // which no block can undo
 	default:
 		t.block.ran = true
+		t.block.alters = t.block.alters || word == "ALTER" || word == "DO" || word == "CALL"
 		t.block.tableLock = t.block.tableLock || word == "TRUNCATE" || word == "LOCK"
 		t.block.wrote = t.block.wrote || strings.HasPrefix(tag, "TRUNCATE") || word == "COPY" && !e.read
 	}

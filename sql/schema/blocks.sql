@@ -82,7 +82,7 @@ BEGIN
     END IF;
     INSERT INTO mtm.blocks VALUES (seq, v, (mtm.block_sizes()).least_, NULL, NULL, NULL, true, clock_timestamp())
         ON CONFLICT (seqid) DO UPDATE SET next = v, size = excluded.size, first = NULL, last = NULL, drawn = NULL, open = true, since = excluded.since;
-    PERFORM set_config('mtm.ddl_nested', 'on', true); -- so that the transaction is sent
+    PERFORM mtm.must_send();
 END $$;
 
 -- Gives the sequence a new file, and the user's bounds, in this transaction; nobody else can use it until its end.

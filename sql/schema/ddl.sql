@@ -162,7 +162,7 @@ BEGIN
         END IF;
     END IF;
     IF permanent AND current_setting('mtm.ddl_open', true) <> '' THEN -- if that is a client's doing, capture must see it before the commit
-        PERFORM set_config('mtm.ddl_nested', 'on', true);
+        PERFORM mtm.must_send();
     END IF;
     IF permanent OR coalesce(current_setting('mtm.ddl_scope', true), '') IN ('', 'nothing') THEN
         PERFORM set_config('mtm.ddl_scope', CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END, true);
@@ -183,34 +183,42 @@ BEGIN
         UNION ALL SELECT typnamespace FROM pg_type WHERE kinds <@ '{TYPE,DOMAIN}' AND mtm.written_since(xmin, cmin, since)) changed (schema));
 END $$;
 
+-- Whether an identity, as pg_identify_object gives it, is that of a trigger, rule, policy or constraint on a temporary object.
+CREATE OR REPLACE FUNCTION mtm.is_on_temporary(identity text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN identity ~ E'^("([^"]|"")*"|[^" ]+) on "?pg_temp(_\\d+)?"?\\.';
+
+-- Notes the functions and types that name a temporary object, before a command that may drop them together with that knowledge.
+CREATE OR REPLACE FUNCTION mtm.note_local_functions() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+    PERFORM set_config('mtm.local_functions', (WITH RECURSIVE temporary (class, object) AS (
+            SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()
+            UNION SELECT d.classid, d.objid FROM temporary t, LATERAL (SELECT * FROM pg_depend WHERE refclassid = t.class AND refobjid = t.object OFFSET 0) d
+            WHERE d.classid = 'pg_type'::regclass AND d.deptype = 'i')
+        SELECT coalesce(',' || string_agg(concat_ws(',', d.objid, (SELECT typarray FROM pg_type WHERE oid = d.objid AND tableoid = d.classid)), ',') || ',', '')
+        FROM temporary t, LATERAL (SELECT * FROM pg_depend WHERE refclassid = t.class AND refobjid = t.object OFFSET 0) d
+        WHERE t.class IN ('pg_type'::regclass, 'pg_class'::regclass) AND d.classid IN ('pg_proc'::regclass, 'pg_type'::regclass) AND d.deptype <> 'i'), true);
+END $$;
+
 -- Whether an object is as short-lived as a temporary one: it is one, it belongs to one (a policy, rule or trigger has no schema of its
--- own), or it is a function whose signature, or a domain whose type, names one and goes with it. Those are remembered by the session, as
--- long as they can live.
+-- own), or it is a function whose signature, or a domain whose type, names one and goes with it.
 CREATE OR REPLACE FUNCTION mtm.is_temporary(class oid, object oid, identity text, temporary boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    known text := coalesce(current_setting('mtm.local_functions', true), '');
 BEGIN
-    IF temporary OR identity ~ E' on pg_temp\\.' OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
+    IF temporary OR mtm.is_on_temporary(identity) OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
         RETURN true;
-    ELSIF class IS NULL THEN -- GRANT and REVOKE do not say; the gateway may know, and else the rows that they wrote tell
-        IF pg_my_temp_schema() <> 0 AND current_setting('mtm.ddl_open', true) <> '' AND current_setting('mtm.ddl_depth', true) = '1' THEN
-            RETURN coalesce(mtm.grants_temporary(current_setting('mtm.ddl_since')::bigint), current_setting('mtm.ddl_scope', true) = 'temporary');
-        END IF;
-        RETURN current_setting('mtm.ddl_scope', true) = 'temporary';
+    ELSIF pg_my_temp_schema() = 0 THEN
+        RETURN false;
+    ELSIF class IS NULL THEN -- GRANT and REVOKE do not say: the rows that they wrote tell. Of one that wrote none, the gateway may know
+        RETURN current_setting('mtm.ddl_open', true) <> '' AND coalesce(mtm.grants_temporary(current_setting('mtm.ddl_since')::bigint),
+            current_setting('mtm.ddl_scope', true) = 'temporary' AND (SELECT bool_and(object_type = 'TABLE') FROM pg_event_trigger_ddl_commands()));
     ELSIF class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) THEN
         RETURN false;
-    ELSIF strpos(known, ',' || object || ',') > 0 THEN
-        RETURN true;
-    ELSIF EXISTS (SELECT FROM pg_depend d LEFT JOIN pg_type t ON d.refclassid = 'pg_type'::regclass AND t.oid = d.refobjid
-            LEFT JOIN pg_class c ON d.refclassid = 'pg_class'::regclass AND c.oid = d.refobjid
-            WHERE d.classid = class AND d.objid = object
-              AND coalesce(t.typnamespace, c.relnamespace) = pg_my_temp_schema()) THEN
-        PERFORM set_config('mtm.local_functions', coalesce(nullif(known, ''), ',') || object || ','
-            || coalesce((SELECT typarray || ',' FROM pg_type WHERE oid = object AND class = 'pg_type'::regclass), ''), false);
-        RETURN true;
     END IF;
-    RETURN false;
+    RETURN strpos(coalesce(current_setting('mtm.local_functions', true), ''), ',' || object || ',') > 0
+        OR EXISTS (SELECT FROM pg_depend d LEFT JOIN pg_type t ON d.refclassid = 'pg_type'::regclass AND t.oid = d.refobjid
+            LEFT JOIN pg_class c ON d.refclassid = 'pg_class'::regclass AND c.oid = d.refobjid
+            WHERE d.classid = class AND d.objid = object AND coalesce(t.typnamespace, c.relnamespace) = pg_my_temp_schema());
 END $$;
 
 -- Tells the other nodes something, in its place in the stream of changes. They believe it because only the owner can: a logical message
@@ -283,7 +291,9 @@ CREATE OR REPLACE FUNCTION mtm.nested_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' /* it reads PG_CONTEXT */ AS $$
 DECLARE
     stack text;
+    below text;
     sent text;
+    malformed regtype;
     n bigint;
     nth int;
 BEGIN
@@ -298,9 +308,6 @@ BEGIN
         END IF;
     END IF;
     IF current_setting('mtm.ddl_open', true) <> '' THEN -- told, or part of what was
-        IF current_setting('mtm.gateway', true) = 'on' AND tg_tag <> 'REINDEX' THEN -- anybody can set it, so capture checks that
-            PERFORM mtm.say('mtm.covered', '');
-        END IF;
         n := nullif(current_setting('mtm.ddl_depth', true), '');
         PERFORM set_config('mtm.ddl_depth', (n + 1)::text, true);
         IF current_setting('mtm.ddl_before', true) = 'on' THEN
@@ -319,16 +326,24 @@ BEGIN
     IF n = 0 THEN -- not in a function; the gateway did not understand it, or it is about temporary objects
         sent := current_query();
     ELSIF starts_with(stack, 'SQL statement "') THEN
-        sent := substr(stack, 16);
-        sent := left(sent, strpos(sent, E'"\nPL/pgSQL function ') - 1);
-    ELSIF starts_with(stack, 'SQL function "') THEN
-        SELECT min(p.prosrc), count(*) INTO sent, n
+        -- The statement may contain what looks like the next line of the context. An error with a position lacks the statement's line,
+        -- so the difference is exact. It must come from an assignment's cast: a query of ours would take the position for itself.
+        BEGIN
+            SELECT 'int int'::text INTO malformed;
+        EXCEPTION WHEN syntax_error THEN
+            GET STACKED DIAGNOSTICS below = PG_EXCEPTION_CONTEXT;
+        END;
+        below := substring(below, E'(?:^|\\n)PL/pgSQL function [^\\n]*(\\n.*)$');
+        sent := CASE WHEN right(stack, length(below)) = below AND starts_with(below, E'\nPL/pgSQL function ') THEN substr(left(stack, -length(below) - 1), 16) END;
+    ELSIF starts_with(stack, 'SQL function "') THEN -- if another function's name fits too, it is not known which one runs
+        SELECT min(p.prosrc), count(*), substring(substr(stack, min(length(p.proname)) + 15), E'^" statement (\\d+)') INTO sent, n, nth
         FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
-        WHERE l.lanname = 'sql' AND p.proname = substring(stack, E'^SQL function "([^\\n]*)" (?:statement|during)');
-        nth := substring(stack, E'^SQL function "[^\\n]*" statement (\\d+)');
+        WHERE l.lanname = 'sql' AND p.proname ^@ substring(stack, '^SQL function "([^"]*)') AND starts_with(stack, 'SQL function "' || p.proname || '" ');
         IF n <> 1 OR nth IS NULL AND sent ~ E';\\s*\\S' THEN
             sent := NULL;
         END IF;
+    ELSE
+        sent := NULL;
     END IF;
     IF coalesce(sent, '') = '' THEN
         RAISE EXCEPTION '% cannot be replicated from this context', tg_tag USING ERRCODE = 'feature_not_supported',
@@ -372,10 +387,11 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     scope text := coalesce(current_setting('mtm.ddl_scope', true), '');
 BEGIN
+    PERFORM mtm.protect_without_events() WHERE current_setting('mtm.ddl_open') = 'nested';
     PERFORM mtm.report_ddl();
     PERFORM mtm.say('mtm.ddlend', scope), set_config('mtm.ddl_open', '', true);
     IF scope NOT IN ('temporary', 'nothing') THEN
-        PERFORM set_config('mtm.ddl_nested', 'on', true);
+        PERFORM mtm.must_send();
     END IF;
 END $$;
 
@@ -390,14 +406,14 @@ END $$;
 
 -- Other nodes find a table by the name that logical decoding told them, and before 16 it does not tell it anew when the schema gets another one: rows would go to
 -- the old name, which may be another table's by now. Touching pg_class makes it. Nor does ALTER SCHEMA wait for who writes to the tables, whose rows
--- would arrive after it under the old name.
+-- and row locks would arrive after it under the old name.
 CREATE OR REPLACE FUNCTION mtm.describe_again(schema oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     rel regclass;
 BEGIN
     FOR rel IN SELECT oid FROM pg_class WHERE relnamespace = schema AND relkind IN ('r', 'p') AND relpersistence = 'p' ORDER BY oid LOOP
-        EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', rel);
+        EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', rel);
         UPDATE pg_class SET relname = relname WHERE oid = rel;
     END LOOP;
 END $$;
@@ -488,6 +504,7 @@ BEGIN
             CONTINUE;
         ELSIF r.fresh AND (SELECT relnamespace FROM pg_class WHERE oid = r.objid) = to_regnamespace('repack') THEN
             -- pg_repack replays its log in the order of this sequence, which must be that of each row's changes, whichever node made them.
+            PERFORM mtm.refuse_direct_repack();
             PERFORM mtm.set_sequence(r.objid, true, 'monotonic');
         ELSIF mode <> 'off' OR has = 'block' THEN
             PERFORM mtm.set_sequence(r.objid, r.fresh, coalesce(has, mode));
@@ -512,4 +529,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

@@ -244,11 +244,13 @@ BEGIN
     IF NOT mtm.switch_index(change) THEN
         RETURN false;
     END IF;
+    PERFORM mtm.mark('enter');
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, current_setting('mtm.ddl_since')::bigint, tag),
         'runs_code', tag = 'CREATE INDEX', 'index', change,
         'instead', CASE WHEN stale THEN mtm.index_statements(ready) END)::text);
     PERFORM set_config('mtm.ddl_tag', '', true); -- mtm.report_ddl has nothing to add
+    PERFORM mtm.mark('leave');
     RETURN true;
 END $$;
 

@@ -69,7 +69,7 @@ BEGIN
     PERFORM mtm.check_local(NEW.relid);
     PERFORM mtm.allow_writes('pg_class');
     UPDATE pg_class SET relname = relname WHERE oid = NEW.relid; -- so that logical decoding describes it again, and capture looks
-    PERFORM set_config('mtm.ddl_nested', 'on', true); -- the other nodes must hear of it, whoever calls this
+    PERFORM mtm.must_send(); -- the other nodes must hear of it, whoever calls this
     RETURN NEW;
 END $$;
 

@@ -96,5 +96,5 @@ BEGIN
             DETAIL = format('PostgreSQL does not have "%s" any more; it was finished on a direct connection.', x.gid);
     END IF;
     UPDATE mtm.prepared p SET commits = finish_prepared.commits WHERE p.name = x.name;
-    PERFORM set_config('mtm.ddl_nested', 'on', true); -- the other nodes must hear of it, whoever calls this
+    PERFORM mtm.must_send(); -- the other nodes must hear of it, whoever calls this
 END $$;

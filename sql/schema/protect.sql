@@ -90,7 +90,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Refuses the statements that would drop our event triggers along with the rest, so that none would fire afterwards. Before a statement
--- runs only its text tells. Where that is not understood, the commit fails for lack of mtm.check_commit.
+-- runs only its text tells. Where that is not understood, the audit refuses a command that has not ended.
 CREATE OR REPLACE FUNCTION mtm.protect_before_drop() RETURNS event_trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -221,7 +221,7 @@ BEGIN
 END $$;
 
 -- Refuses what PostgreSQL tells no event trigger of: some new objects in schema mtm, and changes of our event triggers and roles. REASSIGN
--- OWNED is among them, as it changes the owner of the event triggers. It is called when an announced statement ends, and at commit.
+-- OWNED is among them, as it changes the owner of the event triggers. It is called when an announced statement ends, and by mtm.check_commit.
 CREATE OR REPLACE FUNCTION mtm.protect_without_events() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -291,7 +291,7 @@ DECLARE
 BEGIN
     FOR step IN 0 .. 40 LOOP
         held := ARRAY(SELECT b::text FROM mtm.blocking_locks() b WHERE (step = 0 OR b::text = ANY (held))
-            AND (SELECT application_name !~ '^mtm(ctl|_|$)' FROM pg_stat_get_activity(b.pid) WHERE b.pid IS NOT NULL));
+            AND b.pid IS NOT NULL AND NOT mtm.works_for_mtm(b.pid));
         IF held = '{}' THEN
             RETURN;
         END IF;
@@ -358,6 +358,10 @@ DECLARE
     t record;
 BEGIN
     FOR t IN SELECT * FROM (VALUES
+        ('!mtm_0_start', 'ddl_command_start', 'mark_first'), ('~mtm_z_start', 'ddl_command_start', 'mark_last'),
+        ('!mtm_0_rewrite', 'table_rewrite', 'mark_first'), ('!mtm_z_rewrite', 'table_rewrite', 'mark_last'),
+        ('!mtm_b_drop', 'sql_drop', 'mark_first'), ('!mtm_z_drop', 'sql_drop', 'mark_last'),
+        ('!mtm_b_end', 'ddl_command_end', 'mark_first'), ('!mtm_z_end', 'ddl_command_end', 'mark_last'),
         ('!mtm_a_path', 'ddl_command_start', 'switch_search_path'),
         ('!mtm_a_protect_start', $w$ddl_command_start WHEN TAG IN ('DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION', 'DROP LANGUAGE')$w$, 'protect_before_drop'),
         ('!mtm_a_protect_drop', 'sql_drop', 'protect_after_drop'),

@@ -15,9 +15,9 @@ BEGIN
     ELSIF prefix = 'mtm.ddl' THEN
         PERFORM mtm.on_ddl_begin();
         content := mtm.begin_ddl(content::jsonb);
+        PERFORM mtm.mark('leave');
     ELSE
         PERFORM mtm.on_ddl_end();
-        PERFORM mtm.report_ddl();
     END IF;
     PERFORM mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
 END $$;
@@ -88,6 +88,9 @@ DECLARE
 BEGIN
     IF coalesce(current_setting('mtm.ddl_open', true), '') = '' AND current_setting('mtm.ddl_replay', true) IS DISTINCT FROM 'on' THEN
         RETURN false;
+    END IF;
+    IF current_setting('session_replication_role') <> 'replica' THEN -- as in any role's session, whose text may imitate the context
+        RETURN current_setting('mtm.ddl_own', true) IS DISTINCT FROM 'on';
     END IF;
     GET DIAGNOSTICS stack = PG_CONTEXT;
     RETURN stack !~ E'\\mmtm\\.(set_sequence|renew_block|set_watches|set_truncates)\\(';
@@ -203,7 +206,7 @@ BEGIN
     SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS permanent, pg_describe_object(t.class, t.object, 0) AS temporary INTO need
     FROM temporary t JOIN pg_depend d ON d.refclassid = t.class AND d.refobjid = t.object, pg_identify_object(d.classid, d.objid, 0) o
     WHERE d.deptype = 'n' AND d.classid <> 'pg_attrdef'::regclass AND mtm.written_since(d.xmin, d.cmin, since)
-        AND d.classid NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) AND coalesce(o.schema, '') !~ '^pg_temp' AND o.identity !~ E' on pg_temp\\w*\\.';
+        AND d.classid NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) AND coalesce(o.schema, '') !~ '^pg_temp' AND NOT mtm.is_on_temporary(o.identity);
     IF FOUND THEN
         RAISE EXCEPTION '% cannot depend on temporary %', need.permanent, need.temporary USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The other nodes do not have the temporary object.', HINT = 'Make it permanent, and drop it when it is no longer needed.';

@@ -91,17 +91,16 @@ BEGIN
     END LOOP;
 END $$;
 
--- Whether a DO has run REASSIGN OWNED, which mtm.tell_roles will send; then that explains the traces (bypass.sql).
-CREATE OR REPLACE FUNCTION mtm.explain_reassignments() RETURNS boolean
+-- Whether a DO has run REASSIGN OWNED, which mtm.tell_roles will send.
+CREATE OR REPLACE FUNCTION mtm.has_reassigned() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_setting('mtm.roles_noted', true) IS DISTINCT FROM 'on' OR NOT EXISTS (SELECT FROM mtm.reassignments()) THEN
+    IF NOT EXISTS (SELECT FROM mtm.reassignments()) THEN
         RETURN false;
     ELSIF EXISTS (SELECT FROM mtm.reassignments() a JOIN mtm.reassignments() b ON a.heir = b.giver) THEN
         RAISE EXCEPTION 'REASSIGN OWNED both by and to the same role cannot be replicated from one DO block' USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The order of the statements is not known.', HINT = 'Run them one by one.';
     END IF;
-    PERFORM mtm.explain_traces(ARRAY(SELECT mtm.new_traces()));
     RETURN true;
 END $$;
 
@@ -109,10 +108,10 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.note_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_setting('transaction_read_only') = 'off' AND current_setting('mtm.gateway', true) = 'on' THEN
-        PERFORM mtm.note_bypass();
+    IF current_setting('transaction_read_only') = 'off' AND mtm.restore_gateway() THEN
+        PERFORM mtm.tell_roles(true), mtm.mark('enter'); -- anybody may call this, also while they are noted
         INSERT INTO mtm.noted_roles SELECT pg_current_xact_id(), n.kind, n.a, n.b, n.item, n.name, n.value FROM mtm.roles_now() n;
-        PERFORM mtm.note_owners(), set_config('mtm.roles_noted', 'on', true);
+        PERFORM mtm.note_owners(), set_config('mtm.roles_noted', 'on', true), mtm.mark('roles leave');
     END IF;
 END $$;
 
@@ -129,7 +128,7 @@ BEGIN
     IF current_setting('mtm.roles_noted', true) IS DISTINCT FROM 'on' THEN
         RETURN told;
     END IF;
-    PERFORM mtm.explain_reassignments();
+    PERFORM mtm.mark(CASE WHEN mtm.has_reassigned() THEN 'enter reassigned' ELSE 'enter told' END), mtm.protect_without_events();
     PERFORM set_config('mtm.roles_noted', '', true);
     FOR one IN
         WITH x AS (
@@ -174,15 +173,14 @@ BEGIN
             mtm.say('mtm.ddlend', told);
     END LOOP;
     DELETE FROM mtm.noted_roles WHERE xid = pg_current_xact_id();
+    PERFORM mtm.mark('leave');
     IF NOT done THEN
         PERFORM mtm.note_roles();
-    ELSE
-        PERFORM mtm.explain_traces(ARRAY(SELECT t FROM mtm.new_traces() t WHERE starts_with(t, 'role:')));
     END IF;
     IF told = 'permanent' THEN
-        PERFORM set_config('mtm.ddl_nested', 'on', true);
+        PERFORM mtm.must_send();
     END IF;
     RETURN told;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.is_own, mtm.note_owners, mtm.reassignments, mtm.explain_reassignments FROM public;
+REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.is_own, mtm.note_owners, mtm.reassignments, mtm.has_reassigned FROM public;

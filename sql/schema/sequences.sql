@@ -275,7 +275,9 @@ BEGIN
             seq::regclass, s.set_increment, s.set_min, s.set_max, s.set_start)
             || coalesce(' RESTART WITH ' || target, '');
         IF fresh AND mode = 'step' AND current_setting('mtm.ddl_open', true) = 'gateway' AND NOT mtm.others_fire('ddl_command_start,ddl_command_end') THEN
+            PERFORM set_config('mtm.ddl_own', 'on', true); -- for mtm.is_watched
             EXECUTE command;
+            PERFORM set_config('mtm.ddl_own', '', true);
         ELSE
             PERFORM mtm.as_replica(command);
         END IF;
@@ -314,8 +316,7 @@ BEGIN
             DETAIL = 'An offline node may have issued values that the other nodes do not know of.',
             HINT = 'Create a sequence that starts after all issued values, and make it the default of the column.';
     END IF;
-    PERFORM mtm.allow_writes('pg_class'), mtm.allow_writes('pg_trigger'); -- for mtm.set_watches
-    PERFORM mtm.adapt_sequences(mtm.sequence_mode(), false);
+    PERFORM mtm.mark('command'), mtm.adapt_sequences(mtm.sequence_mode(), false), mtm.mark('local');
 END $$;
 
 -- What setval(seq, v, called) is to set here: the first value of this node's class that nextval() may give then. fits: there is one; else
@@ -354,7 +355,7 @@ BEGIN
         PERFORM mtm.setval_block(NEW.seq, NEW.v, NEW.called);
         RETURN NULL;
     END IF;
-    PERFORM set_config('mtm.ddl_nested', 'on', true), -- so that the transaction is sent
+    PERFORM mtm.must_send(),
         mtm.say('mtm.setval', json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'value', NEW.v, 'called', NEW.called)::text)
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = NEW.seq AND c.relpersistence = 'p';
     RETURN NULL;

@@ -13,9 +13,6 @@ const (
 	// From the one to the other, event triggers change what the statement has not changed yet.
 	PrefixDDLBefore, PrefixDDLRun = "mtm.ddlbefore", "mtm.ddlrun"
 
-	// A DDL statement begins that claims to be part of the open mtm.ddl. It is for capture alone.
-	PrefixCovered = "mtm.covered"
-
 	// What the statement computed where it ran, after mtm.ddl: see rowsMessage, missingMessage.
 	PrefixRows, PrefixMissing, PrefixBounds = "mtm.rows", "mtm.missing", "mtm.bounds"
 

@@ -1,0 +1,127 @@
+package capture
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/audit"
+	"mtm/logrep/internal/wal"
+)
+
+// Every transaction of the gateway that writes a catalog is audited before it commits: by addUndecoded if it goes to the other nodes,
+// and by Audit if it would commit on this node alone.
+
+// auditWait bounds how long Audit waits. Capture may be without a stream meanwhile.
+const auditWait = 30 * time.Second
+
+var (
+	errNoAudit = &mtm.Error{
+		Code: mtm.CodeSerialization, Msg: "could not check the transaction's changes of system catalogs",
+		Hint: "The transaction might succeed if retried. See mtmctl status.",
+	}
+	errLongAudit = &mtm.Error{
+		Code: "54000", Msg: "the transaction changes too many rows of system catalogs",
+		Detail: "mtm can check about four million. Rows of tables with user_catalog_table count too.", Hint: "Split it into several transactions.",
+	}
+)
+
+// auditRequest is a call of Audit.
+type auditRequest struct {
+	xid    uint32
+	answer chan auditAnswer // has room for it
+}
+
+type auditAnswer struct {
+	sends bool
+	err   error
+}
+
+// Audit checks the catalog writes of the open transaction xid, which has made its last change. sends: it cannot commit on this node
+// alone, and is audited again on its way to the others. If not nil, the error is an *mtm.Error, and the transaction must be rolled back.
+func (c *Capture) Audit(ctx context.Context, xid uint32) (sends bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, auditWait)
+	defer cancel()
+	request := auditRequest{xid, make(chan auditAnswer, 1)}
+	for offer := c.audits; ; offer = nil {
+		select {
+		case offer <- request:
+		case a := <-request.answer:
+			return a.sends, a.err
+		case <-ctx.Done():
+			return false, unaudited(ctx.Err())
+		}
+	}
+}
+
+// unaudited is err as a refusal.
+func unaudited(err error) error {
+	var refusal *mtm.Error
+	if err == nil || errors.As(err, &refusal) {
+		return err
+	}
+	e := *errNoAudit
+	e.Detail, e.Err = err.Error(), err
+	return &e
+}
+
+// waitingAudits adds the requests that wait now, so that one flush serves them all.
+func (c *Capture) waitingAudits(requests []auditRequest) []auditRequest {
+	for {
+		select {
+		case r := <-c.audits:
+			requests = append(requests, r)
+		default:
+			return requests
+		}
+	}
+}
+
+// auditOpen answers a request. The log is flushed up to end, and conn has passed wal.Prepare.
+func (s *captureStream) auditOpen(ctx context.Context, conn *pgconn.PgConn, auditor *audit.Auditor, xid uint32, end mtm.LSN) auditAnswer {
+	s.logMu.Lock()
+	err := s.log.CatchUpOn(ctx, conn, end)
+	var entries []wal.CatalogEntry
+	if err == nil {
+		entries, err = s.catalogLog(xid)
+	}
+	s.logMu.Unlock()
+	if err != nil {
+		return auditAnswer{err: unaudited(err)}
+	}
+	verdict, err := auditor.Check(ctx, conn, xid, entries)
+	return auditAnswer{verdict.Sends, unaudited(err)}
+}
+
+// catalogLog is what xid has done to definitions; nothing if it has ended. The caller holds logMu.
+func (s *captureStream) catalogLog(xid uint32) ([]wal.CatalogEntry, error) {
+	txn := s.log.Transaction(xid)
+	if txn == nil {
+		return nil, nil
+	}
+	entries, whole := txn.CatalogLog()
+	if !whole {
+		return nil, errLongAudit
+	}
+	return entries, nil
+}
+
+// auditCatalogs is addUndecoded's audit. The announcements of an earlier process cannot be verified; what it had not journaled is
+// rolled back anyway.
+func (s *captureStream) auditCatalogs(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
+	if end <= s.began {
+		return nil
+	}
+	entries, err := s.catalogLog(xid)
+	if err != nil {
+		return err
+	}
+	verdict, err := s.auditor.Check(ctx, s.lists, xid, entries)
+	if err == nil && verdict.Defines && t.forged {
+		return audit.ErrUnannounced
+	}
+	return unaudited(err)
+}

@@ -1,0 +1,12 @@
+// Package audit decides whether a transaction's writes to catalogs leave the nodes equal. Logical decoding does not see those writes; the
+// write-ahead log has every one. A write passes only if something accounts for it:
+//
+//   - It lies in a statement that the other nodes replay, or in a command about temporary objects. Schema mtm says so by marks in the
+//     log (sql/schema/bypass.sql).
+//   - Facts show that it concerns this node alone, as the new file of a TRUNCATE does (local.go).
+//
+// Marks depend on settings that any role can change. So each mark has a digest of them, and a change between two marks refuses the transaction.
+//
+// No role can write a catalog directly or turn event triggers off, and the rules in local.go rely on that. Against a superuser they
+// catch mistakes, not intent.
+package audit

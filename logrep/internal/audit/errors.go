@@ -1,0 +1,65 @@
+package audit
+
+import (
+	"slices"
+
+	"mtm"
+)
+
+func refuse(message, hint string) *mtm.Error {
+	return &mtm.Error{Code: mtm.CodeNotSupported, Msg: message, Detail: "The change would apply to this node only, so the transaction is rolled back.", Hint: hint}
+}
+
+// ErrUnannounced refuses DDL whose beginning or end was not announced by mtm itself.
+var ErrUnannounced = refuse("DDL that was not announced to the other nodes cannot be replicated",
+	"Do not call mtm.announce, and leave event_triggers and mtm's own event triggers as they are.")
+
+var errRewritten = &mtm.Error{
+	Code: mtm.CodeSerialization, Msg: "a system catalog was rewritten while the transaction changed it", Hint: "The transaction might succeed if retried.",
+}
+
+func errChanged(setting string) *mtm.Error {
+	return refuse("DDL cannot be replicated after "+setting+" was changed",
+		"That setting is mtm's own. Run RESET "+setting+", and no RESET ALL in a function that DDL calls.")
+}
+
+// refusal names the likeliest cause of writes that nothing accounts for.
+func refusal(writes []*write, f facts) *mtm.Error {
+	find := func(is func(*write) bool) catalog {
+		if i := slices.IndexFunc(writes, is); i >= 0 {
+			return writes[i].catalog
+		}
+		return ""
+	}
+	direct := func(c catalog) *mtm.Error {
+		return refuse("a direct change of system catalog "+string(c)+" cannot be replicated",
+			"Use the DDL statement that has this effect, or make the change on a direct connection to each node.")
+	}
+	unseen := func(what string) *mtm.Error {
+		return refuse("the way in which "+what+" was created or changed cannot be replicated",
+			"Run EXPLAIN ANALYZE of SELECT INTO or CREATE TABLE AS by itself, and REASSIGN OWNED by itself or in DO. Leave event_triggers on.")
+	}
+	switch {
+	case find(func(w *write) bool { return w.catalog.ofLargeObjects() }) != "":
+		return refuse("a change of a large object cannot be replicated", "Use bytea.")
+	case find(func(w *write) bool { return w.catalog == pgEventTrigger }) != "":
+		return refuse("a change of an event trigger in a function or DO cannot be replicated", "Run the statement by itself.")
+	}
+	if c := find(func(w *write) bool {
+		return f.direct[w.catalog] || f.writing[w.catalog] && !w.catalog.ofRoles() && !w.catalog.aboutAny() || w.catalog == "pg_parameter_acl"
+	}); c != "" {
+		return direct(c)
+	}
+	switch {
+	case find(func(w *write) bool { return w.catalog.in(pgClass, pgAttribute) }) != "":
+		return unseen("a table")
+	case find(func(w *write) bool { return w.catalog == pgNamespace }) != "":
+		return unseen("a schema")
+	case find(func(w *write) bool { return w.catalog.ofRoles() || w.catalog == pgShdepend && f.writing[pgDatabase] }) != "":
+		return refuse("a change of roles, or of the database's owner or privileges, in a function cannot be replicated",
+			"Run the statement by itself, or directly in a DO block.")
+	case f.writing[writes[0].catalog] && writes[0].catalog != pgShdepend:
+		return direct(writes[0].catalog)
+	}
+	return unseen("an object in " + string(writes[0].catalog))
+}

@@ -1,0 +1,92 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/logrep/internal/postgres"
+)
+
+// facts is what PostgreSQL shows another session of an open or prepared transaction: its locks, and the rows that it has replaced.
+type facts struct {
+	writing map[catalog]bool // it has a write lock on the catalog
+	direct  map[catalog]bool // … and on one of its indexes, as UPDATE and DELETE leave
+	old     map[place]oldRow
+
+	createsTemporary   bool // it has locked a temporary schema to create something in it
+	discards           bool // … to empty it
+	analyzesNew        bool // it has the lock of ANALYZE on a relation that it created
+	restoresStatistics bool // the server has functions that do so
+}
+
+type oldRow struct {
+	local    bool
+	analyzed bool // of pg_class: the transaction has the lock of ANALYZE on the relation, or on its table
+}
+
+// locksSQL is the locks of transaction $1. Those of a prepared one have no process.
+const locksSQL = `WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted), held AS MATERIALIZED (
+	SELECT l.* FROM locks x JOIN locks l ON l.virtualtransaction = x.virtualtransaction AND l.pid IS NOT DISTINCT FROM x.pid
+	WHERE x.transactionid = $1::xid AND x.mode = 'ExclusiveLock'
+), analyzed AS (SELECT relation FROM held WHERE mode = 'ShareUpdateExclusiveLock' AND locktype = 'relation') `
+
+// factsSQL gives rows of a kind, a catalog and a TID. $2 to $5 are the TIDs of old rows. No schema but a temporary one is
+// locked while it is invisible and no write to pg_namespace is left unaccounted for.
+const factsSQL = locksSQL + `
+SELECT CASE WHEN i.indrelid IS NULL THEN 'writing' ELSE 'direct' END, c.relname::text, ''
+FROM held l LEFT JOIN pg_index i ON i.indexrelid = l.relation JOIN pg_class c ON c.oid = coalesce(i.indrelid, l.relation)
+WHERE l.mode = 'RowExclusiveLock' AND c.relnamespace = 'pg_catalog'::regnamespace
+UNION ALL SELECT CASE l.mode WHEN 'AccessExclusiveLock' THEN 'discards' ELSE 'creates' END, '', ''
+FROM held l LEFT JOIN pg_namespace n ON n.oid = l.objid
+WHERE l.classid = 'pg_namespace'::regclass AND coalesce(starts_with(n.nspname, 'pg_temp_'), l.mode = 'AccessShareLock')
+UNION ALL SELECT 'analyzes new', '', '' FROM analyzed a WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = a.relation)
+UNION ALL SELECT CASE relpersistence WHEN 't' THEN 'local' ELSE 'analyzed' END, 'pg_class', ctid::text FROM pg_class c WHERE ctid = ANY ($2::tid[])
+	AND (relpersistence = 't' OR coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = c.oid), oid) IN (TABLE analyzed))
+UNION ALL SELECT 'local', 'pg_database', ctid::text FROM pg_database WHERE ctid = ANY ($3::tid[]) AND datname <> current_database()
+UNION ALL SELECT 'local', 'pg_db_role_setting', ctid::text FROM pg_db_role_setting WHERE ctid = ANY ($4::tid[]) AND setrole = 0
+UNION ALL SELECT 'local', 'pg_shdepend', ctid::text FROM pg_shdepend WHERE ctid = ANY ($5::tid[])
+	AND (classid = 'pg_subscription'::regclass OR starts_with((pg_identify_object(classid, objid, 0)).schema, 'pg_temp_'))`
+
+// restoreStatisticsSince is the first version with pg_restore_relation_stats.
+const restoreStatisticsSince = 18
+
+func readFacts(ctx context.Context, conn *pgconn.PgConn, xid uint32, writes []*write) (facts, error) {
+	origins := func(c catalog) string {
+		var tids []string
+		for _, w := range writes {
+			if w.catalog == c && w.row.origin != "" {
+				tids = append(tids, strconv.Quote(w.row.origin))
+			}
+		}
+		return "{" + strings.Join(tids, ",") + "}"
+	}
+	f := facts{
+		writing: map[catalog]bool{}, direct: map[catalog]bool{}, old: map[place]oldRow{},
+		restoresStatistics: postgres.ServerVersion(conn) >= restoreStatisticsSince,
+	}
+	rows, err := postgres.Query(ctx, conn, factsSQL, strconv.FormatUint(uint64(xid), 10), origins(pgClass), origins(pgDatabase), origins(pgRoleSetting), origins(pgShdepend))
+	if err != nil {
+		return f, fmt.Errorf("read the locks of transaction %d: %w", xid, err)
+	}
+	for _, r := range rows {
+		switch kind := string(r[0]); kind {
+		case "writing":
+			f.writing[catalog(r[1])] = true
+		case "direct":
+			f.direct[catalog(r[1])] = true
+		case "creates":
+			f.createsTemporary = true
+		case "discards":
+			f.discards = true
+		case "analyzes new":
+			f.analyzesNew = true
+		default:
+			f.old[place{string(r[1]), string(r[2])}] = oldRow{local: kind == "local", analyzed: kind == "analyzed"}
+		}
+	}
+	return f, nil
+}

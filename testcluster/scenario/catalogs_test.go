@@ -1,0 +1,272 @@
+package scenario
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/testcluster"
+)
+
+const catalogObjects = `CREATE ROLE somebody LOGIN; CREATE ROLE idle; CREATE ROLE earlier; CREATE ROLE coder;
+	CREATE SCHEMA AUTHORIZATION earlier; GRANT CREATE ON SCHEMA public TO somebody;
+	CREATE TYPE state AS ENUM ('old'); CREATE TABLE t (id int PRIMARY KEY, up int REFERENCES t, note text); GRANT ALL ON t TO somebody;
+	CREATE TABLE theirs (id int PRIMARY KEY); ALTER TABLE theirs OWNER TO somebody;
+	CREATE FUNCTION coded() RETURNS int RETURN 1; ALTER FUNCTION coded OWNER TO coder;
+	CREATE UNLOGGED TABLE scratch (id serial PRIMARY KEY, note text); CREATE TABLE written (id serial PRIMARY KEY); GRANT ALL ON written, written_id_seq TO somebody;
+	CREATE FUNCTION run(text) RETURNS int LANGUAGE plpgsql AS 'BEGIN EXECUTE $1; RETURN 1; END';
+	CREATE FUNCTION noop() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; CREATE EVENT TRIGGER theirs ON table_rewrite EXECUTE FUNCTION noop();
+	CREATE FUNCTION run_note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE NEW.note; RETURN NULL; END';
+	CREATE TABLE later (id serial PRIMARY KEY, note text);
+	CREATE CONSTRAINT TRIGGER run AFTER INSERT ON later DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run_note();
+	SET mtm.sequence_mode = block; CREATE TABLE counted (id serial)`
+
+const (
+	renameLabel = `UPDATE pg_enum SET enumlabel = 'new' WHERE enumtypid = 'state'::regtype`
+	writeRow    = `INSERT INTO written DEFAULT VALUES`
+)
+
+func inFunction(sql string) string { return `SELECT run(` + mtm.QuoteLiteral(sql) + `)` }
+
+// catalogClient runs transactions as one role on node 1.
+type catalogClient struct {
+	t    *testing.T
+	c    *testcluster.Cluster
+	role string // "": the superuser
+}
+
+// session returns the first error of a new session.
+func (k catalogClient) session(atLogin map[string]string, texts ...string) error {
+	config, err := pgx.ParseConfig(k.c.Node(1).URL())
+	require.NoError(k.t, err)
+	if config.RuntimeParams = atLogin; k.role != "" {
+		config.User = k.role
+	}
+	conn, err := pgx.ConnectConfig(k.t.Context(), config)
+	require.NoError(k.t, err)
+	defer func() { _ = conn.Close(context.Background()) }()
+	for _, text := range texts {
+		if _, err := conn.Exec(k.t.Context(), text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (k catalogClient) commit(texts ...string) error {
+	return k.session(nil, slices.Concat([]string{"BEGIN"}, texts, []string{"COMMIT"})...)
+}
+
+func (k catalogClient) refused(cause string, texts ...string) {
+	k.t.Helper()
+	var e *pgconn.PgError
+	if assert.ErrorAs(k.t, k.commit(texts...), &e, texts) {
+		assert.Equal(k.t, "0A000", e.Code, "%q: %v", texts, e)
+		assert.Contains(k.t, e.Message, cause, texts)
+	}
+}
+
+// onAll is the result of a query, which must be the same on all nodes.
+func (k catalogClient) onAll(query string) string {
+	k.t.Helper()
+	first := k.c.Node(1).Psql(query)
+	assert.Equal(k.t, first, k.c.Node(2).Psql(query), query)
+	return strings.TrimSpace(first)
+}
+
+func TestCatalogAudit(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2})
+	c.Node(1).Psql(catalogObjects)
+	for _, part := range []struct {
+		name string
+		run  func(catalogClient)
+	}{
+		{"direct writes", directCatalogWrites},
+		{"commands without event triggers", eventlessCommands},
+		{"every way to commit", catalogWritesOnEveryPath},
+		{"settings", settingsKeepNoDDL},
+		{"names", namesKeepNoDDL},
+		{"ordinary work", ordinaryCatalogWork},
+	} {
+		t.Run(part.name, func(t *testing.T) { part.run(catalogClient{t: t, c: c.For(t)}) })
+	}
+	c.RequireEqual()
+}
+
+func directCatalogWrites(k catalogClient) {
+	const ddl = `CREATE TABLE other (a int UNIQUE DEFERRABLE, b serial); COMMENT ON TABLE other IS 'x'; CREATE ROLE other; SELECT setval('counted_id_seq', 9)`
+	for sql, catalog := range map[string]string{
+		renameLabel: "pg_enum",
+		`INSERT INTO pg_seclabel VALUES (1, 1, 0, 'x', 'x')`:                           "pg_seclabel",
+		`UPDATE pg_class SET relrowsecurity = true WHERE oid = 't'::regclass`:          "pg_class",
+		`UPDATE pg_trigger SET tgenabled = 'D' WHERE tgrelid = 't'::regclass`:          "pg_trigger",
+		`UPDATE pg_sequence SET seqcache = 9`:                                          "pg_sequence",
+		`UPDATE pg_attribute SET attnotnull = true WHERE attrelid = 't'::regclass`:     "pg_attribute",
+		`DELETE FROM pg_description WHERE objoid = 'pg_catalog'::regnamespace`:         "pg_description",
+		`UPDATE pg_authid SET rolcreatedb = true WHERE rolname = 'somebody'`:           "pg_authid",
+		`UPDATE pg_database SET datconnlimit = 99`:                                     "pg_database",
+		`UPDATE pg_index SET indisvalid = false WHERE indexrelid = 't_pkey'::regclass`: "pg_index",
+	} {
+		cause := "system catalog " + catalog
+		k.refused(cause, sql)
+		k.refused(cause, ddl, "TRUNCATE scratch", inFunction(sql), "TRUNCATE scratch", "CLUSTER theirs USING theirs_pkey")
+		k.refused(cause, `DO $$ BEGIN ALTER ROLE idle LOGIN; `+sql+`; END $$`)
+		assert.NoError(k.t, k.commit("SAVEPOINT s", sql, "ROLLBACK TO s", writeRow), sql)
+	}
+}
+
+func eventlessCommands(k catalogClient) {
+	db := k.onAll("SELECT current_database()")
+	for sql, cause := range map[string]string{
+		`ALTER DATABASE ` + db + ` OWNER TO somebody`:                "database's owner",
+		`REVOKE TEMP ON DATABASE ` + db + ` FROM public`:             "privileges",
+		`CREATE ROLE other`:                                          "roles",
+		`ALTER ROLE somebody NOLOGIN`:                                "roles",
+		`ALTER ROLE somebody SET work_mem = 999`:                     "roles",
+		`GRANT pg_monitor TO somebody`:                               "roles",
+		`DROP ROLE idle`:                                             "roles",
+		`CREATE EVENT TRIGGER e ON sql_drop EXECUTE FUNCTION noop()`: "event trigger",
+		`DROP EVENT TRIGGER theirs`:                                  "event trigger",
+		`GRANT SET ON PARAMETER work_mem TO somebody`:                "pg_parameter_acl",
+		`REASSIGN OWNED BY somebody TO idle`:                         "a table",
+		`REASSIGN OWNED BY earlier TO CURRENT_USER`:                  "a schema",
+		`REASSIGN OWNED BY coder TO idle`:                            "cannot be replicated",
+		`EXPLAIN ANALYZE SELECT 1 INTO made`:                         "a table",
+		`SELECT lo_from_bytea(0, 'x')`:                               "large object",
+	} {
+		k.refused(cause, inFunction(sql))
+		k.refused("cannot be replicated", "CREATE TEMP TABLE around AS "+inFunction(sql))
+	}
+	k.refused("large object", "CREATE TABLE around AS "+inFunction(`SELECT lo_create(0)`))
+	k.refused("roles", "CREATE TABLE around AS "+inFunction(`CREATE ROLE other`))
+	if k.onAll("SELECT count(*) FROM pg_settings WHERE name = 'event_triggers'") == "0" { // before 17
+		return
+	}
+	const off, on = `SET LOCAL event_triggers = off`, `SET LOCAL event_triggers = on`
+	for _, sql := range []string{`CREATE TABLE other ()`, `ALTER TABLE t ADD x int`, `ALTER TABLE t RENAME TO u`, `DROP TYPE state`, `CREATE SCHEMA s`, `ALTER FUNCTION run COST 3`} {
+		k.refused("cannot be replicated", off, inFunction(sql), on)
+		k.refused("cannot be replicated", off, sql, on)
+	}
+	assert.NoError(k.t, k.commit(off, `ALTER EVENT TRIGGER theirs DISABLE`, writeRow))
+}
+
+func catalogWritesOnEveryPath(k catalogClient) {
+	const manyLocks = "SELECT count(pg_advisory_xact_lock_shared(i)) FROM generate_series(1, 2100) i"
+	for _, before := range [][]string{
+		{writeRow},
+		{"CREATE TEMP TABLE held ()", writeRow},
+		{"SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "CREATE TEMP TABLE alone ()"},
+		{"DECLARE c CURSOR WITH HOLD FOR SELECT 1"},
+		{"SET LOCAL track_counts = off"},
+		{"CREATE TABLE other ()", "RESET ALL"},
+		{manyLocks, "CREATE TEMP TABLE alone ()"},
+	} {
+		k.refused("pg_enum", append(before, renameLabel)...)
+	}
+	k.refused("pg_enum", renameLabel, "PREPARE TRANSACTION 'mine'")
+	k.refused("pg_enum", "INSERT INTO later (note) VALUES ("+mtm.QuoteLiteral(renameLabel)+")")
+	assert.Equal(k.t, "old", k.onAll("SELECT enum_first(NULL::state)"))
+}
+
+// Any role can set mtm's own settings, as any setting that PostgreSQL does not know.
+func settingsKeepNoDDL(k catalogClient) {
+	settings := strings.Fields(k.onAll("SELECT unnest(mtm.state_settings())"))
+	k.role = "somebody"
+	add := func(column string) string { return "DO $$ BEGIN ALTER TABLE theirs ADD " + column + " int; END $$" }
+	const set = "SET mtm.ddl_open = 'gateway'"
+	for _, texts := range [][]string{
+		{set, add("a")},
+		{"DO $$ BEGIN PERFORM set_config('mtm.ddl_open', 'nested', true); ALTER TABLE theirs ADD b int; END $$"},
+		{"ALTER TABLE theirs ADD c int", set, add("d"), "RESET mtm.ddl_open"},
+		{"CREATE TEMP TABLE held ()", set, add("e")},
+		{set, add("f"), "PREPARE TRANSACTION 'mine'"},
+	} {
+		k.refused("after mtm.ddl_open was changed", texts...)
+	}
+	const hidden = "CREATE FUNCTION hidden() RETURNS int RETURN 1; "
+	for _, name := range settings {
+		assert.Error(k.t, k.commit("CREATE TEMP TABLE around AS "+inFunction(hidden+"SET LOCAL "+name+" = 7")), name)
+	}
+	for _, change := range []string{"SET LOCAL mtm.ddl_scope = temporary; SET LOCAL mtm.ddl_nested = ''", "SET LOCAL mtm.ddl_effects = ''; SET LOCAL mtm.ddl_touched = ''", "RESET ALL"} {
+		k.refused("was changed", "CREATE TEMP TABLE around AS "+inFunction(hidden+change))
+		k.refused("was changed", "CREATE TABLE around AS "+inFunction(hidden+change))
+	}
+	k.refused("not announced", "SELECT mtm.announce('', 'mtm.ddl', '{}')", add("g"), "SELECT mtm.announce('', 'mtm.ddlend', 'temporary')")
+	assert.Error(k.t, k.commit("CREATE TEMP TABLE around AS "+inFunction("CREATE TEMP TABLE first (); GRANT ALL ON theirs TO idle")))
+	assert.Equal(k.t, "f|f", k.onAll("SELECT to_regproc('hidden') IS NOT NULL, has_table_privilege('idle', 'theirs', 'SELECT')"))
+
+	assert.NoError(k.t, k.session(nil, set, "ALTER TABLE theirs ADD plain int"))
+	assert.NoError(k.t, k.commit("SAVEPOINT s", set, add("h"), "INSERT INTO theirs SELECT generate_series(1, 5000)", "ROLLBACK TO s", add("kept")))
+	assert.NoError(k.t, k.session(nil, "SET mtm.gateway = off", add("off")))
+	assert.NoError(k.t, k.session(map[string]string{"mtm.gateway": "off"}, add("login")))
+	assert.Equal(k.t, "id plain kept off login",
+		k.onAll("SELECT string_agg(attname, ' ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = 'theirs'::regclass AND attnum > 0"))
+	for i, forget := range []string{"SET LOCAL mtm.ddl_nested = ''", "RESET ALL"} {
+		name := "sent" + strconv.Itoa(i)
+		assert.NoError(k.t, k.commit(inFunction("CREATE FUNCTION "+name+"() RETURNS int RETURN 1; "+forget)))
+		assert.Equal(k.t, name, k.onAll("SELECT to_regproc('"+name+"')"))
+	}
+}
+
+func namesKeepNoDDL(k catalogClient) {
+	k.role = "somebody"
+	require.NoError(k.t, k.commit(`CREATE FUNCTION "f on pg_temp.x"() RETURNS int RETURN 1`, `CREATE POLICY "p on pg_temp.x" ON theirs`))
+	assert.Equal(k.t, "1|1", k.onAll(`SELECT "f on pg_temp.x"(), count(*) FROM pg_policy`))
+
+	require.NoError(k.t, k.commit(inFunction("COMMENT ON TABLE theirs IS 'first'; SELECT 1\"\nPL/pgSQL function run(text) line 1 at EXECUTE\n\"; COMMENT ON TABLE theirs IS 'second'")))
+	assert.Equal(k.t, "second", k.onAll("SELECT obj_description('theirs'::regclass)"))
+
+	const twin = "\"plain\"\" statement 1\n\""
+	require.NoError(k.t, k.commit(`CREATE FUNCTION plain() RETURNS void LANGUAGE sql AS $$COMMENT ON TABLE theirs IS 'second'$$`,
+		`CREATE FUNCTION `+twin+`() RETURNS void LANGUAGE sql AS $$COMMENT ON TABLE theirs IS 'third'$$`))
+	k.refused("from this context", "SELECT "+twin+"()")
+
+	k.refused("same effect", inFunction("CREATE TABLE drawn /* mtm.set_sequence( */ (id int)")) // the origin reports it all the same
+}
+
+func ordinaryCatalogWork(k catalogClient) {
+	db := k.onAll("SELECT current_database()")
+	local := []string{
+		`TRUNCATE t, counted RESTART IDENTITY`, `TRUNCATE scratch RESTART IDENTITY`, `ANALYZE t`, `REINDEX TABLE t`, `REINDEX TABLE scratch`,
+		`CLUSTER t USING t_pkey`, `CLUSTER scratch USING scratch_pkey`, `SELECT mtm.setval('counted_id_seq', 7)`, `SELECT mtm.alter_sequences()`,
+		`CREATE TEMP TABLE tmp (id serial PRIMARY KEY, u int UNIQUE DEFERRABLE, note text); GRANT ALL ON tmp TO idle; ALTER TABLE tmp OWNER TO idle; DISCARD TEMP`,
+		`EXPLAIN ANALYZE SELECT 'x'::text INTO TEMP explained`, `SELECT set_config('search_path', 'pg_temp, public', true), current_schema()`,
+		`ALTER DATABASE ` + db + ` CONNECTION LIMIT 99`, `ALTER DATABASE ` + db + ` SET work_mem = 999`, `ALTER DATABASE template1 SET work_mem = 999`,
+		`ALTER DATABASE template1 RESET ALL`, `UPDATE pg_database SET datconnlimit = -1 WHERE datname = 'template1'`, `SELECT FROM pg_class WHERE oid = 't'::regclass FOR UPDATE`,
+	}
+	for _, sql := range local {
+		assert.NoError(k.t, k.commit(sql, writeRow, "NOTIFY held"), sql)
+		assert.NoError(k.t, k.commit(inFunction(sql)), "in a function: "+sql)
+	}
+	assert.NoError(k.t, k.commit(slices.DeleteFunc(local, func(sql string) bool {
+		return strings.Contains(strings.ToLower(sql), "temp ") || strings.Contains(sql, "pg_temp") || strings.HasPrefix(sql, "UPDATE")
+	})...))
+	assert.NoError(k.t, k.commit(`UPDATE pg_class SET reltuples = 9 WHERE relname IN ('t', 'theirs')`))
+	assert.NoError(k.t, k.commit(`TRUNCATE t`, `SAVEPOINT s`, `TRUNCATE t`, `SAVEPOINT u`, `TRUNCATE t`))
+	assert.NoError(k.t, k.commit(`CREATE TABLE nokey (a int UNIQUE DEFERRABLE, b text)`, `INSERT INTO nokey VALUES (1)`, `ALTER TABLE nokey ADD c int DEFAULT 1`,
+		`CLUSTER nokey USING nokey_a_key`, `ANALYZE nokey`, `RESET ALL`, `TRUNCATE t`, `SELECT mtm.make_table_local('nokey')`))
+	assert.NoError(k.t, k.session(nil, `CREATE TABLE parent (); CREATE TABLE child () INHERITS (parent)`, `BEGIN`, `DROP TABLE child`, `ANALYZE parent`, `COMMIT`))
+	assert.NoError(k.t, k.commit(`CREATE TABLE elder (a int); CREATE TABLE heir () INHERITS (elder); INSERT INTO heir VALUES (1); ANALYZE elder; DROP TABLE heir; ANALYZE elder`))
+	assert.NoError(k.t, k.commit(`CREATE EXTENSION citext VERSION '1.4'`, `ALTER EXTENSION citext UPDATE`, `DROP EVENT TRIGGER theirs`, `CREATE ROLE other IN ROLE somebody`,
+		`DO $$ BEGIN CREATE ROLE third; GRANT ALL ON t TO third; ALTER ROLE third SET work_mem = 999; REASSIGN OWNED BY coder TO third; END $$`))
+	assert.NoError(k.t, k.session(nil, `CREATE MATERIALIZED VIEW view AS SELECT 1 AS id; CREATE UNIQUE INDEX ON view (id)`, `REFRESH MATERIALIZED VIEW CONCURRENTLY view`))
+	assert.NoError(k.t, k.session(nil, `SET default_transaction_isolation = serializable`, `CREATE TEMP TABLE tmp (id serial PRIMARY KEY, note text)`,
+		`CREATE FUNCTION of_tmp() RETURNS SETOF tmp LANGUAGE sql AS 'TABLE tmp'`, `DROP FUNCTION of_tmp`, `ALTER TABLE tmp OWNER TO idle`, `ALTER TABLE tmp OWNER TO somebody`,
+		`BEGIN; TRUNCATE tmp RESTART IDENTITY; CLUSTER tmp USING tmp_pkey; ANALYZE tmp; CREATE TEMP TABLE brief () ON COMMIT DROP; COMMIT`, `BEGIN; DISCARD TEMP; COMMIT`))
+	if k.onAll("SELECT to_regproc('pg_restore_relation_stats') IS NULL") == "f" {
+		restore := func(table string) string {
+			return `SELECT pg_restore_relation_stats('schemaname', 'public', 'relname', '` + table + `', 'relpages', 7)`
+		}
+		assert.NoError(k.t, k.commit(restore("t"), restore("t_pkey")))
+		assert.NoError(k.t, k.commit(`CREATE TABLE restored (a int)`, restore("restored")))
+	}
+}
