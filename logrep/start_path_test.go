@@ -19,4 +19,8 @@ func TestReplayBeginsWithTheOriginsPath(t *testing.T) {
 		EXECUTE format('COMMENT ON TABLE layer IS %L', current_setting('search_path'));
 	END $$`})...)
 	require.Equal(t, []string{"|" + path + ", added"}, p.B.Rows("SELECT obj_description('added.layer'::regclass)"))
+
+	p.B.Exec("ALTER TABLE t ADD path text DEFAULT current_setting('search_path')")
+	p.Commit("INSERT INTO t VALUES ('t')")
+	require.NotContains(t, p.B.Rows("SELECT path FROM t")[0], "added", "the script's path has outlasted it")
 }

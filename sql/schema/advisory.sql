@@ -53,7 +53,7 @@ BEGIN
             AND objsubid = CASE WHEN key2 IS NULL THEN 1 ELSE 2 END
             AND classid::int8 = CASE WHEN key2 IS NULL THEN key1 >> 32 ELSE key1 END & 4294967295
             AND objid::int8 = coalesce(key2, key1) & 4294967295
-            AND (SELECT application_name FROM pg_stat_get_activity(l.pid)) IS DISTINCT FROM 'mtm_apply')
+            AND NOT EXISTS (SELECT FROM pg_stat_get_activity(l.pid) a JOIN pg_roles r ON r.oid = a.usesysid WHERE r.rolsuper AND a.application_name = 'mtm_apply'))
     THEN
         PERFORM mtm.advisory_local(key1, key2, shared, true, false);
     END IF;

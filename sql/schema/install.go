@@ -281,7 +281,7 @@ func migrate(ctx context.Context, tx pgx.Tx, from int) error {
 				EXECUTE format('ALTER EVENT TRIGGER %I ENABLE ALWAYS', name);
 			END LOOP;
 		END $$`
-	if err := execAll(ctx, tx, quietly, suspend); err != nil {
+	if err := execAll(ctx, tx, quietly, workForMtm, suspend); err != nil {
 		return err
 	}
 	for v := from; v < SchemaVersion; v++ {
