@@ -27,7 +27,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: d.reporter.Asked, Token: d.tokens.give, Channels: d.relay, Indexes: d.indexes, Numbers: d.blocks, Log: d.log,
 		Everywhere: d.admin.ReindexOthers, ReindexFailed: func() { go d.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
 		Cancel: d.engine.CancelSession, Catalog: d.engine.CatalogState, Certifier: d.engine.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: d.engine.Locks(),
-		Reserve: d.reserve.Begin, Audit: d.engine.Audit,
+		Reserve: d.reserve.Begin,
 		Analyze: d.statistics().OnOthers,
 		Router:  d.router, AwaitWinner: d.admin.AwaitWinner,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, "mtm_gateway") },
@@ -41,6 +41,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		return nil, fmt.Errorf("setting listen: %w", err)
 	}
 	g.SetFounder(d.admin)
+	g.SetAudit(d.engine.Audit)
 	onDemand := anyTLS(pg)
 	g.SetAccess(func() gateway.Access {
 		access := d.cfg.Access

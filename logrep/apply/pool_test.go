@@ -57,7 +57,7 @@ func TestOnlyAJobAfterALullWakesTheLockMonitor(t *testing.T) {
 	m, w := &lockMonitor{Applier: a}, &applyWorker{}
 	runJob := func() (woke bool) {
 		a.queue = []*applyJob{{}}
-		a.pop(w)
+		a.pop(w, 0)
 		delete(a.running, w)
 		if woke = len(a.look) > 0; woke {
 			<-a.look

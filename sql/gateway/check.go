@@ -12,6 +12,13 @@ import (
 // never reaches it, so the gateway has it audited first, if mtm.check_commit() says that it may have written a catalog. That function also
 // tells the audit of new rows that are this node's own; an ordinary transaction has none, and goes without it.
 
+// Audit checks the catalog writes of an open transaction that is about to commit on this node alone. sends: it must go to all nodes
+// instead. An error refuses it.
+type Audit func(ctx context.Context, xid uint32) (sends bool, err error)
+
+// SetAudit says who checks such transactions. Call it before Run.
+func (s *Server) SetAudit(audit Audit) { s.audit = audit }
+
 // checked is the variant of a statement that also calls mtm.check_commit(), in a column of its own.
 var checked = map[injected]injected{injEmit: injEmitChecked}
 
@@ -51,14 +58,14 @@ func (s *session) emitStatement() injected {
 
 // auditPlain has a transaction audited that would commit as f says. xid is the answer of mtm.check_commit().
 func (s *session) auditPlain(ctx context.Context, f fate, xid string) (fate, *mtm.Error) {
-	if f == fatePrepare || xid == "" || s.srv.conf.Audit == nil {
+	if f == fatePrepare || xid == "" || s.srv.audit == nil {
 		return f, nil
 	}
 	id, err := strconv.ParseUint(xid, 10, 32)
 	if err != nil {
 		return f, &mtm.Error{Code: "XX000", Msg: "PostgreSQL returned no transaction ID", Err: err}
 	}
-	sends, err := s.srv.conf.Audit(ctx, uint32(id))
+	sends, err := s.srv.audit(ctx, uint32(id))
 	switch {
 	case err != nil:
 		return f, asError(err)

@@ -48,9 +48,6 @@ type Config struct {
 	Cancel func(pid int32) error
 	// Token gives a token (mtm.TokenPrefix) by which capture knows one message as the gateway's; nil: none is believed.
 	Token func() string
-	// Audit checks the catalog writes of an open transaction that is about to commit on this node alone. sends: it must go to all nodes
-	// instead. An error refuses it. nil: nobody checks.
-	Audit func(ctx context.Context, xid uint32) (sends bool, err error)
 	// Channels learns what clients LISTEN to; nil: nobody does.
 	Channels Channels
 	// Locks grants locks that hold on all nodes; nil: all locks are local.

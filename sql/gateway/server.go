@@ -38,6 +38,7 @@ type Server struct {
 	limits    limits
 	access    atomic.Pointer[func() Access]
 	routines  atomic.Pointer[routines]
+	audit     Audit          // nil: nobody checks
 	hasCheck  atomic.Bool    // schema mtm has check_commit()
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 

@@ -49,6 +49,7 @@ func planFromEnvironment(t *testing.T) plan {
 }
 
 func TestClusterEqualsPlainServer(t *testing.T) {
+	t.Parallel()
 	p := planFromEnvironment(t)
 	counts := newTally()
 	p.end = time.Now().Add(p.duration)

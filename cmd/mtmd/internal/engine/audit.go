@@ -6,7 +6,7 @@ import (
 	"mtm"
 )
 
-// Audit implements gateway.Config.Audit.
+// Audit implements gateway.Audit.
 func (e *Engine) Audit(ctx context.Context, xid uint32) (sends bool, err error) {
 	m := e.current.Load()
 	if m == nil {
