@@ -62,10 +62,16 @@ func (n *Node) highest(origin mtm.NodeID) uint64 {
 	return seq
 }
 
-// Presumed lists, between Replay and Start, the transactions and groups whose Standing is StandingPresumed.
-func (n *Node) Presumed() (gids []mtm.GID) {
+// Presumed lists, between Replay and Start, the transactions and groups that Start(prepared) will take for committed without a record of that.
+// A group of this node is prepared as long as all its parts are.
+func (n *Node) Presumed(prepared []mtm.GID) (gids []mtm.GID) {
+	ended := func(gid mtm.GID) bool { return !slices.Contains(prepared, gid) }
 	for _, t := range sorted(n.txns) {
-		if n.Standing(t.gid) == StandingPresumed {
+		names := []mtm.GID{t.gid}
+		if n.isOwnGroup(t) {
+			names = t.payload.Parts.Of(t.gid)
+		}
+		if n.Standing(t.gid) == StandingPresumed && slices.ContainsFunc(names, ended) {
 			gids = append(gids, t.gid)
 		}
 	}

@@ -29,8 +29,18 @@ func TestStandingIsWhatStartWouldMakeOfATransactionThatIsGone(t *testing.T) {
 			n.Replay(r)
 		}
 		require.Equal(t, c.want, n.Standing(gid), name)
-		require.Equal(t, c.want == StandingPresumed, len(n.Presumed()) == 1, name)
+		require.Equal(t, c.want == StandingPresumed, len(n.Presumed(nil)) == 1, name)
 		n.Start(nil)
 		require.Equal(t, c.outcome, n.Outcome(gid), name)
 	}
+}
+
+func TestOwnGroupIsPresumedOnlyIfAPartIsGone(t *testing.T) {
+	all, group := mtm.Nodes(1, 2, 3), mtm.GID{Origin: 1, Gen: 1, Seq: 9}
+	payload := mtm.Payload{Flags: mtm.PayloadOneTrip, Parts: mtm.Parts{First: 7, Mask: 0b11}}
+	n := New(Config{ID: 1, Generation: mtm.Generation{Num: 1, Members: all, Configured: all}, Elections: true, Incarnation: 2})
+	n.Replay(mtm.RecPrepare{GID: group, Acceptors: all, Payload: payload})
+	parts := payload.Parts.Of(group)
+	require.Empty(t, n.Presumed(parts))
+	require.Equal(t, []mtm.GID{group}, n.Presumed(parts[:1]))
 }

@@ -3,6 +3,7 @@ package byhand
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -24,8 +25,8 @@ type standing coordinator.Standing
 
 func (s standing) Standing(mtm.GID) coordinator.Standing { return coordinator.Standing(s) }
 
-func (s standing) Presumed() []mtm.GID {
-	if s.Standing(gid) == coordinator.StandingPresumed {
+func (s standing) Presumed(prepared []mtm.GID) []mtm.GID {
+	if s.Standing(gid) == coordinator.StandingPresumed && !slices.Contains(prepared, gid) {
 		return []mtm.GID{gid}
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 // Journal is the state machine between its replay and its start.
 type Journal interface {
 	Standing(mtm.GID) coordinator.Standing
-	Presumed() []mtm.GID
+	Presumed(prepared []mtm.GID) []mtm.GID
 }
 
 // Start compares the journal of node self with what its PostgreSQL holds prepared, and with the ends that the slot has not confirmed.
@@ -54,7 +54,7 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 	if l.unsaved = len(stored)+len(l.unasked) > 0; l.unsaved {
 		l.signal()
 	}
-	return held, slices.DeleteFunc(journal.Presumed(), func(gid mtm.GID) bool { return slices.Contains(held, gid) }), nil
+	return held, journal.Presumed(held), nil
 }
 
 // lastEnds keeps the newest end of each name, oldest first.
