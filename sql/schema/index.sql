@@ -241,10 +241,11 @@ BEGIN
         RETURN false;
     END IF;
     change := change || jsonb_build_object('schema', (parse_ident(place ->> 'schema'))[1], 'table', place ->> 'table');
+    PERFORM mtm.mark('enter');
     IF NOT mtm.switch_index(change) THEN
+        PERFORM mtm.mark('leave');
         RETURN false;
     END IF;
-    PERFORM mtm.mark('enter');
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, current_setting('mtm.ddl_since')::bigint, tag),
         'runs_code', tag = 'CREATE INDEX', 'index', change,
