@@ -16,7 +16,7 @@ func (s *captureStream) addRowLocks(ctx context.Context, t *capturedTxn, xid uin
 	if err := t.sendDDL(); err != nil || !t.replicated() && !t.emitted {
 		return err
 	}
-	return s.keys.Footprints(ctx, s.log, xid, func(f mtm.Footprint) error {
+	return s.keys.Footprints(ctx, s.log, xid, t.flags&mtm.PayloadDDL != 0, func(f mtm.Footprint) error {
 		s.progress()
 		content, err := json.Marshal(f)
 		if err != nil {

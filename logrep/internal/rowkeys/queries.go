@@ -34,7 +34,7 @@ type row []*string
 const (
 	// tablesSQL describes the replicated tables among files $1, $2. $3 has the relations that the transaction has locked ACCESS EXCLUSIVE:
 	// a file that nobody else knows may belong to one of them. $4 and $5 have the files and places of the catalog rows that it has
-	// updated, and $6 says whether it has written any. Only PostgreSQL's own types that name no object are beyond the reach of DDL.
+	// updated, and $6 says whether it has replicated DDL. Only PostgreSQL's own types that name no object are beyond the reach of DDL.
 	tablesSQL = `WITH f (rel, tablespace, node) AS (SELECT pg_filenode_relation(s, n)::oid, s, n FROM unnest($1::oid[], $2::oid[]) u (s, n))
 		SELECT pg_current_wal_flush_lsn(), json_agg(json_build_object('schema', n.nspname, 'name', c.relname, 'oid', c.oid::int8,
 			'tablespace', a.tablespace::int8, 'node', a.node::int8,
@@ -90,7 +90,7 @@ func (f *Finder) connect(ctx context.Context) error {
 }
 
 // begin takes a snapshot, and describes the tables. All updates that the snapshot sees are in the log before flushed.
-func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks) (tables []table, flushed mtm.LSN, err error) {
+func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.FileLocks, ddl bool) (tables []table, flushed mtm.LSN, err error) {
 	ctx, cancel := context.WithTimeout(ctx, beginLimit)
 	defer cancel()
 	if err := f.connect(ctx); err != nil {
@@ -113,7 +113,7 @@ func (f *Finder) begin(ctx context.Context, txn *wal.Transaction, locks []wal.Fi
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL REPEATABLE READ", nil, nil, nil, nil)
 	batch.ExecPrepared(tablesStatement, [][]byte{
-		array(spaces), array(nodes), array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, len(entries) > 0),
+		array(spaces), array(nodes), array(txn.Exclusive()), array(catalogs), array(places), strconv.AppendBool(nil, ddl),
 	}, nil, nil)
 	batch.ExecParams("SET LOCAL lock_timeout = '1ms'", nil, nil, nil, nil) // whoever is in the way at a table waits for the transaction
 	results, err := f.conn.ExecBatch(ctx, &batch).ReadAll()

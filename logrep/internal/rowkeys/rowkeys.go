@@ -47,8 +47,8 @@ func (f *Finder) Close() {
 }
 
 // Footprints calls emit with what other nodes must lock for the row locks of transaction xid. log has passed its last record.
-// An *mtm.Error refuses the transaction.
-func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, emit func(mtm.Footprint) error) (err error) {
+// ddl: the transaction has DDL that they replay. An *mtm.Error refuses the transaction.
+func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, ddl bool, emit func(mtm.Footprint) error) (err error) {
 	txn := log.Transaction(xid)
 	if txn == nil {
 		return nil
@@ -62,7 +62,7 @@ func (f *Finder) Footprints(ctx context.Context, log *wal.Reader, xid uint32, em
 			f.Close()
 		}
 	}()
-	tables, flushed, err := f.begin(ctx, txn, locks)
+	tables, flushed, err := f.begin(ctx, txn, locks, ddl)
 	if err != nil {
 		return err
 	}
