@@ -322,15 +322,15 @@ type fate uint8
 const (
 	fatePrepare fate = iota // on all nodes, or none
 	fatePlain               // on this node alone
-	fateHolds               // so too, but its cursors run at COMMIT, so it was made READ ONLY
+	fateHolds               // so too, but cursors or triggers that were deferred again may run at COMMIT, so it was made READ ONLY
 )
 
 // fate is that of a block of which injLocks said value; of wroteElse after its deferred triggers have run.
 func (b block) fate(value string) fate {
 	switch {
-	case value == wroteNothing, value == wroteElse && !b.forgot:
+	case value == wroteNothing:
 		return fatePlain
-	case value == wroteHolds && !b.forgot:
+	case (value == wroteHolds || value == wroteElse) && !b.forgot:
 		return fateHolds
 	}
 	return fatePrepare

@@ -216,9 +216,10 @@ BEGIN
         RETURN false;
     END IF;
     RETURN strpos(coalesce(current_setting('mtm.local_functions', true), ''), ',' || object || ',') > 0
-        OR EXISTS (SELECT FROM pg_depend d LEFT JOIN pg_type t ON d.refclassid = 'pg_type'::regclass AND t.oid = d.refobjid
-            LEFT JOIN pg_class c ON d.refclassid = 'pg_class'::regclass AND c.oid = d.refobjid
-            WHERE d.classid = class AND d.objid = object AND coalesce(t.typnamespace, c.relnamespace) = pg_my_temp_schema());
+        OR EXISTS (SELECT FROM pg_type t WHERE t.typnamespace = pg_my_temp_schema() AND t.oid IN ( -- only what no later command can change
+            SELECT unnest(coalesce(proallargtypes, proargtypes::oid[]) || prorettype) FROM pg_proc WHERE class = 'pg_proc'::regclass AND oid = object
+            UNION ALL SELECT typbasetype FROM pg_type WHERE class = 'pg_type'::regclass AND oid = object
+            UNION ALL SELECT rngsubtype FROM pg_range WHERE class = 'pg_type'::regclass AND object IN (rngtypid, rngmultitypid)));
 END $$;
 
 -- Tells the other nodes something, in its place in the stream of changes. They believe it because only the owner can: a logical message

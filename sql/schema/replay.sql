@@ -206,7 +206,7 @@ BEGIN
     SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS permanent, pg_describe_object(t.class, t.object, 0) AS temporary INTO need
     FROM temporary t JOIN pg_depend d ON d.refclassid = t.class AND d.refobjid = t.object, pg_identify_object(d.classid, d.objid, 0) o
     WHERE d.deptype = 'n' AND d.classid <> 'pg_attrdef'::regclass AND mtm.written_since(d.xmin, d.cmin, since)
-        AND d.classid NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) AND coalesce(o.schema, '') !~ '^pg_temp' AND NOT mtm.is_on_temporary(o.identity);
+        AND NOT mtm.is_temporary(d.classid, d.objid, o.identity, coalesce(o.schema, '') ~ '^pg_temp');
     IF FOUND THEN
         RAISE EXCEPTION '% cannot depend on temporary %', need.permanent, need.temporary USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The other nodes do not have the temporary object.', HINT = 'Make it permanent, and drop it when it is no longer needed.';

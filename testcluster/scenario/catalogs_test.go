@@ -95,11 +95,30 @@ func TestCatalogAudit(t *testing.T) {
 		{"every way to commit", catalogWritesOnEveryPath},
 		{"settings", settingsKeepNoDDL},
 		{"names", namesKeepNoDDL},
+		{"temporary objects", temporaryObjectsKeepNoDDL},
 		{"ordinary work", ordinaryCatalogWork},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.run(catalogClient{t: t, c: c.For(t)}) })
 	}
 	c.RequireEqual()
+}
+
+func temporaryObjectsKeepNoDDL(k catalogClient) {
+	require.NoError(k.t, k.commit("CREATE DOMAIN counter AS int"))
+	for _, sql := range []string{
+		`ALTER DOMAIN counter SET DEFAULT nextval('s')`,
+		`CREATE OR REPLACE FUNCTION coded() RETURNS int RETURN nextval('s')`,
+	} {
+		assert.ErrorContains(k.t, k.session(nil, "CREATE TEMP SEQUENCE s", sql), "cannot depend on temporary", sql)
+	}
+	assert.NoError(k.t, k.session(nil, "CREATE TEMP TABLE own (a int)", "CREATE DOMAIN of_own AS own", "CREATE FUNCTION takes(own) RETURNS int RETURN 1"))
+
+	// The trigger defers another call of itself, which runs in the COMMIT.
+	err := k.session(nil, `CREATE TEMP TABLE again (note text)`,
+		`CREATE CONSTRAINT TRIGGER run AFTER INSERT ON again INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run_note()`, "BEGIN",
+		`INSERT INTO again VALUES ('SET CONSTRAINTS ALL DEFERRED; INSERT INTO again VALUES (''CREATE TABLE public.late ()'')')`, "COMMIT")
+	assert.Equal(k.t, "25006", sqlState(err), "%v", err)
+	assert.Empty(k.t, k.onAll("SELECT to_regclass('late')"))
 }
 
 func directCatalogWrites(k catalogClient) {
