@@ -50,13 +50,13 @@ func TestEveryCommitWithAnIDIsCheckedBeforeTheUpgrade(t *testing.T) {
 func TestOrdinaryCommitsGoWithoutTheCheck(t *testing.T) {
 	h := start(t)
 	fresh(t, h)
-	h.run(t, `create unlogged table mine (a int); create function mtm.mark(text) returns void language sql as '';
+	h.run(t, `create function mtm.mark(text) returns void language sql as '';
 		create or replace function mtm.check_commit() returns void language plpgsql as 'begin raise sqlstate ''MT027''; end'`,
-		`drop table mine; drop function mtm.mark; create or replace function mtm.check_commit() returns void language plpgsql as 'begin end'`)
+		`drop function mtm.mark; create or replace function mtm.check_commit() returns void language plpgsql as 'begin end'`)
 	conn := h.connect(t, pgx.QueryExecModeExec)
 	mustExec(t, conn)("insert into t values (1, 'x')")
 	mustExec(t, conn)("begin; update t set id = 2; commit")
-	for _, sql := range []string{"insert into mine values (1)", "update t set id = 3; notify x", "update t set id = 3; do 'begin end'"} {
+	for _, sql := range []string{"select pg_current_xact_id()", "update t set id = 3; notify x", "update t set id = 3; do 'begin end'"} {
 		require.Equal(t, "MT027", code(execIn(conn)("begin; "+sql+"; commit")), sql)
 	}
 }

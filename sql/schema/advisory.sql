@@ -39,7 +39,7 @@ END $$;
 
 -- Whether the transaction of a process is mtm's own, and has said so by a lock that no client's statement takes, and only a superuser can.
 CREATE OR REPLACE FUNCTION mtm.works_for_mtm(process int) RETURNS boolean LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM pg_locks WHERE pid = process AND relation = 'mtm.said'::regclass AND mode = 'RowShareLock' AND granted)
+    SELECT EXISTS (SELECT FROM pg_locks WHERE pid = process AND relation = to_regclass('mtm.said') AND mode = 'RowShareLock' AND granted)
 $$;
 
 -- Waits in PostgreSQL's queue while another client of this node holds the lock exclusively, and does not keep it: the applier of the
