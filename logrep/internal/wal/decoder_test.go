@@ -106,3 +106,16 @@ func FuzzRecord(f *testing.F) {
 		}
 	})
 }
+
+// An insert that clears a bit of the visibility map refers to that page too.
+func TestRowIsInTheFirstBlock(t *testing.T) {
+	const visibilityMap = 2
+	reference := func(id, fork uint8, size uint16) []byte {
+		return append(order.AppendUint16([]byte{id, fork}, size), make([]byte, 16)...)
+	}
+	b := sealed(managerHeap, heapInsert, slices.Concat(reference(0, 0, 3), reference(1, visibilityMap, 0), []byte{idDataShort, 4}, []byte("rowmain")))
+	var r record
+	require.NoError(t, r.parse(b, len(b)))
+	require.Equal(t, []string{"row", "main"}, []string{string(r.blockData), string(r.data)})
+	require.Len(t, r.pages, 1)
+}

@@ -55,7 +55,7 @@ type record struct {
 	manager    manager
 	info       uint8  // the manager's four bits
 	pages      []page // the referenced pages of main forks, in the order of their ids
-	blockData  []byte // the data of the last block reference, without its page image; nil if it was cut off
+	blockData  []byte // the data of the first block reference, without its page image; nil if it was cut off
 	data       []byte // the main data; cut short if the record is over keptBytes
 }
 
@@ -126,7 +126,8 @@ func (r *record) parse(b []byte, total int) error {
 	r.top, r.pages, r.blockData, r.data = 0, r.pages[:0], nil, nil
 	c := cursor{b: b[recordHeader:]}
 	var file File
-	blockData, lastData, mainData := 0, 0, 0
+	blockData, mainData := 0, 0
+	firstFrom, firstTo := 0, 0
 	for !c.short && mainData == 0 && len(b)-len(c.b)+blockData < total {
 		switch id := c.u8(); {
 		case id == idDataShort:
@@ -138,9 +139,11 @@ func (r *record) parse(b []byte, total int) error {
 		case id == idTopXID:
 			r.top = c.u32()
 		case id <= maxBlockID:
-			var image int
-			image, lastData = r.parseBlock(&c, &file)
-			blockData += image + lastData
+			image, data := r.parseBlock(&c, &file)
+			if id == 0 { // others may follow, such as the page of the visibility map
+				firstFrom, firstTo = image, image+data
+			}
+			blockData += image + data
 		default:
 			return fmt.Errorf("%w: header %d in the record at %v", ErrFormat, id, r.start)
 		}
@@ -148,8 +151,8 @@ func (r *record) parse(b []byte, total int) error {
 	if c.short || len(b)-len(c.b)+blockData+mainData != total {
 		return fmt.Errorf("%w: the parts of the record at %v do not add up to its length", ErrFormat, r.start)
 	}
-	if blockData <= len(c.b) {
-		r.blockData = c.b[blockData-lastData : blockData]
+	if firstTo <= len(c.b) {
+		r.blockData = c.b[firstFrom:firstTo]
 	}
 	r.data = c.b[min(blockData, len(c.b)):]
 	return nil
