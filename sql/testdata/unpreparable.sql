@@ -83,10 +83,7 @@ COMMIT;
 BEGIN;
 INSERT INTO parts VALUES (5, 5);
 SAVEPOINT s;
-COPY parts (id, u) FROM STDIN;
-6	6
-7	5
-\.
+COPY parts (id, u) FROM PROGRAM 'echo 6,6 && echo 7,5' (FORMAT csv);
 ROLLBACK TO s;
 NOTIFY corpus_unpreparable;
 COMMIT;
