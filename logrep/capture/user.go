@@ -51,6 +51,7 @@ func (s *captureStream) userPrepared(ctx context.Context, t *capturedTxn, gid mt
 				}
 			}
 		}
+		t.changes[0]++ // it goes to the other nodes with its locks, even if it has changed nothing
 		if err := s.addUndecoded(ctx, t, xid, lsn); err != nil && !errors.As(err, &t.refusal) {
 			return errors.Join(err, t.abort())
 		}
@@ -147,7 +148,6 @@ func (s *captureStream) withUser(gid mtm.GID, t *capturedTxn) (*capturedTxn, err
 		return t, cmp.Or[error](user.abort(), errPreparedOrder)
 	}
 	user.flags |= t.flags | mtm.PayloadDDL
-	user.changes[0]++
 	return user, errors.Join(user.out.Frame(0, 'M', t.announced[0].body), t.abort())
 }
 
