@@ -171,13 +171,26 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 		"enum label": {"SELECT FROM labelled WHERE id = 'a' FOR UPDATE", "ALTER TYPE label RENAME VALUE 'a' TO 'c'; ALTER TYPE label RENAME VALUE 'b' TO 'a'"},
 	} {
 		t.Run("locked, then renamed: "+name, func(t *testing.T) {
-			require.False(t, bothCommit(t, first, second, func() { execSQL(t, first, tc.lock+"; "+tc.rename) }, tc.lock))
+			sql := tc.lock + "; " + tc.rename
+			committed := commitInTurn(t, first, second, func() { execSQL(t, first, sql) }, tc.lock)
+			require.False(t, committed[0] && committed[1])
+			if !committed[0] { // the second may have lost too, against the remains of the DDL
+				execSQL(t, first, sql)
+			}
 		})
 	}
 }
 
-// bothCommit runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.
+// bothCommit reports whether both transactions of commitInTurn commit. One must.
 func bothCommit(t *testing.T, first, second *pgx.Conn, locks func(), other string) bool {
+	t.Helper()
+	committed := commitInTurn(t, first, second, locks, other)
+	require.True(t, committed[0] || committed[1], "neither committed")
+	return committed[0] && committed[1]
+}
+
+// commitInTurn runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.
+func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other string) (committed [2]bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), longestWait)
 	defer cancel()
@@ -186,15 +199,13 @@ func bothCommit(t *testing.T, first, second *pgx.Conn, locks func(), other strin
 	locks()
 	execSQL(t, first, write)
 	execSQL(t, second, "ROLLBACK; BEGIN; "+other+"; "+write)
-	failed := 0
-	for _, db := range []*pgx.Conn{first, second} {
-		if _, err := db.Exec(ctx, "COMMIT"); err != nil {
+	for i, db := range []*pgx.Conn{first, second} {
+		_, err := db.Exec(ctx, "COMMIT")
+		if committed[i] = err == nil; err != nil {
 			require.Equal(t, "40001", sqlState(err), "%v", err)
-			failed++
 		}
 	}
-	require.Less(t, failed, 2, "neither committed")
-	return failed == 0
+	return committed
 }
 
 // sameResults checks that a locking clause changes nothing in a result.
