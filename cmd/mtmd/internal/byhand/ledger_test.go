@@ -104,6 +104,16 @@ func TestAnOwnCommitThatTheJournalLacksCountsIfItHasChanges(t *testing.T) {
 	require.Len(t, *got, 1)
 }
 
+func TestAnAnnouncementThatWasCommittedBeforeTheStartStaysSo(t *testing.T) {
+	for _, story := range []string{"Au", "uA"} {
+		l, got := newLedger(memory{})
+		_, _, err := l.Start(gid.Origin, standing(coordinator.StandingClosed), nil, []mtm.Ended{{GID: gid, Commit: true, LSN: 1}})
+		require.NoError(t, err)
+		play(l, story)
+		require.Empty(t, *got, story)
+	}
+}
+
 func TestAnEndByHandOutlastsRestarts(t *testing.T) {
 	state := memory{}
 	l, got := newLedger(state)

@@ -49,6 +49,9 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 			held = append(held, e.GID)
 			l.ends.put(e.GID, e)
 			l.unasked = append(l.unasked, e)
+		case e.Commit:
+			// The slot may repeat the PREPARE of a user's transaction that it announced. The order to abort that then has no effect.
+			l.ordered.put(e.GID, true)
 		}
 	}
 	if l.unsaved = len(stored)+len(l.unasked) > 0; l.unsaved {
