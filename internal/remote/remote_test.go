@@ -21,7 +21,9 @@ import (
 // cable loses all bytes in both directions once it is cut, and tells neither end.
 type cable struct {
 	net.Conn
-	cut *atomic.Bool
+	cut    *atomic.Bool
+	closed context.Context // by this end
+	close  context.CancelFunc
 }
 
 func (c cable) Write(b []byte) (int, error) {
@@ -36,14 +38,16 @@ func (c cable) Read(b []byte) (int, error) {
 		if n, err := c.Conn.Read(b); !c.cut.Load() {
 			return n, err
 		} else if err != nil {
-			<-time.After(time.Hour) // nor does the server's goodbye arrive
+			<-c.closed.Done() // nor does the server's goodbye arrive
 			return 0, err
 		}
 	}
 }
 
 func (c cable) Close() error {
+	c.close()
 	if c.cut.Load() {
+		_ = c.SetReadDeadline(time.Now())
 		time.AfterFunc(time.Hour, func() { _ = c.Conn.Close() })
 		return nil
 	}
@@ -71,7 +75,8 @@ func longCall(t *testing.T, policy grpc.ServerOption) {
 	conn, err := Dial("peer", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			c, err := l.DialContext(ctx)
-			return cable{c, &cut}, err
+			closed, cancel := context.WithCancel(context.Background())
+			return cable{c, &cut, closed, cancel}, err
 		}))
 	require.NoError(t, err)
 	defer func() {

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,9 +12,9 @@ import (
 	"mtm/testcluster"
 )
 
-// firstCreatorWins: every node runs the same DDL in an open transaction, and the one that began first commits. PostgreSQL chooses names
-// that avoid those of open transactions, so the replay meets other names than the origin did.
-func firstCreatorWins(t *testing.T, c *testcluster.Cluster) {
+// oneCreatorWins: every node runs the same DDL in an open transaction, and one commits. PostgreSQL chooses names that avoid those of open
+// transactions, so the replay meets other names than the origin did.
+func oneCreatorWins(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), `CREATE SCHEMA race; CREATE TABLE race.old (a int);
 		CREATE TABLE race.parted (a int) PARTITION BY LIST (a); CREATE TABLE race.part PARTITION OF race.parted DEFAULT`)
 	long := strings.Repeat("n", 60)
@@ -33,11 +34,14 @@ func firstCreatorWins(t *testing.T, c *testcluster.Cluster) {
 			execSQL(t, db, "BEGIN; "+ddl)
 			sessions = append(sessions, db)
 		}
-		execSQL(t, sessions[0], "COMMIT")
-		for _, db := range sessions[1:] {
-			_, err := db.Exec(t.Context(), "COMMIT")
-			require.ErrorContains(t, err, "40001", ddl)
+		var states []string
+		for _, db := range sessions {
+			states = append(states, stateOf(t, db, "COMMIT"))
 		}
+		if strings.HasPrefix(ddl, "DO ") { // it has no head start, so a later one that has become long work may win
+			slices.Sort(states)
+		}
+		require.Equal(t, []string{"", "40001", "40001"}, states, ddl)
 	}
 
 	// The origin avoids a name that is free again when the others replay.

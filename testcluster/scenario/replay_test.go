@@ -176,7 +176,7 @@ func TestReplayedDDL(t *testing.T) {
 		})
 	}
 	t.Run("another effect is refused", func(t *testing.T) { otherEffectsAreRefused(t, c.For(t)) })
-	t.Run("the first creator wins", func(t *testing.T) { firstCreatorWins(t, c.For(t)) })
+	t.Run("one creator wins", func(t *testing.T) { oneCreatorWins(t, c.For(t)) })
 	t.Run("in recovery", func(t *testing.T) {
 		c := c.For(t)
 		execSQL(t, c.Node(1).Connect(), "DROP EXTENSION IF EXISTS citext, hstore, postgres_fdw CASCADE")
