@@ -131,7 +131,7 @@ export MTM_INITDB_CACHE=$tmp/initdb
 mkdir -m 1777 "$MTM_INITDB_CACHE"
 if always build build; then
 	clusters=$(go list ./testcluster/...)
-	units=$(go list ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/)
+	units=$(go list ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/mtmd -e ^mtm/cmd/mtmctl)
 	$steps
 	finish
 fi
