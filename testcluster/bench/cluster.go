@@ -76,10 +76,12 @@ func (s *system) whileFrozen(ctx context.Context, f func() error) (err error) {
 
 // awaitAllNodes waits for a generation in which all nodes are online, and notes it.
 func (s *system) awaitAllNodes(ctx context.Context) error {
-	return s.cluster.WaitFor(ctx, "all nodes online", func(st devcluster.Status) bool {
-		s.generation = st.GenNum
-		return len(st.GenMembersOnline) == len(s.urls)
-	}, s.cluster.IDs()...)
+	if err := s.cluster.WaitStatus(ctx, "online", s.cluster.IDs()...); err != nil {
+		return err
+	}
+	st, err := s.cluster.Status(ctx, 1)
+	s.generation = st.GenNum
+	return err
 }
 
 // checkGeneration fails if there was an election since awaitAllNodes: a cluster that has excluded a node commits with less work.

@@ -80,9 +80,25 @@ func (c *Cluster) Status(ctx context.Context, id int) (Status, error) {
 	return n.status(ctx)
 }
 
-// WaitStatus waits until mtmd of every given node says want, for at most two minutes or as long as ctx.
+// WaitStatus waits until mtmd of every given node says want, for at most two minutes or as long as ctx. Nodes that are online must be
+// so in one generation: else one of them has yet to learn of an election, which may have excluded it.
 func (c *Cluster) WaitStatus(ctx context.Context, want string, ids ...int) error {
-	return c.WaitFor(ctx, fmt.Sprintf("status %q", want), func(s Status) bool { return s.Status == want }, ids...)
+	ctx, cancel := context.WithTimeoutCause(ctx, onlineWait, fmt.Errorf("after %v", onlineWait))
+	defer cancel()
+	for {
+		var newest uint64
+		generations := map[uint64]bool{}
+		err := c.WaitFor(ctx, fmt.Sprintf("status %q", want), func(s Status) bool {
+			if s.Status != want || want == "online" && s.GenNum < newest {
+				return false
+			}
+			newest, generations[s.GenNum] = s.GenNum, true
+			return true
+		}, ids...)
+		if err != nil || want != "online" || len(generations) <= 1 {
+			return err
+		}
+	}
 }
 
 // WaitFor waits until ok is true of the status of every given node, for at most two minutes or as long as ctx.

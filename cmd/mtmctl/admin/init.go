@@ -181,27 +181,42 @@ func serve(ctx context.Context, nodes []Node) error {
 			if err := n.Admin.Call(starting, "start", nil, nil); err != nil && !errors.Is(err, ErrNotReachable) {
 				return fmt.Errorf("node %d (%s) is part of the cluster but did not start to serve: %w (restart its mtmd)", n.ID, n.Peer, err)
 			}
-			return waitOnline(ctx, n)
+			return nil
 		})
 	}
-	return g.Wait()
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	// The first two that meet may exclude the third, which is online until it learns of that. So all must be in one generation.
+	var newest uint64
+	for agreeing, i := 0, 0; agreeing < len(nodes); agreeing, i = agreeing+1, i+1 {
+		generation, err := waitOnline(ctx, nodes[i%len(nodes)], newest)
+		if err != nil {
+			return err
+		}
+		if generation > newest {
+			newest, agreeing = generation, 0
+		}
+	}
+	return nil
 }
 
-// waitOnline asks a node until it says that it is online.
-func waitOnline(ctx context.Context, n Node) error {
+// waitOnline asks a node until it says that it is online, in generation least or a later one, and returns which.
+func waitOnline(ctx context.Context, n Node, least uint64) (uint64, error) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		var st struct {
 			Status string `json:"status"`
+			GenNum uint64 `json:"gen_num"`
 		}
 		err := n.Admin.Call(ctx, "status", nil, &st)
-		if err == nil && st.Status == "online" {
-			return nil
+		if err == nil && st.Status == "online" && st.GenNum >= least {
+			return st.GenNum, nil
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("node %d (%s) is part of the cluster but not online yet: its status is %q (%w): see its log", n.ID, n.Peer, st.Status, errors.Join(err, ctx.Err()))
+			return 0, fmt.Errorf("node %d (%s) is part of the cluster but not online yet: its status is %q (%w): see its log", n.ID, n.Peer, st.Status, errors.Join(err, ctx.Err()))
 		case <-tick.C:
 		}
 	}
