@@ -40,6 +40,7 @@ const (
 	injOpen
 	injAccess
 	injImmediate
+	injFireDeferred
 	injPatient
 	injCursorLimit
 	injHold
@@ -95,7 +96,7 @@ var injectedText = [injCount]string{
 	injAdvisory:  advisoryFootprint,
 	injAccess:    accessText,
 	injOpen:      openProbe,
-	injImmediate: "SET CONSTRAINTS ALL IMMEDIATE",
+	injImmediate: "SET CONSTRAINTS ALL IMMEDIATE", injFireDeferred: "SELECT mtm.fire_deferred()",
 	injPatient: "SELECT pg_catalog.count(pg_catalog.set_config(name, CASE name WHEN 'synchronous_commit' THEN 'local' ELSE '0' END, true)) " +
 		"FROM pg_catalog.pg_settings WHERE name OPERATOR(pg_catalog.=) ANY ('{statement_timeout,lock_timeout," +
 		"idle_in_transaction_session_timeout,transaction_timeout}'::pg_catalog.text[]) AND setting OPERATOR(pg_catalog.<>) '0' " +
@@ -133,7 +134,7 @@ var injectedName = [injCount]string{
 	"_mtm_begin", "_mtm_begin_default", "_mtm_commit", "_mtm_rollback", "_mtm_emit", "_mtm_locks", "_mtm_ddl", "_mtm_ddl_unless_temp", "_mtm_ddl_like", "_mtm_ddl_several", "_mtm_ddl_execute",
 	"_mtm_ddl_end", "_mtm_note_roles", "_mtm_tell_roles", "_mtm_guard_on", "_mtm_guard_off", "_mtm_show_off", "_mtm_no_bodies", "_mtm_characteristics", "_mtm_admin",
 	"_mtm_advisory",
-	"_mtm_open", "_mtm_access", "_mtm_immediate", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",
+	"_mtm_open", "_mtm_access", "_mtm_immediate", "_mtm_fire_deferred", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
 	"_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard",
 }

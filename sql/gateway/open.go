@@ -93,7 +93,7 @@ func (s *session) staysOpen() (open bool, failure *mtm.Error, err error) {
 
 // commitOpen commits the open block without a PREPARE.
 func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Error, err error) {
-	st, err := s.do(roleAsk, injImmediate, injPatient, injCursorLimit) // what deferred triggers write comes before the end
+	st, err := s.do(roleAsk, injImmediate, injFireDeferred, injPatient, injCursorLimit) // what deferred triggers write comes before the end
 	if err != nil || st.err != nil {
 		if err != nil {
 			return nil, err

@@ -167,6 +167,7 @@ func setUp() {
 		"create table mtm.sequences (seqid oid, stepped bool, user_start int8, user_increment int8, user_min int8, user_max int8)",
 		"create function mtm.announce(token text, prefix text, content text) returns pg_lsn language sql return pg_logical_emit_message(true, prefix, token || ' ' || content)",
 		"create function mtm.check_commit() returns void language plpgsql as 'begin end'",
+		"create function mtm.fire_deferred() returns void language plpgsql as 'begin end'",
 		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",
 		"create function mtm.ddl_settings() returns json language sql return '{}'::json",
 		"create table keyless (a int); alter table keyless replica identity full; insert into mtm.full_identity values ('keyless'::regclass)",

@@ -50,3 +50,33 @@ BEGIN
         PERFORM mtm.say('', '');
     END IF;
 END $$;
+
+-- The id of the transaction's current command. Only a row tells it, so each call uses two ids.
+CREATE OR REPLACE FUNCTION mtm.command_id() RETURNS bigint
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    place tid;
+    command cid;
+BEGIN
+    INSERT INTO mtm.said (prefix, content) VALUES ('', '') RETURNING ctid, cmin INTO place, command;
+    DELETE FROM mtm.said WHERE ctid = place;
+    RETURN command::text;
+END $$;
+
+-- Runs the triggers that deferred triggers have deferred again, until a round has written nothing. The COMMIT of a transaction that is held
+-- open comes too late for them. They must see the client's role and search_path.
+CREATE OR REPLACE FUNCTION mtm.fire_deferred() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    before pg_catalog.int8;
+    after pg_catalog.int8;
+BEGIN
+    LOOP
+        before := after;
+        IF pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off' THEN
+            after := mtm.command_id();
+        END IF;
+        EXIT WHEN (after OPERATOR(pg_catalog.-) before) OPERATOR(pg_catalog.<=) 2;
+        SET CONSTRAINTS ALL IMMEDIATE;
+        EXIT WHEN after IS NULL;
+    END LOOP;
+END $$;
