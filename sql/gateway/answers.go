@@ -306,6 +306,10 @@ func (s *session) parameter(msg []byte) {
 		s.mu.Lock()
 		s.params.lexSafe = string(value) == "on"
 		s.mu.Unlock()
+	case "server_version":
+		s.mu.Lock()
+		s.params.strictReadOnly = !bytes.HasPrefix(value, []byte("15"))
+		s.mu.Unlock()
 	case "client_encoding":
 		s.mu.Lock()
 		s.params.encoding = string(value)

@@ -344,7 +344,7 @@ func (s *session) askFate(ctx context.Context) (f fate, failure *mtm.Error, err 
 	switch {
 	case b.ddl:
 		return fatePrepare, nil, nil
-	case b.onlyReads():
+	case s.onlyReads():
 		return fatePlain, nil, nil
 	case b.wrote && !temporary:
 		return fatePrepare, nil, nil

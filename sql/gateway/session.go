@@ -114,6 +114,8 @@ type parameters struct {
 	guardOff bool   // the client turned the guard off
 	lexSafe  bool   // the lexer reads texts as PostgreSQL does
 	encoding string // client_encoding
+
+	strictReadOnly bool // a READ ONLY transaction cannot write large objects, nor make itself writable by RESET: from PostgreSQL 16 on
 }
 
 // readState says whether the client's goroutine waits for the client.

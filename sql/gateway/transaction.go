@@ -93,13 +93,11 @@ func (t *transaction) unpreparable(e statement.Effects) bool {
 }
 
 // onlyReads reports whether the block was begun READ ONLY and has written nothing. AND CHAIN begins the next one likewise.
-func (b block) onlyReads() bool { return b.readOnly && !b.wrote && !b.ddl }
-
-// onlyReads is block.onlyReads, under mu.
 func (s *session) onlyReads() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.tx.block.onlyReads()
+	b := s.tx.block
+	return b.readOnly && !b.wrote && !b.ddl && (s.params.strictReadOnly || !b.ran && !b.forgot)
 }
 
 // setBlock notes whether nothing in the block can write: it was begun READ ONLY, and no SET, which may have made it READ WRITE, came since. One that was
