@@ -166,6 +166,13 @@ func TestRowLocksHoldAcrossNodes(t *testing.T) {
 		require.False(t, bothCommit(t, first, second, share, accountLock("1", "UPDATE")))
 		require.True(t, bothCommit(t, first, second, share, accountLock("1", "NO KEY UPDATE")))
 	})
+	t.Run("key that a domain no longer admits", func(t *testing.T) {
+		execSQL(t, first, "ALTER DOMAIN positive ADD CONSTRAINT large CHECK (VALUE > 1) NOT VALID")
+		defer execSQL(t, first, "ALTER DOMAIN positive DROP CONSTRAINT large")
+		const lock = "SELECT FROM owned WHERE (id).a = 1 FOR UPDATE"
+		require.True(t, bothCommit(t, first, second, func() { execSQL(t, first, lock) }, firstAccount))
+		require.False(t, bothCommit(t, first, second, func() { execSQL(t, first, lock) }, lock))
+	})
 	for name, tc := range map[string]struct{ lock, rename string }{
 		"schema":     {"SELECT FROM moving.t FOR UPDATE", "ALTER SCHEMA moving RENAME TO moved"},
 		"enum label": {"SELECT FROM labelled WHERE id = 'a' FOR UPDATE", "ALTER TYPE label RENAME VALUE 'a' TO 'c'; ALTER TYPE label RENAME VALUE 'b' TO 'a'"},

@@ -22,7 +22,8 @@ type table struct {
 	mtm.TableName
 	OID              uint32
 	Tablespace, Node uint32
-	// Altered: the transaction may have changed its name, its file, or what the text of a key means. Other nodes lock after its changes.
+	// Altered: other nodes may not find its rows by the text of their keys. They lock after the transaction's changes, which may be of
+	// its name, its file, or what that text means.
 	Altered bool
 	// Keys has the columns of unique indexes, the best first. A row is found by the first in which it has no NULL.
 	Keys [][]string
@@ -35,12 +36,16 @@ const (
 	// tablesSQL describes the replicated tables among files $1, $2. $3 has the relations that the transaction has locked ACCESS EXCLUSIVE:
 	// a file that nobody else knows may belong to one of them. $4 and $5 have the files and places of the catalog rows that it has
 	// updated, and $6 says whether it has replicated DDL. Only PostgreSQL's own types that name no object are beyond the reach of DDL.
+	// A value that contains a domain's may not be read back while a domain has a check that is NOT VALID.
 	tablesSQL = `WITH f (rel, tablespace, node) AS (SELECT pg_filenode_relation(s, n)::oid, s, n FROM unnest($1::oid[], $2::oid[]) u (s, n))
 		SELECT pg_current_wal_flush_lsn(), json_agg(json_build_object('schema', n.nspname, 'name', c.relname, 'oid', c.oid::int8,
 			'tablespace', a.tablespace::int8, 'node', a.node::int8,
 			'altered', c.oid = ANY ($3::oid[]) OR $6 AND ((pg_relation_filenode('pg_namespace'), n.ctid) IN (SELECT * FROM unnest($4::oid[], $5::tid[]))
 				OR EXISTS (SELECT FROM pg_index x JOIN pg_attribute ON attrelid = x.indrelid AND attnum = ANY (x.indkey) JOIN pg_type t ON t.oid = atttypid
-					WHERE x.indrelid = c.oid AND x.indisunique AND (t.oid >= 10000 OR t.typname ~ '^_?(reg|aclitem)'))),
+					WHERE x.indrelid = c.oid AND x.indisunique AND (t.oid >= 10000 OR t.typname ~ '^_?(reg|aclitem)')))
+				OR EXISTS (SELECT FROM pg_constraint WHERE conrelid = 0 AND NOT convalidated) AND EXISTS (
+					SELECT FROM pg_index x JOIN pg_attribute ON attrelid = x.indrelid AND attnum = ANY (x.indkey) JOIN pg_type t ON t.oid = atttypid
+					WHERE x.indrelid = c.oid AND x.indisunique AND t.oid >= 10000 AND t.typcategory IN ('A', 'C', 'R')),
 			'keys', (SELECT json_agg(k.names ORDER BY x.indisreplident DESC, x.indisprimary DESC, x.indimmediate DESC, x.indexrelid)
 				FROM pg_index x, LATERAL (SELECT array_agg(attname ORDER BY array_position(x.indkey::int2[], attnum)) FROM pg_attribute
 					WHERE attrelid = c.oid AND attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1])) k (names)
