@@ -65,12 +65,9 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    place tid;
-    command cid;
+    command CONSTANT bigint := mtm.command_id();
     words text; -- of the text, that say which of the costlier looks are needed
 BEGIN
-    INSERT INTO mtm.said (prefix, content) VALUES ('', '') RETURNING ctid, cmin INTO place, command; -- only a row tells the command id
-    DELETE FROM mtm.said WHERE ctid = place;
     SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '') INTO words
     FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|pg_temp)\\M|[(,/]\\s*(like)\\M', 'gi') m;
     PERFORM set_config('mtm.ddl_since', command::text, true), set_config('mtm.ddl_tag', '', true), set_config('mtm.ddl_touched', '', true),
@@ -213,6 +210,24 @@ BEGIN
     END IF;
 END $$;
 
+-- A temporary operator or function that names a missing operator or type makes a shell of it, in whichever schema the name says. An operator
+-- also writes itself into its commutator and negator.
+CREATE OR REPLACE FUNCTION mtm.refuse_permanent_shells(since bigint, tag text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    shell text;
+BEGIN
+    IF tag IN ('CREATE OPERATOR', 'ALTER OPERATOR') THEN
+        shell := (SELECT min(pg_describe_object(tableoid, oid, 0)) FROM pg_operator WHERE oprnamespace <> pg_my_temp_schema() AND mtm.written_since(xmin, cmin, since));
+    ELSIF tag = 'CREATE FUNCTION' AND mtm.rows_written('pg_type') > 0 THEN
+        shell := (SELECT min(pg_describe_object(tableoid, oid, 0)) FROM pg_type
+            WHERE NOT typisdefined AND typnamespace <> pg_my_temp_schema() AND mtm.written_since(xmin, cmin, since));
+    END IF;
+    IF shell IS NOT NULL THEN
+        RAISE EXCEPTION 'a temporary object cannot create or change permanent %', shell USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'The change would apply to this node only.', HINT = 'Make both temporary, or both permanent.';
+    END IF;
+END $$;
+
 -- Statements that the other nodes run in place of the text, which reads what they may lack: a query's temporary tables, variables and
 -- parameters, a foreign server, a temporary table as a model. NULL: they run the text.
 CREATE OR REPLACE FUNCTION mtm.instead_of_text(touched jsonb, tag text) RETURNS text[] LANGUAGE plpgsql AS $$
@@ -308,7 +323,10 @@ DECLARE
     emptied jsonb;
 BEGIN
     PERFORM set_config('mtm.ddl_tag', '', true);
-    IF tag = '' OR since IS NULL OR current_setting('mtm.ddl_scope', true) IN ('temporary', 'nothing') THEN
+    IF tag = '' OR since IS NULL OR current_setting('mtm.ddl_scope', true) = 'nothing' THEN
+        RETURN;
+    ELSIF current_setting('mtm.ddl_scope', true) = 'temporary' THEN
+        PERFORM mtm.refuse_permanent_shells(since, tag);
         RETURN;
     END IF;
     IF pg_my_temp_schema() <> 0 THEN
@@ -329,5 +347,5 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.append_setting, mtm.listed, mtm.effect, mtm.note_touched,
-    mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.made_relations, mtm.refuse_temporary_needs, mtm.instead_of_text, mtm.validated_checks, mtm.send_values,
-    mtm.runs_code, mtm.report_ddl FROM public;
+    mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.made_relations, mtm.refuse_temporary_needs, mtm.refuse_permanent_shells, mtm.instead_of_text,
+    mtm.validated_checks, mtm.send_values, mtm.runs_code, mtm.report_ddl FROM public;

@@ -113,6 +113,15 @@ func temporaryObjectsKeepNoDDL(k catalogClient) {
 	}
 	assert.NoError(k.t, k.session(nil, "CREATE TEMP TABLE own (a int)", "CREATE DOMAIN of_own AS own", "CREATE FUNCTION takes(own) RETURNS int RETURN 1"))
 
+	for _, sql := range []string{
+		`CREATE OPERATOR pg_temp.=== (LEFTARG = int, RIGHTARG = int, FUNCTION = int4eq, NEGATOR = OPERATOR(public.!==))`,
+		`CREATE FUNCTION pg_temp.shell_in(cstring) RETURNS public.shell LANGUAGE internal AS 'int4in'`,
+	} {
+		assert.ErrorContains(k.t, k.session(nil, sql), "cannot create or change permanent", sql)
+		assert.ErrorContains(k.t, k.session(nil, inFunction(sql)), "cannot create or change permanent", sql)
+		assert.NoError(k.t, k.session(nil, strings.Replace(sql, "public.", "pg_temp.", 1)), sql)
+	}
+
 	// The trigger defers another call of itself, which runs in the COMMIT.
 	err := k.session(nil, `CREATE TEMP TABLE again (note text)`,
 		`CREATE CONSTRAINT TRIGGER run AFTER INSERT ON again INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run_note()`, "BEGIN",
@@ -192,6 +201,21 @@ func catalogWritesOnEveryPath(k catalogClient) {
 		k.refused("pg_enum", append(before, renameLabel)...)
 	}
 	k.refused("pg_enum", renameLabel, "PREPARE TRANSACTION 'mine'")
+	for _, end := range []string{"COMMIT", "COMMIT AND CHAIN", "SELECT 1; COMMIT AND CHAIN"} { // PostgreSQL 15 itself allows it
+		assert.Error(k.t, k.session(nil, "BEGIN READ ONLY", inFunction("SELECT lo_create(0)"), end), end)
+	}
+	assert.Equal(k.t, "0", k.onAll("SELECT count(*) FROM pg_largeobject_metadata"))
+
+	// Held open, with a trigger that defers itself again and again.
+	deferring := func(last string) string {
+		for range 4 {
+			last = "SET CONSTRAINTS ALL DEFERRED; INSERT INTO later (note) VALUES (" + mtm.QuoteLiteral(last) + ")"
+		}
+		return last
+	}
+	assert.Equal(k.t, "22012", sqlState(k.commit(deferring("SELECT 1 / 0"), "NOTIFY held")))
+	assert.NoError(k.t, k.commit(deferring("INSERT INTO written VALUES (-1)"), "NOTIFY held"))
+	assert.Equal(k.t, "4|1", k.onAll("SELECT count(*), (SELECT count(*) FROM written WHERE id = -1) FROM later"))
 	k.refused("pg_enum", "INSERT INTO later (note) VALUES ("+mtm.QuoteLiteral(renameLabel)+")")
 	assert.Equal(k.t, "old", k.onAll("SELECT enum_first(NULL::state)"))
 }
