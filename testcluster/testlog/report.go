@@ -77,6 +77,7 @@ func (r result) partOf(whole result) bool {
 
 // complaint gives the lines from the first failed assertion, panic or race on, or else the last ones.
 func complaint(output []string) string {
+	output = slices.Collect(strings.Lines(strings.Join(output, ""))) // go test reports a long line in pieces
 	from := slices.IndexFunc(output, func(line string) bool {
 		return strings.Contains(line, "Error Trace:") || strings.HasPrefix(line, "panic:") || strings.Contains(line, "DATA RACE")
 	})
@@ -85,7 +86,10 @@ func complaint(output []string) string {
 	}
 	var b strings.Builder
 	for _, line := range output[from:min(len(output), from+complaintLines)] {
-		fmt.Fprintf(&b, "    %.*s\n", lineWidth, strings.Join(strings.Fields(line), " "))
+		if line = strings.Join(strings.Fields(line), " "); len(line) > lineWidth {
+			line = strings.ToValidUTF8(line[:lineWidth/2]+" ... "+line[len(line)-lineWidth/2:], "")
+		}
+		fmt.Fprintf(&b, "    %s\n", line)
 	}
 	return b.String()
 }
