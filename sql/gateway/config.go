@@ -139,6 +139,7 @@ const (
 const (
 	flushAt     = 16 << 10 // output is written when it reaches this, whatever follows
 	holdLimit   = 16 << 10 // of an answer held back so that its statement can be tried again
+	cancelHold  = 1 << 20  // beyond that, while a request to cancel the statement is on its way
 	batchLimit  = 64 << 10 // of a statement kept to be tried again, and of extended messages looked at together
 	maxStartup  = 10000    // MAX_STARTUP_PACKET_LENGTH
 	maxPassword = 64 << 10 // PG_MAX_AUTH_TOKEN_LENGTH

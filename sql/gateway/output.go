@@ -25,6 +25,7 @@ type output struct {
 	strict  bool   // hold the client's CommandComplete back, however long what precedes it
 	calm    bool   // what is in buf waits for more
 	spilled bool   // some of what was to be held back was sent
+	extra   int    // so much may be held back beyond holdLimit
 	lost    error  // writing to the client failed
 	notices notices
 }
@@ -80,7 +81,7 @@ func (o *output) emitAside(msg []byte) {
 // appendOut is emit with mu held.
 func (o *output) appendOut(msg []byte) {
 	o.buf = append(o.buf, msg...)
-	if o.holdAt >= 0 && len(o.buf)-o.holdAt > holdLimit {
+	if o.holdAt >= 0 && len(o.buf)-o.holdAt > holdLimit+o.extra {
 		o.holdAt, o.spilled = -1, true
 	}
 	if o.holdAt < 0 && len(o.buf) >= flushAt {
@@ -126,7 +127,7 @@ func (o *output) writeOut() {
 // even if so much preceded it that the rest was sent.
 func (o *output) hold(strict bool) {
 	o.mu.Lock()
-	o.holdAt, o.strict, o.spilled = len(o.buf), strict, false
+	o.holdAt, o.strict, o.spilled, o.extra = len(o.buf), strict, false, 0
 	o.mu.Unlock()
 }
 
@@ -141,12 +142,15 @@ func (o *output) spill() {
 }
 
 // unread reports whether the client was sent part of an answer that was to be held back. It does not wait for mu: who
-// has that is sending him more.
+// has that is sending him more. If not, the statement is about to be cancelled and run again, so more is held back from now on.
 func (o *output) unread() bool {
 	if !o.mu.TryLock() {
 		return true
 	}
 	defer o.mu.Unlock()
+	if !o.spilled {
+		o.extra = cancelHold
+	}
 	return o.spilled
 }
 
@@ -210,7 +214,7 @@ func (o *output) fail(e *mtm.Error, status byte) {
 // holdComplete holds back from here on, if what preceded was too long to be held back with size bytes more.
 func (o *output) holdComplete(size int) {
 	o.mu.Lock()
-	if o.strict && o.holdAt >= 0 && len(o.buf)-o.holdAt+size > holdLimit {
+	if o.strict && o.holdAt >= 0 && len(o.buf)-o.holdAt+size > holdLimit+o.extra {
 		o.holdAt, o.spilled = -1, true
 	}
 	if o.strict && o.holdAt < 0 {
