@@ -108,6 +108,10 @@ DECLARE
     roles oid[];
     lists text[];
 BEGIN
+    PERFORM FROM pg_trigger WHERE tgdeferrable AND tgenabled IN ('A', 'R') AND pg_stat_get_xact_blocks_fetched(tgrelid) + pg_stat_get_xact_tuples_inserted(tgrelid) > 0;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
     FOR pass IN 1..16 LOOP
         SELECT array_agg(tgrelid), sum(touched) INTO tables, work FROM (SELECT tgrelid,
                 pg_stat_get_xact_blocks_fetched(tgrelid) + pg_stat_get_xact_tuples_inserted(tgrelid) AS touched
