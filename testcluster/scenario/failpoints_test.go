@@ -46,7 +46,7 @@ func TestKilledWithPostgresAtEveryStep(t *testing.T) {
 
 func dieAtEveryStep(t *testing.T, c *testcluster.Cluster, withPostgres bool) {
 	l := newLoad(t, c, 3)
-	l.users = true
+	l.users, l.bursts = true, true
 	for i, name := range failPoints(t) {
 		count := 20 + i
 		if strings.HasPrefix(name, "open-") { // few transactions of the load are held open

@@ -52,7 +52,8 @@ const (
 	lists    = 24
 	opening  = 1000 // balance
 	// txLimit is how long one transaction may take, a dead node's return included.
-	txLimit = 90 * time.Second
+	txLimit    = 90 * time.Second
+	burstEvery = 200 * time.Millisecond
 )
 
 // loadSchema: n is given by each node's sequence; entries has a row per transaction, and says all that it did.
@@ -72,6 +73,7 @@ type load struct {
 	simple  bool     // single inserts only, of which a few are read back
 	app     string   // application_name
 	users   bool     // some blocks are prepared, and ended on any node
+	bursts  bool     // all clients begin together, every burstEvery: they still collide, but leave processor time to restarts and copies
 
 	mu      sync.Mutex
 	fates   map[string]fate
@@ -143,6 +145,9 @@ func (l *load) client(node int) {
 	defer write.close()
 	defer read.close()
 	for !l.stop.Load() {
+		if l.bursts {
+			<-time.After(time.Until(time.Now().Truncate(burstEvery).Add(burstEvery)))
+		}
 		if !write.open() {
 			continue
 		}

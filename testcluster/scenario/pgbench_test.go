@@ -36,10 +36,11 @@ func initPgbench(t *testing.T, c *testcluster.Cluster, scale int) {
 
 // startPgbench runs a built-in script of pgbench on n until stop is called, which gives the transactions, each from its first try to its commit.
 // Any error but 40001 fails the test.
-func startPgbench(t *testing.T, n *testcluster.Node, script string, clients int) (stop func() []span) {
+func startPgbench(t *testing.T, n *testcluster.Node, script string, clients int, options ...string) (stop func() []span) {
 	t.Helper()
 	prefix := filepath.Join(t.TempDir(), "log")
-	cmd := pgbenchCommand(t, n, "-n", "-b", script, "-M", "prepared", "-c", strconv.Itoa(clients), "-T", "3600", "--max-tries", "1000", "-l", "--log-prefix", prefix)
+	cmd := pgbenchCommand(t, n, append(options,
+		"-n", "-b", script, "-M", "prepared", "-c", strconv.Itoa(clients), "-T", "3600", "--max-tries", "1000", "-l", "--log-prefix", prefix)...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	require.NoError(t, cmd.Start())
@@ -139,7 +140,7 @@ func TestGrowAndShrinkUnderPgbench(t *testing.T) {
 	initPgbench(t, c, 2)
 	var stops []func() []span
 	for _, n := range c.Nodes() {
-		stops = append(stops, startPgbench(t, n, "tpcb-like", 2))
+		stops = append(stops, startPgbench(t, n, "tpcb-like", 2, "--rate", "12"))
 	}
 	db := c.Node(1).ConnectPg()
 	awaitPgbench(t, c, db)

@@ -26,6 +26,7 @@ func TestReferenceScenarios(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	l := newLoad(t, c, 2)
+	l.bursts = true
 	for _, one := range []struct {
 		name string
 		do   func(*testing.T, *testcluster.Cluster, *load)

@@ -82,7 +82,9 @@ func startRelease(t *testing.T, release string) *upgrade {
 	out, err := exec.CommandContext(t.Context(), released(t, release, "mtmctl"), "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name()).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	c.WaitOnline()
-	return &upgrade{t: t, c: c, load: newLoad(t, c, 1), release: release, mtmd: mtmd, upgraded: map[int]bool{}}
+	l := newLoad(t, c, 1)
+	l.bursts = true
+	return &upgrade{t: t, c: c, load: l, release: release, mtmd: mtmd, upgraded: map[int]bool{}}
 }
 
 func released(t *testing.T, release, program string) string {
