@@ -3,13 +3,13 @@
 # scripts/test.sh verdict sums up the last runs of test and test-long, and fails if one failed or a test ran in neither.
 #
 #   STEP="NAME..."  only these steps
-#   JOBS=2          so many cluster tests that call t.Parallel run at once
+#   JOBS=3          so many cluster tests that call t.Parallel run at once
 #   LONG=1          cluster tests take their full size
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . scripts/steps.sh
 SEEDS=${SEEDS:-4000}
-JOBS=${JOBS:-2}
+JOBS=${JOBS:-3}
 
 build() { go build -o bin/ ./cmd/... && go build -o "$testlog" ./testcluster/testlog; }
 
@@ -27,6 +27,9 @@ provide_drivers() {
 find_node_driver() {
 	[ ! -d .cache/node/node_modules/pg ] || export MTM_NODE_PATH=$PWD/.cache/node/node_modules
 }
+
+# These start first, so that none of them runs alone at the end.
+slow_units="mtm/logrep mtm/sql/schema mtm/sql/gateway mtm/logrep/capture"
 
 one_cluster=(-count=1 -timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
 
@@ -79,7 +82,7 @@ test_quick() {
 
 test_race() {
 	find_node_driver
-	step race-units go_test -race -count=1 -p 3 -timeout 20m $units ./cmd/mtmd/...
+	step race-units go_test -race -count=1 -p 4 -timeout 20m $units ./cmd/mtmd/...
 	step race-mtmctl go_test -race -count=1 -p 1 -timeout 15m ./cmd/mtmctl/...
 	step race-cluster race_cluster
 }
@@ -105,7 +108,7 @@ test_long() {
 	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vx testcluster/bench); do
 		step "${package##*/}" long_clusters "$package"
 	done
-	step sql-on-18 on_18 go_test -count=1 -p 3 -timeout 20m ./sql/... ./logrep/...
+	step sql-on-18 on_18 go_test -count=1 -p 4 -timeout 20m $slow_units ./sql/... ./logrep/...
 	step clusters-on-18 on_18 cluster_tests -short -run "$sql_on_clusters" ./testcluster ./testcluster/scenario
 	step benchmark benchmark
 }
@@ -131,7 +134,7 @@ export MTM_INITDB_CACHE=$tmp/initdb
 mkdir -m 1777 "$MTM_INITDB_CACHE"
 if always build build; then
 	clusters=$(go list ./testcluster/...)
-	units=$(go list ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/mtmd -e ^mtm/cmd/mtmctl)
+	units="$slow_units $(go list ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/mtmd -e ^mtm/cmd/mtmctl)"
 	$steps
 	finish
 fi

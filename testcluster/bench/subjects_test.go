@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -142,16 +144,18 @@ func TestEverySubjectRuns(t *testing.T) {
 	tools, err := filepath.Abs("../../.cache/tools/bin")
 	require.NoError(t, err)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
-	// Lines in the table of goals.
-	for name, goals := range map[string]int{"sysbench": 2, "reads": 1, "function": 1, "ddl": 2, "bulk": 8, "roundtrips": 2, "tpcb": 1, "owner": 1, "growth": 4} {
-		t.Run(name, func(t *testing.T) {
-			path := filepath.Join(t.TempDir(), "report.md")
-			require.NoError(t, run(t.Context(), append(strings.Fields("-rounds 1 -seconds 1 -clients 4 -rows 5000 -scale 1 -subjects "+name), "-o", path)))
-			report, err := os.ReadFile(path)
-			require.NoError(t, err)
-			_, table, _ := strings.Cut(string(report), "### Goals")
-			require.Equal(t, goals, strings.Count(table, "\n| ")-1)
-			require.NotRegexp(t, `NaN|Inf`, string(report))
-		})
+	goals := map[string]int{"sysbench": 2, "reads": 1, "function": 1, "ddl": 2, "bulk": 8, "roundtrips": 2, "tpcb": 1, "owner": 1, "growth": 4}
+	require.ElementsMatch(t, subjectNames(), slices.Collect(maps.Keys(goals)))
+	lines := 0
+	for _, n := range goals {
+		lines += n
 	}
+	path := filepath.Join(t.TempDir(), "report.md")
+	args := strings.Fields("-rounds 1 -seconds 1 -clients 4 -rows 5000 -scale 1 -subjects " + strings.Join(subjectNames(), ","))
+	require.NoError(t, run(t.Context(), append(args, "-o", path)))
+	report, err := os.ReadFile(path)
+	require.NoError(t, err)
+	_, table, _ := strings.Cut(string(report), "### Goals")
+	require.Equal(t, lines, strings.Count(table, "\n| ")-1, table)
+	require.NotRegexp(t, `NaN|Inf`, string(report))
 }
