@@ -303,7 +303,8 @@ func (c *rowChange) whereSQL(n int) string {
 	if !byContent {
 		return where
 	}
-	return "ctid" + equalOp + "(SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + " LIMIT 1 FOR UPDATE)"
+	// The statement takes the stronger lock by itself if it deletes the row or changes a key, as it did at the origin.
+	return "ctid" + equalOp + "(SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + " LIMIT 1 FOR NO KEY UPDATE)"
 }
 
 // conditions is what the row must fulfil. byContent: several rows may.

@@ -129,9 +129,6 @@ func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool
 		}
 		columns, key := t.keyOf(values)
 		if key == nil {
-			if lock.Updated { // whoever else locks this row locks the table, which conflicts with the update
-				continue
-			}
 			return nil, false
 		}
 		at := slices.IndexFunc(rows, func(r mtm.RowLocks) bool { return r.Mode == modes[lock.Strength] && slices.Equal(r.Columns, columns) })

@@ -16,8 +16,7 @@ func TestALockIsNamedOrGrowsButIsNeverLost(t *testing.T) {
 		return wal.RowLock{TID: wal.TID{Offset: offset}, Strength: strength}
 	}
 
-	updatedWithoutKey := wal.RowLock{TID: wal.TID{Offset: 3}, Strength: wal.Update, Updated: true}
-	rows, complete := tbl.rowLocks([]wal.RowLock{at(1, wal.Share), at(2, wal.Share), updatedWithoutKey, at(4, wal.Update)}, found, false)
+	rows, complete := tbl.rowLocks([]wal.RowLock{at(1, wal.Share), at(2, wal.Share), at(4, wal.Update)}, found, false)
 	require.True(t, complete)
 	require.Equal(t, []mtm.RowLocks{
 		{TableName: tbl.TableName, Mode: mtm.ForShare, Columns: []string{"a", "b"}, Keys: [][]string{{"1", "2"}}},

@@ -86,11 +86,7 @@ func (l *lab) read(xid uint32) *wal.Transaction {
 func (l *lab) locks(xid uint32) (all []string) {
 	for _, file := range l.read(xid).RowLocks() {
 		for _, row := range file.Rows {
-			text := fmt.Sprint(row.TID, " ", [...]string{"key share", "share", "no key update", "update"}[row.Strength])
-			if row.Updated {
-				text += ", updated"
-			}
-			all = append(all, text)
+			all = append(all, fmt.Sprint(row.TID, " ", [...]string{"key share", "share", "no key update", "update"}[row.Strength]))
 		}
 	}
 	return all
@@ -115,9 +111,9 @@ func TestRowLocks(t *testing.T) {
 		one + "FOR UPDATE; DELETE FROM t":                                          nil,
 		one + "FOR UPDATE; SAVEPOINT s; DELETE FROM t":                             nil,
 		one + "FOR NO KEY UPDATE; UPDATE t SET v = 1":                              nil,
-		one + "FOR UPDATE; UPDATE t SET v = 1":                                     {"(0,1) update, updated"},
-		one + "FOR UPDATE; UPDATE t SET pad = repeat('x', 8100) WHERE id = 1":      {"(0,1) update, updated"},
-		"UPDATE t SET v = 1; UPDATE t SET v = 2;" + one + "FOR UPDATE":             {"(0,1) update, updated"},
+		one + "FOR UPDATE; UPDATE t SET v = 1":                                     {"(0,1) update"},
+		one + "FOR UPDATE; UPDATE t SET pad = repeat('x', 8100) WHERE id = 1":      {"(0,1) update"},
+		"UPDATE t SET v = 1; UPDATE t SET v = 2;" + one + "FOR UPDATE":             {"(0,1) update"},
 		"UPDATE t SET v = 1;" + one + "FOR SHARE":                                  nil,
 		"INSERT INTO t VALUES (9); SELECT FROM t WHERE id = 9 FOR UPDATE":          nil,
 		one + "FOR SHARE; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s":               {"(0,1) share"},

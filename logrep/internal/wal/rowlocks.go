@@ -14,7 +14,6 @@ import (
 type RowLock struct {
 	TID      TID
 	Strength Strength
-	Updated  bool // by this transaction
 }
 
 // FileLocks is a transaction's row locks in one table or partition.
@@ -52,8 +51,7 @@ func (t *Transaction) RowLocks() []FileLocks {
 			if files[p.file] == nil {
 				files[p.file] = map[TID]RowLock{}
 			}
-			before := files[p.file][lock.TID]
-			files[p.file][lock.TID] = RowLock{lock.TID, max(lock.Strength, before.Strength), lock.Updated || before.Updated}
+			files[p.file][lock.TID] = RowLock{lock.TID, max(lock.Strength, files[p.file][lock.TID].Strength)}
 		}
 	}
 	var all []FileLocks
@@ -77,11 +75,9 @@ func (t *Transaction) locksOn(p page) map[uint16]RowLock {
 		lock, locked := locks[m.offset]
 		switch {
 		case m.kind == markLocked:
-			locks[m.offset] = RowLock{TID{p.block, m.offset}, max(lock.Strength, m.strength), lock.Updated}
+			locks[m.offset] = RowLock{TID{p.block, m.offset}, max(lock.Strength, m.strength)}
 		case locked && m.kind.covers(lock.Strength):
 			delete(locks, m.offset)
-		case locked:
-			locks[m.offset] = RowLock{lock.TID, lock.Strength, true}
 		}
 	}
 	return locks
@@ -109,5 +105,5 @@ func onExistingRow(lock RowLock, file File, replaced map[place]TID) (_ RowLock, 
 	if !own {
 		return lock, true
 	}
-	return RowLock{old, lock.Strength, true}, old != TID{} && !markUpdated.covers(lock.Strength)
+	return RowLock{old, lock.Strength}, old != TID{} && !markUpdated.covers(lock.Strength)
 }
