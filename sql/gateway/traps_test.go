@@ -83,5 +83,10 @@ func TestWritesInTrapsAreKept(t *testing.T) {
 
 	require.ErrorContains(t, h.play(t, "declare c cursor with hold for select o.field from one o", false), "0A000")
 	require.ErrorContains(t, h.play(t, "declare c cursor for select o.field from one o", false), "25P01")
+	const view = "create temp view mine as select o.field from one o|"
+	require.ErrorContains(t, h.play(t, view+"declare c cursor with hold for table mine", false), "0A000")
+	require.ErrorContains(t, h.play(t, "begin|"+view+"declare c cursor with hold for table mine", false), "0A000")
+	require.ErrorContains(t, h.play(t, strings.Replace(view, "|", ";", 1)+"declare c cursor with hold for table mine", false), "0A000")
+	require.NoError(t, h.play(t, view+"declare c cursor with hold for table plain", false))
 	require.NoError(t, h.play(t, "declare c cursor with hold for select only_traps('x'), random() from plain", false))
 }

@@ -1,8 +1,11 @@
 package gateway
 
 import (
+	"context"
 	"encoding/binary"
 	"slices"
+
+	"github.com/jackc/pgx/v5"
 
 	"mtm"
 	"mtm/sql/statement"
@@ -64,16 +67,51 @@ func (s *session) refuseHeldTrap(st *statement.Statement) *mtm.Error {
 		return nil
 	}
 	s.mu.Lock()
-	defined := s.tx.block.defined
+	defined, private := s.tx.block.defined, s.tx.block.private
 	s.mu.Unlock()
-	if s.hazardsOf(st) != losesWrites && defined.Effects&statement.Undoes == 0 {
+	switch {
+	case defined.Effects&statement.Undoes != 0:
+		return errHeldTrap
+	case s.hazardsOf(st) != losesWrites:
 		return nil
+	case private || !s.srv.readsRoutines():
+		return errHeldTrap
 	}
-	return &mtm.Error{
-		Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may run a function that writes and traps errors",
-		Detail: "The query runs at COMMIT, when it cannot write, and the function would hide that error.",
-		Hint:   "Declare the cursor without HOLD, or store the rows in a temporary table first. Declare functions that only read STABLE.",
+	// hazardsOf assumes the worst of temporary objects, and of a catalog that it could not read. That is too little for a refusal.
+	known := s.srv.routines.Load()
+	fresh, err := lookUp(s.srv.own, func(ctx context.Context, conn *pgx.Conn) (*routines, error) {
+		return readRoutines(ctx, conn, known.sources, known.lessons.wary)
+	})
+	switch {
+	case err != nil:
+		return &mtm.Error{
+			Code: mtm.CodeSerialization, Msg: "could not read which functions the query of a cursor WITH HOLD may run", Detail: err.Error(),
+			Hint: "The transaction might succeed if retried.", Err: err,
+		}
+	case fresh.traps.of(st.Body) == losesWrites:
+		return errHeldTrap
 	}
+	return nil
+}
+
+// noteBeforeCursor lets refuseHeldTrap know what the statements define that came with st, and have yet to run before it.
+func (s *session) noteBeforeCursor(st *statement.Statement, earlier []*statement.Statement) {
+	if st == nil || !st.Has(statement.Holds) {
+		return
+	}
+	for _, one := range earlier {
+		if one != nil {
+			s.noteEffects(one)
+			s.notePrivate(one)
+		}
+	}
+}
+
+var errHeldTrap = &mtm.Error{
+	Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may run a function that writes and traps errors",
+	Detail: "The query runs at COMMIT, when it cannot write, and the function would hide that error.",
+	Hint: "Declare the cursor without HOLD, or store the rows in a temporary table first. Declare functions that only read STABLE. " +
+		"Commit new functions and temporary objects before you declare the cursor.",
 }
 
 // privateCode is the code of a session's temporary objects, which the gateway's copy of the catalog lacks. Every read of the session may
@@ -105,6 +143,9 @@ func (s *session) notePrivate(st *statement.Statement) {
 		p.names.Effects |= statement.Obscure
 	}
 	p.stale = true
+	s.mu.Lock()
+	s.tx.block.private = true
+	s.mu.Unlock()
 }
 
 func (p *privateCode) hazards(known *traps) hazards {

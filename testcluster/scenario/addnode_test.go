@@ -59,7 +59,7 @@ func TestNodesAreAdded(t *testing.T) {
 	execSQL(t, c.Node(1).Connect(), "SELECT mtm.make_table_local('own')")
 	l := newLoad(t, c, 2)
 	l.bursts = os.Getenv("MTM_FAILOVERS") == "" // which measures pauses
-	l.urls, l.acked = l.urls[:2], l.acked[:2] // node 3 will be killed, and dropped
+	l.urls, l.acked = l.urls[:2], l.acked[:2]   // node 3 will be killed, and dropped
 	l.start(t)
 	l.awaitProgress(t, c, 20)
 
