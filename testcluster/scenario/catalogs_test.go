@@ -299,6 +299,7 @@ func ordinaryCatalogWork(k catalogClient) {
 		`CLUSTER nokey USING nokey_a_key`, `ANALYZE nokey`, `RESET ALL`, `TRUNCATE t`, `SELECT mtm.make_table_local('nokey')`))
 	assert.NoError(k.t, k.session(nil, `CREATE TABLE parent (); CREATE TABLE child () INHERITS (parent)`, `BEGIN`, `DROP TABLE child`, `ANALYZE parent`, `COMMIT`))
 	assert.NoError(k.t, k.commit(`CREATE TABLE elder (a int); CREATE TABLE heir () INHERITS (elder); INSERT INTO heir VALUES (1); ANALYZE elder; DROP TABLE heir; ANALYZE elder`))
+	assert.NoError(k.t, k.commit(`CREATE TABLE bare (); CREATE TABLE bare_heir () INHERITS (bare); ANALYZE bare; DROP TABLE bare_heir; ANALYZE bare`))
 	assert.NoError(k.t, k.commit(`CREATE EXTENSION citext VERSION '1.4'`, `ALTER EXTENSION citext UPDATE`, `DROP EVENT TRIGGER theirs`, `CREATE ROLE other IN ROLE somebody`,
 		`DO $$ BEGIN CREATE ROLE third; GRANT ALL ON t TO third; ALTER ROLE third SET work_mem = 999; REASSIGN OWNED BY coder TO third; END $$`))
 	assert.NoError(k.t, k.session(nil, `CREATE MATERIALIZED VIEW view AS SELECT 1 AS id; CREATE UNIQUE INDEX ON view (id)`, `REFRESH MATERIALIZED VIEW CONCURRENTLY view`))

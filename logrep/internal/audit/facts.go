@@ -20,6 +20,7 @@ type facts struct {
 	createsTemporary   bool // it has locked a temporary schema to create something in it
 	discards           bool // … to empty it
 	analyzesNew        bool // it has the lock of ANALYZE on a relation that it created
+	counted            bool // … and PostgreSQL has counted an ANALYZE of it, which may have found no statistics to write
 	restoresStatistics bool // the server has functions that do so
 }
 
@@ -43,7 +44,7 @@ WHERE l.mode = 'RowExclusiveLock' AND c.relnamespace = 'pg_catalog'::regnamespac
 UNION ALL SELECT CASE l.mode WHEN 'AccessExclusiveLock' THEN 'discards' ELSE 'creates' END, '', ''
 FROM held l LEFT JOIN pg_namespace n ON n.oid = l.objid
 WHERE l.classid = 'pg_namespace'::regclass AND coalesce(starts_with(n.nspname, 'pg_temp_'), l.mode = 'AccessShareLock')
-UNION ALL SELECT 'analyzes new', '', '' FROM analyzed a WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = a.relation)
+UNION ALL SELECT 'analyzes new', (pg_stat_get_analyze_count(a.relation) > 0)::text, '' FROM analyzed a WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = a.relation)
 UNION ALL SELECT CASE relpersistence WHEN 't' THEN 'local' ELSE 'analyzed' END, 'pg_class', ctid::text FROM pg_class c WHERE ctid = ANY ($2::tid[])
 	AND (relpersistence = 't' OR coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = c.oid), oid) IN (TABLE analyzed))
 UNION ALL SELECT 'local', 'pg_database', ctid::text FROM pg_database WHERE ctid = ANY ($3::tid[]) AND datname <> current_database()
@@ -83,7 +84,7 @@ func readFacts(ctx context.Context, conn *pgconn.PgConn, xid uint32, writes []*w
 		case "discards":
 			f.discards = true
 		case "analyzes new":
-			f.analyzesNew = true
+			f.analyzesNew, f.counted = true, f.counted || string(r[1]) == "true"
 		default:
 			f.old[place{string(r[1]), string(r[2])}] = oldRow{local: kind == "local", analyzed: kind == "analyzed"}
 		}

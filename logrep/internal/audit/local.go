@@ -51,7 +51,7 @@ func (m *maintenance) local(w *write) bool {
 		return false
 	case w.catalog.in(pgClass, pgAttribute, pgIndex, pgDepend) && (m.inRewrite(w.position) || w.row.origin == "" && m.inRewrite(w.row.born)):
 		return true
-	case w.catalog == pgClass && w.updates() && w.row.origin == "" && m.analyzesNew && (m.statistics || m.restoresStatistics):
+	case w.catalog == pgClass && w.updates() && w.row.origin == "" && m.analyzesNew && (m.statistics || m.counted || m.restoresStatistics):
 		return true // ANALYZE in one transaction with its table, for which mtm may have written pg_class
 	case m.writing[w.catalog]:
 		return false
