@@ -46,6 +46,8 @@ type ReinitPlan struct {
 const (
 	reachWait  = 30 * time.Second // for an mtmd that a service manager is restarting
 	reinitPoll = 100 * time.Millisecond
+	// settleAsks is how often the nodes are asked while one seems apart: the answers may be from before and after an election.
+	settleAsks = 20
 )
 
 // PlanReinit finds out whether node may get a fresh copy from the others. It changes nothing. With ErrPrecheck the plan has the checks.
@@ -59,8 +61,7 @@ func PlanReinit(ctx context.Context, node Node, others []Node, o ReinitOptions) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*precheckWait)
 	defer cancel()
-	says := askStandings(ctx, append(slices.Clone(others), node))
-	cluster := newestOnline(says, node.ID)
+	cluster, says := askSettled(ctx, append(slices.Clone(others), node), node.ID)
 	together := NodeChecks{Peer: "the cluster", Checks: checkCluster(cluster, says, node.ID)}
 	for i, n := range others {
 		if slices.Contains(cluster.Configured, n.ID) && (says[i].err != nil || says[i].Configured != nil) {
@@ -91,22 +92,45 @@ func checkCluster(cluster standing, says []standing, id int) []Check {
 		return checks
 	}
 	silent := except(cluster.Members, id)
-	var apart []int
 	for _, s := range says {
 		if s.err == nil {
 			silent = except(silent, s.NodeID)
 		}
+	}
+	apart := apartFrom(cluster, says, id)
+	checks = append(checks,
+		required("members", len(silent) == 0, fmt.Sprintf("members that are not specified or do not answer: %v", silent), "specify all nodes with --node"),
+		required("same_cluster", len(apart) == 0, fmt.Sprintf("nodes that may have commits which node %d lacks: %v", cluster.NodeID, apart),
+			"see mtmctl status; stop the nodes that do not belong to the cluster that you keep"))
+	return append(checks, checkRemaining(cluster, says, id)...)
+}
+
+// apartFrom lists the nodes that may have commits which cluster lacks.
+func apartFrom(cluster standing, says []standing, id int) (apart []int) {
+	for _, s := range says {
 		shared := slices.Contains(cluster.Configured, s.NodeID) && slices.Contains(s.Configured, cluster.NodeID)
 		ahead := s.NodeID == id && s.Status == string(mtm.StatusIsolated) && s.GenNum > cluster.GenNum
 		if s.online() && !shared || ahead {
 			apart = append(apart, s.NodeID)
 		}
 	}
-	checks = append(checks,
-		required("members", len(silent) == 0, fmt.Sprintf("members that are not specified or do not answer: %v", silent), "specify all nodes with --node"),
-		required("same_cluster", len(apart) == 0, fmt.Sprintf("nodes that may have commits which node %d lacks: %v", cluster.NodeID, apart),
-			"see mtmctl status; stop the nodes that do not belong to the cluster that you keep"))
-	return append(checks, checkRemaining(cluster, says, id)...)
+	return apart
+}
+
+// askSettled gives what nodes say, and the newest generation that is online without node id.
+func askSettled(ctx context.Context, nodes []Node, id int) (cluster standing, says []standing) {
+	for asked := 1; ; asked++ {
+		says = askStandings(ctx, nodes)
+		cluster = newestOnline(says, id)
+		if asked == settleAsks || cluster.GenNum == 0 || len(apartFrom(cluster, says, id)) == 0 {
+			return cluster, says
+		}
+		select {
+		case <-ctx.Done():
+			return cluster, says
+		case <-time.After(reinitPoll):
+		}
+	}
 }
 
 // checkCopy asks the donors and the node about the copy itself, and completes the plan.

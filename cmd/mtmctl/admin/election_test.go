@@ -30,3 +30,12 @@ func TestANewClusterServesWhenAllAreOnlineInOneGeneration(t *testing.T) {
 	require.Equal(t, &statuses{third}, excluded)
 	require.Equal(t, &statuses{third}, other)
 }
+
+func TestANodeThatHasHeardOfAnElectionFirstIsNotApart(t *testing.T) {
+	const before = `{"node_id": 1, "status": "online", "gen_num": 4, "gen_members": [1,2], "gen_configured": [1,2]}`
+	const after = `{"node_id": 1, "status": "online", "gen_num": 5, "gen_members": [1,2], "gen_configured": [1,2,3]}`
+	joining := &statuses{`{"node_id": 3, "status": "isolated", "gen_num": 5, "gen_members": [1,2], "gen_configured": [1,2,3]}`}
+	cluster, says := askSettled(t.Context(), []Node{{ID: 1, Admin: &statuses{before, after}}, {ID: 3, Admin: joining}}, 3)
+	require.EqualValues(t, 5, cluster.GenNum)
+	require.Empty(t, apartFrom(cluster, says, 3))
+}
