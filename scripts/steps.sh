@@ -39,8 +39,8 @@ always() {
 # step NAME COMMAND...
 step() { ! chosen "$1" || always "$@"; }
 
-# go_test ARGUMENT... is go test within a step. Vet is a step of its own.
-go_test() { go test -json -vet=off "$@" | tee -a "$events" | "$testlog" print; }
+# go_test ARGUMENT... is go test within a step. Vet is a step of its own, and a program links faster without data for debuggers.
+go_test() { go test -json -vet=off -ldflags=-w "$@" | tee -a "$events" | "$testlog" print; }
 export -f go_test
 export testlog
 
