@@ -3,11 +3,12 @@
 
 -- The objects of which a relation is made, by pg_depend: what belongs to it, what that uses, and so on.
 -- Left out are foreign keys, whose parents are locked with their own rights, and triggers that do not fire in mtm's sessions.
-CREATE OR REPLACE FUNCTION mtm.parts_of(rel regclass, OUT class oid, OUT id oid) RETURNS SETOF record
+-- classes and ids are further objects to start from.
+CREATE OR REPLACE FUNCTION mtm.parts_of(rel regclass, classes oid[] DEFAULT NULL, ids oid[] DEFAULT NULL, OUT class oid, OUT id oid) RETURNS SETOF record
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 BEGIN
     RETURN QUERY WITH RECURSIVE used (class, id, scanned) AS ( -- scanned: a query reads it, and so its partitions
-        SELECT 'pg_class'::regclass::oid, rel::oid, true
+        SELECT *, true FROM unnest('pg_class'::regclass::oid || classes, rel::oid || ids)
         UNION SELECT n.* FROM used u, LATERAL (
             SELECT d.refclassid, d.refobjid, u.scanned AND u.class = 'pg_rewrite'::regclass FROM pg_depend d
             WHERE d.classid = u.class AND d.objid = u.id
@@ -25,36 +26,89 @@ BEGIN
     SELECT DISTINCT u.class, u.id FROM used u;
 END $$;
 
+-- PostgreSQL does not record what a function's body uses if that is a string. So everything counts as used whose name is among its words.
+-- This errs on the safe side only: a superuser wrote the text, and where it may compute names, mtm.controlling_role assumes the worst.
+CREATE OR REPLACE FUNCTION mtm.words(source text) RETURNS text LANGUAGE sql IMMUTABLE
+RETURN regexp_replace(' ' || lower(source COLLATE "C") || ' ', '\W+', ' ', 'g');
+
+-- PostgreSQL cuts long names, so their first letters decide. An operator is among any words.
+CREATE OR REPLACE FUNCTION mtm.is_among(name name, words text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN strpos(words, left(mtm.words(name), 20)) > 0;
+
+CREATE OR REPLACE FUNCTION mtm.named_in(words text, schemas oid[], OUT class oid, OUT id oid, OUT schema oid) RETURNS SETOF record
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT classid, objid, refobjid FROM pg_depend
+    WHERE refclassid = 'pg_namespace'::regclass AND refobjid = ANY (schemas) AND mtm.is_among(CASE classid
+        WHEN 'pg_proc'::regclass THEN (SELECT proname FROM pg_proc WHERE oid = objid)
+        WHEN 'pg_class'::regclass THEN (SELECT relname FROM pg_class WHERE oid = objid)
+        WHEN 'pg_type'::regclass THEN (SELECT typname FROM pg_type WHERE oid = objid)
+        WHEN 'pg_operator'::regclass THEN (SELECT oprname FROM pg_operator WHERE oid = objid) END, words)
+$$;
+
+-- An ordinary role that has put something into one of these schemas, or can.
+CREATE OR REPLACE FUNCTION mtm.writer_of(schemas oid[]) RETURNS oid LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    RETURN (SELECT o.oid FROM pg_namespace n, pg_authid o WHERE n.oid = ANY (schemas) AND NOT o.rolsuper
+        AND (o.oid >= 16384 AND (has_schema_privilege(o.oid, n.oid, 'CREATE') OR pg_has_role(o.oid, n.nspowner, 'USAGE'))
+            OR o.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = n.oid UNION SELECT typowner FROM pg_type WHERE typnamespace = n.oid))
+    ORDER BY o.rolname LIMIT 1);
+END $$;
+
 -- The role with whose rights a relation is planned, read and written; 0 if only superusers control it. That is its owner. If the owner is
--- a superuser, it is an ordinary role that owns any of its parts; the owner of a function comes first.
--- With path, its functions look for names there, so whoever can put something into those schemas controls it too.
+-- a superuser, it is an ordinary role that owns any of its parts, or of what its functions name; the owner of a function comes first.
+-- Else it is whoever can put something into a schema in which they look up functions. With path, they look there too.
 CREATE OR REPLACE FUNCTION mtm.controlling_role(rel regclass, path text DEFAULT NULL) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
 DECLARE
     role oid := (SELECT o.oid FROM pg_class c JOIN pg_authid o ON o.oid = c.relowner WHERE c.oid = rel AND NOT o.rolsuper);
-    schemas name[];
+    on_path name[];
+    searched oid[];
+    named oid[];
+    classes oid[];
+    ids oid[];
+    bodies text;
+    settings text;
+    computes boolean; -- a function may make up names
+    words text;
+    known text;
 BEGIN
     IF role IS NOT NULL THEN
         RETURN role;
     END IF;
-    SELECT o.oid INTO role FROM mtm.parts_of(rel) u JOIN pg_authid o ON o.oid = CASE u.class -- pg_shdepend does not list predefined roles
-            WHEN 'pg_proc'::regclass THEN (SELECT proowner FROM pg_proc WHERE oid = u.id)
-            WHEN 'pg_type'::regclass THEN (SELECT typowner FROM pg_type WHERE oid = u.id)
-            WHEN 'pg_class'::regclass THEN (SELECT relowner FROM pg_class WHERE oid = u.id)
-            ELSE (SELECT refobjid FROM pg_shdepend WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
-                AND classid = u.class AND objid = u.id AND deptype = 'o') END
-    WHERE NOT o.rolsuper ORDER BY u.class <> 'pg_proc'::regclass, o.rolname LIMIT 1;
-    IF role IS NOT NULL OR path IS NULL THEN
-        RETURN coalesce(role, 0);
+    IF path IS NOT NULL THEN
+        PERFORM set_config('search_path', path, true);
+        on_path := pg_catalog.current_schemas(false);
+        SET LOCAL search_path = pg_catalog, pg_temp;
+        searched := ARRAY(SELECT oid FROM pg_namespace WHERE nspname = ANY (on_path));
     END IF;
-    PERFORM set_config('search_path', path, true);
-    schemas := pg_catalog.current_schemas(false);
-    SET LOCAL search_path = pg_catalog, pg_temp;
-    SELECT o.oid INTO role FROM pg_namespace n, pg_authid o WHERE n.nspname = ANY (schemas) AND NOT o.rolsuper
-        AND (o.oid >= 16384 AND (has_schema_privilege(o.oid, n.oid, 'CREATE') OR pg_has_role(o.oid, n.nspowner, 'USAGE'))
-            OR o.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = n.oid UNION SELECT typowner FROM pg_type WHERE typnamespace = n.oid))
-    ORDER BY o.rolname LIMIT 1;
-    RETURN coalesce(role, 0);
+    LOOP
+        SELECT (array_agg(o.oid ORDER BY u.class <> 'pg_proc'::regclass, o.rolname) FILTER (WHERE NOT o.rolsuper))[1],
+            string_agg(f.body, ' ' ORDER BY u.id), string_agg(f.proconfig::text, ' ' ORDER BY u.id), bool_or(f.computes)
+        INTO role, bodies, settings, computes
+        FROM mtm.parts_of(rel, classes, ids) u JOIN pg_authid o ON o.oid = CASE u.class -- pg_shdepend does not list predefined roles
+                WHEN 'pg_proc'::regclass THEN (SELECT proowner FROM pg_proc WHERE oid = u.id)
+                WHEN 'pg_type'::regclass THEN (SELECT typowner FROM pg_type WHERE oid = u.id)
+                WHEN 'pg_class'::regclass THEN (SELECT relowner FROM pg_class WHERE oid = u.id)
+                ELSE (SELECT refobjid FROM pg_shdepend WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+                    AND classid = u.class AND objid = u.id AND deptype = 'o') END
+            LEFT JOIN LATERAL (SELECT CASE WHEN p.prosqlbody IS NULL THEN p.prosrc END AS body, p.proconfig,
+                    l.lanname NOT IN ('sql', 'plpgsql') OR p.prosrc ~* '\mexecute\M|u&"' AS computes
+                FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang -- SECURITY DEFINER has its owner's rights on every node
+                WHERE u.class = 'pg_proc'::regclass AND p.oid = u.id AND l.lanname NOT IN ('c', 'internal') AND NOT p.prosecdef
+                    AND p.pronamespace <> 'mtm'::regnamespace OFFSET 0) f ON true;
+        EXIT WHEN role IS NOT NULL OR bodies IS NULL;
+        words := mtm.words(concat(bodies, ' ', replace(settings, '$user', session_user)));
+        EXIT WHEN words = known;
+        known := words;
+        named := ARRAY(SELECT oid FROM pg_namespace WHERE NOT starts_with(nspname, 'pg_') AND nspname NOT IN ('mtm', 'information_schema')
+            AND (computes OR mtm.is_among(nspname, words)));
+        SELECT array_agg(n.class), array_agg(n.id), searched || array_agg(DISTINCT n.schema) FILTER (WHERE n.class = 'pg_proc'::regclass)
+        INTO classes, ids, searched FROM mtm.named_in(words, named || searched) n;
+        IF computes OR words ~ ' (search_path|operator) ' THEN
+            searched := searched || named;
+        END IF;
+    END LOOP;
+    RETURN coalesce(role, CASE WHEN searched <> '{}' THEN mtm.writer_of(searched) END, 0);
 END $$;
 
 -- What role may do with all rows of a relation, in the letters of an ACL. For anything else it needs a superuser's view.
@@ -274,5 +328,5 @@ BEGIN
     RETURN view;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.parts_of, mtm.controlling_role, mtm.granted, mtm.rights_on, mtm.server_path, mtm.usual_path, mtm.enter_path, mtm.check_deferred,
-    mtm.check_now, mtm.set_missing, mtm.read_as, mtm.lend_view FROM public;
+REVOKE ALL ON FUNCTION mtm.parts_of, mtm.words, mtm.is_among, mtm.named_in, mtm.writer_of, mtm.controlling_role, mtm.granted, mtm.rights_on,
+    mtm.server_path, mtm.usual_path, mtm.enter_path, mtm.check_deferred, mtm.check_now, mtm.set_missing, mtm.read_as, mtm.lend_view FROM public;

@@ -48,7 +48,7 @@ var withoutProbe = slices.Concat(
 	[]string{"pg_publication_rel.prqual"}, // PostgreSQL's own functions only
 )
 
-var probedTables = strings.Fields("own.rich own.bound own.parts own.searching own.colored boss.typed boss.indexed boss.classed boss.parts boss.child")
+var probedTables = strings.Fields("own.rich own.bound own.parts own.searching own.colored boss.typed boss.indexed boss.classed boss.parts boss.child boss.wrapped")
 
 // probes is a cluster with the objects of testdata/rights.sql.
 type probes struct {
@@ -104,7 +104,7 @@ func TestNoSuperuserOnBehalfOfARole(t *testing.T) {
 	t.Run("the probes work", func(t *testing.T) {
 		peer := c.For(t).Node(2)
 		ran := probeFiles(t, peer, "f")
-		for _, place := range strings.Fields("index predicate statistics check domain generated opclass partition_key parent leaf path bound boss_index") {
+		for _, place := range strings.Fields("index predicate statistics check domain generated opclass partition_key parent leaf path bound boss_index by_name") {
 			require.Contains(t, ran, place)
 		}
 		execSQL(t, peer.Connect(), "SELECT probe.at('on_purpose')")
@@ -173,6 +173,10 @@ func (p *probes) checkQuery(t *testing.T) {
 		require.True(t, one[bool](t, p.c.Node(1).Connect(), "SELECT mtm.check_query($1)", "SELECT * FROM "+table+" WHERE v > 0"), table)
 	}
 	require.True(t, one[bool](t, p.c.Node(1).Connect(), "SELECT mtm.check_query('SELECT probe.total(id) + probe.searching() FROM boss.parent')"))
+	require.True(t, one[bool](t, p.c.Node(1).Connect(), "SELECT mtm.check_query($1)", "SELECT id FROM own.rich WHERE ds = '{1}' AND s = '[1,2)'"))
+	execSQL(t, p.app, "CREATE DOMAIN own.positive AS int CHECK (VALUE > 0)")
+	_, err := p.c.Node(1).Connect().Exec(t.Context(), "SELECT mtm.check_query('SELECT (-id)::own.positive FROM boss.parent')")
+	require.ErrorContains(t, err, "violates check constraint", "the query's own casts are checked")
 }
 
 // recover also warms the caches of new workers.

@@ -78,6 +78,9 @@ CREATE TABLE boss.classed (id int PRIMARY KEY, v int) WITH (autovacuum_enabled =
 CREATE INDEX ON boss.classed (v probe.ops);
 CREATE TABLE boss.parts (id int PRIMARY KEY, v int) PARTITION BY RANGE (id);
 ALTER TABLE boss.parts ATTACH PARTITION own.leaf FOR VALUES FROM (0) TO (MAXVALUE);
+CREATE FUNCTION boss.wrapping(v int) RETURNS int IMMUTABLE LANGUAGE sql AS $$ SELECT v + probe.at('by_name') $$;
+CREATE FUNCTION boss.wrapping_twice(v int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN boss.wrapping(v); END';
+CREATE TABLE boss.wrapped (id int PRIMARY KEY, v int, g int GENERATED ALWAYS AS (boss.wrapping_twice(id)) STORED);
 INSERT INTO own.parent VALUES (1), (2);
 INSERT INTO boss.parent VALUES (1), (2);
 CREATE TABLE boss.child (id int PRIMARY KEY, v int, p int DEFAULT 1 REFERENCES own.parent);

@@ -148,6 +148,17 @@ func (c *checks) end(id string) {
 	localpg.CloseNow(one.conn)
 }
 
+// Whose rights a query needs is known only once it is parsed, and parsing reads its constants. That would run the checks of domains, and
+// the comparison functions of ranges. So for this transaction, the former are off until then, and the latter have their owners' rights.
+const (
+	disarmInputSQL = `WITH contained AS (
+			UPDATE pg_catalog.pg_proc p SET prosecdef = true FROM pg_catalog.pg_authid o
+			WHERE o.oid = p.proowner AND NOT o.rolsuper AND p.oid = ANY (ARRAY(SELECT amproc::oid FROM pg_catalog.pg_amproc WHERE oid >= 16384)))
+		SELECT pg_catalog.set_config('mtm.rearm', pg_catalog.concat(pg_catalog.string_agg(mtm.set_enforcement('check', oid, NULL), ';')), true)
+		FROM (SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = 0 AND contype = 'c' AND oid >= 16384 ORDER BY oid) domains`
+	rearmDomainsSQL = `DO $$ BEGIN EXECUTE current_setting('mtm.rearm'); END $$`
+)
+
 // read runs sql, whose %s stands for the query's rows: their texts in column t, and their hashes in h. Each row of the result
 // goes to row as JSON. The query becomes a view for the moment, so that PostgreSQL knows whose tables and functions it uses:
 // mtm.read_as runs it with that role's rights, and read-only.
@@ -155,9 +166,9 @@ func (c *check) read(ctx context.Context, sql string, row func([]byte) error) er
 	view := fmt.Sprintf(`mtm."check %d"`, c.conn.PgConn().PID())
 	var b pgconn.Batch // the extended protocol takes one statement only
 	for _, step := range []string{
-		"SAVEPOINT reading", "SELECT set_config('search_path', " + mtm.QuoteLiteral(c.query.SearchPath) + ", true)",
+		"SAVEPOINT reading", disarmInputSQL, "SELECT set_config('search_path', " + mtm.QuoteLiteral(c.query.SearchPath) + ", true)",
 		"CREATE VIEW " + view + ` AS SELECT ROW(mtm_row.*)::pg_catalog.text COLLATE pg_catalog."C" AS t FROM (` + c.query.Query + "\n) mtm_row",
-		"SET LOCAL search_path = pg_catalog, pg_temp",
+		"SET LOCAL search_path = pg_catalog, pg_temp", rearmDomainsSQL,
 	} {
 		b.ExecParams(step, nil, nil, nil, nil)
 	}

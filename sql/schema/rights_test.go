@@ -1,0 +1,50 @@
+package schema
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestWhoControlsWhatAStringBodyNames(t *testing.T) {
+	node := connectAs(t, newDatabase(t), "postgres")
+	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
+	long := strings.Repeat("n", 70)
+	mustExec(t, node, `CREATE ROLE body_author; CREATE ROLE body_creator; REVOKE ALL ON SCHEMA public FROM public;
+		CREATE SCHEMA boss; CREATE SCHEMA theirs; CREATE SCHEMA "Odd Name"; CREATE SCHEMA shared; GRANT CREATE ON SCHEMA shared TO body_creator;
+		CREATE FUNCTION theirs.f() RETURNS int RETURN 1; CREATE FUNCTION "Odd Name"."a$b"() RETURNS int RETURN 1;
+		CREATE FUNCTION theirs.`+long+`() RETURNS int RETURN 1; CREATE VIEW theirs.v AS SELECT 1 AS n;
+		ALTER FUNCTION theirs.f OWNER TO body_author; ALTER FUNCTION "Odd Name"."a$b" OWNER TO body_author;
+		ALTER FUNCTION theirs.`+long+` OWNER TO body_author; ALTER VIEW theirs.v OWNER TO body_author;
+		CREATE VIEW boss.over AS SELECT theirs.f() AS n; CREATE TABLE shared.plain (n int); CREATE FUNCTION shared.g() RETURNS int RETURN 1;
+		CREATE FUNCTION boss.relay() RETURNS int LANGUAGE sql AS 'SELECT theirs.f()';
+		CREATE FUNCTION boss.ring() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN boss.ring(); END';
+		CREATE FUNCTION boss.checks() RETURNS int RETURN 1; CREATE TABLE boss.t (n int CHECK (boss.checks() > 0));
+		SET check_function_bodies = off`)
+	const nobody = "-"
+	for definition, want := range map[string]string{
+		`sql AS 'SELECT 1'`:                                        nobody,
+		`sql AS 'SELECT THEIRS . F()'`:                             "body_author",
+		`sql AS 'SELECT "Odd Name"."a$b"()'`:                       "body_author",
+		`sql AS 'SELECT theirs.` + long + `()'`:                    "body_author",
+		`sql AS 'SELECT n FROM theirs.v'`:                          "body_author",
+		`sql AS 'SELECT n FROM boss.over'`:                         "body_author",
+		`sql AS 'SELECT boss.relay()'`:                             "body_author",
+		`sql AS 'SELECT boss.ring()'`:                              nobody,
+		`sql RETURN boss.relay()`:                                  "body_author",
+		`sql SET search_path = theirs AS 'SELECT f()'`:             "body_author",
+		`sql SECURITY DEFINER AS 'SELECT theirs.f()'`:              nobody,
+		`sql AS 'SELECT n FROM shared.plain'`:                      nobody,
+		`sql AS 'SELECT shared.g()'`:                               "body_creator", // who can overload it
+		`sql AS 'SELECT 1 OPERATOR(shared.+) 1'`:                   "body_creator",
+		`sql SET search_path = shared AS 'SELECT abs(1)'`:          "body_creator",
+		`plpgsql AS 'BEGIN EXECUTE current_setting(''x.y''); END'`: "body_author",
+	} {
+		mustExec(t, node, `CREATE OR REPLACE FUNCTION boss.checks() RETURNS int LANGUAGE `+definition)
+		require.Equal(t, []string{want}, query(t, node, `SELECT mtm.controlling_role('boss.t')::regrole`), definition)
+	}
+	mustExec(t, node, `CREATE OR REPLACE FUNCTION boss.checks() RETURNS int LANGUAGE sql AS 'SELECT relay()'`)
+	require.Equal(t, []string{nobody}, query(t, node, `SELECT mtm.controlling_role('boss.t')::regrole`))
+	require.Equal(t, []string{"body_author"}, query(t, node, `SELECT mtm.controlling_role('boss.t', 'boss')::regrole`))
+}
