@@ -30,6 +30,10 @@ const rowLockTables = `
 	CREATE TABLE audit (id serial PRIMARY KEY);
 	CREATE TABLE named (a text UNIQUE, b text UNIQUE);
 	INSERT INTO named VALUES ('a', NULL), (NULL, 'b'), (NULL, NULL);
+	CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+	CREATE TABLE cased (id text COLLATE caseless);
+	CREATE UNIQUE INDEX ON cased (id COLLATE "C");
+	INSERT INTO cased VALUES ('a'), ('A');
 	CREATE TYPE label AS ENUM ('a', 'b');
 	CREATE TABLE labelled (id label PRIMARY KEY);
 	CREATE SCHEMA moving;
@@ -124,6 +128,8 @@ var (
 		{"all keys NULL", "SELECT FROM named WHERE a IS NULL AND b IS NULL FOR UPDATE", "SELECT FROM named WHERE a IS NULL AND b IS NULL FOR SHARE", firstAccount},
 		{"in a file of the transaction's own", "CLUSTER small USING small_pkey; SELECT FROM small FOR UPDATE", "SELECT FROM small FOR KEY SHARE", firstAccount},
 		{"behind a locked index", "REINDEX TABLE small; SELECT FROM small FOR UPDATE", "SELECT FROM small FOR KEY SHARE", firstAccount},
+		{"key with a collation of its own", `SELECT FROM cased WHERE id COLLATE "C" = 'a' FOR UPDATE`, `SELECT FROM cased WHERE id COLLATE "C" = 'a' FOR SHARE`,
+			`SELECT FROM cased WHERE id COLLATE "C" = 'A' FOR UPDATE`},
 		{"column privileges", "SET LOCAL ROLE narrow; " + accountLock("1", "UPDATE"), firstAccount, secondAccount},
 	}
 )

@@ -72,6 +72,7 @@ func (c FKColumn) Matches(value string) string {
 type IndexEquality struct {
 	Operator string `json:"operator"` // OPERATOR(schema.name)
 	Type     string `json:"type"`     // of the column, without domains and modifiers
+	Collate  string `json:"collate"`  // the clause, with a leading space, if the index has a collation of its own
 }
 
 // CheckKind says how far the CHECK constraints of a table can be relied on to do here what they did at the origin.

@@ -17,21 +17,25 @@ const operandSQL = `pg_catalog.format_type(y.oid, -1) FROM pg_catalog.pg_type y
   WHERE y.typtype <> 'p' AND o.oprnamespace <> 'pg_catalog'::pg_catalog.regnamespace AND y.oid = `
 
 // equalSQL is the catalog.IndexEquality of each column of table r that a B-tree or hash index has. The index of the replica identity comes first.
+// A unique index may tell apart what the column's own collation does not.
 const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     SELECT DISTINCT ON (a.attname) a.attname, pg_catalog.json_build_object(
       'operator', pg_catalog.format('OPERATOR(%I.%s)', n.nspname, o.oprname),
       'type', COALESCE((SELECT ` + operandSQL + `o.oprleft), pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT a.atttypid UNION ALL
           SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
-        SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1))) AS how
+        SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1)),
+      'collate', (SELECT ' COLLATE ' || l.oid::pg_catalog.regcollation FROM pg_catalog.pg_collation l
+        WHERE l.oid = k.coll AND l.oid <> a.attcollation AND l.collisdeterministic AND x.indisunique)) AS how
     FROM pg_catalog.pg_index x
-    CROSS JOIN ROWS FROM (pg_catalog.unnest(x.indkey::pg_catalog.int2[]), pg_catalog.unnest(x.indclass::pg_catalog.oid[])) k (attnum, class)
+    CROSS JOIN ROWS FROM (pg_catalog.unnest(x.indkey::pg_catalog.int2[]), pg_catalog.unnest(x.indclass::pg_catalog.oid[]),
+      pg_catalog.unnest(x.indcollation::pg_catalog.oid[])) k (attnum, class, coll)
     JOIN pg_catalog.pg_attribute a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
     JOIN pg_catalog.pg_opclass c ON c.oid = k.class JOIN pg_catalog.pg_am m ON m.oid = c.opcmethod
     JOIN pg_catalog.pg_amop p ON p.amopfamily = c.opcfamily AND p.amoplefttype = c.opcintype AND p.amoprighttype = c.opcintype
       AND p.amopstrategy = CASE m.amname WHEN 'btree' THEN 3 WHEN 'hash' THEN 1 END
     JOIN pg_catalog.pg_operator o ON o.oid = p.amopopr JOIN pg_catalog.pg_namespace n ON n.oid = o.oprnamespace
     WHERE x.indrelid = r.oid AND x.indisvalid
-    ORDER BY a.attname, x.indisreplident DESC, x.indisprimary DESC, x.indexrelid) e)`
+    ORDER BY a.attname, x.indisreplident DESC, x.indisprimary DESC, x.indisunique DESC, x.indexrelid) e)`
 
 // compareBy has rel's statements compare columns that way.
 func (rel *applyRel) compareBy(equal map[string]catalog.IndexEquality) {
@@ -77,7 +81,7 @@ func (rel *applyRel) equals(i, n int) string {
 	col, param := postgres.QuoteIdent(rel.Columns[i].Name), "$"+strconv.Itoa(n)
 	how, known := rel.equal[rel.Columns[i].Name]
 	if !known || sameAsText[rel.Columns[i].Type] {
-		return col + equalOp + param
+		return col + how.Collate + equalOp + param
 	}
-	return col + "::" + how.Type + " " + how.Operator + " " + param + "::" + how.Type
+	return col + "::" + how.Type + how.Collate + " " + how.Operator + " " + param + "::" + how.Type
 }

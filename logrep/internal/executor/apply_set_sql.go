@@ -110,9 +110,11 @@ func (b *setBuilder) change(c *rowChange, checked bool) string {
 func (b *setBuilder) join(i int) string {
 	c := b.rel.Columns[i]
 	column, op, value := "t."+postgres.QuoteIdent(c.Name), equalOp, b.value(i)
-	if how := b.rel.equal[c.Name]; !sameAsText[c.Type] {
+	how := b.rel.equal[c.Name]
+	if !sameAsText[c.Type] {
 		column, op, value = column+"::"+how.Type, " "+how.Operator+" ", value+"::"+how.Type
 	}
+	column += how.Collate
 	if i == b.rel.finder.key[0] {
 		return column + op + "ANY (ARRAY[" + value + "])"
 	}
