@@ -38,7 +38,7 @@ func (o *output) emitNotice(msg []byte) {
 		return
 	}
 	o.buf = append(o.buf, msg...)
-	if len(o.buf)-o.holdAt > holdLimit {
+	if o.overfull(0) {
 		o.sendNoticesAhead()
 	} else if n.timer == nil {
 		n.timer = time.AfterFunc(noticeDelay, o.noticesAreDue)

@@ -81,7 +81,7 @@ func (o *output) emitAside(msg []byte) {
 // appendOut is emit with mu held.
 func (o *output) appendOut(msg []byte) {
 	o.buf = append(o.buf, msg...)
-	if o.holdAt >= 0 && len(o.buf)-o.holdAt > holdLimit+o.extra {
+	if o.holdAt >= 0 && o.overfull(0) {
 		o.holdAt, o.spilled = -1, true
 	}
 	if o.holdAt < 0 && len(o.buf) >= flushAt {
@@ -141,17 +141,20 @@ func (o *output) spill() {
 	o.mu.Unlock()
 }
 
-// unread reports whether the client was sent part of an answer that was to be held back. It does not wait for mu: who
-// has that is sending him more. If not, the statement is about to be cancelled and run again, so more is held back from now on.
-func (o *output) unread() bool {
+// overfull reports whether what is held back, with more bytes, exceeds the limit; mu is held.
+func (o *output) overfull(more int) bool { return len(o.buf)-o.holdAt+more > holdLimit+o.extra }
+
+// holdForCancel raises the limit, so that a statement's rows do not overtake its cancel. It fails if the client was sent part of the
+// answer already. It does not wait for mu: who has that is sending him more.
+func (o *output) holdForCancel() bool {
 	if !o.mu.TryLock() {
-		return true
+		return false
 	}
 	defer o.mu.Unlock()
 	if !o.spilled {
 		o.extra = cancelHold
 	}
-	return o.spilled
+	return !o.spilled
 }
 
 // intact reports whether all output since hold is still here.
@@ -214,7 +217,7 @@ func (o *output) fail(e *mtm.Error, status byte) {
 // holdComplete holds back from here on, if what preceded was too long to be held back with size bytes more.
 func (o *output) holdComplete(size int) {
 	o.mu.Lock()
-	if o.strict && o.holdAt >= 0 && len(o.buf)-o.holdAt+size > holdLimit+o.extra {
+	if o.strict && o.holdAt >= 0 && o.overfull(size) {
 		o.holdAt, o.spilled = -1, true
 	}
 	if o.strict && o.holdAt < 0 {

@@ -295,7 +295,7 @@ func (s *session) watchSlow() (stop func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	timer = time.AfterFunc(after, func() {
-		unread := s.out.unread()
+		unread := !s.out.holdForCancel()
 		wait := unread && times < unreadLimit
 		times++
 		s.mu.Lock()
