@@ -54,6 +54,7 @@ Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq va
 
 Not compared: unlogged and temporary tables, sequence values and increments, passwords, tablespaces, schema mtm.
 User objects in schema mtm are not replicated: each is listed, and counts as a difference.
+Nor are large objects: nodes differ if they have different numbers of them, or other ranges of OIDs.
 
 Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 and 3 as for other commands.
 

@@ -19,6 +19,10 @@ func TestDatabaseItself(t *testing.T) {
 	}, w.found(verify.Options{}))
 	w.on("a", `ALTER DATABASE a OWNER TO postgres; ALTER DATABASE a RESET ALL; ALTER DATABASE b RESET ALL; ALTER ROLE clerk IN DATABASE c RESET ALL`)
 
+	w.on("b", `SELECT lo_create(70001), lo_create(70005)`)
+	require.Equal(t, []string{verify.LargeObjects + " (not replicated):  / 2 with OIDs 70001 to 70005 / "}, w.found(verify.Options{}))
+	w.on("b", `SELECT lo_unlink(oid) FROM pg_largeobject_metadata`)
+
 	// a and b stand for nodes, c for a plain PostgreSQL.
 	w.on("ab", `CREATE SCHEMA mtm CREATE TABLE node ()`)
 	w.on("a", `ALTER DATABASE a SET default_transaction_read_only = on`)

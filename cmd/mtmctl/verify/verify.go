@@ -46,6 +46,9 @@ type Difference struct {
 	Undecided bool     `json:"undecided,omitempty"`
 }
 
+// LargeObjects is the Kind of the difference in large objects. No repair and no fresh copy brings them to another node.
+const LargeObjects = "large objects"
+
 // Table is a table with rows that differ.
 type Table struct {
 	Name string       `json:"table"`
