@@ -18,6 +18,7 @@ type system struct {
 	urls       []string // where clients go, by node
 	generation uint64   // see awaitAllNodes
 	disturbed  error    // what checkGeneration found before a freeze
+	elections  bool     // see choices
 	hasRole    bool     // ordinaryRole has made it
 }
 
@@ -87,7 +88,7 @@ func (s *system) awaitAllNodes(ctx context.Context) error {
 // checkGeneration fails if there was an election since awaitAllNodes: a cluster that has excluded a node commits with less work.
 func (s *system) checkGeneration(ctx context.Context) error {
 	st, err := s.cluster.Status(ctx, 1)
-	if err == nil && st.GenNum != s.generation {
+	if err == nil && st.GenNum != s.generation && !s.elections {
 		return fmt.Errorf("%s went from generation %d to %d, so some turns may have run without a node: measure again, on a quieter machine", s.title, s.generation, st.GenNum)
 	}
 	return err

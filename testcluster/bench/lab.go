@@ -72,7 +72,7 @@ func (l *lab) start(ctx context.Context, title string, o devcluster.Options) (*s
 	if !o.PostgresOnly {
 		o.Socket, o.Mtmd, o.MtmdSettings = true, cmp.Or(o.Mtmd, l.mtmd), l.mtmdSet
 	}
-	s := &system{title: title}
+	s := &system{title: title, elections: l.elections}
 	if s.cluster, err = devcluster.Start(ctx, dir, o); err != nil {
 		return nil, err
 	}

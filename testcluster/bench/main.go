@@ -54,6 +54,8 @@ func run(ctx context.Context, args []string) error {
 	spread := fs.Bool("spread", false, "sysbench: clients on all three nodes of each system, not on one")
 	alone := fs.Bool("alone", false, "leave out the systems that the subjects compare mtm with")
 	rows := fs.Int("rows", 0, "rows of a large transaction (default 1000000 for bulk, 500000 for growth)")
+	tableRows := fs.Int("table-rows", 100000, "rows of sysbench's table")
+	elections := fs.Bool("allow-elections", false, "do not fail if a node was excluded for a while, though the figures then mean little")
 	quick := fs.Bool("quick", false, "shorter turns, and less data")
 	systems := fs.String("systems", strings.Join(systemNames, ","), "which systems; there are also "+bare2pc+" and "+bareRelay+", the least that any such system costs")
 	workloads := fs.String("workloads", "", "which workloads (default all): "+strings.Join(workloadNames(), ","))
@@ -76,6 +78,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	if *rows != 0 && *rows < growthFactor {
 		return fmt.Errorf("rows %d: must be at least %d", *rows, growthFactor)
+	}
+	if *tableRows < 1 {
+		return fmt.Errorf("table-rows %d: must be at least 1", *tableRows)
 	}
 	p := plan{scale: *scale, seconds: 5, rounds: 2, clients: []int{1, 4, 16, 64}, settings: settings, mtmdSet: mtmdSet, check: *check, against: *against}
 	if *quick {
@@ -111,8 +116,8 @@ func run(ctx context.Context, args []string) error {
 	if chosen == nil {
 		return measure(ctx, p, report)
 	}
-	c := choices{rounds: 3, seconds: *seconds, rows: *rows, scale: p.scale, quick: *quick, spread: *spread, alone: *alone,
-		check: *check, against: *against, settings: settings, mtmdSet: mtmdSet}
+	c := choices{rounds: 3, seconds: *seconds, rows: *rows, tableRows: *tableRows, scale: p.scale, quick: *quick, spread: *spread, alone: *alone,
+		elections: *elections, check: *check, against: *against, settings: settings, mtmdSet: mtmdSet}
 	if *rounds > 0 {
 		c.rounds = *rounds
 	}

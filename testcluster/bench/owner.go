@@ -54,7 +54,7 @@ func (l *lab) owner(ctx context.Context) (goals []goal, err error) {
 			return nil, err
 		}
 		l.progress("filling " + s.title)
-		if err := one.fill(ctx); err != nil {
+		if err := one.fill(ctx, l.sysbenchTable()); err != nil {
 			return nil, fmt.Errorf("%s: %w", s.title, err)
 		}
 		systems = append(systems, one)

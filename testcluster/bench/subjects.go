@@ -63,7 +63,7 @@ func subjectsOf(fs *flag.FlagSet, text string) ([]subject, error) {
 		return found
 	}
 	if text == pgbenchSubject || text == "" && given(pgbenchFlags...) != "" {
-		if name := given("spread", "alone", "rows"); name != "" {
+		if name := given("spread", "alone", "rows", "table-rows", "allow-elections"); name != "" {
 			return nil, fmt.Errorf("-%s does not apply to the subject %s: name others with -subjects", name, pgbenchSubject)
 		}
 		return nil, nil
@@ -90,18 +90,20 @@ func chooseSubjects(text string) ([]subject, error) {
 
 // choices are the flags that subjects read. Where one is zero, each subject has its own default.
 type choices struct {
-	rounds   int
-	seconds  int
-	rows     int
-	scale    int
-	clients  []int
-	quick    bool
-	spread   bool // sysbench's clients are on all nodes
-	alone    bool // the systems that mtm is compared with are left out
-	check    bool
-	against  string
-	settings []string
-	mtmdSet  []string
+	rounds    int
+	seconds   int
+	rows      int
+	tableRows int
+	scale     int
+	clients   []int
+	quick     bool
+	spread    bool // sysbench's clients are on all nodes
+	alone     bool // the systems that mtm is compared with are left out
+	elections bool // are no failure
+	check     bool
+	against   string
+	settings  []string
+	mtmdSet   []string
 }
 
 // turnSeconds is the length of a turn for a subject whose default is usual.

@@ -151,7 +151,7 @@ func TestEverySubjectRuns(t *testing.T) {
 		lines += n
 	}
 	path := filepath.Join(t.TempDir(), "report.md")
-	args := strings.Fields("-rounds 1 -seconds 1 -clients 4 -rows 5000 -scale 1 -subjects " + strings.Join(subjectNames(), ","))
+	args := strings.Fields("-rounds 1 -seconds 1 -clients 4 -rows 5000 -table-rows 5000 -scale 1 -allow-elections -subjects " + strings.Join(subjectNames(), ","))
 	require.NoError(t, run(t.Context(), append(args, "-o", path)))
 	report, err := os.ReadFile(path)
 	require.NoError(t, err)

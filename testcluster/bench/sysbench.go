@@ -20,7 +20,9 @@ import (
 )
 
 // sysbenchTable is the same for both systems. Both would leave gaps in generated keys, and an update of a missing row commits nothing.
-var sysbenchTable = []string{"--tables=1", "--table-size=100000", "--rand-type=uniform", "--auto_inc=off"}
+func (c choices) sysbenchTable() []string {
+	return []string{"--tables=1", "--table-size=" + strconv.Itoa(c.tableRows), "--rand-type=uniform", "--auto_inc=off"}
+}
 
 var sysbenchTests = []string{"oltp_update_index", "oltp_write_only"}
 
@@ -62,7 +64,7 @@ func (l *lab) sysbench(ctx context.Context) (goals []goal, err error) {
 	}
 	for _, s := range systems {
 		l.progress("filling " + s.title)
-		if err := s.fill(ctx); err != nil {
+		if err := s.fill(ctx, l.sysbenchTable()); err != nil {
 			return nil, fmt.Errorf("%s: %w", s.title, err)
 		}
 	}
@@ -103,8 +105,8 @@ func (l *lab) reportSysbench(versions string, systems []sysbenchSystem, cells []
 	if l.spread {
 		where = "on all three nodes"
 	}
-	table := section("sysbench", fmt.Sprintf("%s. 100,000 rows, uniform keys, clients %s, turns of %d s. Processor time is per commit, over all nodes.",
-		versions, where, l.turnSeconds(5)), "test | system | tps | retries | "+cpuColumns, 2)
+	table := section("sysbench", fmt.Sprintf("%s. %d rows, uniform keys, clients %s, turns of %d s. Processor time is per commit, over all nodes.",
+		versions, l.tableRows, where, l.turnSeconds(5)), "test | system | tps | retries | "+cpuColumns, 2)
 	for c, cell := range cells {
 		var rates []series
 		for i, s := range systems {
@@ -151,8 +153,8 @@ func sysbenchOnGalera(g *galera) sysbenchSystem {
 	return s
 }
 
-func (s sysbenchSystem) fill(ctx context.Context) error {
-	if _, err := runProgram(ctx, "sysbench", slices.Concat(s.nodes[0], sysbenchTable, []string{sysbenchTests[0], "prepare"})...); err != nil {
+func (s sysbenchSystem) fill(ctx context.Context, table []string) error {
+	if _, err := runProgram(ctx, "sysbench", slices.Concat(s.nodes[0], table, []string{sysbenchTests[0], "prepare"})...); err != nil {
 		return err
 	}
 	return s.settle(ctx)
@@ -186,7 +188,7 @@ func (l *lab) sysbenchTurn(ctx context.Context, s sysbenchSystem, test string, c
 	g, running := errgroup.WithContext(ctx)
 	for i, share := range shares {
 		g.Go(func() (err error) {
-			args := slices.Concat(nodes[i], sysbenchTable, []string{"--threads=" + strconv.Itoa(share), "--time=" + strconv.Itoa(seconds), test, "run"})
+			args := slices.Concat(nodes[i], l.sysbenchTable(), []string{"--threads=" + strconv.Itoa(share), "--time=" + strconv.Itoa(seconds), test, "run"})
 			parts[i], err = runSysbench(running, args, time.Duration(seconds)*time.Second, func() { _, _ = atStart() })
 			return err
 		})
