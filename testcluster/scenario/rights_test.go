@@ -50,7 +50,7 @@ var withoutProbe = slices.Concat(
 
 var probedTables = strings.Fields("own.rich own.bound own.parts own.searching own.colored boss.typed boss.indexed boss.classed boss.parts boss.child boss.wrapped")
 
-// probes is a cluster with the objects of testdata/rights.sql.
+// probes is a cluster with the objects of testdata/rights/probes.sql.
 type probes struct {
 	c    *testcluster.Cluster
 	app  *pgx.Conn // on node 1
@@ -61,11 +61,11 @@ type probes struct {
 func TestNoSuperuserOnBehalfOfARole(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	root := c.Node(1).Connect()
 	execSQL(t, root, "CREATE ROLE app LOGIN")
 	p := &probes{c: c, app: connectAs(t, c.Node(1), "app", nil, nil)}
-	script, err := os.ReadFile("testdata/rights.sql")
+	script, err := os.ReadFile("testdata/rights/probes.sql")
 	require.NoError(t, err)
 	for _, paragraph := range strings.Split(string(script), "\n\n")[1:] {
 		role, sql, _ := strings.Cut(paragraph, "\n")
