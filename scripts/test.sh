@@ -69,7 +69,7 @@ on_18() {
 	bin=$(scripts/fetch-pg.sh 18) && MTM_PG_BIN=$bin "$@"
 }
 
-sql_on_clusters='^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestOneCluster$/^scripts'
+sql_on_clusters='^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestOneBusyCluster$/^scripts'
 
 test_quick() {
 	find_node_driver
@@ -103,12 +103,12 @@ test_usual() {
 test_long() {
 	local package
 	provide_drivers
-	background apidiff scripts/apidiff.sh
 	step fetch-18 scripts/fetch-pg.sh 18
 	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vx testcluster/bench); do
 		step "${package##*/}" long_clusters "$package"
 	done
 	step sql-on-18 on_18 go_test -count=1 -p 4 -timeout 20m $slow_units ./sql/... ./logrep/...
+	background apidiff scripts/apidiff.sh # the last two steps leave the most processor time
 	step clusters-on-18 on_18 cluster_tests -short -run "$sql_on_clusters" ./testcluster ./testcluster/scenario
 	step benchmark benchmark
 }

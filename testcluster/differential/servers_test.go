@@ -38,7 +38,7 @@ type servers struct {
 func startServers(t *testing.T) *servers {
 	plain := testcluster.Start(t, testcluster.Options{Nodes: 1, PostgresOnly: true, Settings: settings})
 	s := &servers{
-		cluster:   testcluster.Start(t, testcluster.Options{Nodes: nodes, Settings: settings}),
+		cluster:   testcluster.Start(t, testcluster.Options{Nodes: nodes, Settings: settings, NoProxy: true}),
 		gateways:  map[int]string{},
 		direct:    map[int]string{plainID: plain.Node(1).PgURL()},
 		observers: map[int]*pgx.Conn{},

@@ -25,7 +25,7 @@ type accessSite struct {
 
 func TestRestrictWhoMayConnect(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, Database: "shop", HBA: []string{
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, Database: "shop", HBA: []string{
 		"hostssl all secure all scram-sha-256", "host all secure all reject", "host all app,dba all scram-sha-256", "host all weak all password",
 	}})
 	c.Node(1).Psql(`CREATE ROLE dba LOGIN SUPERUSER PASSWORD 'secret'; CREATE ROLE app LOGIN PASSWORD 'secret'; CREATE ROLE weak LOGIN PASSWORD 'secret';

@@ -42,7 +42,7 @@ func TestMajorUpgrade(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	oldest, newest := testcluster.TwoVersions(t)
-	c := testcluster.Start(t, testcluster.Options{Database: "shop", PgBins: []string{oldest}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Database: "shop", PgBins: []string{oldest}})
 	m := openRecipe(t, c, "Upgrade PostgreSQL to a new major version")
 	playDebian(m, newest)
 	m.replace("mtmctl setup", "mtmctl setup --dev "+c.Dev().Dir()+" --dev-node $NODE")

@@ -69,7 +69,7 @@ func TestDashboardQueriesParse(t *testing.T) {
 func TestWhatANodeShowsOverHTTP(t *testing.T) {
 	t.Parallel()
 	const table = `<img src=x onerror=alert(1)>`
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, Referee: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, Referee: true})
 	c.Node(1).Psql(`CREATE TABLE "` + table + `" (id int PRIMARY KEY); INSERT INTO "` + table + `" VALUES (1)`)
 	c.ExcuseIncidents("onerror")
 	_, err := c.Node(1).ConnectPg().Exec(t.Context(), `BEGIN READ WRITE; SET LOCAL session_replication_role = replica; INSERT INTO "`+table+`" VALUES (2); COMMIT`)

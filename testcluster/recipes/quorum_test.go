@@ -283,7 +283,7 @@ func TestForceQuorumWithoutTheReferee(t *testing.T) {
 func TestForceQuorumIsRepeatedAfterCrashes(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 4})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 4})
 	m := openShell(t, c)
 	source := c.Node(1)
 	source.Psql("CREATE TABLE ledger (id int PRIMARY KEY)")

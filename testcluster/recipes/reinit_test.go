@@ -34,7 +34,7 @@ func requireExit(m *recipe, command string, code int, says string) {
 // TestFreshCopy: a node whose journal is damaged, and whose mtmd therefore refuses to start, is replaced under load.
 func TestFreshCopy(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Database: "shop"})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Database: "shop"})
 	m, n := openRecipe(t, c, "Give a node a fresh copy"), c.Node(3)
 	n.Psql("CREATE UNLOGGED TABLE scratch (a int)")
 	load := startTickets(t, c)
@@ -79,7 +79,7 @@ func nextBetweenElections(m *recipe, answer string) string {
 func TestFreshCopyAfterEveryLoss(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Database: "shop"})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Database: "shop"})
 	m, n := openShell(t, c), c.Node(3)
 	dataDir, pgData := m.dataDir(n.Info()), n.Info().PgData
 	load := startTickets(t, c)
@@ -158,7 +158,7 @@ func TestFreshCopyAfterEveryLoss(t *testing.T) {
 func TestFreshCopyIsRepeated(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Database: "shop"})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Database: "shop"})
 	m, n := openShell(t, c), c.Node(3)
 	load := startTickets(t, c)
 	interrupt := func(point string) {
@@ -200,7 +200,7 @@ func TestFreshCopyIsRepeated(t *testing.T) {
 func TestFreshCopyWithAReferee(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, Referee: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, Referee: true})
 	m := openShell(t, c)
 	load := startTickets(t, c)
 	awaitCleared := func() {

@@ -122,7 +122,7 @@ func damageEveryKind(t *testing.T, c *testcluster.Cluster) {
 
 func TestRepairRowsThatDiffer(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	c.ExcuseIncidents("committed directly in PostgreSQL")
 	m := openRecipe(t, c, "Repair rows that differ")
 	m.replace("mtmctl verify", "mtmctl verify --quiet --settle 50ms")
@@ -249,7 +249,7 @@ func TestCoreRepairBetweenMajorVersions(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	oldest, newest := testcluster.TwoVersions(t)
-	c := testcluster.Start(t, testcluster.Options{PgBins: []string{oldest, newest, oldest}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, PgBins: []string{oldest, newest, oldest}})
 	c.ExcuseIncidents("committed directly in PostgreSQL")
 	m := openShell(t, c)
 	damageEveryKind(t, c)
@@ -261,7 +261,7 @@ func TestCoreRepairBetweenMajorVersions(t *testing.T) {
 func TestRepairHardCases(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	c.ExcuseIncidents("committed directly in PostgreSQL")
 	step := func(name string, run func(t *testing.T, c *testcluster.Cluster, m *recipe)) {
 		t.Run(name, func(t *testing.T) { run(t, c.For(t), openShell(t, c.For(t))) })

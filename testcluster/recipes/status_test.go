@@ -152,7 +152,7 @@ func fullDisk(t *testing.T, c *testcluster.Cluster, faults string) {
 
 func TestStatusOfTwoNodesAndAReferee(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, Referee: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, Referee: true})
 	m := openShell(t, c)
 	m.awaitOutput("mtmctl status", 0, `(?m)^referee +idle .* 1,2 .* now$`)
 	m.sh("mtmctl wait healthy")
@@ -174,7 +174,7 @@ func TestStatusOfTwoNodesAndAReferee(t *testing.T) {
 func TestStatusNamesRareCauses(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	m := openShell(t, c)
 	c.Node(1).Psql("CREATE TABLE t (k int PRIMARY KEY)")
 	dataDir := m.dataDir(c.Node(3).Info())

@@ -21,7 +21,7 @@ type troubleStep struct {
 
 // runTroubleSteps takes one cluster through steps that each leave it healthy.
 func runTroubleSteps(t *testing.T, steps ...troubleStep) {
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	c.Node(1).Psql("CREATE TABLE t (k int PRIMARY KEY, v text)")
 	for _, step := range steps {
 		if !t.Run(step.name, func(t *testing.T) {

@@ -53,7 +53,7 @@ const addSchema = `
 func TestNodesAreAdded(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 3})
 	dev := c.Dev()
 	execSQL(t, c.Node(1).Connect(), addSchema)
 	execSQL(t, c.Node(1).Connect(), "SELECT mtm.make_table_local('own')")
@@ -150,7 +150,7 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	oldest, newest := testcluster.TwoVersions(t)
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, PgBins: []string{oldest}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, PgBins: []string{oldest}})
 	execSQL(t, c.Node(1).Connect(), addSchema+"; ALTER FUNCTION folded SET search_path = public") // docs/install.md
 	l := newLoad(t, c, 2)
 	l.start(t)
@@ -172,7 +172,7 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 // have changed meanwhile.
 func TestCopyOutlivesItsDonor(t *testing.T) {
 	testcluster.Long(t)
-	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 3})
 	dev, db := c.Dev(), c.Node(2).Connect()
 	const tables = 12
 	for i := range tables {

@@ -16,7 +16,7 @@ import (
 
 func TestAnalyzeReachesAllNodes(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2, Settings: []string{"autovacuum=off"}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, Settings: []string{"autovacuum=off"}})
 	ctx := t.Context()
 	var warnings []string
 	config, err := pgx.ParseConfig(c.Node(1).URL())

@@ -28,7 +28,7 @@ func TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons(t *testing.T) {
 	if os.Getenv("LONG") != "" {
 		want = 100_000
 	}
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	l := newLoad(t, c, 24)
 	l.simple = true
 	began := time.Now()
@@ -107,7 +107,7 @@ func peaks(t testing.TB, c *testcluster.Cluster) []int {
 func TestMillionRowCopyInBoundedMemory(t *testing.T) {
 	testcluster.Long(t)
 	const rows = 1_000_000
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	db := c.Node(1).Connect()
 	execSQL(t, db, "CREATE TABLE big (id int PRIMARY KEY, t text)")
 	began := time.Now()
@@ -135,7 +135,7 @@ func TestMillionRowCopyInBoundedMemory(t *testing.T) {
 // TestConflictsOnAllNodesAtOnce proves that updates of the same few rows from all nodes make progress on each, lose to one
 // another by 40001 only, and wait for nobody.
 func TestConflictsOnAllNodesAtOnce(t *testing.T) {
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("transfers between few accounts", func(t *testing.T) { transfers(t, c.For(t)) })
 	t.Run("crossed updates of two rows", func(t *testing.T) { crossed(t, c.For(t)) })
 	t.Run("one row that everybody updates", func(t *testing.T) { hotRow(t, c.For(t)) })
@@ -143,7 +143,7 @@ func TestConflictsOnAllNodesAtOnce(t *testing.T) {
 
 // TestNobodyStarvesWhenClocksDiffer: by the wall clocks, all that node 3 does is younger than what the others do in the next hour.
 func TestNobodyStarvesWhenClocksDiffer(t *testing.T) {
-	c := testcluster.Start(t, testcluster.Options{FaultDisks: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, FaultDisks: true})
 	require.NoError(t, c.Dev().SetDisk(2, "clock -3600"))
 	jumped := make(chan error, 1)
 	time.AfterFunc(1500*time.Millisecond, func() { jumped <- c.Dev().SetDisk(3, "clock 3600") }) // when the others have the row

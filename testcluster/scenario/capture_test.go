@@ -112,7 +112,7 @@ func endlessCursor(t *testing.T, c *testcluster.Cluster) {
 // TestClientMessages: a consumer on any node gets each of a client's messages once, whatever else its transaction did.
 func TestClientMessages(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2})
 	db := c.Node(1).Connect()
 	execSQL(t, db, "CREATE TABLE orders (id int PRIMARY KEY)")
 	var consumers []*pgx.Conn

@@ -84,7 +84,7 @@ func (k catalogClient) onAll(query string) string {
 
 func TestCatalogAudit(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2})
 	c.Node(1).Psql(catalogObjects)
 	for _, part := range []struct {
 		name string

@@ -24,7 +24,7 @@ import (
 // TestApplicationsRelyOnLocks runs what applications build on locks, on all nodes at once.
 func TestApplicationsRelyOnLocks(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("goose", func(t *testing.T) { gooseOnAllNodes(t, c.For(t)) })
 	t.Run("mutual exclusion and write skew", func(t *testing.T) { guardsNeedTheSetting(t, c.For(t)) })
 	c.RequireEqual()

@@ -406,7 +406,7 @@ func TestMinorityIsSilent(t *testing.T) {
 // goes on. A power cut of all ends the same way.
 func TestTwoOfThreeDownAndAllRestarted(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	l := newLoad(t, c, 2)
 	l.start(t)
 	l.awaitProgress(t, c, 10)
@@ -452,7 +452,7 @@ func TestTwoOfThreeDownAndAllRestarted(t *testing.T) {
 // commits under the same transaction id, which says nothing of the first (soak seed 1798161884737427404).
 func TestTheIdOfALostTransactionIsGivenAgain(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2}) // no election ends it meanwhile
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2}) // no election ends it meanwhile
 	n := c.Node(1)
 	db, pg := n.Connect(), n.ConnectPg()
 	execAll(t, db, "CREATE TABLE t (v text)", "BEGIN", "NOTIFY t", "INSERT INTO t VALUES ('before')", "COMMIT")

@@ -32,7 +32,7 @@ func failPoints(t *testing.T) []string {
 // at a step of the commit, and comes back.
 func TestKilledAtEveryStepAndRestarted(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("left in doubt", func(t *testing.T) { leftInDoubt(t, c.For(t)) })
 	dieAtEveryStep(t, c, false)
 }
@@ -41,7 +41,7 @@ func TestKilledAtEveryStepAndRestarted(t *testing.T) {
 func TestKilledWithPostgresAtEveryStep(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	dieAtEveryStep(t, testcluster.Start(t, testcluster.Options{}), true)
+	dieAtEveryStep(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), true)
 }
 
 func dieAtEveryStep(t *testing.T, c *testcluster.Cluster, withPostgres bool) {
@@ -69,12 +69,14 @@ func dieAt(t *testing.T, c *testcluster.Cluster, l *load, name string, count int
 	if err != nil && n.Info().MtmdPid != 0 {
 		t.Fatal(err)
 	}
+	done := l.hurry()
 	await(t, c, "the end of node 1 at "+name, func() error {
 		if pid := n.Info().MtmdPid; pid != 0 {
 			return fmt.Errorf("process %d still runs; errors by now: %v", pid, l.errors())
 		}
 		return nil
 	})
+	done()
 	if both {
 		n.KillPostgres()
 	}
@@ -89,7 +91,7 @@ func dieAt(t *testing.T, c *testcluster.Cluster, l *load, name string, count int
 // back under a daemon that never stopped.
 func TestPostgresKilledUnderRunningDaemon(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	l := newLoad(t, c, 3)
 	for _, n := range c.Nodes() {
 		pid := n.Info().MtmdPid

@@ -16,7 +16,7 @@ import (
 // TestConcurrentIndexes holds a build or a drop up on one node, by an open transaction, and checks what goes on meanwhile.
 func TestConcurrentIndexes(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	for _, one := range []struct {
 		name string
 		test func(*testing.T, *testcluster.Cluster)

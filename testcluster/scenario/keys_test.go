@@ -18,7 +18,7 @@ import (
 // TestKeysHoldAcrossNodes proves that what PostgreSQL promises of rows that depend on one another holds when they are
 // changed on several nodes at once, and what each client is told (from the comparison with Postgres Pro multimaster).
 func TestKeysHoldAcrossNodes(t *testing.T) {
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	for _, one := range []struct {
 		name string
 		test func(*testing.T, *testcluster.Cluster)

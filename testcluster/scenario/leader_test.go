@@ -25,7 +25,7 @@ import (
 // TestLeaderAndClusterSettings shares one cluster between the setting cluster_locks and mtm.route = leader.
 func TestLeaderAndClusterSettings(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{HBA: []string{"host all routed 127.0.0.1/32 scram-sha-256"}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, HBA: []string{"host all routed 127.0.0.1/32 scram-sha-256"}})
 	t.Run("cluster_locks", func(t *testing.T) { clusterLocksSetting(t, c.For(t)) })
 	t.Run("route of a role and a database", func(t *testing.T) { routeOfRoleAndDatabase(t, c.For(t)) })
 	t.Run("trust is not lent", func(t *testing.T) { trustIsNotLent(t, c.For(t)) })

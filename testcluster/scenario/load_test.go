@@ -84,6 +84,7 @@ type load struct {
 	slowest time.Duration
 	tx      atomic.Int64   // numbers transactions
 	acked   []atomic.Int64 // by node
+	awaited atomic.Int32   // see hurry
 	stop    atomic.Bool
 	running sync.WaitGroup
 	cleaned sync.WaitGroup // the cleaner, see users
@@ -146,7 +147,7 @@ func (l *load) client(node int) {
 	defer read.close()
 	for !l.stop.Load() {
 		if l.bursts {
-			<-time.After(time.Until(time.Now().Truncate(burstEvery).Add(burstEvery)))
+			l.awaitBurst()
 		}
 		if !write.open() {
 			continue
@@ -162,6 +163,23 @@ func (l *load) client(node int) {
 		}
 		write.after(err)
 	}
+}
+
+// awaitBurst returns at the next burst. Unless somebody waits for commits, only every third takes place.
+func (l *load) awaitBurst() {
+	for !l.stop.Load() {
+		next := time.Now().Truncate(burstEvery).Add(burstEvery)
+		<-time.After(time.Until(next))
+		if l.awaited.Load() > 0 || next.Truncate(3*burstEvery).Equal(next) {
+			return
+		}
+	}
+}
+
+// hurry has every burst take place until done is called.
+func (l *load) hurry() (done func()) {
+	l.awaited.Add(1)
+	return func() { l.awaited.Add(-1) }
 }
 
 func (l *load) note(node int, id string, f fate, err error, when span) {
@@ -317,6 +335,7 @@ func (s *session) close() {
 // awaitProgress waits until every node has acknowledged so many more.
 func (l *load) awaitProgress(t testing.TB, c *testcluster.Cluster, more int64) {
 	t.Helper()
+	defer l.hurry()()
 	from := make([]int64, len(l.acked))
 	for i := range from {
 		from[i] = l.acked[i].Load()

@@ -20,7 +20,7 @@ import (
 // TestLockViewAndDeadlocks shares one cluster between mtm.locks, the metrics of waits, and deadlocks across nodes.
 func TestLockViewAndDeadlocks(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	execAll(t, c.Node(1).Connect(), "CREATE TABLE a (id int PRIMARY KEY)", "CREATE TABLE b (id int PRIMARY KEY)", "INSERT INTO a VALUES (1)",
 		"CREATE ROLE onlooker")
 	t.Run("view", func(t *testing.T) { lockViewShowsAllNodes(t, c.For(t)) })

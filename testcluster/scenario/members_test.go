@@ -16,7 +16,7 @@ import (
 // node says that it was dropped and serves nobody, also after a restart; the dead one learns it when it is back.
 func TestNodesAreDropped(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 4})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 4})
 	drop := func(id int) (string, int) { return mtmctl(t, "drop-node", strconv.Itoa(id), "--dev", c.Dev().Dir()) }
 	execSQL(t, c.Node(1).Connect(), `CREATE TABLE probe (id serial PRIMARY KEY, node int)`)
 	out, code := drop(9)

@@ -136,7 +136,7 @@ func TestTPCBOverThreeNodes(t *testing.T) {
 func TestGrowAndShrinkUnderPgbench(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	initPgbench(t, c, 2)
 	var stops []func() []span
 	for _, n := range c.Nodes() {

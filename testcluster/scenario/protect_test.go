@@ -11,7 +11,7 @@ import (
 // TestProtection: clients can neither harm mtm's own objects nor change one node alone.
 func TestProtection(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("a role named mtm", func(t *testing.T) { roleNamedMtm(t, c.For(t)) })
 	t.Run("reset scripts", func(t *testing.T) { resetScripts(t, c.For(t)) })
 	t.Run("changes that replication would miss", func(t *testing.T) { bypasses(t, c.For(t)) })

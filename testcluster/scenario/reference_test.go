@@ -23,6 +23,9 @@ import (
 // load: after each, all nodes are online together, commit, and hold the same.
 func TestReferenceScenarios(t *testing.T) {
 	testcluster.Long(t)
+	// Before other tests run: beside their processes, a build takes minutes.
+	out, err := exec.Command("go", "build", "-ldflags", "-w -X main.version=9.9.9-next", "-o", nextMtmd(), "mtm/cmd/mtmd").CombinedOutput()
+	require.NoError(t, err, "%s", out)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	l := newLoad(t, c, 2)
@@ -71,6 +74,7 @@ func TestReferenceScenarios(t *testing.T) {
 
 // edgePartition: node 2 and at least one of the ends commit.
 func edgePartition(t *testing.T, c *testcluster.Cluster, l *load) {
+	defer l.hurry()()
 	c.Partition("1/3")
 	await(t, c, "a generation without one of the ends", func() error {
 		if st := c.Node(2).Status(); st.Status != "online" || len(st.GenMembers) != 2 {
@@ -141,13 +145,15 @@ func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 }
 
 // killBackend: PostgreSQL ends all its processes and recovers, under a daemon that lives.
-func killBackend(t *testing.T, c *testcluster.Cluster, _ *load) {
+func killBackend(t *testing.T, c *testcluster.Cluster, l *load) {
+	defer l.hurry()()
 	pid := one[int](t, c.Node(1).ConnectPg(), "SELECT pid FROM pg_stat_activity WHERE application_name = 'load' LIMIT 1")
 	require.NoError(t, kill9(pid))
 	c.Node(1).WaitFor("the loss of PostgreSQL", func(st testcluster.Status) bool { return st.Status != "online" || len(st.GenMembers) < 3 })
 }
 
 func killWalsenders(t *testing.T, c *testcluster.Cluster, l *load) {
+	defer l.hurry()()
 	for range 3 {
 		for _, n := range c.Nodes() {
 			require.Equal(t, 1, one[int](t, n.ConnectPg(), "SELECT count(pg_terminate_backend(pid))::int FROM pg_stat_replication"))
@@ -157,6 +163,7 @@ func killWalsenders(t *testing.T, c *testcluster.Cluster, l *load) {
 }
 
 func resetConnections(t *testing.T, c *testcluster.Cluster, l *load) {
+	defer l.hurry()()
 	for range 3 {
 		for _, link := range []string{"1-2", "1-3", "2-3"} {
 			require.NoError(t, c.Dev().Reset(t.Context(), link))
@@ -166,6 +173,7 @@ func resetConnections(t *testing.T, c *testcluster.Cluster, l *load) {
 }
 
 func reorderMessages(t *testing.T, c *testcluster.Cluster, l *load) {
+	defer l.hurry()()
 	for _, delay := range []time.Duration{100 * time.Millisecond, 250 * time.Millisecond} {
 		for _, link := range []string{"1-2", "1-3", "2-3"} {
 			c.Slow(link, delay, 0)
@@ -178,6 +186,7 @@ func reorderMessages(t *testing.T, c *testcluster.Cluster, l *load) {
 }
 
 func truncateAndVacuum(t *testing.T, c *testcluster.Cluster, l *load) {
+	defer l.hurry()()
 	execAll(t, c.Node(1).Connect(), "CREATE TABLE truncated (id serial PRIMARY KEY, v text)")
 	for _, n := range c.Nodes() {
 		db := n.Connect()
@@ -444,12 +453,11 @@ func lastLines(t *testing.T, n *testcluster.Node) string {
 	return string(text[max(0, len(text)-4096):])
 }
 
+func nextMtmd() string { return filepath.Join(toolDir, "mtmd-next") }
+
 // rollingUpgrade: node after node is stopped and started with another mtmd. Who writes on the others sees no error, and both versions work together.
 func rollingUpgrade(t *testing.T, c *testcluster.Cluster, l *load) {
-	path := filepath.Join(toolDir, "mtmd-next")
-	out, err := exec.Command("go", "build", "-ldflags", "-X main.version=9.9.9-next", "-o", path, "mtm/cmd/mtmd").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	require.NoError(t, c.Dev().UseMtmd(t.Context(), path))
+	require.NoError(t, c.Dev().UseMtmd(t.Context(), nextMtmd()))
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE probe (id serial PRIMARY KEY, node int, at timestamptz DEFAULT now())")
 	for i, n := range c.Nodes() {
 		var probes []*probe

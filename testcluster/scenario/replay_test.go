@@ -167,7 +167,7 @@ var replayCases = []replayCase{
 // TestReplayedDDL runs each case with all nodes there, and all of them once more while one is away.
 func TestReplayedDDL(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	for i, rc := range replayCases {
 		t.Run(rc.name, func(t *testing.T) {
 			schema := fmt.Sprintf("replay%d", i)

@@ -137,7 +137,7 @@ var (
 // TestRowLocksHoldAcrossNodes checks that a transaction takes its row locks, and no others, on the other nodes.
 func TestRowLocksHoldAcrossNodes(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	first, second := c.Node(1).Connect(), c.Node(2).Connect()
 	execSQL(t, first, rowLockTables)
 	execSQL(t, first, "INSERT INTO owned VALUES ('(1,a)'), ('(2,b)'); INSERT INTO labelled VALUES ('a'), ('b')") // a new type cannot be decoded in its own transaction

@@ -12,7 +12,7 @@ import (
 // without each other.
 func TestALostSlotIsMadeAgain(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 2})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2})
 	n, other := c.Node(1), c.Node(2).Connect()
 	pg := n.ConnectPg()
 	execSQL(t, other, "CREATE TABLE lost (id int PRIMARY KEY)")

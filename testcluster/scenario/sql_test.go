@@ -23,32 +23,21 @@ import (
 
 // TestOneCluster is what needs a cluster but does it no harm.
 func TestOneCluster(t *testing.T) {
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	for _, one := range []struct {
 		name string
 		test func(*testing.T, *testcluster.Cluster)
 	}{
 		{"what one node commits the others read at once", committedIsRead},
-		{"blocks that change their access mode", accessModes},
-		{"a function that traps errors writes", trappingFunctions},
-		{"nothing commits on its node alone", nothingAlone},
 		{"the COMMIT of what is held open fails", openCommitFails},
 		{"the COMMIT of what is held open waits", openCommitWaits},
 		{"a backend freezes in the COMMIT of what is held open", openCommitFreezes},
 		{"a client hangs up in the COMMIT of what is held open", openCommitIsLeft},
 		{"status and nodes on all", statusOnAll},
-		{"numbers of serial and identity columns never meet", numbersNeverMeet},
-		{"a monotonic sequence goes past what other nodes have given", monotonicSequences},
 		{"numbers drawn in blocks come once", blockSequences},
-		{"the end of numbers, told in another encoding", blockEndInLatin1},
-		{"local tables", localTables},
-		{"roles that DO makes and changes", rolesInDo},
 		{"settings that DDL depends on", settingsOfDDL},
-		{"rights on all tables", rightsOfMany},
 		{"outcomes are asked", outcomesAreAsked},
 		{"groups commit, and are taken apart", groupsCommit},
-		{"scripts print what stock PostgreSQL prints", scripts},
-		{"dumped and restored", dumpAndRestore},
 		{"what PostgreSQL cannot decode stops nobody", undecodable},
 		{"who wants a catalog to himself stops nobody", catalogsLocked},
 		{"direct connections are read-only", directIsReadOnly},
@@ -62,6 +51,30 @@ func TestOneCluster(t *testing.T) {
 		{"a machine that stands still loses no node", allFrozen},
 		{"NOTIFY reaches listeners on every node", notifications},
 		{"NOTIFY when a node was killed and is back", notificationsOfARestartedNode},
+	} {
+		t.Run(one.name, func(t *testing.T) { one.test(t, c.For(t)) })
+	}
+}
+
+// TestOneBusyCluster is those that wait for no clock, and so can share the machine.
+func TestOneBusyCluster(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
+	for _, one := range []struct {
+		name string
+		test func(*testing.T, *testcluster.Cluster)
+	}{
+		{"blocks that change their access mode", accessModes},
+		{"a function that traps errors writes", trappingFunctions},
+		{"nothing commits on its node alone", nothingAlone},
+		{"numbers of serial and identity columns never meet", numbersNeverMeet},
+		{"a monotonic sequence goes past what other nodes have given", monotonicSequences},
+		{"the end of numbers, told in another encoding", blockEndInLatin1},
+		{"local tables", localTables},
+		{"roles that DO makes and changes", rolesInDo},
+		{"rights on all tables", rightsOfMany},
+		{"scripts print what stock PostgreSQL prints", scripts},
+		{"dumped and restored", dumpAndRestore},
 	} {
 		t.Run(one.name, func(t *testing.T) { one.test(t, c.For(t)) })
 	}
@@ -426,7 +439,7 @@ func catalogsLocked(t *testing.T, c *testcluster.Cluster) {
 func TestCatalogsStayLocked(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	const vacuum = "VACUUM FULL pg_authid, pg_operator, pg_namespace, pg_class" // as of all tables, in an order that hurts
 	node, other := c.Node(1), c.Node(2).Connect()
 	execSQL(t, other, "CREATE TABLE meanwhile (id serial PRIMARY KEY)")

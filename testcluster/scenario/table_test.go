@@ -14,7 +14,7 @@ import (
 // TestReferenceTable has the rows of the comparison with Postgres Pro multimaster, by their names, that no other test is named after.
 func TestReferenceTable(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	for _, one := range []struct {
 		name string
 		test func(*testing.T, *testcluster.Cluster)

@@ -21,7 +21,7 @@ type lockedCluster struct {
 
 func TestTableLocksHoldOnAllNodes(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 3})
 	direct := map[int]*pgx.Conn{}
 	for _, n := range c.Nodes() {
 		direct[n.ID] = n.ConnectPg()

@@ -21,7 +21,7 @@ import (
 func TestAwayForTooLong(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Database: "shop", MtmdSettings: []string{"journal_retention=1MB"}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Database: "shop", MtmdSettings: []string{"journal_retention=1MB"}})
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE missed (id bigserial PRIMARY KEY, v text)")
 	lose := func() {
 		c.Node(3).Kill()

@@ -17,7 +17,7 @@ import (
 // drop_node, two nodes and a referee, one of them stopped and back. At the end, which the course leaves out, it has three nodes again.
 func TestTranscript(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Nodes: 3})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 3})
 	// status waits until mtm.status() says so, but for the number of the generation, which must only grow.
 	gen := 0
 	status := func(node int, want string) {

@@ -18,7 +18,7 @@ import (
 // TestWhoIsNotTrusted is what a role without rights tries, to get some on other nodes, or to have the nodes differ.
 func TestWhoIsNotTrusted(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	root := c.Node(1).Connect()
 	execSQL(t, root, "CREATE ROLE mallory LOGIN; CREATE ROLE boss LOGIN SUPERUSER; CREATE SCHEMA own AUTHORIZATION mallory; CREATE TABLE own.t (id int PRIMARY KEY, v text)")
 	execSQL(t, root, "ALTER TABLE own.t OWNER TO mallory; INSERT INTO own.t VALUES (1, 'one')")

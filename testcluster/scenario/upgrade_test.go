@@ -78,7 +78,7 @@ func TestUpgradeFromFirstRelease(t *testing.T) {
 func startRelease(t *testing.T, release string) *upgrade {
 	mtmd, err := devcluster.BuildMtmd(t.Context())
 	require.NoError(t, err)
-	c := testcluster.Start(t, testcluster.Options{Mtmd: released(t, release, "mtmd"), NoInit: true})
+	c := testcluster.Start(t, testcluster.Options{Mtmd: released(t, release, "mtmd"), NoInit: true, NoProxy: true})
 	out, err := exec.CommandContext(t.Context(), released(t, release, "mtmctl"), "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name()).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	c.WaitOnline()

@@ -20,7 +20,7 @@ import (
 // TestWhatUsersPrepare is PREPARE TRANSACTION 'x' by a client, and its end from anywhere.
 func TestWhatUsersPrepare(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE held (id int PRIMARY KEY, v text); INSERT INTO held SELECT g, 'old' FROM generate_series(100, 120) g")
 	for _, one := range []struct {
 		name string

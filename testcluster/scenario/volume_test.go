@@ -36,7 +36,7 @@ func setting(t testing.TB, name string, otherwise int) int {
 // MiB, MTM_SESSIONS how many sessions: CI takes less than the 1024 and 2000 that count.
 func TestVolumesInBoundedMemory(t *testing.T) {
 	mib, sessions := setting(t, "MTM_VOLUME", 48), setting(t, "MTM_SESSIONS", 200)
-	c := testcluster.Start(t, testcluster.Options{Settings: []string{fmt.Sprintf("max_connections=%d", sessions+100)}})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Settings: []string{fmt.Sprintf("max_connections=%d", sessions+100)}})
 	db := c.Node(1).Connect()
 	execSQL(t, db, "CREATE TABLE big (id int PRIMARY KEY, t text)")
 	execSQL(t, db, "INSERT INTO big VALUES (0, 'x')")
