@@ -20,7 +20,7 @@ BEGIN
                 WHEN 'pg_class'::regclass THEN u.scanned OR (SELECT relkind NOT IN ('r', 'p', 'f') FROM pg_class WHERE oid = d.objid)
                 ELSE true END
             UNION ALL SELECT u.class, i.inhrelid, true FROM pg_inherits i
-            WHERE u.class = 'pg_class'::regclass AND i.inhparent = u.id AND u.scanned AND u.id <> rel
+            WHERE u.class = 'pg_class'::regclass AND i.inhparent = u.id AND u.scanned AND (u.id <> rel OR rel = ANY (ids))
             OFFSET 0) n
     )
     SELECT DISTINCT u.class, u.id FROM used u;

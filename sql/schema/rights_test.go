@@ -21,6 +21,7 @@ func TestWhoControlsWhatAStringBodyNames(t *testing.T) {
 		CREATE FUNCTION boss.relay() RETURNS int LANGUAGE sql AS 'SELECT theirs.f()';
 		CREATE FUNCTION boss.ring() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN boss.ring(); END';
 		CREATE FUNCTION boss.checks() RETURNS int RETURN 1; CREATE TABLE boss.t (n int CHECK (boss.checks() > 0));
+		CREATE TABLE theirs.heir () INHERITS (boss.t); ALTER TABLE theirs.heir OWNER TO body_author;
 		SET check_function_bodies = off`)
 	const nobody = "-"
 	for definition, want := range map[string]string{
@@ -31,6 +32,7 @@ func TestWhoControlsWhatAStringBodyNames(t *testing.T) {
 		`sql AS 'SELECT n FROM theirs.v'`:                          "body_author",
 		`sql AS 'SELECT n FROM boss.over'`:                         "body_author",
 		`sql AS 'SELECT boss.relay()'`:                             "body_author",
+		`sql AS 'SELECT n FROM boss.t'`:                            "body_author", // reads its heir
 		`sql AS 'SELECT boss.ring()'`:                              nobody,
 		`sql RETURN boss.relay()`:                                  "body_author",
 		`sql SET search_path = theirs AS 'SELECT f()'`:             "body_author",
