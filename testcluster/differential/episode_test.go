@@ -82,7 +82,7 @@ func (e *episode) step(ctx context.Context, users []string) error {
 	e.latest = len(e.script)
 	result, err := e.play(ctx, txn)
 	if err == nil && result == prepared {
-		result, err = e.play(ctx, single(pick(e.rand, []string{"COMMIT", "COMMIT", "ROLLBACK"})+" PREPARED 'differential'"))
+		result, err = e.endPrepared(ctx)
 	}
 	if err != nil {
 		return err
@@ -93,6 +93,23 @@ func (e *episode) step(ctx context.Context, users []string) error {
 	}
 	_, err = e.play(ctx, single(emptyBallast)) // keeps comparisons cheap
 	return err
+}
+
+// endPrepared needs a superuser if the transaction was prepared as another role than the session's.
+func (e *episode) endPrepared(ctx context.Context) (outcome, error) {
+	end := single(pick(e.rand, []string{"COMMIT", "COMMIT", "ROLLBACK"}) + " PREPARED 'differential'")
+	result, err := e.play(ctx, end)
+	if err != nil {
+		return result, err
+	}
+	var left bool
+	if err := e.session.plain.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_catalog.pg_prepared_xacts)").Scan(&left); err != nil || !left {
+		return result, err
+	}
+	if err := e.connect(ctx, ""); err != nil {
+		return result, err
+	}
+	return e.play(ctx, end)
 }
 
 func (e *episode) play(ctx context.Context, txn transaction) (outcome, error) {
