@@ -37,10 +37,10 @@ type block struct {
 	locked    bool   // it may hold table locks that no change stands for
 	alters    bool   // it has run ALTER, DO or CALL
 	tableLock bool   // it has run TRUNCATE or LOCK TABLE
-	private   bool   // it has added to privateCode
 
 	effects statement.Effects // what its statements may have done out of sight
 	defined statement.Code    // in the functions, triggers and rules that it has created
+	named   statement.Code    // by its definitions: see refuseHeldTrap
 	called  []string          // the user's functions that its statements name
 	reach   reach
 }

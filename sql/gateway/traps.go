@@ -55,8 +55,10 @@ func (t *traps) of(code statement.Code) hazards {
 
 const (
 	// runnersSQL selects the functions that may run any SQL that they are given: those in C that take a text, a name or a relation, and
-	// that are not declared parallel safe. PostgreSQL demands that of each function that may write.
-	runnersSQL = `SELECT p.oid FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+	// that are not declared parallel safe. PostgreSQL demands that of each function that may write. Each comes with the ID of
+	// anySQL, but for some of PostgreSQL's own that are known to run none, and have that of plainWrite.
+	runnersSQL = `SELECT p.oid, (p.oid < 16384 AND proname IN ('nextval', 'currval', 'setval', 'set_config', 'pg_notify', 'pg_logical_emit_message'))::int::oid AS stands_for
+		FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 		WHERE lanname IN ('c', 'internal') AND proparallel <> 's' AND provolatile <> 'i'
 			AND proargtypes::oid[] && '{text,varchar,name,cstring,regclass,refcursor}'::regtype[]::oid[]`
 
@@ -73,18 +75,18 @@ const (
 	// passes its hazards on to its whole, and a cast to the user's type that it takes. Triggers, defaults, foreign keys and the rules of
 	// writes never run for a read. pg_depend omits PostgreSQL's own functions, so stored expressions are searched for them.
 	dependentsSQL = `WITH RECURSIVE runner AS (` + runnersSQL + `),
-		direct (class, id) AS (
-			SELECT 'pg_proc'::regclass::oid, oid FROM runner
-			UNION SELECT class, id FROM (
+		direct (class, id, stands_for) AS (
+			SELECT 'pg_proc'::regclass::oid, oid, stands_for FROM runner
+			UNION SELECT class, id, stands_for FROM (
 				SELECT tableoid, oid, ev_action::text FROM pg_rewrite WHERE oid >= 16384 AND ev_type = '1'
 				UNION ALL SELECT tableoid, oid, polqual::text FROM pg_policy
 				UNION ALL SELECT tableoid, oid, conbin::text FROM pg_constraint WHERE oid >= 16384 AND contypid <> 0
 				UNION ALL SELECT tableoid, oid, concat(prosqlbody, proargdefaults) FROM pg_proc WHERE oid >= 16384
 				UNION ALL SELECT tableoid, oid, ':funcid ' || oprcode::oid FROM pg_operator WHERE oid >= 16384
 				UNION ALL SELECT tableoid, oid, ':funcid ' || castfunc FROM pg_cast WHERE oid >= 16384) e (class, id, tree),
-				regexp_matches(tree, ':funcid (\d+)', 'g') m WHERE m[1]::oid IN (TABLE runner)),
+				regexp_matches(tree, ':funcid (\d+)', 'g') m JOIN runner ON runner.oid = m[1]::oid),
 		edge (class, id, used_class, used, whole) AS (
-			SELECT class, id, 0::oid, 0::oid, false FROM direct
+			SELECT class, id, 0::oid, stands_for, false FROM direct
 			UNION SELECT 'pg_proc'::regclass::oid, oid, 'pg_proc'::regclass::oid, oid, false FROM (` + callableSQL + `) f
 			UNION SELECT n.class, n.id, e.class, e.id, n.whole FROM edge e, LATERAL (
 				SELECT classid, objid, false FROM pg_depend WHERE refclassid = e.class AND refobjid = e.id
@@ -135,8 +137,14 @@ func (f trapFunction) hazards(code statement.Code) (own hazards) {
 	return losesWrites
 }
 
-// address names an object as pg_depend does. The zero value stands for SQL that is built at run time.
+// address names an object as pg_depend does.
 type address struct{ class, id uint32 }
+
+// Addresses of no object.
+var (
+	anySQL     = address{0, 0} // that is built at run time
+	plainWrite = address{0, 1}
+)
 
 // dependency is a row of dependentsSQL.
 type dependency struct {
@@ -153,7 +161,7 @@ func readTraps(ctx context.Context, conn *pgx.Conn, sources map[string]statement
 	if err != nil {
 		return nil, err
 	}
-	own, bodies, trapping := map[address]hazards{{}: losesWrites}, map[address]statement.Code{}, false
+	own, bodies, trapping := map[address]hazards{anySQL: losesWrites, plainWrite: triesWrite}, map[address]statement.Code{}, false
 	for _, f := range functions {
 		at := address{pgProc, f.OID}
 		code, known := sources[f.Key]

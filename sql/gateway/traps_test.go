@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -49,6 +50,11 @@ func TestWritesInTrapsAreKept(t *testing.T) {
 			ddl:    "alter table one enable row level security; create policy p on one using (passes('')); grant all on one, t to public; grant usage on schema fx to public",
 			script: "set role pg_monitor|table one",
 		},
+		"sequence": {
+			ddl: "create sequence s; create function drawn() returns int language plpgsql stable as " +
+				"$$ begin return nextval('fx.s'); exception when others then return 0; end $$",
+			script: "select fx.drawn()|insert into t values (currval('fx.s'))",
+		},
 		"prepared":       {script: "prepare p as select o.field from one o|execute p"},
 		"temporary view": {script: "create temp view mine as select o.field from one o|table mine"},
 		"temporary function": {
@@ -89,4 +95,15 @@ func TestWritesInTrapsAreKept(t *testing.T) {
 	require.ErrorContains(t, h.play(t, strings.Replace(view, "|", ";", 1)+"declare c cursor with hold for table mine", false), "0A000")
 	require.NoError(t, h.play(t, view+"declare c cursor with hold for table plain", false))
 	require.NoError(t, h.play(t, "declare c cursor with hold for select only_traps('x'), random() from plain", false))
+
+	const hold = "|declare c cursor with hold for table "
+	for _, ddl := range []string{
+		"create view v as select o.field from one o",
+		"do 'begin create view v as select fx.trap(); end'",
+		`create function f() returns int language plpgsql as $$ begin execute concat('select fx.tr', 'ap()'); return 1; end $$|create view v as select f()`,
+	} {
+		assert.ErrorContains(t, h.play(t, "begin|"+ddl+hold+"v", false), "0A000", ddl)
+	}
+	assert.NoError(t, h.play(t, view+"begin|create temp table later (a int)"+hold+"later|commit", false), "only this transaction's definitions count")
+	assert.NoError(t, h.play(t, "begin|create temp sequence s|create temp table drawn (a int default nextval('s'))"+hold+"drawn|commit", false))
 }

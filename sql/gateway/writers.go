@@ -62,19 +62,20 @@ func (s *session) markParameters(st *statement.Statement, types []byte) {
 const firstUserOID = 16384
 
 // refuseHeldTrap refuses a cursor WITH HOLD that may lose writes. Its query runs during COMMIT, when the transaction is read-only.
+// No other session sees what the transaction has defined, so the query counts as reaching all that those definitions name.
 func (s *session) refuseHeldTrap(st *statement.Statement) *mtm.Error {
 	if !st.Has(statement.Holds) {
 		return nil
 	}
 	s.mu.Lock()
-	defined, private := s.tx.block.defined, s.tx.block.private
+	defined, named := s.tx.block.defined, s.tx.block.named
 	s.mu.Unlock()
 	switch {
 	case defined.Effects&statement.Undoes != 0:
 		return errHeldTrap
-	case s.hazardsOf(st) != losesWrites:
+	case s.hazardsOf(st)|s.srv.currentRoutines().traps.of(named) != losesWrites:
 		return nil
-	case private || !s.srv.readsRoutines():
+	case !s.srv.readsRoutines():
 		return errHeldTrap
 	}
 	// hazardsOf assumes the worst of temporary objects, and of a catalog that it could not read. That is too little for a refusal.
@@ -88,7 +89,7 @@ func (s *session) refuseHeldTrap(st *statement.Statement) *mtm.Error {
 			Code: mtm.CodeSerialization, Msg: "could not read which functions the query of a cursor WITH HOLD may run", Detail: err.Error(),
 			Hint: "The transaction might succeed if retried.", Err: err,
 		}
-	case fresh.traps.of(st.Body) == losesWrites:
+	case fresh.traps.of(st.Body)|fresh.traps.of(named) == losesWrites:
 		return errHeldTrap
 	}
 	return nil
@@ -111,7 +112,7 @@ var errHeldTrap = &mtm.Error{
 	Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may run a function that writes and traps errors",
 	Detail: "The query runs at COMMIT, when it cannot write, and the function would hide that error.",
 	Hint: "Declare the cursor without HOLD, or store the rows in a temporary table first. Declare functions that only read STABLE. " +
-		"Commit new functions and temporary objects before you declare the cursor.",
+		"Commit new functions and views before you declare the cursor.",
 }
 
 // privateCode is the code of a session's temporary objects, which the gateway's copy of the catalog lacks. Every read of the session may
@@ -125,7 +126,7 @@ type privateCode struct {
 	stale bool
 }
 
-// notePrivate notes what st, which is about to run, may define for this session alone.
+// notePrivate notes what st, which is about to run, may define that only this session sees: until it commits, or for good.
 func (s *session) notePrivate(st *statement.Statement) {
 	p := &s.private
 	if st.Has(statement.DiscardsAll) && s.status() == 'I' {
@@ -133,19 +134,33 @@ func (s *session) notePrivate(st *statement.Statement) {
 		return
 	}
 	defines := st.Kind == statement.DDL || st.Kind == statement.TempDDL
-	named := slices.Contains(st.Body.Targets, "pg_temp") || st.Body.Effects&statement.MakesTemporary != 0
-	if defines && !named && !s.isTemporary(st) || !defines && s.effectsOf(st)&statement.MakesTemporary == 0 {
+	makesTemporary := !defines && s.effectsOf(st)&statement.MakesTemporary != 0
+	inDo := slices.Contains(st.Body.Targets, "create") || slices.Contains(st.Body.Targets, "alter")
+	if !defines && !makesTemporary && !inDo {
 		return
 	}
-	remember(&p.names, statement.Code{Effects: st.Body.Effects & statement.Obscure, Calls: slices.Concat(st.Body.Calls, st.Body.Names, st.Body.Targets)})
-	p.routines = p.routines || named && st.Has(statement.Routine) && st.Body.Effects&statement.Undoes != 0
-	if len(p.names.Calls) == maxBlockCalls {
-		p.names.Effects |= statement.Obscure
+	names := statement.Code{Effects: st.Body.Effects & statement.Obscure, Calls: slices.Concat(st.Body.Calls, st.Body.Names, st.Body.Targets)}
+	if st.Has(statement.Routine) && slices.Contains(names.Calls, "execute") {
+		names.Effects |= statement.Obscure
 	}
-	p.stale = true
 	s.mu.Lock()
-	s.tx.block.private = true
+	rememberAll(&s.tx.block.named, names)
 	s.mu.Unlock()
+	named := slices.Contains(st.Body.Targets, "pg_temp") || st.Body.Effects&statement.MakesTemporary != 0
+	if temporary := makesTemporary || defines && (named || s.isTemporary(st)); !temporary {
+		return
+	}
+	rememberAll(&p.names, names)
+	p.routines = p.routines || named && st.Has(statement.Routine) && st.Body.Effects&statement.Undoes != 0
+	p.stale = true
+}
+
+// rememberAll is remember, for which the names that find no room count as obscure.
+func rememberAll(kept *statement.Code, code statement.Code) {
+	remember(kept, code)
+	if len(kept.Calls) == maxBlockCalls {
+		kept.Effects |= statement.Obscure
+	}
 }
 
 func (p *privateCode) hazards(known *traps) hazards {

@@ -25,7 +25,7 @@ var refusals = []refusal{
 	{"0A000", `cannot depend on temporary`, ``, "cannot depend on temporary"},
 	{"0A000", `blocks logical decoding`, `\by\d+`, "a composite type made, altered or locked"},
 	{
-		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)(CREATE (OR REPLACE )?(FUNCTION|PROCEDURE)[^\n]*EXCEPTION|\bTEMP\b|\brun\d+\().*WITH HOLD`,
+		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)CREATE (FUNCTION|PROCEDURE) \S*run\d+\([^\n]*(EXCEPTION|EXECUTE).*WITH HOLD`,
 		"once its transaction has defined such a function",
 	},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
