@@ -205,7 +205,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestConflictsAreRetriedOutsideOfBlocks(t *testing.T) {
-	h := start(t)
+	h := start(t, func(c *Config) { c.SlowStatement = time.Minute }) // a slow one would run once more
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
 			fresh(t, h)
