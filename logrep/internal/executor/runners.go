@@ -29,7 +29,11 @@ import (
 const (
 	runAllSQL  = "SELECT mtm.run_all($1, $2)"
 	runPathSQL = "SELECT mtm.run_all($1, pg_catalog.array_prepend(mtm.enter_path($1, $3), $2))"
-	askSQL     = "SELECT pg_catalog.to_json(mtm.run_all($1, CASE WHEN $3::pg_catalog.bool THEN ARRAY[mtm.enter_path($1, $4)] ELSE '{}' END, $2)) ->> 'answer'"
+	// quietly follows those two for a long statement, which each notice of a lock wait would quote. The lock monitor then finds the wait
+	// by itself, and the call's end restores the setting.
+	quietly = " FROM pg_catalog.set_config('log_lock_waits', 'off', true)"
+
+	askSQL = "SELECT pg_catalog.to_json(mtm.run_all($1, CASE WHEN $3::pg_catalog.bool THEN ARRAY[mtm.enter_path($1, $4)] ELSE '{}' END, $2)) ->> 'answer'"
 
 	codePrepared    = "MTM02" // of mtm.restore_session: a role's code has prepared a statement
 	codeNotPrepared = "26000" // invalid_sql_statement_name
@@ -192,10 +196,14 @@ func (s *Session) endCall() {
 	for i, field := range []int{1, 0, textOID, len(c.notes), 1} {
 		binary.BigEndian.PutUint32(c.array[4*i:], uint32(field))
 	}
-	st, params := s.statement(runAllSQL), [][]byte{strconv.AppendUint(nil, uint64(c.role), 10), c.array}
+	sql, params := runAllSQL, [][]byte{strconv.AppendUint(nil, uint64(c.role), 10), c.array}
 	if c.path {
-		st, params = s.statement(runPathSQL), append(params, s.serverPath)
+		sql, params = runPathSQL, append(params, s.serverPath)
 	}
+	if len(c.array) > 2*batchBytes { // so its last statement is longer than batchBytes
+		sql += quietly
+	}
+	st := s.statement(sql)
 	st.formats = []int16{0, 1, 0}[:len(params)]
 	s.queue(st, params, sentStmt{call: c.notes})
 }

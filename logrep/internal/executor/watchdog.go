@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,8 +18,8 @@ import (
 )
 
 // Watchdog bounds the waits of sessions for their backends. A statement may take any time, so there is no timeout: it asks PostgreSQL
-// about each backend that has been silent for a while. One that is frozen is terminated and its session fails. Any other long wait
-// is named in the log.
+// about each backend that has been silent for a while. One that is frozen is terminated and its session fails. One that has
+// missed the grant of a lock is woken. Any other long wait is named in the log.
 //
 // A frozen process handles the signal when it runs again, before it reads another statement. Until then it keeps its locks and its
 // replication origin.
@@ -157,6 +158,10 @@ SELECT coalesce(wait_event_type || ' ' || wait_event, 'running'), pid IN (SELECT
   (SELECT min(s.pid) FROM stopped s WHERE s.pid <> a.pid), pg_blocking_pids(pid)
 FROM pg_stat_activity a WHERE pid = $1::int4`
 
+// wakeSQL wakes process $1, which sleeps for a lock that nobody keeps from it. PostgreSQL loses the signal of a grant that comes while the
+// notice of the wait is blocked in the socket. This function sends another signal, and a session that tells of its waits logs nothing.
+const wakeSQL = "SELECT pg_log_backend_memory_contexts($1::int4)"
+
 // examine takes one look at a silent backend.
 func (d *Watchdog) examine(ctx context.Context, b *WatchedBackend) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, WatchTimeout)
@@ -180,6 +185,10 @@ func (d *Watchdog) examine(ctx context.Context, b *WatchedBackend) (err error) {
 		return d.giveUp(ctx, b)
 	case w.blocked >= stoppedLooks && b.behind != nil:
 		b.behind(&FrozenError{PID: uint32(blocker)})
+	case strings.HasPrefix(event, "Lock ") && string(rows[0][3]) == "{}":
+		if _, err := postgres.Query(ctx, d.conn, wakeSQL, strconv.Itoa(int(b.conn.PID()))); err != nil {
+			return err
+		}
 	}
 	if time.Since(w.logged) >= longWait {
 		w.logged = time.Now()

@@ -51,10 +51,10 @@ func Ask(ctx context.Context, conn *pgconn.PgConn, name string, args ...string) 
 }
 
 // A prepared transaction's locks have no pid. Each of them, held for a sub-transaction too, has the virtual transaction
-// of the lock on the prepared transaction's own xid.
+// of the lock on the prepared transaction's own xid. Locks on a page or on the extension of a relation are held for an instant: no conflict.
 const blockersSQL = `
 WITH waiting AS MATERIALIZED (
-  SELECT pid FROM pg_stat_activity WHERE pid = ANY ($1::int4[]) AND wait_event_type = 'Lock'
+  SELECT pid FROM pg_stat_activity WHERE pid = ANY ($1::int4[]) AND wait_event_type = 'Lock' AND wait_event NOT IN ('extend', 'page')
 ), blocking AS MATERIALIZED (
   SELECT DISTINCT pid, unnest(pg_blocking_pids(pid)) AS blocker FROM waiting
 ), locks AS MATERIALIZED (
