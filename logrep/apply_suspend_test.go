@@ -83,16 +83,7 @@ func TestSuspendedTriggersLockNothing(t *testing.T) {
 	for id := range 6 {
 		all = append(all, p.Prepare(fmt.Sprintf("INSERT INTO doc VALUES (%d, 0)", id)))
 	}
-	for _, c := range all {
-		p.Applier.Apply(c.GID, 0, c.Payload)
-	}
-	for range all {
-		require.Nil(t, pgtest.Wait(t, p.Sink.Applies, "Applied").Err)
-	}
-	require.Empty(t, p.Sink.Blocks)
-	for _, c := range all {
-		p.Finish(c.GID, true)
-	}
+	p.commitSideBySide(all)
 	require.Equal(t, 12, p.Same("doc", "trail"))
 }
 

@@ -13,6 +13,22 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
+// commitSideBySide applies all at once and commits them. None may have waited for another.
+func (p *pair) commitSideBySide(all []pgtest.Captured) {
+	t := p.T
+	t.Helper()
+	for _, c := range all {
+		p.Applier.Apply(c.GID, 0, c.Payload)
+	}
+	for range all {
+		require.Nil(t, pgtest.Wait(t, p.Sink.Applies, "Applied").Err)
+	}
+	for _, c := range all {
+		p.Finish(c.GID, true)
+	}
+	require.Empty(t, p.Sink.Blocks)
+}
+
 func TestABackendThatMissedItsLockIsWoken(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	dog, params := executor.NewWatchdog(p.B.Cfg), map[string]string{}
@@ -43,16 +59,7 @@ func TestWorkersThatExtendOneTableDoNotConflict(t *testing.T) {
 	for id := range 4 {
 		all = append(all, p.Prepare(fmt.Sprintf("INSERT INTO t VALUES (%d, repeat('x', 9000000))", id)))
 	}
-	for _, c := range all {
-		p.Applier.Apply(c.GID, 0, c.Payload)
-	}
-	for range all {
-		require.Nil(t, pgtest.Wait(t, p.Sink.Applies, "Applied").Err)
-	}
-	for _, c := range all {
-		p.Finish(c.GID, true)
-	}
-	require.Empty(t, p.Sink.Blocks)
+	p.commitSideBySide(all)
 	p.Commit("INSERT INTO t VALUES (4, 'short')")
 	require.Len(t, p.B.Rows("SELECT id FROM t WHERE as_expected"), 5, "only short statements tell of their lock waits")
 }

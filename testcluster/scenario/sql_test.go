@@ -21,13 +21,21 @@ import (
 	"mtm/testcluster"
 )
 
+// clusterPart is a test that shares its cluster with others.
+type clusterPart struct {
+	name string
+	test func(*testing.T, *testcluster.Cluster)
+}
+
+func runParts(t *testing.T, c *testcluster.Cluster, parts []clusterPart) {
+	for _, part := range parts {
+		t.Run(part.name, func(t *testing.T) { part.test(t, c.For(t)) })
+	}
+}
+
 // TestOneCluster is what needs a cluster but does it no harm.
 func TestOneCluster(t *testing.T) {
-	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
-	for _, one := range []struct {
-		name string
-		test func(*testing.T, *testcluster.Cluster)
-	}{
+	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), []clusterPart{
 		{"what one node commits the others read at once", committedIsRead},
 		{"the COMMIT of what is held open fails", openCommitFails},
 		{"the COMMIT of what is held open waits", openCommitWaits},
@@ -51,19 +59,13 @@ func TestOneCluster(t *testing.T) {
 		{"a machine that stands still loses no node", allFrozen},
 		{"NOTIFY reaches listeners on every node", notifications},
 		{"NOTIFY when a node was killed and is back", notificationsOfARestartedNode},
-	} {
-		t.Run(one.name, func(t *testing.T) { one.test(t, c.For(t)) })
-	}
+	})
 }
 
 // TestOneBusyCluster is those that wait for no clock, and so can share the machine.
 func TestOneBusyCluster(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
-	for _, one := range []struct {
-		name string
-		test func(*testing.T, *testcluster.Cluster)
-	}{
+	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), []clusterPart{
 		{"blocks that change their access mode", accessModes},
 		{"a function that traps errors writes", trappingFunctions},
 		{"nothing commits on its node alone", nothingAlone},
@@ -75,9 +77,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"rights on all tables", rightsOfMany},
 		{"scripts print what stock PostgreSQL prints", scripts},
 		{"dumped and restored", dumpAndRestore},
-	} {
-		t.Run(one.name, func(t *testing.T) { one.test(t, c.For(t)) })
-	}
+	})
 }
 
 func committedIsRead(t *testing.T, c *testcluster.Cluster) {
