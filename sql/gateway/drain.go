@@ -92,7 +92,10 @@ func (s *session) enlist(ctx context.Context, cut context.CancelCauseFunc) *mtm.
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.on.Load() && (s.profile.admin == adminNone || !s.profile.replicated()) {
+	// A forwarded client was accepted just before the drain began. A refusal would make it give up the node that it dialed,
+	// so it logs in, and is ended like the sessions before it.
+	_, forwarded := s.client.(*Forwarded)
+	if d.on.Load() && !forwarded && (s.profile.admin == adminNone || !s.profile.replicated()) {
 		return errDraining
 	}
 	if s.profile.mode != modePhysical {

@@ -11,6 +11,7 @@ import (
 const handOverWait = 2 * time.Second
 
 // SetLeaving says whether this node is drained. Its gateway then ends each session between two transactions, so a change of the leader ends none.
+// As the leader it takes no new session: those wait for the next one.
 func (r *Router) SetLeaving(on bool) { r.leaving.Store(on) }
 
 // HandOver makes to the leader, if this node is. Sessions that are still in a transaction after a short wait finish it here.

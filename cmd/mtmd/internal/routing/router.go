@@ -146,6 +146,9 @@ func (r *Router) beginTerm(leader, via mtm.NodeID) (gateway.Route, error) {
 	if r.draining {
 		return gateway.Route{}, errors.New("a switchover is in progress")
 	}
+	if leader == r.cfg.NodeID && r.leaving.Load() {
+		return gateway.Route{}, fmt.Errorf("node %d is drained, and has not handed over yet", leader)
+	}
 	ctx, end := context.WithCancel(context.Background())
 	t := &term{leader: leader, via: via, end: end, done: make(chan struct{})}
 	r.terms[t] = struct{}{}

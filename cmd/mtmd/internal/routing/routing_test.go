@@ -115,6 +115,20 @@ func TestSwitchoverEndsSessionsFirst(t *testing.T) {
 	require.ErrorContains(t, failure, "a switchover is in progress")
 }
 
+// The drain closes the gateway some time before it hands over. Routed clients must wait then, not be sent to that gateway.
+func TestLeavingLeaderBeginsNoTerm(t *testing.T) {
+	n, r := newNode(1)
+	r.SetLeaving(true)
+	_, err := r.beginTerm(1, 2)
+	require.ErrorContains(t, err, "node 1 is drained")
+
+	require.NoError(t, r.HandOver(t.Context(), 2))
+	require.EqualValues(t, 2, n.values.Leader())
+	route, err := r.beginTerm(2, 1)
+	require.NoError(t, err, "a client that it admitted before is still relayed")
+	route.Done()
+}
+
 // anonymous is a call without a node's certificate.
 type anonymous struct{ mtmpb.Routing_ForwardServer }
 
