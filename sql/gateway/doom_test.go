@@ -162,7 +162,7 @@ func TestDoomedWhileItsCopyStalls(t *testing.T) {
 			require.NoError(t, err)
 			_, err = r.Write(data[:len(data)-cut])
 			require.NoError(t, err)
-			pid := h.onlyPID()
+			pid := h.onlyPID(t)
 			require.Eventually(t, func() bool { // before that it heeds one, also when a whole row is still on its way
 				return h.direct(t, fmt.Sprintf("select count(*) from pg_stat_activity join pg_stat_progress_copy using (pid) "+
 					"where pid = %d and wait_event = 'ClientRead' and (bytes_processed > 0 or %t)", pid, cut > 0)) == 1

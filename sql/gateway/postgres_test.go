@@ -443,12 +443,15 @@ func later(conn *pgx.Conn, sql string, args ...any) <-chan error {
 	return done
 }
 
-// onlyPID is the PostgreSQL process of the one session there is.
-func (h *harness) onlyPID() (pid int32) {
-	h.Server.mu.Lock()
-	defer h.Server.mu.Unlock()
-	for pid = range h.sessions {
-	}
+// onlyPID is the PostgreSQL process of the one session there is. A session is registered just after its client has logged in.
+func (h *harness) onlyPID(t testing.TB) (pid int32) {
+	require.Eventually(t, func() bool {
+		h.Server.mu.Lock()
+		defer h.Server.mu.Unlock()
+		for pid = range h.sessions {
+		}
+		return len(h.sessions) == 1
+	}, 10*time.Second, time.Millisecond)
 	return pid
 }
 

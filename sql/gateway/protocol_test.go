@@ -477,7 +477,7 @@ func TestDoomBehindAFlush(t *testing.T) {
 		r := dialRaw(t, h.addr).login()
 		r.send(append(pbe(texts...), flush)...)
 		r.until("CommandComplete INSERT")
-		pid := h.onlyPID()
+		pid := h.onlyPID(t)
 		require.Eventually(t, func() bool {
 			h.Doom(pid, Rival{Cause: mtm.Conflict("a transaction of node 2 was first")})
 			return h.direct(t, fmt.Sprintf("select count(*) from pg_locks where pid = %d and mode = 'RowExclusiveLock'", pid)) == 0
@@ -792,7 +792,7 @@ func TestShutdownTellsEverybody(t *testing.T) {
 func TestBackendKilled(t *testing.T) {
 	h := start(t)
 	r := dialRaw(t, h.addr).login()
-	pid := h.onlyPID()
+	pid := h.onlyPID(t)
 	_, err := h.fake.pool.Exec(bg, fmt.Sprintf("select pg_terminate_backend(%d)", pid))
 	require.NoError(t, err)
 	require.Equal(t, []string{"ErrorResponse 57P01"}, r.until("ErrorResponse"))

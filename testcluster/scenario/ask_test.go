@@ -3,6 +3,7 @@ package scenario
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -102,7 +103,12 @@ func leftInDoubt(t *testing.T, c *testcluster.Cluster) {
 			}
 			return nil
 		})
-		require.Zero(t, one[int](t, db, "SELECT count(*) FROM mtm.in_doubt"))
+		await(t, c, "that the view follows", func() error { // mtmd writes it a moment after the outcome is known
+			if left := one[int](t, db, "SELECT count(*) FROM mtm.in_doubt"); left != 0 {
+				return fmt.Errorf("node %d shows %d in doubt", n.ID, left)
+			}
+			return nil
+		})
 	}
 	require.Equal(t, []string{"aborted", "aborted", "aborted"}, said, "nobody can have accepted it")
 	c.RequireEqual()
