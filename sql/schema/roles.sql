@@ -183,4 +183,5 @@ BEGIN
     RETURN told;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.is_own, mtm.note_owners, mtm.reassignments, mtm.has_reassigned FROM public;
+REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.note_owners, mtm.reassignments, mtm.has_reassigned FROM public;
+GRANT EXECUTE ON FUNCTION mtm.is_own TO public; -- for mtm.may_ddl; it tells no more than pg_xact_status

@@ -212,6 +212,17 @@ func containedRows(t *testing.T, c *testcluster.Cluster) {
 	for _, sql := range []string{"ENABLE ALWAYS TRIGGER fire", "ENABLE REPLICA TRIGGER fire", "ENABLE ALWAYS RULE also", "ENABLE REPLICA RULE also"} {
 		require.Equal(t, "42501", stateOf(t, db, "ALTER TABLE own.plain "+sql), sql)
 	}
+	// What a superuser has enabled does not keep the owner from altering the table, or a partition that inherits it.
+	execSQL(t, db, "CREATE TABLE own.fired (id int) PARTITION BY LIST (id)")
+	execSQL(t, db, "CREATE TRIGGER fire AFTER INSERT ON own.fired FOR EACH ROW EXECUTE FUNCTION own.fire()")
+	execSQL(t, db, "CREATE RULE never AS ON DELETE TO own.fired DO INSTEAD NOTHING")
+	execSQL(t, c.Node(1).Connect(), "ALTER TABLE own.fired ENABLE ALWAYS TRIGGER fire, ENABLE REPLICA RULE never")
+	execSQL(t, db, "ALTER TABLE own.fired ADD n float DEFAULT random(); ALTER TABLE own.fired ADD CHECK (id > 0)")
+	execSQL(t, db, "CREATE TABLE own.leaf PARTITION OF own.fired DEFAULT; ALTER TABLE own.leaf SET (fillfactor = 50)")
+	for _, sql := range []string{"fired ENABLE REPLICA TRIGGER fire", "leaf ENABLE REPLICA TRIGGER fire", "fired ENABLE ALWAYS RULE never"} {
+		require.Equal(t, "42501", stateOf(t, db, "ALTER TABLE own."+sql), sql)
+		require.Equal(t, "42501", stateOf(t, db, "DO $$BEGIN ALTER TABLE own."+sql+"; EXCEPTION WHEN division_by_zero THEN END$$"), sql)
+	}
 	for _, n := range c.Nodes() {
 		require.False(t, ofNode[bool](t, n, "SELECT EXISTS (SELECT FROM pg_proc WHERE proname LIKE 'run mtm%')"))
 	}
