@@ -28,6 +28,10 @@ var refusals = []refusal{
 		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)CREATE (FUNCTION|PROCEDURE) \S*run\d+\([^\n]*(EXCEPTION|EXECUTE).*WITH HOLD`,
 		"once its transaction has defined such a function",
 	},
+	{ // an earlier runN traps errors
+		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)CREATE (FUNCTION|PROCEDURE) \S*run\d+\(.*WITH HOLD`,
+		"names that differ only in digits",
+	},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
 }

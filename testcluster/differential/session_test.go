@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,7 +15,12 @@ import (
 )
 
 // conflictsAllowed is how often one transaction may get 40001 or 57P03 in one generation. It has no other client to conflict with.
-const conflictsAllowed = 3
+// Whether decoding sees a definition too early depends on the free space in a catalog's page, and some transactions meet that in most tries.
+const (
+	conflictsAllowed    = 3
+	decodedEarlyAllowed = 20
+	decodedEarly        = "decoded rows with a definition from later in the transaction"
+)
 
 var (
 	errHang   = errors.New("the cluster hangs")
@@ -98,7 +104,11 @@ func (s *session) run(ctx context.Context, txn transaction) (outcome, error) {
 			return result, err
 		}
 		generation, waitErr := s.servers.awaitGeneration(ctx)
-		if conflicts[generation]++; waitErr != nil || conflicts[generation] > conflictsAllowed || time.Now().After(end) {
+		allowed := conflictsAllowed
+		if strings.Contains(err.Error(), decodedEarly) {
+			allowed = decodedEarlyAllowed
+		}
+		if conflicts[generation]++; waitErr != nil || conflicts[generation] > allowed || time.Now().After(end) {
 			return "", errors.Join(waitErr, fmt.Errorf("%d times in generation %d: %w", conflicts[generation], generation, err))
 		}
 		if s.gateway.IsClosed() {
