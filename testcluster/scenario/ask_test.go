@@ -3,7 +3,6 @@ package scenario
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -103,12 +102,7 @@ func leftInDoubt(t *testing.T, c *testcluster.Cluster) {
 			}
 			return nil
 		})
-		await(t, c, "that the view follows", func() error { // mtmd writes it a moment after the outcome is known
-			if left := one[int](t, db, "SELECT count(*) FROM mtm.in_doubt"); left != 0 {
-				return fmt.Errorf("node %d shows %d in doubt", n.ID, left)
-			}
-			return nil
-		})
+		awaitRows(t, c, db, "SELECT count(*)::text FROM mtm.in_doubt", "0") // mtmd writes it a moment after the outcome is known
 	}
 	require.Equal(t, []string{"aborted", "aborted", "aborted"}, said, "nobody can have accepted it")
 	c.RequireEqual()

@@ -53,8 +53,8 @@ func inBackground(t *testing.T, conn *pgx.Conn, sql string) <-chan error {
 	return done
 }
 
-// awaitLocks waits until a query of one text column gives want.
-func awaitLocks(t *testing.T, c *testcluster.Cluster, conn *pgx.Conn, query string, want ...string) {
+// awaitRows waits until a query of one text column gives want.
+func awaitRows(t *testing.T, c *testcluster.Cluster, conn *pgx.Conn, query string, want ...string) {
 	t.Helper()
 	await(t, c, query, func() error {
 		rows, _ := conn.Query(t.Context(), query) // CollectRows returns its error
@@ -80,18 +80,18 @@ func lockViewShowsAllNodes(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, holder, "BEGIN", "LOCK TABLE a", "SELECT pg_advisory_xact_lock(-7)")
 	granted, read := inBackground(t, waiter, "SELECT pg_advisory_xact_lock_shared(-7)"), inBackground(t, reader, "SELECT FROM a")
 	const columns = "SELECT concat_ws(' ', node, pid, scope, mode, granted, blocking_nodes, blocking_pids, waited > '0') FROM mtm.locks "
-	awaitLocks(t, c, viewer, columns+"WHERE locktype = 'advisory' AND object = '-7' ORDER BY node",
+	awaitRows(t, c, viewer, columns+"WHERE locktype = 'advisory' AND object = '-7' ORDER BY node",
 		fmt.Sprintf("2 %d cluster ExclusiveLock t {} {}", held), fmt.Sprintf("3 %d cluster ShareLock f {2} {%d} t", waits, held))
-	awaitLocks(t, c, viewer, columns+"WHERE object = 'public.a' AND owner_pid IS NULL ORDER BY node",
+	awaitRows(t, c, viewer, columns+"WHERE object = 'public.a' AND owner_pid IS NULL ORDER BY node",
 		fmt.Sprintf("2 %d cluster AccessExclusiveLock t {} {}", held), fmt.Sprintf("3 %d node AccessShareLock f {2} {%d} t", reads, held))
-	awaitLocks(t, c, viewer, "SELECT DISTINCT concat_ws(' ', node, owner_node, owner_pid) FROM mtm.locks WHERE owner_pid > 0 ORDER BY 1",
+	awaitRows(t, c, viewer, "SELECT DISTINCT concat_ws(' ', node, owner_node, owner_pid) FROM mtm.locks WHERE owner_pid > 0 ORDER BY 1",
 		fmt.Sprintf("1 2 %d", held), fmt.Sprintf("3 2 %d", held))
 	require.Contains(t, lockMetrics(t, c.Node(3)), `mtm_lock_waiters{kind="advisory"} 1`)
 
 	const query = "SELECT query FROM mtm.locks WHERE object = 'public.a' AND NOT granted"
-	awaitLocks(t, c, c.Node(2).ConnectPg(), query, "SELECT FROM a")
+	awaitRows(t, c, c.Node(2).ConnectPg(), query, "SELECT FROM a")
 	execAll(t, viewer, "SET ROLE onlooker")
-	awaitLocks(t, c, viewer, query, "<insufficient privilege>")
+	awaitRows(t, c, viewer, query, "<insufficient privilege>")
 	_, err := viewer.Exec(t.Context(), "TABLE mtm.lock_state")
 	require.ErrorContains(t, err, "42501")
 	_, err = viewer.Exec(t.Context(), "BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE mtm.locks")
@@ -99,7 +99,7 @@ func lockViewShowsAllNodes(t *testing.T, c *testcluster.Cluster) {
 
 	execAll(t, holder, "COMMIT")
 	require.NoError(t, errors.Join(<-granted, <-read))
-	awaitLocks(t, c, holder, "SELECT object FROM mtm.locks")
+	awaitRows(t, c, holder, "SELECT object FROM mtm.locks")
 	require.Contains(t, lockMetrics(t, c.Node(3)), `mtm_lock_wait_seconds_count{kind="advisory"} 1`)
 }
 
@@ -144,7 +144,7 @@ func indexBuildDeadlocks(t *testing.T, c *testcluster.Cluster) {
 	builder, waiter := c.Node(2).Connect(), c.Node(2).Connect()
 	execAll(t, builder, "SELECT pg_advisory_lock(5)")
 	granted := inBackground(t, waiter, "SELECT pg_advisory_xact_lock(5)")
-	awaitLocks(t, c, builder, "SELECT object FROM mtm.locks WHERE NOT granted", "5")
+	awaitRows(t, c, builder, "SELECT object FROM mtm.locks WHERE NOT granted", "5")
 	require.ErrorContains(t, <-inBackground(t, builder, "CREATE INDEX CONCURRENTLY ON b (id)"), "40P01")
 	execAll(t, builder, "SELECT pg_advisory_unlock(5)")
 	require.NoError(t, <-granted)
@@ -157,8 +157,8 @@ func lockViewWithoutANode(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, kept, "SELECT pg_advisory_lock(2)")
 	granted := inBackground(t, waiter, "SELECT pg_advisory_lock(1)")
 	const query = "SELECT concat_ws(' ', node, object, granted) FROM mtm.locks WHERE scope = 'cluster' ORDER BY 1"
-	awaitLocks(t, c, viewer, query, "1 1 t", "2 2 t", "3 1 f")
+	awaitRows(t, c, viewer, query, "1 1 t", "2 2 t", "3 1 f")
 	c.Node(1).KillMtmd()
 	require.NoError(t, <-granted)
-	awaitLocks(t, c, viewer, query, "2 2 t", "3 1 t")
+	awaitRows(t, c, viewer, query, "2 2 t", "3 1 t")
 }

@@ -77,7 +77,7 @@ func (c lockedCluster) locks(t *testing.T, node int, table string) string {
 		FROM pg_locks WHERE relation = to_regclass($1)`, table)
 }
 
-func (c lockedCluster) awaitLocks(t *testing.T, node int, table, want string) {
+func (c lockedCluster) awaitRows(t *testing.T, node int, table, want string) {
 	t.Helper()
 	await(t, c.Cluster, fmt.Sprintf("locks %q on node %d", want, node), func() error {
 		if got := c.locks(t, node, table); got != want {
@@ -92,7 +92,7 @@ func tableWritersQueue(t *testing.T, c lockedCluster) {
 	sendEach(t, migration, "CREATE TABLE queued (id int PRIMARY KEY); CREATE TABLE beside (id int PRIMARY KEY)", "BEGIN", "ALTER TABLE queued ADD v int DEFAULT 7")
 	sendEach(t, writer, "BEGIN")
 	written := sendAside(t, writer, "INSERT INTO queued VALUES (1)")
-	c.awaitLocks(t, 2, "queued", "AccessExclusiveLock RowExclusiveLock?")
+	c.awaitRows(t, 2, "queued", "AccessExclusiveLock RowExclusiveLock?")
 	sendEach(t, c.Node(3).Connect(), "INSERT INTO beside VALUES (1)")
 	sendEach(t, migration, "COMMIT")
 	require.NoError(t, <-written)
@@ -121,7 +121,7 @@ func tableLocksInEveryProtocol(t *testing.T, c lockedCluster) {
 			require.NoError(t, send(), "%s: %s", way, sql)
 			require.Equal(t, want, c.locks(t, 3, "leaf"), "%s: %s", way, sql)
 			sendEach(t, db, "ROLLBACK")
-			c.awaitLocks(t, 3, "leaf", "")
+			c.awaitRows(t, 3, "leaf", "")
 		}
 	}
 }
@@ -131,8 +131,8 @@ func tableDDLWaitsForWriter(t *testing.T, c lockedCluster) {
 	sendEach(t, migration, "CREATE TABLE awaited (id int PRIMARY KEY)")
 	sendEach(t, writer, "BEGIN", "INSERT INTO awaited VALUES (1)", becomeLong)
 	altered := sendAside(t, migration, "ALTER TABLE awaited ADD v int")
-	c.awaitLocks(t, 2, "awaited", "RowExclusiveLock AccessExclusiveLock?")
-	c.awaitLocks(t, 3, "awaited", "AccessExclusiveLock")
+	c.awaitRows(t, 2, "awaited", "RowExclusiveLock AccessExclusiveLock?")
+	c.awaitRows(t, 3, "awaited", "AccessExclusiveLock")
 	sendEach(t, writer, "COMMIT")
 	require.NoError(t, <-altered)
 	require.Equal(t, 1, one[int](t, c.Node(3).Connect(), "SELECT count(*) FROM awaited WHERE v IS NULL"))
@@ -143,8 +143,8 @@ func tableDDLQueues(t *testing.T, c lockedCluster) {
 	sendEach(t, first, "CREATE TABLE twice (id int PRIMARY KEY)", "BEGIN", "ALTER TABLE twice ADD a int")
 	sendEach(t, second, "BEGIN")
 	remote, local := sendAside(t, second, "ALTER TABLE twice ADD b int; COMMIT"), sendAside(t, third, "ALTER TABLE twice ADD c int")
-	c.awaitLocks(t, 1, "twice", "AccessExclusiveLock AccessExclusiveLock?")
-	c.awaitLocks(t, 2, "twice", "AccessExclusiveLock AccessExclusiveLock?")
+	c.awaitRows(t, 1, "twice", "AccessExclusiveLock AccessExclusiveLock?")
+	c.awaitRows(t, 2, "twice", "AccessExclusiveLock AccessExclusiveLock?")
 	sendEach(t, first, "COMMIT")
 	require.NoError(t, <-remote)
 	require.NoError(t, <-local)
@@ -159,8 +159,8 @@ func tableLockWaitLimits(t *testing.T, c lockedCluster) {
 		t.Helper()
 		require.Equal(t, code, sqlState(err), "%v", err)
 		sendEach(t, db, "ROLLBACK", "RESET ALL")
-		c.awaitLocks(t, 2, "busy", "AccessShareLock")
-		c.awaitLocks(t, 3, "busy", "")
+		c.awaitRows(t, 2, "busy", "AccessShareLock")
+		c.awaitRows(t, 3, "busy", "")
 	}
 	sendEach(t, db, "BEGIN")
 	fails("55P03", sendOnce(t, db, "LOCK busy NOWAIT"))
@@ -172,7 +172,7 @@ func tableLockWaitLimits(t *testing.T, c lockedCluster) {
 	fails("55P03", sendOnce(t, db, "BEGIN; LOCK busy; COMMIT"))
 	fails("57014", sendOnce(t, db, "BEGIN; SET LOCAL statement_timeout = 300; DROP TABLE busy"))
 	dropped := sendAside(t, db, "DROP TABLE busy")
-	c.awaitLocks(t, 2, "busy", "AccessShareLock AccessExclusiveLock?")
+	c.awaitRows(t, 2, "busy", "AccessShareLock AccessExclusiveLock?")
 	require.NoError(t, db.PgConn().CancelRequest(t.Context()))
 	fails("57014", <-dropped)
 	sendEach(t, reader, "COMMIT")
@@ -184,17 +184,17 @@ func tableLocksAreReleased(t *testing.T, c lockedCluster) {
 	sendEach(t, db, "CREATE TABLE outer1 (id int PRIMARY KEY); CREATE TABLE outer2 (id int PRIMARY KEY)", "BEGIN", "LOCK outer1", "SAVEPOINT s", "LOCK outer2")
 	require.Equal(t, "AccessExclusiveLock", c.locks(t, 2, "outer2"))
 	sendEach(t, db, "ROLLBACK TO s")
-	c.awaitLocks(t, 2, "outer2", "")
+	c.awaitRows(t, 2, "outer2", "")
 	require.Equal(t, "AccessExclusiveLock", c.locks(t, 2, "outer1"))
 	sendEach(t, db, "RELEASE s")
 	require.Error(t, sendOnce(t, db, "SELECT 1/0"))
-	c.awaitLocks(t, 2, "outer1", "")
+	c.awaitRows(t, 2, "outer1", "")
 
 	sendEach(t, db, "ROLLBACK", "BEGIN", "LOCK outer1 IN SHARE MODE", "COMMIT")
-	c.awaitLocks(t, 2, "outer1", "")
+	c.awaitRows(t, 2, "outer1", "")
 	sendEach(t, db, "BEGIN", "LOCK outer1")
 	require.NoError(t, db.Close(t.Context()))
-	c.awaitLocks(t, 2, "outer1", "")
+	c.awaitRows(t, 2, "outer1", "")
 	sendEach(t, c.Node(2).Connect(), "DROP TABLE outer1, outer2")
 }
 
@@ -218,7 +218,7 @@ func tableLockPrecedesSnapshot(t *testing.T, c lockedCluster) {
 	sendEach(t, db, "CREATE TABLE counted (id int PRIMARY KEY)", "BEGIN")
 	sendEach(t, writer, "BEGIN", "INSERT INTO counted VALUES (1)", becomeLong)
 	locked := sendAside(t, db, "LOCK counted IN SHARE MODE")
-	c.awaitLocks(t, 2, "counted", "RowExclusiveLock ShareLock?")
+	c.awaitRows(t, 2, "counted", "RowExclusiveLock ShareLock?")
 	sendEach(t, writer, "COMMIT")
 	require.NoError(t, <-locked)
 	sendEach(t, db, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ") // an error after any snapshot
@@ -281,8 +281,8 @@ func tableLockOriginDies(t *testing.T, c lockedCluster) {
 	sendEach(t, db, "CREATE TABLE orphaned (id int PRIMARY KEY)", "BEGIN", "LOCK orphaned")
 	require.Equal(t, "AccessExclusiveLock", c.locks(t, 2, "orphaned"))
 	c.Node(3).FreezeMtmd() // its connections stay open
-	c.awaitLocks(t, 1, "orphaned", "")
-	c.awaitLocks(t, 2, "orphaned", "")
+	c.awaitRows(t, 1, "orphaned", "")
+	c.awaitRows(t, 2, "orphaned", "")
 	await(t, c.Cluster, "DDL without node 3", func() error { return sendOnce(t, other, "ALTER TABLE orphaned ADD v int") })
 	require.NoError(t, db.PgConn().Conn().Close())
 	c.Node(3).ThawMtmd()
