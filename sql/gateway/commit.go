@@ -351,11 +351,14 @@ func (s *session) askFate(ctx context.Context) (f fate, failure *mtm.Error, err 
 	}
 	st, err := s.do(roleAsk, injLocks)
 	if err == nil && st.err == nil && (st.value == wroteElse || st.value == wroteHolds) {
-		st, err = s.do(roleAsk, injImmediate, s.srv.withCheck(injLocks, injLocksChecked, true)) // what deferred triggers write comes before the end
+		st, err = s.do(roleAsk, injImmediate, injFireAgain, s.srv.withCheck(injLocks, injLocksChecked, true)) // what deferred triggers write comes before the end
 	}
 	wrote, xid, _ := strings.Cut(st.value, " ")
 	if f = b.fate(wrote); err == nil && st.err == nil {
 		f, st.err = s.auditPlain(ctx, f, xid)
+	}
+	if err == nil && st.err == nil && f == fateHolds && wrote == wroteHolds {
+		st.err, err = s.checkHeldCursors()
 	}
 	if err == nil && st.err == nil && f == fateHolds {
 		st, err = s.do(roleOurs, injReadOnly)

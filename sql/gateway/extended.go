@@ -369,7 +369,6 @@ func (s *session) syncBatch(ctx context.Context) error {
 		if m.sets() {
 			s.noteSet(m.def.stmt)
 		}
-		s.noteBeforeCursor(m.def.stmt, ran)
 		ran = append(ran, m.def.stmt)
 		plain = plain && m.plain()
 		special = special || m.special() || tx != 'I' && locksTables(m.def.stmt)

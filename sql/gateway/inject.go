@@ -56,6 +56,8 @@ const (
 	injLocksChecked
 	injDoubt
 	injSwapGuard
+	injHeldCursors
+	injFireAgain
 	injCount
 )
 
@@ -97,6 +99,10 @@ var injectedText = [injCount]string{
 	injAccess:    accessText,
 	injOpen:      openProbe,
 	injImmediate: "SET CONSTRAINTS ALL IMMEDIATE", injFireDeferred: "SELECT mtm.fire_deferred()",
+	// Only a trigger of the user's can defer one again, and mtm.fire_deferred() writes.
+	injFireAgain: "SELECT mtm.fire_deferred() WHERE EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t ON t.tgrelid OPERATOR(pg_catalog.=) l.relation " +
+		"WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock' AND t.tgdeferrable AND NOT t.tgisinternal)",
+	injHeldCursors: heldCursorsSQL,
 	injPatient: "SELECT pg_catalog.count(pg_catalog.set_config(name, CASE name WHEN 'synchronous_commit' THEN 'local' ELSE '0' END, true)) " +
 		"FROM pg_catalog.pg_settings WHERE name OPERATOR(pg_catalog.=) ANY ('{statement_timeout,lock_timeout," +
 		"idle_in_transaction_session_timeout,transaction_timeout}'::pg_catalog.text[]) AND setting OPERATOR(pg_catalog.<>) '0' " +
@@ -136,7 +142,7 @@ var injectedName = [injCount]string{
 	"_mtm_advisory",
 	"_mtm_open", "_mtm_access", "_mtm_immediate", "_mtm_fire_deferred", "_mtm_patient", "_mtm_cursor_limit", "_mtm_hold", "_mtm_ping", "_mtm_channels",
 	"_mtm_role", "_mtm_session_user", "_mtm_search_path", "_mtm_read_only", "_mtm_read_write", "_mtm_fires",
-	"_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard",
+	"_mtm_emit_checked", "_mtm_locks_checked", "_mtm_doubt", "_mtm_swap_guard", "_mtm_held_cursors", "_mtm_fire_again",
 }
 
 // ownPortal is for what is injected: the client's unnamed portal may be alive. It is closed behind each statement, so that there is an answer

@@ -37,7 +37,10 @@ const openProbe = "SELECT CASE WHEN pg_catalog.current_setting('transaction_isol
 	"AND p.prosrc OPERATOR(pg_catalog.~*) 'notify') THEN 'open' ELSE '' END"
 
 // holdsCursor is true if the transaction has declared a cursor WITH HOLD, whose query runs at its COMMIT.
-const holdsCursor = "EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp())"
+const (
+	holdsCursor    = "EXISTS (SELECT FROM " + newHeldCursors + ")"
+	newHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
+)
 
 // cursorLimit bounds how long such a query waits for a lock, and answers "" if there is none. The node's other commits wait for that
 // COMMIT with their locks held: a deadlock that PostgreSQL cannot see.
@@ -94,6 +97,9 @@ func (s *session) staysOpen() (open bool, failure *mtm.Error, err error) {
 // commitOpen commits the open block without a PREPARE.
 func (s *session) commitOpen(ctx context.Context, age uint64) (failure *mtm.Error, err error) {
 	st, err := s.do(roleAsk, injImmediate, injFireDeferred, injPatient, injCursorLimit) // what deferred triggers write comes before the end
+	if err == nil && st.err == nil && st.value != "" {
+		st.err, err = s.checkHeldCursors()
+	}
 	if err != nil || st.err != nil {
 		if err != nil {
 			return nil, err

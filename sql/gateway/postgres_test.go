@@ -168,6 +168,7 @@ func setUp() {
 		"create function mtm.announce(token text, prefix text, content text) returns pg_lsn language sql return pg_logical_emit_message(true, prefix, token || ' ' || content)",
 		"create function mtm.check_commit() returns void language plpgsql as 'begin end'",
 		"create function mtm.fire_deferred() returns void language plpgsql as 'begin end'",
+		"create function mtm.is_own(x xid) returns bool language sql return pg_xact_status(x::text::xid8) = 'in progress'",
 		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",
 		"create function mtm.ddl_settings() returns json language sql return '{}'::json",
 		"create table keyless (a int); alter table keyless replica identity full; insert into mtm.full_identity values ('keyless'::regclass)",

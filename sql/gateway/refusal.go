@@ -53,9 +53,6 @@ func (s *session) refusal(ctx context.Context, st *statement.Statement, tx byte)
 			Detail: "A prepared transaction that holds such a lock would block all access to the database.",
 		}
 	}
-	if e := s.refuseHeldTrap(st); e != nil {
-		return e
-	}
 	if st.ReadsOrWrites() {
 		if e := s.admit(ctx, st.Kind != statement.Read); e != nil {
 			return e

@@ -279,8 +279,7 @@ func (s *session) many(ctx context.Context, stmts []*statement.Statement, text s
 	}
 	s.markWriters(tx, stmts...)
 	failed := tx == 'E'
-	for i, st := range stmts { // before any of them runs
-		s.noteBeforeCursor(st, stmts[:i])
+	for _, st := range stmts { // before any of them runs
 		if failed = failed && !st.EndsBlock() && st.Kind != statement.Rollback && st.Kind != statement.Savepoint; !failed {
 			if e := s.refusal(ctx, st, 'T'); e != nil {
 				return s.refuse(e)

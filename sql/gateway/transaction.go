@@ -40,7 +40,6 @@ type block struct {
 
 	effects statement.Effects // what its statements may have done out of sight
 	defined statement.Code    // in the functions, triggers and rules that it has created
-	named   statement.Code    // by its definitions: see refuseHeldTrap
 	called  []string          // the user's functions that its statements name
 	reach   reach
 }

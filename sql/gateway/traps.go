@@ -27,9 +27,9 @@ const (
 
 // traps has the hazards of a database's objects. It is nil if no function can trap an error, and never changed once it is shared.
 type traps struct {
-	byName   map[string]hazards // by statement.CodeName
-	byType   map[uint32]hazards // by OID, as a Parse names the types of parameters
-	anywhere hazards
+	byName    map[string]hazards // by statement.CodeName
+	byAddress map[address]hazards
+	anywhere  hazards
 }
 
 // unknownTraps stands for a catalog that could not be read.
@@ -138,7 +138,7 @@ func (f trapFunction) hazards(code statement.Code) (own hazards) {
 }
 
 // address names an object as pg_depend does.
-type address struct{ class, id uint32 }
+type address struct{ Class, ID uint32 }
 
 // Addresses of no object.
 var (
@@ -183,7 +183,7 @@ func readTraps(ctx context.Context, conn *pgx.Conn, sources map[string]statement
 
 // spreadHazards adds to each object of found the hazards of those that it depends on, and of those that its source names.
 func spreadHazards(found map[address]hazards, bodies map[address]statement.Code, dependencies []dependency) *traps {
-	t := &traps{byName: map[string]hazards{}, byType: map[uint32]hazards{}}
+	t := &traps{byName: map[string]hazards{}, byAddress: found}
 	parts := map[address]bool{}
 	for _, d := range dependencies {
 		if d.Whole {
@@ -210,11 +210,6 @@ func spreadHazards(found map[address]hazards, bodies map[address]statement.Code,
 		}
 		for at, code := range bodies {
 			found[at] = add(found[at], t.of(code))
-		}
-	}
-	for at, h := range found {
-		if at.class == pgType && h != 0 {
-			t.byType[at.id] = h
 		}
 	}
 	return t

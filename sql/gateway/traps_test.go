@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -86,24 +85,4 @@ func TestWritesInTrapsAreKept(t *testing.T) {
 	domain := uint32(h.direct(t, "select 'fx.checked'::regtype::int"))
 	require.NoError(t, conn.ExecParams(bg, "select $1", [][]byte{[]byte("x")}, []uint32{domain}, nil, nil).Read().Err)
 	require.Equal(t, 1, h.direct(t, "select count(*) from t"), "the type of a parameter")
-
-	require.ErrorContains(t, h.play(t, "declare c cursor with hold for select o.field from one o", false), "0A000")
-	require.ErrorContains(t, h.play(t, "declare c cursor for select o.field from one o", false), "25P01")
-	const view = "create temp view mine as select o.field from one o|"
-	require.ErrorContains(t, h.play(t, view+"declare c cursor with hold for table mine", false), "0A000")
-	require.ErrorContains(t, h.play(t, "begin|"+view+"declare c cursor with hold for table mine", false), "0A000")
-	require.ErrorContains(t, h.play(t, strings.Replace(view, "|", ";", 1)+"declare c cursor with hold for table mine", false), "0A000")
-	require.NoError(t, h.play(t, view+"declare c cursor with hold for table plain", false))
-	require.NoError(t, h.play(t, "declare c cursor with hold for select only_traps('x'), random() from plain", false))
-
-	const hold = "|declare c cursor with hold for table "
-	for _, ddl := range []string{
-		"create view v as select o.field from one o",
-		"do 'begin create view v as select fx.trap(); end'",
-		`create function f() returns int language plpgsql as $$ begin execute concat('select fx.tr', 'ap()'); return 1; end $$|create view v as select f()`,
-	} {
-		assert.ErrorContains(t, h.play(t, "begin|"+ddl+hold+"v", false), "0A000", ddl)
-	}
-	assert.NoError(t, h.play(t, view+"begin|create temp table later (a int)"+hold+"later|commit", false), "only this transaction's definitions count")
-	assert.NoError(t, h.play(t, "begin|create temp sequence s|create temp table drawn (a int default nextval('s'))"+hold+"drawn|commit", false))
 }

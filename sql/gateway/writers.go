@@ -1,13 +1,9 @@
 package gateway
 
 import (
-	"context"
 	"encoding/binary"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
-
-	"mtm"
 	"mtm/sql/statement"
 )
 
@@ -52,7 +48,7 @@ func (s *session) markParameters(st *statement.Statement, types []byte) {
 		if oid < firstUserOID {
 			continue
 		}
-		if known := s.srv.currentRoutines().traps; known != nil && known.byType[oid]|s.hazardsOf(st) == losesWrites {
+		if known := s.srv.currentRoutines().traps; known != nil && known.byAddress[address{pgType, oid}]|s.hazardsOf(st) == losesWrites {
 			st.MarkWrote()
 		}
 	}
@@ -60,60 +56,6 @@ func (s *session) markParameters(st *statement.Statement, types []byte) {
 
 // firstUserOID is PostgreSQL's FirstNormalObjectId.
 const firstUserOID = 16384
-
-// refuseHeldTrap refuses a cursor WITH HOLD that may lose writes. Its query runs during COMMIT, when the transaction is read-only.
-// No other session sees what the transaction has defined, so the query counts as reaching all that those definitions name.
-func (s *session) refuseHeldTrap(st *statement.Statement) *mtm.Error {
-	if !st.Has(statement.Holds) {
-		return nil
-	}
-	s.mu.Lock()
-	defined, named := s.tx.block.defined, s.tx.block.named
-	s.mu.Unlock()
-	switch {
-	case defined.Effects&statement.Undoes != 0:
-		return errHeldTrap
-	case s.hazardsOf(st)|s.srv.currentRoutines().traps.of(named) != losesWrites:
-		return nil
-	case !s.srv.readsRoutines():
-		return errHeldTrap
-	}
-	// hazardsOf assumes the worst of temporary objects, and of a catalog that it could not read. That is too little for a refusal.
-	known := s.srv.routines.Load()
-	fresh, err := lookUp(s.srv.own, func(ctx context.Context, conn *pgx.Conn) (*routines, error) {
-		return readRoutines(ctx, conn, known.sources, known.lessons.wary)
-	})
-	switch {
-	case err != nil:
-		return &mtm.Error{
-			Code: mtm.CodeSerialization, Msg: "could not read which functions the query of a cursor WITH HOLD may run", Detail: err.Error(),
-			Hint: "The transaction might succeed if retried.", Err: err,
-		}
-	case fresh.traps.of(st.Body)|fresh.traps.of(named) == losesWrites:
-		return errHeldTrap
-	}
-	return nil
-}
-
-// noteBeforeCursor lets refuseHeldTrap know what the statements define that came with st, and have yet to run before it.
-func (s *session) noteBeforeCursor(st *statement.Statement, earlier []*statement.Statement) {
-	if st == nil || !st.Has(statement.Holds) {
-		return
-	}
-	for _, one := range earlier {
-		if one != nil {
-			s.noteEffects(one)
-			s.notePrivate(one)
-		}
-	}
-}
-
-var errHeldTrap = &mtm.Error{
-	Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may run a function that writes and traps errors",
-	Detail: "The query runs at COMMIT, when it cannot write, and the function would hide that error.",
-	Hint: "Declare the cursor without HOLD, or store the rows in a temporary table first. Declare functions that only read STABLE. " +
-		"Commit new functions and views before you declare the cursor.",
-}
 
 // privateCode is the code of a session's temporary objects, which the gateway's copy of the catalog lacks. Every read of the session may
 // reach it. It belongs to the client's goroutine.
@@ -126,7 +68,7 @@ type privateCode struct {
 	stale bool
 }
 
-// notePrivate notes what st, which is about to run, may define that only this session sees: until it commits, or for good.
+// notePrivate notes the temporary objects that st, which is about to run, may define.
 func (s *session) notePrivate(st *statement.Statement) {
 	p := &s.private
 	if st.Has(statement.DiscardsAll) && s.status() == 'I' {
@@ -135,32 +77,17 @@ func (s *session) notePrivate(st *statement.Statement) {
 	}
 	defines := st.Kind == statement.DDL || st.Kind == statement.TempDDL
 	makesTemporary := !defines && s.effectsOf(st)&statement.MakesTemporary != 0
-	inDo := slices.Contains(st.Body.Targets, "create") || slices.Contains(st.Body.Targets, "alter")
-	if !defines && !makesTemporary && !inDo {
-		return
-	}
-	names := statement.Code{Effects: st.Body.Effects & statement.Obscure, Calls: slices.Concat(st.Body.Calls, st.Body.Names, st.Body.Targets)}
-	if st.Has(statement.Routine) && slices.Contains(names.Calls, "execute") {
-		names.Effects |= statement.Obscure
-	}
-	s.mu.Lock()
-	rememberAll(&s.tx.block.named, names)
-	s.mu.Unlock()
 	named := slices.Contains(st.Body.Targets, "pg_temp") || st.Body.Effects&statement.MakesTemporary != 0
 	if temporary := makesTemporary || defines && (named || s.isTemporary(st)); !temporary {
 		return
 	}
-	rememberAll(&p.names, names)
+	remember(&p.names, statement.Code{Effects: st.Body.Effects & statement.Obscure, Calls: slices.Concat(st.Body.Calls, st.Body.Names, st.Body.Targets)})
+	executes := st.Has(statement.Routine) && (slices.Contains(st.Body.Calls, "execute") || slices.Contains(st.Body.Targets, "execute"))
+	if executes || len(p.names.Calls) == maxBlockCalls { // names that are built at run time, or that find no room
+		p.names.Effects |= statement.Obscure
+	}
 	p.routines = p.routines || named && st.Has(statement.Routine) && st.Body.Effects&statement.Undoes != 0
 	p.stale = true
-}
-
-// rememberAll is remember, for which the names that find no room count as obscure.
-func rememberAll(kept *statement.Code, code statement.Code) {
-	remember(kept, code)
-	if len(kept.Calls) == maxBlockCalls {
-		kept.Effects |= statement.Obscure
-	}
 }
 
 func (p *privateCode) hazards(known *traps) hazards {

@@ -17,6 +17,10 @@ type refusal struct {
 	cites   string // the words of docs/sql.md that allow it
 }
 
+// changesCode matches the generated DDL that does more than make or change tables. A DROP, or a new type of a column, may drop a constraint.
+const changesCode = `(\b(CREATE|ALTER) (OR REPLACE |TEMP |MATERIALIZED )?(VIEW|FUNCTION|PROCEDURE|DOMAIN|POLICY|RULE|EXTENSION|EVENT TRIGGER|DEFAULT PRIVILEGES)\b` +
+	`|\bDROP |ALTER \S+ TYPE |DETACH PARTITION)`
+
 // refusals is the complete list. Its patterns are narrow, so that it excuses no more than the manual does.
 var refusals = []refusal{
 	{"0A000", `^cannot PREPARE a transaction that has`, `SERIALIZABLE`, "if the transaction is `SERIALIZABLE`"},
@@ -25,12 +29,8 @@ var refusals = []refusal{
 	{"0A000", `cannot depend on temporary`, ``, "cannot depend on temporary"},
 	{"0A000", `blocks logical decoding`, `\by\d+`, "a composite type made, altered or locked"},
 	{
-		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)CREATE (FUNCTION|PROCEDURE) \S*run\d+\([^\n]*(EXCEPTION|EXECUTE).*WITH HOLD`,
-		"once its transaction has defined such a function",
-	},
-	{ // an earlier runN traps errors
-		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)CREATE (FUNCTION|PROCEDURE) \S*run\d+\(.*WITH HOLD`,
-		"names that differ only in digits",
+		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)` + changesCode + `.*WITH HOLD|WITH HOLD.*` + changesCode,
+		"has defined or dropped other objects than tables",
 	},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},

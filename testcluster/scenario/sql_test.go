@@ -68,6 +68,7 @@ func TestOneBusyCluster(t *testing.T) {
 	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), []clusterPart{
 		{"blocks that change their access mode", accessModes},
 		{"a function that traps errors writes", trappingFunctions},
+		{"code that runs at COMMIT and traps errors", trapsAtCommit},
 		{"nothing commits on its node alone", nothingAlone},
 		{"numbers of serial and identity columns never meet", numbersNeverMeet},
 		{"a monotonic sequence goes past what other nodes have given", monotonicSequences},
