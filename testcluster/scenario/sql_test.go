@@ -75,6 +75,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"the end of numbers, told in another encoding", blockEndInLatin1},
 		{"local tables", localTables},
 		{"roles that DO makes and changes", rolesInDo},
+		{"a dropped role owns nothing", droppedRoleOwnsNothing},
 		{"rights on all tables", rightsOfMany},
 		{"scripts print what stock PostgreSQL prints", scripts},
 		{"dumped and restored", dumpAndRestore},

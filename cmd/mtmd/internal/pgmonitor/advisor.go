@@ -74,12 +74,22 @@ func (a *advisor) watch(ctx context.Context, mon *Monitor, check func(context.Co
 		if err := check(ctx, conn); err != nil {
 			return err
 		}
+		if err := sweep(ctx, conn); err != nil {
+			return err
+		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(adviseEvery):
 		}
 	}
+}
+
+// sweep removes what dropped roles have left in schema mtm.
+func sweep(ctx context.Context, conn *pgx.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, adviseWait)
+	defer cancel()
+	return schema.SweepRunners(ctx, conn)
 }
 
 func (a *advisor) note(found []string, log *slog.Logger) {
