@@ -13,7 +13,7 @@ import (
 type refusal struct {
 	code    string
 	message string // a pattern for the error's message
-	sql     string // a pattern for the transaction
+	sql     string // a pattern for the transaction; groups named "one" and "same" must be equal
 	cites   string // the words of docs/sql.md that allow it
 }
 
@@ -32,13 +32,21 @@ var refusals = []refusal{
 		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)` + changesCode + `.*WITH HOLD|WITH HOLD.*` + changesCode,
 		"has defined or dropped other objects than tables",
 	},
+	{"0A000", `was created or changed cannot be replicated`, `(?s)\bDO .*REASSIGN OWNED BY (?P<one>\w+) TO (?P<same>\w+)`, "both by and to one role in one `DO`"},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
 }
 
+func (r refusal) covers(sql string) bool {
+	pattern := regexp.MustCompile(r.sql)
+	found := pattern.FindStringSubmatch(sql)
+	one, same := pattern.SubexpIndex("one"), pattern.SubexpIndex("same")
+	return found != nil && (one < 0 || found[one] == found[same])
+}
+
 func findRefusal(err *pgconn.PgError, txn transaction) (refusal, bool) {
 	for _, r := range refusals {
-		if r.code == err.Code && regexp.MustCompile(r.message).MatchString(err.Message) && regexp.MustCompile(r.sql).MatchString(txn.String()) {
+		if r.code == err.Code && regexp.MustCompile(r.message).MatchString(err.Message) && r.covers(txn.String()) {
 			return r, true
 		}
 	}
