@@ -13,8 +13,8 @@
 //
 // # Invariants, each kept by the line that names it
 //
-//   - Only the origin proposes at ballot 0, and only commit; it persists its own acceptance before it tells anybody, so
-//     who receives Accept at ballot 0 knows of one acceptance besides its own.
+//   - Only the origin proposes at ballot 0, and only one value: commit, or abort if it withdraws an offer (T4). It persists
+//     its own acceptance of commit before it tells anybody, so who receives that Accept knows of one acceptance besides its own.
 //   - A vote follows a durable PREPARE and a durable payload, and is never given twice for different runs: what was
 //     journaled before a restart is not applied again.
 //   - What the origin accepted itself, and PostgreSQL holds prepared no more at a start, was committed: an abort of it is durable
