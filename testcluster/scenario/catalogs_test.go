@@ -122,12 +122,13 @@ func temporaryObjectsKeepNoDDL(k catalogClient) {
 		assert.NoError(k.t, k.session(nil, strings.Replace(sql, "public.", "pg_temp.", 1)), sql)
 	}
 
-	// The trigger defers another call of itself, which runs in the COMMIT.
+	// The trigger defers another call of itself, whose DDL reaches all nodes.
 	err := k.session(nil, `CREATE TEMP TABLE again (note text)`,
 		`CREATE CONSTRAINT TRIGGER run AFTER INSERT ON again INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run_note()`, "BEGIN",
 		`INSERT INTO again VALUES ('SET CONSTRAINTS ALL DEFERRED; INSERT INTO again VALUES (''CREATE TABLE public.late ()'')')`, "COMMIT")
-	assert.Equal(k.t, "25006", sqlState(err), "%v", err)
-	assert.Empty(k.t, k.onAll("SELECT to_regclass('late')"))
+	assert.NoError(k.t, err)
+	assert.Equal(k.t, "late", k.onAll("SELECT to_regclass('late')"))
+	assert.NoError(k.t, k.session(nil, "DROP TABLE late"))
 }
 
 func directCatalogWrites(k catalogClient) {
