@@ -66,9 +66,12 @@ func TestHeldCursorsThatMayLoseWrites(t *testing.T) {
 		script  string
 		refused bool
 	}{
-		"field":                  {hold + "select o.field from one o", true},
-		"temporary view":         {temporaryView + hold + "table mine", true},
-		"new view":               {"create view v as select trap()|" + hold + "table v", true},
+		"field":          {hold + "select o.field from one o", true},
+		"temporary view": {temporaryView + hold + "table mine", true},
+		"new view":       {"create view v as select trap()|" + hold + "table v", true},
+		"view of a DO":   {"do 'begin create view v as select fx.trap(); end'|" + hold + "table v", true},
+		"name at run time": {"create function f() returns int language plpgsql as $$ begin execute concat('select fx.tr', 'ap()'); return 1; end $$" +
+			"|create view v as select f()|" + hold + "table v", true},
 		"view of a function":     {"select does(concat('crea', 'te view v as select tr', 'ap()'))|" + hold + "table v", true},
 		"view that is gone":      {"create view v as select trap()|" + hold + "table v|drop view v", true},
 		"view that is replaced":  {hold + "table shown|create or replace view shown as select 1 as trap", true},
@@ -80,7 +83,9 @@ func TestHeldCursorsThatMayLoseWrites(t *testing.T) {
 		"new row type":           {"create temp table r (a checked)|" + hold + "select row('x')::r", true},
 
 		"beside a temporary view": {temporaryView + hold + "table plain", false},
-		"trap without a write":    {hold + "select only_traps('x') from plain", false},
+		"table after a view":      {temporaryView + "create temp table later (a int)|" + hold + "table later", false},
+		"new sequence":            {"create temp sequence s|create temp table drawn (a int default nextval('s'))|" + hold + "table drawn", false},
+		"trap without a write":    {hold + "select only_traps('x'), random() from plain", false},
 		"long string":             {hold + "select '" + strings.Repeat("a", 64) + " trap'", false},
 		"beside a trap":           {"select trap()|" + hold + "table plain", false},
 		"new table":               {"create temp table r (a serial primary key check (a > 0))|" + hold + "table r", false},
@@ -89,6 +94,10 @@ func TestHeldCursorsThatMayLoseWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) { commitCursor(t, h, with(trapCode+";"+moreTrapCode), c.script, c.refused) })
 	}
 
+	t.Run("without HOLD, outside a block", func(t *testing.T) {
+		with(trapCode)(t)
+		require.ErrorContains(t, h.play(t, "declare c cursor for select o.field from one o", false), "25P01")
+	})
 	t.Run("first trap of the database", func(t *testing.T) {
 		commitCursor(t, h, with("create schema fx"), "create function f() returns int "+traps+"|"+hold+"select f()", true)
 	})
