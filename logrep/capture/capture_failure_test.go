@@ -192,7 +192,7 @@ func TestWhatAnApplyWorkerAndDecodingWaitForGivesWay(t *testing.T) {
 	pgtest.Until(t, "the worker waits", waiting(postgres.AppApply))
 	require.NoError(t, postgres.Run(t.Context(), client, gid.SQL("PREPARE TRANSACTION")))
 	o.capture.Expect(gid)
-	pgtest.Until(t, "decoding waits", waiting("mtm_capture"))
+	pgtest.Until(t, "decoding waits", func() bool { return decodingWaits(o.capture, o.A) })
 	require.NoError(t, o.capture.Unblock(t.Context(), o.A.Session()))
 	require.Equal(t, errGivesWay, o.refusal(gid))
 	require.NoError(t, pgtest.Wait(t, altered, "ALTER TABLE"))

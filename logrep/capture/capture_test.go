@@ -144,14 +144,17 @@ func TestWhatWasNotAcknowledgedComesAgain(t *testing.T) {
 	require.Equal(t, c.Payload, again.Payload)
 }
 
+// decodingWaits reports whether Unblock can see that the walsender waits for a lock. A new one may wait before capture knows its process.
+func decodingWaits(c *Capture, n *pgtest.Node) bool {
+	return len(n.Rows(fmt.Sprintf("SELECT FROM pg_locks WHERE pid = %d AND NOT granted", c.walsender.Load()))) > 0
+}
+
 // TestWhatCannotBeDecodedIsTold: decoding waits for a lock that goes only if somebody else makes it go.
 func TestWhatCannotBeDecodedIsTold(t *testing.T) {
 	p := newPair(t, "CREATE TYPE known AS (a int); CREATE TABLE uses (k known)")
 	watch := p.A.Session()
 	look := func() { require.NoError(t, p.capture.Unblock(t.Context(), watch)) }
-	stalled := func() bool {
-		return len(p.A.Rows("SELECT pid FROM pg_stat_activity WHERE application_name = 'mtm_capture' AND wait_event_type = 'Lock'")) > 0
-	}
+	stalled := func() bool { return decodingWaits(p.capture, p.A) }
 	look()
 	look()
 
@@ -206,8 +209,8 @@ func TestWhoWorksMayFinish(t *testing.T) {
 	}
 	decodingWaitsFor := func(holder *pgconn.PgConn, doing string) {
 		pgtest.Until(t, "decoding waits for the session", func() bool {
-			return len(p.A.Rows(fmt.Sprintf("SELECT FROM pg_stat_activity a, pg_stat_activity h WHERE a.application_name = 'mtm_capture' AND a.datname = current_database() "+
-				"AND h.pid = ANY (pg_blocking_pids(a.pid)) AND h.pid = %d AND %s", holder.PID(), doing))) > 0
+			return len(p.A.Rows(fmt.Sprintf("SELECT FROM pg_stat_activity h WHERE h.pid = ANY (pg_blocking_pids(%d)) AND h.pid = %d AND %s",
+				p.capture.walsender.Load(), holder.PID(), doing))) > 0
 		})
 	}
 	known := 0
