@@ -105,6 +105,32 @@ func TestPartsImportOnlyLowerLevels(t *testing.T) {
 	}
 }
 
+func TestDaemonImportsNothingFromMtmctl(t *testing.T) {
+	all := importsOfModule(t)
+	seen := map[string]bool{}
+	var visit func(dir string)
+	visit = func(dir string) {
+		if seen[dir] {
+			return
+		}
+		seen[dir] = true
+		for _, imp := range all[dir] {
+			switch to, inside := insideModule(imp); {
+			case inside && within(to, "cmd/mtmctl"):
+				t.Errorf("%s, a part of mtmd, imports %s: move what both need to cmd/internal", dir, imp)
+			case inside:
+				visit(to)
+			}
+		}
+	}
+	for dir := range all {
+		if within(dir, "cmd/mtmd") {
+			visit(dir)
+		}
+	}
+	require.True(t, seen["cmd/internal/admin"])
+}
+
 func TestDecidingCodeIsPure(t *testing.T) {
 	all := importsOfModule(t)
 	for _, dir := range pure {

@@ -4,6 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 releases=(0.1.0=a5c4038 0.2.0=da77b3b)
+# These packages of cmd/mtmctl are aliases of cmd/internal. apidiff does not look behind an alias, so their types are compared there.
+moved=(admin overview)
 
 apidiff=$(go tool -modfile=scripts/apidiff.mod -n apidiff)
 dir=$(mktemp -d)
@@ -17,6 +19,11 @@ for release in "${releases[@]}"; do
 	git archive "$commit" | tar -x -C "$dir/$commit"
 	(cd "$dir/$commit" && "$apidiff" -m -w "$dir/old" mtm)
 	changes=$("$apidiff" -m -incompatible "$dir/old" "$dir/new" 2> >(grep -v "^Ignoring internal package" >&2))
+	for name in "${moved[@]}"; do
+		[ -d "$dir/$commit/cmd/mtmctl/$name" ] || continue
+		(cd "$dir/$commit" && "$apidiff" -w "$dir/old" "mtm/cmd/mtmctl/$name")
+		changes+=$'\n'$("$apidiff" -incompatible -allow-internal "$dir/old" "mtm/cmd/internal/$name")
+	done
 	changes=$(grep -v '^- ./sql/schema.SchemaVersion: value changed' <<<"$changes" || true) # it grows with each upgrade of the schema
 	if [ -z "$changes" ]; then
 		echo "the exported API is compatible with release $version ($commit)"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 )
 
 // pluginState is the result of a Nagios plugin, and its exit code.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 )
 
 // changeWait bounds one node's attempt at a change of the whole cluster.

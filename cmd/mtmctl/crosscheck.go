@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 )
 
 // crosscheck is who reaches whom.

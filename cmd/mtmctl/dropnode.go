@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 )
 
 func newDropNode() *cobra.Command {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 )
 
 type forceQuorum struct {

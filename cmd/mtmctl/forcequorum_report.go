@@ -7,7 +7,7 @@ import (
 	"text/tabwriter"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
 )
 

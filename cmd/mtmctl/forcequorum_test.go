@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
 )
 

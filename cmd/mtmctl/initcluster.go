@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 )
 
 // initResult is what init-cluster prints.

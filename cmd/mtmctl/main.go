@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mtm/cmd/internal/admin"
 	"mtm/cmd/internal/units"
-	"mtm/cmd/mtmctl/admin"
 	"mtm/cmd/mtmctl/verify"
 )
 

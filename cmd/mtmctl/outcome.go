@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 )
 
 // outcomeResult is what outcome prints.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 )
 
 func newPause() *cobra.Command {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 )
 
 const reinitHelp = `reinit replaces the database and the journal of node NODE by a fresh copy of another node, while the others

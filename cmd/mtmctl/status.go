@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 )
 
 const askWait = 10 * time.Second

@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 )
 
 // textTable aligns columns, and keeps the text of each cell from controlling the terminal.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mtm/cert"
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 )
 
 // survey asks a whole cluster, starting from the specified nodes.

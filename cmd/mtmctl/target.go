@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mtm/cert"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/testcluster/devcluster"
 )
 

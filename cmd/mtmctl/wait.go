@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/ahead"
 	"mtm/cmd/mtmd/internal/analyze"

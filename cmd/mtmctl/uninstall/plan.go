@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/sql/schema"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"mtm"
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/store"
 )
 

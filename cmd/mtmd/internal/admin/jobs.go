@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

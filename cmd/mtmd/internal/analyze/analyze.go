@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"
 	"mtm/proto/mtmpb"

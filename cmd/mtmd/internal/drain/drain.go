@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/logkey"

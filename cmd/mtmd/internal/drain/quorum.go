@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
 	"mtm/proto/mtmpb"
 )

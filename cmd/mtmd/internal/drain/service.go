@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/proto/mtmpb"
 )
 

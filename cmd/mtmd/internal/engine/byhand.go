@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/byhand"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/localpg"

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 )
 
 const (

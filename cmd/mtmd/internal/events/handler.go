@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 )
 
 // Logger returns a logger that writes to the one given to Open, and also records each message that has the attribute Key.

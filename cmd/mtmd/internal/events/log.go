@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/internal/retry"
 )
 

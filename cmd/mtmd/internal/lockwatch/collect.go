@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/proto/mtmpb"
 )
 

@@ -2,7 +2,7 @@ package membership
 
 import (
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 )
 
 // Dial prepares to call another node of the running cluster as this one.

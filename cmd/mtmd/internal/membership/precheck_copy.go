@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/logrep/initcopy"

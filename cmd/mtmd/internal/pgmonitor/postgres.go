@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"

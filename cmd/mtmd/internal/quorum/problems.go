@@ -2,7 +2,7 @@ package quorum
 
 import (
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/coordinator"
 )

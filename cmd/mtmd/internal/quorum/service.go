@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/fault"

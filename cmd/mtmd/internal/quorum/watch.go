@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
 	"mtm/referee"
 )

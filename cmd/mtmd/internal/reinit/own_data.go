@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"

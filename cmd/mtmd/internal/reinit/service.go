@@ -12,7 +12,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
 	"mtm/logrep/initcopy"

@@ -16,7 +16,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/dmq"
 	"mtm/proto/mtmpb"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"

@@ -13,8 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm"
-	ctl "mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/uninstall"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
@@ -47,7 +46,7 @@ func Register(s *grpc.Server, cfg Config) {
 
 type service struct {
 	cfg    Config
-	direct uninstall.Direct
+	direct ctl.Direct
 
 	mu      sync.Mutex
 	release func() bool // of the latest hold; nil: there is none

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/logrep/rowsync"
 	"mtm/proto/mtmpb"
 )

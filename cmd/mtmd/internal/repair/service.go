@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/coordinator"
 	"mtm/logrep"

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/logrep"
 	"mtm/logrep/rowsync"
 	"mtm/proto"

@@ -9,7 +9,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/cmd/mtmd/internal/store"

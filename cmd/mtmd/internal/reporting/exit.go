@@ -10,7 +10,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	ctl "mtm/cmd/mtmctl/admin"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
 )

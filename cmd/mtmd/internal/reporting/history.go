@@ -8,7 +8,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mtm"
-	ctl "mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	ctl "mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/store"
 )
 

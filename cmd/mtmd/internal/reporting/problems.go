@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	ctl "mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	ctl "mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"

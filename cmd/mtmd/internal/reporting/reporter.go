@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/localpg"
 )
 

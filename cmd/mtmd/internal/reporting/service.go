@@ -15,8 +15,8 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	ctl "mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	ctl "mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/proto/mtmpb"
 )

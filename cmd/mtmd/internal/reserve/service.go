@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
 	"mtm/logrep/apply"
 	"mtm/proto/mtmpb"

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/dmq"

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/coordinator"
 	"mtm/sql/gateway"

@@ -16,7 +16,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

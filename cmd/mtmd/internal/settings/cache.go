@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"
 	"mtm/internal/retry"

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm/cmd/mtmctl/admin"
+	"mtm/cmd/internal/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

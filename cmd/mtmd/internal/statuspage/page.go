@@ -14,7 +14,7 @@ import (
 	"net/http"
 	"sync"
 
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 )
 
 var (

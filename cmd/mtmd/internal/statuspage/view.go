@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mtm/cmd/mtmctl/admin"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
 )
 
 // view is what the template reads.

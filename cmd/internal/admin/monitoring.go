@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"mtm/cert"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 	"mtm/referee"

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/cmd/mtmctl/overview"
+	"mtm/cmd/internal/overview"
 	"mtm/coordinator"
 	"mtm/proto/mtmpb"
 )
