@@ -152,6 +152,9 @@ func TestVocabularyImportsStandardLibraryOnly(t *testing.T) {
 	}
 }
 
+// within reports whether dir is parent or below it.
+func within(dir, parent string) bool { return dir == parent || strings.HasPrefix(dir, parent+"/") }
+
 func insideModule(imp string) (dir string, inside bool) {
 	if imp == module {
 		return "", true

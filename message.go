@@ -216,3 +216,12 @@ func (RecoverAck) body() {}
 func (Recover) body()     {}
 func (RecoverTxn) body()  {}
 func (RecoverDone) body() {}
+
+// Offer is the origin's own vote on a transaction with PayloadOneTrip: it has prepared and journaled it, and will not abort it without
+// another node. A member votes for such a transaction only after this.
+type Offer struct {
+	GID       GID
+	Acceptors NodeSet // as in Prepare
+}
+
+func (Offer) body() {}

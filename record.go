@@ -150,3 +150,14 @@ func (RecMark) record()    {}
 func (RecRecover) record() {}
 func (RecHave) record()    {}
 func (RecVoid) record()    {}
+
+// RecVote is this member's vote for a transaction with PayloadOneTrip, which PostgreSQL holds prepared. It counts as an acceptance of
+// commit, provided that all other members vote too.
+type RecVote struct {
+	GID GID
+}
+
+// Sync implements Record.
+func (RecVote) Sync() bool { return true }
+
+func (RecVote) record() {}
