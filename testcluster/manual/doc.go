@@ -1,4 +1,4 @@
-// Package manual tests docs/install.md and what make dist builds: it extracts the page's commands and runs them as printed. It has tests only.
+// Package manual tests docs/install.md, docs/upgrade.md and what make dist builds: it extracts the pages' commands and runs them as printed. It has tests only.
 //
 // A machine is a mount and PID namespace with private copies of /etc, /usr, /var and /run, so dpkg, useradd, pg_ctlcluster and mtmctl setup are the
 // real ones, and this machine stays as it is. The tests are skipped where namespaces or mounts are denied, as they are without root, and

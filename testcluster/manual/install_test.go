@@ -19,7 +19,7 @@ const (
 
 func TestInstallationManual(t *testing.T) {
 	t.Parallel()
-	p := readPage(t, manualPath)
+	p := readPage(t, manualPath, upgradePath)
 	three, first, more := p.take("Three nodes", 3), p.take("First steps", 1), p.take("One more node", 3)
 	upgrade, renew, byHand := p.take("Upgrading mtmd", 2), p.take("Renewing a certificate", 2), p.take("What setup does", 2)
 	require.ElementsMatch(t, []string{"Two nodes and a referee", "User objects in schema mtm"}, slices.Collect(maps.Keys(p.blocks)),

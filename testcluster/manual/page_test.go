@@ -9,17 +9,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const manualPath = checkout + "/docs/install.md"
+const (
+	manualPath  = checkout + "/docs/install.md"
+	upgradePath = checkout + "/docs/upgrade.md"
+)
 
-// page is the fenced blocks of a Markdown file, by the heading above them.
+// page is the fenced blocks of Markdown files, by the heading above them.
 type page struct {
 	t      *testing.T
 	blocks map[string][]string
 }
 
-func readPage(t *testing.T, path string) *page {
-	text, err := os.ReadFile(path)
-	require.NoError(t, err)
+func readPage(t *testing.T, paths ...string) *page {
+	var text []byte
+	for _, path := range paths {
+		file, err := os.ReadFile(path)
+		require.NoError(t, err)
+		text = append(text, file...)
+	}
 	p := &page{t: t, blocks: map[string][]string{}}
 	heading := ""
 	for i, part := range strings.Split(string(text), "\n```") {

@@ -153,7 +153,7 @@ func (u *upgrade) requireMisplaced(nodes string) {
 
 // moveMisplaced runs the manual's recipe, with each "-h dbN -p 5433 -U mtm shop" replaced by the address of that node.
 func (u *upgrade) moveMisplaced() {
-	manual, err := os.ReadFile("../../docs/install.md")
+	manual, err := os.ReadFile("../../docs/upgrade.md")
 	require.NoError(u.t, err)
 	recipe := regexp.MustCompile("(?s)## User objects in schema mtm.*?```sh\n(.*?)```").FindSubmatch(manual)
 	require.NotNil(u.t, recipe)
