@@ -30,6 +30,7 @@ var layers = []struct {
 	{"coordinator", 2, "coordinator"},
 	{"cert", 2, "cert"},
 	{"internal/socket", 2, "socket"},
+	{"internal/sqltoken", 2, "sqltoken"},
 	{"internal/retry", 2, "retry"},
 	{"internal/remote", 2, "remote"},
 	{"coordinator/journal", 3, "journal"},

@@ -39,3 +39,7 @@ func TestRetriedErrorsReachTheStatus(t *testing.T) {
 func TestCallsBetweenMachinesNoticeSilence(t *testing.T) {
 	forbid(t, `grpc\.(NewClient|Dial|DialContext|NewServer)\(`, "internal/remote", "use package remote, whose connections notice a silent peer")
 }
+
+func TestOnePackageReadsSQLTokens(t *testing.T) {
+	forbid(t, `(pg_?query|\bt)\.Scan\(|ScanToProtobuf\(`, "internal/sqltoken", "use sqltoken.Scan")
+}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/sqltoken"
 )
 
 // tableQuery is SELECT columns FROM ONLY table, and then rest.
@@ -37,22 +38,12 @@ func (q tableQuery) lent() string {
 		mtm.QuoteLiteral(query) + ") one OFFSET 0) s) TO STDOUT" + rawBytes
 }
 
-// countColumns counts the items of a select list that has no string constants.
+// countColumns counts the items of a select list.
 func countColumns(list string) int {
-	if list == "" {
-		return 0
-	}
-	n, depth, quoted := 1, 0, false
-	for _, c := range []byte(list) {
-		switch {
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-		case c == '(':
-			depth++
-		case c == ')':
-			depth--
-		case c == ',' && depth == 0:
+	tokens, _ := sqltoken.Scan(list) // what the lexer refuses, PostgreSQL refuses too
+	n, depth := min(len(tokens), 1), 0
+	for _, t := range tokens {
+		if depth += t.Nesting(); depth == 0 && t.Code == ',' {
 			n++
 		}
 	}

@@ -14,15 +14,15 @@ func advisory(w words, s *Statement) {
 		return
 	}
 	for i, tok := range w.tokens {
-		if tok.code != t.Token_IDENT || w.at(i+1) != '(' || builtinEffects[identifier(w.word(i))]&AdvisoryEffects == 0 {
+		if tok.Code != t.Token_IDENT || w.at(i+1) != '(' || builtinEffects[identifier(w.word(i))]&AdvisoryEffects == 0 {
 			continue
 		}
 		switch {
 		case w.at(i-1) != '.':
-			s.Locking = append(s.Locking, Patch{At: tok.start, Len: tok.end - tok.start, Text: " mtm." + w.word(i)})
+			s.Locking = append(s.Locking, Patch{At: tok.Start, Len: tok.End - tok.Start, Text: " mtm." + w.word(i)})
 		case identifier(w.word(i-2)) == "pg_catalog":
 			schema := w.tokens[i-2]
-			s.Locking = append(s.Locking, Patch{At: schema.start, Len: schema.end - schema.start, Text: " mtm"})
+			s.Locking = append(s.Locking, Patch{At: schema.Start, Len: schema.End - schema.Start, Text: " mtm"})
 		}
 	}
 }

@@ -36,7 +36,7 @@ func (w words) analysis() *Analysis {
 		return nil
 	}
 	for _, table := range (words{w.text, w.tokens[i:]}).list() {
-		a.Tables = append(a.Tables, w.text[table.tokens[0].start:table.tokens[len(table.tokens)-1].end])
+		a.Tables = append(a.Tables, w.text[table.tokens[0].Start:table.tokens[len(table.tokens)-1].End])
 	}
 	return &a
 }

@@ -6,12 +6,14 @@ import (
 	"unicode/utf8"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/sqltoken"
 )
 
 // words are the tokens of one statement, with what is often asked of them.
 type words struct {
 	text   string
-	tokens []token
+	tokens []sqltoken.Token
 }
 
 // at is the code of token i; NUL past the end.
@@ -19,7 +21,7 @@ func (w words) at(i int) t.Token {
 	if i < 0 || i >= len(w.tokens) {
 		return t.Token_NUL
 	}
-	return w.tokens[i].code
+	return w.tokens[i].Code
 }
 
 // is reports whether the tokens from i on are these.
@@ -36,7 +38,7 @@ func (w words) is(i int, codes ...t.Token) bool {
 func (w words) find(codes ...t.Token) int {
 	for i, tok := range w.tokens {
 		for _, c := range codes {
-			if tok.code == c {
+			if tok.Code == c {
 				return i
 			}
 		}
@@ -51,11 +53,11 @@ func (w words) word(i int) string {
 	if i < 0 || i >= len(w.tokens) {
 		return ""
 	}
-	return w.text[w.tokens[i].start:w.tokens[i].end]
+	return w.text[w.tokens[i].Start:w.tokens[i].End]
 }
 
 // classify says what the statement of these tokens, at least one, is.
-func classify(text string, tokens []token) *Statement {
+func classify(text string, tokens []sqltoken.Token) *Statement {
 	w := words{text, tokens}
 	s := &Statement{}
 	first := 0
@@ -103,7 +105,7 @@ func classifyOther(w words, s *Statement) {
 	case t.Token_DO:
 		s.Kind = Write
 		for _, tok := range w.tokens {
-			text := w.text[tok.start:tok.end]
+			text := w.text[tok.Start:tok.End]
 			if containsFold(text, "listen") {
 				s.Flags |= MayListen
 			}
@@ -289,23 +291,23 @@ func plainLiteral(word string) (string, bool) {
 // mentions looks for names of things that mtm must show otherwise than PostgreSQL has them.
 func mentions(w words, s *Statement) {
 	for i, tok := range w.tokens {
-		if tok.code == t.Token_IDENT && w.at(i+1) == '(' && largeObject[strings.ToLower(w.word(i))] && (s.Kind == Read || s.Kind == Write) {
+		if tok.Code == t.Token_IDENT && w.at(i+1) == '(' && largeObject[strings.ToLower(w.word(i))] && (s.Kind == Read || s.Kind == Write) {
 			s.Kind, s.Flags, s.Why, s.Hint = Refused, 0, LargeObjects, "Use a column of type bytea."
 			return
 		}
-		if tok.code == t.Token_IDENT && w.at(i+1) == '(' && unpreparable[strings.ToLower(w.word(i))] {
+		if tok.Code == t.Token_IDENT && w.at(i+1) == '(' && unpreparable[strings.ToLower(w.word(i))] {
 			s.Flags |= Temporary
 		}
 		if s.Kind == Session && strings.HasPrefix(strings.ToLower(w.word(i)), `u&"`) { // whatever it spells
 			s.Flags |= ShowsReadOnly
 		}
-		if tok.end-tok.start < len("transaction_read_only") {
+		if tok.End-tok.Start < len("transaction_read_only") {
 			continue
 		}
-		if tok.end-tok.start > 64 {
+		if tok.End-tok.Start > 64 {
 			continue
 		}
-		switch word := w.text[tok.start:tok.end]; {
+		switch word := w.text[tok.Start:tok.End]; {
 		case containsFold(word, "transaction_read_only"):
 			s.Flags |= ShowsReadOnly
 		case containsFold(word, "pg_prepared_statements"):

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/sqltoken"
 )
 
 // databaseCommand finds the start of DROP DATABASE and ALTER DATABASE without a lexer. A comment may hide the second word.
@@ -29,12 +31,10 @@ func RemovesDatabase(text, name string) bool {
 	if !ok {
 		return databaseCommand.MatchString(text)
 	}
-	for len(tokens) > 0 {
-		n := length(tokens)
-		if n > 0 && (words{text, tokens[:n]}).removesDatabase(name) {
+	for one := range sqltoken.Statements(tokens) {
+		if (words{text, one}).removesDatabase(name) {
 			return true
 		}
-		tokens = tokens[min(n+1, len(tokens)):]
 	}
 	return false
 }
@@ -48,7 +48,7 @@ func (w words) removesDatabase(name string) bool {
 	case w.is(0, t.Token_ALTER, t.Token_DATABASE):
 		return mayName(w.word(2), name) && (w.has(t.Token_RENAME) || w.forbidsConnections())
 	case w.at(0) == t.Token_DO, w.at(0) == t.Token_UPDATE && w.has(t.Token_FALSE_P, t.Token_SCONST):
-		text := w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end]
+		text := w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]
 		return hiddenRemoval.MatchString(text) && !reopens.MatchString(text) &&
 			regexp.MustCompile(`(?i)(?:^|[^\w$])`+regexp.QuoteMeta(strings.ToValidUTF8(name, ""))+`(?:$|\W)`).MatchString(text)
 	}

@@ -37,7 +37,7 @@ func classifyDDL(w words, s *Statement) {
 		return
 	}
 	if k := w.find(t.Token_CONCURRENTLY); k > 0 {
-		blank := []Patch{{w.tokens[k].start, w.tokens[k].end - w.tokens[k].start, strings.Repeat(" ", len("concurrently"))}}
+		blank := []Patch{{w.tokens[k].Start, w.tokens[k].End - w.tokens[k].Start, strings.Repeat(" ", len("concurrently"))}}
 		switch {
 		case w.at(0) == t.Token_REFRESH:
 			s.Without = blank
@@ -78,13 +78,13 @@ func (s *Statement) several(w words, i int) {
 		for last = i; w.at(last+1) == '.' && last+2 < len(w.tokens); {
 			last += 2
 		}
-		names = append(names, w.text[w.tokens[i].start:w.tokens[last].end])
+		names = append(names, w.text[w.tokens[i].Start:w.tokens[last].End])
 		if w.at(last+1) != ',' {
 			break
 		}
 	}
 	if len(names) > 1 && last < len(w.tokens) {
-		s.Several, s.SeveralAt = names, Patch{At: w.tokens[first].start, Len: w.tokens[last].end - w.tokens[first].start}
+		s.Several, s.SeveralAt = names, Patch{At: w.tokens[first].Start, Len: w.tokens[last].End - w.tokens[first].Start}
 	}
 }
 
@@ -113,7 +113,7 @@ func (s *Statement) like(w words) {
 		return
 	}
 	s.Target = name(w, found+1)
-	start := w.tokens[found].start
+	start := w.tokens[found].Start
 	if n := strings.Index(w.text[start:], s.Target); s.Target != "" && n > 0 {
 		s.Like = Patch{start, n + len(s.Target), w.text[start : start+n+len(s.Target)]}
 	}
@@ -182,5 +182,5 @@ func name(w words, i int) string {
 	for w.at(last+1) == '.' && last+2 < len(w.tokens) {
 		last += 2
 	}
-	return w.text[w.tokens[i].start:w.tokens[last].end]
+	return w.text[w.tokens[i].Start:w.tokens[last].End]
 }

@@ -145,20 +145,20 @@ func effects(w words, s *Statement) {
 	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter":
 		return
 	case w.at(0) == t.Token_DO, s.Has(Routine):
-		*c = ReadCode(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end])
+		*c = ReadCode(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End])
 		c.Targets = c.Names
 		c.Names = nil
 	case s.ReadsOrWrites(), s.Kind == Read, w.at(0) == t.Token_PREPARE:
 		for i, tok := range w.tokens {
 			called := w.at(i+1) == '('
 			switch {
-			case tok.code == t.Token_SCONST || !named(w.word(i)):
+			case tok.Code == t.Token_SCONST || !named(w.word(i)):
 			case called || s.Kind == Read:
 				c.add(w.word(i), called)
 			default:
 				c.Targets = append(c.Targets, CodeName(w.word(i)))
 			}
-			if tok.code == t.Token_NOTIFY && s.Kind == DDL { // a rule
+			if tok.Code == t.Token_NOTIFY && s.Kind == DDL { // a rule
 				c.Effects |= Unpreparable
 			}
 		}

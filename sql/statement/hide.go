@@ -108,15 +108,15 @@ func hide(w words, s *Statement) {
 	}
 	found := false
 	for i, tok := range w.tokens {
-		if tok.code == t.Token_GROUP_P || tok.code == t.Token_GROUPING {
+		if tok.Code == t.Token_GROUP_P || tok.Code == t.Token_GROUPING {
 			return
 		}
-		if tok.end-tok.start <= maxHidden {
+		if tok.End-tok.Start <= maxHidden {
 			_, ok := hidden[strings.ToLower(w.word(i))]
 			found = found || ok || w.sequencesView(i)
 		}
 	}
-	if !found || containsFold(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end], "mtm") {
+	if !found || containsFold(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End], "mtm") {
 		return
 	}
 	s.Hide = catalogsRead(w)
@@ -132,26 +132,26 @@ func setval(w words, s *Statement) {
 	if len(w.tokens) == 0 || s.Kind == DDL || w.at(0) == t.Token_EXPLAIN && s.Kind == Read && !code {
 		return
 	}
-	start, end := w.tokens[0].start, w.tokens[len(w.tokens)-1].end
+	start, end := w.tokens[0].Start, w.tokens[len(w.tokens)-1].End
 	if !containsFold(w.text[start:end], "setval") {
 		return
 	}
 	for i, tok := range w.tokens {
 		word := w.word(i)
 		switch {
-		case code && tok.code == t.Token_SCONST:
+		case code && tok.Code == t.Token_SCONST:
 			for _, at := range setvalCall.FindAllStringSubmatchIndex(word, -1) {
-				s.Hide = append(s.Hide, Patch{At: tok.start + at[4], Len: at[5] - at[4], Text: ownSetval})
+				s.Hide = append(s.Hide, Patch{At: tok.Start + at[4], Len: at[5] - at[4], Text: ownSetval})
 			}
-		case tok.code == t.Token_IDENT && strings.EqualFold(strings.Trim(word, `"`), "setval") && w.at(i+1) == '(':
-			from := tok.start
+		case tok.Code == t.Token_IDENT && strings.EqualFold(strings.Trim(word, `"`), "setval") && w.at(i+1) == '(':
+			from := tok.Start
 			if w.at(i-1) == '.' {
 				if w.word(i-2) != "pg_catalog" {
 					continue
 				}
-				from = w.tokens[i-2].start
+				from = w.tokens[i-2].Start
 			}
-			s.Hide = append(s.Hide, Patch{At: from, Len: tok.end - from, Text: ownSetval})
+			s.Hide = append(s.Hide, Patch{At: from, Len: tok.End - from, Text: ownSetval})
 		default:
 			continue
 		}
@@ -202,7 +202,7 @@ func catalogsRead(w words) (patches []Patch) {
 			from[top] = false
 		case t.Token_IDENT:
 			if catalog := w.word(i) == "pg_catalog" && w.at(i+1) == '.'; catalog && w.at(i+3) == '.' && hidden[strings.ToLower(w.word(i+2))] != "" {
-				patches = append(patches, Patch{At: w.tokens[i].start, Len: w.tokens[i+2].start - w.tokens[i].start})
+				patches = append(patches, Patch{At: w.tokens[i].Start, Len: w.tokens[i+2].Start - w.tokens[i].Start})
 				i += 2
 			} else if table {
 				first := i
@@ -246,11 +246,11 @@ func (w words) hiddenAt(first, last int, system []string, identity bool) (p Patc
 		}
 	}
 	sub = strings.ReplaceAll(strings.Replace(sub, "%s", columns, 1), "%%", "%")
-	if next := last + 1; w.at(next) != t.Token_AS && !(next < len(w.tokens) && w.tokens[next].alias) {
+	if next := last + 1; w.at(next) != t.Token_AS && !(next < len(w.tokens) && w.tokens[next].Alias) {
 		sub += " AS " + name
 	}
-	at := w.tokens[first].start
-	return Patch{At: at, Len: w.tokens[last].end - at, Text: sub}, true
+	at := w.tokens[first].Start
+	return Patch{At: at, Len: w.tokens[last].End - at, Text: sub}, true
 }
 
 // sequencesView reports whether tokens i to i+2 are information_schema.sequences.
@@ -261,7 +261,7 @@ func (w words) sequencesView(i int) bool {
 // mentions reports whether some token is this word, which is in lower case.
 func (w words) mentions(word string) bool {
 	for i, tok := range w.tokens {
-		if tok.end-tok.start == len(word) && strings.ToLower(w.word(i)) == word {
+		if tok.End-tok.Start == len(word) && strings.ToLower(w.word(i)) == word {
 			return true
 		}
 	}

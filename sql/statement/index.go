@@ -74,7 +74,7 @@ func createdIndex(w words, i int) (Index, bool) {
 	if w.at(i) != t.Token_ON {
 		return Index{}, false
 	}
-	x.from = w.text[w.tokens[i].start:]
+	x.from = w.text[w.tokens[i].Start:]
 	if i++; w.at(i) == t.Token_ONLY {
 		i++
 	}

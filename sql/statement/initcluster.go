@@ -3,6 +3,8 @@ package statement
 import (
 	"slices"
 	"strings"
+
+	"mtm/internal/sqltoken"
 )
 
 // InitCluster finds out whether text is nothing but a call of mtm.init_cluster with two arguments, and gives their expressions.
@@ -13,7 +15,7 @@ func InitCluster(text string) (self, peers string, ok bool) {
 	}
 	words := make([]string, len(tokens))
 	for i, t := range tokens {
-		if words[i] = text[t.start:t.end]; strings.HasPrefix(words[i], `"`) {
+		if words[i] = text[t.Start:t.End]; strings.HasPrefix(words[i], `"`) {
 			words[i] = strings.Trim(words[i], `"`)
 		} else {
 			words[i] = strings.ToLower(words[i])
@@ -32,8 +34,8 @@ func InitCluster(text string) (self, peers string, ok bool) {
 }
 
 // initArguments divides what stands between the parentheses into the two arguments, given by position or by name.
-func initArguments(text string, tokens []token) (self, peers string, ok bool) {
-	word := func(t token) string { return strings.ToLower(text[t.start:t.end]) }
+func initArguments(text string, tokens []sqltoken.Token) (self, peers string, ok bool) {
+	word := func(t sqltoken.Token) string { return strings.ToLower(text[t.Start:t.End]) }
 	depth, comma := 0, -1
 	for i, t := range tokens {
 		switch w := word(t); {
@@ -55,14 +57,14 @@ func initArguments(text string, tokens []token) (self, peers string, ok bool) {
 	}
 	names := []string{"my_conninfo", "peers_conninfo"}
 	var values [2]string
-	for at, argument := range [][]token{tokens[:comma], tokens[comma+1:]} {
+	for at, argument := range [][]sqltoken.Token{tokens[:comma], tokens[comma+1:]} {
 		if len(argument) > 2 && (word(argument[1]) == "=>" || word(argument[1]) == ":=") {
 			at, argument = slices.Index(names, word(argument[0])), argument[2:]
 		}
 		if at < 0 || len(argument) == 0 || values[at] != "" {
 			return "", "", false
 		}
-		values[at] = text[argument[0].start:argument[len(argument)-1].end]
+		values[at] = text[argument[0].Start:argument[len(argument)-1].End]
 	}
 	return values[0], values[1], true
 }

@@ -67,7 +67,7 @@ func markStatistics(w words, i int, s *Statement) {
 		}
 	}
 	if first > 0 {
-		s.Hide = append(s.Hide, Patch{At: w.tokens[first].start, Len: 1, Text: "= mtm.planner_statistics() + "})
+		s.Hide = append(s.Hide, Patch{At: w.tokens[first].Start, Len: 1, Text: "= mtm.planner_statistics() + "})
 	}
 }
 

@@ -20,7 +20,7 @@ func classifyQuery(w words, i int, s *Statement) {
 	depth := 0
 	for k, tok := range w.tokens {
 		prev := w.at(k - 1)
-		switch tok.code {
+		switch tok.Code {
 		case '(':
 			depth++
 		case ')':

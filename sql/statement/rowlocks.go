@@ -53,7 +53,7 @@ func rowLocks(w words, s *Statement) {
 	}
 	if top && s.Select == nil || len(nested) > 0 && !w.claimsOnly(nested) {
 		s.Body.Effects |= LocksRows
-		s.Body.Locked = lockedNames(strings.ToLower(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end]))
+		s.Body.Locked = lockedNames(strings.ToLower(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]))
 	}
 }
 
@@ -124,9 +124,9 @@ func (w words) lockingLevels() (top bool, nested []int) {
 	var open []int
 	for i, tok := range w.tokens {
 		switch strength, _ := w.lockingClause(i); {
-		case tok.code == '(':
+		case tok.Code == '(':
 			open = append(open, i)
-		case tok.code == ')' && len(open) > 0:
+		case tok.Code == ')' && len(open) > 0:
 			open = open[:len(open)-1]
 		case strength != 0 && len(open) == 0:
 			top = true
@@ -176,7 +176,7 @@ func (w words) lockingSelect() *LockingSelect {
 		t.Token_OFFSET, t.Token_FETCH, t.Token_FOR)
 	all, byName := w.strengths(end)
 	queries := w.withNames(start)
-	sel := &LockingSelect{ListEnd: w.tokens[from].start, EmptyList: from == start+1 || from == start+2 && w.at(start+1) == t.Token_ALL}
+	sel := &LockingSelect{ListEnd: w.tokens[from].Start, EmptyList: from == start+1 || from == start+2 && w.at(start+1) == t.Token_ALL}
 	for _, item := range (words{w.text, w.tokens[from+1 : end]}).fromItems(0) {
 		item.Strength = max(all, byName[item.alias])
 		switch {
@@ -275,7 +275,7 @@ func (w words) aliasAt(i int) string {
 	switch {
 	case w.at(i) == t.Token_AS:
 		return w.word(i + 1)
-	case i < len(w.tokens) && w.tokens[i].alias:
+	case i < len(w.tokens) && w.tokens[i].Alias:
 		return w.word(i)
 	}
 	return ""

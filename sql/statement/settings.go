@@ -15,7 +15,7 @@ func settings(w words, s *Statement) {
 		(w.at(4) == t.Token_ALL || containsFold(w.word(4), "default_transaction_read_only")) {
 		s.Kind, s.Flags = DDL, SetsGuard
 	}
-	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].start:w.tokens[len(w.tokens)-1].end]) {
+	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]) {
 		s.Flags |= SetsGuard
 	}
 	if w.at(0) == t.Token_SET && (w.is(1, t.Token_TRANSACTION, t.Token_SNAPSHOT) || w.is(2, t.Token_TRANSACTION, t.Token_SNAPSHOT)) {
@@ -24,7 +24,7 @@ func settings(w words, s *Statement) {
 	const name = "client_connection_check_interval"
 	off := w.at(0) == t.Token_SET && strings.Trim(w.word(len(w.tokens)-1), "'") == "0"
 	for i, tok := range w.tokens {
-		if n := tok.end - tok.start; !off && n >= len(name) && (n <= len(name)+2 || w.at(0) == t.Token_DO) && containsFold(w.word(i), name) {
+		if n := tok.End - tok.Start; !off && n >= len(name) && (n <= len(name)+2 || w.at(0) == t.Token_DO) && containsFold(w.word(i), name) {
 			s.Flags |= ChecksClient
 		}
 	}

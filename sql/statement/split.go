@@ -3,7 +3,7 @@ package statement
 import (
 	"sync/atomic"
 
-	pgquery "github.com/pganalyze/pg_query_go/v6"
+	"mtm/internal/sqltoken"
 )
 
 // Statement is one statement of a string.
@@ -81,65 +81,10 @@ func Split(text string) (stmts []*Statement, ok bool) {
 	if !ok {
 		return nil, false
 	}
-	for len(tokens) > 0 {
-		n := length(tokens)
-		if n > 0 {
-			s := classify(text, tokens[:n])
-			s.Start, s.End = tokens[0].start, tokens[n-1].end
-			stmts = append(stmts, s)
-		}
-		if n < len(tokens) {
-			n++ // the semicolon
-		}
-		tokens = tokens[n:]
+	for one := range sqltoken.Statements(tokens) {
+		s := classify(text, one)
+		s.Start, s.End = one[0].Start, one[len(one)-1].End
+		stmts = append(stmts, s)
 	}
 	return stmts, true
-}
-
-// length counts the tokens before the semicolon that ends the first statement: one that is not inside parentheses
-// (CREATE RULE) nor inside the body of a routine (BEGIN ATOMIC … END, counted as psql counts it).
-func length(tokens []token) int {
-	routine := isRoutine(tokens)
-	parens, blocks := 0, 0
-	for i, t := range tokens {
-		switch t.code {
-		case '(':
-			parens++
-		case ')':
-			parens = max(parens-1, 0)
-		case pgquery.Token_BEGIN_P:
-			if routine && (blocks > 0 || i+1 < len(tokens) && tokens[i+1].code == pgquery.Token_ATOMIC) {
-				blocks++
-			}
-		case pgquery.Token_CASE:
-			if blocks > 0 {
-				blocks++
-			}
-		case pgquery.Token_END_P:
-			blocks = max(blocks-1, 0)
-		case ';':
-			if parens == 0 && blocks == 0 {
-				return i
-			}
-		}
-	}
-	return len(tokens)
-}
-
-// isRoutine reports whether the tokens begin with CREATE [OR REPLACE] FUNCTION or PROCEDURE.
-func isRoutine(tokens []token) bool {
-	for i := 0; i < len(tokens) && i < 4; i++ {
-		switch tokens[i].code {
-		case pgquery.Token_CREATE:
-			if i != 0 {
-				return false
-			}
-		case pgquery.Token_OR, pgquery.Token_REPLACE:
-		case pgquery.Token_FUNCTION, pgquery.Token_PROCEDURE:
-			return i > 0
-		default:
-			return false
-		}
-	}
-	return false
 }

@@ -88,7 +88,7 @@ func (r *lockReader) one(i int, l NamedLock) int {
 	if i >= len(r.tokens) {
 		return i
 	}
-	plain := r.tokens[i].alias
+	plain := r.tokens[i].Alias
 	parts := []string{r.word(i)}
 	for i++; r.at(i) == '.'; i += 2 {
 		plain = plain && named(r.word(i+1))

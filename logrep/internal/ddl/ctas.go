@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/sqltoken"
 )
 
 // WithoutRows turns CREATE TABLE … AS, SELECT … INTO, CREATE and REFRESH MATERIALIZED VIEW into statements that make the table and
@@ -15,10 +17,10 @@ import (
 // (standard_conforming_strings = off), which the lexer does not know; outside of strings it ends nothing, so none of them matters.
 func WithoutRows(text string, escapes bool) (sql string, ok bool) {
 	scanned := ScanText(text, escapes)
-	tokens := topLevel(text, scanned.tokens)
-	if len(tokens) > 0 && tokens[0].Token == pg_query.Token_EXPLAIN { // ANALYZE, or it would not be here
+	tokens := topLevel(scanned.tokens)
+	if len(tokens) > 0 && tokens[0].Code == pg_query.Token_EXPLAIN { // ANALYZE, or it would not be here
 		for k, tok := range tokens {
-			switch tok.Token {
+			switch tok.Code {
 			case pg_query.Token_CREATE, pg_query.Token_SELECT, pg_query.Token_WITH, pg_query.Token_VALUES:
 				return WithoutRows(text[tok.Start:], escapes)
 			case pg_query.Token_EXPLAIN, pg_query.Token_ANALYZE, pg_query.Token_ANALYSE, pg_query.Token_VERBOSE:
@@ -33,7 +35,7 @@ func WithoutRows(text string, escapes bool) (sql string, ok bool) {
 		return text, false
 	}
 	statement := text[:textEnd(scanned.tokens)] // not to be scanned again: that would not be how it was read
-	switch tokens[0].Token {
+	switch tokens[0].Code {
 	case pg_query.Token_CREATE:
 		sql, ok = ctasWithoutRows(statement, tokens)
 	case pg_query.Token_SELECT, pg_query.Token_WITH, pg_query.Token_VALUES:
@@ -52,44 +54,34 @@ func WithoutRows(text string, escapes bool) (sql string, ok bool) {
 }
 
 // attaches reports whether it is ALTER TABLE … ATTACH PARTITION, which does nothing else.
-func attaches(tokens []*pg_query.ScanToken) bool {
-	if len(tokens) < 2 || tokens[1].Token != pg_query.Token_TABLE {
+func attaches(tokens []sqltoken.Token) bool {
+	if len(tokens) < 2 || tokens[1].Code != pg_query.Token_TABLE {
 		return false
 	}
-	at := slices.IndexFunc(tokens, func(tok *pg_query.ScanToken) bool { return tok.Token == pg_query.Token_ATTACH })
-	return at > 0 && at+1 < len(tokens) && tokens[at+1].Token == pg_query.Token_PARTITION
+	at := slices.IndexFunc(tokens, func(tok sqltoken.Token) bool { return tok.Code == pg_query.Token_ATTACH })
+	return at > 0 && at+1 < len(tokens) && tokens[at+1].Code == pg_query.Token_PARTITION
 }
 
 // refreshWithoutRows handles REFRESH MATERIALIZED VIEW [CONCURRENTLY] name [WITH [NO] DATA].
-func refreshWithoutRows(text string, tokens []*pg_query.ScanToken) (string, bool) {
-	if len(tokens) > 3 && tokens[3].Token == pg_query.Token_CONCURRENTLY {
-		text = text[:tokens[3].Start] + strings.Repeat(" ", int(tokens[3].End-tokens[3].Start)) + text[tokens[3].End:]
+func refreshWithoutRows(text string, tokens []sqltoken.Token) (string, bool) {
+	if len(tokens) > 3 && tokens[3].Code == pg_query.Token_CONCURRENTLY {
+		text = text[:tokens[3].Start] + strings.Repeat(" ", tokens[3].End-tokens[3].Start) + text[tokens[3].End:]
 	}
 	return text[:cutWithData(text, tokens)] + " WITH NO DATA", true
 }
 
-// topLevel lists the tokens outside all parentheses, without comments and a final semicolon; nil if there is a second
+// topLevel lists the tokens outside all parentheses, without a final semicolon; nil if there is a second
 // statement.
-func topLevel(text string, all []*pg_query.ScanToken) []*pg_query.ScanToken {
-	var tokens []*pg_query.ScanToken
+func topLevel(all []sqltoken.Token) []sqltoken.Token {
+	var tokens []sqltoken.Token
 	depth := 0
 	for _, tok := range all {
-		switch tok.Token {
-		case pg_query.Token_SQL_COMMENT, pg_query.Token_C_COMMENT:
-			continue
-		case pg_query.Token_ASCII_40, pg_query.Token_ASCII_91:
-			depth++
-			continue
-		case pg_query.Token_ASCII_41, pg_query.Token_ASCII_93:
-			depth--
-			continue
-		}
-		if depth == 0 {
+		if depth += tok.Nesting(); depth == 0 && tok.Nesting() == 0 {
 			tokens = append(tokens, tok)
 		}
 	}
 	for i, tok := range tokens {
-		if tok.Token == pg_query.Token_ASCII_59 {
+		if tok.Code == pg_query.Token_ASCII_59 {
 			if i != len(tokens)-1 {
 				return nil
 			}
@@ -100,16 +92,16 @@ func topLevel(text string, all []*pg_query.ScanToken) []*pg_query.ScanToken {
 }
 
 // ctasWithoutRows handles CREATE [TEMP …|UNLOGGED] TABLE and CREATE MATERIALIZED VIEW … AS query [WITH [NO] DATA]. A temporary table is not ours.
-func ctasWithoutRows(text string, tokens []*pg_query.ScanToken) (string, bool) {
+func ctasWithoutRows(text string, tokens []sqltoken.Token) (string, bool) {
 	i := 1
-	for i < len(tokens) && tokens[i].Token == pg_query.Token_UNLOGGED {
+	for i < len(tokens) && tokens[i].Code == pg_query.Token_UNLOGGED {
 		i++
 	}
-	if i >= len(tokens) || tokens[i].Token != pg_query.Token_TABLE && tokens[i].Token != pg_query.Token_MATERIALIZED {
+	if i >= len(tokens) || tokens[i].Code != pg_query.Token_TABLE && tokens[i].Code != pg_query.Token_MATERIALIZED {
 		return text, false
 	}
 	for ; i < len(tokens); i++ {
-		switch tokens[i].Token {
+		switch tokens[i].Code {
 		case pg_query.Token_PARTITION, pg_query.Token_INHERITS:
 			return text, false
 		case pg_query.Token_AS:
@@ -120,53 +112,51 @@ func ctasWithoutRows(text string, tokens []*pg_query.ScanToken) (string, bool) {
 }
 
 // cutWithData is where the statement ends, less WITH [NO] DATA.
-func cutWithData(text string, tokens []*pg_query.ScanToken) int {
+func cutWithData(text string, tokens []sqltoken.Token) int {
 	n := len(tokens)
-	if n >= 2 && tokens[n-1].Token == pg_query.Token_DATA_P {
+	if n >= 2 && tokens[n-1].Code == pg_query.Token_DATA_P {
 		k := n - 2
-		if tokens[k].Token == pg_query.Token_NO {
+		if tokens[k].Code == pg_query.Token_NO {
 			k--
 		}
 		if k >= 0 && isWith(text, tokens[k]) {
-			return int(tokens[k].Start)
+			return tokens[k].Start
 		}
 	}
 	return len(text)
 }
 
-func isWith(text string, tok *pg_query.ScanToken) bool {
+func isWith(text string, tok sqltoken.Token) bool {
 	return strings.EqualFold(text[tok.Start:tok.End], "with")
 }
 
-// textEnd is the end of the last token that is not a comment or the final semicolon.
-func textEnd(tokens []*pg_query.ScanToken) (end int) {
+// textEnd is the end of the last token that is not the final semicolon.
+func textEnd(tokens []sqltoken.Token) (end int) {
 	for _, tok := range tokens {
-		switch tok.Token {
-		case pg_query.Token_SQL_COMMENT, pg_query.Token_C_COMMENT, pg_query.Token_ASCII_59:
-		default:
-			end = int(tok.End)
+		if tok.Code != pg_query.Token_ASCII_59 {
+			end = tok.End
 		}
 	}
 	return end
 }
 
 // intoWithoutRows turns SELECT … INTO [UNLOGGED] [TABLE] name … into CREATE TABLE name AS SELECT … WITH NO DATA.
-func intoWithoutRows(text string, tokens []*pg_query.ScanToken) (string, bool) {
+func intoWithoutRows(text string, tokens []sqltoken.Token) (string, bool) {
 	for i, tok := range tokens {
-		if tok.Token != pg_query.Token_INTO {
+		if tok.Code != pg_query.Token_INTO {
 			continue
 		}
 		k := i + 1
 		unlogged := ""
-		if k < len(tokens) && tokens[k].Token == pg_query.Token_UNLOGGED {
+		if k < len(tokens) && tokens[k].Code == pg_query.Token_UNLOGGED {
 			unlogged = "UNLOGGED "
 			k++
 		}
-		if k < len(tokens) && tokens[k].Token == pg_query.Token_TABLE {
+		if k < len(tokens) && tokens[k].Code == pg_query.Token_TABLE {
 			k++
 		}
 		first := k
-		for k+2 < len(tokens) && tokens[k+1].Token == pg_query.Token_ASCII_46 {
+		for k+2 < len(tokens) && tokens[k+1].Code == pg_query.Token_ASCII_46 {
 			k += 2
 		}
 		if k >= len(tokens) {

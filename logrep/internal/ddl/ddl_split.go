@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	pg_query "github.com/pganalyze/pg_query_go/v6"
+	"mtm/internal/sqltoken"
 )
 
 // RunningStatement cuts the text of an "mtm.ddl" message down to the statement that runs. PostgreSQL's error context, from which the
@@ -33,7 +33,7 @@ func RunningStatement(content []byte) []byte {
 // Text is a run of tokens, without comments, and the text that they are of.
 type Text struct {
 	text   string
-	tokens []*pg_query.ScanToken
+	tokens []sqltoken.Token
 }
 
 // ScanText reads PostgreSQL's tokens; it has none if the lexer refuses the text. For escapes see WithoutRows.
@@ -42,13 +42,8 @@ func ScanText(text string, escapes bool) Text {
 	if escapes {
 		read = strings.NewReplacer(`\\`, "xx", `\'`, "xx").Replace(text)
 	}
-	scanned, err := pg_query.Scan(read)
-	if err != nil {
-		return Text{text: text}
-	}
-	return Text{text, slices.DeleteFunc(scanned.Tokens, func(tok *pg_query.ScanToken) bool {
-		return tok.Token == pg_query.Token_SQL_COMMENT || tok.Token == pg_query.Token_C_COMMENT
-	})}
+	tokens, _ := sqltoken.Scan(read)
+	return Text{text, tokens}
 }
 
 // String is the text from the first token to the last.
@@ -62,38 +57,9 @@ func (s Text) word(i int) string {
 	return strings.ToLower(s.text[s.tokens[i].Start:s.tokens[i].End])
 }
 
-// nesting is what token i adds to the depth of parentheses and brackets.
-func (s Text) nesting(i int) int {
-	switch s.tokens[i].Token {
-	case pg_query.Token_ASCII_40, pg_query.Token_ASCII_91:
-		return 1
-	case pg_query.Token_ASCII_41, pg_query.Token_ASCII_93:
-		return -1
-	}
-	return 0
-}
-
-// splitStatements splits at the semicolons outside of parentheses and of BEGIN ATOMIC … END.
 func splitStatements(text string, escapes bool) (all []Text) {
-	s := ScanText(text, escapes)
-	depth, atomic, first := 0, false, 0
-	for i := range s.tokens {
-		depth += s.nesting(i)
-		switch word := s.word(i); {
-		case depth > 0:
-		case word == "atomic" && s.word(i-1) == "begin" && s.word(first) == "create":
-			atomic = true
-		case word == "end" && (s.word(i-1) == ";" || s.word(i-1) == "atomic"):
-			atomic = false
-		case word == ";" && !atomic:
-			if i > first {
-				all = append(all, Text{text, s.tokens[first:i]})
-			}
-			first = i + 1
-		}
-	}
-	if first < len(s.tokens) {
-		all = append(all, Text{text, s.tokens[first:]})
+	for one := range sqltoken.Statements(ScanText(text, escapes).tokens) {
+		all = append(all, Text{text, one})
 	}
 	return all
 }
@@ -134,7 +100,7 @@ func (s Text) namesUncounted(i int) bool {
 func (s Text) find(word string) int {
 	depth := 0
 	for i := range s.tokens {
-		if depth += s.nesting(i); depth == 0 && s.word(i) == word {
+		if depth += s.tokens[i].Nesting(); depth == 0 && s.word(i) == word {
 			return i
 		}
 	}

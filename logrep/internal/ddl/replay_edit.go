@@ -23,7 +23,7 @@ type Edit struct {
 func (s Text) Edited(edits []Edit) string {
 	slices.SortStableFunc(edits, func(a, b Edit) int { return cmp.Compare(a.First, b.First) })
 	var b strings.Builder
-	at := int32(0)
+	at := 0
 	for _, e := range edits {
 		if start := s.tokens[e.First].Start; start >= at {
 			b.WriteString(s.text[at:start] + e.Text)
@@ -66,7 +66,7 @@ func (s Text) OwnedDatabase() (name string, is bool) {
 func (s Text) subcommands() (all [][2]int) {
 	depth, first := 0, 0
 	for i := range s.tokens {
-		if depth += s.nesting(i); depth == 0 && (s.word(i) == "," || s.word(i) == ";") {
+		if depth += s.tokens[i].Nesting(); depth == 0 && (s.word(i) == "," || s.word(i) == ";") {
 			all, first = append(all, [2]int{first, i - 1}), i+1
 		}
 	}
@@ -84,7 +84,7 @@ func (s Text) findIn(sub [2]int, word string) int {
 // closing is the parenthesis that closes the one at token i, or -1.
 func (s Text) closing(i int) int {
 	for depth := 0; i < len(s.tokens); i++ {
-		if depth += s.nesting(i); depth == 0 {
+		if depth += s.tokens[i].Nesting(); depth == 0 {
 			return i
 		}
 	}
@@ -141,7 +141,7 @@ func (s Text) frozenMoments(now string, r *Report) (edits []Edit) {
 		"tomorrow": day.AddDate(0, 0, 1).Format(time.DateOnly), "yesterday": day.AddDate(0, 0, -1).Format(time.DateOnly)}
 	for i, tok := range s.tokens {
 		literal := s.text[tok.Start:tok.End]
-		if tok.Token != pg_query.Token_SCONST || s.word(i-1) == "as" || !momentWord.MatchString(literal) {
+		if tok.Code != pg_query.Token_SCONST || s.word(i-1) == "as" || !momentWord.MatchString(literal) {
 			continue
 		}
 		typed := s.word(i-1) == "until" || momentType.MatchString(s.word(i-1)) || s.word(i+1) == "::" && momentType.MatchString(s.word(i+2))

@@ -1,0 +1,95 @@
+// Package sqltoken reads SQL text with PostgreSQL's own lexer, and finds where its statements end.
+//
+// It never runs PostgreSQL's parser: that recurses, and a deep expression would end the process. It sets no limit on a text;
+// a caller that reads a client's text must.
+package sqltoken
+
+import (
+	pgquery "github.com/pganalyze/pg_query_go/v6"
+	"github.com/pganalyze/pg_query_go/v6/parser"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// Token is one lexical element.
+type Token struct {
+	Start, End int // bytes of the text
+	Code       pgquery.Token
+	Alias      bool // behind a table's name it is an alias: an identifier, or a keyword that is not reserved
+}
+
+// Nesting is what t adds to the depth of parentheses and brackets.
+func (t Token) Nesting() int {
+	switch t.Code {
+	case '(', '[':
+		return 1
+	case ')', ']':
+		return -1
+	}
+	return 0
+}
+
+// Scan lexes text, comments left out, as with standard_conforming_strings = on. ok is false when the lexer refuses it.
+func Scan(text string) (tokens []Token, ok bool) {
+	wire, err := parser.ScanToProtobuf(text)
+	if err != nil {
+		return nil, false
+	}
+	tokens = make([]Token, 0, len(wire)/12+1)
+	for len(wire) > 0 {
+		num, typ, n := protowire.ConsumeTag(wire)
+		if n < 0 {
+			return nil, false
+		}
+		wire = wire[n:]
+		if num != 2 || typ != protowire.BytesType { // ScanResult.version
+			n = protowire.ConsumeFieldValue(num, typ, wire)
+			if n < 0 {
+				return nil, false
+			}
+			wire = wire[n:]
+			continue
+		}
+		body, n := protowire.ConsumeBytes(wire)
+		if n < 0 {
+			return nil, false
+		}
+		wire = wire[n:]
+		tok, good := scanToken(body)
+		if !good || tok.End > len(text) || tok.Start > tok.End {
+			return nil, false
+		}
+		if tok.Code != pgquery.Token_SQL_COMMENT && tok.Code != pgquery.Token_C_COMMENT {
+			tokens = append(tokens, tok)
+		}
+	}
+	return tokens, true
+}
+
+// scanToken reads one ScanToken: start = 1, end = 2, token = 4, keyword_kind = 5, all varints.
+func scanToken(body []byte) (tok Token, ok bool) {
+	for len(body) > 0 {
+		num, typ, n := protowire.ConsumeTag(body)
+		if n < 0 || typ != protowire.VarintType {
+			return tok, false
+		}
+		body = body[n:]
+		v, n := protowire.ConsumeVarint(body)
+		if n < 0 {
+			return tok, false
+		}
+		body = body[n:]
+		switch num {
+		case 1:
+			tok.Start = int(int32(v))
+		case 2:
+			tok.End = int(int32(v))
+		case 4:
+			tok.Code = pgquery.Token(v)
+		case 5:
+			kind := pgquery.KeywordKind(v)
+			tok.Alias = kind == pgquery.KeywordKind_UNRESERVED_KEYWORD || kind == pgquery.KeywordKind_COL_NAME_KEYWORD
+		}
+	}
+	tok.Alias = tok.Alias || tok.Code == pgquery.Token_IDENT
+	return tok, tok.Start >= 0
+}
