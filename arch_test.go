@@ -31,6 +31,7 @@ var layers = []struct {
 	{"cert", 2, "cert"},
 	{"internal/socket", 2, "socket"},
 	{"internal/sqltoken", 2, "sqltoken"},
+	{"internal/rowdigest", 2, "rowdigest"},
 	{"internal/retry", 2, "retry"},
 	{"internal/remote", 2, "remote"},
 	{"coordinator/journal", 3, "journal"},

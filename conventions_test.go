@@ -43,3 +43,7 @@ func TestCallsBetweenMachinesNoticeSilence(t *testing.T) {
 func TestOnePackageReadsSQLTokens(t *testing.T) {
 	forbid(t, `(pg_?query|\bt)\.Scan\(|ScanToProtobuf\(`, "internal/sqltoken", "use sqltoken.Scan")
 }
+
+func TestOnePackageHashesRows(t *testing.T) {
+	forbid(t, `hashtextextended\(`, "internal/rowdigest", "use package rowdigest, whose values are the same in all releases")
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/rowdigest"
 )
 
 // This file is about going on with a copy when its snapshot is lost, for the node that kept it is. A snapshot of another moment, perhaps
@@ -29,25 +30,13 @@ var ErrOtherSchema = errors.New("the schema has changed since the copy began")
 // buckets is into how many parts the rows of a table fall, by their hash.
 const buckets = 1 << 16
 
-// rowHash is the expression of the hash of a row's text.
-func (p Piece) rowHash(seed int) string {
-	return fmt.Sprintf(`hashtextextended(ROW(%s)::text COLLATE "C", %d)`, p.Columns, seed)
+// rows describes the rows of p's table. Its digests are wide: a bucket that compares equal is never copied again.
+func (p Piece) rows() rowdigest.Rows {
+	return rowdigest.Rows{Row: rowdigest.TextOf(p.Columns), Buckets: buckets, Wide: true}
 }
 
-func (p Piece) bucket() string { return fmt.Sprintf("(%s & %d)::int", p.rowHash(0), buckets-1) }
-
-// among is the condition that a row is in one of some buckets.
-func (p Piece) among(some []int32) string {
-	list := make([]string, len(some))
-	for i, b := range some {
-		list[i] = strconv.Itoa(int(b))
-	}
-	return p.bucket() + " = ANY ('{" + strings.Join(list, ",") + "}')"
-}
-
-// digestQuery gives for each bucket how many rows it has, and sums of two hashes of them, which do not depend on any order.
 func (p Piece) digestQuery() tableQuery {
-	return tableQuery{table: p.Table, columns: fmt.Sprintf("%s, count(*), sum(%s), sum(%s)", p.bucket(), p.rowHash(0), p.rowHash(1)), rest: " GROUP BY 1"}
+	return tableQuery{table: p.Table, columns: p.rows().Digests(), rest: " GROUP BY 1"}
 }
 
 // Digest writes what Target.Renew compares a table's rows by.
@@ -70,22 +59,6 @@ func readDigest(r io.Reader) (digest, error) {
 		d[int32(n)] = sums
 	}
 	return d, lines.Err()
-}
-
-// differ are the buckets whose rows differ.
-func (d digest) differ(e digest) (some []int32) {
-	for b, sums := range d {
-		if e[b] != sums {
-			some = append(some, b)
-		}
-	}
-	for b := range e {
-		if _, both := d[b]; !both {
-			some = append(some, b)
-		}
-	}
-	slices.Sort(some)
-	return some
 }
 
 // imprint is of what must be equal for a copy to go on with another snapshot. The numbers of sequences are each node's own, and so are the
@@ -187,14 +160,14 @@ func (t *Target) Renew(ctx context.Context, first int, pieces []Piece, theirs io
 		if err != nil {
 			return err
 		}
-		p.Only = have.differ(want)
+		p.Only = rowdigest.Differing(have, want)
 		end := "DELETE FROM " + copying + ".kept WHERE relation = " + mtm.QuoteLiteral(p.Table) + "; COMMIT"
 		if len(p.Only) > max(len(want), len(have))/2 {
 			return run(ctx, conn, "TRUNCATE ONLY "+p.Table+"; "+end)
 		}
 		kept = true
 		if len(p.Only) > 0 {
-			if err := run(ctx, conn, "DELETE FROM ONLY "+p.Table+" WHERE "+p.among(p.Only), resetSQL); err != nil {
+			if err := run(ctx, conn, "DELETE FROM ONLY "+p.Table+" WHERE "+p.rows().In(p.Only...), resetSQL); err != nil {
 				return err
 			}
 			if err := fetch(p, func(r io.Reader) error { return copyIn(ctx, conn, p, r) }); err != nil {

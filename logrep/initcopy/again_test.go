@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/rowdigest"
 )
 
 func TestOnlyBucketsThatDifferComeAgain(t *testing.T) {
@@ -14,10 +16,11 @@ func TestOnlyBucketsThatDifferComeAgain(t *testing.T) {
 	require.NoError(t, err)
 	want, err := readDigest(strings.NewReader("1\t3\t10\t-4\n2\t1\t5\t6\n9\t1\t9\t9\n"))
 	require.NoError(t, err)
-	require.Equal(t, []int32{2, 7, 9}, have.differ(want))
-	require.Empty(t, have.differ(have))
+	require.Equal(t, []int32{2, 7, 9}, rowdigest.Differing(have, want))
+	require.Empty(t, rowdigest.Differing(have, have))
 	p := Piece{Table: "t", Columns: "a, b", Only: []int32{2, 7}}
-	require.Equal(t, `COPY (SELECT a, b FROM ONLY t WHERE (hashtextextended(ROW(a, b)::text COLLATE "C", 0) & 65535)::int = ANY ('{2,7}')) TO STDOUT`+rawBytes, p.query().direct())
+	require.Equal(t, `COPY (SELECT a, b FROM ONLY t WHERE (pg_catalog.hashtextextended((ROW(a, b)::pg_catalog.text COLLATE pg_catalog."C"), 0) `+
+		`OPERATOR(pg_catalog.&) 65535::pg_catalog.int8)::pg_catalog.int4 OPERATOR(pg_catalog.=) ANY ('{2,7}'::pg_catalog.int4[])) TO STDOUT`+rawBytes, p.query().direct())
 }
 
 // TestImprintIsOfWhatMustBeEqual: each node has numbers of its own in its sequences, and salts in its passwords.
@@ -45,7 +48,7 @@ func FuzzReadDigest(f *testing.F) {
 			return
 		}
 		require.LessOrEqual(t, len(d), buckets)
-		require.Empty(t, d.differ(d))
-		require.True(t, slices.IsSorted(d.differ(nil)))
+		require.Empty(t, rowdigest.Differing(d, d))
+		require.True(t, slices.IsSorted(rowdigest.Differing(d, nil)))
 	})
 }

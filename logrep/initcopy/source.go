@@ -259,7 +259,7 @@ func (p Piece) query() tableQuery {
 		where += fmt.Sprintf(" AND ctid < '(%d,0)'", p.To)
 	}
 	if p.Only != nil {
-		where = " WHERE " + p.among(p.Only)
+		where = " WHERE " + p.rows().In(p.Only...)
 	}
 	return tableQuery{table: p.Table, columns: p.Columns, rest: where, whole: where == "" && p.Columns != "" && !p.View}
 }

@@ -2,10 +2,10 @@ package rowsync
 
 import (
 	"context"
-	"maps"
-	"slices"
 
 	"golang.org/x/sync/errgroup"
+
+	"mtm/internal/rowdigest"
 )
 
 // A batch ends at either limit. A single row may be larger.
@@ -50,15 +50,7 @@ func compare(ctx context.Context, local, source Reader) (*comparison, error) {
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	all := maps.Clone(here)
-	maps.Copy(all, there)
-	c := &comparison{local: local, source: source}
-	for _, bucket := range slices.Sorted(maps.Keys(all)) {
-		if here[bucket] != there[bucket] {
-			c.buckets = append(c.buckets, bucket)
-		}
-	}
-	return c, nil
+	return &comparison{local: local, source: source, buckets: rowdigest.Differing(here, there)}, nil
 }
 
 // eachBatch scans both snapshots, and calls do with all differences, a batch at a time.

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/rowdigest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
@@ -139,16 +140,13 @@ func (s *Snapshot) columns(onlyKey bool) []string {
 	return list
 }
 
-func (s *Snapshot) text(onlyKey bool) string {
-	return "ROW(" + strings.Join(s.columns(onlyKey), ", ") + `)::pg_catalog.text COLLATE pg_catalog."C"`
-}
-
-func (s *Snapshot) hash(onlyKey bool) string {
-	return "pg_catalog.hashtextextended(" + s.text(onlyKey) + ", 0)"
-}
-
-func (s *Snapshot) bucket() string {
-	return fmt.Sprintf("(%s OPERATOR(pg_catalog.&) %d::pg_catalog.int8)", s.hash(s.keyed), buckets-1)
+// rows describes the table's rows, for a query that calls it t.
+func (s *Snapshot) rows() rowdigest.Rows {
+	r := rowdigest.Rows{Row: rowdigest.TextOf(s.columns(false)...), Buckets: buckets}
+	if s.keyed {
+		r.Key = rowdigest.TextOf(s.columns(true)...)
+	}
+	return r
 }
 
 // readAs is a query for rows of a user's table, which are read with the rights of the role that controls it. from ends the query that gives
@@ -192,7 +190,7 @@ func atPlaces(ctids []string) string {
 // Digests implements Reader.
 func (s *Snapshot) Digests(ctx context.Context) (map[int32]string, error) {
 	rows, err := fetch(ctx, s.conn, readAs(s.name, []string{"bucket", "n", "sum"},
-		fmt.Sprintf("FROM (SELECT %s, pg_catalog.count(*), pg_catalog.sum(%s) FROM t GROUP BY 1) d (bucket, n, sum)", s.bucket(), s.hash(false))))
+		"FROM (SELECT "+s.rows().Digests()+" FROM t GROUP BY 1) d (bucket, n, sum)"))
 	if err != nil {
 		return nil, err
 	}
@@ -209,15 +207,12 @@ func (s *Snapshot) Digests(ctx context.Context) (map[int32]string, error) {
 
 // Scan implements Reader.
 func (s *Snapshot) Scan(ctx context.Context, which []int32) error {
-	list := make([]string, len(which))
-	for i, bucket := range which {
-		list[i] = strconv.Itoa(int(bucket))
-	}
 	if err := postgres.Run(ctx, s.conn, "CLOSE ALL"); err != nil {
 		return err
 	}
-	from := fmt.Sprintf("FROM (SELECT %s, %s, pg_catalog.octet_length(%s), t.ctid, t.xmin FROM t WHERE %s OPERATOR(pg_catalog.=) ANY ('{%s}'::pg_catalog.int8[]) "+
-		"ORDER BY 1, 2) f (k, r, size, place, born) ORDER BY k, r", s.hash(s.keyed), s.hash(false), s.text(false), s.bucket(), strings.Join(list, ","))
+	r := s.rows()
+	from := fmt.Sprintf("FROM (SELECT %s, %s, pg_catalog.octet_length(%s), t.ctid, t.xmin FROM t WHERE %s "+
+		"ORDER BY 1, 2) f (k, r, size, place, born) ORDER BY k, r", r.KeyHash(), r.Row.Hash(), r.Row, r.In(which...))
 	return postgres.Run(ctx, s.conn, "DECLARE scan NO SCROLL CURSOR FOR "+readAs(s.name, []string{"k", "r", "size", "place", "born"}, from))
 }
 

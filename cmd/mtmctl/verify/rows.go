@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/rowdigest"
 )
 
 const (
@@ -20,31 +21,27 @@ const (
 	shownText    = 300 // characters of a row that a difference shows
 )
 
-// digest is what a node has in one bucket. The sum of the hashes does not depend on any order.
+// digest is what a node has in one bucket.
 type digest struct {
 	rows int64
 	sum  string
 }
 
-// rowText is the expression of a row's text, in the "C" collation so that its hash depends on its bytes only.
-func (t table) rowText() string { return textOf(t.Columns) }
+// rows describes the rows of t, for a query that calls it t.
+func (t table) rows() rowdigest.Rows {
+	r := rowdigest.Rows{Row: textOf(t.Columns), Buckets: min(maxBuckets, 1<<bits.Len64(uint64(max(t.Estimate, 1)/perBucket)))}
+	if len(t.Key) > 0 {
+		r.Key = textOf(t.Key)
+	}
+	return r
+}
 
-func textOf(columns []string) string {
+func textOf(columns []string) rowdigest.Text {
 	list := make([]string, len(columns))
 	for i, c := range columns {
 		list[i] = "t." + c
 	}
-	return `(ROW(` + strings.Join(list, ", ") + `)::text COLLATE "C")`
-}
-
-func hashOf(text string) string { return "hashtextextended(" + text + ", 0)" }
-
-// keyHash is the expression by which rows fall into buckets.
-func (t table) keyHash() string {
-	if len(t.Key) == 0 {
-		return hashOf(t.rowText())
-	}
-	return hashOf(textOf(t.Key))
+	return rowdigest.TextOf(list...)
 }
 
 // keyList is the list of expressions of the key's columns as text, with names k0, k1, ….
@@ -56,16 +53,9 @@ func (t table) keyList() string {
 	return strings.Join(list, ", ")
 }
 
-// bucket is the expression of the bucket of a row.
-func (t table) bucket() string {
-	n := min(maxBuckets, 1<<bits.Len64(uint64(max(t.Estimate, 1)/perBucket)))
-	return fmt.Sprintf("(%s & %d)::int", t.keyHash(), n-1)
-}
-
 // digests gives what node i has in each bucket.
 func (v *verifier) digests(ctx context.Context, i int, t table) (map[int32]digest, error) {
-	rows, err := v.query(ctx, i, t, []string{"int4", "int8", "text"}, fmt.Sprintf(`SELECT %s, count(*), sum(%s)::text FROM t GROUP BY 1`,
-		t.bucket(), hashOf(t.rowText())))
+	rows, err := v.query(ctx, i, t, []string{"int4", "int8", "text"}, "SELECT "+t.rows().Digests()+" FROM t GROUP BY 1")
 	if err != nil {
 		return nil, err
 	}
@@ -92,22 +82,23 @@ func (t table) streamTypes() []string {
 }
 
 // numbers is an array constant.
-func numbers[T int32 | int64](list []T) string {
+func numbers(list []int64) string {
 	texts := make([]string, len(list))
 	for i, n := range list {
-		texts[i] = strconv.FormatInt(int64(n), 10)
+		texts[i] = strconv.FormatInt(n, 10)
 	}
 	return "'{" + strings.Join(texts, ",") + "}'"
 }
 
 func (v *verifier) openStream(ctx context.Context, i int, t table, buckets []int32) (*stream, error) {
+	r := t.rows()
 	var sql string
 	if len(t.Key) == 0 {
-		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %s = ANY (%s) GROUP BY 1 ORDER BY 1`,
-			t.keyHash(), t.rowText(), shownText, t.bucket(), numbers(buckets))
+		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %s GROUP BY 1 ORDER BY 1`,
+			r.KeyHash(), r.Row, shownText, r.In(buckets...))
 	} else {
-		sql = fmt.Sprintf(`SELECT %s, %s::text, left(%s, %d), %s FROM t WHERE %s = ANY (%s) ORDER BY 1`,
-			t.keyHash(), hashOf(t.rowText()), t.rowText(), shownText, t.keyList(), t.bucket(), numbers(buckets))
+		sql = fmt.Sprintf(`SELECT %s, %s::text, left(%s, %d), %s FROM t WHERE %s ORDER BY 1`,
+			r.KeyHash(), r.Row.Hash(), r.Row, shownText, t.keyList(), r.In(buckets...))
 	}
 	rows, err := v.query(ctx, i, t, t.streamTypes(), sql)
 	if err != nil {
@@ -173,8 +164,9 @@ func (v *verifier) readRows(ctx context.Context, i int, t table, keys []string) 
 		for k, key := range keys {
 			hashes[k], _ = strconv.ParseInt(key, 10, 64)
 		}
+		r := t.rows()
 		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %[1]s = ANY (%[4]s) GROUP BY 1`,
-			t.keyHash(), t.rowText(), shownText, numbers(hashes))
+			r.KeyHash(), r.Row, shownText, numbers(hashes))
 	} else {
 		sql = t.lookUp(keys)
 	}
@@ -211,7 +203,8 @@ func (t table) lookUp(keys []string) string {
 			equal = append(equal, fmt.Sprintf(`t.%s::text COLLATE "C" = w.w%d COLLATE "C"`, t.Key[c], c))
 		}
 	}
+	r := t.rows()
 	return fmt.Sprintf(`SELECT 0::int8, %s::text, left(%s, %d), %s FROM t JOIN unnest(%s) AS w (%s) ON %s`,
-		hashOf(t.rowText()), t.rowText(), shownText, t.keyList(),
+		r.Row.Hash(), r.Row, shownText, t.keyList(),
 		strings.Join(arrays, ", "), strings.Join(names, ", "), strings.Join(equal, " AND "))
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/rowdigest"
 )
 
 // table is a replicated table that all nodes have, with the same columns.
@@ -237,22 +239,10 @@ func (v *verifier) differingBuckets(ctx context.Context, t table) (differ []int3
 	if err != nil {
 		return nil, 0, err
 	}
-	all := map[int32]bool{}
-	for i := range each {
-		for b := range each[i] {
-			all[b] = true
-		}
-	}
-	for b := range all {
-		if slices.ContainsFunc(each, func(of map[int32]digest) bool { return of[b] != each[0][b] }) {
-			differ = append(differ, b)
-		}
-	}
 	for _, d := range each[0] {
 		rows += d.rows
 	}
-	slices.Sort(differ)
-	return differ, rows, nil
+	return rowdigest.Differing(each...), rows, nil
 }
 
 // differingRows gives the rows of these buckets that are not the same everywhere, at most Rows of them.

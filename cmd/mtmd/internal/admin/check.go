@@ -20,6 +20,7 @@ import (
 	"mtm"
 	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/rowdigest"
 	"mtm/sql/statement"
 )
 
@@ -46,17 +47,17 @@ type checkQuery struct {
 type checkRequest struct {
 	ID string `json:"id"`
 	checkQuery
-	Bucket int `json:"bucket"`
+	Bucket int32 `json:"bucket"`
 }
 
 // checkAnswer is what they answer.
 type checkAnswer struct {
-	Code    string         `json:"code,omitempty"` // of an error of PostgreSQL's, which Error is
-	Error   string         `json:"error,omitempty"`
-	Still   bool           `json:"still"` // nothing was under way when the snapshot was taken
-	Gen     uint64         `json:"gen"`
-	Buckets map[int]string `json:"buckets,omitempty"`
-	Rows    []checkRow     `json:"rows,omitempty"`
+	Code    string           `json:"code,omitempty"` // of an error of PostgreSQL's, which Error is
+	Error   string           `json:"error,omitempty"`
+	Still   bool             `json:"still"` // nothing was under way when the snapshot was taken
+	Gen     uint64           `json:"gen"`
+	Buckets map[int32]string `json:"buckets,omitempty"`
+	Rows    []checkRow       `json:"rows,omitempty"`
 }
 
 type checkRow struct {
@@ -159,7 +160,10 @@ const (
 	rearmDomainsSQL = `DO $$ BEGIN EXECUTE current_setting('mtm.rearm'); END $$`
 )
 
-// read runs sql, whose %s stands for the query's rows: their texts in column t, and their hashes in h. Each row of the result
+// checked describes the rows of a query, as read gives them.
+var checked = rowdigest.Rows{Row: "t.t", Buckets: 256}
+
+// read runs sql, in which table t has the texts of the query's rows in its column t. Each row of the result
 // goes to row as JSON. The query becomes a view for the moment, so that PostgreSQL knows whose tables and functions it uses:
 // mtm.read_as runs it with that role's rights, and read-only.
 func (c *check) read(ctx context.Context, sql string, row func([]byte) error) error {
@@ -167,7 +171,7 @@ func (c *check) read(ctx context.Context, sql string, row func([]byte) error) er
 	var b pgconn.Batch // the extended protocol takes one statement only
 	for _, step := range []string{
 		"SAVEPOINT reading", disarmInputSQL, "SELECT set_config('search_path', " + mtm.QuoteLiteral(c.query.SearchPath) + ", true)",
-		"CREATE VIEW " + view + ` AS SELECT ROW(mtm_row.*)::pg_catalog.text COLLATE pg_catalog."C" AS t FROM (` + c.query.Query + "\n) mtm_row",
+		"CREATE VIEW " + view + " AS SELECT " + string(rowdigest.TextOf("mtm_row.*")) + " AS t FROM (" + c.query.Query + "\n) mtm_row",
 		"SET LOCAL search_path = pg_catalog, pg_temp", rearmDomainsSQL,
 	} {
 		b.ExecParams(step, nil, nil, nil, nil)
@@ -177,7 +181,7 @@ func (c *check) read(ctx context.Context, sql string, row func([]byte) error) er
 	}
 	var one []byte
 	rows, _ := c.conn.Query(ctx, "SELECT * FROM mtm.read_as($1::text::regclass, $2, $3)", pgx.QueryExecModeExec, view,
-		"SELECT to_json(r)::text FROM ("+fmt.Sprintf(sql, "(SELECT hashtextextended(t, 0) AS h, t FROM t) t")+") r", c.query.SearchPath)
+		"SELECT to_json(r)::text FROM ("+sql+") r", c.query.SearchPath)
 	if _, err := pgx.ForEachRow(rows, []any{&one}, func() error { return row(one) }); err != nil {
 		return err
 	}
@@ -198,10 +202,11 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 		a.Still = c.release != nil && c.release()
 		c.release = nil
 	case "check_digest":
-		a.Buckets = map[int]string{}
-		err = c.read(ctx, `SELECT (h & 255)::int AS bucket, count(*) || ' ' || sum(h) AS digest FROM %s GROUP BY 1`, func(text []byte) error {
+		a.Buckets = map[int32]string{}
+		sql := "SELECT bucket, pg_catalog.concat(n, ' ', sum) AS digest FROM (SELECT " + checked.Digests() + " FROM t GROUP BY 1) d (bucket, n, sum)"
+		err = c.read(ctx, sql, func(text []byte) error {
 			var r struct {
-				Bucket int
+				Bucket int32
 				Digest string
 			}
 			err := json.Unmarshal(text, &r)
@@ -209,7 +214,8 @@ func (c *check) step(ctx context.Context, svc *Service, method string, req check
 			return err
 		})
 	case "check_rows":
-		sql := fmt.Sprintf(`SELECT h AS hash, count(*), min(left(t, %d)) AS text FROM %%s WHERE h & 255 = %d GROUP BY 1 ORDER BY 1 LIMIT %d`, shownRow, req.Bucket, checkRows)
+		sql := fmt.Sprintf(`SELECT %s AS hash, count(*), min(left(t.t, %d)) AS text FROM t WHERE %s GROUP BY 1 ORDER BY 1 LIMIT %d`,
+			checked.Row.Hash(), shownRow, checked.In(req.Bucket), checkRows)
 		err = c.read(ctx, sql, func(text []byte) error {
 			a.Rows = append(a.Rows, checkRow{})
 			return json.Unmarshal(text, &a.Rows[len(a.Rows)-1])
@@ -311,15 +317,15 @@ func (svc *Service) compareQuery(ctx context.Context, nodes []ctl.Node, q checkQ
 			why = err
 			continue
 		}
-		bucket, different := firstDifference(at)
-		if !different {
+		differing := rowdigest.Differing(at...)
+		if len(differing) == 0 {
 			return "t" + missing, nil
 		}
 		if !still {
 			continue
 		}
 		if differed++; differed == 2 {
-			text, err := c.show(ctx, bucket)
+			text, err := c.show(ctx, differing[0])
 			return "f" + text, err
 		}
 	}
@@ -327,7 +333,7 @@ func (svc *Service) compareQuery(ctx context.Context, nodes []ctl.Node, q checkQ
 }
 
 // look reads the query's result on all nodes. still: no transaction was under way anywhere when they took their snapshots.
-func (c *comparison) look(ctx context.Context, hold bool) (at []map[int]string, still bool, err error) {
+func (c *comparison) look(ctx context.Context, hold bool) (at []map[int32]string, still bool, err error) {
 	if hold {
 		_, err = c.each(ctx, "check_hold")
 	}
@@ -354,20 +360,8 @@ func (c *comparison) look(ctx context.Context, hold bool) (at []map[int]string, 
 	return at, still, err
 }
 
-// firstDifference is the first bucket in which nodes have different rows.
-func firstDifference(at []map[int]string) (bucket int, different bool) {
-	for b := range 256 {
-		for _, one := range at {
-			if one[b] != at[0][b] {
-				return b, true
-			}
-		}
-	}
-	return 0, false
-}
-
 // show tells of a row that differs.
-func (c *comparison) show(ctx context.Context, bucket int) (string, error) {
+func (c *comparison) show(ctx context.Context, bucket int32) (string, error) {
 	c.req.Bucket = bucket
 	answers, err := c.each(ctx, "check_rows")
 	if err != nil {

@@ -23,11 +23,3 @@ func TestOnlyQueriesAreCompared(t *testing.T) {
 		require.Equal(t, code, failure.Code, text)
 	}
 }
-
-func TestFirstDifference(t *testing.T) {
-	_, different := firstDifference([]map[int]string{{1: "2 5"}, {1: "2 5"}, {1: "2 5"}})
-	require.False(t, different)
-	bucket, different := firstDifference([]map[int]string{{1: "2 5"}, {1: "2 5"}, {1: "2 5", 255: "1 1"}})
-	require.True(t, different)
-	require.Equal(t, 255, bucket)
-}
