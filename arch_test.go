@@ -75,7 +75,7 @@ var levels = map[string]int{
 	"logrep/pgoutput": 0, "logrep/conninfo": 0, "logrep/internal/await": 0, "logrep/internal/logkey": 0,
 	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
 	"logrep/internal/slots": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
-	"logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5,
+	"logrep/internal/lockwait": 4, "logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5,
 	"logrep/capture": 6, "logrep/apply": 6, "logrep/recovery": 6, "logrep/rowsync": 6,
 	"logrep": 7, "logrep/initcopy": 8, "logrep/internal/pgtest": 8,
 

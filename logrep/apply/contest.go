@@ -2,13 +2,12 @@ package apply
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"mtm"
 	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
-	"mtm/logrep/internal/postgres"
 )
 
 // Contest is a transaction that is being applied, and a client's session that blocks it.
@@ -52,39 +51,27 @@ func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
 }
 
 // spares reports whether the wait of job for a session is settled for now, so that the session's transaction is not to be aborted.
-func (m *lockMonitor) spares(ctx context.Context, job *applyJob, w postgres.LockWait) (bool, error) {
+func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *applyJob, w lockwait.Wait) (bool, error) {
 	if m.arbiter == nil && !job.insists {
 		return false, nil
 	}
-	rows, err := postgres.Ask(ctx, m.conn, postgres.AskHolder, strconv.Itoa(int(w.Blocker)), strconv.Itoa(int(w.PID)))
-	if err != nil || len(rows) == 0 || job.IsCancelled() { // no row: the wait is over
+	h, lasts, err := s.Holder(ctx, w)
+	if !lasts || job.IsCancelled() {
 		return true, err
 	}
-	contest := parseContest(job.age, w.Blocker, rows[0])
 	if job.insists {
-		if !contest.Advisory {
+		if !h.Advisory {
 			return false, nil
 		}
 		// The lock may be of session level, which only the end of the session releases. To go on without it would let two holders commit.
 		m.cfg.Log.Warn("terminating a session whose advisory lock blocks a transaction that may be committed", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
-		return true, postgres.StopBlocker(ctx, m.conn, postgres.AskTerminate, w)
+		return true, s.TerminateBlocker(ctx, w)
 	}
-	verdict := m.arbiter(contest)
+	verdict := m.arbiter(Contest{
+		Age: job.age, PID: w.Blocker, Began: h.Began, Elapsed: h.Elapsed, Worked: h.Worked, Busy: h.Busy, Waits: h.Waits, TableLock: h.TableLock, Advisory: h.Advisory,
+	})
 	if verdict.Refuse != nil {
 		m.refuse(job, verdict.Refuse)
 	}
 	return verdict != Verdict{}, nil
-}
-
-// parseContest reads a row of postgres.AskHolder.
-func parseContest(age uint64, pid uint32, row [][]byte) Contest {
-	number := func(i int) int64 {
-		n, _ := strconv.ParseInt(string(row[i]), 10, 64) // NULL: 0
-		return n
-	}
-	micros := func(i int) time.Duration { return time.Duration(max(number(i), 0)) * time.Microsecond }
-	is := func(i int) bool { return string(row[i]) == "t" }
-	return Contest{
-		Age: age, PID: pid, Began: number(0), Elapsed: micros(1), Worked: micros(2), Busy: micros(3), Waits: is(4), TableLock: is(5), Advisory: is(6),
-	}
 }

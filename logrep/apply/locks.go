@@ -3,14 +3,12 @@ package apply
 import (
 	"context"
 	"errors"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"mtm"
 	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
@@ -19,7 +17,7 @@ import (
 // take longer than the grace. It is one goroutine with one connection, and never in the way of applying.
 type lockMonitor struct {
 	*Applier
-	conn *pgconn.PgConn
+	watcher *lockwait.Watcher
 }
 
 const (
@@ -32,8 +30,8 @@ const (
 
 // monitor runs until ctx ends.
 func (a *Applier) monitor(ctx context.Context) error {
-	m := &lockMonitor{Applier: a}
-	defer m.disconnect()
+	m := &lockMonitor{Applier: a, watcher: lockwait.NewWatcher(a.cfg, lockwait.Conflicts)}
+	defer m.watcher.Close()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	retired := time.Now()
@@ -42,7 +40,7 @@ func (a *Applier) monitor(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case o := <-a.cancels:
-			o.done <- m.obey(ctx, o.pid)
+			o.done <- m.watcher.Look(ctx, func(ctx context.Context, s lockwait.Session) error { return s.Cancel(ctx, o.pid) })
 			continue
 		case <-a.look:
 		case <-timer.C:
@@ -50,9 +48,9 @@ func (a *Applier) monitor(ctx context.Context) error {
 		m.dropCancelled()
 		probes, cancels := m.due(time.Now())
 		if len(probes)+len(cancels) > 0 {
-			if err := m.examine(ctx, probes, cancels); err != nil && ctx.Err() == nil {
+			err := m.watcher.Look(ctx, func(ctx context.Context, s lockwait.Session) error { return m.examine(ctx, s, probes, cancels) })
+			if err != nil && ctx.Err() == nil {
 				a.cfg.Retrying(taskLockWaits, err)
-				m.disconnect()
 			}
 		}
 		if time.Since(retired) > retireEvery {
@@ -71,10 +69,7 @@ type cancelOrder struct {
 	done chan error
 }
 
-const (
-	cancelHandover = 20 * time.Millisecond // for which a busy monitor is waited for
-	cancelTimeout  = 5 * time.Second
-)
+const cancelHandover = 20 * time.Millisecond // for which a busy monitor is waited for
 
 // CancelSession has PostgreSQL cancel what the session of process pid runs, before it returns. A cancel request would do so too, but is a new PostgreSQL
 // process each time, which on a busy machine takes a tenth of a second to start.
@@ -89,37 +84,6 @@ func (a *Applier) CancelSession(pid uint32) error {
 }
 
 var ErrMonitorBusy = errors.New("the lock monitor is busy or not running")
-
-func (m *lockMonitor) obey(ctx context.Context, pid uint32) error {
-	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
-	defer cancel()
-	err := m.attach(ctx)
-	if err == nil {
-		err = postgres.CancelBackend(ctx, m.conn, pid)
-	}
-	if err != nil {
-		m.disconnect()
-	}
-	return err
-}
-
-// attach connects the monitor, if it is not.
-func (m *lockMonitor) attach(ctx context.Context) (err error) {
-	if m.conn != nil {
-		return nil
-	}
-	if m.conn, err = m.cfg.Connect(ctx, postgres.AppMonitor, map[string]string{"jit": "off"}); err != nil {
-		return err
-	}
-	return postgres.PrepareQuestions(ctx, m.conn)
-}
-
-func (m *lockMonitor) disconnect() {
-	if m.conn != nil {
-		postgres.CloseConn(m.conn)
-		m.conn = nil
-	}
-}
 
 // watchState says whether a job that starts must wake the monitor. While jobs keep coming it looks every Grace by itself, which is
 // in time for each of them.
@@ -195,38 +159,29 @@ func (m *lockMonitor) due(now time.Time) (probes, cancels []suspect) {
 }
 
 // examine asks PostgreSQL about all of them at once.
-func (m *lockMonitor) examine(ctx context.Context, probes, cancels []suspect) error {
-	ctx, cancel := context.WithTimeout(ctx, executor.WatchTimeout)
-	defer cancel()
-	if err := m.attach(ctx); err != nil {
-		return err
-	}
+func (m *lockMonitor) examine(ctx context.Context, s lockwait.Session, probes, cancels []suspect) error {
 	for _, c := range cancels {
-		if err := postgres.CancelBackend(ctx, m.conn, c.pid); err != nil {
+		if err := s.Cancel(ctx, c.pid); err != nil {
 			return err
 		}
 	}
 	if len(probes) == 0 {
 		return nil
 	}
-	pids := make([]string, len(probes))
+	pids := make([]uint32, len(probes))
 	byPID := make(map[uint32]*applyJob, len(probes))
 	for i, p := range probes {
-		pids[i] = strconv.Itoa(int(p.pid))
+		pids[i] = p.pid
 		byPID[p.pid] = p.job
 	}
-	rows, err := postgres.Ask(ctx, m.conn, postgres.AskBlockers, "{"+strings.Join(pids, ",")+"}")
+	waits, err := s.Waits(ctx, pids...)
 	if err != nil {
 		return err
-	}
-	waits := make([]postgres.LockWait, 0, len(rows))
-	for _, row := range rows {
-		waits = append(waits, postgres.ParseWait(row))
 	}
 	m.mark(probes, waits)
 	for _, w := range waits {
 		if job := byPID[w.PID]; job != nil && m.runs(job) {
-			if err := m.tell(ctx, job, w); err != nil {
+			if err := m.tell(ctx, s, job, w); err != nil {
 				return err
 			}
 		}
@@ -242,7 +197,7 @@ func (m *lockMonitor) runs(job *applyJob) bool {
 }
 
 // mark counts the workers that wait, so that the pool may grow by as many.
-func (m *lockMonitor) mark(probes []suspect, waits []postgres.LockWait) {
+func (m *lockMonitor) mark(probes []suspect, waits []lockwait.Wait) {
 	waiting := map[uint32]bool{}
 	for _, w := range waits {
 		waiting[w.PID] = true
@@ -266,18 +221,18 @@ func (m *lockMonitor) mark(probes []suspect, waits []postgres.LockWait) {
 }
 
 // tell reports one wait, or ends what causes it.
-func (m *lockMonitor) tell(ctx context.Context, job *applyJob, w postgres.LockWait) error {
+func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJob, w lockwait.Wait) error {
 	if w.Blocker == 0 {
 		user, users := mtm.ParseUserName(w.GID)
 		holder, ours := mtm.ParseGID(w.GID)
-		if users && user != job.GID && postgres.LockConflict(w.Mode, w.Held) {
-			return m.behindUser(ctx, job, user)
+		if users && user != job.GID && w.Conflicts() {
+			return m.behindUser(ctx, s, job, user)
 		}
-		if !ours || !postgres.LockConflict(w.Mode, w.Held) {
+		if !ours || !w.Conflicts() {
 			return nil
 		}
 		if holder == job.GID { // prepared by an earlier process: stop, and look
-			return postgres.CancelBackend(ctx, m.conn, w.PID)
+			return s.Cancel(ctx, w.PID)
 		}
 		m.sink.Blocked(job.GID, holder)
 		return nil
@@ -293,22 +248,22 @@ func (m *lockMonitor) tell(ctx context.Context, job *applyJob, w postgres.LockWa
 	}
 	switch {
 	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
-		return postgres.CancelBackend(ctx, m.conn, w.Blocker)
+		return s.Cancel(ctx, w.Blocker)
 	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || w.App == postgres.AppRepair:
 		return nil
 	}
-	if spared, err := m.spares(ctx, job, w); spared {
+	if spared, err := m.spares(ctx, s, job, w); spared {
 		return err
 	}
 	switch {
-	case m.sink.Conflict(job.GID, job.age, w.Blocker, func() error { return postgres.CancelBackend(ctx, m.conn, w.Blocker) }):
+	case m.sink.Conflict(job.GID, job.age, w.Blocker, func() error { return s.Cancel(ctx, w.Blocker) }):
 		return nil
 	case strings.HasPrefix(w.State, "idle in transaction"):
 		m.cfg.Log.Info("terminating a session that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
-		return postgres.StopBlocker(ctx, m.conn, postgres.AskTerminate, w)
+		return s.TerminateBlocker(ctx, w)
 	}
 	m.cfg.Log.Info("cancelling a statement that blocks a replicated transaction", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
-	return postgres.StopBlocker(ctx, m.conn, postgres.AskCancel, w)
+	return s.CancelBlocker(ctx, w)
 }
 
 func (m *lockMonitor) jobOf(pid uint32) (mtm.GID, bool) {

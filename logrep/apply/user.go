@@ -7,6 +7,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
@@ -80,8 +81,8 @@ func (a *Applier) undoUser(ctx context.Context, w *applyWorker, s *executor.Sess
 
 // behindUser deals with a job that waits for what a user prepared: that may last for ever, so the job is refused, unless the
 // user's transaction is about to be prepared, or to end.
-func (m *lockMonitor) behindUser(ctx context.Context, job *applyJob, gid mtm.GID) error {
-	rows, err := postgres.Query(ctx, m.conn, "SELECT name FROM mtm.prepared WHERE gid = $1", gid.UserName())
+func (m *lockMonitor) behindUser(ctx context.Context, s lockwait.Session, job *applyJob, gid mtm.GID) error {
+	rows, err := postgres.Query(ctx, s.Conn, "SELECT name FROM mtm.prepared WHERE gid = $1", gid.UserName())
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -44,9 +45,9 @@ type Capture struct {
 	inXID     atomic.Uint32                           // the transaction that the walsender is in; 0: none
 	echoing   atomic.Bool                             // the walsender is in a transaction that this node applied for another
 
-	walsender atomic.Uint32   // its process, or 0
-	blockers  map[blocker]int // whom Unblock found last, and how often in a row
-	asks      *pgconn.PgConn  // where Unblock has prepared its questions
+	walsender atomic.Uint32    // its process, or 0
+	blockers  map[blocker]int  // whom Unblock found last, and how often in a row
+	asks      lockwait.Session // where Unblock has prepared its questions
 
 	slots sync.Mutex // held while one slot is being replaced by another, or chosen; before mu
 

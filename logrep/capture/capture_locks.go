@@ -2,15 +2,14 @@ package capture
 
 import (
 	"context"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
-	"mtm/logrep/internal/postgres"
 )
 
 // blocker holds a lock that the walsender waits for: a prepared transaction, or a session.
@@ -87,40 +86,39 @@ func (c *Capture) givesWay(gid mtm.GID, why string) bool {
 // A session that works, as VACUUM FULL of a catalog does, is given longer, and one that rewrites a table or makes an index all the time it needs.
 // It does not work if it waits for its client, or for a lock whose holder does not work.
 func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
-	if c.asks != conn {
-		if err := postgres.PrepareQuestions(ctx, conn); err != nil {
+	if c.asks.Conn != conn {
+		s, err := lockwait.Prepare(ctx, conn, lockwait.Conflicts)
+		if err != nil {
 			return err
 		}
-		c.asks = conn
+		c.asks = s
 	}
-	walsender := strconv.Itoa(int(c.walsender.Load()))
-	rows, err := postgres.Ask(ctx, conn, postgres.AskBlockers, "{"+walsender+"}")
+	waits, err := c.asks.Waits(ctx, c.walsender.Load())
 	if err != nil {
 		return err
 	}
 	found := map[blocker]int{}
-	for _, row := range rows {
-		w := postgres.ParseWait(row)
+	for _, w := range waits {
 		b := blocker{pid: w.Blocker}
 		gid, ours := mtm.ParseGID(w.GID)
 		if user, ok := mtm.ParseUserName(w.GID); ok { // the announcement that has not come is to be aborted
 			gid, ours = user, true
 		}
 		switch {
-		case w.Blocker == 0 && ours && postgres.LockConflict(w.Mode, w.Held):
+		case w.Blocker == 0 && ours && w.Conflicts():
 			b.gid = gid
 		case w.Blocker == 0:
 			continue
 		case w.Backend != "client backend", strings.HasPrefix(w.App, "mtm_"):
 			// It is not to be ended, but it may wait for a transaction that is not decoded: an apply worker that alters its table does.
-			if _, err := c.endAwaited(ctx, conn, b.pid); err != nil {
+			if _, err := c.endAwaited(ctx, b.pid); err != nil {
 				return err
 			}
 			continue
 		}
 		found[b] = c.blockers[b] + 1
 		if b.pid != 0 {
-			if gaveWay, err := c.endAwaited(ctx, conn, b.pid); err != nil {
+			if gaveWay, err := c.endAwaited(ctx, b.pid); err != nil {
 				return err
 			} else if gaveWay {
 				found[b] = 0 // its end takes a moment
@@ -131,7 +129,7 @@ func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
 			continue
 		}
 		if b.pid != 0 {
-			spared, err := c.working(ctx, conn, b.pid, walsender, found[b] < workingLooks)
+			spared, err := c.working(ctx, w, found[b] < workingLooks)
 			if err != nil {
 				return err
 			}
@@ -150,7 +148,7 @@ func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
 			continue
 		}
 		c.cfg.Log.Warn("terminating a session that blocks logical decoding", logkey.PID, b.pid)
-		if _, err := postgres.Ask(ctx, conn, postgres.AskTerminate, strconv.Itoa(int(b.pid)), walsender); err != nil {
+		if err := c.asks.TerminateBlocker(ctx, w); err != nil {
 			return err
 		}
 	}
@@ -159,28 +157,22 @@ func (c *Capture) Unblock(ctx context.Context, conn *pgconn.PgConn) error {
 }
 
 // endAwaited has those give way that session pid waits for, and that are not decoded as the walsender waits for pid.
-func (c *Capture) endAwaited(ctx context.Context, conn *pgconn.PgConn, pid uint32) (found bool, err error) {
-	rows, err := postgres.Ask(ctx, conn, postgres.AskBlockers, "{"+strconv.Itoa(int(pid))+"}")
-	for _, row := range rows {
-		w := postgres.ParseWait(row)
+func (c *Capture) endAwaited(ctx context.Context, pid uint32) (found bool, err error) {
+	waits, err := c.asks.Waits(ctx, pid)
+	for _, w := range waits {
 		gid, ours := mtm.ParseGID(w.GID)
-		if ours && postgres.LockConflict(w.Mode, w.Held) && c.givesWay(gid, "a session that blocks logical decoding is waiting for it") {
+		if ours && w.Conflicts() && c.givesWay(gid, "a session that blocks logical decoding is waiting for it") {
 			found = true
 		}
 	}
 	return found, err
 }
 
-// working reports whether session pid, that the walsender waits for, may end by itself. If not young, it must be seen to rewrite a table or
+// working reports whether the session that the walsender waits for in w may end by itself. If not young, it must be seen to rewrite a table or
 // to make an index. One whose own transaction is being decoded never does: it would keep the lock when prepared.
-func (c *Capture) working(ctx context.Context, conn *pgconn.PgConn, pid uint32, walsender string, young bool) (bool, error) {
-	rows, err := postgres.Ask(ctx, conn, postgres.AskRuns, strconv.Itoa(int(pid)), strconv.FormatUint(uint64(c.inXID.Load()), 10))
-	if err != nil || len(rows) > 0 {
+func (c *Capture) working(ctx context.Context, w lockwait.Wait, young bool) (bool, error) {
+	if decoded, err := c.asks.Runs(ctx, w.Blocker, c.inXID.Load()); err != nil || decoded {
 		return false, err
 	}
-	rows, err = postgres.Ask(ctx, conn, postgres.AskWorking, strconv.Itoa(int(pid)), walsender, strconv.FormatBool(young))
-	if err != nil {
-		return false, err
-	}
-	return len(rows) == 1, nil
+	return c.asks.Working(ctx, w, young)
 }

@@ -3,7 +3,6 @@ package capture
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -271,10 +271,10 @@ func TestWhoHasTheCatalogsIsSeen(t *testing.T) {
 	require.NoError(t, p.capture.Unblock(ctx, watch))
 	require.NoError(t, postgres.Run(ctx, owner, "BEGIN; LOCK TABLE pg_class, pg_attribute, pg_proc, pg_type IN ACCESS EXCLUSIVE MODE"))
 	require.NoError(t, p.capture.Unblock(ctx, watch))
-	works, err := p.capture.working(ctx, watch, owner.PID(), "0", true)
+	works, err := p.capture.working(ctx, lockwait.Wait{Blocker: owner.PID()}, true)
 	require.NoError(t, err)
 	require.False(t, works, "it is idle")
-	_, err = postgres.Ask(ctx, watch, postgres.AskTerminate, strconv.Itoa(int(owner.PID())), "0")
+	err = p.capture.asks.TerminateBlocker(ctx, lockwait.Wait{Blocker: owner.PID()})
 	require.NoError(t, err)
 }
 

@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -10,6 +9,7 @@ import (
 	"mtm"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
@@ -55,12 +55,8 @@ func (r *Recoverer) late() (busyGroup, bool) {
 
 // clearWay ends local sessions that hold what recovery waits for: what it applies is committed, and they are not.
 func (r *Recoverer) clearWay(ctx context.Context) error {
-	var conn *pgconn.PgConn
-	defer func() {
-		if conn != nil {
-			postgres.CloseConn(conn)
-		}
-	}()
+	watcher := lockwait.NewWatcher(r.cfg, lockwait.Conflicts)
+	defer watcher.Close()
 	var last busyGroup
 	looks := 1
 	for {
@@ -75,49 +71,37 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 		if looks++; b != last {
 			last, looks = b, 1
 		}
-		var err error
-		if conn == nil {
-			opening, cancel := context.WithTimeout(ctx, executor.OpenTimeout)
-			if conn, err = r.cfg.Connect(opening, postgres.AppMonitor, map[string]string{"jit": "off"}); err == nil {
-				err = postgres.PrepareQuestions(opening, conn)
-			}
-			cancel()
-		}
-		if err == nil {
-			err = r.endBlockers(ctx, conn, b)
-		}
-		if err != nil && conn != nil {
-			postgres.CloseConn(conn)
-			conn = nil
+		opening, cancel := context.WithTimeout(ctx, executor.OpenTimeout)
+		err := watcher.Open(opening)
+		cancel()
+		if err == nil { // a look that fails is repeated
+			_ = watcher.Look(ctx, func(ctx context.Context, s lockwait.Session) error { return r.endBlockers(ctx, s, b) })
 		}
 	}
 }
 
 // endBlockers looks who blocks the group, and ends clients. Prepared transactions are not its business: they wait for
 // their outcome.
-func (r *Recoverer) endBlockers(ctx context.Context, conn *pgconn.PgConn, b busyGroup) error {
-	ctx, cancel := context.WithTimeout(ctx, executor.WatchTimeout)
-	defer cancel()
-	rows, err := postgres.Ask(ctx, conn, postgres.AskBlockers, "{"+strconv.Itoa(int(b.pid))+"}")
+func (r *Recoverer) endBlockers(ctx context.Context, s lockwait.Session, b busyGroup) error {
+	waits, err := s.Waits(ctx, b.pid)
 	if err != nil {
 		return err
 	}
-	for _, row := range rows {
-		w := postgres.ParseWait(row)
-		cancel := func() error { return postgres.CancelBackend(ctx, conn, w.Blocker) }
+	for _, w := range waits {
+		cancel := func() error { return s.Cancel(ctx, w.Blocker) }
 		switch {
 		case w.Blocker == 0:
 			r.cfg.Log.Info("recovery waits for a prepared transaction", logkey.GID, b.gid.String(), "holder", w.GID)
 			if _, users := mtm.ParseUserName(w.GID); users {
-				err = r.endAhead(ctx, conn, w.GID)
+				err = r.endAhead(ctx, s.Conn, w.GID)
 			}
 		case w.Backend == "autovacuum worker":
-			err = postgres.CancelBackend(ctx, conn, w.Blocker)
+			err = s.Cancel(ctx, w.Blocker)
 		case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || r.sink.Conflict(b.gid, 0, w.Blocker, cancel):
 			continue
 		default:
 			r.cfg.Log.Info("terminating a session that blocks recovery", logkey.PID, w.Blocker, logkey.GID, b.gid.String())
-			err = postgres.StopBlocker(ctx, conn, postgres.AskTerminate, w)
+			err = s.TerminateBlocker(ctx, w)
 		}
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
@@ -24,8 +25,8 @@ import (
 // A frozen process handles the signal when it runs again, before it reads another statement. Until then it keeps its locks and its
 // replication origin.
 type Watchdog struct {
-	cfg  postgres.Config
-	conn *pgconn.PgConn // open only while there is something to ask
+	cfg     postgres.Config
+	watcher *lockwait.Watcher // open only while there is something to ask
 
 	mu       sync.Mutex
 	backends map[*WatchedBackend]bool
@@ -35,7 +36,6 @@ const (
 	watchEvery   = 500 * time.Millisecond
 	stoppedLooks = 3                // in a row that find the process stopped by a signal or a debugger
 	deafLooks    = 10               // in a row that find it waiting for us while we wait for it
-	WatchTimeout = 5 * time.Second  // for a monitoring query
 	longWait     = 30 * time.Second // between two log lines about one wait
 	OpenTimeout  = 20 * time.Second // to connect and take a replication origin
 )
@@ -71,7 +71,7 @@ func (e *FrozenError) Error() string {
 }
 
 func NewWatchdog(cfg postgres.Config) *Watchdog {
-	return &Watchdog{cfg: cfg, backends: map[*WatchedBackend]bool{}}
+	return &Watchdog{cfg: cfg, watcher: lockwait.NewWatcher(cfg, nil), backends: map[*WatchedBackend]bool{}}
 }
 
 // Watch looks after s until it is closed.
@@ -103,7 +103,7 @@ func (b *WatchedBackend) Freeze() *FrozenError {
 
 // Run watches until ctx ends.
 func (d *Watchdog) Run(ctx context.Context) error {
-	defer d.disconnect()
+	defer d.watcher.Close()
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
@@ -114,22 +114,15 @@ func (d *Watchdog) Run(ctx context.Context) error {
 		}
 		silent := d.silent()
 		if len(silent) == 0 {
-			d.disconnect()
+			d.watcher.Close()
 		}
 		for _, b := range silent {
-			if err := d.examine(ctx, b); err != nil && ctx.Err() == nil {
+			err := d.watcher.Look(ctx, func(ctx context.Context, s lockwait.Session) error { return d.examine(ctx, s.Conn, b) })
+			if err != nil && ctx.Err() == nil {
 				d.cfg.Log.Log(ctx, postgres.Severity(err), "could not check an unresponsive PostgreSQL process", logkey.Part, b.app, logkey.PID, b.conn.PID(), logkey.Error, err)
-				d.disconnect()
 				break
 			}
 		}
-	}
-}
-
-func (d *Watchdog) disconnect() {
-	if d.conn != nil {
-		postgres.CloseConn(d.conn)
-		d.conn = nil
 	}
 }
 
@@ -163,15 +156,8 @@ FROM pg_stat_activity a WHERE pid = $1::int4`
 const wakeSQL = "SELECT pg_log_backend_memory_contexts($1::int4)"
 
 // examine takes one look at a silent backend.
-func (d *Watchdog) examine(ctx context.Context, b *WatchedBackend) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, WatchTimeout)
-	defer cancel()
-	if d.conn == nil {
-		if d.conn, err = d.cfg.Connect(ctx, postgres.AppMonitor, map[string]string{"jit": "off"}); err != nil {
-			return err
-		}
-	}
-	rows, err := postgres.Query(ctx, d.conn, backendSQL, strconv.Itoa(int(b.conn.PID())))
+func (d *Watchdog) examine(ctx context.Context, conn *pgconn.PgConn, b *WatchedBackend) error {
+	rows, err := postgres.Query(ctx, conn, backendSQL, strconv.Itoa(int(b.conn.PID())))
 	if err != nil || len(rows) == 0 || b.wire.pending() != b.wait.call {
 		return err
 	}
@@ -182,11 +168,11 @@ func (d *Watchdog) examine(ctx context.Context, b *WatchedBackend) (err error) {
 	w.blocked = streak(w.blocked, blocker != 0)
 	switch {
 	case w.stopped >= stoppedLooks || w.deaf >= deafLooks:
-		return d.giveUp(ctx, b)
+		return d.giveUp(ctx, conn, b)
 	case w.blocked >= stoppedLooks && b.behind != nil:
 		b.behind(&FrozenError{PID: uint32(blocker)})
 	case strings.HasPrefix(event, "Lock ") && string(rows[0][3]) == "{}":
-		if _, err := postgres.Query(ctx, d.conn, wakeSQL, strconv.Itoa(int(b.conn.PID()))); err != nil {
+		if _, err := postgres.Query(ctx, conn, wakeSQL, strconv.Itoa(int(b.conn.PID()))); err != nil {
 			return err
 		}
 	}
@@ -206,13 +192,13 @@ func streak(n int, holds bool) int {
 }
 
 // giveUp terminates b's backend and fails its session. The signal comes first: what is read after it is as far as the backend will get.
-func (d *Watchdog) giveUp(ctx context.Context, b *WatchedBackend) error {
+func (d *Watchdog) giveUp(ctx context.Context, conn *pgconn.PgConn, b *WatchedBackend) error {
 	frozen := &FrozenError{PID: b.conn.PID()}
 	pid := strconv.Itoa(int(frozen.PID))
-	if _, err := postgres.Query(ctx, d.conn, "SELECT pg_terminate_backend($1::int4)", pid); err != nil {
+	if _, err := postgres.Query(ctx, conn, "SELECT pg_terminate_backend($1::int4)", pid); err != nil {
 		return err
 	}
-	rows, err := postgres.Query(ctx, d.conn, "SELECT backend_xid IS NOT NULL, query FROM pg_stat_activity WHERE pid = $1::int4", pid)
+	rows, err := postgres.Query(ctx, conn, "SELECT backend_xid IS NOT NULL, query FROM pg_stat_activity WHERE pid = $1::int4", pid)
 	if err != nil || len(rows) == 0 { // if it is gone its session sees that
 		return err
 	}

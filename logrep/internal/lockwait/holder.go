@@ -1,0 +1,77 @@
+package lockwait
+
+import (
+	"context"
+	"strconv"
+	"time"
+)
+
+// Holder describes a session that blocks another.
+type Holder struct {
+	Began   int64         // of its transaction, in microseconds since 1970; 0: it is in none, and the durations are 0
+	Elapsed time.Duration // since then
+	Worked  time.Duration // Elapsed, without the lock wait that it is in
+	Busy    time.Duration // how long its statement has been running; 0: none is
+
+	Waits     bool // it waits for a lock itself
+	TableLock bool // the wait is for a table, which it holds or awaits in a mode that DML does not take
+	Advisory  bool // the wait is for an advisory lock
+}
+
+// Holder describes the blocker of w. lasts is false if that wait is over.
+func (s Session) Holder(ctx context.Context, w Wait) (h Holder, lasts bool, err error) {
+	rows, err := s.ask(ctx, askHolder, decimal(w.Blocker), decimal(w.PID))
+	if err != nil || len(rows) == 0 {
+		return h, false, err
+	}
+	row := rows[0]
+	micros := func(i int) time.Duration { return time.Duration(max(number(row[i]), 0)) * time.Microsecond }
+	return Holder{
+		Began: number(row[0]), Elapsed: micros(1), Worked: micros(2), Busy: micros(3), Waits: is(row[4]), TableLock: is(row[5]), Advisory: is(row[6]),
+	}, true, nil
+}
+
+// Runs reports whether session pid runs transaction xid.
+func (s Session) Runs(ctx context.Context, pid, xid uint32) (bool, error) {
+	rows, err := s.ask(ctx, askRuns, decimal(pid), decimal(xid))
+	return len(rows) > 0, err
+}
+
+// Working reports whether the blocker of w may end by itself. Unless it is young, it must be seen to rewrite a table or to make an index.
+func (s Session) Working(ctx context.Context, w Wait, young bool) (bool, error) {
+	rows, err := s.ask(ctx, askWorking, decimal(w.Blocker), decimal(w.PID), strconv.FormatBool(young))
+	return err == nil && len(rows) == 1, err
+}
+
+var (
+	askHolder  = &question{"holder", holderSQL, []string{"0", "0"}}
+	askRuns    = &question{"runs", "SELECT FROM pg_stat_activity WHERE pid = $1::int4 AND backend_xid = $2::xid", []string{"0", "0"}}
+	askWorking = &question{"working", workingSQL, []string{"0", "0", "true"}}
+)
+
+// holderSQL reads pg_locks only where that can matter: conflicts on hot rows are frequent, and their transactions young.
+const holderSQL = `
+SELECT (extract(epoch FROM h.xact_start) * 1000000)::int8,
+  (extract(epoch FROM now() - h.xact_start) * 1000000)::int8,
+  (extract(epoch FROM coalesce(CASE WHEN h.wait_event_type = 'Lock' AND h.xact_start < now() - interval '50 ms'
+    THEN (SELECT min(waitstart) FROM pg_locks WHERE pid = h.pid) END, now()) - h.xact_start) * 1000000)::int8,
+  CASE h.state WHEN 'active' THEN (extract(epoch FROM now() - h.query_start) * 1000000)::int8 END,
+  h.wait_event_type = 'Lock',
+  CASE w.wait_event WHEN 'relation' THEN EXISTS (
+    WITH locks AS MATERIALIZED (SELECT pid, relation, mode, granted FROM pg_locks WHERE locktype = 'relation' AND pid IN (h.pid, w.pid))
+    SELECT FROM locks has JOIN locks wants USING (relation) WHERE has.pid = h.pid AND wants.pid = w.pid AND NOT wants.granted
+      AND has.mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')) END,
+  w.wait_event = 'advisory'
+FROM pg_stat_get_activity($1::int4) h, pg_stat_get_activity($2::int4) w
+WHERE w.wait_event_type = 'Lock' AND h.pid = ANY (pg_blocking_pids(w.pid))`
+
+// workingSQL is one row if session $1, and all that it waits for, is at work: nobody among them is a prepared transaction (0), the walsender $2,
+// or who waits for a client or in a transaction that is idle.
+const workingSQL = `
+WITH RECURSIVE chain (pid) AS (
+  SELECT $1::int4 UNION SELECT unnest(pg_blocking_pids(pid)) FROM chain WHERE pid NOT IN (0, $2::int4)
+)
+SELECT 1 FROM chain LEFT JOIN pg_stat_activity a USING (pid)
+HAVING bool_and(coalesce(pid <> $2::int4 AND a.state = 'active' AND a.wait_event_type IS DISTINCT FROM 'Client', false))
+  AND ($3::bool OR EXISTS (SELECT FROM pg_stat_progress_cluster WHERE pid = $1::int4
+    UNION ALL SELECT FROM pg_stat_progress_create_index WHERE pid = $1::int4))`
