@@ -4,13 +4,24 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 releases=(0.1.0=a5c4038 0.2.0=da77b3b)
-# These packages of cmd/mtmctl are aliases of cmd/internal. apidiff does not look behind an alias, so their types are compared there.
-moved=(admin overview)
 
 apidiff=$(go tool -modfile=scripts/apidiff.mod -n apidiff)
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-"$apidiff" -m -w "$dir/new" mtm
+"$apidiff" -m -w "$dir/aliases" mtm
+
+# Three packages of cmd/mtmctl are aliases of those in cmd/internal. apidiff takes such an alias for another type, and does not look behind
+# it. So types are compared in a copy of the tree where the packages stand in place of their aliases; the aliases must only lack no name.
+mkdir "$dir/tree"
+git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x -C "$dir/tree"
+for name in admin overview uninstall; do
+	rm -r "$dir/tree/cmd/mtmctl/$name"
+	mv "$dir/tree/cmd/internal/$name" "$dir/tree/cmd/mtmctl/"
+	grep -rlZ --include='*.go' "\"mtm/cmd/internal/$name\"" "$dir/tree" | xargs -0 sed -i "s|\"mtm/cmd/internal/$name\"|\"mtm/cmd/mtmctl/$name\"|"
+done
+(cd "$dir/tree" && "$apidiff" -m -w "$dir/new" mtm)
+
+incompatible() { "$apidiff" -m -incompatible "$dir/old" "$1" 2> >(grep -v "^Ignoring internal package" >&2); }
 code=0
 for release in "${releases[@]}"; do
 	version=${release%=*} commit=${release#*=}
@@ -18,12 +29,9 @@ for release in "${releases[@]}"; do
 	mkdir "$dir/$commit"
 	git archive "$commit" | tar -x -C "$dir/$commit"
 	(cd "$dir/$commit" && "$apidiff" -m -w "$dir/old" mtm)
-	changes=$("$apidiff" -m -incompatible "$dir/old" "$dir/new" 2> >(grep -v "^Ignoring internal package" >&2))
-	for name in "${moved[@]}"; do
-		[ -d "$dir/$commit/cmd/mtmctl/$name" ] || continue
-		(cd "$dir/$commit" && "$apidiff" -w "$dir/old" "mtm/cmd/mtmctl/$name")
-		changes+=$'\n'$("$apidiff" -incompatible -allow-internal "$dir/old" "mtm/cmd/internal/$name")
-	done
+	changes=$(incompatible "$dir/new")
+	aliased=$(incompatible "$dir/aliases")
+	changes+=$'\n'$(grep 'removed$' <<<"$aliased" || true)
 	changes=$(grep -v '^- ./sql/schema.SchemaVersion: value changed' <<<"$changes" || true) # it grows with each upgrade of the schema
 	if [ -z "$changes" ]; then
 		echo "the exported API is compatible with release $version ($commit)"

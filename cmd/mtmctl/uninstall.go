@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/internal/admin"
-	"mtm/cmd/mtmctl/uninstall"
+	"mtm/cmd/internal/uninstall"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"
 )

@@ -14,6 +14,7 @@ import (
 
 	"mtm"
 	ctl "mtm/cmd/internal/admin"
+	"mtm/cmd/internal/uninstall"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
@@ -46,7 +47,7 @@ func Register(s *grpc.Server, cfg Config) {
 
 type service struct {
 	cfg    Config
-	direct ctl.Direct
+	direct uninstall.Direct
 
 	mu      sync.Mutex
 	release func() bool // of the latest hold; nil: there is none

@@ -1,0 +1,87 @@
+package uninstall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/cmd/internal/admin"
+	"mtm/internal/remote"
+	"mtm/logrep"
+	"mtm/sql/schema"
+)
+
+// connectWait bounds a connection attempt whose connection string sets no limit.
+const connectWait = 10 * time.Second
+
+// Direct is an admin.Uninstaller that opens a superuser's session with a PostgreSQL for each step. It knows of no mtmd.
+type Direct func(context.Context) (*pgx.Conn, error)
+
+// AtURL is the server of a libpq connection string. Its name leaves out the password.
+func AtURL(url string) (Server, error) {
+	cfg, err := pgx.ParseConfig(url)
+	if err != nil {
+		return Server{}, logrep.HideConnInfo(err)
+	}
+	cfg.RuntimeParams["application_name"] = "mtmctl uninstall"
+	cfg.DialFunc = remote.DialSocket
+	if cfg.ConnectTimeout == 0 {
+		cfg.ConnectTimeout = connectWait
+	}
+	return Server{Name: fmt.Sprintf("%s:%d", cfg.Host, cfg.Port), Uninstaller: Direct(func(ctx context.Context) (*pgx.Conn, error) {
+		conn, err := pgx.ConnectConfig(ctx, cfg)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", admin.ErrNotReachable, err)
+		}
+		return conn, nil
+	})}, nil
+}
+
+func (d Direct) with(ctx context.Context, do func(*pgx.Conn) error) error {
+	conn, err := d(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close(ctx) }()
+	return do(conn)
+}
+
+var errNoDaemon = errors.New("a direct connection cannot stop mtmd")
+
+// InspectInstallation implements admin.Uninstaller.
+func (d Direct) InspectInstallation(ctx context.Context) (admin.Installation, error) {
+	in := admin.Installation{Membership: admin.MemberNone}
+	err := d.with(ctx, func(conn *pgx.Conn) (err error) {
+		in.Inventory, err = schema.Inspect(ctx, conn)
+		return err
+	})
+	return in, err
+}
+
+// HoldCommits always fails.
+func (Direct) HoldCommits(context.Context, bool) error { return errNoDaemon }
+
+// ForgetCluster always fails.
+func (Direct) ForgetCluster(context.Context) error { return errNoDaemon }
+
+// SettlePrepared implements admin.Uninstaller.
+func (d Direct) SettlePrepared(ctx context.Context, decisions schema.Decisions) error {
+	return d.with(ctx, func(conn *pgx.Conn) error { return schema.Settle(ctx, conn, decisions) })
+}
+
+// ReadSequencePositions implements admin.Uninstaller.
+func (d Direct) ReadSequencePositions(ctx context.Context) (positions schema.Positions, err error) {
+	err = d.with(ctx, func(conn *pgx.Conn) (err error) {
+		positions, err = schema.ReadPositions(ctx, conn)
+		return err
+	})
+	return positions, err
+}
+
+// RemoveInstallation implements admin.Uninstaller.
+func (d Direct) RemoveInstallation(ctx context.Context, r schema.Removal) error {
+	return d.with(ctx, func(conn *pgx.Conn) error { return schema.Remove(ctx, conn, r) })
+}

@@ -1,0 +1,18 @@
+// Package uninstall keeps the released names of mtm/cmd/internal/uninstall, where they are documented. It adds nothing.
+package uninstall
+
+import "mtm/cmd/internal/uninstall"
+
+// The released types.
+type (
+	Direct  = uninstall.Direct
+	Options = uninstall.Options
+	Plan    = uninstall.Plan
+	Server  = uninstall.Server
+)
+
+// The released functions.
+var (
+	AtURL   = uninstall.AtURL
+	NewPlan = uninstall.NewPlan
+)
