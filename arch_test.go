@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -141,6 +142,23 @@ func TestDecidingCodeIsPure(t *testing.T) {
 				if imp == bad || strings.HasPrefix(imp, bad+"/") {
 					t.Errorf("%s imports %s", path.Join(module, dir), imp)
 				}
+			}
+		}
+	}
+}
+
+// The gateway's state machine names times and contexts, but has no clock.
+func TestGatewayDecidesWithoutEffects(t *testing.T) {
+	effect := regexp.MustCompile(`"(net|os|sync|log|math/rand|syscall|runtime|github\.com)[/"]|\btime\.(Now|Since|Until|Sleep|After|Tick|New)|(?m:^\s*go )`)
+	for _, dir := range []string{"plan", "session", "backend", "reply"} {
+		names, err := filepath.Glob("sql/gateway/internal/" + dir + "/*.go")
+		require.NoError(t, err)
+		require.NotEmpty(t, names)
+		for _, name := range names {
+			src, err := os.ReadFile(name)
+			require.NoError(t, err)
+			if found := effect.Find(src); found != nil && !strings.HasSuffix(name, "_test.go") {
+				t.Errorf("%s has %s", name, found)
 			}
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/sql/gateway/internal/wire"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -61,7 +63,7 @@ func (m *advisoryManager) Acquire(ctx context.Context, pid int32, key mtm.LockKe
 		m.mu.Lock()
 		m.waiting--
 		if ctx.Err() != nil {
-			return false, asError(ctx.Err())
+			return false, wire.AsError(ctx.Err())
 		}
 	}
 	m.held[grantOf(pid, key, mode)] = true

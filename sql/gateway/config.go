@@ -76,14 +76,6 @@ type Config struct {
 // DefaultRetryAutocommit is the usual value of Config.RetryAutocommit.
 const DefaultRetryAutocommit = 5
 
-// Channels is who has other nodes tell what this node's clients LISTEN to.
-type Channels interface {
-	// Listen is called before a LISTEN. It returns when notifications of the other nodes come in, or could come for a good while;
-	// an error refuses the LISTEN. nil is undone by one Unlisten.
-	Listen(ctx context.Context, channel string) *mtm.Error
-	Unlisten(channel string)
-}
-
 // Numbers is who draws numbers for the sequences of mode block, which nextval() has used up here.
 type Numbers interface {
 	// Short reports whether message, of an error 2200H of PostgreSQL's, is about such a sequence; numbers are then being drawn.
@@ -132,17 +124,6 @@ type Commits interface {
 const (
 	keyClient = "client"
 	keyError  = "err"
-	keyAddr   = "addr"
-)
-
-// Sizes, in bytes.
-const (
-	flushAt     = 16 << 10 // output is written when it reaches this, whatever follows
-	holdLimit   = 16 << 10 // of an answer held back so that its statement can be tried again
-	cancelHold  = 1 << 20  // beyond that, while a request to cancel the statement is on its way
-	batchLimit  = 64 << 10 // of a statement kept to be tried again, and of extended messages looked at together
-	maxStartup  = 10000    // MAX_STARTUP_PACKET_LENGTH
-	maxPassword = 64 << 10 // PG_MAX_AUTH_TOKEN_LENGTH
 )
 
 func (c *Config) defaults() {

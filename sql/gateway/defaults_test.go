@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/sql/gateway/internal/login"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -67,7 +69,7 @@ func TestRoleNamedMtmLooksInItsSchemaLast(t *testing.T) {
 	mustExec(t, conn)(`alter role mtm set search_path = "$user", "a, b", public`)
 	require.Equal(t, []string{`"a, b", public, "$user"`}, lines(t, openSession(t, h.url("mtm")), "show search_path"))
 	require.Equal(t, []string{`x, "$user"`}, lines(t, openSession(t, h.url("mtm")+`&options=-csearch_path%3D$user,%5C%20x`), "show search_path"))
-	require.Equal(t, []string{builtinSearchPath}, lines(t, openSession(t, h.url("postgres")), "show search_path"))
+	require.Equal(t, []string{login.BuiltinSearchPath}, lines(t, openSession(t, h.url("postgres")), "show search_path"))
 }
 
 func TestHangUpReachesPostgreSQL(t *testing.T) {

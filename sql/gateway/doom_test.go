@@ -119,9 +119,23 @@ func TestDoomedAtAnyMoment(t *testing.T) {
 	}
 }
 
+// admitting runs what is in beforeWrite when the next statement that writes is admitted.
+type admitting struct {
+	Commits
+	beforeWrite chan func()
+}
+
+func (a admitting) Admit(ctx context.Context, write bool) error {
+	if write && len(a.beforeWrite) > 0 {
+		(<-a.beforeWrite)()
+	}
+	return a.Commits.Admit(ctx, write)
+}
+
 // TestDoomedBeforeItsCopy: Doom finds nothing running between two statements of a Query, of which the next is a COPY.
 func TestDoomedBeforeItsCopy(t *testing.T) {
-	h := start(t)
+	beforeWrite := make(chan func(), 1)
+	h := start(t, func(c *Config) { c.Commits = admitting{c.Commits, beforeWrite} })
 	fresh(t, h)
 	lock := direct(t)
 	_, err := lock.Exec(bg, "begin; lock table child")
@@ -131,13 +145,8 @@ func TestDoomedBeforeItsCopy(t *testing.T) {
 	require.Eventually(t, func() bool {
 		return h.direct(t, "select count(*) from pg_locks where relation = 'child'::regclass and not granted") == 1
 	}, 5*time.Second, time.Millisecond)
-	h.Server.mu.Lock()
-	for _, s := range h.sessions {
-		s.mu.Lock()
-		s.conflict.cause, s.conflict.rollbackDue = mtm.Conflict("a transaction of node 2 was first"), true // as Doom would a moment later
-		s.mu.Unlock()
-	}
-	h.Server.mu.Unlock()
+	pid := h.onlyPID(t)
+	beforeWrite <- func() { h.Doom(pid, Rival{Cause: mtm.Conflict("a transaction of node 2 was first")}) }
 	_, err = lock.Exec(bg, "rollback")
 	require.NoError(t, err)
 	r.until("CopyInResponse")

@@ -1,9 +1,11 @@
 package gateway
 
 import (
-	"crypto/tls"
 	"net"
 	"time"
+
+	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/session"
 )
 
 // With client_connection_check_interval PostgreSQL ends a statement whose client has hung up. Its client is the gateway, so the gateway
@@ -13,52 +15,25 @@ import (
 // goneInterval is how often such a session looks at its client's socket. A hang-up is passed on when it was seen twice.
 const goneInterval = 200 * time.Millisecond
 
-// watchHangUp starts the watch, once. It ends with the connection to PostgreSQL.
-func (s *session) watchHangUp() {
-	s.cancel.hangUpWatch.Do(func() {
-		s.srv.background(func() {
-			tick := time.NewTicker(goneInterval)
-			defer tick.Stop()
-			for seen := false; ; {
-				select {
-				case <-s.over:
-					return
-				case <-tick.C:
+// watchHangUp starts the watch. It ends with the session.
+func (d *driver) watchHangUp() {
+	var look func(seen bool)
+	look = func(seen bool) {
+		time.AfterFunc(goneInterval, func() {
+			d.input(bystander, func(s *session.Session) {
+				if seen && s.HangUp() {
+					closeWrite(login.Socket(d.login.Backend))
+				} else {
+					look(s.View().Runs && hungUp(login.Socket(d.login.Conn)))
 				}
-				if seen && s.passHangUp() {
-					return
-				}
-				seen = s.runsStatement() && hungUp(socketOf(s.client))
-			}
+			})
 		})
-	})
+	}
+	look(false)
 }
 
-func (s *session) runsStatement() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.queue.owed() > 0
-}
-
-// passHangUp closes the sending side of the connection to PostgreSQL, if a statement runs and no commit is under way: outcome sees to that.
-func (s *session) passHangUp() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.queue.owed() == 0 || s.commit.phase != commitIdle {
-		return false
+func closeWrite(conn net.Conn) {
+	if half, ok := conn.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite()
 	}
-	s.cancel.byClient = true // it is not run again
-	half, ok := socketOf(s.back).(interface{ CloseWrite() error })
-	return ok && half.CloseWrite() == nil
-}
-
-// socketOf is the connection beneath TLS.
-func socketOf(conn net.Conn) net.Conn {
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
-	if peeked, ok := conn.(*prefixConn); ok {
-		conn = peeked.Conn
-	}
-	return conn
 }

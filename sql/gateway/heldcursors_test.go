@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"mtm/sql/gateway/internal/catalog"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -43,7 +45,7 @@ func commitCursor(t *testing.T, h *harness, setUp func(*testing.T), script strin
 					require.NoError(t, err)
 					return
 				}
-				require.ErrorContains(t, err, errHeldTrap.Msg)
+				require.ErrorContains(t, err, catalog.ErrHeldTrap.Msg)
 				require.Zero(t, h.direct(t, "select count(*) from t"))
 			})
 		}

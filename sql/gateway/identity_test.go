@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/sql/gateway/internal/login"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
@@ -88,7 +90,7 @@ func TestGatewayDoesNotLendItsSystemUser(t *testing.T) {
 
 func TestRulesThatMeanTrust(t *testing.T) {
 	h := start(t)
-	back, err := h.dialBackend()
+	back, err := h.gate.Dial()
 	require.NoError(t, err)
 	defer func() { _ = back.Close() }()
 	path := filepath.Join(pg.dir, "data", "pg_hba.conf")
@@ -106,7 +108,7 @@ func TestRulesThatMeanTrust(t *testing.T) {
 		"host all all all trust\nnonsense":                            false,
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(rules+"\nhost all all 127.0.0.1/32 trust\n"), 0o600))
-		trust, err := h.trusts(bg, login{user: "postgres", database: "postgres"}, back)
+		trust, err := h.gate.Trusts(bg, login.Identity{User: "postgres", Database: "postgres"}, back)
 		require.NoError(t, err)
 		require.Equal(t, want, trust, rules)
 	}
@@ -129,7 +131,7 @@ func TestGatewayDoesNotLendItsCertificate(t *testing.T) {
 	request := make([]byte, 8)
 	_, err = io.ReadFull(conn, request)
 	require.NoError(t, err)
-	require.EqualValues(t, sslCode, binary.BigEndian.Uint32(request[4:]))
+	require.EqualValues(t, 80877103, binary.BigEndian.Uint32(request[4:]))
 	_, err = conn.Write([]byte{'S'})
 	require.NoError(t, err)
 	conf := certificate(t)

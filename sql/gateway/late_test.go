@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/wire"
 
 	"github.com/jackc/pgx/v5"
@@ -20,6 +21,8 @@ import (
 
 	"mtm"
 )
+
+const missing = backend.Missing
 
 // lateCancel stands before PostgreSQL and makes it do what it does when it logs durations and a cancel request comes as a statement
 // ends: it answers CommandComplete, then an error, and skips what follows an Execute up to Sync.

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/sql/gateway/internal/login"
+
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 )
@@ -48,7 +50,7 @@ func TestOperatorAndCancelPassTheLimit(t *testing.T) {
 
 	var impostors []*raw
 	for range OperatorSlots {
-		impostors = append(impostors, stall(t, h, adminName))
+		impostors = append(impostors, stall(t, h, login.AdminName))
 		impostors[len(impostors)-1].until("AuthenticationSASL")
 	}
 	for _, user := range []string{"on_call", "scrammer", "postgres"} {
@@ -81,11 +83,7 @@ func TestPendingConnectionsDisplaceThoseOfTheBusiestAddress(t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 		silent = append(silent, conn)
 	}
-	pending := func() (entered uint64, now int) {
-		h.limits.mu.Lock()
-		defer h.limits.mu.Unlock()
-		return h.limits.serial, h.limits.npending
-	}
+	pending := h.gate.Pending
 	require.Eventually(t, func() bool { entered, _ := pending(); return entered == 22 }, time.Minute, 5*time.Millisecond)
 	_, now := pending()
 	require.Equal(t, 4, now)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -114,17 +113,4 @@ func TestAgesOfLongWork(t *testing.T) {
 		require.Less(t, age, began, sql)
 		require.True(t, began <= mtm.StartOf(age, now()) && mtm.StartOf(age, now()) <= middle, sql)
 	}
-}
-
-func TestWaitsForOneWinnerAddUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var a awaitedWinner
-		holder := mtm.Winner{LockOwner: mtm.LockOwner{Node: 2, PID: 7}, Began: 1, Advisory: true}
-		require.Zero(t, a.begin(holder))
-		<-time.After(time.Second)
-		holder.Began++
-		require.Equal(t, time.Second, a.begin(holder))
-		holder.PID++
-		require.Zero(t, a.begin(holder))
-	})
 }

@@ -444,7 +444,7 @@ func later(conn *pgx.Conn, sql string, args ...any) <-chan error {
 	return done
 }
 
-// onlyPID is the PostgreSQL process of the one session there is. A session is registered just after its client has logged in.
+// onlyPID is the PostgreSQL process of the one session there is.
 func (h *harness) onlyPID(t testing.TB) (pid int32) {
 	require.Eventually(t, func() bool {
 		h.Server.mu.Lock()
@@ -476,3 +476,5 @@ func (h *harness) direct(t testing.TB, text string) int {
 	require.NoError(t, err)
 	return n
 }
+
+func now() uint64 { return uint64(time.Now().UnixMicro()) }

@@ -186,14 +186,7 @@ func TestClientKnowsWhatIsPrepared(t *testing.T) {
 func TestResetOfAPoolLeavesTheSessionFast(t *testing.T) {
 	h := start(t)
 	fresh(t, h)
-	slow := func() bool {
-		h.Server.mu.Lock()
-		defer h.Server.mu.Unlock()
-		for _, s := range h.sessions {
-			return s.isTemporary()
-		}
-		return false
-	}
+	slow := func() bool { return jobConn{h.driverOf(h.onlyPID(t))}.State().Temporary }
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	exec := mustExec(t, conn)
 	exec("listen x")

@@ -4,16 +4,33 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strings"
-	"time"
+	"net/netip"
 
 	"mtm"
+	"mtm/sql/gateway/hba"
+	"mtm/sql/gateway/internal/login"
 )
 
 // A session whose mtm.route is leader is served by the leader's gateway. The gateway that the client dialed ends TLS, reads the startup
 // packet, and then only relays bytes. The leader's PostgreSQL authenticates the client.
 
-const settingRoute setting = "mtm.route"
+// Client is what the gateway that a client dialed knows of its connection.
+type Client struct {
+	Addr netip.AddrPort
+	TLS  *ClientTLS // nil: not encrypted
+
+	// These are set only for a client that another gateway relays.
+	Via     mtm.NodeID // that gateway's node
+	Method  hba.Method // what its rule demands; empty: it has no rules
+	Trusted bool       // it would admit the client without a password; this gateway must too
+}
+
+// ClientTLS is the state of a client's TLS connection: its Version and Cipher, its SCRAM Binding, and the client's Certificates, unverified.
+type ClientTLS login.ClientTLS
+
+func exportClient(c login.Client) Client {
+	return Client{Addr: c.Addr, TLS: (*ClientTLS)(c.TLS), Via: c.Via, Method: c.Method, Trusted: c.Trusted}
+}
 
 // Router finds the leader, and connects this gateway to the leader's.
 type Router interface {
@@ -60,71 +77,26 @@ func (f *Forwarded) Close() error {
 // ErrLeaderChanged is the cause with which a Route's Term ends.
 var ErrLeaderChanged = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because the leader has changed", Hint: "Connect again."}
 
-// route decides where a session with these settings is served. The zero Route: here, whoever is the leader.
-func (s *session) route(ctx context.Context, values settings) (Route, *mtm.Error) {
-	if f, ok := s.client.(*Forwarded); ok {
+// relayed is what the gateway that relays conn knows of its client; nil: the client has dialed this one.
+func relayed(conn net.Conn) *login.Client {
+	f, ok := conn.(*Forwarded)
+	if !ok {
+		return nil
+	}
+	c := f.Client
+	return &login.Client{Addr: c.Addr, TLS: (*login.ClientTLS)(c.TLS), Via: c.Via, Method: c.Method, Trusted: c.Trusted}
+}
+
+// routeOf decides where a session is served. The zero Route: here, whoever is the leader.
+func (s *Server) routeOf(ctx context.Context, l *login.Login) (Route, *mtm.Error) {
+	if f, ok := l.Conn.(*Forwarded); ok {
 		return Route{Term: f.Route.Term}, nil // never relayed again
 	}
-	if s.srv.conf.Router == nil || s.profile.admin != adminNone {
+	if s.conf.Router == nil || l.ClaimsAdmin {
 		return Route{}, nil
 	}
-	switch value := values[settingRoute]; strings.ToLower(value) {
-	case "", "local":
-		return Route{}, nil
-	case "leader":
-		return s.srv.conf.Router.Route(ctx)
-	default:
-		return Route{}, &mtm.Error{
-			Code: "22023", Msg: fmt.Sprintf(`invalid value for parameter "mtm.route": %.64q`, value),
-			Hint: `The values are "leader" and "local". To correct it, connect with options='-c mtm.route=local'.`,
-		}
+	if leader, e := l.WantsLeader(); !leader {
+		return Route{}, e
 	}
-}
-
-// routed runs a session on its route. here serves it on this node.
-func (s *session) routed(ctx context.Context, values settings, packet []byte, here func(context.Context) error) error {
-	route, e := s.route(ctx, values)
-	if e != nil {
-		s.srv.count.rejected.Add(1)
-		tell(s.client, e)
-		return e
-	}
-	if route.Term == nil {
-		return here(ctx)
-	}
-	if route.Done != nil {
-		defer route.Done()
-	}
-	if route.Relay != nil {
-		about := s.profile.arrival.client
-		about.Method, about.Trusted = s.profile.arrival.method(), s.profile.unasked() == nil
-		s.profile.arrival.ticket.settle() // it is pending on the leader now
-		_ = s.back.Close()
-		_ = s.client.SetDeadline(time.Time{}) // the leader bounds the startup
-		route.Relay(ctx, s.watchStream(1), plainPacket(packet), about)
-		return nil
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(route.Term, func() { cancel(ErrLeaderChanged) })()
-	return here(ctx)
-}
-
-// cancelElsewhere passes on a cancel request that matches no session of this gateway.
-func (s *Server) cancelElsewhere(client net.Conn, pid int32, secret []byte) {
-	if _, forwarded := client.(*Forwarded); !forwarded && s.conf.Router != nil {
-		s.conf.Router.Cancel(cancelRequest(pid, secret))
-	}
-}
-
-// untrustedForward refuses a client without a password whom the gateway that it dialed would not admit so.
-func (s *session) untrustedForward() *mtm.Error {
-	if f, ok := s.client.(*Forwarded); !ok || f.Client.Trusted {
-		return nil
-	}
-	return &mtm.Error{
-		Code: mtm.CodeInvalidAuth, Msg: "PostgreSQL did not authenticate the client",
-		Detail: "The session is routed to the leader, which asks for no password, but the node that the client connected to does not trust it.",
-		Hint:   "Require a password (scram-sha-256) in pg_hba.conf on all nodes.",
-	}
+	return s.conf.Router.Route(ctx)
 }

@@ -2,20 +2,25 @@ package gateway
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"mtm"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"mtm/internal/retry"
 	"mtm/internal/socket"
+	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/feature/winner"
+	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/own"
+	"mtm/sql/gateway/internal/session"
 	"mtm/sql/statement"
 )
 
@@ -27,31 +32,28 @@ var taskAccept = retry.Task{
 // Server listens for clients and serves each with a connection of its own to PostgreSQL.
 type Server struct {
 	conf      Config
-	tls       *tls.Config
 	listeners []net.Listener
+	gate      login.Gate
 	cache     *statement.Cache
-	files     serverSettings // belongs to who uses own
-	own       *ownConn       // nil without Config.Connect
-	signals   *ownConn       // likewise; see advisorysignal.go
-	pace      pace
+	catalog   *catalog.Cache
+	signals   *own.Conn // for advisory locks
+	audit     Audit     // nil: nobody checks
+	founder   Founder   // nil: none
+	winners   winner.Waits
+	drain     drainer
 	count     counters
-	limits    limits
-	access    atomic.Pointer[func() Access]
-	routines  atomic.Pointer[routines]
-	audit     Audit          // nil: nobody checks
-	hasCheck  atomic.Bool    // schema mtm has check_commit()
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 
-	drain   drainer
-	founder Founder // nil: none
-
-	slowCancels *semaphore.Weighted // see watchSlow
-
-	serializable atomic.Int64 // when another node committed a SERIALIZABLE transaction, in nanoseconds since 1970; 0: never
+	slowCancels  *semaphore.Weighted // see session.Env.MayCancelSlow
+	commitTime   atomic.Int64        // session.Pace.Commit
+	serializable atomic.Int64        // when another node committed a SERIALIZABLE transaction, in nanoseconds since 1970; 0: never
 
 	mu       sync.Mutex
-	sessions map[int32]*session // by the process id of their PostgreSQL
+	sessions map[int32]*open // by the process id of their PostgreSQL
 }
+
+// maxSlowCancels is how many cancel requests for slow statements may be under way at once.
+const maxSlowCancels = 4
 
 // New binds the addresses, so that a wrong one is told at once. Run serves them; Close gives them up instead.
 func New(conf Config) (*Server, error) {
@@ -62,15 +64,16 @@ func New(conf Config) (*Server, error) {
 	if conf.Ending == nil {
 		conf.Ending = func() {}
 	}
-	conf.BackendTLS = withoutCertificate(conf.BackendTLS)
 	s := &Server{
-		own: newOwnConn(conf.Connect), signals: newOwnConn(conf.Connect),
-		conf: conf, cache: statement.NewCache(conf.CacheBytes), sessions: make(map[int32]*session), slowCancels: semaphore.NewWeighted(maxSlowCancels),
+		conf: conf, cache: statement.NewCache(conf.CacheBytes), signals: own.New(conf.Connect), sessions: map[int32]*open{},
+		winners: winner.Waits{Await: conf.AwaitWinner, Refused: conf.Commits.Refused}, slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
-	s.routines.Store(&routines{current: func() bool { return false }})
-	if conf.TLS != nil {
-		s.tls = conf.TLS.Clone()
-		s.tls.NextProtos = []string{alpn}
+	lookups := own.New(conf.Connect)
+	s.catalog = catalog.NewCache(lookups, conf.Catalog, conf.Log)
+	s.gate = login.Gate{
+		Backend: conf.Backend, Database: conf.Database, TLS: conf.TLS, BackendTLS: conf.BackendTLS, TrustRemote: conf.TrustRemote,
+		StartupTimeout: conf.StartupTimeout, Log: conf.Log,
+		Own: lookups, Stopping: func() bool { return s.stops() != nil }, Uninstalled: s.catalog.Uninstalled, Cancel: s.cancel,
 	}
 	for _, addr := range conf.Listen {
 		l, err := net.Listen("tcp", addr)
@@ -117,10 +120,8 @@ func (s *Server) Run(ctx context.Context) error {
 	err := g.Wait()
 	conns.Wait()
 	s.work.Wait()
-	if s.own != nil {
-		s.own.close()
-		s.signals.close()
-	}
+	s.gate.Own.Close()
+	s.signals.Close()
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil
 	}
@@ -152,32 +153,39 @@ func (s *Server) accept(ctx context.Context, l net.Listener, conns *sync.WaitGro
 // background runs f beside the sessions; Run waits for it.
 func (s *Server) background(f func()) { s.work.Go(f) }
 
-// dialBackend opens a plain connection to PostgreSQL.
-func (s *Server) dialBackend() (net.Conn, error) {
-	network := "tcp"
-	if strings.HasPrefix(s.conf.Backend, "/") {
-		network = "unix"
+// stops is why the node serves nobody any more, if it is being stopped.
+func (s *Server) stops() *mtm.Error {
+	if e := s.conf.Commits.Refused(); e != nil && e.Code == mtm.CodeAdminShutdown {
+		return e
 	}
-	conn, err := net.DialTimeout(network, s.conf.Backend, cancelTimeout)
-	if err != nil {
-		return nil, err
-	}
-	return socket.Wrap(conn), nil
+	return nil
 }
 
-// register makes a session known to cancel requests and to Doom.
-func (s *Server) register(sess *session) {
-	s.mu.Lock()
-	s.sessions[sess.pid] = sess
-	s.mu.Unlock()
-	s.count.sessions.Add(1)
+func (s *Server) refuses() bool { return s.conf.Commits.Refused() != nil }
+
+// clusterLocks reports whether advisory locks, row locks and SERIALIZABLE hold across nodes.
+func (s *Server) clusterLocks() bool { return s.conf.ClusterLocks != nil && s.conf.ClusterLocks() }
+
+func (s *Server) pace() session.Pace {
+	return session.Pace{Commit: time.Duration(s.commitTime.Load()), MinSlow: s.conf.SlowStatement}
 }
 
-func (s *Server) unregister(sess *session) {
-	s.mu.Lock()
-	if s.sessions[sess.pid] == sess {
-		delete(s.sessions, sess.pid)
-	}
-	s.mu.Unlock()
-	s.count.sessions.Add(-1)
+// LongAfter is how long a transaction must have run to count as long work.
+func (s *Server) LongAfter() time.Duration { return s.pace().Long() }
+
+// SerializableElsewhere notes that another node commits a SERIALIZABLE transaction.
+func (s *Server) SerializableElsewhere() { s.serializable.Store(time.Now().UnixNano()) }
+
+// serializableElsewhere reports whether one has within the last hour.
+func (s *Server) serializableElsewhere() bool {
+	return time.Since(time.Unix(0, s.serializable.Load())) <= time.Hour
 }
+
+// SetAccess has the Server ask current, which must be cheap, for the Access of each new connection.
+func (s *Server) SetAccess(current func() Access) { s.gate.Access.Store(&current) }
+
+// SetAudit says who checks such transactions. Call it before Run.
+func (s *Server) SetAudit(audit Audit) { s.audit = audit }
+
+// SetFounder must be called before Run. Without it there is no mtm.init_cluster() before a cluster exists.
+func (s *Server) SetFounder(f Founder) { s.founder = f }

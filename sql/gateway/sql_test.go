@@ -481,17 +481,10 @@ func TestCancel(t *testing.T) {
 	h.fake.mu.Unlock()
 	require.Equal(t, "57014", code(ask("insert into t values (1, 'x')", func() {
 		require.Eventually(t, func() bool {
-			h.Server.mu.Lock()
-			defer h.Server.mu.Unlock()
-			for _, s := range h.sessions {
-				s.mu.Lock()
-				waits := s.cancel.stopWait != nil
-				s.mu.Unlock()
-				if waits {
-					return true
-				}
-			}
-			return false
+			d := h.driverOf(h.onlyPID(t))
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			return d.stopWait != nil
 		}, 5*time.Second, time.Millisecond)
 	})))
 	h.fake.mu.Lock()

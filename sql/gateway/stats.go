@@ -1,6 +1,10 @@
 package gateway
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"mtm/sql/gateway/internal/session"
+)
 
 // Stats counts what happened since the server started, but for Sessions, which is what there is now.
 type Stats struct {
@@ -24,19 +28,20 @@ type Stats struct {
 }
 
 type counters struct {
-	sessions, accepted, rejected, statements, wrapped, repeated, retried, slow, prepared, committed, aborted,
-	plainCommits, cancelled, doomed, refused, fromClient, toClient atomic.Int64
+	of [session.Counters]atomic.Int64
+
+	sessions, accepted, rejected, cancelled, fromClient, toClient atomic.Int64
 }
 
 // Stats gives the counters as they are now.
 func (s *Server) Stats() Stats {
 	c := &s.count
+	of := func(which session.Counter) int64 { return c.of[which].Load() }
 	return Stats{
-		Sessions: c.sessions.Load(), Accepted: c.accepted.Load(), Rejected: c.rejected.Load(),
-		Statements: c.statements.Load(), Wrapped: c.wrapped.Load(), Repeated: c.repeated.Load(),
-		Retried: c.retried.Load(), Slow: c.slow.Load(), Prepared: c.prepared.Load(), Committed: c.committed.Load(),
-		Aborted: c.aborted.Load(), PlainCommits: c.plainCommits.Load(), Cancelled: c.cancelled.Load(),
-		Doomed: c.doomed.Load(), Refused: c.refused.Load(),
+		Sessions: c.sessions.Load(), Accepted: c.accepted.Load(), Rejected: c.rejected.Load(), Cancelled: c.cancelled.Load(),
+		Statements: of(session.Statements), Wrapped: of(session.Wrapped), Repeated: of(session.Repeated), Retried: of(session.Retried),
+		Slow: of(session.Slow), Prepared: of(session.Prepared), Committed: of(session.Committed), Aborted: of(session.Aborted),
+		PlainCommits: of(session.PlainCommits), Doomed: of(session.Conflicts), Refused: of(session.Refused),
 		BytesFromClient: c.fromClient.Load(), BytesToClient: c.toClient.Load(),
 	}
 }

@@ -71,11 +71,16 @@ func (r *Reader) Header() (typ byte, size int, err error) {
 	if err := r.Fill(5); err != nil {
 		return 0, 0, err
 	}
-	n := binary.BigEndian.Uint32(r.buf[r.r+1:])
+	return Header(r.Peek())
+}
+
+// Header tells the type and the length of the message that b begins with. b has at least five bytes.
+func Header(b []byte) (typ byte, size int, err error) {
+	n := binary.BigEndian.Uint32(b[1:])
 	if n < 4 || n > maxMessage+4 {
-		return r.buf[r.r], 0, ErrLength
+		return b[0], 0, ErrLength
 	}
-	return r.buf[r.r], 1 + int(n), nil
+	return b[0], 1 + int(n), nil
 }
 
 // Fits reports whether a message of this size can be looked at in the buffer.
@@ -88,10 +93,6 @@ func (r *Reader) Take(n int) ([]byte, error) {
 	}
 	b := r.buf[r.r : r.r+n]
 	r.r += n
-	if r.r == r.w && r.r < len(r.buf)/2 {
-		// The next read may append behind b; there is room.
-		return b, nil
-	}
 	return b, nil
 }
 

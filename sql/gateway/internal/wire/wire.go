@@ -2,7 +2,9 @@ package wire
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
+	"errors"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -139,32 +141,51 @@ type RawError []byte
 
 func (e RawError) Error() string { return "from PostgreSQL" }
 
-// ShiftPosition rewrites an ErrorResponse (a whole message) so that its position counts shift characters more.
-func ShiftPosition(msg []byte, shift int) []byte {
-	return MapPosition(msg, func(position int) int { return position + shift })
+// SetField rewrites an ErrorResponse (a whole message) so that the field has that value; an empty one removes it.
+func SetField(msg []byte, code byte, value string) []byte {
+	if Field(msg[5:], code) == value {
+		return msg
+	}
+	out, at := Begin(make([]byte, 0, len(msg)+len(value)+2), msg[0])
+	for body := msg[5:]; len(body) > 1 && body[0] != 0; {
+		old, rest, ok := Cut(body[1:])
+		switch {
+		case !ok:
+			return msg
+		case body[0] != code:
+			out = append(out, body[:len(old)+2]...)
+		case value != "":
+			out, value = CString(append(out, code), value), ""
+		}
+		body = rest
+	}
+	if value != "" {
+		out = CString(append(out, code), value)
+	}
+	return End(append(out, 0), at)
 }
 
 // MapPosition rewrites an ErrorResponse (a whole message) so that its position, if it has one, is what f makes of it.
 func MapPosition(msg []byte, f func(int) int) []byte {
 	position, err := strconv.Atoi(Field(msg[5:], 'P'))
-	if err != nil || f(position) == position {
+	if err != nil {
 		return msg
 	}
-	out, at := Begin(make([]byte, 0, len(msg)+4), 'E')
-	body := msg[5:]
-	for len(body) > 1 && body[0] != 0 {
-		n := bytes.IndexByte(body[1:], 0)
-		if n < 0 {
-			return msg
-		}
-		if body[0] == 'P' {
-			out = CString(append(out, 'P'), strconv.Itoa(f(position)))
-		} else {
-			out = append(out, body[:n+2]...)
-		}
-		body = body[n+2:]
+	return SetField(msg, 'P', strconv.Itoa(f(position)))
+}
+
+// Size is the length of the message that b begins with. b has at least its five bytes of type and length.
+func Size(b []byte) int { return 1 + int(binary.BigEndian.Uint32(b[1:])) }
+
+// FirstColumn is the first value of a DataRow (a whole message); empty if that is NULL.
+func FirstColumn(msg []byte) string {
+	if len(msg) < 11 {
+		return ""
 	}
-	return End(append(out, 0), at)
+	if n := int(int32(binary.BigEndian.Uint32(msg[7:]))); n > 0 && len(msg) >= 11+n {
+		return string(msg[11 : 11+n])
+	}
+	return ""
 }
 
 // Characters counts as PostgreSQL counts positions.
@@ -180,3 +201,17 @@ func Cut(body []byte) (s, rest []byte, ok bool) {
 }
 
 func ProtocolError(msg string) *mtm.Error { return &mtm.Error{Code: mtm.CodeProtocol, Msg: msg} }
+
+// AsError is err as the client is told it; nil if err is.
+func AsError(err error) *mtm.Error {
+	if err == nil {
+		return nil
+	}
+	if e, ok := errors.AsType[*mtm.Error](err); ok {
+		return e
+	}
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement due to user request", Err: err}
+	}
+	return &mtm.Error{Code: "XX000", Msg: err.Error(), Err: err}
+}

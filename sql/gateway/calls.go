@@ -1,0 +1,179 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"mtm"
+	"mtm/sql/gateway/internal/feature/winner"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/session"
+	"mtm/sql/gateway/internal/wire"
+)
+
+// isBrief reports whether c usually returns at once.
+func isBrief(c session.Call) bool {
+	switch c.(type) {
+	case session.Admit, session.Inspect, session.Permit:
+		return true
+	}
+	return false
+}
+
+// call makes c, and gives the session its result. mu is held, and released meanwhile.
+func (d *driver) call(c session.Call) {
+	ctx := d.ctx
+	switch c.(type) {
+	case session.Permit, session.Yield:
+		var stop context.CancelFunc
+		ctx, stop = context.WithCancel(ctx)
+		defer stop()
+		d.stopWait = stop
+		d.follow()
+	}
+	var r session.Result
+	d.unlocked(func() { r = d.perform(ctx, c) })
+	d.stopWait = nil
+	d.session.Return(r)
+}
+
+func (d *driver) perform(ctx context.Context, call session.Call) (r session.Result) {
+	srv, commits := d.srv, d.srv.conf.Commits
+	var err error
+	switch c := call.(type) {
+	case session.Admit:
+		d.features.refresh()
+		if c.Lease && !d.features.admin.Load() {
+			err = commits.Admit(ctx, c.Write)
+			r.OK = err == nil
+		}
+		if c.Catalog && err == nil {
+			srv.catalog.Current()
+		}
+	case session.Inspect:
+		d.features.refresh()
+		if r.Check, r.OK = srv.catalog.Check(), srv.catalog.Reads(); c.DDL {
+			r.Events = srv.catalog.EventEffects()
+		}
+	case session.Audit:
+		if srv.audit != nil {
+			r.OK, err = srv.audit(ctx, c.XID)
+		}
+	case session.CheckCursors:
+		r.Err = srv.catalog.CheckHeldCursors(c.Answer)
+	case session.Permit:
+		r.GID, err = commits.Permit(ctx, c.Age)
+		d.features.refresh()
+	case session.Report:
+		if srv.catalog.Learn(c.Lessons); c.Before != nil {
+			r.Err = c.Before()
+		}
+		commits.Prepared(c.GID, c.Err, c.Unknown)
+	case session.Held:
+		commits.Held(c.GID, c.XID, func(o Order) { d.input(bystander, func(s *session.Session) { s.Order(c.GID, session.Order(o)) }) })
+	case session.Obeyed:
+		commits.Obeyed(c.GID, Order(c.Order))
+	case session.Gone:
+		commits.Gone(c.GID, c.XID, c.RolledBack)
+	case session.Outcome:
+		if r.Err = commits.Wait(ctx, c.GID); r.Err == nil {
+			srv.commitTime.Store(int64(srv.pace().After(time.Since(c.Since))))
+		}
+	case session.Yield:
+		quiet, limit := srv.pace().Turn()
+		r.OK = commits.Yield(ctx, c.GID, quiet, limit)
+	case session.Pause:
+		if time.Sleep(c.For); c.Refill {
+			srv.conf.Numbers.Refill(context.Background())
+		}
+	case session.AwaitWinner:
+		r.OK, r.Err = srv.winners.Wait(ctx, jobConn{d}, d.login.Key.PID, winner.Loss{Err: c.Lost, Waited: c.Waited, Passed: c.Passed})
+	case session.Run:
+		r.Err = c.Job(ctx, jobConn{d})
+	}
+	if err != nil {
+		r.Err = wire.AsError(err)
+	}
+	return r
+}
+
+// jobConn implements plan.Conn.
+type jobConn struct{ d *driver }
+
+// request gives the session a request, and waits for its answer.
+func (c jobConn) request(give func(session.Jobs)) (string, *mtm.Error) {
+	d := c.d
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	give(d.session.Jobs())
+	for d.carryOut(worker); ; d.changed.Wait() {
+		if r, ok := d.session.Jobs().Answer(); ok {
+			return r.Value, r.Err
+		}
+	}
+}
+
+func (c jobConn) Ask(steps ...plan.Step) (string, *mtm.Error) {
+	return c.request(func(j session.Jobs) { j.Ask(steps) })
+}
+
+func (c jobConn) Probe(steps ...plan.Step) (string, *mtm.Error) {
+	return c.request(func(j session.Jobs) { j.Probe(steps) })
+}
+
+func (c jobConn) Commit(r plan.Request) *mtm.Error {
+	_, e := c.request(func(j session.Jobs) { j.Commit(r) })
+	return e
+}
+
+func (c jobConn) Rollback() { _, _ = c.request(session.Jobs.Rollback) }
+
+func (c jobConn) Restart() *mtm.Error {
+	_, e := c.request(session.Jobs.Restart)
+	return e
+}
+
+func (c jobConn) Warn(e *mtm.Error) { c.d.input(worker, func(s *session.Session) { s.Jobs().Warn(e) }) }
+
+func (c jobConn) State() plan.State {
+	c.d.mu.Lock()
+	defer c.d.mu.Unlock()
+	return c.d.session.Jobs().State()
+}
+
+func (c jobConn) Await(ctx context.Context, w plan.Wait) *mtm.Error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	c.d.input(worker, func(s *session.Session) {
+		s.Jobs().BeginWait()
+		c.d.stopWait = func() { stop(nil) }
+	})
+	e := checking(ctx, w, stop)
+	if ctx.Err() != nil {
+		e = wire.AsError(context.Cause(ctx))
+	}
+	c.d.input(worker, func(s *session.Session) {
+		c.d.stopWait, e = nil, cmp.Or(s.Jobs().EndWait(), e)
+	})
+	return e
+}
+
+// checking runs w, and its Check meanwhile.
+func checking(ctx context.Context, w plan.Wait, stop context.CancelCauseFunc) *mtm.Error {
+	if w.Every <= 0 {
+		return w.Run(ctx)
+	}
+	done := make(chan *mtm.Error, 1)
+	go func() { done <- w.Run(ctx) }()
+	for tick := time.Tick(w.Every); ; {
+		select {
+		case e := <-done:
+			return e
+		case <-tick:
+			if e := w.Check(); e != nil {
+				stop(e)
+			}
+		}
+	}
+}

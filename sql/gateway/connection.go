@@ -1,0 +1,118 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"mtm"
+	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/relay"
+	"mtm/sql/gateway/internal/session"
+)
+
+// open is a session that this gateway serves.
+type open struct {
+	login  *login.Login
+	driver *driver // nil: it is not of the replicated database
+}
+
+// connection serves one client from its first byte to its last.
+func (s *Server) connection(ctx context.Context, conn net.Conn) {
+	log := s.conf.Log.With(keyClient, conn.RemoteAddr().String())
+	l := s.gate.Arrive(conn, relayed(conn))
+	defer l.Close()
+	more, err := l.Greet(ctx)
+	if err != nil {
+		s.count.rejected.Add(1)
+		log.Info("client connection failed during startup", keyError, l.Cause(err))
+	}
+	if !more {
+		return
+	}
+	if err := l.Cause(s.route(ctx, l)); err != nil && !errors.Is(err, login.ErrGone) && !errors.Is(err, session.ErrLeft) {
+		log.Info("session ended", keyError, err)
+	}
+}
+
+// refuse tells a client why it gets no session, and returns that for the log.
+func (s *Server) refuse(l *login.Login, e *mtm.Error) error {
+	s.count.rejected.Add(1)
+	if login.Tell(l.Conn, e); e.Err != nil {
+		return fmt.Errorf("%s: %w", e.Msg, e.Err)
+	}
+	return e
+}
+
+// route has a client that has said who it is served: here, or by the leader.
+func (s *Server) route(ctx context.Context, l *login.Login) error {
+	if e := l.Admit(ctx); e != nil {
+		return s.refuse(l, e)
+	}
+	ctx, cut := context.WithCancelCause(ctx)
+	defer cut(nil)
+	if e := s.enlist(ctx, l, cut); e != nil {
+		_ = s.refuse(l, e)
+		return nil
+	}
+	defer s.drain.forget(l)
+	route, e := s.routeOf(ctx, l)
+	if e != nil {
+		return s.refuse(l, e)
+	}
+	if route.Term != nil && route.Done != nil {
+		defer route.Done()
+	}
+	if route.Term != nil && route.Relay != nil {
+		packet, about := l.HandOver()
+		route.Relay(ctx, s.watchRelayed(l, 1), packet, exportClient(about))
+		return nil
+	}
+	if route.Term != nil {
+		defer context.AfterFunc(route.Term, func() { cut(ErrLeaderChanged) })()
+	}
+	return s.serve(ctx, l)
+}
+
+// serve opens the session in this node's PostgreSQL, and runs it. It is registered before its client knows that it is open.
+func (s *Server) serve(ctx context.Context, l *login.Login) error {
+	if err := l.Authenticate(ctx, s.refuses); err != nil {
+		s.count.rejected.Add(1)
+		return err
+	}
+	o := &open{login: l}
+	if l.Mode == login.Replicated {
+		o.driver = newDriver(ctx, s, l)
+		o.driver.mu.Lock() // no input may have an effect before the client has its ReadyForQuery
+	}
+	defer s.register(o)()
+	_ = l.Open() // if the client has gone, the next read says so
+	switch l.Mode {
+	case login.Replicated:
+		o.driver.mu.Unlock()
+		s.drain.onDrain(l, o.driver.tick)
+		return o.driver.run()
+	case login.Physical:
+		relay.Bytes(ctx, l)
+	default:
+		relay.Messages(ctx, l, s.watchRelayed(l, 0), s.conf.Database)
+	}
+	return nil
+}
+
+// register makes a session known by its PostgreSQL process.
+func (s *Server) register(o *open) (unregister func()) {
+	pid := o.login.Key.PID
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sessions[pid] = o
+	s.count.sessions.Add(1)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.count.sessions.Add(-1); s.sessions[pid] == o {
+			delete(s.sessions, pid)
+		}
+	}
+}

@@ -1,0 +1,198 @@
+package gateway
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"mtm"
+	"mtm/sql/gateway/internal/feature/advisory"
+	"mtm/sql/gateway/internal/feature/analyze"
+	"mtm/sql/gateway/internal/feature/bootstrap"
+	"mtm/sql/gateway/internal/feature/ddl"
+	"mtm/sql/gateway/internal/feature/hide"
+	"mtm/sql/gateway/internal/feature/index"
+	"mtm/sql/gateway/internal/feature/listen"
+	"mtm/sql/gateway/internal/feature/serial"
+	"mtm/sql/gateway/internal/feature/tablelock"
+	"mtm/sql/gateway/internal/feature/twophase"
+	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/relay"
+	"mtm/sql/gateway/internal/session"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+// features is what a session has beside its state machine. It is the session.Env of that, and the last of its plan.Features.
+type features struct {
+	plan.Passive
+	d *driver
+
+	advisory advisory.Feature
+	serial   serial.Feature
+	tables   tablelock.Feature
+	listen   listen.Feature
+
+	clusterLocks atomic.Bool // Config.ClusterLocks, which may wait for PostgreSQL, and so is asked without the session's lock
+	admin        atomic.Bool // the client is an operator, who gets in while the node is not online
+	verified     bool        // its claim to be one was checked
+	ending       sync.Once   // Config.Ending
+	hangUp       sync.Once   // starts watchHangUp
+}
+
+// newDriver puts a session together. Its features add their steps in the order of this list.
+func newDriver(ctx context.Context, srv *Server, l *login.Login) *driver {
+	d := &driver{srv: srv, login: l, ctx: ctx}
+	conf, f, pid := &srv.conf, &d.features, l.Key.PID
+	d.changed.L, f.d, f.verified = &d.mu, d, !l.ClaimsAdmin
+	f.advisory = advisory.Feature{
+		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Signals: advisory.Signals{Conn: srv.signals, Log: conf.Log},
+	}
+	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: srv.gate.Own, Log: conf.Log}
+	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
+	f.serial = serial.Feature{Certifier: conf.Certifier, Oldest: srv.oldestMark, Elsewhere: srv.serializableElsewhere, Likely: l.Defaults.Serializable}
+	f.listen = listen.Feature{Channels: conf.Channels}
+
+	var list []plan.Feature
+	add := func(feature plan.Feature, enabled bool) {
+		if enabled {
+			list = append(list, feature)
+		}
+	}
+	add(&f.advisory, true)
+	add(&f.tables, conf.Reserve != nil)
+	add(&f.serial, true)
+	add(ddl.Feature{}, true)
+	add(hide.Feature{}, true)
+	add(twophase.Feature{Announce: conf.Commits.Announce, Retries: conf.RetryAutocommit, Retried: func() { f.Count(session.Retried) }}, true)
+	add(index.Feature{
+		PID: pid,
+		Build: func(ctx context.Context, x index.HiddenIndex) (func(), *mtm.Error) {
+			return conf.Indexes.Build(ctx, HiddenIndex(x))
+		},
+		Drop: func(ctx context.Context, x index.HiddenIndex) { conf.Indexes.Drop(ctx, HiddenIndex(x)) },
+	}, conf.Indexes != nil)
+	reindexing := index.Reindexing{Failed: conf.ReindexFailed}
+	if conf.Everywhere != nil {
+		reindexing.Everywhere = func(ctx context.Context, o index.Reindex) []*mtm.Error { return conf.Everywhere(ctx, Reindex(o)) }
+	}
+	add(reindexing, true)
+	add(&analyze.Feature{Elsewhere: func(ctx context.Context, a analyze.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
+	add(&f.listen, conf.Channels != nil)
+	add(bootstrap.Feature{Founder: srv.founder}, srv.founder != nil)
+	add(f, true)
+
+	d.session = session.New(session.Config{Env: f, Features: list, Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: conf.RetryAutocommit})
+	d.timer = time.AfterFunc(time.Hour, d.tick)
+	if d.timer.Stop(); l.Defaults.ChecksClient {
+		f.hangUp.Do(d.watchHangUp)
+	}
+	return d
+}
+
+// refresh precedes each input of the client, each statement and each commit.
+func (f *features) refresh() { f.clusterLocks.Store(f.d.srv.clusterLocks()) }
+
+// close gives up what the session holds in the cluster.
+func (f *features) close() {
+	f.tables.Close()
+	f.advisory.Close()
+	f.listen.Close()
+}
+
+// look sees a message of PostgreSQL before the session does, and may wait. instead replaces the error that it is. taken: it is a notice of
+// schema mtm's for the gateway. more: further messages have come already.
+func (f *features) look(msg []byte, more bool) (instead *mtm.Error, taken bool) {
+	conf, body := &f.d.srv.conf, msg[5:]
+	switch f.advisory.Answer(msg, more); {
+	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask": // schema.AskNotice, AskMessage
+		if conf.Asked != nil { // a client that raises one itself only has the daemon look in vain
+			conf.Asked()
+		}
+		return nil, true
+	case msg[0] == 'N':
+		return nil, f.advisory.Notice(body)
+	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "2200H": // nextval() is past the last value
+		if conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding) {
+			return session.ErrShort, false
+		}
+	}
+	return nil, false
+}
+
+// Observe implements plan.Feature.
+func (f *features) Observe(e plan.Event) {
+	for _, st := range e.Stmts {
+		if st.Has(statement.ChecksClient) {
+			f.hangUp.Do(f.d.watchHangUp)
+		}
+	}
+}
+
+var isAdmin = plan.Once("SELECT pg_catalog.pg_has_role(session_user, oid, 'MEMBER') FROM pg_catalog.pg_roles " +
+	"WHERE rolname OPERATOR(pg_catalog.=) '" + login.AdminName + "'")
+
+// Chore implements plan.Feature: before its first statement, it checks the claim of a client to be an operator.
+func (f *features) Chore(*plan.State, plan.Moment) plan.Job {
+	if f.verified {
+		return nil
+	}
+	f.verified = true
+	return func(_ context.Context, c plan.Conn) *mtm.Error {
+		member, e := c.Ask(isAdmin)
+		if e == nil && member == "t" {
+			f.admin.Store(true)
+			f.d.srv.drain.forget(f.d.login)
+		}
+		return e
+	}
+}
+
+func (f *features) Now() time.Time          { return time.Now() }
+func (f *features) Token() string           { return f.d.srv.conf.Token() }
+func (f *features) Pace() session.Pace      { return f.d.srv.pace() }
+func (f *features) MayCancelSlow() bool     { return f.d.srv.slowCancels.TryAcquire(1) }
+func (f *features) Count(c session.Counter) { f.d.srv.count.of[c].Add(1) }
+
+func (f *features) Node() plan.Node {
+	srv := f.d.srv
+	_, lasting := f.advisory.Holds()
+	return plan.Node{
+		Catalog: srv.catalog.Known(), ClusterLocks: f.clusterLocks.Load(), LastingLocks: lasting, Refuses: !f.d.login.ClaimsAdmin && srv.refuses(),
+	}
+}
+
+func (f *features) Split(text string) ([]*statement.Statement, bool) {
+	if standIn := (bootstrap.Feature{Founder: f.d.srv.founder}).Split(text); standIn != nil {
+		return standIn, true
+	}
+	return f.d.srv.cache.Split(text)
+}
+
+func (f *features) Dismissal(idle bool) *mtm.Error {
+	if e := f.d.srv.stops(); e != nil {
+		return e
+	}
+	if idle && f.d.srv.drain.on.Load() && !f.admin.Load() {
+		return relay.ErrDrained
+	}
+	return nil
+}
+
+// lockOwner implements advisory.Owner.
+type lockOwner struct{ d *driver }
+
+func (o lockOwner) Committing() (bool, mtm.GID) {
+	st := o.d.standing()
+	if st.Commit.IsZero() {
+		return false, st.LastLive
+	}
+	return true, st.Commit
+}
+
+func (o lockOwner) AnswersLast() bool  { return o.d.view().LastAnswer }
+func (o lockOwner) SessionLocks() bool { return o.d.view().SessionLocks }
+func (o lockOwner) NoSessionLocks()    { o.d.input(bystander, (*session.Session).NoSessionLocks) }
+func (o lockOwner) Fail(e *mtm.Error)  { o.d.input(bystander, func(s *session.Session) { s.Fail(e) }) }

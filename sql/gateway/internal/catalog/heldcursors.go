@@ -1,0 +1,134 @@
+package catalog
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/sql/gateway/internal/own"
+	"mtm/sql/statement"
+)
+
+// PostgreSQL runs the query of a cursor WITH HOLD during COMMIT. The transaction is read-only by then, and a function that traps errors
+// would hide that it could not write. So such a COMMIT is refused unless each query is known not to reach both a trap and a write.
+//
+// PostgreSQL tells the queries, whoever declared them. What they reach comes from the committed catalog (traps.go), which is not the one
+// that they run with if the transaction has changed code. Then they count as reaching everything.
+
+// heldCursors is the answer of HeldCursorsSQL.
+type heldCursors struct {
+	Texts        []*string // in hexadecimal, each with the statements that were sent with it; nil: too long to read
+	Touched      []address // the types that the transaction has changed, and all that its definitions depend on
+	ChangesCode  bool      // it has defined, changed or dropped something other than the parts of tables
+	AddsHandlers bool      // it has defined a function in a procedural language
+	HasTemporary bool      // the session may have temporary objects
+}
+
+// NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
+const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
+
+// tableParts are the catalogs whose rows add no code to a read, beyond what they depend on.
+const tableParts = "'{pg_catalog.pg_class,pg_catalog.pg_type,pg_catalog.pg_attrdef,pg_catalog.pg_constraint,pg_catalog.pg_trigger," +
+	"pg_catalog.pg_statistic_ext,pg_catalog.pg_namespace}'::pg_catalog.regclass[]::pg_catalog.oid[]"
+
+// ownRow selects the rows of a catalog that the transaction has written. The cheap conditions come first.
+const ownRow = "pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND pg_catalog.age(xmin) OPERATOR(pg_catalog.<=) 0 AND mtm.is_own(xmin)"
+
+// HeldCursorsSQL finds what was dropped by its lock. The lock of a constraint does not tell whether it was a table's or a domain's.
+var HeldCursorsSQL = `WITH uses AS (SELECT classid, refclassid, refobjid FROM pg_catalog.pg_depend WHERE ` + ownRow + `),
+		functions AS (SELECT prolang FROM pg_catalog.pg_proc WHERE ` + ownRow + `),
+		touched AS (SELECT refclassid, refobjid FROM uses UNION SELECT tableoid, oid FROM pg_catalog.pg_type WHERE ` + ownRow + `)
+	SELECT pg_catalog.json_build_object(
+		'Texts', ARRAY(SELECT DISTINCT CASE WHEN pg_catalog.octet_length(statement) OPERATOR(pg_catalog.<=) ` + strconv.Itoa(statement.MaxText) + `
+			THEN pg_catalog.encode(pg_catalog.convert_to(statement, pg_catalog.getdatabaseencoding()), 'hex') END FROM ` + NewHeldCursors + `),
+		'Touched', ARRAY(SELECT pg_catalog.json_build_object('Class', refclassid::pg_catalog.int8, 'ID', refobjid::pg_catalog.int8) FROM touched),
+		'ChangesCode', EXISTS (SELECT FROM functions)
+			OR EXISTS (SELECT FROM uses WHERE classid OPERATOR(pg_catalog.<>) ALL (` + tableParts + `))
+			OR EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE contypid OPERATOR(pg_catalog.<>) 0 AND ` + ownRow + `)
+			OR EXISTS (SELECT FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()
+				AND locktype OPERATOR(pg_catalog.=) 'object' AND mode OPERATOR(pg_catalog.=) 'AccessExclusiveLock'
+				AND (classid OPERATOR(pg_catalog.<>) ALL (` + tableParts + `) OR classid OPERATOR(pg_catalog.=) 'pg_catalog.pg_constraint'::pg_catalog.regclass::pg_catalog.oid)),
+		'AddsHandlers', EXISTS (SELECT FROM functions JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) prolang WHERE lanispl),
+		'HasTemporary', pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0)`
+
+// ErrHeldTrap refuses such a COMMIT.
+var ErrHeldTrap = &mtm.Error{
+	Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may run a function that writes and traps errors",
+	Detail: "The query runs at COMMIT, when it cannot write, and the function would hide that error.",
+	Hint: "Declare the cursor without HOLD, or store the rows in a temporary table first. Declare functions that only read STABLE. " +
+		"Change functions and views, and drop constraints, in another transaction.",
+}
+
+// CheckHeldCursors says why a transaction may not commit its cursors WITH HOLD, if so. answer is that of HeldCursorsSQL.
+func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
+	var held heldCursors
+	if err := json.Unmarshal([]byte(answer), &held); err != nil {
+		return &mtm.Error{Code: "XX000", Msg: "PostgreSQL returned no list of cursors", Err: err}
+	}
+	known, failure := c.committedTraps(held.HasTemporary)
+	if failure == nil && held.mayLoseWrites(known) {
+		return ErrHeldTrap
+	}
+	return failure
+}
+
+// committedTraps returns the hazards of what is committed. Temporary objects do not outdate the gateway's copy, so it lacks them.
+func (c *Cache) committedTraps(withTemporary bool) (*traps, *mtm.Error) {
+	known := c.Current()
+	if !c.Reads() || !withTemporary && known.traps != unknownTraps {
+		return known.traps, nil
+	}
+	fresh, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) {
+		return readRoutines(ctx, conn, known.sources, known.lessons.Wary)
+	})
+	if err != nil {
+		return nil, &mtm.Error{
+			Code: mtm.CodeSerialization, Msg: "could not read which functions the query of a cursor WITH HOLD may run", Detail: err.Error(),
+			Hint: "The transaction might succeed if retried.", Err: err,
+		}
+	}
+	return fresh.traps, nil
+}
+
+func (h heldCursors) mayLoseWrites(known *traps) bool {
+	if known == nil || h.ChangesCode {
+		return known != nil || h.AddsHandlers
+	}
+	var found Hazards
+	for _, at := range h.Touched {
+		found |= known.byAddress[at]
+	}
+	for _, text := range h.Texts {
+		found |= known.of(cursorCode(text))
+	}
+	return found == LosesWrites
+}
+
+// cursorCode is what the cursors WITH HOLD in a text name. If they cannot be told from the rest, it is all that the text names.
+func cursorCode(hexadecimal *string) statement.Code {
+	if hexadecimal == nil {
+		return statement.Code{Effects: statement.Obscure}
+	}
+	raw, err := hex.DecodeString(*hexadecimal)
+	if err != nil {
+		return statement.Code{Effects: statement.Obscure}
+	}
+	text := string(raw)
+	stmts, _ := statement.Split(text)
+	var code statement.Code
+	for _, st := range stmts {
+		if st.Has(statement.Holds) {
+			code.Effects |= st.Body.Effects
+			code.Calls, code.Names = append(code.Calls, st.Body.Calls...), append(code.Names, st.Body.Names...)
+		}
+	}
+	if len(code.Names) == 0 || strings.Contains(text, `\`) { // a backslash means what the session's settings said then
+		return statement.ReadCode(text)
+	}
+	return code
+}

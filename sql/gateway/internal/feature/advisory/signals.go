@@ -1,0 +1,71 @@
+package advisory
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"mtm/sql/gateway/internal/own"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// Signals is a connection of the gateway's own that serves the advisory locks of all sessions. None of its statements waits for a lock.
+type Signals struct {
+	Conn *own.Conn
+	Log  *slog.Logger
+}
+
+// postTries bounds the attempts to post an answer: the backend that looks for it holds the key for a moment.
+const postTries = 1000
+
+// postAnswer takes the advisory lock by which a waiting backend learns the answer to its request.
+func (s Signals) postAnswer(key int64) *mtm.Error {
+	var err error
+	for try := range postTries {
+		var posted bool
+		err = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, "SELECT pg_try_advisory_lock($1::int8)", key).Scan(&posted)
+		})
+		if err != nil {
+			break
+		}
+		if posted {
+			return nil
+		}
+		err = errors.New("another session holds the key of the answer")
+		time.Sleep(time.Duration(min(try, 1)) * time.Millisecond)
+	}
+	s.Log.Warn("could not answer a request for an advisory lock", "err", err)
+	return &mtm.Error{Code: "55000", Msg: "could not take a cluster-wide advisory lock", Hint: "Try again. The log of mtmd has the cause.", Err: err}
+}
+
+// withdrawAnswer undoes postAnswer. If that fails the connection is broken, and its locks are gone.
+func (s Signals) withdrawAnswer(key int64) {
+	_ = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "SELECT pg_advisory_unlock($1::int8)", key)
+		return err
+	})
+}
+
+// backendLocks reads the advisory locks that a PostgreSQL process holds.
+func (s Signals) backendLocks(pid int32) (locks []mtm.AdvisoryLock, err error) {
+	if s.Conn == nil {
+		return nil, nil // postAnswer has failed every request
+	}
+	err = s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
+		rows, _ := conn.Query(ctx, "SELECT classid, objid, objsubid, mode FROM pg_locks WHERE locktype = 'advisory' AND granted AND pid = $1", pid)
+		locks, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (lock mtm.AdvisoryLock, err error) {
+			var mode string
+			if err := row.Scan(&lock.ClassID, &lock.ObjID, &lock.ObjSubID, &mode); err != nil {
+				return lock, err
+			}
+			return lock, lock.Mode.UnmarshalText([]byte(mode))
+		})
+		return err
+	})
+	return locks, err
+}

@@ -1,0 +1,109 @@
+// Package analyze has the other nodes repeat a client's ANALYZE, because statistics are not replicated. They do that when its transaction
+// has ended: only then do they have its rows.
+package analyze
+
+import (
+	"context"
+	"slices"
+
+	"mtm"
+	"mtm/sql/gateway/internal/plan"
+)
+
+// Analyze is the ANALYZE statements of one transaction, and the session that ran them.
+type Analyze struct {
+	Statements     []string // in ClientEncoding; each names at most one table
+	ClientEncoding string
+	SessionUser    string
+	Role           string            // "none": the session user
+	Settings       map[string]string // those that ANALYZE depends on
+}
+
+// Feature is that, for one session.
+type Feature struct {
+	plan.Passive
+	Elsewhere func(context.Context, Analyze) []*mtm.Error // gateway.Config.Analyze
+	open      analyses
+}
+
+// analyses is what one transaction has analyzed.
+type analyses struct {
+	statements []string
+	bytes      int
+	ran        bool // one has succeeded
+}
+
+// maxBytes bounds the statements that are kept for one transaction.
+const maxBytes = 1 << 20
+
+// analyzeSettingsSQL answers in hex, which no client_encoding changes.
+const analyzeSettingsSQL = `SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.json_build_object('SessionUser', session_user,
+	'Role', pg_catalog.current_setting('role'), 'ClientEncoding', pg_catalog.current_setting('client_encoding'),
+	'Settings', pg_catalog.json_object_agg(name, pg_catalog.current_setting(name)))::pg_catalog.text, 'UTF8'), 'hex')
+FROM pg_catalog.unnest('{search_path,default_statistics_target,vacuum_cost_delay,vacuum_cost_limit,lock_timeout,statement_timeout}'::pg_catalog.text[]) name`
+
+// Statement implements plan.Feature. The client of an ANALYZE that is a transaction by itself waits for all nodes.
+func (f *Feature) Statement(p *plan.Plan) {
+	if p.Analysis == nil {
+		return
+	}
+	verb, tables, a := "ANALYZE ", p.Analysis.Tables, &f.open
+	if p.Analysis.SkipLocked {
+		verb += "(SKIP_LOCKED) "
+	}
+	if len(tables) == 0 {
+		tables = []string{""}
+	}
+	for _, table := range tables { // one by one, because another node may lack one: a temporary table
+		if text := verb + table; a.bytes <= maxBytes && !slices.Contains(a.statements, text) {
+			if a.bytes += len(text); a.bytes <= maxBytes {
+				a.statements = append(a.statements, text)
+			}
+		}
+	}
+	if p.Alone {
+		p.Finally = f.repeat
+	}
+}
+
+// Observe implements plan.Feature.
+func (f *Feature) Observe(e plan.Event) {
+	if e.Kind == plan.Completed && (e.Text == "ANALYZE" || e.Text == "VACUUM") {
+		f.open.ran = f.open.bytes > 0
+	}
+}
+
+// Chore implements plan.Feature.
+func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
+	if at == plan.BetweenRequests && s.Status == plan.Idle && f.open.bytes > 0 {
+		return f.repeat
+	}
+	return nil
+}
+
+// repeat has the other nodes run what was analyzed. A failure there is a warning.
+func (f *Feature) repeat(ctx context.Context, c plan.Conn) *mtm.Error {
+	done := f.open
+	if f.open = (analyses{}); !done.ran {
+		return nil
+	}
+	var failed []*mtm.Error
+	job := Analyze{Statements: done.statements}
+	answer, stopped := c.Ask(plan.Once(analyzeSettingsSQL))
+	if stopped == nil {
+		stopped = plan.Decode(answer, &job)
+	}
+	if stopped == nil {
+		stopped = c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { failed = f.Elsewhere(ctx, job); return nil }})
+	}
+	if stopped == nil && done.bytes > maxBytes {
+		stopped = &mtm.Error{Code: "54000", Msg: "The transaction's ANALYZE statements exceed 1 MB."}
+	}
+	if stopped != nil {
+		failed = []*mtm.Error{{Code: stopped.Code, Msg: "ANALYZE did not finish on the other nodes", Detail: stopped.Msg, Hint: "Repeat the statement."}}
+	}
+	for _, e := range failed {
+		c.Warn(e)
+	}
+	return nil
+}

@@ -1,0 +1,81 @@
+// Package bootstrap stands in for mtm.init_cluster(), which a database lacks before it belongs to a cluster. PostgreSQL evaluates the
+// arguments, the Founder creates the cluster, and PostgreSQL then runs a query that gives the call's result.
+package bootstrap
+
+import (
+	"context"
+	"encoding/json"
+
+	"mtm"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// Founder creates a cluster for mtm.init_cluster().
+type Founder interface {
+	// Clusterless reports, cheaply, whether this node does not run as a member.
+	Clusterless() bool
+	// InitCluster returns when the nodes at these addresses are online. If it fails, or ctx ends, it undoes what it can.
+	InitCluster(ctx context.Context, self string, peers []string) *mtm.Error
+}
+
+// Feature is that.
+type Feature struct {
+	plan.Passive
+	Founder Founder // nil: there is no stand-in
+}
+
+const result = "SELECT ''::pg_catalog.void AS init_cluster"
+
+// Split gives the statement that stands in for text; nil if that is no such call, or PostgreSQL has the function.
+func (f Feature) Split(text string) []*statement.Statement {
+	if f.Founder == nil || !f.Founder.Clusterless() {
+		return nil
+	}
+	if _, _, ok := statement.InitCluster(text); !ok {
+		return nil
+	}
+	return []*statement.Statement{{Kind: statement.Read, Flags: statement.OwnSchema, End: len(text), Hide: []statement.Patch{{Len: len(text), Text: result}}}}
+}
+
+// Statement implements plan.Feature.
+func (f Feature) Statement(p *plan.Plan) {
+	if len(p.Hide) != 1 || p.Hide[0].Text != result {
+		return
+	}
+	if !p.Alone || p.Where != plan.Outside {
+		p.Refuse(&mtm.Error{Code: "25001", Msg: "mtm.init_cluster() cannot run inside a transaction block or a pipeline"})
+		return
+	}
+	self, peers, _ := statement.InitCluster(p.Source)
+	p.Early = func(ctx context.Context, c plan.Conn) *mtm.Error {
+		call, e := evaluate(c, self, peers)
+		if e != nil {
+			return e
+		}
+		return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { return f.Founder.InitCluster(ctx, call.Self, call.Peers) }})
+	}
+}
+
+// arguments are those of a call.
+type arguments struct {
+	Self  string   `json:"self"`
+	Peers []string `json:"peers"`
+}
+
+// evaluate has PostgreSQL evaluate the expressions self and peers.
+func evaluate(c plan.Conn, self, peers string) (call arguments, e *mtm.Error) {
+	if superuser, e := c.Ask(plan.Once("SELECT pg_catalog.current_setting('is_superuser')")); e != nil {
+		return call, plan.Bare(e)
+	} else if superuser != "on" {
+		return call, &mtm.Error{Code: "42501", Msg: "only superusers may call mtm.init_cluster()"}
+	}
+	text, e := c.Ask(plan.Once("SELECT pg_catalog.json_build_object('self', (" + self + ")::pg_catalog.text, 'peers', (" + peers + ")::pg_catalog.text[])"))
+	switch {
+	case e != nil && e.Code == mtm.CodeProtocol: // Bind has no values for them
+		e = &mtm.Error{Code: mtm.CodeNotSupported, Msg: "mtm.init_cluster() takes no bind parameters", Hint: "Write the addresses into the statement."}
+	case e == nil && (json.Unmarshal([]byte(text), &call) != nil || call.Peers == nil):
+		e = &mtm.Error{Code: "22023", Msg: "peers_conninfo must be a one-dimensional array", Hint: "For a cluster of one node, use '{}'."}
+	}
+	return call, plan.Bare(e)
+}

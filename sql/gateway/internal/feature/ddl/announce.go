@@ -1,0 +1,127 @@
+// Package ddl tells the other nodes, in the stream of changes, which DDL statement a transaction runs.
+package ddl
+
+import (
+	"strings"
+
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// ddlMessage tells the other nodes what statement comes, and what it needs to mean the same there. It is believed because of its token, its
+// last parameter. mtm.announce writes it as a row: unlike a logical message, a row of a streamed transaction names its subtransaction,
+// so a rollback to a savepoint takes it back.
+const ddlMessage = `SELECT pg_catalog.set_config('mtm.ddl_scope', '', true), ` +
+	`pg_catalog.set_config('mtm.ddl_open', 'gateway', true), pg_catalog.set_config('mtm.ddl_depth', '0', true), ` +
+	`mtm.announce($token::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
+	`'v', 1, 'text', $1::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
+	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())::pg_catalog.text)`
+
+// ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
+const ddlEnd = "SELECT pg_catalog.current_setting('mtm.ddl_scope', true), mtm.announce($token::pg_catalog.text, 'mtm.ddlend', " +
+	"COALESCE(pg_catalog.current_setting('mtm.ddl_scope', true), '')), pg_catalog.set_config('mtm.ddl_open', '', true)"
+
+// Variants of ddlMessage.
+var (
+	// Something may be temporary that the event triggers do not speak of.
+	// If the target is temporary, the event triggers need only say whether anything else is not.
+	ddlUnlessTemp = strings.Replace(ddlMessage, "'mtm.ddl_scope', ''", "'mtm.ddl_scope', CASE WHEN EXISTS ("+
+		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($2::pg_catalog.text) "+
+		"AND relpersistence OPERATOR(pg_catalog.=) 't') THEN 'temporary' ELSE '' END", 1)
+	// CREATE TABLE (… LIKE $2 …): what stands for LIKE goes between $1 and $3; of a temporary table the other nodes are told the columns.
+	ddlLike = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
+		"(SELECT pg_catalog.string_agg(pg_catalog.format('%I %s', a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)) "+
+		"OPERATOR(pg_catalog.||) CASE WHEN a.attcollation OPERATOR(pg_catalog.<>) t.typcollation THEN "+
+		"(SELECT pg_catalog.format(' COLLATE %I.%I', n.nspname, l.collname) FROM pg_catalog.pg_collation l "+
+		"JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) l.collnamespace WHERE l.oid OPERATOR(pg_catalog.=) a.attcollation) "+
+		"ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN a.attnotnull THEN ' NOT NULL' ELSE '' END, ', ' ORDER BY a.attnum) "+
+		"FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid OPERATOR(pg_catalog.=) c.oid "+
+		"JOIN pg_catalog.pg_type t ON t.oid OPERATOR(pg_catalog.=) a.atttypid "+
+		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($2::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
+		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $4::pg_catalog.text) OPERATOR(pg_catalog.||) $3::pg_catalog.text", 1)
+	// DROP of several, whose names $3 go between $1 and $2: the other nodes are told those that are not temporary.
+	ddlSeveral = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
+		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($3::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
+		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
+		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($3, ', ')) OPERATOR(pg_catalog.||) $2::pg_catalog.text", 1)
+	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $2::pg_catalog.text, 'prepare', ("+
+		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
+		"pg_catalog.cardinality(parameter_types) OPERATOR(pg_catalog.>) 0 THEN pg_catalog.format('(%s)', "+
+		"pg_catalog.array_to_string(parameter_types, ',')) END, statement) END "+
+		"FROM pg_catalog.pg_prepared_statements WHERE name OPERATOR(pg_catalog.=) $2),", 1)
+)
+
+var (
+	message    = plan.Declare("ddl", ddlMessage)
+	unlessTemp = plan.Declare("ddl_unless_temp", ddlUnlessTemp)
+	like       = plan.Declare("ddl_like", ddlLike)
+	several    = plan.Declare("ddl_several", ddlSeveral)
+	execute    = plan.Declare("ddl_execute", ddlExecute)
+	noteRoles  = plan.Declare("note_roles", "SELECT mtm.note_roles()")
+	tellRoles  = plan.Declare("tell_roles", "SELECT mtm.tell_roles(true)").Noting(noteScope)
+	swapGuard  = plan.Declare("swap_guard", "SELECT mtm.swap_guard($1::pg_catalog.bool)")
+
+	// End follows what Begin has announced.
+	End = plan.Declare("ddl_end", ddlEnd).Noting(noteScope)
+)
+
+// Begin announces text.
+func Begin(text string) plan.Step { return message.With(text) }
+
+// noteScope learns what a statement was about.
+func noteScope(s *plan.State, scope string) {
+	switch scope {
+	case "temporary":
+		s.Temporary, s.Block.Temporary = true, true
+	case "nothing":
+	default:
+		s.Block.DDL = true
+	}
+}
+
+// Feature puts each DDL statement between its announcement and its end.
+type Feature struct{ plan.Passive }
+
+// Statement implements plan.Feature.
+//
+// The database's default_transaction_read_only is the guard of direct connections. What a client sets it to is the user's own value, which
+// mtm.swap_guard keeps aside on this node.
+func (Feature) Statement(p *plan.Plan) {
+	if p.Kind != statement.DDL || !p.Where.Open() {
+		return
+	}
+	setsGuard := p.Has(statement.SetsGuard)
+	if setsGuard {
+		p.Before = append(p.Before, swapGuard.With("false"))
+	}
+	switch {
+	case p.Has(statement.Roles):
+		p.Before, p.After = append(p.Before, noteRoles), append(p.After, tellRoles)
+	case !setsGuard:
+		p.Before, p.After = append(p.Before, announcement(p)), append(p.After, End)
+	}
+	if setsGuard {
+		p.After = append(p.After, swapGuard.With("true").Noting(noteScope))
+	}
+}
+
+// announcement leaves out what is about the session's temporary objects, if it has any, and says what LIKE means then.
+func announcement(p *plan.Plan) plan.Step {
+	text := p.Replicated()
+	around := func(part statement.Patch) (before, after string) {
+		return text[:part.At-p.Start], text[part.At-p.Start+part.Len:]
+	}
+	switch temporary := p.State.IsTemporary(p.Statement.Statement); {
+	case temporary && p.Like.Len > 0:
+		before, after := around(p.Like)
+		return like.With(before, p.Target, after, p.Like.Text)
+	case temporary && len(p.Several) > 0:
+		before, after := around(p.SeveralAt)
+		return several.With(before, after, plan.Array(p.Several))
+	case temporary && p.Target != "":
+		return unlessTemp.With(text, p.Target)
+	case p.Runs != "":
+		return execute.With(text, p.Runs)
+	}
+	return Begin(text)
+}

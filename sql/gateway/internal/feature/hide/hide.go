@@ -1,0 +1,18 @@
+// Package hide keeps the gateway's prepared statements out of pg_prepared_statements. The rows of mtm in other catalogs are hidden by patches
+// of the statement's text: see statement.Statement.Hide.
+package hide
+
+import (
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// Feature is that.
+type Feature struct{ plan.Passive }
+
+// Statement implements plan.Feature.
+func (Feature) Statement(p *plan.Plan) {
+	if p.Has(statement.ShowsPrepared) {
+		p.Before = append(p.Before, plan.Step{Flags: plan.Deallocate})
+	}
+}

@@ -1,0 +1,155 @@
+// Package serial makes SERIALIZABLE hold across nodes. Such a transaction emits the tables that it read and wrote just before PREPARE
+// TRANSACTION, in the same write. The gateway gets them too, and has them certified before it reports the transaction as prepared.
+package serial
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"mtm"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// Certifier checks SERIALIZABLE transactions against those of other nodes. No method blocks.
+type Certifier interface {
+	// Mark is the present moment. It never decreases.
+	Mark() uint64
+	// Certify aborts gid if it conflicts with a remote transaction, now or later. Its snapshot was taken after Mark gave since,
+	// and has the announcements pending, but not the ends of those users' prepared transactions.
+	// It comes between Commits.Permit and Commits.Prepared; Commits.Wait reports the abort.
+	Certify(gid mtm.GID, since uint64, access mtm.Access, pending []mtm.GID)
+	// Abort takes the place of Certify for a transaction that cannot be checked.
+	Abort(gid mtm.GID, cause *mtm.Error)
+}
+
+// access emits the footprint of a serializable transaction, and gives no row for another. It answers with plan.AccessPrefix, the footprint
+// in hexadecimal, and the users' prepared transactions that the snapshot shows.
+//
+// Reads are its predicate locks, which outlast a rollback to a savepoint. Those of the session's earlier transactions are told apart by the
+// virtual transaction ID. Names come from PostgreSQL's caches, since the snapshot may be older than a table. A relation that cannot be
+// named has the empty name, which stands for all tables.
+var access = plan.Declare("access", plan.Qualify(`
+WITH locks AS MATERIALIZED (
+	SELECT relation, mode, virtualtransaction FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid()
+), used AS (
+	SELECT DISTINCT l.mode = 'SIReadLock' AS read,
+		COALESCE((SELECT i.indrelid FROM pg_catalog.pg_index i WHERE i.indexrelid = l.relation), l.relation) AS relation
+	FROM locks l
+	WHERE l.relation IS NOT NULL AND l.mode = ANY ('{SIReadLock,RowExclusiveLock,AccessExclusiveLock}'::pg_catalog.text[])
+		AND l.virtualtransaction = (SELECT virtualtransaction FROM locks WHERE mode <> 'SIReadLock' LIMIT 1)
+), named AS (
+	SELECT u.read, CASE WHEN o.type = 'table' AND o.object_names IS NOT NULL
+		THEN pg_catalog.json_build_object('schema', o.object_names[1], 'name', o.object_names[2]) ELSE '{}' END AS name
+	FROM used u, pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::pg_catalog.regclass::pg_catalog.oid, u.relation, 0) o
+	WHERE o.object_names IS NULL OR o.object_names[1] <> ALL ('{mtm,pg_catalog,pg_toast}'::pg_catalog.text[])
+		AND (o.type = 'index' AND u.read OR pg_catalog.pg_relation_is_publishable(u.relation))
+), footprint AS MATERIALIZED (
+	SELECT pg_catalog.convert_to(pg_catalog.json_build_object('access', pg_catalog.json_build_object(
+		'reads', pg_catalog.json_agg(name) FILTER (WHERE read), 'writes', pg_catalog.json_agg(name) FILTER (WHERE NOT read)
+	))::pg_catalog.text, 'UTF8') AS content FROM named
+)
+SELECT pg_catalog.concat('`+plan.AccessPrefix+`', pg_catalog.encode(content, 'hex'), ' ', (SELECT pg_catalog.string_agg(gid, ' ') FROM mtm.prepared)),
+	pg_catalog.pg_logical_emit_message(true, '`+mtm.FootprintPrefix+`', pg_catalog.convert_to($token::pg_catalog.text || ' ', 'UTF8') || content)
+FROM footprint WHERE pg_catalog.current_setting('transaction_isolation') = 'serializable'`))
+
+var errUnseenIsolation = &mtm.Error{
+	Code: mtm.CodeSerialization, Msg: "could not serialize access because the isolation level was set indirectly",
+	Detail: "The gateway did not collect what the transaction read. It does for the session's later transactions.",
+	Hint:   "The transaction might succeed if retried.",
+}
+
+// serializableWarning is what SERIALIZABLE covers: PostgreSQL's predicate locks do not leave their node.
+var serializableWarning = &mtm.Error{
+	Code: "01000", Msg: "SERIALIZABLE is enforced within one node; between nodes, only changes to the same rows conflict",
+	Detail: "Two transactions on different nodes that each read what the other changes can both commit (write skew).",
+	Hint:   `Run "mtmctl cluster-locks on", or run such transactions on one node. Until then, FOR UPDATE helps only if the other one changes a locked row.`,
+}
+
+// Feature is that, for one session.
+type Feature struct {
+	plan.Passive
+	Certifier Certifier     // nil: the level holds within this node
+	Oldest    func() uint64 // the least Since of the open transactions, or a later mark
+	Elsewhere func() bool   // other nodes have lately committed such transactions
+	Likely    bool          // the session has asked for SERIALIZABLE; others are spared the footprint
+
+	since  atomic.Uint64
+	warned bool
+}
+
+// Since is a Certifier.Mark from before the snapshot of the open transaction.
+func (f *Feature) Since() uint64 { return f.since.Load() }
+
+// Statement implements plan.Feature. A snapshot that is imported may be that of any open transaction.
+func (f *Feature) Statement(p *plan.Plan) {
+	if p.Has(statement.ImportsSnapshot) && f.Certifier != nil {
+		p.Before = append(p.Before, plan.Step{Job: func(context.Context, plan.Conn) *mtm.Error {
+			f.since.Store(min(f.Since(), f.Oldest()))
+			return nil
+		}})
+	}
+}
+
+// Observe implements plan.Feature.
+func (f *Feature) Observe(e plan.Event) {
+	if e.Kind == plan.NoSnapshot && f.Certifier != nil {
+		f.since.Store(f.Certifier.Mark())
+	}
+	for _, st := range e.Stmts {
+		if st.Kind == statement.Begin || st.Kind == statement.Session {
+			f.Likely = f.Likely || strings.Contains(strings.ToLower(st.Text(e.Text)), "serializable")
+		}
+		f.Likely = f.Likely || slices.Contains(st.Body.Calls, "set_config") && strings.Contains(strings.ToLower(e.Text), "transaction_isolation")
+	}
+}
+
+// Closing implements plan.Feature. Deferred triggers read and write too, so they run first, and in a statement of their own: users' code
+// could read the token from its error context.
+func (f *Feature) Closing(c *plan.Closing) {
+	if f.Certifier == nil || !c.State.Node.ClusterLocks {
+		c.Prepared = f.warn
+		return
+	}
+	if f.Likely {
+		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, access)
+	}
+	gid := c.GID
+	c.Prepared = func(answer string) *mtm.Error {
+		f.certify(gid, answer)
+		return nil
+	}
+}
+
+// warn warns a client, once, that commits at this level while other nodes do so too.
+func (f *Feature) warn(level string) *mtm.Error {
+	if level != "serializable" || f.warned || !f.Elsewhere() {
+		return nil
+	}
+	f.warned = true
+	return serializableWarning
+}
+
+// certify has a prepared transaction checked, if it is serializable.
+func (f *Feature) certify(gid mtm.GID, answer string) {
+	if answer == "read committed" || answer == "repeatable read" || answer == "read uncommitted" {
+		return
+	}
+	f.Likely = true
+	rest, found := strings.CutPrefix(answer, plan.AccessPrefix)
+	encoded, names, _ := strings.Cut(rest, " ")
+	var footprint mtm.Footprint
+	if !found || plan.Decode(encoded, &footprint) != nil || footprint.Access == nil {
+		f.Certifier.Abort(gid, errUnseenIsolation)
+		return
+	}
+	var pending []mtm.GID
+	for name := range strings.FieldsSeq(names) {
+		if gid, ours := mtm.ParseUserName(name); ours {
+			pending = append(pending, gid)
+		}
+	}
+	f.Certifier.Certify(gid, f.Since(), *footprint.Access, pending)
+}

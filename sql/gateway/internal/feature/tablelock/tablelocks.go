@@ -1,0 +1,208 @@
+// Package tablelock orders the waits for table locks across nodes.
+//
+// Before a statement whose text shows its table locks, the session takes each table's key from the lock manager, so that statements of
+// different nodes queue in one order. Then it reserves the tables on the other members, and last the statement locks them here.
+// All this only orders waits. Safety rests on the appliers, which lock what the payload changes and what its footprint lists.
+package tablelock
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"mtm"
+	"mtm/sql/gateway/internal/feature/advisory"
+	"mtm/sql/gateway/internal/own"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// Reservation is the table locks that the other members hold for one transaction. They are taken in steps, numbered from 0.
+// A member that cannot hold them is passed over. One goroutine uses it.
+type Reservation interface {
+	// Lock waits until all members hold the tables, or until ctx ends. The error is 55P03, with nowait, or 40P01.
+	Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error
+	// Bind names the transaction before it is prepared, so that it is applied under these locks.
+	Bind(gid mtm.GID)
+	// Keep releases all but the first steps. Keep(0) ends the reservation.
+	Keep(steps int)
+}
+
+// Feature is what the transaction of process PID holds on other nodes.
+type Feature struct {
+	plan.Passive
+	PID     int32
+	Locks   advisory.Locks // nil: only footprints are emitted
+	Reserve func(pid int32) Reservation
+	Own     *own.Conn
+	Log     *slog.Logger
+
+	reservation Reservation     // nil while there is no step
+	steps       [][]lockedTable // one per statement
+	gid         mtm.GID         // of its commit
+	stale       atomic.Bool     // PostgreSQL may have released some of them here
+}
+
+const (
+	maxLockSteps = 1000 // statements of a transaction that lock tables in advance
+	// releaseLag is how long NOWAIT waits for a key: its last holder gives it up just after its client is answered.
+	releaseLag = 250 * time.Millisecond
+)
+
+// Statement implements plan.Feature.
+func (f *Feature) Statement(p *plan.Plan) {
+	locks := p.Locks
+	if locks == nil || len(locks.Tables) == 0 || f.Locks == nil || !p.Where.Open() {
+		return
+	}
+	p.Before = slices.Insert(p.Before, 0, plan.Step{Job: func(ctx context.Context, c plan.Conn) *mtm.Error {
+		want, e := f.planLocks(c, locks)
+		if e != nil {
+			return e
+		}
+		if f.stale.Swap(false) {
+			f.review(c.State().Began)
+		}
+		if len(want.tables) == 0 || len(f.steps) >= maxLockSteps {
+			return nil
+		}
+		return f.lockStep(ctx, c, want)
+	}})
+}
+
+// Closing implements plan.Feature. The other members learn under which GID the transaction commits, and its footprint has the locks that no
+// change stands for.
+func (f *Feature) Closing(c *plan.Closing) {
+	if r := f.reservation; r != nil && f.gid != c.GID {
+		f.gid = c.GID
+		c.Before = append(c.Before, plan.Step{Job: func(context.Context, plan.Conn) *mtm.Error { r.Bind(f.gid); return nil }})
+	}
+	if b := &c.State.Block; b.Locked || b.Effects&statement.LocksTable != 0 || c.State.Node.Catalog.LocksTables {
+		c.Before = append(c.Before, tableFootprint)
+	}
+}
+
+// Observe implements plan.Feature.
+func (f *Feature) Observe(e plan.Event) {
+	if e.Kind == plan.Undone {
+		f.stale.Store(true)
+	}
+}
+
+// Chore implements plan.Feature.
+func (f *Feature) Chore(s *plan.State, _ plan.Moment) plan.Job {
+	if len(f.steps) == 0 || !f.stale.Swap(false) {
+		return nil
+	}
+	began := s.Began
+	return func(context.Context, plan.Conn) *mtm.Error { f.review(began); return nil }
+}
+
+// Close is for the end of the session.
+func (f *Feature) Close() { f.keep(0) }
+
+// review releases in the cluster what PostgreSQL has released here. Everything that was sent must have been answered.
+func (f *Feature) review(inBlock bool) {
+	if inBlock && len(f.steps) > 0 {
+		f.keep(f.stepsHeld())
+	} else {
+		f.keep(0)
+	}
+}
+
+// lockStep takes the keys and reservations of one statement, or none of them.
+func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm.Error {
+	step := len(f.steps)
+	if f.steps = append(f.steps, want.tables); step == 0 {
+		f.reservation = f.Reserve(f.PID)
+	}
+	if want.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, want.timeout, want.expired)
+		defer cancel()
+	}
+	all, e := f.takeKeys(ctx, c, want)
+	if all {
+		locks := make([]mtm.TableLock, len(want.tables))
+		for i, table := range want.tables {
+			locks[i] = table.TableLock
+		}
+		e = c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { return f.reservation.Lock(ctx, step, locks, want.nowait) }})
+	}
+	if !all || e != nil {
+		f.keep(step)
+	}
+	return e
+}
+
+// takeKeys takes the tables' keys. With false and no error, the statement is to go on without keys and reservations.
+func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all bool, e *mtm.Error) {
+	for _, table := range want.tables {
+		got := false
+		acquire := func(ctx context.Context, try bool) *mtm.Error {
+			return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) (e *mtm.Error) {
+				got, e = f.Locks.Acquire(ctx, f.PID, table.key(), table.Mode, try)
+				return e
+			}})
+		}
+		switch e = acquire(ctx, true); {
+		case e != nil && e.Code == mtm.CodeNotSupported: // a member of an older release
+			return false, nil
+		case e != nil || got:
+		case table.Used: // the key's holder may be waiting for this session, which PostgreSQL would let go first
+			return false, nil
+		case want.nowait:
+			brief, cancel := context.WithTimeoutCause(ctx, releaseLag, &mtm.Error{
+				Code: "55P03", Msg: fmt.Sprintf("could not obtain lock on relation %q", table.Name),
+			})
+			e = acquire(brief, false)
+			cancel()
+		default:
+			if e = f.queueBehindHolder(c, table); e == nil {
+				e = acquire(ctx, false)
+			}
+		}
+		if e != nil {
+			return false, e
+		}
+	}
+	return true, nil
+}
+
+// queueBehindHolder waits for the key's holder in PostgreSQL, where that holds the table too, itself or by a reservation. So pg_locks
+// shows the wait, and PostgreSQL finds local deadlocks.
+func (f *Feature) queueBehindHolder(c plan.Conn, table lockedTable) *mtm.Error {
+	if !table.Lockable {
+		return nil
+	}
+	_, e := c.Probe(plan.Once("SAVEPOINT _mtm_wait"), plan.Once("LOCK TABLE ONLY "+table.Quoted+" IN "+table.Mode.SQL()+" MODE"),
+		plan.Once("ROLLBACK TO _mtm_wait"), plan.Once("RELEASE _mtm_wait"))
+	f.stale.Store(false) // that ROLLBACK has released nothing of the client's
+	return e
+}
+
+// keep releases all but the first steps: the reservations, and then the keys, whose next holder finds the tables free.
+func (f *Feature) keep(steps int) {
+	if len(f.steps) <= steps {
+		return
+	}
+	f.reservation.Keep(steps)
+	kept := slices.Concat(f.steps[:steps]...)
+	for _, table := range slices.Concat(f.steps[steps:]...) {
+		if !slices.ContainsFunc(kept, func(k lockedTable) bool { return k.TableLock == table.TableLock }) {
+			f.Locks.Release(f.PID, table.key(), table.Mode, f.gid)
+		}
+	}
+	if f.steps = f.steps[:steps]; steps == 0 {
+		f.reservation, f.gid = nil, mtm.GID{}
+	}
+}
+
+// inKeyOrder is the order in which all sessions take the tables of one statement; the strongest mode comes first.
+func inKeyOrder(a, b lockedTable) int {
+	return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name), cmp.Compare(b.Mode, a.Mode))
+}

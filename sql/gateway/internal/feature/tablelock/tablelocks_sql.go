@@ -1,0 +1,184 @@
+package tablelock
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/sql/gateway/internal/own"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// This file asks PostgreSQL about table locks: which ones a statement will take, and which ones a transaction holds.
+
+// lockPlan is what one statement is to lock in the cluster.
+type lockPlan struct {
+	tables  []lockedTable // in key order
+	nowait  bool
+	timeout time.Duration // 0: none
+	expired *mtm.Error    // what the client is told after it
+}
+
+// lockedTable is a row of namedTables.
+type lockedTable struct {
+	mtm.TableLock
+	OID      uint32 `json:"oid"`
+	Quoted   string `json:"quoted"`   // its name for LOCK TABLE
+	Used     bool   `json:"used"`     // the transaction holds another lock on it
+	Lockable bool   `json:"lockable"` // the client's role may run LOCK TABLE on it by that name
+}
+
+func (t lockedTable) key() mtm.LockKey { return mtm.LockKey{Table: t.TableName} }
+
+// maxLockedTables bounds the tables that one statement locks in advance.
+const maxLockedTables = 1000
+
+// namedTables resolves names $1 with modes $2, reaches $3 and privileges $4 for the session of process $5. It gives a JSON array of
+// lockedTable, in hex. It leaves out what the role may not lock, what is not logged, and what the transaction has locked so already,
+// as it has every table that it created. In another session, to_regclass does not see that a temporary table hides a name; the session's
+// temporary schema has the number with which its virtual transaction ID begins.
+var namedTables = plan.Qualify(`WITH RECURSIVE held AS MATERIALIZED (
+  SELECT relation, mode, 'pg_temp_' || pg_catalog.split_part(virtualtransaction, '/', 1) AS temporary
+  FROM pg_catalog.pg_locks WHERE pid = $5::pg_catalog.int4 AND granted
+), tree (rel, mode, reach) AS (
+  SELECT c.oid, x.mode, x.reach
+  FROM ROWS FROM (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[]), pg_catalog.unnest($3::pg_catalog.text[]),
+    pg_catalog.unnest($4::pg_catalog.text[])) x (name, mode, reach, privileges)
+  JOIN pg_catalog.pg_class c ON c.oid = CASE WHEN x.reach = 'index'
+    THEN (SELECT indrelid FROM pg_catalog.pg_index WHERE indexrelid = pg_catalog.to_regclass(x.name)::pg_catalog.oid)
+    ELSE pg_catalog.to_regclass(x.name)::pg_catalog.oid END
+  WHERE CASE WHEN x.privileges = '' THEN pg_catalog.pg_has_role(c.relowner, 'USAGE') ELSE pg_catalog.has_table_privilege(c.oid, x.privileges) END
+    AND NOT (pg_catalog.cardinality(pg_catalog.parse_ident(x.name)) = 1 AND EXISTS (SELECT FROM pg_catalog.pg_class h
+      WHERE h.relname = c.relname AND h.relnamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname::pg_catalog.text = (SELECT temporary FROM held LIMIT 1))))
+  UNION
+  SELECT i.inhrelid, t.mode, t.reach FROM tree t JOIN pg_catalog.pg_inherits i ON i.inhparent = t.rel WHERE t.reach <> 'only'
+), found AS (
+  SELECT n.nspname AS schema, c.relname AS name, t.mode, c.oid::pg_catalog.int8 AS oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS quoted,
+    EXISTS (SELECT FROM held WHERE relation = c.oid) AS used,
+    pg_catalog.has_table_privilege(c.oid, '` + string(statement.LockPrivileges) + `') AND pg_catalog.has_schema_privilege(n.oid, 'USAGE') AS lockable
+  FROM tree t JOIN pg_catalog.pg_class c ON c.oid = t.rel JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE pg_catalog.pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm'
+    AND NOT EXISTS (SELECT FROM held h WHERE h.relation = c.oid AND (h.mode = t.mode OR h.mode = 'AccessExclusiveLock'))
+  LIMIT ` + strconv.Itoa(maxLockedTables) + `
+)
+SELECT pg_catalog.encode(pg_catalog.convert_to(COALESCE(pg_catalog.json_agg(found), '[]')::pg_catalog.text, 'UTF8'), 'hex') FROM found`)
+
+// tableFootprint emits the transaction's table locks that exclude writers, behind a token. Names come from PostgreSQL's caches: the
+// snapshot may be older than a table.
+var tableFootprint = plan.Declare("tables", plan.Qualify(`WITH held AS MATERIALIZED (
+  SELECT relation, mode FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation'
+    AND mode <> ALL ('{AccessShareLock,RowShareLock,RowExclusiveLock,SIReadLock}'::pg_catalog.text[]) AND pg_catalog.pg_relation_is_publishable(relation)
+    AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid::pg_catalog.oid = relation)
+), found AS (
+  SELECT a.object_names[1] AS schema, a.object_names[2] AS name, h.mode
+  FROM held h, pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::pg_catalog.regclass, h.relation, 0) a
+  WHERE a.object_names[1] <> 'mtm' ORDER BY 1, 2
+)
+SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.FootprintPrefix+`', pg_catalog.convert_to($token::pg_catalog.text || ' ' || pg_catalog.json_build_object(
+  'tables', pg_catalog.json_agg(found))::pg_catalog.text, 'UTF8')) FROM found HAVING pg_catalog.count(*) <> 0`))
+
+// planLocks finds out what locks stand for.
+func (f *Feature) planLocks(c plan.Conn, locks *statement.TableLocks) (want lockPlan, e *mtm.Error) {
+	var columns [4][]string
+	for _, l := range locks.Tables {
+		for i, value := range []string{l.Name, l.Mode.String(), string(l.Reach), string(l.Privileges)} {
+			columns[i] = append(columns[i], value)
+		}
+	}
+	params := [5]string{plan.Array(columns[0]), plan.Array(columns[1]), plan.Array(columns[2]), plan.Array(columns[3]), strconv.Itoa(int(f.PID))}
+	var found string
+	if b := c.State().Block; locks.Explicit && !b.DDL && !b.Temporary {
+		found, e = f.resolveOutside(c, params)
+	} else {
+		found, e = c.Probe(plan.Once(namedTables, params[:]...))
+	}
+	if e != nil || plan.Decode(found, &want.tables) != nil || len(want.tables) == 0 {
+		return lockPlan{}, e
+	}
+	want.tables, want.nowait = f.withoutLocal(want.tables), locks.NoWait
+	slices.SortFunc(want.tables, inKeyOrder)
+	for _, which := range []string{"statement", "lock"} {
+		shown, e := c.Probe(plan.Once("SHOW " + which + "_timeout"))
+		if e != nil {
+			return want, e
+		}
+		if d := shownDuration(shown); d > 0 && (want.timeout == 0 || d < want.timeout) {
+			want.timeout, want.expired = d, plan.Timeout(which, "It waited for a table lock in the cluster.")
+		}
+	}
+	return want, nil
+}
+
+// resolveOutside runs namedTables in the gateway's own connection, with the session's role and search_path. In the session it would take
+// the transaction's snapshot, which LOCK TABLE is to precede. If it fails there, the statement meets the same error or locks only here.
+func (f *Feature) resolveOutside(c plan.Conn, params [5]string) (string, *mtm.Error) {
+	var role string
+	path, e := c.Probe(plan.Once("SHOW search_path"))
+	if e == nil {
+		role, e = c.Probe(plan.Once("SHOW role"))
+	}
+	if e == nil && role == "none" {
+		role, e = c.Probe(plan.Once("SHOW session_authorization"))
+	}
+	if e != nil || f.Own == nil {
+		return "", e
+	}
+	found, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (found string, err error) {
+		batch := &pgx.Batch{} // one transaction
+		batch.Queue("SELECT set_config('role', $1, true), set_config('search_path', $2, true)", role, path)
+		batch.Queue(namedTables, params[0], params[1], params[2], params[3], params[4]).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
+		err = conn.SendBatch(ctx, batch).Close()
+		return found, err
+	})
+	if err != nil {
+		f.Log.Debug("could not resolve the tables of LOCK TABLE", "err", err)
+	}
+	return found, nil
+}
+
+// withoutLocal removes the local tables, or none if it cannot tell. In the client's session the query would leave a lock behind.
+func (f *Feature) withoutLocal(tables []lockedTable) []lockedTable {
+	if f.Own == nil {
+		return tables
+	}
+	local, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]uint32, error) {
+		rows, _ := conn.Query(ctx, "SELECT relid::oid FROM mtm.local_tables") // rows has the error
+		return pgx.CollectRows(rows, pgx.RowTo[uint32])
+	})
+	return slices.DeleteFunc(tables, func(t lockedTable) bool { return err == nil && slices.Contains(local, t.OID) })
+}
+
+// stepsHeld counts the steps up to the last of which PostgreSQL still holds a lock for the session. If it cannot tell, that is all.
+func (f *Feature) stepsHeld() int {
+	if f.Own == nil {
+		return len(f.steps)
+	}
+	type lock struct {
+		OID  uint32
+		Mode string
+	}
+	held, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]lock, error) {
+		rows, _ := conn.Query(ctx, "SELECT relation, mode FROM pg_locks WHERE pid = $1 AND locktype = 'relation'", f.PID) // rows has the error
+		return pgx.CollectRows(rows, pgx.RowToStructByPos[lock])
+	})
+	n := len(f.steps)
+	for err == nil && n > 0 && !slices.ContainsFunc(f.steps[n-1], func(t lockedTable) bool { return slices.Contains(held, lock{t.OID, t.Mode.String()}) }) {
+		n--
+	}
+	return n
+}
+
+// shownDuration reads a time as SHOW prints it; 0 if it is none.
+func shownDuration(shown string) time.Duration {
+	number := strings.TrimRight(shown, "dhimns")
+	n, _ := strconv.Atoi(number)
+	return time.Duration(n) * map[string]time.Duration{
+		"ms": time.Millisecond, "s": time.Second, "min": time.Minute, "h": time.Hour, "d": 24 * time.Hour,
+	}[shown[len(number):]]
+}

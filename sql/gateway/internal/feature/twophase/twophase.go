@@ -1,0 +1,115 @@
+// Package twophase is the client's own two-phase commit. PREPARE TRANSACTION 'x' prepares the block under a name of mtm's, and then commits
+// a transaction that announces it by the client's name. COMMIT PREPARED and ROLLBACK PREPARED are a transaction that orders it.
+// logrep/capture/user.go says what the nodes make of that.
+package twophase
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"mtm"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// Feature is that.
+type Feature struct {
+	plan.Passive
+	Announce func(mtm.GID) // gateway.Commits.Announce
+	Retries  int           // of COMMIT PREPARED and ROLLBACK PREPARED, after a conflict
+	Retried  func()        // counts one
+}
+
+// maxGID is PostgreSQL's GIDSIZE, in bytes.
+const maxGID = 200
+
+// refusalOfGID says why a client may not use the name of a prepared transaction.
+func refusalOfGID(gid string) *mtm.Error {
+	switch {
+	case strings.HasPrefix(gid, mtm.GIDPrefix):
+		return &mtm.Error{
+			Code: mtm.CodeReservedName, Msg: fmt.Sprintf("transaction identifier %q is reserved", gid),
+			Detail: fmt.Sprintf("Identifiers that begin with %q are reserved for mtm.", mtm.GIDPrefix),
+		}
+	case len(gid) >= maxGID:
+		return &mtm.Error{Code: mtm.CodeReservedName, Msg: fmt.Sprintf("transaction identifier %q is too long", gid)}
+	}
+	return nil
+}
+
+// Statement implements plan.Feature.
+func (f Feature) Statement(p *plan.Plan) {
+	if p.Kind != statement.PrepareTx && p.Kind != statement.FinishPrepared {
+		return
+	}
+	name, commits, tag := p.GID, p.Has(statement.Commits), "ROLLBACK PREPARED"
+	if commits {
+		tag = "COMMIT PREPARED"
+	}
+	switch e := refusalOfGID(name); {
+	case p.Kind == statement.PrepareTx && p.Where.Open():
+		p.Replace("PREPARE TRANSACTION", func(_ context.Context, c plan.Conn) *mtm.Error {
+			if e != nil { // it ends the block all the same
+				c.Rollback()
+				return e
+			}
+			return c.Commit(plan.Request{TwoPhase: true, Prelude: prelude{name, f.Announce}})
+		})
+	case e != nil:
+		p.Refuse(e)
+	case p.Kind == statement.PrepareTx: // PostgreSQL warns
+	case p.Where.Open():
+		p.Refuse(plan.NotInBlock(tag))
+	default:
+		p.Replace(tag, func(_ context.Context, c plan.Conn) *mtm.Error { return f.finish(c, name, commits) })
+	}
+}
+
+var begin = plan.Once("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")
+
+// finish ends what a client has prepared as name, on all nodes.
+func (f Feature) finish(c plan.Conn, name string, commit bool) *mtm.Error {
+	request := plan.Request{Age: uint64(time.Now().UnixMicro()), TwoPhase: true}
+	order := plan.Once("SELECT mtm.finish_prepared(" + mtm.QuoteLiteral(name) + ", " + strconv.FormatBool(commit) + ")")
+	for n := 0; ; n++ {
+		e := c.Restart()
+		if e != nil {
+			return e
+		}
+		if _, e = c.Ask(begin, order); e != nil {
+			e = plan.Bare(e)
+			c.Rollback()
+		} else {
+			e = c.Commit(request)
+		}
+		if e == nil || !mtm.SafeToRetry(e) || n >= f.Retries {
+			return e
+		}
+		f.Retried()
+		time.Sleep(time.Duration(n*n) * time.Millisecond)
+	}
+}
+
+// prelude implements plan.Prelude for the transaction that the client calls name.
+type prelude struct {
+	name     string
+	announce func(mtm.GID)
+}
+
+func (p prelude) Prepare(gid mtm.GID) []plan.Step {
+	return []plan.Step{
+		{Job: func(context.Context, plan.Conn) *mtm.Error { p.announce(gid); return nil }},
+		plan.Once("PREPARE TRANSACTION " + mtm.QuoteLiteral(gid.UserName())).Flagged(plan.Ends | plan.UsersCode),
+	}
+}
+
+func (p prelude) Announce(gid mtm.GID) []plan.Step {
+	return []plan.Step{begin, plan.Once("SELECT mtm.announce_prepared(" + mtm.QuoteLiteral(gid.UserName()) + ", " + mtm.QuoteLiteral(p.name) + ")")}
+}
+
+func (prelude) Undo(gid mtm.GID) plan.Step {
+	return plan.Once("ROLLBACK PREPARED " + mtm.QuoteLiteral(gid.UserName())).Flagged(plan.Ends)
+}

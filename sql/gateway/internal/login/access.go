@@ -1,0 +1,144 @@
+package login
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/sql/gateway/hba"
+)
+
+// currentAccess is the Access for a new connection.
+func (g *Gate) currentAccess() (a hba.Access) {
+	if current := g.Access.Load(); current != nil {
+		a = (*current)()
+	}
+	if a.StartupTimeout == 0 {
+		a.StartupTimeout = g.StartupTimeout
+	}
+	return a
+}
+
+// checkRules refuses a client that the rules do not admit, and notes in a what else they demand.
+func (g *Gate) checkRules(ctx context.Context, a *Login) *mtm.Error {
+	certErr := a.verifyCertificate()
+	if a.access.Rules == nil {
+		return nil
+	}
+	rule, err := a.access.Rules.Match(hba.Connection{
+		Addr: a.Client.Addr.Addr(), TLS: a.Client.TLS != nil, User: a.who.User, Database: a.who.Database, Physical: a.who.Physical,
+		Roles: func() ([]string, error) { return g.rolesOf(ctx, a.who.User) },
+	})
+	switch {
+	case err != nil:
+		return g.cannotLookUp("what the rules of hba_file refer to", err)
+	case rule == nil:
+		return a.refusal("no entry of the gateway's hba_file for "+a.describe(), errors.New("no rule matches"))
+	case rule.Method == hba.Reject:
+		return a.refusal("the gateway's hba_file rejects connection for "+a.describe(), fmt.Errorf("line %d", rule.Line))
+	case rule.Cert != hba.NoCert && certErr != nil:
+		return a.refusal("connection requires a valid client certificate", fmt.Errorf("line %d: %w", rule.Line, certErr))
+	case rule.Cert == hba.VerifyFull && a.verified.Subject.CommonName != a.who.User:
+		return a.refusal(fmt.Sprintf("certificate authentication failed for user %q", a.who.User),
+			fmt.Errorf("line %d: the certificate is that of %q", rule.Line, a.verified.Subject.CommonName))
+	}
+	a.rule = rule
+	return nil
+}
+
+// refusal is what the client is told. The cause is for the log only.
+func (a *Login) refusal(msg string, cause error) *mtm.Error {
+	e := &mtm.Error{Code: mtm.CodeInvalidAuth, Msg: msg, Err: cause}
+	if a.Client.Via != 0 {
+		e.Detail = "The session is routed to the leader, whose rules apply too."
+	}
+	return e
+}
+
+// describe names the connection as PostgreSQL does in its refusals.
+func (a *Login) describe() string {
+	what, encryption := fmt.Sprintf("database %q", a.who.Database), "no encryption"
+	if a.who.Physical {
+		what = "replication"
+	}
+	if a.Client.TLS != nil {
+		encryption = "SSL encryption"
+	}
+	return fmt.Sprintf("host %q, user %q, %s, %s", a.Client.Addr.Addr().String(), a.who.User, what, encryption)
+}
+
+// verifyCertificate sets a.verified, or says why not. The TLS handshake has proved only that the client has the certificate's key.
+func (a *Login) verifyCertificate() error {
+	if a.Client.TLS == nil || len(a.Client.TLS.Certificates) == 0 {
+		return errors.New("the client sent no certificate")
+	}
+	if a.access.ClientCAs == nil { // to x509 that would mean the system's authorities
+		return errors.New("no authority is configured")
+	}
+	chain, between := a.Client.TLS.Certificates, x509.NewCertPool()
+	for _, c := range chain[1:] {
+		between.AddCert(c)
+	}
+	_, err := chain[0].Verify(x509.VerifyOptions{Roots: a.access.ClientCAs, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	if err == nil {
+		a.verified = chain[0]
+	}
+	return err
+}
+
+// rolesSQL lists role $1 and those that it is a member of. As in pg_hba.conf, a superuser is not thereby a member.
+const rolesSQL = `WITH RECURSIVE member (oid) AS (
+	SELECT oid FROM pg_roles WHERE rolname = $1::text::name UNION SELECT m.roleid FROM pg_auth_members m JOIN member ON m.member = member.oid
+) SELECT rolname::text FROM pg_roles JOIN member USING (oid)`
+
+func (g *Gate) rolesOf(ctx context.Context, user string) (roles []string, err error) {
+	err = g.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		rows, _ := conn.Query(ctx, rolesSQL, user)
+		roles, err = pgx.CollectRows(rows, pgx.RowTo[string])
+		return err
+	})
+	return roles, err
+}
+
+// method is what this gateway's rule demands; empty: it has no rules.
+func (a *Login) method() hba.Method {
+	if a.rule == nil {
+		return ""
+	}
+	return a.rule.Method
+}
+
+// checkMethod refuses a client if PostgreSQL's first Authentication message, request, asks for less than a rule demands: this gateway's, or
+// that of the gateway that relays the client.
+func (a *Login) checkMethod(request authRequest) *mtm.Error {
+	for _, demanded := range []hba.Method{a.method(), a.Client.Method} {
+		if !request.satisfies(demanded) {
+			return &mtm.Error{
+				Code: mtm.CodeInvalidAuth, Msg: fmt.Sprintf("the gateway's hba_file demands %s authentication, which PostgreSQL did not ask for", demanded),
+				Hint: fmt.Sprintf("Use %s in PostgreSQL's pg_hba.conf too, in the line that the gateway's connection matches.", demanded),
+			}
+		}
+	}
+	return nil
+}
+
+// satisfies reports whether a client that answers r has given the proof that method demands.
+func (r authRequest) satisfies(method hba.Method) bool {
+	switch method {
+	case "", hba.Trust:
+		return true
+	case hba.Password:
+		return r.code == authCleartext || r.code == authMD5 || r.offersSCRAM()
+	case hba.MD5:
+		return r.code == authMD5 || r.offersSCRAM()
+	case hba.SCRAM:
+		return r.offersSCRAM()
+	case hba.GSS:
+		return r.code == authGSS
+	}
+	return false
+}

@@ -1,0 +1,64 @@
+package login
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"mtm"
+	"mtm/sql/gateway/hba"
+)
+
+// Client is gateway.Client.
+type Client struct {
+	Addr    netip.AddrPort
+	TLS     *ClientTLS
+	Via     mtm.NodeID
+	Method  hba.Method
+	Trusted bool
+}
+
+// ClientTLS is the state of a client's TLS connection.
+type ClientTLS struct {
+	Version, Cipher uint16              // as in crypto/tls
+	Binding         []byte              // for SCRAM, of the certificate that the client was shown; nil: none is offered
+	Certificates    []*x509.Certificate // as the client sent them, its own first; not verified
+}
+
+// offersTLS reports whether the client may begin a TLS handshake now.
+func (a *Login) offersTLS() bool {
+	return (a.access.Certificate != nil || a.gate.TLS != nil) && a.Client.TLS == nil && a.Client.Via == 0
+}
+
+// handshake begins TLS. direct: the client did not ask first.
+func (a *Login) handshake(ctx context.Context, conn net.Conn, direct bool) error {
+	conf := a.gate.TLS.Clone()
+	if a.access.Certificate == nil {
+		conf.NextProtos = []string{alpn}
+	} else {
+		conf = &tls.Config{
+			MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{*a.access.Certificate}, NextProtos: []string{alpn},
+			SessionTicketsDisabled: true, // as in PostgreSQL: a resumed session would outlive a reload of the certificates
+		}
+		if conf.ClientCAs = a.access.ClientCAs; conf.ClientCAs != nil {
+			conf.ClientAuth = tls.RequestClientCert // checkRules verifies it
+		}
+	}
+	secure := tls.Server(conn, conf)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		return fmt.Errorf("TLS handshake: %w", err)
+	}
+	state := secure.ConnectionState()
+	if direct && state.NegotiatedProtocol != alpn {
+		return fmt.Errorf("direct TLS without ALPN protocol %q", alpn)
+	}
+	a.Client.TLS = &ClientTLS{Version: state.Version, Cipher: state.CipherSuite, Certificates: state.PeerCertificates}
+	if a.access.ChannelBinding {
+		a.Client.TLS.Binding = channelBinding(a.access.Certificate)
+	}
+	a.Conn = secure
+	return nil
+}

@@ -1,0 +1,169 @@
+package login
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"time"
+
+	"mtm/sql/gateway/internal/plan"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// setting is the name of one of PostgreSQL's settings, in lower case.
+type setting string
+
+// The settings whose value at the start of a session the gateway must know.
+const (
+	settingReadOnly    setting = "default_transaction_read_only"
+	settingSearchPath  setting = "search_path"
+	settingClientCheck setting = "client_connection_check_interval"
+	settingIsolation   setting = "default_transaction_isolation"
+)
+
+var knownSettings = []string{string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation), string(settingRoute)}
+
+// settings are values by name; a missing one has PostgreSQL's built-in default.
+type settings map[setting]string
+
+// serverSettings are those of PostgreSQL's configuration files, which are read again only after it has loaded them.
+type serverSettings struct {
+	loaded time.Time
+	values settings
+}
+
+// fileSettingsSQL and roleSettingsSQL give names and values; of two for one name the later counts. Once schema mtm is installed ($3), the
+// database's default_transaction_read_only is the guard of direct connections, and the user's own value is mtm.node.guard_before.
+const (
+	fileSettingsSQL = `SELECT lower(name), setting FROM pg_file_settings WHERE lower(name) = ANY ($1) AND error IS NULL ORDER BY seqno`
+	roleSettingsSQL = `SELECT name, value FROM (
+		SELECT split_part(c, '=', 1), substr(c, strpos(c, '=') + 1), s.setrole <> 0, s.setdatabase <> 0
+		FROM pg_db_role_setting s, unnest(s.setconfig) c
+		WHERE s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+			AND s.setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = $2::text::name))
+			AND NOT ($3 AND s.setrole = 0 AND s.setdatabase <> 0 AND c LIKE 'default_transaction_read_only=%')
+		UNION ALL SELECT 'default_transaction_read_only', $4::text, false, true
+	) s (name, value, of_role, of_database) WHERE name = ANY ($1) AND value IS NOT NULL ORDER BY of_role, of_database`
+)
+
+// sessionDefaults gives the settings with which a session of the replicated database would start without the gateway.
+func (g *Gate) sessionDefaults(ctx context.Context, user string, st *startup) (settings, error) {
+	values := settings{}
+	if g.Own != nil {
+		err := g.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error { return g.readDefaults(ctx, conn, user, values) })
+		if err != nil {
+			return nil, err
+		}
+	}
+	maps.Copy(values, st.settings())
+	return values, nil
+}
+
+// readDefaults puts into values what the server, the database and the role set. Who has the own connection may use Gate.files.
+func (g *Gate) readDefaults(ctx context.Context, conn *pgx.Conn, user string, values settings) error {
+	var loaded time.Time
+	var installed bool
+	err := conn.QueryRow(ctx, "SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL").Scan(&loaded, &installed)
+	if err != nil {
+		return err
+	}
+	if !installed {
+		g.Uninstalled()
+	}
+	if !loaded.Equal(g.files.loaded) {
+		files := serverSettings{loaded: loaded, values: settings{}}
+		rows, _ := conn.Query(ctx, fileSettingsSQL, knownSettings)
+		if err := files.values.add(rows); err != nil {
+			return err
+		}
+		g.files = files
+	}
+	maps.Copy(values, g.files.values)
+	var ofDatabase *string
+	if installed {
+		if err := conn.QueryRow(ctx, "SELECT (SELECT guard_before FROM mtm.node)").Scan(&ofDatabase); err != nil {
+			return err
+		}
+	}
+	rows, _ := conn.Query(ctx, roleSettingsSQL, knownSettings, user, installed, ofDatabase)
+	return values.add(rows)
+}
+
+// add takes rows of names and values.
+func (v settings) add(rows pgx.Rows) error {
+	var name, value string
+	_, err := pgx.ForEachRow(rows, []any{&name, &value}, func() error {
+		v[setting(name)] = value
+		return nil
+	})
+	return err
+}
+
+// settings are those that the packet gives: its parameters count over the switches in its options.
+func (st *startup) settings() settings {
+	values := settings{}
+	words := splitOptions(st.get("options"))
+	for i, word := range words {
+		switch {
+		case strings.HasPrefix(word, "--"), strings.HasPrefix(word, "-c"):
+			word = word[2:]
+		case i == 0 || words[i-1] != "-c":
+			continue
+		}
+		if name, value, ok := strings.Cut(word, "="); ok {
+			values[setting(strings.ToLower(strings.ReplaceAll(name, "-", "_")))] = value
+		}
+	}
+	for _, p := range st.params {
+		values[setting(strings.ToLower(p[0]))] = p[1]
+	}
+	return values
+}
+
+// splitOptions cuts the startup parameter options into words: at white space that no backslash precedes.
+func splitOptions(options string) (words []string) {
+	var word []byte
+	escaped := false
+	for _, b := range []byte(options) {
+		switch {
+		case escaped:
+			word, escaped = append(word, b), false
+		case b == '\\':
+			escaped = true
+		case !strings.ContainsRune(" \t\n\v\f\r", rune(b)):
+			word = append(word, b)
+		case len(word) > 0:
+			words, word = append(words, string(word)), nil
+		}
+	}
+	if len(word) > 0 {
+		words = append(words, string(word))
+	}
+	return words
+}
+
+// Defaults is what the session must know of the settings with which it starts.
+type Defaults struct {
+	ReadOnly     bool // default_transaction_read_only
+	Serializable bool // default_transaction_isolation
+	ChecksClient bool // client_connection_check_interval
+}
+
+// applyDefaults notes those, and returns the startup packet for PostgreSQL.
+func (a *Login) applyDefaults(st *startup) []byte {
+	interval := a.values[settingClientCheck]
+	a.Defaults = Defaults{
+		ReadOnly: plan.MeansOn(a.values[settingReadOnly]), Serializable: strings.EqualFold(a.values[settingIsolation], "serializable"),
+		ChecksClient: interval != "" && interval != "0",
+	}
+	if a.who.User == ownSchema {
+		path, set := a.values[settingSearchPath]
+		if !set {
+			path = BuiltinSearchPath
+		}
+		// A parameter of the packet is what RESET and DISCARD ALL go back to; of two the later counts.
+		st.params = append(st.params, [2]string{string(settingSearchPath), userLast(path)})
+	}
+	return st.guarded()
+}

@@ -1,0 +1,226 @@
+package login
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+
+	"mtm/sql/gateway/internal/wire"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/sql/gateway/hba"
+)
+
+// PostgreSQL authenticates the gateway's connection, not the client's. What it learns from that connection alone (the operating system
+// user by peer or ident, a certificate) is the gateway's identity, and must never let a client in. So the gateway shows no certificate,
+// and a client that was asked for nothing gets in only where pg_hba.conf says trust.
+
+// withoutCertificate is conf for connections that are made for clients.
+func withoutCertificate(conf *tls.Config) *tls.Config {
+	if conf == nil {
+		return nil
+	}
+	conf = conf.Clone()
+	conf.Certificates, conf.GetClientCertificate = nil, nil
+	conf.ClientSessionCache = nil // a resumed session has the certificate of the first
+	return conf
+}
+
+// Identity is what pg_hba.conf looks at.
+type Identity struct {
+	User, Database string
+	Physical       bool // a physical replication connection
+}
+
+// maxName is NAMEDATALEN less one, in bytes: PostgreSQL cuts the names in a startup packet to it.
+const maxName = 63
+
+// ClipName cuts a name so.
+func ClipName(name string) string { return name[:min(len(name), maxName)] }
+
+// rulesSQL lists, in order, the rules of pg_hba.conf that may apply to user $1 and database $2 ($3: physical replication) from address $4
+// (empty: the Unix socket; $5: by TLS), and whether each applies for certain. A line that PostgreSQL cannot load has no method;
+// hostssl while ssl is off is listed with an error too, but loads.
+const rulesSQL = `WITH RECURSIVE member (oid) AS (
+	SELECT oid FROM pg_roles WHERE rolname::text = $1 UNION SELECT m.roleid FROM pg_auth_members m JOIN member ON m.member = member.oid
+), groups AS (SELECT rolname::text AS name FROM pg_roles JOIN member USING (oid))
+SELECT coalesce(r.auth_method, ''),
+	coalesce(r.type = 'local' OR r.address = 'all' OR r.netmask IS NOT NULL OR r.address IN ('samehost', 'samenet') AND $4 IN ('127.0.0.1', '::1'), false)
+FROM pg_hba_file_rules() WITH ORDINALITY r
+WHERE r.auth_method IS NULL OR
+	CASE WHEN $4 = '' THEN r.type = 'local'
+		WHEN r.type NOT IN ('host', 'hostnogssenc', CASE WHEN $5 THEN 'hostssl' ELSE 'hostnossl' END) THEN false
+		WHEN r.netmask IS NULL THEN true
+		WHEN family(r.address::inet) <> family(nullif($4, '')::inet) THEN false
+		ELSE r.address::inet & r.netmask::inet = nullif($4, '')::inet & r.netmask::inet END
+	AND EXISTS (SELECT FROM unnest(r.user_name) u WHERE CASE left(u, 1)
+		WHEN '+' THEN substr(u, 2) IN (TABLE groups) WHEN '/' THEN $1 ~ substr(u, 2) COLLATE "C" ELSE u IN ('all', $1) END)
+	AND EXISTS (SELECT FROM unnest(r.database) d WHERE CASE
+		WHEN $3 OR d = 'replication' THEN $3 AND d = 'replication'
+		WHEN d = 'sameuser' THEN $2::text = $1
+		WHEN d IN ('samerole', 'samegroup') THEN $2 IN (TABLE groups)
+		WHEN left(d, 1) = '/' THEN $2 ~ substr(d, 2) COLLATE "C"
+		ELSE d IN ('all', $2) END)
+ORDER BY r.ordinality`
+
+// hbaRule is a row of rulesSQL.
+type hbaRule struct {
+	Method  string
+	Certain bool
+}
+
+// onlyTrust reports whether trust is the only way in which these rules let a connection in without a question.
+func onlyTrust(rules []hbaRule) bool {
+	if slices.ContainsFunc(rules, func(r hbaRule) bool { return r.Method == "" }) {
+		return false // PostgreSQL does not load such a file: the rules in force are not known
+	}
+	trust := false
+	for _, r := range rules {
+		if r.Method == "peer" || r.Method == "ident" {
+			return false
+		}
+		trust = trust || r.Method == "trust"
+		if r.Certain {
+			break
+		}
+	}
+	return trust
+}
+
+// Trusts reports whether pg_hba.conf says trust for that login on the connection back.
+func (g *Gate) Trusts(ctx context.Context, who Identity, back net.Conn) (bool, error) {
+	if g.Own == nil {
+		_, tcp := back.LocalAddr().(*net.TCPAddr)
+		return tcp, nil
+	}
+	_, secure := back.(*tls.Conn)
+	rules, err := g.backendRules(ctx, who, back, secure)
+	return onlyTrust(rules), err
+}
+
+// backendRules lists the rules of pg_hba.conf that may apply to that login from the address of back, with TLS or without.
+func (g *Gate) backendRules(ctx context.Context, who Identity, back net.Conn, secure bool) (rules []hbaRule, err error) {
+	address := ""
+	if tcp, ok := back.LocalAddr().(*net.TCPAddr); ok {
+		address = tcp.IP.String()
+	}
+	err = g.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		rows, _ := conn.Query(ctx, rulesSQL, who.User, who.Database, who.Physical, address, secure)
+		rules, err = pgx.CollectRows(rows, pgx.RowToStructByPos[hbaRule])
+		return err
+	})
+	return rules, err
+}
+
+// unaskedRefusal gives a function that says why the client may not get in if PostgreSQL asks it for nothing; nil: it may.
+func (a *Login) unaskedRefusal(ctx context.Context, who Identity) func() *mtm.Error {
+	return sync.OnceValue(func() *mtm.Error {
+		const msg = "PostgreSQL did not authenticate the client"
+		if e := a.checkMethod(authRequest{code: authOK}); e != nil {
+			return e
+		}
+		if e := a.untrustedForward(); e != nil {
+			return e
+		}
+		if !a.gate.TrustRemote && !a.isNear() && a.method() != hba.Trust {
+			return &mtm.Error{
+				Code: mtm.CodeInvalidAuth, Msg: msg,
+				Detail: "pg_hba.conf admits the gateway's connection without a password, and the client is on another machine.",
+				Hint:   "Require a password (scram-sha-256) in pg_hba.conf, or configure the gateway to trust remote clients.",
+			}
+		}
+		trust, err := a.gate.Trusts(ctx, who, a.Backend)
+		if err != nil {
+			return a.gate.cannotLookUp("the rules of pg_hba.conf", err)
+		}
+		if trust {
+			return nil
+		}
+		return &mtm.Error{
+			Code: mtm.CodeInvalidAuth, Msg: msg,
+			Detail: fmt.Sprintf("pg_hba.conf has no trust rule for user %q and database %q. With peer or ident PostgreSQL has identified mtmd, not the client.",
+				who.User, who.Database),
+			Hint: "Require a password (scram-sha-256) in pg_hba.conf, for all databases. If the file was edited, correct its errors and reload it.",
+		}
+	})
+}
+
+// cannotLookUp refuses a client because the gateway's own connection failed. The client is not authenticated: the cause goes to the log.
+func (g *Gate) cannotLookUp(what string, err error) *mtm.Error {
+	g.Log.Warn("refused a client: could not read "+what, "err", err)
+	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the gateway could not read " + what, Hint: "Try again. The log of mtmd has the cause.", Err: err}
+}
+
+// inertParams are the startup parameters, in lower case, with which a session does nothing before its first statement.
+var inertParams = []string{"user", "database", "replication", "application_name", "client_encoding", "datestyle", "timezone", "extra_float_digits"}
+
+// refusalBeforeStartup says why the client's startup packet must not reach PostgreSQL. PostgreSQL applies a packet's settings as soon as it
+// has let the connection in, with the rights of its role (session_preload_libraries runs code): to hang up then would be too late. So if
+// the packet has any, another connection finds out first whether the client will be asked for proof.
+func (a *Login) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Error {
+	bare := &startup{version: st.version}
+	for _, p := range st.params {
+		if slices.Contains(inertParams, strings.ToLower(p[0])) {
+			bare.params = append(bare.params, p)
+		}
+	}
+	if len(bare.params) == len(st.params) {
+		return nil
+	}
+	refusal := a.unasked()
+	if refusal == nil {
+		return nil
+	}
+	answer, err := a.gate.firstAnswer(ctx, a, bare)
+	switch {
+	case err != nil:
+		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: err.Error()}
+	case answer[0] == 'E':
+		return wire.ParseError(answer[5:])
+	}
+	if request, err := parseAuthRequest(answer); err == nil && request.code != authOK {
+		return nil
+	}
+	return refusal
+}
+
+// firstAnswer sends PostgreSQL a startup packet, and hangs up at its first Authentication message or error, which it returns.
+func (g *Gate) firstAnswer(ctx context.Context, a *Login, st *startup) ([]byte, error) {
+	conn, err := g.connectBackend(ctx, a)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if err := conn.SetDeadline(a.deadline); err != nil {
+		return nil, err
+	}
+	if _, err := conn.Write(st.packet()); err != nil {
+		return nil, err
+	}
+	for r := wire.NewReader(conn); ; {
+		typ, size, err := r.Header()
+		if err != nil {
+			return nil, err
+		}
+		if msg, err := r.AppendTo(nil, size); err != nil || typ == 'E' || typ == 'R' {
+			return msg, err
+		}
+	}
+}
+
+// packet is the startup packet that says st.
+func (st *startup) packet() []byte {
+	b := binary.BigEndian.AppendUint32(nil, st.version)
+	for _, p := range st.params {
+		b = wire.CString(wire.CString(b, p[0]), p[1])
+	}
+	return plainPacket(append(b, 0))
+}

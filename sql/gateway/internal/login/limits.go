@@ -1,0 +1,214 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// Two limits bound a gateway's connections, and clients that never authenticate can use neither to keep out those of another address:
+//
+//   - Access.MaxPending counts those that are not authenticated. A new one is never refused: it displaces the oldest one of the address that
+//     has the most. So a cancel request, which needs one round trip, gets through.
+//   - Access.MaxClients counts those that have sent a startup packet, since each costs a PostgreSQL process. At the limit, a new one takes the
+//     slot of a pending one whose address has more pending connections than its own. Otherwise only a client that claims to be an operator
+//     gets a slot. That claim is checked after authentication, and until then a later one may displace it.
+
+// OperatorSlots is how many operators get in beyond Access.MaxClients.
+const OperatorSlots = 3
+
+var (
+	errTooManyClients = &mtm.Error{
+		Code: "53300", Msg: "sorry, too many clients already", Detail: "The gateway has reached max_client_connections.",
+		Hint: "Superusers and members of mtm_admin can still connect, with application_name=mtm_admin.",
+	}
+	errDisplaced = errors.New("closed to make room: too many connections are not authenticated yet")
+)
+
+// slotKind says how a connection counts against Access.MaxClients.
+type slotKind uint8
+
+const (
+	noSlot slotKind = iota
+	clientSlot
+	operatorSlot
+)
+
+// limits counts a server's connections. The zero value is ready.
+type limits struct {
+	mu        sync.Mutex
+	pending   map[netip.Addr][]*ticket // oldest first; no list is empty
+	npending  int
+	clients   int
+	operators []*ticket // oldest first
+	serial    uint64
+}
+
+// ticket is one connection's share of the limits, whose lock guards it.
+type ticket struct {
+	limits    *limits
+	conn      io.Closer
+	addr      netip.Addr
+	serial    uint64
+	slot      slotKind
+	pending   bool
+	displaced bool
+}
+
+// enter counts a new connection as pending.
+func (l *limits) enter(conn io.Closer, addr netip.Addr, limit int) *ticket {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if limit > 0 && l.npending >= limit {
+		var most []*ticket
+		for _, list := range l.pending {
+			if len(list) > len(most) || len(list) == len(most) && list[0].serial < most[0].serial {
+				most = list
+			}
+		}
+		most[0].displace()
+	}
+	if l.pending == nil {
+		l.pending = map[netip.Addr][]*ticket{}
+	}
+	l.serial++
+	t := &ticket{limits: l, conn: conn, addr: addr, serial: l.serial, pending: true}
+	l.pending[addr] = append(l.pending[addr], t)
+	l.npending++
+	return t
+}
+
+// takeSlot is called after the startup packet; noSlot: the client must be refused.
+func (t *ticket) takeSlot(limit int, claimsOperator bool) slotKind {
+	l := t.limits
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case t.displaced:
+	case limit == 0 || l.clients < limit || l.clients == limit && l.freeSlotFor(t):
+		t.slot = clientSlot
+		l.clients++
+	case claimsOperator:
+		if len(l.operators) >= OperatorSlots {
+			i := slices.IndexFunc(l.operators, func(other *ticket) bool { return other.pending })
+			if i < 0 {
+				return noSlot
+			}
+			l.operators[i].displace()
+		}
+		t.slot = operatorSlot
+		l.operators = append(l.operators, t)
+	}
+	return t.slot
+}
+
+// freeSlotFor displaces the oldest pending holder of a client's slot, of the busiest address that has more pending connections than that of t.
+// It reports whether there was one, and needs the lock.
+func (l *limits) freeSlotFor(t *ticket) bool {
+	var victim *ticket
+	most := len(l.pending[t.addr])
+	for _, list := range l.pending {
+		if len(list) <= most {
+			continue
+		}
+		if i := slices.IndexFunc(list, func(other *ticket) bool { return other.slot == clientSlot }); i >= 0 {
+			victim, most = list[i], len(list)
+		}
+	}
+	if victim != nil {
+		victim.displace()
+	}
+	return victim != nil
+}
+
+// settle ends the time in which the connection is pending and may be displaced.
+func (t *ticket) settle() {
+	t.limits.mu.Lock()
+	defer t.limits.mu.Unlock()
+	t.dropPending()
+}
+
+// state returns the connection's slot, and whether it was closed to make room.
+func (t *ticket) state() (slot slotKind, displaced bool) {
+	t.limits.mu.Lock()
+	defer t.limits.mu.Unlock()
+	return t.slot, t.displaced
+}
+
+// release is called at the end of the connection.
+func (t *ticket) release() {
+	t.limits.mu.Lock()
+	defer t.limits.mu.Unlock()
+	t.dropPending()
+	t.dropSlot()
+}
+
+// displace closes the connection, which is below TLS and so closes at once. It and the methods below need the lock.
+func (t *ticket) displace() {
+	t.displaced = true
+	t.dropPending()
+	t.dropSlot()
+	_ = t.conn.Close()
+}
+
+func (t *ticket) dropPending() {
+	if !t.pending {
+		return
+	}
+	l := t.limits
+	t.pending = false
+	l.npending--
+	if l.pending[t.addr] = t.removeFrom(l.pending[t.addr]); len(l.pending[t.addr]) == 0 {
+		delete(l.pending, t.addr)
+	}
+}
+
+func (t *ticket) dropSlot() {
+	switch t.slot {
+	case clientSlot:
+		t.limits.clients--
+	case operatorSlot:
+		t.limits.operators = t.removeFrom(t.limits.operators)
+	}
+	t.slot = noSlot
+}
+
+func (t *ticket) removeFrom(list []*ticket) []*ticket {
+	return slices.DeleteFunc(list, func(other *ticket) bool { return other == t })
+}
+
+// operatorSQL says whether role $1 is a superuser or a member of role $2, which may not exist.
+const operatorSQL = `SELECT EXISTS (SELECT FROM pg_roles u WHERE u.rolname = $1::text::name
+	AND (u.rolsuper OR pg_has_role(u.oid, to_regrole($2)::oid, 'MEMBER')))`
+
+// confirmSlot refuses an authenticated client that has an operator's slot and is no operator.
+func (g *Gate) confirmSlot(ctx context.Context, a *Login) *mtm.Error {
+	if slot, _ := a.ticket.state(); slot != operatorSlot {
+		return nil
+	}
+	operator := false
+	err := g.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, operatorSQL, a.who.User, AdminName).Scan(&operator)
+	})
+	switch {
+	case err != nil:
+		return g.cannotLookUp("the client's roles", err)
+	case !operator:
+		return errTooManyClients
+	}
+	return nil
+}
+
+// Pending counts the connections that have arrived, and those that are not authenticated now.
+func (g *Gate) Pending() (arrived uint64, now int) {
+	g.limits.mu.Lock()
+	defer g.limits.mu.Unlock()
+	return g.limits.serial, g.limits.npending
+}

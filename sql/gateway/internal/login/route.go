@@ -1,0 +1,48 @@
+package login
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"mtm"
+)
+
+const settingRoute setting = "mtm.route"
+
+// WantsLeader reports whether the session is to be served by the leader.
+func (a *Login) WantsLeader() (bool, *mtm.Error) {
+	switch value := a.values[settingRoute]; strings.ToLower(value) {
+	case "", "local":
+		return false, nil
+	case "leader":
+		return true, nil
+	default:
+		return false, &mtm.Error{
+			Code: "22023", Msg: fmt.Sprintf(`invalid value for parameter "mtm.route": %.64q`, value),
+			Hint: `The values are "leader" and "local". To correct it, connect with options='-c mtm.route=local'.`,
+		}
+	}
+}
+
+// untrustedForward refuses a client without a password whom the gateway that it dialed would not admit so.
+func (a *Login) untrustedForward() *mtm.Error {
+	if !a.Forwarded || a.Client.Trusted {
+		return nil
+	}
+	return &mtm.Error{
+		Code: mtm.CodeInvalidAuth, Msg: "PostgreSQL did not authenticate the client",
+		Detail: "The session is routed to the leader, which asks for no password, but the node that the client connected to does not trust it.",
+		Hint:   "Require a password (scram-sha-256) in pg_hba.conf on all nodes.",
+	}
+}
+
+// HandOver ends the login here, and gives what the leader is to be told: the client's packet, and what is known of it.
+func (a *Login) HandOver() (packet []byte, about Client) {
+	about = a.Client
+	about.Method, about.Trusted = a.method(), a.unasked() == nil
+	a.ticket.settle() // it is pending on the leader now
+	_ = a.Backend.Close()
+	_ = a.Conn.SetDeadline(time.Time{}) // the leader bounds the startup
+	return plainPacket(a.packet), about
+}

@@ -1,0 +1,34 @@
+package login
+
+import (
+	"regexp"
+	"strings"
+)
+
+// For a role named as mtm's schema, "$user" in search_path is that schema, whose tables (node, version, blocks) would hide the user's own.
+
+const (
+	ownSchema = "mtm"
+	// BuiltinSearchPath is PostgreSQL's default.
+	BuiltinSearchPath = `"$user", public`
+)
+
+// pathElement finds the elements of a search_path.
+var pathElement = regexp.MustCompile(`(?:"[^"]*"|[^,"\s])+`)
+
+// userLast is path with "$user" moved to its end.
+func userLast(path string) string {
+	var others []string
+	found := false
+	for _, element := range pathElement.FindAllString(path, -1) {
+		if element == `"$user"` || strings.EqualFold(element, "$user") {
+			found = true
+		} else {
+			others = append(others, element)
+		}
+	}
+	if !found {
+		return path
+	}
+	return strings.Join(append(others, `"$user"`), ", ")
+}

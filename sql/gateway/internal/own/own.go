@@ -1,0 +1,131 @@
+// Package own is a superuser's connection of the gateway itself.
+package own
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Limits of the gateway's own connection.
+const (
+	useLimit   = 15 * time.Second // for one use, the wait for other users included
+	idleLimit  = 30 * time.Second // unused for so long, it is closed
+	briefLimit = 2 * time.Second  // how long a running session waits for a lookup
+)
+
+// Conn is the gateway's own superuser connection, for what a client's session cannot tell: rules of pg_hba.conf, settings that
+// the guard masks, and the committed state of the catalog. It is opened on demand and used by one goroutine at a time.
+type Conn struct {
+	connect func(context.Context) (*pgx.Conn, error)
+	turn    chan struct{} // full while the fields below are in use
+	conn    *pgx.Conn
+	idle    *time.Timer
+}
+
+// New returns nil if connect is nil.
+func New(connect func(context.Context) (*pgx.Conn, error)) *Conn {
+	if connect == nil {
+		return nil
+	}
+	return &Conn{connect: connect, turn: make(chan struct{}, 1)}
+}
+
+// ErrNone is the error of a nil Conn.
+var ErrNone = errors.New("the gateway has no connection of its own to PostgreSQL")
+
+// Use runs f with the connection. f runs a second time if the connection turns out to be broken, so it must only read.
+func (o *Conn) Use(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
+	if o == nil {
+		return ErrNone
+	}
+	ctx, cancel := context.WithTimeout(ctx, useLimit)
+	defer cancel()
+	select {
+	case o.turn <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-o.turn }()
+	if o.conn != nil {
+		o.idle.Reset(idleLimit)
+		if err := f(ctx, o.conn); err == nil || !o.conn.IsClosed() {
+			return err
+		}
+		o.drop()
+	}
+	if err := o.open(ctx); err != nil {
+		return err
+	}
+	return f(ctx, o.conn)
+}
+
+// LookUp is Use for a session that may hold locks. The lookup can queue behind a lock request that waits for that very session, a deadlock
+// that PostgreSQL cannot see. So the session waits for briefLimit only, and the lookup goes on without it.
+func LookUp[T any](o *Conn, f func(context.Context, *pgx.Conn) (T, error)) (value T, err error) {
+	type result struct {
+		value T
+		err   error
+	}
+	done := make(chan result, 1)
+	go func() {
+		var r result
+		r.err = o.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) (err error) {
+			r.value, err = f(ctx, conn)
+			return err
+		})
+		done <- r
+	}()
+	select {
+	case r := <-done:
+		return r.value, r.err
+	case <-time.After(briefLimit):
+		return value, context.DeadlineExceeded
+	}
+}
+
+// Holds looks up a query that gives one boolean.
+func (o *Conn) Holds(query string) (bool, error) {
+	return LookUp(o, func(ctx context.Context, conn *pgx.Conn) (is bool, err error) {
+		err = conn.QueryRow(ctx, query).Scan(&is)
+		return is, err
+	})
+}
+
+func (o *Conn) open(ctx context.Context) error {
+	conn, err := o.connect(ctx)
+	if err != nil {
+		return err
+	}
+	o.conn, o.idle = conn, time.AfterFunc(idleLimit, o.Close)
+	// SQL_ASCII: names and sources come as they are stored, whatever the database's encoding.
+	_, err = conn.Exec(ctx, "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; "+
+		"SET jit = off; SET standard_conforming_strings = on; SET client_encoding = SQL_ASCII")
+	if err != nil {
+		o.drop()
+	}
+	return err
+}
+
+// Close ends the connection, if there is one; the next use opens another.
+func (o *Conn) Close() {
+	if o == nil {
+		return
+	}
+	o.turn <- struct{}{}
+	o.drop()
+	<-o.turn
+}
+
+func (o *Conn) drop() {
+	if o.conn == nil {
+		return
+	}
+	o.idle.Stop()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = o.conn.Close(ctx)
+	o.conn = nil
+}

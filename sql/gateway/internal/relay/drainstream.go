@@ -1,0 +1,184 @@
+package relay
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"mtm"
+
+	"mtm/sql/gateway/internal/wire"
+)
+
+// Client is the connection of a session that the gateway only passes on: to the leader, or to another database. It follows the
+// messages both ways, to end the session between two transactions during a drain.
+type Client struct {
+	net.Conn
+	draining func() bool
+
+	mu       sync.Mutex
+	up, down frames
+	owed     int  // ReadyForQuery messages
+	syncs    int  // of those, for Syncs since the last Execute or Query: a COPY FROM STDIN that it began ignores them
+	unsynced bool // extended messages were sent since the last Sync
+	status   byte // of the last ReadyForQuery
+	writing  bool
+	ended    bool
+}
+
+// ErrDrained ends a session between two transactions. A statement that is answered with it has not run.
+var ErrDrained = &mtm.Error{
+	Code: mtm.CodeAdminShutdown, Msg: "terminating connection because the node is drained for maintenance",
+	Detail: "No transaction was open, and no further statement has run.", Hint: "Connect to another node.",
+}
+
+// Watch follows conn. owed is how many ReadyForQuery its server owes.
+func Watch(conn net.Conn, draining func() bool, owed int) *Client {
+	return &Client{Conn: conn, draining: draining, owed: owed, status: 'I'}
+}
+
+// streamLinger is how long the client of an ended session may take to hang up.
+const streamLinger = 200 * time.Millisecond
+
+// Read implements net.Conn. What arrives after the session's end is discarded.
+func (w *Client) Read(b []byte) (int, error) {
+	for {
+		n, err := w.Conn.Read(b)
+		if w.admit(b[:n]) {
+			return n, err
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+}
+
+// toServer is for a caller that reads the client by other means than Read.
+func (w *Client) toServer(server io.Writer) io.Writer { return admitted{w, server} }
+
+type admitted struct {
+	client *Client
+	server io.Writer
+}
+
+func (a admitted) Write(b []byte) (int, error) {
+	if !a.client.admit(b) {
+		return len(b), nil
+	}
+	return a.server.Write(b)
+}
+
+// admit takes note of the client's bytes, and reports whether they may be passed on.
+func (w *Client) admit(b []byte) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.up.scan(b, func(typ, _ byte) {
+		switch typ {
+		case 'Q', 'F':
+			w.owed, w.syncs, w.unsynced = w.owed+1, 0, false
+		case 'S':
+			w.owed, w.syncs, w.unsynced = w.owed+1, w.syncs+1, false
+		case 'E':
+			w.syncs, w.unsynced = 0, true
+		case 'P', 'B', 'D', 'C':
+			w.unsynced = true
+		case 'c', 'f':
+			w.owed, w.syncs, w.unsynced = max(w.owed-w.syncs, 0), 0, w.unsynced || w.syncs > 0
+		}
+	})
+	return !w.ended
+}
+
+// Write implements net.Conn. The end is decided before the client can see the answer that it follows.
+func (w *Client) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	if w.ended {
+		w.mu.Unlock()
+		return len(b), nil
+	}
+	w.down.scan(b, func(typ, last byte) {
+		if typ == 'Z' {
+			w.owed, w.status = max(w.owed-1, 0), last
+		}
+	})
+	ends := w.endsNow()
+	w.writing = true
+	w.mu.Unlock()
+	n, err := w.Conn.Write(b)
+	w.mu.Lock()
+	w.writing = false
+	ends = ends || w.endsNow()
+	w.mu.Unlock()
+	if ends {
+		w.dismiss()
+	}
+	return n, err
+}
+
+// CloseWrite half-closes the connection, if it can be.
+func (w *Client) CloseWrite() error {
+	if half, ok := w.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
+// EndIfIdle ends the session if a drain finds it between two transactions.
+func (w *Client) EndIfIdle() {
+	w.mu.Lock()
+	ends := w.endsNow()
+	w.mu.Unlock()
+	if ends {
+		w.dismiss()
+	}
+}
+
+// endsNow decides that the session ends, once; mu is held.
+func (w *Client) endsNow() bool {
+	if w.ended || w.writing || !w.draining() || w.owed > 0 || w.unsynced || w.status != 'I' || w.up.partial() || w.down.partial() {
+		return false
+	}
+	w.ended = true
+	return true
+}
+
+// dismiss tells the client. The failure of the next read ends the session.
+func (w *Client) dismiss() {
+	_ = w.SetWriteDeadline(time.Now().Add(time.Second))
+	_, _ = w.Conn.Write(wire.AppendError(nil, 'E', "FATAL", ErrDrained))
+	_ = w.CloseWrite()
+	_ = w.SetReadDeadline(time.Now().Add(streamLinger))
+}
+
+// frames finds the ends of messages in a stream of bytes.
+type frames struct {
+	head [5]byte // type and length
+	have int     // bytes of head
+	left uint32  // bytes of the body
+}
+
+func (f *frames) partial() bool { return f.have > 0 }
+
+// scan calls each with the type and the last byte of every message that ends in b.
+func (f *frames) scan(b []byte, each func(typ, last byte)) {
+	for len(b) > 0 {
+		var n int
+		if f.have < len(f.head) {
+			n = copy(f.head[f.have:], b)
+			if f.have += n; f.have < len(f.head) {
+				return
+			}
+			f.left = max(binary.BigEndian.Uint32(f.head[1:]), 4) - 4
+		} else {
+			n = int(min(uint64(len(b)), uint64(f.left)))
+			f.left -= uint32(n)
+		}
+		if f.left == 0 {
+			each(f.head[0], b[n-1])
+			f.have = 0
+		}
+		b = b[n:]
+	}
+}

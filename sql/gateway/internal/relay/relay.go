@@ -1,0 +1,36 @@
+// Package relay passes on the sessions that do not concern mtm: those of other databases, and physical replication. It only keeps them from
+// removing the replicated database, warns of changes that are not replicated, and lets a drain end them.
+package relay
+
+import (
+	"bufio"
+	"context"
+	"sync"
+
+	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/reply"
+)
+
+// Bytes copies both ways, until either side or ctx ends.
+func Bytes(ctx context.Context, l *login.Login) {
+	both(ctx, l, func() error { return l.FromClient.CopyTo(l.Backend) }, func() error { return l.FromBackend.CopyTo(l.Conn) })
+}
+
+// Messages is Bytes for a session of another database than replicated. client watches l.Conn.
+func Messages(ctx context.Context, l *login.Login, client *Client, replicated string) {
+	watch := &sharedWatch{database: replicated}
+	both(ctx, l, func() error {
+		return copyMessages(bufio.NewWriterSize(client.toServer(l.Backend), reply.WriteAt), l.FromClient, watch.fromClient, watch.passText)
+	}, func() error {
+		return copyMessages(bufio.NewWriterSize(client, reply.WriteAt), l.FromBackend, watch.fromBackend, nil)
+	})
+}
+
+// both runs the two directions. Their errors only say which side has hung up.
+func both(ctx context.Context, l *login.Login, up, down func() error) {
+	defer context.AfterFunc(ctx, func() { _, _ = l.Backend.Close(), l.Conn.Close() })()
+	var wg sync.WaitGroup
+	wg.Go(func() { _, _ = up(), l.Backend.Close() })
+	_, _ = down(), l.Conn.Close()
+	wg.Wait()
+}

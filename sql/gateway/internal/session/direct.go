@@ -1,0 +1,114 @@
+package session
+
+import (
+	"mtm"
+	"mtm/sql/gateway/internal/backend"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/reply"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+// direct is the states of a request that runs in no block of the gateway's.
+type direct struct {
+	*Session
+	way plan.Way
+}
+
+func (s direct) start() {
+	if s.way != plan.Unguarded || !s.request.stmts[0].Has(statement.Fires) {
+		s.send()
+		return
+	}
+	s.ask(func() { // a user's event trigger may write
+		if s.result.value == "f" {
+			s.send()
+			return
+		}
+		s.out.Hold(reply.Complete)
+		newWrapped(s.Session).start()
+	}, plan.EventTriggers)
+}
+
+func (s direct) send() {
+	s.result = result{catch: s.way == plan.Guarded}
+	switch s.way {
+	case plan.Guarded:
+		s.out.Hold(reply.Answer)
+	case plan.Unguarded: // receive puts it up again
+		s.add(backend.Gateway, plan.GuardOff)
+		s.pg.AddSync(backend.Gateway)
+	}
+	s.sendRequest(s.request.messages, nil, func() { s.sync(backend.Exposed, s.answered) })
+}
+
+// sendRequest sends the messages of a request that is not Stepwise, between the steps of its plans. first precedes all those.
+func (s *Session) sendRequest(messages []message, first []plan.Step, next func()) {
+	r := &s.request
+	var after []plan.Step
+	r.finally = nil
+	for i := range r.plans {
+		p := &r.plans[i]
+		if first, after = append(first, p.Before...), append(after, p.After...); p.Finally != nil {
+			r.finally = append(r.finally, p.Finally)
+		}
+	}
+	if len(first)+len(after) == 0 {
+		sender{s}.sendAll(messages, next)
+		return
+	}
+	s.run(first, backend.Exposed, func() {
+		sender{s}.sendAll(messages, func() { s.run(after, backend.Exposed, next) })
+	})
+}
+
+func (s direct) answered() {
+	r := s.result
+	if s.way == plan.Guarded && r.err != nil && r.err.Code == mtm.CodeReadOnly {
+		for _, st := range s.request.stmts {
+			if st.Kind == statement.Read {
+				st.MarkWrote()
+			}
+		}
+		if !r.shown {
+			s.env.Count(Repeated)
+			w := newWrapped(s.Session)
+			w.sentBefore = true
+			w.start()
+			return
+		}
+	}
+	if s.way == plan.Guarded && !r.shown {
+		s.out.Add(r.raw)
+	}
+	s.finish()
+}
+
+// replace runs the job that takes the place of the request's only statement, which is its last message.
+func (s direct) replace() {
+	r := &s.request
+	sender{s.Session}.sendAll(r.messages[:len(r.messages)-1], func() {
+		s.sync(backend.Exposed, func() {
+			if s.result.err != nil {
+				s.finish()
+			} else {
+				s.call(Run{r.plans[0].Instead}, s.replaced)
+			}
+		})
+	})
+}
+
+func (s direct) replaced(job Result) {
+	switch r := &s.request; job.Err {
+	case plan.ErrDeclined: // a Query is answered as an Execute and a Sync are
+		r.form, r.messages = plan.Query, append(r.messages[:0], message{typ: 'Q', to: 1})
+		s.out.Hold(reply.Complete)
+		newWrapped(s.Session).start()
+		return
+	case nil:
+		s.out.Add(wire.AppendComplete(nil, r.plans[0].Tag))
+	default:
+		s.tell(job.Err)
+	}
+	s.finish()
+}

@@ -1,0 +1,29 @@
+// Package session is the state machine of one client's session in the replicated database. It is pure: the client's bytes, PostgreSQL's
+// messages, the results of calls, aborts and ticks go in (input.go); bytes for both sides, calls and signals come out (effects.go). Package
+// gateway has the driver.
+//
+// # States
+//
+// A state is a method, and the session is in exactly one: Session.next. A state does its work, and names its successor together with what
+// that waits for (wait). The states are grouped in tasks, of which each is a small type with the fields that only it needs:
+//
+//	receive      between requests, and gathering one (receive.go)
+//	  check      admits and plans a request, and chooses its plan.Way (request.go)
+//	  direct     Forward, Guarded, Unguarded; a statement that a job replaces (direct.go)
+//	  wrapped    Wrapped: a block of the gateway's, repeated after a conflict (wrapped.go)
+//	  script     Stepwise: transaction control, DDL and pipelines (script.go)
+//	    commit         finds out how a block commits (commit.go)
+//	      distribution   permit, PREPARE TRANSACTION, outcome (distribution.go)
+//	  finish     gives the client its ReadyForQuery (request.go)
+//	close        answers an open permit, and tells the client why the session ends (close.go)
+//
+// A request is a Query, a FunctionCall, or the extended messages up to a Sync. It is answered to its end before the next one begins.
+//
+// # Invariants
+//
+//   - Only finish gives a ReadyForQuery: one for each request.
+//   - Only distribution asks for a permit. It reports each one once, or close does.
+//   - Nothing is written to PostgreSQL while a cancel request is on its way, since that could hit it.
+//   - COMMIT PREPARED is not run here.
+//   - No message is buffered whole because a client says that it is long, except a Parse and a Query up to statement.MaxText.
+package session

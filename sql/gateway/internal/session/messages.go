@@ -1,0 +1,348 @@
+package session
+
+import (
+	"cmp"
+	"encoding/binary"
+
+	"mtm"
+	"mtm/sql/gateway/internal/backend"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+// request is what the client has asked for, or of a long pipeline the part that has not been sent yet.
+type request struct {
+	begun    bool
+	form     plan.Form
+	end      end
+	bytes    []byte // of its messages, except a Query
+	size     int    // of a Query
+	messages []message
+	stmts    []plan.Statement // that they run
+	plans    []plan.Plan      // of those, made before any has run
+
+	vetoes  map[int]*mtm.Error // refusals of statements that their plans do not show
+	script  *script            // nil unless it is Stepwise
+	finally []plan.Job
+}
+
+// end says what follows the messages.
+type end byte
+
+const (
+	atLimit end = 0   // more messages
+	atFlush end = 'H' // the client waits for the answers
+	atSync  end = 'S' // the request is complete
+)
+
+// message is one of the client's.
+type message struct {
+	typ      byte
+	at, n    int  // its bytes in request.bytes
+	long     bool // more follow in the input
+	from, to int  // the statements that it runs, in request.stmts
+	owner    backend.Owner
+	traits   backend.Traits
+
+	name     string            // Parse, and Close and Describe of a statement: that statement; else: the portal
+	source   string            // Bind: the statement
+	prepared *backend.Prepared // Parse: what it defines; Bind, Execute: what it runs
+	was      *backend.Prepared // Bind: what its portal ran before
+}
+
+// sent forgets the messages.
+func (r *request) sent() {
+	if cap(r.bytes) > 2*batchLimit {
+		r.bytes = nil
+	}
+	clear(r.messages)
+	clear(r.stmts)
+	clear(r.plans)
+	r.bytes, r.size, r.messages, r.stmts, r.plans, r.vetoes = r.bytes[:0], 0, r.messages[:0], r.stmts[:0], r.plans[:0], nil
+}
+
+// reset forgets the request.
+func (r *request) reset() {
+	r.sent()
+	r.begun, r.script, r.finally = false, nil, nil
+}
+
+// add reads an extended message; false: it is malformed.
+func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
+	m, body := message{typ: msg[0], at: len(r.bytes)}, msg[5:]
+	if m.typ == 'C' || m.typ == 'D' {
+		if len(body) == 0 {
+			return false
+		}
+		if body[0] != 'P' {
+			m.traits = backend.OfStatement
+		}
+		body = body[1:]
+	}
+	name, rest, ok := wire.Cut(body)
+	second, types, hasSecond := wire.Cut(rest)
+	switch m.name = string(name); {
+	case !ok, m.typ == 'E' && len(rest) < 4, m.typ == 'B' && !hasSecond, m.typ == 'P' && len(types) < 2:
+		return false
+	case m.typ == 'B':
+		m.source = string(second)
+	case m.typ == 'P':
+		var text string
+		if m.prepared, text = prepare(string(second), types[2:], pl, split); text != string(second) {
+			b, at := wire.Begin(nil, 'P')
+			msg = wire.End(append(wire.CString(wire.CString(b, m.name), text), types...), at)
+		}
+	}
+	m.n, r.bytes = len(msg), append(r.bytes, msg...)
+	r.messages = append(r.messages, m)
+	return true
+}
+
+// firstUserOID is PostgreSQL's FirstNormalObjectId.
+const firstUserOID = 16384
+
+// prepare reads the text of a Parse, and gives the one that PostgreSQL is to be sent.
+func prepare(text string, types []byte, pl *plan.Planner, split plan.Splitter) (*backend.Prepared, string) {
+	var one [1]plan.Statement
+	stmts, ok := pl.Read(one[:0], text, split)
+	st := stmts[0]
+	if len(stmts) > 1 { // PostgreSQL refuses that
+		st = plan.Unread
+	}
+	if !ok || len(stmts) > 1 {
+		return &backend.Prepared{Statement: st}, text
+	}
+	for ; len(types) >= 4; types = types[4:] {
+		if oid := binary.BigEndian.Uint32(types); oid >= firstUserOID {
+			st.Types = append(st.Types, oid)
+		}
+	}
+	st.Writable = pl.NeedsReadWrite(st)
+	text, position := patched(st.Source, 0, len(st.Source), pl.Patches(st))
+	return &backend.Prepared{Statement: st.Kept(), Position: position}, text
+}
+
+// addUnread has a Query whose text was not read go to PostgreSQL as extended messages. size is that of the text with its terminator. If
+// text is nil, it is still in the input.
+func (r *request) addUnread(text []byte, size int) {
+	add := func(m message, b []byte) {
+		m.at, m.n = len(r.bytes), len(b)
+		r.bytes, r.messages = append(r.bytes, b...), append(r.messages, m)
+	}
+	parse := append(binary.BigEndian.AppendUint32([]byte{'P'}, uint32(4+1+size+2)), 0)
+	add(message{typ: 'P', owner: backend.Exposed, long: text == nil}, append(parse, text...))
+	add(message{typ: 'B', owner: backend.Exposed}, wire.AppendBind([]byte{0, 0}, "", "")) // behind the Parse's number of types
+	add(message{typ: 'D', traits: backend.OfQuery}, wire.AppendDescribe(nil, 'P', ""))
+	add(message{typ: 'E', to: 1}, wire.AppendExecute(nil, ""))
+}
+
+// closesFrom is where the Closes begin that end the messages.
+func (r *request) closesFrom() int {
+	n := len(r.messages)
+	for n > 0 && r.messages[n-1].typ == 'C' {
+		n--
+	}
+	return n
+}
+
+// repeatable reports whether the messages can be sent again.
+func (r *request) repeatable() bool {
+	return len(r.bytes)+r.size <= batchLimit && !r.messages[0].long && !r.replaces()
+}
+
+// replaces reports whether the messages use a statement that was there before them, and then close it or prepare another by its name.
+func (r *request) replaces() bool {
+	messages := r.messages[:r.closesFrom()]
+	for i := range messages {
+		name, sets, _ := messages[i].about()
+		for j := 0; sets && j < i; j++ {
+			if other, set, ok := messages[j].about(); ok && other == name {
+				if sets = false; !set {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// about names the prepared statement that m is about, if ok. sets: it prepares or closes it.
+func (m *message) about() (name string, sets, ok bool) {
+	if m.typ == 'B' {
+		return m.source, false, true
+	}
+	ok = m.typ == 'P' || m.traits&backend.OfStatement != 0
+	return m.name, ok && m.typ != 'D', ok
+}
+
+// names is the client's prepared statements and portals that exist in PostgreSQL.
+type names struct{ statements, portals map[string]*backend.Prepared }
+
+func newNames() names { return names{map[string]*backend.Prepared{}, map[string]*backend.Prepared{}} }
+
+// acknowledged records the success of a Parse, a Bind or a Close.
+func (n names) acknowledged(e backend.Expect) {
+	switch {
+	case e.Owner != backend.Client:
+	case e.Op == 'P':
+		n.statements[e.Name] = e.Prepared
+	case e.Op == 'C' && e.Traits&backend.OfStatement != 0:
+		delete(n.statements, e.Name)
+	}
+}
+
+// deallocated records that every named statement is gone.
+func (n names) deallocated() {
+	for name := range n.statements {
+		if name != "" {
+			delete(n.statements, name)
+		}
+	}
+}
+
+var (
+	unknown = &backend.Prepared{Statement: plan.Unread}
+	// PostgreSQL may have an unnamed statement that a Query should have taken away.
+	noUnnamed = &backend.Prepared{Statement: plan.Refused(&mtm.Error{Code: codeNoStatement, Msg: "unnamed prepared statement does not exist"})}
+)
+
+// resolve finds out what each Execute of r runs, from the messages before it and from what was prepared earlier.
+func (n names) resolve(r *request, owed []backend.Expect) {
+	var parsed map[string]*backend.Prepared
+	note := func(name string, p *backend.Prepared) {
+		if parsed == nil {
+			parsed = make(map[string]*backend.Prepared, 1)
+		}
+		parsed[name] = p
+	}
+	for _, e := range owed {
+		if e.Op == 'P' && e.Owner == backend.Client {
+			note(e.Name, e.Prepared)
+		}
+	}
+	for i := range r.messages {
+		switch m := &r.messages[i]; m.typ {
+		case 'P':
+			note(m.name, m.prepared)
+		case 'B':
+			missing := unknown
+			if m.source == "" {
+				missing = noUnnamed
+			}
+			m.prepared, m.was = cmp.Or(parsed[m.source], n.statements[m.source], missing), n.portals[m.name]
+			n.portals[m.name] = m.prepared
+		case 'E':
+			m.prepared, m.from, m.to = cmp.Or(n.portals[m.name], unknown), len(r.stmts), len(r.stmts)+1
+			r.stmts = append(r.stmts, m.prepared.Statement)
+		}
+	}
+}
+
+// sender adds the client's messages to what goes to PostgreSQL. Each statement of the client that runs passes here, each time.
+type sender struct{ *Session }
+
+// sendAll sends messages, and enters next when the last of their bytes has been added.
+func (s sender) sendAll(messages []message, next func()) {
+	for i := range messages {
+		if s.send(&messages[i]); messages[i].long {
+			s.await(forRelay, func() { s.sendAll(messages[i+1:], next) })
+			return
+		}
+	}
+	s.then(next)
+}
+
+func (s sender) send(m *message) {
+	r := &s.request
+	e := backend.Expect{Op: m.typ, Owner: m.owner, Name: m.name, Traits: m.traits}
+	stmts := r.stmts[m.from:m.to]
+	if len(stmts) > 0 {
+		e.Traits |= s.runs(stmts)
+	}
+	if m.prepared != nil && isBrief(m.prepared.Statement) {
+		e.Traits |= backend.Brief
+	}
+	switch owed := s.pg.Owed(); {
+	case m.typ == 'Q':
+		s.sendQuery(stmts, e)
+		return
+	case m.typ == 'P' && m.prepared == nil:
+		delete(s.names.statements, "")
+	case m.typ == 'P':
+		e.Prepared, e.Position = m.prepared, m.prepared.Position
+	case m.typ == 'B' && m.prepared != nil: // what came before it may have ended a transaction, and all portals with it
+		e.Prepared, s.names.portals[m.name] = m.was, m.prepared
+	case m.typ == 'D' && len(owed) > 0 && owed[len(owed)-1].Name == m.name: // that of another statement may wait for a lock
+		e.Traits |= owed[len(owed)-1].Traits & backend.Brief
+	}
+	if s.pg.Add(r.bytes[m.at:m.at+m.n], e); m.long {
+		s.in.flow = passed
+	}
+}
+
+// runs notes that stmts are about to run, and gives their traits.
+func (s sender) runs(stmts []plan.Statement) backend.Traits {
+	traits := backend.Reads
+	for _, st := range stmts {
+		if s.plan.Status != plan.Failed || st.Controls() || s.request.script != nil && s.request.script.where != plan.FailedOne {
+			s.plan.Runs(st)
+		}
+		if st.Kind != statement.Read && st.Kind != statement.Session {
+			traits = 0
+		}
+		if st.Has(statement.DeallocatesAll) {
+			s.pg.Forget() // a step may follow before it is answered
+		}
+	}
+	if len(stmts) == 1 && isBrief(stmts[0]) {
+		traits |= backend.Brief
+	}
+	if len(stmts) == 1 && stmts[0].Kind == statement.Commit && stmts[0].Has(statement.Chain) {
+		traits |= backend.Chains
+	}
+	return traits
+}
+
+func isBrief(st plan.Statement) bool {
+	return st.Kind == statement.Begin || st.Kind == statement.Rollback
+}
+
+// sendQuery sends the client's Query, or one of its statements by itself.
+func (s sender) sendQuery(stmts []plan.Statement, e backend.Expect) {
+	text := stmts[0].Source
+	from, to := 0, len(text)
+	if len(stmts) < len(s.request.stmts) {
+		from, to = stmts[0].Start, stmts[0].End
+	}
+	var patches []statement.Patch
+	for _, st := range stmts {
+		patches = append(patches, s.plan.Patches(st)...)
+	}
+	text, e.Position = patched(text, from, to, patches)
+	delete(s.names.statements, "") // as PostgreSQL does
+	s.pg.AddQuery(text, e)
+}
+
+// patched is source[from:to] with patches applied. position gives the place in source of what PostgreSQL calls position n of that text, both
+// in characters from 1; nil: they are the same.
+func patched(source string, from, to int, patches []statement.Patch) (text string, position func(n int) int) {
+	if len(patches) == 0 && from == 0 {
+		return source[:to], nil
+	}
+	return statement.Apply(source[:to], patches)[from:], func(n int) int {
+		n += wire.Characters(source[:from])
+		before, done := 0, 0 // characters and bytes of source
+		for _, p := range patches {
+			if before += wire.Characters(source[done:p.At]); n-1 < before {
+				break
+			}
+			long, short := wire.Characters(p.Text), wire.Characters(source[p.At:p.At+p.Len])
+			if n-1 < before+long {
+				return before + 1 // the name itself
+			}
+			n, before, done = n-(long-short), before+short, p.At+p.Len
+		}
+		return n
+	}
+}

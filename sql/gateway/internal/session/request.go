@@ -1,0 +1,189 @@
+package session
+
+import (
+	"mtm"
+	"mtm/sql/gateway/internal/backend"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/reply"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+// check admits and plans the messages that were gathered, and chooses their way.
+func (s receiver) check(e end) {
+	r := &s.request
+	if r.end = e; e == atSync {
+		s.env.Count(Statements)
+	}
+	if r.form == plan.Batch {
+		s.names.resolve(r, s.pg.Owed())
+	} else if first := r.stmts[0]; first.Statement != plan.Empty.Statement && s.conflict.tells(first, s.plan.Status) {
+		if first.EndsBlock() {
+			newScript(s.Session).start()
+		} else {
+			s.refuse(s.conflict.tell(first, s.plan.Status))
+		}
+		return
+	}
+	s.admit(s.admission(r.stmts, plan.PlaceOf(s.plan.Status)), s.planAll)
+}
+
+// admission is what must be asked before stmts run.
+func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) {
+	for _, st := range stmts {
+		if where == plan.FailedOne && !st.Controls() {
+			continue
+		}
+		if where != plan.FailedOne && st.Admits() {
+			a.Lease, a.Write = true, a.Write || st.Kind != statement.Read
+		}
+		where, a.Catalog = plan.Explicit, a.Catalog || s.plan.NeedsCatalog(st)
+	}
+	return a
+}
+
+// admit enters next with the node's refusal, or with nil. What a client reads must be true when it is told, and this node may have been cut
+// off since it was read. So the lease is asked for now, and again before each write of the answer.
+func (s *Session) admit(a Admit, next func(*mtm.Error)) {
+	if a == (Admit{}) {
+		next(nil)
+		return
+	}
+	s.call(a, func(r Result) {
+		if s.out.Leased = s.out.Leased || r.OK; s.end.cause != nil {
+			s.then(closer{s}.lost)
+			return
+		}
+		next(r.Err)
+	})
+}
+
+// planAll plans the statements. Those that need the node are refused with denied, unless that is nil.
+func (s receiver) planAll(denied *mtm.Error) {
+	r := &s.request
+	binds := 0
+	for i := range r.messages {
+		if r.messages[i].typ == 'B' {
+			binds++
+		}
+	}
+	r.plans = s.plan.PlanAll(r.plans, r.form, r.stmts, len(r.stmts) == 1 && binds <= 1 && r.end == atSync && r.script == nil)
+	s.vet(0, denied)
+}
+
+// vet looks at the plans from the first-th on, and runs their Early jobs. One refusal refuses a whole Query, before any of it has run.
+func (s receiver) vet(first int, denied *mtm.Error) {
+	r := &s.request
+	for i := first; i < len(r.plans); i++ {
+		switch p := &r.plans[i]; {
+		case p.Action == plan.Refuse && r.form == plan.Query:
+			s.refuse(p.Refusal)
+			return
+		case p.Action == plan.Refuse, p.Where == plan.FailedOne:
+		case denied != nil && p.Admits():
+			s.veto(i, denied)
+			return
+		case p.Early != nil:
+			s.call(Run{p.Early}, func(result Result) {
+				if result.Err != nil {
+					s.veto(i, result.Err)
+				} else {
+					s.vet(i+1, denied)
+				}
+			})
+			return
+		}
+	}
+	s.dispatch()
+}
+
+// veto refuses the i-th statement.
+func (s receiver) veto(i int, e *mtm.Error) {
+	if s.request.form == plan.Query {
+		s.refuse(e)
+		return
+	}
+	s.request.vetoes = map[int]*mtm.Error{i: e}
+	s.dispatch()
+}
+
+func (s receiver) dispatch() {
+	r := &s.request
+	way := plan.Stepwise
+	if untold := r.form == plan.Batch && s.conflict.untold != nil && s.plan.Status == plan.InBlock; r.script == nil && r.end == atSync && r.vetoes == nil && !untold {
+		way = s.plan.Way(r.form, r.plans, s.plan.Status == plan.Idle && len(r.plans) > 0 && r.repeatable())
+	}
+	switch {
+	case way == plan.Wrapped:
+		s.out.Hold(reply.Complete)
+		newWrapped(s.Session).start()
+	case way != plan.Stepwise:
+		direct{s.Session, way}.start()
+	case len(r.plans) == 1 && r.plans[0].Alone && r.plans[0].Action == plan.Replace && r.vetoes == nil && r.messages[len(r.messages)-1].to == 1:
+		direct{s.Session, way}.replace()
+	case r.script == nil:
+		newScript(s.Session).start()
+	default:
+		r.script.start()
+	}
+}
+
+// refuse answers a Query with e.
+func (s receiver) refuse(e *mtm.Error) {
+	s.env.Count(Refused)
+	s.fail(e)
+	s.finish()
+}
+
+// fail answers the statement that is next with e. A block fails with it, as it would for an error of PostgreSQL's.
+func (s *Session) fail(e *mtm.Error) {
+	if s.pg.Idle() && !s.plan.Began && s.end.cause == nil {
+		s.tell(e)
+	} else {
+		s.pg.AddError(e, backend.Client)
+	}
+}
+
+// tell gives the client an error, of which PostgreSQL knows nothing.
+func (s *Session) tell(e *mtm.Error) {
+	s.out.Hold(reply.None)
+	s.out.Add(wire.AppendError(nil, 'E', "ERROR", e))
+}
+
+// tellCommitFailed tells the client that the commit of a block that it does not see has failed. When a deferred constraint fails, PostgreSQL
+// has sent the rows already, and the CommandComplete of an Execute, but not that of a Query's last statement. The gateway answers likewise
+// if e is PostgreSQL's. When the cluster refuses the commit, it sends no results.
+func (s *Session) tellCommitFailed(e *mtm.Error) {
+	if !fromPostgreSQL(e) {
+		s.out.DropResults()
+	} else if s.request.form == plan.Query {
+		s.out.DropLastComplete()
+	}
+	s.tell(e)
+}
+
+func fromPostgreSQL(e *mtm.Error) bool {
+	_, raw := e.Err.(wire.RawError)
+	return raw
+}
+
+// finish ends the request, once PostgreSQL has answered all of it.
+func (s *Session) finish() {
+	s.in.abandon()
+	s.sync(backend.Exposed, func() {
+		if r := &s.request; len(r.finally) > 0 {
+			job := r.finally[0]
+			r.finally = r.finally[1:]
+			s.call(Run{job}, func(Result) { s.finish() })
+			return
+		}
+		s.out.Hold(reply.None)
+		s.out.Add(ready[s.plan.Status])
+		s.request.reset()
+		s.then(receiver{s}.receive)
+	})
+}
+
+var ready = map[plan.Status][]byte{
+	plan.Idle: wire.AppendReady(nil, 'I'), plan.InBlock: wire.AppendReady(nil, 'T'), plan.Failed: wire.AppendReady(nil, 'E'),
+}

@@ -1,0 +1,417 @@
+package session
+
+import (
+	"cmp"
+	"slices"
+
+	"mtm"
+	"mtm/sql/gateway/internal/backend"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/reply"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+// script runs a Stepwise request: each statement by the Action of its plan. What is outside of the client's blocks runs in an Implicit one,
+// as PostgreSQL would have it.
+//
+// The statements of a Query are sent one by one, each as a Query, and each is waited for. The messages of a Batch are sent ahead of their
+// answers, so where says in which place they will find themselves; before that place changes, confirm makes sure that nothing has failed.
+// A Batch may come in several parts, and its script outlasts them.
+type script struct {
+	s     *Session
+	where plan.Place
+	at    int       // the message that is next
+	plan  plan.Plan // of the statement that runs
+	age   uint64
+
+	failed      bool // the rest of the request is skipped
+	fresh       bool // the Implicit block has run nothing yet
+	ended       bool // a block has ended in this request
+	unconfirmed bool // something was run, or sent, that may still fail
+}
+
+func newScript(s *Session) *script {
+	r := &s.request
+	r.script = &script{s: s, where: plan.PlaceOf(s.plan.Status)}
+	if r.form == plan.Query {
+		r.messages = r.messages[:0]
+		for i := range r.stmts {
+			r.messages = append(r.messages, message{typ: 'Q', from: i, to: i + 1})
+		}
+	}
+	return r.script
+}
+
+func (sc *script) start() {
+	sc.at, sc.age = 0, sc.s.micros()
+	sc.next()
+}
+
+// next sends the messages up to the next one that runs a statement.
+func (sc *script) next() {
+	s, r := sc.s, &sc.s.request
+	for ; sc.at < len(r.messages); sc.at++ {
+		if sc.failed = sc.failed || s.pg.Mode == backend.Skipping; sc.failed {
+			break
+		}
+		switch m := &r.messages[sc.at]; {
+		case sc.where == plan.Outside && sc.needsBlock():
+			sc.confirm(false, sc.openBlock)
+			return
+		case m.to > m.from:
+			sc.statement(r.stmts[m.from])
+			return
+		case m.typ == 'B' && !m.prepared.EndsBlock() && s.plan.Status != plan.Failed && s.conflict.tells(m.prepared.Statement, s.plan.Status):
+			s.fail(s.conflict.tell(m.prepared.Statement, s.plan.Status)) // the end of a block is told at its Execute
+			sc.failed = true
+		default:
+			if (sender{s}).send(m); m.long {
+				sc.at++
+				s.await(forRelay, sc.next)
+				return
+			}
+		}
+	}
+	sc.endPart()
+}
+
+func (sc *script) needsBlock() bool {
+	r := &sc.s.request
+	if r.form == plan.Query {
+		return !r.stmts[sc.at].Controls()
+	}
+	return plan.NeedsBlock(func(yield func(plan.Use, plan.Statement) bool) {
+		for _, m := range r.messages[sc.at:] {
+			if use, ok := uses[m.typ]; ok && !yield(use, m.prepared.Statement) {
+				return
+			}
+		}
+	}, r.end == atSync, sc.ended)
+}
+
+var uses = map[byte]plan.Use{'P': plan.Parse, 'B': plan.Bind, 'E': plan.Execute}
+
+func (sc *script) openBlock() {
+	s := sc.s
+	s.add(backend.Exposed, s.plan.BeginStep())
+	s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = false, false, ""
+	sc.where, sc.fresh = plan.Implicit, true
+	s.then(sc.next)
+}
+
+// confirm enters next once nothing has failed before the statement that is next. all: nor has its own Parse or Bind.
+func (sc *script) confirm(all bool, next func()) {
+	s := sc.s
+	if !sc.unconfirmed && (s.pg.Idle() || !all && onlyOwn(s.pg.Owed(), s.request.messages[sc.at].prepared)) {
+		s.then(next)
+		return
+	}
+	s.pg.AddFence(backend.Exposed)
+	s.pg.AddFlush()
+	s.await(forAnswers, func() {
+		if sc.unconfirmed = false; s.pg.Mode == backend.Skipping {
+			next = sc.next
+		}
+		s.then(next)
+	})
+}
+
+// onlyOwn reports whether nothing that may fail precedes the last Bind that is owed, except the Parse of p.
+func onlyOwn(owed []backend.Expect, p *backend.Prepared) bool {
+	for i, e := range slices.Backward(owed) {
+		if e.Op == 'B' {
+			return !slices.ContainsFunc(owed[:i], func(e backend.Expect) bool { return e.Op != 'C' && (e.Op != 'P' || e.Prepared != p) })
+		}
+	}
+	return !slices.ContainsFunc(owed, func(e backend.Expect) bool { return e.Op == 'E' })
+}
+
+// statement admits and plans st.
+func (sc *script) statement(st plan.Statement) {
+	s, r := sc.s, &sc.s.request
+	s.result = result{}
+	if r.form == plan.Query {
+		if len(r.stmts) > 1 && s.plan.Settings.Misread(st.Own()) { // since a SET before it: what was a string may hold a COMMIT
+			sc.refuse(plan.ErrUnreadable)
+			return
+		}
+		st.Writable = sc.where == plan.Outside && s.plan.NeedsReadWrite(st)
+		r.stmts[sc.at].Writable = st.Writable
+		if s.out.Hold(reply.None); sc.where == plan.Implicit {
+			s.out.Hold(reply.Complete)
+		}
+	}
+	if e := s.conflict.tell(st, s.plan.Status); e != nil && st.EndsBlock() { // it ends the block, as a COMMIT that fails does
+		sc.confirm(true, func() { s.rollback(func() { sc.answer(e, "") }) })
+		return
+	} else if e != nil {
+		sc.refuse(e)
+		return
+	}
+	if veto := r.vetoes[r.messages[sc.at].from]; veto != nil && sc.where != plan.FailedOne {
+		sc.refuse(veto)
+		return
+	}
+	s.admit(s.admission([]plan.Statement{st}, sc.where), func(denied *mtm.Error) {
+		where := sc.where
+		if where == plan.Implicit && r.form == plan.Batch {
+			where = plan.Pipeline
+		}
+		s.plan.Plan(&sc.plan, st, where, where == plan.Pipeline && sc.fresh)
+		denied = cmp.Or(sc.plan.Refusal, denied)
+		if sc.fresh = false; denied != nil {
+			sc.refuse(denied)
+			return
+		}
+		sc.act()
+	})
+}
+
+func (sc *script) refuse(e *mtm.Error) {
+	sc.s.env.Count(Refused)
+	sc.s.fail(e)
+	sc.failed = true
+	sc.s.then(sc.next)
+}
+
+// act enters the first state of the statement's Action.
+func (sc *script) act() {
+	p := &sc.plan
+	var state func()
+	switch p.Action {
+	case plan.Begin:
+		state = sc.begin
+	case plan.BeginAgain:
+		state = sc.beginAgain
+	case plan.Commit:
+		state = sc.commit
+	case plan.Abort:
+		state = sc.passEnd
+	case plan.Rechain:
+		state = sc.rechain
+	case plan.Replace:
+		state = sc.replace
+	default:
+		sc.send()
+		return
+	}
+	// The client's own Parse and Bind may go unanswered only if PostgreSQL is sent its Execute too, or a commit finds out what came of them.
+	passes := p.Action == plan.Begin || p.Action == plan.Abort || p.Action == plan.Commit
+	sc.confirm(!passes || p.Has(statement.Chain) || sc.where == plan.Implicit, func() {
+		if p.Warning != nil {
+			sc.s.Jobs().Warn(p.Warning)
+		}
+		state()
+	})
+}
+
+// send passes the statement on, between its steps.
+func (sc *script) send() {
+	s, r, p := sc.s, &sc.s.request, &sc.plan
+	sc.ended = sc.ended || p.EndsBlock() // outside of a block too, it ends PostgreSQL's transaction
+	if p.Finally != nil {
+		r.finally = append(r.finally, p.Finally)
+	}
+	s.run(p.Before, backend.Exposed, func() {
+		sender{s}.send(&r.messages[sc.at])
+		s.run(p.After, backend.Exposed, sc.sent)
+	})
+}
+
+func (sc *script) sent() {
+	s, r := sc.s, &sc.s.request
+	sc.at++
+	switch {
+	case r.form == plan.Query, sc.plan.Action == plan.Mend:
+		s.sync(backend.Exposed, sc.synced)
+	case sc.plan.Kind == statement.CopyFrom:
+		sc.unconfirmed = true
+		s.pg.AddFlush()
+		s.await(forCopy, func() {
+			if s.pg.Mode == backend.CopyIn { // PostgreSQL would ignore a Sync now, and the client sends another
+				r.end = atLimit
+			}
+			sc.next()
+		})
+	default:
+		sc.unconfirmed = true
+		s.then(sc.next)
+	}
+}
+
+// synced takes the place from PostgreSQL's own word.
+func (sc *script) synced() {
+	sc.failed, sc.unconfirmed = sc.s.result.err != nil, false
+	sc.moveTo(plan.PlaceOf(sc.s.plan.Status))
+	sc.next()
+}
+
+// moveTo notes the place that the next statement will find. An Implicit block stays one until it ends.
+func (sc *script) moveTo(where plan.Place) {
+	sc.ended = sc.ended || where == plan.Outside && sc.where != plan.Outside
+	if sc.where != plan.Implicit || where == plan.Outside {
+		sc.where = where
+	}
+}
+
+// answer answers a statement that the gateway has carried out itself: with e, or else with tag.
+func (sc *script) answer(e *mtm.Error, tag string) {
+	s := sc.s
+	if sc.at++; e != nil {
+		sc.failed = true
+		s.tell(e)
+	} else {
+		s.out.Add(wire.AppendComplete(nil, tag))
+	}
+	sc.moveTo(plan.PlaceOf(s.plan.Status))
+	s.then(sc.next)
+}
+
+func (sc *script) begin() {
+	s, p := sc.s, &sc.plan
+	begin := func(e *mtm.Error) {
+		if e != nil {
+			sc.refuse(e)
+			return
+		}
+		// Another block may have ended in this request. That it wrote is kept, and is only asked once more.
+		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = p.SaysReadOnly(), false, ""
+		other := func(m message) bool { return m.prepared != s.request.messages[sc.at].prepared && m.prepared != nil }
+		if !slices.ContainsFunc(s.request.messages[:sc.at], other) {
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot}) // it may have waited for a winner
+		}
+		sc.where, s.history.onlyBegan = plan.Explicit, s.request.form == plan.Query && len(s.request.stmts) == 1
+		sc.send()
+	}
+	if p.SaysReadOnly() {
+		begin(nil)
+	} else {
+		s.yield(begin)
+	}
+}
+
+func (sc *script) beginAgain() {
+	s := sc.s
+	s.plan.Block.ReadOnly = false
+	s.add(backend.Exposed, sc.plan.Before...)
+	s.sync(backend.Exposed, func() {
+		if s.result.err != nil {
+			sc.synced()
+			return
+		}
+		sc.where = plan.Explicit
+		sc.answer(nil, sc.plan.Tag)
+	})
+}
+
+// passEnd passes on a COMMIT or ROLLBACK. After AND CHAIN, PostgreSQL begins the next block.
+func (sc *script) passEnd() {
+	if b := &sc.s.plan.Block; !sc.plan.Has(statement.Chain) {
+		sc.where = plan.Outside
+	} else if sc.where != plan.Outside {
+		*b = plan.Block{Native: true, ReadOnly: b.ReadOnly}
+	}
+	sc.ended = true
+	sc.send()
+}
+
+func (sc *script) commit() {
+	s := sc.s
+	s.out.Hold(reply.None)
+	s.await(forTaken, func() { // what was read before needs its lease, and the answer to the commit does not
+		s.commitBlock(commit{Request: plan.Request{Age: sc.age}, chain: sc.plan.Has(statement.Chain), forwards: true, next: sc.committed})
+	})
+}
+
+func (sc *script) committed(o outcome) {
+	switch sc.ended = true; o.verdict {
+	case forward:
+		sc.passEnd()
+	case skipped:
+		sc.failed = true
+		sc.next()
+	default:
+		sc.where = plan.Explicit // if the next block has begun, it is the client's
+		sc.answer(o.err, "COMMIT")
+	}
+}
+
+func (sc *script) rechain() {
+	s, characteristics := sc.s, sc.s.plan.Block.Chain
+	s.rollback(func() { s.chain(characteristics, func() { sc.answer(nil, sc.plan.Tag) }) })
+}
+
+func (sc *script) replace() {
+	s := sc.s
+	s.out.Hold(reply.None)
+	s.call(Run{sc.plan.Instead}, func(r Result) {
+		if sc.ended = true; !s.plan.Began {
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
+		}
+		sc.answer(r.Err, sc.plan.Tag)
+	})
+}
+
+// endPart follows the last of the messages that were gathered.
+func (sc *script) endPart() {
+	s, r := sc.s, &sc.s.request
+	s.in.abandon()
+	r.sent()
+	switch {
+	case r.end == atSync && sc.where == plan.Implicit:
+		s.sync(backend.Exposed, sc.endBlock)
+	case r.end == atSync:
+		s.finish()
+	case sc.where == plan.Outside && !sc.failed:
+		// What comes may need a block, and one that may write cannot begin once a Parse has looked at the catalog. So PostgreSQL's
+		// transaction, which has done nothing, is ended: asyncpg sends Parse, Describe and Flush before its first Bind.
+		sc.restart()
+	default:
+		if sc.unconfirmed = true; r.end == atFlush {
+			s.pg.AddFlush()
+		}
+		s.pg.Release()
+		s.then(receiver{s}.receive)
+	}
+}
+
+// restart lets what comes next be a request of its own, unless something has failed.
+func (sc *script) restart() {
+	s := sc.s
+	s.sync(backend.Exposed, func() {
+		if sc.failed = s.result.err != nil; !sc.failed {
+			s.request.reset()
+		}
+		s.then(receiver{s}.receive)
+	})
+}
+
+// interrupted deals with a Query or a FunctionCall that comes before the Sync of a Batch. asyncpg prepares a statement so.
+func (sc *script) interrupted() {
+	if sc.where == plan.Implicit { // PostgreSQL would commit both together
+		closer{sc.s}.fail(wire.ProtocolError("unexpected Query or FunctionCall: Bind or Execute must be followed by Sync first"))
+		return
+	}
+	sc.restart()
+}
+
+// endBlock ends the Implicit block with the request.
+func (sc *script) endBlock() {
+	s := sc.s
+	told := func(e *mtm.Error) {
+		if e != nil {
+			s.tellCommitFailed(e)
+		}
+		s.finish()
+	}
+	if sc.failed || s.plan.Status != plan.InBlock {
+		s.rollback(s.finish)
+	} else if e := s.conflict.tell(plan.Unread, plan.InBlock); e != nil {
+		s.rollback(func() { told(e) })
+	} else {
+		s.await(forTaken, func() {
+			s.commitBlock(commit{Request: plan.Request{Age: sc.age}, next: func(o outcome) { told(o.err) }})
+		})
+	}
+}

@@ -1,0 +1,248 @@
+package session
+
+import (
+	"strings"
+	"time"
+
+	"mtm"
+	"mtm/sql/gateway/internal/backend"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/reply"
+	"mtm/sql/gateway/internal/wire"
+)
+
+// wrapped runs a request in a block of the gateway's, and commits that. While the whole answer is held back, the request can be run again:
+//
+//	start → try → ran → committed → finish
+//	         ↑     ↓        ↓
+//	         │   failed → again? → finish
+//	         └─ wait for the winner, yield, admit ─┘
+type wrapped struct {
+	s          *Session
+	attempt    plan.Attempt
+	began      time.Time
+	sentBefore bool // what the request prepares is there already
+	repeats    int  // that count against Config.Retries
+	waits      int  // repetitions that followed the end of a winner, and do not count
+	awaited    awaitedWinner
+}
+
+func newWrapped(s *Session) *wrapped { return &wrapped{s: s} }
+
+func (w *wrapped) start() {
+	s, r := w.s, &w.s.request
+	s.env.Count(Wrapped)
+	s.yield(func(e *mtm.Error) {
+		w.began, w.attempt = s.env.Now(), s.plan.FirstAttempt(r.plans, r.repeatable())
+		w.try(e)
+	})
+}
+
+// try runs the request once, unless it is refused.
+func (w *wrapped) try(refusal *mtm.Error) {
+	s := w.s
+	switch {
+	case refusal != nil:
+		s.out.DropResults()
+		s.tell(refusal)
+		s.finish()
+	case w.attempt.AtOnce:
+		s.call(Inspect{}, func(r Result) {
+			s.distribute(&distribution{Request: w.request(), inspected: r, statement: w.send, next: w.committedAtOnce})
+		})
+	default:
+		w.send(func() { s.sync(backend.Gateway, w.ran) })
+	}
+}
+
+func (w *wrapped) request() plan.Request { return plan.Request{Age: uint64(w.began.UnixMicro())} }
+
+// send adds BEGIN and the request. It keeps the Closes that end a batch: what they close must be there if the batch is sent again.
+func (w *wrapped) send(next func()) {
+	s, r := w.s, &w.s.request
+	s.out.Drop()
+	if s.out.Hold(reply.Complete); w.attempt.Once && r.replaces() { // it is answered as a pipeline is
+		s.out.Hold(reply.None)
+	}
+	s.result, s.conflict.cause, s.conflict.rollbackDue = result{catch: true}, nil, false
+	s.plan.ReadOnly.Undo()
+	s.plan.Block.Temporary = s.plan.Block.Temporary || w.attempt.Hold
+	for _, m := range r.messages { // before BEGIN, where no cancel request keeps it from being done
+		if w.sentBefore && m.typ == 'P' && m.name != "" {
+			s.pg.AddClose(m.name, backend.Gateway)
+		}
+	}
+	w.sentBefore = true
+	s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
+	s.add(backend.Gateway, s.plan.BeginStep())
+	for i, st := range r.stmts {
+		s.plan.Plan(&r.plans[i], st, plan.Wrapping, false)
+	}
+	s.sendRequest(r.messages[:r.closesFrom()], w.attempt.Steps(r.stmts[0]), next)
+}
+
+func (w *wrapped) ran() {
+	if answer := w.s.result; answer.err != nil {
+		w.s.rollback(func() { w.failed(answer, false) })
+		return
+	}
+	w.s.commitBlock(commit{Request: w.request(), next: w.committed})
+}
+
+// committedAtOnce follows an attempt whose PREPARE TRANSACTION went out with its statement.
+func (w *wrapped) committedAtOnce(o outcome) {
+	if o.answer.err == nil {
+		w.committed(o)
+		return
+	}
+	w.s.rollback(func() { w.failed(o.answer, o.answer.done) })
+}
+
+func (w *wrapped) committed(o outcome) {
+	if o.held && plan.IsDML(w.s.request.plans) { // for a trigger, perhaps: the next time too
+		w.s.request.stmts[0].MarkSlow()
+	}
+	if o.err == nil || !w.again(o.err, true) {
+		w.end(o.err)
+	}
+}
+
+// failed follows an error of PostgreSQL. atCommit: it is that of PREPARE TRANSACTION.
+func (w *wrapped) failed(answer result, atCommit bool) {
+	s, e, msg, alone := w.s, answer.err, answer.raw, len(w.s.request.stmts) == 1
+	switch {
+	case w.again(e, atCommit):
+		return
+	case atCommit && !answer.shown && fromPostgreSQL(e):
+		w.end(e)
+		return
+	case answer.done && alone: // what followed has failed
+		s.out.DropResults()
+	}
+	switch {
+	case answer.shown:
+		msg = nil
+	case e == errSlow && s.cancel.byClient: // the client's own request came while the gateway's was under way
+		msg = wire.AppendError(nil, 'E', "ERROR", errCanceled)
+	default:
+		msg = withoutBlock(msg, e.Code, alone)
+	}
+	s.out.Hold(reply.None)
+	s.out.Add(msg)
+	s.finish()
+}
+
+// withoutBlock puts right an error that speaks of a block, for a client that has none.
+func withoutBlock(msg []byte, code string, alone bool) []byte {
+	field := func(code byte) string { return wire.Field(msg[5:], code) }
+	switch {
+	case code == "25001" && alone && field('W') != "":
+		return wire.SetField(msg, 'M', strings.Replace(field('M'), " cannot run inside a transaction block", " cannot be executed from a function", 1))
+	case code == "2D000" && field('D') == "" && field('H') == "":
+		msg = wire.SetField(msg, 'D', "COMMIT and ROLLBACK inside of CALL or DO bypass the gateway, so they cannot be replicated.")
+		return wire.SetField(msg, 'H', "Remove the COMMIT and call the procedure once per transaction, or run each part over dblink through the gateway.")
+	}
+	return msg
+}
+
+// end answers a request whose statements have run. e is the error of its commit. The Closes that were kept cannot fail, and the end of the
+// transaction has closed the portals.
+func (w *wrapped) end(e *mtm.Error) {
+	s, r := w.s, &w.s.request
+	if e == nil || fromPostgreSQL(e) {
+		for _, m := range r.messages[r.closesFrom():] {
+			if s.out.Add([]byte{'3', 0, 0, 0, 4}); m.traits&backend.OfStatement != 0 && s.end.cause == nil {
+				s.pg.AddClose(m.name, backend.Gateway)
+				delete(s.names.statements, m.name)
+			}
+		}
+	}
+	if e != nil {
+		s.tellCommitFailed(e)
+	}
+	s.out.Hold(reply.None) // the client has the outcome, whatever becomes of the Closes
+	s.finish()
+}
+
+// maxWaitPause bounds the pause, in milliseconds, that keeps repetitions from spinning if each winner has ended before it is waited for.
+const maxWaitPause = 100
+
+// again reports whether the request, which failed with e, is run again. If so, the session is in the first state of that.
+func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
+	s, n, slow := w.s, w.repeats, w.s.cancel.slow
+	if s.cancel.slow = false; s.cancel.byClient || s.end.deaf || s.end.cause != nil || !s.out.Intact() || w.attempt.Once {
+		return false
+	}
+	switch {
+	case e == errSlow && slow:
+		s.env.Count(Slow)
+		s.request.stmts[0].MarkSlow()
+		s.then(w.repeat)
+	case e.Code == codeNoStatement && s.pg.Forgotten() && n == 0: // the client has deallocated the gateway's statements
+		s.then(w.repeat)
+	case mtm.SafeToRetry(e) && n < s.retries:
+		s.env.Count(Retried)
+		pause := Pause{Refill: e == ErrShort}
+		if !pause.Refill {
+			pause.For = time.Duration(n*n+min(w.waits*w.waits, maxWaitPause)) * time.Millisecond
+		}
+		s.call(pause, func(Result) { w.awaitWinner(e) })
+	case atCommit && w.attempt.Fallback(&s.request.stmts[0], e):
+		s.then(w.repeat)
+	default:
+		return false
+	}
+	w.attempt.AtOnce, w.repeats = false, n+1
+	return true
+}
+
+// awaitWinner waits for the end of long work that the request has lost against.
+func (w *wrapped) awaitWinner(lost *mtm.Error) {
+	s := w.s
+	if lost.Winner == nil {
+		w.repeat()
+		return
+	}
+	now := s.env.Now()
+	s.call(AwaitWinner{Lost: lost, Waited: w.awaited.begin(*lost.Winner, now), Passed: now.Sub(w.began)}, func(r Result) {
+		if s.conflict.since > 0 { // the wait is part of the try, however long it was
+			s.conflict.lostAt = s.env.Now()
+		}
+		if r.Err != nil {
+			w.try(r.Err)
+			return
+		}
+		if r.OK {
+			w.repeats, w.waits = w.repeats-1, w.waits+1
+		}
+		w.repeat()
+	})
+}
+
+func (w *wrapped) repeat() {
+	s := w.s
+	s.yield(func(e *mtm.Error) {
+		if e != nil {
+			w.try(e)
+			return
+		}
+		s.admit(s.admission(s.request.stmts, plan.Outside), w.try)
+	})
+}
+
+// awaitedWinner is the winner that a request waited for last. Waits in a row for the same one are one wait to lock_timeout.
+type awaitedWinner struct {
+	winner mtm.Winner
+	since  time.Time
+}
+
+// begin notes a wait for winner, and returns how long it has been waited for already.
+func (a *awaitedWinner) begin(winner mtm.Winner, now time.Time) time.Duration {
+	if winner.Advisory {
+		winner.Began = 0 // the lock outlasts its transactions
+	}
+	if a.since.IsZero() || a.winner != winner {
+		*a = awaitedWinner{winner, now}
+	}
+	return now.Sub(a.since)
+}
