@@ -28,8 +28,10 @@ type driver struct {
 	stopWait func() // ends the wait that PostgreSQL knows nothing of; nil: there is none
 	timer    *time.Timer
 	timerAt  time.Time // zero: it is not running
-	workers  int       // goroutines other than the two readers
-	closed   bool      // the session is, and takes no more input
+	workers  int       // goroutines at work, other than the two readers
+	parked   bool      // one more waits on wake, for a job or for nil
+	wake     chan func()
+	closed   bool // the session is, and takes no more input
 }
 
 // writer is the writing half of a connection.
@@ -115,15 +117,28 @@ func (d *driver) carryOut(r role) {
 
 // spawn runs f in a worker, with mu held.
 func (d *driver) spawn(f func()) {
-	d.workers++
-	go func() {
+	if d.workers++; d.parked {
+		d.parked = false
+		d.wake <- f
+		return
+	}
+	go d.work(f)
+}
+
+// work is a worker. One stays for the next job: each commit needs one, and a new goroutine would have to grow its stack.
+func (d *driver) work(f func()) {
+	for ; f != nil; f = <-d.wake {
 		d.mu.Lock()
-		defer d.mu.Unlock()
 		f()
 		d.carryOut(worker)
 		d.workers--
 		d.changed.Broadcast()
-	}()
+		stays := !d.parked && !d.closed
+		d.parked = d.parked || stays
+		if d.mu.Unlock(); !stays {
+			return
+		}
+	}
 }
 
 // unlocked runs f without mu.
@@ -159,9 +174,15 @@ func (d *driver) follow() {
 	if at := d.session.Deadline(); !at.IsZero() && (d.timerAt.IsZero() || at.Before(d.timerAt)) {
 		d.timerAt = at
 		d.timer.Reset(time.Until(at))
+	} else if at.IsZero() && !d.timerAt.IsZero() {
+		d.timerAt = at
+		d.timer.Stop()
 	}
 	if view.Closed && !d.closed {
-		d.closed = true
+		if d.closed = true; d.parked {
+			d.parked = false
+			d.wake <- nil
+		}
 		_, _ = d.login.Conn.SetReadDeadline(time.Unix(1, 0)), d.login.Backend.SetWriteDeadline(time.Now().Add(lastWrite))
 		if _, cause := d.session.Cause(); cause != session.ErrLeft { // else it may take its time for the last answer
 			_ = d.login.Conn.SetWriteDeadline(time.Now().Add(lastWrite))

@@ -44,7 +44,7 @@ type features struct {
 
 // newDriver puts a session together. Its features add their steps in the order of this list.
 func newDriver(ctx context.Context, srv *Server, l *login.Login) *driver {
-	d := &driver{srv: srv, login: l, ctx: ctx}
+	d := &driver{srv: srv, login: l, ctx: ctx, wake: make(chan func(), 1)}
 	conf, f, pid := &srv.conf, &d.features, l.Key.PID
 	d.changed.L, f.d, f.verified = &d.mu, d, !l.ClaimsAdmin
 	f.advisory = advisory.Feature{
