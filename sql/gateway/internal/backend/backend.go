@@ -40,6 +40,9 @@ type Expect struct {
 	Err   *mtm.Error // what the client is told instead of the error that comes
 }
 
+// EndsWithReady reports whether the answer ends with a ReadyForQuery.
+func (e *Expect) EndsWithReady() bool { return e.Op == 'Q' || e.Op == 'S' || e.Op == 'F' }
+
 // Traits say more of a client's message.
 type Traits uint8
 
@@ -109,7 +112,7 @@ func (l *Line) AddQuery(text string, e Expect) {
 }
 
 func (l *Line) push(e Expect) {
-	if l.unsynced = e.Op != 'Q' && e.Op != 'S' && e.Op != 'F'; !l.unsynced {
+	if l.unsynced = !e.EndsWithReady(); !l.unsynced {
 		l.syncs++
 	}
 	l.queue = append(l.queue, e)
@@ -229,7 +232,7 @@ func (l *Line) Pop() Expect {
 func (l *Line) Ready() bool {
 	for skipping := l.Mode == Skipping; !l.Idle(); {
 		e := l.Pop()
-		ends := e.Op == 'S' || e.Op == 'Q' || e.Op == 'F'
+		ends := e.EndsWithReady()
 		if ends {
 			l.syncs--
 		}

@@ -25,8 +25,7 @@ func (s direct) start() {
 			s.send()
 			return
 		}
-		s.out.Hold(reply.Complete)
-		newWrapped(s.Session).start()
+		startWrapped(s.Session)
 	}, plan.EventTriggers)
 }
 
@@ -72,8 +71,7 @@ func (s direct) answered() {
 		}
 		if !r.shown {
 			s.env.Count(Repeated)
-			w := newWrapped(s.Session)
-			w.sentBefore = true
+			w := &wrapped{s: s.Session, sentBefore: true} // its first answer is still held back
 			w.start()
 			return
 		}
@@ -102,8 +100,7 @@ func (s direct) replaced(job Result) {
 	switch r := &s.request; job.Err {
 	case plan.ErrDeclined: // a Query is answered as an Execute and a Sync are
 		r.form, r.messages = plan.Query, append(r.messages[:0], message{typ: 'Q', to: 1})
-		s.out.Hold(reply.Complete)
-		newWrapped(s.Session).start()
+		startWrapped(s.Session)
 		return
 	case nil:
 		s.out.Add(wire.AppendComplete(nil, r.plans[0].Tag))

@@ -206,7 +206,7 @@ type View struct {
 // View gives the present one.
 func (s *Session) View() View {
 	owed := s.pg.Owed()
-	last := len(owed) > 0 && (owed[len(owed)-1].Op == 'Q' || owed[len(owed)-1].Op == 'S' || owed[len(owed)-1].Op == 'F')
+	last := len(owed) > 0 && owed[len(owed)-1].EndsWithReady()
 	return View{
 		Closed:      s.waits == forEver,
 		Interrupted: s.calls.interruptible && (s.cancel.byClient || s.conflict.aborting() || s.end.cause != nil),

@@ -115,8 +115,7 @@ func (s receiver) dispatch() {
 	}
 	switch {
 	case way == plan.Wrapped:
-		s.out.Hold(reply.Complete)
-		newWrapped(s.Session).start()
+		startWrapped(s.Session)
 	case way != plan.Stepwise:
 		direct{s.Session, way}.start()
 	case len(r.plans) == 1 && r.plans[0].Alone && r.plans[0].Action == plan.Replace && r.vetoes == nil && r.messages[len(r.messages)-1].to == 1:

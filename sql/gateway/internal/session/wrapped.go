@@ -27,7 +27,11 @@ type wrapped struct {
 	awaited    awaitedWinner
 }
 
-func newWrapped(s *Session) *wrapped { return &wrapped{s: s} }
+// startWrapped begins a request that has not been sent yet.
+func startWrapped(s *Session) {
+	s.out.Hold(reply.Complete)
+	(&wrapped{s: s}).start()
+}
 
 func (w *wrapped) start() {
 	s, r := w.s, &w.s.request
