@@ -166,6 +166,7 @@ func setUp() {
 		"create schema mtm; create table mtm.full_identity (relid oid); create publication mtm; grant usage on schema mtm to public",
 		"create table mtm.sequences (seqid oid, stepped bool, user_start int8, user_increment int8, user_min int8, user_max int8)",
 		"create function mtm.announce(token text, prefix text, content text) returns pg_lsn language sql return pg_logical_emit_message(true, prefix, token || ' ' || content)",
+		"create type mtm.ddl_state as (scope text); create function mtm.state() returns mtm.ddl_state language sql return null::mtm.ddl_state",
 		"create function mtm.check_commit() returns void language plpgsql as 'begin end'",
 		"create function mtm.fire_deferred() returns void language plpgsql as 'begin end'",
 		"create function mtm.is_own(x xid) returns bool language sql return pg_xact_status(x::text::xid8) = 'in progress'",

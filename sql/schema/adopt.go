@@ -123,7 +123,7 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 		if err := writeSettings(ctx, tx, a.Settings); err != nil {
 			return err
 		}
-		if err := finishInstall(ctx, tx, p); err != nil {
+		if err := finishInstall(ctx, tx, p, false); err != nil {
 			return err
 		}
 		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.set_truncates()`); err != nil {

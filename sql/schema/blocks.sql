@@ -198,7 +198,7 @@ BEGIN
     UPDATE mtm.sequences SET user_increment = s.user_increment, user_start = s.user_start, user_min = s.user_min, user_max = s.user_max WHERE seqid = seq;
     IF NOT place.called AND place.last = old.set_start AND cat.seqstart = old.set_start THEN
         target := s.user_start;
-    ELSIF NOT place.called AND (current_setting('mtm.restarts', true) = 'on' OR place.last NOT BETWEEN old.set_min AND old.set_max) THEN
+    ELSIF NOT place.called AND ((mtm.state()).restarts OR place.last NOT BETWEEN old.set_min AND old.set_max) THEN
         target := place.last;
     ELSIF sign(s.user_increment) <> sign(old.user_increment) THEN
         target := place.next;

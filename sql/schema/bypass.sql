@@ -2,7 +2,7 @@
 -- This script puts marks between those writes, which say who is responsible for them. A mark is a row of mtm.said: no client can write
 -- one, and a rollback to a savepoint takes it back.
 --
--- Our event triggers keep their state in settings, which any role can change. So each mark also has a digest of that state, and the audit
+-- Our event triggers keep their state in settings (state.sql), which any role can change. So each mark also has a digest of that state, and the audit
 -- refuses a transaction in which it changed while no code of ours ran.
 
 -- How many rows of a catalog this session has written lately. PostgreSQL counts the running transaction, what it has rolled back, and up to
@@ -18,11 +18,6 @@ BEGIN
         SELECT oid FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
             AND relname <> ALL ('{pg_statistic,pg_statistic_ext_data,pg_subscription,pg_subscription_rel,pg_replication_origin,pg_tablespace}') ORDER BY oid));
 END $$;
-
--- The settings that decide what the other nodes are told of DDL.
-CREATE OR REPLACE FUNCTION mtm.state_settings() RETURNS text[] LANGUAGE sql IMMUTABLE
-RETURN '{mtm.ddl_before,mtm.ddl_counts,mtm.ddl_depth,mtm.ddl_effects,mtm.ddl_open,mtm.ddl_own,mtm.ddl_scope,mtm.ddl_since,mtm.ddl_tag,'
-    'mtm.ddl_touched,mtm.ddl_unreported,mtm.ddl_words,mtm.ddl_writes,mtm.local_functions,mtm.owned,mtm.recomputed,mtm.restarts,mtm.rewritten,mtm.roles_noted}'::text[];
 
 -- Whether the session is the gateway's. A client may have changed mtm.gateway: this restores its value at login.
 CREATE OR REPLACE FUNCTION mtm.restore_gateway() RETURNS boolean LANGUAGE plpgsql AS $$
@@ -45,7 +40,7 @@ END $$;
 
 -- The word that ends the running statement or command: whether the other nodes replay it.
 CREATE OR REPLACE FUNCTION mtm.closing_word() RETURNS text LANGUAGE sql STABLE
-RETURN CASE WHEN current_setting('mtm.ddl_scope', true) IN ('temporary', 'nothing') THEN 'local'
+RETURN CASE WHEN (mtm.state()).scope IN ('temporary', 'nothing') THEN 'local'
     WHEN current_setting('event_triggers', true) = 'off' THEN 'unwatched' ELSE 'sent' END;
 
 -- The transaction must be committed on all nodes. The setting tells the gateway; if a client clears it, the audit does.
@@ -73,7 +68,7 @@ $$;
 CREATE OR REPLACE FUNCTION mtm.mark_first() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF NOT mtm.restore_gateway() OR tg_tag = 'REINDEX' AND coalesce(current_setting('mtm.ddl_open', true), '') = '' THEN
+    IF NOT mtm.restore_gateway() OR tg_tag = 'REINDEX' AND (mtm.state()).announcer IS NULL THEN
         RETURN;
     END IF;
     PERFORM mtm.mark(CASE WHEN tg_event <> 'ddl_command_start' THEN 'enter'
@@ -87,11 +82,12 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.mark_last() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    outermost CONSTANT boolean := coalesce(current_setting('mtm.ddl_open', true), '') = '';
+    state CONSTANT mtm.ddl_state := mtm.state();
+    outermost CONSTANT boolean := state.announcer IS NULL;
 BEGIN
     IF NOT mtm.restore_gateway() OR tg_tag = 'REINDEX' AND outermost THEN
         RETURN;
-    ELSIF tg_event = 'ddl_command_end' AND outermost AND current_setting('mtm.roles_noted', true) = 'on' THEN
+    ELSIF tg_event = 'ddl_command_end' AND outermost AND state.roles_noted THEN
         PERFORM mtm.note_owners();
     END IF;
     PERFORM mtm.mark(CASE tg_event WHEN 'ddl_command_end' THEN mtm.closing_word() || ' leave' ELSE 'leave' END);
@@ -113,15 +109,19 @@ BEGIN
     END IF;
 END $$;
 
--- mtm.announce begins a statement of the gateway with this. Of what a client may have set, only the gateway's own guess of the scope is kept.
-CREATE OR REPLACE FUNCTION mtm.on_ddl_begin() RETURNS void
+-- mtm.announce begins a statement of the gateway with this. Nothing is kept of what a client may have set. temporary: the gateway has
+-- found its target to be so.
+DROP FUNCTION IF EXISTS mtm.on_ddl_begin();
+CREATE OR REPLACE FUNCTION mtm.on_ddl_begin(temporary boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    temporary CONSTANT boolean := current_setting('mtm.ddl_scope', true) = 'temporary';
+    state mtm.ddl_state;
 BEGIN
     PERFORM mtm.mark('reset command');
-    PERFORM set_config(name, CASE WHEN name = 'mtm.ddl_open' THEN 'gateway' WHEN name = 'mtm.ddl_depth' THEN '0'
-        WHEN name = 'mtm.ddl_scope' AND temporary THEN 'temporary' ELSE '' END, true) FROM unnest(mtm.state_settings()) name;
+    state.announcer := 'gateway';
+    state.depth := 0;
+    state.scope := CASE WHEN temporary THEN 'temporary' END;
+    PERFORM mtm.set_state(state);
 END $$;
 
 -- … and ends it with this. The statement may be one without event triggers.
@@ -130,7 +130,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     word CONSTANT text := mtm.closing_word();
 BEGIN
-    PERFORM mtm.mark('enter'), mtm.protect_without_events(), mtm.report_ddl(), set_config('mtm.ddl_open', '', true);
+    PERFORM mtm.mark('enter'), mtm.protect_without_events(), mtm.close_ddl();
     PERFORM mtm.mark(word || CASE word WHEN 'local' THEN '' ELSE ' send' END || ' leave');
 END $$;
 
@@ -201,5 +201,5 @@ END $$;
 DROP FUNCTION IF EXISTS mtm.catalog_rows_written, mtm.watched_rows, mtm.explained, mtm.row_traces, mtm.new_traces, mtm.explain_traces, mtm.note_bypass,
     mtm.refuse_unwatched_ddl, mtm.set_watch_depth, mtm.refuse_bypass, mtm.explain_reassignments;
 
-REVOKE ALL ON FUNCTION mtm.rows_written, mtm.state_settings, mtm.restore_gateway, mtm.mark, mtm.closing_word, mtm.must_send, mtm.allow_writes, mtm.mark_first, mtm.mark_last,
+REVOKE ALL ON FUNCTION mtm.rows_written, mtm.restore_gateway, mtm.mark, mtm.closing_word, mtm.must_send, mtm.allow_writes, mtm.mark_first, mtm.mark_last,
     mtm.watch_ddl_start, mtm.watch_ddl_end, mtm.on_ddl_begin, mtm.on_ddl_end, mtm.mark_own_rows FROM public;

@@ -92,7 +92,7 @@ DECLARE
     any_of_them boolean;
     sent text;
     stack text;
-    restarts boolean;
+    state mtm.ddl_state := mtm.state();
     seq record;
 BEGIN
     IF NOT mtm.has_cycles() THEN
@@ -101,9 +101,9 @@ BEGIN
     GET DIAGNOSTICS stack = PG_CONTEXT;
     sent := lower(current_query());
     any_of_them := tg_tag = 'ALTER SEQUENCE' AND sent !~ E'alter\\s+sequence';
-    restarts := sent || lower(stack) ~ E'\\mrestart\\M' AND current_setting('mtm.gateway', true) = 'on'
+    state.restarts := sent || lower(stack) ~ E'\\mrestart\\M' AND current_setting('mtm.gateway', true) = 'on'
         AND current_setting('session_replication_role') <> 'replica' AND strpos(stack, 'mtm.set_sequence(oid,boolean,text)') = 0;
-    PERFORM set_config('mtm.restarts', CASE WHEN restarts THEN 'on' ELSE '' END, true);
+    PERFORM mtm.set_state(state);
     IF strpos(stack, 'mtm.renew_block(oid)') > 0 OR strpos(stack, 'mtm.set_sequence(oid,boolean,text)') > 0 THEN
         RETURN; -- an ALTER of ours has set all bounds that it needs; other sequences it must neither lock nor advance
     END IF;
@@ -129,7 +129,7 @@ BEGIN
         AND (any_of_them OR strpos(sent, lower(c.relname)) > 0 OR strpos(sent, lower(o.relname)) > 0)
     RETURNING m.seqid, m.mode
     LOOP
-        IF restarts AND seq.mode = 'block' THEN -- one value is lost, or else "uncalled" would not tell that it was restarted
+        IF state.restarts AND seq.mode = 'block' THEN -- one value is lost, or else "uncalled" would not tell that it was restarted
             PERFORM mtm.advance(seq.seqid, place.last) FROM mtm.block_place(seq.seqid) place WHERE NOT place.called;
         END IF;
     END LOOP;
@@ -144,28 +144,28 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
         AND (p.seqmin, p.seqmax) = (m.user_min, m.user_max) AND (m.mode <> 'block' OR p.seqstart = m.user_start)
 $$;
 
--- Remembers in mtm.ddl_scope, up to the end of the transaction or until the gateway asks, what a statement was about: 'permanent'
--- objects; 'temporary' ones only, so that the other nodes must not run it, and the transaction need not be prepared, which PostgreSQL
--- would refuse; or 'nothing' (IF EXISTS).
+-- Notes the scope of a statement, up to the end of the transaction or until the next is announced.
 -- Where session_replication_role is replica, nested_ddl does not fire: for ALTERs of our own functions, and for what a client's do, which is refused.
 CREATE OR REPLACE FUNCTION mtm.note_ddl(permanent boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    state mtm.ddl_state := mtm.state();
     stack text;
 BEGIN
     IF permanent AND current_setting('session_replication_role') = 'replica' AND current_setting('mtm.gateway', true) = 'on'
-        AND coalesce(current_setting('mtm.ddl_open', true), '') = '' THEN
+        AND state.announcer IS NULL THEN
         GET DIAGNOSTICS stack = PG_CONTEXT;
-        IF stack !~ E'\\mmtm\\.(?!note_ddl|on_ddl|on_drop|is_temporary)\\w+\\(' THEN
+        IF stack !~ E'\\mmtm\\.(?!note_ddl|end_command|on_ddl|on_drop|is_temporary)\\w+\\(' THEN
             RAISE EXCEPTION 'DDL in a function or DO needs session_replication_role = origin' USING ERRCODE = 'feature_not_supported',
                 DETAIL = 'The change would not be replicated.', HINT = 'Set session_replication_role to origin first, or run the statement by itself.';
         END IF;
     END IF;
-    IF permanent AND current_setting('mtm.ddl_open', true) <> '' THEN -- if that is a client's doing, capture must see it before the commit
+    IF permanent AND state.announcer IS NOT NULL THEN -- if that is a client's doing, capture must see it before the commit
         PERFORM mtm.must_send();
     END IF;
-    IF permanent OR coalesce(current_setting('mtm.ddl_scope', true), '') IN ('', 'nothing') THEN
-        PERFORM set_config('mtm.ddl_scope', CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END, true);
+    IF permanent OR state.scope IS DISTINCT FROM 'permanent' THEN
+        state.scope := CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END;
+        PERFORM mtm.set_state(state);
     END IF;
 END $$;
 
@@ -190,32 +190,37 @@ RETURN identity ~ E'^("([^"]|"")*"|[^" ]+) on "?pg_temp(_\\d+)?"?\\.';
 -- Notes the functions and types that name a temporary object, before a command that may drop them together with that knowledge.
 CREATE OR REPLACE FUNCTION mtm.note_local_functions() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    state mtm.ddl_state := mtm.state();
 BEGIN
-    PERFORM set_config('mtm.local_functions', (WITH RECURSIVE temporary (class, object) AS (
+    state.local_functions := ARRAY(WITH RECURSIVE temporary (class, object) AS (
             SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()
             UNION SELECT d.classid, d.objid FROM temporary t, LATERAL (SELECT * FROM pg_depend WHERE refclassid = t.class AND refobjid = t.object OFFSET 0) d
             WHERE d.classid = 'pg_type'::regclass AND d.deptype = 'i')
-        SELECT coalesce(',' || string_agg(concat_ws(',', d.objid, (SELECT typarray FROM pg_type WHERE oid = d.objid AND tableoid = d.classid)), ',') || ',', '')
+        SELECT unnest(d.objid || ARRAY(SELECT typarray FROM pg_type WHERE oid = d.objid AND tableoid = d.classid))
         FROM temporary t, LATERAL (SELECT * FROM pg_depend WHERE refclassid = t.class AND refobjid = t.object OFFSET 0) d
-        WHERE t.class IN ('pg_type'::regclass, 'pg_class'::regclass) AND d.classid IN ('pg_proc'::regclass, 'pg_type'::regclass) AND d.deptype <> 'i'), true);
+        WHERE t.class IN ('pg_type'::regclass, 'pg_class'::regclass) AND d.classid IN ('pg_proc'::regclass, 'pg_type'::regclass) AND d.deptype <> 'i');
+    PERFORM mtm.set_state(state);
 END $$;
 
 -- Whether an object is as short-lived as a temporary one: it is one, it belongs to one (a policy, rule or trigger has no schema of its
 -- own), or it is a function whose signature, or a domain whose type, names one and goes with it.
 CREATE OR REPLACE FUNCTION mtm.is_temporary(class oid, object oid, identity text, temporary boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    state CONSTANT mtm.ddl_state := mtm.state();
 BEGIN
     IF temporary OR mtm.is_on_temporary(identity) OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
         RETURN true;
     ELSIF pg_my_temp_schema() = 0 THEN
         RETURN false;
     ELSIF class IS NULL THEN -- GRANT and REVOKE do not say: the rows that they wrote tell. Of one that wrote none, the gateway may know
-        RETURN current_setting('mtm.ddl_open', true) <> '' AND coalesce(mtm.grants_temporary(current_setting('mtm.ddl_since')::bigint),
-            current_setting('mtm.ddl_scope', true) = 'temporary' AND (SELECT bool_and(object_type = 'TABLE') FROM pg_event_trigger_ddl_commands()));
+        RETURN state.announcer IS NOT NULL AND coalesce(mtm.grants_temporary(state.since),
+            state.scope IS NOT DISTINCT FROM 'temporary' AND (SELECT bool_and(object_type = 'TABLE') FROM pg_event_trigger_ddl_commands()));
     ELSIF class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) THEN
         RETURN false;
     END IF;
-    RETURN strpos(coalesce(current_setting('mtm.local_functions', true), ''), ',' || object || ',') > 0
+    RETURN (object = ANY (state.local_functions)) IS TRUE
         OR EXISTS (SELECT FROM pg_type t WHERE t.typnamespace = pg_my_temp_schema() AND t.oid IN ( -- only what no later command can change
             SELECT unnest(coalesce(proallargtypes, proargtypes::oid[]) || prorettype) FROM pg_proc WHERE class = 'pg_proc'::regclass AND oid = object
             UNION ALL SELECT typbasetype FROM pg_type WHERE class = 'pg_type'::regclass AND oid = object
@@ -251,17 +256,16 @@ END $$;
 
 -- DDL inside functions and DO, where the gateway cannot see it, is told to the other nodes from here: PG_CONTEXT has its text. Who runs the
 -- statement, and with which search_path, is found out as him, by who_ddl, which fires just before.
--- mtm.gateway: the session is a client's; mtm.ddl_open: '' or who told the others of
--- the statement that runs, 'gateway' or 'nested'; mtm.ddl_depth: how many run in it, itself included (an extension's script).
 -- Nothing in it is looked up in search_path: that is the client's, and nested_ddl believes what it says.
 CREATE OR REPLACE FUNCTION mtm.who_ddl() RETURNS event_trigger LANGUAGE plpgsql AS $$
+DECLARE
+    state mtm.ddl_state := mtm.state();
 BEGIN
-    IF pg_catalog.current_setting('mtm.ddl_open', true) OPERATOR(pg_catalog.<>) '' THEN
+    IF state.announcer IS NOT NULL THEN
         RETURN; -- as nested_ddl does
     END IF;
-    PERFORM pg_catalog.set_config('mtm.ddl_who', pg_catalog.json_build_object('role', current_user,
-        'search_path', pg_catalog.current_setting('search_path'),
-        'settings', mtm.ddl_settings())::pg_catalog.text, true);
+    state.client := pg_catalog.jsonb_build_object('role', current_user, 'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings());
+    PERFORM mtm.set_state(state);
 END $$;
 
 -- lock_many waits for all who make objects, and keeps others who want to waiting for a moment only: a transaction that a user has prepared holds its lock for as
@@ -297,7 +301,11 @@ DECLARE
     malformed regtype;
     n bigint;
     nth int;
+    state mtm.ddl_state := mtm.state();
+    client CONSTANT jsonb := state.client;
 BEGIN
+    state.client := NULL; -- REINDEX has no marks, and must leave the state as it was
+    PERFORM mtm.set_state(state);
     -- What comes to many objects, or to all that come after, and what makes objects, must be in one order on all nodes. Both lock this, as
     -- who applies them does (logrep). Nobody who reads it waits.
     IF current_setting('mtm.gateway', true) = 'on' THEN
@@ -308,12 +316,13 @@ BEGIN
             LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE;
         END IF;
     END IF;
-    IF current_setting('mtm.ddl_open', true) <> '' THEN -- told, or part of what was
-        n := nullif(current_setting('mtm.ddl_depth', true), '');
-        PERFORM set_config('mtm.ddl_depth', (n + 1)::text, true);
-        IF current_setting('mtm.ddl_before', true) = 'on' THEN
-            PERFORM set_config('mtm.ddl_before', '', true), mtm.say('mtm.ddlrun', ''), set_config('mtm.ddl_writes', mtm.write_counts()::text, true);
+    IF state.announcer IS NOT NULL THEN -- told, or part of what was
+        IF state.preceded THEN
+            PERFORM mtm.say('mtm.ddlrun', ''), set_config('mtm.ddl_writes', mtm.write_counts()::text, true);
         END IF;
+        state.depth := state.depth + 1;
+        state.preceded := NULL;
+        PERFORM mtm.set_state(state);
         RETURN;
     END IF;
     IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on'
@@ -350,9 +359,13 @@ BEGIN
         RAISE EXCEPTION '% cannot be replicated from this context', tg_tag USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The text of the statement could not be determined.', HINT = 'Use a PL/pgSQL function, or run the statement by itself.';
     END IF;
-    PERFORM set_config('mtm.ddl_scope', '', true), set_config('mtm.ddl_open', 'nested', true), set_config('mtm.ddl_depth', '1', true),
-        mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
-            'nth', coalesce(nth, mtm.count_ddl(sent, stack))) || current_setting('mtm.ddl_who')::jsonb));
+    state := mtm.state();
+    state.announcer := 'nested';
+    state.depth := 1;
+    state.scope := NULL;
+    PERFORM mtm.set_state(state);
+    PERFORM mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
+        'nth', coalesce(nth, mtm.count_ddl(sent, stack))) || client));
 END $$;
 
 -- Triggers and rules that are ENABLE ALWAYS or REPLICA fire where rows of other nodes are applied, by a superuser. So those that run somebody's
@@ -389,12 +402,12 @@ CREATE OR REPLACE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE 
 CREATE OR REPLACE FUNCTION mtm.end_ddl() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    scope text := coalesce(current_setting('mtm.ddl_scope', true), '');
+    state CONSTANT mtm.ddl_state := mtm.state();
 BEGIN
-    PERFORM mtm.protect_without_events() WHERE current_setting('mtm.ddl_open') = 'nested';
-    PERFORM mtm.report_ddl();
-    PERFORM mtm.say('mtm.ddlend', scope), set_config('mtm.ddl_open', '', true);
-    IF scope NOT IN ('temporary', 'nothing') THEN
+    PERFORM mtm.protect_without_events() WHERE state.announcer = 'nested';
+    PERFORM mtm.close_ddl();
+    PERFORM mtm.say('mtm.ddlend', coalesce(state.scope::text, ''));
+    IF coalesce(state.scope, 'permanent') = 'permanent' THEN
         PERFORM mtm.must_send();
     END IF;
 END $$;
@@ -402,9 +415,12 @@ END $$;
 -- Before any event trigger of the user.
 CREATE OR REPLACE FUNCTION mtm.first_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    state mtm.ddl_state := mtm.state();
 BEGIN
-    IF current_setting('mtm.ddl_open', true) = 'gateway' AND current_setting('mtm.ddl_depth', true) = '0' AND mtm.others_fire('ddl_command_start') THEN
-        PERFORM mtm.say('mtm.ddlbefore', ''), set_config('mtm.ddl_before', 'on', true);
+    IF state.announcer = 'gateway' AND state.depth = 0 AND mtm.others_fire('ddl_command_start') THEN
+        state.preceded := true;
+        PERFORM mtm.set_state(state), mtm.say('mtm.ddlbefore', '');
     END IF;
 END $$;
 
@@ -424,6 +440,8 @@ END $$;
 
 CREATE OR REPLACE FUNCTION mtm.on_drop() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    state mtm.ddl_state;
 BEGIN
     PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)))
         FROM pg_event_trigger_dropped_objects() HAVING count(*) > 0;
@@ -442,13 +460,42 @@ BEGIN
     IF mtm.has_local() THEN
         DELETE FROM mtm.local_tables l USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relid AND d.objsubid = 0;
     END IF;
-    IF current_setting('mtm.ddl_open', true) <> '' AND current_setting('mtm.ddl_depth', true) = '1' AND current_setting('session_replication_role') <> 'replica'
-        AND (tg_tag ~ '^DROP ' OR current_setting('mtm.ddl_scope', true) = 'permanent')
+    state := mtm.state();
+    IF state.announcer IS NOT NULL AND state.depth = 1 AND current_setting('session_replication_role') <> 'replica'
+        AND (tg_tag ~ '^DROP ' OR state.scope = 'permanent')
         AND mtm.others_fire(CASE WHEN tg_tag ~ '^DROP ' THEN 'sql_drop,ddl_command_end' ELSE 'sql_drop' END) THEN
         IF tg_tag !~ '^DROP ' THEN -- what else it did is not known yet: on_ddl sends the values, and nothing is compared
-            PERFORM set_config('mtm.ddl_tag', '', true), set_config('mtm.ddl_unreported', 'on', true);
+            state.tag := NULL;
+            state.unreported := true;
+            PERFORM mtm.set_state(state);
         END IF;
         PERFORM mtm.end_ddl();
+    END IF;
+END $$;
+
+-- For mtm.on_ddl: notes what a command did, and ends the statement with its outermost one, unless the gateway will.
+CREATE OR REPLACE FUNCTION mtm.end_command(tag text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    state mtm.ddl_state;
+BEGIN
+    PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp')))
+        FROM pg_event_trigger_ddl_commands() HAVING count(*) > 0 AND tag <> 'REINDEX'; -- this node's own; from 17 on it fires
+    PERFORM mtm.note_touched(tag);
+    state := mtm.state();
+    IF state.scope IS NULL AND tag ~ '^(CREATE|DROP) ' AND tag <> 'DROP OWNED' THEN
+        state.scope := 'nothing';
+        PERFORM mtm.set_state(state);
+    END IF;
+    IF state.announcer IS NULL AND state.unreported AND tag = 'ALTER TABLE' THEN
+        state.unreported := NULL;
+        PERFORM mtm.set_state(state);
+        PERFORM mtm.send_filled(array_agg(DISTINCT objid)) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass;
+    ELSIF state.announcer IS NOT NULL AND current_setting('session_replication_role') <> 'replica' THEN -- else nested_ddl has not counted it
+        state.depth := state.depth - 1;
+        PERFORM mtm.set_state(state);
+        IF state.depth = 0 AND (state.announcer = 'nested' OR mtm.others_fire('ddl_command_end')) THEN
+            PERFORM mtm.end_ddl();
+        END IF;
     END IF;
 END $$;
 
@@ -459,24 +506,8 @@ DECLARE
     r record;
     mode text;
     has text;
-    depth int := nullif(current_setting('mtm.ddl_depth', true), '')::int;
 BEGIN
-    PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp')))
-        FROM pg_event_trigger_ddl_commands() HAVING count(*) > 0 AND tg_tag <> 'REINDEX'; -- this node's own; from 17 on it fires
-    IF coalesce(current_setting('mtm.ddl_scope', true), '') = '' AND tg_tag ~ '^(CREATE|DROP) ' AND tg_tag <> 'DROP OWNED' THEN
-        PERFORM set_config('mtm.ddl_scope', 'nothing', true);
-    END IF;
-    PERFORM mtm.note_touched(tg_tag);
-    IF current_setting('mtm.ddl_unreported', true) = 'on' AND tg_tag = 'ALTER TABLE' AND current_setting('mtm.ddl_open', true) = '' THEN
-        PERFORM set_config('mtm.ddl_unreported', '', true);
-        PERFORM mtm.send_filled(array_agg(DISTINCT objid)) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass;
-    END IF;
-    IF current_setting('mtm.ddl_open', true) <> '' AND current_setting('session_replication_role') <> 'replica' THEN -- else nested_ddl has not counted it
-        PERFORM set_config('mtm.ddl_depth', (depth - 1)::text, true);
-        IF depth = 1 AND (current_setting('mtm.ddl_open', true) = 'nested' OR mtm.others_fire('ddl_command_end')) THEN
-            PERFORM mtm.end_ddl();
-        END IF;
-    END IF;
+    PERFORM mtm.end_command(tg_tag);
     IF tg_tag = 'ALTER SCHEMA' THEN -- perhaps renamed
         PERFORM mtm.describe_again(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_namespace'::regclass;
         IF mtm.has_blocks() THEN
@@ -533,4 +564,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

@@ -225,7 +225,7 @@ DECLARE
     touched jsonb := '[]';
     stale boolean := false;
 BEGIN
-    IF place IS NULL OR current_setting('mtm.ddl_open', true) IS DISTINCT FROM 'gateway' OR NOT mtm.is_hidden_index('_mtm_ready_' || id) THEN
+    IF place IS NULL OR (mtm.state()).announcer IS DISTINCT FROM 'gateway' OR NOT mtm.is_hidden_index('_mtm_ready_' || id) THEN
         RETURN false;
     ELSIF tag = 'DROP INDEX' THEN
         change := jsonb_build_object('verb', 'dropped', 'from', (SELECT relname FROM pg_class WHERE oid = target), 'to', '_mtm_stale_' || id);
@@ -247,10 +247,10 @@ BEGIN
         RETURN false;
     END IF;
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
-        'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, current_setting('mtm.ddl_since')::bigint, tag),
+        'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, (mtm.state()).since, tag),
         'runs_code', tag = 'CREATE INDEX', 'index', change,
         'instead', CASE WHEN stale THEN mtm.index_statements(ready) END)::text);
-    PERFORM set_config('mtm.ddl_tag', '', true); -- mtm.report_ddl has nothing to add
+    PERFORM mtm.note_tag(NULL);
     PERFORM mtm.mark('leave');
     RETURN true;
 END $$;

@@ -30,6 +30,8 @@ var (
 	roleSQL string
 	//go:embed tables.sql
 	tablesSQL string
+	//go:embed state.sql
+	stateSQL string
 	//go:embed status.sql
 	statusSQL string
 	//go:embed ask.sql
@@ -84,7 +86,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, identitySQL, ddlSQL,
+	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, identitySQL, ddlSQL,
 	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL, protectSQL,
 }
 
@@ -154,10 +156,14 @@ func Install(ctx context.Context, conn *pgx.Conn, p Params) error {
 }
 
 func install(ctx context.Context, tx pgx.Tx, p Params) error {
+	var makesRole bool
+	if err := tx.QueryRow(ctx, `SELECT to_regrole($1) IS NULL`, AdminRole).Scan(&makesRole); err != nil {
+		return err
+	}
 	if err := execAll(ctx, tx, roleSQL, tablesSQL, adoptStepsSQL); err != nil {
 		return err
 	}
-	if err := finishInstall(ctx, tx, p); err != nil {
+	if err := finishInstall(ctx, tx, p, makesRole); err != nil {
 		return err
 	}
 	if err := writeSettings(ctx, tx, initialSettings(p.Nodes)); err != nil {
@@ -166,8 +172,8 @@ func install(ctx context.Context, tx pgx.Tx, p Params) error {
 	return execAll(ctx, tx, restoreModesSQL, forgetModesSQL)
 }
 
-// finishInstall does all that comes after the tables.
-func finishInstall(ctx context.Context, tx pgx.Tx, p Params) error {
+// finishInstall does all that comes after the tables. madeRole: this transaction has created AdminRole.
+func finishInstall(ctx context.Context, tx pgx.Tx, p Params, madeRole bool) error {
 	_, err := tx.Exec(ctx, `INSERT INTO mtm.version (version, functions) VALUES ($1, $2)`, SchemaVersion, functionsDigest())
 	if err != nil {
 		return fmt.Errorf("record the version: %w", err)
@@ -177,7 +183,7 @@ func finishInstall(ctx context.Context, tx pgx.Tx, p Params) error {
 			(SELECT split_part(c, '=', 2) FROM pg_db_role_setting s, unnest(s.setconfig) c
 			 WHERE s.setrole = 0 AND s.setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())
 			   AND c LIKE 'default_transaction_read_only=%'),
-			coalesce(current_setting('mtm.made_role', true), '') = 'true')`, int(p.NodeID), p.Cluster)
+			$3)`, int(p.NodeID), p.Cluster, madeRole)
 	if err != nil {
 		return fmt.Errorf("record the node: %w", err)
 	}
@@ -270,17 +276,13 @@ func migrate(ctx context.Context, tx pgx.Tx, from int) error {
 	const quietly = `SET LOCAL lock_timeout = '5s'; SET LOCAL session_replication_role = replica;
 		SELECT set_config(name, 'off', true) FROM pg_settings WHERE name = 'event_triggers'` // from 17 on: a user's may be ENABLE ALWAYS
 	// mtm's own ALWAYS triggers would fire between the scripts, and call functions of which only some are new yet.
-	const suspend = `DO $$ DECLARE names text[] := ARRAY(SELECT evtname FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_' AND evtenabled = 'A'); name text;
-		BEGIN
-			PERFORM set_config('mtm.suspended', names::text, true);
-			FOREACH name IN ARRAY names LOOP EXECUTE format('ALTER EVENT TRIGGER %I DISABLE', name); END LOOP;
-		END $$`
-	const resume = `DO $$ DECLARE name text;
-		BEGIN
-			FOR name IN SELECT evtname FROM pg_event_trigger WHERE evtname = ANY (current_setting('mtm.suspended')::text[]) LOOP
-				EXECUTE format('ALTER EVENT TRIGGER %I ENABLE ALWAYS', name);
-			END LOOP;
-		END $$`
+	const switches = `SELECT coalesce(string_agg(format('ALTER EVENT TRIGGER %I DISABLE;', evtname), ''), ''),
+			coalesce(string_agg(format('ALTER EVENT TRIGGER %I ENABLE ALWAYS;', evtname), ''), '')
+		FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_' AND evtenabled = 'A'`
+	var suspend, resume string
+	if err := tx.QueryRow(ctx, switches).Scan(&suspend, &resume); err != nil {
+		return err
+	}
 	if err := execAll(ctx, tx, quietly, workForMtm, suspend); err != nil {
 		return err
 	}

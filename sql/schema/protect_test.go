@@ -22,8 +22,7 @@ func gatewaySession(t *testing.T, node *pgx.Conn, role string) *pgx.Conn {
 
 // topLevel is a top-level DDL statement with what the gateway sends around it.
 func topLevel(sql string) string {
-	return `SELECT set_config('mtm.ddl_open', 'gateway', true), set_config('mtm.ddl_depth', '0', true), mtm.announce('', 'mtm.ddl', '{}'); ` + sql +
-		`; SELECT mtm.announce('', 'mtm.ddlend', ''), set_config('mtm.ddl_open', '', true)`
+	return `SELECT mtm.announce('', 'mtm.ddl', '{}'); ` + sql + `; SELECT mtm.announce('', 'mtm.ddlend', '')`
 }
 
 func inDo(sql string) string { return `DO $do$ BEGIN ` + sql + `; END $do$` }

@@ -50,14 +50,16 @@ func Remove(ctx context.Context, conn *pgx.Conn, r Removal) error {
 	return dropReplication(ctx, conn)
 }
 
-// Users' event triggers must neither log nor refuse what is no DDL of theirs.
-const (
-	muteEventTriggers = `SET LOCAL session_replication_role = replica;
-		WITH muted AS (UPDATE pg_event_trigger e SET evtenabled = 'D' FROM pg_event_trigger was
+// muteEventTriggers turns off those of users, which must neither log nor refuse what is no DDL of theirs. unmute is the script that undoes it.
+func muteEventTriggers(ctx context.Context, tx pgx.Tx) (unmute string, err error) {
+	if err := execAll(ctx, tx, `SET LOCAL session_replication_role = replica`); err != nil {
+		return "", err
+	}
+	err = tx.QueryRow(ctx, `WITH muted AS (UPDATE pg_event_trigger e SET evtenabled = 'D' FROM pg_event_trigger was
 			WHERE was.oid = e.oid AND e.evtenabled IN ('A', 'R') AND e.evtname !~ '^[!~]mtm_' RETURNING e.oid, was.evtenabled)
-		SELECT set_config('mtm.muted', coalesce(json_object_agg(oid, evtenabled), '{}')::text, true) FROM muted`
-	unmuteEventTriggers = `UPDATE pg_event_trigger SET evtenabled = value::"char" FROM json_each_text(current_setting('mtm.muted')::json) WHERE oid = key::oid`
-)
+		SELECT coalesce(string_agg(format('UPDATE pg_event_trigger SET evtenabled = %L WHERE oid = %s;', evtenabled, oid), ''), '') FROM muted`).Scan(&unmute)
+	return unmute, err
+}
 
 // dropUnusedAdminRole is for a node that add-node made: its copy created the role before mtm.node could record that.
 const dropUnusedAdminRole = `DO $$ BEGIN
@@ -74,7 +76,11 @@ func removeSchema(ctx context.Context, tx pgx.Tx, r Removal) error {
 	if err != nil {
 		return err
 	}
-	if err := execAll(ctx, tx, workForMtm, muteEventTriggers); err != nil {
+	if err := execAll(ctx, tx, workForMtm); err != nil {
+		return err
+	}
+	unmute, err := muteEventTriggers(ctx, tx)
+	if err != nil {
 		return err
 	}
 	if outdated {
@@ -99,7 +105,7 @@ func removeSchema(ctx context.Context, tx pgx.Tx, r Removal) error {
 			return err
 		}
 	}
-	if err := execAll(ctx, tx, uninstallSQL, dropUnusedAdminRole, unmuteEventTriggers); err != nil {
+	if err := execAll(ctx, tx, uninstallSQL, dropUnusedAdminRole, unmute); err != nil {
 		return err
 	}
 	return setPositions(ctx, conn, own, r.Positions, true)
@@ -107,10 +113,14 @@ func removeSchema(ctx context.Context, tx pgx.Tx, r Removal) error {
 
 // removeLeftovers is for a database whose schema mtm is gone: by an earlier Remove, or by hand.
 func removeLeftovers(ctx context.Context, tx pgx.Tx, r Removal) error {
-	err := execAll(ctx, tx, muteEventTriggers, `DO $$ BEGIN
+	unmute, err := muteEventTriggers(ctx, tx)
+	if err != nil {
+		return err
+	}
+	err = execAll(ctx, tx, `DO $$ BEGIN
 		IF EXISTS (SELECT FROM `+ownSlots+`) THEN -- else a publication of that name may be a user's
 			DROP PUBLICATION IF EXISTS mtm;
-		END IF; END $$`, unmuteEventTriggers)
+		END IF; END $$`, unmute)
 	if err == nil && !r.KeepModes {
 		err = execAll(ctx, tx, forgetModesSQL)
 	}

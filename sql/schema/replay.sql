@@ -1,9 +1,6 @@
 -- What the other nodes are told of a DDL statement, which they replay: its text and surroundings before it runs (mtm.begin_ddl), and
 -- what it did when it has ended (mtm.report_ddl). They compare that with what it did there (replay_check.sql).
---
--- Meanwhile the event triggers keep, in settings of the transaction: mtm.ddl_tag, the tag of the command that ended last, which in
--- the end is the outermost; mtm.ddl_touched, the objects; mtm.ddl_effects, what was created and dropped. Both lists are JSON values,
--- each behind a comma.
+-- Meanwhile the event triggers gather that in the state (state.sql).
 
 -- The gateway's word on the statement that comes (mtm.ddl) or has ended (mtm.ddlend). Anybody may call this: capture heeds the row only
 -- if the token is the gateway's. A read-only transaction is left to refuse the statement itself.
@@ -13,8 +10,8 @@ BEGIN
     IF current_setting('transaction_read_only') = 'on' THEN
         RETURN;
     ELSIF prefix = 'mtm.ddl' THEN
-        PERFORM mtm.on_ddl_begin();
-        content := mtm.begin_ddl(content::jsonb);
+        PERFORM mtm.on_ddl_begin((content::jsonb -> 'temporary')::boolean);
+        content := mtm.begin_ddl(content::jsonb - 'temporary');
         PERFORM mtm.mark('leave');
     ELSE
         PERFORM mtm.on_ddl_end();
@@ -27,17 +24,17 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.count_ddl(sent text, stack text) RETURNS int
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    counts jsonb;
+    state mtm.ddl_state := mtm.state();
     place text;
     n int;
 BEGIN
     IF sent !~ E';\\s*\\S' THEN
         RETURN 0;
     END IF;
-    counts := coalesce(nullif(current_setting('mtm.ddl_counts', true), ''), '{}');
     place := left(encode(sha256(convert_to(sent || stack, getdatabaseencoding())), 'base64'), 16);
-    n := coalesce((counts ->> place)::int, 0) + 1;
-    PERFORM set_config('mtm.ddl_counts', (counts || jsonb_build_object(place, n))::text, true);
+    n := coalesce((state.counts ->> place)::int, 0) + 1;
+    state.counts := coalesce(state.counts, '{}') || jsonb_build_object(place, n);
+    PERFORM mtm.set_state(state);
     RETURN n;
 END $$;
 
@@ -65,42 +62,52 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    command CONSTANT bigint := mtm.command_id();
-    words text; -- of the text, that say which of the costlier looks are needed
+    state mtm.ddl_state := mtm.state();
 BEGIN
-    SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '') INTO words
-    FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|pg_temp)\\M|[(,/]\\s*(like)\\M', 'gi') m;
-    PERFORM set_config('mtm.ddl_since', command::text, true), set_config('mtm.ddl_tag', '', true), set_config('mtm.ddl_touched', '', true),
-        set_config('mtm.ddl_effects', '', true), set_config('mtm.ddl_words', words, true),
-        set_config('mtm.ddl_writes', CASE WHEN words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
+    state.since := mtm.command_id();
+    state.tag := NULL;
+    state.words := (SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '')
+        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|pg_temp)\\M|[(,/]\\s*(like)\\M', 'gi') m);
+    PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
+        set_config('mtm.ddl_writes', CASE WHEN state.words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
-        'start_path', CASE WHEN words ~ 'extension' THEN (SELECT reset_val FROM pg_settings WHERE name = 'search_path') END,
+        'start_path', CASE WHEN state.words ~ 'extension' THEN (SELECT reset_val FROM pg_settings WHERE name = 'search_path') END,
         'named_settings', mtm.named_settings(message ->> 'text'));
 END $$;
 
 -- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.
 CREATE OR REPLACE FUNCTION mtm.is_watched() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
+    state CONSTANT mtm.ddl_state := mtm.state();
     stack text;
 BEGIN
-    IF coalesce(current_setting('mtm.ddl_open', true), '') = '' AND current_setting('mtm.ddl_replay', true) IS DISTINCT FROM 'on' THEN
+    IF state.announcer IS NULL AND state.replay IS NOT TRUE THEN
         RETURN false;
     END IF;
     IF current_setting('session_replication_role') <> 'replica' THEN -- as in any role's session, whose text may imitate the context
-        RETURN current_setting('mtm.ddl_own', true) IS DISTINCT FROM 'on';
+        RETURN state.own IS NOT TRUE;
     END IF;
     GET DIAGNOSTICS stack = PG_CONTEXT;
     RETURN stack !~ E'\\mmtm\\.(set_sequence|renew_block|set_watches|set_truncates)\\(';
 END $$;
 
-CREATE OR REPLACE FUNCTION mtm.append_setting(name text, more text) RETURNS void LANGUAGE plpgsql AS $$
+-- Tells mtm.is_watched that the commands which follow are mtm's own, or no longer.
+CREATE OR REPLACE FUNCTION mtm.note_own(own boolean) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    state mtm.ddl_state := mtm.state();
 BEGIN
-    PERFORM set_config(name, coalesce(current_setting(name, true), '') || more, true) WHERE more IS NOT NULL;
+    state.own := own;
+    PERFORM mtm.set_state(state);
 END $$;
 
-CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STABLE AS $$
-    SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
-$$;
+-- Notes the command that has ended. NULL: mtm.report_ddl has nothing to tell.
+CREATE OR REPLACE FUNCTION mtm.note_tag(tag text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    state mtm.ddl_state := mtm.state();
+BEGIN
+    state.tag := tag;
+    PERFORM mtm.set_state(state);
+END $$;
 
 -- An entry of mtm.ddl_effects. alike: all versions of PostgreSQL report it.
 CREATE OR REPLACE FUNCTION mtm.effect(verb text, type text, identity text) RETURNS text LANGUAGE sql STABLE AS $$
@@ -115,7 +122,7 @@ BEGIN
     IF NOT mtm.is_watched() THEN
         RETURN;
     END IF;
-    PERFORM set_config('mtm.ddl_tag', tag, true),
+    PERFORM mtm.note_tag(tag),
         mtm.append_setting('mtm.ddl_touched', string_agg(',' || jsonb_build_object('class', classid, 'object', objid, 'tag', tag, 'type', object_type)::text, '')),
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('created', object_type, object_identity), '')
             FILTER (WHERE command_tag ~ '^(CREATE|SELECT) '))
@@ -130,7 +137,7 @@ BEGIN
     IF NOT mtm.is_watched() THEN
         RETURN;
     END IF;
-    PERFORM set_config('mtm.ddl_tag', tag, true),
+    PERFORM mtm.note_tag(tag),
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity), ''))
     FROM pg_event_trigger_dropped_objects()
     WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)
@@ -236,7 +243,7 @@ DECLARE
     one text[];
 BEGIN
     IF tag NOT IN ('CREATE TABLE AS', 'SELECT INTO', 'IMPORT FOREIGN SCHEMA')
-        AND NOT (tag = 'CREATE TABLE' AND pg_my_temp_schema() <> 0 AND current_setting('mtm.ddl_words') ~ 'like') THEN
+        AND NOT (tag = 'CREATE TABLE' AND pg_my_temp_schema() <> 0 AND (mtm.state()).words ~ 'like') THEN
         RETURN NULL;
     END IF;
     FOR one IN SELECT mtm.create_statements(c.oid) FROM pg_class c WHERE c.oid IN (SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, type text, tag text)
@@ -280,13 +287,13 @@ DECLARE
     sent oid[];
     tables oid[];
 BEGIN
-    PERFORM mtm.send_missing(rel) FROM unnest(altered) rel WHERE current_setting('mtm.ddl_words') ~ 'add';
+    PERFORM mtm.send_missing(rel) FROM unnest(altered) rel WHERE (mtm.state()).words ~ 'add';
     PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relkind = 'm' AND c.relispopulated AND c.oid = ANY (ARRAY(
         SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, tag text) WHERE x.tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')));
     IF mtm.runs_code(tag) THEN
         whole := mtm.written_tables(true);
     END IF;
-    IF tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'pg_temp' AND cardinality(filled) = 0 THEN
+    IF tag = 'ALTER TABLE' AND (mtm.state()).words ~ 'pg_temp' AND cardinality(filled) = 0 THEN
         filled := mtm.tables_of(altered);
         whole := whole || mtm.replicated(filled);
     END IF;
@@ -297,7 +304,7 @@ BEGIN
     END IF;
     PERFORM mtm.send_bounds(array_agg(DISTINCT x.object)) FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text)
     WHERE x.class = 'pg_class'::regclass AND (x.tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA')
-        OR x.tag = 'ALTER TABLE' AND current_setting('mtm.ddl_words') ~ 'attach') HAVING count(*) > 0;
+        OR x.tag = 'ALTER TABLE' AND (mtm.state()).words ~ 'attach') HAVING count(*) > 0;
     IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 OR touched @> '[{"type": "sequence"}]' THEN
         RETURN NULL;
     END IF;
@@ -315,17 +322,18 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.report_ddl() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 DECLARE
-    tag text := coalesce(current_setting('mtm.ddl_tag', true), '');
-    since bigint := nullif(current_setting('mtm.ddl_since', true), '');
+    state CONSTANT mtm.ddl_state := mtm.state();
+    tag CONSTANT text := state.tag;
+    since CONSTANT bigint := state.since;
     touched jsonb;
     altered oid[];
     domains oid[];
     emptied jsonb;
 BEGIN
-    PERFORM set_config('mtm.ddl_tag', '', true);
-    IF tag = '' OR since IS NULL OR current_setting('mtm.ddl_scope', true) = 'nothing' THEN
+    PERFORM mtm.note_tag(NULL);
+    IF tag IS NULL OR since IS NULL OR state.scope = 'nothing' THEN
         RETURN;
-    ELSIF current_setting('mtm.ddl_scope', true) = 'temporary' THEN
+    ELSIF state.scope = 'temporary' THEN
         PERFORM mtm.refuse_permanent_shells(since, tag);
         RETURN;
     END IF;
@@ -333,7 +341,7 @@ BEGIN
         PERFORM mtm.refuse_temporary_needs(since);
     END IF;
     touched := mtm.listed('mtm.ddl_touched');
-    IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND current_setting('mtm.ddl_words') ~ 'like' THEN
+    IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND state.words ~ 'like' THEN
         PERFORM mtm.refuse_hidden_copy(touched);
     END IF;
     SELECT array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_class'::regclass AND x.tag = 'ALTER TABLE'),
@@ -346,6 +354,17 @@ BEGIN
         'runs_code', mtm.runs_code(tag), 'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.append_setting, mtm.listed, mtm.effect, mtm.note_touched,
+-- Reports the statement that was announced, and ends it.
+CREATE OR REPLACE FUNCTION mtm.close_ddl() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    state mtm.ddl_state;
+BEGIN
+    PERFORM mtm.report_ddl();
+    state := mtm.state();
+    state.announcer := NULL;
+    PERFORM mtm.set_state(state);
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.note_own, mtm.note_tag, mtm.close_ddl, mtm.effect, mtm.note_touched,
     mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.made_relations, mtm.refuse_temporary_needs, mtm.refuse_permanent_shells, mtm.instead_of_text,
     mtm.validated_checks, mtm.send_values, mtm.runs_code, mtm.report_ddl FROM public;

@@ -63,7 +63,7 @@ BEGIN
     FOR col IN SELECT c.oid, n.nspname, c.relname, a.attname FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
             JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
         WHERE d.adrelid = ANY (family) AND c.relkind = 'r' AND c.relpersistence = 'p' AND NOT a.atthasmissing AND NOT a.attnotnull AND a.attgenerated = ''
-            AND mtm.written_since(d.xmin, d.cmin, nullif(current_setting('mtm.ddl_since', true), '')::bigint) AND mtm.varies(d.adbin::text)
+            AND mtm.written_since(d.xmin, d.cmin, (mtm.state()).since) AND mtm.varies(d.adbin::text)
     LOOP
         filled := EXISTS (SELECT FROM mtm.read_as(col.oid, format('SELECT ''''::text FROM t WHERE %I IS DISTINCT FROM NULL LIMIT 1', col.attname)));
         IF NOT filled THEN
@@ -96,45 +96,45 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                 AND p.proname = ANY (ARRAY(SELECT DISTINCT lower(w[1]) FROM regexp_matches(text, '[[:alpha:]_][[:alnum:]_]*', 'g') w))))
 $$;
 
--- A statement rewrites a table. mtm.rewritten: those where a new column gets a value of its own in each row, or a generated one;
--- mtm.recomputed: those whose rows the other nodes must be sent in any case, for they were not logged (1), or a new type computes them (4).
+-- Notes a table that a statement rewrites. The reasons are bits: 1, it becomes logged or unlogged; 2, a new column; 4, a new type.
 CREATE OR REPLACE FUNCTION mtm.on_rewrite() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     rel oid := pg_event_trigger_table_rewrite_oid();
     reason int := pg_event_trigger_table_rewrite_reason();
     stack text;
-    name text;
+    state mtm.ddl_state := mtm.state();
 BEGIN
     IF mtm.has_cycles() THEN -- it may call nextval()
         PERFORM mtm.close_bounds();
     END IF;
-    IF current_setting('mtm.ddl_open', true) = '' THEN
+    IF state.announcer IS NULL THEN
         RETURN;
     END IF;
     GET DIAGNOSTICS stack = PG_CONTEXT; -- has the statement, if it is in a function
     IF reason & 1 <> 0 OR reason & 2 <> 0 AND current_query() || stack ~* E'\\mset\\s+default\\M' -- what filled a new column may be its default no more
         OR reason & 4 <> 0 AND mtm.computes(current_query() || stack) THEN
-        name := 'mtm.recomputed';
+        state.recomputed := state.recomputed || rel;
     ELSIF reason & 2 <> 0 THEN
-        name := 'mtm.rewritten';
-    ELSE
-        RETURN;
+        state.rewritten := state.rewritten || rel;
     END IF;
-    PERFORM set_config(name, concat_ws(',', nullif(current_setting(name, true), ''), rel), true);
+    PERFORM mtm.set_state(state);
 END $$;
 
 -- The tables whose rows were computed anew since this was last asked, in a way that may give other values on another node.
 CREATE OR REPLACE FUNCTION mtm.filled_tables() RETURNS oid[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    rewritten oid[] := string_to_array(nullif(current_setting('mtm.rewritten', true), ''), ',')::oid[];
-    recomputed oid[] := string_to_array(nullif(current_setting('mtm.recomputed', true), ''), ',')::oid[];
+    state mtm.ddl_state := mtm.state();
+    rewritten CONSTANT oid[] := state.rewritten;
+    recomputed CONSTANT oid[] := state.recomputed;
 BEGIN
     IF rewritten IS NULL AND recomputed IS NULL THEN
         RETURN '{}';
     END IF;
-    PERFORM set_config('mtm.rewritten', '', true), set_config('mtm.recomputed', '', true);
+    state.rewritten := NULL;
+    state.recomputed := NULL;
+    PERFORM mtm.set_state(state);
     RETURN ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid = ANY (recomputed) OR c.oid = ANY (rewritten) AND (
         EXISTS (SELECT FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid WHERE a.attrelid = c.oid AND NOT a.attisdropped
             AND (a.attidentity <> '' OR t.typdefaultbin IS NOT NULL))

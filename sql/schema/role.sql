@@ -3,6 +3,5 @@ DO $$
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'mtm_admin') THEN
         CREATE ROLE mtm_admin NOLOGIN;
-        PERFORM set_config('mtm.made_role', 'true', true);
     END IF;
 END $$;

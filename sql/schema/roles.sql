@@ -61,19 +61,22 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, 
     GROUP BY g.grantee, g.privilege_type, d.xmin
 $$;
 
--- REASSIGN OWNED gives away all objects of a role, so one object of each shows it. mtm.owned keeps those as "role:catalog:object". DDL may
+-- REASSIGN OWNED gives away all objects of a role, so one object of each shows it. The state keeps those as "role:catalog:object". DDL may
 -- change them too: they are chosen anew after each statement.
 CREATE OR REPLACE FUNCTION mtm.note_owners() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     db oid := (SELECT oid FROM pg_database WHERE datname = current_database());
+    state mtm.ddl_state := mtm.state();
 BEGIN
-    PERFORM set_config('mtm.owned', array_remove(ARRAY(SELECT (
+    state.roles_noted := true;
+    state.owned := array_remove(ARRAY(SELECT (
         SELECT concat_ws(':', r.oid, s.classid, s.objid) FROM pg_shdepend s
         WHERE (s.refclassid, s.refobjid, s.dbid, s.deptype) = (r.tableoid, r.oid, db, 'o')
             AND s.classid <> ALL ('{pg_default_acl,pg_user_mapping,pg_largeobject,pg_event_trigger,pg_subscription}'::regclass[])
             AND coalesce((pg_identify_object(s.classid, s.objid, 0)).schema, '') !~ '^pg_temp' LIMIT 1)
-        FROM pg_authid r WHERE r.oid >= 16384), NULL)::text, true); -- array_nulls may be off when it is read
+        FROM pg_authid r WHERE r.oid >= 16384), NULL); -- array_nulls may be off when it is read
+    PERFORM mtm.set_state(state);
 END $$;
 
 -- What REASSIGN OWNED has done in this transaction since mtm.note_owners.
@@ -82,7 +85,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     owned oid[];
 BEGIN
-    FOR owned IN SELECT o FROM unnest(nullif(current_setting('mtm.owned', true), '')::text[]) t, CAST(string_to_array(t, ':') AS oid[]) o
+    FOR owned IN SELECT o FROM unnest((mtm.state()).owned) t, CAST(string_to_array(t, ':') AS oid[]) o
         WHERE NOT EXISTS (SELECT FROM pg_shdepend s
             WHERE s.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND (s.classid, s.objid, s.refobjid, s.deptype) = (o[2], o[3], o[1], 'o'))
     LOOP
@@ -111,25 +114,26 @@ BEGIN
     IF current_setting('transaction_read_only') = 'off' AND mtm.restore_gateway() THEN
         PERFORM mtm.tell_roles(true), mtm.mark('enter'); -- anybody may call this, also while they are noted
         INSERT INTO mtm.noted_roles SELECT pg_current_xact_id(), n.kind, n.a, n.b, n.item, n.name, n.value FROM mtm.roles_now() n;
-        PERFORM mtm.note_owners(), set_config('mtm.roles_noted', 'on', true), mtm.mark('roles leave');
+        PERFORM mtm.note_owners(), mtm.mark('roles leave');
     END IF;
 END $$;
 
 -- Tells the other nodes what has become of the roles since note_roles, or since it was last called: by this transaction, for what another one did
--- they have heard from that, and it may be undone by now. done: the DO is over. It returns what mtm.ddl_scope is for
--- other statements.
+-- they have heard from that, and it may be undone by now. done: the DO is over. It returns a mtm.ddl_scope.
 CREATE OR REPLACE FUNCTION mtm.tell_roles(done boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     one text;
     told text := 'nothing';
     listed CONSTANT boolean := current_setting('server_version_num')::int >= 160000; -- memberships are by grantor
+    state mtm.ddl_state := mtm.state();
 BEGIN
-    IF current_setting('mtm.roles_noted', true) IS DISTINCT FROM 'on' THEN
+    IF state.roles_noted IS NOT TRUE THEN
         RETURN told;
     END IF;
     PERFORM mtm.mark(CASE WHEN mtm.has_reassigned() THEN 'enter reassigned' ELSE 'enter told' END), mtm.protect_without_events();
-    PERFORM set_config('mtm.roles_noted', '', true);
+    state.roles_noted := NULL;
+    PERFORM mtm.set_state(state);
     FOR one IN
         WITH x AS (
             SELECT o.kind IS NOT NULL AS was, n.kind IS NOT NULL AS there, coalesce(o.kind, n.kind) AS kind, coalesce(o.a, n.a) AS role, coalesce(o.b, n.b) AS b,

@@ -274,10 +274,10 @@ BEGIN
         command := format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
             seq::regclass, s.set_increment, s.set_min, s.set_max, s.set_start)
             || coalesce(' RESTART WITH ' || target, '');
-        IF fresh AND mode = 'step' AND current_setting('mtm.ddl_open', true) = 'gateway' AND NOT mtm.others_fire('ddl_command_start,ddl_command_end') THEN
-            PERFORM set_config('mtm.ddl_own', 'on', true); -- for mtm.is_watched
+        IF fresh AND mode = 'step' AND (mtm.state()).announcer = 'gateway' AND NOT mtm.others_fire('ddl_command_start,ddl_command_end') THEN
+            PERFORM mtm.note_own(true);
             EXECUTE command;
-            PERFORM set_config('mtm.ddl_own', '', true);
+            PERFORM mtm.note_own(NULL);
         ELSE
             PERFORM mtm.as_replica(command);
         END IF;

@@ -48,15 +48,17 @@ END $$;
 
 DROP PUBLICATION IF EXISTS mtm;
 
-SELECT set_config('mtm.made_role', made_role::text, true) FROM mtm.node;
-DROP SCHEMA mtm CASCADE;
-
--- The role is the whole server's. It stays if others made it, or if somebody gave it rights that we do not know.
 DO $$
+DECLARE
+    made CONSTANT boolean := (SELECT made_role FROM mtm.node);
 BEGIN
-    IF current_setting('mtm.made_role', true) = 'true' THEN
-        DROP ROLE mtm_admin;
-    END IF;
-EXCEPTION WHEN dependent_objects_still_exist OR undefined_object THEN
-    NULL;
+    DROP SCHEMA mtm CASCADE;
+    -- The role is the whole server's. It stays if others made it, or if somebody gave it rights that we do not know.
+    BEGIN
+        IF made THEN
+            DROP ROLE mtm_admin;
+        END IF;
+    EXCEPTION WHEN dependent_objects_still_exist OR undefined_object THEN
+        NULL;
+    END;
 END $$;

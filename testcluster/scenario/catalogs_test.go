@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -226,21 +227,29 @@ func settingsKeepNoDDL(k catalogClient) {
 	settings := strings.Fields(k.onAll("SELECT unnest(mtm.state_settings())"))
 	k.role = "somebody"
 	add := func(column string) string { return "DO $$ BEGIN ALTER TABLE theirs ADD " + column + " int; END $$" }
-	const set = "SET mtm.ddl_open = 'gateway'"
+	change := func(fields string, local bool) string {
+		return fmt.Sprintf("set_config('mtm.ddl_state', jsonb_populate_record(mtm.state(), '%s')::text, %t)", fields, local)
+	}
+	set := "SELECT " + change(`{"announcer": "gateway"}`, false)
 	for _, texts := range [][]string{
 		{set, add("a")},
-		{"DO $$ BEGIN PERFORM set_config('mtm.ddl_open', 'nested', true); ALTER TABLE theirs ADD b int; END $$"},
-		{"ALTER TABLE theirs ADD c int", set, add("d"), "RESET mtm.ddl_open"},
+		{"DO $$ BEGIN PERFORM " + change(`{"announcer": "nested"}`, true) + "; ALTER TABLE theirs ADD b int; END $$"},
+		{"ALTER TABLE theirs ADD c int", set, add("d"), "RESET mtm.ddl_state"},
 		{"CREATE TEMP TABLE held ()", set, add("e")},
 		{set, add("f"), "PREPARE TRANSACTION 'mine'"},
 	} {
-		k.refused("after mtm.ddl_open was changed", texts...)
+		k.refused("after mtm.ddl_state was changed", texts...)
 	}
 	const hidden = "CREATE FUNCTION hidden() RETURNS int RETURN 1; "
+	for _, field := range []string{`{"depth": 7}`, `{"own": true}`, `{"since": 7}`, `{"tag": "other"}`, `{"rewritten": [7]}`, `{"replay": true}`} {
+		assert.Error(k.t, k.commit("CREATE TEMP TABLE around AS "+inFunction(hidden+"SELECT "+change(field, true))), field)
+	}
 	for _, name := range settings {
 		assert.Error(k.t, k.commit("CREATE TEMP TABLE around AS "+inFunction(hidden+"SET LOCAL "+name+" = 7")), name)
 	}
-	for _, change := range []string{"SET LOCAL mtm.ddl_scope = temporary; SET LOCAL mtm.ddl_nested = ''", "SET LOCAL mtm.ddl_effects = ''; SET LOCAL mtm.ddl_touched = ''", "RESET ALL"} {
+	for _, change := range []string{
+		"SELECT " + change(`{"scope": "temporary"}`, true) + "; SET LOCAL mtm.ddl_nested = ''", "SET LOCAL mtm.ddl_effects = ''; SET LOCAL mtm.ddl_touched = ''", "RESET ALL",
+	} {
 		k.refused("was changed", "CREATE TEMP TABLE around AS "+inFunction(hidden+change))
 		k.refused("was changed", "CREATE TABLE around AS "+inFunction(hidden+change))
 	}

@@ -151,14 +151,12 @@ func (c *checks) end(id string) {
 
 // Whose rights a query needs is known only once it is parsed, and parsing reads its constants. That would run the checks of domains, and
 // the comparison functions of ranges. So for this transaction, the former are off until then, and the latter have their owners' rights.
-const (
-	disarmInputSQL = `WITH contained AS (
-			UPDATE pg_catalog.pg_proc p SET prosecdef = true FROM pg_catalog.pg_authid o
-			WHERE o.oid = p.proowner AND NOT o.rolsuper AND p.oid = ANY (ARRAY(SELECT amproc::oid FROM pg_catalog.pg_amproc WHERE oid >= 16384)))
-		SELECT pg_catalog.set_config('mtm.rearm', pg_catalog.concat(pg_catalog.string_agg(mtm.set_enforcement('check', oid, NULL), ';')), true)
-		FROM (SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = 0 AND contype = 'c' AND oid >= 16384 ORDER BY oid) domains`
-	rearmDomainsSQL = `DO $$ BEGIN EXECUTE current_setting('mtm.rearm'); END $$`
-)
+// It gives the statements that turn the checks on again.
+const disarmInputSQL = `WITH contained AS (
+		UPDATE pg_catalog.pg_proc p SET prosecdef = true FROM pg_catalog.pg_authid o
+		WHERE o.oid = p.proowner AND NOT o.rolsuper AND p.oid = ANY (ARRAY(SELECT amproc::oid FROM pg_catalog.pg_amproc WHERE oid >= 16384)))
+	SELECT pg_catalog.concat(pg_catalog.string_agg(mtm.set_enforcement('check', oid, NULL), ';'))
+	FROM (SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = 0 AND contype = 'c' AND oid >= 16384 ORDER BY oid) domains`
 
 // checked describes the rows of a query, as read gives them.
 var checked = rowdigest.Rows{Row: "t.t", Buckets: 256}
@@ -168,11 +166,18 @@ var checked = rowdigest.Rows{Row: "t.t", Buckets: 256}
 // mtm.read_as runs it with that role's rights, and read-only.
 func (c *check) read(ctx context.Context, sql string, row func([]byte) error) error {
 	view := fmt.Sprintf(`mtm."check %d"`, c.conn.PgConn().PID())
+	if _, err := c.conn.Exec(ctx, "SAVEPOINT reading"); err != nil {
+		return err
+	}
+	var rearm string
+	if err := c.conn.QueryRow(ctx, disarmInputSQL, pgx.QueryExecModeExec).Scan(&rearm); err != nil {
+		return err
+	}
 	var b pgconn.Batch // the extended protocol takes one statement only
 	for _, step := range []string{
-		"SAVEPOINT reading", disarmInputSQL, "SELECT set_config('search_path', " + mtm.QuoteLiteral(c.query.SearchPath) + ", true)",
+		"SELECT set_config('search_path', " + mtm.QuoteLiteral(c.query.SearchPath) + ", true)",
 		"CREATE VIEW " + view + " AS SELECT " + string(rowdigest.TextOf("mtm_row.*")) + " AS t FROM (" + c.query.Query + "\n) mtm_row",
-		"SET LOCAL search_path = pg_catalog, pg_temp", rearmDomainsSQL,
+		"SET LOCAL search_path = pg_catalog, pg_temp", "DO " + mtm.QuoteLiteral("BEGIN EXECUTE "+mtm.QuoteLiteral(rearm)+"; END"),
 	} {
 		b.ExecParams(step, nil, nil, nil, nil)
 	}

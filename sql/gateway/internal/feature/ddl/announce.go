@@ -11,23 +11,20 @@ import (
 // ddlMessage tells the other nodes what statement comes, and what it needs to mean the same there. It is believed because of its token, its
 // last parameter. mtm.announce writes it as a row: unlike a logical message, a row of a streamed transaction names its subtransaction,
 // so a rollback to a savepoint takes it back.
-const ddlMessage = `SELECT pg_catalog.set_config('mtm.ddl_scope', '', true), ` +
-	`pg_catalog.set_config('mtm.ddl_open', 'gateway', true), pg_catalog.set_config('mtm.ddl_depth', '0', true), ` +
-	`mtm.announce($token::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
+const ddlMessage = `SELECT mtm.announce($token::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
 	`'v', 1, 'text', $1::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
 	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())::pg_catalog.text)`
 
 // ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
-const ddlEnd = "SELECT pg_catalog.current_setting('mtm.ddl_scope', true), mtm.announce($token::pg_catalog.text, 'mtm.ddlend', " +
-	"COALESCE(pg_catalog.current_setting('mtm.ddl_scope', true), '')), pg_catalog.set_config('mtm.ddl_open', '', true)"
+const ddlEnd = "SELECT scope, mtm.announce($token::pg_catalog.text, 'mtm.ddlend', COALESCE(scope::pg_catalog.text, '')) FROM mtm.state()"
 
 // Variants of ddlMessage.
 var (
 	// Something may be temporary that the event triggers do not speak of.
 	// If the target is temporary, the event triggers need only say whether anything else is not.
-	ddlUnlessTemp = strings.Replace(ddlMessage, "'mtm.ddl_scope', ''", "'mtm.ddl_scope', CASE WHEN EXISTS ("+
+	ddlUnlessTemp = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'temporary', EXISTS ("+
 		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($2::pg_catalog.text) "+
-		"AND relpersistence OPERATOR(pg_catalog.=) 't') THEN 'temporary' ELSE '' END", 1)
+		"AND relpersistence OPERATOR(pg_catalog.=) 't'),", 1)
 	// CREATE TABLE (… LIKE $2 …): what stands for LIKE goes between $1 and $3; of a temporary table the other nodes are told the columns.
 	ddlLike = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
 		"(SELECT pg_catalog.string_agg(pg_catalog.format('%I %s', a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)) "+

@@ -1,0 +1,68 @@
+-- What the event triggers remember between two calls. They have no memory but settings, which also have the right lifetime: they end with
+-- the transaction, and a rollback to a savepoint restores them.
+--
+-- The state is one record, in the setting mtm.ddl_state. Three values grow with the catalog, and would be parsed at each read of it. So they
+-- have settings of their own:
+--   mtm.ddl_touched  the objects that the statement changed      JSON values, each behind a comma: see mtm.listed
+--   mtm.ddl_effects  what it created and dropped                 likewise
+--   mtm.ddl_writes   mtm.write_counts before it ran              empty if it runs no code of users
+--
+-- Any role can change a setting. So the marks of bypass.sql have a digest of all four.
+
+-- A change of these types needs a migration. NULL in a field means none, or no.
+DO $$
+BEGIN
+    IF to_regtype('mtm.ddl_state') IS NOT NULL THEN
+        RETURN;
+    END IF;
+    CREATE TYPE mtm.ddl_announcer AS ENUM ('gateway', 'nested'); -- the latter is mtm.nested_ddl, for DDL in a function or DO
+    CREATE TYPE mtm.ddl_scope AS ENUM (
+        'permanent',
+        'temporary', -- only: the other nodes must not run it, and PostgreSQL would not prepare the transaction
+        'nothing'); -- IF EXISTS, or IF NOT EXISTS
+    CREATE TYPE mtm.ddl_state AS (
+        -- The statement that runs, or ran last.
+        announcer mtm.ddl_announcer, -- who has told the other nodes of it; NULL once it has ended
+        replay boolean,              -- it is another node's
+        depth int,                   -- how many commands run in it, itself included: an extension has a script
+        scope mtm.ddl_scope,         -- what its objects are
+        since bigint,                -- its first command id, which tells the catalog rows that it wrote
+        words text,                  -- the keywords of its text that call for the costlier checks
+        tag text,                    -- of the command that ended last, which in the end is the outermost; NULL once it is reported
+        preceded boolean,            -- users' event triggers run before it, and it has not begun itself
+        unreported boolean,          -- users' sql_drop triggers have ended it before its report
+        restarts boolean,            -- it may restart a sequence
+        rewritten oid[],             -- tables in which a new column gets a value of its own in each row, or a generated one
+        recomputed oid[],            -- tables whose rows must be sent in any case: they were not logged, or a new type computes them
+        local_functions oid[],       -- functions and types that name a temporary object, which it may drop
+
+        -- The command that runs in it.
+        own boolean,                 -- it is mtm's own
+        client jsonb,                -- role, search_path and settings, from mtm.who_ddl for mtm.nested_ddl
+
+        -- The function or DO around it.
+        counts jsonb,                -- see mtm.count_ddl
+        roles_noted boolean,         -- it is watched for changes of roles
+        owned text[]);               -- see mtm.note_owners
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.state() RETURNS mtm.ddl_state LANGUAGE sql STABLE
+RETURN nullif(current_setting('mtm.ddl_state', true), '')::mtm.ddl_state;
+
+-- Read the state just before you change it: what you call in between may have changed it too.
+CREATE OR REPLACE FUNCTION mtm.set_state(state mtm.ddl_state) RETURNS text LANGUAGE sql VOLATILE
+RETURN set_config('mtm.ddl_state', CASE WHEN state IS NULL THEN '' ELSE state::text END, true);
+
+CREATE OR REPLACE FUNCTION mtm.state_settings() RETURNS text[] LANGUAGE sql IMMUTABLE
+RETURN '{mtm.ddl_state,mtm.ddl_effects,mtm.ddl_touched,mtm.ddl_writes}'::text[];
+
+CREATE OR REPLACE FUNCTION mtm.append_setting(name text, more text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM set_config(name, coalesce(current_setting(name, true), '') || more, true) WHERE more IS NOT NULL;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STABLE AS $$
+    SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
+$$;
+
+REVOKE ALL ON FUNCTION mtm.state_settings, mtm.append_setting, mtm.listed FROM public;
