@@ -33,6 +33,7 @@ var layers = []struct {
 	{"internal/socket", 2, "socket"},
 	{"internal/sqltoken", 2, "sqltoken"},
 	{"internal/rowdigest", 2, "rowdigest"},
+	{"internal/pgpool", 2, "pgpool"},
 	{"internal/retry", 2, "retry"},
 	{"internal/remote", 2, "remote"},
 	{"coordinator/journal", 3, "journal"},

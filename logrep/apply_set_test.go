@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -22,7 +23,7 @@ type soleWorker struct {
 }
 
 func newSoleWorker(p *pair) soleWorker {
-	s, err := executor.OpenSession(p.T.Context(), &p.B.Cfg, 99, "sole worker", nil)
+	s, err := executor.OpenSession(p.T.Context(), &p.B.Cfg, 99, pgpool.Foreign.Named("sole worker"), nil)
 	require.NoError(p.T, err)
 	p.T.Cleanup(s.Close)
 	return soleWorker{p, s}

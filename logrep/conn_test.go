@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -22,7 +23,7 @@ func TestOwnSessionsHaveNoLimits(t *testing.T) {
 		n.Exec("DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET " + name[1:] + " = ''7s''', current_database()); END $$")
 	}
 	for range 2 { // the first learns what the server knows
-		conn, err := n.Cfg.Connect(t.Context(), postgres.AppApply, nil)
+		conn, err := n.Cfg.Connect(t.Context(), pgpool.Apply, nil)
 		require.NoError(t, err)
 		defer postgres.CloseConn(conn)
 		for _, before := range []string{"SELECT", "DISCARD ALL"} {
@@ -34,7 +35,7 @@ func TestOwnSessionsHaveNoLimits(t *testing.T) {
 			}
 		}
 	}
-	conn, err := n.Cfg.Connect(t.Context(), "mtm_slot", map[string]string{"statement_timeout": "5ms"})
+	conn, err := n.Cfg.Connect(t.Context(), pgpool.Slot, map[string]string{"statement_timeout": "5ms"})
 	require.NoError(t, err)
 	defer postgres.CloseConn(conn)
 	_, err = postgres.Query(t.Context(), conn, "SELECT pg_sleep(100)")
@@ -49,8 +50,8 @@ func TestOwnSessionsFireNoLoginTrigger(t *testing.T) {
 	}
 	n.Exec("CREATE TABLE logins (who text); CREATE FUNCTION f() RETURNS event_trigger LANGUAGE plpgsql AS " +
 		"'BEGIN INSERT INTO logins VALUES (current_setting(''application_name'')); END'; CREATE EVENT TRIGGER l ON login EXECUTE FUNCTION f()")
-	for _, app := range []string{postgres.AppApply, postgres.AppMonitor} {
-		conn, err := n.Cfg.Connect(t.Context(), app, nil)
+	for _, use := range []pgpool.Use{pgpool.Apply, pgpool.Question} {
+		conn, err := n.Cfg.Connect(t.Context(), use, nil)
 		require.NoError(t, err)
 		postgres.CloseConn(conn)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -34,7 +35,7 @@ func TestABackendThatMissedItsLockIsWoken(t *testing.T) {
 	dog, params := executor.NewWatchdog(p.B.Cfg), map[string]string{}
 	p.Run(dog.Run)
 	postgres.NoticeWaits(params, time.Millisecond)
-	s, err := executor.NewSession(t.Context(), &p.B.Cfg, "sleeper", params, func() {})
+	s, err := executor.NewSession(t.Context(), &p.B.Cfg, pgpool.Foreign.Named("sleeper"), params, func() {})
 	require.NoError(t, err)
 	defer s.Close()
 	dog.Watch(s, "sleeper", nil)

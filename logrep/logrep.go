@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/apply"
 	"mtm/logrep/capture"
 	"mtm/logrep/internal/executor"
@@ -103,11 +104,11 @@ func Describe(p mtm.Payload, spills Spills, limit int) ([]string, error) {
 // Own opens a session for mtm itself, without the timeouts and login event triggers that apply to clients. connect must use conf, and may
 // be called twice.
 func Own[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
-	return postgres.Own(conf, connect)
+	return pgpool.Open(context.Background(), pgpool.Foreign, conf, connect)
 }
 
 // InTurn wraps dial so that its connections call turn before they send Terminate. Connections that use TLS do not call it.
-func InTurn(dial pgconn.DialFunc, turn func()) pgconn.DialFunc { return postgres.InTurn(dial, turn) }
+func InTurn(dial pgconn.DialFunc, turn func()) pgconn.DialFunc { return pgpool.InTurn(dial, turn) }
 
 // HideConnInfo removes the connection string, which may contain a password, from an error of pgx.ParseConfig.
 func HideConnInfo(err error) error { return postgres.HideConnInfo(err) }

@@ -1,7 +1,7 @@
 package logrep
 
-import "mtm/logrep/internal/postgres"
+import "mtm/internal/pgpool"
 
 // OwnProcesses lists the PostgreSQL processes of the sessions that this program has opened with Own, and of those that it has just
 // closed. Unlike an application_name, a client cannot claim to be among them.
-func OwnProcesses() []int32 { return postgres.OwnProcesses() }
+func OwnProcesses() []int32 { return pgpool.OwnProcesses() }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/gateway"
 )
@@ -30,7 +31,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		Reserve: d.reserve.Begin,
 		Analyze: d.statistics().OnOthers,
 		Router:  d.router, AwaitWinner: d.admin.AwaitWinner,
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, "mtm_gateway") },
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, pgpool.Gateway) },
 	}
 	d.locks.Observe(&cfg)
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" uses it only where pg_hba.conf demands it

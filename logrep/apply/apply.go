@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
@@ -208,7 +209,7 @@ func (a *Applier) Begin(prepared []mtm.GID) {
 }
 
 func (a *Applier) prepared(ctx context.Context) ([]mtm.GID, error) {
-	conn, err := a.cfg.Connect(ctx, postgres.AppMonitor, nil)
+	conn, err := a.cfg.Connect(ctx, pgpool.Question, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -50,7 +51,7 @@ func (a *Applier) reap(ctx context.Context, gid mtm.GID, frozen *executor.Frozen
 func (a *Applier) rollBackAbandoned(ctx context.Context, gid mtm.GID, pid uint32) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.EndTimeout)
 	defer cancel()
-	conn, err := a.cfg.Connect(ctx, postgres.AppMonitor, nil)
+	conn, err := a.cfg.Connect(ctx, pgpool.Settle, nil)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -213,7 +214,7 @@ func (a *Applier) cleanUp(ctx context.Context, s *executor.Session, job *applyJo
 func (a *Applier) settle(ctx context.Context, pid uint32, gid mtm.GID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.EndTimeout)
 	defer cancel()
-	conn, err := a.cfg.Connect(ctx, postgres.AppMonitor, nil)
+	conn, err := a.cfg.Connect(ctx, pgpool.Settle, nil)
 	if err != nil {
 		return false, err
 	}
@@ -235,7 +236,7 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 	}
 	deadline := time.Now().Add(patience)
 	for n := 1; ; n++ {
-		s, err := executor.OpenSessionIn(ctx, &a.cfg, w.id, postgres.AppApply, w.startPath, func() { a.waits(w) })
+		s, err := executor.OpenSessionIn(ctx, &a.cfg, w.id, pgpool.Apply, w.startPath, func() { a.waits(w) })
 		if err == nil {
 			a.setPID(w, s.Conn.PID())
 			w.backend = a.dog.Watch(s, postgres.AppApply, func(frozen *executor.FrozenError) { a.behindFrozen(w, frozen) })

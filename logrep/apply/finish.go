@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"
@@ -193,7 +194,7 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		if len(batch) == 0 && await.Sleep(ctx, time.Duration(w.id-1)*warmPause) != nil {
 			return ctx.Err()
 		}
-		s, err := executor.OpenSession(ctx, &w.cfg, w.origin, postgres.AppFinish, nil)
+		s, err := executor.OpenSession(ctx, &w.cfg, w.origin, pgpool.Finish, nil)
 		if err != nil {
 			w.put(batch...)
 			return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -40,7 +41,7 @@ func (c *Capture) watchBacklog(ctx context.Context) {
 func (c *Capture) measureBacklog(ctx context.Context) error {
 	backlog := &c.cfg.Catalog.Backlog
 	defer backlog.SetBehind(false)
-	conn, err := c.cfg.Connect(ctx, appCaptureMonitor, nil)
+	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, nil)
 	if err != nil {
 		return err
 	}

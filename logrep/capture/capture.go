@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"
 )
@@ -154,7 +155,7 @@ func (c *Capture) session(ctx context.Context) error {
 	c.heard.Add(1)
 	c.endStream.Store(&end)
 	defer c.endStream.Store(nil)
-	conn, err := c.cfg.ConnectThrough(ctx, "mtm_capture", map[string]string{
+	conn, err := c.cfg.ConnectThrough(ctx, pgpool.Stream, map[string]string{
 		"replication": "database", "logical_decoding_work_mem": c.cfg.DecodingMem,
 		"lock_timeout": postgres.Milliseconds(c.limits.lock), "client_min_messages": "warning",
 	}, c.inBatches)
@@ -298,7 +299,7 @@ func (c *Capture) rested(ctx context.Context) error {
 func (c *Capture) keepsLittle(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, restCheck)
 	defer cancel()
-	conn, err := c.cfg.Connect(ctx, "mtm_slot", nil)
+	conn, err := c.cfg.Connect(ctx, pgpool.Slot, nil)
 	if err != nil {
 		return false
 	}

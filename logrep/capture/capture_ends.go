@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -74,7 +75,7 @@ const peekSQL = `SELECT pg_catalog.encode(data, 'hex') FROM pg_catalog.pg_logica
 // while no Capture ran. None may run now. It consumes nothing, and fails after a few seconds.
 func PeekEnds(ctx context.Context, cfg postgres.Config) ([]mtm.Ended, error) {
 	cfg = cfg.WithDefaults()
-	conn, err := cfg.Connect(ctx, "mtm_slot", map[string]string{"statement_timeout": fmt.Sprint(peekLimit.Milliseconds())})
+	conn, err := cfg.Connect(ctx, pgpool.Slot, map[string]string{"statement_timeout": fmt.Sprint(peekLimit.Milliseconds())})
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/logkey"
@@ -163,7 +164,7 @@ const sessionOfSQL = "SELECT pid::text, (application_name IN ($2, $3))::text FRO
 
 // outlast ends the streamed transaction xid, if there is a cause, and returns once the stream has passed the end of WAL: with where that is.
 func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mtm.LSN, error) {
-	conn, err := c.cfg.Connect(ctx, appCaptureMonitor, nil)
+	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -194,7 +195,7 @@ func (c *Capture) abortSession(ctx context.Context, conn *pgconn.PgConn, xid uin
 	if err != nil {
 		return false, err
 	}
-	applies := string(rows[0][1]) == "true" && postgres.IsOwn(uint32(pid))
+	applies := string(rows[0][1]) == "true" && pgpool.IsOwn(uint32(pid))
 	if !applies && (c.cfg.AbortSession == nil || !c.cfg.AbortSession(uint32(pid), cause)) {
 		c.cfg.Log.Warn("terminating a direct connection whose open transaction cannot be decoded", logkey.PID, pid)
 		if _, err := postgres.Query(ctx, conn, "SELECT pg_terminate_backend(pid, 1000) FROM pg_stat_activity WHERE backend_xid = $1::xid", id); err != nil {

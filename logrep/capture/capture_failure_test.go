@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -183,7 +184,7 @@ func TestWhatAnApplyWorkerAndDecodingWaitForGivesWay(t *testing.T) {
 		}
 	}
 	client, gid := o.A.Session(), o.GID()
-	worker, err := o.A.Cfg.Connect(t.Context(), postgres.AppApply, map[string]string{"search_path": "public"})
+	worker, err := o.A.Cfg.Connect(t.Context(), pgpool.Apply, map[string]string{"search_path": "public"})
 	require.NoError(t, err)
 	defer postgres.CloseConn(worker)
 	require.NoError(t, postgres.Run(t.Context(), client, "BEGIN; INSERT INTO item VALUES (1); INSERT INTO history SELECT item FROM item"))

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
@@ -32,7 +33,7 @@ func (c *Capture) openLists(ctx context.Context) error {
 	if c.lists != nil && !c.lists.IsClosed() {
 		return nil // that of the slot before
 	}
-	conn, err := c.cfg.Connect(ctx, "mtm_capture_aux", map[string]string{"lock_timeout": postgres.Milliseconds(c.limits.lock), "plan_cache_mode": "force_generic_plan"})
+	conn, err := c.cfg.Connect(ctx, pgpool.CaptureLists, map[string]string{"lock_timeout": postgres.Milliseconds(c.limits.lock), "plan_cache_mode": "force_generic_plan"})
 	if err != nil {
 		return err
 	}

@@ -10,12 +10,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
-
-const appCaptureMonitor = "mtm_capture_monitor"
 
 // captureLimits bound the waits of capture.
 type captureLimits struct {
@@ -85,7 +84,7 @@ func (m *captureMonitor) walsenderIdle(ctx context.Context) (idle bool) {
 func (m *captureMonitor) ask(ctx context.Context, question func(context.Context, *pgconn.PgConn) error) {
 	ctx, cancel := context.WithTimeout(ctx, questionLimit)
 	defer cancel()
-	conn, err := m.cfg.Connect(ctx, appCaptureMonitor, map[string]string{"lock_timeout": postgres.Milliseconds(questionLimit)})
+	conn, err := m.cfg.Connect(ctx, pgpool.CaptureMonitor, map[string]string{"lock_timeout": postgres.Milliseconds(questionLimit)})
 	if err == nil {
 		err = question(ctx, conn)
 		postgres.CloseConn(conn)

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/audit"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/logkey"
@@ -67,7 +68,7 @@ func (s *captureStream) flush(ctx context.Context) error {
 func (c *Capture) flushOn(ctx context.Context, conn **pgconn.PgConn) (end mtm.LSN, err error) {
 	if *conn == nil {
 		settings := map[string]string{"synchronous_commit": "local", "lock_timeout": postgres.Milliseconds(c.limits.lock)}
-		if *conn, err = c.cfg.Connect(ctx, "mtm_capture_flush", settings); err != nil {
+		if *conn, err = c.cfg.Connect(ctx, pgpool.CaptureFlush, settings); err != nil {
 			return 0, err
 		}
 		err = wal.Prepare(ctx, *conn)
@@ -86,7 +87,7 @@ func (c *Capture) flushOn(ctx context.Context, conn **pgconn.PgConn) (end mtm.LS
 // is still there, and waits until nothing of the transaction can happen any more.
 func Committed(ctx context.Context, cfg postgres.Config, xid uint64) (bool, error) {
 	cfg = cfg.WithDefaults()
-	conn, err := cfg.Connect(ctx, postgres.AppMonitor, nil)
+	conn, err := cfg.Connect(ctx, pgpool.Question, nil)
 	if err != nil {
 		return false, err
 	}

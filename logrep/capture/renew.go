@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -39,7 +40,7 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 	defer c.restless.Store(false)
 	limited, cancel := context.WithTimeout(ctx, renewLimit)
 	defer cancel()
-	conn, err := c.cfg.Connect(limited, "mtm_slot", map[string]string{"statement_timeout": postgres.Milliseconds(slots.CreateTimeout)})
+	conn, err := c.cfg.Connect(limited, pgpool.Slot, map[string]string{"statement_timeout": postgres.Milliseconds(slots.CreateTimeout)})
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -57,7 +58,7 @@ func (c *Capture) TendSlot(ctx context.Context) error {
 // tend drops a slot that nobody reads any more, and moves restart_lsn on if it is far behind and still where it was last. It returns where it is now;
 // moves: there is nothing to do, or it was done.
 func (c *Capture) tend(ctx context.Context, last string) (now string, moves bool, err error) {
-	conn, err := c.cfg.Connect(ctx, "mtm_slot", nil)
+	conn, err := c.cfg.Connect(ctx, pgpool.Slot, nil)
 	if err != nil {
 		return last, true, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep"
 )
 
@@ -286,7 +287,7 @@ func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 	}
 	conf.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 	maps.Copy(conf.RuntimeParams, map[string]string{
-		"application_name": "mtm_copy", "DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3", "TimeZone": "UTC",
+		"DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3", "TimeZone": "UTC",
 		"bytea_output": "hex", "lc_monetary": "C", "xmloption": "content", "row_security": "off", "default_transaction_read_only": "off",
 		"default_transaction_isolation": "read committed", "client_min_messages": "error", "standard_conforming_strings": "on",
 		"check_function_bodies": "off", "synchronous_commit": "off", "client_encoding": "UTF8",
@@ -294,7 +295,7 @@ func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 	if conf.ConnectTimeout == 0 {
 		conf.ConnectTimeout = 10 * time.Second
 	}
-	conn, err := logrep.Own(&conf.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, conf) })
+	conn, err := pgpool.Open(ctx, pgpool.Copy, &conf.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, conf) })
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -25,7 +26,7 @@ type Estate struct {
 // before Applier, Finisher and Recoverer run, with their Catalog. Sessions of a gateway are not its business.
 func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	cfg = cfg.WithDefaults()
-	conn, err := cfg.Connect(ctx, postgres.AppMonitor, nil)
+	conn, err := cfg.Connect(ctx, pgpool.Question, nil)
 	if err != nil {
 		return e, err
 	}

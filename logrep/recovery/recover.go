@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"
@@ -156,7 +157,7 @@ func (r *Recoverer) session(ctx context.Context) error {
 	}
 	defer s.Close()
 	// Before anything is committed: a crash of PostgreSQL that loses it ends this session, too.
-	flusher, err := executor.NewSession(ctx, &r.cfg, postgres.AppRecover, map[string]string{"synchronous_commit": "on"}, nil)
+	flusher, err := executor.NewSession(ctx, &r.cfg, pgpool.Recover, map[string]string{"synchronous_commit": "on"}, nil)
 	if err != nil {
 		return err
 	}
@@ -353,7 +354,7 @@ func (r *Recoverer) open(ctx context.Context) (*executor.RecoverSession, uint64,
 	params := map[string]string{"synchronous_commit": "off", "enable_seqscan": "off", "jit": "off", "lc_messages": "C"}
 	postgres.NoticeWaits(params, r.cfg.LockNotice)
 	params["search_path"] = r.startPath
-	session, err := executor.NewSession(ctx, &r.cfg, postgres.AppRecover, params, r.waits)
+	session, err := executor.NewSession(ctx, &r.cfg, pgpool.Recover, params, r.waits)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -11,13 +11,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/internal/rowdigest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
 
 const (
-	appReader = "mtm_compare"
 	buckets   = 1 << 14 // that the keys of a table are hashed into
 	fetchSize = 5000    // fingerprints at a time
 )
@@ -57,7 +57,7 @@ var ErrMaterialized = errors.New("it is a materialized view: run REFRESH MATERIA
 
 // Open prepares to read a table, which is named as in SQL. Take must come next.
 func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
-	conn, err := n.cfg.Connect(ctx, appReader, map[string]string{
+	conn, err := n.cfg.Connect(ctx, pgpool.Compare, map[string]string{
 		"lock_timeout": postgres.Milliseconds(holdLimit), "jit": "off", "client_connection_check_interval": "1s",
 	})
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )
@@ -34,7 +35,7 @@ type writer struct {
 
 func (n *Node) openWriter(ctx context.Context) (*writer, error) {
 	limit := postgres.Milliseconds(holdLimit) // for PostgreSQL too, in case this process freezes
-	session, err := executor.NewSession(ctx, &n.cfg, postgres.AppRepair, map[string]string{
+	session, err := executor.NewSession(ctx, &n.cfg, pgpool.Repair, map[string]string{
 		"lock_timeout": postgres.Milliseconds(lockWait), "statement_timeout": limit, "idle_in_transaction_session_timeout": limit,
 		"client_connection_check_interval": "1s", "enable_seqscan": "off", "jit": "off", "lc_messages": "C",
 	}, nil)

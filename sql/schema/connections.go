@@ -1,20 +1,15 @@
 package schema
 
-import "fmt"
+import (
+	"fmt"
 
-// OwnConnections is how many sessions mtmd opens besides those of its apply workers and of clients. Table locks that are reserved for other
-// nodes are held by apply workers. The replication connection counts against max_wal_senders instead.
-const OwnConnections = 0 +
-	4 + // capture: catalog, monitor, flush, slot
-	4 + // COMMIT PREPARED and ROLLBACK PREPARED
-	4 + // lock waits of apply and of recovery, recovery itself, and cancelling
-	3 + // watching PostgreSQL: outages, restarts, settings
-	2 + // the gateway's lookups and signals
-	3 + // status and events, mtm.locks and deadlocks, mtm.sessions
-	2 + // the cluster's settings: reading, changing
-	3 + // long work, sequence ranges, NOTIFY
-	3 + // an index build, the sweep after failed builds, REINDEX; each further build at the same time needs another
-	2 // operators' checks and jobs
+	"mtm/internal/pgpool"
+)
+
+// OwnConnections is how many sessions mtmd keeps to, besides those of its apply workers and those that serve a command of a client or an
+// operator. Table locks that are reserved for other nodes are held by apply workers. The replication connection counts against
+// max_wal_senders instead.
+const OwnConnections = pgpool.Size
 
 // leastWorkers is the lower bound of the setting max_workers.
 const leastWorkers = 2

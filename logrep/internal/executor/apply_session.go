@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -63,12 +64,12 @@ const (
 )
 
 // OpenSession connects worker number n and gives it a replication origin of its own, if there is one to be had.
-func OpenSession(ctx context.Context, c *postgres.Config, n int, app string, onWait func()) (*Session, error) {
-	return OpenSessionIn(ctx, c, n, app, "", onWait)
+func OpenSession(ctx context.Context, c *postgres.Config, n int, use pgpool.Use, onWait func()) (*Session, error) {
+	return OpenSessionIn(ctx, c, n, use, "", onWait)
 }
 
 // OpenSessionIn is OpenSession for a session that begins with startPath: see StartPathError.
-func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, app, startPath string, onWait func()) (*Session, error) {
+func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Use, startPath string, onWait func()) (*Session, error) {
 	params := map[string]string{
 		"deadlock_timeout": postgres.Milliseconds(c.DeadlockTimeout),
 		"enable_seqscan":   "off", "jit": "off", "lc_messages": "C", "search_path": startPath,
@@ -78,11 +79,11 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, app, startPat
 	}
 	ctx, cancel := context.WithTimeout(ctx, OpenTimeout)
 	defer cancel()
-	s, err := NewSession(ctx, c, app, params, onWait)
+	s, err := NewSession(ctx, c, use, params, onWait)
 	if err != nil {
 		return nil, err
 	}
-	if err := postgres.SetOrigin(ctx, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(app), n)); err != nil {
+	if err := postgres.SetOrigin(ctx, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(use.App), n)); err != nil {
 		if !noOriginLeft(err) {
 			s.Close()
 			return nil, err
@@ -94,13 +95,13 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, app, startPat
 }
 
 // NewSession connects a session that reads while it writes.
-func NewSession(ctx context.Context, c *postgres.Config, app string, params map[string]string, onWait func()) (*Session, error) {
+func NewSession(ctx context.Context, c *postgres.Config, use pgpool.Use, params map[string]string, onWait func()) (*Session, error) {
 	s := &Session{cfg: c, rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{}, waived: newSuspensions()}
 	s.runners.made = map[uint32]bool{}
 	settings := map[string]string{"track_counts": "on"} // mtm.check_deferred relies on it
 	maps.Copy(settings, params)
 	s.startPath = params["search_path"]
-	conn, err := c.ConnectBy(ctx, app, settings, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+	conn, err := c.ConnectBy(ctx, use, settings, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		s.wire = newDuplex(r, w, onWait)
 		return s.wire.frontend()
 	})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
@@ -304,7 +305,7 @@ func (s *Session) makeRunner(role uint32) bool {
 func makeRunner(c *postgres.Config, role uint32) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), makeRunnerLimit)
 	defer cancel()
-	conn, err := c.Connect(ctx, postgres.AppMonitor, map[string]string{"statement_timeout": postgres.Milliseconds(makeRunnerLimit)})
+	conn, err := c.Connect(ctx, pgpool.Question, map[string]string{"statement_timeout": postgres.Milliseconds(makeRunnerLimit)})
 	if err != nil {
 		return false, err
 	}

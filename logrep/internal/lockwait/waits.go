@@ -3,8 +3,9 @@ package lockwait
 import (
 	"context"
 
+	"mtm/internal/pgpool"
+
 	"mtm"
-	"mtm/logrep/internal/postgres"
 )
 
 // Wait is process PID's wait for the process Blocker or, if that is 0, for the prepared transaction GID.
@@ -31,7 +32,7 @@ func (s Session) Waits(ctx context.Context, pids ...uint32) ([]Wait, error) {
 	waits := make([]Wait, len(rows))
 	for i, row := range rows {
 		w := Wait{PID: uint32(number(row[0])), Blocker: uint32(number(row[1])), State: string(row[2]), Backend: string(row[3]), GID: string(row[5])}
-		if postgres.IsOwn(w.Blocker) {
+		if pgpool.IsOwn(w.Blocker) {
 			w.App = string(row[4])
 		}
 		w.wanted, _ = mtm.ParseLockMode(string(row[6]))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -41,7 +42,7 @@ func (w *Watcher) Open(ctx context.Context) error {
 	if w.IsOpen() {
 		return nil
 	}
-	conn, err := w.cfg.Connect(ctx, postgres.AppMonitor, map[string]string{"jit": "off"})
+	conn, err := w.cfg.Connect(ctx, pgpool.LockWaits, map[string]string{"jit": "off"})
 	if err != nil {
 		return err
 	}

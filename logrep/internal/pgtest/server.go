@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
@@ -268,7 +269,7 @@ func moduleRoot(t testing.TB) string {
 
 // dropOrigin: origins belong to the server, not to the database.
 func dropOrigin(t testing.TB, n *Node) {
-	conn, err := n.Cfg.Connect(context.Background(), postgres.AppMonitor, nil)
+	conn, err := n.Cfg.Connect(context.Background(), pgpool.Question, nil)
 	require.NoError(t, err)
 	defer postgres.CloseConn(conn)
 	require.NoError(t, postgres.EndSessions(context.Background(), conn, "application_name = $1", postgres.AppRecover))

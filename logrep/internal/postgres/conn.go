@@ -1,22 +1,20 @@
 package postgres
 
 import (
-	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
 	"net"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"mtm/internal/pgpool"
 	"mtm/internal/socket"
 	"mtm/logrep/conninfo"
 )
@@ -27,122 +25,6 @@ var fixedNotation = map[string]string{
 	"client_encoding": "UTF8", "DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3",
 	"TimeZone": "UTC", "bytea_output": "hex", "lc_monetary": "C", "xmloption": "content", "search_path": "",
 	"array_nulls": "on", "quote_all_identifiers": "off",
-}
-
-// limits are those that a DBA sets for clients.
-var limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout"}
-
-// limitOf17 is another. Earlier versions refuse a session that names it.
-const limitOf17 = "transaction_timeout"
-
-// server is what connecting to one has taught: an attempt in vain costs it a process.
-type server struct {
-	before17 bool
-	plain    bool // it speaks no TLS
-}
-
-var servers sync.Map // by host and port
-
-// opening is held while a session of mtm's own begins: each takes 10 to 40 ms of a processor, and a dozen at once, as when a daemon starts,
-// would keep all else on the machine from theirs. Apply workers are hired one after the other anyway.
-var opening = make(chan struct{}, 1)
-
-// openingLimit is how long one waits for the others.
-const openingLimit = 250 * time.Millisecond
-
-func inLine(app string) (done func()) {
-	if app == AppApply {
-		return func() {}
-	}
-	limit := time.NewTimer(openingLimit)
-	defer limit.Stop()
-	select {
-	case opening <- struct{}{}:
-		return func() { <-opening }
-	case <-limit.C:
-		return func() {}
-	}
-}
-
-// Own opens a session of mtm's own by connect, which uses conf and may be called twice. The limits that a DBA sets for clients are not for
-// us: a worker waits as long as the cluster wants it to. Nor are login event triggers: what they write would be on this node only.
-func Own[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
-	defer inLine(conf.RuntimeParams["application_name"])()
-	for _, name := range limits {
-		if _, set := conf.RuntimeParams[name]; !set {
-			conf.RuntimeParams[name] = "0"
-		}
-	}
-	conf.RuntimeParams["session_replication_role"] = "replica"
-	key := net.JoinHostPort(conf.Host, strconv.Itoa(int(conf.Port)))
-	var known server
-	if v, ok := servers.Load(key); ok {
-		known = v.(server)
-	}
-	if known.plain {
-		plainFirst(conf)
-	}
-	learned := known
-	after := conf.AfterConnect
-	conf.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
-		_, secure := conn.Conn().(*tls.Conn)
-		learned.plain = !secure
-		noteOwn(conn)
-		if after == nil {
-			return nil
-		}
-		return after(ctx, conn)
-	}
-	if !known.before17 {
-		conf.RuntimeParams[limitOf17] = "0"
-	}
-	c, err := connect()
-	if SQLState(err) == "42704" {
-		delete(conf.RuntimeParams, limitOf17)
-		learned.before17 = true
-		c, err = connect()
-	}
-	if err == nil && learned != known {
-		servers.Store(key, learned)
-	}
-	return c, err
-}
-
-// plainFirst is sslmode "allow" instead of "prefer"; any other stays.
-func plainFirst(conf *pgconn.Config) {
-	if len(conf.Fallbacks) == 0 {
-		return
-	}
-	if f := conf.Fallbacks[0]; f.Host == conf.Host && f.Port == conf.Port && f.TLSConfig == nil {
-		conf.TLSConfig, f.TLSConfig = nil, conf.TLSConfig
-	}
-}
-
-// InTurn has the connections that dial opens wait for turn before they say Terminate, which ends a PostgreSQL process. Inside TLS
-// nobody sees it, and they do not wait.
-func InTurn(dial pgconn.DialFunc, turn func()) pgconn.DialFunc {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		return turnConn{conn, turn}, nil
-	}
-}
-
-type turnConn struct {
-	net.Conn
-	turn func()
-}
-
-var terminate = []byte{'X', 0, 0, 0, 4}
-
-// Write implements net.Conn.
-func (c turnConn) Write(b []byte) (int, error) {
-	if bytes.Equal(b, terminate) {
-		c.turn()
-	}
-	return c.Conn.Write(b)
 }
 
 // What else a DBA sets for clients, and is not for us.
@@ -156,38 +38,38 @@ var ourWay = map[string]string{
 func HideConnInfo(err error) error { return conninfo.Hide(err) }
 
 // Connect opens a connection with the settings above and params over them.
-func (c Config) Connect(ctx context.Context, app string, params map[string]string) (*pgconn.PgConn, error) {
-	return c.ConnectBy(ctx, app, params, nil, pgproto3.NewFrontend)
+func (c Config) Connect(ctx context.Context, use pgpool.Use, params map[string]string) (*pgconn.PgConn, error) {
+	return c.ConnectBy(ctx, use, params, nil, pgproto3.NewFrontend)
 }
 
 // ConnectBy is connect with the protocol codec that build makes. onWait, unless nil, is called when PostgreSQL reports a lock wait.
-func (c Config) ConnectBy(ctx context.Context, app string, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
-	conf, err := c.sessionConfig(app, params, onWait, build)
+func (c Config) ConnectBy(ctx context.Context, use pgpool.Use, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.PgConn, error) {
+	conf, err := c.sessionConfig(params, onWait, build)
 	if err != nil {
 		return nil, err
 	}
-	return c.open(ctx, conf)
+	return c.open(ctx, use, conf)
 }
 
 // ConnectThrough is Connect with the dialer that wrap makes of the usual one.
-func (c Config) ConnectThrough(ctx context.Context, app string, params map[string]string, wrap func(pgconn.DialFunc) pgconn.DialFunc) (*pgconn.PgConn, error) {
-	conf, err := c.sessionConfig(app, params, nil, pgproto3.NewFrontend)
+func (c Config) ConnectThrough(ctx context.Context, use pgpool.Use, params map[string]string, wrap func(pgconn.DialFunc) pgconn.DialFunc) (*pgconn.PgConn, error) {
+	conf, err := c.sessionConfig(params, nil, pgproto3.NewFrontend)
 	if err != nil {
 		return nil, err
 	}
 	conf.DialFunc = wrap(conf.DialFunc)
-	return c.open(ctx, conf)
+	return c.open(ctx, use, conf)
 }
 
-func (c Config) sessionConfig(app string, params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.Config, error) {
+func (c Config) sessionConfig(params map[string]string, onWait func(), build pgconn.BuildFrontendFunc) (*pgconn.Config, error) {
 	conf, err := pgconn.ParseConfig(c.DSN)
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", HideConnInfo(err))
 	}
-	for _, name := range limits {
+	for _, name := range pgpool.Limits {
 		delete(conf.RuntimeParams, name)
 	}
-	for _, set := range []map[string]string{fixedNotation, ourWay, {"application_name": app}, params} {
+	for _, set := range []map[string]string{fixedNotation, ourWay, params} {
 		for k, v := range set {
 			conf.RuntimeParams[k] = v
 		}
@@ -214,11 +96,11 @@ func (c Config) sessionConfig(app string, params map[string]string, onWait func(
 	return conf, nil
 }
 
-func (c Config) open(ctx context.Context, conf *pgconn.Config) (*pgconn.PgConn, error) {
+func (c Config) open(ctx context.Context, use pgpool.Use, conf *pgconn.Config) (*pgconn.PgConn, error) {
 	if c.Ending != nil {
-		conf.DialFunc = InTurn(conf.DialFunc, c.Ending)
+		conf.DialFunc = pgpool.InTurn(conf.DialFunc, c.Ending)
 	}
-	return Own(conf, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, conf) })
+	return pgpool.Open(ctx, use, conf, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, conf) })
 }
 
 // WaitNotice is in PostgreSQL's message about a lock wait longer than deadlock_timeout (log_lock_waits): "process 71

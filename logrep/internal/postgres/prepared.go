@@ -8,16 +8,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 )
 
 // Application names of our sessions in PostgreSQL.
-const (
-	AppApply   = "mtm_apply"
-	AppFinish  = "mtm_finish"
-	AppMonitor = "mtm_monitor"
-	AppRecover = "mtm_recover"
-	AppRepair  = "mtm_repair"
+var (
+	AppApply   = pgpool.Apply.App
+	AppFinish  = pgpool.Finish.App
+	AppRecover = pgpool.Recover.App
+	AppRepair  = pgpool.Repair.App
 )
 
 func ListPrepared(ctx context.Context, conn *pgconn.PgConn) ([]mtm.GID, error) {

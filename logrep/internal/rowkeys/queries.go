@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
@@ -71,7 +72,7 @@ func (f *Finder) connect(ctx context.Context) error {
 	if f.conn != nil && !f.conn.IsClosed() {
 		return nil
 	}
-	conn, err := f.cfg.Connect(ctx, "mtm_capture_keys", map[string]string{
+	conn, err := f.cfg.Connect(ctx, pgpool.CaptureKeys, map[string]string{
 		"statement_timeout": postgres.Milliseconds(queryLimit), "synchronous_commit": "off",
 		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "enable_tidscan": "on", "jit": "off", "max_parallel_workers_per_gather": "0",
 	})
@@ -190,7 +191,7 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 
 // terminate ends a backend whose query ignores its timeout.
 func (f *Finder) terminate(ctx context.Context, pid uint32) error {
-	conn, err := f.cfg.Connect(ctx, postgres.AppMonitor, nil)
+	conn, err := f.cfg.Connect(ctx, pgpool.Question, nil)
 	if err != nil {
 		return err
 	}

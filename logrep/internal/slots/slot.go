@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/postgres"
 )
@@ -19,7 +20,7 @@ import (
 // Capture starts. An existing slot is an error (42710).
 func CreateSlot(ctx context.Context, cfg postgres.Config) (mtm.LSN, error) {
 	cfg = cfg.WithDefaults()
-	conn, err := cfg.Connect(ctx, "mtm_slot", nil)
+	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -39,7 +40,7 @@ func Create(ctx context.Context, conn *pgconn.PgConn, name string) (mtm.LSN, err
 // DropSlot removes the slot, ending whoever reads it. A slot that does not exist is no error.
 func DropSlot(ctx context.Context, cfg postgres.Config) error {
 	cfg = cfg.WithDefaults()
-	conn, err := cfg.Connect(ctx, "mtm_slot", nil)
+	conn, err := cfg.Connect(ctx, pgpool.Slot, nil)
 	if err != nil {
 		return err
 	}

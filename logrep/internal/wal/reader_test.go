@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -48,7 +49,7 @@ func (l *lab) fill() {
 }
 
 func (l *lab) session() *pgconn.PgConn {
-	conn, err := l.node.Cfg.Connect(l.t.Context(), "test", map[string]string{"search_path": "public"})
+	conn, err := l.node.Cfg.Connect(l.t.Context(), pgpool.Question, map[string]string{"search_path": "public"})
 	require.NoError(l.t, err)
 	l.t.Cleanup(func() { postgres.CloseConn(conn) })
 	return conn

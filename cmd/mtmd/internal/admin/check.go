@@ -20,6 +20,7 @@ import (
 	"mtm"
 	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/pgpool"
 	"mtm/internal/rowdigest"
 	"mtm/sql/statement"
 )
@@ -111,7 +112,7 @@ func (c *checks) call(ctx context.Context, svc *Service, method string, req chec
 }
 
 func (c *checks) begin(ctx context.Context, svc *Service, req checkRequest) error {
-	conn, err := svc.cfg.Connect(ctx, "mtm_check")
+	conn, err := svc.cfg.Connect(ctx, pgpool.Check)
 	if err != nil {
 		return err
 	}

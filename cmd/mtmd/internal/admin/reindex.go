@@ -13,6 +13,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/membership"
+	"mtm/internal/pgpool"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"
 )
@@ -78,7 +79,7 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 	if !ok || len(stmts) != 1 || !stmts[0].Has(statement.Everywhere) {
 		return reindexed{}, fmt.Errorf("%.100q is not a REINDEX CONCURRENTLY statement", o.Text)
 	}
-	conn, err := svc.cfg.Connect(ctx, "mtm_reindex")
+	conn, err := svc.cfg.Connect(ctx, pgpool.Reindex)
 	if err != nil {
 		return reindexed{}, err
 	}
@@ -123,7 +124,7 @@ func (svc *Service) TidyIndexes(before []int64) {
 
 // dropInvalid drops the invalid indexes but those of before; nil: it is not known which were there, so none.
 func (svc *Service) dropInvalid(ctx context.Context, before []int64) error {
-	conn, err := svc.cfg.Connect(ctx, "mtm_reindex")
+	conn, err := svc.cfg.Connect(ctx, pgpool.Reindex)
 	if err != nil {
 		return err
 	}

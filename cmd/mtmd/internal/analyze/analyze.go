@@ -18,6 +18,7 @@ import (
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"
@@ -108,7 +109,7 @@ func (svc *Service) Analyze(ctx context.Context, req *mtmpb.AnalyzeRequest) (*mt
 			return nil, admin.Refusal(fmt.Errorf("%.100q is not an ANALYZE statement", text))
 		}
 	}
-	conn, err := svc.Connect(ctx, "mtm_analyze")
+	conn, err := svc.Connect(ctx, pgpool.Analyze)
 	if err != nil {
 		return nil, admin.Refusal(err)
 	}

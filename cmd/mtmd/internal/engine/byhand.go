@@ -12,6 +12,7 @@ import (
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/pgpool"
 	"mtm/logrep"
 )
 
@@ -40,7 +41,7 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 	// Now, because recovery may bring the order that removes the trace. After a failure the monitor's first look does it.
 	ctx, cancel := context.WithTimeout(ctx, usersWait)
 	defer cancel()
-	if conn, err := e.cfg.Connect(ctx, "mtm_start"); err == nil {
+	if conn, err := e.cfg.Connect(ctx, pgpool.Start); err == nil {
 		_ = r.users.Check(ctx, conn)
 		localpg.CloseNow(conn)
 	}

@@ -8,6 +8,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/pgpool"
 )
 
 // awaited names what a commit waits for, by the phase that it has ended last.
@@ -102,7 +103,7 @@ func (e *Engine) cancelOverdue(ctx context.Context) error {
 func (e *Engine) cancelTransaction(ctx context.Context, xid uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, questionLimit)
 	defer cancel()
-	conn, err := e.cfg.Connect(ctx, "mtm_cancel")
+	conn, err := e.cfg.Connect(ctx, pgpool.Cancel)
 	if err != nil {
 		return err
 	}

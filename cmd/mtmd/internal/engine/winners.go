@@ -12,6 +12,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 )
 
 const (
@@ -123,7 +124,7 @@ func (a *activity) read(ctx context.Context, connect localpg.ConnectFunc, after 
 	ctx, cancel := context.WithTimeout(ctx, questionLimit)
 	defer cancel()
 	if a.conn == nil {
-		if a.conn, err = connect(ctx, "mtm_winners"); err != nil {
+		if a.conn, err = connect(ctx, pgpool.Winners); err != nil {
 			return nil, err
 		}
 	}

@@ -12,12 +12,13 @@ import (
 
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/statement"
 )
 
 // app is the application_name of this package's sessions. One that works for a client's session adds that one's node and process id.
-const app = "mtm_index"
+var app = pgpool.Index.App
 
 var errRecovering = errors.New("the node is recovering")
 
@@ -91,7 +92,7 @@ func (svc *Service) work(ctx context.Context, x *mtmpb.HiddenIndex, f func(*pgx.
 		}
 	}
 	defer release()
-	conn, err := svc.connect(ctx, fmt.Sprintf("%s %d %d", app, x.GetOrigin(), x.GetPid()), x.GetLockTimeoutMs())
+	conn, err := svc.connect(ctx, pgpool.Index.Named(fmt.Sprintf("%s %d %d", app, x.GetOrigin(), x.GetPid())), x.GetLockTimeoutMs())
 	if err != nil {
 		return err
 	}
@@ -100,8 +101,8 @@ func (svc *Service) work(ctx context.Context, x *mtmpb.HiddenIndex, f func(*pgx.
 }
 
 // connect opens a session whose DDL is not replicated, and whose statement ends when mtmd hangs up or dies.
-func (svc *Service) connect(ctx context.Context, name string, lockTimeoutMs int64) (*pgx.Conn, error) {
-	conn, err := svc.cfg.Connect(ctx, name)
+func (svc *Service) connect(ctx context.Context, use pgpool.Use, lockTimeoutMs int64) (*pgx.Conn, error) {
+	conn, err := svc.cfg.Connect(ctx, use)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 )
 
@@ -81,7 +82,7 @@ func (svc *Service) sweep(ctx context.Context, recovering bool) error {
 	if recovering {
 		timeout = recoveryLockTimeoutMs
 	}
-	conn, err := svc.connect(ctx, app, timeout)
+	conn, err := svc.connect(ctx, pgpool.IndexSweep, timeout)
 	if err != nil {
 		return err
 	}

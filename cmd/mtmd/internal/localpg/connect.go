@@ -10,14 +10,15 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep"
 )
 
 // Retry is the pause between two attempts at something that needs PostgreSQL.
 const Retry = 500 * time.Millisecond
 
-// ConnectFunc opens a session whose application_name is app. Server.Connect is one.
-type ConnectFunc func(ctx context.Context, app string) (*pgx.Conn, error)
+// ConnectFunc opens a session for that use. Server.Connect is one.
+type ConnectFunc func(ctx context.Context, use pgpool.Use) (*pgx.Conn, error)
 
 // Server is the PostgreSQL beside this mtmd.
 type Server struct {
@@ -30,12 +31,11 @@ type Server struct {
 func New(dsn string, stopping func() bool) *Server { return &Server{dsn: dsn, stopping: stopping} }
 
 // Connect implements ConnectFunc.
-func (s *Server) Connect(ctx context.Context, app string) (*pgx.Conn, error) {
+func (s *Server) Connect(ctx context.Context, use pgpool.Use) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(s.dsn)
 	if err != nil {
 		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
 	}
-	cfg.RuntimeParams["application_name"] = app
 	cfg.RuntimeParams["default_transaction_read_only"] = "off"
 	cfg.RuntimeParams["search_path"] = "pg_catalog, pg_temp" // an ordinary role may be able to write the usual schemas
 	cfg.ConnectTimeout = 5 * time.Second
@@ -43,8 +43,8 @@ func (s *Server) Connect(ctx context.Context, app string) (*pgx.Conn, error) {
 		_, err := conn.Exec(ctx, "SET session_replication_role = origin").ReadAll()
 		return err
 	}
-	cfg.DialFunc = logrep.InTurn(cfg.DialFunc, s.End)
-	conn, err := logrep.Own(&cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
+	cfg.DialFunc = pgpool.InTurn(cfg.DialFunc, s.End)
+	conn, err := pgpool.Open(ctx, use, &cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) && pg.Code == "42501" { // no superuser: what is checked when a cluster is made says so better
 		delete(cfg.RuntimeParams, "session_replication_role")
@@ -76,7 +76,7 @@ type Facts struct {
 
 // ReadFacts reads them in a session of its own.
 func ReadFacts(ctx context.Context, connect ConnectFunc) (Facts, error) {
-	conn, err := connect(ctx, "mtm_start")
+	conn, err := connect(ctx, pgpool.Start)
 	if err != nil {
 		return Facts{}, err
 	}

@@ -13,7 +13,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/coordinator/locks"
-	"mtm/logrep"
+	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 )
 
@@ -34,8 +34,10 @@ func (w *Watcher) ListLocks(ctx context.Context, req *mtmpb.ListLocksRequest) (*
 		Node: uint32(w.cfg.NodeID), Queued: queuedOf(state.Waits), AwaitsIndex: w.indexes.sessions(),
 		Reserved: map[uint32]*mtmpb.LockProcess{}, IndexWorkers: map[uint32]*mtmpb.LockProcess{},
 	}
-	n.Rows = append(managerRows(state, req.GetWaitsOnly()), retryRows(w.cfg.Sessions().RetryWaits())...)
-	err = w.pg.use(ctx, func(conn *pgx.Conn) error { return w.readPostgres(ctx, conn, n, req.GetWaitsOnly()) })
+	err = w.pg.Use(ctx, func(conn *pgx.Conn) error {
+		n.Rows = append(managerRows(state, req.GetWaitsOnly()), retryRows(w.cfg.Sessions().RetryWaits())...)
+		return w.readPostgres(ctx, conn, n, req.GetWaitsOnly())
+	})
 	if err != nil {
 		return nil, fmt.Errorf("read pg_locks: %w", err)
 	}
@@ -144,7 +146,7 @@ const sessionsSQL = `SELECT pid, coalesce(usename, ''), application_name, left(q
 
 func (w *Watcher) readPostgres(ctx context.Context, conn *pgx.Conn, n *mtmpb.NodeLocks, waitsOnly bool) error {
 	var b pgx.Batch
-	own := logrep.OwnProcesses()
+	own := pgpool.OwnProcesses()
 	b.Queue(`SELECT setting::int8 FROM pg_settings WHERE name = 'deadlock_timeout'`).QueryRow(func(row pgx.Row) error {
 		var ms int64
 		err := row.Scan(&ms)

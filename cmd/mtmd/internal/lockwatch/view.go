@@ -61,7 +61,7 @@ func (w *Watcher) publish(ctx context.Context) (missing string, _ *mtm.Error) {
 			gaps = append(gaps, fmt.Sprintf("node %d: only %d locks are listed", n.Node, maxRows))
 		}
 	}
-	if err := w.pg.use(ctx, func(conn *pgx.Conn) error { return schema.PublishLocks(ctx, conn, rows) }); err != nil {
+	if err := w.pg.Use(ctx, func(conn *pgx.Conn) error { return schema.PublishLocks(ctx, conn, rows) }); err != nil {
 		return "", viewFailure(err)
 	}
 	v.began, v.missing = began, strings.Join(gaps, "; ")

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
 
 	"mtm"
@@ -15,6 +16,7 @@ import (
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )
@@ -50,7 +52,7 @@ type Config struct {
 type Watcher struct {
 	mtmpb.UnimplementedLockWatchServer
 	cfg     Config
-	pg      *session
+	pg      *pgpool.Kept
 	peers   peers
 	view    viewTurn
 	indexes indexWaits
@@ -65,9 +67,15 @@ const (
 	looksPerLimit = 4 // searches per deadlock_timeout
 )
 
+// idleLimit is how long the session stays open without use.
+const idleLimit = 10 * time.Second
+
+const setupSQL = "SET search_path = pg_catalog, pg_temp; SET client_encoding = 'UTF8'; SET jit = off; SET default_transaction_isolation = 'read committed'"
+
 // New makes a Watcher. It starts no goroutine.
 func New(cfg Config) *Watcher {
-	return &Watcher{cfg: cfg, pg: newSession(cfg.Connect), peers: peers{dial: cfg.Dial}, view: viewTurn{turn: make(chan struct{}, 1)}}
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Locks) }
+	return &Watcher{cfg: cfg, pg: pgpool.Keep(connect, setupSQL, idleLimit), peers: peers{dial: cfg.Dial}, view: viewTurn{turn: make(chan struct{}, 1)}}
 }
 
 // Register adds the gRPC service LockWatch to s.
@@ -76,7 +84,7 @@ func (w *Watcher) Register(s *grpc.Server) { mtmpb.RegisterLockWatchServer(s, w)
 // Run ends deadlocks until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {
 	defer w.peers.close()
-	defer w.pg.close()
+	defer w.pg.Close()
 	for {
 		period := min(max(time.Duration(w.timeout.Load())/looksPerLimit, minPeriod), maxPeriod)
 		select {
@@ -87,7 +95,6 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if w.cfg.Core.MayDeadlock(period) || w.waiters.Load() > 0 {
 			w.endDeadlocks(ctx)
 		}
-		w.pg.closeIfIdle()
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/referee"
 	"mtm/sql/schema"
@@ -74,13 +75,13 @@ func (mgr *Manager) Precheck(ctx context.Context, req JoinRequest) (PrecheckAnsw
 			ans.Checks = append(ans.Checks, *c)
 		}
 	}
-	conn, err := mgr.cfg.Connect(ctx, "mtm_check")
+	conn, err := mgr.cfg.Connect(ctx, pgpool.Check)
 	add("connection", err, "", "set postgres in mtmd.toml to a superuser's connection string; look at PostgreSQL's log")
 	if err != nil {
 		return ans, nil
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	facts, err := schema.ReadFactsBeside(ctx, conn, logrep.OwnProcesses())
+	facts, err := schema.ReadFactsBeside(ctx, conn, pgpool.OwnProcesses())
 	if err != nil {
 		return ans, err
 	}
@@ -169,7 +170,7 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 		return err
 	}
 	state.SystemIdentifier = facts.SystemID
-	conn, err := mgr.cfg.Connect(ctx, "mtm_join")
+	conn, err := mgr.cfg.Connect(ctx, pgpool.Join)
 	if err != nil {
 		return err
 	}
@@ -228,7 +229,7 @@ func (mgr *Manager) undoJoin(ctx context.Context) error {
 	if err := logrep.DropSlot(ctx, mgr.cfg.Logrep()); err != nil {
 		return err
 	}
-	conn, err := mgr.cfg.Connect(ctx, "mtm_leave")
+	conn, err := mgr.cfg.Connect(ctx, pgpool.Leave)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/internal/pgpool"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -52,7 +53,7 @@ func (mgr *Manager) precheckDonor(ctx context.Context, fresh store.Node) (a admi
 	if a.Needs, err = initcopy.ReadNeeds(ctx, mgr.cfg.Postgres); err != nil {
 		return a, err
 	}
-	conn, err := mgr.cfg.Connect(ctx, "mtm_check")
+	conn, err := mgr.cfg.Connect(ctx, pgpool.Check)
 	if err != nil {
 		return a, err
 	}

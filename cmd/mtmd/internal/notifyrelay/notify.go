@@ -16,6 +16,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/internal/pgpool"
 	"mtm/sql/notify"
 )
 
@@ -64,7 +65,7 @@ func New(cfg Config) Relay {
 	calls := &notifyCalls{nodes: cfg.Nodes, conns: map[mtm.NodeID]*notifyConn{}}
 	return Relay{calls: calls, Relay: notify.New(notify.Config{
 		Node: cfg.NodeID, Life: rand.Uint64() | 1, Log: cfg.Log,
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, notify.AppName) },
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Notify) },
 		Peers: func() mtm.NodeSet {
 			if r, err := cfg.Nodes.Roster(); err == nil {
 				return r.Others()

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
@@ -60,7 +61,7 @@ func passes(err error) bool {
 }
 
 func (a *advisor) watch(ctx context.Context, mon *Monitor, check func(context.Context, *pgx.Conn) error) error {
-	conn, err := mon.cfg.Connect(ctx, "mtm_advisor")
+	conn, err := mon.cfg.Connect(ctx, pgpool.Advisor)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/logrep"
 )
@@ -23,7 +24,7 @@ func (mon *Monitor) tryLogins(ctx context.Context) error {
 			return ctx.Err()
 		case <-time.After(pause):
 		}
-		conn, err := mon.cfg.Connect(ctx, "mtm_login")
+		conn, err := mon.cfg.Connect(ctx, pgpool.Login)
 		if pause = loginEvery; err == nil {
 			_ = conn.Close(ctx) // only a goodbye can fail
 			taskLogin.Succeeded(mon.cfg.Log)

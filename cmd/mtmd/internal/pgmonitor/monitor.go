@@ -12,6 +12,7 @@ import (
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator/journal"
+	"mtm/internal/pgpool"
 	"mtm/logrep"
 )
 
@@ -67,12 +68,12 @@ type Hooks struct {
 // Parts must all run while the node is a member. They fail if PostgreSQL was replaced by an older copy.
 func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 	look := &lookout{
-		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, "mtm_lookout") },
+		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, pgpool.Lookout) },
 		capture: h.Capture, past: mon.past, note: mon.noteJournal, log: mon.cfg.Log,
 	}
 	watch := &pgWatch{
 		connect: func(ctx context.Context) (*pgx.Conn, error) {
-			conn, err := mon.connectKnown(ctx, "mtm_watch")
+			conn, err := mon.connectKnown(ctx, pgpool.Watch)
 			mon.outage.update(err)
 			return conn, err
 		},
@@ -102,7 +103,7 @@ const stopLimit = time.Second
 func (mon *Monitor) NoteEnd(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, stopLimit)
 	defer cancel()
-	conn, err := mon.cfg.Connect(ctx, "mtm_stop")
+	conn, err := mon.cfg.Connect(ctx, pgpool.Stop)
 	if err == nil {
 		if err = mon.past.stopped(ctx, conn); err == nil {
 			err = mon.noteJournal(ctx, conn)

@@ -16,6 +16,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
@@ -26,8 +27,8 @@ var taskUpgrade = retry.Task{
 }
 
 // connectKnown connects to a PostgreSQL that is what it was; goneBackError: it is not.
-func (mon *Monitor) connectKnown(ctx context.Context, app string) (*pgx.Conn, error) {
-	conn, err := mon.cfg.Connect(ctx, app)
+func (mon *Monitor) connectKnown(ctx context.Context, use pgpool.Use) (*pgx.Conn, error) {
+	conn, err := mon.cfg.Connect(ctx, use)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +67,7 @@ func (mon *Monitor) meetPostgres(ctx context.Context, cluster *store.Cluster) (F
 }
 
 func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, err error) {
-	conn, err := mon.cfg.Connect(ctx, "mtm_start")
+	conn, err := mon.cfg.Connect(ctx, pgpool.Start)
 	if err != nil {
 		return f, err
 	}
@@ -92,7 +93,7 @@ func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, 
 func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
 	defer taskUpgrade.Succeeded(mon.cfg.Log)
 	for {
-		conn, err := mon.connectKnown(ctx, "mtm_upgrade")
+		conn, err := mon.connectKnown(ctx, pgpool.Upgrade)
 		if err == nil {
 			if err = schema.Upgrade(ctx, conn); err == nil {
 				err = mon.noteJournal(ctx, conn) // the lookout may have come before the table

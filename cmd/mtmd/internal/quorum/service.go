@@ -17,6 +17,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 	"mtm/referee"
 )
 
@@ -63,7 +64,7 @@ func (s *Service) FindAlive(ctx context.Context) (alive mtm.NodeSet, err error) 
 	if err != nil {
 		return 0, err
 	}
-	conn, err := s.cfg.Connect(ctx, "mtm_check")
+	conn, err := s.cfg.Connect(ctx, pgpool.Check)
 	if err != nil {
 		return 0, fmt.Errorf("its PostgreSQL must be running: %w", err)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"mtm"
 	ctl "mtm/cmd/internal/admin"
-	"mtm/logrep"
+	"mtm/internal/pgpool"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -65,7 +65,7 @@ func readOldCopy(ctx context.Context, dsn string) (old oldCopy, err error) {
 		return old, err
 	}
 	err = target.Visit(ctx, old.Presence, func(conn *pgx.Conn) (err error) {
-		if old.facts, err = schema.ReadFactsBeside(ctx, conn, logrep.OwnProcesses()); err != nil || !old.Exists || old.facts.Installed == 0 {
+		if old.facts, err = schema.ReadFactsBeside(ctx, conn, pgpool.OwnProcesses()); err != nil || !old.Exists || old.facts.Installed == 0 {
 			return err
 		}
 		var listsLocal bool // older versions of the schema do not

@@ -14,6 +14,7 @@ import (
 
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/pgpool"
 	"mtm/logrep/initcopy"
 )
 
@@ -28,7 +29,7 @@ const (
 func (sup *Supervisor) NoteEnd(ctx context.Context, connect localpg.ConnectFunc) {
 	ctx, cancel := context.WithTimeout(ctx, positionsWait)
 	defer cancel()
-	conn, err := connect(ctx, "mtm_stop")
+	conn, err := connect(ctx, pgpool.Stop)
 	if err == nil {
 		defer localpg.CloseNow(conn)
 		var now initcopy.Positions

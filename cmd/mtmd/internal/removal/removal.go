@@ -18,6 +18,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 
@@ -42,7 +43,7 @@ type Config struct {
 
 // Register adds the gRPC service Uninstall to s.
 func Register(s *grpc.Server, cfg Config) {
-	ctl.RegisterUninstall(s, &service{cfg: cfg, direct: func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, "mtm_uninstall") }})
+	ctl.RegisterUninstall(s, &service{cfg: cfg, direct: func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Uninstall) }})
 }
 
 type service struct {

@@ -16,6 +16,7 @@ import (
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/schema"
@@ -72,7 +73,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 }
 
 func (p *Publisher) session(ctx context.Context, last *coordinator.Status) error {
-	conn, err := p.rep.cfg.Connect(ctx, "mtm_status")
+	conn, err := p.rep.cfg.Connect(ctx, pgpool.Status)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 )
 
@@ -146,7 +147,7 @@ func (b *Blocks) Run(ctx context.Context) error {
 }
 
 func (b *Blocks) session(ctx context.Context) error {
-	conn, err := b.cfg.Connect(ctx, "mtm_numbers")
+	conn, err := b.cfg.Connect(ctx, pgpool.Numbers)
 	if err != nil {
 		return err
 	}

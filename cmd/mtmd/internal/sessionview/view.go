@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/pgpool"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )
@@ -56,7 +57,7 @@ func (v *view) publish(ctx context.Context) error {
 	if v.listed.After(asked) {
 		return nil
 	}
-	conn, err := v.connect(ctx, "mtm_sessions")
+	conn, err := v.connect(ctx, pgpool.Sessions)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
@@ -51,8 +52,8 @@ type Cluster struct {
 	last    atomic.Pointer[reading]
 	failing atomic.Bool // the last read failed: Run repeats it, and nobody else waits for one
 
-	mu   sync.Mutex // held during a read; guards the rest
-	conn *pgx.Conn  // opened on demand
+	mu sync.Mutex // held during a read
+	pg *pgpool.Kept
 }
 
 // Values is what the cache holds. The map must not be changed.
@@ -68,7 +69,8 @@ type reading struct {
 
 // New makes a Cluster. It starts no goroutine.
 func New(cfg Config) *Cluster {
-	c := &Cluster{cfg: cfg}
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Settings) }
+	c := &Cluster{cfg: cfg, pg: pgpool.Keep(connect, setupSQL, pgpool.Forever)}
 	c.last.Store(&reading{})
 	return c
 }
@@ -123,11 +125,12 @@ func (c *Cluster) refresh() (schema.Settings, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), readLimit)
 	defer cancel()
 	now := &reading{catalog: c.cfg.Catalog()}
-	reused := c.conn != nil
-	err := c.query(ctx, &now.Values)
-	if err != nil && reused { // PostgreSQL may have been restarted
-		err = c.query(ctx, &now.Values)
-	}
+	err := c.pg.Use(ctx, func(conn *pgx.Conn) (err error) {
+		if now.Settings, err = schema.ReadSettings(ctx, conn); err != nil {
+			return err
+		}
+		return conn.QueryRow(ctx, routedSQL).Scan(&now.Routed)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -137,32 +140,8 @@ func (c *Cluster) refresh() (schema.Settings, error) {
 
 const routedSQL = `SELECT EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c WHERE pg_catalog.lower(c) = 'mtm.route=leader')`
 
-func (c *Cluster) query(ctx context.Context, v *Values) (err error) {
-	if c.conn == nil {
-		if c.conn, err = c.cfg.Connect(ctx, "mtm_settings"); err != nil {
-			return err
-		}
-		// A backend that waits for a lock would outlive the session, and a serializable read would disturb the users' transactions.
-		_, err = c.conn.Exec(ctx, `SET lock_timeout = '1s'; SET default_transaction_isolation = 'read committed'; SET search_path = pg_catalog, pg_temp`)
-	}
-	if err == nil {
-		v.Settings, err = schema.ReadSettings(ctx, c.conn)
-	}
-	if err == nil {
-		err = c.conn.QueryRow(ctx, routedSQL).Scan(&v.Routed)
-	}
-	if err != nil {
-		c.disconnect()
-	}
-	return err
-}
-
-func (c *Cluster) disconnect() {
-	if c.conn != nil {
-		localpg.CloseNow(c.conn)
-		c.conn = nil
-	}
-}
+// A backend that waits for a lock would outlive the session, and a serializable read would disturb the users' transactions.
+const setupSQL = `SET lock_timeout = '1s'; SET default_transaction_isolation = 'read committed'; SET search_path = pg_catalog, pg_temp`
 
 // Run repeats a failed read, and closes the session in PostgreSQL when ctx ends.
 func (c *Cluster) Run(ctx context.Context) error {
@@ -175,7 +154,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		}
 		c.mu.Lock()
 		if ctx.Err() != nil {
-			c.disconnect()
+			c.pg.Close()
 		} else if c.failing.Load() {
 			c.update()
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 
@@ -24,7 +25,7 @@ func TestUnreadableSettingsFailClosedAndStallOnlyOnce(t *testing.T) {
 		attempts := 0
 		c := New(Config{
 			Catalog: func() any { return 2 }, Log: slog.New(slog.DiscardHandler),
-			Connect: func(context.Context, string) (*pgx.Conn, error) {
+			Connect: func(context.Context, pgpool.Use) (*pgx.Conn, error) {
 				attempts++
 				return nil, errors.New("too many connections")
 			},

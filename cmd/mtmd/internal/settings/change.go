@@ -12,6 +12,7 @@ import (
 	"mtm"
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 
@@ -35,7 +36,7 @@ func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.
 			return err
 		}
 	}
-	conn, err := c.cfg.Connect(ctx, "mtm_settings")
+	conn, err := c.cfg.Connect(ctx, pgpool.Change)
 	if err != nil {
 		return err
 	}

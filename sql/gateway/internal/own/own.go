@@ -6,6 +6,8 @@ import (
 	"errors"
 	"time"
 
+	"mtm/internal/pgpool"
+
 	"github.com/jackc/pgx/v5"
 )
 
@@ -18,19 +20,18 @@ const (
 
 // Conn is the gateway's own superuser connection, for what a client's session cannot tell: rules of pg_hba.conf, settings that
 // the guard masks, and the committed state of the catalog. It is opened on demand and used by one goroutine at a time.
-type Conn struct {
-	connect func(context.Context) (*pgx.Conn, error)
-	turn    chan struct{} // full while the fields below are in use
-	conn    *pgx.Conn
-	idle    *time.Timer
-}
+type Conn struct{ kept *pgpool.Kept }
+
+// setup has SQL_ASCII so that names and sources come as they are stored, whatever the database's encoding.
+const setup = "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; " +
+	"SET jit = off; SET standard_conforming_strings = on; SET client_encoding = SQL_ASCII"
 
 // New returns nil if connect is nil.
 func New(connect func(context.Context) (*pgx.Conn, error)) *Conn {
 	if connect == nil {
 		return nil
 	}
-	return &Conn{connect: connect, turn: make(chan struct{}, 1)}
+	return &Conn{pgpool.Keep(connect, setup, idleLimit)}
 }
 
 // ErrNone is the error of a nil Conn.
@@ -43,23 +44,7 @@ func (o *Conn) Use(ctx context.Context, f func(context.Context, *pgx.Conn) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, useLimit)
 	defer cancel()
-	select {
-	case o.turn <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-o.turn }()
-	if o.conn != nil {
-		o.idle.Reset(idleLimit)
-		if err := f(ctx, o.conn); err == nil || !o.conn.IsClosed() {
-			return err
-		}
-		o.drop()
-	}
-	if err := o.open(ctx); err != nil {
-		return err
-	}
-	return f(ctx, o.conn)
+	return o.kept.Use(ctx, func(conn *pgx.Conn) error { return f(ctx, conn) })
 }
 
 // LookUp is Use for a session that may hold locks. The lookup can queue behind a lock request that waits for that very session, a deadlock
@@ -94,38 +79,9 @@ func (o *Conn) Holds(query string) (bool, error) {
 	})
 }
 
-func (o *Conn) open(ctx context.Context) error {
-	conn, err := o.connect(ctx)
-	if err != nil {
-		return err
-	}
-	o.conn, o.idle = conn, time.AfterFunc(idleLimit, o.Close)
-	// SQL_ASCII: names and sources come as they are stored, whatever the database's encoding.
-	_, err = conn.Exec(ctx, "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; "+
-		"SET jit = off; SET standard_conforming_strings = on; SET client_encoding = SQL_ASCII")
-	if err != nil {
-		o.drop()
-	}
-	return err
-}
-
 // Close ends the connection, if there is one; the next use opens another.
 func (o *Conn) Close() {
-	if o == nil {
-		return
+	if o != nil {
+		o.kept.Close()
 	}
-	o.turn <- struct{}{}
-	o.drop()
-	<-o.turn
-}
-
-func (o *Conn) drop() {
-	if o.conn == nil {
-		return
-	}
-	o.idle.Stop()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	_ = o.conn.Close(ctx)
-	o.conn = nil
 }

@@ -1,4 +1,4 @@
-package postgres
+package pgpool
 
 import (
 	"sync"
@@ -13,7 +13,7 @@ import (
 // ownLinger is for how long after its connection was found closed a process still counts: it may take that long to end.
 const ownLinger = 10 * time.Second
 
-// ownSession is a session that Own has opened.
+// ownSession is a session that Open has opened.
 type ownSession struct {
 	closed <-chan struct{}
 	until  time.Time // zero until it is found closed
@@ -35,14 +35,12 @@ func noteOwn(conn *pgconn.PgConn) {
 func forgetClosed() {
 	now := time.Now()
 	for pid, s := range own.sessions {
-		select {
-		case <-s.closed:
-			if s.until.IsZero() {
-				s.until = now.Add(ownLinger)
-			} else if now.After(s.until) {
-				delete(own.sessions, pid)
-			}
-		default:
+		switch {
+		case !isClosed(s.closed):
+		case s.until.IsZero():
+			s.until = now.Add(ownLinger)
+		case now.After(s.until):
+			delete(own.sessions, pid)
 		}
 	}
 }

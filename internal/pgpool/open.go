@@ -1,0 +1,135 @@
+package pgpool
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Limits are those that a DBA sets for clients. Open turns them off, unless the configuration names them.
+var Limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout"}
+
+// limitOf17 is another. Earlier versions refuse a session that names it.
+const limitOf17 = "transaction_timeout"
+
+// server is what connecting to one has taught: an attempt in vain costs it a process.
+type server struct {
+	before17 bool
+	plain    bool // it speaks no TLS
+}
+
+var (
+	servers sync.Map // of server, by host and port
+	pools   sync.Map // of *places, by host, port and database
+)
+
+// opening is held while a session of mtm's own begins: each takes 10 to 40 ms of a processor, and a dozen at once, as when a daemon starts,
+// would keep all else on the machine from theirs. Apply workers are hired one after the other anyway.
+var opening = make(chan struct{}, 1)
+
+// openingLimit is how long one waits for the others.
+const openingLimit = 250 * time.Millisecond
+
+func inLine(u Use) (done func()) {
+	if u.id == Apply.id {
+		return func() {}
+	}
+	limit := time.NewTimer(openingLimit)
+	defer limit.Stop()
+	select {
+	case opening <- struct{}{}:
+		return func() { <-opening }
+	case <-limit.C:
+		return func() {}
+	}
+}
+
+// Open opens a session for u by connect, which uses conf and may be called twice. It waits up to ten seconds for a place.
+func Open[C any](ctx context.Context, u Use, conf *pgconn.Config, connect func() (C, error)) (c C, err error) {
+	stored, _ := pools.LoadOrStore(address(conf)+"/"+conf.Database, &places{})
+	pool := stored.(*places)
+	place, err := pool.take(ctx, u)
+	if err != nil {
+		return c, err
+	}
+	defer inLine(u)()
+	var closed <-chan struct{}
+	after := conf.AfterConnect
+	conf.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		closed = conn.CleanupDone()
+		noteOwn(conn)
+		_, secure := conn.Conn().(*tls.Conn)
+		learn(conf, func(s *server) { s.plain = !secure })
+		if after == nil {
+			return nil
+		}
+		return after(ctx, conn)
+	}
+	if u.App != "" {
+		conf.RuntimeParams["application_name"] = u.App
+	}
+	if c, err = connectUnlimited(conf, connect); err != nil {
+		closed = nil
+	}
+	pool.keep(place, closed)
+	return c, err
+}
+
+// connectUnlimited sheds the limits that a DBA sets for clients: a worker waits as long as the cluster wants it to. Nor do login event
+// triggers fire: what they write would be on this node only.
+func connectUnlimited[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
+	for _, name := range Limits {
+		if _, set := conf.RuntimeParams[name]; !set {
+			conf.RuntimeParams[name] = "0"
+		}
+	}
+	conf.RuntimeParams["session_replication_role"] = "replica"
+	known := knownOf(conf)
+	if known.plain {
+		plainFirst(conf)
+	}
+	if !known.before17 {
+		conf.RuntimeParams[limitOf17] = "0"
+	}
+	c, err := connect()
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42704" {
+		delete(conf.RuntimeParams, limitOf17)
+		if c, err = connect(); err == nil {
+			learn(conf, func(s *server) { s.before17 = true })
+		}
+	}
+	return c, err
+}
+
+func address(conf *pgconn.Config) string {
+	return net.JoinHostPort(conf.Host, strconv.Itoa(int(conf.Port)))
+}
+
+func knownOf(conf *pgconn.Config) server {
+	stored, _ := servers.Load(address(conf))
+	known, _ := stored.(server)
+	return known
+}
+
+// learn changes what is known of a server. Of two lessons at once one may be lost, and is learned again.
+func learn(conf *pgconn.Config, change func(*server)) {
+	known := knownOf(conf)
+	change(&known)
+	servers.Store(address(conf), known)
+}
+
+// plainFirst is sslmode "allow" instead of "prefer"; any other stays.
+func plainFirst(conf *pgconn.Config) {
+	if len(conf.Fallbacks) == 0 {
+		return
+	}
+	if f := conf.Fallbacks[0]; f.Host == conf.Host && f.Port == conf.Port && f.TLSConfig == nil {
+		conf.TLSConfig, f.TLSConfig = nil, conf.TLSConfig
+	}
+}

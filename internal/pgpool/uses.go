@@ -1,0 +1,101 @@
+// Package pgpool opens every session that mtmd has in its PostgreSQL for itself, and keeps their number within Size.
+//
+// It is a pool of places, not of connections. Each use has settings of its own, and many must see a new process: to learn that logins
+// work, or after a role's code has run.
+package pgpool
+
+// Size is how many places there are. Uses that must not wait have theirs reserved, and the rest are shared.
+const Size = 30
+
+// Use is a purpose for which a session is opened. All are declared here.
+type Use struct {
+	App string // the application_name
+
+	id       int
+	reserved int  // places of its own
+	outside  bool // when those are taken, it needs none: something else bounds its number
+}
+
+// Named is u with another application_name.
+func (u Use) Named(app string) Use {
+	u.App = app
+	return u
+}
+
+// declared is the uses, by id.
+var declared []Use
+
+func declare(u Use) Use {
+	u.id = len(declared)
+	declared = append(declared, u)
+	return u
+}
+
+func reserved(app string, places int) Use { return declare(Use{App: app, reserved: places}) }
+func shared(app string) Use               { return declare(Use{App: app}) }
+func outside(app string) Use              { return declare(Use{App: app, outside: true}) }
+
+// Sessions that stay open, or on which commits depend. One more than is reserved takes a shared place.
+var (
+	CaptureLists = reserved("mtm_capture_aux", 1)
+	CaptureFlush = reserved("mtm_capture_flush", 1)
+	CaptureKeys  = reserved("mtm_capture_keys", 1)
+	Finish       = declare(Use{App: "mtm_finish", reserved: 4, outside: true}) // logrep.Config.FinishConns may be more
+	Recover      = reserved("mtm_recover", 2)
+	LockWaits    = reserved("mtm_monitor", 3) // of apply, of early starts, and of recovery or a watchdog
+	Cancel       = reserved("mtm_cancel", 1)
+	Watch        = reserved("mtm_watch", 1)
+	Lookout      = reserved("mtm_lookout", 1)
+	Advisor      = reserved("mtm_advisor", 1)
+	Gateway      = reserved("mtm_gateway", 2) // lookups, signals
+	Status       = reserved("mtm_status", 1)
+	Locks        = reserved("mtm_locks", 1)
+	Settings     = reserved("mtm_settings", 1)
+	Winners      = reserved("mtm_winners", 1)
+	Numbers      = reserved("mtm_numbers", 1)
+	Notify       = reserved("mtm_notify", 1)
+)
+
+// Sessions for one question or task. They wait for a shared place, and must not wait for another while they have one.
+var (
+	Question       = shared("mtm_monitor")
+	CaptureMonitor = shared("mtm_capture_monitor")
+	Slot           = shared("mtm_slot")
+	Start          = shared("mtm_start")
+	Stop           = shared("mtm_stop")
+	Login          = shared("mtm_login")
+	Sessions       = shared("mtm_sessions")
+	IndexSweep     = shared("mtm_index")
+)
+
+// Sessions that other limits bound.
+var (
+	Stream = outside("mtm_capture") // max_wal_senders
+	Apply  = outside("mtm_apply")   // max_workers
+	Settle = outside("mtm_monitor") // takes the place of a worker's session that is lost or frozen
+
+	// These work for the command of a client or an operator, on any node, and count as its session does. If they waited for places,
+	// two commands could wait for each other across nodes.
+	Index     = outside("mtm_index")
+	Reindex   = outside("mtm_reindex")
+	Analyze   = outside("mtm_analyze")
+	Change    = outside("mtm_settings")
+	Check     = outside("mtm_check")
+	Compare   = outside("mtm_compare")
+	Repair    = outside("mtm_repair")
+	Copy      = outside("mtm_copy")
+	Join      = outside("mtm_join")
+	Leave     = outside("mtm_leave")
+	Upgrade   = outside("mtm_upgrade")
+	Uninstall = outside("mtm_uninstall")
+	Foreign   = outside("") // of a program that calls logrep.Own
+)
+
+// sharedPlaces is what the reservations leave of Size.
+func sharedPlaces() int {
+	n := Size
+	for _, u := range declared {
+		n -= u.reserved
+	}
+	return n
+}
