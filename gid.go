@@ -24,7 +24,10 @@ func (g GID) IsZero() bool { return g == GID{} }
 
 // String is the name that PostgreSQL sees in PREPARE TRANSACTION.
 func (g GID) String() string {
-	return fmt.Sprintf("%s%d-%d-%d", GIDPrefix, g.Origin, g.Gen, g.Seq)
+	b := append(make([]byte, 0, 64), GIDPrefix...) // not by fmt: each commit needs it a dozen times
+	b = append(strconv.AppendUint(b, uint64(g.Origin), 10), '-')
+	b = append(strconv.AppendUint(b, uint64(g.Gen), 10), '-')
+	return string(strconv.AppendUint(b, g.Seq, 10))
 }
 
 // SQL is a complete statement about g: verb is PREPARE TRANSACTION, COMMIT PREPARED or ROLLBACK PREPARED.

@@ -24,8 +24,7 @@ func isBrief(c session.Call) bool {
 // call makes c, and gives the session its result. mu is held, and released meanwhile.
 func (d *driver) call(c session.Call) {
 	ctx := d.ctx
-	switch c.(type) {
-	case session.Permit, session.Yield:
+	if session.Interruptible(c) {
 		var stop context.CancelFunc
 		ctx, stop = context.WithCancel(ctx)
 		defer stop()

@@ -9,7 +9,7 @@ import (
 	"mtm"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/relay"
-	"mtm/sql/gateway/internal/session"
+	"mtm/sql/gateway/internal/wire"
 )
 
 // open is a session that this gateway serves.
@@ -31,7 +31,7 @@ func (s *Server) connection(ctx context.Context, conn net.Conn) {
 	if !more {
 		return
 	}
-	if err := l.Cause(s.route(ctx, l)); err != nil && !errors.Is(err, login.ErrGone) && !errors.Is(err, session.ErrLeft) {
+	if err := l.Cause(s.route(ctx, l)); err != nil && !errors.Is(err, wire.ErrLeft) {
 		log.Info("session ended", keyError, err)
 	}
 }

@@ -184,7 +184,7 @@ func (d *driver) follow() {
 			d.wake <- nil
 		}
 		_, _ = d.login.Conn.SetReadDeadline(time.Unix(1, 0)), d.login.Backend.SetWriteDeadline(time.Now().Add(lastWrite))
-		if _, cause := d.session.Cause(); cause != session.ErrLeft { // else it may take its time for the last answer
+		if _, cause := d.session.Cause(); cause != wire.ErrLeft { // else it may take its time for the last answer
 			_ = d.login.Conn.SetWriteDeadline(time.Now().Add(lastWrite))
 		}
 	}
@@ -261,10 +261,10 @@ func (d *driver) run() error {
 	d.timer.Stop()
 	told, cause := d.session.Cause()
 	d.mu.Unlock()
-	if e, ok := cause.(*mtm.Error); told && (cause == session.ErrLeft || ok && e.Code == mtm.CodeProtocol) {
+	if e, ok := cause.(*mtm.Error); told && (cause == wire.ErrLeft || ok && e.Code == mtm.CodeProtocol) {
 		login.Linger(d.login.Conn)
 	}
-	if told && cause == session.ErrLeft { // it was dismissed
+	if told && cause == wire.ErrLeft { // it was dismissed
 		d.features.ending.Do(d.srv.conf.Ending)
 	}
 	_ = d.login.Backend.SetWriteDeadline(time.Now().Add(lastWrite))

@@ -161,6 +161,7 @@ func TestStreamCarriesWhatTheOthersNeed(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	h := start(t)
+	fresh(t, h)
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
 			conn := h.connect(t, mode)

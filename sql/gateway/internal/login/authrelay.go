@@ -157,7 +157,7 @@ func (r *authRelay) passAnswer(code uint32) error {
 	typ, size, err := r.FromClient.Header()
 	switch {
 	case err != nil:
-		return ErrGone
+		return wire.ErrLeft
 	case typ != 'p' && code == authGSSContinue:
 		return nil // the exchange is over for the client: this is for the session
 	case typ != 'p' || size > maxPassword:
@@ -165,7 +165,7 @@ func (r *authRelay) passAnswer(code uint32) error {
 	}
 	answer, err := r.FromClient.AppendTo(nil, size)
 	if err != nil {
-		return ErrGone
+		return wire.ErrLeft
 	}
 	if r.scram != nil {
 		translate := r.scram.clientFinal

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"mtm"
+
 	"mtm/internal/socket"
 )
 
@@ -94,4 +96,8 @@ func (g *Gate) SendCancel(key Key) {
 	if _, err := conn.Write(key.CancelRequest()); err == nil {
 		_, _ = io.Copy(io.Discard, conn) // PostgreSQL hangs up when the signal is sent
 	}
+}
+
+func errNoBackend(cause error) *mtm.Error {
+	return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: cause.Error()}
 }

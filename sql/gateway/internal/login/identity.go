@@ -181,7 +181,7 @@ func (a *Login) refusalBeforeStartup(ctx context.Context, st *startup) *mtm.Erro
 	answer, err := a.gate.firstAnswer(ctx, a, bare)
 	switch {
 	case err != nil:
-		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: err.Error()}
+		return errNoBackend(err)
 	case answer[0] == 'E':
 		return wire.ParseError(answer[5:])
 	}

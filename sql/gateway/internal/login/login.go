@@ -10,7 +10,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -53,9 +52,6 @@ const (
 	Physical                  // physical replication: relayed as bytes
 	Replicated                // of the replicated database
 )
-
-// ErrGone ends the login of a client that has left.
-var ErrGone = errors.New("client has left")
 
 // Login is one connection on its way to a session: Greet, Admit, Authenticate, Open. Its fields are fixed from then on.
 type Login struct {
@@ -136,7 +132,7 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 		return errTooManyClients
 	}
 	if a.Backend, err = g.connectBackend(ctx, a); err != nil {
-		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "could not connect to PostgreSQL", Detail: err.Error()}
+		return errNoBackend(err)
 	}
 	a.FromClient, a.FromBackend, a.unasked = wire.NewReader(a.Conn), wire.NewReader(a.Backend), a.unaskedRefusal(ctx, a.who)
 	if e := a.refusalBeforeStartup(ctx, st); e != nil {

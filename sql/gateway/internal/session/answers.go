@@ -98,7 +98,7 @@ func (s answers) part(e *backend.Expect, msg []byte) error {
 	case 's':
 		s.completed("")
 	case 'C', 'I':
-		if s.completed(strings.TrimRight(string(msg[5:]), "\x00")); visible {
+		if s.completed(tagOf(msg)); visible {
 			s.out.AddComplete(msg)
 		}
 		return nil
@@ -155,6 +155,17 @@ func (s answers) completed(tag string) {
 }
 
 const tagPrepared = "PREPARE TRANSACTION"
+
+// tagOf gives that of a CommandComplete, the usual ones without a copy.
+func tagOf(msg []byte) string {
+	tag := bytes.TrimRight(msg[5:], "\x00")
+	for _, usual := range [...]string{"SELECT 1", "UPDATE 1", "INSERT 0 1", "BEGIN", tagPrepared} {
+		if string(tag) == usual {
+			return usual
+		}
+	}
+	return string(tag)
+}
 
 func (s answers) ready(msg []byte) error {
 	if len(msg) < 6 || !s.pg.Ready() {

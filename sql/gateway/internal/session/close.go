@@ -7,9 +7,6 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// ErrLeft is the cause of the end of a session whose client has left, or was dismissed.
-var ErrLeft = errors.New("client has left")
-
 // ending is why a session ends.
 type ending struct {
 	cause    error      // nil: it does not. Otherwise PostgreSQL is out of reach, and the next state that needs it gives way to closer.lost
@@ -25,7 +22,7 @@ func (e *ending) lose(cause error) {
 	}
 }
 
-func (e *ending) leave() { e.lose(ErrLeft) }
+func (e *ending) leave() { e.lose(wire.ErrLeft) }
 
 // closer is the states that end a session.
 type closer struct{ *Session }
@@ -57,7 +54,7 @@ func (s closer) evict() {
 
 // dismiss ends a session between two statements. The client is told at once, and PostgreSQL's process ends in its turn.
 func (s closer) dismiss(e *mtm.Error) {
-	s.end.cause, s.end.fatal = ErrLeft, wire.AppendError(nil, 'E', "FATAL", e)
+	s.end.cause, s.end.fatal = wire.ErrLeft, wire.AppendError(nil, 'E', "FATAL", e)
 	s.then(s.close)
 }
 
@@ -93,7 +90,7 @@ func (s closer) close() {
 }
 
 func (s closer) closed() {
-	if s.end.fatal == nil && s.end.cause != ErrLeft {
+	if s.end.fatal == nil && s.end.cause != wire.ErrLeft {
 		s.end.fatal = wire.AppendError(nil, 'E', "FATAL", &mtm.Error{Code: "57P02", Msg: errLost.Msg, Detail: s.end.cause.Error()})
 	}
 	s.out.Drop()

@@ -144,7 +144,7 @@ func (s receiver) replaceBlock(cause *mtm.Error) {
 	s.sync(backend.Gateway, func() {
 		s.result, s.conflict.untold = result{}, cmp.Or(cause, s.conflict.untold)
 		s.conflict.noteLoss(cause, s.micros(), s.env.Now())
-		s.then(s.receive)
+		s.then(s.bound.receive)
 	})
 }
 

@@ -27,7 +27,7 @@ type Signals struct {
 // Call is something that may block. The session makes one at a time, but a Job's requests may lead to others.
 type Call interface{ call() }
 
-// The calls. One that says so ends early when Interrupted.
+// The calls.
 type (
 	// Admit asks whether the node may run a statement, and brings the catalog up to date. Result.OK: the answer needs a lease.
 	Admit struct{ Lease, Write, Catalog bool }
@@ -38,7 +38,7 @@ type (
 	// CheckCursors is catalog.Cache.CheckHeldCursors.
 	CheckCursors struct{ Answer string }
 
-	// Permit asks for the right to prepare, and gives Result.GID. It is interrupted.
+	// Permit asks for the right to prepare, and gives Result.GID.
 	Permit struct{ Age uint64 }
 	// Report answers a Permit. Err nil: the transaction is prepared. Result.Err is a warning for the client.
 	Report struct {
@@ -69,7 +69,7 @@ type (
 		Since time.Time // when it was reported
 	}
 
-	// Yield lets the transactions of other nodes pass that change what GID did. Result.OK: they are over. It is interrupted.
+	// Yield lets the transactions of other nodes pass that change what GID did. Result.OK: they are over.
 	Yield struct{ GID mtm.GID }
 	// Pause precedes the repetition of a request.
 	Pause struct {
@@ -98,6 +98,15 @@ func (Yield) call()        {}
 func (Pause) call()        {}
 func (AwaitWinner) call()  {}
 func (Run) call()          {}
+
+// Interruptible reports whether c is to end early when View.Interrupted.
+func Interruptible(c Call) bool {
+	switch c.(type) {
+	case Permit, Yield:
+		return true
+	}
+	return false
+}
 
 // Result is that of a Call, or of a job's Request.
 type Result struct {
@@ -151,10 +160,7 @@ type calls struct {
 // call enters the state next, once c has returned.
 func (s *Session) call(c Call, next func(Result)) {
 	s.calls.due, s.calls.returns = c, append(s.calls.returns, next)
-	switch c.(type) {
-	case Permit, Yield:
-		s.calls.interruptible = true
-	}
+	s.calls.interruptible = s.calls.interruptible || Interruptible(c)
 	s.await(forReturn, nil)
 }
 

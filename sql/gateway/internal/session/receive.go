@@ -42,7 +42,7 @@ func (s receiver) receive() {
 			return
 		}
 	}
-	s.await(forClient, s.receive)
+	s.await(forClient, s.bound.receive)
 }
 
 // starve waits for more of the client's bytes, if any can come.
@@ -50,7 +50,7 @@ func (s receiver) starve() {
 	if s.in.gone {
 		s.end.leave()
 	}
-	s.await(forClient, s.receive)
+	s.await(forClient, s.bound.receive)
 }
 
 // tidy begins what must precede the next message, and reports whether there was something.
@@ -79,7 +79,7 @@ func (s receiver) tidy() bool {
 	}
 	for _, f := range s.plan.Features {
 		if job := f.Chore(st, plan.BetweenRequests); job != nil {
-			s.call(Run{job}, func(Result) { s.then(s.receive) })
+			s.call(Run{job}, func(Result) { s.then(s.bound.receive) })
 			return true
 		}
 	}
@@ -96,7 +96,7 @@ func (s receiver) guardAgain() {
 		if s.plan.Status == plan.Failed { // the SET is undone with the client's block, and the client is told why that failed
 			s.conflict.untold = s.result.err
 		}
-		s.then(s.receive)
+		s.then(s.bound.receive)
 	})
 }
 

@@ -25,7 +25,7 @@ func (s receiver) check(e end) {
 		}
 		return
 	}
-	s.admit(s.admission(r.stmts, plan.PlaceOf(s.plan.Status)), s.planAll)
+	s.admit(s.admission(r.stmts, plan.PlaceOf(s.plan.Status)), s.bound.planAll)
 }
 
 // admission is what must be asked before stmts run.
@@ -169,20 +169,18 @@ func fromPostgreSQL(e *mtm.Error) bool {
 // finish ends the request, once PostgreSQL has answered all of it.
 func (s *Session) finish() {
 	s.in.abandon()
-	s.sync(backend.Exposed, func() {
-		if r := &s.request; len(r.finally) > 0 {
-			job := r.finally[0]
-			r.finally = r.finally[1:]
-			s.call(Run{job}, func(Result) { s.finish() })
-			return
-		}
-		s.out.Hold(reply.None)
-		s.out.Add(ready[s.plan.Status])
-		s.request.reset()
-		s.then(receiver{s}.receive)
-	})
+	s.sync(backend.Exposed, s.bound.finished)
 }
 
-var ready = map[plan.Status][]byte{
-	plan.Idle: wire.AppendReady(nil, 'I'), plan.InBlock: wire.AppendReady(nil, 'T'), plan.Failed: wire.AppendReady(nil, 'E'),
+func (s receiver) finished() {
+	if r := &s.request; len(r.finally) > 0 {
+		job := r.finally[0]
+		r.finally = r.finally[1:]
+		s.call(Run{job}, func(Result) { s.finish() })
+		return
+	}
+	s.out.Hold(reply.None)
+	s.out.Add(wire.AppendReady(make([]byte, 0, 6), byte(s.plan.Status)))
+	s.request.reset()
+	s.then(s.bound.receive)
 }

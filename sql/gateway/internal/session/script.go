@@ -372,7 +372,7 @@ func (sc *script) endPart() {
 			s.pg.AddFlush()
 		}
 		s.pg.Release()
-		s.then(receiver{s}.receive)
+		s.then(s.bound.receive)
 	}
 }
 
@@ -383,7 +383,7 @@ func (sc *script) restart() {
 		if sc.failed = s.result.err != nil; !sc.failed {
 			s.request.reset()
 		}
-		s.then(receiver{s}.receive)
+		s.then(s.bound.receive)
 	})
 }
 

@@ -42,6 +42,7 @@ type Session struct {
 	next  func() // the state
 	waits wait   // what it waits for
 	calls calls
+	bound bound
 
 	plan     plan.Planner
 	in       input
@@ -59,12 +60,19 @@ type Session struct {
 	noticesDue time.Time // when held notices go ahead; zero: none are held
 }
 
+// bound is the states through which every request passes. A method value costs an allocation, so these are made once.
+type bound struct {
+	receive, finished func()
+	planAll           func(*mtm.Error)
+}
+
 // New returns a session whose client has just got its first ReadyForQuery.
 func New(c Config) *Session {
 	s := &Session{env: c.Env, retries: c.Retries, names: newNames()}
 	s.plan.State = plan.State{Status: plan.Idle, Settings: c.Settings, ReadOnly: plan.NewReadOnlyDefault(c.ReadOnly)}
 	s.plan.Features = c.Features
-	s.then(receiver{s}.receive)
+	s.bound = bound{receive: receiver{s}.receive, finished: receiver{s}.finished, planAll: receiver{s}.planAll}
+	s.then(s.bound.receive)
 	s.advance()
 	return s
 }

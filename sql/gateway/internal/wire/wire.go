@@ -215,3 +215,6 @@ func AsError(err error) *mtm.Error {
 	}
 	return &mtm.Error{Code: "XX000", Msg: err.Error(), Err: err}
 }
+
+// ErrLeft ends the login or the session of a client that has left.
+var ErrLeft = errors.New("client has left")
