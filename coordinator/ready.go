@@ -82,7 +82,7 @@ type DropPayload struct {
 	Spill string
 }
 
-// StreamJournal answers a Recover from the journal, as docs/design-generations.md says, until the link is lost, the
+// StreamJournal answers a Recover from the journal, as coordinator/DESIGN.md says, until the link is lost, the
 // mark of a generation with the asking node was sent, or another StreamJournal for it follows. No event comes back.
 type StreamJournal struct {
 	To      mtm.NodeID

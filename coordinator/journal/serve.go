@@ -10,7 +10,7 @@ import (
 	"mtm/coordinator"
 )
 
-// stream is the answer to one request (docs/design-generations.md, last section). One goroutine sends what has a place in
+// stream is the answer to one request (coordinator/DESIGN.md, last section). One goroutine sends what has a place in
 // the order, another shows that it lives.
 type stream struct {
 	*Streamer

@@ -7,5 +7,5 @@
 // Target.AlignRoles changes at the very end, stay as the source has them.
 //
 // It does not carry the data from one to the other: Source writes, Target reads. It knows nothing of transactions that are
-// prepared, which no snapshot shows; its caller chooses the moment of the snapshot (docs/design-generations.md, "A copy").
+// prepared, which no snapshot shows; its caller chooses the moment of the snapshot (logrep/DESIGN.md, "A copy").
 package initcopy

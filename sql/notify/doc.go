@@ -4,6 +4,7 @@
 // tells the others which channels its clients listen to, and keeps one session to its own PostgreSQL (session.go) that listens to
 // what the others asked for. What arrives there goes to those nodes, and the session there says it again, by pg_notify. That sees
 // every notification that PostgreSQL delivers, whoever made it: a statement, a function, a trigger, a session past the gateway.
+// Listeners see that session's process id: the original one could equal the listener's own, which would make the listener ignore it.
 //
 // What it keeps true:
 //

@@ -6,6 +6,9 @@
 -- has the bytes of the question's nonce, is taken last and given back first. The daemon looks once a second; a gateway in between
 -- sees the notice, keeps it from the client and has the daemon look at once. Package schema's ask.go is the other side.
 --
+-- An answer waits until all pending journal records are durable: an acceptance decides nothing until it is on disk. A transaction that
+-- changed nothing replicated is in no journal. Once the state machine has forgotten it, the answer is NULL, never 'aborted'.
+--
 -- Anybody can set application_name, so what only administrators may ask, who alone can call admin.sql's functions, carries a proof made with
 -- the daemon's key, which nobody else can read. It is good for one question of one session.
 CREATE OR REPLACE FUNCTION mtm.proof(pid int, nonce text, question text) RETURNS text

@@ -4,5 +4,5 @@
 // and there an apply worker makes an early start on them. The package decides who takes part, and counts the outcomes.
 //
 // The state machine knows nothing of it: nothing is prepared, journaled or voted for before the ordinary Prepare has arrived.
-// docs/design.md says why adopting an early start is safe.
+// logrep/DESIGN.md says why adopting an early start is safe.
 package ahead
