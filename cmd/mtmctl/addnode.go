@@ -49,7 +49,7 @@ Exit codes:
   2  invalid usage
   3  a node could not be reached
   4  a prerequisite is not met; nothing was changed`,
-		Example: "  mtmctl add-node 4=db4:7433 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
+		Example: "  mtmctl add-node 4=db4:7433 --cert-dir certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return usageError{errors.New("which node? Specify it as id=host:port")}

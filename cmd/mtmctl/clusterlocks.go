@@ -26,7 +26,7 @@ and SERIALIZABLE hold across nodes. While it is off, they hold within each node,
 It is on in a new cluster, and off in one that was upgraded from 0.1.0. It cannot be turned on until every node
 is upgraded. One reachable node is enough: the change is replicated, and survives restarts. Locks that sessions
 already hold keep their scope.`,
-		Example: "  mtmctl cluster-locks on --cert-dir /etc/mtm/certs --node 1=db1:7433",
+		Example: "  mtmctl cluster-locks on --cert-dir certs --node 1=db1:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 || len(args) == 1 && args[0] != "on" && args[0] != "off" {
 				return usageError{errors.New("specify on, off, or nothing to show the setting")}

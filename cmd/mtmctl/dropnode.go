@@ -35,7 +35,7 @@ Exit codes:
   3  no node could be reached
   4  with --dry-run: a prerequisite is not met
   7  not confirmed; nothing was changed`,
-		Example: "  mtmctl drop-node 3 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433",
+		Example: "  mtmctl drop-node 3 --cert-dir certs --node 1=db1:7433 --node 2=db2:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return usageError{errors.New("which node? Specify its ID")}

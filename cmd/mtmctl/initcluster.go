@@ -28,7 +28,7 @@ all nodes are rolled back. If init-cluster was killed, run the same command agai
 
 The databases must be empty, unless only one node is specified. That node may contain data: it becomes a
 one-node cluster, and add-node adds the others while it serves clients.`,
-		Example: "  mtmctl init-cluster --cluster shop --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
+		Example: "  mtmctl init-cluster --cluster shop --cert-dir certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			nodes, err := t.open()
 			if err != nil {

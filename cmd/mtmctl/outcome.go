@@ -25,8 +25,8 @@ func newOutcome() *cobra.Command {
 		Long: `outcome prints the outcome of transaction GID: committed, aborted, in progress, or unknown if no node has a
 record of it. The specified nodes are queried in turn. A node knows the outcomes that its journal still retains.
 
-The GID is in the DETAIL of SQLSTATE 08007, and mtm.last_gid() returns it. The SQL equivalent is mtm.outcome().`,
-		Example: "  mtmctl outcome mtm-1-7-42 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433",
+The GID is in the message of SQLSTATE 08007, and mtm.last_gid() returns it. The SQL equivalent is mtm.outcome().`,
+		Example: "  mtmctl outcome mtm-1-7-42 --cert-dir certs --node 1=db1:7433 --node 2=db2:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return usageError{errors.New("no transaction specified: give its GID, such as mtm-1-7-42")}

@@ -61,7 +61,7 @@ func newReinit() *cobra.Command {
 	c := &reinit{target: target{needsEachNode: true}}
 	cmd := &cobra.Command{
 		Use: "reinit NODE", Short: "Give a node a fresh copy of the database", Long: reinitHelp,
-		Example: "  mtmctl reinit 3 --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
+		Example: "  mtmctl reinit 3 --cert-dir certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return usageError{errors.New("which node? Specify its ID")}

@@ -61,7 +61,7 @@ Other columns:
   CONNECTED    nodes that it is connected to
   LAG          how much it has left to catch up
   LAST SEEN    when mtmctl or another node last heard from it`,
-		Example: "  mtmctl status --cert-dir /etc/mtm/certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
+		Example: "  mtmctl status --cert-dir certs --node 1=db1:7433 --node 2=db2:7433 --node 3=db3:7433",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := t.survey()
 			if err != nil {

@@ -23,7 +23,7 @@ online. Without NODE, the lowest online node other than the leader is chosen.
 
 The former leader finishes the commits in progress, and then ends those sessions with SQLSTATE 57P01. Their open
 transactions are rolled back. Clients that connect meanwhile wait for the new leader. Other sessions stay open.`,
-		Example: "  mtmctl switchover 2 --cert-dir /etc/mtm/certs --node 1=db1:7433",
+		Example: "  mtmctl switchover 2 --cert-dir certs --node 1=db1:7433",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return usageError{fmt.Errorf("unexpected argument %q", args[1])}

@@ -59,7 +59,7 @@ Nor are large objects: nodes differ if they have different numbers of them, or o
 Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 and 3 as for other commands.
 
 ` + repairHelp,
-		Example: "  mtmctl verify --cert-dir /etc/mtm/certs --node db1:7433\n" +
+		Example: "  mtmctl verify --cert-dir certs --node db1:7433\n" +
 			"  mtmctl verify --url postgres://db1/shop --url postgres://db2/shop --url postgres://db3/shop\n" +
 			"  mtmctl verify --repair-from 1 --dry-run\n" +
 			"  mtmctl verify --dev /tmp/dc --database regression",
