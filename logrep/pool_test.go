@@ -30,7 +30,7 @@ func TestSessionsKeepTheirPlacesUntilTheyEnd(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		conn, err := cfg.Connect(ctx, pgpool.Question, nil)
 		if cancel(); err != nil {
-			require.ErrorContains(t, err, "are in use")
+			require.ErrorIs(t, err, pgpool.ErrFull)
 			break
 		}
 		open = append(open, conn)

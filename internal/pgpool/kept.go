@@ -36,6 +36,7 @@ func (k *Kept) Use(ctx context.Context, f func(*pgx.Conn) error) error {
 	}
 	defer func() { <-k.turn }()
 	if conn := k.conn; conn != nil {
+		k.idle.Stop()
 		if err := f(conn); err == nil || !conn.IsClosed() || ctx.Err() != nil {
 			return k.used(err)
 		}

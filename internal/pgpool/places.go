@@ -2,6 +2,7 @@ package pgpool
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -12,6 +13,9 @@ const (
 	placeLimit = 10 * time.Second     // for the wait for a place
 	placePoll  = 5 * time.Millisecond // pgconn tells the end of each session by a channel of its own
 )
+
+// ErrFull is in the error of a session that has waited in vain for a place. It says nothing about PostgreSQL.
+var ErrFull = errors.New("all that mtmd shares among its tasks are in use")
 
 // places are those of one database that are taken. The zero value has none.
 type places struct {
@@ -37,7 +41,7 @@ func (ps *places) take(ctx context.Context, u Use) (*place, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("no session for %s: all %d that mtmd shares among its tasks are in use: %w", u.App, sharedPlaces(), ctx.Err())
+			return nil, fmt.Errorf("no session for %s: %w: %w", u.App, ErrFull, ctx.Err())
 		case <-time.After(placePoll):
 		}
 	}

@@ -72,7 +72,7 @@ var (
 var (
 	Stream = outside("mtm_capture") // max_wal_senders
 	Apply  = outside("mtm_apply")   // max_workers
-	Settle = outside("mtm_monitor") // takes the place of a worker's session that is lost or frozen
+	Settle = outside("mtm_monitor") // takes the place of a worker's or a client's session that is lost or frozen
 
 	// These work for the command of a client or an operator, on any node, and count as its session does. If they waited for places,
 	// two commands could wait for each other across nodes.

@@ -87,7 +87,7 @@ func (c *Capture) flushOn(ctx context.Context, conn **pgconn.PgConn) (end mtm.LS
 // is still there, and waits until nothing of the transaction can happen any more.
 func Committed(ctx context.Context, cfg postgres.Config, xid uint64) (bool, error) {
 	cfg = cfg.WithDefaults()
-	conn, err := cfg.Connect(ctx, pgpool.Question, nil)
+	conn, err := cfg.Connect(ctx, pgpool.Settle, nil)
 	if err != nil {
 		return false, err
 	}

@@ -174,7 +174,7 @@ BEGIN
     PERFORM mtm.open_block(s.seqid, CASE WHEN NOT place.called AND place.last = start THEN s.user_start ELSE place.next END);
 END $$;
 
--- After DDL about a block sequence. mtm.restarts: before_ddl saw that it may have been RESTART; then, where a client runs it, who stands at an
+-- After DDL about a block sequence. The state's restarts: before_ddl saw that it may have been RESTART; then, where a client runs it, who stands at an
 -- uncalled value has been restarted.
 CREATE OR REPLACE FUNCTION mtm.block_altered(seq oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

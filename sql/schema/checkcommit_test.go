@@ -36,6 +36,7 @@ func TestCommitCheckSeesALoneCatalogWrite(t *testing.T) {
 func TestEverySettingOfDDLIsSealed(t *testing.T) {
 	require.Equal(t, []string{
 		"mtm.ddl_nested", // the marks say the same
+		"mtm.ddl_replay", // of workers
 	}, query(t, newNode(t, 1), `SELECT m[1] FROM pg_proc, regexp_matches(prosrc, $$'(mtm\.ddl_\w+)'$$, 'g') m WHERE pronamespace = 'mtm'::regnamespace
 		EXCEPT SELECT unnest(mtm.state_settings()) ORDER BY 1`))
 }

@@ -208,13 +208,15 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.is_temporary(class oid, object oid, identity text, temporary boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    state CONSTANT mtm.ddl_state := mtm.state();
+    state mtm.ddl_state;
 BEGIN
     IF temporary OR mtm.is_on_temporary(identity) OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
         RETURN true;
     ELSIF pg_my_temp_schema() = 0 THEN
         RETURN false;
-    ELSIF class IS NULL THEN -- GRANT and REVOKE do not say: the rows that they wrote tell. Of one that wrote none, the gateway may know
+    END IF;
+    state := mtm.state();
+    IF class IS NULL THEN -- GRANT and REVOKE do not say: the rows that they wrote tell. Of one that wrote none, the gateway may know
         RETURN state.announcer IS NOT NULL AND coalesce(mtm.grants_temporary(state.since),
             state.scope IS NOT DISTINCT FROM 'temporary' AND (SELECT bool_and(object_type = 'TABLE') FROM pg_event_trigger_ddl_commands()));
     ELSIF class NOT IN ('pg_proc'::regclass, 'pg_type'::regclass) THEN

@@ -81,7 +81,7 @@ DECLARE
     state CONSTANT mtm.ddl_state := mtm.state();
     stack text;
 BEGIN
-    IF state.announcer IS NULL AND state.replay IS NOT TRUE THEN
+    IF state.announcer IS NULL AND current_setting('mtm.ddl_replay', true) IS DISTINCT FROM 'on' THEN
         RETURN false;
     END IF;
     IF current_setting('session_replication_role') <> 'replica' THEN -- as in any role's session, whose text may imitate the context

@@ -7,11 +7,9 @@ DROP FUNCTION IF EXISTS mtm.begin_replay();
 CREATE OR REPLACE FUNCTION mtm.begin_replay(runs_code boolean DEFAULT true) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    state mtm.ddl_state;
     restore text;
 BEGIN
-    state.replay := true;
-    PERFORM mtm.set_state(state), set_config('track_counts', 'on', true), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true);
+    PERFORM set_config('track_counts', 'on', true), set_config('mtm.ddl_replay', 'on', true), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true);
     PERFORM set_config('mtm.ddl_writes', CASE WHEN runs_code THEN mtm.write_counts()::text ELSE '' END, true);
     SELECT string_agg(format('UPDATE pg_catalog.pg_event_trigger SET evtenabled = %L WHERE oid = %s;', evtenabled, oid), '') INTO restore
     FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_';
@@ -95,7 +93,7 @@ DECLARE
     -- Statements printed from a table make its indexes in another way than LIKE does.
     same_events boolean := same_version AND NOT (report ->> 'tag' = 'CREATE TABLE' AND report ->> 'instead' IS NOT NULL);
 BEGIN
-    PERFORM mtm.set_state(NULL);
+    PERFORM set_config('mtm.ddl_replay', '', true);
     -- Uses a command id. ALTER DOMAIN leaves invalidations pending until then, and no subtransaction could change a catalog.
     PERFORM FROM mtm.said WHERE false FOR UPDATE;
     PERFORM mtm.follow_names(report -> 'made') WHERE report ->> 'made' IS NOT NULL;

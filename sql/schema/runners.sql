@@ -138,9 +138,8 @@ DECLARE
     statement text;
     answer record;
 BEGIN
-    IF (mtm.state()).replay THEN
-        replay := ARRAY[current_setting('mtm.ddl_writes', true), current_setting('mtm.ddl_effects', true), current_setting('mtm.sequence_mode', true),
-            current_setting('mtm.ddl_state')];
+    IF current_setting('mtm.ddl_replay', true) = 'on' THEN
+        replay := ARRAY[current_setting('mtm.ddl_writes', true), current_setting('mtm.ddl_effects', true), current_setting('mtm.sequence_mode', true)];
     END IF;
     IF role = 0 THEN
         FOREACH statement IN ARRAY statements LOOP
@@ -159,7 +158,7 @@ BEGIN
         PERFORM mtm.drop_runner(lent);
     END IF;
     IF replay IS NOT NULL THEN
-        PERFORM set_config('mtm.ddl_state', replay[4], true), set_config('mtm.ddl_writes', replay[1], true),
+        PERFORM set_config('mtm.ddl_replay', 'on', true), set_config('mtm.ddl_writes', replay[1], true),
             set_config('mtm.ddl_effects', replay[2], true), set_config('mtm.sequence_mode', replay[3], true);
     END IF;
     RETURN answer.result;
@@ -182,7 +181,7 @@ END $$;
 -- Up to RESET ALL, nothing is looked up in search_path.
 CREATE OR REPLACE FUNCTION mtm.replay_as(role oid, enter text, statement text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    before CONSTANT pg_catalog.text[] := ARRAY[pg_catalog.current_setting('track_counts'), pg_catalog.current_setting('mtm.ddl_state', true),
+    before CONSTANT pg_catalog.text[] := ARRAY[pg_catalog.current_setting('track_counts'), pg_catalog.current_setting('mtm.ddl_replay', true),
         pg_catalog.current_setting('mtm.ddl_writes', true)];
     after pg_catalog.text[];
 BEGIN
@@ -197,7 +196,7 @@ BEGIN
         RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
     END IF;
     EXECUTE 'CLOSE ALL; SET LOCAL SESSION AUTHORIZATION DEFAULT';
-    PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_state', before[2], true), set_config('mtm.ddl_writes', before[3], true),
+    PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_replay', before[2], true), set_config('mtm.ddl_writes', before[3], true),
         set_config('mtm.ddl_effects', after[1], true), set_config('mtm.sequence_mode', after[2], true);
 END $$;
 

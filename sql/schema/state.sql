@@ -23,7 +23,6 @@ BEGIN
     CREATE TYPE mtm.ddl_state AS (
         -- The statement that runs, or ran last.
         announcer mtm.ddl_announcer, -- who has told the other nodes of it; NULL once it has ended
-        replay boolean,              -- it is another node's
         depth int,                   -- how many commands run in it, itself included: an extension has a script
         scope mtm.ddl_scope,         -- what its objects are
         since bigint,                -- its first command id, which tells the catalog rows that it wrote
@@ -65,4 +64,5 @@ CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STAB
     SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
 $$;
 
+GRANT EXECUTE ON FUNCTION mtm.state, mtm.set_state TO public; -- whatever the default privileges; they do no more than SHOW and SET
 REVOKE ALL ON FUNCTION mtm.state_settings, mtm.append_setting, mtm.listed FROM public;

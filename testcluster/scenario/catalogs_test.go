@@ -241,7 +241,7 @@ func settingsKeepNoDDL(k catalogClient) {
 		k.refused("after mtm.ddl_state was changed", texts...)
 	}
 	const hidden = "CREATE FUNCTION hidden() RETURNS int RETURN 1; "
-	for _, field := range []string{`{"depth": 7}`, `{"own": true}`, `{"since": 7}`, `{"tag": "other"}`, `{"rewritten": [7]}`, `{"replay": true}`} {
+	for _, field := range []string{`{"depth": 7}`, `{"own": true}`, `{"since": 7}`, `{"tag": "other"}`, `{"rewritten": [7]}`} {
 		assert.Error(k.t, k.commit("CREATE TEMP TABLE around AS "+inFunction(hidden+"SELECT "+change(field, true))), field)
 	}
 	for _, name := range settings {

@@ -229,7 +229,7 @@ func NewNode(t testing.TB, pg *Server, id mtm.NodeID) *Node {
 	functions, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema/apply.sql"))
 	require.NoError(t, err)
 	n.Exec(string(functions) + "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'")
-	for _, file := range []string{"state.sql", "runners.sql", "rights.sql"} {
+	for _, file := range []string{"runners.sql", "rights.sql"} {
 		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
 		require.NoError(t, err)
 		n.Exec(string(script))

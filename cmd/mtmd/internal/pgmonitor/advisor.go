@@ -57,7 +57,7 @@ func (a *advisor) run(ctx context.Context, mon *Monitor, check func(context.Cont
 // passes reports whether a look has failed for a reason that is no fault: a lock, or the end of the daemon.
 func passes(err error) bool {
 	pg, _ := errors.AsType[*pgconn.PgError](err)
-	return pg != nil && pg.Code == "55P03" || pgconn.Timeout(err) || errors.Is(err, context.Canceled)
+	return pg != nil && pg.Code == "55P03" || pgconn.Timeout(err) || errors.Is(err, context.Canceled) || errors.Is(err, pgpool.ErrFull)
 }
 
 func (a *advisor) watch(ctx context.Context, mon *Monitor, check func(context.Context, *pgx.Conn) error) error {
