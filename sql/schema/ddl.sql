@@ -408,7 +408,7 @@ DECLARE
 BEGIN
     PERFORM mtm.protect_without_events() WHERE state.announcer = 'nested';
     PERFORM mtm.close_ddl();
-    PERFORM mtm.say('mtm.ddlend', coalesce(state.scope::text, ''));
+    PERFORM mtm.say('mtm.ddlend', coalesce(state.scope, ''));
     IF coalesce(state.scope, 'permanent') = 'permanent' THEN
         PERFORM mtm.must_send();
     END IF;

@@ -318,7 +318,7 @@ BEGIN
                 LEFT JOIN pg_type t ON m.classid = t.tableoid AND m.objid = t.oid
             WHERE mtm.is_own(coalesce(c.xmin, p.xmin, t.xmin)) OR m.key = ANY (mtm.own_objects()) OR m.key = 'function mtm.own_objects()'
                 OR c.relname = ANY ('{version,node,peers,sequences,blocks,full_identity,local_tables,said,recovered,noted_roles,setvals,daemon_state,
-                    node_state,peer_state,in_doubt_state,prepared,journal,in_doubt}') OR t.typname = ANY ('{ddl_announcer,ddl_scope,ddl_state}'))
+                    node_state,peer_state,in_doubt_state,prepared,journal,in_doubt}') OR t.typname = 'ddl_state')
         SELECT key FROM own
         UNION SELECT mtm.object_key('index', i.indexrelid::regclass::text) FROM own JOIN pg_index i ON own.classid = 'pg_class'::regclass AND i.indrelid = own.objid
         ORDER BY 1)));

@@ -119,7 +119,7 @@ BEGIN
 END $$;
 
 -- Tells the other nodes what has become of the roles since note_roles, or since it was last called: by this transaction, for what another one did
--- they have heard from that, and it may be undone by now. done: the DO is over. It returns a mtm.ddl_scope.
+-- they have heard from that, and it may be undone by now. done: the DO is over. It returns a scope, as in mtm.ddl_state.
 CREATE OR REPLACE FUNCTION mtm.tell_roles(done boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

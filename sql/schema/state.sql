@@ -9,22 +9,17 @@
 --
 -- Any role can change a setting. So the marks of bypass.sql have a digest of all four.
 
--- A change of these types needs a migration. NULL in a field means none, or no.
+-- A change of this type needs a migration. NULL in a field means none, or no. It has no enums: tools that read pg_enum would find them.
 DO $$
 BEGIN
     IF to_regtype('mtm.ddl_state') IS NOT NULL THEN
         RETURN;
     END IF;
-    CREATE TYPE mtm.ddl_announcer AS ENUM ('gateway', 'nested'); -- the latter is mtm.nested_ddl, for DDL in a function or DO
-    CREATE TYPE mtm.ddl_scope AS ENUM (
-        'permanent',
-        'temporary', -- only: the other nodes must not run it, and PostgreSQL would not prepare the transaction
-        'nothing'); -- IF EXISTS, or IF NOT EXISTS
     CREATE TYPE mtm.ddl_state AS (
         -- The statement that runs, or ran last.
-        announcer mtm.ddl_announcer, -- who has told the other nodes of it; NULL once it has ended
+        announcer text,              -- who has told the other nodes of it: 'gateway', or 'nested' for mtm.nested_ddl; NULL once it has ended
         depth int,                   -- how many commands run in it, itself included: an extension has a script
-        scope mtm.ddl_scope,         -- what its objects are
+        scope text,                  -- its objects: 'permanent'; 'temporary' only, so that other nodes must not run it; 'nothing' (IF EXISTS)
         since bigint,                -- its first command id, which tells the catalog rows that it wrote
         words text,                  -- the keywords of its text that call for the costlier checks
         tag text,                    -- of the command that ended last, which in the end is the outermost; NULL once it is reported

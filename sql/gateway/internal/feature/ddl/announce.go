@@ -16,7 +16,7 @@ const ddlMessage = `SELECT mtm.announce($token::pg_catalog.text, 'mtm.ddl', pg_c
 	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())::pg_catalog.text)`
 
 // ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
-const ddlEnd = "SELECT scope, mtm.announce($token::pg_catalog.text, 'mtm.ddlend', COALESCE(scope::pg_catalog.text, '')) FROM mtm.state()"
+const ddlEnd = "SELECT scope, mtm.announce($token::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
 
 // Variants of ddlMessage.
 var (
