@@ -46,10 +46,10 @@ var hidden = map[string]string{
 	// The database's default_transaction_read_only shows as the user set it (schema's readonly.sql).
 	"pg_db_role_setting": `(SELECT %ssetdatabase, setrole, u.setconfig FROM pg_catalog.pg_db_role_setting s, ` +
 		`mtm.user_settings(setdatabase, setrole, s.setconfig) u (setconfig) WHERE u.setconfig IS NOT NULL)`,
-	// What users prepared shows by their names.
+	// What users prepared shows by their names, oldest first: mtm's own transactions come and go, and shuffle PostgreSQL's list.
 	"pg_prepared_xacts": `(SELECT %s* FROM (SELECT x.transaction, COALESCE(p.name, x.gid) AS gid, COALESCE(p.prepared, x.prepared) AS prepared, ` +
 		`COALESCE(p.owner, x.owner) AS owner, x.database FROM pg_catalog.pg_prepared_xacts x LEFT JOIN mtm.prepared p ` +
-		`ON p.gid OPERATOR(pg_catalog.=) x.gid) x WHERE gid OPERATOR(pg_catalog.!~~) 'mtm-%%')`,
+		`ON p.gid OPERATOR(pg_catalog.=) x.gid) x WHERE gid OPERATOR(pg_catalog.!~~) 'mtm-%%' ORDER BY prepared)`,
 	"pg_replication_slots": `(SELECT %s* FROM pg_catalog.pg_replication_slots ` +
 		`WHERE slot_name OPERATOR(pg_catalog.!~) '^mtm(_|$)')`,
 	// The daemon of this database lives while it holds this lock (schema's status.sql).

@@ -89,8 +89,11 @@ func heldEverywhere(t *testing.T, c *testcluster.Cluster) {
 		require.Empty(t, holds(t, n))
 	}
 	// Large, with DDL, and what changes nothing.
+	prepareAs(t, c.Node(1), "gap", "INSERT INTO held VALUES (1000, 'gap')")
 	prepareAs(t, c.Node(2), "large", "CREATE TABLE more AS SELECT g, repeat('x', 100) FROM generate_series(1, 20000) g")
 	prepareAs(t, c.Node(3), "empty", "SELECT 1")
+	execSQL(t, c.Node(1).Connect(), "ROLLBACK PREPARED 'gap'") // PostgreSQL moves its last entry into the gap
+	requireOnAllNodes(t, c, "large empty", "SELECT string_agg(gid, ' ') FROM pg_prepared_xacts")
 	execSQL(t, c.Node(1).Connect(), "ROLLBACK PREPARED 'empty'")
 	execSQL(t, c.Node(1).Connect(), "COMMIT PREPARED 'large'")
 	for _, n := range c.Nodes() {
