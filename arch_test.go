@@ -78,8 +78,8 @@ var levels = map[string]int{
 	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
 	"logrep/internal/slots": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
 	"logrep/internal/lockwait": 4, "logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5,
-	"logrep/capture": 6, "logrep/apply": 6, "logrep/recovery": 6, "logrep/rowsync": 6,
-	"logrep": 7, "logrep/initcopy": 8, "logrep/internal/pgtest": 8,
+	"logrep/internal/largeobj": 6, "logrep/capture": 7, "logrep/apply": 7, "logrep/recovery": 7, "logrep/rowsync": 7,
+	"logrep": 8, "logrep/initcopy": 9, "logrep/internal/pgtest": 9,
 
 	"cmd/mtmd/internal/config": 0, "cmd/mtmd/internal/fault": 0, "cmd/mtmd/internal/localpg": 0, "cmd/mtmd/internal/logkey": 0,
 	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/events": 0, "cmd/mtmd/internal/store": 0,

@@ -18,7 +18,7 @@ const (
 	FeatureGroups                       // Payload.Parts
 	FeatureOneTrip                      // PayloadOneTrip and Offer
 
-	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead
+	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead | FeatureLargeObjects
 )
 
 // Has reports whether f includes all of need.

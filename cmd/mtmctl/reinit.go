@@ -28,7 +28,7 @@ reinit checks the prerequisites, shows its plan and asks. It then drops the node
 until no transaction depends on it, destroys its old copy, and adds it as add-node does.
 If reinit is interrupted, run it again.
 
-reinit refuses while the node holds data that no other node has: large objects, rows of local and unlogged
+reinit refuses while the node holds data that no other node has: rows of local and unlogged
 tables, user objects in schema mtm, or writes that bypassed the gateway. Save it with pg_dump, and add
 --discard-local-data.
 

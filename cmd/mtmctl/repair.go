@@ -172,7 +172,7 @@ func (r *repairer) compare(ctx context.Context) error {
 	source := slices.Index(r.ids, r.from)
 	for i, id := range r.ids {
 		if source >= 0 && slices.ContainsFunc(compared.Definitions, func(d verify.Difference) bool {
-			return !d.Undecided && d.Kind != verify.LargeObjects && d.On[i] != d.On[source]
+			return !d.Undecided && d.On[i] != d.On[source]
 		}) {
 			r.result.Reinit = append(r.result.Reinit, id)
 		}

@@ -54,7 +54,7 @@ Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq va
 
 Not compared: unlogged and temporary tables, sequence values and increments, passwords, tablespaces, schema mtm.
 User objects in schema mtm are not replicated: each is listed, and counts as a difference.
-Nor are large objects: nodes differ if they have different numbers of them, or other ranges of OIDs.
+Large objects show as the tables pg_largeobject and pg_largeobject_metadata. Only a superuser can read the first.
 
 Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 and 3 as for other commands.
 
@@ -266,6 +266,9 @@ func differenceText(w io.Writer, indent string, nodes []string, d verify.Differe
 	note := ""
 	if d.Undecided {
 		note = " (not decided: it kept changing)"
+	}
+	if d.Kind == verify.LargeObjects {
+		note = " (not decided)"
 	}
 	fmt.Fprintf(w, "%s%s %s%s\n", indent, d.Kind, d.Name, note)
 	for i, on := range d.On {

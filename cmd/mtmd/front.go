@@ -43,6 +43,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	}
 	g.SetFounder(d.admin)
 	g.SetAudit(d.engine.Audit)
+	g.SetLargeObjects(d.engine)
 	onDemand := anyTLS(pg)
 	g.SetAccess(func() gateway.Access {
 		access := d.cfg.Access

@@ -75,7 +75,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
 	})
 	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
-	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log})
+	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record})
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,

@@ -29,32 +29,52 @@ var (
 	}
 )
 
-// auditRequest is a call of Audit.
-type auditRequest struct {
-	xid    uint32
-	answer chan auditAnswer // has room for it
+// auditRequest is work for the session that flushes the log. It is called once that is flushed, or with the error that kept it from that.
+type auditRequest func(ctx context.Context, a *auditing, err error)
+
+// auditing is what a request may use.
+type auditing struct {
+	stream  *captureStream
+	conn    *pgconn.PgConn // has passed wal.Prepare
+	auditor *audit.Auditor
+	end     mtm.LSN // of the log
 }
 
-type auditAnswer struct {
-	sends bool
-	err   error
+// errand has do run as an auditRequest, and waits for its result. If not nil, the error is an *mtm.Error.
+func errand[T any](ctx context.Context, c *Capture, do func(context.Context, *auditing) (T, error)) (T, error) {
+	type answer struct {
+		value T
+		err   error
+	}
+	ctx, cancel := context.WithTimeout(ctx, auditWait)
+	defer cancel()
+	answered := make(chan answer, 1)
+	request := func(ctx context.Context, a *auditing, err error) {
+		var value T
+		if err == nil {
+			value, err = do(ctx, a)
+		}
+		answered <- answer{value, err}
+	}
+	for offer := c.audits; ; offer = nil {
+		select {
+		case offer <- request:
+		case a := <-answered:
+			return a.value, unaudited(a.err)
+		case <-ctx.Done():
+			var none T
+			return none, unaudited(ctx.Err())
+		}
+	}
 }
 
 // Audit checks the catalog writes of the open transaction xid, which has made its last change. sends: it cannot commit on this node
 // alone, and is audited again on its way to the others. If not nil, the error is an *mtm.Error, and the transaction must be rolled back.
 func (c *Capture) Audit(ctx context.Context, xid uint32) (sends bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, auditWait)
-	defer cancel()
-	request := auditRequest{xid, make(chan auditAnswer, 1)}
-	for offer := c.audits; ; offer = nil {
-		select {
-		case offer <- request:
-		case a := <-request.answer:
-			return a.sends, a.err
-		case <-ctx.Done():
-			return false, unaudited(ctx.Err())
-		}
-	}
+	return errand(ctx, c, func(ctx context.Context, a *auditing) (bool, error) {
+		verdict, _, err := a.check(ctx, xid)
+		return verdict.Sends, err
+	})
 }
 
 // unaudited is err as a refusal.
@@ -80,20 +100,26 @@ func (c *Capture) waitingAudits(requests []auditRequest) []auditRequest {
 	}
 }
 
-// auditOpen answers a request. The log is flushed up to end, and conn has passed wal.Prepare.
-func (s *captureStream) auditOpen(ctx context.Context, conn *pgconn.PgConn, auditor *audit.Auditor, xid uint32, end mtm.LSN) auditAnswer {
+// check audits the open transaction xid. It also gives the IDs under which that has written pages of large objects.
+func (a *auditing) check(ctx context.Context, xid uint32) (verdict audit.Verdict, pagers []uint32, err error) {
+	s := a.stream
 	s.logMu.Lock()
-	err := s.log.CatchUpOn(ctx, conn, end)
+	err = s.log.CatchUpOn(ctx, a.conn, a.end)
 	var entries []wal.CatalogEntry
 	if err == nil {
 		entries, err = s.catalogLog(xid)
 	}
 	s.logMu.Unlock()
 	if err != nil {
-		return auditAnswer{err: unaudited(err)}
+		return verdict, nil, err
 	}
-	verdict, err := auditor.Check(ctx, conn, xid, entries)
-	return auditAnswer{verdict.Sends, unaudited(err)}
+	for _, e := range entries {
+		if e.Op == wal.Paged {
+			pagers = append(pagers, e.XID())
+		}
+	}
+	verdict, err = a.auditor.Check(ctx, a.conn, xid, entries)
+	return verdict, pagers, err
 }
 
 // catalogLog is what xid has done to definitions; nothing if it has ended. The caller holds logMu.
@@ -122,6 +148,9 @@ func (s *captureStream) auditCatalogs(ctx context.Context, t *capturedTxn, xid u
 	verdict, err := s.auditor.Check(ctx, s.lists, xid, entries)
 	if err == nil && verdict.Defines && t.forged {
 		return audit.ErrUnannounced
+	}
+	if err == nil && s.log.Transaction(xid) != nil {
+		err = s.checkLarge(t, verdict.Large)
 	}
 	return unaudited(err)
 }

@@ -22,11 +22,14 @@ import (
 // Capture delivers what was prepared here. Make it with NewCapture, run it with Run; Ack and Expect may be called at
 // any time, from any goroutine.
 type Capture struct {
-	cfg      postgres.Config
-	sink     CaptureSink
-	kick     chan struct{}                 // a status update is wanted now
-	push     chan struct{}                 // WAL is to be flushed now
-	audits   chan auditRequest             // for flush
+	cfg    postgres.Config
+	sink   CaptureSink
+	kick   chan struct{}     // a status update is wanted now
+	push   chan struct{}     // WAL is to be flushed now
+	audits chan auditRequest // for flush
+
+	missedLarge atomic.Bool // see MissedLargeObjects
+
 	renewed  chan struct{}                 // the slot is another one
 	renewLag int64                         // see Renew
 	resting  atomic.Pointer[chan struct{}] // closed when the rest is over; nil: there is none

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/ddl"
+	"mtm/logrep/internal/largeobj"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/pgoutput"
 )
@@ -50,6 +51,7 @@ type capturedTxn struct {
 	messages  streamedMessages
 	forged    bool // somebody other than the gateway has called mtm.announce
 	ahead     yielding
+	large     largeobj.Tally
 
 	refusal   *mtm.Error     // of a transaction that a user prepared, for its announcement
 	announced []announcement // of what users prepared
@@ -137,6 +139,8 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		t.late = t.late || t.told
 	case mtm.FootprintPrefix:
 		return t.footprint(subxid, m)
+	case payload.PrefixObjects, payload.PrefixPages:
+		return t.largeMessage(subxid, m)
 	case mtm.OpenPrefix:
 		t.sayOpen(string(m.Content))
 		t.openAt = mtm.LSN(m.LSN)

@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"bytes"
 	"strings"
 
 	"mtm"
@@ -31,13 +32,13 @@ func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logic
 			t.messages.add()
 		}
 		t.messages.note(mtm.LSN(m.LSN))
-	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix:
-		token, content, _ := strings.Cut(string(m.Content), " ")
-		if s.cfg.Genuine == nil || !s.cfg.Genuine(token) {
+	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix, payload.PrefixObjects, payload.PrefixPages:
+		token, content, _ := bytes.Cut(m.Content, []byte(" "))
+		if s.cfg.Genuine == nil || !s.cfg.Genuine(string(token)) {
 			t.claims = t.claims || m.Prefix == mtm.OpenPrefix
 			return nil
 		}
-		m.Content = []byte(content)
+		m.Content = content
 		return t.said(subxid, m)
 	default:
 		if !payload.ReservedPrefix(m.Prefix) {

@@ -55,11 +55,7 @@ func (s *captureStream) flush(ctx context.Context) error {
 			s.cfg.Log.Warn("could not flush WAL; commits may be delayed until PostgreSQL flushes it", logkey.Error, err)
 		}
 		for _, r := range requests {
-			if err != nil {
-				r.answer <- auditAnswer{err: unaudited(err)}
-			} else {
-				r.answer <- s.auditOpen(ctx, conn, &auditor, r.xid, end)
-			}
+			r(ctx, &auditing{stream: s, conn: conn, auditor: &auditor, end: end}, err)
 		}
 	}
 }

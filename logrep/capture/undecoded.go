@@ -26,10 +26,18 @@ func (s *captureStream) progress() {
 func (s *captureStream) followLog(ctx context.Context, at mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
-	if s.current() != nil || !s.log.Behind(at) {
+	if s.current() != nil {
 		return nil
 	}
-	return s.log.CatchUp(ctx, at)
+	if s.log.Behind(at) {
+		if err := s.log.CatchUp(ctx, at); err != nil {
+			return err
+		}
+	}
+	for _, end := range s.log.Unsent(at) {
+		s.incidentAt(end, "a transaction committed directly in PostgreSQL changed a large object: that change is on this node only")
+	}
+	return nil
 }
 
 // addUndecoded completes t, a transaction of this node's gateway that has made its last change before end, with what the log says of it.

@@ -83,7 +83,7 @@ func imprint(d Description, scripts ...string) string {
 	slices.Sort(roles)
 	var tables []string // a materialized view may have been emptied, a table have become local
 	for _, p := range d.Pieces {
-		if p.First {
+		if p.First && !p.isLarge() {
 			tables = append(tables, fmt.Sprint(p.Table, p.View, p.Filled))
 		}
 	}
@@ -116,7 +116,7 @@ func (t *Target) Again(ctx context.Context, d Description, pre, post string) err
 		}
 		sql := []string{
 			"BEGIN", "INSERT INTO " + copying + ".kept SELECT relation FROM " + copying + ".done WHERE relation <> '' GROUP BY relation HAVING count(*) = min(parts)",
-			"DELETE FROM " + copying + ".done",
+			"DELETE FROM " + copying + ".done", forgetLargeSQL,
 		}
 		for _, name := range begun {
 			sql = append(sql, "TRUNCATE ONLY "+name)

@@ -185,6 +185,7 @@ const tablesSQL = `SELECT c.oid::regclass::text, c.relkind = 'm', EXISTS (SELECT
 		WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''), ''),
 	coalesce(pg_relation_size(c.oid), 0), coalesce(pg_table_size(c.oid), 0)
 FROM pg_class c WHERE (c.relkind = 'r' OR c.relkind = 'm' AND c.relispopulated) AND c.relpersistence = 'p' AND ` + relations + `
+UNION ALL ` + largeTablesSQL + `
 ORDER BY 6 DESC`
 
 func readTables(ctx context.Context, conn *pgx.Conn, d *Description) error {

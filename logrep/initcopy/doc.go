@@ -1,5 +1,5 @@
 // Package initcopy copies a database from one PostgreSQL (Source) to another (Target), of any supported versions, as one
-// snapshot shows it: roles, schema, rows and sequences.
+// snapshot shows it: roles, schema, rows, large objects and sequences.
 //
 // The source is read while it is in use. What would make the copy inconsistent, a change of the schema, ends the copy and not
 // the other way round. The target is filled beside the database that it shall replace, and takes its place at the end, so that

@@ -18,6 +18,7 @@ import (
 
 	"mtm"
 	"mtm/internal/pgpool"
+	"mtm/internal/rowdigest"
 	"mtm/logrep"
 )
 
@@ -261,6 +262,9 @@ func (p Piece) query() tableQuery {
 	}
 	if p.Only != nil {
 		where = " WHERE " + p.rows().In(p.Only...)
+	}
+	if p.Table == rowdigest.ObjectsTable {
+		return tableQuery{table: p.Table, columns: rowdigest.ObjectList(), rest: " t" + where}
 	}
 	return tableQuery{table: p.Table, columns: p.Columns, rest: where, whole: where == "" && p.Columns != "" && !p.View}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/rowdigest"
 	"mtm/logrep"
 )
 
@@ -143,10 +144,10 @@ func (t *Target) Mark(ctx context.Context, d Description, pre, post string) erro
 	})
 }
 
-// doneSQL remembers the piece, the nth of its description. Tables that an extension may fill are copied anew in any case.
+// doneSQL remembers the piece, the nth of its description. Large objects, and tables that an extension may fill, are copied anew in any case.
 func (p Piece) doneSQL(n int) string {
 	relation := p.Table
-	if p.Filled {
+	if p.Filled || p.isLarge() {
 		relation = ""
 	}
 	return fmt.Sprintf("INSERT INTO %s.done VALUES (%d, %s, %d)", copying, n, mtm.QuoteLiteral(relation), p.Of)
@@ -197,6 +198,9 @@ func (t *Target) Rows(ctx context.Context, n int, p Piece, r io.Reader) error {
 }
 
 func copyIn(ctx context.Context, conn *pgx.Conn, p Piece, r io.Reader) error {
+	if p.Table == rowdigest.ObjectsTable {
+		return copyObjects(ctx, conn, r)
+	}
 	if err := run(ctx, conn, usualPath); err != nil { // for checks and generated columns; the rows cannot be read twice
 		return err
 	}

@@ -44,10 +44,11 @@ type Reader interface {
 
 // Snapshot is the Reader of a table in the local PostgreSQL. It keeps the table from being altered until Close.
 type Snapshot struct {
-	conn  *pgconn.PgConn
-	name  string // quoted
-	table pgoutput.Relation
-	keyed bool
+	conn   *pgconn.PgConn
+	name   string // quoted
+	table  pgoutput.Relation
+	values []string // of its columns, for a query that calls it t
+	keyed  bool
 }
 
 var _ Reader = (*Snapshot)(nil)
@@ -73,6 +74,7 @@ func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
 
 const findSQL = `SELECT n.nspname, c.relname, c.relkind, c.relpersistence = 'p' AND n.nspname NOT IN ('mtm', 'information_schema')
 	AND n.nspname NOT LIKE 'pg\_%' AND NOT EXISTS (SELECT FROM mtm.local_tables l WHERE l.relid = c.oid)
+	OR c.oid IN ('` + rowdigest.PagesTable + `'::regclass, '` + rowdigest.ObjectsTable + `'::regclass)
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = to_regclass($1)`
 
 func (s *Snapshot) begin(ctx context.Context, table string) error {
@@ -105,6 +107,9 @@ WHERE a.attrelid = $1::regclass AND a.attnum > 0 AND NOT a.attisdropped AND a.at
 
 // Take takes the snapshot, and describes the table's columns and key. Rows of two nodes are comparable if the descriptions are equal.
 func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
+	if s.isObjects() {
+		return s.takeObjects(ctx)
+	}
 	rows, err := postgres.Query(ctx, s.conn, columnsSQL, s.name)
 	if err != nil {
 		return "", err
@@ -116,7 +121,7 @@ func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
 			return "", err
 		}
 		c := pgoutput.Column{Name: string(row[0]), Type: uint32(typ), Key: string(row[3]) == "t"}
-		s.table.Columns = append(s.table.Columns, c)
+		s.table.Columns, s.values = append(s.table.Columns, c), append(s.values, "t."+postgres.QuoteIdent(c.Name))
 		text := postgres.QuoteIdent(c.Name) + " " + string(row[2])
 		if c.Key {
 			s.keyed, text = true, text+" (key)"
@@ -132,9 +137,9 @@ func (s *Snapshot) Close() { postgres.CloseConn(s.conn) }
 // columns lists the table's columns, or those of its key, for a query that calls it t.
 func (s *Snapshot) columns(onlyKey bool) []string {
 	var list []string
-	for _, c := range s.table.Columns {
+	for i, c := range s.table.Columns {
 		if c.Key || !onlyKey {
-			list = append(list, "t."+postgres.QuoteIdent(c.Name))
+			list = append(list, s.values[i])
 		}
 	}
 	return list

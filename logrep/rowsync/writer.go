@@ -122,6 +122,9 @@ func (w *writer) mend(ctx context.Context, local *Snapshot, ctids []string, rows
 	if err := postgres.Run(ctx, w.session.Conn, executor.MarkOwnWrite); err != nil {
 		return err
 	}
+	if local.isObjects() {
+		return w.mendObjects(ctx, ctids, rows)
+	}
 	return w.session.Mend(local.table, ctids, rows)
 }
 

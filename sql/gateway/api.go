@@ -55,6 +55,15 @@ const OperatorSlots = login.OperatorSlots
 // instead. An error refuses it.
 type Audit func(ctx context.Context, xid uint32) (sends bool, err error)
 
+// LargeObjects finds out what transactions have done to large objects.
+type LargeObjects interface {
+	// LargeObjects is asked about an open transaction that has made its last change. next gives the argument of each call of
+	// mtm.send_large_objects, and then the empty string. It is nil if there is nothing to send. An error refuses the transaction.
+	LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error)
+	// MissedLargeObjects reports whether it should have been asked about a transaction, and was not. It must not block.
+	MissedLargeObjects() bool
+}
+
 // RejectsDefinition reports whether an index build that failed with this SQLSTATE was refused for its text or its privileges.
 func RejectsDefinition(code string) bool { return index.RejectsDefinition(code) }
 

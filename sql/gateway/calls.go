@@ -59,6 +59,10 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		if srv.audit != nil {
 			r.OK, err = srv.audit(ctx, c.XID)
 		}
+	case session.LargeObjects:
+		r.Parts, err = srv.large.LargeObjects(ctx, c.XID)
+	case session.NextPart:
+		r.Value, err = c.Of(ctx)
 	case session.CheckCursors:
 		r.Err = srv.catalog.CheckHeldCursors(c.Answer)
 	case session.Permit:

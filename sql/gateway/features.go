@@ -161,7 +161,18 @@ func (f *features) Node() plan.Node {
 	_, lasting := f.advisory.Holds()
 	return plan.Node{
 		Catalog: srv.catalog.Known(), ClusterLocks: f.clusterLocks.Load(), LastingLocks: lasting, Refuses: !f.d.login.ClaimsAdmin && srv.refuses(),
+		LargeObjects: f.largeObjects(),
 	}
+}
+
+func (f *features) largeObjects() plan.Sending {
+	switch large := f.d.srv.large; {
+	case large == nil:
+		return plan.SendsNone
+	case large.MissedLargeObjects():
+		return plan.ChecksAll
+	}
+	return plan.ChecksLikely
 }
 
 func (f *features) Split(text string) ([]*statement.Statement, bool) {

@@ -389,7 +389,7 @@ func TestEveryStatementOfAQueryIsLookedAt(t *testing.T) {
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	for text, want := range map[string]string{
 		`begin; insert into t values (1, 'x'); prepare transaction E'a\\b'`:                                      "0A000",
-		"begin; select lo_create(0); commit":                                                                     "0A000",
+		"begin; declare c cursor with hold for select lo_create(0); commit":                                      "0A000",
 		`begin; insert into t values (1, 'x'); set standard_conforming_strings = off; select '\'' ; commit; --'`: "0A000",
 		`set standard_conforming_strings = off; create role never password 'a\\b'`:                               "0A000",
 	} {

@@ -36,9 +36,10 @@ type Server struct {
 	gate      login.Gate
 	cache     *statement.Cache
 	catalog   *catalog.Cache
-	signals   *own.Conn // for advisory locks
-	audit     Audit     // nil: nobody checks
-	founder   Founder   // nil: none
+	signals   *own.Conn    // for advisory locks
+	audit     Audit        // nil: nobody checks
+	founder   Founder      // nil: none
+	large     LargeObjects // nil: they are not sent
 	winners   winner.Waits
 	drain     drainer
 	count     counters
@@ -186,6 +187,9 @@ func (s *Server) SetAccess(current func() Access) { s.gate.Access.Store(&current
 
 // SetAudit says who checks such transactions. Call it before Run.
 func (s *Server) SetAudit(audit Audit) { s.audit = audit }
+
+// SetLargeObjects must be called before Run. Without it the gateway sends no large objects.
+func (s *Server) SetLargeObjects(l LargeObjects) { s.large = l }
 
 // SetFounder must be called before Run. Without it there is no mtm.init_cluster() before a cluster exists.
 func (s *Server) SetFounder(f Founder) { s.founder = f }

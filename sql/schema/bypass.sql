@@ -73,7 +73,8 @@ BEGIN
     END IF;
     PERFORM mtm.mark(CASE WHEN tg_event <> 'ddl_command_start' THEN 'enter'
         WHEN tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN 'enter query'
-        WHEN tg_tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|DOMAIN|TYPE)$' THEN 'enter code' ELSE 'enter command' END);
+        WHEN tg_tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|DOMAIN|TYPE)$' THEN 'enter code'
+        WHEN tg_tag = 'DROP OWNED' THEN 'enter owned' ELSE 'enter command' END);
     IF tg_event = 'ddl_command_start' AND tg_tag ~ '^(DROP |ALTER TABLE)' AND pg_my_temp_schema() <> 0 THEN
         PERFORM mtm.note_local_functions();
     END IF;

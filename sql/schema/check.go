@@ -226,8 +226,7 @@ func (c *checker) content() {
 	c.fatal("empty", c.f.Empty() || c.p.MayHoldData, detail,
 		"The database must hold nothing when a cluster of several nodes is created. Start with only the node that has the data (init-cluster with "+
 			"that --node only), and let add-node copy it to the others, whose databases are empty.")
-	c.warn("large_objects", c.f.LargeObjects == 0, fmt.Sprintf("%d large objects", c.f.LargeObjects),
-		"Large objects are not replicated. Use bytea.")
+	c.warn("large_objects", true, fmt.Sprintf("%d large objects", c.f.LargeObjects), "")
 	c.warn("keys", len(c.f.Keyless) == 0, list(c.f.Keyless),
 		"Tables without a primary key are replicated by whole rows, which is slow for UPDATE and DELETE. For each: "+
 			"ALTER TABLE … ADD PRIMARY KEY (…);")

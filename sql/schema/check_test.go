@@ -46,7 +46,7 @@ func TestCheckFindsContent(t *testing.T) {
 	results, err := Check(testContext(t), conn, CheckParams{})
 	mustExec(t, conn, `ROLLBACK PREPARED 'mine'`)
 	require.NoError(t, err)
-	require.Equal(t, []string{"no_old_origins", "no_prepared_transactions", "empty", "large_objects", "keys", "unlogged_tables"}, failed(results))
+	require.Equal(t, []string{"no_old_origins", "no_prepared_transactions", "empty", "keys", "unlogged_tables"}, failed(results))
 	require.Equal(t, "public.nokey", result(t, results, "keys").Detail)
 	require.Equal(t, Warning, result(t, results, "keys").Severity)
 	require.Equal(t, "mine", result(t, results, "no_prepared_transactions").Detail)
@@ -54,7 +54,7 @@ func TestCheckFindsContent(t *testing.T) {
 	require.Contains(t, result(t, results, "no_old_origins").Fix, "pg_replication_origin_drop")
 	results, err = Check(testContext(t), conn, CheckParams{MayHoldData: true})
 	require.NoError(t, err)
-	require.Equal(t, []string{"no_old_origins", "large_objects", "keys", "unlogged_tables"}, failed(results))
+	require.Equal(t, []string{"no_old_origins", "keys", "unlogged_tables"}, failed(results))
 	mustExec(t, conn, `SELECT pg_replication_origin_drop('mtm_w1')`)
 }
 

@@ -479,12 +479,17 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.end_command(tag text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     state mtm.ddl_state;
+    large CONSTANT boolean := mtm.is_about_large_objects(tag);
 BEGIN
-    PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp')))
-        FROM pg_event_trigger_ddl_commands() HAVING count(*) > 0 AND tag <> 'REINDEX'; -- this node's own; from 17 on it fires
-    PERFORM mtm.note_touched(tag);
+    IF large THEN
+        PERFORM mtm.mark('large');
+    ELSE
+        PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp')))
+            FROM pg_event_trigger_ddl_commands() HAVING count(*) > 0 AND tag <> 'REINDEX'; -- this node's own; from 17 on it fires
+        PERFORM mtm.note_touched(tag);
+    END IF;
     state := mtm.state();
-    IF state.scope IS NULL AND tag ~ '^(CREATE|DROP) ' AND tag <> 'DROP OWNED' THEN
+    IF large OR state.scope IS NULL AND tag ~ '^(CREATE|DROP) ' AND tag <> 'DROP OWNED' THEN
         state.scope := 'nothing';
         PERFORM mtm.set_state(state);
     END IF;

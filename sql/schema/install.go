@@ -68,6 +68,8 @@ var (
 	protectSQL string
 	//go:embed bypass.sql
 	bypassSQL string
+	//go:embed largeobjects.sql
+	largeObjectsSQL string
 	//go:embed prepared.sql
 	preparedSQL string
 	//go:embed readonly.sql
@@ -87,7 +89,8 @@ var (
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
 	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, identitySQL, ddlSQL,
-	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL, protectSQL,
+	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL,
+	largeObjectsSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.

@@ -19,7 +19,7 @@ BEGIN
         -- The statement that runs, or ran last.
         announcer text,              -- who has told the other nodes of it: 'gateway', or 'nested' for mtm.nested_ddl; NULL once it has ended
         depth int,                   -- how many commands run in it, itself included: an extension has a script
-        scope text,                  -- its objects: 'permanent'; 'temporary' only, so that other nodes must not run it; 'nothing' (IF EXISTS)
+        scope text,                  -- its objects: 'permanent'; 'temporary' only, so that other nodes must not run it; 'nothing' (IF EXISTS, large objects)
         since bigint,                -- its first command id, which tells the catalog rows that it wrote
         words text,                  -- the keywords of its text that call for the costlier checks
         tag text,                    -- of the command that ended last, which in the end is the outermost; NULL once it is reported

@@ -291,10 +291,6 @@ func plainLiteral(word string) (string, bool) {
 // mentions looks for names of things that mtm must show otherwise than PostgreSQL has them.
 func mentions(w words, s *Statement) {
 	for i, tok := range w.tokens {
-		if tok.Code == t.Token_IDENT && w.at(i+1) == '(' && largeObject[strings.ToLower(w.word(i))] && (s.Kind == Read || s.Kind == Write) {
-			s.Kind, s.Flags, s.Why, s.Hint = Refused, 0, LargeObjects, "Use a column of type bytea."
-			return
-		}
 		if tok.Code == t.Token_IDENT && w.at(i+1) == '(' && unpreparable[strings.ToLower(w.word(i))] {
 			s.Flags |= Temporary
 		}
@@ -319,14 +315,10 @@ func mentions(w words, s *Statement) {
 	}
 }
 
-// LargeObjects says why what writes large objects is refused.
+// LargeObjects said why what writes large objects was refused.
+//
+// Deprecated: large objects are replicated.
 const LargeObjects = "large objects cannot be replicated"
-
-// largeObject has the functions that write large objects: logical decoding does not see what they do.
-var largeObject = map[string]bool{
-	"lo_creat": true, "lo_create": true, "lo_import": true, "lo_from_bytea": true, "lo_put": true, "lo_unlink": true, "lowrite": true,
-	"lo_truncate": true, "lo_truncate64": true,
-}
 
 // unpreparable has the functions after which PostgreSQL does not prepare a transaction.
 var unpreparable = map[string]bool{"pg_notify": true, "pg_export_snapshot": true}

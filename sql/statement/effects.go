@@ -26,6 +26,7 @@ const (
 	UnlocksAll                          // releases all of them
 	LocksTable                          // runs LOCK TABLE
 	Obscure                             // has a name that PostgreSQL reads otherwise than it is written
+	WritesLarge                         // creates, changes or removes a large object
 )
 
 // Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
@@ -55,7 +56,12 @@ var builtinEffects = map[string]Effects{
 	"pg_advisory_lock": SessionLock, "pg_advisory_lock_shared": SessionLock, "pg_try_advisory_lock": SessionLock, "pg_try_advisory_lock_shared": SessionLock,
 	"pg_advisory_xact_lock": TransactionLock, "pg_advisory_xact_lock_shared": TransactionLock,
 	"pg_try_advisory_xact_lock": TransactionLock, "pg_try_advisory_xact_lock_shared": TransactionLock,
+	"lo_creat": WritesLarge, "lo_create": WritesLarge, "lo_import": WritesLarge, "lo_from_bytea": WritesLarge, "lo_put": WritesLarge, "lo_unlink": WritesLarge,
+	"lowrite": WritesLarge, "lo_truncate": WritesLarge, CalledAs("lo_truncate64"): WritesLarge, "lo_manage": WritesLarge,
 }
+
+// BuiltinEffects are those of PostgreSQL's own function whose CodeName is name.
+func BuiltinEffects(name string) Effects { return builtinEffects[name] }
 
 // phrases find statements with effects in source text that is in lower case, also inside strings, which may be executed. A pattern is tried
 // only if the text has its word.
@@ -72,6 +78,7 @@ var phrases = []struct {
 	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
 	{"lock", regexp.MustCompile(`(?:^|[;'$\n]|\*/|\b(?:begin|then|else|loop)\s)\s*lock\s+(?:table\b|only\b|["%']|[^\s;,]+\s*(?:[;,'$]|(?:in|nowait)\b|$))`), LocksTable},
 	{"exception", regexp.MustCompile(`\bexception\s*(?:when\b|--|/\*)`), Undoes},
+	{"large", regexp.MustCompile(`\blarge\s+object\b`), WritesLarge},
 	{`u&"`, regexp.MustCompile(`u&"`), Obscure},
 }
 
@@ -142,6 +149,9 @@ func effects(w words, s *Statement) {
 		c.Effects = Unpreparable
 	case s.Kind == Savepoint && w.has(t.Token_TO):
 		c.Effects = Undoes
+	case s.Kind == DDL && w.at(w.find(t.Token_LARGE_P)+1) == t.Token_OBJECT_P:
+		c.Effects = WritesLarge
+		return
 	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter":
 		return
 	case w.at(0) == t.Token_DO, s.Has(Routine):

@@ -105,7 +105,7 @@ func (n *node) digests(ctx context.Context, database string) (map[string]digest,
 		return nil, err
 	}
 	all := map[string]digest{}
-	for _, table := range tables {
+	for _, table := range append(tables, pgx.Identifier{"pg_catalog", "pg_largeobject"}) {
 		name := table.Sanitize()
 		var d digest
 		err := conn.QueryRow(ctx, `SELECT count(*), coalesce(sum(hashtextextended(t::text, 0)::numeric), 0)::text FROM ONLY `+

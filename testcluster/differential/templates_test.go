@@ -35,6 +35,7 @@ var fixture = []string{
 	`CREATE FUNCTION fixture.audit_ddl() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO fixture.journal (c1) VALUES (TG_TAG); END'`,
 	`CREATE TYPE e1 AS ENUM ('a', 'b'); CREATE TABLE t1 (k int PRIMARY KEY, c1 int, c2 text); CREATE TABLE s1.t2 (k int, c1 int, c2 text)`,
 	`INSERT INTO t1 SELECT g, g, g FROM generate_series(1, 8) g; INSERT INTO s1.t2 TABLE t1; ALTER TABLE s1.t2 OWNER TO r1`,
+	`SELECT lo_from_bytea(4000000000 + g, convert_to(repeat('x', g * 3000), 'UTF8')) FROM generate_series(1, 4) g; ALTER LARGE OBJECT 4000000001 OWNER TO r1`,
 }
 
 // owner is an ordinary role. No template names it, so it can always log in.
@@ -52,6 +53,7 @@ var ownersFixture = []string{
 // cleanup ends an episode with an empty database.
 var cleanup = []string{
 	`ALTER DATABASE postgres OWNER TO postgres`,
+	`SELECT lo_unlink(oid) FROM pg_largeobject_metadata`,
 	`DROP SCHEMA IF EXISTS fixture CASCADE`,
 	`DO $$DECLARE n name; BEGIN
   FOR n IN SELECT nspname FROM pg_namespace WHERE nspname ~ '^([sS]|public$)' LOOP EXECUTE format('DROP SCHEMA %I CASCADE', n); END LOOP;
@@ -74,6 +76,7 @@ const (
 	caughtErrors   = "caught constraint errors"
 	streamRestarts = "restarts of the stream"
 	ordinaryRoles  = "sessions of an ordinary role"
+	largeObjects   = "large objects"
 )
 
 var features = []feature{
@@ -307,6 +310,22 @@ var features = []feature{
 		`ALTER TABLE {table} OWNER TO {role}`,
 		`ALTER TABLE {table} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY ;; CREATE POLICY p{id} ON {table} USING ({k} <> {n})`,
 		`ALTER TABLE {table} DISABLE ROW LEVEL SECURITY ;; DROP POLICY {policy} ON {table}`,
+	}},
+	{largeObjects, 6, anywhere, []string{
+		`SELECT lo_from_bytea(400000000{n}, convert_to(repeat('{id}', {n2} * 700), 'UTF8'))`,
+		`SELECT lo_from_bytea(400000000{n}, convert_to(repeat('{id}', {n2} * 70000), 'UTF8'))`,
+		`SELECT lo_create(400000000{n})`,
+		`SELECT lo_put(400000000{n}, {n2} * 1500, convert_to(repeat('{id}', {n3} * 300), 'UTF8'))`,
+		`SELECT lo_truncate(lo_open(400000000{n}, 131072), {n2} * 900)`,
+		`SELECT md5(lo_get(400000000{n}))`,
+		`SELECT lo_unlink(400000000{n})`,
+		`SELECT lo_unlink(400000000{n}) ;; SELECT lo_from_bytea(400000000{n}, '{id}')`,
+		`ALTER LARGE OBJECT 400000000{n} OWNER TO {role}`,
+		`GRANT ALL ON LARGE OBJECT 400000000{n} TO {grantee}`,
+		`GRANT SELECT ON LARGE OBJECT 400000000{n}, 400000000{n2} TO {role} WITH GRANT OPTION`,
+		`REVOKE UPDATE ON LARGE OBJECT 400000000{n} FROM {grantee} CASCADE`,
+		`COMMENT ON LARGE OBJECT 400000000{n} IS 'ü{id}'`,
+		`COMMENT ON LARGE OBJECT 400000000{n} IS NULL`,
 	}},
 	{"roles", 3, inDo, []string{
 		`CREATE ROLE r{id} CONNECTION LIMIT {n} IN ROLE {role}`,

@@ -115,7 +115,7 @@ func onlyCopy(t *testing.T, c *testcluster.Cluster, m *recipe) {
 	n.Psql("INSERT INTO scratch VALUES (1)")
 	c.ExcuseIncidents("large object")
 	bypass(t, n, "SELECT lo_from_bytea(0, 'contract')")
-	out := m.awaitOutput("mtmctl reinit 3 --yes", 4, `(?s)its large objects \(1\).*unlogged tables public.scratch\n.*--discard-local-data`)
+	out := m.awaitOutput("mtmctl reinit 3 --yes", 4, `(?s)bypassed.*unlogged tables public.scratch\n.*--discard-local-data`)
 	require.NotContains(t, out, "public.emptied")
 	require.Equal(t, "1", n.Psql("SELECT count(*) FROM pg_largeobject_metadata"))
 	m.awaitOutput("mtmctl reinit 3 --yes --discard-local-data", 0, "node 3 has a fresh copy")

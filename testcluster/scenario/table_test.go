@@ -23,7 +23,6 @@ func TestReferenceTable(t *testing.T) {
 		{"setval on one node", setvalOnOneNode},
 		{"NOTIFY in a transaction that writes", notifyAndWrite},
 		{"ADD COLUMN DEFAULT random() or serial, CTAS, SELECT INTO, matview with random()", randomDDL},
-		{"large object", largeObject},
 		{"REINDEX CONCURRENTLY, CREATE INDEX CONCURRENTLY", indexesConcurrently},
 		{"COMMIT AND CHAIN", commitAndChain},
 		{"id collision", idCollision}, // of its list of scenarios
@@ -114,14 +113,6 @@ func randomDDL(t *testing.T, c *testcluster.Cluster) {
 	want := one[string](t, c.Node(1).Connect(), sum)
 	for _, n := range c.Nodes() {
 		require.Equal(t, want, one[string](t, n.Connect(), sum), "node %d", n.ID)
-	}
-}
-
-func largeObject(t *testing.T, c *testcluster.Cluster) {
-	for _, sql := range []string{"SELECT lo_create(0)", "SELECT lo_from_bytea(0, 'x')"} {
-		_, err := c.Node(1).Connect().Exec(t.Context(), sql)
-		require.Equal(t, "0A000", sqlState(err), "%s: %v", sql, err)
-		require.ErrorContains(t, err, "large objects cannot be replicated")
 	}
 }
 

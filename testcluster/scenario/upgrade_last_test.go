@@ -3,6 +3,7 @@ package scenario
 import (
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -36,6 +37,7 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	u.startUpgraded(1) // catches up from old nodes
 	u.requireSchemas(schema.SchemaVersion, lastReleaseSchema, lastReleaseSchema)
 	u.write(1, 3)
+	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.Node(1).Connect(), "SELECT lo_create(0)"))
 	u.load.finish()
 	execSQL(t, c.Node(3).Connect(), "COMMIT PREPARED 'before the upgrade'") // until then node 1 refuses what is serializable
 	tickets.start(t)
@@ -51,17 +53,30 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	u.restartReleased(3) // catches up from new nodes
 	u.requireNothingLost()
 
+	execAll(t, c.Node(3).ConnectPg(), "SET default_transaction_read_only = off", "SELECT lo_from_bytea(7, 'from before the cluster')")
 	c.Node(3).StopMtmd()
 	u.startUpgraded(3)
 	u.requireSchemas(schema.SchemaVersion, schema.SchemaVersion, schema.SchemaVersion)
 	u.write(3)
 	u.load.finish()
+	u.spreadLargeObject(3)
 	u.requireNothingLost()
 	requireClusterLocks(t, c, true)
 	u.load.check(t, c)
 	u.requireReleasedState()
 	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
 	require.Zero(t, code, out)
+}
+
+// spreadLargeObject follows the manual for object 7, which only that node has.
+func (u *upgrade) spreadLargeObject(id int) {
+	const incident = "that an older release did not replicate"
+	u.c.ExcuseIncidents(incident)
+	u.awaitLog(id, incident)
+	out, code := mtmctl(u.t, "verify", "--dev", u.c.Dev().Dir(), "--quiet", "--settle", "200ms", "--repair-from", strconv.Itoa(id), "--yes")
+	require.Zero(u.t, code, out)
+	execSQL(u.t, u.c.Node(1).Connect(), "SELECT lo_put(7, 0, 'FROM')")
+	requireContent(u.t, u.c, 7, []byte("FROM before the cluster"))
 }
 
 // requireSchemas takes the version of each node's SQL schema, in the order of the nodes.

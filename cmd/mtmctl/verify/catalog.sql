@@ -101,8 +101,6 @@ SELECT i.type, i.identity, '' FROM (
 ) AS o, pg_identify_object(class, oid, 0) i WHERE oid >= 16384 AND i.identity IS NOT NULL
     AND NOT (class = 'pg_cast'::regclass AND i.identity LIKE '%pg_temp%')
 UNION ALL
-SELECT 'large objects', '(not replicated)', format('%s with OIDs %s to %s', count(*), min(oid), max(oid)) FROM pg_largeobject_metadata HAVING count(*) > 0
-UNION ALL
 SELECT 'database', 'owner', pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()
 UNION ALL
 -- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.

@@ -1,6 +1,7 @@
 package verify_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,14 +20,27 @@ func TestDatabaseItself(t *testing.T) {
 	}, w.found(verify.Options{}))
 	w.on("a", `ALTER DATABASE a OWNER TO postgres; ALTER DATABASE a RESET ALL; ALTER DATABASE b RESET ALL; ALTER ROLE clerk IN DATABASE c RESET ALL`)
 
-	w.on("b", `SELECT lo_create(70001), lo_create(70005)`)
-	require.Equal(t, []string{verify.LargeObjects + " (not replicated):  / 2 with OIDs 70001 to 70005 / "}, w.found(verify.Options{}))
-	w.on("b", `SELECT lo_unlink(oid) FROM pg_largeobject_metadata`)
-
 	// a and b stand for nodes, c for a plain PostgreSQL.
 	w.on("ab", `CREATE SCHEMA mtm CREATE TABLE node ()`)
 	w.on("a", `ALTER DATABASE a SET default_transaction_read_only = on`)
 	require.Equal(t, []string{"database setting default_transaction_read_only:  / not set: direct connections can write / "}, w.found(verify.Options{}))
 	w.on("a", `ALTER DATABASE b SET default_transaction_read_only = on`)
 	require.Empty(t, w.found(verify.Options{}))
+}
+
+func TestLargeObjects(t *testing.T) {
+	w := newWorld(t)
+	w.on("a", `CREATE ROLE keeper`)
+	w.on("abc", `SELECT lo_from_bytea(g, 'same') FROM generate_series(1, 5) g`)
+	require.Empty(t, w.found(verify.Options{}))
+	w.on("b", `SELECT lo_put(1, 0, 'else'), lo_create(6); ALTER LARGE OBJECT 2 OWNER TO keeper; GRANT SELECT ON LARGE OBJECT 3 TO keeper;
+		COMMENT ON LARGE OBJECT 4 IS 'note'`)
+	var differing []string
+	for _, line := range w.found(verify.Options{}) {
+		row, _, _ := strings.Cut(strings.TrimPrefix(line, "pg_catalog.pg_largeobject"), ":")
+		differing = append(differing, row)
+	}
+	require.ElementsMatch(t, []string{
+		" (loid, pageno) = (1, 0)", "_metadata (oid) = (2)", "_metadata (oid) = (3)", "_metadata (oid) = (4)", "_metadata (oid) = (6)",
+	}, differing)
 }

@@ -12,7 +12,7 @@
 // A table is first compared by sums of hashes over buckets of keys, computed by the servers; only keys of buckets that
 // differ travel. A table without a key is compared as what it is, a bag of rows.
 //
-// Large objects are not replicated, so only their number and the range of their OIDs are compared.
+// Large objects are compared as the tables pg_largeobject and pg_largeobject_metadata, the latter with names of roles and with comments.
 //
 // Not compared: rows of unlogged, temporary and local tables (mtm.local_tables), values and steps of sequences (each node has its own), tablespaces,
 // passwords, and schema mtm, where user objects are reported instead (Misplaced). Between servers of different major versions, expressions that the server prints

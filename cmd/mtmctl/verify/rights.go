@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,8 +43,8 @@ func (v *verifier) withRights(ctx context.Context, f func() error) error {
 
 // query runs sql on node i. It calls the table t, and its columns have these types.
 func (v *verifier) query(ctx context.Context, i int, t table, types []string, sql string) (pgx.Rows, error) {
-	if !v.lends[i] {
-		return v.conns[i].Query(ctx, "WITH t AS NOT MATERIALIZED (SELECT * FROM ONLY "+t.Name+") "+sql)
+	if !v.lends[i] || t.Catalog != "" {
+		return v.conns[i].Query(ctx, "WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "*")+" FROM ONLY "+t.Name+" t) "+sql)
 	}
 	names, texts, values := make([]string, len(types)), make([]string, len(types)), make([]string, len(types))
 	for c, typ := range types {

@@ -21,6 +21,7 @@ type table struct {
 	Key      []string // quoted; none: rows are compared as a bag
 	KeyTypes []string // of Key, if the key can be looked up by its index; else none
 	Estimate int64    // of rows
+	Catalog  string   // not empty: it is a system catalog, and this select list gives Columns
 }
 
 // tablesSQL lists tables and matviews with what a table needs. The key is the primary key, else the index of the
@@ -118,6 +119,10 @@ next:
 
 // tables compares the rows of all tables. A table that was altered or dropped in the midst is looked at again.
 func (v *verifier) tables(ctx context.Context) error {
+	large, err := v.largeTables(ctx)
+	if err != nil {
+		return err
+	}
 	done := map[string]bool{}
 	for pass := 1; ; pass++ {
 		list, err := v.commonTables(ctx)
@@ -125,7 +130,7 @@ func (v *verifier) tables(ctx context.Context) error {
 			return err
 		}
 		var again error
-		for _, t := range list {
+		for _, t := range append(list, large...) {
 			if done[t.Name] {
 				continue
 			}

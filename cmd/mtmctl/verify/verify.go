@@ -46,7 +46,7 @@ type Difference struct {
 	Undecided bool     `json:"undecided,omitempty"`
 }
 
-// LargeObjects is the Kind of the difference in large objects. No repair and no fresh copy brings them to another node.
+// LargeObjects is the Kind of the undecided Difference which says that the contents of large objects could not be read.
 const LargeObjects = "large objects"
 
 // Table is a table with rows that differ.

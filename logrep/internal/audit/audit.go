@@ -32,6 +32,8 @@ const maxFiles = 1000
 type Verdict struct {
 	Sends   bool // it has something for the other nodes, so it cannot commit on this node alone
 	Defines bool // it has written a common catalog
+
+	Large *LargeObjects // must be sent; nil: nothing
 }
 
 // Check audits transaction xid, which is open or prepared and has done what log says. An *mtm.Error refuses it.
@@ -52,14 +54,19 @@ func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, lo
 		return Verdict{}, err
 	}
 	k, writes := follow(log, a.files)
-	verdict := Verdict{Sends: k.sends, Defines: writes > 0}
+	large := k.takeLarge()
+	verdict := Verdict{Sends: k.sends || large != nil, Defines: writes > 0, Large: large}
 	switch {
+	case k.rewritten:
+		return verdict, errRewritten
 	case writes == 0:
 		return verdict, nil
 	case k.changed != "":
 		return verdict, errChanged(k.changed)
 	case k.broken || len(k.spans) > 0:
 		return verdict, ErrUnannounced
+	case large != nil && k.replaysLarge:
+		return verdict, errLargeAndOwned
 	}
 	return verdict, checkLoose(ctx, conn, xid, k)
 }

@@ -4,6 +4,7 @@
 //   - It lies in a statement that the other nodes replay, or in a command about temporary objects. Schema mtm says so by marks in the
 //     log (sql/schema/bypass.sql).
 //   - Facts show that it concerns this node alone, as the new file of a TRUNCATE does (local.go).
+//   - It changes a large object, whose rows are sent (large.go). The caller must check that they were.
 //
 // Marks depend on settings that any role can change. So each mark has a digest of them, and a change between two marks refuses the transaction.
 //

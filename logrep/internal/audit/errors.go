@@ -18,6 +18,9 @@ var errRewritten = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "a system catalog was rewritten while the transaction changed it", Hint: "The transaction might succeed if retried.",
 }
 
+var errLargeAndOwned = refuse("a transaction cannot both change large objects, and drop or reassign what their owners own",
+	"Run DROP OWNED and REASSIGN OWNED in a transaction of their own.")
+
 func errChanged(setting string) *mtm.Error {
 	return refuse("DDL cannot be replicated after "+setting+" was changed",
 		"That setting is mtm's own. Run RESET "+setting+", and no RESET ALL in a function that DDL calls.")
@@ -41,7 +44,8 @@ func refusal(writes []*write, f facts) *mtm.Error {
 	}
 	switch {
 	case find(func(w *write) bool { return w.catalog.ofLargeObjects() }) != "":
-		return refuse("a change of a large object cannot be replicated", "Use bytea.")
+		return refuse("a change of a large object by a function that DDL calls cannot be replicated",
+			"Change it with INSERT, UPDATE or SELECT, before or after the DDL statement.")
 	case find(func(w *write) bool { return w.catalog == pgEventTrigger }) != "":
 		return refuse("a change of an event trigger in a function or DO cannot be replicated", "Run the statement by itself.")
 	}

@@ -16,6 +16,8 @@ const (
 	wordCommand word = "command" // a span begins: a statement of the gateway, or a command with event triggers
 	wordCode    word = "code"    // … one that may call functions, which can do something else on other nodes
 	wordQuery   word = "query"   // … one whose query the other nodes do not run, such as CREATE TABLE AS
+	wordOwned   word = "owned"   // … DROP OWNED
+	wordLarge   word = "large"   // the innermost span has been a command about large objects
 
 	wordSent      word = "sent"      // the innermost span ends, and the other nodes replay it
 	wordUnwatched word = "unwatched" // … but it ran with event_triggers = off
@@ -57,6 +59,9 @@ type walk struct {
 	sends      bool
 	statistics bool // it has written pg_statistic
 	broken     bool // marks do not pair
+	rewritten  bool // pg_largeobject got another file
+
+	replaysLarge bool // the other nodes replay a statement that has changed large objects, or would change them there
 }
 
 func (k *walk) mark(text string) {
@@ -68,10 +73,12 @@ func (k *walk) mark(text string) {
 			k.enter(w, state)
 		case wordLeave:
 			k.leave(state)
-		case wordCommand, wordCode, wordQuery:
+		case wordCommand, wordCode, wordQuery, wordOwned:
 			k.spans = append(k.spans, span{kind: w, from: len(k.loose), restorable: true})
 		case wordSent, wordUnwatched, wordLocal:
 			k.endSpan(w)
+		case wordLarge:
+			k.commandOnLarge()
 		case wordRoles:
 			k.rolesNoted, k.rolesFrom = true, len(k.loose)
 		case wordTold, wordReassigned:
@@ -136,8 +143,14 @@ func (k *walk) endSpan(end word) {
 	for i := range k.spans {
 		k.spans[i].restorable = k.spans[i].restorable && end == wordLocal
 	}
+	if s.kind == wordOwned && slices.ContainsFunc(k.loose[:min(s.from, len(k.loose))], (*write).ofObjectItself) {
+		k.replaysLarge = true // the other nodes still have the old owners and privileges
+	}
 	k.account(s.from, func(w *write) bool {
-		if s.kind != wordCommand && w.catalog.eventless() || s.kind == wordQuery && w.changesOwner() {
+		if w.ofLargeObject() {
+			return k.endLarge(s, end, w)
+		}
+		if (s.kind == wordCode || s.kind == wordQuery) && w.catalog.eventless() || s.kind == wordQuery && w.changesOwner() {
 			w.hidden = true
 		}
 		covered := !w.hidden && covers(end, w)
@@ -170,7 +183,12 @@ func (k *walk) endRoles(reassigned bool) {
 			k.withRoles = append(k.withRoles, w)
 			return true
 		}
-		return w.catalog == pgShdepend || reassigned && w.updates() && w.catalog != pgLargeobject
+		if w.ofLargeObject() {
+			replayed := reassigned && !w.sent && !w.hidden && w.reassigns()
+			k.replaysLarge = k.replaysLarge || replayed && w.ofObjectItself()
+			return replayed
+		}
+		return w.catalog == pgShdepend || reassigned && w.updates()
 	})
 }
 

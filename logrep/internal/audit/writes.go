@@ -21,6 +21,10 @@ const (
 	pgRoleSetting  catalog = "pg_db_role_setting"
 	pgShdepend     catalog = "pg_shdepend"
 	pgType         catalog = "pg_type"
+
+	pgDescription         catalog = "pg_description"
+	pgLargeobjectMetadata catalog = "pg_largeobject_metadata"
+	pgSeclabel            catalog = "pg_seclabel"
 )
 
 func (c catalog) in(list ...catalog) bool { return slices.Contains(list, c) }
@@ -30,7 +34,7 @@ func (c catalog) ofRoles() bool {
 	return c.in("pg_authid", "pg_auth_members", pgRoleSetting, pgDatabase, "pg_shdescription", "pg_shseclabel")
 }
 
-func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, "pg_largeobject_metadata") }
+func (c catalog) ofLargeObjects() bool { return c.in(pgLargeobject, pgLargeobjectMetadata) }
 
 // eventless reports whether statements without event triggers write it. No temporary object has a row in such a one.
 func (c catalog) eventless() bool {
@@ -38,7 +42,7 @@ func (c catalog) eventless() bool {
 }
 
 // aboutAny reports whether its rows belong to objects of any kind.
-func (c catalog) aboutAny() bool { return c.in(pgDepend, pgShdepend, "pg_description", "pg_seclabel") }
+func (c catalog) aboutAny() bool { return c.in(pgDepend, pgShdepend, pgDescription, pgSeclabel) }
 
 // place is where a row version is.
 type place struct{ catalog, tid string }
@@ -47,6 +51,7 @@ type place struct{ catalog, tid string }
 type row struct {
 	origin  string // the TID of its committed version; "" if the transaction inserted it
 	born    int    // if so, the position of that write
+	now     string // the TID of its last version; "" if it is deleted
 	deleted bool
 	shared  bool // a span or a mark has accounted for one of its writes
 	local   bool // it concerns this node alone
@@ -63,6 +68,10 @@ type write struct {
 	row      *row
 	newFile  bool // it comes with a new file of a logged or unlogged relation
 	hidden   bool // a function made it that a command called
+
+	pages   *wal.Pages // of pg_largeobject: it stands for all these
+	attends bool       // its row belongs to a large object
+	sent    bool       // a command about large objects made it, which nobody replays
 }
 
 func (w *write) inserts() bool { return w.op == wal.Inserted }
@@ -89,8 +98,12 @@ func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, write
 			created = true
 		case rel.name == "pg_statistic":
 			k.statistics = true
+		case (e.Op == wal.Paged) != (rel.name == pgLargeobject):
+			k.rewritten = true
 		case e.Op != wal.Marked && rel.common:
+			before := last
 			last = k.write(i, rel.name, e)
+			last.attends = last.attendsOn(before)
 			last.newFile, created = created, false
 			writes++
 		}
@@ -100,17 +113,18 @@ func follow(log []wal.CatalogEntry, files map[wal.File]relation) (k *walk, write
 
 func (k *walk) write(position int, name catalog, e wal.CatalogEntry) *write {
 	r := &row{born: position}
-	if e.Op != wal.Inserted {
+	if e.Op == wal.Updated || e.Op == wal.Deleted {
 		old := place{string(name), e.Old.String()}
 		if r = k.rows[old]; r == nil {
 			r = &row{origin: old.tid}
 		}
 		delete(k.rows, old)
 	}
-	if r.deleted = e.Op == wal.Deleted; !r.deleted {
-		k.rows[place{string(name), e.New.String()}] = r
+	if r.now, r.deleted = "", e.Op == wal.Deleted; e.Op == wal.Inserted || e.Op == wal.Updated {
+		r.now = e.New.String()
+		k.rows[place{string(name), r.now}] = r
 	}
-	w := &write{position: position, catalog: name, op: e.Op, row: r}
+	w := &write{position: position, catalog: name, op: e.Op, row: r, pages: e.Pages}
 	if k.next == string(name) && w.updates() {
 		r.shared = true
 	} else {

@@ -127,6 +127,9 @@ func (t *applyTxn) prepare() error {
 
 // frame applies one message.
 func (t *applyTxn) frame(f payload.Frame) error {
+	if f.IsLarge() {
+		return t.large(f)
+	}
 	if t.skip > 0 && f.Kind != 'M' && f.Kind != 'R' || t.fk == nil && f.IsFootprint() { // recovery has no t.fk, and takes no such locks
 		return nil
 	}

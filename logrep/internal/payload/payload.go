@@ -15,7 +15,8 @@ import (
 // The framing of a payload, integers big-endian:
 //
 //	byte     version, 1
-//	frame*   uint32 length ≥ 1, uint32 sub-transaction (0: none), length bytes of a pgoutput message without streaming xid
+//	frame*   uint32 length ≥ 1, uint32 sub-transaction (0: none), length bytes of a pgoutput message without streaming xid,
+//	         or of large objects (large.go)
 //	uint32   0, which ends the frames
 //	uint32*  sub-transactions that were rolled back: frames with their number do not count
 //	uint32   how many
@@ -295,6 +296,10 @@ func Describe(p mtm.Payload, spills Spills, limit int) ([]string, error) {
 		}
 		if err != nil {
 			return lines, err
+		}
+		if f.IsLarge() {
+			lines = append(lines, fmt.Sprintf("%c %d bytes", f.Kind, len(f.Body)))
+			continue
 		}
 		m, err := parser.Parse(f.Kind, f.Body)
 		if err != nil {

@@ -13,6 +13,7 @@ const (
 	Created     // File is a new file of a logged relation
 	CreatedInit // … of an unlogged one
 	Marked      // a row that looks like one of mtm.said with markPrefix; the reader must check File
+	Paged       // writes to pg_largeobject
 )
 
 // CatalogEntry is one step in what a transaction has done to definitions.
@@ -21,8 +22,12 @@ type CatalogEntry struct {
 	File     File
 	Old, New TID    // the versions of a row
 	Mark     string // the content of a marking row
+	Pages    *Pages // of Paged
 	xid      uint32 // of the subtransaction
 }
+
+// XID is that of the transaction or subtransaction that made the entry.
+func (e CatalogEntry) XID() uint32 { return e.xid }
 
 // MaxCatalogBytes bounds the entries of one transaction. That is about four million writes.
 const (
@@ -45,6 +50,9 @@ func (l *catalogLog) add(e CatalogEntry) {
 // CatalogLog lists its entries, in order. If whole is false, it has exceeded MaxCatalogBytes and the later ones are missing.
 func (t *Transaction) CatalogLog() (entries []CatalogEntry, whole bool) {
 	entries = slices.DeleteFunc(slices.Clone(t.catalog.entries), func(e CatalogEntry) bool { return t.aborted[e.xid] })
+	if n := len(entries); n > 0 && entries[n-1].Op == Paged { // it may still grow
+		entries[n-1].Pages = entries[n-1].Pages.clone()
+	}
 	return entries, t.catalog.bytes <= MaxCatalogBytes
 }
 
@@ -66,6 +74,10 @@ func (k *tracker) newCID(r *record, c *cursor) {
 		return
 	}
 	t := k.owner(r)
+	if k.isPages(e.File) {
+		t.catalog.addPage(e)
+		return
+	}
 	if all := t.catalog.entries; deleted && len(k.ownerless) > 0 && r.xid != t.xid && (len(all) == 0 || all[len(all)-1].xid != r.xid) {
 		made := k.ownerless[0]
 		k.ownerless, made.xid = k.ownerless[1:], r.xid

@@ -18,16 +18,19 @@ const (
 	fetchTimeout = 30 * time.Second
 	// slackBytes is how far a reader may stay behind: reading that much delays a commit by a fraction of a millisecond.
 	slackBytes = 128 << 10
+	// slackTime is for how long, so that Unsent is not late.
+	slackTime = time.Second
 )
 
 const (
-	startSQL = `SELECT restart_lsn, datoid, c.wal_block_size, c.bytes_per_wal_segment FROM pg_replication_slots, pg_control_init() c
+	startSQL = `SELECT restart_lsn, datoid, c.wal_block_size, c.bytes_per_wal_segment, confirmed_flush_lsn FROM pg_replication_slots, pg_control_init() c
 		WHERE slot_name = $1 AND restart_lsn IS NOT NULL`
 
 	// fetchSQL gives up to $3 flushed bytes from position $1, which is offset $2 of its segment. At the start of a segment, versions
-	// differ in which file they name; one byte later they agree.
+	// differ in which file they name; one byte later they agree. It also gives the files of large objects, which VACUUM FULL replaces.
 	fetchSQL = `SELECT CASE WHEN flushed > $1::pg_lsn THEN
-		pg_read_binary_file('pg_wal/' || pg_walfile_name($1 + 1), $2::int8, least(flushed - $1, $3::int8)::int8) END FROM pg_current_wal_flush_lsn() flushed`
+		pg_read_binary_file('pg_wal/' || pg_walfile_name($1 + 1), $2::int8, least(flushed - $1, $3::int8)::int8) END,
+		pg_relation_filenode('pg_largeobject'), pg_relation_filenode('pg_largeobject_metadata') FROM pg_current_wal_flush_lsn() flushed`
 )
 
 // Reader follows the transactions of one database through the log. One goroutine at a time may use it. After an error it is of no more use.
@@ -36,6 +39,7 @@ type Reader struct {
 	progress func()
 	decoder  decoder
 	tracker  *tracker
+	read     time.Time // of the last piece
 }
 
 // fetchStatement is fetchSQL, prepared.
@@ -72,14 +76,15 @@ func NewReader(ctx context.Context, conn *pgconn.PgConn, slot string, progress f
 		}
 	}
 	r.tracker, r.decoder.pageSize, r.decoder.segmentSize = newTracker(uint32(numbers[0]), version), mtm.LSN(numbers[1]), mtm.LSN(numbers[2])
-	return r, nil
+	r.tracker.known, err = postgres.ParseLSN(rows[0][4])
+	return r, err
 }
 
-// Behind reports whether the reader should catch up with lsn although nobody has a question: it is far behind, or PostgreSQL could
+// Behind reports whether the reader should catch up with lsn although nobody has a question: it is far or long behind, or PostgreSQL could
 // remove its segment once the slot has passed lsn.
 func (r *Reader) Behind(lsn mtm.LSN) bool {
 	at, segment := r.decoder.at, r.decoder.segmentSize
-	return lsn > at && (lsn-at > slackBytes || lsn/segment != at/segment)
+	return lsn > at && (lsn-at > slackBytes || lsn/segment != at/segment || time.Since(r.read) > slackTime)
 }
 
 // CatchUp reads at least up to lsn, which must be flushed. It may read further.
@@ -101,6 +106,7 @@ func (r *Reader) catchUp(ctx context.Context, conn *pgconn.PgConn, lsn mtm.LSN, 
 		if r.decoder.at == from {
 			return fmt.Errorf("read the write-ahead log at %v: it ends before %v", from, lsn)
 		}
+		r.read = time.Now()
 		progress()
 	}
 	return nil
@@ -116,6 +122,7 @@ func (r *Reader) fetch(ctx context.Context, conn *pgconn.PgConn) error {
 	result := conn.ExecPrepared(ctx, fetchStatement, params, inBinary, inBinary)
 	var malformed error
 	if result.NextRow() {
+		r.tracker.pages, r.tracker.objects = binary.BigEndian.Uint32(result.Values()[1]), binary.BigEndian.Uint32(result.Values()[2])
 		malformed = r.decoder.feed(result.Values()[0], r.tracker.add)
 	}
 	if _, err := result.Close(); err != nil {

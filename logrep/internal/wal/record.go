@@ -45,6 +45,7 @@ const (
 	managerStandby   manager = 8
 	managerHeap2     manager = 9
 	managerHeap      manager = 10
+	managerMessage   manager = 21
 )
 
 // record is one record of the log. Its data is valid until the next one is read.

@@ -1,6 +1,10 @@
 package wal
 
-import "fmt"
+import (
+	"fmt"
+
+	"mtm"
+)
 
 // The kinds of records that matter, by resource manager.
 const (
@@ -40,11 +44,16 @@ const (
 type tracker struct {
 	database uint32
 	format   format
+	pages    uint32                  // the file of pg_largeobject
+	objects  uint32                  // … and of pg_largeobject_metadata
 	open     map[uint32]*Transaction // by top-level id
 	subs     map[uint32]*Transaction // by the ids of subtransactions
 	rows     lockTable
 
 	ownerless []CatalogEntry // new files whose records name no transaction
+
+	known  mtm.LSN   // the transactions that end later were read from their start
+	unsent []mtm.LSN // see Reader.Unsent
 }
 
 func newTracker(database uint32, f format) *tracker {
@@ -73,7 +82,7 @@ func (k *tracker) add(r *record) error {
 		k.heap2(r, &c)
 	}
 	if r.manager != managerXact {
-		k.owner(r)
+		k.vouched(r)
 	}
 	if c.short {
 		return fmt.Errorf("%w: the record at %v is too short for its kind", ErrFormat, r.start)
@@ -116,6 +125,7 @@ func (k *tracker) end(xid uint32) {
 func (k *tracker) xact(r *record, c *cursor) {
 	switch r.info & opMask {
 	case xactCommit:
+		k.committing(r)
 		k.end(r.xid)
 	case xactAbort: // of a transaction, or of a subtransaction with those that were released into it
 		k.end(r.xid)
@@ -200,11 +210,14 @@ func (k *tracker) inDatabase(r *record) bool {
 	return r.xid != 0 && len(r.pages) > 0 && r.pages[0].file.Database == k.database
 }
 
+// isPages reports whether f is the file of pg_largeobject.
+func (k *tracker) isPages(f File) bool { return f.Database == k.database && f.Node == k.pages }
+
 func (k *tracker) heap(r *record, c *cursor) {
 	if op := r.info & opMask; (op == heapUpdate || op == heapHotUpdate) && r.xid != 0 && len(r.pages) > 0 { // also of a shared catalog
 		k.catalogUpdate(r)
 	}
-	if !k.inDatabase(r) {
+	if !k.inDatabase(r) || k.isPages(r.pages[0].file) {
 		return
 	}
 	switch t := k.owner(r); r.info & opMask {

@@ -11,6 +11,7 @@ type Transaction struct {
 	locks     heldLocks
 	exclusive []exclusiveLock
 	catalog   catalogLog
+	vouched   bool // it says that it is mtm's own work
 }
 
 type exclusiveLock struct{ xid, relation uint32 }

@@ -64,6 +64,13 @@ FROM pg_event_trigger WHERE evtfoid::regproc::text !~ '^mtm\.'
 UNION ALL
 SELECT 'extension ' || extname, ROW(extversion, extnamespace::regnamespace, extowner::regrole)::text, '' FROM pg_extension
 UNION ALL
+SELECT 'large object ' || oid,
+  ROW(lomowner::regrole, ARRAY(SELECT unnest(lomacl)::text ORDER BY 1), obj_description(oid, 'pg_largeobject'), md5(lo_get(oid)),
+    ARRAY(SELECT concat(refobjid::regrole, deptype) FROM pg_shdepend WHERE classid = 'pg_largeobject'::regclass AND objid = m.oid ORDER BY 1))::text, ''
+FROM pg_largeobject_metadata m
+UNION ALL
+SELECT 'pages without a large object', count(*)::text, '' FROM pg_largeobject WHERE loid NOT IN (SELECT oid FROM pg_largeobject_metadata)
+UNION ALL
 SELECT 'owner of the database', datdba::regrole::text, '' FROM pg_database WHERE datname = current_database()
 UNION ALL
 SELECT 'prepared transaction ' || gid, 'left behind', '' FROM pg_prepared_xacts

@@ -23,6 +23,8 @@ type Config struct {
 	Store   *store.Store
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
+
+	Incident func(text string) // records that the nodes may differ
 }
 
 // Monitor watches the local PostgreSQL.

@@ -95,7 +95,10 @@ func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
 	for {
 		conn, err := mon.connectKnown(ctx, pgpool.Upgrade)
 		if err == nil {
-			if err = schema.Upgrade(ctx, conn); err == nil {
+			if err = mon.noteLocalObjects(ctx, conn); err == nil {
+				err = schema.Upgrade(ctx, conn)
+			}
+			if err == nil {
 				err = mon.noteJournal(ctx, conn) // the lookout may have come before the table
 			}
 			localpg.CloseNow(conn)

@@ -91,7 +91,7 @@ func readOwnData(ctx context.Context, conn *pgx.Conn, dataDir string) (found, ta
 	var large int64
 	var installed, listsLocal bool // older versions of the schema have no such list
 	err = conn.QueryRow(ctx, `SELECT count(*), to_regclass('mtm.node') IS NOT NULL, to_regclass('mtm.local_tables') IS NOT NULL
-		FROM pg_largeobject_metadata`).Scan(&large, &installed, &listsLocal)
+		FROM pg_largeobject_metadata WHERE `+schema.KeepsLargeObjectsLocal).Scan(&large, &installed, &listsLocal)
 	if err != nil || !installed {
 		return nil, nil, err
 	}

@@ -10,7 +10,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// A watched relation is one of Snapshot.whenUsed or whenWritten. Only pg_locks tells whether a transaction has touched one, and to read that
+// A watched relation is one of Snapshot.whenUsed or whenWritten, or one whose code may write large objects. Only pg_locks tells whether a transaction has touched one, and to read that
 // costs more than a small transaction does. So it is read only for a block whose statements have a name that leads to such a relation.
 // Names err towards too many. One that is missed costs a refused PREPARE TRANSACTION, and nothing is committed.
 
@@ -35,7 +35,7 @@ const linksSQL = `SELECT a.relname::text, b.relname::text FROM (
 // linkRow is a row of linksSQL.
 type linkRow struct{ From, To *string }
 
-func (r *Snapshot) watches() bool { return len(r.whenUsed)+len(r.whenWritten) > 0 }
+func (r *Snapshot) watches() bool { return len(r.whenUsed)+len(r.whenWritten) > 0 || r.WritesLarge }
 
 // readLeads fills r.leads. It follows link.
 func (r *Snapshot) readLeads(ctx context.Context, conn *pgx.Conn, functions []functionRow, edges []edgeRow) error {
@@ -61,7 +61,7 @@ func (r *Snapshot) readLeads(ctx context.Context, conn *pgx.Conn, functions []fu
 		}
 	}
 	for _, e := range edges {
-		if r.isWatched(e) {
+		if r.isWatched(e) || r.leadsTo(e, statement.WritesLarge) {
 			todo = append(todo, statement.CodeName(e.Name))
 		} else if e.Kind != byDDL {
 			link(statement.CodeName(e.Name), statement.CodeName(e.UsedName))
@@ -82,8 +82,8 @@ func (r *Snapshot) readLeads(ctx context.Context, conn *pgx.Conn, functions []fu
 	return nil
 }
 
-// reachedBy reports whether st may touch a watched relation.
-func (r *Snapshot) reachedBy(st *statement.Statement) bool {
+// ReachedBy reports whether st may touch a watched relation.
+func (r *Snapshot) ReachedBy(st *statement.Statement) bool {
 	switch st.Kind {
 	case statement.Begin, statement.Commit, statement.Rollback, statement.Savepoint, statement.Session:
 		return false
@@ -106,7 +106,7 @@ func (r *Reach) Note(known *Snapshot, st *statement.Statement) {
 	if r.by == nil && st.ReadsOrWrites() {
 		r.by = known
 	}
-	r.may = r.may || st.Kind == statement.Unknown || known.watches() && known.reachedBy(st)
+	r.may = r.may || st.Kind == statement.Unknown || known.watches() && known.ReachedBy(st)
 }
 
 // MayHaveTouched reports whether the block may have touched a relation that known watches. If the catalog was read again meanwhile, a statement may

@@ -37,6 +37,7 @@ type Snapshot struct {
 
 	LocksTables   bool // a trigger, rule, default, policy or view may run LOCK TABLE
 	TakesAdvisory bool // one of those, or an event trigger, may take an advisory lock
+	WritesLarge   bool // a trigger, rule, default, policy or view may write a large object
 
 	leads   map[string]bool // the names that lead to a relation of whenUsed or whenWritten: see reach.go
 	version Version         // of the catalog, when it was read
@@ -78,12 +79,18 @@ const (
 		FROM unnest($1::text[]) key JOIN pg_proc p ON p.oid = split_part(key, '/', 1)::oid`
 
 	// edgesSQL lists what runs what, beside the calls in sources: kind, OID and name of the one; kind and name of the other. An empty kind
-	// stands for something that cannot be prepared: NOTIFY or pg_notify (3036) in a rule, a foreign server.
+	// stands for something that cannot be prepared: NOTIFY or pg_notify (3036) in a rule, a foreign server. pg_depend omits PostgreSQL's own
+	// functions, so stored expressions are searched for those that write large objects.
 	edgesSQL = `WITH edge (kind, id, used_kind, used) AS (
 		SELECT 'write', tgrelid, 'call', tgfoid FROM pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
 		UNION SELECT 'ddl', 0, 'call', evtfoid FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtname !~ '^[!~]mtm_'
 		UNION SELECT 'use', ftrelid, '', 0 FROM pg_foreign_table
 		UNION SELECT 'write', ev_class, '', 0 FROM pg_rewrite WHERE oid >= 16384 AND ev_type <> '1' AND ev_action::text ~ '[{]NOTIFY|:funcid 3036 '
+		UNION SELECT kind, id, 'call', m[1]::oid FROM (
+			SELECT CASE ev_type WHEN '1' THEN 'use' ELSE 'write' END, ev_class, ev_action::text FROM pg_rewrite WHERE oid >= 16384
+			UNION ALL SELECT 'use', polrelid, concat(polqual, polwithcheck) FROM pg_policy
+			UNION ALL SELECT 'write', adrelid, adbin::text FROM pg_attrdef) e (kind, id, tree),
+			regexp_matches(tree, ':funcid (715|764|767|955|957|964|1004|3172|3457|3460) ', 'g') m
 		UNION SELECT o.kind, o.id, CASE d.refclassid WHEN 'pg_proc'::regclass THEN 'call' ELSE 'use' END, d.refobjid
 		FROM pg_depend d, LATERAL (
 			SELECT CASE ev_type WHEN '1' THEN 'use' ELSE 'write' END, ev_class FROM pg_rewrite WHERE d.classid = 'pg_rewrite'::regclass AND oid = d.objid
@@ -174,6 +181,11 @@ func (r *Snapshot) link(functions []functionRow, edges []edgeRow) {
 		users[used] = append(users[used], user)
 		r.effects[user] = 0
 	}
+	for used := range users {
+		if own := statement.BuiltinEffects(used.name); used.kind == byCall && own != 0 {
+			r.effects[used] = own
+		}
+	}
 	r.effects[object{}] = statement.Unpreparable
 	for _, f := range functions {
 		function := object{byCall, statement.CodeName(f.Name)}
@@ -202,6 +214,7 @@ func (r *Snapshot) link(functions []functionRow, edges []edgeRow) {
 	}
 	for _, e := range edges {
 		r.LocksTables = r.LocksTables || e.Kind != byCall && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksTable != 0
+		r.WritesLarge = r.WritesLarge || r.leadsTo(e, statement.WritesLarge)
 		switch watched := r.isWatched(e); {
 		case watched && e.Kind == byUse:
 			r.whenUsed = append(r.whenUsed, e.OID)
@@ -212,6 +225,9 @@ func (r *Snapshot) link(functions []functionRow, edges []edgeRow) {
 }
 
 // isWatched reports whether e leads from a relation to something that cannot be prepared.
-func (r *Snapshot) isWatched(e edgeRow) bool {
-	return (e.Kind == byUse || e.Kind == byWrite) && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.Unpreparable != 0
+func (r *Snapshot) isWatched(e edgeRow) bool { return r.leadsTo(e, statement.Unpreparable) }
+
+// leadsTo reports whether e leads from a relation to something with one of those effects.
+func (r *Snapshot) leadsTo(e edgeRow, effects statement.Effects) bool {
+	return (e.Kind == byUse || e.Kind == byWrite) && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&effects != 0
 }

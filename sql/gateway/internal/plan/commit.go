@@ -63,6 +63,7 @@ type Wrote string
 const (
 	WroteNothing Wrote = "nothing" // it has no transaction ID
 	WroteTable   Wrote = "table"   // a table that is replicated; or it ran DDL in a function
+	WroteLarge   Wrote = "large"   // that, and perhaps a large object
 	WroteCursor  Wrote = "holds"   // it holds cursors past its end
 	WroteElse    Wrote = "else"
 )
@@ -86,7 +87,7 @@ var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS
 	`OR EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid() AND l.locktype = 'relation' ` +
 	`AND l.mode <> ALL ('{AccessShareLock,RowShareLock,ShareUpdateExclusiveLock}'::pg_catalog.text[]) AND pg_catalog.pg_relation_is_publishable(l.relation) ` +
 	`AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = l.relation AND n.nspname = 'mtm'))) ` +
-	`THEN 'table' WHEN ` + holdsCursor + ` THEN 'holds' WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN 'else' ELSE 'nothing' END`)
+	`THEN CASE WHEN ` + mayHaveWrittenLarge + ` THEN 'large' ELSE 'table' END WHEN ` + holdsCursor + ` THEN 'holds' WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN 'else' ELSE 'nothing' END`)
 
 // emitSQL makes a transaction that only locks visible to logical decoding. Its first column is the isolation level.
 var emitSQL = Qualify(`SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' || ` +

@@ -118,7 +118,7 @@ func (s *State) changesSessionLocks(st *statement.Statement) bool {
 // One that calls a function which may write may do, before its first write, what no rollback undoes, such as a call over dblink.
 func (s *State) mayWrite(read Statement) bool {
 	known := s.Node.Catalog
-	if (s.EffectsOf(read.Statement)|known.EffectsOf(read.Body))&(statement.Writes|statement.Emits) != 0 || s.changesSessionLocks(read.Statement) {
+	if (s.EffectsOf(read.Statement)|known.EffectsOf(read.Body))&(statement.Writes|statement.Emits|statement.WritesLarge) != 0 || s.changesSessionLocks(read.Statement) {
 		return true
 	}
 	found := known.HazardsOf(read.Body) | s.private.hazards(known)

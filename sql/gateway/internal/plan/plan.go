@@ -86,6 +86,10 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 		p.Refuse(e)
 		return
 	}
+	if st.Has(statement.Holds) && pl.MayDo(st.Statement)&statement.WritesLarge != 0 {
+		p.Refuse(errHeldLarge)
+		return
+	}
 	p.control()
 	if where.Open() && pl.unmasks(st, where) {
 		p.Before = append(p.Before, showOff)

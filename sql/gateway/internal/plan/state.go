@@ -41,6 +41,7 @@ type Node struct {
 	ClusterLocks bool // advisory locks, row locks and SERIALIZABLE hold across nodes
 	LastingLocks bool // the session holds a cluster-wide lock of session level
 	Refuses      bool // the node does not serve this client
+	LargeObjects Sending
 }
 
 // Block is what the open transaction block has done.
@@ -137,8 +138,9 @@ func (s *State) Runs(st Statement) {
 	case statement.Session:
 		b.ReadOnly = false // a SET may make it writable
 		s.ReadOnly.note(st)
-	case statement.Unknown:
+	case statement.Unknown: // such as a call by the fast-path interface
 		b.ReadOnly = false
+		b.Effects |= statement.WritesLarge
 		b.tags |= tagRan
 	case statement.Write, statement.CopyFrom:
 		b.tags |= tagRan

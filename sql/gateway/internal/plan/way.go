@@ -140,7 +140,7 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		effects := s.EffectsOf(st)
 		mayWaitForNodes := effects&TakesLock != 0 && s.Node.ClusterLocks
-		a.AtOnce = !mayWaitForNodes && !s.unpreparable(effects)
+		a.AtOnce = !mayWaitForNodes && !s.unpreparable(effects) && !s.willCheckLarge(st)
 	}
 	return a
 }

@@ -12,7 +12,7 @@ import (
 // of both protocols, and the blocks that the gateway has begun. The statements before it must have been answered.
 //
 //	classify → written → audited → here ─────────→ done
-//	    └─────────┴─────────┴→ everywhere → doubt → (hold →) distribution → done
+//	    └─────────┴─────────┴→ everywhere → (large →) doubt → (hold →) distribution → done
 //
 // PostgreSQL is asked only what the tags of the statements leave open. Any error leads to abort.
 type commit struct {
@@ -78,7 +78,7 @@ func (c *commit) call(call Call, next func(Result)) {
 func (c *commit) classify() {
 	switch mode := c.s.plan.Mode(); {
 	case mode == plan.Everywhere || c.TwoPhase:
-		c.everywhere()
+		c.everywhere(false)
 	case mode == plan.Here:
 		c.here(mode)
 	default:
@@ -99,7 +99,7 @@ func (c *commit) written(value string) {
 	id, err := strconv.ParseUint(xid, 10, 32)
 	switch {
 	case mode == plan.Everywhere:
-		c.everywhere()
+		c.everywhere(wrote == plan.WroteLarge || xid != "")
 	case xid == "":
 		c.audited(mode, wrote)
 	case err != nil:
@@ -107,7 +107,7 @@ func (c *commit) written(value string) {
 	default:
 		c.call(Audit{uint32(id)}, func(r Result) {
 			if r.OK {
-				c.everywhere()
+				c.everywhere(true)
 			} else {
 				c.audited(mode, wrote)
 			}
@@ -147,8 +147,11 @@ func (c *commit) here(mode plan.Mode) {
 	}, plan.End)
 }
 
-// everywhere finds out whether PostgreSQL shows that it would not prepare the block.
-func (c *commit) everywhere() {
+// everywhere commits on all nodes. catalogs: the block may have written one.
+func (c *commit) everywhere(catalogs bool) { c.sendLarge(catalogs, c.inspect) }
+
+// inspect finds out whether PostgreSQL shows that it would not prepare the block.
+func (c *commit) inspect() {
 	st := &c.s.plan.State
 	c.call(Inspect{DDL: st.Block.DDL}, func(r Result) {
 		switch c.inspected = r; {

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"context"
 	"time"
 
 	"mtm"
@@ -35,6 +36,10 @@ type (
 	Inspect struct{ DDL bool }
 	// Audit checks the catalog writes of a transaction that is about to commit on this node alone. Result.OK: it must go to all nodes.
 	Audit struct{ XID uint32 }
+	// LargeObjects gives Result.Parts, or nil if the transaction has changed no large object.
+	LargeObjects struct{ XID uint32 }
+	// NextPart gives Result.Value, which is empty after the last.
+	NextPart struct{ Of Parts }
 	// CheckCursors is catalog.Cache.CheckHeldCursors.
 	CheckCursors struct{ Answer string }
 
@@ -88,6 +93,8 @@ type (
 func (Admit) call()        {}
 func (Inspect) call()      {}
 func (Audit) call()        {}
+func (LargeObjects) call() {}
+func (NextPart) call()     {}
 func (CheckCursors) call() {}
 func (Permit) call()       {}
 func (Report) call()       {}
@@ -116,7 +123,11 @@ type Result struct {
 	Value  string
 	Check  catalog.Check
 	Events statement.Effects
+	Parts  Parts
 }
+
+// Parts gives the arguments of plan.SendLarge, one at a time.
+type Parts func(context.Context) (string, error)
 
 // Order is what a session does with a transaction that it holds open.
 type Order uint8

@@ -1,10 +1,8 @@
 package session
 
 import (
-	"encoding/binary"
 	"fmt"
 
-	"mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
@@ -206,10 +204,6 @@ func (s receiver) query(size int) {
 	s.check(atSync)
 }
 
-// writesLargeObject has the functions of libpq's interface that write, by their fixed OIDs: lowrite, lo_creat, lo_create, lo_unlink,
-// lo_truncate, lo_truncate64, lo_from_bytea, lo_put.
-var writesLargeObject = map[uint32]bool{955: true, 957: true, 715: true, 964: true, 1004: true, 3172: true, 3457: true, 3460: true}
-
 // functionCall reads a message of the fast-path interface, which large objects use.
 func (s receiver) functionCall(size int) {
 	head, r := min(size, 9), &s.request
@@ -218,12 +212,9 @@ func (s receiver) functionCall(size int) {
 		return
 	}
 	s.begin(plan.Query)
-	st := plan.Unread
-	if r.bytes = append(r.bytes, s.in.take(head)...); head == 9 && writesLargeObject[binary.BigEndian.Uint32(r.bytes[5:])] {
-		st = plan.Refused(&mtm.Error{Code: mtm.CodeNotSupported, Msg: statement.LargeObjects, Hint: "Use a column of type bytea."})
-	}
+	r.bytes = append(r.bytes, s.in.take(head)...)
 	s.in.stream(size-head, undecided)
-	r.stmts, r.messages = append(r.stmts, st), append(r.messages, message{typ: 'F', n: head, to: 1, long: true})
+	r.stmts, r.messages = append(r.stmts, plan.Unread), append(r.messages, message{typ: 'F', n: head, to: 1, long: true})
 	s.check(atSync)
 }
 

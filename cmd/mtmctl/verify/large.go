@@ -1,0 +1,54 @@
+package verify
+
+import (
+	"context"
+	"slices"
+
+	"mtm/internal/rowdigest"
+)
+
+// largeSQL tells whether the node has large objects, whether the session may read their contents, and about how many rows each table has.
+const largeSQL = `SELECT EXISTS (SELECT FROM pg_largeobject_metadata), has_table_privilege('pg_largeobject', 'SELECT'),
+	pg_relation_size('pg_largeobject') / 500, pg_relation_size('pg_largeobject_metadata') / 40`
+
+// largeTables are the tables that stand for large objects; none if no node has any. Without the right to read the contents, the result is not
+// decided.
+func (v *verifier) largeTables(ctx context.Context) ([]table, error) {
+	n := len(v.conns)
+	has, readable, pages, objects := make([]bool, n), make([]bool, n), make([]int64, n), make([]int64, n)
+	err := v.each(func(i int) error {
+		if err := v.conns[i].QueryRow(ctx, largeSQL).Scan(&has[i], &readable[i], &pages[i], &objects[i]); err != nil || has[i] || !readable[i] {
+			return err
+		}
+		return v.conns[i].QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_largeobject)").Scan(&has[i]) // left by an interrupted repair
+	})
+	if err != nil || !slices.Contains(has, true) {
+		return nil, err
+	}
+	list := table{
+		Name: rowdigest.ObjectsTable, Catalog: rowdigest.ObjectList(), Key: []string{"oid"}, KeyTypes: []string{"pg_catalog.oid"}, Estimate: slices.Max(objects),
+	}
+	for _, c := range rowdigest.ObjectColumns {
+		list.Columns = append(list.Columns, c.Name)
+	}
+	if slices.Contains(readable, false) {
+		v.result.Definitions = append(v.result.Definitions, unreadable(readable))
+		return []table{list}, nil
+	}
+	return []table{{
+		Name: rowdigest.PagesTable, Catalog: "*", Columns: []string{"loid", "pageno", "data"},
+		Key: []string{"loid", "pageno"}, KeyTypes: []string{"pg_catalog.oid", "pg_catalog.int4"}, Estimate: slices.Max(pages),
+	}, list}, nil
+}
+
+func unreadable(readable []bool) Difference {
+	d := Difference{Kind: LargeObjects, Name: "(contents)", Undecided: true}
+	for _, may := range readable {
+		if may {
+			d.On = append(d.On, "readable")
+		} else {
+			d.On = append(d.On, "not compared: only a superuser can read them")
+		}
+	}
+	return d
+}

@@ -1,0 +1,63 @@
+package capture
+
+import (
+	"context"
+	"errors"
+
+	"mtm/logrep/internal/audit"
+	"mtm/logrep/internal/largeobj"
+	"mtm/logrep/pgoutput"
+)
+
+// LargeObjects prepares to send what the open transaction xid, which has made its last change, has done to large objects. next gives the
+// argument of each call of mtm.send_large_objects, and then the empty string. If next is nil, there is nothing to send. Errors are *mtm.Error.
+func (c *Capture) LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error) {
+	sender, err := errand(ctx, c, func(ctx context.Context, a *auditing) (*largeobj.Sender, error) {
+		verdict, xids, err := a.check(ctx, xid)
+		if err != nil || verdict.Large == nil {
+			return nil, err
+		}
+		return largeobj.NewSender(verdict.Large, xids), nil
+	})
+	if sender == nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (string, error) {
+		switch {
+		case sender.Done():
+			return "", nil
+		case sender.Reads():
+			return errand(ctx, c, func(ctx context.Context, a *auditing) (string, error) { return sender.Next(ctx, a.conn) })
+		}
+		return sender.Next(ctx, nil)
+	}, nil
+}
+
+// MissedLargeObjects reports whether a transaction was refused because LargeObjects had not been called for it.
+func (c *Capture) MissedLargeObjects() bool { return c.missedLarge.Load() }
+
+// largeMessage takes a message of mtm.send_large_objects. No rollback to a savepoint can follow it.
+func (t *capturedTxn) largeMessage(subxid uint32, m *pgoutput.Logical) error {
+	if err := t.sendDDL(); err != nil {
+		return err
+	}
+	t.changes[subxid]++
+	if t.table == "" {
+		t.table = "large objects"
+	}
+	return t.large.Take(m.Prefix, m.Content, func(kind byte, body []byte) error {
+		if t.out == nil {
+			return nil
+		}
+		return t.out.Frame(subxid, kind, body)
+	})
+}
+
+// checkLarge refuses t unless it has all that the log has of large objects.
+func (s *captureStream) checkLarge(t *capturedTxn, logged *audit.LargeObjects) error {
+	err := t.large.Check(logged)
+	if errors.Is(err, largeobj.ErrUnsent) {
+		s.missedLarge.Store(true)
+	}
+	return err
+}

@@ -1,0 +1,49 @@
+package initcopy
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/rowdigest"
+)
+
+// Large objects are copied as rows of their catalogs, so that each node has the same pages. After a lost snapshot they are copied anew.
+
+// largeTablesSQL is tablesSQL for them. It gives nothing if there are none.
+const largeTablesSQL = `SELECT name, false, false, columns, pg_relation_size(name), pg_table_size(name)
+	FROM (VALUES ('` + rowdigest.PagesTable + `', 'loid, pageno, data'), ('` + rowdigest.ObjectsTable + `', '')) c (name, columns)
+	WHERE EXISTS (SELECT FROM pg_largeobject_metadata) OR EXISTS (SELECT FROM pg_largeobject)`
+
+// isLarge reports whether p is of large objects.
+func (p Piece) isLarge() bool {
+	return p.Table == rowdigest.PagesTable || p.Table == rowdigest.ObjectsTable
+}
+
+// putObjectsSQL moves the objects out of a temporary table. PostgreSQL records no dependency on the roles below 12000.
+const putObjectsSQL = `
+WITH made AS (INSERT INTO pg_largeobject_metadata SELECT oid, quote_ident(owner)::regrole, acl::aclitem[] FROM pg_temp.objects RETURNING *)
+INSERT INTO pg_shdepend SELECT d.oid, 'pg_largeobject'::regclass, m.oid, 0, 'pg_authid'::regclass, r.role, CASE r.role WHEN m.lomowner THEN 'o' ELSE 'a' END
+FROM pg_database d, made m, LATERAL (SELECT m.lomowner UNION SELECT unnest(ARRAY[grantor, grantee]) FROM aclexplode(m.lomacl)) r (role)
+WHERE d.datname = current_database() AND r.role >= 12000;
+WITH notes AS (SELECT oid, n.* FROM pg_temp.objects, jsonb_to_recordset(notes::jsonb) n (provider text, note text)),
+	comments AS (INSERT INTO pg_description SELECT oid, 'pg_largeobject'::regclass, 0, note FROM notes WHERE provider IS NULL)
+INSERT INTO pg_seclabel SELECT oid, 'pg_largeobject'::regclass, 0, provider, note FROM notes WHERE provider IS NOT NULL`
+
+// copyObjects is copyIn for a piece of rowdigest.ObjectsTable.
+func copyObjects(ctx context.Context, conn *pgx.Conn, r io.Reader) error {
+	if err := run(ctx, conn, "CREATE TEMPORARY TABLE objects (oid oid, owner text, acl text, notes text) ON COMMIT DROP"); err != nil {
+		return err
+	}
+	if _, err := conn.PgConn().CopyFrom(ctx, r, "COPY pg_temp.objects FROM STDIN"+rawBytes); err != nil {
+		return fmt.Errorf("copy large objects: %w", err)
+	}
+	return run(ctx, conn, putObjectsSQL)
+}
+
+// forgetLargeSQL removes all large objects.
+const forgetLargeSQL = `DELETE FROM pg_largeobject; DELETE FROM pg_largeobject_metadata;
+	DELETE FROM pg_shdepend WHERE classid = 'pg_largeobject'::regclass AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database());
+	DELETE FROM pg_description WHERE classoid = 'pg_largeobject'::regclass; DELETE FROM pg_seclabel WHERE classoid = 'pg_largeobject'::regclass`

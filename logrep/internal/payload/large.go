@@ -1,0 +1,85 @@
+package payload
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+)
+
+// The frames of large objects. They have kinds of their own, and are no messages: a release that does not know them refuses the payload,
+// where it would pass over a message.
+const (
+	// KindObjects is a frame with a LargeObjects in JSON.
+	KindObjects = 'L'
+	// KindPages is a frame with rows for pg_largeobject. Each is the OID, the number of the page and the length of its data as uint32, and the data.
+	KindPages = 'G'
+)
+
+// IsLarge reports whether f is of one of them.
+func (f Frame) IsLarge() bool { return f.Kind == KindObjects || f.Kind == KindPages }
+
+// The prefixes of the gateway's messages that become those frames.
+const (
+	PrefixObjects = "mtm.objects"
+	PrefixPages   = "mtm.pages"
+)
+
+// LargeObjects is what Go reads of a frame of KindObjects. mtm.apply_large_objects has the rest (sql/schema/largeobjects.sql).
+type LargeObjects struct {
+	// Writes is how many writes to large objects the log had when they were listed. Only the first frame has it.
+	Writes int64 `json:"writes,omitempty"`
+	// Removed is what others see and the transaction has deleted or replaced. All of it precedes what the transaction has written.
+	Removed Removed `json:"removed,omitzero"`
+	// Objects are the new and the changed ones.
+	Objects []struct{} `json:"objects,omitempty"`
+}
+
+// Removed lists rows of catalogs by their keys.
+type Removed struct {
+	Pages   []PageRange `json:"pages,omitempty"`
+	Notes   []Note      `json:"notes,omitempty"`
+	Objects []uint32    `json:"objects,omitempty"`
+}
+
+// PageRange is the pages First to Last of an object. All of them exist.
+type PageRange struct {
+	OID   uint32 `json:"oid"`
+	First int64  `json:"first"`
+	Last  int64  `json:"last"`
+}
+
+// Note names the security label of a provider, or without one the comment.
+type Note struct {
+	OID      uint32 `json:"oid"`
+	Provider string `json:"provider,omitempty"`
+}
+
+// ParseLargeObjects reads the body of a frame of KindObjects.
+func ParseLargeObjects(body []byte) (l LargeObjects, err error) {
+	if err := json.Unmarshal(body, &l); err != nil {
+		return l, fmt.Errorf("%w: large objects: %w", ErrPayload, err)
+	}
+	return l, nil
+}
+
+// Page is a row of a frame of KindPages. Its data is body[From:To].
+type Page struct {
+	OID, Number uint32
+	From, To    int
+}
+
+const pageHeader = 12
+
+// ParsePages reads the body of a frame of KindPages.
+func ParsePages(body []byte) (pages []Page, err error) {
+	for at := 0; at < len(body); {
+		head := body[at:]
+		if len(head) < pageHeader || int64(binary.BigEndian.Uint32(head[8:])) > int64(len(head)-pageHeader) {
+			return nil, fmt.Errorf("%w: a page of a large object is cut short", ErrPayload)
+		}
+		p := Page{OID: binary.BigEndian.Uint32(head), Number: binary.BigEndian.Uint32(head[4:]), From: at + pageHeader}
+		p.To = p.From + int(binary.BigEndian.Uint32(head[8:]))
+		pages, at = append(pages, p), p.To
+	}
+	return pages, nil
+}

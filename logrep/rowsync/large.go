@@ -1,0 +1,52 @@
+package rowsync
+
+import (
+	"context"
+	"encoding/json"
+
+	"mtm/internal/rowdigest"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/pgoutput"
+)
+
+// Large objects are repaired as two tables. Their pages are rows like any others. Each transaction that changes large objects locks both
+// tables before it is prepared (sql/schema/largeobjects.sql), so the argument of the package comment holds.
+
+// isObjects reports whether s reads rowdigest.ObjectsTable.
+func (s *Snapshot) isObjects() bool { return s.table.Schema+"."+s.table.Name == rowdigest.ObjectsTable }
+
+// takeObjects is Take for that table.
+func (s *Snapshot) takeObjects(ctx context.Context) (description string, err error) {
+	for i, c := range rowdigest.ObjectColumns {
+		s.table.Columns, s.values = append(s.table.Columns, pgoutput.Column{Name: c.Name, Key: i == 0}), append(s.values, c.Value)
+		description += c.Name + " "
+	}
+	s.keyed = true
+	return description, postgres.Run(ctx, s.conn, "SELECT")
+}
+
+// mendObjects is mend for that table.
+func (w *writer) mendObjects(ctx context.Context, ctids []string, rows [][]byte) error {
+	objects := make([]map[string]string, len(rows))
+	for i, row := range rows {
+		m, err := new(pgoutput.Parser).Parse('I', row)
+		insert, is := m.(*pgoutput.Insert)
+		if err != nil || !is || len(insert.New) != len(rowdigest.ObjectColumns) {
+			return pgoutput.ErrMalformed
+		}
+		objects[i] = map[string]string{}
+		for column, value := range insert.New {
+			if value.Kind == pgoutput.Text {
+				objects[i][rowdigest.ObjectColumns[column].Name] = string(value.Data)
+			}
+		}
+	}
+	change, err := json.Marshal(struct {
+		Old []string            `json:"old,omitempty"`
+		New []map[string]string `json:"new"`
+	}{ctids, objects})
+	if err == nil {
+		_, err = postgres.Query(ctx, w.session.Conn, "SELECT mtm.mend_large_objects($1::pg_catalog.jsonb)", string(change))
+	}
+	return err
+}

@@ -1,0 +1,58 @@
+package plan
+
+import (
+	"strings"
+
+	"mtm"
+	"mtm/sql/statement"
+)
+
+// A transaction's large objects must be put into the stream of changes before it is prepared. To ask PostgreSQL whether it has written any
+// costs a round trip, so that is done where its code may have. Capture refuses a transaction that was missed.
+
+// Sending says which transactions are checked for large objects.
+type Sending uint8
+
+// The values of Sending.
+const (
+	SendsNone    Sending = iota // nobody could send them
+	ChecksLikely                // those whose code may have written one
+	ChecksAll                   // one was missed on this node
+)
+
+// mayHaveWrittenLarge is the condition that the session has lately written pg_largeobject, its metadata, a comment or a security label.
+var mayHaveWrittenLarge = func() string {
+	terms := []string{"pg_catalog.current_setting('track_counts') <> 'on'"}
+	for _, catalog := range []string{"2613", "2995", "2609", "3596"} {
+		for _, change := range []string{"inserted", "updated", "deleted"} {
+			terms = append(terms, "pg_catalog.pg_stat_get_xact_tuples_"+change+"("+catalog+") <> 0")
+		}
+	}
+	return strings.Join(terms, " OR ")
+}()
+
+var (
+	// LargeWriter runs the deferred triggers, and answers with the transaction's ID if it may have written a large object.
+	LargeWriter = []Step{Immediate, fireAgain, Declare("large_writer", "SELECT mtm.large_object_writer()")}
+	// SendLarge emits one part of them.
+	SendLarge = Declare("send_large", "SELECT mtm.send_large_objects($1::pg_catalog.jsonb, $token::pg_catalog.text)")
+)
+
+// ChecksLarge reports whether the open block is checked for large objects. shown: PostgreSQL has shown signs of them.
+func (s *State) ChecksLarge(shown bool) bool {
+	b, known := &s.Block, s.Node.Catalog
+	likely := shown || b.Effects&statement.WritesLarge != 0 || known.WritesLarge && b.reach.MayHaveTouched(known, b.saw(tagLocks))
+	return s.Node.LargeObjects == ChecksAll || s.Node.LargeObjects == ChecksLikely && likely
+}
+
+// willCheckLarge is ChecksLarge for a block that is to run st alone.
+func (s *State) willCheckLarge(st *statement.Statement) bool {
+	known := s.Node.Catalog
+	return s.Node.LargeObjects == ChecksAll || s.EffectsOf(st)&statement.WritesLarge != 0 || known.WritesLarge && known.ReachedBy(st)
+}
+
+// errHeldLarge refuses a cursor whose query would run during COMMIT. PostgreSQL 15 lets it write large objects even then.
+var errHeldLarge = &mtm.Error{
+	Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may change large objects",
+	Detail: "The query runs at COMMIT, when its changes cannot be replicated any more.", Hint: "Declare the cursor without HOLD.",
+}

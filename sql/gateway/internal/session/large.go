@@ -1,0 +1,40 @@
+package session
+
+import (
+	"strconv"
+
+	"mtm/sql/gateway/internal/plan"
+)
+
+// sendLarge puts the transaction's large objects into the stream of changes, if it may have written any. That can take long, so it has no
+// permit yet. shown: PostgreSQL has shown signs of it.
+func (c *commit) sendLarge(shown bool, next func()) {
+	if !c.s.plan.ChecksLarge(shown) {
+		next()
+		return
+	}
+	c.ask(func(xid string) {
+		switch id, err := strconv.ParseUint(xid, 10, 32); {
+		case xid == "":
+			next()
+		case err != nil:
+			c.abort(errNoXID)
+		default:
+			c.call(LargeObjects{uint32(id)}, func(r Result) { c.sendParts(r.Parts, next) })
+		}
+	}, plan.LargeWriter...)
+}
+
+func (c *commit) sendParts(parts Parts, next func()) {
+	if parts == nil {
+		next()
+		return
+	}
+	c.call(NextPart{parts}, func(r Result) {
+		if r.Value == "" {
+			next()
+		} else {
+			c.ask(func(string) { c.sendParts(parts, next) }, plan.SendLarge.With(r.Value))
+		}
+	})
+}
