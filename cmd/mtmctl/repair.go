@@ -17,7 +17,8 @@ import (
 
 const repairHelp = `With --repair-from N, verify makes the rows that differ equal to those of node N, on all other nodes. It shows the
 differences and what it would change, asks, repairs, and compares again. Clients may keep writing: their writes to a
-table wait while a batch of it is repaired. No trigger fires. Definitions are not repaired: use reinit for those.
+table wait while a batch of it is repaired. No trigger fires. Roles are repaired too, but none is dropped. Other
+definitions are not repaired: use reinit for those.
 
 If the nodes are equal in the end, --repair-from and --clear-incidents clear their incidents, which ends the warning
 of status. Both need --node or --dev, and can be repeated after any failure. Further exit codes: 7 not confirmed.
@@ -66,6 +67,7 @@ type repairResult struct {
 	IncidentsCleared []int         `json:"incidents_cleared"` // nodes
 	IncidentsLeft    []int         `json:"incidents_left"`    // nodes that have had one since the comparison began
 	Reinit           []int         `json:"reinit"`            // nodes whose definitions differ from those of RepairFrom
+	RolesRepaired    bool          `json:"roles_repaired"`
 }
 
 // repairer is one run of verify that may change something.
@@ -142,6 +144,11 @@ func (r *repairer) run(ctx context.Context) error {
 	if err := r.compare(ctx); err != nil {
 		return err
 	}
+	if r.from != 0 && slices.ContainsFunc(r.result.Definitions, verify.Difference.OfRoles) { // first: large objects name them
+		if err := r.repairRoles(ctx); err != nil {
+			return err
+		}
+	}
 	if r.from != 0 && len(r.result.Differing) > 0 {
 		if err := r.repairRows(ctx); err != nil {
 			return err
@@ -172,12 +179,33 @@ func (r *repairer) compare(ctx context.Context) error {
 	source := slices.Index(r.ids, r.from)
 	for i, id := range r.ids {
 		if source >= 0 && slices.ContainsFunc(compared.Definitions, func(d verify.Difference) bool {
-			return !d.Undecided && d.On[i] != d.On[source]
+			return !d.Undecided && !d.OfRoles() && d.On[i] != d.On[source]
 		}) {
 			r.result.Reinit = append(r.result.Reinit, id)
 		}
 	}
 	return nil
+}
+
+// repairRoles asks, has the source send its roles to all nodes, and compares again.
+func (r *repairer) repairRoles(ctx context.Context) error {
+	if r.dryRun {
+		r.result.RolesRepaired = true
+		return nil
+	}
+	if !r.yes {
+		verifyText(r.cmd.ErrOrStderr(), r.result.Result)
+	}
+	if err := r.confirm(r.cmd, fmt.Sprintf("Change the roles and passwords of all nodes to match node %d?", r.from)); err != nil {
+		return err
+	}
+	call, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if err := r.conns[r.from].Call(call, "repair_roles", nil, nil); err != nil {
+		return fmt.Errorf("node %d could not repair the roles: %w", r.from, err)
+	}
+	r.result.RolesRepaired = true
+	return r.compare(ctx)
 }
 
 // repairRows plans, asks, repairs, and compares again.
@@ -279,6 +307,14 @@ func (r repairResult) text(w io.Writer) {
 	if r.DryRun {
 		repairsText(w, r.Repairs, true)
 		cleared = "its incidents would be cleared"
+	}
+	switch {
+	case r.RolesRepaired && r.DryRun:
+		_, _ = fmt.Fprintf(w, "roles would be changed to match node %d\n", r.RepairFrom)
+	case r.RolesRepaired && slices.ContainsFunc(r.Definitions, verify.Difference.OfRoles):
+		_, _ = fmt.Fprintf(w, "roles were changed to match node %d. A role that it lacks stays: drop that on a direct connection, or repair from its node\n", r.RepairFrom)
+	case r.RolesRepaired:
+		_, _ = fmt.Fprintf(w, "roles were changed to match node %d\n", r.RepairFrom)
 	}
 	for _, id := range r.Reinit {
 		_, _ = fmt.Fprintf(w, "node %d: its definitions differ from those of node %d, and are not repaired: run mtmctl reinit %[1]d --donor %[2]d\n", id, r.RepairFrom)

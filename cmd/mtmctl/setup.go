@@ -34,6 +34,7 @@ func newSetup() *cobra.Command {
 		Long: `setup prepares the machine on which it runs, as root, from the bundle that "mtmctl cert bundle" made for it.
 It installs the certificate and writes mtmd's configuration. For a node, it makes PostgreSQL's settings, mtmd's
 role, the database and a line in pg_hba.conf, and restarts PostgreSQL if the settings need it. Then it starts mtmd.
+On a server that is in use, it derives the gateway's rules from pg_hba.conf, and lists what will behave differently.
 
 It shows each change first, and asks before it changes pg_hba.conf or restarts PostgreSQL. It keeps what is set in
 mtmd.toml, sufficient settings of PostgreSQL, and an existing role and database. It can be repeated at any time.
@@ -199,6 +200,9 @@ func (r setupResult) printPlan(w io.Writer) {
 	}
 	for _, kept := range r.Kept {
 		_, _ = fmt.Fprintf(w, "kept: %s\n", kept)
+	}
+	for _, difference := range r.Differences {
+		_, _ = fmt.Fprintf(w, "will differ: %s\n", difference)
 	}
 }
 

@@ -52,7 +52,7 @@ Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq va
   --dev                   connects directly to each PostgreSQL of a dev cluster
   --node and --cert-dir   one node is enough; it supplies the gateway addresses of the others
 
-Not compared: unlogged and temporary tables, sequence values and increments, passwords, tablespaces, schema mtm.
+Not compared: unlogged and temporary tables, sequence values and increments, mtmd's password, tablespaces, schema mtm.
 User objects in schema mtm are not replicated: each is listed, and counts as a difference.
 Large objects show as the tables pg_largeobject and pg_largeobject_metadata. Only a superuser can read the first.
 

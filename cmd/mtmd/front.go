@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/cmd/internal/movein"
 	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/gateway"
@@ -46,14 +47,23 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	g.SetLargeObjects(d.engine)
 	onDemand := anyTLS(pg)
 	g.SetAccess(func() gateway.Access {
-		access := d.cfg.Access
-		if reloaded := d.access.Load(); reloaded != nil {
-			access = *reloaded
-		}
+		access := d.currentAccess()
 		access.BackendTLS = onDemand
 		return access
 	})
 	return g, nil
+}
+
+func (d *daemon) currentAccess() gateway.Access {
+	if reloaded := d.access.Load(); reloaded != nil {
+		return *reloaded
+	}
+	return d.cfg.Access
+}
+
+func (d *daemon) gatewayConfig() movein.Gateway {
+	rules := d.currentAccess().Rules
+	return movein.Gateway{Listen: d.cfg.Listen, HasRules: rules != nil, Open: rules.AdmitsAll()}
 }
 
 func backendAddress(pg *pgconn.Config) string {

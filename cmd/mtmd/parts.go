@@ -75,11 +75,13 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
 	})
 	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
-	d.monitor = pgmonitor.New(pgmonitor.Config{DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record})
+	d.monitor = pgmonitor.New(pgmonitor.Config{
+		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
+	})
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
-		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Positions: supervisor.Positions, Log: log,
+		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Positions: supervisor.Positions, Gateway: d.gatewayConfig, Log: log,
 	})
 	d.locks = lockwatch.New(lockwatch.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,
@@ -110,7 +112,8 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices},
+		Shared: d.monitor.Shared,
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
@@ -119,7 +122,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
-		Core: d.engine, Members: d.members, Report: d.reporter.Report, Notify: d.relay.Receive, Reserve: d.blocks.Reserve,
+		Core: d.engine, Members: d.members, Report: d.reporter.Report, SpreadRoles: d.settings.SpreadRoles, Notify: d.relay.Receive, Reserve: d.blocks.Reserve,
 		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: d.pg.Connect, Log: log,
 	})
 	return d, nil

@@ -23,6 +23,8 @@ type Description struct {
 	Pieces    []Piece
 	Sequences []Sequence
 	Bytes     int64 // of all tables, about
+
+	Extensions []Extension // none from an older release
 }
 
 // Role is a role of the server.
@@ -93,7 +95,7 @@ const piecePages = 16384
 
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
-	steps := []func(context.Context, *pgx.Conn, *Description) error{readRoles, readSettings, readDatabase, readTables, readSequences}
+	steps := []func(context.Context, *pgx.Conn, *Description) error{readRoles, readSettings, readDatabase, readExtensions, readTables, readSequences}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {
 			return d, fmt.Errorf("describe the database: %w", err)

@@ -84,13 +84,22 @@ var entry = regexp.MustCompile(`(?m)^--\n-- Name: (.*); Type: ([A-Z ]+); Schema:
 
 // Schema runs one section of the schema. Objects of mtm are left out.
 func (t *Target) Schema(ctx context.Context, script string) error {
+	return t.SchemaOf(ctx, Description{}, script)
+}
+
+// SchemaOf is Schema, but extensions get the owners that d names.
+func (t *Target) SchemaOf(ctx context.Context, d Description, script string) error {
 	return t.contain(ctx, func(conn *pgx.Conn) error {
 		entries := split(script)
 		for i, e := range entries {
 			if ours(e.kind, e.name) {
 				continue
 			}
-			if err := create(ctx, conn, e, entries[i+1:]); err != nil {
+			e, err := e.withOwner(ctx, conn, d)
+			if err == nil {
+				err = create(ctx, conn, e, entries[i+1:])
+			}
+			if err != nil {
 				return fmt.Errorf("%s %s: %w", strings.ToLower(e.kind), e.name, err)
 			}
 		}

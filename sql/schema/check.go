@@ -130,7 +130,7 @@ func (c *checker) role() {
 		"Let mtmd connect as a superuser, or: ALTER ROLE "+pgx.Identifier{c.f.User}.Sanitize()+" SUPERUSER;")
 	identity := c.f.LoginMethod == "peer" || c.f.LoginMethod == "ident"
 	c.fatal("pg_hba", !identity, fmt.Sprintf("pg_hba.conf admits %s on the local socket without a password (%s): that authenticates mtmd, not the client, so the gateway would have to refuse all clients",
-		c.f.User, c.f.LoginMethod), "Put \"local all all scram-sha-256\" above that line, reload PostgreSQL, and give the password in mtmd's setting postgres.")
+		c.f.User, c.f.LoginMethod), "Put \"local all all md5\" above that line, reload PostgreSQL, and give the password in mtmd's setting postgres.")
 	state := "primary"
 	if c.f.InRecovery {
 		state = "standby"
@@ -207,9 +207,11 @@ func (c *checker) cluster() {
 		"ALTER SCHEMA mtm RENAME TO …; or ALTER PUBLICATION mtm RENAME TO …;")
 	c.fatal("no_old_slots", len(c.f.MtmSlots) == 0, list(c.f.MtmSlots),
 		"Left by an earlier cluster. "+removalFix+" Or, for each: SELECT pg_drop_replication_slot('…');")
-	c.fatal("no_old_origins", len(c.f.MtmOrigins) == 0, list(c.f.MtmOrigins),
-		"Left by an earlier cluster, or used by a cluster in another database of this server. For each: "+
-			"SELECT pg_replication_origin_drop('…');")
+	taken := len(c.f.OtherClusters) > 0
+	c.fatal("one_cluster", !taken, list(c.f.OtherClusters),
+		"That database of this server belongs to a cluster, and there can be only one cluster per server. Use another PostgreSQL instance.")
+	c.fatal("no_old_origins", len(c.f.MtmOrigins) == 0 || taken, list(c.f.MtmOrigins),
+		"Left by an earlier cluster. For each: SELECT pg_replication_origin_drop('…');")
 	fix := "For each: COMMIT PREPARED '…'; or ROLLBACK PREPARED '…';"
 	if slices.ContainsFunc(c.f.Prepared, func(gid string) bool { return strings.HasPrefix(gid, mtm.GIDPrefix) }) {
 		fix = "Do not commit those named mtm-…: after a restore, one may be the very change that the restore undoes. " + removalFix
@@ -227,15 +229,7 @@ func (c *checker) content() {
 		"The database must hold nothing when a cluster of several nodes is created. Start with only the node that has the data (init-cluster with "+
 			"that --node only), and let add-node copy it to the others, whose databases are empty.")
 	c.warn("large_objects", true, fmt.Sprintf("%d large objects", c.f.LargeObjects), "")
-	c.warn("keys", len(c.f.Keyless) == 0, list(c.f.Keyless),
-		"Tables without a primary key are replicated by whole rows, which is slow for UPDATE and DELETE. For each: "+
-			"ALTER TABLE … ADD PRIMARY KEY (…);")
-	c.warn("unlogged_tables", len(c.f.Unlogged) == 0, list(c.f.Unlogged),
-		"Unlogged tables are local to each node. If that is not wanted: ALTER TABLE … SET LOGGED;")
-	c.warn("subscriptions", len(c.f.Subscriptions) == 0, list(c.f.Subscriptions),
-		"A subscription's writes bypass the gateway and are not replicated. DROP SUBSCRIPTION …;")
-	c.warn("read_only_guard", len(c.f.GuardOff) == 0, list(c.f.GuardOff),
-		"These roles can make unreplicated writes on a direct connection. For each: ALTER ROLE … RESET default_transaction_read_only;")
+	c.differences()
 	c.warn("direct_sessions", len(c.f.Sessions) == 0, list(c.f.Sessions),
 		"Existing direct connections can still make unreplicated writes. Terminate them once the cluster is created: SELECT pg_terminate_backend(PID);")
 }

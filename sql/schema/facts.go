@@ -54,6 +54,12 @@ type Facts struct {
 	HasPublication bool     // a publication mtm
 	EarlierSteps   []string // sequences whose increment looks like the step of an earlier cluster
 	ReadOnly       bool     // the database's own default_transaction_read_only is on
+
+	OtherClusters []string // other databases of the server that have a slot of mtm
+	Sequences     []string
+	Committing    []string // procedures that may run COMMIT or ROLLBACK
+	Tablespaces   []string // that users made, and that this database uses
+	OtherSlots    []string // replication slots of others
 }
 
 // Empty reports whether the database holds nothing of a user's.
@@ -68,7 +74,7 @@ const listLimit = 1000
 var settingNames = []string{
 	"wal_level", "max_prepared_transactions", "max_replication_slots", "max_active_replication_origins", "max_wal_senders",
 	"max_connections", "superuser_reserved_connections", "reserved_connections", "fsync", "full_page_writes", "event_triggers",
-	"max_slot_wal_keep_size", "idle_replication_slot_timeout", "synchronous_standby_names", "default_transaction_isolation",
+	"max_slot_wal_keep_size", "idle_replication_slot_timeout", "synchronous_standby_names", "default_transaction_isolation", "shared_preload_libraries",
 }
 
 // userObject is the condition that the object of pg_class, pg_proc, … with the alias o belongs to the user: not to the system,
@@ -166,6 +172,9 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 			&f.SlotsUsed, &f.OriginsUsed, &f.SendersUsed, &f.Connections, &f.ConnLimit, &f.Tables, &f.Keyless, &f.Unlogged, &f.OtherObjects,
 			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Subscriptions, &f.GuardOff, &f.Sessions, &f.Roles, &f.HasPublication, &f.Owner, &f.DatabaseSettings,
 			&f.EarlierSteps, &f.ReadOnly)
+		if err == nil {
+			err = f.readDifferences(ctx, tx)
+		}
 		if err != nil || !f.Superuser {
 			return err
 		}

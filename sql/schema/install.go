@@ -68,6 +68,8 @@ var (
 	protectSQL string
 	//go:embed bypass.sql
 	bypassSQL string
+	//go:embed drift.sql
+	driftSQL string
 	//go:embed largeobjects.sql
 	largeObjectsSQL string
 	//go:embed prepared.sql
@@ -90,7 +92,7 @@ var (
 var functionsSQL = []string{
 	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, identitySQL, ddlSQL,
 	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL,
-	largeObjectsSQL, protectSQL,
+	largeObjectsSQL, driftSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.

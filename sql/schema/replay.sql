@@ -6,6 +6,8 @@
 -- if the token is the gateway's. A read-only transaction is left to refuse the statement itself.
 CREATE OR REPLACE FUNCTION mtm.announce(token text, prefix text, content text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    ended mtm.ddl_state;
 BEGIN
     IF current_setting('transaction_read_only') = 'on' THEN
         RETURN;
@@ -14,9 +16,13 @@ BEGIN
         content := mtm.begin_ddl(content::jsonb - 'temporary');
         PERFORM mtm.mark('leave');
     ELSE
+        ended := mtm.state();
         PERFORM mtm.on_ddl_end();
     END IF;
     PERFORM mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
+    IF ended.words ~ 'password' THEN
+        PERFORM mtm.tell_passwords(ended.since);
+    END IF;
 END $$;
 
 -- How many DDL statements of a text of several have begun at this place in the call stack, the running one included; capture tells
@@ -67,7 +73,7 @@ BEGIN
     state.since := mtm.command_id();
     state.tag := NULL;
     state.words := (SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '')
-        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|pg_temp)\\M|[(,/]\\s*(like)\\M', 'gi') m);
+        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|password|pg_temp)\\M|[(,/]\\s*(like)\\M', 'gi') m);
     PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
         set_config('mtm.ddl_writes', CASE WHEN state.words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),

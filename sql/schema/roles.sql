@@ -118,6 +118,20 @@ BEGIN
     END IF;
 END $$;
 
+-- Has the other nodes run a statement as a superuser.
+CREATE OR REPLACE FUNCTION mtm.say_ddl(statement text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM mtm.say('mtm.ddl', json_build_object('v', 1, 'text', statement, 'search_path', 'pg_catalog', 'database', current_database())::text),
+        mtm.say('mtm.ddlend', 'permanent');
+END $$;
+
+-- A node that replays a password in clear text salts it in its own way. So what a statement has stored here follows it, and the nodes can be compared.
+CREATE OR REPLACE FUNCTION mtm.tell_passwords(since bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM mtm.say_ddl(format('ALTER ROLE %I PASSWORD %L', rolname, rolpassword)) FROM pg_authid
+    WHERE rolpassword IS NOT NULL AND since IS NOT NULL AND mtm.written_since(xmin, cmin, since);
+END $$;
+
 -- Tells the other nodes what has become of the roles since note_roles, or since it was last called: by this transaction, for what another one did
 -- they have heard from that, and it may be undone by now. done: the DO is over. It returns a scope, as in mtm.ddl_state.
 CREATE OR REPLACE FUNCTION mtm.tell_roles(done boolean) RETURNS text
@@ -173,8 +187,7 @@ BEGIN
         ORDER BY t.step, x.role, CASE WHEN x.kind = 'm' THEN CASE WHEN x.there THEN (x.name::json ->> 3)::bigint ELSE -(x.old_name::json ->> 3)::bigint END END
     LOOP
         told := 'permanent';
-        PERFORM mtm.say('mtm.ddl', json_build_object('v', 1, 'text', one, 'search_path', 'pg_catalog', 'database', current_database())::text),
-            mtm.say('mtm.ddlend', told);
+        PERFORM mtm.say_ddl(one);
     END LOOP;
     DELETE FROM mtm.noted_roles WHERE xid = pg_current_xact_id();
     PERFORM mtm.mark('leave');
@@ -187,5 +200,5 @@ BEGIN
     RETURN told;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.note_owners, mtm.reassignments, mtm.has_reassigned FROM public;
+REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.note_owners, mtm.reassignments, mtm.has_reassigned, mtm.say_ddl, mtm.tell_passwords FROM public;
 GRANT EXECUTE ON FUNCTION mtm.is_own TO public; -- for mtm.may_ddl; it tells no more than pg_xact_status

@@ -70,7 +70,7 @@ func TestKinds(t *testing.T) {
 		{"create unlogged table t (a int)", DDL, 0},
 		{"create index concurrently on t (a)", DDL, Concurrently},
 		{"select lo_create(0)", Read, 0},
-		{"insert into t values (pg_catalog.lo_from_bytea(0, 'x'))", Write, 0},
+		{"insert into t values (pg_catalog.lo_from_bytea(0, 'x'))", Write, PlainDML},
 		{"select lo_get(5)", Read, 0},
 		{"create or replace function f() returns int language sql as 'select 1'", DDL, Routine},
 		{"create unique index concurrently i on t (a)", DDL, Concurrently},

@@ -79,3 +79,40 @@ END
 	require.Contains(t, out, "reload, since it has changed")
 	require.NotRegexp(t, "CREATE|ALTER SYSTEM SET (wal|max_[cpr])|  \\+ ", out)
 }
+
+// TestSetupOnAServerInUse: the gateway admits those whom the server did, and nobody else.
+func TestSetupOnAServerInUse(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	m := s.bootServer("db1")
+	m.run(`cp "$DIST"/*.tar.gz .; tar -xf mtm-*.tar.gz -C /usr/local --strip-components=1 --no-overwrite-dir
+		mtmctl cert bundle --cluster shop --cert-dir certs --node 1=db1:7433
+		printf '%s\n' 'local all postgres peer' 'local all all scram-sha-256' 'host all dba all reject' 'host all clerk all ident' 'host shop all all md5' \
+			>/etc/postgresql/*/main/pg_hba.conf`)
+	m.sql(`CREATE DATABASE shop; CREATE DATABASE crm; CREATE ROLE dba SUPERUSER LOGIN PASSWORD 'x'; CREATE ROLE clerk LOGIN PASSWORD 'x';
+		SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'x';
+		\c shop
+		CREATE TABLE keyless (a int)`)
+	const setup, cluster = "mtmctl setup certs/node-1.bundle", " --cert-dir certs --node 1=db1:7433"
+	before := m.run(snapshot)
+	require.Regexp(t, `(?s)\+ host all dba all reject.*MD5 passwords can log in.*will differ: .*crm.*will differ: .*keyless.*to do: .*line 4: .*ident`, m.run(setup+" --dry-run"))
+	require.Equal(t, before, m.run(snapshot))
+	m.run(setup + " --yes; mtmctl init-cluster --cluster shop" + cluster)
+
+	login := func(user, database string) string {
+		return "PGPASSWORD=x psql -X -h db1 -p 5433 -U " + user + " " + database + " -wc ''"
+	}
+	m.run(login("legacy", "shop"))
+	for _, refused := range [][2]string{{"dba", "shop"}, {"clerk", "shop"}, {"legacy", "crm"}} {
+		m.fails(login(refused[0], refused[1]), 2, "hba_file")
+	}
+
+	// An installation of an older release has no rules.
+	m.run("rm /etc/mtm/hba.conf; sed -i '/^hba_file/d' /etc/mtm/mtmd.toml; systemctl reload mtmd")
+	s.await("the warning", func() bool {
+		out, _ := m.try("mtmctl status" + cluster)
+		return strings.Contains(out, "hba_file is not set")
+	})
+	require.Contains(t, m.run("mtmctl setup"), "review /etc/mtm/hba.conf, name it as hba_file")
+	m.run("grep -q 'dba all reject' /etc/mtm/hba.conf; " + login("dba", "shop"))
+}

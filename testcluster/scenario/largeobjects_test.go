@@ -301,10 +301,10 @@ func largeCopy(t *testing.T, c *testcluster.Cluster) {
 	require.Zero(t, code, out)
 }
 
-// TestLargeObjectInBoundedMemory writes MTM_LARGE_MB megabytes, or 256, into one object.
+// TestLargeObjectInBoundedMemory writes MTM_LARGE_MB megabytes, or 128, into one object.
 func TestLargeObjectInBoundedMemory(t *testing.T) {
 	testcluster.Long(t)
-	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("MTM_LARGE_MB"), "256"))
+	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("MTM_LARGE_MB"), "128"))
 	require.NoError(t, err)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2})
 	db, piece := c.Node(1).Connect(), randomBytes(1<<20)

@@ -70,10 +70,11 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 
 // spreadLargeObject follows the manual for object 7, which only that node has.
 func (u *upgrade) spreadLargeObject(id int) {
-	const incident = "that an older release did not replicate"
-	u.c.ExcuseIncidents(incident)
-	u.awaitLog(id, incident)
-	out, code := mtmctl(u.t, "verify", "--dev", u.c.Dev().Dir(), "--quiet", "--settle", "200ms", "--repair-from", strconv.Itoa(id), "--yes")
+	out, code := mtmctl(u.t, "check", "--dev", u.c.Dev().Dir())
+	require.Equal(u.t, 2, code, out)
+	u.awaitLog(id, "large objects (1) that an older release did not replicate")
+	u.c.ExcuseIncidents("changed a large object") // if the slot had not passed the write
+	out, code = mtmctl(u.t, "verify", "--dev", u.c.Dev().Dir(), "--quiet", "--settle", "200ms", "--repair-from", strconv.Itoa(id), "--yes")
 	require.Zero(u.t, code, out)
 	execSQL(u.t, u.c.Node(1).Connect(), "SELECT lo_put(7, 0, 'FROM')")
 	requireContent(u.t, u.c, 7, []byte("FROM before the cluster"))

@@ -25,7 +25,7 @@ func (c *cluster) warnings(o Overview) []Warning {
 			all = append(all, c.aboutNode(s.report)...)
 		}
 	}
-	return slices.Concat(all, c.aboutLinks(), c.aboutReferee(o.Referee), aboutPause(o), aboutVersions(o))
+	return slices.Concat(all, c.aboutLinks(), c.aboutReferee(o.Referee), aboutPause(o), c.aboutDrift(), aboutVersions(o))
 }
 
 // whyNoWrites explains a cluster in which no node serves.

@@ -37,6 +37,10 @@ const (
 	pair     = `"gen_members": [1,2], "gen_configured": [1,2], `
 )
 
+func shared(user, roles string) string {
+	return fmt.Sprintf(`"shared": {"user": %q, "digests": {"roles": %q}}`, user, roles)
+}
+
 func TestWarningsNameTheCause(t *testing.T) {
 	rest := func(third Answer, view string) []Answer {
 		changes := without3 + `, "peers": [{"id": 3, "address": "db3:7433"` + view + `}]`
@@ -79,7 +83,11 @@ func TestWarningsNameTheCause(t *testing.T) {
 		"old doubt":      {[]Answer{says(1, `"in_doubt_list": [{"age_seconds": 61}]`), says(2, ""), says(3, "")}, Critical, []Code{CodeInDoubt}, "in doubt"},
 		"mixed versions": {[]Answer{says(1, `"version": "a"`), says(2, `"version": "b"`), says(3, "")}, OK, []Code{CodeVersions}, "a, b"},
 		"other cluster":  {[]Answer{says(1, ""), says(2, ""), says(3, `"cluster": "test"`)}, Warn, []Code{CodeOtherCluster}, `cluster "test"`},
-		"older release":  {[]Answer{says(1, `"postgres": null, "warnings": ["text"]`), says(2, ""), says(3, "")}, Warn, []Code{CodeConfiguration}, "node 1: text"},
+		"drift": {
+			[]Answer{says(1, shared("mtm", "a")), says(2, shared("mtm", "b")), says(3, shared("mtm", "a"))}, Warn, []Code{CodeDrift}, "roles: nodes 1,3 against node 2",
+		},
+		"no drift is known": {[]Answer{says(1, shared("mtm", "a")), says(2, ""), says(3, shared("postgres", "b"))}, OK, nil, ""},
+		"older release":     {[]Answer{says(1, `"postgres": null, "warnings": ["text"]`), says(2, ""), says(3, "")}, Warn, []Code{CodeConfiguration}, "node 1: text"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := Compute(c.answers, time.Now())

@@ -13,6 +13,7 @@ type Details struct {
 	Peers    []Peer    `json:"peers,omitempty"`    // the other configured nodes
 	Problems []Warning `json:"problems,omitempty"` // what the node knows about itself
 	Latency  []Phase   `json:"latency,omitempty"`
+	Shared   *Shared   `json:"shared,omitempty"` // only for a caller with a certificate
 }
 
 // Postgres is a node's server.

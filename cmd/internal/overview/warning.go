@@ -46,6 +46,7 @@ const (
 	CodeOtherCluster Code = "other_cluster"
 	CodeLinkDown     Code = "link_down"
 	CodeRefereeDown  Code = "referee_down"
+	CodeDrift        Code = "drift" // roles or settings differ between nodes
 )
 
 // Causes that a serving node may report.
@@ -60,6 +61,8 @@ const (
 	CodeConfiguration Code = "configuration"
 	CodeOlderNode     Code = "older_node" // a node of an older release has named a cause in words only
 	CodeVersions      Code = "mixed_versions"
+
+	CodeLocalDatabases Code = "local_databases" // the server has databases that are not replicated
 )
 
 // Warning is something that an operator should know.

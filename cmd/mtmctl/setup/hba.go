@@ -7,38 +7,21 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
+	"mtm/cmd/internal/movein"
 )
 
 const (
 	hbaComment = "# mtmctl setup: clients of mtmd's gateway arrive on the local socket, and must give a password"
-	hbaLine    = "local all all scram-sha-256"
+	hbaLine    = "local all all md5" // that is SCRAM, but for the roles with an MD5 password
 )
 
-// hbaRule is a row of pg_hba_file_rules.
-type hbaRule struct {
-	File             string
-	Line             int // 0: the end of the file
-	Type             string
-	Databases, Users []string
-	Method           string
-	Options          []string
-	Problem          string
-}
-
-// hbaSQL lists the rules in the order in which they apply. From PostgreSQL 16 on they can be in included files.
-const hbaSQL = `SELECT coalesce(to_jsonb(r) ->> 'file_name', current_setting('hba_file')), coalesce(line_number, 0), coalesce(type, ''),
-		database, user_name, coalesce(auth_method, ''), options, coalesce(error, CASE WHEN type IS NULL THEN 'invalid rule' END, '')
-	FROM pg_hba_file_rules r ORDER BY coalesce((to_jsonb(r) ->> 'rule_number')::int, line_number)`
-
 // asksNothing reports whether the rule would judge the gateway instead of its client.
-func (r hbaRule) asksNothing() bool {
+func asksNothing(r movein.Rule) bool {
 	return slices.Contains([]string{"peer", "ident", "trust"}, r.Method)
 }
 
-func (r hbaRule) covers(database, user string) bool {
-	return r.Type == "local" && (slices.Contains(r.Databases, "all") || slices.Contains(r.Databases, database)) &&
-		(slices.Contains(r.Users, "all") || slices.Contains(r.Users, user))
+func coversLocal(r movein.Rule, database, user string) bool {
+	return r.Type == "local" && r.Covers(database, movein.Role{Name: user})
 }
 
 func (pg *postgres) planHBA(ctx context.Context) error {
@@ -46,30 +29,26 @@ func (pg *postgres) planHBA(ctx context.Context) error {
 		pg.keep("pg_hba.conf: mtmd connects to %s, where it must ask all roles for a password, in all databases", pg.mtmd.Host)
 		return nil
 	}
-	rows, _ := pg.conn.Query(ctx, hbaSQL)
-	rules, err := pgx.CollectRows(rows, pgx.RowToStructByPos[hbaRule])
-	if err != nil {
-		return err
-	}
+	rules := pg.server.Rules
 	var mainFile string
 	if err := pg.conn.QueryRow(ctx, `SHOW hba_file`).Scan(&mainFile); err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(rules, func(r hbaRule) bool { return r.Problem != "" }); i >= 0 {
-		return refuse("%s, line %d: %s", rules[i].File, rules[i].Line, rules[i].Problem)
-	}
 	// general is the rule for all local connections; no later one applies to them.
-	general := hbaRule{File: mainFile}
-	if i := slices.IndexFunc(rules, func(r hbaRule) bool { return r.covers("all", "all") }); i >= 0 {
+	general := movein.Rule{File: mainFile}
+	if i := slices.IndexFunc(rules, func(r movein.Rule) bool { return coversLocal(r, "all", "all") }); i >= 0 {
 		general, rules = rules[i], rules[:i]
 	}
 	for _, r := range rules {
-		if r.asksNothing() && r.covers(pg.mtmd.Database, pg.mtmd.User) {
+		if asksNothing(r) && coversLocal(r, pg.mtmd.Database, pg.mtmd.User) {
 			pg.leave("%s, line %d admits role %s without a password (%s), which does not work through the gateway: remove it", r.File, r.Line, pg.mtmd.User, r.Method)
 		}
 	}
-	if general.Line != 0 && !general.asksNothing() {
-		if general.Method != "scram-sha-256" {
+	if general.Method == "scram-sha-256" && len(pg.server.MD5Roles) > 0 {
+		return pg.planHBALines(general, rules)
+	}
+	if general.Line != 0 && !asksNothing(general) {
+		if general.Method != "scram-sha-256" && general.Method != "md5" {
 			pg.keep("%s, line %d: local connections use %s", general.File, general.Line, general.Method)
 		}
 		return pg.planPendingReload(ctx, general.File)
@@ -78,11 +57,13 @@ func (pg *postgres) planHBA(ctx context.Context) error {
 }
 
 // planHBALines puts our line above the general rule, which follows the rules earlier.
-func (pg *postgres) planHBALines(general hbaRule, earlier []hbaRule) error {
+func (pg *postgres) planHBALines(general movein.Rule, earlier []movein.Rule) error {
 	lines, detail := []string{hbaComment, hbaLine}, "add at the end, and reload"
-	if general.Line != 0 {
+	if general.Line != 0 && !asksNothing(general) {
+		detail = fmt.Sprintf("add above line %d, and reload, so that roles with MD5 passwords can log in", general.Line)
+	} else if general.Line != 0 {
 		detail = fmt.Sprintf("add above line %d, and reload; local logins that it admitted by %s then need a password", general.Line, general.Method)
-		if !slices.ContainsFunc(earlier, func(r hbaRule) bool { return r.covers("all", pg.superuser) }) {
+		if !slices.ContainsFunc(earlier, func(r movein.Rule) bool { return coversLocal(r, "all", pg.superuser) }) {
 			// The superuser may have no password, and must not be locked out.
 			own := []string{"local all", quoteHBA(pg.superuser), general.Method}
 			for _, option := range general.Options {

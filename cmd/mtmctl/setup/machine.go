@@ -64,6 +64,7 @@ func (m *Machine) inspect(ctx context.Context) (err error) {
 	if m.config, err = readConfig(m.o.Config); err != nil {
 		return err
 	}
+	inUse := m.config.name() != ""
 	if b := m.o.Bundle; b != nil {
 		if err := m.config.complete(m.Plan, b, m.o.Server.conninfo()); err != nil {
 			return err
@@ -75,6 +76,14 @@ func (m *Machine) inspect(ctx context.Context) (err error) {
 		return refuse("%s does not configure a node or a referee: name this machine's bundle, which mtmctl cert bundle makes", m.o.Config)
 	}
 	m.Name, m.Cluster = m.config.name(), cmp.Or(m.config.values["cluster"], defaultCluster)
+	if !m.config.isReferee() {
+		if err := m.surveyPostgres(ctx); err != nil {
+			return err
+		}
+		if err := m.planRules(inUse); err != nil {
+			return err
+		}
+	}
 	m.planConfig()
 	m.planDataDir()
 	m.checks = append(m.checks, m.checkConfig)

@@ -56,6 +56,8 @@ type Plan struct {
 	Kept    []string `json:"kept"` // the operator's choices that differ from what setup would have made
 	Todo    []string `json:"todo"` // what is left to the operator
 
+	Differences []string `json:"differences,omitempty"` // what the server's clients will find otherwise in the cluster
+
 	// checks run before mtmd is started, also if nothing was changed.
 	checks []action
 }

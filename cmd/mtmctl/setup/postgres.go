@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/cmd/internal/movein"
+	"mtm/sql/schema"
 )
 
 // Defaults of Server.
@@ -47,7 +50,10 @@ type postgres struct {
 	superuser     string
 	system        *account        // the superuser's; nil: there is none
 	mtmd          *pgx.ConnConfig // how mtmd connects
-	awaitsRestart bool            // which is left to the operator
+	address       Server          // how setup does
+	server        movein.Server
+	database      *schema.Facts // of the one to replicate; nil: it does not exist
+	awaitsRestart bool          // which is left to the operator
 }
 
 func isSocket(host string) bool { return strings.HasPrefix(host, "/") }
@@ -69,7 +75,8 @@ func parseAsService(conninfo, name string) (*pgx.ConnConfig, error) {
 	return pgx.ParseConfig(conninfo)
 }
 
-func (m *Machine) planPostgres(ctx context.Context) error {
+// surveyPostgres connects, and reads what the plans depend on.
+func (m *Machine) surveyPostgres(ctx context.Context) error {
 	mtmd, err := parseAsService(m.config.values["postgres"], m.o.User)
 	if err != nil || m.config.values["postgres"] == "" { // the error could quote the password
 		return refuse("%s: setting postgres is missing, or is not a valid connection string", m.o.Config)
@@ -82,15 +89,28 @@ func (m *Machine) planPostgres(ctx context.Context) error {
 	if server.Port = mtmd.Port; server.Host == "" && isSocket(mtmd.Host) {
 		server.Host = mtmd.Host
 	}
-	pg := &postgres{Plan: m.Plan, superuser: server.Superuser, mtmd: mtmd}
+	pg := &postgres{Plan: m.Plan, superuser: server.Superuser, mtmd: mtmd, address: server}
 	pg.system, _ = lookupAccount(server.Superuser)
-	if err := pg.connect(ctx, server); err != nil {
+	if pg.conn, err = pg.connect(ctx, "postgres"); err != nil {
 		return fmt.Errorf("%w: %w\nStart it, or name it with --pg-host, --pg-port and --pg-user; PGPASSWORD applies", ErrConnect, err)
 	}
 	m.pg = pg
 	if err := pg.checkServer(ctx); err != nil {
 		return err
 	}
+	if pg.server, err = movein.Read(ctx, pg.conn, mtmd.Database, mtmd.User); err != nil {
+		return err
+	}
+	for _, r := range pg.server.Rules {
+		if r.Problem != "" {
+			return refuse("%s, line %d: %s", r.File, r.Line, r.Problem)
+		}
+	}
+	return pg.readDatabase(ctx)
+}
+
+func (m *Machine) planPostgres(ctx context.Context) error {
+	pg := m.pg
 	restart, err := pg.planSettings(ctx)
 	if err != nil {
 		return err
@@ -98,9 +118,7 @@ func (m *Machine) planPostgres(ctx context.Context) error {
 	if err := pg.planRole(ctx, slices.Contains(m.config.added, "postgres")); err != nil {
 		return err
 	}
-	if err := pg.planDatabase(ctx); err != nil {
-		return err
-	}
+	pg.planDatabase()
 	if err := pg.planHBA(ctx); err != nil {
 		return err
 	}
@@ -111,18 +129,19 @@ func (m *Machine) planPostgres(ctx context.Context) error {
 	return nil
 }
 
-func (pg *postgres) connect(ctx context.Context, s Server) error {
-	config, err := pgx.ParseConfig(s.conninfo() + " dbname=postgres user=" + quoteParameter(s.Superuser))
+func (pg *postgres) connect(ctx context.Context, database string) (conn *pgx.Conn, err error) {
+	config, err := pgx.ParseConfig(pg.address.conninfo() + " dbname=" + quoteParameter(database) + " user=" + quoteParameter(pg.superuser))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	config.ConnectTimeout = connectTimeout
 	// Database postgres may be the replicated one, where direct connections are read-only by default.
 	config.RuntimeParams = map[string]string{"application_name": "mtm_setup", "default_transaction_read_only": "off", "search_path": "pg_catalog"}
-	return pg.system.act(func() error {
-		pg.conn, err = pgx.ConnectConfig(ctx, config)
+	err = pg.system.act(func() error {
+		conn, err = pgx.ConnectConfig(ctx, config)
 		return err
 	})
+	return conn, err
 }
 
 func (pg *postgres) checkServer(ctx context.Context) error {
@@ -154,14 +173,12 @@ func (pg *postgres) addSQL(sql, comment string) {
 	pg.add(KindSQL, "PostgreSQL", sql+comment, pg.exec(sql))
 }
 
-func (pg *postgres) planDatabase(ctx context.Context) error {
-	var exists bool
-	if err := pg.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)`, pg.mtmd.Database).Scan(&exists); err != nil || exists {
-		return err
+func (pg *postgres) planDatabase() {
+	if pg.database != nil {
+		return
 	}
 	// The nodes must sort text alike, whatever locale each server was created with.
 	pg.addSQL("CREATE DATABASE "+pgx.Identifier{pg.mtmd.Database}.Sanitize()+" TEMPLATE template0 ENCODING 'UTF8' LOCALE_PROVIDER libc LOCALE 'C.UTF-8'", "")
-	return nil
 }
 
 func (pg *postgres) planRestart(ctx context.Context, byOperator bool) error {

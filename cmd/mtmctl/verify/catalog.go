@@ -30,7 +30,17 @@ func (v *verifier) definitions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	all := func(i int, _ []string) (map[string]reading, error) { return v.readDefinitions(ctx, i, exact, own) }
+	addPasswords, err := v.passwords(ctx)
+	if err != nil {
+		return err
+	}
+	all := func(i int, _ []string) (map[string]reading, error) {
+		read, err := v.readDefinitions(ctx, i, exact, own)
+		if err == nil {
+			err = addPasswords(i, read)
+		}
+		return read, err
+	}
 	first := make([]map[string]reading, len(v.conns))
 	if err := v.each(func(i int) (err error) { first[i], err = all(i, nil); return err }); err != nil {
 		return err

@@ -114,6 +114,20 @@ FROM pg_database d WHERE datname = current_database() AND to_regclass('mtm.node'
     SELECT FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = d.oid AND setrole = 0 AND c LIKE 'default\_transaction\_read\_only=%')
 UNION ALL
 SELECT 'role', format('%I', rolname), concat_ws(' ', rolsuper, rolinherit, rolcreaterole, rolcreatedb, rolcanlogin, rolreplication,
-    rolbypassrls, rolconnlimit, rolvaliduntil, (SELECT string_agg(format('%I', r.rolname), ',' ORDER BY r.rolname)
-        FROM pg_roles r WHERE r.oid IN (SELECT roleid FROM pg_auth_members WHERE member = pg_roles.oid)))
+    rolbypassrls, rolconnlimit, rolvaliduntil)
 FROM pg_roles WHERE rolname NOT LIKE 'pg\_%'
+UNION ALL
+SELECT 'role membership', format('%s in %s', member::regrole, roleid::regrole), concat_ws(' ', CASE WHEN bool_or(admin_option) THEN 'admin' END,
+    CASE WHEN $1 AND NOT bool_or((to_jsonb(m) -> 'inherit_option')::boolean) THEN 'no inherit' END, CASE WHEN $1 AND NOT bool_or((to_jsonb(m) -> 'set_option')::boolean) THEN 'no set' END)
+FROM pg_auth_members m WHERE pg_get_userbyid(member) NOT LIKE 'pg\_%' GROUP BY member, roleid
+UNION ALL
+SELECT 'role setting', format('%s of %s', split_part(c, '=', 1), setrole::regrole), substr(c, strpos(c, '=') + 1)
+FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = 0 AND setrole <> 0
+UNION ALL
+SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('encoding', pg_encoding_to_char(encoding)::text),
+    ('locale', concat_ws(' ', datlocprovider, regexp_replace(lower(concat(datcollate, ' ', datctype)), '-|\m(c|posix)\M(?!\.)', '', 'g'),
+        to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale')),
+    ('collation version', CASE WHEN datlocprovider <> 'b' THEN pg_database_collation_actual_version(d.oid) END)) x
+WHERE datname = current_database()
+UNION ALL
+SELECT 'setting', name, reset_val FROM pg_settings WHERE name = 'default_transaction_isolation'

@@ -69,6 +69,16 @@ func (r *Rule) NeedsTLS() bool { return r.transport == onlyTLS }
 // Rules are the rules of a file, in order.
 type Rules []Rule
 
+// AdmitsAll reports whether there are no rules, or the first is for every client and asks for no more than a password.
+func (rules Rules) AdmitsAll() bool {
+	if len(rules) == 0 {
+		return true
+	}
+	r, all := rules[0], token{text: "all"}
+	return r.transport == anyTransport && r.addresses == allAddresses && slices.Contains(r.databases, all) && slices.Contains(r.users, all) &&
+		r.Method != Reject && r.Method != GSS
+}
+
 // Connection is what rules look at.
 type Connection struct {
 	Addr           netip.Addr

@@ -51,6 +51,8 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 		err = s.svc.cfg.Members.Leave(ctx)
 	case "status":
 		out = s.svc.cfg.Report()
+	case "repair_roles":
+		err = s.svc.cfg.SpreadRoles(ctx)
 	case "nodes":
 		out = s.svc.cfg.Members.Nodes()
 	case "roster":

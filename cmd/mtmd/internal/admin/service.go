@@ -34,6 +34,7 @@ type Config struct {
 	Core          Core
 	Members       *membership.Manager
 	Report        func() reporting.Report
+	SpreadRoles   func(context.Context) error
 	Notify        func(context.Context, notify.Message) (notify.Answer, error)
 	Reserve       func(ctx context.Context, seq uint32, n int64) *mtm.Error // allocates a sequence range
 	LastGID       func(pid int32) mtm.GID                                   // of a client's session

@@ -348,7 +348,7 @@ func (a *adder) prepare(ctx context.Context) error {
 		func() error {
 			return t.Inside(ctx, func(conn *pgx.Conn) error { return schema.PrepareCopy(ctx, conn) })
 		},
-		func() error { return t.Schema(ctx, pre) },
+		func() error { return t.SchemaOf(ctx, what, pre) },
 		func() error { return t.Mark(ctx, what, pre, post) },
 		began,
 	}

@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/movein"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/internal/pgpool"
@@ -88,6 +89,13 @@ func (mgr *Manager) Precheck(ctx context.Context, req JoinRequest) (PrecheckAnsw
 	ans.Facts = &facts
 	if !member { // its slot and origins are in use
 		ans.Checks = append(ans.Checks, schema.CheckFacts(facts, schema.CheckParams{Nodes: len(req.Nodes), Workers: mgr.cfg.MaxWorkers, MayHoldData: len(req.Nodes) == 1})...)
+		if facts.Superuser { // false for a version that is too old
+			server, err := movein.Read(ctx, conn, facts.Database, facts.User)
+			if err != nil {
+				return ans, err
+			}
+			ans.Checks = append(ans.Checks, server.Findings(mgr.cfg.Gateway())...)
+		}
 	}
 	return ans, nil
 }

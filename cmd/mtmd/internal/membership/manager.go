@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/cmd/internal/movein"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator"
@@ -42,6 +43,7 @@ type Config struct {
 	Store         *store.Store
 	Core          Core
 	Positions     func() initcopy.Positions // of the sequences of an earlier node in this data_dir; may be nil
+	Gateway       func() movein.Gateway
 	Log           *slog.Logger
 }
 

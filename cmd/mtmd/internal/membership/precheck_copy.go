@@ -40,7 +40,7 @@ func (mgr *Manager) precheckTarget(ctx context.Context, needs initcopy.Needs) (a
 	}
 	a.Checks = []admin.Check{
 		checkOf("copy_logins", initcopy.TryLogins(ctx, mgr.cfg.Postgres),
-			`The copy is made in a database mtm_filling, which is created from a session with template1. Let mtmd's role into both: put "local all all scram-sha-256" `+
+			`The copy is made in a database mtm_filling, which is created from a session with template1. Let mtmd's role into both: put "local all all md5" `+
 				`above "local all all peer" in pg_hba.conf (over TCP, a host line for all databases), and reload PostgreSQL.`),
 		checkOf("copy_databases", listError("databases with names that the copy needs", taken), "Drop or rename them."),
 		checkOf("copy_needs", listError("this server lacks extensions or collations that the cluster's database uses", missing),

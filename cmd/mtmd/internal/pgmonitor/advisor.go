@@ -1,6 +1,7 @@
 package pgmonitor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -12,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/cmd/internal/movein"
+	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/internal/pgpool"
 	"mtm/internal/retry"
@@ -28,7 +31,8 @@ const (
 // advisor watches PostgreSQL for what an operator must put right although the node runs. It logs each finding once, and status shows
 // it for as long as it holds.
 type advisor struct {
-	found atomic.Pointer[[]string]
+	found   atomic.Pointer[[]string]
+	notices atomic.Pointer[[]overview.Warning]
 }
 
 // warnings are the findings of the latest look.
@@ -71,7 +75,15 @@ func (a *advisor) watch(ctx context.Context, mon *Monitor, check func(context.Co
 		if err != nil {
 			return err
 		}
-		a.note(found, mon.cfg.Log)
+		forClients, notices, err := findForClients(ctx, conn, mon.cfg.Gateway())
+		if err != nil {
+			return err
+		}
+		a.note(append(found, forClients...), mon.cfg.Log)
+		a.notices.Store(&notices)
+		if err := mon.lookAtShared(ctx, conn); err != nil {
+			return err
+		}
 		if err := check(ctx, conn); err != nil {
 			return err
 		}
@@ -100,6 +112,32 @@ func (a *advisor) note(found []string, log *slog.Logger) {
 		}
 	}
 	a.found.Store(&found)
+}
+
+// findForClients looks for what clients find otherwise at the gateway than at the server. A database may be local on purpose, so that is a notice.
+func findForClients(ctx context.Context, conn *pgx.Conn, gateway movein.Gateway) (warnings []string, notices []overview.Warning, err error) {
+	ctx, cancel := context.WithTimeout(ctx, adviseWait)
+	defer cancel()
+	server, err := movein.Read(ctx, conn, cmp.Or(conn.Config().Database, conn.Config().User), conn.Config().User)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, f := range server.Findings(gateway) {
+		if f.Name == movein.CheckDatabases {
+			notices = append(notices, overview.Warning{Severity: overview.Notice, Code: overview.CodeLocalDatabases, Message: f.Detail, Hint: f.Fix})
+		} else {
+			warnings = append(warnings, f.Detail+". "+f.Fix)
+		}
+	}
+	return warnings, notices, nil
+}
+
+// Notices lists what an operator should know of PostgreSQL, and need not correct.
+func (mon *Monitor) Notices() []overview.Warning {
+	if notices := mon.advisor.notices.Load(); notices != nil {
+		return *notices
+	}
+	return nil
 }
 
 func findWarnings(ctx context.Context, conn *pgx.Conn) (found []string, err error) {

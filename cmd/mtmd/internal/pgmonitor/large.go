@@ -14,8 +14,9 @@ import (
 func (mon *Monitor) noteLocalObjects(ctx context.Context, conn *pgx.Conn) error {
 	n, err := schema.LocalLargeObjects(ctx, conn)
 	if n > 0 {
-		mon.cfg.Incident(fmt.Sprintf("this node has large objects (%d) that an older release did not replicate: "+
-			"once all nodes are upgraded, repair the others from this one", n))
+		text := fmt.Sprintf("this node has large objects (%d) that an older release did not replicate: once all nodes are upgraded, repair the others from this one", n)
+		mon.cfg.Log.Warn(text)
+		mon.cfg.Incident(text)
 	}
 	return err
 }

@@ -3,14 +3,17 @@ package pgmonitor
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/cmd/internal/movein"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
+	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/internal/pgpool"
 	"mtm/logrep"
@@ -25,6 +28,8 @@ type Config struct {
 	Log     *slog.Logger
 
 	Incident func(text string) // records that the nodes may differ
+	Gateway  func() movein.Gateway
+	Status   func() *coordinator.Status
 }
 
 // Monitor watches the local PostgreSQL.
@@ -32,6 +37,7 @@ type Monitor struct {
 	cfg     Config
 	past    *pasts // set by Verify
 	advisor advisor
+	shared  atomic.Pointer[sharedLook]
 	outage  outage
 }
 

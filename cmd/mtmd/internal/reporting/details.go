@@ -76,6 +76,9 @@ func (rep *Reporter) details(s *coordinator.Status) overview.Details {
 	if pg := rep.seen.server.Load(); pg != nil {
 		d.Postgres.Version, _, _ = strings.Cut(pg.version, " ") // a packager's suffix follows
 	}
+	if rep.cfg.Shared != nil {
+		d.Shared = rep.cfg.Shared()
+	}
 	if l := rep.cfg.Monitoring.Latency; l != nil {
 		d.Latency = l.Recent(time.Now())
 	}

@@ -22,7 +22,9 @@ func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 	mux.Handle("GET /metrics", promhttp.HandlerFor(rep.cfg.Registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(rep.Report())
+		report := rep.Report()
+		report.Shared = nil // anybody could try passwords against its digests
+		_ = json.NewEncoder(w).Encode(report)
 	})
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 		s := rep.Report()

@@ -46,6 +46,7 @@ type Config struct {
 
 	Drain      func() string               // "draining", "drained" or ""; nil: always ""
 	Checks     []func() []overview.Warning // the problems that other parts know of; none may block
+	Shared     func() *overview.Shared     // may be nil
 	Monitoring Monitoring
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"mtm"
 	"mtm/cmd/internal/admin"
+	"mtm/cmd/internal/overview"
+	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/internal/pgpool"
 	"mtm/sql/schema"
@@ -36,26 +38,49 @@ func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.
 			return err
 		}
 	}
+	err := c.everywhere(ctx, func(tx pgx.Tx) error {
+		changed, err := schema.ChangeSetting(ctx, tx, seen, name, value)
+		if err == nil && !changed {
+			return ErrChanged
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	c.cfg.Log.Info("changed a setting of the cluster", "setting", name, "value", value)
+	return nil
+}
+
+// SpreadRoles makes the roles of all nodes equal to this node's.
+func (c *Cluster) SpreadRoles(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, changeLimit)
+	defer cancel()
+	if refusal := c.cfg.Commits.Refused(); refusal != nil {
+		return refusal
+	}
+	if err := c.everywhere(ctx, func(tx pgx.Tx) error { return schema.SendRoles(ctx, tx) }); err != nil {
+		return err
+	}
+	c.cfg.Log.Info("repaired the other nodes' roles", events.Key, overview.EventRepair)
+	return nil
+}
+
+// everywhere runs do in a transaction, and commits that on all nodes.
+func (c *Cluster) everywhere(ctx context.Context, do func(pgx.Tx) error) error {
 	conn, err := c.cfg.Connect(ctx, pgpool.Change)
 	if err != nil {
 		return err
 	}
 	defer localpg.CloseNow(conn) // rolls back what is not prepared
 	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+	if err == nil {
+		err = do(tx)
+	}
 	if err != nil {
 		return err
 	}
-	switch changed, err := schema.ChangeSetting(ctx, tx, seen, name, value); {
-	case err != nil:
-		return err
-	case !changed:
-		return ErrChanged
-	}
-	if err := c.commit(ctx, conn); err != nil {
-		return err
-	}
-	c.cfg.Log.Info("changed a setting of the cluster", "setting", name, "value", value)
-	return nil
+	return c.commit(ctx, conn)
 }
 
 // commit commits the transaction of conn on all nodes.
@@ -66,7 +91,7 @@ func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn) error {
 	}
 	if _, err := conn.PgConn().Exec(ctx, gid.SQL("PREPARE TRANSACTION")).ReadAll(); err != nil {
 		// Reported as unknown, it is rolled back if PostgreSQL did prepare it.
-		c.cfg.Commits.Prepared(gid, &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "could not prepare the change of a setting", Err: err}, true)
+		c.cfg.Commits.Prepared(gid, &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "could not prepare the change", Err: err}, true)
 		return err
 	}
 	c.cfg.Commits.Prepared(gid, nil, false)

@@ -1,0 +1,56 @@
+package overview
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Shared is what a node has of the things that should be the same on all.
+type Shared struct {
+	User    string            `json:"user"`    // mtmd's role, which the digest of the roles leaves out
+	Digests map[string]string `json:"digests"` // by the name of the thing
+}
+
+// The things that have a remedy of their own.
+const (
+	SharedRoles  = "roles"
+	SharedAccess = "whether the gateway admits all clients"
+)
+
+func driftHint(thing string) string {
+	switch thing {
+	case SharedRoles:
+		return "mtmctl verify lists them. Run mtmctl verify --repair-from N, where node N has the right ones."
+	case SharedAccess:
+		return "Give all nodes the same hba_file."
+	}
+	return "mtmctl verify shows the values. Make them equal on each node."
+}
+
+// aboutDrift names each thing in which online nodes differ.
+func (c *cluster) aboutDrift() (all []Warning) {
+	telling := slices.DeleteFunc(c.reports(), func(r *report) bool { return r.Shared == nil || !r.online() || r.Cluster != c.current.Cluster })
+	things := map[string]string{}
+	for _, r := range telling {
+		maps.Copy(things, r.Shared.Digests)
+	}
+	for _, thing := range slices.Sorted(maps.Keys(things)) {
+		nodes := map[string][]int{}
+		for _, r := range telling {
+			if thing != SharedRoles || r.Shared.User == telling[0].Shared.User {
+				nodes[r.Shared.Digests[thing]] = append(nodes[r.Shared.Digests[thing]], r.ID)
+			}
+		}
+		var sides []string
+		for _, ids := range slices.SortedFunc(maps.Values(nodes), slices.Compare) {
+			sides = append(sides, NodeList(ids))
+		}
+		if len(sides) > 1 {
+			message := fmt.Sprintf("the nodes differ in %s: %s", thing, strings.Join(sides, " against "))
+			all = append(all, Warning{Severity: Warn, Code: CodeDrift, Message: message, Hint: driftHint(thing)})
+		}
+	}
+	return all
+}

@@ -1,0 +1,74 @@
+package initcopy
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// Extension says who owns one. A dump leaves that out, and its objects would belong to whoever restores it.
+type Extension struct {
+	Name, Owner string   // not quoted
+	Members     []string // ALTER … OWNER TO …, for those of its objects that another role owns
+}
+
+// extensionsSQL has tables first, since their sequences and row types follow them.
+const extensionsSQL = `WITH owned (class, id, owner, word) AS (
+	SELECT tableoid, oid, relowner, CASE relkind WHEN 'c' THEN 'TYPE' ELSE 'TABLE' END FROM pg_class WHERE relkind NOT IN ('i', 'I', 't')
+	UNION ALL SELECT tableoid, oid, typowner, 'TYPE' FROM pg_type t WHERE NOT EXISTS (SELECT FROM pg_type e WHERE e.oid = t.typelem AND e.typarray = t.oid)
+		AND NOT EXISTS (SELECT FROM pg_class WHERE oid = t.typrelid AND relkind <> 'c')
+	UNION ALL SELECT tableoid, oid, proowner, 'ROUTINE' FROM pg_proc UNION ALL SELECT tableoid, oid, nspowner, 'SCHEMA' FROM pg_namespace
+	UNION ALL SELECT tableoid, oid, oprowner, 'OPERATOR' FROM pg_operator UNION ALL SELECT tableoid, oid, opcowner, 'OPERATOR CLASS' FROM pg_opclass
+	UNION ALL SELECT tableoid, oid, opfowner, 'OPERATOR FAMILY' FROM pg_opfamily UNION ALL SELECT tableoid, oid, collowner, 'COLLATION' FROM pg_collation
+	UNION ALL SELECT tableoid, oid, conowner, 'CONVERSION' FROM pg_conversion UNION ALL SELECT tableoid, oid, lanowner, 'LANGUAGE' FROM pg_language
+	UNION ALL SELECT tableoid, oid, cfgowner, 'TEXT SEARCH CONFIGURATION' FROM pg_ts_config
+	UNION ALL SELECT tableoid, oid, dictowner, 'TEXT SEARCH DICTIONARY' FROM pg_ts_dict
+	UNION ALL SELECT tableoid, oid, fdwowner, 'FOREIGN DATA WRAPPER' FROM pg_foreign_data_wrapper
+	UNION ALL SELECT tableoid, oid, srvowner, 'SERVER' FROM pg_foreign_server UNION ALL SELECT tableoid, oid, evtowner, 'EVENT TRIGGER' FROM pg_event_trigger
+), members AS (
+	SELECT d.refobjid AS extension, o.*, (SELECT relkind FROM pg_class WHERE tableoid = o.class AND oid = o.id) AS relkind
+	FROM pg_depend d JOIN owned o ON (o.class, o.id) = (d.classid, d.objid) WHERE d.deptype = 'e'
+)
+SELECT extname::text, pg_get_userbyid(extowner)::text, ARRAY(
+	SELECT format('ALTER %s %s OWNER TO %s', word, (pg_identify_object(class, id, 0)).identity, owner::regrole) FROM members
+	WHERE extension = x.oid AND owner <> extowner ORDER BY relkind IS NULL OR relkind = 'S', id)
+FROM pg_extension x WHERE oid >= 16384 ORDER BY oid`
+
+func readExtensions(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
+	rows, _ := conn.Query(ctx, extensionsSQL)
+	d.Extensions, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Extension])
+	return err
+}
+
+// asOwner wraps the statement that creates x. The owner may be no superuser, or no longer one, so it is one until that has run. Nobody sees that,
+// and no code of an ordinary role exists yet. The target may have another version of the extension, which lacks some members.
+func (x Extension) asOwner(create string, isSuperuser bool) string {
+	owner := ident(x.Owner)
+	sql := fmt.Sprintf("SET LOCAL ROLE %s; %s; RESET ROLE;", owner, create)
+	if !isSuperuser {
+		sql = fmt.Sprintf("ALTER ROLE %s SUPERUSER; %s ALTER ROLE %[1]s NOSUPERUSER;", owner, sql)
+	}
+	var steps strings.Builder
+	for _, alter := range x.Members {
+		fmt.Fprintf(&steps, "BEGIN EXECUTE %s; EXCEPTION WHEN undefined_function OR undefined_object OR undefined_table OR invalid_schema_name "+
+			"OR wrong_object_type THEN NULL; END;", mtm.QuoteLiteral(alter))
+	}
+	return sql + " DO " + mtm.QuoteLiteral("BEGIN "+steps.String()+" END")
+}
+
+// withOwner is e, changed so that an extension that it creates gets the owners that it has in d.
+func (e object) withOwner(ctx context.Context, conn *pgx.Conn, d Description) (object, error) {
+	for _, x := range d.Extensions {
+		if e.kind == "EXTENSION" && e.name == x.Name {
+			var isSuperuser bool
+			err := conn.QueryRow(ctx, "SELECT rolsuper FROM pg_roles WHERE rolname = "+mtm.QuoteLiteral(x.Owner)).Scan(&isSuperuser)
+			e.sql = x.asOwner(e.sql+"\n", isSuperuser)
+			return e, err
+		}
+	}
+	return e, nil
+}

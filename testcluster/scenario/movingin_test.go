@@ -1,0 +1,140 @@
+package scenario
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"mtm/testcluster"
+)
+
+// oldServer is a server that has been in use. Of its extensions, one is a superuser's, one an ordinary role's, and one has changed hands in part.
+var oldServer = []string{
+	"CREATE DATABASE crm",
+	"SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'old'; CREATE ROLE dba SUPERUSER; GRANT CREATE ON DATABASE postgres TO legacy",
+	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy; CREATE EXTENSION citext; CREATE TABLE doc (id serial PRIMARY KEY, name citext, body oid)",
+	"INSERT INTO doc (name, body) SELECT g, lo_from_bytea(0, convert_to(repeat(g::text, 3000), 'UTF8')) FROM generate_series(1, 20) g",
+	"CREATE PROCEDURE batch() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'",
+	"SET ROLE dba; CREATE EXTENSION pg_buffercache; CREATE EXTENSION lo; ALTER FUNCTION lo_oid OWNER TO legacy; GRANT SELECT ON pg_buffercache TO legacy",
+}
+
+const extensionOwnersSQL = `SELECT string_agg(line, ', ' ORDER BY line) FROM (SELECT extname || ' ' || extowner::regrole FROM pg_extension WHERE oid >= 16384
+	UNION SELECT proname || ' ' || proowner::regrole FROM pg_proc WHERE proname IN ('lo_oid', 'lo_manage', 'citextin')) l (line)`
+
+func logIn(t *testing.T, n *testcluster.Node, user, password string) (*pgx.Conn, error) {
+	config, err := pgx.ParseConfig(n.URL())
+	require.NoError(t, err)
+	config.User, config.Password = user, password
+	conn, err := pgx.ConnectConfig(t.Context(), config)
+	if err == nil {
+		t.Cleanup(func() { _ = conn.Close(context.Background()) })
+	}
+	return conn, err
+}
+
+// TestServerMovesIn: a server becomes a cluster under load, grows to three nodes, and is then lost for good.
+func TestServerMovesIn(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoInit: true, NoProxy: true, HBA: []string{"host all legacy all md5"}})
+	before := c.Node(1).ConnectPg()
+	execAll(t, before, oldServer...)
+	owners := one[string](t, before, extensionOwnersSQL)
+	ctl := func(args ...string) string {
+		out, code := mtmctl(t, append(args, "--cert-dir", filepath.Join(c.Dev().Dir(), "certs"), "--node", "1="+c.Node(1).Info().Peer)...)
+		require.Zero(t, code, out)
+		return out
+	}
+	require.Regexp(t, `(?s)sequences: .*doc_id_seq.*procedures: .*batch.*not replicated: crm`, ctl("init-cluster", "--cluster", c.Dev().Name(), "--dry-run"))
+	ctl("init-cluster", "--cluster", c.Dev().Name())
+	c.Node(1).WaitStatus("online")
+
+	app, err := logIn(t, c.Node(1), "legacy", "old")
+	require.NoError(t, err)
+	growing, grown := context.WithCancel(t.Context())
+	defer grown()
+	var load errgroup.Group
+	written := 20
+	load.Go(func() error {
+		for ; growing.Err() == nil; written++ {
+			if _, err := app.Exec(t.Context(), "INSERT INTO doc (name, body) VALUES ('x', lo_from_bytea(0, convert_to(repeat('x', 3000), 'UTF8')))"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	for id := 2; id <= 3; id++ {
+		ctl("add-node", fmt.Sprintf("%d=%s", id, c.Node(id).Info().Peer), "--cluster", c.Dev().Name())
+	}
+	grown()
+	require.NoError(t, load.Wait())
+	require.Contains(t, ctl("status"), "node 1: these databases are not replicated: crm")
+	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
+	require.Zero(t, code, out)
+
+	c.Node(1).Kill()
+	for _, n := range c.Nodes()[1:] {
+		n.WaitFor("a generation without node 1", func(s testcluster.Status) bool { return s.Status == "online" && len(s.GenMembers) == 2 })
+		app, err := logIn(t, n, "legacy", "old")
+		require.NoError(t, err)
+		require.Equal(t, written, one[int](t, app, "SELECT count(*) FROM doc WHERE lo_get(body) = convert_to(repeat(name, 3000), 'UTF8')"))
+		require.Equal(t, owners, one[string](t, app, extensionOwnersSQL))
+		require.False(t, one[bool](t, app, "SELECT rolsuper FROM pg_roles WHERE rolname = 'legacy'"))
+	}
+}
+
+// TestRolesThatDrift: a session in another database changes roles on one node, where no guard and no capture sees it.
+func TestRolesThatDrift(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, Database: "shop", HBA: []string{"host all app all md5"}})
+	verify := []string{"verify", "--dev", c.Dev().Dir(), "--quiet", "--settle", "200ms"}
+	execAll(t, c.Node(1).Connect(), "CREATE ROLE app LOGIN PASSWORD 'first'; CREATE ROLE staff PASSWORD 'staff'; CREATE ROLE gone IN ROLE staff",
+		"GRANT staff TO app; ALTER ROLE app SET search_path = a, \"B c\"", "SET ROLE app", "ALTER ROLE app PASSWORD 'right'")
+	out, code := mtmctl(t, verify...)
+	require.Zero(t, code, out)
+
+	other, err := pgx.Connect(t.Context(), strings.Replace(c.Node(2).PgURL(), "/shop", "/postgres", 1))
+	require.NoError(t, err)
+	defer func() { _ = other.Close(t.Context()) }()
+	execSQL(t, other, `ALTER ROLE app PASSWORD 'wrong' CREATEDB VALID UNTIL '2100-01-01'; GRANT staff TO app WITH ADMIN OPTION; GRANT pg_monitor TO app; DROP ROLE gone;
+		ALTER ROLE app RESET ALL; ALTER ROLE app IN DATABASE shop SET work_mem = '9MB'; CREATE ROLE stranger`)
+	await(t, c, "the warning", func() error {
+		if out, code := mtmctl(t, "check", "--dev", c.Dev().Dir()); code != 1 || !strings.Contains(out, "the nodes differ in roles: node 1 against node 2") {
+			return fmt.Errorf("exit code %d: %s", code, out)
+		}
+		return nil
+	})
+	require.NotContains(t, httpStatus(t, c.Node(1)), "digests")
+	out, code = mtmctl(t, verify...)
+	require.Equal(t, 5, code, out)
+	for _, line := range []string{"role app", "role gone", "role password app", "role membership app in staff", "role setting search_path of app"} {
+		require.Contains(t, out, line+"\n")
+	}
+
+	out, code = mtmctl(t, append(verify, "--repair-from", "1", "--yes")...)
+	require.Equal(t, 5, code, out)
+	require.Regexp(t, `^role stranger\n.*\n.*\n.*\nroles were changed to match node 1. A role that it lacks stays`, out)
+	_, err = logIn(t, c.Node(2), "app", "right")
+	require.NoError(t, err)
+	out, code = mtmctl(t, append(verify, "--repair-from", "2", "--yes")...)
+	require.Zero(t, code, out)
+}
+
+func httpStatus(t *testing.T, n *testcluster.Node) string {
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.HTTP()+"/status", nil)
+	require.NoError(t, err)
+	request.Close = true
+	answer, err := http.DefaultClient.Do(request)
+	require.NoError(t, err)
+	defer func() { _ = answer.Body.Close() }()
+	text, err := io.ReadAll(answer.Body)
+	require.NoError(t, err)
+	return string(text)
+}
