@@ -168,6 +168,7 @@ Exit codes:
 		newResume(),
 		newSwitchover(),
 		newClusterLocks(),
+		newDatabases(),
 
 		// Disasters
 		newForceQuorum(),

@@ -45,6 +45,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	g.SetFounder(d.admin)
 	g.SetAudit(d.engine.Audit)
 	g.SetLargeObjects(d.engine)
+	g.SetExcluded(d.settings.Excluded)
 	onDemand := anyTLS(pg)
 	g.SetAccess(func() gateway.Access {
 		access := d.currentAccess()

@@ -77,6 +77,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{
 		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
+		Excluded: func(database string) bool { return d.settings.Excluded(database) },
 	})
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
@@ -122,7 +123,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.admin = admin.New(admin.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
-		Core: d.engine, Members: d.members, Report: d.reporter.Report, SpreadRoles: d.settings.SpreadRoles, Notify: d.relay.Receive, Reserve: d.blocks.Reserve,
+		Core: d.engine, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: d.relay.Receive, Reserve: d.blocks.Reserve,
 		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: d.pg.Connect, Log: log,
 	})
 	return d, nil

@@ -96,7 +96,7 @@ func (s *Server) serve(ctx context.Context, l *login.Login) error {
 	case login.Physical:
 		relay.Bytes(ctx, l)
 	default:
-		relay.Messages(ctx, l, s.watchRelayed(l, 0), s.conf.Database)
+		relay.Messages(ctx, l, s.watchRelayed(l, 0), s.conf.Database, s.excluded)
 	}
 	return nil
 }

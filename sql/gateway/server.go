@@ -40,6 +40,7 @@ type Server struct {
 	audit     Audit        // nil: nobody checks
 	founder   Founder      // nil: none
 	large     LargeObjects // nil: they are not sent
+	excluded  func(database string) bool
 	winners   winner.Waits
 	drain     drainer
 	count     counters
@@ -190,6 +191,10 @@ func (s *Server) SetAudit(audit Audit) { s.audit = audit }
 
 // SetLargeObjects must be called before Run. Without it the gateway sends no large objects.
 func (s *Server) SetLargeObjects(l LargeObjects) { s.large = l }
+
+// SetExcluded must be called before Run. From then on, a session in another database is warned at its first write, unless excluded says that
+// the database is local on purpose.
+func (s *Server) SetExcluded(excluded func(database string) bool) { s.excluded = excluded }
 
 // SetFounder must be called before Run. Without it there is no mtm.init_cluster() before a cluster exists.
 func (s *Server) SetFounder(f Founder) { s.founder = f }

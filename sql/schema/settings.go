@@ -3,6 +3,7 @@ package schema
 import (
 	"context"
 	_ "embed"
+	"encoding/json"
 	"fmt"
 	"strconv"
 
@@ -21,6 +22,8 @@ type Setting string
 const (
 	SettingClusterLocks Setting = "cluster_locks" // on or off; default off
 	SettingLeader       Setting = "leader"        // the node that serves sessions with mtm.route = leader; default none
+
+	SettingLocalDatabases Setting = "local_databases" // a JSON array of the databases that stay on their node on purpose
 )
 
 // Settings are the rows of mtm.cluster_settings.
@@ -36,6 +39,12 @@ func (s Settings) Leader() mtm.NodeID {
 		return 0
 	}
 	return mtm.NodeID(id)
+}
+
+// LocalDatabases are those that the operator has excluded from replication.
+func (s Settings) LocalDatabases() (names []string) {
+	_ = json.Unmarshal([]byte(s[SettingLocalDatabases]), &names) // none without the setting
+	return names
 }
 
 // ReadSettings reads this node's copy. The result is nil, and otherwise never, if the schema is too old to have the table.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -137,4 +138,39 @@ func httpStatus(t *testing.T, n *testcluster.Node) string {
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(t, err)
 	return string(text)
+}
+
+func TestWritesToOtherDatabasesAreWarned(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true})
+	const name = `a="b`
+	execSQL(t, c.Node(2).Connect(), "CREATE DATABASE "+pgx.Identifier{name}.Sanitize())
+	warnings := func(sql ...string) (all []string) {
+		config, err := pgx.ParseConfig(c.Node(2).URL())
+		require.NoError(t, err)
+		config.Database, config.OnNotice = name, func(_ *pgconn.PgConn, n *pgconn.Notice) { all = append(all, n.Message) }
+		db, err := pgx.ConnectConfig(t.Context(), config)
+		require.NoError(t, err)
+		defer func() { _ = db.Close(t.Context()) }()
+		execAll(t, db, sql...)
+		return all
+	}
+	databases := func(want int, args ...string) string {
+		out, code := mtmctl(t, append(append([]string{"databases"}, args...), "--dev", c.Dev().Dir())...)
+		require.Equal(t, want, code, out)
+		return out
+	}
+	warned := []string{`database "a="b" is not replicated`}
+	require.Empty(t, warnings("BEGIN; SELECT 1; COMMIT", "CREATE DATABASE another", "DROP DATABASE another"))
+	require.Equal(t, warned, warnings("CREATE TABLE t (a int)", "INSERT INTO t VALUES (1)"))
+	require.Regexp(t, `"a=\\"b" +unreplicated +\S+\n"postgres" +replicated +\S+ \S+\n`, databases(0))
+
+	require.Contains(t, databases(1, "exclude", "postgres"), "that is the replicated database")
+	databases(0, "exclude", name, "--dry-run")
+	require.Equal(t, warned, warnings("DELETE FROM t"))
+	databases(0, "exclude", name)
+	require.Empty(t, warnings("INSERT INTO t VALUES (2)"))
+	require.Contains(t, databases(0), "excluded")
+	databases(0, "exclude", name, "--undo")
+	require.Equal(t, warned, warnings("UPDATE t SET a = 3"))
 }

@@ -52,7 +52,14 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 	case "status":
 		out = s.svc.cfg.Report()
 	case "repair_roles":
-		err = s.svc.cfg.SpreadRoles(ctx)
+		err = s.svc.cfg.Settings.SpreadRoles(ctx)
+	case "databases":
+		out, err = s.svc.cfg.Settings.Databases(ctx)
+	case "exclude_database":
+		var e ctl.Exclusion
+		if err = json.Unmarshal(req.GetJson(), &e); err == nil {
+			err = s.svc.cfg.Settings.Exclude(ctx, e)
+		}
 	case "nodes":
 		out = s.svc.cfg.Members.Nodes()
 	case "roster":

@@ -10,6 +10,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/reporting"
+	"mtm/cmd/mtmd/internal/settings"
 	"mtm/coordinator"
 	"mtm/sql/notify"
 )
@@ -34,7 +35,7 @@ type Config struct {
 	Core          Core
 	Members       *membership.Manager
 	Report        func() reporting.Report
-	SpreadRoles   func(context.Context) error
+	Settings      *settings.Cluster
 	Notify        func(context.Context, notify.Message) (notify.Answer, error)
 	Reserve       func(ctx context.Context, seq uint32, n int64) *mtm.Error // allocates a sequence range
 	LastGID       func(pid int32) mtm.GID                                   // of a client's session

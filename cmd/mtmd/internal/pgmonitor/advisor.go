@@ -75,7 +75,7 @@ func (a *advisor) watch(ctx context.Context, mon *Monitor, check func(context.Co
 		if err != nil {
 			return err
 		}
-		forClients, notices, err := findForClients(ctx, conn, mon.cfg.Gateway())
+		forClients, notices, err := mon.findForClients(ctx, conn)
 		if err != nil {
 			return err
 		}
@@ -115,14 +115,15 @@ func (a *advisor) note(found []string, log *slog.Logger) {
 }
 
 // findForClients looks for what clients find otherwise at the gateway than at the server. A database may be local on purpose, so that is a notice.
-func findForClients(ctx context.Context, conn *pgx.Conn, gateway movein.Gateway) (warnings []string, notices []overview.Warning, err error) {
+func (mon *Monitor) findForClients(ctx context.Context, conn *pgx.Conn) (warnings []string, notices []overview.Warning, err error) {
 	ctx, cancel := context.WithTimeout(ctx, adviseWait)
 	defer cancel()
 	server, err := movein.Read(ctx, conn, cmp.Or(conn.Config().Database, conn.Config().User), conn.Config().User)
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, f := range server.Findings(gateway) {
+	server.Databases = slices.DeleteFunc(server.Databases, mon.cfg.Excluded)
+	for _, f := range server.Findings(mon.cfg.Gateway()) {
 		if f.Name == movein.CheckDatabases {
 			notices = append(notices, overview.Warning{Severity: overview.Notice, Code: overview.CodeLocalDatabases, Message: f.Detail, Hint: f.Fix})
 		} else {

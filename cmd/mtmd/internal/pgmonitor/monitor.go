@@ -30,6 +30,7 @@ type Config struct {
 	Incident func(text string) // records that the nodes may differ
 	Gateway  func() movein.Gateway
 	Status   func() *coordinator.Status
+	Excluded func(database string) bool // it is local on purpose
 }
 
 // Monitor watches the local PostgreSQL.

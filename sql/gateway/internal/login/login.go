@@ -165,3 +165,6 @@ func (a *Login) Admission() (subject string, line int) {
 	}
 	return subject, line
 }
+
+// Database is the one that the client has asked for.
+func (a *Login) Database() string { return a.who.Database }

@@ -1,0 +1,73 @@
+package settings
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/cmd/internal/admin"
+	"mtm/sql/schema"
+)
+
+// The bounds of a database's name in bytes, which is PostgreSQL's, and of the number of those that are excluded.
+const (
+	maxName     = 63
+	maxExcluded = 1000
+)
+
+// Excluded reports whether the operator has declared that database local.
+func (c *Cluster) Excluded(database string) bool {
+	return slices.Contains(c.Current().LocalDatabases(), database)
+}
+
+// Databases lists those of this node's server, but for templates.
+func (c *Cluster) Databases(ctx context.Context) (all []admin.Database, err error) {
+	seen, err := c.read()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, readLimit)
+	defer cancel()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	err = c.pg.Use(ctx, func(conn *pgx.Conn) (err error) {
+		rows, _ := conn.Query(ctx, `SELECT datname::text, CASE WHEN datname = current_database() THEN $2 WHEN datname = ANY ($1::text[]) THEN $3 ELSE $4 END
+			FROM pg_database WHERE NOT datistemplate OR datname = current_database() ORDER BY 1`, seen.LocalDatabases(), admin.Replicated, admin.Excluded, admin.Unreplicated)
+		all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[admin.Database])
+		return err
+	})
+	return all, err
+}
+
+// Exclude declares a database local on all nodes, or takes that back. It need not exist yet.
+func (c *Cluster) Exclude(ctx context.Context, e admin.Exclusion) error {
+	all, err := c.Databases(ctx)
+	if err != nil {
+		return err
+	}
+	seen, err := c.read()
+	names := slices.DeleteFunc(seen.LocalDatabases(), func(name string) bool { return name == e.Name })
+	switch {
+	case err != nil:
+		return err
+	case e.Name == "" || len(e.Name) > maxName:
+		return fmt.Errorf("the name of a database has 1 to %d bytes", maxName)
+	case slices.Contains(all, admin.Database{Name: e.Name, State: admin.Replicated}):
+		return errors.New("that is the replicated database: to end its replication, run mtmctl uninstall")
+	case !e.Undo && len(names) >= maxExcluded:
+		return fmt.Errorf("%d databases are excluded already: take one back with --undo", maxExcluded)
+	case e.DryRun:
+		return nil
+	case !e.Undo:
+		names = append(names, e.Name)
+	}
+	value, err := json.Marshal(append([]string{}, names...))
+	if err != nil {
+		return err
+	}
+	return c.Change(ctx, seen, schema.SettingLocalDatabases, string(value))
+}

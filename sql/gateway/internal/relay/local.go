@@ -1,0 +1,46 @@
+package relay
+
+import (
+	"slices"
+	"strings"
+
+	"mtm"
+	"mtm/sql/gateway/internal/wire"
+)
+
+// localWatch warns a session once that its writes stay on this node. It goes by command tags, so it misses a SELECT that writes.
+type localWatch struct {
+	database string
+	excluded func(database string) bool // nil: nobody is warned, or no more
+}
+
+var (
+	writingVerbs = []string{"INSERT", "UPDATE", "DELETE", "MERGE", "TRUNCATE", "CREATE", "ALTER", "DROP", "REFRESH", "DO", "CALL"}
+	// serverObjects belong to no database.
+	serverObjects = []string{"DATABASE", "ROLE", "SYSTEM", "TABLESPACE"}
+)
+
+// writes reports whether the message of PostgreSQL that begins with head belongs to a command that may write the database.
+func writes(head []byte) bool {
+	if head[0] != 'C' {
+		return head[0] == 'G' // CopyInResponse
+	}
+	tag, _, _ := wire.Cut(head[5:])
+	verb, object, _ := strings.Cut(string(tag), " ")
+	return slices.Contains(writingVerbs, verb) && !slices.Contains(serverObjects, object)
+}
+
+// fromBackend looks at the beginning of a message of PostgreSQL, and gives what is to precede it.
+func (w *localWatch) fromBackend(head []byte) (before []byte) {
+	if w.excluded == nil || !writes(head) {
+		return nil
+	}
+	excluded := w.excluded(w.database)
+	if w.excluded = nil; excluded {
+		return nil
+	}
+	return wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
+		Code: "01000", Msg: "database \"" + w.database + "\" is not replicated", Detail: "What this session writes stays on this node.",
+		Hint: "If that is intended, an operator can end this warning with mtmctl databases exclude.",
+	})
+}
