@@ -69,7 +69,7 @@ on_18() {
 	bin=$(scripts/fetch-pg.sh 18) && MTM_PG_BIN=$bin "$@"
 }
 
-sql_on_clusters='^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestOneBusyCluster$/^scripts'
+sql_on_clusters='^TestLargeObjects$|^TestRolesThatDrift$|^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestOneBusyCluster$/^scripts'
 
 test_quick() {
 	find_node_driver
