@@ -74,7 +74,7 @@ func (a Adaptations) names() []string {
 
 // PrepareCopy makes the schema mtm in a database that becomes a copy of another node's, before the user's objects: they may name what is in it.
 func PrepareCopy(ctx context.Context, conn *pgx.Conn) error {
-	return inTx(ctx, conn, func(tx pgx.Tx) error {
+	return creating(ctx, conn, func(tx pgx.Tx) error {
 		return execAll(ctx, tx, append([]string{roleSQL, tablesSQL}, functionsSQL...)...)
 	})
 }
@@ -85,7 +85,7 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 	if err := p.validate(); err != nil {
 		return nil, err
 	}
-	err = inTx(ctx, conn, func(tx pgx.Tx) error {
+	err = creating(ctx, conn, func(tx pgx.Tx) error {
 		if a.GuardBefore != nil {
 			_, err := tx.Exec(ctx, `DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = %L', current_database(), `+
 				mtm.QuoteLiteral(*a.GuardBefore)+`); END $$`)

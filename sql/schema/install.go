@@ -157,7 +157,7 @@ func Install(ctx context.Context, conn *pgx.Conn, p Params) error {
 		return &mtm.Error{Code: "42710", Msg: "this database belongs to a cluster already",
 			Hint: "Choose another database, or an empty PostgreSQL."}
 	}
-	return inTx(ctx, conn, func(tx pgx.Tx) error { return install(ctx, tx, p) })
+	return creating(ctx, conn, func(tx pgx.Tx) error { return install(ctx, tx, p) })
 }
 
 func install(ctx context.Context, tx pgx.Tx, p Params) error {
@@ -251,7 +251,7 @@ func Upgrade(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil || !outdated {
 		return err
 	}
-	return inTx(ctx, conn, func(tx pgx.Tx) error { return migrate(ctx, tx, version) })
+	return creating(ctx, conn, func(tx pgx.Tx) error { return migrate(ctx, tx, version) })
 }
 
 // installed is the version of the schema, and whether anything in it is not as this program makes it.
@@ -299,7 +299,7 @@ func migrate(ctx context.Context, tx pgx.Tx, from int) error {
 	if err := execAll(ctx, tx, functionsSQL...); err != nil {
 		return err
 	}
-	if err := execAll(ctx, tx, resume); err != nil {
+	if err := execAll(ctx, tx, revokeDefaultsSQL, resume); err != nil {
 		return err
 	}
 	_, err := tx.Exec(ctx, `UPDATE mtm.version SET version = $1, functions = $2`, SchemaVersion, functionsDigest())

@@ -193,6 +193,7 @@ func clean(name string) error {
 			UNION ALL SELECT 'CREATE SCHEMA public'
 			UNION ALL SELECT 'GRANT ALL ON SCHEMA public TO public'
 			UNION ALL SELECT format('SELECT lo_unlink(%s)', oid) FROM pg_largeobject_metadata
+			UNION ALL SELECT 'DELETE FROM pg_default_acl'
 			UNION ALL SELECT format('ALTER DATABASE %I RESET ALL', current_database())
 		LOOP EXECUTE cmd; END LOOP; END $$`)
 	if err != nil {

@@ -59,5 +59,5 @@ CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STAB
     SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
 $$;
 
-GRANT EXECUTE ON FUNCTION mtm.state, mtm.set_state TO public; -- whatever the default privileges; they do no more than SHOW and SET
+GRANT EXECUTE ON FUNCTION mtm.state, mtm.set_state TO public; -- they do no more than SHOW and SET
 REVOKE ALL ON FUNCTION mtm.state_settings, mtm.append_setting, mtm.listed FROM public;

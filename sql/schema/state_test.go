@@ -6,16 +6,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// An upgrade creates these two under the default privileges of that day, and all DDL calls them as the client.
-func TestStateIsReadableWhateverTheDefaultPrivileges(t *testing.T) {
-	node := connectAs(t, newDatabase(t), "postgres")
-	mustExec(t, node, `ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM public`)
-	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
-	mustExec(t, node, `ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO public`)
-	require.Equal(t, []string{"set_state", "state"}, query(t, node, `SELECT proname::text FROM pg_proc
-		WHERE pronamespace = 'mtm'::regnamespace AND proname IN ('state', 'set_state') AND has_function_privilege('public', oid, 'EXECUTE') ORDER BY 1`))
-}
-
 func TestStateKeepsItsFieldsAndEndsWithItsSavepoint(t *testing.T) {
 	node := newNode(t, 1)
 	const fields = `{"tag": "a \"b\", (c) \\", "words": "", "rewritten": [1, 2], "counts": {"x,": 3}}`
