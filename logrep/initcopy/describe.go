@@ -1,10 +1,13 @@
 package initcopy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/jackc/pgx/v5"
 
@@ -24,7 +27,9 @@ type Description struct {
 	Sequences []Sequence
 	Bytes     int64 // of all tables, about
 
-	Extensions []Extension // none from an older release
+	// An older release sends neither.
+	Extensions  []Extension
+	ForAllRoles []string // SET name TO value
 }
 
 // Role is a role of the server.
@@ -128,7 +133,7 @@ func readRoles(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	return each(ctx, conn, `SELECT r.rolname::text, u.rolname::text, bool_or(m.admin_option), bool_or((to_jsonb(m) ->> 'inherit_option')::boolean),
 			bool_or((to_jsonb(m) ->> 'set_option')::boolean)
 		FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.roleid JOIN pg_authid u ON u.oid = m.member
-		WHERE u.rolname !~ '^pg_' GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2`,
+		WHERE u.rolname !~ '^pg_' OR r.rolname !~ '^pg_' GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2`,
 		func(rows pgx.Rows) error {
 			var m Member
 			err := rows.Scan(&m.Role, &m.Member, &m.Admin, &m.Inherit, &m.Set)
@@ -137,26 +142,56 @@ func readRoles(ctx context.Context, conn *pgx.Conn, d *Description) error {
 		})
 }
 
-// lists are settings whose values are stored as they are written.
+// lists are settings whose values are lists of names.
 var lists = map[string]bool{"search_path": true, "local_preload_libraries": true, "session_preload_libraries": true, "temp_tablespaces": true}
+
+var listElement = regexp.MustCompile(`\s*("(?:[^"]|"")*"|[^,\s]*)\s*(?:,|$)`)
+
+// settingValue is a stored value as SET takes it. With SET … FROM CURRENT, any role can store any text in a list.
+func settingValue(name, value string) string {
+	if !lists[name] {
+		return mtm.QuoteLiteral(value)
+	}
+	var quoted []string
+	for _, m := range listElement.FindAllStringSubmatch(value, -1) {
+		switch element := m[1]; {
+		case element == "":
+		case len(element) > 1 && element[0] == '"' && element[len(element)-1] == '"':
+			quoted = append(quoted, mtm.QuoteLiteral(strings.ReplaceAll(element[1:len(element)-1], `""`, `"`)))
+		case strings.HasSuffix(name, "libraries"):
+			quoted = append(quoted, mtm.QuoteLiteral(element))
+		default:
+			quoted = append(quoted, mtm.QuoteLiteral(strings.Map(lowerASCII, element)))
+		}
+	}
+	return cmp.Or(strings.Join(quoted, ", "), "''")
+}
+
+func lowerASCII(r rune) rune {
+	if r < unicode.MaxASCII {
+		return unicode.ToLower(r)
+	}
+	return r
+}
 
 // readSettings leaves out the guard against direct writes, which is ours.
 func readSettings(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	return each(ctx, conn, `SELECT coalesce(r.rolname::text, ''), s.setdatabase <> 0, split_part(c, '=', 1), substr(c, strpos(c, '=') + 1)
 		FROM pg_db_role_setting s LEFT JOIN pg_authid r ON r.oid = s.setrole, unnest(s.setconfig) c
-		WHERE (s.setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database()) OR s.setdatabase = 0 AND s.setrole <> 0)
-			AND NOT (s.setrole = 0 AND c LIKE 'default_transaction_read_only=%') ORDER BY 1, 2, 3`,
+		WHERE (s.setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database()) OR s.setdatabase = 0)
+			AND NOT (s.setrole = 0 AND s.setdatabase <> 0 AND c LIKE 'default_transaction_read_only=%') ORDER BY 1, 2, 3`,
 		func(rows pgx.Rows) error {
 			var s Setting
 			var name, value string
 			if err := rows.Scan(&s.Role, &s.Database, &name, &value); err != nil {
 				return err
 			}
-			if !lists[name] || value == "" {
-				value = mtm.QuoteLiteral(value)
+			s.SQL = "SET " + ident(strings.Split(name, ".")...) + " TO " + settingValue(name, value)
+			if s.Role == "" && !s.Database {
+				d.ForAllRoles = append(d.ForAllRoles, s.SQL)
+			} else {
+				d.Settings = append(d.Settings, s)
 			}
-			s.SQL = "SET " + ident(strings.Split(name, ".")...) + " TO " + value
-			d.Settings = append(d.Settings, s)
 			return nil
 		})
 }

@@ -22,9 +22,11 @@ func (p Piece) isLarge() bool {
 	return p.Table == rowdigest.PagesTable || p.Table == rowdigest.ObjectsTable
 }
 
-// putObjectsSQL moves the objects out of a temporary table. PostgreSQL records no dependency on the roles below 12000.
+// putObjectsSQL moves the objects out of a temporary table. PostgreSQL records no dependency on the roles below 12000, and takes
+// no empty list of privileges that a cast has made.
 const putObjectsSQL = `
-WITH made AS (INSERT INTO pg_largeobject_metadata SELECT oid, quote_ident(owner)::regrole, acl::aclitem[] FROM pg_temp.objects RETURNING *)
+WITH made AS (INSERT INTO pg_largeobject_metadata SELECT oid, quote_ident(owner)::regrole,
+	CASE acl WHEN '{}' THEN acldefault('c', 10) ELSE acl::aclitem[] END FROM pg_temp.objects RETURNING *)
 INSERT INTO pg_shdepend SELECT d.oid, 'pg_largeobject'::regclass, m.oid, 0, 'pg_authid'::regclass, r.role, CASE r.role WHEN m.lomowner THEN 'o' ELSE 'a' END
 FROM pg_database d, made m, LATERAL (SELECT m.lomowner UNION SELECT unnest(ARRAY[grantor, grantee]) FROM aclexplode(m.lomacl)) r (role)
 WHERE d.datname = current_database() AND r.role >= 12000;

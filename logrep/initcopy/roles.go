@@ -38,7 +38,8 @@ func (t *Target) Roles(ctx context.Context, d Description, note func(roles []str
 	})
 }
 
-// AlignRoles makes all roles what they are at the source, but for the one that mtmd itself has. Undo does not bring back what they were. strangers
+// AlignRoles makes all roles what they are at the source, but the one that mtmd itself has only gets further memberships and settings.
+// Undo does not bring back what they were. strangers
 // are roles that the source does not have; they stay.
 func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []string, err error) {
 	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
@@ -66,7 +67,10 @@ func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []str
 				"UPDATE pg_catalog.pg_authid SET rolpassword = NULL, rolvaliduntil = NULL WHERE rolname = "+mtm.QuoteLiteral(r.Name), // r.SQL has them if they are set
 				"ALTER"+strings.TrimPrefix(r.SQL, "CREATE"), "ALTER ROLE "+ident(r.Name)+" RESET ALL")
 		}
-		sql = append(sql, t.belongingsSQL(d, func(role string) bool { return role != self })...)
+		sql = append(sql, t.belongingsSQL(d, func(string) bool { return true })...)
+		for _, set := range d.ForAllRoles {
+			sql = append(sql, "ALTER ROLE ALL "+set)
+		}
 		return run(ctx, conn, strings.Join(sql, "; "))
 	})
 	return strangers, err

@@ -1,7 +1,8 @@
 -- Roles belong to the server, so a session in another database can change them on one node, unseen. mtmd compares a digest of them between
 -- the nodes, and a repair makes them equal again.
 
--- The roles, by name and alike in all versions. kind is 'role', 'member' (item: of which role), 'setting' or 'database setting' (item: its name).
+-- The roles, by name and alike in all versions. kind is 'role', 'member' (item: of which role), 'setting' or 'database setting' (item: its name;
+-- role: empty for all; value: as SET takes it).
 -- The caller's own role is mtmd's, whose password each node keeps as it is.
 CREATE OR REPLACE FUNCTION mtm.role_facts() RETURNS TABLE (kind text, role text, item text, value jsonb)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' AS $$
@@ -9,11 +10,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' A
     UNION ALL
     SELECT 'member', r.rolname, pg_get_userbyid(m.roleid), jsonb_build_object('admin', bool_or(m.admin_option),
         'inherit', bool_or(coalesce((to_jsonb(m) -> 'inherit_option')::boolean, r.rolinherit)), 'set', bool_or(coalesce((to_jsonb(m) -> 'set_option')::boolean, true)))
-    FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.member WHERE r.rolname !~ '^pg_' GROUP BY r.rolname, m.roleid
+    FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.member WHERE r.rolname !~ '^pg_' OR pg_get_userbyid(m.roleid) !~ '^pg_'
+    GROUP BY r.rolname, m.roleid
     UNION ALL
-    SELECT CASE s.setdatabase WHEN 0 THEN 'setting' ELSE 'database setting' END, r.rolname, split_part(c, '=', 1), to_jsonb(substr(c, strpos(c, '=') + 1))
-    FROM pg_db_role_setting s JOIN pg_authid r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) c
-    WHERE s.setdatabase = 0 OR d.datname = current_database()
+    SELECT CASE s.setdatabase WHEN 0 THEN 'setting' ELSE 'database setting' END, coalesce(r.rolname, ''), split_part(c, '=', 1),
+        to_jsonb(mtm.setting_value(split_part(c, '=', 1), substr(c, strpos(c, '=') + 1)))
+    FROM pg_db_role_setting s LEFT JOIN pg_authid r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) c
+    WHERE s.setdatabase = 0 OR s.setrole <> 0 AND d.datname = current_database()
 $$;
 
 -- A digest of each thing that should be the same on all nodes, and that no replicated transaction need have changed.
@@ -21,8 +24,8 @@ CREATE OR REPLACE FUNCTION mtm.shared_digests() RETURNS jsonb LANGUAGE sql STABL
     SELECT jsonb_object_agg(name, left(encode(sha256(convert_to(value, getdatabaseencoding())), 'hex'), 16)) FROM pg_database d, LATERAL (
         SELECT 'roles', coalesce(string_agg(f::text, ' ' ORDER BY f::text COLLATE "C"), '') FROM mtm.role_facts() f
         UNION ALL SELECT 'the version of the collation', CASE WHEN d.datlocprovider = 'b' THEN '' ELSE coalesce(pg_database_collation_actual_version(d.oid), '') END
-        UNION ALL SELECT 'the setting ' || split_part(c, '=', 1) || ' of the database', c FROM pg_db_role_setting, unnest(setconfig) c
-        WHERE setdatabase = d.oid AND setrole = 0
+        UNION ALL SELECT 'the setting ' || split_part(c, '=', 1) || ' of the database', mtm.setting_value(split_part(c, '=', 1), substr(c, strpos(c, '=') + 1))
+        FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = d.oid AND setrole = 0
         UNION ALL SELECT 'the setting ' || name, reset_val FROM pg_settings WHERE name = 'default_transaction_isolation'
     ) x (name, value) WHERE d.datname = current_database()
 $$;
@@ -38,7 +41,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.align_roles(facts jsonb, theirs text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     by_grantor CONSTANT boolean := current_setting('server_version_num')::int >= 160000;
-    known CONSTANT text[] := ARRAY(SELECT f ->> 'role' FROM jsonb_array_elements(facts) f UNION SELECT theirs);
+    known CONSTANT text[] := ARRAY(SELECT f ->> 'role' FROM jsonb_array_elements(facts) f UNION VALUES (theirs), ('') UNION SELECT rolname FROM pg_authid WHERE rolname ~ '^pg_');
     here CONSTANT text := format('IN DATABASE %I', current_database());
     x record;
     grantor text;
@@ -54,7 +57,7 @@ BEGIN
     END LOOP;
     FOR x IN SELECT * FROM mtm.role_changes(facts) c WHERE NOT c.wanted AND c.kind <> 'role' AND c.role = ANY (known) LOOP
         IF x.kind <> 'member' THEN
-            EXECUTE format('ALTER ROLE %I %s RESET %I', x.role, CASE x.kind WHEN 'setting' THEN '' ELSE here END, x.item);
+            EXECUTE format('ALTER ROLE %s %s RESET %I', coalesce(quote_ident(nullif(x.role, '')), 'ALL'), CASE x.kind WHEN 'setting' THEN '' ELSE here END, x.item);
             CONTINUE;
         END IF;
         FOR grantor IN SELECT CASE WHEN by_grantor THEN 'GRANTED BY ' || m.grantor::regrole END FROM pg_auth_members m
@@ -63,9 +66,9 @@ BEGIN
             EXECUTE format('REVOKE %I FROM %I %s CASCADE', x.item, x.role, grantor);
         END LOOP;
     END LOOP;
-    FOR x IN SELECT * FROM mtm.role_changes(facts) c WHERE c.wanted AND c.kind <> 'role' AND to_regrole(quote_ident(c.role)) IS NOT NULL LOOP
+    FOR x IN SELECT * FROM mtm.role_changes(facts) c WHERE c.wanted AND c.kind <> 'role' AND (c.role = '' OR c.role IN (SELECT rolname FROM pg_authid)) LOOP
         EXECUTE CASE WHEN x.kind <> 'member' THEN
-            format('ALTER ROLE %I %s SET %I TO %s', x.role, CASE x.kind WHEN 'setting' THEN '' ELSE here END, x.item, mtm.setting_value(x.item, x.value #>> '{}'))
+            format('ALTER ROLE %s %s SET %I TO %s', coalesce(quote_ident(nullif(x.role, '')), 'ALL'), CASE x.kind WHEN 'setting' THEN '' ELSE here END, x.item, x.value #>> '{}')
         WHEN by_grantor THEN format('GRANT %I TO %I WITH ADMIN %s, INHERIT %s, SET %s', x.item, x.role, x.value -> 'admin', x.value -> 'inherit', x.value -> 'set')
         ELSE format('GRANT %I TO %I %s', x.item, x.role, CASE WHEN (x.value -> 'admin')::boolean THEN 'WITH ADMIN OPTION' END) END;
     END LOOP;

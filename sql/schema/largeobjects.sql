@@ -5,8 +5,11 @@
 CREATE OR REPLACE FUNCTION mtm.large_object_writer() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN CASE WHEN mtm.rows_written('pg_largeobject') + mtm.rows_written('pg_largeobject_metadata') + mtm.rows_written('pg_description')
-        + mtm.rows_written('pg_seclabel') > 0 THEN mtm.prepare_audit() END;
+    IF mtm.rows_written('pg_largeobject') + mtm.rows_written('pg_largeobject_metadata') + mtm.rows_written('pg_description') + mtm.rows_written('pg_seclabel') = 0 THEN
+        RETURN NULL;
+    END IF;
+    LOCK TABLE pg_largeobject, pg_largeobject_metadata, pg_description, pg_seclabel IN ACCESS SHARE MODE; -- so that no row moves from now on
+    RETURN mtm.prepare_audit();
 END $$;
 
 -- Whether the statement that ends with a command of that tag is about large objects. The other nodes do not replay it: they may not
@@ -18,6 +21,10 @@ BEGIN
     END IF;
     RETURN (SELECT bool_and(upper(object_type) = 'LARGE OBJECT') IS TRUE FROM pg_event_trigger_ddl_commands());
 END $$;
+
+-- A cast would make of '{}' an array without dimensions, which PostgreSQL refuses as privileges.
+CREATE OR REPLACE FUNCTION mtm.parse_acl(acl text) RETURNS aclitem[] LANGUAGE sql STABLE
+RETURN CASE acl WHEN '{}' THEN acldefault('c', 10) ELSE acl::aclitem[] END;
 
 -- The roles that an object names. PostgreSQL records no dependency on those below 12000.
 CREATE OR REPLACE FUNCTION mtm.large_object_roles(owner oid, acl aclitem[]) RETURNS SETOF oid LANGUAGE sql IMMUTABLE
@@ -40,7 +47,16 @@ DECLARE
     objects CONSTANT tid[] := created || ARRAY(SELECT jsonb_array_elements_text(part -> 'changed')::tid);
     said jsonb := part -> 'say';
 BEGIN
-    LOCK TABLE pg_largeobject, pg_largeobject_metadata IN ROW EXCLUSIVE MODE; -- PostgreSQL gives these up early; a repair must find them
+    IF said ? 'writes' THEN -- the first part
+        -- PostgreSQL's own functions have given up this lock. A direct change has not, and leaves the object's dependencies as they were.
+        IF mtm.rows_written('pg_largeobject_metadata') > 0 AND EXISTS (SELECT FROM pg_locks
+            WHERE pid = pg_backend_pid() AND relation = 'pg_largeobject_metadata'::regclass AND mode = 'RowExclusiveLock')
+        THEN
+            RAISE EXCEPTION 'a direct change of system catalog pg_largeobject_metadata cannot be replicated' USING ERRCODE = 'feature_not_supported',
+                HINT = 'Use lo_unlink, ALTER LARGE OBJECT or GRANT.';
+        END IF;
+        LOCK TABLE pg_default_acl, pg_largeobject, pg_largeobject_metadata IN ROW EXCLUSIVE MODE; -- as DDL does (mtm.nested_ddl), and for a repair
+    END IF;
     IF objects <> '{}' THEN
         PERFORM mtm.lock_large_object_roles(array_agg(oid)) FROM pg_largeobject_metadata WHERE ctid = ANY (objects) AND mtm.is_own(xmin);
         said := coalesce(said, '{}') || jsonb_build_object('objects', (
@@ -121,7 +137,7 @@ DECLARE
     o record;
     n bigint;
 BEGIN
-    FOR o IN SELECT x.oid, x.new, quote_ident(x.owner)::regrole AS owner, x.acl::aclitem[] FROM jsonb_to_recordset(objects) x (oid oid, new boolean, owner text, acl text) LOOP
+    FOR o IN SELECT x.oid, x.new, quote_ident(x.owner)::regrole AS owner, mtm.parse_acl(x.acl) AS acl FROM jsonb_to_recordset(objects) x (oid oid, new boolean, owner text, acl text) LOOP
         IF o.new THEN
             INSERT INTO pg_largeobject_metadata VALUES (o.oid, o.owner, o.acl);
         ELSE
@@ -177,7 +193,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.apply_large_objects(frame jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
-    LOCK TABLE pg_largeobject, pg_largeobject_metadata IN ROW EXCLUSIVE MODE;
+    LOCK TABLE pg_default_acl, pg_largeobject, pg_largeobject_metadata IN ROW EXCLUSIVE MODE;
     PERFORM mtm.remove_large_rows(frame -> 'removed') WHERE frame ? 'removed';
     PERFORM mtm.avoid_oids(array_agg(oid)) FROM jsonb_to_recordset(frame -> 'objects') x (oid oid, new boolean) WHERE new HAVING count(*) > 0;
     PERFORM mtm.put_large_objects(frame -> 'objects') WHERE frame ? 'objects';
@@ -198,6 +214,6 @@ BEGIN
 END $$;
 
 GRANT EXECUTE ON FUNCTION mtm.large_object_writer, mtm.send_large_objects TO public;
-REVOKE ALL ON FUNCTION mtm.is_about_large_objects, mtm.large_object_roles, mtm.lock_large_object_roles, mtm.send_pages, mtm.require_large_rows,
+REVOKE ALL ON FUNCTION mtm.is_about_large_objects, mtm.parse_acl, mtm.large_object_roles, mtm.lock_large_object_roles, mtm.send_pages, mtm.require_large_rows,
     mtm.set_large_object_dependencies, mtm.avoid_oids, mtm.put_large_objects, mtm.put_large_object_notes, mtm.remove_large_rows, mtm.apply_large_objects,
     mtm.mend_large_objects FROM public;

@@ -73,7 +73,10 @@ BEGIN
     state.since := mtm.command_id();
     state.tag := NULL;
     state.words := (SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '')
-        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|password|pg_temp)\\M|[(,/]\\s*(like)\\M', 'gi') m);
+        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|password|pg_temp|reassign)\\M|[(,/]\\s*(like)\\M', 'gi') m);
+    IF state.words ~ 'reassign' AND message ->> 'text' ~* E'^(\\s|--[^\\n]*|/\\*.*\\*/)*reassign\\M' THEN -- it fires no event trigger that would
+        PERFORM mtm.lock_many();
+    END IF;
     PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
         set_config('mtm.ddl_writes', CASE WHEN state.words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),

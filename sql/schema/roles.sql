@@ -104,6 +104,13 @@ BEGIN
         RAISE EXCEPTION 'REASSIGN OWNED both by and to the same role cannot be replicated from one DO block' USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The order of the statements is not known.', HINT = 'Run them one by one.';
     END IF;
+    PERFORM mtm.lock_many(); -- too late for what others have made meanwhile, which the other nodes would reassign too
+    IF EXISTS (SELECT FROM mtm.reassignments() r JOIN pg_shdepend s ON (s.refclassid, s.refobjid, s.deptype) = ('pg_authid'::regclass, r.giver, 'o')
+        WHERE s.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND s.classid <> ALL ('{pg_default_acl,pg_user_mapping}'::regclass[])
+            AND NOT mtm.is_own(s.xmin) AND coalesce((pg_identify_object(s.classid, s.objid, 0)).schema, '') !~ '^pg_temp')
+    THEN
+        RAISE EXCEPTION 'a role got another object during REASSIGN OWNED' USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.';
+    END IF;
     RETURN true;
 END $$;
 

@@ -125,7 +125,9 @@ func (c *Code) add(name string, called bool) {
 	if len(name) > maxIdentifier || len(name) > 2 && name[1:3] == `&"` {
 		c.Effects |= Obscure
 	}
-	if name = CodeName(name); called {
+	name = CodeName(name)
+	c.Effects |= builtinEffects[strings.TrimSuffix(strings.TrimPrefix(name, "be_"), "_with_oid")] & WritesLarge // also as (1).f, or by its symbol
+	if called {
 		c.Effects |= builtinEffects[name]
 		c.Calls = append(c.Calls, name)
 	} else {

@@ -33,7 +33,7 @@ var refusals = []refusal{
 		"has defined or dropped other objects than tables",
 	},
 	{"0A000", `was created or changed cannot be replicated`, `(?s)\bDO .*REASSIGN OWNED BY (?P<one>\w+) TO (?P<same>\w+)`, "both by and to one role in one `DO`"},
-	{"0A000", `^a transaction cannot both change large objects`, `(DROP|REASSIGN) OWNED`, "changes large objects, and drops or reassigns"},
+	{"0A000", `^a transaction cannot both change large objects`, `(DROP|REASSIGN) OWNED`, "changes large objects, and runs `DROP ROLE`"},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
 }

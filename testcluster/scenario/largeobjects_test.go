@@ -60,8 +60,12 @@ func TestLargeObjects(t *testing.T) {
 		{"owners, privileges and comments", largeRights},
 		{"savepoints", largeSavepoints},
 		{"every way to commit", largeOnEveryPath},
+		{"where the gateway cannot foresee it", largeUnforeseen},
 		{"code that the statement does not name", largeInCode},
-		{"of two writers one commits", largeConflicts},
+		{"in what looks like a read", largeInReads},
+		{"VACUUM FULL meanwhile", largeAndVacuumFull},
+		{"DROP OWNED and REASSIGN OWNED meanwhile", largeAndOwned},
+		{"two writers conflict", largeConflicts},
 		{"nodes stop choosing the same OIDs", largeOIDs},
 		{"a node catches up", largeRecovery},
 		{"a direct write is reported and repaired", largeRepair},
@@ -148,8 +152,12 @@ func largeRights(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, db, "RESET ROLE", "CREATE ROLE heir", "CREATE ROLE last", "ALTER LARGE OBJECT 1 OWNER TO heir", "COMMENT ON LARGE OBJECT 1 IS NULL")
 	requireOnAllNodes(t, c, "heir {heir=rw/heir,reader=r/heir}", rights)
 	require.Equal(t, "0A000", stateOf(t, db, "SELECT lo_put(1, 0, 'x'); REASSIGN OWNED BY heir TO last"))
+	require.Equal(t, "0A000", stateOf(t, db, "SELECT lo_unlink(1); DROP ROLE heir"))
+	require.Equal(t, "0A000", stateOf(t, db, "UPDATE pg_largeobject_metadata SET lomowner = 'last'::regrole"))
 	execAll(t, c.Node(3).Connect(), "REASSIGN OWNED BY heir TO last", "DROP ROLE heir", "DROP OWNED BY reader")
 	requireOnAllNodes(t, c, "last {last=rw/last}", rights)
+	execSQL(t, db, "REVOKE ALL ON LARGE OBJECT 1 FROM last")
+	execAll(t, c.Node(3).Connect(), "GRANT SELECT ON LARGE OBJECT 1 TO last")
 	execAll(t, c.Node(1).Connect(), "DROP OWNED BY last", "DROP ROLE last")
 	requireOnAllNodes(t, c, "", largeObjectsSQL)
 }
@@ -193,8 +201,7 @@ func largeInCode(t *testing.T, c *testcluster.Cluster) {
 		CREATE TRIGGER manage BEFORE UPDATE OR DELETE ON managed FOR EACH ROW EXECUTE FUNCTION lo_manage(body);
 		CREATE FUNCTION store() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM lo_from_bytea(NEW.id, ''deferred''); RETURN NULL; END';
 		CREATE TABLE later (id int PRIMARY KEY);
-		CREATE CONSTRAINT TRIGGER store AFTER INSERT ON later INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION store();
-		CREATE FUNCTION unforeseen(oid) RETURNS oid LANGUAGE internal AS 'be_lo_create'`)
+		CREATE CONSTRAINT TRIGGER store AFTER INSERT ON later INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION store()`)
 	once := func(sql string) { require.Empty(t, stateOf(t, db, sql), sql) }
 	once("INSERT INTO managed VALUES (1)")
 	oid := one[uint32](t, db, "SELECT body::oid FROM managed")
@@ -203,11 +210,62 @@ func largeInCode(t *testing.T, c *testcluster.Cluster) {
 	requireOnAllNodes(t, c, "0", fmt.Sprintf("SELECT count(*)::text FROM pg_largeobject_metadata WHERE oid = %d", oid))
 	once("INSERT INTO later VALUES (200)")
 	requireContent(t, c, 200, []byte("deferred"))
+}
 
-	execAll(t, db, "BEGIN", "INSERT INTO doc VALUES (-2, unforeseen(201))")
+func largeUnforeseen(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(3).Connect()
+	execAll(t, db, "CREATE OPERATOR @@@ (RIGHTARG = oid, FUNCTION = lo_create)", "BEGIN", "INSERT INTO doc VALUES (-2, @@@ 201)")
 	require.Equal(t, mtm.CodeSerialization, stateOf(t, db, "COMMIT"))
-	once("INSERT INTO doc VALUES (-2, unforeseen(202))")
+	require.Empty(t, stateOf(t, db, "BEGIN; INSERT INTO doc VALUES (-2, @@@ 202); COMMIT"))
 	requireOnAllNodes(t, c, "202", "SELECT string_agg(oid::text, ' ') FROM pg_largeobject_metadata WHERE oid IN (201, 202)")
+	execSQL(t, db, "DROP OPERATOR @@@ (NONE, oid)")
+}
+
+// largeInReads: PostgreSQL 15 does not refuse these in a read-only transaction.
+func largeInReads(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	for i, way := range [][2]string{
+		{"", "SELECT (%d::oid).lo_create"},
+		{"CREATE FUNCTION r.alias(oid) RETURNS oid LANGUAGE internal AS 'be_lo_create'", "SELECT r.alias(%d)"},
+		{"CREATE OPERATOR r.@@@ (RIGHTARG = oid, FUNCTION = lo_create)", "SELECT OPERATOR(r.@@@) %d"},
+		{"CREATE FUNCTION r.f(text[]) RETURNS oid LANGUAGE sql AS 'SELECT lo_create($1[1]::oid)'; CREATE CAST (text[] AS oid) WITH FUNCTION r.f", "SELECT '{%d}'::text[]::oid"},
+		{"CREATE DOMAIN r.d AS oid CHECK (lo_create(VALUE) > 0)", "SELECT %d::r.d"},
+		{"CREATE AGGREGATE r.a(oid) (SFUNC = oidlarger, STYPE = oid, FINALFUNC = lo_create)", "SELECT r.a(%d)"},
+	} {
+		execAll(t, db, "CREATE SCHEMA r; "+way[0], fmt.Sprintf(way[1], 250+i), "DROP SCHEMA r CASCADE")
+		requireContent(t, c, uint32(250+i), nil)
+	}
+}
+
+func largeAndVacuumFull(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	execAll(t, db, "SELECT lo_from_bytea(g, 'x') FROM generate_series(20, 23) g", "BEGIN", "SELECT lo_unlink(21)")
+	execSQL(t, c.Node(1).Connect(), "VACUUM FULL pg_largeobject_metadata")
+	require.Equal(t, mtm.CodeSerialization, stateOf(t, db, "COMMIT"))
+	execAll(t, db, "VACUUM FULL pg_largeobject", "SELECT lo_unlink(21), lo_put(22, 0, 'y')")
+	requireContent(t, c, 22, []byte("y"))
+}
+
+// largeAndOwned: the other nodes replay these statements, and must find what the origin found.
+func largeAndOwned(t *testing.T, c *testcluster.Cluster) {
+	const owners = "SELECT coalesce(string_agg(tablename || tableowner, ' ' ORDER BY tablename), '') FROM pg_tables WHERE tablename ~ '^raced'"
+	for i, pair := range [][2]string{
+		{"REASSIGN OWNED BY giver TO writer", "SET ROLE giver; SELECT lo_create(0)"},
+		{"REASSIGN OWNED BY giver TO writer", "SET ROLE giver; CREATE TABLE raced1 ()"},
+		{"DO 'BEGIN REASSIGN OWNED BY giver TO writer; END'", "SET ROLE giver; CREATE TABLE raced2 ()"},
+		{"DROP OWNED BY giver", "SELECT lo_put(33, 5000, 'y')"},
+		{"DROP OWNED BY giver", "GRANT SELECT ON LARGE OBJECT 20 TO giver"},
+	} {
+		a, b := c.Node(1).Connect(), c.Node(2).Connect()
+		execAll(t, a, fmt.Sprintf("CREATE ROLE giver; GRANT CREATE ON SCHEMA public TO giver; SET ROLE giver; CREATE TABLE given%d (); SELECT lo_create(%d); RESET ROLE", i, 30+i),
+			"BEGIN", pair[0])
+		execSQL(t, b, "SET statement_timeout = '1s'")
+		second := stateOf(t, b, pair[1])
+		require.Contains(t, []string{"", mtm.CodeSerialization}, stateOf(t, a, "COMMIT"), "%q, %s", pair, second)
+		requireSameLargeObjects(t, c)
+		requireOnAllNodes(t, c, one[string](t, c.Node(1).Connect(), owners), owners)
+		execAll(t, c.Node(1).Connect(), "DROP OWNED BY giver", "DROP ROLE giver")
+	}
 }
 
 func largeConflicts(t *testing.T, c *testcluster.Cluster) {
@@ -229,7 +287,8 @@ func largeConflicts(t *testing.T, c *testcluster.Cluster) {
 			g.Go(func() error { outcomes[side] = stateOf(t, db, "COMMIT"); return nil })
 		}
 		require.NoError(t, g.Wait())
-		require.ElementsMatch(t, []string{"", mtm.CodeSerialization}, outcomes[:], pair)
+		require.Subset(t, []string{"", mtm.CodeSerialization}, outcomes[:], pair)
+		require.Contains(t, outcomes[:], mtm.CodeSerialization, pair) // both lose if each meets the other on another node
 		requireSameLargeObjects(t, c)
 	}
 }
@@ -292,11 +351,12 @@ func largeRepair(t *testing.T, c *testcluster.Cluster) {
 
 func largeCopy(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), "SELECT lo_create(600); GRANT ALL ON LARGE OBJECT 600 TO reader, public; COMMENT ON LARGE OBJECT 600 IS 'empty'")
+	execSQL(t, c.Node(1).Connect(), "SELECT lo_create(601); REVOKE ALL ON LARGE OBJECT 601 FROM CURRENT_USER")
 	out, code := mtmctl(t, "reinit", "2", "--dev", c.Dev().Dir(), "--yes")
 	require.Zero(t, code, out)
 	whole(t, c)
 	requireSameLargeObjects(t, c)
-	execSQL(t, c.Node(2).Connect(), "SELECT lo_put(400, 70000, 'after the copy'), lo_unlink(600)")
+	execSQL(t, c.Node(2).Connect(), "SELECT lo_put(400, 70000, 'after the copy'), lo_unlink(600); GRANT SELECT ON LARGE OBJECT 601 TO reader")
 	out, code = mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
 	require.Zero(t, code, out)
 }

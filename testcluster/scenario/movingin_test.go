@@ -23,6 +23,9 @@ var oldServer = []string{
 	"SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'old'; CREATE ROLE dba SUPERUSER; GRANT CREATE ON DATABASE postgres TO legacy",
 	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy; CREATE EXTENSION citext; CREATE TABLE doc (id serial PRIMARY KEY, name citext, body oid)",
 	"INSERT INTO doc (name, body) SELECT g, lo_from_bytea(0, convert_to(repeat(g::text, 3000), 'UTF8')) FROM generate_series(1, 20) g",
+	"SET search_path = ''; ALTER ROLE legacy SET temp_tablespaces = ''; RESET ROLE; ALTER ROLE ALL SET work_mem = '5MB'; ALTER ROLE CURRENT_USER SET work_mem = '6MB'",
+	"SELECT set_config('search_path', 'Public,  x;create/**/role/**/marker', false); ALTER ROLE legacy SET search_path FROM CURRENT; RESET search_path",
+	"GRANT legacy TO pg_monitor",
 	"CREATE PROCEDURE batch() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'",
 	"SET ROLE dba; CREATE EXTENSION pg_buffercache; CREATE EXTENSION lo; ALTER FUNCTION lo_oid OWNER TO legacy; GRANT SELECT ON pg_buffercache TO legacy",
 }
@@ -105,7 +108,8 @@ func TestRolesThatDrift(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { _ = other.Close(t.Context()) }()
 	execSQL(t, other, `ALTER ROLE app PASSWORD 'wrong' CREATEDB VALID UNTIL '2100-01-01'; GRANT staff TO app WITH ADMIN OPTION; GRANT pg_monitor TO app; DROP ROLE gone;
-		ALTER ROLE app RESET ALL; ALTER ROLE app IN DATABASE shop SET work_mem = '9MB'; CREATE ROLE stranger`)
+		ALTER ROLE app RESET ALL; ALTER ROLE app IN DATABASE shop SET work_mem = '9MB'; CREATE ROLE stranger;
+		ALTER ROLE ALL SET work_mem = '8MB'; GRANT staff TO pg_signal_backend`)
 	await(t, c, "the warning", func() error {
 		if out, code := mtmctl(t, "check", "--dev", c.Dev().Dir()); code != 1 || !strings.Contains(out, "the nodes differ in roles: node 1 against node 2") {
 			return fmt.Errorf("exit code %d: %s", code, out)
@@ -115,7 +119,8 @@ func TestRolesThatDrift(t *testing.T) {
 	require.NotContains(t, httpStatus(t, c.Node(1)), "digests")
 	out, code = mtmctl(t, verify...)
 	require.Equal(t, 5, code, out)
-	for _, line := range []string{"role app", "role gone", "role password app", "role membership app in staff", "role setting search_path of app"} {
+	for _, line := range []string{"role app", "role gone", "role password app", "role membership app in staff", "role setting search_path of app",
+		"role setting work_mem of all roles", "role membership pg_signal_backend in staff"} {
 		require.Contains(t, out, line+"\n")
 	}
 

@@ -19,6 +19,7 @@ type Derived struct {
 	Lines []string // of hba_file
 	Notes []string // what it could not translate
 
+	scramOnly bool // a rule that keeps out MD5 passwords is missing, so the later ones must
 	plainOnly bool // a rule that keeps out clients with TLS is missing, so the later ones must not admit those
 }
 
@@ -56,6 +57,7 @@ func (d *Derived) translate(r Rule, tls TLS) {
 	switch {
 	case !exact && r.asksForPassword():
 		d.note(r, "left out, since the gateway takes no host names, patterns or ambiguous names: list these clients")
+		d.scramOnly = d.scramOnly || r.Method == "scram-sha-256"
 		return
 	case !exact:
 		d.note(r, "the gateway takes no host names, patterns or ambiguous names, so it refuses all in their place: list these clients")
@@ -65,6 +67,10 @@ func (d *Derived) translate(r Rule, tls TLS) {
 		method = "reject"
 	case r.Method == "trust":
 		d.note(r, "these clients now need a password")
+	}
+	if weak, options, _ := strings.Cut(method, " "); d.scramOnly && (weak == "md5" || weak == "password") {
+		d.note(r, "asks for SCRAM, as a line before did that is left out")
+		method = strings.TrimSpace("scram-sha-256 " + options)
 	}
 	switch line := clients + " " + method; {
 	case r.Type == "hostssl" && !tls.Certificate:
@@ -91,7 +97,7 @@ func matcherOf(r Rule) (fields string, exact bool) {
 	for i, field := range own {
 		trial := [3]string{"all", "all", "all"}
 		trial[i] = field
-		if !parses("host "+strings.Join(trial[:], " ")+" reject") || r.Ambiguous && i < 2 {
+		if !parses("host "+strings.Join(trial[:], " ")+" reject") || r.Ambiguous && (i < 2 || strings.HasPrefix(field, "same")) {
 			own[i], exact = "all", false
 		}
 	}

@@ -46,6 +46,15 @@ func TestRulesAreTranslated(t *testing.T) {
 	require.Equal(t, []string{"host all all all reject"}, Derive(rules[:1], TLS{}).Lines)
 }
 
+func TestWhatTheViewHidesFailsClosed(t *testing.T) {
+	rules := rulesOf("host all +admins all md5", "hostssl all x all cert clientcert=verify-full", "host all all a.example scram-sha-256", "host all all all md5")
+	file := []string{`host all "+admins" all md5`, `hostssl all x all cert \`, "clientname=DN"}
+	rules[0].complete(file)
+	rules[1].complete(file)
+	lines := slices.DeleteFunc(Derive(rules, TLS{true, true}).Lines, func(line string) bool { return line[0] == '#' })
+	require.Equal(t, []string{"hostssl all x all reject", "host all all all scram-sha-256"}, lines)
+}
+
 // postgresAdmits is a dumb pg_hba.conf, for a client that knows its password and has nothing else.
 func postgresAdmits(rules []Rule, c hba.Connection) bool {
 	names := func(list []string, name string) bool {

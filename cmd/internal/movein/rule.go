@@ -1,10 +1,15 @@
 package movein
 
 import (
+	"context"
+	"fmt"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // Rule is a row of pg_hba_file_rules.
@@ -17,7 +22,7 @@ type Rule struct {
 	Method           string
 	Options          []string
 	Problem          string
-	Ambiguous        bool // a keyword in it is also the name of a database or role, and the view does not show quotes
+	Ambiguous        bool // what reads as a keyword may be a name: the view does not show quotes
 }
 
 // rulesSQL lists the rules in the order in which they apply. From PostgreSQL 16 on they can be in included files.
@@ -59,4 +64,38 @@ func (r Rule) contains(clients netip.Prefix) bool {
 // asksForPassword reports whether the rule admits whoever knows the role's password, or demands less.
 func (r Rule) asksForPassword() bool {
 	return slices.Contains([]string{"trust", "password", "md5", "scram-sha-256"}, r.Method) && len(r.Options) == 0
+}
+
+// What the view hides of a line: quotes that make a keyword a name, and the option clientname.
+var (
+	quotedKeyword = regexp.MustCompile(`"(all"|replication"|same(user|role|group|host|net)"|\+)`)
+	clientName    = regexp.MustCompile(`clientname="?DN`)
+)
+
+// ReadFiles completes the rules from the text of their files, as Derive needs it.
+func (s *Server) ReadFiles(ctx context.Context, conn *pgx.Conn) error {
+	files := map[string][]string{}
+	for i := range s.Rules {
+		r := &s.Rules[i]
+		if files[r.File] == nil {
+			var text []byte
+			if err := conn.QueryRow(ctx, "SELECT pg_catalog.pg_read_binary_file($1)", r.File).Scan(&text); err != nil {
+				return fmt.Errorf("read %s: %w", r.File, err)
+			}
+			files[r.File] = strings.Split(string(text), "\n")
+		}
+		r.complete(files[r.File])
+	}
+	return nil
+}
+
+func (r *Rule) complete(file []string) {
+	text := ""
+	for n, continued := r.Line, true; continued && n >= 1 && n <= len(file); n++ {
+		text, continued = strings.CutSuffix(text+strings.TrimRight(file[n-1], "\r"), `\`)
+	}
+	r.Ambiguous = r.Ambiguous || quotedKeyword.MatchString(text)
+	if clientName.MatchString(text) {
+		r.Options = append(r.Options, "clientname=DN")
+	}
 }

@@ -101,6 +101,9 @@ func (m *Machine) surveyPostgres(ctx context.Context) error {
 	if pg.server, err = movein.Read(ctx, pg.conn, mtmd.Database, mtmd.User); err != nil {
 		return err
 	}
+	if err := pg.server.ReadFiles(ctx, pg.conn); err != nil {
+		return err
+	}
 	for _, r := range pg.server.Rules {
 		if r.Problem != "" {
 			return refuse("%s, line %d: %s", r.File, r.Line, r.Problem)

@@ -5,6 +5,11 @@ WITH ns AS (
 ), rel AS (
     SELECT c.*, format('%I.%I', n.nspname, c.relname) AS name
     FROM pg_class c JOIN ns n ON n.oid = c.relnamespace WHERE c.relpersistence <> 't'
+), stored AS ( -- SET … FROM CURRENT stores a list of names as it was spelled
+    SELECT setdatabase, setrole, name, CASE WHEN name NOT IN ('search_path', 'temp_tablespaces') THEN value ELSE coalesce((
+        SELECT string_agg(quote_ident(CASE WHEN starts_with(m[1], '"') THEN replace(substr(m[1], 2, greatest(length(m[1]) - 2, 0)), '""', '"') ELSE lower(m[1] COLLATE "C") END), ', ' ORDER BY n)
+        FROM regexp_matches(value, E'\\s*("(?:[^"]|"")*"|[^,\\s]*)\\s*(?:,|$)', 'g') WITH ORDINALITY x (m, n) WHERE m[1] <> ''), '""') END AS value
+    FROM pg_db_role_setting, unnest(setconfig) c, split_part(c, '=', 1) name, substr(c, strpos(c, '=') + 1) value
 )
 SELECT 'schema', format('%I', n.nspname), concat_ws(' ', pg_get_userbyid(nspowner),
     (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(nspacl) a))
@@ -104,10 +109,9 @@ UNION ALL
 SELECT 'database', 'owner', pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()
 UNION ALL
 -- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.
-SELECT 'database setting', split_part(c, '=', 1) || CASE WHEN setrole <> 0 THEN format(' of role %I', pg_get_userbyid(setrole)) ELSE '' END,
-    substr(c, strpos(c, '=') + 1)
-FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) c
-WHERE datname = current_database() AND NOT (setrole = 0 AND c = 'default_transaction_read_only=on' AND to_regclass('mtm.node') IS NOT NULL)
+SELECT 'database setting', name || CASE WHEN setrole <> 0 THEN format(' of role %I', pg_get_userbyid(setrole)) ELSE '' END, value
+FROM stored JOIN pg_database d ON d.oid = setdatabase
+WHERE datname = current_database() AND NOT (setrole = 0 AND (name, value) = ('default_transaction_read_only', 'on') AND to_regclass('mtm.node') IS NOT NULL)
 UNION ALL
 SELECT 'database setting', 'default_transaction_read_only', 'not set: direct connections can write'
 FROM pg_database d WHERE datname = current_database() AND to_regclass('mtm.node') IS NOT NULL AND NOT EXISTS (
@@ -119,10 +123,9 @@ FROM pg_roles WHERE rolname NOT LIKE 'pg\_%'
 UNION ALL
 SELECT 'role membership', format('%s in %s', member::regrole, roleid::regrole), concat_ws(' ', CASE WHEN bool_or(admin_option) THEN 'admin' END,
     CASE WHEN $1 AND NOT bool_or((to_jsonb(m) -> 'inherit_option')::boolean) THEN 'no inherit' END, CASE WHEN $1 AND NOT bool_or((to_jsonb(m) -> 'set_option')::boolean) THEN 'no set' END)
-FROM pg_auth_members m WHERE pg_get_userbyid(member) NOT LIKE 'pg\_%' GROUP BY member, roleid
+FROM pg_auth_members m WHERE pg_get_userbyid(member) NOT LIKE 'pg\_%' OR pg_get_userbyid(roleid) NOT LIKE 'pg\_%' GROUP BY member, roleid
 UNION ALL
-SELECT 'role setting', format('%s of %s', split_part(c, '=', 1), setrole::regrole), substr(c, strpos(c, '=') + 1)
-FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = 0 AND setrole <> 0
+SELECT 'role setting', format('%s of %s', name, CASE setrole WHEN 0 THEN 'all roles' ELSE setrole::regrole::text END), value FROM stored WHERE setdatabase = 0
 UNION ALL
 SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('encoding', pg_encoding_to_char(encoding)::text),
     ('locale', concat_ws(' ', datlocprovider, regexp_replace(lower(concat(datcollate, ' ', datctype)), '-|\m(c|posix)\M(?!\.)', '', 'g'),

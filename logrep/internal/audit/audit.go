@@ -67,6 +67,10 @@ func (a *Auditor) Check(ctx context.Context, conn *pgconn.PgConn, xid uint32, lo
 		return verdict, ErrUnannounced
 	case large != nil && k.replaysLarge:
 		return verdict, errLargeAndOwned
+	case large != nil:
+		if err := large.checkFiles(ctx, conn); err != nil {
+			return verdict, err
+		}
 	}
 	return verdict, checkLoose(ctx, conn, xid, k)
 }
@@ -106,14 +110,23 @@ func (a *Auditor) nameFiles(ctx context.Context, conn *pgconn.PgConn, log []wal.
 		if _, known := a.files[e.File]; known || made[e.File] {
 			continue
 		}
-		rows, err := postgres.Query(ctx, conn, fileSQL, strconv.FormatUint(uint64(e.File.Tablespace), 10), strconv.FormatUint(uint64(e.File.Node), 10))
+		rel, err := relationOf(ctx, conn, e.File)
 		if err != nil {
-			return fmt.Errorf("find the relation of file %d: %w", e.File.Node, err)
+			return err
 		}
-		if len(rows) == 0 {
-			return errRewritten
-		}
-		a.files[e.File] = relation{name: catalog(rows[0][0]), common: string(rows[0][1]) == "t", marks: string(rows[0][2]) == "t"}
+		a.files[e.File] = rel
 	}
 	return nil
+}
+
+// relationOf fails if f belongs to no relation any more.
+func relationOf(ctx context.Context, conn *pgconn.PgConn, f wal.File) (relation, error) {
+	rows, err := postgres.Query(ctx, conn, fileSQL, strconv.FormatUint(uint64(f.Tablespace), 10), strconv.FormatUint(uint64(f.Node), 10))
+	if err != nil {
+		return relation{}, fmt.Errorf("find the relation of file %d: %w", f.Node, err)
+	}
+	if len(rows) == 0 {
+		return relation{}, errRewritten
+	}
+	return relation{name: catalog(rows[0][0]), common: string(rows[0][1]) == "t", marks: string(rows[0][2]) == "t"}, nil
 }

@@ -18,8 +18,8 @@ var errRewritten = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "a system catalog was rewritten while the transaction changed it", Hint: "The transaction might succeed if retried.",
 }
 
-var errLargeAndOwned = refuse("a transaction cannot both change large objects, and drop or reassign what their owners own",
-	"Run DROP OWNED and REASSIGN OWNED in a transaction of their own.")
+var errLargeAndOwned = refuse("a transaction cannot both change large objects, and drop roles, or drop or reassign what they own",
+	"Run DROP ROLE, DROP OWNED and REASSIGN OWNED in a transaction of their own.")
 
 func errChanged(setting string) *mtm.Error {
 	return refuse("DDL cannot be replicated after "+setting+" was changed",

@@ -1,7 +1,10 @@
 package audit
 
 import (
+	"context"
 	"slices"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm/logrep/internal/wal"
 )
@@ -15,6 +18,8 @@ type LargeObjects struct {
 	Objects           []Version // of pg_largeobject_metadata
 	Comments, Labels  []Version // of pg_description and pg_seclabel
 	Inserted, Deleted wal.Rows  // of pg_largeobject; their blocks are disjoint
+
+	files map[wal.File]bool // in which all those places are
 }
 
 // Version says where a row was before the transaction, and where it is now. Each is a TID, or empty for nowhere.
@@ -72,14 +77,14 @@ func (w *write) reassigns() bool {
 
 // takeLarge removes from the loose writes those that are to be sent as rows. It returns nil if there are none.
 func (k *walk) takeLarge() *LargeObjects {
-	var l LargeObjects
+	l := LargeObjects{files: map[wal.File]bool{}}
 	listed := map[*row]bool{}
 	k.loose = slices.DeleteFunc(k.loose, func(w *write) bool {
 		if !w.ofLargeObject() || w.hidden {
 			return false
 		}
 		l.add(w, !listed[w.row])
-		listed[w.row] = true
+		listed[w.row], l.files[w.file] = true, true
 		return true
 	})
 	if l.Writes == 0 {
@@ -108,4 +113,20 @@ func (l *LargeObjects) add(w *write, first bool) {
 	case w.catalog == pgSeclabel:
 		l.Labels = append(l.Labels, v)
 	}
+}
+
+// checkFiles refuses the transaction if VACUUM FULL has moved rows that it wrote: PostgreSQL does not keep its locks on these catalogs.
+// From mtm.large_object_writer on, the transaction does.
+func (l *LargeObjects) checkFiles(ctx context.Context, conn *pgconn.PgConn) error {
+	for f := range l.files {
+		if _, err := relationOf(ctx, conn, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dropsRole takes the deletion of a role. The other nodes replay it while they still have the objects that named the role.
+func (k *walk) dropsRole() {
+	k.replaysLarge = k.replaysLarge || slices.ContainsFunc(k.loose, func(w *write) bool { return w.ofObjectItself() && w.row.origin != "" })
 }

@@ -66,6 +66,7 @@ type write struct {
 	catalog  catalog
 	op       wal.CatalogOp
 	row      *row
+	file     wal.File
 	newFile  bool // it comes with a new file of a logged or unlogged relation
 	hidden   bool // a function made it that a command called
 
@@ -124,7 +125,10 @@ func (k *walk) write(position int, name catalog, e wal.CatalogEntry) *write {
 		r.now = e.New.String()
 		k.rows[place{string(name), r.now}] = r
 	}
-	w := &write{position: position, catalog: name, op: e.Op, row: r, pages: e.Pages}
+	if name == "pg_authid" && r.deleted {
+		k.dropsRole()
+	}
+	w := &write{position: position, catalog: name, op: e.Op, row: r, file: e.File, pages: e.Pages}
 	if k.next == string(name) && w.updates() {
 		r.shared = true
 	} else {

@@ -35,7 +35,7 @@ func (k *tracker) committing(r *record) {
 		return
 	}
 	if slices.ContainsFunc(t.catalog.entries, func(e CatalogEntry) bool {
-		return !t.aborted[e.xid] && (e.Op == Paged || e.File.Database == k.database && e.File.Node == k.objects)
+		return !t.aborted[e.xid] && (e.Op == Paged || e.Op != Created && e.File.Database == k.database && e.File.Node == k.objects)
 	}) {
 		k.unsent = append(k.unsent, r.end)
 	}

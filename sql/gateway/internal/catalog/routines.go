@@ -78,6 +78,9 @@ const (
 			FROM regexp_matches(p.prosqlbody::text, ':funcid (\d+)', 'g') m JOIN pg_proc f ON f.oid = m[1]::oid))
 		FROM unnest($1::text[]) key JOIN pg_proc p ON p.oid = split_part(key, '/', 1)::oid`
 
+	// largeWriters matches the OIDs of PostgreSQL's functions that write large objects.
+	largeWriters = `(715|764|767|955|957|964|1004|3172|3457|3460)`
+
 	// edgesSQL lists what runs what, beside the calls in sources: kind, OID and name of the one; kind and name of the other. An empty kind
 	// stands for something that cannot be prepared: NOTIFY or pg_notify (3036) in a rule, a foreign server. pg_depend omits PostgreSQL's own
 	// functions, so stored expressions are searched for those that write large objects.
@@ -90,7 +93,7 @@ const (
 			SELECT CASE ev_type WHEN '1' THEN 'use' ELSE 'write' END, ev_class, ev_action::text FROM pg_rewrite WHERE oid >= 16384
 			UNION ALL SELECT 'use', polrelid, concat(polqual, polwithcheck) FROM pg_policy
 			UNION ALL SELECT 'write', adrelid, adbin::text FROM pg_attrdef) e (kind, id, tree),
-			regexp_matches(tree, ':funcid (715|764|767|955|957|964|1004|3172|3457|3460) ', 'g') m
+			regexp_matches(tree, ':funcid ` + largeWriters + ` ', 'g') m
 		UNION SELECT o.kind, o.id, CASE d.refclassid WHEN 'pg_proc'::regclass THEN 'call' ELSE 'use' END, d.refobjid
 		FROM pg_depend d, LATERAL (
 			SELECT CASE ev_type WHEN '1' THEN 'use' ELSE 'write' END, ev_class FROM pg_rewrite WHERE d.classid = 'pg_rewrite'::regclass AND oid = d.objid

@@ -15,6 +15,8 @@ import (
 // What a read can reach is taken from pg_depend, and not from the ways to spell a call. Each object has the hazards of all that it depends
 // on. Functions, relations and types count for the reads that have their name, in any place. The hazards of any other object, such as an
 // operator, count for every read.
+//
+// PostgreSQL 15 lets a read-only transaction write large objects. There, that counts as both hazards.
 
 // Hazards is what code may do that the guard cannot bear together.
 type Hazards uint8
@@ -60,7 +62,23 @@ const (
 	runnersSQL = `SELECT p.oid, (p.oid < 16384 AND proname IN ('nextval', 'currval', 'setval', 'set_config', 'pg_notify', 'pg_logical_emit_message'))::int::oid AS stands_for
 		FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 		WHERE lanname IN ('c', 'internal') AND proparallel <> 's' AND provolatile <> 'i'
-			AND proargtypes::oid[] && '{text,varchar,name,cstring,regclass,refcursor}'::regtype[]::oid[]`
+			AND proargtypes::oid[] && '{text,varchar,name,cstring,regclass,refcursor}'::regtype[]::oid[]
+			OR ` + before16 + ` AND p.oid::text ~ '^` + largeWriters + `$'`
+
+	before16 = `current_setting('server_version_num')::int < 160000`
+
+	// storedSQL selects the expressions that a read can run, and in the same form the functions of operators, casts and aggregates.
+	storedSQL = `SELECT tableoid, oid, ev_action::text FROM pg_rewrite WHERE oid >= 16384 AND ev_type = '1'
+		UNION ALL SELECT tableoid, oid, polqual::text FROM pg_policy
+		UNION ALL SELECT tableoid, oid, conbin::text FROM pg_constraint WHERE oid >= 16384 AND contypid <> 0
+		UNION ALL SELECT tableoid, oid, concat(prosqlbody, proargdefaults) FROM pg_proc WHERE oid >= 16384
+		UNION ALL SELECT tableoid, oid, ':funcid ' || oprcode::oid FROM pg_operator WHERE oid >= 16384
+		UNION ALL SELECT tableoid, oid, ':funcid ' || castfunc FROM pg_cast WHERE oid >= 16384
+		UNION ALL SELECT 'pg_proc'::regclass, aggfnoid, ':funcid ' || f::oid FROM pg_aggregate,
+			unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn]) f WHERE aggfnoid::oid >= 16384`
+
+	// writesUnguardedSQL tells whether one of them writes a large object where the guard does not stop that.
+	writesUnguardedSQL = `SELECT ` + before16 + ` AND EXISTS (SELECT FROM (` + storedSQL + `) e (class, id, tree) WHERE tree ~ ':funcid ` + largeWriters + `\M')`
 
 	// callableSQL selects the user's functions that a read can call.
 	callableSQL = `SELECT p.oid, p.xmin, lanname, provolatile, proparallel FROM pg_proc p JOIN pg_language l ON l.oid = prolang
@@ -68,7 +86,7 @@ const (
 			AND prorettype <> ALL ('{trigger,event_trigger,language_handler,fdw_handler}'::regtype[]) AND 'internal'::regtype <> ALL (proargtypes)`
 
 	// trapFunctionsSQL gives trapFunctions.
-	trapFunctionsSQL = `SELECT oid, oid || '/' || xmin::text, lanname::text, provolatile = 'v' AND (lanname NOT IN ('c', 'internal') OR proparallel <> 's')
+	trapFunctionsSQL = `SELECT oid, oid || '/' || xmin::text, lanname::text, provolatile = 'v' AND (lanname NOT IN ('c', 'internal') OR proparallel <> 's'), ` + before16 + `
 		FROM (` + callableSQL + `) f`
 
 	// dependentsSQL gives a dependency for each object that leads to a user's function or to a runner. A part, such as a rule or a policy,
@@ -77,13 +95,7 @@ const (
 	dependentsSQL = `WITH RECURSIVE runner AS (` + runnersSQL + `),
 		direct (class, id, stands_for) AS (
 			SELECT 'pg_proc'::regclass::oid, oid, stands_for FROM runner
-			UNION SELECT class, id, stands_for FROM (
-				SELECT tableoid, oid, ev_action::text FROM pg_rewrite WHERE oid >= 16384 AND ev_type = '1'
-				UNION ALL SELECT tableoid, oid, polqual::text FROM pg_policy
-				UNION ALL SELECT tableoid, oid, conbin::text FROM pg_constraint WHERE oid >= 16384 AND contypid <> 0
-				UNION ALL SELECT tableoid, oid, concat(prosqlbody, proargdefaults) FROM pg_proc WHERE oid >= 16384
-				UNION ALL SELECT tableoid, oid, ':funcid ' || oprcode::oid FROM pg_operator WHERE oid >= 16384
-				UNION ALL SELECT tableoid, oid, ':funcid ' || castfunc FROM pg_cast WHERE oid >= 16384) e (class, id, tree),
+			UNION SELECT class, id, stands_for FROM (` + storedSQL + `) e (class, id, tree),
 				regexp_matches(tree, ':funcid (\d+)', 'g') m JOIN runner ON runner.oid = m[1]::oid),
 		edge (class, id, used_class, used, whole) AS (
 			SELECT class, id, 0::oid, stands_for, false FROM direct
@@ -115,10 +127,14 @@ type trapFunction struct {
 	Key      string // in Snapshot.sources
 	Language string
 	Writes   bool // by its declaration
+	Before16 bool
 }
 
 // hazards are those of the function itself, whose source is code.
 func (f trapFunction) hazards(code statement.Code) (own Hazards) {
+	if f.Before16 && code.Effects&statement.WritesLarge != 0 {
+		return LosesWrites
+	}
 	if f.Writes {
 		own = triesWrite
 	}
@@ -171,7 +187,9 @@ func readTraps(ctx context.Context, conn *pgx.Conn, sources map[string]statement
 		trapping = trapping || own[at]&trapsErrors != 0
 	}
 	if !trapping {
-		return nil, nil
+		if err := conn.QueryRow(ctx, writesUnguardedSQL).Scan(&trapping); err != nil || !trapping {
+			return nil, err
+		}
 	}
 	rows, _ = conn.Query(ctx, dependentsSQL)
 	dependencies, err := pgx.CollectRows(rows, pgx.RowToStructByPos[dependency])
