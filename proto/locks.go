@@ -12,13 +12,14 @@ import (
 // Features is what a daemon understands beyond release 0.1.0. It is told in Hello.
 type Features uint64
 
-// The features. AllFeatures are those of this daemon.
+// The features. AllFeatures are those of release 0.2.0, and OwnFeatures those of this daemon.
 const (
 	FeatureLocks   Features = 1 << iota // LockReport and LockReply
 	FeatureGroups                       // Payload.Parts
 	FeatureOneTrip                      // PayloadOneTrip and Offer
 
-	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead | FeatureLargeObjects
+	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead
+	OwnFeatures = AllFeatures | FeatureLargeObjects
 )
 
 // Has reports whether f includes all of need.
