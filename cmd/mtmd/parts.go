@@ -77,7 +77,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{
 		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
-		Excluded: func(database string) bool { return d.settings.Excluded(database) },
+		Excluded: func() []string { return d.settings.Current().LocalDatabases() },
 	})
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,

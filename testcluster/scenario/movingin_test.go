@@ -3,8 +3,6 @@ package scenario
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -116,7 +114,7 @@ func TestRolesThatDrift(t *testing.T) {
 		}
 		return nil
 	})
-	require.NotContains(t, httpStatus(t, c.Node(1)), "digests")
+	require.NotContains(t, string(c.Node(1).Status().Raw), "digests")
 	out, code = mtmctl(t, verify...)
 	require.Equal(t, 5, code, out)
 	for _, line := range []string{"role app", "role gone", "role password app", "role membership app in staff", "role setting search_path of app",
@@ -131,18 +129,6 @@ func TestRolesThatDrift(t *testing.T) {
 	require.NoError(t, err)
 	out, code = mtmctl(t, append(verify, "--repair-from", "2", "--yes")...)
 	require.Zero(t, code, out)
-}
-
-func httpStatus(t *testing.T, n *testcluster.Node) string {
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.HTTP()+"/status", nil)
-	require.NoError(t, err)
-	request.Close = true
-	answer, err := http.DefaultClient.Do(request)
-	require.NoError(t, err)
-	defer func() { _ = answer.Body.Close() }()
-	text, err := io.ReadAll(answer.Body)
-	require.NoError(t, err)
-	return string(text)
 }
 
 func TestWritesToOtherDatabasesAreWarned(t *testing.T) {

@@ -122,7 +122,8 @@ func (mon *Monitor) findForClients(ctx context.Context, conn *pgx.Conn) (warning
 	if err != nil {
 		return nil, nil, err
 	}
-	server.Databases = slices.DeleteFunc(server.Databases, mon.cfg.Excluded)
+	excluded := mon.cfg.Excluded()
+	server.Databases = slices.DeleteFunc(server.Databases, func(name string) bool { return slices.Contains(excluded, name) })
 	for _, f := range server.Findings(mon.cfg.Gateway()) {
 		if f.Name == movein.CheckDatabases {
 			notices = append(notices, overview.Warning{Severity: overview.Notice, Code: overview.CodeLocalDatabases, Message: f.Detail, Hint: f.Fix})

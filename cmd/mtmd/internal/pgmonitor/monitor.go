@@ -30,7 +30,7 @@ type Config struct {
 	Incident func(text string) // records that the nodes may differ
 	Gateway  func() movein.Gateway
 	Status   func() *coordinator.Status
-	Excluded func(database string) bool // it is local on purpose
+	Excluded func() []string // the databases that are local on purpose
 }
 
 // Monitor watches the local PostgreSQL.

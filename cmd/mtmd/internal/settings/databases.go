@@ -25,11 +25,15 @@ func (c *Cluster) Excluded(database string) bool {
 }
 
 // Databases lists those of this node's server, but for templates.
-func (c *Cluster) Databases(ctx context.Context) (all []admin.Database, err error) {
+func (c *Cluster) Databases(ctx context.Context) ([]admin.Database, error) {
 	seen, err := c.read()
 	if err != nil {
 		return nil, err
 	}
+	return c.databasesUnder(ctx, seen)
+}
+
+func (c *Cluster) databasesUnder(ctx context.Context, seen schema.Settings) (all []admin.Database, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 	c.mu.Lock()
@@ -45,11 +49,11 @@ func (c *Cluster) Databases(ctx context.Context) (all []admin.Database, err erro
 
 // Exclude declares a database local on all nodes, or takes that back. It need not exist yet.
 func (c *Cluster) Exclude(ctx context.Context, e admin.Exclusion) error {
-	all, err := c.Databases(ctx)
+	seen, err := c.read()
 	if err != nil {
 		return err
 	}
-	seen, err := c.read()
+	all, err := c.databasesUnder(ctx, seen)
 	names := slices.DeleteFunc(seen.LocalDatabases(), func(name string) bool { return name == e.Name })
 	switch {
 	case err != nil:
