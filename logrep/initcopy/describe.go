@@ -7,11 +7,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/sqltoken"
 )
 
 // Description is what a snapshot holds, but for the schema and the rows. Names are quoted, and have their schema.
@@ -161,17 +161,10 @@ func settingValue(name, value string) string {
 		case strings.HasSuffix(name, "libraries"):
 			quoted = append(quoted, mtm.QuoteLiteral(element))
 		default:
-			quoted = append(quoted, mtm.QuoteLiteral(strings.Map(lowerASCII, element)))
+			quoted = append(quoted, mtm.QuoteLiteral(sqltoken.Fold(element)))
 		}
 	}
 	return cmp.Or(strings.Join(quoted, ", "), "''")
-}
-
-func lowerASCII(r rune) rune {
-	if r < unicode.MaxASCII {
-		return unicode.ToLower(r)
-	}
-	return r
 }
 
 // readSettings leaves out the guard against direct writes, which is ours.

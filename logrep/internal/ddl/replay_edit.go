@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/sqltoken"
 )
 
 // This file changes the text of a replayed statement where it would mean something else here than at the origin. It goes by tokens, so
@@ -54,12 +56,7 @@ func (s Text) OwnedDatabase() (name string, is bool) {
 	if quoted, is := strings.CutPrefix(name, `"`); is {
 		return strings.ReplaceAll(strings.TrimSuffix(quoted, `"`), `""`, `"`), true
 	}
-	return strings.Map(func(r rune) rune { // PostgreSQL folds ASCII only
-		if r >= 'A' && r <= 'Z' {
-			return r + 'a' - 'A'
-		}
-		return r
-	}, name), true
+	return sqltoken.Fold(name), true
 }
 
 // subcommands are the first and last tokens of the parts of an ALTER, between its commas.
