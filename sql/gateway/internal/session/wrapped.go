@@ -22,8 +22,9 @@ type wrapped struct {
 	attempt    plan.Attempt
 	began      time.Time
 	sentBefore bool // what the request prepares is there already
-	repeats    int  // that count against Config.Retries
-	waits      int  // repetitions that followed the end of a winner, and do not count
+	repeated   bool // for whatever reason
+	retries    int  // repetitions after a conflict: only they count against Config.Retries
+	waits      int  // those that followed the end of a winner, and do not count either
 	awaited    awaitedWinner
 }
 
@@ -173,7 +174,7 @@ const maxWaitPause = 100
 
 // again reports whether the request, which failed with e, is run again. If so, the session is in the first state of that.
 func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
-	s, n, slow := w.s, w.repeats, w.s.cancel.slow
+	s, n, slow := w.s, w.retries, w.s.cancel.slow
 	if s.cancel.slow = false; s.cancel.byClient || s.end.deaf || s.end.cause != nil || !s.out.Intact() || w.attempt.Once {
 		return false
 	}
@@ -182,10 +183,11 @@ func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 		s.env.Count(Slow)
 		s.request.stmts[0].MarkSlow()
 		s.then(w.repeat)
-	case e.Code == codeNoStatement && s.pg.Forgotten() && n == 0: // the client has deallocated the gateway's statements
+	case e.Code == codeNoStatement && s.pg.Forgotten() && !w.repeated: // the client has deallocated the gateway's statements
 		s.then(w.repeat)
 	case mtm.SafeToRetry(e) && n < s.retries:
 		s.env.Count(Retried)
+		w.retries++
 		pause := Pause{Refill: e == ErrShort}
 		if !pause.Refill {
 			pause.For = time.Duration(n*n+min(w.waits*w.waits, maxWaitPause)) * time.Millisecond
@@ -196,7 +198,7 @@ func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 	default:
 		return false
 	}
-	w.attempt.AtOnce, w.repeats = false, n+1
+	w.attempt.AtOnce, w.repeated = false, true
 	return true
 }
 
@@ -217,7 +219,7 @@ func (w *wrapped) awaitWinner(lost *mtm.Error) {
 			return
 		}
 		if r.OK {
-			w.repeats, w.waits = w.repeats-1, w.waits+1
+			w.retries, w.waits = w.retries-1, w.waits+1
 		}
 		w.repeat()
 	})
