@@ -3,6 +3,7 @@ package pgmonitor
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -99,11 +100,13 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 		},
 		late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
 	}
-	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advisor.run(ctx, mon, h.Check) }}
+	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }}
 }
 
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.
-func (mon *Monitor) Warnings() []string { return mon.advisor.warnings() }
+func (mon *Monitor) Warnings() []string {
+	return slices.Concat(mon.advisor.ofServer.list(), mon.advisor.ofClients.list())
+}
 
 // stopLimit bounds NoteEnd.
 const stopLimit = time.Second

@@ -37,8 +37,6 @@ func (mon *Monitor) onlineIn() uint64 {
 }
 
 func (mon *Monitor) lookAtShared(ctx context.Context, conn *pgx.Conn) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, adviseWait)
-	defer cancel()
 	now := sharedLook{shared: overview.Shared{User: conn.Config().User}, generation: mon.onlineIn(), began: time.Now(), repeats: 1}
 	if now.shared.Digests, err = schema.SharedDigests(ctx, conn); err != nil || now.shared.Digests == nil {
 		return err
