@@ -83,10 +83,11 @@ type AdvisoryKey struct {
 	ObjSubID uint8  `json:"objsubid"` // 1 for a bigint key, 2 for two integers
 }
 
-// LockKey is what a cluster-wide lock protects. Exactly one of its fields is set.
+// LockKey is what a cluster-wide lock protects. Either Advisory or Table is set.
 type LockKey struct {
 	Advisory AdvisoryKey
 	Table    TableName
+	Database DatabaseID
 }
 
 // IsAdvisory reports whether k is the key of an advisory lock.

@@ -9,7 +9,15 @@ type Payload struct {
 	Size  int64  // bytes of framed messages, wherever they lie
 	Flags PayloadFlags
 	Parts Parts // of a group: whose changes these are
+
+	Database DatabaseID // in which they were made
 }
+
+// DatabaseID names a replicated database on every node, whatever it is renamed to. None is used twice.
+type DatabaseID uint64
+
+// HomeDatabase is the one that mtmd is configured with. It has the cluster's own state, and lists the others.
+const HomeDatabase DatabaseID = 0
 
 // PayloadFlags say what the deciding code must know of the content.
 type PayloadFlags uint32

@@ -13,6 +13,7 @@ import (
 //   - G1. Parts were prepared side by side, so none has seen or locked anything of another, and one transaction can do what all did.
 //   - G2. While its group is not aborted, a part has no fate of its own. It is in Node.parts, not in Node.txns, and no message names it.
 //   - G3. An aborted group is taken apart: each part leaves again alone, under its own GID, unless it has lost itself.
+//   - G4. All parts are of one database.
 
 // FinishGroup is Finish with Commit for each of Parts. Nothing that needs PostgreSQL to be at rest may come between them.
 // → Finished, for each.
@@ -36,7 +37,7 @@ func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
 		delete(n.txns, p.gid)
 	}
 	g.payload = n.cfg.Joiner.Join(payloads)
-	g.payload.Flags, g.payload.Parts = 0, names
+	g.payload.Flags, g.payload.Parts, g.payload.Database = 0, names, payloads[0].Database
 	return g
 }
 

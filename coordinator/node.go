@@ -67,6 +67,7 @@ type Plant struct {
 	AbortAlone       bool // abort what was offered without another acceptor
 	OneTripOfMany    bool // offer with more than three acceptors
 	PartsAsStrays    bool // after a restart, roll back the parts of a group
+	MixedGroup       bool // join transactions of several databases
 	HalfGroup        bool // after a restart, take a group that is partly committed for undecided
 
 	Locks locks.Plant

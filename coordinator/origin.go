@@ -130,20 +130,20 @@ func (n *Node) captured(ev Captured) {
 			n.do(Finish{GID: ev.GID, Commit: false})
 		}
 		n.drop(ev.Payload)
-		n.do(AckCapture{LSN: ev.LSN})
+		n.do(AckCapture{LSN: ev.LSN, Database: ev.Payload.Database})
 		return
 	case t.wasCaptured() || t.outcome != undecided:
 		if t.outcome == aborted && (t.coord == nil || !t.coord.permitted || t.coord.unknown) && (t.local == localFinished || t.local == localFinishing) {
 			// The rollback may have come too early and found nothing: nobody of this life was told that it is prepared.
 			n.do(Finish{GID: ev.GID, Commit: false})
 		}
-		n.do(AckCapture{LSN: ev.LSN})
+		n.do(AckCapture{LSN: ev.LSN, Database: ev.Payload.Database})
 		if t.payload.Spill != ev.Payload.Spill {
 			n.drop(ev.Payload)
 		}
 		return
 	}
-	n.do(AckCapture{LSN: ev.LSN})
+	n.do(AckCapture{LSN: ev.LSN, Database: ev.Payload.Database})
 	n.distribute(t, ev)
 }
 

@@ -158,10 +158,14 @@ func (n *Node) numbered(gid mtm.GID) {
 			ready = append(ready, t)
 		}
 	}
+	for len(ready) > 1 && len(n.ofOneDatabase(ready)) == 1 {
+		n.sendUnit(ready[0])
+		ready = ready[1:]
+	}
 	if !gid.IsZero() {
 		n.next = max(n.next, gid.Seq+1)
 		n.extendReserve()
-		if parts := fitting(ready, gid); len(parts) > 1 {
+		if parts := fitting(n.ofOneDatabase(ready), gid); len(parts) > 1 {
 			n.sendUnit(n.newGroup(gid, parts))
 			if len(parts) < len(ready) {
 				q.under = nil
@@ -174,6 +178,13 @@ func (n *Node) numbered(gid mtm.GID) {
 	for _, t := range ready {
 		n.sendUnit(t)
 	}
+}
+
+// ofOneDatabase picks those of the first one's database (G4). The others follow that group at once.
+func (n *Node) ofOneDatabase(ready []*txn) []*txn {
+	return slices.DeleteFunc(slices.Clone(ready), func(t *txn) bool {
+		return t.payload.Database != ready[0].payload.Database && !n.cfg.Plant.MixedGroup
+	})
 }
 
 // fitting picks those that fit into one group of that name.

@@ -50,9 +50,10 @@ type Confirm struct {
 	GID mtm.GID
 }
 
-// AckCapture lets the slot forget everything up to LSN. No event comes back.
+// AckCapture lets the slot of Database forget everything up to LSN. No event comes back.
 type AckCapture struct {
-	LSN mtm.LSN
+	LSN      mtm.LSN
+	Database mtm.DatabaseID
 }
 
 // OpenGate lets sessions prepare transactions of Gen, numbered from First and below Below, at most Limit unfinished

@@ -26,6 +26,9 @@ func versionOf(r mtm.Record) byte {
 	case mtm.RecDecide:
 		p.Parts = r.Parts
 	}
+	if p.Database != mtm.HomeDatabase {
+		return DatabaseRecordVersion
+	}
 	if p.Has(mtm.PayloadOneTrip) || !p.Parts.IsZero() {
 		return GroupRecordVersion
 	}

@@ -18,6 +18,9 @@ func TestOnlyNewRecordsHaveTheNewVersion(t *testing.T) {
 			mtm.RecVote{GID: gid}, mtm.RecDecide{GID: gid, Parts: parts}, mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts}},
 			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Parts: parts}}, mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Flags: mtm.PayloadOneTrip}},
 		},
+		DatabaseRecordVersion: {
+			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Database: 1 << 62}}, mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts, Database: 1}},
+		},
 	} {
 		for _, r := range list {
 			data, err := AppendRecord(nil, r)

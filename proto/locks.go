@@ -19,7 +19,7 @@ const (
 	FeatureOneTrip                      // PayloadOneTrip and Offer
 
 	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead
-	OwnFeatures = AllFeatures | FeatureLargeObjects
+	OwnFeatures = AllFeatures | FeatureLargeObjects | FeatureDatabases
 )
 
 // Has reports whether f includes all of need.
@@ -41,7 +41,7 @@ func encodeLockReport(r mtm.LockReport) *mtmpb.Message_LockReport {
 	for _, c := range r.Claims {
 		a := c.Key.Advisory
 		p.Claims = append(p.Claims, &mtmpb.LockClaim{
-			Ticket: uint64(c.Ticket), Pid: c.PID, Mode: uint32(c.Mode), Try: c.Try, Held: c.Held,
+			Ticket: uint64(c.Ticket), Pid: c.PID, Mode: uint32(c.Mode), Try: c.Try, Held: c.Held, Database: uint64(c.Key.Database),
 			ClassId: a.ClassID, ObjId: a.ObjID, ObjSubId: uint32(a.ObjSubID), Schema: []byte(c.Key.Table.Schema), Table: []byte(c.Key.Table.Name),
 		})
 	}
@@ -84,6 +84,7 @@ func (d *decoder) lockClaim(p *mtmpb.LockClaim) mtm.LockClaim {
 		Key: mtm.LockKey{
 			Advisory: mtm.AdvisoryKey{ClassID: p.GetClassId(), ObjID: p.GetObjId(), ObjSubID: uint8(p.GetObjSubId())},
 			Table:    mtm.TableName{Schema: string(p.GetSchema()), Name: string(p.GetTable())},
+			Database: mtm.DatabaseID(p.GetDatabase()),
 		},
 	}
 }

@@ -160,7 +160,7 @@ func TestRecordOfAnotherVersion(t *testing.T) {
 	require.Error(t, err)
 	data, err := AppendRecord(nil, mtm.RecCheckpointEnd{})
 	require.NoError(t, err)
-	data[0] = GroupRecordVersion + 1
+	data[0] = DatabaseRecordVersion + 1
 	_, err = ParseRecord(data)
 	require.ErrorContains(t, err, "version 3: this daemon reads 1 to 2")
 	_, err = ParseRecord([]byte{RecordVersion})

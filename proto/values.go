@@ -157,7 +157,7 @@ func encodePayload(p mtm.Payload) *mtmpb.Payload {
 	if p.Spill == "" {
 		p.Size = int64(len(p.Data))
 	}
-	return &mtmpb.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: uint32(p.Flags), Parts: encodeParts(p.Parts)}
+	return &mtmpb.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: uint32(p.Flags), Parts: encodeParts(p.Parts), Database: uint64(p.Database)}
 }
 
 // decodePayload holds Size to Data where there is data, so that nobody need check it again.
@@ -175,7 +175,7 @@ func decodePayload(p *mtmpb.Payload) (mtm.Payload, error) {
 		return mtm.Payload{}, fmt.Errorf("payload: %q cannot name a spill file", cut(p.Spill))
 	}
 	parts, err := decodeParts(p.Parts)
-	return mtm.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: mtm.PayloadFlags(p.Flags), Parts: parts}, err
+	return mtm.Payload{Data: p.Data, Spill: p.Spill, Size: p.Size, Flags: mtm.PayloadFlags(p.Flags), Parts: parts, Database: mtm.DatabaseID(p.Database)}, err
 }
 
 // validSpill keeps a name from leading out of the spill directory.

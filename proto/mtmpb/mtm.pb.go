@@ -10,11 +10,12 @@
 package mtmpb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1076,7 +1077,8 @@ type Payload struct {
 	Spill         string                 `protobuf:"bytes,2,opt,name=spill,proto3" json:"spill,omitempty"`
 	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
 	Flags         uint32                 `protobuf:"varint,4,opt,name=flags,proto3" json:"flags,omitempty"`
-	Parts         *Parts                 `protobuf:"bytes,5,opt,name=parts,proto3" json:"parts,omitempty"` // only if all nodes have FeatureGroups
+	Parts         *Parts                 `protobuf:"bytes,5,opt,name=parts,proto3" json:"parts,omitempty"`         // only if all nodes have FeatureGroups
+	Database      uint64                 `protobuf:"fixed64,6,opt,name=database,proto3" json:"database,omitempty"` // mtm.DatabaseID; only if all nodes have FeatureDatabases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1144,6 +1146,13 @@ func (x *Payload) GetParts() *Parts {
 		return x.Parts
 	}
 	return nil
+}
+
+func (x *Payload) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
 }
 
 // The transactions of a group: bit i of mask stands for the sequence number first + i.
@@ -3234,6 +3243,7 @@ type LockClaim struct {
 	ObjSubId      uint32                 `protobuf:"varint,8,opt,name=obj_sub_id,json=objSubId,proto3" json:"obj_sub_id,omitempty"` // 0: a table
 	Schema        []byte                 `protobuf:"bytes,9,opt,name=schema,proto3" json:"schema,omitempty"`
 	Table         []byte                 `protobuf:"bytes,10,opt,name=table,proto3" json:"table,omitempty"`
+	Database      uint64                 `protobuf:"fixed64,11,opt,name=database,proto3" json:"database,omitempty"` // as in Payload
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3336,6 +3346,13 @@ func (x *LockClaim) GetTable() []byte {
 		return x.Table
 	}
 	return nil
+}
+
+func (x *LockClaim) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
 }
 
 type LockReport struct {
@@ -4741,13 +4758,14 @@ const file_mtm_proto_rawDesc = "" +
 	"OriginDeps\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\x12\n" +
 	"\x04upto\x18\x02 \x01(\x04R\x04upto\x12\x16\n" +
-	"\x06except\x18\x03 \x03(\x04R\x06except\"\x82\x01\n" +
+	"\x06except\x18\x03 \x03(\x04R\x06except\"\x9e\x01\n" +
 	"\aPayload\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x14\n" +
 	"\x05spill\x18\x02 \x01(\tR\x05spill\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x14\n" +
 	"\x05flags\x18\x04 \x01(\rR\x05flags\x12#\n" +
-	"\x05parts\x18\x05 \x01(\v2\r.mtm.v1.PartsR\x05parts\"1\n" +
+	"\x05parts\x18\x05 \x01(\v2\r.mtm.v1.PartsR\x05parts\x12\x1a\n" +
+	"\bdatabase\x18\x06 \x01(\x06R\bdatabase\"1\n" +
 	"\x05Parts\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04mask\x18\x02 \x01(\x04R\x04mask\"X\n" +
@@ -4903,7 +4921,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\tLockEpoch\x12\x10\n" +
 	"\x03gen\x18\x01 \x01(\x04R\x03gen\x12\x16\n" +
 	"\x06master\x18\x02 \x01(\x04R\x06master\x12\x16\n" +
-	"\x06member\x18\x03 \x01(\x04R\x06member\"\xed\x01\n" +
+	"\x06member\x18\x03 \x01(\x04R\x06member\"\x89\x02\n" +
 	"\tLockClaim\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x12\n" +
@@ -4916,7 +4934,8 @@ const file_mtm_proto_rawDesc = "" +
 	"obj_sub_id\x18\b \x01(\rR\bobjSubId\x12\x16\n" +
 	"\x06schema\x18\t \x01(\fR\x06schema\x12\x14\n" +
 	"\x05table\x18\n" +
-	" \x01(\fR\x05table\"\xb6\x01\n" +
+	" \x01(\fR\x05table\x12\x1a\n" +
+	"\bdatabase\x18\v \x01(\x06R\bdatabase\"\xb6\x01\n" +
 	"\n" +
 	"LockReport\x12'\n" +
 	"\x05epoch\x18\x01 \x01(\v2\x11.mtm.v1.LockEpochR\x05epoch\x12\x10\n" +

@@ -72,7 +72,7 @@ func (c *client) begin() {
 
 func (c *client) statements() []stmt {
 	w := c.w
-	key := func() int { return w.rng.IntN(w.keys) }
+	key := w.keysOfOneDatabase()
 	if c.empty {
 		return []stmt{{op: opRead, key: key()}}
 	}

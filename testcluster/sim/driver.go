@@ -12,6 +12,7 @@ import (
 func (n *node) act(a coordinator.Action) {
 	switch a := a.(type) {
 	case coordinator.Apply:
+		n.checkDatabase(a.GID, a.Payload)
 		n.apply(a)
 	case coordinator.CancelApply:
 		n.cancelApply(a.GID)
@@ -28,7 +29,7 @@ func (n *node) act(a coordinator.Action) {
 	case coordinator.Confirm:
 		n.confirmOpen(a.GID)
 	case coordinator.AckCapture:
-		n.pg.slot.ack(a.LSN)
+		n.pg.slot.ack(a)
 	case coordinator.OpenGate:
 		n.gate.open(a)
 	case coordinator.CloseGate:
@@ -40,6 +41,7 @@ func (n *node) act(a coordinator.Action) {
 	case coordinator.StreamAcked:
 		n.streamAcked(a)
 	case coordinator.ApplyRecovered:
+		n.checkDatabase(a.GID, a.Payload)
 		n.applyRecovered(a)
 	case coordinator.Recapture:
 		n.recapture()
@@ -190,7 +192,7 @@ func (n *node) payload(images []image, waitLocal bool, flags ...mtm.PayloadFlags
 	w := n.w
 	w.payloads = append(w.payloads, images)
 	id := len(w.payloads) - 1
-	p := mtm.Payload{Size: int64(id)}
+	p := mtm.Payload{Size: int64(id), Database: w.writtenIn(images)}
 	for _, f := range flags {
 		p.Flags |= f
 	}

@@ -20,7 +20,7 @@ const (
 	plantHalfGroup    = "half-group"         // a restart takes a group that is partly committed for undecided
 )
 
-var groupPlants = []string{plantVotesIgnored, plantLateVote, plantOfferEarly, plantAbortAlone, plantOneTripMany, plantStrayParts, plantHalfGroup}
+var groupPlants = []string{plantVotesIgnored, plantLateVote, plantOfferEarly, plantAbortAlone, plantOneTripMany, plantStrayParts, plantHalfGroup, plantMixedGroup}
 
 // shortcuts says how a run uses groups and one round trip.
 type shortcuts struct {
@@ -85,6 +85,7 @@ func (s shortcuts) configure(n *node, cfg *coordinator.Config) {
 	p.VotesIgnored, p.VoteAfterPromise, p.OfferEarly = n.w.plant == plantVotesIgnored, n.w.plant == plantLateVote, n.w.plant == plantOfferEarly
 	p.AbortAlone, p.OneTripOfMany = n.w.plant == plantAbortAlone, n.w.plant == plantOneTripMany
 	p.PartsAsStrays, p.HalfGroup = n.w.plant == plantStrayParts, n.w.plant == plantHalfGroup
+	p.MixedGroup = n.w.plant == plantMixedGroup
 }
 
 // pickNode is where a client begins its next transaction.

@@ -3,6 +3,8 @@ package main
 import (
 	"slices"
 
+	"mtm/coordinator"
+
 	"mtm"
 )
 
@@ -91,6 +93,8 @@ type slot struct {
 	conn     uint64
 	inFlight bool
 	lost     bool // it delivers nothing until it is replaced
+
+	handed map[coordinator.AckCapture]bool // what may be acknowledged
 }
 
 func (s *slot) add(gid mtm.GID) {
@@ -98,8 +102,11 @@ func (s *slot) add(gid mtm.GID) {
 	s.pump()
 }
 
-func (s *slot) ack(l mtm.LSN) {
-	s.acked = max(s.acked, int(l))
+func (s *slot) ack(a coordinator.AckCapture) {
+	if !s.handed[a] {
+		s.pg.w.fail("n%d acknowledges %v to the slot of database %d, which has not delivered that", s.pg.n.id, a.LSN, a.Database)
+	}
+	s.acked = max(s.acked, int(a.LSN))
 	if s.pg.w.chance(0.1) {
 		s.saved = s.acked
 	}

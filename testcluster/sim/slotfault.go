@@ -47,7 +47,7 @@ func (n *node) replaceLostSlot() {
 		if n.pg.up && n.pg.prepared[gid] != nil {
 			waits = true
 			n.push(coordinator.Cancelled{GID: gid, Err: mtm.Conflict("The slot is lost.")})
-			n.push(coordinator.Captured{GID: gid, LSN: mtm.LSN(s.acked), Payload: mtm.Payload{Flags: mtm.PayloadEmpty}})
+			s.handOver(coordinator.Captured{GID: gid, LSN: mtm.LSN(s.acked), Payload: mtm.Payload{Flags: mtm.PayloadEmpty}})
 		}
 	}
 	if waits {

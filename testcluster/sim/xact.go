@@ -157,5 +157,5 @@ func (s *slot) deliver(gid mtm.GID, lsn mtm.LSN) {
 	if w.users.byGID[gid] != nil || w.users.orders[gid].of != nil {
 		flags = append(flags, mtm.PayloadDDL) // so that nothing of it is applied early
 	}
-	n.push(coordinator.Captured{GID: gid, LSN: lsn, Payload: n.payload(images, rec.waitLocal, flags...)})
+	s.handOver(coordinator.Captured{GID: gid, LSN: lsn, Payload: n.payload(images, rec.waitLocal, flags...)})
 }
