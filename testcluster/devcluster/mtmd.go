@@ -49,6 +49,14 @@ func FindMtmd(ctx context.Context) (string, error) {
 
 // BuildMtmd builds mtmd, and mtm-referee beside it, from the source around the working directory, into that tree's .cache.
 func BuildMtmd(ctx context.Context) (string, error) {
+	return build(ctx, "./cmd/mtmd", "./cmd/mtmd/"+refereeProgram)
+}
+
+// BuildMtmctl does the same for mtmctl.
+func BuildMtmctl(ctx context.Context) (string, error) { return build(ctx, "./cmd/mtmctl") }
+
+// build gives the path of the first program.
+func build(ctx context.Context, packages ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
 	if err != nil {
 		return "", fmt.Errorf("go list: %w", err)
@@ -67,13 +75,18 @@ func BuildMtmd(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer os.RemoveAll(temp)
-	build := exec.CommandContext(ctx, "go", "build", "-o", temp+"/", "./cmd/mtmd", "./cmd/mtmd/"+refereeProgram)
-	build.Dir = root
-	if text, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build ./cmd/mtmd: %w\n%s", err, text)
+	for _, pkg := range packages { // go links no program that is up to date, and replaces any other by a new file
+		_ = os.Link(filepath.Join(dir, filepath.Base(pkg)), filepath.Join(temp, filepath.Base(pkg)))
 	}
-	move := func(name string) error { return os.Rename(filepath.Join(temp, name), filepath.Join(dir, name)) }
-	return filepath.Join(dir, "mtmd"), errors.Join(move(refereeProgram), move("mtmd"))
+	cmd := exec.CommandContext(ctx, "go", append([]string{"build", "-o", temp + "/"}, packages...)...)
+	cmd.Dir = root
+	if text, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("go build %s: %w\n%s", packages[0], err, text)
+	}
+	for _, pkg := range packages {
+		err = errors.Join(err, os.Rename(filepath.Join(temp, filepath.Base(pkg)), filepath.Join(dir, filepath.Base(pkg))))
+	}
+	return filepath.Join(dir, filepath.Base(packages[0])), err
 }
 
 const refereeProgram = "mtm-referee"

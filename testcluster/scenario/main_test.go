@@ -19,6 +19,7 @@ import (
 
 	"mtm"
 	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
 )
 
 // patience is how long anything is waited for: long, for a machine with every core busy.
@@ -43,13 +44,7 @@ func TestMain(m *testing.M) {
 var toolDir string
 
 // buildMtmctl builds mtmctl once.
-var buildMtmctl = sync.OnceValues(func() (string, error) {
-	path := filepath.Join(toolDir, "mtmctl")
-	if out, err := exec.Command("go", "build", "-o", path, "mtm/cmd/mtmctl").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build mtmctl: %w\n%s", err, out)
-	}
-	return path, nil
-})
+var buildMtmctl = sync.OnceValues(func() (string, error) { return devcluster.BuildMtmctl(context.Background()) })
 
 // mtmctl runs mtmctl and gives what it printed, on both outputs, and its exit code.
 func mtmctl(t testing.TB, args ...string) (string, int) {
