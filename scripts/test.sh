@@ -31,6 +31,12 @@ find_node_driver() {
 # These start first, so that none of them runs alone at the end.
 slow_units="mtm/logrep mtm/sql/schema mtm/sql/gateway mtm/logrep/capture"
 
+# These use no PostgreSQL and no clock, and their code starts no goroutine: the race detector and a second version would add nothing.
+pure_units="mtm mtm/coordinator mtm/coordinator/locks mtm/generations mtm/sql/statement mtm/sql/gateway/internal/plan mtm/sql/gateway/internal/session"
+
+# impure PATTERN... lists the other packages.
+impure() { go list "$@" | grep -vxF "${pure_units// /$'\n'}"; }
+
 one_cluster=(-count=1 -timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
 
 race_cluster() {
@@ -69,13 +75,13 @@ on_18() {
 	bin=$(scripts/fetch-pg.sh 18) && MTM_PG_BIN=$bin "$@"
 }
 
-sql_on_clusters='^TestLargeObjects$|^TestRolesThatDrift$|^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestOneBusyCluster$/^scripts'
+sql_on_clusters='^TestLargeObjects$|^TestRolesThatDrift$|^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestSQLAsOnOneServer$/^scripts'
 
 test_quick() {
 	find_node_driver
 	step format formatted
 	step vet go vet ./...
-	step units go_test -short -p 6 -timeout 10m $units ./cmd/mtmd/... # most of their time is waiting
+	step units go_test -short -p 6 -timeout 10m $units $pure_units ./cmd/mtmd/... # most of their time is waiting
 	step simulator env SEEDS=400 scripts/sim.sh
 	step one-cluster go_test "${one_cluster[@]}"
 }
@@ -95,6 +101,7 @@ test_usual() {
 	background lint scripts/lint.sh
 	background simulator env SEEDS="$SEEDS" scripts/sim.sh
 	background simulator-tests go_test -count=1 -timeout 80m ./testcluster/sim/...
+	background pure-units go_test -count=1 -timeout 80m $pure_units
 	step clusters usual_clusters
 	collect race-build
 	test_race
@@ -104,11 +111,11 @@ test_long() {
 	local package
 	provide_drivers
 	step fetch-18 scripts/fetch-pg.sh 18
+	background apidiff scripts/apidiff.sh
 	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vx testcluster/bench); do
 		step "${package##*/}" long_clusters "$package"
 	done
-	step sql-on-18 on_18 go_test -count=1 -p 4 -timeout 20m $slow_units ./sql/... ./logrep/...
-	background apidiff scripts/apidiff.sh # the last two steps leave the most processor time
+	step sql-on-18 on_18 go_test -count=1 -p 4 -timeout 20m $slow_units $(impure ./sql/... ./logrep/...)
 	step clusters-on-18 on_18 cluster_tests -short -run "$sql_on_clusters" ./testcluster ./testcluster/scenario
 	step benchmark benchmark
 }
@@ -134,7 +141,7 @@ export MTM_INITDB_CACHE=$tmp/initdb
 mkdir -m 1777 "$MTM_INITDB_CACHE"
 if always build build; then
 	clusters=$(go list ./testcluster/...)
-	units="$slow_units $(go list ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/mtmd -e ^mtm/cmd/mtmctl)"
+	units="$slow_units $(impure ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/mtmd -e ^mtm/cmd/mtmctl)"
 	$steps
 	finish
 fi

@@ -18,7 +18,7 @@ import (
 // dumpAndRestore moves a schema from a stock PostgreSQL into the cluster and back, by pg_dump, psql and pg_restore.
 func dumpAndRestore(t *testing.T, c *testcluster.Cluster) {
 	stock := testcluster.Start(t, testcluster.Options{Nodes: 1, PostgresOnly: true}).Node(1)
-	bin := stock.Info().PgBin
+	bin, last := stock.Info().PgBin, c.Node(len(c.Nodes()))
 	// A node of a busy machine may be out of the cluster for a moment: then a step is done again, from its beginning.
 	run := func(before func(), program string, args ...string) (said string) {
 		t.Helper()
@@ -69,11 +69,11 @@ func dumpAndRestore(t *testing.T, c *testcluster.Cluster) {
 	psql(drop, c.Node(1).URL(), "-1", "-f", script)
 	everywhere(want)
 	// With rows as INSERT, each a transaction of its own, over what is there.
-	run(nothing, "pg_dump", "-n", "shop", "--clean", "--if-exists", "--rows-per-insert=50", "-f", script, "-d", c.Node(2).URL())
-	psql(nothing, c.Node(3).URL(), "-f", script)
+	run(nothing, "pg_dump", "-n", "shop", "--clean", "--if-exists", "--rows-per-insert=50", "-f", script, "-d", c.Node(1).URL())
+	psql(nothing, last.URL(), "-f", script)
 	everywhere(want)
 	// Two jobs: with a snapshot that one exports, and that the other imports.
-	run(func() { require.NoError(t, os.RemoveAll(directory)) }, "pg_dump", "-n", "shop", "-Fd", "-j", "2", "-f", directory, "-d", c.Node(3).URL())
+	run(func() { require.NoError(t, os.RemoveAll(directory)) }, "pg_dump", "-n", "shop", "-Fd", "-j", "2", "-f", directory, "-d", last.URL())
 	run(drop, "pg_restore", "-j", "2", "-d", c.Node(2).URL(), custom)
 	everywhere(want)
 	run(drop, "pg_restore", "-1", "-d", c.Node(1).URL(), directory)

@@ -77,6 +77,17 @@ func TestOneBusyCluster(t *testing.T) {
 		{"roles that DO makes and changes", rolesInDo},
 		{"a dropped role owns nothing", droppedRoleOwnsNothing},
 		{"rights on all tables", rightsOfMany},
+	})
+}
+
+// TestSQLAsOnOneServer compares an origin with a stock server, and its peers with it. One peer shows what a second would.
+func TestSQLAsOnOneServer(t *testing.T) {
+	t.Parallel()
+	options := testcluster.Options{NoProxy: true}
+	if testing.Short() {
+		options.Nodes = 2
+	}
+	runParts(t, testcluster.Start(t, options), []clusterPart{
 		{"scripts print what stock PostgreSQL prints", scripts},
 		{"dumped and restored", dumpAndRestore},
 	})
