@@ -62,9 +62,9 @@ bench: deps build ## measure against Galera, PgBouncer and one PostgreSQL (QUICK
 sim: ## simulate SEEDS seeds: crashes and cuts, elections and recovery, members, a referee
 	@SEEDS=$(SEEDS) scripts/sim.sh
 
-soak: deps ## random faults on real clusters for MINUTES each: NODES=3, or NODES=2+1, or both; SEED= repeats a choice
+soak: deps ## random faults on real clusters for MINUTES each: all three, or NODES=3, NODES=2+1 or NODES=databases; SEED= repeats a choice
 	@MTM_SOAK=$(MINUTES)m MTM_SOAK_SEED=$(SEED) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 \
-		-run 'TestSoak$(if $(NODES),/$(if $(filter 2%,$(NODES)),two,three))'
+		-run 'TestSoak$(if $(NODES),/$(if $(filter 2%,$(NODES)),two,$(subst 3,three,$(NODES))))'
 
 differential: deps ## generated SQL on a cluster and on one plain PostgreSQL for MINUTES; SEED= is the first episode, MINUTES=0 runs only that
 	@MTM_DIFFERENTIAL=$(MINUTES)m MTM_DIFFERENTIAL_SEED=$(SEED) $(GO) test ./testcluster/differential -count=1 -v -timeout 0

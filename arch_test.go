@@ -83,13 +83,13 @@ var levels = map[string]int{
 
 	"cmd/mtmd/internal/config": 0, "cmd/mtmd/internal/fault": 0, "cmd/mtmd/internal/localpg": 0, "cmd/mtmd/internal/logkey": 0,
 	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/events": 0, "cmd/mtmd/internal/store": 0,
-	"cmd/mtmd/internal/statuspage": 0, "cmd/mtmd/internal/threads": 0, "cmd/mtmd/internal/ahead": 0,
+	"cmd/mtmd/internal/statuspage": 0, "cmd/mtmd/internal/threads": 0, "cmd/mtmd/internal/ahead": 0, "cmd/mtmd/internal/demand": 0,
 
 	"cmd/mtmd/internal/byhand": 1, "cmd/mtmd/internal/engine": 2, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
 	"cmd/mtmd/internal/settings": 1, "cmd/mtmd/internal/sessionview": 1, "cmd/mtmd/internal/program": 1, "cmd/mtmd/internal/room": 1,
 	"cmd/mtmd/internal/indexbuild": 3, "cmd/mtmd/internal/notifyrelay": 3, "cmd/mtmd/internal/reporting": 3, "cmd/mtmd/internal/routing": 3,
 	"cmd/mtmd/internal/lockwatch": 3, "cmd/mtmd/internal/drain": 3, "cmd/mtmd/internal/reserve": 3,
-	"cmd/mtmd/internal/repair": 3, "cmd/mtmd/internal/analyze": 3, "cmd/mtmd/internal/quorum": 3,
+	"cmd/mtmd/internal/repair": 3, "cmd/mtmd/internal/analyze": 3, "cmd/mtmd/internal/quorum": 3, "cmd/mtmd/internal/databases": 3,
 	"cmd/mtmd/internal/admin": 4, "cmd/mtmd/internal/removal": 4, "cmd/mtmd/internal/reinit": 4, "cmd/mtmd": 5, "cmd/mtmd/mtm-referee": 5,
 }
 

@@ -84,6 +84,8 @@ type Ended struct {
 	User   bool // it is of the user's transaction that GID announces: see GID.UserName
 	Commit bool
 	LSN    LSN // where its record ends
+
+	Elsewhere bool `json:",omitempty"` // it is not of the home database. Those of each kind are told in the order of LSN
 }
 
 // ParseEnded describes the end of the transaction that was prepared as name. false: that is not one of mtm's names.

@@ -1,5 +1,10 @@
 package mtm
 
+import (
+	"slices"
+	"strconv"
+)
+
 // Payload is what one transaction changed, as its origin's PostgreSQL encoded it: a sequence of pgoutput messages,
 // each after its length (logrep documents the framing), relation messages first, so that it can be understood
 // alone. Small ones travel as Data; a large one lies in a spill file of the journal, named by Spill.
@@ -136,4 +141,21 @@ type RowLocks struct {
 type Access struct {
 	Reads  []TableName `json:"reads"`
 	Writes []TableName `json:"writes"`
+}
+
+// In is a with names that differ from those of every other database. A table's own schema follows the last zero byte.
+func (a Access) In(database DatabaseID) Access {
+	if database == HomeDatabase {
+		return a
+	}
+	qualified := func(tables []TableName) []TableName {
+		tables = slices.Clone(tables)
+		for i, t := range tables {
+			if t != (TableName{}) {
+				tables[i].Schema = strconv.FormatUint(uint64(database), 16) + "\x00" + t.Schema
+			}
+		}
+		return tables
+	}
+	return Access{Reads: qualified(a.Reads), Writes: qualified(a.Writes)}
 }

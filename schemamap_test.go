@@ -112,3 +112,12 @@ func schemaMapRows(t *testing.T, heading string) (rows [][][]string) {
 func sortedSet(names []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
+
+// TestScriptsAreASCII: the programs send them to databases of any encoding.
+func TestScriptsAreASCII(t *testing.T) {
+	names, err := filepath.Glob("sql/schema/*.sql")
+	require.NoError(t, err)
+	for _, name := range append(names, "cmd/mtmctl/verify/catalog.sql") {
+		require.Empty(t, regexp.MustCompile(`.*[^[:ascii:]].*`).FindString(readDoc(t, name)), name)
+	}
+}

@@ -15,7 +15,7 @@ import (
 
 // Config is what the parts of this package need. Zero values of all but DSN, Node and Spills mean the defaults.
 type Config struct {
-	DSN    string     // keyword/value or URL; a superuser; one database
+	DSN    string     // keyword/value or URL; a superuser; the home database
 	Node   mtm.NodeID // this node: capture delivers its gids only
 	Spills Spills     // where large payloads lie
 	Log    *slog.Logger
@@ -70,7 +70,25 @@ type Config struct {
 
 	// Ending is called before a connection is closed, and may wait a little, so that not all end at once; nil: nothing is.
 	Ending func()
+
+	// Databases knows the other replicated databases; nil: there are none. An Applier and a Recoverer serve them all.
+	Databases Databases
+
+	// Database is the one that a Finisher or a repair works in.
+	Database mtm.DatabaseID
+
+	// FinishSeat tells apart the replication origins of Finishers that run at the same time.
+	FinishSeat int
+
+	// Elsewhere takes over from a Finisher what is not prepared in its database, but may be in another. It must not block, and may be nil.
+	Elsewhere func(gid mtm.GID, commit bool)
 }
+
+// Databases knows the replicated databases beside the home.
+type Databases postgres.Databases
+
+// ErrNoDatabase is the error of Databases.Locate for one that was dropped, or is not created yet.
+var ErrNoDatabase = postgres.ErrNoDatabase
 
 func (c Config) inner() postgres.Config {
 	return postgres.Config{
@@ -89,7 +107,7 @@ func (c Config) inner() postgres.Config {
 		Grace:           c.Grace,
 		DeadlockTimeout: c.DeadlockTimeout,
 		FinishConns:     c.FinishConns,
-		Catalog:         c.Catalog.inner(),
+		Catalog:         c.Catalog.inner().In(c.Database),
 		RecoverOrigin:   c.RecoverOrigin,
 		Revival:         (*await.Revival)(c.Revival),
 		Genuine:         c.Genuine,
@@ -102,6 +120,10 @@ func (c Config) inner() postgres.Config {
 		Missing:         c.Missing,
 		ReportOnce:      c.ReportOnce,
 		Ending:          c.Ending,
+		Databases:       c.Databases,
+		Database:        c.Database,
+		FinishSeat:      c.FinishSeat,
+		Elsewhere:       c.Elsewhere,
 	}
 }
 

@@ -15,6 +15,8 @@ func TestEveryConfigFieldReachesTheParts(t *testing.T) {
 		switch v := reflect.ValueOf(&cfg).Elem().FieldByIndex(field.Index); {
 		case field.Name == "Spills":
 			cfg.Spills = struct{ Spills }{}
+		case field.Name == "Databases":
+			cfg.Databases = struct{ Databases }{}
 		case field.Name == "Catalog":
 			cfg.Catalog = NewCatalog()
 		case v.Kind() == reflect.Pointer:

@@ -61,6 +61,11 @@ func NewCapture(cfg Config, sink CaptureSink) *Capture {
 	return &Capture{capture.NewCapture(cfg.inner(), sink)}
 }
 
+// NewFollower calls [capture.Capture.Follower].
+func NewFollower(home *Capture, id mtm.DatabaseID, sink CaptureSink) *Capture {
+	return &Capture{home.Follower(id, sink)}
+}
+
 // NewApplier calls [apply.NewApplier].
 func NewApplier(cfg Config, sink ApplySink) *Applier {
 	return &Applier{apply.NewApplier(cfg.inner(), sink)}

@@ -162,7 +162,7 @@ func TestRecordOfAnotherVersion(t *testing.T) {
 	require.NoError(t, err)
 	data[0] = DatabaseRecordVersion + 1
 	_, err = ParseRecord(data)
-	require.ErrorContains(t, err, "version 3: this daemon reads 1 to 2")
+	require.ErrorContains(t, err, "version 4: this daemon reads 1 to 3")
 	_, err = ParseRecord([]byte{RecordVersion})
 	require.ErrorContains(t, err, "unknown kind")
 	_, err = ParseRecord(append([]byte{RecordVersion}, make([]byte, MaxRecord)...))

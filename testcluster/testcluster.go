@@ -28,9 +28,10 @@ const callWait = 3 * time.Minute
 
 // Cluster is a running cluster of a test.
 type Cluster struct {
-	t       testing.TB
-	c       *devcluster.Cluster
-	excused *[]string
+	t        testing.TB
+	c        *devcluster.Cluster
+	excused  *[]string
+	database string // "": the home
 }
 
 // Node is one of its nodes.
@@ -151,7 +152,14 @@ func (c *Cluster) incidents() (lines []string) {
 func (c *Cluster) Dev() *devcluster.Cluster { return c.c }
 
 // For is the same cluster for a test within the one that started it: failures are that test's, and sessions end with it.
-func (c *Cluster) For(t testing.TB) *Cluster { return &Cluster{t: t, c: c.c, excused: c.excused} }
+func (c *Cluster) For(t testing.TB) *Cluster {
+	return &Cluster{t: t, c: c.c, excused: c.excused, database: c.database}
+}
+
+// In is the same cluster, but its sessions and comparisons are in another database.
+func (c *Cluster) In(database string) *Cluster {
+	return &Cluster{t: c.t, c: c.c, excused: c.excused, database: database}
+}
 
 // Node is node id.
 func (c *Cluster) Node(id int) *Node { return &Node{c: c, ID: id} }
@@ -215,13 +223,15 @@ func (c *Cluster) Heal() {
 func (c *Cluster) CompareTables() error {
 	ctx, cancel := context.WithTimeout(context.Background(), callWait)
 	defer cancel()
-	return c.c.CompareTables(ctx, c.c.IDs()...)
+	return c.c.In(c.database).CompareTables(ctx, c.c.IDs()...)
 }
 
 // RequireEqual waits until CompareTables gives nil, for at most half a minute.
 func (c *Cluster) RequireEqual() {
 	c.t.Helper()
-	c.do(func(ctx context.Context) error { return c.c.WaitEqual(ctx, 30*time.Second, c.c.IDs()...) })
+	c.do(func(ctx context.Context) error {
+		return c.c.In(c.database).WaitEqual(ctx, 30*time.Second, c.c.IDs()...)
+	})
 }
 
 // Info tells where node n is.
@@ -232,10 +242,16 @@ func (n *Node) Info() devcluster.NodeInfo {
 }
 
 // URL is the way through the gateway.
-func (n *Node) URL() string { return n.Info().URL }
+func (n *Node) URL() string {
+	url, _ := n.c.c.In(n.c.database).URLs(n.ID)
+	return url
+}
 
 // PgURL is the way straight to PostgreSQL.
-func (n *Node) PgURL() string { return n.Info().PgURL }
+func (n *Node) PgURL() string {
+	_, url := n.c.c.In(n.c.database).URLs(n.ID)
+	return url
+}
 
 // HTTP is the base of mtmd's HTTP addresses.
 func (n *Node) HTTP() string { return n.Info().HTTP }
@@ -382,7 +398,7 @@ func (n *Node) psql(sql string) (string, error) {
 	i := n.Info()
 	ctx, cancel := context.WithTimeout(context.Background(), callWait)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, Program(i.PgBin, "psql"), "-X", "-q", "-At", "-v", "ON_ERROR_STOP=1", "-d", i.URL)
+	cmd := exec.CommandContext(ctx, Program(i.PgBin, "psql"), "-X", "-q", "-At", "-v", "ON_ERROR_STOP=1", "-d", n.URL())
 	cmd.Stdin = strings.NewReader(sql)
 	out, err := cmd.CombinedOutput()
 	return strings.TrimRight(string(out), "\n"), err

@@ -25,7 +25,7 @@ func newDatabases() *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
 		Use: "databases", Short: "List the databases of the nodes' servers, and whether they are replicated", Args: noArgs,
-		Long: `databases lists the databases of the specified nodes, without templates. A cluster replicates one. Any other is
+		Long: `databases lists the databases of the specified nodes, without template0 and template1. Each is "replicated",
 "unreplicated", or "excluded" if you have declared that it is local on purpose.`,
 		Example: "  mtmctl databases --cert-dir certs --node 1=db1:7433 --node 2=db2:7433",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -37,7 +37,7 @@ func newDatabases() *cobra.Command {
 		},
 	}
 	t.addFlags(cmd)
-	cmd.AddCommand(newExcludeDatabase())
+	cmd.AddCommand(newAddDatabase(), newExcludeDatabase())
 	return withExitCodes(cmd, exitNotReachable)
 }
 

@@ -20,6 +20,7 @@ type initResult struct {
 func newInitCluster() *cobra.Command {
 	t := target{needsEachNode: true}
 	var r initResult
+	var allDatabases bool
 	cmd := &cobra.Command{
 		Use: "init-cluster", Short: "Create a cluster from running nodes", Args: noArgs,
 		Long: `init-cluster creates a cluster from nodes whose mtmd is running and does not belong to a cluster yet. All
@@ -39,7 +40,11 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 			if r.Nodes, checks = admin.Precheck(cmd.Context(), r.Cluster, nodes); checks == nil && !r.DryRun {
 				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
 				err = admin.Init(cmd.Context(), r.Cluster, nodes)
-				r.Done = err == nil
+				if r.Done = err == nil; r.Done && allDatabases {
+					if err = replicateAll(cmd, nodes); err != nil {
+						err = fmt.Errorf("%w\nThe cluster runs. Remove the cause, and run mtmctl databases add --all", err)
+					}
+				}
 			}
 			if e := show(cmd, r, r.text); e != nil {
 				return e
@@ -53,6 +58,7 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 	t.addFlags(cmd)
 	cmd.Flags().StringVar(&r.Cluster, "cluster", "mtm", "name of the cluster, as in the nodes' configuration")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
+	cmd.Flags().BoolVar(&allDatabases, "all-databases", false, "replicate every database, also those that are created later")
 	return withExitCodes(cmd, exitNotReachable, exitPrecheck)
 }
 

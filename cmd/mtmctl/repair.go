@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"mtm"
+
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/internal/admin"
@@ -45,7 +47,7 @@ func (r *repairFlags) wanted(cmd *cobra.Command, f *verifyFlags) (bool, error) {
 	case !given && !r.clear:
 		return false, nil
 	case len(f.urls) > 0 || f.database != "":
-		return false, usageError{errors.New("--repair-from and --clear-incidents work on the cluster's own database: use --node or --dev, without --url and --database")}
+		return false, usageError{errors.New("--repair-from and --clear-incidents work on all of the cluster's databases: use --node or --dev, without --url and --database")}
 	}
 	return true, nil
 }
@@ -56,6 +58,10 @@ type tableRepair struct {
 	Node  int    `json:"node"`
 	admin.RepairedRows
 	Error string `json:"error,omitempty"`
+
+	// Beside the home.
+	Database   string         `json:"database,omitempty"`
+	DatabaseID mtm.DatabaseID `json:"-"`
 }
 
 // repairResult is the last comparison, and what was changed before and after it. With DryRun, nothing was.
@@ -171,7 +177,7 @@ func (r *repairer) compare(ctx context.Context) error {
 		}
 		r.seen[id] = seen
 	}
-	compared, err := verify.Run(ctx, r.sources, r.options)
+	compared, err := verify.RunAll(ctx, r.sources, r.options)
 	if err != nil {
 		return err
 	}
@@ -217,7 +223,7 @@ func (r *repairer) repairRows(ctx context.Context) error {
 			if i == source || !t.More && !slices.ContainsFunc(t.Rows, func(d verify.Difference) bool { return d.Undecided || d.On[i] != d.On[source] }) {
 				continue
 			}
-			step, err := r.repairTable(ctx, t.Name, id, true)
+			step, err := r.repairTable(ctx, tableRepair{Table: t.Name, Node: id, Database: t.Database, DatabaseID: t.DatabaseID}, true)
 			if err != nil {
 				return err
 			}
@@ -240,7 +246,7 @@ func (r *repairer) repairRows(ctx context.Context) error {
 	for _, step := range plan {
 		var err error
 		if step.Error == "" {
-			step, err = r.repairTable(ctx, step.Table, step.Node, false)
+			step, err = r.repairTable(ctx, step, false)
 		}
 		if r.result.Repairs = append(r.result.Repairs, step); err != nil {
 			return err
@@ -250,7 +256,8 @@ func (r *repairer) repairRows(ctx context.Context) error {
 }
 
 // repairTable returns an error only if it would be the same for the next table.
-func (r *repairer) repairTable(ctx context.Context, table string, id int, dryRun bool) (tableRepair, error) {
+func (r *repairer) repairTable(ctx context.Context, step tableRepair, dryRun bool) (tableRepair, error) {
+	table, id := step.Table+inDatabase(step.Database), step.Node
 	tell, doing := r.options.Progress, "repairing"
 	if tell == nil {
 		tell = func(string, ...any) {}
@@ -260,14 +267,15 @@ func (r *repairer) repairTable(ctx context.Context, table string, id int, dryRun
 	}
 	tell("%s %s on node %d", doing, table, id)
 	told := time.Now()
-	rows, err := r.conns[id].RepairTable(ctx, admin.RepairRequest{Source: r.from, Table: table, DryRun: dryRun}, func(n admin.RepairedRows) {
+	conn := admin.In(r.conns[id], step.DatabaseID)
+	defer admin.In(conn, mtm.HomeDatabase)
+	rows, err := conn.RepairTable(ctx, admin.RepairRequest{Source: r.from, Table: step.Table, DryRun: dryRun}, func(n admin.RepairedRows) {
 		if time.Since(told) > time.Second {
 			told = time.Now()
 			tell("  %d rows so far", n.Inserted+n.Updated+n.Deleted)
 		}
 	})
-	step := tableRepair{Table: table, Node: id, RepairedRows: rows}
-	if err != nil {
+	if step.RepairedRows = rows; err != nil {
 		step.Error = err.Error()
 		if ctx.Err() != nil || errors.Is(err, admin.ErrNotReachable) {
 			return step, fmt.Errorf("node %d, table %s: %w", id, table, err)
@@ -337,10 +345,10 @@ func repairsText(w io.Writer, repairs []tableRepair, planned bool) {
 	}
 	for _, t := range repairs {
 		if t.Error == "" || t.RepairedRows != (admin.RepairedRows{}) {
-			_, _ = fmt.Fprintf(w, format, t.Node, t.Table, t.Inserted, t.Updated, t.Deleted)
+			_, _ = fmt.Fprintf(w, format, t.Node, t.Table+inDatabase(t.Database), t.Inserted, t.Updated, t.Deleted)
 		}
 		if t.Error != "" {
-			_, _ = fmt.Fprintf(w, "node %d, table %s: not repaired: %s\n", t.Node, t.Table, t.Error)
+			_, _ = fmt.Fprintf(w, "node %d, table %s: not repaired: %s\n", t.Node, t.Table+inDatabase(t.Database), t.Error)
 		}
 	}
 }

@@ -6,18 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmctl/verify"
-	"mtm/logrep"
+	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"
 )
@@ -69,7 +67,7 @@ Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 a
 	fl := cmd.Flags()
 	fl.StringArrayVar(&f.urls, "url", nil, "connection string of a node's PostgreSQL; repeatable; replaces --node and --dev")
 	fl.StringArrayVar(&f.skip, "skip", nil, "ID of a node to skip; repeatable")
-	fl.StringVar(&f.database, "database", "", "database to compare (default: from the connection strings)")
+	fl.StringVar(&f.database, "database", "", "database to compare (default: that of the connection strings, with all that it is the home of)")
 	fl.DurationVar(&f.settle, "settle", 5*time.Second, "how long a difference must persist to be reported")
 	fl.IntVar(&f.rows, "max-rows", 10000, "maximum number of differing rows to recheck and print per table")
 	fl.BoolVar(&f.quiet, "quiet", false, "do not print progress")
@@ -99,7 +97,7 @@ func (f *verifyFlags) run(cmd *cobra.Command) error {
 	if repair {
 		return f.repair(cmd, sources, o)
 	}
-	r, err := verify.Run(cmd.Context(), sources, o)
+	r, err := verify.RunAll(cmd.Context(), sources, o)
 	if err != nil {
 		return err
 	}
@@ -137,7 +135,7 @@ func (f *verifyFlags) sources(ctx context.Context) (all []verify.Source, err err
 	}
 	all = slices.DeleteFunc(all, func(s verify.Source) bool { return slices.Contains(f.skip, s.Name) })
 	for i := range all {
-		if all[i].URL, err = withDatabase(all[i].URL, f.database); err != nil {
+		if all[i].URL, err = conninfo.WithDatabase(all[i].URL, f.database); err != nil {
 			return nil, usageError{fmt.Errorf("node %s: %w", all[i].Name, err)}
 		}
 	}
@@ -200,37 +198,6 @@ func ask(ctx context.Context, n admin.Node, method string, to any) error {
 	return json.Unmarshal(raw, to)
 }
 
-// withDatabase changes the database of an address, in URL or keyword form.
-func withDatabase(address, database string) (string, error) {
-	if _, err := pgx.ParseConfig(address); err != nil {
-		return "", logrep.HideConnInfo(err)
-	}
-	if database == "" {
-		return address, nil
-	}
-	u, err := url.Parse(address)
-	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
-		return address + " dbname=" + quoteKeyword(database), nil
-	}
-	u.Path, u.RawPath = "/"+database, ""
-	q := u.Query()
-	q.Del("dbname")
-	u.RawQuery = q.Encode()
-	return u.String(), nil
-}
-
-// quoteKeyword quotes a value for the keyword form of an address.
-func quoteKeyword(value string) string {
-	quoted := "'"
-	for _, r := range value {
-		if r == '\'' || r == '\\' {
-			quoted += `\`
-		}
-		quoted += string(r)
-	}
-	return quoted + "'"
-}
-
 func verifyText(w io.Writer, r *verify.Result) {
 	for _, d := range r.Definitions {
 		differenceText(w, "", r.Nodes, d)
@@ -240,7 +207,7 @@ func verifyText(w io.Writer, r *verify.Result) {
 		if t.More {
 			more = "at least "
 		}
-		fmt.Fprintf(w, "table %s: %s%d rows differ\n", t.Name, more, len(t.Rows))
+		fmt.Fprintf(w, "table %s%s: %s%d rows differ\n", t.Name, inDatabase(t.Database), more, len(t.Rows))
 		for _, d := range t.Rows {
 			differenceText(w, "  ", r.Nodes, d)
 		}
@@ -262,6 +229,14 @@ func verifyText(w io.Writer, r *verify.Result) {
 	fmt.Fprintf(w, "%d nodes, %d tables, %d rows: %s\n", len(r.Nodes), r.Tables, r.Rows, verdict)
 }
 
+// inDatabase follows the name of an object that is not in the home.
+func inDatabase(name string) string {
+	if name == "" {
+		return ""
+	}
+	return fmt.Sprintf(" in database %q", name)
+}
+
 func differenceText(w io.Writer, indent string, nodes []string, d verify.Difference) {
 	note := ""
 	if d.Undecided {
@@ -270,7 +245,7 @@ func differenceText(w io.Writer, indent string, nodes []string, d verify.Differe
 	if d.Kind == verify.LargeObjects {
 		note = " (not decided)"
 	}
-	fmt.Fprintf(w, "%s%s %s%s\n", indent, d.Kind, d.Name, note)
+	fmt.Fprintf(w, "%s%s %s%s\n", indent, d.Kind, d.Name, inDatabase(d.Database)+note)
 	for i, on := range d.On {
 		if on == "" {
 			on = "(none)"

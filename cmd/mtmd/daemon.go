@@ -13,28 +13,24 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/ahead"
 	"mtm/cmd/mtmd/internal/config"
+	"mtm/cmd/mtmd/internal/databases"
 	"mtm/cmd/mtmd/internal/drain"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/events"
-	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/lockwatch"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/metrics"
-	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/quorum"
 	"mtm/cmd/mtmd/internal/reinit"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
-	"mtm/cmd/mtmd/internal/reserve"
 	"mtm/cmd/mtmd/internal/room"
 	"mtm/cmd/mtmd/internal/routing"
-	"mtm/cmd/mtmd/internal/seqalloc"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator/journal"
@@ -58,19 +54,16 @@ type daemon struct {
 	locks     *lockwatch.Watcher
 	monitor   *pgmonitor.Monitor
 	members   *membership.Manager
-	relay     notifyrelay.Relay
-	blocks    *seqalloc.Blocks
 	quorum    *quorum.Service
-	reserve   *reserve.Service
 	ahead     *ahead.Service
-	indexes   *indexbuild.Service
 	incidents *repair.Incidents
-	repair    *repair.Service
 	reporter  *reporting.Reporter
-	admin     *admin.Service
 	settings  *settings.Cluster
 	router    *routing.Router
 	drain     *drain.Service
+	databases *databases.Registry
+	home      *served
+	others    *others
 
 	gateway *gateway.Server // set by serve
 	tokens  *tokens
@@ -136,6 +129,8 @@ func (d *daemon) serve(ctx context.Context) error {
 		g.Go(func() error { return d.reporter.RunHTTP(ctx, l) })
 	}
 	g.Go(func() error { return d.gateway.Run(ctx) })
+	g.Go(func() error { return d.others.sessions.Run(ctx) })
+	g.Go(func() error { return d.others.sweeps.Run(ctx) })
 	g.Go(func() error { return d.live(ctx, cluster) })
 	return g.Wait()
 }
@@ -143,7 +138,7 @@ func (d *daemon) serve(ctx context.Context) error {
 // live goes through the phases.
 func (d *daemon) live(ctx context.Context, cluster *store.Cluster) error {
 	if cluster == nil {
-		if err := errors.Join(d.members.Tidy(ctx), d.repair.ForgetIncidents()); err != nil {
+		if err := errors.Join(d.members.Tidy(ctx), d.home.repair.ForgetIncidents()); err != nil {
 			return err
 		}
 	}

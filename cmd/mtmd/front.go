@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"mtm"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -24,17 +26,8 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
 	}
-	cfg := gateway.Config{
-		Listen: []string{d.cfg.Listen}, Backend: backendAddress(pg), Database: pg.Database, Commits: d.engine.Commits(),
-		TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: d.reporter.Asked, Token: d.tokens.give, Channels: d.relay, Indexes: d.indexes, Numbers: d.blocks, Log: d.log,
-		Everywhere: d.admin.ReindexOthers, ReindexFailed: func() { go d.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
-		Cancel: d.engine.CancelSession, Catalog: d.engine.CatalogState, Certifier: d.engine.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: d.engine.Locks(),
-		Reserve: d.reserve.Begin,
-		Analyze: d.statistics().OnOthers,
-		Router:  d.router, AwaitWinner: d.admin.AwaitWinner,
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.pg.Connect(ctx, pgpool.Gateway) },
-	}
-	d.locks.Observe(&cfg)
+	cfg := d.frontConfig(d.home)
+	cfg.Listen, cfg.Backend, cfg.Database = []string{d.cfg.Listen}, backendAddress(pg), pg.Database
 	if pg.TLSConfig != nil && len(pg.Fallbacks) == 0 { // sslmode=require and above; "prefer" uses it only where pg_hba.conf demands it
 		cfg.BackendTLS = pg.TLSConfig
 	}
@@ -42,9 +35,11 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("setting listen: %w", err)
 	}
-	g.SetFounder(d.admin)
-	g.SetAudit(d.engine.Audit)
-	g.SetLargeObjects(d.engine)
+	home := d.engine.In(mtm.HomeDatabase)
+	g.SetFounder(d.home.admin)
+	g.SetAudit(home.Audit)
+	g.SetLargeObjects(home)
+	g.SetDatabases(d.others)
 	g.SetExcluded(d.settings.Excluded)
 	onDemand := anyTLS(pg)
 	g.SetAccess(func() gateway.Access {
@@ -53,6 +48,23 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 		return access
 	})
 	return g, nil
+}
+
+// frontConfig connects the sessions of a database to the rest of the daemon.
+func (d *daemon) frontConfig(s *served) gateway.Config {
+	core := d.engine.In(s.id)
+	cfg := gateway.Config{
+		Commits: core.Commits(), TrustRemote: d.cfg.TrustRemote, RetryAutocommit: d.cfg.RetryAuto, Asked: s.publisher.Asked, Token: d.tokens.give,
+		Channels: s.relay, Indexes: s.indexes, Numbers: s.blocks, Log: d.log,
+		Everywhere: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
+		Cancel: core.CancelSession, Catalog: core.CatalogState, Certifier: core.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: core.Locks(),
+		Reserve: s.reserve.Begin,
+		Analyze: s.statistics.OnOthers,
+		Router:  d.router, AwaitWinner: s.admin.AwaitWinner,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
+	}
+	d.locks.Observe(&cfg)
+	return cfg
 }
 
 func (d *daemon) currentAccess() gateway.Access {

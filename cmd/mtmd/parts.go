@@ -14,31 +14,25 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/cmd/internal/overview"
-	"mtm/cmd/mtmd/internal/admin"
 	"mtm/cmd/mtmd/internal/ahead"
-	"mtm/cmd/mtmd/internal/analyze"
 	"mtm/cmd/mtmd/internal/config"
+	"mtm/cmd/mtmd/internal/databases"
 	"mtm/cmd/mtmd/internal/drain"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/fault"
-	"mtm/cmd/mtmd/internal/indexbuild"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/lockwatch"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/metrics"
-	"mtm/cmd/mtmd/internal/notifyrelay"
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/quorum"
 	"mtm/cmd/mtmd/internal/reinit"
 	"mtm/cmd/mtmd/internal/removal"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/cmd/mtmd/internal/reporting"
-	"mtm/cmd/mtmd/internal/reserve"
 	"mtm/cmd/mtmd/internal/room"
 	"mtm/cmd/mtmd/internal/routing"
-	"mtm/cmd/mtmd/internal/seqalloc"
-	"mtm/cmd/mtmd/internal/sessionview"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/cmd/mtmd/internal/threads"
@@ -48,6 +42,7 @@ import (
 	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/referee"
+	"mtm/sql/schema"
 )
 
 // newDaemon opens the journal and makes the parts that live as long as the process, each after those that it needs. None runs yet.
@@ -77,24 +72,27 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{
 		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
-		Excluded: func() []string { return d.settings.Current().LocalDatabases() },
+		Excluded:      func() []string { return d.settings.Current().LocalDatabases() },
+		Replicated:    func(ctx context.Context) ([]schema.Database, error) { return d.databases.List(ctx) },
+		UpgradeOthers: func(ctx context.Context) error { return d.databases.Upgrade(ctx) },
 	})
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Positions: supervisor.Positions, Gateway: d.gatewayConfig, Log: log,
+		CheckReplaceable: func(ctx context.Context, name string) error { return d.databases.CheckReplaceable(ctx, name) },
 	})
 	d.locks = lockwatch.New(lockwatch.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,
-		Connect: d.pg.Connect, Metrics: d.metrics.Locks, Log: log,
+		Connect: d.pg.Connect, Metrics: d.metrics.Locks, Several: func() bool { return d.databases.Any() }, Log: log,
 	})
-	d.relay = notifyrelay.New(notifyrelay.Config{
-		NodeID: cfg.NodeID, Nodes: d.members, Core: d.engine, Connect: d.pg.Connect, Lost: d.metrics.Unheard, Log: log,
-	})
-	d.blocks = seqalloc.New(seqalloc.Config{Commits: d.engine.Commits(), Connect: d.pg.Connect, Log: log})
 	d.settings = settings.New(settings.Config{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
 		Adding: d.members.Adding, Connect: d.pg.Connect, Log: log,
+	})
+	d.databases = databases.New(databases.Config{
+		NodeID: cfg.NodeID, Core: d.engine, Server: d.pg, Settings: d.settings, Dial: d.members.Dial, IsNode: d.isNode, Adding: d.members.Donates, Fill: d.members.FillDatabase,
+		Vacate: func(id mtm.DatabaseID) { d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
 	})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Log: log,
@@ -106,9 +104,6 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.quorum = quorum.New(quorum.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Cluster: d.store.LoadCluster, Dial: d.members.DialNode, RefereeConfig: d.refereeConfig, Connect: d.pg.Connect, Log: log,
 	})
-	d.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: d.members.Dial, Reserve: d.engine.Reserve, Log: log})
-	d.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log})
-	d.repair = repair.New(repair.Config{NodeID: cfg.NodeID, Core: d.engine, Dial: d.members.Dial, Logrep: d.logrepConfig, Incidents: d.incidents, Log: log})
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
@@ -121,12 +116,14 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Certs: cfg.CertFiles(),
 		},
 	})
-	d.admin = admin.New(admin.Config{
-		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
-		Core: d.engine, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: d.relay.Receive, Reserve: d.blocks.Reserve,
-		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: d.pg.Connect, Log: log,
-	})
+	d.home, d.others = d.newServed(mtm.HomeDatabase), newOthers(d)
 	return d, nil
+}
+
+// isNode reports whether the daemon belongs to a cluster, or may.
+func (d *daemon) isNode() bool {
+	cluster, err := d.store.LoadCluster()
+	return cluster != nil || err != nil
 }
 
 // serveMember runs one incarnation of this node in its cluster.
@@ -137,6 +134,9 @@ func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error 
 	if err != nil {
 		return err
 	}
+	if err := d.databases.Load(ctx); err != nil {
+		return err
+	}
 	if err := d.store.Bootstrap(cluster); err != nil {
 		return err
 	}
@@ -145,7 +145,8 @@ func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error 
 		return err
 	}
 	restored, err := d.engine.Restore(ctx, engine.Startup{
-		Nodes: cluster.Members(), Incarnation: incarnation, MaxPrepared: pg.MaxPrepared, Logrep: d.logrepConfig(),
+		Nodes: cluster.Members(), Incarnation: incarnation, MaxPrepared: pg.MaxPrepared, MaxSenders: pg.MaxSenders, Logrep: d.logrepConfig(),
+		FindPrepared: d.databases.FindPrepared,
 	})
 	if err != nil {
 		return err
@@ -165,14 +166,19 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		roster *membership.Roster
 		marks  *pgmonitor.Marks
 	)
-	publisher := d.reporter.NewPublisher(func() *store.Cluster { return roster.Cluster() }, d.locks.Answering(sessionview.Answering(d.gateway.Sessions, d.pg.Connect, d.admin.Answer)))
 	links := engine.Links{
 		Gateway:  d.gateway,
 		NewQueue: func(sink dmq.Sink) (*dmq.Queue, error) { return d.newQueue(cluster, sink) },
 		PeerUp:   func(id mtm.NodeID) { roster.Wake(id); marks.Wake() },
 		PeerDown: func() { marks.Wake() },
-		Status:   func(s coordinator.Status) { d.reserve.Changed(s); publisher.Changed(s) },
-		Changed:  d.relay.Look,
+		Status: func(s coordinator.Status) {
+			d.home.reserve.Changed(s)
+			d.home.publisher.Changed(s)
+			d.others.changed(s)
+		},
+		Changed:  d.home.relay.Look,
+		Recovers: d.others.recovers,
+		Describe: d.databases.Describe,
 	}
 	if outdated {
 		links.Upgrade = d.monitor.UpgradeSchema
@@ -190,14 +196,16 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 		d.members.Parts(),
 		[]func(context.Context) error{
 			func(ctx context.Context) error { return d.room.Run(ctx, member.StayAway) },
-			func(ctx context.Context) error { return restored.ConfirmPresumed(ctx, d.admin.OutcomeElsewhere) },
+			func(ctx context.Context) error { return restored.ConfirmPresumed(ctx, d.home.admin.OutcomeElsewhere) },
+			func(ctx context.Context) error { return d.databases.RunWatcher(ctx, member.Capture) },
 		},
 		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
-		[]func(context.Context) error{marks.Run, d.locks.Run, publisher.Run, d.relay.Run, d.blocks.Run, d.reserve.Run, d.indexes.Run, d.admin.Run, d.settings.Run, d.router.Run},
+		[]func(context.Context) error{marks.Run, d.locks.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.databases.RunSweeper, d.others.run},
+		d.home.parts(),
 	) {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -208,15 +216,11 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 	return err
 }
 
-func (d *daemon) statistics() *analyze.Service {
-	return &analyze.Service{Status: d.engine.Status, Dial: d.members.Dial, Connect: d.pg.Connect}
-}
-
 func (d *daemon) logrepConfig() logrep.Config {
 	return logrep.Config{
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
 		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Genuine: d.tokens.genuine, Ending: d.pg.End,
-		Revival: &d.revival, Follow: d.ahead.Send, RowLocks: d.settings.ClusterLocks, ReportOnce: d.incidents.Once,
+		Revival: &d.revival, Follow: d.ahead.Send, RowLocks: d.settings.ClusterLocks, ReportOnce: d.incidents.Once, Databases: d.databases,
 	}
 }
 
@@ -235,17 +239,13 @@ func (d *daemon) refereeConfig() (referee.ClientConfig, error) {
 
 // register adds the services of the peer port, besides that of the queue.
 func (d *daemon) register(s *grpc.Server) {
-	d.admin.Register(s)
+	databases.Route(s, d.home.services, d.others.services)
 	d.reporter.Register(s)
 	d.reinit.Register(s, d.store, d.engine.Status)
 	removal.Register(s, removal.Config{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
 	d.locks.Register(s)
 	d.drain.Register(s)
 	d.quorum.Register(s)
-	d.reserve.Register(s)
-	d.indexes.Register(s)
-	d.repair.Register(s)
-	d.statistics().Register(s)
 	d.settings.Register(s)
 	d.router.Register(s)
 }

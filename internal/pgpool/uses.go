@@ -70,9 +70,10 @@ var (
 
 // Sessions that other limits bound.
 var (
-	Stream = outside("mtm_capture") // max_wal_senders
-	Apply  = outside("mtm_apply")   // max_workers
-	Settle = outside("mtm_monitor") // takes the place of a worker's or a client's session that is lost or frozen
+	Stream   = outside("mtm_capture")   // max_wal_senders
+	Apply    = outside("mtm_apply")     // max_workers
+	Registry = outside("mtm_databases") // one, and only on a node with several databases
+	Settle   = outside("mtm_monitor")   // takes the place of a worker's or a client's session that is lost or frozen
 
 	// These work for the command of a client or an operator, on any node, and count as its session does. If they waited for places,
 	// two commands could wait for each other across nodes.
@@ -80,6 +81,7 @@ var (
 	Reindex   = outside("mtm_reindex")
 	Analyze   = outside("mtm_analyze")
 	Change    = outside("mtm_settings")
+	Order     = outside("mtm_databases")
 	Check     = outside("mtm_check")
 	Compare   = outside("mtm_compare")
 	Repair    = outside("mtm_repair")

@@ -36,6 +36,7 @@ type Applier struct {
 	idle    []*applyWorker             // last in, first out: caches stay warm
 	running map[*applyWorker]*applyJob // what each busy worker does
 	workers int                        // started, idle or not
+	in      map[mtm.DatabaseID]int     // of those, by database
 	blocked int                        // of those, waiting for locks
 	spare   int                        // workers that Warm still wants
 	warming bool
@@ -77,6 +78,8 @@ type applyWorker struct {
 	jobs chan *applyJob // capacity 1; closed: end
 	pid  uint32         // of its backend; Applier.mu
 
+	database mtm.DatabaseID // of its jobs; changed under Applier.mu, as it is given one
+
 	backend   *executor.WatchedBackend // the last that it had; only the worker looks
 	startPath string                   // of its sessions; only the worker looks
 }
@@ -85,7 +88,7 @@ type applyWorker struct {
 func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
 	return &Applier{
 		cfg: cfg.WithDefaults(), sink: sink, more: make(chan struct{}, 1), look: make(chan struct{}, 1), cancels: make(chan cancelOrder),
-		jobs: map[mtm.GID]*applyJob{}, running: map[*applyWorker]*applyJob{},
+		jobs: map[mtm.GID]*applyJob{}, running: map[*applyWorker]*applyJob{}, in: map[mtm.DatabaseID]int{},
 		dog: executor.NewWatchdog(cfg.WithDefaults()), abandoned: map[mtm.GID]*executor.FrozenError{},
 		ahead: earlyStarts{look: make(chan struct{}, 1)},
 	}
@@ -132,13 +135,14 @@ func (a *Applier) dispatch() {
 	if !a.open {
 		return
 	}
-	next := a.nextInQueue()
-	for ; next >= 0 && len(a.idle) > 0; next = a.nextInQueue() {
-		w := a.idle[len(a.idle)-1]
-		a.idle = a.idle[:len(a.idle)-1]
-		w.jobs <- a.pop(w, next)
+	for i := len(a.idle) - 1; i >= 0 && len(a.queue) > 0; i-- {
+		w := a.idle[i]
+		if next := a.nextFor(w.database); next >= 0 {
+			a.idle = slices.Delete(a.idle, i, i+1)
+			w.jobs <- a.pop(w, next)
+		}
 	}
-	if next >= 0 && a.workers < a.wanted() {
+	if a.understaffed() >= 0 {
 		await.Signal(a.more)
 	}
 }
@@ -151,6 +155,7 @@ func (a *Applier) pop(w *applyWorker, first int) *applyJob {
 	} else {
 		a.queue = slices.Delete(a.queue, first, first+1)
 	}
+	a.move(w, job.Payload.Database)
 	job.started = time.Now()
 	job.probe, job.probes = job.started.Add(a.cfg.Grace), 0
 	a.running[w] = job
@@ -245,7 +250,7 @@ func (a *Applier) start(ctx context.Context) error {
 func (a *Applier) Warm() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.spare = a.cfg.HotWorkers*3/4 - a.workers
+	a.spare = a.cfg.HotWorkers*3/4 - a.in[mtm.HomeDatabase]
 	await.Signal(a.more)
 }
 
@@ -290,23 +295,23 @@ const warmPause = 200 * time.Millisecond
 func (a *Applier) hire() (_ *applyWorker, wait time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	next := a.nextInQueue()
+	next, database := a.understaffed(), mtm.HomeDatabase
 	ahead := next < 0
-	if ahead && (a.spare <= 0 || a.warming) || a.workers >= a.wanted() {
+	if ahead && (a.spare <= 0 || a.warming || !a.hasRoom(database)) {
 		return nil, 0
 	}
 	since, pause := a.hired, warmPause
 	if !ahead {
-		pause = hirePause
+		pause, database = hirePause, a.queue[next].Payload.Database
 		if q := a.queue[next].queued; q.After(since) {
 			since = q
 		}
 	}
-	if wait := time.Until(since.Add(pause)); wait > 0 && (ahead || a.workers > a.blocked) {
+	if wait := time.Until(since.Add(pause)); wait > 0 && (ahead || a.in[database] > a.blocked) {
 		return nil, wait
 	}
 	a.hired = time.Now()
-	w := &applyWorker{jobs: make(chan *applyJob, 1)}
+	w := &applyWorker{jobs: make(chan *applyJob, 1), database: database}
 	if n := len(a.freeIDs); n > 0 {
 		w.id, a.freeIDs = a.freeIDs[n-1], a.freeIDs[:n-1]
 	} else {
@@ -314,6 +319,7 @@ func (a *Applier) hire() (_ *applyWorker, wait time.Duration) {
 		w.id = a.nextID
 	}
 	a.workers++
+	a.in[database]++
 	a.spare--
 	a.warming = true
 	return w, 0
@@ -374,7 +380,7 @@ func (a *Applier) waits(w *applyWorker) {
 // next ends w's job, if any, and is its next one; nil means that w should end.
 func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 	a.mu.Lock()
-	if next := a.nextInQueue(); next >= 0 {
+	if next := a.nextFor(w.database); next >= 0 {
 		job := a.pop(w, next)
 		a.mu.Unlock()
 		return job
@@ -384,12 +390,25 @@ func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 	} else {
 		a.idle = append(a.idle, w)
 	}
+	if a.understaffed() >= 0 {
+		await.Signal(a.more)
+	}
+	var tired <-chan time.Time
+	if w.database != mtm.HomeDatabase {
+		tired = time.After(idleLimit)
+	}
 	a.mu.Unlock()
-	select {
-	case <-ctx.Done():
-		return nil
-	case job := <-w.jobs: // nil if closed
-		return job
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case job := <-w.jobs: // nil if closed
+			return job
+		case <-tired:
+			a.mu.Lock()
+			a.dismiss(func(idle *applyWorker) bool { return idle == w })
+			a.mu.Unlock()
+		}
 	}
 }
 
@@ -418,9 +437,5 @@ func (a *Applier) unblock(job *applyJob) {
 
 // retire lets workers beyond the hot set go that have nothing to do, the longest idle first. Caller holds mu.
 func (a *Applier) retire() {
-	for a.workers > a.cfg.HotWorkers && len(a.idle) > 0 {
-		close(a.idle[0].jobs)
-		a.idle = a.idle[1:]
-		a.workers--
-	}
+	a.dismiss(func(w *applyWorker) bool { return a.in[w.database] > a.cfg.HotWorkers })
 }

@@ -23,16 +23,16 @@ func (a *Applier) abandon(ctx context.Context, job *applyJob, frozen *executor.F
 	a.mu.Lock()
 	a.abandoned[job.GID] = frozen
 	a.mu.Unlock()
-	a.late.Go(func() { a.reap(ctx, job.GID, frozen) })
+	a.late.Go(func() { a.reap(ctx, job.Payload.Database, job.GID, frozen) })
 	return frozen
 }
 
 // reap rolls back what a frozen backend has prepared for gid, or will: it completes a PREPARE TRANSACTION that it has begun. Until
 // the backend is gone gid is not applied again, so nobody has voted for what is rolled back here.
-func (a *Applier) reap(ctx context.Context, gid mtm.GID, frozen *executor.FrozenError) {
+func (a *Applier) reap(ctx context.Context, database mtm.DatabaseID, gid mtm.GID, frozen *executor.FrozenError) {
 	for n := 1; ; n++ {
-		err := a.rollBackAbandoned(ctx, gid, frozen.PID)
-		if err == nil {
+		err := a.rollBackAbandoned(ctx, database, gid, frozen.PID)
+		if err == nil || errors.Is(err, postgres.ErrNoDatabase) {
 			break
 		}
 		if ctx.Err() != nil {
@@ -48,10 +48,10 @@ func (a *Applier) reap(ctx context.Context, gid mtm.GID, frozen *executor.Frozen
 	delete(a.abandoned, gid)
 }
 
-func (a *Applier) rollBackAbandoned(ctx context.Context, gid mtm.GID, pid uint32) error {
+func (a *Applier) rollBackAbandoned(ctx context.Context, database mtm.DatabaseID, gid mtm.GID, pid uint32) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.EndTimeout)
 	defer cancel()
-	conn, err := a.cfg.Connect(ctx, pgpool.Settle, nil)
+	conn, err := a.cfg.In(database).Connect(ctx, pgpool.Settle, nil)
 	if err != nil {
 		return err
 	}

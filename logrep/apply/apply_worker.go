@@ -27,6 +27,7 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 		a.freeIDs = append(a.freeIDs, w.id)
 		a.mu.Unlock()
 	}()
+	in := w.database
 	s, _ = a.connect(ctx, w, 0) // if it fails, who needs it tries again
 	if a.warmed() {
 		s.Touch(ctx)
@@ -36,6 +37,12 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 			s.Touch(ctx)
 			job = a.next(ctx, w)
 			continue
+		}
+		if w.database != in {
+			if in, w.startPath = w.database, ""; s != nil {
+				s.Close()
+				s = nil
+			}
 		}
 		if job.ahead != nil {
 			s = a.startEarly(ctx, w, s, job.ahead)
@@ -76,6 +83,9 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 	case errors.Is(err, executor.ErrCancelled):
 		return mtm.Conflict(fmt.Sprintf("node %d: cancelled", a.cfg.Node))
 	}
+	if errors.Is(err, postgres.ErrNoDatabase) {
+		return mtm.Conflict(fmt.Sprintf("node %d: the database was dropped", a.cfg.Node))
+	}
 	a.cfg.Log.Debug("apply failed", logkey.GID, job.GID.String(), logkey.Error, err)
 	if early := executor.NamedEarly(a.cfg.Node, job.Payload, err); early != nil {
 		return early
@@ -101,14 +111,14 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 	if s != nil {
 		s.NextTransaction()
 	}
-	deadlocks := 0
+	deadlocks, arranged := 0, false
 	for n := 1; ; n++ {
 		if job.IsCancelled() && !repeat {
 			return s, executor.ErrCancelled
 		}
 		if s == nil {
 			var err error
-			if s, err = a.connect(ctx, w, connectPatience); err != nil && !(repeat && ctx.Err() == nil) {
+			if s, err = a.connect(ctx, w, connectPatience); err != nil && (!repeat || ctx.Err() != nil || errors.Is(err, postgres.ErrNoDatabase)) {
 				return nil, err
 			}
 			if err != nil {
@@ -131,6 +141,13 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 			}
 			repeat = false
 			continue
+		}
+		if !arranged {
+			done, err := a.arrange(ctx, job)
+			if arranged = true; err != nil {
+				return s, err
+			}
+			defer done()
 		}
 		stop := postgres.Interruptible(ctx, s.Conn)
 		err := s.Apply(&job.Job)
@@ -196,7 +213,7 @@ func (a *Applier) cleanUp(ctx context.Context, s *executor.Session, job *applyJo
 		return nil, err
 	}
 	for n := 1; ; n++ {
-		there, checkErr := a.settle(ctx, pid, job.GID)
+		there, checkErr := a.settle(ctx, pid, job)
 		switch {
 		case checkErr == nil && there:
 			return nil, nil
@@ -211,18 +228,20 @@ func (a *Applier) cleanUp(ctx context.Context, s *executor.Session, job *applyJo
 }
 
 // settle ends the backend that may still be preparing gid, and reports whether it did.
-func (a *Applier) settle(ctx context.Context, pid uint32, gid mtm.GID) (bool, error) {
+func (a *Applier) settle(ctx context.Context, pid uint32, job *applyJob) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.EndTimeout)
 	defer cancel()
-	conn, err := a.cfg.Connect(ctx, pgpool.Settle, nil)
-	if err != nil {
+	conn, err := a.cfg.In(job.Payload.Database).Connect(ctx, pgpool.Settle, nil)
+	if errors.Is(err, postgres.ErrNoDatabase) {
+		return false, nil
+	} else if err != nil {
 		return false, err
 	}
 	defer postgres.CloseConn(conn)
 	if err := postgres.EndSessions(ctx, conn, "application_name = $1 AND pid = $2::int4", postgres.AppApply, strconv.Itoa(int(pid))); err != nil {
 		return false, err
 	}
-	return postgres.IsPrepared(ctx, conn, gid)
+	return postgres.IsPrepared(ctx, conn, job.GID)
 }
 
 // connect opens w's session. PostgreSQL may be restarting: it gets patience.
@@ -236,14 +255,14 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 	}
 	deadline := time.Now().Add(patience)
 	for n := 1; ; n++ {
-		s, err := executor.OpenSessionIn(ctx, &a.cfg, w.id, pgpool.Apply, w.startPath, func() { a.waits(w) })
+		s, err := executor.OpenSessionIn(ctx, new(a.cfg.In(w.database)), w.id, pgpool.Apply, w.startPath, func() { a.waits(w) })
 		if err == nil {
 			a.setPID(w, s.Conn.PID())
 			w.backend = a.dog.Watch(s, postgres.AppApply, func(frozen *executor.FrozenError) { a.behindFrozen(w, frozen) })
 			return s, nil
 		}
 		var connect *pgconn.ConnectError
-		if time.Now().After(deadline) || ctx.Err() != nil {
+		if time.Now().After(deadline) || ctx.Err() != nil || errors.Is(err, postgres.ErrNoDatabase) {
 			if errors.As(err, &connect) {
 				return nil, fmt.Errorf("could not connect to PostgreSQL: %w", err)
 			}

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -43,6 +44,9 @@ func (j finishJob) sql() string {
 	}
 	return j.gid.SQL("ROLLBACK PREPARED")
 }
+
+// originsPerSeat leaves room for the origins that frozen sessions keep.
+const originsPerSeat = 1000
 
 // finishBatch is how many go out in one write: enough to share it, few enough that all connections have work.
 const finishBatch = 32
@@ -100,7 +104,7 @@ func (f *Finisher) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return f.dog.Run(ctx) })
 	for n := range f.cfg.FinishConns {
-		w := &finishWorker{Finisher: f, id: n + 1, origin: n + 1, wake: make(chan struct{}, 1)}
+		w := &finishWorker{Finisher: f, id: n + 1, origin: f.cfg.FinishSeat*originsPerSeat + n + 1, wake: make(chan struct{}, 1)}
 		g.Go(func() error { return w.run(ctx) })
 	}
 	return g.Wait()
@@ -195,7 +199,12 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 			return ctx.Err()
 		}
 		s, err := executor.OpenSession(ctx, &w.cfg, w.origin, pgpool.Finish, nil)
-		if err != nil {
+		if errors.Is(err, postgres.ErrNoDatabase) && w.cfg.Elsewhere != nil {
+			for _, job := range batch {
+				w.cfg.Elsewhere(job.gid, job.commit)
+			}
+			return err
+		} else if err != nil {
 			w.put(batch...)
 			return err
 		}
@@ -226,6 +235,8 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		}
 		job.missing = err != nil && job.commit && w.cfg.Missing != nil
 		switch {
+		case postgres.SQLState(err) == mtm.CodeNotSupported && w.cfg.Elsewhere != nil: // it belongs to another database
+			w.cfg.Elsewhere(job.gid, job.commit)
 		case err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)):
 			w.again(ctx, job, err)
 		case job.missing || w.cfg.Catalog.IsAnnouncing(job.gid):

@@ -23,7 +23,7 @@ func (j *applyJob) bulky() bool {
 	return j.reservation != nil || j.ahead != nil || j.Payload.Spill != "" || j.Payload.Has(mtm.PayloadDDL)
 }
 
-// wanted is how many workers there may be now. Caller holds mu.
+// wanted is how many workers a database may have now. Caller holds mu.
 func (a *Applier) wanted() int {
 	slow := 0
 	for _, job := range a.running {
@@ -46,16 +46,16 @@ func (a *Applier) admitsBulky() bool {
 	return working == 0 || working+a.blocked < a.cfg.MaxWorkers-max(1, a.cfg.MaxWorkers/10)
 }
 
-// nextInQueue is the place of the job that the next worker takes, or -1: the first that may start, or the oldest of those if there cannot
-// be more workers. Caller holds mu.
-func (a *Applier) nextInQueue() int {
+// nextFor is the place of the job that the next worker in a database takes, or -1: the first of that database that may start. If there
+// cannot be more workers, it is the oldest of any database. Caller holds mu.
+func (a *Applier) nextFor(database mtm.DatabaseID) int {
 	full := a.workers >= a.cfg.MaxWorkers
-	if len(a.queue) > 0 && !full && !a.queue[0].bulky() {
+	if len(a.queue) > 0 && !full && !a.queue[0].bulky() && a.queue[0].Payload.Database == database {
 		return 0
 	}
 	next, admits := -1, len(a.queue) > 0 && a.admitsBulky()
 	for i, job := range a.queue {
-		if (admits || !job.bulky()) && (next < 0 || full && job.older(a.queue[next])) {
+		if (admits || !job.bulky()) && (full || job.Payload.Database == database) && (next < 0 || full && job.older(a.queue[next])) {
 			next = i
 		}
 	}

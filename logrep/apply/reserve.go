@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/executor"
 )
 
 // A Reservation holds table locks on this node for a transaction that is still open on another. It occupies a worker, which later applies
@@ -52,6 +53,11 @@ const (
 // Reserve begins a reservation for the session owner. The caller must Close it. It fails if half of the workers hold one already.
 // ageOf gives the age of a transaction that began here at wall, in microseconds since 1970.
 func (a *Applier) Reserve(owner mtm.LockOwner, ageOf func(wall uint64) uint64) (*Reservation, error) {
+	return a.ReserveIn(mtm.HomeDatabase, owner, ageOf)
+}
+
+// ReserveIn is Reserve in any database.
+func (a *Applier) ReserveIn(database mtm.DatabaseID, owner mtm.LockOwner, ageOf func(wall uint64) uint64) (*Reservation, error) {
 	r := &Reservation{
 		applier: a, owner: owner, ageOf: ageOf, orders: make(chan reserveOrder), yield: make(chan struct{}, 1), payload: make(chan struct{}, 1),
 		closed: make(chan struct{}), ended: make(chan struct{}),
@@ -63,7 +69,7 @@ func (a *Applier) Reserve(owner mtm.LockOwner, ageOf func(wall uint64) uint64) (
 		return nil, fmt.Errorf("node %d holds table locks for %d transactions already: raise max_workers", a.cfg.Node, len(a.reserved))
 	}
 	a.reserved = append(a.reserved, r)
-	a.queue = append(a.queue, &applyJob{reservation: r, queued: time.Now()})
+	a.queue = append(a.queue, &applyJob{Job: executor.Job{Payload: mtm.Payload{Database: database}}, reservation: r, queued: time.Now()})
 	a.dispatch()
 	return r, nil
 }

@@ -28,6 +28,9 @@ type Capture struct {
 	push   chan struct{}     // WAL is to be flushed now
 	audits chan auditRequest // for flush
 
+	home   *Capture // of a follower; else nil
+	others *others
+
 	missedLarge atomic.Bool // see MissedLargeObjects
 
 	renewed  chan struct{}                 // the slot is another one
@@ -100,6 +103,7 @@ func NewCapture(cfg postgres.Config, sink CaptureSink) *Capture {
 		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, restWAL: restWAL, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),
 		audits: make(chan auditRequest), limits: defaultCaptureLimits, expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
 	}
+	c.others = &others{home: c, unseen: map[uint32]span{}, running: map[*Capture]int{}}
 	c.batch.hurry, c.batch.overdue = make(chan struct{}, 1), time.AfterFunc(expectFirst, c.wake)
 	return c
 }
@@ -111,7 +115,9 @@ func (c *Capture) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var monitor sync.WaitGroup
 	monitor.Go(func() { (&captureMonitor{Capture: c}).run(ctx) })
-	monitor.Go(func() { c.watchBacklog(ctx) })
+	if c.home == nil {
+		monitor.Go(func() { c.watchBacklog(ctx) })
+	}
 	defer monitor.Wait()
 	defer cancel()
 	var gone time.Time // since when there is no slot for what is prepared, or no connection to read it
@@ -166,18 +172,12 @@ func (c *Capture) session(ctx context.Context) error {
 		return err
 	}
 	defer postgres.CloseConn(conn)
-	if c.began == 0 {
-		system, err := pglogrepl.IdentifySystem(ctx, conn)
-		if err != nil {
-			return err
-		}
-		c.began = mtm.LSN(system.XLogPos)
+	find := c.findSlot
+	if c.home != nil {
+		find = c.copySlot
 	}
-	slot, err := c.choose(ctx, conn)
+	slot, err := find(ctx, conn)
 	if err != nil {
-		return err
-	}
-	if err := c.evict(ctx, conn, slot); err != nil {
 		return err
 	}
 	s := &captureStream{Capture: c, conn: conn, rels: map[uint32]*relation{}, streams: map[uint32]*capturedTxn{}}
@@ -187,6 +187,22 @@ func (c *Capture) session(ctx context.Context) error {
 		err = context.Cause(ctx)
 	}
 	return c.streamFailed(s.at, err)
+}
+
+// findSlot makes the slot of the home database free for the walsender of conn.
+func (c *Capture) findSlot(ctx context.Context, conn *pgconn.PgConn) (string, error) {
+	if c.began == 0 {
+		system, err := pglogrepl.IdentifySystem(ctx, conn)
+		if err != nil {
+			return "", err
+		}
+		c.began = mtm.LSN(system.XLogPos)
+	}
+	slot, err := c.choose(ctx, conn)
+	if err != nil {
+		return "", err
+	}
+	return slot, c.evict(ctx, conn, slot)
 }
 
 // run starts the stream and reads it until it fails.

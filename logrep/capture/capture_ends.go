@@ -4,15 +4,19 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
 	"mtm/internal/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
+	"mtm/logrep/internal/wal"
 	"mtm/logrep/pgoutput"
 )
 
@@ -62,7 +66,7 @@ func ended(m pgoutput.Message) (mtm.Ended, bool) {
 // Decoded is a position up to which Config.Ended has been told all that it will be.
 func (c *Capture) Decoded() mtm.LSN {
 	seen, _ := c.positions()
-	return seen
+	return c.others.told(seen)
 }
 
 // peekLimit bounds PeekEnds: a prepared transaction can block decoding, and the slot may be far behind.
@@ -97,8 +101,39 @@ func PeekEnds(ctx context.Context, cfg postgres.Config) ([]mtm.Ended, error) {
 			break
 		}
 	}
+	if cfg.Several() && len(live) > 0 {
+		others, failed := peekOthers(ctx, conn, string(live[0][0]))
+		all, err = append(all, others...), errors.Join(err, failed)
+	}
 	slices.SortFunc(all, func(a, b mtm.Ended) int { return cmp.Compare(a.LSN, b.LSN) }) // while a slot is replaced there are two
 	return all, err
+}
+
+// endList implements wal.Others.
+type endList []mtm.Ended
+
+func (*endList) Wrote(uint32, mtm.LSN, mtm.LSN) {}
+func (l *endList) Ended(e mtm.Ended)            { *l = append(*l, e) }
+
+// peekOthers is PeekEnds for the other databases.
+func peekOthers(ctx context.Context, conn *pgconn.PgConn, slot string) (ends endList, err error) {
+	ctx, cancel := context.WithTimeout(ctx, peekLimit)
+	defer cancel()
+	rows, err := postgres.Query(ctx, conn, "SELECT pg_current_wal_flush_lsn()")
+	if err != nil {
+		return nil, err
+	}
+	end, err := postgres.ParseLSN(rows[0][0])
+	if err = errors.Join(err, wal.Prepare(ctx, conn)); err != nil {
+		return nil, err
+	}
+	log, err := wal.NewReader(ctx, conn, slot, func() {})
+	if err != nil {
+		return nil, err
+	}
+	log.Watch(&ends)
+	err = log.CatchUp(ctx, end)
+	return ends, err
 }
 
 func appendEnds(all []mtm.Ended, rows [][][]byte) ([]mtm.Ended, error) {

@@ -15,5 +15,5 @@ func ownOrigin(c *postgres.Config, name string) bool {
 			return true
 		}
 	}
-	return name == c.RecoverOrigin
+	return name == c.RecoverOrigin || name == c.OthersOrigin()
 }

@@ -28,6 +28,9 @@ func startReplication(conn *pgconn.PgConn, slot, publication string, resume resu
 func (c *Capture) status(ctx context.Context, conn *pgconn.PgConn) error {
 	for {
 		seen, confirmed := c.positions()
+		if c.home == nil {
+			confirmed = c.others.confirm(confirmed)
+		}
 		if err := sendStatus(ctx, conn, seen, confirmed); err != nil {
 			return err
 		}

@@ -128,7 +128,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
-	case payload.PrefixSetting:
+	case payload.PrefixSetting, payload.PrefixDatabase:
 		t.flags |= mtm.PayloadDDL // caches of the settings are read again
 		fallthrough
 	case payload.PrefixSetval, payload.PrefixBlock:

@@ -110,7 +110,8 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 func usersPrepared(ctx context.Context, conn *pgconn.PgConn) (n int, err error) {
 	rows, err := postgres.Query(ctx, conn, "SELECT gid FROM pg_prepared_xacts")
 	for _, row := range rows {
-		if _, ours := mtm.ParseGID(string(row[0])); !ours {
+		_, _, recovered := postgres.ParseRecoveredName(string(row[0]))
+		if _, ours := mtm.ParseGID(string(row[0])); !ours && !recovered {
 			n++
 		}
 	}

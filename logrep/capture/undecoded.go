@@ -12,6 +12,10 @@ import (
 // openLog starts reading the log where the slot does.
 func (s *captureStream) openLog(ctx context.Context) (err error) {
 	s.log, err = wal.NewReader(ctx, s.lists, s.slotNow(), s.progress)
+	if err == nil && s.home == nil && s.cfg.Databases != nil {
+		s.others.opened(s.began, s.log.Passed())
+		s.log.Watch(s.others)
+	}
 	return err
 }
 
@@ -34,8 +38,11 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN) error {
 			return err
 		}
 	}
+	s.others.passed(s.log.Passed())
 	for _, end := range s.log.Unsent(at) {
-		s.incidentAt(end, "a transaction committed directly in PostgreSQL changed a large object: that change is on this node only")
+		if s.home == nil || end > s.resume.at { // a follower has reported what precedes its start
+			s.incidentAt(end, "a transaction committed directly in PostgreSQL changed a large object: that change is on this node only")
+		}
 	}
 	return nil
 }

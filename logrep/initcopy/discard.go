@@ -43,7 +43,7 @@ func (t *Target) Presence(ctx context.Context) (p Presence, err error) {
 	err = t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, `SELECT system_identifier::text, d.oid IS NOT NULL, coalesce(pg_database_size(d.oid), 0),
 				ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE datoid = d.oid AND active AND NOT `+ourSlot+` ORDER BY 1),
-				ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE database <> $1 AND `+ourSlot+` ORDER BY 1)
+				ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE database <> $1 AND NOT temporary AND `+ourSlot+` ORDER BY 1)
 			FROM pg_control_system() LEFT JOIN pg_database d ON datname = $1 AND datconnlimit <> -2`, // -2: DROP DATABASE was interrupted
 			t.database).Scan(&p.SystemIdentifier, &p.Exists, &p.Bytes, &p.ActiveSlots, &p.OtherCopies)
 	})
@@ -60,14 +60,7 @@ func (t *Target) Visit(ctx context.Context, p Presence, f func(*pgx.Conn) error)
 
 // PrepareBlank creates the empty database that Discard puts in place, in the tablespace of the old one.
 func (t *Target) PrepareBlank(ctx context.Context, l Locale) error {
-	sql := fmt.Sprintf("CREATE DATABASE %s TEMPLATE template0 ENCODING %s LOCALE_PROVIDER %s LC_COLLATE %s LC_CTYPE %s", ident(blank),
-		mtm.QuoteLiteral(l.Encoding), mtm.QuoteLiteral(l.Provider), mtm.QuoteLiteral(l.Collate), mtm.QuoteLiteral(l.Ctype))
-	switch l.Provider {
-	case "icu":
-		sql += " ICU_LOCALE " + mtm.QuoteLiteral(l.Locale)
-	case "builtin":
-		sql += " BUILTIN_LOCALE " + mtm.QuoteLiteral(l.Locale)
-	}
+	sql := l.createSQL(blank)
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		spaces, err := names(ctx, conn, "SELECT spcname::text FROM pg_database d JOIN pg_tablespace s ON s.oid = dattablespace WHERE datname = "+
 			mtm.QuoteLiteral(t.database))
@@ -84,18 +77,41 @@ func (t *Target) PrepareBlank(ctx context.Context, l Locale) error {
 	})
 }
 
+// createSQL makes an empty database.
+func (l Locale) createSQL(name string) string {
+	sql := fmt.Sprintf("CREATE DATABASE %s TEMPLATE template0 ENCODING %s LOCALE_PROVIDER %s LC_COLLATE %s LC_CTYPE %s", ident(name),
+		mtm.QuoteLiteral(l.Encoding), mtm.QuoteLiteral(l.Provider), mtm.QuoteLiteral(l.Collate), mtm.QuoteLiteral(l.Ctype))
+	switch l.Provider {
+	case "icu":
+		sql += " ICU_LOCALE " + mtm.QuoteLiteral(l.Locale)
+	case "builtin":
+		sql += " BUILTIN_LOCALE " + mtm.QuoteLiteral(l.Locale)
+	}
+	return sql
+}
+
 // durable makes a session wait for the disk: the caller records elsewhere that the work is done.
 const durable = "SET synchronous_commit = local"
 
 // Discard destroys the database with its prepared transactions, slots and mtm's replication origins, and gives its name to the one of
 // PrepareBlank. last may read the database when no transaction holds a lock there any more. Discard may be repeated.
 func (t *Target) Discard(ctx context.Context, last func(*pgx.Conn) error) error {
+	return t.DiscardAll(ctx, func(id mtm.DatabaseID, conn *pgx.Conn) error {
+		if id != mtm.HomeDatabase {
+			return nil
+		}
+		return last(conn)
+	})
+}
+
+// DiscardAll is Discard, but last also reads the other replicated databases, which go with their home.
+func (t *Target) DiscardAll(ctx context.Context, last func(mtm.DatabaseID, *pgx.Conn) error) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
 		ready, err := names(ctx, conn, "SELECT datname::text FROM pg_database WHERE datname = "+mtm.QuoteLiteral(blank))
 		if err != nil || len(ready) == 0 {
 			return err
 		}
-		if err := t.vacate(ctx, last); err != nil {
+		if err := t.empty(ctx, last); err != nil {
 			return err
 		}
 		for _, database := range []string{t.database, filling, before} {
@@ -111,24 +127,32 @@ func (t *Target) Discard(ctx context.Context, last func(*pgx.Conn) error) error 
 	})
 }
 
-// vacate ends the sessions and the prepared transactions of the database, if it exists.
-func (t *Target) vacate(ctx context.Context, last func(*pgx.Conn) error) error {
+// empty vacates the database, if it exists, and destroys the others that it lists.
+func (t *Target) empty(ctx context.Context, last func(mtm.DatabaseID, *pgx.Conn) error) error {
 	p, err := t.Presence(ctx)
 	if err != nil || !p.Exists {
 		return err
 	}
 	return t.Visit(ctx, p, func(conn *pgx.Conn) error {
-		err := run(ctx, conn, "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
-		if err != nil {
+		if err := vacate(ctx, conn); err != nil {
 			return err
 		}
-		rollbacks, err := names(ctx, conn, "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database()")
-		if err != nil {
+		if err := last(mtm.HomeDatabase, conn); err != nil {
 			return err
 		}
-		if err := run(ctx, conn, rollbacks...); err != nil {
-			return err
-		}
-		return last(conn)
+		return t.discardOthers(ctx, conn, last)
 	})
+}
+
+// vacate ends the other sessions and the prepared transactions of the session's database.
+func vacate(ctx context.Context, conn *pgx.Conn) error {
+	err := run(ctx, conn, "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
+	if err != nil {
+		return err
+	}
+	rollbacks, err := names(ctx, conn, "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database()")
+	if err != nil {
+		return err
+	}
+	return run(ctx, conn, rollbacks...)
 }

@@ -30,6 +30,7 @@ type Target struct {
 	database    string // which is replaced
 	maintenance string // a database that is not
 	version     int
+	filling     string // the database that is filled
 }
 
 // NewTarget is about the database of dsn, a superuser's connection string.
@@ -38,7 +39,7 @@ func NewTarget(ctx context.Context, dsn string) (*Target, error) {
 	if err != nil {
 		return nil, logrep.HideConnInfo(err)
 	}
-	t := &Target{dsn: dsn, database: conf.Database}
+	t := &Target{dsn: dsn, database: conf.Database, filling: filling}
 	return t, t.findMaintenance(ctx)
 }
 
@@ -50,14 +51,20 @@ func (t *Target) elsewhere(ctx context.Context, f func(*pgx.Conn) error) error {
 // Create makes the database that is filled, like the one that is there. It has the search_path of the source from the first: functions may need it.
 func (t *Target) Create(ctx context.Context, d Description) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
-		err := t.alone(ctx, conn, t.database, "CREATE DATABASE "+ident(filling)+" TEMPLATE "+ident(t.database))
-		for _, s := range d.Settings {
-			if err == nil && s.Database && s.Role == "" && strings.HasPrefix(s.SQL, "SET "+ident("search_path")+" ") {
-				err = run(ctx, conn, "ALTER DATABASE "+ident(filling)+" "+s.SQL)
-			}
+		if err := t.alone(ctx, conn, t.database, "CREATE DATABASE "+ident(t.filling)+" TEMPLATE "+ident(t.database)); err != nil {
+			return err
 		}
-		return err
+		return t.setPath(ctx, conn, d)
 	})
+}
+
+func (t *Target) setPath(ctx context.Context, conn *pgx.Conn, d Description) (err error) {
+	for _, s := range d.Settings {
+		if err == nil && s.Database && s.Role == "" && strings.HasPrefix(s.SQL, "SET "+ident("search_path")+" ") {
+			err = run(ctx, conn, "ALTER DATABASE "+ident(t.filling)+" "+s.SQL)
+		}
+	}
+	return err
 }
 
 // alone runs a statement that wants a database without sessions.
@@ -188,7 +195,7 @@ func (t *Target) Done(ctx context.Context) (map[int]bool, error) {
 
 // Rows fills a piece, the nth of the description, with what Source.Rows wrote, and remembers it (Mark) in the same transaction.
 func (t *Target) Rows(ctx context.Context, n int, p Piece, r io.Reader) error {
-	conn, err := connect(ctx, t.dsn, filling)
+	conn, err := connect(ctx, t.dsn, t.filling)
 	if err != nil {
 		return err
 	}
@@ -283,7 +290,7 @@ func (t *Target) FillLate(ctx context.Context, p Piece, r io.Reader) error {
 
 // inside runs f in a session with the database that is filled.
 func (t *Target) inside(ctx context.Context, f func(*pgx.Conn) error) error {
-	conn, err := connect(ctx, t.dsn, filling)
+	conn, err := connect(ctx, t.dsn, t.filling)
 	if err != nil {
 		return err
 	}
@@ -302,16 +309,16 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 		for _, s := range d.Settings {
 			switch {
 			case s.Database && s.Role == "":
-				sql = append(sql, "ALTER DATABASE "+ident(filling)+" "+s.SQL)
+				sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" "+s.SQL)
 			case s.Database:
-				sql = append(sql, "ALTER ROLE "+ident(s.Role)+" IN DATABASE "+ident(filling)+" "+s.SQL)
+				sql = append(sql, "ALTER ROLE "+ident(s.Role)+" IN DATABASE "+ident(t.filling)+" "+s.SQL)
 			}
 		}
-		sql = append(sql, "ALTER DATABASE "+ident(filling)+" OWNER TO "+ident(d.Owner))
+		sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" OWNER TO "+ident(d.Owner))
 		if d.Granted {
-			sql = append(sql, "REVOKE ALL ON DATABASE "+ident(filling)+" FROM PUBLIC, "+ident(d.Owner))
+			sql = append(sql, "REVOKE ALL ON DATABASE "+ident(t.filling)+" FROM PUBLIC, "+ident(d.Owner))
 			for _, g := range d.Grants {
-				grant := "GRANT " + g.Privilege + " ON DATABASE " + ident(filling) + " TO " + g.To
+				grant := "GRANT " + g.Privilege + " ON DATABASE " + ident(t.filling) + " TO " + g.To
 				if g.Option {
 					grant += " WITH GRANT OPTION"
 				}
@@ -388,7 +395,7 @@ func (t *Target) Undo(ctx context.Context, roles []string) error {
 				return err
 			}
 		}
-		if err := drop(ctx, conn, filling); err != nil {
+		if err := errors.Join(drop(ctx, conn, filling), dropHidden(ctx, conn)); err != nil {
 			return err
 		}
 		for _, r := range slices.Backward(roles) {

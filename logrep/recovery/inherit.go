@@ -19,6 +19,8 @@ type Estate struct {
 	Prepared  []mtm.GID // under gids of mtm, of all origins, oldest first
 	SlotMade  bool      // the slot of Capture was missing
 	SlotError error     // and could not be made
+
+	Elsewhere map[mtm.GID]mtm.DatabaseID // those of Prepared that are not in the home database
 }
 
 // Inherit finds that out. It first ends the sessions that an earlier process left behind, and waits for them: one of them could still be
@@ -31,7 +33,7 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 		return e, err
 	}
 	defer postgres.CloseConn(conn)
-	if err := postgres.EndSessions(ctx, conn, "application_name IN ($1, $2, $3)", postgres.AppRecover, postgres.AppApply, postgres.AppFinish); err != nil {
+	if err := cfg.EndOwnSessions(ctx, conn, "application_name IN ($1, $2, $3)", postgres.AppRecover, postgres.AppApply, postgres.AppFinish); err != nil {
 		return e, err
 	}
 	// The origin is taken for a moment, so that it has its place in PostgreSQL's memory before the workers take theirs.
@@ -44,12 +46,33 @@ func Inherit(ctx context.Context, cfg postgres.Config) (e Estate, err error) {
 	if e.Recovered, err = position(ctx, conn); err != nil {
 		return e, err
 	}
+	if err := settle(ctx, cfg, conn, e.Recovered); err != nil {
+		return e, err
+	}
 	e.SlotMade, e.SlotError = slots.Ensure(ctx, conn, cfg.Slot)
 	if err := startUser(ctx, conn, cfg.Catalog); err != nil {
 		return e, err
 	}
-	e.Prepared, err = postgres.ListPrepared(ctx, conn)
+	if e.Prepared, err = postgres.ListPrepared(ctx, conn); err != nil {
+		return e, err
+	}
+	err = eachWithPrepared(ctx, cfg, conn, func(id mtm.DatabaseID, conn *pgconn.PgConn) error { return e.inherit(ctx, conn, id, cfg.Catalog) })
 	return e, err
+}
+
+// inherit adds what another database holds.
+func (e *Estate) inherit(ctx context.Context, conn *pgconn.PgConn, id mtm.DatabaseID, catalog *catalog.Catalog) error {
+	if err := startUser(ctx, conn, catalog); err != nil {
+		return err
+	}
+	prepared, err := postgres.ListPrepared(ctx, conn)
+	for _, gid := range prepared {
+		if e.Elsewhere == nil {
+			e.Elsewhere = map[mtm.GID]mtm.DatabaseID{}
+		}
+		e.Prepared, e.Elsewhere[gid] = append(e.Prepared, gid), id
+	}
+	return err
 }
 
 // startUser brings in order what an earlier process left: what was ordered is carried out, what was never announced is

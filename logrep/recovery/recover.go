@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -33,10 +34,12 @@ type Recoverer struct {
 	sink RecoverSink
 	dog  *executor.Watchdog
 
-	startPath string        // of the next session; only Run looks
-	more      chan struct{} // the queue is not empty
-	warm      chan struct{} // it is about to be filled
-	done      chan struct{} // something is committed, or much is being loaded
+	startPath map[mtm.DatabaseID]string // of the next session; only Run looks
+	failedIn  mtm.DatabaseID            // likewise
+
+	more chan struct{} // the queue is not empty
+	warm chan struct{} // it is about to be filled
+	done chan struct{} // something is committed, or much is being loaded
 
 	rows, bytes atomic.Uint64 // taken over so far
 
@@ -72,7 +75,7 @@ const (
 // NewRecoverer makes a Recoverer; nothing happens before Run.
 func NewRecoverer(cfg postgres.Config, sink RecoverSink) *Recoverer {
 	return &Recoverer{
-		cfg: cfg.WithDefaults(), sink: sink, dog: executor.NewWatchdog(cfg.WithDefaults()),
+		cfg: cfg.WithDefaults(), sink: sink, dog: executor.NewWatchdog(cfg.WithDefaults()), startPath: map[mtm.DatabaseID]string{},
 		more: make(chan struct{}, 1), warm: make(chan struct{}, 1), done: make(chan struct{}, 1),
 	}
 }
@@ -111,7 +114,7 @@ func (r *Recoverer) Run(ctx context.Context) error {
 				return ctx.Err()
 			}
 			if needed, ok := errors.AsType[*executor.StartPathError](err); ok {
-				r.startPath = needed.Path
+				r.startPath[r.failedIn] = needed.Path
 				continue
 			}
 			r.cfg.Retrying(taskConnect, err)
@@ -177,8 +180,13 @@ func (r *Recoverer) session(ctx context.Context) error {
 // work commits what is in the queue.
 func (r *Recoverer) work(ctx context.Context, s *executor.RecoverSession) error {
 	defer postgres.Interruptible(ctx, s.Conn)()
+	all := sessions{mtm.HomeDatabase: s}
+	defer all.keep(nil)
 	failures, limit := 0, groupTxns
 	for {
+		if r.idle() {
+			all.keep(nil)
+		}
 		if err := r.wait(ctx, nil); err != nil {
 			return err
 		}
@@ -186,12 +194,11 @@ func (r *Recoverer) work(ctx context.Context, s *executor.RecoverSession) error 
 		if len(group) == 0 {
 			continue
 		}
-		together := s.NewGather(group)
-		err := s.RecoverGroup(ctx, group, together)
+		a, err := r.commit(ctx, all, group)
 		r.setBusy(busyGroup{})
 		if err == nil {
 			failures, limit = 0, min(2*limit, groupTxns)
-			r.rows.Add(s.Rows)
+			r.rows.Add(a.rows)
 			for _, job := range group {
 				r.bytes.Add(uint64(jobBytes(job)))
 			}
@@ -202,11 +209,11 @@ func (r *Recoverer) work(ctx context.Context, s *executor.RecoverSession) error 
 			continue
 		}
 		tried := 0
-		if together == nil {
+		if !a.gathered {
 			failures++
 			tried, limit = failures, 1 // whoever it was, the others need not wait for it
 		}
-		if err := r.again(ctx, s, group, err, tried); err != nil {
+		if err := r.again(ctx, s, a.session, group, err, tried); err != nil {
 			return err
 		}
 	}
@@ -247,8 +254,9 @@ const (
 	flushBytes = 1 << 20 // of payloads: less fits into PostgreSQL's buffers
 )
 
-// again prepares for another try of group. failures is how often its changes have failed one by one; 0: they were gathered.
-func (r *Recoverer) again(ctx context.Context, s *executor.RecoverSession, group []executor.RecoverJob, err error, failures int) error {
+// again prepares for another try of group, which has failed in s. failures is how often its changes have failed one by one; 0: they were gathered.
+func (r *Recoverer) again(ctx context.Context, home, s *executor.RecoverSession, group []executor.RecoverJob, err error, failures int) error {
+	r.failedIn = s.Database()
 	var broken *executor.BrokenError
 	if errors.As(err, &broken) {
 		return err
@@ -256,7 +264,15 @@ func (r *Recoverer) again(ctx context.Context, s *executor.RecoverSession, group
 	if err := cmp.Or(s.Rollback(), s.Cleanse()); err != nil {
 		return err
 	}
-	at, posErr := position(ctx, s.Conn)
+	if s != home {
+		if err := releaseOrigin(ctx, s.Conn); err != nil {
+			return err
+		}
+	}
+	at, posErr := position(ctx, home.Conn)
+	if posErr == nil {
+		posErr = settle(ctx, r.cfg, home.Conn, at)
+	}
 	if posErr != nil {
 		return posErr
 	}
@@ -287,10 +303,14 @@ func (r *Recoverer) next(limit int) []executor.RecoverJob {
 	defer r.mu.Unlock()
 	n, bytes := 0, int64(0)
 	queue := r.queue[r.committed:]
+	var databases []mtm.DatabaseID
 	for n < len(queue) && n < limit {
 		job := queue[n]
 		bytes += jobBytes(job)
-		if n > 0 && (alone(job) || bytes > groupBytes) {
+		if !slices.Contains(databases, job.Payload.Database) {
+			databases = append(databases, job.Payload.Database)
+		}
+		if n > 0 && (alone(job) || bytes > groupBytes || len(databases) > groupDatabases) {
 			break
 		}
 		n++
@@ -349,18 +369,27 @@ func position(ctx context.Context, conn *pgconn.PgConn) (uint64, error) {
 	return at, nil
 }
 
-// open connects, when no earlier session can commit any more, and reads the position, which is durable then.
-func (r *Recoverer) open(ctx context.Context) (*executor.RecoverSession, uint64, error) {
+// connect opens a session in a database.
+func (r *Recoverer) connect(ctx context.Context, id mtm.DatabaseID) (*executor.RecoverSession, error) {
 	params := map[string]string{"synchronous_commit": "off", "enable_seqscan": "off", "jit": "off", "lc_messages": "C"}
 	postgres.NoticeWaits(params, r.cfg.LockNotice)
-	params["search_path"] = r.startPath
-	session, err := executor.NewSession(ctx, &r.cfg, pgpool.Recover, params, r.waits)
+	params["search_path"] = r.startPath[id]
+	session, err := executor.NewSession(ctx, new(r.cfg.In(id)), pgpool.Recover, params, r.waits)
+	if err != nil {
+		return nil, err
+	}
+	r.dog.Watch(session, postgres.AppRecover, nil)
+	return &executor.RecoverSession{Session: session}, nil
+}
+
+// open connects, when no earlier session can commit any more, and reads the position, which is durable then.
+func (r *Recoverer) open(ctx context.Context) (*executor.RecoverSession, uint64, error) {
+	s, err := r.connect(ctx, mtm.HomeDatabase)
 	if err != nil {
 		return nil, 0, err
 	}
-	s, conn := &executor.RecoverSession{Session: session}, session.Conn
-	r.dog.Watch(session, postgres.AppRecover, nil)
-	err = postgres.EndSessions(ctx, conn, "application_name = $1", postgres.AppRecover)
+	conn := s.Conn
+	err = r.cfg.EndOwnSessions(ctx, conn, "application_name = $1", postgres.AppRecover)
 	if err == nil {
 		err = postgres.SetOrigin(ctx, conn, r.cfg.RecoverOrigin)
 	}
@@ -373,6 +402,9 @@ func (r *Recoverer) open(ctx context.Context) (*executor.RecoverSession, uint64,
 	var at uint64
 	if err == nil {
 		at, err = position(ctx, conn)
+	}
+	if err == nil {
+		err = settle(ctx, r.cfg, conn, at)
 	}
 	if err != nil {
 		s.Close()

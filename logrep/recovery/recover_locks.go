@@ -119,7 +119,11 @@ func (r *Recoverer) endAhead(ctx context.Context, conn *pgconn.PgConn, name stri
 	r.mu.Unlock()
 	for _, job := range queue {
 		if m, ok := payload.OrderIn(job.Payload, name); ok {
-			return postgres.EndUser(ctx, conn, name, m.Commits)
+			end := func(conn *pgconn.PgConn) error { return postgres.EndUser(ctx, conn, name, m.Commits) }
+			if id := job.Payload.Database; id != mtm.HomeDatabase {
+				return inDatabase(ctx, r.cfg, id, end)
+			}
+			return end(conn)
 		}
 	}
 	return nil

@@ -38,7 +38,7 @@ func (d *driver) call(c session.Call) {
 }
 
 func (d *driver) perform(ctx context.Context, call session.Call) (r session.Result) {
-	srv, commits := d.srv, d.srv.conf.Commits
+	srv, db, commits := d.srv, d.db, d.db.conf.Commits
 	var err error
 	switch c := call.(type) {
 	case session.Admit:
@@ -48,28 +48,28 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 			r.OK = err == nil
 		}
 		if c.Catalog && err == nil {
-			srv.catalog.Current()
+			db.catalog.Current()
 		}
 	case session.Inspect:
 		d.features.refresh()
-		if r.Check, r.OK = srv.catalog.Check(), srv.catalog.Reads(); c.DDL {
-			r.Events = srv.catalog.EventEffects()
+		if r.Check, r.OK = db.catalog.Check(), db.catalog.Reads(); c.DDL {
+			r.Events = db.catalog.EventEffects()
 		}
 	case session.Audit:
-		if srv.audit != nil {
-			r.OK, err = srv.audit(ctx, c.XID)
+		if db.audit != nil {
+			r.OK, err = db.audit(ctx, c.XID)
 		}
 	case session.LargeObjects:
-		r.Parts, err = srv.large.LargeObjects(ctx, c.XID)
+		r.Parts, err = db.large.LargeObjects(ctx, c.XID)
 	case session.NextPart:
 		r.Value, err = c.Of(ctx)
 	case session.CheckCursors:
-		r.Err = srv.catalog.CheckHeldCursors(c.Answer)
+		r.Err = db.catalog.CheckHeldCursors(c.Answer)
 	case session.Permit:
 		r.GID, err = commits.Permit(ctx, c.Age)
 		d.features.refresh()
 	case session.Report:
-		if srv.catalog.Learn(c.Lessons); c.Before != nil {
+		if db.catalog.Learn(c.Lessons); c.Before != nil {
 			r.Err = c.Before()
 		}
 		commits.Prepared(c.GID, c.Err, c.Unknown)
@@ -88,7 +88,7 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		r.OK = commits.Yield(ctx, c.GID, quiet, limit)
 	case session.Pause:
 		if time.Sleep(c.For); c.Refill {
-			srv.conf.Numbers.Refill(context.Background())
+			db.conf.Numbers.Refill(context.Background())
 		}
 	case session.AwaitWinner:
 		r.OK, r.Err = srv.winners.Wait(ctx, jobConn{d}, d.login.Key.PID, winner.Loss{Err: c.Lost, Waited: c.Waited, Passed: c.Passed})

@@ -15,7 +15,7 @@ import (
 // open is a session that this gateway serves.
 type open struct {
 	login  *login.Login
-	driver *driver // nil: it is not of the replicated database
+	driver *driver // nil: it is not of a replicated database
 }
 
 // connection serves one client from its first byte to its last.
@@ -47,6 +47,7 @@ func (s *Server) refuse(l *login.Login, e *mtm.Error) error {
 
 // route has a client that has said who it is served: here, or by the leader.
 func (s *Server) route(ctx context.Context, l *login.Login) error {
+	found := s.findDatabase(l)
 	if e := l.Admit(ctx); e != nil {
 		return s.refuse(l, e)
 	}
@@ -72,18 +73,23 @@ func (s *Server) route(ctx context.Context, l *login.Login) error {
 	if route.Term != nil {
 		defer context.AfterFunc(route.Term, func() { cut(ErrLeaderChanged) })()
 	}
-	return s.serve(ctx, l)
+	return s.serve(ctx, l, found())
 }
 
 // serve opens the session in this node's PostgreSQL, and runs it. It is registered before its client knows that it is open.
-func (s *Server) serve(ctx context.Context, l *login.Login) error {
+func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) error {
 	if err := l.Authenticate(ctx, s.refuses); err != nil {
 		s.count.rejected.Add(1)
 		return err
 	}
+	db, leave, e := s.enter(ctx, l, found)
+	if e != nil {
+		return s.refuse(l, e)
+	}
+	defer leave()
 	o := &open{login: l}
 	if l.Mode == login.Replicated {
-		o.driver = newDriver(ctx, s, l)
+		o.driver = newDriver(ctx, s, db, l)
 		o.driver.mu.Lock() // no input may have an effect before the client has its ReadyForQuery
 	}
 	defer s.register(o)()
@@ -96,7 +102,7 @@ func (s *Server) serve(ctx context.Context, l *login.Login) error {
 	case login.Physical:
 		relay.Bytes(ctx, l)
 	default:
-		relay.Messages(ctx, l, s.watchRelayed(l, 0), s.conf.Database, s.excluded)
+		relay.Messages(ctx, l, s.watchRelayed(l, 0), s.protected(ctx), s.excluded)
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 // driver runs one session.Session. One goroutine reads the client, and one PostgreSQL. Whichever goroutine has an input takes the lock, gives
 // it to the session, and carries out the effects itself, as far as its role allows. So a read and its answer wake no other goroutine.
 type driver struct {
+	db       *served
 	srv      *Server
 	login    *login.Login
 	ctx      context.Context // of the session; goroutines of others make its calls too

@@ -10,6 +10,7 @@ import (
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/analyze"
 	"mtm/sql/gateway/internal/feature/bootstrap"
+	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/feature/ddl"
 	"mtm/sql/gateway/internal/feature/hide"
 	"mtm/sql/gateway/internal/feature/index"
@@ -43,14 +44,14 @@ type features struct {
 }
 
 // newDriver puts a session together. Its features add their steps in the order of this list.
-func newDriver(ctx context.Context, srv *Server, l *login.Login) *driver {
-	d := &driver{srv: srv, login: l, ctx: ctx, wake: make(chan func(), 1)}
-	conf, f, pid := &srv.conf, &d.features, l.Key.PID
+func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *driver {
+	d := &driver{srv: srv, db: db, login: l, ctx: ctx, wake: make(chan func(), 1)}
+	conf, f, pid := &db.conf, &d.features, l.Key.PID
 	d.changed.L, f.d, f.verified = &d.mu, d, !l.ClaimsAdmin
 	f.advisory = advisory.Feature{
-		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Signals: advisory.Signals{Conn: srv.signals, Log: conf.Log},
+		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Signals: advisory.Signals{Conn: db.signals, Log: conf.Log},
 	}
-	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: srv.gate.Own, Log: conf.Log}
+	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: db.lookups, Log: conf.Log}
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
 	f.serial = serial.Feature{Certifier: conf.Certifier, Oldest: srv.oldestMark, Elsewhere: srv.serializableElsewhere, Likely: l.Defaults.Serializable}
 	f.listen = listen.Feature{Channels: conf.Channels}
@@ -81,7 +82,13 @@ func newDriver(ctx context.Context, srv *Server, l *login.Login) *driver {
 	add(reindexing, true)
 	add(&analyze.Feature{Elsewhere: func(ctx context.Context, a analyze.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
 	add(&f.listen, conf.Channels != nil)
-	add(bootstrap.Feature{Founder: srv.founder}, srv.founder != nil)
+	add(bootstrap.Feature{Founder: db.founder}, db.founder != nil)
+	add(database.Feature{
+		Concerns: func() bool { return srv.databases.Concerns() },
+		Run: func(ctx context.Context, c database.Command) (bool, *mtm.Error) {
+			return srv.databases.Run(ctx, DatabaseCommand(c))
+		},
+	}, srv.databases != nil)
 	add(f, true)
 
 	d.session = session.New(session.Config{Env: f, Features: list, Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: conf.RetryAutocommit})
@@ -105,7 +112,7 @@ func (f *features) close() {
 // look sees a message of PostgreSQL before the session does, and may wait. instead replaces the error that it is. taken: it is a notice of
 // schema mtm's for the gateway. more: further messages have come already.
 func (f *features) look(msg []byte, more bool) (instead *mtm.Error, taken bool) {
-	conf, body := &f.d.srv.conf, msg[5:]
+	conf, body := &f.d.db.conf, msg[5:]
 	switch f.advisory.Answer(msg, more); {
 	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask": // schema.AskNotice, AskMessage
 		if conf.Asked != nil { // a client that raises one itself only has the daemon look in vain
@@ -160,13 +167,13 @@ func (f *features) Node() plan.Node {
 	srv := f.d.srv
 	_, lasting := f.advisory.Holds()
 	return plan.Node{
-		Catalog: srv.catalog.Known(), ClusterLocks: f.clusterLocks.Load(), LastingLocks: lasting, Refuses: !f.d.login.ClaimsAdmin && srv.refuses(),
+		Catalog: f.d.db.catalog.Known(), ClusterLocks: f.clusterLocks.Load(), LastingLocks: lasting, Refuses: !f.d.login.ClaimsAdmin && srv.refuses(),
 		LargeObjects: f.largeObjects(),
 	}
 }
 
 func (f *features) largeObjects() plan.Sending {
-	switch large := f.d.srv.large; {
+	switch large := f.d.db.large; {
 	case large == nil:
 		return plan.SendsNone
 	case large.MissedLargeObjects():
@@ -176,7 +183,7 @@ func (f *features) largeObjects() plan.Sending {
 }
 
 func (f *features) Split(text string) ([]*statement.Statement, bool) {
-	if standIn := (bootstrap.Feature{Founder: f.d.srv.founder}).Split(text); standIn != nil {
+	if standIn := (bootstrap.Feature{Founder: f.d.db.founder}).Split(text); standIn != nil {
 		return standIn, true
 	}
 	return f.d.srv.cache.Split(text)

@@ -16,10 +16,8 @@ import (
 
 	"mtm/internal/retry"
 	"mtm/internal/socket"
-	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/login"
-	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/statement"
 )
@@ -31,15 +29,12 @@ var taskAccept = retry.Task{
 
 // Server listens for clients and serves each with a connection of its own to PostgreSQL.
 type Server struct {
-	conf      Config
+	served // Config.Database
+
 	listeners []net.Listener
 	gate      login.Gate
 	cache     *statement.Cache
-	catalog   *catalog.Cache
-	signals   *own.Conn    // for advisory locks
-	audit     Audit        // nil: nobody checks
-	founder   Founder      // nil: none
-	large     LargeObjects // nil: they are not sent
+	databases Databases // nil: there are no others
 	excluded  func(database string) bool
 	winners   winner.Waits
 	drain     drainer
@@ -63,19 +58,14 @@ func New(conf Config) (*Server, error) {
 	if len(conf.Listen) == 0 || conf.Backend == "" || conf.Commits == nil {
 		return nil, errors.New("gateway: Listen, Backend and Commits are required")
 	}
-	if conf.Ending == nil {
-		conf.Ending = func() {}
-	}
 	s := &Server{
-		conf: conf, cache: statement.NewCache(conf.CacheBytes), signals: own.New(conf.Connect), sessions: map[int32]*open{},
+		served: newServed(conf), cache: statement.NewCache(conf.CacheBytes), sessions: map[int32]*open{},
 		winners: winner.Waits{Await: conf.AwaitWinner, Refused: conf.Commits.Refused}, slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
-	lookups := own.New(conf.Connect)
-	s.catalog = catalog.NewCache(lookups, conf.Catalog, conf.Log)
 	s.gate = login.Gate{
 		Backend: conf.Backend, Database: conf.Database, TLS: conf.TLS, BackendTLS: conf.BackendTLS, TrustRemote: conf.TrustRemote,
 		StartupTimeout: conf.StartupTimeout, Log: conf.Log,
-		Own: lookups, Stopping: func() bool { return s.stops() != nil }, Uninstalled: s.catalog.Uninstalled, Cancel: s.cancel,
+		Own: s.lookups, Stopping: func() bool { return s.stops() != nil }, Uninstalled: s.catalog.Uninstalled, Cancel: s.cancel,
 	}
 	for _, addr := range conf.Listen {
 		l, err := net.Listen("tcp", addr)
@@ -122,8 +112,7 @@ func (s *Server) Run(ctx context.Context) error {
 	err := g.Wait()
 	conns.Wait()
 	s.work.Wait()
-	s.gate.Own.Close()
-	s.signals.Close()
+	s.vacate()
 	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil
 	}

@@ -91,6 +91,11 @@ func (r *Relay) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
+// Listening returns when the relay's session listens to all that is known of the other nodes' clients, or with ctx's error.
+func (r *Relay) Listening(ctx context.Context) error {
+	return await(ctx, &r.mu, &r.changed, func() bool { return r.effect >= r.aim })
+}
+
 // peer is what is known of a node; mu is held.
 func (r *Relay) peer(id mtm.NodeID) *peer {
 	if r.peers[id] == nil {

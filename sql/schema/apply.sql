@@ -37,7 +37,7 @@ BEGIN
     RETURN format('SELECT mtm.set_enforcement(%L, %L, %L)', kind, id, was);
 END $$;
 
--- Each mtm.disable_… changes the catalog in this transaction, and returns the statements that undo it.
+-- Each mtm.disable_... changes the catalog in this transaction, and returns the statements that undo it.
 
 -- The ALWAYS and REPLICA triggers and rules of a table, and its CHECK constraints if so asked. mtm's own triggers are internal.
 CREATE OR REPLACE FUNCTION mtm.disable_table_code(rel regclass, checks boolean) RETURNS SETOF text
@@ -50,7 +50,7 @@ BEGIN
     RETURN NEXT format('SELECT mtm.reload_table(%L)', rel::oid);
 END $$;
 
--- The same triggers of all tables that TRUNCATE … CASCADE of rels empties.
+-- The same triggers of all tables that TRUNCATE ... CASCADE of rels empties.
 CREATE OR REPLACE FUNCTION mtm.disable_truncate_triggers(rels regclass[]) RETURNS SETOF text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH RECURSIVE emptied (rel) AS (

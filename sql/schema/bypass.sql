@@ -125,7 +125,7 @@ BEGIN
     PERFORM mtm.set_state(state);
 END $$;
 
--- … and ends it with this. The statement may be one without event triggers.
+-- ... and ends it with this. The statement may be one without event triggers.
 CREATE OR REPLACE FUNCTION mtm.on_ddl_end() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -144,7 +144,8 @@ BEGIN
         WHERE nspname IN (pg_my_temp_schema()::regnamespace::text, replace(pg_my_temp_schema()::regnamespace::text, 'pg_', 'pg_toast_')) AND mtm.is_own(xmin);
     END IF;
     IF mtm.rows_written('pg_db_role_setting') > 0 THEN
-        PERFORM mtm.mark('row:pg_db_role_setting:' || ctid) FROM pg_db_role_setting WHERE setrole = 0 AND mtm.is_own(xmin);
+        PERFORM mtm.mark('row:pg_db_role_setting:' || ctid) FROM pg_db_role_setting
+        WHERE setrole = 0 AND setdatabase <> 0 AND setdatabase NOT IN (SELECT mtm.replicated_databases()) AND mtm.is_own(xmin);
     END IF;
 END $$;
 

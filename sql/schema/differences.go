@@ -10,7 +10,7 @@ import (
 // This file is about what an existing database does otherwise once it is replicated.
 
 var differencesSQL = `SELECT
-	ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE slot_name ~ '^mtm(_.*)?$'
+	ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE slot_name ~ '^mtm(_.*)?$' AND NOT temporary
 		AND database <> ALL (ARRAY[current_database(), 'mtm_filling', 'mtm_before']) ORDER BY 1),
 	ARRAY(SELECT o.oid::regclass::text FROM pg_class o WHERE o.relkind = 'S' AND ` + userRelation + ` ORDER BY 1 LIMIT $1),
 	ARRAY(SELECT o.oid::regprocedure::text FROM pg_proc o WHERE o.oid >= 16384 AND o.prokind = 'p' AND o.pronamespace::regnamespace::text <> 'mtm'

@@ -90,9 +90,9 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, rolesSQL, identitySQL, ddlSQL,
-	describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL, settingsSQL, eventsSQL, indexSQL, bypassSQL,
-	largeObjectsSQL, driftSQL, protectSQL,
+	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL,
+	rolesSQL, identitySQL, ddlSQL, describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL,
+	eventsSQL, indexSQL, bypassSQL, largeObjectsSQL, driftSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
@@ -123,6 +123,8 @@ type Params struct {
 	NodeID  mtm.NodeID
 	Cluster string // name or identifier of the cluster, for people to read
 	Nodes   []Node // all configured nodes, this one among them
+
+	beside bool // the database is not the home, which alone has the settings
 }
 
 func (p Params) validate() error {
@@ -171,8 +173,10 @@ func install(ctx context.Context, tx pgx.Tx, p Params) error {
 	if err := finishInstall(ctx, tx, p, makesRole); err != nil {
 		return err
 	}
-	if err := writeSettings(ctx, tx, initialSettings(p.Nodes)); err != nil {
-		return err
+	if !p.beside {
+		if err := writeSettings(ctx, tx, initialSettings(p.Nodes)); err != nil {
+			return err
+		}
 	}
 	return execAll(ctx, tx, restoreModesSQL, forgetModesSQL)
 }

@@ -28,13 +28,15 @@ type Inventory struct {
 	Origins    int                   `json:"origins"`
 	Prepared   []PreparedTransaction `json:"prepared"`
 	Dependents []string              `json:"dependents"` // users' objects that would be dropped with schema mtm
+
+	Others []string `json:"other_databases,omitempty"` // that are counted in; Inspect looks at one database
 }
 
 // ownSlots and ownOrigins are FROM clauses. Origins are the whole server's: they are left alone if another database has a slot of mtm.
 const (
 	ownSlots   = `pg_replication_slots WHERE slot_name ~ '^mtm(_.*)?$' AND database = current_database()`
 	ownOrigins = `pg_replication_origin WHERE roname ~ '^mtm([^a-z].*)?$'
-		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name ~ '^mtm(_.*)?$' AND database <> current_database())`
+		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name ~ '^mtm(_.*)?$' AND NOT temporary AND database <> current_database())`
 )
 
 // setUpRemoval makes a session independent of the settings of its role and database, and bounds each wait for a lock.

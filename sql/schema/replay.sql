@@ -44,7 +44,7 @@ BEGIN
     RETURN n;
 END $$;
 
--- The settings that a statement names, or a function that it names does: in current_setting() or SET … FROM CURRENT. Only those that
+-- The settings that a statement names, or a function that it names does: in current_setting() or SET ... FROM CURRENT. Only those that
 -- any role may set; pg_settings does not list the ones that an application made up.
 CREATE OR REPLACE FUNCTION mtm.named_settings(sent text) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$

@@ -84,7 +84,7 @@ BEGIN
     WHERE c.relispartition AND c.relpersistence <> 't' HAVING count(*) > 0;
 END $$;
 
--- Whether ALTER COLUMN TYPE may compute something else on another node: a function that is not immutable, CURRENT_…, or a cast or an operator
+-- Whether ALTER COLUMN TYPE may compute something else on another node: a function that is not immutable, CURRENT_..., or a cast or an operator
 -- of the user's that calls one. Told from words, of which too many mean only that rows travel that need not.
 CREATE OR REPLACE FUNCTION mtm.computes(text text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$

@@ -1,5 +1,5 @@
--- Roles that DO makes, changes or drops. PostgreSQL has no event triggers for them, so the gateway has them noted before a DO that may do
--- so, and tells the other nodes what has become of them: before each DDL statement in it, which may name them, and after it.
+-- Roles that DO makes, changes or drops, and the properties of databases. PostgreSQL has no event triggers for them, so the gateway has them noted
+-- before such a DO or an ALTER DATABASE, and tells the other nodes what has become of them: before each DDL statement in it, which may name them, and after it.
 
 -- A setting's value as SET takes it. A list of names is taken apart: with SET FROM CURRENT anything may be in it, also what is not quoted, and the
 -- other nodes run what becomes of it as superusers.
@@ -29,9 +29,13 @@ BEGIN
 END $$;
 
 -- Roles as they are: kind 'r' role, 'm' membership (a: role, b: member, item: grantor, name: their names, and its age), 's' setting (a: role, b: database or 0), 'c' comment;
--- of this database 'o' the owner, and 'g' a privilege of another role (a: that role or 0, item: the privilege).
+-- of database b, which is this or another replicated one: 'o' the owner, 'g' a privilege of another role (a: that role or 0, item: the privilege), 'k' the comment,
+-- 'p' the options, 'x' what must not change. Outside of mtm.replicated_databases, each node has its own options and settings, but for mtm.route.
 CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS TABLE (kind text, a oid, b oid, item text, name text, value text, wrote xid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, MDY' SET TimeZone = 'UTC' AS $$
+    WITH base AS (
+        SELECT d.*, d.xmin AS wrote, r IS NOT NULL AS whole FROM pg_database d LEFT JOIN mtm.replicated_databases() r ON r = d.oid
+        WHERE r IS NOT NULL OR d.datname = current_database())
     SELECT 'r', r.oid, 0::oid, '', r.rolname, concat_ws(' ',
         CASE WHEN r.rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END, CASE WHEN r.rolinherit THEN 'INHERIT' ELSE 'NOINHERIT' END,
         CASE WHEN r.rolcreaterole THEN 'CREATEROLE' ELSE 'NOCREATEROLE' END, CASE WHEN r.rolcreatedb THEN 'CREATEDB' ELSE 'NOCREATEDB' END,
@@ -45,20 +49,28 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO, 
             WHEN m.admin_option THEN 'WITH ADMIN OPTION' ELSE '' END, m.xmin
     FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.roleid JOIN pg_authid e ON e.oid = m.member LEFT JOIN pg_authid g ON g.oid = m.grantor
     UNION ALL
-    SELECT 's', s.setrole, s.setdatabase, split_part(c, '=', 1), format('ALTER ROLE %I', r.rolname) || CASE WHEN s.setdatabase <> 0 THEN format(' IN DATABASE %I', d.datname) ELSE '' END,
-        mtm.setting_value(split_part(c, '=', 1), substr(c, strpos(c, '=') + 1)), s.xmin
-    FROM pg_db_role_setting s JOIN pg_authid r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) c
-    WHERE s.setdatabase = 0 OR d.datname = current_database()
+    SELECT 's', s.setrole, s.setdatabase, item,
+        CASE WHEN s.setrole = 0 AND s.setdatabase <> 0 THEN format('ALTER DATABASE %I', d.datname)
+            ELSE concat('ALTER ROLE ', coalesce(quote_ident(r.rolname), 'ALL'), ' IN DATABASE ' || quote_ident(d.datname)) END,
+        mtm.setting_value(item, substr(c, strpos(c, '=') + 1)), s.xmin
+    FROM pg_db_role_setting s LEFT JOIN pg_authid r ON r.oid = s.setrole LEFT JOIN base d ON d.oid = s.setdatabase, unnest(s.setconfig) c, split_part(c, '=', 1) item
+    WHERE s.setdatabase = 0 OR d.oid IS NOT NULL AND (s.setrole <> 0 OR lower(item) = 'mtm.route' OR d.whole AND item <> 'default_transaction_read_only')
     UNION ALL
     SELECT 'c', r.oid, 0, '', r.rolname, quote_literal(d.description), d.xmin FROM pg_shdescription d JOIN pg_authid r ON r.oid = d.objoid
     WHERE d.classoid = 'pg_authid'::regclass
     UNION ALL
-    SELECT 'o', 0, 0, '', pg_get_userbyid(d.datdba), d.datdba::text, d.xmin FROM pg_database d WHERE d.datname = current_database()
+    SELECT 'k', 0, d.oid, '', '', quote_literal(c.description), c.xmin FROM base d JOIN pg_shdescription c ON (c.classoid, c.objoid) = ('pg_database'::regclass, d.oid)
     UNION ALL
-    SELECT 'g', g.grantee, 0, g.privilege_type, CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee) END,
-        CASE WHEN bool_or(g.is_grantable) THEN 'WITH GRANT OPTION' ELSE '' END, d.xmin
-    FROM pg_database d, aclexplode(coalesce(d.datacl, acldefault('d', d.datdba))) g WHERE d.datname = current_database() AND g.grantee <> d.datdba
-    GROUP BY g.grantee, g.privilege_type, d.xmin
+    SELECT 'o', 0, d.oid, '', pg_get_userbyid(d.datdba), d.datdba::text, d.wrote FROM base d
+    UNION ALL
+    SELECT 'p', 0, d.oid, '', '', format('CONNECTION LIMIT %s IS_TEMPLATE %s', d.datconnlimit, d.datistemplate::text), d.wrote FROM base d WHERE d.whole
+    UNION ALL
+    SELECT 'x', 0, d.oid, '', '', concat(d.datallowconn, d.datname), d.wrote FROM base d WHERE d.whole
+    UNION ALL
+    SELECT 'g', g.grantee, d.oid, g.privilege_type, CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee) END,
+        CASE WHEN bool_or(g.is_grantable) THEN 'WITH GRANT OPTION' ELSE '' END, d.wrote
+    FROM base d, aclexplode(coalesce(d.datacl, acldefault('d', d.datdba))) g WHERE g.grantee <> d.datdba
+    GROUP BY d.oid, g.grantee, g.privilege_type, d.wrote
 $$;
 
 -- REASSIGN OWNED gives away all objects of a role, so one object of each shows it. The state keeps those as "role:catalog:object". DDL may
@@ -125,10 +137,10 @@ BEGIN
     END IF;
 END $$;
 
--- Has the other nodes run a statement as a superuser.
-CREATE OR REPLACE FUNCTION mtm.say_ddl(statement text) RETURNS void LANGUAGE plpgsql AS $$
+-- Has the other nodes run a statement as a superuser. here: an ALTER DATABASE means the one in which they run it, whatever its name is there.
+CREATE OR REPLACE FUNCTION mtm.say_ddl(statement text, here boolean DEFAULT true) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM mtm.say('mtm.ddl', json_build_object('v', 1, 'text', statement, 'search_path', 'pg_catalog', 'database', current_database())::text),
+    PERFORM mtm.say('mtm.ddl', json_build_object('v', 1, 'text', statement, 'search_path', 'pg_catalog', 'database', CASE WHEN here THEN current_database() END)::text),
         mtm.say('mtm.ddlend', 'permanent');
 END $$;
 
@@ -145,6 +157,7 @@ CREATE OR REPLACE FUNCTION mtm.tell_roles(done boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     one text;
+    here boolean;
     told text := 'nothing';
     listed CONSTANT boolean := current_setting('server_version_num')::int >= 160000; -- memberships are by grantor
     state mtm.ddl_state := mtm.state();
@@ -155,7 +168,7 @@ BEGIN
     PERFORM mtm.mark(CASE WHEN mtm.has_reassigned() THEN 'enter reassigned' ELSE 'enter told' END), mtm.protect_without_events();
     state.roles_noted := NULL;
     PERFORM mtm.set_state(state);
-    FOR one IN
+    FOR one, here IN
         WITH x AS (
             SELECT o.kind IS NOT NULL AS was, n.kind IS NOT NULL AS there, coalesce(o.kind, n.kind) AS kind, coalesce(o.a, n.a) AS role, coalesce(o.b, n.b) AS b,
                 coalesce(o.item, n.item) AS item, o.name AS old_name, n.name, o.value AS old, n.value
@@ -170,12 +183,12 @@ BEGIN
                 JOIN mtm.noted_roles g ON (g.xid, g.kind, g.a) = (pg_current_xact_id(), 'r', r.giver)
                 LEFT JOIN mtm.noted_roles h ON (h.xid, h.kind, h.a) = (g.xid, 'r', r.heir)
         ), gone AS (SELECT role FROM x WHERE kind = 'r' AND was AND NOT there)
-        SELECT t.text FROM x CROSS JOIN LATERAL (
+        SELECT t.text, coalesce(d.datname = current_database(), true) FROM x LEFT JOIN pg_database d ON d.oid = x.b AND x.kind NOT IN ('m', 'w') CROSS JOIN LATERAL (
             SELECT 1, format('REVOKE %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.old_name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND NOT x.there
             UNION ALL SELECT 1, format('REVOKE ADMIN OPTION FOR %I FROM %I', x.old_name::json ->> 0, x.old_name::json ->> 1) WHERE x.kind = 'm' AND x.there AND x.was AND NOT listed AND x.value = ''
-            UNION ALL SELECT 1, format('REVOKE %s ON DATABASE %I FROM %I CASCADE', x.item, current_database(), x.old_name) WHERE x.kind = 'g' AND x.was
-            UNION ALL SELECT 2, format('ALTER DATABASE %I OWNER TO CURRENT_USER', current_database()) -- so that the old one can be dropped
+            UNION ALL SELECT 1, format('REVOKE %s ON DATABASE %I FROM %I CASCADE', x.item, d.datname, x.old_name) WHERE x.kind = 'g' AND x.was
+            UNION ALL SELECT 2, format('ALTER DATABASE %I OWNER TO CURRENT_USER', d.datname) -- so that the old one can be dropped
             WHERE x.kind = 'o' AND x.old IN (SELECT role::text FROM gone)
             UNION ALL SELECT CASE WHEN x.was THEN 2 ELSE 6 END, format('REASSIGN OWNED BY %I TO %I', x.old_name, x.name) WHERE x.kind = 'w'
             UNION ALL SELECT 2, format('%s RESET %I', x.old_name, x.item) WHERE x.kind = 's' AND NOT x.there
@@ -185,16 +198,24 @@ BEGIN
             UNION ALL SELECT 5, format('%s ROLE %I WITH %s', CASE WHEN x.was THEN 'ALTER' ELSE 'CREATE' END, x.name, x.value) WHERE x.kind = 'r' AND x.there AND x.old IS DISTINCT FROM x.value
             UNION ALL SELECT 6, format('GRANT %I TO %I %s', x.name::json ->> 0, x.name::json ->> 1, x.value) || CASE WHEN listed THEN coalesce(format(' GRANTED BY %I', x.name::json ->> 2), '') ELSE '' END
             WHERE x.kind = 'm' AND x.there AND (listed OR NOT x.was OR x.value <> '')
-            UNION ALL SELECT 6, format('ALTER DATABASE %I OWNER TO %I', current_database(), x.name) WHERE x.kind = 'o'
-            UNION ALL SELECT 7, format('GRANT %s ON DATABASE %I TO %I %s', x.item, current_database(), x.name, x.value) WHERE x.kind = 'g' AND x.there
+            UNION ALL SELECT 6, format('ALTER DATABASE %I OWNER TO %I', d.datname, x.name) WHERE x.kind = 'o'
+            UNION ALL SELECT 7, format('GRANT %s ON DATABASE %I TO %I %s', x.item, d.datname, x.name, x.value) WHERE x.kind = 'g' AND x.there
             UNION ALL SELECT 7, format('%s SET %I TO %s', x.name, x.item, x.value) WHERE x.kind = 's' AND x.there
             UNION ALL SELECT 7, format('COMMENT ON ROLE %I IS %s', x.name, x.value) WHERE x.kind = 'c' AND x.there
+            UNION ALL SELECT 7, format('COMMENT ON DATABASE %I IS %s', d.datname, coalesce(x.value, 'NULL')) WHERE x.kind = 'k'
+            UNION ALL SELECT 7, format('ALTER DATABASE %I %s', d.datname, x.value) WHERE x.kind = 'p' AND x.there
+            UNION ALL SELECT 0, NULL WHERE x.kind = 'x' AND x.was AND (x.there OR mtm.is_own(d.xmin))
         ) t (step, text)
-        WHERE x.kind IN ('r', 'g') OR x.there OR NOT EXISTS (SELECT FROM gone WHERE gone.role = x.role OR x.kind = 'm' AND gone.role = x.b)
+        WHERE (x.kind IN ('r', 'g') OR x.there OR NOT EXISTS (SELECT FROM gone WHERE gone.role = x.role OR x.kind = 'm' AND gone.role = x.b))
+            AND (x.b = 0 OR x.kind IN ('m', 'w') OR d.datname = current_database() OR d.oid IN (SELECT mtm.replicated_databases()) OR mtm.is_own(d.xmin)) -- else it was dropped meanwhile
         ORDER BY t.step, x.role, CASE WHEN x.kind = 'm' THEN CASE WHEN x.there THEN (x.name::json ->> 3)::bigint ELSE -(x.old_name::json ->> 3)::bigint END END
     LOOP
+        IF one IS NULL THEN
+            RAISE EXCEPTION 'a replicated database cannot be renamed or closed to connections in this way' USING ERRCODE = 'feature_not_supported',
+                HINT = 'Run ALTER DATABASE by itself.';
+        END IF;
         told := 'permanent';
-        PERFORM mtm.say_ddl(one);
+        PERFORM mtm.say_ddl(one, here);
     END LOOP;
     DELETE FROM mtm.noted_roles WHERE xid = pg_current_xact_id();
     PERFORM mtm.mark('leave');

@@ -24,6 +24,7 @@ const (
 	SettingLeader       Setting = "leader"        // the node that serves sessions with mtm.route = leader; default none
 
 	SettingLocalDatabases Setting = "local_databases" // a JSON array of the databases that stay on their node on purpose
+	SettingAllDatabases   Setting = "all_databases"   // on: CREATE DATABASE makes a replicated one; default off
 )
 
 // Settings are the rows of mtm.cluster_settings.
@@ -40,6 +41,9 @@ func (s Settings) Leader() mtm.NodeID {
 	}
 	return mtm.NodeID(id)
 }
+
+// AllDatabases reports whether new databases are replicated.
+func (s Settings) AllDatabases() bool { return s[SettingAllDatabases] == "on" }
 
 // LocalDatabases are those that the operator has excluded from replication.
 func (s Settings) LocalDatabases() (names []string) {

@@ -58,6 +58,17 @@ func (w words) removesDatabase(name string) bool {
 // reopens finds the UPDATE of pg_database that opens a database again.
 var reopens = regexp.MustCompile(`(?i)^update\s+\S+\s+set\s+datallowconn\s*=\s*'?t(?:rue)?\b`)
 
+// altersProperties reports whether w is an ALTER DATABASE that changes what mtm.roles_now describes, and can run in a block.
+func (w words) altersProperties() bool {
+	switch {
+	case !w.is(0, t.Token_ALTER, t.Token_DATABASE), w.at(3) == t.Token_REFRESH, w.at(3) == t.Token_RENAME:
+		return false
+	case w.at(3) == t.Token_SET, w.at(3) == t.Token_RESET, w.at(3) == t.Token_OWNER:
+		return !w.is(3, t.Token_SET, t.Token_TABLESPACE)
+	}
+	return !w.has(t.Token_TABLESPACE) && !w.forbidsConnections()
+}
+
 // forbidsConnections reports whether an ALTER DATABASE gives ALLOW_CONNECTIONS a value other than true.
 func (w words) forbidsConnections() bool {
 	if w.at(3) == t.Token_SET || w.at(3) == t.Token_RESET {

@@ -25,8 +25,9 @@ func classifyDDL(w words, s *Statement) {
 		s.Kind = Local
 		return
 	case t.Token_DATABASE, t.Token_TABLESPACE, t.Token_SUBSCRIPTION:
-		if w.is(0, t.Token_ALTER, t.Token_DATABASE) && (w.is(3, t.Token_OWNER, t.Token_TO) || setsRoute(w)) {
-			return // the other nodes pass over one that is about another database
+		if w.altersProperties() {
+			s.Flags = Roles // only PostgreSQL knows whether that database is replicated
+			return
 		}
 		if w.at(0) != t.Token_COMMENT && w.at(0) != t.Token_GRANT && w.at(0) != t.Token_REVOKE {
 			s.Kind, s.Flags = Local, Unguarded

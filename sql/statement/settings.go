@@ -13,7 +13,7 @@ var altersGuard = regexp.MustCompile(`(?is)\balter\s+database\b[^;]*\b(?:default
 func settings(w words, s *Statement) {
 	if w.is(0, t.Token_ALTER, t.Token_DATABASE) && (w.at(3) == t.Token_SET || w.at(3) == t.Token_RESET) &&
 		(w.at(4) == t.Token_ALL || containsFold(w.word(4), "default_transaction_read_only")) {
-		s.Kind, s.Flags = DDL, SetsGuard
+		s.Flags |= SetsGuard
 	}
 	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]) {
 		s.Flags |= SetsGuard

@@ -117,7 +117,7 @@ func (c *Cluster) plan(ctx context.Context) error {
 		}
 		c.opts.PgBins = []string{bin}
 	}
-	c.st = &state{Version: 1, Name: "dev", Database: c.opts.Database, MtmdEnv: c.opts.MtmdEnv, PostgresOnly: c.opts.PostgresOnly}
+	c.st = &state{Version: 1, Name: "dev", Database: c.opts.Database, AllDatabases: c.opts.AllDatabases, MtmdEnv: c.opts.MtmdEnv, PostgresOnly: c.opts.PostgresOnly}
 	c.st.Template = template{
 		PgBin: c.opts.pgBin(c.opts.Nodes), Locale: c.opts.Locale, Encoding: c.opts.Encoding, Settings: c.opts.Settings, HBA: c.opts.HBA,
 		MtmdSettings: c.opts.MtmdSettings,
@@ -322,6 +322,8 @@ func (c *Cluster) node(id int) (*node, error) {
 
 func pgURLEscape(database string) string { return url.PathEscape(database) }
 
-func (c *Cluster) url(n *node) string {
-	return fmt.Sprintf("postgres://%s@%s/%s", superuser, addr(n.Port), pgURLEscape(c.st.Database))
+func (c *Cluster) url(n *node) string { return n.url(c.st.Database) }
+
+func (n *node) url(database string) string {
+	return fmt.Sprintf("postgres://%s@%s/%s", superuser, addr(n.Port), pgURLEscape(database))
 }

@@ -20,13 +20,18 @@ type digest struct {
 // no node has a prepared transaction of mtm left. It reads PostgreSQL straight; load must have ended, but it need
 // not be settled: call it until it gives nil.
 func (c *Cluster) CompareTables(ctx context.Context, ids ...int) error {
+	return c.In("").CompareTables(ctx, ids...)
+}
+
+// CompareTables is that of Cluster.
+func (v View) CompareTables(ctx context.Context, ids ...int) error {
 	all := make([]map[string]digest, len(ids))
 	for i, id := range ids {
-		n, err := c.node(id)
+		n, err := v.c.node(id)
 		if err != nil {
 			return err
 		}
-		if all[i], err = n.digests(ctx, c.st.Database); err != nil {
+		if all[i], err = n.digests(ctx, v.database); err != nil {
 			return fmt.Errorf("node %d: %w", id, err)
 		}
 	}
@@ -120,9 +125,14 @@ func (n *node) digests(ctx context.Context, database string) (map[string]digest,
 
 // WaitEqual calls CompareTables until it gives nil or patience is over, and gives the last error then.
 func (c *Cluster) WaitEqual(ctx context.Context, patience time.Duration, ids ...int) error {
+	return c.In("").WaitEqual(ctx, patience, ids...)
+}
+
+// WaitEqual is that of Cluster.
+func (v View) WaitEqual(ctx context.Context, patience time.Duration, ids ...int) error {
 	end := time.Now().Add(patience)
 	for {
-		err := c.CompareTables(ctx, ids...)
+		err := v.CompareTables(ctx, ids...)
 		if err == nil || time.Now().After(end) {
 			return err
 		}

@@ -73,7 +73,13 @@ func (c *Cluster) Init(ctx context.Context) error {
 		}
 		return err
 	}
-	return nil
+	if !c.st.AllDatabases {
+		return nil
+	}
+	if err := nodes[0].Admin.Call(ctx, "replicate_all_databases", nil, nil); err != nil {
+		return err
+	}
+	return nodes[0].Admin.Call(ctx, "add_database", map[string]string{"name": "postgres"}, nil) // the only other that a new server has
 }
 
 // waitAdmin waits until every mtmd listens where it serves mtmctl, which is a moment after it answers /status.

@@ -26,6 +26,7 @@ type Options struct {
 	FaultDisks   bool // the disks of nodes can be made bad: SetDisk, PowerLoss; cc is needed
 	Referee      bool // two nodes and a referee
 	PostgresOnly bool // start PostgreSQL only
+	AllDatabases bool // as init-cluster --all-databases
 	NoInit       bool // start mtmd, but do not make a cluster of them
 	NoProxy      bool // peers dial each other directly: for measurements; faults are refused then
 	OwnCPUs      bool // each node has processors of its own, as far as there are enough: for measurements at the machine's limit

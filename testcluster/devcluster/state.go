@@ -15,6 +15,7 @@ type state struct {
 	Version      int         `json:"version"` // 1
 	Name         string      `json:"name"`
 	Database     string      `json:"database"`
+	AllDatabases bool        `json:"all_databases,omitempty"`
 	Mtmd         string      `json:"mtmd"` // path of the program
 	MtmdEnv      []string    `json:"mtmd_env,omitempty"`
 	PostgresOnly bool        `json:"postgres_only,omitempty"`

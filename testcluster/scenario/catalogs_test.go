@@ -157,8 +157,8 @@ func directCatalogWrites(k catalogClient) {
 func eventlessCommands(k catalogClient) {
 	db := k.onAll("SELECT current_database()")
 	for sql, cause := range map[string]string{
-		`ALTER DATABASE ` + db + ` OWNER TO somebody`:                "database's owner",
-		`REVOKE TEMP ON DATABASE ` + db + ` FROM public`:             "privileges",
+		`ALTER DATABASE ` + db + ` OWNER TO somebody`:                "database's properties",
+		`REVOKE TEMP ON DATABASE ` + db + ` FROM public`:             "properties",
 		`CREATE ROLE other`:                                          "roles",
 		`ALTER ROLE somebody NOLOGIN`:                                "roles",
 		`ALTER ROLE somebody SET work_mem = 999`:                     "roles",

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -15,12 +16,22 @@ import (
 	"mtm/testcluster"
 )
 
+const (
+	oldDocuments = "CREATE EXTENSION citext; CREATE TABLE doc (id serial PRIMARY KEY, name citext, body oid)"
+	oldRows      = "INSERT INTO doc (name, body) SELECT g, lo_from_bytea(0, convert_to(repeat(g::text, 3000), 'UTF8')) FROM generate_series(1, 20) g"
+	newDocument  = "INSERT INTO doc (name, body) VALUES ('x', lo_from_bytea(0, convert_to(repeat('x', 3000), 'UTF8')))"
+)
+
+var besideTheHome = []string{"crm", "wiki"}
+
 // oldServer is a server that has been in use. Of its extensions, one is a superuser's, one an ordinary role's, and one has changed hands in part.
 var oldServer = []string{
 	"CREATE DATABASE crm",
+	"CREATE DATABASE wiki TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'",
+	"CREATE DATABASE cron",
+	"ALTER DATABASE wiki SET work_mem = '7MB'",
 	"SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'old'; CREATE ROLE dba SUPERUSER; GRANT CREATE ON DATABASE postgres TO legacy",
-	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy; CREATE EXTENSION citext; CREATE TABLE doc (id serial PRIMARY KEY, name citext, body oid)",
-	"INSERT INTO doc (name, body) SELECT g, lo_from_bytea(0, convert_to(repeat(g::text, 3000), 'UTF8')) FROM generate_series(1, 20) g",
+	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy", oldDocuments, oldRows,
 	"SET search_path = ''; ALTER ROLE legacy SET temp_tablespaces = ''; RESET ROLE; ALTER ROLE ALL SET work_mem = '5MB'; ALTER ROLE CURRENT_USER SET work_mem = '6MB'",
 	"SELECT set_config('search_path', 'Public,  x;create/**/role/**/marker', false); ALTER ROLE legacy SET search_path FROM CURRENT; RESET search_path",
 	"GRANT legacy TO pg_monitor",
@@ -42,12 +53,15 @@ func logIn(t *testing.T, n *testcluster.Node, user, password string) (*pgx.Conn,
 	return conn, err
 }
 
-// TestServerMovesIn: a server becomes a cluster under load, grows to three nodes, and is then lost for good.
+// TestServerMovesIn: a server with three databases becomes a cluster under load, grows to three nodes, and is then lost for good.
 func TestServerMovesIn(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoInit: true, NoProxy: true, HBA: []string{"host all legacy all md5"}})
 	before := c.Node(1).ConnectPg()
 	execAll(t, before, oldServer...)
+	for _, name := range besideTheHome {
+		execAll(t, c.In(name).Node(1).ConnectPg(), "GRANT CREATE ON DATABASE "+name+" TO legacy; GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy", oldDocuments, oldRows)
+	}
 	owners := one[string](t, before, extensionOwnersSQL)
 	ctl := func(args ...string) string {
 		out, code := mtmctl(t, append(args, "--cert-dir", filepath.Join(c.Dev().Dir(), "certs"), "--node", "1="+c.Node(1).Info().Peer)...)
@@ -57,38 +71,50 @@ func TestServerMovesIn(t *testing.T) {
 	require.Regexp(t, `(?s)sequences: .*doc_id_seq.*procedures: .*batch.*not replicated: crm`, ctl("init-cluster", "--cluster", c.Dev().Name(), "--dry-run"))
 	ctl("init-cluster", "--cluster", c.Dev().Name())
 	c.Node(1).WaitStatus("online")
+	require.Contains(t, ctl("status"), "node 1: these databases are not replicated: crm, cron, wiki")
+	ctl("databases", "exclude", "cron")
+	ctl("databases", "add", "--all")
 
-	app, err := logIn(t, c.Node(1), "legacy", "old")
-	require.NoError(t, err)
 	growing, grown := context.WithCancel(t.Context())
 	defer grown()
 	var load errgroup.Group
-	written := 20
-	load.Go(func() error {
-		for ; growing.Err() == nil; written++ {
-			if _, err := app.Exec(t.Context(), "INSERT INTO doc (name, body) VALUES ('x', lo_from_bytea(0, convert_to(repeat('x', 3000), 'UTF8')))"); err != nil {
-				return err
+	replicated := append([]string{"postgres"}, besideTheHome...)
+	written := []int{20, 20, 20}
+	for i, name := range replicated {
+		app, err := logIn(t, c.In(name).Node(1), "legacy", "old")
+		require.NoError(t, err)
+		load.Go(func() error {
+			for pace := time.Tick(50 * time.Millisecond); growing.Err() == nil; <-pace {
+				if _, err := app.Exec(t.Context(), newDocument); err != nil {
+					return err
+				}
+				written[i]++
 			}
-		}
-		return nil
-	})
+			return nil
+		})
+	}
 	for id := 2; id <= 3; id++ {
 		ctl("add-node", fmt.Sprintf("%d=%s", id, c.Node(id).Info().Peer), "--cluster", c.Dev().Name())
 	}
 	grown()
 	require.NoError(t, load.Wait())
-	require.Contains(t, ctl("status"), "node 1: these databases are not replicated: crm")
-	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
-	require.Zero(t, code, out)
+	require.NotContains(t, ctl("status"), "not replicated")
+	requireVerified(t, c)
 
 	c.Node(1).Kill()
 	for _, n := range c.Nodes()[1:] {
 		n.WaitFor("a generation without node 1", func(s testcluster.Status) bool { return s.Status == "online" && len(s.GenMembers) == 2 })
-		app, err := logIn(t, n, "legacy", "old")
-		require.NoError(t, err)
-		require.Equal(t, written, one[int](t, app, "SELECT count(*) FROM doc WHERE lo_get(body) = convert_to(repeat(name, 3000), 'UTF8')"))
-		require.Equal(t, owners, one[string](t, app, extensionOwnersSQL))
-		require.False(t, one[bool](t, app, "SELECT rolsuper FROM pg_roles WHERE rolname = 'legacy'"))
+		for i, name := range replicated {
+			app, err := logIn(t, c.In(name).Node(n.ID), "legacy", "old")
+			require.NoError(t, err)
+			require.Equal(t, written[i], one[int](t, app, "SELECT count(*) FROM doc WHERE lo_get(body) = convert_to(repeat(name, 3000), 'UTF8')"), name)
+			require.False(t, one[bool](t, app, "SELECT rolsuper FROM pg_roles WHERE rolname = 'legacy'"))
+			execSQL(t, app, newDocument)
+			written[i]++
+		}
+		db := n.Connect()
+		require.Equal(t, owners, one[string](t, db, extensionOwnersSQL))
+		require.Equal(t, "crm wiki", one[string](t, db, databasesSQL))
 	}
 }
 
@@ -156,7 +182,7 @@ func TestWritesToOtherDatabasesAreWarned(t *testing.T) {
 	require.Equal(t, warned, warnings("CREATE TABLE t (a int)", "INSERT INTO t VALUES (1)"))
 	require.Regexp(t, `"a=\\"b" +unreplicated +\S+\n"postgres" +replicated +\S+ \S+\n`, databases(0))
 
-	require.Contains(t, databases(1, "exclude", "postgres"), "that is the replicated database")
+	require.Contains(t, databases(1, "exclude", "postgres"), "that database is replicated")
 	databases(0, "exclude", name, "--dry-run")
 	require.Equal(t, warned, warnings("DELETE FROM t"))
 	databases(0, "exclude", name)

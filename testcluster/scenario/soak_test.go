@@ -127,7 +127,7 @@ func (b *bulk) check(t testing.TB, c *testcluster.Cluster) {
 }
 
 // TestSoak does to a cluster under load whatever package faults can, at random, several things at a time, and checks S1 to S9 after each
-// round: three nodes, and two with a referee. It is for "make soak": what it meets differs from run to run. The environment says more:
+// round: three nodes, two with a referee, and three with three databases. It is for "make soak": what it meets differs from run to run. The environment says more:
 //
 //	MTM_SOAK          for how long, of each; without it, one round of seed 1
 //	MTM_SOAK_SEED     chooses the faults (that of the clock; it is logged). It repeats the faults, not what they meet
@@ -151,6 +151,7 @@ func TestSoak(t *testing.T) {
 		// PostgreSQL heeds a cancel request even behind CommandComplete where it logs durations.
 		soak(t, testcluster.Options{Nodes: 2, Referee: true, FaultDisks: true, Settings: []string{"log_duration=on"}}, limit, seed)
 	})
+	t.Run("databases", func(t *testing.T) { soak(t, testcluster.Options{FaultDisks: true, AllDatabases: true}, limit, seed) })
 }
 
 // TestFaults does what no other test here does to a cluster, one after the other, with the workloads and checks of TestSoak. Nodes heal without load,
@@ -176,6 +177,9 @@ type workloads struct {
 	b *bulk
 	r *registers
 	g *guards
+
+	beside  string   // the database of l and g; "": the home
+	passing *passing // nil: there is one database
 }
 
 func newWorkloads(t testing.TB, c *testcluster.Cluster) *workloads {
@@ -184,7 +188,19 @@ func newWorkloads(t testing.TB, c *testcluster.Cluster) *workloads {
 	return w
 }
 
+// newWorkloadsOnDatabases puts two of them in a second database, and has a third come and go.
+func newWorkloadsOnDatabases(t testing.TB, c *testcluster.Cluster) *workloads {
+	execSQL(t, c.Node(1).Connect(), "CREATE DATABASE shop")
+	shop := c.In("shop")
+	w := &workloads{c: c, l: newLoad(t, shop, 2), b: newBulk(t, c, 1000), r: newRegisters(t, c), g: newGuards(t, shop), beside: "shop", passing: newPassing(c)}
+	w.l.users = true
+	return w
+}
+
 func (w *workloads) finish() {
+	if w.passing != nil {
+		w.passing.finish()
+	}
 	w.l.finish()
 	w.b.finish()
 	w.r.finish()
@@ -210,6 +226,9 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm b
 	w.b.start(t)
 	w.r.start(t, c)
 	w.g.start(t)
+	if w.passing != nil {
+		w.passing.start(t)
+	}
 	l.awaitProgress(t, c, 5)
 	require.NoError(t, in.Strike(t.Context(), strikes), logs(c))
 	if calm {
@@ -223,17 +242,25 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm b
 	l.recovered(t, c)
 	w.finish()
 	began := time.Now()
-	l.check(t, c)
+	l.check(t, c.In(w.beside))
 	w.b.check(t, c)
 	w.r.check(t, c)
-	w.g.check(t, c)
+	w.g.check(t, c.In(w.beside))
+	if w.passing != nil {
+		c.RequireEqual()
+		w.passing.check(t, c)
+	}
 	t.Logf("%s checked in %v", time.Now().Format("15:04:05.000"), time.Since(began).Round(time.Millisecond))
 	require.False(t, t.Failed())
 }
 
 func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64) {
 	t.Logf("MTM_SOAK_SEED=%d", seed)
-	w := newWorkloads(t, testcluster.Start(t, o))
+	begin := newWorkloads
+	if o.AllDatabases {
+		begin = newWorkloadsOnDatabases
+	}
+	w := begin(t, testcluster.Start(t, o))
 	options := faults.Options{Seed: seed, Points: failPoints(t), Log: t.Logf}
 	if text := os.Getenv("MTM_SOAK_ONLY"); text != "" {
 		options.Only = strings.Split(text, ",")

@@ -48,6 +48,9 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 
 	c.Node(2).StopMtmd()
 	u.startUpgraded(2)
+	out, code := u.tryToAdd()
+	require.NotZero(t, code, out)
+	require.Contains(t, out, "node 3 runs an older release")
 	c.Node(3).StopMtmd()
 	u.write(2)
 	u.restartReleased(3) // catches up from new nodes
@@ -64,8 +67,24 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	requireClusterLocks(t, c, true)
 	u.load.check(t, c)
 	u.requireReleasedState()
-	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
-	require.Zero(t, code, out)
+	u.addDatabase()
+	requireVerified(t, c)
+}
+
+// addDatabase replicates one that node 2 has had to itself.
+func (u *upgrade) addDatabase() {
+	out, code := u.tryToAdd()
+	require.Zero(u.t, code, out)
+	execVisiting(u.t, u.c.In("reports").Node(3), "INSERT INTO months DEFAULT VALUES")
+	requireOnAll(u.t, u.c.In("reports"), "2", "SELECT count(*)::text FROM months")
+}
+
+func (u *upgrade) tryToAdd() (string, int) {
+	if db := u.c.Node(2).Connect(); one[string](u.t, db, databasesSQL) == "" {
+		execSQL(u.t, db, "CREATE DATABASE reports")
+		execVisiting(u.t, u.c.In("reports").Node(2), "CREATE TABLE months (id serial PRIMARY KEY)", "INSERT INTO months DEFAULT VALUES")
+	}
+	return mtmctl(u.t, "databases", "add", "reports", "--dev", u.c.Dev().Dir())
 }
 
 // spreadLargeObject follows the manual for object 7, which only that node has.

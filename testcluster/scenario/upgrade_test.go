@@ -71,6 +71,7 @@ func TestUpgradeFromFirstRelease(t *testing.T) {
 	u.turnOnClusterLocks()
 	u.load.check(t, c)
 	u.requireReleasedState()
+	u.addDatabase()
 	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
 	require.Zero(t, code, out)
 }

@@ -1,5 +1,15 @@
 package admin
 
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"google.golang.org/grpc/metadata"
+
+	"mtm"
+)
+
 // DatabaseState says whether a database is replicated.
 type DatabaseState string
 
@@ -14,6 +24,8 @@ const (
 type Database struct {
 	Name  string        `json:"name"`
 	State DatabaseState `json:"state"`
+
+	ID mtm.DatabaseID `json:"id,omitempty,string"` // of a replicated one beside the home
 }
 
 // Exclusion is the request of the method "exclude_database".
@@ -21,4 +33,67 @@ type Exclusion struct {
 	Name   string `json:"name"`
 	Undo   bool   `json:"undo"`
 	DryRun bool   `json:"dry_run"`
+}
+
+// Addition is the request of the method "add_database".
+type Addition struct {
+	Name   string `json:"name"`
+	DryRun bool   `json:"dry_run"`
+}
+
+// databaseKey is the metadata of a call that is about another database than the home. A node that does not know it has no other.
+const databaseKey = "mtm-database"
+
+// In makes the next calls of c be about that database. None may be under way.
+func In(c *Conn, id mtm.DatabaseID) *Conn {
+	if c != nil {
+		c.database = id
+	}
+	return c
+}
+
+// aboutDatabase adds that metadata.
+type aboutDatabase struct{ c *Conn }
+
+func (aboutDatabase) RequireTransportSecurity() bool { return false }
+
+func (a aboutDatabase) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	if a.c.database == mtm.HomeDatabase {
+		return nil, nil
+	}
+	return map[string]string{databaseKey: strconv.FormatUint(uint64(a.c.database), 10)}, nil
+}
+
+// DatabaseOf is the one that a call is about, given its context on the server.
+func DatabaseOf(ctx context.Context) (mtm.DatabaseID, error) {
+	values := metadata.ValueFromIncomingContext(ctx, databaseKey)
+	if len(values) == 0 {
+		return mtm.HomeDatabase, nil
+	}
+	id, err := strconv.ParseUint(values[0], 10, 63)
+	return mtm.DatabaseID(id), err
+}
+
+// ReplicateAll makes the cluster of nodes replicate all databases: those that are created from now on, and those that its servers have,
+// unless they are excluded. Each is copied from the first node that has it. tell is called before that.
+func ReplicateAll(ctx context.Context, nodes []Node, tell func(database string)) error {
+	if err := nodes[0].Admin.Call(ctx, "replicate_all_databases", nil, nil); err != nil {
+		return err
+	}
+	for _, n := range nodes {
+		var all []Database
+		if err := n.Admin.Call(ctx, "databases", nil, &all); err != nil {
+			return err
+		}
+		for _, d := range all {
+			if d.State != Unreplicated {
+				continue
+			}
+			tell(d.Name)
+			if err := n.Admin.Call(ctx, "add_database", Addition{Name: d.Name}, nil); err != nil {
+				return fmt.Errorf("database %q: %w", d.Name, err)
+			}
+		}
+	}
+	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 
+	"mtm"
+
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -25,6 +27,8 @@ const maxAnswer = 16 << 20
 type Conn struct {
 	peer string
 	conn *grpc.ClientConn
+
+	database mtm.DatabaseID // see In
 }
 
 // Dial prepares to call the node at peer (host:port), which must prove to be node id; with id 0, to be that host.
@@ -40,12 +44,13 @@ func Dial(peer string, id int, files cert.Files) (*Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w (the operator's certificate: mtmctl cert issue --name admin)", err)
 	}
-	conn, err := remote.Dial(peer, grpc.WithTransportCredentials(credentials.NewTLS(tls)),
+	c := &Conn{peer: peer}
+	c.conn, err = remote.Dial(peer, grpc.WithPerRPCCredentials(aboutDatabase{c}), grpc.WithTransportCredentials(credentials.NewTLS(tls)),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{peer: peer, conn: conn}, nil
+	return c, nil
 }
 
 // Call implements Caller. An error wraps ErrNotReachable when the node did not answer at all.

@@ -55,8 +55,14 @@ var errNoDaemon = errors.New("a direct connection cannot stop mtmd")
 func (d Direct) InspectInstallation(ctx context.Context) (admin.Installation, error) {
 	in := admin.Installation{Membership: admin.MemberNone}
 	err := d.with(ctx, func(conn *pgx.Conn) (err error) {
-		in.Inventory, err = schema.Inspect(ctx, conn)
-		return err
+		if in.Inventory, err = schema.Inspect(ctx, conn); err != nil {
+			return err
+		}
+		return eachOther(ctx, conn, func(_ string, conn *pgx.Conn) error {
+			other, err := schema.Inspect(ctx, conn)
+			include(&in.Inventory, other)
+			return err
+		})
 	})
 	return in, err
 }
@@ -69,19 +75,40 @@ func (Direct) ForgetCluster(context.Context) error { return errNoDaemon }
 
 // SettlePrepared implements admin.Uninstaller.
 func (d Direct) SettlePrepared(ctx context.Context, decisions schema.Decisions) error {
-	return d.with(ctx, func(conn *pgx.Conn) error { return schema.Settle(ctx, conn, decisions) })
+	return d.with(ctx, func(conn *pgx.Conn) error {
+		if err := schema.Settle(ctx, conn, decisions); err != nil { // first: what it holds may lock another
+			return err
+		}
+		return eachOther(ctx, conn, func(_ string, conn *pgx.Conn) error { return schema.Settle(ctx, conn, decisions) })
+	})
 }
 
 // ReadSequencePositions implements admin.Uninstaller.
 func (d Direct) ReadSequencePositions(ctx context.Context) (positions schema.Positions, err error) {
 	err = d.with(ctx, func(conn *pgx.Conn) (err error) {
-		positions, err = schema.ReadPositions(ctx, conn)
-		return err
+		if positions, err = schema.ReadPositions(ctx, conn); err != nil {
+			return err
+		}
+		return eachOther(ctx, conn, func(database string, conn *pgx.Conn) error {
+			theirs, err := schema.ReadPositions(ctx, conn)
+			for name, position := range theirs {
+				positions[positionPrefix(database)+name] = position
+			}
+			return err
+		})
 	})
 	return positions, err
 }
 
 // RemoveInstallation implements admin.Uninstaller.
 func (d Direct) RemoveInstallation(ctx context.Context, r schema.Removal) error {
-	return d.with(ctx, func(conn *pgx.Conn) error { return schema.Remove(ctx, conn, r) })
+	return d.with(ctx, func(conn *pgx.Conn) error {
+		err := eachOther(ctx, conn, func(database string, conn *pgx.Conn) error {
+			return schema.Remove(ctx, conn, schema.Removal{Positions: positionsIn(r.Positions, database), KeepModes: r.KeepModes})
+		})
+		if err != nil {
+			return err
+		}
+		return schema.Remove(ctx, conn, r)
+	})
 }

@@ -5,7 +5,7 @@ WITH ns AS (
 ), rel AS (
     SELECT c.*, format('%I.%I', n.nspname, c.relname) AS name
     FROM pg_class c JOIN ns n ON n.oid = c.relnamespace WHERE c.relpersistence <> 't'
-), stored AS ( -- SET … FROM CURRENT stores a list of names as it was spelled
+), stored AS ( -- SET ... FROM CURRENT stores a list of names as it was spelled
     SELECT setdatabase, setrole, name, CASE WHEN name NOT IN ('search_path', 'temp_tablespaces') THEN value ELSE coalesce((
         SELECT string_agg(quote_ident(CASE WHEN starts_with(m[1], '"') THEN replace(substr(m[1], 2, greatest(length(m[1]) - 2, 0)), '""', '"') ELSE lower(m[1] COLLATE "C") END), ', ' ORDER BY n)
         FROM regexp_matches(value, E'\\s*("(?:[^"]|"")*"|[^,\\s]*)\\s*(?:,|$)', 'g') WITH ORDINALITY x (m, n) WHERE m[1] <> ''), '""') END AS value

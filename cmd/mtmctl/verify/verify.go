@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"mtm"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
@@ -44,6 +46,8 @@ type Difference struct {
 	Name      string   `json:"name"` // of the object; the key of a row
 	On        []string `json:"on"`   // per node, in the order of Result.Nodes: what it has; empty: nothing
 	Undecided bool     `json:"undecided,omitempty"`
+
+	Database string `json:"database,omitempty"` // of RunAll: one beside the home
 }
 
 // LargeObjects is the Kind of the undecided Difference which says that the contents of large objects could not be read.
@@ -54,6 +58,10 @@ type Table struct {
 	Name string       `json:"table"`
 	More bool         `json:"more,omitempty"` // more rows differ than are listed
 	Rows []Difference `json:"rows"`
+
+	// Of RunAll, for a database beside the home.
+	Database   string         `json:"database,omitempty"`
+	DatabaseID mtm.DatabaseID `json:"-"`
 }
 
 // Undecided reports whether nothing differs for certain, but something kept changing for too long to be compared.

@@ -60,7 +60,7 @@ func refusal(writes []*write, f facts) *mtm.Error {
 	case find(func(w *write) bool { return w.catalog == pgNamespace }) != "":
 		return unseen("a schema")
 	case find(func(w *write) bool { return w.catalog.ofRoles() || w.catalog == pgShdepend && f.writing[pgDatabase] }) != "":
-		return refuse("a change of roles, or of the database's owner or privileges, in a function cannot be replicated",
+		return refuse("a change of roles, or of a replicated database's properties, in a function cannot be replicated",
 			"Run the statement by itself, or directly in a DO block.")
 	case f.writing[writes[0].catalog] && writes[0].catalog != pgShdepend:
 		return direct(writes[0].catalog)

@@ -26,6 +26,7 @@ type facts struct {
 
 type oldRow struct {
 	local    bool
+	common   bool // of pg_database: all of it is replicated
 	analyzed bool // of pg_class: the transaction has the lock of ANALYZE on the relation, or on its table
 }
 
@@ -47,8 +48,10 @@ WHERE l.classid = 'pg_namespace'::regclass AND coalesce(starts_with(n.nspname, '
 UNION ALL SELECT 'analyzes new', (pg_stat_get_analyze_count(a.relation) > 0)::text, '' FROM analyzed a WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = a.relation)
 UNION ALL SELECT CASE relpersistence WHEN 't' THEN 'local' ELSE 'analyzed' END, 'pg_class', ctid::text FROM pg_class c WHERE ctid = ANY ($2::tid[])
 	AND (relpersistence = 't' OR coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = c.oid), oid) IN (TABLE analyzed))
-UNION ALL SELECT 'local', 'pg_database', ctid::text FROM pg_database WHERE ctid = ANY ($3::tid[]) AND datname <> current_database()
+UNION ALL SELECT CASE WHEN r IS NULL THEN 'local' ELSE 'common' END, 'pg_database', d.ctid::text FROM pg_database d LEFT JOIN mtm.replicated_databases() r ON r = oid
+	WHERE d.ctid = ANY ($3::tid[]) AND (r IS NOT NULL OR datname <> current_database())
 UNION ALL SELECT 'local', 'pg_db_role_setting', ctid::text FROM pg_db_role_setting WHERE ctid = ANY ($4::tid[]) AND setrole = 0
+	AND setdatabase <> 0 AND setdatabase NOT IN (SELECT mtm.replicated_databases())
 UNION ALL SELECT 'local', 'pg_shdepend', ctid::text FROM pg_shdepend WHERE ctid = ANY ($5::tid[])
 	AND (classid = 'pg_subscription'::regclass OR starts_with((pg_identify_object(classid, objid, 0)).schema, 'pg_temp_'))`
 
@@ -86,7 +89,7 @@ func readFacts(ctx context.Context, conn *pgconn.PgConn, xid uint32, writes []*w
 		case "analyzes new":
 			f.analyzesNew, f.counted = true, f.counted || string(r[1]) == "true"
 		default:
-			f.old[place{string(r[1]), string(r[2])}] = oldRow{local: kind == "local", analyzed: kind == "analyzed"}
+			f.old[place{string(r[1]), string(r[2])}] = oldRow{local: kind == "local", common: kind == "common", analyzed: kind == "analyzed"}
 		}
 	}
 	return f, nil

@@ -43,8 +43,10 @@ func (m *maintenance) inRewrite(position int) bool {
 func (m *maintenance) local(w *write) bool {
 	old := m.old[place{string(w.catalog), w.row.origin}]
 	switch {
-	case old.local: // of a temporary object, another database, or a database's settings
+	case old.local: // of a temporary object, a local database, or a database's settings
 		return true
+	case old.common:
+		return false
 	case w.catalog == pgDatabase: // ALTER DATABASE keeps a lock on the table alone, GRANT none; a new owner shows in pg_shdepend
 		return m.writing[pgDatabase] && !m.direct[pgDatabase] && !w.hidden
 	case w.catalog.eventless(), w.makesTable():

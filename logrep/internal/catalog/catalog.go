@@ -9,7 +9,15 @@ import (
 
 // Catalog is what Capture, Applier, Finisher and Recoverer of one node know together: of its tables, which are asked for again
 // after each DDL, and of the rows that transactions in flight change. Give all of them the same one.
+//
+// Each database has a view of its own. DDL in one counts for all, since they share their roles.
 type Catalog struct {
+	*common
+	database mtm.DatabaseID
+}
+
+// common is what the views share.
+type common struct {
 	now    atomic.Pointer[State]
 	Rivals Rivals
 	mu     sync.Mutex
@@ -23,11 +31,12 @@ type Catalog struct {
 type State struct {
 	mu     sync.Mutex
 	tables map[string]*TableFacts // by quoted name
+	others map[mtm.DatabaseID]*State
 }
 
 // NewCatalog makes a Catalog that knows nothing yet.
 func NewCatalog() *Catalog {
-	c := &Catalog{ddl: map[mtm.GID]bool{}, user: map[mtm.GID]bool{}}
+	c := &Catalog{common: &common{ddl: map[mtm.GID]bool{}, user: map[mtm.GID]bool{}}}
 	c.Changed()
 	return c
 }
@@ -38,7 +47,29 @@ func NewState() *State { return &State{tables: map[string]*TableFacts{}} }
 func (c *Catalog) Changed() { c.now.Store(NewState()) }
 
 // Current is what is known of tables until the next DDL.
-func (c *Catalog) Current() *State { return c.now.Load() }
+func (c *Catalog) Current() *State {
+	home := c.now.Load()
+	if c.database == mtm.HomeDatabase {
+		return home
+	}
+	home.mu.Lock()
+	defer home.mu.Unlock()
+	if home.others == nil {
+		home.others = map[mtm.DatabaseID]*State{}
+	}
+	if home.others[c.database] == nil {
+		home.others[c.database] = NewState()
+	}
+	return home.others[c.database]
+}
+
+// In is the view of a database. c may be nil.
+func (c *Catalog) In(id mtm.DatabaseID) *Catalog {
+	if c == nil || c.database == id {
+		return c
+	}
+	return &Catalog{c.common, id}
+}
 
 // State is another after each transaction with DDL that PostgreSQL commits here, before anybody hears of the commit. c may be nil.
 func (c *Catalog) State() any {

@@ -61,6 +61,9 @@ func (r *Rivals) Enter(gid mtm.GID, p mtm.Payload) []mtm.GID {
 	if len(rows) == 0 {
 		return nil
 	}
+	for i := range rows {
+		rows[i] ^= uint64(p.Database)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, twice := r.txns[gid]; twice {

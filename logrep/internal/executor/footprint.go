@@ -16,7 +16,7 @@ func (t *applyTxn) footprint(content []byte) error {
 		return err
 	}
 	if f.Access != nil && t.cfg.Certify != nil {
-		if refusal := t.cfg.Certify(t.job.GID, *f.Access); refusal != nil {
+		if refusal := t.cfg.Certify(t.job.GID, f.Access.In(t.cfg.Database)); refusal != nil {
 			return refusal
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"mtm"
 	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
 
@@ -26,12 +27,25 @@ func (t *applyTxn) logical(m *pgoutput.Logical) error {
 	case m.Prefix == payload.PrefixSetting:
 		_, err := t.rows("SELECT mtm.apply_setting($1)", string(m.Content))
 		return err
+	case m.Prefix == payload.PrefixDatabase:
+		return t.changeDatabase(string(m.Content))
 	case m.Prefix == payload.PrefixSetval:
 		return t.followSetval(m.Content)
 	case m.Prefix == payload.PrefixBlock:
 		return t.followBlock(m.Content)
 	}
 	return t.ddlFrame(m)
+}
+
+// changeDatabase completes an order that Databases.Arrange has begun.
+func (t *applyTxn) changeDatabase(order string) error {
+	if t.cfg.Databases == nil {
+		return postgres.ErrNoDatabase
+	}
+	if _, err := t.rows("SELECT mtm.apply_database($1)", order); err != nil {
+		return err
+	}
+	return t.cfg.Databases.Undisturbed(order)
 }
 
 // makeLocal lists a table here.

@@ -25,10 +25,27 @@ const (
 	gatherPauseMax = 4096
 )
 
-// RecoverGroup commits all of group in one transaction, with the position of the last.
-func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, together *Gather) error {
-	if err := s.redo(ctx, group[0]); err != nil {
-		return &BrokenError{err}
+// RecoverGroup commits all of group, which may be empty, in one transaction with the position at.
+func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, together *Gather, at uint64) error {
+	// The position comes last: what a user prepared is prepared on the way, and must not carry it.
+	err := s.run(ctx, group, together, fmt.Sprintf("INSERT INTO mtm.recovered (at) VALUES (%d) ON CONFLICT (id) DO UPDATE SET at = excluded.at", at), "COMMIT")
+	if err != nil {
+		return err
+	}
+	return s.Committed(ctx, group)
+}
+
+// PrepareGroup prepares all of group as one transaction of that name. Committed must follow its commit.
+func (s *RecoverSession) PrepareGroup(ctx context.Context, group []RecoverJob, together *Gather, name string) error {
+	return s.run(ctx, group, together, "PREPARE TRANSACTION "+mtm.QuoteLiteral(name))
+}
+
+// run applies group in a transaction, which the statements ending end.
+func (s *RecoverSession) run(ctx context.Context, group []RecoverJob, together *Gather, ending ...string) error {
+	for _, job := range group {
+		if err := s.redo(ctx, job); err != nil {
+			return &BrokenError{err}
+		}
 	}
 	if s.nstmt > maxStmts {
 		if err := s.forget(); err != nil {
@@ -36,7 +53,6 @@ func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, t
 		}
 	}
 	s.stale, s.Rows = false, 0
-	at := group[len(group)-1].At
 	s.sendOnce("BEGIN", sentStmt{})
 	s.sendOnce(sayRecovered, sentStmt{})
 	for _, job := range group {
@@ -53,9 +69,9 @@ func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, t
 	if err := s.drain(); err != nil { // the answers are counted before anything is committed
 		return err
 	}
-	// Not before: what a user prepared is prepared on the way, and must not carry the position.
-	s.sendOnce(fmt.Sprintf("INSERT INTO mtm.recovered (at) VALUES (%d) ON CONFLICT (id) DO UPDATE SET at = excluded.at", at), sentStmt{})
-	s.sendOnce("COMMIT", sentStmt{})
+	for _, sql := range ending {
+		s.sendOnce(sql, sentStmt{})
+	}
 	s.sync()
 	if err := s.Flush(); err != nil {
 		return err
@@ -68,8 +84,13 @@ func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, t
 	}
 	s.settled()
 	s.waived.nextTransaction()
-	if err := s.Cleanse(); err != nil {
-		return err
+	return s.Cleanse()
+}
+
+// Committed does what must follow the commit of group.
+func (s *RecoverSession) Committed(ctx context.Context, group []RecoverJob) error {
+	if len(group) == 0 {
+		return nil
 	}
 	for _, job := range group {
 		if job.Payload.Has(mtm.PayloadDDL) {
@@ -91,7 +112,7 @@ func (s *RecoverSession) NewGather(group []RecoverJob) *Gather {
 		s.single--
 		return nil
 	}
-	if group[0].Payload.Has(mtm.PayloadDDL) {
+	if len(group) > 0 && group[0].Payload.Has(mtm.PayloadDDL) {
 		return nil
 	}
 	return newGather(gatherMerged)
@@ -167,3 +188,6 @@ func (s *RecoverSession) Learned(err error) bool {
 }
 
 const sayRecovered = "SELECT mtm.say('" + payload.PrefixRecovered + "', '')"
+
+// Database is the one that s is in.
+func (s *RecoverSession) Database() mtm.DatabaseID { return s.cfg.Database }

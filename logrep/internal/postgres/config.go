@@ -49,6 +49,11 @@ type Config struct {
 	Missing         func(gid mtm.GID, lsn mtm.LSN)
 	ReportOnce      func(lsn mtm.LSN, report func())
 	Ending          func()
+
+	Database   mtm.DatabaseID
+	Databases  Databases
+	FinishSeat int
+	Elsewhere  func(gid mtm.GID, commit bool)
 }
 
 // processors is read at the start: the daemon lowers GOMAXPROCS while its load is light.

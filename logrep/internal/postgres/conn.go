@@ -97,6 +97,9 @@ func (c Config) sessionConfig(params map[string]string, onWait func(), build pgc
 }
 
 func (c Config) open(ctx context.Context, use pgpool.Use, conf *pgconn.Config) (*pgconn.PgConn, error) {
+	if err := c.locate(ctx, conf); err != nil {
+		return nil, err
+	}
 	if c.Ending != nil {
 		conf.DialFunc = pgpool.InTurn(conf.DialFunc, c.Ending)
 	}

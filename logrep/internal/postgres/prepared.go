@@ -40,10 +40,22 @@ const EndTimeout = 30 * time.Second
 // EndSessions terminates the sessions of this database and role that cond (with args from $1) selects, and waits until
 // they are gone, for EndTimeout at most.
 func EndSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
+	return endSessions(ctx, conn, "datname = current_database() AND "+cond, args...)
+}
+
+// EndOwnSessions is EndSessions for all databases that the node replicates. conn is in their home.
+func (c Config) EndOwnSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
+	if c.Several() {
+		return endSessions(ctx, conn, cond, args...)
+	}
+	return EndSessions(ctx, conn, cond, args...)
+}
+
+func endSessions(ctx context.Context, conn *pgconn.PgConn, cond string, args ...string) error {
 	deadline := time.Now().Add(EndTimeout)
 	for n := 1; ; n++ {
 		rows, err := Query(ctx, conn, "SELECT pid, application_name, pg_terminate_backend(pid) FROM pg_stat_activity "+
-			"WHERE datname = current_database() AND usename = session_user AND pid <> pg_backend_pid() AND "+cond, args...)
+			"WHERE usename = session_user AND pid <> pg_backend_pid() AND "+cond, args...)
 		if err != nil {
 			return fmt.Errorf("terminate old sessions: %w", err)
 		}

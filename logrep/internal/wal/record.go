@@ -53,6 +53,7 @@ type record struct {
 	start, end mtm.LSN
 	xid        uint32 // of the transaction or subtransaction; 0: none
 	top        uint32 // the top-level transaction, in the first record of a subtransaction; else 0
+	imported   bool   // its session has a replication origin
 	manager    manager
 	info       uint8  // the manager's four bits
 	pages      []page // the referenced pages of main forks, in the order of their ids
@@ -124,7 +125,7 @@ func (c *cursor) count(size int) int {
 // parse fills r from b, the first bytes of a record of total bytes.
 func (r *record) parse(b []byte, total int) error {
 	r.xid, r.info, r.manager = order.Uint32(b[offsetXID:]), b[offsetInfo]&0xf0, manager(b[offsetManager])
-	r.top, r.pages, r.blockData, r.data = 0, r.pages[:0], nil, nil
+	r.top, r.imported, r.pages, r.blockData, r.data = 0, false, r.pages[:0], nil, nil
 	c := cursor{b: b[recordHeader:]}
 	var file File
 	blockData, mainData := 0, 0
@@ -136,7 +137,7 @@ func (r *record) parse(b []byte, total int) error {
 		case id == idDataLong:
 			mainData = int(c.u32())
 		case id == idOrigin:
-			c.u16()
+			r.imported = c.u16() != 0
 		case id == idTopXID:
 			r.top = c.u32()
 		case id <= maxBlockID:

@@ -4,6 +4,8 @@ import "slices"
 
 // Transaction is what an open or prepared transaction has done. Its methods leave out what was rolled back to a savepoint.
 type Transaction struct {
+	changesRows bool // in any database
+
 	xid     uint32
 	subs    []uint32        // its subtransactions that have written a record
 	aborted map[uint32]bool // those that were rolled back

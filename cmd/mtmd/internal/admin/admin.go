@@ -3,6 +3,11 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"mtm"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -24,7 +29,7 @@ type adminServer struct {
 }
 
 // Register adds the gRPC services Admin and Operator to s.
-func (svc *Service) Register(s *grpc.Server) {
+func (svc *Service) Register(s grpc.ServiceRegistrar) {
 	mtmpb.RegisterAdminServer(s, &adminServer{svc: svc})
 	mtmpb.RegisterWinnersServer(s, winnersServer{svc: svc})
 	ctl.RegisterOperator(s, svc.cfg.Members)
@@ -55,6 +60,15 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 		err = s.svc.cfg.Settings.SpreadRoles(ctx)
 	case "databases":
 		out, err = s.svc.cfg.Settings.Databases(ctx)
+	case "replicate_all_databases":
+		err = s.svc.cfg.Databases.ReplicateAll(ctx)
+	case "sweep_databases":
+		err = s.svc.cfg.Databases.Sweep(ctx)
+	case "add_database":
+		var a ctl.Addition
+		if err = json.Unmarshal(req.GetJson(), &a); err == nil {
+			err = withHint(s.svc.cfg.Databases.Add(ctx, a))
+		}
 	case "exclude_database":
 		var e ctl.Exclusion
 		if err = json.Unmarshal(req.GetJson(), &e); err == nil {
@@ -162,4 +176,12 @@ func (s *adminServer) Watch(req *mtmpb.AdminRequest, out grpc.ServerStreamingSer
 		return ctl.Refusal(err)
 	}
 	return nil
+}
+
+// withHint is err with all that a client would be shown of it.
+func withHint(err error) error {
+	if e, is := errors.AsType[*mtm.Error](err); is && e.Detail+e.Hint != "" {
+		return fmt.Errorf("%w. %s", err, strings.TrimSpace(e.Detail+" "+e.Hint))
+	}
+	return err
 }

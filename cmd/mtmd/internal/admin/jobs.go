@@ -347,7 +347,7 @@ func (svc *Service) adminNodes() (nodes []ctl.Node, done func(), err error) {
 			return nil, nil, err
 		}
 		conns = append(conns, conn)
-		nodes = append(nodes, ctl.Node{ID: int(n.ID), Peer: n.Peer, Conninfo: n.Conninfo, Admin: conn})
+		nodes = append(nodes, ctl.Node{ID: int(n.ID), Peer: n.Peer, Conninfo: n.Conninfo, Admin: ctl.In(conn, svc.cfg.Database)})
 	}
 	return nodes, done, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/membership"
@@ -51,7 +52,7 @@ func (svc *Service) reindexOn(ctx context.Context, r *membership.Roster, id mtm.
 	conn, err := svc.cfg.Members.DialNode(r.Cluster(), id)
 	if err == nil {
 		defer conn.Close() //nolint:errcheck // nothing is lost
-		err = conn.Call(ctx, "reindex", o, &a)
+		err = ctl.In(conn, svc.cfg.Database).Call(ctx, "reindex", o, &a)
 	}
 	if err == nil && a.Error != "" {
 		err = errors.New(a.Error)

@@ -7,6 +7,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/cmd/mtmd/internal/databases"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/reporting"
@@ -28,6 +29,8 @@ type Core interface {
 // Config is what a Service needs.
 type Config struct {
 	NodeID        mtm.NodeID
+	Database      mtm.DatabaseID // that Connect, Notify and Reserve are about
+	Databases     *databases.Registry
 	Cluster       string
 	Version       string
 	PeerAdvertise string

@@ -33,7 +33,7 @@ type Ledger struct {
 	wake     chan struct{} // capacity 1: Run has work
 
 	mu       sync.Mutex
-	last     mtm.LSN             // of the newest end; a stream that restarts repeats older ones
+	last     map[bool]mtm.LSN    // of the newest end, by mtm.Ended.Elsewhere; a stream that restarts repeats older ones
 	ordered  recent[bool]        // whether to commit; forgotten when the commit is decoded
 	ends     recent[mtm.Ended]   // rollbacks, and commits that were not ordered
 	missing  map[mtm.GID]mtm.LSN // ordered to commit, and found not prepared when the WAL ended there
@@ -47,7 +47,7 @@ type Ledger struct {
 func NewLedger(state State, incident func(text string), log *slog.Logger) *Ledger {
 	return &Ledger{
 		state: state, incident: incident, log: log, wake: make(chan struct{}, 1),
-		missing: map[mtm.GID]mtm.LSN{}, suspects: map[mtm.GID]bool{},
+		last: map[bool]mtm.LSN{}, missing: map[mtm.GID]mtm.LSN{}, suspects: map[mtm.GID]bool{},
 	}
 }
 
@@ -78,10 +78,10 @@ func (l *Ledger) Recovers(gid mtm.GID) {
 func (l *Ledger) Ended(e mtm.Ended) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if e.LSN <= l.last || e.User && !e.Commit {
+	if e.LSN <= l.last[e.Elsewhere] || e.User && !e.Commit {
 		return
 	}
-	l.last = e.LSN
+	l.last[e.Elsewhere] = e.LSN
 	commit, ordered := l.ordered.get(e.GID)
 	switch {
 	case e.Commit && ordered && !commit:

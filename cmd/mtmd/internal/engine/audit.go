@@ -11,24 +11,30 @@ import (
 var errNotReady = &mtm.Error{Code: "57P03", Msg: "the node is not ready yet", Hint: "See mtmctl status."}
 
 // Audit implements gateway.Audit.
-func (e *Engine) Audit(ctx context.Context, xid uint32) (sends bool, err error) {
-	m := e.current.Load()
-	if m == nil {
-		return false, errNotReady
+func (d Database) Audit(ctx context.Context, xid uint32) (sends bool, err error) {
+	_, capture, release, err := d.useCapture(ctx)
+	if err != nil {
+		return false, err
 	}
-	return m.Capture.Audit(ctx, xid)
+	defer release()
+	return capture.Audit(ctx, xid)
 }
 
 // LargeObjects implements gateway.LargeObjects. A member that does not know them would refuse the transaction without saying why.
-func (e *Engine) LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error) {
-	m, status := e.current.Load(), e.Status()
-	if m == nil || status == nil {
+func (d Database) LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error) {
+	status := d.Status()
+	if status == nil {
 		return nil, errNotReady
 	}
-	if next, err = m.Capture.LargeObjects(ctx, xid); next == nil {
+	m, capture, release, err := d.useCapture(ctx)
+	if err != nil {
 		return nil, err
 	}
-	for _, id := range status.Generation.Members.Intersect(status.Connected).Without(e.cfg.NodeID).IDs() {
+	defer release()
+	if next, err = capture.LargeObjects(ctx, xid); next == nil {
+		return nil, err
+	}
+	for _, id := range status.Generation.Members.Intersect(status.Connected).Without(d.cfg.NodeID).IDs() {
 		if !m.Queue.Features(id).Has(proto.FeatureLargeObjects) {
 			return nil, &mtm.Error{
 				Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("large objects cannot be replicated to node %d", id),
@@ -40,7 +46,7 @@ func (e *Engine) LargeObjects(ctx context.Context, xid uint32) (next func(contex
 }
 
 // MissedLargeObjects implements gateway.LargeObjects.
-func (e *Engine) MissedLargeObjects() bool {
-	m := e.current.Load()
-	return m != nil && m.Capture.MissedLargeObjects()
+func (d Database) MissedLargeObjects() bool {
+	m := d.current.Load()
+	return m != nil && m.others.captureIn(d.id).MissedLargeObjects()
 }

@@ -48,6 +48,11 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 	return held, nil
 }
 
+// UsersCheck is Restored.CheckUsers for another database.
+func (e *Engine) UsersCheck() func(context.Context, *pgx.Conn) error {
+	return (&byhand.Users{Incident: e.incident}).Check
+}
+
 // ConfirmPresumed asks the other nodes about what the start presumed committed. It returns when that is done.
 func (r *Restored) ConfirmPresumed(ctx context.Context, ask byhand.AskFunc) error {
 	return r.ledger.Confirm(ctx, r.presumed, ask)

@@ -3,13 +3,13 @@ package engine
 import (
 	"fmt"
 	"maps"
+	"strings"
 	"sync"
 	"sync/atomic"
 
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/certify"
-	"mtm/sql/gateway"
 )
 
 // certifier drives a certify.History for the sessions, the appliers and the event loop. It implements gateway.Certifier.
@@ -27,16 +27,16 @@ func newCertifier(post func(coordinator.Event)) *certifier {
 	return &certifier{post: post, ages: map[mtm.GID]uint64{}, ddl: map[mtm.GID]bool{}}
 }
 
-// Certifier is how sessions have SERIALIZABLE transactions checked against those of other nodes.
-func (e *Engine) Certifier() gateway.Certifier { return sessionCertifier{e.gate} }
-
 // sessionCertifier adds what the gate knows of a transaction.
-type sessionCertifier struct{ gate *gate }
+type sessionCertifier struct {
+	gate     *gate
+	database mtm.DatabaseID
+}
 
 func (s sessionCertifier) Mark() uint64 { return s.gate.serial.now.Load() }
 
 func (s sessionCertifier) Certify(gid mtm.GID, since uint64, access mtm.Access, pending []mtm.GID) {
-	t := certify.Transaction{GID: gid, Access: access, Pending: pending}
+	t := certify.Transaction{GID: gid, Access: access.In(s.database), Pending: pending}
 	s.gate.mu.Lock()
 	if c := s.gate.waiting[gid]; c != nil {
 		t.Age = c.age
@@ -148,7 +148,7 @@ func serializationFailure(c certify.Conflict) *mtm.Error {
 		e.Detail = fmt.Sprintf("Transaction %v of node %d ran concurrently, and may have used the same tables.", c.With, c.With.Origin)
 	default:
 		e.Detail = fmt.Sprintf("Transaction %v of node %d ran concurrently. One of the two wrote table %s.%s, and the other read it.",
-			c.With, c.With.Origin, c.Table.Schema, c.Table.Name)
+			c.With, c.With.Origin, c.Table.Schema[strings.LastIndexByte(c.Table.Schema, 0)+1:], c.Table.Name)
 	}
 	return e
 }

@@ -32,6 +32,8 @@ type sink struct {
 	finishes *finishes
 	ledger   *byhand.Ledger
 	incident func(text string)
+	others   *others
+	describe func(mtm.DatabaseID) string
 }
 
 var (
@@ -50,9 +52,13 @@ func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
 
 // Refused implements logrep.CaptureSink. What is captured then finds it aborted, and is only acknowledged.
 func (s *sink) Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error) {
+	s.refused(gid, lsn, mtm.HomeDatabase, err)
+}
+
+func (s *sink) refused(gid mtm.GID, lsn mtm.LSN, database mtm.DatabaseID, err *mtm.Error) {
 	s.mail.post(coordinator.Cancelled{GID: gid, Err: err})
 	if lsn != 0 {
-		s.mail.post(coordinator.Captured{GID: gid, LSN: lsn, Payload: mtm.Payload{Flags: mtm.PayloadEmpty}})
+		s.mail.post(coordinator.Captured{GID: gid, LSN: lsn, Payload: mtm.Payload{Flags: mtm.PayloadEmpty, Database: database}})
 	}
 }
 
@@ -61,6 +67,7 @@ func (s *sink) Incident(text string) { s.incident(text) }
 func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {
 	if err != nil {
 		s.large.end(gid)
+		s.others.unplace(gid, false)
 	}
 	s.mail.post(coordinator.Applied{GID: gid, Err: err})
 }
@@ -104,6 +111,8 @@ func (s *sink) Recovered(at uint64) {
 
 func (s *sink) Finished(gid mtm.GID) {
 	s.serial.finished(gid)
+	s.others.finished(gid)
+	s.others.unplace(gid, false)
 	s.mail.post(coordinator.Finished{GID: gid})
 	s.finishes.finished(gid)
 	s.large.end(gid)
@@ -129,7 +138,8 @@ func (s *sink) PeerDown(id mtm.NodeID) {
 
 // actor hands actions to the drivers that carry them out.
 type actor struct {
-	capture   *logrep.Capture
+	others    *others
+	recovers  func(mtm.DatabaseID)
 	applier   *logrep.Applier
 	finishes  *finishes
 	recoverer *logrep.Recoverer
@@ -169,6 +179,7 @@ func (a *actor) act(action coordinator.Action) {
 		}
 		a.gate.ages.witness(x.Age, time.Now())
 		a.gate.large.begin(x)
+		a.others.placeRemote(x.GID, x.Payload.Database)
 		if x.Insist {
 			a.applier.Insist(x.GID, x.Age, x.Payload)
 		} else {
@@ -191,7 +202,7 @@ func (a *actor) act(action coordinator.Action) {
 	case coordinator.Confirm:
 		a.gate.confirm(x.GID)
 	case coordinator.AckCapture:
-		a.capture.Ack(x.LSN)
+		a.others.captureIn(x.Database).Ack(x.LSN)
 	case coordinator.OpenGate:
 		a.gate.allow(x)
 	case coordinator.CloseGate:
@@ -201,6 +212,7 @@ func (a *actor) act(action coordinator.Action) {
 		}
 	case coordinator.Release:
 		a.gate.release()
+		a.others.unplace(x.GID, true)
 	case coordinator.DropPayload:
 		if err := a.journal.DropSpill(x.Spill); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			a.log.Warn("could not remove a spill file", logkey.Error, err)
@@ -208,6 +220,7 @@ func (a *actor) act(action coordinator.Action) {
 	case coordinator.ApplyRecovered:
 		a.warm() // soon this node applies what the others commit
 		a.ledger.Recovers(x.GID)
+		a.recovers(x.Payload.Database)
 		a.recoverer.Apply(x.GID, x.At, x.Payload)
 	case coordinator.StreamJournal:
 		a.streams.Stream(x)

@@ -22,6 +22,9 @@ type Links struct {
 	PeerDown func()
 	Status   func(coordinator.Status) // gets each new status
 	Changed  func()                   // more than the progress of a recovery has changed
+
+	Recovers func(mtm.DatabaseID)        // is told of each transaction that recovery is given
+	Describe func(mtm.DatabaseID) string // names a database in an incident; it may block
 }
 
 // Member is the event loop with its drivers, for one incarnation in a cluster.
@@ -32,6 +35,7 @@ type Member struct {
 
 	gateway  *gateway.Server
 	applier  *logrep.Applier
+	others   *others
 	finishes *finishes
 	catchUp  *catchUp
 	referee  *judge
@@ -45,7 +49,7 @@ type Member struct {
 // Attach connects the state machine to its drivers. The caller runs the Parts of the result.
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.logrep, e.cfg.Log
-	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident}
+	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe}
 	queue, err := links.NewQueue(sink)
 	if err != nil {
 		return nil, err
@@ -62,18 +66,23 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
 	m.applier.SetArbiter(sink.arbitrate)
 	m.applier.Begin(r.prepared)
+	m.others = newOthers(lr, sink, m, r.from)
+	sink.others, lr.Elsewhere = m.others, m.others.notHome
+	for gid, id := range r.elsewhere {
+		m.others.placeRemote(gid, id)
+	}
 	m.Finisher = logrep.NewFinisher(lr, sink)
 	recoverer := logrep.NewRecoverer(lr, sink)
-	e.gate.attach(m.Capture, lr.Catalog)
+	e.gate.attach(m.others.captureOf, lr.Catalog)
 	fates := &fates{gate: e.gate, log: log, ask: func(ctx context.Context, xid uint64) (bool, error) { return logrep.Committed(ctx, lr, xid) }}
 	if m.referee, err = e.newJudge(); err != nil {
 		return nil, err
 	}
-	m.catchUp, m.finishes = &catchUp{taken: recoverer.Taken}, &finishes{to: m.Finisher, open: e.gate.end}
+	m.catchUp, m.finishes = &catchUp{taken: recoverer.Taken}, &finishes{to: m.others, open: e.gate.end}
 	sink.finishes, e.gate.holds.finished = m.finishes, m.finishes.finished
 	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
 	acts := &actor{
-		capture: m.Capture, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
+		others: m.others, recovers: links.Recovers, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
 		journal: e.cfg.Journal, ledger: r.ledger, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
 		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }),
 	}
@@ -99,7 +108,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	}
 	m.parts = []func(context.Context) error{
 		loop.Run, queue.Run, m.Capture.Run, m.Capture.TendSlot, m.applier.Run, m.Finisher.Run, recoverer.Run, sink.streams.Run,
-		m.referee.run, fates.run, e.cancelOverdue, renew.run, m.failIfOlder,
+		m.referee.run, fates.run, e.cancelOverdue, renew.run, m.failIfOlder, m.others.captures.Run, m.others.finishers.Run, m.others.placeStrays,
 		func(ctx context.Context) error { return r.ledger.Run(ctx, m.Capture.Decoded) },
 	}
 	if links.Upgrade != nil {
@@ -110,8 +119,9 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 }
 
 // attach lets the gate tell logrep about the sessions' transactions.
-func (g *gate) attach(capture *logrep.Capture, catalog *logrep.Catalog) {
-	expect, expectOpen := capture.Expect, capture.ExpectOpen
+func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.Catalog) {
+	expect := func(gid mtm.GID) { captureOf(gid).Expect(gid) }
+	expectOpen := func(gid mtm.GID) { captureOf(gid).ExpectOpen(gid) }
 	yield := func(ctx context.Context, gid mtm.GID, quiet, limit time.Duration) bool {
 		return catalog.Yield(ctx, g.id, gid, quiet, limit)
 	}

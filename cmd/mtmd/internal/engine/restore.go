@@ -20,7 +20,10 @@ type Startup struct {
 	Nodes       mtm.NodeSet // of the first generation
 	Incarnation uint64
 	MaxPrepared int // PostgreSQL's max_prepared_transactions
+	MaxSenders  int // … and its max_wal_senders
 	Logrep      logrep.Config
+
+	FindPrepared func(context.Context, mtm.GID) (mtm.DatabaseID, error) // the home, if no other database holds it
 }
 
 // Restored is a state machine that is ready for Attach.
@@ -31,6 +34,9 @@ type Restored struct {
 	ledger   *byhand.Ledger
 	users    *byhand.Users
 	presumed []mtm.GID // taken for committed, without a record of that
+
+	from      Startup
+	elsewhere map[mtm.GID]mtm.DatabaseID // of prepared, what the home does not hold
 }
 
 // Restore rebuilds the state machine from the journal and from what PostgreSQL holds.
@@ -62,7 +68,7 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 			committed = append(committed, o.GID)
 		}
 	}
-	r := &Restored{node: node, prepared: estate.Prepared, logrep: from.Logrep}
+	r := &Restored{node: node, prepared: estate.Prepared, logrep: from.Logrep, from: from, elsewhere: estate.Elsewhere}
 	held, err := e.checkEnds(ctx, r)
 	if err != nil {
 		return nil, err

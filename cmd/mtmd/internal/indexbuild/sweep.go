@@ -36,6 +36,7 @@ var errInUse = errors.New("a build or a drop is under way on the table")
 func (svc *Service) Run(ctx context.Context) error {
 	changed := svc.cfg.Core.WatchCatalog()
 	var last time.Time
+	svc.setDirty(true)
 	for pause(ctx) {
 		recovering, st := svc.recovering(), svc.cfg.Core.Status()
 		if !recovering && (st == nil || st.Status != mtm.StatusOnline || time.Since(last) < sweepInterval) {

@@ -32,9 +32,17 @@ func New(dsn string, stopping func() bool) *Server { return &Server{dsn: dsn, st
 
 // Connect implements ConnectFunc.
 func (s *Server) Connect(ctx context.Context, use pgpool.Use) (*pgx.Conn, error) {
+	return s.ConnectAt(ctx, use, func(*pgconn.Config) error { return nil })
+}
+
+// ConnectAt is Connect for the database that locate points the configuration at.
+func (s *Server) ConnectAt(ctx context.Context, use pgpool.Use, locate func(*pgconn.Config) error) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(s.dsn)
 	if err != nil {
 		return nil, fmt.Errorf("setting postgres: %w", logrep.HideConnInfo(err))
+	}
+	if err := locate(&cfg.Config); err != nil {
+		return nil, err
 	}
 	cfg.RuntimeParams["default_transaction_read_only"] = "off"
 	cfg.RuntimeParams["search_path"] = "pg_catalog, pg_temp" // an ordinary role may be able to write the usual schemas
@@ -71,6 +79,7 @@ func CloseNow(conn *pgx.Conn) {
 // Facts is what the daemon must know of its PostgreSQL.
 type Facts struct {
 	MaxPrepared int
+	MaxSenders  int
 	SystemID    string
 }
 
@@ -87,8 +96,8 @@ func ReadFacts(ctx context.Context, connect ConnectFunc) (Facts, error) {
 // FactsOf reads them in the session conn.
 func FactsOf(ctx context.Context, conn *pgx.Conn) (f Facts, err error) {
 	var prepared string
-	err = conn.QueryRow(ctx, `SELECT current_setting('max_prepared_transactions'), system_identifier::text FROM pg_control_system()`).
-		Scan(&prepared, &f.SystemID)
+	err = conn.QueryRow(ctx, `SELECT current_setting('max_prepared_transactions'), current_setting('max_wal_senders')::int, system_identifier::text FROM pg_control_system()`).
+		Scan(&prepared, &f.MaxSenders, &f.SystemID)
 	if err != nil {
 		return f, err
 	}

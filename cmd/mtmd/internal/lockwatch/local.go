@@ -116,7 +116,7 @@ func retryRows(waits map[int32]mtm.Winner) (rows []*mtmpb.LockRow) {
 	return rows
 }
 
-// locksSQL lists this database's waits, and unless $1 the locks that explain them: advisory locks but for mtmd's own, locks on users'
+// locksSQL lists the waits in this database, or with $5 in all, and unless $1 the locks that explain them: advisory locks but for mtmd's own, locks on users'
 // tables, and whatever somebody waits for.
 const locksSQL = `WITH l AS MATERIALIZED (SELECT * FROM pg_locks)
 	SELECT coalesce(l.pid, 0), coalesce(p.gid, ''), l.locktype, l.mode, l.granted,
@@ -129,9 +129,9 @@ const locksSQL = `WITH l AS MATERIALIZED (SELECT * FROM pg_locks)
 	LEFT JOIN pg_stat_activity a ON a.pid = l.pid
 	LEFT JOIN (SELECT o.virtualtransaction, x.gid, x.database FROM l o JOIN pg_prepared_xacts x ON x.transaction = o.transactionid WHERE o.pid IS NULL) p
 		ON l.pid IS NULL AND p.virtualtransaction = l.virtualtransaction
-	LEFT JOIN pg_class c ON c.oid = l.relation
+	LEFT JOIN pg_class c ON c.oid = l.relation AND (l.database = 0 OR coalesce(a.datname, p.database) = current_database())
 	LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
-	WHERE coalesce(a.datname, p.database) = current_database() AND (NOT l.granted OR NOT $1 AND (
+	WHERE ($5 OR coalesce(a.datname, p.database) = current_database()) AND (NOT l.granted OR NOT $1 AND (
 		l.locktype = 'advisory' AND (a.pid = ANY ($4::int4[]) AND a.application_name IN ('mtm_status', 'mtm_gateway')) IS NOT TRUE
 		OR c.relkind IN ('r', 'p', 'm', 'f') AND n.nspname NOT IN ('pg_catalog', 'mtm')
 		OR format('%s %s %s %s', l.locktype, l.relation, l.transactionid, l.virtualxid)
@@ -142,18 +142,19 @@ const locksSQL = `WITH l AS MATERIALIZED (SELECT * FROM pg_locks)
 const indexWorkersSQL = `SELECT pid, split_part(application_name, ' ', 2)::int, split_part(application_name, ' ', 3)::int FROM pg_stat_activity
 	WHERE pid = ANY ($1::int4[]) AND application_name ~ '^mtm_index [1-9][0-9]? [1-9][0-9]{0,8}$'`
 
-const sessionsSQL = `SELECT pid, coalesce(usename, ''), application_name, left(query, 256) FROM pg_stat_activity WHERE datname = current_database()`
+const sessionsSQL = `SELECT pid, coalesce(usename, ''), application_name, left(query, 256) FROM pg_stat_activity
+	WHERE datname = current_database() OR $1 AND datname IS NOT NULL`
 
 func (w *Watcher) readPostgres(ctx context.Context, conn *pgx.Conn, n *mtmpb.NodeLocks, waitsOnly bool) error {
 	var b pgx.Batch
-	own := pgpool.OwnProcesses()
+	own, several := pgpool.OwnProcesses(), w.cfg.Several != nil && w.cfg.Several()
 	b.Queue(`SELECT setting::int8 FROM pg_settings WHERE name = 'deadlock_timeout'`).QueryRow(func(row pgx.Row) error {
 		var ms int64
 		err := row.Scan(&ms)
 		w.timeout.Store(ms * int64(time.Millisecond))
 		return err
 	})
-	b.Queue(locksSQL, waitsOnly, locks.MaxBlockers, maxRows, own).Query(func(rows pgx.Rows) (err error) {
+	b.Queue(locksSQL, waitsOnly, locks.MaxBlockers, maxRows, own, several).Query(func(rows pgx.Rows) (err error) {
 		n.Rows, err = pgx.AppendRows(n.Rows, rows, w.scanLock)
 		return err
 	})
@@ -166,7 +167,7 @@ func (w *Watcher) readPostgres(ctx context.Context, conn *pgx.Conn, n *mtmpb.Nod
 		return err
 	})
 	if !waitsOnly {
-		b.Queue(sessionsSQL).Query(func(rows pgx.Rows) (err error) {
+		b.Queue(sessionsSQL, several).Query(func(rows pgx.Rows) (err error) {
 			n.Sessions, err = pgx.CollectRows(rows, scanSession)
 			return err
 		})

@@ -9,6 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -25,18 +27,19 @@ type viewTurn struct {
 	missing string        // from it
 }
 
-// Answering returns a function that answers schema.AskLocks, and passes every other question to next.
-func (w *Watcher) Answering(next func(context.Context, schema.Question) (string, *mtm.Error)) func(context.Context, schema.Question) (string, *mtm.Error) {
+// Answering returns a function that answers schema.AskLocks, and passes every other question to next. elsewhere connects to the database
+// in which they are asked; nil: that is the home.
+func (w *Watcher) Answering(elsewhere localpg.ConnectFunc, next func(context.Context, schema.Question) (string, *mtm.Error)) func(context.Context, schema.Question) (string, *mtm.Error) {
 	return func(ctx context.Context, q schema.Question) (string, *mtm.Error) {
 		if q.Text == schema.AskLocks && q.Admin {
-			return w.publish(ctx)
+			return w.publish(ctx, elsewhere)
 		}
 		return next(ctx, q)
 	}
 }
 
 // publish fills mtm.locks with a reading that begins after the call, and says what is missing from it.
-func (w *Watcher) publish(ctx context.Context) (missing string, _ *mtm.Error) {
+func (w *Watcher) publish(ctx context.Context, elsewhere localpg.ConnectFunc) (missing string, _ *mtm.Error) {
 	asked, v := time.Now(), &w.view
 	ctx, cancel := context.WithTimeout(ctx, viewLimit)
 	defer cancel()
@@ -46,7 +49,7 @@ func (w *Watcher) publish(ctx context.Context) (missing string, _ *mtm.Error) {
 	case <-ctx.Done():
 		return "", viewFailure(ctx.Err())
 	}
-	if v.began.After(asked) {
+	if elsewhere == nil && v.began.After(asked) {
 		return v.missing, nil
 	}
 	began := time.Now()
@@ -61,11 +64,26 @@ func (w *Watcher) publish(ctx context.Context) (missing string, _ *mtm.Error) {
 			gaps = append(gaps, fmt.Sprintf("node %d: only %d locks are listed", n.Node, maxRows))
 		}
 	}
+	if elsewhere != nil {
+		return strings.Join(gaps, "; "), publishIn(ctx, elsewhere, rows)
+	}
 	if err := w.pg.Use(ctx, func(conn *pgx.Conn) error { return schema.PublishLocks(ctx, conn, rows) }); err != nil {
 		return "", viewFailure(err)
 	}
 	v.began, v.missing = began, strings.Join(gaps, "; ")
 	return v.missing, nil
+}
+
+func publishIn(ctx context.Context, connect localpg.ConnectFunc, rows []schema.Lock) *mtm.Error {
+	conn, err := connect(ctx, pgpool.Locks)
+	if err == nil {
+		defer localpg.CloseNow(conn)
+		err = schema.PublishLocks(ctx, conn, rows)
+	}
+	if err != nil {
+		return viewFailure(err)
+	}
+	return nil
 }
 
 func viewFailure(err error) *mtm.Error {

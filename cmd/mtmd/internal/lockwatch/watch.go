@@ -39,6 +39,7 @@ type Sessions interface {
 
 // Config is what a Watcher needs.
 type Config struct {
+	Several  func() bool // the node replicates more than one database; nil: never
 	NodeID   mtm.NodeID
 	Core     Core
 	Sessions func() Sessions // called only while the node serves

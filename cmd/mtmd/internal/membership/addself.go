@@ -49,6 +49,8 @@ type AddProgress struct {
 	Parts int    `json:"parts"` // of tables that are here
 	All   int    `json:"all"`
 	Note  string `json:"note,omitempty"`
+
+	Database string `json:"database,omitempty"` // that the rest is about; empty: the home
 }
 
 const (
@@ -179,6 +181,8 @@ type adder struct {
 	start  copyStart
 	tell   func(AddProgress) error
 
+	database mtm.DatabaseID // that target, and what start describes, are of
+
 	mu    sync.Mutex
 	said  AddProgress
 	when  time.Time
@@ -203,7 +207,11 @@ func (mgr *Manager) copyFrom(ctx context.Context, req AddRequest, from store.Nod
 	if err := mgr.saveAdding(&a.state); err != nil {
 		return err
 	}
-	if err := a.fill(ctx); err != nil {
+	ask := CopyRequest{NodeID: mgr.cfg.NodeID, Settings: true, Databases: true}
+	if a.resume {
+		ask.Copy = a.state.Copy
+	}
+	if err := a.fill(ctx, ask, a.load); err != nil {
 		if ctx.Err() != nil || !resumable(err) {
 			a.release(ctx, conn)
 		}
@@ -225,18 +233,14 @@ func (a *adder) release(ctx context.Context, donor *admin.Conn) {
 	}
 }
 
-// fill copies the donor's database while the donor keeps the snapshot.
-func (a *adder) fill(ctx context.Context) error {
+// fill runs load while the donor keeps the snapshot that req asks for.
+func (a *adder) fill(ctx context.Context, req CopyRequest, load func(context.Context) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	ctx, done := context.WithCancel(ctx)
 	defer done()
 	started := make(chan struct{})
 	errDone := errors.New("done")
 	g.Go(func() error {
-		req := CopyRequest{NodeID: a.mgr.cfg.NodeID, Settings: true}
-		if a.resume {
-			req.Copy = a.state.Copy
-		}
 		err := a.donor.Watch(ctx, "copy", req, func(text []byte) error {
 			if a.start.Copy != "" {
 				return nil
@@ -258,7 +262,7 @@ func (a *adder) fill(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if err := a.load(ctx); err != nil {
+		if err := load(ctx); err != nil {
 			return err
 		}
 		return errDone // ends the other one
@@ -276,6 +280,17 @@ func (a *adder) load(ctx context.Context) error {
 			return err
 		}
 	}
+	return a.loadDefined(ctx, func() error {
+		if err := a.loadOthers(ctx); err != nil {
+			return err
+		}
+		a.state.Copy = "" // what follows is done at once, or undone
+		return a.mgr.saveAdding(&a.state)
+	})
+}
+
+// loadDefined completes a database that has its tables. afterRows runs when they are filled.
+func (a *adder) loadDefined(ctx context.Context, afterRows func() error) error {
 	t := a.target
 	late, err := t.LateViews(ctx, &a.start.What)
 	if err != nil {
@@ -288,8 +303,7 @@ func (a *adder) load(ctx context.Context) error {
 	if err := a.rows(ctx); err != nil {
 		return err
 	}
-	a.state.Copy = "" // what follows is done at once, or undone
-	if err := a.mgr.saveAdding(&a.state); err != nil {
+	if err := afterRows(); err != nil {
 		return err
 	}
 	post, err := t.Unmark(ctx)
@@ -315,15 +329,11 @@ func (a *adder) load(ctx context.Context) error {
 
 // prepare is what comes before the rows.
 func (a *adder) prepare(ctx context.Context) error {
-	if err := a.say(AddProgress{Phase: "schema"}); err != nil {
+	if err := a.checkOthers(ctx); err != nil {
 		return err
 	}
 	t, what := a.target, a.start.What
-	post, err := a.schema(ctx, initcopy.PostData)
-	if err != nil {
-		return err
-	}
-	pre, err := a.schema(ctx, initcopy.PreData)
+	pre, post, err := a.sections(ctx)
 	if err != nil {
 		return err
 	}
@@ -345,11 +355,7 @@ func (a *adder) prepare(ctx context.Context) error {
 				return a.mgr.saveAdding(&a.state)
 			})
 		},
-		func() error {
-			return t.Inside(ctx, func(conn *pgx.Conn) error { return schema.PrepareCopy(ctx, conn) })
-		},
-		func() error { return t.SchemaOf(ctx, what, pre) },
-		func() error { return t.Mark(ctx, what, pre, post) },
+		func() error { return a.define(ctx, pre, post) },
 		began,
 	}
 	for _, step := range steps {
@@ -360,9 +366,32 @@ func (a *adder) prepare(ctx context.Context) error {
 	return nil
 }
 
+// sections gets both parts of the schema.
+func (a *adder) sections(ctx context.Context) (pre, post string, err error) {
+	if err = a.say(AddProgress{Phase: "schema"}); err == nil {
+		post, err = a.schema(ctx, initcopy.PostData)
+	}
+	if err == nil {
+		pre, err = a.schema(ctx, initcopy.PreData)
+	}
+	return pre, post, err
+}
+
+// define makes the tables of an empty database.
+func (a *adder) define(ctx context.Context, pre, post string) error {
+	t, what := a.target, a.start.What
+	if err := t.Inside(ctx, func(conn *pgx.Conn) error { return schema.PrepareCopy(ctx, conn) }); err != nil {
+		return err
+	}
+	if err := t.SchemaOf(ctx, what, pre); err != nil {
+		return err
+	}
+	return t.Mark(ctx, what, pre, post)
+}
+
 func (a *adder) schema(ctx context.Context, s initcopy.Section) (string, error) {
 	var script strings.Builder
-	err := copyStream(ctx, a.donor, "copy_schema", CopyRequest{NodeID: a.mgr.cfg.NodeID, Copy: a.start.Copy, Section: s}, func(r io.Reader) error {
+	err := copyStream(ctx, a.donor, "copy_schema", CopyRequest{NodeID: a.mgr.cfg.NodeID, Copy: a.start.Copy, Database: a.database, Section: s}, func(r io.Reader) error {
 		_, err := io.Copy(&script, r)
 		return err
 	})
@@ -448,7 +477,7 @@ func (a *adder) renew(ctx context.Context, jobs int) error {
 }
 
 func (a *adder) about(p initcopy.Piece) CopyRequest {
-	return CopyRequest{NodeID: a.mgr.cfg.NodeID, Copy: a.start.Copy, Piece: p}
+	return CopyRequest{NodeID: a.mgr.cfg.NodeID, Copy: a.start.Copy, Database: a.database, Piece: p}
 }
 
 func (a *adder) piece(ctx context.Context, n int, p initcopy.Piece) error {
@@ -486,6 +515,7 @@ func (a *adder) say(p AddProgress) error {
 	defer a.mu.Unlock()
 	p.Donor, p.Total, p.All = a.said.Donor, a.start.What.Bytes, len(a.start.What.Pieces)
 	p.Parts += a.said.Parts
+	p.Database = a.said.Database
 	p.Bytes = a.bytes.Load()
 	fresh := p.Phase != a.said.Phase
 	a.said = p
@@ -511,8 +541,10 @@ func (a *adder) install(ctx context.Context) error {
 	}
 	var plain []string
 	err := a.target.Inside(ctx, func(conn *pgx.Conn) (err error) {
-		plain, err = schema.InstallCopy(ctx, conn, params, a.start.Adaptations)
-		return err
+		if plain, err = schema.InstallCopy(ctx, conn, params, a.start.Adaptations); err != nil {
+			return err
+		}
+		return a.listOthers(ctx, conn)
 	})
 	if err != nil {
 		return err

@@ -17,7 +17,6 @@ import (
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/store"
-	"mtm/coordinator"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -31,6 +30,10 @@ type CopyRequest struct {
 	Section  initcopy.Section `json:"section"`  // of copy_schema
 	Piece    initcopy.Piece   `json:"piece"`    // of copy_rows, copy_digest
 	Settings bool             `json:"settings"` // of copy: the new node can keep the settings of the cluster
+
+	Databases bool           `json:"databases"`          // of copy: … and the databases beside the home
+	Only      string         `json:"only,omitempty"`     // of copy: the name of a database that is being added, and is all that is wanted
+	Database  mtm.DatabaseID `json:"database,omitempty"` // of Only, Section and Piece
 }
 
 // copyStart is what the new node is told first.
@@ -41,6 +44,7 @@ type copyStart struct {
 	Generation  mtm.Generation       `json:"generation"`
 	Have        []mtm.OriginHave     `json:"have"` // what the snapshot shows
 	Nodes       []store.Node         `json:"nodes"`
+	Others      []otherStart         `json:"others,omitempty"`
 }
 
 const (
@@ -51,7 +55,7 @@ const (
 
 // heldCopy is a snapshot that is kept for a new node.
 type heldCopy struct {
-	src   *initcopy.Source
+	src   sources
 	node  mtm.NodeID
 	name  string
 	start []byte        // copyStart, as JSON
@@ -129,11 +133,11 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 		}
 		return true
 	})
-	var src *initcopy.Source
+	var src sources
 	var start copyStart
 	for try := 1; ; try++ {
 		var err error
-		if src, err = mgr.snapshot(ctx, &start); err == nil {
+		if src, err = mgr.snapshot(ctx, req, &start); err == nil {
 			break
 		}
 		if try == copyTries || ctx.Err() != nil {
@@ -149,6 +153,10 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 	if len(start.Adaptations.Settings) > 0 && !req.Settings {
 		src.Close()
 		return nil, fmt.Errorf("node %d would lose the cluster's settings: %w", req.NodeID, admin.ErrTooOld)
+	}
+	if len(start.Others) > 0 && !req.Databases {
+		src.Close()
+		return nil, fmt.Errorf("node %d would lack all databases but one: %w", req.NodeID, admin.ErrTooOld)
 	}
 	start.Copy, start.Nodes = rand.Text(), r.now.Load().Nodes
 	text, err := json.Marshal(start)
@@ -223,38 +231,6 @@ func (mgr *Manager) EndCopy(req CopyRequest) error {
 	return err
 }
 
-// snapshot opens a source whose snapshot shows exactly what the brain says that it does.
-func (mgr *Manager) snapshot(ctx context.Context, start *copyStart) (*initcopy.Source, error) {
-	ctx, cancel := context.WithTimeout(ctx, copyPatience)
-	defer cancel()
-	src, err := initcopy.OpenSource(ctx, mgr.cfg.Postgres)
-	if err != nil {
-		return nil, err
-	}
-	err = mgr.cfg.Core.WhileIdle(ctx, func(ctx context.Context, s coordinator.Status, have []mtm.OriginHave) error {
-		start.Have, start.Generation = have, s.Generation
-		if s.Status != mtm.StatusOnline {
-			return fmt.Errorf("node %d is %s: only an online node can be copied", mgr.cfg.NodeID, s.Status)
-		}
-		return src.Export(ctx)
-	})
-	if err == nil {
-		start.What, err = src.Describe(ctx)
-	}
-	if err == nil {
-		err = schema.CheckNonePrepared(ctx, src.Conn())
-	}
-	if err == nil {
-		start.Adaptations, err = schema.ReadAdaptations(ctx, src.Conn())
-		start.What.WithoutRows(start.Adaptations.LocalTables)
-	}
-	if err != nil {
-		src.Close()
-		return nil, err
-	}
-	return src, nil
-}
-
 // copyOf finds a copy that is kept for who asks.
 func (mgr *Manager) copyOf(req CopyRequest) (*heldCopy, error) {
 	if v, ok := mgr.copies.Load(req.Copy); ok && v.(*heldCopy).node == req.NodeID {
@@ -265,27 +241,27 @@ func (mgr *Manager) copyOf(req CopyRequest) (*heldCopy, error) {
 
 // GiveSchema sends one section of the schema, and makes sure that it is what the snapshot shows.
 func (mgr *Manager) GiveSchema(ctx context.Context, req CopyRequest, send func([]byte) error) error {
-	c, err := mgr.copyOf(req)
+	src, err := mgr.sourceOf(req)
 	if err != nil {
 		return err
 	}
 	if req.Section != initcopy.PreData && req.Section != initcopy.PostData {
 		return fmt.Errorf("there is no section %q", req.Section)
 	}
-	if err := c.src.Schema(ctx, req.Section, chunks(send)); err != nil {
+	if err := src.Schema(ctx, req.Section, chunks(send)); err != nil {
 		return err
 	}
-	return c.src.Unchanged(ctx)
+	return src.Unchanged(ctx)
 }
 
 // GiveRows sends what give writes of a piece of a table.
 func (mgr *Manager) GiveRows(ctx context.Context, req CopyRequest, give func(*initcopy.Source, context.Context, initcopy.Piece, io.Writer) error, send func([]byte) error) error {
-	c, err := mgr.copyOf(req)
+	src, err := mgr.sourceOf(req)
 	if err != nil {
 		return err
 	}
 	w := &batcher{send: send}
-	if err := give(c.src, ctx, req.Piece, w); err != nil {
+	if err := give(src, ctx, req.Piece, w); err != nil {
 		return err
 	}
 	defer fault.Point("add-gave")

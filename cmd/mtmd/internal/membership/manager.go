@@ -44,7 +44,10 @@ type Config struct {
 	Core          Core
 	Positions     func() initcopy.Positions // of the sequences of an earlier node in this data_dir; may be nil
 	Gateway       func() movein.Gateway
-	Log           *slog.Logger
+
+	CheckReplaceable func(ctx context.Context, database string) error // fails if this server has data under that name
+
+	Log *slog.Logger
 }
 
 // Manager changes which nodes belong to the cluster, this one included. It is safe for concurrent use.

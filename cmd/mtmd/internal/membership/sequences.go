@@ -11,7 +11,7 @@ import (
 func (a *adder) advanceSequences(ctx context.Context) error {
 	var former initcopy.Positions
 	if a.mgr.cfg.Positions != nil {
-		former = a.mgr.cfg.Positions()
+		former = a.mgr.cfg.Positions().In(a.database)
 	}
 	if len(former) == 0 && !a.usedBefore() {
 		return nil

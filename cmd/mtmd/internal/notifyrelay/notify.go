@@ -52,17 +52,18 @@ type Core interface {
 
 // Config is what a Relay needs.
 type Config struct {
-	NodeID  mtm.NodeID
-	Nodes   Nodes
-	Core    Core
-	Connect localpg.ConnectFunc
-	Lost    prometheus.Counter // of notifications that may not have arrived
-	Log     *slog.Logger
+	NodeID   mtm.NodeID
+	Database mtm.DatabaseID
+	Nodes    Nodes
+	Core     Core
+	Connect  localpg.ConnectFunc
+	Lost     prometheus.Counter // of notifications that may not have arrived
+	Log      *slog.Logger
 }
 
 // New makes a Relay. It starts no goroutine.
 func New(cfg Config) Relay {
-	calls := &notifyCalls{nodes: cfg.Nodes, conns: map[mtm.NodeID]*notifyConn{}}
+	calls := &notifyCalls{nodes: cfg.Nodes, database: cfg.Database, conns: map[mtm.NodeID]*notifyConn{}}
 	return Relay{calls: calls, Relay: notify.New(notify.Config{
 		Node: cfg.NodeID, Life: rand.Uint64() | 1, Log: cfg.Log,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Notify) },
@@ -78,9 +79,10 @@ func New(cfg Config) Relay {
 
 // notifyCalls keeps a connection to each other node.
 type notifyCalls struct {
-	nodes Nodes
-	mu    sync.Mutex
-	conns map[mtm.NodeID]*notifyConn
+	nodes    Nodes
+	database mtm.DatabaseID
+	mu       sync.Mutex
+	conns    map[mtm.NodeID]*notifyConn
 }
 
 type notifyConn struct {
@@ -136,7 +138,7 @@ func (c *notifyCalls) conn(to mtm.NodeID) (*notifyConn, error) {
 	if old != nil {
 		_ = old.Close()
 	}
-	c.conns[to] = &notifyConn{conn, addr}
+	c.conns[to] = &notifyConn{admin.In(conn, c.database), addr}
 	return c.conns[to], nil
 }
 

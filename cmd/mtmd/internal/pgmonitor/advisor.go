@@ -15,6 +15,7 @@ import (
 
 	"mtm/cmd/internal/movein"
 	"mtm/cmd/internal/overview"
+	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/sql/schema"
@@ -25,6 +26,8 @@ var taskAdvise = retry.Task{Failure: "could not check PostgreSQL's configuration
 const (
 	adviseEvery = 5 * time.Second
 	adviseWait  = 10 * time.Second // for one look at PostgreSQL
+
+	advisorSetup = "SET lock_timeout = '1s'" // a backend that waits for a lock would stay when its session is given up
 )
 
 // advisor watches PostgreSQL for what an operator must put right although the node runs. It logs each finding once, and status shows
@@ -59,8 +62,7 @@ type look func(context.Context, *pgx.Conn) error
 // advise takes the looks until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
 	connect := func(ctx context.Context) (*pgx.Conn, error) { return mon.cfg.Connect(ctx, pgpool.Advisor) }
-	// A backend that waits for a lock would stay when this session is given up.
-	session := pgpool.Keep(connect, "SET lock_timeout = '1s'", pgpool.Forever)
+	session := pgpool.Keep(connect, advisorSetup, pgpool.Forever)
 	defer session.Close()
 	looks := []look{mon.lookAtServer, mon.lookForClients, mon.lookAtShared, check, schema.SweepRunners}
 	for {
@@ -71,6 +73,25 @@ func (mon *Monitor) advise(ctx context.Context, check look) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(adviseEvery):
+		}
+	}
+}
+
+// adviseOthersEvery is how often a database beside the home is looked at while it has sessions.
+const adviseOthersEvery = 30 * time.Second
+
+// AdviseIn takes the looks that each database needs, until ctx ends. check is as Hooks.Check.
+func (mon *Monitor) AdviseIn(ctx context.Context, connect localpg.ConnectFunc, check func(context.Context, *pgx.Conn) error) error {
+	session := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, pgpool.Advisor) }, advisorSetup, time.Second)
+	defer session.Close()
+	for pause := time.Second; ; pause = adviseOthersEvery {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause):
+		}
+		if err := session.Use(ctx, func(conn *pgx.Conn) error { return takeAll(ctx, conn, []look{check, schema.SweepRunners}) }); err != nil && !passes(err) {
+			taskAdvise.Failed(mon.cfg.Log, err)
 		}
 	}
 }
@@ -105,6 +126,13 @@ func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 	var warnings []string
 	var notices []overview.Warning
 	excluded := mon.cfg.Excluded()
+	replicated, err := mon.cfg.Replicated(ctx)
+	if err != nil {
+		return err
+	}
+	for _, d := range replicated {
+		excluded = append(excluded, d.Name)
+	}
 	server.Databases = slices.DeleteFunc(server.Databases, func(name string) bool { return slices.Contains(excluded, name) })
 	for _, f := range server.Findings(mon.cfg.Gateway()) {
 		if f.Name == movein.CheckDatabases {

@@ -18,6 +18,7 @@ import (
 	"mtm/coordinator/journal"
 	"mtm/internal/pgpool"
 	"mtm/logrep"
+	"mtm/sql/schema"
 )
 
 // Config is what a Monitor needs.
@@ -32,6 +33,9 @@ type Config struct {
 	Gateway  func() movein.Gateway
 	Status   func() *coordinator.Status
 	Excluded func() []string // the databases that are local on purpose
+
+	Replicated    func(context.Context) ([]schema.Database, error) // the databases beside the home
+	UpgradeOthers func(context.Context) error                      // their schemas
 }
 
 // Monitor watches the local PostgreSQL.

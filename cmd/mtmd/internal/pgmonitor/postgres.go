@@ -96,6 +96,9 @@ func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
 		conn, err := mon.connectKnown(ctx, pgpool.Upgrade)
 		if err == nil {
 			if err = mon.noteLocalObjects(ctx, conn); err == nil {
+				err = mon.cfg.UpgradeOthers(ctx) // first: only the home is asked whether it is outdated
+			}
+			if err == nil {
 				err = schema.Upgrade(ctx, conn)
 			}
 			if err == nil {

@@ -73,9 +73,28 @@ func readOldCopy(ctx context.Context, dsn string) (old oldCopy, err error) {
 		if err != nil || !listsLocal {
 			return err
 		}
-		return conn.QueryRow(ctx, "SELECT ARRAY(SELECT relid::text FROM mtm.local_tables JOIN pg_class c ON c.oid = relid ORDER BY 1 LIMIT 1000)").Scan(&old.local)
+		err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT relid::text FROM mtm.local_tables JOIN pg_class c ON c.oid = relid ORDER BY 1 LIMIT 1000)").Scan(&old.local)
+		if err != nil {
+			return err
+		}
+		return old.addOthers(ctx, target, conn)
 	})
 	return old, err
+}
+
+// addOthers adds what goes with the other replicated databases.
+func (old *oldCopy) addOthers(ctx context.Context, target *initcopy.Target, home *pgx.Conn) error {
+	return target.VisitOthers(ctx, home, func(o initcopy.Other, conn *pgx.Conn) error {
+		var bytes int64
+		var local []string
+		err := conn.QueryRow(ctx, `SELECT pg_database_size(current_database()), ARRAY(SELECT format('%I.%s', current_database(), c.oid::regclass) FROM pg_class c
+			WHERE relkind IN ('r', 'p') AND relnamespace <> 'mtm'::regnamespace AND (relpersistence = 'u' OR c.oid IN (SELECT relid FROM mtm.local_tables))
+			ORDER BY 1 LIMIT 1000)`).Scan(&bytes, &local)
+		if old.Bytes, old.local = old.Bytes+bytes, append(old.local, local...); err != nil {
+			return fmt.Errorf("database %q: %w", o.Name, err)
+		}
+		return nil
+	})
 }
 
 // checkOldCopy refuses a database that is not this node's copy, or that cannot be dropped.

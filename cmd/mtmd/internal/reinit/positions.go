@@ -10,6 +10,8 @@ import (
 	"os"
 	"time"
 
+	"mtm"
+
 	"github.com/jackc/pgx/v5"
 
 	"mtm/cmd/mtmd/internal/localpg"
@@ -43,7 +45,7 @@ func (sup *Supervisor) NoteEnd(ctx context.Context, connect localpg.ConnectFunc)
 }
 
 // savePositions adds those of a database that is about to be discarded. It may be an older copy, so the further position counts.
-func (sup *Supervisor) savePositions(ctx context.Context, conn *pgx.Conn) error {
+func (sup *Supervisor) savePositions(ctx context.Context, id mtm.DatabaseID, conn *pgx.Conn) error {
 	now, err := initcopy.ReadPositions(ctx, conn)
 	if err != nil {
 		return err
@@ -57,8 +59,9 @@ func (sup *Supervisor) savePositions(ctx context.Context, conn *pgx.Conn) error 
 	all := initcopy.Positions{}
 	maps.Copy(all, sup.Positions())
 	for name, last := range now {
-		if saved, known := all[name]; !known || (last < saved) == descending[name] {
-			all[name] = last
+		key := initcopy.PositionKey(id, name)
+		if saved, known := all[key]; !known || (last < saved) == descending[name] {
+			all[key] = last
 		}
 	}
 	return sup.writePositions(all)

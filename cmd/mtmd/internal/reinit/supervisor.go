@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"mtm"
+
 	"github.com/jackc/pgx/v5"
 
 	ctl "mtm/cmd/internal/admin"
@@ -169,8 +171,8 @@ func (sup *Supervisor) discardDatabase(ctx context.Context, o order) error {
 		sup.log.Warn("the setting postgres names another database than the order did: it is left alone; run mtmctl reinit again", "database", now.Database)
 		return nil
 	}
-	return target.Discard(ctx, func(conn *pgx.Conn) error {
-		if err := sup.savePositions(ctx, conn); err != nil { // a damaged database must go all the same
+	return target.DiscardAll(ctx, func(id mtm.DatabaseID, conn *pgx.Conn) error {
+		if err := sup.savePositions(ctx, id, conn); err != nil { // a damaged database must go all the same
 			sup.log.Warn("could not save the positions of the old copy's sequences", logkey.Error, err)
 		}
 		fault.Point("reinit-vacated")

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -36,20 +38,44 @@ type Publisher struct {
 	cluster func() *store.Cluster
 	answer  AnswerFunc
 	news    chan coordinator.Status
-	history *statusHistory
+	history *statusHistory // nil, unless it is the home's
+	connect localpg.ConnectFunc
+	asked   chan struct{} // a session has a question
+	last    coordinator.Status
+	shows   atomic.Pointer[chan struct{}] // closed when this run has published the status
 
 	configured mtm.NodeSet    // as mtm.nodes() shows it; none: not known
 	shown      *store.Cluster // likewise
 }
 
-// NewPublisher makes the Publisher of a member. cluster gives the current list of nodes.
-func (rep *Reporter) NewPublisher(cluster func() *store.Cluster, answer AnswerFunc) *Publisher {
-	return &Publisher{rep: rep, cluster: cluster, answer: answer, news: make(chan coordinator.Status, 1), history: rep.newStatusHistory()}
+// NewPublisher makes the Publisher of a database, which connect opens. cluster gives the current list of nodes.
+func (rep *Reporter) NewPublisher(id mtm.DatabaseID, connect localpg.ConnectFunc, cluster func() *store.Cluster, answer AnswerFunc) *Publisher {
+	p := &Publisher{rep: rep, cluster: cluster, answer: answer, connect: connect, news: make(chan coordinator.Status, 1), asked: make(chan struct{}, 1)}
+	if p.Anew(); id == mtm.HomeDatabase {
+		p.history = rep.newStatusHistory()
+	}
+	return p
 }
 
-// Changed records its events, and leaves s for Run; only the newest counts. It never blocks, and has one caller.
+// Asked has it look for questions. It never blocks.
+func (p *Publisher) Asked() {
+	select {
+	case p.asked <- struct{}{}:
+	default:
+	}
+}
+
+// Anew precedes another Run.
+func (p *Publisher) Anew() { p.shows.Store(new(make(chan struct{}))) }
+
+// Shows is closed when the status has been published since Anew.
+func (p *Publisher) Shows() <-chan struct{} { return *p.shows.Load() }
+
+// Changed records its events, and leaves s for Run; only the newest counts. It never blocks, and has one caller at a time.
 func (p *Publisher) Changed(s coordinator.Status) {
-	p.history.note(s)
+	if p.history != nil {
+		p.history.note(s)
+	}
 	select {
 	case <-p.news:
 	default:
@@ -59,9 +85,16 @@ func (p *Publisher) Changed(s coordinator.Status) {
 
 // Run publishes until ctx ends; a PostgreSQL that is away is tried again.
 func (p *Publisher) Run(ctx context.Context) error {
-	var last coordinator.Status
+	shows := *p.shows.Load()
+	shown := sync.OnceFunc(func() {
+		select {
+		case <-shows: // an earlier run that began late has closed it
+		default:
+			close(shows)
+		}
+	})
 	for {
-		err := p.session(ctx, &last)
+		err := p.session(ctx, &p.last, shown)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -72,8 +105,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 }
 
-func (p *Publisher) session(ctx context.Context, last *coordinator.Status) error {
-	conn, err := p.rep.cfg.Connect(ctx, pgpool.Status)
+func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown func()) error {
+	conn, err := p.connect(ctx, pgpool.Status)
 	if err != nil {
 		return err
 	}
@@ -81,11 +114,16 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status) error
 	if err := schema.Announce(ctx, conn, p.rep.cfg.Version, 5*time.Second); err != nil {
 		return err
 	}
+	select {
+	case *last = <-p.news:
+	default:
+	}
 	if last.ID != 0 {
 		if err := p.publish(ctx, conn, *last); err != nil {
 			return err
 		}
 	}
+	shown()
 	if err := p.rep.noteServer(ctx, conn); err != nil {
 		return err
 	}
@@ -122,7 +160,7 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status) error
 			if err == nil {
 				err = mirror.update(ctx)
 			}
-		case <-p.rep.asked:
+		case <-p.asked:
 			err = desk.look(ctx)
 		case a := <-desk.ready:
 			err = desk.desk.Answer(ctx, a.question, a.text, a.failure)

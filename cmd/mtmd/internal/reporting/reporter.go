@@ -53,14 +53,13 @@ type Config struct {
 // Reporter describes the node's status. It is safe for concurrent use.
 type Reporter struct {
 	cfg   Config
-	asked chan struct{} // a session has a question
 	seen  observed
 	cache overviewCache
 }
 
 // New makes a Reporter. It starts no goroutine, and records the daemon's start: no part runs yet, so that event comes first.
 func New(cfg Config) *Reporter {
-	rep := &Reporter{cfg: cfg, asked: make(chan struct{}, 1)}
+	rep := &Reporter{cfg: cfg}
 	if cfg.Monitoring.Events != nil {
 		rep.record(overview.EventMtmd, overview.Notice, "mtmd %s started", cfg.Version)
 	}
@@ -69,14 +68,6 @@ func New(cfg Config) *Reporter {
 
 // AnswerFunc answers a question that a session asks in SQL; "" is NULL.
 type AnswerFunc func(context.Context, schema.Question) (string, *mtm.Error)
-
-// Asked has the Publisher look for questions. It never blocks.
-func (rep *Reporter) Asked() {
-	select {
-	case rep.asked <- struct{}{}:
-	default:
-	}
-}
 
 // gauges tell of the node what its status does, for alerts.
 func (rep *Reporter) gauges() []prometheus.Collector {

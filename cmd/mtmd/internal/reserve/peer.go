@@ -20,7 +20,9 @@ type server struct {
 }
 
 // Register adds the gRPC service Reservations to s.
-func (svc *Service) Register(s *grpc.Server) { mtmpb.RegisterReservationsServer(s, server{svc: svc}) }
+func (svc *Service) Register(s grpc.ServiceRegistrar) {
+	mtmpb.RegisterReservationsServer(s, server{svc: svc})
+}
 
 func (s server) Hold(req *mtmpb.HoldRequest, stream mtmpb.Reservations_HoldServer) error {
 	svc, owner := s.svc, mtm.LockOwner{Node: mtm.NodeID(req.GetNode()), PID: req.GetPid()}

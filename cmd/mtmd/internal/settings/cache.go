@@ -32,6 +32,7 @@ type Commits interface {
 	Permit(ctx context.Context, age uint64) (mtm.GID, error)
 	Prepared(gid mtm.GID, err *mtm.Error, unknown bool)
 	Wait(ctx context.Context, gid mtm.GID) *mtm.Error
+	Cancel(gid mtm.GID)
 }
 
 // Config is what a Cluster needs.

@@ -38,7 +38,7 @@ func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.
 			return err
 		}
 	}
-	err := c.everywhere(ctx, func(tx pgx.Tx) error {
+	err := c.Everywhere(ctx, func(tx pgx.Tx) error {
 		changed, err := schema.ChangeSetting(ctx, tx, seen, name, value)
 		if err == nil && !changed {
 			return ErrChanged
@@ -59,15 +59,15 @@ func (c *Cluster) SpreadRoles(ctx context.Context) error {
 	if refusal := c.cfg.Commits.Refused(); refusal != nil {
 		return refusal
 	}
-	if err := c.everywhere(ctx, func(tx pgx.Tx) error { return schema.SendRoles(ctx, tx) }); err != nil {
+	if err := c.Everywhere(ctx, func(tx pgx.Tx) error { return schema.SendRoles(ctx, tx) }); err != nil {
 		return err
 	}
 	c.cfg.Log.Info("repaired the other nodes' roles", events.Key, overview.EventRepair)
 	return nil
 }
 
-// everywhere runs do in a transaction, and commits that on all nodes.
-func (c *Cluster) everywhere(ctx context.Context, do func(pgx.Tx) error) error {
+// Everywhere runs do in a transaction, and commits that on all nodes. The end of ctx aborts it, if that is still possible.
+func (c *Cluster) Everywhere(ctx context.Context, do func(pgx.Tx) error) error {
 	conn, err := c.cfg.Connect(ctx, pgpool.Change)
 	if err != nil {
 		return err
@@ -95,7 +95,13 @@ func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	c.cfg.Commits.Prepared(gid, nil, false)
-	if failure := c.cfg.Commits.Wait(ctx, gid); failure != nil {
+	outcome, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+	defer giveUp()
+	defer context.AfterFunc(ctx, func() {
+		c.cfg.Commits.Cancel(gid)
+		time.AfterFunc(askLimit, giveUp)
+	})()
+	if failure := c.cfg.Commits.Wait(outcome, gid); failure != nil {
 		return failure
 	}
 	return nil

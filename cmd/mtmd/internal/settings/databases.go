@@ -24,7 +24,7 @@ func (c *Cluster) Excluded(database string) bool {
 	return slices.Contains(c.Current().LocalDatabases(), database)
 }
 
-// Databases lists those of this node's server, but for templates.
+// Databases lists those of this node's server, but for template0 and template1.
 func (c *Cluster) Databases(ctx context.Context) ([]admin.Database, error) {
 	seen, err := c.read()
 	if err != nil {
@@ -39,8 +39,11 @@ func (c *Cluster) databasesUnder(ctx context.Context, seen schema.Settings) (all
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err = c.pg.Use(ctx, func(conn *pgx.Conn) (err error) {
-		rows, _ := conn.Query(ctx, `SELECT datname::text, CASE WHEN datname = current_database() THEN $2 WHEN datname = ANY ($1::text[]) THEN $3 ELSE $4 END
-			FROM pg_database WHERE NOT datistemplate OR datname = current_database() ORDER BY 1`, seen.LocalDatabases(), admin.Replicated, admin.Excluded, admin.Unreplicated)
+		rows, _ := conn.Query(ctx, `SELECT datname::text,
+				CASE WHEN datname = current_database() OR id IS NOT NULL THEN $2 WHEN datname = ANY ($1::text[]) THEN $3 ELSE $4 END, coalesce(id, 0)
+			FROM pg_database LEFT JOIN mtm.databases ON datoid = oid
+			WHERE (datname NOT IN ('template0', 'template1') OR datname = current_database()) AND datname !~ $5 ORDER BY 1`,
+			seen.LocalDatabases(), admin.Replicated, admin.Excluded, admin.Unreplicated, schema.HiddenPattern)
 		all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[admin.Database])
 		return err
 	})
@@ -60,8 +63,8 @@ func (c *Cluster) Exclude(ctx context.Context, e admin.Exclusion) error {
 		return err
 	case e.Name == "" || len(e.Name) > maxName:
 		return fmt.Errorf("the name of a database has 1 to %d bytes", maxName)
-	case slices.Contains(all, admin.Database{Name: e.Name, State: admin.Replicated}):
-		return errors.New("that is the replicated database: to end its replication, run mtmctl uninstall")
+	case slices.ContainsFunc(all, func(d admin.Database) bool { return d.Name == e.Name && d.State == admin.Replicated }):
+		return errors.New("that database is replicated: to end its replication, drop it, or run mtmctl uninstall")
 	case !e.Undo && len(names) >= maxExcluded:
 		return fmt.Errorf("%d databases are excluded already: take one back with --undo", maxExcluded)
 	case e.DryRun:

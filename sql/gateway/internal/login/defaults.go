@@ -48,10 +48,10 @@ const (
 )
 
 // sessionDefaults gives the settings with which a session of the replicated database would start without the gateway.
-func (g *Gate) sessionDefaults(ctx context.Context, user string, st *startup) (settings, error) {
+func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *startup) (settings, error) {
 	values := settings{}
-	if g.Own != nil {
-		err := g.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error { return g.readDefaults(ctx, conn, user, values) })
+	if in.Own != nil {
+		err := in.Own.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error { return g.readDefaults(ctx, in, conn, user, values) })
 		if err != nil {
 			return nil, err
 		}
@@ -60,8 +60,8 @@ func (g *Gate) sessionDefaults(ctx context.Context, user string, st *startup) (s
 	return values, nil
 }
 
-// readDefaults puts into values what the server, the database and the role set. Who has the own connection may use Gate.files.
-func (g *Gate) readDefaults(ctx context.Context, conn *pgx.Conn, user string, values settings) error {
+// readDefaults puts into values what the server, the database and the role set.
+func (g *Gate) readDefaults(ctx context.Context, in *Place, conn *pgx.Conn, user string, values settings) error {
 	var loaded time.Time
 	var installed bool
 	err := conn.QueryRow(ctx, "SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL").Scan(&loaded, &installed)
@@ -69,17 +69,18 @@ func (g *Gate) readDefaults(ctx context.Context, conn *pgx.Conn, user string, va
 		return err
 	}
 	if !installed {
-		g.Uninstalled()
+		in.Uninstalled()
 	}
-	if !loaded.Equal(g.files.loaded) {
-		files := serverSettings{loaded: loaded, values: settings{}}
+	files := g.files.Load()
+	if files == nil || !loaded.Equal(files.loaded) {
+		files = &serverSettings{loaded: loaded, values: settings{}}
 		rows, _ := conn.Query(ctx, fileSettingsSQL, knownSettings)
 		if err := files.values.add(rows); err != nil {
 			return err
 		}
-		g.files = files
+		g.files.Store(files)
 	}
-	maps.Copy(values, g.files.values)
+	maps.Copy(values, files.values)
 	var ofDatabase *string
 	if installed {
 		if err := conn.QueryRow(ctx, "SELECT (SELECT guard_before FROM mtm.node)").Scan(&ofDatabase); err != nil {

@@ -40,7 +40,13 @@ type Gate struct {
 	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request
 
 	limits limits
-	files  serverSettings // belongs to the user of Own
+	files  atomic.Pointer[serverSettings]
+}
+
+// Place is a replicated database beside Gate.Database. Its fields mean what those of the Gate do.
+type Place struct {
+	Own         *own.Conn
+	Uninstalled func()
 }
 
 // Mode says how the gateway serves a session.
@@ -50,7 +56,7 @@ type Mode uint8
 const (
 	OtherDatabase Mode = iota // relayed message by message
 	Physical                  // physical replication: relayed as bytes
-	Replicated                // of the replicated database
+	Replicated                // of a replicated database
 )
 
 // Login is one connection on its way to a session: Greet, Admit, Authenticate, Open. Its fields are fixed from then on.
@@ -65,6 +71,9 @@ type Login struct {
 	Defaults    Defaults
 	Settings    plan.Settings
 	Key         Key
+
+	// Find gives the Place of that name; nil: it is not replicated. It is set before Admit, or is nil.
+	Find func(ctx context.Context, database string) (*Place, *mtm.Error)
 
 	gate     *Gate
 	access   hba.Access
@@ -131,6 +140,17 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	if a.ticket.takeSlot(a.access.MaxClients, a.ClaimsAdmin) == noSlot {
 		return errTooManyClients
 	}
+	place := &Place{Own: g.Own, Uninstalled: g.Uninstalled}
+	if a.Mode == OtherDatabase && a.Find != nil {
+		limited, cancel := context.WithDeadline(ctx, a.deadline)
+		defer cancel()
+		var e *mtm.Error
+		if place, e = a.Find(limited, a.who.Database); e != nil {
+			return e
+		} else if place != nil {
+			a.Mode = Replicated
+		}
+	}
 	if a.Backend, err = g.connectBackend(ctx, a); err != nil {
 		return errNoBackend(err)
 	}
@@ -139,7 +159,7 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 		return e
 	}
 	if a.hello = plainPacket(a.packet); a.Mode == Replicated {
-		if a.values, err = g.sessionDefaults(ctx, a.who.User, st); err != nil {
+		if a.values, err = g.sessionDefaults(ctx, place, a.who.User, st); err != nil {
 			return g.cannotLookUp("the settings of the role and the database", err)
 		}
 		a.hello = a.applyDefaults(st)

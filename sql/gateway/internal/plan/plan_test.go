@@ -12,6 +12,7 @@ import (
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/analyze"
 	"mtm/sql/gateway/internal/feature/bootstrap"
+	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/feature/ddl"
 	"mtm/sql/gateway/internal/feature/hide"
 	"mtm/sql/gateway/internal/feature/index"
@@ -45,6 +46,7 @@ func TestTranscripts(t *testing.T) {
 					Features: []plan.Feature{
 						&advisory.Feature{}, &tablelock.Feature{}, &serial.Feature{}, ddl.Feature{}, hide.Feature{}, twophase.Feature{},
 						index.Feature{}, index.Reindexing{}, &analyze.Feature{}, &listen.Feature{}, bootstrap.Feature{},
+						database.Feature{Concerns: func() bool { return true }},
 					},
 				}
 				stmts, _ := pl.Read(nil, text, statement.Split)

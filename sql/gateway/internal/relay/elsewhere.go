@@ -20,9 +20,10 @@ var sharedText = regexp.MustCompile(`(?is)\b(?:(?:grant|revoke)\b[^;]*\bon\s+(?:
 
 // sharedWatch relays such a session.
 type sharedWatch struct {
-	database string      // the replicated one
-	named    atomic.Bool // the last text that the client sent matches sharedText
-	spoiled  atomic.Bool // see passLongText
+	database string                                   // the replicated one
+	others   func(text string) ([]string, *mtm.Error) // see Protected
+	named    atomic.Bool                              // the last text that the client sent matches sharedText
+	spoiled  atomic.Bool                              // see passLongText
 }
 
 // fromClient looks at the beginning of a message of the client.

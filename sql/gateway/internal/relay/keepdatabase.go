@@ -3,6 +3,7 @@ package relay
 import (
 	"bufio"
 	"bytes"
+	"regexp"
 
 	"mtm"
 	"mtm/sql/gateway/internal/login"
@@ -12,6 +13,12 @@ import (
 
 // PostgreSQL does not let a session drop, rename or close its own database. From another database it would do that to the replicated one,
 // on this node alone. So the texts of such sessions are read before they pass.
+
+// Protected is the databases that a session must leave alone.
+type Protected struct {
+	Home   string
+	Others func(text string) (names []string, refusal *mtm.Error) // for a text that may be about a database; may be nil
+}
 
 // errKeepDatabase refuses that.
 func errKeepDatabase(database string) *mtm.Error {
@@ -46,25 +53,46 @@ func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) er
 	if msg[0] == 'P' {
 		name, body, _ = wire.Cut(body)
 	}
-	if text, rest, ok := wire.Cut(body); ok && w.removesDatabase(text) {
+	text, rest, ok := wire.Cut(body)
+	if e := w.refusal(text); ok && e != nil {
 		refusal, at := wire.Begin(nil, msg[0])
 		if msg[0] == 'P' {
 			refusal = wire.CString(refusal, string(name))
 		}
-		msg = wire.End(append(wire.CString(refusal, raising(errKeepDatabase(w.database))), rest...), at)
+		msg = wire.End(append(wire.CString(refusal, raising(e)), rest...), at)
 	}
 	_, err = dst.Write(msg)
 	return err
 }
 
+// databaseWord is in every text that refusal refuses.
+var databaseWord = regexp.MustCompile(`(?i)database`)
+
+func (w *sharedWatch) refusal(text []byte) *mtm.Error {
+	names := []string{w.database}
+	if w.others != nil && databaseWord.Match(text) {
+		others, e := w.others(string(text))
+		if e != nil {
+			return e
+		}
+		names = append(names, others...)
+	}
+	for _, name := range names {
+		if removesDatabase(text, name) {
+			return errKeepDatabase(name)
+		}
+	}
+	return nil
+}
+
 // removesDatabase decides on a whole text. Where a string with a backslash ends depends on the session's settings, and a second statement
 // could hide there.
-func (w *sharedWatch) removesDatabase(text []byte) bool {
+func removesDatabase(text []byte, name string) bool {
 	if at := bytes.IndexByte(text, '\\'); at >= 0 && bytes.IndexByte(text[at:], ';') >= 0 &&
-		statement.MayChangeDatabase(text[at:]) && bytes.Contains(bytes.ToLower(text[at:]), bytes.ToLower([]byte(login.ClipName(w.database)))) {
+		statement.MayChangeDatabase(text[at:]) && bytes.Contains(bytes.ToLower(text[at:]), bytes.ToLower([]byte(login.ClipName(name)))) {
 		return true
 	}
-	return statement.RemovesDatabase(string(text), login.ClipName(w.database))
+	return statement.RemovesDatabase(string(text), login.ClipName(name))
 }
 
 // passLongText copies a message that is too long for the lexer. Once it may drop or alter any database, zeros replace the rest: PostgreSQL

@@ -16,10 +16,10 @@ func Bytes(ctx context.Context, l *login.Login) {
 	both(ctx, l, func() error { return l.FromClient.CopyTo(l.Backend) }, func() error { return l.FromBackend.CopyTo(l.Conn) })
 }
 
-// Messages is Bytes for a session of another database than replicated. client watches l.Conn. Unless excluded is nil, or
+// Messages is Bytes for a session of a database that is not replicated. client watches l.Conn. Unless excluded is nil, or
 // true of that database, the session's first write gets a warning.
-func Messages(ctx context.Context, l *login.Login, client *Client, replicated string, excluded func(database string) bool) {
-	watch, local := &sharedWatch{database: replicated}, &localWatch{database: l.Database(), excluded: excluded}
+func Messages(ctx context.Context, l *login.Login, client *Client, protected Protected, excluded func(database string) bool) {
+	watch, local := &sharedWatch{database: protected.Home, others: protected.Others}, &localWatch{database: l.Database(), excluded: excluded}
 	warnings := func(head []byte) []byte { return append(watch.fromBackend(head), local.fromBackend(head)...) }
 	both(ctx, l, func() error {
 		return copyMessages(bufio.NewWriterSize(client.toServer(l.Backend), reply.WriteAt), l.FromClient, watch.fromClient, watch.passText)

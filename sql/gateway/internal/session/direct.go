@@ -100,7 +100,12 @@ func (s direct) replaced(job Result) {
 	switch r := &s.request; job.Err {
 	case plan.ErrDeclined: // a Query is answered as an Execute and a Sync are
 		r.form, r.messages = plan.Query, append(r.messages[:0], message{typ: 'Q', to: 1})
-		startWrapped(s.Session)
+		r.plans[0].Action = plan.Send
+		if way := s.plan.Way(r.form, r.plans, false); way == plan.Unguarded || way == plan.Forward {
+			direct{s.Session, way}.start()
+		} else {
+			startWrapped(s.Session)
+		}
 		return
 	case nil:
 		s.out.Add(wire.AppendComplete(nil, r.plans[0].Tag))

@@ -106,7 +106,13 @@ func (j Jobs) EndWait() *mtm.Error {
 }
 
 // Warn is plan.Conn.Warn.
-func (j Jobs) Warn(e *mtm.Error) { j.s.out.Add(wire.AppendError(nil, 'N', "WARNING", e)) }
+func (j Jobs) Warn(e *mtm.Error) {
+	severity := "WARNING"
+	if e.Code == mtm.CodeSuccess {
+		severity = "NOTICE"
+	}
+	j.s.out.Add(wire.AppendError(nil, 'N', severity, e))
+}
 
 // State is plan.Conn.State.
 func (j Jobs) State() plan.State { return j.s.plan.State }

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"mtm/cmd/internal/admin"
+)
+
+func newAddDatabase() *cobra.Command {
+	var t target
+	var flags change
+	var all bool
+	cmd := &cobra.Command{
+		Use: "add NAME | --all", Short: "Replicate a database that exists, or all of them",
+		Long: `add copies a database to the other nodes, from the first specified node that has it, and replicates it from then on.
+Its sessions are ended, and it takes no new ones until the copy is complete. All other databases stay in use.
+Every configured node must be online. If another node has a database of that name, it must be empty, and is replaced.
+
+With --all, add does that for each database that is not excluded, and CREATE DATABASE makes a replicated one from then on.`,
+		Example: "  mtmctl databases add reports --cert-dir certs --node 1=db1:7433\n  mtmctl databases add --all --cert-dir certs --node 1=db1:7433",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 1 || all == (len(args) == 1) {
+				return usageError{errors.New("specify the name of one database, or --all")}
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			nodes, err := t.open()
+			if err != nil {
+				return err
+			}
+			defer t.close()
+			if all && flags.dryRun {
+				return showDryRun(cmd, "replicate each database that mtmctl databases lists as unreplicated, and all new ones")
+			}
+			if all {
+				if err := replicateAll(cmd, nodes); err != nil {
+					return err
+				}
+				return show(cmd, map[string]bool{"all_databases": true}, func(w io.Writer) { _, _ = fmt.Fprintln(w, "all databases are replicated") })
+			}
+			return addDatabase(cmd, nodes, admin.Addition{Name: args[0], DryRun: flags.dryRun})
+		},
+	}
+	t.addFlags(cmd)
+	flags.addFlags(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "replicate every database, also those that are created later")
+	return withExitCodes(cmd, exitNotReachable)
+}
+
+func replicateAll(cmd *cobra.Command, nodes []admin.Node) error {
+	return admin.ReplicateAll(cmd.Context(), nodes, func(name string) { reportProgress(cmd, fmt.Sprintf("adding database %q", name)) })
+}
+
+func addDatabase(cmd *cobra.Command, nodes []admin.Node, a admin.Addition) error {
+	for _, n := range nodes {
+		var theirs []admin.Database
+		if err := ask(cmd.Context(), n, "databases", &theirs); err != nil {
+			return fmt.Errorf("%s: %w", n.Peer, err)
+		}
+		if !slices.ContainsFunc(theirs, func(d admin.Database) bool { return d.Name == a.Name }) {
+			continue
+		}
+		if err := n.Admin.Call(cmd.Context(), "add_database", a, nil); err != nil {
+			return err
+		}
+		if a.DryRun {
+			return showDryRun(cmd, fmt.Sprintf("end the sessions of database %q, and copy it from %s", a.Name, n.Peer))
+		}
+		result := admin.Database{Name: a.Name, State: admin.Replicated}
+		return show(cmd, result, func(w io.Writer) { _, _ = fmt.Fprintf(w, "database %q is %s\n", result.Name, result.State) })
+	}
+	return fmt.Errorf("none of the specified nodes has a database %q that can be replicated", a.Name)
+}

@@ -1,0 +1,157 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"mtm"
+	"mtm/logrep"
+	"mtm/logrep/apply"
+	"mtm/proto"
+	"mtm/sql/gateway"
+)
+
+// Database is the Engine as the sessions of one database see it.
+type Database struct {
+	*Engine
+	id mtm.DatabaseID
+}
+
+// In gives that view.
+func (e *Engine) In(id mtm.DatabaseID) Database { return Database{e, id} }
+
+var errNoSeat = &mtm.Error{
+	Code: "53400", Msg: "too many databases are committing on this node at once", Hint: "Try again, or raise max_wal_senders.",
+}
+
+// useCapture keeps the database's Capture running until release. Its error is an *mtm.Error.
+func (d Database) useCapture(ctx context.Context) (m *Member, capture *logrep.Capture, release func(), err error) {
+	if m = d.current.Load(); m == nil {
+		return nil, nil, nil, errNotReady
+	}
+	if d.id == mtm.HomeDatabase {
+		return m, m.Capture, func() {}, nil
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, d.cfg.PermitTimeout, errNoSeat)
+	defer cancel()
+	drivers := m.others.of(d.id)
+	if release, err = drivers.capturing.Use(limited); err != nil && !errors.Is(err, errNoSeat) {
+		err = whyEnded(ctx)
+	}
+	return m, drivers.capture, release, err
+}
+
+// Commits is how its sessions commit.
+func (d Database) Commits() gateway.Commits {
+	if d.id == mtm.HomeDatabase {
+		return d.gate
+	}
+	return commitsIn{d.gate, d}
+}
+
+// commitsIn is the gate for a database beside the home.
+type commitsIn struct {
+	*gate
+	database Database
+}
+
+// Permit implements gateway.Commits.
+func (c commitsIn) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
+	m, _, captured, err := c.database.useCapture(ctx)
+	if err != nil {
+		return mtm.GID{}, err
+	}
+	gid, err := c.gate.Permit(ctx, age)
+	if err != nil {
+		captured()
+		return gid, err
+	}
+	drivers := m.others.of(c.database.id)
+	finished := drivers.finishing.Keep()
+	m.others.place(gid, placement{drivers: drivers, permitted: true, release: func() { captured(); finished() }})
+	return gid, nil
+}
+
+// Locks is the cluster's lock manager.
+func (d Database) Locks() gateway.Locks { return locksIn{d.locks, d.id} }
+
+type locksIn struct {
+	*lockClient
+	database mtm.DatabaseID
+}
+
+func (l locksIn) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error) {
+	key.Database = l.database
+	return l.lockClient.Acquire(ctx, pid, key, mode, try)
+}
+
+func (l locksIn) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID) {
+	key.Database = l.database
+	l.lockClient.Release(pid, key, mode, after)
+}
+
+// Certifier is how its sessions have SERIALIZABLE transactions checked against those of other nodes.
+func (d Database) Certifier() gateway.Certifier { return sessionCertifier{d.gate, d.id} }
+
+// Reserve begins a reservation of table locks on this node for a session of another.
+func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
+	if m := d.current.Load(); m != nil {
+		return m.applier.ReserveIn(d.id, owner, d.gate.ages.of)
+	}
+	return nil, fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)
+}
+
+// Vacate ends the sessions that the drivers have in the database and do not use.
+func (d Database) Vacate() {
+	if m := d.current.Load(); m != nil {
+		drivers := m.others.of(d.id)
+		drivers.capturing.StopIfUnused()
+		drivers.finishing.StopIfUnused()
+		m.applier.Vacate(d.id)
+	}
+}
+
+// Forget is for a database that was dropped.
+func (d Database) Forget() {
+	if m := d.current.Load(); m != nil {
+		d.Vacate()
+		m.others.mu.Lock()
+		defer m.others.mu.Unlock()
+		delete(m.others.drivers, d.id)
+	}
+}
+
+// Decode keeps the database's Capture running until release. decoded says how far it has come.
+func (d Database) Decode(ctx context.Context) (decoded func() mtm.LSN, release func(), err error) {
+	_, capture, release, err := d.useCapture(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	return capture.Confirmed, release, nil
+}
+
+// Decoded is how far the database's Capture has come.
+func (d Database) Decoded() mtm.LSN {
+	if m := d.current.Load(); m != nil {
+		return m.others.captureIn(d.id).Confirmed()
+	}
+	return 0
+}
+
+// AllHave fails unless all configured nodes are members in reach, and have a feature.
+func (e *Engine) AllHave(feature proto.Features) error {
+	m, status := e.current.Load(), e.Status()
+	if m == nil || status == nil || status.Status != mtm.StatusOnline {
+		return errNotReady
+	}
+	for _, id := range status.Generation.Configured.Without(e.cfg.NodeID).IDs() {
+		if !status.Generation.Members.Intersect(status.Connected).Has(id) {
+			return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: fmt.Sprintf("node %d is not online: start it, or drop it", id)}
+		}
+		if !m.Queue.Features(id).Has(feature) {
+			return fmt.Errorf("node %d runs an older release of mtm: upgrade mtmd on all nodes", id)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+
+	"mtm"
+	ctl "mtm/cmd/internal/admin"
+	"mtm/cmd/mtmd/internal/admin"
+	"mtm/cmd/mtmd/internal/analyze"
+	"mtm/cmd/mtmd/internal/databases"
+	"mtm/cmd/mtmd/internal/demand"
+	"mtm/cmd/mtmd/internal/indexbuild"
+	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/cmd/mtmd/internal/notifyrelay"
+	"mtm/cmd/mtmd/internal/repair"
+	"mtm/cmd/mtmd/internal/reporting"
+	"mtm/cmd/mtmd/internal/reserve"
+	"mtm/cmd/mtmd/internal/seqalloc"
+	"mtm/cmd/mtmd/internal/sessionview"
+	"mtm/cmd/mtmd/internal/store"
+	"mtm/logrep"
+	"mtm/sql/gateway"
+)
+
+// served is the parts of the daemon that work in one replicated database.
+type served struct {
+	id         mtm.DatabaseID
+	connect    localpg.ConnectFunc
+	relay      notifyrelay.Relay
+	blocks     *seqalloc.Blocks
+	reserve    *reserve.Service
+	indexes    *indexbuild.Service
+	repair     *repair.Service
+	statistics *analyze.Service
+	admin      *admin.Service
+	publisher  *reporting.Publisher
+	services   databases.Services
+
+	// Those of the home always run. For another database:
+	front              *gateway.Database
+	sessions, sweeping *demand.Part
+}
+
+// newServed makes them. None runs yet.
+func (d *daemon) newServed(id mtm.DatabaseID) *served {
+	cfg, log, core, connect := d.cfg, d.log, d.engine.In(id), d.databases.Connect(id)
+	dial := func(node mtm.NodeID) (*ctl.Conn, error) {
+		conn, err := d.members.Dial(node)
+		return ctl.In(conn, id), err
+	}
+	inDatabase := func() logrep.Config {
+		config := d.logrepConfig()
+		config.Database = id
+		return config
+	}
+	s := &served{id: id, connect: connect, services: databases.Services{}}
+	s.relay = notifyrelay.New(notifyrelay.Config{
+		NodeID: cfg.NodeID, Database: id, Nodes: d.members, Core: core, Connect: connect, Lost: d.metrics.Unheard, Log: log,
+	})
+	s.blocks = seqalloc.New(seqalloc.Config{Commits: core.Commits(), Connect: connect, Log: log})
+	s.reserve = reserve.New(reserve.Config{NodeID: cfg.NodeID, Dial: dial, Reserve: core.Reserve, Log: log})
+	s.indexes = indexbuild.New(indexbuild.Config{NodeID: cfg.NodeID, Core: core, Dial: dial, Connect: connect, Log: log})
+	s.repair = repair.New(repair.Config{NodeID: cfg.NodeID, Core: core, Dial: dial, Logrep: inDatabase, Incidents: d.incidents, Log: log})
+	s.statistics = &analyze.Service{Status: core.Status, Dial: dial, Connect: connect}
+	s.admin = admin.New(admin.Config{
+		NodeID: cfg.NodeID, Database: id, Databases: d.databases, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
+		Core: core, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: s.relay.Receive, Reserve: s.blocks.Reserve,
+		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: connect, Log: log,
+	})
+	var elsewhere localpg.ConnectFunc
+	if id != mtm.HomeDatabase {
+		elsewhere = connect
+	}
+	sessions := func() []gateway.OpenSession { return d.gateway.Sessions() }
+	cluster := func() *store.Cluster {
+		roster, _ := d.members.Roster() // there is one before there is a status to publish
+		return roster.Cluster()
+	}
+	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.locks.Answering(elsewhere, sessionview.Answering(sessions, connect, s.admin.Answer)))
+	s.admin.Register(s.services)
+	s.reserve.Register(s.services)
+	s.indexes.Register(s.services)
+	s.repair.Register(s.services)
+	s.statistics.Register(s.services)
+	return s
+}
+
+// parts are what sessions need, apart from the sweep of indexes.
+func (s *served) parts() []func(context.Context) error {
+	return []func(context.Context) error{s.publisher.Run, s.relay.Run, s.blocks.Run, s.admin.Run}
+}

@@ -1,0 +1,38 @@
+package conninfo
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// WithDatabase changes the database of an address, in URL or keyword form.
+func WithDatabase(address, database string) (string, error) {
+	if _, err := pgx.ParseConfig(address); err != nil {
+		return "", Hide(err)
+	}
+	if database == "" {
+		return address, nil
+	}
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
+		return address + " dbname=" + quoteKeyword(database), nil
+	}
+	u.Path, u.RawPath = "/"+database, "/"+url.PathEscape(database)
+	u.RawQuery = strings.Join(slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(p string) bool { return strings.HasPrefix(p, "dbname=") }), "&")
+	return u.String(), nil
+}
+
+// quoteKeyword quotes a value for the keyword form of an address.
+func quoteKeyword(value string) string {
+	quoted := "'"
+	for _, r := range value {
+		if r == '\'' || r == '\\' {
+			quoted += `\`
+		}
+		quoted += string(r)
+	}
+	return quoted + "'"
+}

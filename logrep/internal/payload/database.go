@@ -1,0 +1,33 @@
+package payload
+
+import (
+	"bytes"
+
+	"mtm"
+	"mtm/logrep/pgoutput"
+)
+
+// PrefixDatabase is the prefix of an order to create, rename or drop a database. Only mtm.apply_database and the daemon read its content.
+const PrefixDatabase = "mtm.database"
+
+// DatabaseOrder finds one in p. It is alone in a small transaction of the home database.
+func DatabaseOrder(p mtm.Payload) (order string, found bool) {
+	if !p.Has(mtm.PayloadDDL) || p.Database != mtm.HomeDatabase || !bytes.Contains(p.Data, []byte(PrefixDatabase)) {
+		return "", false
+	}
+	in, err := OpenInline(p.Data)
+	if err != nil {
+		return "", false
+	}
+	var parser pgoutput.Parser
+	for f, err := in.Next(); err == nil; f, err = in.Next() {
+		if f.Kind != 'M' {
+			continue
+		}
+		m, _ := parser.Parse(f.Kind, f.Body) // what is malformed fails when it is applied
+		if l, is := m.(*pgoutput.Logical); is && l != nil && l.Prefix == PrefixDatabase {
+			return string(l.Content), true
+		}
+	}
+	return "", false
+}

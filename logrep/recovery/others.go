@@ -1,0 +1,184 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/internal/pgpool"
+	"mtm/logrep/internal/executor"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/postgres"
+)
+
+// A batch may span databases, and only their home has a position. So the part of each other database is prepared, the home's commit with
+// the position decides them all, and settle completes what a failure has left. DDL is alone in its batch, so the parts do not depend on each other.
+
+// groupDatabases bounds the other databases of a batch, and the sessions that are kept for them.
+const groupDatabases = 16
+
+// part is what a batch does in one database.
+type part struct {
+	database mtm.DatabaseID
+	jobs     []executor.RecoverJob
+}
+
+// split gives the part of the home, and those of the other databases.
+func split(group []executor.RecoverJob) (home []executor.RecoverJob, others []part) {
+	for _, job := range group {
+		id := job.Payload.Database
+		if id == mtm.HomeDatabase {
+			home = append(home, job)
+			continue
+		}
+		i := slices.IndexFunc(others, func(p part) bool { return p.database == id })
+		if i < 0 {
+			i, others = len(others), append(others, part{database: id})
+		}
+		others[i].jobs = append(others[i].jobs, job)
+	}
+	return home, others
+}
+
+// sessions are those of one goroutine, by database.
+type sessions map[mtm.DatabaseID]*executor.RecoverSession
+
+// keep closes those of other databases than the home, but for the ones that parts need.
+func (all sessions) keep(parts []part) {
+	for id, s := range all {
+		if id != mtm.HomeDatabase && !slices.ContainsFunc(parts, func(p part) bool { return p.database == id }) {
+			s.Close()
+			delete(all, id)
+		}
+	}
+}
+
+// attempt is how far a batch has come.
+type attempt struct {
+	session  *executor.RecoverSession // that was used last
+	gathered bool                     // … and whether it gathered its changes
+	rows     uint64
+}
+
+// commit commits group, or fails in the session that the result names.
+func (r *Recoverer) commit(ctx context.Context, all sessions, group []executor.RecoverJob) (a attempt, err error) {
+	home, at := all[mtm.HomeDatabase], group[len(group)-1].At
+	own, others := split(group)
+	order, orders := payload.DatabaseOrder(group[0].Payload)
+	if orders || len(all)+len(others) > groupDatabases {
+		all.keep(others)
+	}
+	if a.session = home; orders && r.cfg.Databases != nil {
+		done, err := r.cfg.Databases.Arrange(ctx, group[0].GID, order)
+		if err != nil {
+			return a, err
+		}
+		defer done()
+	}
+	for _, p := range others {
+		if err := r.prepare(ctx, all, p, postgres.RecoveredName(at, p.database), &a); err != nil {
+			return a, err
+		}
+	}
+	together := r.use(home, own, &a)
+	if err := home.RecoverGroup(ctx, own, together, at); err != nil {
+		return a, err
+	}
+	a.rows += home.Rows
+	for _, p := range others {
+		s := all[p.database]
+		if err := postgres.EndUser(ctx, s.Conn, postgres.RecoveredName(at, p.database), true); err != nil {
+			return a, &executor.BrokenError{Err: err}
+		}
+		if err := s.Committed(ctx, p.jobs); err != nil {
+			return a, err
+		}
+	}
+	return a, nil
+}
+
+// use makes s the session whose waits are looked at.
+func (r *Recoverer) use(s *executor.RecoverSession, jobs []executor.RecoverJob, a *attempt) *executor.Gather {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	together := s.NewGather(jobs)
+	r.busy.pid, a.session, a.gathered = s.Conn.PID(), s, together != nil
+	return together
+}
+
+func (r *Recoverer) prepare(ctx context.Context, all sessions, p part, name string, a *attempt) error {
+	a.session, a.gathered = all[mtm.HomeDatabase], false
+	s := all[p.database]
+	if s == nil {
+		var err error
+		if s, err = r.connect(ctx, p.database); err != nil {
+			return err
+		}
+		all[p.database] = s
+	}
+	defer postgres.Interruptible(ctx, s.Conn)()
+	if err := postgres.SetOrigin(ctx, s.Conn, r.cfg.OthersOrigin()); err != nil {
+		return &executor.BrokenError{Err: err}
+	}
+	if err := s.PrepareGroup(ctx, p.jobs, r.use(s, p.jobs, a), name); err != nil {
+		return err
+	}
+	a.rows += s.Rows
+	return releaseOrigin(ctx, s.Conn)
+}
+
+func releaseOrigin(ctx context.Context, conn *pgconn.PgConn) error {
+	if err := postgres.Run(ctx, conn, "SELECT pg_replication_origin_session_reset()"); err != nil {
+		return &executor.BrokenError{Err: err}
+	}
+	return nil
+}
+
+// settle commits the prepared parts that the position at covers, and rolls back the others. conn is in the home, and no session of recovery is at work.
+func settle(ctx context.Context, cfg postgres.Config, conn *pgconn.PgConn, at uint64) error {
+	if !cfg.Several() {
+		return nil
+	}
+	rows, err := postgres.Query(ctx, conn, "SELECT gid FROM pg_prepared_xacts")
+	for _, row := range rows {
+		name := string(row[0])
+		if of, id, ours := postgres.ParseRecoveredName(name); ours && err == nil {
+			err = inDatabase(ctx, cfg, id, func(conn *pgconn.PgConn) error { return postgres.EndUser(ctx, conn, name, of <= at) })
+			cfg.Catalog.Changed()
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("finish the batch that recovery has left prepared: %w", err)
+	}
+	return eachWithPrepared(ctx, cfg, conn, func(_ mtm.DatabaseID, conn *pgconn.PgConn) error { return postgres.CarryOut(ctx, conn, cfg.Catalog) })
+}
+
+func inDatabase(ctx context.Context, cfg postgres.Config, id mtm.DatabaseID, do func(*pgconn.PgConn) error) error {
+	conn, err := cfg.In(id).Connect(ctx, pgpool.Question, nil)
+	if err != nil {
+		return err
+	}
+	defer postgres.CloseConn(conn)
+	return do(conn)
+}
+
+// eachWithPrepared runs do in each other database that holds a prepared transaction. None of them is locked by an order.
+func eachWithPrepared(ctx context.Context, cfg postgres.Config, home *pgconn.PgConn, do func(mtm.DatabaseID, *pgconn.PgConn) error) error {
+	if !cfg.Several() {
+		return nil
+	}
+	rows, err := postgres.Query(ctx, home,
+		"SELECT DISTINCT r.id FROM mtm.databases r JOIN pg_database d ON d.oid = r.datoid JOIN pg_prepared_xacts x ON x.database = d.datname")
+	for _, row := range rows {
+		id, malformed := strconv.ParseUint(string(row[0]), 10, 64)
+		if err = errors.Join(err, malformed); err == nil {
+			err = inDatabase(ctx, cfg, mtm.DatabaseID(id), func(conn *pgconn.PgConn) error { return do(mtm.DatabaseID(id), conn) })
+		}
+	}
+	return err
+}

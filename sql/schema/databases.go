@@ -1,0 +1,176 @@
+package schema
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+//go:embed databases.sql
+var databasesSQL string
+
+// Database is a replicated database beside the home.
+type Database struct {
+	ID    mtm.DatabaseID
+	OID   uint32 // on this node
+	Name  string
+	Since mtm.LSN // what this node wrote to it before is not replicated
+}
+
+// ReadDatabases lists them by name; conn is in the home. A schema that is older, or missing, has none.
+func ReadDatabases(ctx context.Context, conn *pgx.Conn) ([]Database, error) {
+	var there bool
+	if err := conn.QueryRow(ctx, `SELECT pg_catalog.to_regclass('mtm.databases') IS NOT NULL`).Scan(&there); err != nil || !there {
+		return nil, err
+	}
+	rows, _ := conn.Query(ctx, `SELECT id, datoid, datname::text, (since - '0/0')::int8 FROM mtm.databases JOIN pg_catalog.pg_database ON oid = datoid ORDER BY datname`)
+	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Database])
+	if err != nil {
+		return nil, fmt.Errorf("list the replicated databases: %w", err)
+	}
+	return all, nil
+}
+
+// DatabaseVerb says what a DatabaseOrder does.
+type DatabaseVerb string
+
+// The verbs.
+const (
+	CreateDatabase DatabaseVerb = "create"
+	AddDatabase    DatabaseVerb = "add" // one that Origin has, and the other nodes copy
+	RenameDatabase DatabaseVerb = "rename"
+	DropDatabase   DatabaseVerb = "drop"
+)
+
+// DatabaseOrder is a change of the set of replicated databases. It is stored in journals.
+type DatabaseOrder struct {
+	Verb   DatabaseVerb   `json:"verb"`
+	ID     mtm.DatabaseID `json:"id"`
+	Name   string         `json:"name,omitempty"` // that it gets
+	Role   string         `json:"role,omitempty"` // of the client
+	Origin mtm.NodeID     `json:"origin"`
+	Force  bool           `json:"force,omitempty"`
+
+	// Of CreateDatabase.
+	TemplateID mtm.DatabaseID `json:"template_id,omitempty"` // a replicated template
+	Template   string         `json:"template,omitempty"`    // … or another, which must be empty
+	Options    string         `json:"options,omitempty"`     // the others, as SQL
+	Likeness   string         `json:"likeness,omitempty"`    // of the result on Origin
+}
+
+// SendDatabaseOrder applies o in tx, which must commit on all nodes.
+func SendDatabaseOrder(ctx context.Context, tx pgx.Tx, o DatabaseOrder) error {
+	text, err := json.Marshal(o)
+	if err == nil {
+		// The marks account for its writes to pg_database.
+		_, err = tx.Exec(ctx, `SELECT mtm.say('mtm.mark', 'roles'), mtm.apply_database($1), mtm.say('mtm.mark', 'told'), mtm.say('mtm.database', $1)`, string(text))
+	}
+	return err
+}
+
+// HiddenKind says why a database has a hidden name: see mtm.hidden_database.
+type HiddenKind string
+
+// The kinds.
+const (
+	HiddenNew  HiddenKind = "new"
+	HiddenGone HiddenKind = "gone"
+	HiddenOld  HiddenKind = "old"
+)
+
+// HiddenPattern matches the names that HiddenDatabase gives, in Go and in SQL.
+const HiddenPattern = `^mtm_(new|gone|old)_([0-9a-f]{16})$`
+
+var hiddenName = regexp.MustCompile(HiddenPattern)
+
+// HiddenDatabase is mtm.hidden_database.
+func HiddenDatabase(kind HiddenKind, id mtm.DatabaseID) string {
+	return fmt.Sprintf("mtm_%s_%016x", kind, uint64(id))
+}
+
+// ParseHiddenDatabase reads what HiddenDatabase wrote.
+func ParseHiddenDatabase(name string) (kind HiddenKind, id mtm.DatabaseID, ok bool) {
+	parts := hiddenName.FindStringSubmatch(name)
+	if parts == nil {
+		return "", 0, false
+	}
+	number, err := strconv.ParseUint(parts[2], 16, 64)
+	return HiddenKind(parts[1]), mtm.DatabaseID(number), err == nil
+}
+
+// InstallBeside is Install for a database beside the home.
+func InstallBeside(ctx context.Context, conn, home *pgx.Conn) error {
+	var p Params
+	if err := home.QueryRow(ctx, `SELECT id, cluster FROM mtm.node`).Scan(&p.NodeID, &p.Cluster); err != nil {
+		return fmt.Errorf("read the installation: %w", err)
+	}
+	p.Nodes, p.beside = []Node{{ID: p.NodeID}}, true
+	return Install(ctx, conn, p)
+}
+
+// UninstallBeside undoes InstallBeside, if that was done, in a database that was never replicated.
+func UninstallBeside(ctx context.Context, conn *pgx.Conn) error {
+	if version, err := Version(ctx, conn); err != nil || version == 0 {
+		return err
+	}
+	if err := setUpRemoval(ctx, conn); err != nil {
+		return err
+	}
+	return inTx(ctx, conn, func(tx pgx.Tx) error { return execAll(ctx, tx, workForMtm, uninstallSQL) })
+}
+
+// AdoptClone completes a database that CREATE DATABASE has copied from a replicated one. A copy has no settings of its own, and so no guard.
+func AdoptClone(ctx context.Context, conn *pgx.Conn) error {
+	return inTx(ctx, conn, func(tx pgx.Tx) error {
+		return execAll(ctx, tx, `UPDATE mtm.node SET guard_before = NULL;
+			DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = on', current_database()); END $$`)
+	})
+}
+
+// ListCopy enters a copy with a hidden name in the home of a new node, whose slot is made later.
+func ListCopy(ctx context.Context, home *pgx.Conn, id mtm.DatabaseID, dueName string) error {
+	_, err := home.Exec(ctx, `INSERT INTO mtm.databases
+		VALUES ($1::int8, (SELECT oid FROM pg_catalog.pg_database WHERE datname = mtm.hidden_database('new', $1::int8)), pg_catalog.pg_current_wal_insert_lsn(), $2)`,
+		int64(id), dueName)
+	if err == nil {
+		_, err = home.Exec(ctx, `SELECT mtm.label_databases()`)
+	}
+	return err
+}
+
+// DropStaleLabels removes what mtm.label_databases has made for databases that are gone.
+func DropStaleLabels(ctx context.Context, home *pgx.Conn) error {
+	_, err := home.Exec(ctx, `SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin
+		WHERE starts_with(roname, 'mtm_database_') AND roname NOT IN (SELECT 'mtm_database_' || oid FROM pg_database)`)
+	return err
+}
+
+// Likeness describes what two databases without objects must have in common.
+func Likeness(ctx context.Context, conn *pgx.Conn) (text string, err error) {
+	err = conn.QueryRow(ctx, `SELECT format('encoding %s, LC_COLLATE %s, LC_CTYPE %s, locale provider %s %s, schema public %s',
+			pg_encoding_to_char(encoding), datcollate, datctype, datlocprovider, coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'),
+			(SELECT format('of %s with privileges %s', nspowner::regrole, nspacl) FROM pg_namespace WHERE nspname = 'public'))
+		FROM pg_database d WHERE datname = current_database()`).Scan(&text)
+	return text, err
+}
+
+// FirstObject names something that users have made in the database of conn; "": there is nothing.
+func FirstObject(ctx context.Context, conn *pgx.Conn) (name string, err error) {
+	// An object either depends on another, or is in one of the catalogs that follow.
+	err = conn.QueryRow(ctx, `SELECT coalesce((SELECT pg_describe_object(catalog, id, 0) FROM (
+			SELECT classid, objid FROM pg_depend WHERE objid >= 16384
+			UNION ALL SELECT tableoid, oid FROM pg_namespace WHERE nspname !~ '^pg_(toast_)?temp_'
+			UNION ALL SELECT tableoid, oid FROM pg_extension UNION ALL SELECT tableoid, oid FROM pg_default_acl
+			UNION ALL SELECT tableoid, oid FROM pg_publication UNION ALL SELECT tableoid, oid FROM pg_foreign_data_wrapper
+			UNION ALL SELECT tableoid, oid FROM pg_cast UNION ALL SELECT tableoid, oid FROM pg_proc
+			UNION ALL SELECT 'pg_largeobject'::regclass, oid FROM pg_largeobject_metadata
+		) o (catalog, id) WHERE id >= 16384 OR catalog = 'pg_largeobject'::regclass ORDER BY id LIMIT 1), '')`).Scan(&name)
+	return name, err
+}

@@ -1,0 +1,319 @@
+package scenario
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"mtm"
+	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
+)
+
+// TestEveryDatabase is one cluster that replicates all databases of its servers.
+func TestEveryDatabase(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, AllDatabases: true})
+	execAll(t, c.Node(1).Connect(), "CREATE ROLE dev LOGIN CREATEDB", "CREATE ROLE guest LOGIN", "CREATE DATABASE shop")
+	t.Run("beside the home", func(t *testing.T) {
+		runParts(t, c.In("shop"), []clusterPart{
+			{"status and nodes on all", statusOnAll},
+			{"outcomes are asked", outcomesAreAsked},
+			{"local tables", localTables},
+			{"direct connections are read-only", directIsReadOnly},
+			{"NOTIFY", notifications},
+		})
+	})
+	runParts(t, c, []clusterPart{
+		{"created, copied, renamed and dropped", databaseLives},
+		{"refusals", databaseRefusals},
+		{"properties", databaseProperties},
+		{"locks keep to their database", locksKeepToTheirDatabase},
+		{"a direct write is reported and repaired", databaseIsRepaired},
+		{"a node is away", databasesWhileAway},
+		{"a node dies in an order", databaseOrderDies},
+	})
+	requireVerified(t, c)
+}
+
+func requireVerified(t testing.TB, c *testcluster.Cluster) {
+	t.Helper()
+	out, code := mtmctl(t, "verify", "--dev", c.Dev().Dir(), "--quiet")
+	require.Zero(t, code, out)
+}
+
+// visit runs do in a session that ends with it, for a database with sessions cannot be renamed or dropped.
+func visit(t testing.TB, n *testcluster.Node, do func(*pgx.Conn)) {
+	t.Helper()
+	db, err := n.ConnectErr(t.Context())
+	require.NoError(t, err)
+	defer func() { _ = db.Close(context.Background()) }()
+	do(db)
+}
+
+func execVisiting(t testing.TB, n *testcluster.Node, sql ...string) {
+	t.Helper()
+	visit(t, n, func(db *pgx.Conn) { execAll(t, db, sql...) })
+}
+
+// requireOnAll: a query gives want through each gateway.
+func requireOnAll(t testing.TB, c *testcluster.Cluster, want, query string) {
+	t.Helper()
+	for _, n := range c.Nodes() {
+		visit(t, n, func(db *pgx.Conn) { require.Equal(t, want, one[string](t, db, query), "node %d: %s", n.ID, query) })
+	}
+}
+
+const databasesSQL = `SELECT coalesce(string_agg(datname, ' ' ORDER BY datname), '') FROM pg_database WHERE datname !~ '^(template.|postgres|shop)$'`
+
+// awaitDatabases waits until each server has these beside its usual ones, and no hidden one.
+func awaitDatabases(t testing.TB, c *testcluster.Cluster, want string) {
+	t.Helper()
+	for _, n := range c.Nodes() {
+		db := n.ConnectPg()
+		await(t, c, fmt.Sprintf("the databases of node %d", n.ID), func() error {
+			if got := one[string](t, db, databasesSQL); got != want {
+				return fmt.Errorf("it has %q, not %q", got, want)
+			}
+			return nil
+		})
+	}
+}
+
+func databaseLives(t *testing.T, c *testcluster.Cluster) {
+	const odd = `Test "of' ü`
+	quoted := pgx.Identifier{odd}.Sanitize()
+	dev, err := logIn(t, c.In("shop").Node(2), "dev", "")
+	require.NoError(t, err)
+	execSQL(t, dev, "CREATE DATABASE "+quoted+" CONNECTION LIMIT 50")
+	requireOnAll(t, c.In(odd), "dev 50", "SELECT datdba::regrole || ' ' || datconnlimit FROM pg_database WHERE datname = current_database()")
+	execVisiting(t, c.In(odd).Node(3), "CREATE ROLE clerk", "CREATE TABLE t (id serial PRIMARY KEY, body oid); ALTER TABLE t OWNER TO clerk",
+		"INSERT INTO t (body) VALUES (lo_from_bytea(0, 'first'))")
+
+	execSQL(t, dev, "CREATE DATABASE twin TEMPLATE "+quoted)
+	execSQL(t, dev, "ALTER DATABASE "+quoted+" RENAME TO renamed")
+	for _, n := range c.In("twin").Nodes() {
+		execVisiting(t, n, "INSERT INTO t (body) VALUES (lo_from_bytea(0, 'more'))")
+	}
+	const bodies = "SELECT string_agg(convert_from(lo_get(body), 'UTF8'), ' ' ORDER BY lo_get(body)) FROM t"
+	requireOnAll(t, c.In("twin"), "first more more more", bodies)
+	requireOnAll(t, c.In("renamed"), "first", bodies)
+	require.Equal(t, "25006", stateOf(t, c.In("twin").Node(1).ConnectPg(), "DELETE FROM t"), "the copy has its guard")
+
+	busy := c.In("twin").Node(3).Connect()
+	execAll(t, busy, "BEGIN", "DELETE FROM t")
+	admin := c.Node(2).Connect()
+	require.Equal(t, "55006", stateOf(t, admin, "DROP DATABASE twin"))
+	requireOnAll(t, c, "renamed twin", databasesSQL)
+	execAll(t, admin, "DROP DATABASE twin WITH (FORCE)", "DROP DATABASE renamed", "DROP DATABASE IF EXISTS renamed", "DROP ROLE clerk")
+	require.Error(t, busy.Ping(t.Context()))
+	requireOnAll(t, c, "", databasesSQL)
+	requireOnAll(t, c, "2", "SELECT count(*)::text FROM pg_replication_origin WHERE starts_with(roname, 'mtm_database_')")
+}
+
+func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
+	execAll(t, c.Node(3).ConnectPg(), "SET default_transaction_read_only = off", "CREATE DATABASE only_on_three")
+	guest, err := logIn(t, c.Node(1), "guest", "")
+	require.NoError(t, err)
+	require.Equal(t, "42501", stateOf(t, guest, "CREATE DATABASE mine"))
+	require.Equal(t, "42501", stateOf(t, guest, "DROP DATABASE shop"))
+	db := c.Node(1).Connect()
+	execSQL(t, db, "CREATE DATABASE quiet")
+	for sql, want := range map[string]string{
+		"CREATE DATABASE shop":                                        "42P04",
+		"CREATE DATABASE only_on_three":                               "42P04",
+		"CREATE DATABASE x TEMPLATE nowhere":                          "3D000",
+		"CREATE DATABASE x TEMPLATE postgres":                         "55006",
+		"CREATE DATABASE x OWNER nobody":                              "42704",
+		"CREATE DATABASE x nonsense":                                  "42601",
+		"CREATE DATABASE mtm_new_0000000000000001":                    "42939",
+		"SELECT 1; CREATE DATABASE x":                                 "25001",
+		"DROP DATABASE nowhere":                                       "3D000",
+		"ALTER DATABASE quiet ALLOW_CONNECTIONS false":                "55006",
+		"ALTER DATABASE quiet RESET ALL":                              mtm.CodeNotSupported,
+		"DO $$ BEGIN ALTER DATABASE quiet RENAME TO y; END $$":        mtm.CodeNotSupported,
+		"ALTER DATABASE quiet SET default_transaction_read_only = on": mtm.CodeNotSupported,
+	} {
+		require.Equal(t, want, stateOf(t, db, sql), sql)
+	}
+	execSQL(t, db, "CREATE FUNCTION run(text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE $1; END'")
+	for _, change := range []string{"quiet SET work_mem = 999", "quiet RESET ALL", "quiet RENAME TO y", "quiet OWNER TO dev", "postgres CONNECTION LIMIT 77"} {
+		require.Equal(t, mtm.CodeNotSupported, stateOf(t, db, "SELECT run('ALTER DATABASE "+change+"')"), change)
+	}
+	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.In("only_on_three").Node(3).Connect(), "DROP DATABASE quiet"))
+	execSQL(t, db, "DROP DATABASE quiet")
+	execSQL(t, c.Node(3).Connect(), "DROP DATABASE only_on_three WITH (FORCE)")
+	awaitDatabases(t, c, "")
+}
+
+func databaseProperties(t *testing.T, c *testcluster.Cluster) {
+	const properties = `SELECT concat_ws(' ', datdba::regrole, datconnlimit, datistemplate, shobj_description(oid, 'pg_database'), has_database_privilege('guest', oid, 'CREATE'),
+		(SELECT string_agg(c, ' ' ORDER BY c) FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = d.oid)) FROM pg_database d WHERE datname = 'tuned'`
+	home, beside := c.Node(1).Connect(), c.In("shop").Node(2).Connect()
+	execAll(t, home, "CREATE DATABASE tuned", "ALTER DATABASE tuned SET search_path = a, \"B c\"", "ALTER DATABASE tuned OWNER TO dev")
+	execAll(t, beside, "SET work_mem = '7MB'", "ALTER DATABASE tuned SET work_mem FROM CURRENT", "ALTER DATABASE tuned IS_TEMPLATE true CONNECTION LIMIT 70",
+		"BEGIN", "ALTER DATABASE tuned SET jit = off", "ROLLBACK",
+		"DO $$ BEGIN GRANT CREATE ON DATABASE tuned TO guest; COMMENT ON DATABASE tuned IS 'noted'; ALTER ROLE guest IN DATABASE tuned SET geqo = off; END $$")
+	requireOnAll(t, c, `dev 70 t noted t geqo=off search_path=a, "B c" work_mem=7MB`, properties)
+
+	execVisiting(t, c.In("tuned").Node(3), "ALTER DATABASE tuned SET default_transaction_read_only = on")
+	requireOnAll(t, c.In("tuned"), "on", "SHOW transaction_read_only")
+	execVisiting(t, c.In("tuned").Node(1), "SET default_transaction_read_only = off", "ALTER DATABASE tuned RESET ALL", "ALTER DATABASE tuned IS_TEMPLATE false")
+	requireOnAll(t, c.In("tuned"), "off", "SHOW transaction_read_only")
+	requireOnAll(t, c, "dev 70 f noted t geqo=off", properties)
+
+	execAll(t, beside, "ALTER DATABASE postgres SET vacuum_cost_page_hit = 3", "ALTER DATABASE template1 SET vacuum_cost_page_hit = 4")
+	requireOnAll(t, c, "3", "SHOW vacuum_cost_page_hit")
+	require.Equal(t, "1", one[string](t, c.In("template1").Node(1).ConnectPg(), "SHOW vacuum_cost_page_hit"), "that one is not replicated")
+	execAll(t, beside, "ALTER DATABASE postgres RESET vacuum_cost_page_hit", "ALTER DATABASE template1 RESET ALL", "DROP DATABASE tuned")
+}
+
+func locksKeepToTheirDatabase(t *testing.T, c *testcluster.Cluster) {
+	const try = "SELECT pg_try_advisory_lock(4711)"
+	shop := c.In("shop")
+	require.True(t, one[bool](t, shop.Node(1).Connect(), try))
+	require.False(t, one[bool](t, shop.Node(2).Connect(), try))
+	require.True(t, one[bool](t, c.Node(2).Connect(), try))
+
+	for _, in := range []*testcluster.Cluster{c, shop} {
+		execAll(t, in.Node(1).Connect(), "CREATE TABLE locked (id int PRIMARY KEY)", "INSERT INTO locked VALUES (1)", "CREATE INDEX CONCURRENTLY ON locked (id)")
+	}
+	execAll(t, shop.Node(1).Connect(), "BEGIN", "LOCK TABLE locked")
+	require.Equal(t, "55P03", stateOf(t, shop.Node(3).Connect(), "BEGIN; LOCK TABLE locked NOWAIT"))
+	execSQL(t, c.Node(3).Connect(), "BEGIN; LOCK TABLE locked NOWAIT; UPDATE locked SET id = 2; COMMIT")
+}
+
+func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
+	const incident = `in database \"stray\"`
+	c.ExcuseIncidents(incident)
+	execSQL(t, c.Node(1).Connect(), "CREATE DATABASE stray")
+	stray := c.In("stray")
+	execVisiting(t, stray.Node(1), "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+	execSQL(t, stray.Node(2).ConnectPg(), "BEGIN READ WRITE; INSERT INTO t VALUES (2); COMMIT")
+	c.Node(2).WaitFor("the incident", func(s testcluster.Status) bool { return strings.Contains(string(s.Raw), incident) })
+
+	verify := []string{"verify", "--dev", c.Dev().Dir(), "--quiet", "--settle", "200ms"}
+	out, code := mtmctl(t, verify...)
+	require.Equal(t, 5, code, out)
+	require.Contains(t, out, `"stray"`)
+	out, code = mtmctl(t, append(verify, "--repair-from", "1", "--yes")...)
+	require.Zero(t, code, out)
+	requireOnAll(t, stray, "1", "SELECT sum(id)::text FROM t")
+	execSQL(t, c.Node(1).Connect(), "DROP DATABASE stray WITH (FORCE)")
+}
+
+// databasesWhileAway: recovery has one order for all databases, so a role exists before what it owns in another.
+func databasesWhileAway(t *testing.T, c *testcluster.Cluster) {
+	home := c.Node(1).Connect()
+	execAll(t, home, "CREATE DATABASE before", "CREATE TABLE steps (n int PRIMARY KEY)")
+	execVisiting(t, c.In("before").Node(1), "CREATE TABLE steps (n int PRIMARY KEY)", "INSERT INTO steps VALUES (0)")
+	c.Node(3).Kill()
+	awaitWithout(c.Node(1), c.Node(3))
+	awaitWithout(c.Node(2), c.Node(3))
+
+	execAll(t, home, "CREATE DATABASE during TEMPLATE before", "CREATE DATABASE passing", "CREATE ROLE newcomer")
+	execVisiting(t, c.In("passing").Node(2), "CREATE TABLE lost (n int)", "INSERT INTO lost VALUES (1)")
+	visit(t, c.In("during").Node(2), func(during *pgx.Conn) {
+		execSQL(t, during, "ALTER TABLE steps OWNER TO newcomer")
+		visit(t, c.In("before").Node(1), func(before *pgx.Conn) {
+			for n := 1; n <= 30; n++ {
+				execSQL(t, []*pgx.Conn{home, during, before}[n%3], "INSERT INTO steps VALUES ($1)", n)
+			}
+		})
+	})
+	execAll(t, home, "DROP DATABASE passing", "ALTER DATABASE before RENAME TO passing", "ALTER DATABASE passing SET work_mem = '9MB'")
+	c.Node(3).Start()
+	whole(t, c)
+
+	const steps = "SELECT concat_ws(' ', sum(n), min(relowner::regrole::text), current_setting('work_mem')) FROM steps, pg_class WHERE relname = 'steps'"
+	requireOnAll(t, c, "165 postgres 4MB", steps)
+	requireOnAll(t, c.In("during"), "145 newcomer 4MB", steps)
+	requireOnAll(t, c.In("passing"), "155 postgres 9MB", steps)
+	execAll(t, c.Node(3).Connect(), "DROP DATABASE passing", "DROP DATABASE during")
+	awaitDatabases(t, c, "")
+}
+
+// databaseOrderDies: the origin of a CREATE DATABASE dies, or another node does. The database is on all nodes or on none, and nothing hidden is left.
+func databaseOrderDies(t *testing.T, c *testcluster.Cluster) {
+	for _, death := range []struct {
+		node int
+		at   string
+	}{{1, "database-arranged"}, {2, "database-arranged"}, {1, "accept-persisted"}, {2, "vote-persisted"}} {
+		n := c.Node(death.node)
+		n.StopMtmd()
+		require.NoError(t, c.Dev().StartNode(t.Context(), n.ID, devcluster.Mtmd, "MTM_FAIL_AT="+death.at))
+		whole(t, c)
+		_, err := c.Node(1).Connect().Exec(t.Context(), "CREATE DATABASE fragile")
+		n.WaitMtmdGone()
+		n.StartMtmd()
+		whole(t, c)
+		requireNonePrepared(t, c)
+		there := one[bool](t, c.Node(3).Connect(), "SELECT EXISTS (SELECT FROM pg_database WHERE datname = 'fragile')")
+		require.Contains(t, []fate{unknown, map[bool]fate{true: committed, false: nowhere}[there]}, fateOf(err, false), "%v: %v", death, err)
+		if there {
+			execVisiting(t, c.In("fragile").Node(n.ID), "CREATE TABLE t AS SELECT 'works' AS word")
+			requireOnAll(t, c.In("fragile"), "works", "TABLE t")
+			execSQL(t, c.Node(3).Connect(), "DROP DATABASE fragile")
+		}
+		awaitDatabases(t, c, "")
+	}
+}
+
+// TestManyDatabases: more of them commit at once than a node has seats to decode them. Afterwards they hold no session.
+func TestManyDatabases(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	const count = 50
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, AllDatabases: true})
+	home := c.Node(1).Connect()
+	execSQL(t, home, "CREATE DATABASE d0")
+	execVisiting(t, c.In("d0").Node(1), "CREATE TABLE t (id serial PRIMARY KEY)")
+	for i := 1; i < count; i++ {
+		execSQL(t, home, fmt.Sprintf("CREATE DATABASE d%d TEMPLATE d0 STRATEGY file_copy", i))
+	}
+	var writers errgroup.Group
+	writers.SetLimit(20)
+	for i := range count {
+		writers.Go(func() error { return insertThrice(t.Context(), c.In(fmt.Sprint("d", i)).Node(1)) })
+	}
+	require.NoError(t, writers.Wait())
+	for i := range count {
+		db := c.In(fmt.Sprint("d", i)).Node(2).ConnectPg()
+		require.Equal(t, 3, one[int](t, db, "SELECT count(*) FROM t"))
+		require.NoError(t, db.Close(t.Context()))
+	}
+	for _, n := range c.Nodes() {
+		db := n.ConnectPg()
+		await(t, c, "idle databases without sessions", func() error {
+			if left := one[[]string](t, db, "SELECT ARRAY(SELECT datname || ' ' || application_name FROM pg_stat_activity WHERE datname ~ '^d' AND usename IS NOT NULL)"); len(left) > 0 {
+				return fmt.Errorf("node %d has %v", n.ID, left)
+			}
+			return nil
+		})
+	}
+}
+
+// insertThrice tries again after an error that asks for that.
+func insertThrice(ctx context.Context, n *testcluster.Node) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+	defer cancel()
+	db, err := n.ConnectErr(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = db.Close(ctx) }()
+	for done := 0; done < 3; {
+		switch _, err := db.Exec(ctx, "INSERT INTO t DEFAULT VALUES"); {
+		case err == nil:
+			done++
+		case sqlState(err) != "53400" && fateOf(err, false) != nowhere:
+			return err
+		}
+	}
+	return nil
+}
