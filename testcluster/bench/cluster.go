@@ -16,6 +16,7 @@ type system struct {
 	title      string
 	cluster    *devcluster.Cluster
 	urls       []string // where clients go, by node
+	database   string   // of urls; empty: the home
 	generation uint64   // see awaitAllNodes
 	disturbed  error    // what checkGeneration found before a freeze
 	elections  bool     // see choices
@@ -28,7 +29,7 @@ func (s *system) stop(ctx context.Context) (err error) {
 		return nil
 	}
 	if len(s.daemons) > 0 && ctx.Err() == nil {
-		err = errors.Join(s.disturbed, s.checkGeneration(ctx), s.cluster.WaitEqual(ctx, 30*time.Second, s.cluster.IDs()...))
+		err = errors.Join(s.disturbed, s.checkGeneration(ctx), s.cluster.In(s.database).WaitEqual(ctx, 30*time.Second, s.cluster.IDs()...))
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()

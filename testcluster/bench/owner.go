@@ -53,11 +53,20 @@ func (l *lab) owner(ctx context.Context) (goals []goal, err error) {
 		if err != nil {
 			return nil, err
 		}
+		systems = append(systems, one)
+	}
+	heading := section("An ordinary role's table", fmt.Sprintf("sysbench as a role that owns its table, in turns of %d s. "+
+		"Processor time is per commit, over all nodes.", l.turnSeconds(5)), "test | system | tps | "+cpuColumns, 2)
+	return l.compareWrites(ctx, systems, heading, "as an ordinary role", ownerTarget)
+}
+
+// compareWrites fills the systems, and runs oltp_write_only on them in turns. The second, if there is one, is the baseline of the first.
+func (l *lab) compareWrites(ctx context.Context, systems []sysbenchSystem, table, how string, want target) (goals []goal, _ error) {
+	for _, s := range systems {
 		l.progress("filling " + s.title)
-		if err := one.fill(ctx, l.sysbenchTable()); err != nil {
+		if err := s.fill(ctx, l.sysbenchTable()); err != nil {
 			return nil, fmt.Errorf("%s: %w", s.title, err)
 		}
-		systems = append(systems, one)
 	}
 	var cells []sysbenchCell
 	for _, clients := range l.clientCounts(1, 16) {
@@ -67,8 +76,6 @@ func (l *lab) owner(ctx context.Context) (goals []goal, err error) {
 	if err != nil {
 		return nil, err
 	}
-	table := section("An ordinary role's table", fmt.Sprintf("sysbench as a role that owns its table, in turns of %d s. "+
-		"Processor time is per commit, over all nodes.", l.turnSeconds(5)), "test | system | tps | "+cpuColumns, 2)
 	for c, cell := range cells {
 		var rates []series
 		for i, s := range systems {
@@ -76,8 +83,8 @@ func (l *lab) owner(ctx context.Context) (goals []goal, err error) {
 			rates = append(rates, seriesOf(samples, rateOf))
 			table += fmt.Sprintf("| %s | %s | %s | %s |\n", cell, s.title, rates[i], cpuCells(samples))
 		}
-		if !l.alone {
-			goals = append(goals, ratioGoal(fmt.Sprintf("sysbench %s, as an ordinary role", cell), ownerTarget, "tps", rates[0], earlier, rates[1]))
+		if len(systems) > 1 {
+			goals = append(goals, ratioGoal(fmt.Sprintf("sysbench %s, %s", cell, how), want, "tps", rates[0], systems[1].title, rates[1]))
 		}
 	}
 	l.print(table)
