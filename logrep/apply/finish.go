@@ -235,8 +235,6 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		}
 		job.missing = err != nil && job.commit && w.cfg.Missing != nil
 		switch {
-		case postgres.SQLState(err) == mtm.CodeNotSupported && w.cfg.Elsewhere != nil: // it belongs to another database
-			w.cfg.Elsewhere(job.gid, job.commit)
 		case err != nil && (postgres.SQLState(err) != "42704" || w.landing(job)):
 			w.again(ctx, job, err)
 		case job.missing || w.cfg.Catalog.IsAnnouncing(job.gid):
@@ -263,8 +261,13 @@ func (w *finishWorker) done(job finishJob) {
 	w.sink.Finished(job.gid)
 }
 
-// again tries job later: it is busy in another session, or PostgreSQL lacks something for now.
+// again tries job later: it is busy in another session, or PostgreSQL lacks something for now. If it, or the user's transaction that it
+// announces, belongs to another database, it is handed over.
 func (w *finishWorker) again(ctx context.Context, job finishJob, err error) {
+	if postgres.SQLState(err) == mtm.CodeNotSupported && w.cfg.Elsewhere != nil {
+		w.cfg.Elsewhere(job.gid, job.commit)
+		return
+	}
 	job.tries++
 	if job.tries >= 5 { // fewer are usual
 		w.cfg.Retrying(taskFinish, err, logkey.GID, job.gid.String())

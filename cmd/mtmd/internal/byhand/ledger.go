@@ -86,7 +86,7 @@ func (l *Ledger) Ended(e mtm.Ended) {
 	switch {
 	case e.Commit && ordered && !commit:
 		l.contradicts(e)
-	case e.Commit && ordered && e.User:
+	case e.Commit && ordered && (e.User || e.Elsewhere): // the capture of that database may yet repeat its PREPARE, and have a rollback ordered
 	case e.Commit && ordered:
 		l.ordered.remove(e.GID)
 		l.ends.remove(e.GID)

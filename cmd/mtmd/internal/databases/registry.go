@@ -198,13 +198,14 @@ func (r *Registry) within(ctx context.Context, name string, f func(*pgx.Conn) er
 	return f(conn)
 }
 
-// FindPrepared implements engine.Startup.FindPrepared.
+// FindPrepared implements engine.Startup.FindPrepared. It also finds the user's transaction that gid announces.
 func (r *Registry) FindPrepared(ctx context.Context, gid mtm.GID) (id mtm.DatabaseID, err error) {
 	err = r.lookUp(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		var name string
 		var known *mtm.DatabaseID
 		err := conn.QueryRow(ctx, `SELECT x.database::text, r.id FROM pg_prepared_xacts x JOIN pg_database d ON d.datname = x.database
-			LEFT JOIN mtm.databases r ON r.datoid = d.oid WHERE x.gid = $1 AND x.database <> current_database()`, gid.String()).Scan(&name, &known)
+			LEFT JOIN mtm.databases r ON r.datoid = d.oid WHERE x.gid IN ($1, $2) AND x.database <> current_database()`,
+			gid.String(), gid.UserName()).Scan(&name, &known)
 		switch {
 		case errors.Is(err, pgx.ErrNoRows):
 			return nil
