@@ -9,10 +9,9 @@ import (
 	"strconv"
 	"time"
 
-	"mtm"
-
 	"github.com/spf13/cobra"
 
+	"mtm"
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmctl/verify"
 )

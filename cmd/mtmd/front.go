@@ -9,11 +9,10 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"mtm"
-
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm"
 	"mtm/cmd/internal/movein"
 	"mtm/internal/pgpool"
 	"mtm/logrep"

@@ -23,6 +23,7 @@ import (
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/lockwatch"
+	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/cmd/mtmd/internal/pgmonitor"
@@ -155,9 +156,25 @@ func (d *daemon) serveMember(ctx context.Context, cluster *store.Cluster) error 
 	err = d.runParts(ctx, cluster, restored, pg.Outdated)
 	if d.engine.Stopping() {
 		d.monitor.NoteEnd(context.WithoutCancel(ctx))
-		d.reinit.NoteEnd(context.WithoutCancel(ctx), d.pg.Connect)
+		d.notePositions(context.WithoutCancel(ctx))
 	}
 	return err
+}
+
+// notePositions saves those of the sequences. If the databases cannot be listed, the file stays as it is.
+func (d *daemon) notePositions(ctx context.Context) {
+	listing, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	others, err := d.databases.List(listing)
+	if err != nil {
+		d.log.Warn("could not save the positions of the sequences", logkey.Error, err)
+		return
+	}
+	ids := []mtm.DatabaseID{mtm.HomeDatabase}
+	for _, other := range others {
+		ids = append(ids, other.ID)
+	}
+	d.reinit.NoteEnd(ctx, ids, d.databases.Connect)
 }
 
 // runParts starts everything that makes up a member, and waits for all of it. outdated: the schema mtm needs an upgrade.

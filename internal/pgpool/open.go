@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"maps"
 	"net"
 	"strconv"
 	"sync"
@@ -14,6 +15,9 @@ import (
 
 // Limits are those that a DBA sets for clients. Open turns them off, unless the configuration names them.
 var Limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout"}
+
+// Plain has the settings by which the owner of a database could otherwise take a session's rights, or keep it from starting or lasting.
+var Plain = map[string]string{"role": "none", "local_preload_libraries": "", "exit_on_error": "off"}
 
 // limitOf17 is another. Earlier versions refuse a session that names it.
 const limitOf17 = "transaction_timeout"
@@ -89,6 +93,7 @@ func connectUnlimited[C any](conf *pgconn.Config, connect func() (C, error)) (C,
 			conf.RuntimeParams[name] = "0"
 		}
 	}
+	maps.Copy(conf.RuntimeParams, Plain)
 	conf.RuntimeParams["session_replication_role"] = "replica"
 	known := knownOf(conf)
 	if known.plain {

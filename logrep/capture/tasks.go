@@ -8,7 +8,7 @@ import (
 var (
 	taskStream = retry.Task{
 		Failure: "capture lost its replication stream",
-		Hint:    "The node commits nothing meanwhile. Check max_wal_senders, pg_hba.conf, and the log of its PostgreSQL.",
+		Hint:    "The node commits nothing in that database meanwhile. Check max_wal_senders, pg_hba.conf, and the log of its PostgreSQL.",
 	}
 	taskReplace = retry.Task{
 		Failure: "could not replace the replication slot",

@@ -27,7 +27,8 @@ type Description struct {
 	Sequences []Sequence
 	Bytes     int64 // of all tables, about
 
-	// An older release sends neither.
+	// An older release sends none of these.
+	Comment     string // on the database
 	Extensions  []Extension
 	ForAllRoles []string // SET name TO value
 }
@@ -190,8 +191,8 @@ func readSettings(ctx context.Context, conn *pgx.Conn, d *Description) error {
 }
 
 func readDatabase(ctx context.Context, conn *pgx.Conn, d *Description) error {
-	err := conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int, pg_get_userbyid(datdba)::text, datacl IS NOT NULL
-		FROM pg_database WHERE datname = current_database()`).Scan(&d.Version, &d.Owner, &d.Granted)
+	err := conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int, pg_get_userbyid(datdba)::text, datacl IS NOT NULL,
+		coalesce(shobj_description(oid, 'pg_database'), '') FROM pg_database WHERE datname = current_database()`).Scan(&d.Version, &d.Owner, &d.Granted, &d.Comment)
 	if err != nil {
 		return err
 	}

@@ -194,7 +194,11 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 	}
 	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", "UTF8", "--no-tablespaces",
 		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
-	cmd.Env = append(os.Environ(), "PGPASSWORD="+conf.Password)
+	var options string
+	for name, value := range pgpool.Plain {
+		options += " -c " + name + "=" + value
+	}
+	cmd.Env = append(os.Environ(), "PGPASSWORD="+conf.Password, "PGOPTIONS="+os.Getenv("PGOPTIONS")+options)
 	var said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = w, &said
 	if err := cmd.Run(); err != nil {

@@ -314,7 +314,7 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 				sql = append(sql, "ALTER ROLE "+ident(s.Role)+" IN DATABASE "+ident(t.filling)+" "+s.SQL)
 			}
 		}
-		sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" OWNER TO "+ident(d.Owner))
+		sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" OWNER TO "+ident(d.Owner), "COMMENT ON DATABASE "+ident(t.filling)+" IS "+mtm.QuoteLiteral(d.Comment))
 		if d.Granted {
 			sql = append(sql, "REVOKE ALL ON DATABASE "+ident(t.filling)+" FROM PUBLIC, "+ident(d.Owner))
 			for _, g := range d.Grants {

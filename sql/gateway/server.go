@@ -9,11 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mtm"
-
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"mtm"
 	"mtm/internal/retry"
 	"mtm/internal/socket"
 	"mtm/sql/gateway/internal/feature/winner"

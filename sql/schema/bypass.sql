@@ -149,11 +149,26 @@ BEGIN
     END IF;
 END $$;
 
+-- Shared catalogs keep the bytes of whichever database wrote them, and a database in UTF8 cannot read those of another encoding.
+CREATE OR REPLACE FUNCTION mtm.check_shared_text() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF getdatabaseencoding() = 'UTF8' THEN
+        RETURN;
+    ELSIF EXISTS (SELECT FROM pg_database WHERE oid IN (SELECT mtm.replicated_databases()) AND pg_encoding_to_char(encoding) <> getdatabaseencoding())
+        AND EXISTS (SELECT FROM (SELECT xmin, rolname::text FROM pg_authid UNION ALL SELECT xmin, setconfig::text FROM pg_db_role_setting
+            UNION ALL SELECT xmin, description FROM pg_shdescription) shared (wrote, words) WHERE mtm.is_own(wrote) AND words !~ '^[[:ascii:]]*$')
+    THEN
+        RAISE EXCEPTION 'names, settings and comments of roles and databases must be ASCII in a database with encoding %', getdatabaseencoding()
+            USING ERRCODE = 'feature_not_supported', DETAIL = 'Another replicated database has another encoding.', HINT = 'Run the statement in a database with encoding UTF8.';
+    END IF;
+END $$;
+
 -- mtm.check_commit, for a transaction that may have written a catalog or a mark.
 CREATE OR REPLACE FUNCTION mtm.prepare_audit() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
 BEGIN
-    PERFORM mtm.protect_without_events(), mtm.mark_own_rows();
+    PERFORM mtm.protect_without_events(), mtm.mark_own_rows(), mtm.check_shared_text();
     PERFORM pg_stat_force_next_flush(); -- so that the session's next transaction starts with no counts
     RETURN pg_current_xact_id_if_assigned()::xid;
 END $$;
@@ -204,4 +219,4 @@ DROP FUNCTION IF EXISTS mtm.catalog_rows_written, mtm.watched_rows, mtm.explaine
     mtm.refuse_unwatched_ddl, mtm.set_watch_depth, mtm.refuse_bypass, mtm.explain_reassignments;
 
 REVOKE ALL ON FUNCTION mtm.rows_written, mtm.restore_gateway, mtm.mark, mtm.closing_word, mtm.must_send, mtm.allow_writes, mtm.mark_first, mtm.mark_last,
-    mtm.watch_ddl_start, mtm.watch_ddl_end, mtm.on_ddl_begin, mtm.on_ddl_end, mtm.mark_own_rows FROM public;
+    mtm.watch_ddl_start, mtm.watch_ddl_end, mtm.on_ddl_begin, mtm.on_ddl_end, mtm.mark_own_rows, mtm.check_shared_text FROM public;

@@ -123,13 +123,17 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, "42501", stateOf(t, guest, "CREATE DATABASE mine"))
 	require.Equal(t, "42501", stateOf(t, guest, "DROP DATABASE shop"))
 	db := c.Node(1).Connect()
-	execSQL(t, db, "CREATE DATABASE quiet")
+	execSQL(t, db, "CREATE DATABASE quiet TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'")
+	visit(t, c.In("quiet").Node(2), func(quiet *pgx.Conn) {
+		require.Equal(t, mtm.CodeNotSupported, stateOf(t, quiet, `CREATE ROLE U&"r\00F6"`))
+	})
 	for sql, want := range map[string]string{
 		"CREATE DATABASE shop":                                        "42P04",
 		"CREATE DATABASE only_on_three":                               "42P04",
 		"CREATE DATABASE x TEMPLATE nowhere":                          "3D000",
 		"CREATE DATABASE x TEMPLATE postgres":                         "55006",
 		"CREATE DATABASE x OWNER nobody":                              "42704",
+		"CREATE DATABASE x ALLOW_CONNECTIONS false":                   "55006",
 		"CREATE DATABASE x nonsense":                                  "42601",
 		"CREATE DATABASE mtm_new_0000000000000001":                    "42939",
 		"SELECT 1; CREATE DATABASE x":                                 "25001",
@@ -225,6 +229,10 @@ func databasesWhileAway(t *testing.T, c *testcluster.Cluster) {
 				execSQL(t, []*pgx.Conn{home, during, before}[n%3], "INSERT INTO steps VALUES ($1)", n)
 			}
 		})
+	})
+	visit(t, c.In("during").Node(1), func(during *pgx.Conn) { // none of these may reach mtmd's own sessions
+		execAll(t, during, "ALTER DATABASE during SET role = dev", "ALTER DATABASE during SET local_preload_libraries = 'nowhere'",
+			"ALTER DATABASE during SET exit_on_error = on", "UPDATE steps SET n = n", "ALTER DATABASE during RESET ALL")
 	})
 	execAll(t, home, "DROP DATABASE passing", "ALTER DATABASE before RENAME TO passing", "ALTER DATABASE passing SET work_mem = '9MB'")
 	c.Node(3).Start()

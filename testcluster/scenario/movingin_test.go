@@ -29,7 +29,7 @@ var oldServer = []string{
 	"CREATE DATABASE crm",
 	"CREATE DATABASE wiki TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'",
 	"CREATE DATABASE cron",
-	"ALTER DATABASE wiki SET work_mem = '7MB'",
+	"ALTER DATABASE wiki SET work_mem = '7MB'; COMMENT ON DATABASE wiki IS 'the team''s'",
 	"SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'old'; CREATE ROLE dba SUPERUSER; GRANT CREATE ON DATABASE postgres TO legacy",
 	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy", oldDocuments, oldRows,
 	"SET search_path = ''; ALTER ROLE legacy SET temp_tablespaces = ''; RESET ROLE; ALTER ROLE ALL SET work_mem = '5MB'; ALTER ROLE CURRENT_USER SET work_mem = '6MB'",
@@ -114,6 +114,7 @@ func TestServerMovesIn(t *testing.T) {
 		}
 		db := n.Connect()
 		require.Equal(t, owners, one[string](t, db, extensionOwnersSQL))
+		require.Equal(t, "the team's", one[string](t, db, "SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'wiki'"))
 		require.Equal(t, "crm wiki", one[string](t, db, databasesSQL))
 	}
 }

@@ -130,5 +130,5 @@ func (p *passing) check(t testing.TB, c *testcluster.Cluster) {
 		execSQL(t, home, "DROP DATABASE "+pgx.Identifier{name}.Sanitize()+" WITH (FORCE)")
 	}
 	clear(p.known)
-	t.Logf("databases: %d created and dropped", p.dropped)
+	t.Logf("databases: %d tried, %d created and dropped", p.lives, p.dropped)
 }

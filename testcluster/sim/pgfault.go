@@ -3,9 +3,8 @@ package main
 import (
 	"slices"
 
-	"mtm/coordinator"
-
 	"mtm"
+	"mtm/coordinator"
 )
 
 // This file is how the fake PostgreSQL crashes, and what is left of sessions whose mtmd is gone.

@@ -29,6 +29,8 @@ type AddProgress struct {
 	Parts int    `json:"parts"` // of tables, copied
 	All   int    `json:"all"`
 	Note  string `json:"note,omitempty"`
+
+	Database string `json:"database,omitempty"` // that is being copied; empty: the home
 }
 
 // AddOptions say how a node is added.

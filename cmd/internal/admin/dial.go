@@ -8,13 +8,12 @@ import (
 	"io"
 	"net"
 
-	"mtm"
-
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"mtm"
 	"mtm/cert"
 	"mtm/internal/remote"
 	"mtm/proto/mtmpb"

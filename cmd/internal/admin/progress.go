@@ -7,9 +7,13 @@ import (
 
 // ProgressLine is p in words.
 func ProgressLine(p AddProgress) string {
+	source := fmt.Sprint("node ", p.Donor)
+	if p.Database != "" {
+		source = fmt.Sprintf("database %q of %s", p.Database, source)
+	}
 	switch p.Phase {
 	case "rows":
-		return fmt.Sprintf("copying node %d: %s of about %s, %d of %d parts", p.Donor, Size(p.Bytes), Size(p.Total), p.Parts, p.All)
+		return fmt.Sprintf("copying %s: %s of about %s, %d of %d parts", source, Size(p.Bytes), Size(p.Total), p.Parts, p.All)
 	case "catching up":
 		return fmt.Sprintf("catching up: %s behind", Size(p.Bytes))
 	case "retry":
@@ -17,7 +21,7 @@ func ProgressLine(p AddProgress) string {
 	case "joining":
 		return "the copy is complete"
 	}
-	return fmt.Sprintf("copying node %d: %s", p.Donor, p.Phase)
+	return fmt.Sprintf("copying %s: %s", source, p.Phase)
 }
 
 // Size is a number of bytes in words, as pg_size_pretty gives it.

@@ -45,8 +45,8 @@ func (s Server) Findings(g Gateway) (found []schema.CheckResult) {
 	}
 	if len(s.Databases) > 0 {
 		add(CheckDatabases, "these databases are not replicated: "+schema.ListNames(s.Databases),
-			fmt.Sprintf("Only %q is. What clients write to the others stays on one node, also through a gateway. "+
-				"If that is intended, run mtmctl databases exclude.", s.database))
+			"What clients write to them stays on one node, also through a gateway. Run mtmctl databases add, or init-cluster with --all-databases. "+
+				"If it is intended, run mtmctl databases exclude.")
 	}
 	return found
 }

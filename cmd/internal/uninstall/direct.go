@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"mtm/cmd/internal/admin"
+	"mtm/internal/pgpool"
 	"mtm/internal/remote"
 	"mtm/logrep"
 	"mtm/sql/schema"
@@ -27,6 +29,7 @@ func AtURL(url string) (Server, error) {
 		return Server{}, logrep.HideConnInfo(err)
 	}
 	cfg.RuntimeParams["application_name"] = "mtmctl uninstall"
+	maps.Copy(cfg.RuntimeParams, pgpool.Plain)
 	cfg.DialFunc = remote.DialSocket
 	if cfg.ConnectTimeout == 0 {
 		cfg.ConnectTimeout = connectWait

@@ -5,14 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
-
-	"mtm"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
+	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/internal/remote"
 )
 
@@ -161,6 +162,7 @@ func (v *verifier) connect(ctx context.Context, sources []Source) error {
 		cfg.DialFunc, cfg.ConnectTimeout = remote.DialSocket, cmp.Or(cfg.ConnectTimeout, remote.ConnectWait)
 		cfg.RuntimeParams["application_name"] = "mtmctl verify"
 		cfg.RuntimeParams["client_encoding"] = "UTF8"
+		maps.Copy(cfg.RuntimeParams, pgpool.Plain)
 		if v.conns[i], err = pgx.ConnectConfig(ctx, cfg); err != nil {
 			return fmt.Errorf("%w: %w", ErrConnect, err)
 		}

@@ -7,12 +7,11 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm"
-
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 
+	"mtm"
 	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/membership"
 	"mtm/cmd/mtmd/internal/store"

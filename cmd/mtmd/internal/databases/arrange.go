@@ -225,8 +225,15 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 	err := a.asClient(ctx, func() error { // one statement: the options are the client's text
 		return a.conn.PgConn().ExecParams(ctx, "CREATE DATABASE "+ident(hidden)+" TEMPLATE "+ident(template)+" "+o.Options, nil, nil, nil, nil).Read().Err
 	})
+	var open bool
+	if err == nil {
+		err = a.conn.QueryRow(ctx, `SELECT datallowconn FROM pg_database WHERE datname = $1`, hidden).Scan(&open)
+	}
 	if err != nil {
 		return err
+	}
+	if !open {
+		return failure("55006", "database %s would be replicated, and cannot be closed to connections", o.Name)
 	}
 	return a.within(ctx, hidden, func(conn *pgx.Conn) error {
 		if o.TemplateID != 0 {

@@ -1,6 +1,7 @@
 package reinit
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,10 +11,9 @@ import (
 	"os"
 	"time"
 
-	"mtm"
-
 	"github.com/jackc/pgx/v5"
 
+	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/logkey"
 	"mtm/internal/pgpool"
@@ -24,24 +24,38 @@ import (
 
 const (
 	positionsFile = "sequences.json"
-	positionsWait = 2 * time.Second // at a stop, for a sequence that a prepared transaction has locked
+	positionsWait = 2 * time.Second        // at a stop, for a sequence that a prepared transaction has locked
+	positionsEach = 100 * time.Millisecond // more, for each database
 )
 
-// NoteEnd saves the positions when a member has stopped: at its next start it may have another PostgreSQL.
-func (sup *Supervisor) NoteEnd(ctx context.Context, connect localpg.ConnectFunc) {
-	ctx, cancel := context.WithTimeout(ctx, positionsWait)
+// NoteEnd saves the positions when a member has stopped: at its next start it may have another PostgreSQL. A database that cannot be read
+// keeps those that were saved before.
+func (sup *Supervisor) NoteEnd(ctx context.Context, databases []mtm.DatabaseID, connect func(mtm.DatabaseID) localpg.ConnectFunc) {
+	all, saved := initcopy.Positions{}, sup.Positions()
+	ctx, cancel := context.WithTimeout(ctx, positionsWait+time.Duration(len(databases))*positionsEach)
 	defer cancel()
-	conn, err := connect(ctx, pgpool.Stop)
-	if err == nil {
-		defer localpg.CloseNow(conn)
-		var now initcopy.Positions
-		if now, err = initcopy.ReadPositions(ctx, conn); err == nil {
-			err = sup.writePositions(now)
+	var failed error
+	for _, id := range databases {
+		now, err := readPositions(ctx, connect(id))
+		if failed = cmp.Or(failed, err); err != nil {
+			now = saved.In(id)
+		}
+		for name, last := range now {
+			all[initcopy.PositionKey(id, name)] = last
 		}
 	}
-	if err != nil {
+	if err := errors.Join(failed, sup.writePositions(all)); err != nil {
 		sup.log.Warn("could not save the positions of the sequences", logkey.Error, err)
 	}
+}
+
+func readPositions(ctx context.Context, connect localpg.ConnectFunc) (initcopy.Positions, error) {
+	conn, err := connect(ctx, pgpool.Stop)
+	if err != nil {
+		return nil, err
+	}
+	defer localpg.CloseNow(conn)
+	return initcopy.ReadPositions(ctx, conn)
 }
 
 // savePositions adds those of a database that is about to be discarded. It may be an older copy, so the further position counts.

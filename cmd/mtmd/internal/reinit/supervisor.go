@@ -10,10 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"mtm"
-
 	"github.com/jackc/pgx/v5"
 
+	"mtm"
 	ctl "mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/config"
 	"mtm/cmd/mtmd/internal/fault"

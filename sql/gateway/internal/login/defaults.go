@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"mtm/sql/gateway/internal/plan"
-
 	"github.com/jackc/pgx/v5"
+
+	"mtm/sql/gateway/internal/plan"
 )
 
 // setting is the name of one of PostgreSQL's settings, in lower case.

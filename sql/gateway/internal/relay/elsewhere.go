@@ -6,9 +6,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"mtm/sql/gateway/internal/wire"
-
 	"mtm"
+	"mtm/sql/gateway/internal/wire"
 )
 
 // Roles, and rights on databases, tablespaces and settings, belong to the whole server, but are replicated only when they are changed in the
