@@ -131,7 +131,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     word CONSTANT text := mtm.closing_word();
 BEGIN
-    PERFORM mtm.mark('enter'), mtm.protect_without_events(), mtm.close_ddl();
+    PERFORM mtm.mark('enter'), mtm.protect_without_events(), mtm.check_shared_text(), mtm.close_ddl();
     PERFORM mtm.mark(word || CASE word WHEN 'local' THEN '' ELSE ' send' END || ' leave');
 END $$;
 
@@ -168,7 +168,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.prepare_audit() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
 BEGIN
-    PERFORM mtm.protect_without_events(), mtm.mark_own_rows(), mtm.check_shared_text();
+    PERFORM mtm.protect_without_events(), mtm.mark_own_rows();
     PERFORM pg_stat_force_next_flush(); -- so that the session's next transaction starts with no counts
     RETURN pg_current_xact_id_if_assigned()::xid;
 END $$;

@@ -223,7 +223,7 @@ BEGIN
         PERFORM mtm.note_roles();
     END IF;
     IF told = 'permanent' THEN
-        PERFORM mtm.must_send();
+        PERFORM mtm.check_shared_text(), mtm.must_send();
     END IF;
     RETURN told;
 END $$;

@@ -126,6 +126,7 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, db, "CREATE DATABASE quiet TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'")
 	visit(t, c.In("quiet").Node(2), func(quiet *pgx.Conn) {
 		require.Equal(t, mtm.CodeNotSupported, stateOf(t, quiet, `CREATE ROLE U&"r\00F6"`))
+		require.Equal(t, mtm.CodeNotSupported, stateOf(t, quiet, `ALTER DATABASE quiet SET search_path = U&"\00F6"`))
 	})
 	for sql, want := range map[string]string{
 		"CREATE DATABASE shop":                                        "42P04",
