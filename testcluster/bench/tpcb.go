@@ -44,10 +44,7 @@ func (l *lab) tpcb(ctx context.Context) (goals []goal, err error) {
 		}
 		systems = append(systems, s)
 		l.progress(fmt.Sprintf("filling %s, scale %d", s.title, l.scale))
-		if _, err := runProgram(ctx, testcluster.Program(l.pgBin, "pgbench"), "-i", "-q", "-s", strconv.Itoa(l.scale), s.urls[0]); err != nil {
-			return nil, err
-		}
-		if err := s.settle(ctx); err != nil {
+		if err := l.fillTPCB(ctx, s); err != nil {
 			return nil, err
 		}
 	}
@@ -73,6 +70,22 @@ func (l *lab) tpcb(ctx context.Context) (goals []goal, err error) {
 	}
 	l.print(table)
 	return goals, nil
+}
+
+// fillTries bounds the attempts to fill a cluster. An election aborts one, and no figure depends on it.
+const fillTries = 3
+
+func (l *lab) fillTPCB(ctx context.Context, s *system) error {
+	for try := 1; ; try++ {
+		_, err := runProgram(ctx, testcluster.Program(l.pgBin, "pgbench"), "-i", "-q", "-s", strconv.Itoa(l.scale), s.urls[0])
+		if err == nil {
+			return s.settle(ctx)
+		}
+		before := s.generation
+		if failed := s.awaitAllNodes(ctx); failed != nil || s.generation == before || try == fillTries {
+			return errors.Join(err, failed)
+		}
+	}
 }
 
 func (l *lab) tpcbTurn(ctx context.Context, s *system, clients, seconds int) (sample, error) {
