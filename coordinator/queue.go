@@ -158,14 +158,15 @@ func (n *Node) numbered(gid mtm.GID) {
 			ready = append(ready, t)
 		}
 	}
-	for len(ready) > 1 && len(n.ofOneDatabase(ready)) == 1 {
+	joins := func(t *txn) bool { return n.mayJoin(ready[0], t) }
+	for len(ready) > 1 && !slices.ContainsFunc(ready[1:], joins) {
 		n.sendUnit(ready[0])
 		ready = ready[1:]
 	}
 	if !gid.IsZero() {
 		n.next = max(n.next, gid.Seq+1)
 		n.extendReserve()
-		if parts := fitting(n.ofOneDatabase(ready), gid); len(parts) > 1 {
+		if parts := fitting(ready, gid, joins); len(parts) > 1 {
 			n.sendUnit(n.newGroup(gid, parts))
 			if len(parts) < len(ready) {
 				q.under = nil
@@ -180,22 +181,22 @@ func (n *Node) numbered(gid mtm.GID) {
 	}
 }
 
-// ofOneDatabase picks those of the first one's database (G4). The others follow that group at once.
-func (n *Node) ofOneDatabase(ready []*txn) []*txn {
-	return slices.DeleteFunc(slices.Clone(ready), func(t *txn) bool {
-		return t.payload.Database != ready[0].payload.Database && !n.cfg.Plant.MixedGroup
-	})
+// mayJoin reports whether two transactions are of one database (G4). What is not of the first one's follows its group at once.
+func (n *Node) mayJoin(a, b *txn) bool {
+	return a.payload.Database == b.payload.Database || n.cfg.Plant.MixedGroup
 }
 
-// fitting picks those that fit into one group of that name.
-func fitting(ready []*txn, group mtm.GID) (parts []*txn) {
+// fitting picks, of those that joins accepts, the ones that fit into one group of that name.
+func fitting(ready []*txn, group mtm.GID, joins func(*txn) bool) (parts []*txn) {
 	first := group.Seq
 	for _, t := range ready {
-		first = min(first, t.gid.Seq)
+		if joins(t) {
+			first = min(first, t.gid.Seq)
+		}
 	}
 	room := groupBytes
 	for _, t := range ready {
-		if size := len(t.payload.Data); t.gid.Gen == group.Gen && t.gid.Seq < min(group.Seq, first+mtm.MaxParts) && size <= room {
+		if size := len(t.payload.Data); joins(t) && t.gid.Gen == group.Gen && t.gid.Seq < min(group.Seq, first+mtm.MaxParts) && size <= room {
 			parts, room = append(parts, t), room-size
 		}
 	}

@@ -39,7 +39,7 @@ var subjects = []subject{
 	{name: "roundtrips", measure: (*lab).roundTrips, ownClusters: true},
 	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true},
 	{name: "owner", measure: (*lab).owner, programs: ownerPrograms, ownClusters: true},
-	{name: "databases", measure: (*lab).databases, programs: ownerPrograms, ownClusters: true},
+	{name: "databases", measure: (*lab).databases, programs: ownerPrograms},
 	{name: "growth", measure: (*lab).growth, ownClusters: true},
 }
 
