@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/hidden"
 )
 
 // A database beside the home is filled under a hidden name, and replaces nothing before its node says so.
@@ -28,16 +29,16 @@ func (s *Source) Properties(ctx context.Context) (p Properties, err error) {
 }
 
 // Beside is the Target that fills a database of that hidden name. Its CreateAnew takes the place of Create, and nothing is swapped.
-func (t *Target) Beside(hidden string) *Target {
+func (t *Target) Beside(name string) *Target {
 	other := *t
-	other.filling, other.maintenance = hidden, t.database
+	other.filling, other.maintenance = name, t.database
 	return &other
 }
 
 // CreateAnew makes the database that is filled, in place of an earlier one.
 func (t *Target) CreateAnew(ctx context.Context, d Description, p Properties) error {
 	return t.elsewhere(ctx, func(conn *pgx.Conn) error {
-		if err := dropAny(ctx, conn, t.filling); err != nil {
+		if err := hidden.Drop(ctx, conn, t.filling); err != nil {
 			return err
 		}
 		sql := fmt.Sprintf("%s IS_TEMPLATE %t CONNECTION LIMIT %d", p.createSQL(t.filling), p.Template, p.ConnectionLimit)
@@ -46,29 +47,6 @@ func (t *Target) CreateAnew(ctx context.Context, d Description, p Properties) er
 		}
 		return t.setPath(ctx, conn, d)
 	})
-}
-
-// dropAny is drop for a database that may be a template.
-func dropAny(ctx context.Context, conn *pgx.Conn, database string) error {
-	demote, err := names(ctx, conn, "SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname) FROM pg_database WHERE datistemplate AND datname = "+mtm.QuoteLiteral(database))
-	if err == nil {
-		err = run(ctx, conn, demote...)
-	}
-	if err != nil {
-		return err
-	}
-	return drop(ctx, conn, database)
-}
-
-// dropHidden drops those that have a name of mtm.hidden_database.
-func dropHidden(ctx context.Context, conn *pgx.Conn) error {
-	hidden, err := names(ctx, conn, `SELECT datname::text FROM pg_database WHERE datname ~ '^mtm_(new|gone|old)_[0-9a-f]{16}$'`)
-	for _, name := range hidden {
-		if err == nil {
-			err = dropAny(ctx, conn, name)
-		}
-	}
-	return err
 }
 
 // Other is a replicated database beside the home.
@@ -104,7 +82,7 @@ func (t *Target) discardOthers(ctx context.Context, home *pgx.Conn, last func(mt
 		return err
 	}
 	for _, o := range all {
-		gone := fmt.Sprintf("mtm_gone_%016x", uint64(o.ID))
+		gone := hidden.Database(hidden.Gone, o.ID)
 		if o.Name == gone {
 			continue
 		}
@@ -121,7 +99,7 @@ func (t *Target) discardOthers(ctx context.Context, home *pgx.Conn, last func(mt
 			return fmt.Errorf("database %q: %w", o.Name, err)
 		}
 	}
-	return dropHidden(ctx, home)
+	return hidden.DropAll(ctx, home)
 }
 
 // In are the positions of one database, of those that have a PositionKey.

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/hidden"
 	"mtm/internal/rowdigest"
 	"mtm/logrep"
 )
@@ -395,7 +396,7 @@ func (t *Target) Undo(ctx context.Context, roles []string) error {
 				return err
 			}
 		}
-		if err := errors.Join(drop(ctx, conn, filling), dropHidden(ctx, conn)); err != nil {
+		if err := errors.Join(drop(ctx, conn, filling), hidden.DropAll(ctx, conn)); err != nil {
 			return err
 		}
 		for _, r := range slices.Backward(roles) {

@@ -40,14 +40,8 @@ type recipe struct {
 }
 
 var mtmctlDir = sync.OnceValues(func() (string, error) {
-	dir, err := filepath.Abs("../../.cache/bin/recipes")
-	if err != nil {
-		return "", err
-	}
-	if out, err := exec.CommandContext(context.Background(), "go", "build", "-o", dir+"/", "mtm/cmd/mtmctl").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build: %w\n%s", err, out)
-	}
-	return dir, nil
+	path, err := devcluster.BuildMtmctl(context.Background())
+	return filepath.Dir(path), err
 })
 
 // sections gives the sh blocks of docs/operations.md, by the second-level heading above them.

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/hidden"
 )
 
 // Server is what a superuser's session finds.
@@ -32,7 +34,7 @@ const maxListed = 1000
 const (
 	serverSQL = `SELECT coalesce(pg_catalog.host(pg_catalog.inet_client_addr()), ''),
 		ARRAY(SELECT datname::text FROM pg_catalog.pg_database WHERE NOT datistemplate
-			AND datname <> ALL (ARRAY[$1, 'postgres', 'mtm_filling', 'mtm_before']) AND datname !~ '^mtm_(new|gone|old)_' ORDER BY 1 LIMIT $3),
+			AND datname <> ALL (ARRAY[$1, 'postgres', 'mtm_filling', 'mtm_before']) AND datname !~ $4 ORDER BY 1 LIMIT $3),
 		EXISTS (SELECT FROM pg_catalog.pg_authid WHERE oid >= 16384 AND rolname <> ALL (ARRAY[$2, 'mtm_admin']))`
 
 	md5RolesSQL = `SELECT r.rolname::text, ARRAY(WITH RECURSIVE groups (id) AS (
@@ -44,7 +46,7 @@ const (
 func Read(ctx context.Context, conn *pgx.Conn, database, user string) (s Server, err error) {
 	s.database = database
 	var from string
-	if err = conn.QueryRow(ctx, serverSQL, database, user, maxListed).Scan(&from, &s.Databases, &s.HasRoles); err == nil {
+	if err = conn.QueryRow(ctx, serverSQL, database, user, maxListed, hidden.Pattern).Scan(&from, &s.Databases, &s.HasRoles); err == nil {
 		s.From, _ = netip.ParseAddr(from)
 		rows, _ := conn.Query(ctx, md5RolesSQL, maxListed)
 		s.MD5Roles, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Role])

@@ -28,7 +28,7 @@ func (e *Engine) incident(text string) {
 
 // checkEnds finds out what was ended by hand while no mtmd ran, and returns what the state machine must start with as prepared.
 func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, err error) {
-	ends, err := logrep.PeekEnds(ctx, r.logrep)
+	ends, err := logrep.PeekEnds(ctx, r.from.Logrep)
 	if err != nil {
 		e.cfg.Log.Warn("could not check whether prepared transactions were ended on a direct connection while mtmd was down; if any was, run mtmctl verify",
 			logkey.Error, err)

@@ -30,7 +30,6 @@ type Startup struct {
 type Restored struct {
 	node     *coordinator.Node
 	prepared []mtm.GID // what PostgreSQL holds
-	logrep   logrep.Config
 	ledger   *byhand.Ledger
 	users    *byhand.Users
 	presumed []mtm.GID // taken for committed, without a record of that
@@ -68,7 +67,7 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 			committed = append(committed, o.GID)
 		}
 	}
-	r := &Restored{node: node, prepared: estate.Prepared, logrep: from.Logrep, from: from, elsewhere: estate.Elsewhere}
+	r := &Restored{node: node, prepared: estate.Prepared, from: from, elsewhere: estate.Elsewhere}
 	held, err := e.checkEnds(ctx, r)
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"mtm"
 	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 	"mtm/referee"
 )
 
@@ -32,18 +33,11 @@ func (s *Service) CheckAtStart(ctx context.Context, status coordinator.Status) {
 
 // Run asks the configured nodes without a link now and then, until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
-	again := time.NewTicker(watchEvery)
-	defer again.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-again.C:
-		}
+	return retry.Every(ctx, watchEvery, func() {
 		if status := s.cfg.Core.Status(); status != nil {
 			s.check(ctx, *status)
 		}
-	}
+	})
 }
 
 func (s *Service) check(ctx context.Context, status coordinator.Status) {

@@ -15,6 +15,7 @@ import (
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )
@@ -187,23 +188,10 @@ func (r *Router) checkTerms() {
 // Run ends terms and elects leaders until ctx ends.
 func (r *Router) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return every(ctx, checkEvery, r.checkTerms) })
+	g.Go(func() error { return retry.Every(ctx, checkEvery, r.checkTerms) })
 	g.Go(func() error {
 		e := election{Router: r}
-		return every(ctx, checkEvery, func() { e.step(ctx, time.Now()) })
+		return retry.Every(ctx, checkEvery, func() { e.step(ctx, time.Now()) })
 	})
 	return g.Wait()
-}
-
-func every(ctx context.Context, period time.Duration, do func()) error {
-	tick := time.NewTicker(period)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			do()
-		}
-	}
 }
