@@ -116,6 +116,7 @@ func (o *others) vacate(id mtm.DatabaseID) {
 // forget implements databases.Config.Forget.
 func (o *others) forget(id mtm.DatabaseID) {
 	o.vacate(id)
+	o.d.metrics.Databases.Forget(id)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.byID[id].reserve.Changed(coordinator.Status{})

@@ -85,7 +85,8 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.locks = lockwatch.New(lockwatch.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,
-		Connect: d.pg.Connect, Metrics: d.metrics.Locks, Several: func() bool { return d.databases.Any() }, Log: log,
+		Connect: func(id mtm.DatabaseID) localpg.ConnectFunc { return d.databases.Connect(id) }, Several: func() bool { return d.databases.Any() },
+		Metrics: d.metrics.Locks, Log: log,
 	})
 	d.settings = settings.New(settings.Config{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
@@ -115,6 +116,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
 			PeerListen: cfg.PeerListen, Referee: cfg.Referee, DataDir: cfg.DataDir, Certs: cfg.CertFiles(),
+			Outcomes: &d.metrics.Databases, Replicated: d.monitor.Replicated,
 		},
 	})
 	d.home, d.others = d.newServed(mtm.HomeDatabase), newOthers(d)

@@ -67,16 +67,12 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		Core: core, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: s.relay.Receive, Reserve: s.blocks.Reserve,
 		LastGID: func(pid int32) mtm.GID { return d.gateway.LastGID(pid) }, Connect: connect, Log: log,
 	})
-	var elsewhere localpg.ConnectFunc
-	if id != mtm.HomeDatabase {
-		elsewhere = connect
-	}
 	sessions := func() []gateway.OpenSession { return d.gateway.Sessions() }
 	cluster := func() *store.Cluster {
 		roster, _ := d.members.Roster() // there is one before there is a status to publish
 		return roster.Cluster()
 	}
-	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.locks.Answering(elsewhere, sessionview.Answering(sessions, connect, s.admin.Answer)))
+	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.locks.Answering(id, sessionview.Answering(sessions, connect, s.admin.Answer)))
 	s.admin.Register(s.services)
 	s.reserve.Register(s.services)
 	s.indexes.Register(s.services)

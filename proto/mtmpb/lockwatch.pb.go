@@ -274,7 +274,8 @@ type LockRow struct {
 	Since         int64                  `protobuf:"varint,8,opt,name=since,proto3" json:"since,omitempty"`   // when the wait began, in microseconds since 1970; 0: unknown
 	Waited        int64                  `protobuf:"varint,9,opt,name=waited,proto3" json:"waited,omitempty"` // microseconds
 	Blockers      []*LockProcess         `protobuf:"bytes,10,rep,name=blockers,proto3" json:"blockers,omitempty"`
-	Ticket        uint64                 `protobuf:"varint,11,opt,name=ticket,proto3" json:"ticket,omitempty"` // of the lock manager
+	Ticket        uint64                 `protobuf:"varint,11,opt,name=ticket,proto3" json:"ticket,omitempty"`    // of the lock manager
+	Database      string                 `protobuf:"bytes,12,opt,name=database,proto3" json:"database,omitempty"` // of a prepared transaction
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,12 +387,20 @@ func (x *LockRow) GetTicket() uint64 {
 	return 0
 }
 
+func (x *LockRow) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
+}
+
 type LockSession struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Pid             uint32                 `protobuf:"varint,1,opt,name=pid,proto3" json:"pid,omitempty"`
 	Usename         string                 `protobuf:"bytes,2,opt,name=usename,proto3" json:"usename,omitempty"`
 	ApplicationName string                 `protobuf:"bytes,3,opt,name=application_name,json=applicationName,proto3" json:"application_name,omitempty"`
 	Query           string                 `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`
+	Database        string                 `protobuf:"bytes,5,opt,name=database,proto3" json:"database,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -450,6 +459,13 @@ func (x *LockSession) GetApplicationName() string {
 func (x *LockSession) GetQuery() string {
 	if x != nil {
 		return x.Query
+	}
+	return ""
+}
+
+func (x *LockSession) GetDatabase() string {
+	if x != nil {
+		return x.Database
 	}
 	return ""
 }
@@ -539,7 +555,7 @@ const file_lockwatch_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x13.mtm.v1.LockProcessR\x05value:\x028\x01\"3\n" +
 	"\vLockProcess\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x10\n" +
-	"\x03pid\x18\x02 \x01(\rR\x03pid\"\xb2\x02\n" +
+	"\x03pid\x18\x02 \x01(\rR\x03pid\"\xce\x02\n" +
 	"\aLockRow\x12*\n" +
 	"\x06source\x18\x01 \x01(\x0e2\x12.mtm.v1.LockSourceR\x06source\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x10\n" +
@@ -552,12 +568,14 @@ const file_lockwatch_proto_rawDesc = "" +
 	"\x06waited\x18\t \x01(\x03R\x06waited\x12/\n" +
 	"\bblockers\x18\n" +
 	" \x03(\v2\x13.mtm.v1.LockProcessR\bblockers\x12\x16\n" +
-	"\x06ticket\x18\v \x01(\x04R\x06ticket\"z\n" +
+	"\x06ticket\x18\v \x01(\x04R\x06ticket\x12\x1a\n" +
+	"\bdatabase\x18\f \x01(\tR\bdatabase\"\x96\x01\n" +
 	"\vLockSession\x12\x10\n" +
 	"\x03pid\x18\x01 \x01(\rR\x03pid\x12\x18\n" +
 	"\ausename\x18\x02 \x01(\tR\ausename\x12)\n" +
 	"\x10application_name\x18\x03 \x01(\tR\x0fapplicationName\x12\x14\n" +
-	"\x05query\x18\x04 \x01(\tR\x05query\"i\n" +
+	"\x05query\x18\x04 \x01(\tR\x05query\x12\x1a\n" +
+	"\bdatabase\x18\x05 \x01(\tR\bdatabase\"i\n" +
 	"\n" +
 	"QueuedLock\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +

@@ -26,6 +26,8 @@ CREATE OR REPLACE FUNCTION mtm.shared_digests() RETURNS jsonb LANGUAGE sql STABL
         UNION ALL SELECT 'the version of the collation', CASE WHEN d.datlocprovider = 'b' THEN '' ELSE coalesce(pg_database_collation_actual_version(d.oid), '') END
         UNION ALL SELECT 'the setting ' || split_part(c, '=', 1) || ' of the database', mtm.setting_value(split_part(c, '=', 1), substr(c, strpos(c, '=') + 1))
         FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = d.oid AND setrole = 0
+        UNION ALL SELECT 'the replicated databases', string_agg(id || ' ' || coalesce(quote_ident(datname), ''), ' ' ORDER BY id)
+        FROM mtm.databases LEFT JOIN pg_database ON oid = datoid HAVING count(*) > 0
         UNION ALL SELECT 'the setting ' || name, reset_val FROM pg_settings WHERE name = 'default_transaction_isolation'
     ) x (name, value) WHERE d.datname = current_database()
 $$;

@@ -36,6 +36,7 @@ type Lock struct {
 	User          string       `json:"usename,omitempty"`
 	Application   string       `json:"application_name,omitempty"`
 	Query         string       `json:"query,omitempty"`
+	Database      string       `json:"database,omitempty"`
 }
 
 // PublishLocks replaces the rows of mtm.locks.

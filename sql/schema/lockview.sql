@@ -8,9 +8,9 @@ REVOKE ALL ON mtm.lock_state FROM public;
 ALTER TABLE mtm.lock_state ENABLE ROW LEVEL SECURITY; -- against pg_read_all_data: it has other roles' queries
 
 -- Every role sees all rows, as in pg_locks. It sees the queries that pg_stat_activity would show it.
-CREATE OR REPLACE FUNCTION mtm.list_locks(OUT node int, OUT pid int, OUT gid text, OUT scope text, OUT locktype text, OUT object text,
+CREATE OR REPLACE FUNCTION mtm.read_locks(OUT node int, OUT pid int, OUT gid text, OUT scope text, OUT locktype text, OUT object text,
     OUT mode text, OUT granted boolean, OUT waited interval, OUT blocking_nodes int[], OUT blocking_pids int[], OUT owner_node int,
-    OUT owner_pid int, OUT usename name, OUT application_name text, OUT query text) RETURNS SETOF record
+    OUT owner_pid int, OUT usename name, OUT application_name text, OUT query text, OUT database name) RETURNS SETOF record
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -31,12 +31,22 @@ BEGIN
     SELECT l.node, l.pid, l.gid, l.scope, l.locktype, l.object, l.mode, l.granted, l.waited * interval '1 microsecond',
         coalesce(l.blocking_nodes, '{}'), coalesce(l.blocking_pids, '{}'), l.owner_node, l.owner_pid, l.usename, l.application_name,
         CASE WHEN l.query IS NULL OR pg_has_role(reader, 'pg_read_all_stats', 'USAGE') OR pg_has_role(reader, r.oid, 'USAGE') THEN l.query
-             ELSE '<insufficient privilege>' END
+             ELSE '<insufficient privilege>' END, l.database
     FROM mtm.lock_state s
     CROSS JOIN json_to_recordset(s.locks) AS l(node int, pid int, gid text, scope text, locktype text, object text, mode text, granted boolean,
-        waited int8, blocking_nodes int[], blocking_pids int[], owner_node int, owner_pid int, usename name, application_name text, query text)
+        waited int8, blocking_nodes int[], blocking_pids int[], owner_node int, owner_pid int, usename name, application_name text, query text,
+        database name)
     LEFT JOIN pg_roles r ON r.rolname = l.usename;
 END $$;
 
-CREATE OR REPLACE VIEW mtm.locks AS SELECT * FROM mtm.list_locks();
+CREATE OR REPLACE VIEW mtm.locks AS SELECT * FROM mtm.read_locks();
 GRANT SELECT ON mtm.locks TO public;
+
+-- The same without the database. The result of a released function cannot get another column.
+CREATE OR REPLACE FUNCTION mtm.list_locks(OUT node int, OUT pid int, OUT gid text, OUT scope text, OUT locktype text, OUT object text,
+    OUT mode text, OUT granted boolean, OUT waited interval, OUT blocking_nodes int[], OUT blocking_pids int[], OUT owner_node int,
+    OUT owner_pid int, OUT usename name, OUT application_name text, OUT query text) RETURNS SETOF record
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT node, pid, gid, scope, locktype, object, mode, granted, waited, blocking_nodes, blocking_pids, owner_node, owner_pid, usename,
+        application_name, query FROM mtm.read_locks()
+$$;

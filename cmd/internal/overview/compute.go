@@ -150,7 +150,7 @@ func (c *cluster) describe(s source) Node {
 	}
 	n.Name, n.Status, n.Version, n.Postgres, n.LastSeen = nameOf(s.Address, r.Host), r.Status, r.Version, r.Postgres, &c.now
 	n.Generation, n.Connected, n.Paused, n.InDoubt, n.Latency = r.generation(), r.Connected, r.Paused, r.Doubts, r.Latency
-	n.Serving, n.Draining = r.online() && !c.foreign(s.ID), r.has(CodeDraining)
+	n.Serving, n.Draining, n.Databases = r.online() && !c.foreign(s.ID), r.has(CodeDraining), r.Databases
 	if r.Drain != "" {
 		n.Status = r.Drain
 	} else if r.has(CodePostgresDown) {

@@ -15,14 +15,17 @@ type Shared struct {
 
 // The things that have a remedy of their own.
 const (
-	SharedRoles  = "roles"
-	SharedAccess = "whether the gateway admits all clients"
+	SharedRoles     = "roles"
+	SharedDatabases = "the replicated databases"
+	SharedAccess    = "whether the gateway admits all clients"
 )
 
 func driftHint(thing string) string {
 	switch thing {
 	case SharedRoles:
 		return "mtmctl verify lists them. Run mtmctl verify --repair-from N, where node N has the right ones."
+	case SharedDatabases:
+		return "mtmctl verify names the one that a direct connection has renamed or dropped. Undo a rename there; after a drop, run mtmctl reinit."
 	case SharedAccess:
 		return "Give all nodes the same hba_file."
 	}

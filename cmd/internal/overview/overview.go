@@ -56,6 +56,7 @@ type Node struct {
 	Lag        *Lag       `json:"lag,omitempty"` // nil: not known
 	InDoubt    []Doubt    `json:"in_doubt,omitempty"`
 	Latency    []Phase    `json:"latency,omitempty"`
+	Databases  []Database `json:"databases,omitempty"`
 }
 
 // Answered reports whether the node itself was heard.

@@ -14,6 +14,15 @@ type Details struct {
 	Problems []Warning `json:"problems,omitempty"` // what the node knows about itself
 	Latency  []Phase   `json:"latency,omitempty"`
 	Shared   *Shared   `json:"shared,omitempty"` // only for a caller with a certificate
+
+	Databases []Database `json:"databases,omitempty"` // the replicated ones, the home first
+}
+
+// Database is a replicated one, with the outcomes of the commits that began on a node since its mtmd started.
+type Database struct {
+	Name      string `json:"name"`
+	Committed uint64 `json:"committed"`
+	Failed    uint64 `json:"failed"`
 }
 
 // Postgres is a node's server.

@@ -61,6 +61,8 @@ type commit struct {
 	from  mtm.NodeID // whose word about it came last
 	spans []span     // so far
 
+	database mtm.DatabaseID
+
 	sentAs  mtm.GID // under which name it left last: its own, or that of its group
 	reached string  // the last phase that the loop has marked
 }
@@ -133,8 +135,13 @@ func (g *gate) Admit(ctx context.Context, _ bool) error { return g.lease.hold(ct
 // Refused implements gateway.Commits.
 func (g *gate) Refused() *mtm.Error { return g.lease.refused() }
 
-// Permit implements gateway.Commits. Permitted is posted under the lock, so the brain meets the numbers in order.
+// Permit implements gateway.Commits.
 func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
+	return g.permitIn(ctx, mtm.HomeDatabase, age)
+}
+
+// permitIn posts Permitted under the lock, so the core meets the numbers in order.
+func (g *gate) permitIn(ctx context.Context, database mtm.DatabaseID, age uint64) (mtm.GID, error) {
 	if age == 0 {
 		age = uint64(time.Now().UnixMicro())
 	}
@@ -147,7 +154,7 @@ func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
 			g.next++
 			g.preparing++
 			g.inFlight++
-			c := &commit{done: make(chan *mtm.Error, 1), asked: asked, began: time.Now(), spans: make([]span, 0, 7)}
+			c := &commit{database: database, done: make(chan *mtm.Error, 1), asked: asked, began: time.Now(), spans: make([]span, 0, 7)}
 			c.end("permit", c.began.Sub(asked))
 			g.waiting[gid] = c
 			c.age = g.ages.of(age)
@@ -234,7 +241,7 @@ func (g *gate) Wait(ctx context.Context, gid mtm.GID) *mtm.Error {
 	for {
 		select {
 		case err := <-c.done:
-			if g.metrics.Committed(c.began, err); err == nil {
+			if g.metrics.Committed(c.database, c.began, err); err == nil {
 				g.tellSlow(gid, c)
 			}
 			return err

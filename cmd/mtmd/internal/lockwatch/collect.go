@@ -16,7 +16,7 @@ import (
 )
 
 // collect reads the locks of this node and of the other members, all at once. The error names the nodes that are missing from them.
-func (w *Watcher) collect(ctx context.Context, waitsOnly bool) ([]*mtmpb.NodeLocks, error) {
+func (w *Watcher) collect(ctx context.Context, database mtm.DatabaseID, waitsOnly bool) ([]*mtmpb.NodeLocks, error) {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 	ids := []mtm.NodeID{w.cfg.NodeID}
@@ -30,9 +30,9 @@ func (w *Watcher) collect(ctx context.Context, waitsOnly bool) ([]*mtmpb.NodeLoc
 		calls.Go(func() {
 			var err error
 			if id == w.cfg.NodeID {
-				nodes[i], err = w.ListLocks(ctx, req)
+				nodes[i], err = w.list(ctx, database, req)
 			} else {
-				nodes[i], err = w.peers.list(ctx, id, req)
+				nodes[i], err = w.peers.list(ctx, id, database, req)
 			}
 			if err != nil {
 				errs[i] = fmt.Errorf("node %d: %w", id, err)
@@ -94,14 +94,14 @@ type peers struct {
 	conns [mtm.MaxNodes + 1]*admin.Conn // that are not in use
 }
 
-func (p *peers) list(ctx context.Context, id mtm.NodeID, req *mtmpb.ListLocksRequest) (_ *mtmpb.NodeLocks, err error) {
+func (p *peers) list(ctx context.Context, id mtm.NodeID, database mtm.DatabaseID, req *mtmpb.ListLocksRequest) (_ *mtmpb.NodeLocks, err error) {
 	conn := p.swap(id, nil)
 	if conn == nil {
 		if conn, err = p.dial(id); err != nil {
 			return nil, err
 		}
 	}
-	locks, err := conn.LockWatch().ListLocks(ctx, req)
+	locks, err := admin.In(conn, database).LockWatch().ListLocks(ctx, req)
 	if err == nil { // after a failure the node may have another address, and gRPC would pause ever longer
 		conn = p.swap(id, conn)
 	}

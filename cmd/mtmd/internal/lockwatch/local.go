@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/coordinator/locks"
 	"mtm/internal/pgpool"
@@ -24,6 +25,15 @@ const maxRows = 10_000
 
 // ListLocks implements the service LockWatch.
 func (w *Watcher) ListLocks(ctx context.Context, req *mtmpb.ListLocksRequest) (*mtmpb.NodeLocks, error) {
+	database, err := admin.DatabaseOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return w.list(ctx, database, req)
+}
+
+// list reads pg_locks in a database, whose tables it can name.
+func (w *Watcher) list(ctx context.Context, database mtm.DatabaseID, req *mtmpb.ListLocksRequest) (*mtmpb.NodeLocks, error) {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 	state, err := w.cfg.Core.LockState(ctx)
@@ -34,7 +44,7 @@ func (w *Watcher) ListLocks(ctx context.Context, req *mtmpb.ListLocksRequest) (*
 		Node: uint32(w.cfg.NodeID), Queued: queuedOf(state.Waits), AwaitsIndex: w.indexes.sessions(),
 		Reserved: map[uint32]*mtmpb.LockProcess{}, IndexWorkers: map[uint32]*mtmpb.LockProcess{},
 	}
-	err = w.pg.Use(ctx, func(conn *pgx.Conn) error {
+	err = w.use(ctx, database, func(conn *pgx.Conn) error {
 		n.Rows = append(managerRows(state, req.GetWaitsOnly()), retryRows(w.cfg.Sessions().RetryWaits())...)
 		return w.readPostgres(ctx, conn, n, req.GetWaitsOnly())
 	})
@@ -119,7 +129,7 @@ func retryRows(waits map[int32]mtm.Winner) (rows []*mtmpb.LockRow) {
 // locksSQL lists the waits in this database, or with $5 in all, and unless $1 the locks that explain them: advisory locks but for mtmd's own, locks on users'
 // tables, and whatever somebody waits for.
 const locksSQL = `WITH l AS MATERIALIZED (SELECT * FROM pg_locks)
-	SELECT coalesce(l.pid, 0), coalesce(p.gid, ''), l.locktype, l.mode, l.granted,
+	SELECT coalesce(l.pid, 0), coalesce(p.gid, ''), coalesce(p.database, ''), l.locktype, l.mode, l.granted,
 		coalesce(l.classid, 0), coalesce(l.objid, 0), coalesce(l.objsubid, 0),
 		coalesce(n.nspname || '.' || c.relname, l.relation::text, l.transactionid::text, l.virtualxid, ''),
 		coalesce((extract(epoch FROM l.waitstart) * 1000000)::int8, 0),
@@ -142,7 +152,7 @@ const locksSQL = `WITH l AS MATERIALIZED (SELECT * FROM pg_locks)
 const indexWorkersSQL = `SELECT pid, split_part(application_name, ' ', 2)::int, split_part(application_name, ' ', 3)::int FROM pg_stat_activity
 	WHERE pid = ANY ($1::int4[]) AND application_name ~ '^mtm_index [1-9][0-9]? [1-9][0-9]{0,8}$'`
 
-const sessionsSQL = `SELECT pid, coalesce(usename, ''), application_name, left(query, 256) FROM pg_stat_activity
+const sessionsSQL = `SELECT pid, datname, coalesce(usename, ''), application_name, left(query, 256) FROM pg_stat_activity
 	WHERE datname = current_database() OR $1 AND datname IS NOT NULL`
 
 func (w *Watcher) readPostgres(ctx context.Context, conn *pgx.Conn, n *mtmpb.NodeLocks, waitsOnly bool) error {
@@ -180,8 +190,8 @@ func (w *Watcher) scanLock(from pgx.CollectableRow) (*mtmpb.LockRow, error) {
 	var key mtm.AdvisoryKey
 	var subID int16
 	var blockers []int32
-	err := from.Scan(&row.Pid, &row.Gid, &row.Locktype, &row.Mode, &row.Granted, &key.ClassID, &key.ObjID, &subID, &row.Object, &row.Since, &row.Waited, &blockers)
-	if row.Gid, row.Object = printable(row.Gid), printable(row.Object); row.Locktype == "advisory" {
+	err := from.Scan(&row.Pid, &row.Gid, &row.Database, &row.Locktype, &row.Mode, &row.Granted, &key.ClassID, &key.ObjID, &subID, &row.Object, &row.Since, &row.Waited, &blockers)
+	if row.Gid, row.Database, row.Object = printable(row.Gid), printable(row.Database), printable(row.Object); row.Locktype == "advisory" {
 		key.ObjSubID = uint8(subID)
 		_, row.Object = describeKey(mtm.LockKey{Advisory: key})
 	}
@@ -193,7 +203,7 @@ func (w *Watcher) scanLock(from pgx.CollectableRow) (*mtmpb.LockRow, error) {
 
 func scanSession(from pgx.CollectableRow) (*mtmpb.LockSession, error) {
 	s := &mtmpb.LockSession{}
-	err := from.Scan(&s.Pid, &s.Usename, &s.ApplicationName, &s.Query)
-	s.Usename, s.ApplicationName, s.Query = printable(s.Usename), printable(s.ApplicationName), printable(s.Query)
+	err := from.Scan(&s.Pid, &s.Database, &s.Usename, &s.ApplicationName, &s.Query)
+	s.Database, s.Usename, s.ApplicationName, s.Query = printable(s.Database), printable(s.Usename), printable(s.ApplicationName), printable(s.Query)
 	return s, err
 }

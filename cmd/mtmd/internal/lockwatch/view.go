@@ -1,6 +1,7 @@
 package lockwatch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -9,8 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/cmd/mtmd/internal/localpg"
-	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -22,24 +21,24 @@ const viewLimit = 4 * time.Second
 
 // viewTurn lets readers that ask at the same time share one reading.
 type viewTurn struct {
-	turn    chan struct{} // who has put a value in owns the fields below
-	began   time.Time     // of the reading that was published last
-	missing string        // from it
+	turn     chan struct{}  // who has put a value in owns the fields below
+	began    time.Time      // of the reading that was published last
+	database mtm.DatabaseID // where
+	missing  string         // from it
 }
 
-// Answering returns a function that answers schema.AskLocks, and passes every other question to next. elsewhere connects to the database
-// in which they are asked; nil: that is the home.
-func (w *Watcher) Answering(elsewhere localpg.ConnectFunc, next func(context.Context, schema.Question) (string, *mtm.Error)) func(context.Context, schema.Question) (string, *mtm.Error) {
+// Answering returns a function that answers schema.AskLocks in a database, and passes every other question to next.
+func (w *Watcher) Answering(database mtm.DatabaseID, next func(context.Context, schema.Question) (string, *mtm.Error)) func(context.Context, schema.Question) (string, *mtm.Error) {
 	return func(ctx context.Context, q schema.Question) (string, *mtm.Error) {
 		if q.Text == schema.AskLocks && q.Admin {
-			return w.publish(ctx, elsewhere)
+			return w.publish(ctx, database)
 		}
 		return next(ctx, q)
 	}
 }
 
 // publish fills mtm.locks with a reading that begins after the call, and says what is missing from it.
-func (w *Watcher) publish(ctx context.Context, elsewhere localpg.ConnectFunc) (missing string, _ *mtm.Error) {
+func (w *Watcher) publish(ctx context.Context, database mtm.DatabaseID) (missing string, _ *mtm.Error) {
 	asked, v := time.Now(), &w.view
 	ctx, cancel := context.WithTimeout(ctx, viewLimit)
 	defer cancel()
@@ -49,11 +48,11 @@ func (w *Watcher) publish(ctx context.Context, elsewhere localpg.ConnectFunc) (m
 	case <-ctx.Done():
 		return "", viewFailure(ctx.Err())
 	}
-	if elsewhere == nil && v.began.After(asked) {
+	if v.database == database && v.began.After(asked) {
 		return v.missing, nil
 	}
 	began := time.Now()
-	nodes, err := w.collect(ctx, false)
+	nodes, err := w.collect(ctx, database, false)
 	var rows []schema.Lock
 	var gaps []string
 	if err != nil {
@@ -64,26 +63,11 @@ func (w *Watcher) publish(ctx context.Context, elsewhere localpg.ConnectFunc) (m
 			gaps = append(gaps, fmt.Sprintf("node %d: only %d locks are listed", n.Node, maxRows))
 		}
 	}
-	if elsewhere != nil {
-		return strings.Join(gaps, "; "), publishIn(ctx, elsewhere, rows)
-	}
-	if err := w.pg.Use(ctx, func(conn *pgx.Conn) error { return schema.PublishLocks(ctx, conn, rows) }); err != nil {
+	if err := w.use(ctx, database, func(conn *pgx.Conn) error { return schema.PublishLocks(ctx, conn, rows) }); err != nil {
 		return "", viewFailure(err)
 	}
-	v.began, v.missing = began, strings.Join(gaps, "; ")
+	v.began, v.database, v.missing = began, database, strings.Join(gaps, "; ")
 	return v.missing, nil
-}
-
-func publishIn(ctx context.Context, connect localpg.ConnectFunc, rows []schema.Lock) *mtm.Error {
-	conn, err := connect(ctx, pgpool.Locks)
-	if err == nil {
-		defer localpg.CloseNow(conn)
-		err = schema.PublishLocks(ctx, conn, rows)
-	}
-	if err != nil {
-		return viewFailure(err)
-	}
-	return nil
 }
 
 func viewFailure(err error) *mtm.Error {
@@ -112,6 +96,7 @@ func viewRows(n *mtmpb.NodeLocks) (rows []schema.Lock) {
 		row := schema.Lock{
 			Node: mtm.NodeID(n.Node), PID: r.Pid, GID: r.Gid, Scope: "cluster", Type: r.Locktype, Object: r.Object, Mode: r.Mode, Granted: r.Granted,
 			Waited: r.Waited, OwnerNode: owner.Node, OwnerPID: owner.PID, User: s.GetUsename(), Application: s.GetApplicationName(), Query: s.GetQuery(),
+			Database: cmp.Or(s.GetDatabase(), r.Database),
 		}
 		if r.Source == mtmpb.LockSource_LOCK_SOURCE_POSTGRES {
 			if row.Scope = "node"; managed[lockOf(r)] {

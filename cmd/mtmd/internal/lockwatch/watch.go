@@ -44,7 +44,7 @@ type Config struct {
 	Core     Core
 	Sessions func() Sessions // called only while the node serves
 	Dial     func(mtm.NodeID) (*admin.Conn, error)
-	Connect  localpg.ConnectFunc
+	Connect  func(mtm.DatabaseID) localpg.ConnectFunc
 	Metrics  *metrics.Locks
 	Log      *slog.Logger
 }
@@ -75,8 +75,24 @@ const setupSQL = "SET search_path = pg_catalog, pg_temp; SET client_encoding = '
 
 // New makes a Watcher. It starts no goroutine.
 func New(cfg Config) *Watcher {
-	connect := func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(ctx, pgpool.Locks) }
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return cfg.Connect(mtm.HomeDatabase)(ctx, pgpool.Locks) }
 	return &Watcher{cfg: cfg, pg: pgpool.Keep(connect, setupSQL, idleLimit), peers: peers{dial: cfg.Dial}, view: viewTurn{turn: make(chan struct{}, 1)}}
+}
+
+// use runs f in a session of a database. Only the home's is kept.
+func (w *Watcher) use(ctx context.Context, database mtm.DatabaseID, f func(*pgx.Conn) error) error {
+	if database == mtm.HomeDatabase {
+		return w.pg.Use(ctx, f)
+	}
+	conn, err := w.cfg.Connect(database)(ctx, pgpool.Locks)
+	if err != nil {
+		return err
+	}
+	defer localpg.CloseNow(conn)
+	if _, err := conn.Exec(ctx, setupSQL); err != nil {
+		return err
+	}
+	return f(conn)
 }
 
 // Register adds the gRPC service LockWatch to s.
@@ -120,7 +136,7 @@ func (w *Watcher) abort(pid int32, cause *mtm.Error) bool {
 }
 
 func (w *Watcher) readWaits(ctx context.Context) []wait {
-	nodes, err := w.collect(ctx, true)
+	nodes, err := w.collect(ctx, mtm.HomeDatabase, true)
 	if err != nil && ctx.Err() == nil {
 		w.cfg.Log.Debug("could not read all lock waits", logkey.Error, err)
 	}

@@ -19,6 +19,8 @@ type Metrics struct {
 	Unheard  prometheus.Counter
 	Locks    *Locks
 	Groups   *Groups
+
+	Databases Databases // package reporting exports them, by name
 }
 
 // New registers the metrics in a new registry.
@@ -51,7 +53,8 @@ func (m *Metrics) Phase(name string, d time.Duration) {
 }
 
 // Committed counts a commit of this node that got its permit at began; err is its outcome.
-func (m *Metrics) Committed(began time.Time, err *mtm.Error) {
+func (m *Metrics) Committed(database mtm.DatabaseID, began time.Time, err *mtm.Error) {
+	m.Databases.Count(database, err)
 	code := "00000"
 	if err != nil {
 		code = err.Code

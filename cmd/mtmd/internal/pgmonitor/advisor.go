@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm"
 	"mtm/cmd/internal/movein"
 	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/localpg"
@@ -35,6 +36,7 @@ const (
 type advisor struct {
 	ofServer, ofClients findings
 	notices             atomic.Pointer[[]overview.Warning]
+	replicated          atomic.Pointer[[]schema.Database]
 }
 
 // findings are the warnings that one look has found when it last succeeded.
@@ -59,38 +61,30 @@ func (f *findings) note(found []string, log *slog.Logger) {
 // look is one of the things that the advisor does in turn. One that fails changes nothing, and keeps no other from its turn.
 type look func(context.Context, *pgx.Conn) error
 
-// advise takes the looks until ctx ends. Other parts report a PostgreSQL that is away.
+// advise takes the looks of the home until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
-	connect := func(ctx context.Context) (*pgx.Conn, error) { return mon.cfg.Connect(ctx, pgpool.Advisor) }
-	session := pgpool.Keep(connect, advisorSetup, pgpool.Forever)
-	defer session.Close()
 	looks := []look{mon.lookAtServer, mon.lookForClients, mon.lookAtShared, check, schema.SweepRunners}
-	for {
-		if err := session.Use(ctx, func(conn *pgx.Conn) error { return takeAll(ctx, conn, looks) }); err != nil && !passes(err) {
-			taskAdvise.Failed(mon.cfg.Log, err)
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(adviseEvery):
-		}
-	}
+	return mon.keepLooking(ctx, mon.cfg.Connect, looks, schedule{every: adviseEvery, linger: pgpool.Forever})
 }
 
-// adviseOthersEvery is how often a database beside the home is looked at while it has sessions.
-const adviseOthersEvery = 30 * time.Second
-
-// AdviseIn takes the looks that each database needs, until ctx ends. check is as Hooks.Check.
+// AdviseIn takes the looks that a database beside the home needs while it has sessions, until ctx ends. check is as Hooks.Check.
 func (mon *Monitor) AdviseIn(ctx context.Context, connect localpg.ConnectFunc, check func(context.Context, *pgx.Conn) error) error {
-	session := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, pgpool.Advisor) }, advisorSetup, time.Second)
+	return mon.keepLooking(ctx, connect, []look{check, schema.SweepRunners}, schedule{first: time.Second, every: 30 * time.Second, linger: time.Second})
+}
+
+// schedule says when looks are taken, and for how long their session stays open afterwards.
+type schedule struct{ first, every, linger time.Duration }
+
+func (mon *Monitor) keepLooking(ctx context.Context, connect localpg.ConnectFunc, looks []look, when schedule) error {
+	session := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, pgpool.Advisor) }, advisorSetup, when.linger)
 	defer session.Close()
-	for pause := time.Second; ; pause = adviseOthersEvery {
+	for pause := when.first; ; pause = when.every {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(pause):
 		}
-		if err := session.Use(ctx, func(conn *pgx.Conn) error { return takeAll(ctx, conn, []look{check, schema.SweepRunners}) }); err != nil && !passes(err) {
+		if err := session.Use(ctx, func(conn *pgx.Conn) error { return takeAll(ctx, conn, looks) }); err != nil && !passes(err) {
 			taskAdvise.Failed(mon.cfg.Log, err)
 		}
 	}
@@ -119,7 +113,8 @@ func passes(err error) bool {
 
 // lookForClients looks for what clients find otherwise at the gateway than at the server. A database may be local on purpose, so that is a notice.
 func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
-	server, err := movein.Read(ctx, conn, cmp.Or(conn.Config().Database, conn.Config().User), conn.Config().User)
+	home := schema.Database{ID: mtm.HomeDatabase, Name: cmp.Or(conn.Config().Database, conn.Config().User)}
+	server, err := movein.Read(ctx, conn, home.Name, conn.Config().User)
 	if err != nil {
 		return err
 	}
@@ -130,6 +125,7 @@ func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
+	mon.advisor.replicated.Store(new(append([]schema.Database{home}, replicated...)))
 	for _, d := range replicated {
 		excluded = append(excluded, d.Name)
 	}
@@ -143,6 +139,14 @@ func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 	}
 	mon.advisor.ofClients.note(warnings, mon.cfg.Log)
 	mon.advisor.notices.Store(&notices)
+	return nil
+}
+
+// Replicated lists the databases as they were last seen, the home first.
+func (mon *Monitor) Replicated() []schema.Database {
+	if all := mon.advisor.replicated.Load(); all != nil {
+		return *all
+	}
 	return nil
 }
 

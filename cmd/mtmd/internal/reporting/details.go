@@ -16,6 +16,7 @@ import (
 	"mtm/coordinator"
 	"mtm/dmq"
 	"mtm/internal/retry"
+	"mtm/sql/schema"
 )
 
 // Monitoring is what a Reporter needs for the causes of a status, for events, and to ask other nodes.
@@ -23,8 +24,10 @@ type Monitoring struct {
 	Events      *events.Log
 	Retries     *retry.Board // nil: none
 	Latency     *metrics.Latency
-	Outage      func() error            // why PostgreSQL cannot be used
-	PeerAddress func(store.Node) string // where this node dials another
+	Outcomes    *metrics.Databases       // nil: none
+	Replicated  func() []schema.Database // whose Outcomes are shown
+	Outage      func() error             // why PostgreSQL cannot be used
+	PeerAddress func(store.Node) string  // where this node dials another
 	PeerListen  string
 	Referee     string // host:port; empty: none
 	DataDir     string
@@ -81,6 +84,12 @@ func (rep *Reporter) details(s *coordinator.Status) overview.Details {
 	}
 	if l := rep.cfg.Monitoring.Latency; l != nil {
 		d.Latency = l.Recent(time.Now())
+	}
+	if m := rep.cfg.Monitoring; m.Outcomes != nil {
+		for _, db := range m.Replicated() {
+			o := m.Outcomes.Of(db.ID)
+			d.Databases = append(d.Databases, overview.Database{Name: db.Name, Committed: o.Committed, Failed: o.Failed})
+		}
 	}
 	for _, n := range rep.others(s) {
 		d.Peers = append(d.Peers, rep.peer(n))

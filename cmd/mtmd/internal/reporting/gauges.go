@@ -24,6 +24,7 @@ var (
 	refereeReachable = describe("mtm_referee_reachable", "1 if the referee answered the node's last request.")
 	diskFree         = describe("mtm_disk_free_bytes", "Free space on the disk of data_dir, or of a local PostgreSQL.", "disk")
 	diskSize         = describe("mtm_disk_size_bytes", "Size of that disk.", "disk")
+	databaseCommits  = describe("mtm_database_commits_total", "Commits that began on this node, in each replicated database.", "database", "outcome")
 )
 
 // causeGauges export what explains the node's status.
@@ -32,7 +33,7 @@ type causeGauges struct{ rep *Reporter }
 // Describe implements prometheus.Collector.
 func (causeGauges) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		buildInfo, problem, postgresUp, paused, generation, members, peerConnected, peerRTT, refereeReachable, diskFree, diskSize,
+		buildInfo, problem, postgresUp, paused, generation, members, peerConnected, peerRTT, refereeReachable, diskFree, diskSize, databaseCommits,
 	} {
 		out <- d
 	}
@@ -40,11 +41,14 @@ func (causeGauges) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (g causeGauges) Collect(out chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		if m, err := prometheus.NewConstMetric(d, prometheus.GaugeValue, value, labels...); err == nil { // it refuses a label that is not UTF-8
-			out <- m
+	ofKind := func(kind prometheus.ValueType) func(*prometheus.Desc, float64, ...string) {
+		return func(d *prometheus.Desc, value float64, labels ...string) {
+			if m, err := prometheus.NewConstMetric(d, kind, value, labels...); err == nil { // it refuses a label that is not UTF-8
+				out <- m
+			}
 		}
 	}
+	gauge, counter := ofKind(prometheus.GaugeValue), ofKind(prometheus.CounterValue)
 	flag := map[bool]float64{true: 1}
 	r := g.rep.Report()
 	gauge(buildInfo, 1, r.Version, r.Cluster, strconv.Itoa(r.NodeID))
@@ -64,6 +68,10 @@ func (g causeGauges) Collect(out chan<- prometheus.Metric) {
 		if p.Connected {
 			gauge(peerRTT, p.RTT, strconv.Itoa(p.ID))
 		}
+	}
+	for _, d := range r.Databases {
+		counter(databaseCommits, float64(d.Committed), d.Name, "committed")
+		counter(databaseCommits, float64(d.Failed), d.Name, "failed")
 	}
 	if r.Referee != nil {
 		gauge(refereeReachable, flag[r.Referee.Reachable])

@@ -29,7 +29,7 @@ func TestTextStaysText(t *testing.T) {
 		Cluster: odd, Health: odd,
 		Nodes: []overview.Node{
 			{ID: 1, Name: odd, Address: odd, Status: odd, Version: odd, Postgres: &overview.Postgres{Version: odd}, Latency: []overview.Phase{{Name: odd, Count: 1}}},
-			{ID: 2, Name: "left\u202eright"},
+			{ID: 2, Name: "left\u202eright", Databases: []overview.Database{{Name: odd}}},
 		},
 		Links:    []overview.Link{{From: 1, To: 2, Error: odd}},
 		Referee:  &overview.Referee{Name: odd, Address: odd, Status: odd, Version: odd},
@@ -50,7 +50,7 @@ func TestPageShowsLagLinksAndLatency(t *testing.T) {
 		Time: now, Leader: 1,
 		Nodes: []overview.Node{
 			{ID: 1, Status: "online", Serving: true, Member: true, Lag: &overview.Lag{}, Latency: []overview.Phase{{Name: "votes", Count: 9, P50: 0.0021, P99: 0.25}}},
-			{ID: 2, Status: "catchup", Lag: &overview.Lag{Donor: 1, Bytes: 48 << 20, SecondsLeft: 12}},
+			{ID: 2, Status: "catchup", Lag: &overview.Lag{Donor: 1, Bytes: 48 << 20, SecondsLeft: 12}, Databases: []overview.Database{{Name: "crm", Committed: 71, Failed: 3}}},
 			{ID: 3, Status: overview.Unreachable, LastSeen: new(now.Add(-5 * time.Minute))},
 		},
 		Links: []overview.Link{{From: 1, To: 2, Up: true, RTT: 0.0004}, {From: 1, To: 3, Error: "connection refused"}},
@@ -59,6 +59,7 @@ func TestPageShowsLagLinksAndLatency(t *testing.T) {
 	for _, want := range []string{
 		"1 of 3 nodes serve", "member, leader", `"badge warning">catchup`, `"badge critical">unreachable`, "48 MB, about 12 s left", "5 min ago",
 		"0.4 ms", `title="connection refused">down`, `>2.1</td><td class="faint">250<`, `http-equiv="refresh"`,
+		`crm</th><td colspan="2" class="faint">–</td><td>71</td><td class="faint">3</td>`,
 	} {
 		require.Contains(t, body, want)
 	}

@@ -96,3 +96,23 @@ func (v view) Phases() (rows []phaseRow) {
 	}
 	return rows
 }
+
+// databaseRow is one database, with an entry for each node; nil where the node does not name it.
+type databaseRow struct {
+	Name  string
+	Nodes []*overview.Database
+}
+
+// Databases has a row for each database that any node replicates.
+func (v view) Databases() (rows []databaseRow) {
+	for i, n := range v.Nodes {
+		for _, d := range n.Databases {
+			at := slices.IndexFunc(rows, func(r databaseRow) bool { return r.Name == d.Name })
+			if at < 0 {
+				at, rows = len(rows), append(rows, databaseRow{Name: d.Name, Nodes: make([]*overview.Database, len(v.Nodes))})
+			}
+			rows[at].Nodes[i] = &d
+		}
+	}
+	return rows
+}
