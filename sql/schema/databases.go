@@ -5,8 +5,6 @@ import (
 	_ "embed"
 	"encoding/json"
 	"fmt"
-	"regexp"
-	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
@@ -36,6 +34,39 @@ func ReadDatabases(ctx context.Context, conn *pgx.Conn) ([]Database, error) {
 		return nil, fmt.Errorf("list the replicated databases: %w", err)
 	}
 	return all, nil
+}
+
+// NoteAddition durably enters a database in mtm.additions.
+func NoteAddition(ctx context.Context, home *pgx.Conn, name string) error {
+	return inTx(ctx, home, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, `INSERT INTO mtm.additions SELECT oid FROM pg_database, set_config('synchronous_commit', 'local', true)
+			WHERE datname = $1 ON CONFLICT DO NOTHING`, name)
+		return err
+	})
+}
+
+// Addition is a row of mtm.additions.
+type Addition struct {
+	OID  uint32
+	Name string // empty: it was dropped
+}
+
+// ReadAdditions lists them. A schema that is older has none.
+func ReadAdditions(ctx context.Context, home *pgx.Conn) ([]Addition, error) {
+	var there bool
+	if err := home.QueryRow(ctx, `SELECT pg_catalog.to_regclass('mtm.additions') IS NOT NULL`).Scan(&there); err != nil || !there {
+		return nil, err
+	}
+	rows, _ := home.Query(ctx, `SELECT datoid, coalesce(datname::text, '') FROM mtm.additions LEFT JOIN pg_catalog.pg_database ON oid = datoid`)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[Addition])
+}
+
+// ForgetAddition undoes NoteAddition.
+func ForgetAddition(ctx context.Context, home *pgx.Conn, a Addition) error {
+	return inTx(ctx, home, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, `DELETE FROM mtm.additions WHERE datoid = $1`, a.OID)
+		return err
+	})
 }
 
 // DatabaseVerb says what a DatabaseOrder does.
@@ -73,36 +104,6 @@ func SendDatabaseOrder(ctx context.Context, tx pgx.Tx, o DatabaseOrder) error {
 		_, err = tx.Exec(ctx, `SELECT mtm.say('mtm.mark', 'roles'), mtm.apply_database($1), mtm.say('mtm.mark', 'told'), mtm.say('mtm.database', $1)`, string(text))
 	}
 	return err
-}
-
-// HiddenKind says why a database has a hidden name: see mtm.hidden_database.
-type HiddenKind string
-
-// The kinds.
-const (
-	HiddenNew  HiddenKind = "new"
-	HiddenGone HiddenKind = "gone"
-	HiddenOld  HiddenKind = "old"
-)
-
-// HiddenPattern matches the names that HiddenDatabase gives, in Go and in SQL.
-const HiddenPattern = `^mtm_(new|gone|old)_([0-9a-f]{16})$`
-
-var hiddenName = regexp.MustCompile(HiddenPattern)
-
-// HiddenDatabase is mtm.hidden_database.
-func HiddenDatabase(kind HiddenKind, id mtm.DatabaseID) string {
-	return fmt.Sprintf("mtm_%s_%016x", kind, uint64(id))
-}
-
-// ParseHiddenDatabase reads what HiddenDatabase wrote.
-func ParseHiddenDatabase(name string) (kind HiddenKind, id mtm.DatabaseID, ok bool) {
-	parts := hiddenName.FindStringSubmatch(name)
-	if parts == nil {
-		return "", 0, false
-	}
-	number, err := strconv.ParseUint(parts[2], 16, 64)
-	return HiddenKind(parts[1]), mtm.DatabaseID(number), err == nil
 }
 
 // InstallBeside is Install for a database beside the home.

@@ -8,6 +8,10 @@ CREATE TABLE IF NOT EXISTS mtm.databases (
 REVOKE ALL ON mtm.databases FROM public;
 GRANT SELECT ON mtm.databases TO public;
 
+-- The databases of this node into which an order to add them may have installed schema mtm. If the order has failed, mtmd takes it out again.
+CREATE TABLE IF NOT EXISTS mtm.additions (datoid oid PRIMARY KEY);
+REVOKE ALL ON mtm.additions FROM public;
+
 -- The databases share only a few catalogs. So each replicated one has a replication origin as its label, which nothing uses. A label outlasts
 -- its database for a while, because dropping an origin locks their catalog until the transaction ends.
 CREATE OR REPLACE FUNCTION mtm.label_databases() RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$

@@ -12,6 +12,7 @@ import (
 	"mtm"
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/hidden"
 	"mtm/proto"
 	"mtm/sql/schema"
 )
@@ -51,16 +52,17 @@ func (r *Registry) ReplicateAll(ctx context.Context) error {
 		if err != nil || seen.AllDatabases() {
 			return err
 		}
-		if err := r.checkNodes(); err != nil {
+		if _, err := r.checkNodes(); err != nil {
 			return err
 		}
 		return r.cfg.Settings.Change(ctx, seen, schema.SettingAllDatabases, "on")
 	})
 }
 
-func (r *Registry) checkNodes() error {
+// checkNodes gives the generation, of which all configured nodes are members.
+func (r *Registry) checkNodes() (generation uint64, _ error) {
 	if r.cfg.Adding() {
-		return errors.New("a node is being added: wait until it is online")
+		return 0, errors.New("a node is being added: wait until it is online")
 	}
 	return r.cfg.Core.AllHave(proto.FeatureDatabases)
 }
@@ -69,46 +71,63 @@ func (r *Registry) checkNodes() error {
 func (r *Registry) Add(ctx context.Context, a admin.Addition) error {
 	return r.betweenElections(ctx, func(conn *pgx.Conn) error {
 		s, err := look(ctx, conn, a.Name, "")
-		_, _, hidden := schema.ParseHiddenDatabase(s.Name)
+		_, _, reserved := hidden.Parse(s.Name)
 		switch {
 		case err != nil || s.Home || s.ID != 0:
 			return err
 		case !s.Exists:
 			return fmt.Errorf("node %d has no database %q", r.cfg.NodeID, s.Name)
-		case hidden, s.Name == "template0", s.Name == "template1":
+		case reserved, s.Name == "template0", s.Name == "template1":
 			return fmt.Errorf("database %q cannot be replicated: databases that stay on their node are copied from it", s.Name)
 		case r.cfg.Settings.Excluded(s.Name):
 			return fmt.Errorf("database %q is excluded: take that back with mtmctl databases exclude --undo", s.Name)
 		case s.Reached:
 			return errLimit
 		}
-		if err := r.checkNodes(); err != nil || a.DryRun {
+		if _, err := r.checkNodes(); err != nil || a.DryRun {
 			return err
 		}
 		err = r.send(ctx, conn, schema.DatabaseOrder{Verb: schema.AddDatabase, ID: newID(), Name: s.Name, Force: true})
-		if err != nil {
-			return errors.Join(err, r.undoAdd(context.WithoutCancel(ctx), s.Name))
+		if err == nil {
+			r.cfg.Log.Info("a database is replicated from now on", "database", s.Name)
 		}
-		r.cfg.Log.Info("a database is replicated from now on", "database", s.Name)
-		return nil
+		return err
 	})
 }
 
-// undoAdd takes schema mtm out of a database again, if its order has certainly failed.
-func (r *Registry) undoAdd(ctx context.Context, name string) error {
-	conn, err := r.orderSession(ctx)
+// sweepAdditions takes schema mtm out of the databases whose order to add them has certainly failed (D4). The caller holds sweeper.
+func (r *Registry) sweepAdditions(ctx context.Context, home *pgx.Conn) (again bool, err error) {
+	all, err := schema.ReadAdditions(ctx, home)
 	if err != nil {
-		return err
+		return false, err
 	}
-	defer localpg.CloseNow(conn)
-	var pending bool
-	if err := conn.QueryRow(ctx, "SELECT "+pendingSQL).Scan(&pending); err != nil || pending {
-		return err
+	for _, a := range all {
+		if status := r.cfg.Core.Status(); status == nil || status.Status != mtm.StatusOnline || r.doors.has(func(c *closure) bool { return c.adds == a.Name }) {
+			return true, nil
+		}
+		var pending, added bool
+		if err := home.QueryRow(ctx, "SELECT "+pendingSQL).Scan(&pending); err != nil || pending {
+			return true, err
+		}
+		err := home.QueryRow(ctx, `SELECT EXISTS (SELECT FROM mtm.databases WHERE datoid = $1)`, a.OID).Scan(&added)
+		if err == nil && !added && a.Name != "" {
+			err = r.within(ctx, a.Name, func(conn *pgx.Conn) error { return schema.UninstallBeside(ctx, conn) })
+		}
+		if err == nil {
+			err = schema.ForgetAddition(ctx, home, a)
+		}
+		if err != nil {
+			return true, fmt.Errorf("database %q, which was not added: %w", a.Name, err)
+		}
 	}
-	if s, err := look(ctx, conn, name, ""); err != nil || s.ID != 0 {
-		return err
-	}
-	return r.within(ctx, name, func(conn *pgx.Conn) error { return schema.UninstallBeside(ctx, conn) })
+	return false, nil
+}
+
+// noteAddition waits for a sweep that began before the database was closed.
+func (a *arrangement) noteAddition(ctx context.Context) error {
+	a.sweeper.Lock()
+	defer a.sweeper.Unlock()
+	return schema.NoteAddition(ctx, a.conn, a.order.Name)
 }
 
 // add closes the database. Its origin installs schema mtm there, and each other node copies it.
@@ -116,6 +135,9 @@ func (a *arrangement) add(ctx context.Context) error {
 	o := a.order
 	if o.Origin != a.cfg.NodeID {
 		return a.copy(ctx)
+	}
+	if err := a.noteAddition(ctx); err != nil {
+		return err
 	}
 	if err := a.vacate(ctx, o.Name); err != nil {
 		return err
@@ -130,7 +152,7 @@ func (a *arrangement) add(ctx context.Context) error {
 		err = a.vacate(ctx, o.Name) // who came meanwhile has no guard
 	}
 	if err == nil && a.origin {
-		err = a.checkNodes()
+		a.generation, err = a.checkNodes()
 	}
 	return err
 }
@@ -143,7 +165,7 @@ func (a *arrangement) copy(ctx context.Context) error {
 	if err := a.checkReplaceable(ctx, a.conn, o.Name); err != nil {
 		return err
 	}
-	if err := dropDatabase(ctx, a.conn, schema.HiddenDatabase(schema.HiddenNew, o.ID)); err != nil {
+	if err := hidden.Drop(ctx, a.conn, hidden.Database(hidden.New, o.ID)); err != nil {
 		return err
 	}
 	if err := a.cfg.Fill(ctx, *o); err != nil {

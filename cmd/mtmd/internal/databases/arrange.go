@@ -14,6 +14,7 @@ import (
 	"mtm"
 	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/hidden"
 	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/schema"
@@ -35,6 +36,8 @@ type arrangement struct {
 	origin  bool      // the order is not sent yet
 	insists bool      // it may be committed already, and the node serves no client
 	hold    closure
+
+	generation uint64 // in which the origin must send the order, or settings.AnyGeneration
 }
 
 // Arrange implements logrep.Databases.
@@ -218,16 +221,16 @@ func (a *arrangement) asClient(ctx context.Context, do func() error) error {
 
 // create makes the hidden database, as the client asked for it.
 func (a *arrangement) create(ctx context.Context, template string) error {
-	o, hidden := a.order, schema.HiddenDatabase(schema.HiddenNew, a.order.ID)
-	if err := dropDatabase(ctx, a.conn, hidden); err != nil { // of an earlier attempt
+	o, name := a.order, hidden.Database(hidden.New, a.order.ID)
+	if err := hidden.Drop(ctx, a.conn, name); err != nil { // of an earlier attempt
 		return err
 	}
 	err := a.asClient(ctx, func() error { // one statement: the options are the client's text
-		return a.conn.PgConn().ExecParams(ctx, "CREATE DATABASE "+ident(hidden)+" TEMPLATE "+ident(template)+" "+o.Options, nil, nil, nil, nil).Read().Err
+		return a.conn.PgConn().ExecParams(ctx, "CREATE DATABASE "+ident(name)+" TEMPLATE "+ident(template)+" "+o.Options, nil, nil, nil, nil).Read().Err
 	})
 	var open bool
 	if err == nil {
-		err = a.conn.QueryRow(ctx, `SELECT datallowconn FROM pg_database WHERE datname = $1`, hidden).Scan(&open)
+		err = a.conn.QueryRow(ctx, `SELECT datallowconn FROM pg_database WHERE datname = $1`, name).Scan(&open)
 	}
 	if err != nil {
 		return err
@@ -235,7 +238,7 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 	if !open {
 		return failure("55006", "database %s would be replicated, and cannot be closed to connections", o.Name)
 	}
-	return a.within(ctx, hidden, func(conn *pgx.Conn) error {
+	return a.within(ctx, name, func(conn *pgx.Conn) error {
 		if o.TemplateID != 0 {
 			return schema.AdoptClone(ctx, conn)
 		}
@@ -269,22 +272,6 @@ func (a *arrangement) compare(ctx context.Context, conn *pgx.Conn) error {
 			Detail: fmt.Sprintf("Node %d would have %s; node %d %s.", o.Origin, o.Likeness, a.cfg.NodeID, likeness),
 			Hint:   "Make the templates equal, or use TEMPLATE template0 with ENCODING and LOCALE.",
 		}
-	}
-	return err
-}
-
-// dropDatabase drops a hidden one, if it is there.
-func dropDatabase(ctx context.Context, conn *pgx.Conn, name string) error {
-	var template bool
-	err := conn.QueryRow(ctx, `SELECT datistemplate FROM pg_database WHERE datname = $1`, name).Scan(&template)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return nil
-	}
-	if err == nil && template {
-		_, err = conn.Exec(ctx, "ALTER DATABASE "+ident(name)+" IS_TEMPLATE false")
-	}
-	if err == nil {
-		_, err = conn.Exec(ctx, "DROP DATABASE IF EXISTS "+ident(name)+" WITH (FORCE)")
 	}
 	return err
 }

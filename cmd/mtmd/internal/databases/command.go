@@ -12,6 +12,7 @@ import (
 
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/hidden"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
@@ -65,11 +66,12 @@ func (r *Registry) send(ctx context.Context, conn *pgx.Conn, order schema.Databa
 	order.Origin = r.cfg.NodeID
 	defer r.sweepEverywhere(context.WithoutCancel(ctx), conn)
 	for try := 1; ; try++ {
-		done, err := (&arrangement{Registry: r, order: &order, conn: conn, origin: true}).run(ctx)
+		a := &arrangement{Registry: r, order: &order, conn: conn, origin: true}
+		done, err := a.run(ctx)
 		if err != nil {
 			return err
 		}
-		err = r.cfg.Settings.Everywhere(ctx, func(tx pgx.Tx) error {
+		err = r.cfg.Settings.InGeneration(ctx, a.generation, func(tx pgx.Tx) error {
 			if err := schema.SendDatabaseOrder(ctx, tx, order); err != nil {
 				return err
 			}
@@ -158,10 +160,10 @@ func (r *Registry) orderFor(ctx context.Context, conn *pgx.Conn, c gateway.Datab
 
 // checkName refuses a name that a replicated database cannot get.
 func (r *Registry) checkName(s subject) error {
-	switch _, _, hidden := schema.ParseHiddenDatabase(s.Name); {
+	switch _, _, reserved := hidden.Parse(s.Name); {
 	case s.Exists:
 		return failure("42P04", "database %s already exists", s.Name)
-	case hidden:
+	case reserved:
 		return failure("42939", "database name %s is reserved", s.Name)
 	case r.cfg.Settings.Excluded(s.Name):
 		return failure("42939", "database name %s is excluded from replication", s.Name)

@@ -8,4 +8,6 @@
 //   - D2. A template is at the same point of the cluster's order on all nodes. A commit there needs every member, and each member keeps
 //     it out from before its copy until the order has ended: by counting connections at first, and then by PostgreSQL's lock.
 //   - D3. A hidden database belongs to an order that is being arranged or is prepared, or is the copy of a new node. Any other is swept away.
+//   - D4. A database that is being added is noted in the home, and then gets schema mtm, before its order counts. If the node is online
+//     and that order is neither arranged, prepared nor committed, the schema is swept out again.
 package databases

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/hidden"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )
@@ -101,7 +102,7 @@ func cannotConnect(err error) *mtm.Error {
 
 // closedToClients refuses a database whose name says that it is not to be used.
 func (r *Registry) closedToClients(name string) *mtm.Error {
-	if _, _, hidden := schema.ParseHiddenDatabase(name); hidden {
+	if _, _, reserved := hidden.Parse(name); reserved {
 		return &mtm.Error{Code: "55000", Msg: fmt.Sprintf("database %q is being created or dropped", name)}
 	}
 	if r.doors.has(func(c *closure) bool { return c.adds == name }) {

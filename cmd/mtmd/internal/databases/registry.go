@@ -20,6 +20,7 @@ import (
 	"mtm/cmd/mtmd/internal/engine"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/settings"
+	"mtm/internal/hidden"
 	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/schema"
@@ -81,7 +82,7 @@ func (r *Registry) Load(ctx context.Context) error {
 	}
 	defer localpg.CloseNow(conn)
 	var pending bool // first: it may commit meanwhile
-	err = conn.QueryRow(ctx, "SELECT "+pendingSQL+" OR EXISTS (SELECT FROM pg_database WHERE datname ~ $1)", schema.HiddenPattern).Scan(&pending)
+	err = conn.QueryRow(ctx, "SELECT "+pendingSQL+" OR EXISTS (SELECT FROM pg_database WHERE datname ~ $1)", hidden.Pattern).Scan(&pending)
 	if err != nil {
 		return err
 	}
@@ -94,7 +95,11 @@ func (r *Registry) Load(ctx context.Context) error {
 			return err
 		}
 	}
-	if pending || len(all) > 0 {
+	additions, err := schema.ReadAdditions(ctx, conn)
+	if err != nil {
+		return err
+	}
+	if pending || len(all)+len(additions) > 0 {
 		r.any.Store(true)
 		r.dirty.Store(true)
 	}

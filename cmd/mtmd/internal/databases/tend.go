@@ -12,13 +12,14 @@ import (
 
 	"mtm"
 	"mtm/cmd/mtmd/internal/localpg"
+	"mtm/internal/hidden"
 	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )
 
 var (
-	taskSweep = retry.Task{Failure: "could not remove a database that was dropped", Hint: retry.SeePostgres, Level: slog.LevelDebug}
+	taskSweep = retry.Task{Failure: "could not clean up after a database was dropped or added", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 	taskWatch = retry.Task{Failure: "could not look for direct writes to the other databases", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 )
 
@@ -29,10 +30,10 @@ const (
 	decodeCheck = 100 * time.Millisecond
 )
 
-// RunSweeper removes hidden databases that no order needs (D3), until ctx ends.
+// RunSweeper removes what no order needs (D3, D4), until ctx ends.
 func (r *Registry) RunSweeper(ctx context.Context) error {
 	defer r.lookups.Close()
-	return every(ctx, func() {
+	return retry.Every(ctx, tendEvery, func() {
 		if !r.dirty.Load() {
 			return
 		}
@@ -40,19 +41,6 @@ func (r *Registry) RunSweeper(ctx context.Context) error {
 			taskSweep.Failed(r.cfg.Log, err)
 		}
 	})
-}
-
-func every(ctx context.Context, do func()) error {
-	tick := time.NewTicker(tendEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			do()
-		}
-	}
 }
 
 // Sweep does that once.
@@ -78,24 +66,24 @@ func (r *Registry) sweep(ctx context.Context, conn *pgx.Conn) (err error) {
 	// An order's closure ends after its PREPARE, so in this sequence none is missed.
 	var names []string
 	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datname ~ $1 AND oid NOT IN (SELECT datoid FROM mtm.databases))`,
-		schema.HiddenPattern).Scan(&names)
+		hidden.Pattern).Scan(&names)
 	for _, name := range names {
-		kind, id, _ := schema.ParseHiddenDatabase(name)
+		kind, id, _ := hidden.Parse(name)
 		if r.doors.has(func(c *closure) bool { return c.order == id }) {
 			continue // its end asks for another sweep
 		}
-		if kind == schema.HiddenNew {
+		if kind == hidden.New {
 			if err := conn.QueryRow(ctx, "SELECT "+pendingSQL).Scan(&again); err != nil {
 				return err
 			} else if again {
 				continue
 			}
 		}
-		if kind == schema.HiddenGone {
+		if kind == hidden.Gone {
 			r.cfg.Core.In(id).Forget()
 			r.cfg.Forget(id)
 		}
-		err = errors.Join(err, dropDatabase(ctx, conn, name))
+		err = errors.Join(err, hidden.Drop(ctx, conn, name))
 	}
 	if err == nil && len(names) > 0 {
 		err = schema.DropStaleLabels(ctx, conn)
@@ -104,9 +92,11 @@ func (r *Registry) sweep(ctx context.Context, conn *pgx.Conn) (err error) {
 		err = conn.QueryRow(ctx, "SELECT "+pendingSQL).Scan(&again)
 	}
 	if err == nil && !again {
-		err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_database WHERE datname ~ $1)`, schema.HiddenPattern).Scan(&again)
+		err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_database WHERE datname ~ $1)`, hidden.Pattern).Scan(&again)
 	}
-	return err
+	adding, failure := r.sweepAdditions(ctx, conn)
+	again = again || adding
+	return errors.Join(err, failure)
 }
 
 // sweepEverywhere lets a client find its database gone on all members, so that it can drop the owner next. A node that fails tries again by itself.
@@ -134,7 +124,7 @@ func (r *Registry) RunWatcher(ctx context.Context, home *logrep.Capture) error {
 	var turns sync.WaitGroup
 	defer turns.Wait()
 	var decoding sync.Map // of mtm.DatabaseID
-	return every(ctx, func() {
+	return retry.Every(ctx, tendEvery, func() {
 		unseen := home.Unseen()
 		if len(unseen) == 0 {
 			return

@@ -62,7 +62,7 @@ func (c commitsIn) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
 	if err != nil {
 		return mtm.GID{}, err
 	}
-	gid, err := c.gate.Permit(ctx, age)
+	gid, err := c.permitIn(ctx, c.database.id, age)
 	if err != nil {
 		captured()
 		return gid, err
@@ -139,19 +139,19 @@ func (d Database) Decoded() mtm.LSN {
 	return 0
 }
 
-// AllHave fails unless all configured nodes are members in reach, and have a feature.
-func (e *Engine) AllHave(feature proto.Features) error {
+// AllHave fails unless all configured nodes are members in reach, and have a feature. It gives the generation of which that is true.
+func (e *Engine) AllHave(feature proto.Features) (generation uint64, _ error) {
 	m, status := e.current.Load(), e.Status()
 	if m == nil || status == nil || status.Status != mtm.StatusOnline {
-		return errNotReady
+		return 0, errNotReady
 	}
 	for _, id := range status.Generation.Configured.Without(e.cfg.NodeID).IDs() {
 		if !status.Generation.Members.Intersect(status.Connected).Has(id) {
-			return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: fmt.Sprintf("node %d is not online: start it, or drop it", id)}
+			return 0, &mtm.Error{Code: mtm.CodeCannotConnect, Msg: fmt.Sprintf("node %d is not online: start it, or drop it", id)}
 		}
 		if !m.Queue.Features(id).Has(feature) {
-			return fmt.Errorf("node %d runs an older release of mtm: upgrade mtmd on all nodes", id)
+			return 0, fmt.Errorf("node %d runs an older release of mtm: upgrade mtmd on all nodes", id)
 		}
 	}
-	return nil
+	return status.Generation.Num, nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/hidden"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -42,7 +43,7 @@ func (a *adder) loadOthers(ctx context.Context) error {
 	for _, o := range a.start.Others {
 		other := &adder{
 			mgr: a.mgr, req: a.req, donor: a.donor, tell: a.tell, database: o.ID, said: AddProgress{Donor: a.said.Donor, Database: o.Name},
-			target: a.target.Beside(schema.HiddenDatabase(schema.HiddenNew, o.ID)), start: a.start,
+			target: a.target.Beside(hidden.Database(hidden.New, o.ID)), start: a.start,
 		}
 		other.start.What, other.start.Adaptations, other.start.Others = o.What, o.Adaptations, nil
 		if err := other.loadOther(ctx, o.Properties); err != nil {

@@ -68,6 +68,15 @@ func (c *Cluster) SpreadRoles(ctx context.Context) error {
 
 // Everywhere runs do in a transaction, and commits that on all nodes. The end of ctx aborts it, if that is still possible.
 func (c *Cluster) Everywhere(ctx context.Context, do func(pgx.Tx) error) error {
+	return c.InGeneration(ctx, AnyGeneration, do)
+}
+
+// AnyGeneration is no generation's number.
+const AnyGeneration = 0
+
+// InGeneration is Everywhere, and fails with a conflict if the transaction would belong to another generation. So exactly the members of
+// that one take part.
+func (c *Cluster) InGeneration(ctx context.Context, generation uint64, do func(pgx.Tx) error) error {
 	conn, err := c.cfg.Connect(ctx, pgpool.Change)
 	if err != nil {
 		return err
@@ -80,14 +89,19 @@ func (c *Cluster) Everywhere(ctx context.Context, do func(pgx.Tx) error) error {
 	if err != nil {
 		return err
 	}
-	return c.commit(ctx, conn)
+	return c.commit(ctx, conn, generation)
 }
 
 // commit commits the transaction of conn on all nodes.
-func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn) error {
+func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn, generation uint64) error {
 	gid, err := c.cfg.Commits.Permit(ctx, 0)
 	if err != nil {
 		return err
+	}
+	if generation != AnyGeneration && gid.Gen != generation {
+		conflict := mtm.Conflict("The cluster's members have changed.")
+		c.cfg.Commits.Prepared(gid, conflict, false)
+		return conflict
 	}
 	if _, err := conn.PgConn().Exec(ctx, gid.SQL("PREPARE TRANSACTION")).ReadAll(); err != nil {
 		// Reported as unknown, it is rolled back if PostgreSQL did prepare it.

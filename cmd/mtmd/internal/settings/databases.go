@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/cmd/internal/admin"
+	"mtm/internal/hidden"
 	"mtm/sql/schema"
 )
 
@@ -43,7 +44,7 @@ func (c *Cluster) databasesUnder(ctx context.Context, seen schema.Settings) (all
 				CASE WHEN datname = current_database() OR id IS NOT NULL THEN $2 WHEN datname = ANY ($1::text[]) THEN $3 ELSE $4 END, coalesce(id, 0)
 			FROM pg_database LEFT JOIN mtm.databases ON datoid = oid
 			WHERE (datname NOT IN ('template0', 'template1') OR datname = current_database()) AND datname !~ $5 ORDER BY 1`,
-			seen.LocalDatabases(), admin.Replicated, admin.Excluded, admin.Unreplicated, schema.HiddenPattern)
+			seen.LocalDatabases(), admin.Replicated, admin.Excluded, admin.Unreplicated, hidden.Pattern)
 		all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[admin.Database])
 		return err
 	})
