@@ -16,11 +16,14 @@ import (
 // Limits are those that a DBA sets for clients. Open turns them off, unless the configuration names them.
 var Limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout"}
 
-// Plain has the settings by which the owner of a database could otherwise take a session's rights, or keep it from starting or lasting.
-var Plain = map[string]string{"role": "none", "local_preload_libraries": "", "exit_on_error": "off"}
-
 // limitOf17 is another. Earlier versions refuse a session that names it.
 const limitOf17 = "transaction_timeout"
+
+// plain has the settings by which the owner of a database could otherwise take a session's rights, or keep it from starting or lasting.
+// The scenario TestEveryDatabase tries the extremes of all that the server knows.
+var plain = map[string]string{
+	"role": "none", "local_preload_libraries": "", "exit_on_error": "off", "wal_sender_timeout": "60s", "tcp_user_timeout": "0",
+}
 
 // server is what connecting to one has taught: an attempt in vain costs it a process.
 type server struct {
@@ -78,23 +81,28 @@ func Open[C any](ctx context.Context, u Use, conf *pgconn.Config, connect func()
 	if u.App != "" {
 		conf.RuntimeParams["application_name"] = u.App
 	}
-	if c, err = connectUnlimited(conf, connect); err != nil {
+	conf.RuntimeParams["session_replication_role"] = "replica" // no login event trigger fires: what it writes would be on this node only
+	if c, err = Shielded(conf, connect); err != nil {
 		closed = nil
 	}
 	pool.keep(place, closed)
 	return c, err
 }
 
-// connectUnlimited sheds the limits that a DBA sets for clients: a worker waits as long as the cluster wants it to. Nor do login event
-// triggers fire: what they write would be on this node only.
-func connectUnlimited[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
+// Shield adds to the parameters of a session what keeps the settings for clients from it, in all versions of PostgreSQL.
+func Shield(params map[string]string) {
 	for _, name := range Limits {
-		if _, set := conf.RuntimeParams[name]; !set {
-			conf.RuntimeParams[name] = "0"
+		if _, set := params[name]; !set {
+			params[name] = "0"
 		}
 	}
-	maps.Copy(conf.RuntimeParams, Plain)
-	conf.RuntimeParams["session_replication_role"] = "replica"
+	maps.Copy(params, plain)
+}
+
+// Shielded opens a session by connect, which uses conf and may be called twice. It sheds the limits that a DBA sets for clients: mtm's
+// own work takes as long as it needs. Any role may do that.
+func Shielded[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) {
+	Shield(conf.RuntimeParams)
 	known := knownOf(conf)
 	if known.plain {
 		plainFirst(conf)

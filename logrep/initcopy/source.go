@@ -195,7 +195,9 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", "UTF8", "--no-tablespaces",
 		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
 	var options string
-	for name, value := range pgpool.Plain {
+	params := map[string]string{}
+	pgpool.Shield(params)
+	for name, value := range params {
 		options += " -c " + name + "=" + value
 	}
 	cmd.Env = append(os.Environ(), "PGPASSWORD="+conf.Password, "PGOPTIONS="+os.Getenv("PGOPTIONS")+options)

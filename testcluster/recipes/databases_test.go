@@ -1,7 +1,10 @@
 package recipes
 
 import (
+	"fmt"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -31,7 +34,17 @@ func TestAllDatabasesAreRenewedAndUninstalled(t *testing.T) {
 	require.Equal(t, "kept", c.In("cron").Node(3).Psql("TABLE jobs"))
 	m.verify(1, 2, 3)
 
+	out, code := m.try("mtmctl uninstall --url 'host=db1 port=5432 dbname=crm' --yes")
+	require.NotZero(t, code)
+	require.Contains(t, out, `replicated with database "shop"`)
+	m.sh(`createdb -h db1 -p 5432 --maintenance-db template1 restored
+pg_dump -h db1 -p 5432 shop | psql -q -v ON_ERROR_STOP=1 -h db1 -p 5432 restored
+mtmctl uninstall --url 'host=db1 port=5432 dbname=restored' --yes`)
+	require.Equal(t, "f", m.ask("-h db1 -p 5432 -d crm", "SELECT to_regnamespace('mtm') IS NULL"), "a restored dump of the home has no say in the others")
+
+	m.ask("-h db1 -p 5432 -d template1", "CREATE DATABASE mtm_new_0000000000000001")
 	m.sh("mtmctl uninstall --yes")
+	require.Empty(t, m.ask("-h db1 -p 5432", "SELECT datname FROM pg_database WHERE datname ~ '^mtm_'"))
 	for _, n := range crm.Nodes() {
 		var left string
 		db := n.ConnectPg()
@@ -40,4 +53,69 @@ func TestAllDatabasesAreRenewedAndUninstalled(t *testing.T) {
 		_, err := db.Exec(t.Context(), "SET ROLE NONE; INSERT INTO contacts SELECT FROM generate_series(1, 40)")
 		require.NoError(t, err)
 	}
+}
+
+// TestDatabasesOutliveInterruptions: nodes die while a database is added. Later ones die with commits prepared, as a restored backup has them.
+func TestDatabasesOutliveInterruptions(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := startShop(t, testcluster.Options{Nodes: 3})
+	m, crm := openShell(t, c), c.In("crm")
+	c.Node(1).Psql("CREATE DATABASE crm")
+	crm.Node(1).Psql("CREATE TABLE contacts (id serial PRIMARY KEY); INSERT INTO contacts DEFAULT VALUES")
+	dying := func(id int, at, command string) {
+		n := c.Node(id)
+		n.StopMtmd()
+		n.StartMtmd("MTM_FAIL_AT=" + at)
+		n.WaitStatus("online")
+		out, code := m.try(command)
+		require.NotZero(t, code, out)
+		n.WaitMtmdGone()
+	}
+	for _, id := range []int{1, 2} {
+		dying(id, "database-arranged", "mtmctl databases add crm")
+		c.Node(id).StartMtmd()
+		c.WaitOnline()
+		require.Eventually(t, func() bool {
+			_, code := m.try(`psql -h db1 -p 5433 -d crm -c 'CREATE TABLE local ()' -c 'DROP TABLE local' -v ON_ERROR_STOP=1`)
+			return code == 0 && m.ask("-h db1 -p 5432 -d crm", "SELECT to_regnamespace('mtm') IS NULL") == "t"
+		}, time.Minute, 200*time.Millisecond, "the database is as it was")
+	}
+	addWhileNodeLeaves(t, m, c)
+	m.sh("mtmctl databases add crm")
+	crm.Node(2).Psql("INSERT INTO contacts DEFAULT VALUES")
+	m.verify(1, 2, 3)
+
+	dying(3, "vote-persisted", "psql -h db1 -p 5433 -d crm -c 'TRUNCATE contacts'; false")
+	c.Node(1).WaitFor("a generation of two", func(s testcluster.Status) bool { return len(s.GenMembersOnline) == 2 })
+	crm.Node(1).Psql("INSERT INTO contacts DEFAULT VALUES")
+	dying(2, "vote-persisted", "timeout 5 psql -h db1 -p 5433 -c 'DROP DATABASE crm'; false")
+	for _, host := range []string{"db2", "db3"} {
+		in := fmt.Sprintf("-h %s -p 5432 -d crm", host)
+		require.Equal(t, "1", m.ask(fmt.Sprintf("-h %s -p 5432", host), "SELECT count(*) FROM pg_prepared_xacts"))
+		require.Contains(t, m.sh(fmt.Sprintf("mtmctl finish-restore --url 'host=%s port=5432' --yes", host)), "roll back  mtm-1-")
+		require.Equal(t, "0|t", m.ask(in, "SELECT count(*), to_regnamespace('mtm') IS NULL FROM pg_prepared_xacts"))
+		require.Equal(t, "t", m.ask(in, "INSERT INTO contacts DEFAULT VALUES RETURNING (SELECT count(*) > 0 FROM contacts)"))
+	}
+}
+
+// addWhileNodeLeaves takes node 2 away after the order has found all nodes online. Were it committed then, node 2 could never recover it.
+func addWhileNodeLeaves(t *testing.T, m *recipe, c *testcluster.Cluster) {
+	holder := c.Node(1).ConnectPg()
+	_, err := holder.Exec(t.Context(), "BEGIN; LOCK mtm.databases IN SHARE MODE")
+	require.NoError(t, err)
+	var adding sync.WaitGroup
+	defer adding.Wait()
+	adding.Go(func() { m.try("mtmctl databases add crm") })
+	require.Eventually(t, func() bool {
+		var waits bool
+		err := holder.QueryRow(t.Context(), "SELECT count(*) > 0 FROM pg_locks WHERE relation = 'mtm.databases'::regclass AND NOT granted").Scan(&waits)
+		return err == nil && waits
+	}, time.Minute, 20*time.Millisecond)
+	c.Node(2).StopMtmd()
+	c.Node(1).WaitFor("a generation of two", func(s testcluster.Status) bool { return len(s.GenMembers) == 2 })
+	require.NoError(t, holder.Close(t.Context()))
+	c.Node(1).Psql("CREATE TABLE meanwhile ()")
+	c.Node(2).StartMtmd()
+	c.WaitOnline()
 }

@@ -40,7 +40,7 @@ func newLargeTxn(t *testing.T, c *testcluster.Cluster, table string) *largeTxn {
 
 func aheadOutcomes(t *testing.T, n *testcluster.Node) map[apply.AheadOutcome]int {
 	counts := map[apply.AheadOutcome]int{}
-	for _, m := range regexp.MustCompile(`(?m)^mtm_apply_ahead_total\{outcome="(\w+)"\} (\d+)$`).FindAllStringSubmatch(lockMetrics(t, n), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^mtm_apply_ahead_total\{outcome="(\w+)"\} (\d+)$`).FindAllStringSubmatch(metricsOf(t, n), -1) {
 		count, err := strconv.Atoi(m[2])
 		require.NoError(t, err)
 		counts[apply.AheadOutcome(m[1])] = count

@@ -33,6 +33,7 @@ func TestEveryDatabase(t *testing.T) {
 		{"created, copied, renamed and dropped", databaseLives},
 		{"refusals", databaseRefusals},
 		{"properties", databaseProperties},
+		{"an owner's settings", ownersSettingsSpareMtmd},
 		{"locks keep to their database", locksKeepToTheirDatabase},
 		{"a direct write is reported and repaired", databaseIsRepaired},
 		{"a node is away", databasesWhileAway},
@@ -191,6 +192,13 @@ func locksKeepToTheirDatabase(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, shop.Node(1).Connect(), "BEGIN", "LOCK TABLE locked")
 	require.Equal(t, "55P03", stateOf(t, shop.Node(3).Connect(), "BEGIN; LOCK TABLE locked NOWAIT"))
 	execSQL(t, c.Node(3).Connect(), "BEGIN; LOCK TABLE locked NOWAIT; UPDATE locked SET id = 2; COMMIT")
+
+	const holders = "SELECT string_agg(node || database, ' ' ORDER BY node) FROM mtm.locks WHERE "
+	require.Equal(t, "1shop 2postgres", one[string](t, c.Node(3).Connect(), holders+"locktype = 'advisory' AND object ~ '4711'"))
+	execSQL(t, shop.Node(1).Connect(), "CREATE TABLE scanned ()")
+	execAll(t, shop.Node(2).Connect(), "BEGIN", "TABLE scanned")
+	require.Equal(t, "2shop", one[string](t, shop.Node(3).Connect(), holders+"object = 'public.scanned'"))
+	require.Equal(t, 1, one[int](t, shop.Node(1).Connect(), "SELECT count(*) FROM mtm.list_locks() WHERE object = 'public.scanned'"))
 }
 
 func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
@@ -202,6 +210,9 @@ func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, stray.Node(2).ConnectPg(), "BEGIN READ WRITE; INSERT INTO t VALUES (2); COMMIT")
 	c.Node(2).WaitFor("the incident", func(s testcluster.Status) bool { return strings.Contains(string(s.Raw), incident) })
 
+	c.Node(1).WaitFor("its commits", func(s testcluster.Status) bool { return strings.Contains(string(s.Raw), `{"name":"stray","committed":2,"failed":0}`) })
+	require.Contains(t, metricsOf(t, c.Node(1)), `mtm_database_commits_total{database="stray",outcome="committed"} 2`)
+
 	verify := []string{"verify", "--dev", c.Dev().Dir(), "--quiet", "--settle", "200ms"}
 	out, code := mtmctl(t, verify...)
 	require.Equal(t, 5, code, out)
@@ -209,7 +220,22 @@ func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
 	out, code = mtmctl(t, append(verify, "--repair-from", "1", "--yes")...)
 	require.Zero(t, code, out)
 	requireOnAll(t, stray, "1", "SELECT sum(id)::text FROM t")
+
+	drifted := func() bool { // as the status would warn, some looks later
+		const digest = "SELECT mtm.shared_digests() ->> 'the replicated databases'"
+		return one[string](t, c.Node(1).ConnectPg(), digest) != one[string](t, c.Node(2).ConnectPg(), digest)
+	}
+	require.False(t, drifted())
+	direct := c.Node(2).ConnectPg()
+	execSQL(t, direct, "SET default_transaction_read_only = off")
+	await(t, c, "the end of its slot", func() error {
+		_, err := direct.Exec(t.Context(), "DROP DATABASE stray WITH (FORCE)")
+		return err
+	})
+	require.True(t, drifted())
+	require.Equal(t, mtm.CodeSerialization, stateOf(t, stray.Node(1).Connect(), "DELETE FROM t"))
 	execSQL(t, c.Node(1).Connect(), "DROP DATABASE stray WITH (FORCE)")
+	require.False(t, drifted())
 }
 
 // databasesWhileAway: recovery has one order for all databases, so a role exists before what it owns in another.

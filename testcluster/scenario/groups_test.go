@@ -16,7 +16,7 @@ import (
 
 // counter reads one of a node's metrics that has no labels.
 func counter(t *testing.T, n *testcluster.Node, name string) float64 {
-	match := regexp.MustCompile(`(?m)^` + name + ` (\S+)$`).FindStringSubmatch(lockMetrics(t, n))
+	match := regexp.MustCompile(`(?m)^` + name + ` (\S+)$`).FindStringSubmatch(metricsOf(t, n))
 	require.NotNil(t, match, name)
 	value, err := strconv.ParseFloat(match[1], 64)
 	require.NoError(t, err)

@@ -66,7 +66,7 @@ func awaitRows(t *testing.T, c *testcluster.Cluster, conn *pgx.Conn, query strin
 	})
 }
 
-func lockMetrics(t *testing.T, n *testcluster.Node) string {
+func metricsOf(t *testing.T, n *testcluster.Node) string {
 	resp, err := http.Get("http://" + strings.TrimPrefix(n.HTTP(), "http://") + "/metrics")
 	require.NoError(t, err)
 	text, err := io.ReadAll(resp.Body)
@@ -86,7 +86,7 @@ func lockViewShowsAllNodes(t *testing.T, c *testcluster.Cluster) {
 		fmt.Sprintf("2 %d cluster AccessExclusiveLock t {} {}", held), fmt.Sprintf("3 %d node AccessShareLock f {2} {%d} t", reads, held))
 	awaitRows(t, c, viewer, "SELECT DISTINCT concat_ws(' ', node, owner_node, owner_pid) FROM mtm.locks WHERE owner_pid > 0 ORDER BY 1",
 		fmt.Sprintf("1 2 %d", held), fmt.Sprintf("3 2 %d", held))
-	require.Contains(t, lockMetrics(t, c.Node(3)), `mtm_lock_waiters{kind="advisory"} 1`)
+	require.Contains(t, metricsOf(t, c.Node(3)), `mtm_lock_waiters{kind="advisory"} 1`)
 
 	const query = "SELECT query FROM mtm.locks WHERE object = 'public.a' AND NOT granted"
 	awaitRows(t, c, c.Node(2).ConnectPg(), query, "SELECT FROM a")
@@ -100,7 +100,7 @@ func lockViewShowsAllNodes(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, holder, "COMMIT")
 	require.NoError(t, errors.Join(<-granted, <-read))
 	awaitRows(t, c, holder, "SELECT object FROM mtm.locks")
-	require.Contains(t, lockMetrics(t, c.Node(3)), `mtm_lock_wait_seconds_count{kind="advisory"} 1`)
+	require.Contains(t, metricsOf(t, c.Node(3)), `mtm_lock_wait_seconds_count{kind="advisory"} 1`)
 }
 
 // deadlockStep is a transaction on a node that runs first, and, when all have done so, second.

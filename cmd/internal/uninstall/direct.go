@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -29,13 +28,13 @@ func AtURL(url string) (Server, error) {
 		return Server{}, logrep.HideConnInfo(err)
 	}
 	cfg.RuntimeParams["application_name"] = "mtmctl uninstall"
-	maps.Copy(cfg.RuntimeParams, pgpool.Plain)
 	cfg.DialFunc = remote.DialSocket
 	if cfg.ConnectTimeout == 0 {
 		cfg.ConnectTimeout = connectWait
 	}
 	return Server{Name: fmt.Sprintf("%s:%d", cfg.Host, cfg.Port), Uninstaller: Direct(func(ctx context.Context) (*pgx.Conn, error) {
-		conn, err := pgx.ConnectConfig(ctx, cfg)
+		cfg := cfg.Copy()
+		conn, err := pgpool.Shielded(&cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", admin.ErrNotReachable, err)
 		}
@@ -61,7 +60,11 @@ func (d Direct) InspectInstallation(ctx context.Context) (admin.Installation, er
 		if in.Inventory, err = schema.Inspect(ctx, conn); err != nil {
 			return err
 		}
-		return eachOther(ctx, conn, func(_ string, conn *pgx.Conn) error {
+		locked := func(name string) error { // it has no prepared transactions, and Remove looks for its dependents
+			include(&in.Inventory, schema.Inventory{Database: name})
+			return nil
+		}
+		return eachOther(ctx, conn, locked, func(_ string, conn *pgx.Conn) error {
 			other, err := schema.Inspect(ctx, conn)
 			include(&in.Inventory, other)
 			return err
@@ -82,7 +85,7 @@ func (d Direct) SettlePrepared(ctx context.Context, decisions schema.Decisions) 
 		if err := schema.Settle(ctx, conn, decisions); err != nil { // first: what it holds may lock another
 			return err
 		}
-		return eachOther(ctx, conn, func(_ string, conn *pgx.Conn) error { return schema.Settle(ctx, conn, decisions) })
+		return eachOther(ctx, conn, refuseLocked, func(_ string, conn *pgx.Conn) error { return schema.Settle(ctx, conn, decisions) })
 	})
 }
 
@@ -92,7 +95,7 @@ func (d Direct) ReadSequencePositions(ctx context.Context) (positions schema.Pos
 		if positions, err = schema.ReadPositions(ctx, conn); err != nil {
 			return err
 		}
-		return eachOther(ctx, conn, func(database string, conn *pgx.Conn) error {
+		return eachOther(ctx, conn, refuseLocked, func(database string, conn *pgx.Conn) error {
 			theirs, err := schema.ReadPositions(ctx, conn)
 			for name, position := range theirs {
 				positions[positionPrefix(database)+name] = position
@@ -106,9 +109,12 @@ func (d Direct) ReadSequencePositions(ctx context.Context) (positions schema.Pos
 // RemoveInstallation implements admin.Uninstaller.
 func (d Direct) RemoveInstallation(ctx context.Context, r schema.Removal) error {
 	return d.with(ctx, func(conn *pgx.Conn) error {
-		err := eachOther(ctx, conn, func(database string, conn *pgx.Conn) error {
+		err := eachOther(ctx, conn, refuseLocked, func(database string, conn *pgx.Conn) error {
 			return schema.Remove(ctx, conn, schema.Removal{Positions: positionsIn(r.Positions, database), KeepModes: r.KeepModes})
 		})
+		if err == nil {
+			err = dropHidden(ctx, conn)
+		}
 		if err != nil {
 			return err
 		}

@@ -2,11 +2,13 @@ package uninstall
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/hidden"
 	"mtm/sql/schema"
 )
 
@@ -16,22 +18,64 @@ import (
 // identitySQL tells which node of which cluster a database is.
 const identitySQL = `SELECT pg_catalog.concat(id, ' ', cluster) FROM mtm.node`
 
-// eachOther runs do in each of them.
-func eachOther(ctx context.Context, home *pgx.Conn, do func(name string, conn *pgx.Conn) error) error {
-	var lists bool
-	if err := home.QueryRow(ctx, `SELECT pg_catalog.to_regclass('mtm.databases') IS NOT NULL`).Scan(&lists); err != nil || !lists {
+// placeSQL gives another database with a lasting slot of mtm, and whether this one is labelled as replicated.
+const placeSQL = `SELECT pg_catalog.to_regclass('mtm.databases') IS NOT NULL,
+	coalesce((SELECT min(database::text) FROM pg_catalog.pg_replication_slots
+		WHERE slot_name ~ '^mtm(_.*)?$' AND NOT temporary AND database <> pg_catalog.current_database()), ''),
+	EXISTS (SELECT FROM pg_catalog.pg_replication_origin, pg_catalog.pg_database WHERE roname = 'mtm_database_' || oid AND datname = pg_catalog.current_database())`
+
+// isHome reports whether the server's other replicated databases, if there are any, go with the one of conn. They do not with a restored
+// dump beside a node. It fails for a database that is itself one of those.
+func isHome(ctx context.Context, conn *pgx.Conn) (bool, error) {
+	var lists, labelled bool
+	var home string
+	if err := conn.QueryRow(ctx, placeSQL).Scan(&lists, &home, &labelled); err != nil {
+		return false, err
+	}
+	if labelled && home != "" {
+		return false, fmt.Errorf("this database is replicated with database %q, the home of its cluster: name that one", home)
+	}
+	return lists && home == "", nil
+}
+
+// other is a database that may be replicated. Nobody can connect to it while a prepared order has locked it.
+type other struct {
+	Name   string
+	Locked bool
+}
+
+const othersSQL = `SELECT datname::text, EXISTS (SELECT FROM pg_catalog.pg_locks
+		WHERE pid IS NULL AND (classid, objid, mode) = (d.tableoid, d.oid, 'AccessExclusiveLock'))
+	FROM pg_catalog.pg_database d WHERE EXISTS (SELECT FROM mtm.databases) AND datallowconn AND datconnlimit <> -2
+		AND datname NOT IN (pg_catalog.current_database(), 'template1') AND datname !~ $1 ORDER BY 1`
+
+// eachOther runs do in each of them. It calls locked instead for one that a prepared order has locked.
+func eachOther(ctx context.Context, home *pgx.Conn, locked func(name string) error, do func(name string, conn *pgx.Conn) error) error {
+	if is, err := isHome(ctx, home); err != nil || !is {
 		return err
 	}
 	var identity string
-	var names []string
-	err := home.QueryRow(ctx, `SELECT (`+identitySQL+`), ARRAY(SELECT datname::text FROM pg_catalog.pg_database WHERE EXISTS (SELECT FROM mtm.databases)
-		AND datallowconn AND datconnlimit <> -2 AND datname NOT IN (pg_catalog.current_database(), 'template1') ORDER BY 1)`).Scan(&identity, &names)
-	for _, name := range names {
-		if err := inOther(ctx, home, name, identity, do); err != nil {
-			return fmt.Errorf("database %q: %w", name, err)
+	if err := home.QueryRow(ctx, identitySQL).Scan(&identity); err != nil {
+		return err
+	}
+	rows, _ := home.Query(ctx, othersSQL, hidden.Pattern)
+	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[other])
+	for _, o := range all {
+		if o.Locked {
+			err = locked(o.Name)
+		} else {
+			err = inOther(ctx, home, o.Name, identity, do)
+		}
+		if err != nil {
+			return fmt.Errorf("database %q: %w", o.Name, err)
 		}
 	}
 	return err
+}
+
+// refuseLocked is for the steps after the home's prepared transactions have ended.
+func refuseLocked(string) error {
+	return errors.New("a prepared transaction has locked it: see pg_prepared_xacts, and end that")
 }
 
 func inOther(ctx context.Context, home *pgx.Conn, name, identity string, do func(string, *pgx.Conn) error) error {
@@ -78,4 +122,15 @@ func positionsIn(all schema.Positions, database string) schema.Positions {
 		}
 	}
 	return some
+}
+
+// dropHidden drops what orders that were in progress have left.
+func dropHidden(ctx context.Context, conn *pgx.Conn) error {
+	if is, err := isHome(ctx, conn); err != nil || !is {
+		return err
+	}
+	if _, err := conn.Exec(ctx, "SET default_transaction_read_only = off"); err != nil {
+		return err
+	}
+	return hidden.DropAll(ctx, conn)
 }

@@ -7,8 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
-
 	"mtm"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
@@ -61,9 +59,9 @@ type databaseLists []map[mtm.DatabaseID]string
 
 func listDatabases(ctx context.Context, sources []Source) (lists databaseLists, err error) {
 	for _, s := range sources {
-		conn, err := pgx.Connect(ctx, s.URL)
+		conn, err := s.connect(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("node %s: %w", s.Name, conninfo.Hide(err))
+			return nil, fmt.Errorf("node %s: %w", s.Name, err)
 		}
 		all, err := schema.ReadDatabases(ctx, conn)
 		if _ = conn.Close(ctx); err != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,6 +14,7 @@ import (
 	"mtm"
 	"mtm/internal/pgpool"
 	"mtm/internal/remote"
+	"mtm/logrep/conninfo"
 )
 
 // Source is one node: a name for the result, and how to reach its PostgreSQL, straight or through the gateway.
@@ -153,22 +153,28 @@ const settings = `SELECT set_config(name, value, false) FROM (VALUES ('datestyle
 	WHERE name IN (SELECT name FROM pg_settings)`
 
 func (v *verifier) connect(ctx context.Context, sources []Source) error {
-	return v.each(func(i int) error {
-		cfg, err := pgx.ParseConfig(sources[i].URL)
-		if err != nil {
-			return err
+	return v.each(func(i int) (err error) {
+		if v.conns[i], err = sources[i].connect(ctx); err == nil {
+			_, err = v.conns[i].Exec(ctx, "SET search_path = pg_catalog; "+settings)
 		}
-		cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // no cached plan outlives a change of its table
-		cfg.DialFunc, cfg.ConnectTimeout = remote.DialSocket, cmp.Or(cfg.ConnectTimeout, remote.ConnectWait)
-		cfg.RuntimeParams["application_name"] = "mtmctl verify"
-		cfg.RuntimeParams["client_encoding"] = "UTF8"
-		maps.Copy(cfg.RuntimeParams, pgpool.Plain)
-		if v.conns[i], err = pgx.ConnectConfig(ctx, cfg); err != nil {
-			return fmt.Errorf("%w: %w", ErrConnect, err)
-		}
-		_, err = v.conns[i].Exec(ctx, "SET search_path = pg_catalog; "+settings)
 		return err
 	})
+}
+
+func (s Source) connect(ctx context.Context) (*pgx.Conn, error) {
+	cfg, err := pgx.ParseConfig(s.URL)
+	if err != nil {
+		return nil, conninfo.Hide(err)
+	}
+	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // no cached plan outlives a change of its table
+	cfg.DialFunc, cfg.ConnectTimeout = remote.DialSocket, cmp.Or(cfg.ConnectTimeout, remote.ConnectWait)
+	cfg.RuntimeParams["application_name"] = "mtmctl verify"
+	cfg.RuntimeParams["client_encoding"] = "UTF8"
+	conn, err := pgpool.Shielded(&cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConnect, err)
+	}
+	return conn, nil
 }
 
 func (v *verifier) close() {
