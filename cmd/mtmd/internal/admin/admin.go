@@ -179,8 +179,8 @@ func (s *adminServer) Watch(req *mtmpb.AdminRequest, out grpc.ServerStreamingSer
 
 // withHint is err with all that a client would be shown of it.
 func withHint(err error) error {
-	if e, is := errors.AsType[*mtm.Error](err); is && e.Detail+e.Hint != "" {
-		return fmt.Errorf("%w. %s", err, strings.TrimSpace(e.Detail+" "+e.Hint))
+	if e, is := errors.AsType[*mtm.Error](err); is && e.Hint != "" {
+		return fmt.Errorf("%s. %s", strings.TrimSuffix(err.Error(), "."), e.Hint)
 	}
 	return err
 }

@@ -83,6 +83,9 @@ func (mgr *Manager) Donate(ctx context.Context, req CopyRequest, send func([]byt
 	}
 	c.attach(1)
 	defer c.attach(-1)
+	if req.Only != "" { // such a copy begins anew, and its sessions would keep the database from being opened again
+		defer c.end()
+	}
 	if err := send(c.start); err != nil {
 		return err
 	}
