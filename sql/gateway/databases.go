@@ -80,6 +80,12 @@ func (s *Server) findDatabase(l *login.Login) (found func() *Database) {
 			}
 			return &login.Place{Own: db.lookups, Uninstalled: db.catalog.Uninstalled}, nil
 		}
+		l.Behind = func() *mtm.Error {
+			if !s.databases.Concerns() {
+				return nil
+			}
+			return s.conf.Commits.Refused()
+		}
 	}
 	return func() *Database { return db }
 }

@@ -139,6 +139,7 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 		"CREATE DATABASE x nonsense":                                  "42601",
 		"CREATE DATABASE mtm_new_0000000000000001":                    "42939",
 		"SELECT 1; CREATE DATABASE x":                                 "25001",
+		"SELECT 1; ALTER DATABASE quiet RENAME TO y":                  mtm.CodeNotSupported,
 		"DROP DATABASE nowhere":                                       "3D000",
 		"ALTER DATABASE quiet ALLOW_CONNECTIONS false":                "55006",
 		"ALTER DATABASE quiet RESET ALL":                              mtm.CodeNotSupported,
@@ -210,7 +211,9 @@ func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, stray.Node(2).ConnectPg(), "BEGIN READ WRITE; INSERT INTO t VALUES (2); COMMIT")
 	c.Node(2).WaitFor("the incident", func(s testcluster.Status) bool { return strings.Contains(string(s.Raw), incident) })
 
-	c.Node(1).WaitFor("its commits", func(s testcluster.Status) bool { return strings.Contains(string(s.Raw), `{"name":"stray","committed":2,"failed":0}`) })
+	c.Node(1).WaitFor("its commits", func(s testcluster.Status) bool {
+		return strings.Contains(string(s.Raw), `{"name":"stray","committed":2,"failed":0}`)
+	})
 	require.Contains(t, metricsOf(t, c.Node(1)), `mtm_database_commits_total{database="stray",outcome="committed"} 2`)
 
 	verify := []string{"verify", "--dev", c.Dev().Dir(), "--quiet", "--settle", "200ms"}
@@ -262,8 +265,17 @@ func databasesWhileAway(t *testing.T, c *testcluster.Cluster) {
 			"ALTER DATABASE during SET exit_on_error = on", "UPDATE steps SET n = n", "ALTER DATABASE during RESET ALL")
 	})
 	execAll(t, home, "DROP DATABASE passing", "ALTER DATABASE before RENAME TO passing", "ALTER DATABASE passing SET work_mem = '9MB'")
-	c.Node(3).Start()
+	c.Node(3).StartPostgres()
+	direct := c.Node(3).ConnectPg()
+	execAll(t, direct, "SET default_transaction_read_only = off", "CREATE DATABASE during") // in the way of its recovery
+	c.Node(3).StartMtmd()
+	c.Node(3).WaitFor("its recovery to fail", func(s testcluster.Status) bool { return s.Status == "catchup" || s.Status == "recovery" })
+	_, err := c.In("passing").Node(3).ConnectErr(t.Context())
+	require.Equal(t, mtm.CodeCannotConnect, sqlState(err), "a client goes on to the next host")
+	execSQL(t, direct, "DROP DATABASE during")
 	whole(t, c)
+	_, err = c.In("before").Node(3).ConnectErr(t.Context())
+	require.Equal(t, "3D000", sqlState(err))
 
 	const steps = "SELECT concat_ws(' ', sum(n), min(relowner::regrole::text), current_setting('work_mem')) FROM steps, pg_class WHERE relname = 'steps'"
 	requireOnAll(t, c, "165 postgres 4MB", steps)

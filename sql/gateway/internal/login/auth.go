@@ -46,13 +46,26 @@ func (a *Login) Authenticate(ctx context.Context, refuses func() bool) error {
 		case 'Z':
 			return nil
 		case 'E':
-			_ = a.flush()
-			return wire.ParseError(msg[5:])
+			return a.passRefusal(wire.ParseError(msg[5:]))
 		case 'v':
 			_ = a.flush()
 		}
 	}
 }
+
+// passRefusal tells the client why PostgreSQL has refused it. A node that is behind cannot know that a database does not exist. It leaves
+// out AuthenticationOk then, after which libpq would try no other host.
+func (a *Login) passRefusal(e *mtm.Error) error {
+	if e.Code == codeNoDatabase && a.Behind != nil {
+		if why := a.Behind(); why != nil {
+			return a.refuseLogin(&mtm.Error{Code: mtm.CodeCannotConnect, Msg: why.Msg, Detail: "It does not have that database, but the cluster may.", Hint: why.Hint})
+		}
+	}
+	_ = a.flush()
+	return e
+}
+
+const codeNoDatabase = "3D000"
 
 // Open tells the client that its session is open.
 func (a *Login) Open() error {

@@ -74,6 +74,8 @@ type Login struct {
 
 	// Find gives the Place of that name; nil: it is not replicated. It is set before Admit, or is nil.
 	Find func(ctx context.Context, database string) (*Place, *mtm.Error)
+	// Behind says why this node may lack a replicated database; nil: it has all. It is set with Find.
+	Behind func() *mtm.Error
 
 	gate     *Gate
 	access   hba.Access

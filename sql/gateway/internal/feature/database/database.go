@@ -46,7 +46,7 @@ func (f Feature) Statement(p *plan.Plan) {
 	if !p.Alone || p.Where != plan.Outside { // nothing may run in the session, so a name that is not ASCII cannot be read
 		parsed.Unreadable = parsed.Unreadable || p.State.Settings.Encoding != "UTF8" && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x80 })
 		p.Early = func(ctx context.Context, _ plan.Conn) *mtm.Error {
-			_, e := f.Run(ctx, Command{DatabaseCommand: parsed, Refusal: plan.NotInBlock(tag)})
+			_, e := f.Run(ctx, Command{DatabaseCommand: parsed, Refusal: notInBlock(parsed.Verb)})
 			return e
 		}
 		return
@@ -56,6 +56,17 @@ func (f Feature) Statement(p *plan.Plan) {
 		refusal = &mtm.Error{Code: "25006", Msg: "cannot execute " + tag + " in a read-only transaction"}
 	}
 	p.Replace(tag, func(ctx context.Context, c plan.Conn) *mtm.Error { return f.run(ctx, c, text, refusal) })
+}
+
+// notInBlock is PostgreSQL's own refusal, where it has one.
+func notInBlock(verb statement.DatabaseVerb) *mtm.Error {
+	if verb == statement.CreateDatabase || verb == statement.DropDatabase {
+		return plan.NotInBlock(verb.Tag())
+	}
+	return &mtm.Error{
+		Code: mtm.CodeNotSupported, Msg: "a replicated database cannot be renamed or closed in a transaction block",
+		Hint: "Send the statement by itself.",
+	}
 }
 
 func (f Feature) run(ctx context.Context, c plan.Conn, text string, refusal *mtm.Error) *mtm.Error {
