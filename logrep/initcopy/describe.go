@@ -28,9 +28,10 @@ type Description struct {
 	Bytes     int64 // of all tables, about
 
 	// An older release sends none of these.
-	Comment     string // on the database
-	Extensions  []Extension
-	ForAllRoles []string // SET name TO value
+	Comment      string // on the database
+	Extensions   []Extension
+	ForAllRoles  []string          // SET name TO value
+	RoleComments map[string]string // by Role.Name
 }
 
 // Role is a role of the server.
@@ -114,17 +115,22 @@ func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 const userRoles = `rolname !~ '^pg_' AND rolname <> 'mtm_admin'`
 
 func readRoles(ctx context.Context, conn *pgx.Conn, d *Description) error {
+	d.RoleComments = map[string]string{}
 	err := each(ctx, conn, `SELECT rolname::text, format('CREATE ROLE %I WITH %s %s %s %s %s %s %s CONNECTION LIMIT %s', rolname,
 			CASE WHEN rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END, CASE WHEN rolinherit THEN 'INHERIT' ELSE 'NOINHERIT' END,
 			CASE WHEN rolcreaterole THEN 'CREATEROLE' ELSE 'NOCREATEROLE' END, CASE WHEN rolcreatedb THEN 'CREATEDB' ELSE 'NOCREATEDB' END,
 			CASE WHEN rolcanlogin THEN 'LOGIN' ELSE 'NOLOGIN' END, CASE WHEN rolreplication THEN 'REPLICATION' ELSE 'NOREPLICATION' END,
 			CASE WHEN rolbypassrls THEN 'BYPASSRLS' ELSE 'NOBYPASSRLS' END, rolconnlimit)
-			|| coalesce(' PASSWORD ' || quote_literal(rolpassword), '') || coalesce(' VALID UNTIL ' || quote_literal(rolvaliduntil), '')
+			|| coalesce(' PASSWORD ' || quote_literal(rolpassword), '') || coalesce(' VALID UNTIL ' || quote_literal(rolvaliduntil), ''),
+			coalesce(shobj_description(oid, 'pg_authid'), '')
 		FROM pg_authid WHERE `+userRoles+` ORDER BY oid`,
 		func(rows pgx.Rows) error {
 			var r Role
-			err := rows.Scan(&r.Name, &r.SQL)
-			d.Roles = append(d.Roles, r)
+			var comment string
+			err := rows.Scan(&r.Name, &r.SQL, &comment)
+			if d.Roles = append(d.Roles, r); comment != "" {
+				d.RoleComments[r.Name] = comment
+			}
 			return err
 		})
 	if err != nil {

@@ -85,8 +85,13 @@ func (t *Target) revokeSQL(member string) string {
 	return "SELECT concat('REVOKE ', roleid::regrole, ' FROM ', member::regrole, " + by + ", ' CASCADE') FROM pg_auth_members WHERE pg_get_userbyid(member) = " + mtm.QuoteLiteral(member)
 }
 
-// belongingsSQL gives the statements for the memberships and settings of the roles that are wanted.
+// belongingsSQL gives the statements for the memberships, settings and comments of the roles that are wanted.
 func (t *Target) belongingsSQL(d Description, wanted func(role string) bool) (sql []string) {
+	for _, r := range d.Roles {
+		if comment, has := d.RoleComments[r.Name]; has && wanted(r.Name) {
+			sql = append(sql, "COMMENT ON ROLE "+ident(r.Name)+" IS "+mtm.QuoteLiteral(comment))
+		}
+	}
 	for _, m := range d.Members {
 		if wanted(m.Member) {
 			sql = append(sql, t.memberSQL(m))

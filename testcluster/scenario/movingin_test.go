@@ -30,7 +30,7 @@ var oldServer = []string{
 	"CREATE DATABASE wiki TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'",
 	"CREATE DATABASE cron",
 	"ALTER DATABASE wiki SET work_mem = '7MB'; COMMENT ON DATABASE wiki IS 'the team''s'",
-	"SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'old'; CREATE ROLE dba SUPERUSER; GRANT CREATE ON DATABASE postgres TO legacy",
+	"SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'old'; CREATE ROLE dba SUPERUSER; COMMENT ON ROLE dba IS 'on call'; GRANT CREATE ON DATABASE postgres TO legacy",
 	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy", oldDocuments, oldRows,
 	"SET search_path = ''; ALTER ROLE legacy SET temp_tablespaces = ''; RESET ROLE; ALTER ROLE ALL SET work_mem = '5MB'; ALTER ROLE CURRENT_USER SET work_mem = '6MB'",
 	"SELECT set_config('search_path', 'Public,  x;create/**/role/**/marker', false); ALTER ROLE legacy SET search_path FROM CURRENT; RESET search_path",

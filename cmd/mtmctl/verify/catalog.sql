@@ -106,7 +106,13 @@ SELECT i.type, i.identity, '' FROM (
 ) AS o, pg_identify_object(class, oid, 0) i WHERE oid >= 16384 AND i.identity IS NOT NULL
     AND NOT (class = 'pg_cast'::regclass AND i.identity LIKE '%pg_temp%')
 UNION ALL
-SELECT 'database', 'owner', pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()
+SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('owner', pg_get_userbyid(datdba)::text), ('comment', shobj_description(d.oid, 'pg_database')),
+    ('privileges', (SELECT string_agg(one, ', ' ORDER BY one) FROM ( -- of others than the owner; a copy does not keep who has granted them
+        SELECT DISTINCT concat(privilege_type, CASE WHEN is_grantable THEN '*' END, ' to ', CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) COLLATE "C"
+        FROM aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE grantee <> datdba) granted (one)))) x (name, value)
+WHERE datname = current_database() AND x.value IS NOT NULL
+UNION ALL
+SELECT 'comment', format('on role %I', rolname), description FROM pg_roles r JOIN pg_shdescription ON (classoid, objoid) = ('pg_authid'::regclass, r.oid)
 UNION ALL
 -- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.
 SELECT 'database setting', name || CASE WHEN setrole <> 0 THEN format(' of role %I', pg_get_userbyid(setrole)) ELSE '' END, value

@@ -20,6 +20,13 @@ func TestDatabaseItself(t *testing.T) {
 	}, w.found(verify.Options{}))
 	w.on("a", `ALTER DATABASE a OWNER TO postgres; ALTER DATABASE a RESET ALL; ALTER DATABASE b RESET ALL; ALTER ROLE clerk IN DATABASE c RESET ALL`)
 
+	w.on("a", `COMMENT ON DATABASE b IS 'noted'; REVOKE TEMPORARY ON DATABASE c FROM PUBLIC`)
+	require.ElementsMatch(t, []string{
+		"database comment:  / noted / ",
+		"database privileges: CONNECT to PUBLIC, TEMPORARY to PUBLIC / CONNECT to PUBLIC, TEMPORARY to PUBLIC / CONNECT to PUBLIC",
+	}, w.found(verify.Options{}))
+	w.on("a", `COMMENT ON DATABASE b IS NULL; GRANT TEMPORARY ON DATABASE c TO PUBLIC`)
+
 	// a and b stand for nodes, c for a plain PostgreSQL.
 	w.on("ab", `CREATE SCHEMA mtm CREATE TABLE node ()`)
 	w.on("a", `ALTER DATABASE a SET default_transaction_read_only = on`)

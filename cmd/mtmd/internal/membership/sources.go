@@ -163,6 +163,6 @@ func describeOther(ctx context.Context, src *initcopy.Source, d schema.Database)
 	if err != nil {
 		return o, fmt.Errorf("database %q: %w", d.Name, err)
 	}
-	o.What.Roles, o.What.Members = nil, nil // the home's count
+	o.What.Roles, o.What.Members, o.What.RoleComments = nil, nil, nil // the home's count
 	return o, nil
 }

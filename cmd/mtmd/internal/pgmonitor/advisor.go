@@ -114,6 +114,10 @@ func passes(err error) bool {
 // lookForClients looks for what clients find otherwise at the gateway than at the server. A database may be local on purpose, so that is a notice.
 func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 	home := schema.Database{ID: mtm.HomeDatabase, Name: cmp.Or(conn.Config().Database, conn.Config().User)}
+	before, err := mon.cfg.Replicated(ctx) // and again afterwards: one may be created, renamed or dropped meanwhile
+	if err != nil {
+		return err
+	}
 	server, err := movein.Read(ctx, conn, home.Name, conn.Config().User)
 	if err != nil {
 		return err
@@ -126,7 +130,7 @@ func (mon *Monitor) lookForClients(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	mon.advisor.replicated.Store(new(append([]schema.Database{home}, replicated...)))
-	for _, d := range replicated {
+	for _, d := range slices.Concat(before, replicated) {
 		excluded = append(excluded, d.Name)
 	}
 	server.Databases = slices.DeleteFunc(server.Databases, func(name string) bool { return slices.Contains(excluded, name) })
