@@ -214,6 +214,9 @@ func describeRemoval(w io.Writer, plan *uninstall.Plan) {
 			_, _ = fmt.Fprintf(w, "node %d of cluster %q\n", s.NodeID, s.Cluster)
 			_, _ = fmt.Fprintf(w, "  remove     schema mtm with its triggers and publication, the read-only default; slots: %d, origins: %d\n", s.Slots, s.Origins)
 			_, _ = fmt.Fprintf(w, "  restore    sequences: %d, replica identities: %d\n", s.Sequences, s.Identities)
+			for _, name := range s.Others {
+				_, _ = fmt.Fprintf(w, "  includes   database %q\n", name)
+			}
 		case s.Slots+s.Origins > 0:
 			_, _ = fmt.Fprintf(w, "no schema mtm\n  remove     slots: %d, origins: %d\n", s.Slots, s.Origins)
 		default:
@@ -236,6 +239,9 @@ func describePrepared(t schema.PreparedTransaction) string {
 		name = fmt.Sprintf("%q", t.Name)
 	}
 	line := fmt.Sprintf("  %-9s  %s, prepared %s", verb, name, t.Prepared.UTC().Format(time.RFC3339))
+	if t.Database != "" {
+		line += fmt.Sprintf(" in database %q", t.Database)
+	}
 	if len(t.Tables) > 0 {
 		line += ", which changes " + strings.Join(t.Tables, ", ")
 	}

@@ -29,6 +29,8 @@ type PreparedTransaction struct {
 	Prepared time.Time `json:"prepared"`
 	Tables   []string  `json:"tables"` // that it writes to or alters; at most ten
 	Ending   Ending    `json:"ending"`
+
+	Database string `json:"database,omitempty" db:"-"` // if it is not that of its Inventory
 }
 
 // readPrepared lists them, oldest first. An ordinary commit that is still prepared had not happened on this server, whatever became of it later or

@@ -26,10 +26,16 @@ func TestAllDatabasesAreRenewedAndUninstalled(t *testing.T) {
 	c.In("cron").Node(3).Psql("CREATE TABLE jobs AS SELECT 'kept' AS name")
 	require.Regexp(t, `"crm" +replicated +\S+ \S+ \S+\n"cron" +excluded +\S+\n`, m.sh("mtmctl databases"))
 
+	drawn := crm.Node(3).Psql("SET ROLE NONE; SELECT max(nextval('contacts_id_seq')) FROM generate_series(1, 50)")
+	c.Node(3).StopMtmd()
+	require.Regexp(t, `public.contacts_id_seq": ?`+drawn, m.sh("cat "+m.dataDir(c.Node(3).Info())+"/sequences.json"), "for a start beside an older copy")
+	c.Node(3).StartMtmd()
+	c.WaitOnline()
+
 	stop := keepRestarting(t, c, 3)
 	require.Contains(t, m.sh("mtmctl reinit 3 --yes"), "node 3 has a fresh copy and is online")
 	stop()
-	crm.Node(3).Psql("SET ROLE NONE; INSERT INTO contacts DEFAULT VALUES")
+	require.Equal(t, "t", crm.Node(3).Psql("SET ROLE NONE; INSERT INTO contacts DEFAULT VALUES RETURNING id > "+drawn))
 	require.Equal(t, "3", crm.Node(1).Psql("SET ROLE NONE; SELECT count(*) FROM contacts"))
 	require.Equal(t, "kept", c.In("cron").Node(3).Psql("TABLE jobs"))
 	m.verify(1, 2, 3)
@@ -90,10 +96,10 @@ func TestDatabasesOutliveInterruptions(t *testing.T) {
 	c.Node(1).WaitFor("a generation of two", func(s testcluster.Status) bool { return len(s.GenMembersOnline) == 2 })
 	crm.Node(1).Psql("INSERT INTO contacts DEFAULT VALUES")
 	dying(2, "vote-persisted", "timeout 5 psql -h db1 -p 5433 -c 'DROP DATABASE crm'; false")
-	for _, host := range []string{"db2", "db3"} {
+	for host, plan := range map[string]string{"db2": `includes   database "crm"\n  roll back  mtm-1-`, "db3": `roll back  mtm-1-.* in database "crm"`} {
 		in := fmt.Sprintf("-h %s -p 5432 -d crm", host)
 		require.Equal(t, "1", m.ask(fmt.Sprintf("-h %s -p 5432", host), "SELECT count(*) FROM pg_prepared_xacts"))
-		require.Contains(t, m.sh(fmt.Sprintf("mtmctl finish-restore --url 'host=%s port=5432' --yes", host)), "roll back  mtm-1-")
+		require.Regexp(t, plan, m.sh(fmt.Sprintf("mtmctl finish-restore --url 'host=%s port=5432' --yes", host)))
 		require.Equal(t, "0|t", m.ask(in, "SELECT count(*), to_regnamespace('mtm') IS NULL FROM pg_prepared_xacts"))
 		require.Equal(t, "t", m.ask(in, "INSERT INTO contacts DEFAULT VALUES RETURNING (SELECT count(*) > 0 FROM contacts)"))
 	}

@@ -104,7 +104,10 @@ func include(home *schema.Inventory, other schema.Inventory) {
 	home.Others = append(home.Others, other.Database)
 	home.Sequences += other.Sequences
 	home.Identities += other.Identities
-	home.Prepared = append(home.Prepared, other.Prepared...)
+	for _, p := range other.Prepared {
+		p.Database = other.Database
+		home.Prepared = append(home.Prepared, p)
+	}
 	for _, name := range other.Dependents {
 		home.Dependents = append(home.Dependents, fmt.Sprintf("%s in database %q", name, other.Database))
 	}
