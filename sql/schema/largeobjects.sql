@@ -35,6 +35,10 @@ END;
 -- Keeps the roles of objects from being renamed until the transaction ends: they travel by name, and recovery must find them.
 CREATE OR REPLACE FUNCTION mtm.lock_large_object_roles(objects oid[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
+    IF current_setting('transaction_read_only')::boolean THEN -- it has become so after its writes, and can lock no row
+        LOCK TABLE pg_authid IN SHARE MODE;
+        RETURN;
+    END IF;
     PERFORM FROM pg_authid WHERE oid >= 16384 AND oid = ANY (ARRAY(
         SELECT mtm.large_object_roles(lomowner, lomacl) FROM pg_largeobject_metadata WHERE oid = ANY (objects))) FOR KEY SHARE;
 END $$;

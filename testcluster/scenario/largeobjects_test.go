@@ -181,6 +181,7 @@ func largeOnEveryPath(t *testing.T, c *testcluster.Cluster) {
 		{"BEGIN", "CREATE TABLE before ()", "%s", "CREATE TABLE after AS SELECT 1", "COMMIT"},
 		{"BEGIN", "SET LOCAL track_counts = off", "%s", "COMMIT"},
 		{"BEGIN", "%s", "PREPARE TRANSACTION 'large'", "COMMIT PREPARED 'large'"},
+		{"BEGIN", "%s", "SET TRANSACTION READ ONLY", "COMMIT"},
 		{"SELECT 1; %s; SELECT 2"},
 	} {
 		db, oid := c.Node(1+i%3).Connect(), uint32(100+i)
@@ -191,6 +192,9 @@ func largeOnEveryPath(t *testing.T, c *testcluster.Cluster) {
 		requireContent(t, c, oid, []byte("text"))
 	}
 	db := c.Node(1).Connect()
+	execAll(t, db, "CREATE FUNCTION dynamic() RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1'; END $$", // then as vacuumlo does
+		"BEGIN", "DECLARE orphans CURSOR WITH HOLD FOR SELECT 100", "SELECT lo_unlink(100)", "COMMIT", "DROP FUNCTION dynamic")
+	requireOnAllNodes(t, c, "0", "SELECT count(*)::text FROM pg_largeobject_metadata WHERE oid = 100")
 	require.Equal(t, "0A000", stateOf(t, db, "DECLARE c CURSOR WITH HOLD FOR SELECT lo_create(0)"))
 	require.Equal(t, "0A000", stateOf(t, db, "CREATE TABLE made AS SELECT lo_create(0)"))
 }

@@ -32,9 +32,9 @@ type heldCursors struct {
 // NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
 const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
 
-// tableParts are the catalogs whose rows add no code to a read, beyond what they depend on.
+// tableParts are the catalogs whose rows add no code to a read, beyond what they depend on. Large objects are among them.
 const tableParts = "'{pg_catalog.pg_class,pg_catalog.pg_type,pg_catalog.pg_attrdef,pg_catalog.pg_constraint,pg_catalog.pg_trigger," +
-	"pg_catalog.pg_statistic_ext,pg_catalog.pg_namespace}'::pg_catalog.regclass[]::pg_catalog.oid[]"
+	"pg_catalog.pg_statistic_ext,pg_catalog.pg_namespace,pg_catalog.pg_largeobject}'::pg_catalog.regclass[]::pg_catalog.oid[]"
 
 // ownRow selects the rows of a catalog that the transaction has written. The cheap conditions come first.
 const ownRow = "pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND pg_catalog.age(xmin) OPERATOR(pg_catalog.<=) 0 AND mtm.is_own(xmin)"
