@@ -35,14 +35,8 @@ With --all, add does that for each database that is not excluded, and CREATE DAT
 				return err
 			}
 			defer t.close()
-			if all && flags.dryRun {
-				return showDryRun(cmd, "replicate each database that mtmctl databases lists as unreplicated, and all new ones")
-			}
 			if all {
-				if err := replicateAll(cmd, nodes); err != nil {
-					return err
-				}
-				return show(cmd, map[string]bool{"all_databases": true}, func(w io.Writer) { _, _ = fmt.Fprintln(w, "all databases are replicated") })
+				return addAllDatabases(cmd, nodes, flags.dryRun)
 			}
 			return addDatabase(cmd, nodes, admin.Addition{Name: args[0], DryRun: flags.dryRun})
 		},
@@ -51,6 +45,20 @@ With --all, add does that for each database that is not excluded, and CREATE DAT
 	flags.addFlags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "replicate every database, also those that are created later")
 	return withExitCodes(cmd, exitNotReachable)
+}
+
+func addAllDatabases(cmd *cobra.Command, nodes []admin.Node, dryRun bool) error {
+	names, err := admin.CheckAll(cmd.Context(), nodes)
+	if err != nil {
+		return fmt.Errorf("%w\nNothing was changed", err)
+	}
+	if dryRun {
+		return showDryRun(cmd, fmt.Sprintf("replicate the databases %q, and all new ones", names))
+	}
+	if err := replicateAll(cmd, nodes); err != nil {
+		return err
+	}
+	return show(cmd, map[string]bool{"all_databases": true}, func(w io.Writer) { _, _ = fmt.Fprintln(w, "all databases are replicated") })
 }
 
 func replicateAll(cmd *cobra.Command, nodes []admin.Node) error {

@@ -36,8 +36,12 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 				return err
 			}
 			defer t.close()
+			precheck := admin.Precheck
+			if allDatabases {
+				precheck = admin.PrecheckAll
+			}
 			var checks error
-			if r.Nodes, checks = admin.Precheck(cmd.Context(), r.Cluster, nodes); checks == nil && !r.DryRun {
+			if r.Nodes, checks = precheck(cmd.Context(), r.Cluster, nodes); checks == nil && !r.DryRun {
 				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
 				err = admin.Init(cmd.Context(), r.Cluster, nodes)
 				if r.Done = err == nil; r.Done && allDatabases {

@@ -28,10 +28,11 @@ type Description struct {
 	Bytes     int64 // of all tables, about
 
 	// An older release sends none of these.
-	Comment      string // on the database
-	Extensions   []Extension
-	ForAllRoles  []string          // SET name TO value
-	RoleComments map[string]string // by Role.Name
+	Comment         string // on the database
+	Extensions      []Extension
+	ForAllRoles     []string          // SET name TO value
+	RoleComments    map[string]string // by Role.Name
+	ParameterGrants []ParameterGrant
 }
 
 // Role is a role of the server.
@@ -102,7 +103,9 @@ const piecePages = 16384
 
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
-	steps := []func(context.Context, *pgx.Conn, *Description) error{readRoles, readSettings, readDatabase, readExtensions, readTables, readSequences}
+	steps := []func(context.Context, *pgx.Conn, *Description) error{
+		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readSequences,
+	}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {
 			return d, fmt.Errorf("describe the database: %w", err)

@@ -71,7 +71,11 @@ func (t *Target) AlignRoles(ctx context.Context, d Description) (strangers []str
 		for _, set := range d.ForAllRoles {
 			sql = append(sql, "ALTER ROLE ALL "+set)
 		}
-		return run(ctx, conn, strings.Join(sql, "; "))
+		grants, err := parameterGrantsSQL(ctx, conn, d)
+		if err != nil {
+			return err
+		}
+		return run(ctx, conn, strings.Join(append(sql, grants...), "; "))
 	})
 	return strangers, err
 }

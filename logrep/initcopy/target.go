@@ -319,11 +319,7 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 		if d.Granted {
 			sql = append(sql, "REVOKE ALL ON DATABASE "+ident(t.filling)+" FROM PUBLIC, "+ident(d.Owner))
 			for _, g := range d.Grants {
-				grant := "GRANT " + g.Privilege + " ON DATABASE " + ident(t.filling) + " TO " + g.To
-				if g.Option {
-					grant += " WITH GRANT OPTION"
-				}
-				sql = append(sql, grant)
+				sql = append(sql, g.sql("DATABASE "+ident(t.filling)))
 			}
 		}
 		return run(ctx, conn, append(sql, usualPath, "ANALYZE")...)

@@ -203,8 +203,7 @@ func (c *checker) slots() {
 func (c *checker) cluster() {
 	c.fatal("not_in_cluster", c.f.Installed == 0, fmt.Sprintf("schema mtm: version %d", c.f.Installed),
 		"This database belongs to a cluster already. "+removalFix)
-	c.fatal("name_mtm", !c.f.ForeignSchema && (!c.f.HasPublication || c.f.Installed != 0), "user-defined schema or publication named \"mtm\"",
-		"ALTER SCHEMA mtm RENAME TO …; or ALTER PUBLICATION mtm RENAME TO …;")
+	c.name()
 	c.fatal("no_old_slots", len(c.f.MtmSlots) == 0, list(c.f.MtmSlots),
 		"Left by an earlier cluster. "+removalFix+" Or, for each: SELECT pg_drop_replication_slot('…');")
 	taken := len(c.f.OtherClusters) > 0
@@ -217,6 +216,11 @@ func (c *checker) cluster() {
 		fix = "Do not commit those named mtm-…: after a restore, one may be the very change that the restore undoes. " + removalFix
 	}
 	c.fatal("no_prepared_transactions", len(c.f.Prepared) == 0, list(c.f.Prepared), "A replication slot cannot be created until they finish. "+fix)
+}
+
+func (c *checker) name() {
+	c.fatal("name_mtm", !c.f.ForeignSchema && (!c.f.HasPublication || c.f.Installed != 0), "user-defined schema or publication named \"mtm\"",
+		"ALTER SCHEMA mtm RENAME TO …; or ALTER PUBLICATION mtm RENAME TO …;")
 }
 
 func (c *checker) content() {

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -17,10 +18,12 @@ var differencesSQL = `SELECT
 		AND o.prosrc ~* E'\\m(commit|rollback)\\M' ORDER BY 1 LIMIT $1),
 	ARRAY(SELECT spcname::text FROM pg_tablespace WHERE oid >= 16384
 		AND oid IN (SELECT reltablespace FROM pg_class UNION SELECT dattablespace FROM pg_database WHERE datname = current_database()) ORDER BY 1),
-	ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_name !~ '^mtm(_.*)?$' AND NOT temporary ORDER BY 1)`
+	ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_name !~ '^mtm(_.*)?$' AND NOT temporary ORDER BY 1),
+	ARRAY(SELECT o.oid::regclass::text FROM pg_class o JOIN pg_index ON indexrelid = o.oid
+		WHERE o.relkind = 'i' AND NOT indisvalid AND o.relname !~ '^_mtm_' AND ` + userRelation + ` ORDER BY 1 LIMIT $1)`
 
 func (f *Facts) readDifferences(ctx context.Context, tx pgx.Tx) error {
-	return tx.QueryRow(ctx, differencesSQL, listLimit).Scan(&f.OtherClusters, &f.Sequences, &f.Committing, &f.Tablespaces, &f.OtherSlots)
+	return tx.QueryRow(ctx, differencesSQL, listLimit).Scan(&f.OtherClusters, &f.Sequences, &f.Committing, &f.Tablespaces, &f.OtherSlots, &f.InvalidIndexes)
 }
 
 // Differences are the failed checks of CheckFacts that tell what the database will do otherwise in a cluster.
@@ -30,17 +33,31 @@ func Differences(f Facts) []CheckResult {
 	return slices.DeleteFunc(c.out, func(r CheckResult) bool { return r.OK })
 }
 
+// CheckBeside gives the checks that a database fails which is to be replicated beside its home. Those of the server are the home's.
+func CheckBeside(f Facts) []CheckResult {
+	c := &checker{f: f}
+	c.name()
+	c.fatal("no_prepared_transactions", len(f.Prepared) == 0, "prepared transactions: "+list(f.Prepared), "For each: COMMIT PREPARED '…'; or ROLLBACK PREPARED '…';")
+	c.databaseDifferences()
+	c.earlier()
+	return slices.DeleteFunc(c.out, func(r CheckResult) bool { return r.OK })
+}
+
 // ListNames shows the first few of names.
 func ListNames(names []string) string { return list(names) }
 
-func (c *checker) differences() {
-	none := func(name, what string, found []string, fix string) {
-		detail := ""
-		if len(found) > 0 {
-			detail = what + ": " + list(found)
-		}
-		c.warn(name, len(found) == 0, detail, fix)
+// none warns of what was found.
+func (c *checker) none(name, what string, found []string, fix string) {
+	detail := ""
+	if len(found) > 0 {
+		detail = what + ": " + list(found)
 	}
+	c.warn(name, len(found) == 0, detail, fix)
+}
+
+func (c *checker) databaseDifferences() {
+	c.fatal("valid_indexes", len(c.f.InvalidIndexes) == 0, "invalid indexes: "+cmp.Or(list(c.f.InvalidIndexes), "none"),
+		"Other nodes would not get them. For each: DROP INDEX …; or REINDEX INDEX …;")
 	c.warn("keys", len(c.f.Keyless) == 0, list(c.f.Keyless),
 		"Tables without a primary key are replicated by whole rows, which is slow for UPDATE and DELETE. For each: ALTER TABLE … ADD PRIMARY KEY (…);")
 	c.warn("unlogged_tables", len(c.f.Unlogged) == 0, list(c.f.Unlogged),
@@ -49,11 +66,15 @@ func (c *checker) differences() {
 		"A subscription's writes bypass the gateway and are not replicated. DROP SUBSCRIPTION …;")
 	c.warn("read_only_guard", len(c.f.GuardOff) == 0, list(c.f.GuardOff),
 		"These roles can make unreplicated writes on a direct connection. For each: ALTER ROLE … RESET default_transaction_read_only;")
-	none("sequences", "these will step by 16, and ids from different nodes are not in the order of their commits", c.f.Sequences,
+	c.none("sequences", "these will step by 16, and ids from different nodes are not in the order of their commits", c.f.Sequences,
 		"If the application relies on dense or ascending ids, choose another mtm.sequence_mode.")
-	none("procedures", "COMMIT and ROLLBACK will fail in", c.f.Committing, "Let the client end each transaction, and call the procedure for each step.")
-	none("tablespaces", "a node that is added keeps all in its default tablespace, and lacks", c.f.Tablespaces, "Give its data directory room for that.")
-	none("other_slots", "these replication slots stay on this node", c.f.OtherSlots, "Their standbys and subscribers stop while it is down.")
+	c.none("procedures", "COMMIT and ROLLBACK will fail in", c.f.Committing, "Let the client end each transaction, and call the procedure for each step.")
+	c.none("tablespaces", "a node that is added keeps all in its default tablespace, and lacks", c.f.Tablespaces, "Give its data directory room for that.")
+}
+
+func (c *checker) differences() {
+	c.databaseDifferences()
+	c.none("other_slots", "these replication slots stay on this node", c.f.OtherSlots, "Their standbys and subscribers stop while it is down.")
 	libraries := c.f.Settings["shared_preload_libraries"]
 	c.warn("preloaded_libraries", libraries == "", "shared_preload_libraries = "+libraries,
 		"Load the same on each node. A background worker, such as pg_cron's, must write through a gateway.")

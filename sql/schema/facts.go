@@ -55,11 +55,12 @@ type Facts struct {
 	EarlierSteps   []string // sequences whose increment looks like the step of an earlier cluster
 	ReadOnly       bool     // the database's own default_transaction_read_only is on
 
-	OtherClusters []string // other databases of the server that have a slot of mtm
-	Sequences     []string
-	Committing    []string // procedures that may run COMMIT or ROLLBACK
-	Tablespaces   []string // that users made, and that this database uses
-	OtherSlots    []string // replication slots of others
+	OtherClusters  []string // other databases of the server that have a slot of mtm
+	Sequences      []string
+	Committing     []string // procedures that may run COMMIT or ROLLBACK
+	Tablespaces    []string // that users made, and that this database uses
+	OtherSlots     []string // replication slots of others
+	InvalidIndexes []string // that a concurrent build has left
 }
 
 // Empty reports whether the database holds nothing of a user's.

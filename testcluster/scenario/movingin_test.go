@@ -34,7 +34,7 @@ var oldServer = []string{
 	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy", oldDocuments, oldRows,
 	"SET search_path = ''; ALTER ROLE legacy SET temp_tablespaces = ''; RESET ROLE; ALTER ROLE ALL SET work_mem = '5MB'; ALTER ROLE CURRENT_USER SET work_mem = '6MB'",
 	"SELECT set_config('search_path', 'Public,  x;create/**/role/**/marker', false); ALTER ROLE legacy SET search_path FROM CURRENT; RESET search_path",
-	"GRANT legacy TO pg_monitor",
+	"GRANT legacy TO pg_monitor; GRANT SET ON PARAMETER log_statement, app.tenant TO legacy",
 	"CREATE PROCEDURE batch() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'",
 	"SET ROLE dba; CREATE EXTENSION pg_buffercache; CREATE EXTENSION lo; ALTER FUNCTION lo_oid OWNER TO legacy; GRANT SELECT ON pg_buffercache TO legacy",
 }
@@ -69,9 +69,13 @@ func TestServerMovesIn(t *testing.T) {
 		return out
 	}
 	require.Regexp(t, `(?s)sequences: .*doc_id_seq.*procedures: .*batch.*not replicated: crm`, ctl("init-cluster", "--cluster", c.Dev().Name(), "--dry-run"))
+	dryRunNamesObstacles(t, c)
 	ctl("init-cluster", "--cluster", c.Dev().Name())
 	c.Node(1).WaitStatus("online")
 	require.Contains(t, ctl("status"), "node 1: these databases are not replicated: crm, cron, wiki")
+	out, code := mtmctl(t, "databases", "add", "--all", "--cert-dir", filepath.Join(c.Dev().Dir(), "certs"), "--node", "1="+c.Node(1).Info().Peer)
+	require.NotZero(t, code)
+	require.Regexp(t, `(?s)database "cron": user-defined schema.*Nothing was changed`, out)
 	ctl("databases", "exclude", "cron")
 	ctl("databases", "add", "--all")
 
@@ -109,7 +113,7 @@ func TestServerMovesIn(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, written[i], one[int](t, app, "SELECT count(*) FROM doc WHERE lo_get(body) = convert_to(repeat(name, 3000), 'UTF8')"), name)
 			require.False(t, one[bool](t, app, "SELECT rolsuper FROM pg_roles WHERE rolname = 'legacy'"))
-			execSQL(t, app, newDocument)
+			execAll(t, app, "SET log_statement = none", newDocument)
 			written[i]++
 		}
 		db := n.Connect()
@@ -117,6 +121,29 @@ func TestServerMovesIn(t *testing.T) {
 		require.Equal(t, "the team's", one[string](t, db, "SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'wiki'"))
 		require.Equal(t, "crm wiki", one[string](t, db, databasesSQL))
 	}
+}
+
+// dryRunNamesObstacles: what would stop init-cluster --all-databases half way is named for all databases at once, with their differences.
+func dryRunNamesObstacles(t *testing.T, c *testcluster.Cluster) {
+	home, cron := c.Node(1).ConnectPg(), c.In("cron").Node(1).ConnectPg()
+	execAll(t, cron, "CREATE SCHEMA mtm", "CREATE TABLE twice AS VALUES (1), (1)")
+	require.Equal(t, "23505", stateOf(t, cron, "CREATE UNIQUE INDEX CONCURRENTLY failed ON twice (column1)"))
+	execAll(t, cron, "BEGIN", "DELETE FROM twice", "PREPARE TRANSACTION 'forgotten'")
+	execSQL(t, home, "ALTER DATABASE wiki ALLOW_CONNECTIONS false")
+	execSQL(t, c.Node(2).ConnectPg(), "CREATE DATABASE crm")
+	execSQL(t, c.In("crm").Node(2).ConnectPg(), "CREATE TABLE own ()")
+	out, code := mtmctl(t, "init-cluster", "--all-databases", "--dry-run", "--cluster", c.Dev().Name(), "--dev", c.Dev().Dir())
+	require.Equal(t, 4, code, out)
+	for _, want := range []string{
+		`warn  sequences: database "crm": `, `FAIL  name_mtm: database "cron"`, `FAIL  valid_indexes: database "cron": invalid indexes: public.failed`,
+		`FAIL  connection: database "wiki"`, "prepared transaction 'forgotten' in database cron", `nodes 1 and 2 each have objects in database "crm"`,
+	} {
+		require.Contains(t, out, want)
+	}
+	require.NotContains(t, out, "are not replicated")
+	execSQL(t, cron, "ROLLBACK PREPARED 'forgotten'")
+	execSQL(t, home, "ALTER DATABASE wiki ALLOW_CONNECTIONS true")
+	execSQL(t, c.Node(2).ConnectPg(), "DROP DATABASE crm WITH (FORCE)")
 }
 
 // TestRolesThatDrift: a session in another database changes roles on one node, where no guard and no capture sees it.

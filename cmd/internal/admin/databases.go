@@ -2,7 +2,9 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"google.golang.org/grpc/metadata"
@@ -74,26 +76,74 @@ func DatabaseOf(ctx context.Context) (mtm.DatabaseID, error) {
 	return mtm.DatabaseID(id), err
 }
 
+// occupiedTwice refuses a database that has objects on two nodes: one would be replaced by a copy of the other.
+func occupiedTwice(all []NodeChecks) (failed []Check) {
+	first := map[string]int{}
+	for _, n := range all {
+		for _, name := range n.Occupied {
+			if other, taken := first[name]; taken {
+				failed = append(failed, Check{
+					Name: "databases", Severity: "fatal", Detail: fmt.Sprintf("nodes %d and %d each have objects in database %q", other, n.NodeID, name),
+					Fix: "Drop or rename it on one of them.",
+				})
+			}
+			first[name] = n.NodeID
+		}
+	}
+	return failed
+}
+
+// localDatabase is one that is neither replicated nor excluded, with the first node that has it.
+type localDatabase struct {
+	name string
+	node Node
+}
+
+func localDatabases(ctx context.Context, nodes []Node) (all []localDatabase, err error) {
+	for _, n := range nodes {
+		var theirs []Database
+		if err := n.Admin.Call(ctx, "databases", nil, &theirs); err != nil {
+			return nil, err
+		}
+		for _, d := range theirs {
+			if d.State == Unreplicated && !slices.ContainsFunc(all, func(l localDatabase) bool { return l.name == d.Name }) {
+				all = append(all, localDatabase{d.Name, n})
+			}
+		}
+	}
+	return all, nil
+}
+
+// maxRefusals is after how many databases that cannot be added CheckAll stops.
+const maxRefusals = 10
+
+// CheckAll lists the databases that ReplicateAll would add. Its error tells of each that cannot be added.
+func CheckAll(ctx context.Context, nodes []Node) (names []string, err error) {
+	all, err := localDatabases(ctx, nodes)
+	var refusals []error
+	for _, d := range all {
+		names = append(names, d.name)
+		if err := d.node.Admin.Call(ctx, "add_database", Addition{Name: d.name, DryRun: true}, nil); err != nil {
+			if refusals = append(refusals, err); len(refusals) == maxRefusals || errors.Is(err, ErrNotReachable) {
+				break
+			}
+		}
+	}
+	return names, errors.Join(append(refusals, err)...)
+}
+
 // ReplicateAll makes the cluster of nodes replicate all databases: those that are created from now on, and those that its servers have,
 // unless they are excluded. Each is copied from the first node that has it. tell is called before that.
 func ReplicateAll(ctx context.Context, nodes []Node, tell func(database string)) error {
 	if err := nodes[0].Admin.Call(ctx, "replicate_all_databases", nil, nil); err != nil {
 		return err
 	}
-	for _, n := range nodes {
-		var all []Database
-		if err := n.Admin.Call(ctx, "databases", nil, &all); err != nil {
-			return err
-		}
-		for _, d := range all {
-			if d.State != Unreplicated {
-				continue
-			}
-			tell(d.Name)
-			if err := n.Admin.Call(ctx, "add_database", Addition{Name: d.Name}, nil); err != nil {
-				return fmt.Errorf("database %q: %w", d.Name, err)
-			}
+	all, err := localDatabases(ctx, nodes)
+	for _, d := range all {
+		tell(d.name)
+		if err := d.node.Admin.Call(ctx, "add_database", Addition{Name: d.name}, nil); err != nil {
+			return fmt.Errorf("database %q: %w", d.name, err)
 		}
 	}
-	return nil
+	return err
 }

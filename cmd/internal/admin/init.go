@@ -59,6 +59,8 @@ type NodeChecks struct {
 	Err    string  `json:"error,omitempty"`
 
 	Facts *schema.Facts `json:"facts,omitempty"` // what is compared between nodes
+
+	Occupied []string `json:"occupied,omitempty"` // of PrecheckAll: the databases beside the home that are not empty
 }
 
 // OK reports whether the node may be joined.
@@ -92,6 +94,19 @@ const (
 // Precheck asks every node for its prerequisites, all at once. The error is nil, ErrNotReachable or ErrPrecheck, and
 // the answers are complete with each.
 func Precheck(ctx context.Context, cluster string, nodes []Node) ([]NodeChecks, error) {
+	return precheck(ctx, cluster, nodes, false)
+}
+
+// PrecheckAll is Precheck for a cluster that is to replicate all databases.
+func PrecheckAll(ctx context.Context, cluster string, nodes []Node) ([]NodeChecks, error) {
+	return precheck(ctx, cluster, nodes, true)
+}
+
+func precheck(ctx context.Context, cluster string, nodes []Node, allDatabases bool) ([]NodeChecks, error) {
+	type precheckRequest struct {
+		request
+		AllDatabases bool `json:"all_databases,omitempty"`
+	}
 	ctx, cancel := context.WithTimeout(ctx, precheckWait)
 	defer cancel()
 	all := make([]NodeChecks, len(nodes))
@@ -99,7 +114,7 @@ func Precheck(ctx context.Context, cluster string, nodes []Node) ([]NodeChecks, 
 	for i, n := range nodes {
 		g.Go(func() error {
 			all[i] = NodeChecks{NodeID: n.ID, Peer: n.Peer}
-			err := n.Admin.Call(ctx, "precheck", request{cluster, n.ID, nodes}, &all[i])
+			err := n.Admin.Call(ctx, "precheck", precheckRequest{request{cluster, n.ID, nodes}, allDatabases}, &all[i])
 			all[i].NodeID, all[i].Peer = n.ID, n.Peer
 			if err != nil {
 				all[i].Err = err.Error()
@@ -135,6 +150,7 @@ func compare(all []NodeChecks) []NodeChecks {
 	for _, c := range schema.Compare(facts) {
 		together.Checks = append(together.Checks, Check{Name: c.Name, OK: c.OK, Severity: string(c.Severity), Detail: c.Detail, Fix: c.Fix})
 	}
+	together.Checks = append(together.Checks, occupiedTwice(all)...)
 	return append(all, together)
 }
 

@@ -33,8 +33,8 @@ const maxListed = 1000
 
 const (
 	serverSQL = `SELECT coalesce(pg_catalog.host(pg_catalog.inet_client_addr()), ''),
-		ARRAY(SELECT datname::text FROM pg_catalog.pg_database WHERE NOT datistemplate
-			AND datname <> ALL (ARRAY[$1, 'postgres', 'mtm_filling', 'mtm_before']) AND datname !~ $4 ORDER BY 1 LIMIT $3),
+		ARRAY(SELECT datname::text FROM pg_catalog.pg_database
+			WHERE datname <> ALL (ARRAY[$1, 'postgres', 'template0', 'template1', 'mtm_filling', 'mtm_before']) AND datname !~ $4 ORDER BY 1 LIMIT $3),
 		EXISTS (SELECT FROM pg_catalog.pg_authid WHERE oid >= 16384 AND rolname <> ALL (ARRAY[$2, 'mtm_admin']))`
 
 	md5RolesSQL = `SELECT r.rolname::text, ARRAY(WITH RECURSIVE groups (id) AS (

@@ -112,6 +112,10 @@ SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('owner', pg_get_user
         FROM aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE grantee <> datdba) granted (one)))) x (name, value)
 WHERE datname = current_database() AND x.value IS NOT NULL
 UNION ALL
+SELECT 'privilege', format('%s on parameter %s to %s', privilege_type, parname, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END),
+    CASE WHEN bool_or(is_grantable) THEN 'granted with grant option' ELSE 'granted' END
+FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee <> 10 GROUP BY parname, privilege_type, grantee
+UNION ALL
 SELECT 'comment', format('on role %I', rolname), description FROM pg_roles r JOIN pg_shdescription ON (classoid, objoid) = ('pg_authid'::regclass, r.oid)
 UNION ALL
 -- A node's guard against direct writes is no setting of the user's: a plain PostgreSQL that is compared with a node has none.

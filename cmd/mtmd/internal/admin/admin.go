@@ -46,7 +46,7 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 	var err error
 	switch req.GetMethod() {
 	case "precheck":
-		out, err = s.svc.cfg.Members.Precheck(ctx, join)
+		out, err = s.svc.precheck(ctx, join)
 	case "init":
 		out, err = s.svc.cfg.Members.Join(ctx, join)
 	case "start":
@@ -175,6 +175,17 @@ func (s *adminServer) Watch(req *mtmpb.AdminRequest, out grpc.ServerStreamingSer
 		return ctl.Refusal(err)
 	}
 	return nil
+}
+
+// precheck also looks at the other databases, if they are to be replicated.
+func (svc *Service) precheck(ctx context.Context, join membership.JoinRequest) (membership.PrecheckAnswer, error) {
+	ans, err := svc.cfg.Members.Precheck(ctx, join)
+	if err != nil || !join.AllDatabases || ans.Facts == nil || !ans.Facts.Superuser || ans.Facts.Installed != 0 {
+		return ans, err
+	}
+	checks, occupied, err := svc.cfg.Databases.Precheck(ctx)
+	ans.Checks, ans.Occupied = append(ans.Checks, checks...), occupied
+	return ans, err
 }
 
 // withHint is err with all that a client would be shown of it.

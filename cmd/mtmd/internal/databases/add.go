@@ -84,7 +84,10 @@ func (r *Registry) Add(ctx context.Context, a admin.Addition) error {
 		case s.Reached:
 			return errLimit
 		}
-		if _, err := r.checkNodes(); err != nil || a.DryRun {
+		if _, err := r.checkNodes(); err != nil {
+			return err
+		}
+		if err := r.checkAddition(ctx, conn, s.Name); err != nil || a.DryRun {
 			return err
 		}
 		err = r.send(ctx, conn, schema.DatabaseOrder{Verb: schema.AddDatabase, ID: newID(), Name: s.Name, Force: true})

@@ -32,12 +32,16 @@ type JoinRequest struct {
 		Conninfo string     `json:"conninfo"`
 		Away     bool       `json:"away"` // who asks does not reach it either
 	} `json:"nodes"`
+
+	AllDatabases bool `json:"all_databases"` // of precheck
 }
 
 // PrecheckAnswer is what precheck answers.
 type PrecheckAnswer struct {
 	Checks []schema.CheckResult `json:"checks"`
 	Facts  *schema.Facts        `json:"facts,omitempty"` // for comparison with the other nodes'
+
+	Occupied []string `json:"occupied,omitempty"` // as admin.NodeChecks.Occupied
 }
 
 // Precheck finds out whether this node could be made part of the cluster that req describes. It changes nothing.
@@ -94,7 +98,14 @@ func (mgr *Manager) Precheck(ctx context.Context, req JoinRequest) (PrecheckAnsw
 			if err != nil {
 				return ans, err
 			}
-			ans.Checks = append(ans.Checks, server.Findings(mgr.cfg.Gateway())...)
+			if req.AllDatabases {
+				server.Databases = nil
+			}
+			blockers, err := slotBlockers(ctx, conn)
+			if err != nil {
+				return ans, err
+			}
+			ans.Checks = append(append(ans.Checks, blockers), server.Findings(mgr.cfg.Gateway())...)
 		}
 	}
 	return ans, nil
@@ -186,7 +197,7 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 	if err := schema.Install(ctx, conn, params); err != nil {
 		return err // it leaves nothing behind
 	}
-	_, err = logrep.CreateSlot(ctx, mgr.cfg.Logrep())
+	err = mgr.createSlot(ctx, conn)
 	if err == nil {
 		err = mgr.cfg.Store.SaveWALMark(nil)
 	}

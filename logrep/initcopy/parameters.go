@@ -1,0 +1,58 @@
+package initcopy
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// ParameterGrant is a privilege from GRANT … ON PARAMETER.
+type ParameterGrant struct {
+	Parameter string // not quoted
+	Grant
+}
+
+// parameterGrants leaves out the privileges that the first superuser has anyway.
+const parameterGrants = `pg_parameter_acl, aclexplode(paracl), LATERAL (SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) g (name)
+	WHERE grantee <> 10`
+
+func readParameterGrants(ctx context.Context, conn *pgx.Conn, d *Description) error {
+	d.ParameterGrants = []ParameterGrant{}
+	return each(ctx, conn, `SELECT parname, privilege_type, g.name, is_grantable FROM `+parameterGrants+` ORDER BY 1, 2, 3`, func(rows pgx.Rows) error {
+		var g ParameterGrant
+		err := rows.Scan(&g.Parameter, &g.Privilege, &g.To, &g.Option)
+		d.ParameterGrants = append(d.ParameterGrants, g)
+		return err
+	})
+}
+
+// parameterGrantsSQL gives the statements that make those of the server what they are at the source. It leaves out a parameter that this
+// version of PostgreSQL does not have.
+func parameterGrantsSQL(ctx context.Context, conn *pgx.Conn, d Description) ([]string, error) {
+	if d.ParameterGrants == nil { // an older release does not tell
+		return nil, nil
+	}
+	sql, err := names(ctx, conn, `SELECT DISTINCT format('REVOKE ALL ON PARAMETER %I FROM %s CASCADE', parname, g.name) FROM `+parameterGrants)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range d.ParameterGrants {
+		var known bool
+		if err := conn.QueryRow(ctx, `SELECT strpos($1, '.') > 0 OR current_setting($1, true) IS NOT NULL`, g.Parameter).Scan(&known); err != nil {
+			return nil, err
+		}
+		if known {
+			sql = append(sql, g.sql("PARAMETER "+ident(g.Parameter)))
+		}
+	}
+	return sql, nil
+}
+
+func (g Grant) sql(on string) string {
+	sql := fmt.Sprintf("GRANT %s ON %s TO %s", g.Privilege, on, g.To)
+	if g.Option {
+		sql += " WITH GRANT OPTION"
+	}
+	return sql
+}
