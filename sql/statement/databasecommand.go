@@ -40,6 +40,7 @@ type DatabaseCommand struct {
 	Options  string // of CREATE, but for the template
 	IfExists bool
 	Force    bool
+	OID      bool // it is among the Options
 
 	Unreadable bool // a name is written with escapes
 }
@@ -87,6 +88,7 @@ func (c *DatabaseCommand) readOptions(w words) {
 	}
 	for i < len(w.tokens) {
 		from, isTemplate := i, identifier(w.word(i)) == "template" && c.Template == ""
+		c.OID = c.OID || identifier(w.word(i)) == "oid"
 		if i++; w.is(from, t.Token_CONNECTION, t.Token_LIMIT) {
 			i++
 		}
@@ -102,7 +104,7 @@ func (c *DatabaseCommand) readOptions(w words) {
 		}
 	}
 	c.Options = strings.Join(kept, " ")
-	c.Unreadable = c.Unreadable || strings.Contains(c.Options, `\`) || w.has(t.Token_UESCAPE)
+	c.Unreadable = c.Unreadable || strings.Contains(c.Options, `\`) || w.has(t.Token_UESCAPE, t.Token_UIDENT)
 }
 
 // read gives the name that token i stands for.

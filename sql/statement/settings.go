@@ -7,13 +7,15 @@ import (
 	t "github.com/pganalyze/pg_query_go/v6"
 )
 
-var altersGuard = regexp.MustCompile(`(?is)\balter\s+database\b[^;]*\b(?:default_transaction_read_only|reset\s+all)\b`)
+var altersGuard = regexp.MustCompile(`(?is)\b(?:alter|all\s+in)\s+database\b[^;]*\b(?:default_transaction_read_only|reset\s+all)\b`)
 
 // settings notes what a statement does to settings that the gateway must know of.
 func settings(w words, s *Statement) {
-	if w.is(0, t.Token_ALTER, t.Token_DATABASE) && (w.at(3) == t.Token_SET || w.at(3) == t.Token_RESET) &&
-		(w.at(4) == t.Token_ALL || containsFold(w.word(4), "default_transaction_read_only")) {
+	if w.is(0, t.Token_ALTER, t.Token_DATABASE) && w.setsGuard(3) {
 		s.Flags |= SetsGuard
+	}
+	if w.at(0) == t.Token_ALTER && w.is(2, t.Token_ALL, t.Token_IN_P, t.Token_DATABASE) && w.setsGuard(6) { // another way to write that
+		s.Flags |= Roles | SetsGuard
 	}
 	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]) {
 		s.Flags |= SetsGuard
@@ -28,4 +30,9 @@ func settings(w words, s *Statement) {
 			s.Flags |= ChecksClient
 		}
 	}
+}
+
+// setsGuard reports whether token i begins a SET or RESET of default_transaction_read_only.
+func (w words) setsGuard(i int) bool {
+	return (w.at(i) == t.Token_SET || w.at(i) == t.Token_RESET) && (w.at(i+1) == t.Token_ALL || containsFold(w.word(i+1), "default_transaction_read_only"))
 }

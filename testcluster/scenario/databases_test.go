@@ -136,6 +136,8 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 		"CREATE DATABASE x TEMPLATE postgres":                         "55006",
 		"CREATE DATABASE x OWNER nobody":                              "42704",
 		"CREATE DATABASE x ALLOW_CONNECTIONS false":                   "55006",
+		"CREATE DATABASE x OID 77777":                                 mtm.CodeNotSupported,
+		"ALTER ROLE ALL IN DATABASE quiet RESET ALL":                  mtm.CodeNotSupported,
 		"CREATE DATABASE x nonsense":                                  "42601",
 		"CREATE DATABASE mtm_new_0000000000000001":                    "42939",
 		"SELECT 1; CREATE DATABASE x":                                 "25001",
@@ -153,6 +155,9 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 		require.Equal(t, mtm.CodeNotSupported, stateOf(t, db, "SELECT run('ALTER DATABASE "+change+"')"), change)
 	}
 	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.In("only_on_three").Node(3).Connect(), "DROP DATABASE quiet"))
+	execAll(t, c.Node(3).Connect(), `GRANT CREATE ON DATABASE Only_On_Three, "quiet" TO guest`, "REVOKE ALL ON DATABASE only_on_three FROM guest",
+		"ALTER ROLE guest IN DATABASE only_on_three SET geqo = off")
+	requireOnAll(t, c, "true", "SELECT has_database_privilege('guest', 'quiet', 'CREATE')::text")
 	execSQL(t, db, "DROP DATABASE quiet")
 	execSQL(t, c.Node(3).Connect(), "DROP DATABASE only_on_three WITH (FORCE)")
 	awaitDatabases(t, c, "")
@@ -170,6 +175,13 @@ func databaseProperties(t *testing.T, c *testcluster.Cluster) {
 
 	execVisiting(t, c.In("tuned").Node(3), "ALTER DATABASE tuned SET default_transaction_read_only = on")
 	requireOnAll(t, c.In("tuned"), "on", "SHOW transaction_read_only")
+	execVisiting(t, c.In("tuned").Node(3), "SET default_transaction_read_only = off", "ALTER ROLE ALL IN DATABASE tuned SET default_transaction_read_only = off")
+	requireOnAll(t, c.In("tuned"), "off", "SHOW transaction_read_only")
+	visit(t, c.In("tuned").Node(2), func(tuned *pgx.Conn) {
+		require.True(t, one[bool](t, c.Node(2).ConnectPg(), `SELECT 'default_transaction_read_only=on' = ANY (setconfig) FROM pg_db_role_setting
+			WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = 'tuned')`), "the guard stays")
+		execSQL(t, tuned, "ALTER DATABASE tuned SET default_transaction_read_only = on")
+	})
 	execVisiting(t, c.In("tuned").Node(1), "SET default_transaction_read_only = off", "ALTER DATABASE tuned RESET ALL", "ALTER DATABASE tuned IS_TEMPLATE false")
 	requireOnAll(t, c.In("tuned"), "off", "SHOW transaction_read_only")
 	requireOnAll(t, c, "dev 70 f noted t geqo=off", properties)

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
-
-	"mtm/internal/sqltoken"
 )
 
 // This file changes the text of a replayed statement where it would mean something else here than at the origin. It goes by tokens, so
@@ -45,18 +43,6 @@ func (r *Report) Edits(s Text, now string, emptied bool) []Edit {
 		edits = append(edits, s.withoutValidating()...)
 	}
 	return append(edits, s.frozenMoments(now, r)...)
-}
-
-// OwnedDatabase is the database of ALTER DATABASE … OWNER TO, SET or RESET.
-func (s Text) OwnedDatabase() (name string, is bool) {
-	if s.word(0) != "alter" || s.word(1) != "database" || s.word(3) != "owner" && s.word(3) != "set" && s.word(3) != "reset" {
-		return "", false
-	}
-	name = s.text[s.tokens[2].Start:s.tokens[2].End]
-	if quoted, is := strings.CutPrefix(name, `"`); is {
-		return strings.ReplaceAll(strings.TrimSuffix(quoted, `"`), `""`, `"`), true
-	}
-	return sqltoken.Fold(name), true
 }
 
 // subcommands are the first and last tokens of the parts of an ALTER, between its commas.

@@ -103,7 +103,27 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 		d.Text = s.Edited([]ddl.Edit{{First: 2, Last: 2, Text: postgres.QuoteIdent(here[0])}})
 		return t.runDDL(d)
 	}
+	if len(s.NamedDatabases()) > 0 {
+		return t.runOnDatabases(d, s)
+	}
 	d.Text = s.Edited(report.Edits(s, d.Now, t.replay.ending.empties()))
+	return t.runDDL(d)
+}
+
+// runOnDatabases runs a statement for those of its databases that are here. The others are not replicated, and the origin's own.
+func (t *applyTxn) runOnDatabases(d ddl.Message, s ddl.Text) error {
+	var present []string
+	for _, name := range s.NamedDatabases() {
+		found, err := t.rows("SELECT pg_catalog.quote_ident(datname) FROM pg_catalog.pg_database WHERE datname OPERATOR(pg_catalog.=) $1::pg_catalog.text::pg_catalog.name", name)
+		if err != nil {
+			return err
+		}
+		present = append(present, found...)
+	}
+	if len(present) == 0 {
+		return nil
+	}
+	d.Text = s.WithDatabases(strings.Join(present, ", "))
 	return t.runDDL(d)
 }
 

@@ -184,6 +184,8 @@ func (r *Registry) orderToCreate(ctx context.Context, conn *pgx.Conn, c gateway.
 		return nil, c.Refusal
 	case !s.MayCreate:
 		return nil, &mtm.Error{Code: "42501", Msg: "permission denied to create database"}
+	case c.OID: // on a node that is away, another database may have it
+		return nil, &mtm.Error{Code: mtm.CodeNotSupported, Msg: "a replicated database has an OID of its own on each node", Hint: "Leave out the option OID."}
 	case !template.Exists:
 		return nil, failure("3D000", "template database %s does not exist", template.Name)
 	case !template.Template && !template.Owned:

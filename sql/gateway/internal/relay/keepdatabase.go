@@ -24,7 +24,7 @@ type Protected struct {
 func errKeepDatabase(database string) *mtm.Error {
 	return &mtm.Error{
 		Code: "55006", Msg: "database \"" + database + "\" is replicated, and cannot be dropped, renamed or closed to connections",
-		Hint: "To empty it, drop its schemas. To remove it, run mtmctl uninstall first.",
+		Hint: "Run the statement by itself in another replicated database. To remove the cluster's home, run mtmctl uninstall first.",
 	}
 }
 
