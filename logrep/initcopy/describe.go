@@ -33,6 +33,7 @@ type Description struct {
 	ForAllRoles     []string          // SET name TO value
 	RoleComments    map[string]string // by Role.Name
 	ParameterGrants []ParameterGrant
+	ConnectionLimit *int // of the database
 }
 
 // Role is a role of the server.
@@ -201,7 +202,8 @@ func readSettings(ctx context.Context, conn *pgx.Conn, d *Description) error {
 
 func readDatabase(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	err := conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int, pg_get_userbyid(datdba)::text, datacl IS NOT NULL,
-		coalesce(shobj_description(oid, 'pg_database'), '') FROM pg_database WHERE datname = current_database()`).Scan(&d.Version, &d.Owner, &d.Granted, &d.Comment)
+		coalesce(shobj_description(oid, 'pg_database'), ''), datconnlimit FROM pg_database WHERE datname = current_database()`).
+		Scan(&d.Version, &d.Owner, &d.Granted, &d.Comment, &d.ConnectionLimit)
 	if err != nil {
 		return err
 	}

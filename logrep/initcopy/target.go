@@ -316,6 +316,9 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 			}
 		}
 		sql = append(sql, "ALTER DATABASE "+ident(t.filling)+" OWNER TO "+ident(d.Owner), "COMMENT ON DATABASE "+ident(t.filling)+" IS "+mtm.QuoteLiteral(d.Comment))
+		if d.ConnectionLimit != nil {
+			sql = append(sql, fmt.Sprintf("ALTER DATABASE %s CONNECTION LIMIT %d", ident(t.filling), *d.ConnectionLimit))
+		}
 		if d.Granted {
 			sql = append(sql, "REVOKE ALL ON DATABASE "+ident(t.filling)+" FROM PUBLIC, "+ident(d.Owner))
 			for _, g := range d.Grants {

@@ -34,7 +34,7 @@ var oldServer = []string{
 	"GRANT CREATE ON SCHEMA public TO legacy; SET ROLE legacy", oldDocuments, oldRows,
 	"SET search_path = ''; ALTER ROLE legacy SET temp_tablespaces = ''; RESET ROLE; ALTER ROLE ALL SET work_mem = '5MB'; ALTER ROLE CURRENT_USER SET work_mem = '6MB'",
 	"SELECT set_config('search_path', 'Public,  x;create/**/role/**/marker', false); ALTER ROLE legacy SET search_path FROM CURRENT; RESET search_path",
-	"GRANT legacy TO pg_monitor; GRANT SET ON PARAMETER log_statement, app.tenant TO legacy",
+	"ALTER DATABASE postgres CONNECTION LIMIT 500; GRANT legacy TO pg_monitor; GRANT SET ON PARAMETER log_statement, app.tenant TO legacy",
 	"CREATE PROCEDURE batch() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'",
 	"SET ROLE dba; CREATE EXTENSION pg_buffercache; CREATE EXTENSION lo; ALTER FUNCTION lo_oid OWNER TO legacy; GRANT SELECT ON pg_buffercache TO legacy",
 }

@@ -107,6 +107,7 @@ SELECT i.type, i.identity, '' FROM (
     AND NOT (class = 'pg_cast'::regclass AND i.identity LIKE '%pg_temp%')
 UNION ALL
 SELECT 'database', x.* FROM pg_database d, LATERAL (VALUES ('owner', pg_get_userbyid(datdba)::text), ('comment', shobj_description(d.oid, 'pg_database')),
+    ('connection limit', nullif(datconnlimit, -1)::text),
     ('privileges', (SELECT string_agg(one, ', ' ORDER BY one) FROM ( -- of others than the owner; a copy does not keep who has granted them
         SELECT DISTINCT concat(privilege_type, CASE WHEN is_grantable THEN '*' END, ' to ', CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) COLLATE "C"
         FROM aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE grantee <> datdba) granted (one)))) x (name, value)

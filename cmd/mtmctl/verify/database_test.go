@@ -20,12 +20,12 @@ func TestDatabaseItself(t *testing.T) {
 	}, w.found(verify.Options{}))
 	w.on("a", `ALTER DATABASE a OWNER TO postgres; ALTER DATABASE a RESET ALL; ALTER DATABASE b RESET ALL; ALTER ROLE clerk IN DATABASE c RESET ALL`)
 
-	w.on("a", `COMMENT ON DATABASE b IS 'noted'; REVOKE TEMPORARY ON DATABASE c FROM PUBLIC`)
+	w.on("a", `COMMENT ON DATABASE b IS 'noted'; ALTER DATABASE b CONNECTION LIMIT 9; REVOKE TEMPORARY ON DATABASE c FROM PUBLIC`)
 	require.ElementsMatch(t, []string{
-		"database comment:  / noted / ",
+		"database comment:  / noted / ", "database connection limit:  / 9 / ",
 		"database privileges: CONNECT to PUBLIC, TEMPORARY to PUBLIC / CONNECT to PUBLIC, TEMPORARY to PUBLIC / CONNECT to PUBLIC",
 	}, w.found(verify.Options{}))
-	w.on("a", `COMMENT ON DATABASE b IS NULL; GRANT TEMPORARY ON DATABASE c TO PUBLIC`)
+	w.on("a", `COMMENT ON DATABASE b IS NULL; ALTER DATABASE b CONNECTION LIMIT -1; GRANT TEMPORARY ON DATABASE c TO PUBLIC`)
 
 	// a and b stand for nodes, c for a plain PostgreSQL.
 	w.on("ab", `CREATE SCHEMA mtm CREATE TABLE node ()`)
