@@ -140,7 +140,7 @@ func (pg *postgres) userPrepared(x *xact) {
 	// It landed after its session was gone, so the slot delivers what nobody announces.
 	w.after(w.between(1*ms, 20*ms), func() {
 		if n.alive && pg.up && pg.user[x.user.gid] == x {
-			n.push(coordinator.Captured{GID: x.gid, Payload: mtm.Payload{Flags: mtm.PayloadEmpty}})
+			pg.slot.handOver(coordinator.Captured{GID: x.gid, Payload: mtm.Payload{Flags: mtm.PayloadEmpty}})
 		}
 	})
 }
