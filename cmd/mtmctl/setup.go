@@ -98,7 +98,7 @@ func useDevNode(cmd *cobra.Command, o *setup.Options, dir string, id int) error 
 			return err
 		}
 		o.Config, o.User, o.NoRestart = n.MtmdConf, self.Username, true
-		o.Server = setup.Server{Host: direct.Host, Superuser: direct.User}
+		o.Server = setup.Server{Host: direct.Host, Port: direct.Port, Superuser: direct.User}
 		return nil
 	}
 	return usageError{fmt.Errorf("--dev-node: no node %d in %s", id, dir)}

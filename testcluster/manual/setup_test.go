@@ -88,7 +88,7 @@ func TestSetupOnAServerInUse(t *testing.T) {
 	m.run(`cp "$DIST"/*.tar.gz .; tar -xf mtm-*.tar.gz -C /usr/local --strip-components=1 --no-overwrite-dir
 		mtmctl cert bundle --cluster shop --cert-dir certs --node 1=db1:7433
 		printf '%s\n' 'local all postgres peer' 'local all all scram-sha-256' 'host all dba all reject' 'host all clerk all ident' 'host shop all all md5' \
-			>/etc/postgresql/*/main/pg_hba.conf`)
+			'hostssl all all all md5' >/etc/postgresql/*/main/pg_hba.conf`)
 	m.sql(`CREATE DATABASE shop; CREATE DATABASE crm; CREATE ROLE dba SUPERUSER LOGIN PASSWORD 'x'; CREATE ROLE clerk LOGIN PASSWORD 'x';
 		SET password_encryption = md5; CREATE ROLE legacy LOGIN PASSWORD 'x';
 		\c shop

@@ -25,13 +25,15 @@ type Rule struct {
 	Ambiguous        bool // what reads as a keyword may be a name: the view does not show quotes
 }
 
-// rulesSQL lists the rules in the order in which they apply. From PostgreSQL 16 on they can be in included files.
+// rulesSQL lists the rules in the order in which they apply. From PostgreSQL 16 on they can be in included files. It leaves out one that is
+// valid and can never match, such as hostssl without SSL.
 const rulesSQL = `SELECT coalesce(pg_catalog.to_jsonb(r) ->> 'file_name', pg_catalog.current_setting('hba_file')), coalesce(line_number, 0), coalesce(type, ''),
 		database, user_name, coalesce(address, ''), coalesce(netmask, ''), coalesce(auth_method, ''), options,
 		coalesce(error, CASE WHEN type IS NULL THEN 'invalid rule' END, ''),
 		EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname::text = ANY (database) AND datname::text ~ '^(all|replication|same(user|role|group))$')
 			OR EXISTS (SELECT FROM pg_catalog.pg_authid WHERE rolname::text = ANY (user_name) AND rolname::text ~ '^(all$|[+])')
-	FROM pg_catalog.pg_hba_file_rules r ORDER BY coalesce((pg_catalog.to_jsonb(r) ->> 'rule_number')::int, line_number)`
+	FROM pg_catalog.pg_hba_file_rules r WHERE error IS NULL OR type IS NULL
+	ORDER BY coalesce((pg_catalog.to_jsonb(r) ->> 'rule_number')::int, line_number)`
 
 // anybody stands for the roles that no rule names.
 var anybody = Role{Name: "all"}
