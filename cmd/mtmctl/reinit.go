@@ -164,6 +164,7 @@ func (r reinitResult) describe(w io.Writer) {
 	line(r.Drop, "  drop node %d from the cluster", r.Node)
 	line(r.Discard && r.Bytes > 0, "  DESTROY its database %q (%s) and its journal", r.Database, admin.Size(r.Bytes))
 	line(r.Discard && r.Bytes == 0, "  DESTROY its journal, and create database %q", r.Database)
+	line(r.Discard && len(r.Others) > 0, "    with the other replicated databases: %q", r.Others)
 	line(r.Discard && len(r.LocalTables) > 0, "    no other node has the rows of: %s", strings.Join(r.LocalTables, ", "))
 	line(r.Copy, "  copy another node")
 	line(true, "  let node %d catch up and join", r.Node)

@@ -1,8 +1,8 @@
 -- Roles belong to the server, so a session in another database can change them on one node, unseen. mtmd compares a digest of them between
 -- the nodes, and a repair makes them equal again.
 
--- The roles, by name and alike in all versions. kind is 'role', 'member' (item: of which role), 'setting' or 'database setting' (item: its name;
--- role: empty for all; value: as SET takes it).
+-- The roles, by name and alike in all versions. kind is 'role', 'member' (item: of which role), or one for settings (item: its name;
+-- role: empty for all; value: as SET takes it): 'setting', 'database setting' in this one, or the clause IN DATABASE for another replicated one.
 -- The caller's own role is mtmd's, whose password each node keeps as it is.
 CREATE OR REPLACE FUNCTION mtm.role_facts() RETURNS TABLE (kind text, role text, item text, value jsonb)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' AS $$
@@ -13,10 +13,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' A
     FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.member WHERE r.rolname !~ '^pg_' OR pg_get_userbyid(m.roleid) !~ '^pg_'
     GROUP BY r.rolname, m.roleid
     UNION ALL
-    SELECT CASE s.setdatabase WHEN 0 THEN 'setting' ELSE 'database setting' END, coalesce(r.rolname, ''), split_part(c, '=', 1),
+    SELECT CASE WHEN s.setdatabase = 0 THEN 'setting' WHEN d.datname = current_database() THEN 'database setting' ELSE format('IN DATABASE %I', d.datname) END,
+        coalesce(r.rolname, ''), split_part(c, '=', 1),
         to_jsonb(mtm.setting_value(split_part(c, '=', 1), substr(c, strpos(c, '=') + 1)))
     FROM pg_db_role_setting s LEFT JOIN pg_authid r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) c
-    WHERE s.setdatabase = 0 OR s.setrole <> 0 AND d.datname = current_database()
+    WHERE s.setdatabase = 0 OR s.setrole <> 0 AND (d.datname = current_database() OR d.oid IN (SELECT datoid FROM mtm.databases))
 $$;
 
 -- A digest of each thing that should be the same on all nodes, and that no replicated transaction need have changed.
@@ -59,7 +60,8 @@ BEGIN
     END LOOP;
     FOR x IN SELECT * FROM mtm.role_changes(facts) c WHERE NOT c.wanted AND c.kind <> 'role' AND c.role = ANY (known) LOOP
         IF x.kind <> 'member' THEN
-            EXECUTE format('ALTER ROLE %s %s RESET %I', coalesce(quote_ident(nullif(x.role, '')), 'ALL'), CASE x.kind WHEN 'setting' THEN '' ELSE here END, x.item);
+            EXECUTE format('ALTER ROLE %s %s RESET %I', coalesce(quote_ident(nullif(x.role, '')), 'ALL'),
+                CASE x.kind WHEN 'setting' THEN '' WHEN 'database setting' THEN here ELSE x.kind END, x.item);
             CONTINUE;
         END IF;
         FOR grantor IN SELECT CASE WHEN by_grantor THEN 'GRANTED BY ' || m.grantor::regrole END FROM pg_auth_members m
@@ -70,7 +72,8 @@ BEGIN
     END LOOP;
     FOR x IN SELECT * FROM mtm.role_changes(facts) c WHERE c.wanted AND c.kind <> 'role' AND (c.role = '' OR c.role IN (SELECT rolname FROM pg_authid)) LOOP
         EXECUTE CASE WHEN x.kind <> 'member' THEN
-            format('ALTER ROLE %s %s SET %I TO %s', coalesce(quote_ident(nullif(x.role, '')), 'ALL'), CASE x.kind WHEN 'setting' THEN '' ELSE here END, x.item, x.value #>> '{}')
+            format('ALTER ROLE %s %s SET %I TO %s', coalesce(quote_ident(nullif(x.role, '')), 'ALL'),
+                CASE x.kind WHEN 'setting' THEN '' WHEN 'database setting' THEN here ELSE x.kind END, x.item, x.value #>> '{}')
         WHEN by_grantor THEN format('GRANT %I TO %I WITH ADMIN %s, INHERIT %s, SET %s', x.item, x.role, x.value -> 'admin', x.value -> 'inherit', x.value -> 'set')
         ELSE format('GRANT %I TO %I %s', x.item, x.role, CASE WHEN (x.value -> 'admin')::boolean THEN 'WITH ADMIN OPTION' END) END;
     END LOOP;

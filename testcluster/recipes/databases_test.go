@@ -33,7 +33,7 @@ func TestAllDatabasesAreRenewedAndUninstalled(t *testing.T) {
 	c.WaitOnline()
 
 	stop := keepRestarting(t, c, 3)
-	require.Contains(t, m.sh("mtmctl reinit 3 --yes"), "node 3 has a fresh copy and is online")
+	require.Regexp(t, `(?s)other replicated databases: \["crm" "postgres"\].*node 3 has a fresh copy and is online`, m.sh("mtmctl reinit 3 --yes"))
 	stop()
 	require.Equal(t, "t", crm.Node(3).Psql("SET ROLE NONE; INSERT INTO contacts DEFAULT VALUES RETURNING id > "+drawn))
 	require.Equal(t, "3", crm.Node(1).Psql("SET ROLE NONE; SELECT count(*) FROM contacts"))

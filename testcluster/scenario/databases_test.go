@@ -221,6 +221,7 @@ func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
 	stray := c.In("stray")
 	execVisiting(t, stray.Node(1), "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
 	execSQL(t, stray.Node(2).ConnectPg(), "BEGIN READ WRITE; INSERT INTO t VALUES (2); COMMIT")
+	execSQL(t, c.In("template1").Node(3).ConnectPg(), "ALTER ROLE dev IN DATABASE stray SET geqo = off")
 	c.Node(2).WaitFor("the incident", func(s testcluster.Status) bool { return strings.Contains(string(s.Raw), incident) })
 
 	c.Node(1).WaitFor("its commits", func(s testcluster.Status) bool {
@@ -235,6 +236,7 @@ func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
 	out, code = mtmctl(t, append(verify, "--repair-from", "1", "--yes")...)
 	require.Zero(t, code, out)
 	requireOnAll(t, stray, "1", "SELECT sum(id)::text FROM t")
+	requireVerified(t, c)
 
 	drifted := func() bool { // as the status would warn, some looks later
 		const digest = "SELECT mtm.shared_digests() ->> 'the replicated databases'"

@@ -34,9 +34,10 @@ type ReinitPlan struct {
 	Discard     bool         `json:"discard"` // its database and journal are destroyed
 	Copy        bool         `json:"copy"`    // false: it has its fresh copy, and only has to catch up
 	Database    string       `json:"database,omitempty"`
-	Bytes       int64        `json:"bytes"`                  // of that database
-	LocalTables []string     `json:"local_tables,omitempty"` // local and unlogged tables, whose rows are lost with it
-	Problem     string       `json:"problem,omitempty"`      // why the node's mtmd refuses to start
+	Bytes       int64        `json:"bytes"`                     // of that database
+	LocalTables []string     `json:"local_tables,omitempty"`    // local and unlogged tables, whose rows are lost with it
+	Others      []string     `json:"other_databases,omitempty"` // the replicated ones, which go with it
+	Problem     string       `json:"problem,omitempty"`         // why the node's mtmd refuses to start
 
 	system string          // of the node's PostgreSQL
 	locale initcopy.Locale // of the cluster
@@ -156,6 +157,7 @@ func (plan *ReinitPlan) checkCopy(ctx context.Context, node Node, nodes int, o R
 	}
 	plan.system, plan.locale = state.SystemIdentifier, LocaleOf(*donor)
 	plan.Database, plan.Bytes, plan.LocalTables, plan.Problem = state.Database, state.Bytes, state.LocalTables, state.Problem
+	plan.Others = state.Others
 	plan.Discard = state.Phase != CopyWaiting || !state.Blank || state.Locale != plan.locale
 	if state.SystemIdentifier == "" {
 		return state.Checks, donors, nil

@@ -51,6 +51,7 @@ type CopyState struct {
 	CollationVersion string
 	LocalTables      []string // local and unlogged tables, whose rows no other node has
 	Roles            []string
+	Others           []string // the other replicated databases, which Bytes includes
 }
 
 // DiscardRequest orders a node to destroy its database and journal.
@@ -95,7 +96,7 @@ func (c *Conn) InspectCopy(ctx context.Context, req InspectRequest) (CopyState, 
 	state := CopyState{
 		Phase: CopyPhase(out.GetPhase()), Problem: out.GetProblem(), SystemIdentifier: out.GetSystemIdentifier(), Database: out.GetDatabase(),
 		Exists: out.GetExists(), Blank: out.GetBlank(), Bytes: out.GetBytes(), Locale: decodeLocale(out.GetLocale()),
-		CollationVersion: out.GetCollationVersion(), LocalTables: out.GetLocalTables(), Roles: out.GetRoles(),
+		CollationVersion: out.GetCollationVersion(), LocalTables: out.GetLocalTables(), Roles: out.GetRoles(), Others: out.GetOtherDatabases(),
 	}
 	for _, p := range out.GetChecks() {
 		severity := schema.Fatal
@@ -118,6 +119,7 @@ func (s reinitServer) InspectCopy(ctx context.Context, req *mtmpb.InspectCopyReq
 		Phase: mtmpb.CopyPhase(state.Phase), Problem: validText(state.Problem), SystemIdentifier: state.SystemIdentifier,
 		Database: validText(state.Database), Exists: state.Exists, Blank: state.Blank, Bytes: state.Bytes, Locale: encodeLocale(state.Locale),
 		CollationVersion: state.CollationVersion, LocalTables: validTexts(state.LocalTables), Roles: validTexts(state.Roles),
+		OtherDatabases: validTexts(state.Others),
 	}
 	for _, c := range state.Checks {
 		out.Checks = append(out.Checks, &mtmpb.Prerequisite{

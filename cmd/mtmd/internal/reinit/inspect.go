@@ -21,6 +21,7 @@ type oldCopy struct {
 	node    mtm.NodeID   // as schema mtm says
 	cluster string
 	local   []string
+	others  []string // replicated databases
 }
 
 // inspect describes the database, and checks what can be checked before it is destroyed.
@@ -35,7 +36,7 @@ func (sup *Supervisor) inspect(ctx context.Context, req ctl.InspectRequest) ctl.
 	}
 	f := old.facts
 	state := ctl.CopyState{
-		SystemIdentifier: f.SystemIdentifier, Database: old.Database, Exists: old.Exists, Bytes: old.Bytes, Roles: f.Roles,
+		SystemIdentifier: f.SystemIdentifier, Database: old.Database, Exists: old.Exists, Bytes: old.Bytes, Roles: f.Roles, Others: old.others,
 		Locale: ctl.LocaleOf(f), CollationVersion: f.CollationVersion, Checks: sup.checkOldCopy(old),
 	}
 	if old.Exists {
@@ -85,6 +86,7 @@ func readOldCopy(ctx context.Context, dsn string) (old oldCopy, err error) {
 // addOthers adds what goes with the other replicated databases.
 func (old *oldCopy) addOthers(ctx context.Context, target *initcopy.Target, home *pgx.Conn) error {
 	return target.VisitOthers(ctx, home, func(o initcopy.Other, conn *pgx.Conn) error {
+		old.others = append(old.others, o.Name)
 		var bytes int64
 		var local []string
 		err := conn.QueryRow(ctx, `SELECT pg_database_size(current_database()), ARRAY(SELECT format('%I.%s', current_database(), c.oid::regclass) FROM pg_class c
