@@ -224,7 +224,10 @@ func writeNodes(ctx context.Context, tx pgx.Tx, nodes []Node) error {
 // is an error (42P06).
 func Version(ctx context.Context, conn *pgx.Conn) (int, error) {
 	var exists, ours bool
-	err := conn.QueryRow(ctx, `SELECT to_regnamespace('mtm') IS NOT NULL, to_regclass('mtm.version') IS NOT NULL`).
+	// Reading a relation that an ordinary role has made there could run its code.
+	err := conn.QueryRow(ctx, `SELECT pg_catalog.to_regnamespace('mtm') IS NOT NULL, EXISTS (SELECT FROM pg_catalog.pg_class c
+		JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) c.relowner
+		WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass('mtm.version')::pg_catalog.oid AND (r.rolsuper OR r.rolname OPERATOR(pg_catalog.=) current_user))`).
 		Scan(&exists, &ours)
 	if err != nil {
 		return 0, fmt.Errorf("look for the schema mtm: %w", err)

@@ -35,7 +35,9 @@ END;
 -- Keeps the roles of objects from being renamed until the transaction ends: they travel by name, and recovery must find them.
 CREATE OR REPLACE FUNCTION mtm.lock_large_object_roles(objects oid[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF current_setting('transaction_read_only')::boolean THEN -- it has become so after its writes, and can lock no row
+    IF objects IS NULL THEN
+        RETURN;
+    ELSIF current_setting('transaction_read_only')::boolean THEN -- it has become so after its writes, and can lock no row
         LOCK TABLE pg_authid IN SHARE MODE;
         RETURN;
     END IF;

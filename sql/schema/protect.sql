@@ -331,14 +331,16 @@ DECLARE
     t record;
     patience text := current_setting('lock_timeout');
 BEGIN
-    FOR t IN SELECT c.oid::regclass AS rel, c.relname IN ('said', 'setvals', 'noted_roles') AS scratch FROM pg_class c
+    FOR t IN SELECT c.oid::regclass AS rel, c.relname IN ('said', 'setvals', 'noted_roles') AS scratch,
+            c.relrowsecurity OR c.relname = 'setvals' AS secured FROM pg_class c
         WHERE c.relnamespace = 'mtm'::regnamespace AND 'table mtm.' || c.relname = ANY (mtm.own_objects())
             AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'guard')
     LOOP
         BEGIN
             PERFORM set_config('lock_timeout', CASE WHEN t.scratch THEN '1500ms' ELSE patience END, true);
-            EXECUTE format('CREATE TRIGGER guard BEFORE %s TRUNCATE ON %s WHEN (current_setting(''mtm.gateway'', true) = ''on'') EXECUTE FUNCTION mtm.guard()',
-                CASE WHEN t.scratch THEN '' ELSE 'INSERT OR UPDATE OR DELETE OR' END, t.rel);
+            EXECUTE format('CREATE TRIGGER guard BEFORE %s TRUNCATE ON %s %s EXECUTE FUNCTION mtm.guard()',
+                CASE WHEN t.scratch THEN '' ELSE 'INSERT OR UPDATE OR DELETE OR' END, t.rel,
+                CASE WHEN t.secured THEN 'WHEN (current_setting(''mtm.gateway'', true) = ''on'')' END); -- else nothing stops pg_write_all_data
             UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = t.rel AND tgname = 'guard'; -- so that it does not show
         EXCEPTION WHEN lock_not_available THEN
             IF NOT t.scratch THEN

@@ -126,7 +126,8 @@ func TestServerMovesIn(t *testing.T) {
 // dryRunNamesObstacles: what would stop init-cluster --all-databases half way is named for all databases at once, with their differences.
 func dryRunNamesObstacles(t *testing.T, c *testcluster.Cluster) {
 	home, cron := c.Node(1).ConnectPg(), c.In("cron").Node(1).ConnectPg()
-	execAll(t, cron, "CREATE SCHEMA mtm", "CREATE TABLE twice AS VALUES (1), (1)")
+	execAll(t, cron, "CREATE SCHEMA mtm AUTHORIZATION legacy CREATE VIEW version AS SELECT 1 / (pg_backend_pid() * 0) AS version", // nobody may read it
+		"CREATE TABLE twice AS VALUES (1), (1)")
 	require.Equal(t, "23505", stateOf(t, cron, "CREATE UNIQUE INDEX CONCURRENTLY failed ON twice (column1)"))
 	execAll(t, cron, "BEGIN", "DELETE FROM twice", "PREPARE TRANSACTION 'forgotten'")
 	execSQL(t, home, "ALTER DATABASE wiki ALLOW_CONNECTIONS false")

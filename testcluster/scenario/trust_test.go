@@ -128,6 +128,11 @@ func ownWords(t *testing.T, c *testcluster.Cluster) {
 	} {
 		require.Equal(t, "42501", stateOf(t, db, sql), sql)
 	}
+	direct := c.Node(1).ConnectPg()
+	execSQL(t, direct, "SET default_transaction_read_only = off; SET SESSION AUTHORIZATION mallory")
+	for _, sql := range []string{"INSERT INTO mtm.additions VALUES (1)", "DELETE FROM mtm.databases", "DELETE FROM mtm.cluster_settings"} {
+		require.Equal(t, "42501", stateOf(t, direct, sql), sql)
+	}
 	require.Zero(t, one[int](t, db, "SELECT (SELECT count(*) FROM mtm.daemon_state) + (SELECT count(*) FROM mtm.peers)"))
 	execSQL(t, root, "REVOKE pg_read_all_data, pg_write_all_data FROM mallory")
 }

@@ -28,6 +28,7 @@ func AtURL(url string) (Server, error) {
 		return Server{}, logrep.HideConnInfo(err)
 	}
 	cfg.RuntimeParams["application_name"] = "mtmctl uninstall"
+	cfg.RuntimeParams["search_path"] = "pg_catalog, pg_temp" // no operator of a user's may run in a superuser's session
 	cfg.DialFunc = remote.DialSocket
 	if cfg.ConnectTimeout == 0 {
 		cfg.ConnectTimeout = connectWait

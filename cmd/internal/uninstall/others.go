@@ -46,7 +46,7 @@ type other struct {
 
 const othersSQL = `SELECT datname::text, EXISTS (SELECT FROM pg_catalog.pg_locks
 		WHERE pid IS NULL AND (classid, objid, mode) = (d.tableoid, d.oid, 'AccessExclusiveLock'))
-	FROM pg_catalog.pg_database d WHERE EXISTS (SELECT FROM mtm.databases) AND datallowconn AND datconnlimit <> -2
+	FROM pg_catalog.pg_database d WHERE (EXISTS (SELECT FROM mtm.databases) OR oid IN (TABLE mtm.additions)) AND datallowconn AND datconnlimit <> -2
 		AND datname NOT IN (pg_catalog.current_database(), 'template1') AND datname !~ $1 ORDER BY 1`
 
 // eachOther runs do in each of them. It calls locked instead for one that a prepared order has locked.
