@@ -48,21 +48,25 @@ With --all, add does that for each database that is not excluded, and CREATE DAT
 }
 
 func addAllDatabases(cmd *cobra.Command, nodes []admin.Node, dryRun bool) error {
-	names, err := admin.CheckAll(cmd.Context(), nodes)
+	plan, err := admin.PlanAll(cmd.Context(), nodes)
 	if err != nil {
 		return fmt.Errorf("%w\nNothing was changed", err)
 	}
 	if dryRun {
+		var names []string
+		for _, d := range plan {
+			names = append(names, d.Name)
+		}
 		return showDryRun(cmd, fmt.Sprintf("replicate the databases %q, and all new ones", names))
 	}
-	if err := replicateAll(cmd, nodes); err != nil {
+	if err := replicateAll(cmd, nodes, plan); err != nil {
 		return err
 	}
 	return show(cmd, map[string]bool{"all_databases": true}, func(w io.Writer) { _, _ = fmt.Fprintln(w, "all databases are replicated") })
 }
 
-func replicateAll(cmd *cobra.Command, nodes []admin.Node) error {
-	return admin.ReplicateAll(cmd.Context(), nodes, func(name string) { reportProgress(cmd, fmt.Sprintf("adding database %q", name)) })
+func replicateAll(cmd *cobra.Command, nodes []admin.Node, plan []admin.LocalDatabase) error {
+	return admin.ReplicateAll(cmd.Context(), nodes[0], plan, func(name string) { reportProgress(cmd, fmt.Sprintf("adding database %q", name)) })
 }
 
 func addDatabase(cmd *cobra.Command, nodes []admin.Node, a admin.Addition) error {

@@ -45,7 +45,11 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
 				err = admin.Init(cmd.Context(), r.Cluster, nodes)
 				if r.Done = err == nil; r.Done && allDatabases {
-					if err = replicateAll(cmd, nodes); err != nil {
+					var plan []admin.LocalDatabase
+					if plan, err = admin.PlanAll(cmd.Context(), nodes); err == nil {
+						err = replicateAll(cmd, nodes, plan)
+					}
+					if err != nil {
 						err = fmt.Errorf("%w\nThe cluster runs. Remove the cause, and run mtmctl databases add --all", err)
 					}
 				}

@@ -43,6 +43,11 @@ type Addition struct {
 	DryRun bool   `json:"dry_run"`
 }
 
+// Added is the answer to "add_database".
+type Added struct {
+	Empty bool `json:"empty"` // it has no objects
+}
+
 // databaseKey is the metadata of a call that is about another database than the home. A node that does not know it has no other.
 const databaseKey = "mtm-database"
 
@@ -93,57 +98,64 @@ func occupiedTwice(all []NodeChecks) (failed []Check) {
 	return failed
 }
 
-// localDatabase is one that is neither replicated nor excluded, with the first node that has it.
-type localDatabase struct {
-	name string
-	node Node
+// LocalDatabase is one that is neither replicated nor excluded, with the node from which it is to be copied.
+type LocalDatabase struct {
+	Name  string
+	from  Node
+	empty bool
 }
 
-func localDatabases(ctx context.Context, nodes []Node) (all []localDatabase, err error) {
+// maxRefusals is after how many databases that cannot be added PlanAll stops.
+const maxRefusals = 10
+
+// PlanAll lists those of all nodes. Each comes from the node on which it has objects. The error tells of each that cannot be added.
+func PlanAll(ctx context.Context, nodes []Node) (plan []LocalDatabase, _ error) {
+	var refusals []error
 	for _, n := range nodes {
 		var theirs []Database
 		if err := n.Admin.Call(ctx, "databases", nil, &theirs); err != nil {
 			return nil, err
 		}
-		for _, d := range theirs {
-			if d.State == Unreplicated && !slices.ContainsFunc(all, func(l localDatabase) bool { return l.name == d.Name }) {
-				all = append(all, localDatabase{d.Name, n})
+		for _, d := range slices.DeleteFunc(theirs, func(d Database) bool { return d.State != Unreplicated }) {
+			var found Added
+			err := n.Admin.Call(ctx, "add_database", Addition{Name: d.Name, DryRun: true}, &found)
+			if err == nil {
+				plan, err = withLocal(plan, LocalDatabase{d.Name, n, found.Empty})
 			}
-		}
-	}
-	return all, nil
-}
-
-// maxRefusals is after how many databases that cannot be added CheckAll stops.
-const maxRefusals = 10
-
-// CheckAll lists the databases that ReplicateAll would add. Its error tells of each that cannot be added.
-func CheckAll(ctx context.Context, nodes []Node) (names []string, err error) {
-	all, err := localDatabases(ctx, nodes)
-	var refusals []error
-	for _, d := range all {
-		names = append(names, d.name)
-		if err := d.node.Admin.Call(ctx, "add_database", Addition{Name: d.name, DryRun: true}, nil); err != nil {
+			if err == nil {
+				continue
+			}
 			if refusals = append(refusals, err); len(refusals) == maxRefusals || errors.Is(err, ErrNotReachable) {
-				break
+				return nil, errors.Join(refusals...)
 			}
 		}
 	}
-	return names, errors.Join(append(refusals, err)...)
+	return plan, errors.Join(refusals...)
 }
 
-// ReplicateAll makes the cluster of nodes replicate all databases: those that are created from now on, and those that its servers have,
-// unless they are excluded. Each is copied from the first node that has it. tell is called before that.
-func ReplicateAll(ctx context.Context, nodes []Node, tell func(database string)) error {
-	if err := nodes[0].Admin.Call(ctx, "replicate_all_databases", nil, nil); err != nil {
+func withLocal(plan []LocalDatabase, d LocalDatabase) ([]LocalDatabase, error) {
+	switch i := slices.IndexFunc(plan, func(other LocalDatabase) bool { return other.Name == d.Name }); {
+	case i < 0:
+		return append(plan, d), nil
+	case d.empty:
+	case plan[i].empty:
+		plan[i] = d
+	default:
+		return plan, fmt.Errorf("%s and %s each have objects in database %q: drop or rename it on one of them", plan[i].from.Peer, d.from.Peer, d.Name)
+	}
+	return plan, nil
+}
+
+// ReplicateAll makes the cluster of first replicate the databases of plan, and those that are created from now on. tell is called before each copy.
+func ReplicateAll(ctx context.Context, first Node, plan []LocalDatabase, tell func(database string)) error {
+	if err := first.Admin.Call(ctx, "replicate_all_databases", nil, nil); err != nil {
 		return err
 	}
-	all, err := localDatabases(ctx, nodes)
-	for _, d := range all {
-		tell(d.name)
-		if err := d.node.Admin.Call(ctx, "add_database", Addition{Name: d.name}, nil); err != nil {
-			return fmt.Errorf("database %q: %w", d.name, err)
+	for _, d := range plan {
+		tell(d.Name)
+		if err := d.from.Admin.Call(ctx, "add_database", Addition{Name: d.Name}, nil); err != nil {
+			return fmt.Errorf("database %q: %w", d.Name, err)
 		}
 	}
-	return err
+	return nil
 }

@@ -66,7 +66,8 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 	case "add_database":
 		var a ctl.Addition
 		if err = json.Unmarshal(req.GetJson(), &a); err == nil {
-			err = withHint(s.svc.cfg.Databases.Add(ctx, a))
+			out, err = s.svc.cfg.Databases.Add(ctx, a)
+			err = withHint(err)
 		}
 	case "exclude_database":
 		var e ctl.Exclusion

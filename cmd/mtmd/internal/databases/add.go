@@ -68,8 +68,8 @@ func (r *Registry) checkNodes() (generation uint64, _ error) {
 }
 
 // Add replicates a database of this node, unless it is replicated already.
-func (r *Registry) Add(ctx context.Context, a admin.Addition) error {
-	return r.betweenElections(ctx, func(conn *pgx.Conn) error {
+func (r *Registry) Add(ctx context.Context, a admin.Addition) (found admin.Added, _ error) {
+	err := r.betweenElections(ctx, func(conn *pgx.Conn) error {
 		s, err := look(ctx, conn, a.Name, "")
 		_, _, reserved := hidden.Parse(s.Name)
 		switch {
@@ -87,7 +87,7 @@ func (r *Registry) Add(ctx context.Context, a admin.Addition) error {
 		if _, err := r.checkNodes(); err != nil {
 			return err
 		}
-		if err := r.checkAddition(ctx, conn, s.Name); err != nil || a.DryRun {
+		if found.Empty, err = r.checkAddition(ctx, conn, s.Name); err != nil || a.DryRun {
 			return err
 		}
 		err = r.send(ctx, conn, schema.DatabaseOrder{Verb: schema.AddDatabase, ID: newID(), Name: s.Name, Force: true})
@@ -96,34 +96,42 @@ func (r *Registry) Add(ctx context.Context, a admin.Addition) error {
 		}
 		return err
 	})
+	return found, err
 }
 
 // sweepAdditions takes schema mtm out of the databases whose order to add them has certainly failed (D4). The caller holds sweeper.
-func (r *Registry) sweepAdditions(ctx context.Context, home *pgx.Conn) (again bool, err error) {
-	all, err := schema.ReadAdditions(ctx, home)
-	if err != nil {
+func (r *Registry) sweepAdditions(ctx context.Context, home *pgx.Conn) (again bool, failed error) {
+	all, failed := schema.ReadAdditions(ctx, home)
+	for _, a := range all {
+		done, err := r.sweepAddition(ctx, home, a)
+		if again = again || !done; err != nil {
+			failed = errors.Join(failed, fmt.Errorf("database %q, which was not added: %w", a.Name, err))
+		}
+	}
+	return again, failed
+}
+
+func (r *Registry) sweepAddition(ctx context.Context, home *pgx.Conn, a schema.Addition) (done bool, err error) {
+	if status := r.cfg.Core.Status(); status == nil || status.Status != mtm.StatusOnline || r.doors.has(func(c *closure) bool { return c.adds == a.Name }) {
+		return false, nil
+	}
+	var pending, added bool
+	if err := home.QueryRow(ctx, "SELECT "+pendingSQL).Scan(&pending); err != nil || pending {
 		return false, err
 	}
-	for _, a := range all {
-		if status := r.cfg.Core.Status(); status == nil || status.Status != mtm.StatusOnline || r.doors.has(func(c *closure) bool { return c.adds == a.Name }) {
-			return true, nil
-		}
-		var pending, added bool
-		if err := home.QueryRow(ctx, "SELECT "+pendingSQL).Scan(&pending); err != nil || pending {
-			return true, err
-		}
-		err := home.QueryRow(ctx, `SELECT EXISTS (SELECT FROM mtm.databases WHERE datoid = $1)`, a.OID).Scan(&added)
-		if err == nil && !added && a.Name != "" {
-			err = r.within(ctx, a.Name, func(conn *pgx.Conn) error { return schema.UninstallBeside(ctx, conn) })
-		}
-		if err == nil {
-			err = schema.ForgetAddition(ctx, home, a)
-		}
-		if err != nil {
-			return true, fmt.Errorf("database %q, which was not added: %w", a.Name, err)
-		}
+	err = home.QueryRow(ctx, `SELECT EXISTS (SELECT FROM mtm.databases WHERE datoid = $1)`, a.OID).Scan(&added)
+	if err == nil && !added && a.Name != "" {
+		err = r.within(ctx, a.Name, func(conn *pgx.Conn) error {
+			if err := checkOID(ctx, conn.PgConn(), a.OID); err != nil {
+				return err
+			}
+			return schema.UninstallBeside(ctx, conn)
+		})
 	}
-	return false, nil
+	if err == nil {
+		err = schema.ForgetAddition(ctx, home, a)
+	}
+	return err == nil, err
 }
 
 // noteAddition waits for a sweep that began before the database was closed.

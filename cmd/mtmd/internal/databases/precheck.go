@@ -61,12 +61,12 @@ func (r *Registry) check(ctx context.Context, home *pgx.Conn, name string) (fail
 }
 
 // checkAddition fails with the first reason why a database cannot be added.
-func (r *Registry) checkAddition(ctx context.Context, home *pgx.Conn, name string) error {
-	failed, _ := r.check(ctx, home, name)
+func (r *Registry) checkAddition(ctx context.Context, home *pgx.Conn, name string) (empty bool, _ error) {
+	failed, empty := r.check(ctx, home, name)
 	for _, c := range failed {
 		if c.Severity == schema.Fatal {
-			return fmt.Errorf("%s. %s", c.Detail, c.Fix)
+			return empty, fmt.Errorf("%s. %s", c.Detail, c.Fix)
 		}
 	}
-	return nil
+	return empty, nil
 }

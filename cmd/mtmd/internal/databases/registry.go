@@ -168,13 +168,18 @@ func (r *Registry) Locate(ctx context.Context, id mtm.DatabaseID, conf *pgconn.C
 	conf.Database = d.Name
 	conf.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
 		r.doors.visit(id)
-		res, err := conn.Exec(ctx, "SELECT oid FROM pg_catalog.pg_database WHERE datname OPERATOR(pg_catalog.=) pg_catalog.current_database()").ReadAll()
-		if err == nil && string(res[0].Rows[0][0]) != strconv.FormatUint(uint64(d.OID), 10) {
-			err = fmt.Errorf("database %q was renamed meanwhile", d.Name)
-		}
-		return err
+		return checkOID(ctx, conn, d.OID)
 	}
 	return nil
+}
+
+// checkOID fails unless conn is in that database (D1). While it is, the database cannot be renamed.
+func checkOID(ctx context.Context, conn *pgconn.PgConn, oid uint32) error {
+	res, err := conn.Exec(ctx, "SELECT oid FROM pg_catalog.pg_database WHERE datname OPERATOR(pg_catalog.=) pg_catalog.current_database()").ReadAll()
+	if err == nil && string(res[0].Rows[0][0]) != strconv.FormatUint(uint64(oid), 10) {
+		err = errors.New("the database was renamed meanwhile")
+	}
+	return err
 }
 
 // Connect opens the sessions of the daemon's services in a database. They wait while an order needs it to have none.
