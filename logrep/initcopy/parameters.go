@@ -17,6 +17,9 @@ type ParameterGrant struct {
 const parameterGrants = `pg_parameter_acl, aclexplode(paracl), LATERAL (SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) g (name)
 	WHERE grantee <> 10`
 
+// revokeParametersSQL gives the statements that take them all back.
+const revokeParametersSQL = `SELECT DISTINCT format('REVOKE ALL ON PARAMETER %I FROM %s CASCADE', parname, g.name) FROM ` + parameterGrants
+
 func readParameterGrants(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	d.ParameterGrants = []ParameterGrant{}
 	return each(ctx, conn, `SELECT parname, privilege_type, g.name, is_grantable FROM `+parameterGrants+` ORDER BY 1, 2, 3`, func(rows pgx.Rows) error {
@@ -33,7 +36,7 @@ func parameterGrantsSQL(ctx context.Context, conn *pgx.Conn, d Description) ([]s
 	if d.ParameterGrants == nil { // an older release does not tell
 		return nil, nil
 	}
-	sql, err := names(ctx, conn, `SELECT DISTINCT format('REVOKE ALL ON PARAMETER %I FROM %s CASCADE', parname, g.name) FROM `+parameterGrants)
+	sql, err := names(ctx, conn, revokeParametersSQL)
 	if err != nil {
 		return nil, err
 	}

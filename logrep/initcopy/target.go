@@ -399,7 +399,11 @@ func (t *Target) Undo(ctx context.Context, roles []string) error {
 			return err
 		}
 		for _, r := range slices.Backward(roles) {
-			if err := run(ctx, conn, "DROP ROLE IF EXISTS "+ident(r)); err != nil {
+			revoke, err := names(ctx, conn, revokeParametersSQL+" AND pg_get_userbyid(grantee) = "+mtm.QuoteLiteral(r))
+			if err != nil {
+				return err
+			}
+			if err := run(ctx, conn, append(revoke, "DROP ROLE IF EXISTS "+ident(r))...); err != nil {
 				return err
 			}
 		}

@@ -37,6 +37,7 @@ $$;
 CREATE OR REPLACE FUNCTION mtm.send_roles() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     LOCK TABLE pg_authid, pg_auth_members, pg_db_role_setting IN SHARE ROW EXCLUSIVE MODE;
+    LOCK TABLE mtm.databases IN SHARE MODE; -- nor rename or drop a database that the facts name
     PERFORM mtm.say_ddl(format('SELECT mtm.align_roles(%L, %L)', coalesce(jsonb_agg(f), '[]'), current_user)) FROM mtm.role_facts() f;
 END $$;
 

@@ -64,6 +64,13 @@ BEGIN
         WHERE coalesce(s.context = 'user', strpos(n, '.') > 0 AND NOT starts_with(n, 'mtm.')) AND current_setting(n, true) IS NOT NULL);
 END $$;
 
+-- The databases of this node that are not replicated, and that a text may name.
+CREATE OR REPLACE FUNCTION mtm.local_databases_in(sent text) RETURNS name[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN ARRAY(SELECT datname FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases())
+        AND strpos(lower(sent COLLATE "C"), lower(replace(datname, '"', '""') COLLATE "C")) > 0);
+END $$;
+
 -- Begins to watch a statement, and completes the message that announces it.
 CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -73,7 +80,7 @@ BEGIN
     state.since := mtm.command_id();
     state.tag := NULL;
     state.words := (SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '')
-        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|extension|index|partition|password|pg_temp|reassign)\\M|[(,/]\\s*(like)\\M', 'gi') m);
+        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|database|extension|index|partition|password|pg_temp|reassign)\\M|[(,/]\\s*(like)\\M', 'gi') m);
     IF state.words ~ 'reassign' AND message ->> 'text' ~* E'^(\\s|--[^\\n]*|/\\*.*\\*/)*reassign\\M' THEN -- it fires no event trigger that would
         PERFORM mtm.lock_many();
     END IF;
@@ -81,7 +88,8 @@ BEGIN
         set_config('mtm.ddl_writes', CASE WHEN state.words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
         'start_path', CASE WHEN state.words ~ 'extension' THEN (SELECT reset_val FROM pg_settings WHERE name = 'search_path') END,
-        'named_settings', mtm.named_settings(message ->> 'text'));
+        'named_settings', mtm.named_settings(message ->> 'text'))
+        || CASE WHEN state.words ~ 'database' THEN jsonb_build_object('local_databases', mtm.local_databases_in(message ->> 'text')) ELSE '{}' END;
 END $$;
 
 -- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.
@@ -374,6 +382,6 @@ BEGIN
     PERFORM mtm.set_state(state);
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.note_own, mtm.note_tag, mtm.close_ddl, mtm.effect, mtm.note_touched,
+REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.local_databases_in, mtm.begin_ddl, mtm.is_watched, mtm.note_own, mtm.note_tag, mtm.close_ddl, mtm.effect, mtm.note_touched,
     mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.made_relations, mtm.refuse_temporary_needs, mtm.refuse_permanent_shells, mtm.instead_of_text,
     mtm.validated_checks, mtm.send_values, mtm.runs_code, mtm.report_ddl FROM public;

@@ -14,8 +14,10 @@ func settings(w words, s *Statement) {
 	if w.is(0, t.Token_ALTER, t.Token_DATABASE) && w.setsGuard(3) {
 		s.Flags |= SetsGuard
 	}
-	if w.at(0) == t.Token_ALTER && w.is(2, t.Token_ALL, t.Token_IN_P, t.Token_DATABASE) && w.setsGuard(6) { // another way to write that
-		s.Flags |= Roles | SetsGuard
+	if w.at(0) == t.Token_ALTER && w.is(2, t.Token_ALL, t.Token_IN_P, t.Token_DATABASE) && w.setsGuard(6) {
+		s.Kind, s.Flags, s.Code = Refused, 0, "0A000"
+		s.Why, s.Hint = "ALTER ROLE ALL IN DATABASE cannot set or reset default_transaction_read_only", "Use ALTER DATABASE, which has the same effect."
+		return
 	}
 	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]) {
 		s.Flags |= SetsGuard

@@ -81,7 +81,7 @@ func TestKinds(t *testing.T) {
 		{"alter database d set work_mem = 1", DDL, Roles},
 		{"alter database d is_template true", DDL, Roles},
 		{"alter database d reset all", DDL, Roles | SetsGuard},
-		{"alter user all in database d set default_transaction_read_only = off", DDL, Roles | SetsGuard | ShowsReadOnly},
+		{"alter user all in database d set default_transaction_read_only = off", Refused, 0},
 		{"comment on database d is 'x'", DDL, 0},
 		{"alter system set work_mem = '4MB'", Local, 0},
 		{"vacuum full t", Local, 0},

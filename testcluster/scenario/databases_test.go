@@ -137,7 +137,7 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 		"CREATE DATABASE x OWNER nobody":                              "42704",
 		"CREATE DATABASE x ALLOW_CONNECTIONS false":                   "55006",
 		"CREATE DATABASE x OID 77777":                                 mtm.CodeNotSupported,
-		"ALTER ROLE ALL IN DATABASE quiet RESET ALL":                  mtm.CodeNotSupported,
+		"ALTER ROLE ALL IN DATABASE postgres RESET ALL":               mtm.CodeNotSupported,
 		"CREATE DATABASE x nonsense":                                  "42601",
 		"CREATE DATABASE mtm_new_0000000000000001":                    "42939",
 		"SELECT 1; CREATE DATABASE x":                                 "25001",
@@ -155,7 +155,7 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 		require.Equal(t, mtm.CodeNotSupported, stateOf(t, db, "SELECT run('ALTER DATABASE "+change+"')"), change)
 	}
 	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.In("only_on_three").Node(3).Connect(), "DROP DATABASE quiet"))
-	execAll(t, c.Node(3).Connect(), `GRANT CREATE ON DATABASE Only_On_Three, "quiet" TO guest`, "REVOKE ALL ON DATABASE only_on_three FROM guest",
+	execAll(t, c.Node(3).Connect(), `GRANT CREATE ON DATABASE Only_On_Three, "quiet"TO guest`, "REVOKE ALL ON DATABASE only_on_three FROM guest",
 		"ALTER ROLE guest IN DATABASE only_on_three SET geqo = off")
 	requireOnAll(t, c, "true", "SELECT has_database_privilege('guest', 'quiet', 'CREATE')::text")
 	execSQL(t, db, "DROP DATABASE quiet")
@@ -175,13 +175,6 @@ func databaseProperties(t *testing.T, c *testcluster.Cluster) {
 
 	execVisiting(t, c.In("tuned").Node(3), "ALTER DATABASE tuned SET default_transaction_read_only = on")
 	requireOnAll(t, c.In("tuned"), "on", "SHOW transaction_read_only")
-	execVisiting(t, c.In("tuned").Node(3), "SET default_transaction_read_only = off", "ALTER ROLE ALL IN DATABASE tuned SET default_transaction_read_only = off")
-	requireOnAll(t, c.In("tuned"), "off", "SHOW transaction_read_only")
-	visit(t, c.In("tuned").Node(2), func(tuned *pgx.Conn) {
-		require.True(t, one[bool](t, c.Node(2).ConnectPg(), `SELECT 'default_transaction_read_only=on' = ANY (setconfig) FROM pg_db_role_setting
-			WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = 'tuned')`), "the guard stays")
-		execSQL(t, tuned, "ALTER DATABASE tuned SET default_transaction_read_only = on")
-	})
 	execVisiting(t, c.In("tuned").Node(1), "SET default_transaction_read_only = off", "ALTER DATABASE tuned RESET ALL", "ALTER DATABASE tuned IS_TEMPLATE false")
 	requireOnAll(t, c.In("tuned"), "off", "SHOW transaction_read_only")
 	requireOnAll(t, c, "dev 70 f noted t geqo=off", properties)
@@ -250,6 +243,7 @@ func databaseIsRepaired(t *testing.T, c *testcluster.Cluster) {
 		return err
 	})
 	require.True(t, drifted())
+	require.Equal(t, "3D000", stateOf(t, c.Node(1).Connect(), "REVOKE ALL ON DATABASE stray FROM PUBLIC"), "it is replicated, so no node may skip it")
 	require.Equal(t, mtm.CodeSerialization, stateOf(t, stray.Node(1).Connect(), "DELETE FROM t"))
 	execSQL(t, c.Node(1).Connect(), "DROP DATABASE stray WITH (FORCE)")
 	require.False(t, drifted())

@@ -27,6 +27,8 @@ type Message struct {
 	Database      string            `json:"database,omitempty"`
 	Now           string            `json:"now,omitempty"`
 	NamedSettings map[string]string `json:"named_settings,omitempty"`
+	// Of the origin's databases that are not replicated, those that the text may name.
+	LocalDatabases []string `json:"local_databases,omitempty"`
 	// Of a statement that may run an extension's script: the search_path with which the session began.
 	StartPath *string `json:"start_path,omitempty"`
 	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only

@@ -3,6 +3,7 @@ package executor
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"mtm"
@@ -103,27 +104,30 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 		d.Text = s.Edited([]ddl.Edit{{First: 2, Last: 2, Text: postgres.QuoteIdent(here[0])}})
 		return t.runDDL(d)
 	}
-	if len(s.NamedDatabases()) > 0 {
+	if len(d.LocalDatabases) > 0 && len(s.NamedDatabases()) > 0 {
 		return t.runOnDatabases(d, s)
 	}
 	d.Text = s.Edited(report.Edits(s, d.Now, t.replay.ending.empties()))
 	return t.runDDL(d)
 }
 
-// runOnDatabases runs a statement for those of its databases that are here. The others are not replicated, and the origin's own.
+// runOnDatabases runs a statement without those of its databases that are not replicated, and are not here.
 func (t *applyTxn) runOnDatabases(d ddl.Message, s ddl.Text) error {
-	var present []string
+	var kept []string
 	for _, name := range s.NamedDatabases() {
-		found, err := t.rows("SELECT pg_catalog.quote_ident(datname) FROM pg_catalog.pg_database WHERE datname OPERATOR(pg_catalog.=) $1::pg_catalog.text::pg_catalog.name", name)
+		missing, err := t.rows(`SELECT n FROM CAST($1::pg_catalog.text AS pg_catalog.name) n
+			WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname OPERATOR(pg_catalog.=) n)`, name)
 		if err != nil {
 			return err
 		}
-		present = append(present, found...)
+		if len(missing) == 0 || !slices.Contains(d.LocalDatabases, missing[0]) {
+			kept = append(kept, postgres.QuoteIdent(name))
+		}
 	}
-	if len(present) == 0 {
+	if len(kept) == 0 {
 		return nil
 	}
-	d.Text = s.WithDatabases(strings.Join(present, ", "))
+	d.Text = s.WithDatabases(" " + strings.Join(kept, ", ") + " ")
 	return t.runDDL(d)
 }
 
