@@ -680,6 +680,16 @@ func TestPipelineOfSeveralTransactions(t *testing.T) {
 	require.Equal(t, 4, h.direct(t, "select count(*) from t"))
 }
 
+// LOCK TABLE has the statements of a pipeline sent one by one.
+func TestPipelineWithLockMayWriteInAFunction(t *testing.T) {
+	h := start(t, func(c *Config) { c.Catalog = func() any { return 1 } })
+	fresh(t, h)
+	r := dialRaw(t, h.addr).login()
+	r.send(parse("", "select writes() as locking"), bind, execute, parse("", "lock table t"), bind, execute, sync_)
+	require.Contains(t, r.until("ReadyForQuery"), "CommandComplete LOCK TABLE")
+	require.Equal(t, 1, h.direct(t, "select count(*) from t where id = 1000"))
+}
+
 func TestLongPipelineWithoutReading(t *testing.T) {
 	h := start(t)
 	fresh(t, h)

@@ -48,6 +48,11 @@ func (pl *Planner) PlanAll(plans []Plan, form Form, stmts []Statement, alone boo
 
 // Way chooses the way of a request. plans are those of PlanAll. repeatable: its messages can be sent again.
 func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
+	for i := range plans { // first: NeedsBlock must know it too
+		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && s.mayWrite(p.Statement) {
+			p.MarkWrote()
+		}
+	}
 	for i := range plans {
 		if plans[i].needsSteps(form, len(plans)) {
 			return Stepwise
@@ -59,11 +64,7 @@ func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	}
 	guarded := true
 	for i := range plans {
-		p := &plans[i]
-		if p.Kind == statement.Read && !p.Wrote() && s.mayWrite(p.Statement) {
-			p.MarkWrote()
-		}
-		guarded = guarded && s.runsGuarded(p.Statement, form, len(plans))
+		guarded = guarded && s.runsGuarded(plans[i].Statement, form, len(plans))
 	}
 	switch p := &plans[0]; {
 	case p.Alone && p.Has(statement.Unguarded) && !s.ReadOnly.Current:
