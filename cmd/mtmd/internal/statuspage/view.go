@@ -75,43 +75,38 @@ func (v view) Link(from, to int) *overview.Link {
 	return nil
 }
 
-// phaseRow is one phase, with an entry for each node; nil where the node has no sample.
-type phaseRow struct {
+// row is one named thing, with an entry for each node; nil where the node has none.
+type row[T any] struct {
 	Name  string
-	Nodes []*overview.Phase
+	Nodes []*T
 }
 
-// Phases has a row for each phase that any node reports, in the order of their reports.
-func (v view) Phases() (rows []phaseRow) {
+// rowOf finds the row of that name, or adds it at the end. The result is valid until the next call.
+func rowOf[T any](rows *[]row[T], name string, nodes int) *row[T] {
+	at := slices.IndexFunc(*rows, func(r row[T]) bool { return r.Name == name })
+	if at < 0 {
+		at, *rows = len(*rows), append(*rows, row[T]{Name: name, Nodes: make([]*T, nodes)})
+	}
+	return &(*rows)[at]
+}
+
+// Phases has a row for each phase that any node reports, in the order of their reports. A node without a sample has no entry.
+func (v view) Phases() (rows []row[overview.Phase]) {
 	for i, n := range v.Nodes {
 		for _, phase := range n.Latency {
-			at := slices.IndexFunc(rows, func(r phaseRow) bool { return r.Name == phase.Name })
-			if at < 0 {
-				at, rows = len(rows), append(rows, phaseRow{Name: phase.Name, Nodes: make([]*overview.Phase, len(v.Nodes))})
-			}
-			if phase.Count > 0 {
-				rows[at].Nodes[i] = &phase
+			if r := rowOf(&rows, phase.Name, len(v.Nodes)); phase.Count > 0 {
+				r.Nodes[i] = &phase
 			}
 		}
 	}
 	return rows
 }
 
-// databaseRow is one database, with an entry for each node; nil where the node does not name it.
-type databaseRow struct {
-	Name  string
-	Nodes []*overview.Database
-}
-
 // Databases has a row for each database that any node replicates.
-func (v view) Databases() (rows []databaseRow) {
+func (v view) Databases() (rows []row[overview.Database]) {
 	for i, n := range v.Nodes {
 		for _, d := range n.Databases {
-			at := slices.IndexFunc(rows, func(r databaseRow) bool { return r.Name == d.Name })
-			if at < 0 {
-				at, rows = len(rows), append(rows, databaseRow{Name: d.Name, Nodes: make([]*overview.Database, len(v.Nodes))})
-			}
-			rows[at].Nodes[i] = &d
+			rowOf(&rows, d.Name, len(v.Nodes)).Nodes[i] = &d
 		}
 	}
 	return rows
