@@ -154,9 +154,7 @@ const settings = `SELECT set_config(name, value, false) FROM (VALUES ('datestyle
 
 func (v *verifier) connect(ctx context.Context, sources []Source) error {
 	return v.each(func(i int) (err error) {
-		if v.conns[i], err = sources[i].connect(ctx); err == nil {
-			_, err = v.conns[i].Exec(ctx, "SET search_path = pg_catalog; "+settings)
-		}
+		v.conns[i], err = sources[i].connect(ctx)
 		return err
 	})
 }
@@ -173,6 +171,10 @@ func (s Source) connect(ctx context.Context) (*pgx.Conn, error) {
 	conn, err := pgpool.Shielded(&cfg.Config, func() (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, cfg) })
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConnect, err)
+	}
+	if _, err := conn.Exec(ctx, "SET search_path = pg_catalog; "+settings); err != nil {
+		_ = conn.Close(ctx)
+		return nil, err
 	}
 	return conn, nil
 }
