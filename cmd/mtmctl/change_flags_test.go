@@ -12,7 +12,7 @@ import (
 
 // readingCommands change nothing. Every other command counts as one that does, so a new one is checked until it is listed here.
 var readingCommands = []string{
-	"status", "nodes", "outcome", "crosscheck", "events", "check", "wait", "version", "help",
+	"advise", "status", "nodes", "outcome", "crosscheck", "events", "check", "wait", "version", "help",
 	"devcluster info", "devcluster url", "devcluster compare",
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/internal/units"
+	"mtm/cmd/mtmctl/advise"
 	"mtm/cmd/mtmctl/verify"
 )
 
@@ -79,7 +80,7 @@ func exitCode(err error) int {
 	switch {
 	case errors.As(err, &usage), isCobraUsage(err):
 		return exitUsage
-	case errors.Is(err, admin.ErrNotReachable), errors.Is(err, verify.ErrConnect):
+	case errors.Is(err, admin.ErrNotReachable), errors.Is(err, verify.ErrConnect), errors.Is(err, advise.ErrConnect):
 		return exitNotReachable
 	case errors.Is(err, errDiffer):
 		return exitDiffer
@@ -144,6 +145,7 @@ Exit codes:
 	})
 	root.AddCommand(
 		// Installation
+		newAdvise(),
 		newCert(),
 		newSetup(),
 		newInitCluster(),

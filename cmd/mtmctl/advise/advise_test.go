@@ -1,0 +1,168 @@
+package advise_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"unicode"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"mtm/cmd/mtmctl/advise"
+	"mtm/testcluster"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// world is the database of a plain server, emptied for one test.
+type world struct {
+	*testing.T
+	node *testcluster.Node
+	conn *pgx.Conn
+}
+
+func (w world) exec(statements ...string) {
+	w.Helper()
+	for _, sql := range statements {
+		_, err := w.conn.Exec(w.Context(), sql)
+		require.NoError(w, err, sql)
+	}
+}
+
+// forget drops the recorded statements.
+func (w world) forget() { w.exec("SELECT ext.pg_stat_statements_reset()") }
+
+func (w world) advise(role string) *advise.Report {
+	w.Helper()
+	config, err := pgx.ParseConfig(w.node.PgURL())
+	require.NoError(w, err)
+	config.User = role
+	r, err := advise.Run(w.Context(), config)
+	require.NoError(w, err)
+	return r
+}
+
+// found has a line "kind: object" for each object.
+func found(r *advise.Report) (lines []string) {
+	for _, f := range r.Findings {
+		for _, object := range f.Objects {
+			lines = append(lines, fmt.Sprintf("%s: %s", f.Kind, object))
+		}
+	}
+	return lines
+}
+
+func gaps(r *advise.Report) (kinds []advise.GapKind) {
+	for _, g := range r.Gaps {
+		kinds = append(kinds, g.Kind)
+	}
+	return kinds
+}
+
+func TestOnPlainServer(t *testing.T) {
+	node := testcluster.Start(t, testcluster.Options{
+		Nodes: 1, PostgresOnly: true, Settings: []string{"shared_preload_libraries=pg_stat_statements", "fsync=off"},
+	}).Node(1)
+	conn := node.ConnectPg()
+	world{t, node, conn}.exec("CREATE SCHEMA ext", "CREATE EXTENSION pg_stat_statements SCHEMA ext", "CREATE ROLE app LOGIN", "GRANT USAGE ON SCHEMA ext TO app")
+	run := func(name string, test func(world)) {
+		t.Run(name, func(t *testing.T) {
+			w := world{t, node, conn}
+			w.exec("RESET ALL; ALTER ROLE app RESET ALL; ALTER DATABASE postgres RESET ALL",
+				"DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE TABLE t (id serial PRIMARY KEY, n int, taken bool)")
+			w.forget()
+			test(w)
+		})
+	}
+	for _, c := range cases {
+		run(c.name, c.check)
+	}
+	run("its own statements", func(w world) {
+		w.advise("postgres")
+		require.Empty(w, w.advise("postgres").Findings)
+	})
+	run("ordinary role", ordinaryRole)
+	run("no code of users runs", noCodeOfUsersRuns)
+	run("text is bounded and printable", textIsBoundedAndPrintable)
+	run("objects of mtm", objectsOfMtm)
+	run("text that is not SQL", textThatIsNotSQL)
+	run("server settings", serverSettings) // last: it restarts the server
+}
+
+func ordinaryRole(w world) {
+	w.exec("CREATE UNLOGGED TABLE u ()", "SELECT xmin FROM t", "SET ROLE app", "SELECT txid_current()", "RESET ROLE")
+	r := w.advise("app")
+	require.Equal(w, []string{"transaction-id: statement SELECT txid_current()", "unlogged-table: table public.u"}, found(r))
+	require.Equal(w, []advise.GapKind{advise.StatementsHidden}, gaps(r))
+	require.Contains(w, r.Summary, "pg_read_all_stats")
+
+	w.exec("GRANT pg_read_all_stats TO app")
+	r = w.advise("app")
+	require.Contains(w, found(r), "row-version: statement SELECT xmin FROM t")
+	require.Empty(w, r.Gaps)
+
+	w.exec("REVOKE USAGE ON SCHEMA ext FROM app")
+	require.Equal(w, []advise.GapKind{advise.StatementsHidden}, gaps(w.advise("app")))
+	w.exec("GRANT USAGE ON SCHEMA ext TO app", "ALTER ROLE app SET default_transaction_isolation = 'repeatable read'")
+	require.Equal(w, []advise.GapKind{advise.ServerIsolationHidden}, gaps(w.advise("app")))
+}
+
+func noCodeOfUsersRuns(w world) {
+	w.exec(`CREATE FUNCTION pg_get_userbyid(oid) RETURNS name LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END'`,
+		`CREATE VIEW pg_stat_statements AS SELECT public.pg_get_userbyid(1)`, `ALTER DATABASE postgres SET search_path = public, pg_catalog`)
+	require.Empty(w, w.advise("postgres").Gaps)
+}
+
+func textIsBoundedAndPrintable(w world) {
+	w.exec("CREATE UNLOGGED TABLE \"a\x1b[2J\u009b\n\" ()", "SELECT xmin /* \x1b"+strings.Repeat("é", 500)+" */ FROM t")
+	for i := range advise.MaxListed + 1 {
+		w.exec(fmt.Sprintf("CREATE UNLOGGED TABLE u%d ()", i))
+	}
+	r := w.advise("postgres")
+	require.Len(w, found(r), advise.MaxListed+3)
+	require.False(w, strings.ContainsFunc(strings.Join(found(r), ""), unicode.IsControl))
+	require.Less(w, strings.Count(r.Text(), "é"), advise.MaxStatement)
+	require.Equal(w, advise.MaxListed, strings.Count(r.Text(), "    table "))
+	require.Contains(w, r.Text(), "and 2 more")
+	require.True(w, strings.HasSuffix(r.Text(), "\n"+r.Summary+"\n"))
+}
+
+func objectsOfMtm(w world) {
+	w.exec("CREATE SCHEMA mtm CREATE UNLOGGED TABLE state (x xid8)")
+	require.Len(w, found(w.advise("postgres")), 2, "a user's schema of that name")
+	w.exec("CREATE FUNCTION mtm.outcome(text) RETURNS text RETURN txid_current()", "SELECT xmin FROM mtm.state", "SELECT xmin FROM t")
+	r := w.advise("postgres")
+	require.Equal(w, []string{"row-version: statement SELECT xmin FROM t"}, found(r))
+	require.Equal(w, []advise.GapKind{advise.OtherNodes, advise.MtmdRole}, gaps(r))
+	w.exec("CREATE ROLE daemon SUPERUSER; ALTER SCHEMA mtm OWNER TO daemon; SET ROLE daemon", "SELECT pg_export_snapshot()", "RESET ROLE")
+	require.Equal(w, found(r), found(w.advise("postgres")))
+	w.exec("DROP SCHEMA mtm CASCADE")
+}
+
+func textThatIsNotSQL(w world) {
+	w.exec(`SET check_function_bodies = off`, `CREATE FUNCTION broken() RETURNS int LANGUAGE sql AS $$ SELECT ' $$`,
+		`CREATE FUNCTION native() RETURNS void LANGUAGE c AS 'plpgsql', 'plpgsql_call_handler'`)
+	r := w.advise("postgres")
+	require.Equal(w, []advise.GapKind{advise.TextUnread}, gaps(r))
+	require.Contains(w, r.Summary, "function public.broken(), function public.native()")
+}
+
+func serverSettings(w world) {
+	w.exec("ALTER DATABASE postgres SET pg_stat_statements.track_utility = off")
+	require.Equal(w, []advise.GapKind{advise.StatementsNotTracked}, gaps(w.advise("postgres")))
+	w.exec("ALTER DATABASE postgres RESET ALL",
+		"ALTER SYSTEM SET shared_preload_libraries = plpgsql", "ALTER SYSTEM SET default_transaction_isolation = serializable")
+	w.node.StopPostgres()
+	w.node.StartPostgres()
+	r := w.advise("postgres")
+	require.Equal(w, []string{"serializable: default_transaction_isolation of the server"}, found(r))
+	require.Equal(w, []advise.GapKind{advise.StatementsNotPreloaded}, gaps(r))
+
+	w.conn = w.node.ConnectPg()
+	w.exec("DROP EXTENSION pg_stat_statements", "ALTER DATABASE postgres SET default_transaction_isolation = 'read committed'")
+	r = w.advise("postgres")
+	require.Equal(w, []advise.GapKind{advise.StatementsAbsent}, gaps(r))
+	require.Regexp(w, `^As far as could be read, many writers will do\. .*Not read: .*CREATE EXTENSION pg_stat_statements`, r.Summary)
+}

@@ -1,0 +1,114 @@
+package advise_test
+
+import (
+	"strings"
+
+	"github.com/stretchr/testify/require"
+)
+
+// useCase is what an application does, and all that is to be found of it. Table t (id serial, n int, taken bool) exists.
+type useCase struct {
+	name    string
+	sql     []string
+	want    []string // how each line of found begins; versions differ in the constants that they keep
+	verdict string   // how the summary begins
+}
+
+const (
+	many     = "Many writers will do. "
+	withCare = "Many writers will do, if "
+	one      = "Choose one writer"
+	refused  = "First change what is refused. "
+)
+
+func (c useCase) check(w world) {
+	w.exec(c.sql...)
+	r := w.advise("postgres")
+	got := found(r)
+	require.Len(w, got, len(c.want), "%q", got)
+	for i, want := range c.want {
+		require.True(w, strings.HasPrefix(got[i], want), "want %q in %q", want, got)
+	}
+	require.Empty(w, r.Gaps)
+	require.True(w, strings.HasPrefix(r.Summary, c.verdict), r.Summary)
+}
+
+// function defines f, in PL/pgSQL.
+func function(body string) string {
+	return "CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS $f$ DECLARE q text; BEGIN " + body + "; END $f$"
+}
+
+var cases = []useCase{
+	{"add-column-refuses-writer", []string{"ALTER TABLE t ADD note text", "CREATE INDEX CONCURRENTLY ON t (n)"},
+		[]string{"table-lock: statement ALTER TABLE t ADD note text"}, withCare},
+	{"advisory-in-function", []string{function("PERFORM pg_advisory_xact_lock(1)")},
+		[]string{"advisory-lock-in-function: function public.f()"}, one},
+	{"advisory-in-pg-locks", []string{"SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND (classid, objid, objsubid) = (7, 42, 2)"},
+		[]string{"advisory-lock-lookup: statement SELECT count(*) FROM pg_locks"}, one},
+	{"cancel-by-pid", []string{"SELECT pg_backend_pid()", "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE false"},
+		[]string{"cancel-by-pid: statement SELECT pg_cancel_backend(", "other-sessions: statement SELECT pg_backend_pid()", "other-sessions: statement SELECT pg_cancel"}, one},
+	{"exported-snapshot", []string{"SELECT pg_export_snapshot()"}, []string{"exported-snapshot: statement SELECT pg_export_snapshot()"}, one},
+	{"get-or-create", []string{"BEGIN", "INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING", "COMMIT"}, []string{"upsert: statement INSERT INTO t"}, withCare},
+	{"ids-step-by-16", []string{"SELECT setval('t_id_seq', max(id)) FROM t"}, []string{"dense-ids: statement SELECT setval("}, withCare},
+	{"lock-row-claim", []string{"BEGIN", "UPDATE t SET taken = true WHERE NOT taken", "COMMIT"}, []string{"conditional-update: statement UPDATE t"}, withCare},
+	{"row-lock-as-mutex", []string{ // the client's own clause waits across nodes
+		"SELECT count(*) FROM (SELECT FROM t FOR NO KEY UPDATE SKIP LOCKED) s",
+		function("PERFORM FROM t FOR NO KEY UPDATE SKIP LOCKED"), "CREATE VIEW v AS SELECT id FROM t FOR UPDATE",
+	}, []string{"row-lock-in-function: function public.f()", "row-lock-in-function: view public.v"}, one},
+	{"serializable-notify", []string{
+		"CREATE FUNCTION wake() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NOTIFY jobs; RETURN NULL; END $$",
+		"CREATE TRIGGER wake AFTER INSERT ON t EXECUTE FUNCTION wake()", "BEGIN ISOLATION LEVEL SERIALIZABLE", "INSERT INTO t VALUES (1)", "COMMIT",
+	}, []string{"serializable-notify: function public.wake()", "serializable: statement BEGIN"}, refused + one},
+	{"serializable-own-rows", []string{"BEGIN ISOLATION LEVEL SERIALIZABLE", "UPDATE t SET n = 1 WHERE id = 1000", "COMMIT"},
+		[]string{"serializable: statement BEGIN ISOLATION LEVEL SERIALIZABLE"}, one},
+	{"type-oid", []string{"CREATE TYPE mood AS ENUM ('ok', 'sad')"}, []string{"type-oid: enum public.mood"}, withCare},
+	{"unlogged-leader", []string{"CREATE UNLOGGED TABLE leader (name text PRIMARY KEY)"}, []string{"unlogged-table: table public.leader"}, one},
+	{"xid-outbox", []string{
+		"CREATE TABLE outbox (tx xid8 DEFAULT pg_current_xact_id(), old bigint DEFAULT txid_current(), many xid[])",
+		"SELECT FROM outbox WHERE tx < pg_snapshot_xmin(pg_current_snapshot())",
+	}, []string{
+		"transaction-id: column public.outbox.many", "transaction-id: column public.outbox.old", "transaction-id: column public.outbox.tx",
+		"transaction-id: statement SELECT FROM outbox",
+	}, one},
+	{"xmin-token", []string{`UPDATE t SET n = 1 WHERE id = 1 AND t."xmin" = '5'`}, []string{"row-version: statement UPDATE t"}, one},
+
+	{"procedure that commits", []string{
+		"CREATE PROCEDURE p() LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..2 LOOP COMMIT AND CHAIN; END LOOP; END $$", "DO 'BEGIN ROLLBACK; END'",
+	}, []string{"commit-in-procedure: procedure public.p()", "commit-in-procedure: statement DO"}, refused + many},
+	{"BEGIN ATOMIC", []string{"CREATE FUNCTION f() RETURNS xid BEGIN ATOMIC SELECT 1; SELECT xmax FROM t; END"},
+		[]string{"row-version: function public.f()"}, one},
+	{"dynamic SQL", []string{function(`q := 'SELECT ctid FROM ' || 't' || E' WHERE n = \'1'; EXECUTE q || format($$' LIMIT %1$s FOR UPDATE -- 5s$$, 1)`)},
+		[]string{"row-lock-in-function: function public.f()", "row-address: function public.f()"}, one},
+	{"policy, rule and trigger", []string{
+		"CREATE POLICY p ON t USING (pg_try_advisory_xact_lock(id))", "CREATE RULE r AS ON INSERT TO t DO ALSO SELECT pg_advisory_xact_lock(1)",
+		"CREATE TRIGGER g BEFORE UPDATE ON t FOR EACH ROW WHEN (pg_try_advisory_lock(1)) EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+	}, []string{
+		"advisory-lock-in-function: policy p on public.t", "advisory-lock-in-function: rule r on public.t", "advisory-lock-in-function: trigger g on public.t",
+	}, one},
+	{"types", []string{
+		"CREATE EXTENSION citext", "CREATE EXTENSION ltree", "CREATE DOMAIN d AS int", "CREATE TYPE c AS (a int)",
+		"CREATE TYPE r AS RANGE (subtype = int)", "CREATE TABLE u (a citext[], b t)",
+	}, []string{
+		"type-oid: composite type public.c", "type-oid: composite type public.t", "type-oid: domain public.d",
+		"type-oid: extension type public.citext", "type-oid: range type public.r",
+	}, withCare},
+	{"default isolation", []string{
+		"ALTER ROLE app SET default_transaction_isolation = 'SERIALIZABLE'", "ALTER DATABASE postgres SET default_transaction_isolation TO serializable",
+		"SELECT ext.pg_stat_statements_reset()",
+	}, []string{"serializable: default_transaction_isolation of database postgres", "serializable: default_transaction_isolation of role app"}, one},
+
+	{"nothing", nil, nil, many},
+	{"harmless statements", []string{
+		"SELECT 'txid_current()' AS xmin /* pg_locks */ -- xmax", "SELECT pg_advisory_xact_lock(1)", "NOTIFY jobs", "UPDATE t SET n = n + 1 WHERE id = 1",
+		"UPDATE t SET taken = true WHERE id IN (SELECT id FROM t WHERE NOT taken FOR UPDATE SKIP LOCKED)", "SELECT xmin FROM pg_replication_slots",
+		"SELECT FROM pg_stat_activity WHERE pid = pg_backend_pid()", "BEGIN ISOLATION LEVEL REPEATABLE READ", "LOCK t IN ACCESS SHARE MODE",
+		"CREATE TEMP TABLE scratch (x xid8) ON COMMIT DROP", "COMMIT",
+	}, nil, many},
+	{"harmless function", []string{function(`-- COMMIT; FOR UPDATE
+		RAISE NOTICE 'pg_advisory_lock(1)'; INSERT INTO log VALUES ('xmin'); CREATE TEMP TABLE s () ON COMMIT DROP; EXECUTE 'SELECT ''ctid'''`),
+		"CREATE FUNCTION g() RETURNS text LANGUAGE sql AS $$ SELECT 'txid_current()' $$",
+	}, nil, many},
+	{"xmax of an upsert", []string{"INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 1 WHERE t.n <> 1 RETURNING xmax = 0"},
+		[]string{"upsert: statement INSERT"}, withCare},
+	{"members of an extension", []string{"CREATE EXTENSION ltree", function("PERFORM txid_current()"), "ALTER EXTENSION ltree ADD FUNCTION f"}, nil, many},
+}

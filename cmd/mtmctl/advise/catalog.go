@@ -1,0 +1,74 @@
+package advise
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+//go:embed catalog.sql
+var catalogSQL string
+
+// otherLanguage is the kind by which catalog.sql names a routine that the lexer is not for.
+const otherLanguage Kind = "unread"
+
+// A schema mtm without this function is a user's. Since the query names mtm, the gateway hides nothing from it.
+// Clients are taken to share mtmd's role if initdb made it, or if it owns one of their tables.
+const mtmdRoleSQL = `SELECT pg_get_userbyid(nspowner),
+		nspowner = 10 OR EXISTS (SELECT FROM pg_class WHERE relowner = nspowner AND relnamespace <> n.oid AND relkind IN ('r', 'p'))
+	FROM pg_namespace n WHERE nspname = 'mtm' AND EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'outcome')`
+
+// readNode finds out whether the database is replicated, and by which role.
+func (s *survey) readNode(ctx context.Context, tx pgx.Tx) error {
+	var shared bool
+	err := tx.QueryRow(ctx, mtmdRoleSQL).Scan(&s.mtmdRole, &shared)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil
+	}
+	s.mtmd = mtmdAlone
+	if shared {
+		s.mtmd = sharedRole
+	}
+	return err
+}
+
+func (s *survey) readCatalog(ctx context.Context, tx pgx.Tx) error {
+	var kind Kind
+	var object, text string
+	rows, _ := tx.Query(ctx, catalogSQL, s.onNode()) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&kind, &object, &text}, func() error {
+		switch kind {
+		case "":
+			statements, ok := storedStatements(text)
+			s.match(object, statements, ok)
+		case otherLanguage:
+			s.match(object, nil, false)
+		default:
+			s.add(kind, object)
+		}
+		return nil
+	})
+	return err
+}
+
+// readServerIsolation reads the default that applies where catalog.sql finds none for the database or the role.
+func (s *survey) readServerIsolation(ctx context.Context, tx pgx.Tx) error {
+	var level, source string
+	err := tx.QueryRow(ctx, "SELECT reset_val, source FROM pg_settings WHERE name = 'default_transaction_isolation'").Scan(&level, &source)
+	if err != nil {
+		return err
+	}
+	switch source {
+	case "database", "global": // the server's applies to nobody here
+	case "user", "database user", "client", "session":
+		s.gap(ServerIsolationHidden, fmt.Sprintf("the server's default_transaction_isolation, which a %s setting overrides", source), "connect without that setting")
+	default:
+		if level == "serializable" {
+			s.add(Serializable, "default_transaction_isolation of the server")
+		}
+	}
+	return nil
+}

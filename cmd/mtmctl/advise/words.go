@@ -1,0 +1,135 @@
+package advise
+
+import (
+	"slices"
+	"strings"
+
+	pgquery "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/sqltoken"
+)
+
+// maxText bounds the bytes of a text that is lexed.
+const maxText = 4 << 20
+
+// form is how a word was written.
+type form int
+
+const (
+	bare    form = iota // a keyword, a name without quotes, a number, a parameter or an operator; folded
+	quoted              // a name in double quotes
+	literal             // a string constant
+)
+
+// word is a token, without its quotes.
+type word struct {
+	text string
+	form form
+}
+
+// words is lexed SQL. Its methods accept any index, so that a rule can look around a word.
+type words []word
+
+// lex reads text; ok is false if it is too long, or the lexer refuses it.
+func lex(text string) (w words, ok bool) {
+	if len(text) > maxText {
+		return nil, false
+	}
+	tokens, ok := sqltoken.Scan(text)
+	for _, t := range tokens {
+		switch raw := text[t.Start:t.End]; {
+		case t.Code == pgquery.Token_SCONST:
+			w = append(w, word{unquote(raw), literal})
+		case len(raw) > 1 && raw[0] == '"':
+			w = append(w, word{strings.ReplaceAll(raw[1:len(raw)-1], `""`, `"`), quoted})
+		default:
+			w = append(w, word{sqltoken.Fold(raw), bare})
+		}
+	}
+	return w, ok
+}
+
+var escapes = strings.NewReplacer(`''`, `'`, `\'`, `'`, `\\`, `\`, `\n`, "\n", `\r`, "\r", `\t`, "\t")
+
+// unquote gives the value of a string constant. Numeric escapes stay as they are: no rule's word needs one.
+func unquote(raw string) string {
+	if rest, dollar := strings.CutPrefix(raw, "$"); dollar {
+		tag, body, _ := strings.Cut(rest, "$")
+		return strings.TrimSuffix(body, "$"+tag+"$")
+	}
+	prefix, body, _ := strings.Cut(raw, "'")
+	body = strings.TrimSuffix(body, "'")
+	if strings.EqualFold(prefix, "e") {
+		return escapes.Replace(body)
+	}
+	return strings.ReplaceAll(body, "''", "'")
+}
+
+func (w words) at(i int) word {
+	if i < 0 || i >= len(w) {
+		return word{}
+	}
+	return w[i]
+}
+
+// is reports whether word i is one of these keywords or operators.
+func (w words) is(i int, keywords ...string) bool {
+	return w.at(i).form == bare && slices.Contains(keywords, w.at(i).text)
+}
+
+// names reports whether word i is one of these names, with or without quotes.
+func (w words) names(i int, names ...string) bool {
+	return w.at(i).form != literal && slices.Contains(names, w.at(i).text)
+}
+
+// says reports whether word i is this value of a setting, which may be a name or a string constant.
+func (w words) says(i int, value string) bool { return strings.EqualFold(w.at(i).text, value) }
+
+// phrase reports whether these keywords follow each other from word i on.
+func (w words) phrase(i int, keywords ...string) bool {
+	for n, keyword := range keywords {
+		if !w.is(i+n, keyword) {
+			return false
+		}
+	}
+	return true
+}
+
+// calls reports whether word i begins a call of one of these functions.
+func (w words) calls(i int, functions ...string) bool {
+	return w.names(i, functions...) && w.is(i+1, "(")
+}
+
+// begins reports whether word i is one of these keywords, where a statement of SQL or PL/pgSQL can begin.
+func (w words) begins(i int, keywords ...string) bool {
+	return w.is(i, keywords...) && (i == 0 || w.is(i-1, "begin", "atomic", "then", "else", "loop"))
+}
+
+// some reports whether any word matches.
+func (w words) some(match func(words, int) bool) bool {
+	for i := range w {
+		if match(w, i) {
+			return true
+		}
+	}
+	return false
+}
+
+// mentions reports whether any word is one of these names.
+func (w words) mentions(names ...string) bool {
+	return w.some(func(w words, i int) bool { return w.names(i, names...) })
+}
+
+// split cuts at each semicolon. Unlike sqltoken.Statements it also does so inside a routine's body.
+func (w words) split() (parts []words) {
+	start := 0
+	for i := range len(w) + 1 {
+		if i == len(w) || w.is(i, ";") {
+			if i > start {
+				parts = append(parts, w[start:i])
+			}
+			start = i + 1
+		}
+	}
+	return parts
+}
