@@ -87,6 +87,7 @@ type AdvisoryKey struct {
 type LockKey struct {
 	Advisory AdvisoryKey
 	Table    TableName
+	Row      RowID // of Table; 0: the table itself
 	Database DatabaseID
 }
 
@@ -97,6 +98,11 @@ func (k LockKey) IsAdvisory() bool { return k.Advisory.ObjSubID != 0 }
 func (k LockKey) String() string {
 	switch a := k.Advisory; a.ObjSubID {
 	case 0:
+		if k == AllRows {
+			return "the row locks of another node"
+		} else if k.Row != 0 {
+			return "a row of table " + k.Table.Schema + "." + k.Table.Name
+		}
 		return "table " + k.Table.Schema + "." + k.Table.Name
 	case 1:
 		return fmt.Sprintf("advisory lock %d", int64(a.ClassID)<<32|int64(a.ObjID))

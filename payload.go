@@ -159,3 +159,7 @@ func (a Access) In(database DatabaseID) Access {
 	}
 	return Access{Reads: qualified(a.Reads), Writes: qualified(a.Writes)}
 }
+
+// DrawnPrefix is that of the logical message by which the gateway tells how far a transaction has drawn from sequences. Behind a token, its
+// content is a JSON object of their positions by quoted name.
+const DrawnPrefix = "mtm.drawn"

@@ -27,6 +27,9 @@ type ReleaseLocks struct {
 	After mtm.GID
 }
 
+// LockBatch is several of the events above, in order. They share one report to the master.
+type LockBatch []Event
+
 // LockAnswered ends an AcquireLock. No event comes back.
 type LockAnswered struct{ locks.Answer }
 
@@ -37,6 +40,7 @@ func (AcquireLock) event()   {}
 func (WithdrawLock) event()  {}
 func (ReleaseLock) event()   {}
 func (ReleaseLocks) event()  {}
+func (LockBatch) event()     {}
 func (LockAnswered) action() {}
 func (LocksLost) action()    {}
 
@@ -54,7 +58,19 @@ func (n *Node) newLocks() *locks.Manager {
 
 // stepLocks hands the manager its part of an event that the rest of the node has taken in.
 func (n *Node) stepLocks(ev Event) {
+	n.tellLocks(ev)
+	if n.locks.Settling() && n.online() && (n.cfg.Plant.Locks.ReportsEarly || !n.hasEarlierWork()) {
+		n.locks.Settle()
+	}
+	n.takeLocks()
+}
+
+func (n *Node) tellLocks(ev Event) {
 	switch ev := ev.(type) {
+	case LockBatch:
+		for _, one := range ev {
+			n.tellLocks(one)
+		}
 	case Tick:
 		n.locks.Tick(ev.Now)
 	case Received:
@@ -74,10 +90,6 @@ func (n *Node) stepLocks(ev Event) {
 	case ReleaseLocks:
 		n.locks.ReleaseAll(ev.PID, ev.After)
 	}
-	if n.locks.Settling() && n.online() && (n.cfg.Plant.Locks.ReportsEarly || !n.hasEarlierWork()) {
-		n.locks.Settle()
-	}
-	n.takeLocks()
 }
 
 // enterLocks tells the manager of the node's generation. LocksLost precedes the OpenGate of that generation.

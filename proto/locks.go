@@ -1,6 +1,8 @@
 package proto
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
 
 	"mtm"
@@ -42,10 +44,27 @@ func encodeLockReport(r mtm.LockReport) *mtmpb.Message_LockReport {
 		a := c.Key.Advisory
 		p.Claims = append(p.Claims, &mtmpb.LockClaim{
 			Ticket: uint64(c.Ticket), Pid: c.PID, Mode: uint32(c.Mode), Try: c.Try, Held: c.Held, Database: uint64(c.Key.Database),
-			ClassId: a.ClassID, ObjId: a.ObjID, ObjSubId: uint32(a.ObjSubID), Schema: []byte(c.Key.Table.Schema), Table: []byte(c.Key.Table.Name),
+			ClassId: a.ClassID, ObjId: a.ObjID, ObjSubId: uint32(a.ObjSubID), Schema: []byte(c.Key.Table.Schema), Table: encodeLockedName(c.Key),
 		})
 	}
 	return &mtmpb.Message_LockReport{LockReport: p}
+}
+
+// encodeLockedName puts a row behind the name of its table and a zero byte, which no name has. So a master of release 0.2.0, which knows
+// no rows, keeps a queue for it as for a table of that name.
+func encodeLockedName(k mtm.LockKey) []byte {
+	if k.Row == 0 {
+		return []byte(k.Table.Name)
+	}
+	return binary.BigEndian.AppendUint64(append([]byte(k.Table.Name), 0), uint64(k.Row))
+}
+
+func decodeLockedName(b []byte) (string, mtm.RowID) {
+	name, row, _ := bytes.Cut(b, []byte{0})
+	if len(row) != 8 || binary.BigEndian.Uint64(row) == 0 {
+		return string(b), 0
+	}
+	return string(name), mtm.RowID(binary.BigEndian.Uint64(row))
 }
 
 func encodeLockReply(r mtm.LockReply) *mtmpb.Message_LockReply {
@@ -79,11 +98,13 @@ func (d *decoder) lockClaim(p *mtmpb.LockClaim) mtm.LockClaim {
 	if p.GetMode() < uint32(mtm.LockAccessShare) || p.GetMode() > uint32(mtm.LockAccessExclusive) || p.GetObjSubId() > 2 {
 		d.note(fmt.Errorf("lock with mode %d and objsubid %d", p.GetMode(), p.GetObjSubId()))
 	}
+	name, row := decodeLockedName(p.GetTable())
 	return mtm.LockClaim{
 		Ticket: mtm.LockTicket(p.GetTicket()), PID: p.GetPid(), Mode: mtm.LockMode(p.GetMode()), Try: p.GetTry(), Held: p.GetHeld(),
 		Key: mtm.LockKey{
 			Advisory: mtm.AdvisoryKey{ClassID: p.GetClassId(), ObjID: p.GetObjId(), ObjSubID: uint8(p.GetObjSubId())},
-			Table:    mtm.TableName{Schema: string(p.GetSchema()), Name: string(p.GetTable())},
+			Table:    mtm.TableName{Schema: string(p.GetSchema()), Name: name},
+			Row:      row,
 			Database: mtm.DatabaseID(p.GetDatabase()),
 		},
 	}

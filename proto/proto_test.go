@@ -56,6 +56,7 @@ var bodies = []mtm.Body{
 	mtm.RecoverAck{Stream: 1, Seq: 2},
 	mtm.LockReport{Epoch: mtm.LockEpoch{Gen: 1, Master: 2, Member: 3}, Seq: 4, Full: true, Probe: 5, Dropped: []mtm.LockTicket{6}, Claims: []mtm.LockClaim{
 		{Ticket: 7, PID: 8, Key: mtm.LockKey{Advisory: mtm.AdvisoryKey{ClassID: 9, ObjID: 10, ObjSubID: 2}}, Mode: mtm.LockShare, Try: true},
+		{Ticket: 12, Key: mtm.LockKey{Table: mtm.TableName{Schema: "s", Name: "t"}, Row: 1 << 56}, Mode: mtm.LockExclusive},
 		{Ticket: 11, Key: mtm.LockKey{Table: mtm.TableName{Schema: "s", Name: "\xff"}}, Mode: mtm.LockAccessExclusive, Held: true}}},
 	mtm.LockReply{Epoch: mtm.LockEpoch{Gen: 1, Master: 2, Member: 3}, Seq: 4, Poll: true, Probe: 5, Granted: []mtm.LockTicket{6}, Denied: []mtm.LockTicket{7, 8}},
 	mtm.RecoverDone{Stream: 1, Seq: 2, Life: 3, Gen: 4, Behind: 5, Large: true, Forgotten: mtm.Deps{{Origin: 1, Upto: 9}}},

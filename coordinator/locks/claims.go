@@ -9,7 +9,7 @@ import (
 )
 
 // MaxClaims bounds the advisory locks that the sessions of one node hold or wait for, so that a full report fits in a message. A table
-// lock counts as one more for each claimBytes of its name.
+// lock counts as one more for each claimBytes of its name. Rows count likewise, and have as much room again.
 const MaxClaims = 1 << 15
 
 // claimBytes is at most what a claim takes in a message, apart from a table's name.
@@ -39,12 +39,20 @@ func (c *claim) encode() mtm.LockClaim {
 
 func sizeOf(key mtm.LockKey) int { return claimBytes + len(key.Table.Schema) + len(key.Table.Name) }
 
+// room is which bound a key counts against: many rows must not keep a session from an advisory lock.
+func room(key mtm.LockKey) int {
+	if key.Row != 0 {
+		return 1
+	}
+	return 0
+}
+
 // claims indexes the claims of this node.
 type claims struct {
 	byTicket  map[mtm.LockTicket]*claim
 	bySession map[uint32]map[mtm.LockKey][]*claim
 	newest    mtm.LockTicket
-	bytes     int
+	bytes     [2]int   // by room
 	releasing []*claim // in the order of their release
 }
 
@@ -52,7 +60,9 @@ func newClaims() claims {
 	return claims{byTicket: map[mtm.LockTicket]*claim{}, bySession: map[uint32]map[mtm.LockKey][]*claim{}}
 }
 
-func (s *claims) hasRoom(key mtm.LockKey) bool { return s.bytes+sizeOf(key) <= MaxClaims*claimBytes }
+func (s *claims) hasRoom(key mtm.LockKey) bool {
+	return s.bytes[room(key)]+sizeOf(key) <= MaxClaims*claimBytes
+}
 
 func (s *claims) add(c *claim) {
 	if s.bySession[c.PID] == nil {
@@ -61,7 +71,7 @@ func (s *claims) add(c *claim) {
 	s.bySession[c.PID][c.Key] = append(s.bySession[c.PID][c.Key], c)
 	s.byTicket[c.Ticket] = c
 	s.newest = max(s.newest, c.Ticket)
-	s.bytes += sizeOf(c.Key)
+	s.bytes[room(c.Key)] += sizeOf(c.Key)
 }
 
 func (s *claims) remove(c *claim) {
@@ -73,7 +83,7 @@ func (s *claims) remove(c *claim) {
 		delete(s.bySession, c.PID)
 	}
 	delete(s.byTicket, c.Ticket)
-	s.bytes -= sizeOf(c.Key)
+	s.bytes[room(c.Key)] -= sizeOf(c.Key)
 }
 
 // on lists a session's claims on a key. The caller may add and remove claims while it reads the list.

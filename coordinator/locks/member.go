@@ -34,8 +34,11 @@ type masterLink struct {
 	overdueTicket mtm.LockTicket // a request whose answer may be lost if it has not come by then
 }
 
+// CodeTooMany is the SQLSTATE of a request beyond MaxClaims.
+const CodeTooMany = "53200"
+
 var errTooMany = &mtm.Error{
-	Code: "53200", Msg: "too many cluster-wide locks",
+	Code: CodeTooMany, Msg: "too many cluster-wide locks",
 	Detail: fmt.Sprintf("The sessions of one node may hold or wait for %d of them.", MaxClaims), Hint: "Release locks sooner, or use fewer keys.",
 }
 
