@@ -73,7 +73,9 @@ func classify(text string, tokens []sqltoken.Token) *Statement {
 		classifyTransaction(w, s)
 	case t.Token_CREATE, t.Token_ALTER, t.Token_DROP, t.Token_COMMENT, t.Token_GRANT, t.Token_REVOKE, t.Token_SECURITY,
 		t.Token_REASSIGN, t.Token_IMPORT_P, t.Token_REFRESH:
-		classifyDDL(w, s)
+		if classifyDDL(w, s); s.Kind == DDL && w.switchesTriggers() {
+			s.Flags |= SwitchesTriggers
+		}
 	default:
 		classifyOther(w, s)
 	}

@@ -27,6 +27,7 @@ const (
 	LocksTable                          // runs LOCK TABLE
 	Obscure                             // has a name that PostgreSQL reads otherwise than it is written
 	WritesLarge                         // creates, changes or removes a large object
+	Draws                               // takes a value from a sequence
 )
 
 // Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
@@ -51,8 +52,8 @@ const (
 // builtinEffects are those of functions that come with PostgreSQL.
 var builtinEffects = map[string]Effects{
 	"pg_notify": Unpreparable, "pg_export_snapshot": Unpreparable, "triggered_change_notification": Unpreparable,
-	"pg_logical_emit_message": Emits,
-	"pg_advisory_unlock":      Unlocks, "pg_advisory_unlock_shared": Unlocks, "pg_advisory_unlock_all": UnlocksAll,
+	"pg_logical_emit_message": Emits, "nextval": Draws,
+	"pg_advisory_unlock": Unlocks, "pg_advisory_unlock_shared": Unlocks, "pg_advisory_unlock_all": UnlocksAll,
 	"pg_advisory_lock": SessionLock, "pg_advisory_lock_shared": SessionLock, "pg_try_advisory_lock": SessionLock, "pg_try_advisory_lock_shared": SessionLock,
 	"pg_advisory_xact_lock": TransactionLock, "pg_advisory_xact_lock_shared": TransactionLock,
 	"pg_try_advisory_xact_lock": TransactionLock, "pg_try_advisory_xact_lock_shared": TransactionLock,

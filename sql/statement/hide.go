@@ -65,17 +65,7 @@ var hidden = map[string]string{
 		`COALESCE(m.user_min, s.min_value) AS min_value, COALESCE(m.user_max, s.max_value) AS max_value, ` +
 		`COALESCE(m.user_increment, s.increment_by) AS increment_by, s.cycle, s.cache_size, s.last_value FROM pg_catalog.pg_sequences s LEFT JOIN ` +
 		stepped + ` ON m.nspname OPERATOR(pg_catalog.=) s.schemaname AND m.relname OPERATOR(pg_catalog.=) s.sequencename)`,
-	// What Hibernate compares with its own idea of the increment.
-	sequencesView: `(SELECT %ss.sequence_catalog, s.sequence_schema, s.sequence_name, s.data_type, s.numeric_precision, s.numeric_precision_radix, s.numeric_scale, ` +
-		`COALESCE(m.user_start::pg_catalog.text, s.start_value)::information_schema.character_data AS start_value, ` +
-		`COALESCE(m.user_min::pg_catalog.text, s.minimum_value)::information_schema.character_data AS minimum_value, ` +
-		`COALESCE(m.user_max::pg_catalog.text, s.maximum_value)::information_schema.character_data AS maximum_value, ` +
-		`COALESCE(m.user_increment::pg_catalog.text, s.increment)::information_schema.character_data AS increment, s.cycle_option ` +
-		`FROM information_schema.sequences s LEFT JOIN ` + stepped + ` ON m.nspname OPERATOR(pg_catalog.=) s.sequence_schema::pg_catalog.name ` +
-		`AND m.relname OPERATOR(pg_catalog.=) s.sequence_name::pg_catalog.name)`,
 }
-
-const sequencesView = "information_schema.sequences"
 
 // stepped are the sequences that count in steps of ours, by their names.
 const stepped = `(SELECT n.nspname, c.relname, q.* FROM mtm.sequences q JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) q.seqid ` +
@@ -87,7 +77,7 @@ var systemColumns = []string{"tableoid", "xmin"}
 // views are those of hidden that have no system columns.
 var views = map[string]bool{
 	"pg_publication_tables": true, "pg_prepared_xacts": true, "pg_replication_slots": true, "pg_locks": true, "pg_tables": true,
-	"pg_views": true, "pg_indexes": true, "pg_sequences": true, sequencesView: true,
+	"pg_views": true, "pg_indexes": true, "pg_sequences": true,
 }
 
 // hiddenIdentity is hidden["pg_class"] for who asks for the replica identity: that FULL is our doing does not show. The columns
@@ -100,26 +90,24 @@ const hiddenIdentity = `(SELECT %soid, relname, relnamespace, reltype, reloftype
 	`relispartition, relrewrite, relfrozenxid, relminmxid, relacl, reloptions, relpartbound ` +
 	`FROM pg_catalog.pg_class WHERE relnamespace` + ownNamespace
 
-// hide finds the catalogs that a query reads in which rows of ours would show. Who names mtm asks for them. A query with GROUP BY
-// is left alone: it may rest on the primary key of a catalog.
+// hide finds the catalogs that a query reads in which rows of ours would show. Who names mtm asks for them. In a query with GROUP BY
+// only those of information_schema are hidden: it may rest on the primary key of a catalog.
 func hide(w words, s *Statement) {
 	if s.Kind != Read || s.Has(OwnSchema) || w.at(0) == t.Token_EXPLAIN {
 		return
 	}
-	found := false
+	catalogs, information := false, false
 	for i, tok := range w.tokens {
-		if tok.Code == t.Token_GROUP_P || tok.Code == t.Token_GROUPING {
-			return
-		}
 		if tok.End-tok.Start <= maxHidden {
-			_, ok := hidden[strings.ToLower(w.word(i))]
-			found = found || ok || w.sequencesView(i)
+			_, view := w.informationView(i)
+			catalogs, information = catalogs || hidden[strings.ToLower(w.word(i))] != "", information || view != ""
 		}
 	}
-	if !found || containsFold(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End], "mtm") {
+	catalogs = catalogs && !w.has(t.Token_GROUP_P, t.Token_GROUPING)
+	if !catalogs && !information || containsFold(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End], "mtm") {
 		return
 	}
-	s.Hide = catalogsRead(w)
+	s.Hide = catalogsRead(w, catalogs)
 }
 
 // setvalCall finds calls of setval() in a text: a name as PostgreSQL has it, behind nothing that would make it another's.
@@ -168,8 +156,8 @@ const ownSetval = "mtm.setval"
 const maxHidden = len("pg_publication_tables")
 
 // catalogsRead makes the patches: of names that stand where FROM expects a table, and of columns with table and schema before them, for what is read
-// there then has no schema.
-func catalogsRead(w words) (patches []Patch) {
+// there then has no schema. Without catalogs, they are only for information_schema.
+func catalogsRead(w words, catalogs bool) (patches []Patch) {
 	identity := w.mentions("relreplident")
 	system := slices.DeleteFunc(slices.Clone(systemColumns), func(column string) bool { return !w.mentions(column) })
 	var from []bool // per depth of parentheses: in a FROM list
@@ -201,12 +189,18 @@ func catalogsRead(w words) (patches []Patch) {
 			t.Token_EXCEPT, t.Token_WINDOW, t.Token_OFFSET, t.Token_FETCH:
 			from[top] = false
 		case t.Token_IDENT:
-			if catalog := w.word(i) == "pg_catalog" && w.at(i+1) == '.'; catalog && w.at(i+3) == '.' && hidden[strings.ToLower(w.word(i+2))] != "" {
+			name, view := w.informationView(i)
+			catalog := catalogs && w.word(i) == "pg_catalog" && w.at(i+1) == '.'
+			switch {
+			case w.at(i+3) == '.' && (view != "" || catalog && hidden[strings.ToLower(w.word(i+2))] != ""):
 				patches = append(patches, Patch{At: w.tokens[i].Start, Len: w.tokens[i+2].Start - w.tokens[i].Start})
 				i += 2
-			} else if table {
+			case table && view != "":
+				patches = append(patches, w.subquery(i, i+2, view, name))
+				i += 2
+			case table && catalogs:
 				first := i
-				if catalog || w.sequencesView(i) {
+				if catalog {
 					i += 2
 				}
 				if p, ok := w.hiddenAt(first, i, system, identity); ok {
@@ -222,11 +216,7 @@ func catalogsRead(w words) (patches []Patch) {
 // hiddenAt is the patch for the table whose name is tokens first to last, if it is one of hidden.
 func (w words) hiddenAt(first, last int, system []string, identity bool) (p Patch, ok bool) {
 	name := strings.ToLower(w.word(last))
-	key := name
-	if w.sequencesView(first) {
-		key = sequencesView
-	}
-	sub, ok := hidden[key]
+	sub, ok := hidden[name]
 	if !ok || w.at(last+1) == '.' || w.at(last+1) == '(' {
 		return p, false
 	}
@@ -240,22 +230,21 @@ func (w words) hiddenAt(first, last int, system []string, identity bool) (p Patc
 	if name == "pg_sequence" {
 		of = "p."
 	}
-	if !views[key] {
+	if !views[name] {
 		for _, column := range system {
 			columns += of + column + ", "
 		}
 	}
-	sub = strings.ReplaceAll(strings.Replace(sub, "%s", columns, 1), "%%", "%")
+	return w.subquery(first, last, strings.ReplaceAll(strings.Replace(sub, "%s", columns, 1), "%%", "%"), name), true
+}
+
+// subquery puts sub in the place of the table whose name is tokens first to last, and ends with name.
+func (w words) subquery(first, last int, sub, name string) Patch {
 	if next := last + 1; w.at(next) != t.Token_AS && !(next < len(w.tokens) && w.tokens[next].Alias) {
 		sub += " AS " + name
 	}
 	at := w.tokens[first].Start
-	return Patch{At: at, Len: w.tokens[last].End - at, Text: sub}, true
-}
-
-// sequencesView reports whether tokens i to i+2 are information_schema.sequences.
-func (w words) sequencesView(i int) bool {
-	return i+2 < len(w.tokens) && w.at(i) == t.Token_IDENT && w.at(i+1) == '.' && strings.EqualFold(w.word(i)+"."+w.word(i+2), sequencesView)
+	return Patch{At: at, Len: w.tokens[last].End - at, Text: sub}
 }
 
 // mentions reports whether some token is this word, which is in lower case.

@@ -45,7 +45,7 @@ func TestHide(t *testing.T) {
 			sub = strings.ReplaceAll(strings.Replace(sub, "%s", "", 1), "%%", "%")
 			want = strings.ReplaceAll(want, "{"+name+"}", sub)
 		}
-		require.Equal(t, want, got, text)
+		require.Equal(t, strings.ReplaceAll(want, "{information_schema.sequences}", sequencesView), got, text)
 	}
 }
 

@@ -35,33 +35,37 @@ type Flags uint32
 
 // The flags.
 const (
-	AccessMode      Flags = 1 << iota // Begin, or SET TRANSACTION: says READ ONLY or READ WRITE
-	ReadOnly                          // … and it is READ ONLY
-	Chain                             // AND CHAIN
-	PlainDML                          // a top-level INSERT, UPDATE, DELETE or MERGE: no row is sent before it has done its work
-	Temporary                         // its transaction cannot be prepared; unless it is a Session, nor may later ones of the session
-	ShowsReadOnly                     // names transaction_read_only or default_transaction_read_only
-	ShowsPrepared                     // names pg_prepared_statements
-	Show                              // Session: SHOW
-	Unguarded                         // Local: does not run under default_transaction_read_only
-	OwnSchema                         // Read: takes rows from functions and tables of schema mtm only
-	Concurrently                      // DDL: says CONCURRENTLY, which Hide takes out; only outside of a block
-	Routine                           // DDL: creates a function or procedure
-	Exclusive                         // names a catalog in a statement that could lock it for good
-	Commits                           // FinishPrepared: COMMIT PREPARED
-	MayListen                         // DO: names LISTEN, so that it may do that
-	Roles                             // DDL: ALTER DATABASE, or a DO that may change roles; the other nodes are told what became of them
-	Lasting                           // PREPARE, DEALLOCATE, FETCH, MOVE, CLOSE: no rollback undoes it
-	Everywhere                        // Local: REINDEX CONCURRENTLY, which every node runs for itself
-	Fires                             // Local: event triggers fire
-	ResetsAll                         // Session: RESET ALL, DISCARD ALL
-	DeallocatesAll                    // Session: DEALLOCATE ALL
-	ChecksClient                      // may set client_connection_check_interval
-	SetsGuard                         // DDL: ALTER DATABASE, or a DO with one, that may change default_transaction_read_only
-	ImportsSnapshot                   // Session: SET TRANSACTION SNAPSHOT
-	BlockOnly                         // Read: PostgreSQL refuses it outside a transaction block
-	Holds                             // Read: DECLARE … WITH HOLD
-	DiscardsAll                       // Session: DISCARD ALL
+	AccessMode       Flags = 1 << iota // Begin, or SET TRANSACTION: says READ ONLY or READ WRITE
+	ReadOnly                           // … and it is READ ONLY
+	Chain                              // AND CHAIN
+	PlainDML                           // a top-level INSERT, UPDATE, DELETE or MERGE: no row is sent before it has done its work
+	Temporary                          // its transaction cannot be prepared; unless it is a Session, nor may later ones of the session
+	ShowsReadOnly                      // names transaction_read_only or default_transaction_read_only
+	ShowsPrepared                      // names pg_prepared_statements
+	Show                               // Session: SHOW
+	Unguarded                          // Local: does not run under default_transaction_read_only
+	OwnSchema                          // Read: takes rows from functions and tables of schema mtm only
+	Concurrently                       // DDL: says CONCURRENTLY, which Hide takes out; only outside of a block
+	Routine                            // DDL: creates a function or procedure
+	Exclusive                          // names a catalog in a statement that could lock it for good
+	Commits                            // FinishPrepared: COMMIT PREPARED
+	MayListen                          // DO: names LISTEN, so that it may do that
+	Roles                              // DDL: ALTER DATABASE, or a DO that may change roles; the other nodes are told what became of them
+	Lasting                            // PREPARE, DEALLOCATE, FETCH, MOVE, CLOSE: no rollback undoes it
+	Everywhere                         // Local: REINDEX CONCURRENTLY, which every node runs for itself
+	Fires                              // Local: event triggers fire
+	ResetsAll                          // Session: RESET ALL, DISCARD ALL
+	DeallocatesAll                     // Session: DEALLOCATE ALL
+	ChecksClient                       // may set client_connection_check_interval
+	SetsGuard                          // DDL: ALTER DATABASE, or a DO with one, that may change default_transaction_read_only
+	ImportsSnapshot                    // Session: SET TRANSACTION SNAPSHOT
+	BlockOnly                          // Read: PostgreSQL refuses it outside a transaction block
+	Holds                              // Read: DECLARE … WITH HOLD
+	DiscardsAll                        // Session: DISCARD ALL
+	HasLockingClause                   // FOR UPDATE or a relative, at any depth
+	Hurried                            // … with SKIP LOCKED or NOWAIT
+	Stores                             // … in a PREPARE or DECLARE: see Statement.Stored
+	SwitchesTriggers                   // DDL: ALTER TABLE that does nothing but ENABLE or DISABLE TRIGGER
 )
 
 // Has reports whether all of f is set.

@@ -45,6 +45,9 @@ func rowLocks(w words, s *Statement) {
 		return
 	}
 	top, nested := w.lockingLevels()
+	if top || len(nested) > 0 {
+		w.flagLockingClause(s)
+	}
 	if top && s.Kind == Write && !s.Has(PlainDML) {
 		s.Select = w.lockingSelect()
 	}
@@ -54,6 +57,16 @@ func rowLocks(w words, s *Statement) {
 	if top && s.Select == nil || len(nested) > 0 && !w.claimsOnly(nested) {
 		s.Body.Effects |= LocksRows
 		s.Body.Locked = lockedNames(strings.ToLower(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]))
+	}
+}
+
+func (w words) flagLockingClause(s *Statement) {
+	s.Flags |= HasLockingClause
+	if w.has(t.Token_LOCKED, t.Token_NOWAIT) {
+		s.Flags |= Hurried
+	}
+	if w.at(0) == t.Token_PREPARE || w.at(0) == t.Token_DECLARE {
+		s.Flags, s.Stored = s.Flags|Stores, CodeName(w.word(1))
 	}
 }
 

@@ -31,6 +31,8 @@ type Statement struct {
 
 	Select *LockingSelect // Write: what it locks, if it is a SELECT with a locking clause at its top level
 
+	Stored string // with Stores: the name of the prepared statement or cursor, as CodeName gives it
+
 	Body   Code   // what it may do out of sight
 	Timing Timing // … and when
 
