@@ -72,6 +72,7 @@ var (
 var (
 	Stream   = outside("mtm_capture")   // max_wal_senders
 	Apply    = outside("mtm_apply")     // max_workers
+	XIDs     = outside("mtm_xids")      // one, and only while the cluster's route is leader
 	Registry = outside("mtm_databases") // one, and only on a node with several databases
 	Settle   = outside("mtm_monitor")   // takes the place of a worker's or a client's session that is lost or frozen
 
@@ -80,6 +81,7 @@ var (
 	Index     = outside("mtm_index")
 	Reindex   = outside("mtm_reindex")
 	Analyze   = outside("mtm_analyze")
+	Rows      = outside("mtm_rows") // two for a database, while statements with a locking clause run in it
 	Change    = outside("mtm_settings")
 	Order     = outside("mtm_databases")
 	Check     = outside("mtm_check")

@@ -232,10 +232,15 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     found boolean;
 BEGIN
-    found := EXISTS (SELECT FROM mtm.blocks);
-    RAISE EXCEPTION USING ERRCODE = 'MTM00';
-EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    RETURN found;
+    IF mtm.is_empty('mtm.blocks') THEN
+        RETURN false;
+    END IF;
+    BEGIN
+        found := EXISTS (SELECT FROM mtm.blocks);
+        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
+    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+        RETURN found;
+    END;
 END $$;
 
 -- setval(seq, v, called) of a client: it begins anew, on all nodes, when the transaction commits.

@@ -30,11 +30,17 @@ END $$;
 
 -- Writes a mark in a session of the gateway. Package audit explains the words.
 CREATE OR REPLACE FUNCTION mtm.mark(words text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    name text;
+    state text;
 BEGIN
     IF mtm.restore_gateway() AND current_setting('transaction_read_only') = 'off' THEN
-        PERFORM mtm.say('mtm.mark', words || '|' || coalesce(string_agg(name || '=' || left(encode(sha256(convert_to(value, getdatabaseencoding())), 'base64'), 16), ' '), ''))
-        FROM (SELECT unnest(mtm.state_settings())) s (name), current_setting(name, true) value WHERE value <> '';
+        FOREACH name IN ARRAY mtm.state_settings() LOOP
+            state := nullif(concat_ws(' ', state,
+                name || '=' || left(encode(sha256(convert_to(nullif(current_setting(name, true), ''), getdatabaseencoding())), 'base64'), 16)), '');
+        END LOOP;
+        state := mtm.say('mtm.mark', concat(words, '|', state)); -- PERFORM would start an executor
     END IF;
 END $$;
 
@@ -68,7 +74,7 @@ $$;
 CREATE OR REPLACE FUNCTION mtm.mark_first() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF NOT mtm.restore_gateway() OR tg_tag = 'REINDEX' AND (mtm.state()).announcer IS NULL THEN
+    IF NOT mtm.restore_gateway() OR mtm.is_light() OR tg_tag = 'REINDEX' AND (mtm.state()).announcer IS NULL THEN
         RETURN;
     END IF;
     PERFORM mtm.mark(CASE WHEN tg_event <> 'ddl_command_start' THEN 'enter'
@@ -86,7 +92,7 @@ DECLARE
     state CONSTANT mtm.ddl_state := mtm.state();
     outermost CONSTANT boolean := state.announcer IS NULL;
 BEGIN
-    IF NOT mtm.restore_gateway() OR tg_tag = 'REINDEX' AND outermost THEN
+    IF NOT mtm.restore_gateway() OR mtm.is_light() OR tg_tag = 'REINDEX' AND outermost THEN
         RETURN;
     ELSIF tg_event = 'ddl_command_end' AND outermost AND state.roles_noted THEN
         PERFORM mtm.note_owners();

@@ -112,7 +112,11 @@ func InstallBeside(ctx context.Context, conn, home *pgx.Conn) error {
 	if err := home.QueryRow(ctx, `SELECT id, cluster FROM mtm.node`).Scan(&p.NodeID, &p.Cluster); err != nil {
 		return fmt.Errorf("read the installation: %w", err)
 	}
-	p.Nodes, p.beside = []Node{{ID: p.NodeID}}, true
+	settings, err := ReadSettings(ctx, home)
+	if err != nil {
+		return err
+	}
+	p.Nodes, p.home = []Node{{ID: p.NodeID}}, settings
 	return Install(ctx, conn, p)
 }
 

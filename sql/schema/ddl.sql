@@ -1,5 +1,9 @@
 -- What must happen on each node after a user's DDL. It never fails DDL that PostgreSQL accepts, and says nothing.
 
+-- Whether one of our tables, or a B-tree on it, has never had an entry. It takes no lock that lasts, and needs no subtransaction for that.
+CREATE OR REPLACE FUNCTION mtm.is_empty(rel regclass, btree boolean DEFAULT false) RETURNS boolean LANGUAGE sql VOLATILE
+RETURN pg_relation_size(rel, 'main') <= CASE WHEN btree THEN current_setting('block_size')::int ELSE 0 END;
+
 -- Every replicated table needs a replica identity: without one the publication makes PostgreSQL refuse UPDATE and DELETE. Who
 -- has no key gets FULL; who gets a key later goes back to it, unless the user chose FULL himself. This says what is to be
 -- done for a table and for what inherits from it: a partition loses its key with its parent. The exception lets go of the lock on
@@ -7,6 +11,13 @@
 CREATE OR REPLACE FUNCTION mtm.identity_work(rel oid, OUT relid oid, OUT action text) RETURNS SETOF record
 LANGUAGE plpgsql STABLE AS $$ -- not SQL, which would plan it anew each time
 BEGIN
+    -- The commonest case, without a subtransaction: a table with a plain primary key, of which mtm.full_identity cannot have a row.
+    PERFORM FROM pg_class c WHERE c.oid = rel AND c.relreplident = 'd' AND NOT c.relhassubclass
+        AND EXISTS (SELECT FROM pg_index x WHERE x.indrelid = rel AND x.indisprimary AND x.indisvalid AND x.indimmediate)
+        AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = rel AND a.attnum > 0 AND a.attgenerated <> '');
+    IF FOUND AND mtm.is_empty('mtm.full_identity') THEN
+        RETURN;
+    END IF;
     RETURN QUERY WITH RECURSIVE family(member) AS (
         VALUES (rel) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i
     ), t AS (
@@ -49,9 +60,13 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.set_checks(rel oid, was "char" DEFAULT 'O', becomes "char" DEFAULT 'A') RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    triggers oid[] := ARRAY(SELECT t.oid FROM pg_trigger t WHERE t.tgfoid = 'unique_key_recheck'::regproc AND t.tgisinternal AND t.tgenabled = was
-        AND t.tgrelid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel)));
+    triggers oid[];
 BEGIN
+    IF NOT (SELECT relhastriggers OR relhassubclass FROM pg_class WHERE oid = rel) THEN
+        RETURN;
+    END IF;
+    triggers := ARRAY(SELECT t.oid FROM pg_trigger t WHERE t.tgfoid = 'unique_key_recheck'::regproc AND t.tgisinternal AND t.tgenabled = was
+        AND t.tgrelid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel)));
     IF cardinality(triggers) > 0 THEN -- an UPDATE of no row keeps its lock too
         UPDATE pg_trigger SET tgenabled = becomes WHERE oid = ANY (triggers);
         UPDATE pg_class SET relhastriggers = true WHERE relhastriggers AND oid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel));
@@ -80,10 +95,15 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off 
 DECLARE
     found boolean;
 BEGIN
-    found := EXISTS (SELECT FROM mtm.sequences WHERE set_min <> user_min OR set_max <> user_max OR mode = 'block');
-    RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
-EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    RETURN found;
+    IF mtm.is_empty('mtm.sequences_bounded', true) THEN
+        RETURN false;
+    END IF;
+    BEGIN
+        found := EXISTS (SELECT FROM mtm.sequences WHERE set_min <> user_min OR set_max <> user_max OR mode = 'block');
+        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
+    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+        RETURN found;
+    END;
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.before_ddl() RETURNS event_trigger
@@ -95,7 +115,7 @@ DECLARE
     state mtm.ddl_state := mtm.state();
     seq record;
 BEGIN
-    IF NOT mtm.has_cycles() THEN
+    IF mtm.is_light() OR NOT mtm.has_cycles() THEN
         RETURN;
     END IF;
     GET DIAGNOSTICS stack = PG_CONTEXT;
@@ -243,17 +263,24 @@ REVOKE ALL ON FUNCTION mtm.say(text, text) FROM public;
 
 -- The settings that change what a DDL statement means: those that can be had everywhere, wherever the value comes from, for who applies it has
 -- his own; of the others those that the session has its own. mtm.sequence_mode is not in pg_settings.
-CREATE OR REPLACE FUNCTION mtm.ddl_settings() RETURNS pg_catalog.json LANGUAGE plpgsql STABLE AS $$
+-- To read pg_settings takes a millisecond. So a transaction remembers which of the others are its own, for as long as their values stay.
+CREATE OR REPLACE FUNCTION mtm.ddl_settings() RETURNS pg_catalog.json LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    common CONSTANT text[] := '{check_function_bodies,DateStyle,IntervalStyle,TimeZone,xmloption,standard_conforming_strings,
+        backslash_quote,array_nulls,transform_null_equals,bytea_output,extra_float_digits,row_security}';
+    others CONSTANT text[] := '{default_tablespace,default_table_access_method,default_toast_compression,lo_compat_privileges,lc_monetary,lc_numeric,lc_time,
+        default_text_search_config,createrole_self_grant,quote_all_identifiers,escape_string_warning,password_encryption,timezone_abbreviations}';
+    now CONSTANT text := (SELECT string_agg(current_setting(n, true), ' ') FROM unnest(others) n);
+    known text := current_setting('mtm.own_settings', true);
 BEGIN
-    RETURN (SELECT pg_catalog.json_object_agg(name, setting) FROM (
-        SELECT 'mtm.sequence_mode' AS name, coalesce(pg_catalog.current_setting('mtm.sequence_mode', true), '') AS setting
-        UNION ALL SELECT s.name, s.setting FROM pg_catalog.pg_settings s
-        WHERE s.name OPERATOR(pg_catalog.=) ANY ('{check_function_bodies,DateStyle,IntervalStyle,TimeZone,xmloption,standard_conforming_strings,
-                backslash_quote,array_nulls,transform_null_equals,bytea_output,extra_float_digits,row_security}'::pg_catalog.text[])
-            OR s.source OPERATOR(pg_catalog.=) ANY ('{session,client,user,database,"database user"}'::pg_catalog.text[])
-            AND s.name OPERATOR(pg_catalog.=) ANY ('{default_tablespace,default_table_access_method,default_toast_compression,
-                default_with_oids,lo_compat_privileges,lc_monetary,lc_numeric,lc_time,default_text_search_config,createrole_self_grant,
-                quote_all_identifiers,escape_string_warning,password_encryption,timezone_abbreviations}'::pg_catalog.text[])) x);
+    IF starts_with(known, now || E'\n') IS NOT TRUE THEN
+        known := set_config('mtm.own_settings', now || E'\n' || array_to_string(ARRAY(SELECT name FROM pg_settings
+            WHERE name = ANY (others) AND source = ANY ('{session,client,user,database,"database user"}')), ','), true);
+    END IF;
+    RETURN (SELECT json_object_agg(name, setting) FROM (
+        SELECT 'mtm.sequence_mode', coalesce(nullif(current_setting('mtm.sequence_mode', true), ''), mtm.default_sequence_mode())
+        UNION ALL SELECT n, current_setting(n) FROM unnest(common || string_to_array(substr(known, length(now) + 2), ',')) n
+        WHERE n = ANY (common || others)) x (name, setting));
 END $$;
 
 -- DDL inside functions and DO, where the gateway cannot see it, is told to the other nodes from here: PG_CONTEXT has its text. Who runs the
@@ -306,6 +333,10 @@ DECLARE
     state mtm.ddl_state := mtm.state();
     client CONSTANT jsonb := state.client;
 BEGIN
+    IF mtm.is_light() THEN
+        LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE; -- as below
+        RETURN;
+    END IF;
     state.client := NULL; -- REINDEX has no marks, and must leave the state as it was
     PERFORM mtm.set_state(state);
     -- What comes to many objects, or to all that come after, and what makes objects, must be in one order on all nodes. Both lock this, as
@@ -374,7 +405,14 @@ END $$;
 -- functions only superusers may enable. One that an earlier transaction enabled, or that a partition inherits, is not this statement's doing.
 -- It runs as whoever runs the statement, and looks nothing up in his search_path.
 CREATE OR REPLACE FUNCTION mtm.may_ddl() RETURNS event_trigger LANGUAGE plpgsql AS $$
+DECLARE
+    stack pg_catalog.text;
 BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    IF pg_catalog.strpos(stack, E'\n') OPERATOR(pg_catalog.=) 0 -- at top level, so the query has its keywords
+        AND pg_catalog.lower(pg_catalog.current_query() COLLATE pg_catalog."C") OPERATOR(pg_catalog.!~~) ALL ('{%always%,%replica%}'::pg_catalog.text[]) THEN
+        RETURN;
+    END IF;
     IF NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) current_user) AND (EXISTS (
             SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() d JOIN pg_catalog.pg_trigger t ON t.tgrelid OPERATOR(pg_catalog.=) d.objid
                 JOIN pg_catalog.pg_proc p ON p.oid OPERATOR(pg_catalog.=) t.tgfoid JOIN pg_catalog.pg_roles o ON o.oid OPERATOR(pg_catalog.=) p.proowner
@@ -394,7 +432,8 @@ REVOKE ALL ON FUNCTION mtm.may_ddl() FROM public;
 -- triggers, which are the order in which PostgreSQL fires them, begin with ! or ~.
 CREATE OR REPLACE FUNCTION mtm.others_fire(event text) RETURNS boolean LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM pg_event_trigger WHERE evtname !~ '^[!~]mtm_' AND evtenabled IN ('O', 'A') AND strpos(event, evtevent) > 0);
+    RETURN EXISTS (SELECT FROM pg_event_trigger WHERE evtname NOT LIKE E'!mtm\\_%' AND evtname NOT LIKE E'~mtm\\_%' AND evtenabled IN ('O', 'A')
+        AND strpos((SELECT event), evtevent) > 0); -- the subquery: one plan for all events
 END $$;
 
 -- A value of pg_node_tree, for who applies rows: they come from a table of that type. Nobody else may: PostgreSQL trusts what is in one.
@@ -508,13 +547,17 @@ END $$;
 
 -- The plans that it makes, and those of what it calls, outlive the growth of our tables: they must use indexes however small those are at first.
 CREATE OR REPLACE FUNCTION mtm.on_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     r record;
     mode text;
     has text;
 BEGIN
-    PERFORM mtm.end_command(tg_tag);
+    IF NOT mtm.is_light() THEN
+        PERFORM mtm.end_command(tg_tag);
+    ELSIF NOT mtm.switched_own() THEN
+        RETURN;
+    END IF;
     IF tg_tag = 'ALTER SCHEMA' THEN -- perhaps renamed
         PERFORM mtm.describe_again(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_namespace'::regclass;
         IF mtm.has_blocks() THEN
@@ -571,4 +614,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+REVOKE ALL ON FUNCTION mtm.is_empty, mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

@@ -66,8 +66,8 @@ func (c *checker) databaseDifferences() {
 		"A subscription's writes bypass the gateway and are not replicated. DROP SUBSCRIPTION …;")
 	c.warn("read_only_guard", len(c.f.GuardOff) == 0, list(c.f.GuardOff),
 		"These roles can make unreplicated writes on a direct connection. For each: ALTER ROLE … RESET default_transaction_read_only;")
-	c.none("sequences", "these will step by 16, and ids from different nodes are not in the order of their commits", c.f.Sequences,
-		"If the application relies on dense or ascending ids, choose another mtm.sequence_mode.")
+	c.none("sequences", "with many writers these will step by 16", c.f.Sequences,
+		"If the application relies on dense ids, use one writer (--route leader). mtmctl advise finds other reasons for that.")
 	c.none("procedures", "COMMIT and ROLLBACK will fail in", c.f.Committing, "Let the client end each transaction, and call the procedure for each step.")
 	c.none("tablespaces", "a node that is added keeps all in its default tablespace, and lacks", c.f.Tablespaces, "Give its data directory room for that.")
 }
@@ -80,5 +80,5 @@ func (c *checker) differences() {
 		"Load the same on each node. A background worker, such as pg_cron's, must write through a gateway.")
 	isolation := c.f.Settings["default_transaction_isolation"]
 	c.warn("serializable", isolation != "serializable", "default_transaction_isolation = "+isolation,
-		"Between nodes, SERIALIZABLE is checked by table, so expect more 40001, or use one writer (mtm.route = leader).")
+		"Between nodes, SERIALIZABLE is checked by table, so expect more 40001, or use one writer (--route leader).")
 }

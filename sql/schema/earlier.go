@@ -18,7 +18,7 @@ const adoptStepsSQL = `INSERT INTO mtm.sequences SELECT p.seqrelid, false, seqst
 // Install. It may put sequences into block mode, because a database with data becomes the only node of its cluster.
 const (
 	keepModesSQL = `DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET mtm.restored = %L', current_database(), json_build_object(
-		'modes', (SELECT json_object_agg(seqid::regclass, mode) FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE mode <> 'step'),
+		'modes', (SELECT json_object_agg(seqid::regclass, mode) FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid),
 		'off', (SELECT json_agg(c.oid::regclass) FROM pg_class c WHERE relkind = 'S' AND relpersistence <> 't'
 			AND relnamespace <> 'mtm'::regnamespace AND c.oid NOT IN (SELECT seqid FROM mtm.sequences)),
 		'local', (SELECT json_agg(relid) FROM mtm.local_tables JOIN pg_class c ON c.oid = relid),

@@ -286,3 +286,19 @@ END $$;
 REVOKE ALL ON FUNCTION mtm.hidden_indexes, mtm.may_index, mtm.is_loose_index, mtm.guard_index_constants, mtm.on_index_build,
     mtm.default_index_name, mtm.index_text_is_stale, mtm.may_name_all_of, mtm.index_statements,
     mtm.switch_index, mtm.refuse_hidden_copy, mtm.disable_hidden_index FROM public;
+
+-- For DETACH PARTITION CONCURRENTLY: runs LOCK TABLE commands with the caller's rights, and reports whether each got its lock in time.
+-- If not, none is kept.
+CREATE OR REPLACE FUNCTION mtm.try_locks(commands text[], patience text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 AS $$
+DECLARE
+    command text;
+BEGIN
+    PERFORM set_config('lock_timeout', patience, true);
+    FOREACH command IN ARRAY commands LOOP
+        EXECUTE command;
+    END LOOP;
+    RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+    RETURN false;
+END $$;

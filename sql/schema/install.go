@@ -80,6 +80,12 @@ var (
 	journalSQL string
 	//go:embed identity.sql
 	identitySQL string
+	//go:embed drawn.sql
+	drawnSQL string
+	//go:embed light.sql
+	lightSQL string
+	//go:embed rowlocks.sql
+	rowLocksSQL string
 	//go:embed index.sql
 	indexSQL string
 	//go:embed setup.sql
@@ -90,9 +96,9 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL,
-	rolesSQL, identitySQL, ddlSQL, describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, largeObjectsSQL, driftSQL, protectSQL,
+	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
+	rolesSQL, identitySQL, ddlSQL, describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
+	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
@@ -123,8 +129,9 @@ type Params struct {
 	NodeID  mtm.NodeID
 	Cluster string // name or identifier of the cluster, for people to read
 	Nodes   []Node // all configured nodes, this one among them
+	Route   Route
 
-	beside bool // the database is not the home, which alone has the settings
+	home Settings // nil: the database is the home, which alone has the settings
 }
 
 func (p Params) validate() error {
@@ -162,9 +169,19 @@ func Install(ctx context.Context, conn *pgx.Conn, p Params) error {
 	return creating(ctx, conn, func(tx pgx.Tx) error { return install(ctx, tx, p) })
 }
 
+// defaultModeSQL gives the existing sequences mode $1, unless the server or the database has chosen one.
+const defaultModeSQL = `SELECT pg_catalog.set_config('mtm.sequence_mode', $1, true) WHERE coalesce(pg_catalog.current_setting('mtm.sequence_mode', true), '') = ''`
+
 func install(ctx context.Context, tx pgx.Tx, p Params) error {
 	var makesRole bool
 	if err := tx.QueryRow(ctx, `SELECT to_regrole($1) IS NULL`, AdminRole).Scan(&makesRole); err != nil {
+		return err
+	}
+	settings := p.home
+	if p.home == nil {
+		settings = initialSettings(p)
+	}
+	if _, err := tx.Exec(ctx, defaultModeSQL, settings.SequenceMode()); err != nil {
 		return err
 	}
 	if err := execAll(ctx, tx, roleSQL, tablesSQL, adoptStepsSQL); err != nil {
@@ -173,8 +190,8 @@ func install(ctx context.Context, tx pgx.Tx, p Params) error {
 	if err := finishInstall(ctx, tx, p, makesRole); err != nil {
 		return err
 	}
-	if !p.beside {
-		if err := writeSettings(ctx, tx, initialSettings(p.Nodes)); err != nil {
+	if p.home == nil {
+		if err := writeSettings(ctx, tx, settings); err != nil {
 			return err
 		}
 	}

@@ -8,10 +8,15 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     found boolean;
 BEGIN
-    found := EXISTS (SELECT FROM mtm.local_tables);
-    RAISE EXCEPTION USING ERRCODE = 'MTM00';
-EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    RETURN found;
+    IF mtm.is_empty('mtm.local_tables') THEN
+        RETURN false;
+    END IF;
+    BEGIN
+        found := EXISTS (SELECT FROM mtm.local_tables);
+        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
+    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+        RETURN found;
+    END;
 END $$;
 
 -- Whether what is true of a local table can be kept true.

@@ -8,16 +8,24 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     found boolean;
 BEGIN
-    found := EXISTS (SELECT FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE mode = 'monotonic');
-    RAISE EXCEPTION USING ERRCODE = 'MTM00';
-EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    RETURN found;
+    IF mtm.is_empty('mtm.sequences_monotonic', true) THEN
+        RETURN false;
+    END IF;
+    BEGIN
+        found := EXISTS (SELECT FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE mode = 'monotonic');
+        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
+    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+        RETURN found;
+    END;
 END $$;
 
 -- Moves a sequence on until what it gives next is beyond seen. Others may call nextval() meanwhile, and nothing may ever go back: so
 -- it is nextval() that moves it, by the whole way at once. For that the step is another, in a sub-transaction that nobody else sees and that is
 -- rolled back; what nextval() did stays. The bound makes it fail, and be tried again, if others have moved the sequence on meanwhile, so that
 -- many who do this at once do not drive it before them. If nothing of the range is beyond seen, it stays where it is.
+--
+-- PostgreSQL logs a sequence 32 steps ahead, and then not again for those: a long step among them would be lost in a crash. A cache that
+-- is larger than that makes it log, and the bound leaves only the one value to cache. A short way is gone by the sequence's own steps.
 CREATE OR REPLACE FUNCTION mtm.advance(seq oid, seen numeric) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -40,12 +48,16 @@ BEGIN
             RETURN;
         END IF;
         BEGIN
-            IF NOT called THEN -- nextval() gives it as it is
+            n := least(n, floor(9e18 / abs(s.seqincrement)));
+            IF NOT called OR n <= 8 THEN -- nextval() gives the first value as it is
                 n := 1;
             END IF;
-            n := least(n, floor(9e18 / abs(s.seqincrement)));
+            IF n = 1 AND s.seqcache = 1 THEN
+                PERFORM nextval(seq::regclass);
+                CONTINUE;
+            END IF;
             slack := 8 + floor(n / 8);
-            UPDATE pg_sequence SET seqcache = 1,
+            UPDATE pg_sequence SET seqcache = CASE WHEN n = 1 THEN 1 ELSE 64 END,
                 seqincrement = CASE WHEN called THEN n * s.seqincrement ELSE s.seqincrement END,
                 seqmax = CASE WHEN s.seqincrement > 0 THEN least(s.seqmax, next + (n - 1 + slack) * s.seqincrement) ELSE s.seqmax END,
                 seqmin = CASE WHEN s.seqincrement < 0 THEN greatest(s.seqmin, next + (n - 1 + slack) * s.seqincrement) ELSE s.seqmin END

@@ -176,6 +176,10 @@ BEGIN
     ELSIF to_regprocedure('mtm.refuse_change(text)') IS NULL THEN
         RAISE EXCEPTION 'permission denied: schema mtm and its functions are reserved for mtm' USING ERRCODE = 'insufficient_privilege',
             DETAIL = 'Replication depends on them.', HINT = 'In scripts that visit all objects, leave out schema mtm.';
+    ELSIF tg_tag = 'ALTER TABLE' THEN -- mtm.is_light may be what another statement has moved
+        IF mtm.is_light() THEN
+            RETURN; -- mtm.switched_own refuses
+        END IF;
     END IF;
     FOR c IN SELECT objid, object_type AS type, schema_name AS schema, object_identity AS identity FROM pg_event_trigger_ddl_commands() LOOP
         IF c.schema = 'mtm' THEN
@@ -331,6 +335,9 @@ DECLARE
     t record;
     patience text := current_setting('lock_timeout');
 BEGIN
+    IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'mtm.cluster_settings'::regclass AND tgname = 'guard' AND tgqual IS NOT NULL) THEN
+        DROP TRIGGER guard ON mtm.cluster_settings; -- that of release 0.2.0 fires only through a gateway
+    END IF;
     FOR t IN SELECT c.oid::regclass AS rel, c.relname IN ('said', 'setvals', 'noted_roles') AS scratch,
             c.relrowsecurity OR c.relname = 'setvals' AS secured FROM pg_class c
         WHERE c.relnamespace = 'mtm'::regnamespace AND 'table mtm.' || c.relname = ANY (mtm.own_objects())

@@ -8,18 +8,24 @@ CREATE OR REPLACE FUNCTION mtm.announce(token text, prefix text, content text) R
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     ended mtm.ddl_state;
+    done text; -- PERFORM would start an executor
 BEGIN
     IF current_setting('transaction_read_only') = 'on' THEN
         RETURN;
+    ELSIF prefix = 'mtm.ddl' AND content::jsonb ? 'light' AND mtm.begin_light() THEN
+        content := content::jsonb - 'light';
     ELSIF prefix = 'mtm.ddl' THEN
-        PERFORM mtm.on_ddl_begin((content::jsonb -> 'temporary')::boolean);
-        content := mtm.begin_ddl(content::jsonb - 'temporary');
-        PERFORM mtm.mark('leave');
+        done := mtm.on_ddl_begin((content::jsonb -> 'temporary')::boolean);
+        content := mtm.begin_ddl(content::jsonb - 'temporary' - 'light');
+        done := mtm.mark('leave');
+    ELSIF (mtm.state()).words = 'light' THEN
+        done := mtm.mark('enter sent send leave');
+        done := mtm.forget_state();
     ELSE
         ended := mtm.state();
-        PERFORM mtm.on_ddl_end();
+        done := mtm.on_ddl_end();
     END IF;
-    PERFORM mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
+    done := mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
     IF ended.words ~ 'password' THEN
         PERFORM mtm.tell_passwords(ended.since);
     END IF;
@@ -47,13 +53,16 @@ END $$;
 -- The settings that a statement names, or a function that it names does: in current_setting() or SET ... FROM CURRENT. Only those that
 -- any role may set; pg_settings does not list the ones that an application made up.
 CREATE OR REPLACE FUNCTION mtm.named_settings(sent text) RETURNS jsonb
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     names text[];
 BEGIN
     IF sent ~* E'^\\s*(alter\\s+(table|domain)|create\\s+(unique\\s+)?index)\\M' THEN -- they call functions
         sent := sent || (SELECT coalesce(string_agg(' ' || p.prosrc, ''), '') FROM pg_proc p
             WHERE p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace AND strpos(p.prosrc, 'current_setting') > 0);
+    END IF;
+    IF strpos(lower(sent COLLATE "C"), 'current') = 0 THEN
+        RETURN NULL;
     END IF;
     names := ARRAY(SELECT DISTINCT lower(coalesce(m[1], m[2]))
         FROM regexp_matches(sent, E'current_setting\\s*\\(\\s*''+([\\w.]+)''|\\mset\\s+"?([\\w.]+)"?\\s+from\\s+current\\M', 'gi') m);
@@ -76,19 +85,25 @@ CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state mtm.ddl_state := mtm.state();
+    start_path text;
 BEGIN
     state.since := mtm.command_id();
     state.tag := NULL;
-    state.words := (SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '')
-        FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|database|extension|index|partition|password|pg_temp|reassign)\\M|[(,/]\\s*(like)\\M', 'gi') m);
+    state.words := '';
+    IF lower((message ->> 'text') COLLATE "C") LIKE ANY ('{%add%,%alter%,%attach%,%database%,%extension%,%index%,%partition%,%password%,%pg_temp%,%reassign%,%like%}') THEN
+        state.words := (SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '')
+            FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|database|extension|index|partition|password|pg_temp|reassign)\\M|[(,/]\\s*(like)\\M', 'gi') m);
+    END IF;
+    IF state.words ~ 'extension' THEN
+        start_path := (SELECT reset_val FROM pg_settings WHERE name = 'search_path');
+    END IF;
     IF state.words ~ 'reassign' AND message ->> 'text' ~* E'^(\\s|--[^\\n]*|/\\*.*\\*/)*reassign\\M' THEN -- it fires no event trigger that would
         PERFORM mtm.lock_many();
     END IF;
     PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
         set_config('mtm.ddl_writes', CASE WHEN state.words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
-        'start_path', CASE WHEN state.words ~ 'extension' THEN (SELECT reset_val FROM pg_settings WHERE name = 'search_path') END,
-        'named_settings', mtm.named_settings(message ->> 'text'))
+        'start_path', start_path, 'named_settings', mtm.named_settings(message ->> 'text'))
         || CASE WHEN state.words ~ 'database' THEN jsonb_build_object('local_databases', mtm.local_databases_in(message ->> 'text')) ELSE '{}' END;
 END $$;
 
@@ -304,9 +319,13 @@ DECLARE
     sent oid[];
     tables oid[];
 BEGIN
-    PERFORM mtm.send_missing(rel) FROM unnest(altered) rel WHERE (mtm.state()).words ~ 'add';
-    PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relkind = 'm' AND c.relispopulated AND c.oid = ANY (ARRAY(
-        SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, tag text) WHERE x.tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')));
+    IF (mtm.state()).words ~ 'add' THEN
+        PERFORM mtm.send_missing(rel) FROM unnest(altered) rel;
+    END IF;
+    IF strpos(touched::text, 'MATERIALIZED VIEW') > 0 THEN
+        PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relkind = 'm' AND c.relispopulated AND c.oid = ANY (ARRAY(
+            SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, tag text) WHERE x.tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')));
+    END IF;
     IF mtm.runs_code(tag) THEN
         whole := mtm.written_tables(true);
     END IF;
@@ -315,7 +334,9 @@ BEGIN
         whole := whole || mtm.replicated(filled);
     END IF;
     sent := mtm.replicated(filled);
-    PERFORM mtm.send_rows(rel) FROM unnest(sent) rel WHERE rel <> ALL (whole);
+    IF cardinality(sent) > 0 THEN
+        PERFORM mtm.send_rows(rel) FROM unnest(sent) rel WHERE rel <> ALL (whole);
+    END IF;
     IF cardinality(whole) > 0 THEN
         PERFORM mtm.send_whole(ARRAY(SELECT DISTINCT unnest(whole) ORDER BY 1));
     END IF;

@@ -53,6 +53,9 @@ DECLARE
     effects text := current_setting('mtm.ddl_effects');
     renamed text := '';
 BEGIN
+    IF NOT EXISTS (SELECT FROM jsonb_to_recordset(made) x (schema name, name name) WHERE to_regclass(format('%I.%I', x.schema, x.name)) IS NULL) THEN
+        RETURN; -- each name is here, or cannot be had
+    END IF;
     SELECT jsonb_agg(jsonb_build_object('relid', here.relid, 'schema', here.schema, 'here', here.name, 'there', there.name, 'kind', here.kind))
         FILTER (WHERE here.name <> there.name) INTO pairs
     FROM mtm.made_relations(mtm.listed('mtm.ddl_touched')) WITH ORDINALITY here (relid, schema, name, kind, n)

@@ -16,20 +16,28 @@
 -- INCREMENT. setval() of PostgreSQL may leave the class, and mtm.alter_sequences() mends that; but what clients write as setval() runs as
 -- mtm.setval() below, which does not leave it, and takes the other nodes along.
 --
--- A monotonic sequence does all that, and goes on past what other nodes have given: monotonic.sql. A block sequence is another matter: blocks.sql.
+-- An ascending sequence does all that, and goes on past what other nodes have drawn; a dense one does only the latter: drawn.sql. A monotonic
+-- one goes on past the values in other nodes' rows: monotonic.sql. A block sequence is another matter: blocks.sql.
 --
 -- mtm.sequences: user_* is what the user asked for, set_* what the catalog got for it. A catalog value that is no longer set_*
 -- is the user's new wish.
 
--- mtm.sequence_mode of this session: 'step' unless it was set. The gateway sends it along with each DDL.
+-- The mode for a session that has none. The gateway gives it to each at its start, also in the databases that do not have these settings.
+CREATE OR REPLACE FUNCTION mtm.default_sequence_mode() RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN coalesce((SELECT 'dense' FROM mtm.cluster_settings WHERE name = 'route' AND value = 'leader'),
+        (SELECT value FROM mtm.cluster_settings WHERE name = 'sequence_mode'), 'step');
+END $$;
+
+-- mtm.sequence_mode of this session. The gateway sends it along with each DDL.
 CREATE OR REPLACE FUNCTION mtm.sequence_mode() RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    mode text := coalesce(nullif(current_setting('mtm.sequence_mode', true), ''), 'step');
+    mode text := coalesce(nullif(current_setting('mtm.sequence_mode', true), ''), mtm.default_sequence_mode());
 BEGIN
-    IF mode NOT IN ('step', 'monotonic', 'block', 'off') THEN
+    IF mode NOT IN ('ascending', 'dense', 'step', 'monotonic', 'block', 'off') THEN
         RAISE EXCEPTION 'invalid value for parameter "mtm.sequence_mode": "%"', mode
-            USING ERRCODE = 'invalid_parameter_value', HINT = 'Available values: step, monotonic, block, off.';
+            USING ERRCODE = 'invalid_parameter_value', HINT = 'Available values: ascending, dense, step, monotonic, block, off.';
     END IF;
     RETURN mode;
 END $$;
@@ -157,6 +165,9 @@ DECLARE
     step numeric := 16 * lcm(abs(s.grain::numeric), abs(s.user_increment::numeric)) * sign(s.user_increment);
     up boolean := s.user_increment > 0;
     first numeric;
+    -- The next leader would give again what no commit has told it of: a client's pool of ids, which outlasts a rollback, or any unlogged value.
+    dense CONSTANT boolean := s.mode = 'dense' AND s.stepped IS NOT TRUE AND (cycles OR s.user_increment IN (1, -1))
+        AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid);
 BEGIN
     IF abs(s.user_increment::numeric) = width THEN -- it stays in its class as it is: the step of an earlier cluster (earlier.go)
         step := s.user_increment;
@@ -166,7 +177,8 @@ BEGIN
     s.set_min := s.user_min;
     s.set_max := s.user_max;
     s.stepped := s.user_max::numeric - s.user_min + 1 >= width AND abs(step) <= 9223372036854775807;
-    IF NOT s.stepped THEN
+    IF NOT s.stepped OR dense THEN
+        s.stepped := false;
         RETURN s;
     END IF;
     s.set_increment := step;
@@ -250,8 +262,12 @@ BEGIN
         last := s.user_start;
     END IF;
     IF mode <> 'off' THEN
-        s := mtm.sequence_plan(s, k, cat.seqcycle);
         s.mode := mode;
+        s := mtm.sequence_plan(s, k, cat.seqcycle);
+        IF fresh AND mode = 'ascending' AND NOT s.stepped AND NOT cat.seqcycle AND current_setting('mtm.gateway', true) = 'on' THEN
+            RAISE WARNING 'sequence % is too small to give each node values of its own', seq::regclass
+                USING DETAIL = 'Transactions on two nodes can get the same value.', HINT = 'Give it room for 16 steps, or use it on one node.';
+        END IF;
         INSERT INTO mtm.sequences AS m SELECT (s).*
             ON CONFLICT (seqid) DO UPDATE SET (stepped, anchor, grain, user_increment, user_start, user_min, user_max,
                 set_increment, set_start, set_min, set_max, mode) = ROW(s.stepped, s.anchor, s.grain, s.user_increment, s.user_start,
@@ -274,7 +290,7 @@ BEGIN
         command := format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
             seq::regclass, s.set_increment, s.set_min, s.set_max, s.set_start)
             || coalesce(' RESTART WITH ' || target, '');
-        IF fresh AND mode = 'step' AND (mtm.state()).announcer = 'gateway' AND NOT mtm.others_fire('ddl_command_start,ddl_command_end') THEN
+        IF fresh AND mode IN ('step', 'ascending') AND (mtm.state()).announcer = 'gateway' AND NOT mtm.others_fire('ddl_command_start,ddl_command_end') THEN
             PERFORM mtm.note_own(true);
             EXECUTE command;
             PERFORM mtm.note_own(NULL);
@@ -307,7 +323,8 @@ BEGIN
     PERFORM mtm.set_watches(), mtm.catch_up();
 END $$;
 
--- Brings all sequences to this session's mtm.sequence_mode: those that existed before, and those that setval() led astray.
+-- Brings all sequences to this session's mtm.sequence_mode: those that existed before, and those that setval() led astray. None becomes
+-- dense that has a mode: it is not known here how far the other nodes have counted.
 CREATE OR REPLACE FUNCTION mtm.alter_sequences() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -316,11 +333,12 @@ BEGIN
             DETAIL = 'An offline node may have issued values that the other nodes do not know of.',
             HINT = 'Create a sequence that starts after all issued values, and make it the default of the column.';
     END IF;
-    PERFORM mtm.mark('command'), mtm.adapt_sequences(mtm.sequence_mode(), false), mtm.mark('local');
+    PERFORM mtm.mark('command'), mtm.adapt_sequences(mtm.sequence_mode(), mtm.sequence_mode() = 'dense'), mtm.mark('local');
 END $$;
 
 -- What setval(seq, v, called) is to set here: the first value of this node's class that nextval() may give then. fits: there is one; else
--- the end of the range, as given. NULL if the sequence is not stepped, or v not in its range.
+-- the end of the range, as given. An ascending sequence has given the first from v on instead, so its last value is not behind v.
+-- NULL if the sequence is not stepped, or v not in its range.
 CREATE OR REPLACE FUNCTION mtm.setval_target(seq oid, v bigint, called boolean, OUT value bigint, OUT fits boolean)
 LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -337,6 +355,10 @@ BEGIN
         s.anchor::numeric + ((SELECT id FROM mtm.node) - 1) * s.grain::numeric, 16 * abs(s.grain::numeric), up);
     fits := next BETWEEN s.set_min AND s.set_max;
     value := CASE WHEN fits THEN next WHEN up THEN s.set_max ELSE s.set_min END;
+    IF fits AND called AND s.mode IN ('ascending', 'dense') THEN
+        value := mtm.next_in_class(s, v);
+        fits := false;
+    END IF;
 END $$;
 
 -- Who may set a sequence may tell the other nodes so: checked as who does it. Nothing stays in the table.
@@ -397,6 +419,9 @@ BEGIN
     SELECT * INTO p FROM pg_sequence WHERE seqrelid = seq;
     IF p.seqrelid IS NULL THEN
         RETURN;
+    END IF;
+    IF called AND NOT p.seqcycle AND EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq AND mode IN ('ascending', 'dense')) THEN
+        PERFORM mtm.follow_drawn(seq, v);
     END IF;
     target := mtm.setval_target(seq, v, called);
     IF target.fits IS NULL THEN

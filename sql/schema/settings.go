@@ -23,6 +23,10 @@ const (
 	SettingClusterLocks Setting = "cluster_locks" // on or off; default off
 	SettingLeader       Setting = "leader"        // the node that serves sessions with mtm.route = leader; default none
 
+	SettingRoute        Setting = "route"         // a Route; default local
+	SettingSequenceMode Setting = "sequence_mode" // of new sequences while the route is local; default step
+	SettingXIDRange     Setting = "xid_range"     // an XIDRange; default none
+
 	SettingLocalDatabases Setting = "local_databases" // a JSON array of the databases that stay on their node on purpose
 	SettingAllDatabases   Setting = "all_databases"   // on: CREATE DATABASE makes a replicated one; default off
 )
@@ -75,13 +79,13 @@ func ChangeSetting(ctx context.Context, tx pgx.Tx, seen Settings, name Setting, 
 	return changed, err
 }
 
-// initialSettings are those of a new cluster of these nodes.
-func initialSettings(nodes []Node) Settings {
-	lowest := nodes[0].ID
-	for _, n := range nodes {
+// initialSettings are those of a new cluster.
+func initialSettings(p Params) Settings {
+	lowest := p.Nodes[0].ID
+	for _, n := range p.Nodes {
 		lowest = min(lowest, n.ID)
 	}
-	return Settings{SettingClusterLocks: "on", SettingLeader: strconv.Itoa(int(lowest))}
+	return Settings{SettingClusterLocks: "on", SettingLeader: strconv.Itoa(int(lowest)), SettingSequenceMode: "ascending", SettingRoute: p.Route.String()}
 }
 
 // writeSettings stores them on this node only.

@@ -21,7 +21,7 @@ BEGIN
         depth int,                   -- how many commands run in it, itself included: an extension has a script
         scope text,                  -- its objects: 'permanent'; 'temporary' only, so that other nodes must not run it; 'nothing' (IF EXISTS, large objects)
         since bigint,                -- its first command id, which tells the catalog rows that it wrote
-        words text,                  -- the keywords of its text that call for the costlier checks
+        words text,                  -- the keywords of its text that call for the costlier checks; or 'light': see light.sql
         tag text,                    -- of the command that ended last, which in the end is the outermost; NULL once it is reported
         preceded boolean,            -- users' event triggers run before it, and it has not begun itself
         unreported boolean,          -- users' sql_drop triggers have ended it before its report
@@ -50,6 +50,10 @@ RETURN set_config('mtm.ddl_state', CASE WHEN state IS NULL THEN '' ELSE state::t
 CREATE OR REPLACE FUNCTION mtm.state_settings() RETURNS text[] LANGUAGE sql IMMUTABLE
 RETURN '{mtm.ddl_state,mtm.ddl_effects,mtm.ddl_touched,mtm.ddl_writes}'::text[];
 
+-- Empties all four, as they are when a transaction begins.
+CREATE OR REPLACE FUNCTION mtm.forget_state() RETURNS text LANGUAGE sql VOLATILE
+RETURN set_config('mtm.ddl_state', '', true) || set_config('mtm.ddl_effects', '', true) || set_config('mtm.ddl_touched', '', true) || set_config('mtm.ddl_writes', '', true);
+
 CREATE OR REPLACE FUNCTION mtm.append_setting(name text, more text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM set_config(name, coalesce(current_setting(name, true), '') || more, true) WHERE more IS NOT NULL;
@@ -60,4 +64,4 @@ CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STAB
 $$;
 
 GRANT EXECUTE ON FUNCTION mtm.state, mtm.set_state TO public; -- they do no more than SHOW and SET
-REVOKE ALL ON FUNCTION mtm.state_settings, mtm.append_setting, mtm.listed FROM public;
+REVOKE ALL ON FUNCTION mtm.state_settings, mtm.forget_state, mtm.append_setting, mtm.listed FROM public;

@@ -39,7 +39,7 @@ CREATE TABLE mtm.sequences (
     set_start bigint NOT NULL,
     set_min bigint NOT NULL,
     set_max bigint NOT NULL,
-    mode text NOT NULL              -- mtm.sequence_mode: step, monotonic or block
+    mode text NOT NULL              -- mtm.sequence_mode: any but off
 );
 
 CREATE INDEX sequences_bounded ON mtm.sequences (seqid) WHERE set_min <> user_min OR set_max <> user_max OR mode = 'block';

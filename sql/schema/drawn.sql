@@ -1,0 +1,116 @@
+-- Sequences of mode ascending or dense. A transaction that has drawn from one carries its position to the other nodes, which move theirs
+-- at least as far before they vote. So a value that is drawn after a commit, on any node, is beyond those of that transaction.
+--
+-- An ascending sequence has a class on each node (sequences.sql). A dense one is as the user wrote it on all, so only the leader may draw.
+
+-- The sequences of those modes from which this transaction may have drawn, and where they stand. It holds a lock on each, as it does on one
+-- that it has only looked at. sure: the session has drawn from it, now or before. dense: only the leader may.
+CREATE OR REPLACE FUNCTION mtm.drawn_sequences(OUT seq regclass, OUT sure boolean, OUT dense boolean, OUT last bigint) RETURNS SETOF record LANGUAGE plpgsql AS $$
+DECLARE
+    m mtm.sequences;
+BEGIN
+    FOR m IN SELECT q.* FROM pg_lock_status() l,
+            LATERAL (SELECT * FROM mtm.sequences WHERE seqid = l.relation OFFSET 0) q, LATERAL (SELECT * FROM pg_sequence WHERE seqrelid = q.seqid OFFSET 0) s
+        WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND q.mode IN ('dense', 'ascending') AND NOT (s.seqcycle AND q.stepped)
+            AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = q.seqid)
+            AND NOT EXISTS (SELECT FROM mtm.local_tables t JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = t.relid
+                WHERE d.classid = 'pg_class'::regclass AND d.objid = q.seqid AND d.deptype IN ('a', 'i'))
+    LOOP
+        seq := m.seqid;
+        dense := m.mode = 'dense' AND NOT m.stepped;
+        last := pg_sequence_last_value(seq); -- with what the session has cached; NULL after a restart
+        CONTINUE WHEN last IS NULL;
+        IF m.stepped AND last <> mtm.next_in_class(m, last) THEN
+            last := mtm.return_to_class(m);
+        END IF;
+        BEGIN
+            sure := currval(seq) IS NOT NULL;
+        EXCEPTION WHEN object_not_in_prerequisite_state THEN
+            sure := false; -- or it has run DISCARD SEQUENCES
+        END;
+        RETURN NEXT;
+    END LOOP;
+END $$;
+
+-- The first value of this node's class from v on; v if the range has none.
+CREATE OR REPLACE FUNCTION mtm.next_in_class(s mtm.sequences, v bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    next CONSTANT numeric := mtm.in_class(v, s.set_start, 16 * abs(s.grain::numeric), s.set_increment > 0);
+BEGIN
+    RETURN CASE WHEN next BETWEEN s.set_min AND s.set_max THEN next ELSE v END;
+END $$;
+
+-- Mends what PostgreSQL's own setval() has done, in a stored function, and gives the last value. What others draw meanwhile is of another
+-- class, so it is not given again. The lock is against a second session that mends.
+CREATE OR REPLACE FUNCTION mtm.return_to_class(s mtm.sequences) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    last bigint;
+BEGIN
+    LOCK TABLE mtm.version IN EXCLUSIVE MODE;
+    last := pg_sequence_last_value(s.seqid);
+    IF last <> mtm.next_in_class(s, last) THEN
+        last := setval(s.seqid, mtm.next_in_class(s, last));
+    END IF;
+    RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which lets go of the lock
+EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+    RETURN last;
+END $$;
+
+-- What the gateway tells the other nodes of them, as JSON; NULL: nothing. standing is that of the session: it was routed to the 'leader',
+-- or to a 'former' one, or is an 'other'. 'asking' is for finding out whether a transaction without writes has anything to tell.
+CREATE OR REPLACE FUNCTION mtm.drawn(standing text) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
+    SET quote_all_identifiers = off AS $$
+DECLARE
+    positions text;
+    refused text;
+BEGIN
+    SELECT json_object_agg(seq, last), min(seq::text) FILTER (WHERE dense AND standing IN ('former', 'other')) INTO positions, refused
+    FROM mtm.drawn_sequences() WHERE sure OR standing = 'leader' OR NOT dense AND standing <> 'asking';
+    IF refused IS NOT NULL AND standing = 'former' THEN
+        RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', refused USING ERRCODE = 'serialization_failure',
+            HINT = 'Connect again, and retry the transaction.';
+    ELSIF refused IS NOT NULL THEN
+        RAISE EXCEPTION 'only the leader can use sequence %', refused USING ERRCODE = 'object_not_in_prerequisite_state',
+            DETAIL = 'Its mode is dense, so two nodes would give the same values.',
+            HINT = 'Connect with mtm.route = leader, or use a sequence of mode ascending.';
+    END IF;
+    RETURN positions;
+END $$;
+
+-- For a worker: moves a sequence on until its last value is at or beyond seen, or its range has no more. As in mtm.advance, only nextval()
+-- moves it, because others may call that meanwhile. Nobody draws from a dense one here, so one that cycles can be set.
+CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint) RETURNS void LANGUAGE plpgsql STRICT AS $$
+DECLARE
+    last bigint := pg_sequence_last_value(seq);
+    s pg_sequence;
+BEGIN
+    SELECT * INTO s FROM pg_sequence WHERE seqrelid = seq;
+    IF s.seqcycle THEN
+        PERFORM setval(seq, seen) WHERE seen BETWEEN s.seqmin AND s.seqmax;
+        RETURN;
+    END IF;
+    WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
+        IF s.seqcache > 1 THEN
+            DISCARD SEQUENCES; -- a value from this session's cache would not move it
+        END IF;
+        IF (seen::numeric - last) / s.seqincrement > 64 THEN
+            PERFORM mtm.advance(seq, greatest(s.seqmin, least(s.seqmax, seen))::numeric - s.seqincrement);
+        END IF;
+        last := nextval(seq);
+        last := pg_sequence_last_value(seq);
+    END LOOP;
+EXCEPTION WHEN sequence_generator_limit_exceeded THEN
+    NULL;
+END $$;
+
+-- Refuses a transaction of the leader whose ID the other nodes have not been told to pass (package routing).
+CREATE OR REPLACE FUNCTION mtm.check_xid(below xid8) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF pg_catalog.pg_current_xact_id() OPERATOR(pg_catalog.>=) below THEN
+        RAISE EXCEPTION 'the leader has used up its range of transaction IDs' USING ERRCODE = 'serialization_failure',
+            DETAIL = 'A further range is being allocated.', HINT = 'The transaction might succeed if retried.';
+    END IF;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.drawn_sequences, mtm.next_in_class, mtm.return_to_class, mtm.follow_drawn FROM public;
