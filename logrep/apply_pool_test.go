@@ -75,6 +75,7 @@ func TestSmallWritesPassSlowWork(t *testing.T) {
 
 func TestNoBlockerIsSparedForItsName(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)")
+	p.Commit("UPDATE t SET v = 2") // an applier that starts ends the sessions of that name
 	client := p.B.Session()
 	require.NoError(t, postgres.Run(t.Context(), client, "SET application_name = "+postgres.AppApply+"; BEGIN; UPDATE t SET v = 9"))
 	p.Commit("UPDATE t SET v = 1")

@@ -14,6 +14,8 @@ import (
 type Contest struct {
 	Age uint64 // of the transaction that is being applied
 	PID uint32 // of the session
+	// Asked is a time before the session was last seen to block it.
+	Asked time.Time
 
 	Began   int64         // of the session's transaction, as mtm.Winner.Began; 0: it is in none, and the durations are 0
 	Elapsed time.Duration // since then
@@ -55,6 +57,7 @@ func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *apply
 	if m.arbiter == nil && !job.insists {
 		return false, nil
 	}
+	asked := time.Now()
 	h, lasts, err := s.Holder(ctx, w)
 	if !lasts || job.IsCancelled() {
 		return true, err
@@ -68,7 +71,8 @@ func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *apply
 		return true, s.TerminateBlocker(ctx, w)
 	}
 	verdict := m.arbiter(Contest{
-		Age: job.age, PID: w.Blocker, Began: h.Began, Elapsed: h.Elapsed, Worked: h.Worked, Busy: h.Busy, Waits: h.Waits, TableLock: h.TableLock, Advisory: h.Advisory,
+		Age: job.age, PID: w.Blocker, Asked: asked,
+		Began: h.Began, Elapsed: h.Elapsed, Worked: h.Worked, Busy: h.Busy, Waits: h.Waits, TableLock: h.TableLock, Advisory: h.Advisory,
 	})
 	if verdict.Refuse != nil {
 		m.refuse(job, verdict.Refuse)

@@ -249,7 +249,8 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 	switch {
 	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
 		return s.Cancel(ctx, w.Blocker)
-	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || w.App == postgres.AppRepair:
+	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || w.App == postgres.AppRepair,
+		w.App == postgres.AppRows: // it gives way by itself
 		return nil
 	}
 	if spared, err := m.spares(ctx, s, job, w); spared {

@@ -17,16 +17,19 @@ import (
 	"mtm/internal/pgpool"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/rowclaim"
 )
 
 // Capture delivers what was prepared here. Make it with NewCapture, run it with Run; Ack and Expect may be called at
 // any time, from any goroutine.
 type Capture struct {
-	cfg    postgres.Config
-	sink   CaptureSink
-	kick   chan struct{}     // a status update is wanted now
-	push   chan struct{}     // WAL is to be flushed now
-	audits chan auditRequest // for flush
+	cfg      postgres.Config
+	sink     CaptureSink
+	kick     chan struct{}     // a status update is wanted now
+	push     chan struct{}     // WAL is to be flushed now
+	audits   chan auditRequest // for flush
+	namer    *rowclaim.Namer
+	occupier *rowclaim.Occupier
 
 	home   *Capture // of a follower; else nil
 	others *others
@@ -103,6 +106,7 @@ func NewCapture(cfg postgres.Config, sink CaptureSink) *Capture {
 		cfg: cfg, sink: sink, slot: cfg.Slot, renewLag: renewLag, restWAL: restWAL, kick: make(chan struct{}, 1), push: make(chan struct{}, 1), renewed: make(chan struct{}, 1),
 		audits: make(chan auditRequest), limits: defaultCaptureLimits, expected: map[mtm.GID]*expectation{}, recent: map[mtm.GID]struct{}{}, user: map[mtm.GID]*capturedTxn{},
 	}
+	c.namer, c.occupier = rowclaim.NewNamer(cfg), rowclaim.NewOccupier(cfg)
 	c.others = &others{home: c, unseen: map[uint32]span{}, running: map[*Capture]int{}}
 	c.batch.hurry, c.batch.overdue = make(chan struct{}, 1), time.AfterFunc(expectFirst, c.wake)
 	return c
@@ -115,6 +119,8 @@ func (c *Capture) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var monitor sync.WaitGroup
 	monitor.Go(func() { (&captureMonitor{Capture: c}).run(ctx) })
+	monitor.Go(func() { c.namer.Run(ctx) })
+	monitor.Go(func() { c.occupier.Run(ctx) })
 	if c.home == nil {
 		monitor.Go(func() { c.watchBacklog(ctx) })
 	}

@@ -131,7 +131,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 	case payload.PrefixSetting, payload.PrefixDatabase:
 		t.flags |= mtm.PayloadDDL // caches of the settings are read again
 		fallthrough
-	case payload.PrefixSetval, payload.PrefixBlock:
+	case payload.PrefixSetval, payload.PrefixBlock, mtm.DrawnPrefix:
 		if err := t.sendDDL(); err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logic
 			t.messages.add()
 		}
 		t.messages.note(mtm.LSN(m.LSN))
-	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix, payload.PrefixObjects, payload.PrefixPages:
+	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix, mtm.DrawnPrefix, payload.PrefixObjects, payload.PrefixPages:
 		token, content, _ := bytes.Cut(m.Content, []byte(" "))
 		if s.cfg.Genuine == nil || !s.cfg.Genuine(string(token)) {
 			t.claims = t.claims || m.Prefix == mtm.OpenPrefix

@@ -60,6 +60,9 @@ func (s *captureStream) flush(ctx context.Context) error {
 	}
 }
 
+// flushStatement is postgres.FlushWAL, prepared.
+const flushStatement = "mtm_flush"
+
 // flushOn flushes WAL and gives its end. It connects if *conn is nil, and leaves it nil after an error.
 func (c *Capture) flushOn(ctx context.Context, conn **pgconn.PgConn) (end mtm.LSN, err error) {
 	if *conn == nil {
@@ -67,10 +70,15 @@ func (c *Capture) flushOn(ctx context.Context, conn **pgconn.PgConn) (end mtm.LS
 		if *conn, err = c.cfg.Connect(ctx, pgpool.CaptureFlush, settings); err != nil {
 			return 0, err
 		}
-		err = wal.Prepare(ctx, *conn)
+		if err = wal.Prepare(ctx, *conn); err == nil {
+			_, err = (*conn).Prepare(ctx, flushStatement, postgres.FlushWAL, nil)
+		}
 	}
 	if err == nil {
-		end, err = flushedWAL(ctx, *conn)
+		flushed := (*conn).ExecPrepared(ctx, flushStatement, nil, nil, nil).Read()
+		if err = flushed.Err; err == nil {
+			end, err = postgres.ParseLSN(flushed.Rows[0][0])
+		}
 	}
 	if err != nil {
 		postgres.CloseConn(*conn)

@@ -12,8 +12,11 @@ import (
 const logicalHeader = 1 + 8
 
 // IsFootprint reports whether f holds an mtm.Footprint.
-func (f Frame) IsFootprint() bool {
-	return f.Kind == 'M' && len(f.Body) > logicalHeader && bytes.HasPrefix(f.Body[logicalHeader:], []byte(mtm.FootprintPrefix+"\x00"))
+func (f Frame) IsFootprint() bool { return f.hasPrefix(mtm.FootprintPrefix) }
+
+// hasPrefix reports whether f holds a logical message with that prefix.
+func (f Frame) hasPrefix(prefix string) bool {
+	return f.Kind == 'M' && len(f.Body) > logicalHeader && bytes.HasPrefix(f.Body[logicalHeader:], []byte(prefix+"\x00"))
 }
 
 // onlyLocksRows reports whether f holds a footprint that has nothing but row locks, as those of foreign keys.

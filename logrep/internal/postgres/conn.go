@@ -146,6 +146,17 @@ func CloseConn(conn *pgconn.PgConn) {
 	<-conn.CleanupDone()
 }
 
+// Terminate ends a backend whose query ignores its timeout.
+func (c Config) Terminate(ctx context.Context, pid uint32) error {
+	conn, err := c.Connect(ctx, pgpool.Question, nil)
+	if err != nil {
+		return err
+	}
+	defer CloseConn(conn)
+	_, err = Query(ctx, conn, "SELECT pg_terminate_backend($1::int4)", strconv.FormatUint(uint64(pid), 10))
+	return err
+}
+
 // Query runs one statement with text parameters and returns its rows.
 func Query(ctx context.Context, conn *pgconn.PgConn, sql string, args ...string) ([][][]byte, error) {
 	res := conn.ExecParams(ctx, sql, Texts(args), nil, nil, nil).Read()

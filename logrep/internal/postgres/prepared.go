@@ -15,6 +15,7 @@ import (
 // Application names of our sessions in PostgreSQL.
 var (
 	AppApply   = pgpool.Apply.App
+	AppRows    = pgpool.Rows.App
 	AppFinish  = pgpool.Finish.App
 	AppRecover = pgpool.Recover.App
 	AppRepair  = pgpool.Repair.App

@@ -170,7 +170,7 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 	pid := f.conn.PID()
 	result := f.conn.ExecPrepared(limited, readStatement, [][]byte{strconv.AppendUint(nil, uint64(t.OID), 10), []byte(query.String())}, nil, nil).Read()
 	if pgconn.Timeout(result.Err) {
-		return nil, errors.Join(result.Err, f.terminate(ctx, pid))
+		return nil, errors.Join(result.Err, f.cfg.Terminate(ctx, pid))
 	}
 	if result.Err != nil {
 		return nil, result.Err
@@ -187,17 +187,6 @@ func (f *Finder) read(ctx context.Context, t table, locks []wal.RowLock) (map[st
 		f.runners[t.OID] = false
 	}
 	return found, nil
-}
-
-// terminate ends a backend whose query ignores its timeout.
-func (f *Finder) terminate(ctx context.Context, pid uint32) error {
-	conn, err := f.cfg.Connect(ctx, pgpool.Question, nil)
-	if err != nil {
-		return err
-	}
-	defer postgres.CloseConn(conn)
-	_, err = postgres.Query(ctx, conn, "SELECT pg_terminate_backend($1::int4)", strconv.FormatUint(uint64(pid), 10))
-	return err
 }
 
 // end releases the snapshot, and keeps runners for the tables that were read for the first time.

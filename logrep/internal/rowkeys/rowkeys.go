@@ -114,8 +114,6 @@ func (f *Finder) lockTable(ctx context.Context, t table, all []wal.FileLocks, em
 	return ctx.Err()
 }
 
-var modes = [...]mtm.RowLockMode{wal.KeyShare: mtm.ForKeyShare, wal.Share: mtm.ForShare, wal.NoKeyUpdate: mtm.ForNoKeyUpdate, wal.Update: mtm.ForUpdate}
-
 // rowLocks groups locks by key and strength. found has the rows that existed before the transaction. complete: no lock is left out that
 // another node needs.
 func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool) (rows []mtm.RowLocks, complete bool) {
@@ -131,9 +129,9 @@ func (t table) rowLocks(locks []wal.RowLock, found map[string]row, untraced bool
 		if key == nil {
 			return nil, false
 		}
-		at := slices.IndexFunc(rows, func(r mtm.RowLocks) bool { return r.Mode == modes[lock.Strength] && slices.Equal(r.Columns, columns) })
+		at := slices.IndexFunc(rows, func(r mtm.RowLocks) bool { return r.Mode == lock.Strength.Mode() && slices.Equal(r.Columns, columns) })
 		if at < 0 {
-			at, rows = len(rows), append(rows, mtm.RowLocks{TableName: t.TableName, Mode: modes[lock.Strength], Columns: columns})
+			at, rows = len(rows), append(rows, mtm.RowLocks{TableName: t.TableName, Mode: lock.Strength.Mode(), Columns: columns})
 		}
 		rows[at].Keys = append(rows[at].Keys, key)
 	}

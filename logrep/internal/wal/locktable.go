@@ -1,6 +1,10 @@
 package wal
 
-import "slices"
+import (
+	"slices"
+
+	"mtm"
+)
 
 // Strength is that of a row lock.
 type Strength uint8
@@ -12,6 +16,11 @@ const (
 	NoKeyUpdate
 	Update
 )
+
+// Mode is s as SQL names it.
+func (s Strength) Mode() mtm.RowLockMode {
+	return [...]mtm.RowLockMode{KeyShare: mtm.ForKeyShare, Share: mtm.ForShare, NoKeyUpdate: mtm.ForNoKeyUpdate, Update: mtm.ForUpdate}[s]
+}
 
 // Bounds on what is kept of one transaction. An entry takes 16 to 32 bytes.
 const (
@@ -95,6 +104,7 @@ func (l *lockTable) locked(t *Transaction, r *record, c *cursor) {
 		strength = l.multis.strength(xmax, r.xid, strength)
 	}
 	l.add(r.pages[0], mark{owner: t, xid: r.xid, offset: offset, strength: strength})
+	t.taken.add(TakenLock{XID: r.xid, File: r.pages[0].file, RowLock: RowLock{TID{r.pages[0].block, offset}, strength}, at: r.start})
 }
 
 func (l *lockTable) add(p page, m mark) {

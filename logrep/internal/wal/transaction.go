@@ -11,6 +11,7 @@ type Transaction struct {
 	aborted map[uint32]bool // those that were rolled back
 
 	locks     heldLocks
+	taken     takenLog
 	exclusive []exclusiveLock
 	catalog   catalogLog
 	vouched   bool // it says that it is mtm's own work

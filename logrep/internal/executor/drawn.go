@@ -1,0 +1,32 @@
+package executor
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"mtm"
+	"mtm/logrep/internal/payload"
+)
+
+// followDrawn moves this node's sequences as far as the origin's were. content has their positions by quoted name.
+//
+// If the payload comes early, the transaction that made one of them may not be finished here, so each must be found.
+func (t *applyTxn) followDrawn(content []byte) error {
+	var positions map[string]int64
+	if err := json.Unmarshal(content, &positions); err != nil {
+		return fmt.Errorf("%w: %s: %w", payload.ErrPayload, mtm.DrawnPrefix, err)
+	}
+	query := "SELECT mtm.follow_drawn(pg_catalog.to_regclass($1::pg_catalog.text), $2::pg_catalog.int8)"
+	if t.job.Payload.Has(mtm.PayloadEarly) {
+		query = "SELECT mtm.follow_drawn($1::pg_catalog.text::pg_catalog.regclass, $2::pg_catalog.int8)"
+	}
+	for _, name := range slices.Sorted(maps.Keys(positions)) {
+		if err := t.send(t.statement(query), [][]byte{[]byte(name), strconv.AppendInt(nil, positions[name], 10)}, sentStmt{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package rowclaim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/pgpool"
+	"mtm/logrep/internal/postgres"
+)
+
+const (
+	// queryLimit bounds a query. Planning it may run a function of the table's owner.
+	queryLimit = 3 * time.Second
+	// lockLimit bounds the wait for a table. Whoever is in the way there waits for the client's transaction.
+	lockLimit = 10 * time.Millisecond
+	// idleLimit is how long a session stays open without use.
+	idleLimit = 30 * time.Second
+)
+
+// session is opened on demand. A role's code may run in it, so it is closed after any error.
+type session struct {
+	cfg       postgres.Config
+	statement string // is prepared in it, as prepared
+	conn      *pgconn.PgConn
+}
+
+const prepared = "mtm_rows"
+
+// run sends a batch, and again in a new session if the old one had ended.
+func (s *session) run(ctx context.Context, fill func(*pgconn.Batch)) ([]*pgconn.Result, error) {
+	old := s.conn != nil
+	results, err := s.try(ctx, fill)
+	if err != nil && old && !pgconn.Timeout(err) && (postgres.SQLState(err) == "" || strings.HasPrefix(postgres.SQLState(err), "57P")) {
+		return s.try(ctx, fill)
+	}
+	return results, err
+}
+
+func (s *session) try(ctx context.Context, fill func(*pgconn.Batch)) (results []*pgconn.Result, err error) {
+	defer func() {
+		if err != nil {
+			s.close()
+		}
+	}()
+	limited, cancel := context.WithTimeout(ctx, 2*queryLimit)
+	defer cancel()
+	if err := s.open(limited); err != nil {
+		return nil, err
+	}
+	var batch pgconn.Batch
+	fill(&batch)
+	pid := s.conn.PID()
+	if results, err = s.conn.ExecBatch(limited, &batch).ReadAll(); pgconn.Timeout(err) && ctx.Err() == nil {
+		err = errors.Join(err, s.cfg.Terminate(ctx, pid))
+	}
+	return results, err
+}
+
+func (s *session) open(ctx context.Context) (err error) {
+	if s.conn != nil {
+		return nil
+	}
+	s.conn, err = s.cfg.Connect(ctx, pgpool.Rows, map[string]string{
+		"statement_timeout": postgres.Milliseconds(queryLimit), "lock_timeout": postgres.Milliseconds(lockLimit), "synchronous_commit": "off",
+		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "enable_tidscan": "on", "jit": "off", "max_parallel_workers_per_gather": "0",
+		"constraint_exclusion": "off",
+	})
+	if err == nil {
+		_, err = s.conn.Prepare(ctx, prepared, s.statement, nil)
+	}
+	return err
+}
+
+func (s *session) close() {
+	if s.conn != nil {
+		postgres.CloseConn(s.conn)
+		s.conn = nil
+	}
+}
+
+// array is the text of an array whose elements have no quotes or backslashes.
+func array[T comparable](list []T) []byte {
+	b := []byte{'{'}
+	for i, element := range list {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = fmt.Appendf(b, `"%v"`, element)
+	}
+	return append(b, '}')
+}

@@ -1,0 +1,67 @@
+package wal
+
+import (
+	"slices"
+
+	"mtm"
+)
+
+// TakenLock is a record of a row lock. Unlike a RowLock, it is listed whatever the transaction has done to the row since.
+type TakenLock struct {
+	XID  uint32 // of the subtransaction
+	File File
+	RowLock
+	at mtm.LSN
+}
+
+// takenLog is the latest row locks of a transaction, oldest first: at least mtm.MaxLockedRows.
+type takenLog struct {
+	locks     []TakenLock
+	forgotten mtm.LSN // of the last that was dropped
+}
+
+func (l *takenLog) add(lock TakenLock) {
+	if len(l.locks) == 2*mtm.MaxLockedRows {
+		l.forgotten = l.locks[mtm.MaxLockedRows-1].at
+		l.locks = slices.Delete(l.locks, 0, mtm.MaxLockedRows)
+	}
+	l.locks = append(l.locks, lock)
+}
+
+// TakenSince lists the row locks that it has taken from that position on, in their order, with undone also those that were rolled back.
+// A version of its own is given as the one that it has replaced, which others see. If whole is false, the earliest are missing.
+func (t *Transaction) TakenSince(since mtm.LSN, undone bool) (locks []TakenLock, whole bool) {
+	first, _ := slices.BinarySearchFunc(t.taken.locks, since, func(l TakenLock, at mtm.LSN) int {
+		if l.at < at {
+			return -1
+		}
+		return 1
+	})
+	locks = slices.DeleteFunc(slices.Clone(t.taken.locks[first:]), func(l TakenLock) bool { return t.aborted[l.XID] && !undone })
+	t.traceBack(locks)
+	return locks, t.taken.forgotten < since
+}
+
+// traceBack replaces the versions that the transaction has written by those that it found.
+func (t *Transaction) traceBack(locks []TakenLock) {
+	if len(t.locks.written) == 0 {
+		return
+	}
+	at := make(map[place][]int, len(locks))
+	for i, l := range locks {
+		at[place{l.File, l.TID}] = append(at[place{l.File, l.TID}], i)
+	}
+	for _, v := range slices.Backward(t.locks.written) {
+		moved := at[place{v.file, v.tid}]
+		if len(moved) == 0 || t.aborted[v.xid] {
+			continue
+		}
+		if delete(at, place{v.file, v.tid}); v.old == (TID{}) { // an insert
+			continue
+		}
+		for _, i := range moved {
+			locks[i].TID = v.old
+		}
+		at[place{v.file, v.old}] = append(at[place{v.file, v.old}], moved...)
+	}
+}
