@@ -8,8 +8,10 @@ import (
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/analyze"
 	"mtm/sql/gateway/internal/feature/bootstrap"
+	"mtm/sql/gateway/internal/feature/drawn"
 	"mtm/sql/gateway/internal/feature/index"
 	"mtm/sql/gateway/internal/feature/listen"
+	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/feature/serial"
 	"mtm/sql/gateway/internal/feature/tablelock"
 	"mtm/sql/gateway/internal/login"
@@ -27,6 +29,14 @@ type (
 	Locks advisory.Locks
 	// Reservation is the table locks that the other members hold for one transaction.
 	Reservation tablelock.Reservation
+	// Rows finds the rows that a statement has locked, and holds them in the cluster.
+	Rows rowlock.Rows
+	// SoleLocker knows whether only this node runs statements with a locking clause. See Server.ClaimRows.
+	SoleLocker rowlock.SoleLocker
+	// Writer is what the node knows of the cluster's choice of writers.
+	Writer = drawn.Writer
+	// ClusterDefaults are the cluster's values for settings of sessions.
+	ClusterDefaults = login.ClusterDefaults
 	// Certifier checks SERIALIZABLE transactions against those of other nodes.
 	Certifier serial.Certifier
 	// Channels has the other nodes tell what this node's clients LISTEN to.

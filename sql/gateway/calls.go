@@ -67,7 +67,9 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		r.Err = db.catalog.CheckHeldCursors(c.Answer)
 	case session.Permit:
 		r.GID, err = commits.Permit(ctx, c.Age)
-		d.features.refresh()
+		if d.features.refresh(); db.conf.Writer != nil {
+			d.features.drawn.Note(db.conf.Writer())
+		}
 	case session.Report:
 		if db.catalog.Learn(c.Lessons); c.Before != nil {
 			r.Err = c.Before()
@@ -174,6 +176,9 @@ func checking(ctx context.Context, w plan.Wait, stop context.CancelCauseFunc) *m
 		case e := <-done:
 			return e
 		case <-tick:
+			if len(done) > 0 {
+				continue
+			}
 			if e := w.Check(); e != nil {
 				stop(e)
 			}

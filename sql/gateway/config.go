@@ -54,12 +54,20 @@ type Config struct {
 	Locks Locks
 	// Reserve begins a Reservation for the transaction of process pid; nil, or without Locks: tables are locked on this node only.
 	Reserve func(pid int32) Reservation
+	// Rows lets statements with a locking clause wait for other nodes while ClusterLocks says so; nil: they conflict at commit.
+	Rows Rows
+	// SoleLocker spares them that while no other node has any. It is required with Rows.
+	SoleLocker SoleLocker
 	// ClusterLocks reports, cheaply, whether advisory locks, row locks and SERIALIZABLE hold across nodes; nil: they do not.
 	ClusterLocks func() bool
 	// Certifier checks SERIALIZABLE transactions while ClusterLocks says so; nil: that level holds within this node.
 	Certifier Certifier
 	// Router finds the node for sessions with mtm.route = leader; nil: all sessions are served here.
 	Router Router
+	// Defaults gives the cluster's values for settings that a new session lacks; nil: it has none.
+	Defaults func() ClusterDefaults
+	// Writer is asked, cheaply, by each transaction that has its permit; nil: other nodes do not follow this one's sequences.
+	Writer func() Writer
 	// Indexes makes CREATE INDEX and DROP INDEX concurrent on all nodes; nil: they run without CONCURRENTLY.
 	Indexes Indexes
 	// AwaitWinner returns nil when long work that a statement lost against has ended, and an error if it cannot tell; nil: nobody waits.

@@ -6,6 +6,7 @@ import (
 	"mtm"
 	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/feature/database"
+	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/relay"
@@ -39,7 +40,8 @@ type served struct {
 	conf    Config
 	catalog *catalog.Cache
 	lookups *own.Conn
-	signals *own.Conn    // for advisory locks
+	signals *own.Conn // for advisory locks
+	busy    *rowlock.Busy
 	audit   Audit        // nil: nobody checks
 	founder Founder      // nil: none
 	large   LargeObjects // nil: they are not sent
@@ -51,7 +53,7 @@ func newServed(conf Config) served {
 		conf.Ending = func() {}
 	}
 	lookups := own.New(conf.Connect)
-	return served{conf: conf, lookups: lookups, signals: own.New(conf.Connect), catalog: catalog.NewCache(lookups, conf.Catalog, conf.Log)}
+	return served{conf: conf, busy: &rowlock.Busy{}, lookups: lookups, signals: own.New(conf.Connect), catalog: catalog.NewCache(lookups, conf.Catalog, conf.Log)}
 }
 
 // NewDatabase makes one for Databases.Find. What conf says about listening and logins does not count.

@@ -12,9 +12,11 @@ import (
 	"mtm/sql/gateway/internal/feature/bootstrap"
 	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/feature/ddl"
+	"mtm/sql/gateway/internal/feature/drawn"
 	"mtm/sql/gateway/internal/feature/hide"
 	"mtm/sql/gateway/internal/feature/index"
 	"mtm/sql/gateway/internal/feature/listen"
+	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/feature/serial"
 	"mtm/sql/gateway/internal/feature/tablelock"
 	"mtm/sql/gateway/internal/feature/twophase"
@@ -34,6 +36,8 @@ type features struct {
 	advisory advisory.Feature
 	serial   serial.Feature
 	tables   tablelock.Feature
+	rows     rowlock.Feature
+	drawn    drawn.Feature
 	listen   listen.Feature
 
 	clusterLocks atomic.Bool // Config.ClusterLocks, which may wait for PostgreSQL, and so is asked without the session's lock
@@ -53,6 +57,11 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	}
 	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: db.lookups, Log: conf.Log}
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
+	f.rows = rowlock.Feature{
+		PID: pid, Rows: conf.Rows, Sole: conf.SoleLocker, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,
+	}
+	wantsLeader, _ := l.WantsLeader() // the login has checked the value
+	f.drawn.Routed = wantsLeader && !l.ClaimsAdmin
 	f.serial = serial.Feature{Certifier: conf.Certifier, Oldest: srv.oldestMark, Elsewhere: srv.serializableElsewhere, Likely: l.Defaults.Serializable}
 	f.listen = listen.Feature{Channels: conf.Channels}
 
@@ -64,6 +73,8 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	}
 	add(&f.advisory, true)
 	add(&f.tables, conf.Reserve != nil)
+	add(&f.rows, conf.Rows != nil)
+	add(&f.drawn, conf.Writer != nil)
 	add(&f.serial, true)
 	add(ddl.Feature{}, true)
 	add(hide.Feature{}, true)
@@ -105,6 +116,7 @@ func (f *features) refresh() { f.clusterLocks.Store(f.d.srv.clusterLocks()) }
 // close gives up what the session holds in the cluster.
 func (f *features) close() {
 	f.tables.Close()
+	f.rows.Close()
 	f.advisory.Close()
 	f.listen.Close()
 }
@@ -113,6 +125,7 @@ func (f *features) close() {
 // schema mtm's for the gateway. more: further messages have come already.
 func (f *features) look(msg []byte, more bool) (instead *mtm.Error, taken bool) {
 	conf, body := &f.d.db.conf, msg[5:]
+	f.rows.Answer(msg, more)
 	switch f.advisory.Answer(msg, more); {
 	case msg[0] == 'N' && len(body) <= 4096 && wire.Field(body, 'C') == "MTM01" && wire.Field(body, 'M') == "mtm.ask": // schema.AskNotice, AskMessage
 		if conf.Asked != nil { // a client that raises one itself only has the daemon look in vain

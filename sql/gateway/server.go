@@ -63,7 +63,7 @@ func New(conf Config) (*Server, error) {
 	}
 	s.gate = login.Gate{
 		Backend: conf.Backend, Database: conf.Database, TLS: conf.TLS, BackendTLS: conf.BackendTLS, TrustRemote: conf.TrustRemote,
-		StartupTimeout: conf.StartupTimeout, Log: conf.Log,
+		StartupTimeout: conf.StartupTimeout, Cluster: conf.Defaults, Log: conf.Log,
 		Own: s.lookups, Stopping: func() bool { return s.stops() != nil }, Uninstalled: s.catalog.Uninstalled, Cancel: s.cancel,
 	}
 	for _, addr := range conf.Listen {

@@ -1,9 +1,12 @@
 package gateway
 
 import (
+	"context"
 	"crypto/subtle"
 	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"mtm"
 	"mtm/sql/gateway/internal/login"
@@ -80,6 +83,9 @@ type Standing struct {
 	Committing         bool    // it has a permit
 	FirstTry           uint64  // the age of the client's first try, if this is a later one; else 0
 	Commit             mtm.GID // the commit that is under way; zero: none
+
+	Tentative bool      // its statement may hold row locks that the cluster has not granted; Doom only has it run again
+	Retreated time.Time // when it last gave such locks up
 }
 
 // Standing describes the session of PostgreSQL process pid.
@@ -92,7 +98,7 @@ func (s *Server) Standing(pid int32) Standing {
 	_, lasting := o.driver.features.advisory.Holds()
 	return Standing{
 		TableLock: st.TableLock, SessionLock: lasting, KeepsAdvisoryLocks: s.KeepsAdvisoryLocks(pid), Committing: st.HasPermit,
-		FirstTry: st.FirstTry, Commit: st.Commit,
+		FirstTry: st.FirstTry, Commit: st.Commit, Tentative: st.Tentative, Retreated: st.Retreated,
 	}
 }
 
@@ -105,6 +111,17 @@ func (s *Server) KeepsAdvisoryLocks(pid int32) bool {
 	}
 	granted, _ := d.features.advisory.Holds()
 	return granted || d.view().SessionLocks
+}
+
+// ClaimRows has all sessions take the keys of the rows that they have locked while Config.SoleLocker said that the node was alone.
+func (s *Server) ClaimRows(ctx context.Context) {
+	var claims sync.WaitGroup
+	defer claims.Wait()
+	for _, o := range s.all() {
+		if o.driver != nil {
+			claims.Go(func() { o.driver.features.rows.Claim(ctx) })
+		}
+	}
 }
 
 // RetryWaits lists the sessions, by PostgreSQL process, that wait for a winner before their statement is repeated.

@@ -159,11 +159,14 @@ func (l *Line) AddClose(name string, owner Owner) {
 	l.push(Expect{Op: 'C', Owner: owner})
 }
 
-// AddFence adds a message that does nothing. Behind its answer, no error comes for what precedes it.
-func (l *Line) AddFence(owner Owner) {
-	l.out = wire.AppendClose(l.out, 'P', ownPortal)
+// AddClosePortal closes a portal.
+func (l *Line) AddClosePortal(name string, owner Owner) {
+	l.out = wire.AppendClose(l.out, 'P', name)
 	l.push(Expect{Op: 'C', Owner: owner})
 }
+
+// AddFence adds a message that does nothing. Behind its answer, no error comes for what precedes it.
+func (l *Line) AddFence(owner Owner) { l.AddClosePortal(ownPortal, owner) }
 
 // AddError makes PostgreSQL fail where it stands, with e.
 func (l *Line) AddError(e *mtm.Error, owner Owner) {

@@ -106,7 +106,7 @@ type Check uint8
 const (
 	CheckNone    Check = iota // the function does not exist before a cluster is made
 	CheckSuspect              // those that may have written a catalog in a way that the audit must be told of
-	CheckAll                  // the schema is not upgraded yet, and has no audit
+	CheckAll                  // the schema is not upgraded yet: it has no audit, and no mtm.drawn
 )
 
 // Check asks PostgreSQL each time, until the schema has the audit.
@@ -117,7 +117,7 @@ func (c *Cache) Check() Check {
 	if c.audited.Load() {
 		return CheckSuspect
 	}
-	if audited, _ := c.conn.Holds("SELECT to_regprocedure('mtm.mark(text)') IS NOT NULL"); audited {
+	if audited, _ := c.conn.Holds("SELECT to_regprocedure('mtm.drawn(text)') IS NOT NULL"); audited {
 		c.audited.Store(true)
 		return CheckSuspect
 	}

@@ -38,6 +38,8 @@ type Snapshot struct {
 	LocksTables   bool // a trigger, rule, default, policy or view may run LOCK TABLE
 	TakesAdvisory bool // one of those, or an event trigger, may take an advisory lock
 	WritesLarge   bool // a trigger, rule, default, policy or view may write a large object
+	Defers        bool // a trigger of the user's can be deferred
+	ViewsDraw     bool // a view or rule names a sequence
 
 	leads   map[string]bool // the names that lead to a relation of whenUsed or whenWritten: see reach.go
 	version Version         // of the catalog, when it was read
@@ -125,6 +127,9 @@ type edgeRow struct {
 	UsedName  string
 }
 
+const drawingSQL = `SELECT EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal),
+	EXISTS (SELECT FROM pg_sequence s JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = s.seqrelid WHERE d.classid = 'pg_rewrite'::regclass)`
+
 // readRoutines reads the catalog; sources are those that are known already. wary: see Lessons.
 func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statement.Code, wary bool) (*Snapshot, error) {
 	rows, _ := conn.Query(ctx, functionsSQL)
@@ -165,6 +170,9 @@ func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statem
 	r.link(functions, edges)
 	for o, effects := range r.effects {
 		r.TakesAdvisory = r.TakesAdvisory || o.kind != byCall && effects&(statement.SessionLock|statement.TransactionLock) != 0
+	}
+	if err := conn.QueryRow(ctx, drawingSQL).Scan(&r.Defers, &r.ViewsDraw); err != nil {
+		return nil, err
 	}
 	if err := r.readLeads(ctx, conn, functions, edges); err != nil {
 		return nil, err

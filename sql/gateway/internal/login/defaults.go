@@ -20,9 +20,18 @@ const (
 	settingSearchPath  setting = "search_path"
 	settingClientCheck setting = "client_connection_check_interval"
 	settingIsolation   setting = "default_transaction_isolation"
+	settingSequences   setting = "mtm.sequence_mode"
 )
 
-var knownSettings = []string{string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation), string(settingRoute)}
+var knownSettings = []string{
+	string(settingReadOnly), string(settingSearchPath), string(settingClientCheck), string(settingIsolation), string(settingRoute), string(settingSequences),
+}
+
+// ClusterDefaults are the cluster's values for settings that neither the server, the database, the role nor the client gives. Empty: it has none.
+type ClusterDefaults struct {
+	Route        string // mtm.route
+	SequenceMode string // mtm.sequence_mode
+}
 
 // settings are values by name; a missing one has PostgreSQL's built-in default.
 type settings map[setting]string
@@ -47,7 +56,8 @@ const (
 	) s (name, value, of_role, of_database) WHERE name = ANY ($1) AND value IS NOT NULL ORDER BY of_role, of_database`
 )
 
-// sessionDefaults gives the settings with which a session of the replicated database would start without the gateway.
+// sessionDefaults gives the settings with which a session of the replicated database would start without the gateway. Where it has
+// none, it adds the cluster's to st.
 func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *startup) (settings, error) {
 	values := settings{}
 	if in.Own != nil {
@@ -57,6 +67,14 @@ func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *
 		}
 	}
 	maps.Copy(values, st.settings())
+	if g.Cluster != nil {
+		cluster := g.Cluster()
+		for name, value := range (settings{settingRoute: cluster.Route, settingSequences: cluster.SequenceMode}) {
+			if values[name] == "" && value != "" {
+				values[name], st.params = value, append(st.params, [2]string{string(name), value})
+			}
+		}
+	}
 	return values, nil
 }
 

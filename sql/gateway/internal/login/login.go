@@ -37,6 +37,7 @@ type Gate struct {
 	Access      atomic.Pointer[func() hba.Access] // gives that of each new connection
 	Stopping    func() bool                       // the node is being stopped
 	Uninstalled func()                            // is told when the database has no schema mtm
+	Cluster     func() ClusterDefaults            // may be nil
 	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request
 
 	limits limits

@@ -132,8 +132,11 @@ var (
 	}
 
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
-	emit          = Declare("emit", emitSQL)
-	emitChecked   = Declare("emit_checked", emitSQL+", mtm.check_commit()")
+	// The other nodes must follow a sequence from which it has drawn, as they follow a table.
+	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN mtm.drawn('asking') IS NULL THEN "+wroteSQL+
+		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
+	emit        = Declare("emit", emitSQL)
+	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
 
 	// Only a trigger of the user's can defer one again, and mtm.fire_deferred() writes.
 	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t `+
@@ -151,10 +154,13 @@ var (
 // LastWrites runs the deferred triggers, and answers as Writes does. A blank and the transaction's ID follow if it must be audited: capture
 // never sees a transaction that commits on this node alone, and so cannot refuse its catalog writes.
 func LastWrites(check catalog.Check) []Step {
-	if check == catalog.CheckNone {
-		return []Step{Immediate, fireAgain, Writes}
-	}
-	return []Step{Immediate, fireAgain, writesChecked}
+	last := [...]Step{catalog.CheckNone: Writes, catalog.CheckSuspect: writesDrawn, catalog.CheckAll: writesChecked}
+	return []Step{Immediate, fireAgain, last[check]}
+}
+
+// MayHaveDrawn reports whether the block's code, or any view, names nextval(), which need not give it a transaction ID.
+func (s *State) MayHaveDrawn() bool {
+	return s.Block.Effects&statement.Draws != 0 || s.Node.Catalog.ViewsDraw
 }
 
 // Doubt gives a step that answers "t" if the block is to be held open, because its code may have done what cannot be prepared. events is what
@@ -186,6 +192,7 @@ type Closing struct {
 	State    *State
 	GID      mtm.GID
 	TwoPhase bool
+	Check    catalog.Check
 
 	Before []Step // the step that answers with the isolation level
 	After  []Step // it; one that gives a row replaces that answer
@@ -195,7 +202,7 @@ type Closing struct {
 
 // Closing appends those steps to steps. c has its GID and TwoPhase. held: the transaction is held open.
 func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held bool) []Step {
-	c.State, c.Before, c.After = &pl.State, steps, nil
+	c.State, c.Check, c.Before, c.After = &pl.State, check, steps, nil
 	for _, f := range pl.Features {
 		f.Closing(c)
 	}

@@ -66,8 +66,9 @@ type Plan struct {
 	Early   Job    // runs before anything of the request does; an error refuses the statement
 	Before  []Step // run in the statement's transaction
 	After   []Step
-	Instead Job // of Replace; it may return ErrDeclined if the statement is Alone
-	Finally Job // runs when the request has been answered, before its ReadyForQuery
+	Trial   Trial // nil: its first run counts
+	Instead Job   // of Replace; it may return ErrDeclined if the statement is Alone
+	Finally Job   // runs when the request has been answered, before its ReadyForQuery
 }
 
 // ErrDeclined is returned by a Plan.Instead that has done nothing: the statement is to run as any other.

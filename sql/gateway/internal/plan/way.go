@@ -49,7 +49,7 @@ func (pl *Planner) PlanAll(plans []Plan, form Form, stmts []Statement, alone boo
 // Way chooses the way of a request. plans are those of PlanAll. repeatable: its messages can be sent again.
 func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	for i := range plans { // first: NeedsBlock must know it too
-		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && s.mayWrite(p.Statement) {
+		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && (p.Trial != nil || s.mayWrite(p.Statement)) {
 			p.MarkWrote()
 		}
 	}
@@ -81,6 +81,8 @@ func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 func (p *Plan) needsSteps(form Form, n int) bool {
 	switch {
 	case p.Action != Send, p.Controls():
+		return true
+	case p.Trial != nil && (p.State.Status != Idle || n > 1):
 		return true
 	case p.Kind == statement.DDL:
 		return form == Batch || !p.Alone
@@ -135,12 +137,12 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	a := Attempt{Once: !repeatable}
 	for _, p := range plans {
 		a.temporary = a.temporary || s.IsTemporary(p.Statement.Statement)
-		a.Once = a.Once || p.Kind == statement.CopyFrom || p.Has(statement.Lasting) || s.changesSessionLocks(p.Statement.Statement)
+		a.Once = a.Once || s.RunsOnce(p.Statement)
 	}
 	// Not the first time that a statement is seen: one that is cancelled for taking long has used up its values of sequences.
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		effects := s.EffectsOf(st)
-		mayWaitForNodes := effects&TakesLock != 0 && s.Node.ClusterLocks
+		mayWaitForNodes := effects&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
 		a.AtOnce = !mayWaitForNodes && !s.unpreparable(effects) && !s.willCheckLarge(st)
 	}
 	return a

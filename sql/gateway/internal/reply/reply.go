@@ -11,9 +11,10 @@ import (
 
 // Sizes, in bytes.
 const (
-	WriteAt    = 16 << 10 // so much is written, whatever follows
-	holdLimit  = 16 << 10 // of an answer that is held back
-	cancelHold = 1 << 20  // beyond that, while a request to cancel the statement is on its way
+	WriteAt     = 16 << 10 // so much is written, whatever follows
+	readLimit   = 16 << 10 // of the answer to a read that is held back: it is rarely run again, and its client may wait for the first rows
+	answerLimit = 1 << 20  // of any other answer
+	cancelHold  = 1 << 20  // beyond those, while a request to cancel the statement is on its way
 
 	maxSentNotices = 4096 // of one request that are remembered; a repetition sends later ones again
 )
@@ -24,8 +25,8 @@ type Hold uint8
 // The holds.
 const (
 	None     Hold = iota
-	Answer        // all, until it is long
-	Complete      // likewise, and then still each CommandComplete with what follows it
+	Answer        // all, up to readLimit
+	Complete      // all, up to answerLimit, and then still each CommandComplete with what follows it
 )
 
 // Buffer is the output of one session. The zero value is ready.
@@ -40,7 +41,8 @@ type Buffer struct {
 	hold    Hold
 	holding bool // what is added is held back
 	spilled bool // some of what was to be held back was let go
-	extra   int  // so much may be held back beyond holdLimit
+	extra   int  // so much may be held back beyond the limit
+	stage   stage
 
 	sent   []uint32 // checksums of the notices that went ahead of a held answer
 	raised int      // how many of those the current attempt has raised
@@ -70,6 +72,14 @@ func (b *Buffer) NewRequest() { b.Leased, b.sent, b.raised = false, nil, 0 }
 
 // Add gives the client a message, or a piece of one.
 func (b *Buffer) Add(msg []byte) {
+	if b.stage.on {
+		b.addStaged(msg)
+	} else {
+		b.add(msg)
+	}
+}
+
+func (b *Buffer) add(msg []byte) {
 	b.buf = append(b.buf, msg...)
 	if b.holding && b.overfull(0) {
 		b.Spill()
@@ -81,6 +91,10 @@ func (b *Buffer) Add(msg []byte) {
 
 // AddComplete is Add for a CommandComplete.
 func (b *Buffer) AddComplete(msg []byte) {
+	if b.stage.on {
+		b.completeStaged(msg)
+		return
+	}
 	if b.hold == Complete && (!b.holding || b.overfull(len(msg))) {
 		b.Spill()
 		b.holding = true
@@ -90,6 +104,10 @@ func (b *Buffer) AddComplete(msg []byte) {
 
 // AddAside gives the client what belongs to no answer, such as a notification. It is neither held back nor dropped.
 func (b *Buffer) AddAside(msg []byte) {
+	if b.Streamed() { // the client may have a part of a row
+		b.add(b.stage.data)
+		b.stage.data = b.stage.data[:0]
+	}
 	b.buf = slices.Insert(b.buf, b.free, msg...)
 	b.free += len(msg)
 }
@@ -102,7 +120,7 @@ func (b *Buffer) AddNotice(msg []byte) (held bool) {
 		return false
 	}
 	b.sent = b.sent[:b.raised]
-	if !b.holding {
+	if !b.holding || b.stage.on {
 		b.Add(msg)
 		return false
 	}
@@ -137,7 +155,13 @@ func (b *Buffer) Hold(h Hold) {
 // Spill lets go of what is held back, in the middle of an answer.
 func (b *Buffer) Spill() { b.free, b.holding, b.spilled = len(b.buf), false, true }
 
-func (b *Buffer) overfull(more int) bool { return len(b.buf)-b.free+more > holdLimit+b.extra }
+func (b *Buffer) overfull(more int) bool {
+	limit := answerLimit
+	if b.hold == Answer {
+		limit = readLimit
+	}
+	return len(b.buf)-b.free+more > limit+b.extra
+}
 
 // HoldMore raises the limit, so that a statement's rows do not overtake its cancel. It fails if the client has part of the answer.
 func (b *Buffer) HoldMore() bool {

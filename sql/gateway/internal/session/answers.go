@@ -178,6 +178,7 @@ func (s answers) ready(msg []byte) error {
 	}
 	if status == plan.Idle {
 		s.conflict.untold, s.conflict.sparedTo = nil, time.Time{}
+		s.history.opening = plan.Step{}
 		clear(s.names.portals)
 	}
 	return nil
@@ -246,6 +247,9 @@ func (s answers) keep(owner backend.Owner, cause *mtm.Error, msg []byte) {
 	first := r.err == nil
 	if first {
 		r.err, r.raw = cause, msg
+	}
+	if s.trial != nil { // it raises the error again, if that stands
+		return
 	}
 	if (owner == backend.Client || owner == backend.Exposed && first) && (!r.catch || !first || !s.out.Intact()) {
 		r.shown = r.shown || first

@@ -43,6 +43,7 @@ const (
 )
 
 func (s *Session) commitBlock(c commit) {
+	s.history.opening = plan.Step{}
 	if c.s = s; c.chain && !s.plan.OnlyReads() { // before the block is sealed
 		c.ask(func(value string) {
 			c.characteristics = value
@@ -83,7 +84,7 @@ func (c *commit) classify() {
 		c.here(mode)
 	default:
 		c.ask(func(value string) {
-			if w := plan.Wrote(value); w != plan.WroteElse && w != plan.WroteCursor {
+			if w := plan.Wrote(value); w != plan.WroteElse && w != plan.WroteCursor && (w != plan.WroteNothing || !c.s.plan.MayHaveDrawn()) {
 				c.written(value)
 				return
 			}

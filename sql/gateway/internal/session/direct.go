@@ -1,6 +1,8 @@
 package session
 
 import (
+	"slices"
+
 	"mtm"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
@@ -53,11 +55,30 @@ func (s *Session) sendRequest(messages []message, first []plan.Step, next func()
 		}
 	}
 	if len(first)+len(after) == 0 {
-		sender{s}.sendAll(messages, next)
+		s.sendMessages(messages, next)
 		return
 	}
 	s.run(first, backend.Exposed, func() {
-		sender{s}.sendAll(messages, func() { s.run(after, backend.Exposed, next) })
+		s.sendMessages(messages, func() { s.run(after, backend.Exposed, next) })
+	})
+}
+
+// sendMessages tries the request's only statement, if its plan says so, and else sends them all.
+func (s *Session) sendMessages(messages []message, next func()) {
+	plans := s.request.plans
+	if len(plans) != 1 || plans[0].Trial == nil || !plans[0].Where.Open() {
+		sender{s}.sendAll(messages, next)
+		return
+	}
+	at := slices.IndexFunc(messages, func(m message) bool { return m.to > m.from })
+	sender{s}.sendAll(messages[:at], func() {
+		s.try(&plans[0], messages, at, func() {
+			if s.result.err != nil {
+				s.then(next)
+				return
+			}
+			sender{s}.sendAll(messages[at+1:], next)
+		})
 	})
 }
 

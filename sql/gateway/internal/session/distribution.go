@@ -50,6 +50,8 @@ const (
 type history struct {
 	beganAt   time.Time // of the open one
 	onlyBegan bool      // the last request was a BEGIN alone, which takes no snapshot
+	opening   plan.Step // begins the open block anew, while that has run nothing; else zero
+	retreated time.Time // when a run of a trial was last undone
 	committed mtm.GID
 	live      mtm.GID // the last that committed, or may have
 }

@@ -12,6 +12,7 @@
 //	  direct     Forward, Guarded, Unguarded; a statement that a job replaces (direct.go)
 //	  wrapped    Wrapped: a block of the gateway's, repeated after a conflict (wrapped.go)
 //	  script     Stepwise: transaction control, DDL and pipelines (script.go)
+//	    trial          a statement of either that may have to run again within its block (trial.go)
 //	    commit         finds out how a block commits (commit.go)
 //	      distribution   permit, PREPARE TRANSACTION, outcome (distribution.go)
 //	  finish     gives the client its ReadyForQuery (request.go)

@@ -241,11 +241,15 @@ type Standing struct {
 	Held      mtm.GID // the same, while its transaction is held open
 	Last      mtm.GID // the last that committed
 	LastLive  mtm.GID // the last that committed, or may have
+
+	Tentative bool      // its statement may hold row locks that it would give up rather than fail
+	Retreated time.Time // when it last did so
 }
 
 // Standing gives the present one.
 func (s *Session) Standing() Standing {
 	st := Standing{TableLock: s.plan.Block.LocksTables(), Last: s.history.committed, LastLive: s.history.live}
+	st.Tentative, st.Retreated = s.trial != nil && s.trial.phase != settled, s.history.retreated
 	if s.conflict.lostLately(s.env.Now()) {
 		st.FirstTry = s.conflict.since
 	}

@@ -130,7 +130,7 @@ func (s *Session) Abort(by Winner) bool {
 	switch {
 	case s.end.cause != nil:
 		return false
-	case d != nil && d.beyondAbort() && !d.stuck(now):
+	case d != nil && d.beyondAbort() && !d.stuck(now), s.trial.absorbs(by):
 		return true
 	case s.pg.Idle(): // the session rolls the block back; a failed one holds the locks that it took before its savepoint
 		if s.plan.Began && !c.rollbackDue && !c.spared(by, now) {

@@ -28,7 +28,7 @@ var errLost = &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to Postg
 
 // serve enters the state that serves a request.
 func (j Jobs) serve(state func()) {
-	j.s.calls.job = jobAsks
+	j.s.calls.job, j.s.history.opening = jobAsks, plan.Step{}
 	if j.s.then(state); j.s.end.cause != nil {
 		j.s.then(closer{j.s}.lost)
 	}

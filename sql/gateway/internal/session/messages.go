@@ -284,6 +284,9 @@ func (s sender) send(m *message) {
 // runs notes that stmts are about to run, and gives their traits.
 func (s sender) runs(stmts []plan.Statement) backend.Traits {
 	traits := backend.Reads
+	if len(stmts) > 1 || stmts[0].Kind != statement.Begin {
+		s.history.opening = plan.Step{}
+	}
 	for _, st := range stmts {
 		if s.plan.Status != plan.Failed || st.Controls() || s.request.script != nil && s.request.script.where != plan.FailedOne {
 			s.plan.Runs(st)

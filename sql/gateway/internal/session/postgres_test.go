@@ -13,6 +13,7 @@ import (
 //	insert, create, select writes()   write; 25006 outside of a block
 //	select 1/0                        fails
 //	copy                              is COPY FROM STDIN
+//	select … for update               is counted, until a rollback undoes it
 type postgres struct {
 	inbox   [][]byte // messages that it has not read
 	partial []byte
@@ -26,6 +27,9 @@ type postgres struct {
 	cancelled           bool  // the next statement fails with 57014
 	alone               []int // writes that were committed without PREPARE
 	prepared            int
+	runs, saved         int // of locking statements in this transaction; before its savepoint
+	accepted            int // so many of them were, by their trials
+	miscounted          int // transactions that have committed with other runs than those
 	log                 func(format string, args ...string)
 }
 
@@ -119,14 +123,18 @@ func (p *postgres) run(text string, typ byte) bool {
 	case cancelled:
 		p.cancelled = false
 		return p.fail(mtm.CodeQueryCanceled, "canceling statement")
+	case strings.HasPrefix(text, "ROLLBACK TO "):
+		p.status, p.runs = 'T', p.saved
 	case ends:
 		tag = p.end(tag, strings.HasSuffix(strings.ToUpper(text), "AND CHAIN"))
 	case p.status == 'E':
 		return p.fail("25P02", "current transaction is aborted")
-	case text == "select 1/0":
+	case strings.HasPrefix(text, "select 1/0"):
 		return p.fail("22012", "division by zero")
 	case writes && p.status == 'I':
 		return p.fail(mtm.CodeReadOnly, "read-only transaction")
+	case tag == "SAVEPOINT":
+		p.saved = p.runs
 	case tag == "BEGIN":
 		p.status = 'T'
 	case tag == "COPY":
@@ -139,12 +147,18 @@ func (p *postgres) run(text string, typ byte) bool {
 		value := p.value(text)
 		p.say(wire.End(append([]byte{'D', 0, 0, 0, 0, 0, 1, 0, 0, 0, byte(len(value))}, value...), 1), false)
 	}
-	p.wrote = p.wrote || writes
+	if p.wrote = p.wrote || writes; strings.HasSuffix(text, " for update") {
+		p.runs++
+	}
 	p.say(wire.AppendComplete(nil, tag), false)
 	return true
 }
 
 func (p *postgres) end(tag string, chain bool) string {
+	if p.status == 'T' && tag != "ROLLBACK" && p.runs != p.accepted {
+		p.miscounted++
+	}
+	p.runs, p.accepted = 0, 0
 	switch {
 	case p.status == 'E':
 		tag = "ROLLBACK"

@@ -25,6 +25,7 @@ type script struct {
 	plan  plan.Plan // of the statement that runs
 	age   uint64
 
+	apart       bool // its statements are not to be joined
 	failed      bool // the rest of the request is skipped
 	fresh       bool // the Implicit block has run nothing yet
 	ended       bool // a block has ended in this request
@@ -58,6 +59,9 @@ func (sc *script) next() {
 		switch m := &r.messages[sc.at]; {
 		case sc.where == plan.Outside && sc.needsBlock():
 			sc.confirm(false, sc.openBlock)
+			return
+		case r.form == plan.Query && sc.where.Open() && !sc.apart && plan.Joinable(r.stmts[sc.at:]) > 1:
+			sc.join()
 			return
 		case m.to > m.from:
 			sc.statement(r.stmts[m.from])
@@ -94,10 +98,27 @@ var uses = map[byte]plan.Use{'P': plan.Parse, 'B': plan.Bind, 'E': plan.Execute}
 
 func (sc *script) openBlock() {
 	s := sc.s
-	s.add(backend.Exposed, s.plan.BeginStep())
+	s.history.opening = s.plan.BeginStep()
+	s.add(backend.Exposed, s.history.opening)
 	s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = false, false, ""
 	sc.where, sc.fresh = plan.Implicit, true
 	s.then(sc.next)
+}
+
+// join has the statements that come next run as one, if PostgreSQL agrees.
+func (sc *script) join() {
+	s, r := sc.s, &sc.s.request
+	s.result = result{}
+	s.add(backend.Exposed, plan.AreLight)
+	s.sync(backend.Exposed, func() {
+		if sc.apart = s.result.value != "t"; s.result.err != nil || sc.apart {
+			sc.synced()
+			return
+		}
+		last := sc.at + plan.Joinable(r.stmts[sc.at:]) - 1
+		r.stmts[last], sc.at = plan.Join(r.stmts[sc.at:last+1]), last
+		sc.statement(r.stmts[last])
+	})
 }
 
 // confirm enters next once nothing has failed before the statement that is next. all: nor has its own Parse or Bind.
@@ -193,7 +214,11 @@ func (sc *script) act() {
 	case plan.Replace:
 		state = sc.replace
 	default:
-		sc.send()
+		if p.Trial != nil && sc.where.Open() {
+			sc.confirm(false, sc.try)
+		} else {
+			sc.send()
+		}
 		return
 	}
 	// The client's own Parse and Bind may go unanswered only if PostgreSQL is sent its Execute too, or a commit finds out what came of them.
@@ -216,6 +241,20 @@ func (sc *script) send() {
 	s.run(p.Before, backend.Exposed, func() {
 		sender{s}.send(&r.messages[sc.at])
 		s.run(p.After, backend.Exposed, sc.sent)
+	})
+}
+
+// try is send for a statement that has a Trial.
+func (sc *script) try() {
+	s, p := sc.s, &sc.plan
+	s.run(p.Before, backend.Exposed, func() {
+		s.try(p, s.request.messages, sc.at, func() {
+			if sc.at++; s.result.err != nil {
+				sc.synced()
+				return
+			}
+			s.run(p.After, backend.Exposed, func() { s.sync(backend.Exposed, sc.synced) })
+		})
 	})
 }
 
@@ -278,8 +317,9 @@ func (sc *script) begin() {
 		// Another block may have ended in this request. That it wrote is kept, and is only asked once more.
 		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = p.SaysReadOnly(), false, ""
 		other := func(m message) bool { return m.prepared != s.request.messages[sc.at].prepared && m.prepared != nil }
-		if !slices.ContainsFunc(s.request.messages[:sc.at], other) {
+		if s.history.opening = (plan.Step{}); !slices.ContainsFunc(s.request.messages[:sc.at], other) {
 			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot}) // it may have waited for a winner
+			s.history.opening = s.plan.Reopening(p.Statement)
 		}
 		sc.where, s.history.onlyBegan = plan.Explicit, s.request.form == plan.Query && len(s.request.stmts) == 1
 		sc.send()
@@ -293,7 +333,7 @@ func (sc *script) begin() {
 
 func (sc *script) beginAgain() {
 	s := sc.s
-	s.plan.Block.ReadOnly = false
+	s.plan.Block.ReadOnly, s.history.opening = false, plan.Step{}
 	s.add(backend.Exposed, sc.plan.Before...)
 	s.sync(backend.Exposed, func() {
 		if s.result.err != nil {

@@ -16,6 +16,7 @@ import (
 var vocabulary = []string{
 	"begin", "begin", "commit", "commit", "rollback", "commit and chain", "rollback and chain", "insert into t values (1)", "insert into t values (1)",
 	"select 1", "select 1/0", "select writes()", "create table n ()", "notify x", "set work_mem = 100", "select * from pg_prepared_statements",
+	"select 1 from t for update", "select 1 from t for update", "select 1/0 from t for update",
 }
 
 // requests is what a random client sends, and how many ReadyForQuery messages it is owed.
@@ -74,6 +75,7 @@ func TestSeeded(t *testing.T) {
 	for seed := range uint64(5000) {
 		r, w := rand.New(rand.NewPCG(seed, 0)), newWorld()
 		said, owed := requests(r)
+		w.denials = r.IntN(4)
 		for steps := 0; ; steps++ {
 			moves := w.moves()
 			if len(said) > 0 && w.View().WantsInput && !w.View().Closed {
@@ -93,9 +95,9 @@ func TestSeeded(t *testing.T) {
 				t.Fatalf("seed %d does not end", seed)
 			}
 		}
-		if w.permits != 0 || len(w.pg.alone) > 0 || w.readies > owed || w.readies < owed && (seed%2 == 1 || !w.View().Closed) {
-			t.Fatalf("seed %d: %d permits are lost, %d writes were committed alone, %d of %d requests are answered\n%s",
-				seed, w.permits, len(w.pg.alone), w.readies, owed, strings.Join(w.lines, "\n"))
+		if w.permits != 0 || len(w.pg.alone) > 0 || w.pg.miscounted > 0 || w.readies > owed || w.readies < owed && (seed%2 == 1 || !w.View().Closed) {
+			t.Fatalf("seed %d: %d permits are lost, %d writes were committed alone, %d commits had a run too many or too few, %d of %d requests are answered\n%s",
+				seed, w.permits, len(w.pg.alone), w.pg.miscounted, w.readies, owed, strings.Join(w.lines, "\n"))
 		}
 		if prepared += w.pg.prepared; w.View().Closed {
 			closed++

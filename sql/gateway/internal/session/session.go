@@ -54,6 +54,7 @@ type Session struct {
 	conflict conflict
 	cancel   cancellation
 	commit   *distribution // nil: the session has no permit, and waits for no outcome
+	trial    *trial        // nil: no statement is being tried
 	history  history
 	end      ending
 

@@ -7,11 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"mtm"
-
 	"github.com/cockroachdb/datadriven"
 	"github.com/stretchr/testify/require"
 
+	"mtm"
 	"mtm/sql/gateway/internal/wire"
 )
 
@@ -22,6 +21,7 @@ import (
 //	batch       it sends each line as Parse, Bind and Execute, but for the lines flush, sync and close
 //	copy        it sends a row and CopyDone
 //	lose        the next commit loses a conflict
+//	deny        the next run of a locking statement does not count
 //	abort       a remote transaction needs the session's locks
 //	cancel      the client sends a cancel request
 //	evict       the session loses its cluster-wide locks
@@ -46,6 +46,7 @@ func TestTranscripts(t *testing.T) {
 		})
 		require.Zero(t, w.permits)
 		require.Empty(t, w.pg.alone)
+		require.Zero(t, w.pg.miscounted)
 	})
 }
 
@@ -59,6 +60,8 @@ func (w *world) command(t *testing.T, d *datadriven.TestData) {
 		w.FromClient(copyData)
 	case "lose":
 		w.loses++
+	case "deny":
+		w.denials++
 	case "abort":
 		w.abort()
 	case "evict":

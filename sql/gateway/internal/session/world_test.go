@@ -1,6 +1,7 @@
 package session
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -28,6 +29,7 @@ type world struct {
 	seq      uint64
 	permits  int // that are not answered
 	loses    int // so many of the next commits do
+	denials  int // so many of the next runs of locking statements do not count
 	readies  int // ReadyForQuery messages that the client has got
 	heldOpen mtm.GID
 }
@@ -37,7 +39,7 @@ func newWorld() *world {
 	w.pg = newPostgres(func(format string, args ...string) {
 		w.note("pg", strings.Replace(format, "%s", strings.Join(args, ""), 1))
 	})
-	w.Session = New(Config{Env: w, Features: []plan.Feature{ddl.Feature{}, hide.Feature{}}, Retries: 2})
+	w.Session = New(Config{Env: w, Features: []plan.Feature{ddl.Feature{}, hide.Feature{}, locker{w: w}}, Retries: 2})
 	return w
 }
 
@@ -145,6 +147,8 @@ func (w *world) perform() {
 		}
 	case Held:
 		w.permits, w.heldOpen = w.permits-1, c.GID
+	case Run:
+		r.Err = c.Job(context.Background(), nil)
 	case Outcome:
 		if w.loses > 0 {
 			w.loses, r.Err, what = w.loses-1, mtm.Conflict("Node 2 was first."), what+" lost"

@@ -79,7 +79,8 @@ func (w *wrapped) send(next func()) {
 	}
 	w.sentBefore = true
 	s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
-	s.add(backend.Gateway, s.plan.BeginStep())
+	s.history.opening = s.plan.BeginStep()
+	s.add(backend.Gateway, s.history.opening)
 	for i, st := range r.stmts {
 		s.plan.Plan(&r.plans[i], st, plan.Wrapping, false)
 	}

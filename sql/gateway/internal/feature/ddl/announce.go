@@ -41,6 +41,8 @@ var (
 		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($3::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
 		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
 		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($3, ', ')) OPERATOR(pg_catalog.||) $2::pg_catalog.text", 1)
+	// No setting bears on a statement that only switches triggers: see light.sql of package schema.
+	ddlLight   = strings.Replace(ddlMessage, "'settings', mtm.ddl_settings()", "'light', true", 1)
 	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $2::pg_catalog.text, 'prepare', ("+
 		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
 		"pg_catalog.cardinality(parameter_types) OPERATOR(pg_catalog.>) 0 THEN pg_catalog.format('(%s)', "+
@@ -54,6 +56,7 @@ var (
 	like       = plan.Declare("ddl_like", ddlLike)
 	several    = plan.Declare("ddl_several", ddlSeveral)
 	execute    = plan.Declare("ddl_execute", ddlExecute)
+	light      = plan.Declare("ddl_light", ddlLight)
 	noteRoles  = plan.Declare("note_roles", "SELECT mtm.note_roles()")
 	tellRoles  = plan.Declare("tell_roles", "SELECT mtm.tell_roles(true)").Noting(noteScope)
 	swapGuard  = plan.Declare("swap_guard", "SELECT mtm.swap_guard($1::pg_catalog.bool)")
@@ -117,6 +120,8 @@ func announcement(p *plan.Plan) plan.Step {
 		return several.With(before, after, plan.Array(p.Several))
 	case temporary && p.Target != "":
 		return unlessTemp.With(text, p.Target)
+	case p.Has(statement.SwitchesTriggers):
+		return light.With(text)
 	case p.Runs != "":
 		return execute.With(text, p.Runs)
 	}

@@ -59,6 +59,7 @@ func (f *Feature) Statement(p *plan.Plan) {
 	if locks == nil || len(locks.Tables) == 0 || f.Locks == nil || !p.Where.Open() {
 		return
 	}
+	gently := p.Has(statement.Concurrently)
 	p.Before = slices.Insert(p.Before, 0, plan.Step{Job: func(ctx context.Context, c plan.Conn) *mtm.Error {
 		want, e := f.planLocks(c, locks)
 		if e != nil {
@@ -67,8 +68,11 @@ func (f *Feature) Statement(p *plan.Plan) {
 		if f.stale.Swap(false) {
 			f.review(c.State().Began)
 		}
-		if len(want.tables) == 0 || len(f.steps) >= maxLockSteps {
+		if want.tables = f.withoutLocal(slices.DeleteFunc(want.tables, f.reserved)); len(want.tables) == 0 || len(f.steps) >= maxLockSteps {
 			return nil
+		}
+		if gently {
+			return f.lockGently(ctx, c, want)
 		}
 		return f.lockStep(ctx, c, want)
 	}})
@@ -114,6 +118,15 @@ func (f *Feature) review(inBlock bool) {
 	}
 }
 
+// reserved reports whether an earlier statement has locked the table so, or exclusively.
+func (f *Feature) reserved(table lockedTable) bool {
+	return slices.ContainsFunc(f.steps, func(step []lockedTable) bool {
+		return slices.ContainsFunc(step, func(t lockedTable) bool {
+			return t.OID == table.OID && (t.Mode == table.Mode || t.Mode == mtm.LockAccessExclusive)
+		})
+	})
+}
+
 // lockStep takes the keys and reservations of one statement, or none of them.
 func (f *Feature) lockStep(ctx context.Context, c plan.Conn, want lockPlan) *mtm.Error {
 	step := len(f.steps)
@@ -153,7 +166,7 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 		case e != nil && e.Code == mtm.CodeNotSupported: // a member of an older release
 			return false, nil
 		case e != nil || got:
-		case table.Used: // the key's holder may be waiting for this session, which PostgreSQL would let go first
+		case f.uses(table): // the key's holder may be waiting for this session, which PostgreSQL would let go first
 			return false, nil
 		case want.nowait:
 			brief, cancel := context.WithTimeoutCause(ctx, releaseLag, &mtm.Error{
@@ -161,6 +174,8 @@ func (f *Feature) takeKeys(ctx context.Context, c plan.Conn, want lockPlan) (all
 			})
 			e = acquire(brief, false)
 			cancel()
+		case want.gentle:
+			e = acquire(ctx, false)
 		default:
 			if e = f.queueBehindHolder(c, table); e == nil {
 				e = acquire(ctx, false)
@@ -179,7 +194,7 @@ func (f *Feature) queueBehindHolder(c plan.Conn, table lockedTable) *mtm.Error {
 	if !table.Lockable {
 		return nil
 	}
-	_, e := c.Probe(plan.Once("SAVEPOINT _mtm_wait"), plan.Once("LOCK TABLE ONLY "+table.Quoted+" IN "+table.Mode.SQL()+" MODE"),
+	_, e := c.Probe(plan.Once("SAVEPOINT _mtm_wait"), plan.Once(table.lockSQL()),
 		plan.Once("ROLLBACK TO _mtm_wait"), plan.Once("RELEASE _mtm_wait"))
 	f.stale.Store(false) // that ROLLBACK has released nothing of the client's
 	return e

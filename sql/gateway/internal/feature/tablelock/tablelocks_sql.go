@@ -21,6 +21,7 @@ import (
 type lockPlan struct {
 	tables  []lockedTable // in key order
 	nowait  bool
+	gentle  bool          // it joins no queue in PostgreSQL to wait for a key
 	timeout time.Duration // 0: none
 	expired *mtm.Error    // what the client is told after it
 }
@@ -30,44 +31,55 @@ type lockedTable struct {
 	mtm.TableLock
 	OID      uint32 `json:"oid"`
 	Quoted   string `json:"quoted"`   // its name for LOCK TABLE
-	Used     bool   `json:"used"`     // the transaction holds another lock on it
 	Lockable bool   `json:"lockable"` // the client's role may run LOCK TABLE on it by that name
 }
 
 func (t lockedTable) key() mtm.LockKey { return mtm.LockKey{Table: t.TableName} }
 
+func (t lockedTable) lockSQL() string {
+	return "LOCK TABLE ONLY " + t.Quoted + " IN " + t.Mode.SQL() + " MODE"
+}
+
 // maxLockedTables bounds the tables that one statement locks in advance.
 const maxLockedTables = 1000
 
 // namedTables resolves names $1 with modes $2, reaches $3 and privileges $4 for the session of process $5. It gives a JSON array of
-// lockedTable, in hex. It leaves out what the role may not lock, what is not logged, and what the transaction has locked so already,
-// as it has every table that it created. In another session, to_regclass does not see that a temporary table hides a name; the session's
-// temporary schema has the number with which its virtual transaction ID begins.
-var namedTables = plan.Qualify(`WITH RECURSIVE held AS MATERIALIZED (
+// lockedTable, in hex. It leaves out what the role may not lock, what is not logged, and what the transaction has created or changed and
+// has locked so already. In another session, to_regclass does not see that a temporary table hides a name; the session's temporary schema
+// has the number with which its virtual transaction ID begins.
+//
+// pg_locks is read only for those two cases, since it grows with each table of the transaction. The subqueries around the parameters
+// let PostgreSQL keep one plan.
+var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held AS MATERIALIZED (
   SELECT relation, mode, 'pg_temp_' || pg_catalog.split_part(virtualtransaction, '/', 1) AS temporary
-  FROM pg_catalog.pg_locks WHERE pid = $5::pg_catalog.int4 AND granted
+  FROM pg_catalog.pg_locks WHERE pid = (SELECT $5::pg_catalog.int4) AND granted
 ), tree (rel, mode, reach) AS (
   SELECT c.oid, x.mode, x.reach
-  FROM ROWS FROM (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[]), pg_catalog.unnest($3::pg_catalog.text[]),
-    pg_catalog.unnest($4::pg_catalog.text[])) x (name, mode, reach, privileges)
-  JOIN pg_catalog.pg_class c ON c.oid = CASE WHEN x.reach = 'index'
+  FROM ROWS FROM (pg_catalog.unnest((SELECT $1::pg_catalog.text[])), pg_catalog.unnest((SELECT $2::pg_catalog.text[])),
+    pg_catalog.unnest((SELECT $3::pg_catalog.text[])), pg_catalog.unnest((SELECT $4::pg_catalog.text[]))) x (name, mode, reach, privileges),
+  LATERAL (SELECT oid, relname, relowner FROM pg_catalog.pg_class WHERE oid = CASE WHEN x.reach = 'index'
     THEN (SELECT indrelid FROM pg_catalog.pg_index WHERE indexrelid = pg_catalog.to_regclass(x.name)::pg_catalog.oid)
-    ELSE pg_catalog.to_regclass(x.name)::pg_catalog.oid END
+    ELSE pg_catalog.to_regclass(x.name)::pg_catalog.oid END OFFSET 0) c
   WHERE CASE WHEN x.privileges = '' THEN pg_catalog.pg_has_role(c.relowner, 'USAGE') ELSE pg_catalog.has_table_privilege(c.oid, x.privileges) END
-    AND NOT (pg_catalog.cardinality(pg_catalog.parse_ident(x.name)) = 1 AND EXISTS (SELECT FROM pg_catalog.pg_class h
-      WHERE h.relname = c.relname AND h.relnamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname::pg_catalog.text = (SELECT temporary FROM held LIMIT 1))))
+    AND NOT (pg_catalog.cardinality(pg_catalog.parse_ident(x.name)) = 1 AND EXISTS (SELECT FROM pg_catalog.pg_class h WHERE h.relname = c.relname
+      AND CASE WHEN h.relpersistence = 't' THEN h.relnamespace::pg_catalog.regnamespace::pg_catalog.text = (SELECT temporary FROM held LIMIT 1) END OFFSET 0))
   UNION
-  SELECT i.inhrelid, t.mode, t.reach FROM tree t JOIN pg_catalog.pg_inherits i ON i.inhparent = t.rel WHERE t.reach <> 'only'
+  SELECT i.inhrelid, t.mode, t.reach FROM tree t, LATERAL (SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = t.rel OFFSET 0) i WHERE t.reach <> 'only'
 ), found AS (
   SELECT n.nspname AS schema, c.relname AS name, t.mode, c.oid::pg_catalog.int8 AS oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS quoted,
-    EXISTS (SELECT FROM held WHERE relation = c.oid) AS used,
-    pg_catalog.has_table_privilege(c.oid, '` + string(statement.LockPrivileges) + `') AND pg_catalog.has_schema_privilege(n.oid, 'USAGE') AS lockable
-  FROM tree t JOIN pg_catalog.pg_class c ON c.oid = t.rel JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-  WHERE pg_catalog.pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm'
-    AND NOT EXISTS (SELECT FROM held h WHERE h.relation = c.oid AND (h.mode = t.mode OR h.mode = 'AccessExclusiveLock'))
-  LIMIT ` + strconv.Itoa(maxLockedTables) + `
+    pg_catalog.has_table_privilege(c.oid, '`+string(statement.LockPrivileges)+`') AND pg_catalog.has_schema_privilege(n.oid, 'USAGE') AS lockable
+  FROM tree t, LATERAL (SELECT oid, xmin, relname, relnamespace FROM pg_catalog.pg_class WHERE oid = t.rel OFFSET 0) c,
+    LATERAL (SELECT oid, nspname FROM pg_catalog.pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
+  WHERE pg_catalog.pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm' AND CASE WHEN pg_catalog.age(c.xmin) OPERATOR(pg_catalog.>) 0 THEN true
+    ELSE NOT EXISTS (SELECT FROM held h WHERE h.relation = c.oid AND (h.mode = t.mode OR h.mode = 'AccessExclusiveLock')) END
+  LIMIT `+strconv.Itoa(maxLockedTables)+`
 )
-SELECT pg_catalog.encode(pg_catalog.convert_to(COALESCE(pg_catalog.json_agg(found), '[]')::pg_catalog.text, 'UTF8'), 'hex') FROM found`)
+SELECT pg_catalog.encode(pg_catalog.convert_to(COALESCE(pg_catalog.json_agg(found), '[]')::pg_catalog.text, 'UTF8'), 'hex') FROM found`))
+
+// show is SHOW, which takes no snapshot, and puts its answer into value.
+func show(name string, value *string) plan.Step {
+	return plan.Declare("show_"+name, "SHOW "+name).Noting(func(_ *plan.State, shown string) { *value = shown })
+}
 
 // tableFootprint emits the transaction's table locks that exclude writers, behind a token. Names come from PostgreSQL's caches: the
 // snapshot may be older than a table.
@@ -92,47 +104,44 @@ func (f *Feature) planLocks(c plan.Conn, locks *statement.TableLocks) (want lock
 		}
 	}
 	params := [5]string{plan.Array(columns[0]), plan.Array(columns[1]), plan.Array(columns[2]), plan.Array(columns[3]), strconv.Itoa(int(f.PID))}
-	var found string
+	var found, statementTimeout, lockTimeout string
+	steps := []plan.Step{show("statement_timeout", &statementTimeout), show("lock_timeout", &lockTimeout)}
 	if b := c.State().Block; locks.Explicit && !b.DDL && !b.Temporary {
-		found, e = f.resolveOutside(c, params)
+		found, e = f.resolveOutside(c, steps, params)
 	} else {
-		found, e = c.Probe(plan.Once(namedTables, params[:]...))
+		found, e = c.Probe(append(steps, namedTables.With(params[:]...))...)
 	}
-	if e != nil || plan.Decode(found, &want.tables) != nil || len(want.tables) == 0 {
+	if e != nil || plan.Decode(found, &want.tables) != nil {
 		return lockPlan{}, e
 	}
-	want.tables, want.nowait = f.withoutLocal(want.tables), locks.NoWait
+	want.nowait = locks.NoWait
 	slices.SortFunc(want.tables, inKeyOrder)
-	for _, which := range []string{"statement", "lock"} {
-		shown, e := c.Probe(plan.Once("SHOW " + which + "_timeout"))
-		if e != nil {
-			return want, e
-		}
-		if d := shownDuration(shown); d > 0 && (want.timeout == 0 || d < want.timeout) {
-			want.timeout, want.expired = d, plan.Timeout(which, "It waited for a table lock in the cluster.")
-		}
+	if d := shownDuration(statementTimeout); d > 0 {
+		want.timeout, want.expired = d, plan.Timeout("statement", waitedDetail)
+	}
+	if d := shownDuration(lockTimeout); d > 0 && (want.timeout == 0 || d < want.timeout) {
+		want.timeout, want.expired = d, plan.Timeout("lock", waitedDetail)
 	}
 	return want, nil
 }
 
+const waitedDetail = "It waited for a table lock in the cluster."
+
 // resolveOutside runs namedTables in the gateway's own connection, with the session's role and search_path. In the session it would take
 // the transaction's snapshot, which LOCK TABLE is to precede. If it fails there, the statement meets the same error or locks only here.
-func (f *Feature) resolveOutside(c plan.Conn, params [5]string) (string, *mtm.Error) {
-	var role string
-	path, e := c.Probe(plan.Once("SHOW search_path"))
-	if e == nil {
-		role, e = c.Probe(plan.Once("SHOW role"))
-	}
-	if e == nil && role == "none" {
-		role, e = c.Probe(plan.Once("SHOW session_authorization"))
-	}
-	if e != nil || f.Own == nil {
+// steps run in the session meanwhile.
+func (f *Feature) resolveOutside(c plan.Conn, steps []plan.Step, params [5]string) (string, *mtm.Error) {
+	var path, role, user string
+	if _, e := c.Probe(append(steps, show("search_path", &path), show("role", &role), show("session_authorization", &user))...); e != nil || f.Own == nil {
 		return "", e
+	}
+	if role == "none" {
+		role = user
 	}
 	found, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (found string, err error) {
 		batch := &pgx.Batch{} // one transaction
 		batch.Queue("SELECT set_config('role', $1, true), set_config('search_path', $2, true)", role, path)
-		batch.Queue(namedTables, params[0], params[1], params[2], params[3], params[4]).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
+		batch.Queue(namedTables.Text, params[0], params[1], params[2], params[3], params[4]).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
 		err = conn.SendBatch(ctx, batch).Close()
 		return found, err
 	})
@@ -144,7 +153,7 @@ func (f *Feature) resolveOutside(c plan.Conn, params [5]string) (string, *mtm.Er
 
 // withoutLocal removes the local tables, or none if it cannot tell. In the client's session the query would leave a lock behind.
 func (f *Feature) withoutLocal(tables []lockedTable) []lockedTable {
-	if f.Own == nil {
+	if f.Own == nil || len(tables) == 0 {
 		return tables
 	}
 	local, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]uint32, error) {
@@ -154,21 +163,30 @@ func (f *Feature) withoutLocal(tables []lockedTable) []lockedTable {
 	return slices.DeleteFunc(tables, func(t lockedTable) bool { return err == nil && slices.Contains(local, t.OID) })
 }
 
+// heldLock is a lock on a table that PostgreSQL has granted the session.
+type heldLock struct {
+	OID  uint32
+	Mode string
+}
+
+func (f *Feature) heldHere() ([]heldLock, error) {
+	return own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]heldLock, error) {
+		rows, _ := conn.Query(ctx, "SELECT relation, mode FROM pg_locks WHERE pid = $1 AND locktype = 'relation' AND granted", f.PID) // rows has the error
+		return pgx.CollectRows(rows, pgx.RowToStructByPos[heldLock])
+	})
+}
+
+// uses reports whether the transaction holds any lock on the table, or may.
+func (f *Feature) uses(table lockedTable) bool {
+	held, err := f.heldHere()
+	return err != nil && f.Own != nil || slices.ContainsFunc(held, func(l heldLock) bool { return l.OID == table.OID })
+}
+
 // stepsHeld counts the steps up to the last of which PostgreSQL still holds a lock for the session. If it cannot tell, that is all.
 func (f *Feature) stepsHeld() int {
-	if f.Own == nil {
-		return len(f.steps)
-	}
-	type lock struct {
-		OID  uint32
-		Mode string
-	}
-	held, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) ([]lock, error) {
-		rows, _ := conn.Query(ctx, "SELECT relation, mode FROM pg_locks WHERE pid = $1 AND locktype = 'relation'", f.PID) // rows has the error
-		return pgx.CollectRows(rows, pgx.RowToStructByPos[lock])
-	})
+	held, err := f.heldHere()
 	n := len(f.steps)
-	for err == nil && n > 0 && !slices.ContainsFunc(f.steps[n-1], func(t lockedTable) bool { return slices.Contains(held, lock{t.OID, t.Mode.String()}) }) {
+	for err == nil && n > 0 && !slices.ContainsFunc(f.steps[n-1], func(t lockedTable) bool { return slices.Contains(held, heldLock{t.OID, t.Mode.String()}) }) {
 		n--
 	}
 	return n

@@ -2,13 +2,12 @@
 package winner
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -32,41 +31,17 @@ type Loss struct {
 	Waited, Passed time.Duration // already: for this winner, and since the statement began
 }
 
-// checkEvery is how often a waiting session checks that it may go on. That also keeps it from idle_session_timeout.
-const checkEvery = time.Second
-
-var timeouts = plan.Once("SELECT pg_catalog.string_agg(setting, ' ' ORDER BY name) FROM pg_catalog.pg_settings WHERE name OPERATOR(pg_catalog.=) " +
-	"ANY ('{idle_session_timeout,lock_timeout,statement_timeout}'::pg_catalog.text[])")
-
 // Wait waits in the session of process pid, as PostgreSQL would wait for the winner's lock. seen: the winner's end was.
 func (w *Waits) Wait(ctx context.Context, c plan.Conn, pid int32, loss Loss) (seen bool, e *mtm.Error) {
 	if w.Await == nil {
 		return false, nil
 	}
-	answer, e := c.Ask(timeouts)
-	if e != nil {
-		return false, e
-	}
-	var idle, lock, statement time.Duration // in milliseconds
-	if _, err := fmt.Sscan(answer, &idle, &lock, &statement); err != nil {
-		return false, &mtm.Error{Code: "XX000", Msg: fmt.Sprintf("could not read the session's timeouts from %q", answer), Err: err}
-	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	if lock > 0 {
-		defer time.AfterFunc(lock*time.Millisecond-loss.Waited, func() { end(plan.Timeout("lock", loss.Err.Detail)) }).Stop()
-	}
-	if statement > 0 {
-		defer time.AfterFunc(statement*time.Millisecond-loss.Passed, func() { end(plan.Timeout("statement", loss.Err.Detail)) }).Stop()
-	}
 	defer w.enter(pid, wait{*loss.Err.Winner, end})()
-	e = c.Await(ctx, plan.Wait{
+	e = patience.Await(ctx, c, patience.Wait{
 		Run:   func(ctx context.Context) *mtm.Error { seen = w.Await(ctx, *loss.Err.Winner) == nil; return nil },
-		Every: min(checkEvery, cmp.Or(idle*time.Millisecond/2, checkEvery)),
-		Check: func() *mtm.Error {
-			_, e := c.Ask(timeouts)
-			return cmp.Or(e, w.Refused())
-		},
+		Check: w.Refused, Detail: loss.Err.Detail, Waited: loss.Waited, Passed: loss.Passed,
 	})
 	return seen, e
 }

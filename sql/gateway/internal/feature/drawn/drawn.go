@@ -1,0 +1,68 @@
+// Package drawn has a transaction tell the other nodes how far it has drawn from sequences (package schema, drawn.sql), and keeps the
+// leader within its range of transaction IDs.
+package drawn
+
+import (
+	"strconv"
+	"sync/atomic"
+
+	"mtm"
+	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/plan"
+)
+
+// Writer is what the node knows of the cluster's choice of writers.
+type Writer struct {
+	Leads    bool   // it is the leader
+	XIDLimit uint64 // its transactions may commit with IDs below this; 0: with any
+}
+
+// standing is the argument of mtm.drawn.
+type standing string
+
+const (
+	leader standing = "leader"
+	former standing = "former"
+	other  standing = "other"
+)
+
+var (
+	// positions does not read pg_locks unless the session has lately read a sequence's page, or may have cached values. It takes less
+	// than to look at 500 sequences.
+	positions = plan.Declare("drawn", plan.Qualify(`SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.DrawnPrefix+`', `+
+		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM mtm.drawn($1::pg_catalog.text) d WHERE d IS NOT NULL `+
+		`AND (SELECT pg_catalog.count(*) = 500 OR pg_catalog.bool_or(seqcache <> 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(seqrelid) <> 0 `+
+		`OR pg_catalog.current_setting('track_counts') <> 'on') FROM (SELECT seqrelid, seqcache FROM pg_catalog.pg_sequence LIMIT 500) s)`))
+	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
+)
+
+// Feature is that.
+type Feature struct {
+	plan.Passive
+	Routed bool // the session has mtm.route = leader
+
+	writer atomic.Pointer[Writer]
+}
+
+// Note is called when the session has its permit, which a change of the leader waits for.
+func (f *Feature) Note(w Writer) { f.writer.Store(&w) }
+
+// Closing implements plan.Feature.
+func (f *Feature) Closing(c *plan.Closing) {
+	w := f.writer.Load()
+	if w == nil || c.Check != catalog.CheckSuspect { // the schema is not upgraded yet
+		return
+	}
+	if c.State.Node.Catalog.Defers {
+		c.Before = append(c.Before, plan.Immediate) // deferred triggers draw now
+	}
+	is := other
+	if f.Routed && w.Leads { // any other session may have drawn before its node became the leader
+		is = leader
+	} else if f.Routed {
+		is = former
+	}
+	if c.Before = append(c.Before, positions.With(string(is))); w.XIDLimit != 0 && is != other {
+		c.Before = append(c.Before, checkXID.With(strconv.FormatUint(w.XIDLimit, 10)))
+	}
+}

@@ -1,0 +1,61 @@
+package rowlock
+
+import (
+	"sync"
+
+	"mtm"
+)
+
+// Busy is the rows of a database that this node's sessions have found held by others. With it, a statement that skips them need not meet
+// them one by one. They may be free by now. The zero value is ready.
+type Busy struct {
+	mu     sync.Mutex
+	tables map[mtm.TableName]map[mtm.RowID]mtm.LockedRow
+	count  int
+}
+
+// maxBusy bounds the rows. Beyond it all are forgotten.
+const maxBusy = 2 * mtm.MaxLockedRows
+
+func (b *Busy) add(rows []mtm.LockedRow) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.tables == nil || b.count+len(rows) > maxBusy {
+		b.tables, b.count = map[mtm.TableName]map[mtm.RowID]mtm.LockedRow{}, 0
+	}
+	for _, row := range rows {
+		if b.tables[row.Key.Table] == nil {
+			b.tables[row.Key.Table] = map[mtm.RowID]mtm.LockedRow{}
+		}
+		table := b.tables[row.Key.Table]
+		b.count -= len(table)
+		table[row.Key.Row] = row
+		b.count += len(table)
+	}
+}
+
+func (b *Busy) remove(rows []mtm.LockedRow) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, row := range rows {
+		table := b.tables[row.Key.Table]
+		b.count -= len(table)
+		if delete(table, row.Key.Row); len(table) == 0 {
+			delete(b.tables, row.Key.Table)
+		}
+		b.count += len(table)
+	}
+}
+
+// of lists those of the tables, each in the mode that is given for its table.
+func (b *Busy) of(tables map[mtm.TableName]mtm.LockMode) (rows []mtm.LockedRow) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for table, mode := range tables {
+		for _, row := range b.tables[table] {
+			row.Mode = mode
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}

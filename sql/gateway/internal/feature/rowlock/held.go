@@ -1,0 +1,153 @@
+package rowlock
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/sql/gateway/internal/own"
+)
+
+// This file keeps track of the keys that a transaction holds.
+
+// locked is what a transaction has locked from a mark on, and does not hold in the cluster yet.
+type locked struct {
+	rows  []mtm.LockedRow
+	xids  map[claim]uint64 // of their subtransactions
+	whole bool             // no row is missing, and the transaction may hold them all
+}
+
+// find reads that, with undone also of subtransactions that were rolled back. With inside, the caller holds mu.
+func (f *Feature) find(ctx context.Context, from logMark, undone, inside bool) (locked, error) {
+	rows, subxids, whole, err := f.Rows.Locked(ctx, uint32(from.xid), from.since, undone)
+	if err != nil {
+		return locked{}, err
+	}
+	l := locked{xids: make(map[claim]uint64, len(rows))}
+	for i, row := range rows {
+		l.xids[claimOf(row)] = from.xid + uint64(subxids[i]-uint32(from.xid))
+	}
+	if !inside {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+	}
+	f.review()
+	rows = slices.DeleteFunc(rows, func(row mtm.LockedRow) bool { return f.held[claimOf(row)] })
+	room := max(mtm.MaxLockedRows-len(f.held), 0)
+	l.rows, l.whole = rows[:min(len(rows), room)], whole && len(rows) <= room
+	return l, nil
+}
+
+func (f *Feature) holds(row mtm.LockedRow) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.held[claimOf(row)]
+}
+
+// add notes rows of l whose keys were granted; mu is held.
+func (f *Feature) add(l locked, rows []mtm.LockedRow) {
+	for _, row := range rows {
+		if f.held[claimOf(row)] { // Claim has come first
+			continue
+		}
+		if xid := l.xids[claimOf(row)]; len(f.steps) == 0 || f.steps[len(f.steps)-1].xid != xid {
+			f.steps = append(f.steps, step{xid: xid})
+		}
+		if f.held == nil {
+			f.held = map[claim]bool{}
+		}
+		last := &f.steps[len(f.steps)-1]
+		f.held[claimOf(row)], last.rows = true, append(last.rows, row)
+		f.holding.Store(true)
+	}
+}
+
+// putOff notes that the transaction locks rows without their keys, from that mark on.
+func (f *Feature) putOff(from logMark) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.unclaimed.xid != from.xid {
+		f.unclaimed = from
+	}
+	f.holding.Store(true)
+}
+
+// Claim takes the keys of the rows that the transaction has locked while its node was alone. Any goroutine may call it.
+func (f *Feature) Claim(ctx context.Context) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	from := f.unclaimed
+	if f.unclaimed = (logMark{}); from.xid == 0 {
+		return
+	}
+	l, err := f.find(ctx, from, false, true)
+	if err == nil && len(l.rows) > 0 {
+		granted, _, e := f.Rows.Try(ctx, f.PID, l.rows)
+		if f.add(l, granted); e != nil {
+			err = e
+		}
+	}
+	if err != nil {
+		f.Log.Warn("could not hold a session's row locks in the cluster; other nodes do not wait for them", "err", err)
+	}
+}
+
+const abortedSQL = "SELECT ARRAY(SELECT x FROM unnest($1::pg_catalog.int8[]) x WHERE pg_xact_status(x::text::xid8) = 'aborted')"
+
+// review releases the rows of subtransactions that were rolled back; mu is held. If PostgreSQL cannot tell, they stay until the
+// transaction ends.
+func (f *Feature) review() {
+	if !f.stale || len(f.steps) == 0 {
+		f.stale = false
+		return
+	}
+	xids := make([]uint64, len(f.steps))
+	for i, s := range f.steps {
+		xids[i] = s.xid
+	}
+	aborted, err := own.LookUp(f.Own, func(ctx context.Context, conn *pgx.Conn) (aborted []uint64, err error) {
+		err = conn.QueryRow(ctx, abortedSQL, xids).Scan(&aborted)
+		return aborted, err
+	})
+	if err != nil {
+		f.Log.Warn("could not find out which row locks a session still holds; their release is delayed", "err", err)
+	}
+	slices.Sort(aborted)
+	f.release(func(s step) bool {
+		_, found := slices.BinarySearch(aborted, s.xid)
+		return found
+	})
+}
+
+// releaseAll follows the end of the transaction; mu is held.
+func (f *Feature) releaseAll() {
+	if f.release(func(step) bool { return true }) {
+		f.steps, f.held, f.unclaimed = nil, nil, logMark{}
+		f.holding.Store(false)
+	}
+}
+
+// release gives up the steps that have ended, and reports true, unless a commit is under way; mu is held.
+func (f *Feature) release(ended func(step) bool) bool {
+	committing, after := f.Committing()
+	if committing {
+		return false
+	}
+	var rows []mtm.LockedRow
+	f.stale, f.steps = false, slices.DeleteFunc(f.steps, func(s step) bool {
+		if !ended(s) {
+			return false
+		}
+		rows = append(rows, s.rows...)
+		return true
+	})
+	for _, row := range rows {
+		delete(f.held, claimOf(row))
+	}
+	if len(rows) > 0 {
+		f.Rows.Release(f.PID, rows, after)
+	}
+	return true
+}
