@@ -78,7 +78,7 @@ var levels = map[string]int{
 	"logrep/pgoutput": 0, "logrep/conninfo": 0, "logrep/internal/await": 0, "logrep/internal/logkey": 0,
 	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
 	"logrep/internal/slots": 4, "logrep/internal/ddl": 4, "logrep/internal/executor": 5,
-	"logrep/internal/lockwait": 4, "logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5,
+	"logrep/internal/lockwait": 4, "logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5, "logrep/internal/rowclaim": 5,
 	"logrep/internal/largeobj": 6, "logrep/capture": 7, "logrep/apply": 7, "logrep/recovery": 7, "logrep/rowsync": 7,
 	"logrep": 8, "logrep/initcopy": 9, "logrep/internal/pgtest": 9,
 
@@ -89,7 +89,7 @@ var levels = map[string]int{
 	"cmd/mtmd/internal/byhand": 1, "cmd/mtmd/internal/engine": 2, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
 	"cmd/mtmd/internal/settings": 1, "cmd/mtmd/internal/sessionview": 1, "cmd/mtmd/internal/program": 1, "cmd/mtmd/internal/room": 1,
 	"cmd/mtmd/internal/indexbuild": 3, "cmd/mtmd/internal/notifyrelay": 3, "cmd/mtmd/internal/reporting": 3, "cmd/mtmd/internal/routing": 3,
-	"cmd/mtmd/internal/lockwatch": 3, "cmd/mtmd/internal/drain": 3, "cmd/mtmd/internal/reserve": 3,
+	"cmd/mtmd/internal/lockwatch": 3, "cmd/mtmd/internal/solelock": 3, "cmd/mtmd/internal/drain": 3, "cmd/mtmd/internal/reserve": 3,
 	"cmd/mtmd/internal/repair": 3, "cmd/mtmd/internal/analyze": 3, "cmd/mtmd/internal/quorum": 3, "cmd/mtmd/internal/databases": 3,
 	"cmd/mtmd/internal/admin": 4, "cmd/mtmd/internal/removal": 4, "cmd/mtmd/internal/reinit": 4, "cmd/mtmd": 5, "cmd/mtmd/mtm-referee": 5,
 }

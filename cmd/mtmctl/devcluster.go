@@ -81,6 +81,7 @@ addresses, and leaves them running. If --dir contains a stopped cluster ("stop -
 	f.StringArrayVar(&o.MtmdSettings, "mtmd-set", nil, "key=value for mtmd.toml; repeatable")
 	f.StringArrayVar(&o.HBA, "hba", nil, "line to prepend to pg_hba.conf; repeatable (other loopback connections use trust)")
 	f.BoolVar(&o.PostgresOnly, "postgres-only", false, "start PostgreSQL only")
+	f.Var(&o.Route, "route", routeUsage)
 	f.BoolVar(&o.AllDatabases, "all-databases", false, "replicate every database, also those that are created later")
 	f.BoolVar(&o.NoInit, "no-init", false, "start mtmd, but do not run init-cluster")
 	f.BoolVar(&o.Socket, "socket", false, "connect mtmd to PostgreSQL through a Unix socket in the node's directory")

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/internal/admin"
+	"mtm/sql/schema"
 )
 
 // initResult is what init-cluster prints.
@@ -21,6 +22,7 @@ func newInitCluster() *cobra.Command {
 	t := target{needsEachNode: true}
 	var r initResult
 	var allDatabases bool
+	var route schema.Route
 	cmd := &cobra.Command{
 		Use: "init-cluster", Short: "Create a cluster from running nodes", Args: noArgs,
 		Long: `init-cluster creates a cluster from nodes whose mtmd is running and does not belong to a cluster yet. All
@@ -43,7 +45,7 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 			var checks error
 			if r.Nodes, checks = precheck(cmd.Context(), r.Cluster, nodes); checks == nil && !r.DryRun {
 				reportProgress(cmd, fmt.Sprintf("creating the cluster on %d nodes", len(nodes)))
-				err = admin.Init(cmd.Context(), r.Cluster, nodes)
+				err = admin.InitRouted(cmd.Context(), r.Cluster, nodes, route)
 				if r.Done = err == nil; r.Done && allDatabases {
 					var plan []admin.LocalDatabase
 					if plan, err = admin.PlanAll(cmd.Context(), nodes); err == nil {
@@ -67,6 +69,7 @@ one-node cluster, and add-node adds the others while it serves clients.`,
 	cmd.Flags().StringVar(&r.Cluster, "cluster", "mtm", "name of the cluster, as in the nodes' configuration")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "only check the prerequisites; --output json lists every check")
 	cmd.Flags().BoolVar(&allDatabases, "all-databases", false, "replicate every database, also those that are created later")
+	cmd.Flags().Var(&route, "route", routeUsage)
 	return withExitCodes(cmd, exitNotReachable, exitPrecheck)
 }
 

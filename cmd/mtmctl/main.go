@@ -170,6 +170,7 @@ Exit codes:
 		newResume(),
 		newSwitchover(),
 		newClusterLocks(),
+		newRoute(),
 		newDatabases(),
 
 		// Disasters

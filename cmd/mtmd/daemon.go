@@ -32,6 +32,7 @@ import (
 	"mtm/cmd/mtmd/internal/room"
 	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/settings"
+	"mtm/cmd/mtmd/internal/solelock"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
@@ -60,6 +61,7 @@ type daemon struct {
 	reporter  *reporting.Reporter
 	settings  *settings.Cluster
 	router    *routing.Router
+	soleLock  *solelock.Lease
 	drain     *drain.Service
 	databases *databases.Registry
 	home      *served

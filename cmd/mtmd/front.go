@@ -57,13 +57,19 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 		Channels: s.relay, Indexes: s.indexes, Numbers: s.blocks, Log: d.log,
 		Everywhere: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
 		Cancel: core.CancelSession, Catalog: core.CatalogState, Certifier: core.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: core.Locks(),
-		Reserve: s.reserve.Begin,
+		Reserve: s.reserve.Begin, Rows: core.Rows(), SoleLocker: d.soleLock,
 		Analyze: s.statistics.OnOthers,
-		Router:  d.router, AwaitWinner: s.admin.AwaitWinner,
+		Writer:  d.router.Writer, Defaults: d.sessionDefaults,
+		Router: d.router, AwaitWinner: s.admin.AwaitWinner,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
 	}
 	d.locks.Observe(&cfg)
 	return cfg
+}
+
+func (d *daemon) sessionDefaults() gateway.ClusterDefaults {
+	now := d.settings.Current()
+	return gateway.ClusterDefaults{Route: string(now.Route()), SequenceMode: now.SequenceMode()}
 }
 
 func (d *daemon) currentAccess() gateway.Access {

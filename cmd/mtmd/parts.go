@@ -35,6 +35,7 @@ import (
 	"mtm/cmd/mtmd/internal/room"
 	"mtm/cmd/mtmd/internal/routing"
 	"mtm/cmd/mtmd/internal/settings"
+	"mtm/cmd/mtmd/internal/solelock"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/cmd/mtmd/internal/threads"
 	"mtm/coordinator"
@@ -88,6 +89,9 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Connect: func(id mtm.DatabaseID) localpg.ConnectFunc { return d.databases.Connect(id) }, Several: func() bool { return d.databases.Any() },
 		Metrics: d.metrics.Locks, Log: log,
 	})
+	d.soleLock = solelock.New(solelock.Config{
+		NodeID: cfg.NodeID, Core: d.engine, Claim: func(ctx context.Context) { d.gateway.ClaimRows(ctx) }, Dial: d.members.Dial,
+	})
 	d.settings = settings.New(settings.Config{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
 		Adding: d.members.Adding, Connect: d.pg.Connect, Log: log,
@@ -97,7 +101,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Vacate: func(id mtm.DatabaseID) { d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
 	})
 	d.router = routing.New(routing.Config{
-		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Log: log,
+		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
@@ -223,7 +227,9 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
 		}),
-		[]func(context.Context) error{marks.Run, d.locks.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.databases.RunSweeper, d.others.run},
+		[]func(context.Context) error{
+			marks.Run, d.locks.Run, d.soleLock.Run, d.home.reserve.Run, d.home.indexes.Run, d.settings.Run, d.router.Run, d.databases.RunSweeper, d.others.run,
+		},
 		d.home.parts(),
 	) {
 		g.Go(func() error { return run(ctx) })
@@ -263,6 +269,7 @@ func (d *daemon) register(s *grpc.Server) {
 	d.reinit.Register(s, d.store, d.engine.Status)
 	removal.Register(s, removal.Config{NodeID: d.cfg.NodeID, Core: d.engine, Store: d.store, Connect: d.pg.Connect, Forget: d.reinit.ForgetCluster, Log: d.log})
 	d.locks.Register(s)
+	d.soleLock.Register(s)
 	d.drain.Register(s)
 	d.quorum.Register(s)
 	d.settings.Register(s)

@@ -117,7 +117,7 @@ func (c *Cluster) plan(ctx context.Context) error {
 		}
 		c.opts.PgBins = []string{bin}
 	}
-	c.st = &state{Version: 1, Name: "dev", Database: c.opts.Database, AllDatabases: c.opts.AllDatabases, MtmdEnv: c.opts.MtmdEnv, PostgresOnly: c.opts.PostgresOnly}
+	c.st = &state{Version: 1, Name: "dev", Database: c.opts.Database, AllDatabases: c.opts.AllDatabases, Route: c.opts.Route, MtmdEnv: c.opts.MtmdEnv, PostgresOnly: c.opts.PostgresOnly}
 	c.st.Template = template{
 		PgBin: c.opts.pgBin(c.opts.Nodes), Locale: c.opts.Locale, Encoding: c.opts.Encoding, Settings: c.opts.Settings, HBA: c.opts.HBA,
 		MtmdSettings: c.opts.MtmdSettings,

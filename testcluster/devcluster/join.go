@@ -67,7 +67,7 @@ func (c *Cluster) Init(ctx context.Context) error {
 	if all, err := admin.Precheck(ctx, c.st.Name, nodes); err != nil {
 		return fmt.Errorf("%w:\n%s", err, admin.Failed(all))
 	}
-	if err := admin.Init(ctx, c.st.Name, nodes); err != nil {
+	if err := admin.InitRouted(ctx, c.st.Name, nodes, c.st.Route); err != nil {
 		for _, n := range c.st.Nodes {
 			err = errors.Join(err, fmt.Errorf("--- %s:\n%s", n.MtmdLog, tail(n.MtmdLog, 15)))
 		}

@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"mtm"
+	"mtm/sql/schema"
 )
 
 // Options say what cluster to make. The zero value is three nodes on the newest PostgreSQL of this machine.
@@ -23,16 +24,17 @@ type Options struct {
 	MtmdSettings []string // "key=value" for mtmd.toml; the value is TOML, or a plain word
 	MtmdEnv      []string // "NAME=value" for mtmd's environment, at every start
 
-	FaultDisks   bool // the disks of nodes can be made bad: SetDisk, PowerLoss; cc is needed
-	Referee      bool // two nodes and a referee
-	PostgresOnly bool // start PostgreSQL only
-	AllDatabases bool // as init-cluster --all-databases
-	NoInit       bool // start mtmd, but do not make a cluster of them
-	NoProxy      bool // peers dial each other directly: for measurements; faults are refused then
-	OwnCPUs      bool // each node has processors of its own, as far as there are enough: for measurements at the machine's limit
-	EqualCPU     bool // each node gets an equal share of the processors, as machines of their own do: for measurements; root only
-	SpareWAL     int  // files of 16 MiB for PostgreSQL's next WAL, as one has that has run for a while: it stops commits for each that it makes; for measurements
-	Socket       bool // mtmd reaches its PostgreSQL by a Unix socket, which costs less; lines of HBA must then say "local"
+	FaultDisks   bool         // the disks of nodes can be made bad: SetDisk, PowerLoss; cc is needed
+	Referee      bool         // two nodes and a referee
+	PostgresOnly bool         // start PostgreSQL only
+	AllDatabases bool         // as init-cluster --all-databases
+	Route        schema.Route // as init-cluster --route
+	NoInit       bool         // start mtmd, but do not make a cluster of them
+	NoProxy      bool         // peers dial each other directly: for measurements; faults are refused then
+	OwnCPUs      bool         // each node has processors of its own, as far as there are enough: for measurements at the machine's limit
+	EqualCPU     bool         // each node gets an equal share of the processors, as machines of their own do: for measurements; root only
+	SpareWAL     int          // files of 16 MiB for PostgreSQL's next WAL, as one has that has run for a while: it stops commits for each that it makes; for measurements
+	Socket       bool         // mtmd reaches its PostgreSQL by a Unix socket, which costs less; lines of HBA must then say "local"
 
 	// ProxyCommand runs the fault proxy as a process of its own ("--dir DIR" is appended); empty runs it in this one.
 	ProxyCommand []string

@@ -8,22 +8,25 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"mtm/sql/schema"
 )
 
 // state is what DIR/cluster.json holds.
 type state struct {
-	Version      int         `json:"version"` // 1
-	Name         string      `json:"name"`
-	Database     string      `json:"database"`
-	AllDatabases bool        `json:"all_databases,omitempty"`
-	Mtmd         string      `json:"mtmd"` // path of the program
-	MtmdEnv      []string    `json:"mtmd_env,omitempty"`
-	PostgresOnly bool        `json:"postgres_only,omitempty"`
-	Template     template    `json:"template"` // what nodes that are added get
-	Proxy        *proxyState `json:"proxy"`    // nil: peers dial each other directly
-	Nodes        []*node     `json:"nodes"`
-	FaultDisk    string      `json:"fault_disk,omitempty"` // the library that makes disks bad; "": none
-	Referee      *node       `json:"referee,omitempty"`    // an mtmd without PostgreSQL; its number is 0
+	Version      int          `json:"version"` // 1
+	Name         string       `json:"name"`
+	Database     string       `json:"database"`
+	AllDatabases bool         `json:"all_databases,omitempty"`
+	Route        schema.Route `json:"route,omitempty"`
+	Mtmd         string       `json:"mtmd"` // path of the program
+	MtmdEnv      []string     `json:"mtmd_env,omitempty"`
+	PostgresOnly bool         `json:"postgres_only,omitempty"`
+	Template     template     `json:"template"` // what nodes that are added get
+	Proxy        *proxyState  `json:"proxy"`    // nil: peers dial each other directly
+	Nodes        []*node      `json:"nodes"`
+	FaultDisk    string       `json:"fault_disk,omitempty"` // the library that makes disks bad; "": none
+	Referee      *node        `json:"referee,omitempty"`    // an mtmd without PostgreSQL; its number is 0
 }
 
 // template is what all nodes are made with.

@@ -159,6 +159,17 @@ func compare(all []NodeChecks) []NodeChecks {
 // could not be undone. Once all are joined there is a cluster, and nothing is undone any more. If an earlier Init of the
 // same nodes was cut off, this one completes it.
 func Init(ctx context.Context, cluster string, nodes []Node) error {
+	return InitRouted(ctx, cluster, nodes, schema.RouteLocal)
+}
+
+// initRequest is the argument of the call init.
+type initRequest struct {
+	request
+	Route schema.Route `json:"route,omitempty"`
+}
+
+// InitRouted is Init for a cluster with that route.
+func InitRouted(ctx context.Context, cluster string, nodes []Node, route schema.Route) error {
 	ctx, cancel := context.WithTimeout(ctx, initWait)
 	defer cancel()
 	nodes = slices.Clone(nodes)
@@ -168,11 +179,15 @@ func Init(ctx context.Context, cluster string, nodes []Node) error {
 	var made []Node // by this command: what another one made is not ours to undo
 	for _, n := range nodes {
 		var was struct {
-			Kept bool `json:"kept"` // as an earlier command made it
+			Kept  bool         `json:"kept"`  // as an earlier command made it
+			Route schema.Route `json:"route"` // empty: the node is too old to say
 		}
-		err := n.Admin.Call(ctx, "init", request{cluster, n.ID, nodes}, &was)
+		err := n.Admin.Call(ctx, "init", initRequest{request{cluster, n.ID, nodes}, route}, &was)
 		if !was.Kept && !errors.Is(err, ErrMember) && !errors.Is(err, ErrAdding) {
 			made = append(made, n)
+		}
+		if err == nil && was.Route.String() != route.String() {
+			err = fmt.Errorf("it has route %s: its mtmd is too old, or an earlier init-cluster had another --route", was.Route.String())
 		}
 		if err == nil {
 			continue

@@ -23,7 +23,10 @@ type fake struct {
 
 func (f *fake) Call(ctx context.Context, method string, in, out any) error {
 	f.asked = append(f.asked, method)
-	if r, ok := in.(request); ok {
+	switch r := in.(type) {
+	case request:
+		f.told = r.Nodes
+	case initRequest:
 		f.told = r.Nodes
 	}
 	if err := f.fail[method]; err != nil {
@@ -67,6 +70,12 @@ func TestInitAsksEachNodeOnce(t *testing.T) {
 		require.Len(t, f.told, 3)
 		require.Equal(t, "postgres://h:5433/shop", f.told[0].Conninfo, "each node learns where clients find the others")
 	}
+}
+
+func TestInitUndoesNodesThatIgnoreTheRoute(t *testing.T) {
+	fakes, nodes := three()
+	require.ErrorContains(t, InitRouted(t.Context(), "c", nodes, schema.RouteLeader), "its mtmd is too old")
+	require.Contains(t, fakes[0].asked, "rollback_init")
 }
 
 func TestPrecheckTellsAllThatIsWrong(t *testing.T) {

@@ -72,6 +72,7 @@ var (
 	EncodeEvent       = admin.EncodeEvent
 	Failed            = admin.Failed
 	Init              = admin.Init
+	InitRouted        = admin.InitRouted
 	LocaleOf          = admin.LocaleOf
 	ParseNode         = admin.ParseNode
 	PlanReinit        = admin.PlanReinit

@@ -49,6 +49,9 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	if c.Began == 0 || holder.Committing && c.Waits { // a commit that waits for a lock also delays a change of generation
 		return logrep.Verdict{}
 	}
+	if verdict, settled := r.tentative(c, holder); settled {
+		return verdict
+	}
 	start := r.now - min(uint64(c.Elapsed.Microseconds()), r.now)
 	if holder.FirstTry != 0 {
 		start = min(start, mtm.StartOf(holder.FirstTry, r.now))
@@ -64,4 +67,16 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
 	}
 	return logrep.Verdict{Wait: older && !c.Waits && c.Busy >= busyAfter}
+}
+
+// tentative is for a holder whose statement has locked rows that the cluster has not granted it yet. It finds out soon, and gives them up
+// if they are another's. If it waits for a lock itself, aborting it only has that statement run again.
+func (r rules) tentative(c logrep.Contest, holder gateway.Standing) (_ logrep.Verdict, settled bool) {
+	switch {
+	case c.Asked.Before(holder.Retreated):
+		return logrep.Verdict{Wait: true}, true
+	case !holder.Tentative:
+		return logrep.Verdict{}, false
+	}
+	return logrep.Verdict{Wait: !c.Waits}, c.Waits || c.Busy < r.longAfter
 }

@@ -29,7 +29,7 @@ type lockClient struct {
 type lockWait struct {
 	locks.Request
 	since  time.Time
-	answer chan locks.Answer // has room for one
+	answer chan locks.Answer // has room for it
 }
 
 // leaseCheckEvery is how often a session that waits for a lock checks that its node still serves.
@@ -49,47 +49,76 @@ func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mo
 	}
 	switch {
 	case try:
+	case key.Row != 0, key == mtm.AllRows:
+		defer c.metrics.Wait(metrics.WaitRow)()
 	case key.IsAdvisory():
 		defer c.metrics.Wait(metrics.WaitAdvisory)()
 	default:
 		defer c.metrics.Wait(metrics.WaitTable)()
 	}
-	ticket, answer := c.ask(locks.Request{PID: uint32(pid), Key: key, Mode: mode, Try: try})
+	answers, e := c.await(ctx, []locks.Request{{PID: uint32(pid), Key: key, Mode: mode, Try: try}})
+	if e != nil {
+		return false, e
+	}
+	return answers[0].Granted, answers[0].Err
+}
+
+// await gives the answers to requests, in their order. After an error all are withdrawn.
+func (c *lockClient) await(ctx context.Context, requests []locks.Request) ([]locks.Answer, *mtm.Error) {
+	answered := c.ask(requests)
 	check := time.NewTicker(leaseCheckEvery)
 	defer check.Stop()
-	for {
+	answers := make([]locks.Answer, len(requests))
+	for left := len(requests); left > 0; {
 		select {
-		case a := <-answer:
-			return a.Granted, a.Err
+		case a := <-answered:
+			answers[a.Ticket-requests[0].Ticket] = a
+			left--
 		case <-check.C:
 			if why, ok := c.lease.hold(ctx).(*mtm.Error); ok && ctx.Err() == nil {
-				c.withdraw(ticket)
-				return false, why
+				c.withdraw(requests)
+				return nil, why
 			}
 		case <-ctx.Done():
-			c.withdraw(ticket)
-			return false, &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement while it waits for " + key.String(), Err: context.Cause(ctx)}
+			c.withdraw(requests)
+			return nil, &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement while it waits for " + requests[0].Key.String(), Err: context.Cause(ctx)}
 		}
 	}
+	return answers, nil
 }
 
-// ask posts under the lock, so that the state machine meets the tickets in order.
-func (c *lockClient) ask(r locks.Request) (mtm.LockTicket, <-chan locks.Answer) {
-	answer := make(chan locks.Answer, 1)
+// ask gives the requests consecutive tickets. It posts under the lock, so that the state machine meets the tickets in order.
+func (c *lockClient) ask(requests []locks.Request) <-chan locks.Answer {
+	answered, batch, now := make(chan locks.Answer, len(requests)), make(coordinator.LockBatch, len(requests)), time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.last++
-	r.Ticket = c.last
-	c.waiting[r.Ticket] = lockWait{Request: r, since: time.Now(), answer: answer}
-	c.post(coordinator.AcquireLock{Request: r})
-	return r.Ticket, answer
+	for i := range requests {
+		c.last++
+		requests[i].Ticket = c.last
+		c.waiting[c.last] = lockWait{Request: requests[i], since: now, answer: answered}
+		batch[i] = coordinator.AcquireLock{Request: requests[i]}
+	}
+	c.postAll(batch)
+	return answered
 }
 
-func (c *lockClient) withdraw(ticket mtm.LockTicket) {
+func (c *lockClient) withdraw(requests []locks.Request) {
+	batch := make(coordinator.LockBatch, len(requests))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.waiting, ticket)
-	c.post(coordinator.WithdrawLock{Ticket: ticket})
+	for i, r := range requests {
+		delete(c.waiting, r.Ticket)
+		batch[i] = coordinator.WithdrawLock{Ticket: r.Ticket}
+	}
+	c.postAll(batch)
+}
+
+func (c *lockClient) postAll(batch coordinator.LockBatch) {
+	if len(batch) == 1 {
+		c.post(batch[0])
+	} else {
+		c.post(batch)
+	}
 }
 
 // answered carries out coordinator.LockAnswered.
@@ -101,7 +130,7 @@ func (c *lockClient) answered(a locks.Answer) {
 		return
 	}
 	delete(c.waiting, a.Ticket)
-	if a.Granted && !w.Key.IsAdvisory() {
+	if a.Granted && !w.Key.IsAdvisory() && w.Key.Row == 0 && w.Key != mtm.AllRows {
 		if c.tables[w.PID] == nil {
 			c.tables[w.PID] = map[mtm.TableLock]bool{}
 		}

@@ -71,6 +71,8 @@ func describeWait(row *mtmpb.LockRow) string {
 	switch row.Locktype {
 	case "retry":
 		return "the retry of its statement"
+	case "tuple":
+		return row.Mode + " on a row of relation " + row.Object
 	case "advisory":
 		return row.Mode + " on advisory lock " + row.Object
 	}

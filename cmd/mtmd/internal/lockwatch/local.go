@@ -79,6 +79,9 @@ func describeKey(key mtm.LockKey) (locktype, object string) {
 	if key.IsAdvisory() {
 		return "advisory", strings.TrimPrefix(key.String(), "advisory lock ")
 	}
+	if key.Row != 0 {
+		return "tuple", printable(key.Table.Schema + "." + key.Table.Name)
+	}
 	return "relation", printable(key.Table.Schema + "." + key.Table.Name)
 }
 
@@ -88,7 +91,7 @@ func printable(text string) string { return strings.ToValidUTF8(text, "?") }
 func managerRows(state engine.LockState, waitsOnly bool) (rows []*mtmpb.LockRow) {
 	for _, c := range state.Claims {
 		since, waits := state.Since[c.Ticket]
-		if c.Granted && waitsOnly || !c.Granted && (!waits || c.Try) {
+		if c.Key == mtm.AllRows || c.Granted && (waitsOnly || c.Key.Row != 0) || !c.Granted && (!waits || c.Try) {
 			continue
 		}
 		row := &mtmpb.LockRow{Source: mtmpb.LockSource_LOCK_SOURCE_MANAGER, Pid: c.PID, Mode: c.Mode.String(), Granted: c.Granted, Ticket: uint64(c.Ticket)}

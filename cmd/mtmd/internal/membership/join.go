@@ -24,8 +24,9 @@ import (
 
 // JoinRequest is what init is told of the cluster to be.
 type JoinRequest struct {
-	Cluster string     `json:"cluster"`
-	NodeID  mtm.NodeID `json:"node_id"`
+	Route   schema.Route `json:"route"`
+	Cluster string       `json:"cluster"`
+	NodeID  mtm.NodeID   `json:"node_id"`
 	Nodes   []struct {
 		ID       mtm.NodeID `json:"id"`
 		Peer     string     `json:"peer"`
@@ -137,7 +138,8 @@ func reach(ctx context.Context, addr string) error {
 
 // JoinAnswer is what init answers.
 type JoinAnswer struct {
-	Kept bool `json:"kept"` // it was done before
+	Kept  bool         `json:"kept"` // it was done before
+	Route schema.Route `json:"route,omitempty"`
 }
 
 // inited reports whether an init-cluster of the same nodes made this a node, and was cut off before it started it.
@@ -160,10 +162,18 @@ func (mgr *Manager) Join(ctx context.Context, req JoinRequest) (JoinAnswer, erro
 		return JoinAnswer{}, admin.ErrAdding
 	}
 	defer mgr.adding.Unlock()
-	if kept, err := mgr.inited(req); err != nil || kept {
-		return JoinAnswer{Kept: kept}, err
+	kept, err := mgr.inited(req)
+	if err != nil {
+		return JoinAnswer{}, err
 	}
-	return JoinAnswer{}, mgr.joinAnew(ctx, req)
+	if !kept {
+		return JoinAnswer{Route: req.Route}, mgr.joinAnew(ctx, req)
+	}
+	state, err := mgr.cfg.Store.LoadCluster()
+	if err != nil {
+		return JoinAnswer{Kept: true}, err
+	}
+	return JoinAnswer{Kept: true, Route: state.FirstRoute}, nil
 }
 
 // joinAnew makes schema, slot, and the record in the journal, in this order, so that a crash half-way leaves a daemon that
@@ -172,8 +182,8 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 	if err := mgr.checkIdentity(req); err != nil {
 		return err
 	}
-	state := &store.Cluster{Name: mgr.cfg.Cluster, NodeID: mgr.cfg.NodeID, Member: rand.Text()}
-	params := schema.Params{NodeID: mgr.cfg.NodeID, Cluster: mgr.cfg.Cluster}
+	state := &store.Cluster{Name: mgr.cfg.Cluster, NodeID: mgr.cfg.NodeID, Member: rand.Text(), FirstRoute: req.Route}
+	params := schema.Params{NodeID: mgr.cfg.NodeID, Cluster: mgr.cfg.Cluster, Route: req.Route}
 	for _, n := range req.Nodes {
 		if !n.ID.Valid() || n.Peer == "" {
 			return fmt.Errorf("node %d at %q: a node needs a number from 1 to %d and an address", n.ID, n.Peer, mtm.MaxNodes)

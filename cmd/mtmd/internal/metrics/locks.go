@@ -13,6 +13,7 @@ type LockWait string
 const (
 	WaitAdvisory    LockWait = "advisory"    // the lock manager's grant of an advisory lock
 	WaitTable       LockWait = "table"       // … of a table
+	WaitRow         LockWait = "row"         // … of a row
 	WaitReservation LockWait = "reservation" // table locks in the other members' PostgreSQL
 	WaitIndex       LockWait = "index"       // the members' concurrent build or drop of an index
 	WaitRetry       LockWait = "retry"       // the end of long work that its statement lost against
@@ -42,7 +43,7 @@ func newLocks(r *prometheus.Registry) *Locks {
 			Name: "mtm_lock_sessions_lost_total", Help: "Sessions that were ended because this node lost their cluster-wide locks.",
 		}),
 	}
-	for _, kind := range []LockWait{WaitAdvisory, WaitTable, WaitReservation, WaitIndex, WaitRetry} { // so that they are listed from the start
+	for _, kind := range []LockWait{WaitAdvisory, WaitTable, WaitRow, WaitReservation, WaitIndex, WaitRetry} { // so that they are listed from the start
 		l.waits.WithLabelValues(string(kind))
 		l.waiting.WithLabelValues(string(kind))
 	}

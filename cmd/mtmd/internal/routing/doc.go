@@ -4,6 +4,6 @@
 // elects another by changing the setting, a replicated compare-and-set (elect.go). So all nodes agree on the leader, and it stays
 // when a former one returns. Other gateways relay their sessions to it over the peer port (relay.go).
 //
-// Each session has a term (router.go), which ends when its leader is no longer the leader. No data depends on any of this: the
-// transactions of a routed session commit like all others.
+// Each session has a term (router.go), which ends when its leader is no longer the leader. The transactions of a routed session commit
+// like all others, so the nodes stay equal whoever leads. Dense sequences and the order of transaction IDs (xids.go) do need one leader.
 package routing

@@ -2,6 +2,7 @@ package routing
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"mtm"
@@ -31,7 +32,24 @@ func (r *Router) HandOver(ctx context.Context, to mtm.NodeID) error {
 		case <-limited.Done():
 		}
 	}
+	defer r.resigning.Store(false)
+	if err := r.resign(ctx); err != nil {
+		return err
+	}
 	return r.appoint(ctx, r.cfg.Settings.Current().Settings, to)
+}
+
+// resign sets resigning, which lets no further transaction commit as the leader's, and waits for those that do. So the next leader has
+// followed their sequences before it draws. A cluster whose route has never been leader has no dense ones, and need not wait to the end.
+func (r *Router) resign(ctx context.Context) error {
+	r.resigning.Store(true)
+	release, err := r.cfg.Core.Quiesce(ctx, drainLimit)
+	if err == nil {
+		release()
+	} else if r.cfg.Settings.Current().Settings.XIDRange().Leader != 0 {
+		return fmt.Errorf("node %d stays the leader, because a commit takes long; try again: %w", r.cfg.NodeID, err)
+	}
+	return nil
 }
 
 func (r *Router) setDraining(on bool) {

@@ -9,12 +9,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
 	"mtm/cmd/internal/admin"
+	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/settings"
 	"mtm/coordinator"
+	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
@@ -45,6 +48,7 @@ type Config struct {
 	Core     Core
 	Settings Settings
 	Dial     func(mtm.NodeID) (*admin.Conn, error)
+	Connect  localpg.ConnectFunc
 	Log      *slog.Logger
 }
 
@@ -55,7 +59,9 @@ type Router struct {
 	cancels   chan struct{}         // one entry for each cancel request that is being passed on
 	wanted    atomic.Bool           // a client or a load balancer has asked this node for the leader
 	leaving   atomic.Bool           // see SetLeaving
+	resigning atomic.Bool           // see resign
 	vacancy   atomic.Pointer[error] // why the last election failed; nil: it did not
+	nextXID   atomic.Uint64         // of this node's PostgreSQL, or an earlier one; 0: not known
 	switching sync.Mutex            // held during a switchover
 
 	mu       sync.Mutex
@@ -142,10 +148,14 @@ func (r *Router) tryRoute(ctx context.Context) (gateway.Route, error) {
 
 // beginTerm registers a session. If leader is out of date, the next check ends the term.
 func (r *Router) beginTerm(leader, via mtm.NodeID) (gateway.Route, error) {
+	unready := r.unready()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.draining {
 		return gateway.Route{}, errors.New("a switchover is in progress")
+	}
+	if leader == r.cfg.NodeID && unready != nil {
+		return gateway.Route{}, unready
 	}
 	if leader == r.cfg.NodeID && r.leaving.Load() {
 		return gateway.Route{}, fmt.Errorf("node %d is drained, and has not handed over yet", leader)
@@ -185,13 +195,19 @@ func (r *Router) checkTerms() {
 	}
 }
 
-// Run ends terms and elects leaders until ctx ends.
+// Run ends terms, elects leaders and keeps transaction IDs in order until ctx ends.
 func (r *Router) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return retry.Every(ctx, checkEvery, r.checkTerms) })
 	g.Go(func() error {
 		e := election{Router: r}
 		return retry.Every(ctx, checkEvery, func() { e.step(ctx, time.Now()) })
+	})
+	g.Go(func() error {
+		connect := func(ctx context.Context) (*pgx.Conn, error) { return r.cfg.Connect(ctx, pgpool.XIDs) }
+		x := xids{Router: r, pg: pgpool.Keep(connect, xidsSetup, time.Minute)}
+		defer x.pg.Close()
+		return retry.Every(ctx, checkEvery, func() { x.step(ctx) })
 	})
 	return g.Wait()
 }

@@ -60,7 +60,7 @@ type Cluster struct {
 // Values is what the cache holds. The map must not be changed.
 type Values struct {
 	schema.Settings
-	Routed bool // a role or a database has mtm.route = leader
+	Routed bool // the cluster, a role or a database has mtm.route = leader
 }
 
 type reading struct {
@@ -130,7 +130,7 @@ func (c *Cluster) refresh() (schema.Settings, error) {
 		if now.Settings, err = schema.ReadSettings(ctx, conn); err != nil {
 			return err
 		}
-		return conn.QueryRow(ctx, routedSQL).Scan(&now.Routed)
+		return conn.QueryRow(ctx, routedSQL, now.Route() == schema.RouteLeader).Scan(&now.Routed)
 	})
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func (c *Cluster) refresh() (schema.Settings, error) {
 	return now.Settings, nil
 }
 
-const routedSQL = `SELECT EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c WHERE pg_catalog.lower(c) = 'mtm.route=leader')`
+const routedSQL = `SELECT $1 OR EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c WHERE pg_catalog.lower(c) = 'mtm.route=leader')`
 
 // A backend that waits for a lock would outlive the session, and a serializable read would disturb the users' transactions.
 const setupSQL = `SET lock_timeout = '1s'; SET default_transaction_isolation = 'read committed'; SET search_path = pg_catalog, pg_temp`

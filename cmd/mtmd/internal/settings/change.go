@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -34,7 +35,7 @@ func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.
 		return refusal
 	}
 	if len(seen) == 0 {
-		if err := c.checkNodes(ctx, true); err != nil {
+		if err := c.checkNodes(ctx, true, hasSettings); err != nil {
 			return err
 		}
 	}
@@ -48,7 +49,11 @@ func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.
 	if err != nil {
 		return err
 	}
-	c.cfg.Log.Info("changed a setting of the cluster", "setting", name, "value", value)
+	level := slog.LevelInfo
+	if name == schema.SettingXIDRange { // it moves all the time
+		level = slog.LevelDebug
+	}
+	c.cfg.Log.Log(ctx, level, "changed a setting of the cluster", "setting", name, "value", value)
 	return nil
 }
 
@@ -121,9 +126,17 @@ func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn, generation uint64)
 	return nil
 }
 
-// checkNodes fails if a node is too old for settings, also one that is being added. With all it also fails for a configured node that
+// question is a call that older releases lack.
+type question func(context.Context, *admin.Conn) error
+
+func hasSettings(ctx context.Context, conn *admin.Conn) error {
+	_, err := conn.ClusterLocks(ctx)
+	return err
+}
+
+// checkNodes fails if a node is too old for q, also one that is being added. With all it also fails for a configured node that
 // cannot tell.
-func (c *Cluster) checkNodes(ctx context.Context, all bool) error {
+func (c *Cluster) checkNodes(ctx context.Context, all bool, q question) error {
 	status := c.cfg.Status()
 	if status == nil {
 		return fmt.Errorf("node %d is not part of a running cluster", c.cfg.NodeID)
@@ -133,7 +146,7 @@ func (c *Cluster) checkNodes(ctx context.Context, all bool) error {
 	answers := make(chan error, len(others))
 	for _, id := range others {
 		go func() {
-			switch err := c.ask(ctx, id); {
+			switch err := c.ask(ctx, id, q); {
 			case errors.Is(err, admin.ErrTooOld):
 				answers <- fmt.Errorf("node %d: %w", id, err)
 			case err != nil && all && configured.Has(id):
@@ -150,7 +163,7 @@ func (c *Cluster) checkNodes(ctx context.Context, all bool) error {
 	return failed
 }
 
-func (c *Cluster) ask(ctx context.Context, id mtm.NodeID) error {
+func (c *Cluster) ask(ctx context.Context, id mtm.NodeID, q question) error {
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	conn, err := c.cfg.Dial(id)
@@ -158,6 +171,5 @@ func (c *Cluster) ask(ctx context.Context, id mtm.NodeID) error {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
-	_, err = conn.ClusterLocks(ctx)
-	return err
+	return q(ctx, conn)
 }

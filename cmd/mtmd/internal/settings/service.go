@@ -10,8 +10,11 @@ import (
 	"mtm/sql/schema"
 )
 
-// Register adds the gRPC service Settings to s.
-func (c *Cluster) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterSettingsServer(s, service{c: c}) }
+// Register adds the gRPC services Settings and Writers to s.
+func (c *Cluster) Register(s grpc.ServiceRegistrar) {
+	mtmpb.RegisterSettingsServer(s, service{c: c})
+	mtmpb.RegisterWritersServer(s, writers{c: c})
+}
 
 type service struct {
 	mtmpb.UnimplementedSettingsServer
@@ -40,7 +43,7 @@ func (c *Cluster) setClusterLocks(ctx context.Context, on bool) error {
 	case err != nil:
 		return err
 	case on:
-		if err := c.checkNodes(ctx, false); err != nil {
+		if err := c.checkNodes(ctx, false, hasSettings); err != nil {
 			return err
 		}
 		return c.Change(ctx, seen, schema.SettingClusterLocks, "on")

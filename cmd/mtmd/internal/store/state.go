@@ -19,6 +19,8 @@ type Cluster struct {
 	SystemIdentifier string     `json:"system_identifier"` // of the PostgreSQL that this journal belongs to
 	Member           string     `json:"member"`            // random, of this node since it was added; a copy has the same
 	Seed             *Seed      `json:"seed,omitempty"`    // what the journal must begin with
+
+	FirstRoute schema.Route `json:"first_route,omitempty"` // what init-cluster was given, for a repetition of it
 }
 
 // Node is one node: configured, or to be added, or dropped.

@@ -1,0 +1,83 @@
+package engine
+
+import (
+	"context"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/locks"
+	"mtm/sql/gateway"
+)
+
+// Rows is how its sessions hold row locks in the cluster.
+func (d Database) Rows() gateway.Rows { return rowsIn{d} }
+
+type rowsIn struct{ d Database }
+
+// Locked implements gateway.Rows.
+func (r rowsIn) Locked(ctx context.Context, xid uint32, since mtm.LSN, undone bool) (rows []mtm.LockedRow, subxids []uint32, whole bool, err error) {
+	_, capture, release, err := r.d.useCapture(ctx)
+	if err != nil {
+		return nil, nil, false, err
+	}
+	defer release()
+	return capture.LockedRows(ctx, xid, since, undone)
+}
+
+// Occupy implements gateway.Rows.
+func (r rowsIn) Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (leave func() (blocked bool), err error) {
+	_, capture, release, err := r.d.useCapture(ctx)
+	if err != nil {
+		return nil, err
+	}
+	vacate, err := capture.OccupyRows(ctx, uint32(pid), rows)
+	if err != nil {
+		release()
+		return nil, err
+	}
+	return func() bool {
+		defer release()
+		return vacate()
+	}, nil
+}
+
+// Try implements gateway.Rows.
+func (r rowsIn) Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error) {
+	requests := make([]locks.Request, len(rows))
+	for i, row := range rows {
+		requests[i] = locks.Request{PID: uint32(pid), Key: r.keyOf(row), Mode: row.Mode, Try: true}
+	}
+	answers, e := r.d.locks.await(ctx, requests)
+	for i, a := range answers {
+		switch {
+		case a.Granted:
+			granted = append(granted, rows[i])
+		case a.Err == nil:
+			denied = append(denied, rows[i])
+		case a.Err.Code != locks.CodeTooMany && a.Err.Code != mtm.CodeNotSupported:
+			r.d.locks.withdraw(requests)
+			return nil, nil, a.Err
+		}
+	}
+	return granted, denied, e
+}
+
+// Await implements gateway.Rows.
+func (r rowsIn) Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error {
+	_, e := r.d.locks.Acquire(ctx, pid, r.keyOf(row), row.Mode, false)
+	return e
+}
+
+// Release implements gateway.Rows.
+func (r rowsIn) Release(pid int32, rows []mtm.LockedRow, after mtm.GID) {
+	batch := make(coordinator.LockBatch, len(rows))
+	for i, row := range rows {
+		batch[i] = coordinator.ReleaseLock{PID: uint32(pid), Key: r.keyOf(row), Mode: row.Mode, After: after}
+	}
+	r.d.locks.postAll(batch)
+}
+
+func (r rowsIn) keyOf(row mtm.LockedRow) mtm.LockKey {
+	row.Key.Database = r.d.id
+	return row.Key
+}
