@@ -62,7 +62,7 @@ bench: deps build ## measure against Galera, PgBouncer and one PostgreSQL (QUICK
 sim: ## simulate SEEDS seeds: crashes and cuts, elections and recovery, members, a referee
 	@SEEDS=$(SEEDS) scripts/sim.sh
 
-soak: deps ## random faults on real clusters for MINUTES each: all three, or NODES=3, NODES=2+1 or NODES=databases; SEED= repeats a choice
+soak: deps ## random faults on real clusters for MINUTES each: all, or NODES=3, NODES=2+1, NODES=databases or NODES=queue; SEED= repeats a choice
 	@MTM_SOAK=$(MINUTES)m MTM_SOAK_SEED=$(SEED) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 \
 		-run 'TestSoak$(if $(NODES),/$(if $(filter 2%,$(NODES)),two,$(subst 3,three,$(NODES))))'
 

@@ -19,7 +19,9 @@ ALTER SEQUENCE s INCREMENT BY 7 RESTART WITH 1000;
 SELECT nextval('s') BETWEEN 1000 AND 1200;
 ALTER SEQUENCE s RESTART;
 SELECT nextval('s') < 200;
+SET client_min_messages = error; -- a cluster warns that it is too small to share
 CREATE SEQUENCE tiny MAXVALUE 3;
+RESET client_min_messages;
 SELECT nextval('tiny'), nextval('tiny'), nextval('tiny');
 SELECT nextval('tiny');
 CREATE SEQUENCE round MINVALUE 1 MAXVALUE 2 CYCLE;

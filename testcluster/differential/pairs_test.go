@@ -160,12 +160,18 @@ func (r *pairRunner) run(ctx context.Context, p pair) (alone int, conflict, err 
 		return 0, nil, err
 	}
 	var failures [2]error
+	var begun [2]chan struct{} // closed when the side has come to its end
 	for i, side := range p {
-		// An early start of the other one may be in the way.
-		failures[i] = execAll(ctx, r.gateways[side.node], append([]string{"BEGIN; SET LOCAL ROLE app; SET LOCAL lock_timeout = '5s'"}, side.statements(true)...)...)
-		if failures[i] == nil {
-			failures[i] = execAll(ctx, r.gateways[side.node], fmt.Sprintf("INSERT INTO witness SELECT '%d', count(*) FROM witness", i))
-		}
+		begun[i] = make(chan struct{})
+		go func() {
+			defer close(begun[i])
+			// An early start of the other one may be in the way.
+			failures[i] = execAll(ctx, r.gateways[side.node], append([]string{"BEGIN; SET LOCAL ROLE app; SET LOCAL lock_timeout = '5s'"}, side.statements(true)...)...)
+			if failures[i] == nil {
+				failures[i] = execAll(ctx, r.gateways[side.node], fmt.Sprintf("INSERT INTO witness SELECT '%d', count(*) FROM witness", i))
+			}
+		}()
+		r.awaitOrBlocked(ctx, p, begun[i])
 	}
 	var commits errgroup.Group
 	if !p[0].together {
@@ -173,7 +179,7 @@ func (r *pairRunner) run(ctx context.Context, p pair) (alone int, conflict, err 
 	}
 	for i, side := range p {
 		commits.Go(func() error {
-			if failures[i] == nil {
+			if <-begun[i]; failures[i] == nil {
 				failures[i] = execAll(ctx, r.gateways[side.node], side.ending.statements(i)...)
 			}
 			return execAll(ctx, r.gateways[side.node], "ROLLBACK")
@@ -191,4 +197,23 @@ func (r *pairRunner) run(ctx context.Context, p pair) (alone int, conflict, err 
 		return r.gateways[p[0].node].QueryRow(ctx, "SELECT count(*) FROM witness WHERE saw = 0").Scan(&alone)
 	})
 	return alone, errors.Join(failures[:]...), err
+}
+
+// awaitOrBlocked returns when done is closed, or a locking statement of the pair waits for the other node.
+func (r *pairRunner) awaitOrBlocked(ctx context.Context, p pair, done <-chan struct{}) {
+	const waitsSQL = "SELECT EXISTS (SELECT FROM mtm.locks WHERE scope = 'cluster' AND locktype = 'tuple' AND NOT granted)"
+	var third *pgx.Conn
+	for node, db := range r.gateways {
+		if node != p[0].node && node != p[1].node {
+			third = db
+		}
+	}
+	for blocked, tick := false, time.Tick(100*time.Millisecond); !blocked; {
+		select {
+		case <-done:
+			return
+		case <-tick:
+			_ = third.QueryRow(ctx, waitsSQL).Scan(&blocked) // it is asked again, until the statement's timeout
+		}
+	}
 }

@@ -206,6 +206,7 @@ func bothCommit(t *testing.T, first, second *pgx.Conn, locks func(), other strin
 }
 
 // commitInTurn runs locks in a transaction on first, and commits it while second holds the lock other. Both also write.
+// second takes its lock in DO, where it does not wait for other nodes.
 func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other string) (committed [2]bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), longestWait)
@@ -214,7 +215,7 @@ func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other str
 	execSQL(t, first, "ROLLBACK; BEGIN")
 	locks()
 	execSQL(t, first, write)
-	execSQL(t, second, "ROLLBACK; BEGIN; "+other+"; "+write)
+	execSQL(t, second, "ROLLBACK; BEGIN; DO $do$ BEGIN EXECUTE $sql$"+other+"$sql$; END $do$; "+write)
 	for i, db := range []*pgx.Conn{first, second} {
 		_, err := db.Exec(ctx, "COMMIT")
 		if committed[i] = err == nil; err != nil {

@@ -127,7 +127,7 @@ func (b *bulk) check(t testing.TB, c *testcluster.Cluster) {
 }
 
 // TestSoak does to a cluster under load whatever package faults can, at random, several things at a time, and checks S1 to S9 after each
-// round: three nodes, two with a referee, and three with three databases. It is for "make soak": what it meets differs from run to run. The environment says more:
+// round: three nodes, two with a referee, and three with three databases. Then a job queue runs, without faults and with them. It is for "make soak": what it meets differs from run to run. The environment says more:
 //
 //	MTM_SOAK          for how long, of each; without it, one round of seed 1
 //	MTM_SOAK_SEED     chooses the faults (that of the clock; it is logged). It repeats the faults, not what they meet
@@ -152,6 +152,8 @@ func TestSoak(t *testing.T) {
 		soak(t, testcluster.Options{Nodes: 2, Referee: true, FaultDisks: true, Settings: []string{"log_duration=on"}}, limit, seed)
 	})
 	t.Run("databases", func(t *testing.T) { soak(t, testcluster.Options{FaultDisks: true, AllDatabases: true}, limit, seed) })
+	t.Run("queue", func(t *testing.T) { soakQueue(t, limit, seed, false) })
+	t.Run("queue with faults", func(t *testing.T) { soakQueue(t, limit, seed, true) })
 }
 
 // TestFaults does what no other test here does to a cluster, one after the other, with the workloads and checks of TestSoak. Nodes heal without load,

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -70,7 +71,7 @@ func setvalOnOneNode(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, 1, one[int](t, c.Node(2).Connect(), "INSERT INTO counted (node) VALUES (0) RETURNING id / $1", past+3000))
 	// Back: the own node goes there, the others stay, and ids do not meet.
 	execSQL(t, c.Node(3).Connect(), "DELETE FROM counted; SELECT setval('counted_id_seq', 1, false), setval('down', -500), setval('cached', 500)")
-	for _, n := range c.Nodes() {
+	for _, n := range slices.Backward(c.Nodes()) { // node 3 first: the commits of the others move it forward again
 		db := n.Connect()
 		execSQL(t, db, "INSERT INTO counted (node) SELECT $1 FROM generate_series(1, 300)", n.ID)
 		require.True(t, one[bool](t, db, "SELECT nextval('down') < -500 AND nextval('cached') > 500"))

@@ -40,6 +40,7 @@ func TestTableLocksHoldOnAllNodes(t *testing.T) {
 		{"snapshot follows the lock", tableLockPrecedesSnapshot},
 		{"hidden locks travel", tableHiddenLocksTravel},
 		{"migrations beside blocks", tableMigrationsBesideBlocks},
+		{"DETACH CONCURRENTLY lets writers pass", detachLetsWritersPass},
 		{"origin dies", tableLockOriginDies},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, lockedCluster{c.For(t), direct}) })

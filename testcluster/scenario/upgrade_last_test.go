@@ -67,8 +67,18 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 	requireClusterLocks(t, c, true)
 	u.load.check(t, c)
 	u.requireReleasedState()
+	u.requireSequencesStep()
 	u.addDatabase()
 	requireVerified(t, c)
+}
+
+// requireSequencesStep checks that an upgraded cluster keeps its mode of new sequences, and that no client can change that setting.
+func (u *upgrade) requireSequencesStep() {
+	db := u.c.Node(1).Connect()
+	execSQL(u.t, db, "CREATE SEQUENCE after_the_upgrade")
+	require.Equal(u.t, "step", one[string](u.t, db, "SELECT mode FROM mtm.sequences WHERE seqid = 'after_the_upgrade'::regclass"))
+	const guard = "SELECT (tgqual IS NULL)::text FROM pg_trigger WHERE tgrelid = 'mtm.cluster_settings'::regclass AND tgname = 'guard'"
+	requireOnAll(u.t, u.c, "true", guard)
 }
 
 // addDatabase replicates one that node 2 has had to itself.

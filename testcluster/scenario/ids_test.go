@@ -1,0 +1,161 @@
+package scenario
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"mtm/sql/schema"
+	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
+)
+
+const newOrder = "INSERT INTO orders DEFAULT VALUES RETURNING id"
+
+// inTurn has the nodes draw with sql, several times each and in no rising order, and gives what they got.
+func inTurn(t *testing.T, sessions []*pgx.Conn, sql string) (ids []int64) {
+	t.Helper()
+	for _, i := range []int{2, 2, 2, 0, 1, 1, 0, 2} {
+		ids = append(ids, one[int64](t, sessions[i], sql))
+	}
+	return ids
+}
+
+func TestIDsAscend(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
+	execAll(t, c.Node(1).Connect(), "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app")
+	var sessions []*pgx.Conn
+	for _, n := range c.Nodes() {
+		sessions = append(sessions, connectAs(t, n, "app", nil, nil))
+	}
+	execSQL(t, sessions[0], `CREATE TABLE orders (id bigserial PRIMARY KEY); CREATE TABLE lines (id int GENERATED ALWAYS AS IDENTITY);
+		CREATE SEQUENCE "Bare one"; CREATE SEQUENCE down INCREMENT -3; CREATE SEQUENCE late; CREATE SEQUENCE cached CACHE 1000000;
+		CREATE SEQUENCE viewed; CREATE VIEW next_viewed AS SELECT nextval('viewed');
+		CREATE FUNCTION reset(bigint) RETURNS bigint LANGUAGE sql AS 'SELECT setval(''orders_id_seq'', $1)'; CREATE TABLE numbered (n bigint);
+		CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM nextval(''late''); RETURN NULL; END';
+		CREATE CONSTRAINT TRIGGER number AFTER INSERT ON numbered INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION number()`)
+	for _, sql := range []string{newOrder, "INSERT INTO lines DEFAULT VALUES RETURNING id", `SELECT nextval('"Bare one"')`,
+		"SELECT -nextval('down')", "TABLE next_viewed"} {
+		require.IsIncreasing(t, inTurn(t, sessions, sql), sql)
+	}
+
+	execSQL(t, sessions[2], "INSERT INTO orders SELECT FROM generate_series(1, 5000)")
+	const notBehind = "SELECT (last_value >= (SELECT max(id) FROM orders))::text FROM pg_sequences WHERE sequencename = 'orders_id_seq'"
+	requireOnAll(t, c, "true", notBehind)
+	execAll(t, sessions[0], "INSERT INTO orders VALUES (200000)", "SELECT setval('orders_id_seq', max(id)) FROM orders")
+	requireOnAll(t, c, "true", notBehind)
+
+	execSQL(t, sessions[1], "SELECT reset(400003)") // of the class of node 3
+	require.EqualValues(t, 2, one[int64](t, sessions[1], newOrder)%16)
+
+	for range 5 { // each worker follows it more than once
+		for _, db := range sessions {
+			execSQL(t, db, "DISCARD SEQUENCES; SELECT nextval('cached')")
+		}
+	}
+	sendEach(t, sessions[2], "BEGIN", "INSERT INTO orders SELECT FROM generate_series(1, 100)", "DISCARD SEQUENCES", "COMMIT")
+	requireOnAll(t, c, "true", notBehind)
+
+	execSQL(t, sessions[2], "INSERT INTO numbered SELECT generate_series(1, 10)")
+	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), one[int64](t, sessions[2], "SELECT currval('late')"), "drawn by a deferred trigger")
+
+	var warning string
+	execSQL(t, connectAs(t, c.Node(1), "app", nil, func(n *pgconn.Notice) { warning = n.Message }), "CREATE SEQUENCE tiny MAXVALUE 10")
+	require.Contains(t, warning, "too small to give each node values of its own")
+
+	execAll(t, sessions[0], "SET mtm.sequence_mode = step", "CREATE SEQUENCE stepping")
+	require.Equal(t, []int64{3, 19, 35, 1, 2, 18, 17, 51}, inTurn(t, sessions, "SELECT nextval('stepping')"))
+
+	for range 2 { // PostgreSQL would log only the first of these steps by itself
+		execSQL(t, sessions[1], "INSERT INTO lines SELECT FROM generate_series(1, 500)")
+	}
+	c.Node(1).Kill()
+	execSQL(t, sessions[1], "INSERT INTO orders SELECT FROM generate_series(1, 100)")
+	missed := one[int64](t, sessions[1], newOrder)
+	c.Node(1).Start()
+	c.WaitOnline()
+	require.True(t, one[bool](t, c.Node(1).Connect(), "SELECT nextval('lines_id_seq') > max(id) FROM lines"), "after a crash")
+	require.Greater(t, one[int64](t, c.Node(1).Connect(), newOrder), missed, "after recovery")
+	requireVerified(t, c)
+}
+
+// oneWriter is a cluster with route leader, and what its last commit has got.
+type oneWriter struct {
+	t       *testing.T
+	c       *testcluster.Cluster
+	id, xid int64
+}
+
+// goesOn checks that a session through that node is served by one of leaders, and gets the next id and a later transaction ID. It then uses up
+// more transaction IDs than the other nodes do by applying.
+func (w *oneWriter) goesOn(through int, leaders ...int) {
+	w.t.Helper()
+	var db *pgx.Conn
+	await(w.t, w.c, "a session", func() (err error) {
+		db, err = w.c.Node(through).ConnectErr(w.t.Context())
+		return err
+	})
+	defer func() { _ = db.Close(w.t.Context()) }()
+	leader := servedBy(w.t, db)
+	require.Contains(w.t, leaders, leader)
+	for range 2 {
+		got := one[[]int64](w.t, db, "INSERT INTO orders DEFAULT VALUES RETURNING ARRAY[id, pg_current_xact_id()::text::bigint]")
+		require.Equal(w.t, w.id+1, got[0])
+		require.Greater(w.t, got[1], w.xid)
+		w.id, w.xid = got[0], got[1]
+		execSQL(w.t, w.c.Node(leader).ConnectPg(), "DO $$ BEGIN FOR i IN 1..3000 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$")
+	}
+}
+
+func TestOneWriter(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Route: schema.RouteLeader})
+	w := &oneWriter{t: t, c: c}
+	require.Equal(t, "route is leader\n", operate(t, c, "route"))
+	operate(t, c, "switchover", "1") // a node that starts late is not the first leader
+	execVisiting(t, c.Node(2), "CREATE TABLE orders (id serial PRIMARY KEY); CREATE SEQUENCE pools INCREMENT 50")
+	var pool int64 // an application keeps the ids below it
+	visit(t, c.Node(1), func(db *pgx.Conn) {
+		sendEach(t, db, "BEGIN")
+		pool = one[int64](t, db, "SELECT nextval('pools')")
+		sendEach(t, db, "ROLLBACK")
+	})
+	w.goesOn(2, 1)
+
+	w.id = 1000
+	execVisiting(t, c.Node(3), fmt.Sprintf("SELECT setval('orders_id_seq', %d)", w.id))
+	operate(t, c, "switchover", "2")
+	w.goesOn(1, 2)
+	require.NotEqual(t, pool, one[int64](t, c.Node(1).Connect(), "SELECT nextval('pools')"))
+
+	c.Node(2).KillMtmd()
+	w.goesOn(3, 1, 3) // whichever passes the transaction IDs first
+	c.Node(2).StartMtmd()
+	c.WaitOnline()
+
+	added, err := c.Dev().AddNode(t.Context(), devcluster.AddOptions{})
+	require.NoError(t, err)
+	c.WaitOnline()
+	await(t, c, "the new node can lead", func() error {
+		if out, code := mtmctl(t, "switchover", fmt.Sprint(added), "--dev", c.Dev().Dir()); code != 0 {
+			return errors.New(out)
+		}
+		return nil
+	})
+	w.id = one[int64](t, c.Node(added).ConnectPg(), "SELECT last_value FROM orders_id_seq")
+	require.GreaterOrEqual(t, w.id, int64(1004))
+	w.goesOn(2, added)
+
+	aside := connectAs(t, c.Node(3), "postgres", map[string]string{"mtm.route": "local"}, nil)
+	require.Equal(t, 3, servedBy(t, aside))
+	require.Equal(t, "55000", sqlState(sendOnce(t, aside, newOrder)), "the leader would give its id again")
+
+	require.Equal(t, "route is local\n", operate(t, c, "route", "local"))
+	require.Equal(t, 2, servedBy(t, c.Node(2).Connect()))
+	requireVerified(t, c)
+}
