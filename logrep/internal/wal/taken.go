@@ -38,30 +38,11 @@ func (t *Transaction) TakenSince(since mtm.LSN, undone bool) (locks []TakenLock,
 		return 1
 	})
 	locks = slices.DeleteFunc(slices.Clone(t.taken.locks[first:]), func(l TakenLock) bool { return t.aborted[l.XID] && !undone })
-	t.traceBack(locks)
-	return locks, t.taken.forgotten < since
-}
-
-// traceBack replaces the versions that the transaction has written by those that it found.
-func (t *Transaction) traceBack(locks []TakenLock) {
-	if len(t.locks.written) == 0 {
-		return
-	}
-	at := make(map[place][]int, len(locks))
+	replaced := t.ownVersions()
 	for i, l := range locks {
-		at[place{l.File, l.TID}] = append(at[place{l.File, l.TID}], i)
+		if old := replaced[place{l.File, l.TID}]; old != (TID{}) {
+			locks[i].TID = old
+		}
 	}
-	for _, v := range slices.Backward(t.locks.written) {
-		moved := at[place{v.file, v.tid}]
-		if len(moved) == 0 || t.aborted[v.xid] {
-			continue
-		}
-		if delete(at, place{v.file, v.tid}); v.old == (TID{}) { // an insert
-			continue
-		}
-		for _, i := range moved {
-			locks[i].TID = v.old
-		}
-		at[place{v.file, v.old}] = append(at[place{v.file, v.old}], moved...)
-	}
+	return locks, t.taken.forgotten < since
 }
