@@ -61,7 +61,7 @@ func (mgr *Manager) Precheck(ctx context.Context, req JoinRequest) (PrecheckAnsw
 		mend = "leave this node out, or give its mtmd an empty data_dir and a PostgreSQL that is in no cluster"
 		if kept, err := mgr.inited(req); err != nil {
 			return ans, err
-		} else if kept {
+		} else if kept != nil {
 			identity = nil
 		}
 	}
@@ -142,18 +142,18 @@ type JoinAnswer struct {
 	Route schema.Route `json:"route,omitempty"`
 }
 
-// inited reports whether an init-cluster of the same nodes made this a node, and was cut off before it started it.
-func (mgr *Manager) inited(req JoinRequest) (bool, error) {
+// inited gives what an init-cluster of the same nodes stored, if it made this a node and was cut off before it started it; else nil.
+func (mgr *Manager) inited(req JoinRequest) (*store.Cluster, error) {
 	state, err := mgr.cfg.Store.LoadCluster()
 	if err != nil || state == nil || !mgr.waits.Load() || req.Cluster != "" && req.Cluster != state.Name || len(req.Nodes) != len(state.Nodes) {
-		return false, err
+		return nil, err
 	}
 	for _, n := range req.Nodes {
 		if !slices.ContainsFunc(state.Nodes, func(o store.Node) bool { return o.ID == n.ID && o.Peer == n.Peer }) {
-			return false, nil
+			return nil, nil
 		}
 	}
-	return true, nil
+	return state, nil
 }
 
 // Join makes this a node of the cluster, unless an init-cluster that was cut off did. It serves after startMember, or after a restart.
@@ -166,14 +166,10 @@ func (mgr *Manager) Join(ctx context.Context, req JoinRequest) (JoinAnswer, erro
 	if err != nil {
 		return JoinAnswer{}, err
 	}
-	if !kept {
-		return JoinAnswer{Route: req.Route}, mgr.joinAnew(ctx, req)
+	if kept != nil {
+		return JoinAnswer{Kept: true, Route: kept.FirstRoute}, nil
 	}
-	state, err := mgr.cfg.Store.LoadCluster()
-	if err != nil {
-		return JoinAnswer{Kept: true}, err
-	}
-	return JoinAnswer{Kept: true, Route: state.FirstRoute}, nil
+	return JoinAnswer{Route: req.Route}, mgr.joinAnew(ctx, req)
 }
 
 // joinAnew makes schema, slot, and the record in the journal, in this order, so that a crash half-way leaves a daemon that
