@@ -21,10 +21,10 @@ func (e *entry) owner() mtm.LockOwner { return mtm.LockOwner{Node: e.node, PID: 
 type queue []*entry
 
 // blockers yields what e waits for: other owners' conflicting locks, and their conflicting requests ahead of it. As in PostgreSQL, an
-// owner that holds the key does not queue behind those who wait for it.
+// owner that holds the key does not queue behind those who wait for it, and nobody does for a row.
 func (q queue) blockers(e *entry) iter.Seq[*entry] {
 	return func(yield func(*entry) bool) {
-		queues := !slices.ContainsFunc(q, func(o *entry) bool { return o.Held && o.owner() == e.owner() })
+		queues := e.Key.Row == 0 && !slices.ContainsFunc(q, func(o *entry) bool { return o.Held && o.owner() == e.owner() })
 		for _, o := range q {
 			queues = queues && o != e
 			if o.owner() != e.owner() && o.Mode.Conflicts(e.Mode) && (o.Held || queues && !o.Try) && !yield(o) {

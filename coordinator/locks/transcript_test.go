@@ -15,7 +15,7 @@ import (
 // The transcripts in testdata: calls in, Ready out. Rewrite them with go test ./coordinator/locks -rewrite, and read the difference.
 //
 //	cluster                          three nodes in generation 1 that have reported
-//	lock node= pid= key= [mode=] [try]    tickets count from 1 in each cluster; mode is as in pg_locks, by default ExclusiveLock
+//	lock node= pid= key= [row] [mode=] [try]    tickets count from 1 in each cluster; mode is as in pg_locks, by default ExclusiveLock
 //	unlock node= pid= [key= [mode=]] [after=]    without a key, all; after is the number of an unfinished transaction
 //	withdraw node= ticket=           finish node= seq=
 //	enter nodes= gen= members= donors= [unsettled]    settle node=
@@ -115,6 +115,9 @@ func (s *stage) call(t *testing.T, d *datadriven.TestData, id mtm.NodeID) {
 	d.MaybeScanArgs(t, "mode", &modeName)
 	mode, ok := mtm.ParseLockMode(modeName)
 	require.True(t, ok)
+	if d.HasArg("row") {
+		key = mtm.LockKey{Table: mtm.TableName{Schema: "s", Name: "t"}, Row: mtm.RowID(key.Advisory.ObjID)}
+	}
 	switch d.Cmd {
 	case "lock":
 		s.ticket++
