@@ -102,12 +102,16 @@ func (b *Buffer) AddComplete(msg []byte) {
 	b.Add(msg)
 }
 
-// AddAside gives the client what belongs to no answer, such as a notification. It is neither held back nor dropped.
+// AddAside gives the client what belongs to no answer, such as a notification. It is never dropped, and waits only for a staged answer.
 func (b *Buffer) AddAside(msg []byte) {
-	if b.Streamed() { // the client may have a part of a row
-		b.add(b.stage.data)
-		b.stage.data = b.stage.data[:0]
+	if b.stage.on {
+		b.stage.asides = append(b.stage.asides, msg...)
+	} else {
+		b.addAside(msg)
 	}
+}
+
+func (b *Buffer) addAside(msg []byte) {
 	b.buf = slices.Insert(b.buf, b.free, msg...)
 	b.free += len(msg)
 }
@@ -139,7 +143,7 @@ func (b *Buffer) SendNotices() {
 		size := min(wire.Size(held), len(held)) // a long row comes in pieces
 		if msg := held[:size]; msg[0] != 'N' {
 			b.buf = append(b.buf, msg...)
-		} else if b.AddAside(msg); len(b.sent) < maxSentNotices {
+		} else if b.addAside(msg); len(b.sent) < maxSentNotices {
 			b.sent = append(b.sent, crc32.ChecksumIEEE(msg))
 			b.raised = len(b.sent)
 		}

@@ -9,6 +9,7 @@ type stage struct {
 	overflow bool // that has happened
 	data     []byte
 	complete []byte // its CommandComplete
+	asides   []byte // that follow it, whether it counts or not
 }
 
 // Stage keeps what is added apart, until Accept or Discard. Beyond a limit it is lost, or with spills it is added, but for its last message.
@@ -28,6 +29,7 @@ func (b *Buffer) Accept() {
 	if st.complete != nil {
 		b.AddComplete(st.complete)
 	}
+	b.addAside(st.asides)
 }
 
 // Discard forgets what was staged. Of an answer that the client has in part, it gets the rest of the rows.
