@@ -56,6 +56,13 @@ EXCEPTION WHEN SQLSTATE 'MTM00' THEN
     RETURN last;
 END $$;
 
+-- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
+CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+BEGIN
+    EXECUTE format('ALTER SEQUENCE %s CACHE %s', seq, (SELECT seqcache FROM pg_sequence WHERE seqrelid = seq));
+END $$;
+
 -- What the gateway tells the other nodes of them, as JSON; NULL: nothing. standing is that of the session: it was routed to the 'leader',
 -- or to a 'former' one, or is an 'other'. 'asking' is for finding out whether a transaction without writes has anything to tell.
 CREATE OR REPLACE FUNCTION mtm.drawn(standing text) RETURNS text
@@ -65,6 +72,9 @@ DECLARE
     positions text;
     refused text;
 BEGIN
+    IF standing = 'leader' AND current_setting('mtm.set_back', true) <> '' THEN
+        PERFORM mtm.say_set_back(seq) FROM unnest(string_to_array(trim(current_setting('mtm.set_back')), ' ')::oid[]) seq GROUP BY seq;
+    END IF;
     SELECT json_object_agg(seq, last), min(seq::text) FILTER (WHERE dense AND standing IN ('former', 'other')) INTO positions, refused
     FROM mtm.drawn_sequences() WHERE sure OR standing = 'leader' OR NOT dense AND standing <> 'asking';
     IF refused IS NOT NULL AND standing = 'former' THEN
@@ -78,18 +88,39 @@ BEGIN
     RETURN positions;
 END $$;
 
+-- Moves a sequence that cycles to seen, unless it has just passed that: transactions are applied in any order. The lock is against a second worker.
+CREATE OR REPLACE FUNCTION mtm.follow_cycle(s pg_sequence, seen bigint) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    size CONSTANT numeric := s.seqmax::numeric - s.seqmin + 1;
+    passed numeric;
+BEGIN
+    LOCK TABLE mtm.version IN EXCLUSIVE MODE;
+    passed := mod((pg_sequence_last_value(s.seqrelid)::numeric - seen) * sign(s.seqincrement::numeric) + size, size);
+    PERFORM setval(s.seqrelid, seen) WHERE seen BETWEEN s.seqmin AND s.seqmax AND (passed < size / 4) IS NOT TRUE;
+    RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which lets go of the lock
+EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+    NULL;
+END $$;
+
 -- For a worker: moves a sequence on until its last value is at or beyond seen, or its range has no more. As in mtm.advance, only nextval()
--- moves it, because others may call that meanwhile. Nobody draws from a dense one here, so one that cycles can be set.
+-- moves it, because others may call that meanwhile.
+--
+-- An ascending one without room for classes gives the same values on all nodes. So it is locked: of two transactions that draw at the same
+-- time on different nodes, only one commits.
 CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
-    last bigint := pg_sequence_last_value(seq);
+    last bigint;
     s pg_sequence;
 BEGIN
     SELECT * INTO s FROM pg_sequence WHERE seqrelid = seq;
     IF s.seqcycle THEN
-        PERFORM setval(seq, seen) WHERE seen BETWEEN s.seqmin AND s.seqmax;
+        PERFORM mtm.follow_cycle(s, seen);
         RETURN;
     END IF;
+    IF s.seqmax::numeric - s.seqmin < 16 * abs(s.seqincrement::numeric) THEN
+        PERFORM mtm.lock_sequence(seq) FROM mtm.sequences WHERE seqid = seq AND mode = 'ascending' AND NOT stepped;
+    END IF;
+    last := pg_sequence_last_value(seq);
     WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
         IF s.seqcache > 1 THEN
             DISCARD SEQUENCES; -- a value from this session's cache would not move it
@@ -97,11 +128,13 @@ BEGIN
         IF (seen::numeric - last) / s.seqincrement > 64 THEN
             PERFORM mtm.advance(seq, greatest(s.seqmin, least(s.seqmax, seen))::numeric - s.seqincrement);
         END IF;
-        last := nextval(seq);
+        BEGIN
+            last := nextval(seq);
+        EXCEPTION WHEN sequence_generator_limit_exceeded THEN
+            RETURN;
+        END;
         last := pg_sequence_last_value(seq);
     END LOOP;
-EXCEPTION WHEN sequence_generator_limit_exceeded THEN
-    NULL;
 END $$;
 
 -- Refuses a transaction of the leader whose ID the other nodes have not been told to pass (package routing).
@@ -113,4 +146,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.drawn_sequences, mtm.next_in_class, mtm.return_to_class, mtm.follow_drawn FROM public;
+REVOKE ALL ON FUNCTION mtm.drawn_sequences, mtm.next_in_class, mtm.return_to_class, mtm.lock_sequence, mtm.follow_cycle, mtm.follow_drawn FROM public;

@@ -82,6 +82,8 @@ var (
 	identitySQL string
 	//go:embed drawn.sql
 	drawnSQL string
+	//go:embed setval.sql
+	setvalSQL string
 	//go:embed light.sql
 	lightSQL string
 	//go:embed rowlocks.sql
@@ -96,7 +98,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
+	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
 	rolesSQL, identitySQL, ddlSQL, describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, protectSQL,
 }

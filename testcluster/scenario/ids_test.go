@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm/sql/schema"
@@ -64,9 +63,7 @@ func TestIDsAscend(t *testing.T) {
 	execSQL(t, sessions[2], "INSERT INTO numbered SELECT generate_series(1, 10)")
 	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), one[int64](t, sessions[2], "SELECT currval('late')"), "drawn by a deferred trigger")
 
-	var warning string
-	execSQL(t, connectAs(t, c.Node(1), "app", nil, func(n *pgconn.Notice) { warning = n.Message }), "CREATE SEQUENCE tiny MAXVALUE 10")
-	require.Contains(t, warning, "too small to give each node values of its own")
+	smallSequence(t, sessions)
 
 	execAll(t, sessions[0], "SET mtm.sequence_mode = step", "CREATE SEQUENCE stepping")
 	require.Equal(t, []int64{3, 19, 35, 1, 2, 18, 17, 51}, inTurn(t, sessions, "SELECT nextval('stepping')"))
@@ -82,6 +79,20 @@ func TestIDsAscend(t *testing.T) {
 	require.True(t, one[bool](t, c.Node(1).Connect(), "SELECT nextval('lines_id_seq') > max(id) FROM lines"), "after a crash")
 	require.Greater(t, one[int64](t, c.Node(1).Connect(), newOrder), missed, "after recovery")
 	requireVerified(t, c)
+}
+
+// smallSequence draws from one that has no room for a class of each node.
+func smallSequence(t *testing.T, sessions []*pgx.Conn) {
+	t.Helper()
+	const next = "SELECT nextval('tiny')"
+	execSQL(t, sessions[0], "CREATE SEQUENCE tiny MAXVALUE 15")
+	require.Equal(t, []int64{1, 2, 3, 4, 5, 6, 7, 8}, inTurn(t, sessions, next))
+	for _, db := range sessions[:2] {
+		sendEach(t, db, "BEGIN")
+		require.Equal(t, 9, one[int](t, db, next))
+	}
+	first, second := sendAside(t, sessions[0], "COMMIT"), sendAside(t, sessions[1], "COMMIT")
+	require.Contains(t, []string{sqlState(<-first), sqlState(<-second)}, "40001")
 }
 
 // oneWriter is a cluster with route leader, and what its last commit has got.
@@ -112,13 +123,37 @@ func (w *oneWriter) goesOn(through int, leaders ...int) {
 	}
 }
 
+func followsCycle(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	const last = "SELECT last_value::text FROM round"
+	for _, want := range []string{"60", "20"} {
+		execVisiting(t, c.Node(1), "SELECT nextval('round') FROM generate_series(1, 60)")
+		require.Equal(t, want, one[string](t, c.Node(2).ConnectPg(), last))
+	}
+	follower := c.Node(2).ConnectPg()
+	sendEach(t, follower, "BEGIN READ WRITE", "SELECT mtm.follow_drawn('round', 99)", "ROLLBACK")
+	require.Equal(t, "20", one[string](t, follower, last), "a transaction that is applied late")
+}
+
+// setsBackInUse has setval go backwards while another transaction uses the sequence. It neither waits for that, nor takes the followers along.
+func setsBackInUse(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	user := c.Node(1).Connect()
+	sendEach(t, user, "SELECT setval('busy', 50)", "BEGIN", "SELECT nextval('busy')")
+	execVisiting(t, c.Node(1), "SELECT setval('busy', 10)")
+	require.Equal(t, 11, one[int](t, user, "SELECT nextval('busy')"))
+	sendEach(t, user, "COMMIT")
+	require.Equal(t, 50, one[int](t, c.Node(2).ConnectPg(), "SELECT last_value FROM busy"))
+}
+
 func TestOneWriter(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Route: schema.RouteLeader})
 	w := &oneWriter{t: t, c: c}
 	require.Equal(t, "route is leader\n", operate(t, c, "route"))
 	operate(t, c, "switchover", "1") // a node that starts late is not the first leader
-	execVisiting(t, c.Node(2), "CREATE TABLE orders (id serial PRIMARY KEY); CREATE SEQUENCE pools INCREMENT 50")
+	execVisiting(t, c.Node(2), "CREATE TABLE orders (id serial PRIMARY KEY); CREATE SEQUENCE pools INCREMENT 50; "+
+		"CREATE UNLOGGED SEQUENCE unlogged; CREATE SEQUENCE round MAXVALUE 100 CYCLE; CREATE SEQUENCE busy")
 	var pool int64 // an application keeps the ids below it
 	visit(t, c.Node(1), func(db *pgx.Conn) {
 		sendEach(t, db, "BEGIN")
@@ -128,10 +163,15 @@ func TestOneWriter(t *testing.T) {
 	w.goesOn(2, 1)
 
 	w.id = 1000
-	execVisiting(t, c.Node(3), fmt.Sprintf("SELECT setval('orders_id_seq', %d)", w.id))
+	execVisiting(t, c.Node(3), "SELECT setval('orders_id_seq', 5000)")
+	execVisiting(t, c.Node(3), "SELECT setval('orders_id_seq', 1001, false)")
+	unlogged := one[int64](t, c.Node(1).Connect(), "SELECT nextval('unlogged')")
+	followsCycle(t, c)
+	setsBackInUse(t, c)
 	operate(t, c, "switchover", "2")
 	w.goesOn(1, 2)
 	require.NotEqual(t, pool, one[int64](t, c.Node(1).Connect(), "SELECT nextval('pools')"))
+	require.NotEqual(t, unlogged, one[int64](t, c.Node(1).Connect(), "SELECT nextval('unlogged')"))
 
 	c.Node(2).KillMtmd()
 	w.goesOn(3, 1, 3) // whichever passes the transaction IDs first

@@ -179,6 +179,7 @@ type setvalMessage struct {
 	Name   string `json:"name"`
 	Value  int64  `json:"value"`
 	Called bool   `json:"called"`
+	Back   bool   `json:"back"` // the sequence is dense, and is to stand exactly there
 }
 
 // followSetval moves this node's sequence on, to where the client wanted it.
@@ -187,7 +188,11 @@ func (t *applyTxn) followSetval(content []byte) error {
 	if err := json.Unmarshal(content, &m); err != nil {
 		return fmt.Errorf("%w: %s: %v", payload.ErrPayload, payload.PrefixSetval, err)
 	}
-	t.sendOnce(fmt.Sprintf("SELECT mtm.follow_setval(%s, %s, %d, %t)", mtm.QuoteLiteral(m.Schema), mtm.QuoteLiteral(m.Name), m.Value, m.Called), sentStmt{})
+	follow := "follow_setval"
+	if m.Back {
+		follow = "follow_set_back"
+	}
+	t.sendOnce(fmt.Sprintf("SELECT mtm.%s(%s, %s, %d, %t)", follow, mtm.QuoteLiteral(m.Schema), mtm.QuoteLiteral(m.Name), m.Value, m.Called), sentStmt{})
 	return t.drain()
 }
 
