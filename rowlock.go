@@ -11,6 +11,21 @@ type LockedRow struct {
 	Place    string   // its TID
 }
 
+// TakenRow is a LockedRow, and the subtransaction that has locked it.
+type TakenRow struct {
+	LockedRow
+	XID uint32
+}
+
+// LockSpan picks row locks of the open transaction XID by their positions in the log: all from Since on, and from Earlier on those that
+// are at least as strong as Weakest.
+type LockSpan struct {
+	XID            uint32
+	Earlier, Since LSN
+	Weakest        LockMode // see RowLockMode.Mode
+	Undone         bool     // from Since on, also those that were rolled back
+}
+
 // MaxLockedRows is how many rows a transaction can hold in the cluster before its commit.
 const MaxLockedRows = 10_000
 

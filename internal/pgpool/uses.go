@@ -81,7 +81,7 @@ var (
 	Index     = outside("mtm_index")
 	Reindex   = outside("mtm_reindex")
 	Analyze   = outside("mtm_analyze")
-	Rows      = outside("mtm_rows") // two for a database, while statements with a locking clause run in it
+	Rows      = outside("mtm_rows") // up to three for a database, while statements with a locking clause run in it
 	Change    = outside("mtm_settings")
 	Order     = outside("mtm_databases")
 	Check     = outside("mtm_check")

@@ -7,9 +7,9 @@ import (
 	"mtm/logrep/internal/wal"
 )
 
-// LockedRows gives the rows of replicated tables that the open transaction xid has locked from position since on, in that order, and the
-// subtransaction of each. undone includes those that were rolled back. If whole is false, some are missing. If not nil, the error is an *mtm.Error.
-func (c *Capture) LockedRows(ctx context.Context, xid uint32, since mtm.LSN, undone bool) (rows []mtm.LockedRow, subxids []uint32, whole bool, err error) {
+// LockedRows gives the rows of replicated tables that an open transaction has locked, in their order. If whole is false, some are missing.
+// If not nil, the error is an *mtm.Error.
+func (c *Capture) LockedRows(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error) {
 	var exclusive []uint32
 	listed := true
 	locks, err := errand(ctx, c, func(ctx context.Context, a *auditing) (locks []wal.TakenLock, err error) {
@@ -19,24 +19,31 @@ func (c *Capture) LockedRows(ctx context.Context, xid uint32, since mtm.LSN, und
 		if err := s.log.CatchUpOn(ctx, a.conn, a.end); err != nil {
 			return nil, err
 		}
-		if txn := s.log.Transaction(xid); txn != nil {
-			locks, listed = txn.TakenSince(since, undone)
+		if txn := s.log.Transaction(span.XID); txn != nil {
+			locks, listed = txn.Taken(span)
 			exclusive = txn.Exclusive()
 		}
 		return locks, nil
 	})
 	if err != nil {
-		return nil, nil, false, unlisted(err)
+		return nil, false, unlisted(err)
 	}
 	if len(locks) == 0 {
-		return nil, nil, true, nil
+		return nil, true, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()
-	if rows, subxids, whole, err = c.namer.Name(ctx, locks, exclusive); err != nil {
-		return nil, nil, false, unlisted(err)
+	if rows, whole, err = c.namer.Name(ctx, locks, exclusive); err != nil {
+		return nil, false, unlisted(err)
 	}
-	return rows, subxids, whole && listed, nil
+	return rows, whole && listed, nil
+}
+
+// SearchRows is rowclaim.Namer.Search.
+func (c *Capture) SearchRows(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) ([]mtm.LockedRow, error) {
+	ctx, cancel := context.WithTimeout(ctx, auditWait)
+	defer cancel()
+	return c.namer.Search(ctx, near, pages, ids)
 }
 
 // OccupyRows is rowclaim.Occupier.Occupy.

@@ -96,15 +96,135 @@ func (*ShareRowsResponse) Descriptor() ([]byte, []int) {
 	return file_rowlocks_proto_rawDescGZIP(), []int{1}
 }
 
+type HeldRowsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Database      uint64                 `protobuf:"varint,1,opt,name=database,proto3" json:"database,omitempty"`
+	Schema        []byte                 `protobuf:"bytes,2,opt,name=schema,proto3" json:"schema,omitempty"`
+	Table         []byte                 `protobuf:"bytes,3,opt,name=table,proto3" json:"table,omitempty"`
+	Mode          uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"` // an mtm.LockMode
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldRowsRequest) Reset() {
+	*x = HeldRowsRequest{}
+	mi := &file_rowlocks_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldRowsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldRowsRequest) ProtoMessage() {}
+
+func (x *HeldRowsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_rowlocks_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldRowsRequest.ProtoReflect.Descriptor instead.
+func (*HeldRowsRequest) Descriptor() ([]byte, []int) {
+	return file_rowlocks_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HeldRowsRequest) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
+func (x *HeldRowsRequest) GetSchema() []byte {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *HeldRowsRequest) GetTable() []byte {
+	if x != nil {
+		return x.Table
+	}
+	return nil
+}
+
+func (x *HeldRowsRequest) GetMode() uint32 {
+	if x != nil {
+		return x.Mode
+	}
+	return 0
+}
+
+type HeldRowsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rows          []uint64               `protobuf:"fixed64,1,rep,packed,name=rows,proto3" json:"rows,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldRowsResponse) Reset() {
+	*x = HeldRowsResponse{}
+	mi := &file_rowlocks_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldRowsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldRowsResponse) ProtoMessage() {}
+
+func (x *HeldRowsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_rowlocks_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldRowsResponse.ProtoReflect.Descriptor instead.
+func (*HeldRowsResponse) Descriptor() ([]byte, []int) {
+	return file_rowlocks_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *HeldRowsResponse) GetRows() []uint64 {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
 var File_rowlocks_proto protoreflect.FileDescriptor
 
 const file_rowlocks_proto_rawDesc = "" +
 	"\n" +
 	"\x0erowlocks.proto\x12\x06mtm.v1\"\x12\n" +
 	"\x10ShareRowsRequest\"\x13\n" +
-	"\x11ShareRowsResponse2L\n" +
+	"\x11ShareRowsResponse\"o\n" +
+	"\x0fHeldRowsRequest\x12\x1a\n" +
+	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12\x16\n" +
+	"\x06schema\x18\x02 \x01(\fR\x06schema\x12\x14\n" +
+	"\x05table\x18\x03 \x01(\fR\x05table\x12\x12\n" +
+	"\x04mode\x18\x04 \x01(\rR\x04mode\"&\n" +
+	"\x10HeldRowsResponse\x12\x12\n" +
+	"\x04rows\x18\x01 \x03(\x06R\x04rows2\x8b\x01\n" +
 	"\bRowLocks\x12@\n" +
-	"\tShareRows\x12\x18.mtm.v1.ShareRowsRequest\x1a\x19.mtm.v1.ShareRowsResponseB\x11Z\x0fmtm/proto/mtmpbb\x06proto3"
+	"\tShareRows\x12\x18.mtm.v1.ShareRowsRequest\x1a\x19.mtm.v1.ShareRowsResponse\x12=\n" +
+	"\bHeldRows\x12\x17.mtm.v1.HeldRowsRequest\x1a\x18.mtm.v1.HeldRowsResponseB\x11Z\x0fmtm/proto/mtmpbb\x06proto3"
 
 var (
 	file_rowlocks_proto_rawDescOnce sync.Once
@@ -118,16 +238,20 @@ func file_rowlocks_proto_rawDescGZIP() []byte {
 	return file_rowlocks_proto_rawDescData
 }
 
-var file_rowlocks_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_rowlocks_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_rowlocks_proto_goTypes = []any{
 	(*ShareRowsRequest)(nil),  // 0: mtm.v1.ShareRowsRequest
 	(*ShareRowsResponse)(nil), // 1: mtm.v1.ShareRowsResponse
+	(*HeldRowsRequest)(nil),   // 2: mtm.v1.HeldRowsRequest
+	(*HeldRowsResponse)(nil),  // 3: mtm.v1.HeldRowsResponse
 }
 var file_rowlocks_proto_depIdxs = []int32{
 	0, // 0: mtm.v1.RowLocks.ShareRows:input_type -> mtm.v1.ShareRowsRequest
-	1, // 1: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
-	1, // [1:2] is the sub-list for method output_type
-	0, // [0:1] is the sub-list for method input_type
+	2, // 1: mtm.v1.RowLocks.HeldRows:input_type -> mtm.v1.HeldRowsRequest
+	1, // 2: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
+	3, // 3: mtm.v1.RowLocks.HeldRows:output_type -> mtm.v1.HeldRowsResponse
+	2, // [2:4] is the sub-list for method output_type
+	0, // [0:2] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
@@ -144,7 +268,7 @@ func file_rowlocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_rowlocks_proto_rawDesc), len(file_rowlocks_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	RowLocks_ShareRows_FullMethodName = "/mtm.v1.RowLocks/ShareRows"
+	RowLocks_HeldRows_FullMethodName  = "/mtm.v1.RowLocks/HeldRows"
 )
 
 // RowLocksClient is the client API for RowLocks service.
@@ -31,6 +32,8 @@ const (
 type RowLocksClient interface {
 	// ShareRows asks a node that may be the only one with locking statements to hold their rows in the lock manager. It returns at once.
 	ShareRows(ctx context.Context, in *ShareRowsRequest, opts ...grpc.CallOption) (*ShareRowsResponse, error)
+	// HeldRows lists the rows of a table that the node's sessions hold against a mode.
+	HeldRows(ctx context.Context, in *HeldRowsRequest, opts ...grpc.CallOption) (*HeldRowsResponse, error)
 }
 
 type rowLocksClient struct {
@@ -51,12 +54,24 @@ func (c *rowLocksClient) ShareRows(ctx context.Context, in *ShareRowsRequest, op
 	return out, nil
 }
 
+func (c *rowLocksClient) HeldRows(ctx context.Context, in *HeldRowsRequest, opts ...grpc.CallOption) (*HeldRowsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HeldRowsResponse)
+	err := c.cc.Invoke(ctx, RowLocks_HeldRows_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RowLocksServer is the server API for RowLocks service.
 // All implementations must embed UnimplementedRowLocksServer
 // for forward compatibility.
 type RowLocksServer interface {
 	// ShareRows asks a node that may be the only one with locking statements to hold their rows in the lock manager. It returns at once.
 	ShareRows(context.Context, *ShareRowsRequest) (*ShareRowsResponse, error)
+	// HeldRows lists the rows of a table that the node's sessions hold against a mode.
+	HeldRows(context.Context, *HeldRowsRequest) (*HeldRowsResponse, error)
 	mustEmbedUnimplementedRowLocksServer()
 }
 
@@ -69,6 +84,9 @@ type UnimplementedRowLocksServer struct{}
 
 func (UnimplementedRowLocksServer) ShareRows(context.Context, *ShareRowsRequest) (*ShareRowsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ShareRows not implemented")
+}
+func (UnimplementedRowLocksServer) HeldRows(context.Context, *HeldRowsRequest) (*HeldRowsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method HeldRows not implemented")
 }
 func (UnimplementedRowLocksServer) mustEmbedUnimplementedRowLocksServer() {}
 func (UnimplementedRowLocksServer) testEmbeddedByValue()                  {}
@@ -109,6 +127,24 @@ func _RowLocks_ShareRows_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RowLocks_HeldRows_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HeldRowsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RowLocksServer).HeldRows(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RowLocks_HeldRows_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RowLocksServer).HeldRows(ctx, req.(*HeldRowsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // RowLocks_ServiceDesc is the grpc.ServiceDesc for RowLocks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -119,6 +155,10 @@ var RowLocks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ShareRows",
 			Handler:    _RowLocks_ShareRows_Handler,
+		},
+		{
+			MethodName: "HeldRows",
+			Handler:    _RowLocks_HeldRows_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

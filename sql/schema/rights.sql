@@ -219,6 +219,24 @@ BEGIN
     END IF;
 END $$;
 
+-- Keeps the name of a table for it until the transaction ends. The owner of its schema could else put a view with his own code there, between
+-- the choice of a role and the query.
+CREATE OR REPLACE FUNCTION mtm.pin_name(rel regclass) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    pinned text;
+BEGIN
+    SELECT format('%I.%I', n.nspname, c.relname) INTO pinned FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+        JOIN pg_authid o ON o.oid = CASE n.nspowner WHEN 'pg_database_owner'::regrole
+            THEN (SELECT datdba FROM pg_database WHERE datname = current_database()) ELSE n.nspowner END
+    WHERE c.oid = rel AND c.relkind IN ('r', 'p') AND NOT o.rolsuper AND o.oid <> c.relowner FOR KEY SHARE OF n;
+    IF FOUND THEN
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', pinned);
+        IF to_regclass(pinned) IS DISTINCT FROM rel THEN
+            RAISE EXCEPTION 'table % was replaced', pinned USING ERRCODE = 'serialization_failure';
+        END IF;
+    END IF;
+END $$;
+
 -- The next rows of the cursor of mtm.read_as, up to about a megabyte, read under path. It has its caller's rights.
 CREATE OR REPLACE FUNCTION mtm.next_rows(path text) RETURNS text[] LANGUAGE plpgsql SET search_path = '' AS $$
 DECLARE
@@ -262,6 +280,7 @@ DECLARE
 BEGIN
     LOOP
         BEGIN
+            PERFORM mtm.pin_name(rel);
             role := mtm.controlling_role(rel, coalesce(own_path, mtm.usual_path(0, server_path)));
             source := format('WITH t AS NOT MATERIALIZED (SELECT %s FROM ONLY %s) %s', columns, rel, query);
             runner := mtm.runner_name(role);
@@ -329,4 +348,4 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.parts_of, mtm.words, mtm.is_among, mtm.named_in, mtm.writer_of, mtm.controlling_role, mtm.granted, mtm.rights_on,
-    mtm.server_path, mtm.usual_path, mtm.enter_path, mtm.check_deferred, mtm.check_now, mtm.set_missing, mtm.read_as, mtm.lend_view FROM public;
+    mtm.server_path, mtm.usual_path, mtm.enter_path, mtm.check_deferred, mtm.check_now, mtm.set_missing, mtm.pin_name, mtm.read_as, mtm.lend_view FROM public;

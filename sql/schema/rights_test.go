@@ -3,6 +3,7 @@ package schema
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -49,4 +50,25 @@ func TestWhoControlsWhatAStringBodyNames(t *testing.T) {
 	mustExec(t, node, `CREATE OR REPLACE FUNCTION boss.checks() RETURNS int LANGUAGE sql AS 'SELECT relay()'`)
 	require.Equal(t, []string{nobody}, query(t, node, `SELECT mtm.controlling_role('boss.t')::regrole`))
 	require.Equal(t, []string{"body_author"}, query(t, node, `SELECT mtm.controlling_role('boss.t', 'boss')::regrole`))
+}
+
+func TestANameStaysWhileItsTableIsRead(t *testing.T) {
+	db := newDatabase(t)
+	reader, owner := connectAs(t, db, "postgres"), connectAs(t, db, "postgres")
+	require.NoError(t, Install(testContext(t), reader, threeNodes(1)))
+	mustExec(t, owner, `CREATE ROLE schema_owner; CREATE SCHEMA lent AUTHORIZATION schema_owner; CREATE TABLE lent.t AS SELECT 1 AS n;
+		SET lock_timeout = '10ms'; SELECT pg_advisory_lock(1)`)
+	done := make(chan error, 1)
+	go func() {
+		_, err := reader.Exec(t.Context(), "SELECT mtm.read_as('lent.t', 'SELECT pg_advisory_xact_lock(n)::text FROM t')")
+		done <- err
+	}()
+	require.Eventually(t, func() bool {
+		return len(query(t, owner, "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid = 1 AND NOT granted")) > 0
+	}, time.Minute, time.Millisecond)
+	_, err := owner.Exec(t.Context(), "ALTER SCHEMA lent RENAME TO other")
+	require.Equal(t, "55P03", sqlState(err))
+	mustExec(t, owner, "SELECT pg_advisory_unlock(1)")
+	require.NoError(t, <-done)
+	mustExec(t, owner, "RESET lock_timeout; ALTER SCHEMA lent RENAME TO other")
 }

@@ -24,42 +24,16 @@ BEGIN
             AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 'v'));
 END $$;
 
--- Keeps the name of a table for it until the transaction ends. The owner of its schema could else put a view with his own code there, between
--- the choice of a role and the query.
-CREATE OR REPLACE FUNCTION mtm.pin_name(rel regclass) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    pinned text;
-BEGIN
-    SELECT format('%I.%I', n.nspname, c.relname) INTO pinned FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-        JOIN pg_authid o ON o.oid = CASE n.nspowner WHEN 'pg_database_owner'::regrole
-            THEN (SELECT datdba FROM pg_database WHERE datname = current_database()) ELSE n.nspowner END
-    WHERE c.oid = rel AND NOT o.rolsuper AND o.oid <> c.relowner FOR KEY SHARE OF n;
-    IF FOUND THEN
-        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', pinned);
-        IF to_regclass(pinned) IS DISTINCT FROM rel THEN
-            RAISE EXCEPTION 'table % was replaced', pinned USING ERRCODE = 'serialization_failure';
-        END IF;
-    END IF;
-END $$;
-
--- The table of a file, and "TID ID" for each row that is visible at one of the places. rel is NULL if the table is not replicated, or is
--- among left_out. role is that whose runner has been used, or 0.
-CREATE OR REPLACE FUNCTION mtm.name_rows(space oid, node oid, places tid[], left_out oid[],
-    OUT rel oid, OUT schema name, OUT name name, OUT role oid, OUT rows text) LANGUAGE plpgsql AS $$
+-- "TID ID" for each visible row t of a table that meets a condition. role is that whose runner has been used, or 0.
+CREATE OR REPLACE FUNCTION mtm.row_ids(rel oid, condition text, OUT role oid, OUT rows text) LANGUAGE plpgsql AS $$
 DECLARE
     query text;
     answer record;
 BEGIN
-    SELECT c.oid, n.nspname, c.relname INTO rel, schema, name FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE c.oid = (SELECT pg_filenode_relation(space, node)::oid) AND c.oid <> ALL (left_out) AND c.relkind = 'r' AND pg_relation_is_publishable(c.oid)
-        AND n.nspname <> 'mtm' AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid = c.oid);
-    IF rel IS NULL THEN
-        RETURN;
-    END IF;
     PERFORM mtm.pin_name(rel);
     role := mtm.scanning_role(rel);
-    query := format('SELECT pg_catalog.string_agg(pg_catalog.concat(t.ctid, '' '', %s), '' '') AS rows FROM %s WHERE t.ctid OPERATOR(pg_catalog.=) ANY (%L::pg_catalog.tid[])',
-        mtm.row_id_of(rel), CASE WHEN role IS NULL THEN 't' ELSE format('ONLY %s t', rel::regclass) END, places);
+    query := format('SELECT pg_catalog.string_agg(pg_catalog.concat(t.ctid, '' '', %s), '' '') AS rows FROM %s WHERE %s',
+        mtm.row_id_of(rel), CASE WHEN role IS NULL THEN 't' ELSE format('ONLY %s t', rel::regclass) END, condition);
     IF role = 0 THEN
         EXECUTE query INTO rows;
     ELSIF mtm.has_runner(role) THEN -- the rollback undoes what matters of the role's code, if it has got any into the plan by now, but for PREPARE
@@ -77,6 +51,28 @@ BEGIN
         rows := (SELECT * FROM mtm.read_as(rel, replace(query, 'ROW(t.*)', (SELECT format('ROW(%s)', string_agg(format('t.%I', attname), ', ' ORDER BY attnum))
             FROM pg_attribute WHERE attrelid = rel AND attnum > 0 AND NOT attisdropped)))); -- its t has more columns than the table
     END IF;
+END $$;
+
+-- The table of a file, and mtm.row_ids of its rows at the places. rel is NULL if the table is not replicated, or is among left_out.
+CREATE OR REPLACE FUNCTION mtm.name_rows(space oid, node oid, places tid[], left_out oid[],
+    OUT rel oid, OUT schema name, OUT name name, OUT role oid, OUT rows text) LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT c.oid, n.nspname, c.relname INTO rel, schema, name FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.oid = (SELECT pg_filenode_relation(space, node)::oid) AND c.oid <> ALL (left_out) AND c.relkind = 'r' AND pg_relation_is_publishable(c.oid)
+        AND n.nspname <> 'mtm' AND NOT EXISTS (SELECT FROM mtm.local_tables WHERE relid = c.oid);
+    IF rel IS NOT NULL THEN
+        SELECT * INTO role, rows FROM mtm.row_ids(rel, format('t.ctid OPERATOR(pg_catalog.=) ANY (%L::pg_catalog.tid[])', places));
+    END IF;
+END $$;
+
+-- mtm.row_ids of the rows that have one of the ids, and lie within so many pages of a place.
+CREATE OR REPLACE FUNCTION mtm.search_rows(rel oid, near tid, pages bigint, ids text[], OUT role oid, OUT rows text) LANGUAGE plpgsql AS $$
+DECLARE
+    page CONSTANT bigint := (near::text::point)[0];
+BEGIN
+    SELECT * INTO role, rows FROM mtm.row_ids(rel, format('t.ctid OPERATOR(pg_catalog.>) ''(%s,0)''::pg_catalog.tid '
+        'AND t.ctid OPERATOR(pg_catalog.<) ''(%s,0)''::pg_catalog.tid AND %s OPERATOR(pg_catalog.=) ANY (%L::pg_catalog.text[])',
+        greatest(page - pages, 0), least(page + pages + 1, 4294967294), mtm.row_id_of(rel), ids));
 END $$;
 
 -- Locks those rows at the places that have one of the ids, unless somebody else has. strength is the words that follow FOR.
@@ -100,4 +96,4 @@ BEGIN
     PERFORM mtm.run_all(role, path || format('SELECT pg_catalog.count(*) FROM (%s) t', query));
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.row_id_of, mtm.scanning_role, mtm.pin_name, mtm.name_rows, mtm.occupy_rows FROM public;
+REVOKE ALL ON FUNCTION mtm.row_id_of, mtm.scanning_role, mtm.row_ids, mtm.name_rows, mtm.search_rows, mtm.occupy_rows FROM public;

@@ -62,9 +62,6 @@ const (
 	BlockOnly                          // Read: PostgreSQL refuses it outside a transaction block
 	Holds                              // Read: DECLARE … WITH HOLD
 	DiscardsAll                        // Session: DISCARD ALL
-	HasLockingClause                   // FOR UPDATE or a relative, at any depth
-	Hurried                            // … with SKIP LOCKED or NOWAIT
-	Stores                             // … in a PREPARE or DECLARE: see Statement.Stored
 	SwitchesTriggers                   // DDL: ALTER TABLE that does nothing but ENABLE or DISABLE TRIGGER
 )
 

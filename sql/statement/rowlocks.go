@@ -19,6 +19,21 @@ const (
 	ForUpdate
 )
 
+// Clauses sums up locking clauses. The zero value stands for none.
+type Clauses struct {
+	Weakest RowStrength
+	Hurried bool // one has SKIP LOCKED or NOWAIT
+}
+
+// And sums up those of both.
+func (c Clauses) And(o Clauses) Clauses {
+	if c.Weakest == 0 || o.Weakest != 0 && o.Weakest < c.Weakest {
+		c.Weakest = o.Weakest
+	}
+	c.Hurried = c.Hurried || o.Hurried
+	return c
+}
+
 // LockingSelect is a SELECT with a locking clause.
 type LockingSelect struct {
 	Tables    []LockedTable
@@ -41,13 +56,11 @@ const (
 
 // rowLocks fills s.Select, and adds LocksRows to s.Body for locking clauses that are not the top level's.
 func rowLocks(w words, s *Statement) {
+	noteQuery(w, s)
 	if !s.ReadsOrWrites() && w.at(0) != t.Token_PREPARE || !w.has(t.Token_FOR) {
 		return
 	}
 	top, nested := w.lockingLevels()
-	if top || len(nested) > 0 {
-		w.flagLockingClause(s)
-	}
 	if top && s.Kind == Write && !s.Has(PlainDML) {
 		s.Select = w.lockingSelect()
 	}
@@ -60,14 +73,29 @@ func rowLocks(w words, s *Statement) {
 	}
 }
 
-func (w words) flagLockingClause(s *Statement) {
-	s.Flags |= HasLockingClause
-	if w.has(t.Token_LOCKED, t.Token_NOWAIT) {
-		s.Flags |= Hurried
+// noteQuery sets s.Query, s.Clauses and s.Stored.
+func noteQuery(w words, s *Statement) {
+	switch w.at(0) {
+	case t.Token_PREPARE, t.Token_DECLARE:
+		if s.Kind == PrepareTx || s.Kind == Refused {
+			return
+		}
+		s.Stored = CodeName(w.word(1))
+	case '(', t.Token_SELECT, t.Token_VALUES, t.Token_TABLE, t.Token_WITH, t.Token_INSERT, t.Token_UPDATE, t.Token_DELETE_P, t.Token_MERGE,
+		t.Token_EXPLAIN, t.Token_COPY, t.Token_CREATE, t.Token_EXECUTE, t.Token_FETCH, t.Token_MOVE:
+		if !s.ReadsOrWrites() || s.Timing == Stored || s.Kind == CopyFrom || s.Kind == Read && w.at(0) == t.Token_EXPLAIN && w.has(t.Token_FOR) {
+			return
+		}
+	default:
+		return
 	}
-	if w.at(0) == t.Token_PREPARE || w.at(0) == t.Token_DECLARE {
-		s.Flags, s.Stored = s.Flags|Stores, CodeName(w.word(1))
+	s.Query = true
+	for i := range w.tokens {
+		if strength, _ := w.lockingClause(i); strength != 0 {
+			s.Clauses = s.Clauses.And(Clauses{Weakest: strength})
+		}
 	}
+	s.Clauses.Hurried = s.Clauses.Weakest != 0 && w.has(t.Token_LOCKED, t.Token_NOWAIT)
 }
 
 // AnyTable in Code.Locked stands for tables whose names are not known.

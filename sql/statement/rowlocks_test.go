@@ -93,3 +93,31 @@ func FuzzRowLocks(f *testing.F) {
 		}
 	})
 }
+
+func TestClausesOfAQuery(t *testing.T) {
+	type summary struct {
+		query   bool
+		clauses Clauses
+		stored  string
+	}
+	for sql, want := range map[string]summary{
+		"select 1":                            {query: true},
+		"select substring('a' for 2)":         {query: true},
+		"select from t for update":            {true, Clauses{ForUpdate, false}, ""},
+		"select from t for share skip locked": {true, Clauses{ForShare, true}, ""},
+		"select from a, b for update of a for key share of b nowait": {true, Clauses{ForKeyShare, true}, ""},
+		"create table x as select from t for no key update":          {true, Clauses{ForNoKeyUpdate, false}, ""},
+		"prepare p1 as select from t for update":                     {true, Clauses{ForUpdate, false}, CodeName("p1")},
+		"declare c cursor for select from v":                         {query: true, stored: "c"},
+		"fetch c":                                                    {query: true},
+		"explain select from t for update":                           {},
+		"create view v as select from t for update":                  {},
+		"create policy p on t for update using (true)":               {},
+		"prepare transaction 'x'":                                    {},
+		"call p()":                                                   {},
+	} {
+		found, ok := Split(sql)
+		require.True(t, ok)
+		require.Equal(t, want, summary{found[0].Query, found[0].Clauses, found[0].Stored}, sql)
+	}
+}

@@ -18,6 +18,11 @@ const rowWaitTables = `
 	INSERT INTO counter (id) SELECT generate_series(1, 3);
 	CREATE TABLE noted (n int);
 	CREATE VIEW counters AS SELECT id FROM counter;
+	CREATE VIEW locking AS SELECT * FROM counter FOR UPDATE;
+	CREATE VIEW above AS SELECT id, n FROM locking;
+	CREATE FUNCTION lock_counter(int) RETURNS void LANGUAGE sql AS 'SELECT FROM counter WHERE id = $1 FOR UPDATE';
+	CREATE TABLE child (id int REFERENCES counter);
+	CREATE SEQUENCE runs;
 	CREATE TABLE keyless AS SELECT generate_series(1, 3) AS id;
 	CREATE TABLE twins AS SELECT 1 AS id FROM generate_series(1, 3);
 	CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY HASH (id);
@@ -88,17 +93,21 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("an undone run leaves nothing", undoneRunLeavesNothing)
 	run("an error of an old version does not count", errorOfOldVersion)
 	run("a statement that is replaced is not run again", replacedStatement)
-	run("a row that the holder has updated before", func(w rowWaits) {
-		sendEach(w.T, holder, "BEGIN", "UPDATE counter SET n = n WHERE id = 1", "UPDATE counter SET n = n WHERE id = 1", counterLock(1))
-		w.fails("55P03", counterLock(1)+" NOWAIT")
-	})
+	run("an Execute that comes after its Bind", executeAfterBind)
+	run("a table that is filled by a locking query", fillsTable)
+	run("a row that the holder has locked before", lockedBefore)
+	run("a row that the waiter has locked before", waiterLockedBefore)
+	run("a slow table delays no other", slowTable)
 	run("a table in the schema of another role", func(w rowWaits) {
 		execSQL(w, viewer, "CREATE SCHEMA lent AUTHORIZATION app; CREATE TABLE lent.t AS SELECT 1 AS id; GRANT ALL ON lent.t TO app")
 		sendEach(w.T, holder, "BEGIN", "SELECT FROM lent.t FOR UPDATE")
 		w.fails("55P03", "SELECT FROM lent.t FOR UPDATE NOWAIT")
 	})
 	run("SKIP LOCKED and NOWAIT", skipsOrFails)
+	run("SKIP LOCKED behind many rows", skipsMany)
 	run("modes", conflictsByMode)
+	run("a share lock passes a waiter", sharePassesWaiter)
+	run("all runs share one statement_timeout", oneTimeout)
 	run("timeouts and cancel requests", waitEnds)
 	run("savepoints", releasesWithSavepoint)
 	run("deadlock", endsRowDeadlock)
@@ -117,7 +126,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 }
 
 func readsNewVersion(w rowWaits) {
-	sendEach(w.T, w.waiter, "PREPARE stored AS "+counterLock(1))
+	sendEach(w.T, w.waiter, "PREPARE stored AS "+counterLock(1), "PREPARE viewed AS SELECT n FROM above WHERE id = 1")
 	for _, tc := range []struct {
 		before, read string
 		mode         pgx.QueryExecMode
@@ -128,6 +137,9 @@ func readsNewVersion(w rowWaits) {
 		{"BEGIN; SELECT 1", counterLock(1), pgx.QueryExecModeExec},
 		{"SELECT", counterLock(1), pgx.QueryExecModeCacheStatement},
 		{"BEGIN", "EXECUTE stored", pgx.QueryExecModeSimpleProtocol},
+		{"SELECT", "SELECT n FROM locking WHERE id = 1", pgx.QueryExecModeSimpleProtocol},
+		{"BEGIN", "SELECT n FROM above WHERE id = 1", pgx.QueryExecModeCacheStatement},
+		{"BEGIN", "EXECUTE viewed", pgx.QueryExecModeSimpleProtocol},
 		{"BEGIN", "WITH c AS (" + counterLock(1) + ") SELECT max(n) FROM c", pgx.QueryExecModeExec},
 	} {
 		sendEach(w.T, w.waiter, tc.before)
@@ -174,21 +186,15 @@ func errorOfOldVersion(w rowWaits) {
 func replacedStatement(w rowWaits) {
 	sendEach(w.T, w.waiter, "DELETE FROM noted")
 	sendEach(w.T, w.holder, "BEGIN", counterLock(1))
-	front := w.waiter.PgConn().Frontend()
-	for _, m := range []pgproto3.FrontendMessage{
-		&pgproto3.Parse{Query: counterLock(1)}, &pgproto3.Bind{DestinationPortal: "p"}, &pgproto3.Parse{Query: "INSERT INTO noted VALUES (0)"},
-		&pgproto3.Execute{Portal: "p"}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Sync{},
-	} {
-		front.Send(m)
-	}
-	require.NoError(w, front.Flush())
+	done := make(chan error, 1)
+	go func() {
+		_, err := w.exchange(&pgproto3.Parse{Query: counterLock(1)}, &pgproto3.Bind{DestinationPortal: "p"}, &pgproto3.Parse{Query: "INSERT INTO noted VALUES (0)"},
+			&pgproto3.Execute{Portal: "p"}, &pgproto3.Bind{}, &pgproto3.Execute{})
+		done <- err
+	}()
 	w.awaitWaiter()
 	sendEach(w.T, w.holder, "ROLLBACK")
-	for ready := false; !ready; {
-		m, err := w.waiter.PgConn().ReceiveMessage(w.Context())
-		require.NoError(w, err)
-		_, ready = m.(*pgproto3.ReadyForQuery)
-	}
+	require.NoError(w, <-done)
 	require.Equal(w, 1, one[int](w, w.viewer, "SELECT count(*) FROM noted"))
 }
 

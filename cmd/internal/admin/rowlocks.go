@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 
+	"mtm"
 	"mtm/proto/mtmpb"
 )
 
@@ -10,4 +11,15 @@ import (
 func (c *Conn) ShareRows(ctx context.Context) error {
 	_, err := mtmpb.NewRowLocksClient(c.conn).ShareRows(ctx, &mtmpb.ShareRowsRequest{})
 	return c.explainTyped("row locks across nodes", err)
+}
+
+// HeldRows lists the rows of the table of like that the node's sessions hold against its mode.
+func (c *Conn) HeldRows(ctx context.Context, like mtm.LockedRow) (rows []mtm.RowID, err error) {
+	answer, err := mtmpb.NewRowLocksClient(c.conn).HeldRows(ctx, &mtmpb.HeldRowsRequest{
+		Database: uint64(like.Key.Database), Schema: []byte(like.Key.Table.Schema), Table: []byte(like.Key.Table.Name), Mode: uint32(like.Mode),
+	})
+	for _, row := range answer.GetRows() {
+		rows = append(rows, mtm.RowID(row))
+	}
+	return rows, c.explainTyped("row locks across nodes", err)
 }

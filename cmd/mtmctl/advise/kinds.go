@@ -66,7 +66,7 @@ var advice = []Finding{
 		Cause:  "An advisory lock that a function, trigger, view or DO takes does not wait for other nodes: one of two transactions gets 40001.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
 	{Kind: RowLockInFunction, Level: OneWriter,
-		Cause:  "FOR UPDATE and its relatives in a function, trigger, view or DO do not wait for other nodes: both sessions get the row, and one gets 40001.",
+		Cause:  "FOR UPDATE and its relatives in a function, trigger or DO, or in a view that those use, do not wait for other nodes: both sessions get the row, and one gets 40001.",
 		Remedy: chooseOne + ". Or have the client send the locking clause, which then waits across nodes, or retry on 40001."},
 	{Kind: AdvisoryLockLookup, Level: OneWriter,
 		Cause:  "pg_locks shows the advisory locks of one node, so a holder on another node seems to be gone.",

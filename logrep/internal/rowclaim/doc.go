@@ -4,5 +4,5 @@
 //   - An Occupier locks rows here that are held on other nodes, while the statement runs again. So PostgreSQL itself skips them, or
 //     fails for NOWAIT.
 //
-// Each has a session of its own while it is in use. No commit depends on either: those of row locks have footprints (package rowkeys).
+// Each has its own sessions while it is in use. No commit depends on either: those of row locks have footprints (package rowkeys).
 package rowclaim

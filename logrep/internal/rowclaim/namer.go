@@ -1,58 +1,49 @@
 package rowclaim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
-	"strconv"
-	"strings"
+	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"mtm"
-	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
 
-const (
-	nameSQL       = "SELECT * FROM mtm.name_rows($1::oid, $2::oid, $3::tid[], $4::oid[])"
-	keepRunnerSQL = "SELECT mtm.make_runner($1::oid) WHERE NOT mtm.has_runner($1::oid)"
-)
+// quickLimit bounds a query that others may be waiting behind.
+const quickLimit = 250 * time.Millisecond
 
-// Namer finds the keys of locked rows. One query serves all who ask about a table at the same time. It is safe for concurrent use.
+// maxSlow bounds the tables that are known to be slow. Beyond it all are forgotten.
+const maxSlow = 1000
+
+// Namer finds the keys of locked rows. It is safe for concurrent use.
+//
+// The owner of a table can make its queries slow. So those that take long, and searches, have a session apart from the rest.
 type Namer struct {
-	questions chan *question
-	session   session
-	runners   map[string]bool // the roles for which one is kept, by OID
-}
+	quick, slow *lane
 
-// question is about the locks of one transaction in one file.
-type question struct {
-	file      wal.File
-	places    []wal.TID
-	exclusive []uint32
-	answered  chan answer // has room for one
-}
-
-// answer is about all places that were asked for in a file. It is shared, and not changed. relation is 0 if its rows need no keys.
-type answer struct {
-	relation uint32
-	table    mtm.TableName
-	ids      map[string]mtm.RowID // by TID
-	err      error
+	mu        sync.Mutex
+	slowFiles map[wal.File]bool // their last query has taken long
 }
 
 // NewNamer makes one that answers while Run runs.
 func NewNamer(cfg postgres.Config) *Namer {
-	return &Namer{questions: make(chan *question), session: session{cfg: cfg, statement: nameSQL}, runners: map[string]bool{}}
+	return &Namer{quick: newLane(cfg, quickLimit), slow: newLane(cfg, queryLimit), slowFiles: map[wal.File]bool{}}
 }
 
-// Name gives each row of locks once, with its strongest lock, in the order of their first locks, and the subtransactions of those. It leaves
-// out versions that only their transaction sees, tables that are not replicated, and those that it has locked exclusively.
-// whole is false if a table could not be read.
-func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, exclusive []uint32) (rows []mtm.LockedRow, subxids []uint32, whole bool, err error) {
+// Run answers until ctx ends.
+func (n *Namer) Run(ctx context.Context) {
+	var other sync.WaitGroup
+	other.Go(func() { n.slow.run(ctx) })
+	n.quick.run(ctx)
+	other.Wait()
+}
+
+// Name gives the rows of locks in their order, but for a lock that adds nothing to an earlier one. It leaves out versions that only their
+// transaction sees, tables that are not replicated, and those that it has locked exclusively. whole is false if a table could not be read.
+func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, exclusive []uint32) (rows []mtm.TakenRow, whole bool, err error) {
 	places := map[wal.File][]wal.TID{}
 	for _, l := range locks {
 		places[l.File] = append(places[l.File], l.TID)
@@ -60,127 +51,67 @@ func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, exclusive []uin
 	answers := make(map[wal.File]answer, len(places))
 	whole = true
 	for file, list := range places {
-		a, err := n.ask(ctx, &question{file: file, places: list, exclusive: exclusive, answered: make(chan answer, 1)})
+		a, err := n.ask(ctx, question{file: file, places: list, exclusive: exclusive})
 		if err != nil {
-			return nil, nil, false, err
+			return nil, false, err
 		}
 		answers[file], whole = a, whole && a.err == nil
 	}
-	at := map[mtm.LockKey]int{}
+	strongest := map[mtm.LockKey]mtm.LockMode{}
 	for _, l := range locks {
 		a, place := answers[l.File], l.TID.String()
 		row := mtm.LockedRow{Key: mtm.LockKey{Table: a.table, Row: a.ids[place]}, Mode: l.Strength.Mode().Mode(), Relation: a.relation, Place: place}
-		if i, again := at[row.Key]; again {
-			rows[i].Mode = max(rows[i].Mode, row.Mode)
-		} else if row.Key.Row != 0 {
-			at[row.Key], rows, subxids = len(rows), append(rows, row), append(subxids, l.XID)
+		if row.Key.Row != 0 && row.Mode > strongest[row.Key] {
+			strongest[row.Key], rows = row.Mode, append(rows, mtm.TakenRow{LockedRow: row, XID: l.XID})
 		}
 	}
-	return rows, subxids, whole, nil
+	return rows, whole, nil
 }
 
-func (n *Namer) ask(ctx context.Context, q *question) (answer, error) {
-	for offer := n.questions; ; offer = nil {
-		select {
-		case offer <- q:
-		case a := <-q.answered:
-			return a, nil
-		case <-ctx.Done():
-			return answer{}, ctx.Err()
+func (n *Namer) ask(ctx context.Context, q question) (answer, error) {
+	if !n.isSlow(q.file) {
+		if a, err := n.quick.ask(ctx, q); err != nil || a.err == nil || a.took < quickLimit {
+			return a, err
 		}
+		n.noteSlow(q.file, true)
 	}
-}
-
-// Run answers until ctx ends.
-func (n *Namer) Run(ctx context.Context) {
-	defer n.session.close()
-	idle := time.NewTimer(idleLimit)
-	defer idle.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-idle.C:
-			n.session.close()
-		case q := <-n.questions:
-			n.answerAll(ctx, n.waiting([]*question{q}))
-			idle.Reset(idleLimit)
-		}
+	a, err := n.slow.ask(ctx, q)
+	if err == nil && a.took < quickLimit/2 {
+		n.noteSlow(q.file, false)
 	}
+	return a, err
 }
 
-func (n *Namer) waiting(questions []*question) []*question {
-	for {
-		select {
-		case q := <-n.questions:
-			questions = append(questions, q)
-		default:
-			return questions
-		}
+func (n *Namer) isSlow(file wal.File) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.slowFiles[file]
+}
+
+func (n *Namer) noteSlow(file wal.File, slow bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(n.slowFiles) >= maxSlow {
+		clear(n.slowFiles)
+	}
+	if delete(n.slowFiles, file); slow {
+		n.slowFiles[file] = true
 	}
 }
 
-func (n *Namer) answerAll(ctx context.Context, questions []*question) {
-	for len(questions) > 0 {
-		first := *questions[0]
-		alike := func(q *question) bool { return q.file == first.file && slices.Equal(q.exclusive, first.exclusive) }
-		var places []wal.TID
-		for _, q := range questions {
-			if alike(q) {
-				places = append(places, q.places...)
-			}
-		}
-		a, role := n.read(ctx, first.file, places, first.exclusive)
-		if a.err != nil {
-			n.session.cfg.Log.Debug("could not read the keys of locked rows; other nodes do not wait for them", logkey.Error, a.err)
-		}
-		for _, q := range questions {
-			if alike(q) {
-				q.answered <- a
-			}
-		}
-		questions = slices.DeleteFunc(questions, alike)
-		n.keepRunner(ctx, role)
+// Search gives those rows with one of the ids that lie within so many pages of near, each in its mode.
+func (n *Namer) Search(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) (rows []mtm.LockedRow, err error) {
+	texts := make([]string, len(ids))
+	for i, id := range ids {
+		texts[i] = idText(id)
 	}
+	a, err := n.slow.ask(ctx, question{search: [][]byte{fmt.Append(nil, near.Relation), []byte(near.Place), fmt.Append(nil, pages), array(texts)}})
+	for place, id := range a.ids {
+		near.Place, near.Key.Row = place, id
+		rows = append(rows, near)
+	}
+	return rows, cmp.Or(err, a.err)
 }
 
-// read also gives the role whose runner has been used, if any.
-func (n *Namer) read(ctx context.Context, file wal.File, places []wal.TID, exclusive []uint32) (a answer, role string) {
-	results, err := n.session.run(ctx, func(b *pgconn.Batch) {
-		b.ExecParams("BEGIN", nil, nil, nil, nil)
-		b.ExecPrepared(prepared, [][]byte{fmt.Append(nil, file.Tablespace), fmt.Append(nil, file.Node), array(places), array(exclusive)}, nil, nil)
-		b.ExecParams("ROLLBACK", nil, nil, nil, nil)
-	})
-	if err != nil {
-		return answer{err: err}, ""
-	}
-	row := results[1].Rows[0]
-	if row[0] == nil {
-		return answer{}, ""
-	}
-	relation, err := strconv.ParseUint(string(row[0]), 10, 32)
-	if err != nil {
-		return answer{err: err}, ""
-	}
-	a = answer{relation: uint32(relation), table: mtm.TableName{Schema: string(row[1]), Name: string(row[2])}, ids: map[string]mtm.RowID{}}
-	for pair := range slices.Chunk(strings.Fields(string(row[4])), 2) {
-		id, err := strconv.ParseUint(pair[len(pair)-1], 16, 64)
-		if err != nil {
-			return answer{err: err}, ""
-		}
-		a.ids[pair[0]] = mtm.RowID(max(id, 1))
-	}
-	return a, string(row[3])
-}
-
-// keepRunner saves making a runner for each query.
-func (n *Namer) keepRunner(ctx context.Context, role string) {
-	if role == "" || role == "0" || n.runners[role] {
-		return
-	}
-	n.runners[role] = true
-	_, err := n.session.run(ctx, func(b *pgconn.Batch) { b.ExecParams(keepRunnerSQL, [][]byte{[]byte(role)}, nil, nil, nil) })
-	if err != nil {
-		n.session.cfg.Log.Debug("could not keep a runner for reading locked rows", logkey.Error, err)
-	}
-}
+// idText is as mtm.row_id_of gives it.
+func idText(id mtm.RowID) string { return fmt.Sprintf("%016x", id) }

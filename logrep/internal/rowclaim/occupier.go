@@ -54,7 +54,7 @@ type stay struct {
 
 // NewOccupier makes one that works while Run runs.
 func NewOccupier(cfg postgres.Config) *Occupier {
-	return &Occupier{changed: make(chan struct{}, 1), session: session{cfg: cfg, statement: occupySQL}, stays: map[*stay]bool{}}
+	return &Occupier{changed: make(chan struct{}, 1), session: session{cfg: cfg, statement: occupySQL, limit: queryLimit}, stays: map[*stay]bool{}}
 }
 
 // Occupy keeps process pid from locking the rows in their modes, as far as it can, until leave is called. That reports whether the
@@ -168,7 +168,7 @@ func (o *Occupier) relock(b *pgconn.Batch, wanted map[mtm.LockedRow]bool) {
 	places, ids := map[group][]string{}, map[group][]string{}
 	for row := range wanted {
 		g := group{row.Relation, row.Mode}
-		places[g], ids[g] = append(places[g], row.Place), append(ids[g], fmt.Sprintf("%016x", row.Key.Row))
+		places[g], ids[g] = append(places[g], row.Place), append(ids[g], idText(row.Key.Row))
 	}
 	for g := range places {
 		b.ExecPrepared(prepared, [][]byte{fmt.Append(nil, g.relation), []byte(opposite[g.mode]), array(places[g]), array(ids[g])}, nil, nil)

@@ -25,7 +25,8 @@ const (
 // session is opened on demand. A role's code may run in it, so it is closed after any error.
 type session struct {
 	cfg       postgres.Config
-	statement string // is prepared in it, as prepared
+	statement string        // is prepared in it, as prepared
+	limit     time.Duration // for a query
 	conn      *pgconn.PgConn
 }
 
@@ -47,11 +48,11 @@ func (s *session) try(ctx context.Context, fill func(*pgconn.Batch)) (results []
 			s.close()
 		}
 	}()
-	limited, cancel := context.WithTimeout(ctx, 2*queryLimit)
-	defer cancel()
-	if err := s.open(limited); err != nil {
+	if err := s.open(ctx); err != nil {
 		return nil, err
 	}
+	limited, cancel := context.WithTimeout(ctx, 2*s.limit)
+	defer cancel()
 	var batch pgconn.Batch
 	fill(&batch)
 	pid := s.conn.PID()
@@ -65,8 +66,10 @@ func (s *session) open(ctx context.Context) (err error) {
 	if s.conn != nil {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, 2*queryLimit)
+	defer cancel()
 	s.conn, err = s.cfg.Connect(ctx, pgpool.Rows, map[string]string{
-		"statement_timeout": postgres.Milliseconds(queryLimit), "lock_timeout": postgres.Milliseconds(lockLimit), "synchronous_commit": "off",
+		"statement_timeout": postgres.Milliseconds(s.limit), "lock_timeout": postgres.Milliseconds(lockLimit), "synchronous_commit": "off",
 		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "enable_tidscan": "on", "jit": "off", "max_parallel_workers_per_gather": "0",
 		"constraint_exclusion": "off",
 	})

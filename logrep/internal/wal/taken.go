@@ -28,21 +28,26 @@ func (l *takenLog) add(lock TakenLock) {
 	l.locks = append(l.locks, lock)
 }
 
-// TakenSince lists the row locks that it has taken from that position on, in their order, with undone also those that were rolled back.
-// A version of its own is given as the one that it has replaced, which others see. If whole is false, the earliest are missing.
-func (t *Transaction) TakenSince(since mtm.LSN, undone bool) (locks []TakenLock, whole bool) {
-	first, _ := slices.BinarySearchFunc(t.taken.locks, since, func(l TakenLock, at mtm.LSN) int {
+// Taken lists the row locks of a span, in their order. A version of its own is given as the one that it has replaced, which others see.
+// If whole is false, the earliest from span.Since on are missing.
+func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
+	first, _ := slices.BinarySearchFunc(t.taken.locks, span.Earlier, func(l TakenLock, at mtm.LSN) int {
 		if l.at < at {
 			return -1
 		}
 		return 1
 	})
-	locks = slices.DeleteFunc(slices.Clone(t.taken.locks[first:]), func(l TakenLock) bool { return t.aborted[l.XID] && !undone })
+	locks = slices.DeleteFunc(slices.Clone(t.taken.locks[first:]), func(l TakenLock) bool {
+		if l.at < span.Since {
+			return t.aborted[l.XID] || l.Strength.Mode().Mode() < span.Weakest
+		}
+		return t.aborted[l.XID] && !span.Undone
+	})
 	replaced := t.ownVersions()
 	for i, l := range locks {
 		if old := replaced[place{l.File, l.TID}]; old != (TID{}) {
 			locks[i].TID = old
 		}
 	}
-	return locks, t.taken.forgotten < since
+	return locks, t.taken.forgotten < span.Since
 }

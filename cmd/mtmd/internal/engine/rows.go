@@ -15,13 +15,27 @@ func (d Database) Rows() gateway.Rows { return rowsIn{d} }
 type rowsIn struct{ d Database }
 
 // Locked implements gateway.Rows.
-func (r rowsIn) Locked(ctx context.Context, xid uint32, since mtm.LSN, undone bool) (rows []mtm.LockedRow, subxids []uint32, whole bool, err error) {
+func (r rowsIn) Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error) {
 	_, capture, release, err := r.d.useCapture(ctx)
 	if err != nil {
-		return nil, nil, false, err
+		return nil, false, err
 	}
 	defer release()
-	return capture.LockedRows(ctx, xid, since, undone)
+	rows, whole, err = capture.LockedRows(ctx, span)
+	for i := range rows {
+		rows[i].Key.Database = r.d.id
+	}
+	return rows, whole, err
+}
+
+// Search implements gateway.Rows.
+func (r rowsIn) Search(ctx context.Context, near mtm.LockedRow, pages uint32, ids []mtm.RowID) ([]mtm.LockedRow, error) {
+	_, capture, release, err := r.d.useCapture(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return capture.SearchRows(ctx, near, pages, ids)
 }
 
 // Occupy implements gateway.Rows.
@@ -45,7 +59,7 @@ func (r rowsIn) Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (le
 func (r rowsIn) Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error) {
 	requests := make([]locks.Request, len(rows))
 	for i, row := range rows {
-		requests[i] = locks.Request{PID: uint32(pid), Key: r.keyOf(row), Mode: row.Mode, Try: true}
+		requests[i] = locks.Request{PID: uint32(pid), Key: row.Key, Mode: row.Mode, Try: true}
 	}
 	answers, e := r.d.locks.await(ctx, requests)
 	for i, a := range answers {
@@ -64,7 +78,7 @@ func (r rowsIn) Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (grant
 
 // Await implements gateway.Rows.
 func (r rowsIn) Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Error {
-	_, e := r.d.locks.Acquire(ctx, pid, r.keyOf(row), row.Mode, false)
+	_, e := r.d.locks.Acquire(ctx, pid, row.Key, row.Mode, false)
 	return e
 }
 
@@ -72,12 +86,7 @@ func (r rowsIn) Await(ctx context.Context, pid int32, row mtm.LockedRow) *mtm.Er
 func (r rowsIn) Release(pid int32, rows []mtm.LockedRow, after mtm.GID) {
 	batch := make(coordinator.LockBatch, len(rows))
 	for i, row := range rows {
-		batch[i] = coordinator.ReleaseLock{PID: uint32(pid), Key: r.keyOf(row), Mode: row.Mode, After: after}
+		batch[i] = coordinator.ReleaseLock{PID: uint32(pid), Key: row.Key, Mode: row.Mode, After: after}
 	}
 	r.d.locks.postAll(batch)
-}
-
-func (r rowsIn) keyOf(row mtm.LockedRow) mtm.LockKey {
-	row.Key.Database = r.d.id
-	return row.Key
 }

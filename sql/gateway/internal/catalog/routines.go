@@ -41,6 +41,8 @@ type Snapshot struct {
 	Defers        bool // a trigger of the user's can be deferred
 	ViewsDraw     bool // a view or rule names a sequence
 
+	lockingViews map[string]statement.Clauses // by name
+
 	leads   map[string]bool // the names that lead to a relation of whenUsed or whenWritten: see reach.go
 	version Version         // of the catalog, when it was read
 	lessons Lessons
@@ -172,6 +174,9 @@ func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statem
 		r.TakesAdvisory = r.TakesAdvisory || o.kind != byCall && effects&(statement.SessionLock|statement.TransactionLock) != 0
 	}
 	if err := conn.QueryRow(ctx, drawingSQL).Scan(&r.Defers, &r.ViewsDraw); err != nil {
+		return nil, err
+	}
+	if err := r.readLockingViews(ctx, conn); err != nil {
 		return nil, err
 	}
 	if err := r.readLeads(ctx, conn, functions, edges); err != nil {

@@ -20,7 +20,7 @@ var (
 )
 
 func (l locker) Statement(p *plan.Plan) {
-	if p.Has(statement.HasLockingClause) {
+	if p.Clauses != (statement.Clauses{}) {
 		p.Trial = l
 	}
 }

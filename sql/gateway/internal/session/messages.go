@@ -257,6 +257,7 @@ func (s sender) send(m *message) {
 	r := &s.request
 	e := backend.Expect{Op: m.typ, Owner: m.owner, Name: m.name, Traits: m.traits}
 	stmts := r.stmts[m.from:m.to]
+	s.noteBind(m)
 	if len(stmts) > 0 {
 		e.Traits |= s.runs(stmts)
 	}

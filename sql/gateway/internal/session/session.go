@@ -55,6 +55,7 @@ type Session struct {
 	cancel   cancellation
 	commit   *distribution // nil: the session has no permit, and waits for no outcome
 	trial    *trial        // nil: no statement is being tried
+	loneBind *loneBind     // nil: there is none
 	history  history
 	end      ending
 

@@ -65,7 +65,7 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 		s.sync(backend.Exposed, next)
 		return
 	}
-	t := &trial{s: s, of: p.Trial, runs: &messages[at], bind: s.request.bindOf(messages, at), opening: s.history.opening, next: next}
+	t := &trial{s: s, of: p.Trial, runs: &messages[at], bind: s.bindOf(messages, at), opening: s.history.opening, next: next}
 	switch {
 	case t.runs.typ == 'E' && t.bind == nil || s.plan.RunsOnce(p.Statement):
 		t.undo, t.last = never, true
@@ -82,23 +82,6 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 func (t *trial) save() {
 	t.undo, t.entered, t.doubted = bySavepoint, false, false
 	t.s.add(backend.Gateway, plan.BeginTrial.Noting(func(*plan.State, string) { t.entered = true }))
-}
-
-// bindOf is the Bind that can be sent again for the Execute messages[at]; nil: there is none.
-func (r *request) bindOf(messages []message, at int) *message {
-	for i := at - 1; i >= 0 && messages[at].typ == 'E'; i-- {
-		switch m := &messages[i]; {
-		case m.name != messages[at].name:
-		case m.typ == 'B' && !m.long && !r.replaces():
-			if slices.ContainsFunc(messages[i+1:at], func(o message) bool { name, sets, _ := o.about(); return sets && name == m.source }) {
-				return nil // its statement is gone
-			}
-			return m
-		case m.typ == 'B', m.typ == 'E':
-			return nil
-		}
-	}
-	return nil
 }
 
 // hasPortalBut reports whether the block may have a portal that the client needs, beside the one that m runs.

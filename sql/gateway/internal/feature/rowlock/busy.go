@@ -1,6 +1,7 @@
 package rowlock
 
 import (
+	"slices"
 	"sync"
 
 	"mtm"
@@ -58,4 +59,11 @@ func (b *Busy) of(tables map[mtm.TableName]mtm.LockMode) (rows []mtm.LockedRow) 
 		}
 	}
 	return rows
+}
+
+// lacks removes those from rows that it has.
+func (b *Busy) lacks(table mtm.TableName, rows []mtm.RowID) []mtm.RowID {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.DeleteFunc(rows, func(id mtm.RowID) bool { return b.tables[table][id].Key.Row != 0 })
 }

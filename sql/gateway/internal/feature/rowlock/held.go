@@ -19,25 +19,39 @@ type locked struct {
 	whole bool             // no row is missing, and the transaction may hold them all
 }
 
-// find reads that, with undone also of subtransactions that were rolled back. With inside, the caller holds mu.
-func (f *Feature) find(ctx context.Context, from logMark, undone, inside bool) (locked, error) {
-	rows, subxids, whole, err := f.Rows.Locked(ctx, uint32(from.xid), from.since, undone)
-	if err != nil {
-		return locked{}, err
+// span is the locks from a mark on, and the earlier ones of its modes that have no keys; mu is held.
+func (f *Feature) span(from logMark) mtm.LockSpan {
+	span := mtm.LockSpan{XID: uint32(from.xid), Since: from.at, Weakest: from.weakest}
+	if f.claimed.xid == from.xid && f.claimed.weakest <= from.weakest {
+		span.Earlier = min(f.claimed.at, from.at)
 	}
-	l := locked{xids: make(map[claim]uint64, len(rows))}
-	for i, row := range rows {
-		l.xids[claimOf(row)] = from.xid + uint64(subxids[i]-uint32(from.xid))
-	}
-	if !inside {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-	}
+	return span
+}
+
+// find reads them, with undone also those from the mark on that were rolled back.
+func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, error) {
+	f.mu.Lock()
+	span := f.span(from)
+	f.mu.Unlock()
+	span.Undone = undone
+	rows, whole, err := f.Rows.Locked(ctx, span)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.unheld(from.xid, rows, whole), err
+}
+
+// unheld picks the rows whose keys the transaction lacks. If it has no room for all, those are the latest; mu is held.
+func (f *Feature) unheld(xid uint64, taken []mtm.TakenRow, whole bool) locked {
 	f.review()
-	rows = slices.DeleteFunc(rows, func(row mtm.LockedRow) bool { return f.held[claimOf(row)] })
-	room := max(mtm.MaxLockedRows-len(f.held), 0)
-	l.rows, l.whole = rows[:min(len(rows), room)], whole && len(rows) <= room
-	return l, nil
+	l := locked{xids: make(map[claim]uint64, len(taken))}
+	for _, row := range taken {
+		if !f.held[claimOf(row.LockedRow)] {
+			l.rows, l.xids[claimOf(row.LockedRow)] = append(l.rows, row.LockedRow), xid+uint64(row.XID-uint32(xid))
+		}
+	}
+	excess := min(max(len(f.held)+len(l.rows)-mtm.MaxLockedRows, 0), len(l.rows))
+	l.rows, l.whole = l.rows[excess:], whole && excess == 0
+	return l
 }
 
 func (f *Feature) holds(row mtm.LockedRow) bool {
@@ -71,6 +85,7 @@ func (f *Feature) putOff(from logMark) {
 	if f.unclaimed.xid != from.xid {
 		f.unclaimed = from
 	}
+	f.unclaimed.weakest = min(f.unclaimed.weakest, from.weakest)
 	f.holding.Store(true)
 }
 
@@ -82,8 +97,8 @@ func (f *Feature) Claim(ctx context.Context) {
 	if f.unclaimed = (logMark{}); from.xid == 0 {
 		return
 	}
-	l, err := f.find(ctx, from, false, true)
-	if err == nil && len(l.rows) > 0 {
+	rows, whole, err := f.Rows.Locked(ctx, f.span(from))
+	if l := f.unheld(from.xid, rows, whole); len(l.rows) > 0 {
 		granted, _, e := f.Rows.Try(ctx, f.PID, l.rows)
 		if f.add(l, granted); e != nil {
 			err = e

@@ -5,6 +5,9 @@
 // (K5), and could not have been while the session held the row. If it does not, the run is undone, and repeated after a wait for the key, or
 // with the rows locked by another session, which PostgreSQL then skips or fails on.
 //
+// A lock that the transaction has already, from a function or a foreign key, leaves no new record. So a run also answers for the earlier
+// locks that are as strong as its own, and have no key yet.
+//
 // While no other node runs such statements, a run counts at once, and its keys are asked for when that changes.
 //
 // The text only tells that a statement is to be tried, and whether it may not want to wait. All this only orders waits. Safety rests on the
@@ -26,9 +29,10 @@ import (
 
 // Rows is what the feature needs of its node. pid is the PostgreSQL process of the session. Errors are *mtm.Error.
 type Rows interface {
-	// Locked gives the rows of replicated tables that the open transaction xid has locked from that position of the log on, in their order,
-	// and the subtransaction of each. undone includes those that were rolled back. If whole is false, some are missing.
-	Locked(ctx context.Context, xid uint32, since mtm.LSN, undone bool) (rows []mtm.LockedRow, subxids []uint32, whole bool, err error)
+	// Locked gives the rows of replicated tables that an open transaction has locked, in their order. If whole is false, some are missing.
+	Locked(ctx context.Context, span mtm.LockSpan) (rows []mtm.TakenRow, whole bool, err error)
+	// Search gives those of the rows that lie within so many pages of near, each in its mode.
+	Search(ctx context.Context, near mtm.LockedRow, pages uint32, rows []mtm.RowID) ([]mtm.LockedRow, error)
 	// Try takes the keys of those rows that nobody else holds or awaits. A row is in neither result if the lock manager has no room for it.
 	Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (granted, denied []mtm.LockedRow, e *mtm.Error)
 	// Await takes the key of a row, or nothing if ctx ends first.
@@ -39,12 +43,14 @@ type Rows interface {
 	Occupy(ctx context.Context, pid int32, rows []mtm.LockedRow) (leave func() (blocked bool), err error)
 }
 
-// SoleLocker knows whether this node is the only one that runs such statements.
+// SoleLocker knows whether this node is the only one that runs such statements, and what the others hold.
 type SoleLocker interface {
 	// Alone calls note, and reports true, if so. Before that ends, Feature.Claim is called. It does not wait.
 	Alone(note func()) bool
 	// Join returns when no other node is.
 	Join(ctx context.Context) *mtm.Error
+	// HeldElsewhere gives the rows of that table that other nodes hold against that mode, as far as they answer.
+	HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID
 }
 
 // Feature is the rows that the transaction of process PID holds in the cluster.
@@ -67,13 +73,15 @@ type Feature struct {
 	steps     []step
 	held      map[claim]bool
 	stale     bool    // PostgreSQL may have released some of them
-	unclaimed logMark // from where on the transaction may have locked rows without their keys; zero: it has not
+	claimed   logMark // up to where the transaction's locks have their keys
+	unclaimed logMark // from where on it has locked rows while the node was alone; zero: it has not
 }
 
-// logMark is a position in what a transaction has written to the log.
+// logMark is a position in what a transaction has written to the log, for the locks of a mode and stronger ones.
 type logMark struct {
-	xid   uint64
-	since mtm.LSN
+	xid     uint64
+	at      mtm.LSN
+	weakest mtm.LockMode
 }
 
 // step is rows, and the subtransaction whose rollback releases them.
@@ -92,16 +100,21 @@ func claimOf(row mtm.LockedRow) claim { return claim{row.Key, row.Mode} }
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
-	if flags := f.stored.clauses(p.Statement.Statement); flags&statement.HasLockingClause != 0 && p.State.Node.ClusterLocks {
-		p.Trial = &trial{f: f, hurried: flags&statement.Hurried != 0}
+	st := p.Statement.Statement
+	if !st.Query {
+		return
+	}
+	clauses := p.State.Node.Catalog.ClausesOf(st)
+	if st.Stored != "" {
+		f.stored.note(st.Stored, clauses)
+	} else if clauses = clauses.And(f.stored.runBy(st)); clauses.Weakest != 0 && p.State.Node.ClusterLocks {
+		p.Trial = &trial{f: f, hurried: clauses.Hurried, weakest: modes[clauses.Weakest]}
 	}
 }
 
-// Observe implements plan.Feature.
-func (f *Feature) Observe(e plan.Event) {
-	for _, st := range e.Stmts {
-		f.stored.note(st)
-	}
+var modes = map[statement.RowStrength]mtm.LockMode{
+	statement.ForKeyShare: mtm.ForKeyShare.Mode(), statement.ForShare: mtm.ForShare.Mode(),
+	statement.ForNoKeyUpdate: mtm.ForNoKeyUpdate.Mode(), statement.ForUpdate: mtm.ForUpdate.Mode(),
 }
 
 // Answer looks at a message of PostgreSQL before the session gets it, so that rows are released before the client knows. more: further

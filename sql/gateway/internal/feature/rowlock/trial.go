@@ -5,10 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"time"
-
-	"github.com/jackc/pglogrepl"
 
 	"mtm"
 	"mtm/sql/gateway/internal/patience"
@@ -20,16 +17,11 @@ const (
 	// releaseLag is how long a statement that neither waits nor can be repeated waits all the same: the last holder of a key gives it up
 	// just after PostgreSQL has released its row.
 	releaseLag = 250 * time.Millisecond
-	// stuckLimit is for how long a statement is repeated that keeps getting rows which it is to skip.
-	stuckLimit = time.Second
 	// maxErrors is how often a statement is repeated that fails on other rows each time.
 	maxErrors = 5
 )
 
 var (
-	position = plan.Declare("log_position", "SELECT pg_catalog.pg_current_wal_insert_lsn()")
-	ownXID   = plan.Declare("xid", "SELECT pg_catalog.pg_current_xact_id_if_assigned()")
-
 	warnUnheld = &mtm.Error{
 		Code: "01000", Msg: "some rows are locked only on this node until the transaction commits",
 		Detail: fmt.Sprintf("Other nodes wait for up to %d rows of a transaction, and not for those of a table whose definition is about to change.", mtm.MaxLockedRows),
@@ -40,38 +32,29 @@ var (
 // trial implements plan.Trial for one statement.
 type trial struct {
 	f       *Feature
-	hurried bool // it has SKIP LOCKED or NOWAIT
-	began   time.Time
-	errors  int // runs that have failed, and were repeated though no row was denied
+	hurried bool         // it has SKIP LOCKED or NOWAIT
+	weakest mtm.LockMode // of its clauses
+	errors  int          // runs that have failed, and were repeated though no row was denied
+	run     run          // the latest
 
-	from logMark // where the run has begun; its xid is 0 if the transaction has none
-
-	kept    map[claim]mtm.LockedRow        // granted for a run that was undone, or for this one
-	awaited *mtm.LockedRow                 // before the next run
-	denied  []mtm.LockedRow                // to the last run, which is to skip them
-	skips   map[mtm.TableName]mtm.LockMode // the tables in which any run has met such rows
-	leave   func() bool                    // nil: no rows are occupied
-	stuck   time.Time                      // since when each run has met only rows that were to be occupied
-	tried   map[mtm.LockedRow]bool         // those of the last run
+	kept    map[claim]mtm.LockedRow // granted for a run that was undone, or for this one
+	awaited *mtm.LockedRow          // before the next run
+	skip    skipping
 }
 
 // Steps implements plan.Trial.
 func (t *trial) Steps() (before, behind plan.Step) {
-	if t.began.IsZero() {
-		t.began, t.f.trial, t.kept, t.tried = time.Now(), t, map[claim]mtm.LockedRow{}, map[mtm.LockedRow]bool{}
+	if t.run.first.IsZero() {
+		t.f.trial, t.kept = t, map[claim]mtm.LockedRow{}
 	}
-	return position.Noting(func(_ *plan.State, value string) {
-			lsn, _ := pglogrepl.ParseLSN(value) // 0 stands for the whole transaction
-			t.from.since = mtm.LSN(lsn)
-		}), ownXID.Noting(func(_ *plan.State, value string) {
-			t.from.xid, _ = strconv.ParseUint(value, 10, 64) // NULL is empty
-		})
+	return t.run.steps()
 }
 
 // Judge implements plan.Trial.
 func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error {
 	waits := t.vacate() || !t.hurried
-	if t.denied = nil; t.from.xid == 0 || t.f.Sole.Alone(func() { t.f.putOff(t.from) }) {
+	from := logMark{xid: t.run.xid, at: t.run.from, weakest: t.weakest}
+	if t.skip.denied = nil; from.xid == 0 || t.f.Sole.Alone(func() { t.f.putOff(from) }) {
 		t.keepOnly(nil)
 		return nil
 	}
@@ -80,7 +63,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	var denied []mtm.LockedRow
 	e := c.Await(ctx, plan.Wait{Run: func(ctx context.Context) (e *mtm.Error) {
 		var err error
-		if found, err = t.f.find(ctx, t.from, run == plan.Erring, false); err != nil {
+		if found, err = t.f.find(ctx, from, run == plan.Erring); err != nil {
 			return wire.AsError(err)
 		}
 		fresh = slices.ContainsFunc(found.rows, func(row mtm.LockedRow) bool { return !t.has(row) })
@@ -99,7 +82,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 		t.keepOnly(rows[:slices.Index(rows, denied[0])])
 		return plan.ErrAgain
 	case len(denied) > 0:
-		t.denied = denied
+		t.skip.denied = denied
 		t.keepOnly(rows)
 		return plan.ErrAgain
 	}
@@ -116,6 +99,7 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	t.f.mu.Lock()
 	defer t.f.mu.Unlock()
 	t.f.add(found, slices.DeleteFunc(rows, func(row mtm.LockedRow) bool { return !t.has(row) }))
+	t.f.claimed = logMark{xid: from.xid, at: t.run.to, weakest: t.weakest}
 	clear(t.kept)
 	return nil
 }
@@ -177,7 +161,7 @@ func (t *trial) await(ctx context.Context, c plan.Conn, row mtm.LockedRow, brief
 		defer cancel()
 	}
 	return patience.Await(ctx, c, patience.Wait{
-		Detail: "It waited for " + row.Key.String() + " in the cluster.", Passed: time.Since(t.began),
+		Detail: "It waited for " + row.Key.String() + " in the cluster.", Passed: t.run.passed(),
 		Run: func(ctx context.Context) *mtm.Error {
 			e := t.f.Rows.Await(ctx, t.f.PID, row)
 			if e == nil {
@@ -194,7 +178,9 @@ func errHeld(row mtm.LockedRow, why string) *mtm.Error {
 
 // Prepare implements plan.Trial.
 func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
-	t.vacate()
+	if t.vacate(); t.run.overdue() {
+		return plan.Timeout("statement", "It was run several times, because other nodes held its rows.")
+	}
 	if row := t.awaited; row != nil {
 		t.awaited = nil
 		if e := t.await(ctx, c, *row, false); e != nil {
@@ -202,75 +188,16 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 		}
 	}
 	pause, e := t.noteDenied()
-	if e != nil || len(t.skips) == 0 {
+	if e != nil || len(t.skip.tables) == 0 {
 		return e
 	}
-	if time.Since(t.began) < releaseLag { // the session's timeouts are hardly shorter
+	if t.run.passed() < releaseLag { // the session's timeouts are hardly shorter
 		return c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error { return t.occupy(ctx, pause) }})
 	}
 	return patience.Await(ctx, c, patience.Wait{
-		Detail: "Other sessions kept taking the rows that it had chosen.", Passed: time.Since(t.began),
+		Detail: "Other sessions kept taking the rows that it had chosen.", Passed: t.run.passed(),
 		Run: func(ctx context.Context) *mtm.Error { return t.occupy(ctx, pause) },
 	})
-}
-
-// noteDenied remembers the rows to skip. If the last run was to skip them all already, the next is due only after a pause.
-func (t *trial) noteDenied() (pause time.Duration, e *mtm.Error) {
-	if len(t.denied) == 0 {
-		return 0, nil
-	}
-	if t.f.Busy.add(t.denied); t.skips == nil {
-		t.skips = map[mtm.TableName]mtm.LockMode{}
-	}
-	progress := false
-	for _, row := range t.denied {
-		t.skips[row.Key.Table], progress = row.Mode, progress || !t.tried[row]
-	}
-	if progress || t.stuck.IsZero() {
-		t.stuck = time.Now()
-	}
-	if time.Since(t.stuck) > stuckLimit {
-		return 0, errHeld(t.denied[0], "It could not be skipped.")
-	}
-	return time.Since(t.stuck) / 10, nil
-}
-
-// occupy has the rows locked here that the last run was denied, and the busy ones of their tables that are still held.
-func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
-	time.Sleep(pause)
-	keys := map[mtm.LockKey]bool{}
-	for _, row := range t.denied {
-		keys[row.Key] = true
-	}
-	maps.DeleteFunc(t.tried, func(row mtm.LockedRow, _ bool) bool { return !keys[row.Key] }) // equal rows of a table without a key share one
-	for _, row := range t.denied {
-		t.tried[row] = true
-	}
-	rows := slices.DeleteFunc(t.f.Busy.of(t.skips), func(row mtm.LockedRow) bool { return t.tried[row] || t.has(row) || t.f.holds(row) })
-	if len(rows) > 0 {
-		free, held, e := t.f.Rows.Try(ctx, t.f.PID, rows)
-		if e != nil {
-			return e
-		}
-		t.release(free)
-		t.f.Busy.remove(free)
-		for _, row := range held {
-			t.tried[row] = true
-		}
-	}
-	if t.denied = nil; len(t.tried) == 0 {
-		return nil
-	}
-	var err error
-	t.leave, err = t.f.Rows.Occupy(ctx, t.f.PID, slices.Collect(maps.Keys(t.tried)))
-	return wire.AsError(err)
-}
-
-// vacate ends the occupation, and reports whether the statement has waited for it: a clause of it does not skip.
-func (t *trial) vacate() (blocked bool) {
-	leave := t.leave
-	t.leave = nil
-	return leave != nil && leave()
 }
 
 // Abandon implements plan.Trial.

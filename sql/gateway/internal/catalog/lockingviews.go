@@ -1,0 +1,48 @@
+package catalog
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/sql/statement"
+)
+
+// lockingViewsSQL lists the locking clauses in views and rules, each for all relations that lead to it. PostgreSQL numbers the strengths
+// as statement.RowStrength does.
+const lockingViewsSQL = `WITH RECURSIVE clause (rel, strength, hurried) AS (
+		SELECT ev_class, m[1]::int, m[2] <> '0' FROM pg_rewrite,
+			regexp_matches(ev_action::text, '[{]ROWMARKCLAUSE :rti \d+ :strength (\d) :waitPolicy (\d)', 'g') m WHERE oid >= 16384
+		UNION SELECT r.ev_class, c.strength, c.hurried FROM clause c
+			JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = c.rel AND d.classid = 'pg_rewrite'::regclass
+			JOIN pg_rewrite r ON r.oid = d.objid)
+	SELECT relname::text, strength, hurried FROM clause JOIN pg_class ON oid = rel WHERE relkind <> 'm'`
+
+type lockingViewRow struct {
+	Name     string
+	Strength statement.RowStrength
+	Hurried  bool
+}
+
+func (r *Snapshot) readLockingViews(ctx context.Context, conn *pgx.Conn) error {
+	rows, _ := conn.Query(ctx, lockingViewsSQL)
+	views, err := pgx.CollectRows(rows, pgx.RowToStructByPos[lockingViewRow])
+	r.lockingViews = make(map[string]statement.Clauses, len(views))
+	for _, v := range views {
+		name := statement.CodeName(v.Name)
+		r.lockingViews[name] = r.lockingViews[name].And(statement.Clauses{Weakest: v.Strength, Hurried: v.Hurried})
+	}
+	return err
+}
+
+// ClausesOf sums up the locking clauses of a query: its own, and those of the views and rules that it names.
+func (r *Snapshot) ClausesOf(st *statement.Statement) statement.Clauses {
+	clauses := st.Clauses
+	if len(r.lockingViews) > 0 {
+		for _, name := range slices.Concat(st.Body.Names, st.Body.Targets, st.Body.Calls) {
+			clauses = clauses.And(r.lockingViews[name])
+		}
+	}
+	return clauses
+}
