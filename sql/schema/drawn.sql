@@ -3,15 +3,56 @@
 --
 -- An ascending sequence has a class on each node (sequences.sql). A dense one is as the user wrote it on all, so only the leader may draw.
 
--- The sequences of those modes from which this transaction may have drawn, and where they stand. It holds a lock on each, as it does on one
--- that it has only looked at. sure: the session has drawn from it, now or before. dense: only the leader may.
-CREATE OR REPLACE FUNCTION mtm.drawn_sequences(OUT seq regclass, OUT sure boolean, OUT dense boolean, OUT last bigint) RETURNS SETOF record LANGUAGE plpgsql AS $$
+-- Relations among which are all sequences of those modes that this transaction has drawn from or looked at. It holds a lock on each.
+--
+-- pg_locks tells exactly, but takes longer than a small transaction. The session's counts of page reads are cheap, and err only towards too
+-- many: they include its last transactions, unless they were flushed since. They will do where it is harmless to carry a position in vain.
+CREATE OR REPLACE FUNCTION mtm.used_sequences(standing text) RETURNS oid[] LANGUAGE plpgsql AS $$
+DECLARE
+    counted boolean; -- a value from the cache reads no page
+    used oid[];
+    harmless boolean;
+BEGIN
+    SELECT count(*) < 500 AND bool_and(seqcache = 1) IS NOT FALSE AND current_setting('track_counts') = 'on',
+        array_agg(seqrelid) FILTER (WHERE pg_stat_get_xact_blocks_fetched(seqrelid) <> 0)
+    INTO counted, used FROM (SELECT seqrelid, seqcache FROM pg_sequence LIMIT 500) s;
+    IF counted THEN
+        SELECT array_agg(seqid), bool_and(standing <> 'asking' AND (stepped OR mode = 'dense' AND standing = 'leader')) INTO used, harmless
+        FROM mtm.sequences WHERE seqid = ANY (used) AND mode IN ('dense', 'ascending');
+        IF used IS NULL THEN
+            RETURN NULL;
+        END IF;
+        PERFORM pg_stat_force_next_flush();
+        IF harmless AND mtm.may_look_at(used) THEN
+            RETURN used;
+        END IF;
+    END IF;
+    RETURN ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock');
+END $$;
+
+-- Locks sequences as a draw does, unless one is being altered or dropped.
+CREATE OR REPLACE FUNCTION mtm.may_look_at(seqs oid[]) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
+DECLARE
+    seq oid;
+    last bigint;
+BEGIN
+    FOREACH seq IN ARRAY seqs LOOP
+        last := pg_sequence_last_value(seq);
+    END LOOP;
+    RETURN true;
+EXCEPTION WHEN OTHERS THEN
+    RETURN false;
+END $$;
+
+-- Those of mtm.used_sequences that other nodes follow, and where they stand. sure: the session has drawn from it, now or before.
+-- dense: only the leader may.
+CREATE OR REPLACE FUNCTION mtm.drawn_sequences(used oid[], OUT seq regclass, OUT sure boolean, OUT dense boolean, OUT last bigint) RETURNS SETOF record
+LANGUAGE plpgsql STRICT AS $$
 DECLARE
     m mtm.sequences;
 BEGIN
-    FOR m IN SELECT q.* FROM pg_lock_status() l,
-            LATERAL (SELECT * FROM mtm.sequences WHERE seqid = l.relation OFFSET 0) q, LATERAL (SELECT * FROM pg_sequence WHERE seqrelid = q.seqid OFFSET 0) s
-        WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND q.mode IN ('dense', 'ascending') AND NOT (s.seqcycle AND q.stepped)
+    FOR m IN SELECT q.* FROM mtm.sequences q, LATERAL (SELECT * FROM pg_sequence WHERE seqrelid = q.seqid OFFSET 0) s
+        WHERE q.seqid = ANY (used) AND q.mode IN ('dense', 'ascending') AND NOT (s.seqcycle AND q.stepped)
             AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = q.seqid)
             AND NOT EXISTS (SELECT FROM mtm.local_tables t JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = t.relid
                 WHERE d.classid = 'pg_class'::regclass AND d.objid = q.seqid AND d.deptype IN ('a', 'i'))
@@ -76,7 +117,7 @@ BEGIN
         PERFORM mtm.say_set_back(seq) FROM unnest(string_to_array(trim(current_setting('mtm.set_back')), ' ')::oid[]) seq GROUP BY seq;
     END IF;
     SELECT json_object_agg(seq, last), min(seq::text) FILTER (WHERE dense AND standing IN ('former', 'other')) INTO positions, refused
-    FROM mtm.drawn_sequences() WHERE sure OR standing = 'leader' OR NOT dense AND standing <> 'asking';
+    FROM mtm.drawn_sequences(mtm.used_sequences(standing)) WHERE sure OR standing = 'leader' OR NOT dense AND standing <> 'asking';
     IF refused IS NOT NULL AND standing = 'former' THEN
         RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', refused USING ERRCODE = 'serialization_failure',
             HINT = 'Connect again, and retry the transaction.';
@@ -146,4 +187,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.drawn_sequences, mtm.next_in_class, mtm.return_to_class, mtm.lock_sequence, mtm.follow_cycle, mtm.follow_drawn FROM public;
+REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.may_look_at, mtm.drawn_sequences, mtm.next_in_class, mtm.return_to_class, mtm.lock_sequence, mtm.follow_cycle, mtm.follow_drawn FROM public;

@@ -65,6 +65,12 @@ func TestIDsAscend(t *testing.T) {
 
 	smallSequence(t, sessions)
 
+	altering := c.Node(1).Connect()
+	sendEach(t, sessions[0], "SELECT pg_stat_force_next_flush()", "BEGIN", "SELECT nextval('down')", "ROLLBACK")
+	sendEach(t, altering, "BEGIN", "ALTER SEQUENCE down RESTART")
+	execSQL(t, sessions[0], newOrder) // does not wait for a sequence that only its last transaction has used
+	sendEach(t, altering, "ROLLBACK")
+
 	execAll(t, sessions[0], "SET mtm.sequence_mode = step", "CREATE SEQUENCE stepping")
 	require.Equal(t, []int64{3, 19, 35, 1, 2, 18, 17, 51}, inTurn(t, sessions, "SELECT nextval('stepping')"))
 

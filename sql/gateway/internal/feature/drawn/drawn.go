@@ -27,8 +27,7 @@ const (
 )
 
 var (
-	// positions does not read pg_locks unless the session has lately read a sequence's page, or may have cached values. It takes less
-	// than to look at 500 sequences.
+	// positions calls nothing unless the session has lately read a sequence's page, or may have cached values. See mtm.used_sequences.
 	positions = plan.Declare("drawn", plan.Qualify(`SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.DrawnPrefix+`', `+
 		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM mtm.drawn($1::pg_catalog.text) d WHERE d IS NOT NULL `+
 		`AND (SELECT pg_catalog.count(*) = 500 OR pg_catalog.bool_or(seqcache <> 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(seqrelid) <> 0 `+
