@@ -104,7 +104,7 @@ func (a *Applier) enqueue(gid mtm.GID, age uint64, p mtm.Payload, insists bool) 
 		a.mu.Unlock()
 		return
 	}
-	job := &applyJob{Job: executor.Job{GID: gid, Payload: p}, age: age, insists: insists, queued: time.Now()}
+	job := &applyJob{Job: executor.Job{GID: gid, Payload: p, Refusable: !insists}, age: age, insists: insists, queued: time.Now()}
 	a.jobs[gid] = job
 	others := a.cfg.Catalog.Rivals.Enter(gid, p)
 	if !a.adopt(job) && !a.handOver(job) {

@@ -50,7 +50,7 @@ func TestEveryCommitWithAnIDIsCheckedBeforeTheUpgrade(t *testing.T) {
 func TestOrdinaryCommitsGoWithoutTheCheck(t *testing.T) {
 	h := start(t)
 	fresh(t, h)
-	h.run(t, `create function mtm.drawn(text) returns text language sql as 'select null::text';
+	h.run(t, `create function mtm.drawn(text, boolean) returns text language sql as 'select null::text';
 		create or replace function mtm.check_commit() returns void language plpgsql as 'begin raise sqlstate ''MT027''; end'`,
 		`drop function mtm.drawn; create or replace function mtm.check_commit() returns void language plpgsql as 'begin end'`)
 	conn := h.connect(t, pgx.QueryExecModeExec)

@@ -2,8 +2,12 @@
 -- at least as far before they vote. So a value that is drawn after a commit, on any node, is beyond those of that transaction.
 --
 -- An ascending sequence has a class on each node (sequences.sql). A dense one is as the user wrote it on all, so only the leader may draw.
+--
+-- An ascending one *shares* its values with other nodes if it has no room for classes, or PostgreSQL's own setval(), in a stored function,
+-- has taken it out of its class. Then a transaction that draws from it conflicts with those of other nodes that do.
 
 -- Relations among which are all sequences of those modes that this transaction has drawn from or looked at. It holds a lock on each.
+-- The view pg_sequences, which looks at all, may be among them.
 --
 -- pg_locks tells exactly, but takes longer than a small transaction. The session's counts of page reads are cheap, and err only towards too
 -- many: they include its last transactions, unless they were flushed since. They will do where it is harmless to carry a position in vain.
@@ -27,7 +31,7 @@ BEGIN
             RETURN used;
         END IF;
     END IF;
-    RETURN ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock');
+    RETURN ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (mode = 'RowExclusiveLock' OR relation = 'pg_sequences'::regclass));
 END $$;
 
 -- Locks sequences as a draw does, unless one is being altered or dropped.
@@ -44,10 +48,9 @@ EXCEPTION WHEN OTHERS THEN
     RETURN false;
 END $$;
 
--- Those of mtm.used_sequences that other nodes follow, and where they stand. sure: the session has drawn from it, now or before.
--- dense: only the leader may.
-CREATE OR REPLACE FUNCTION mtm.drawn_sequences(used oid[], OUT seq regclass, OUT sure boolean, OUT dense boolean, OUT last bigint) RETURNS SETOF record
-LANGUAGE plpgsql STRICT AS $$
+-- Those of mtm.used_sequences that other nodes follow, and where they stand. sure: it has not merely looked. dense: only the leader may draw.
+CREATE OR REPLACE FUNCTION mtm.drawn_sequences(used oid[], may_lock boolean, OUT seq regclass, OUT sure boolean, OUT dense boolean, OUT shared boolean, OUT last bigint)
+RETURNS SETOF record LANGUAGE plpgsql STRICT AS $$
 DECLARE
     m mtm.sequences;
 BEGIN
@@ -61,14 +64,16 @@ BEGIN
         dense := m.mode = 'dense' AND NOT m.stepped;
         last := pg_sequence_last_value(seq); -- with what the session has cached; NULL after a restart
         CONTINUE WHEN last IS NULL;
-        IF m.stepped AND last <> mtm.next_in_class(m, last) THEN
-            last := mtm.return_to_class(m);
-        END IF;
         BEGIN
             sure := currval(seq) IS NOT NULL;
         EXCEPTION WHEN object_not_in_prerequisite_state THEN
-            sure := false; -- or it has run DISCARD SEQUENCES
+            sure := 'pg_sequences'::regclass <> ALL (used); -- it has run DISCARD SEQUENCES
         END;
+        shared := sure AND mtm.shares_values(m, last);
+        IF shared AND m.stepped AND may_lock AND mtm.try_lock_sequence(seq) THEN
+            last := pg_sequence_last_value(seq);
+            last := setval(seq, mtm.next_in_class(m, last));
+        END IF;
         RETURN NEXT;
     END LOOP;
 END $$;
@@ -81,50 +86,58 @@ BEGIN
     RETURN CASE WHEN next BETWEEN s.set_min AND s.set_max THEN next ELSE v END;
 END $$;
 
--- Mends what PostgreSQL's own setval() has done, in a stored function, and gives the last value. What others draw meanwhile is of another
--- class, so it is not given again. The lock is against a second session that mends.
-CREATE OR REPLACE FUNCTION mtm.return_to_class(s mtm.sequences) RETURNS bigint LANGUAGE plpgsql AS $$
-DECLARE
-    last bigint;
-BEGIN
-    LOCK TABLE mtm.version IN EXCLUSIVE MODE;
-    last := pg_sequence_last_value(s.seqid);
-    IF last <> mtm.next_in_class(s, last) THEN
-        last := setval(s.seqid, mtm.next_in_class(s, last));
-    END IF;
-    RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which lets go of the lock
-EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    RETURN last;
-END $$;
+CREATE OR REPLACE FUNCTION mtm.shares_values(s mtm.sequences, last bigint) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN s.stepped THEN last <> mtm.next_in_class(s, last) ELSE s.mode = 'ascending' END
+$$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
-CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS void
+-- It is false, and does nothing, if a user's event trigger would fire.
+CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
 BEGIN
+    IF EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_' AND starts_with(evtevent, 'ddl_command')) THEN
+        RETURN false;
+    END IF;
     EXECUTE format('ALTER SEQUENCE %s CACHE %s', seq, (SELECT seqcache FROM pg_sequence WHERE seqrelid = seq));
+    RETURN true;
+END $$;
+
+-- The same for a client's commit, which does not wait for long.
+CREATE OR REPLACE FUNCTION mtm.try_lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
+BEGIN
+    RETURN mtm.lock_sequence(seq);
+EXCEPTION WHEN lock_not_available OR deadlock_detected OR read_only_sql_transaction THEN
+    RETURN false;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.refuse_dense(seq text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE EXCEPTION 'only the leader can use sequence %', seq USING ERRCODE = 'object_not_in_prerequisite_state',
+        DETAIL = 'Its mode is dense, so two nodes would give the same values.',
+        HINT = 'Connect with mtm.route = leader, or use a sequence of mode ascending.';
 END $$;
 
 -- What the gateway tells the other nodes of them, as JSON; NULL: nothing. standing is that of the session: it was routed to the 'leader',
 -- or to a 'former' one, or is an 'other'. 'asking' is for finding out whether a transaction without writes has anything to tell.
-CREATE OR REPLACE FUNCTION mtm.drawn(standing text) RETURNS text
+-- may_lock: the transaction is about to end, so it may keep others from a sequence.
+CREATE OR REPLACE FUNCTION mtm.drawn(standing text, may_lock boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
     SET quote_all_identifiers = off AS $$
 DECLARE
     positions text;
     refused text;
 BEGIN
-    IF standing = 'leader' AND current_setting('mtm.set_back', true) <> '' THEN
-        PERFORM mtm.say_set_back(seq) FROM unnest(string_to_array(trim(current_setting('mtm.set_back')), ' ')::oid[]) seq GROUP BY seq;
+    IF may_lock AND standing = 'leader' AND current_setting('mtm.set_back', true) <> '' THEN
+        PERFORM mtm.say_set_back(string_to_array(trim(current_setting('mtm.set_back')), ' ')::oid[]);
     END IF;
-    SELECT json_object_agg(seq, last), min(seq::text) FILTER (WHERE dense AND standing IN ('former', 'other')) INTO positions, refused
-    FROM mtm.drawn_sequences(mtm.used_sequences(standing)) WHERE sure OR standing = 'leader' OR NOT dense AND standing <> 'asking';
+    SELECT json_object_agg(seq, json_build_object('last', last, 'shared', shared)),
+        min(seq::text) FILTER (WHERE dense AND standing IN ('former', 'other')) INTO positions, refused
+    FROM mtm.drawn_sequences(mtm.used_sequences(standing), may_lock) WHERE sure OR standing = 'leader' OR NOT dense AND standing <> 'asking';
     IF refused IS NOT NULL AND standing = 'former' THEN
         RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', refused USING ERRCODE = 'serialization_failure',
             HINT = 'Connect again, and retry the transaction.';
     ELSIF refused IS NOT NULL THEN
-        RAISE EXCEPTION 'only the leader can use sequence %', refused USING ERRCODE = 'object_not_in_prerequisite_state',
-            DETAIL = 'Its mode is dense, so two nodes would give the same values.',
-            HINT = 'Connect with mtm.route = leader, or use a sequence of mode ascending.';
+        PERFORM mtm.refuse_dense(refused);
     END IF;
     RETURN positions;
 END $$;
@@ -146,22 +159,22 @@ END $$;
 -- For a worker: moves a sequence on until its last value is at or beyond seen, or its range has no more. As in mtm.advance, only nextval()
 -- moves it, because others may call that meanwhile.
 --
--- An ascending one without room for classes gives the same values on all nodes. So it is locked: of two transactions that draw at the same
--- time on different nodes, only one commits.
-CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint) RETURNS void LANGUAGE plpgsql STRICT AS $$
+-- shared is as the origin has found it. NULL: the transaction may be committed already, and is not refused.
+CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint, shared boolean) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    last bigint;
+    last bigint := pg_sequence_last_value(seq);
     s pg_sequence;
+    m mtm.sequences;
 BEGIN
     SELECT * INTO s FROM pg_sequence WHERE seqrelid = seq;
-    IF s.seqcycle THEN
+    IF NOT FOUND THEN
+        RETURN;
+    ELSIF s.seqcycle THEN
         PERFORM mtm.follow_cycle(s, seen);
         RETURN;
     END IF;
-    IF s.seqmax::numeric - s.seqmin < 16 * abs(s.seqincrement::numeric) THEN
-        PERFORM mtm.lock_sequence(seq) FROM mtm.sequences WHERE seqid = seq AND mode = 'ascending' AND NOT stepped;
-    END IF;
-    last := pg_sequence_last_value(seq);
+    SELECT * INTO m FROM mtm.sequences WHERE seqid = seq AND stepped;
+    shared := shared OR shared IS NOT NULL AND mtm.shares_values(m, last);
     WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
         IF s.seqcache > 1 THEN
             DISCARD SEQUENCES; -- a value from this session's cache would not move it
@@ -172,10 +185,27 @@ BEGIN
         BEGIN
             last := nextval(seq);
         EXCEPTION WHEN sequence_generator_limit_exceeded THEN
-            RETURN;
+            EXIT;
         END;
         last := pg_sequence_last_value(seq);
     END LOOP;
+    IF shared AND mtm.is_used_here(seq) THEN -- whoever draws from now on is beyond seen
+        RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
+            DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
+    END IF;
+END $$;
+
+-- Whether a transaction that began on this node holds a lock on a sequence. Those of other nodes meet the caller's on their own.
+CREATE OR REPLACE FUNCTION mtm.is_used_here(seq oid) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    remote CONSTANT text := format('^mtm-(?!%s-)', (SELECT id FROM mtm.node));
+    before CONSTANT xid[] := ARRAY(SELECT transaction FROM pg_prepared_xact() WHERE gid ~ remote);
+BEGIN
+    RETURN EXISTS (WITH l AS MATERIALIZED (SELECT * FROM pg_lock_status())
+        SELECT FROM l WHERE relation = seq AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND mode <> 'AccessShareLock'
+            AND NOT EXISTS (SELECT FROM pg_stat_get_activity(NULL) a WHERE a.pid = l.pid AND application_name = 'mtm_apply')
+            AND NOT EXISTS (SELECT FROM l x WHERE l.pid IS NULL AND x.virtualtransaction = l.virtualtransaction
+                AND (x.transactionid = ANY (before) OR x.transactionid IN (SELECT transaction FROM pg_prepared_xact() WHERE gid ~ remote))));
 END $$;
 
 -- Refuses a transaction of the leader whose ID the other nodes have not been told to pass (package routing).
@@ -187,4 +217,5 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.may_look_at, mtm.drawn_sequences, mtm.next_in_class, mtm.return_to_class, mtm.lock_sequence, mtm.follow_cycle, mtm.follow_drawn FROM public;
+REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.may_look_at, mtm.drawn_sequences, mtm.next_in_class, mtm.shares_values, mtm.lock_sequence, mtm.try_lock_sequence,
+    mtm.refuse_dense, mtm.follow_cycle, mtm.follow_drawn, mtm.is_used_here FROM public;

@@ -209,7 +209,10 @@ BEGIN
         RETURN NULL;
     ELSIF NOT called AND last = s.user_start THEN
         RETURN s.set_start;
-    ELSIF member BETWEEN s.set_min AND s.set_max THEN
+    ELSIF called AND last BETWEEN s.set_min AND s.set_max THEN
+        member := mtm.in_class(last::numeric + s.user_increment, base, width, up);
+    END IF;
+    IF member BETWEEN s.set_min AND s.set_max THEN
         RETURN member;
     ELSIF cycles THEN
         RETURN CASE WHEN up THEN s.set_min ELSE s.set_max END;

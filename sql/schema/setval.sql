@@ -1,17 +1,21 @@
 -- setval() through the gateway. It keeps a sequence in its node's class (sequences.sql), and takes the other nodes along: forwards, and
 -- for a dense one (drawn.sql) also backwards.
 
--- Gives seq, and notes it if it is dense and v is behind it. It precedes setval().
-CREATE OR REPLACE FUNCTION mtm.note_set_back(seq regclass, v bigint) RETURNS regclass LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Gives seq, and notes it if it is dense and is to go backwards. It precedes setval().
+CREATE OR REPLACE FUNCTION mtm.note_set_back(seq regclass, v bigint, called boolean) RETURNS regclass
+LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     s pg_sequence;
-    last bigint;
+    next numeric;
 BEGIN
     SELECT p.* INTO s FROM mtm.sequences JOIN pg_sequence p ON seqrelid = seqid WHERE seqid = seq AND mode = 'dense' AND NOT stepped;
-    IF FOUND AND mtm.may_set(seq) THEN
-        EXECUTE format('SELECT last_value FROM %s', seq) INTO last;
-        PERFORM mtm.append_setting('mtm.set_back', ' ' || seq::oid) WHERE (s.seqcycle OR (last::numeric - v) * s.seqincrement >= 0)
-            AND strpos(concat(current_setting('mtm.set_back', true), ' '), ' ' || seq::oid || ' ') = 0;
+    IF NOT FOUND OR NOT mtm.may_set(seq) THEN
+        RETURN seq;
+    END IF;
+    EXECUTE format('SELECT last_value::numeric + is_called::int * $1 FROM %s', seq) INTO next USING s.seqincrement;
+    IF s.seqcycle OR (next - v - called::int * s.seqincrement) * s.seqincrement > 0 THEN
+        PERFORM mtm.refuse_dense(seq::text) WHERE current_setting('mtm.gateway', true) = 'on' AND current_setting('mtm.route', true) IS DISTINCT FROM 'leader';
+        PERFORM mtm.append_setting('mtm.set_back', ' ' || seq::oid) WHERE strpos(concat(current_setting('mtm.set_back', true), ' '), ' ' || seq::oid || ' ') = 0;
     END IF;
     RETURN seq;
 END $$;
@@ -20,31 +24,29 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.may_set(seq oid) RETURNS boolean LANGUAGE sql STABLE
 RETURN has_sequence_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), seq, 'UPDATE');
 
--- Has the other nodes go back to where a dense sequence stands. With the lock, each other transaction that draws from it is finished here
+-- Has the other nodes go back to where dense sequences stand. With the lock, each other transaction that draws from it is finished here
 -- before, or begins when this one is prepared on all nodes. So none is followed in vain. Without the lock they stay ahead, which leaves a gap.
-CREATE OR REPLACE FUNCTION mtm.say_set_back(seq oid) RETURNS void LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
+CREATE OR REPLACE FUNCTION mtm.say_set_back(seqs oid[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
+    seq regclass;
     last bigint;
     called boolean;
 BEGIN
-    IF EXISTS (SELECT FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE seqid = seq AND mode = 'dense' AND NOT stepped) AND mtm.may_set(seq) THEN
-        PERFORM mtm.lock_sequence(seq);
-        EXECUTE format('SELECT last_value, is_called FROM %s', seq::regclass) INTO last, called;
+    FOR seq IN SELECT seqid FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE seqid = ANY (seqs) AND mode = 'dense' AND NOT stepped LOOP
+        EXIT WHEN NOT (mtm.may_set(seq) AND mtm.try_lock_sequence(seq));
+        EXECUTE format('SELECT last_value, is_called FROM %s', seq) INTO last, called;
         PERFORM mtm.must_send(), mtm.say('mtm.setval',
             json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'value', last, 'called', called, 'back', true)::text)
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = seq;
-    END IF;
-EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-    NULL;
+    END LOOP;
 END $$;
 
--- For a worker.
+-- For a worker. It stays ahead rather than abort a session that has looked at the sequence.
 CREATE OR REPLACE FUNCTION mtm.follow_set_back(schema text, name text, v bigint, called boolean) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     seq CONSTANT regclass := to_regclass(format('%I.%I', schema, name));
 BEGIN
-    IF EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq AND mode = 'dense' AND NOT stepped) THEN
-        PERFORM mtm.lock_sequence(seq);
+    IF EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq AND mode = 'dense' AND NOT stepped) AND NOT mtm.is_used_here(seq) AND mtm.lock_sequence(seq) THEN
         PERFORM setval(seq, v, called);
     END IF;
 END $$;
@@ -111,11 +113,11 @@ CREATE OR REPLACE FUNCTION mtm.is_block(seq oid) RETURNS boolean LANGUAGE sql ST
 
 -- setval() as clients call it, through the gateway. Functions in SQL, which PostgreSQL puts in place of the call: errors look as ever.
 CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint, called boolean) RETURNS bigint LANGUAGE sql VOLATILE AS $$
-    SELECT mtm.setval_done(seq, v, called, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v),
+    SELECT mtm.setval_done(seq, v, called, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v, called),
         coalesce((mtm.setval_target(seq, v, called)).value, v), coalesce(NOT (mtm.setval_target(seq, v, called)).fits, called)) END)
 $$;
 CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint) RETURNS bigint LANGUAGE sql VOLATILE AS $$
-    SELECT mtm.setval_done(seq, v, true, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v),
+    SELECT mtm.setval_done(seq, v, true, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v, true),
         coalesce((mtm.setval_target(seq, v, true)).value, v), coalesce(NOT (mtm.setval_target(seq, v, true)).fits, true)) END)
 $$;
 
@@ -134,7 +136,7 @@ BEGIN
         RETURN;
     END IF;
     IF called AND NOT p.seqcycle AND EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq AND mode IN ('ascending', 'dense')) THEN
-        PERFORM mtm.follow_drawn(seq, v);
+        PERFORM mtm.follow_drawn(seq, v, NULL);
     END IF;
     target := mtm.setval_target(seq, v, called);
     IF target.fits IS NULL THEN

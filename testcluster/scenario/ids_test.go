@@ -52,6 +52,8 @@ func TestIDsAscend(t *testing.T) {
 	execSQL(t, sessions[1], "SELECT reset(400003)") // of the class of node 3
 	require.EqualValues(t, 2, one[int64](t, sessions[1], newOrder)%16)
 
+	outOfClass(t, sessions)
+
 	for range 5 { // each worker follows it more than once
 		for _, db := range sessions {
 			execSQL(t, db, "DISCARD SEQUENCES; SELECT nextval('cached')")
@@ -59,6 +61,9 @@ func TestIDsAscend(t *testing.T) {
 	}
 	sendEach(t, sessions[2], "BEGIN", "INSERT INTO orders SELECT FROM generate_series(1, 100)", "DISCARD SEQUENCES", "COMMIT")
 	requireOnAll(t, c, "true", notBehind)
+
+	execSQL(t, sessions[2], "SELECT nextval('late') FROM generate_series(1, 9); DISCARD SEQUENCES")
+	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), int64(8*16))
 
 	execSQL(t, sessions[2], "INSERT INTO numbered SELECT generate_series(1, 10)")
 	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), one[int64](t, sessions[2], "SELECT currval('late')"), "drawn by a deferred trigger")
@@ -85,6 +90,20 @@ func TestIDsAscend(t *testing.T) {
 	require.True(t, one[bool](t, c.Node(1).Connect(), "SELECT nextval('lines_id_seq') > max(id) FROM lines"), "after a crash")
 	require.Greater(t, one[int64](t, c.Node(1).Connect(), newOrder), missed, "after recovery")
 	requireVerified(t, c)
+}
+
+// outOfClass has setval() in a function put node 2 into the class of node 3. Whichever commits first, no value is committed twice.
+func outOfClass(t *testing.T, sessions []*pgx.Conn) {
+	t.Helper()
+	const next = "SELECT nextval('orders_id_seq')"
+	for _, order := range [][]*pgx.Conn{{sessions[1], sessions[2]}, {sessions[2], sessions[1]}} {
+		sendEach(t, sessions[1], "BEGIN", fmt.Sprintf("SELECT reset(%d)", one[int64](t, sessions[2], next)), "ROLLBACK", "BEGIN")
+		sendEach(t, sessions[2], "BEGIN")
+		require.Equal(t, one[int64](t, sessions[1], next), one[int64](t, sessions[2], next))
+		require.Equal(t, "40001", sqlState(sendOnce(t, order[0], "COMMIT")))
+		sendEach(t, order[1], "COMMIT")
+	}
+	require.EqualValues(t, 2, one[int64](t, sessions[1], next)%16)
 }
 
 // smallSequence draws from one that has no room for a class of each node.
@@ -137,7 +156,7 @@ func followsCycle(t *testing.T, c *testcluster.Cluster) {
 		require.Equal(t, want, one[string](t, c.Node(2).ConnectPg(), last))
 	}
 	follower := c.Node(2).ConnectPg()
-	sendEach(t, follower, "BEGIN READ WRITE", "SELECT mtm.follow_drawn('round', 99)", "ROLLBACK")
+	sendEach(t, follower, "BEGIN READ WRITE", "SELECT mtm.follow_drawn('round', 99, false)", "ROLLBACK")
 	require.Equal(t, "20", one[string](t, follower, last), "a transaction that is applied late")
 }
 
@@ -150,6 +169,22 @@ func setsBackInUse(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, 11, one[int](t, user, "SELECT nextval('busy')"))
 	sendEach(t, user, "COMMIT")
 	require.Equal(t, 50, one[int](t, c.Node(2).ConnectPg(), "SELECT last_value FROM busy"))
+
+	local := connectAs(t, c.Node(2), "postgres", map[string]string{"mtm.route": "local"}, nil)
+	require.Equal(t, "55000", sqlState(sendOnce(t, local, "SELECT setval('busy', 3, false)")))
+	sendEach(t, local, "BEGIN", "TABLE pg_sequences")
+	sendEach(t, user, "SELECT setval('busy', 9)", "BEGIN", "SELECT setval('busy', 7)", "PREPARE TRANSACTION 'set'", "SELECT nextval('busy')", "COMMIT PREPARED 'set'")
+	require.Equal(t, 50, one[int](t, local, "SELECT last_value FROM busy"), "nor a reader there")
+	sendEach(t, local, "COMMIT")
+
+	sendEach(t, user, `CREATE TABLE events (tag text);
+		CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.events VALUES (tg_tag); END';
+		CREATE EVENT TRIGGER note ON ddl_command_end WHEN TAG IN ('ALTER SEQUENCE') EXECUTE FUNCTION note(); ALTER EVENT TRIGGER note ENABLE ALWAYS`,
+		"SELECT setval('busy', 5)", "DROP EVENT TRIGGER note")
+	require.Zero(t, one[int](t, c.Node(2).ConnectPg(), "SELECT count(*) FROM events"))
+
+	sendEach(t, user, "SELECT setval('busy', 1000)", "ALTER SEQUENCE busy INCREMENT 50")
+	require.GreaterOrEqual(t, one[int](t, user, "SELECT nextval('busy')"), 1050)
 }
 
 func TestOneWriter(t *testing.T) {

@@ -12,6 +12,7 @@ type Job struct {
 	GID       mtm.GID
 	Payload   mtm.Payload
 	Source    Source // not nil: the payload is still being written, and this gives its rows
+	Refusable bool   // it cannot be committed anywhere yet
 	Cancelled atomic.Bool
 	Preparing bool // PREPARE TRANSACTION was sent; only the worker looks
 	User      bool // … of what a user prepared; only the worker looks

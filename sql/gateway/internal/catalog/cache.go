@@ -117,7 +117,7 @@ func (c *Cache) Check() Check {
 	if c.audited.Load() {
 		return CheckSuspect
 	}
-	if audited, _ := c.conn.Holds("SELECT to_regprocedure('mtm.drawn(text)') IS NOT NULL"); audited {
+	if audited, _ := c.conn.Holds("SELECT to_regprocedure('mtm.drawn(text, boolean)') IS NOT NULL"); audited {
 		c.audited.Store(true)
 		return CheckSuspect
 	}

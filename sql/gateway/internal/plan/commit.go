@@ -133,7 +133,7 @@ var (
 
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
 	// The other nodes must follow a sequence from which it has drawn, as they follow a table.
-	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN mtm.drawn('asking') IS NULL THEN "+wroteSQL+
+	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN mtm.drawn('asking', false) IS NULL THEN "+wroteSQL+
 		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
 	emit        = Declare("emit", emitSQL)
 	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
