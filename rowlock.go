@@ -14,7 +14,8 @@ type LockedRow struct {
 // TakenRow is a LockedRow, and the subtransaction that has locked it.
 type TakenRow struct {
 	LockedRow
-	XID uint32
+	XID     uint32
+	Earlier bool // than LockSpan.Since
 }
 
 // LockSpan picks row locks of the open transaction XID by their positions in the log: all from Since on, and from Earlier on those that

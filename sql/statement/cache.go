@@ -35,6 +35,9 @@ func (e *entry) cost() int {
 	cost := len(e.key) + entryCost
 	for _, s := range e.stmts {
 		cost += entryCost + nameCost*(len(s.Body.Calls)+len(s.Body.Names)+len(s.Body.Targets)+len(s.Body.Locked))
+		if s.Query != nil {
+			cost += nameCost * len(s.Query.Uses)
+		}
 	}
 	return cost
 }

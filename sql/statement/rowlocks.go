@@ -73,31 +73,6 @@ func rowLocks(w words, s *Statement) {
 	}
 }
 
-// noteQuery sets s.Query, s.Clauses and s.Stored.
-func noteQuery(w words, s *Statement) {
-	switch w.at(0) {
-	case t.Token_PREPARE, t.Token_DECLARE:
-		if s.Kind == PrepareTx || s.Kind == Refused {
-			return
-		}
-		s.Stored = CodeName(w.word(1))
-	case '(', t.Token_SELECT, t.Token_VALUES, t.Token_TABLE, t.Token_WITH, t.Token_INSERT, t.Token_UPDATE, t.Token_DELETE_P, t.Token_MERGE,
-		t.Token_EXPLAIN, t.Token_COPY, t.Token_CREATE, t.Token_EXECUTE, t.Token_FETCH, t.Token_MOVE:
-		if !s.ReadsOrWrites() || s.Timing == Stored || s.Kind == CopyFrom || s.Kind == Read && w.at(0) == t.Token_EXPLAIN && w.has(t.Token_FOR) {
-			return
-		}
-	default:
-		return
-	}
-	s.Query = true
-	for i := range w.tokens {
-		if strength, _ := w.lockingClause(i); strength != 0 {
-			s.Clauses = s.Clauses.And(Clauses{Weakest: strength})
-		}
-	}
-	s.Clauses.Hurried = s.Clauses.Weakest != 0 && w.has(t.Token_LOCKED, t.Token_NOWAIT)
-}
-
 // AnyTable in Code.Locked stands for tables whose names are not known.
 const AnyTable = "*"
 

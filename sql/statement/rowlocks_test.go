@@ -94,30 +94,36 @@ func FuzzRowLocks(f *testing.F) {
 	})
 }
 
-func TestClausesOfAQuery(t *testing.T) {
-	type summary struct {
-		query   bool
-		clauses Clauses
-		stored  string
+func TestQueryOfAStatement(t *testing.T) {
+	uses := func(names ...string) []string {
+		for i := range names {
+			names[i] = QueryName(names[i])
+		}
+		return names
 	}
-	for sql, want := range map[string]summary{
-		"select 1":                            {query: true},
-		"select substring('a' for 2)":         {query: true},
-		"select from t for update":            {true, Clauses{ForUpdate, false}, ""},
-		"select from t for share skip locked": {true, Clauses{ForShare, true}, ""},
-		"select from a, b for update of a for key share of b nowait": {true, Clauses{ForKeyShare, true}, ""},
-		"create table x as select from t for no key update":          {true, Clauses{ForNoKeyUpdate, false}, ""},
-		"prepare p1 as select from t for update":                     {true, Clauses{ForUpdate, false}, CodeName("p1")},
-		"declare c cursor for select from v":                         {query: true, stored: "c"},
-		"fetch c":                                                    {query: true},
-		"explain select from t for update":                           {},
-		"create view v as select from t for update":                  {},
-		"create policy p on t for update using (true)":               {},
-		"prepare transaction 'x'":                                    {},
-		"call p()":                                                   {},
+	for sql, want := range map[string]*Query{
+		"select from t for update":                                                                  {Clauses: Clauses{ForUpdate, false}, Uses: uses("t")},
+		"select from t for share skip locked":                                                       {Clauses: Clauses{ForShare, true}, Uses: uses("t")},
+		"select from a, b for update of x, y for key share of b nowait":                             {Clauses: Clauses{ForKeyShare, true}, Uses: uses("a", "b")},
+		`select v, w from s."A b" x, (only c join (table d) e on f(g, h)), i where j order by k, l`: {Uses: uses("a b", "c", "d", "i")},
+		"update u set v = 1, w = 2 from a returning x, y":                                           {Uses: uses("a", "u")},
+		"insert into a (v, w) select 1, 2":                                                          {Uses: uses("a")},
+		"create table x as select from t for no key update":                                         {Clauses: Clauses{ForNoKeyUpdate, false}, Uses: uses("t", "x")},
+		"prepare p1 as select from t for update":                                                    {Clauses{ForUpdate, false}, uses("t"), QueryName("p1")},
+		"declare c cursor for select from v":                                                        {Uses: uses("v"), Stored: QueryName("c")},
+		"create or replace temp view s.v as table t":                                                {Uses: uses("t"), Stored: QueryName("v")},
+		"alter view s.a rename to b":                                                                {Uses: uses("a"), Stored: QueryName("b")},
+		"fetch 2 from c":                                                                            {Uses: uses("c")},
+		"execute p(1)":                                                                              {Uses: uses("p")},
+		"select 1":                                                                                  nil,
+		"select substring('a' for 2)":                                                               nil,
+		"explain select from t for update":                                                          nil,
+		"create policy p on t for update using (true)":                                              nil,
+		"prepare transaction 'x'":                                                                   nil,
+		"call p()":                                                                                  nil,
 	} {
 		found, ok := Split(sql)
 		require.True(t, ok)
-		require.Equal(t, want, summary{found[0].Query, found[0].Clauses, found[0].Stored}, sql)
+		require.Equal(t, want, found[0].Query, sql)
 	}
 }

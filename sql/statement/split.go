@@ -31,9 +31,7 @@ type Statement struct {
 
 	Select *LockingSelect // Write: what it locks, if it is a SELECT with a locking clause at its top level
 
-	Query   bool    // it is, runs or stores a query or a DML statement, in its own text or by name
-	Clauses Clauses // … the locking clauses in its text, at any depth
-	Stored  string  // PREPARE and DECLARE: the name that they give, as CodeName gives it
+	Query *Query // nil: it is no query or DML statement, or has neither names nor locking clauses
 
 	Body   Code   // what it may do out of sight
 	Timing Timing // … and when

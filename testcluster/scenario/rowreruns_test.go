@@ -80,13 +80,25 @@ func waiterLockedBefore(w rowWaits) {
 	require.NoError(w, <-done)
 }
 
+func earlierLocksLeaveRoom(w rowWaits) {
+	sendEach(w.T, w.holder, "BEGIN", "SELECT FROM many WHERE id = 1 FOR UPDATE")
+	sendEach(w.T, w.waiter, "BEGIN", "UPDATE many SET n = 1 WHERE id = 1") // its page is full, so the update locks the row
+	w.fails("", "SELECT FROM counter WHERE id = 3 FOR NO KEY UPDATE SKIP LOCKED")
+	sendEach(w.T, w.waiter, "ROLLBACK")
+
+	sendEach(w.T, w.holder, "ROLLBACK", "BEGIN", "INSERT INTO few SELECT id FROM many", "SELECT FROM counter WHERE id = 3 FOR KEY SHARE", counterLock(1))
+	w.fails("55P03", counterLock(1)+" NOWAIT")
+}
+
 func skipsMany(w rowWaits) {
-	sendEach(w.T, w.holder, "BEGIN", "SELECT FROM many WHERE id <= 1000 FOR UPDATE")
-	sendEach(w.T, w.waiter, "BEGIN")
-	first := one[int](w, w.waiter, "SELECT nextval('runs')")
-	got := one[[]int](w, w.waiter, "SELECT ARRAY[id, (SELECT nextval('runs'))] FROM many ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED")
-	require.Equal(w, 1001, got[0])
-	require.Less(w, (got[1]-first)/16, 20, "runs")
+	for _, table := range []string{"many", "spread"} {
+		sendEach(w.T, w.holder, "BEGIN", "SELECT FROM "+table+" WHERE id <= 1000 FOR UPDATE")
+		first := one[int](w, w.waiter, "SELECT nextval('runs')")
+		got := one[[]int](w, w.waiter, "SELECT ARRAY[id, (SELECT nextval('runs'))] FROM "+table+" ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED")
+		require.Equal(w, 1001, got[0])
+		require.Less(w, (got[1]-first)/16, 30, "runs")
+		sendEach(w.T, w.holder, "ROLLBACK")
+	}
 }
 
 func sharePassesWaiter(w rowWaits) {

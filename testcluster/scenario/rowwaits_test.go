@@ -34,7 +34,11 @@ const rowWaitTables = `
 	INSERT INTO guarded SELECT generate_series(1, 3);
 	CREATE POLICY shown ON guarded USING (id > 0);
 	ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-	CREATE TABLE many (id int PRIMARY KEY);
+	CREATE TABLE many (id int PRIMARY KEY, n int);
+	CREATE TABLE few (id int REFERENCES many);
+	CREATE TABLE spread (id int PRIMARY KEY) PARTITION BY HASH (id);
+	DO $$ BEGIN FOR i IN 0..7 LOOP EXECUTE format('CREATE TABLE spread%1$s PARTITION OF spread FOR VALUES WITH (MODULUS 8, REMAINDER %1$s)', i); END LOOP; END $$;
+	INSERT INTO spread SELECT generate_series(1, 1001);
 	INSERT INTO many SELECT generate_series(1, 10001)`
 
 func counterLock(id int) string {
@@ -97,6 +101,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("a table that is filled by a locking query", fillsTable)
 	run("a row that the holder has locked before", lockedBefore)
 	run("a row that the waiter has locked before", waiterLockedBefore)
+	run("earlier locks leave room", earlierLocksLeaveRoom)
 	run("a slow table delays no other", slowTable)
 	run("a table in the schema of another role", func(w rowWaits) {
 		execSQL(w, viewer, "CREATE SCHEMA lent AUTHORIZATION app; CREATE TABLE lent.t AS SELECT 1 AS id; GRANT ALL ON lent.t TO app")
@@ -126,7 +131,8 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 }
 
 func readsNewVersion(w rowWaits) {
-	sendEach(w.T, w.waiter, "PREPARE stored AS "+counterLock(1), "PREPARE viewed AS SELECT n FROM above WHERE id = 1")
+	sendEach(w.T, w.waiter, "PREPARE stored AS "+counterLock(1), "PREPARE viewed AS SELECT n FROM above WHERE id = 1",
+		"CREATE VIEW later AS TABLE counter", "PREPARE replaced AS SELECT n FROM later WHERE id = 1", "CREATE OR REPLACE VIEW later AS TABLE counter FOR UPDATE")
 	for _, tc := range []struct {
 		before, read string
 		mode         pgx.QueryExecMode
@@ -139,6 +145,9 @@ func readsNewVersion(w rowWaits) {
 		{"BEGIN", "EXECUTE stored", pgx.QueryExecModeSimpleProtocol},
 		{"SELECT", "SELECT n FROM locking WHERE id = 1", pgx.QueryExecModeSimpleProtocol},
 		{"BEGIN", "SELECT n FROM above WHERE id = 1", pgx.QueryExecModeCacheStatement},
+		{"BEGIN", "EXECUTE replaced", pgx.QueryExecModeSimpleProtocol},
+		{"CREATE TEMP VIEW own AS TABLE locking", "SELECT n FROM own WHERE id = 1", pgx.QueryExecModeSimpleProtocol},
+		{"BEGIN; CREATE VIEW fresh AS TABLE counter FOR UPDATE; ALTER VIEW fresh RENAME TO renamed", "SELECT n FROM renamed WHERE id = 1", pgx.QueryExecModeExec},
 		{"BEGIN", "EXECUTE viewed", pgx.QueryExecModeSimpleProtocol},
 		{"BEGIN", "WITH c AS (" + counterLock(1) + ") SELECT max(n) FROM c", pgx.QueryExecModeExec},
 	} {
@@ -148,6 +157,8 @@ func readsNewVersion(w rowWaits) {
 		require.Equal(w, want, got, "%+v", tc)
 		sendEach(w.T, w.waiter, "COMMIT")
 	}
+
+	sendEach(w.T, w.waiter, "DISCARD TEMP")
 
 	var long string
 	want := w.behind(func() error {

@@ -62,7 +62,7 @@ func (n *Namer) Name(ctx context.Context, locks []wal.TakenLock, exclusive []uin
 		a, place := answers[l.File], l.TID.String()
 		row := mtm.LockedRow{Key: mtm.LockKey{Table: a.table, Row: a.ids[place]}, Mode: l.Strength.Mode().Mode(), Relation: a.relation, Place: place}
 		if row.Key.Row != 0 && row.Mode > strongest[row.Key] {
-			strongest[row.Key], rows = row.Mode, append(rows, mtm.TakenRow{LockedRow: row, XID: l.XID})
+			strongest[row.Key], rows = row.Mode, append(rows, mtm.TakenRow{LockedRow: row, XID: l.XID, Earlier: l.Earlier})
 		}
 	}
 	return rows, whole, nil

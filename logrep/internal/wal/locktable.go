@@ -104,7 +104,7 @@ func (l *lockTable) locked(t *Transaction, r *record, c *cursor) {
 		strength = l.multis.strength(xmax, r.xid, strength)
 	}
 	l.add(r.pages[0], mark{owner: t, xid: r.xid, offset: offset, strength: strength})
-	t.taken.add(TakenLock{XID: r.xid, File: r.pages[0].file, RowLock: RowLock{TID{r.pages[0].block, offset}, strength}, at: r.start})
+	t.taken.add(TakenLock{XID: r.xid, File: r.pages[0].file, RowLock: RowLock{TID{r.pages[0].block, offset}, strength}, at: r.start, multi: bits&xmaxIsMulti != 0})
 }
 
 func (l *lockTable) add(p page, m mark) {

@@ -11,7 +11,9 @@ type TakenLock struct {
 	XID  uint32 // of the subtransaction
 	File File
 	RowLock
-	at mtm.LSN
+	Earlier bool // than the span's Since
+	at      mtm.LSN
+	multi   bool // the row has other locks too
 }
 
 // takenLog is the latest row locks of a transaction, oldest first: at least mtm.MaxLockedRows.
@@ -37,14 +39,21 @@ func (t *Transaction) Taken(span mtm.LockSpan) (locks []TakenLock, whole bool) {
 		}
 		return 1
 	})
-	locks = slices.DeleteFunc(slices.Clone(t.taken.locks[first:]), func(l TakenLock) bool {
-		if l.at < span.Since {
-			return t.aborted[l.XID] || l.Strength.Mode().Mode() < span.Weakest
-		}
-		return t.aborted[l.XID] && !span.Undone
-	})
 	replaced := t.ownVersions()
+	updated := make(map[place]bool, len(replaced))
+	for _, v := range t.locks.written {
+		updated[place{v.file, v.old}] = updated[place{v.file, v.old}] || !t.aborted[v.xid]
+	}
+	locks = slices.DeleteFunc(slices.Clone(t.taken.locks[first:]), func(l TakenLock) bool {
+		if l.at >= span.Since {
+			return t.aborted[l.XID] && !span.Undone
+		}
+		// An update may lock its row, but leaves only FOR KEY SHARE on the new version. So a stronger lock on that has a record of its own.
+		passed := updated[place{l.File, l.TID}] && !l.multi && span.Weakest > mtm.ForKeyShare.Mode()
+		return t.aborted[l.XID] || l.Strength.Mode().Mode() < span.Weakest || passed
+	})
 	for i, l := range locks {
+		locks[i].Earlier = l.at < span.Since
 		if old := replaced[place{l.File, l.TID}]; old != (TID{}) {
 			locks[i].TID = old
 		}

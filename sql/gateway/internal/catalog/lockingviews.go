@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -30,19 +29,11 @@ func (r *Snapshot) readLockingViews(ctx context.Context, conn *pgx.Conn) error {
 	views, err := pgx.CollectRows(rows, pgx.RowToStructByPos[lockingViewRow])
 	r.lockingViews = make(map[string]statement.Clauses, len(views))
 	for _, v := range views {
-		name := statement.CodeName(v.Name)
+		name := statement.QueryName(v.Name)
 		r.lockingViews[name] = r.lockingViews[name].And(statement.Clauses{Weakest: v.Strength, Hurried: v.Hurried})
 	}
 	return err
 }
 
-// ClausesOf sums up the locking clauses of a query: its own, and those of the views and rules that it names.
-func (r *Snapshot) ClausesOf(st *statement.Statement) statement.Clauses {
-	clauses := st.Clauses
-	if len(r.lockingViews) > 0 {
-		for _, name := range slices.Concat(st.Body.Names, st.Body.Targets, st.Body.Calls) {
-			clauses = clauses.And(r.lockingViews[name])
-		}
-	}
-	return clauses
-}
+// ClausesIn sums up the locking clauses of the views and rules of that name, as statement.QueryName gives it.
+func (r *Snapshot) ClausesIn(name string) statement.Clauses { return r.lockingViews[name] }

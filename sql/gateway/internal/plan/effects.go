@@ -29,7 +29,7 @@ func remember(kept *statement.Code, code statement.Code) {
 // NeedsCatalog reports whether Node.Catalog must be current before st is planned. For plain DDL it need not, or a series of DDL
 // statements would read the catalog after each.
 func (s *State) NeedsCatalog(st Statement) bool {
-	return st.Kind == statement.Read || st.Query || runsCode(st.Statement) || s.mayRunDefined(st.Statement)
+	return st.Kind == statement.Read || runsCode(st.Statement) || s.mayRunDefined(st.Statement)
 }
 
 func runsCode(st *statement.Statement) bool {

@@ -20,7 +20,7 @@ var (
 )
 
 func (l locker) Statement(p *plan.Plan) {
-	if p.Clauses != (statement.Clauses{}) {
+	if p.Query != nil && p.Query.Clauses != (statement.Clauses{}) {
 		p.Trial = l
 	}
 }

@@ -40,17 +40,23 @@ func (f *Feature) find(ctx context.Context, from logMark, undone bool) (locked, 
 	return f.unheld(from.xid, rows, whole), err
 }
 
-// unheld picks the rows whose keys the transaction lacks. If it has no room for all, those are the latest; mu is held.
+// earlierRoom is how many keys a transaction may have and still take some for earlier locks. The rest is for its locking clauses.
+const earlierRoom = mtm.MaxLockedRows / 10
+
+// unheld picks the rows whose keys the transaction lacks, as far as it has room; mu is held.
 func (f *Feature) unheld(xid uint64, taken []mtm.TakenRow, whole bool) locked {
 	f.review()
-	l := locked{xids: make(map[claim]uint64, len(taken))}
-	for _, row := range taken {
-		if !f.held[claimOf(row.LockedRow)] {
+	l := locked{xids: make(map[claim]uint64, len(taken)), whole: whole}
+	for _, row := range slices.Backward(taken) {
+		switch count := len(f.held) + len(l.rows); {
+		case f.held[claimOf(row.LockedRow)]:
+		case count >= mtm.MaxLockedRows, row.Earlier && count >= earlierRoom:
+			l.whole = false
+		default:
 			l.rows, l.xids[claimOf(row.LockedRow)] = append(l.rows, row.LockedRow), xid+uint64(row.XID-uint32(xid))
 		}
 	}
-	excess := min(max(len(f.held)+len(l.rows)-mtm.MaxLockedRows, 0), len(l.rows))
-	l.rows, l.whole = l.rows[excess:], whole && excess == 0
+	slices.Reverse(l.rows)
 	return l
 }
 

@@ -65,7 +65,7 @@ type Feature struct {
 	// Committing reports whether a commit is under way. after must be finished on all members before another session gets a row of this one.
 	Committing func() (committing bool, after mtm.GID)
 
-	stored storedClauses
+	stored stored
 	trial  *trial // the latest
 
 	holding   atomic.Bool // there are steps, or unclaimed rows
@@ -100,14 +100,13 @@ func claimOf(row mtm.LockedRow) claim { return claim{row.Key, row.Mode} }
 
 // Statement implements plan.Feature.
 func (f *Feature) Statement(p *plan.Plan) {
-	st := p.Statement.Statement
-	if !st.Query {
+	q, node := p.Query, &p.State.Node
+	if q == nil {
 		return
 	}
-	clauses := p.State.Node.Catalog.ClausesOf(st)
-	if st.Stored != "" {
-		f.stored.note(st.Stored, clauses)
-	} else if clauses = clauses.And(f.stored.runBy(st)); clauses.Weakest != 0 && p.State.Node.ClusterLocks {
+	if q.Stored != "" {
+		f.stored.note(q, node.Catalog)
+	} else if clauses := f.stored.clauses(q, node.Catalog); clauses.Weakest != 0 && node.ClusterLocks {
 		p.Trial = &trial{f: f, hurried: clauses.Hurried, weakest: modes[clauses.Weakest]}
 	}
 }

@@ -3,7 +3,6 @@ package rowlock
 import (
 	"context"
 	"maps"
-	"math/bits"
 	"slices"
 	"time"
 
@@ -15,14 +14,15 @@ const (
 	// stuckLimit is for how long a statement is repeated that keeps getting rows which it is to skip.
 	stuckLimit = time.Second
 
-	firstSearch           = 4       // runs
-	pagesPerRun, maxPages = 8, 1024 // of a search, in each direction
+	firstSearch           = 4        // runs
+	pagesPerRun, maxPages = 32, 2048 // of a search, in each direction
 )
 
 // skipping is what a trial with SKIP LOCKED or NOWAIT knows of the rows that other nodes hold.
 type skipping struct {
 	denied []mtm.LockedRow                // to the last run
 	runs   uint32                         // to which any were
+	found  map[mtm.TableName]uint32       // runs, as of the last search in a table
 	tables map[mtm.TableName]mtm.LockMode // in which any run has met such rows
 	tried  map[mtm.LockedRow]bool         // were to be occupied during the last run
 	stuck  time.Time                      // since when each run has met only those
@@ -35,7 +35,7 @@ func (t *trial) noteDenied() (pause time.Duration, e *mtm.Error) {
 		return 0, nil
 	}
 	if t.f.Busy.add(t.skip.denied); t.skip.tables == nil {
-		t.skip.tables, t.skip.tried = map[mtm.TableName]mtm.LockMode{}, map[mtm.LockedRow]bool{}
+		t.skip.tables, t.skip.tried, t.skip.found = map[mtm.TableName]mtm.LockMode{}, map[mtm.LockedRow]bool{}, map[mtm.TableName]uint32{}
 	}
 	progress := false
 	for _, row := range t.skip.denied {
@@ -83,15 +83,16 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 }
 
 // search spares a statement to meet many held rows one by one: it makes those busy that lie around the last. That takes about as long as
-// the runs have so far, and is done each time that their number has doubled.
+// the runs have so far, so a table is searched again only when their number has doubled.
 func (t *trial) search(ctx context.Context) {
 	if len(t.skip.denied) == 0 {
 		return
 	}
-	if t.skip.runs++; t.skip.runs < firstSearch || bits.OnesCount32(t.skip.runs) != 1 {
+	near := t.skip.denied[0]
+	if t.skip.runs++; t.skip.runs < max(firstSearch, 2*t.skip.found[near.Key.Table]) {
 		return
 	}
-	near := t.skip.denied[0]
+	t.skip.found[near.Key.Table] = t.skip.runs
 	unknown := t.f.Busy.lacks(near.Key.Table, t.f.Sole.HeldElsewhere(ctx, near))
 	if len(unknown) == 0 {
 		return
