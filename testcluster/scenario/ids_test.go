@@ -118,6 +118,10 @@ func smallSequence(t *testing.T, sessions []*pgx.Conn) {
 	}
 	first, second := sendAside(t, sessions[0], "COMMIT"), sendAside(t, sessions[1], "COMMIT")
 	require.Contains(t, []string{sqlState(<-first), sqlState(<-second)}, "40001")
+
+	const cached = "SELECT nextval('tiny_cached')"
+	sendEach(t, sessions[0], "CREATE SEQUENCE tiny_cached MAXVALUE 15 CACHE 2", "BEGIN", cached, "ROLLBACK")
+	require.Equal(t, []int{1, 2, 3}, []int{one[int](t, sessions[1], cached), one[int](t, sessions[1], cached), one[int](t, sessions[0], cached)})
 }
 
 // oneWriter is a cluster with route leader, and what its last commit has got.
@@ -194,7 +198,7 @@ func TestOneWriter(t *testing.T) {
 	require.Equal(t, "route is leader\n", operate(t, c, "route"))
 	operate(t, c, "switchover", "1") // a node that starts late is not the first leader
 	execVisiting(t, c.Node(2), "CREATE TABLE orders (id serial PRIMARY KEY); CREATE SEQUENCE pools INCREMENT 50; "+
-		"CREATE UNLOGGED SEQUENCE unlogged; CREATE SEQUENCE round MAXVALUE 100 CYCLE; CREATE SEQUENCE busy")
+		"CREATE UNLOGGED SEQUENCE unlogged; CREATE SEQUENCE round MAXVALUE 100 CYCLE; CREATE SEQUENCE busy; CREATE SEQUENCE back START 100")
 	var pool int64 // an application keeps the ids below it
 	visit(t, c.Node(1), func(db *pgx.Conn) {
 		sendEach(t, db, "BEGIN")
@@ -216,8 +220,10 @@ func TestOneWriter(t *testing.T) {
 
 	c.Node(2).KillMtmd()
 	w.goesOn(3, 1, 3) // whichever passes the transaction IDs first
+	execVisiting(t, c.Node(3), "SELECT setval('back', 15)")
 	c.Node(2).StartMtmd()
 	c.WaitOnline()
+	require.Equal(t, 15, one[int](t, c.Node(2).ConnectPg(), "SELECT last_value FROM back"), "set back in its absence")
 
 	added, err := c.Dev().AddNode(t.Context(), devcluster.AddOptions{})
 	require.NoError(t, err)
