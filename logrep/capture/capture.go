@@ -219,7 +219,8 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	defer postgres.Interruptible(ctx, conn)()
-	if err := startReplication(conn, slot, c.cfg.Publication, c.resume); err != nil {
+	s.skipsApplied = postgres.ServerVersion(conn) >= firstWithOrigins && !c.resume.allOrigins
+	if err := startReplication(conn, slot, c.cfg.Publication, c.resume, s.skipsApplied); err != nil {
 		return err
 	}
 	if err := s.openLog(ctx); err != nil {
@@ -256,7 +257,7 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 	})
 	err := g.Wait()
 	if passed != 0 {
-		c.resume = resumption{at: max(c.resume.at, passed)}
+		c.resume = resumption{at: max(c.resume.at, passed), allOrigins: c.resume.allOrigins}
 	}
 	return err
 }
@@ -354,6 +355,18 @@ func (c *Capture) awaited() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.expected) > 0
+}
+
+// overdue reports whether something is prepared and should have been decoded by now.
+func (c *Capture) overdue() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range c.expected {
+		if e.updates > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // decoded notes that gid has come out of the slot.

@@ -42,6 +42,8 @@ type resumption struct {
 	streamed uint32     // a streamed transaction that cannot be decoded: no streaming until it has ended; 0: none
 	cause    *mtm.Error // for its client; nil: it is left running, and streaming is off only up to the present end of WAL
 	failed   uint32     // the transaction in which the last stream failed
+
+	allOrigins bool // a client has used a replication origin: see checkOrigins
 }
 
 // The SQLSTATEs that capture tells apart.

@@ -199,22 +199,52 @@ func TestWhatAnApplyWorkerAndDecodingWaitForGivesWay(t *testing.T) {
 	require.NoError(t, pgtest.Wait(t, altered, "ALTER TABLE"))
 }
 
+// From version 16 on, each of these finds a stream that leaves out what has an origin.
 func TestAClientsReplicationOriginIsNotOurs(t *testing.T) {
-	o := newOrigin(t, "CREATE TABLE t (v text)", nil)
-	as := func(name string) string {
+	const (
+		setup  = "SELECT pg_replication_origin_session_setup('%[1]s'); "
+		insert = "INSERT INTO t VALUES ('loaded'); "
+		reset  = "SELECT pg_replication_origin_session_reset(); "
+	)
+	with := func(t *testing.T, name string) *origin {
+		o := newOrigin(t, "CREATE TABLE t (v text)", nil)
 		o.A.Exec("SELECT pg_replication_origin_create('" + name + "')")
-		t.Cleanup(func() { o.A.Exec("SELECT pg_replication_origin_drop('" + name + "')") })
-		return "SELECT pg_replication_origin_session_setup('" + name + "'); INSERT INTO t VALUES ('loaded')"
+		t.Cleanup(func() {
+			o.A.Exec("SELECT pg_replication_origin_session_reset() WHERE pg_replication_origin_session_is_setup()")
+			o.A.Exec("SELECT pg_replication_origin_drop('" + name + "')")
+		})
+		return o
 	}
-	const reset = "SELECT pg_replication_origin_session_reset()"
-	o.delivered(o.begin(as("loader")), "loaded")
-	o.A.Exec(reset)
-	o.delivered(o.begin(as("mtm_writer")+"; "+reset), "loaded")
+	for name, sql := range map[string]string{"loader": setup + insert, "mtm_writer": setup + insert + reset, "late": insert + setup, "mtm_w998": setup + insert + reset} {
+		t.Run(name, func(t *testing.T) {
+			o := with(t, name)
+			o.delivered(o.begin(fmt.Sprintf(sql, name)), "loaded")
+		})
+	}
+	t.Run("one of ours to the end", func(t *testing.T) {
+		o := with(t, "mtm_w999")
+		gid := o.begin(fmt.Sprintf(setup+insert, "mtm_w999"))
+		o.A.Exec(reset)
+		require.Equal(t, errPassedOver, o.refusal(gid))
+		o.goesOn()
+	})
+	t.Run("a direct commit", func(t *testing.T) {
+		o := with(t, "direct")
+		o.A.Exec("BEGIN; " + fmt.Sprintf(setup+insert+reset, "direct") + "COMMIT")
+		require.Contains(t, pgtest.Wait(t, o.Sink.Incidents, "Incident"), "public.t")
+	})
+}
 
-	gid := o.begin(as("mtm_w999"))
-	o.A.Exec(reset)
-	require.Equal(t, errPassedOver, o.refusal(gid))
+func TestWhatANodeAppliesIsNotDecoded(t *testing.T) {
+	o := newOrigin(t, "CREATE TABLE t (v text)", nil)
 	o.goesOn()
+	before := o.capture.heard.Load()
+	o.A.Exec("SELECT pg_replication_origin_create('mtm_w997'), pg_replication_origin_session_setup('mtm_w997')")
+	o.A.Exec("BEGIN; INSERT INTO t SELECT generate_series(1, 5000); PREPARE TRANSACTION 'mtm-2-1-1'")
+	o.A.Exec("COMMIT PREPARED 'mtm-2-1-1'")
+	o.A.Exec("SELECT pg_replication_origin_session_reset(), pg_replication_origin_drop('mtm_w997')")
+	o.goesOn()
+	require.Equal(t, postgres.ServerVersion(o.A.Conn) >= firstWithOrigins, o.capture.heard.Load()-before < 5000)
 }
 
 func TestWhatWaitsForAStreamThatStandsStillIsRefused(t *testing.T) {

@@ -105,7 +105,7 @@ func (m *captureMonitor) checkExpected(ctx context.Context) {
 		cause := mtm.Conflict(fmt.Sprintf("Logical decoding on this node has made no progress for %v.", m.limits.stall))
 		m.refuseExpected(cause, func(*expectation) bool { return true })
 	}
-	m.refuseExpected(errPassedOver, func(e *expectation) bool { return e.before != 0 && m.idle >= e.before })
+	m.refuseExpected(errPassedOver, func(e *expectation) bool { return e.before != 0 && min(m.idle, m.others.searched()) >= e.before })
 	if late := m.unlocated(); len(late) > 0 {
 		m.ask(ctx, func(ctx context.Context, conn *pgconn.PgConn) (err error) {
 			end, err := flushedWAL(ctx, conn)

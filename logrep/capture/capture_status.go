@@ -12,11 +12,14 @@ import (
 )
 
 // startReplication asks for the slot's changes from where it was confirmed, or from resume if that is later.
-func startReplication(conn *pgconn.PgConn, slot, publication string, resume resumption) error {
+func startReplication(conn *pgconn.PgConn, slot, publication string, resume resumption, skipsApplied bool) error {
 	options := pglogrepl.StartReplicationOptions{Mode: pglogrepl.LogicalReplication, PluginArgs: []string{
 		"proto_version '3'", fmt.Sprintf(`publication_names '"%s"'`, slotName(publication)), "messages 'on'",
 		fmt.Sprintf("streaming '%t'", resume.streamed == 0), "two_phase 'on'",
 	}}
+	if skipsApplied {
+		options.PluginArgs = append(options.PluginArgs, "origin 'none'")
+	}
 	// The caller has made conn interruptible. With a context, pgconn would reset the deadline by which that works.
 	if err := pglogrepl.StartReplication(context.Background(), conn, slotName(slot), pglogrepl.LSN(resume.at), options); err != nil {
 		return fmt.Errorf("read slot %q: %w", slot, err)
@@ -92,7 +95,7 @@ func (c *Capture) postpone(now time.Time) {
 }
 
 // positions is what has been seen, and what PostgreSQL may forget: what the sink acknowledged, and all idle WAL
-// when nothing that was delivered waits for that.
+// when nothing that was delivered waits for that. Neither beyond where the log has been searched.
 func (c *Capture) positions() (seen, confirmed mtm.LSN) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +103,7 @@ func (c *Capture) positions() (seen, confirmed mtm.LSN) {
 	if c.delivered <= c.acked {
 		confirmed = max(confirmed, c.idle)
 	}
-	return max(c.idle, c.delivered, confirmed), confirmed
+	return max(c.idle, c.delivered), min(confirmed, c.others.searched())
 }
 
 // sendStatus writes a standby status update. PostgreSQL takes a flush position of zero as none.

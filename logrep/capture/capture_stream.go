@@ -35,6 +35,8 @@ type captureStream struct {
 	serial  uint64                  // of the last relation message
 	auditor audit.Auditor
 
+	skipsApplied bool // PostgreSQL leaves out what has a replication origin
+
 	logMu sync.Mutex // flush uses log too
 	log   *wal.Reader
 }
@@ -97,13 +99,13 @@ func (s *captureStream) copyData(ctx context.Context, b []byte) error {
 		if err := s.message(ctx, data.WALData); err != nil {
 			return err
 		}
-		return s.followLog(ctx, mtm.LSN(data.WALStart))
+		return s.followLog(ctx, mtm.LSN(data.WALStart), false)
 	case b[0] == pglogrepl.PrimaryKeepaliveMessageByteID:
 		keepalive, err := pglogrepl.ParsePrimaryKeepaliveMessage(b[1:])
 		if err != nil {
 			return fmt.Errorf("replication stream: %w: %w", pgoutput.ErrMalformed, err)
 		}
-		if err := s.followLog(ctx, mtm.LSN(keepalive.ServerWALEnd)); err != nil {
+		if err := s.followLog(ctx, mtm.LSN(keepalive.ServerWALEnd), keepalive.ReplyRequested || s.overdue()); err != nil {
 			return err
 		}
 		s.keepalive(mtm.LSN(keepalive.ServerWALEnd), keepalive.ReplyRequested)

@@ -3,6 +3,7 @@ package capture
 import (
 	"maps"
 	"sync"
+	"sync/atomic"
 
 	"mtm"
 )
@@ -11,17 +12,18 @@ import (
 // while it is needed. So the home's slot is confirmed no further than any follower may have to start:
 //
 //   - than a running one has confirmed;
-//   - than the first transaction in another database that none has decoded;
-//   - than the log has been searched for those.
+//   - than the first transaction in another database that none has decoded.
+//
+// No capture confirms further than it has searched the log.
 
 // others is what the capture of the home database knows of the rest. It implements wal.Others.
 type others struct {
-	home *Capture
+	home     *Capture
+	passedAt atomic.Uint64 // see searched; only the reader of the stream changes it
 
-	mu        sync.Mutex // before the mu of any Capture
-	began     mtm.LSN    // Capture.began
-	confirmed mtm.LSN    // of the home's slot
-	searched  mtm.LSN
+	mu        sync.Mutex      // before the mu of any Capture
+	began     mtm.LSN         // Capture.began
+	confirmed mtm.LSN         // of the home's slot
 	unseen    map[uint32]span // by the database's OID
 	running   map[*Capture]int
 }
@@ -61,41 +63,29 @@ func (o *others) start() mtm.LSN {
 func (o *others) opened(began, confirmed mtm.LSN) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.began, o.confirmed, o.searched = began, max(o.confirmed, confirmed), max(o.searched, confirmed)
+	o.began, o.confirmed = began, max(o.confirmed, confirmed)
+	o.passed(confirmed)
 }
 
-func (o *others) passed(at mtm.LSN) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.searched = max(o.searched, at)
-}
+func (o *others) passed(at mtm.LSN) { o.passedAt.Store(uint64(max(o.searched(), at))) }
 
-// told is how much of what the home has seen the others have been told too.
-func (o *others) told(seen mtm.LSN) mtm.LSN {
-	if !o.home.cfg.Several() {
-		return seen
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return min(seen, o.searched)
-}
+// searched is up to where all that only the log tells has been dealt with.
+func (o *others) searched() mtm.LSN { return mtm.LSN(o.passedAt.Load()) }
 
 // confirm is how much of what the home could confirm it does.
 func (o *others) confirm(lsn mtm.LSN) mtm.LSN {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.home.cfg.Several() {
-		lsn = min(lsn, o.searched)
 		for _, s := range o.unseen {
 			lsn = min(lsn, s.from)
 		}
 		for follower := range o.running {
 			lsn = min(lsn, follower.Confirmed())
 		}
-		lsn = max(lsn, o.confirmed)
 	}
 	o.confirmed = max(o.confirmed, lsn)
-	return lsn
+	return o.confirmed
 }
 
 // hold keeps the home's slot where follower can start from it.

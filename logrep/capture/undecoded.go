@@ -2,6 +2,7 @@ package capture
 
 import (
 	"context"
+	"fmt"
 
 	"mtm"
 	"mtm/logrep/internal/wal"
@@ -12,11 +13,15 @@ import (
 // openLog starts reading the log where the slot does.
 func (s *captureStream) openLog(ctx context.Context) (err error) {
 	s.log, err = wal.NewReader(ctx, s.lists, s.slotNow(), s.progress)
-	if err == nil && s.home == nil && s.cfg.Databases != nil {
-		s.others.opened(s.began, s.log.Passed())
+	if err != nil {
+		return err
+	}
+	s.others.opened(s.began, s.log.Passed())
+	s.log.WatchOrigins(fmt.Sprintf("%s%d-", mtm.GIDPrefix, s.cfg.Node))
+	if s.home == nil {
 		s.log.Watch(s.others)
 	}
-	return err
+	return nil
 }
 
 // progress tells the monitor that the stream is not stuck, although no message is taken from it.
@@ -26,17 +31,20 @@ func (s *captureStream) progress() {
 }
 
 // followLog keeps the reader near the stream's position, between transactions. So no commit waits for much of the log, and the slot is
-// never confirmed beyond a segment that the reader needs.
-func (s *captureStream) followLog(ctx context.Context, at mtm.LSN) error {
+// never confirmed beyond a segment that the reader needs. fully: somebody waits for it.
+func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
 	if s.current() != nil {
 		return nil
 	}
-	if s.log.Behind(at) {
+	if fully || s.log.Behind(at) {
 		if err := s.log.CatchUp(ctx, at); err != nil {
 			return err
 		}
+	}
+	if err := s.checkOrigins(); err != nil {
+		return err
 	}
 	s.others.passed(s.log.Passed())
 	for _, end := range s.log.Unsent(at) {
@@ -53,6 +61,9 @@ func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid ui
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
 	if err := s.log.CatchUp(ctx, end); err != nil {
+		return err
+	}
+	if err := s.checkOrigins(); err != nil {
 		return err
 	}
 	if err := t.checkDefinitions(s.log.Transaction(xid)); err != nil {

@@ -54,6 +54,11 @@ func clientOrigin(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, db, "SELECT pg_replication_origin_session_setup('loader')")
 	execSQL(t, db, "INSERT INTO captured (v) VALUES ('loaded')")
 	require.Equal(t, 1, one[int](t, c.Node(2).Connect(), "SELECT count(*) FROM captured WHERE v = 'loaded'"))
+
+	db = c.Node(2).Connect() // in a transaction that is held open
+	execSQL(t, db, "SELECT pg_replication_origin_create('loader'), pg_replication_origin_session_setup('loader')")
+	execSQL(t, db, "INSERT INTO captured (v) VALUES ('loaded'); NOTIFY loaded")
+	require.Equal(t, 2, one[int](t, c.Node(1).Connect(), "SELECT count(*) FROM captured WHERE v = 'loaded'"))
 }
 
 const readSlot = "SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid"

@@ -22,10 +22,14 @@ const (
 // vouched takes a record that may be one of those.
 func (k *tracker) vouched(r *record) {
 	row := r.manager == managerHeap && len(r.blockData) > prefixAt && bytes.HasPrefix(r.blockData[prefixAt:], []byte(vouchPrefix))
-	message := r.manager == managerMessage && len(r.data) > messageHeader && bytes.HasPrefix(r.data[messageHeader:], []byte(openPrefix))
-	if t := k.owner(r); t != nil && (row || message) {
+	if t := k.owner(r); t != nil && (row || r.holdsOpen()) {
 		t.vouched = true
 	}
+}
+
+// holdsOpen reports whether r is the message of a held-open transaction.
+func (r *record) holdsOpen() bool {
+	return r.manager == managerMessage && len(r.data) > messageHeader && bytes.HasPrefix(r.data[messageHeader:], []byte(openPrefix))
 }
 
 // committing takes the record of a commit that was not prepared.

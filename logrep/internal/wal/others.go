@@ -19,7 +19,7 @@ const (
 type Others interface {
 	// Wrote: the record between start and end commits or prepares a transaction that may have changed rows, and that this node did not apply for another.
 	Wrote(database uint32, start, end mtm.LSN)
-	// Ended: one of mtm's prepared transactions was committed or rolled back.
+	// Ended: one of mtm's prepared transactions was committed or rolled back, in any database.
 	Ended(mtm.Ended)
 }
 
@@ -54,13 +54,10 @@ func (k *tracker) elsewhere(r *record) {
 			k.others.Wrote(database, r.start, r.end)
 		}
 	case xactCommitPrepared, xactAbortPrepared:
-		if endedIn(r) == k.database {
-			return
-		}
 		k.preparedXID(r, &c)
 		name, _, _ := bytes.Cut(c.b, []byte{0})
 		if e, ours := mtm.ParseEnded(string(name), op == xactCommitPrepared, r.end); ours && endFlags(r, &cursor{b: r.data})&hasGID != 0 {
-			e.Elsewhere = true
+			e.Elsewhere = endedIn(r) != k.database
 			k.others.Ended(e)
 		}
 	}

@@ -55,6 +55,9 @@ type tracker struct {
 	known  mtm.LSN   // the transactions that end later were read from their start
 	unsent []mtm.LSN // see Reader.Unsent
 
+	ownPrefix    []byte // see Reader.WatchOrigins
+	clientOrigin bool
+
 	others Others  // may be nil
 	passed mtm.LSN // the end of the last record
 }
@@ -66,6 +69,7 @@ func newTracker(database uint32, f format) *tracker {
 // add takes the next record.
 func (k *tracker) add(r *record) error {
 	k.elsewhere(r)
+	k.origins(r)
 	c := cursor{b: r.data}
 	switch r.manager {
 	case managerXact:

@@ -5,6 +5,7 @@ import "slices"
 // Transaction is what an open or prepared transaction has done. Its methods leave out what was rolled back to a savepoint.
 type Transaction struct {
 	changesRows bool // in any database
+	imported    bool // a record of it has a replication origin
 
 	xid     uint32
 	subs    []uint32        // its subtransactions that have written a record
