@@ -14,7 +14,7 @@ type clock struct{ zero int64 }
 func newClock() clock { return clock{zero: bootNanos()} }
 
 // now is in milliseconds.
-func (c clock) now() uint64 { return uint64(bootNanos()-c.zero) / 1e6 }
+func (c clock) now() uint64 { return uint64(max(sinceBoot()-c.zero, 0)) / 1e6 }
 
 // bootNanos cannot block, so the scheduler is not told of its system call: see package socket.
 func bootNanos() int64 {

@@ -16,8 +16,6 @@ type lease struct {
 	end   atomic.Uint64 // by clock
 	limit time.Duration // how long a lapsed one is waited for
 
-	glance glance
-
 	waiting atomic.Int64
 	mu      sync.Mutex
 	refusal *mtm.Error    // why this node serves nobody; nil when it does, or may do so in a moment
@@ -57,7 +55,7 @@ func (l *lease) why() *mtm.Error {
 }
 
 // held reports whether there is a lease now.
-func (l *lease) held() bool { return l.glance.before(l.clock, l.end.Load()) }
+func (l *lease) held() bool { return l.clock.now()+clockLag < l.end.Load() }
 
 // refused is why the node serves nobody now. It is asked for with each message of a client, so it looks at the clock last.
 func (l *lease) refused() *mtm.Error {
