@@ -16,6 +16,7 @@ type system struct {
 	title      string
 	cluster    *devcluster.Cluster
 	urls       []string // where clients go, by node
+	pages      []string // the HTTP address of each mtmd
 	database   string   // of urls; empty: the home
 	generation uint64   // see awaitAllNodes
 	disturbed  error    // what checkGeneration found before a freeze

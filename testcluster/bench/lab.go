@@ -81,7 +81,7 @@ func (l *lab) start(ctx context.Context, title string, o devcluster.Options) (*s
 		if o.PostgresOnly {
 			s.urls = append(s.urls, n.PgURL)
 		} else {
-			s.urls, s.daemons = append(s.urls, n.URL), append(s.daemons, n.MtmdPid)
+			s.urls, s.daemons, s.pages = append(s.urls, n.URL), append(s.daemons, n.MtmdPid), append(s.pages, n.HTTP)
 		}
 	}
 	if !o.PostgresOnly {

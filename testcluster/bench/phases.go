@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -23,6 +24,14 @@ const phaseMetric = "mtm_commit_phase_seconds"
 
 // readPhases asks mtmd's /metrics.
 func readPhases(ctx context.Context, base string) (phases, error) {
+	text, err := readMetrics(ctx, base)
+	if err != nil {
+		return nil, err
+	}
+	return parsePhases(bytes.NewReader(text))
+}
+
+func readMetrics(ctx context.Context, base string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/metrics", nil)
 	if err != nil {
 		return nil, err
@@ -35,7 +44,7 @@ func readPhases(ctx context.Context, base string) (phases, error) {
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s/metrics: %s", base, resp.Status)
 	}
-	return parsePhases(resp.Body)
+	return io.ReadAll(resp.Body)
 }
 
 var phaseLine = regexp.MustCompile(`^` + phaseMetric + `_(sum|count|bucket)\{(.*)\} (\S+)`)

@@ -40,6 +40,7 @@ var subjects = []subject{
 	{name: "bulk", measure: (*lab).bulk},
 	{name: "roundtrips", measure: (*lab).roundTrips, ownClusters: true},
 	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true},
+	{name: "cost", measure: (*lab).cost, programs: ownerPrograms, ownClusters: true},
 	{name: "owner", measure: (*lab).owner, programs: ownerPrograms, ownClusters: true},
 	{name: "databases", measure: (*lab).databases, programs: ownerPrograms},
 	{name: "growth", measure: (*lab).growth, ownClusters: true},

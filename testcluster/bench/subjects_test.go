@@ -144,9 +144,13 @@ func TestEverySubjectRuns(t *testing.T) {
 	tools, err := filepath.Abs("../../.cache/tools/bin")
 	require.NoError(t, err)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
-	goals := map[string]int{"sysbench": 2, "reads": 1, "function": 1, "queue": 1, "ddl": 2, "migration": 1, "bulk": 8, "roundtrips": 2, "tpcb": 1, "owner": 1, "databases": 1, "growth": 4}
+	goals := map[string]int{"sysbench": 2, "reads": 1, "function": 1, "queue": 1, "ddl": 2, "migration": 1, "bulk": 8, "roundtrips": 2, "tpcb": 1, "cost": 1, "owner": 1, "databases": 1, "growth": 4}
 	require.ElementsMatch(t, subjectNames(), slices.Collect(maps.Keys(goals)))
 	lines := 0
+	if c, err := countCalls(os.Getpid()); err == nil {
+		require.Positive(t, c.stop())
+		lines += 2
+	}
 	for _, n := range goals {
 		lines += n
 	}

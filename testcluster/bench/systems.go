@@ -141,7 +141,7 @@ func (b *bench) startCluster(ctx context.Context, name string) error {
 		url = first.URL
 	}
 	if name == sync2 {
-		if err := b.addStandbys(ctx, c, url); err != nil {
+		if err := addStandbys(ctx, c, url); err != nil {
 			return err
 		}
 	}
@@ -162,7 +162,7 @@ func (b *bench) startCluster(ctx context.Context, name string) error {
 }
 
 // addStandbys makes the synchronous pair.
-func (b *bench) addStandbys(ctx context.Context, c *devcluster.Cluster, url string) error {
+func addStandbys(ctx context.Context, c *devcluster.Cluster, url string) error {
 	for range 2 {
 		if err := c.AddStandby(ctx); err != nil {
 			return err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"mtm"
 	"mtm/cmd/internal/overview"
 )
 
@@ -21,6 +22,7 @@ var (
 	members          = describe("mtm_generation_members", "Nodes that take part in every commit.")
 	peerConnected    = describe("mtm_peer_connected", "1 while the link to the other node is up.", "peer")
 	peerRTT          = describe("mtm_peer_rtt_seconds", "Average round-trip time of heartbeats, while the link is up.", "peer")
+	peerMessages     = describe("mtm_peer_messages_total", "Messages that were sent to the other node, without heartbeats.", "peer")
 	refereeReachable = describe("mtm_referee_reachable", "1 if the referee answered the node's last request.")
 	diskFree         = describe("mtm_disk_free_bytes", "Free space on the disk of data_dir, or of a local PostgreSQL.", "disk")
 	diskSize         = describe("mtm_disk_size_bytes", "Size of that disk.", "disk")
@@ -33,7 +35,7 @@ type causeGauges struct{ rep *Reporter }
 // Describe implements prometheus.Collector.
 func (causeGauges) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		buildInfo, problem, postgresUp, paused, generation, members, peerConnected, peerRTT, refereeReachable, diskFree, diskSize, databaseCommits,
+		buildInfo, problem, postgresUp, paused, generation, members, peerConnected, peerRTT, peerMessages, refereeReachable, diskFree, diskSize, databaseCommits,
 	} {
 		out <- d
 	}
@@ -65,6 +67,8 @@ func (g causeGauges) Collect(out chan<- prometheus.Metric) {
 	}
 	for _, p := range r.Peers {
 		gauge(peerConnected, flag[p.Connected], strconv.Itoa(p.ID))
+		link, _ := g.rep.link(mtm.NodeID(p.ID))
+		counter(peerMessages, float64(link.Sent), strconv.Itoa(p.ID))
 		if p.Connected {
 			gauge(peerRTT, p.RTT, strconv.Itoa(p.ID))
 		}
