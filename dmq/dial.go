@@ -105,7 +105,8 @@ func (l *link) dial(ctx context.Context) (cc *grpc.ClientConn, closeConn func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	conn := tls.Client(socket.Wrap(raw), l.cfg.clientTLS(l.node))
+	raw = socket.Wrap(raw)
+	conn := tls.Client(raw, l.cfg.clientTLS(l.node))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
 		return nil, nil, err

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/internal/socket"
 	"mtm/proto/mtmpb"
 )
 
@@ -143,7 +142,7 @@ type loggedTLS struct {
 }
 
 func (t loggedTLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := t.TransportCredentials.ServerHandshake(socket.Wrap(raw)) // here, so that gRPC still sets its options on raw
+	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
 	switch {
 	case errors.Is(err, io.EOF): // somebody only looked whether the port is open
 		t.log.Debug("connection without a handshake", keyAddr, raw.RemoteAddr().String())

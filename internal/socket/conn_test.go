@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/net/nettest"
 	"golang.org/x/sync/errgroup"
 
 	"mtm/internal/socket"
@@ -111,4 +112,38 @@ func TestExchangeDoesNotAllocate(t *testing.T) {
 		}))
 		require.NoError(t, failure)
 	})
+}
+
+// The kernel tells of the last bytes and of the end at once.
+func TestEOFFollowsAShortRead(t *testing.T) {
+	eachPair(t, func(t *testing.T, a, b net.Conn) {
+		require.False(t, socket.HungUp(b))
+		_, err := a.Write([]byte("last"))
+		require.NoError(t, err)
+		require.NoError(t, a.Close())
+		require.Eventually(t, func() bool { return socket.HungUp(b) }, time.Minute, time.Millisecond)
+		got, err := io.ReadAll(b)
+		require.NoError(t, err)
+		require.Equal(t, "last", string(got))
+	})
+}
+
+func TestItIsANetConn(t *testing.T) {
+	for _, network := range []string{"tcp", "unix"} {
+		t.Run(network, func(t *testing.T) {
+			nettest.TestConn(t, func() (a, b net.Conn, stop func(), err error) {
+				l, err := nettest.NewLocalListener(network)
+				if err != nil {
+					return nil, nil, nil, err
+				}
+				defer func() { _ = l.Close() }()
+				if a, err = new(net.Dialer).DialContext(t.Context(), network, l.Addr().String()); err != nil {
+					return nil, nil, nil, err
+				}
+				a = socket.Wrap(a)
+				b, err = socket.Listener(l).Accept()
+				return a, b, func() { _, _ = a.Close(), b.Close() }, err
+			})
+		})
+	}
 }

@@ -1,7 +1,9 @@
-// Package socket makes short exchanges on TCP and Unix sockets cheaper.
+// Package socket makes short exchanges on TCP and Unix sockets cheaper than package net does.
 //
-// Package net announces each read and write to the scheduler as a call that may block, though its sockets never do. That wakes the
-// runtime's monitor thread, which then polls every 20 µs, and hands the processor of a write that takes longer to another thread. A
-// process that relays small messages spends more time on this than on the messages. A connection from Wrap makes the same system calls
-// unannounced. It waits in the runtime's poller like any other, so deadlines and Close work as usual.
+//   - It does not announce a read or write to the scheduler as a call that may block. That would wake the runtime's monitor thread.
+//   - It reads only when the kernel has said that there is something. Package net tries first, and so finds nothing once per message.
+//   - It is not woken when the other side of a Unix socket reads.
+//
+// For that, a connection from Wrap leaves the runtime's poller for an epoll instance that all share. One goroutine waits for that, in
+// the runtime's poller.
 package socket

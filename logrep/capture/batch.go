@@ -16,9 +16,9 @@ import (
 // does, and slows the walsender down. So the stream is read in batches. Only a commit of this node is in a hurry, and Expect tells of it.
 
 const (
-	largeRows    = 256                  // a transaction with more is read in batches, whoever waits
-	busyMessages = 64                   // after a batch of more, a long pause could fill the socket
-	idlePause    = 5 * time.Millisecond // between batches while nothing is expected
+	largeRows    = 256                   // a transaction with more is read in batches, whoever waits
+	busyMessages = 64                    // after a batch of more, a long pause could fill the socket
+	idlePause    = 20 * time.Millisecond // between batches while nothing is expected
 )
 
 // batching decides when the reader pauses.

@@ -4,6 +4,7 @@ import (
 	"net"
 	"time"
 
+	"mtm/internal/socket"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/session"
 )
@@ -24,7 +25,7 @@ func (d *driver) watchHangUp() {
 				if seen && s.HangUp() {
 					closeWrite(login.Socket(d.login.Backend))
 				} else {
-					look(s.View().Runs && hungUp(login.Socket(d.login.Conn)))
+					look(s.View().Runs && socket.HungUp(login.Socket(d.login.Conn)))
 				}
 			})
 		})
