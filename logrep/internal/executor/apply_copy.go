@@ -1,6 +1,9 @@
 package executor
 
 import (
+	"encoding/binary"
+	"slices"
+
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
@@ -29,11 +32,11 @@ func (t *applyTxn) insertAll(rel *applyRel, bodies [][]byte) error {
 
 // copyRows loads rows of rel by COPY.
 func (t *applyTxn) copyRows(rel *applyRel, bodies [][]byte) error {
-	size := 0
+	size := messageHeader
 	for _, body := range bodies {
 		size += len(body)
 	}
-	buf := make([]byte, 0, size)
+	buf := slices.Grow(t.gather.copyData[:0], size)[:messageHeader]
 	for _, body := range bodies {
 		row, err := t.parseRow(rel, body)
 		if err != nil {
@@ -43,15 +46,23 @@ func (t *applyTxn) copyRows(rel *applyRel, bodies [][]byte) error {
 			return err
 		}
 	}
+	t.gather.copyData = buf
 	return t.sendCopy(rel, buf)
 }
 
-// sendCopy queues a whole COPY, with rows in its text format. It needs no round trip: in the extended protocol PostgreSQL skips
-// the rows if it refuses the COPY, or if an earlier statement has failed.
-func (s *Session) sendCopy(rel *applyRel, rows []byte) error {
+// sendCopy queues a whole COPY. msg has room for a header, and then the rows in text format. It needs no round trip: in the extended
+// protocol PostgreSQL skips the rows if it refuses the COPY, or if an earlier statement has failed.
+func (s *Session) sendCopy(rel *applyRel, msg []byte) error {
 	s.queue(s.statement(rel.copySQL()), nil, sentStmt{rel: rel})
-	s.fe.Send(&pgproto3.CopyData{Data: rows})
+	if s.bytes += len(msg); len(msg) < batchBytes {
+		s.fe.Send(&pgproto3.CopyData{Data: msg[messageHeader:]})
+	} else {
+		msg[0] = 'd'
+		binary.BigEndian.PutUint32(msg[1:], uint32(len(msg)-1))
+		if err := s.wire.sending(func() error { return s.fe.SendUnbufferedEncodedCopyData(msg) }); err != nil {
+			return &BrokenError{err}
+		}
+	}
 	s.fe.Send(&pgproto3.CopyDone{})
-	s.bytes += len(rows)
 	return s.pace()
 }

@@ -87,7 +87,7 @@ func (t *applyTxn) empty(rel *applyRel) error {
 }
 
 func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
-	var buf []byte
+	buf := make([]byte, messageHeader)
 	tuple := make(pgoutput.Tuple, len(rel.Columns))
 	params := make([][]byte, len(rel.Columns))
 	for _, row := range rows {
@@ -112,7 +112,7 @@ func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
 			return err
 		}
 	}
-	if len(buf) == 0 {
+	if len(buf) == messageHeader {
 		return t.drain()
 	}
 	if err := t.sendCopy(rel, buf); err != nil {

@@ -71,11 +71,14 @@ func (d *duplex) idle() { d.room = idleRoom }
 
 // flush writes what fe has buffered, and reads while that is blocked. pgconn's own writes do not come this way: it has a background
 // reader for them, and waits for that to start, which it cannot while readAhead is in a read.
-func (d *duplex) flush(fe *pgproto3.Frontend) error {
+func (d *duplex) flush(fe *pgproto3.Frontend) error { return d.sending(fe.Flush) }
+
+// sending is flush for any call of the codec that writes.
+func (d *duplex) sending(write func() error) error {
 	d.setWriting(true)
 	defer d.setWriting(false)
 	defer d.slow.Stop()
-	return fe.Flush()
+	return write()
 }
 
 // Write implements io.Writer.

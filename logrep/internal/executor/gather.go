@@ -25,8 +25,9 @@ type Gather struct {
 	fixed     *gathered // a table that is not movable; then nothing else is held
 	fixedKind byte      // of its changes: I, U or D
 
-	parents []*gathered // tables that may hold new keys which foreign keys refer to
-	parser  pgoutput.Parser
+	parents  []*gathered // tables that may hold new keys which foreign keys refer to
+	parser   pgoutput.Parser
+	copyData []byte // the buffer of the last COPY
 }
 
 // gatherMode says how far a Gather may depart from one statement for each change.
@@ -251,7 +252,11 @@ func (t *applyTxn) sendHeld(one *gathered) error {
 	if err := t.changeAll(updates); err != nil {
 		return err
 	}
-	return t.insertAll(one.rel, inserts)
+	err := t.insertAll(one.rel, inserts)
+	if clear(inserts); one.inserts == nil {
+		one.inserts = inserts[:0]
+	}
+	return err
 }
 
 // parseRow reads an INSERT of rel. The row is valid until the next call.

@@ -27,6 +27,7 @@ const (
 	payloadVersion = 1
 	frameHeader    = 8
 	readBlock      = 16 << 10      // bytes that small frames share, to save allocations
+	spillStep      = 256 << 10     // bytes that are written, and sent ahead, at once
 	maxFrame       = 1<<30 + 1<<20 // PostgreSQL makes no message larger than 1 GiB
 )
 
@@ -71,7 +72,7 @@ func (w *Writer) drain(limit int) error {
 		}
 		w.spill = spill
 	}
-	if len(w.data) < 64<<10 && limit > 0 {
+	if len(w.data) < spillStep && limit > 0 {
 		return nil
 	}
 	_, err := w.spill.Write(w.data)

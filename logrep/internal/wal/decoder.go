@@ -38,7 +38,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // layout is what a server's log depends on.
 type layout struct {
 	magic                 uint16
-	pageSize, segmentSize mtm.LSN
+	pageSize, segmentSize mtm.LSN // powers of two
 }
 
 // decoder cuts the bytes of the log into records.
@@ -57,7 +57,7 @@ type decoder struct {
 func (d *decoder) feed(b []byte, each func(*record) error) error {
 	for base := d.at; d.at-base < mtm.LSN(len(b)); {
 		rest := b[d.at-base:]
-		if d.at%d.pageSize == 0 {
+		if d.at&(d.pageSize-1) == 0 {
 			if len(rest) < d.headerSize() {
 				return nil
 			}
@@ -75,11 +75,15 @@ func (d *decoder) feed(b []byte, each func(*record) error) error {
 				return fmt.Errorf("%w: a record of %d bytes at %v", ErrFormat, d.total, d.at)
 			}
 		}
-		d.add(rest[:min(len(rest), d.total-d.seen, int(d.pageSize-d.at%d.pageSize))])
-		if d.seen == d.total {
-			if err := d.finish(each); err != nil {
-				return err
-			}
+		part := rest[:min(len(rest), d.total-d.seen, int(d.pageSize-d.at&(d.pageSize-1)))]
+		if d.add(part); d.seen < d.total {
+			continue
+		}
+		if len(part) < d.total {
+			part = d.kept
+		}
+		if err := d.finish(part, each); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -111,9 +115,9 @@ func (d *decoder) enterPage(b []byte) error {
 	return nil
 }
 
-// add takes the next bytes of the record.
+// add takes the next bytes of the record. Most come in one piece, and are not copied.
 func (d *decoder) add(b []byte) {
-	if len(d.kept) < keptBytes || manager(d.kept[offsetManager]) == managerXact {
+	if len(b) < d.total && (len(d.kept) < keptBytes || manager(d.kept[offsetManager]) == managerXact) {
 		d.kept = append(d.kept, b...)
 	}
 	if header := recordHeader - d.seen; header < len(b) {
@@ -123,20 +127,20 @@ func (d *decoder) add(b []byte) {
 	d.at += mtm.LSN(len(b))
 }
 
-// finish checks the record, hands it on, and moves to where the next one starts.
-func (d *decoder) finish(each func(*record) error) error {
+// finish checks the record, of which b is what was kept, hands it on, and moves to where the next one starts.
+func (d *decoder) finish(b []byte, each func(*record) error) error {
 	r := &d.record
-	if crc32.Update(d.crc, castagnoli, d.kept[:offsetCRC]) != order.Uint32(d.kept[offsetCRC:]) {
+	if crc32.Update(d.crc, castagnoli, b[:offsetCRC]) != order.Uint32(b[offsetCRC:]) {
 		return fmt.Errorf("%w: wrong checksum of the record at %v", ErrFormat, r.start)
 	}
-	if err := r.parse(d.kept, d.total); err != nil {
+	if err := r.parse(b, d.total); err != nil {
 		return err
 	}
 	step := mtm.LSN(alignment)
 	if r.manager == managerXLOG && r.info == infoSwitch {
 		step = d.segmentSize
 	}
-	d.at = (d.at + step - 1) / step * step
+	d.at = (d.at + step - 1) &^ (step - 1)
 	r.end = d.at
 	defer d.reset()
 	return each(r)

@@ -49,6 +49,8 @@ type tracker struct {
 	open     map[uint32]*Transaction // by top-level id
 	subs     map[uint32]*Transaction // by the ids of subtransactions
 	rows     lockTable
+	lastXID  uint32       // of which owner was asked last; 0: none
+	last     *Transaction // and its answer
 
 	ownerless []CatalogEntry // new files whose records name no transaction
 
@@ -100,6 +102,13 @@ func (k *tracker) add(r *record) error {
 
 // owner is the transaction that wrote r; nil if none did. A subtransaction's first record names its top-level transaction.
 func (k *tracker) owner(r *record) *Transaction {
+	if r.xid != k.lastXID {
+		k.lastXID, k.last = r.xid, k.findOwner(r)
+	}
+	return k.last
+}
+
+func (k *tracker) findOwner(r *record) *Transaction {
 	if t := k.subs[r.xid]; t != nil || r.xid == 0 {
 		return t
 	}
@@ -128,6 +137,7 @@ func (k *tracker) end(xid uint32) {
 	}
 	k.rows.release(t)
 	delete(k.open, xid)
+	k.lastXID, k.last = 0, nil
 }
 
 func (k *tracker) xact(r *record, c *cursor) {
