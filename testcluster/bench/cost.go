@@ -13,11 +13,12 @@ import (
 	"mtm/testcluster/devcluster"
 )
 
-// What is asked of a lone commit.
+// What is asked of a lone commit, and of a row in bulk.
 var (
 	originCalls = target{direction: atMost, required: 40}
 	peerCalls   = target{direction: atMost, required: 28}
 	daemonShare = target{direction: atMost, required: 0.6} // of release 0.2.0
+	rowCost     = target{direction: atMost, required: 10}  // µs of all daemons, in a load
 )
 
 // costTurn is one turn of one system with one number of clients.
@@ -54,7 +55,26 @@ func (l *lab) cost(ctx context.Context) (goals []goal, err error) {
 		}
 	}
 	l.print(table)
-	return l.costGoals(clientsText(clients[0]), systems, turns), nil
+	row, err := l.costOfRow(ctx, systems[0])
+	return append(l.costGoals(clientsText(clients[0]), systems, turns), row), err
+}
+
+// costOfRow is the daemons' processor time in a load that has no clients beside it.
+func (l *lab) costOfRow(ctx context.Context, s *system) (goal, error) {
+	rows := l.largeRows(500_000)
+	turns, err := alternate(l.rounds, 1, func(int, int) (sample, error) {
+		if err := execute(ctx, s.urls[0], "DROP TABLE IF EXISTS big", createBig); err != nil {
+			return sample{}, err
+		}
+		return s.metered(func() (sample, error) {
+			return sample{}, errors.Join(execute(ctx, s.urls[0], fillBig(rows)), s.settle(ctx))
+		})
+	})
+	if err != nil {
+		return goal{}, err
+	}
+	each := seriesOf(turns[0], func(t sample) float64 { return 1000 * milliseconds(t.cpu.daemons) / float64(rows) })
+	return goal{target: rowCost, what: fmt.Sprintf("processor time of mtmd for each of %d loaded rows, µs", rows), ours: each.String() + " µs", beside: "–", figure: median(each)}, nil
 }
 
 // costGoals is about the first number of clients. turns are by system, round and number of clients.

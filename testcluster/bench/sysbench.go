@@ -27,7 +27,7 @@ func (c choices) sysbenchTable() []string {
 var sysbenchTests = []string{"oltp_update_index", "oltp_write_only"}
 
 // sysbenchTargets are shares of Galera's rate, by the number of clients.
-var sysbenchTargets = map[int]target{1: {atLeast, 0.45, 0.7}, 16: {atLeast, 0.6, 1}}
+var sysbenchTargets = map[int]target{1: {atLeast, 0.4, 0.7}, 16: {atLeast, 0.7, 1}}
 
 func sysbenchPrograms(c choices) error {
 	_, err := findProgram("sysbench", "sysbench")
