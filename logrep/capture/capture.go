@@ -217,9 +217,11 @@ func (s *captureStream) run(ctx context.Context, slot string) error {
 	if err := c.openLists(ctx); err != nil {
 		return err
 	}
+	if err := s.chooseOrigins(ctx); err != nil {
+		return err
+	}
 	g, ctx := errgroup.WithContext(ctx)
 	defer postgres.Interruptible(ctx, conn)()
-	s.skipsApplied = postgres.ServerVersion(conn) >= firstWithOrigins && !c.resume.allOrigins
 	if err := startReplication(conn, slot, c.cfg.Publication, c.resume, s.skipsApplied); err != nil {
 		return err
 	}

@@ -83,8 +83,11 @@ func PeekEnds(ctx context.Context, cfg postgres.Config) ([]mtm.Ended, error) {
 			err = log.CatchUp(ctx, end)
 		}
 	}
+	if err != nil { // a part would mislead: a rollback may be that of an earlier try
+		return nil, err
+	}
 	slices.SortFunc(ends, func(a, b mtm.Ended) int { return cmp.Compare(a.LSN, b.LSN) }) // while a slot is replaced there are two
-	return slices.Compact(ends), err
+	return slices.Compact(ends), nil
 }
 
 // endList implements wal.Others.

@@ -19,7 +19,8 @@ import (
 )
 
 // A slot delivers in order, so a transaction that PostgreSQL cannot decode stops all that follow it, at every attempt. Capture refuses
-// it and starts the stream again behind its last record. Nothing else is skipped: all that ended earlier has been delivered. Refusing is
+// it and starts the stream again behind its last record. Nothing else is skipped: all that ended earlier has been delivered, or is
+// refused too. Refusing is
 // safe because no other node hears of a transaction before capture has delivered it.
 //
 // A streamed transaction has no last record yet. Its session is aborted, and the slot is read without streaming until the transaction
@@ -178,7 +179,7 @@ func (c *Capture) outlast(ctx context.Context, xid uint32, cause *mtm.Error) (mt
 	}
 	end, err := flushedWAL(ctx, conn)
 	for err == nil {
-		if seen, _ := c.positions(); seen >= end {
+		if c.Decoded() >= end {
 			break
 		}
 		err = await.Sleep(ctx, abortPause/10)

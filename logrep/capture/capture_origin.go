@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"context"
 	"strings"
 
 	"mtm/logrep/internal/postgres"
@@ -19,6 +20,16 @@ func ownOrigin(c *postgres.Config, name string) bool {
 
 // firstWithOrigins is the first version of PostgreSQL that can leave out all changes that have an origin.
 const firstWithOrigins = 16
+
+// chooseOrigins sets skipsApplied. A server with assertions fails one if it leaves out the commit of a transaction that it has streamed.
+func (s *captureStream) chooseOrigins(ctx context.Context) error {
+	if postgres.ServerVersion(s.conn) < firstWithOrigins || s.resume.allOrigins {
+		return nil
+	}
+	rows, err := postgres.Query(ctx, s.lists, "SELECT WHERE current_setting('debug_assertions') = 'off'")
+	s.skipsApplied = len(rows) > 0
+	return err
+}
 
 // checkOrigins has a stream that leaves those out start again with all, once the log shows that a client has used an origin. It is called
 // before anything up to the reader's position is delivered or confirmed, so that transaction comes again, whole. The caller holds logMu.

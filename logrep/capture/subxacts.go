@@ -58,6 +58,9 @@ func (s *captureStream) dropAborted(ctx context.Context, t *capturedTxn, end mtm
 	if err == nil && exact {
 		return nil
 	}
+	if err == nil {
+		err = s.mayPass(ctx, end)
+	}
 	if err == nil && end == 0 {
 		err = errNoEnd
 	} else if err == nil {

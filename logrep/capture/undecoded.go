@@ -55,15 +55,27 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) e
 	return nil
 }
 
+// searchTo precedes passing end in any way. The caller holds logMu.
+func (s *captureStream) searchTo(ctx context.Context, end mtm.LSN) error {
+	if err := s.log.CatchUp(ctx, end); err != nil {
+		return err
+	}
+	return s.checkOrigins()
+}
+
+// mayPass is searchTo for a caller that does not.
+func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
+	s.logMu.Lock()
+	defer s.logMu.Unlock()
+	return s.searchTo(ctx, end)
+}
+
 // addUndecoded completes t, a transaction of this node's gateway that has made its last change before end, with what the log says of it.
 // An *mtm.Error refuses it.
 func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
-	if err := s.log.CatchUp(ctx, end); err != nil {
-		return err
-	}
-	if err := s.checkOrigins(); err != nil {
+	if err := s.searchTo(ctx, end); err != nil {
 		return err
 	}
 	if err := t.checkDefinitions(s.log.Transaction(xid)); err != nil {

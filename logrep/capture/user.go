@@ -59,6 +59,9 @@ func (s *captureStream) userPrepared(ctx context.Context, t *capturedTxn, gid mt
 		return nil
 	}
 	// A session of an earlier life prepared it, and will not announce it.
+	if err := s.mayPass(ctx, lsn); err != nil {
+		return errors.Join(err, t.abort())
+	}
 	s.cfg.Catalog.Announces(gid)
 	s.mu.Lock()
 	s.delivered = max(s.delivered, lsn)

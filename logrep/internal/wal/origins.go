@@ -10,19 +10,21 @@ const prepareNameAt = 72
 
 // origins takes each record, before the tracker forgets the transaction that it ends.
 func (k *tracker) origins(r *record) {
-	if r.xid == 0 || !r.imported && r.manager != managerXact && r.manager != managerMessage {
+	if r.xid == 0 {
 		return
 	}
-	t := k.owner(r)
-	if t.imported = t.imported || r.imported; !t.imported || r.end <= k.known {
+	t, op := k.owner(r), r.info&opMask
+	t.imported = t.imported || r.imported
+	t.native = t.native || !r.imported && r.manager == managerHeap && (op == heapInsert || op == heapDelete || op == heapUpdate || op == heapHotUpdate)
+	if !t.imported || r.end <= k.known {
 		return
 	}
-	switch op := r.info & opMask; {
+	switch {
 	case r.manager == managerXact && op == xactPrepare:
 		own := len(r.data) > prepareNameAt && bytes.HasPrefix(r.data[prepareNameAt:], k.ownPrefix)
-		k.clientOrigin = k.clientOrigin || own || !r.imported
+		k.clientOrigin = k.clientOrigin || own || t.native || !r.imported
 	case r.manager == managerXact && op == xactCommit:
-		k.clientOrigin = k.clientOrigin || !r.imported
+		k.clientOrigin = k.clientOrigin || t.native || !r.imported
 	case r.holdsOpen():
 		k.clientOrigin = true
 	}
@@ -32,5 +34,5 @@ func (k *tracker) origins(r *record) {
 func (r *Reader) WatchOrigins(ownPrefix string) { r.tracker.ownPrefix = []byte(ownPrefix) }
 
 // ClientOrigin reports whether the reader has passed the end of such a transaction: a client's that has any record with an origin, or
-// another that has some with and ends without.
+// another that has some with and some without.
 func (r *Reader) ClientOrigin() bool { return r.tracker.clientOrigin }

@@ -6,6 +6,7 @@ import "slices"
 type Transaction struct {
 	changesRows bool // in any database
 	imported    bool // a record of it has a replication origin
+	native      bool // a change of a row has none
 
 	xid     uint32
 	subs    []uint32        // its subtransactions that have written a record
