@@ -70,7 +70,7 @@ BEGIN
             sure := 'pg_sequences'::regclass <> ALL (used); -- it has run DISCARD SEQUENCES
         END;
         shared := sure AND mtm.shares_values(m, last);
-        IF shared AND m.stepped AND may_lock AND mtm.try_lock_sequence(seq) THEN
+        IF shared AND m.stepped AND may_lock AND mtm.may_use(seq, 'USAGE, UPDATE') AND mtm.try_lock_sequence(seq) THEN
             last := pg_sequence_last_value(seq);
             last := setval(seq, mtm.next_in_class(m, last));
         END IF;
@@ -175,7 +175,6 @@ BEGIN
         RETURN;
     END IF;
     SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;
-    here := mtm.shares_values(m, last);
     WHILE last IS NULL OR CASE WHEN s.seqincrement > 0 THEN last < seen ELSE last > seen END LOOP
         IF s.seqcache > 1 THEN
             DISCARD SEQUENCES; -- a value from this session's cache would not move it
@@ -190,11 +189,12 @@ BEGIN
         END;
         last := pg_sequence_last_value(seq);
     END LOOP;
+    here := mtm.shares_values(m, last); -- its steps have kept its class
     IF (shared OR shared IS NOT NULL AND here AND m.stepped) AND mtm.is_used_here(seq) THEN -- whoever draws from now on is beyond seen
         RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
             DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
     END IF;
-    IF here AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- that voids what sessions have cached
+    IF (here OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- that voids what sessions have cached
         RAISE EXCEPTION 'another node may have cached the same values of sequence %', seq USING ERRCODE = 'feature_not_supported',
             DETAIL = 'An event trigger that is enabled ALWAYS or REPLICA prevents discarding them.', HINT = 'Give the sequence CACHE 1.';
     END IF;
@@ -209,7 +209,8 @@ BEGIN
     RETURN EXISTS (WITH l AS MATERIALIZED (SELECT * FROM pg_lock_status())
         SELECT FROM l WHERE relation = seq AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND mode <> 'AccessShareLock'
             AND pid IS DISTINCT FROM pg_backend_pid()
-            AND NOT EXISTS (SELECT FROM pg_stat_get_activity(NULL) a WHERE a.pid = l.pid AND application_name = 'mtm_apply')
+            AND NOT EXISTS (SELECT FROM pg_stat_get_activity(NULL) a WHERE a.pid = l.pid AND application_name = 'mtm_apply'
+                AND usesysid = (SELECT oid FROM pg_authid WHERE rolname = session_user))
             AND NOT EXISTS (SELECT FROM l x WHERE l.pid IS NULL AND x.virtualtransaction = l.virtualtransaction
                 AND (x.transactionid = ANY (before) OR x.transactionid IN (SELECT transaction FROM pg_prepared_xact() WHERE gid ~ remote))));
 END $$;

@@ -209,7 +209,7 @@ BEGIN
         RETURN NULL;
     ELSIF NOT called AND last = s.user_start THEN
         RETURN s.set_start;
-    ELSIF called AND last BETWEEN s.set_min AND s.set_max THEN
+    ELSIF called AND last BETWEEN s.set_min AND s.set_max AND abs(s.user_increment::numeric) <> width THEN -- not the step of an earlier cluster
         member := mtm.in_class(last::numeric + s.user_increment, base, width, up);
     END IF;
     IF member BETWEEN s.set_min AND s.set_max THEN

@@ -9,7 +9,7 @@ DECLARE
     next numeric;
 BEGIN
     SELECT p.* INTO s FROM mtm.sequences JOIN pg_sequence p ON seqrelid = seqid WHERE seqid = seq AND mode = 'dense' AND NOT stepped;
-    IF NOT FOUND OR NOT mtm.may_set(seq) THEN
+    IF NOT FOUND OR NOT mtm.may_use(seq, 'UPDATE') THEN
         RETURN seq;
     END IF;
     EXECUTE format('SELECT last_value::numeric + is_called::int * $1 FROM %s', seq) INTO next USING s.seqincrement;
@@ -20,9 +20,9 @@ BEGIN
     RETURN seq;
 END $$;
 
--- Whether the session's role may call setval().
-CREATE OR REPLACE FUNCTION mtm.may_set(seq oid) RETURNS boolean LANGUAGE sql STABLE
-RETURN has_sequence_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), seq, 'UPDATE');
+-- Whether the session's role has one of those privileges.
+CREATE OR REPLACE FUNCTION mtm.may_use(seq oid, privileges text) RETURNS boolean LANGUAGE sql STABLE
+RETURN has_sequence_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), seq, privileges);
 
 -- Has the other nodes go back to where dense sequences stand. With the lock, each other transaction that draws from it is finished here
 -- before, or begins when this one is prepared on all nodes. So none is followed in vain. Without the lock they stay ahead, which leaves a gap.
@@ -33,7 +33,7 @@ DECLARE
     called boolean;
 BEGIN
     FOR seq IN SELECT seqid FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE seqid = ANY (seqs) AND mode = 'dense' AND NOT stepped LOOP
-        EXIT WHEN NOT (mtm.may_set(seq) AND mtm.try_lock_sequence(seq));
+        EXIT WHEN NOT (mtm.may_use(seq, 'UPDATE') AND mtm.try_lock_sequence(seq));
         EXECUTE format('SELECT last_value, is_called FROM %s', seq) INTO last, called;
         PERFORM mtm.must_send(), mtm.say('mtm.setval',
             json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'value', last, 'called', called, 'back', true)::text)
@@ -60,14 +60,20 @@ DECLARE
     s mtm.sequences;
     up boolean;
     next numeric;
+    base numeric;
 BEGIN
     SELECT * INTO s FROM mtm.sequences WHERE seqid = seq AND stepped AND mode <> 'block' AND v BETWEEN user_min AND user_max;
     IF s.seqid IS NULL THEN
         RETURN;
     END IF;
     up := s.set_increment > 0;
+    base := s.anchor::numeric + ((SELECT id FROM mtm.node) - 1) * s.grain::numeric;
+    IF s.mode IN ('ascending', 'dense') AND mtm.shares_values(s, pg_sequence_last_value(seq)) THEN -- only a commit that has it alone may end that
+        s.set_start := pg_sequence_last_value(seq);
+        base := s.set_start;
+    END IF;
     next := mtm.in_class(CASE WHEN NOT called THEN v::numeric WHEN up THEN v::numeric + 1 ELSE v::numeric - 1 END,
-        s.anchor::numeric + ((SELECT id FROM mtm.node) - 1) * s.grain::numeric, 16 * abs(s.grain::numeric), up);
+        base, 16 * abs(s.grain::numeric), up);
     fits := next BETWEEN s.set_min AND s.set_max;
     value := CASE WHEN fits THEN next WHEN up THEN s.set_max ELSE s.set_min END;
     IF fits AND called AND s.mode IN ('ascending', 'dense') THEN
@@ -152,4 +158,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.may_set, mtm.say_set_back, mtm.follow_set_back, mtm.may_setval, mtm.say_setval, mtm.follow_setval FROM public;
+REVOKE ALL ON FUNCTION mtm.may_use, mtm.say_set_back, mtm.follow_set_back, mtm.may_setval, mtm.say_setval, mtm.follow_setval FROM public;

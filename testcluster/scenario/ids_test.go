@@ -100,6 +100,8 @@ func outOfClass(t *testing.T, sessions []*pgx.Conn) {
 		sendEach(t, sessions[1], "BEGIN", fmt.Sprintf("SELECT reset(%d)", one[int64](t, sessions[2], next)), "ROLLBACK", "BEGIN")
 		sendEach(t, sessions[2], "BEGIN")
 		require.Equal(t, one[int64](t, sessions[1], next), one[int64](t, sessions[2], next))
+		sendEach(t, sessions[1], "SELECT setval('orders_id_seq', currval('orders_id_seq') + 100)")
+		sendEach(t, order[1], "SET LOCAL application_name = 'mtm_apply'")
 		require.Equal(t, "40001", sqlState(sendOnce(t, order[0], "COMMIT")))
 		sendEach(t, order[1], "COMMIT")
 	}
