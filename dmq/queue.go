@@ -94,7 +94,7 @@ func (q *Queue) Run(ctx context.Context) error {
 	server := q.newServer()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		if err := server.Serve(socket.Listener(q.cfg.Listener)); err != nil && ctx.Err() == nil {
+		if err := server.Serve(socket.Listener(q.cfg.Listener, remote.ServerWait)); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("dmq: %w", err)
 		}
 		return nil

@@ -18,10 +18,12 @@ const (
 	Silence = clientQuiet + clientWait
 	// ConnectWait bounds an attempt to connect, with its handshake.
 	ConnectWait = 10 * time.Second
+	// ServerWait is how long a server waits for the answer to a ping, or for the acknowledgement of data.
+	ServerWait = 5 * time.Second
 
 	// A side that has heard nothing for its quiet time pings, and waits for the answer. The server pings first: those of release 0.2.0
 	// and before hang up on a client that pings often.
-	serverQuiet, serverWait = 10 * time.Second, 5 * time.Second
+	serverQuiet, serverWait = 10 * time.Second, ServerWait
 	clientQuiet, clientWait = 12 * time.Second, 8 * time.Second
 )
 

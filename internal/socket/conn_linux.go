@@ -218,6 +218,12 @@ func HungUp(c net.Conn) (gone bool) {
 	return false
 }
 
+func limitUnacknowledged(c net.Conn, limit time.Duration) {
+	if own, is := c.(*conn); is {
+		_ = unix.SetsockoptInt(own.fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(limit.Milliseconds())) // a Unix socket has none
+	}
+}
+
 // Close implements net.Conn.
 func (c *conn) Close() error {
 	c.life.Lock()

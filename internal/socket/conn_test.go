@@ -141,7 +141,7 @@ func TestItIsANetConn(t *testing.T) {
 					return nil, nil, nil, err
 				}
 				a = socket.Wrap(a)
-				b, err = socket.Listener(l).Accept()
+				b, err = socket.Listener(l, time.Minute).Accept()
 				return a, b, func() { _, _ = a.Close(), b.Close() }, err
 			})
 		})

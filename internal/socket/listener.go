@@ -1,11 +1,19 @@
 package socket
 
-import "net"
+import (
+	"net"
+	"time"
+)
 
-// Listener has l give wrapped connections.
-func Listener(l net.Listener) net.Listener { return listener{l} }
+// Listener has l give wrapped connections. One whose data is not acknowledged for unacknowledged fails, as gRPC has it for a net.TCPConn.
+func Listener(l net.Listener, unacknowledged time.Duration) net.Listener {
+	return listener{l, unacknowledged}
+}
 
-type listener struct{ net.Listener }
+type listener struct {
+	net.Listener
+	unacknowledged time.Duration
+}
 
 // Accept implements net.Listener.
 func (l listener) Accept() (net.Conn, error) {
@@ -13,5 +21,7 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Wrap(c), nil
+	c = Wrap(c)
+	limitUnacknowledged(c, l.unacknowledged)
+	return c, nil
 }

@@ -22,7 +22,7 @@ func TestSubjectsAreChosenInTheirOwnOrder(t *testing.T) {
 	for text, want := range map[string]string{
 		"bulk,sysbench,bulk": "sysbench bulk",
 		"required":           "sysbench reads function queue ddl migration bulk roundtrips tpcb cost owner databases",
-		"growth,required":    "sysbench reads function queue ddl migration bulk roundtrips tpcb owner databases growth",
+		"growth,required":    "sysbench reads function queue ddl migration bulk roundtrips tpcb cost owner databases growth",
 	} {
 		chosen, err := chooseSubjects(text)
 		require.NoError(t, err)
