@@ -132,7 +132,7 @@ func (l *lab) costSystems(ctx context.Context) (systems []*system, err error) {
 	for _, n := range primary.cluster.Info(ctx).Nodes[1:] {
 		primary.servers = append(primary.servers, n.PostgresPid)
 	}
-	return systems, err
+	return systems, errors.Join(err, systems[0].awaitAllNodes(ctx), systems[1].awaitAllNodes(ctx)) // elections before the first turn do no harm
 }
 
 // costTurns runs a turn for each number of clients, after one that does not count.

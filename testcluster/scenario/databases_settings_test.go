@@ -14,7 +14,7 @@ const extremesSQL = `SELECT string_agg(format('ALTER DATABASE extreme SET %1$I =
 	FROM pg_settings, LATERAL (SELECT CASE vartype
 		WHEN 'bool' THEN ((setting = 'on') <> $1)::text
 		WHEN 'enum' THEN enumvals[CASE WHEN $1 THEN cardinality(enumvals) ELSE 1 END]
-		WHEN 'integer' THEN CASE WHEN $1 THEN max_val ELSE greatest(min_val::int, 1)::text END END) v (value)
+		WHEN 'integer' THEN CASE WHEN $1 THEN max_val ELSE greatest(min_val::int, CASE name WHEN 'vacuum_buffer_usage_limit' THEN 128 ELSE 1 END)::text END END) v (value)
 	WHERE context = 'user' AND value IS NOT NULL AND name !~ '^transaction_(read_only|isolation|deferrable)$|^default_transaction_read_only$'`
 
 // ownersSettingsSpareMtmd: whatever the owner of a database sets for its clients, mtmd's sessions there go on working.
