@@ -23,7 +23,7 @@ const (
 
 	// A side that has heard nothing for its quiet time pings, and waits for the answer. The server pings first: those of release 0.2.0
 	// and before hang up on a client that pings often.
-	serverQuiet, serverWait = 10 * time.Second, ServerWait
+	serverQuiet             = 10 * time.Second
 	clientQuiet, clientWait = 12 * time.Second, 8 * time.Second
 )
 
@@ -43,7 +43,7 @@ func WithOwnHeartbeats() grpc.DialOption {
 // NewServer makes a server that ends the calls of a silent client. It closes a connection without calls after idle; 0: never.
 func NewServer(idle time.Duration, opts ...grpc.ServerOption) *grpc.Server {
 	return grpc.NewServer(append([]grpc.ServerOption{
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: idle, Time: serverQuiet, Timeout: serverWait}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: idle, Time: serverQuiet, Timeout: ServerWait}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: serverQuiet / 2, PermitWithoutStream: true}),
 		grpc.ConnectionTimeout(ConnectWait),
 	}, opts...)...)

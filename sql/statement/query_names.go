@@ -19,9 +19,9 @@ func QueryName(name string) string { return "." + CalledAs(strings.ToLower(name)
 
 // noteQuery sets s.Query.
 func noteQuery(w words, s *Statement) {
-	q := &Query{Uses: w.relations()}
+	q := &Query{}
 	name := func(i int) string { return QueryName(catalogName(w.word(w.lastPart(i)))) }
-	switch view := w.find(t.Token_VIEW); w.at(0) {
+	switch w.at(0) {
 	case t.Token_PREPARE, t.Token_DECLARE:
 		if s.Kind == PrepareTx {
 			return
@@ -36,7 +36,7 @@ func noteQuery(w words, s *Statement) {
 	case t.Token_FETCH, t.Token_MOVE:
 		q.Uses = []string{name(len(w.tokens) - 1)}
 	case t.Token_CREATE:
-		if view > 0 && view <= 5 && w.at(view-1) != t.Token_MATERIALIZED && s.Timing == Stored {
+		if view := w.find(t.Token_VIEW); view > 0 && view <= 5 && w.at(view-1) != t.Token_MATERIALIZED && s.Timing == Stored {
 			q.Stored = name(view + 1)
 		} else if s.Timing == Stored {
 			return
@@ -48,6 +48,9 @@ func noteQuery(w words, s *Statement) {
 		}
 	default:
 		return
+	}
+	if q.Uses == nil {
+		q.Uses = w.relations()
 	}
 	for i := range w.tokens {
 		if strength, _ := w.lockingClause(i); strength != 0 {
