@@ -114,8 +114,8 @@ func (p Proc) thawFamily() error {
 	return nil
 }
 
-// killFamily ends p and its descendants by SIGKILL, as a power cut would, and waits for their end. The parent is
-// frozen first: a postmaster that sees a child die would restart the others.
+// killFamily ends p and its descendants by SIGKILL, as a power cut would, waits for their end, and frees their
+// shared memory. The parent is frozen first: a postmaster that sees a child die would restart the others.
 func (p Proc) killFamily(ctx context.Context) error {
 	if !p.Alive() {
 		return nil
@@ -124,6 +124,7 @@ func (p Proc) killFamily(ctx context.Context) error {
 		return err
 	}
 	all := p.family()
+	shared := sharedMemoryOf(all)
 	for _, one := range all {
 		if err := one.Signal(syscall.SIGKILL); err != nil {
 			return err
@@ -134,7 +135,7 @@ func (p Proc) killFamily(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return shared.remove()
 }
 
 type procStat struct {
