@@ -85,7 +85,8 @@ type Standing struct {
 	Commit             mtm.GID // the commit that is under way; zero: none
 
 	Tentative bool      // its statement may hold row locks that the cluster has not granted; Doom only has it run again
-	Retreated time.Time // when it last gave such locks up
+	Retreated time.Time // when it last gave such locks up, or lost a transaction
+	Aborted   bool      // Doom has hit its transaction, which may still hold its locks
 }
 
 // Standing describes the session of PostgreSQL process pid.
@@ -98,7 +99,7 @@ func (s *Server) Standing(pid int32) Standing {
 	_, lasting := o.driver.features.advisory.Holds()
 	return Standing{
 		TableLock: st.TableLock, SessionLock: lasting, KeepsAdvisoryLocks: s.KeepsAdvisoryLocks(pid), Committing: st.HasPermit,
-		FirstTry: st.FirstTry, Commit: st.Commit, Tentative: st.Tentative, Retreated: st.Retreated,
+		FirstTry: st.FirstTry, Commit: st.Commit, Tentative: st.Tentative, Retreated: st.Retreated, Aborted: st.Aborted,
 	}
 }
 

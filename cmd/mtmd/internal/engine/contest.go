@@ -52,6 +52,9 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	if verdict, settled := r.tentative(c, holder); settled {
 		return verdict
 	}
+	if holder.Aborted { // or both would lose
+		return logrep.Verdict{}
+	}
 	start := r.now - min(uint64(c.Elapsed.Microseconds()), r.now)
 	if holder.FirstTry != 0 {
 		start = min(start, mtm.StartOf(holder.FirstTry, r.now))

@@ -33,6 +33,8 @@ func TestWhoWinsAgainstAnApplier(t *testing.T) {
 		"long only by its lock wait":    {contest: logrep.Contest{Began: 1, Elapsed: time.Second, Worked: ms, Busy: time.Second, Waits: true}, remote: now, want: "loses"},
 		"long, against younger DDL":     {contest: ran(100 * ms), remote: now - mtm.HeadStart, want: "is older"},
 		"long, and its commit is stuck": {with(ran(time.Second), waits), now, gateway.Standing{Committing: true}, "loses"},
+		"long, but aborted meanwhile":   {ran(101 * ms), now, gateway.Standing{Aborted: true}, "loses"},
+		"long, but rolled back since":   {ran(101 * ms), now, gateway.Standing{Retreated: time.Unix(1, 0)}, "waits"},
 		"busy":                          {contest: with(ran(20*ms), busy), remote: now, want: "waits"},
 		"busy, but younger":             {contest: with(ran(20*ms), busy), remote: ago(30 * ms), want: "loses"},
 		"table lock, older writer":      {contest: with(ran(ms), table), remote: ago(time.Hour), want: "table lock"},

@@ -27,6 +27,7 @@ type Winner struct {
 type conflict struct {
 	cause       *mtm.Error
 	rollbackDue bool
+	replacing   bool // PostgreSQL has not rolled the block back yet
 	untold      *mtm.Error
 	stalled     time.Time // when the running COPY FROM STDIN was first asked to end
 
@@ -141,8 +142,9 @@ func (s receiver) replaceBlock(cause *mtm.Error) {
 	if failed {
 		s.pg.AddError(cause, backend.Gateway)
 	}
+	s.conflict.replacing = true
 	s.sync(backend.Gateway, func() {
-		s.result, s.conflict.untold = result{}, cmp.Or(cause, s.conflict.untold)
+		s.result, s.conflict.untold, s.conflict.replacing = result{}, cmp.Or(cause, s.conflict.untold), false
 		s.conflict.noteLoss(cause, s.micros(), s.env.Now())
 		s.then(s.bound.receive)
 	})

@@ -243,13 +243,17 @@ type Standing struct {
 	LastLive  mtm.GID // the last that committed, or may have
 
 	Tentative bool      // its statement may hold row locks that it would give up rather than fail
-	Retreated time.Time // when it last did so
+	Retreated time.Time // when it last did so, or lost a transaction
+	Aborted   bool      // its transaction is being aborted
 }
 
 // Standing gives the present one.
 func (s *Session) Standing() Standing {
 	st := Standing{TableLock: s.plan.Block.LocksTables(), Last: s.history.committed, LastLive: s.history.live}
 	st.Tentative, st.Retreated = s.trial != nil && s.trial.phase != settled, s.history.retreated
+	if st.Aborted = s.conflict.cause != nil || s.conflict.replacing; s.conflict.lostAt.After(st.Retreated) {
+		st.Retreated = s.conflict.lostAt
+	}
 	if s.conflict.lostLately(s.env.Now()) {
 		st.FirstTry = s.conflict.since
 	}
