@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/retry"
 	"mtm/internal/socket"
 	"mtm/logrep/internal/await"
 )
@@ -37,7 +38,7 @@ type pause int
 const (
 	pauseNone  pause = iota // it takes the next message as it comes
 	pauseShort              // see socket.Pause.Gather
-	pauseLong               // for idlePause, or until something is expected
+	pauseLong               // for up to idlePause, or until something is expected
 )
 
 // pauseAfter chooses the pause after a batch of so many messages.
@@ -75,7 +76,7 @@ func (c *Capture) inBatches(dial pgconn.DialFunc) pgconn.DialFunc {
 				c.batch.gathered(p.Gather())
 			case pauseLong:
 				p.Mute()
-				timer.Reset(idlePause)
+				timer.Reset(retry.Until(idlePause))
 				select {
 				case <-timer.C:
 				case <-c.batch.hurry:

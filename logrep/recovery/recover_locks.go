@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/logrep/internal/await"
+	"mtm/internal/retry"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
@@ -60,7 +60,7 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 	var last busyGroup
 	looks := 1
 	for {
-		if err := await.Sleep(ctx, mtm.Backoff(clearFirst, clearMax, looks)); err != nil {
+		if err := retry.Pause(ctx, mtm.Backoff(clearFirst, clearMax, looks)); err != nil {
 			return err
 		}
 		b, late := r.late()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/retry"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
@@ -104,13 +105,9 @@ func (b *WatchedBackend) Freeze() *FrozenError {
 // Run watches until ctx ends.
 func (d *Watchdog) Run(ctx context.Context) error {
 	defer d.watcher.Close()
-	tick := time.NewTicker(watchEvery)
-	defer tick.Stop()
 	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
+		if err := retry.Pause(ctx, watchEvery); err != nil {
+			return err
 		}
 		silent := d.silent()
 		if len(silent) == 0 {

@@ -15,6 +15,7 @@ import (
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/retry"
 )
 
 // hands are the drivers, as the loop sees them. None of the calls may block for long.
@@ -92,7 +93,7 @@ func (l *loop) think(ctx context.Context) error {
 	if err := l.hand(ctx); err != nil { // what Start left
 		return err
 	}
-	ticker := time.NewTicker(tickEvery)
+	ticker := time.NewTimer(tickEvery)
 	defer ticker.Stop()
 	soon, looked, lookAt := false, uint64(0), uint64(0)
 	for first := true; ; first = false {
@@ -106,7 +107,7 @@ func (l *loop) think(ctx context.Context) error {
 		}
 		// The time comes first: after a pause of the process, what was promised before it may be over.
 		now := l.clock.now()
-		told := l.tell(now, age)
+		l.tell(now, age)
 		changed := first || ticked || now >= looked+lookEvery // while events never run out there is no tick
 		for _, ev := range events {
 			if t, ok := ev.(coordinator.Tick); ok {
@@ -135,14 +136,9 @@ func (l *loop) think(ctx context.Context) error {
 			}
 			changed = l.step(ev) || changed
 		}
-		// While events bring the time along, the ticker is put off and wakes nobody. An election needs its shorter period kept.
-		if e := l.node.Electing(); e != soon || told && !ticked && !soon {
+		if e := l.node.Electing(); ticked || e != soon {
 			soon = e
-			if soon {
-				ticker.Reset(tickSoon)
-			} else {
-				ticker.Reset(tickEvery)
-			}
+			ticker.Reset(retry.Until(tickPeriod(soon)))
 		}
 		l.tellCaught()
 		l.lease(l.node.LeaseEnd())
@@ -165,6 +161,13 @@ func (l *loop) think(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+func tickPeriod(electing bool) time.Duration {
+	if electing {
+		return tickSoon
+	}
+	return tickEvery
 }
 
 // tellCaught answers those who wait for this node to have what another had, and forgets those who wait no more.

@@ -40,7 +40,7 @@ func victims(waits []wait) (pids []uint32) {
 const (
 	postgres = mtmpb.LockSource_LOCK_SOURCE_POSTGRES
 	manager  = mtmpb.LockSource_LOCK_SOURCE_MANAGER
-	retry    = mtmpb.LockSource_LOCK_SOURCE_RETRY
+	retrying = mtmpb.LockSource_LOCK_SOURCE_RETRY
 )
 
 func TestVictims(t *testing.T) {
@@ -54,7 +54,7 @@ func TestVictims(t *testing.T) {
 		"reservations that wait":    {reading(waiting(postgres, 19, 11, 1), waiting(postgres, 29, 21, 2)), []uint32{11}},
 		"reservations that hold":    {reading(waiting(postgres, 11, 19, 2), waiting(postgres, 21, 29, 1)), []uint32{11}},
 		"a cycle in one PostgreSQL": {reading(waiting(postgres, 11, 19, 1), waiting(postgres, 19, 11, 2)), nil},
-		"a retry":                   {reading(waiting(retry, 11, 21, 0), waiting(manager, 21, 11, 2)), []uint32{21}},
+		"a retry":                   {reading(waiting(retrying, 11, 21, 0), waiting(manager, 21, 11, 2)), []uint32{21}},
 	} {
 		require.Equal(t, c.want, victims(c.waits), name)
 	}

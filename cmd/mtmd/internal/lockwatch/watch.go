@@ -17,6 +17,7 @@ import (
 	"mtm/cmd/mtmd/internal/metrics"
 	"mtm/coordinator"
 	"mtm/internal/pgpool"
+	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )
@@ -104,10 +105,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 	defer w.pg.Close()
 	for {
 		period := min(max(time.Duration(w.timeout.Load())/looksPerLimit, minPeriod), maxPeriod)
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(period):
+		if err := retry.Pause(ctx, period); err != nil {
+			return err
 		}
 		if w.cfg.Core.MayDeadlock(period) || w.waiters.Load() > 0 {
 			w.endDeadlocks(ctx)

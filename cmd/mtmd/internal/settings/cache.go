@@ -146,20 +146,15 @@ const setupSQL = `SET lock_timeout = '1s'; SET default_transaction_isolation = '
 
 // Run repeats a failed read, and closes the session in PostgreSQL when ctx ends.
 func (c *Cluster) Run(ctx context.Context) error {
-	tick := time.NewTicker(readPause)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-		}
+	err := retry.Every(ctx, readPause, func() {
 		c.mu.Lock()
-		if ctx.Err() != nil {
-			c.pg.Close()
-		} else if c.failing.Load() {
+		defer c.mu.Unlock()
+		if c.failing.Load() {
 			c.update()
 		}
-		c.mu.Unlock()
-	}
-	return ctx.Err()
+	})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pg.Close()
+	return err
 }

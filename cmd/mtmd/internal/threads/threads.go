@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	"mtm/internal/retry"
 )
 
 const (
@@ -23,6 +25,9 @@ type Disk func() (waited time.Duration, syncs int64)
 func Run(ctx context.Context, disk Disk) error {
 	if os.Getenv("GOMAXPROCS") != "" {
 		return nil
+	}
+	if err := retry.Pause(ctx, sampleEvery); err != nil { // from then on it ticks with other loops
+		return err
 	}
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
