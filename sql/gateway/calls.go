@@ -12,13 +12,17 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// isBrief reports whether c usually returns at once.
-func isBrief(c session.Call) bool {
+// mayCall reports whether a goroutine in role r may wait for c. The client's reader makes only calls that usually return at once.
+// PostgreSQL's reader also waits for a commit, while it has nothing to read: none of these calls needs the session's connection.
+func (d *driver) mayCall(r role, c session.Call) bool {
+	idleReader := r == backendReader && !d.session.View().Runs
 	switch c.(type) {
 	case session.Admit, session.Inspect, session.Permit:
-		return true
+		return r == worker || r == clientReader || idleReader
+	case session.Report, session.Outcome:
+		return r == worker || idleReader
 	}
-	return false
+	return r == worker
 }
 
 // call makes c, and gives the session its result. mu is held, and released meanwhile.
@@ -32,7 +36,9 @@ func (d *driver) call(c session.Call) {
 		d.follow()
 	}
 	var r session.Result
+	d.workers++
 	d.unlocked(func() { r = d.perform(ctx, c) })
+	d.workers--
 	d.stopWait = nil
 	d.session.Return(r)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // driver runs one session.Session. One goroutine reads the client, and one PostgreSQL. Whichever goroutine has an input takes the lock, gives
-// it to the session, and carries out the effects itself, as far as its role allows. So a read and its answer wake no other goroutine.
+// it to the session, and carries out the effects itself, as far as its role allows. So neither a read nor a commit needs a third.
 type driver struct {
 	db       *served
 	srv      *Server
@@ -29,10 +29,8 @@ type driver struct {
 	stopWait func() // ends the wait that PostgreSQL knows nothing of; nil: there is none
 	timer    *time.Timer
 	timerAt  time.Time // zero: it is not running
-	workers  int       // goroutines at work, other than the two readers
-	parked   bool      // one more waits on wake, for a job or for nil
-	wake     chan func()
-	closed   bool // the session is, and takes no more input
+	workers  int       // calls and workers that are under way
+	closed   bool      // the session is, and takes no more input
 }
 
 // writer is the writing half of a connection.
@@ -47,7 +45,7 @@ type role uint8
 
 const (
 	bystander     role = iota // nothing
-	backendReader             // the client. PostgreSQL may wait for it, so it writes there only what cannot block
+	backendReader             // the client, and a commit. PostgreSQL may wait for it, so it writes there only what cannot block
 	clientReader              // both sides, and calls during which the client need not be watched
 	worker                    // anything
 )
@@ -94,7 +92,7 @@ func (d *driver) carryOut(r role) {
 		if d.client.busy {
 			toClient = 0
 		}
-		if e.Call != nil && toBackend+toClient == 0 && (r == worker || r == clientReader && isBrief(e.Call)) {
+		if e.Call != nil && toBackend+toClient == 0 && d.mayCall(r, e.Call) {
 			d.call(e.Call)
 			continue
 		}
@@ -116,30 +114,17 @@ func (d *driver) carryOut(r role) {
 	}
 }
 
-// spawn runs f in a worker, with mu held.
+// spawn runs f in a worker. mu is held, now and then.
 func (d *driver) spawn(f func()) {
-	if d.workers++; d.parked {
-		d.parked = false
-		d.wake <- f
-		return
-	}
-	go d.work(f)
-}
-
-// work is a worker. One stays for the next job: each commit needs one, and a new goroutine would have to grow its stack.
-func (d *driver) work(f func()) {
-	for ; f != nil; f = <-d.wake {
+	d.workers++
+	go func() {
 		d.mu.Lock()
+		defer d.mu.Unlock()
 		f()
 		d.carryOut(worker)
 		d.workers--
 		d.changed.Broadcast()
-		stays := !d.parked && !d.closed
-		d.parked = d.parked || stays
-		if d.mu.Unlock(); !stays {
-			return
-		}
-	}
+	}()
 }
 
 // unlocked runs f without mu.
@@ -180,10 +165,7 @@ func (d *driver) follow() {
 		d.timer.Stop()
 	}
 	if view.Closed && !d.closed {
-		if d.closed = true; d.parked {
-			d.parked = false
-			d.wake <- nil
-		}
+		d.closed = true
 		_, _ = d.login.Conn.SetReadDeadline(time.Unix(1, 0)), d.login.Backend.SetWriteDeadline(time.Now().Add(lastWrite))
 		if _, cause := d.session.Cause(); cause != wire.ErrLeft { // else it may take its time for the last answer
 			_ = d.login.Conn.SetWriteDeadline(time.Now().Add(lastWrite))

@@ -49,7 +49,7 @@ type features struct {
 
 // newDriver puts a session together. Its features add their steps in the order of this list.
 func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *driver {
-	d := &driver{srv: srv, db: db, login: l, ctx: ctx, wake: make(chan func(), 1)}
+	d := &driver{srv: srv, db: db, login: l, ctx: ctx}
 	conf, f, pid := &db.conf, &d.features, l.Key.PID
 	d.changed.L, f.d, f.verified = &d.mu, d, !l.ClaimsAdmin
 	f.advisory = advisory.Feature{
