@@ -128,7 +128,7 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 	for _, p := range c.params {
 		size += len(p)
 	}
-	if size > setMaxBytes || !t.fitsSet(c) {
+	if size > setMaxBytes || !one.endsLike(c) && !t.fitsSet(c) {
 		if err := t.sendHeld(one); err != nil {
 			return err
 		}
@@ -157,6 +157,12 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 		t.gather.mayBeParent(one)
 	}
 	return t.grew(one, size)
+}
+
+// endsLike reports whether the last held UPDATE has the shape of c, which then fits a set too.
+func (one *gathered) endsLike(c *rowChange) bool {
+	n := len(one.updates)
+	return n > 0 && c.byContent == one.updates[n-1].byContent && c.sameShape(one.updates[n-1])
 }
 
 func (one *gathered) wrote(key uint64, at int) {
@@ -245,7 +251,8 @@ func (t *applyTxn) sendHeld(one *gathered) error {
 	}
 	deletes, updates, inserts := one.deletes, one.updates, one.inserts
 	t.gather.bytes -= one.bytes
-	one.deletes, one.updates, one.inserts, one.bytes, one.written, one.hashed = nil, nil, nil, 0, nil, 0
+	one.deletes, one.updates, one.inserts, one.bytes, one.hashed = nil, nil, nil, 0, 0
+	clear(one.written)
 	if err := t.changeAll(deletes); err != nil {
 		return err
 	}
@@ -253,9 +260,9 @@ func (t *applyTxn) sendHeld(one *gathered) error {
 		return err
 	}
 	err := t.insertAll(one.rel, inserts)
-	if clear(inserts); one.inserts == nil {
-		one.inserts = inserts[:0]
-	}
+	clear(inserts)
+	clear(updates)
+	one.inserts, one.updates = inserts[:0], updates[:0]
 	return err
 }
 

@@ -71,6 +71,10 @@ type heldLocks struct {
 type lockTable struct {
 	marks  map[page][]mark
 	multis multiCache
+
+	// The page that last lost all its marks, and whose they were. It stays listed: a bulk update locks and frees it for each of its rows.
+	vacant    page
+	vacatedBy *Transaction
 }
 
 func newLockTable() lockTable { return lockTable{marks: map[page][]mark{}} }
@@ -195,12 +199,20 @@ func (l *lockTable) changed(p page, change mark) {
 // keep sets the marks of a page to those that are left after some of t's were removed.
 func (l *lockTable) keep(p page, t *Transaction, left []mark) {
 	t.locks.marks -= len(l.marks[p]) - len(left)
-	if len(left) > 0 {
-		l.marks[p] = left
-		return
+	if len(left) == 0 && (p != l.vacant || t != l.vacatedBy) {
+		l.forgetVacant()
+		l.vacant, l.vacatedBy = p, t
 	}
-	delete(l.marks, p)
-	delete(t.locks.pages, p)
+	l.marks[p] = left
+}
+
+// forgetVacant takes the vacant page off the lists, unless it has marks again.
+func (l *lockTable) forgetVacant() {
+	if l.vacatedBy != nil && len(l.marks[l.vacant]) == 0 {
+		delete(l.marks, l.vacant)
+		delete(l.vacatedBy.locks.pages, l.vacant)
+	}
+	l.vacatedBy = nil
 }
 
 // release forgets the marks of a transaction that has ended.
@@ -208,6 +220,7 @@ func (l *lockTable) release(t *Transaction) {
 	for p := range t.locks.pages {
 		l.keep(p, t, slices.DeleteFunc(l.marks[p], func(m mark) bool { return m.owner == t }))
 	}
+	l.forgetVacant()
 }
 
 // multiCache has the members of the latest multixacts. A lock beside others names only the multixact, which its session has just made or read.
