@@ -69,8 +69,8 @@ BEGIN
         EXCEPTION WHEN object_not_in_prerequisite_state THEN
             sure := 'pg_sequences'::regclass <> ALL (used); -- it has run DISCARD SEQUENCES
         END;
-        shared := sure AND mtm.shares_values(m, last);
-        IF shared AND m.stepped AND may_lock AND mtm.may_use(seq, 'USAGE, UPDATE') AND mtm.try_lock_sequence(seq) THEN
+        shared := mtm.shares_values(m, last); -- also if it may only have looked
+        IF sure AND shared AND m.stepped AND may_lock AND mtm.may_use(seq, 'USAGE, UPDATE') AND mtm.try_lock_sequence(seq) THEN
             last := pg_sequence_last_value(seq);
             last := setval(seq, mtm.next_in_class(m, last));
         END IF;

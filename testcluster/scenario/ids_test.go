@@ -121,6 +121,13 @@ func smallSequence(t *testing.T, sessions []*pgx.Conn) {
 	first, second := sendAside(t, sessions[0], "COMMIT"), sendAside(t, sessions[1], "COMMIT")
 	require.Contains(t, []string{sqlState(<-first), sqlState(<-second)}, "40001")
 
+	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)")
+	for _, db := range sessions[:2] { // these draws look like mere reads
+		sendEach(t, db, "BEGIN", "INSERT INTO tiny_values "+next, "TABLE pg_sequences", "DISCARD SEQUENCES")
+	}
+	first, second = sendAside(t, sessions[0], "COMMIT"), sendAside(t, sessions[1], "COMMIT")
+	require.Contains(t, []string{sqlState(<-first), sqlState(<-second)}, "40001")
+
 	const cached = "SELECT nextval('tiny_cached')"
 	sendEach(t, sessions[0], "CREATE SEQUENCE tiny_cached MAXVALUE 15 CACHE 2", "BEGIN", cached, "ROLLBACK")
 	require.Equal(t, []int{1, 2, 3}, []int{one[int](t, sessions[1], cached), one[int](t, sessions[1], cached), one[int](t, sessions[0], cached)})
