@@ -20,8 +20,7 @@ import (
 
 // A slot delivers in order, so a transaction that PostgreSQL cannot decode stops all that follow it, at every attempt. Capture refuses
 // it and starts the stream again behind its last record. Nothing else is skipped: all that ended earlier has been delivered, or is
-// refused too. Refusing is
-// safe because no other node hears of a transaction before capture has delivered it.
+// refused too. Refusing is safe because no other node hears of a transaction before capture has delivered it.
 //
 // A streamed transaction has no last record yet. Its session is aborted, and the slot is read without streaming until the transaction
 // has ended; if it was prepared or committed first, it fails once more, now with a known end.

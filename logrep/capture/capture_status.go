@@ -95,7 +95,7 @@ func (c *Capture) postpone(now time.Time) {
 }
 
 // positions is what has been seen, and what PostgreSQL may forget: what the sink acknowledged, and all idle WAL
-// when nothing that was delivered waits for that. Neither beyond where the log has been searched.
+// when nothing that was delivered waits for that. That is never beyond where the log has been searched.
 func (c *Capture) positions() (seen, confirmed mtm.LSN) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -38,12 +38,11 @@ func (s *captureStream) followLog(ctx context.Context, at mtm.LSN, fully bool) e
 	if s.current() != nil {
 		return nil
 	}
+	var needed mtm.LSN
 	if fully || s.log.Behind(at) {
-		if err := s.log.CatchUp(ctx, at); err != nil {
-			return err
-		}
+		needed = at
 	}
-	if err := s.checkOrigins(); err != nil {
+	if err := s.searchTo(ctx, needed); err != nil {
 		return err
 	}
 	s.others.passed(s.log.Passed())
