@@ -12,6 +12,7 @@ type ending struct {
 	cause    error      // nil: it does not. Otherwise PostgreSQL is out of reach, and the next state that needs it gives way to closer.lost
 	fatal    []byte     // what the client is told; nil: it follows from cause
 	eviction *mtm.Error // see Evict
+	answer   func()     // tells the client of a commit whose next block is being begun; nil: there is none
 	stopping bool
 	deaf     bool // the client cannot be written to
 }
@@ -58,9 +59,14 @@ func (s closer) dismiss(e *mtm.Error) {
 	s.then(s.close)
 }
 
-// lost takes the place of a state that needs PostgreSQL. A transaction that was held open still has an outcome, and a Job must return first.
+// lost takes the place of a state that needs PostgreSQL. A commit is still answered, a transaction that was held open still has an
+// outcome, and a Job must return first.
 func (s closer) lost() {
-	switch {
+	switch answer := s.end.answer; {
+	case answer != nil:
+		s.end.answer, s.result = nil, result{}
+		s.pg.Abandon()
+		answer()
 	case s.commit != nil && s.commit.xid != 0:
 		s.commit.broken()
 	case len(s.calls.returns) > 0:

@@ -228,7 +228,11 @@ func (c *commit) abort(e *mtm.Error) {
 
 func (c *commit) done(o outcome) {
 	if o.err == nil && c.chain && c.s.end.cause == nil && c.s.end.eviction == nil {
-		c.s.chain(c.characteristics, func() { c.next(o) })
+		c.s.end.answer = func() { c.next(o) }
+		c.s.chain(c.characteristics, func() {
+			c.s.end.answer = nil
+			c.next(o)
+		})
 		return
 	}
 	c.next(o)
