@@ -12,15 +12,14 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// mayCall reports whether a goroutine in role r may wait for c. The client's reader makes only calls that usually return at once.
-// PostgreSQL's reader also waits for a commit, while it has nothing to read: none of these calls needs the session's connection.
+// mayCall reports whether a goroutine in role r may wait for c. The client's reader makes calls that usually return at once. PostgreSQL's
+// reader waits for a prepared transaction while it has nothing to read: not even the end of the connection would end that wait.
 func (d *driver) mayCall(r role, c session.Call) bool {
-	idleReader := r == backendReader && !d.session.View().Runs
 	switch c.(type) {
 	case session.Admit, session.Inspect, session.Permit:
-		return r == worker || r == clientReader || idleReader
+		return r == worker || r == clientReader
 	case session.Report, session.Outcome:
-		return r == worker || idleReader
+		return r == worker || r == backendReader && !d.session.View().Runs
 	}
 	return r == worker
 }
