@@ -56,6 +56,8 @@ type gathered struct {
 	// only ends a set early.
 	written map[uint64]int
 	hashed  int // how many of inserts are in written: a plain load needs none
+
+	wroteLast int // the size of written in the set before
 }
 
 const (
@@ -167,7 +169,7 @@ func (one *gathered) endsLike(c *rowChange) bool {
 
 func (one *gathered) wrote(key uint64, at int) {
 	if one.written == nil {
-		one.written = map[uint64]int{}
+		one.written = make(map[uint64]int, one.wroteLast)
 	}
 	one.written[key] = at
 }
@@ -251,8 +253,8 @@ func (t *applyTxn) sendHeld(one *gathered) error {
 	}
 	deletes, updates, inserts := one.deletes, one.updates, one.inserts
 	t.gather.bytes -= one.bytes
-	one.deletes, one.updates, one.inserts, one.bytes, one.hashed = nil, nil, nil, 0, 0
-	clear(one.written)
+	one.wroteLast = len(one.written)
+	one.deletes, one.updates, one.inserts, one.bytes, one.written, one.hashed = nil, nil, nil, 0, nil, 0
 	if err := t.changeAll(deletes); err != nil {
 		return err
 	}
