@@ -47,7 +47,9 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 		return s
 	}
 	if err != nil && s != nil {
+		stop := postgres.Interruptible(ctx, s.Conn)
 		s, err = a.cleanUp(ctx, s, job, err)
+		stop()
 	}
 	s = a.tidy(ctx, s, false)
 	a.release(e, outcomeOf(err))
@@ -99,6 +101,7 @@ func (a *Applier) applyEarly(ctx context.Context, w *applyWorker, s *executor.Se
 	if err != nil {
 		return s, err
 	}
+	defer postgres.Interruptible(ctx, s.Conn)()
 	s.NextTransaction()
 	e.early.Source = &earlySource{earlyStart: e, stop: ctx.Done(), rows: payload.NewPrefixReader(file)}
 	e.applying.Store(true)
@@ -119,6 +122,7 @@ func (a *Applier) tidy(ctx context.Context, s *executor.Session, rollBack bool) 
 	if s == nil {
 		return nil
 	}
+	defer postgres.Interruptible(ctx, s.Conn)()
 	if s.Conn.IsClosed() || rollBack && s.Rollback() != nil || s.Cleanse() != nil {
 		s.Close()
 		return nil

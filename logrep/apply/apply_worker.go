@@ -149,6 +149,7 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 			}
 			defer done()
 		}
+		stop := postgres.Interruptible(ctx, s.Conn)
 		err := s.Apply(&job.Job)
 		if needed, ok := errors.AsType[*executor.StartPathError](err); ok {
 			w.startPath = needed.Path
@@ -159,9 +160,11 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 		if err != nil && job.User && ctx.Err() == nil {
 			var undo error
 			if s, undo = a.undoUser(ctx, w, s, job); undo != nil {
+				stop()
 				return s, undo
 			}
 		}
+		stop()
 		if err == nil {
 			if s != nil && s.Cleanse() != nil {
 				s.Close()

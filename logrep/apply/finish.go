@@ -211,6 +211,7 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		w.s = s
 		w.dog.Watch(s, postgres.AppFinish, nil)
 	}
+	defer postgres.Interruptible(ctx, w.s.Conn)()
 	w.s.AllRead()
 	if len(batch) == 0 {
 		w.s.SendQuery("")

@@ -42,6 +42,7 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 	s, err := a.beginReserved(ctx, w, s)
 	h := &reserver{Reservation: r, session: s}
 	if err == nil {
+		defer postgres.Interruptible(ctx, s.Conn)()
 		err = h.serve(ctx)
 	}
 	close(r.ended)
@@ -77,6 +78,7 @@ func (a *Applier) attemptReserved(ctx context.Context, w *applyWorker, s *execut
 	if err == nil || s == nil {
 		return s, err
 	}
+	defer postgres.Interruptible(ctx, s.Conn)()
 	if s.Rollback() != nil {
 		s.Close()
 		s = nil

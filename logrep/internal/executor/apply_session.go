@@ -44,7 +44,6 @@ type Session struct {
 	startPath string // the search_path with which it began: see StartPathError
 	waived    suspensions
 	Backend   *WatchedBackend // nil: no watchdog knows of it
-	unwatch   func() bool     // undoes what OpenSession has arranged for the end of its context; nil after NewSession
 }
 
 // sentStmt is what must be known of a statement when its answer comes.
@@ -64,8 +63,7 @@ const (
 	maxStmts   = 2000     // prepared on one connection; past it all are dropped
 )
 
-// OpenSession connects worker number n and gives it a replication origin of its own, if there is one to be had. The end of ctx
-// interrupts all that the session does from then on.
+// OpenSession connects worker number n and gives it a replication origin of its own, if there is one to be had.
 func OpenSession(ctx context.Context, c *postgres.Config, n int, use pgpool.Use, onWait func()) (*Session, error) {
 	return OpenSessionIn(ctx, c, n, use, "", onWait)
 }
@@ -79,13 +77,13 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 	if onWait != nil {
 		postgres.NoticeWaits(params, c.LockNotice)
 	}
-	opening, cancel := context.WithTimeout(ctx, OpenTimeout)
+	ctx, cancel := context.WithTimeout(ctx, OpenTimeout)
 	defer cancel()
-	s, err := NewSession(opening, c, use, params, onWait)
+	s, err := NewSession(ctx, c, use, params, onWait)
 	if err != nil {
 		return nil, err
 	}
-	if err := postgres.SetOrigin(opening, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(use.App), n)); err != nil {
+	if err := postgres.SetOrigin(ctx, s.Conn, fmt.Sprintf("%s%d", postgres.OriginPrefix(use.App), n)); err != nil {
 		if !noOriginLeft(err) {
 			s.Close()
 			return nil, err
@@ -93,7 +91,6 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 		c.Log.Warn("no replication origin left: raise max_replication_slots (max_active_replication_origins from 18)",
 			logkey.Error, err)
 	}
-	s.unwatch = postgres.Interruptible(ctx, s.Conn)
 	return s, nil
 }
 
@@ -126,6 +123,7 @@ func (s *Session) Touch(ctx context.Context) {
 	if s == nil {
 		return
 	}
+	defer postgres.Interruptible(ctx, s.Conn)()
 	for _, name := range s.cfg.Catalog.Current().Names(touchMost) {
 		// One string is one transaction. Who is held up by DDL would take no work. The table is opened, but no read of it is planned.
 		err := postgres.Run(ctx, s.Conn, "SET LOCAL lock_timeout = 1; WITH unplanned AS (SELECT FROM ONLY "+name+") SELECT")
@@ -143,9 +141,6 @@ func noOriginLeft(err error) bool {
 }
 
 func (s *Session) Close() {
-	if s.unwatch != nil {
-		s.unwatch()
-	}
 	s.Backend.release()
 	postgres.CloseConn(s.Conn)
 }
