@@ -16,6 +16,7 @@ import (
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/internal/hidden"
 	"mtm/internal/pgpool"
+	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )
@@ -25,7 +26,8 @@ import (
 const (
 	vacateLimit = 5 * time.Second // as long as PostgreSQL waits for the sessions of a database to end
 	vacatePause = 10 * time.Millisecond
-	cancelLimit = 2 * time.Second // for PostgreSQL to heed a cancel request
+	ownEvery    = 500 * time.Millisecond // mtmd's idle sessions are ended again while an order lasts
+	cancelLimit = 2 * time.Second        // for PostgreSQL to heed a cancel request
 )
 
 // arrangement is one attempt on this node.
@@ -102,7 +104,11 @@ func (a *arrangement) run(ctx context.Context) (done func(), err error) {
 		return nil, &mtm.Error{Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("the order to %.20q a database is not known", o.Verb), Hint: "Upgrade mtmd on this node."}
 	}
 	open := a.doors.close(&a.hold)
+	closed, reopen := context.WithCancel(context.WithoutCancel(ctx))
+	// PostgreSQL would wait in vain for one that comes after vacate. Nobody waits for this, since it may wait for the order.
+	go func() { _ = retry.Every(closed, ownEvery, a.endOwnSessions) }()
 	done = func() {
+		reopen()
 		open()
 		a.dirty.Store(true)
 	}
@@ -145,10 +151,7 @@ func (a *arrangement) nameOf(ctx context.Context, id mtm.DatabaseID) (name strin
 // vacate waits until a database has no sessions and no prepared transactions. It ends mtmd's own, and by force those of clients.
 func (a *arrangement) vacate(ctx context.Context, name string) error {
 	for end := time.Now().Add(vacateLimit); ; {
-		if id := a.hold.database; id != 0 {
-			a.cfg.Core.In(id).Vacate()
-			a.cfg.Vacate(id)
-		}
+		a.endOwnSessions()
 		if a.insists || a.order.Force {
 			if err := a.terminate(ctx, name); err != nil {
 				return err
@@ -169,6 +172,14 @@ func (a *arrangement) vacate(ctx context.Context, name string) error {
 			return context.Cause(ctx)
 		case <-time.After(vacatePause):
 		}
+	}
+}
+
+// endOwnSessions ends those that mtmd has in the order's database and does not use.
+func (a *arrangement) endOwnSessions() {
+	if id := a.hold.database; id != 0 {
+		a.cfg.Core.In(id).Vacate()
+		a.cfg.Vacate(id)
 	}
 }
 
