@@ -34,7 +34,7 @@ type Ledger struct {
 
 	mu       sync.Mutex
 	last     map[bool]mtm.LSN    // of the newest end, by mtm.Ended.Elsewhere; a stream that restarts repeats older ones
-	ordered  recent[bool]        // whether to commit; forgotten when the commit is decoded
+	ordered  recent[bool]        // whether to commit
 	ends     recent[mtm.Ended]   // rollbacks, and commits that were not ordered
 	missing  map[mtm.GID]mtm.LSN // ordered to commit, and found not prepared when the WAL ended there
 	suspects map[mtm.GID]bool    // own, and committed before this start without the journal knowing them
@@ -86,9 +86,7 @@ func (l *Ledger) Ended(e mtm.Ended) {
 	switch {
 	case e.Commit && ordered && !commit:
 		l.contradicts(e)
-	case e.Commit && ordered && (e.User || e.Elsewhere): // the capture of that database may yet repeat its PREPARE, and have a rollback ordered
-	case e.Commit && ordered:
-		l.ordered.remove(e.GID)
+	case e.Commit && ordered: // the order stays: a capture that is behind the log may yet repeat the PREPARE, and have a rollback ordered
 		l.ends.remove(e.GID)
 	default:
 		l.ends.put(e.GID, e)

@@ -144,13 +144,15 @@ func TestPresumedCommitsAreConfirmedByOtherNodes(t *testing.T) {
 	})
 }
 
-// TestAPrepareThatIsRepeatedLate: beside the home, the log may show the commit of an announcement before capture repeats its PREPARE.
+// TestAPrepareThatIsRepeatedLate: the log may show the commit of an announcement before capture repeats its PREPARE.
 func TestAPrepareThatIsRepeatedLate(t *testing.T) {
-	l, incidents := newLedger(memory{})
-	l.Ordered(gid, true)
-	l.Ended(mtm.Ended{GID: gid, Commit: true, LSN: 1, Elsewhere: true})
-	l.Ordered(gid, false)
-	l.Ended(mtm.Ended{GID: gid, User: true, Commit: true, LSN: 2, Elsewhere: true})
-	l.settle(2)
-	require.Empty(t, *incidents)
+	for _, elsewhere := range []bool{false, true} {
+		l, incidents := newLedger(memory{})
+		l.Ordered(gid, true)
+		l.Ended(mtm.Ended{GID: gid, Commit: true, LSN: 1, Elsewhere: elsewhere})
+		l.Ordered(gid, false)
+		l.Ended(mtm.Ended{GID: gid, User: true, Commit: true, LSN: 2, Elsewhere: elsewhere})
+		l.settle(2)
+		require.Empty(t, *incidents, "beside the home: %t", elsewhere)
+	}
 }
