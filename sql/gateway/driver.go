@@ -114,7 +114,7 @@ func (d *driver) carryOut(r role) {
 	}
 }
 
-// spawn runs f in a worker. mu is held, now and then.
+// spawn runs f in a worker, with mu held. The caller holds mu.
 func (d *driver) spawn(f func()) {
 	d.workers++
 	go func() {
