@@ -105,10 +105,7 @@ func (b *WatchedBackend) Freeze() *FrozenError {
 // Run watches until ctx ends.
 func (d *Watchdog) Run(ctx context.Context) error {
 	defer d.watcher.Close()
-	for {
-		if err := retry.Pause(ctx, watchEvery); err != nil {
-			return err
-		}
+	return retry.Every(ctx, watchEvery, func() {
 		silent := d.silent()
 		if len(silent) == 0 {
 			d.watcher.Close()
@@ -120,7 +117,7 @@ func (d *Watchdog) Run(ctx context.Context) error {
 				break
 			}
 		}
-	}
+	})
 }
 
 // silent lists the backends whose sessions have been in the same call for two ticks or more.

@@ -18,6 +18,7 @@ import (
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/coordinator"
+	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 )
 
@@ -130,12 +131,5 @@ func (svc *Service) whileMember(ctx context.Context, node mtm.NodeID) (_ context
 	return ctx, func() { cancel(); wg.Wait() }
 }
 
-// pause waits for pollInterval; false: ctx has ended.
-func pause(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(pollInterval):
-		return true
-	}
-}
+// pause waits for up to pollInterval; false: ctx has ended.
+func pause(ctx context.Context) bool { return retry.Pause(ctx, pollInterval) == nil }

@@ -37,7 +37,7 @@ func (svc *Service) Run(ctx context.Context) error {
 	changed := svc.cfg.Core.WatchCatalog()
 	var last time.Time
 	svc.setDirty(true)
-	for retry.Pause(ctx, pollInterval) == nil {
+	for pause(ctx) {
 		recovering, st := svc.recovering(), svc.cfg.Core.Status()
 		if !recovering && (st == nil || st.Status != mtm.StatusOnline || time.Since(last) < sweepInterval) {
 			continue

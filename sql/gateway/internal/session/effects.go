@@ -251,7 +251,8 @@ type Standing struct {
 func (s *Session) Standing() Standing {
 	st := Standing{TableLock: s.plan.Block.LocksTables(), Last: s.history.committed, LastLive: s.history.live}
 	st.Tentative, st.Retreated = s.trial != nil && s.trial.phase != settled, s.history.retreated
-	if st.Aborted = s.conflict.cause != nil || s.conflict.replacing; s.conflict.lostAt.After(st.Retreated) {
+	st.Aborted = s.conflict.cause != nil || s.conflict.replacing
+	if s.conflict.lostAt.After(st.Retreated) {
 		st.Retreated = s.conflict.lostAt
 	}
 	if s.conflict.lostLately(s.env.Now()) {
