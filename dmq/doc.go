@@ -19,6 +19,8 @@
 // Messages of elections and leases are urgent: they overtake the others, and are lost with the connection that they were
 // sent on.
 //
+// Send hands a message to gRPC itself while the peer keeps up. A goroutine per peer sends backlogs and heartbeats (frames.go).
+//
 // With Config.Direct the goroutine that reads a stream calls the sink itself; otherwise, and for PeerUp and PeerDown, one
 // goroutine per peer does (inbox.go).
 //

@@ -32,6 +32,7 @@ func (e end) olderThan(f end) bool { return e.incarnation == f.incarnation && e.
 type stream struct {
 	cancel context.CancelCauseFunc
 	done   <-chan struct{}
+	flush  func() // of a stream to the peer: sends what is queued
 }
 
 // item is a message that is queued, or sent and not acknowledged.
@@ -46,7 +47,7 @@ type link struct {
 	cfg  *Config
 	node mtm.NodeID // the peer
 	box  *inbox
-	wake chan struct{} // capacity 1: the writer has something to send
+	wake chan struct{} // capacity 1: there is something that flush has not sent
 	bulk chan struct{} // capacity bulkTransfers: there is a large payload to send
 	rest *rest
 	call chan struct{} // capacity 1: the peer lives, so it is worth dialing
@@ -97,26 +98,26 @@ func newLink(cfg *Config, node mtm.NodeID, addr string, r *rest) *link {
 
 func (l *link) logger() *slog.Logger { return l.cfg.Logger.With(keyPeer, int(l.node)) }
 
-// send queues an encoded message; what cannot be sent now is dropped.
-func (l *link) send(m *mtmpb.Message, size int) {
+// send queues an encoded message; what cannot be sent now is dropped. It gives the stream to flush, if any.
+func (l *link) send(m *mtmpb.Message, size int) *stream {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.up {
-		return
+		return nil
 	}
 	if len(l.queue)+l.large.len() >= l.cfg.MaxQueue || l.bytes+size > l.cfg.MaxQueueBytes {
 		l.downLocked(fmt.Errorf("%d messages, %d bytes are queued and not acknowledged", len(l.queue), l.bytes))
-		return
+		return nil
 	}
 	l.bytes += size
 	l.stats.sent++
 	if spilledIn(m).GetSpill() != "" {
 		l.large.add(item{m, size})
 		signal(l.bulk)
-		return
+		return nil
 	}
 	l.queue = append(l.queue, item{m, size})
-	signal(l.wake)
+	return l.out
 }
 
 // hello is what a new stream to the peer begins with.

@@ -188,11 +188,15 @@ func (q *Queue) Send(m mtm.Message) {
 		q.cfg.Logger.Error("dropped an invalid outgoing message", keyPeer, int(m.To), keyError, err)
 		return
 	}
+	var out *stream
 	if urgent(m.Body) {
-		l.sendUrgent(p)
-		return
+		out = l.sendUrgent(p)
+	} else {
+		out = l.send(p, protobuf.Size(p))
 	}
-	l.send(p, protobuf.Size(p))
+	if out != nil {
+		out.flush()
+	}
 }
 
 // Incarnation is what peers are told of this process.

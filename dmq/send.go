@@ -22,13 +22,21 @@ type outgoing struct {
 	rpc     grpc.BidiStreamingClient[mtmpb.LinkFrame, mtmpb.LinkAck]
 	silence *silence
 
-	mu    sync.Mutex
-	beats []beat // sent and not acknowledged, ascending
+	sending  sync.Mutex // held while a frame is made and sent; it guards this group
+	messages []*mtmpb.Message
+	seq      uint64    // of the last heartbeat
+	beatAt   time.Time // when that was sent
+
+	mu      sync.Mutex
+	beats   []beat // sent and not acknowledged, ascending
+	written int    // bytes of all frames
+	taken   int    // of those, what the peer has certainly read
 }
 
 type beat struct {
-	seq uint64
-	at  time.Time
+	seq     uint64
+	at      time.Time
+	written int // up to the end of its frame
 }
 
 // connect dials the peer and serves the stream until it ends. established: both sides had agreed on it.
@@ -41,6 +49,7 @@ func (l *link) connect(ctx context.Context) (established bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	o := &outgoing{l: l, s: &stream{cancel: cancel, done: ctx.Done()}}
+	o.s.flush = o.flush
 	o.silence = newSilence(l.cfg.RecvTimeout, func() {
 		err := fmt.Errorf("no answer for %v", l.cfg.RecvTimeout)
 		l.downIf(o.s, err)
@@ -93,60 +102,6 @@ func (o *outgoing) greet() error {
 	return l.welcomed(o.s, mine, decodeEnd(w.End), w.Received)
 }
 
-// write sends what is queued as soon as it is, all of it in one frame, and heartbeats.
-func (o *outgoing) write(ctx context.Context) error {
-	tick := time.NewTicker(o.l.cfg.HeartbeatInterval)
-	defer tick.Stop()
-	var frame mtmpb.LinkFrame
-	var buf []*mtmpb.Message
-	due, seq := true, uint64(0)
-	var last time.Time // when the last one was sent
-	for {
-		clear(buf)
-		buf, frame.First = o.l.take(o.s, buf[:0])
-		frame.Messages, frame.Heartbeat = buf, nil
-		state := o.l.takeUrgent(o.s)
-		// What is urgent comes about as often as heartbeats do: it takes one along, and the next tick needs none.
-		if lately := time.Since(last) < o.l.cfg.HeartbeatInterval/2; due && !lately || state != nil && !lately {
-			seq, last = seq+1, time.Now()
-			frame.Heartbeat = o.heartbeat(seq)
-		}
-		due = false
-		if state != nil {
-			if frame.Heartbeat == nil {
-				frame.Heartbeat = &mtmpb.Heartbeat{} // without a number: it wants no answer
-			}
-			frame.Heartbeat.State = state
-		}
-		if len(buf) > 0 || frame.Heartbeat != nil {
-			if err := o.rpc.Send(&frame); err != nil {
-				return err
-			}
-			select {
-			case <-tick.C:
-				due = true
-			default:
-			}
-			continue
-		}
-		select {
-		case <-o.l.wake:
-		case <-tick.C:
-			due = true
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-}
-
-// heartbeat notes the time before it is sent: a lease must not count from later.
-func (o *outgoing) heartbeat(seq uint64) *mtmpb.Heartbeat {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.beats = append(o.beats, beat{seq, time.Now()})
-	return &mtmpb.Heartbeat{Seq: seq, Record: o.l.cfg.Mark().Record}
-}
-
 // read takes the acknowledgements.
 func (o *outgoing) read() error {
 	for {
@@ -171,7 +126,7 @@ func (o *outgoing) beaten(seq uint64) {
 	o.mu.Lock()
 	var at time.Time
 	for len(o.beats) > 0 && o.beats[0].seq <= seq {
-		at = o.beats[0].at
+		at, o.taken = o.beats[0].at, o.beats[0].written
 		o.beats = o.beats[1:]
 	}
 	o.mu.Unlock()

@@ -21,17 +21,18 @@ func urgent(b mtm.Body) bool {
 	return false
 }
 
-func (l *link) sendUrgent(m *mtmpb.Message) {
+// sendUrgent is send for an urgent message.
+func (l *link) sendUrgent(m *mtmpb.Message) *stream {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.up {
-		return
+		return nil
 	}
 	if len(l.urgent) >= maxUrgent {
 		l.urgent = l.urgent[1:]
 	}
 	l.urgent = append(l.urgent, m)
-	signal(l.wake)
+	return l.out
 }
 
 // takeUrgent gives what waits for stream s, as a frame of its own in bytes; nil: nothing.
