@@ -581,6 +581,11 @@ BEGIN
                 PERFORM mtm.set_identity(r.objid, 'forget');
             END IF;
             PERFORM mtm.set_checks(r.objid);
+            IF tg_tag = 'ALTER TABLE' THEN -- SET LOGGED and SET UNLOGGED take its sequences along, and do not report them
+                PERFORM mtm.set_sequence(m.seqid, false, m.mode) FROM pg_depend d JOIN mtm.sequences m ON m.seqid = d.objid
+                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.objid AND d.classid = 'pg_class'::regclass AND m.mode = 'dense'
+                    AND m.stepped = (r.relpersistence = 'p');
+            END IF;
             CONTINUE;
         END IF;
         mode := coalesce(mode, mtm.sequence_mode());

@@ -56,9 +56,9 @@ DECLARE
 BEGIN
     FOR m IN SELECT q.* FROM mtm.sequences q, LATERAL (SELECT * FROM pg_sequence WHERE seqrelid = q.seqid OFFSET 0) s
         WHERE q.seqid = ANY (used) AND q.mode IN ('dense', 'ascending') AND NOT (s.seqcycle AND q.stepped)
-            AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = q.seqid)
-            AND NOT EXISTS (SELECT FROM mtm.local_tables t JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = t.relid
-                WHERE d.classid = 'pg_class'::regclass AND d.objid = q.seqid AND d.deptype IN ('a', 'i'))
+            AND NOT EXISTS (SELECT FROM pg_depend d -- the table that owns it is not replicated
+                WHERE d.classid = 'pg_class'::regclass AND d.objid = q.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
+                    AND (d.refobjid IN (SELECT relid FROM mtm.local_tables) OR (SELECT relpersistence <> 'p' FROM pg_class WHERE oid = d.refobjid)))
     LOOP
         seq := m.seqid;
         dense := m.mode = 'dense' AND NOT m.stepped;

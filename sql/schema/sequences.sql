@@ -166,7 +166,7 @@ DECLARE
     up boolean := s.user_increment > 0;
     first numeric;
     -- The next leader would give again what no commit has told it of: a client's pool of ids, which outlasts a rollback, or any unlogged value.
-    dense CONSTANT boolean := s.mode = 'dense' AND s.stepped IS NOT TRUE AND (cycles OR s.user_increment IN (1, -1))
+    dense CONSTANT boolean := s.mode = 'dense' AND (cycles OR s.user_increment IN (1, -1))
         AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid);
 BEGIN
     IF abs(s.user_increment::numeric) = width THEN -- it stays in its class as it is: the step of an earlier cluster (earlier.go)
@@ -282,6 +282,8 @@ BEGIN
     END IF;
     IF s.stepped THEN
         target := mtm.sequence_restart(s, k, cat.seqcycle, last, called);
+    ELSIF mode = 'dense' AND NOT called AND last = cat.seqstart AND s.set_increment <> cat.seqincrement AND s.set_start <> last THEN
+        target := s.set_start; -- it steps no more, and stands at the start of this node's class
     END IF;
     changed := (cat.seqincrement, cat.seqstart, cat.seqmin, cat.seqmax)
         IS DISTINCT FROM (s.set_increment, s.set_start, s.set_min, s.set_max);

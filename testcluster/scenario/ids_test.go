@@ -34,12 +34,12 @@ func TestIDsAscend(t *testing.T) {
 	}
 	execSQL(t, sessions[0], `CREATE TABLE orders (id bigserial PRIMARY KEY); CREATE TABLE lines (id int GENERATED ALWAYS AS IDENTITY);
 		CREATE SEQUENCE "Bare one"; CREATE SEQUENCE down INCREMENT -3; CREATE SEQUENCE late; CREATE SEQUENCE cached CACHE 1000000;
-		CREATE SEQUENCE viewed; CREATE VIEW next_viewed AS SELECT nextval('viewed');
+		CREATE UNLOGGED SEQUENCE unlogged; CREATE SEQUENCE viewed; CREATE VIEW next_viewed AS SELECT nextval('viewed');
 		CREATE FUNCTION reset(bigint) RETURNS bigint LANGUAGE sql AS 'SELECT setval(''orders_id_seq'', $1)'; CREATE TABLE numbered (n bigint);
 		CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM nextval(''late''); RETURN NULL; END';
 		CREATE CONSTRAINT TRIGGER number AFTER INSERT ON numbered INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION number()`)
 	for _, sql := range []string{newOrder, "INSERT INTO lines DEFAULT VALUES RETURNING id", `SELECT nextval('"Bare one"')`,
-		"SELECT -nextval('down')", "TABLE next_viewed"} {
+		"SELECT -nextval('down')", "TABLE next_viewed", "SELECT max(nextval('unlogged')) FROM generate_series(1, 100)"} {
 		require.IsIncreasing(t, inTurn(t, sessions, sql), sql)
 	}
 
@@ -222,8 +222,15 @@ func TestOneWriter(t *testing.T) {
 	unlogged := one[int64](t, c.Node(1).Connect(), "SELECT nextval('unlogged')")
 	followsCycle(t, c)
 	setsBackInUse(t, c)
+	execAll(t, c.Node(1).Connect(), "CREATE UNLOGGED TABLE staged (id serial); CREATE UNLOGGED TABLE empty (id serial); CREATE SEQUENCE wide INCREMENT 5",
+		"INSERT INTO staged SELECT FROM generate_series(1, 3)", "SELECT nextval('wide')",
+		"ALTER TABLE staged SET LOGGED", "ALTER TABLE empty SET LOGGED", "ALTER SEQUENCE wide INCREMENT 1")
 	operate(t, c, "switchover", "2")
 	w.goesOn(1, 2)
+	for sequence, first := range map[string]int{"staged_id_seq": 34, "empty_id_seq": 1, "wide": 7} { // they step no more
+		got := one[[]int](t, c.Node(1).Connect(), "SELECT array_agg(nextval('"+sequence+"')) FROM generate_series(1, 2)")
+		require.Equal(t, []int{first, first + 1}, got, sequence)
+	}
 	require.NotEqual(t, pool, one[int64](t, c.Node(1).Connect(), "SELECT nextval('pools')"))
 	require.NotEqual(t, unlogged, one[int64](t, c.Node(1).Connect(), "SELECT nextval('unlogged')"))
 
