@@ -59,6 +59,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }
 	f.rows = rowlock.Feature{
 		PID: pid, Rows: conf.Rows, Sole: conf.SoleLocker, Busy: db.busy, Own: db.lookups, Log: conf.Log, Committing: lockOwner{d}.Committing,
+		Parsed: func(name string) *statement.Query { return d.session.Parsed(name) },
 	}
 	wantsLeader, _ := l.WantsLeader() // the login has checked the value
 	f.drawn.Routed = wantsLeader && !l.ClaimsAdmin

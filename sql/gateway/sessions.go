@@ -85,6 +85,8 @@ type Standing struct {
 	Commit             mtm.GID // the commit that is under way; zero: none
 
 	Tentative bool      // its statement may hold row locks that the cluster has not granted; Doom only has it run again
+	Retreats  int       // how often that statement has been run again so
+	Intrudes  bool      // its statement cannot be run again, and has locked a row that another session holds in the cluster
 	Retreated time.Time // when it last gave such locks up, or lost a transaction
 	Aborted   bool      // Doom has hit its transaction, which may still hold its locks
 }
@@ -100,6 +102,7 @@ func (s *Server) Standing(pid int32) Standing {
 	return Standing{
 		TableLock: st.TableLock, SessionLock: lasting, KeepsAdvisoryLocks: s.KeepsAdvisoryLocks(pid), Committing: st.HasPermit,
 		FirstTry: st.FirstTry, Commit: st.Commit, Tentative: st.Tentative, Retreated: st.Retreated, Aborted: st.Aborted,
+		Retreats: st.Retreats, Intrudes: o.driver.features.rows.Intrudes(),
 	}
 }
 

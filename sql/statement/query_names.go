@@ -12,6 +12,8 @@ type Query struct {
 	Clauses Clauses  // its locking clauses, at any depth
 	Uses    []string // the relations, prepared statements and cursors that it names, as QueryName gives them; sorted, each once
 	Stored  string   // the name under which it is kept, of a view, a prepared statement or a cursor; empty: it runs now
+
+	Executes string // the prepared statement of its EXECUTE, as PostgreSQL names it; empty: none
 }
 
 // QueryName is how an object of that name stands in a Query.
@@ -55,6 +57,8 @@ func noteQuery(w words, s *Statement) {
 	for i := range w.tokens {
 		if strength, _ := w.lockingClause(i); strength != 0 {
 			q.Clauses = q.Clauses.And(Clauses{Weakest: strength})
+		} else if w.at(i) == t.Token_EXECUTE && i+1 < len(w.tokens) {
+			q.Executes = strings.Clone(catalogName(w.word(i + 1)))
 		}
 	}
 	q.Clauses.Hurried = q.Clauses.Weakest != 0 && w.has(t.Token_LOCKED, t.Token_NOWAIT)

@@ -9,7 +9,7 @@ import (
 
 // These are parts of TestLockingSelectsWaitAcrossNodes.
 
-// exchange sends messages and a Sync, and gives the first value of the last row.
+// exchange sends messages and a Sync, and gives the first value of each row and the settings that are reported, in their order.
 func (w rowWaits) exchange(messages ...pgproto3.FrontendMessage) (value string, err error) {
 	conn := w.waiter.PgConn()
 	for _, m := range append(messages, &pgproto3.Sync{}) {
@@ -19,7 +19,9 @@ func (w rowWaits) exchange(messages ...pgproto3.FrontendMessage) (value string, 
 		var m pgproto3.BackendMessage
 		switch m, lost = conn.ReceiveMessage(w.Context()); m := m.(type) {
 		case *pgproto3.DataRow:
-			value = string(m.Values[0])
+			value += string(m.Values[0])
+		case *pgproto3.ParameterStatus:
+			value += " " + m.Value
 		case *pgproto3.ErrorResponse:
 			err = fmt.Errorf("%s: %s", m.Code, m.Message)
 		case *pgproto3.ReadyForQuery:
@@ -39,6 +41,58 @@ func executeAfterBind(w rowWaits) {
 		require.Equal(w, fmt.Sprint(want), got, before)
 		sendEach(w.T, w.waiter, "COMMIT")
 	}
+}
+
+func otherProtocol(w rowWaits) {
+	sendEach(w.T, w.waiter, "PREPARE by_sql AS "+counterLock(1))
+	_, err := w.exchange(&pgproto3.Parse{Name: "By parse", Query: counterLock(1)})
+	require.NoError(w, err)
+	for _, before := range []string{"SELECT", "BEGIN"} {
+		for _, messages := range [][]pgproto3.FrontendMessage{
+			{&pgproto3.Bind{PreparedStatement: "by_sql"}, &pgproto3.Execute{}},
+			{&pgproto3.Parse{Query: `EXECUTE "By parse"`}, &pgproto3.Bind{}, &pgproto3.Execute{}},
+		} {
+			var got string
+			sendEach(w.T, w.waiter, before)
+			want := w.behind(func() error { got, err = w.exchange(messages...); return err })
+			require.Equal(w, fmt.Sprint(want), got, before)
+			sendEach(w.T, w.waiter, "COMMIT")
+		}
+	}
+}
+
+// slowWaiter has a run hold the row until it is cancelled, and only while that is the old version. Its session would win as long work.
+func slowWaiter(w rowWaits) {
+	sendEach(w.T, w.waiter, "SELECT pg_advisory_lock(7)", "BEGIN")
+	defer sendEach(w.T, w.waiter, "ROLLBACK", "SELECT pg_advisory_unlock(7)")
+	sendEach(w.T, w.holder, "BEGIN", counterLock(1))
+	n := one[int](w, w.holder, "UPDATE counter SET n = n + 1 WHERE id = 1 RETURNING n")
+	done := sendAside(w.T, w.waiter, fmt.Sprintf("WITH locked AS MATERIALIZED (%s) SELECT pg_sleep((%d - n) * 30) FROM locked", counterLock(1), n))
+	awaitRows(w.T, w.c, w.c.Node(2).ConnectPg(), "SELECT count(*)::text FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ '^WITH'", "1")
+	sendEach(w.T, w.holder, "COMMIT")
+	require.NoError(w, <-done)
+}
+
+func unrepeatableWaiter(w rowWaits) {
+	sendEach(w.T, w.waiter, "SELECT pg_advisory_lock(7)", "BEGIN", "DECLARE once CURSOR FOR "+counterLock(1))
+	defer sendEach(w.T, w.waiter, "ROLLBACK", "SELECT pg_advisory_unlock(7)")
+	w.behind(func() error {
+		if err := sendOnce(w.T, w.waiter, "FETCH once"); sqlState(err) != "40001" {
+			return fmt.Errorf("the waiter got %v", err)
+		}
+		return nil
+	})
+}
+
+func reportsLastSettings(w rowWaits) {
+	sendEach(w.T, w.waiter, "BEGIN")
+	var got string
+	n := w.behind(func() (err error) {
+		got, err = w.exchange(&pgproto3.Parse{Query: "SELECT set_config('application_name', 'run' || n, true) FROM counter WHERE id = 1 FOR UPDATE"},
+			&pgproto3.Bind{}, &pgproto3.Execute{})
+		return err
+	})
+	require.Equal(w, fmt.Sprintf("run%d run%[1]d", n), got)
 }
 
 func fillsTable(w rowWaits) {

@@ -52,7 +52,7 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	if verdict, settled := r.tentative(c, holder); settled {
 		return verdict
 	}
-	if holder.Aborted { // or both would lose
+	if holder.Aborted || holder.Intrudes { // or both would lose, or the row's holder would
 		return logrep.Verdict{}
 	}
 	start := r.now - min(uint64(c.Elapsed.Microseconds()), r.now)
@@ -72,14 +72,19 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	return logrep.Verdict{Wait: older && !c.Waits && c.Busy >= busyAfter}
 }
 
+// maxRetreats is how often a slow locking statement starts over for other nodes, before it counts as any long work and so comes to an end.
+const maxRetreats = 3
+
 // tentative is for a holder whose statement has locked rows that the cluster has not granted it yet. It finds out soon, and gives them up
-// if they are another's. If it waits for a lock itself, aborting it only has that statement run again.
+// if they are another's. If it is slow, or waits for a lock itself, aborting it only has that statement run again.
 func (r rules) tentative(c logrep.Contest, holder gateway.Standing) (_ logrep.Verdict, settled bool) {
 	switch {
 	case c.Asked.Before(holder.Retreated):
 		return logrep.Verdict{Wait: true}, true
 	case !holder.Tentative:
 		return logrep.Verdict{}, false
+	case !c.Waits && c.Busy < r.longAfter:
+		return logrep.Verdict{Wait: true}, true
 	}
-	return logrep.Verdict{Wait: !c.Waits}, c.Waits || c.Busy < r.longAfter
+	return logrep.Verdict{}, c.Waits || !c.TableLock && holder.Retreats < maxRetreats
 }

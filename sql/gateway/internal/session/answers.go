@@ -64,7 +64,12 @@ func (s answers) take(msg []byte, instead *mtm.Error) error {
 	case typ == 'S':
 		name, rest, _ := wire.Cut(msg[5:])
 		value, _, _ := wire.Cut(rest)
-		if s.plan.Settings.Set(string(name), string(value)); string(name) != plan.Guard {
+		s.plan.Settings.Set(string(name), string(value))
+		switch {
+		case string(name) == plan.Guard:
+		case s.trial != nil:
+			s.trial.report(string(name), msg)
+		default:
 			s.out.AddAside(msg)
 		}
 	case typ == 'E':

@@ -243,6 +243,7 @@ type Standing struct {
 	LastLive  mtm.GID // the last that committed, or may have
 
 	Tentative bool      // its statement may hold row locks that it would give up rather than fail
+	Retreats  int       // how often that statement has
 	Retreated time.Time // when it last did so, or lost a transaction
 	Aborted   bool      // its transaction is being aborted
 }
@@ -250,7 +251,9 @@ type Standing struct {
 // Standing gives the present one.
 func (s *Session) Standing() Standing {
 	st := Standing{TableLock: s.plan.Block.LocksTables(), Last: s.history.committed, LastLive: s.history.live}
-	st.Tentative, st.Retreated = s.trial != nil && s.trial.phase != settled, s.history.retreated
+	if st.Retreated = s.history.retreated; s.trial != nil {
+		st.Tentative, st.Retreats = s.trial.phase != settled, s.trial.retreats
+	}
 	st.Aborted = s.conflict.cause != nil || s.conflict.replacing
 	if s.conflict.lostAt.After(st.Retreated) {
 		st.Retreated = s.conflict.lostAt

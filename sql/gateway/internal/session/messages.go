@@ -207,6 +207,24 @@ var (
 	noUnnamed = &backend.Prepared{Statement: plan.Refused(&mtm.Error{Code: codeNoStatement, Msg: "unnamed prepared statement does not exist"})}
 )
 
+// unparsed is the statement of that name for which no Parse was read. PREPARE may have made it.
+func unparsed(name string) *backend.Prepared {
+	if name == "" {
+		return noUnnamed
+	}
+	st := &statement.Statement{Kind: plan.Unread.Kind}
+	st.Query = &statement.Query{Uses: []string{statement.QueryName(name)}}
+	return &backend.Prepared{Statement: plan.Statement{Statement: st}}
+}
+
+// Parsed is the query that a Parse has prepared under that name; nil: there is none.
+func (s *Session) Parsed(name string) *statement.Query {
+	if p := s.names.statements[name]; p != nil {
+		return p.Query
+	}
+	return nil
+}
+
 // resolve finds out what each Execute of r runs, from the messages before it and from what was prepared earlier.
 func (n names) resolve(r *request, owed []backend.Expect) {
 	var parsed map[string]*backend.Prepared
@@ -226,11 +244,9 @@ func (n names) resolve(r *request, owed []backend.Expect) {
 		case 'P':
 			note(m.name, m.prepared)
 		case 'B':
-			missing := unknown
-			if m.source == "" {
-				missing = noUnnamed
+			if m.prepared, m.was = cmp.Or(parsed[m.source], n.statements[m.source]), n.portals[m.name]; m.prepared == nil {
+				m.prepared = unparsed(m.source)
 			}
-			m.prepared, m.was = cmp.Or(parsed[m.source], n.statements[m.source], missing), n.portals[m.name]
 			n.portals[m.name] = m.prepared
 		case 'E':
 			m.prepared, m.from, m.to = cmp.Or(n.portals[m.name], unknown), len(r.stmts), len(r.stmts)+1

@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -33,6 +34,8 @@ type trial struct {
 	doubted  bool       // a run has failed in a way that left no trace of its locks: the next gets a savepoint
 	gaveWay  *mtm.Error // with which the run was cancelled for a remote transaction
 	retreats int        // how often that has happened
+
+	reported map[string][]byte // the last ParameterStatus of each setting that a run has changed
 }
 
 // undo says how a run is undone.
@@ -227,8 +230,23 @@ func (t *trial) accept(e *mtm.Error) {
 		return
 	}
 	t.s.out.Accept()
-	t.s.trial = nil
+	t.end()
 	t.s.then(t.next)
+}
+
+// report keeps a ParameterStatus until the end, since the run that has caused it may be undone.
+func (t *trial) report(name string, msg []byte) {
+	if t.reported == nil {
+		t.reported = map[string][]byte{}
+	}
+	t.reported[name] = slices.Clone(msg)
+}
+
+func (t *trial) end() {
+	t.s.trial = nil
+	for _, name := range slices.Sorted(maps.Keys(t.reported)) {
+		t.s.out.AddAside(t.reported[name])
+	}
 }
 
 // again undoes the run, and begins the next after a pause.
@@ -284,7 +302,8 @@ func (t *trial) fail(e *mtm.Error) {
 	s := t.s
 	raise := func(*mtm.Error) {
 		s.call(Run{t.of.Abandon}, func(Result) {
-			s.trial, s.result = nil, result{catch: s.result.catch}
+			t.end()
+			s.result = result{catch: s.result.catch}
 			s.pg.AddError(e, backend.Client)
 			s.sync(backend.Exposed, t.next)
 		})

@@ -64,9 +64,12 @@ type Feature struct {
 	Log  *slog.Logger
 	// Committing reports whether a commit is under way. after must be finished on all members before another session gets a row of this one.
 	Committing func() (committing bool, after mtm.GID)
+	// Parsed is the query that the client has prepared under that name by the extended protocol, or nil. Only Statement calls it.
+	Parsed func(name string) *statement.Query
 
-	stored stored
-	trial  *trial // the latest
+	stored   stored
+	trial    *trial      // the latest
+	intrudes atomic.Bool // see Intrudes
 
 	holding   atomic.Bool // there are steps, or unclaimed rows
 	mu        sync.Mutex
@@ -106,10 +109,21 @@ func (f *Feature) Statement(p *plan.Plan) {
 	}
 	if q.Stored != "" {
 		f.stored.note(q, node.Catalog)
-	} else if clauses := f.stored.clauses(q, node.Catalog); clauses.Weakest != 0 && node.ClusterLocks {
+		return
+	}
+	clauses := f.stored.clauses(q, node.Catalog)
+	if q.Executes != "" {
+		if parsed := f.Parsed(q.Executes); parsed != nil {
+			clauses = clauses.And(f.stored.clauses(parsed, node.Catalog))
+		}
+	}
+	if clauses.Weakest != 0 && node.ClusterLocks {
 		p.Trial = &trial{f: f, hurried: clauses.Hurried, weakest: modes[clauses.Weakest]}
 	}
 }
+
+// Intrudes reports whether a statement that cannot be undone has locked a row here that another session holds in the cluster.
+func (f *Feature) Intrudes() bool { return f.intrudes.Load() }
 
 var modes = map[statement.RowStrength]mtm.LockMode{
 	statement.ForKeyShare: mtm.ForKeyShare.Mode(), statement.ForShare: mtm.ForShare.Mode(),

@@ -72,8 +72,10 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	}})
 	rows := found.rows
 	for ; e == nil && run == plan.Last && len(denied) > 0; denied = denied[1:] {
+		t.f.intrudes.Store(true)
 		e = t.await(ctx, c, denied[0], !waits)
 	}
+	t.f.intrudes.Store(false)
 	switch {
 	case e != nil:
 		return e
