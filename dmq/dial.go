@@ -98,10 +98,13 @@ func lost(err error, n int) bool {
 // dial connects to the peer: TCP, then TLS, then nothing is said yet. The connection is made here and not by gRPC, so
 // that errors are what the system said, and reconnecting is ours to time.
 func (l *link) dial(ctx context.Context) (cc *grpc.ClientConn, closeConn func(), err error) {
+	return l.dialBy(ctx, l.reach)
+}
+
+func (l *link) dialBy(ctx context.Context, reach func(context.Context) (net.Conn, error)) (cc *grpc.ClientConn, closeConn func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	dialer := net.Dialer{Control: limitUnsent}
-	raw, err := dialer.DialContext(ctx, "tcp", l.address())
+	raw, err := reach(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -125,6 +128,31 @@ func (l *link) dial(ctx context.Context) (cc *grpc.ClientConn, closeConn func(),
 		return nil, nil, err
 	}
 	return cc, func() { cc.Close(); raw.Close() }, nil
+}
+
+// reach makes a TCP connection to the peer.
+func (l *link) reach(ctx context.Context) (net.Conn, error) {
+	return (&net.Dialer{Control: limitUnsent}).DialContext(ctx, "tcp", l.address())
+}
+
+// reachAnew is reach for the link's own stream. It ends with errStale when the peer greets this node: its name may have another address
+// by then. To wait for the old one would let the peer join with other nodes, and without this one.
+func (l *link) reachAnew(ctx context.Context) (net.Conn, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	l.setRedial(cancel)
+	defer l.setRedial(nil)
+	conn, err := l.reach(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), errStale) {
+		return nil, errStale
+	}
+	return conn, err
+}
+
+func (l *link) setRedial(cancel context.CancelCauseFunc) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.redial = cancel
 }
 
 // limitUnsent sets TCP_NOTSENT_LOWAT: data that the network does not take yet shall wait with us and not in the kernel,

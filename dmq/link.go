@@ -61,7 +61,8 @@ type link struct {
 	changed chan struct{} // closed, and made anew, when up or an end changes
 	grace   *time.Timer   // runs while up and a direction is missing
 	lastErr string
-	twinAt  time.Time // when the operator was last told of a second process
+	redial  context.CancelCauseFunc // ends the attempt to connect that is under way; nil: there is none
+	twinAt  time.Time               // when the operator was last told of a second process
 
 	urgent []*mtmpb.Message // overtake the queue, have no sequence, and are lost with the stream
 	queue  []item           // from sequence first
@@ -196,6 +197,9 @@ func (l *link) greeted(s *stream, h *mtmpb.Hello) (mine end, received uint64, er
 	l.joinLocked()
 	if l.out == nil {
 		signal(l.call)
+	}
+	if l.redial != nil {
+		l.redial(errStale)
 	}
 	return l.mine, l.inSeq, nil
 }

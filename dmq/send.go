@@ -41,7 +41,7 @@ type beat struct {
 
 // connect dials the peer and serves the stream until it ends. established: both sides had agreed on it.
 func (l *link) connect(ctx context.Context) (established bool, err error) {
-	cc, closeConn, err := l.dial(ctx)
+	cc, closeConn, err := l.dialBy(ctx, l.reachAnew)
 	if err != nil {
 		return false, err
 	}
