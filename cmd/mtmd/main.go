@@ -44,6 +44,11 @@ func run(cfg config.Config, reload func() (config.Config, error)) error {
 	log := program.NewLogger(cfg, level)
 	collectSeldom()
 	var running atomic.Pointer[daemon]
+	stopHealth, err := serveHealth(cfg.HealthListen, &running, log)
+	if err != nil {
+		return err
+	}
+	defer stopHealth()
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)

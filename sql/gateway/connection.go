@@ -20,10 +20,14 @@ type open struct {
 
 // connection serves one client from its first byte to its last.
 func (s *Server) connection(ctx context.Context, conn net.Conn) {
-	log := s.conf.Log.With(keyClient, conn.RemoteAddr().String())
 	l := s.gate.Arrive(conn, relayed(conn))
 	defer l.Close()
 	more, err := l.Greet(ctx)
+	client := l.Client.Addr.String() // which a load balancer may have told
+	if l.Forwarded {
+		client = conn.RemoteAddr().String()
+	}
+	log := s.conf.Log.With(keyClient, client)
 	if err != nil {
 		s.count.rejected.Add(1)
 		log.Info("client connection failed during startup", keyError, l.Cause(err))

@@ -3,6 +3,7 @@ package hba
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"net/netip"
 	"time"
 )
 
@@ -16,6 +17,8 @@ type Access struct {
 	ChannelBinding bool
 	// BackendTLS is used, without Config.BackendTLS, for the logins that PostgreSQL's pg_hba.conf refuses without TLS.
 	BackendTLS *tls.Config
+	// Proxies are the load balancers. Each of their connections must begin with a header of the PROXY protocol, which names the client.
+	Proxies []netip.Prefix
 
 	MaxClients     int           // connections past their startup packet; operators have OperatorSlots more. 0: no limit
 	MaxPending     int           // connections that are not authenticated yet. 0: no limit

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/viper"
@@ -29,6 +31,9 @@ func readAccess(v *viper.Viper) (a hba.Access, err error) {
 	case a.StartupTimeout < time.Second || a.StartupTimeout > 10*time.Minute: // as in PostgreSQL
 		return a, fmt.Errorf("setting authentication_timeout is %v: it must be 1s to 10min", a.StartupTimeout)
 	}
+	if a.Proxies, err = parseNetworks(v.GetStringSlice("proxy_from")); err != nil {
+		return a, fmt.Errorf("setting proxy_from: %w", err)
+	}
 	if file := v.GetString("client_tls_cert"); file != "" {
 		pair, err := tls.LoadX509KeyPair(file, v.GetString("client_tls_key"))
 		if err != nil {
@@ -50,6 +55,20 @@ func readAccess(v *viper.Viper) (a hba.Access, err error) {
 		}
 	}
 	return a, nil
+}
+
+// parseNetworks reads lists with commas. An address is a network of its own.
+func parseNetworks(lists []string) (networks []netip.Prefix, _ error) {
+	for _, word := range strings.Fields(strings.ReplaceAll(strings.Join(lists, " "), ",", " ")) {
+		network, err := netip.ParsePrefix(word)
+		if addr, other := netip.ParseAddr(word); other == nil {
+			network = netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())
+		} else if err != nil {
+			return nil, fmt.Errorf("%q is neither an IP address nor a network such as 10.0.0.0/24", word)
+		}
+		networks = append(networks, network)
+	}
+	return networks, nil
 }
 
 func readAuthorities(file string) (*x509.CertPool, error) {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,6 +31,9 @@ func TestAccessIsReadWithItsFiles(t *testing.T) {
 	require.Len(t, c.Access.Rules, 1)
 	require.NotNil(t, c.Access.ClientCAs)
 	require.Equal(t, 7, c.Access.MaxClients)
+	c, err = load(t, file, "--proxy-from=10.0.0.5, 10.1.0.0/16,::1")
+	require.NoError(t, err)
+	require.Equal(t, "[10.0.0.5/32 10.1.0.0/16 ::1/128]", fmt.Sprint(c.Access.Proxies))
 
 	for want, args := range map[string][]string{
 		"hba.conf: line 2: the connection type local":     rules("local all all peer"),
@@ -37,6 +41,7 @@ func TestAccessIsReadWithItsFiles(t *testing.T) {
 		"hba.conf: line 2: hostssl needs client_tls_cert": rules("hostssl all all all md5"),
 		"line 2: client certificates need client_tls_ca":  slices.Concat(rules("hostssl all all all cert"), secure),
 		"setting hba_file: open /not/there":               {"--hba-file=/not/there"},
+		`setting proxy_from: "lb" is neither`:             {"--proxy-from=lb"},
 		"is a directory":                                  {"--hba-file=" + t.TempDir()},
 		"client_tls_ca needs client_tls_cert":             {"--client-tls-ca=" + server.CA},
 		"contains no certificate":                         slices.Concat(secure, []string{"--client-tls-ca=" + server.Key}),

@@ -36,6 +36,7 @@ type Config struct {
 	PeerListen    string
 	PeerAdvertise string
 	HTTPListen    string
+	HealthListen  string
 	TLSCA         string
 	TLSCert       string
 	TLSKey        string
@@ -85,6 +86,7 @@ var settings = []setting{
 	{"peer_listen", "127.0.0.1:7433", "address for the other nodes and for mtmctl (mutual TLS)"},
 	{"peer_advertise", "", "address that the other nodes dial; default: peer_listen"},
 	{"http_listen", "127.0.0.1:8433", "address for /metrics, /status and /healthz; empty: none"},
+	{"health_listen", "", "address for /livez, /healthz, /primary and /replica alone, for load balancers and probes; empty: none"},
 	{"tls_ca", "", "certificate of the cluster's authority"},
 	{"tls_cert", "", "certificate of this node, made by mtmctl cert issue"},
 	{"tls_key", "", "its private key"},
@@ -93,6 +95,7 @@ var settings = []setting{
 	{"client_tls_ca", "", "certificates of the authorities that sign clients' certificates; empty: clients are not asked for one"},
 	{"client_tls_channel_binding", false, "offer SCRAM channel binding to clients, as channel_binding=require needs"},
 	{"hba_file", "", "the gateway's rules for clients, in the syntax of pg_hba.conf; empty: only PostgreSQL's own rules apply"},
+	{"proxy_from", "", "addresses or networks of load balancers, with commas; their connections must use the PROXY protocol"},
 	{"max_client_connections", 0, "maximum number of clients of the gateway, besides 3 operators; 0: no limit"},
 	{"max_pending_connections", 0, "maximum number of connections that are not authenticated yet; a further one displaces an old one; 0: no limit"},
 	{"authentication_timeout", time.Minute, "how long a client may take to connect and authenticate"},
@@ -199,8 +202,8 @@ func readConfig(v *viper.Viper) (Config, error) {
 			PermitTimeout: v.GetDuration("permit_timeout"), ResolveTimeout: v.GetDuration("resolve_timeout"),
 			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"), ApplyAhead: v.GetDuration("apply_ahead_timeout"),
 		},
-		DrainOnStop: v.GetDuration("drain_on_stop"),
-		RetryAuto:   v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
+		DrainOnStop: v.GetDuration("drain_on_stop"), HealthListen: v.GetString("health_listen"),
+		RetryAuto: v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
 	}
 	if c.Referee == "false" {
 		c.Referee = ""
@@ -264,6 +267,7 @@ func (c Config) check() error {
 		}
 	}
 	addrs := map[string]string{"listen": c.Listen, "peer_listen": c.PeerListen, "peer_advertise": c.PeerAdvertise, "http_listen": c.HTTPListen}
+	addrs["health_listen"] = c.HealthListen
 	if c.Referee != "" {
 		addrs["referee"] = c.Referee
 	}

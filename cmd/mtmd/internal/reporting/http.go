@@ -1,9 +1,7 @@
 package reporting
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"net"
 	"net/http"
@@ -15,29 +13,21 @@ import (
 	"mtm/cmd/mtmd/internal/statuspage"
 )
 
-// RunHTTP answers the status page, /cluster, /metrics, /status, /healthz, /primary, /replica and /debug/pprof until ctx ends.
+// RunHTTP answers the status page, /cluster, /metrics, /status, the routes of RunHealth and /debug/pprof until ctx ends.
 func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 	rep.cfg.Registry.MustRegister(rep.gauges()...)
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(rep.cfg.Registry, promhttp.HandlerOpts{}))
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		report := rep.Report()
-		report.Shared = nil // anybody could try passwords against its digests
-		_ = json.NewEncoder(w).Encode(report)
-	})
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		s := rep.Report()
-		if !rep.serves(s) {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-		_, _ = w.Write([]byte(cmp.Or(s.Drain, s.Status) + "\n"))
-	})
-	rep.handleRoles(mux)
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { writeReport(w, http.StatusOK, rep.publicReport()) })
+	handleHealth(mux, func() *Reporter { return rep }, true)
 	statuspage.Register(mux, int(rep.cfg.NodeID), rep.Overview)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+	return serveHTTP(ctx, l, mux)
+}
+
+func serveHTTP(ctx context.Context, l net.Listener, mux *http.ServeMux) error {
 	srv := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, MaxHeaderBytes: 1 << 16}
 	stopped := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stopped()

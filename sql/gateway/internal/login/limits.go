@@ -1,6 +1,7 @@
 package login
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -83,6 +84,20 @@ func (l *limits) enter(conn io.Closer, addr netip.Addr, limit int) *ticket {
 	l.pending[addr] = append(l.pending[addr], t)
 	l.npending++
 	return t
+}
+
+// move counts a pending connection for another address.
+func (t *ticket) move(addr netip.Addr) {
+	l := t.limits
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !t.pending {
+		return
+	}
+	t.dropPending()
+	at, _ := slices.BinarySearchFunc(l.pending[addr], t, func(a, b *ticket) int { return cmp.Compare(a.serial, b.serial) })
+	t.addr, t.pending, l.pending[addr] = addr, true, slices.Insert(l.pending[addr], at, t)
+	l.npending++
 }
 
 // takeSlot is called after the startup packet; noSlot: the client must be refused.

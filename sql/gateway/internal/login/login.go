@@ -1,8 +1,8 @@
 // Package login takes a client from its first byte to an open session in PostgreSQL.
 //
-// A Login is counted (limits.go), may begin TLS, and is checked against the gateway's rules (access.go) before PostgreSQL hears of it. It may
-// be routed to the leader (route.go). Otherwise PostgreSQL authenticates it (authrelay.go); only SCRAM is translated on the way (scram.go).
-// A client never gets in by the gateway's identity (identity.go).
+// A Login is counted (limits.go), may come through a load balancer (proxy.go), may begin TLS, and is checked against the gateway's rules (access.go)
+// before PostgreSQL hears of it. It may be routed to the leader (route.go). Otherwise PostgreSQL authenticates it (authrelay.go); only SCRAM
+// is translated on the way (scram.go). A client never gets in by the gateway's identity (identity.go).
 package login
 
 import (
@@ -12,7 +12,6 @@ import (
 	"crypto/x509"
 	"log/slog"
 	"net"
-	"net/netip"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -98,8 +97,8 @@ func (g *Gate) Arrive(conn net.Conn, relayed *Client) *Login {
 	a.deadline = time.Now().Add(a.access.StartupTimeout)
 	if relayed != nil {
 		a.Client, a.Forwarded = *relayed, true
-	} else if tcp, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
-		a.Client.Addr = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap().WithZone(""), tcp.AddrPort().Port())
+	} else {
+		a.Client.Addr = addressOf(conn.RemoteAddr())
 	}
 	a.ticket = g.limits.enter(conn, a.Client.Addr.Addr(), a.access.MaxPending)
 	_ = conn.SetDeadline(a.deadline)

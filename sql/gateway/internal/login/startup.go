@@ -59,6 +59,11 @@ func (k Key) CancelRequest() []byte {
 func (a *Login) Greet(ctx context.Context) (bool, error) {
 	raw := a.Conn
 	defer context.AfterFunc(ctx, func() { _ = raw.SetReadDeadline(time.Unix(1, 0)) })()
+	if a.fromProxy() {
+		if err := a.readProxyHeader(); err != nil {
+			return false, silent(err)
+		}
+	}
 	for range 4 {
 		first := make([]byte, 1, 4)
 		if _, err := io.ReadFull(a.Conn, first); err != nil {
@@ -137,6 +142,14 @@ func (c *prefixConn) Read(b []byte) (int, error) {
 		return n, nil
 	}
 	return c.Conn.Read(b)
+}
+
+// CloseWrite is that of net.TCPConn.
+func (c *prefixConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
 }
 
 // Tell sends a client a fatal error, as far as it still listens.
@@ -238,7 +251,7 @@ func Socket(conn net.Conn) net.Conn {
 		conn = secure.NetConn()
 	}
 	if peeked, ok := conn.(*prefixConn); ok {
-		conn = peeked.Conn
+		return Socket(peeked.Conn)
 	}
 	return conn
 }

@@ -1,0 +1,67 @@
+package reporting
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+)
+
+// checks are the routes for load balancers. Each answers 200 if the node serves and its function agrees, else 503.
+var checks = map[string]func(*Reporter) bool{
+	"/healthz": func(*Reporter) bool { return true },
+	"/primary": func(rep *Reporter) bool { return rep.cfg.Primary() },
+	"/replica": func(rep *Reporter) bool { return !rep.cfg.Primary() },
+}
+
+// RunHealth answers only /livez and the checks, each with one word, until ctx ends. current gives nil while the process runs no daemon.
+func RunHealth(ctx context.Context, l net.Listener, current func() *Reporter) error {
+	mux := http.NewServeMux()
+	handleHealth(mux, current, false)
+	return serveHTTP(ctx, l, mux)
+}
+
+// handleHealth adds those routes, for the methods that Patroni's have; HAProxy sends OPTIONS by default. detailed: /primary and /replica
+// have the body of /status.
+func handleHealth(mux *http.ServeMux, current func() *Reporter, detailed bool) {
+	handle := func(path string, h http.HandlerFunc) {
+		mux.Handle("GET "+path, h)
+		mux.Handle("OPTIONS "+path, h)
+	}
+	// A restart helps no node that lacks a majority or is catching up, so this asks nothing of the cluster.
+	handle("/livez", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "alive\n") })
+	for path, agrees := range checks {
+		handle(path, func(w http.ResponseWriter, _ *http.Request) {
+			rep := current()
+			if rep == nil {
+				http.Error(w, "starting", http.StatusServiceUnavailable)
+				return
+			}
+			report, code := rep.publicReport(), http.StatusOK
+			if !agrees(rep) || !rep.serves(report) {
+				code = http.StatusServiceUnavailable
+			}
+			if detailed && path != "/healthz" {
+				writeReport(w, code, report)
+				return
+			}
+			w.WriteHeader(code)
+			_, _ = io.WriteString(w, cmp.Or(report.Drain, report.Status)+"\n")
+		})
+	}
+}
+
+// publicReport is for callers that are not authenticated, who could try passwords against the digests of roles.
+func (rep *Reporter) publicReport() Report {
+	report := rep.Report()
+	report.Shared = nil
+	return report
+}
+
+func writeReport(w http.ResponseWriter, code int, report Report) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(code)
+	_ = json.NewEncoder(w).Encode(report)
+}
