@@ -36,7 +36,7 @@ func exportClient(c login.Client) Client {
 type Router interface {
 	// Route waits, for a bounded time, until there is a leader that takes a session.
 	Route(ctx context.Context) (Route, *mtm.Error)
-	// Cancel passes a cancel request on to the leader, if that is another node, and returns when it was handled.
+	// Cancel passes a cancel request on to the other nodes, and returns when they have handled it.
 	Cancel(packet []byte)
 	// Forwarded accepts the connections that other gateways relay. Each is a *Forwarded. The Server closes the listener.
 	Forwarded() net.Listener

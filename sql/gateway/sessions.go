@@ -207,7 +207,7 @@ func (s *Server) LocksLost(pid int32) {
 	}
 }
 
-// cancel handles a client's cancel request, and returns when PostgreSQL has it. One that matches no session goes on to the leader.
+// cancel handles a client's cancel request, and returns when PostgreSQL has it. One that matches no session goes on to the other nodes.
 func (s *Server) cancel(key login.Key, forwarded bool) {
 	o := s.find(key.PID)
 	if o == nil || subtle.ConstantTimeCompare(o.login.Key.Secret, key.Secret) != 1 {

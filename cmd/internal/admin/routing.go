@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 
+	"google.golang.org/grpc/metadata"
+
 	"mtm/proto/mtmpb"
 )
 
@@ -19,4 +21,17 @@ func (c *Conn) Forward(ctx context.Context) (mtmpb.Routing_ForwardClient, error)
 		_, err = stream.Recv()
 	}
 	return stream, c.explainTyped("mtm.route", err)
+}
+
+// cancelKey is the metadata of a call of Forward that brings a cancel request. A node of release 0.2.0 accepts that only as the leader.
+const cancelKey = "mtm-cancel"
+
+// ForCancel makes a call of Forward with ctx one that any node accepts.
+func ForCancel(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, cancelKey, "on")
+}
+
+// IsCancel reports whether a call is one of ForCancel, given its context on the server.
+func IsCancel(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, cancelKey)) > 0
 }

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 	"time"
 
 	"mtm"
+	"mtm/cmd/internal/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )
@@ -85,10 +87,10 @@ func (up *upstream) relay(client net.Conn) {
 	<-sent
 }
 
-// Cancel implements gateway.Router.
+// Cancel implements gateway.Router. The session may be the leader's, or that of any node to which a load balancer has sent its client.
 func (r *Router) Cancel(packet []byte) {
-	leader := r.Leader()
-	if leader == 0 || leader == r.cfg.NodeID || !r.wanted.Load() && !r.cfg.Settings.Current().Routed {
+	status := r.cfg.Core.Status()
+	if status == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), cancelLimit)
@@ -99,14 +101,21 @@ func (r *Router) Cancel(packet []byte) {
 	case <-ctx.Done():
 		return
 	}
-	up, err := r.open(ctx, ctx, leader)
+	var sending sync.WaitGroup
+	for _, id := range status.Connected.Intersect(status.Generation.Configured).Without(r.cfg.NodeID).IDs() {
+		sending.Go(func() { r.cancelOn(ctx, id, packet) })
+	}
+	sending.Wait()
+}
+
+func (r *Router) cancelOn(ctx context.Context, id mtm.NodeID, packet []byte) {
+	conn, err := r.cfg.Dial(id)
 	if err != nil {
 		return
 	}
-	defer up.close()
-	defer context.AfterFunc(ctx, up.close)()
-	if up.Send(&mtmpb.SessionChunk{Data: packet}) == nil {
-		_ = receiveAll(io.Discard, up) // the leader hangs up when it is done
+	defer func() { _ = conn.Close() }()
+	if up, err := conn.Forward(admin.ForCancel(ctx)); err == nil && up.Send(&mtmpb.SessionChunk{Data: packet}) == nil {
+		_ = receiveAll(io.Discard, up) // the node hangs up when it is done
 	}
 }
 

@@ -47,12 +47,15 @@ func (s service) Forward(stream mtmpb.Routing_ForwardServer) error {
 	if via == 0 {
 		return status.Error(codes.PermissionDenied, "only a node may forward a session")
 	}
-	if s.r.Leader() != self {
-		return status.Errorf(codes.FailedPrecondition, "node %d is not the leader", self)
-	}
-	route, err := s.r.beginTerm(self, via)
-	if err != nil {
-		return admin.Refusal(err)
+	route := gateway.Route{Done: func() {}}
+	if !admin.IsCancel(ctx) {
+		if s.r.Leader() != self {
+			return status.Errorf(codes.FailedPrecondition, "node %d is not the leader", self)
+		}
+		var err error
+		if route, err = s.r.beginTerm(self, via); err != nil {
+			return admin.Refusal(err)
+		}
 	}
 	ours, err := s.r.admit(stream, route, via)
 	if err != nil {
