@@ -14,12 +14,11 @@ func (mgr *Manager) Dial(id mtm.NodeID) (*admin.Conn, error) {
 	return mgr.DialNode(r.Cluster(), id)
 }
 
-// Adding are the nodes that add-node has introduced, whether or not they have become members since.
+// Adding are the nodes that add-node has introduced. They stay so for a moment after they have become members.
 func (mgr *Manager) Adding() (nodes mtm.NodeSet) {
 	if r := mgr.roster.Load(); r != nil {
-		cluster := r.Cluster()
-		for _, n := range cluster.Nodes {
-			if cluster.Awaits(n.ID) {
+		for _, n := range r.Cluster().Nodes {
+			if n.Pending() {
 				nodes = nodes.With(n.ID)
 			}
 		}

@@ -40,6 +40,9 @@ func (mgr *Manager) DropNode(ctx context.Context, id mtm.NodeID) (DropAnswer, er
 	if err := mayDrop(*r.status(), id); err != nil {
 		return DropAnswer{}, err
 	}
+	if err := r.noteJoined(r.status().Generation); err != nil {
+		return DropAnswer{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, dropWait)
 	defer cancel()
 	again := time.NewTicker(50 * time.Millisecond)

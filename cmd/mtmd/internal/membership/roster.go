@@ -60,30 +60,27 @@ func (r *Roster) merge(nodes []store.Node) error {
 	old := r.now.Load()
 	fresh := *old
 	fresh.Nodes = slices.Clone(old.Nodes)
-	var changed []store.Node
+	var moved []store.Node
 	for _, n := range nodes {
 		if err := n.Check(); err != nil {
 			return err
 		}
 		at := slices.IndexFunc(fresh.Nodes, func(o store.Node) bool { return o.ID == n.ID })
-		switch {
-		case at < 0:
-			fresh.Nodes = append(fresh.Nodes, n)
-		case n.Since > fresh.Nodes[at].Since:
-			fresh.Nodes[at] = n
-		default:
-			continue
+		if at < 0 {
+			at, fresh.Nodes = len(fresh.Nodes), append(fresh.Nodes, n)
 		}
-		changed = append(changed, n)
+		if fresh.Nodes[at] = fresh.Nodes[at].Merge(n); at >= len(old.Nodes) || fresh.Nodes[at].Peer != old.Nodes[at].Peer {
+			moved = append(moved, fresh.Nodes[at])
+		}
 	}
-	if len(changed) == 0 {
+	if slices.Equal(fresh.Nodes, old.Nodes) {
 		return nil
 	}
 	if err := r.mgr.cfg.Store.SaveCluster(&fresh); err != nil {
 		return err
 	}
 	r.now.Store(&fresh)
-	for _, n := range changed {
+	for _, n := range moved {
 		if err := r.link(n); err != nil {
 			return err
 		}
@@ -128,7 +125,7 @@ func (r *Roster) introduce(n store.Node) error {
 	n.Since = max(s.Generation.Num, 1)
 	for _, o := range r.now.Load().Nodes {
 		switch {
-		case o.ID == n.ID && o.Peer == n.Peer && o.Conninfo == n.Conninfo:
+		case o.ID == n.ID && o.Peer == n.Peer && o.Conninfo == n.Conninfo && o.Pending():
 			return nil
 		case o.ID == n.ID:
 			n.Since = max(n.Since, o.Since+1)
@@ -137,6 +134,19 @@ func (r *Roster) introduce(n store.Node) error {
 		}
 	}
 	return r.merge([]store.Node{n})
+}
+
+// noteJoined marks the pending nodes that gen has configured: once dropped, they would look as if they were being added again. A generation
+// from before the introduction says nothing.
+func (r *Roster) noteJoined(gen mtm.Generation) error {
+	var joined []store.Node
+	for _, n := range r.now.Load().Nodes {
+		if n.Pending() && gen.Configured.Has(n.ID) && gen.Num > n.Since {
+			n.Joined = true
+			joined = append(joined, n)
+		}
+	}
+	return r.merge(joined)
 }
 
 // forget undoes introduce.
@@ -174,8 +184,15 @@ func (r *Roster) Run(ctx context.Context) error {
 				due = r.Others()
 			}
 		case <-again.C:
-			if s := r.status(); s != nil && !r.now.Load().Members().Contains(s.Generation.Configured) {
+			s := r.status()
+			if s == nil {
+				break
+			}
+			if !r.now.Load().Members().Contains(s.Generation.Configured) {
 				due = r.Others()
+			}
+			if err := r.noteJoined(s.Generation); err != nil {
+				r.mgr.cfg.Log.Debug("could not save the list of nodes", logkey.Error, err)
 			}
 		}
 		due = due.Intersect(r.Others())

@@ -53,6 +53,24 @@ func TestRosterKeepsTheNewerAddress(t *testing.T) {
 	require.ErrorContains(t, r.forget(2), "is part of the cluster")
 }
 
+func TestOnlyAnIntroducedNodeIsBeingAdded(t *testing.T) {
+	s := &coordinator.Status{Generation: mtm.Generation{Num: 7, Configured: mtm.Nodes(1, 2)}}
+	r, l := testRoster(t, s)
+	r.mgr.roster.Store(r)
+	require.NoError(t, r.merge([]store.Node{{ID: 2, Peer: "moved:1", Moves: 1}, {ID: 2, Peer: "b:1"}}))
+	require.Equal(t, links{2: "moved:1"}, l)
+	require.Zero(t, r.mgr.Adding())
+
+	for range 2 { // the second time after it was dropped
+		require.NoError(t, r.introduce(store.Node{ID: 4, Peer: "d:1"}))
+		require.NoError(t, r.noteJoined(mtm.Generation{Num: s.Generation.Num - 1, Configured: mtm.Nodes(1, 2, 4)}))
+		require.Equal(t, mtm.Nodes(4), r.mgr.Adding())
+		require.NoError(t, r.noteJoined(mtm.Generation{Num: s.Generation.Num + 1, Configured: mtm.Nodes(1, 2, 4)}))
+		require.Zero(t, r.mgr.Adding())
+		s.Generation.Num += 2
+	}
+}
+
 func testManager(t *testing.T, cfg Config) *Manager {
 	j, err := journal.Open(t.TempDir(), journal.Options{})
 	require.NoError(t, err)

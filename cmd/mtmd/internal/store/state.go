@@ -29,7 +29,27 @@ type Node struct {
 	Peer     string     `json:"peer"`            // host:port of its mtmd, for the other nodes
 	Conninfo string     `json:"conninfo"`        // where clients find it
 	Since    uint64     `json:"since,omitempty"` // of two descriptions of a node the one with the higher number counts
+
+	Moves  uint64 `json:"moves,omitempty"`  // how often its address has changed since then; this counts next
+	Joined bool   `json:"joined,omitempty"` // it has been configured since then
 }
+
+// Merge is what is newer in two descriptions of a node.
+func (n Node) Merge(other Node) Node {
+	switch {
+	case other.Since > n.Since:
+		return other
+	case other.Since < n.Since:
+		return n
+	case other.Moves > n.Moves:
+		n.Peer, n.Conninfo, n.Moves = other.Peer, other.Conninfo, other.Moves
+	}
+	n.Joined = n.Joined || other.Joined
+	return n
+}
+
+// Pending reports whether add-node has introduced the node, and it has not been configured since.
+func (n Node) Pending() bool { return !n.Gone() && n.Since > 0 && !n.Joined }
 
 // Gone: the node was to be added, and was not.
 func (n Node) Gone() bool { return n.Peer == "" }
@@ -124,7 +144,7 @@ func (s *Store) Bootstrap(c *Cluster) error {
 	return s.SaveCluster(c)
 }
 
-// Awaits: the node was to be added, and was never a member of what this list knows.
+// Awaits: add-node has introduced the node, and has not taken that back.
 func (c *Cluster) Awaits(id mtm.NodeID) bool {
 	for _, n := range c.Nodes {
 		if n.ID == id {
