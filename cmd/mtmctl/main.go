@@ -150,6 +150,8 @@ Exit codes:
 		newSetup(),
 		newInitCluster(),
 		newUninstall(),
+		newContainer(),
+		newContainerReady(),
 
 		// State
 		newStatus(),
@@ -163,6 +165,7 @@ Exit codes:
 		// Members
 		newAddNode(),
 		newDropNode(),
+		newMoveNode(),
 
 		// Planned work
 		newDrain(),

@@ -61,8 +61,7 @@ func splitNodes(text string) []string { return strings.Fields(strings.ReplaceAll
 
 // open prepares to call the nodes. The caller calls close.
 func (t *target) open() ([]admin.Node, error) {
-	files, err := t.files()
-	if err != nil {
+	if _, err := t.files(); err != nil {
 		return nil, err
 	}
 	nodes, err := t.parse()
@@ -70,15 +69,25 @@ func (t *target) open() ([]admin.Node, error) {
 		return nil, err
 	}
 	for i, n := range nodes {
-		conn, err := admin.Dial(n.Peer, n.ID, files)
-		if err != nil {
+		if nodes[i].Admin, err = t.dial(n.Peer, n.ID); err != nil {
 			t.close()
 			return nil, err
 		}
-		t.connections = append(t.connections, conn)
-		nodes[i].Admin = conn
 	}
 	return nodes, nil
+}
+
+// dial is open for one node.
+func (t *target) dial(peer string, id int) (*admin.Conn, error) {
+	files, err := t.files()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := admin.Dial(peer, id, files)
+	if err == nil {
+		t.connections = append(t.connections, conn)
+	}
+	return conn, err
 }
 
 func (t *target) close() {

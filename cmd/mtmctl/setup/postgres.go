@@ -225,3 +225,19 @@ func (m *Machine) checkLogin(ctx context.Context) error {
 		}
 	}
 }
+
+// Configure gives the server of conn, a superuser's, the settings that a node needs from its next start, and mtmd's role with that password.
+func Configure(ctx context.Context, conn *pgx.Conn, password string) error {
+	pg := &postgres{Plan: newPlan(), conn: conn, mtmd: &pgx.ConnConfig{}}
+	pg.mtmd.User, pg.mtmd.Password = role, password
+	if err := pg.checkServer(ctx); err != nil {
+		return err
+	}
+	if _, err := pg.planSettings(ctx); err != nil {
+		return err
+	}
+	if err := pg.planRole(ctx, true); err != nil {
+		return err
+	}
+	return pg.Apply(ctx, func(string) {})
+}

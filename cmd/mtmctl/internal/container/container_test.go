@@ -1,0 +1,118 @@
+package container
+
+import (
+	"context"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"mtm/cert"
+	"mtm/cmd/internal/admin"
+)
+
+type variables map[string]string
+
+func TestVariables(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, cert.InitCA(dir, "shop"))
+	require.NoError(t, cert.Issue(dir, "node-2"))
+	require.NoError(t, os.WriteFile(dir+"/secret", []byte("from a file\n"), 0o600))
+	read := func(more variables) (*Config, error) {
+		env := variables{"PGDATA": "/data", "MTM_CERT_DIR": dir, "MTM_NODES": "2=mtm-1.mtm:7000, 1=mtm-10.mtm:7433"}
+		maps.Copy(env, more)
+		return ReadConfig(func(name string) string { return env[name] }, "mtm-1")
+	}
+	c, err := read(variables{"POSTGRES_PASSWORD_FILE": dir + "/secret", "POSTGRES_USER": `it's \ me`})
+	require.NoError(t, err)
+	require.Equal(t, []string{"from a file", `it's \ me`, "shop"}, []string{c.password, c.database, c.cluster})
+	require.Equal(t, []int{2, 1}, []int{c.self.ID, c.nodes[0].ID})
+
+	env := variables{}
+	for _, v := range c.daemonEnv([]string{"MTM_DRAIN_ON_STOP=1s", "MTM_DATA_DIR=/elsewhere", "PGPASSWORD=user's"}) {
+		name, value, _ := strings.Cut(v, "=")
+		env[name] = value
+	}
+	require.Subset(t, env, variables{"MTM_DRAIN_ON_STOP": "1s", "MTM_DATA_DIR": "/data/mtm/data", "MTM_PEER_LISTEN": ":7000", "MTM_NODE_ID": "2"})
+	require.NotContains(t, env, "PGPASSWORD")
+	pg, err := pgconn.ParseConfig(env["MTM_POSTGRES"])
+	require.NoError(t, err)
+	require.Equal(t, c.database, pg.Database)
+
+	for want, env := range map[string]variables{
+		"MTM_NODES is not set":           {"MTM_NODES": ""},
+		"listed twice":                   {"MTM_NODES": "1=a:1 1=b:1"},
+		"must be id=host:port":           {"MTM_NODES": "a:1"},
+		`MTM_NODE_ID is "3"`:             {"MTM_NODE_ID": "3"},
+		"node-1.key so that user":        {"MTM_NODE_ID": "1"},
+		"remove one":                     {"POSTGRES_DB": "a", "POSTGRES_DB_FILE": "b"},
+		"which is the role of mtmd":      {"POSTGRES_USER": "mtm"},
+		"POSTGRES_HOST_AUTH_METHOD is":   {"POSTGRES_HOST_AUTH_METHOD": "peer"},
+		`MTM_ROUTE is "all"`:             {"MTM_ROUTE": "all"},
+		"an absolute path in the volume": {"PGDATA": "data"},
+	} {
+		_, err := read(env)
+		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestOnlyAnUnfinishedFirstStartIsCleared(t *testing.T) {
+	for name, v := range map[string]struct {
+		files []string
+		state volumeState
+		kept  bool
+	}{
+		"new":                   {[]string{"lost+found"}, empty, false},
+		"unfinished":            {[]string{"PG_VERSION", creatingMark}, empty, false},
+		"of another image":      {[]string{"PG_VERSION", "postmaster.pid"}, plain, true},
+		"finished a moment ago": {[]string{"PG_VERSION", creatingMark, preparedMark}, prepared, true},
+	} {
+		c := &Config{data: t.TempDir()}
+		require.NoError(t, os.Mkdir(c.stateDir(), 0o700))
+		for _, file := range v.files {
+			require.NoError(t, os.WriteFile(filepath.Join(c.data, file), nil, 0o600))
+		}
+		state, err := c.tidy()
+		require.NoError(t, err, name)
+		require.Equal(t, v.state, state, name)
+		require.Equal(t, v.kept, c.has("PG_VERSION"), name)
+		require.False(t, c.has("postmaster.pid") || v.kept && c.has(creatingMark), name)
+	}
+}
+
+// answering is a node that describes its copy.
+type answering struct {
+	admin.Caller
+	admin.Reiniter
+	state admin.CopyState
+	err   error
+}
+
+func (a answering) InspectCopy(context.Context, admin.InspectRequest) (admin.CopyState, error) {
+	return a.state, a.err
+}
+
+func TestOnlyEmptyNodesMakeANewCluster(t *testing.T) {
+	node := func(phase admin.CopyPhase, blank bool, err error) admin.Node {
+		return admin.Node{Admin: answering{state: admin.CopyState{Phase: phase, Exists: true, Blank: blank}, err: err}}
+	}
+	fresh, silent := node(admin.CopyWaiting, true, nil), node(0, false, admin.ErrNotReachable)
+	for want, nodes := range map[string][]admin.Node{
+		"true":                           {fresh, fresh},
+		"false":                          {silent, node(admin.CopyMember, false, nil)},
+		"may have the cluster's data":    {fresh, silent},
+		"has data, and is in no cluster": {fresh, node(admin.CopyWaiting, false, nil)},
+	} {
+		creates, err := allEmpty(t.Context(), nodes)
+		require.Equal(t, want == "true", creates, want)
+		if want == "true" || want == "false" {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, want)
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package container
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mtm/cert"
+	"mtm/cmd/internal/admin"
+	"mtm/sql/schema"
+)
+
+const (
+	role           = "mtm"                 // mtmd's own in PostgreSQL
+	socketDir      = "/var/run/postgresql" // PostgreSQL has no TCP port
+	port           = "5432"                // of its socket, and of the gateway
+	defaultCertDir = "/etc/mtm/certs"
+	defaultHealth  = ":8434"
+	maxName        = 63 // bytes of a role's or a database's name
+)
+
+// Config is what the environment says.
+type Config struct {
+	self    admin.Node
+	nodes   []admin.Node // all, by ID
+	cluster string
+	certs   cert.Files
+	route   schema.Route
+
+	data                     string // PGDATA
+	user, password, database string
+	method                   string // by which clients authenticate
+	initdbArgs, walDir       string
+}
+
+// ReadConfig reads the variables by getenv. hostname tells which of the nodes this is, unless a variable does.
+func ReadConfig(getenv func(string) string, hostname string) (*Config, error) {
+	c := &Config{data: getenv("PGDATA"), method: cmp.Or(getenv("POSTGRES_HOST_AUTH_METHOD"), "scram-sha-256"), walDir: getenv("POSTGRES_INITDB_WALDIR")}
+	for name, to := range map[string]*string{
+		"POSTGRES_USER": &c.user, "POSTGRES_PASSWORD": &c.password, "POSTGRES_DB": &c.database, "POSTGRES_INITDB_ARGS": &c.initdbArgs,
+	} {
+		var err error
+		if *to, err = secret(getenv, name); err != nil {
+			return nil, err
+		}
+	}
+	c.user = cmp.Or(c.user, "postgres")
+	c.database = cmp.Or(c.database, c.user)
+	switch {
+	case !filepath.IsAbs(c.data):
+		return nil, fmt.Errorf("PGDATA is %q: it must be an absolute path in the volume", c.data)
+	case c.user == role:
+		return nil, fmt.Errorf("POSTGRES_USER is %q, which is the role of mtmd: choose another name", role)
+	case len(c.user) > maxName || len(c.database) > maxName:
+		return nil, fmt.Errorf("POSTGRES_USER and POSTGRES_DB may have %d bytes at most", maxName)
+	case strings.ContainsAny(c.password, "\r\n"):
+		return nil, errors.New("POSTGRES_PASSWORD has several lines: it must be one")
+	case !slices.Contains([]string{"scram-sha-256", "md5", "password", "trust"}, c.method):
+		return nil, fmt.Errorf("POSTGRES_HOST_AUTH_METHOD is %q: it must be scram-sha-256, md5, password or trust", c.method)
+	}
+	if route := getenv("MTM_ROUTE"); route != "" {
+		if err := c.route.Set(route); err != nil {
+			return nil, fmt.Errorf("MTM_ROUTE is %q: %w", route, err)
+		}
+	}
+	if err := c.readNodes(getenv, hostname); err != nil {
+		return nil, err
+	}
+	return c, c.readCertificate(getenv)
+}
+
+// secret reads a variable, or the file that its twin with _FILE names.
+func secret(getenv func(string) string, name string) (string, error) {
+	value, file := getenv(name), getenv(name+"_FILE")
+	switch {
+	case file == "":
+		return value, nil
+	case value != "":
+		return "", fmt.Errorf("both %s and %[1]s_FILE are set: remove one", name)
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return "", fmt.Errorf("%s_FILE: %w", name, err)
+	}
+	return strings.TrimRight(string(text), "\r\n"), nil
+}
+
+func (c *Config) readNodes(getenv func(string) string, hostname string) error {
+	for _, text := range strings.Fields(strings.ReplaceAll(getenv("MTM_NODES"), ",", " ")) {
+		n, err := admin.ParseNode(text, true)
+		if err == nil && slices.ContainsFunc(c.nodes, func(o admin.Node) bool { return o.ID == n.ID || o.Peer == n.Peer }) {
+			err = errors.New("this node or address is listed twice")
+		}
+		if err != nil {
+			return fmt.Errorf("MTM_NODES has %q: %w", text, err)
+		}
+		c.nodes = append(c.nodes, n)
+	}
+	if len(c.nodes) == 0 {
+		return errors.New(`MTM_NODES is not set: list all nodes, as in "1=db1:7433 2=db2:7433 3=db3:7433"`)
+	}
+	slices.SortFunc(c.nodes, func(a, b admin.Node) int { return a.ID - b.ID })
+	id := getenv("MTM_NODE_ID")
+	matches := slices.DeleteFunc(slices.Clone(c.nodes), func(n admin.Node) bool {
+		if id != "" {
+			return strconv.Itoa(n.ID) != id
+		}
+		host, _, _ := net.SplitHostPort(n.Peer)
+		return host != hostname && !strings.HasPrefix(host, hostname+".")
+	})
+	if len(matches) != 1 {
+		return fmt.Errorf("MTM_NODE_ID is %q, and the host name is %q: set one of them to that of a node in MTM_NODES", id, hostname)
+	}
+	c.self = matches[0]
+	return nil
+}
+
+func (c *Config) readCertificate(getenv func(string) string) (err error) {
+	in := cert.In(cmp.Or(getenv("MTM_CERT_DIR"), defaultCertDir), cert.NodeName(c.self.ID))
+	c.certs = cert.Files{CA: cmp.Or(getenv("MTM_TLS_CA"), in.CA), Cert: cmp.Or(getenv("MTM_TLS_CERT"), in.Cert), Key: cmp.Or(getenv("MTM_TLS_KEY"), in.Key)}
+	_, cluster, err := c.certs.Owner()
+	if err != nil {
+		return fmt.Errorf("%w. Mount %s, %s and %s so that user %d can read them; mtmctl cert bundle makes them", err, c.certs.CA, c.certs.Cert, c.certs.Key, os.Geteuid())
+	}
+	c.cluster = cmp.Or(getenv("MTM_CLUSTER"), cluster, "mtm")
+	return nil
+}
+
+// stateDir is inside PGDATA, since that may be all that the volume has. The journal and the server must never be parted.
+func (c *Config) stateDir() string { return filepath.Join(c.data, "mtm") }
+
+func (c *Config) passFile() string { return filepath.Join(c.stateDir(), "pgpass") }
+
+// daemonEnv is the environment of mtmd. What environ sets of its settings stands, but for the place of its data.
+func (c *Config) daemonEnv(environ []string) []string {
+	_, peerPort, _ := net.SplitHostPort(c.self.Peer)
+	quote := strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace
+	return slices.Concat([]string{
+		"MTM_LISTEN=:" + port, "MTM_PEER_LISTEN=:" + peerPort, "MTM_PEER_ADVERTISE=" + c.self.Peer, "MTM_HEALTH_LISTEN=" + defaultHealth,
+		"MTM_DRAIN_ON_STOP=30s", "MTM_TRUST_REMOTE=" + strconv.FormatBool(c.method == "trust"),
+	}, withoutClientSettings(environ), []string{
+		"MTM_NODE_ID=" + strconv.Itoa(c.self.ID), "MTM_CLUSTER=" + c.cluster, "MTM_DATA_DIR=" + filepath.Join(c.stateDir(), "data"),
+		"MTM_TLS_CA=" + c.certs.CA, "MTM_TLS_CERT=" + c.certs.Cert, "MTM_TLS_KEY=" + c.certs.Key,
+		fmt.Sprintf("MTM_POSTGRES=host=%s port=%s user=%s dbname='%s' passfile='%s'", socketDir, port, role, quote(c.database), quote(c.passFile())),
+	})
+}
+
+// withoutClientSettings drops libpq's variables, which are for the user's own commands in the container.
+func withoutClientSettings(environ []string) []string {
+	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool { return strings.HasPrefix(v, "PG") && !strings.HasPrefix(v, "PG_") })
+}

@@ -1,0 +1,214 @@
+package container
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"mtm"
+	"mtm/cmd/internal/admin"
+	"mtm/internal/retry"
+)
+
+const (
+	lookEvery = time.Second
+	askWait   = 10 * time.Second
+	copyWait  = 24 * time.Hour
+	// failedPause follows a copy that has failed: each costs the donor a snapshot.
+	failedPause = 10 * time.Second
+)
+
+// standing is what matters of a node's status.
+type standing struct {
+	Status     mtm.Status `json:"status"`
+	Connected  []int      `json:"connected"`
+	Online     []int      `json:"gen_members_online"`
+	Configured []int      `json:"gen_configured"` // empty: it runs in no cluster, or not yet
+}
+
+// withNodes gives work all listed nodes, with new connections: a name may have another address by now. It logs an error that is news.
+func (n *node) withNodes(ctx context.Context, work func(self admin.Node, others []admin.Node) error) {
+	var self admin.Node
+	var others []admin.Node
+	var err error
+	for _, listed := range n.nodes {
+		var conn *admin.Conn
+		if conn, err = admin.Dial(listed.Peer, listed.ID, n.certs); err != nil {
+			break
+		}
+		defer func() { _ = conn.Close() }()
+		if listed.Admin = conn; listed.ID == n.self.ID {
+			self = listed
+		} else {
+			others = append(others, listed)
+		}
+	}
+	if err == nil {
+		err = work(self, others)
+	}
+	if err == nil || ctx.Err() != nil {
+		n.said = ""
+	} else if err.Error() != n.said {
+		n.said = err.Error()
+		n.log.Warn("the cluster is not complete; retrying", "error", err)
+	}
+}
+
+func (n *node) isFirst() bool { return n.self.ID == n.nodes[0].ID }
+
+// awaitOthers reports whether this node, which is empty, is to create the cluster. The lowest waits until it knows.
+func (n *node) awaitOthers(ctx context.Context) (creates bool, _ error) {
+	for known := !n.isFirst(); !known; {
+		n.withNodes(ctx, func(_ admin.Node, others []admin.Node) (err error) {
+			creates, err = allEmpty(ctx, others)
+			known = err == nil
+			return err
+		})
+		if !known && retry.Pause(ctx, lookEvery) != nil {
+			return false, ctx.Err()
+		}
+	}
+	return creates, nil
+}
+
+// allEmpty reports whether none of the nodes belongs to a cluster. With an error that is not known.
+func allEmpty(ctx context.Context, nodes []admin.Node) (bool, error) {
+	var unknown error
+	for _, other := range nodes {
+		switch state, err := inspect(ctx, other); {
+		case errors.Is(err, admin.ErrNotReachable):
+			unknown = errors.Join(unknown, fmt.Errorf("waiting for node %d (%s), which may have the cluster's data", other.ID, other.Peer))
+		case err != nil:
+			unknown = errors.Join(unknown, fmt.Errorf("node %d: %w", other.ID, err))
+		case state.Phase != admin.CopyWaiting:
+			return false, nil
+		case !state.Blank:
+			unknown = errors.Join(unknown, notBlank(other, state))
+		}
+	}
+	return unknown == nil, unknown
+}
+
+func notBlank(n admin.Node, state admin.CopyState) error {
+	if !state.Exists {
+		return fmt.Errorf("waiting for the PostgreSQL of node %d", n.ID)
+	}
+	return fmt.Errorf("node %d has data, and is in no cluster: only the lowest node can bring data. Empty its volume, or give it the lowest ID", n.ID)
+}
+
+func inspect(ctx context.Context, n admin.Node) (admin.CopyState, error) {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	calls, ok := n.Admin.(admin.Reiniter)
+	if !ok {
+		return admin.CopyState{}, errors.ErrUnsupported
+	}
+	return calls.InspectCopy(ctx, admin.InspectRequest{})
+}
+
+func statusOf(ctx context.Context, n admin.Node) (s standing, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	err = n.Admin.Call(ctx, "status", nil, &s)
+	return s, err
+}
+
+// form does this node's part in completing the cluster, until ctx ends.
+func (n *node) form(ctx context.Context) {
+	_ = retry.Every(ctx, lookEvery, func() {
+		n.withNodes(ctx, func(self admin.Node, others []admin.Node) error {
+			own, err := statusOf(ctx, self)
+			switch {
+			case err != nil:
+				return fmt.Errorf("waiting for this node to answer at its address in MTM_NODES: %w", err)
+			case len(own.Configured) == 0 && n.isFirst():
+				return n.create(ctx, self, others)
+			case own.Status != mtm.StatusOnline || len(own.Online) == 0 || slices.Min(own.Online) != self.ID:
+				return nil
+			case n.has(foundingMark):
+				return n.replicateAll(ctx, self)
+			}
+			for _, other := range others {
+				if !slices.Contains(own.Connected, other.ID) || !slices.Contains(own.Configured, other.ID) {
+					err = errors.Join(err, n.admit(ctx, other, append(slices.DeleteFunc(slices.Clone(others), func(o admin.Node) bool { return o.ID == other.ID }), self)))
+				}
+			}
+			return err
+		})
+	})
+}
+
+// create makes a cluster of this node alone, if there is none.
+func (n *node) create(ctx context.Context, self admin.Node, others []admin.Node) error {
+	if own, err := inspect(ctx, self); err != nil || own.Phase != admin.CopyWaiting || !own.Exists {
+		return err
+	}
+	if none, err := allEmpty(ctx, others); !none {
+		return err
+	}
+	alone := []admin.Node{self}
+	checks, err := admin.PrecheckAll(ctx, n.cluster, alone)
+	for i := range checks { // it wants two nodes, and the second is about to come
+		checks[i].Checks = slices.DeleteFunc(checks[i].Checks, func(c admin.Check) bool { return c.Name == "referee" && len(others) == 1 })
+	}
+	if failed := admin.Failed(checks); failed != "" {
+		return fmt.Errorf("%w:\n%s", err, failed)
+	}
+	n.log.Info("creating the cluster", "cluster", n.cluster)
+	if err := writeFile(filepath.Join(n.data, foundingMark), ""); err != nil {
+		return err
+	}
+	if err := admin.InitRouted(ctx, n.cluster, alone, n.route); err != nil {
+		return err
+	}
+	return n.replicateAll(ctx, self)
+}
+
+func (n *node) replicateAll(ctx context.Context, self admin.Node) error {
+	plan, err := admin.PlanAll(ctx, []admin.Node{self})
+	if err == nil {
+		err = admin.ReplicateAll(ctx, self, plan, func(name string) { n.log.Info("replicating a database", "database", name) })
+	}
+	if err != nil {
+		return err
+	}
+	return n.unmark(foundingMark)
+}
+
+// admit gives an empty node a copy, whether it is new or has lost its volume. It leaves any other alone.
+func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node) error {
+	if says, err := statusOf(ctx, fresh); err != nil || slices.Contains(says.Configured, fresh.ID) {
+		return nil // it is away, or on its way back
+	}
+	switch state, err := inspect(ctx, fresh); {
+	case err != nil:
+		return fmt.Errorf("node %d: %w", fresh.ID, err)
+	case state.Phase == admin.CopyUnusable:
+		return fmt.Errorf("node %d cannot use its volume: %s", fresh.ID, state.Problem)
+	case state.Phase == admin.CopyWaiting && !state.Blank:
+		return notBlank(fresh, state)
+	case state.Phase != admin.CopyWaiting && state.Phase != admin.CopyJoining:
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, copyWait)
+	defer cancel()
+	options := admin.ReinitOptions{Report: func(line string) { n.log.Info(line) }}
+	plan, err := admin.PlanReinit(ctx, fresh, members, options)
+	switch {
+	case err != nil:
+		return fmt.Errorf("node %d cannot be added: %w\n%s", fresh.ID, err, admin.Failed(plan.Nodes))
+	case plan.Discard:
+		return fmt.Errorf("node %d has another locale or other data than the cluster: give it the same variables and an empty volume, or run mtmctl reinit", fresh.ID)
+	}
+	n.log.Info("adding a node", "node", fresh.ID)
+	if err := admin.Reinit(ctx, fresh, plan, options); err != nil {
+		n.log.Warn("could not add a node", "node", fresh.ID, "error", err)
+		_ = retry.Pause(ctx, failedPause)
+		return nil
+	}
+	n.log.Info("the node serves", "node", fresh.ID)
+	return nil
+}

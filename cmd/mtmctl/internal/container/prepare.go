@@ -1,0 +1,175 @@
+package container
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/cmd/internal/movein"
+	"mtm/cmd/mtmctl/setup"
+)
+
+// startPoll is how often a server that starts is tried.
+const startPoll = 100 * time.Millisecond
+
+// prepare makes a node of an empty or a plain server. It runs the user's scripts on a new one that is to create the cluster.
+func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
+	if state == empty && n.password == "" && n.method != "trust" {
+		return errors.New("POSTGRES_PASSWORD is not set: a new server needs it for its superuser")
+	}
+	if err := errors.Join(os.MkdirAll(n.stateDir(), 0o700), syncFile(n.data)); err != nil {
+		return err
+	}
+	first := false
+	if state == empty {
+		if first, err = n.awaitOthers(ctx); err != nil {
+			return err
+		}
+		if err := n.initdb(ctx); err != nil {
+			return err
+		}
+	}
+	err = n.withPrivateServer(ctx, func(conn *pgx.Conn) error {
+		if err := n.provideDatabase(ctx, conn, state); err != nil {
+			return err
+		}
+		if first {
+			if err := n.runScripts(ctx); err != nil {
+				return err
+			}
+		}
+		return n.configure(ctx, conn)
+	})
+	if err == nil {
+		err = writeFile(filepath.Join(n.data, preparedMark), "")
+	}
+	if err != nil {
+		return err
+	}
+	return n.unmark(creatingMark)
+}
+
+func (n *node) initdb(ctx context.Context) error {
+	if err := writeFile(filepath.Join(n.data, creatingMark), ""); err != nil {
+		return err
+	}
+	// The user's arguments are shell words, as in the official image.
+	words := []string{"sh", "-c", `exec initdb "$@" ` + n.initdbArgs, "initdb", "--pgdata", n.newServer(), "--username", n.user, "--no-instructions"}
+	if n.password == "" {
+		words = append(words, "--auth", "trust")
+	} else {
+		file := filepath.Join(n.stateDir(), "password")
+		defer func() { _ = os.Remove(file) }()
+		if err := os.WriteFile(file, []byte(n.password+"\n"), 0o600); err != nil {
+			return err
+		}
+		words = append(words, "--auth", n.method, "--pwfile", file)
+	}
+	if n.walDir != "" {
+		words = append(words, "--waldir", n.walDir)
+	}
+	if err := command(ctx, n.env, words...).Run(); err != nil {
+		return fmt.Errorf("initdb: %w", err)
+	}
+	if err := n.adoptNewServer(); err != nil {
+		return err
+	}
+	return writeFile(n.hbaFile(), "host all all all "+n.method+"\n")
+}
+
+func (n *node) hbaFile() string { return filepath.Join(n.data, "pg_hba.conf") }
+
+// withPrivateServer runs PostgreSQL, without passwords and without a gateway, while work does.
+func (n *node) withPrivateServer(ctx context.Context, work func(*pgx.Conn) error) (err error) {
+	private := n.hbaFile() + ".private"
+	defer func() { _ = os.Remove(private) }()
+	if err := n.writeRules(private, "local all all trust\n"); err != nil {
+		return err
+	}
+	postgres, err := n.startPostgres("-c", "hba_file="+private)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = postgres.stop(syscall.SIGINT) }() // it has logged why, and what it has committed is durable
+	conf, err := pgx.ParseConfig("host=" + socketDir + " port=" + port + " dbname=postgres default_transaction_read_only=off search_path=pg_catalog")
+	if err != nil {
+		return err
+	}
+	for conf.User = n.user; ; {
+		conn, err := pgx.ConnectConfig(ctx, conf)
+		if err == nil {
+			defer func() { _ = conn.Close(ctx) }()
+			return work(conn)
+		}
+		if pg, answered := errors.AsType[*pgconn.PgError](err); answered && pg.Code != mtm.CodeCannotConnect {
+			return fmt.Errorf("%w. POSTGRES_USER must be a superuser of the server in the volume", err)
+		}
+		select {
+		case <-postgres.done:
+			return errors.New("PostgreSQL did not start")
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(startPoll):
+		}
+	}
+}
+
+// writeRules writes a file that has first, and then the server's pg_hba.conf.
+func (n *node) writeRules(path, first string) error {
+	rules, err := os.ReadFile(n.hbaFile())
+	if err != nil {
+		return err
+	}
+	return writeFile(path, first+strings.TrimPrefix(string(rules), first))
+}
+
+func (n *node) provideDatabase(ctx context.Context, conn *pgx.Conn, state volumeState) error {
+	var exists bool
+	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)", n.database).Scan(&exists); err != nil || exists {
+		return err
+	}
+	if state != empty {
+		return fmt.Errorf("the server in the volume has no database %q: set POSTGRES_DB to one that it has", n.database)
+	}
+	_, err := conn.Exec(ctx, "CREATE DATABASE "+pgx.Identifier{n.database}.Sanitize())
+	return err
+}
+
+// configure makes the settings, mtmd's role, and the rule by which the gateway's clients authenticate.
+func (n *node) configure(ctx context.Context, conn *pgx.Conn) error {
+	local := "local all,replication all " + n.method + "\n"
+	if err := n.writeRules(n.hbaFile()+".private", local); err != nil { // PostgreSQL lists the file, whether or not it has loaded it
+		return err
+	}
+	server, err := movein.Read(ctx, conn, n.database, role)
+	if err != nil {
+		return err
+	}
+	if why := server.KeepsOut(movein.Gateway{Listen: ":" + port, HasRules: os.Getenv("MTM_HBA_FILE") != ""}); why != "" {
+		return fmt.Errorf("the gateway would admit clients that pg_hba.conf keeps out (%s): mount your rules, and name them in MTM_HBA_FILE on all nodes",
+			strings.ReplaceAll(why, ".private", ""))
+	}
+	const prefix = "*:*:*:" + role + ":"
+	line, err := os.ReadFile(n.passFile())
+	if errors.Is(err, os.ErrNotExist) {
+		line = []byte(prefix + rand.Text() + "\n")
+		err = writeFile(n.passFile(), string(line))
+	}
+	if err != nil {
+		return err
+	}
+	if err := setup.Configure(ctx, conn, strings.TrimSpace(strings.TrimPrefix(string(line), prefix))); err != nil {
+		return err
+	}
+	return n.writeRules(n.hbaFile(), local)
+}

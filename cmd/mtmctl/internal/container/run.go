@@ -1,0 +1,141 @@
+package container
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	restartPause = time.Second // before mtmd is started again
+	exitUsage    = 2           // of mtmd: its settings are wrong
+	readyWait    = 3 * time.Second
+)
+
+// node is the container's life.
+type node struct {
+	*Config
+	log          *slog.Logger
+	env          []string // of PostgreSQL's programs
+	postgresArgs []string
+	said         string // why the cluster is not complete, as last logged
+}
+
+// Run serves until ctx ends, and then drains the node and stops its server. It also ends, with an error, when PostgreSQL does.
+func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger) error {
+	n := &node{Config: c, log: log, env: append(withoutClientSettings(os.Environ()), "PGDATA="+c.data), postgresArgs: postgresArgs}
+	hup := make(chan os.Signal, 1)
+	signal.Notify(hup, syscall.SIGHUP)
+	defer signal.Stop(hup)
+	if err := command(ctx, c.daemonEnv(os.Environ()), "mtmd", "--check-config").Run(); err != nil {
+		return fmt.Errorf("mtmd --check-config: %w", err)
+	}
+	lock, state, err := c.openVolume()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lock.Close() }()
+	if state != prepared {
+		if err := n.prepare(ctx, state); ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	if err := n.writeClientPassword(); err != nil {
+		return err
+	}
+	postgres, err := n.startPostgres()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var forming sync.WaitGroup
+	forming.Go(func() { n.form(ctx) })
+	err = n.keepDaemon(ctx, postgres, hup)
+	cancel()
+	forming.Wait()
+	return errors.Join(err, postgres.stop(syscall.SIGINT))
+}
+
+// startPostgres leaves the TCP port to the gateway.
+func (n *node) startPostgres(args ...string) (*process, error) {
+	own := []string{"-D", n.data, "-p", port, "-c", "listen_addresses=", "-c", "unix_socket_directories=" + socketDir}
+	return start(n.env, slices.Concat([]string{"postgres"}, n.postgresArgs, own, args)...)
+}
+
+// keepDaemon starts mtmd again when it exits, as its unit does: mtmctl reinit counts on that.
+func (n *node) keepDaemon(ctx context.Context, postgres *process, hup <-chan os.Signal) error {
+	for {
+		mtmd, err := start(n.daemonEnv(os.Environ()), "mtmd")
+		if err != nil {
+			return err
+		}
+		for ended, again := mtmd.done, (<-chan time.Time)(nil); ended != nil || again != nil; {
+			select {
+			case s := <-hup:
+				mtmd.signal(s)
+				postgres.signal(s)
+			case <-ctx.Done():
+				_ = mtmd.stop(syscall.SIGTERM) // it has logged why
+				return nil
+			case <-postgres.done:
+				_ = mtmd.stop(syscall.SIGTERM)
+				return errors.New("PostgreSQL has ended")
+			case <-ended:
+				if exit, is := errors.AsType[*exec.ExitError](mtmd.err); is && exit.ExitCode() == exitUsage {
+					return errors.New("mtmd refuses its settings")
+				}
+				n.log.Warn("mtmd has ended; starting it again", "error", mtmd.err)
+				ended, again = nil, time.After(restartPause)
+			case <-again:
+				again = nil
+			}
+		}
+	}
+}
+
+// writeClientPassword lets commands in the container log in at the gateways. The image's PGPASSFILE names the file.
+func (n *node) writeClientPassword() error {
+	escape := strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace
+	return os.WriteFile(filepath.Join(socketDir, "pgpass"), []byte("*:*:*:"+escape(n.user)+":"+escape(n.password)+"\n"), 0o600)
+}
+
+// Ready fails unless the node in this container serves. listen is its setting health_listen, or empty.
+func Ready(ctx context.Context, listen string) error {
+	host, healthPort, err := net.SplitHostPort(cmp.Or(listen, defaultHealth))
+	if err != nil {
+		return fmt.Errorf("MTM_HEALTH_LISTEN: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, readyWait)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+net.JoinHostPort(cmp.Or(host, "127.0.0.1"), healthPort)+"/healthz", nil)
+	if err != nil {
+		return err
+	}
+	answer, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request) // by no proxy
+	if err != nil {
+		return err
+	}
+	defer func() { _ = answer.Body.Close() }()
+	if answer.StatusCode != http.StatusOK {
+		word, _ := io.ReadAll(io.LimitReader(answer.Body, 100))
+		return fmt.Errorf("the node does not serve: %s", bytes.TrimSpace(word))
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package container
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+)
+
+// volumeState is what PGDATA holds.
+type volumeState int
+
+const (
+	empty    volumeState = iota
+	plain                // a server that this image has not prepared, or not completely
+	prepared             // a node
+)
+
+// Files in PGDATA that mark its state.
+const (
+	creatingMark = "mtm/creating" // all else in PGDATA is of a first start that did not finish, and no client has seen it
+	preparedMark = "mtm/prepared"
+	foundingMark = "mtm/founding" // it is creating the cluster
+)
+
+// openVolume keeps other containers off PGDATA until the file is closed, and clears what an earlier one has left.
+func (c *Config) openVolume() (lock *os.File, state volumeState, err error) {
+	if os.Geteuid() == 0 {
+		return nil, 0, errors.New("PostgreSQL does not run as root: leave the container's user as it is, or name another")
+	}
+	if err = os.MkdirAll(c.data, 0o700); err == nil {
+		err = os.Chmod(c.data, 0o700) // which PostgreSQL demands
+	}
+	if err == nil {
+		lock, err = os.Open(c.data)
+	}
+	if err != nil {
+		return nil, 0, fmt.Errorf("%w. Give the volume to user %d, or set PGDATA to a directory in it", err, os.Geteuid())
+	}
+	if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		err = fmt.Errorf("another container is using %s: give each node a volume of its own", c.data)
+	}
+	if err == nil {
+		err = removeStale(filepath.Join(socketDir, ".s.PGSQL."+port+".lock"))
+	}
+	if err == nil {
+		state, err = c.tidy()
+	}
+	if err != nil {
+		return nil, 0, errors.Join(err, lock.Close())
+	}
+	return lock, state, nil
+}
+
+// removeStale removes a lock file of an earlier start. PostgreSQL would refuse to run if the process ID in it is in use again.
+func removeStale(path string) error {
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+func (c *Config) tidy() (volumeState, error) {
+	if err := removeStale(filepath.Join(c.data, "postmaster.pid")); err != nil {
+		return 0, err
+	}
+	entries, err := os.ReadDir(c.data)
+	switch {
+	case err != nil:
+		return 0, err
+	case c.has(preparedMark):
+		return prepared, c.unmark(creatingMark)
+	case c.has(creatingMark):
+		return empty, c.clear()
+	case c.has("PG_VERSION"):
+		return plain, nil
+	case slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "mtm" && e.Name() != "lost+found" }):
+		return 0, fmt.Errorf("%s is neither empty nor a data directory of PostgreSQL: set PGDATA to a directory in it", c.data)
+	}
+	return empty, nil
+}
+
+func (c *Config) has(name string) bool {
+	_, err := os.Stat(filepath.Join(c.data, name))
+	return err == nil
+}
+
+func (c *Config) unmark(name string) error {
+	return errors.Join(os.RemoveAll(filepath.Join(c.data, name)), syncFile(c.stateDir()))
+}
+
+// clear undoes a first start that did not finish.
+func (c *Config) clear() error {
+	entries, err := os.ReadDir(c.data)
+	for _, e := range entries {
+		if e.Name() != "mtm" && e.Name() != "lost+found" {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(c.data, e.Name())))
+		}
+	}
+	return errors.Join(err, os.RemoveAll(c.newServer()))
+}
+
+// newServer is where initdb works, since it wants an empty directory.
+func (c *Config) newServer() string { return filepath.Join(c.stateDir(), "new") }
+
+// adoptNewServer moves that into PGDATA.
+func (c *Config) adoptNewServer() error {
+	entries, err := os.ReadDir(c.newServer())
+	for _, e := range entries {
+		err = errors.Join(err, os.Rename(filepath.Join(c.newServer(), e.Name()), filepath.Join(c.data, e.Name())))
+	}
+	return errors.Join(err, os.Remove(c.newServer()), syncFile(c.data))
+}
+
+// writeFile replaces a file at once, and durably.
+func writeFile(path, text string) error {
+	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
+		return err
+	}
+	if err := syncFile(path + ".new"); err != nil {
+		return err
+	}
+	if err := os.Rename(path+".new", path); err != nil {
+		return err
+	}
+	return syncFile(filepath.Dir(path))
+}
+
+func syncFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
