@@ -17,7 +17,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist test test-long test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build install dist image test test-long test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -28,8 +28,11 @@ build: ## build mtmd, mtmctl and mtm-referee into bin/
 install: build ## install programs, units, man pages and completions below PREFIX=/usr/local (and DESTDIR=)
 	BIN="$(BIN)" PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scripts/install.sh
 
-dist: ## build the Debian packages and a tarball into dist/ (VERSION= names a release)
-	@GO="$(GO)" VERSION="$(VERSION)" DIST="$(DIST)" scripts/dist.sh
+dist: ## build .deb, .rpm and a tarball into dist/ (ARCH="amd64 arm64"; VERSION= names a release)
+	@GO="$(GO)" VERSION="$(VERSION)" DIST="$(DIST)" ARCH="$(ARCH)" scripts/dist.sh
+
+image: ## build the container image localhost/mtm (IMAGE=; BASE= and PG= choose the base image and PostgreSQL; ENGINE=docker)
+	@GO="$(GO)" VERSION="$(VERSION)" scripts/image.sh
 
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
@@ -37,10 +40,10 @@ deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 test: ## vet, lint, simulator, real clusters, unit tests with -race (STEP= runs one step; LONG=1: more seeds, larger volumes, then test-long)
 	@scripts/deps.sh test
 	@SEEDS=$(SEEDS) scripts/test.sh test
-	@$(if $(LONG),$(if $(STEP),,scripts/test.sh test-long))
+	@$(if $(LONG),$(if $(STEP),,$(MAKE) test-long))
 
 test-long: ## the long cluster tests, the SQL tests on PostgreSQL 18, apidiff (STEP= runs one step)
-	@scripts/deps.sh test
+	@scripts/deps.sh long
 	@scripts/test.sh test-long
 
 test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster

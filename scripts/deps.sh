@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Finds what the tests, the demo and the benchmark need, installs PostgreSQL where that is possible, and says exactly
 # what is missing where it is not. With the argument "test" it also provides the programs that only make test needs,
-# and with "bench" those that make bench compares mtm with.
+# with "long" those of make test-long too, and with "bench" those that make bench compares mtm with.
 set -euo pipefail
 . "$(dirname "$0")/pgbin.sh"
 
@@ -65,6 +65,21 @@ test_programs() {
 	have promtool || unpack promtool prometheus || missing+=("promtool, which comes with Prometheus")
 	{ have krb5kdc && have kdb5_util && have kadmin.local && have kinit; } || unpack_kerberos ||
 		missing+=("MIT Kerberos: krb5kdc, kdb5_util, kadmin.local and kinit")
+	provide haproxy haproxy
+	provide pgbouncer pgbouncer
+}
+
+# long_programs provides for the tests of containers and of other machines' packages. Outside CI they are skipped without these.
+long_programs() {
+	local absent=() package
+	for package in podman runc netavark aardvark-dns iptables iproute2 debootstrap rpm qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross; do
+		[ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || absent+=("$package")
+	done
+	[ ${#absent[@]} = 0 ] || { can_install && install "${absent[@]}"; } || echo "warning: some tests need Debian's packages ${absent[*]}" >&2
+	[ -x "$tools/bin/docker-compose" ] || {
+		have micromamba && micromamba create --quiet --yes --no-rc --prefix "$tools/compose" --override-channels --channel conda-forge docker-compose >&2 &&
+			mkdir -p "$tools/bin" && ln -sf ../compose/bin/docker-compose "$tools/bin/"
+	} || echo "warning: could not provide docker-compose, which micromamba takes from conda-forge" >&2
 }
 
 # with_needs PACKAGE... prints these packages, and those that they need and the machine lacks.
@@ -75,7 +90,7 @@ with_needs() {
 	} | sort -u
 }
 
-# provide "PROGRAM..." PACKAGE... unpacks the packages unless all programs are there. Only some subjects of the benchmark
+# provide "PROGRAM..." PACKAGE... unpacks the packages unless all programs are there. Only some tests and subjects of the benchmark
 # need each program, so a failure is a warning here, and an error there.
 provide() {
 	local programs=$1 program absent=
@@ -117,8 +132,11 @@ fi
 if [ "$(id -u)" = 0 ] && ! id postgres >/dev/null 2>&1; then
 	missing+=("a user postgres, because PostgreSQL refuses to run as root (adduser --system --group postgres)")
 fi
-[ "${1:-}" != test ] || test_programs
-[ "${1:-}" != bench ] || bench_programs
+case ${1:-} in
+test) test_programs ;;
+long) test_programs && long_programs ;;
+bench) bench_programs ;;
+esac
 
 if [ ${#missing[@]} -gt 0 ]; then
 	echo "missing:" >&2

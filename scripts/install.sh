@@ -6,6 +6,7 @@ cd "$(dirname "$0")/.."
 umask 022
 role=${1:-all}
 bin=${BIN:-bin}
+host_bin=${HOST_BIN:-$bin} # the same programs for this machine, which print the completions and man pages
 prefix=${PREFIX-/usr/local}
 prefix=${prefix%/}
 case $prefix in '' | /*) ;; *) prefix=$PWD/$prefix ;; esac
@@ -16,9 +17,9 @@ put() { install -D -m 644 /dev/stdin "$to/$1"; }
 
 program() {
 	install -D -m 755 -t "$to/bin" "$bin/$1"
-	"$bin/$1" completion bash | put "share/bash-completion/completions/$1"
-	"$bin/$1" completion zsh | put "share/zsh/site-functions/_$1"
-	"$bin/$1" completion fish | put "share/fish/vendor_completions.d/$1.fish"
+	"$host_bin/$1" completion bash | put "share/bash-completion/completions/$1"
+	"$host_bin/$1" completion zsh | put "share/zsh/site-functions/_$1"
+	"$host_bin/$1" completion fish | put "share/fish/vendor_completions.d/$1.fish"
 }
 
 # daemon NAME installs a program with its unit, sample configuration and man page.
@@ -31,7 +32,7 @@ daemon() {
 	put "share/mtm/$1.toml" <"packaging/$1.toml"
 	{
 		sed -e '/^@HELP@$/,$d' -e "s/@NAME@/$1/" packaging/mtmd.8
-		"$bin/$1" --help | sed -e 's/\\/\\e/g' -e 's/-/\\-/g' -e 's/^/\\\&/'
+		"$host_bin/$1" --help | sed -e 's/\\/\\e/g' -e 's/-/\\-/g' -e 's/^/\\\&/'
 		sed '1,/^@HELP@$/d' packaging/mtmd.8
 	} | put "share/man/man8/$1.8"
 }
@@ -41,7 +42,7 @@ put lib/sysusers.d/mtm.conf <packaging/mtm.sysusers
 put share/doc/mtm/copyright <LICENSE
 install -D -m 644 -t "$to/share/doc/mtm" ./*.md
 mkdir -p "$to/share/man/man1"
-"$bin/mtmctl" man "$to/share/man/man1"
+"$host_bin/mtmctl" man "$to/share/man/man1"
 find docs -type f | while read -r file; do put "share/doc/mtm/$file" <"$file"; done
 
 if [ "$role" != referee ]; then

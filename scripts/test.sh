@@ -69,6 +69,13 @@ benchmark() {
 	MTM_TOOLS=$tmp/tools scripts/deps.sh bench && PATH=$PATH:$tmp/tools/bin MTM_BENCH=1 long_clusters testcluster/bench
 }
 
+# manual_inputs makes ahead what takes the tests of package manual long. They make it themselves if it is missing, and say what is wrong.
+manual_inputs() {
+	scripts/base-image.sh
+	scripts/build-for.sh arm64 ./cmd/...
+	true
+}
+
 # on_18 COMMAND... repeats tests on the newest PostgreSQL, whose catalogs and WAL differ from those of the oldest.
 on_18() {
 	local bin
@@ -112,12 +119,15 @@ test_long() {
 	provide_drivers
 	step fetch-18 scripts/fetch-pg.sh 18
 	background apidiff scripts/apidiff.sh
-	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vx testcluster/bench); do
+	background manual-inputs manual_inputs
+	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vx -e testcluster/bench -e testcluster/manual); do
 		step "${package##*/}" long_clusters "$package"
 	done
 	step sql-on-18 on_18 go_test -count=1 -p 4 -timeout 20m $slow_units $(impure ./sql/... ./logrep/...)
 	step clusters-on-18 on_18 cluster_tests -short -run "$sql_on_clusters" ./testcluster ./testcluster/scenario
 	step benchmark benchmark
+	collect manual-inputs
+	step manual long_clusters testcluster/manual
 }
 
 target=${1:-test}
