@@ -22,7 +22,7 @@ func TestInstallationManual(t *testing.T) {
 	p := readPage(t, manualPath, upgradePath)
 	three, first, more := p.take("Three nodes", 3), p.take("First steps", 1), p.take("One more node", 3)
 	upgrade, renew, byHand := p.take("Upgrading mtmd", 2), p.take("Renewing a certificate", 2), p.take("What setup does", 2)
-	require.ElementsMatch(t, []string{"Two nodes and a referee", "User objects in schema mtm"}, slices.Collect(maps.Keys(p.blocks)),
+	require.ElementsMatch(t, []string{"Two nodes and a referee", "User objects in schema mtm", newAuthority, newPassword, newAddress}, slices.Collect(maps.Keys(p.blocks)),
 		"sections whose commands this test does not run")
 	s := newSite(t)
 	db1, _, db3 := s.bootServer("db1"), s.bootServer("db2"), s.bootServer("db3")
@@ -96,6 +96,7 @@ func addsNode4(s *site, blocks []string, hbaLine string) {
 
 	s.operator.run("mtmctl drop-node 4 --yes")
 	s.operator.run(`MTM_NODES="$MTM_NODES 4=db4:7433" mtmctl reinit 4 --yes; mtmctl verify --quiet; mtmctl drop-node 4 --yes`)
+	s.query(1, "CREATE DATABASE later; DROP DATABASE later") // which is refused while a node is being added
 }
 
 const (

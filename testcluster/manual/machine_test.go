@@ -2,6 +2,7 @@ package manual
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -18,6 +19,7 @@ import (
 // standIns are functions of bash for the commands that would leave the machine.
 const standIns = `
 make() { [ "$*" = dist ] && cp -r "$DIST" dist; }
+sudo() { (cd /; runuser -u "$2" -- "${@:3}"); }
 scp() { local to=${!#}; cp "${@:1:$#-1}" "$HOME/../${to%:}/"; }
 `
 
@@ -31,6 +33,7 @@ type machine struct {
 	home    string
 	pid     int    // of its process 1
 	exports string // the export commands so far
+	answers string // the input of the next command; empty: y
 }
 
 func (s *site) boot(name string) *machine {
@@ -110,7 +113,8 @@ func (m *machine) try(block string) (string, int) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "--target", strconv.Itoa(m.pid), "--mount", "--pid", "--ipc", "bash", "-euc", script)
 	cmd.Env = []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + m.home, "DIST=" + distDir, "LC_ALL=C.UTF-8"}
-	cmd.Stdin, cmd.WaitDelay = strings.NewReader("y\n"), time.Second
+	cmd.Stdin, cmd.WaitDelay, m.answers = strings.NewReader(cmp.Or(m.answers, "y\n")), time.Second, ""
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // psql would ask the terminal for a password
 	out, err := cmd.CombinedOutput()
 	require.NotNil(m.t, cmd.ProcessState, "%v", err)
 	return string(out), cmd.ProcessState.ExitCode()

@@ -87,7 +87,7 @@ func (s *site) hosts() string {
 	for id := 1; id <= 4; id++ {
 		text += fmt.Sprintf("\n%s%d db%[2]d", s.network, id)
 	}
-	return text
+	return text + "\n" + s.network + "9 db9"
 }
 
 // follow runs blocks of the page where they say, and returns their output.

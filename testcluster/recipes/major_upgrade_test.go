@@ -34,6 +34,7 @@ failure=$(sed '1,/^\r$/d' <&3)
 systemctl start postgresql`, m.port(server.URL)))
 	m.shim("pg_ctlcluster", `systemctl "$3" postgresql`)
 	m.shim("pg_conftool", "")
+	m.shim("pg_renamecluster", "")
 	m.shim("pg_dropcluster", "")
 }
 

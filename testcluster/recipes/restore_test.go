@@ -17,7 +17,7 @@ import (
 
 func TestBackUpAndRestore(t *testing.T) {
 	t.Parallel()
-	c := startShop(t, testcluster.Options{Nodes: 3})
+	c := startShop(t, testcluster.Options{Nodes: 3, Locale: "C"}) // not that of mtmctl setup
 	backup := openRecipe(t, c, "Back up a cluster")
 	backups := filepath.Join(backup.dir, "backup")
 	backup.replace("/backup", backups)
@@ -44,7 +44,7 @@ func TestBackUpAndRestore(t *testing.T) {
 	c.Node(3).Psql("INSERT INTO orders SELECT nextval('orders_id_seq') FROM generate_series(1, 10)")
 	kept := c.Node(1).Psql("SELECT count(*), max(id) FROM orders")
 	drop := c.Node(1).Psql("BEGIN; DROP TABLE orders; SELECT pg_current_xact_id(); COMMIT")
-	c.Node(2).Psql("CREATE TABLE later (id int)")
+	c.Node(2).Psql("CREATE TABLE later (id int); CREATE ROLE later")
 
 	m := openRecipe(t, c, "Restore to a point in time")
 	m.replace("/backup", backups)
@@ -52,7 +52,8 @@ func TestBackUpAndRestore(t *testing.T) {
 	m.replace("recovery_target_time = 'YYYY-MM-DD 14:29:00+00'", fmt.Sprintf("recovery_target_xid = %s\nrecovery_target_inclusive = off", drop))
 	m.replace("--cluster shop", "--cluster dev")
 	m.replace("install -d -o mtm", "install -d")
-	m.replace("LOCALE 'C.UTF-8'", fmt.Sprintf("LOCALE '%s'", c.Node(1).Psql("SELECT datcollate FROM pg_database WHERE datname = 'shop'")))
+	m.replace("mtmctl setup", "mtmctl setup --dev "+c.Dev().Dir()+" --dev-node $NODE")
+	playDebian(m, "")
 	m.next()
 	m.next()
 	m.awaitMtmd(1)
@@ -65,6 +66,7 @@ func TestBackUpAndRestore(t *testing.T) {
 	require.Contains(t, out, "these sequences: public.tickets.")
 	require.Equal(t, kept, m.ask("-h db1 -p 5432", "SELECT count(*), max(id) FROM orders"))
 	m.next()
+	m.sh(strings.Replace(m.blocks[m.ran-1], "db2", "db3", 1))
 	m.next()
 
 	_, highest, _ := strings.Cut(kept, "|")

@@ -1,0 +1,140 @@
+package manual
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// sql runs a statement at the gateway in a container.
+func (e *engine) sql(node, text string) string {
+	e.t.Helper()
+	return e.run("podman exec mtm-%s-1 psql -qAtc %q", node, text)
+}
+
+// balanced runs a statement at a port of HAProxy, once that has a node for it.
+func (e *engine) balanced(port int, text string) string {
+	e.t.Helper()
+	return e.await("PGPASSWORD=secret psql -h 127.0.0.1 -p %d -U postgres -qAtc %q", port, text)
+}
+
+func (e *engine) addressOf(node string) string {
+	e.t.Helper()
+	return e.run("podman inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' mtm-%s-1", node)
+}
+
+func (e *engine) awaitReady(node string) {
+	e.t.Helper()
+	e.await("podman exec mtm-%s-1 mtmctl container-ready", node)
+}
+
+func (e *engine) awaitOnline() {
+	e.t.Helper()
+	e.run("podman exec mtm-db3-1 mtmctl wait online 1 2 3 --timeout 170s")
+}
+
+func TestContainers(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	blocks := readPage(t, checkout+"/docs/containers.md").take("Three nodes on one machine", 2)
+	readme, err := os.ReadFile(checkout + "/README.md")
+	require.NoError(t, err)
+	require.Contains(t, string(readme), blocks[0])
+	e := startEngine(t)
+	e.run("%s", blocks[0])
+	out := e.run("%s", blocks[1])
+	require.Contains(t, out, "hello")
+	require.NotContains(t, out, "warning")
+	require.Equal(t, "999", e.run("podman exec mtm-db1-1 sh -c 'grep -hs ^Uid /proc/[0-9]*/status | cut -f 2 | sort -u'"))
+	require.Equal(t, "172.30.77.1", e.balanced(5432, "SELECT client_addr FROM mtm.sessions WHERE pid = pg_backend_pid()"), "the client, not HAProxy")
+	require.Equal(t, "1", e.balanced(5433, "SELECT my_node_id FROM mtm.status()"))
+	require.Equal(t, "alive\n404", e.run("curl -s --noproxy '*' %s:8434/livez; curl -so /dev/null -w '%%{http_code}' --noproxy '*' %[1]s:8434/debug/pprof/", e.addressOf("db1")))
+
+	killAndRecreate(e)
+	loseFirstVolume(e)
+	stopDrains(e)
+	require.Contains(t, e.run("docker compose exec db3 mtmctl verify"), "equal")
+	e.run("docker compose down --timeout 0")
+	firstStarts(e)
+}
+
+func killAndRecreate(e *engine) {
+	before := e.addressOf("db1")
+	e.sql("db1", "INSERT INTO greeting VALUES ('from 1')")
+	e.run("docker compose kill db1; docker compose rm --force db1")
+	require.Equal(e.t, "from 1", e.await("podman exec mtm-db2-1 psql -Atc \"SELECT text FROM greeting WHERE text ~ '1'\""))
+	require.Equal(e.t, "2", e.balanced(5433, "INSERT INTO greeting VALUES ('without 1'); SELECT my_node_id FROM mtm.status()"))
+
+	e.run("podman run --detach --name squatter --network mtm_default --ip %s localhost/base sleep infinity", before)
+	e.run("docker compose up --detach --no-deps db1")
+	require.NotEqual(e.t, before, e.addressOf("db1"))
+	e.awaitOnline()
+	require.Equal(e.t, "3", e.sql("db1", "SELECT count(*) FROM greeting"))
+	e.run("podman rm --force --time 0 squatter; podman exec mtm-db1-1 mtmctl switchover 1")
+	e.await("[ $(PGPASSWORD=secret psql -h 127.0.0.1 -p 5433 -U postgres -Atc 'SELECT my_node_id FROM mtm.status()') = 1 ]")
+}
+
+// loseFirstVolume has the node that created the cluster come back empty, while nobody answers it.
+func loseFirstVolume(e *engine) {
+	e.sql("db2", "CREATE DATABASE other")
+	e.run("docker compose kill db1 db2 db3; docker compose rm --force db1; podman volume rm mtm_db1; docker compose up --detach --no-deps db1")
+	e.await("podman logs mtm-db1-1 2>&1 | grep \"may have the cluster's data\"")
+	e.run("podman start mtm-db2-1 mtm-db3-1")
+	e.awaitOnline()
+	require.Equal(e.t, "3 1", e.sql("db1", "SELECT concat(count(*), ' ', (SELECT count(*) FROM pg_database WHERE datname = 'other')) FROM greeting"))
+}
+
+// stopDrains has a transaction commit after SIGTERM.
+func stopDrains(e *engine) {
+	e.run(`coproc PGPASSWORD=secret psql -h %s -U postgres -qAt -v ON_ERROR_STOP=1
+		echo "BEGIN; INSERT INTO greeting VALUES ('drained') RETURNING text;" >&${COPROC[1]}; read -r _ <&${COPROC[0]}
+		docker compose stop db2 &
+		until [ "$(curl -s --noproxy '*' %[1]s:8434/healthz)" = draining ]; do :; done
+		echo "COMMIT; \echo done" >&${COPROC[1]}; read -r _ <&${COPROC[0]}; wait $!`, e.addressOf("db2"))
+	require.Equal(e.t, "false 0", e.run("podman inspect mtm-db2-1 --format '{{.State.Running}} {{.State.ExitCode}}'"))
+	require.Equal(e.t, "4", e.sql("db3", "SELECT count(*) FROM greeting"))
+	e.run("podman start mtm-db2-1")
+	e.awaitOnline()
+}
+
+// firstStarts uses a cluster of one node.
+func firstStarts(e *engine) {
+	const run = "podman run --network none --hostname localhost -e MTM_NODES=1=127.0.0.1:7433 -e MTM_NODE_ID=1 -v mtm_certs:/etc/mtm/certs:ro "
+	fails := func(options, message string) {
+		e.t.Helper()
+		out, code := e.try(run + "--rm " + options + " localhost/mtm")
+		require.Equal(e.t, 1, code, out)
+		require.Contains(e.t, out, message)
+	}
+	fails("", "POSTGRES_PASSWORD is not set")
+
+	scripts := filepath.Join(e.dir, "scripts")
+	require.NoError(e.t, os.Mkdir(scripts, 0o755))
+	write := func(name, text string) {
+		require.NoError(e.t, os.WriteFile(filepath.Join(scripts, name), []byte(text), 0o644))
+	}
+	write("1.sql", "CREATE TABLE seeded (id serial PRIMARY KEY); INSERT INTO seeded DEFAULT VALUES")
+	write("2.sh", "false")
+	options := `-v alone:/var/lib/postgresql/data -e POSTGRES_USER=shop -e POSTGRES_DB="it's" -e POSTGRES_PASSWORD='a:b\' -e MTM_ROUTE=leader ` +
+		"-e POSTGRES_INITDB_ARGS='--no-sync --data-checksums' -v " + scripts + ":/docker-entrypoint-initdb.d:ro"
+	fails(options, "2.sh: exit status 1")
+	write("2.sh", `psql -U "$POSTGRES_USER" -d "$POSTGRES_DB" -c "INSERT INTO seeded DEFAULT VALUES"`)
+	e.run("%s--detach --name mtm-alone-1 %s localhost/mtm -c work_mem=7MB", run, options)
+	e.awaitReady("alone")
+	require.Equal(e.t, "3|7MB|on", e.await(`podman exec mtm-alone-1 psql -U shop "it's" -qAtc "%s"`,
+		"INSERT INTO seeded DEFAULT VALUES RETURNING id, current_setting('work_mem'), current_setting('data_checksums')"))
+	fails(options, "another container is using")
+
+	e.run(`podman run --rm --network none -v plain:/var/lib/postgresql/data localhost/mtm sh -ec '
+		initdb --no-sync -A trust; echo "host all all 10.0.0.0/8 md5" >>$PGDATA/pg_hba.conf
+		echo "CREATE TABLE kept AS SELECT 7 AS n" | postgres --single postgres'`)
+	fails("-v plain:/var/lib/postgresql/data", "name them in MTM_HBA_FILE")
+	write("hba.conf", "host all all 127.0.0.1/32 trust")
+	e.run("%s--detach --name mtm-plain-1 -v plain:/var/lib/postgresql/data -v %s:/rules -e MTM_HBA_FILE=/rules/hba.conf -e POSTGRES_HOST_AUTH_METHOD=trust localhost/mtm", run, scripts)
+	e.awaitReady("plain")
+	require.Equal(e.t, "8", e.sql("plain", "UPDATE kept SET n = n + 1 RETURNING n"))
+}
