@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs golangci-lint's standard linters on the Go files, tests too, that were added since the commit below. Older files are exempt,
 # wherever they move. scripts/lint.sh --list prints the files that are linted.
-# Its version is pinned in scripts/lint.mod. The first run builds it, which takes a few minutes.
+# Its version is pinned in scripts/lint.mod. The first run takes that from conda-forge, or else builds it, which takes a few minutes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 base=a5c4038
@@ -40,4 +40,10 @@ linters:
   exclusions:
     paths-except: ['^($(paste -sd '|' <<<"${files//./\\.}"))\$']
 END
-go tool -modfile=scripts/lint.mod golangci-lint run --config "$config" $(xargs dirname <<<"$files" | sort -u | sed 's|^|./|')
+version=$(sed -n 's|.*/golangci-lint/v2 v\([0-9.]*\).*|\1|p' scripts/lint.mod)
+prefix=$PWD/.cache/lint-$version
+linter=("$prefix/bin/golangci-lint")
+[ -x "${linter[0]}" ] ||
+	micromamba create --quiet --yes --no-rc --prefix "$prefix" --override-channels --channel conda-forge "golangci-lint==$version" >/dev/null 2>&1 ||
+	linter=(go tool -modfile=scripts/lint.mod golangci-lint)
+"${linter[@]}" run --config "$config" $(xargs dirname <<<"$files" | sort -u | sed 's|^|./|')
