@@ -58,7 +58,8 @@ BEGIN
         WHERE q.seqid = ANY (used) AND q.mode IN ('dense', 'ascending') AND NOT (s.seqcycle AND q.stepped)
             AND NOT EXISTS (SELECT FROM pg_depend d -- the table that owns it is not replicated
                 WHERE d.classid = 'pg_class'::regclass AND d.objid = q.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-                    AND (d.refobjid IN (SELECT relid FROM mtm.local_tables) OR (SELECT relpersistence <> 'p' FROM pg_class WHERE oid = d.refobjid)))
+                    AND (d.refobjid IN (SELECT relid FROM mtm.local_tables) OR q.mode = 'ascending' -- a dense one may stop stepping
+                        AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (d.refobjid, q.seqid) AND relpersistence = 'p')))
     LOOP
         seq := m.seqid;
         dense := m.mode = 'dense' AND NOT m.stepped;

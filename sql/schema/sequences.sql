@@ -236,6 +236,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = for
 DECLARE
     cat pg_sequence;
     s mtm.sequences := mtm.sequence_wish(seq, fresh);
+    had_class CONSTANT boolean := s.stepped;
     k int := (SELECT id FROM mtm.node);
     command text;
     last bigint;
@@ -282,7 +283,7 @@ BEGIN
     END IF;
     IF s.stepped THEN
         target := mtm.sequence_restart(s, k, cat.seqcycle, last, called);
-    ELSIF mode = 'dense' AND NOT called AND last = cat.seqstart AND s.set_increment <> cat.seqincrement AND s.set_start <> last THEN
+    ELSIF mode = 'dense' AND NOT called AND last = cat.seqstart AND had_class AND s.set_start <> last THEN
         target := s.set_start; -- it steps no more, and stands at the start of this node's class
     END IF;
     changed := (cat.seqincrement, cat.seqstart, cat.seqmin, cat.seqmax)

@@ -224,10 +224,12 @@ func TestOneWriter(t *testing.T) {
 	setsBackInUse(t, c)
 	execAll(t, c.Node(1).Connect(), "CREATE UNLOGGED TABLE staged (id serial); CREATE UNLOGGED TABLE empty (id serial); CREATE SEQUENCE wide INCREMENT 5",
 		"INSERT INTO staged SELECT FROM generate_series(1, 3)", "SELECT nextval('wide')",
-		"ALTER TABLE staged SET LOGGED", "ALTER TABLE empty SET LOGGED", "ALTER SEQUENCE wide INCREMENT 1")
+		"CREATE SEQUENCE unused INCREMENT 5; CREATE SEQUENCE owned OWNED BY staged.id", "SELECT nextval('owned')",
+		"ALTER TABLE empty SET LOGGED", "ALTER SEQUENCE wide INCREMENT 1", "ALTER SEQUENCE unused INCREMENT 1")
 	operate(t, c, "switchover", "2")
 	w.goesOn(1, 2)
-	for sequence, first := range map[string]int{"staged_id_seq": 34, "empty_id_seq": 1, "wide": 7} { // they step no more
+	execAll(t, c.Node(1).Connect(), "ALTER TABLE staged SET LOGGED")                                                          // on a node that has not drawn
+	for sequence, first := range map[string]int{"staged_id_seq": 35, "empty_id_seq": 1, "wide": 7, "unused": 1, "owned": 2} { // they step no more
 		got := one[[]int](t, c.Node(1).Connect(), "SELECT array_agg(nextval('"+sequence+"')) FROM generate_series(1, 2)")
 		require.Equal(t, []int{first, first + 1}, got, sequence)
 	}
