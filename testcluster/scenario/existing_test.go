@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"errors"
 	"path/filepath"
 	"testing"
 
@@ -19,8 +20,18 @@ func TestAnExistingDatabaseBecomesACluster(t *testing.T) {
 		CREATE VIEW seen AS SELECT * FROM t; CREATE SEQUENCE fives INCREMENT 5; SELECT nextval('fives')`)
 	target := []string{"--cluster", c.Dev().Name(), "--cert-dir", filepath.Join(c.Dev().Dir(), "certs"), "--node", "1=" + c.Node(1).Info().Peer}
 
+	c.Node(1).StopMtmd()
+	c.Node(1).StartMtmd("MTM_FAIL_AT=init-installed")
 	out, code := mtmctl(t, append([]string{"init-cluster"}, target...)...)
-	require.Zero(t, code, out)
+	require.NotZero(t, code, out)
+	c.Node(1).KillMtmd()
+	c.Node(1).StartMtmd()
+	await(t, c, "init-cluster, after the first was undone", func() error {
+		if out, code = mtmctl(t, append([]string{"init-cluster"}, target...)...); code != 0 {
+			return errors.New(out)
+		}
+		return nil
+	})
 	require.Contains(t, out, "pg_terminate_backend", "who is connected already is told of")
 	c.Node(1).WaitStatus("online")
 	execSQL(t, c.Node(1).Connect(), `UPDATE keyless SET v = 2; CREATE VIEW health AS SELECT * FROM mtm.status()`)

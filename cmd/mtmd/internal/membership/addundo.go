@@ -17,7 +17,7 @@ import (
 )
 
 var taskTidy = retry.Task{
-	Failure: "could not clean up after an interrupted add-node", Level: slog.LevelWarn, Slow: true,
+	Failure: "could not clean up after an interrupted add-node or init-cluster", Level: slog.LevelWarn, Slow: true,
 	Hint: retry.SeePostgres,
 }
 
@@ -33,6 +33,8 @@ type addState struct {
 	Roles []string   `json:"roles"`
 	Copy  string     `json:"copy,omitempty"` // while rows are copied: the donor's name of the copy. It, or another one, can go on with them
 	Donor store.Node `json:"donor"`
+
+	Founding bool `json:"founding,omitempty"` // it is init-cluster, which has found no schema mtm, and is making that and the slot
 }
 
 func (mgr *Manager) saveAdding(s *addState) error {
@@ -63,6 +65,9 @@ func (mgr *Manager) undoAdd(ctx context.Context) error {
 	s, err := mgr.loadAdding()
 	if err != nil || s == nil {
 		return err
+	}
+	if s.Founding {
+		return mgr.undoJoin(ctx)
 	}
 	var pg *pgconn.PgError
 	if err := logrep.DropSlot(ctx, mgr.cfg.Logrep()); err != nil && !(errors.As(err, &pg) && pg.Code == "3D000") {

@@ -12,6 +12,7 @@ import (
 	"mtm"
 	"mtm/cmd/internal/admin"
 	"mtm/cmd/internal/movein"
+	"mtm/cmd/mtmd/internal/fault"
 	"mtm/cmd/mtmd/internal/localpg"
 	"mtm/cmd/mtmd/internal/store"
 	"mtm/internal/pgpool"
@@ -200,9 +201,13 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	if err := schema.Install(ctx, conn, params); err != nil {
-		return err // it leaves nothing behind
+	if err := mgr.beginFounding(ctx, conn); err != nil {
+		return err
 	}
+	if err := schema.Install(ctx, conn, params); err != nil {
+		return errors.Join(err, mgr.endFounding()) // it leaves nothing behind
+	}
+	fault.Point("init-installed")
 	err = mgr.createSlot(ctx, conn)
 	if err == nil {
 		err = mgr.cfg.Store.SaveWALMark(nil)
@@ -214,7 +219,7 @@ func (mgr *Manager) joinAnew(ctx context.Context, req JoinRequest) error {
 		return errors.Join(err, mgr.undoJoin(context.WithoutCancel(ctx)))
 	}
 	mgr.RefuseClients(state)
-	return nil
+	return mgr.endFounding()
 }
 
 // StartMember ends the wait for a cluster.
@@ -259,7 +264,10 @@ func (mgr *Manager) undoJoin(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	return schema.Uninstall(ctx, conn)
+	if err := schema.Uninstall(ctx, conn); err != nil {
+		return err
+	}
+	return mgr.endFounding()
 }
 
 // NodeReport is a row of mtmctl nodes.

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -122,7 +123,7 @@ func (r *Roster) introduce(n store.Node) error {
 	case s.Generation.Configured.Has(n.ID):
 		return fmt.Errorf("there is a node %d already: the cluster has nodes %v", n.ID, s.Generation.Configured)
 	}
-	n.Since = max(s.Generation.Num, 1)
+	n.Since, n.Asked = max(s.Generation.Num, 1), s.Generation.Num
 	for _, o := range r.now.Load().Nodes {
 		switch {
 		case o.ID == n.ID && o.Peer == n.Peer && o.Conninfo == n.Conninfo && o.Pending():
@@ -141,7 +142,7 @@ func (r *Roster) introduce(n store.Node) error {
 func (r *Roster) noteJoined(gen mtm.Generation) error {
 	var joined []store.Node
 	for _, n := range r.now.Load().Nodes {
-		if n.Pending() && gen.Configured.Has(n.ID) && gen.Num > n.Since {
+		if n.Pending() && gen.Configured.Has(n.ID) && gen.Num > cmp.Or(n.Asked, n.Since) {
 			n.Joined = true
 			joined = append(joined, n)
 		}

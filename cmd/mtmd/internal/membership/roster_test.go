@@ -63,6 +63,8 @@ func TestOnlyAnIntroducedNodeIsBeingAdded(t *testing.T) {
 
 	for range 2 { // the second time after it was dropped
 		require.NoError(t, r.introduce(store.Node{ID: 4, Peer: "d:1"}))
+		require.NoError(t, r.forget(4), "an attempt that fails")
+		require.NoError(t, r.introduce(store.Node{ID: 4, Peer: "d:1"}))
 		require.NoError(t, r.noteJoined(mtm.Generation{Num: s.Generation.Num - 1, Configured: mtm.Nodes(1, 2, 4)}))
 		require.Equal(t, mtm.Nodes(4), r.mgr.Adding())
 		require.NoError(t, r.noteJoined(mtm.Generation{Num: s.Generation.Num + 1, Configured: mtm.Nodes(1, 2, 4)}))

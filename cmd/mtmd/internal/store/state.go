@@ -31,6 +31,7 @@ type Node struct {
 	Since    uint64     `json:"since,omitempty"` // of two descriptions of a node the one with the higher number counts
 
 	Moves  uint64 `json:"moves,omitempty"`  // how often its address has changed since then; this counts next
+	Asked  uint64 `json:"asked,omitempty"`  // the generation in which it was introduced; 0: at most Since
 	Joined bool   `json:"joined,omitempty"` // it has been configured since then
 }
 
@@ -44,7 +45,7 @@ func (n Node) Merge(other Node) Node {
 	case other.Moves > n.Moves:
 		n.Peer, n.Conninfo, n.Moves = other.Peer, other.Conninfo, other.Moves
 	}
-	n.Joined = n.Joined || other.Joined
+	n.Asked, n.Joined = max(n.Asked, other.Asked), n.Joined || other.Joined
 	return n
 }
 
