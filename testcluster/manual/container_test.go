@@ -120,6 +120,7 @@ func firstStarts(e *engine) {
 	write("1.sql", "CREATE TABLE seeded (id serial PRIMARY KEY); INSERT INTO seeded DEFAULT VALUES")
 	write("2.sh", "false")
 	options := `-v alone:/var/lib/postgresql/data -e POSTGRES_USER=shop -e POSTGRES_DB="it's" -e POSTGRES_PASSWORD='a:b\' -e MTM_ROUTE=leader ` +
+		"-v wal:/var/lib/postgresql -e POSTGRES_INITDB_WALDIR=/var/lib/postgresql/wal " +
 		"-e POSTGRES_INITDB_ARGS='--no-sync --data-checksums' -v " + scripts + ":/docker-entrypoint-initdb.d:ro"
 	fails(options, "2.sh: exit status 1")
 	write("2.sh", `psql -U "$POSTGRES_USER" -d "$POSTGRES_DB" -c "INSERT INTO seeded DEFAULT VALUES"`)
@@ -133,6 +134,7 @@ func firstStarts(e *engine) {
 		initdb --no-sync -A trust; echo "host all all 10.0.0.0/8 md5" >>$PGDATA/pg_hba.conf
 		echo "CREATE TABLE kept AS SELECT 7 AS n" | postgres --single postgres'`)
 	fails("-v plain:/var/lib/postgresql/data", "name them in MTM_HBA_FILE")
+	fails("-v plain:/var/lib/postgresql/data -e MTM_NODES='1=a:1 2=b:1' -e MTM_NODE_ID=2", "only the lowest node can bring data")
 	write("hba.conf", "host all all 127.0.0.1/32 trust")
 	e.run("%s--detach --name mtm-plain-1 -v plain:/var/lib/postgresql/data -v %s:/rules -e MTM_HBA_FILE=/rules/hba.conf -e POSTGRES_HOST_AUTH_METHOD=trust localhost/mtm", run, scripts)
 	e.awaitReady("plain")

@@ -68,8 +68,9 @@ func TestOnlyAnUnfinishedFirstStartIsCleared(t *testing.T) {
 	}{
 		"new":                   {[]string{"lost+found"}, empty, false},
 		"unfinished":            {[]string{"PG_VERSION", creatingMark}, empty, false},
-		"of another image":      {[]string{"PG_VERSION", "postmaster.pid"}, plain, true},
-		"finished a moment ago": {[]string{"PG_VERSION", creatingMark, preparedMark}, prepared, true},
+		"of another image":      {[]string{"PG_VERSION", "postmaster.opts"}, plain, true},
+		"unfinished, and used":  {[]string{"PG_VERSION", creatingMark, "postmaster.opts"}, plain, true},
+		"finished a moment ago": {[]string{"PG_VERSION", "postmaster.pid", creatingMark, preparedMark}, prepared, true},
 	} {
 		c := &Config{data: t.TempDir()}
 		require.NoError(t, os.Mkdir(c.stateDir(), 0o700))
@@ -82,6 +83,16 @@ func TestOnlyAnUnfinishedFirstStartIsCleared(t *testing.T) {
 		require.Equal(t, v.kept, c.has("PG_VERSION"), name)
 		require.False(t, c.has("postmaster.pid") || v.kept && c.has(creatingMark), name)
 	}
+}
+
+func TestAnotherServersLockFileStays(t *testing.T) {
+	c := &Config{data: t.TempDir()}
+	for _, file := range []string{"PG_VERSION", "postmaster.opts", "postmaster.pid"} {
+		require.NoError(t, os.WriteFile(filepath.Join(c.data, file), nil, 0o600))
+	}
+	_, err := c.tidy()
+	require.ErrorContains(t, err, "another PostgreSQL may be running")
+	require.True(t, c.has("postmaster.pid"))
 }
 
 // answering is a node that describes its copy.

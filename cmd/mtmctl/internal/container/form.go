@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"time"
@@ -16,10 +17,13 @@ import (
 const (
 	lookEvery = time.Second
 	askWait   = 10 * time.Second
-	copyWait  = 24 * time.Hour
+	copyWait  = 24 * time.Hour // for each phase
+	joinWait  = 2 * time.Minute
 	// failedPause follows a copy that has failed: each costs the donor a snapshot.
 	failedPause = 10 * time.Second
 )
+
+var taskForm = retry.Task{Failure: "the cluster is not complete", Level: slog.LevelWarn}
 
 // standing is what matters of a node's status.
 type standing struct {
@@ -29,7 +33,7 @@ type standing struct {
 	Configured []int      `json:"gen_configured"` // empty: it runs in no cluster, or not yet
 }
 
-// withNodes gives work all listed nodes, with new connections: a name may have another address by now. It logs an error that is news.
+// withNodes gives work all listed nodes, with new connections: a name may have another address by now. It logs the error.
 func (n *node) withNodes(ctx context.Context, work func(self admin.Node, others []admin.Node) error) {
 	var self admin.Node
 	var others []admin.Node
@@ -49,11 +53,10 @@ func (n *node) withNodes(ctx context.Context, work func(self admin.Node, others 
 	if err == nil {
 		err = work(self, others)
 	}
-	if err == nil || ctx.Err() != nil {
-		n.said = ""
-	} else if err.Error() != n.said {
-		n.said = err.Error()
-		n.log.Warn("the cluster is not complete; retrying", "error", err)
+	if err == nil {
+		taskForm.Succeeded(n.log)
+	} else if ctx.Err() == nil {
+		taskForm.Failed(n.log, err)
 	}
 }
 
@@ -193,22 +196,41 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 	case state.Phase != admin.CopyWaiting && state.Phase != admin.CopyJoining:
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, copyWait)
-	defer cancel()
-	options := admin.ReinitOptions{Report: func(line string) { n.log.Info(line) }}
-	plan, err := admin.PlanReinit(ctx, fresh, members, options)
+	plan, err := admin.PlanReinit(ctx, fresh, members, admin.ReinitOptions{})
 	switch {
 	case err != nil:
 		return fmt.Errorf("node %d cannot be added: %w\n%s", fresh.ID, err, admin.Failed(plan.Nodes))
 	case plan.Discard:
 		return fmt.Errorf("node %d has another locale or other data than the cluster: give it the same variables and an empty volume, or run mtmctl reinit", fresh.ID)
 	}
-	n.log.Info("adding a node", "node", fresh.ID)
-	if err := admin.Reinit(ctx, fresh, plan, options); err != nil {
-		n.log.Warn("could not add a node", "node", fresh.ID, "error", err)
+	if err := n.add(ctx, fresh, plan); err != nil {
+		n.log.Warn("the node is not a member yet", "node", fresh.ID, "error", err)
 		_ = retry.Pause(ctx, failedPause)
-		return nil
 	}
-	n.log.Info("the node serves", "node", fresh.ID)
 	return nil
+}
+
+// add carries out a plan. It waits only joinWait for a node that has its copy: that joins by itself, unless it is lost, and others wait for theirs.
+func (n *node) add(ctx context.Context, fresh admin.Node, plan admin.ReinitPlan) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	limit, phase := time.AfterFunc(joinWait, cancel), ""
+	defer limit.Stop()
+	if plan.Copy {
+		n.log.Info("adding a node", "node", fresh.ID)
+		limit.Reset(copyWait)
+	}
+	options := admin.ReinitOptions{Report: func(line string) { n.log.Info(line) }}
+	options.Progress = func(p admin.AddProgress) {
+		if p.Phase == phase {
+			return
+		}
+		n.log.Info(admin.ProgressLine(p), "node", fresh.ID)
+		if phase = p.Phase; phase == "joining" || phase == "catching up" {
+			limit.Reset(joinWait)
+		} else {
+			limit.Reset(copyWait)
+		}
+	}
+	return admin.Reinit(ctx, fresh, plan, options)
 }

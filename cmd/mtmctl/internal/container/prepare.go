@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -27,9 +28,17 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 	if state == empty && n.password == "" && n.method != "trust" {
 		return errors.New("POSTGRES_PASSWORD is not set: a new server needs it for its superuser")
 	}
+	if state == plain && !n.isFirst() {
+		return fmt.Errorf("%s has a server, and only the lowest node can bring data: give the volume to node %d, or this node an empty one", n.data, n.nodes[0].ID)
+	}
 	if err := errors.Join(os.MkdirAll(n.stateDir(), 0o700), syncFile(n.data)); err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil && n.has(creatingMark) && !n.has(preparedMark) {
+			err = errors.Join(err, n.clear())
+		}
+	}()
 	first := false
 	if state == empty {
 		if first, err = n.awaitOthers(ctx); err != nil {
@@ -38,6 +47,9 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 		if err := n.initdb(ctx); err != nil {
 			return err
 		}
+	}
+	if err := n.checkRulesFile(ctx); err != nil {
+		return err
 	}
 	err = n.withPrivateServer(ctx, func(conn *pgx.Conn) error {
 		if err := n.provideDatabase(ctx, conn, state); err != nil {
@@ -88,6 +100,20 @@ func (n *node) initdb(ctx context.Context) error {
 }
 
 func (n *node) hbaFile() string { return filepath.Join(n.data, "pg_hba.conf") }
+
+// checkRulesFile refuses a server whose rules are in another file than the one that configure checks and completes.
+func (n *node) checkRulesFile(ctx context.Context) error {
+	ask := command(ctx, n.env, slices.Concat([]string{"postgres", "-C", "hba_file"}, n.postgresArgs, []string{"-D", n.data})...)
+	ask.Stdout = nil
+	file, err := ask.Output()
+	if err != nil {
+		return fmt.Errorf("PostgreSQL refuses its options or settings: %w", err)
+	}
+	if name := strings.TrimSpace(string(file)); filepath.Clean(name) != n.hbaFile() {
+		return fmt.Errorf("PostgreSQL's hba_file is %s, but it sees no client's address: remove that setting, and name your rules in MTM_HBA_FILE", name)
+	}
+	return nil
+}
 
 // withPrivateServer runs PostgreSQL, without passwords and without a gateway, while work does.
 func (n *node) withPrivateServer(ctx context.Context, work func(*pgx.Conn) error) (err error) {
@@ -147,7 +173,7 @@ func (n *node) provideDatabase(ctx context.Context, conn *pgx.Conn, state volume
 
 // configure makes the settings, mtmd's role, and the rule by which the gateway's clients authenticate.
 func (n *node) configure(ctx context.Context, conn *pgx.Conn) error {
-	local := "local all,replication all " + n.method + "\n"
+	local := "local all all " + n.method + "\n"
 	if err := n.writeRules(n.hbaFile()+".private", local); err != nil { // PostgreSQL lists the file, whether or not it has loaded it
 		return err
 	}

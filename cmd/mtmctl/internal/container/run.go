@@ -19,6 +19,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"mtm/internal/retry"
 )
 
 const (
@@ -33,12 +35,11 @@ type node struct {
 	log          *slog.Logger
 	env          []string // of PostgreSQL's programs
 	postgresArgs []string
-	said         string // why the cluster is not complete, as last logged
 }
 
 // Run serves until ctx ends, and then drains the node and stops its server. It also ends, with an error, when PostgreSQL does.
 func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger) error {
-	n := &node{Config: c, log: log, env: append(withoutClientSettings(os.Environ()), "PGDATA="+c.data), postgresArgs: postgresArgs}
+	n := &node{Config: c, log: retry.NewBoard(time.Now).Logger(log), env: append(withoutClientSettings(os.Environ()), "PGDATA="+c.data), postgresArgs: postgresArgs}
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
@@ -75,7 +76,7 @@ func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger
 
 // startPostgres leaves the TCP port to the gateway.
 func (n *node) startPostgres(args ...string) (*process, error) {
-	own := []string{"-D", n.data, "-p", port, "-c", "listen_addresses=", "-c", "unix_socket_directories=" + socketDir}
+	own := []string{"-D", n.data, "-p", port, "-c", ownOption, "-c", "listen_addresses=", "-c", "unix_socket_directories=" + socketDir}
 	return start(n.env, slices.Concat([]string{"postgres"}, n.postgresArgs, own, args)...)
 }
 

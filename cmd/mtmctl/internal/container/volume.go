@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 )
 
@@ -23,8 +24,11 @@ const (
 const (
 	creatingMark = "mtm/creating" // all else in PGDATA is of a first start that did not finish, and no client has seen it
 	preparedMark = "mtm/prepared"
-	foundingMark = "mtm/founding" // it is creating the cluster
+	foundingMark = "mtm/founding" // the cluster does not replicate all databases yet
 )
+
+// ownOption tells a server that this program has started from any other.
+const ownOption = "mtm.container=on"
 
 // openVolume keeps other containers off PGDATA until the file is closed, and clears what an earlier one has left.
 func (c *Config) openVolume() (lock *os.File, state volumeState, err error) {
@@ -64,24 +68,37 @@ func removeStale(path string) error {
 }
 
 func (c *Config) tidy() (volumeState, error) {
+	// A server that another program has started knows nothing of the lock: it may still run, and clients may have used it.
+	options, err := os.ReadFile(filepath.Join(c.data, "postmaster.opts"))
+	foreign := err == nil && !strings.Contains(string(options), ownOption)
+	if foreign && c.has("postmaster.pid") {
+		return 0, fmt.Errorf("another PostgreSQL may be running in %s: stop it cleanly, or if none is, remove postmaster.pid", c.data)
+	}
 	if err := removeStale(filepath.Join(c.data, "postmaster.pid")); err != nil {
 		return 0, err
+	}
+	if c.has(creatingMark) && (foreign || c.has(preparedMark)) {
+		if err := c.unmark(creatingMark); err != nil {
+			return 0, err
+		}
 	}
 	entries, err := os.ReadDir(c.data)
 	switch {
 	case err != nil:
 		return 0, err
 	case c.has(preparedMark):
-		return prepared, c.unmark(creatingMark)
+		return prepared, nil
 	case c.has(creatingMark):
 		return empty, c.clear()
 	case c.has("PG_VERSION"):
 		return plain, nil
-	case slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "mtm" && e.Name() != "lost+found" }):
+	case slices.ContainsFunc(entries, ofServer):
 		return 0, fmt.Errorf("%s is neither empty nor a data directory of PostgreSQL: set PGDATA to a directory in it", c.data)
 	}
 	return empty, nil
 }
+
+func ofServer(e fs.DirEntry) bool { return e.Name() != "mtm" && e.Name() != "lost+found" }
 
 func (c *Config) has(name string) bool {
 	_, err := os.Stat(filepath.Join(c.data, name))
@@ -92,15 +109,21 @@ func (c *Config) unmark(name string) error {
 	return errors.Join(os.RemoveAll(filepath.Join(c.data, name)), syncFile(c.stateDir()))
 }
 
-// clear undoes a first start that did not finish.
+// clear undoes a first start that did not finish. WAL in another directory is the new server's: initdb takes only an empty one.
 func (c *Config) clear() error {
-	entries, err := os.ReadDir(c.data)
-	for _, e := range entries {
-		if e.Name() != "mtm" && e.Name() != "lost+found" {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(c.data, e.Name())))
+	var err error
+	for _, dir := range []string{filepath.Join(c.data, "pg_wal"), filepath.Join(c.newServer(), "pg_wal"), c.data} {
+		entries, _ := os.ReadDir(dir) // it may not exist yet
+		for _, e := range entries {
+			if ofServer(e) {
+				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+			}
 		}
 	}
-	return errors.Join(err, os.RemoveAll(c.newServer()))
+	if err = errors.Join(err, os.RemoveAll(c.newServer()), syncFile(c.data)); err != nil {
+		return err
+	}
+	return c.unmark(creatingMark)
 }
 
 // newServer is where initdb works, since it wants an empty directory.
