@@ -2,7 +2,9 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -36,10 +38,26 @@ func TestEveryDatabase(t *testing.T) {
 		{"an owner's settings", ownersSettingsSpareMtmd},
 		{"locks keep to their database", locksKeepToTheirDatabase},
 		{"a direct write is reported and repaired", databaseIsRepaired},
+		{"no other is taken for the home", otherIsNoHome},
 		{"a node is away", databasesWhileAway},
 		{"a node dies in an order", databaseOrderDies},
 	})
 	requireVerified(t, c)
+}
+
+func otherIsNoHome(t *testing.T, c *testcluster.Cluster) {
+	n := c.Node(3)
+	n.StopMtmd()
+	_ = c.Dev().StartNode(t.Context(), n.ID, devcluster.Mtmd, "MTM_POSTGRES="+c.In("shop").Node(3).PgURL()) // it may have ended already
+	await(t, c, "the refusal", func() error {
+		if log, err := os.ReadFile(n.Info().MtmdLog); err != nil || !strings.Contains(string(log), `belongs to "postgres": name that one`) {
+			return errors.New("it is not in the log")
+		}
+		return nil
+	})
+	n.KillMtmd()
+	n.StartMtmd()
+	c.WaitOnline()
 }
 
 func requireVerified(t testing.TB, c *testcluster.Cluster) {

@@ -79,14 +79,21 @@ func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, 
 		return f, &goneBackError{fmt.Errorf("PostgreSQL (system identifier %s) is not the server that the journal in %s belongs to (%s): "+
 			"they must be kept, and restored, together; for a fresh copy on this server, %s", f.SystemID, mon.cfg.DataDir, cluster.SystemIdentifier, store.AddAnew)}
 	}
+	home, err := mon.checkHome(ctx, conn, cluster)
+	if err != nil {
+		return f, err
+	}
 	if err := mon.meetJournal(ctx, conn); err != nil { // first: an older copy may take a sound PostgreSQL for another one
 		return f, err
 	}
 	if err := mon.past.met(ctx, conn); err != nil {
 		return f, err
 	}
-	f.Outdated, err = schema.Outdated(ctx, conn)
-	return f, err
+	if f.Outdated, err = schema.Outdated(ctx, conn); err != nil || cluster.Home != 0 {
+		return f, err
+	}
+	cluster.Home = home
+	return f, mon.cfg.Store.SaveCluster(cluster)
 }
 
 // UpgradeSchema runs beside the other parts: it needs locks that a commit of an earlier life may keep until they have ended it.

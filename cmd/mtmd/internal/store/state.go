@@ -21,6 +21,7 @@ type Cluster struct {
 	Seed             *Seed      `json:"seed,omitempty"`    // what the journal must begin with
 
 	FirstRoute schema.Route `json:"first_route,omitempty"` // what init-cluster was given, for a repetition of it
+	Home       uint32       `json:"home,omitempty"`        // the OID of the home database; 0 until the first start as a member
 }
 
 // Node is one node: configured, or to be added, or dropped.
