@@ -32,6 +32,11 @@ func newContainer() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				if args[0] == "mtm-referee" && !slices.ContainsFunc(args, asks) {
+					if err := container.SetRefereeDefaults(); err != nil {
+						return err
+					}
+				}
 				return syscall.Exec(path, args, os.Environ())
 			}
 			hostname, _ := os.Hostname() // without it, MTM_NODE_ID is asked for

@@ -11,6 +11,7 @@ x-node: &node
   environment:
     POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?choose a password for the role postgres}
     POSTGRES_DB: ${POSTGRES_DB:-postgres}
+    PGDATABASE: ${POSTGRES_DB:-postgres} # for psql in the container
     MTM_ROUTE: ${MTM_ROUTE:-local}
     MTM_NODES: &nodes 1=db1:7433 2=db2:7433 3=db3:7433
     MTM_PROXY_FROM: &balancer 172.30.77.2

@@ -129,6 +129,14 @@ func firstStarts(e *engine) {
 	require.Equal(e.t, "3|7MB|on", e.await(`podman exec mtm-alone-1 psql -U shop "it's" -qAtc "%s"`,
 		"INSERT INTO seeded DEFAULT VALUES RETURNING id, current_setting('work_mem'), current_setting('data_checksums')"))
 	fails(options, "another container is using")
+	e.run("podman rm --force mtm-alone-1; %s--detach --name mtm-alone-1 %s -e POSTGRES_DB=postgres localhost/mtm", run, options)
+	e.awaitReady("alone") // with its first home
+	e.run("%s--detach --name mtm-stranger-1 --user 1234 --passwd=false -e POSTGRES_PASSWORD=x -e PGDATA=/var/lib/postgresql/own -v %s:/certs -e MTM_CERT_DIR=/certs localhost/mtm",
+		run, e.run(`cp -r "$(podman volume inspect mtm_certs --format '{{.Mountpoint}}')" $DIR/certs; chown -R 1234 $DIR/certs; echo $DIR/certs`))
+	e.awaitReady("stranger")
+	e.run("podman run --rm --network none -v mtm_certs:/etc/mtm/certs localhost/mtm mtmctl cert issue --dir /etc/mtm/certs --name referee")
+	e.run("%s--detach --name mtm-referee-1 localhost/mtm mtm-referee", run)
+	e.awaitReady("referee")
 
 	e.run(`podman run --rm --network none -v plain:/var/lib/postgresql/data localhost/mtm sh -ec '
 		initdb --no-sync -A trust; echo "host all all 10.0.0.0/8 md5" >>$PGDATA/pg_hba.conf

@@ -13,6 +13,7 @@ import (
 
 	"mtm/cert"
 	"mtm/cmd/internal/admin"
+	"mtm/referee"
 	"mtm/sql/schema"
 )
 
@@ -72,7 +73,9 @@ func ReadConfig(getenv func(string) string, hostname string) (*Config, error) {
 	if err := c.readNodes(getenv, hostname); err != nil {
 		return nil, err
 	}
-	return c, c.readCertificate(getenv)
+	var err error
+	c.certs, c.cluster, err = readCertificate(getenv, cert.NodeName(c.self.ID))
+	return c, err
 }
 
 // secret reads a variable, or the file that its twin with _FILE names.
@@ -121,15 +124,30 @@ func (c *Config) readNodes(getenv func(string) string, hostname string) error {
 	return nil
 }
 
-func (c *Config) readCertificate(getenv func(string) string) (err error) {
-	in := cert.In(cmp.Or(getenv("MTM_CERT_DIR"), defaultCertDir), cert.NodeName(c.self.ID))
-	c.certs = cert.Files{CA: cmp.Or(getenv("MTM_TLS_CA"), in.CA), Cert: cmp.Or(getenv("MTM_TLS_CERT"), in.Cert), Key: cmp.Or(getenv("MTM_TLS_KEY"), in.Key)}
-	_, cluster, err := c.certs.Owner()
-	if err != nil {
-		return fmt.Errorf("%w. Mount %s, %s and %s so that user %d can read them; mtmctl cert bundle makes them", err, c.certs.CA, c.certs.Cert, c.certs.Key, os.Geteuid())
+// readCertificate finds that of name, and the cluster in it.
+func readCertificate(getenv func(string) string, name string) (files cert.Files, cluster string, err error) {
+	in := cert.In(cmp.Or(getenv("MTM_CERT_DIR"), defaultCertDir), name)
+	files = cert.Files{CA: cmp.Or(getenv("MTM_TLS_CA"), in.CA), Cert: cmp.Or(getenv("MTM_TLS_CERT"), in.Cert), Key: cmp.Or(getenv("MTM_TLS_KEY"), in.Key)}
+	if _, cluster, err = files.Owner(); err != nil {
+		err = fmt.Errorf("%w. Mount %s, %s and %s so that user %d can read them; mtmctl cert bundle makes them", err, files.CA, files.Cert, files.Key, os.Geteuid())
 	}
-	c.cluster = cmp.Or(getenv("MTM_CLUSTER"), cluster, "mtm")
-	return nil
+	return files, cmp.Or(getenv("MTM_CLUSTER"), cluster, "mtm"), err
+}
+
+func certificateEnv(files cert.Files, cluster string) []string {
+	return []string{"MTM_CLUSTER=" + cluster, "MTM_TLS_CA=" + files.CA, "MTM_TLS_CERT=" + files.Cert, "MTM_TLS_KEY=" + files.Key}
+}
+
+// SetRefereeDefaults gives mtm-referee those variables that the user has not set.
+func SetRefereeDefaults() error {
+	files, cluster, err := readCertificate(os.Getenv, referee.Name)
+	for _, variable := range append(certificateEnv(files, cluster),
+		"MTM_DATA_DIR="+filepath.Join(os.Getenv("PGDATA"), "referee"), "MTM_PEER_LISTEN=:7433", "MTM_HTTP_LISTEN="+defaultHealth) {
+		if name, value, _ := strings.Cut(variable, "="); os.Getenv(name) == "" {
+			err = errors.Join(err, os.Setenv(name, value))
+		}
+	}
+	return err
 }
 
 // stateDir is inside PGDATA, since that may be all that the volume has. The journal and the server must never be parted.
@@ -144,9 +162,8 @@ func (c *Config) daemonEnv(environ []string) []string {
 	return slices.Concat([]string{
 		"MTM_LISTEN=:" + port, "MTM_PEER_LISTEN=:" + peerPort, "MTM_PEER_ADVERTISE=" + c.self.Peer, "MTM_HEALTH_LISTEN=" + defaultHealth,
 		"MTM_DRAIN_ON_STOP=30s", "MTM_TRUST_REMOTE=" + strconv.FormatBool(c.method == "trust"),
-	}, withoutClientSettings(environ), []string{
-		"MTM_NODE_ID=" + strconv.Itoa(c.self.ID), "MTM_CLUSTER=" + c.cluster, "MTM_DATA_DIR=" + filepath.Join(c.stateDir(), "data"),
-		"MTM_TLS_CA=" + c.certs.CA, "MTM_TLS_CERT=" + c.certs.Cert, "MTM_TLS_KEY=" + c.certs.Key,
+	}, withoutClientSettings(environ), certificateEnv(c.certs, c.cluster), []string{
+		"MTM_NODE_ID=" + strconv.Itoa(c.self.ID), "MTM_DATA_DIR=" + filepath.Join(c.stateDir(), "data"),
 		fmt.Sprintf("MTM_POSTGRES=host=%s port=%s user=%s dbname='%s' passfile='%s'", socketDir, port, role, quote(c.database), quote(c.passFile())),
 	})
 }

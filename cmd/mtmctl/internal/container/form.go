@@ -31,6 +31,7 @@ type standing struct {
 	Connected  []int      `json:"connected"`
 	Online     []int      `json:"gen_members_online"`
 	Configured []int      `json:"gen_configured"` // empty: it runs in no cluster, or not yet
+	Joining    bool       `json:"joining"`
 }
 
 // withNodes gives work all listed nodes, with new connections: a name may have another address by now. It logs the error.
@@ -183,8 +184,8 @@ func (n *node) replicateAll(ctx context.Context, self admin.Node) error {
 
 // admit gives an empty node a copy, whether it is new or has lost its volume. It leaves any other alone.
 func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node) error {
-	if says, err := statusOf(ctx, fresh); err != nil || slices.Contains(says.Configured, fresh.ID) {
-		return nil // it is away, or on its way back
+	if says, err := statusOf(ctx, fresh); err != nil || len(says.Configured) > 0 && (!says.Joining || slices.Contains(says.Configured, fresh.ID)) {
+		return nil // it is away, on its way back, or dropped
 	}
 	switch state, err := inspect(ctx, fresh); {
 	case err != nil:
@@ -195,6 +196,8 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 		return notBlank(fresh, state)
 	case state.Phase != admin.CopyWaiting && state.Phase != admin.CopyJoining:
 		return nil
+	case state.Database != n.database || !slices.Contains(state.Roles, n.user):
+		return fmt.Errorf("node %d needs POSTGRES_DB=%s and POSTGRES_USER=%s: start it with those, and an empty volume", fresh.ID, n.database, n.user)
 	}
 	plan, err := admin.PlanReinit(ctx, fresh, members, admin.ReinitOptions{})
 	switch {

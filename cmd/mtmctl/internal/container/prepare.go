@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/user"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -63,7 +65,7 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 		return n.configure(ctx, conn)
 	})
 	if err == nil {
-		err = writeFile(filepath.Join(n.data, preparedMark), "")
+		err = n.markPrepared()
 	}
 	if err != nil {
 		return err
@@ -90,13 +92,27 @@ func (n *node) initdb(ctx context.Context) error {
 	if n.walDir != "" {
 		words = append(words, "--waldir", n.walDir)
 	}
-	if err := command(ctx, n.env, words...).Run(); err != nil {
+	env, err := withUserName(n.env)
+	if err != nil {
+		return err
+	}
+	if err := command(ctx, env, words...).Run(); err != nil {
 		return fmt.Errorf("initdb: %w", err)
 	}
 	if err := n.adoptNewServer(); err != nil {
 		return err
 	}
 	return writeFile(n.hbaFile(), "host all all all "+n.method+"\n")
+}
+
+// withUserName gives initdb a name for a user that the image does not know, as with docker run --user.
+func withUserName(env []string) ([]string, error) {
+	if _, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil {
+		return env, nil
+	}
+	file := filepath.Join(socketDir, "passwd")
+	err := os.WriteFile(file, fmt.Appendf(nil, "postgres:x:%d:%d::/:/bin/false\n", os.Geteuid(), os.Getegid()), 0o600)
+	return append(slices.Clone(env), "LD_PRELOAD=libnss_wrapper.so", "NSS_WRAPPER_PASSWD="+file, "NSS_WRAPPER_GROUP=/etc/group"), err
 }
 
 func (n *node) hbaFile() string { return filepath.Join(n.data, "pg_hba.conf") }

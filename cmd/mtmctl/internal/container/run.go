@@ -58,6 +58,9 @@ func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger
 			return err
 		}
 	}
+	if err := n.recallNames(); err != nil {
+		return err
+	}
 	if err := n.writeClientPassword(); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package container
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -42,7 +43,7 @@ func (c *Config) openVolume() (lock *os.File, state volumeState, err error) {
 		lock, err = os.Open(c.data)
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("%w. Give the volume to user %d, or set PGDATA to a directory in it", err, os.Geteuid())
+		return nil, 0, fmt.Errorf("%w. Give the volume to user %d with chown; if that user can only write in it, set PGDATA to a new directory there", err, os.Geteuid())
 	}
 	if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		err = fmt.Errorf("another container is using %s: give each node a volume of its own", c.data)
@@ -99,6 +100,33 @@ func (c *Config) tidy() (volumeState, error) {
 }
 
 func ofServer(e fs.DirEntry) bool { return e.Name() != "mtm" && e.Name() != "lost+found" }
+
+// names is the content of preparedMark. As in the official image, the variables count only at the first start.
+type names struct {
+	User     string `json:"user"`
+	Database string `json:"database"`
+}
+
+func (c *Config) markPrepared() error {
+	text, err := json.Marshal(names{c.user, c.database})
+	if err != nil {
+		return err
+	}
+	return writeFile(filepath.Join(c.data, preparedMark), string(text))
+}
+
+func (c *Config) recallNames() error {
+	var first names
+	text, err := os.ReadFile(filepath.Join(c.data, preparedMark))
+	if err == nil {
+		err = json.Unmarshal(text, &first)
+	}
+	if err != nil {
+		return fmt.Errorf("%s in %s: %w", preparedMark, c.data, err)
+	}
+	c.user, c.database = first.User, first.Database
+	return nil
+}
 
 func (c *Config) has(name string) bool {
 	_, err := os.Stat(filepath.Join(c.data, name))
