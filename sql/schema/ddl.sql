@@ -581,7 +581,10 @@ BEGIN
                 PERFORM mtm.set_identity(r.objid, 'forget');
             END IF;
             PERFORM mtm.set_checks(r.objid);
-            IF tg_tag = 'ALTER TABLE' THEN -- SET LOGGED and SET UNLOGGED take its sequences along, and do not report them
+            -- SET LOGGED and SET UNLOGGED take its sequences along, and do not report them.
+            IF tg_tag = 'ALTER TABLE' AND EXISTS (SELECT FROM pg_depend d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) s
+                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.objid AND d.classid = 'pg_class'::regclass AND s.relkind = 'S')
+            THEN
                 PERFORM mtm.set_sequence(m.seqid, false, m.mode) FROM pg_depend d JOIN mtm.sequences m ON m.seqid = d.objid
                 WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.objid AND d.classid = 'pg_class'::regclass AND m.mode = 'dense'
                     AND m.stepped = (r.relpersistence = 'p');
