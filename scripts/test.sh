@@ -75,6 +75,7 @@ manual_inputs() {
 	scripts/build-for.sh arm64 ./cmd/...
 	true
 }
+export -f manual_inputs
 
 # on_18 COMMAND... repeats tests on the newest PostgreSQL, whose catalogs and WAL differ from those of the oldest.
 on_18() {
