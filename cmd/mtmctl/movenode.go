@@ -19,7 +19,7 @@ type moveResult struct {
 }
 
 func newMoveNode() *cobra.Command {
-	t := target{needsEachNode: true}
+	var t target
 	var c change
 	cmd := &cobra.Command{
 		Use: "move-node ID=HOST:PORT...", Short: "Change the address of a node",

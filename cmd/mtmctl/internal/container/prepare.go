@@ -132,7 +132,7 @@ func (n *node) checkRulesFile(ctx context.Context) error {
 }
 
 // withPrivateServer runs PostgreSQL, without passwords and without a gateway, while work does.
-func (n *node) withPrivateServer(ctx context.Context, work func(*pgx.Conn) error) (err error) {
+func (n *node) withPrivateServer(ctx context.Context, work func(*pgx.Conn) error) error {
 	private := n.hbaFile() + ".private"
 	defer func() { _ = os.Remove(private) }()
 	if err := n.writeRules(private, "local all all trust\n"); err != nil {
