@@ -107,9 +107,7 @@ func TestDatabasesOutliveInterruptions(t *testing.T) {
 
 // addWhileNodeLeaves takes node 2 away after the order has found all nodes online. Were it committed then, node 2 could never recover it.
 func addWhileNodeLeaves(t *testing.T, m *recipe, c *testcluster.Cluster) {
-	holder := c.Node(1).ConnectPg()
-	_, err := holder.Exec(t.Context(), "BEGIN; LOCK mtm.databases IN SHARE MODE")
-	require.NoError(t, err)
+	holder := c.Node(1).HoldTable("databases")
 	var adding sync.WaitGroup
 	defer adding.Wait()
 	adding.Go(func() { m.try("mtmctl databases add crm") })

@@ -13,11 +13,11 @@ import (
 func TestOwnSessionsDoNotFailAnOrder(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, AllDatabases: true})
-	home, blocker := c.Node(1).Connect(), c.Node(1).ConnectPg()
+	home := c.Node(1).Connect()
 	execSQL(t, home, "CREATE DATABASE former")
 	execVisiting(t, c.In("former").Node(2), "CREATE TABLE t (id int PRIMARY KEY)")
 
-	sendEach(t, blocker, "BEGIN READ WRITE", "LOCK mtm.said IN SHARE MODE")
+	blocker := c.Node(1).HoldTable("said")
 	renamed := sendAside(t, home, "ALTER DATABASE former RENAME TO latter")
 	await(t, c, "the order's wait for the lock", func() error {
 		if !one[bool](t, blocker, "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = 'mtm.said'::regclass AND NOT granted)") {
