@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
@@ -178,6 +179,9 @@ func (a *Feature) beginRequest(r *lockRequest) {
 				select {
 				case <-ctx.Done():
 				case <-time.After(time.Duration(r.posts) * repostAfter):
+					if time.Duration(r.posts)*repostAfter >= patience.Overdue {
+						e = patience.Overslept(a.Signals.Conn, a.PID)
+					}
 				}
 			}
 		}

@@ -1,0 +1,40 @@
+package scenario
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// TestClockSetBackDuringAWait: the waiter sleeps in PostgreSQL, by the time of day. It must not keep the lock from all nodes for an hour.
+func TestClockSetBackDuringAWait(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, FaultDisks: true})
+	holder, waiter, direct := c.Node(1).Connect(), c.Node(2).Connect(), c.Node(2).ConnectPg()
+	execSQL(t, holder, "CREATE TABLE t AS SELECT 1 AS id")
+	pid := one[int](t, waiter, "SELECT pg_backend_pid()")
+	sleeping := fmt.Sprintf("SELECT wait_event FROM pg_stat_activity WHERE pid = %d AND wait_event IS NOT NULL", pid)
+	hours := 0
+	for _, lock := range []string{"SELECT FROM t FOR UPDATE", "SELECT pg_advisory_xact_lock(1)"} {
+		await(t, c, "a waiter that has overslept", func() error {
+			sendEach(t, holder, "BEGIN", lock)
+			sendEach(t, waiter, "BEGIN")
+			defer sendEach(t, waiter, "ROLLBACK")
+			done := sendAside(t, waiter, lock)
+			awaitRows(t, c, direct, sleeping, "PgSleep")
+			hours++
+			require.NoError(t, c.Dev().SetDisk(2, fmt.Sprint("clock ", -3600*hours)))
+			sendEach(t, holder, "ROLLBACK")
+			err := <-done
+			if err == nil {
+				return fmt.Errorf("the clock was set between two naps of %s", lock)
+			}
+			require.Equal(t, "40001", sqlState(err), "%v", err)
+			sendEach(t, holder, lock)
+			return nil
+		})
+	}
+}
