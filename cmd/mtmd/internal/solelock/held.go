@@ -2,7 +2,6 @@ package solelock
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/cmd/internal/admin"
 	"mtm/proto/mtmpb"
 )
 
@@ -38,17 +38,13 @@ func (l *Lease) HeldRows(ctx context.Context, r *mtmpb.HeldRowsRequest) (*mtmpb.
 func (l *Lease) HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID {
 	ctx, cancel := context.WithTimeout(ctx, heldLimit)
 	defer cancel()
-	others := l.generation().Members.Without(l.cfg.NodeID).IDs()
-	rows := make([][]mtm.RowID, len(others))
-	var askers sync.WaitGroup
-	for i, id := range others {
-		askers.Go(func() {
-			if conn, err := l.cfg.Dial(id); err == nil {
-				rows[i], _ = conn.HeldRows(ctx, like) // the statement finds them all the same, one by one
-				_ = conn.Close()
-			}
-		})
-	}
-	askers.Wait()
-	return slices.Concat(rows...)
+	var mu sync.Mutex
+	var all []mtm.RowID
+	l.askOthers(ctx, func(ctx context.Context, conn *admin.Conn) {
+		rows, _ := conn.HeldRows(ctx, like) // the statement finds them all the same, one by one
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, rows...)
+	})
+	return all
 }

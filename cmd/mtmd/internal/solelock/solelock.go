@@ -28,6 +28,7 @@ const (
 	tendEvery  = 500 * time.Millisecond // how often a node that shares tries to be alone, or gives up
 	linger     = 2 * time.Second        // for which it keeps a share that it does not use
 	askEvery   = 200 * time.Millisecond // how often it asks the others to share, until they do
+	askLimit   = 5 * time.Second        // for the answer of another node
 	stepLimit  = 10 * time.Second       // for a try, and for taking the rows of all sessions
 	nodeAsUser = 0                      // the process in whose name the node holds the key
 )
@@ -53,7 +54,8 @@ type Lease struct {
 	cfg   Config
 	joins chan chan *mtm.Error // each has room for its answer
 	asked chan struct{}        // capacity 1: another node wants a share
-	used  atomic.Int64         // when a session last needed the key, in nanoseconds since 1970
+	began time.Time
+	used  atomic.Int64 // how long after that a session last needed the key
 
 	mu   sync.RWMutex // only Run changes what follows
 	held bool         // in any mode, as far as is known
@@ -63,7 +65,7 @@ type Lease struct {
 
 // New makes a Lease. It starts no goroutine.
 func New(cfg Config) *Lease {
-	return &Lease{cfg: cfg, joins: make(chan chan *mtm.Error), asked: make(chan struct{}, 1)}
+	return &Lease{cfg: cfg, began: time.Now(), joins: make(chan chan *mtm.Error), asked: make(chan struct{}, 1)}
 }
 
 // Register adds the gRPC service RowLocks to s.
@@ -92,7 +94,7 @@ func (l *Lease) Alone(note func()) bool {
 	if !l.sole || l.gen != l.generation().Num {
 		return false
 	}
-	l.used.Store(time.Now().UnixNano())
+	l.use()
 	note()
 	return true
 }
@@ -118,9 +120,11 @@ func (l *Lease) Join(ctx context.Context) *mtm.Error {
 func (l *Lease) holds() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	l.used.Store(time.Now().UnixNano())
+	l.use()
 	return l.held && l.gen == l.generation().Num
 }
+
+func (l *Lease) use() { l.used.Store(int64(time.Since(l.began))) }
 
 func (l *Lease) set(held, sole bool, gen uint64) {
 	l.mu.Lock()
@@ -171,7 +175,7 @@ func (l *Lease) tryAlone(ctx context.Context) bool {
 
 // share leaves the node with a share, and with all rows of its sessions in the lock manager.
 func (l *Lease) share(ctx context.Context) *mtm.Error {
-	gen := l.generation()
+	gen := l.generation().Num
 	l.set(l.held, false, l.gen)
 	asking, stop := context.WithCancel(ctx)
 	var askers sync.WaitGroup
@@ -179,13 +183,11 @@ func (l *Lease) share(ctx context.Context) *mtm.Error {
 	defer stop()
 	granted, e := l.cfg.Core.Locks().Acquire(ctx, nodeAsUser, mtm.AllRows, mtm.LockShare, true)
 	if e == nil && !granted {
-		for _, id := range gen.Members.Without(l.cfg.NodeID).IDs() {
-			askers.Go(func() { l.keepAsking(asking, id) })
-		}
+		askers.Go(func() { l.keepAsking(asking) })
 		_, e = l.cfg.Core.Locks().Acquire(ctx, nodeAsUser, mtm.AllRows, mtm.LockShare, false)
 	}
 	if e == nil {
-		l.set(true, false, gen.Num)
+		l.set(true, false, gen)
 	}
 	limited, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
@@ -194,15 +196,10 @@ func (l *Lease) share(ctx context.Context) *mtm.Error {
 	return e
 }
 
-// keepAsking ignores errors: a node that cannot be asked is excluded, or is too old to have the key.
-func (l *Lease) keepAsking(ctx context.Context, id mtm.NodeID) {
-	conn, err := l.cfg.Dial(id)
-	if err != nil {
-		return
-	}
-	defer func() { _ = conn.Close() }()
+// keepAsking asks the members of the moment: one that returns can take the key first when the next master hears all requests anew.
+func (l *Lease) keepAsking(ctx context.Context) {
 	for ctx.Err() == nil {
-		_ = conn.ShareRows(ctx)
+		l.askOthers(ctx, func(ctx context.Context, conn *admin.Conn) { _ = conn.ShareRows(ctx) })
 		select {
 		case <-ctx.Done():
 		case <-time.After(askEvery):
@@ -210,9 +207,25 @@ func (l *Lease) keepAsking(ctx context.Context, id mtm.NodeID) {
 	}
 }
 
+// askOthers asks the other members at once. It ignores errors: a node that cannot be asked is excluded soon, or is too old to have the key.
+func (l *Lease) askOthers(ctx context.Context, ask func(context.Context, *admin.Conn)) {
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
+	defer cancel()
+	var askers sync.WaitGroup
+	defer askers.Wait()
+	for _, id := range l.generation().Members.Without(l.cfg.NodeID).IDs() {
+		askers.Go(func() {
+			if conn, err := l.cfg.Dial(id); err == nil {
+				ask(ctx, conn)
+				_ = conn.Close()
+			}
+		})
+	}
+}
+
 // tend follows a change of generation, tries to be alone while the key is used, and gives up a share that is not.
 func (l *Lease) tend(ctx context.Context) {
-	idle := func() bool { return time.Since(time.Unix(0, l.used.Load())) > linger }
+	idle := func() bool { return time.Since(l.began)-time.Duration(l.used.Load()) > linger }
 	switch {
 	case l.gen != l.generation().Num:
 		_ = l.share(ctx) // the next statement reports it
