@@ -39,6 +39,7 @@ type loop struct {
 	clock    clock
 	lease    func(end uint64)                            // told after each batch of events: Status.LeaseEnd
 	status   func(coordinator.Status)                    // told when it changed
+	counted  func(coordinator.Status)                    // told instead when only the unfinished transactions have
 	shown    func(coordinator.Status) coordinator.Status // makes the status that is told of the core's
 	ready    chan coordinator.Ready
 	applying map[mtm.GID]time.Time // when the Apply of a transaction was started
@@ -69,7 +70,7 @@ const (
 func newLoop(node *coordinator.Node, mail *mailbox, j *journal.Journal, h hands, m *metrics.Metrics, log *slog.Logger, c clock) *loop {
 	l := &loop{
 		node: node, mail: mail, journal: j, hands: h, metrics: m, log: log, clock: c,
-		lease: func(uint64) {}, status: func(coordinator.Status) {},
+		lease: func(uint64) {}, status: func(coordinator.Status) {}, counted: func(coordinator.Status) {},
 		shown:    func(s coordinator.Status) coordinator.Status { return s },
 		ready:    make(chan coordinator.Ready, 1024),
 		applying: map[mtm.GID]time.Time{},
@@ -158,6 +159,9 @@ func (l *loop) think(ctx context.Context) error {
 			if first || !SameStatus(s, last) {
 				last = s
 				l.status(s)
+			} else if s.InFlight != last.InFlight || s.Undecided != last.Undecided || s.CountsOn != last.CountsOn {
+				last.InFlight, last.Undecided, last.CountsOn = s.InFlight, s.Undecided, s.CountsOn
+				l.counted(last)
 			}
 		}
 	}

@@ -97,6 +97,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	e.upgrading.on.Store(links.Upgrade != nil)
 	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }
 	loop.shown = e.upgrading.status
+	loop.counted = func(s coordinator.Status) { e.status.Store(&s) }
 	loop.status = func(s coordinator.Status) {
 		m.catchUp.note(time.Now(), s)
 		if s.Donor != 0 {
