@@ -34,6 +34,7 @@ var layers = []struct {
 	{"internal/sqltoken", 2, "sqltoken"},
 	{"internal/rowdigest", 2, "rowdigest"},
 	{"internal/pgpool", 2, "pgpool"},
+	{"internal/durable", 2, "durable"},
 	{"internal/hidden", 2, "hidden"},
 	{"internal/retry", 2, "retry"},
 	{"internal/remote", 2, "remote"},

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -57,21 +56,12 @@ A host name whose IP address changes needs no command.`,
 	return withExitCodes(cmd, exitNotReachable, exitPrecheck)
 }
 
-func (t *target) openMoved(args []string) (moved []admin.Node, _ error) {
-	for _, text := range args {
-		n, err := admin.ParseNode(text, true)
-		if err == nil && slices.ContainsFunc(moved, func(o admin.Node) bool { return o.ID == n.ID }) {
-			err = errors.New("this node was given before")
-		}
-		if err != nil {
-			return nil, usageError{fmt.Errorf("node %q: %w", text, err)}
-		}
-		if n.Admin, err = t.dial(n.Peer, n.ID); err != nil {
-			return nil, err
-		}
-		moved = append(moved, n)
+func (t *target) openMoved(args []string) ([]admin.Node, error) {
+	moved, err := admin.ParseNodes(args, true)
+	if err != nil {
+		return nil, usageError{fmt.Errorf("node %w", err)}
 	}
-	return moved, nil
+	return moved, t.dialAll(moved)
 }
 
 func (r moveResult) text(w io.Writer) {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -28,7 +26,7 @@ type target struct {
 
 func (t *target) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringArrayVar(&t.nodes, "node", splitNodes(os.Getenv("MTM_NODES")), "node as id=host:port (its peer_listen address); repeatable, or a list with commas or spaces (default $MTM_NODES)")
+	f.StringArrayVar(&t.nodes, "node", admin.SplitNodes(os.Getenv("MTM_NODES")), "node as id=host:port (its peer_listen address); repeatable, or a list with commas or spaces (default $MTM_NODES)")
 	node := f.Lookup("node")
 	node.Value = nodeList{node.Value}
 	if len(t.nodes) == 0 {
@@ -45,7 +43,7 @@ func (t *target) addFlags(cmd *cobra.Command) {
 type nodeList struct{ pflag.Value }
 
 func (l nodeList) Set(text string) error {
-	nodes := splitNodes(text)
+	nodes := admin.SplitNodes(text)
 	if len(nodes) == 0 {
 		return errors.New("must be id=host:port")
 	}
@@ -57,8 +55,6 @@ func (l nodeList) Set(text string) error {
 	return nil
 }
 
-func splitNodes(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
-
 // open prepares to call the nodes. The caller calls close.
 func (t *target) open() ([]admin.Node, error) {
 	if _, err := t.files(); err != nil {
@@ -68,13 +64,20 @@ func (t *target) open() ([]admin.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i, n := range nodes {
-		if nodes[i].Admin, err = t.dial(n.Peer, n.ID); err != nil {
-			t.close()
-			return nil, err
-		}
+	if err := t.dialAll(nodes); err != nil {
+		t.close()
+		return nil, err
 	}
 	return nodes, nil
+}
+
+func (t *target) dialAll(nodes []admin.Node) (err error) {
+	for i, n := range nodes {
+		if nodes[i].Admin, err = t.dial(n.Peer, n.ID); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // dial is open for one node.
@@ -131,16 +134,9 @@ func (t *target) parse() ([]admin.Node, error) {
 	if len(t.nodes) == 0 {
 		return nil, usageError{errors.New("which nodes? Specify --node id=host:port for each, or set $MTM_NODES")}
 	}
-	var nodes []admin.Node
-	for _, text := range t.nodes {
-		n, err := admin.ParseNode(text, t.needsEachNode)
-		if err != nil {
-			return nil, usageError{fmt.Errorf("--node %q: %w", text, err)}
-		}
-		if slices.ContainsFunc(nodes, func(o admin.Node) bool { return o.Peer == n.Peer || n.ID != 0 && o.ID == n.ID }) {
-			return nil, usageError{fmt.Errorf("--node %q: this node or address was given before", text)}
-		}
-		nodes = append(nodes, n)
+	nodes, err := admin.ParseNodes(t.nodes, t.needsEachNode)
+	if err != nil {
+		return nil, usageError{fmt.Errorf("--node %w", err)}
 	}
 	return nodes, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
+	"mtm/cmd/internal/admin"
 	"mtm/cmd/internal/overview"
 )
 
@@ -95,7 +96,7 @@ func parseAwaited(args []string) (a awaited, err error) {
 		return a, fmt.Errorf("which state? Specify one of %s", strings.Join(awaitedStates, ", "))
 	}
 	a.State = awaitedState(args[0])
-	for _, word := range splitNodes(strings.Join(args[1:], " ")) {
+	for _, word := range admin.SplitNodes(strings.Join(args[1:], " ")) {
 		id, err := strconv.Atoi(word)
 		if err != nil || id < 1 || id > mtm.MaxNodes {
 			return a, fmt.Errorf("node %q: the node ID must be 1 to %d", word, mtm.MaxNodes)

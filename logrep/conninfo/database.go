@@ -18,21 +18,17 @@ func WithDatabase(address, database string) (string, error) {
 	}
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
-		return address + " dbname=" + quoteKeyword(database), nil
+		return address + " dbname=" + Quote(database), nil
 	}
 	u.Path, u.RawPath = "/"+database, "/"+url.PathEscape(database)
 	u.RawQuery = strings.Join(slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(p string) bool { return strings.HasPrefix(p, "dbname=") }), "&")
 	return u.String(), nil
 }
 
-// quoteKeyword quotes a value for the keyword form of an address.
-func quoteKeyword(value string) string {
-	quoted := "'"
-	for _, r := range value {
-		if r == '\'' || r == '\\' {
-			quoted += `\`
-		}
-		quoted += string(r)
+// Quote quotes a value for the keyword form of an address, if it needs that.
+func Quote(value string) string {
+	if value != "" && !strings.ContainsAny(value, " \t\n\r\v\f'\\") {
+		return value
 	}
-	return quoted + "'"
+	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -31,4 +32,22 @@ func ParseNode(text string, needID bool) (Node, error) {
 		return n, errors.New("the address must be host:port")
 	}
 	return n, nil
+}
+
+// SplitNodes splits a list at commas and spaces.
+func SplitNodes(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+// ParseNodes is ParseNode for several, of which no two have the same number or address. An error begins with the quoted text.
+func ParseNodes(texts []string, needID bool) (nodes []Node, _ error) {
+	for _, text := range texts {
+		n, err := ParseNode(text, needID)
+		if err == nil && slices.ContainsFunc(nodes, func(o Node) bool { return o.Peer == n.Peer || n.ID != 0 && o.ID == n.ID }) {
+			err = errors.New("this node or address was given before")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%q: %w", text, err)
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes, nil
 }

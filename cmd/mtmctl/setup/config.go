@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"mtm/logrep/conninfo"
+
 	"github.com/pelletier/go-toml/v2"
 )
 
@@ -110,7 +112,7 @@ func (c *configFile) complete(p *Plan, b *Bundle, server string) error {
 	if b.Node == 0 {
 		return nil
 	}
-	c.setDefault("postgres", fmt.Sprintf("%s user=%s dbname=%s password=%s", server, role, quoteParameter(b.Database), quoteParameter(b.Password)))
+	c.setDefault("postgres", fmt.Sprintf("%s user=%s dbname=%s password=%s", server, role, conninfo.Quote(b.Database), conninfo.Quote(b.Password)))
 	if address := cmp.Or(c.values["peer_advertise"], c.values["peer_listen"]); address != b.Address {
 		p.keep("%s: the node's address is %q; the bundle has %q", c.path, address, b.Address)
 	}
@@ -138,12 +140,4 @@ func (c *configFile) completed() []byte {
 		return []byte(configHeader + text)
 	}
 	return []byte(text + "\n" + strings.TrimPrefix(string(c.text), byteOrderMark))
-}
-
-// quoteParameter quotes a value of a libpq connection string, if it needs that.
-func quoteParameter(value string) string {
-	if value != "" && !strings.ContainsAny(value, " \t\n\r\v\f'\\") {
-		return value
-	}
-	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"mtm/cert"
+	"mtm/logrep/conninfo"
 )
 
 // Defaults of Options. The units in packaging use the same.
@@ -165,7 +166,7 @@ func (m *Machine) planConfig() {
 	shown := slices.Clone(c.lines)
 	secret := slices.Index(c.added, "postgres")
 	if secret >= 0 {
-		shown[secret] = fmt.Sprintf(`postgres = "%s user=%s dbname=%s password=********"`, m.o.Server.conninfo(), role, quoteParameter(m.o.Bundle.Database))
+		shown[secret] = fmt.Sprintf(`postgres = "%s user=%s dbname=%s password=********"`, m.o.Server.conninfo(), role, conninfo.Quote(m.o.Bundle.Database))
 	}
 	switch {
 	case c.text == nil:

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm/cmd/internal/movein"
+	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 )
 
@@ -40,7 +41,7 @@ type Server struct {
 }
 
 func (s Server) conninfo() string {
-	return fmt.Sprintf("host=%s port=%d", quoteParameter(cmp.Or(s.Host, DefaultHost)), cmp.Or(s.Port, DefaultPort))
+	return fmt.Sprintf("host=%s port=%d", conninfo.Quote(cmp.Or(s.Host, DefaultHost)), cmp.Or(s.Port, DefaultPort))
 }
 
 // postgres plans the changes to the local server.
@@ -133,7 +134,7 @@ func (m *Machine) planPostgres(ctx context.Context) error {
 }
 
 func (pg *postgres) connect(ctx context.Context, database string) (conn *pgx.Conn, err error) {
-	config, err := pgx.ParseConfig(pg.address.conninfo() + " dbname=" + quoteParameter(database) + " user=" + quoteParameter(pg.superuser))
+	config, err := pgx.ParseConfig(pg.address.conninfo() + " dbname=" + conninfo.Quote(database) + " user=" + conninfo.Quote(pg.superuser))
 	if err != nil {
 		return nil, err
 	}

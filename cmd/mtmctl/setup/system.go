@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"mtm/internal/durable"
 )
 
 // account is a user of the operating system.
@@ -111,26 +113,12 @@ func replaceFile(path string, text []byte, mode os.FileMode, owner *account) err
 	if err := makeDirs(filepath.Dir(path)); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".mtm-setup-*")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(f.Name()) }()
-	_, err = f.Write(text)
-	if owner != nil {
-		err = errors.Join(err, f.Chown(owner.uid, owner.gid))
-	}
-	if err := errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return durable.Replace(path, text, func(f *os.File) (err error) {
+		if owner != nil {
+			err = f.Chown(owner.uid, owner.gid)
+		}
+		return errors.Join(err, f.Chmod(mode))
+	})
 }
 
 // editFile replaces a file that must still have the content old, and keeps its owner and mode.

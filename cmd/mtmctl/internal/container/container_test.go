@@ -45,7 +45,7 @@ func TestVariables(t *testing.T) {
 
 	for want, env := range map[string]variables{
 		"MTM_NODES is not set":           {"MTM_NODES": ""},
-		"listed twice":                   {"MTM_NODES": "1=a:1 1=b:1"},
+		"given before":                   {"MTM_NODES": "1=a:1 1=b:1"},
 		"must be id=host:port":           {"MTM_NODES": "a:1"},
 		`MTM_NODE_ID is "3"`:             {"MTM_NODE_ID": "3"},
 		"node-1.key so that user":        {"MTM_NODE_ID": "1"},

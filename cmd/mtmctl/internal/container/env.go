@@ -13,6 +13,7 @@ import (
 
 	"mtm/cert"
 	"mtm/cmd/internal/admin"
+	"mtm/logrep/conninfo"
 	"mtm/referee"
 	"mtm/sql/schema"
 )
@@ -95,15 +96,9 @@ func secret(getenv func(string) string, name string) (string, error) {
 }
 
 func (c *Config) readNodes(getenv func(string) string, hostname string) error {
-	for _, text := range strings.Fields(strings.ReplaceAll(getenv("MTM_NODES"), ",", " ")) {
-		n, err := admin.ParseNode(text, true)
-		if err == nil && slices.ContainsFunc(c.nodes, func(o admin.Node) bool { return o.ID == n.ID || o.Peer == n.Peer }) {
-			err = errors.New("this node or address is listed twice")
-		}
-		if err != nil {
-			return fmt.Errorf("MTM_NODES has %q: %w", text, err)
-		}
-		c.nodes = append(c.nodes, n)
+	var err error
+	if c.nodes, err = admin.ParseNodes(admin.SplitNodes(getenv("MTM_NODES")), true); err != nil {
+		return fmt.Errorf("MTM_NODES has %w", err)
 	}
 	if len(c.nodes) == 0 {
 		return errors.New(`MTM_NODES is not set: list all nodes, as in "1=db1:7433 2=db2:7433 3=db3:7433"`)
@@ -158,13 +153,12 @@ func (c *Config) passFile() string { return filepath.Join(c.stateDir(), "pgpass"
 // daemonEnv is the environment of mtmd. What environ sets of its settings stands, but for the place of its data.
 func (c *Config) daemonEnv(environ []string) []string {
 	_, peerPort, _ := net.SplitHostPort(c.self.Peer)
-	quote := strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace
 	return slices.Concat([]string{
 		"MTM_LISTEN=:" + port, "MTM_PEER_LISTEN=:" + peerPort, "MTM_PEER_ADVERTISE=" + c.self.Peer, "MTM_HEALTH_LISTEN=" + defaultHealth,
 		"MTM_DRAIN_ON_STOP=30s", "MTM_TRUST_REMOTE=" + strconv.FormatBool(c.method == "trust"),
 	}, withoutClientSettings(environ), certificateEnv(c.certs, c.cluster), []string{
 		"MTM_NODE_ID=" + strconv.Itoa(c.self.ID), "MTM_DATA_DIR=" + filepath.Join(c.stateDir(), "data"),
-		fmt.Sprintf("MTM_POSTGRES=host=%s port=%s user=%s dbname='%s' passfile='%s'", socketDir, port, role, quote(c.database), quote(c.passFile())),
+		fmt.Sprintf("MTM_POSTGRES=host=%s port=%s user=%s dbname=%s passfile=%s", socketDir, port, role, conninfo.Quote(c.database), conninfo.Quote(c.passFile())),
 	})
 }
 

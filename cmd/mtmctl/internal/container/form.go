@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/cmd/internal/admin"
+	"mtm/internal/durable"
 	"mtm/internal/retry"
 )
 
@@ -162,7 +163,7 @@ func (n *node) create(ctx context.Context, self admin.Node, others []admin.Node)
 		return fmt.Errorf("%w:\n%s", err, failed)
 	}
 	n.log.Info("creating the cluster", "cluster", n.cluster)
-	if err := writeFile(filepath.Join(n.data, foundingMark), ""); err != nil {
+	if err := durable.Replace(filepath.Join(n.data, foundingMark), nil); err != nil {
 		return err
 	}
 	if err := admin.InitRouted(ctx, n.cluster, alone, n.route); err != nil {

@@ -20,6 +20,7 @@ import (
 	"mtm"
 	"mtm/cmd/internal/movein"
 	"mtm/cmd/mtmctl/setup"
+	"mtm/internal/durable"
 )
 
 // startPoll is how often a server that starts is tried.
@@ -33,7 +34,7 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 	if state == plain && !n.isFirst() {
 		return fmt.Errorf("%s has a server, and only the lowest node can bring data: give the volume to node %d, or this node an empty one", n.data, n.nodes[0].ID)
 	}
-	if err := errors.Join(os.MkdirAll(n.stateDir(), 0o700), syncFile(n.data)); err != nil {
+	if err := errors.Join(os.MkdirAll(n.stateDir(), 0o700), durable.Sync(n.data)); err != nil {
 		return err
 	}
 	defer func() {
@@ -74,7 +75,7 @@ func (n *node) prepare(ctx context.Context, state volumeState) (err error) {
 }
 
 func (n *node) initdb(ctx context.Context) error {
-	if err := writeFile(filepath.Join(n.data, creatingMark), ""); err != nil {
+	if err := durable.Replace(filepath.Join(n.data, creatingMark), nil); err != nil {
 		return err
 	}
 	// The user's arguments are shell words, as in the official image.
@@ -102,7 +103,7 @@ func (n *node) initdb(ctx context.Context) error {
 	if err := n.adoptNewServer(); err != nil {
 		return err
 	}
-	return writeFile(n.hbaFile(), "host all all all "+n.method+"\n")
+	return durable.Replace(n.hbaFile(), []byte("host all all all "+n.method+"\n"))
 }
 
 // withUserName gives initdb a name for a user that the image does not know, as with docker run --user.
@@ -172,7 +173,7 @@ func (n *node) writeRules(path, first string) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(path, first+strings.TrimPrefix(string(rules), first))
+	return durable.Replace(path, []byte(first+strings.TrimPrefix(string(rules), first)))
 }
 
 func (n *node) provideDatabase(ctx context.Context, conn *pgx.Conn, state volumeState) error {
@@ -205,7 +206,7 @@ func (n *node) configure(ctx context.Context, conn *pgx.Conn) error {
 	line, err := os.ReadFile(n.passFile())
 	if errors.Is(err, os.ErrNotExist) {
 		line = []byte(prefix + rand.Text() + "\n")
-		err = writeFile(n.passFile(), string(line))
+		err = durable.Replace(n.passFile(), line)
 	}
 	if err != nil {
 		return err

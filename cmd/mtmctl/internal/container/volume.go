@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"mtm/internal/durable"
 )
 
 // volumeState is what PGDATA holds.
@@ -112,7 +114,7 @@ func (c *Config) markPrepared() error {
 	if err != nil {
 		return err
 	}
-	return writeFile(filepath.Join(c.data, preparedMark), string(text))
+	return durable.Replace(filepath.Join(c.data, preparedMark), text)
 }
 
 func (c *Config) recallNames() error {
@@ -134,7 +136,7 @@ func (c *Config) has(name string) bool {
 }
 
 func (c *Config) unmark(name string) error {
-	return errors.Join(os.RemoveAll(filepath.Join(c.data, name)), syncFile(c.stateDir()))
+	return errors.Join(os.RemoveAll(filepath.Join(c.data, name)), durable.Sync(c.stateDir()))
 }
 
 // clear undoes a first start that did not finish. WAL in another directory is the new server's: initdb takes only an empty one.
@@ -148,7 +150,7 @@ func (c *Config) clear() error {
 			}
 		}
 	}
-	if err = errors.Join(err, os.RemoveAll(c.newServer()), syncFile(c.data)); err != nil {
+	if err = errors.Join(err, os.RemoveAll(c.newServer()), durable.Sync(c.data)); err != nil {
 		return err
 	}
 	return c.unmark(creatingMark)
@@ -163,27 +165,5 @@ func (c *Config) adoptNewServer() error {
 	for _, e := range entries {
 		err = errors.Join(err, os.Rename(filepath.Join(c.newServer(), e.Name()), filepath.Join(c.data, e.Name())))
 	}
-	return errors.Join(err, os.Remove(c.newServer()), syncFile(c.data))
-}
-
-// writeFile replaces a file at once, and durably.
-func writeFile(path, text string) error {
-	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
-		return err
-	}
-	if err := syncFile(path + ".new"); err != nil {
-		return err
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		return err
-	}
-	return syncFile(filepath.Dir(path))
-}
-
-func syncFile(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(err, os.Remove(c.newServer()), durable.Sync(c.data))
 }

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"mtm/cmd/internal/overview"
+	"mtm/internal/durable"
 )
 
 const (
@@ -73,7 +74,7 @@ func (f *file) write(events []overview.Event) error {
 	if f.lines == 0 || lines > maxLines {
 		lines, err = len(events), f.replace(events)
 	} else {
-		err = writeLines(f.path, os.O_APPEND, nil, fresh)
+		err = f.extend(fresh)
 	}
 	if err != nil {
 		f.lines = 0
@@ -84,33 +85,33 @@ func (f *file) write(events []overview.Event) error {
 }
 
 func (f *file) replace(events []overview.Event) error {
-	next := f.path + ".new"
-	if err := writeLines(next, os.O_CREATE|os.O_TRUNC, fmt.Appendf(nil, "{\"format\":%d}\n", format), events); err != nil {
-		_ = os.Remove(next) // it takes space on a disk that may be full
-		return err
-	}
-	if err := os.Rename(next, f.path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(f.path))
+	text, err := appendLines(fmt.Appendf(nil, "{\"format\":%d}\n", format), events)
 	if err != nil {
 		return err
 	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return durable.Replace(f.path, text)
 }
 
-func writeLines(path string, flags int, head []byte, events []overview.Event) error {
+func (f *file) extend(events []overview.Event) error {
+	text, err := appendLines(nil, events)
+	if err != nil {
+		return err
+	}
+	out, err := os.OpenFile(f.path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	_, err = out.Write(text)
+	return errors.Join(err, out.Sync(), out.Close())
+}
+
+func appendLines(head []byte, events []overview.Event) ([]byte, error) {
 	text := bytes.NewBuffer(head)
 	lines := json.NewEncoder(text)
 	for _, e := range events {
 		if err := lines.Encode(e); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	out, err := os.OpenFile(path, os.O_WRONLY|flags, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = text.WriteTo(out)
-	return errors.Join(err, out.Sync(), out.Close())
+	return text.Bytes(), nil
 }

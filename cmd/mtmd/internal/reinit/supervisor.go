@@ -2,8 +2,6 @@ package reinit
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -21,6 +19,7 @@ import (
 	"mtm/cmd/mtmd/internal/pgmonitor"
 	"mtm/cmd/mtmd/internal/repair"
 	"mtm/coordinator/journal"
+	"mtm/internal/durable"
 	"mtm/internal/retry"
 	"mtm/logrep/initcopy"
 )
@@ -154,7 +153,7 @@ func (sup *Supervisor) discard(ctx context.Context, report func(error)) error {
 	if err := os.Remove(sup.path(orderFile)); err != nil {
 		return err
 	}
-	return syncDir(sup.cfg.DataDir)
+	return durable.Sync(sup.cfg.DataDir)
 }
 
 func (sup *Supervisor) discardDatabase(ctx context.Context, o order) error {
@@ -183,27 +182,7 @@ func (sup *Supervisor) path(name string) string { return filepath.Join(sup.cfg.D
 
 // writeFile replaces a file in data_dir atomically and durably.
 func (sup *Supervisor) writeFile(name string, text []byte) error {
-	temp := sup.path(name + ".new")
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("write %s: %w", temp, err)
-	}
-	if err := os.Rename(temp, sup.path(name)); err != nil {
-		return err
-	}
-	return syncDir(sup.cfg.DataDir)
-}
-
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return durable.Replace(sup.path(name), text)
 }
 
 func dismiss(signal <-chan struct{}) {

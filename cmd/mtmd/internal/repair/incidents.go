@@ -18,6 +18,7 @@ import (
 	"mtm/cmd/internal/overview"
 	"mtm/cmd/mtmd/internal/events"
 	"mtm/cmd/mtmd/internal/logkey"
+	"mtm/internal/durable"
 )
 
 const (
@@ -152,20 +153,5 @@ func (in *Incidents) save(r record) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(in.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), in.path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(in.path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return durable.Replace(in.path, data)
 }
