@@ -25,10 +25,8 @@ incompatible() { "$apidiff" -m -incompatible "$dir/old" "$1" 2> >(grep -v "^Igno
 code=0
 for release in "${releases[@]}"; do
 	version=${release%=*} commit=${release#*=}
-	git cat-file -e "$commit^{commit}" 2>/dev/null || { echo "commit $commit is not in this clone (if it is shallow: git fetch --unshallow)" >&2; exit 1; }
-	mkdir "$dir/$commit"
-	git archive "$commit" | tar -x -C "$dir/$commit"
-	(cd "$dir/$commit" && "$apidiff" -m -w "$dir/old" mtm)
+	source=$(scripts/release-source.sh "$commit")
+	(cd "$source" && "$apidiff" -m -w "$dir/old" mtm)
 	changes=$(incompatible "$dir/new")
 	aliased=$(incompatible "$dir/aliases")
 	changes+=$'\n'$(grep 'removed$' <<<"$aliased" || true)

@@ -25,7 +25,7 @@ var building sync.Mutex
 func BuildRelease(ctx context.Context, commit string) (dir string, err error) {
 	building.Lock()
 	defer building.Unlock()
-	top, err := output(ctx, "", nil, "git", "rev-parse", "--show-toplevel")
+	top, err := output(ctx, "", "git", "rev-parse", "--show-toplevel")
 	if err != nil {
 		return "", fmt.Errorf("release %s is built from git history, and this is no clone: %w", commit, err)
 	}
@@ -34,35 +34,31 @@ func BuildRelease(ctx context.Context, commit string) (dir string, err error) {
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
-	archive, err := output(ctx, root, nil, "git", "archive", commit)
-	if err != nil {
-		return "", fmt.Errorf("commit %s is not in this clone (if it is shallow: git fetch --unshallow): %w", commit, err)
-	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		return "", err
-	}
-	source, err := os.MkdirTemp(filepath.Dir(dir), "source-")
+	source, err := output(ctx, root, filepath.Join(root, "scripts", "release-source.sh"), commit)
 	if err != nil {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(source)) }()
-	if _, err := output(ctx, source, archive, "tar", "-x"); err != nil {
+	aside, err := os.MkdirTemp(filepath.Dir(dir), "build-")
+	if err != nil {
 		return "", err
 	}
-	if _, err := output(ctx, source, nil, "go", "build", "-buildvcs=false", "-ldflags", "-X main.version="+commit, "-o", "bin/", "./cmd/mtmd", "./cmd/mtmctl"); err != nil {
+	defer func() { err = errors.Join(err, os.RemoveAll(aside)) }()
+	bin := filepath.Join(aside, "bin")
+	_, err = output(ctx, strings.TrimSpace(string(source)), "go", "build", "-buildvcs=false", "-ldflags", "-w -X main.version="+commit, "-o", bin+"/", "./cmd/mtmd", "./cmd/mtmctl")
+	if err != nil {
 		return "", err
 	}
-	if err := os.Rename(filepath.Join(source, "bin"), dir); err != nil && !errors.Is(err, os.ErrExist) { // another test may have been faster
+	if err := os.Rename(bin, dir); err != nil && !errors.Is(err, os.ErrExist) { // another test may have been faster
 		return "", err
 	}
 	return dir, nil
 }
 
 // output runs a program in dir, and gives its standard output.
-func output(ctx context.Context, dir string, input []byte, program string, args ...string) ([]byte, error) {
+func output(ctx context.Context, dir, program string, args ...string) ([]byte, error) {
 	var said bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Stdin, cmd.Stderr = dir, bytes.NewReader(input), &said
+	cmd.Dir, cmd.Stderr = dir, &said
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w: %s", program, args[0], err, bytes.TrimSpace(said.Bytes()))

@@ -24,11 +24,11 @@ func TwoVersions(t testing.TB) (oldest, newest string) {
 	if _, err := exec.LookPath("micromamba"); err != nil {
 		t.Skip("scripts/fetch-pg.sh needs micromamba; or name two versions in MTM_PG_BINS")
 	}
-	top, err := output(t.Context(), "", nil, "git", "rev-parse", "--show-toplevel")
+	top, err := output(t.Context(), "", "git", "rev-parse", "--show-toplevel")
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := output(t.Context(), "", nil, strings.TrimSpace(string(top))+"/scripts/fetch-pg.sh", "18")
+	dir, err := output(t.Context(), "", strings.TrimSpace(string(top))+"/scripts/fetch-pg.sh", "18")
 	if err != nil {
 		t.Fatal(err)
 	}
