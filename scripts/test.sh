@@ -62,7 +62,12 @@ usual_clusters() {
 	cluster_tests "${size[@]}" -skip "$(long_pattern)" $(grep -vxF -e mtm/testcluster/sim <<<"$clusters")
 }
 
-long_clusters() { cluster_tests -run "$(long_pattern "$1")" "./$1"; }
+# The loads of the recipes are paced, and cost as long as they last. Two of those tests fill the machine; a third only prolongs them.
+long_clusters() {
+	local JOBS=$JOBS
+	[ "$1" != testcluster/recipes ] || JOBS=$(((2 * JOBS + 2) / 3))
+	cluster_tests -run "$(long_pattern "$1")" "./$1"
+}
 
 # The tools are not unpacked into the clone, which PostgreSQL's user may be unable to read.
 benchmark() {
@@ -97,7 +102,7 @@ test_quick() {
 test_race() {
 	find_node_driver
 	step race-units go_test -race -count=1 -p 4 -timeout 20m $units ./cmd/mtmd/...
-	step race-mtmctl go_test -race -count=1 -p 1 -timeout 15m ./cmd/mtmctl/...
+	step race-mtmctl go_test -race -count=1 -p 2 -timeout 15m ./cmd/mtmctl/...
 	step race-cluster race_cluster
 }
 

@@ -341,7 +341,10 @@ func databaseOrderDies(t *testing.T, c *testcluster.Cluster) {
 func TestManyDatabases(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	const count = 50
+	count := 24 // there are 16 seats
+	if os.Getenv("LONG") != "" {
+		count = 50
+	}
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, AllDatabases: true})
 	home := c.Node(1).Connect()
 	execSQL(t, home, "CREATE DATABASE d0")
