@@ -238,7 +238,7 @@ func (c *Cluster) RequireEqual() {
 func (n *Node) Info() devcluster.NodeInfo {
 	ctx, cancel := context.WithTimeout(context.Background(), callWait)
 	defer cancel()
-	return n.c.c.Info(ctx).Nodes[n.ID-1]
+	return n.c.c.NodeInfo(ctx, n.ID)
 }
 
 // URL is the way through the gateway.

@@ -54,6 +54,11 @@ func (c *Cluster) Info(ctx context.Context) Info {
 	return info
 }
 
+// NodeInfo looks at one node now. id is one of IDs.
+func (c *Cluster) NodeInfo(ctx context.Context, id int) NodeInfo {
+	return c.nodeInfo(ctx, c.st.Nodes[id-1])
+}
+
 func (c *Cluster) nodeInfo(ctx context.Context, n *node) NodeInfo {
 	i := NodeInfo{
 		ID: n.ID, Status: "down", URL: c.url(n), PgURL: n.pgURL(c.st.Database), HTTP: n.httpURL(), Peer: addr(n.PeerPort),
