@@ -11,6 +11,9 @@ cd "$(dirname "$0")/.."
 SEEDS=${SEEDS:-4000}
 JOBS=${JOBS:-3}
 
+# Without paths in its output, Go compiles a package once for all clones, and for the copies that apidiff and the tests of packages make.
+export GOFLAGS="${GOFLAGS:-$(go env GOFLAGS)} -trimpath"
+
 build() { go build -o bin/ ./cmd/... && go build -o "$testlog" ./testcluster/testlog; }
 
 formatted() {
@@ -62,11 +65,12 @@ usual_clusters() {
 	cluster_tests "${size[@]}" -skip "$(long_pattern)" $(grep -vxF -e mtm/testcluster/sim <<<"$clusters")
 }
 
-# The loads of the recipes are paced, and cost as long as they last. Two of those tests fill the machine; a third only prolongs them.
-long_clusters() {
-	local JOBS=$JOBS
-	[ "$1" != testcluster/recipes ] || JOBS=$(((2 * JOBS + 2) / 3))
-	cluster_tests -run "$(long_pattern "$1")" "./$1"
+# long_clusters DIRECTORY
+long_clusters() { cluster_tests -run "$(long_pattern "$1")" "./$1"; }
+
+# Two of the recipes' tests fill the machine, and a third only prolongs them. Those of package manual mostly wait, so they run beside.
+long_recipes() {
+	go_test -count=1 -p 2 -parallel $(((2 * JOBS + 2) / 3)) -timeout 60m -run "$(long_pattern)" ./testcluster/manual ./testcluster/recipes
 }
 
 # The tools are not unpacked into the clone, which PostgreSQL's user may be unable to read.
@@ -126,14 +130,14 @@ test_long() {
 	step fetch-18 scripts/fetch-pg.sh 18
 	background apidiff scripts/apidiff.sh
 	background manual-inputs manual_inputs
-	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vx -e testcluster/bench -e testcluster/manual); do
+	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vxE 'testcluster/(bench|manual|recipes)'); do
 		step "${package##*/}" long_clusters "$package"
 	done
 	step sql-on-18 on_18 go_test -count=1 -p 4 -timeout 20m $slow_units $(impure ./sql/... ./logrep/...)
 	step clusters-on-18 on_18 cluster_tests -short -run "$sql_on_clusters" ./testcluster ./testcluster/scenario
 	step benchmark benchmark
 	collect manual-inputs
-	step manual long_clusters testcluster/manual
+	step recipes long_recipes
 }
 
 target=${1:-test}
