@@ -135,6 +135,19 @@ func databaseLives(t *testing.T, c *testcluster.Cluster) {
 	requireOnAll(t, c, "2", "SELECT count(*)::text FROM pg_replication_origin WHERE starts_with(roname, 'mtm_database_')")
 }
 
+// requireState repeats a statement while PostgreSQL refuses it for sessions in a database: those of mtmd stay for a while after their work.
+func requireState(t testing.TB, c *testcluster.Cluster, db *pgx.Conn, want, sql string) {
+	t.Helper()
+	var got string
+	await(t, c, "the end of mtmd's sessions", func() error {
+		if got = stateOf(t, db, sql); got == "55006" && want != got {
+			return errors.New(sql)
+		}
+		return nil
+	})
+	require.Equal(t, want, got, sql)
+}
+
 func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, c.Node(3).ConnectPg(), "SET default_transaction_read_only = off", "CREATE DATABASE only_on_three")
 	guest, err := logIn(t, c.Node(1), "guest", "")
@@ -166,11 +179,11 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 		"DO $$ BEGIN ALTER DATABASE quiet RENAME TO y; END $$":        mtm.CodeNotSupported,
 		"ALTER DATABASE quiet SET default_transaction_read_only = on": mtm.CodeNotSupported,
 	} {
-		require.Equal(t, want, stateOf(t, db, sql), sql)
+		requireState(t, c, db, want, sql)
 	}
 	execSQL(t, db, "CREATE FUNCTION run(text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE $1; END'")
 	for _, change := range []string{"quiet SET work_mem = 999", "quiet RESET ALL", "quiet RENAME TO y", "quiet OWNER TO dev", "postgres CONNECTION LIMIT 77"} {
-		require.Equal(t, mtm.CodeNotSupported, stateOf(t, db, "SELECT run('ALTER DATABASE "+change+"')"), change)
+		requireState(t, c, db, mtm.CodeNotSupported, "SELECT run('ALTER DATABASE "+change+"')")
 	}
 	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.In("only_on_three").Node(3).Connect(), "DROP DATABASE quiet"))
 	execAll(t, c.Node(3).Connect(), `GRANT CREATE ON DATABASE Only_On_Three, "quiet"TO guest`, "REVOKE ALL ON DATABASE only_on_three FROM guest",
