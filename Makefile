@@ -66,7 +66,7 @@ sim: ## simulate SEEDS seeds: crashes and cuts, elections and recovery, members,
 	@SEEDS=$(SEEDS) scripts/sim.sh
 
 soak: deps ## random faults on real clusters for MINUTES each: all, or NODES=3, NODES=2+1, NODES=databases or NODES=queue; SEED= repeats a choice
-	@MTM_SOAK=$(MINUTES)m MTM_SOAK_SEED=$(SEED) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 \
+	@LONG=1 MTM_SOAK=$(MINUTES)m MTM_SOAK_SEED=$(SEED) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 \
 		-run 'TestSoak$(if $(NODES),/$(if $(filter 2%,$(NODES)),two,$(subst 3,three,$(NODES))))'
 
 differential: deps ## generated SQL on a cluster and on one plain PostgreSQL for MINUTES; SEED= is the first episode, MINUTES=0 runs only that

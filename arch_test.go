@@ -35,6 +35,7 @@ var layers = []struct {
 	{"internal/rowdigest", 2, "rowdigest"},
 	{"internal/pgpool", 2, "pgpool"},
 	{"internal/durable", 2, "durable"},
+	{"internal/testsize", 2, "testsize"},
 	{"internal/hidden", 2, "hidden"},
 	{"internal/retry", 2, "retry"},
 	{"internal/remote", 2, "remote"},

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 
 	"mtm"
@@ -66,11 +68,7 @@ func testCuts(t *testing.T, grace time.Duration) {
 	var wg sync.WaitGroup
 	wg.Go(func() { flood(ctx, a, 2) })
 	wg.Go(func() { flood(ctx, b, 1) })
-	cuts := 150
-	if testing.Short() {
-		cuts = 50
-	}
-	for i := range cuts {
+	for i := range testsize.Of(50, 150) {
 		if p := rand.IntN(3); p == 0 {
 			toA.cut()
 		} else if p == 1 {

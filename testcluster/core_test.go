@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
@@ -195,7 +196,7 @@ func pgbenchOnAll(t *testing.T, c *testcluster.Cluster) {
 // rows; CI runs a part of the hundred thousand of a full run.
 func TestCoreAllDaemonsKilledDuringInserts(t *testing.T) {
 	t.Parallel()
-	rows := 6000
+	rows := testsize.Of(2000, 6000)
 	if text := os.Getenv("MTM_ROWS"); text != "" {
 		var err error
 		rows, err = strconv.Atoi(text)

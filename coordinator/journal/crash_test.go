@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 
+	"mtm/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 
 	"mtm"
@@ -47,7 +49,7 @@ func child() {
 func TestKilledProcessKeepsWhatItSynced(t *testing.T) {
 	dir := t.TempDir()
 	safe := uint64(0)
-	for range 15 {
+	for range testsize.Of(8, 15) {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), childDir+"="+dir)
 		out, err := cmd.StdoutPipe()

@@ -19,6 +19,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/testsize"
 )
 
 // small is a journal with segments of 8 KiB, and blocks of five records.
@@ -676,7 +677,7 @@ func oracle(recs []mtm.Record, to mtm.NodeID, req mtm.Recover) (said []string) {
 // TestStreamsAgreeWithTheOracle: journals of chance, with requests of chance, of nodes that had read them up to somewhere.
 // Some have lost their beginning: a stream then says the same, or nothing at all.
 func TestStreamsAgreeWithTheOracle(t *testing.T) {
-	seeds, served, refused := uint64(50), 0, 0
+	seeds, served, refused := testsize.Of[uint64](25, 50), 0, 0
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		j := small(t, t.TempDir(), Retention{Size: int64(rng.IntN(100)) << 10})
@@ -713,8 +714,8 @@ func TestStreamsAgreeWithTheOracle(t *testing.T) {
 		r.stop()
 		require.NoError(t, j.Close())
 	}
-	require.Greater(t, served, 100)
-	require.Greater(t, refused, 10)
+	require.Greater(t, served, 2*int(seeds))
+	require.Greater(t, refused, int(seeds)/5)
 }
 
 // ask is one stream from beginning to end, of the journal at least.

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/internal/testsize"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
@@ -268,7 +270,7 @@ func shorten(all []said, differ func([]said) string) ([]said, string) {
 // same, and whatever was written through the gateway must have been prepared. MTM_SEEDS says how many; MTM_SEED, with which to begin.
 func TestAnswersLikePostgreSQL(t *testing.T) {
 	gateways := []*harness{start(t), start(t, func(c *Config) { c.Catalog = func() any { return 1 } }), start(t)} // the second knows which functions write
-	seeds, first := uint64(200), rand.Uint64()>>1
+	seeds, first := testsize.Of[uint64](100, 200), rand.Uint64()>>1
 	for name, to := range map[string]*uint64{"MTM_SEEDS": &seeds, "MTM_SEED": &first} {
 		if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {
 			*to = n

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/internal/testsize"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 )
@@ -137,7 +139,7 @@ func (c *blockCluster) change(node int, end fate, anew bool, sql, also string) {
 func TestBlocksAreOneNodesOwn(t *testing.T) {
 	c := newBlockCluster(t)
 	c.transact(0, committed, `CREATE TABLE t (x int)`, ``)
-	for seed := range int64(4) {
+	for seed := range testsize.Of[int64](2, 4) {
 		sign := 1 - 2*int(seed%2)
 		c.transact(0, committed, fmt.Sprintf("DROP SEQUENCE IF EXISTS s;\nCREATE SEQUENCE s INCREMENT %d MINVALUE -6000000000 MAXVALUE 6000000000 START 1 OWNED BY t.x", sign), ``)
 		c.given = map[int64]int{}

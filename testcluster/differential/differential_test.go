@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"mtm/internal/testsize"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -17,9 +19,10 @@ import (
 const (
 	shortSeed     = 1
 	shortEpisodes = 8
-	shortTime     = 45 * time.Second
 	leastEpisodes = 3 // so many reach each kind of transaction that tally.check asks for
 )
+
+var shortTime = testsize.Of(25*time.Second, 45*time.Second)
 
 // maxFindings ends a long run.
 const maxFindings = 10

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
@@ -27,6 +29,8 @@ type ticketLoad struct {
 	t    *testing.T
 	c    *testcluster.Cluster
 	stop func()
+
+	awaited atomic.Bool
 
 	mu     sync.Mutex
 	acked  []int64
@@ -48,7 +52,7 @@ func startTickets(t *testing.T, c *testcluster.Cluster) *ticketLoad {
 					t.Errorf("node %d has issued a value again: %v: %s", n.ID, err, pg.Detail)
 					return
 				}
-				<-time.After(100 * time.Millisecond) // pacing
+				l.pause()
 			}
 		})
 	}
@@ -71,7 +75,16 @@ func (l *ticketLoad) session(ctx context.Context, url string, node int) error {
 		l.acked = append(l.acked, id)
 		l.byNode[node]++
 		l.mu.Unlock()
-		<-time.After(100 * time.Millisecond) // pacing
+		l.pause()
+	}
+}
+
+// pause paces a writer. It is brief only while the test waits for commits, so that copies and restarts get the processors.
+func (l *ticketLoad) pause() {
+	for range testsize.Of(10, 2) {
+		if <-time.After(50 * time.Millisecond); l.awaited.Load() {
+			return
+		}
 	}
 }
 
@@ -84,6 +97,8 @@ func (l *ticketLoad) count(node int) int {
 // await waits for further commits on these nodes.
 func (l *ticketLoad) await(ids ...int) {
 	l.t.Helper()
+	l.awaited.Store(true)
+	defer l.awaited.Store(false)
 	for _, id := range ids {
 		before := l.count(id)
 		require.Eventually(l.t, func() bool { return l.count(id) >= before+3 || l.t.Failed() }, copyPatience, 10*time.Millisecond, "commits on node %d", id)

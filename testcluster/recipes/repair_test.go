@@ -18,6 +18,7 @@ import (
 
 	"mtm/cert"
 	"mtm/cmd/mtmctl/admin"
+	"mtm/internal/testsize"
 	"mtm/logrep"
 	"mtm/logrep/rowsync"
 	"mtm/testcluster"
@@ -215,6 +216,7 @@ func repairUnderLoad(t *testing.T, c *testcluster.Cluster, m *recipe, rows int) 
 				}
 				count.Add(1)
 				commits.Add(1)
+				<-time.After(testsize.Of(40*time.Millisecond, 0)) // pacing
 			}
 			return nil
 		})
@@ -292,7 +294,8 @@ func TestRepairHardCases(t *testing.T) {
 		require.True(t, repairJSON(m, "--yes", 0).Equal)
 	})
 	step("a node is killed halfway", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
-		c.Node(1).Psql("CREATE TABLE many (n int); INSERT INTO many SELECT g % 1000 FROM generate_series(1, 100000) g")
+		rows := testsize.Of[int64](40000, 100000)
+		c.Node(1).Psql(fmt.Sprintf("CREATE TABLE many (n int); INSERT INTO many SELECT g %% 1000 FROM generate_series(1, %d) g", rows))
 		bypass(t, c.Node(2), "DELETE FROM many")
 		waitForIncidents(m)
 		node2, err := admin.Dial(c.Node(2).Info().Peer, 2, cert.In(c.Dev().Info(t.Context()).CertDir, cert.AdminName))
@@ -305,7 +308,7 @@ func TestRepairHardCases(t *testing.T) {
 		c.WaitOnline()
 		waitForIncidents(m) // they outlast a restart
 		r := repairJSON(m, "--max-rows 5 --yes", 0)
-		require.Less(t, r.Repairs[0].Inserted, int64(100000))
+		require.Less(t, r.Repairs[0].Inserted, rows)
 		require.Equal(t, []int{2}, r.Cleared)
 	})
 	step("a transaction is open on the table", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
@@ -328,7 +331,9 @@ func TestRepairHardCases(t *testing.T) {
 		require.Equal(t, admin.RepairedRows{Inserted: 1}, repairJSON(m, "--yes", 0).Repairs[0].RepairedRows)
 		require.NoError(t, commit.Wait())
 	})
-	step("a large table under load", func(t *testing.T, c *testcluster.Cluster, m *recipe) { repairUnderLoad(t, c, m, 30000) })
+	step("a large table under load", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
+		repairUnderLoad(t, c, m, testsize.Of(8000, 30000))
+	})
 	step("definitions differ", func(t *testing.T, c *testcluster.Cluster, m *recipe) {
 		c.Node(1).Psql("CREATE MATERIALIZED VIEW seen AS SELECT count(*) FROM ring")
 		bypass(t, c.Node(3), "DELETE FROM ring WHERE id = 7; REFRESH MATERIALIZED VIEW seen; CREATE INDEX stray ON many (n)")

@@ -79,11 +79,11 @@ func (l *restartLoad) session(until context.Context, conninfo string, id int, sl
 		return err
 	}
 	defer func() { _ = conn.Close(ctx) }()
-	for i := 0; i < 10 && until.Err() == nil; i++ {
+	for i := 0; i < 5 && until.Err() == nil; i++ {
 		if _, err := conn.Exec(ctx, "BEGIN"); err != nil {
 			return nil //nolint:nilerr // a drain ends sessions between transactions
 		}
-		_, err := conn.Exec(ctx, "SELECT pg_sleep(0.05)")
+		_, err := conn.Exec(ctx, "SELECT pg_sleep(0.2)")
 		if err == nil {
 			_, err = conn.Exec(ctx, "INSERT INTO work VALUES ($1, $2, $3)", id, count.Load(), slow)
 		}

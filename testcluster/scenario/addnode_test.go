@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/cmd/mtmctl/admin"
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -153,6 +154,7 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, PgBins: []string{oldest}})
 	execSQL(t, c.Node(1).Connect(), addSchema+"; ALTER FUNCTION folded SET search_path = public") // docs/install.md
 	l := newLoad(t, c, 2)
+	l.bursts = true
 	l.start(t)
 	for _, o := range []devcluster.AddOptions{{PgBin: newest}, {PgBin: oldest, Donor: 3}} {
 		l.awaitProgress(t, c, 20)
@@ -177,7 +179,7 @@ func TestCopyOutlivesItsDonor(t *testing.T) {
 	const tables = 12
 	for i := range tables {
 		execAll(t, db, fmt.Sprintf(`CREATE TABLE t%d (id serial PRIMARY KEY, v text, f float8 DEFAULT 1/3::float8, b bytea DEFAULT '\xff00')`, i),
-			fmt.Sprintf("INSERT INTO t%d (v) SELECT md5(n::text) FROM generate_series(1, 20000) n", i))
+			fmt.Sprintf("INSERT INTO t%d (v) SELECT md5(n::text) FROM generate_series(1, %d) n", i, testsize.Of(5000, 20000)))
 	}
 	execAll(t, db, "CREATE TABLE keyless (a int, b jsonb)", `INSERT INTO keyless SELECT n % 7, '{"a": 1}' FROM generate_series(1, 100) n`,
 		"CREATE ROLE clerk LOGIN PASSWORD 'one'", "CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM t0", "CREATE TABLE empty ()",

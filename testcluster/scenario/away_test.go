@@ -16,11 +16,12 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
 // TestAway measures how a node comes back that missed much, while the others write all they can. "make away" sets the variables;
-// without them, the node misses 32 MiB:
+// without them, the node misses 12 MiB (LONG=1: 32):
 //
 //	MTM_AWAY        how long node 3 is away, under pgbench -N on nodes 1 and 2
 //	MTM_AWAY_MIB    instead: how much is written meanwhile, in transactions of 2000 rows of 1 KB
@@ -38,7 +39,7 @@ func TestAway(t *testing.T) {
 		require.NoError(t, err)
 		awayForTime(t, d)
 	default:
-		awayForVolume(t, 32<<20, false)
+		awayForVolume(t, testsize.Of[int64](12, 32)<<20, false)
 	}
 }
 

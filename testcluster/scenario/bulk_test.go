@@ -16,18 +16,16 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
-// TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons proves S1, S2, S4 and S8 at length: 30,000 rows (LONG=1: 100,000)
+// TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons proves S1, S2, S4 and S8 at length: 10,000 rows (LONG=1: 100,000)
 // are inserted one by one on all three nodes at once, all three mtmd are killed and restarted in the middle, and each
 // acknowledged row is on all nodes, once.
 func TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons(t *testing.T) {
 	testcluster.Long(t)
-	want := int64(30_000)
-	if os.Getenv("LONG") != "" {
-		want = 100_000
-	}
+	want := testsize.Of[int64](10_000, 100_000)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	l := newLoad(t, c, 24)
 	l.simple = true

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -354,10 +355,7 @@ func databaseOrderDies(t *testing.T, c *testcluster.Cluster) {
 func TestManyDatabases(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	count := 24 // there are 16 seats
-	if os.Getenv("LONG") != "" {
-		count = 50
-	}
+	count := testsize.Of(20, 50) // there are 16 seats
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, AllDatabases: true})
 	home := c.Node(1).Connect()
 	execSQL(t, home, "CREATE DATABASE d0")

@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"fmt"
 	"os"
 	"regexp"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -45,7 +45,7 @@ func TestKilledWithPostgresAtEveryStep(t *testing.T) {
 }
 
 func dieAtEveryStep(t *testing.T, c *testcluster.Cluster, withPostgres bool) {
-	l := newLoad(t, c, 3)
+	l := newLoad(t, c, testsize.Of(2, 3))
 	l.users, l.bursts = true, true
 	for i, name := range failPoints(t) {
 		count := 20 + i
@@ -70,12 +70,7 @@ func dieAt(t *testing.T, c *testcluster.Cluster, l *load, name string, count int
 		t.Fatal(err)
 	}
 	done := l.hurry()
-	await(t, c, "the end of node 1 at "+name, func() error {
-		if pid := n.Info().MtmdPid; pid != 0 {
-			return fmt.Errorf("process %d still runs; errors by now: %v", pid, l.errors())
-		}
-		return nil
-	})
+	n.WaitMtmdGone()
 	done()
 	if both {
 		n.KillPostgres()

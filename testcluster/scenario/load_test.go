@@ -68,12 +68,13 @@ const loadSchema = `DROP TABLE IF EXISTS entries, accounts, lists;
 // load is clients that write on all nodes at once: single inserts, and blocks that move money between two accounts and
 // append to a list, some of which PostgreSQL cannot prepare. Each transaction has an id, by which the check finds it again.
 type load struct {
-	urls    []string // by node, from 0
-	clients int      // on each node
-	simple  bool     // single inserts only, of which a few are read back
-	app     string   // application_name
-	users   bool     // some blocks are prepared, and ended on any node
-	bursts  bool     // all clients begin together, every burstEvery: they still collide, but leave processor time to restarts and copies
+	urls    []string      // by node, from 0
+	clients int           // on each node
+	simple  bool          // single inserts only, of which a few are read back
+	app     string        // application_name
+	users   bool          // some blocks are prepared, and ended on any node
+	pause   time.Duration // of each client: see session
+	bursts  bool          // all clients begin together, every burstEvery: they still collide, but leave processor time to restarts and copies
 
 	mu      sync.Mutex
 	fates   map[string]fate
@@ -143,6 +144,7 @@ func (l *load) client(node int) {
 	var write, read session
 	write.url, read.url = l.urls[node], l.urls[(node+1)%len(l.urls)]
 	write.app, read.app = l.app, l.app+"-reader"
+	write.pause = l.pause
 	defer write.close()
 	defer read.close()
 	for !l.stop.Load() {
@@ -288,6 +290,7 @@ func (l *load) readBack(read *session, id string) {
 // session is a connection that is made again when it broke.
 type session struct {
 	url, app string
+	pause    time.Duration // after each transaction, on average
 	conn     *pgx.Conn
 	number   int // of transactions tried
 }
@@ -320,6 +323,9 @@ func (s *session) after(err error) {
 	}
 	if sqlState(err) == "57P03" {
 		<-time.After(20 * time.Millisecond)
+	}
+	if s.pause > 0 {
+		<-time.After(rand.N(2 * s.pause))
 	}
 }
 

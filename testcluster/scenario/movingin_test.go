@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
@@ -88,7 +89,7 @@ func TestServerMovesIn(t *testing.T) {
 		app, err := logIn(t, c.In(name).Node(1), "legacy", "old")
 		require.NoError(t, err)
 		load.Go(func() error {
-			for pace := time.Tick(50 * time.Millisecond); growing.Err() == nil; <-pace {
+			for pace := time.Tick(testsize.Of(400*time.Millisecond, 50*time.Millisecond)); growing.Err() == nil; <-pace {
 				if _, err := app.Exec(t.Context(), newDocument); err != nil {
 					return err
 				}

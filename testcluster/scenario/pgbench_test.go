@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
@@ -137,10 +138,10 @@ func TestGrowAndShrinkUnderPgbench(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
-	initPgbench(t, c, 2)
+	initPgbench(t, c, testsize.Of(1, 2))
 	var stops []func() []span
 	for _, n := range c.Nodes() {
-		stops = append(stops, startPgbench(t, n, "tpcb-like", 2, "--rate", "12"))
+		stops = append(stops, startPgbench(t, n, "tpcb-like", 2, "--rate", strconv.Itoa(testsize.Of(4, 12))))
 	}
 	db := c.Node(1).ConnectPg()
 	awaitPgbench(t, c, db)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/faults"
 )
@@ -126,7 +127,7 @@ func (q *queue) check(t *testing.T, c *testcluster.Cluster, undisturbed bool) {
 func soakQueue(t *testing.T, limit time.Duration, seed uint64, withFaults bool) {
 	c := testcluster.Start(t, testcluster.Options{FaultDisks: withFaults, NoProxy: !withFaults})
 	q := startQueue(t, c)
-	round := func() { q.awaitJobs(t, 100) }
+	round := func() { q.awaitJobs(t, testsize.Of[int64](30, 100)) }
 	if withFaults {
 		t.Logf("MTM_SOAK_SEED=%d", seed)
 		in, err := faults.New(t.Context(), faults.Options{Dev: c.Dev(), Seed: seed, Points: failPoints(t), Log: t.Logf})

@@ -19,9 +19,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/faults"
 )
+
+// soakPause paces the clients of the workloads, except in make soak: nodes heal much later beside clients that take all the processors.
+var soakPause = testsize.Of(100*time.Millisecond, 0)
 
 // bulk is load of another kind: large transactions, which travel in spill files, and DDL. Each writes rows of one number.
 type bulk struct {
@@ -62,7 +66,7 @@ func (b *bulk) finish() {
 }
 
 func (b *bulk) client(node int) {
-	s := session{url: b.urls[node], app: "bulk"}
+	s := session{url: b.urls[node], app: "bulk", pause: 5 * soakPause}
 	defer s.close()
 	for !b.stop.Load() {
 		if !s.open() {
@@ -133,6 +137,7 @@ func (b *bulk) check(t testing.TB, c *testcluster.Cluster) {
 //	MTM_SOAK_SEED     chooses the faults (that of the clock; it is logged). It repeats the faults, not what they meet
 //	MTM_SOAK_ONLY     "cut off,kill": these faults only
 //	MTM_SOAK_STRICT   1: plain reads must be linearizable, too
+//	LONG              1: the clients do not pause
 func TestSoak(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
@@ -186,7 +191,7 @@ type workloads struct {
 
 func newWorkloads(t testing.TB, c *testcluster.Cluster) *workloads {
 	w := &workloads{c: c, l: newLoad(t, c, 2), b: newBulk(t, c, 1000), r: newRegisters(t, c), g: newGuards(t, c)}
-	w.l.users = true
+	w.l.users, w.l.pause = true, soakPause
 	return w
 }
 
@@ -195,7 +200,7 @@ func newWorkloadsOnDatabases(t testing.TB, c *testcluster.Cluster) *workloads {
 	execSQL(t, c.Node(1).Connect(), "CREATE DATABASE shop")
 	shop := c.In("shop")
 	w := &workloads{c: c, l: newLoad(t, shop, 2), b: newBulk(t, c, 1000), r: newRegisters(t, c), g: newGuards(t, shop), beside: "shop", passing: newPassing(c)}
-	w.l.users = true
+	w.l.users, w.l.pause = true, soakPause
 	return w
 }
 

@@ -46,6 +46,8 @@ func TestAwayForTooLong(t *testing.T) {
 		return nil
 	})
 	whole(t, c)
+	require.Equal(t, 60*2000, one[int](t, pg, "SELECT count(*) FROM missed"))
+	execSQL(t, c.Node(1).Connect(), "TRUNCATE missed") // the copy need not take these too
 
 	lose()
 	journals := func() (first []string) {
@@ -58,10 +60,10 @@ func TestAwayForTooLong(t *testing.T) {
 	}
 	for was := journals(); was[0] == journals()[0] || was[1] == journals()[1]; { // a journal gives up what precedes its last checkpoint
 		var g errgroup.Group
-		for i := range 16 {
-			db := c.Node(1 + i%2).Connect()
+		for id := 1; id <= 2; id++ { // a checkpoint comes after so many records, and more clients would share them in groups
+			db := c.Node(id).Connect()
 			g.Go(func() error {
-				for range 100 {
+				for range 250 {
 					if _, err := db.Exec(t.Context(), "INSERT INTO missed (v) VALUES (repeat('x', 3000))"); err != nil {
 						return err
 					}

@@ -364,7 +364,7 @@ func (l *load) cleanUp(ctx context.Context, age time.Duration) (left int, err er
 
 // clean does so while the load runs.
 func (l *load) clean(done <-chan struct{}) {
-	for tick := time.NewTicker(300 * time.Millisecond); ; {
+	for tick := time.NewTicker(600 * time.Millisecond); ; {
 		select {
 		case <-done:
 			tick.Stop()
