@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"context"
 	"os"
 	"regexp"
 	"strconv"
@@ -70,7 +71,10 @@ func dieAt(t *testing.T, c *testcluster.Cluster, l *load, name string, count int
 		t.Fatal(err)
 	}
 	done := l.hurry()
-	n.WaitMtmdGone()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	err = c.Dev().WaitMtmdGone(ctx, n.ID)
+	require.NoError(t, err, "the end of node 1 at %s; errors by now: %v", name, l.errors())
 	done()
 	if both {
 		n.KillPostgres()

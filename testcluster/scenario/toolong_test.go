@@ -47,6 +47,7 @@ func TestAwayForTooLong(t *testing.T) {
 	})
 	whole(t, c)
 	require.Equal(t, 60*2000, one[int](t, pg, "SELECT count(*) FROM missed"))
+	c.RequireEqual()
 	execSQL(t, c.Node(1).Connect(), "TRUNCATE missed") // the copy need not take these too
 
 	lose()
