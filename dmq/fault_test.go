@@ -9,11 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"mtm/internal/testsize"
-
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 // exact checks what a sink was told: messages ascend, without a gap but where the peer was reported down between.

@@ -13,11 +13,10 @@ import (
 	"syscall"
 	"testing"
 
-	"mtm/internal/testsize"
-
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 // childDir tells the test binary to be the process that is killed.

@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"mtm/internal/testsize"
-
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // vocabulary is what the random sessions of TestAnswersLikePostgreSQL say; %d is a small number.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"mtm/internal/testsize"
-
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // blockCluster is three nodes with one client each. What one does in a transaction the others are told as replication tells them.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"mtm/internal/testsize"
-
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // The run of make test: the same episodes every time, or as many of them as begin within its time, but leastEpisodes.
