@@ -3,6 +3,7 @@ package pgpool
 import (
 	"context"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,6 +14,7 @@ type Kept struct {
 	connect func(context.Context) (*pgx.Conn, error)
 	setup   string
 	linger  time.Duration
+	pins    atomic.Int32
 
 	turn chan struct{} // full while the fields below are in use
 	conn *pgx.Conn
@@ -46,7 +48,7 @@ func (k *Kept) Use(ctx context.Context, f func(*pgx.Conn) error) error {
 	if err != nil {
 		return err
 	}
-	k.conn, k.idle = conn, time.AfterFunc(k.linger, k.Close)
+	k.conn, k.idle = conn, time.AfterFunc(k.linger, k.expire)
 	if _, err := conn.Exec(ctx, k.setup); err != nil {
 		k.drop()
 		return err
@@ -62,6 +64,22 @@ func (k *Kept) used(err error) error {
 		k.idle.Reset(k.linger)
 	}
 	return err
+}
+
+// Pin keeps the session open without use, until unpin is called, once.
+func (k *Kept) Pin() (unpin func()) {
+	k.pins.Add(1)
+	return func() { k.pins.Add(-1) }
+}
+
+func (k *Kept) expire() {
+	k.turn <- struct{}{}
+	if k.conn != nil && k.pins.Load() > 0 {
+		k.idle.Reset(k.linger)
+	} else {
+		k.drop()
+	}
+	<-k.turn
 }
 
 // Close ends the session, if there is one; the next use opens another.

@@ -159,7 +159,6 @@ func (c jobConn) Await(ctx context.Context, w plan.Wait) *mtm.Error {
 		s.Jobs().BeginWait()
 		c.d.stopWait = func() { stop(nil) }
 	})
-	w.Check = c.d.wakeful(w.Check)
 	e := checking(ctx, w, stop)
 	if ctx.Err() != nil {
 		e = wire.AsError(context.Cause(ctx))

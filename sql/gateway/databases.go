@@ -40,7 +40,7 @@ type served struct {
 	conf    Config
 	catalog *catalog.Cache
 	lookups *own.Conn
-	signals *own.Conn // for advisory locks
+	signals *own.Conn // holds the advisory locks that sessions look or wait for
 	busy    *rowlock.Busy
 	audit   Audit        // nil: nobody checks
 	founder Founder      // nil: none

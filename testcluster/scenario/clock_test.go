@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -9,7 +10,7 @@ import (
 	"mtm/testcluster"
 )
 
-// TestClockSetBackDuringAWait: the waiter sleeps in PostgreSQL, by the time of day. It must not keep the lock from all nodes for an hour.
+// TestClockSetBackDuringAWait: the waiter for an advisory lock sleeps by the time of day. No waiter may keep its lock from all nodes for an hour.
 func TestClockSetBackDuringAWait(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoProxy: true, FaultDisks: true})
@@ -18,23 +19,27 @@ func TestClockSetBackDuringAWait(t *testing.T) {
 	pid := one[int](t, waiter, "SELECT pg_backend_pid()")
 	sleeping := fmt.Sprintf("SELECT wait_event FROM pg_stat_activity WHERE pid = %d AND wait_event IS NOT NULL", pid)
 	hours := 0
-	for _, lock := range []string{"SELECT FROM t FOR UPDATE", "SELECT pg_advisory_xact_lock(1)"} {
-		await(t, c, "a waiter that has overslept", func() error {
-			sendEach(t, holder, "BEGIN", lock)
-			sendEach(t, waiter, "BEGIN")
-			defer sendEach(t, waiter, "ROLLBACK")
-			done := sendAside(t, waiter, lock)
-			awaitRows(t, c, direct, sleeping, "PgSleep")
-			hours++
-			require.NoError(t, c.Dev().SetDisk(2, fmt.Sprint("clock ", -3600*hours)))
-			sendEach(t, holder, "ROLLBACK")
-			err := <-done
-			if err == nil {
-				return fmt.Errorf("the clock was set between two naps of %s", lock)
-			}
-			require.Equal(t, "40001", sqlState(err), "%v", err)
-			sendEach(t, holder, lock)
-			return nil
-		})
+	behindTheClock := func(lock, event string) error {
+		sendEach(t, holder, "BEGIN", lock)
+		sendEach(t, waiter, "BEGIN")
+		defer sendEach(t, waiter, "ROLLBACK")
+		done := sendAside(t, waiter, lock)
+		awaitRows(t, c, direct, sleeping, event)
+		hours++
+		require.NoError(t, c.Dev().SetDisk(2, fmt.Sprint("clock ", -3600*hours)))
+		sendEach(t, holder, "ROLLBACK")
+		return <-done
 	}
+	require.NoError(t, behindTheClock("SELECT FROM t FOR UPDATE", "advisory"))
+
+	const lock = "SELECT pg_advisory_xact_lock(1)"
+	await(t, c, "a waiter that has overslept", func() error {
+		err := behindTheClock(lock, "PgSleep")
+		if err == nil {
+			return errors.New("the clock was set between two naps")
+		}
+		require.Equal(t, "40001", sqlState(err), "%v", err)
+		return nil
+	})
+	sendEach(t, holder, lock)
 }

@@ -4,6 +4,7 @@ package own
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"mtm/internal/pgpool"
@@ -77,6 +78,44 @@ func (o *Conn) Holds(query string) (bool, error) {
 		err = conn.QueryRow(ctx, query).Scan(&is)
 		return is, err
 	})
+}
+
+// Lock takes an advisory lock that is free, unless ctx has ended. It lasts until unlock, which may be called again, or until the connection breaks.
+func (o *Conn) Lock(ctx context.Context, key int64) (unlock func(), err error) {
+	if o == nil {
+		return nil, ErrNone
+	}
+	var holder *pgx.Conn
+	unpin := o.kept.Pin()
+	err = o.Use(context.WithoutCancel(ctx), func(lasting context.Context, conn *pgx.Conn) error { // a cancelled query would cost others their locks
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		holder = conn
+		_, err := conn.Exec(lasting, "SELECT pg_advisory_lock($1::int8)", key)
+		return err
+	})
+	if err != nil {
+		unpin()
+		return nil, err
+	}
+	return sync.OnceFunc(func() {
+		defer unpin()
+		o.unlock(holder, key)
+	}), nil
+}
+
+// unlock ends the connection rather than leave the lock.
+func (o *Conn) unlock(holder *pgx.Conn, key int64) {
+	err := o.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if conn == holder {
+			_, err = conn.Exec(ctx, "SELECT pg_advisory_unlock($1::int8)", key)
+		}
+		return err
+	})
+	if err != nil {
+		o.Close()
+	}
 }
 
 // Close ends the connection, if there is one; the next use opens another.

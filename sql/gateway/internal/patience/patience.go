@@ -14,20 +14,13 @@ import (
 // Wait is such a wait.
 type Wait struct {
 	Run    func(context.Context) *mtm.Error
-	Check  func() *mtm.Error // is called again and again, and an error ends the wait; may be nil
-	Detail string            // of a timeout's error
+	Detail string // of a timeout's error
 
 	Waited, Passed time.Duration // already: for this lock, and since the statement began
 }
 
-// A wait that lasts spends its time in a statement, where pg_cancel_backend() reaches it and the timeouts of idle sessions do not.
-const (
-	quiet      = 100 * time.Millisecond // before the first
-	longestNap = 50 * time.Millisecond  // of one; and no more than a tenth of the wait so far
-	between    = 2 * time.Millisecond   // two, at most
-)
-
-var nap = plan.Declare("nap", "SELECT pg_catalog.pg_sleep($1::pg_catalog.float8)")
+// quiet is after how long a wait moves into PostgreSQL, where pg_cancel_backend() reaches it and the timeouts of idle sessions do not.
+const quiet = 20 * time.Millisecond
 
 var timeouts = plan.Once("SELECT pg_catalog.string_agg((EXTRACT(epoch FROM pg_catalog.current_setting(name)::pg_catalog.interval) OPERATOR(pg_catalog.*) 1000)" +
 	"::pg_catalog.int8::pg_catalog.text, ' ') FROM pg_catalog.unnest(" +
@@ -54,18 +47,14 @@ func Await(ctx context.Context, c plan.Conn, w Wait) *mtm.Error {
 	if statement > 0 {
 		defer time.AfterFunc(statement*time.Millisecond-w.Passed, func() { end(plan.Timeout("statement", w.Detail)) }).Stop()
 	}
-	began, first := time.Now(), min(quiet, cmp.Or(idle*time.Millisecond/2, quiet))
+	lasts, over := context.WithCancel(ctx)
+	defer over()
 	return c.Await(ctx, plan.Wait{
-		Run: w.Run, Every: between,
-		Check: func() *mtm.Error {
-			waited := time.Since(began)
-			if waited < first {
-				return nil
-			}
-			if _, e := c.Ask(nap.With(fmt.Sprint(min(waited/10, longestNap).Seconds()))); e != nil || w.Check == nil {
-				return plan.Bare(e)
-			}
-			return w.Check()
+		Run: func(ctx context.Context) *mtm.Error {
+			defer over()
+			return w.Run(ctx)
 		},
+		Every: min(quiet, cmp.Or(idle*time.Millisecond/2, quiet)),
+		Check: func() *mtm.Error { return c.Block(lasts) },
 	})
 }

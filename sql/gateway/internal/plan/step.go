@@ -118,6 +118,8 @@ type Conn interface {
 	// Await runs a wait that PostgreSQL knows nothing of. It ends with ctx, whose cause is then the error, or with a cancel request, an abort
 	// or the session.
 	Await(ctx context.Context, w Wait) *mtm.Error
+	// Block keeps the session in one statement that waits for a lock, until ctx ends. It may return sooner. It is for the Check of a Wait.
+	Block(ctx context.Context) *mtm.Error
 	// Warn sends the client a warning.
 	Warn(*mtm.Error)
 	// State is a copy of the session's.

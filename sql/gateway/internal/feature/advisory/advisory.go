@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/wire"
 )
@@ -179,8 +178,8 @@ func (a *Feature) beginRequest(r *lockRequest) {
 				select {
 				case <-ctx.Done():
 				case <-time.After(time.Duration(r.posts) * repostAfter):
-					if time.Duration(r.posts)*repostAfter >= patience.Overdue {
-						e = patience.Overslept(a.Signals.Conn, a.PID)
+					if time.Duration(r.posts)*repostAfter >= overdue {
+						e = overslept(a.Signals.Conn, a.PID)
 					}
 				}
 			}

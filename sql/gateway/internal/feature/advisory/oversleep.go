@@ -1,4 +1,4 @@
-package patience
+package advisory
 
 import (
 	"fmt"
@@ -8,12 +8,12 @@ import (
 	"mtm/sql/gateway/internal/own"
 )
 
-// Overdue is after how long a nap that has not ended is looked at.
-const Overdue = 2 * time.Second
+// overdue is after how long an answer that was not read is looked at.
+const overdue = 2 * time.Second
 
-// Overslept gives the error for a session whose nap is overdue, if its process still sleeps. pg_sleep goes by the time of day, so setting
+// overslept gives the error for a session that has not read its answer, if its process still sleeps. pg_sleep goes by the time of day, so setting
 // the clock back prolongs it by as much. All nodes would wait that long for the locks that the session is granted meanwhile.
-func Overslept(conn *own.Conn, pid int32) *mtm.Error {
+func overslept(conn *own.Conn, pid int32) *mtm.Error {
 	sleeps, _ := conn.Holds(fmt.Sprintf("SELECT EXISTS (SELECT FROM pg_stat_get_activity(%d) WHERE wait_event = 'PgSleep')", pid))
 	if !sleeps { // or PostgreSQL does not answer; the caller looks again
 		return nil
