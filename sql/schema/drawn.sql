@@ -192,8 +192,12 @@ BEGIN
     END LOOP;
     here := mtm.shares_values(m, last); -- its steps have kept its class
     IF (shared OR shared IS NOT NULL AND here AND m.stepped) AND mtm.is_used_here(seq) THEN -- whoever draws from now on is beyond seen
-        RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
-            DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
+        -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
+        -- which one of the two wins.
+        IF m.stepped OR NOT mtm.lock_sequence(seq) THEN
+            RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
+                DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
+        END IF;
     END IF;
     IF (here OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- that voids what sessions have cached
         RAISE EXCEPTION 'another node may have cached the same values of sequence %', seq USING ERRCODE = 'feature_not_supported',

@@ -119,7 +119,8 @@ func smallSequence(t *testing.T, sessions []*pgx.Conn) {
 		require.Equal(t, 9, one[int](t, db, next))
 	}
 	first, second := sendAside(t, sessions[0], "COMMIT"), sendAside(t, sessions[1], "COMMIT")
-	require.Contains(t, []string{sqlState(<-first), sqlState(<-second)}, "40001")
+	require.ElementsMatch(t, []string{"", "40001"}, []string{sqlState(<-first), sqlState(<-second)})
+	require.Equal(t, 10, one[int](t, sessions[2], next))
 
 	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)")
 	for _, db := range sessions[:2] { // these draws look like mere reads
