@@ -12,8 +12,9 @@ import (
 
 // Contest is a transaction that is being applied, and a client's session that blocks it.
 type Contest struct {
-	Age uint64 // of the transaction that is being applied
-	PID uint32 // of the session
+	GID mtm.GID // of the transaction that is being applied
+	Age uint64  // of the same
+	PID uint32  // of the session
 	// Asked is a time before the session was last seen to block it.
 	Asked time.Time
 
@@ -71,7 +72,7 @@ func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *apply
 		return true, s.TerminateBlocker(ctx, w)
 	}
 	verdict := m.arbiter(Contest{
-		Age: job.age, PID: w.Blocker, Asked: asked,
+		GID: job.GID, Age: job.age, PID: w.Blocker, Asked: asked,
 		Began: h.Began, Elapsed: h.Elapsed, Worked: h.Worked, Busy: h.Busy, Waits: h.Waits, TableLock: h.TableLock, Advisory: h.Advisory,
 	})
 	if verdict.Refuse != nil {

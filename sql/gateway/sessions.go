@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/session"
 )
@@ -85,8 +86,6 @@ type Standing struct {
 	Commit             mtm.GID // the commit that is under way; zero: none
 
 	Tentative bool      // its statement may hold row locks that the cluster has not granted; Doom only has it run again
-	Retreats  int       // how often that statement has been run again so
-	Intrudes  bool      // its statement cannot be run again, and has locked a row that another session holds in the cluster
 	Retreated time.Time // when it last gave such locks up, or lost a transaction
 	Aborted   bool      // Doom has hit its transaction, which may still hold its locks
 }
@@ -102,8 +101,25 @@ func (s *Server) Standing(pid int32) Standing {
 	return Standing{
 		TableLock: st.TableLock, SessionLock: lasting, KeepsAdvisoryLocks: s.KeepsAdvisoryLocks(pid), Committing: st.HasPermit,
 		FirstTry: st.FirstTry, Commit: st.Commit, Tentative: st.Tentative, Retreated: st.Retreated, Aborted: st.Aborted,
-		Retreats: st.Retreats, Intrudes: o.driver.features.rows.Intrudes(),
 	}
+}
+
+// RowTitle says whether a statement has a right to the rows that it has locked on its node.
+type RowTitle uint8
+
+// The titles.
+const (
+	RowsUndecided = RowTitle(rowlock.Undecided) // that is being found out; ask again
+	RowsEntitled  = RowTitle(rowlock.Entitled)
+	RowsIntruding = RowTitle(rowlock.Intruding) // another session holds one of them in the cluster
+)
+
+// RowTitle is that of the session of PostgreSQL process pid, which was seen to block a remote transaction after that time. It does not wait.
+func (s *Server) RowTitle(pid int32, blocked mtm.GID, after time.Time) RowTitle {
+	if d := s.driverOf(pid); d != nil {
+		return RowTitle(d.features.rows.Title(blocked, after))
+	}
+	return RowsEntitled
 }
 
 // KeepsAdvisoryLocks reports whether the session of that PostgreSQL process may hold an advisory lock that a remote transaction must not take

@@ -61,29 +61,6 @@ func otherProtocol(w rowWaits) {
 	}
 }
 
-// slowWaiter has a run hold the row until it is cancelled, and only while that is the old version. Its session would win as long work.
-func slowWaiter(w rowWaits) {
-	sendEach(w.T, w.waiter, "SELECT pg_advisory_lock(7)", "BEGIN")
-	defer sendEach(w.T, w.waiter, "ROLLBACK", "SELECT pg_advisory_unlock(7)")
-	sendEach(w.T, w.holder, "BEGIN", counterLock(1))
-	n := one[int](w, w.holder, "UPDATE counter SET n = n + 1 WHERE id = 1 RETURNING n")
-	done := sendAside(w.T, w.waiter, fmt.Sprintf("WITH locked AS MATERIALIZED (%s) SELECT pg_sleep((%d - n) * 30) FROM locked", counterLock(1), n))
-	awaitRows(w.T, w.c, w.c.Node(2).ConnectPg(), "SELECT count(*)::text FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ '^WITH'", "1")
-	sendEach(w.T, w.holder, "COMMIT")
-	require.NoError(w, <-done)
-}
-
-func unrepeatableWaiter(w rowWaits) {
-	sendEach(w.T, w.waiter, "SELECT pg_advisory_lock(7)", "BEGIN", "DECLARE once CURSOR FOR "+counterLock(1))
-	defer sendEach(w.T, w.waiter, "ROLLBACK", "SELECT pg_advisory_unlock(7)")
-	w.behind(func() error {
-		if err := sendOnce(w.T, w.waiter, "FETCH once"); sqlState(err) != "40001" {
-			return fmt.Errorf("the waiter got %v", err)
-		}
-		return nil
-	})
-}
-
 func reportsLastSettings(w rowWaits) {
 	sendEach(w.T, w.waiter, "BEGIN")
 	var got string

@@ -101,6 +101,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("a statement that the other protocol has prepared", otherProtocol)
 	run("a slow waiter does not fail the holder", slowWaiter)
 	run("nor does one that cannot be repeated", unrepeatableWaiter)
+	run("a slow run is long work against a plain writer", slowRunKeepsFreeRows)
 	run("only the last run reports settings", reportsLastSettings)
 	run("a table that is filled by a locking query", fillsTable)
 	run("a row that the holder has locked before", lockedBefore)
@@ -118,6 +119,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("a share lock passes a waiter", sharePassesWaiter)
 	run("all runs share one statement_timeout", oneTimeout)
 	run("timeouts and cancel requests", waitEnds)
+	run("PostgreSQL shows the wait, and can cancel it", waitsInPostgres)
 	run("savepoints", releasesWithSavepoint)
 	run("deadlock", endsRowDeadlock)
 	run("too many rows", func(w rowWaits) {
@@ -260,11 +262,26 @@ func waitEnds(w rowWaits) {
 	require.NoError(w, w.waiter.PgConn().CancelRequest(w.Context()))
 	require.Equal(w, "57014", sqlState(<-done))
 	sendEach(w.T, w.waiter, "ROLLBACK TO s", counterLock(2), "ROLLBACK")
+}
 
-	pid, direct := one[int](w, w.waiter, "SELECT pg_backend_pid()"), w.c.Node(2).ConnectPg()
-	done = sendAside(w.T, w.waiter, counterLock(1))
-	awaitRows(w.T, w.c, direct, fmt.Sprintf("SELECT pg_cancel_backend(pid)::text FROM pg_stat_activity WHERE pid = %d AND wait_event = 'PgSleep'", pid), "true")
-	require.Equal(w, "57014", sqlState(<-done))
+func waitsInPostgres(w rowWaits) {
+	direct, pid := w.c.Node(2).ConnectPg(), w.waiter.PgConn().PID()
+	sendEach(w.T, w.holder, "BEGIN", counterLock(1))
+	for range 10 {
+		done := sendAside(w.T, w.waiter, counterLock(1))
+		w.awaitWaiterIn(direct, "advisory")
+		require.True(w, one[bool](w, direct, "SELECT pg_cancel_backend($1)", pid))
+		require.Equal(w, "57014", sqlState(<-done))
+	}
+
+	done := sendAside(w.T, w.waiter, counterLock(1))
+	w.awaitWaiterIn(direct, "advisory")
+	require.True(w, one[bool](w, direct, "SELECT pg_terminate_backend((pg_blocking_pids($1))[1], 60000)", pid))
+	w.awaitWaiterIn(direct, "advisory") // behind the gateway's next connection
+	require.Equal(w, "tuple", one[string](w, w.viewer, "SELECT string_agg(locktype, ' ') FROM mtm.locks WHERE NOT granted OR locktype = 'advisory'"))
+	sendEach(w.T, w.holder, "ROLLBACK")
+	require.NoError(w, <-done)
+	require.Zero(w, one[int](w, direct, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 1"))
 }
 
 func releasesWithSavepoint(w rowWaits) {

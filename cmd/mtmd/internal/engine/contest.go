@@ -18,7 +18,7 @@ func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 	if _, open := s.gateway.Holds(int32(c.PID)); open {
 		return logrep.Verdict{} // as good as prepared
 	}
-	return rules{node: s.node, now: uint64(time.Now().UnixMicro()), longAfter: s.gateway.LongAfter()}.
+	return rules{node: s.node, now: uint64(time.Now().UnixMicro()), longAfter: s.gateway.LongAfter(), title: s.gateway.RowTitle}.
 		judge(c, s.ages.wall(c.Age), s.gateway.Standing(int32(c.PID)))
 }
 
@@ -36,6 +36,7 @@ type rules struct {
 	node      mtm.NodeID
 	now       uint64
 	longAfter time.Duration
+	title     func(pid int32, blocked mtm.GID, after time.Time) gateway.RowTitle
 }
 
 // judge lets the holder win if it holds a table lock or has worked for long, and would also win once both are prepared. The zero verdict
@@ -52,7 +53,7 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	if verdict, settled := r.tentative(c, holder); settled {
 		return verdict
 	}
-	if holder.Aborted || holder.Intrudes { // or both would lose, or the row's holder would
+	if holder.Aborted { // or both would lose
 		return logrep.Verdict{}
 	}
 	start := r.now - min(uint64(c.Elapsed.Microseconds()), r.now)
@@ -62,21 +63,26 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	older := start < mtm.StartOf(remote, r.now)
 	switch {
 	case (c.TableLock || holder.TableLock) && start-mtm.HeadStart < remote:
-		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds a table lock")}
+		return r.refuse(c, winner, "holds a table lock")
 	case holder.SessionLock && start-mtm.HeadStart < remote:
-		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds a session-level advisory lock")}
+		return r.refuse(c, winner, "holds a session-level advisory lock")
 	case older && c.Worked >= r.longAfter:
-		why := fmt.Sprintf("is older and has been running for %v", c.Elapsed.Round(time.Millisecond))
-		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
+		return r.refuse(c, winner, fmt.Sprintf("is older and has been running for %v", c.Elapsed.Round(time.Millisecond)))
 	}
 	return logrep.Verdict{Wait: older && !c.Waits && c.Busy >= busyAfter}
 }
 
-// maxRetreats is how often a slow locking statement starts over for other nodes, before it counts as any long work and so comes to an end.
-const maxRetreats = 3
+// refuse lets the holder win, unless its statement has locked a row that is another's in the cluster.
+func (r rules) refuse(c logrep.Contest, winner mtm.Winner, why string) logrep.Verdict {
+	title := r.title(int32(c.PID), c.GID, c.Asked)
+	if title != gateway.RowsEntitled {
+		return logrep.Verdict{Wait: title == gateway.RowsUndecided}
+	}
+	return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
+}
 
 // tentative is for a holder whose statement has locked rows that the cluster has not granted it yet. It finds out soon, and gives them up
-// if they are another's. If it is slow, or waits for a lock itself, aborting it only has that statement run again.
+// if they are another's. If it waits for a lock itself, aborting it only has that statement run again. If it is slow, it may be long work.
 func (r rules) tentative(c logrep.Contest, holder gateway.Standing) (_ logrep.Verdict, settled bool) {
 	switch {
 	case c.Asked.Before(holder.Retreated):
@@ -86,5 +92,5 @@ func (r rules) tentative(c logrep.Contest, holder gateway.Standing) (_ logrep.Ve
 	case !c.Waits && c.Busy < r.longAfter:
 		return logrep.Verdict{Wait: true}, true
 	}
-	return logrep.Verdict{}, c.Waits || !c.TableLock && holder.Retreats < maxRetreats
+	return logrep.Verdict{}, c.Waits
 }

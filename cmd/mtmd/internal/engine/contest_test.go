@@ -36,9 +36,8 @@ func TestWhoWinsAgainstAnApplier(t *testing.T) {
 		"long, but aborted meanwhile":   {ran(101 * ms), now, gateway.Standing{Aborted: true}, "loses"},
 		"long, but rolled back since":   {ran(101 * ms), now, gateway.Standing{Retreated: time.Unix(1, 0)}, "waits"},
 		"a quick locking statement":     {with(ran(20*ms), busy), now, gateway.Standing{Tentative: true}, "waits"},
-		"a slow one starts over":        {with(ran(time.Second), busy), now, gateway.Standing{Tentative: true, SessionLock: true}, "loses"},
-		"but not for ever":              {with(ran(time.Second), busy), now, gateway.Standing{Tentative: true, Retreats: maxRetreats}, "is older"},
-		"long, with another's row":      {ran(time.Second), now, gateway.Standing{Intrudes: true, SessionLock: true}, "loses"},
+		"a slow one is long work":       {with(ran(time.Second), busy), now, gateway.Standing{Tentative: true}, "is older"},
+		"unless it waits for a lock":    {with(ran(time.Second), waits), now, gateway.Standing{Tentative: true, SessionLock: true}, "loses"},
 		"busy":                          {contest: with(ran(20*ms), busy), remote: now, want: "waits"},
 		"busy, but younger":             {contest: with(ran(20*ms), busy), remote: ago(30 * ms), want: "loses"},
 		"table lock, older writer":      {contest: with(ran(ms), table), remote: ago(time.Hour), want: "table lock"},
@@ -49,12 +48,20 @@ func TestWhoWinsAgainstAnApplier(t *testing.T) {
 		"session's advisory lock":       {with(ran(ms), advisory), now, gateway.Standing{KeepsAdvisoryLocks: true}, "advisory lock"},
 		"idle, with an advisory lock":   {contest: logrep.Contest{Advisory: true}, remote: now, want: "advisory lock"},
 	} {
-		verdict, got := rules{node: 1, now: now, longAfter: 100 * ms}.judge(c.contest, c.remote, c.holder), "loses"
-		if verdict.Wait {
-			got = "waits"
-		} else if verdict.Refuse != nil {
-			got = verdict.Refuse.Detail
+		verdict := func(title gateway.RowTitle) string {
+			r := rules{node: 1, now: now, longAfter: 100 * ms, title: func(int32, mtm.GID, time.Time) gateway.RowTitle { return title }}
+			switch v := r.judge(c.contest, c.remote, c.holder); {
+			case v.Wait:
+				return "waits"
+			case v.Refuse != nil:
+				return v.Refuse.Detail
+			}
+			return "loses"
 		}
-		require.Contains(t, got, c.want, name)
+		require.Contains(t, verdict(gateway.RowsEntitled), c.want, name)
+		if wins := c.want != "loses" && c.want != "waits"; wins && !c.contest.Advisory {
+			require.Equal(t, "waits", verdict(gateway.RowsUndecided), name)
+			require.Equal(t, "loses", verdict(gateway.RowsIntruding), name)
+		}
 	}
 }

@@ -243,7 +243,6 @@ type Standing struct {
 	LastLive  mtm.GID // the last that committed, or may have
 
 	Tentative bool      // its statement may hold row locks that it would give up rather than fail
-	Retreats  int       // how often that statement has
 	Retreated time.Time // when it last did so, or lost a transaction
 	Aborted   bool      // its transaction is being aborted
 }
@@ -252,7 +251,7 @@ type Standing struct {
 func (s *Session) Standing() Standing {
 	st := Standing{TableLock: s.plan.Block.LocksTables(), Last: s.history.committed, LastLive: s.history.live}
 	if st.Retreated = s.history.retreated; s.trial != nil {
-		st.Tentative, st.Retreats = s.trial.phase != settled, s.trial.retreats
+		st.Tentative = s.trial.phase != settled
 	}
 	st.Aborted = s.conflict.cause != nil || s.conflict.replacing
 	if s.conflict.lostAt.After(st.Retreated) {

@@ -67,9 +67,9 @@ type Feature struct {
 	// Parsed is the query that the client has prepared under that name by the extended protocol, or nil. Only Statement calls it.
 	Parsed func(name string) *statement.Query
 
-	stored   stored
-	trial    *trial      // the latest
-	intrudes atomic.Bool // see Intrudes
+	stored  stored
+	trial   *trial // the latest
+	screens screens
 
 	holding   atomic.Bool // there are steps, or unclaimed rows
 	mu        sync.Mutex
@@ -122,9 +122,6 @@ func (f *Feature) Statement(p *plan.Plan) {
 	}
 }
 
-// Intrudes reports whether a statement that cannot be undone has locked a row here that another session holds in the cluster.
-func (f *Feature) Intrudes() bool { return f.intrudes.Load() }
-
 var modes = map[statement.RowStrength]mtm.LockMode{
 	statement.ForKeyShare: mtm.ForKeyShare.Mode(), statement.ForShare: mtm.ForShare.Mode(),
 	statement.ForNoKeyUpdate: mtm.ForNoKeyUpdate.Mode(), statement.ForUpdate: mtm.ForUpdate.Mode(),
@@ -165,7 +162,7 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 
 // Close is for the end of the session, which releases all its keys by itself.
 func (f *Feature) Close() {
-	if f.trial != nil {
+	if f.screens.end(); f.trial != nil {
 		f.trial.vacate()
 	}
 	f.mu.Lock()

@@ -20,13 +20,14 @@ const (
 
 // skipping is what a trial with SKIP LOCKED or NOWAIT knows of the rows that other nodes hold.
 type skipping struct {
-	denied []mtm.LockedRow                // to the last run
-	runs   uint32                         // to which any were
-	found  map[mtm.TableName]uint32       // runs, as of the last search in a table
-	tables map[mtm.TableName]mtm.LockMode // in which any run has met such rows
-	tried  map[mtm.LockedRow]bool         // were to be occupied during the last run
-	stuck  time.Time                      // since when each run has met only those
-	leave  func() bool                    // nil: no rows are occupied
+	denied  []mtm.LockedRow                // to the last run
+	runs    uint32                         // to which any were
+	found   map[mtm.TableName]uint32       // runs, as of the last search in a table
+	tables  map[mtm.TableName]mtm.LockMode // in which any run has met such rows
+	tried   map[mtm.LockedRow]bool         // were to be occupied during the last run
+	stuck   time.Time                      // since when each run has met only those
+	blocked bool                           // the latest run has waited for one of them
+	leave   func() bool                    // nil: no rows are occupied
 }
 
 // noteDenied remembers the rows to skip. If the last run was to skip them all already, the next is due only after a pause.
@@ -101,6 +102,12 @@ func (t *trial) search(ctx context.Context) {
 	if t.f.Busy.add(rows); err != nil {
 		t.f.Log.Debug("could not search for the rows that other nodes hold", "err", err)
 	}
+}
+
+// waits ends the occupation, and reports whether the latest run is one that waits for a row.
+func (t *trial) waits() bool {
+	t.skip.blocked = t.vacate() || t.skip.blocked
+	return t.skip.blocked || !t.hurried
 }
 
 // vacate ends the occupation, and reports whether the statement has waited for it: a clause of it does not skip.

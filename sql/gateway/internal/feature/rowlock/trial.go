@@ -38,6 +38,7 @@ type trial struct {
 	run     run          // the latest
 
 	kept    map[claim]mtm.LockedRow // granted for a run that was undone, or for this one
+	fresh   bool                    // the latest run did not have all keys before it began
 	awaited *mtm.LockedRow          // before the next run
 	skip    skipping
 }
@@ -47,48 +48,50 @@ func (t *trial) Steps() (before, behind plan.Step) {
 	if t.run.first.IsZero() {
 		t.f.trial, t.kept = t, map[claim]mtm.LockedRow{}
 	}
+	t.f.screens.begin(t)
 	return t.run.steps()
 }
 
 // Judge implements plan.Trial.
 func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error {
-	waits := t.vacate() || !t.hurried
+	t.f.screens.judging(Undecided)
+	e := t.judge(ctx, c, run)
+	if e == nil {
+		t.f.screens.end()
+	}
+	return e
+}
+
+func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error {
+	waits := t.waits()
 	from := logMark{xid: t.run.xid, at: t.run.from, weakest: t.weakest}
-	if t.skip.denied = nil; from.xid == 0 || t.f.Sole.Alone(func() { t.f.putOff(from) }) {
+	if t.awaited, t.skip.denied = nil, nil; from.xid == 0 || t.f.Sole.Alone(func() { t.f.putOff(from) }) {
 		t.keepOnly(nil)
 		return nil
 	}
 	var found locked
-	var fresh bool // the run did not have all keys before it began
 	var denied []mtm.LockedRow
 	e := c.Await(ctx, plan.Wait{Run: func(ctx context.Context) (e *mtm.Error) {
 		var err error
 		if found, err = t.f.find(ctx, from, run == plan.Erring); err != nil {
 			return wire.AsError(err)
 		}
-		fresh = slices.ContainsFunc(found.rows, func(row mtm.LockedRow) bool { return !t.has(row) })
 		denied, e = t.try(ctx, found.rows)
 		return e
 	}})
 	rows := found.rows
 	for ; e == nil && run == plan.Last && len(denied) > 0; denied = denied[1:] {
-		t.f.intrudes.Store(true)
+		t.f.screens.judging(Intruding)
 		e = t.await(ctx, c, denied[0], !waits)
 	}
-	t.f.intrudes.Store(false)
-	switch {
-	case e != nil:
+	if e != nil {
 		return e
-	case len(denied) > 0 && waits: // PostgreSQL would hold the rows before it, and no later ones
-		t.awaited = &denied[0]
-		t.keepOnly(rows[:slices.Index(rows, denied[0])])
-		return plan.ErrAgain
-	case len(denied) > 0:
-		t.skip.denied = denied
-		t.keepOnly(rows)
+	}
+	if len(denied) > 0 {
+		t.giveWay(rows, denied, waits)
 		return plan.ErrAgain
 	}
-	if t.keepOnly(rows); run == plan.Erring && fresh && t.errors < maxErrors { // their holder may have committed since
+	if t.keepOnly(rows); run == plan.Erring && t.fresh && t.errors < maxErrors { // their holder may have committed since
 		t.errors++
 		return plan.ErrAgain
 	}
@@ -106,6 +109,16 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	return nil
 }
 
+// giveWay has the next run wait for the first of the denied rows, or skip them.
+func (t *trial) giveWay(rows, denied []mtm.LockedRow, waits bool) {
+	if waits { // PostgreSQL would hold the rows before it, and no later ones
+		t.awaited, rows = &denied[0], rows[:slices.Index(rows, denied[0])]
+	} else {
+		t.skip.denied = denied
+	}
+	t.keepOnly(rows)
+}
+
 // Sure implements plan.Trial.
 func (t *trial) Sure() bool { return t.f.Sole.Alone(func() {}) }
 
@@ -115,6 +128,7 @@ func (t *trial) try(ctx context.Context, rows []mtm.LockedRow) (denied []mtm.Loc
 	if len(rows) == 0 {
 		return nil, nil
 	}
+	t.fresh = true
 	if e := t.f.Sole.Join(ctx); e != nil {
 		return nil, e
 	}
@@ -180,6 +194,8 @@ func errHeld(row mtm.LockedRow, why string) *mtm.Error {
 
 // Prepare implements plan.Trial.
 func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
+	t.f.screens.end()
+	t.fresh, t.skip.blocked = false, false
 	if t.vacate(); t.run.overdue() {
 		return plan.Timeout("statement", "It was run several times, because other nodes held its rows.")
 	}
@@ -204,6 +220,7 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 
 // Abandon implements plan.Trial.
 func (t *trial) Abandon(context.Context, plan.Conn) *mtm.Error {
+	t.f.screens.end()
 	t.vacate()
 	t.keepOnly(nil)
 	return nil

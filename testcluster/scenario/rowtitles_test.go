@@ -1,0 +1,81 @@
+package scenario
+
+import (
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+)
+
+// These are parts of TestLockingSelectsWaitAcrossNodes: the waiter has locked a row on its node, and would win as long work.
+
+// slowRows is how many rows slowLock locks.
+const slowRows = 5
+
+// slowLock holds its rows until it is cancelled, unless all have that value.
+func slowLock(value int) string {
+	return fmt.Sprintf("WITH mine AS MATERIALIZED (SELECT n FROM many WHERE id <= %d ORDER BY id FOR UPDATE) "+
+		"SELECT pg_sleep(60 * count(*) FILTER (WHERE n IS DISTINCT FROM %d)) FROM mine", slowRows, value)
+}
+
+// asLongWork begins the waiter's block.
+func (w rowWaits) asLongWork() (end func()) {
+	sendEach(w.T, w.waiter, "SELECT pg_advisory_lock(7)", "BEGIN")
+	return func() { sendEach(w.T, w.waiter, "ROLLBACK", "SELECT pg_advisory_unlock(7)") }
+}
+
+// awaitWaiterIn returns when the waiter's process has that wait event.
+func (w rowWaits) awaitWaiterIn(direct *pgx.Conn, event string) {
+	w.Helper()
+	awaitRows(w.T, w.c, direct, fmt.Sprintf("SELECT coalesce(wait_event, '') FROM pg_stat_activity WHERE pid = %d", w.waiter.PgConn().PID()), event)
+}
+
+func slowWaiter(w rowWaits) {
+	direct, holders := w.c.Node(2).ConnectPg(), make([]*pgx.Conn, slowRows)
+	for i := range holders {
+		holders[i] = w.c.Node(1).Connect()
+	}
+	for value, other := range []string{"", " WHERE NOT EXISTS (SELECT FROM noted WHERE false FOR UPDATE SKIP LOCKED)"} {
+		end := w.asLongWork()
+		for i, holder := range holders {
+			row := fmt.Sprint(" WHERE id = ", i+1)
+			sendEach(w.T, holder, "BEGIN", "SELECT FROM many"+row+" FOR UPDATE", fmt.Sprint("UPDATE many SET n = ", value, row))
+		}
+		done := sendAside(w.T, w.waiter, slowLock(value)+other)
+		for _, holder := range holders {
+			w.awaitWaiterIn(direct, "PgSleep")
+			sendEach(w.T, holder, "COMMIT")
+		}
+		require.NoError(w, <-done, other)
+		end()
+	}
+}
+
+func unrepeatableWaiter(w rowWaits) {
+	defer w.asLongWork()()
+	sendEach(w.T, w.waiter, "DECLARE once CURSOR FOR "+counterLock(1))
+	w.behind(func() error {
+		if err := sendOnce(w.T, w.waiter, "FETCH once"); sqlState(err) != "40001" {
+			return fmt.Errorf("the waiter got %v", err)
+		}
+		return nil
+	})
+
+	sendEach(w.T, w.waiter, "ROLLBACK", "BEGIN", "DECLARE slow CURSOR FOR "+slowLock(8))
+	sendEach(w.T, w.holder, "BEGIN", "SELECT FROM many WHERE id = 1 FOR UPDATE", "UPDATE many SET n = 8 WHERE id = 1")
+	done := sendAside(w.T, w.waiter, "FETCH slow")
+	w.awaitWaiterIn(w.c.Node(2).ConnectPg(), "PgSleep")
+	sendEach(w.T, w.holder, "COMMIT")
+	require.Equal(w, "40001", sqlState(<-done))
+}
+
+func slowRunKeepsFreeRows(w rowWaits) {
+	defer w.asLongWork()()
+	done := sendAside(w.T, w.waiter, slowLock(9))
+	w.awaitWaiterIn(w.c.Node(2).ConnectPg(), "PgSleep")
+	sendEach(w.T, w.holder, "BEGIN", "UPDATE many SET n = 9 WHERE id = 1")
+	require.Equal(w, "40001", sqlState(sendOnce(w.T, w.holder, "COMMIT")), "a plain writer does not hold the row")
+	require.NoError(w, w.waiter.PgConn().CancelRequest(w.Context()))
+	require.Equal(w, "57014", sqlState(<-done))
+	sendEach(w.T, w.holder, "SELECT FROM many WHERE id = 1 FOR UPDATE") // its keys are free again
+}
