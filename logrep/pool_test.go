@@ -69,3 +69,23 @@ func TestKeptSessionIsReplacedOnlyWhenItMustBe(t *testing.T) {
 	node.Exec("SELECT pg_terminate_backend(" + second + ", 10000)")
 	require.NotEqual(t, second, process())
 }
+
+func TestPinnedSessionOutlastsItsLinger(t *testing.T) {
+	node := pgtest.NewNode(t, pgtest.ServerA, 1)
+	kept := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, node.Cfg.DSN) }, "SELECT", time.Millisecond)
+	defer kept.Close()
+	unpin := kept.Pin()
+	var session *pgconn.PgConn
+	require.NoError(t, kept.Use(t.Context(), func(conn *pgx.Conn) error { session = conn.PgConn(); return nil }))
+	closed := func() bool {
+		select {
+		case <-session.CleanupDone():
+			return true
+		default:
+			return false
+		}
+	}
+	require.Never(t, closed, 50*time.Millisecond, time.Millisecond)
+	unpin()
+	require.Eventually(t, closed, time.Minute, time.Millisecond)
+}

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -74,6 +75,16 @@ func TestAStatementWaitsForItsWinner(t *testing.T) {
 			done := waiting()
 			require.NoError(t, conn.PgConn().CancelRequest(bg))
 			require.Equal(t, "57014", code(<-done))
+
+			done = waiting()
+			cancel := fmt.Sprintf("select count(pg_cancel_backend(pid)) from pg_stat_activity where pid = %d and wait_event = 'advisory'", pid)
+			require.Eventually(t, func() bool { return h.direct(t, cancel) == 1 }, time.Minute, time.Millisecond)
+			require.Equal(t, "57014", code(<-done))
+
+			done = waiting()
+			h.fake.setRefuse(&mtm.Error{Code: mtm.CodeCannotConnect, Msg: "node is recovering"})
+			require.Equal(t, mtm.CodeCannotConnect, code(<-done))
+			h.fake.setRefuse(nil)
 
 			done = waiting()
 			require.True(t, h.EndRetryWait(pid, &mtm.Error{Code: "40P01", Msg: "deadlock detected"}))
