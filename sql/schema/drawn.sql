@@ -191,7 +191,7 @@ BEGIN
         last := pg_sequence_last_value(seq);
     END LOOP;
     here := mtm.shares_values(m, last); -- its steps have kept its class
-    IF (shared OR shared IS NOT NULL AND here AND m.stepped) AND mtm.is_used_here(seq) THEN -- whoever draws from now on is beyond seen
+    IF (shared OR shared IS NOT NULL AND here AND m.stepped) AND mtm.is_used_here(seq, true) THEN -- whoever draws from now on is beyond seen
         -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
         -- which one of the two wins.
         IF m.stepped OR NOT mtm.lock_sequence(seq) THEN
@@ -206,10 +206,11 @@ BEGIN
 END $$;
 
 -- Whether a transaction that began on this node holds a lock on a sequence. Those of other nodes meet the caller's on their own.
-CREATE OR REPLACE FUNCTION mtm.is_used_here(seq oid) RETURNS boolean LANGUAGE plpgsql AS $$
+-- drawing: nor does one count that a user has prepared on all nodes, for they have followed it.
+CREATE OR REPLACE FUNCTION mtm.is_used_here(seq oid, drawing boolean) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     remote CONSTANT text := format('^mtm-(?!%s-)', (SELECT id FROM mtm.node));
-    before CONSTANT xid[] := ARRAY(SELECT transaction FROM pg_prepared_xact() WHERE gid ~ remote);
+    before CONSTANT xid[] := ARRAY(SELECT transaction FROM pg_prepared_xact() WHERE gid ~ remote OR drawing AND gid IN (SELECT gid FROM mtm.prepared));
 BEGIN
     RETURN EXISTS (WITH l AS MATERIALIZED (SELECT * FROM pg_lock_status())
         SELECT FROM l WHERE relation = seq AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND mode <> 'AccessShareLock'

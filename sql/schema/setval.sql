@@ -46,7 +46,7 @@ CREATE OR REPLACE FUNCTION mtm.follow_set_back(schema text, name text, v bigint,
 DECLARE
     seq CONSTANT regclass := to_regclass(format('%I.%I', schema, name));
 BEGIN
-    IF EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq AND mode = 'dense' AND NOT stepped) AND NOT mtm.is_used_here(seq) AND mtm.lock_sequence(seq) THEN
+    IF EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq AND mode = 'dense' AND NOT stepped) AND NOT mtm.is_used_here(seq, false) AND mtm.lock_sequence(seq) THEN
         PERFORM setval(seq, v, called);
     END IF;
 END $$;

@@ -122,7 +122,9 @@ func smallSequence(t *testing.T, sessions []*pgx.Conn) {
 	require.ElementsMatch(t, []string{"", "40001"}, []string{sqlState(<-first), sqlState(<-second)})
 	require.Equal(t, 10, one[int](t, sessions[2], next))
 
-	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)")
+	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)", "BEGIN", "INSERT INTO tiny_values "+next, "PREPARE TRANSACTION 'tiny'")
+	require.Equal(t, 12, one[int](t, sessions[1], next), "all nodes have followed the prepared transaction")
+	sendEach(t, sessions[0], "COMMIT PREPARED 'tiny'")
 	for _, db := range sessions[:2] { // these draws look like mere reads
 		sendEach(t, db, "BEGIN", "INSERT INTO tiny_values "+next, "TABLE pg_sequences", "DISCARD SEQUENCES")
 	}
