@@ -9,12 +9,11 @@
 package mtmpb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -208,6 +207,102 @@ func (x *HeldRowsResponse) GetRows() []uint64 {
 	return nil
 }
 
+type PrecedeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Database      uint64                 `protobuf:"varint,1,opt,name=database,proto3" json:"database,omitempty"`
+	Schema        []byte                 `protobuf:"bytes,2,opt,name=schema,proto3" json:"schema,omitempty"`
+	Table         []byte                 `protobuf:"bytes,3,opt,name=table,proto3" json:"table,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrecedeRequest) Reset() {
+	*x = PrecedeRequest{}
+	mi := &file_rowlocks_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrecedeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrecedeRequest) ProtoMessage() {}
+
+func (x *PrecedeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_rowlocks_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrecedeRequest.ProtoReflect.Descriptor instead.
+func (*PrecedeRequest) Descriptor() ([]byte, []int) {
+	return file_rowlocks_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PrecedeRequest) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
+func (x *PrecedeRequest) GetSchema() []byte {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *PrecedeRequest) GetTable() []byte {
+	if x != nil {
+		return x.Table
+	}
+	return nil
+}
+
+type PrecedeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrecedeResponse) Reset() {
+	*x = PrecedeResponse{}
+	mi := &file_rowlocks_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrecedeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrecedeResponse) ProtoMessage() {}
+
+func (x *PrecedeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_rowlocks_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrecedeResponse.ProtoReflect.Descriptor instead.
+func (*PrecedeResponse) Descriptor() ([]byte, []int) {
+	return file_rowlocks_proto_rawDescGZIP(), []int{5}
+}
+
 var File_rowlocks_proto protoreflect.FileDescriptor
 
 const file_rowlocks_proto_rawDesc = "" +
@@ -221,10 +316,16 @@ const file_rowlocks_proto_rawDesc = "" +
 	"\x05table\x18\x03 \x01(\fR\x05table\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\rR\x04mode\"&\n" +
 	"\x10HeldRowsResponse\x12\x12\n" +
-	"\x04rows\x18\x01 \x03(\x06R\x04rows2\x8b\x01\n" +
+	"\x04rows\x18\x01 \x03(\x06R\x04rows\"Z\n" +
+	"\x0ePrecedeRequest\x12\x1a\n" +
+	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12\x16\n" +
+	"\x06schema\x18\x02 \x01(\fR\x06schema\x12\x14\n" +
+	"\x05table\x18\x03 \x01(\fR\x05table\"\x11\n" +
+	"\x0fPrecedeResponse2\xc7\x01\n" +
 	"\bRowLocks\x12@\n" +
 	"\tShareRows\x12\x18.mtm.v1.ShareRowsRequest\x1a\x19.mtm.v1.ShareRowsResponse\x12=\n" +
-	"\bHeldRows\x12\x17.mtm.v1.HeldRowsRequest\x1a\x18.mtm.v1.HeldRowsResponseB\x11Z\x0fmtm/proto/mtmpbb\x06proto3"
+	"\bHeldRows\x12\x17.mtm.v1.HeldRowsRequest\x1a\x18.mtm.v1.HeldRowsResponse\x12:\n" +
+	"\aPrecede\x12\x16.mtm.v1.PrecedeRequest\x1a\x17.mtm.v1.PrecedeResponseB\x11Z\x0fmtm/proto/mtmpbb\x06proto3"
 
 var (
 	file_rowlocks_proto_rawDescOnce sync.Once
@@ -238,20 +339,24 @@ func file_rowlocks_proto_rawDescGZIP() []byte {
 	return file_rowlocks_proto_rawDescData
 }
 
-var file_rowlocks_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_rowlocks_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_rowlocks_proto_goTypes = []any{
 	(*ShareRowsRequest)(nil),  // 0: mtm.v1.ShareRowsRequest
 	(*ShareRowsResponse)(nil), // 1: mtm.v1.ShareRowsResponse
 	(*HeldRowsRequest)(nil),   // 2: mtm.v1.HeldRowsRequest
 	(*HeldRowsResponse)(nil),  // 3: mtm.v1.HeldRowsResponse
+	(*PrecedeRequest)(nil),    // 4: mtm.v1.PrecedeRequest
+	(*PrecedeResponse)(nil),   // 5: mtm.v1.PrecedeResponse
 }
 var file_rowlocks_proto_depIdxs = []int32{
 	0, // 0: mtm.v1.RowLocks.ShareRows:input_type -> mtm.v1.ShareRowsRequest
 	2, // 1: mtm.v1.RowLocks.HeldRows:input_type -> mtm.v1.HeldRowsRequest
-	1, // 2: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
-	3, // 3: mtm.v1.RowLocks.HeldRows:output_type -> mtm.v1.HeldRowsResponse
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
+	4, // 2: mtm.v1.RowLocks.Precede:input_type -> mtm.v1.PrecedeRequest
+	1, // 3: mtm.v1.RowLocks.ShareRows:output_type -> mtm.v1.ShareRowsResponse
+	3, // 4: mtm.v1.RowLocks.HeldRows:output_type -> mtm.v1.HeldRowsResponse
+	5, // 5: mtm.v1.RowLocks.Precede:output_type -> mtm.v1.PrecedeResponse
+	3, // [3:6] is the sub-list for method output_type
+	0, // [0:3] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
@@ -268,7 +373,7 @@ func file_rowlocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_rowlocks_proto_rawDesc), len(file_rowlocks_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -10,7 +10,6 @@ package mtmpb
 
 import (
 	context "context"
-
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -24,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	RowLocks_ShareRows_FullMethodName = "/mtm.v1.RowLocks/ShareRows"
 	RowLocks_HeldRows_FullMethodName  = "/mtm.v1.RowLocks/HeldRows"
+	RowLocks_Precede_FullMethodName   = "/mtm.v1.RowLocks/Precede"
 )
 
 // RowLocksClient is the client API for RowLocks service.
@@ -34,6 +34,8 @@ type RowLocksClient interface {
 	ShareRows(ctx context.Context, in *ShareRowsRequest, opts ...grpc.CallOption) (*ShareRowsResponse, error)
 	// HeldRows lists the rows of a table that the node's sessions hold against a mode.
 	HeldRows(ctx context.Context, in *HeldRowsRequest, opts ...grpc.CallOption) (*HeldRowsResponse, error)
+	// Precede has the node's locking statements wait before they take rows of a table. That lasts as long as the call.
+	Precede(ctx context.Context, in *PrecedeRequest, opts ...grpc.CallOption) (*PrecedeResponse, error)
 }
 
 type rowLocksClient struct {
@@ -64,6 +66,16 @@ func (c *rowLocksClient) HeldRows(ctx context.Context, in *HeldRowsRequest, opts
 	return out, nil
 }
 
+func (c *rowLocksClient) Precede(ctx context.Context, in *PrecedeRequest, opts ...grpc.CallOption) (*PrecedeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PrecedeResponse)
+	err := c.cc.Invoke(ctx, RowLocks_Precede_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RowLocksServer is the server API for RowLocks service.
 // All implementations must embed UnimplementedRowLocksServer
 // for forward compatibility.
@@ -72,6 +84,8 @@ type RowLocksServer interface {
 	ShareRows(context.Context, *ShareRowsRequest) (*ShareRowsResponse, error)
 	// HeldRows lists the rows of a table that the node's sessions hold against a mode.
 	HeldRows(context.Context, *HeldRowsRequest) (*HeldRowsResponse, error)
+	// Precede has the node's locking statements wait before they take rows of a table. That lasts as long as the call.
+	Precede(context.Context, *PrecedeRequest) (*PrecedeResponse, error)
 	mustEmbedUnimplementedRowLocksServer()
 }
 
@@ -87,6 +101,9 @@ func (UnimplementedRowLocksServer) ShareRows(context.Context, *ShareRowsRequest)
 }
 func (UnimplementedRowLocksServer) HeldRows(context.Context, *HeldRowsRequest) (*HeldRowsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method HeldRows not implemented")
+}
+func (UnimplementedRowLocksServer) Precede(context.Context, *PrecedeRequest) (*PrecedeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Precede not implemented")
 }
 func (UnimplementedRowLocksServer) mustEmbedUnimplementedRowLocksServer() {}
 func (UnimplementedRowLocksServer) testEmbeddedByValue()                  {}
@@ -145,6 +162,24 @@ func _RowLocks_HeldRows_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RowLocks_Precede_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PrecedeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RowLocksServer).Precede(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RowLocks_Precede_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RowLocksServer).Precede(ctx, req.(*PrecedeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // RowLocks_ServiceDesc is the grpc.ServiceDesc for RowLocks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -159,6 +194,10 @@ var RowLocks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "HeldRows",
 			Handler:    _RowLocks_HeldRows_Handler,
+		},
+		{
+			MethodName: "Precede",
+			Handler:    _RowLocks_Precede_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

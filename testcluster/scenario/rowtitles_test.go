@@ -1,13 +1,15 @@
 package scenario
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 )
 
-// These are parts of TestLockingSelectsWaitAcrossNodes: the waiter has locked a row on its node, and would win as long work.
+// These are parts of TestLockingSelectsWaitAcrossNodes: the waiter has locked a row on its node, and is slow to ask for it in the cluster.
 
 // slowRows is how many rows slowLock locks.
 const slowRows = 5
@@ -78,4 +80,30 @@ func slowRunKeepsFreeRows(w rowWaits) {
 	require.NoError(w, w.waiter.PgConn().CancelRequest(w.Context()))
 	require.Equal(w, "57014", sqlState(<-done))
 	sendEach(w.T, w.holder, "SELECT FROM many WHERE id = 1 FOR UPDATE") // its keys are free again
+}
+
+// slowWorkerGetsJobs has the holder take the head of a queue again and again, sooner than a run of the waiter ends.
+func slowWorkerGetsJobs(w rowWaits) {
+	execSQL(w, w.holder, "CREATE TABLE jobs (id int PRIMARY KEY); INSERT INTO jobs SELECT generate_series(1, 10000)")
+	const head = "SELECT id FROM jobs ORDER BY id LIMIT 1 FOR UPDATE"
+	ctx, stop := context.WithCancel(w.Context())
+	var quick errgroup.Group
+	quick.Go(func() (err error) {
+		for err == nil && ctx.Err() == nil {
+			err = sendOnce(w.T, w.holder, "BEGIN; DELETE FROM jobs WHERE id = ("+head+" SKIP LOCKED); SELECT pg_sleep(0.02); COMMIT")
+		}
+		return err
+	})
+	defer func() {
+		stop()
+		require.NoError(w, quick.Wait())
+	}()
+	awaitRows(w.T, w.c, w.viewer, "SELECT (min(id) > 1)::text FROM jobs", "true")
+	sendEach(w.T, w.waiter, "SET statement_timeout = '1min'")
+	for _, claim := range []string{head + " SKIP LOCKED", head} {
+		sendEach(w.T, w.waiter, "BEGIN")
+		id := one[int](w, w.waiter, "SELECT id + length(pg_sleep(0.15)::text) FROM ("+claim+") j")
+		require.Equal(w, id, one[int](w, w.waiter, "DELETE FROM jobs WHERE id = $1 RETURNING id", id))
+		sendEach(w.T, w.waiter, "COMMIT")
+	}
 }

@@ -23,3 +23,11 @@ func (c *Conn) HeldRows(ctx context.Context, like mtm.LockedRow) (rows []mtm.Row
 	}
 	return rows, c.explainTyped("row locks across nodes", err)
 }
+
+// Precede has the node's locking statements wait before they take rows of the table of key, until ctx ends.
+func (c *Conn) Precede(ctx context.Context, key mtm.LockKey) error {
+	_, err := mtmpb.NewRowLocksClient(c.conn).Precede(ctx, &mtmpb.PrecedeRequest{
+		Database: uint64(key.Database), Schema: []byte(key.Table.Schema), Table: []byte(key.Table.Name),
+	})
+	return c.explainTyped("row locks across nodes", err)
+}

@@ -57,6 +57,8 @@ type Lease struct {
 	began time.Time
 	used  atomic.Int64 // how long after that a session last needed the key
 
+	precedences precedences
+
 	mu   sync.RWMutex // only Run changes what follows
 	held bool         // in any mode, as far as is known
 	sole bool
@@ -199,7 +201,11 @@ func (l *Lease) share(ctx context.Context) *mtm.Error {
 // keepAsking asks the members of the moment: one that returns can take the key first when the next master hears all requests anew.
 func (l *Lease) keepAsking(ctx context.Context) {
 	for ctx.Err() == nil {
-		l.askOthers(ctx, func(ctx context.Context, conn *admin.Conn) { _ = conn.ShareRows(ctx) })
+		l.askOthers(ctx, func(ctx context.Context, conn *admin.Conn) {
+			ctx, cancel := context.WithTimeout(ctx, askLimit)
+			defer cancel()
+			_ = conn.ShareRows(ctx)
+		})
 		select {
 		case <-ctx.Done():
 		case <-time.After(askEvery):
@@ -209,8 +215,6 @@ func (l *Lease) keepAsking(ctx context.Context) {
 
 // askOthers asks the other members at once. It ignores errors: a node that cannot be asked is excluded soon, or is too old to have the key.
 func (l *Lease) askOthers(ctx context.Context, ask func(context.Context, *admin.Conn)) {
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
-	defer cancel()
 	var askers sync.WaitGroup
 	defer askers.Wait()
 	for _, id := range l.generation().Members.Without(l.cfg.NodeID).IDs() {
@@ -225,7 +229,9 @@ func (l *Lease) askOthers(ctx context.Context, ask func(context.Context, *admin.
 
 // tend follows a change of generation, tries to be alone while the key is used, and gives up a share that is not.
 func (l *Lease) tend(ctx context.Context) {
-	idle := func() bool { return time.Since(l.began)-time.Duration(l.used.Load()) > linger }
+	idle := func() bool { // a node that is alone would let no statement go first
+		return time.Since(l.began)-time.Duration(l.used.Load()) > linger && l.precedences.own.Load() == 0
+	}
 	switch {
 	case l.gen != l.generation().Num:
 		_ = l.share(ctx) // the next statement reports it

@@ -51,6 +51,10 @@ type SoleLocker interface {
 	Join(ctx context.Context) *mtm.Error
 	// HeldElsewhere gives the rows of that table that other nodes hold against that mode, as far as they answer.
 	HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID
+	// GoFirst has Preceded on the other nodes report the table of that row, until ctx ends.
+	GoFirst(ctx context.Context, at mtm.LockedRow)
+	// Preceded gives the end of such a call of another node for the table of one of the rows; nil: there is none. It does not wait.
+	Preceded(rows []mtm.LockedRow) (over <-chan struct{})
 }
 
 // Feature is the rows that the transaction of process PID holds in the cluster.
@@ -164,6 +168,7 @@ func (f *Feature) Chore(s *plan.State, at plan.Moment) plan.Job {
 func (f *Feature) Close() {
 	if f.screens.end(); f.trial != nil {
 		f.trial.vacate()
+		f.trial.hunger.end()
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -41,6 +41,8 @@ type trial struct {
 	fresh   bool                    // the latest run did not have all keys before it began
 	awaited *mtm.LockedRow          // before the next run
 	skip    skipping
+	hunger  hunger
+	behind  <-chan struct{} // the end of a statement that it has let go first; nil: there was none
 }
 
 // Steps implements plan.Trial.
@@ -59,6 +61,9 @@ func (t *trial) Judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 	if e == nil {
 		t.f.screens.end()
 	}
+	if e == nil && run != plan.Rehearsal {
+		t.hunger.end()
+	}
 	return e
 }
 
@@ -75,6 +80,9 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 		var err error
 		if found, err = t.f.find(ctx, from, run == plan.Erring); err != nil {
 			return wire.AsError(err)
+		}
+		if run != plan.Last && t.preceded(found.rows) {
+			return plan.ErrAgain
 		}
 		denied, e = t.try(ctx, found.rows)
 		return e
@@ -111,7 +119,7 @@ func (t *trial) judge(ctx context.Context, c plan.Conn, run plan.Run) *mtm.Error
 
 // giveWay has the next run wait for the first of the denied rows, or skip them.
 func (t *trial) giveWay(rows, denied []mtm.LockedRow, waits bool) {
-	if waits { // PostgreSQL would hold the rows before it, and no later ones
+	if t.hunger.note(rows, denied[0], waits); waits { // PostgreSQL would hold the rows before it, and no later ones
 		t.awaited, rows = &denied[0], rows[:slices.Index(rows, denied[0])]
 	} else {
 		t.skip.denied = denied
@@ -199,8 +207,14 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 	if t.vacate(); t.run.overdue() {
 		return plan.Timeout("statement", "It was run several times, because other nodes held its rows.")
 	}
+	if e := t.hunger.goFirst(t.f.Sole); e != nil {
+		return e
+	}
+	if e := t.letPass(ctx, c); e != nil {
+		return e
+	}
 	if row := t.awaited; row != nil {
-		t.awaited = nil
+		t.awaited, t.hunger.waited = nil, row
 		if e := t.await(ctx, c, *row, false); e != nil {
 			return e
 		}
@@ -221,6 +235,7 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 // Abandon implements plan.Trial.
 func (t *trial) Abandon(context.Context, plan.Conn) *mtm.Error {
 	t.f.screens.end()
+	t.hunger.end()
 	t.vacate()
 	t.keepOnly(nil)
 	return nil
