@@ -144,6 +144,18 @@ func (s *Server) ClaimRows(ctx context.Context) {
 	}
 }
 
+// Waiting gives the client's statement, as PostgreSQL has or will have it, if the session of process pid waits outside of PostgreSQL. That
+// shows a statement of the gateway's then. Else it is empty.
+func (s *Server) Waiting(pid int32) string {
+	d := s.driverOf(pid)
+	if d == nil {
+		return ""
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.session.Waiting()
+}
+
 // RetryWaits lists the sessions, by PostgreSQL process, that wait for a winner before their statement is repeated.
 func (s *Server) RetryWaits() map[int32]mtm.Winner { return s.winners.List() }
 

@@ -102,6 +102,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("a slow waiter does not fail the holder", slowWaiter)
 	run("nor does one that cannot be repeated", unrepeatableWaiter)
 	run("a slow run is long work against a plain writer", slowRunKeepsFreeRows)
+	run("a slow worker gets jobs beside a quick one", slowWorkerGetsJobs)
 	run("only the last run reports settings", reportsLastSettings)
 	run("a table that is filled by a locking query", fillsTable)
 	run("a row that the holder has locked before", lockedBefore)
@@ -120,6 +121,14 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("all runs share one statement_timeout", oneTimeout)
 	run("timeouts and cancel requests", waitEnds)
 	run("PostgreSQL shows the wait, and can cancel it", waitsInPostgres)
+	run("a role that may not take advisory locks", func(w rowWaits) {
+		const lock = "EXECUTE ON FUNCTION pg_advisory_lock_shared(int8)"
+		execSQL(w, viewer, "REVOKE "+lock+" FROM public")
+		defer execSQL(w, viewer, "GRANT "+lock+" TO public")
+		sendEach(w.T, holder, "BEGIN", counterLock(1))
+		sendEach(w.T, waiter, "SET lock_timeout = '300ms'")
+		w.fails("55P03", counterLock(1))
+	})
 	run("savepoints", releasesWithSavepoint)
 	run("deadlock", endsRowDeadlock)
 	run("too many rows", func(w rowWaits) {
@@ -278,7 +287,7 @@ func waitsInPostgres(w rowWaits) {
 	w.awaitWaiterIn(direct, "advisory")
 	require.True(w, one[bool](w, direct, "SELECT pg_terminate_backend((pg_blocking_pids($1))[1], 60000)", pid))
 	w.awaitWaiterIn(direct, "advisory") // behind the gateway's next connection
-	require.Equal(w, "tuple", one[string](w, w.viewer, "SELECT string_agg(locktype, ' ') FROM mtm.locks WHERE NOT granted OR locktype = 'advisory'"))
+	require.Equal(w, "tuple: "+counterLock(1), one[string](w, w.viewer, "SELECT string_agg(locktype || ': ' || query, ' ') FROM mtm.locks WHERE NOT granted OR locktype = 'advisory'"))
 	sendEach(w.T, w.holder, "ROLLBACK")
 	require.NoError(w, <-done)
 	require.Zero(w, one[int](w, direct, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 1"))

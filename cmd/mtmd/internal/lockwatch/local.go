@@ -51,6 +51,11 @@ func (w *Watcher) list(ctx context.Context, database mtm.DatabaseID, req *mtmpb.
 	if err != nil {
 		return nil, fmt.Errorf("read pg_locks: %w", err)
 	}
+	for _, s := range n.Sessions {
+		if text := w.cfg.Sessions().Waiting(int32(s.Pid)); text != "" {
+			s.Query = printable(fmt.Sprintf("%.256s", text))
+		}
+	}
 	for pid, owner := range w.cfg.Core.Reservations() {
 		n.Reserved[pid] = processOf(owner)
 	}

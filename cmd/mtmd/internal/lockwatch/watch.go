@@ -34,6 +34,7 @@ type Core interface {
 // Sessions are this node's clients, as gateway.Server offers them.
 type Sessions interface {
 	RetryWaits() map[int32]mtm.Winner
+	Waiting(pid int32) string
 	EndRetryWait(pid int32, cause *mtm.Error) bool
 	Doom(pid int32, rival gateway.Rival) bool
 }

@@ -232,6 +232,20 @@ func (s *Session) View() View {
 	}
 }
 
+// Waiting is the text of the client's statement, if that is in a wait that PostgreSQL knows nothing of; else it is empty.
+func (s *Session) Waiting() string {
+	switch r := &s.request; {
+	case !s.calls.interruptible:
+	case s.trial != nil:
+		return s.trial.text
+	case r.script != nil:
+		return r.script.plan.Source
+	case len(r.stmts) > 0:
+		return r.stmts[len(r.stmts)-1].Source
+	}
+	return ""
+}
+
 // Standing is what decides the session's conflicts, and orders its locks.
 type Standing struct {
 	TableLock bool    // its transaction has run DDL, TRUNCATE or LOCK TABLE

@@ -22,6 +22,7 @@ import (
 type trial struct {
 	s    *Session
 	of   plan.Trial
+	text string   // of the statement
 	runs *message // the Query or Execute
 	bind *message // of the Execute; nil: that is not at hand
 	next func()
@@ -68,7 +69,7 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 		s.sync(backend.Exposed, next)
 		return
 	}
-	t := &trial{s: s, of: p.Trial, runs: &messages[at], bind: s.bindOf(messages, at), opening: s.history.opening, next: next}
+	t := &trial{s: s, of: p.Trial, text: p.Source, runs: &messages[at], bind: s.bindOf(messages, at), opening: s.history.opening, next: next}
 	switch {
 	case t.runs.typ == 'E' && t.bind == nil || s.plan.RunsOnce(p.Statement):
 		t.undo, t.last = never, true
