@@ -111,6 +111,17 @@ EXCEPTION WHEN lock_not_available OR deadlock_detected OR read_only_sql_transact
     RETURN false;
 END $$;
 
+-- Only waits, as mtm.lock_sequence does.
+CREATE OR REPLACE FUNCTION mtm.await_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF mtm.lock_sequence(seq) THEN
+        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which lets go of the lock
+    END IF;
+    RETURN false;
+EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+    RETURN true;
+END $$;
+
 CREATE OR REPLACE FUNCTION mtm.refuse_dense(seq text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     RAISE EXCEPTION 'only the leader can use sequence %', seq USING ERRCODE = 'object_not_in_prerequisite_state',
@@ -194,7 +205,7 @@ BEGIN
     IF (shared OR shared IS NOT NULL AND here AND m.stepped) AND mtm.is_used_here(seq, true) THEN -- whoever draws from now on is beyond seen
         -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
         -- which one of the two wins.
-        IF m.stepped OR NOT mtm.lock_sequence(seq) THEN
+        IF m.stepped OR NOT mtm.await_sequence(seq) THEN
             RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
                 DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
         END IF;
@@ -231,4 +242,4 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.may_look_at, mtm.drawn_sequences, mtm.next_in_class, mtm.shares_values, mtm.lock_sequence, mtm.try_lock_sequence,
-    mtm.refuse_dense, mtm.follow_cycle, mtm.follow_drawn, mtm.is_used_here FROM public;
+    mtm.await_sequence, mtm.refuse_dense, mtm.follow_cycle, mtm.follow_drawn, mtm.is_used_here FROM public;

@@ -120,9 +120,12 @@ func smallSequence(t *testing.T, sessions []*pgx.Conn) {
 	}
 	first, second := sendAside(t, sessions[0], "COMMIT"), sendAside(t, sessions[1], "COMMIT")
 	require.ElementsMatch(t, []string{"", "40001"}, []string{sqlState(<-first), sqlState(<-second)})
-	require.Equal(t, 10, one[int](t, sessions[2], next))
+	require.Equal(t, 10, one[int](t, sessions[0], next))
 
-	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)", "BEGIN", "INSERT INTO tiny_values "+next, "PREPARE TRANSACTION 'tiny'")
+	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)", "BEGIN", "INSERT INTO tiny_values "+next, "SELECT pg_sleep(1)")
+	sendEach(t, sessions[1], "BEGIN", next) // it loses against long work
+	sendEach(t, sessions[0], "PREPARE TRANSACTION 'tiny'")
+	sendEach(t, sessions[1], "ROLLBACK")
 	require.Equal(t, 12, one[int](t, sessions[1], next), "all nodes have followed the prepared transaction")
 	sendEach(t, sessions[0], "COMMIT PREPARED 'tiny'")
 	for _, db := range sessions[:2] { // these draws look like mere reads
