@@ -1,7 +1,5 @@
 package mtm
 
-import "time"
-
 // RowID names a row of a table on every node: it is a hash of the row's key, or of all its values if it has none. It is never 0.
 type RowID uint64
 
@@ -31,9 +29,6 @@ type LockSpan struct {
 
 // MaxLockedRows is how many rows a transaction can hold in the cluster before its commit.
 const MaxLockedRows = 10_000
-
-// MaxPrecedence is for how long a locking statement that keeps losing its rows can have those of other nodes wait.
-const MaxPrecedence = 30 * time.Second
 
 // Mode is the mode of a table lock that conflicts as m does. PostgreSQL maps them so for the queue at a row.
 func (m RowLockMode) Mode() LockMode {

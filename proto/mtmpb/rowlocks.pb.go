@@ -9,11 +9,12 @@
 package mtmpb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -212,6 +213,8 @@ type PrecedeRequest struct {
 	Database      uint64                 `protobuf:"varint,1,opt,name=database,proto3" json:"database,omitempty"`
 	Schema        []byte                 `protobuf:"bytes,2,opt,name=schema,proto3" json:"schema,omitempty"`
 	Table         []byte                 `protobuf:"bytes,3,opt,name=table,proto3" json:"table,omitempty"`
+	Node          uint32                 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"` // of the statement that goes first
+	Pid           uint32                 `protobuf:"varint,5,opt,name=pid,proto3" json:"pid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +270,20 @@ func (x *PrecedeRequest) GetTable() []byte {
 	return nil
 }
 
+func (x *PrecedeRequest) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *PrecedeRequest) GetPid() uint32 {
+	if x != nil {
+		return x.Pid
+	}
+	return 0
+}
+
 type PrecedeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -316,11 +333,13 @@ const file_rowlocks_proto_rawDesc = "" +
 	"\x05table\x18\x03 \x01(\fR\x05table\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\rR\x04mode\"&\n" +
 	"\x10HeldRowsResponse\x12\x12\n" +
-	"\x04rows\x18\x01 \x03(\x06R\x04rows\"Z\n" +
+	"\x04rows\x18\x01 \x03(\x06R\x04rows\"\x80\x01\n" +
 	"\x0ePrecedeRequest\x12\x1a\n" +
 	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12\x16\n" +
 	"\x06schema\x18\x02 \x01(\fR\x06schema\x12\x14\n" +
-	"\x05table\x18\x03 \x01(\fR\x05table\"\x11\n" +
+	"\x05table\x18\x03 \x01(\fR\x05table\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\rR\x04node\x12\x10\n" +
+	"\x03pid\x18\x05 \x01(\rR\x03pid\"\x11\n" +
 	"\x0fPrecedeResponse2\xc7\x01\n" +
 	"\bRowLocks\x12@\n" +
 	"\tShareRows\x12\x18.mtm.v1.ShareRowsRequest\x1a\x19.mtm.v1.ShareRowsResponse\x12=\n" +

@@ -33,6 +33,8 @@ type (
 	Rows rowlock.Rows
 	// SoleLocker knows whether only this node runs statements with a locking clause. See Server.ClaimRows.
 	SoleLocker rowlock.SoleLocker
+	// Precedence is a locking statement of another node that goes first at a table.
+	Precedence = rowlock.Precedence
 	// Writer is what the node knows of the cluster's choice of writers.
 	Writer = drawn.Writer
 	// ClusterDefaults are the cluster's values for settings of sessions.

@@ -144,16 +144,19 @@ func (s *Server) ClaimRows(ctx context.Context) {
 	}
 }
 
-// Waiting gives the client's statement, as PostgreSQL has or will have it, if the session of process pid waits outside of PostgreSQL. That
-// shows a statement of the gateway's then. Else it is empty.
-func (s *Server) Waiting(pid int32) string {
+// MaxPrecedence is for how long a Precedence may last.
+const MaxPrecedence = rowlock.MaxPrecedence
+
+// Waiting describes the session of process pid, if it waits outside of PostgreSQL. That shows a statement of the gateway's then, and text is
+// the client's. behind is nil unless it lets a statement of another node go first.
+func (s *Server) Waiting(pid int32) (text string, behind *Precedence) {
 	d := s.driverOf(pid)
 	if d == nil {
-		return ""
+		return "", nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.session.Waiting()
+	return d.session.Waiting(), d.features.rows.Behind()
 }
 
 // RetryWaits lists the sessions, by PostgreSQL process, that wait for a winner before their statement is repeated.

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
@@ -90,7 +91,7 @@ func slowWorkerGetsJobs(w rowWaits) {
 	var quick errgroup.Group
 	quick.Go(func() (err error) {
 		for err == nil && ctx.Err() == nil {
-			err = sendOnce(w.T, w.holder, "BEGIN; DELETE FROM jobs WHERE id = ("+head+" SKIP LOCKED); SELECT pg_sleep(0.02); COMMIT")
+			err = sendOnce(w.T, w.holder, "BEGIN; "+counterLock(1)+"; DELETE FROM jobs WHERE id = ("+head+" SKIP LOCKED); SELECT pg_sleep(0.02); COMMIT")
 		}
 		return err
 	})
@@ -106,4 +107,34 @@ func slowWorkerGetsJobs(w rowWaits) {
 		require.Equal(w, id, one[int](w, w.waiter, "DELETE FROM jobs WHERE id = $1 RETURNING id", id))
 		sendEach(w.T, w.waiter, "COMMIT")
 	}
+}
+
+// goesFirst has each run of the waiter find another row of a queue held, until a bystander has to let it go first.
+func goesFirst(w rowWaits) {
+	execSQL(w, w.holder, "CREATE TABLE relay AS SELECT generate_series(1, 99) AS id; ALTER TABLE relay ADD PRIMARY KEY (id)")
+	holders := make([]*pgx.Conn, 10)
+	for i := range holders {
+		holders[i] = w.c.Node(1).Connect()
+		sendEach(w.T, holders[i], "BEGIN", fmt.Sprint("DELETE FROM relay WHERE id = (SELECT id FROM relay WHERE id = ", i+1, " FOR UPDATE)"))
+	}
+	done := sendAside(w.T, w.waiter, "SELECT pg_sleep(0.05) FROM (SELECT FROM relay ORDER BY id LIMIT 1 FOR UPDATE) j")
+	const shown = "SELECT EXISTS (SELECT FROM mtm.locks WHERE locktype = 'retry' AND object = 'public.relay' AND node = 1 AND blocking_nodes = '{2}')"
+	var aside <-chan error
+	seen := false
+	for _, holder := range holders {
+		if !seen {
+			awaitRows(w.T, w.c, w.viewer, "SELECT blocking_pids::text FROM mtm.locks WHERE locktype = 'tuple'", fmt.Sprintf("{%d}", holder.PgConn().PID()))
+			aside = sendAside(w.T, w.holder, "SELECT FROM relay WHERE id = 99 FOR UPDATE")
+			await(w.T, w.c, "the bystander's wait or end", func() error {
+				if seen = one[bool](w, w.viewer, shown); seen || len(aside) > 0 {
+					return nil
+				}
+				return errors.New("it runs")
+			})
+		}
+		sendEach(w.T, holder, "COMMIT")
+	}
+	require.NoError(w, <-done)
+	require.NoError(w, <-aside)
+	require.True(w, seen)
 }

@@ -103,6 +103,7 @@ func TestLockingSelectsWaitAcrossNodes(t *testing.T) {
 	run("nor does one that cannot be repeated", unrepeatableWaiter)
 	run("a slow run is long work against a plain writer", slowRunKeepsFreeRows)
 	run("a slow worker gets jobs beside a quick one", slowWorkerGetsJobs)
+	run("mtm.locks shows who lets a statement go first", goesFirst)
 	run("only the last run reports settings", reportsLastSettings)
 	run("a table that is filled by a locking query", fillsTable)
 	run("a row that the holder has locked before", lockedBefore)

@@ -25,9 +25,9 @@ func (c *Conn) HeldRows(ctx context.Context, like mtm.LockedRow) (rows []mtm.Row
 }
 
 // Precede has the node's locking statements wait before they take rows of the table of key, until ctx ends.
-func (c *Conn) Precede(ctx context.Context, key mtm.LockKey) error {
+func (c *Conn) Precede(ctx context.Context, by mtm.LockOwner, key mtm.LockKey) error {
 	_, err := mtmpb.NewRowLocksClient(c.conn).Precede(ctx, &mtmpb.PrecedeRequest{
-		Database: uint64(key.Database), Schema: []byte(key.Table.Schema), Table: []byte(key.Table.Name),
+		Database: uint64(key.Database), Schema: []byte(key.Table.Schema), Table: []byte(key.Table.Name), Node: uint32(by.Node), Pid: by.PID,
 	})
 	return c.explainTyped("row locks across nodes", err)
 }

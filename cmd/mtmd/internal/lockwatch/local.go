@@ -51,17 +51,29 @@ func (w *Watcher) list(ctx context.Context, database mtm.DatabaseID, req *mtmpb.
 	if err != nil {
 		return nil, fmt.Errorf("read pg_locks: %w", err)
 	}
-	for _, s := range n.Sessions {
-		if text := w.cfg.Sessions().Waiting(int32(s.Pid)); text != "" {
-			s.Query = printable(fmt.Sprintf("%.256s", text))
-		}
-	}
+	w.addGatewayWaits(n)
 	for pid, owner := range w.cfg.Core.Reservations() {
 		n.Reserved[pid] = processOf(owner)
 	}
 	slices.SortStableFunc(n.Rows, func(a, b *mtmpb.LockRow) int { return cmp.Compare(rank(a), rank(b)) })
 	n.Rows = n.Rows[:min(len(n.Rows), maxRows)]
 	return n, nil
+}
+
+// addGatewayWaits adds what only the gateway knows of the sessions that n lists. The search for deadlocks lists none: a wait behind a statement
+// that goes first ends by itself.
+func (w *Watcher) addGatewayWaits(n *mtmpb.NodeLocks) {
+	for _, s := range n.Sessions {
+		text, behind := w.cfg.Sessions().Waiting(int32(s.Pid))
+		if text != "" {
+			s.Query = printable(fmt.Sprintf("%.256s", text))
+		}
+		if behind != nil {
+			row := &mtmpb.LockRow{Source: mtmpb.LockSource_LOCK_SOURCE_RETRY, Pid: s.Pid, Locktype: "retry", Blockers: []*mtmpb.LockProcess{processOf(behind.Of)}}
+			_, row.Object = describeKey(behind.Table)
+			n.Rows = append(n.Rows, row)
+		}
+	}
 }
 
 func rank(row *mtmpb.LockRow) int {

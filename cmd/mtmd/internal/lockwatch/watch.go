@@ -34,7 +34,7 @@ type Core interface {
 // Sessions are this node's clients, as gateway.Server offers them.
 type Sessions interface {
 	RetryWaits() map[int32]mtm.Winner
-	Waiting(pid int32) string
+	Waiting(pid int32) (text string, behind *gateway.Precedence)
 	EndRetryWait(pid int32, cause *mtm.Error) bool
 	Doom(pid int32, rival gateway.Rival) bool
 }

@@ -51,10 +51,10 @@ type SoleLocker interface {
 	Join(ctx context.Context) *mtm.Error
 	// HeldElsewhere gives the rows of that table that other nodes hold against that mode, as far as they answer.
 	HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID
-	// GoFirst has Preceded on the other nodes report the table of that row, until ctx ends.
-	GoFirst(ctx context.Context, at mtm.LockedRow)
-	// Preceded gives the end of such a call of another node for the table of one of the rows; nil: there is none. It does not wait.
-	Preceded(rows []mtm.LockedRow) (over <-chan struct{})
+	// GoFirst gives the statement of process pid precedence at the table of that row, until ctx ends.
+	GoFirst(ctx context.Context, pid int32, at mtm.LockedRow)
+	// Precedences lists those of the other nodes. It does not wait.
+	Precedences() []Precedence
 }
 
 // Feature is the rows that the transaction of process PID holds in the cluster.
@@ -74,6 +74,7 @@ type Feature struct {
 	stored  stored
 	trial   *trial // the latest
 	screens screens
+	behind  atomic.Pointer[Precedence] // see Behind
 
 	holding   atomic.Bool // there are steps, or unclaimed rows
 	mu        sync.Mutex

@@ -75,6 +75,7 @@ func (t *trial) occupy(ctx context.Context, pause time.Duration) *mtm.Error {
 			t.skip.tried[row] = true
 		}
 	}
+	t.hunger.skips(t.skip.denied, t.skip.tried)
 	if t.skip.denied = nil; len(t.skip.tried) == 0 {
 		return nil
 	}

@@ -42,7 +42,7 @@ type trial struct {
 	awaited *mtm.LockedRow          // before the next run
 	skip    skipping
 	hunger  hunger
-	behind  <-chan struct{} // the end of a statement that it has let go first; nil: there was none
+	behind  *Precedence // that it has let go first; nil: none
 }
 
 // Steps implements plan.Trial.
@@ -207,7 +207,8 @@ func (t *trial) Prepare(ctx context.Context, c plan.Conn) *mtm.Error {
 	if t.vacate(); t.run.overdue() {
 		return plan.Timeout("statement", "It was run several times, because other nodes held its rows.")
 	}
-	if e := t.hunger.goFirst(t.f.Sole); e != nil {
+	t.hunger.count()
+	if e := t.hunger.goFirst(t.f.Sole, t.f.PID); e != nil {
 		return e
 	}
 	if e := t.letPass(ctx, c); e != nil {
