@@ -27,7 +27,7 @@ func inTurn(t *testing.T, sessions []*pgx.Conn, sql string) (ids []int64) {
 func TestIDsAscend(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
-	execAll(t, c.Node(1).Connect(), "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app")
+	execAll(t, c.Node(1).Connect(), "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app; GRANT SET ON PARAMETER track_activities TO app")
 	var sessions []*pgx.Conn
 	for _, n := range c.Nodes() {
 		sessions = append(sessions, connectAs(t, n, "app", nil, nil))
@@ -122,10 +122,10 @@ func smallSequence(t *testing.T, sessions []*pgx.Conn) {
 	require.ElementsMatch(t, []string{"", "40001"}, []string{sqlState(<-first), sqlState(<-second)})
 	require.Equal(t, 10, one[int](t, sessions[0], next))
 
-	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)", "BEGIN", "INSERT INTO tiny_values "+next, "SELECT pg_sleep(1)")
-	sendEach(t, sessions[1], "BEGIN", next) // it loses against long work
+	sendEach(t, sessions[0], "CREATE TABLE tiny_values (n int)", "BEGIN", "INSERT INTO tiny_values "+next)
+	sendEach(t, sessions[1], "SET track_activities = off", "BEGIN", next) // so it is never long work, and loses
 	sendEach(t, sessions[0], "PREPARE TRANSACTION 'tiny'")
-	sendEach(t, sessions[1], "ROLLBACK")
+	sendEach(t, sessions[1], "ROLLBACK", "RESET track_activities")
 	require.Equal(t, 12, one[int](t, sessions[1], next), "all nodes have followed the prepared transaction")
 	sendEach(t, sessions[0], "COMMIT PREPARED 'tiny'")
 	for _, db := range sessions[:2] { // these draws look like mere reads
