@@ -7,6 +7,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/feature/winner"
+	"mtm/sql/gateway/internal/patience"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/session"
 	"mtm/sql/gateway/internal/wire"
@@ -159,7 +160,7 @@ func (c jobConn) Await(ctx context.Context, w plan.Wait) *mtm.Error {
 		s.Jobs().BeginWait()
 		c.d.stopWait = func() { stop(nil) }
 	})
-	e := checking(ctx, w, stop)
+	e := patience.Checking(ctx, w, stop)
 	if ctx.Err() != nil {
 		e = wire.AsError(context.Cause(ctx))
 	}
@@ -167,26 +168,4 @@ func (c jobConn) Await(ctx context.Context, w plan.Wait) *mtm.Error {
 		c.d.stopWait, e = nil, cmp.Or(s.Jobs().EndWait(), e)
 	})
 	return e
-}
-
-// checking runs w, and its Check meanwhile.
-func checking(ctx context.Context, w plan.Wait, stop context.CancelCauseFunc) *mtm.Error {
-	if w.Every <= 0 {
-		return w.Run(ctx)
-	}
-	done := make(chan *mtm.Error, 1)
-	go func() { done <- w.Run(ctx) }()
-	for tick := time.Tick(w.Every); ; {
-		select {
-		case e := <-done:
-			return e
-		case <-tick:
-			if len(done) > 0 {
-				continue
-			}
-			if e := w.Check(); e != nil {
-				stop(e)
-			}
-		}
-	}
 }

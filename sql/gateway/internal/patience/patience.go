@@ -58,3 +58,25 @@ func Await(ctx context.Context, c plan.Conn, w Wait) *mtm.Error {
 		Check: func() *mtm.Error { return c.Block(lasts) },
 	})
 }
+
+// Checking runs w, and its Check meanwhile. An error of that goes to stop, which is to end ctx.
+func Checking(ctx context.Context, w plan.Wait, stop context.CancelCauseFunc) *mtm.Error {
+	if w.Every <= 0 {
+		return w.Run(ctx)
+	}
+	done := make(chan *mtm.Error, 1)
+	go func() { done <- w.Run(ctx) }()
+	for tick := time.Tick(w.Every); ; {
+		select {
+		case e := <-done:
+			return e
+		case <-tick:
+			if len(done) > 0 {
+				continue
+			}
+			if e := w.Check(); e != nil {
+				stop(e)
+			}
+		}
+	}
+}

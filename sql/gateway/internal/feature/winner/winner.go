@@ -2,7 +2,6 @@
 package winner
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -40,36 +39,19 @@ func (w *Waits) Wait(ctx context.Context, c plan.Conn, pid int32, loss Loss) (se
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer w.enter(pid, wait{*loss.Err.Winner, end})()
+	await := plan.Wait{
+		Run:   func(ctx context.Context) *mtm.Error { seen = w.Await(ctx, *loss.Err.Winner) == nil; return nil },
+		Check: w.Refused, Every: refusalPoll,
+	}
 	e = patience.Await(ctx, c, patience.Wait{
 		Detail: loss.Err.Detail, Waited: loss.Waited, Passed: loss.Passed,
-		Run: func(ctx context.Context) (e *mtm.Error) {
-			seen, e = w.await(ctx, *loss.Err.Winner)
-			return e
-		},
+		Run: func(ctx context.Context) *mtm.Error { return patience.Checking(ctx, await, end) },
 	})
 	return seen, e
 }
 
 // refusalPoll is how often a wait asks whether the node still serves.
 const refusalPoll = 100 * time.Millisecond
-
-// await ends with an error when the node refuses sessions.
-func (w *Waits) await(ctx context.Context, winner mtm.Winner) (seen bool, e *mtm.Error) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	done := make(chan error, 1)
-	go func() { done <- w.Await(ctx, winner) }()
-	for tick := time.Tick(refusalPoll); ; {
-		select {
-		case err := <-done:
-			return err == nil, e
-		case <-tick:
-			if e = cmp.Or(e, w.Refused()); e != nil {
-				stop()
-			}
-		}
-	}
-}
 
 func (w *Waits) enter(pid int32, one wait) (leave func()) {
 	w.mu.Lock()
