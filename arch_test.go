@@ -19,7 +19,7 @@ import (
 // The import rules of CONTRIBUTING.md, as a failing test.
 
 // layers names the folders of the module and their layer; the longest prefix counts. Two folders of layer 3 may
-// import each other only if they have the same owner.
+// import each other only if they have the same owner. Within layer 4, mayImport decides.
 var layers = []struct {
 	dir   string
 	layer int
@@ -39,12 +39,21 @@ var layers = []struct {
 	{"internal/hidden", 2, "hidden"},
 	{"internal/retry", 2, "retry"},
 	{"internal/remote", 2, "remote"},
+	{"internal/units", 2, "units"},
 	{"coordinator/journal", 3, "journal"},
 	{"dmq", 3, "dmq"},
 	{"logrep", 3, "logrep"},
 	{"sql", 3, "sql"},
 	{"referee", 3, "referee"},
-	{"cmd", 4, "cmd"},
+	{"internal/operator", 4, "operator"},
+	{"internal/node", 4, "node"},
+	{"internal/locking", 4, "locking"},
+	{"internal/health", 4, "health"},
+	{"internal/members", 4, "members"},
+	{"internal/jobs", 4, "jobs"},
+	{"internal/admin", 4, "admin"},
+	{"cmd/mtmd", 4, "mtmd"},
+	{"cmd/mtmctl", 4, "mtmctl"},
 	{"testcluster", 4, "testcluster"},
 }
 
@@ -54,6 +63,20 @@ var pure = []string{"", "generations", "coordinator", "coordinator/certify", "co
 var impure = []string{"time", "net", "os", "sync", "log", "math/rand", "io/ioutil", "syscall", "runtime", "context"}
 
 const module = "mtm"
+
+// mayImport lists, by owner, which other folders of layer 4 each one may import.
+var mayImport = map[string][]string{
+	"operator":    {},
+	"node":        {"operator"},
+	"locking":     {"operator", "node"},
+	"health":      {"operator", "node"},
+	"members":     {"operator", "node", "health"},
+	"jobs":        {"operator", "node", "members"},
+	"admin":       {"operator", "node", "health", "members", "jobs"},
+	"mtmd":        {"operator", "node", "locking", "health", "members", "jobs", "admin"},
+	"mtmctl":      {"operator", "testcluster"},
+	"testcluster": {"mtmctl"},
+}
 
 func TestImportsFollowTheLayers(t *testing.T) {
 	for dir, imports := range importsOfModule(t) {
@@ -70,12 +93,14 @@ func TestImportsFollowTheLayers(t *testing.T) {
 				t.Errorf("%s (layer %d) imports %s (layer %d)", module+"/"+dir, layer, imp, toLayer)
 			case layer == 3 && toLayer == 3:
 				t.Errorf("%s imports %s: packages of layer 3 never import each other", module+"/"+dir, imp)
+			case layer == 4 && toLayer == 4 && !slices.Contains(mayImport[owner], toOwner):
+				t.Errorf("%s imports %s: of layer 4, %s may import only %v", module+"/"+dir, imp, owner, mayImport[owner])
 			}
 		}
 	}
 }
 
-// levels orders the parts inside logrep and cmd/mtmd. A part imports only parts of a lower level of the same tree.
+// levels orders the parts inside logrep. A part imports only parts of a lower level.
 var levels = map[string]int{
 	"logrep/pgoutput": 0, "logrep/conninfo": 0, "logrep/internal/await": 0, "logrep/internal/logkey": 0,
 	"logrep/internal/payload": 1, "logrep/internal/catalog": 2, "logrep/internal/postgres": 3,
@@ -83,59 +108,39 @@ var levels = map[string]int{
 	"logrep/internal/lockwait": 4, "logrep/internal/wal": 4, "logrep/internal/rowkeys": 5, "logrep/internal/audit": 5, "logrep/internal/rowclaim": 5,
 	"logrep/internal/largeobj": 6, "logrep/capture": 7, "logrep/apply": 7, "logrep/recovery": 7, "logrep/rowsync": 7,
 	"logrep": 8, "logrep/initcopy": 9, "logrep/internal/pgtest": 9,
-
-	"cmd/mtmd/internal/config": 0, "cmd/mtmd/internal/fault": 0, "cmd/mtmd/internal/localpg": 0, "cmd/mtmd/internal/logkey": 0,
-	"cmd/mtmd/internal/metrics": 0, "cmd/mtmd/internal/events": 0, "cmd/mtmd/internal/store": 0,
-	"cmd/mtmd/internal/statuspage": 0, "cmd/mtmd/internal/threads": 0, "cmd/mtmd/internal/ahead": 0, "cmd/mtmd/internal/demand": 0,
-
-	"cmd/mtmd/internal/byhand": 1, "cmd/mtmd/internal/engine": 2, "cmd/mtmd/internal/membership": 1, "cmd/mtmd/internal/pgmonitor": 1, "cmd/mtmd/internal/seqalloc": 1,
-	"cmd/mtmd/internal/settings": 1, "cmd/mtmd/internal/sessionview": 1, "cmd/mtmd/internal/program": 1, "cmd/mtmd/internal/room": 1,
-	"cmd/mtmd/internal/indexbuild": 3, "cmd/mtmd/internal/notifyrelay": 3, "cmd/mtmd/internal/reporting": 3, "cmd/mtmd/internal/routing": 3,
-	"cmd/mtmd/internal/lockwatch": 3, "cmd/mtmd/internal/solelock": 3, "cmd/mtmd/internal/drain": 3, "cmd/mtmd/internal/reserve": 3,
-	"cmd/mtmd/internal/repair": 3, "cmd/mtmd/internal/analyze": 3, "cmd/mtmd/internal/quorum": 3, "cmd/mtmd/internal/databases": 3,
-	"cmd/mtmd/internal/admin": 4, "cmd/mtmd/internal/removal": 4, "cmd/mtmd/internal/reinit": 4, "cmd/mtmd": 5, "cmd/mtmd/mtm-referee": 5,
 }
 
-func TestPartsImportOnlyLowerLevels(t *testing.T) {
+func TestPartsOfLogrepImportOnlyLowerLevels(t *testing.T) {
 	for dir, imports := range importsOfModule(t) {
-		for _, tree := range []string{"logrep", "cmd/mtmd"} {
-			if !within(dir, tree) {
-				continue
+		if !within(dir, "logrep") {
+			continue
+		}
+		require.Contains(t, levels, dir, "name its level in arch_test.go")
+		for _, imp := range imports {
+			if to, _ := insideModule(imp); within(to, "logrep") && levels[to] >= levels[dir] {
+				t.Errorf("%s (level %d) imports %s (level %d)", dir, levels[dir], to, levels[to])
 			}
-			require.Contains(t, levels, dir, "name its level in arch_test.go")
-			for _, imp := range imports {
-				if to, _ := insideModule(imp); within(to, tree) && levels[to] >= levels[dir] {
-					t.Errorf("%s (level %d) imports %s (level %d)", dir, levels[dir], to, levels[to])
+		}
+	}
+}
+
+func TestProgramsLinkOnlyWhatIsTheirs(t *testing.T) {
+	all := importsOfModule(t)
+	for program, foreign := range map[string]string{"cmd/mtmd": "cmd/mtmctl", "cmd/mtmd/mtm-referee": "internal/node/engine"} {
+		require.Contains(t, all, foreign)
+		linked := []string{program}
+		for i := 0; i < len(linked); i++ {
+			for _, imp := range all[linked[i]] {
+				switch to, inside := insideModule(imp); {
+				case inside && within(to, foreign):
+					t.Errorf("%s, a part of %s, imports %s", linked[i], program, imp)
+				case inside && !slices.Contains(linked, to):
+					linked = append(linked, to)
 				}
 			}
 		}
+		require.Contains(t, linked, "internal/operator/overview")
 	}
-}
-
-func TestDaemonImportsNothingFromMtmctl(t *testing.T) {
-	all := importsOfModule(t)
-	seen := map[string]bool{}
-	var visit func(dir string)
-	visit = func(dir string) {
-		if seen[dir] {
-			return
-		}
-		seen[dir] = true
-		for _, imp := range all[dir] {
-			switch to, inside := insideModule(imp); {
-			case inside && within(to, "cmd/mtmctl"):
-				t.Errorf("%s, a part of mtmd, imports %s: move what both need to cmd/internal", dir, imp)
-			case inside:
-				visit(to)
-			}
-		}
-	}
-	for dir := range all {
-		if within(dir, "cmd/mtmd") {
-			visit(dir)
-		}
-	}
-	require.True(t, seen["cmd/internal/admin"])
 }
 
 func TestDecidingCodeIsPure(t *testing.T) {

@@ -10,14 +10,14 @@ dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 "$apidiff" -m -w "$dir/aliases" mtm
 
-# Three packages of cmd/mtmctl are aliases of those in cmd/internal. apidiff takes such an alias for another type, and does not look behind
+# Three packages of cmd/mtmctl are aliases of those in internal/operator. apidiff takes such an alias for another type, and does not look behind
 # it. So types are compared in a copy of the tree where the packages stand in place of their aliases; the aliases must only lack no name.
 mkdir "$dir/tree"
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x -C "$dir/tree"
 for name in admin overview uninstall; do
 	rm -r "$dir/tree/cmd/mtmctl/$name"
-	mv "$dir/tree/cmd/internal/$name" "$dir/tree/cmd/mtmctl/"
-	grep -rlZ --include='*.go' "\"mtm/cmd/internal/$name\"" "$dir/tree" | xargs -0 sed -i "s|\"mtm/cmd/internal/$name\"|\"mtm/cmd/mtmctl/$name\"|"
+	mv "$dir/tree/internal/operator/$name" "$dir/tree/cmd/mtmctl/"
+	grep -rlZ --include='*.go' "\"mtm/internal/operator/$name\"" "$dir/tree" | xargs -0 sed -i "s|\"mtm/internal/operator/$name\"|\"mtm/cmd/mtmctl/$name\"|"
 done
 (cd "$dir/tree" && "$apidiff" -m -w "$dir/new" mtm)
 

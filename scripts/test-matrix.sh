@@ -18,7 +18,7 @@ for version in $(printf '%s\n' "${!bins[@]}" | sort -n); do
 	echo "=== PostgreSQL $version (${bins[$version]})"
 	MTM_PG_BIN=${bins[$version]} go test -count=1 -timeout 10m -run 'TestCore' ./testcluster/... || failed+=("$version")
 	[ "${bins[$version]}" != "$first" ] || continue
-	MTM_PG_BIN=${bins[$version]} go test -count=1 -timeout 15m ./logrep/... ./sql/... ./cmd/... || failed+=("$version: drivers")
+	MTM_PG_BIN=${bins[$version]} go test -count=1 -timeout 15m ./logrep/... ./sql/... ./internal/... ./cmd/... || failed+=("$version: drivers")
 done
 echo "=== one cluster of all versions"
 all=$(for version in $(printf '%s\n' "${!bins[@]}" | sort -n); do printf '%s:' "${bins[$version]}"; done)

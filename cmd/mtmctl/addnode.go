@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 )
 
 // addResult is what add-node prints.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/overview"
 )
 
 // pluginState is the result of a Nagios plugin, and its exit code.

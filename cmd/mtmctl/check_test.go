@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/overview"
 )
 
 // absentCluster makes MTM_NODES a node that refuses connections.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
 )
 
 // crosscheck is who reaches whom.

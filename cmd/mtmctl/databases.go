@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 )
 
 // listedDatabase is a database, and the nodes whose servers have it.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 )
 
 func newAddDatabase() *cobra.Command {

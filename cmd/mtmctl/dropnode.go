@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 )
 
 func newDropNode() *cobra.Command {

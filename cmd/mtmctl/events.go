@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/cmd/internal/admin"
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
 )
 
 // eventFilter is the flags of events.

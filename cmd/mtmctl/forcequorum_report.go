@@ -7,8 +7,8 @@ import (
 	"text/tabwriter"
 
 	"mtm"
-	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
+	"mtm/internal/operator/admin"
 )
 
 // quorumReport is what force-quorum prints.

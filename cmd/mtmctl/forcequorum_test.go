@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/cmd/internal/admin"
 	"mtm/coordinator"
+	"mtm/internal/operator/admin"
 )
 
 func TestForceQuorumRefusesBadFlags(t *testing.T) {

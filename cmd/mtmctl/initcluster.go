@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 	"mtm/sql/schema"
 )
 

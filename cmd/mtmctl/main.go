@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
-	"mtm/cmd/internal/units"
 	"mtm/cmd/mtmctl/advise"
 	"mtm/cmd/mtmctl/verify"
+	"mtm/internal/operator/admin"
+	"mtm/internal/units"
 )
 
 // The exit codes; they are part of the interface.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 )
 
 func mtmctl(t *testing.T, args ...string) (code int, out, errOut string) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 )
 
 // moveResult is what move-node prints.

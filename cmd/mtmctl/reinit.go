@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
 )
 
 const reinitHelp = `reinit replaces the database and the journal of node NODE by a fresh copy of another node, while the others

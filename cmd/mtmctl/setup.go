@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
 	"mtm/cmd/mtmctl/setup"
+	"mtm/internal/operator/admin"
 	"mtm/testcluster/devcluster"
 )
 

@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"mtm/cmd/internal/admin"
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
 )
 
 // textTable aligns columns, and keeps the text of each cell from controlling the terminal.

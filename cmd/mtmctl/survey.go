@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mtm/cert"
-	"mtm/cmd/internal/admin"
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
 )
 
 // survey asks a whole cluster, starting from the specified nodes.

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
 

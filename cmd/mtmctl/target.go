@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mtm/cert"
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 	"mtm/testcluster/devcluster"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/internal/admin"
-	"mtm/cmd/internal/uninstall"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/uninstall"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"
 )

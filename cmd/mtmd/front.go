@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/cmd/internal/movein"
+	"mtm/internal/operator/movein"
 	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/gateway"

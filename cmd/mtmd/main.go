@@ -11,10 +11,10 @@ import (
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
 
-	"mtm/cmd/mtmd/internal/config"
-	"mtm/cmd/mtmd/internal/logkey"
-	"mtm/cmd/mtmd/internal/program"
-	"mtm/cmd/mtmd/internal/reinit"
+	"mtm/internal/members/reinit"
+	"mtm/internal/node/config"
+	"mtm/internal/node/logkey"
+	"mtm/internal/node/program"
 )
 
 // version is set at link time.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/cmd/mtmd/internal/databases"
-	"mtm/cmd/mtmd/internal/demand"
 	"mtm/coordinator"
+	"mtm/internal/jobs/databases"
+	"mtm/internal/node/demand"
 	"mtm/sql/gateway"
 )
 

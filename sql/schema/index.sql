@@ -4,7 +4,7 @@
 --   _mtm_ready_ID  it has every row and is kept up to date
 --   _mtm_stale_ID  it is to be dropped
 -- A hidden index is not valid, so no plan, foreign key or dump uses it, unless TRUNCATE or a rewrite of its table has rebuilt it.
--- cmd/mtmd/internal/indexbuild builds and drops them.
+-- internal/jobs/indexbuild builds and drops them.
 
 CREATE OR REPLACE FUNCTION mtm.is_hidden_index(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN coalesce(name ~ '^_mtm_(build|ready|stale)_[0-9a-f]{16}$', false);

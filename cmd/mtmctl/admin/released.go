@@ -1,7 +1,7 @@
-// Package admin keeps the released names of mtm/cmd/internal/admin, where they are documented. It adds nothing.
+// Package admin keeps the released names of mtm/internal/operator/admin, where they are documented. It adds nothing.
 package admin
 
-import "mtm/cmd/internal/admin"
+import "mtm/internal/operator/admin"
 
 // The released types.
 type (

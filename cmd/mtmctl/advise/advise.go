@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/overview"
 )
 
 // ErrConnect is wrapped by the error of Run if the server could not be reached, or refused the login.

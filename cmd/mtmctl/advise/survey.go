@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mtm/cmd/internal/overview"
+	"mtm/internal/operator/overview"
 )
 
 // objects is a set of names, in the order in which they were found.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/cmd/internal/movein"
+	"mtm/internal/operator/movein"
 )
 
 const (

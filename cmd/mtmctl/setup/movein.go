@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/cmd/internal/movein"
+	"mtm/internal/operator/movein"
 	"mtm/sql/schema"
 )
 

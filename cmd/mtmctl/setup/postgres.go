@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/cmd/internal/movein"
+	"mtm/internal/operator/movein"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 )

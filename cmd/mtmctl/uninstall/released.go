@@ -1,7 +1,7 @@
-// Package uninstall keeps the released names of mtm/cmd/internal/uninstall, where they are documented. It adds nothing.
+// Package uninstall keeps the released names of mtm/internal/operator/uninstall, where they are documented. It adds nothing.
 package uninstall
 
-import "mtm/cmd/internal/uninstall"
+import "mtm/internal/operator/uninstall"
 
 // The released types.
 type (

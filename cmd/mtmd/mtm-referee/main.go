@@ -1,7 +1,7 @@
-// Command mtm-referee is mtmd --referee without the code of a node, and so needs less memory. It lies below cmd/mtmd to share its internal packages.
+// Command mtm-referee is mtmd --referee without the code of a node, and so needs less memory.
 package main
 
-import "mtm/cmd/mtmd/internal/program"
+import "mtm/internal/node/program"
 
 // version is set at link time.
 var version = "devel"

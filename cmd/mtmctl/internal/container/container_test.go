@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/cert"
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 )
 
 type variables map[string]string

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"mtm/cert"
-	"mtm/cmd/internal/admin"
+	"mtm/internal/operator/admin"
 	"mtm/logrep/conninfo"
 	"mtm/referee"
 	"mtm/sql/schema"

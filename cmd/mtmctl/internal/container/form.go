@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/cmd/internal/admin"
 	"mtm/internal/durable"
+	"mtm/internal/operator/admin"
 	"mtm/internal/retry"
 )
 

@@ -18,9 +18,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/cmd/internal/movein"
 	"mtm/cmd/mtmctl/setup"
 	"mtm/internal/durable"
+	"mtm/internal/operator/movein"
 )
 
 // startPoll is how often a server that starts is tried.

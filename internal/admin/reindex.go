@@ -1,0 +1,146 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/internal/members/membership"
+	"mtm/internal/node/localpg"
+	"mtm/internal/node/logkey"
+	ctl "mtm/internal/operator/admin"
+	"mtm/internal/pgpool"
+	"mtm/sql/gateway"
+	"mtm/sql/statement"
+)
+
+// This file has REINDEX CONCURRENTLY run on every node. It cannot run in a transaction, and changes nothing that anybody sees: so each node runs
+// it for itself, one after another's example, and what fails somewhere is told, and cleaned up there.
+
+// reindexed is the answer to the method reindex.
+type reindexed struct {
+	Code  string `json:"code,omitempty"` // of an error of PostgreSQL's
+	Error string `json:"error,omitempty"`
+}
+
+// ReindexOthers has the other nodes run what this node has run, all at once.
+func (svc *Service) ReindexOthers(ctx context.Context, o gateway.Reindex) (failed []*mtm.Error) {
+	r, err := svc.cfg.Members.Roster()
+	if err != nil {
+		return nil
+	}
+	others := r.Others().IDs()
+	said := make(chan *mtm.Error, len(others))
+	for _, id := range others {
+		go func() { said <- svc.reindexOn(ctx, r, id, o) }()
+	}
+	for range others { // each ends with ctx
+		if e := <-said; e != nil {
+			failed = append(failed, e)
+		}
+	}
+	return failed
+}
+
+func (svc *Service) reindexOn(ctx context.Context, r *membership.Roster, id mtm.NodeID, o gateway.Reindex) *mtm.Error {
+	var a reindexed
+	conn, err := svc.cfg.Members.DialNode(r.Cluster(), id)
+	if err == nil {
+		defer conn.Close() //nolint:errcheck // nothing is lost
+		err = ctl.In(conn, svc.cfg.Database).Call(ctx, "reindex", o, &a)
+	}
+	if err == nil && a.Error != "" {
+		err = errors.New(a.Error)
+	}
+	if err == nil {
+		return nil
+	}
+	svc.cfg.Log.Warn("REINDEX CONCURRENTLY failed on another node", logkey.Node, id, logkey.Error, err)
+	code := a.Code
+	if code == "" {
+		code = mtm.CodeConnectionLost
+	}
+	return &mtm.Error{Code: code, Msg: fmt.Sprintf("node %d did not rebuild its indexes", id), Detail: err.Error(),
+		Hint: "The indexes are unchanged. Repeat the statement, or connect to that node."}
+}
+
+// invalidIndexes are those that a failed REINDEX CONCURRENTLY leaves, among others. Who builds one now would wait for whoever wants to drop it.
+const invalidIndexes = `SELECT indexrelid::int8 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+	WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$'
+	AND NOT EXISTS (SELECT FROM pg_stat_progress_create_index p WHERE p.datname = current_database() AND p.relid = i.indrelid)`
+
+// reindex runs it here, as the user who ran it elsewhere. What is not there is somebody's temporary table.
+func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, error) {
+	stmts, ok := statement.Split(o.Text)
+	if !ok || len(stmts) != 1 || !stmts[0].Has(statement.Everywhere) {
+		return reindexed{}, fmt.Errorf("%.100q is not a REINDEX CONCURRENTLY statement", o.Text)
+	}
+	conn, err := svc.cfg.Connect(ctx, pgpool.Reindex)
+	if err != nil {
+		return reindexed{}, err
+	}
+	defer localpg.CloseNow(conn)
+	rows, _ := conn.Query(ctx, invalidIndexes)
+	before, err := pgx.CollectRows(rows, pgx.RowTo[int64])
+	if err == nil {
+		_, err = conn.Exec(ctx, "SELECT set_config('search_path', $1, false)", o.SearchPath)
+	}
+	for _, sql := range []string{
+		"SET SESSION AUTHORIZATION " + pgx.Identifier{o.SessionUser}.Sanitize(), "SET ROLE " + pgx.Identifier{o.Role}.Sanitize(), o.Text,
+	} {
+		if err == nil {
+			_, err = conn.PgConn().Exec(ctx, sql).ReadAll()
+		}
+	}
+	var pg *pgconn.PgError
+	switch {
+	case err == nil:
+		return reindexed{}, nil
+	case errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "42704"):
+		return reindexed{}, nil
+	}
+	go svc.TidyIndexes(before)
+	if pg != nil {
+		return reindexed{Code: pg.Code, Error: pg.Message}, nil
+	}
+	return reindexed{}, err
+}
+
+// tidyFor is for how long an index that is to go is waited for: its readers may take their time.
+const tidyFor = time.Minute
+
+// TidyIndexes drops what a failed REINDEX CONCURRENTLY left on this node, where the other nodes have nothing to drop; before is left alone.
+func (svc *Service) TidyIndexes(before []int64) {
+	ctx, cancel := context.WithTimeout(context.Background(), tidyFor)
+	defer cancel()
+	if err := svc.dropInvalid(ctx, before); err != nil {
+		svc.cfg.Log.Warn("a failed REINDEX CONCURRENTLY left invalid indexes", logkey.Error, err)
+	}
+}
+
+// dropInvalid drops the invalid indexes but those of before; nil: it is not known which were there, so none.
+func (svc *Service) dropInvalid(ctx context.Context, before []int64) error {
+	conn, err := svc.cfg.Connect(ctx, pgpool.Reindex)
+	if err != nil {
+		return err
+	}
+	defer localpg.CloseNow(conn)
+	rows, _ := conn.Query(ctx, `SELECT x::regclass::text FROM (`+invalidIndexes+`) i (x) WHERE x <> ALL ($1::int8[])`, before)
+	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return err
+	}
+	if _, err := conn.Exec(ctx, "SET session_replication_role = replica"); err != nil {
+		return err
+	}
+	for _, name := range names {
+		_, dropErr := conn.Exec(ctx, "DROP INDEX CONCURRENTLY IF EXISTS "+name) // by itself: it can be in no transaction
+		err = errors.Join(err, dropErr)
+	}
+	return err
+}

@@ -1,0 +1,132 @@
+package pgmonitor
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/journal"
+	"mtm/internal/node/localpg"
+	"mtm/internal/node/logkey"
+	"mtm/internal/node/store"
+	"mtm/internal/operator/movein"
+	"mtm/internal/pgpool"
+	"mtm/logrep"
+	"mtm/sql/schema"
+)
+
+// Config is what a Monitor needs.
+type Config struct {
+	DataDir string // for messages
+	Journal *journal.Journal
+	Store   *store.Store
+	Connect localpg.ConnectFunc
+	Log     *slog.Logger
+
+	Incident func(text string) // records that the nodes may differ
+	Gateway  func() movein.Gateway
+	Status   func() *coordinator.Status
+	Excluded func() []string // the databases that are local on purpose
+
+	Replicated    func(context.Context) ([]schema.Database, error) // the databases beside the home
+	UpgradeOthers func(context.Context) error                      // their schemas
+}
+
+// Monitor watches the local PostgreSQL.
+type Monitor struct {
+	cfg     Config
+	past    *pasts // set by Verify
+	advisor advisor
+	shared  atomic.Pointer[sharedLook]
+	outage  outage
+}
+
+// New makes a Monitor. Until Verify has succeeded only Warnings and Outage may be called.
+func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
+
+// Facts is what Verify finds.
+type Facts struct {
+	localpg.Facts
+	Outdated bool // the schema mtm is of another version of mtmd
+}
+
+// Verify waits until PostgreSQL answers, and fails if it or the journal is not the one that this node last ran with.
+func (mon *Monitor) Verify(ctx context.Context, cluster *store.Cluster) (Facts, error) {
+	err := mon.meetVerdict()
+	if err != nil {
+		return Facts{}, err
+	}
+	if mon.past, err = mon.loadPasts(); err != nil {
+		return Facts{}, err
+	}
+	return mon.meetPostgres(ctx, cluster)
+}
+
+// Hooks is how the Monitor acts on the node.
+type Hooks struct {
+	Capture     *logrep.Capture
+	Stuck       func() error                           // why the node cannot commit although PostgreSQL answers
+	Suspend     func(error)                            // PostgreSQL is unavailable
+	Resume      func()                                 // it is back
+	Reconnected func()                                 // the monitor's session broke, so others may have
+	Check       func(context.Context, *pgx.Conn) error // is run every few seconds, with a lock timeout
+	AbortAll    func(*mtm.Error)                       // aborts the transactions of all clients
+}
+
+// Parts must all run while the node is a member. They fail if PostgreSQL was replaced by an older copy.
+func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
+	look := &lookout{
+		connect: func(ctx context.Context) (*pgx.Conn, error) { return mon.connectKnown(ctx, pgpool.Lookout) },
+		capture: h.Capture, past: mon.past, note: mon.noteJournal, log: mon.cfg.Log,
+	}
+	watch := &pgWatch{
+		connect: func(ctx context.Context) (*pgx.Conn, error) {
+			conn, err := mon.connectKnown(ctx, pgpool.Watch)
+			mon.outage.update(err)
+			return conn, err
+		},
+		resume: func() {
+			mon.outage.set(nil)
+			h.Resume()
+		},
+		suspend: func(err error) {
+			mon.outage.suspended(err)
+			h.Suspend(err)
+			if err := mon.past.away(); err != nil {
+				mon.cfg.Log.Warn("could not persist the WAL position", logkey.Error, err)
+			}
+		},
+		late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
+	}
+	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }}
+}
+
+// Warnings lists what an operator must correct in PostgreSQL although the node runs.
+func (mon *Monitor) Warnings() []string {
+	return slices.Concat(mon.advisor.ofServer.list(), mon.advisor.ofClients.list())
+}
+
+// stopLimit bounds NoteEnd.
+const stopLimit = time.Second
+
+// NoteEnd: this node has done what it does in PostgreSQL. Where that cannot be noted, the next start takes it for a crash.
+func (mon *Monitor) NoteEnd(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, stopLimit)
+	defer cancel()
+	conn, err := mon.cfg.Connect(ctx, pgpool.Stop)
+	if err == nil {
+		if err = mon.past.stopped(ctx, conn); err == nil {
+			err = mon.noteJournal(ctx, conn)
+		}
+		localpg.CloseNow(conn)
+	}
+	if err != nil {
+		mon.cfg.Log.Warn("could not persist WAL and journal positions", logkey.Error, err)
+	}
+}

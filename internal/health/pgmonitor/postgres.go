@@ -1,0 +1,135 @@
+package pgmonitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/internal/node/events"
+	"mtm/internal/node/localpg"
+	"mtm/internal/node/logkey"
+	"mtm/internal/node/store"
+	"mtm/internal/operator/overview"
+	"mtm/internal/pgpool"
+	"mtm/internal/retry"
+	"mtm/sql/schema"
+)
+
+var taskUpgrade = retry.Task{
+	Failure: "could not upgrade schema mtm yet", Level: slog.LevelWarn, Slow: true,
+	Hint: "The node serves no client until it can. End the sessions that hold locks in schema mtm, or remove the other cause.",
+}
+
+// connectKnown connects to a PostgreSQL that is what it was; goneBackError: it is not.
+func (mon *Monitor) connectKnown(ctx context.Context, use pgpool.Use) (*pgx.Conn, error) {
+	conn, err := mon.cfg.Connect(ctx, use)
+	if err != nil {
+		return nil, err
+	}
+	if err := mon.past.met(ctx, conn); err != nil {
+		localpg.CloseNow(conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// meetPostgres waits until PostgreSQL answers, and makes sure that it is the one that the journal belongs to.
+func (mon *Monitor) meetPostgres(ctx context.Context, cluster *store.Cluster) (Facts, error) {
+	defer mon.outage.set(nil)
+	for said := false; ; {
+		facts, err := mon.meet(ctx, cluster)
+		if err == nil {
+			return facts, nil
+		}
+		if _, hinted := errors.AsType[*goneBackError](err); Unusable(err) && !hinted {
+			return facts, fmt.Errorf("setting postgres: %w; if the node's database is lost, %s", err, store.AddAnew)
+		}
+		if permanent(err) {
+			return facts, fmt.Errorf("setting postgres: %w", err)
+		}
+		mon.outage.set(err)
+		if !said {
+			mon.cfg.Log.Warn("waiting for PostgreSQL", events.Key, overview.EventPostgres, logkey.Error, err)
+			said = true
+		}
+		select {
+		case <-ctx.Done():
+			return facts, ctx.Err()
+		case <-time.After(localpg.Retry):
+		}
+	}
+}
+
+func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, err error) {
+	conn, err := mon.cfg.Connect(ctx, pgpool.Start)
+	if err != nil {
+		return f, err
+	}
+	defer localpg.CloseNow(conn)
+	if f.Facts, err = localpg.FactsOf(ctx, conn); err != nil {
+		return f, err
+	}
+	if f.SystemID != cluster.SystemIdentifier {
+		return f, &goneBackError{fmt.Errorf("PostgreSQL (system identifier %s) is not the server that the journal in %s belongs to (%s): "+
+			"they must be kept, and restored, together; for a fresh copy on this server, %s", f.SystemID, mon.cfg.DataDir, cluster.SystemIdentifier, store.AddAnew)}
+	}
+	home, err := mon.checkHome(ctx, conn, cluster)
+	if err != nil {
+		return f, err
+	}
+	if err := mon.meetJournal(ctx, conn); err != nil { // first: an older copy may take a sound PostgreSQL for another one
+		return f, err
+	}
+	if err := mon.past.met(ctx, conn); err != nil {
+		return f, err
+	}
+	if f.Outdated, err = schema.Outdated(ctx, conn); err != nil || cluster.Home != 0 {
+		return f, err
+	}
+	cluster.Home = home
+	return f, mon.cfg.Store.SaveCluster(cluster)
+}
+
+// UpgradeSchema runs beside the other parts: it needs locks that a commit of an earlier life may keep until they have ended it.
+func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
+	defer taskUpgrade.Succeeded(mon.cfg.Log)
+	for {
+		conn, err := mon.connectKnown(ctx, pgpool.Upgrade)
+		if err == nil {
+			if err = mon.noteLocalObjects(ctx, conn); err == nil {
+				err = mon.cfg.UpgradeOthers(ctx) // first: only the home is asked whether it is outdated
+			}
+			if err == nil {
+				err = schema.Upgrade(ctx, conn)
+			}
+			if err == nil {
+				err = mon.noteJournal(ctx, conn) // the lookout may have come before the table
+			}
+			localpg.CloseNow(conn)
+		}
+		if err == nil {
+			mon.cfg.Log.Info("upgraded schema mtm")
+			return nil
+		}
+		taskUpgrade.Failed(mon.cfg.Log, err)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(localpg.Retry):
+		}
+	}
+}
+
+// permanent reports whether waiting will not help: a wrong password, role or database, or a schema mtm that is not of this cluster, or of a newer mtmd.
+func permanent(err error) bool {
+	var pg *pgconn.PgError
+	var ours *mtm.Error
+	back := (*goneBackError)(nil)
+	return errors.As(err, &back) || errors.As(err, &ours) || errors.As(err, &pg) && (pg.Code[:2] == "28" || pg.Code == "3D000" || pg.Code == "42501")
+}

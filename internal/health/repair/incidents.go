@@ -1,0 +1,157 @@
+package repair
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"mtm"
+	"mtm/internal/durable"
+	"mtm/internal/node/events"
+	"mtm/internal/node/logkey"
+	"mtm/internal/operator/overview"
+)
+
+const (
+	incidentsFile = "incidents.json"
+	// mutedFor is for how long after an incident capture reports no other.
+	mutedFor = time.Second
+)
+
+// record is the content of the file.
+type record struct {
+	Total   uint64    `json:"total"`
+	Cleared uint64    `json:"cleared"`
+	Last    string    `json:"last"`
+	At      time.Time `json:"at"`
+	Through mtm.LSN   `json:"through,omitempty"` // where the last transaction ends that was reported or muted
+}
+
+// Incidents is the node's durable count of incidents, and of those that an operator has cleared. It is safe for concurrent use.
+type Incidents struct {
+	path    string
+	log     *slog.Logger
+	writing sync.Mutex
+	now     atomic.Pointer[record] // readers do not wait for the disk
+}
+
+// OpenIncidents reads the record in dataDir. A record that cannot be read counts as an incident, because it may have held one.
+func OpenIncidents(dataDir string, log *slog.Logger) *Incidents {
+	in := &Incidents{path: filepath.Join(dataDir, incidentsFile), log: log}
+	var r record
+	data, err := os.ReadFile(in.path)
+	if err == nil {
+		err = json.Unmarshal(data, &r)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r = record{Total: 1, Last: fmt.Sprintf("unknown, because %s cannot be read: %v", in.path, err), At: time.Now()}
+	}
+	in.now.Store(&r)
+	return in
+}
+
+// Record adds an incident.
+func (in *Incidents) Record(text string) {
+	in.writing.Lock()
+	defer in.writing.Unlock()
+	r := *in.now.Load()
+	r.Total, r.Last, r.At = r.Total+1, text, time.Now()
+	in.now.Store(&r)
+	if err := in.save(r); err != nil {
+		in.log.Warn("could not store an incident: its warning will end when mtmd stops", logkey.Error, err)
+	}
+}
+
+// Once implements logrep.Config.ReportOnce. The position of a muted incident is stored with the next change, such as its clearing.
+func (in *Incidents) Once(end mtm.LSN, report func()) {
+	before := *in.now.Load()
+	if end <= before.Through {
+		return
+	}
+	report()
+	in.writing.Lock()
+	defer in.writing.Unlock()
+	r := *in.now.Load()
+	r.Through = end
+	in.now.Store(&r)
+	if r.Total > before.Total {
+		_ = in.save(r) // Record has logged why it cannot; the incident may then be reported again
+	}
+}
+
+// Problems returns the warning of a node with incidents that were not cleared.
+func (in *Incidents) Problems() []overview.Warning {
+	r := in.now.Load()
+	if r.Total <= r.Cleared {
+		return nil
+	}
+	count := "a write"
+	if n := r.Total - r.Cleared; n > 1 {
+		count = fmt.Sprintf("at least %d writes", n)
+	}
+	return []overview.Warning{{
+		Severity: overview.Critical, Code: overview.CodeIncidents,
+		Message: fmt.Sprintf("%s bypassed the gateway, so the nodes may differ; last incident, at %s: %s", count, r.At.UTC().Format(time.RFC3339), r.Last),
+		Hint:    "Run mtmctl verify --clear-incidents. If rows differ, run mtmctl verify --repair-from N, where node N has the right ones.",
+	}}
+}
+
+// settled returns the record, once the writes that were muted by its last incident are in the past.
+func (in *Incidents) settled(ctx context.Context) (record, error) {
+	r := *in.now.Load()
+	select {
+	case <-ctx.Done():
+		return r, ctx.Err()
+	case <-time.After(min(mutedFor, time.Until(r.At.Add(mutedFor)))):
+		return r, nil
+	}
+}
+
+// clear clears the first upTo incidents. Later ones stay.
+func (in *Incidents) clear(upTo uint64) (record, error) {
+	in.writing.Lock()
+	defer in.writing.Unlock()
+	r := *in.now.Load()
+	if upTo = min(upTo, r.Total); upTo <= r.Cleared {
+		return r, nil
+	}
+	count := upTo - r.Cleared
+	r.Cleared = upTo
+	if err := in.save(r); err != nil {
+		return r, err
+	}
+	in.now.Store(&r)
+	in.log.Info("incidents cleared", events.Key, overview.EventRepair, "count", count)
+	return r, nil
+}
+
+// forget clears all incidents, and their position: the node may get another server, whose WAL is shorter.
+func (in *Incidents) forget() error {
+	if r, err := in.clear(math.MaxUint64); err != nil || r.Through == 0 {
+		return err
+	}
+	in.writing.Lock()
+	defer in.writing.Unlock()
+	r := *in.now.Load()
+	r.Through = 0
+	in.now.Store(&r)
+	return in.save(r)
+}
+
+// save replaces the file, so that a crash leaves the old or the new record.
+func (in *Incidents) save(r record) error {
+	data, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(in.path, data)
+}

@@ -1,0 +1,169 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/events"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
+	"mtm/logrep"
+	"mtm/logrep/rowsync"
+	"mtm/proto/mtmpb"
+	"mtm/sql/notify"
+)
+
+// Core is the state machine, as engine.Engine offers it.
+type Core interface {
+	Status() *coordinator.Status
+	// HaveNow returns all that is committed here.
+	HaveNow(context.Context) (notify.Position, error)
+	// Caught blocks until this node is online and has finished all that another had.
+	Caught(context.Context, notify.Position) error
+}
+
+// Config is what a Service needs.
+type Config struct {
+	NodeID    mtm.NodeID
+	Core      Core
+	Dial      func(mtm.NodeID) (*admin.Conn, error)
+	Logrep    func() logrep.Config
+	Incidents *Incidents
+	Log       *slog.Logger
+}
+
+// Service implements the gRPC service Repair.
+type Service struct {
+	mtmpb.UnimplementedRepairServer
+	cfg  Config
+	turn chan struct{} // holds a token during a repair
+}
+
+const (
+	turnWait     = 10 * time.Second // for the previous repair to end
+	pollInterval = 100 * time.Millisecond
+)
+
+// New makes a Service. It starts no goroutine.
+func New(cfg Config) *Service { return &Service{cfg: cfg, turn: make(chan struct{}, 1)} }
+
+// Register adds the service to s.
+func (svc *Service) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterRepairServer(s, svc) }
+
+// takeTurn keeps two repairs from inserting the same row twice, and a source from being mended while it is read.
+func (svc *Service) takeTurn(ctx context.Context) (release func(), err error) {
+	select {
+	case svc.turn <- struct{}{}:
+		return func() { <-svc.turn }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(turnWait):
+		return nil, fmt.Errorf("node %d takes part in another repair: wait until that has ended", svc.cfg.NodeID)
+	}
+}
+
+// RepairTable implements the service Repair.
+func (svc *Service) RepairTable(req *mtmpb.RepairTableRequest, out grpc.ServerStreamingServer[mtmpb.RepairedRows]) error {
+	if id := req.GetSource(); id < 1 || id > mtm.MaxNodes || mtm.NodeID(id) == svc.cfg.NodeID {
+		return admin.Refusal(fmt.Errorf("the source is node %d: it must be another node of the cluster", id))
+	}
+	send := func(c rowsync.Counts) error {
+		return out.Send(&mtmpb.RepairedRows{Inserted: c.Inserted, Updated: c.Updated, Deleted: c.Deleted})
+	}
+	done, err := svc.repair(out.Context(), mtm.NodeID(req.GetSource()), rowsync.Job{
+		Table: req.GetTable(), DryRun: req.GetDryRun(),
+		Progress: func(c rowsync.Counts) { _ = send(c) }, // a caller that is gone ends the context
+	})
+	if !req.GetDryRun() && done != (rowsync.Counts{}) {
+		svc.cfg.Log.Info("repaired rows", events.Key, overview.EventRepair, "table", req.GetTable(), "source", req.GetSource(),
+			"inserted", done.Inserted, "updated", done.Updated, "deleted", done.Deleted)
+	}
+	sendErr := send(done)
+	if err != nil {
+		return admin.Refusal(err)
+	}
+	return sendErr
+}
+
+func (svc *Service) repair(ctx context.Context, source mtm.NodeID, job rowsync.Job) (done rowsync.Counts, err error) {
+	if err := svc.bothOnline(source); err != nil {
+		return done, err
+	}
+	release, err := svc.takeTurn(ctx)
+	if err != nil {
+		return done, err
+	}
+	defer release()
+	conn, err := svc.cfg.Dial(source)
+	if err != nil {
+		return done, err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, stop := svc.whileBothOnline(ctx, source)
+	defer stop()
+	job.Open = func(ctx context.Context) (rowsync.Source, error) {
+		return openRemote(ctx, conn.Repair(), source, svc.cfg.Core, job.Table)
+	}
+	done, err = logrep.NewRowSync(svc.cfg.Logrep()).Repair(ctx, job)
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return done, err
+}
+
+func (svc *Service) bothOnline(source mtm.NodeID) error {
+	absent := svc.cfg.NodeID
+	if st := svc.cfg.Core.Status(); st != nil && st.Status == mtm.StatusOnline {
+		if st.Generation.Members.Has(source) {
+			return nil
+		}
+		absent = source
+	}
+	return fmt.Errorf("node %d is not online: repeat the command when it is, or give it a fresh copy with mtmctl reinit", absent)
+}
+
+// whileBothOnline returns a context that ends when this node or the source leaves the cluster. That bounds every wait for the source.
+func (svc *Service) whileBothOnline(ctx context.Context, source mtm.NodeID) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(pollInterval):
+			}
+			if err := svc.bothOnline(source); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	return ctx, func() { cancel(nil); watcher.Wait() }
+}
+
+// ForgetIncidents is for a node that belongs to no cluster: its earlier incidents say nothing about the data that it will get.
+func (svc *Service) ForgetIncidents() error {
+	return svc.cfg.Incidents.forget()
+}
+
+// GetIncidents implements the service Repair.
+func (svc *Service) GetIncidents(ctx context.Context, _ *mtmpb.GetIncidentsRequest) (*mtmpb.IncidentRecord, error) {
+	r, err := svc.cfg.Incidents.settled(ctx)
+	return &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared}, err
+}
+
+// ClearIncidents implements the service Repair.
+func (svc *Service) ClearIncidents(_ context.Context, req *mtmpb.ClearIncidentsRequest) (*mtmpb.IncidentRecord, error) {
+	r, err := svc.cfg.Incidents.clear(req.GetUpTo())
+	if err != nil {
+		return nil, admin.Refusal(err)
+	}
+	return &mtmpb.IncidentRecord{Total: r.Total, Cleared: r.Cleared}, nil
+}

@@ -1,0 +1,45 @@
+package reporting
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"mtm"
+	"mtm/cert"
+	"mtm/internal/node/logkey"
+	"mtm/internal/node/store"
+	ctl "mtm/internal/operator/admin"
+)
+
+// TellFailedStart is Reporter.Exiting for an mtmd that could not open its journal. peers overrides the stored addresses.
+func TellFailedStart(stored store.Config, peers map[mtm.NodeID]string, certs cert.Files, why error, log *slog.Logger) {
+	cluster := store.PeekCluster(stored)
+	if cluster == nil {
+		return
+	}
+	var told sync.WaitGroup
+	for _, n := range cluster.Nodes {
+		if n.ID != stored.NodeID && !n.Gone() {
+			dial := func() (*ctl.Conn, error) { return ctl.Dial(cmp.Or(peers[n.ID], n.Peer), int(n.ID), certs) }
+			told.Go(func() { tellExit(context.Background(), n.ID, dial, why.Error(), exitWait, log) })
+		}
+	}
+	told.Wait()
+}
+
+// tellExit tells a node why this mtmd exits, for at most wait, even if ctx has ended.
+func tellExit(ctx context.Context, to mtm.NodeID, dial func() (*ctl.Conn, error), failure string, wait time.Duration, log *slog.Logger) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait)
+	defer cancel()
+	conn, err := dial()
+	if err == nil {
+		err = errors.Join(conn.ReportExit(ctx, failure), conn.Close())
+	}
+	if err != nil {
+		log.Debug("could not tell a node why mtmd exits", logkey.Node, to, logkey.Error, err)
+	}
+}

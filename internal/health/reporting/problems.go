@@ -1,0 +1,174 @@
+package reporting
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/engine"
+	"mtm/internal/node/localpg"
+	ctl "mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
+)
+
+const (
+	certificateWarn     = 30 * 24 * time.Hour
+	certificateCritical = 7 * 24 * time.Hour
+
+	// A disk is low with less than both diskLow bytes and 1/diskLowShare of its size free, and full with less than diskFull.
+	diskLow      = 2 << 30
+	diskLowShare = 10
+	diskFull     = 64 << 20
+)
+
+const aloneDetail = "it continues alone under the referee's grant: its commits are not replicated until the other node returns"
+
+func warn(code overview.Code, message, hint string) overview.Warning {
+	return overview.Warning{Severity: overview.Warn, Code: code, Message: message, Hint: hint}
+}
+
+// problems is what the node knows to be wrong with itself. The cause that keeps it from serving comes first.
+func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
+	if err := rep.outage(); err != nil {
+		all = append(all, warn(overview.CodePostgresDown, "PostgreSQL is unavailable: "+strings.Join(strings.Fields(err.Error()), " "),
+			outageHint(err)))
+	}
+	if state := rep.drain(); state != "" {
+		all = append(all, warn(overview.CodeDraining, "it is "+state+", and turns new sessions away",
+			fmt.Sprintf("To serve again, run mtmctl drain %d --undo, or restart mtmd.", rep.cfg.NodeID)))
+	}
+	for _, check := range rep.cfg.Checks {
+		all = append(all, check()...)
+	}
+	if !slices.ContainsFunc(all, overview.Warning.StopsNode) {
+		all = append(all, rep.whyNotServing(s)...)
+	}
+	all = append(all, rep.retryProblems()...)
+	if s != nil {
+		if s.Held {
+			all = append(all, warn(overview.CodePaused, "elections are paused", "Run mtmctl resume when the work is done."))
+		}
+		if s.Generation.Sole() && s.Generation.Members.Has(rep.cfg.NodeID) && s.Status == mtm.StatusOnline && rep.outage() == nil {
+			all = append(all, warn(overview.CodeAlone, aloneDetail, ""))
+		}
+		for _, text := range rep.cfg.Warnings() {
+			all = append(all, warn(overview.CodeConfiguration, text, ""))
+		}
+	}
+	if w := rep.seen.certificate.Load(); w != nil {
+		all = append(all, certificateProblems(w.Expiry(), time.Now())...)
+	}
+	for _, d := range rep.disks() {
+		all = append(all, d.problems()...)
+	}
+	return all
+}
+
+func outageHint(err error) string {
+	if pg, is := errors.AsType[*pgconn.PgError](err); is && strings.HasPrefix(pg.Code, "28") {
+		return localpg.LoginHint
+	}
+	return "Start PostgreSQL, or see its log. The node then rejoins by itself."
+}
+
+func (rep *Reporter) drain() string {
+	if rep.cfg.Drain == nil {
+		return ""
+	}
+	return rep.cfg.Drain()
+}
+
+// whyNotServing is the cause that the state machine knows, unless that lies with other nodes.
+func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
+	told := ""
+	if e := rep.cfg.Core.Refusal(); e != nil {
+		told = e.Detail
+	}
+	switch {
+	case s == nil && told != "" && len(rep.storedNodes()) == 0:
+		return []overview.Warning{warn(overview.CodeNotInCluster, told, "")}
+	case s == nil && told != "":
+		return []overview.Warning{warn(overview.CodeNotServing, told, "")}
+	case s == nil:
+	case s.Superseded:
+		return []overview.Warning{warn(overview.CodeDropped, engine.SupersededDetail, fmt.Sprintf("mtmctl reinit %d gives it a fresh copy.", s.ID))}
+	case s.Sealed:
+		return []overview.Warning{warn(overview.CodeNotServing, engine.SealedDetail, "")}
+	case s.Dropped:
+		return []overview.Warning{warn(overview.CodeDropped, engine.DroppedDetail, "Stop its mtmd, and remove it from --node and MTM_NODES. Or bring it back with mtmctl reinit.")}
+	case s.Truncated:
+		return []overview.Warning{warn(overview.CodeTooFarBehind, engine.TruncatedDetail, "")}
+	case s.NoSlot:
+		return []overview.Warning{warn(overview.CodeNoSlot, "its replication slot is being created, which requires all open and prepared transactions to end",
+			"If this lasts, see the log of its mtmd.")}
+	case s.Status != mtm.StatusOnline && s.Status != mtm.StatusIsolated && s.Donor == 0 && s.Behind == 0 && told != "": // as during an upgrade of schema mtm
+		return []overview.Warning{warn(overview.CodeNotServing, told, "")}
+	}
+	return nil
+}
+
+func certificateProblems(expiry, now time.Time) []overview.Warning {
+	left := expiry.Sub(now)
+	if left >= certificateWarn {
+		return nil
+	}
+	w := warn(overview.CodeCertificate, "its certificate expires in "+overview.Span(left), "Renew it with mtmctl cert issue. mtmd needs no restart.")
+	if left < certificateCritical {
+		w.Severity = overview.Critical
+	}
+	if left <= 0 {
+		w.Message = "its certificate has expired: it cannot make new connections to other nodes"
+	}
+	return []overview.Warning{w}
+}
+
+// disk is the file system of a directory.
+type disk struct {
+	name       string // the label of its metrics
+	path       string
+	free, size int64
+}
+
+func (rep *Reporter) disks() []disk {
+	if disks := rep.seen.disks.Load(); disks != nil {
+		return *disks
+	}
+	return nil
+}
+
+// measureDisks leaves out a directory that mtmd may not look at.
+func (rep *Reporter) measureDisks() {
+	wanted := []disk{{name: "data_dir", path: rep.cfg.Monitoring.DataDir}}
+	if pg := rep.seen.server.Load(); pg != nil && pg.dataDir != "" {
+		wanted = append(wanted, disk{name: "postgres", path: pg.dataDir})
+	}
+	var disks []disk
+	for _, d := range wanted {
+		var fs syscall.Statfs_t
+		if syscall.Statfs(d.path, &fs) == nil && fs.Blocks > 0 {
+			d.free, d.size = int64(fs.Bavail)*fs.Bsize, int64(fs.Blocks)*fs.Bsize
+			disks = append(disks, d)
+		}
+	}
+	rep.seen.disks.Store(&disks)
+}
+
+func (d disk) problems() []overview.Warning {
+	w := warn(overview.CodeDiskSpace, "", "Free some space. A node whose disk is full leaves the cluster.")
+	switch {
+	case d.free < diskFull:
+		w.Severity, w.Message = overview.Critical, fmt.Sprintf("the disk of %s is full: %s are free", d.path, ctl.Size(d.free))
+	case d.free < diskLow && d.free < d.size/diskLowShare:
+		w.Message = fmt.Sprintf("the disk of %s is nearly full: %s are free", d.path, ctl.Size(d.free))
+	default:
+		return nil
+	}
+	return []overview.Warning{w}
+}

@@ -1,0 +1,119 @@
+package reporting
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/engine"
+	"mtm/internal/node/events"
+	"mtm/internal/operator/overview"
+)
+
+// fixedCore is a state machine with a given status.
+type fixedCore struct {
+	*engine.Engine
+	status coordinator.Status
+}
+
+func (c fixedCore) Status() *coordinator.Status { return &c.status }
+func (fixedCore) Refusal() *mtm.Error           { return nil }
+
+func statusOf(status mtm.Status, num uint64, members, configured mtm.NodeSet) coordinator.Status {
+	return coordinator.Status{ID: 1, Status: status, Connected: members, Generation: mtm.Generation{Num: num, Members: members, Configured: configured}}
+}
+
+func reporterOf(t *testing.T, s coordinator.Status) *Reporter {
+	log := events.Open(t.TempDir(), 1, slog.New(slog.DiscardHandler))
+	t.Cleanup(log.Close)
+	return New(Config{
+		NodeID: 1, Version: "1.0", Core: fixedCore{engine.New(engine.Config{NodeID: 1}), s}, Warnings: func() []string { return nil },
+		ClusterLocks: func() bool { return false }, Leader: func() mtm.NodeID { return 0 }, Monitoring: Monitoring{Events: log},
+	})
+}
+
+func TestDetailNamesTheCauseAndNotTheLostLinks(t *testing.T) {
+	s := statusOf(mtm.StatusIsolated, 1, mtm.Nodes(1, 2, 3), mtm.Nodes(1, 2, 3))
+	s.Connected = mtm.Nodes(1)
+	rep := reporterOf(t, s)
+	require.Equal(t, "nodes {2,3} are unreachable", rep.Report().Detail)
+	rep.cfg.Drain = func() string { return "drained" }
+	require.Contains(t, rep.Report().Detail, "it is drained")
+	rep.cfg.Monitoring.Outage = func() error { return errors.New("failed:\n\tconnection refused") }
+	require.Equal(t, "PostgreSQL is unavailable: failed: connection refused", rep.Report().Detail)
+}
+
+func TestSoleNodeWithoutPostgresDoesNotServe(t *testing.T) {
+	rep := reporterOf(t, statusOf(mtm.StatusOnline, 1, mtm.Nodes(1), mtm.Nodes(1)))
+	require.True(t, rep.serves(rep.Report()))
+	rep.cfg.Monitoring.Outage = func() error { return errors.New("down") }
+	require.False(t, rep.serves(rep.Report()))
+}
+
+func severities(warnings []overview.Warning) (all string) {
+	for _, w := range warnings {
+		all += string(w.Severity)
+	}
+	return all
+}
+
+func TestThresholds(t *testing.T) {
+	now := time.Now()
+	for days, want := range map[int]string{31: "", 29: "warning", 6: "critical", -1: "critical"} {
+		require.Equal(t, want, severities(certificateProblems(now.AddDate(0, 0, days), now)), "%d days", days)
+	}
+	for d, want := range map[disk]string{
+		{free: 3 << 30, size: 1 << 40}: "", {free: 1 << 30, size: 4 << 30}: "", {free: 1 << 30, size: 1 << 40}: "warning", {free: 1 << 20, size: 1 << 30}: "critical",
+	} {
+		require.Equal(t, want, severities(d.problems()), "%+v", d)
+	}
+}
+
+func TestChangesOfStatusBecomeEvents(t *testing.T) {
+	all, two := mtm.Nodes(1, 2, 3), mtm.Nodes(1, 2)
+	rep := reporterOf(t, coordinator.Status{})
+	h := rep.newStatusHistory()
+	h.note(statusOf(mtm.StatusOnline, 1, all, all))
+	h.note(statusOf(mtm.StatusRecovery, 2, two, all))
+	h.note(statusOf(mtm.StatusOnline, 2, two, all))
+	rep.newStatusHistory().note(statusOf(mtm.StatusDisabled, 3, mtm.Nodes(1), two)) // after a restart
+	full := []overview.Warning{warn(overview.CodeDiskSpace, "full", "")}
+	rep.noteProblems(nil, full)
+	rep.noteProblems(full, full)
+	rep.noteProblems(full, nil)
+	var got []string
+	for _, e := range rep.cfg.Monitoring.Events.All() {
+		got = append(got, e.Message)
+	}
+	require.Equal(t, []string{
+		"mtmd 1.0 started", "connected to node 2", "connected to node 3", "generation 1: members 1,2,3", "status: online",
+		"lost the link to node 3", "generation 2: members 1,2, without node 3",
+		"generation 3: members 1, without node 2", "node 3 was dropped", "full", "no longer true: full",
+	}, got)
+}
+
+func TestOverviewIsCached(t *testing.T) {
+	rep := reporterOf(t, statusOf(mtm.StatusOnline, 1, mtm.Nodes(1), mtm.Nodes(1)))
+	require.Equal(t, []int{1}, rep.Overview(t.Context()).Serving())
+	rep.record(overview.EventStatus, overview.Notice, "later")
+	rep.cache.last.Time = time.Now().Add(time.Hour) // however slow the machine is
+	require.Len(t, rep.Overview(t.Context()).Events, 1)
+	rep.cache.last.Time = time.Now().Add(-overviewFresh)
+	require.Len(t, rep.Overview(t.Context()).Events, 2)
+}
+
+func TestStatesOfTheCoreAreNamed(t *testing.T) {
+	for detail, s := range map[string]coordinator.Status{
+		engine.DroppedDetail: {Dropped: true}, engine.SupersededDetail: {Dropped: true, Superseded: true},
+		engine.SealedDetail: {Sealed: true}, engine.TruncatedDetail: {Truncated: true},
+	} {
+		r := reporterOf(t, s).Report()
+		require.Equal(t, detail, r.Detail)
+		require.True(t, r.Problems[0].StopsNode())
+	}
+}

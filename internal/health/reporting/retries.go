@@ -1,0 +1,57 @@
+package reporting
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/node/localpg"
+	"mtm/internal/operator/overview"
+)
+
+// maxRetryError is how many bytes of a task's error are shown.
+const maxRetryError = 600
+
+// retryProblems are the tasks that keep failing. While PostgreSQL is unavailable all do, and that is reported instead.
+func (rep *Reporter) retryProblems() (all []overview.Warning) {
+	board := rep.cfg.Monitoring.Retries
+	if board == nil {
+		return nil
+	}
+	if rep.outage() != nil {
+		board.Excuse()
+	}
+	for _, s := range board.Stuck() {
+		text := strings.Join(strings.Fields(s.Err.Error()), " ")
+		if len(text) > maxRetryError {
+			text = text[:maxRetryError] + "..."
+		}
+		message := fmt.Sprintf("%s%s%s: %s", s.Failure, failingFor, overview.Span(time.Since(s.Since)), strings.ToValidUTF8(text, "\uFFFD"))
+		if pg, is := errors.AsType[*pgconn.PgError](s.Err); is && strings.HasPrefix(pg.Code, "28") { // whichever task needed the session
+			s.Hint = localpg.LoginHint
+		}
+		all = append(all, warn(overview.CodeRetrying, message, s.Hint))
+	}
+	return all
+}
+
+// failingFor ends the part of a message that names the task.
+const failingFor = ", for "
+
+// sameCause reports whether two warnings of a node are about the same thing.
+func sameCause(a, b overview.Warning) bool {
+	taskA, _, _ := strings.Cut(a.Message, failingFor)
+	taskB, _, _ := strings.Cut(b.Message, failingFor)
+	return a.Code == b.Code && (a.Code != overview.CodeRetrying || taskA == taskB)
+}
+
+// eventText is how the beginning of a warning is recorded: with the way out.
+func eventText(w overview.Warning) string {
+	if w.Hint == "" {
+		return w.Message
+	}
+	return strings.TrimSuffix(w.Message, ".") + ". " + w.Hint
+}

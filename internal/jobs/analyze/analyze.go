@@ -1,0 +1,154 @@
+// Package analyze repeats a client's ANALYZE on the other nodes, with the client's rights and settings. Nothing depends on its success
+// but the quality of plans, so a node where it fails is only named in a warning.
+package analyze
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"google.golang.org/grpc"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/localpg"
+	"mtm/internal/operator/admin"
+	"mtm/internal/pgpool"
+	"mtm/proto/mtmpb"
+	"mtm/sql/gateway"
+	"mtm/sql/statement"
+)
+
+// pollInterval is how often a node that is waited for is checked for being a member.
+const pollInterval = 100 * time.Millisecond
+
+// Service is both ends of the gRPC service Statistics.
+type Service struct {
+	mtmpb.UnimplementedStatisticsServer
+	Status  func() *coordinator.Status
+	Dial    func(mtm.NodeID) (*admin.Conn, error)
+	Connect localpg.ConnectFunc
+}
+
+// Register adds the service to s.
+func (svc *Service) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterStatisticsServer(s, svc) }
+
+// OnOthers implements gateway.Config.Analyze. It waits for each node until that has answered, or is no member.
+func (svc *Service) OnOthers(ctx context.Context, job gateway.Analyze) []*mtm.Error {
+	st := svc.Status()
+	if st == nil {
+		return nil
+	}
+	req := &mtmpb.AnalyzeRequest{ClientEncoding: job.ClientEncoding, SessionUser: job.SessionUser, Role: job.Role, Settings: job.Settings}
+	for _, text := range job.Statements {
+		req.Statements = append(req.Statements, []byte(text))
+	}
+	others := st.Generation.Configured.Without(st.ID).IDs()
+	failed := make([]*mtm.Error, len(others))
+	var calls sync.WaitGroup
+	for i, id := range others {
+		calls.Go(func() {
+			code, detail := mtm.CodeConnectionLost, ""
+			if answer, err := svc.call(ctx, id, req); err != nil {
+				detail = err.Error()
+			} else if code, detail = answer.GetSqlstate(), string(answer.GetMessage()); code == "" {
+				return
+			}
+			failed[i] = &mtm.Error{Code: code, Msg: fmt.Sprintf("node %d did not run ANALYZE", id), Detail: detail,
+				Hint: "Its statistics may be old. Repeat the statement later, or leave that to autovacuum."}
+		})
+	}
+	calls.Wait()
+	return slices.DeleteFunc(failed, func(e *mtm.Error) bool { return e == nil })
+}
+
+var errAbsent = errors.New("the node is not online")
+
+func (svc *Service) call(ctx context.Context, id mtm.NodeID, req *mtmpb.AnalyzeRequest) (*mtmpb.AnalyzeResponse, error) {
+	member := func() bool {
+		st := svc.Status()
+		return st != nil && st.Generation.Members.Has(id) && st.Connected.Has(id)
+	}
+	if !member() {
+		return nil, errAbsent
+	}
+	conn, err := svc.Dial(id)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watcher.Go(func() {
+		defer cancel()
+		for ctx.Err() == nil && member() {
+			select {
+			case <-ctx.Done():
+			case <-time.After(pollInterval):
+			}
+		}
+	})
+	answer, err := conn.Analyze(ctx, req)
+	if err != nil && ctx.Err() != nil {
+		err = errAbsent
+	}
+	return answer, err
+}
+
+// Analyze implements the service Statistics.
+func (svc *Service) Analyze(ctx context.Context, req *mtmpb.AnalyzeRequest) (*mtmpb.AnalyzeResponse, error) {
+	for _, text := range req.GetStatements() {
+		if stmts, ok := statement.Split(string(text)); !strings.HasPrefix(string(text), "ANALYZE ") || ok && len(stmts) != 1 {
+			return nil, admin.Refusal(fmt.Errorf("%.100q is not an ANALYZE statement", text))
+		}
+	}
+	conn, err := svc.Connect(ctx, pgpool.Analyze)
+	if err != nil {
+		return nil, admin.Refusal(err)
+	}
+	defer localpg.CloseNow(conn)
+	err = run(ctx, conn.PgConn(), req)
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return &mtmpb.AnalyzeResponse{Sqlstate: pg.Code, Message: []byte(pg.Message)}, nil
+	} else if err != nil {
+		return nil, admin.Refusal(err)
+	}
+	return &mtmpb.AnalyzeResponse{}, nil
+}
+
+// run takes on the client's identity. The functions of indexes cannot return to mtmd's, because ANALYZE is a security-restricted
+// operation. Nor can they write, which would be on this node only.
+func run(ctx context.Context, conn *pgconn.PgConn, req *mtmpb.AnalyzeRequest) error {
+	settings := [][2]string{
+		{"client_encoding", "UTF8"}, {"default_transaction_read_only", "on"}, {"client_connection_check_interval", "1s"},
+		{"session_authorization", req.GetSessionUser()}, {"role", req.GetRole()},
+	}
+	for name, value := range req.GetSettings() {
+		settings = append(settings, [2]string{name, value})
+	}
+	for _, s := range append(settings, [2]string{"client_encoding", req.GetClientEncoding()}) {
+		if err := conn.ExecParams(ctx, "SELECT pg_catalog.set_config($1, $2, false)", [][]byte{[]byte(s[0]), []byte(s[1])}, nil, nil, nil).Read().Err; err != nil {
+			return err
+		}
+	}
+	var first error
+	for _, text := range req.GetStatements() {
+		err := conn.ExecParams(ctx, string(text), nil, nil, nil, nil).Read().Err
+		if pg, ok := errors.AsType[*pgconn.PgError](err); first == nil && (!ok || !missing(pg)) {
+			first = err
+		}
+	}
+	return first
+}
+
+// missing reports that the statement names what is temporary, or was dropped or rolled back since.
+func missing(pg *pgconn.PgError) bool {
+	return pg.Where == "" && slices.Contains([]string{"42P01", "42703", "3F000"}, pg.Code)
+}

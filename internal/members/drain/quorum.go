@@ -1,0 +1,81 @@
+package drain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/operator/admin"
+	"mtm/proto/mtmpb"
+)
+
+// askWait bounds the question to the other nodes.
+const askWait = 3 * time.Second
+
+// survey names the nodes that would go on without this one, and says why they could not; "": they can.
+func (svc *Service) survey(ctx context.Context) (stay mtm.NodeSet, obstacle string) {
+	s := svc.cfg.Core.Status()
+	if !s.Generation.Members.Has(svc.cfg.NodeID) && s.Online != 0 {
+		return 0, "" // they do already
+	}
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	others := map[mtm.NodeID]*mtmpb.DrainState{}
+	for _, id := range s.Generation.Configured.Without(svc.cfg.NodeID).IDs() {
+		calls.Go(func() {
+			state, err := svc.cfg.Ask(ctx, id)
+			if errors.Is(err, admin.ErrTooOld) { // it cannot be draining; for the rest, this node's view must do
+				state, err = &mtmpb.DrainState{Online: s.Online.Has(id), RefereeReachable: svc.refereeReachable()}, nil
+			}
+			if err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				others[id] = state
+			}
+		})
+	}
+	calls.Wait()
+	return judge(*s, svc.cfg.Core.Referee() != nil, others)
+}
+
+func (svc *Service) refereeReachable() bool {
+	r := svc.cfg.Core.Referee()
+	return r != nil && r.Reachable
+}
+
+// judge is survey, given this node's status and what the others have answered.
+func judge(s coordinator.Status, hasReferee bool, others map[mtm.NodeID]*mtmpb.DrainState) (stay mtm.NodeSet, obstacle string) {
+	var draining mtm.NodeSet
+	paused, referee := s.Held, false
+	for id, o := range others {
+		switch {
+		case o.GetStage() != mtmpb.DrainStage_DRAIN_STAGE_NONE:
+			draining = draining.With(id)
+		case o.GetOnline():
+			stay, paused, referee = stay.With(id), paused || o.GetPaused(), o.GetRefereeReachable()
+		}
+	}
+	configured := s.Generation.Configured
+	pair := hasReferee && configured.Len() == 2 && stay != 0
+	switch {
+	case configured.Len() == 1:
+		return stay, "it is the only node"
+	case paused:
+		return stay, "elections are paused, so all commits would wait for it (mtmctl resume)"
+	case stay.IsMajorityOf(configured), pair && referee:
+		return stay, ""
+	case pair:
+		return stay, fmt.Sprintf("node %d does not reach the referee, which it needs to go on alone", stay.IDs()[0])
+	}
+	obstacle = fmt.Sprintf("the nodes that stay online, %v, are no majority of %v", stay, configured)
+	if draining != 0 {
+		obstacle += fmt.Sprintf("; nodes %v are drained", draining)
+	}
+	return stay, obstacle
+}

@@ -1,0 +1,153 @@
+package routing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"mtm"
+	"mtm/internal/operator/admin"
+	"mtm/proto/mtmpb"
+	"mtm/sql/gateway"
+)
+
+// This file is the side of the node that a client dialed. Each session has a connection of its own to the leader, so that one client that
+// does not read holds up no other.
+
+const (
+	chunkSize   = 32 << 10        // bytes
+	termGrace   = time.Second     // after its term a relay stays open, for the former leader's last message
+	cancelLimit = 5 * time.Second // for passing on a cancel request
+	maxCancels  = 16              // passed on at once: anybody can send one
+)
+
+// upstream is an accepted stream to the leader.
+type upstream struct {
+	mtmpb.Routing_ForwardClient
+	close func() // may be called more than once
+}
+
+// open gives up when ctx or term ends. Afterwards only close ends the stream.
+func (r *Router) open(ctx, term context.Context, leader mtm.NodeID) (*upstream, error) {
+	conn, err := r.cfg.Dial(leader)
+	if err != nil {
+		return nil, err
+	}
+	life, cancel := context.WithCancel(context.Background())
+	up := &upstream{close: func() { cancel(); _ = conn.Close() }}
+	defer context.AfterFunc(ctx, cancel)()
+	defer context.AfterFunc(term, cancel)()
+	if up.Routing_ForwardClient, err = conn.Forward(life); err != nil {
+		up.close()
+		return nil, fmt.Errorf("node %d does not accept it: %w", leader, err)
+	}
+	return up, nil
+}
+
+// openRelay completes route, which has its term, for a leader on another node.
+func (r *Router) openRelay(ctx context.Context, leader mtm.NodeID, route gateway.Route) (gateway.Route, error) {
+	up, err := r.open(ctx, route.Term, leader)
+	if err != nil {
+		route.Done()
+		return gateway.Route{}, err
+	}
+	return gateway.Route{
+		Term: route.Term,
+		Done: func() { up.close(); route.Done() },
+		Relay: func(ctx context.Context, client net.Conn, packet []byte, about gateway.Client) {
+			stop := func() { up.close(); _ = client.Close() }
+			defer context.AfterFunc(ctx, stop)()
+			defer context.AfterFunc(route.Term, func() { time.AfterFunc(termGrace, stop) })()
+			if up.Send(firstChunk(packet, about)) == nil {
+				up.relay(client)
+			}
+		},
+	}, nil
+}
+
+// relay copies both ways until the leader ends the session.
+func (up *upstream) relay(client net.Conn) {
+	sent := make(chan struct{})
+	go func() {
+		defer close(sent)
+		_ = sendAll(up, client)
+		_ = up.CloseSend()
+		_, _ = io.Copy(io.Discard, client) // closing with unread data would reset the connection, and lose the leader's last message
+	}()
+	_ = receiveAll(client, up)
+	up.close()
+	if half, ok := client.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite()
+	}
+	_ = client.SetReadDeadline(time.Now().Add(termGrace))
+	<-sent
+}
+
+// Cancel implements gateway.Router. The session may be the leader's, or that of any node to which a load balancer has sent its client.
+func (r *Router) Cancel(packet []byte) {
+	status := r.cfg.Core.Status()
+	if status == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), cancelLimit)
+	defer cancel()
+	select {
+	case r.cancels <- struct{}{}:
+		defer func() { <-r.cancels }()
+	case <-ctx.Done():
+		return
+	}
+	var sending sync.WaitGroup
+	for _, id := range status.Connected.Intersect(status.Generation.Configured).Without(r.cfg.NodeID).IDs() {
+		sending.Go(func() { r.cancelOn(ctx, id, packet) })
+	}
+	sending.Wait()
+}
+
+func (r *Router) cancelOn(ctx context.Context, id mtm.NodeID, packet []byte) {
+	conn, err := r.cfg.Dial(id)
+	if err != nil {
+		return
+	}
+	defer func() { _ = conn.Close() }()
+	if up, err := conn.Forward(admin.ForCancel(ctx)); err == nil && up.Send(&mtmpb.SessionChunk{Data: packet}) == nil {
+		_ = receiveAll(io.Discard, up) // the node hangs up when it is done
+	}
+}
+
+// chunkStream is either end of a call of Forward.
+type chunkStream interface {
+	Send(*mtmpb.SessionChunk) error
+	Recv() (*mtmpb.SessionChunk, error)
+}
+
+// sendAll sends what it reads, until either fails.
+func sendAll(to chunkStream, from io.Reader) error {
+	buf := make([]byte, chunkSize)
+	for {
+		n, err := from.Read(buf)
+		if n > 0 { // Send has encoded the chunk when it returns
+			err = errors.Join(err, to.Send(&mtmpb.SessionChunk{Data: buf[:n]}))
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// receiveAll writes what it receives, until either fails.
+func receiveAll(to io.Writer, from chunkStream) error {
+	for {
+		chunk, err := from.Recv()
+		if err == nil {
+			_, err = to.Write(chunk.GetData())
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,213 @@
+package routing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/localpg"
+	"mtm/internal/node/settings"
+	"mtm/internal/operator/admin"
+	"mtm/internal/pgpool"
+	"mtm/internal/retry"
+	"mtm/sql/gateway"
+	"mtm/sql/schema"
+)
+
+// checkEvery is how often terms are compared with the leader, and how often a client that waits for one tries again.
+const checkEvery = 50 * time.Millisecond
+
+// Core is the state machine, as engine.Engine offers it.
+type Core interface {
+	Status() *coordinator.Status
+	Refusal() *mtm.Error
+	LeaseHeld() bool
+	Stopping() bool
+	Quiesce(ctx context.Context, limit time.Duration) (release func() bool, err error)
+}
+
+// Settings stores the leader (settings.Cluster).
+type Settings interface {
+	Current() settings.Values
+	Change(ctx context.Context, seen schema.Settings, name schema.Setting, value string) error
+}
+
+// Config is what a Router needs.
+type Config struct {
+	NodeID   mtm.NodeID
+	Wait     time.Duration // how long a client waits for a leader
+	Core     Core
+	Settings Settings
+	Dial     func(mtm.NodeID) (*admin.Conn, error)
+	Connect  localpg.ConnectFunc
+	Log      *slog.Logger
+}
+
+// Router implements gateway.Router. It is safe for concurrent use.
+type Router struct {
+	cfg       Config
+	incoming  *listener
+	cancels   chan struct{}         // one entry for each cancel request that is being passed on
+	wanted    atomic.Bool           // a client or a load balancer has asked this node for the leader
+	leaving   atomic.Bool           // see SetLeaving
+	resigning atomic.Bool           // see resign
+	vacancy   atomic.Pointer[error] // why the last election failed; nil: it did not
+	nextXID   atomic.Uint64         // of this node's PostgreSQL, or an earlier one; 0: not known
+	switching sync.Mutex            // held during a switchover
+
+	mu       sync.Mutex
+	terms    map[*term]struct{}
+	draining bool // this node is the leader, and takes no session because of a switchover
+}
+
+// term is the time for which one session may use its leader.
+type term struct {
+	leader mtm.NodeID
+	via    mtm.NodeID // the node that the client dialed
+	end    context.CancelFunc
+	done   chan struct{} // closed when the session has ended
+}
+
+// New makes a Router. It starts no goroutine.
+func New(cfg Config) *Router {
+	return &Router{cfg: cfg, incoming: newListener(), cancels: make(chan struct{}, maxCancels), terms: map[*term]struct{}{}}
+}
+
+// Leader is the leader; 0: there is none, or this node does not serve and cannot know.
+func (r *Router) Leader() mtm.NodeID {
+	status := r.cfg.Core.Status()
+	if status == nil || r.refusal() != nil {
+		return 0
+	}
+	if id := r.cfg.Settings.Current().Leader(); id != 0 && status.Generation.Members.Has(id) {
+		return id
+	}
+	return 0
+}
+
+// Primary reports whether this node is the leader. From then on it sees to it that there is one.
+func (r *Router) Primary() bool {
+	r.wanted.Store(true)
+	return r.Leader() == r.cfg.NodeID
+}
+
+func (r *Router) refusal() *mtm.Error {
+	if e := r.cfg.Core.Refusal(); e != nil && !r.cfg.Core.LeaseHeld() {
+		return e
+	}
+	return nil
+}
+
+// Route implements gateway.Router.
+func (r *Router) Route(ctx context.Context) (gateway.Route, *mtm.Error) {
+	r.wanted.Store(true)
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Wait)
+	defer cancel()
+	for {
+		if e := r.refusal(); e != nil {
+			return gateway.Route{}, e
+		}
+		route, err := r.tryRoute(ctx)
+		if err == nil {
+			return route, nil
+		}
+		select {
+		case <-time.After(checkEvery):
+		case <-ctx.Done():
+			return gateway.Route{}, &mtm.Error{
+				Code: mtm.CodeCannotConnect, Msg: "the cluster has no reachable leader", Detail: fmt.Sprintf("The session has mtm.route = leader, but %v.", err),
+				Hint: "Try again, or see mtmctl status.",
+			}
+		}
+	}
+}
+
+func (r *Router) tryRoute(ctx context.Context) (gateway.Route, error) {
+	leader := r.Leader()
+	if leader == 0 {
+		if why := r.vacancy.Load(); why != nil {
+			return gateway.Route{}, fmt.Errorf("none could be elected: %w", *why)
+		}
+		return gateway.Route{}, errors.New("none is elected yet")
+	}
+	route, err := r.beginTerm(leader, r.cfg.NodeID)
+	if err != nil || leader == r.cfg.NodeID {
+		return route, err
+	}
+	return r.openRelay(ctx, leader, route)
+}
+
+// beginTerm registers a session. If leader is out of date, the next check ends the term.
+func (r *Router) beginTerm(leader, via mtm.NodeID) (gateway.Route, error) {
+	unready := r.unready()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.draining {
+		return gateway.Route{}, errors.New("a switchover is in progress")
+	}
+	if leader == r.cfg.NodeID && unready != nil {
+		return gateway.Route{}, unready
+	}
+	if leader == r.cfg.NodeID && r.leaving.Load() {
+		return gateway.Route{}, fmt.Errorf("node %d is drained, and has not handed over yet", leader)
+	}
+	ctx, end := context.WithCancel(context.Background())
+	t := &term{leader: leader, via: via, end: end, done: make(chan struct{})}
+	r.terms[t] = struct{}{}
+	return gateway.Route{Term: ctx, Done: sync.OnceFunc(func() {
+		end()
+		close(t.done)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.terms, t)
+	})}, nil
+}
+
+func (r *Router) openTerms() (open []*term) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for t := range r.terms {
+		open = append(open, t)
+	}
+	return open
+}
+
+// checkTerms ends the sessions of a former leader, and those that came through an excluded node: they would keep their locks.
+func (r *Router) checkTerms() {
+	open := r.openTerms()                        // first, so that no term is newer than the leader that it is compared with
+	if len(open) == 0 || r.cfg.Core.Stopping() { // a shutdown lets commits finish, and ends the sessions itself
+		return
+	}
+	leader, members := r.Leader(), r.cfg.Core.Status().Generation.Members
+	for _, t := range open {
+		if t.leader != leader && !r.outlasts(t, members) || !members.Has(t.via) {
+			t.end()
+		}
+	}
+}
+
+// Run ends terms, elects leaders and keeps transaction IDs in order until ctx ends.
+func (r *Router) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return retry.Every(ctx, checkEvery, r.checkTerms) })
+	g.Go(func() error {
+		e := election{Router: r}
+		return retry.Every(ctx, checkEvery, func() { e.step(ctx, time.Now()) })
+	})
+	g.Go(func() error {
+		connect := func(ctx context.Context) (*pgx.Conn, error) { return r.cfg.Connect(ctx, pgpool.XIDs) }
+		x := xids{Router: r, pg: pgpool.Keep(connect, xidsSetup, time.Minute)}
+		defer x.pg.Close()
+		return retry.Every(ctx, checkEvery, func() { x.step(ctx) })
+	})
+	return g.Wait()
+}

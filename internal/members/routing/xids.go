@@ -1,0 +1,181 @@
+package routing
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/internal/node/settings"
+	"mtm/internal/pgpool"
+	"mtm/internal/retry"
+	"mtm/sql/gateway"
+	"mtm/sql/schema"
+)
+
+// While the cluster's route is leader, transaction IDs do not go back when the leader changes. The leader claims a range of them in a
+// setting, and commits none beyond it. The other nodes use up their own IDs until they have passed that range, and only such a node
+// becomes the leader. So nothing need be known of a leader that is lost.
+
+var (
+	taskXIDs = retry.Task{
+		Failure: "could not keep transaction IDs in order", Level: slog.LevelWarn,
+		Hint: "Remove the cause. Meanwhile this node cannot become the leader, or as the leader refuses commits once its range is used up.",
+	}
+	taskBehind = retry.Task{
+		Failure: "this node cannot become the leader yet", Level: slog.LevelWarn,
+		Hint: "Wait: it passes tens of thousands of transaction IDs a second. To do without their order, run mtmctl route local.",
+	}
+)
+
+const (
+	leastRange = 1 << 15                // IDs that a leader claims ahead. The other nodes pass them in about a second
+	rangeLasts = 10 * time.Second       // a range is larger if the leader would use it up sooner
+	usageEvery = 200 * time.Millisecond // how often the leader looks at its IDs
+	passAtOnce = 10_000                 // IDs, before a pause; always as many, so that pg_stat_statements gets one entry
+	farBehind  = 1_000_000              // IDs, from which on the node warns
+	xidsLimit  = 20 * time.Second       // for one step
+
+	nextXIDSQL = "SELECT pg_snapshot_xmax(pg_current_snapshot())::pg_catalog.text::pg_catalog.int8"
+	passSQL    = "DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM pg_current_xact_id()::pg_catalog.xid8; COMMIT; END LOOP; END $$"
+	xidsSetup  = "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; SET synchronous_commit = off"
+)
+
+// xids is this node's part in that. One goroutine runs it.
+type xids struct {
+	*Router
+	pg     *pgpool.Kept
+	readAt time.Time // of Router.nextXID
+}
+
+func (x *xids) step(ctx context.Context) {
+	seen := x.cfg.Settings.Current().Settings
+	if status := x.cfg.Core.Status(); seen.Route() != schema.RouteLeader || status == nil || status.Status != mtm.StatusOnline {
+		x.nextXID.Store(0) // PostgreSQL may come back with another
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, xidsLimit)
+	defer cancel()
+	var err error
+	switch claimed, leads := seen.XIDRange(), x.Leader() == x.cfg.NodeID; {
+	case leads && x.owns(claimed):
+		err = x.extend(ctx, seen)
+	case x.nextXID.Load() < max(claimed.Limit, 1):
+		err = x.pass(ctx, claimed.Limit)
+	case leads:
+		err = x.claim(ctx, seen)
+	}
+	if err != nil && !errors.Is(err, settings.ErrChanged) && !errors.Is(err, context.Canceled) {
+		taskXIDs.Failed(x.cfg.Log, err)
+	}
+}
+
+// read runs first, unless that is empty, and notes the next ID.
+func (x *xids) read(ctx context.Context, first string) (next uint64, err error) {
+	err = x.pg.Use(ctx, func(conn *pgx.Conn) error {
+		if first != "" {
+			if _, err := conn.Exec(ctx, first); err != nil {
+				return err
+			}
+		}
+		return conn.QueryRow(ctx, nextXIDSQL).Scan(&next)
+	})
+	if err == nil {
+		x.nextXID.Store(next)
+		x.readAt = time.Now()
+	}
+	return next, err
+}
+
+// pass comes nearer to limit.
+func (x *xids) pass(ctx context.Context, limit uint64) error {
+	known := x.nextXID.Load() != 0
+	next, err := x.read(ctx, "")
+	if err != nil || next >= limit || !known { // it may turn out to be the leader's own range
+		return err
+	}
+	if limit-next > farBehind {
+		taskBehind.Failed(x.cfg.Log, errBehind(x.cfg.NodeID, limit-next))
+	}
+	_, err = x.read(ctx, fmt.Sprintf(passSQL, passAtOnce))
+	return err
+}
+
+func errBehind(node mtm.NodeID, by uint64) error {
+	return fmt.Errorf("the transaction IDs of node %d are %d behind those of the last leader", node, by)
+}
+
+// claim begins the range of a new leader.
+func (x *xids) claim(ctx context.Context, seen schema.Settings) error {
+	next, err := x.read(ctx, "")
+	if err != nil {
+		return err
+	}
+	return x.cfg.Settings.Change(ctx, seen, schema.SettingXIDRange, schema.XIDRange{Leader: x.cfg.NodeID, First: next, Limit: next + leastRange}.String())
+}
+
+// extend raises the limit once half of what is needed ahead is gone.
+func (x *xids) extend(ctx context.Context, seen schema.Settings) error {
+	before, since := x.nextXID.Load(), time.Since(x.readAt)
+	if since < usageEvery {
+		return nil
+	}
+	next, err := x.read(ctx, "")
+	if err != nil {
+		return err
+	}
+	claimed, ahead := seen.XIDRange(), max(leastRange, uint64(float64(next-min(before, next))*rangeLasts.Seconds()/since.Seconds()))
+	if next+ahead/2 < claimed.Limit {
+		return nil
+	}
+	claimed.Limit = next + ahead
+	return x.cfg.Settings.Change(ctx, seen, schema.SettingXIDRange, claimed.String())
+}
+
+// owns reports whether the range is this node's. One that was copied anew since is behind it.
+func (r *Router) owns(claimed schema.XIDRange) bool {
+	return claimed.Leader == r.cfg.NodeID && r.nextXID.Load() >= claimed.First
+}
+
+// behind says why this node cannot become the leader now; nil: it can.
+func (r *Router) behind(seen schema.Settings) error {
+	claimed, next := seen.XIDRange(), r.nextXID.Load()
+	if seen.Route() != schema.RouteLeader || r.owns(claimed) || next >= claimed.Limit {
+		return nil
+	}
+	return errBehind(r.cfg.NodeID, claimed.Limit-next)
+}
+
+// unready says why this node, if it is the leader, takes no session yet; nil: it does.
+func (r *Router) unready() error {
+	seen := r.cfg.Settings.Current().Settings
+	if seen.Route() != schema.RouteLeader || r.owns(seen.XIDRange()) {
+		return nil
+	}
+	return cmp.Or(r.behind(seen), fmt.Errorf("node %d has not claimed its range of transaction IDs yet", r.cfg.NodeID))
+}
+
+// serves reports whether the leader has claimed its range, if it needs one.
+func serves(seen schema.Settings) bool {
+	return seen.Route() != schema.RouteLeader || seen.XIDRange().Leader == seen.Leader()
+}
+
+// Writer implements gateway.Config.Writer.
+func (r *Router) Writer() (w gateway.Writer) {
+	w.Leads = r.Leader() == r.cfg.NodeID && !r.resigning.Load()
+	seen := r.cfg.Settings.Current().Settings
+	if seen.Route() != schema.RouteLeader {
+		return w
+	}
+	if claimed := seen.XIDRange(); claimed.Leader == r.cfg.NodeID {
+		w.XIDLimit = claimed.Limit
+	} else {
+		w.XIDLimit = 1 // a session of the former leader comes too late
+	}
+	return w
+}

@@ -1,0 +1,382 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/url"
+	"os"
+	"sort"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/spf13/pflag"
+	"github.com/spf13/viper"
+
+	"mtm"
+	"mtm/cert"
+	"mtm/generations"
+	"mtm/internal/units"
+	"mtm/logrep/conninfo"
+	"mtm/referee"
+	"mtm/sql/gateway/hba"
+)
+
+// Config is everything an operator can set: in the file, as --flag-with-dashes, or as MTM_NAME in the environment
+// (flags win over the environment, and that over the file).
+type Config struct {
+	NodeID        mtm.NodeID
+	Cluster       string
+	DataDir       string
+	Postgres      string // libpq connection string of a superuser, to the replicated database
+	Listen        string // clients
+	PeerListen    string
+	PeerAdvertise string
+	HTTPListen    string
+	HealthListen  string
+	TLSCA         string
+	TLSCert       string
+	TLSKey        string
+	ClientTLSCert string
+	ClientTLSKey  string
+	LogLevel      string
+	LogFormat     string
+	Peers         map[mtm.NodeID]string // addresses to dial instead of the advertised ones
+	TrustRemote   bool
+	Referee       string // host:port of it; beReferee: this mtmd is one
+	Conninfo      string // where clients find this node, as far as it can tell
+
+	HeartbeatSend time.Duration
+	HeartbeatRecv time.Duration
+	DrainOnStop   time.Duration
+	MaxWorkers    int
+	RetryAuto     int
+	RetentionSize int64 // bytes
+	RetentionTime time.Duration
+
+	Commits
+	Access hba.Access // the rules, certificates and limits for clients, with their files read
+}
+
+// Commits are the settings for this node's own commits.
+type Commits struct {
+	PermitTimeout  time.Duration
+	ResolveTimeout time.Duration
+	LogMinCommit   time.Duration
+	OneRoundTrip   bool
+	ApplyAhead     time.Duration
+}
+
+// setting describes one key: its default and what it means. The type of the default is the type of the flag.
+type setting struct {
+	key  string
+	def  any
+	help string
+}
+
+var settings = []setting{
+	{"node_id", 0, "this node's number in the cluster, 1 to 16"},
+	{"cluster", "mtm", "name of the cluster, the same on every node and in its certificates"},
+	{"data_dir", "", "directory of the journal; used only by mtmd, on a disk that honours fsync"},
+	{"postgres", "", "connection string of a superuser to the replicated database on the local PostgreSQL"},
+	{"listen", "127.0.0.1:5433", "address for clients (the gateway)"},
+	{"peer_listen", "127.0.0.1:7433", "address for the other nodes and for mtmctl (mutual TLS)"},
+	{"peer_advertise", "", "address that the other nodes dial; default: peer_listen"},
+	{"http_listen", "127.0.0.1:8433", "address for /metrics, /status and /healthz; empty: none"},
+	{"health_listen", "", "address for /livez, /healthz, /primary and /replica alone, for load balancers and probes; empty: none"},
+	{"tls_ca", "", "certificate of the cluster's authority"},
+	{"tls_cert", "", "certificate of this node, made by mtmctl cert issue"},
+	{"tls_key", "", "its private key"},
+	{"client_tls_cert", "", "certificate shown to clients; empty: no TLS to clients"},
+	{"client_tls_key", "", "its private key"},
+	{"client_tls_ca", "", "certificates of the authorities that sign clients' certificates; empty: clients are not asked for one"},
+	{"client_tls_channel_binding", false, "offer SCRAM channel binding to clients, as channel_binding=require needs"},
+	{"hba_file", "", "the gateway's rules for clients, in the syntax of pg_hba.conf; empty: only PostgreSQL's own rules apply"},
+	{"proxy_from", "", "addresses or networks of load balancers, with commas; their connections must use the PROXY protocol"},
+	{"max_client_connections", 0, "maximum number of clients of the gateway, besides 3 operators; 0: no limit"},
+	{"max_pending_connections", 0, "maximum number of connections that are not authenticated yet; a further one displaces an old one; 0: no limit"},
+	{"authentication_timeout", time.Minute, "how long a client may take to connect and authenticate"},
+	{"referee", "", "host:port of the referee of a two-node cluster; true: run as the referee, without PostgreSQL"},
+	{"log_level", "info", "debug, info, warn or error"},
+	{"log_format", "text", "text or json"},
+	{"log_min_commit_duration", time.Second, "log a commit that takes at least this long, with the cause of the delay; 0s: disabled"},
+	{"trust_remote", false, "accept remote clients even if pg_hba.conf requires no authentication from the gateway"},
+	{"heartbeat_send_timeout", 50 * time.Millisecond, "time between two heartbeats"},
+	{"heartbeat_recv_timeout", 700 * time.Millisecond, "time without heartbeats after which a peer is considered unreachable"},
+	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
+	{"drain_on_stop", time.Duration(0), "on SIGTERM, drain the node first, and let open transactions take this long; 0s: do not drain"},
+	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
+	{"one_round_trip", true, "with two or three nodes, decide commits after one round trip; false: after two, but a node that is cut off can abort more of them by itself"},
+	{"max_workers", 100, "maximum number of connections that apply the other nodes' transactions"},
+	{"apply_ahead_timeout", 30 * time.Second, "how long the other nodes keep what they have applied of a large transaction that writes nothing more; 0s: apply only at commit"},
+	{"journal_retention", "16GB", "how much of the journal is kept for offline nodes: kB, MB, GB or TB"},
+	{"journal_retention_time", 24 * time.Hour, "how long the journal is kept for offline nodes"},
+	{"retry_autocommit", 5, "maximum number of retries of an autocommit statement aborted by a conflict"},
+}
+
+// AddFlags declares a flag for each setting.
+func AddFlags(fs *pflag.FlagSet) {
+	for _, s := range settings {
+		name := strings.ReplaceAll(s.key, "_", "-")
+		switch def := s.def.(type) {
+		case int:
+			fs.Int(name, def, s.help)
+		case bool:
+			fs.Bool(name, def, s.help)
+		case time.Duration:
+			fs.Duration(name, def, s.help)
+		case string:
+			fs.String(name, def, s.help)
+		}
+	}
+	fs.Lookup("referee").NoOptDefVal = beReferee
+	units.ExtendFlags(fs)
+}
+
+// Load reads file (may be empty), the environment and the flags, and checks the whole.
+func Load(file string, fs *pflag.FlagSet) (Config, error) {
+	v := viper.New()
+	v.SetConfigType("toml")
+	v.SetEnvPrefix("MTM")
+	v.AutomaticEnv()
+	for _, s := range settings {
+		v.SetDefault(s.key, s.def)
+		if f := fs.Lookup(strings.ReplaceAll(s.key, "_", "-")); f != nil {
+			if err := v.BindPFlag(s.key, f); err != nil {
+				return Config{}, err
+			}
+		}
+	}
+	var source configFile
+	if file != "" {
+		var err error
+		if source, err = readFile(v, file); err != nil {
+			return Config{}, err
+		}
+		if err := checkKeys(v, source); err != nil {
+			return Config{}, err
+		}
+	}
+	c, err := readConfig(v)
+	if err != nil {
+		return c, withSource(err, source, fs)
+	}
+	return c, nil
+}
+
+// checkKeys refuses misspelt settings: a setting that is silently ignored is worse than none.
+func checkKeys(v *viper.Viper, file configFile) error {
+	known := map[string]bool{}
+	for _, s := range settings {
+		known[s.key] = true
+	}
+	var bad []string
+	for _, k := range v.AllKeys() {
+		if !known[k] && !strings.HasPrefix(k, "peers.") {
+			bad = append(bad, k)
+		}
+	}
+	if len(bad) > 0 {
+		sort.Strings(bad)
+		return file.errorAt(file.lines[bad[0]], fmt.Errorf("unknown setting %s (mtmd --help lists them)", strings.Join(bad, ", ")))
+	}
+	return nil
+}
+
+func readConfig(v *viper.Viper) (Config, error) {
+	if err := parseValues(v); err != nil {
+		return Config{}, err
+	}
+	c := Config{
+		NodeID: mtm.NodeID(v.GetInt("node_id")), Cluster: v.GetString("cluster"), DataDir: v.GetString("data_dir"),
+		Postgres: v.GetString("postgres"), Listen: v.GetString("listen"), PeerListen: v.GetString("peer_listen"),
+		PeerAdvertise: v.GetString("peer_advertise"), HTTPListen: v.GetString("http_listen"), TLSCA: v.GetString("tls_ca"),
+		TLSCert: v.GetString("tls_cert"), TLSKey: v.GetString("tls_key"), ClientTLSCert: v.GetString("client_tls_cert"),
+		ClientTLSKey: v.GetString("client_tls_key"), LogLevel: v.GetString("log_level"), LogFormat: v.GetString("log_format"),
+		TrustRemote: v.GetBool("trust_remote"), HeartbeatSend: v.GetDuration("heartbeat_send_timeout"),
+		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), MaxWorkers: v.GetInt("max_workers"),
+		Commits: Commits{
+			PermitTimeout: v.GetDuration("permit_timeout"), ResolveTimeout: v.GetDuration("resolve_timeout"),
+			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"), ApplyAhead: v.GetDuration("apply_ahead_timeout"),
+		},
+		DrainOnStop: v.GetDuration("drain_on_stop"), HealthListen: v.GetString("health_listen"),
+		RetryAuto: v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
+	}
+	if c.Referee == "false" {
+		c.Referee = ""
+	}
+	var err error
+	if c.RetentionSize, err = units.ParseSize(v.GetString("journal_retention")); err != nil {
+		return c, fmt.Errorf("setting journal_retention is %q: %w", v.GetString("journal_retention"), err)
+	}
+	c.RetentionTime = v.GetDuration("journal_retention_time")
+	if c.PeerAdvertise == "" {
+		c.PeerAdvertise = c.PeerListen
+	}
+	for key, addr := range v.GetStringMapString("peers") {
+		id, err := strconv.Atoi(key)
+		if err != nil || !mtm.NodeID(id).Valid() {
+			return c, fmt.Errorf("setting peers: %q is not a node number (1 to %d)", key, mtm.MaxNodes)
+		}
+		c.Peers[mtm.NodeID(id)] = addr
+	}
+	if err := c.check(); err != nil {
+		return c, err
+	}
+	c.Conninfo = c.clientAddress()
+	if !c.IsReferee() {
+		c.Access, err = readAccess(v)
+	}
+	return c, err
+}
+
+// clientAddress is the gateway's, on the host that the other nodes dial if it listens on all. Empty: that is not known either.
+func (c Config) clientAddress() string {
+	everywhere := func(host string) bool {
+		ip := net.ParseIP(host)
+		return host == "" || ip != nil && ip.IsUnspecified()
+	}
+	host, port, err := net.SplitHostPort(c.Listen)
+	if err == nil && everywhere(host) {
+		host, _, err = net.SplitHostPort(c.PeerAdvertise)
+	}
+	pg, pgErr := pgconn.ParseConfig(c.Postgres)
+	if err != nil || pgErr != nil || c.IsReferee() || everywhere(host) {
+		return ""
+	}
+	return (&url.URL{Scheme: "postgres", Host: net.JoinHostPort(host, port), Path: "/" + pg.Database}).String()
+}
+
+// check names the first thing that is wrong, and how to mend it.
+func (c Config) check() error {
+	if c.IsReferee() {
+		return c.checkReferee()
+	}
+	if !c.NodeID.Valid() {
+		return fmt.Errorf("setting node_id is %d: it must be 1 to %d, and differ from every other node's", c.NodeID, mtm.MaxNodes)
+	}
+	for key, val := range map[string]string{
+		"cluster": c.Cluster, "data_dir": c.DataDir, "postgres": c.Postgres, "listen": c.Listen,
+		"peer_listen": c.PeerListen, "tls_ca": c.TLSCA, "tls_cert": c.TLSCert, "tls_key": c.TLSKey,
+	} {
+		if val == "" {
+			return fmt.Errorf("setting %s is empty: it is required (mtmd --help says what it means)", key)
+		}
+	}
+	addrs := map[string]string{"listen": c.Listen, "peer_listen": c.PeerListen, "peer_advertise": c.PeerAdvertise, "http_listen": c.HTTPListen}
+	addrs["health_listen"] = c.HealthListen
+	if c.Referee != "" {
+		addrs["referee"] = c.Referee
+	}
+	for id, a := range c.Peers {
+		addrs[fmt.Sprintf("peers.%d", id)] = a
+	}
+	for key, a := range addrs {
+		if _, _, err := net.SplitHostPort(a); err != nil && a != "" {
+			return fmt.Errorf("setting %s is %q: it must be host:port (%v)", key, a, err)
+		}
+	}
+	if err := c.checkCertificate(cert.NodeName(int(c.NodeID))); err != nil {
+		return err
+	}
+	if _, err := pgconn.ParseConfig(c.Postgres); err != nil {
+		return fmt.Errorf("setting postgres: %w", conninfo.Hide(err))
+	}
+	if (c.ClientTLSCert == "") != (c.ClientTLSKey == "") {
+		return fmt.Errorf("settings client_tls_cert and client_tls_key: set both, or neither")
+	}
+	if c.HeartbeatSend <= 0 || uint64(c.HeartbeatSend.Milliseconds()) > generations.Lease/2 {
+		return fmt.Errorf("setting heartbeat_send_timeout is %v: it must be above 0 and at most %d ms, or reads would wait for heartbeats", c.HeartbeatSend, generations.Lease/2)
+	}
+	if c.HeartbeatRecv < 2*c.HeartbeatSend {
+		return fmt.Errorf("setting heartbeat_recv_timeout is %v: it must be at least twice heartbeat_send_timeout (%v)", c.HeartbeatRecv, c.HeartbeatSend)
+	}
+	if c.RetentionTime <= 0 {
+		return fmt.Errorf("setting journal_retention_time is %v: it must be above 0", c.RetentionTime)
+	}
+	if c.ApplyAhead < 0 {
+		return fmt.Errorf("setting apply_ahead_timeout: %v is below 0", c.ApplyAhead)
+	}
+	if c.DrainOnStop < 0 {
+		return fmt.Errorf("setting drain_on_stop: %v is below 0", c.DrainOnStop)
+	}
+	if c.MaxWorkers < 2 || c.RetryAuto < 0 || c.PermitTimeout <= 0 || c.ResolveTimeout <= 0 || c.LogMinCommit < 0 {
+		return fmt.Errorf("settings max_workers (at least 2), retry_autocommit and log_min_commit_duration (at least 0), permit_timeout and resolve_timeout (above 0): out of range")
+	}
+	return c.checkLog()
+}
+
+// CertFiles are the files of mutual TLS between nodes.
+func (c Config) CertFiles() cert.Files {
+	return cert.Files{CA: c.TLSCA, Cert: c.TLSCert, Key: c.TLSKey}
+}
+
+// checkCertificate refuses files that the other nodes would refuse, or that cannot be read.
+func (c Config) checkCertificate(want string) error {
+	for _, s := range []struct{ key, path string }{{"tls_ca", c.TLSCA}, {"tls_cert", c.TLSCert}, {"tls_key", c.TLSKey}} {
+		f, err := os.Open(s.path)
+		if errors.Is(err, os.ErrPermission) {
+			return fmt.Errorf("setting %s: %w (the user that runs mtmd must be able to read it)", s.key, err)
+		} else if err != nil {
+			return fmt.Errorf("setting %s: %w (create it with: mtmctl cert issue)", s.key, err)
+		}
+		f.Close()
+	}
+	name, cluster, err := c.CertFiles().Owner()
+	switch {
+	case err != nil:
+		return fmt.Errorf("settings tls_ca, tls_cert and tls_key do not fit together: %w", err)
+	case name != want:
+		return fmt.Errorf("setting tls_cert: %s is the certificate of %q, and this is %q", c.TLSCert, name, want)
+	case cluster != "" && cluster != c.Cluster:
+		return fmt.Errorf("setting cluster is %q, but %s is a certificate of cluster %q: they must be the same", c.Cluster, c.TLSCert, cluster)
+	}
+	return nil
+}
+
+func (c Config) checkLog() error {
+	if c.LogFormat != "text" && c.LogFormat != "json" {
+		return fmt.Errorf("setting log_format is %q: it must be text or json", c.LogFormat)
+	}
+	_, err := c.Level()
+	return err
+}
+
+// Level is the setting log_level.
+func (c Config) Level() (slog.Level, error) {
+	var l slog.Level
+	if err := l.UnmarshalText([]byte(c.LogLevel)); err != nil {
+		return l, fmt.Errorf("setting log_level is %q: it must be debug, info, warn or error", c.LogLevel)
+	}
+	return l, nil
+}
+
+// beReferee is the value of the setting referee that makes this mtmd one.
+const beReferee = "true"
+
+// IsReferee reports whether this mtmd runs as a referee.
+func (c Config) IsReferee() bool { return c.Referee == beReferee }
+
+// checkReferee names the first thing that is wrong with the settings of a referee; the others do not matter.
+func (c Config) checkReferee() error {
+	for _, s := range []struct{ key, val string }{
+		{"cluster", c.Cluster}, {"data_dir", c.DataDir}, {"peer_listen", c.PeerListen},
+		{"tls_ca", c.TLSCA}, {"tls_cert", c.TLSCert}, {"tls_key", c.TLSKey},
+	} {
+		if s.val == "" {
+			return fmt.Errorf("setting %s is empty: a referee needs it (mtmd --help says what it means)", s.key)
+		}
+	}
+	for _, s := range []struct{ key, addr string }{{"peer_listen", c.PeerListen}, {"http_listen", c.HTTPListen}} {
+		if _, _, err := net.SplitHostPort(s.addr); err != nil && s.addr != "" {
+			return fmt.Errorf("setting %s is %q: it must be host:port (%v)", s.key, s.addr, err)
+		}
+	}
+	if err := c.checkCertificate(referee.Name); err != nil {
+		return err
+	}
+	return c.checkLog()
+}

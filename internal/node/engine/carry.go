@@ -1,0 +1,170 @@
+package engine
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/fault"
+)
+
+// This file carries out the loop's Readys: it writes the journal, and releases what waited for that.
+
+// carryOut writes what was queued, syncs once, and only then lets the rest happen.
+func (l *loop) carryOut(ctx context.Context) error {
+	var batch []coordinator.Ready
+	for {
+		batch = batch[:0]
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case r := <-l.ready:
+			batch = append(batch, r)
+		}
+		yieldToSenders()
+		for more := true; more && len(batch) < 256; {
+			select {
+			case r := <-l.ready:
+				batch = append(batch, r)
+			default:
+				more = false
+			}
+		}
+		if err := l.carry(batch); err != nil {
+			return err
+		}
+		for _, r := range batch {
+			l.unsaid.Add(-generationsOf(r) - leavingBeats(r))
+		}
+		l.queued.Add(-int64(len(batch)))
+	}
+}
+
+// yieldToSenders lets the goroutines that Forward and Start have woken write to their sockets before a sync takes the thread, so that
+// the peers and PostgreSQL work meanwhile. It yields twice, because gRPC's writer yields once before it flushes.
+func yieldToSenders() {
+	runtime.Gosched()
+	runtime.Gosched()
+}
+
+// carry lets each Ready of batch happen once its records, and all before them, are written. The Readys ahead of the first that needs a
+// sync rest on nothing that it writes, and do not wait for it.
+func (l *loop) carry(batch []coordinator.Ready) error {
+	if n := slices.IndexFunc(batch, needsSync); n > 0 {
+		if err := l.carry(batch[:n]); err != nil {
+			return err
+		}
+		batch = batch[n:]
+		yieldToSenders()
+	}
+	if err := l.write(batch); err != nil {
+		return err
+	}
+	for i := range batch {
+		l.release(&batch[i])
+	}
+	return nil
+}
+
+func (l *loop) write(batch []coordinator.Ready) error {
+	var recs []mtm.Record
+	sync := false
+	for _, r := range batch {
+		for _, rec := range r.Persist {
+			recs = append(recs, rec)
+			sync = sync || rec.Sync()
+		}
+	}
+	if len(recs) == 0 {
+		return nil
+	}
+	fault.Point("before-persist")
+	began := time.Now()
+	first, err := l.journal.Append(recs, sync)
+	if err != nil {
+		return err // what was promised may not be durable: nothing more may be said or done
+	}
+	if sync {
+		l.metrics.Phase("journal", time.Since(began))
+	}
+	fault.Point("after-persist")
+	failPersisted(recs)
+	return l.shorten(first, recs)
+}
+
+// shorten lets a restart begin at a checkpoint that is complete, and counts towards the next.
+func (l *loop) shorten(first uint64, recs []mtm.Record) error {
+	l.records.Add(int64(len(recs)))
+	if !l.marking.Load() {
+		return nil
+	}
+	for i, r := range recs {
+		if _, ok := r.(mtm.RecCheckpoint); ok {
+			l.due.Store(max(checkpointEvery, checkpointShare*int64(len(recs)-i)))
+			l.records.Store(0)
+			err := l.journal.Checkpoint(first + uint64(i))
+			l.marking.Store(false)
+			return err
+		}
+	}
+	return nil
+}
+
+func failPersisted(recs []mtm.Record) {
+	if !fault.Armed() {
+		return
+	}
+	for _, r := range recs {
+		switch r.(type) {
+		case mtm.RecAccept:
+			fault.Point("accept-persisted")
+		case mtm.RecDecide:
+			fault.Point("decide-appended")
+		}
+	}
+}
+
+func (l *loop) release(r *coordinator.Ready) {
+	for _, m := range r.Send {
+		failSend(m)
+		l.hands.send(m)
+	}
+	if len(r.Send) > 0 {
+		fault.Point("after-send")
+	}
+	for _, a := range r.Do {
+		if a, ok := a.(interface{ tell() }); ok {
+			a.tell()
+			continue
+		}
+		l.hands.act(a)
+	}
+	if len(r.Do) > 0 {
+		fault.Point("after-do")
+	}
+	l.answer(r.Reply)
+}
+
+func (l *loop) answer(replies []coordinator.Reply) {
+	for _, rep := range replies {
+		fault.Point("before-reply")
+		l.hands.reply(rep)
+	}
+}
+
+func failSend(m mtm.Message) {
+	if !fault.Armed() {
+		return
+	}
+	switch m.Body.(type) {
+	case mtm.Vote:
+		fault.Point("vote-persisted")
+	case mtm.Accept, mtm.Offer:
+		fault.Point("before-accept-send")
+	case mtm.Finished:
+		fault.Point("finish-sent")
+	}
+}

@@ -1,0 +1,248 @@
+package engine
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/journal"
+	"mtm/dmq"
+	"mtm/internal/node/byhand"
+	"mtm/internal/node/logkey"
+	"mtm/logrep"
+	"mtm/proto"
+	"mtm/sql/gateway"
+)
+
+// sink turns what the drivers report into events for the brain.
+type sink struct {
+	node     mtm.NodeID
+	large    *largeTransactions
+	mail     *mailbox
+	streams  *journal.Streamer
+	gateway  *gateway.Server
+	ages     *ages
+	serial   *certifier
+	peerUp   func(mtm.NodeID)
+	peerDown func()
+	features func(mtm.NodeID) proto.Features
+	finishes *finishes
+	ledger   *byhand.Ledger
+	incident func(text string)
+	others   *others
+	describe func(mtm.DatabaseID) string
+}
+
+var (
+	_ logrep.Sink        = (*sink)(nil)
+	_ logrep.RecoverSink = (*sink)(nil)
+	_ dmq.Sink           = (*sink)(nil)
+)
+
+func (s *sink) Captured(gid mtm.GID, lsn mtm.LSN, p mtm.Payload) {
+	s.serial.captured(gid, p)
+	if !p.Has(mtm.PayloadEmpty) {
+		s.ledger.Captured(gid)
+	}
+	s.mail.post(coordinator.Captured{GID: gid, LSN: lsn, Payload: p})
+}
+
+// Refused implements logrep.CaptureSink. What is captured then finds it aborted, and is only acknowledged.
+func (s *sink) Refused(gid mtm.GID, lsn mtm.LSN, err *mtm.Error) {
+	s.refused(gid, lsn, mtm.HomeDatabase, err)
+}
+
+func (s *sink) refused(gid mtm.GID, lsn mtm.LSN, database mtm.DatabaseID, err *mtm.Error) {
+	s.mail.post(coordinator.Cancelled{GID: gid, Err: err})
+	if lsn != 0 {
+		s.mail.post(coordinator.Captured{GID: gid, LSN: lsn, Payload: mtm.Payload{Flags: mtm.PayloadEmpty, Database: database}})
+	}
+}
+
+func (s *sink) Incident(text string) { s.incident(text) }
+
+func (s *sink) Applied(gid mtm.GID, err *mtm.Error) {
+	if err != nil {
+		s.large.end(gid)
+		s.others.unplace(gid, false)
+	}
+	s.mail.post(coordinator.Applied{GID: gid, Err: err})
+}
+
+func (s *sink) Blocked(waiter, holder mtm.GID) {
+	s.mail.post(coordinator.Blocked{Waiter: waiter, Holder: holder})
+}
+
+func (s *sink) Conflict(waiter mtm.GID, age uint64, pid uint32, cancel func() error) bool {
+	if holder, open := s.gateway.Holds(int32(pid)); open {
+		s.Blocked(waiter, holder) // as good as prepared
+		return true
+	}
+	why := s.large.lostTo(mtm.Conflict("Transaction "+waiter.String()+" of another node changes the same rows."), waiter)
+	return s.gateway.Doom(int32(pid), gateway.Rival{GID: waiter, Cause: why, Age: s.ages.wall(age), Cancel: cancel}) || s.gateway.Owns(int32(pid))
+}
+
+// errStalled is told to the client of a transaction that keeps PostgreSQL from decoding.
+var errStalled = &mtm.Error{
+	Code: mtm.CodeNotSupported, Msg: "transaction blocks logical decoding",
+	Detail: "It creates, alters or locks a composite type or a table while it or another transaction writes values of that type, or it waits " +
+		"for a system catalog that a transaction has changed.",
+	Hint: "Use two transactions: one for the type, one for the values. VACUUM FULL and REINDEX of a catalog cannot run concurrently with schema changes.",
+}
+
+func (s *sink) Stalled(gid mtm.GID, pid uint32) bool {
+	if holder, open := s.gateway.Holds(int32(pid)); open {
+		gid = holder
+	}
+	if gid.IsZero() {
+		return s.gateway.Doom(int32(pid), gateway.Rival{Cause: errStalled}) || s.gateway.Owns(int32(pid))
+	}
+	s.mail.post(coordinator.Cancelled{GID: gid, Err: errStalled})
+	return true
+}
+
+func (s *sink) Recovered(at uint64) {
+	s.serial.recovered()
+	s.mail.post(coordinator.Recovered{At: at})
+}
+
+func (s *sink) Finished(gid mtm.GID) {
+	s.serial.finished(gid)
+	s.others.finished(gid)
+	s.others.unplace(gid, false)
+	s.mail.post(coordinator.Finished{GID: gid})
+	s.finishes.finished(gid)
+	s.large.end(gid)
+}
+
+func (s *sink) Received(m mtm.Message) { s.mail.post(coordinator.Received{Message: m}) }
+
+func (s *sink) Urgent(m mtm.Message) { s.mail.post(coordinator.Received{Message: m}) }
+
+func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
+	has := s.features(id).Has
+	s.mail.post(coordinator.PeerUp{
+		Node: id, Incarnation: incarnation, Locks: has(proto.FeatureLocks), Groups: has(proto.FeatureGroups), OneTrip: has(proto.FeatureOneTrip),
+	})
+	s.peerUp(id)
+}
+
+func (s *sink) PeerDown(id mtm.NodeID) {
+	s.peerDown()
+	s.streams.PeerDown(id)
+	s.mail.post(coordinator.PeerDown{Node: id})
+}
+
+// actor hands actions to the drivers that carry them out.
+type actor struct {
+	others    *others
+	recovers  func(mtm.DatabaseID)
+	applier   *logrep.Applier
+	finishes  *finishes
+	recoverer *logrep.Recoverer
+	gate      *gate
+	locks     *lockClient
+	gateway   *gateway.Server
+	journal   *journal.Journal
+	ledger    *byhand.Ledger
+	streams   *journal.Streamer
+	referee   *judge
+	renew     *renewer
+	gone      func()
+	outdated  func()
+	warm      func()
+	log       *slog.Logger
+}
+
+// hurryEvery is how often is looked for what keeps the gate from closing.
+const hurryEvery = 100 * time.Millisecond
+
+// hurry ends what keeps the gate from closing, until nothing does.
+func (a *actor) hurry(seq uint64) {
+	time.AfterFunc(hurryEvery, func() {
+		if a.gate.closes(seq) {
+			a.gateway.EndStuck()
+			a.hurry(seq)
+		}
+	})
+}
+
+func (a *actor) act(action coordinator.Action) {
+	a.gate.serial.observe(action)
+	switch x := action.(type) {
+	case coordinator.Apply:
+		if x.Payload.Has(mtm.PayloadSerializable) {
+			a.gateway.SerializableElsewhere()
+		}
+		a.gate.ages.witness(x.Age, time.Now())
+		a.gate.large.begin(x)
+		a.others.placeRemote(x.GID, x.Payload.Database)
+		if x.Insist {
+			a.applier.Insist(x.GID, x.Age, x.Payload)
+		} else {
+			a.applier.Apply(x.GID, x.Age, x.Payload)
+		}
+	case coordinator.CancelApply:
+		a.applier.Cancel(x.GID)
+	case coordinator.Finish:
+		a.ledger.Ordered(x.GID, x.Commit)
+		a.finishes.finish(x)
+	case coordinator.FinishGroup:
+		parts := make([]coordinator.Finish, len(x.Parts))
+		for i, gid := range x.Parts {
+			a.ledger.Ordered(gid, true)
+			parts[i] = coordinator.Finish{GID: gid, Commit: true}
+		}
+		a.finishes.finish(parts...)
+	case coordinator.AskNumber:
+		a.gate.number()
+	case coordinator.Confirm:
+		a.gate.confirm(x.GID)
+	case coordinator.AckCapture:
+		a.others.captureIn(x.Database).Ack(x.LSN)
+	case coordinator.OpenGate:
+		a.gate.allow(x)
+	case coordinator.CloseGate:
+		a.gate.forbid(x)
+		if !x.Lull {
+			a.hurry(x.Seq)
+		}
+	case coordinator.Release:
+		a.gate.release()
+		a.others.unplace(x.GID, true)
+	case coordinator.DropPayload:
+		if err := a.journal.DropSpill(x.Spill); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			a.log.Warn("could not remove a spill file", logkey.Error, err)
+		}
+	case coordinator.ApplyRecovered:
+		a.warm() // soon this node applies what the others commit
+		a.ledger.Recovers(x.GID)
+		a.recovers(x.Payload.Database)
+		a.recoverer.Apply(x.GID, x.At, x.Payload)
+	case coordinator.StreamJournal:
+		a.streams.Stream(x)
+	case coordinator.StreamAcked:
+		a.streams.Acked(x)
+	case coordinator.AskReferee:
+		a.referee.ask(x.Request)
+	case coordinator.TellOutcome:
+		a.streams.TellOutcome(x)
+	case coordinator.Recapture:
+		a.renew.want()
+		a.applier.Touch()
+	case coordinator.LockAnswered:
+		a.locks.answered(x.Answer)
+	case coordinator.LocksLost:
+		a.locks.metrics.Lost.Add(float64(len(x.PIDs)))
+		for _, pid := range x.PIDs {
+			a.gateway.LocksLost(int32(pid))
+		}
+	case coordinator.Outdated:
+		a.outdated()
+	case coordinator.Gone:
+		a.gone()
+	}
+}

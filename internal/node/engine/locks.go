@@ -1,0 +1,162 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/coordinator/locks"
+	"mtm/internal/node/metrics"
+	"mtm/sql/gateway"
+)
+
+// lockClient stands between client sessions and the lock manager of the state machine. It implements gateway.Locks.
+type lockClient struct {
+	post    func(coordinator.Event)
+	lease   *lease
+	metrics *metrics.Locks
+
+	mu      sync.Mutex
+	last    mtm.LockTicket
+	waiting map[mtm.LockTicket]lockWait
+	tables  map[uint32]map[mtm.TableLock]bool // that each session holds
+}
+
+// lockWait is an Acquire that has no answer yet.
+type lockWait struct {
+	locks.Request
+	since  time.Time
+	answer chan locks.Answer // has room for it
+}
+
+// leaseCheckEvery is how often a session that waits for a lock checks that its node still serves.
+const leaseCheckEvery = 250 * time.Millisecond
+
+func newLockClient(post func(coordinator.Event), l *lease, m *metrics.Locks) *lockClient {
+	return &lockClient{post: post, lease: l, metrics: m, waiting: map[mtm.LockTicket]lockWait{}, tables: map[uint32]map[mtm.TableLock]bool{}}
+}
+
+// Locks is the cluster's lock manager.
+func (e *Engine) Locks() gateway.Locks { return e.locks }
+
+// Acquire implements gateway.Locks. On a node without a lease it fails as a statement does, after permit_timeout at most.
+func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mode mtm.LockMode, try bool) (bool, *mtm.Error) {
+	if !mode.Valid() || key.Advisory.ObjSubID > 2 {
+		return false, &mtm.Error{Code: "XX000", Msg: fmt.Sprintf("invalid request for %v on %v", mode, key)}
+	}
+	switch {
+	case try:
+	case key.Row != 0, key == mtm.AllRows:
+		defer c.metrics.Wait(metrics.WaitRow)()
+	case key.IsAdvisory():
+		defer c.metrics.Wait(metrics.WaitAdvisory)()
+	default:
+		defer c.metrics.Wait(metrics.WaitTable)()
+	}
+	answers, e := c.await(ctx, []locks.Request{{PID: uint32(pid), Key: key, Mode: mode, Try: try}})
+	if e != nil {
+		return false, e
+	}
+	return answers[0].Granted, answers[0].Err
+}
+
+// await gives the answers to requests, in their order. After an error all are withdrawn.
+func (c *lockClient) await(ctx context.Context, requests []locks.Request) ([]locks.Answer, *mtm.Error) {
+	answered := c.ask(requests)
+	check := time.NewTicker(leaseCheckEvery)
+	defer check.Stop()
+	answers := make([]locks.Answer, len(requests))
+	for left := len(requests); left > 0; {
+		select {
+		case a := <-answered:
+			answers[a.Ticket-requests[0].Ticket] = a
+			left--
+		case <-check.C:
+			if why, ok := c.lease.hold(ctx).(*mtm.Error); ok && ctx.Err() == nil {
+				c.withdraw(requests)
+				return nil, why
+			}
+		case <-ctx.Done():
+			c.withdraw(requests)
+			return nil, &mtm.Error{Code: mtm.CodeQueryCanceled, Msg: "canceling statement while it waits for " + requests[0].Key.String(), Err: context.Cause(ctx)}
+		}
+	}
+	return answers, nil
+}
+
+// ask gives the requests consecutive tickets. It posts under the lock, so that the state machine meets the tickets in order.
+func (c *lockClient) ask(requests []locks.Request) <-chan locks.Answer {
+	answered, batch, now := make(chan locks.Answer, len(requests)), make(coordinator.LockBatch, len(requests)), time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range requests {
+		c.last++
+		requests[i].Ticket = c.last
+		c.waiting[c.last] = lockWait{Request: requests[i], since: now, answer: answered}
+		batch[i] = coordinator.AcquireLock{Request: requests[i]}
+	}
+	c.postAll(batch)
+	return answered
+}
+
+func (c *lockClient) withdraw(requests []locks.Request) {
+	batch := make(coordinator.LockBatch, len(requests))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, r := range requests {
+		delete(c.waiting, r.Ticket)
+		batch[i] = coordinator.WithdrawLock{Ticket: r.Ticket}
+	}
+	c.postAll(batch)
+}
+
+func (c *lockClient) postAll(batch coordinator.LockBatch) {
+	if len(batch) == 1 {
+		c.post(batch[0])
+	} else {
+		c.post(batch)
+	}
+}
+
+// answered carries out coordinator.LockAnswered.
+func (c *lockClient) answered(a locks.Answer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w, ok := c.waiting[a.Ticket]
+	if !ok {
+		return
+	}
+	delete(c.waiting, a.Ticket)
+	if a.Granted && !w.Key.IsAdvisory() && w.Key.Row == 0 && w.Key != mtm.AllRows {
+		if c.tables[w.PID] == nil {
+			c.tables[w.PID] = map[mtm.TableLock]bool{}
+		}
+		c.tables[w.PID][mtm.TableLock{TableName: w.Key.Table, Mode: w.Mode}] = true
+	}
+	w.answer <- a
+}
+
+// Release implements gateway.Locks.
+func (c *lockClient) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	held := c.tables[uint32(pid)]
+	if delete(held, mtm.TableLock{TableName: key.Table, Mode: mode}); len(held) == 0 {
+		delete(c.tables, uint32(pid))
+	}
+	c.post(coordinator.ReleaseLock{PID: uint32(pid), Key: key, Mode: mode, After: after})
+}
+
+// ReleaseAll implements gateway.Locks.
+func (c *lockClient) ReleaseAll(pid int32, after mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.tables, uint32(pid))
+	if c.last == 0 {
+		return // nobody has asked yet, and the event loop may not be running
+	}
+	c.post(coordinator.ReleaseLocks{PID: uint32(pid), After: after})
+}

@@ -1,0 +1,86 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/byhand"
+	"mtm/internal/node/logkey"
+	"mtm/logrep"
+)
+
+// recoverAfter is the silence of a donor after which another is asked.
+const recoverAfter = time.Second
+
+// Startup is what an incarnation starts from, besides the journal.
+type Startup struct {
+	Nodes       mtm.NodeSet // of the first generation
+	Incarnation uint64
+	MaxPrepared int // PostgreSQL's max_prepared_transactions
+	MaxSenders  int // … and its max_wal_senders
+	Logrep      logrep.Config
+
+	FindPrepared func(context.Context, mtm.GID) (mtm.DatabaseID, error) // the home, if no other database holds it
+}
+
+// Restored is a state machine that is ready for Attach.
+type Restored struct {
+	node     *coordinator.Node
+	prepared []mtm.GID // what PostgreSQL holds
+	ledger   *byhand.Ledger
+	users    *byhand.Users
+	presumed []mtm.GID // taken for committed, without a record of that
+
+	from      Startup
+	elsewhere map[mtm.GID]mtm.DatabaseID // of prepared, what the home does not hold
+}
+
+// Restore rebuilds the state machine from the journal and from what PostgreSQL holds.
+func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
+	estate, err := logrep.Inherit(ctx, from.Logrep)
+	if err != nil {
+		return nil, err
+	}
+	if estate.SlotError != nil {
+		e.cfg.Log.Error("this node commits nothing until its replication slot is created", logkey.Error, estate.SlotError)
+	} else if estate.SlotMade {
+		e.cfg.Log.Warn("recreated the missing replication slot")
+	}
+	gen := mtm.Generation{Num: 1, Members: from.Nodes, Configured: from.Nodes}
+	node := coordinator.New(coordinator.Config{
+		ID: e.cfg.NodeID, Generation: gen, MaxPrepared: from.MaxPrepared * 9 / 10,
+		Lull: e.lull(), Elections: true, Incarnation: from.Incarnation, Recovered: estate.Recovered, Heartbeat: millis(e.cfg.HeartbeatSend),
+		Silence: millis(e.cfg.HeartbeatRecv), RecoverAfter: millis(recoverAfter), Referee: e.cfg.Referee != "", NoSlot: estate.SlotError != nil,
+		OneTrip: e.cfg.OneRoundTrip, Joiner: logrep.Joiner{}, Wary: waryFor,
+	})
+	if err := e.cfg.Journal.Replay(0, func(_ uint64, r mtm.Record) error { node.Replay(r); return nil }); err != nil {
+		return nil, err
+	}
+	var committed []mtm.GID // of what sessions of an earlier life held open
+	for _, o := range node.Open() {
+		if done, err := logrep.Committed(ctx, from.Logrep, o.XID); err != nil {
+			return nil, fmt.Errorf("transaction %v: %w", o.GID, err)
+		} else if done {
+			committed = append(committed, o.GID)
+		}
+	}
+	r := &Restored{node: node, prepared: estate.Prepared, from: from, elsewhere: estate.Elsewhere}
+	held, err := e.checkEnds(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	node.Step(coordinator.Tick{Now: e.gate.lease.clock.now()}) // what an earlier life promised counts from here
+	node.Start(held, committed...)
+	paused, err := e.holds()
+	if err != nil {
+		return nil, err
+	}
+	node.Step(coordinator.Hold{On: paused})
+	if err := e.cfg.Journal.SweepSpills(node.Spills()); err != nil {
+		return nil, err
+	}
+	return r, nil
+}

@@ -1,0 +1,113 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"mtm"
+	"mtm/internal/node/localpg"
+	"mtm/internal/node/logkey"
+	"mtm/internal/pgpool"
+)
+
+// awaited names what a commit waits for, by the phase that it has ended last.
+var awaited = map[string]string{
+	"":            "logical decoding on this node",
+	"capture":     "the votes of the other nodes",
+	"votes":       "a majority to accept it",
+	"precommit":   "its outcome to be applied on this node",
+	"commit_here": "the other nodes to commit it",
+}
+
+// waitsFor names what c waits for.
+func (g *gate) waitsFor(c *commit) string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return awaited[c.reached]
+}
+
+// openCommitLimit is how long the COMMIT of a transaction that was held open may keep this node's other commits waiting. It runs the
+// queries of WITH HOLD cursors, and nothing is accepted here meanwhile.
+const openCommitLimit = 5 * time.Second
+
+// limitOpenCommit has the COMMIT of gid cancelled once it has kept another commit waiting that long. Its rows are committed all the same.
+func (g *gate) limitOpenCommit(gid mtm.GID) {
+	h := &g.holds
+	time.AfterFunc(time.Second, func() {
+		h.mu.Lock()
+		xid, running := h.xids[gid]
+		h.mu.Unlock()
+		if !running {
+			return
+		}
+		if g.othersWait(gid) {
+			h.noteOverdue(gid)
+			select {
+			case h.overdue <- goneTxn{gid, xid}:
+			default: // the next look repeats it
+			}
+		}
+		g.limitOpenCommit(gid)
+	})
+}
+
+func (h *holds) noteOverdue(gid mtm.GID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if _, running := h.xids[gid]; running && h.since[gid].IsZero() {
+		h.since[gid] = time.Now()
+	}
+}
+
+// stuck names a COMMIT that has not ended within openCommitLimit of its cancellation: its backend is frozen, and this node cannot commit.
+func (h *holds) stuck() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for gid, since := range h.since {
+		if time.Since(since) > openCommitLimit {
+			return fmt.Errorf("the backend that commits %v (transaction id %d) ignores a cancel request: resume or terminate it", gid, h.xids[gid])
+		}
+	}
+	return nil
+}
+
+// othersWait reports whether a commit other than gid was captured openCommitLimit ago, and is not accepted yet.
+func (g *gate) othersWait(gid mtm.GID) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for other, c := range g.waiting {
+		if other != gid && c.reached == "capture" && !c.last.IsZero() && time.Since(c.last) > openCommitLimit {
+			return true
+		}
+	}
+	return false
+}
+
+// questionLimit bounds one attempt to learn the outcome of a lost session, or to cancel its COMMIT.
+const questionLimit = 10 * time.Second
+
+// cancelOverdue cancels what limitOpenCommit finds, until ctx ends.
+func (e *Engine) cancelOverdue(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case t := <-e.gate.holds.overdue:
+			err := e.cancelTransaction(ctx, t.xid)
+			e.cfg.Log.Warn("cancelling a COMMIT that keeps the other commits of this node waiting", "gid", t.gid.String(), logkey.Error, err)
+		}
+	}
+}
+
+func (e *Engine) cancelTransaction(ctx context.Context, xid uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, questionLimit)
+	defer cancel()
+	conn, err := e.cfg.Connect(ctx, pgpool.Cancel)
+	if err != nil {
+		return err
+	}
+	defer localpg.CloseNow(conn)
+	_, err = conn.Exec(ctx, "SELECT pg_catalog.pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity WHERE backend_xid = $1::int8::text::xid8::xid", xid)
+	return err
+}

@@ -1,0 +1,201 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/localpg"
+	"mtm/internal/pgpool"
+)
+
+const (
+	winnerPoll    = 10 * time.Millisecond // between two reads of pg_stat_activity, however many wait
+	advisoryLimit = time.Second           // of one wait for a holder of advisory locks: it may have released the one that matters
+)
+
+// AwaitWinner returns when w has ended: a prepared transaction on this node, or the transaction of one of this node's sessions, with its commit.
+func (e *Engine) AwaitWinner(ctx context.Context, w mtm.Winner) error {
+	if !w.GID.IsZero() {
+		return e.gate.large.await(ctx, w.GID)
+	}
+	m := e.current.Load()
+	if m == nil {
+		return errors.New("the node is not ready yet")
+	}
+	defer e.activity.use(w.Advisory)()
+	tick := time.NewTicker(winnerPoll)
+	defer tick.Stop()
+	var commit mtm.GID
+	for began := time.Now(); ; {
+		sessions, err := e.activity.read(ctx, e.cfg.Connect, began)
+		if err != nil {
+			return fmt.Errorf("read pg_stat_activity: %w", err)
+		}
+		session, committing := sessions[w.PID], m.gateway.Standing(int32(w.PID)).Commit
+		if w.Began == 0 {
+			w.Began = session.began
+		}
+		if commit.IsZero() {
+			commit = committing
+		}
+		runs := session.began != 0 && session.began == w.Began
+		if w.Advisory {
+			runs = session.advisory && time.Since(began) < advisoryLimit
+		}
+		if !runs && (committing.IsZero() || committing != commit) {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		}
+	}
+}
+
+// CommitsWith reports whether node is a member of this node's generation.
+func (e *Engine) CommitsWith(node mtm.NodeID) bool {
+	s := e.Status()
+	return s != nil && s.Generation.Members.Has(node)
+}
+
+// activity reads what this node's sessions do, for all who wait for a winner. It has a connection only while somebody does.
+type activity struct {
+	mu       sync.Mutex
+	users    int
+	advisory int // of those, how many need pg_locks
+	conn     *pgx.Conn
+	readAt   time.Time
+	sessions map[uint32]sessionActivity // by process; replaced, never changed
+}
+
+type sessionActivity struct {
+	began    int64 // as mtm.Winner.Began; 0: it is in no transaction
+	advisory bool  // it holds or awaits an advisory lock; known only while somebody waits for such a winner
+}
+
+const activitySQL = `SELECT pid, COALESCE((extract(epoch FROM xact_start) * 1000000)::int8, 0),
+	$1 AND pid IN (SELECT l.pid FROM pg_catalog.pg_locks l WHERE $1 AND locktype = 'advisory' AND l.pid IS NOT NULL) FROM pg_catalog.pg_stat_activity`
+
+func (a *activity) use(advisory bool) (done func()) {
+	locks := 0
+	if advisory {
+		locks = 1
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.users++
+	a.advisory += locks
+	a.readAt = time.Time{} // what was read may lack the locks
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.advisory -= locks
+		if a.users--; a.users == 0 {
+			a.disconnect()
+		}
+	}
+}
+
+func (a *activity) disconnect() {
+	if a.conn != nil {
+		localpg.CloseNow(a.conn)
+		a.conn = nil
+	}
+}
+
+// read returns the sessions as they were a moment ago, and not before after.
+func (a *activity) read(ctx context.Context, connect localpg.ConnectFunc, after time.Time) (_ map[uint32]sessionActivity, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.readAt.After(after) && time.Since(a.readAt) < winnerPoll {
+		return a.sessions, nil
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, questionLimit)
+	defer cancel()
+	if a.conn == nil {
+		if a.conn, err = connect(ctx, pgpool.Winners); err != nil {
+			return nil, err
+		}
+	}
+	var pid uint32
+	var one sessionActivity
+	sessions, now := map[uint32]sessionActivity{}, time.Now()
+	rows, _ := a.conn.Query(ctx, activitySQL, a.advisory > 0) // ForEachRow returns its error
+	if _, err := pgx.ForEachRow(rows, []any{&pid, &one.began, &one.advisory}, func() error { sessions[pid] = one; return nil }); err != nil {
+		a.disconnect()
+		return nil, err
+	}
+	a.sessions, a.readAt = sessions, now
+	return sessions, nil
+}
+
+// largeTransactions is the remote transactions with DDL or a spilled payload that are being applied here, or are prepared. Any other
+// is over too soon to be waited for. The zero value is ready.
+type largeTransactions struct {
+	mu    sync.Mutex
+	ended map[mtm.GID]chan struct{}
+}
+
+func (l *largeTransactions) begin(a coordinator.Apply) {
+	if !a.Payload.Has(mtm.PayloadDDL) && a.Payload.Spill == "" {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ended == nil {
+		l.ended = map[mtm.GID]chan struct{}{}
+	}
+	if l.ended[a.GID] == nil {
+		l.ended[a.GID] = make(chan struct{})
+	}
+}
+
+// end notes that gid holds no lock here any more.
+func (l *largeTransactions) end(gid mtm.GID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c := l.ended[gid]; c != nil {
+		close(c)
+		delete(l.ended, gid)
+	}
+}
+
+func (l *largeTransactions) find(gid mtm.GID) <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.ended[gid]
+}
+
+func (l *largeTransactions) await(ctx context.Context, gid mtm.GID) error {
+	ended := l.find(gid)
+	if ended == nil {
+		return nil
+	}
+	select {
+	case <-ended:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// lostTo is e, the error of a transaction that lost against the prepared transaction winner, with that as its Winner if it is large.
+func (l *largeTransactions) lostTo(e *mtm.Error, winner mtm.GID) *mtm.Error {
+	if e == nil || winner.IsZero() || l.find(winner) == nil {
+		return e
+	}
+	named := *e
+	named.Winner = &mtm.Winner{GID: winner}
+	return &named
+}

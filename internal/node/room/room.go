@@ -1,0 +1,130 @@
+// Package room keeps a node out of the cluster while it cannot store the large transactions of other nodes. Otherwise it would rejoin at
+// once, and make each retry of such a transaction fail too.
+//
+// The node returns when its disk has some room, not when it has room for the transaction that failed: one that is too large for most
+// nodes must not stop the cluster for good. Recovery brings that transaction, and the node is no member until it fits.
+package room
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"mtm/dmq"
+	"mtm/internal/node/events"
+	"mtm/internal/node/logkey"
+	"mtm/internal/operator/overview"
+)
+
+const (
+	needed   = 64 << 20        // free bytes with which the node returns; status calls a disk with less full
+	stayOut  = 5 * time.Second // at least: the other nodes commit the transaction meanwhile
+	tryEvery = time.Second
+)
+
+// Guard is the spill files as dmq sees them. It is safe for concurrent use.
+type Guard struct {
+	dmq.Spills
+	free   func() (int64, error)
+	log    *slog.Logger
+	failed chan struct{}         // capacity 1
+	cause  atomic.Pointer[error] // nil: the node may take part
+}
+
+// New guards spills, which lie on the disk of dir. It starts no goroutine.
+func New(spills dmq.Spills, dir string, log *slog.Logger) *Guard {
+	return &Guard{Spills: spills, log: log, failed: make(chan struct{}, 1), free: func() (int64, error) {
+		var fs syscall.Statfs_t
+		err := syscall.Statfs(dir, &fs)
+		return int64(fs.Bavail) * fs.Bsize, err
+	}}
+}
+
+// Run calls stayAway with the cause when the node must leave, and with nil when it may return, until ctx ends.
+func (g *Guard) Run(ctx context.Context, stayAway func(error)) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-g.failed:
+		}
+		cause := *g.cause.Load()
+		g.log.Error("cannot store large transactions: this node leaves the cluster until it has room", events.Key, overview.EventWarning, logkey.Error, cause)
+		stayAway(fmt.Errorf("it cannot store large transactions: %w", cause))
+		for wait := stayOut; ; wait = tryEvery {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(wait):
+			}
+			if g.hasRoom() {
+				break
+			}
+		}
+		g.cause.Store(nil)
+		g.log.Info("the journal has room again", events.Key, overview.EventWarning)
+		stayAway(nil)
+	}
+}
+
+func (g *Guard) hasRoom() bool {
+	if free, err := g.free(); err != nil || free < needed {
+		return false
+	}
+	w, err := g.Spills.Create()
+	if err != nil {
+		return false
+	}
+	_, err = w.Write(make([]byte, 64<<10))
+	return errors.Join(err, w.Abort()) == nil
+}
+
+// Problems returns the warning of a node that stays out.
+func (g *Guard) Problems() []overview.Warning {
+	cause := g.cause.Load()
+	if cause == nil {
+		return nil
+	}
+	return []overview.Warning{{
+		Severity: overview.Critical, Code: overview.CodeNotServing,
+		Message: "it stays out of the cluster, because it cannot store large transactions: " + strings.Join(strings.Fields((*cause).Error()), " "),
+		Hint:    "Free space on the disk of data_dir, enough for the largest transaction. The node then rejoins by itself.",
+	}}
+}
+
+// note returns err, the result of storing something.
+func (g *Guard) note(err error) error {
+	if err != nil && g.cause.CompareAndSwap(nil, &err) {
+		g.failed <- struct{}{} // Run has taken the previous one before it reset cause
+	}
+	return err
+}
+
+// Create implements dmq.Spills.
+func (g *Guard) Create() (dmq.SpillWriter, error) {
+	w, err := g.Spills.Create()
+	if err != nil {
+		return nil, g.note(err)
+	}
+	return writer{w, g}, nil
+}
+
+type writer struct {
+	dmq.SpillWriter
+	guard *Guard
+}
+
+func (w writer) Write(b []byte) (int, error) {
+	n, err := w.SpillWriter.Write(b)
+	if err != nil {
+		return n, w.guard.note(err)
+	}
+	return n, nil
+}
+
+func (w writer) Commit() error { return w.guard.note(w.SpillWriter.Commit()) }

@@ -1,0 +1,175 @@
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/internal/node/events"
+	"mtm/internal/node/localpg"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/overview"
+	"mtm/internal/pgpool"
+	"mtm/sql/schema"
+)
+
+const (
+	changeLimit = 20 * time.Second // for a change, with its checks
+	askLimit    = 3 * time.Second  // for the answer of one node
+)
+
+// ErrChanged means that another change of the setting came first.
+var ErrChanged = errors.New("the setting was changed concurrently: try again")
+
+// Change gives a setting a new value on all nodes, if it still has the one that it has in seen.
+func (c *Cluster) Change(ctx context.Context, seen schema.Settings, name schema.Setting, value string) error {
+	ctx, cancel := context.WithTimeout(ctx, changeLimit)
+	defer cancel()
+	if refusal := c.cfg.Commits.Refused(); refusal != nil {
+		return refusal
+	}
+	if len(seen) == 0 {
+		if err := c.checkNodes(ctx, true, hasSettings); err != nil {
+			return err
+		}
+	}
+	err := c.Everywhere(ctx, func(tx pgx.Tx) error {
+		changed, err := schema.ChangeSetting(ctx, tx, seen, name, value)
+		if err == nil && !changed {
+			return ErrChanged
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	level := slog.LevelInfo
+	if name == schema.SettingXIDRange { // it moves all the time
+		level = slog.LevelDebug
+	}
+	c.cfg.Log.Log(ctx, level, "changed a setting of the cluster", "setting", name, "value", value)
+	return nil
+}
+
+// SpreadRoles makes the roles of all nodes equal to this node's.
+func (c *Cluster) SpreadRoles(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, changeLimit)
+	defer cancel()
+	if refusal := c.cfg.Commits.Refused(); refusal != nil {
+		return refusal
+	}
+	if err := c.Everywhere(ctx, func(tx pgx.Tx) error { return schema.SendRoles(ctx, tx) }); err != nil {
+		return err
+	}
+	c.cfg.Log.Info("repaired the other nodes' roles", events.Key, overview.EventRepair)
+	return nil
+}
+
+// Everywhere runs do in a transaction, and commits that on all nodes. The end of ctx aborts it, if that is still possible.
+func (c *Cluster) Everywhere(ctx context.Context, do func(pgx.Tx) error) error {
+	return c.InGeneration(ctx, AnyGeneration, do)
+}
+
+// AnyGeneration is no generation's number.
+const AnyGeneration = 0
+
+// InGeneration is Everywhere, and fails with a conflict if the transaction would belong to another generation. So exactly the members of
+// that one take part.
+func (c *Cluster) InGeneration(ctx context.Context, generation uint64, do func(pgx.Tx) error) error {
+	conn, err := c.cfg.Connect(ctx, pgpool.Change)
+	if err != nil {
+		return err
+	}
+	defer localpg.CloseNow(conn) // rolls back what is not prepared
+	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+	if err == nil {
+		err = do(tx)
+	}
+	if err != nil {
+		return err
+	}
+	return c.commit(ctx, conn, generation)
+}
+
+// commit commits the transaction of conn on all nodes.
+func (c *Cluster) commit(ctx context.Context, conn *pgx.Conn, generation uint64) error {
+	gid, err := c.cfg.Commits.Permit(ctx, 0)
+	if err != nil {
+		return err
+	}
+	if generation != AnyGeneration && gid.Gen != generation {
+		conflict := mtm.Conflict("The cluster's members have changed.")
+		c.cfg.Commits.Prepared(gid, conflict, false)
+		return conflict
+	}
+	if _, err := conn.PgConn().Exec(ctx, gid.SQL("PREPARE TRANSACTION")).ReadAll(); err != nil {
+		// Reported as unknown, it is rolled back if PostgreSQL did prepare it.
+		c.cfg.Commits.Prepared(gid, &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "could not prepare the change", Err: err}, true)
+		return err
+	}
+	c.cfg.Commits.Prepared(gid, nil, false)
+	outcome, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+	defer giveUp()
+	defer context.AfterFunc(ctx, func() {
+		c.cfg.Commits.Cancel(gid)
+		time.AfterFunc(askLimit, giveUp)
+	})()
+	if failure := c.cfg.Commits.Wait(outcome, gid); failure != nil {
+		return failure
+	}
+	return nil
+}
+
+// question is a call that older releases lack.
+type question func(context.Context, *admin.Conn) error
+
+func hasSettings(ctx context.Context, conn *admin.Conn) error {
+	_, err := conn.ClusterLocks(ctx)
+	return err
+}
+
+// checkNodes fails if a node is too old for q, also one that is being added. With all it also fails for a configured node that
+// cannot tell.
+func (c *Cluster) checkNodes(ctx context.Context, all bool, q question) error {
+	status := c.cfg.Status()
+	if status == nil {
+		return fmt.Errorf("node %d is not part of a running cluster", c.cfg.NodeID)
+	}
+	configured := status.Generation.Configured
+	others := slices.Concat(configured.Without(c.cfg.NodeID).IDs(), c.cfg.Adding().Minus(configured).IDs())
+	answers := make(chan error, len(others))
+	for _, id := range others {
+		go func() {
+			switch err := c.ask(ctx, id, q); {
+			case errors.Is(err, admin.ErrTooOld):
+				answers <- fmt.Errorf("node %d: %w", id, err)
+			case err != nil && all && configured.Has(id):
+				answers <- fmt.Errorf("could not verify that node %d is upgraded (start it, or drop it): %v", id, err)
+			default:
+				answers <- nil
+			}
+		}()
+	}
+	var failed error
+	for range others { // each ends within askLimit
+		failed = errors.Join(failed, <-answers)
+	}
+	return failed
+}
+
+func (c *Cluster) ask(ctx context.Context, id mtm.NodeID, q question) error {
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
+	defer cancel()
+	conn, err := c.cfg.Dial(id)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	return q(ctx, conn)
+}

@@ -1,0 +1,54 @@
+package settings
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"mtm/internal/operator/admin"
+	"mtm/proto/mtmpb"
+	"mtm/sql/schema"
+)
+
+// Register adds the gRPC services Settings and Writers to s.
+func (c *Cluster) Register(s grpc.ServiceRegistrar) {
+	mtmpb.RegisterSettingsServer(s, service{c: c})
+	mtmpb.RegisterWritersServer(s, writers{c: c})
+}
+
+type service struct {
+	mtmpb.UnimplementedSettingsServer
+	c *Cluster
+}
+
+func (s service) GetSettings(context.Context, *mtmpb.GetSettingsRequest) (*mtmpb.ClusterSettings, error) {
+	now, err := s.c.read()
+	if err != nil {
+		return nil, admin.Refusal(err)
+	}
+	return &mtmpb.ClusterSettings{ClusterLocks: now.ClusterLocks()}, nil
+}
+
+func (s service) SetClusterLocks(ctx context.Context, req *mtmpb.SetClusterLocksRequest) (*mtmpb.ClusterSettings, error) {
+	if err := s.c.setClusterLocks(ctx, req.GetOn()); err != nil {
+		return nil, admin.Refusal(err)
+	}
+	return &mtmpb.ClusterSettings{ClusterLocks: req.GetOn()}, nil
+}
+
+// setClusterLocks commits even a value that this node has already: its copy may be behind.
+func (c *Cluster) setClusterLocks(ctx context.Context, on bool) error {
+	seen, err := c.read()
+	switch {
+	case err != nil:
+		return err
+	case on:
+		if err := c.checkNodes(ctx, false, hasSettings); err != nil {
+			return err
+		}
+		return c.Change(ctx, seen, schema.SettingClusterLocks, "on")
+	case len(seen) == 0 && c.cfg.Commits.Refused() == nil:
+		return nil // off is the default, also of nodes that are too old for a change
+	}
+	return c.Change(ctx, seen, schema.SettingClusterLocks, "off")
+}
