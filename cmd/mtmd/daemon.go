@@ -26,14 +26,13 @@ import (
 	"mtm/internal/members/quorum"
 	"mtm/internal/members/reinit"
 	"mtm/internal/members/routing"
-	"mtm/internal/node/ahead"
 	"mtm/internal/node/config"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
+	"mtm/internal/node/large"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
-	"mtm/internal/node/room"
 	"mtm/internal/node/settings"
 	"mtm/internal/node/store"
 	"mtm/logrep"
@@ -46,7 +45,7 @@ type daemon struct {
 	log       *slog.Logger
 	metrics   *metrics.Metrics
 	journal   *journal.Journal
-	room      *room.Guard
+	room      *large.Guard
 	events    *events.Log
 	store     *store.Store
 	reinit    *reinit.Supervisor
@@ -56,7 +55,7 @@ type daemon struct {
 	monitor   *pgmonitor.Monitor
 	members   *membership.Manager
 	quorum    *quorum.Service
-	ahead     *ahead.Service
+	ahead     *large.Ahead
 	incidents *repair.Incidents
 	reporter  *reporting.Reporter
 	settings  *settings.Cluster

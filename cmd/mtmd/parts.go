@@ -28,15 +28,14 @@ import (
 	"mtm/internal/members/reinit"
 	"mtm/internal/members/removal"
 	"mtm/internal/members/routing"
-	"mtm/internal/node/ahead"
 	"mtm/internal/node/config"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/fault"
+	"mtm/internal/node/large"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
-	"mtm/internal/node/room"
 	"mtm/internal/node/settings"
 	"mtm/internal/node/store"
 	"mtm/internal/node/threads"
@@ -63,7 +62,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	log = retries.Logger(history.Logger())
 	d := &daemon{cfg: cfg, log: log, events: history, metrics: metrics.New(), tokens: newTokens(), journal: j, reinit: supervisor}
 	d.store = store.New(store.Config{NodeID: cfg.NodeID, Cluster: cfg.Cluster, DataDir: cfg.DataDir, Journal: j})
-	d.room = room.New(j.Spills(), cfg.DataDir, log)
+	d.room = large.NewGuard(j.Spills(), cfg.DataDir, log)
 	d.pg = localpg.New(cfg.Postgres, func() bool { return d.engine.Stopping() })
 	d.incidents = repair.OpenIncidents(cfg.DataDir, log)
 	d.engine = engine.New(engine.Config{
@@ -71,7 +70,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
 	})
-	d.ahead = ahead.New(ahead.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
+	d.ahead = large.NewAhead(large.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{
 		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
 		Excluded:      func() []string { return d.settings.Current().LocalDatabases() },

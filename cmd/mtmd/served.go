@@ -7,7 +7,6 @@ import (
 	"mtm/internal/admin"
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
-	"mtm/internal/health/sessionview"
 	"mtm/internal/jobs/analyze"
 	"mtm/internal/jobs/databases"
 	"mtm/internal/jobs/indexbuild"
@@ -72,7 +71,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		roster, _ := d.members.Roster() // there is one before there is a status to publish
 		return roster.Cluster()
 	}
-	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.locks.Answering(id, sessionview.Answering(sessions, connect, s.admin.Answer)))
+	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.locks.Answering(id, reporting.AnsweringSessions(sessions, connect, s.admin.Answer)))
 	s.admin.Register(s.services)
 	s.reserve.Register(s.services)
 	s.indexes.Register(s.services)

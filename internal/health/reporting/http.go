@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-
-	"mtm/internal/health/statuspage"
 )
 
 // RunHTTP answers the status page, /cluster, /metrics, /status, the routes of RunHealth and /debug/pprof until ctx ends.
@@ -20,7 +18,7 @@ func (rep *Reporter) RunHTTP(ctx context.Context, l net.Listener) error {
 	mux.Handle("GET /metrics", promhttp.HandlerFor(rep.cfg.Registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { writeReport(w, http.StatusOK, rep.publicReport()) })
 	handleHealth(mux, func() *Reporter { return rep }, true)
-	statuspage.Register(mux, int(rep.cfg.NodeID), rep.Overview)
+	handlePage(mux, int(rep.cfg.NodeID), rep.Overview)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)

@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/node/byhand"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
@@ -15,6 +14,16 @@ import (
 	"mtm/internal/pgpool"
 	"mtm/logrep"
 )
+
+// The engine notices that somebody has committed or rolled back one of mtm's prepared transactions on a direct connection.
+//
+// The state machine takes a transaction that is no longer prepared to have ended as it ordered. The Ledger checks that against how
+// PostgreSQL did end it, which its log tells: at a start for the time in which no mtmd ran (start.go), and then as it happens
+// (ledger.go). It reports an incident where the two differ. It only ever makes the state machine treat a transaction as still prepared,
+// so the cluster decides it as if nobody had touched it.
+//
+// The log does not say who ran a COMMIT PREPARED. So the other nodes are asked about what a start presumes committed (confirm.go).
+// Users' prepared transactions have no outcome until a user orders one, so ending one by hand is always reported (user.go).
 
 // usersWait bounds the look at users' prepared transactions at a start.
 const usersWait = 2 * time.Second
@@ -33,7 +42,7 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 		e.cfg.Log.Warn("could not check whether prepared transactions were ended on a direct connection while mtmd was down; if any was, run mtmctl verify",
 			logkey.Error, err)
 	}
-	r.ledger, r.users = byhand.NewLedger(e.cfg.Journal, e.incident, e.cfg.Log), &byhand.Users{Incident: e.incident}
+	r.ledger, r.users = NewLedger(e.cfg.Journal, e.incident, e.cfg.Log), &Users{Incident: e.incident}
 	held, r.presumed, err = r.ledger.Start(e.cfg.NodeID, r.node, r.prepared, ends)
 	if err != nil {
 		return nil, err
@@ -50,11 +59,11 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 
 // UsersCheck is Restored.CheckUsers for another database.
 func (e *Engine) UsersCheck() func(context.Context, *pgx.Conn) error {
-	return (&byhand.Users{Incident: e.incident}).Check
+	return (&Users{Incident: e.incident}).Check
 }
 
 // ConfirmPresumed asks the other nodes about what the start presumed committed. It returns when that is done.
-func (r *Restored) ConfirmPresumed(ctx context.Context, ask byhand.AskFunc) error {
+func (r *Restored) ConfirmPresumed(ctx context.Context, ask AskFunc) error {
 	return r.ledger.Confirm(ctx, r.presumed, ask)
 }
 

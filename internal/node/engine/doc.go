@@ -4,4 +4,6 @@
 // Engine (engine.go) is what the rest of the daemon calls. Restore rebuilds the state machine at a start, and Attach (member.go) connects
 // it to its drivers. One goroutine of the event loop (loop.go) owns it; all others post to the mailbox, which never blocks. The gate
 // (gate.go) gives sessions their permits and outcomes, and the lease (lease.go) says whether they may read.
+//
+// It also notices prepared transactions that were ended on a direct connection (byhand.go).
 package engine

@@ -10,7 +10,6 @@ import (
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
 	"mtm/dmq"
-	"mtm/internal/node/byhand"
 	"mtm/internal/node/logkey"
 	"mtm/logrep"
 	"mtm/proto"
@@ -30,7 +29,7 @@ type sink struct {
 	peerDown func()
 	features func(mtm.NodeID) proto.Features
 	finishes *finishes
-	ledger   *byhand.Ledger
+	ledger   *Ledger
 	incident func(text string)
 	others   *others
 	describe func(mtm.DatabaseID) string
@@ -147,7 +146,7 @@ type actor struct {
 	locks     *lockClient
 	gateway   *gateway.Server
 	journal   *journal.Journal
-	ledger    *byhand.Ledger
+	ledger    *Ledger
 	streams   *journal.Streamer
 	referee   *judge
 	renew     *renewer

@@ -7,7 +7,6 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/node/byhand"
 	"mtm/internal/node/logkey"
 	"mtm/logrep"
 )
@@ -30,8 +29,8 @@ type Startup struct {
 type Restored struct {
 	node     *coordinator.Node
 	prepared []mtm.GID // what PostgreSQL holds
-	ledger   *byhand.Ledger
-	users    *byhand.Users
+	ledger   *Ledger
+	users    *Users
 	presumed []mtm.GID // taken for committed, without a record of that
 
 	from      Startup

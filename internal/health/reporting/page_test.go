@@ -1,4 +1,4 @@
-package statuspage
+package reporting
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 
 func serve(t *testing.T, o overview.Overview, method, path string) *httptest.ResponseRecorder {
 	mux := http.NewServeMux()
-	Register(mux, 1, func(context.Context) overview.Overview { return o })
+	handlePage(mux, 1, func(context.Context) overview.Overview { return o })
 	answer := httptest.NewRecorder()
 	mux.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), method, path, nil))
 	return answer

@@ -1,4 +1,4 @@
-package statuspage
+package reporting
 
 import (
 	"fmt"

@@ -1,9 +1,4 @@
-// Package room keeps a node out of the cluster while it cannot store the large transactions of other nodes. Otherwise it would rejoin at
-// once, and make each retry of such a transaction fail too.
-//
-// The node returns when its disk has some room, not when it has room for the transaction that failed: one that is too large for most
-// nodes must not stop the cluster for good. Recovery brings that transaction, and the node is no member until it fits.
-package room
+package large
 
 import (
 	"context"
@@ -36,8 +31,8 @@ type Guard struct {
 	cause  atomic.Pointer[error] // nil: the node may take part
 }
 
-// New guards spills, which lie on the disk of dir. It starts no goroutine.
-func New(spills dmq.Spills, dir string, log *slog.Logger) *Guard {
+// NewGuard guards spills, which lie on the disk of dir. It starts no goroutine.
+func NewGuard(spills dmq.Spills, dir string, log *slog.Logger) *Guard {
 	return &Guard{Spills: spills, log: log, failed: make(chan struct{}, 1), free: func() (int64, error) {
 		var fs syscall.Statfs_t
 		err := syscall.Statfs(dir, &fs)

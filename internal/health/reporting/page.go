@@ -1,7 +1,4 @@
-// Package statuspage renders the cluster's overview as a read-only HTML page.
-//
-// The page has no script and loads nothing else, and its Content-Security-Policy forbids both. All text passes through html/template.
-package statuspage
+package reporting
 
 import (
 	"bytes"
@@ -17,6 +14,10 @@ import (
 	"mtm/internal/operator/overview"
 )
 
+// This file renders the cluster's overview as a read-only HTML page.
+//
+// The page has no script and loads nothing else, and its Content-Security-Policy forbids both. All text passes through html/template.
+
 var (
 	//go:embed page.html
 	pageText string
@@ -26,8 +27,8 @@ var (
 	page = sync.OnceValue(func() *template.Template { return template.Must(template.New("page").Funcs(formats).Parse(pageText)) })
 )
 
-// Register adds the page at / and its data at /cluster. self is the node that serves them.
-func Register(mux *http.ServeMux, self int, collect func(context.Context) overview.Overview) {
+// handlePage adds the page at / and its data at /cluster. self is the node that serves them.
+func handlePage(mux *http.ServeMux, self int, collect func(context.Context) overview.Overview) {
 	sum := sha256.Sum256([]byte(styleText))
 	policy := "default-src 'none'; img-src data:; base-uri 'none'; form-action 'none'; style-src 'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {

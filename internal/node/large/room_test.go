@@ -1,4 +1,4 @@
-package room
+package large
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func TestANodeStaysOutUntilItCanStoreAgain(t *testing.T) {
 		defer func() { require.NoError(t, j.Close()) }()
 		var free atomic.Int64
 		var out atomic.Bool
-		g := New(j.Spills(), dir, slog.New(slog.DiscardHandler))
+		g := NewGuard(j.Spills(), dir, slog.New(slog.DiscardHandler))
 		g.free = func() (int64, error) { return free.Load(), nil }
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

@@ -1,5 +1,4 @@
-// Package sessionview answers the view mtm.sessions with the gateway's list of clients. It works only while somebody reads the view.
-package sessionview
+package reporting
 
 import (
 	"context"
@@ -15,23 +14,22 @@ import (
 	"mtm/sql/schema"
 )
 
-// limit bounds an answer; the reader waits a little longer.
-const limit = 4 * time.Second
+// This file answers the view mtm.sessions with the gateway's list of clients. It works only while somebody reads the view.
 
-// AnswerFunc answers a question that a session has put to the daemon.
-type AnswerFunc = func(context.Context, schema.Question) (string, *mtm.Error)
+// sessionsLimit bounds an answer; the reader waits a little longer.
+const sessionsLimit = 4 * time.Second
 
-// view publishes for one reader at a time, so that it needs one connection. Readers that wait meanwhile share the next list.
-type view struct {
+// sessionView publishes for one reader at a time, so that it needs one connection. Readers that wait meanwhile share the next list.
+type sessionView struct {
 	list    func() []gateway.OpenSession
 	connect localpg.ConnectFunc
 	turn    chan struct{} // who has put a value in owns listed
 	listed  time.Time     // when the list that was published last was taken
 }
 
-// Answering returns a function that answers schema.AskSessions from list, and passes every other question to next.
-func Answering(list func() []gateway.OpenSession, connect localpg.ConnectFunc, next AnswerFunc) AnswerFunc {
-	v := &view{list: list, connect: connect, turn: make(chan struct{}, 1)}
+// AnsweringSessions returns a function that answers schema.AskSessions from list, and passes every other question to next.
+func AnsweringSessions(list func() []gateway.OpenSession, connect localpg.ConnectFunc, next AnswerFunc) AnswerFunc {
+	v := &sessionView{list: list, connect: connect, turn: make(chan struct{}, 1)}
 	return func(ctx context.Context, q schema.Question) (string, *mtm.Error) {
 		if q.Text != schema.AskSessions || !q.Admin {
 			return next(ctx, q)
@@ -44,9 +42,9 @@ func Answering(list func() []gateway.OpenSession, connect localpg.ConnectFunc, n
 }
 
 // publish fills mtm.sessions with a list that is taken after the call.
-func (v *view) publish(ctx context.Context) error {
+func (v *sessionView) publish(ctx context.Context) error {
 	asked := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, sessionsLimit)
 	defer cancel()
 	select {
 	case v.turn <- struct{}{}:
@@ -65,7 +63,7 @@ func (v *view) publish(ctx context.Context) error {
 	listed := time.Now()
 	var rows []schema.Session
 	for _, s := range v.list() {
-		rows = append(rows, rowOf(s))
+		rows = append(rows, sessionRow(s))
 	}
 	if err := schema.PublishSessions(ctx, conn, rows); err != nil {
 		return err
@@ -74,7 +72,7 @@ func (v *view) publish(ctx context.Context) error {
 	return nil
 }
 
-func rowOf(s gateway.OpenSession) schema.Session {
+func sessionRow(s gateway.OpenSession) schema.Session {
 	row := schema.Session{
 		PID: s.PID, ClientAddr: s.Client.Addr.Addr(), ClientPort: s.Client.Addr.Port(), ViaNode: s.Client.Via,
 		ClientDN: printable(s.Subject), HBALine: s.RuleLine,

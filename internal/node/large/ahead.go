@@ -1,4 +1,4 @@
-package ahead
+package large
 
 import (
 	"io"
@@ -19,7 +19,7 @@ type Core interface {
 	ApplyAhead(apply.Growing) mtm.Follower
 }
 
-// Config is what a Service needs.
+// Config is what an Ahead needs.
 type Config struct {
 	Timeout  time.Duration // apply_ahead_timeout; 0: this node neither sends nor applies ahead
 	Core     Core
@@ -27,17 +27,17 @@ type Config struct {
 	Registry prometheus.Registerer
 }
 
-// Service sends this node's large transactions ahead, and has those of others applied. It is safe for concurrent use.
-type Service struct {
+// Ahead sends this node's large transactions ahead, and has those of others applied. It is safe for concurrent use.
+type Ahead struct {
 	cfg      Config
 	queue    atomic.Pointer[dmq.Queue]
 	open     prometheus.Gauge
 	outcomes *prometheus.CounterVec
 }
 
-// New makes a Service, and registers its metrics. It starts no goroutine.
-func New(cfg Config) *Service {
-	svc := &Service{
+// NewAhead makes an Ahead, and registers its metrics. It starts no goroutine.
+func NewAhead(cfg Config) *Ahead {
+	svc := &Ahead{
 		cfg: cfg,
 		open: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "mtm_apply_ahead_open", Help: "Large transactions of other nodes that this node has begun to apply before their commit.",
@@ -54,7 +54,7 @@ func New(cfg Config) *Service {
 }
 
 // Transport is for dmq.Config.Ahead.
-func (svc *Service) Transport() dmq.Ahead {
+func (svc *Ahead) Transport() dmq.Ahead {
 	if svc.cfg.Timeout == 0 {
 		return dmq.Ahead{}
 	}
@@ -62,10 +62,10 @@ func (svc *Service) Transport() dmq.Ahead {
 }
 
 // Attach gives the queue of the running member.
-func (svc *Service) Attach(q *dmq.Queue) { svc.queue.Store(q) }
+func (svc *Ahead) Attach(q *dmq.Queue) { svc.queue.Store(q) }
 
 // Send is for logrep.Config.Follow: it sends a spill file to the other members as it grows.
-func (svc *Service) Send(spill string) mtm.Follower {
+func (svc *Ahead) Send(spill string) mtm.Follower {
 	q, s := svc.queue.Load(), svc.cfg.Core.Status()
 	if q == nil || s == nil || s.Status != mtm.StatusOnline {
 		return nil
@@ -74,7 +74,7 @@ func (svc *Service) Send(spill string) mtm.Follower {
 }
 
 // receive makes an early start on a spill file that origin fills.
-func (svc *Service) receive(origin mtm.NodeID, spill string) mtm.Follower {
+func (svc *Ahead) receive(origin mtm.NodeID, spill string) mtm.Follower {
 	began := svc.cfg.Core.Status()
 	if !commitsWith(began, origin) {
 		return nil
