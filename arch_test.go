@@ -75,7 +75,7 @@ var mayImport = map[string][]string{
 	"admin":       {"operator", "node", "health", "members", "jobs"},
 	"mtmd":        {"operator", "node", "locking", "health", "members", "jobs", "admin"},
 	"mtmctl":      {"operator", "testcluster"},
-	"testcluster": {"mtmctl"},
+	"testcluster": {"operator", "mtmctl"},
 }
 
 func TestImportsFollowTheLayers(t *testing.T) {

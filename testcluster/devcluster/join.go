@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"mtm/cert"
-	"mtm/cmd/mtmctl/admin"
+	"mtm/internal/operator/admin"
 )
 
 func (c *Cluster) certDir() string { return filepath.Join(c.dir, "certs") }
@@ -76,10 +76,8 @@ func (c *Cluster) Init(ctx context.Context) error {
 	if !c.st.AllDatabases {
 		return nil
 	}
-	if err := nodes[0].Admin.Call(ctx, "replicate_all_databases", nil, nil); err != nil {
-		return err
-	}
-	return nodes[0].Admin.Call(ctx, "add_database", map[string]string{"name": "postgres"}, nil) // the only other that a new server has
+	plan := []admin.LocalDatabase{{Name: "postgres", From: nodes[0]}} // the only other that a new server has
+	return admin.ReplicateAll(ctx, nodes[0], plan, func(string) {})
 }
 
 // waitAdmin waits until every mtmd listens where it serves mtmctl, which is a moment after it answers /status.

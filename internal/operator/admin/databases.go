@@ -101,7 +101,7 @@ func occupiedTwice(all []NodeChecks) (failed []Check) {
 // LocalDatabase is one that is neither replicated nor excluded, with the node from which it is to be copied.
 type LocalDatabase struct {
 	Name  string
-	from  Node
+	From  Node
 	empty bool
 }
 
@@ -141,7 +141,7 @@ func withLocal(plan []LocalDatabase, d LocalDatabase) ([]LocalDatabase, error) {
 	case plan[i].empty:
 		plan[i] = d
 	default:
-		return plan, fmt.Errorf("%s and %s each have objects in database %q: drop or rename it on one of them", plan[i].from.Peer, d.from.Peer, d.Name)
+		return plan, fmt.Errorf("%s and %s each have objects in database %q: drop or rename it on one of them", plan[i].From.Peer, d.From.Peer, d.Name)
 	}
 	return plan, nil
 }
@@ -153,7 +153,7 @@ func ReplicateAll(ctx context.Context, first Node, plan []LocalDatabase, tell fu
 	}
 	for _, d := range plan {
 		tell(d.Name)
-		if err := d.from.Admin.Call(ctx, "add_database", Addition{Name: d.Name}, nil); err != nil {
+		if err := d.From.Admin.Call(ctx, "add_database", Addition{Name: d.Name}, nil); err != nil {
 			return fmt.Errorf("database %q: %w", d.Name, err)
 		}
 	}
