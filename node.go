@@ -9,7 +9,7 @@ import (
 // NodeID names a node of one cluster: 1 to MaxNodes. Zero is nobody.
 type NodeID int
 
-// MaxNodes is the largest NodeID. It is also the fixed number of sequence slots (docs/sql.md, sequences).
+// MaxNodes is the largest NodeID. It is also the fixed number of sequence slots (docs/sequences.md).
 const MaxNodes = 16
 
 // Valid reports whether id may name a node.

@@ -14,7 +14,7 @@ type refusal struct {
 	code    string
 	message string // a pattern for the error's message
 	sql     string // a pattern for the transaction; groups named "one" and "same" must be equal
-	cites   string // the words of docs/sql.md that allow it
+	cites   string // the words of the SQL reference that allow it
 }
 
 // changesCode matches the generated DDL that does more than make or change tables. A DROP, or a new type of a column, may drop a constraint.
@@ -55,11 +55,16 @@ func findRefusal(err *pgconn.PgError, txn transaction) (refusal, bool) {
 }
 
 func TestRefusalsAreDocumented(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/sql.md")
-	require.NoError(t, err)
+	pages := []string{"transactions.md", "ddl.md", "tables.md", "roles.md"}
+	var manual []byte
+	for _, page := range pages {
+		text, err := os.ReadFile("../../docs/" + page)
+		require.NoError(t, err)
+		manual = append(manual, text...)
+	}
 	for _, r := range refusals {
 		if !regexp.MustCompile(regexp.QuoteMeta(r.cites) + ".*" + r.code + "|" + r.code + ".*" + regexp.QuoteMeta(r.cites)).Match(manual) {
-			t.Errorf("no line of docs/sql.md has both %q and %s: if that limit is gone, remove its refusal here", r.cites, r.code)
+			t.Errorf("no line of %v in docs has both %q and %s: if that limit is gone, remove its refusal here", pages, r.cites, r.code)
 		}
 	}
 }

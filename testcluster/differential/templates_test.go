@@ -7,7 +7,7 @@ const (
 	alone      place = iota // outside of any block, and not drafted
 	ownRequest              // it has parameters or COPY data
 	topLevel                // sent by the client itself
-	inDo                    // also in DO; a stored function may not change roles (docs/sql.md)
+	inDo                    // also in DO; a stored function may not change roles (docs/ddl.md)
 	anywhere
 )
 
