@@ -1,9 +1,11 @@
 package scenario
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,28 +18,85 @@ import (
 	"mtm/testcluster"
 )
 
-// lastReleaseSchema is the version of the SQL schema that testcluster.LastRelease installs.
-const lastReleaseSchema = 6
-
-// TestUpgradeFromLastRelease: a cluster that release 0.2.0 made is upgraded node by node while clients write. Old and new nodes commit
-// each other's transactions, respect each other's locks, and catch up from each other.
-func TestUpgradeFromLastRelease(t *testing.T) {
+// TestUpgradeFromRelease020: that release replicates neither large objects nor a second database, so both wait for the last node.
+func TestUpgradeFromRelease020(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
-	u := startRelease(t, testcluster.LastRelease)
-	c := u.c
+	u := startRelease(t, testcluster.Release020)
+	u.roll(releaseTraits{
+		records:      []byte{proto.GroupRecordVersion},
+		sequenceMode: "step",
+		afterFirst: func() {
+			require.Equal(t, mtm.CodeNotSupported, stateOf(t, u.c.Node(1).Connect(), "SELECT lo_create(0)"))
+		},
+		afterSecond: func() {
+			out, code := u.tryToAdd()
+			require.NotZero(t, code, out)
+			require.Contains(t, out, "node 3 runs an older release")
+		},
+		beforeLast: func() {
+			execAll(t, u.c.Node(3).ConnectPg(), "SET default_transaction_read_only = off", "SELECT lo_from_bytea(7, 'from before the cluster')")
+		},
+		afterLast: func() { u.spreadLargeObject(3) },
+	})
+}
+
+// TestUpgradeFromRelease030: old and new nodes also write large objects, and into a database beside the home whose ids ascend.
+func TestUpgradeFromRelease030(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	u := startRelease(t, testcluster.Release030)
+	archive := u.c.In("archive")
+	execAll(t, u.c.Node(1).Connect(), "CREATE DATABASE archive", "SELECT lo_create(7)")
+	runReleasedMtmctl(t, u.release, "databases", "add", "archive", "--dev", u.c.Dev().Dir())
+	execVisiting(t, archive.Node(1), "CREATE TABLE writers (id serial PRIMARY KEY, node int)")
+	var writers string // a digit for the node of each write
+	u.alsoWrite = func(n *testcluster.Node) {
+		execVisiting(t, n, fmt.Sprintf("SELECT lo_put(7, %d, '%d')", len(writers), n.ID))
+		execVisiting(t, archive.Node(n.ID), fmt.Sprintf("INSERT INTO writers (node) VALUES (%d)", n.ID))
+		writers += strconv.Itoa(n.ID)
+	}
+	requireWritten := func() {
+		requireContent(t, u.c, 7, []byte(writers))
+		requireOnAll(t, archive, writers, "SELECT string_agg(node::text, '' ORDER BY id) FROM writers")
+	}
+	u.roll(releaseTraits{
+		records:      []byte{proto.GroupRecordVersion, proto.DatabaseRecordVersion},
+		sequenceMode: "ascending",
+		afterFirst:   requireWritten,
+		afterSecond:  requireWritten,
+		beforeLast:   requireWritten,
+		afterLast:    requireWritten,
+	})
+}
+
+// releaseTraits is what differs between the releases from 0.2.0 on. Its functions run while all three nodes are online.
+type releaseTraits struct {
+	records      []byte // versions of journal records that the old mtmd must leave to the new one
+	sequenceMode string // of new sequences in a cluster that the release made
+
+	afterFirst, afterSecond func() // that many nodes are upgraded, and clients write
+	beforeLast              func() // the old node 3 has caught up from new ones
+	afterLast               func() // all are upgraded, and clients have stopped
+}
+
+// roll upgrades the cluster node by node while clients write. Old and new nodes commit each other's transactions, respect each other's
+// locks, and catch up from each other.
+func (u *upgrade) roll(r releaseTraits) {
+	t, c, old := u.t, u.c, releasedSchema[u.release]
 	execAll(t, c.Node(1).Connect(), releasedState...)
 	tickets := newGuards(t, c)
-	u.requireSchemas(lastReleaseSchema, lastReleaseSchema, lastReleaseSchema)
+	u.requireSchemas(old, old, old)
 	u.load.start(t)
 	u.write(1)
 
 	c.Node(1).KillMtmd() // the new mtmd ends what the old one left undecided
-	requireRecordVersion(t, c.Node(1), proto.GroupRecordVersion)
+	requireRecordVersions(t, c.Node(1), r.records)
 	u.write(2)
 	u.startUpgraded(1) // catches up from old nodes
-	u.requireSchemas(schema.SchemaVersion, lastReleaseSchema, lastReleaseSchema)
+	u.requireSchemas(schema.SchemaVersion, old, old)
 	u.write(1, 3)
-	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.Node(1).Connect(), "SELECT lo_create(0)"))
+	r.afterFirst()
 	u.load.finish()
 	execSQL(t, c.Node(3).Connect(), "COMMIT PREPARED 'before the upgrade'") // until then node 1 refuses what is serializable
 	tickets.start(t)
@@ -48,35 +107,33 @@ func TestUpgradeFromLastRelease(t *testing.T) {
 
 	c.Node(2).StopMtmd()
 	u.startUpgraded(2)
-	out, code := u.tryToAdd()
-	require.NotZero(t, code, out)
-	require.Contains(t, out, "node 3 runs an older release")
+	r.afterSecond()
 	c.Node(3).StopMtmd()
 	u.write(2)
 	u.restartReleased(3) // catches up from new nodes
 	u.requireNothingLost()
 
-	execAll(t, c.Node(3).ConnectPg(), "SET default_transaction_read_only = off", "SELECT lo_from_bytea(7, 'from before the cluster')")
+	r.beforeLast()
 	c.Node(3).StopMtmd()
 	u.startUpgraded(3)
 	u.requireSchemas(schema.SchemaVersion, schema.SchemaVersion, schema.SchemaVersion)
 	u.write(3)
 	u.load.finish()
-	u.spreadLargeObject(3)
+	r.afterLast()
 	u.requireNothingLost()
 	requireClusterLocks(t, c, true)
 	u.load.check(t, c)
 	u.requireReleasedState()
-	u.requireSequencesStep()
+	u.requireSequenceMode(r.sequenceMode)
 	u.addDatabase()
 	requireVerified(t, c)
 }
 
-// requireSequencesStep checks that an upgraded cluster keeps its mode of new sequences, and that no client can change that setting.
-func (u *upgrade) requireSequencesStep() {
+// requireSequenceMode checks that an upgraded cluster keeps its mode of new sequences, and that no client can change that setting.
+func (u *upgrade) requireSequenceMode(mode string) {
 	db := u.c.Node(1).Connect()
 	execSQL(u.t, db, "CREATE SEQUENCE after_the_upgrade")
-	require.Equal(u.t, "step", one[string](u.t, db, "SELECT mode FROM mtm.sequences WHERE seqid = 'after_the_upgrade'::regclass"))
+	require.Equal(u.t, mode, one[string](u.t, db, "SELECT mode FROM mtm.sequences WHERE seqid = 'after_the_upgrade'::regclass"))
 	const guard = "SELECT (tgqual IS NULL)::text FROM pg_trigger WHERE tgrelid = 'mtm.cluster_settings'::regclass AND tgname = 'guard'"
 	requireOnAll(u.t, u.c, "true", guard)
 }
@@ -90,7 +147,7 @@ func (u *upgrade) addDatabase() {
 }
 
 func (u *upgrade) tryToAdd() (string, int) {
-	if db := u.c.Node(2).Connect(); one[string](u.t, db, databasesSQL) == "" {
+	if db := u.c.Node(2).Connect(); !strings.Contains(one[string](u.t, db, databasesSQL), "reports") {
 		execSQL(u.t, db, "CREATE DATABASE reports")
 		execVisiting(u.t, u.c.In("reports").Node(2), "CREATE TABLE months (id serial PRIMARY KEY)", "INSERT INTO months DEFAULT VALUES")
 	}
@@ -116,9 +173,9 @@ func (u *upgrade) requireSchemas(versions ...int) {
 	}
 }
 
-// requireRecordVersion fails unless the journal of a stopped node holds a record of that version. It reads a copy, because opening a
+// requireRecordVersions fails unless the journal of a stopped node holds a record of each version. It reads a copy, because opening a
 // journal repairs its end.
-func requireRecordVersion(t *testing.T, n *testcluster.Node, version byte) {
+func requireRecordVersions(t *testing.T, n *testcluster.Node, versions []byte) {
 	dir := filepath.Join(t.TempDir(), "copy")
 	out, err := exec.CommandContext(t.Context(), "cp", "-a", dataDir(n), dir).CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -133,17 +190,23 @@ func requireRecordVersion(t *testing.T, n *testcluster.Node, version byte) {
 		}
 		return err
 	}))
-	require.Positive(t, records[version], "records by version: %v", records)
+	for _, version := range versions {
+		require.Positive(t, records[version], "none of version %d; records by version: %v", version, records)
+	}
 }
 
 // A machine may be set up long after its bundle was made, and the directory of certificates gets more bundles.
 func TestBundlesOfLastReleaseAreRead(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
+	t.Run("0.2.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release020) })
+	t.Run("0.3.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release030) })
+}
+
+func readBundlesOf(t *testing.T, release string) {
 	dir := t.TempDir()
 	flags := []string{"cert", "bundle", "--cert-dir", dir, "--cluster", "shop"}
-	out, err := exec.CommandContext(t.Context(), released(t, testcluster.LastRelease, "mtmctl"),
-		append(flags, "--node", "1=db1:7433", "--referee", "db3:7433")...).CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	runReleasedMtmctl(t, release, append(flags, "--node", "1=db1:7433", "--referee", "db3:7433")...)
 	read := func(name string) *setup.Bundle {
 		b, err := setup.ReadBundle(filepath.Join(dir, name+".bundle"))
 		require.NoError(t, err)

@@ -12,9 +12,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/sql/schema"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )
+
+// releasedSchema is the version of the SQL schema that each release installs.
+var releasedSchema = map[string]int{testcluster.FirstRelease: 3, testcluster.Release020: 6, testcluster.Release030: 7}
 
 // upgrade is a cluster on its way from a release to this tree.
 type upgrade struct {
@@ -25,6 +29,8 @@ type upgrade struct {
 	mtmd     string // of this tree
 	upgraded map[int]bool
 	schemas  []string // that write has made
+
+	alsoWrite func(*testcluster.Node) // what write adds for this release, if anything
 }
 
 // TestUpgradeFromFirstRelease: a cluster that release 0.1.0 made is upgraded node by node while clients write. Old and new
@@ -80,8 +86,7 @@ func startRelease(t *testing.T, release string) *upgrade {
 	mtmd, err := devcluster.BuildMtmd(t.Context())
 	require.NoError(t, err)
 	c := testcluster.Start(t, testcluster.Options{Mtmd: released(t, release, "mtmd"), NoInit: true, NoProxy: true})
-	out, err := exec.CommandContext(t.Context(), released(t, release, "mtmctl"), "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name()).CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	runReleasedMtmctl(t, release, "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name())
 	c.WaitOnline()
 	l := newLoad(t, c, 1)
 	l.bursts = true
@@ -94,10 +99,18 @@ func released(t *testing.T, release, program string) string {
 	return filepath.Join(dir, program)
 }
 
+func runReleasedMtmctl(t *testing.T, release string, args ...string) {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), released(t, release, "mtmctl"), args...).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
 func (u *upgrade) startUpgraded(id int) {
 	u.upgraded[id] = true
 	u.start(id, u.mtmd)
-	u.awaitLog(id, "upgraded schema mtm")
+	if releasedSchema[u.release] != schema.SchemaVersion {
+		u.awaitLog(id, "upgraded schema mtm")
+	}
 }
 
 func (u *upgrade) awaitLog(id int, text string) {
@@ -207,6 +220,9 @@ func (u *upgrade) write(nodes ...int) {
 		db := u.c.Node(id).Connect()
 		for _, sql := range statements {
 			execSQL(u.t, db, strings.ReplaceAll(sql, "#", name))
+		}
+		if u.alsoWrite != nil {
+			u.alsoWrite(u.c.Node(id))
 		}
 	}
 }
