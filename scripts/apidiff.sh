@@ -1,36 +1,73 @@
 #!/usr/bin/env bash
 # Fails if the exported API of an importable package is incompatible with that of a release. The version of apidiff is pinned in
 # scripts/apidiff.mod.
+#
+# Three packages of cmd/mtmctl are aliases of those in internal/operator, and apidiff does not look behind an alias. So three checks cover them:
+#   - the types and functions behind them are compared in internal/operator, to which the release's own are moved first;
+#   - the aliases are compared with those of 0.3.0, which has every released name;
+#   - the mtmctl of 0.1.0 and 0.2.0 is compiled against today's tree. That of 0.3.0 does not import the aliases.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-releases=(0.1.0=a5c4038 0.2.0=da77b3b)
+releases=(0.1.0=a5c4038 0.2.0=da77b3b 0.3.0=e6519b56)
+importers=" 0.1.0 0.2.0 "
+aliased=(admin overview uninstall)
+unaliased=(overview.Database overview.Shared) # released as the types of fields
 
 apidiff=$(go tool -modfile=scripts/apidiff.mod -n apidiff)
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-"$apidiff" -m -w "$dir/aliases" mtm
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/mtm/apidiff
+key=$(go env GOVERSION | cut -d ' ' -f 1)-$(cat scripts/apidiff.sh scripts/apidiff.mod | sha256sum | cut -c 1-12)
+mkdir -p "$cache"
 
-# Three packages of cmd/mtmctl are aliases of those in internal/operator. apidiff takes such an alias for another type, and does not look behind
-# it. So types are compared in a copy of the tree where the packages stand in place of their aliases; the aliases must only lack no name.
-mkdir "$dir/tree"
-git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x -C "$dir/tree"
-for name in admin overview uninstall; do
-	rm -r "$dir/tree/cmd/mtmctl/$name"
-	mv "$dir/tree/internal/operator/$name" "$dir/tree/cmd/mtmctl/"
-	grep -rlZ --include='*.go' "\"mtm/internal/operator/$name\"" "$dir/tree" | xargs -0 sed -i "s|\"mtm/internal/operator/$name\"|\"mtm/cmd/mtmctl/$name\"|"
-done
-(cd "$dir/tree" && "$apidiff" -m -w "$dir/new" mtm)
+# export_release COMMIT FILE writes the API of a release, with the packages behind the aliases where they are today.
+export_release() {
+	local source tree=$dir/$1 name from
+	source=$(scripts/release-source.sh "$1")
+	cp -r "$source" "$tree"
+	rm -r "$tree/cmd/mtmd" # nothing of it can be imported
+	mkdir -p "$tree/internal/operator"
+	for name in "${aliased[@]}"; do
+		from=cmd/internal/$name
+		[ -d "$tree/$from" ] || from=cmd/mtmctl/$name
+		[ -d "$tree/$from" ] || continue
+		mv "$tree/$from" "$tree/internal/operator/"
+		grep -rlZ --include='*.go' "\"mtm/$from\"" "$tree" | xargs -0 sed -i "s|\"mtm/$from\"|\"mtm/internal/operator/$name\"|"
+	done
+	(cd "$tree" && GOFLAGS="$(go env GOFLAGS) -trimpath" "$apidiff" -m -w "$2.$$" mtm)
+	mv "$2.$$" "$2"
+}
 
-incompatible() { "$apidiff" -m -incompatible "$dir/old" "$1" 2> >(grep -v "^Ignoring internal package" >&2); }
+# released drops the changes of internal packages, but for those of names that an alias has released.
+released() {
+	local name names=("${unaliased[@]}")
+	for name in "${aliased[@]}"; do names+=($(sed -n 's/^\t.* = //p' "cmd/mtmctl/$name/released.go")); done
+	awk -v names="${names[*]}" '
+		BEGIN { gsub(/ /, "|", names); kept = "/internal/operator/(" names ")([^A-Za-z0-9_]|$)" }
+		{ subject = $0; sub(/: .*/, "", subject); gsub(/[(*)]/, "", subject) }
+		subject ~ kept || subject !~ /\/internal\//'
+}
+
+# compile_mtmctl COMMIT prints the compiler's errors. The release's files are laid over the tree, so nothing else is compiled again.
+compile_mtmctl() {
+	local source file entries=
+	source=$(scripts/release-source.sh "$1")
+	while read -r file; do
+		entries+="${entries:+,}\"${file/#cmd\/mtmctl/cmd/released}\": \"$source/$file\""
+	done < <(cd "$source" && find cmd -regex 'cmd/\(mtmctl\|internal/[a-z]*\)/[^/]*\.go')
+	echo "{\"Replace\": {$entries}}" >"$dir/overlay"
+	go list -overlay "$dir/overlay" -export ./cmd/released >/dev/null 2>"$dir/errors" || { echo "- its mtmctl does not compile:" && cat "$dir/errors"; }
+}
+
+"$apidiff" -m -w "$dir/new" mtm
 code=0
 for release in "${releases[@]}"; do
 	version=${release%=*} commit=${release#*=}
-	source=$(scripts/release-source.sh "$commit")
-	(cd "$source" && "$apidiff" -m -w "$dir/old" mtm)
-	changes=$(incompatible "$dir/new")
-	aliased=$(incompatible "$dir/aliases")
-	changes+=$'\n'$(grep 'removed$' <<<"$aliased" || true)
-	changes=$(grep -v '^- ./sql/schema.SchemaVersion: value changed' <<<"$changes" || true) # it grows with each upgrade of the schema
+	old=$cache/$commit-$key
+	[ -f "$old" ] || export_release "$commit" "$old"
+	"$apidiff" -m -incompatible -allow-internal "$old" "$dir/new" | released >"$dir/changes"
+	[[ $importers != *" $version "* ]] || compile_mtmctl "$commit" >>"$dir/changes"
+	changes=$(grep -v '^- ./sql/schema.SchemaVersion: value changed' "$dir/changes" || true) # it grows with each upgrade of the schema
 	if [ -z "$changes" ]; then
 		echo "the exported API is compatible with release $version ($commit)"
 	else
