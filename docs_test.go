@@ -1,6 +1,7 @@
 package mtm_test
 
 import (
+	"go/build"
 	"os"
 	"path"
 	"path/filepath"
@@ -13,7 +14,8 @@ import (
 )
 
 var (
-	packageRow   = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
+	firstCell    = regexp.MustCompile(`(?m)^\|[^|]*`)
+	quoted       = regexp.MustCompile("`([^`]+)`")
 	codeBlock    = regexp.MustCompile("(?s)```.*?```")
 	link         = regexp.MustCompile(`\]\(([^)#\s]*)(?:#([^)\s]+))?\)`)
 	heading      = regexp.MustCompile(`(?m)^#+ (.*)$`)
@@ -23,17 +25,31 @@ var (
 	possibleHash = regexp.MustCompile(`\b([0-9a-f]{7,12}|[0-9a-f]{40})\b`)
 )
 
-func TestPackageTableIsTheTree(t *testing.T) {
-	_, table, _ := strings.Cut(readDoc(t, "CONTRIBUTING.md"), "\n## Packages\n")
-	table, _, _ = strings.Cut(table, "\n## ")
-	var listed, packages []string
-	for _, row := range packageRow.FindAllStringSubmatch(table, -1) {
-		listed = append(listed, row[1])
+func TestMapCoversTheTree(t *testing.T) {
+	_, section, _ := strings.Cut(readDoc(t, "CONTRIBUTING.md"), "\n## The map\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var folders []string
+	for _, cell := range firstCell.FindAllString(section, -1) {
+		for _, match := range quoted.FindAllStringSubmatch(cell, -1) {
+			require.DirExists(t, match[1], "the map of CONTRIBUTING.md names it")
+			folders = append(folders, match[1])
+		}
 	}
 	for dir := range importsOfModule(t) {
-		packages = append(packages, path.Clean(dir))
+		if dir = path.Clean(dir); !slices.ContainsFunc(folders, func(folder string) bool { return within(dir, folder) }) {
+			t.Errorf("%s lies under no row of the map in CONTRIBUTING.md", dir)
+		}
 	}
-	require.ElementsMatch(t, packages, listed, "list A is the tree, list B the table of CONTRIBUTING.md")
+}
+
+func TestEveryPackageHasAComment(t *testing.T) {
+	for dir := range importsOfModule(t) {
+		pkg, err := build.ImportDir(path.Clean(dir), 0)
+		require.NoError(t, err)
+		if pkg.Doc == "" {
+			t.Errorf("%s has no package comment", pkg.Dir)
+		}
+	}
 }
 
 func TestLinksInDocsResolve(t *testing.T) {

@@ -1,5 +1,6 @@
 // Command bench measures mtm beside other systems on this machine, in one run: every system has its turn, and then
-// again, so that a machine that grows slower does so for all. docs/performance.md has the methods and the results.
+// again, so that a machine that grows slower does so for all. They are stock PostgreSQL, PgBouncer and Galera.
+// docs/performance.md has the methods and the results.
 //
 // A subject (subjects.go, and one file for each) compares medians of turns, and prints Markdown: its own table, and its
 // lines in the table of goals. Its targets stand at the top of its file. Everything listens on loopback, lives in one

@@ -1,4 +1,6 @@
-// Command sim runs the deciding code of every node in one process, against a fake clock, network, disk and
+// Command sim is the deterministic simulator.
+//
+// It runs the deciding code of every node in one process, against a fake clock, network, disk and
 // PostgreSQL, driven by a seed: the same seed gives the same run, event by event.
 //
 //	go run ./testcluster/sim -seeds 20000            run seeds 1 to 20000, exit 1 at the first violation
