@@ -17,6 +17,7 @@ import (
 // table is a replicated table that all nodes have, with the same columns.
 type table struct {
 	Name     string   // quoted, with its schema
+	OID      uint32   // on the first node
 	Columns  []string // quoted, in order
 	Key      []string // quoted; none: rows are compared as a bag
 	KeyTypes []string // of Key, if the key can be looked up by its index; else none
@@ -24,10 +25,15 @@ type table struct {
 	Catalog  string   // not empty: it is a system catalog, and this select list gives Columns
 }
 
+// continues reports whether t is what has become of an earlier table, or has taken its place.
+func (t table) continues(earlier table) bool {
+	return t.Name == earlier.Name || t.OID != 0 && t.OID == earlier.OID
+}
+
 // tablesSQL lists tables and matviews with what a table needs. The key is the primary key, else the index of the
 // replica identity, else any unique index of columns that cannot be NULL. The text form of a key is looked up by a
 // cast to its type; that is done for types of pg_catalog only, where "=" is certainly the right one.
-const tablesSQL = `SELECT format('%I.%I', n.nspname, c.relname),
+const tablesSQL = `SELECT format('%I.%I', n.nspname, c.relname), c.oid,
 	(SELECT array_agg(format('%I', attname) ORDER BY attnum) FROM pg_attribute
 		WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
 	coalesce(k.names, '{}'), CASE WHEN k.simple THEN k.types ELSE '{}' END,
@@ -81,7 +87,7 @@ func (v *verifier) readTables(ctx context.Context, i int) (map[string]table, err
 	}
 	all := map[string]table{}
 	_, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t table, err error) {
-		err = row.Scan(&t.Name, &t.Columns, &t.Key, &t.KeyTypes, &t.Estimate)
+		err = row.Scan(&t.Name, &t.OID, &t.Columns, &t.Key, &t.KeyTypes, &t.Estimate)
 		if !local[t.Name] {
 			all[t.Name] = t
 		}
@@ -117,21 +123,24 @@ next:
 	return common, nil
 }
 
-// tables compares the rows of all tables. A table that was altered or dropped in the midst is looked at again.
+// tables compares the rows of all tables. A table that was altered or dropped in the midst is looked at again, under its
+// new name too. One that was created meanwhile is not, or tables that come and go would use up the passes.
 func (v *verifier) tables(ctx context.Context) error {
 	large, err := v.largeTables(ctx)
 	if err != nil {
 		return err
 	}
-	done := map[string]bool{}
+	var interrupted []table
 	for pass := 1; ; pass++ {
 		list, err := v.commonTables(ctx)
 		if err != nil {
 			return err
 		}
 		var again error
+		due := interrupted
+		interrupted = nil
 		for _, t := range append(list, large...) {
-			if done[t.Name] {
+			if pass > 1 && !slices.ContainsFunc(due, t.continues) {
 				continue
 			}
 			compare := func() error { return v.withRights(ctx, func() error { return v.table(ctx, t) }) }
@@ -140,13 +149,12 @@ func (v *verifier) tables(ctx context.Context) error {
 				err = v.usualPath(ctx, compare)
 			}
 			if err != nil && changedUnderway(err) {
-				again = fmt.Errorf("table %s: %w", t.Name, err)
+				again, interrupted = fmt.Errorf("table %s: %w", t.Name, err), append(interrupted, t)
 				continue
 			}
 			if err != nil {
 				return fmt.Errorf("table %s: %w", t.Name, err)
 			}
-			done[t.Name] = true
 		}
 		if again == nil {
 			return nil

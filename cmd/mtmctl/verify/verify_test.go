@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+	"golang.org/x/sync/errgroup"
 
 	"mtm/cmd/mtmctl/verify"
 	"mtm/testcluster"
@@ -157,15 +158,16 @@ func TestVerifyUnderLoad(t *testing.T) {
 	w.on("abc", `CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, 0 FROM generate_series(1, 50) g;
 		CREATE TABLE bag (n int); INSERT INTO bag SELECT g FROM generate_series(1, 20) g`)
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error)
-	go func() { done <- w.load(ctx) }()
+	var load errgroup.Group
+	load.Go(func() error { return w.load(ctx) })
+	defer func() { cancel(); _ = load.Wait() }() // after a failure too, before its sessions are closed
 	for range 5 {
 		if lines := w.found(patient); len(lines) > 0 {
 			t.Errorf("differs: %v", lines)
 		}
 	}
 	cancel()
-	require.NoError(t, <-done)
+	require.NoError(t, load.Wait())
 	require.Empty(t, w.found(verify.Options{}))
 	w.on("c", `UPDATE t SET n = -1 WHERE id = 50`)
 	require.Len(t, w.found(verify.Options{}), 1)
