@@ -45,6 +45,8 @@ services:
     image: ${HAPROXY_IMAGE:-docker.io/library/haproxy:lts}
     command: [haproxy, -W, -db, -f, /etc/haproxy.cfg]
     restart: unless-stopped
+    depends_on: # so that it does not join the network while that container, its only other member, leaves it
+      certs: {condition: service_completed_successfully}
     ports: ["127.0.0.1:5432:5432", "127.0.0.1:5433:5433"]
     volumes: ["./haproxy.cfg:/etc/haproxy.cfg:ro,z"]
     networks:

@@ -82,7 +82,8 @@ func startEngine(t *testing.T) *engine {
 	e.pid = boot.Process.Pid
 	t.Cleanup(func() {
 		if t.Failed() {
-			out, _ := e.try(`podman ps -a; for c in $(podman ps -a --format '{{.Names}}'); do echo "--- $c"; podman logs --tail 25 $c; done`)
+			out, _ := e.try(`podman ps -a; for c in $(podman ps -a --format '{{.Names}}'); do echo "--- $c"; podman logs --tail 25 $c; done
+				tail -v /run/containers/networks/aardvark-dns/*`)
 			t.Log(out)
 		}
 		_, _ = e.try("podman rm --all --force --time 0") // or their control groups stay
