@@ -36,7 +36,8 @@ func TestHeartbeatsAreAcknowledged(t *testing.T) {
 	first := a.LastAck(2)
 	require.Eventually(t, func() bool { return a.LastAck(2).After(first) && !first.IsZero() || !resetIfZero(&first, a) },
 		patience, time.Millisecond)
-	require.Less(t, time.Since(a.LastAck(2)), time.Second)
+	now := time.Now()
+	require.Eventually(t, func() bool { return a.LastAck(2).After(now) }, patience, time.Millisecond, "the time of a recent heartbeat")
 	require.False(t, a.LastHeard(2).IsZero())
 	require.Positive(t, a.Stats()[0].RTT)
 	require.True(t, a.LastAck(9).IsZero())

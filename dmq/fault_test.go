@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/remote"
 	"mtm/internal/testsize"
 )
 
@@ -124,6 +125,9 @@ func TestConnectionThatEndsAfterASilenceIsNotAwaited(t *testing.T) {
 	require.Contains(t, a.Stats()[0].LastError, "after a silence")
 }
 
+// beforeKeepalive is the longest bound that still tells the heartbeats' timeout from that of the connection.
+const beforeKeepalive = remote.Silence * 9 / 10
+
 func TestSilenceIsReportedWithinTheTimeout(t *testing.T) {
 	a, b, toA, toB := pair(t, nil)
 	began := time.Now()
@@ -133,7 +137,7 @@ func TestSilenceIsReportedWithinTheTimeout(t *testing.T) {
 	b.sink.waitDown(t, 1)
 	took := time.Since(began)
 	require.Greater(t, took, 500*time.Millisecond)
-	require.Less(t, took, 5*time.Second, "a busy machine allowed for")
+	require.Less(t, took, beforeKeepalive)
 	require.Contains(t, a.Stats()[0].LastError, "700ms")
 	toA.thaw()
 	toB.thaw()
@@ -236,7 +240,7 @@ func TestPeerThatLostItsPowerComesBack(t *testing.T) {
 	began := time.Now()
 	start(t, dir, 2, listen(t, addr), peers, nil)
 	a.sink.waitUp(t, 2)
-	require.Less(t, time.Since(began), 5*time.Second, "a busy machine allowed for")
+	require.Less(t, time.Since(began), beforeKeepalive)
 	t.Logf("up after %v", time.Since(began))
 }
 

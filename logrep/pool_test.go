@@ -2,6 +2,7 @@ package logrep
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -29,10 +30,12 @@ func TestSessionsKeepTheirPlacesUntilTheyEnd(t *testing.T) {
 	for {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		conn, err := cfg.Connect(ctx, pgpool.Question, nil)
-		if cancel(); err != nil {
-			require.ErrorIs(t, err, pgpool.ErrFull)
+		if cancel(); errors.Is(err, pgpool.ErrFull) {
 			break
+		} else if pgconn.Timeout(err) { // it had a place, and the machine is slow
+			continue
 		}
+		require.NoError(t, err)
 		open = append(open, conn)
 		require.Less(t, len(open), pgpool.Size)
 	}

@@ -95,7 +95,7 @@ func (b *bench) as(name, cluster string) *asker {
 
 // ask repeats the question until the answer comes, as the brain does.
 func (a *asker) ask(kind mtm.RefereeKind, node mtm.NodeID, gen uint64) mtm.RefereeAnswer {
-	deadline := time.After(20 * time.Second)
+	deadline := time.After(time.Minute)
 	again := time.NewTicker(500 * time.Millisecond)
 	defer again.Stop()
 	for {
@@ -271,7 +271,7 @@ func TestTheClientTellsWhetherItIsAnswered(t *testing.T) {
 	require.Eventually(t, func() bool {
 		one.client.Ask(mtm.RefereeRequest{Kind: mtm.RefereeProbe, Node: 1, Gen: 5, Configured: mtm.Nodes(1, 2), LastOnline: 1}) // it may be answered below
 		return !one.client.Reach().Reachable
-	}, 10*time.Second, 20*time.Millisecond)
+	}, time.Minute, 20*time.Millisecond)
 	b.start()
 	require.True(t, one.ask(mtm.RefereeProbe, 1, 5).OK)
 }

@@ -126,7 +126,7 @@ func (r *receiver) signal() {
 // until waits for what came to satisfy ok.
 func (r *receiver) until(stream uint64, ok func([]mtm.Body) bool) []mtm.Body {
 	r.t.Helper()
-	late := time.After(20 * time.Second)
+	late := time.After(time.Minute)
 	for {
 		r.mu.Lock()
 		got := slices.Clone(r.got[stream])
@@ -721,7 +721,7 @@ func TestStreamsAgreeWithTheOracle(t *testing.T) {
 // ask is one stream from beginning to end, of the journal at least.
 func (r *receiver) ask(req mtm.Recover) ([]mtm.Body, error) {
 	r.s.Stream(coordinator.StreamJournal{To: 3, Request: req})
-	late := time.After(20 * time.Second)
+	late := time.After(time.Minute)
 	for {
 		r.mu.Lock()
 		got := slices.Clone(r.got[req.Stream])

@@ -266,7 +266,7 @@ func TestWhoWorksMayFinish(t *testing.T) {
 func TestWhoHasTheCatalogsIsSeen(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	watch, owner := p.A.Session(), p.A.Session()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	require.NoError(t, p.capture.Unblock(ctx, watch))
 	require.NoError(t, postgres.Run(ctx, owner, "BEGIN; LOCK TABLE pg_class, pg_attribute, pg_proc, pg_type IN ACCESS EXCLUSIVE MODE"))

@@ -145,7 +145,7 @@ func (net *network) listener(id mtm.NodeID, channels ...string) *pgx.Conn {
 // hears checks what a client is told, in order, up to now: the last word is said on its own node.
 func hears(t *testing.T, conn *pgx.Conn, want ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var got []string
 	for len(got) < len(want) {

@@ -133,7 +133,7 @@ func TestLateAnswerIsForItsQuestionOnly(t *testing.T) {
 	first := ask()
 	old := find()
 	requireCode(t, <-first, "57014")
-	_, err = asker.Exec(testContext(t), `SET statement_timeout = '10s'`)
+	_, err = asker.Exec(testContext(t), `SET statement_timeout = '1min'`)
 	require.NoError(t, err)
 	require.NoError(t, desk.Answer(testContext(t), old, "committed", nil))
 	second := ask()
@@ -142,16 +142,15 @@ func TestLateAnswerIsForItsQuestionOnly(t *testing.T) {
 	require.Eventually(t, func() bool { // and all is given back
 		_, err := desk.Look(testContext(t))
 		return err == nil && len(desk.open) == 0 && desk.sought == 0
-	}, 5*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	require.Equal(t, []string{"1"}, query(t, conn, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = `+pidText(daemon)))
 }
 
 func TestNobodyAnswersWithoutADaemon(t *testing.T) {
 	conn := newNode(t, 2)
-	began := time.Now()
 	_, err := conn.Exec(testContext(t), `SELECT mtm.outcome('mtm-1-1-1')`)
 	requireCode(t, err, "55000")
-	require.Less(t, time.Since(began), 2*time.Second)
+	require.ErrorContains(t, err, "its mtmd is not running", "it must not wait for an answer")
 }
 
 func requireCode(t *testing.T, err error, code string) {

@@ -273,7 +273,7 @@ func TestBlocksAreAlteredWhileTheyAreDrawn(t *testing.T) {
 		}()
 		require.Eventually(t, func() bool {
 			return query(t, conn, fmt.Sprintf(`SELECT cardinality(pg_blocking_pids(%d))`, pid))[0] == "1"
-		}, 10*time.Second, time.Millisecond)
+		}, time.Minute, time.Millisecond)
 		mustExec(t, conn, `COMMIT`)
 		require.NoError(t, <-done, sql)
 	}

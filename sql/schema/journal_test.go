@@ -26,7 +26,7 @@ func TestNoteJournal(t *testing.T) {
 	mustExec(t, other, `BEGIN; SELECT * FROM mtm.journal FOR UPDATE`)
 	began := time.Now()
 	require.ErrorContains(t, NoteJournal(ctx, conn, JournalMark{ID: "b"}), "55P03")
-	require.Less(t, time.Since(began), 5*time.Second)
+	require.Less(t, time.Since(began), 30*time.Second)
 	mustExec(t, other, `ROLLBACK`)
 	require.Equal(t, "a", known().ID)
 

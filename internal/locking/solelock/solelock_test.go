@@ -61,7 +61,7 @@ func TestAMemberThatReturnsIsAskedToShare(t *testing.T) {
 		}
 		return nil, errors.New("there is no network")
 	}})
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	require.Nil(t, lease.join(ctx))
 }

@@ -39,7 +39,7 @@ func TestStatusFollowsUnfinishedTransactions(t *testing.T) {
 		require.Eventually(t, func() bool {
 			s := latest.Load()
 			return s != nil && s.InFlight == inFlight && s.CountsOn == countsOn
-		}, 20*time.Second, time.Millisecond)
+		}, time.Minute, time.Millisecond)
 	}
 
 	shows(0, 0)

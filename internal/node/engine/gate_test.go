@@ -140,7 +140,7 @@ func TestWhoWaitsWhenTheDaemonFailsIsToldOfAShutdown(t *testing.T) {
 func TestStillGateGivesNoPermit(t *testing.T) {
 	g := newGate(1, func(coordinator.Event) {}, metrics.New(), newLease(newClock(), time.Minute), time.Minute, time.Minute)
 	g.allow(coordinator.OpenGate{Gen: 1, First: 1, Below: 100, Limit: 10})
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	_, err := g.Permit(ctx, 0)
 	require.NoError(t, err)

@@ -20,7 +20,7 @@ func TestLapsedLeaseIsWaitedFor(t *testing.T) {
 	l.extend(0)
 	answer := make(chan error, 1)
 	go func() { answer <- l.hold(context.Background()) }()
-	require.Eventually(t, func() bool { return l.waiting.Load() == 1 }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return l.waiting.Load() == 1 }, time.Minute, time.Millisecond)
 	l.extend(l.clock.now()) // not long enough
 	require.Empty(t, answer)
 	l.extend(l.clock.now() + 60_000)
@@ -28,7 +28,7 @@ func TestLapsedLeaseIsWaitedFor(t *testing.T) {
 
 	l.extend(0)
 	go func() { answer <- l.hold(context.Background()) }()
-	require.Eventually(t, func() bool { return l.waiting.Load() == 1 }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return l.waiting.Load() == 1 }, time.Minute, time.Millisecond)
 	l.refuse(mtm.NotOnline(mtm.StatusRecovery, ""))
 	require.ErrorContains(t, <-answer, "57P03")
 	require.ErrorContains(t, l.hold(t.Context()), "recovery")

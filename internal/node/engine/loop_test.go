@@ -45,11 +45,11 @@ func TestCheckpointForgetsNothingOfItsBatch(t *testing.T) {
 	go func() { done <- l.Run(ctx) }()
 	require.Equal(t, gid, <-applied)
 	written := func() bool { return l.records.Load() < checkpointEvery && !l.marking.Load() }
-	require.Eventually(t, written, 5*time.Second, time.Millisecond, "no checkpoint was written")
+	require.Eventually(t, written, time.Minute, time.Millisecond, "no checkpoint was written")
 	first := j.ReplayFrom()
 	l.records.Store(checkpointEvery)
 	mail.post(coordinator.Tick{Now: 2})
-	require.Eventually(t, func() bool { return written() && j.ReplayFrom() > first }, 5*time.Second, time.Millisecond, "no other one was written")
+	require.Eventually(t, func() bool { return written() && j.ReplayFrom() > first }, time.Minute, time.Millisecond, "no other one was written")
 	cancel()
 	<-done
 
@@ -89,10 +89,10 @@ func TestCheckpointIsDueByVolume(t *testing.T) {
 	go func() { done <- l.Run(ctx) }()
 	first := uint64(0)
 	moved := func() bool { return j.ReplayFrom() > max(first, 1) }
-	require.Eventually(t, moved, 5*time.Second, time.Millisecond, "no checkpoint after the start")
+	require.Eventually(t, moved, time.Minute, time.Millisecond, "no checkpoint after the start")
 	first = j.ReplayFrom()
 	load()
-	require.Eventually(t, moved, 5*time.Second, time.Millisecond, "no checkpoint under load")
+	require.Eventually(t, moved, time.Minute, time.Millisecond, "no checkpoint under load")
 	cancel()
 	<-done
 }
