@@ -36,6 +36,7 @@ var layers = []struct {
 	{"internal/pgpool", 2, "pgpool"},
 	{"internal/durable", 2, "durable"},
 	{"internal/testsize", 2, "testsize"},
+	{"internal/testpg", 2, "testpg"},
 	{"internal/hidden", 2, "hidden"},
 	{"internal/retry", 2, "retry"},
 	{"internal/remote", 2, "remote"},

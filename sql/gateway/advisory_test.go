@@ -316,7 +316,7 @@ func TestTransactionsCarryTheirAdvisoryLocks(t *testing.T) {
 // TestAdvisoryWaiterEndsWithoutItsGateway: nobody would ever answer it, and it would keep its other locks.
 func TestAdvisoryWaiterEndsWithoutItsGateway(t *testing.T) {
 	h, _, _ := withAdvisoryLocks(t)
-	r := dialRaw(t, fmt.Sprint("127.0.0.1:", pg.port)).login()
+	r := dialRaw(t, fmt.Sprint("127.0.0.1:", pg.Port)).login()
 	r.send(&pgproto3.Query{String: "set mtm.gateway = on; select mtm.pg_advisory_lock(1)"})
 	waiters := func(n int) func() bool {
 		return func() bool {

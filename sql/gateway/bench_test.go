@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testpg"
 )
 
 // TestBenchmark prints what pgbench makes of PostgreSQL and of the gateway, in turns. MTM_BENCH is the seconds that each
@@ -20,20 +22,20 @@ func TestBenchmark(t *testing.T) {
 	h := start(t)
 	bench := func(port int, args ...string) string {
 		args = append(args, "-h", "127.0.0.1", "-p", fmt.Sprint(port), "-U", "postgres", "postgres")
-		out, err := exec.Command(program("pgbench"), args...).CombinedOutput()
+		out, err := exec.Command(testpg.Program("pgbench"), args...).CombinedOutput()
 		require.NoError(t, err, string(out))
 		return string(regexp.MustCompile(`tps = (\d+)`).FindString(string(out)))
 	}
-	bench(pg.port, "-i", "-s", scale, "-q")
+	bench(pg.Port, "-i", "-s", scale, "-q")
 	for _, mode := range []string{"simple", "extended", "prepared"} {
 		for _, script := range []string{"select-only", "simple-update"} {
 			for _, clients := range []string{"1", "4"} {
 				for range 2 {
 					args := []string{"-n", "-M", mode, "-b", script, "-c", clients, length}
-					t.Logf("%-9s %-14s %s clients: direct %s, gateway %s", mode, script, clients, bench(pg.port, args...), bench(h.port, args...))
+					t.Logf("%-9s %-14s %s clients: direct %s, gateway %s", mode, script, clients, bench(pg.Port, args...), bench(h.port, args...))
 				}
 			}
 		}
 	}
-	psql(t, pg.port, "drop table pgbench_accounts, pgbench_branches, pgbench_tellers, pgbench_history")
+	psql(t, pg.Port, "drop table pgbench_accounts, pgbench_branches, pgbench_tellers, pgbench_history")
 }

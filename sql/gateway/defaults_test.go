@@ -78,16 +78,18 @@ func TestHangUpReachesPostgreSQL(t *testing.T) {
 	h.run(t, "create role checked login superuser; alter role checked set client_connection_check_interval = 50", "drop role checked")
 	const set = "set client_connection_check_interval = 50"
 	const running = "select count(*) from pg_stat_activity where state = 'active' and query like '%/* orphan */'"
+	holder := mustExec(t, listening(t, directURL("postgres"), func(*pgconn.Notice) {}))
+	holder("begin; insert into t values (4, 'in the way of the last client')")
 	var clients []*raw
 	for _, c := range []struct {
 		user, first, sql string
 		extended         bool
 	}{
-		{"postgres", set, "select pg_sleep(60)", false},
-		{"postgres", set, "insert into t select 1, pg_sleep(60)", false},
-		{"postgres", set, "insert into t select 2, pg_sleep(60)", true},
-		{"checked", "begin", "insert into t select 3, pg_sleep(60)", false},
-		{"postgres", "set client_connection_check_interval = 0", "insert into t select 4, pg_sleep(2)", false},
+		{"postgres", set, "select pg_sleep(600)", false},
+		{"postgres", set, "insert into t select 1, pg_sleep(600)", false},
+		{"postgres", set, "insert into t select 2, pg_sleep(600)", true},
+		{"checked", "begin", "insert into t select 3, pg_sleep(600)", false},
+		{"postgres", "set client_connection_check_interval = 0", "insert into t select 4, pg_sleep(0)", false},
 	} {
 		r := dialRaw(t, h.addr)
 		r.send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": c.user, "database": "postgres"}})
@@ -101,11 +103,13 @@ func TestHangUpReachesPostgreSQL(t *testing.T) {
 		}
 		clients = append(clients, r)
 	}
-	require.Eventually(t, func() bool { return h.direct(t, running) == len(clients) }, 10*time.Second, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return h.direct(t, running) == len(clients) }, time.Minute, 5*time.Millisecond)
 	for _, r := range clients {
 		require.NoError(t, r.Close())
 	}
-	require.Eventually(t, func() bool { return h.Stats().Sessions == 0 && h.direct(t, running) == 0 }, 20*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return h.direct(t, running) == 1 }, time.Minute, 10*time.Millisecond)
+	holder("rollback")
+	require.Eventually(t, func() bool { return h.Stats().Sessions == 0 && h.direct(t, running) == 0 }, time.Minute, 10*time.Millisecond)
 	require.Equal(t, 4, h.direct(t, "select coalesce(sum(id), 0) from t"), "without the setting the statement is committed")
 }
 

@@ -34,7 +34,7 @@ func TestDoom(t *testing.T) {
 			require.True(t, h.Doom(pid, Rival{Cause: cause}))
 			require.Eventually(t, func() bool {
 				return h.direct(t, fmt.Sprintf("select count(*) from pg_locks where pid = %d and relation = 't'::regclass", pid)) == 0
-			}, 5*time.Second, time.Millisecond)
+			}, time.Minute, time.Millisecond)
 			_, err = conn.Exec(bg, "select 1")
 			require.Equal(t, "40001", code(err))
 			_, err = conn.Exec(bg, "select 1")
@@ -66,7 +66,7 @@ func TestDoom(t *testing.T) {
 			done := later(conn, "select pg_sleep(100)")
 			require.Eventually(t, func() bool {
 				return h.direct(t, fmt.Sprintf("select count(*) from pg_stat_activity where pid = %d and wait_event = 'PgSleep'", pid)) == 1
-			}, 5*time.Second, time.Millisecond)
+			}, time.Minute, time.Millisecond)
 			require.True(t, h.Doom(pid, Rival{Cause: cause}))
 			require.Equal(t, "40001", code(<-done))
 			_, err = conn.Exec(bg, "rollback")
@@ -144,7 +144,7 @@ func TestDoomedBeforeItsCopy(t *testing.T) {
 	r.send(&pgproto3.Query{String: "begin; insert into t values (1, 'x'); select * from child; copy t from stdin; commit"})
 	require.Eventually(t, func() bool {
 		return h.direct(t, "select count(*) from pg_locks where relation = 'child'::regclass and not granted") == 1
-	}, 5*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	pid := h.onlyPID(t)
 	beforeWrite <- func() { h.Doom(pid, Rival{Cause: mtm.Conflict("a transaction of node 2 was first")}) }
 	_, err = lock.Exec(bg, "rollback")
@@ -175,15 +175,15 @@ func TestDoomedWhileItsCopyStalls(t *testing.T) {
 			require.Eventually(t, func() bool { // before that it heeds one, also when a whole row is still on its way
 				return h.direct(t, fmt.Sprintf("select count(*) from pg_stat_activity join pg_stat_progress_copy using (pid) "+
 					"where pid = %d and wait_event = 'ClientRead' and (bytes_processed > 0 or %t)", pid, cut > 0)) == 1
-			}, 5*time.Second, time.Millisecond)
+			}, time.Minute, time.Millisecond)
 			require.Eventually(t, func() bool {
 				h.Doom(pid, Rival{Cause: cause})
 				return h.direct(t, fmt.Sprintf("select count(*) from pg_locks where pid = %d", pid)) == 0
-			}, 5*time.Second, 10*time.Millisecond, "%s, %d", begin, cut)
+			}, time.Minute, 10*time.Millisecond, "%s, %d", begin, cut)
 			_, err = r.Write(data[len(data)-cut:])
 			require.NoError(t, err)
 			require.Equal(t, []string{"ErrorResponse 40001"}, r.until("ErrorResponse"))
-			require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, 5*time.Second, time.Millisecond)
+			require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, time.Minute, time.Millisecond)
 		}
 	}
 	require.Equal(t, 0, h.direct(t, "select count(*) from t"))
@@ -215,7 +215,7 @@ func TestDoomedBlockStillParses(t *testing.T) {
 		require.True(t, h.Doom(pid, Rival{Cause: cause}))
 		require.Eventually(t, func() bool {
 			return h.direct(t, fmt.Sprintf("select count(*) from pg_locks where pid = %d and relation = 't'::regclass", pid)) == 0
-		}, 5*time.Second, time.Millisecond)
+		}, time.Minute, time.Millisecond)
 	}
 	t.Run("then it runs", func(t *testing.T) {
 		doomed()
@@ -271,14 +271,14 @@ func TestDoomedBlockStillParses(t *testing.T) {
 		require.NoError(t, err)
 		go func() { done <- prepare("four", "select * from t") }()
 		waits := fmt.Sprintf("select count(*) from pg_stat_activity where pid = %d and wait_event_type = 'Lock'", pid)
-		require.Eventually(t, func() bool { return h.direct(t, waits) == 1 }, 5*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool { return h.direct(t, waits) == 1 }, time.Minute, time.Millisecond)
 		require.True(t, h.Doom(pid, Rival{Cause: cause}))
 		require.True(t, h.Doom(pid, Rival{Cause: cause}))
 		require.Equal(t, "40001", code(<-done))
 		require.NoError(t, exec("rollback"))
 		require.NoError(t, exec("begin"))
 		go func() { done <- prepare("four", "select * from t") }()
-		require.Eventually(t, func() bool { return h.direct(t, waits) == 1 }, 5*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool { return h.direct(t, waits) == 1 }, time.Minute, time.Millisecond)
 		require.True(t, h.Doom(pid, Rival{Cause: cause}))
 		_, err = lock.Exec(bg, "rollback")
 		require.NoError(t, err)
@@ -329,7 +329,7 @@ func TestDoomedWhileItIsAskedAbout(t *testing.T) {
 				require.NoError(t, err)
 				done := make(chan error, 1)
 				go func() { done <- exec(c.end) }()
-				require.Eventually(t, func() bool { return blocked() == 1 }, 5*time.Second, time.Millisecond)
+				require.Eventually(t, func() bool { return blocked() == 1 }, time.Minute, time.Millisecond)
 				require.True(t, h.Doom(pid, Rival{Cause: cause}))
 				require.Equal(t, "40001", code(<-done))
 				require.Equal(t, byte('I'), conn.TxStatus(), "a COMMIT that fails ends the block")

@@ -67,7 +67,7 @@ func TestWhatMayNotBePreparedIsHeldOpenTheFirstTime(t *testing.T) {
 		t.Skip("postgres_fdw is not installed")
 	}
 	h.run(t, fmt.Sprintf(`create extension postgres_fdw; create server far foreign data wrapper postgres_fdw options (host '127.0.0.1', port '%d');
-		create user mapping for postgres server far; create foreign table fx.far (a int) server far options (schema_name 'public', table_name 'keyless')`, pg.port),
+		create user mapping for postgres server far; create foreign table fx.far (a int) server far options (schema_name 'public', table_name 'keyless')`, pg.Port),
 		"drop extension postgres_fdw cascade")
 	const write = "begin|insert into t values (1, 'x')|"
 	for script, held := range map[string]int{

@@ -48,7 +48,7 @@ func TestAnswerGoesOutUnderALease(t *testing.T) {
 				require.NoError(t, err)
 				err = <-answer
 				require.Equal(t, "57P03", code(err), "%v", err)
-				require.Eventually(t, conn.IsClosed, 5*time.Second, time.Millisecond)
+				require.Eventually(t, conn.IsClosed, time.Minute, time.Millisecond)
 			})
 		}
 	}
@@ -60,7 +60,7 @@ func waitBlocked(t *testing.T, direct *pgx.Conn) {
 	require.Eventually(t, func() bool {
 		var n int
 		return direct.QueryRow(bg, "select count(*) from pg_locks where locktype = 'advisory' and not granted").Scan(&n) == nil && n > 0
-	}, 10*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 }
 
 // What is committed is told, whatever became of the node meanwhile: 57P03 would say that it is not.

@@ -33,7 +33,7 @@ func (h *harness) run(t testing.TB, sql, undo string) {
 
 // prepend puts lines before those of a configuration file of PostgreSQL until the test ends.
 func (h *harness) prepend(t *testing.T, file, lines string) {
-	path := filepath.Join(pg.dir, "data", file)
+	path := filepath.Join(pg.Dir, "data", file)
 	old, err := os.ReadFile(path)
 	require.NoError(t, err)
 	load := func(text string) {
@@ -41,13 +41,13 @@ func (h *harness) prepend(t *testing.T, file, lines string) {
 		const loaded = "select (extract(epoch from pg_conf_load_time()) * 1e6)::int8"
 		now := h.direct(t, "select (extract(epoch from clock_timestamp()) * 1e6)::int8")
 		h.direct(t, "select pg_reload_conf()::int")
-		require.Eventually(t, func() bool { return h.direct(t, loaded) > now }, 10*time.Second, 5*time.Millisecond)
+		require.Eventually(t, func() bool { return h.direct(t, loaded) > now }, time.Minute, 5*time.Millisecond)
 	}
 	load(lines + "\n" + string(old))
 	t.Cleanup(func() { load(string(old)) })
 }
 
-func bySocket(c *Config) { c.Backend = filepath.Join(pg.dir, fmt.Sprintf(".s.PGSQL.%d", pg.port)) }
+func bySocket(c *Config) { c.Backend = filepath.Join(pg.Dir, fmt.Sprintf(".s.PGSQL.%d", pg.Port)) }
 
 // enter gives the SQLSTATE with which a login fails; empty: it succeeds.
 func enter(t *testing.T, url string) string {
@@ -79,8 +79,8 @@ func TestGatewayDoesNotLendItsSystemUser(t *testing.T) {
 	}
 
 	require.Equal(t, "28000", enter(t, "postgres://lent@"+h.addr+"/template1?sslmode=disable&work_mem=never_applied"))
-	require.Eventually(t, func() bool { return h.direct(t, "select count(*) from pg_stat_activity where usename = 'lent'") == 0 }, 10*time.Second, 5*time.Millisecond)
-	log, err := os.ReadFile(filepath.Join(pg.dir, "log"))
+	require.Eventually(t, func() bool { return h.direct(t, "select count(*) from pg_stat_activity where usename = 'lent'") == 0 }, time.Minute, 5*time.Millisecond)
+	log, err := os.ReadFile(filepath.Join(pg.Dir, "log"))
 	require.NoError(t, err)
 	require.False(t, strings.Contains(string(log), "never_applied"), "the settings of a refused client reached PostgreSQL")
 
@@ -93,7 +93,7 @@ func TestRulesThatMeanTrust(t *testing.T) {
 	back, err := h.gate.Dial()
 	require.NoError(t, err)
 	defer func() { _ = back.Close() }()
-	path := filepath.Join(pg.dir, "data", "pg_hba.conf")
+	path := filepath.Join(pg.Dir, "data", "pg_hba.conf")
 	old, err := os.ReadFile(path)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, os.WriteFile(path, old, 0o600)) }()

@@ -42,7 +42,7 @@ func newLateCancel(t *testing.T) *lateCancel {
 			if err != nil {
 				return
 			}
-			server, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", pg.port))
+			server, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", pg.Port))
 			if err != nil {
 				client.Close()
 				return

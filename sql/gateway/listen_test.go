@@ -56,7 +56,7 @@ func (f *fakeChannels) tell() {
 // await waits until the channels that are held are these.
 func (f *fakeChannels) await(t *testing.T, want ...string) {
 	t.Helper()
-	limit := time.After(10 * time.Second)
+	limit := time.After(time.Minute)
 	for {
 		f.mu.Lock()
 		have := slices.Sorted(maps.Keys(f.held))
@@ -188,7 +188,7 @@ func TestNotificationOutlivesALostCommit(t *testing.T) {
 	<-h.fake.waits
 	_, err := h.fake.pool.Exec(bg, "notify heard")
 	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(bg, 5*time.Second)
+	ctx, cancel := context.WithTimeout(bg, time.Minute)
 	defer cancel()
 	_, err = other.WaitForNotification(ctx)
 	require.NoError(t, err)

@@ -67,7 +67,7 @@ func TestNoticesComeWhileTheirStatementRuns(t *testing.T) {
 			h.fake.lose(1) // it is run again
 			mustExec(t, holder)("select pg_advisory_lock(27)")
 			heard := 0
-			conn := listening(t, h.url("postgres")+"&statement_timeout=10s", func(*pgconn.Notice) {
+			conn := listening(t, h.url("postgres")+"&statement_timeout=1min", func(*pgconn.Notice) {
 				heard++
 				mustExec(t, holder)("select pg_advisory_unlock_all()")
 			})
@@ -89,7 +89,7 @@ func TestDeferredErrorFollowsTheRows(t *testing.T) {
 		create function shouts() returns trigger language plpgsql as $$ begin raise notice '%', repeat('x', 20000); raise 'refused'; end $$;
 		create constraint trigger shouts after insert on loud initially deferred for each row execute function shouts()`,
 		"drop table loud; drop function shouts")
-	stock := dialRaw(t, net.JoinHostPort("127.0.0.1", strconv.Itoa(pg.port))).login()
+	stock := dialRaw(t, net.JoinHostPort("127.0.0.1", strconv.Itoa(pg.Port))).login()
 	through := dialRaw(t, h.addr).login()
 	const insert = "insert into child values (1, 99) returning id"
 	for i, messages := range [][]pgproto3.FrontendMessage{

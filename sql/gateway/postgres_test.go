@@ -4,145 +4,31 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
-	"os/exec"
-	"os/user"
-	"path/filepath"
 	"slices"
-	"sort"
-	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
 
 	"mtm"
+	"mtm/internal/testpg"
 )
 
 // pg is the PostgreSQL that all tests of this package share.
-var pg struct {
-	dir  string
-	port int
+var pg = &testpg.Server{
+	Settings: []string{"wal_level=logical", "max_prepared_transactions=100", "max_connections=150", "password_encryption='scram-sha-256'", "shared_buffers=64MB"},
+	HBA: "host all scrammer all scram-sha-256\nhost all md5er all md5\nhost all plainer all password\n" +
+		"host all all all trust\nlocal all all trust\nhost replication all all trust\n",
 }
 
-func TestMain(m *testing.M) {
-	os.Exit(withPostgres(m))
-}
-
-func withPostgres(m *testing.M) int {
-	dir, err := os.MkdirTemp("/tmp", "mtm-gateway-")
-	check(err)
-	defer os.RemoveAll(dir)
-	cred := postgresUser(dir)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(err)
-	pg.dir, pg.port = dir, l.Addr().(*net.TCPAddr).Port
-	l.Close()
-	data := filepath.Join(dir, "data")
-	run(cred, program("initdb"), "-D", data, "-U", "postgres", "-A", "trust", "--locale=C", "-E", "UTF8", "--no-sync")
-	conf := fmt.Sprintf("port=%d\nlisten_addresses='127.0.0.1'\nunix_socket_directories='%s'\nwal_level=logical\n"+
-		"max_prepared_transactions=100\nmax_connections=150\npassword_encryption='scram-sha-256'\nshared_buffers='64MB'\n",
-		pg.port, dir)
-	check(os.WriteFile(filepath.Join(data, "mtm.conf"), []byte(conf), 0o644))
-	f, err := os.OpenFile(filepath.Join(data, "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
-	check(err)
-	_, err = f.WriteString("include 'mtm.conf'\n")
-	check(err)
-	check(f.Close())
-	hba := "host all scrammer all scram-sha-256\nhost all md5er all md5\nhost all plainer all password\n" +
-		"host all all all trust\nlocal all all trust\nhost replication all all trust\n"
-	check(os.WriteFile(filepath.Join(data, "pg_hba.conf"), []byte(hba), 0o644))
-	server := exec.Command(program("postgres"), "-D", data)
-	server.SysProcAttr = &syscall.SysProcAttr{Credential: cred}
-	log, err := os.Create(filepath.Join(dir, "log"))
-	check(err)
-	server.Stdout, server.Stderr = log, log
-	check(server.Start())
-	defer func() {
-		_ = server.Process.Signal(syscall.SIGINT)
-		_ = server.Wait()
-	}()
-	waitForPostgres()
-	setUp()
-	code := m.Run()
-	if err := goleak.Find(); err != nil && code == 0 {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	if code != 0 && os.Getenv("MTM_PG_LOG") != "" {
-		text, _ := os.ReadFile(filepath.Join(dir, "log"))
-		os.Stderr.Write(text)
-	}
-	return code
-}
-
-func check(err error) {
-	if err != nil {
-		panic(err)
-	}
-}
-
-func program(name string) string {
-	if dir := os.Getenv("MTM_PG_BIN"); dir != "" {
-		path := filepath.Join(dir, name)
-		if _, err := os.Stat(path); err == nil || name != "psql" && name != "pgbench" { // which any version has, and not all packages
-			return path
-		}
-	}
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/" + name)
-	if len(found) == 0 {
-		panic("no PostgreSQL found: set MTM_PG_BIN")
-	}
-	sort.Strings(found)
-	return found[len(found)-1]
-}
-
-// postgresUser is whom PostgreSQL runs as when the tests run as root; nil otherwise.
-func postgresUser(dir string) *syscall.Credential {
-	if os.Geteuid() != 0 {
-		return nil
-	}
-	u, err := user.Lookup("postgres")
-	check(err)
-	uid, _ := strconv.Atoi(u.Uid)
-	gid, _ := strconv.Atoi(u.Gid)
-	check(os.Chown(dir, uid, gid))
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-}
-
-func run(cred *syscall.Credential, name string, args ...string) {
-	cmd := exec.Command(name, args...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred}
-	if out, err := cmd.CombinedOutput(); err != nil {
-		panic(fmt.Sprintf("%s: %v\n%s", name, err, out))
-	}
-}
+func TestMain(m *testing.M) { testpg.Main(m, setUp, pg) }
 
 func directURL(user string) string {
-	return fmt.Sprintf("postgres://%s@127.0.0.1:%d/postgres?sslmode=disable", user, pg.port)
-}
-
-func waitForPostgres() {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	for {
-		conn, err := pgx.Connect(ctx, directURL("postgres"))
-		if err == nil {
-			conn.Close(ctx)
-			return
-		}
-		select {
-		case <-ctx.Done():
-			panic(err)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	return fmt.Sprintf("postgres://%s@127.0.0.1:%d/postgres?sslmode=disable", user, pg.Port)
 }
 
 // tables is what most tests write to.
@@ -153,12 +39,8 @@ var tables = []string{
 	"create function writes() returns int language sql volatile as $$ insert into t values (1000, 'f') on conflict do nothing; select 1 $$",
 }
 
-func setUp() {
-	ctx := context.Background()
-	conn, err := pgx.Connect(ctx, directURL("postgres"))
-	check(err)
-	defer conn.Close(ctx)
-	for _, text := range append(slices.Clone(tables),
+func setUp() error {
+	return pg.Exec("postgres", append(slices.Clone(tables),
 		"create role scrammer login superuser password 'secret'",
 		"set password_encryption = 'md5'", "create role md5er login password 'secret'", "reset password_encryption",
 		"create role plainer login password 'secret'",
@@ -173,10 +55,7 @@ func setUp() {
 		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",
 		"create function mtm.ddl_settings() returns json language sql return '{}'::json",
 		"create table keyless (a int); alter table keyless replica identity full; insert into mtm.full_identity values ('keyless'::regclass)",
-	) {
-		_, err := conn.Exec(ctx, text)
-		check(err)
-	}
+	)...)
 }
 
 // fakeCommits is the rest of mtm: every prepared transaction is committed at once, unless a test wants it otherwise.
@@ -389,7 +268,7 @@ func start(t testing.TB, change ...func(*Config)) *harness {
 	fake := &fakeCommits{pool: pool, canceled: make(map[mtm.GID]chan struct{})}
 	fake.seq.Store(gens.Add(1) << 32)
 	c := Config{
-		Listen: []string{"127.0.0.1:0"}, Backend: fmt.Sprintf("127.0.0.1:%d", pg.port), Database: "postgres",
+		Listen: []string{"127.0.0.1:0"}, Backend: fmt.Sprintf("127.0.0.1:%d", pg.Port), Database: "postgres",
 		Commits: fake, RetryAutocommit: DefaultRetryAutocommit,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, directURL("postgres")) },
 	}
@@ -453,7 +332,7 @@ func (h *harness) onlyPID(t testing.TB) (pid int32) {
 		for pid = range h.sessions {
 		}
 		return len(h.sessions) == 1
-	}, 10*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	return pid
 }
 

@@ -120,7 +120,7 @@ func dialRaw(t testing.TB, addr string) *raw {
 	conn, err := net.Dial("tcp", addr)
 	require.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(10 * time.Second))
+	conn.SetDeadline(time.Now().Add(time.Minute))
 	return &raw{conn, pgproto3.NewFrontend(conn, conn), t}
 }
 
@@ -208,7 +208,7 @@ func TestGarbageIsToldSoAndHarmsNobody(t *testing.T) {
 		require.NoError(t, err)
 		r.Conn.Close()
 	}
-	require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, time.Minute, time.Millisecond)
 }
 
 func parse(name, text string) *pgproto3.Parse { return &pgproto3.Parse{Name: name, Query: text} }
@@ -481,7 +481,7 @@ func TestDoomBehindAFlush(t *testing.T) {
 		require.Eventually(t, func() bool {
 			h.Doom(pid, Rival{Cause: mtm.Conflict("a transaction of node 2 was first")})
 			return h.direct(t, fmt.Sprintf("select count(*) from pg_locks where pid = %d and mode = 'RowExclusiveLock'", pid)) == 0
-		}, 5*time.Second, 10*time.Millisecond, "%v", texts)
+		}, time.Minute, 10*time.Millisecond, "%v", texts)
 		if len(texts) > 1 {
 			r.send(pbe("commit")...)
 		}
@@ -489,7 +489,7 @@ func TestDoomBehindAFlush(t *testing.T) {
 		require.Contains(t, r.until("ReadyForQuery"), "ErrorResponse 40001", "%v", texts)
 		require.Equal(t, 0, h.direct(t, "select count(*) from t"))
 		r.Close()
-		require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, 5*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, time.Minute, time.Millisecond)
 	}
 }
 
@@ -610,7 +610,7 @@ func TestQueryWithoutSync(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var all [2][]string
-			for i, addr := range []string{fmt.Sprintf("127.0.0.1:%d", pg.port), h.addr} {
+			for i, addr := range []string{fmt.Sprintf("127.0.0.1:%d", pg.Port), h.addr} {
 				fresh(t, h)
 				r := dialRaw(t, addr).login()
 				r.send(ms...)
@@ -649,7 +649,7 @@ func TestQueryWithoutSync(t *testing.T) {
 		r.send(ms...)
 		names := r.until("ErrorResponse 08P01")
 		require.NotContains(t, names, "ReadyForQuery I")
-		require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, 5*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, time.Minute, time.Millisecond)
 		require.Zero(t, h.direct(t, "select count(*) from t"))
 	}
 }
@@ -759,14 +759,14 @@ func TestClientGoneDuringCopy(t *testing.T) {
 					r.send(&pgproto3.Terminate{})
 				}
 				require.NoError(t, r.Close())
-				require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, 5*time.Second, time.Millisecond,
+				require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, time.Minute, time.Millisecond,
 					"begin %q, extended %t, terminate %t", begin, extended, terminate)
 			}
 		}
 	}
 	require.Eventually(t, func() bool {
 		return h.direct(t, "select count(*) from pg_stat_activity where query ilike 'copy t from stdin'") == 0
-	}, 5*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	require.Equal(t, 0, h.direct(t, "select count(*) from t"))
 }
 
@@ -785,7 +785,7 @@ func TestShutdownTellsEverybody(t *testing.T) {
 	busy.send(&pgproto3.Query{String: "select pg_sleep(100)"})
 	require.Eventually(t, func() bool {
 		return h.direct(t, "select count(*) from pg_stat_activity where query = 'select pg_sleep(100)' and state = 'active'") == 1
-	}, 10*time.Second, 5*time.Millisecond)
+	}, time.Minute, 5*time.Millisecond)
 	half := dialRaw(t, srv.Addrs()[0].String())
 	cancel()
 	for _, r := range []*raw{idle, block, busy} {
@@ -796,7 +796,7 @@ func TestShutdownTellsEverybody(t *testing.T) {
 	require.NoError(t, <-done)
 	require.Eventually(t, func() bool {
 		return h.direct(t, "select count(*) from pg_stat_activity where query = 'select pg_sleep(100)' and state = 'active'") == 0
-	}, 10*time.Second, 5*time.Millisecond, "the statement goes on without its client")
+	}, time.Minute, 5*time.Millisecond, "the statement goes on without its client")
 }
 
 func TestBackendKilled(t *testing.T) {

@@ -20,7 +20,7 @@ func (h *harness) loggedSession(t *testing.T) (run func(script string) (ours []s
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close(bg) })
 	logged := func() string {
-		text, err := os.ReadFile(filepath.Join(pg.dir, "log"))
+		text, err := os.ReadFile(filepath.Join(pg.Dir, "log"))
 		require.NoError(t, err)
 		return string(text)
 	}

@@ -9,21 +9,23 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testpg"
 )
 
 // giveToPostgres copies a secret file to where PostgreSQL may read it.
 func giveToPostgres(t *testing.T, file string) string {
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
-	path := filepath.Join(pg.dir, filepath.Base(file))
+	path := filepath.Join(pg.Dir, filepath.Base(file))
 	require.NoError(t, os.WriteFile(path, text, 0o600))
-	postgresUser(path)
+	require.NoError(t, testpg.Chown(path))
 	return path
 }
 
 // libpqLogin logs in with psql, and returns its output: whether PostgreSQL's connection has TLS, or the error.
 func libpqLogin(t *testing.T, h *harness, params string, env ...string) string {
-	cmd := exec.CommandContext(t.Context(), program("psql"), "-XAtw", "-c", "select ssl from pg_stat_ssl where pid = pg_backend_pid()",
+	cmd := exec.CommandContext(t.Context(), testpg.Program("psql"), "-XAtw", "-c", "select ssl from pg_stat_ssl where pid = pg_backend_pid()",
 		fmt.Sprintf("host=127.0.0.1 port=%d dbname=postgres connect_timeout=30 %s", h.port, params))
 	cmd.Env = append(os.Environ(), env...)
 	out, err := cmd.CombinedOutput()

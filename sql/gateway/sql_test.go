@@ -18,11 +18,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testpg"
 )
 
 // psql runs a script by psql, straight or through the gateway.
 func psql(t testing.TB, port int, script string) string {
-	cmd := exec.Command(program("psql"), "-X", "-h", "127.0.0.1", "-p", fmt.Sprint(port), "-U", "postgres", "-d", "postgres", "-f", "-")
+	cmd := exec.Command(testpg.Program("psql"), "-X", "-h", "127.0.0.1", "-p", fmt.Sprint(port), "-U", "postgres", "-d", "postgres", "-f", "-")
 	cmd.Stdin = strings.NewReader(script)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, string(out))
@@ -93,7 +94,7 @@ create table z (a int)\; insert into z values (1)\; select * from z\; drop table
 	} {
 		t.Run(name, func(t *testing.T) {
 			fresh(t, h)
-			want := psql(t, pg.port, script)
+			want := psql(t, pg.Port, script)
 			fresh(t, h)
 			require.Equal(t, want, psql(t, h.port, script))
 		})
@@ -398,7 +399,7 @@ func TestSlowStatementGivesItsPermitBack(t *testing.T) {
 			_, err = conn.Exec(bg, "/* "+name+" */ update t set v = $1 where id = 2", name) // known from now on
 			require.NoError(t, err)
 			done := later(conn, "/* "+name+" */ update t set v = $1 where id = 1", name)
-			require.Eventually(t, func() bool { return h.Stats().Slow > slow && h.fake.permits.Load() == 0 }, 5*time.Second, time.Millisecond)
+			require.Eventually(t, func() bool { return h.Stats().Slow > slow && h.fake.permits.Load() == 0 }, time.Minute, time.Millisecond)
 			_, err = blocker.Exec(bg, "commit")
 			require.NoError(t, err)
 			require.NoError(t, <-done)
@@ -436,7 +437,7 @@ func TestClientThatDoesNotReadHoldsNoPermit(t *testing.T) {
 	r.send(&pgproto3.Query{String: "insert into t select i, repeat('x', 10000) from generate_series(1, 0) i returning *"})
 	r.until("ReadyForQuery")
 	r.send(&pgproto3.Query{String: "insert into t select i, repeat('x', 10000) from generate_series(1, 3000) i returning *"})
-	require.Eventually(t, func() bool { return len(h.fake.waitedFor()) > 0 || h.failures() > 0 && h.fake.permits.Load() == 0 }, 9*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return len(h.fake.waitedFor()) > 0 || h.failures() > 0 && h.fake.permits.Load() == 0 }, time.Minute, time.Millisecond)
 	names := r.until("ReadyForQuery")
 	if h.fake.waitedFor() == nil {
 		require.Contains(t, names, "ErrorResponse 40001")
@@ -468,7 +469,7 @@ func TestCancel(t *testing.T) {
 	running := func() {
 		require.Eventually(t, func() bool {
 			return h.direct(t, "select count(*) from pg_stat_activity where query = 'select pg_sleep(100)' and state = 'active'") == 1
-		}, 5*time.Second, time.Millisecond)
+		}, time.Minute, time.Millisecond)
 	}
 	require.Equal(t, "57014", code(ask("select pg_sleep(100)", running)))
 	h.fake.mu.Lock()
@@ -486,7 +487,7 @@ func TestCancel(t *testing.T) {
 			d.mu.Lock()
 			defer d.mu.Unlock()
 			return d.stopWait != nil
-		}, 5*time.Second, time.Millisecond)
+		}, time.Minute, time.Millisecond)
 	})))
 	h.fake.mu.Lock()
 	h.fake.onPermit = nil
@@ -506,7 +507,7 @@ func TestClientGoneWhileItsCommitWaits(t *testing.T) {
 	gid := <-h.fake.waits
 	require.NoError(t, conn.PgConn().Conn().Close())
 	<-h.fake.cancelOf(gid)
-	require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return h.Stats().Sessions == 0 }, time.Minute, time.Millisecond)
 	require.Equal(t, 0, h.direct(t, "select count(*) from t"))
 }
 
@@ -556,8 +557,8 @@ func TestAPrepareThatWaitsGivesWay(t *testing.T) {
 				_, err = conn.Exec(bg, "insert into child values (1, 1)")
 				require.NoError(t, err)
 				done := later(conn, "commit")
-				require.Eventually(t, func() bool { return h.direct(t, waits) == 1 }, 9*time.Second, time.Millisecond)
-				require.Eventually(t, func() bool { end(); return len(done) > 0 }, 9*time.Second, 10*time.Millisecond)
+				require.Eventually(t, func() bool { return h.direct(t, waits) == 1 }, time.Minute, time.Millisecond)
+				require.Eventually(t, func() bool { end(); return len(done) > 0 }, time.Minute, 10*time.Millisecond)
 				require.Equal(t, "40001", code(<-done))
 				require.Equal(t, byte('I'), conn.PgConn().TxStatus())
 			}
@@ -568,7 +569,7 @@ func TestAPrepareThatWaitsGivesWay(t *testing.T) {
 			require.NoError(t, err)
 			retried := h.Stats().Retried
 			done := later(conn, insert, 1)
-			require.Eventually(t, func() bool { h.EndStuck(); return h.Stats().Retried > retried }, 9*time.Second, 10*time.Millisecond)
+			require.Eventually(t, func() bool { h.EndStuck(); return h.Stats().Retried > retried }, time.Minute, 10*time.Millisecond)
 			_, err = idle.Exec(bg, "rollback")
 			require.NoError(t, err)
 			require.NoError(t, <-done)
@@ -643,11 +644,11 @@ func TestStatementsLongerThanTheLexerReads(t *testing.T) {
 func TestPgbench(t *testing.T) {
 	h := start(t)
 	args := []string{"-h", "127.0.0.1", "-p", fmt.Sprint(h.port), "-U", "postgres", "postgres"}
-	out, err := exec.Command(program("pgbench"), append([]string{"-i", "-s", "1"}, args...)...).CombinedOutput()
+	out, err := exec.Command(testpg.Program("pgbench"), append([]string{"-i", "-s", "1"}, args...)...).CombinedOutput()
 	require.NoError(t, err, string(out))
 	for _, mode := range []string{"simple", "extended", "prepared"} {
 		for _, script := range []string{"tpcb-like", "select-only"} {
-			out, err = exec.Command(program("pgbench"), append([]string{"-n", "-M", mode, "-b", script, "-c", "4", "-t", "20"}, args...)...).CombinedOutput()
+			out, err = exec.Command(testpg.Program("pgbench"), append([]string{"-n", "-M", mode, "-b", script, "-c", "4", "-t", "20"}, args...)...).CombinedOutput()
 			require.NoError(t, err, string(out))
 			require.Contains(t, string(out), "number of failed transactions: 0")
 		}

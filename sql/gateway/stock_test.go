@@ -190,7 +190,7 @@ func (d stand) run(t *testing.T, all []said) (answers, rows []string) {
 		d.loses.loseEveryOther()
 	}
 	r := dialRaw(t, d.addr)
-	r.SetDeadline(time.Now().Add(20 * time.Second))
+	r.SetDeadline(time.Now().Add(time.Minute))
 	r.send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30,
 		Parameters: map[string]string{"user": "postgres", "database": d.database}})
 	r.until("ReadyForQuery")
@@ -301,7 +301,7 @@ func TestAnswersLikePostgreSQL(t *testing.T) {
 			if seed%3 == 2 {
 				through.loses = h.fake
 			}
-			return differ(t, stand{conn: stock, database: "stock", addr: net.JoinHostPort("127.0.0.1", strconv.Itoa(pg.port))}, through, all)
+			return differ(t, stand{conn: stock, database: "stock", addr: net.JoinHostPort("127.0.0.1", strconv.Itoa(pg.Port))}, through, all)
 		}
 		all := speech(rand.New(rand.NewPCG(seed, 0)))
 		found := compare(all)

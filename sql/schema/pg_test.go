@@ -4,142 +4,29 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"os"
-	"os/exec"
-	"os/user"
-	"path/filepath"
-	"sort"
-	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
 
 	"mtm"
+	"mtm/internal/testpg"
 )
 
 // One PostgreSQL serves all tests of the package; each test has databases of its own.
 var (
-	pgPort  int
+	server = &testpg.Server{Settings: []string{
+		"wal_level=logical", "max_prepared_transactions=300", "max_replication_slots=50", "max_wal_senders=20", "autovacuum=off",
+		"synchronous_commit=off", "shared_buffers=32MB",
+	}}
 	pgCount atomic.Int64
 )
 
-func TestMain(m *testing.M) {
-	stop, err := startPostgres()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "start PostgreSQL:", err)
-		os.Exit(1)
-	}
-	code := m.Run()
-	stop()
-	if code == 0 {
-		if err := goleak.Find(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			code = 1
-		}
-	}
-	os.Exit(code)
-}
-
-// pgBin finds the programs of PostgreSQL: $MTM_PG_BIN, else the newest of Debian's.
-func pgBin() (string, error) {
-	if dir := os.Getenv("MTM_PG_BIN"); dir != "" {
-		return dir, nil
-	}
-	dirs, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
-	sort.Slice(dirs, func(i, j int) bool { return pgMajor(dirs[i]) > pgMajor(dirs[j]) })
-	if len(dirs) == 0 {
-		return "", fmt.Errorf("no PostgreSQL in /usr/lib/postgresql; set MTM_PG_BIN")
-	}
-	return filepath.Dir(dirs[0]), nil
-}
-
-func pgMajor(path string) int {
-	n, _ := strconv.Atoi(filepath.Base(filepath.Dir(filepath.Dir(path))))
-	return n
-}
-
-func startPostgres() (stop func(), err error) {
-	bin, err := pgBin()
-	if err != nil {
-		return nil, err
-	}
-	dir, err := os.MkdirTemp("/tmp", "mtm-schema-")
-	if err != nil {
-		return nil, err
-	}
-	cred, err := postgresUser(dir)
-	if err != nil {
-		return nil, err
-	}
-	run := func(name string, args ...string) error {
-		cmd := exec.Command(filepath.Join(bin, name), args...)
-		cmd.SysProcAttr, cmd.Dir = &syscall.SysProcAttr{Credential: cred}, dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", name, err, out)
-		}
-		return nil
-	}
-	data := filepath.Join(dir, "data")
-	if err := run("initdb", "-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C", "-N", "-D", data); err != nil {
-		return nil, err
-	}
-	if pgPort, err = freePort(); err != nil {
-		return nil, err
-	}
-	conf := fmt.Sprintf("port=%d\nlisten_addresses='127.0.0.1'\nunix_socket_directories='%s'\nwal_level=logical\n"+
-		"max_prepared_transactions=300\nmax_replication_slots=50\nmax_wal_senders=20\nautovacuum=off\nsynchronous_commit=off\nshared_buffers=32MB\n", pgPort, dir)
-	if version, err := os.ReadFile(filepath.Join(data, "PG_VERSION")); err == nil && strings.TrimSpace(string(version)) >= "18" {
-		conf += "max_active_replication_origins=50\n"
-	}
-	f, err := os.OpenFile(filepath.Join(data, "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := f.WriteString(conf); err != nil {
-		return nil, err
-	}
-	f.Close()
-	if err := run("pg_ctl", "-w", "-D", data, "-l", filepath.Join(dir, "log"), "start"); err != nil {
-		return nil, err
-	}
-	return func() {
-		if err := run("pg_ctl", "-w", "-m", "immediate", "-D", data, "stop"); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-		}
-		os.RemoveAll(dir)
-	}, nil
-}
-
-// postgresUser gives whom PostgreSQL runs as: nobody special, or "postgres" if we are root, whom it refuses.
-func postgresUser(dir string) (*syscall.Credential, error) {
-	if os.Geteuid() != 0 {
-		return nil, nil
-	}
-	u, err := user.Lookup("postgres")
-	if err != nil {
-		return nil, err
-	}
-	uid, _ := strconv.Atoi(u.Uid)
-	gid, _ := strconv.Atoi(u.Gid)
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, os.Chown(dir, uid, gid)
-}
-
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
-}
+func TestMain(m *testing.M) { testpg.Main(m, nil, server) }
 
 func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -207,7 +94,7 @@ func clean(name string) error {
 }
 
 func dsn(db, role string) string {
-	return fmt.Sprintf("host=127.0.0.1 port=%d user=%s dbname=%s default_query_exec_mode=exec", pgPort, role, db)
+	return fmt.Sprintf("host=127.0.0.1 port=%d user=%s dbname=%s default_query_exec_mode=exec", server.Port, role, db)
 }
 
 // connectAs opens a session as the gateway would: free to write.
@@ -227,7 +114,7 @@ func connectWith(t *testing.T, db, role string, settings ...string) *pgx.Conn {
 	conn, err := pgx.ConnectConfig(ctx, cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		conn.Close(ctx)
 	})

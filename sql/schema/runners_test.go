@@ -2,11 +2,12 @@ package schema
 
 import (
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testpg"
 )
 
 func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {
@@ -45,9 +46,7 @@ func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {
 	require.NoError(t, owner.Close(ctx))
 	mustExec(t, node, `REASSIGN OWNED BY runner_owner TO runner_heir; DROP OWNED BY runner_owner; DROP ROLE runner_owner`)
 	require.Equal(t, runners, query(t, node, list))
-	bin, err := pgBin()
-	require.NoError(t, err)
-	dump, err := exec.CommandContext(ctx, filepath.Join(bin, "pg_dump"), "--schema-only",
+	dump, err := exec.CommandContext(ctx, testpg.Program("pg_dump"), "--schema-only",
 		strings.TrimSuffix(dsn(db, "postgres"), " default_query_exec_mode=exec")).CombinedOutput()
 	require.NoError(t, err, "%.500s", dump)
 	require.NotContains(t, string(dump), runners[0])

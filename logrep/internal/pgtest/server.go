@@ -5,24 +5,17 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
-	"os/exec"
-	"os/user"
 	"path/filepath"
-	"regexp"
-	"sort"
-	"strconv"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
 
 	"mtm"
 	"mtm/internal/pgpool"
+	"mtm/internal/testpg"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
@@ -30,155 +23,15 @@ import (
 )
 
 // Two PostgreSQL servers, origin and member, shared by all tests of the package. Each test makes databases of its own.
-var ServerA, pgB *Server
+var ServerA, pgB = &testpg.Server{Settings: settings}, &testpg.Server{Settings: settings}
+
+var settings = []string{
+	"wal_level=logical", "max_prepared_transactions=300", "max_connections=300", "max_replication_slots=150", "max_wal_senders=30",
+	"shared_buffers=64MB", "max_wal_size=4GB", "log_min_messages=fatal",
+}
 
 // Main starts the servers, runs a package's tests, checks for leaked goroutines and exits.
-func Main(m *testing.M) {
-	code := func() int {
-		dir, err := os.MkdirTemp("/var/tmp", "logrep")
-		if err != nil {
-			panic(err)
-		}
-		defer func() { _ = os.RemoveAll(dir) }()
-		if err := startServers(dir); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer ServerA.Stop()
-		defer pgB.Stop()
-		return m.Run()
-	}()
-	if code == 0 {
-		if err := goleak.Find(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			code = 1
-		}
-	}
-	os.Exit(code)
-}
-
-// Server is a PostgreSQL server on loopback.
-type Server struct {
-	bin, dir string
-	Port     int
-	cred     *syscall.Credential
-	cmd      *exec.Cmd
-	Version  int
-}
-
-func pgBin() string {
-	if dir := os.Getenv("MTM_PG_BIN"); dir != "" {
-		return dir
-	}
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
-	sort.Slice(found, func(i, k int) bool {
-		a, _ := strconv.Atoi(filepath.Base(filepath.Dir(found[i])))
-		b, _ := strconv.Atoi(filepath.Base(filepath.Dir(found[k])))
-		return a > b
-	})
-	if len(found) == 0 {
-		return ""
-	}
-	return found[0]
-}
-
-func startServers(dir string) error {
-	cred, err := pgUser(dir)
-	if err != nil {
-		return err
-	}
-	ServerA = &Server{bin: pgBin(), dir: filepath.Join(dir, "a"), cred: cred}
-	pgB = &Server{bin: pgBin(), dir: filepath.Join(dir, "b"), cred: cred}
-	out, err := ServerA.command("initdb", "-A", "trust", "-U", "postgres", "-N", "-E", "UTF8", "--locale=C", "-D", ServerA.dir).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("initdb: %w\n%s", err, out)
-	}
-	cp := exec.Command("cp", "-a", ServerA.dir, pgB.dir)
-	if out, err := cp.CombinedOutput(); err != nil {
-		return fmt.Errorf("cp: %w\n%s", err, out)
-	}
-	for _, s := range []*Server{ServerA, pgB} {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return err
-		}
-		s.Port = l.Addr().(*net.TCPAddr).Port
-		_ = l.Close()
-		if err := s.Start(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// pgUser is whom PostgreSQL runs as: it refuses root.
-func pgUser(dir string) (*syscall.Credential, error) {
-	if os.Getuid() != 0 {
-		return nil, nil
-	}
-	u, err := user.Lookup("postgres")
-	if err != nil {
-		return nil, err
-	}
-	uid, _ := strconv.Atoi(u.Uid)
-	gid, _ := strconv.Atoi(u.Gid)
-	if err := os.Chown(dir, uid, gid); err != nil {
-		return nil, err
-	}
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, nil
-}
-
-func (s *Server) command(name string, args ...string) *exec.Cmd {
-	cmd := exec.Command(filepath.Join(s.bin, name), args...)
-	cmd.Dir = filepath.Dir(s.dir)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.cred, Setpgid: true}
-	return cmd
-}
-
-// Start starts the server, and waits up to 30 s for it to accept connections.
-func (s *Server) Start() error {
-	s.cmd = s.command("postgres", "-D", s.dir, "-p", strconv.Itoa(s.Port), "-k", filepath.Dir(s.dir),
-		"-c", "listen_addresses=127.0.0.1", "-c", "wal_level=logical", "-c", "max_prepared_transactions=300",
-		"-c", "max_connections=300", "-c", "max_replication_slots=150", "-c", "max_wal_senders=30", "-c", "shared_buffers=64MB",
-		"-c", "max_wal_size=4GB", "-c", "logging_collector=off", "-c", "log_min_messages=fatal")
-	if out, err := s.command("postgres", "--version").Output(); err != nil {
-		return err
-	} else if major, _ := strconv.Atoi(regexp.MustCompile(`\d+`).FindString(string(out))); major >= 18 { // before, max_replication_slots
-		s.cmd.Args = append(s.cmd.Args, "-c", "max_active_replication_origins=150")
-	}
-	log, err := os.OpenFile(s.dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = log.Close() }()
-	s.cmd.Stdout, s.cmd.Stderr = log, log
-	if err := s.cmd.Start(); err != nil {
-		return err
-	}
-	deadline := time.Now().Add(30 * time.Second)
-	for {
-		conn, err := pgconn.Connect(context.Background(), s.DSN("postgres"))
-		if err == nil {
-			s.Version = postgres.ServerVersion(conn)
-			return conn.Close(context.Background())
-		}
-		if time.Now().After(deadline) {
-			return err
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-}
-
-// Stop ends the server at once, as a crash would.
-func (s *Server) Stop() {
-	_ = s.cmd.Process.Signal(syscall.SIGQUIT)
-	_ = s.cmd.Wait()
-}
-
-// DSN is the connection string for database db.
-func (s *Server) DSN(db string) string {
-	return fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=%s sslmode=disable", s.Port, db)
-}
+func Main(m *testing.M) { testpg.Main(m, nil, ServerA, pgB) }
 
 // TestToken is what the gateway's messages begin with.
 const TestToken = "mtm-token-test"
@@ -197,7 +50,7 @@ func Say(prefix, content string) string {
 // Node is one database of a test with its session.
 type Node struct {
 	t    testing.TB
-	PG   *Server
+	PG   *testpg.Server
 	id   mtm.NodeID
 	Cfg  postgres.Config
 	Conn *pgconn.PgConn
@@ -209,13 +62,10 @@ var dbSeq int
 var DatabaseOptions string
 
 // NewNode creates a database, which is dropped when the test ends.
-func NewNode(t testing.TB, pg *Server, id mtm.NodeID) *Node {
+func NewNode(t testing.TB, pg *testpg.Server, id mtm.NodeID) *Node {
 	dbSeq++
 	db := fmt.Sprintf("t%d_%d", id, dbSeq)
-	root, err := pgconn.Connect(t.Context(), pg.DSN("postgres"))
-	require.NoError(t, err)
-	require.NoError(t, postgres.Run(context.Background(), root, "CREATE DATABASE "+db+DatabaseOptions))
-	require.NoError(t, root.Close(t.Context()))
+	require.NoError(t, pg.Exec("postgres", "CREATE DATABASE "+db+" STRATEGY file_copy TEMPLATE "+template(t, pg)))
 	n := &Node{t: t, PG: pg, id: id}
 	n.Cfg = postgres.Config{
 		HotWorkers: 16, // whatever this machine has
@@ -223,17 +73,9 @@ func NewNode(t testing.TB, pg *Server, id mtm.NodeID) *Node {
 		Genuine: func(token string) bool { return token == TestToken },
 		Log:     slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
+	var err error
 	n.Conn, err = pgconn.Connect(t.Context(), n.Cfg.DSN)
 	require.NoError(t, err)
-	n.Exec(ownSchema)
-	functions, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema/apply.sql"))
-	require.NoError(t, err)
-	n.Exec(string(functions) + "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'")
-	for _, file := range []string{"runners.sql", "rights.sql"} {
-		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
-		require.NoError(t, err)
-		n.Exec(string(script))
-	}
 	t.Cleanup(func() {
 		ctx := context.Background()
 		_ = n.Conn.Close(ctx)
@@ -247,12 +89,35 @@ func NewNode(t testing.TB, pg *Server, id mtm.NodeID) *Node {
 			require.NoError(t, postgres.Run(context.Background(), root, "ROLLBACK PREPARED '"+string(g[0])+"'"))
 		}
 		require.NoError(t, root.Close(ctx))
-		root, err = pgconn.Connect(ctx, pg.DSN("postgres"))
-		require.NoError(t, err)
-		require.NoError(t, postgres.Run(context.Background(), root, "DROP DATABASE "+db+" WITH (FORCE)"))
-		require.NoError(t, root.Close(ctx))
+		require.NoError(t, pg.Exec("postgres", "DROP DATABASE "+db+" WITH (FORCE)"))
 	})
 	return n
+}
+
+type templateKey struct {
+	server  *testpg.Server
+	options string
+}
+
+var templates = map[templateKey]string{}
+
+// template names a database with the current DatabaseOptions and what these tests need of schema mtm. The first call makes it.
+func template(t testing.TB, pg *testpg.Server) string {
+	key := templateKey{pg, DatabaseOptions}
+	if name, made := templates[key]; made {
+		return name
+	}
+	scripts := []string{ownSchema, "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'"}
+	for _, file := range []string{"apply.sql", "runners.sql", "rights.sql"} {
+		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
+		require.NoError(t, err)
+		scripts = append(scripts, string(script))
+	}
+	name := fmt.Sprintf("with_schema_%d", len(templates))
+	require.NoError(t, pg.Exec("postgres", "CREATE DATABASE "+name+DatabaseOptions))
+	require.NoError(t, pg.Exec(name, scripts...))
+	templates[key] = name
+	return name
 }
 
 // moduleRoot is the nearest directory above the test's own that has a go.mod.
