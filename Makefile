@@ -4,6 +4,9 @@ SEEDS   ?= $(if $(LONG)$(filter sim,$(MAKECMDGOALS)),20000,4000)
 VERSION ?= $(shell git describe --always --dirty 2>/dev/null || echo devel)
 LDFLAGS  = -X main.version=$(VERSION)
 
+# Without paths in its output, Go compiles a package once for all targets and all clones.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS 2>/dev/null)) -trimpath
+
 # Programs that scripts/deps.sh has unpacked.
 export PATH := $(PATH):$(CURDIR)/.cache/tools/bin
 
@@ -37,12 +40,12 @@ image: ## build the container image localhost/mtm (IMAGE=; BASE= and PG= choose 
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: ## vet, lint, simulator, real clusters, unit tests with -race (STEP= runs one step; LONG=1: more seeds, larger volumes, then test-long)
+test: ## vet, lint, simulator, unit tests, real clusters (STEP= runs one step; LONG=1: more seeds, larger volumes, then test-long)
 	@scripts/deps.sh test
 	@SEEDS=$(SEEDS) scripts/test.sh test
 	@$(if $(LONG),$(if $(STEP),,$(MAKE) test-long))
 
-test-long: ## the long cluster tests, the SQL tests on PostgreSQL 18, apidiff (STEP= runs one step)
+test-long: ## the long cluster tests, packages and upgrades, unit tests with -race on PostgreSQL 18, apidiff (STEP= runs one step)
 	@scripts/deps.sh long
 	@scripts/test.sh test-long
 
@@ -66,7 +69,7 @@ sim: ## simulate SEEDS seeds: crashes and cuts, elections and recovery, members,
 	@SEEDS=$(SEEDS) scripts/sim.sh
 
 soak: deps ## random faults on real clusters for MINUTES each: all, or NODES=3, NODES=2+1, NODES=databases or NODES=queue; SEED= repeats a choice
-	@LONG=1 MTM_SOAK=$(MINUTES)m MTM_SOAK_SEED=$(SEED) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 \
+	@LONG=1 MTM_MEMORY_DIR=$${TMPDIR:-/tmp} MTM_SOAK=$(MINUTES)m MTM_SOAK_SEED=$(SEED) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 \
 		-run 'TestSoak$(if $(NODES),/$(if $(filter 2%,$(NODES)),two,$(subst 3,three,$(NODES))))'
 
 differential: deps ## generated SQL on a cluster and on one plain PostgreSQL for MINUTES; SEED= is the first episode, MINUTES=0 runs only that
@@ -81,7 +84,7 @@ fuzz: ## fuzz every parser for MINUTES each, JOBS=1 at a time; TARGETS= is a pat
 lint: ## run golangci-lint on the newer Go files
 	@scripts/lint.sh
 
-apidiff: ## fail if the exported Go API is incompatible with release 0.1.0 or 0.2.0
+apidiff: ## fail if the exported Go API is incompatible with a release
 	@scripts/apidiff.sh
 
 fmt: ## format the code

@@ -3,9 +3,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 release=$(. /etc/os-release && echo "$VERSION_CODENAME")
-archive=$PWD/.cache/base-$release.tar
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/mtm
+archive=$cache/base-$release-haproxy.tar
 if [ ! -e "$archive" ]; then
-	mkdir -p .cache
+	mkdir -p "$cache"
 	root=$(mktemp -d -p /var/tmp)
 	trap 'rm -rf --one-file-system "$root"' EXIT
 	chmod 755 "$root"

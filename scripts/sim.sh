@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 SEEDS=${SEEDS:-20000} SEED=${SEED:-1}
+export GOGC=${GOGC:-400} # it allocates much and keeps little
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 go build -o "$dir/sim" ./testcluster/sim

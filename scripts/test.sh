@@ -3,24 +3,50 @@
 # scripts/test.sh verdict sums up the last runs of test and test-long, and fails if one failed or a test ran in neither.
 #
 #   STEP="NAME..."  only these steps
-#   JOBS=3          so many cluster tests that call t.Parallel run at once
+#   JOBS=5          at most so many jobs at once; by default one more than twice the processors
 #   LONG=1          cluster tests take their full size
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . scripts/steps.sh
 SEEDS=${SEEDS:-4000}
-JOBS=${JOBS:-3}
 
-# Without paths in its output, Go compiles a package once for all clones, and for the copies that apidiff and the tests of packages make.
-export GOFLAGS="${GOFLAGS:-$(go env GOFLAGS)} -trimpath"
+export GOFLAGS=${GOFLAGS:-$(go env GOFLAGS)}
+[[ $GOFLAGS == *-trimpath* ]] || GOFLAGS+=" -trimpath" # as the Makefile does
 
-build() { go build -o bin/ ./cmd/... && go build -o "$testlog" ./testcluster/testlog; }
+# Each test of these packages is a job. The tests of package manual share what make dist has built, and so are one.
+cluster_packages="testcluster testcluster/differential testcluster/recipes testcluster/scenario"
+
+# Each of these is a job. PostgreSQL does most of their work.
+slow_units="mtm/logrep mtm/sql/schema mtm/sql/gateway mtm/logrep/capture"
+
+# These use no PostgreSQL and no clock, and their code starts no goroutine: the race detector and a second version would add nothing.
+pure_units="mtm mtm/coordinator mtm/coordinator/locks mtm/generations mtm/sql/statement mtm/sql/gateway/internal/plan mtm/sql/gateway/internal/session"
+
+# other_units prints the packages with tests that none of the lists above has, apart from the simulator and the manual.
+other_units() {
+	go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... |
+		grep -vxF "$(printf '%s\n' $slow_units $pure_units; printf 'mtm/%s\n' $cluster_packages testcluster/{manual,sim})"
+}
+
+# build compiles all that jobs have in common, which each would else do by itself.
+build() {
+	go build -ldflags=-w -o "$MTM_BUILT/" ./cmd/... ./testcluster/{testlog,testqueue} &&
+		go test -c -vet=off -ldflags=-w -o "$MTM_BUILT/" $(printf './%s ' $cluster_packages) && go tool -n test2json >/dev/null
+}
 
 formatted() {
 	local bad
 	bad=$(gofmt -l $(git ls-files '*.go'))
 	[ -z "$bad" ] || { echo "not formatted (make fmt):"; echo "$bad"; return 1; }
 }
+
+# The tools are not unpacked into the clone, which PostgreSQL's user may be unable to read.
+benchmark() { MTM_TOOLS=$1 scripts/deps.sh bench && PATH=$PATH:$1/bin MTM_BENCH=1 go_test -timeout 60m -run "$2" ./testcluster/bench; }
+
+one_cluster=(-timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
+
+race_cluster() { go build -race -ldflags=-w -o "$MTM_BUILT/mtmd-race" ./cmd/mtmd && MTM_MTMD=$MTM_BUILT/mtmd-race go_test -race "$@"; }
+export -f formatted benchmark race_cluster
 
 provide_drivers() {
 	always drivers scripts/drivers.sh
@@ -31,113 +57,89 @@ find_node_driver() {
 	[ ! -d .cache/node/node_modules/pg ] || export MTM_NODE_PATH=$PWD/.cache/node/node_modules
 }
 
-# These start first, so that none of them runs alone at the end.
-slow_units="mtm/logrep mtm/sql/schema mtm/sql/gateway mtm/logrep/capture"
-
-# These use no PostgreSQL and no clock, and their code starts no goroutine: the race detector and a second version would add nothing.
-pure_units="mtm mtm/coordinator mtm/coordinator/locks mtm/generations mtm/sql/statement mtm/sql/gateway/internal/plan mtm/sql/gateway/internal/session"
-
-# impure PATTERN... lists the other packages.
-impure() { go list "$@" | grep -vxF "${pure_units// /$'\n'}"; }
-
-one_cluster=(-count=1 -timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
-
-race_cluster() {
-	go build -race -o .cache/bin/mtmd-race ./cmd/mtmd && MTM_MTMD=$PWD/.cache/bin/mtmd-race go_test -race "${one_cluster[@]}"
+# tests_of usual|long DIRECTORY prints the name and the class of each test, which it takes from the test's own lines.
+tests_of() {
+	awk -v wanted="$1" '
+		/^func (Test|Fuzz)[A-Za-z0-9_]*\([a-z]+ \*testing\.[TF]\)/ { name = $2; sub(/\(.*/, "", name); size = "usual"; class = "alone" }
+		/^\t(testcluster\.)?Long\(t\)/ { size = "long" }
+		/^\tt\.Parallel\(\)/ { class = "shared" }
+		/^}|^func .*}$/ { if (name != "" && size == wanted) print name, class; name = "" }' "$2"/*_test.go
 }
 
-# cluster_tests ARGUMENT... runs one package at a time, so that a test without t.Parallel has the machine to itself.
-cluster_tests() { go_test -count=1 -p 1 -parallel "$JOBS" -timeout 60m "$@"; }
+# pattern_of usual|long DIRECTORY matches those tests.
+pattern_of() { tests_of "$@" | awk '{ print "^" $1 "$" }' | paste -sd '|'; }
 
-# long_tests prints the directory and the name of each test that calls testcluster.Long.
-long_tests() {
-	find testcluster -name '*_test.go' -exec awk '
-		/^func / { name = $2; sub(/\(.*/, "", name) }
-		/^\t(testcluster\.)?Long\(t\)/ && name ~ /^Test/ { dir = FILENAME; sub(/\/[^\/]*$/, "", dir); print dir, name }' {} + | sort
+# cluster_jobs STEP usual|long DIRECTORY ARGUMENT...
+cluster_jobs() {
+	local name class
+	while read -r name class; do
+		job "$1" "$class" "$name" built_test "$3" -test.run "^$name\$" -test.parallel 2 "${@:4}"
+	done < <(tests_of "$2" "$3")
 }
 
-# long_pattern [DIRECTORY] matches the long tests of one package, or of all.
-long_pattern() { long_tests | awk -v dir="${1:-}" 'dir == "" || $1 == dir { print "^" $2 "$" }' | paste -sd '|'; }
-
-usual_clusters() {
-	local size=(-short)
-	[ -z "${LONG:-}" ] || size=()
-	cluster_tests "${size[@]}" -skip "$(long_pattern)" $(grep -vxF -e mtm/testcluster/sim <<<"$clusters")
+# unit_jobs STEP COMMAND... gives packages to the command.
+unit_jobs() {
+	local step=$1 package
+	shift
+	for package in $slow_units; do job "$step" shared "${package#mtm/}" "$@" -timeout 30m "$package"; done
+	job "$step" shared others "$@" -timeout 30m -p 2 -skip "$(pattern_of long testcluster/bench)" $others
 }
 
-# long_clusters DIRECTORY
-long_clusters() { cluster_tests -run "$(long_pattern "$1")" "./$1"; }
-
-# Two of the recipes' tests fill the machine, and a third only prolongs them. Those of package manual mostly wait, so they run beside.
-long_recipes() {
-	go_test -count=1 -p 2 -parallel $(((2 * JOBS + 2) / 3)) -timeout 60m -run "$(long_pattern)" ./testcluster/manual ./testcluster/recipes
+# race_jobs [COMMAND...]
+race_jobs() {
+	[ -n "${STEP:-}" ] || always race-build go build -race ./...
+	others=$(grep -v ^mtm/testcluster <<<"$others") unit_jobs race-units "$@" go_test -race
+	job race-cluster shared race-cluster race_cluster "${one_cluster[@]}"
 }
-
-# The tools are not unpacked into the clone, which PostgreSQL's user may be unable to read.
-benchmark() {
-	MTM_TOOLS=$tmp/tools scripts/deps.sh bench && PATH=$PATH:$tmp/tools/bin MTM_BENCH=1 long_clusters testcluster/bench
-}
-
-# manual_inputs makes ahead what takes the tests of package manual long. They make it themselves if it is missing, and say what is wrong.
-manual_inputs() {
-	scripts/base-image.sh
-	scripts/build-for.sh arm64 ./cmd/...
-	true
-}
-export -f manual_inputs
-
-# on_18 COMMAND... repeats tests on the newest PostgreSQL, whose catalogs and WAL differ from those of the oldest.
-on_18() {
-	local bin
-	bin=$(scripts/fetch-pg.sh 18) && MTM_PG_BIN=$bin "$@"
-}
-
-sql_on_clusters='^TestLargeObjects$|^TestRolesThatDrift$|^TestCoreSQL$|^TestReplayedDDL$|^TestCatalogAudit$|^TestReferenceTable$|^TestSQLAsOnOneServer$/^scripts'
 
 test_quick() {
 	find_node_driver
-	step format formatted
-	step vet go vet ./...
-	step units go_test -short -p 6 -timeout 10m $units $pure_units ./cmd/mtmd/... # most of their time is waiting
-	step simulator env SEEDS=400 scripts/sim.sh
-	step one-cluster go_test "${one_cluster[@]}"
+	background format formatted
+	background vet go vet ./...
+	background simulator env SEEDS=400 scripts/sim.sh
+	background pure-units go_test -short $pure_units
+	unit_jobs units go_test -short
+	job one-cluster shared one-cluster go_test "${one_cluster[@]}"
 }
 
 test_race() {
 	find_node_driver
-	step race-units go_test -race -count=1 -p 4 -timeout 20m $units ./cmd/mtmd/...
-	step race-mtmctl go_test -race -count=1 -p 2 -timeout 15m ./cmd/mtmctl/...
-	step race-cluster race_cluster
+	race_jobs
 }
 
 test_usual() {
+	local package size=(-test.short)
+	[ -z "${LONG:-}" ] || size=()
 	provide_drivers
-	step format formatted
-	step vet go vet ./...
-	background race-build go build -race ./...
+	background format formatted
+	background vet go vet ./...
 	background lint scripts/lint.sh
 	background simulator env SEEDS="$SEEDS" scripts/sim.sh
-	background simulator-tests go_test -count=1 -timeout 80m ./testcluster/sim/...
-	background pure-units go_test -count=1 -timeout 80m $pure_units
-	step clusters usual_clusters
-	collect race-build
-	test_race
+	background simulator-tests with GOGC=400 go_test -timeout 80m ./testcluster/sim
+	background pure-units with GOGC=400 go_test -timeout 80m $pure_units
+	unit_jobs units go_test
+	job clusters shared manual go_test "${size[@]}" -timeout 60m -run "$(pattern_of usual testcluster/manual)" ./testcluster/manual
+	for package in $cluster_packages; do cluster_jobs clusters usual "$package" "${size[@]}"; done
 }
 
+# What is repeated on the newest PostgreSQL, whose catalogs and WAL differ from those of the oldest.
+clusters_on_18="testcluster:TestCoreSQL $(printf 'testcluster/scenario:%s ' TestLargeObjects TestRolesThatDrift TestReplayedDDL TestCatalogAudit \
+	TestReferenceTable 'TestSQLAsOnOneServer$/^scripts.*')"
+
 test_long() {
-	local package
+	local package test on_18
 	provide_drivers
-	step fetch-18 scripts/fetch-pg.sh 18
+	always fetch-18 scripts/fetch-pg.sh 18
+	on_18=(with "MTM_PG_BIN=$(tail -1 "$dir/fetch-18/fetch-18.log")")
 	background apidiff scripts/apidiff.sh
-	background manual-inputs manual_inputs
-	for package in $(long_tests | cut -d ' ' -f 1 | uniq | grep -vxE 'testcluster/(bench|manual|recipes)'); do
-		step "${package##*/}" long_clusters "$package"
+	job packages shared manual go_test -parallel 2 -timeout 60m -run "$(pattern_of long testcluster/manual)" ./testcluster/manual
+	job benchmark shared benchmark benchmark "$tmp/tools" "$(pattern_of long testcluster/bench)"
+	race_jobs "${on_18[@]}"
+	for package in $cluster_packages; do cluster_jobs "${package##*/}" long "$package"; done
+	for test in $clusters_on_18; do
+		package=${test%:*} test=${test#*:}
+		job clusters-on-18 shared "${test%%\$*}" "${on_18[@]}" built_test "$package" -test.short -test.run "^$test\$"
 	done
-	step sql-on-18 on_18 go_test -count=1 -p 4 -timeout 20m $slow_units $(impure ./sql/... ./logrep/...)
-	step clusters-on-18 on_18 cluster_tests -short -run "$sql_on_clusters" ./testcluster ./testcluster/scenario
-	step benchmark benchmark
-	collect manual-inputs
-	step recipes long_recipes
 }
 
 target=${1:-test}
@@ -149,7 +151,7 @@ test-race | race) steps=test_race ;;
 verdict)
 	mapfile -t files < <(events_of test test-long)
 	begin verdict
-	always every-test-ran "$testlog" complete "${files[@]}"
+	always every-test-ran "$MTM_BUILT/testlog" complete "${files[@]}"
 	summary test test-long verdict
 	exit
 	;;
@@ -157,12 +159,12 @@ verdict)
 esac
 
 begin "$target"
+use_memory
 export MTM_INITDB_CACHE=$tmp/initdb
 mkdir -m 1777 "$MTM_INITDB_CACHE"
 if always build build; then
-	clusters=$(go list ./testcluster/...)
-	units="$slow_units $(impure ./... | grep -v -e ^mtm/testcluster -e ^mtm/cmd/mtmd -e ^mtm/cmd/mtmctl)"
+	others=$(other_units)
 	$steps
-	finish
+	run_jobs
 fi
 summary "$target"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/testpg"
 	"mtm/testcluster/devcluster"
 )
 
@@ -71,7 +72,7 @@ func Start(t testing.TB, o Options) *Cluster {
 	}
 	o.DieWithParent = true
 	// Not t.TempDir: the user postgres must be able to enter it, and a path of a socket must stay short.
-	dir, err := os.MkdirTemp("", "mtm-")
+	dir, err := os.MkdirTemp(parentDir(o), "mtm-")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,6 +111,14 @@ func Start(t testing.TB, o Options) *Cluster {
 		}
 	}
 	return cluster
+}
+
+// parentDir is on a real disk if the cluster's disks can fail or its speed is measured, and else in memory.
+func parentDir(o Options) string {
+	if o.FaultDisks || o.OwnCPUs || o.EqualCPU || o.SpareWAL > 0 {
+		return os.TempDir()
+	}
+	return testpg.MemoryDir()
 }
 
 // keepOrRemove leaves the directory of a failed test for inspection, if that is asked for.

@@ -28,11 +28,11 @@ func TwoVersions(t testing.TB) (oldest, newest string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := output(t.Context(), "", strings.TrimSpace(string(top))+"/scripts/fetch-pg.sh", "18")
+	dir, err := output(t.Context(), "", top+"/scripts/fetch-pg.sh", "18")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if newest = strings.TrimSpace(string(dir)); newest == oldest {
+	if newest = dir; newest == oldest {
 		t.Skip("it needs an older PostgreSQL beside 18: name two versions in MTM_PG_BINS")
 	}
 	return oldest, newest

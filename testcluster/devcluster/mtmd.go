@@ -55,8 +55,14 @@ func BuildMtmd(ctx context.Context) (string, error) {
 // BuildMtmctl does the same for mtmctl.
 func BuildMtmctl(ctx context.Context) (string, error) { return build(ctx, "./cmd/mtmctl") }
 
+// builtVariable names a directory with the programs of this source. It spares each of many test processes a run of go build.
+const builtVariable = "MTM_BUILT"
+
 // build gives the path of the first program.
 func build(ctx context.Context, packages ...string) (string, error) {
+	if dir := os.Getenv(builtVariable); dir != "" {
+		return filepath.Join(dir, filepath.Base(packages[0])), nil
+	}
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
 	if err != nil {
 		return "", fmt.Errorf("go list: %w", err)

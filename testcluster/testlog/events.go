@@ -42,7 +42,7 @@ type event struct {
 // result is the end of a test or a package.
 type result struct {
 	name
-	step    string // the file that it was read from, without directory and extension
+	step    string // the name of the directory that it was read from
 	outcome action
 	seconds float64
 	output  []string
@@ -112,7 +112,7 @@ func readFiles(paths []string) (results []result, err error) {
 			return nil, err
 		}
 		err = read(f, func(r result) {
-			r.step = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
+			r.step = filepath.Base(filepath.Dir(path))
 			results = append(results, r)
 		}, func(string) {})
 		if err := errors.Join(err, f.Close()); err != nil {

@@ -38,11 +38,12 @@ func TestReports(t *testing.T) {
 	}
 	goTest := func(file string, args ...string) []byte {
 		events, _ := exec.CommandContext(t.Context(), "go", append([]string{"test", "-json", "-vet=off"}, args...)...).Output() // some fail
+		require.NoError(t, os.Mkdir(filepath.Dir(file), 0o755))
 		require.NoError(t, os.WriteFile(file, events, 0o644))
 		return events
 	}
-	events := goTest("short.json", "-short", "-skip", "Unselected", "./...")
-	goTest("long.json", "-run", "Long", "./a")
+	events := goTest("short/all.json", "-short", "-skip", "Unselected", "./...")
+	goTest("long/all.json", "-run", "Long", "./a")
 	testlog := func(args ...string) string {
 		var out strings.Builder
 		if err := run(args, bytes.NewReader(events), &out); err != nil {
@@ -57,15 +58,15 @@ func TestReports(t *testing.T) {
 	}
 	require.NotContains(t, live, "not shown")
 
-	summary := testlog("failures", "short.json", "long.json")
+	summary := testlog("failures", "short/all.json", "long/all.json")
 	require.Regexp(t, `FAIL: a TestParts/wrong \(short\)\n.*one is not two`, summary)
 	require.Regexp(t, `FAIL: b TestCrashes \(short\)\n.*panic: out of order`, summary)
 	require.Contains(t, summary, "FAIL: c (short)")
 	require.Equal(t, 3, strings.Count(summary, "FAIL: "), summary)
 
-	require.Regexp(t, `^ +\d+ s  a TestLong \(long\)\n$`, testlog("slowest", "long.json"))
+	require.Regexp(t, `^ +\d+ s  a TestLong \(long\)\n$`, testlog("slowest", "long/all.json"))
 
 	require.Regexp(t, `^2 tests ran nowhere:\na TestParts/never: skipped: .*no such program\na TestUnselected: no step started it$`,
-		testlog("complete", "short.json", "long.json"))
-	require.Contains(t, testlog("complete", "short.json"), "a TestLong: skipped")
+		testlog("complete", "short/all.json", "long/all.json"))
+	require.Contains(t, testlog("complete", "short/all.json"), "a TestLong: skipped")
 }
