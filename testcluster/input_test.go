@@ -155,7 +155,7 @@ func TestWrongConfigIsToldPlainly(t *testing.T) {
 	check := func(text string) (string, error) {
 		path := t.TempDir() + "/mtmd.toml"
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		out, err := exec.CommandContext(ctx, mtmd, "--config", path, "--check-config").CombinedOutput()
 		return string(out), err

@@ -55,6 +55,7 @@ func findRefusal(err *pgconn.PgError, txn transaction) (refusal, bool) {
 }
 
 func TestRefusalsAreDocumented(t *testing.T) {
+	t.Parallel()
 	pages := []string{"transactions.md", "ddl.md", "tables.md", "roles.md"}
 	var manual []byte
 	for _, page := range pages {

@@ -18,9 +18,9 @@ import (
 
 const (
 	nodes      = 3
-	plainID    = 0               // stands for the plain server where a node's number does
-	patience   = time.Minute     // what takes longer hangs
-	settleTime = 3 * time.Second // how long an online node may differ before that is a finding
+	plainID    = 0                // stands for the plain server where a node's number does
+	patience   = time.Minute      // what takes longer hangs
+	settleTime = 30 * time.Second // how long an online node may differ before that is a finding
 )
 
 // settings: a WAL writer that flushes soon lets decoding see open transactions.

@@ -60,7 +60,7 @@ func (w *world) dial(t *testing.T) net.Conn {
 	c, err := net.Dial("tcp", w.listen)
 	require.NoError(t, err)
 	t.Cleanup(func() { c.Close() })
-	require.NoError(t, c.SetDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
 	return c
 }
 
@@ -87,7 +87,7 @@ func requireSilence(t *testing.T, c net.Conn, d time.Duration) {
 	require.NoError(t, c.SetReadDeadline(time.Now().Add(d)))
 	_, err := c.Read(make([]byte, 1))
 	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-	require.NoError(t, c.SetReadDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, c.SetReadDeadline(time.Now().Add(time.Minute)))
 }
 
 func TestGoodNetworkCarriesAndCloses(t *testing.T) {

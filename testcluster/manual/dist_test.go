@@ -29,6 +29,7 @@ func shell(t *testing.T, dir, script string, env ...string) string {
 }
 
 func TestTarballRunsADevCluster(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
 	pgBin, err := devcluster.FindPgBin()
 	skipOutsideCI(t, err)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
 )
 
 // Exit codes of mtmctl.
@@ -119,6 +121,7 @@ func warnsOfCaptureAsStandby(s *site, m *machine) {
 }
 
 func TestRefereeManual(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
 	blocks := readPage(t, manualPath).take("Two nodes and a referee", 3)
 	s := newSite(t)

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
 )
 
 // snapshot prints all that setup could change.
@@ -13,6 +15,7 @@ const snapshot = `{ getent passwd mtm; find /etc/mtm /etc/postgresql /var/lib/po
 
 // TestSetupOnAConfiguredMachine installs the tarball beside a PostgreSQL that its operator has configured.
 func TestSetupOnAConfiguredMachine(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
 	p := readPage(t, manualPath)
 	byHand := p.take("What setup does", 2)
@@ -82,6 +85,7 @@ END
 
 // TestSetupOnAServerInUse: the gateway admits those whom the server did, and nobody else.
 func TestSetupOnAServerInUse(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
 	s := newSite(t)
 	m := s.bootServer("db1")

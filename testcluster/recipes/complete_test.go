@@ -11,6 +11,7 @@ import (
 )
 
 func TestEverySectionWithCommandsHasATest(t *testing.T) {
+	t.Parallel()
 	files, err := filepath.Glob("*_test.go")
 	require.NoError(t, err)
 	var source strings.Builder

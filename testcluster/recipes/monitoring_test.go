@@ -42,10 +42,12 @@ func runTool(t *testing.T, name string, args ...string) string {
 }
 
 func TestAlertsFire(t *testing.T) {
+	t.Parallel()
 	runTool(t, "promtool", "test", "rules", "testdata/alerts.yml")
 }
 
 func TestDashboardQueriesParse(t *testing.T) {
+	t.Parallel()
 	text, err := os.ReadFile(dashboardFile)
 	require.NoError(t, err)
 	var dashboard struct {

@@ -125,7 +125,7 @@ func TestNodesAreAdded(t *testing.T) {
 	l.awaitProgress(t, c, 20)
 	l.finish()
 	l.tell(t)
-	requireNoPause(t, l.longestSilence(began, ""))
+	requireNoPause(t, l.commits(""), began)
 	for code := range l.errors() {
 		require.Equal(t, "40001", code, "all answers: %v", l.errors())
 	}
@@ -136,9 +136,9 @@ func TestNodesAreAdded(t *testing.T) {
 }
 
 // requireNoPause bounds the longest time without any commit while members change.
-func requireNoPause(t *testing.T, silence time.Duration) {
+func requireNoPause(t *testing.T, txns []span, from time.Time) {
 	t.Helper()
-	limit := 5 * time.Second
+	silence, limit := longestGap(txns, from), boundFor(5*time.Second, txns)
 	if os.Getenv("MTM_FAILOVERS") != "" { // on a machine that does nothing else
 		limit = time.Second
 	}
@@ -174,6 +174,7 @@ func TestCoreAddedNodeOfAnotherVersion(t *testing.T) {
 // have changed meanwhile.
 func TestCopyOutlivesItsDonor(t *testing.T) {
 	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 3})
 	dev, db := c.Dev(), c.Node(2).Connect()
 	const tables = 12

@@ -153,6 +153,7 @@ func earlyStartEndsWithASavepoint(t *testing.T, c *testcluster.Cluster) {
 // TestEarlyStarts: however an early start ends, the transaction has the same effect on every node.
 func TestEarlyStarts(t *testing.T) {
 	testcluster.Long(t)
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	for i, step := range []struct {
 		name string

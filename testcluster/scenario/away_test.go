@@ -29,6 +29,9 @@ import (
 func TestAway(t *testing.T) {
 	testcluster.Long(t)
 	text, mib := os.Getenv("MTM_AWAY"), os.Getenv("MTM_AWAY_MIB")
+	if text+mib != "" {
+		t.Setenv("MTM_MEMORY_DIR", os.TempDir()) // a measurement needs a real disk
+	}
 	switch {
 	case mib != "":
 		n, err := strconv.ParseInt(mib, 10, 64)

@@ -26,6 +26,7 @@ import (
 // acknowledged row is on all nodes, once.
 func TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons(t *testing.T) {
 	testcluster.Long(t)
+	t.Parallel()
 	want := testsize.Of[int64](10_000, 100_000)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	l := newLoad(t, c, 24)
@@ -105,6 +106,7 @@ func peaks(t testing.TB, c *testcluster.Cluster) []int {
 // mtmd grows with it.
 func TestMillionRowCopyInBoundedMemory(t *testing.T) {
 	testcluster.Long(t)
+	t.Parallel()
 	const rows = 1_000_000
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	db := c.Node(1).Connect()
@@ -138,10 +140,12 @@ func TestConflictsOnAllNodesAtOnce(t *testing.T) {
 	t.Run("transfers between few accounts", func(t *testing.T) { transfers(t, c.For(t)) })
 	t.Run("crossed updates of two rows", func(t *testing.T) { crossed(t, c.For(t)) })
 	t.Run("one row that everybody updates", func(t *testing.T) { hotRow(t, c.For(t)) })
+	t.Run("both nodes update a row, then commit", func(t *testing.T) { rowAgainstRow(t, c.For(t)) })
 }
 
 // TestNobodyStarvesWhenClocksDiffer: by the wall clocks, all that node 3 does is younger than what the others do in the next hour.
 func TestNobodyStarvesWhenClocksDiffer(t *testing.T) {
+	testcluster.Long(t)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, FaultDisks: true})
 	require.NoError(t, c.Dev().SetDisk(2, "clock -3600"))
 	jumped := make(chan error, 1)
@@ -158,7 +162,7 @@ func conflictTime(t *testing.T) time.Duration {
 	return length
 }
 
-// longestWait bounds any transaction of a conflict test, its retries aside.
+// longestWait bounds any transaction of a conflict test, its retries aside. See boundFor.
 const longestWait = 5 * time.Second
 
 // longestPause bounds the time without a commit on each node, on which conflictClients want the same rows.
@@ -182,9 +186,9 @@ func transfers(t *testing.T, c *testcluster.Cluster) {
 	for code := range l.errors() {
 		require.Equal(t, "40001", code, "all answers: %v", l.errors())
 	}
-	require.Less(t, l.slowest, longestWait)
+	require.Less(t, l.slowest, boundFor(longestWait, l.commits("")))
 	for _, n := range c.Nodes() {
-		require.Less(t, l.longestSilence(began, fmt.Sprintf("%d-", n.ID)), longestPause, "node %d", n.ID)
+		require.Less(t, l.longestSilence(began, fmt.Sprintf("%d-", n.ID)), boundFor(longestPause, l.commits("")), "node %d", n.ID)
 	}
 }
 
@@ -193,6 +197,7 @@ func crossed(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE crossed (id int PRIMARY KEY, n int NOT NULL); INSERT INTO crossed VALUES (1, 0), (2, 0)")
 	var mu sync.Mutex
 	done := map[int]int{}
+	var tries []span
 	var g errgroup.Group
 	end := time.Now().Add(conflictTime(t))
 	for _, n := range c.Nodes() {
@@ -201,23 +206,21 @@ func crossed(t *testing.T, c *testcluster.Cluster) {
 			for time.Now().Before(end) {
 				began := time.Now()
 				err := crossedOnce(t, db, n.ID%2 == 0)
-				if took := time.Since(began); took > longestWait {
-					return fmt.Errorf("node %d: one transaction took %v (%v)", n.ID, took, err)
-				}
 				if err != nil && sqlState(err) != "40001" {
 					return fmt.Errorf("node %d: %w", n.ID, err)
 				}
-				if err == nil {
-					mu.Lock()
+				mu.Lock()
+				if tries = append(tries, span{began, time.Now()}); err == nil {
 					done[n.ID]++
-					mu.Unlock()
 				}
+				mu.Unlock()
 			}
 			return nil
 		})
 	}
 	require.NoError(t, g.Wait(), "%s", logs(c))
 	t.Logf("commits by node: %v", done)
+	require.Less(t, slowestOf(tries), boundFor(longestWait, tries), "%s", logs(c))
 	sum := 0
 	for _, n := range c.Nodes() {
 		require.Positive(t, done[n.ID], "node %d starved: %v", n.ID, done)
@@ -249,14 +252,14 @@ func hotRow(t *testing.T, c *testcluster.Cluster) {
 	var mu sync.Mutex
 	done, lost, slowest, who := make([]int, len(c.Nodes())+1), 0, time.Duration(0), ""
 	last, pause := make([]time.Time, len(done)), time.Duration(0) // the last commit of each node, and the longest time without one
-	commits := []time.Time{}
+	var commits []span
 	// A wait counts if it is starvation, or the cluster stands still. In five turns of all clients it is only a slow machine.
 	counted := func(since time.Time) time.Duration {
-		first, _ := slices.BinarySearchFunc(commits, since, time.Time.Compare)
+		first, _ := slices.BinarySearchFunc(commits, since, func(s span, at time.Time) int { return s.ended.Compare(at) })
 		if len(commits)-first > 5*conflictClients*len(c.Nodes()) {
 			return time.Since(since)
 		} else if first < len(commits) {
-			since = commits[len(commits)-1]
+			since = commits[len(commits)-1].ended
 		}
 		return time.Since(since)
 	}
@@ -284,7 +287,7 @@ func hotRow(t *testing.T, c *testcluster.Cluster) {
 					if took := counted(began); took > slowest {
 						slowest, who = took, fmt.Sprintf("on node %d, from %s on, %d tries", n.ID, began.Format("15:04:05.000"), tries)
 					}
-					commits = append(commits, time.Now())
+					commits = append(commits, span{began, time.Now()})
 					mu.Unlock()
 				}
 				return nil
@@ -303,8 +306,8 @@ func hotRow(t *testing.T, c *testcluster.Cluster) {
 		sum += done[n.ID]
 	}
 	t.Logf("commits by node: %v; %d lost and tried again; the longest wait that counts took %v, %s; that of a node %v", done[1:], lost, slowest.Round(time.Millisecond), who, pause)
-	require.Less(t, pause, longestPause)
-	require.Less(t, slowest, longestWait, "retries included\n%s", logs(c))
+	require.Less(t, pause, boundFor(longestPause, commits))
+	require.Less(t, slowest, boundFor(longestWait, commits), "retries included\n%s", logs(c))
 	require.Less(t, lost, 8*sum, "tries that lost, for %d commits", sum)
 	c.RequireEqual()
 	require.Equal(t, []int{sum, sum}, one[[]int](t, c.Node(2).Connect(), "SELECT ARRAY[(SELECT n FROM hot), (SELECT sum(n) FROM own)::int]"))

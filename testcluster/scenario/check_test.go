@@ -3,11 +3,11 @@ package scenario
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
@@ -27,7 +27,7 @@ func checkQueries(t *testing.T, c *testcluster.Cluster) {
 	l := newLoad(t, c, 2)
 	l.start(t)
 	l.awaitProgress(t, c, 3)
-	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
+	for range testsize.Of(20, 60) {
 		require.True(t, same("SELECT count(*), max(id) FROM entries"), "%v", warnings)
 		require.True(t, same("SELECT * FROM accounts"), "%v", warnings)
 	}

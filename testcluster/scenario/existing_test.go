@@ -12,6 +12,7 @@ import (
 
 // TestAnExistingDatabaseBecomesACluster: a database with data and clients becomes a cluster of one, and grows while it is written to.
 func TestAnExistingDatabaseBecomesACluster(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoInit: true})
 	before := c.Node(1).ConnectPg()
 	execSQL(t, before, `CREATE ROLE owner; CREATE TABLE t (id serial PRIMARY KEY, v text); ALTER TABLE t OWNER TO owner;
@@ -60,15 +61,14 @@ func TestAnExistingDatabaseBecomesACluster(t *testing.T) {
 		require.Equal(t, (id-1)*5+1, one[int](t, c.Node(id).Connect(), `SELECT nextval('fives') % 80`), "and of fives")
 	}
 	require.Equal(t, "online", one[string](t, c.Node(2).Connect(), `SELECT status FROM health`))
-	t.Setenv("PGUSER", db.Config().User)
-	t.Setenv("PGPASSWORD", db.Config().Password)
+	login := []string{"PGUSER=" + db.Config().User, "PGPASSWORD=" + db.Config().Password}
 	verify := append([]string{"verify", "--settle", "200ms"}, target[2:]...)
-	out, code = mtmctl(t, verify...)
+	out, code = mtmctlWith(t, login, verify...)
 	require.Zero(t, code, out)
 
 	c.ExcuseIncidents("changed public.t:")
 	execAll(t, c.Node(2).ConnectPg(), "SET default_transaction_read_only = off", "UPDATE t SET v = 'past the gateway' WHERE id = 7")
-	out, code = mtmctl(t, verify...)
+	out, code = mtmctlWith(t, login, verify...)
 	require.Equal(t, 5, code, out)
 	require.Regexp(t, `node 1: .*7.*old.*\s+node 2: .*7.*past the gateway`, out)
 }

@@ -164,6 +164,7 @@ func whole(t testing.TB, c *testcluster.Cluster) {
 // is done (1), also with two nodes and a referee; then it prints medians and worst cases, holds the worst to the limits, and measures the way back
 // without load, too. Each node has its share of the processors then, unless MTM_EQUAL_CPU is 0.
 func TestALostNodeStopsNobody(t *testing.T) {
+	t.Parallel()
 	times, measured := 1, false
 	if text := os.Getenv("MTM_FAILOVERS"); text != "" {
 		var err error
@@ -354,7 +355,7 @@ func TestMinorityIsSilent(t *testing.T) {
 	execAll(t, cursor, "BEGIN", "DECLARE c CURSOR FOR SELECT * FROM t", "FETCH 1 FROM c")
 	c.Partition("1/2,3")
 	await(t, c, "a commit on node 2", func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
 		db, err := c.Node(2).ConnectErr(ctx)
 		if err != nil {

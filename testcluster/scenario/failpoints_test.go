@@ -17,7 +17,7 @@ import (
 
 // failPoints reads the names of the steps from mtmd's source, so that none is forgotten here.
 func failPoints(t *testing.T) []string {
-	text, err := os.ReadFile("../../cmd/mtmd/internal/fault/failpoint.go")
+	text, err := os.ReadFile("../../internal/node/fault/failpoint.go")
 	require.NoError(t, err)
 	list := regexp.MustCompile(`(?s)var failPoints = \[\]string\{(.*?)\n\}`).FindSubmatch(text)
 	require.NotNil(t, list)
@@ -32,6 +32,7 @@ func failPoints(t *testing.T) []string {
 // TestKilledAtEveryStepAndRestarted proves S1 to S8 for restarts: node 1 runs under load on all nodes until it kills itself
 // at a step of the commit, and comes back.
 func TestKilledAtEveryStepAndRestarted(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	t.Run("left in doubt", func(t *testing.T) { leftInDoubt(t, c.For(t)) })

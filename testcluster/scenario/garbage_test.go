@@ -153,7 +153,7 @@ func throw(t *testing.T, addr string, b []byte) {
 	conn, err := net.Dial("tcp", addr)
 	require.NoError(t, err)
 	defer conn.Close()
-	require.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+	require.NoError(t, conn.SetDeadline(time.Now().Add(patience)))
 	conn.Write(b)                      //nolint:errcheck // it may hang up before the end
 	conn.(*net.TCPConn).CloseWrite()   //nolint:errcheck // the same
 	_, err = io.Copy(io.Discard, conn) // reset or not: it has ended
@@ -189,7 +189,7 @@ func throwTLS(t *testing.T, addr string, cfg *tls.Config, b []byte) {
 	conn, err := tls.Dial("tcp", addr, cfg)
 	require.NoError(t, err)
 	defer conn.Close()
-	require.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+	require.NoError(t, conn.SetDeadline(time.Now().Add(patience)))
 	conn.Write(b)     //nolint:errcheck // it may hang up before the end
 	conn.CloseWrite() //nolint:errcheck // the same
 	_, err = io.Copy(io.Discard, conn)
@@ -201,7 +201,7 @@ func call(t *testing.T, addr string, cfg *tls.Config, path string, body []byte) 
 	t.Helper()
 	tr := &http.Transport{TLSClientConfig: cfg.Clone(), ForceAttemptHTTP2: true}
 	defer tr.CloseIdleConnections()
-	client := http.Client{Transport: tr, Timeout: 10 * time.Second}
+	client := http.Client{Transport: tr, Timeout: patience}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+addr+path, bytes.NewReader(body))
 	require.NoError(t, err)
 	req.Header.Set("Content-Type", "application/grpc")

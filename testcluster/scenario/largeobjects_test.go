@@ -368,6 +368,7 @@ func largeCopy(t *testing.T, c *testcluster.Cluster) {
 // TestLargeObjectInBoundedMemory writes MTM_LARGE_MB megabytes, or 128, into one object.
 func TestLargeObjectInBoundedMemory(t *testing.T) {
 	testcluster.Long(t)
+	t.Parallel()
 	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("MTM_LARGE_MB"), "128"))
 	require.NoError(t, err)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2})

@@ -16,6 +16,7 @@ import (
 )
 
 func TestLongWorkWins(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE jobs (id int PRIMARY KEY, ref text, n int); INSERT INTO jobs SELECT g, md5(g::text), 0 FROM generate_series(1, 5000) g")
 	t.Run("a remote writer waits for it", func(t *testing.T) { writerWaitsForLongWork(t, c.For(t)) })

@@ -49,11 +49,18 @@ var buildMtmctl = sync.OnceValues(func() (string, error) { return devcluster.Bui
 // mtmctl runs mtmctl and gives what it printed, on both outputs, and its exit code.
 func mtmctl(t testing.TB, args ...string) (string, int) {
 	t.Helper()
+	return mtmctlWith(t, nil, args...)
+}
+
+// mtmctlWith adds variables, "NAME=value", to its environment.
+func mtmctlWith(t testing.TB, env []string, args ...string) (string, int) {
+	t.Helper()
 	path, err := buildMtmctl()
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, args...)
+	cmd.Env = append(os.Environ(), env...)
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		require.NoError(t, err)

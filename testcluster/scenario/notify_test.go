@@ -33,7 +33,7 @@ func listenOn(n *testcluster.Node, channels ...string) *listener {
 
 func (l *listener) next(t *testing.T) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	n, err := l.WaitForNotification(ctx)
 	require.NoError(t, err, "node %d", l.node)

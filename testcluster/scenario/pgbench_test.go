@@ -94,10 +94,11 @@ func longestGap(txns []span, from time.Time) (longest time.Duration) {
 // TestTPCBOverThreeNodes: 16 clients; each node has its part of the commits, and nobody waits for long, retries included. With MTM_CONFLICTS the
 // rates are held to their goals, too.
 func TestTPCBOverThreeNodes(t *testing.T) {
+	testcluster.Long(t)
 	length, measured := conflictTime(t), os.Getenv("MTM_CONFLICTS") != ""
 	for _, goal := range []struct{ scale, tps int }{{10, 200}, {1, 60}} {
-		if testing.Short() && !measured {
-			goal.scale = min(goal.scale, 3) // most of its time is the load
+		if !measured {
+			goal.scale = min(goal.scale, testsize.Of(3, 10)) // most of its time is the load
 		}
 		t.Run(fmt.Sprintf("scale %d", goal.scale), func(t *testing.T) {
 			c := testcluster.Start(t, testcluster.Options{NoProxy: true, Socket: true, OwnCPUs: measured})
@@ -109,15 +110,12 @@ func TestTPCBOverThreeNodes(t *testing.T) {
 			}
 			<-time.After(length) // what is measured
 			var byNode []int
-			var slowest time.Duration
-			all := 0
+			var txns []span
 			for _, stop := range stops {
-				txns := stop()
-				byNode, all = append(byNode, len(txns)), all+len(txns)
-				for _, s := range txns {
-					slowest = max(slowest, s.ended.Sub(s.began))
-				}
+				own := stop()
+				byNode, txns = append(byNode, len(own)), append(txns, own...)
 			}
+			all, slowest := len(txns), slowestOf(txns)
 			tps := int(float64(all) / time.Since(began).Seconds())
 			t.Logf("%d tps; commits by node: %v; the slowest took %v", tps, byNode, slowest.Round(time.Millisecond))
 			c.RequireEqual()
@@ -125,7 +123,7 @@ func TestTPCBOverThreeNodes(t *testing.T) {
 			require.Equal(t, all, one[int](t, db, "SELECT count(*) FROM pgbench_history"))
 			require.Zero(t, one[int](t, db, "SELECT sum(delta) - (SELECT sum(bbalance) FROM pgbench_branches) FROM pgbench_history"), "a lost update")
 			require.Greater(t, slices.Min(byNode), all/10)
-			require.Less(t, slowest, longestWait)
+			require.Less(t, slowest, boundFor(longestWait, txns))
 			if measured {
 				require.GreaterOrEqual(t, tps, goal.tps)
 			}
@@ -165,7 +163,7 @@ func TestGrowAndShrinkUnderPgbench(t *testing.T) {
 	for _, stop := range stops {
 		txns = append(txns, stop()...)
 	}
-	requireNoPause(t, longestGap(txns, began))
+	requireNoPause(t, txns, began)
 	require.Equal(t, len(txns), one[int](t, db, "SELECT count(*) FROM pgbench_history"))
 	run("verify", "--skip", "4", "--skip", "5")
 }

@@ -223,6 +223,7 @@ func (r *registers) illegal() (text string) {
 
 // TestRegisterModelTellsOrderFromDisorder: what the checker is worth.
 func TestRegisterModelTellsOrderFromDisorder(t *testing.T) {
+	t.Parallel()
 	op := func(value, got, call, ret int64) porcupine.Operation {
 		return porcupine.Operation{Input: swap{key: 1, value: value}, Output: got, Call: call, Return: ret}
 	}

@@ -209,7 +209,7 @@ func bothCommit(t *testing.T, first, second *pgx.Conn, locks func(), other strin
 // second takes its lock in DO, where it does not wait for other nodes.
 func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other string) (committed [2]bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), longestWait)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	const write = "INSERT INTO public.done DEFAULT VALUES"
 	execSQL(t, first, "ROLLBACK; BEGIN")
@@ -227,7 +227,7 @@ func commitInTurn(t *testing.T, first, second *pgx.Conn, locks func(), other str
 
 // sameResults checks that a locking clause changes nothing in a result.
 func sameResults(t *testing.T, db *pgconn.PgConn) {
-	ctx, cancel := context.WithTimeout(t.Context(), longestWait)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	const query, locking = "SELECT id, note, NULL FROM account WHERE $1 <> '' ORDER BY 1", " FOR UPDATE"
 	for _, formats := range [][]int16{nil, {1}, {1, 0, 1}} {

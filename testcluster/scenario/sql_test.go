@@ -35,6 +35,7 @@ func runParts(t *testing.T, c *testcluster.Cluster, parts []clusterPart) {
 
 // TestOneCluster is what needs a cluster but does it no harm.
 func TestOneCluster(t *testing.T) {
+	t.Parallel()
 	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), []clusterPart{
 		{"what one node commits the others read at once", committedIsRead},
 		{"the COMMIT of what is held open fails", openCommitFails},
@@ -62,7 +63,7 @@ func TestOneCluster(t *testing.T) {
 	})
 }
 
-// TestOneBusyCluster is those that wait for no clock, and so can share the machine.
+// TestOneBusyCluster is a second list of such tests, which runs beside the first.
 func TestOneBusyCluster(t *testing.T) {
 	t.Parallel()
 	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), []clusterPart{
@@ -380,7 +381,7 @@ func settingsOfDDL(t *testing.T, c *testcluster.Cluster) {
 	// What a server's own configuration says counts, too.
 	admin := c.Node(1).ConnectPg()
 	execAll(t, admin, "ALTER SYSTEM SET timezone = 'Asia/Kolkata'", "SELECT pg_reload_conf()")
-	require.Eventually(t, func() bool { return one[string](t, c.Node(1).Connect(), "SHOW timezone") == "Asia/Kolkata" }, 10*time.Second, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return one[string](t, c.Node(1).Connect(), "SHOW timezone") == "Asia/Kolkata" }, patience, 50*time.Millisecond)
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE meant.zone (at timestamptz DEFAULT '2020-06-01 12:00')")
 	for _, n := range c.Nodes() {
 		db := n.Connect()

@@ -161,14 +161,14 @@ func indexesConcurrently(t *testing.T, c *testcluster.Cluster) {
 	require.Eventually(t, func() bool {
 		return one[int](t, there, `SELECT count(*) FILTER (WHERE pg_cancel_backend(pid)) FROM pg_stat_activity
 			WHERE application_name = 'mtm_reindex' AND wait_event_type = 'Lock'`) > 0
-	}, 20*time.Second, 10*time.Millisecond)
+	}, patience, 10*time.Millisecond)
 	execAll(t, reader, "COMMIT")
 	require.NoError(t, <-done)
 	for _, n := range c.Nodes() {
 		db := n.Connect()
 		require.Eventually(t, func() bool {
 			return one[int](t, db, "SELECT count(*) FROM pg_index WHERE NOT indisvalid") == 0
-		}, 20*time.Second, 20*time.Millisecond)
+		}, patience, 20*time.Millisecond)
 		require.Equal(t, 2, one[int](t, db, "SELECT count(*) FROM pg_index WHERE indrelid = 'indexed'::regclass AND indisvalid"))
 	}
 }

@@ -228,11 +228,13 @@ func heldDefaults(t *testing.T, c *testcluster.Cluster) {
 		_, err := all.Exec(t.Context(), "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO held_reader")
 		done <- err
 	}()
+	var creates []span
 	for i := range 20 {
 		at := time.Now()
 		execSQL(t, other, fmt.Sprintf("CREATE TABLE others%d (id int PRIMARY KEY)", i))
-		require.Less(t, time.Since(at), 5*time.Second)
+		creates = append(creates, span{at, time.Now()})
 	}
+	require.Less(t, slowestOf(creates), boundFor(5*time.Second, creates))
 	require.Empty(t, done)
 	execSQL(t, other, "COMMIT PREPARED 'makes'")
 	require.NoError(t, <-done)

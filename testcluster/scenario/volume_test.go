@@ -35,6 +35,7 @@ func setting(t testing.TB, name string, otherwise int) int {
 // TestVolumesInBoundedMemory proves that large results, large COPY and many sessions do not pile up in mtmd. MTM_VOLUME says how many
 // MiB, MTM_SESSIONS how many sessions: CI takes less than the 1024 and 2000 that count.
 func TestVolumesInBoundedMemory(t *testing.T) {
+	t.Parallel()
 	mib, sessions := setting(t, "MTM_VOLUME", 48), setting(t, "MTM_SESSIONS", 200)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Settings: []string{fmt.Sprintf("max_connections=%d", sessions+100)}})
 	db := c.Node(1).Connect()
