@@ -65,8 +65,7 @@ func (p *pair) refusal(gid mtm.GID) *mtm.Error {
 // delivered asserts that gid is the next to be captured, with text in it; it is committed.
 func (p *pair) delivered(gid mtm.GID, text string) {
 	p.T.Helper()
-	c := pgtest.Wait(p.T, p.Sink.Captures, "Captured")
-	require.Equal(p.T, gid, c.GID)
+	c := p.Next(gid)
 	require.Contains(p.T, string(c.Payload.Data), text)
 	p.A.Exec(gid.SQL("COMMIT PREPARED"))
 	p.capture.Ack(c.LSN)

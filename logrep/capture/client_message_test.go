@@ -81,8 +81,7 @@ func TestMessagesRolledBackInAStreamedTransactionStayBehind(t *testing.T) {
 			} else {
 				p.A.Exec(gid.SQL("PREPARE TRANSACTION"))
 			}
-			c := pgtest.Wait(t, p.Sink.Captures, name)
-			require.Equal(t, gid, c.GID)
+			c := p.Next(gid)
 			require.False(t, c.Payload.Has(mtm.PayloadWaitLocal), name)
 			require.Nil(t, p.Apply(c))
 			if held {

@@ -48,8 +48,7 @@ func (p *pair) end(held bool) pgtest.Captured {
 	} else {
 		p.A.Exec("SELECT pg_logical_emit_message(true, 'mtm', 'wait='); " + gid.SQL("PREPARE TRANSACTION"))
 	}
-	c := pgtest.Wait(p.T, p.Sink.Captures, "Captured")
-	require.Equal(p.T, gid, c.GID)
+	c := p.Next(gid)
 	require.Nil(p.T, p.Apply(c))
 	if held {
 		p.A.Exec("COMMIT")

@@ -164,7 +164,17 @@ func (p *Pair) Prepare(sql ...string) Captured {
 	}
 	p.A.Exec(gid.SQL("PREPARE TRANSACTION"))
 	p.source.Expect(gid)
+	return p.Next(gid)
+}
+
+// Next asserts that gid is the next transaction to be captured. Earlier ones that were held open are passed over: those come again after
+// a reconnect, until the slot has moved past their commit.
+func (p *Pair) Next(gid mtm.GID) Captured {
+	p.T.Helper()
 	c := Wait(p.T, p.Sink.Captures, "Captured")
+	for c.Payload.Has(mtm.PayloadStreamed) && c.GID.Seq < gid.Seq {
+		c = Wait(p.T, p.Sink.Captures, "Captured")
+	}
 	require.Equal(p.T, gid, c.GID)
 	return c
 }
