@@ -210,3 +210,18 @@ func TestResetOfAPoolLeavesTheSessionFast(t *testing.T) {
 	require.Equal(t, 4, h.direct(t, "select count(*) from t"))
 	require.Zero(t, h.failures(), "PREPARE TRANSACTION was tried")
 }
+
+// TestARepeatKeepsEarlierStatements: a batch that is sent again finds the prepared statements that it found the first time.
+func TestARepeatKeepsEarlierStatements(t *testing.T) {
+	h := start(t)
+	fresh(t, h)
+	r := dialRaw(t, h.addr).login()
+	r.send(parse("taken", "select 1"), sync_)
+	r.until("ReadyForQuery")
+	r.send(parse("new", "select writes() /* fails under the guard */"), &pgproto3.Bind{PreparedStatement: "new"}, execute, parse("taken", "select 2, 3"), sync_)
+	require.Contains(t, r.until("ReadyForQuery"), "ErrorResponse 42P05")
+	require.EqualValues(t, 1, h.Stats().Repeated)
+	require.Zero(t, h.direct(t, "select count(*) from t"))
+	r.send(&pgproto3.Bind{PreparedStatement: "taken"}, execute, sync_)
+	require.Contains(t, r.until("ReadyForQuery"), "CommandComplete SELECT 1")
+}

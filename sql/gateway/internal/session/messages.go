@@ -192,6 +192,12 @@ func (n names) acknowledged(e backend.Expect) {
 	}
 }
 
+// madeBy reports whether m is a Parse that has succeeded in making a named statement. One that failed or was skipped has left an earlier
+// statement of that name as it was.
+func (n names) madeBy(m message) bool {
+	return m.typ == 'P' && m.name != "" && n.statements[m.name] == m.prepared
+}
+
 // deallocated records that every named statement is gone.
 func (n names) deallocated() {
 	for name := range n.statements {

@@ -21,7 +21,7 @@ type wrapped struct {
 	s          *Session
 	attempt    plan.Attempt
 	began      time.Time
-	sentBefore bool // what the request prepares is there already
+	sentBefore bool // what the request prepares may be there already
 	repeated   bool // for whatever reason
 	retries    int  // repetitions after a conflict: only they count against Config.Retries
 	waits      int  // those that followed the end of a winner, and do not count either
@@ -73,7 +73,7 @@ func (w *wrapped) send(next func()) {
 	s.plan.ReadOnly.Undo()
 	s.plan.Block.Temporary = s.plan.Block.Temporary || w.attempt.Hold
 	for _, m := range r.messages { // before BEGIN, where no cancel request keeps it from being done
-		if w.sentBefore && m.typ == 'P' && m.name != "" {
+		if w.sentBefore && s.names.madeBy(m) {
 			s.pg.AddClose(m.name, backend.Gateway)
 		}
 	}
