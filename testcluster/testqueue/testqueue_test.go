@@ -90,9 +90,11 @@ func TestOneFailedJobFailsItsStep(t *testing.T) {
 }
 
 func TestAnOrphansProcessorTimeCounts(t *testing.T) {
-	// The orphan computes until its limit of one second ends it. The job ends when the orphan has been reaped.
-	r := job{step: "s", name: "a", command: `pid=$( (ulimit -t 1; while :; do :; done) >/dev/null & echo $!)
+	// The orphan computes until it has used 50 hundredths of a second (proc(5)). The job ends when the orphan has been reaped.
+	r := job{step: "s", name: "a", command: `
+		work() { while read -ra stat </proc/$BASHPID/stat && ((stat[13] + stat[14] < 50)); do :; done; }
+		pid=$(work >/dev/null & echo $!)
 		tail --pid "$pid" --sleep-interval 0.05 -f /dev/null`}.run(t.Context(), t.TempDir())
 	require.NoError(t, r.err)
-	require.Greater(t, r.processor, 900*time.Millisecond)
+	require.GreaterOrEqual(t, r.processor, 500*time.Millisecond)
 }
