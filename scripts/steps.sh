@@ -4,12 +4,13 @@ logs=$PWD/.cache/test
 user_cache=${XDG_CACHE_HOME:-$HOME/.cache}/mtm
 export MTM_BUILT=$PWD/.cache/bin
 known=()
+memory= # removed at the end, so it must not come from the environment
 
 # begin TARGET forgets the target's earlier run, and makes $tmp, which PostgreSQL's user may enter.
 begin() {
 	dir=$logs/$1
 	rm -rf "$dir" && mkdir -p "$dir" && tmp=$(mktemp -d) && chmod 711 "$tmp" || exit 1
-	trap 'rm -rf "$tmp" "${memory:-}"' EXIT
+	trap 'rm -rf "$tmp" "$memory"' EXIT
 	: >"$tmp/jobs"
 }
 
