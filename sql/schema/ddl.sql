@@ -86,84 +86,6 @@ BEGIN
         WHERE tgfoid = 'unique_key_recheck'::regproc AND tgisinternal AND tgenabled = 'O') t (rel);
 END $$;
 
--- A cyclic sequence has bounds of its own on each node (sequences.sql), and so has one of mode block (blocks.sql), and PostgreSQL would refuse START or RESTART WITH a value
--- between the user's bound and that. So before an ALTER the user's bounds come back; on_ddl sets ours again. This writes
--- the catalog: an ALTER here would fire on_ddl at once. Those concerned are found by name, in the statement that the client
--- sent; if it calls a function which alters some sequence, it may be any of them. Nearly always there is none.
-CREATE OR REPLACE FUNCTION mtm.has_cycles() RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
-DECLARE
-    found boolean;
-BEGIN
-    IF mtm.is_empty('mtm.sequences_bounded', true) THEN
-        RETURN false;
-    END IF;
-    BEGIN
-        found := EXISTS (SELECT FROM mtm.sequences WHERE set_min <> user_min OR set_max <> user_max OR mode = 'block');
-        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
-    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-        RETURN found;
-    END;
-END $$;
-
-CREATE OR REPLACE FUNCTION mtm.before_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    any_of_them boolean;
-    sent text;
-    stack text;
-    state mtm.ddl_state := mtm.state();
-    seq record;
-BEGIN
-    IF mtm.is_light() OR NOT mtm.has_cycles() THEN
-        RETURN;
-    END IF;
-    GET DIAGNOSTICS stack = PG_CONTEXT;
-    sent := lower(current_query());
-    any_of_them := tg_tag = 'ALTER SEQUENCE' AND sent !~ E'alter\\s+sequence';
-    state.restarts := sent || lower(stack) ~ E'\\mrestart\\M' AND current_setting('mtm.gateway', true) = 'on'
-        AND current_setting('session_replication_role') <> 'replica' AND strpos(stack, 'mtm.set_sequence(oid,boolean,text)') = 0;
-    PERFORM mtm.set_state(state);
-    IF strpos(stack, 'mtm.renew_block(oid)') > 0 OR strpos(stack, 'mtm.set_sequence(oid,boolean,text)') > 0 THEN
-        RETURN; -- an ALTER of ours has set all bounds that it needs; other sequences it must neither lock nor advance
-    END IF;
-    -- Who draws, and moves the bounds, is waited for: beside him the UPDATE would find nothing, and PostgreSQL refuse what the user's bounds allow.
-    -- Names are told roughly, so nothing stays locked.
-    BEGIN
-        PERFORM FROM mtm.blocks b JOIN pg_class c ON c.oid = b.seqid
-            LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid
-                AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-            LEFT JOIN pg_class o ON o.oid = d.refobjid
-            WHERE any_of_them OR strpos(sent, lower(c.relname)) > 0 OR strpos(sent, lower(o.relname)) > 0
-            ORDER BY b.seqid FOR UPDATE OF b;
-        RAISE EXCEPTION USING ERRCODE = 'MTM00';
-    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    END;
-    FOR seq IN UPDATE pg_sequence p SET seqmin = m.user_min, seqmax = m.user_max, seqstart = CASE m.mode WHEN 'block' THEN m.user_start ELSE p.seqstart END
-    FROM mtm.sequences m JOIN pg_class c ON c.oid = m.seqid
-        LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid
-            AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-        LEFT JOIN pg_class o ON o.oid = d.refobjid
-    WHERE p.seqrelid = m.seqid AND (m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
-        AND (p.seqmin, p.seqmax) = (m.set_min, m.set_max) AND (m.mode <> 'block' OR p.seqstart = m.set_start)
-        AND (any_of_them OR strpos(sent, lower(c.relname)) > 0 OR strpos(sent, lower(o.relname)) > 0)
-    RETURNING m.seqid, m.mode
-    LOOP
-        IF state.restarts AND seq.mode = 'block' THEN -- one value is lost, or else "uncalled" would not tell that it was restarted
-            PERFORM mtm.advance(seq.seqid, place.last) FROM mtm.block_place(seq.seqid) place WHERE NOT place.called;
-        END IF;
-    END LOOP;
-END $$;
-
--- Sets again what before_ddl opened and nobody altered.
-CREATE OR REPLACE FUNCTION mtm.close_bounds() RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE pg_sequence p SET seqmin = m.set_min, seqmax = m.set_max, seqstart = CASE m.mode WHEN 'block' THEN m.set_start ELSE p.seqstart END
-    FROM mtm.sequences m
-    WHERE p.seqrelid = m.seqid AND (m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
-        AND (p.seqmin, p.seqmax) = (m.user_min, m.user_max) AND (m.mode <> 'block' OR p.seqstart = m.user_start)
-$$;
-
 -- Notes the scope of a statement, up to the end of the transaction or until the next is announced.
 -- Where session_replication_role is replica, nested_ddl does not fire: for ALTERs of our own functions, and for what a client's do, which is refused.
 CREATE OR REPLACE FUNCTION mtm.note_ddl(permanent boolean) RETURNS void
@@ -494,10 +416,7 @@ BEGIN
             WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'mtm' AND c.relreplident IN ('d', 'i')
               AND NOT EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary END);
     END IF;
-    IF mtm.has_blocks() THEN -- also, this waits for who is drawing
-        DELETE FROM mtm.blocks b USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = b.seqid AND d.objsubid = 0;
-        DELETE FROM mtm.sequences m USING pg_event_trigger_dropped_objects() d WHERE m.mode = 'block' AND d.classid = 'pg_class'::regclass AND d.objid = m.seqid AND d.objsubid = 0;
-    END IF;
+    PERFORM mtm.sequences_dropped();
     IF mtm.has_local() THEN
         DELETE FROM mtm.local_tables l USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relid AND d.objsubid = 0;
     END IF;
@@ -550,8 +469,6 @@ CREATE OR REPLACE FUNCTION mtm.on_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     r record;
-    mode text;
-    has text;
 BEGIN
     IF NOT mtm.is_light() THEN
         PERFORM mtm.end_command(tg_tag);
@@ -560,66 +477,26 @@ BEGIN
     END IF;
     IF tg_tag = 'ALTER SCHEMA' THEN -- perhaps renamed
         PERFORM mtm.describe_again(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_namespace'::regclass;
-        IF mtm.has_blocks() THEN
-            UPDATE mtm.blocks b SET seqid = seqid FROM pg_class c, pg_event_trigger_ddl_commands() d
-            WHERE c.oid = b.seqid AND d.classid = 'pg_namespace'::regclass AND d.objid = c.relnamespace;
-        END IF;
+        PERFORM mtm.sequences_changed(tg_tag);
     END IF;
     IF tg_tag NOT IN ('CREATE SEQUENCE', 'ALTER SEQUENCE', 'CREATE TABLE', 'ALTER TABLE', 'CREATE TABLE AS', 'SELECT INTO',
         'CREATE FOREIGN TABLE', 'ALTER FOREIGN TABLE', 'CREATE SCHEMA') THEN
         RETURN;
     END IF;
     FOR r IN
-        SELECT d.objid, c.relkind, c.relpersistence, bool_or(d.command_tag = 'CREATE SEQUENCE') AS fresh
-        FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
-        WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('S', 'r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
-        GROUP BY 1, 2, 3
+        SELECT DISTINCT d.objid FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
+        WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
     LOOP
-        IF r.relkind <> 'S' THEN
-            PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
-            IF tg_tag = 'ALTER TABLE' AND mtm.names_full_identity(r.objid) THEN
-                PERFORM mtm.set_identity(r.objid, 'forget');
-            END IF;
-            PERFORM mtm.set_checks(r.objid);
-            -- SET LOGGED and SET UNLOGGED take its sequences along, and do not report them.
-            IF tg_tag = 'ALTER TABLE' AND EXISTS (SELECT FROM pg_depend d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) s
-                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.objid AND d.classid = 'pg_class'::regclass AND s.relkind = 'S')
-            THEN
-                PERFORM mtm.set_sequence(m.seqid, false, m.mode) FROM pg_depend d JOIN mtm.sequences m ON m.seqid = d.objid
-                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.objid AND d.classid = 'pg_class'::regclass AND m.mode = 'dense'
-                    AND m.stepped = (r.relpersistence = 'p');
-            END IF;
-            CONTINUE;
+        PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
+        IF tg_tag = 'ALTER TABLE' AND mtm.names_full_identity(r.objid) THEN
+            PERFORM mtm.set_identity(r.objid, 'forget');
         END IF;
-        mode := coalesce(mode, mtm.sequence_mode());
-        has := CASE WHEN NOT r.fresh THEN (SELECT m.mode FROM mtm.sequences m WHERE m.seqid = r.objid) END;
-        IF r.relpersistence = 't' THEN
-            CONTINUE;
-        ELSIF r.fresh AND (SELECT relnamespace FROM pg_class WHERE oid = r.objid) = to_regnamespace('repack') THEN
-            -- pg_repack replays its log in the order of this sequence, which must be that of each row's changes, whichever node made them.
-            PERFORM mtm.refuse_direct_repack();
-            PERFORM mtm.set_sequence(r.objid, true, 'monotonic');
-        ELSIF mode <> 'off' OR has = 'block' THEN
-            PERFORM mtm.set_sequence(r.objid, r.fresh, coalesce(has, mode));
-        ELSIF r.fresh THEN -- of a dropped sequence with the same oid
-            DELETE FROM mtm.sequences WHERE seqid = r.objid;
-            DELETE FROM mtm.blocks WHERE seqid = r.objid;
-        END IF;
+        PERFORM mtm.set_checks(r.objid);
     END LOOP;
-    IF mtm.has_blocks() THEN -- sequences go to another schema with their tables
-        UPDATE mtm.blocks b SET seqid = seqid FROM mtm.block_owners() o, pg_event_trigger_ddl_commands() d
-        WHERE o.seq = b.seqid AND tg_tag = 'ALTER TABLE' AND d.classid = 'pg_class'::regclass AND d.objid = o.rel;
-        PERFORM mtm.set_truncates();
-    END IF;
-    IF mtm.has_monotonic() THEN
-        PERFORM mtm.set_watches();
-    END IF;
+    PERFORM mtm.sequences_changed(tg_tag);
     IF tg_tag <> 'CREATE SEQUENCE' AND mtm.has_local() THEN
         PERFORM mtm.check_local(relid) FROM mtm.local_tables;
     END IF;
-    IF mtm.has_cycles() THEN
-        PERFORM mtm.close_bounds();
-    END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.is_empty, mtm.who_ddl, mtm.nested_ddl, mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+REVOKE ALL ON FUNCTION mtm.is_empty, mtm.who_ddl, mtm.nested_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

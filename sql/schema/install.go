@@ -17,7 +17,7 @@ import (
 )
 
 // SchemaVersion is the version of the tables that Install makes and Upgrade leads to. Functions have none: Upgrade knows them by their text.
-const SchemaVersion = 7
+const SchemaVersion = 8
 
 // Publication is the name of the publication that the slot reads.
 const Publication = "mtm"
@@ -40,6 +40,10 @@ var (
 	adminSQL string
 	//go:embed sequences.sql
 	sequencesSQL string
+	//go:embed sequences_ddl.sql
+	sequencesDDLSQL string
+	//go:embed migrate8.sql
+	migrate8SQL string
 	//go:embed monotonic.sql
 	monotonicSQL string
 	//go:embed blocks.sql
@@ -99,7 +103,7 @@ var (
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
 	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
-	rolesSQL, identitySQL, ddlSQL, describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
+	sequencesDDLSQL, rolesSQL, identitySQL, ddlSQL, describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, protectSQL,
 }
 
@@ -112,6 +116,7 @@ var migrations = []string{
 	`SELECT`, // functionsSQL adds an event trigger and procedures that an older mtmd would not maintain
 	`DROP FUNCTION IF EXISTS mtm.is_running, mtm.find_row_locks, mtm.locked_by_foreign_key, mtm.row_key, mtm.readable_source, mtm.row_footprint,
 		mtm.sees_all_rows, mtm.changes_suffice, mtm.replicated_tables, mtm.row_footprints, mtm.send_row_locks`,
+	migrate8SQL,
 }
 
 // functionsDigest tells one functionsSQL from another.

@@ -1,0 +1,1 @@
+-- From version 7 to 8. It runs before the functions are replaced, and must also work where what it drops has never existed.
