@@ -32,6 +32,7 @@ var layers = []struct {
 	{"cert", 2, "cert"},
 	{"internal/socket", 2, "socket"},
 	{"internal/sqltoken", 2, "sqltoken"},
+	{"internal/xidskip", 2, "xidskip"},
 	{"internal/rowdigest", 2, "rowdigest"},
 	{"internal/pgpool", 2, "pgpool"},
 	{"internal/durable", 2, "durable"},

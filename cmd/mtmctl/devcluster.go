@@ -83,6 +83,7 @@ addresses, and leaves them running. If --dir contains a stopped cluster ("stop -
 	f.BoolVar(&o.PostgresOnly, "postgres-only", false, "start PostgreSQL only")
 	f.Var(&o.Route, "route", routeUsage)
 	f.BoolVar(&o.AllDatabases, "all-databases", false, "replicate every database, also those that are created later")
+	f.BoolVar(&o.Aged, "aged", false, "give the nodes a history: different OIDs, epochs and timelines, another time zone and date style; the last node is a copy")
 	f.BoolVar(&o.NoInit, "no-init", false, "start mtmd, but do not run init-cluster")
 	f.BoolVar(&o.Socket, "socket", false, "connect mtmd to PostgreSQL through a Unix socket in the node's directory")
 	f.BoolVar(&o.OwnCPUs, "own-cpus", false, "for benchmarks: pin nodes to separate CPUs, if there are enough, and keep their processes from preempting each other")

@@ -77,9 +77,9 @@ func (c *Cluster) makeNode(ctx context.Context, o AddOptions) (id int, err error
 		return 0, err
 	}
 	t := c.st.Template
-	opts := Options{Locale: t.Locale, Encoding: t.Encoding, Settings: t.Settings, HBA: t.HBA, Database: c.st.Database, Progress: c.opts.Progress}
 	steps := []func() error{
-		func() error { return n.initdb(ctx, opts, c.cred) },
+		func() error { return n.initdb(ctx, t.options(id), c.cred) },
+		func() error { return c.skipXIDs(ctx, n) },
 		func() error { return n.startPostgres(ctx, c.cred, c.opts.DieWithParent) },
 		func() error { return c.st.save(c.dir) },
 		func() error { return n.createDatabase(ctx, c.st.Database) },

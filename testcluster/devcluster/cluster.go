@@ -120,7 +120,7 @@ func (c *Cluster) plan(ctx context.Context) error {
 	c.st = &state{Version: 1, Name: "dev", Database: c.opts.Database, AllDatabases: c.opts.AllDatabases, Route: c.opts.Route, MtmdEnv: c.opts.MtmdEnv, PostgresOnly: c.opts.PostgresOnly}
 	c.st.Template = template{
 		PgBin: c.opts.pgBin(c.opts.Nodes), Locale: c.opts.Locale, Encoding: c.opts.Encoding, Settings: c.opts.Settings, HBA: c.opts.HBA,
-		MtmdSettings: c.opts.MtmdSettings,
+		MtmdSettings: c.opts.MtmdSettings, Aged: c.opts.Aged,
 	}
 	links := c.opts.Nodes * (c.opts.Nodes - 1)
 	ports, err := freePorts(4*c.opts.Nodes + links + 1 + 4)
@@ -254,7 +254,11 @@ func (c *Cluster) startAll(ctx context.Context) error {
 		return err
 	}
 	o.Progress("initializing the cluster")
-	if err := c.Init(ctx); err != nil {
+	form := c.Init
+	if o.endsWithCopy() {
+		form = c.initWithCopy
+	}
+	if err := form(ctx); err != nil {
 		return err
 	}
 	return c.WaitStatus(ctx, "online", c.IDs()...)

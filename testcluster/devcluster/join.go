@@ -61,6 +61,10 @@ func (c *Cluster) Init(ctx context.Context) error {
 		return err
 	}
 	defer done()
+	return c.initOf(ctx, nodes)
+}
+
+func (c *Cluster) initOf(ctx context.Context, nodes []admin.Node) error {
 	if err := c.waitAdmin(ctx); err != nil {
 		return err
 	}

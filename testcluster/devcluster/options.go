@@ -1,8 +1,10 @@
 package devcluster
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -36,6 +38,11 @@ type Options struct {
 	SpareWAL     int          // files of 16 MiB for PostgreSQL's next WAL, as one has that has run for a while: it stops commits for each that it makes; for measurements
 	Socket       bool         // mtmd reaches its PostgreSQL by a Unix socket, which costs less; lines of HBA must then say "local"
 
+	// Aged gives the cluster a history. OIDs differ between nodes, node 1 is in a later epoch of transaction IDs, node 2 is on a later
+	// timeline, and the time zone and date style are not the defaults. Without NoInit and Referee, the last node is a copy of the first,
+	// made from the tables of schema aged, which have dropped, added and inherited columns.
+	Aged bool
+
 	// ProxyCommand runs the fault proxy as a process of its own ("--dir DIR" is appended); empty runs it in this one.
 	ProxyCommand []string
 	// DieWithParent ends every process when ours dies, however it dies. For tests.
@@ -59,6 +66,12 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.SpareWAL < 0 || o.SpareWAL > 254 {
 		return o, fmt.Errorf("%d spare WAL files: must be 0 to 254", o.SpareWAL)
+	}
+	if o.Aged && o.SpareWAL > 0 {
+		return o, errors.New("spare WAL files are for new servers, not for aged ones")
+	}
+	if o.Aged {
+		o.Settings = slices.Concat(agedSettings, o.Settings)
 	}
 	if o.Database == "" {
 		o.Database = "postgres"

@@ -18,6 +18,7 @@ import (
 // Deadlines of waits. They are for a machine with every core busy.
 const (
 	pgStartWait = 60 * time.Second
+	pgAskWait   = 5 * time.Second
 	pgStopWait  = 60 * time.Second
 )
 
@@ -171,7 +172,7 @@ func (n *node) removeZombieLocks() error {
 
 // ping asks PostgreSQL for an answer, straight.
 func (n *node) ping(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, pgAskWait)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, n.pgURL("postgres"))
 	if err != nil {

@@ -28,7 +28,9 @@ func (c *Cluster) ReplacePostgres(ctx context.Context, id int, bin string) error
 			return err
 		}
 		n.PgBin, n.PgVersion, n.PgMajor = bin, version, major
-		t := c.st.Template
-		return n.initdb(ctx, Options{Locale: t.Locale, Encoding: t.Encoding, Settings: t.Settings, HBA: t.HBA}, c.cred)
+		if err := n.initdb(ctx, c.st.Template.options(id), c.cred); err != nil {
+			return err
+		}
+		return c.skipXIDs(ctx, n)
 	})
 }

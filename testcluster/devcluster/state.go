@@ -37,6 +37,12 @@ type template struct {
 	Settings     []string `json:"settings,omitempty"`
 	HBA          []string `json:"hba,omitempty"`
 	MtmdSettings []string `json:"mtmd_settings,omitempty"`
+	Aged         bool     `json:"aged,omitempty"`
+}
+
+// options are those of the server of node id, which is to get a copy.
+func (t template) options(id int) Options {
+	return Options{Nodes: id, Locale: t.Locale, Encoding: t.Encoding, Settings: t.Settings, HBA: t.HBA, Aged: t.Aged}
 }
 
 // proxyState is the fault proxy: its process, where it is told what to do, and the address of each link "1-2".
