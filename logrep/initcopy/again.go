@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -66,19 +65,19 @@ func readDigest(r io.Reader) (digest, error) {
 func imprint(d Description, scripts ...string) string {
 	b := sha256.New()
 	for _, script := range scripts {
-		for _, o := range split(script) {
-			if ours(o.kind, o.name) {
-				continue
-			}
-			if o.kind == "SEQUENCE" {
-				o.sql = sequenceNumbers.ReplaceAllString(o.sql, "")
-			}
-			fmt.Fprintln(b, o.kind, o.name, o.sql)
+		objects, err := split(script)
+		if err != nil { // SchemaOf reports it
+			fmt.Fprintln(b, script)
+		}
+		for _, o := range objects {
+			fmt.Fprintln(b, o.settings, o.withoutNumbers())
 		}
 	}
 	var roles []string
 	for _, r := range d.Roles {
-		roles = append(roles, rolePassword.ReplaceAllString(r.SQL, ""))
+		role := lex(r.SQL)
+		password := role.find("PASSWORD")
+		roles = append(roles, strings.Join(strings.Fields(role.without(password, password+1)), " "))
 	}
 	slices.Sort(roles)
 	var tables []string // a materialized view may have been emptied, a table have become local
@@ -88,16 +87,12 @@ func imprint(d Description, scripts ...string) string {
 		}
 	}
 	slices.Sort(tables)
-	fmt.Fprintln(b, tables, roles, d.Settings, d.Owner, d.Grants, d.Granted)
+	fmt.Fprintln(b, tables, d.columnOrders(), roles, d.Settings, d.Owner, d.Grants, d.Granted)
 	for _, m := range d.Members {
 		fmt.Fprintln(b, m.Role, m.Member, m.Admin, m.Inherit != nil && *m.Inherit, m.Set != nil && *m.Set)
 	}
 	return hex.EncodeToString(b.Sum(nil))
 }
-
-var rolePassword = regexp.MustCompile(` PASSWORD '[^']*'`)
-
-var sequenceNumbers = regexp.MustCompile(`(?m)^\s+(START WITH|INCREMENT BY|(NO )?M(IN|AX)VALUE|CACHE)\b.*$`)
 
 // Again turns to another snapshot, which d describes, with these sections of the schema. Tables that are not complete are emptied; Kept are those
 // that are, and each wants Renew.

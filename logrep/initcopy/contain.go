@@ -3,7 +3,6 @@ package initcopy
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -73,8 +72,8 @@ func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {
 // a role's function that runs before may need them.
 func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 	for i, e := range entries {
-		if e.kind == "ACL" && !ours(e.kind, e.name) && run(ctx, conn, e.sql) == nil {
-			entries[i].sql = ""
+		if e.grants() && run(ctx, conn, e.sql) == nil {
+			entries[i].lexed = lexed{}
 		}
 	}
 }
@@ -83,7 +82,7 @@ func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error {
 	var pathSet, granted bool
 	for {
-		err := run(ctx, conn, e.unvalidated())
+		err := run(ctx, conn, e.settings+e.unvalidated())
 		pg, _ := errors.AsType[*pgconn.PgError](err)
 		switch {
 		case err == nil:
@@ -100,14 +99,4 @@ func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error 
 			return err
 		}
 	}
-}
-
-// unvalidated is the SQL of e. A table's CHECK that comes behind the rows is taken for valid, as it is at the source: any query can hide in one.
-func (e object) unvalidated() string {
-	sql := strings.TrimSpace(e.sql)
-	if e.kind != "CHECK CONSTRAINT" || !strings.HasPrefix(sql, "ALTER TABLE ") || !strings.HasSuffix(sql, ");") && !strings.HasSuffix(sql, " NO INHERIT;") {
-		return e.sql
-	}
-	return strings.TrimSuffix(sql, ";") + " NOT VALID; UPDATE pg_catalog.pg_constraint SET convalidated = true " +
-		"WHERE contype = 'c' AND NOT convalidated AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid"
 }

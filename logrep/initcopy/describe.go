@@ -33,7 +33,8 @@ type Description struct {
 	ForAllRoles     []string          // SET name TO value
 	RoleComments    map[string]string // by Role.Name
 	ParameterGrants []ParameterGrant
-	ConnectionLimit *int // of the database
+	ConnectionLimit *int              // of the database
+	Columns         map[string]string // all of a table, in order, unless a Piece has the same
 }
 
 // Role is a role of the server.
@@ -83,6 +84,9 @@ func (d *Description) WithoutRows(tables []string) {
 		left := slices.Contains(tables, p.Table)
 		if left {
 			d.Bytes -= p.Bytes
+			if d.Columns != nil {
+				d.Columns[p.Table] = cmp.Or(d.Columns[p.Table], p.Columns)
+			}
 		}
 		return left
 	})
@@ -105,7 +109,7 @@ const piecePages = 16384
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 	steps := []func(context.Context, *pgx.Conn, *Description) error{
-		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readSequences,
+		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readSequences,
 	}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {

@@ -63,10 +63,10 @@ func (x Extension) asOwner(create string, isSuperuser bool) string {
 // withOwner is e, changed so that an extension that it creates gets the owners that it has in d.
 func (e object) withOwner(ctx context.Context, conn *pgx.Conn, d Description) (object, error) {
 	for _, x := range d.Extensions {
-		if e.kind == "EXTENSION" && e.name == x.Name {
+		if e.extension() == x.Name {
 			var isSuperuser bool
 			err := conn.QueryRow(ctx, "SELECT rolsuper FROM pg_roles WHERE rolname = "+mtm.QuoteLiteral(x.Owner)).Scan(&isSuperuser)
-			e.sql = x.asOwner(e.sql+"\n", isSuperuser)
+			e.lexed = lex(x.asOwner(e.sql, isSuperuser))
 			return e, err
 		}
 	}

@@ -1,6 +1,7 @@
 package initcopy
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,7 +11,7 @@ const dumped = `--
 -- PostgreSQL database dump
 --
 
-\restrict abc
+\restrict 1abc
 
 SET statement_timeout = 0;
 SET transaction_timeout = 0;
@@ -52,25 +53,44 @@ CREATE EVENT TRIGGER "!mtm_ddl" ON ddl_command_end EXECUTE FUNCTION mtm.on_ddl()
 -- PostgreSQL database dump complete
 --
 
-\unrestrict abc
+\unrestrict 1abc
 `
 
 // TestScriptIsSplitByObjects: what psql alone understands is not run, nor what another version set; mtm's own objects are known.
 func TestScriptIsSplitByObjects(t *testing.T) {
-	var kept []object
-	for _, o := range split(dumped) {
-		if !ours(o.kind, o.name) {
-			kept = append(kept, o)
-		}
-	}
+	kept, err := split(dumped)
+	require.NoError(t, err)
 	require.Len(t, kept, 2)
-	require.Equal(t, object{"t", "TABLE", "\nCREATE TABLE public.t (a integer DEFAULT 1);\n\n\n"}, kept[0])
-	require.Equal(t, "FUNCTION", kept[1].kind)
+	require.Equal(t, "CREATE TABLE public.t (a integer DEFAULT 1);", kept[0].sql)
+	require.Contains(t, kept[1].heading, "FUNCTION")
 	require.Contains(t, kept[1].sql, "SELECT 2;\nEND;")
-	require.Empty(t, split(""))
-	require.False(t, ours("PUBLICATION", "mtm2"))
-	require.False(t, ours("TABLE", "mtm"))
-	require.True(t, ours("COMMENT", "PUBLICATION mtm"))
+	kept, err = split("")
+	require.NoError(t, err)
+	require.Empty(t, kept)
+	_, err = split("SELECT 'cut off")
+	require.ErrorIs(t, err, errUnreadable)
+	for sql, ours := range map[string]bool{
+		"CREATE PUBLICATION mtm2": false, "CREATE TABLE mtm ()": false, `ALTER PUBLICATION "mtm x" ADD TABLE t`: false,
+		"COMMENT ON PUBLICATION mtm IS ''": true, "ALTER PUBLICATION mtm ADD TABLE t": true,
+	} {
+		require.Equal(t, ours, object{lexed: lex(sql)}.ours(), sql)
+	}
+}
+
+// FuzzSplit: no text in a string constant begins or ends an object.
+func FuzzSplit(f *testing.F) {
+	f.Add(dumped)
+	f.Fuzz(func(t *testing.T, text string) {
+		_, _ = split(text)
+		if strings.ContainsRune(text, 0) {
+			return
+		}
+		value := "DEFAULT '" + strings.ReplaceAll(text, "'", "''") + "'"
+		objects, err := split(strings.Replace(dumped, "DEFAULT 1", value, 1))
+		require.NoError(t, err)
+		require.Len(t, objects, 2)
+		require.Contains(t, objects[0].sql, value)
+	})
 }
 
 func TestPiecesMeetAndDoNotOverlap(t *testing.T) {

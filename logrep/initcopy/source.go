@@ -195,7 +195,7 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 	cmd := exec.CommandContext(ctx, s.pgDump, append(args, "--schema-only", "--no-password", "--encoding", "UTF8", "--no-tablespaces",
 		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
 	var options string
-	params := map[string]string{}
+	params := map[string]string{"standard_conforming_strings": "on", "lc_monetary": "C", "quote_all_identifiers": "off"} // as connect reads it
 	pgpool.Shield(params)
 	for name, value := range params {
 		options += " -c " + name + "=" + value

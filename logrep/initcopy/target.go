@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -87,66 +86,33 @@ func (t *Target) alone(ctx context.Context, conn *pgx.Conn, database, sql string
 	}
 }
 
-// entry is where pg_dump begins a new object.
-var entry = regexp.MustCompile(`(?m)^--\n-- Name: (.*); Type: ([A-Z ]+); Schema: .*; Owner: ?.*\n--\n`)
-
 // Schema runs one section of the schema. Objects of mtm are left out.
 func (t *Target) Schema(ctx context.Context, script string) error {
 	return t.SchemaOf(ctx, Description{}, script)
 }
 
-// SchemaOf is Schema, but extensions get the owners that d names.
+// SchemaOf is Schema, with what a dump leaves out and d tells: the owners of extensions, and the order of columns.
 func (t *Target) SchemaOf(ctx context.Context, d Description, script string) error {
+	entries, err := split(script)
+	if err != nil {
+		return err
+	}
+	orders := d.columnOrders()
 	return t.contain(ctx, func(conn *pgx.Conn) error {
-		entries := split(script)
 		for i, e := range entries {
-			if ours(e.kind, e.name) {
-				continue
-			}
 			e, err := e.withOwner(ctx, conn, d)
 			if err == nil {
 				err = create(ctx, conn, e, entries[i+1:])
 			}
+			if err == nil && d.Version != 0 {
+				err = orders.restore(ctx, conn, e)
+			}
 			if err != nil {
-				return fmt.Errorf("%s %s: %w", strings.ToLower(e.kind), e.name, err)
+				return fmt.Errorf("restore an object (%s): %w", e.heading, err)
 			}
 		}
-		return nil
+		return orders.check(ctx, conn)
 	})
-}
-
-// object is one entry of pg_dump's script.
-type object struct{ name, kind, sql string }
-
-// split finds the objects. What is before the first, settings and commands of psql, is what connect sets, and left out.
-func split(script string) (all []object) {
-	if end := strings.LastIndex(script, "\n--\n-- PostgreSQL database dump complete\n--"); end >= 0 {
-		script = script[:end]
-	}
-	starts := entry.FindAllStringSubmatchIndex(script, -1)
-	for i, at := range starts {
-		end := len(script)
-		if i+1 < len(starts) {
-			end = starts[i+1][0]
-		}
-		all = append(all, object{script[at[2]:at[3]], script[at[4]:at[5]], script[at[1]:end]})
-	}
-	return all
-}
-
-// ours reports whether an object belongs to mtm itself, which installs it anew.
-func ours(kind, name string) bool {
-	switch kind {
-	case "PUBLICATION":
-		return name == "mtm"
-	case "PUBLICATION TABLE", "PUBLICATION TABLES IN SCHEMA":
-		return strings.HasPrefix(name, "mtm ")
-	case "EVENT TRIGGER":
-		return strings.HasPrefix(name, "!mtm_") || strings.HasPrefix(name, "~mtm_")
-	case "COMMENT", "ACL":
-		return name == "PUBLICATION mtm" || strings.HasPrefix(name, `EVENT TRIGGER "!mtm_`) || strings.HasPrefix(name, `EVENT TRIGGER "~mtm_`)
-	}
-	return false
 }
 
 // copying is the schema in which the filled database remembers, until the rows are complete, which pieces it has, and what comes then.

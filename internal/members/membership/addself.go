@@ -313,7 +313,7 @@ func (a *adder) loadDefined(ctx context.Context, afterRows func() error) error {
 	steps := []func() error{
 		func() error { return t.Views(ctx, what, false) },
 		func() error { return a.say(AddProgress{Phase: "indexes"}) },
-		func() error { return t.Schema(ctx, post) },
+		func() error { return t.SchemaOf(ctx, what, post) },
 		func() error { return a.lateViews(ctx, late) },
 		func() error { return t.Complete(ctx, what, a.usedBefore()) },
 		func() error { return a.advanceSequences(ctx) },

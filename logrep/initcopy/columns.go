@@ -1,0 +1,134 @@
+package initcopy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// The order of a table's columns gives INSERT without a list of columns, SELECT * and the text of a row their meaning. pg_dump keeps it, except
+// in a table that inherits: there the parents' columns come first, whenever they were added. Such a table is created with one more parent
+// before the others, which has all its columns in the donor's order, and is dropped at once.
+
+const columnsSQL = `coalesce((SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+	WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped), '')`
+
+// allColumns gives the columns of each table of the session's database, both quoted.
+func allColumns(ctx context.Context, conn *pgx.Conn) (map[string]string, error) {
+	all := map[string]string{}
+	err := each(ctx, conn, `SELECT c.oid::regclass::text, `+columnsSQL+` FROM pg_class c WHERE relkind IN ('r', 'p', 'f') AND `+relations,
+		func(rows pgx.Rows) error {
+			var table, columns string
+			err := rows.Scan(&table, &columns)
+			all[table] = columns
+			return err
+		})
+	return all, err
+}
+
+// readColumns follows readTables.
+func readColumns(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
+	d.Columns, err = allColumns(ctx, conn)
+	for _, p := range d.Pieces {
+		if d.Columns[p.Table] == p.Columns {
+			delete(d.Columns, p.Table)
+		}
+	}
+	return err
+}
+
+// columnOrders are the names of the donor's columns, by the canonical name of their table. An older release tells only those that it sends rows of.
+type columnOrders map[string][]string
+
+// canonical quotes each part of a name: which of them need it depends on the server's version.
+func canonical(name string) string { return ident(lex(name).names()...) }
+
+func (d *Description) columnOrders() columnOrders {
+	all := columnOrders{}
+	for _, p := range d.Pieces {
+		if p.First && !p.isLarge() {
+			all[canonical(p.Table)] = lex(p.Columns).names()
+		}
+	}
+	for table, columns := range d.Columns {
+		all[canonical(table)] = lex(columns).names()
+	}
+	return all
+}
+
+const firstParent = contained + ".first_parent"
+
+// firstParentSQL gives the statements that create that parent for table %[1]s, with the columns %[2]s. Parents must agree on how a column is
+// stored and whether it is generated. Before PostgreSQL 16 a child cannot define a column that a parent generates; since then, only such a one.
+const firstParentSQL = `SELECT format('CREATE TABLE ` + firstParent + ` (%%s); %%s',
+	string_agg(format('%%I %%s', a.attname, format_type(a.atttypid, a.atttypmod))
+		|| coalesce(' COLLATE ' || nullif(a.attcollation, 0)::regcollation, ''), ', ' ORDER BY w.n),
+	string_agg(format('UPDATE pg_attribute SET attstorage = %%L, attgenerated = %%L, attndims = %%s WHERE attrelid = %%L::regclass AND attnum = %%s',
+		coalesce(p.attstorage, a.attstorage),
+		coalesce(p.attgenerated, CASE WHEN current_setting('server_version_num')::int >= 160000 THEN a.attgenerated ELSE '' END),
+		a.attndims, '` + firstParent + `', w.n), '; '))
+FROM unnest(%[2]s) WITH ORDINALITY w (name, n) JOIN pg_attribute a ON a.attrelid = %[1]s::regclass AND a.attname = w.name
+LEFT JOIN LATERAL (SELECT attstorage, attgenerated FROM pg_inherits JOIN pg_attribute ON attrelid = inhparent AND attname = a.attname
+	WHERE inhrelid = a.attrelid LIMIT 1) p ON true`
+
+// restore follows create. If o has made a table that inherits, with its columns in another order than the donor's, it makes that anew.
+func (orders columnOrders) restore(ctx context.Context, conn *pgx.Conn, o object) error {
+	inherits, kind := o.find(")", "INHERITS", "("), o.find("TABLE")
+	if inherits < 0 {
+		return nil
+	}
+	table := ident(o.name(kind+1), o.name(kind+3))
+	literal := mtm.QuoteLiteral(table)
+	var columns, parent string
+	if err := conn.QueryRow(ctx, "SELECT "+columnsSQL+" FROM pg_class c WHERE oid = "+literal+"::regclass").Scan(&columns); err != nil {
+		return err
+	}
+	have, want := lex(columns).names(), orders[table]
+	if slices.Equal(have, want) {
+		return nil
+	}
+	if len(have) != len(want) {
+		return fmt.Errorf("the donor has not told the order of all columns of table %s, which inherits: upgrade mtm on the donor, or choose another donor", table)
+	}
+	if err := conn.QueryRow(ctx, fmt.Sprintf(firstParentSQL, literal, textArray(want))).Scan(&parent); err != nil {
+		return err
+	}
+	remove := "DROP TABLE "
+	if o.has(1, "FOREIGN") {
+		remove = "DROP FOREIGN TABLE "
+	}
+	if err := run(ctx, conn, parent, remove+table); err != nil {
+		return err
+	}
+	o.lexed = lex(o.insert(inherits+3, firstParent+", "))
+	if err := create(ctx, conn, o, nil); err != nil {
+		return err
+	}
+	return run(ctx, conn, "ALTER TABLE "+table+" NO INHERIT "+firstParent+"; DROP TABLE "+firstParent,
+		// In two steps, because the numbers are unique after each row.
+		"UPDATE pg_inherits SET inhseqno = 1 - inhseqno WHERE inhrelid = "+literal+"::regclass; "+
+			"UPDATE pg_inherits SET inhseqno = -inhseqno WHERE inhrelid = "+literal+"::regclass")
+}
+
+// check compares the catalog with the donor's, by the columns that both name: another version of an extension may have others.
+func (orders columnOrders) check(ctx context.Context, conn *pgx.Conn) error {
+	all, err := allColumns(ctx, conn)
+	if err != nil {
+		return err
+	}
+	shared := func(of, with []string) []string {
+		return slices.DeleteFunc(slices.Clone(of), func(name string) bool { return !slices.Contains(with, name) })
+	}
+	for table, columns := range all {
+		if have, want := lex(columns).names(), orders[canonical(table)]; !slices.Equal(shared(have, want), shared(want, have)) {
+			return fmt.Errorf("table %s has the columns (%s) in the copy, but (%s) on the donor: create it anew in the cluster, or the extension that it belongs to",
+				table, strings.Join(have, ", "), strings.Join(want, ", "))
+		}
+	}
+	return nil
+}
