@@ -125,10 +125,6 @@ BEGIN
         UNION ALL SELECT typnamespace FROM pg_type WHERE kinds <@ '{TYPE,DOMAIN}' AND mtm.written_since(xmin, cmin, since)) changed (schema));
 END $$;
 
--- Whether an identity, as pg_identify_object gives it, is that of a trigger, rule, policy or constraint on a temporary object.
-CREATE OR REPLACE FUNCTION mtm.is_on_temporary(identity text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN identity ~ E'^("([^"]|"")*"|[^" ]+) on "?pg_temp(_\\d+)?"?\\.';
-
 -- Notes the functions and types that name a temporary object, before a command that may drop them together with that knowledge.
 CREATE OR REPLACE FUNCTION mtm.note_local_functions() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
@@ -146,14 +142,16 @@ BEGIN
 END $$;
 
 -- Whether an object is as short-lived as a temporary one: it is one, it belongs to one (a policy, rule or trigger has no schema of its
--- own), or it is a function whose signature, or a domain whose type, names one and goes with it.
-CREATE OR REPLACE FUNCTION mtm.is_temporary(class oid, object oid, identity text, temporary boolean) RETURNS boolean
+-- own), or it is a function whose signature, or a domain whose type, names one and goes with it. address: that of a dropped object.
+CREATE OR REPLACE FUNCTION mtm.is_temporary(class oid, object oid, address text[], temporary boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state mtm.ddl_state;
 BEGIN
-    IF temporary OR mtm.is_on_temporary(identity) OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
+    IF temporary OR class = 'pg_subscription'::regclass THEN -- subscriptions are this node's own, too
         RETURN true;
+    ELSIF class = ANY ('{pg_trigger,pg_rewrite,pg_policy}'::regclass[]) THEN
+        RETURN starts_with((coalesce(address, (pg_identify_object_as_address(class, object, 0)).object_names))[1], 'pg_temp');
     ELSIF pg_my_temp_schema() = 0 THEN
         RETURN false;
     END IF;
@@ -261,17 +259,13 @@ BEGIN
     END IF;
     state.client := NULL; -- REINDEX has no marks, and must leave the state as it was
     PERFORM mtm.set_state(state);
-    -- What comes to many objects, or to all that come after, and what makes objects, must be in one order on all nodes. Both lock this, as
+    -- What comes to many objects, or to all that come after, and what makes objects, must be in one order on all nodes. Both lock pg_default_acl, as
     -- who applies them does (logrep). Nobody who reads it waits.
-    IF current_setting('mtm.gateway', true) = 'on' THEN
-        GET DIAGNOSTICS stack = PG_CONTEXT; -- has the statement, if it is in a function
-        IF tg_tag IN ('ALTER DEFAULT PRIVILEGES', 'DROP OWNED') OR tg_tag IN ('GRANT', 'REVOKE') AND current_query() || stack ~* E'\\mall\\M.*\\min\\s+schema\\M' THEN
-            PERFORM mtm.lock_many();
-        ELSE
-            LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE;
-        END IF;
-    END IF;
     IF state.announcer IS NOT NULL THEN -- told, or part of what was
+        IF state.depth > 0 AND tg_tag IN ('GRANT', 'REVOKE', 'ALTER DEFAULT PRIVILEGES', 'DROP OWNED') THEN -- its clauses are not known
+            PERFORM mtm.lock_many();
+        END IF;
+        LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE;
         IF state.preceded THEN
             PERFORM mtm.say('mtm.ddlrun', ''), set_config('mtm.ddl_writes', mtm.write_counts()::text, true);
         END IF;
@@ -320,7 +314,8 @@ BEGIN
     state.scope := NULL;
     PERFORM mtm.set_state(state);
     PERFORM mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
-        'nth', coalesce(nth, mtm.count_ddl(sent, stack))) || client));
+        'nth', coalesce(nth, mtm.count_ddl(sent, stack)), 'clauses', mtm.assumed_clauses(tg_tag, sent)) || client));
+    LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE;
 END $$;
 
 -- Triggers and rules that are ENABLE ALWAYS or REPLICA fire where rows of other nodes are applied, by a superuser. So those that run somebody's
@@ -406,7 +401,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state mtm.ddl_state;
 BEGIN
-    PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)))
+    PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, address_names, is_temporary)))
         FROM pg_event_trigger_dropped_objects() HAVING count(*) > 0;
     PERFORM mtm.note_dropped(tg_tag);
     IF tg_tag NOT IN ('ALTER TABLE', 'DROP TABLE') AND EXISTS (SELECT FROM pg_event_trigger_dropped_objects() WHERE object_type = 'index') THEN
@@ -442,7 +437,7 @@ BEGIN
     IF large THEN
         PERFORM mtm.mark('large');
     ELSE
-        PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp')))
+        PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, NULL, schema_name IS NOT DISTINCT FROM 'pg_temp')))
             FROM pg_event_trigger_ddl_commands() HAVING count(*) > 0 AND tag <> 'REINDEX'; -- this node's own; from 17 on it fires
         PERFORM mtm.note_touched(tag);
     END IF;
@@ -454,7 +449,8 @@ BEGIN
     IF state.announcer IS NULL AND state.unreported AND tag = 'ALTER TABLE' THEN
         state.unreported := NULL;
         PERFORM mtm.set_state(state);
-        PERFORM mtm.send_filled(array_agg(DISTINCT objid)) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass;
+        PERFORM mtm.send_missing();
+        PERFORM mtm.send_rows(rel) FROM unnest(mtm.replicated(mtm.filled_tables())) rel;
     ELSIF state.announcer IS NOT NULL AND current_setting('session_replication_role') <> 'replica' THEN -- else nested_ddl has not counted it
         state.depth := state.depth - 1;
         PERFORM mtm.set_state(state);
@@ -487,10 +483,10 @@ BEGIN
         SELECT DISTINCT d.objid FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
         WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
     LOOP
-        PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
-        IF tg_tag = 'ALTER TABLE' AND mtm.names_full_identity(r.objid) THEN
+        IF tg_tag = 'ALTER TABLE' AND mtm.has_clause('full') THEN -- it is the user's own now, and outlasts a new key and the uninstallation
             PERFORM mtm.set_identity(r.objid, 'forget');
         END IF;
+        PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
         PERFORM mtm.set_checks(r.objid);
     END LOOP;
     PERFORM mtm.sequences_changed(tg_tag);
@@ -499,4 +495,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.is_empty, mtm.who_ddl, mtm.nested_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.is_on_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+REVOKE ALL ON FUNCTION mtm.is_empty, mtm.who_ddl, mtm.nested_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

@@ -208,7 +208,7 @@ BEGIN
             FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid WHERE a.attrelid = rel AND a.attnum > 0 AND a.attstorage <> t.typstorage)
         || ARRAY(SELECT format('ALTER TABLE %s ADD CONSTRAINT %I %s', rel, conname, pg_get_constraintdef(oid))
             FROM pg_constraint WHERE conrelid = rel AND contype <> 'n' AND conparentid = 0 ORDER BY oid)
-        || ARRAY(SELECT replace(pg_get_indexdef(x.indexrelid), ' ON ONLY ' || rel, ' ON ' || rel) FROM pg_index x
+        || ARRAY(SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x
             WHERE x.indrelid = rel AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = rel AND k.conindid = x.indexrelid AND k.contype <> 'f'))
         || ARRAY(SELECT pg_get_statisticsobjdef(oid) FROM pg_statistic_ext WHERE stxrelid = rel)
         || ARRAY(SELECT format('COMMENT ON %s %s IS %L', CASE WHEN d.objsubid > 0 THEN 'COLUMN' WHEN o.class = 'pg_constraint'::regclass THEN 'CONSTRAINT' ELSE i.type END,

@@ -377,6 +377,7 @@ BEGIN
         ('!mtm_a_protect_end', 'ddl_command_end', 'protect_after_ddl'),
         ('!mtm_a_protect_runners', $w$ddl_command_end WHEN TAG IN ('CREATE PROCEDURE', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER EXTENSION',
             'GRANT', 'REVOKE', 'COMMENT', 'SECURITY LABEL')$w$, 'protect_runners'),
+        ('!mtm_columns', $w$ddl_command_end WHEN TAG IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE')$w$, 'note_columns'),
         ('!mtm_a_watch', 'ddl_command_start', 'watch_ddl_start'),
         ('~mtm_z_watch', 'ddl_command_end', 'watch_ddl_end'),
         ('~mtm_z_path', 'ddl_command_end', 'restore_search_path')) v (name, event, function)

@@ -26,7 +26,7 @@ BEGIN
         done := mtm.on_ddl_end();
     END IF;
     done := mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
-    IF ended.words ~ 'password' THEN
+    IF ended.since IS NOT NULL AND mtm.rows_written('pg_authid') > 0 THEN
         PERFORM mtm.tell_passwords(ended.since);
     END IF;
 END $$;
@@ -50,34 +50,25 @@ BEGIN
     RETURN n;
 END $$;
 
--- The settings that a statement names, or a function that it names does: in current_setting() or SET ... FROM CURRENT. Only those that
--- any role may set; pg_settings does not list the ones that an application made up.
-CREATE OR REPLACE FUNCTION mtm.named_settings(sent text) RETURNS jsonb
+-- The settings that a statement or a function may read by name. PostgreSQL does not list the ones that an application made up, so each word
+-- of the statement is tried, and all that functions have between quotes. Only those travel that any role may set.
+CREATE OR REPLACE FUNCTION mtm.named_settings(sent text, runs_code boolean DEFAULT true) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     names text[];
 BEGIN
-    IF sent ~* E'^\\s*(alter\\s+(table|domain)|create\\s+(unique\\s+)?index)\\M' THEN -- they call functions
-        sent := sent || (SELECT coalesce(string_agg(' ' || p.prosrc, ''), '') FROM pg_proc p
-            WHERE p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace AND strpos(p.prosrc, 'current_setting') > 0);
-    END IF;
-    IF strpos(lower(sent COLLATE "C"), 'current') = 0 THEN
+    IF NOT runs_code AND lower(sent COLLATE "C") NOT LIKE '%from%current%' THEN
         RETURN NULL;
     END IF;
-    names := ARRAY(SELECT DISTINCT lower(coalesce(m[1], m[2]))
-        FROM regexp_matches(sent, E'current_setting\\s*\\(\\s*''+([\\w.]+)''|\\mset\\s+"?([\\w.]+)"?\\s+from\\s+current\\M', 'gi') m);
+    names := ARRAY(SELECT DISTINCT lower(n COLLATE "C") FROM (SELECT regexp_split_to_table(sent, E'[\\s''"$]+')
+        UNION ALL SELECT string_to_table(replace(body, '$', ''''), '''') FROM pg_proc p, coalesce(nullif(p.prosrc, ''), pg_get_function_sqlbody(p.oid)) body
+        WHERE runs_code AND p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace AND lower(body COLLATE "C") LIKE ANY ('{%current_setting%,%u&%}')) words (n)
+        WHERE current_setting(n, true) IS NOT NULL);
     IF cardinality(names) = 0 THEN
         RETURN NULL;
     END IF;
-    RETURN (SELECT jsonb_object_agg(n, current_setting(n, true)) FROM unnest(names) n LEFT JOIN pg_settings s ON lower(s.name) = n
-        WHERE coalesce(s.context = 'user', strpos(n, '.') > 0 AND NOT starts_with(n, 'mtm.')) AND current_setting(n, true) IS NOT NULL);
-END $$;
-
--- The databases of this node that are not replicated, and that a text may name.
-CREATE OR REPLACE FUNCTION mtm.local_databases_in(sent text) RETURNS name[] LANGUAGE plpgsql STABLE AS $$
-BEGIN
-    RETURN ARRAY(SELECT datname FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases())
-        AND strpos(lower(sent COLLATE "C"), lower(replace(datname, '"', '""') COLLATE "C")) > 0);
+    RETURN (SELECT jsonb_object_agg(n, current_setting(n, true)) FROM unnest(names) n LEFT JOIN pg_settings s ON lower(s.name COLLATE "C") = n
+        WHERE coalesce(s.context = 'user', strpos(n, '.') > 0 AND NOT starts_with(n, 'mtm.')));
 END $$;
 
 -- Begins to watch a statement, and completes the message that announces it.
@@ -85,26 +76,24 @@ CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state mtm.ddl_state := mtm.state();
-    start_path text;
+    clauses CONSTANT text[] := string_to_array(coalesce(message ->> 'clauses', ''), ' ');
 BEGIN
     state.since := mtm.command_id();
     state.tag := NULL;
-    state.words := '';
-    IF lower((message ->> 'text') COLLATE "C") LIKE ANY ('{%add%,%alter%,%attach%,%database%,%extension%,%index%,%partition%,%password%,%pg_temp%,%reassign%,%like%}') THEN
-        state.words := (SELECT coalesce(string_agg(DISTINCT lower(coalesce(m[1], m[2])), ' '), '')
-            FROM regexp_matches(message ->> 'text', E'\\m(add|alter|attach|database|extension|index|partition|password|pg_temp|reassign)\\M|[(,/]\\s*(like)\\M', 'gi') m);
-    END IF;
-    IF state.words ~ 'extension' THEN
-        start_path := (SELECT reset_val FROM pg_settings WHERE name = 'search_path');
-    END IF;
-    IF state.words ~ 'reassign' AND message ->> 'text' ~* E'^(\\s|--[^\\n]*|/\\*.*\\*/)*reassign\\M' THEN -- it fires no event trigger that would
+    state.words := array_to_string(clauses, ' ');
+    IF 'many' = ANY (clauses) THEN
         PERFORM mtm.lock_many();
     END IF;
+    IF 'extension' = ANY (clauses) THEN
+        message := message || jsonb_build_object('start_path', (SELECT reset_val FROM pg_settings WHERE name = 'search_path'));
+    ELSIF 'database' = ANY (clauses) THEN
+        message := message || jsonb_build_object('local_databases',
+            ARRAY(SELECT datname FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases())));
+    END IF;
     PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
-        set_config('mtm.ddl_writes', CASE WHEN state.words ~ 'alter|extension|index|partition' THEN mtm.write_counts()::text ELSE '' END, true); -- only these run users' code
-    RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
-        'start_path', start_path, 'named_settings', mtm.named_settings(message ->> 'text'))
-        || CASE WHEN state.words ~ 'database' THEN jsonb_build_object('local_databases', mtm.local_databases_in(message ->> 'text')) ELSE '{}' END;
+        set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
+    RETURN message - 'clauses' || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
+        'named_settings', mtm.named_settings(message ->> 'text', 'code' = ANY (clauses)));
 END $$;
 
 -- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.
@@ -159,7 +148,7 @@ BEGIN
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('created', object_type, object_identity), '')
             FILTER (WHERE command_tag ~ '^(CREATE|SELECT) '))
     FROM pg_event_trigger_ddl_commands()
-    WHERE schema_name IS DISTINCT FROM 'mtm' AND (classid IS NULL OR NOT mtm.is_temporary(classid, objid, object_identity, schema_name IS NOT DISTINCT FROM 'pg_temp'));
+    WHERE schema_name IS DISTINCT FROM 'mtm' AND (classid IS NULL OR NOT mtm.is_temporary(classid, objid, NULL, schema_name IS NOT DISTINCT FROM 'pg_temp'));
 END $$;
 
 -- For mtm.on_drop: what was named, and the relations that went with it. The names of PostgreSQL's own triggers have OIDs in them.
@@ -172,7 +161,7 @@ BEGIN
     PERFORM mtm.note_tag(tag),
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity), ''))
     FROM pg_event_trigger_dropped_objects()
-    WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, object_identity, is_temporary)
+    WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, address_names, is_temporary)
         AND NOT mtm.is_hidden_index(object_name)
         AND (original AND object_type <> 'default value' AND (object_type <> 'trigger' OR tag = 'DROP TRIGGER')
             OR classid = 'pg_class'::regclass AND objsubid = 0);
@@ -242,7 +231,7 @@ BEGIN
     SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS permanent, pg_describe_object(t.class, t.object, 0) AS temporary INTO need
     FROM temporary t JOIN pg_depend d ON d.refclassid = t.class AND d.refobjid = t.object, pg_identify_object(d.classid, d.objid, 0) o
     WHERE d.deptype = 'n' AND d.classid <> 'pg_attrdef'::regclass AND mtm.written_since(d.xmin, d.cmin, since)
-        AND NOT mtm.is_temporary(d.classid, d.objid, o.identity, coalesce(o.schema, '') ~ '^pg_temp');
+        AND NOT mtm.is_temporary(d.classid, d.objid, NULL, coalesce(o.schema, '') ~ '^pg_temp');
     IF FOUND THEN
         RAISE EXCEPTION '% cannot depend on temporary %', need.permanent, need.temporary USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The other nodes do not have the temporary object.', HINT = 'Make it permanent, and drop it when it is no longer needed.';
@@ -275,7 +264,7 @@ DECLARE
     one text[];
 BEGIN
     IF tag NOT IN ('CREATE TABLE AS', 'SELECT INTO', 'IMPORT FOREIGN SCHEMA')
-        AND NOT (tag = 'CREATE TABLE' AND pg_my_temp_schema() <> 0 AND (mtm.state()).words ~ 'like') THEN
+        AND NOT (tag = 'CREATE TABLE' AND pg_my_temp_schema() <> 0 AND mtm.has_clause('like')) THEN
         RETURN NULL;
     END IF;
     FOR one IN SELECT mtm.create_statements(c.oid) FROM pg_class c WHERE c.oid IN (SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, type text, tag text)
@@ -302,10 +291,10 @@ BEGIN
     RETURN CASE WHEN checks IS NOT NULL AND mtm.replicated(rels) @> mtm.tables_of(rels) THEN checks END;
 END $$;
 
--- Whether the replay of the statement that has just ended may run users' code. That of CREATE TABLE AS and materialized views does not: each
+-- Whether the replay of a command may run users' code. That of CREATE TABLE AS and materialized views does not: each
 -- change of theirs is applied.
 CREATE OR REPLACE FUNCTION mtm.runs_code(tag text) RETURNS boolean LANGUAGE sql STABLE AS $$
-    SELECT current_setting('mtm.ddl_writes') <> '' AND tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|DOMAIN|TYPE|EXTENSION)$'
+    SELECT tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|DOMAIN|TYPE|EXTENSION)$'
 $$;
 
 -- Sends the values that a statement computed, and returns the tables that the other nodes are to empty before they replay it: then they
@@ -319,18 +308,19 @@ DECLARE
     sent oid[];
     tables oid[];
 BEGIN
-    IF (mtm.state()).words ~ 'add' THEN
-        PERFORM mtm.send_missing(rel) FROM unnest(altered) rel;
+    IF touched @? '$[*].columns' THEN
+        PERFORM mtm.send_missing();
     END IF;
     IF strpos(touched::text, 'MATERIALIZED VIEW') > 0 THEN
         PERFORM mtm.send_rows(c.oid) FROM pg_class c WHERE c.relkind = 'm' AND c.relispopulated AND c.oid = ANY (ARRAY(
             SELECT x.object FROM jsonb_to_recordset(touched) x (object oid, tag text) WHERE x.tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')));
     END IF;
-    IF mtm.runs_code(tag) THEN
+    IF mtm.has_clause('code') AND mtm.runs_code(tag) THEN
         whole := mtm.written_tables(true);
     END IF;
-    IF tag = 'ALTER TABLE' AND (mtm.state()).words ~ 'pg_temp' AND cardinality(filled) = 0 THEN
-        filled := mtm.tables_of(altered);
+    IF tag = 'ALTER TABLE' AND pg_my_temp_schema() <> 0 AND cardinality(filled) = 0 THEN -- the other nodes cannot compute such a default
+        filled := mtm.tables_of(ARRAY(SELECT adrelid FROM pg_attrdef
+            WHERE adrelid = ANY (altered) AND mtm.written_since(xmin, cmin, since) AND mtm.needs_temporary(tableoid, oid)));
         whole := whole || mtm.replicated(filled);
     END IF;
     sent := mtm.replicated(filled);
@@ -341,8 +331,7 @@ BEGIN
         PERFORM mtm.send_whole(ARRAY(SELECT DISTINCT unnest(whole) ORDER BY 1));
     END IF;
     PERFORM mtm.send_bounds(array_agg(DISTINCT x.object)) FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text)
-    WHERE x.class = 'pg_class'::regclass AND (x.tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA')
-        OR x.tag = 'ALTER TABLE' AND (mtm.state()).words ~ 'attach') HAVING count(*) > 0;
+    WHERE x.class = 'pg_class'::regclass AND x.tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA', 'ALTER TABLE') HAVING count(*) > 0;
     IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 OR touched @> '[{"type": "sequence"}]' THEN
         RETURN NULL;
     END IF;
@@ -379,7 +368,7 @@ BEGIN
         PERFORM mtm.refuse_temporary_needs(since);
     END IF;
     touched := mtm.listed('mtm.ddl_touched');
-    IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND state.words ~ 'like' THEN
+    IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND mtm.has_clause('like') THEN
         PERFORM mtm.refuse_hidden_copy(touched);
     END IF;
     SELECT array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_class'::regclass AND x.tag = 'ALTER TABLE'),
@@ -389,7 +378,9 @@ BEGIN
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, since, tag), 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
         'made', (SELECT jsonb_agg(to_jsonb(m) - 'relid' ORDER BY m.relid) FROM mtm.made_relations(touched) m WHERE tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|SCHEMA)$'),
-        'runs_code', mtm.runs_code(tag), 'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
+        'configured', (SELECT proconfig FROM pg_proc WHERE oid = (touched -> 0 ->> 'object')::oid AND tag ~ ' (FUNCTION|PROCEDURE|ROUTINE)$'),
+        'runs_code', mtm.has_clause('code') AND mtm.runs_code(tag),
+        'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
 END $$;
 
 -- Reports the statement that was announced, and ends it.
@@ -403,6 +394,6 @@ BEGIN
     PERFORM mtm.set_state(state);
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.local_databases_in, mtm.begin_ddl, mtm.is_watched, mtm.note_own, mtm.note_tag, mtm.close_ddl, mtm.effect, mtm.note_touched,
+REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.note_own, mtm.note_tag, mtm.close_ddl, mtm.effect, mtm.note_touched,
     mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.made_relations, mtm.refuse_temporary_needs, mtm.refuse_permanent_shells, mtm.instead_of_text,
     mtm.validated_checks, mtm.send_values, mtm.runs_code, mtm.report_ddl FROM public;

@@ -35,7 +35,7 @@ BEGIN
     PERFORM mtm.say('mtm.rows', format('{"head":%s,"first":%s,"rows":[%s]}', head, to_json(first), array_to_string(rows, ',')));
 END $$;
 
--- Whether an expression, as pg_attrdef has it, may give another value on another node. A constant may have been 'now', and a user's function
+-- Whether an expression, as a catalog has its tree, may give another value on another node. A constant may have been 'now', and a user's function
 -- may only call itself immutable.
 CREATE OR REPLACE FUNCTION mtm.varies(expression text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -44,109 +44,96 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
             WHERE p.provolatile <> 'i' OR p.oid >= 16384)
 $$;
 
-CREATE OR REPLACE FUNCTION mtm.send_missing(rel oid) RETURNS void LANGUAGE plpgsql
+-- Notes how many columns the altered tables had. Being STABLE, it reads the catalogs as they were when the command began. That is exact
+-- unless another transaction has changed them since.
+CREATE OR REPLACE FUNCTION mtm.note_columns() RETURNS event_trigger
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF ((mtm.state()).announcer IS NOT NULL OR (mtm.state()).unreported) AND NOT mtm.is_light() THEN
+        PERFORM mtm.append_setting('mtm.ddl_touched', string_agg(',' || jsonb_build_object('rel', rel, 'columns', c.relnatts, 'exact', mtm.is_own(c.xmax))::text, ''))
+        FROM pg_event_trigger_ddl_commands() d, unnest(mtm.family(d.objid || ARRAY(SELECT oid FROM pg_class
+                WHERE tg_tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = d.objid)))) rel
+            LEFT JOIN LATERAL (SELECT relnatts, xmax FROM pg_class WHERE oid = rel OFFSET 0) c ON true
+        WHERE d.classid = 'pg_class'::regclass;
+    END IF;
+END $$;
+
+-- What each added column holds in the rows that were there, whatever its default is by now. A default that gave NULL here left no such value,
+-- and may leave one elsewhere. Unless the column is known to be new, its rows must show that.
+CREATE OR REPLACE FUNCTION mtm.send_missing() RETURNS void LANGUAGE plpgsql
     SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
     SET extra_float_digits = 3 SET lc_monetary = 'C' SET xmloption = 'content' AS $$
 DECLARE
-    family oid[] := mtm.family(ARRAY[rel]);
     col record;
-    filled boolean;
 BEGIN
-    PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname,
-        'column', a.attname, 'value', a.attmissingval::text)::text)
-    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-        JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid
-    WHERE c.relpersistence = 'p' AND a.atthasmissing AND NOT a.attisdropped AND NOT EXISTS (SELECT FROM pg_catalog.pg_attrdef d
-        WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND NOT mtm.varies(d.adbin::text))
-        AND c.oid = ANY (family);
-    -- A default that gave NULL here left no such value, and may leave one elsewhere.
-    FOR col IN SELECT c.oid, n.nspname, c.relname, a.attname FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-            JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-        WHERE d.adrelid = ANY (family) AND c.relkind = 'r' AND c.relpersistence = 'p' AND NOT a.atthasmissing AND NOT a.attnotnull AND a.attgenerated = ''
-            AND mtm.written_since(d.xmin, d.cmin, (mtm.state()).since) AND mtm.varies(d.adbin::text)
+    FOR col IN WITH noted AS (SELECT rel, min(coalesce(columns, 0)) AS columns, bool_and(exact) AS exact
+            FROM jsonb_to_recordset(mtm.listed('mtm.ddl_touched')) x (rel oid, columns int, exact boolean) GROUP BY rel)
+        SELECT c.oid, (SELECT nspname FROM pg_namespace WHERE oid = c.relnamespace), c.relname, a.attname, a.attmissingval::text AS value, noted.exact
+        FROM unnest(mtm.family(ARRAY(SELECT rel FROM noted))) member LEFT JOIN noted ON noted.rel = member,
+            LATERAL (SELECT * FROM pg_class WHERE oid = member AND relkind = 'r' AND relpersistence = 'p' OFFSET 0) c,
+            LATERAL (SELECT * FROM pg_attribute WHERE attrelid = member AND attnum > coalesce(noted.columns, 0) AND NOT attisdropped AND attgenerated = '' OFFSET 0) a
     LOOP
-        filled := EXISTS (SELECT FROM mtm.read_as(col.oid, format('SELECT ''''::text FROM t WHERE %I IS DISTINCT FROM NULL LIMIT 1', col.attname)));
-        IF NOT filled THEN
-            PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'value', '')::text);
+        IF col.value IS NULL AND col.exact IS NOT TRUE THEN
+            CONTINUE WHEN EXISTS (SELECT FROM mtm.read_as(col.oid, format('SELECT ''''::text FROM t WHERE %I IS DISTINCT FROM NULL LIMIT 1', col.attname)));
         END IF;
+        PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'value', coalesce(col.value, ''))::text);
     END LOOP;
 END $$;
 
 -- Which rows belong to partitions that were made or attached just now: the statement may have computed their bounds, as FROM (CURRENT_DATE) does.
 CREATE OR REPLACE FUNCTION mtm.send_bounds(rels oid[]) RETURNS void LANGUAGE plpgsql
-    SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex' SET extra_float_digits = 3 AS $$
+    SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
+    SET extra_float_digits = 3 SET lc_monetary = 'C' SET standard_conforming_strings = on AS $$
 BEGIN
     PERFORM mtm.say('mtm.bounds', pg_catalog.json_agg(pg_catalog.json_build_object('table', c.oid::pg_catalog.regclass, 'parent', i.inhparent::pg_catalog.regclass,
         'bound', pg_catalog.pg_get_expr(c.relpartbound, c.oid)))::text)
-    FROM (SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits WHERE inhrelid = ANY (rels)
-            UNION SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits WHERE inhparent = ANY (rels)) i,
+    FROM (SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits WHERE (inhrelid = ANY (rels) OR inhparent = ANY (rels))
+            AND mtm.written_since(xmin, cmin, (mtm.state()).since)) i,
         LATERAL (SELECT * FROM pg_catalog.pg_class WHERE oid = i.inhrelid OFFSET 0) c -- a lookup, whatever the statistics say
     WHERE c.relispartition AND c.relpersistence <> 't' HAVING count(*) > 0;
 END $$;
 
--- Whether ALTER COLUMN TYPE may compute something else on another node: a function that is not immutable, CURRENT_..., or a cast or an operator
--- of the user's that calls one. Told from words, of which too many mean only that rows travel that need not.
-CREATE OR REPLACE FUNCTION mtm.computes(text text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace
-            AND (strpos(lower(text), lower(p.proname)) > 0 AND (p.provolatile <> 'i' OR text ~* E'\\musing\\M')
-                OR p.provolatile <> 'i' AND (EXISTS (SELECT FROM pg_cast c WHERE c.castfunc = p.oid) OR EXISTS (SELECT FROM pg_operator o WHERE o.oprcode = p.oid))))
-        OR text ~* E'\\musing\\M' AND (text ~* E'u&"|\\m(current_|localtime|now\\M|today\\M|tomorrow\\M|yesterday\\M|session_user|user\\M)'
-            OR EXISTS (SELECT FROM pg_proc p WHERE p.provolatile <> 'i'
-                AND p.proname = ANY (ARRAY(SELECT DISTINCT lower(w[1]) FROM regexp_matches(text, '[[:alpha:]_][[:alnum:]_]*', 'g') w))))
+-- Whether a rewrite is known to give the same rows on all nodes: it adds no column but generated ones, and a new type is a cast of PostgreSQL's
+-- own that reads no catalog and no clock. before has the former types of the columns that the command has changed, by their numbers.
+CREATE OR REPLACE FUNCTION mtm.rewrites_alike(rel oid, retypes boolean, before jsonb) RETURNS boolean LANGUAGE sql VOLATILE AS $$
+    SELECT (NOT retypes OR mtm.has_clause('casts')) AND NOT EXISTS (SELECT FROM pg_attribute a, CAST(before ->> a.attnum::text AS oid) was
+        WHERE a.attrelid = rel AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND mtm.written_since(a.xmin, a.cmin, (mtm.state()).since)
+            AND (was = a.atttypid AND (was < 16384 OR NOT retypes)
+                OR NOT EXISTS (SELECT FROM pg_cast WHERE (castsource, casttarget) = (was, a.atttypid) AND oid >= 16384)
+                AND (ARRAY[was, a.atttypid]::regtype[] <@ '{bool,int2,int4,int8,float4,float8,numeric,text,varchar,bpchar,bytea,uuid,json,jsonb}'
+                    OR ARRAY[was, a.atttypid]::regtype[] <@ '{date,timestamp,timestamptz}')) IS NOT TRUE)
 $$;
 
--- Notes a table that a statement rewrites. The reasons are bits: 1, it becomes logged or unlogged; 2, a new column; 4, a new type.
+-- Notes a table whose rewritten rows must be sent. It is STABLE as mtm.note_columns is. The reasons are bits: 1, it becomes logged or
+-- unlogged; 4, a new type. In a script or a function that the statement runs, an earlier command may have added a column.
 CREATE OR REPLACE FUNCTION mtm.on_rewrite() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     rel oid := pg_event_trigger_table_rewrite_oid();
     reason int := pg_event_trigger_table_rewrite_reason();
-    stack text;
     state mtm.ddl_state := mtm.state();
 BEGIN
     IF mtm.has_cycles() THEN -- it may call nextval()
         PERFORM mtm.close_bounds();
     END IF;
-    IF state.announcer IS NULL THEN
-        RETURN;
-    END IF;
-    GET DIAGNOSTICS stack = PG_CONTEXT; -- has the statement, if it is in a function
-    IF reason & 1 <> 0 OR reason & 2 <> 0 AND current_query() || stack ~* E'\\mset\\s+default\\M' -- what filled a new column may be its default no more
-        OR reason & 4 <> 0 AND mtm.computes(current_query() || stack) THEN
+    IF state.announcer IS NOT NULL AND (reason & 1 <> 0 OR state.depth <> 1 OR NOT mtm.rewrites_alike(rel, reason & 4 <> 0,
+        (SELECT jsonb_object_agg(attnum, atttypid) FROM pg_attribute WHERE attrelid = rel AND mtm.is_own(xmax)))) THEN
         state.recomputed := state.recomputed || rel;
-    ELSIF reason & 2 <> 0 THEN
-        state.rewritten := state.rewritten || rel;
+        PERFORM mtm.set_state(state);
     END IF;
-    PERFORM mtm.set_state(state);
 END $$;
 
--- The tables whose rows were computed anew since this was last asked, in a way that may give other values on another node.
-CREATE OR REPLACE FUNCTION mtm.filled_tables() RETURNS oid[]
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- The tables that mtm.on_rewrite has noted since this was last asked.
+CREATE OR REPLACE FUNCTION mtm.filled_tables() RETURNS oid[] LANGUAGE plpgsql AS $$
 DECLARE
     state mtm.ddl_state := mtm.state();
-    rewritten CONSTANT oid[] := state.rewritten;
-    recomputed CONSTANT oid[] := state.recomputed;
+    filled CONSTANT oid[] := state.recomputed;
 BEGIN
-    IF rewritten IS NULL AND recomputed IS NULL THEN
-        RETURN '{}';
+    IF filled IS NOT NULL THEN
+        state.recomputed := NULL;
+        PERFORM mtm.set_state(state);
     END IF;
-    state.rewritten := NULL;
-    state.recomputed := NULL;
-    PERFORM mtm.set_state(state);
-    RETURN ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid = ANY (recomputed) OR c.oid = ANY (rewritten) AND (
-        EXISTS (SELECT FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid WHERE a.attrelid = c.oid AND NOT a.attisdropped
-            AND (a.attidentity <> '' OR t.typdefaultbin IS NOT NULL))
-        OR EXISTS (SELECT FROM pg_attrdef d WHERE d.adrelid = c.oid AND mtm.varies(d.adbin::text))));
-END $$;
-
--- Sends what ALTER TABLE put into the rows of these tables.
-CREATE OR REPLACE FUNCTION mtm.send_filled(rels oid[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    PERFORM mtm.send_missing(rel) FROM unnest(rels) rel;
-    PERFORM mtm.send_rows(rel) FROM unnest(mtm.replicated(mtm.filled_tables())) rel;
+    RETURN coalesce(filled, '{}');
 END $$;
 
 -- The replicated tables that this transaction writes to, each with a count that moves when it does. Without statistics it always moves.
@@ -213,5 +200,5 @@ CREATE OR REPLACE FUNCTION mtm.tables_of(rels oid[]) RETURNS oid[] LANGUAGE sql 
     SELECT ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (mtm.family(rels)) AND relkind = 'r')
 $$;
 
-REVOKE ALL ON FUNCTION mtm.send_rows, mtm.send_missing, mtm.send_bounds, mtm.varies, mtm.computes, mtm.on_rewrite, mtm.send_filled, mtm.filled_tables,
+REVOKE ALL ON FUNCTION mtm.send_rows, mtm.send_missing, mtm.send_bounds, mtm.varies, mtm.note_columns, mtm.rewrites_alike, mtm.on_rewrite, mtm.filled_tables,
     mtm.write_counts, mtm.replicated, mtm.written_tables, mtm.send_whole, mtm.family, mtm.tables_of FROM public;

@@ -144,11 +144,11 @@ BEGIN
         mtm.say('mtm.ddlend', 'permanent');
 END $$;
 
--- A node that replays a password in clear text salts it in its own way. So what a statement has stored here follows it, and the nodes can be compared.
-CREATE OR REPLACE FUNCTION mtm.tell_passwords(since bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- A node that replays a password in clear text salts it in its own way, and VALID UNTIL may read its clock. So what a statement has stored here follows it.
+CREATE OR REPLACE FUNCTION mtm.tell_passwords(since bigint) RETURNS void LANGUAGE plpgsql SET DateStyle = 'ISO, MDY' AS $$
 BEGIN
-    PERFORM mtm.say_ddl(format('ALTER ROLE %I PASSWORD %L', rolname, rolpassword)) FROM pg_authid
-    WHERE rolpassword IS NOT NULL AND since IS NOT NULL AND mtm.written_since(xmin, cmin, since);
+    PERFORM mtm.say_ddl(format('ALTER ROLE %I%s%s', rolname, ' PASSWORD ' || quote_literal(rolpassword), ' VALID UNTIL ' || quote_literal(rolvaliduntil)))
+    FROM pg_authid WHERE (rolpassword IS NOT NULL OR rolvaliduntil IS NOT NULL) AND mtm.written_since(xmin, cmin, since);
 END $$;
 
 -- Tells the other nodes what has become of the roles since note_roles, or since it was last called: by this transaction, for what another one did

@@ -21,13 +21,12 @@ BEGIN
         depth int,                   -- how many commands run in it, itself included: an extension has a script
         scope text,                  -- its objects: 'permanent'; 'temporary' only, so that other nodes must not run it; 'nothing' (IF EXISTS, large objects)
         since bigint,                -- its first command id, which tells the catalog rows that it wrote
-        words text,                  -- the keywords of its text that call for the costlier checks; or 'light': see light.sql
+        words text,                  -- its clauses (clauses.sql), or 'light' (light.sql)
         tag text,                    -- of the command that ended last, which in the end is the outermost; NULL once it is reported
         preceded boolean,            -- users' event triggers run before it, and it has not begun itself
         unreported boolean,          -- users' sql_drop triggers have ended it before its report
         restarts boolean,            -- it may restart a sequence
-        rewritten oid[],             -- tables in which a new column gets a value of its own in each row, or a generated one
-        recomputed oid[],            -- tables whose rows must be sent in any case: they were not logged, or a new type computes them
+        recomputed oid[],            -- rewritten tables whose rows must be sent
         local_functions oid[],       -- functions and types that name a temporary object, which it may drop
 
         -- The command that runs in it.

@@ -4,12 +4,18 @@ import (
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/sqltoken"
 )
 
 // classifyDDL is for statements on the catalog: which are for all nodes, which for this one, which for none.
 func classifyDDL(w words, s *Statement) {
 	s.Kind, s.Verb = DDL, strings.ToLower(w.word(0))
+	s.Clauses = sqltoken.ReadClauses(w.text, w.tokens).String()
 	i := 1
+	if w.at(0) == t.Token_GRANT || w.at(0) == t.Token_REVOKE {
+		i = 0 // a privilege or a role follows, not a kind of object
+	}
 	if w.is(1, t.Token_OR, t.Token_REPLACE) {
 		i = 3
 	}
@@ -29,11 +35,9 @@ func classifyDDL(w words, s *Statement) {
 			s.Flags = Roles // only PostgreSQL knows whether that database is replicated
 			return
 		}
-		if w.at(0) != t.Token_COMMENT && w.at(0) != t.Token_GRANT && w.at(0) != t.Token_REVOKE {
-			s.Kind, s.Flags = Local, Unguarded
-			if w.at(i) == t.Token_SUBSCRIPTION {
-				s.Flags |= Fires
-			}
+		s.Kind, s.Flags = Local, Unguarded
+		if w.at(i) == t.Token_SUBSCRIPTION {
+			s.Flags |= Fires
 		}
 		return
 	}
@@ -63,7 +67,7 @@ func classifyDDL(w words, s *Statement) {
 	if w.at(0) == t.Token_CREATE && (w.at(i) == t.Token_TABLE || w.at(i) == t.Token_UNLOGGED) {
 		s.like(w)
 	}
-	if len(s.Target) > 8 && (hasTempSchema(s.Target)) {
+	if s.Like.Len == 0 && s.Several == nil && hasTempSchema(s.Target) {
 		s.Kind, s.Flags = TempDDL, Temporary
 	}
 }
@@ -79,7 +83,8 @@ func (s *Statement) several(w words, i int) {
 		for last = i; w.at(last+1) == '.' && last+2 < len(w.tokens); {
 			last += 2
 		}
-		names = append(names, w.text[w.tokens[i].Start:w.tokens[last].End])
+		one, _ := dottedName(w, i)
+		names = append(names, one)
 		if w.at(last+1) != ',' {
 			break
 		}
@@ -114,14 +119,19 @@ func (s *Statement) like(w words) {
 		return
 	}
 	s.Target = name(w, found+1)
-	start := w.tokens[found].Start
-	if n := strings.Index(w.text[start:], s.Target); s.Target != "" && n > 0 {
-		s.Like = Patch{start, n + len(s.Target), w.text[start : start+n+len(s.Target)]}
+	if _, next := dottedName(w, found+1); next <= len(w.tokens) && s.Target != "" {
+		start, end := w.tokens[found].Start, w.tokens[next-1].End
+		s.Like = Patch{start, end - start, w.text[start:end]}
 	}
 }
 
 func hasTempSchema(name string) bool {
-	return containsFold(name[:8], "pg_temp")
+	if !containsFold(name, "pg_temp") {
+		return false
+	}
+	tokens, _ := scan(name)
+	w := words{name, tokens}
+	return w.at(1) == '.' && strings.HasPrefix(identifier(w.word(0)), "pg_temp") // no other schema's name can begin so
 }
 
 // concurrently reports whether the CONCURRENTLY at token i is that of CREATE INDEX, DROP INDEX or DETACH PARTITION, which need several
@@ -176,12 +186,6 @@ func name(w words, i int) string {
 	for w.at(i) == t.Token_IF_P || w.at(i) == t.Token_NOT || w.at(i) == t.Token_EXISTS || w.at(i) == t.Token_ONLY {
 		i++
 	}
-	if i >= len(w.tokens) {
-		return ""
-	}
-	last := i
-	for w.at(last+1) == '.' && last+2 < len(w.tokens) {
-		last += 2
-	}
-	return w.text[w.tokens[i].Start:w.tokens[last].End]
+	dotted, _ := dottedName(w, i)
+	return dotted
 }

@@ -21,6 +21,8 @@ type Statement struct {
 	Runs   string // DDL: CREATE TABLE … AS EXECUTE: the name of the prepared statement
 	Verb   string // DDL: the first word, in lower case; Begin: its tag, in lower case
 
+	Clauses string // DDL: the facts that only its text has, as schema mtm names them
+
 	Locks *TableLocks // DDL, LOCK TABLE and TRUNCATE: the table locks that its text shows; nil: none
 
 	Analysis *Analysis // Local: what it collects statistics of; nil: nothing

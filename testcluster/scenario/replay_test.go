@@ -175,6 +175,7 @@ func TestReplayedDDL(t *testing.T) {
 			rc.check(t, c.For(t), schema)
 		})
 	}
+	t.Run("in any spelling", func(t *testing.T) { spellingDecidesNothing(t, c.For(t)) })
 	t.Run("another effect is refused", func(t *testing.T) { otherEffectsAreRefused(t, c.For(t)) })
 	t.Run("one creator wins", func(t *testing.T) { oneCreatorWins(t, c.For(t)) })
 	t.Run("in recovery", func(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	pg_query "github.com/pganalyze/pg_query_go/v6"
+
 	"mtm/internal/sqltoken"
 )
 
@@ -43,8 +45,15 @@ func ScanText(text string, escapes bool) Text {
 		read = strings.NewReplacer(`\\`, "xx", `\'`, "xx").Replace(text)
 	}
 	tokens, _ := sqltoken.Scan(read)
+	for i := 1; i < len(tokens); i++ {
+		if tokens[i-1].Code == '.' && tokens[i].Code != '*' && tokens[i].Code != pg_query.Token_UIDENT {
+			tokens[i].Code = pg_query.Token_IDENT // even a reserved word is a name there
+		}
+	}
 	return Text{text, tokens}
 }
+
+func (s Text) clauses() sqltoken.Clauses { return sqltoken.ReadClauses(s.text, s.tokens) }
 
 // String is the text from the first token to the last.
 func (s Text) String() string { return s.text[s.tokens[0].Start:s.tokens[len(s.tokens)-1].End] }
@@ -96,11 +105,11 @@ func (s Text) namesUncounted(i int) bool {
 	return false
 }
 
-// find is the first token outside of parentheses that is word, or -1.
+// find is the first token outside of parentheses that is this keyword, or -1.
 func (s Text) find(word string) int {
 	depth := 0
 	for i := range s.tokens {
-		if depth += s.tokens[i].Nesting(); depth == 0 && s.word(i) == word {
+		if depth += s.tokens[i].Nesting(); depth == 0 && s.word(i) == word && s.word(i-1) != "." && s.word(i-1) != "as" {
 			return i
 		}
 	}

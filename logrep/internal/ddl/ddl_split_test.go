@@ -52,3 +52,24 @@ func TestEditsOfReplayedText(t *testing.T) {
 		require.Equal(t, c.want, s.Edited(c.report.Edits(s, "2001-02-28 10:00:00+01", c.emptied)))
 	}
 }
+
+func TestTextIsNotTakenForAMoment(t *testing.T) {
+	kept := &Report{Parts: []DefinitionPart{{Printed: "'2001-02-28'::date"}, {Printed: `'{"a": "now", "b": 1}'::jsonb`}}}
+	for text, report := range map[string]*Report{
+		`CREATE TABLE t (d date DEFAULT '2001-02-28', j jsonb DEFAULT $j${"b":1,"a":"now"}$j$)`: kept,
+		`CREATE SERVER s FOREIGN DATA WRAPPER w OPTIONS (date 'today')`:                         {},
+	} {
+		require.Empty(t, report.Edits(ScanText(text, false), "2001-02-28 10:00:00+01", false), text)
+	}
+}
+
+func TestLocksOfAStatement(t *testing.T) {
+	for text, want := range map[string]string{
+		"/* a */ GRANT SELECT ON/**/ALL TABLES IN SCHEMA\"s\" TO r": lockMany,
+		"GRANT ALL ON SCHEMA s TO r":                                lockOne,
+		"GRANT a /* on */ TO b":                                     lockOne + "; " + lockRoles,
+		"DROP -- a\nOWNED BY r":                                     lockMany + "; " + lockRoles,
+	} {
+		require.Equal(t, want, (&Message{Text: text}).Locks(), text)
+	}
+}

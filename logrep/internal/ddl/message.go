@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/sqltoken"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -27,7 +28,7 @@ type Message struct {
 	Database      string            `json:"database,omitempty"`
 	Now           string            `json:"now,omitempty"`
 	NamedSettings map[string]string `json:"named_settings,omitempty"`
-	// Of the origin's databases that are not replicated, those that the text may name.
+	// The origin's databases that are not replicated, if the text may name one.
 	LocalDatabases []string `json:"local_databases,omitempty"`
 	// Of a statement that may run an extension's script: the search_path with which the session began.
 	StartPath *string `json:"start_path,omitempty"`
@@ -63,53 +64,44 @@ const (
 
 // Locks is what must be locked before the statement runs, so that it is in the same order with others on all nodes.
 func (d *Message) Locks() string {
-	sql := lockOne
-	if d.aboutMany() {
+	s, sql := ScanText(d.Text, d.Escapes()), lockOne
+	if s.clauses()&sqltoken.Many != 0 {
 		sql = lockMany
 	}
-	if d.aboutRoles() {
+	if s.aboutRoles() {
 		sql += "; " + lockRoles
 	}
 	return sql
 }
 
-// aboutMany reports whether what the statement does depends on which objects there are.
-func (d *Message) aboutMany() bool {
-	words := strings.Fields(strings.ToLower(d.Text))
-	if len(words) < 2 {
-		return false
-	}
-	switch words[0] {
-	case "alter":
-		return words[1] == "default"
-	case "drop":
-		return words[1] == "owned"
-	case "reassign":
-		return true
+// aboutRoles reports whether the statement names roles without a lock on them.
+func (s Text) aboutRoles() bool {
+	switch s.word(0) {
+	case "create", "alter", "drop", "reassign":
+		return slices.Contains([]string{"role", "user", "group", "owned"}, s.word(1))
 	case "grant", "revoke":
-		all := slices.Index(words, "all")
-		return all > 0 && slices.Contains(words[all:], "schema")
+		return s.find("on") < 0 // of membership
 	}
 	return false
 }
 
-// aboutRoles reports whether the statement names roles without a lock on them.
-func (d *Message) aboutRoles() bool {
-	words := strings.Fields(strings.ToLower(d.Text))
-	if len(words) < 2 {
-		return false
+// AddSettings adds those that the replay of s needs: the clauses for the event triggers, and what SET … FROM CURRENT has stored at the
+// origin. r may be nil.
+func (d *Message) AddSettings(s Text, r *Report) {
+	named := map[string]string{}
+	maps.Copy(named, d.NamedSettings)
+	if clauses := s.clauses(); clauses&sqltoken.FullIdentity != 0 {
+		named["mtm.replayed_clauses"] = clauses.String()
 	}
-	switch words[0] {
-	case "create", "alter":
-		return words[1] == "role" || words[1] == "user" || words[1] == "group"
-	case "drop":
-		return words[1] == "role" || words[1] == "user" || words[1] == "group" || words[1] == "owned"
-	case "reassign":
-		return true
-	case "grant", "revoke":
-		return !slices.Contains(words, "on") // of membership
+	if from := s.find("from"); r != nil && from > 0 && s.word(from+1) == "current" {
+		for _, entry := range r.Configured {
+			name, value, _ := strings.Cut(entry, "=")
+			if _, sent := d.Settings[name]; !sent {
+				named[sqltoken.Fold(name)] = value
+			}
+		}
 	}
-	return false
+	d.NamedSettings = named
 }
 
 func (d *Message) names() []string {

@@ -84,7 +84,7 @@ func (s Text) withoutComputing() (edits []Edit) {
 		}
 	}
 	for i := range s.tokens {
-		if s.word(i) == "pg_temp" && s.word(i+1) == "." && s.word(i+3) == "(" && s.closing(i+3) > 0 {
+		if s.nameAt(i) == "pg_temp" && s.word(i+1) == "." && s.word(i+3) == "(" && s.closing(i+3) > 0 {
 			edits = append(edits, Edit{i, s.closing(i + 3), "NULL"})
 		}
 	}
@@ -127,19 +127,41 @@ func (s Text) frozenMoments(now string, r *Report) (edits []Edit) {
 		if tok.Code != pg_query.Token_SCONST || s.word(i-1) == "as" || !momentWord.MatchString(literal) {
 			continue
 		}
-		typed := s.word(i-1) == "until" || momentType.MatchString(s.word(i-1)) || s.word(i+1) == "::" && momentType.MatchString(s.word(i+2))
-		if typed || r.resolved(literal) {
+		typed := momentType.MatchString(s.word(i-1)) || s.word(i+1) == "::" && momentType.MatchString(s.word(i+2))
+		if r == nil && (typed || s.word(i-1) == "until") || r.hasMoments() && (typed || !r.keeps(literal)) {
 			edits = append(edits, Edit{i, i, momentWord.ReplaceAllStringFunc(literal, func(w string) string { return values[strings.ToLower(w)] })})
 		}
 	}
 	return edits
 }
 
-// resolved reports whether the origin's definitions have a date or a time, and not the string constant. r may be nil.
-func (r *Report) resolved(literal string) bool {
-	if r == nil || !strings.HasPrefix(literal, "'") {
-		return false
-	}
-	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool { return printedConstant.MatchString(p.Printed) }) &&
-		!slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool { return strings.Contains(p.Shape+p.Printed, literal) })
+// hasMoments reports whether the origin's definitions have a constant date or time. r may be nil.
+func (r *Report) hasMoments() bool {
+	return r != nil && slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool { return printedConstant.MatchString(p.Printed) })
+}
+
+// keeps reports whether the origin's definitions still have the words of a string constant. They may be quoted, spaced and ordered in
+// another way, as arrays and JSON are.
+func (r *Report) keeps(literal string) bool {
+	want := wordsOf(literal)
+	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool {
+		printed := ScanText(p.Printed, false)
+		for i, tok := range printed.tokens {
+			if tok.Code == pg_query.Token_SCONST && slices.Equal(wordsOf(printed.word(i)), want) {
+				return true
+			}
+		}
+		shape := wordsOf(p.Shape)
+		return !slices.ContainsFunc(want, func(word string) bool { return !slices.Contains(shape, word) })
+	})
+}
+
+// quoting is what may have letters in a string constant, and is not part of its value.
+var quoting = regexp.MustCompile(`^e'|^\$\w*\$|\$\w*\$$|\\[bfnrt]`)
+
+// wordsOf is the sorted set of the words in a string constant.
+func wordsOf(literal string) []string {
+	words := strings.FieldsFunc(quoting.ReplaceAllString(strings.ToLower(literal), " "), func(c rune) bool { return c < 'a' || c > 'z' })
+	slices.Sort(words)
+	return slices.Compact(words)
 }

@@ -14,6 +14,8 @@ type Report struct {
 	Validated []json.RawMessage `json:"validated"` // CHECK constraints that need not be validated here
 	Index     json.RawMessage   `json:"index"`     // for mtm.switch_index, which may stand for the text
 
+	Configured []string `json:"configured"` // the settings of a routine, as name=value
+
 	Raw string `json:"-"`
 }
 

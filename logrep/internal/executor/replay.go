@@ -107,6 +107,7 @@ func (t *applyTxn) replayText(d ddl.Message, report *ddl.Report) error {
 	if len(d.LocalDatabases) > 0 && len(s.NamedDatabases()) > 0 {
 		return t.runOnDatabases(d, s)
 	}
+	d.AddSettings(s, report)
 	d.Text = s.Edited(report.Edits(s, d.Now, t.replay.ending.empties()))
 	return t.runDDL(d)
 }

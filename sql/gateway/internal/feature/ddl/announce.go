@@ -4,6 +4,7 @@ package ddl
 import (
 	"strings"
 
+	"mtm/internal/sqltoken"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -12,7 +13,7 @@ import (
 // last parameter. mtm.announce writes it as a row: unlike a logical message, a row of a streamed transaction names its subtransaction,
 // so a rollback to a savepoint takes it back.
 const ddlMessage = `SELECT mtm.announce($token::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
-	`'v', 1, 'text', $1::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
+	`'v', 1, 'text', $1::pg_catalog.text, 'clauses', $2::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
 	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())::pg_catalog.text)`
 
 // ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
@@ -23,9 +24,9 @@ var (
 	// Something may be temporary that the event triggers do not speak of.
 	// If the target is temporary, the event triggers need only say whether anything else is not.
 	ddlUnlessTemp = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'temporary', EXISTS ("+
-		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($2::pg_catalog.text) "+
+		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($3::pg_catalog.text) "+
 		"AND relpersistence OPERATOR(pg_catalog.=) 't'),", 1)
-	// CREATE TABLE (… LIKE $2 …): what stands for LIKE goes between $1 and $3; of a temporary table the other nodes are told the columns.
+	// CREATE TABLE (… LIKE $3 …): what stands for LIKE goes between $1 and $4; of a temporary table the other nodes are told the columns.
 	ddlLike = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
 		"(SELECT pg_catalog.string_agg(pg_catalog.format('%I %s', a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)) "+
 		"OPERATOR(pg_catalog.||) CASE WHEN a.attcollation OPERATOR(pg_catalog.<>) t.typcollation THEN "+
@@ -34,20 +35,20 @@ var (
 		"ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN a.attnotnull THEN ' NOT NULL' ELSE '' END, ', ' ORDER BY a.attnum) "+
 		"FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid OPERATOR(pg_catalog.=) c.oid "+
 		"JOIN pg_catalog.pg_type t ON t.oid OPERATOR(pg_catalog.=) a.atttypid "+
-		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($2::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
-		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $4::pg_catalog.text) OPERATOR(pg_catalog.||) $3::pg_catalog.text", 1)
-	// DROP of several, whose names $3 go between $1 and $2: the other nodes are told those that are not temporary.
+		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($3::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
+		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $5::pg_catalog.text) OPERATOR(pg_catalog.||) $4::pg_catalog.text", 1)
+	// DROP of several, whose names $4 go between $1 and $3: the other nodes are told those that are not temporary.
 	ddlSeveral = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
-		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($3::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
+		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($4::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
 		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
-		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($3, ', ')) OPERATOR(pg_catalog.||) $2::pg_catalog.text", 1)
+		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($4, ', ')) OPERATOR(pg_catalog.||) $3::pg_catalog.text", 1)
 	// No setting bears on a statement that only switches triggers: see light.sql of package schema.
 	ddlLight   = strings.Replace(ddlMessage, "'settings', mtm.ddl_settings()", "'light', true", 1)
-	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $2::pg_catalog.text, 'prepare', ("+
+	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $3::pg_catalog.text, 'prepare', ("+
 		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
 		"pg_catalog.cardinality(parameter_types) OPERATOR(pg_catalog.>) 0 THEN pg_catalog.format('(%s)', "+
 		"pg_catalog.array_to_string(parameter_types, ',')) END, statement) END "+
-		"FROM pg_catalog.pg_prepared_statements WHERE name OPERATOR(pg_catalog.=) $2),", 1)
+		"FROM pg_catalog.pg_prepared_statements WHERE name OPERATOR(pg_catalog.=) $3),", 1)
 )
 
 var (
@@ -65,8 +66,8 @@ var (
 	End = plan.Declare("ddl_end", ddlEnd).Noting(noteScope)
 )
 
-// Begin announces text.
-func Begin(text string) plan.Step { return message.With(text) }
+// Begin announces a statement about an index.
+func Begin(text string) plan.Step { return message.With(text, sqltoken.RunsCode.String()) }
 
 // noteScope learns what a statement was about.
 func noteScope(s *plan.State, scope string) {
@@ -114,16 +115,16 @@ func announcement(p *plan.Plan) plan.Step {
 	switch temporary := p.State.IsTemporary(p.Statement.Statement); {
 	case temporary && p.Like.Len > 0:
 		before, after := around(p.Like)
-		return like.With(before, p.Target, after, p.Like.Text)
+		return like.With(before, p.Clauses, p.Target, after, p.Like.Text)
 	case temporary && len(p.Several) > 0:
 		before, after := around(p.SeveralAt)
-		return several.With(before, after, plan.Array(p.Several))
+		return several.With(before, p.Clauses, after, plan.Array(p.Several))
 	case temporary && p.Target != "":
-		return unlessTemp.With(text, p.Target)
+		return unlessTemp.With(text, p.Clauses, p.Target)
 	case p.Has(statement.SwitchesTriggers):
-		return light.With(text)
+		return light.With(text, p.Clauses)
 	case p.Runs != "":
-		return execute.With(text, p.Runs)
+		return execute.With(text, p.Clauses, p.Runs)
 	}
-	return Begin(text)
+	return message.With(text, p.Clauses)
 }

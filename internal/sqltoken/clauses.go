@@ -1,0 +1,91 @@
+package sqltoken
+
+import (
+	"slices"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+)
+
+// Clauses are the facts of a DDL statement that only its text has, or that are needed before it runs.
+type Clauses uint8
+
+// The clauses. sql/schema/clauses.sql says what follows from each.
+const (
+	Many         Clauses = 1 << iota // its effect depends on which objects there are
+	RunsCode                         // it may run users' code
+	Extension                        // it may run an extension's script
+	Database                         // it may name a database
+	Like                             // it creates a table LIKE another
+	FullIdentity                     // ALTER TABLE … REPLICA IDENTITY FULL
+	OnlyCasts                        // ALTER TABLE in which each new type of a column is a cast of the old value
+)
+
+// String lists the clauses as schema mtm names them.
+func (c Clauses) String() string {
+	var names []string
+	for i, name := range [...]string{"many", "code", "extension", "database", "like", "full", "casts"} {
+		if c&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+// ReadClauses reads one statement. The result means nothing unless PostgreSQL accepts its syntax.
+func ReadClauses(text string, tokens []Token) (c Clauses) {
+	s := phrase(tokens)
+	note := func(clause Clauses, said bool) {
+		if said {
+			c |= clause
+		}
+	}
+	creates, altersTable := s.begins(t.Token_CREATE), s.begins(t.Token_ALTER, t.Token_TABLE)
+	altersRows := altersTable || slices.ContainsFunc([]t.Token{t.Token_FOREIGN, t.Token_INDEX, t.Token_DOMAIN_P, t.Token_TYPE_P},
+		func(kind t.Token) bool { return s.begins(t.Token_ALTER, kind) })
+	note(Many, s.begins(t.Token_ALTER, t.Token_DEFAULT) || s.begins(t.Token_DROP, t.Token_OWNED) || s.begins(t.Token_REASSIGN) ||
+		(s.begins(t.Token_GRANT) || s.begins(t.Token_REVOKE)) && s.has(t.Token_ON, t.Token_ALL))
+	note(Extension, s.begins(t.Token_CREATE, t.Token_EXTENSION) || s.begins(t.Token_ALTER, t.Token_EXTENSION))
+	note(RunsCode, altersRows || c&Extension != 0 || creates && (s.has(t.Token_INDEX) || s.has(t.Token_PARTITION)))
+	note(Database, s.has(t.Token_ON, t.Token_DATABASE) || s.has(t.Token_IN_P, t.Token_DATABASE))
+	note(Like, creates && (s.has('(', t.Token_LIKE) || s.has(',', t.Token_LIKE)))
+	note(FullIdentity, altersTable && s.has(t.Token_REPLICA, t.Token_IDENTITY_P, t.Token_FULL))
+	note(OnlyCasts, altersTable && s.onlyCasts(text))
+	return c
+}
+
+// phrase is a run of tokens.
+type phrase []Token
+
+func (s phrase) begins(codes ...t.Token) bool {
+	return len(s) >= len(codes) && slices.EqualFunc(s[:len(codes)], codes, func(tok Token, code t.Token) bool { return tok.Code == code })
+}
+
+func (s phrase) has(codes ...t.Token) bool {
+	for i := range s {
+		if s[i:].begins(codes...) {
+			return true
+		}
+	}
+	return false
+}
+
+// onlyCasts reports whether each USING is that of "column TYPE type USING column::type", as object mappers write it.
+func (s phrase) onlyCasts(text string) bool {
+	same := func(a, b Token) bool { return text[a.Start:a.End] == text[b.Start:b.End] }
+	for using := range s {
+		if s[using].Code != t.Token_USING {
+			continue
+		}
+		end := using
+		for depth := 0; end < len(s) && (depth > 0 || s[end].Code != ','); end++ {
+			depth += s[end].Nesting()
+		}
+		column := using - (end - using - 1) // both sides have as many tokens
+		if end-using < 4 || column < 0 || s[column+1].Code != t.Token_TYPE_P || s[using+2].Code != t.Token_TYPECAST ||
+			s[max(column-1, 0)].Code == t.Token_SET || !same(s[column], s[using+1]) || !slices.EqualFunc(s[column+2:using], s[using+3:end], same) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,36 @@
+package sqltoken
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestClausesDoNotDependOnSpelling(t *testing.T) {
+	for text, want := range map[string]string{
+		"CREATE TABLE t ( a text CHECK ( a LIKE '(like' ) , \"partition\" int )":   "",
+		"CREATE TABLE t ( a int , LIKE u )":                                        "like",
+		"CREATE TABLE t PARTITION OF u DEFAULT":                                    "code",
+		"CREATE EXTENSION cube":                                                    "code extension",
+		"GRANT ALL ON SCHEMA s TO r":                                               "",
+		"GRANT SELECT ON ALL TABLES IN SCHEMA s TO r":                              "many",
+		"GRANT TEMP ON DATABASE d TO r":                                            "database",
+		"REASSIGN OWNED BY a TO b":                                                 "many",
+		"ALTER DEFAULT PRIVILEGES GRANT ALL ON TYPES TO r":                         "many",
+		"ALTER TABLE t ADD a int , REPLICA IDENTITY FULL":                          "code full casts",
+		"ALTER TABLE t ALTER a SET DEFAULT 'replica identity full using'":          "code casts",
+		"ALTER TABLE t ALTER a TYPE decimal(9,2) USING a :: decimal(9,2) , DROP b": "code casts",
+		"ALTER TABLE t ALTER a TYPE int USING a :: int + f()":                      "code",
+		"ALTER TABLE t ALTER a TYPE int USING a :: regclass":                       "code",
+		"ALTER TABLE t ALTER a TYPE int USING b :: int":                            "code",
+		"ALTER TABLE t ALTER a SET DATA TYPE int USING DATA :: int":                "code",
+		"ALTER TABLE USING a b c d e":                                              "code",
+	} {
+		for _, spelt := range []string{text, strings.ToLower(text), strings.ReplaceAll(text, " ", "/* using /* on all */ */"), strings.ReplaceAll(text, " ", "--, like\n")} {
+			tokens, ok := Scan(spelt)
+			require.True(t, ok, spelt)
+			require.Equal(t, want, ReadClauses(spelt, tokens).String(), spelt)
+		}
+	}
+}

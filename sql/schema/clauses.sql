@@ -1,0 +1,34 @@
+-- The facts of a DDL statement that only its text has, or that are needed before it runs. mtmd's lexer reads them (internal/sqltoken).
+--   many       its effect depends on which objects there are, so it waits for all who make some
+--   code       it may run users' code, whose writes must be counted
+--   extension  it may run a script, which can read the session's first search_path
+--   database   it may name a database that is not replicated
+--   like       it may copy a temporary table, or a hidden index
+--   full       REPLICA IDENTITY FULL, which changes no catalog if the table has mtm's
+--   casts      no USING computes a column's new values
+CREATE OR REPLACE FUNCTION mtm.has_clause(clause text) RETURNS boolean LANGUAGE sql STABLE
+RETURN coalesce(clause = ANY (string_to_array(CASE WHEN current_setting('mtm.ddl_replay', true) = 'on' AND (mtm.state()).words IS NULL
+    THEN current_setting('mtm.replayed_clauses', true) ELSE (mtm.state()).words END, ' ')), false);
+
+-- No lexer sees DDL in a function before it runs. It takes the safe way, unless its tag rules a clause out, or its text lacks the letters
+-- of a keyword, which has no other spelling.
+CREATE OR REPLACE FUNCTION mtm.assumed_clauses(tag text, sent text) RETURNS text LANGUAGE plpgsql SET client_min_messages = error AS $$
+DECLARE
+    letters CONSTANT text := lower(sent COLLATE "C");
+    says_full boolean;
+BEGIN
+    IF tag = 'ALTER TABLE' AND letters LIKE '%replica%identity%full%' THEN
+        BEGIN -- PostgreSQL's parser takes SIMPLE in the place of any other FULL. Nothing runs: no statement ends with a comma
+            EXECUTE replace(letters, 'full', 'simple') || E'\n,';
+        EXCEPTION WHEN syntax_error THEN
+            says_full := SQLERRM = 'syntax error at or near "simple"';
+        END;
+    END IF;
+    RETURN concat_ws(' ', CASE WHEN says_full THEN 'full' END,
+        CASE WHEN tag IN ('ALTER DEFAULT PRIVILEGES', 'DROP OWNED') OR tag IN ('GRANT', 'REVOKE') AND letters LIKE '%on%all%in%schema%' THEN 'many' END,
+        CASE WHEN mtm.runs_code(tag) AND (tag <> 'CREATE TABLE' OR letters LIKE '%partition%') THEN 'code' END,
+        CASE WHEN tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN 'extension' END,
+        CASE WHEN letters LIKE '%like%' THEN 'like' END, CASE WHEN tag = 'ALTER TABLE' AND letters NOT LIKE '%using%' THEN 'casts' END);
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.has_clause, mtm.assumed_clauses FROM public;
