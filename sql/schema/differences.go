@@ -22,7 +22,10 @@ var differencesSQL = `SELECT
 	ARRAY(SELECT o.oid::regclass::text FROM pg_class o JOIN pg_index ON indexrelid = o.oid
 		WHERE o.relkind = 'i' AND NOT indisvalid AND o.relname !~ '^_mtm_' AND ` + userRelation + ` ORDER BY 1 LIMIT $1)`
 
-func (f *Facts) readDifferences(ctx context.Context, tx pgx.Tx) error {
+func (f *Facts) readDifferences(ctx context.Context, tx pgx.Tx) (err error) {
+	if f.OIDDependent, err = OIDDependent(ctx, tx.Conn()); err != nil {
+		return err
+	}
 	return tx.QueryRow(ctx, differencesSQL, listLimit).Scan(&f.OtherClusters, &f.Sequences, &f.Committing, &f.Tablespaces, &f.OtherSlots, &f.InvalidIndexes)
 }
 
@@ -68,6 +71,7 @@ func (c *checker) databaseDifferences() {
 		"These roles can make unreplicated writes on a direct connection. For each: ALTER ROLE … RESET default_transaction_read_only;")
 	c.none("sequences", "with many writers these will step by 16", c.f.Sequences,
 		"If the application relies on dense ids, use one writer (--route leader). mtmctl advise finds other reasons for that.")
+	c.none("oid_dependent", "these depend on OIDs, which differ between nodes", c.f.OIDDependent, OIDDependentFix)
 	c.none("procedures", "COMMIT and ROLLBACK will fail in", c.f.Committing, "Let the client end each transaction, and call the procedure for each step.")
 	c.none("tablespaces", "a node that is added keeps all in its default tablespace, and lacks", c.f.Tablespaces, "Give its data directory room for that.")
 }

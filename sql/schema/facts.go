@@ -61,6 +61,7 @@ type Facts struct {
 	Tablespaces    []string // that users made, and that this database uses
 	OtherSlots     []string // replication slots of others
 	InvalidIndexes []string // that a concurrent build has left
+	OIDDependent   []string // definitions that would mean something else on each node
 }
 
 // Empty reports whether the database holds nothing of a user's.
@@ -162,7 +163,7 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 	}
 	f.Installed = version
 	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
-		if err := execAll(ctx, tx, `SET LOCAL search_path = pg_catalog, pg_temp`); err != nil {
+		if err := execAll(ctx, tx, `SET LOCAL search_path = pg_catalog, pg_temp`, `SET LOCAL jit = off`); err != nil {
 			return err
 		}
 		if f.Version, err = serverVersion(ctx, tx); err != nil || f.Version < minVersion {

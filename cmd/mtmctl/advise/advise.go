@@ -37,7 +37,7 @@ func (s *survey) read(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context, pgx.Tx) error{s.readNode, s.readServerIsolation, s.readCatalog, s.readRecorded} {
+	for _, step := range []func(context.Context, pgx.Tx) error{s.readNode, s.readServerIsolation, s.readCatalog, s.readOIDDependent, s.readRecorded} {
 		if err := step(ctx, tx); err != nil {
 			return err
 		}

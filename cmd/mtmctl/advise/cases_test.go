@@ -47,6 +47,7 @@ var cases = []useCase{
 		[]string{"advisory-lock-lookup: statement SELECT count(*) FROM pg_locks"}, one},
 	{"cancel-by-pid", []string{"SELECT pg_backend_pid()", "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE false"},
 		[]string{"cancel-by-pid: statement SELECT pg_cancel_backend(", "other-sessions: statement SELECT pg_backend_pid()", "other-sessions: statement SELECT pg_cancel"}, one},
+	{"hash-of-an-oid", []string{"CREATE TABLE h (r regclass) PARTITION BY HASH (r)"}, []string{"oid-dependent: partition key of table public.h"}, refused},
 	{"exported-snapshot", []string{"SELECT pg_export_snapshot()"}, []string{"exported-snapshot: statement SELECT pg_export_snapshot()"}, one},
 	{"get-or-create", []string{"BEGIN", "INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING", "COMMIT"}, []string{"upsert: statement INSERT INTO t"}, withCare},
 	{"ids-step-by-16", []string{"SELECT setval('t_id_seq', max(id)) FROM t"}, []string{"dense-ids: statement SELECT setval("}, withCare},

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/sql/schema"
 )
 
 //go:embed catalog.sql
@@ -51,6 +53,14 @@ func (s *survey) readCatalog(ctx context.Context, tx pgx.Tx) error {
 		}
 		return nil
 	})
+	return err
+}
+
+func (s *survey) readOIDDependent(ctx context.Context, tx pgx.Tx) error {
+	definitions, err := schema.OIDDependent(ctx, tx.Conn())
+	for _, d := range definitions {
+		s.add(OIDDependent, d)
+	}
 	return err
 }
 

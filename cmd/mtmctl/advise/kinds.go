@@ -1,5 +1,7 @@
 package advise
 
+import "mtm/sql/schema"
+
 // Level says what a finding asks of the application.
 type Level string
 
@@ -17,6 +19,7 @@ type Kind string
 const (
 	CommitInProcedure      Kind = "commit-in-procedure"
 	SerializableNotify     Kind = "serializable-notify"
+	OIDDependent           Kind = "oid-dependent"
 	TransactionID          Kind = "transaction-id"
 	RowVersion             Kind = "row-version"
 	UnloggedTable          Kind = "unlogged-table"
@@ -52,6 +55,9 @@ var advice = []Finding{
 	{Kind: SerializableNotify, Level: Refused,
 		Cause:  "SERIALIZABLE is in use, and these notify. A SERIALIZABLE transaction that writes and notifies fails with 0A000, also with one writer.",
 		Remedy: "If a SERIALIZABLE transaction runs one of these, use REPEATABLE READ for it, or notify after its commit."},
+	{Kind: OIDDependent, Level: Refused,
+		Cause:  "These depend on OIDs, as the hash of an enum does, so each node would place or compute rows differently. Defining one fails with 0A000, also with one writer.",
+		Remedy: schema.OIDDependentFix},
 
 	{Kind: TransactionID, Level: OneWriter,
 		Cause:  "Each node counts transaction ids by itself. Ids and snapshots of different nodes cannot be compared, so a reader that follows them skips rows.",
