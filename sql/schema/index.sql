@@ -176,6 +176,7 @@ CREATE OR REPLACE FUNCTION mtm.index_text_is_stale(index oid) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     since CONSTANT int := age(obj_description(index, 'pg_class')::xid);
+    newest CONSTANT int := least(age(xid(pg_snapshot_xmax(pg_current_snapshot()))), 0); -- a frozen row may seem to be from the future
     used record;
     stale boolean;
 BEGIN
@@ -184,13 +185,13 @@ BEGIN
             UNION ALL SELECT xmin FROM pg_namespace WHERE nspname !~ '^pg_(toast_)?temp_'
             UNION ALL SELECT a.xmin FROM pg_attribute a JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND (d.refobjid, d.refobjsubid) = (a.attrelid, a.attnum)
                 WHERE d.classid = 'pg_class'::regclass AND d.objid = index) changed (by)
-        WHERE age(by) <= since) THEN
+        WHERE age(by) BETWEEN newest AND since) THEN
         RETURN true;
     END IF;
     FOR used IN SELECT refclassid::regclass AS class, refobjid AS object FROM pg_depend
         WHERE classid = 'pg_class'::regclass AND objid = index AND deptype = 'n' AND refobjsubid = 0
     LOOP
-        EXECUTE format('SELECT age(xmin) <= $1 FROM %s WHERE oid = $2', used.class) INTO stale USING since, used.object;
+        EXECUTE format('SELECT age(xmin) BETWEEN $1 AND $2 FROM %s WHERE oid = $3', used.class) INTO stale USING newest, since, used.object;
         IF stale THEN
             RETURN true;
         END IF;
