@@ -3,6 +3,7 @@ package wal
 import (
 	"context"
 	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"strconv"
 	"time"
@@ -23,13 +24,14 @@ const (
 )
 
 const (
-	startSQL = `SELECT restart_lsn, datoid, c.wal_block_size, c.bytes_per_wal_segment, confirmed_flush_lsn FROM pg_replication_slots, pg_control_init() c
-		WHERE slot_name = $1 AND restart_lsn IS NOT NULL`
+	startSQL = `SELECT restart_lsn, datoid, c.wal_block_size, c.bytes_per_wal_segment, confirmed_flush_lsn, ` + historySQL + `
+		FROM pg_replication_slots, pg_control_init() c WHERE slot_name = $1 AND restart_lsn IS NOT NULL`
 
 	// fetchSQL gives up to $3 flushed bytes from position $1, which is offset $2 of its segment. At the start of a segment, versions
-	// differ in which file they name; one byte later they agree. It also gives the files of large objects, which VACUUM FULL replaces.
+	// differ in which file they name; one byte later they agree. $4 replaces the current timeline in that name.
+	// It also gives the files of large objects, which VACUUM FULL replaces.
 	fetchSQL = `SELECT CASE WHEN flushed > $1::pg_lsn THEN
-		pg_read_binary_file('pg_wal/' || pg_walfile_name($1 + 1), $2::int8, least(flushed - $1, $3::int8)::int8) END,
+		pg_read_binary_file('pg_wal/' || overlay(pg_walfile_name($1 + 1) PLACING $4::text FROM 1), $2::int8, least(flushed - $1, $3::int8)::int8) END,
 		pg_relation_filenode('pg_largeobject'), pg_relation_filenode('pg_largeobject_metadata') FROM pg_current_wal_flush_lsn() flushed`
 )
 
@@ -38,6 +40,7 @@ type Reader struct {
 	conn     *pgconn.PgConn
 	progress func()
 	decoder  decoder
+	history  history
 	tracker  *tracker
 	read     time.Time // of the last piece
 }
@@ -76,6 +79,13 @@ func NewReader(ctx context.Context, conn *pgconn.PgConn, slot string, progress f
 		}
 	}
 	r.tracker, r.decoder.pageSize, r.decoder.segmentSize = newTracker(uint32(numbers[0]), version), mtm.LSN(numbers[1]), mtm.LSN(numbers[2])
+	file, err := hex.DecodeString(string(rows[0][5]))
+	if err != nil {
+		return nil, err
+	}
+	if r.history, err = parseHistory(string(file)); err != nil {
+		return nil, err
+	}
 	r.tracker.known, err = postgres.ParseLSN(rows[0][4])
 	return r, err
 }
@@ -118,7 +128,7 @@ func (r *Reader) fetch(ctx context.Context, conn *pgconn.PgConn) error {
 	defer cancel()
 	at, inBinary := uint64(r.decoder.at), []int16{1}
 	number := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
-	params := [][]byte{number(at), number(at % uint64(r.decoder.segmentSize)), number(fetchBytes - at%fetchBytes)}
+	params := [][]byte{number(at), number(at % uint64(r.decoder.segmentSize)), number(fetchBytes - at%fetchBytes), r.history.prefix(r.decoder.at, r.decoder.segmentSize)}
 	result := conn.ExecPrepared(ctx, fetchStatement, params, inBinary, inBinary)
 	var malformed error
 	if result.NextRow() {

@@ -2,6 +2,8 @@ package wal_test
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -189,6 +191,28 @@ func TestPreparedTransactionsEnd(t *testing.T) {
 		l.run(conn, "PREPARE TRANSACTION 'x'")
 		require.NotNil(t, l.read(xid))
 		l.run(conn, end+" PREPARED 'x'")
+		require.Nil(t, l.read(xid))
+	}
+}
+
+func TestReaderFollowsTimelines(t *testing.T) {
+	l := newLab(t)
+	l.run(l.conn, "ALTER SYSTEM SET restore_command = 'false'")
+	l.run(l.conn, "ALTER SYSTEM SET hot_standby = off") // Start returns after the recovery
+	var xids []uint32
+	for id := 1; id <= 2; id++ {
+		conn := l.session()
+		xids = append(xids, l.begin(conn, fmt.Sprintf("SELECT FROM t WHERE id = %d FOR UPDATE; SELECT pg_switch_wal()", id)))
+		l.run(conn, fmt.Sprintf("PREPARE TRANSACTION '%d'", id))
+		pgtest.ServerA.Stop()
+		require.NoError(t, os.WriteFile(filepath.Join(pgtest.ServerA.Dir, "data", "recovery.signal"), nil, 0o644))
+		require.NoError(t, pgtest.ServerA.Start())
+		l.open()
+	}
+	require.EqualValues(t, 3, l.number(l.conn, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"))
+	for i, xid := range xids {
+		require.Equal(t, []string{fmt.Sprintf("(0,%d) update", i+1)}, l.locks(xid))
+		l.run(l.conn, fmt.Sprintf("COMMIT PREPARED '%d'", i+1))
 		require.Nil(t, l.read(xid))
 	}
 }
