@@ -17,7 +17,7 @@ var readingCommands = []string{
 }
 
 // destroyingCommands must ask first.
-var destroyingCommands = []string{"devcluster destroy", "cert issue", "drain", "drop-node", "force-quorum", "reinit", "uninstall", "verify"}
+var destroyingCommands = []string{"devcluster destroy", "cert issue", "drain", "drop-node", "force-quorum", "reinit", "skip-xids", "uninstall", "verify"}
 
 func TestEveryChangingCommandHasTheFlagsOfAChange(t *testing.T) {
 	checked := 0

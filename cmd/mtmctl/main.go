@@ -148,6 +148,7 @@ Exit codes:
 		newAdvise(),
 		newCert(),
 		newSetup(),
+		newSkipXIDs(),
 		newInitCluster(),
 		newUninstall(),
 		newContainer(),

@@ -74,6 +74,7 @@ Exit codes: 0 done, except for what it lists as "to do"; 1 a change failed; 2 in
 	f.Uint16Var(&o.Server.Port, "pg-port", 0, fmt.Sprintf("PostgreSQL's port (default: as in mtmd.toml, or %d)", setup.DefaultPort))
 	f.StringVar(&o.Server.Superuser, "pg-user", setup.DefaultSuperuser, "superuser that makes the changes; root connects as the system user of that name")
 	f.BoolVar(&o.NoRestart, "no-restart", false, "do not restart PostgreSQL or start mtmd; print the commands instead")
+	f.Uint64Var(&o.NextXID, "next-xid", 0, "let a new server start at this transaction ID, the cluster's; add-node --dry-run names it")
 	f.StringVar(&dev, "dev", "", "directory of a dev cluster; replaces --config, --user and the --pg flags, and implies --no-restart")
 	f.IntVar(&devNode, "dev-node", 1, "node of the dev cluster")
 	return cmd

@@ -73,6 +73,7 @@ var (
 	Stream   = outside("mtm_capture")   // max_wal_senders
 	Apply    = outside("mtm_apply")     // max_workers
 	XIDs     = outside("mtm_xids")      // one, and only while the cluster's route is leader
+	Unlogged = outside("mtm_unlogged")  // one, for a moment after a change of the leader
 	Registry = outside("mtm_databases") // one, and only on a node with several databases
 	Settle   = outside("mtm_monitor")   // takes the place of a worker's or a client's session that is lost or frozen
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,9 +15,25 @@ import (
 )
 
 var (
-	ownSlot    = regexp.MustCompile(`^mtm(_|$)`)
-	listedName = regexp.MustCompile(`hex = "([0-9a-f]+)"`)
+	ownSlot      = regexp.MustCompile(`^mtm(_|$)`)
+	listedName   = regexp.MustCompile(`hex = "([0-9a-f]+)"`)
+	configOption = regexp.MustCompile(`"(?:--)?config[-_]file=([^"]+)"`)
 )
+
+// AsLastStarted fills in Bin and Config, where they are empty, from the command line that the server has recorded.
+func (s Server) AsLastStarted() Server {
+	line, err := os.ReadFile(filepath.Join(s.Data, "postmaster.opts"))
+	if err != nil { // it has never run
+		return s
+	}
+	if program, _, _ := strings.Cut(string(line), ` "`); s.Bin == "" && filepath.IsAbs(program) {
+		s.Bin = filepath.Dir(program)
+	}
+	if match := configOption.FindSubmatch(line); match != nil && s.Config == "" {
+		s.Config = string(match[1])
+	}
+	return s
+}
 
 // freeze freezes the rows of all databases. Single-user mode also enters those that allow no connections.
 func (s Server) freeze(ctx context.Context) error {
@@ -62,6 +79,9 @@ func (s Server) run(ctx context.Context, input, program string, args ...string) 
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	}
 	if owner, ok := dir.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
+		if owner.Uid == 0 {
+			return "", errors.New("it belongs to root, so it is no data directory")
+		}
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}
 	}
 	out, err := cmd.Output()

@@ -26,8 +26,13 @@ const (
 	maxID  = 1 << 62       // SQL reads IDs as int8
 )
 
-// ErrRefused means that the server is not in a state in which IDs can be skipped.
-var ErrRefused = errors.New("nothing was changed")
+// IsFar reports whether next is known, and more than Far behind target.
+func IsFar(next, target uint64) bool { return next != 0 && next+Far < target }
+
+// Hint tells an operator how a node reaches target.
+func Hint(target uint64) string {
+	return fmt.Sprintf("Stop its mtmd and PostgreSQL, run mtmctl skip-xids %d --pg-data DIR there, and start them.", target)
+}
 
 // Server is a stopped PostgreSQL. Root runs its programs as the owner of Data.
 type Server struct {
@@ -43,7 +48,7 @@ func (s Server) Check(ctx context.Context, target uint64) (next uint64, err erro
 		err = s.obstacle(c, target)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("%s: %w (%w)", s.Data, err, ErrRefused)
+		return 0, fmt.Errorf("%s: %w (nothing was changed)", s.Data, err)
 	}
 	return c.next, nil
 }

@@ -113,7 +113,7 @@ func (c *Cluster) skipXIDs(ctx context.Context, n *node) error {
 		}
 	}
 	server := xidskip.Server{Data: n.PgData, Bin: n.PgBin}
-	if next, err := server.Check(ctx, target); err != nil || next+xidskip.Far >= target {
+	if next, err := server.Check(ctx, target); err != nil || !xidskip.IsFar(next, target) {
 		return err
 	}
 	return server.To(ctx, target)

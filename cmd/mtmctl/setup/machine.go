@@ -27,7 +27,8 @@ type Options struct {
 	Config    string  // absolute path of mtmd.toml
 	User      string  // of the operating system, who runs mtmd
 	Server    Server
-	NoRestart bool // leave restarting PostgreSQL and starting mtmd to the operator
+	NoRestart bool   // leave restarting PostgreSQL and starting mtmd to the operator
+	NextXID   uint64 // a new server skips the transaction IDs before it
 }
 
 // Machine is the plan for this machine. Close it after use.

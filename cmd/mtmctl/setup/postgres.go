@@ -127,8 +127,13 @@ func (m *Machine) planPostgres(ctx context.Context) error {
 		return err
 	}
 	m.checks = append(m.checks, m.checkLogin)
-	if restart {
-		return pg.planRestart(ctx, m.o.NoRestart)
+	switch behind, err := pg.isBehind(ctx, m.o.NextXID); {
+	case err != nil:
+		return err
+	case behind:
+		return pg.planRestart(ctx, m.o.NoRestart, m.o.NextXID)
+	case restart:
+		return pg.planRestart(ctx, m.o.NoRestart, 0)
 	}
 	return nil
 }
@@ -185,14 +190,17 @@ func (pg *postgres) planDatabase() {
 	pg.addSQL("CREATE DATABASE "+pgx.Identifier{pg.mtmd.Database}.Sanitize()+" TEMPLATE template0 ENCODING 'UTF8' LOCALE_PROVIDER libc LOCALE 'C.UTF-8'", "")
 }
 
-func (pg *postgres) planRestart(ctx context.Context, byOperator bool) error {
+func (pg *postgres) planRestart(ctx context.Context, byOperator bool, skipTo uint64) error {
 	var configFile string
 	if err := pg.conn.QueryRow(ctx, `SHOW config_file`).Scan(&configFile); err != nil {
 		return err
 	}
 	cgroup, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pg.conn.PgConn().PID()))
 	words := restartCommand(configFile, string(cgroup))
-	if pg.awaitsRestart = byOperator || words == nil; !pg.awaitsRestart {
+	if pg.awaitsRestart = byOperator || words == nil; skipTo != 0 {
+		return pg.planSkip(ctx, words, skipTo)
+	}
+	if !pg.awaitsRestart {
 		pg.addCommand(KindRestart, "PostgreSQL", words...)
 	} else if words != nil {
 		pg.leave("restart PostgreSQL: %s", strings.Join(words, " "))

@@ -16,6 +16,7 @@ import (
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/movein"
 	"mtm/internal/pgpool"
+	"mtm/internal/xidskip"
 	"mtm/logrep"
 	"mtm/referee"
 	"mtm/sql/schema"
@@ -44,6 +45,7 @@ type PrecheckAnswer struct {
 	Facts  *schema.Facts        `json:"facts,omitempty"` // for comparison with the other nodes'
 
 	Occupied []string `json:"occupied,omitempty"` // as admin.NodeChecks.Occupied
+	NextXID  uint64   `json:"next_xid,omitempty"`
 }
 
 // Precheck finds out whether this node could be made part of the cluster that req describes. It changes nothing.
@@ -93,7 +95,8 @@ func (mgr *Manager) Precheck(ctx context.Context, req JoinRequest) (PrecheckAnsw
 		return ans, err
 	}
 	ans.Facts = &facts
-	if !member { // its slot and origins are in use
+	_ = conn.QueryRow(ctx, xidskip.NextSQL).Scan(&ans.NextXID) // the checks below name a version that is too old for it
+	if !member {                                               // its slot and origins are in use
 		ans.Checks = append(ans.Checks, schema.CheckFacts(facts, schema.CheckParams{Nodes: len(req.Nodes), Workers: mgr.cfg.MaxWorkers, MayHoldData: len(req.Nodes) == 1})...)
 		if facts.Superuser { // false for a version that is too old
 			server, err := movein.Read(ctx, conn, facts.Database, facts.User)

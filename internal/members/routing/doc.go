@@ -5,5 +5,6 @@
 // when a former one returns. Other gateways relay their sessions to it over the peer port (relay.go).
 //
 // Each session has a term (router.go), which ends when its leader is no longer the leader. The transactions of a routed session commit
-// like all others, so the nodes stay equal whoever leads. Dense sequences and the order of transaction IDs (xids.go) do need one leader.
+// like all others, so the nodes stay equal whoever leads. Dense sequences and the order of transaction IDs (xids.go) do need one leader,
+// and so do the rows of unlogged tables (unlogged.go).
 package routing

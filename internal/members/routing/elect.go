@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,14 +27,16 @@ const (
 	drainLimit = time.Second            // for the commits in progress at a switchover
 	endLimit   = 5 * time.Second        // for the sessions to end after that
 	passLimit  = 15 * time.Second       // for the next leader to pass the transaction IDs of this one
+	orderLimit = 20 * time.Second       // for any node to pass those of a lost leader; then one leads that has not
 	claimLimit = 5 * time.Second        // for a new leader to claim its transaction IDs; then another takes over
 )
 
 // election fills a vacancy. One goroutine owns it.
 type election struct {
 	*Router
-	vacant time.Time  // since when this node has seen no leader; zero: it sees one
-	named  mtm.NodeID // whom the setting has named since
+	vacant time.Time  // since when this node has seen no leader that serves; zero: it sees one
+	named  mtm.NodeID // whom the setting names
+	since  time.Time  // and since when, in this vacancy
 	next   time.Time  // no attempt before
 }
 
@@ -42,20 +45,23 @@ func (e *election) step(ctx context.Context, now time.Time) {
 	status := e.cfg.Core.Status()
 	if status == nil || status.Status != mtm.StatusOnline {
 		e.vacant = time.Time{}
+		e.overdue.Store(false)
 		return
 	}
 	seen := e.cfg.Settings.Current()
 	id := seen.Leader()
 	member := id != 0 && status.Generation.Members.Has(id)
-	if member && serves(seen.Settings) {
+	if member && serves(seen.Settings) && (id != e.cfg.NodeID || e.hasRange(seen.Settings)) {
 		e.vacant = time.Time{}
+		e.overdue.Store(false)
 		e.vacancy.Store(nil)
 		return
 	}
 	if e.vacant.IsZero() || id != e.named {
-		e.vacant, e.named = now, id
+		e.vacant, e.since, e.named = cmp.Or(e.vacant, now), now, id
 	}
-	lowest, waited := status.Online.With(e.cfg.NodeID).IDs()[0], now.Sub(e.vacant)
+	e.overdue.Store(now.Sub(e.vacant) >= orderLimit)
+	lowest, waited := status.Online.With(e.cfg.NodeID).IDs()[0], now.Sub(e.since)
 	switch {
 	case !seen.Routed && !e.wanted.Load(), now.Before(e.next), lowest != e.cfg.NodeID && waited < electDelay:
 		return

@@ -41,28 +41,39 @@ type Settings interface {
 	Change(ctx context.Context, seen schema.Settings, name schema.Setting, value string) error
 }
 
+// Databases are the replicated ones (databases.Registry).
+type Databases interface {
+	List(ctx context.Context) ([]schema.Database, error)
+	Connect(id mtm.DatabaseID) localpg.ConnectFunc
+}
+
 // Config is what a Router needs.
 type Config struct {
-	NodeID   mtm.NodeID
-	Wait     time.Duration // how long a client waits for a leader
-	Core     Core
-	Settings Settings
-	Dial     func(mtm.NodeID) (*admin.Conn, error)
-	Connect  localpg.ConnectFunc
-	Log      *slog.Logger
+	NodeID    mtm.NodeID
+	Wait      time.Duration // how long a client waits for a leader
+	Core      Core
+	Settings  Settings
+	Databases Databases
+	State     State
+	Dial      func(mtm.NodeID) (*admin.Conn, error)
+	Connect   localpg.ConnectFunc
+	Log       *slog.Logger
 }
 
 // Router implements gateway.Router. It is safe for concurrent use.
 type Router struct {
 	cfg       Config
 	incoming  *listener
-	cancels   chan struct{}         // one entry for each cancel request that is being passed on
-	wanted    atomic.Bool           // a client or a load balancer has asked this node for the leader
-	leaving   atomic.Bool           // see SetLeaving
-	resigning atomic.Bool           // see resign
-	vacancy   atomic.Pointer[error] // why the last election failed; nil: it did not
-	nextXID   atomic.Uint64         // of this node's PostgreSQL, or an earlier one; 0: not known
-	switching sync.Mutex            // held during a switchover
+	cancels   chan struct{}                        // one entry for each cancel request that is being passed on
+	wanted    atomic.Bool                          // a client or a load balancer has asked this node for the leader
+	leaving   atomic.Bool                          // see SetLeaving
+	resigning atomic.Bool                          // see resign
+	vacancy   atomic.Pointer[error]                // why the last election failed; nil: it did not
+	nextXID   atomic.Uint64                        // of this node's PostgreSQL, or an earlier one; 0: not known
+	farFrom   atomic.Uint64                        // the ID that this node has to pass, if it is far behind that; else 0
+	overdue   atomic.Bool                          // no leader has served for orderLimit
+	settled   atomic.Pointer[settings.Appointment] // for which the unlogged tables are as they should be
+	switching sync.Mutex                           // held during a switchover
 
 	mu       sync.Mutex
 	terms    map[*term]struct{}
@@ -79,7 +90,9 @@ type term struct {
 
 // New makes a Router. It starts no goroutine.
 func New(cfg Config) *Router {
-	return &Router{cfg: cfg, incoming: newListener(), cancels: make(chan struct{}, maxCancels), terms: map[*term]struct{}{}}
+	r := &Router{cfg: cfg, incoming: newListener(), cancels: make(chan struct{}, maxCancels), terms: map[*term]struct{}{}}
+	r.settled.Store(&settings.Appointment{})
+	return r
 }
 
 // Leader is the leader; 0: there is none, or this node does not serve and cannot know.
@@ -195,7 +208,7 @@ func (r *Router) checkTerms() {
 	}
 }
 
-// Run ends terms, elects leaders and keeps transaction IDs in order until ctx ends.
+// Run ends terms, elects leaders, empties unlogged tables and keeps transaction IDs in order until ctx ends.
 func (r *Router) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return retry.Every(ctx, checkEvery, r.checkTerms) })
@@ -208,6 +221,10 @@ func (r *Router) Run(ctx context.Context) error {
 		x := xids{Router: r, pg: pgpool.Keep(connect, xidsSetup, time.Minute)}
 		defer x.pg.Close()
 		return retry.Every(ctx, checkEvery, func() { x.step(ctx) })
+	})
+	g.Go(func() error {
+		u := unlogged{Router: r, empty: r.emptyUnlogged}
+		return retry.Every(ctx, checkEvery, func() { u.step(ctx, time.Now()) })
 	})
 	return g.Wait()
 }

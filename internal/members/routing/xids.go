@@ -11,9 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/node/events"
 	"mtm/internal/node/settings"
+	"mtm/internal/operator/overview"
 	"mtm/internal/pgpool"
 	"mtm/internal/retry"
+	"mtm/internal/xidskip"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )
@@ -21,29 +24,23 @@ import (
 // While the cluster's route is leader, transaction IDs do not go back when the leader changes. The leader claims a range of them in a
 // setting, and commits none beyond it. The other nodes use up their own IDs until they have passed that range, and only such a node
 // becomes the leader. So nothing need be known of a leader that is lost.
+//
+// Passing can take days. So a node that is far behind warns, and if nobody has passed within orderLimit, one leads all the same and says so.
 
-var (
-	taskXIDs = retry.Task{
-		Failure: "could not keep transaction IDs in order", Level: slog.LevelWarn,
-		Hint: "Remove the cause. Meanwhile this node cannot become the leader, or as the leader refuses commits once its range is used up.",
-	}
-	taskBehind = retry.Task{
-		Failure: "this node cannot become the leader yet", Level: slog.LevelWarn,
-		Hint: "Wait: it passes tens of thousands of transaction IDs a second. To do without their order, run mtmctl route local.",
-	}
-)
+var taskXIDs = retry.Task{
+	Failure: "could not keep transaction IDs in order", Level: slog.LevelWarn,
+	Hint: "Remove the cause. Meanwhile this node cannot become the leader, or as the leader refuses commits once its range is used up.",
+}
 
 const (
 	leastRange = 1 << 15                // IDs that a leader claims ahead. The other nodes pass them in about a second
 	rangeLasts = 10 * time.Second       // a range is larger if the leader would use it up sooner
 	usageEvery = 200 * time.Millisecond // how often the leader looks at its IDs
 	passAtOnce = 10_000                 // IDs, before a pause; always as many, so that pg_stat_statements gets one entry
-	farBehind  = 1_000_000              // IDs, from which on the node warns
 	xidsLimit  = 20 * time.Second       // for one step
 
-	nextXIDSQL = "SELECT pg_snapshot_xmax(pg_current_snapshot())::pg_catalog.text::pg_catalog.int8"
-	passSQL    = "DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM pg_current_xact_id()::pg_catalog.xid8; COMMIT; END LOOP; END $$"
-	xidsSetup  = "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; SET synchronous_commit = off"
+	passSQL   = "DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM pg_current_xact_id()::pg_catalog.xid8; COMMIT; END LOOP; END $$"
+	xidsSetup = "SET search_path = pg_catalog, pg_temp; SET default_transaction_isolation = 'read committed'; SET synchronous_commit = off"
 )
 
 // xids is this node's part in that. One goroutine runs it.
@@ -57,6 +54,7 @@ func (x *xids) step(ctx context.Context) {
 	seen := x.cfg.Settings.Current().Settings
 	if status := x.cfg.Core.Status(); seen.Route() != schema.RouteLeader || status == nil || status.Status != mtm.StatusOnline {
 		x.nextXID.Store(0) // PostgreSQL may come back with another
+		x.farFrom.Store(0)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, xidsLimit)
@@ -65,10 +63,15 @@ func (x *xids) step(ctx context.Context) {
 	switch claimed, leads := seen.XIDRange(), x.Leader() == x.cfg.NodeID; {
 	case leads && x.owns(claimed):
 		err = x.extend(ctx, seen)
+	case leads && x.nextXID.Load() != 0 && x.behind(seen) == nil:
+		err = x.claim(ctx, seen)
 	case x.nextXID.Load() < max(claimed.Limit, 1):
 		err = x.pass(ctx, claimed.Limit)
-	case leads:
-		err = x.claim(ctx, seen)
+	}
+	if claimed := seen.XIDRange(); !x.owns(claimed) && xidskip.IsFar(x.nextXID.Load(), claimed.Limit) {
+		x.farFrom.Store(claimed.Limit)
+	} else {
+		x.farFrom.Store(0)
 	}
 	if err != nil && !errors.Is(err, settings.ErrChanged) && !errors.Is(err, context.Canceled) {
 		taskXIDs.Failed(x.cfg.Log, err)
@@ -83,7 +86,7 @@ func (x *xids) read(ctx context.Context, first string) (next uint64, err error) 
 				return err
 			}
 		}
-		return conn.QueryRow(ctx, nextXIDSQL).Scan(&next)
+		return conn.QueryRow(ctx, xidskip.NextSQL).Scan(&next)
 	})
 	if err == nil {
 		x.nextXID.Store(next)
@@ -99,11 +102,21 @@ func (x *xids) pass(ctx context.Context, limit uint64) error {
 	if err != nil || next >= limit || !known { // it may turn out to be the leader's own range
 		return err
 	}
-	if limit-next > farBehind {
-		taskBehind.Failed(x.cfg.Log, errBehind(x.cfg.NodeID, limit-next))
-	}
 	_, err = x.read(ctx, fmt.Sprintf(passSQL, passAtOnce))
 	return err
+}
+
+// Problems warns while this node is far behind the leader. It never blocks.
+func (r *Router) Problems() []overview.Warning {
+	limit := r.farFrom.Load()
+	if limit == 0 {
+		return nil
+	}
+	return []overview.Warning{{
+		Severity: overview.Warn, Code: overview.CodeConfiguration,
+		Message: fmt.Sprintf("its transaction IDs are far behind the leader's: a failover to it takes %v, and they go back", orderLimit),
+		Hint:    fmt.Sprintf("It passes some ten thousand a second, and has %d to go. To be faster: %s", limit-min(limit, r.nextXID.Load()), xidskip.Hint(limit)),
+	}}
 }
 
 func errBehind(node mtm.NodeID, by uint64) error {
@@ -116,7 +129,12 @@ func (x *xids) claim(ctx context.Context, seen schema.Settings) error {
 	if err != nil {
 		return err
 	}
-	return x.cfg.Settings.Change(ctx, seen, schema.SettingXIDRange, schema.XIDRange{Leader: x.cfg.NodeID, First: next, Limit: next + leastRange}.String())
+	err = x.cfg.Settings.Change(ctx, seen, schema.SettingXIDRange, schema.XIDRange{Leader: x.cfg.NodeID, First: next, Limit: next + leastRange}.String())
+	if last := seen.XIDRange().Limit; err == nil && next < last {
+		x.cfg.Log.Error("transaction IDs have gone back, since no node had passed those of the last leader: reset the readers that follow them",
+			events.Key, overview.EventWarning, "from", last, "to", next)
+	}
+	return err
 }
 
 // extend raises the limit once half of what is needed ahead is gone.
@@ -145,7 +163,7 @@ func (r *Router) owns(claimed schema.XIDRange) bool {
 // behind says why this node cannot become the leader now; nil: it can.
 func (r *Router) behind(seen schema.Settings) error {
 	claimed, next := seen.XIDRange(), r.nextXID.Load()
-	if seen.Route() != schema.RouteLeader || r.owns(claimed) || next >= claimed.Limit {
+	if r.hasRange(seen) || next >= claimed.Limit || next != 0 && r.overdue.Load() {
 		return nil
 	}
 	return errBehind(r.cfg.NodeID, claimed.Limit-next)
@@ -153,11 +171,18 @@ func (r *Router) behind(seen schema.Settings) error {
 
 // unready says why this node, if it is the leader, takes no session yet; nil: it does.
 func (r *Router) unready() error {
-	seen := r.cfg.Settings.Current().Settings
-	if seen.Route() != schema.RouteLeader || r.owns(seen.XIDRange()) {
-		return nil
+	switch seen := r.cfg.Settings.Current(); {
+	case !r.hasRange(seen.Settings):
+		return cmp.Or(r.behind(seen.Settings), fmt.Errorf("node %d has not claimed its range of transaction IDs yet", r.cfg.NodeID))
+	case !r.isSettled(seen):
+		return fmt.Errorf("node %d has not emptied its unlogged tables yet", r.cfg.NodeID)
 	}
-	return cmp.Or(r.behind(seen), fmt.Errorf("node %d has not claimed its range of transaction IDs yet", r.cfg.NodeID))
+	return nil
+}
+
+// hasRange reports whether this node owns the range, if the leader needs one.
+func (r *Router) hasRange(seen schema.Settings) bool {
+	return seen.Route() != schema.RouteLeader || r.owns(seen.XIDRange())
 }
 
 // serves reports whether the leader has claimed its range, if it needs one.

@@ -60,7 +60,14 @@ type Cluster struct {
 // Values is what the cache holds. The map must not be changed.
 type Values struct {
 	schema.Settings
-	Routed bool // the cluster, a role or a database has mtm.route = leader
+	Routed      bool // the cluster, a role or a database has mtm.route = leader
+	Appointment Appointment
+}
+
+// Appointment is one writing of the setting leader; zero: there is none. A node that leads again has another.
+type Appointment struct {
+	Leader mtm.NodeID `json:"leader"`
+	XID    uint32     `json:"xid"` // of the transaction that wrote it on this node
 }
 
 type reading struct {
@@ -130,6 +137,11 @@ func (c *Cluster) refresh() (schema.Settings, error) {
 		if now.Settings, err = schema.ReadSettings(ctx, conn); err != nil {
 			return err
 		}
+		if now.Leader() != 0 {
+			if err := conn.QueryRow(ctx, appointmentSQL).Scan(&now.Appointment.Leader, &now.Appointment.XID); err != nil {
+				return err
+			}
+		}
 		return conn.QueryRow(ctx, routedSQL, now.Route() == schema.RouteLeader).Scan(&now.Routed)
 	})
 	if err != nil {
@@ -138,6 +150,8 @@ func (c *Cluster) refresh() (schema.Settings, error) {
 	c.last.Store(now)
 	return now.Settings, nil
 }
+
+const appointmentSQL = `SELECT value::int, xmin FROM mtm.cluster_settings WHERE name = 'leader'`
 
 const routedSQL = `SELECT $1 OR EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c WHERE pg_catalog.lower(c) = 'mtm.route=leader')`
 

@@ -127,6 +127,7 @@ func PrecheckAddWith(ctx context.Context, fresh Node, nodes []Node, o AddOptions
 	}
 	if theirs.Facts != nil && own.Facts != nil {
 		facts := map[mtm.NodeID]schema.Facts{mtm.NodeID(st.NodeID): *theirs.Facts, mtm.NodeID(fresh.ID): *own.Facts}
+		together.Checks = append(together.Checks, checkXIDs(fresh.ID, own.NextXID, theirs.NextXID)...)
 		for _, c := range schema.Compare(facts) {
 			if c.Name == "same_roles" || c.Name == "same_owner" || c.Name == "same_database_settings" { // they are copied
 				continue

@@ -58,7 +58,8 @@ type NodeChecks struct {
 	Checks []Check `json:"checks"`
 	Err    string  `json:"error,omitempty"`
 
-	Facts *schema.Facts `json:"facts,omitempty"` // what is compared between nodes
+	Facts   *schema.Facts `json:"facts,omitempty"`    // what is compared between nodes
+	NextXID uint64        `json:"next_xid,omitempty"` // of its server, with the epoch; 0: not known
 
 	Occupied []string `json:"occupied,omitempty"` // of PrecheckAll: the databases beside the home that are not empty
 }

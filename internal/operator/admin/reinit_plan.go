@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/xidskip"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )
@@ -144,11 +145,12 @@ func (plan *ReinitPlan) checkCopy(ctx context.Context, node Node, nodes int, o R
 	}
 	facts := map[mtm.NodeID]schema.Facts{}
 	var donor *schema.Facts
+	var nextXID uint64
 	for i, n := range peers {
 		var theirs NodeChecks
 		if !n.Away && n.Admin.Call(ctx, "precheck", request{NodeID: n.ID, Nodes: peers}, &theirs) == nil && theirs.Facts != nil {
 			if facts[mtm.NodeID(n.ID)] = *theirs.Facts; says[i].Status == string(mtm.StatusOnline) {
-				donor = theirs.Facts
+				donor, nextXID = theirs.Facts, max(nextXID, theirs.NextXID)
 			}
 		}
 	}
@@ -167,6 +169,9 @@ func (plan *ReinitPlan) checkCopy(ctx context.Context, node Node, nodes int, o R
 			"upgrade that mtmd first, or save such data with pg_dump")
 		unknown.Severity = string(schema.Warning)
 		state.Checks = append(state.Checks, unknown)
+	}
+	if nextXID > xidskip.Far {
+		state.Checks = append(state.Checks, checkXIDs(node.ID, NextXID(ctx, node), nextXID)...)
 	}
 	return append(state.Checks, compareCopy(state, *donor, facts)...), donors, nil
 }

@@ -121,11 +121,17 @@ func statusOf(ctx context.Context, n admin.Node) (s standing, err error) {
 	return s, err
 }
 
-// form does this node's part in completing the cluster, until ctx ends.
-func (n *node) form(ctx context.Context) {
+// form does this node's part in completing the cluster, until ctx ends. It calls stop with a behindError.
+func (n *node) form(ctx context.Context, stop context.CancelCauseFunc) {
 	_ = retry.Every(ctx, lookEvery, func() {
 		n.withNodes(ctx, func(self admin.Node, others []admin.Node) error {
 			own, err := statusOf(ctx, self)
+			if err == nil && len(own.Configured) == 0 {
+				if behind, is := errors.AsType[behindError](checkXIDs(ctx, self, others)); is {
+					stop(behind)
+					return nil
+				}
+			}
 			switch {
 			case err != nil:
 				return fmt.Errorf("waiting for this node to answer at its address in MTM_NODES: %w", err)
@@ -199,6 +205,9 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 		return nil
 	case state.Database != n.database || !slices.Contains(state.Roles, n.user):
 		return fmt.Errorf("node %d needs POSTGRES_DB=%s and POSTGRES_USER=%s: start it with those, and an empty volume", fresh.ID, n.database, n.user)
+	}
+	if err := checkXIDs(ctx, fresh, members); err != nil {
+		return fmt.Errorf("waiting for node %d: %w", fresh.ID, err)
 	}
 	plan, err := admin.PlanReinit(ctx, fresh, members, admin.ReinitOptions{})
 	switch {

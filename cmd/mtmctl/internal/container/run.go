@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"mtm/internal/retry"
+	"mtm/internal/xidskip"
 )
 
 const (
@@ -64,17 +65,34 @@ func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger
 	if err := n.writeClientPassword(); err != nil {
 		return err
 	}
+	for {
+		skipTo, err := n.serve(ctx, hup)
+		if err != nil || skipTo == 0 {
+			return err
+		}
+		n.log.Info("skipping to the cluster's transaction IDs", "next", skipTo)
+		if err := (xidskip.Server{Data: n.data}).AsLastStarted().To(ctx, skipTo); ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// serve runs PostgreSQL and mtmd. It also stops them if the node must skip to a transaction ID, and gives that.
+func (n *node) serve(ctx context.Context, hup <-chan os.Signal) (skipTo uint64, _ error) {
 	postgres, err := n.startPostgres()
 	if err != nil {
-		return err
+		return 0, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	var forming sync.WaitGroup
-	forming.Go(func() { n.form(ctx) })
+	forming.Go(func() { n.form(ctx, cancel) })
 	err = n.keepDaemon(ctx, postgres, hup)
-	cancel()
+	cancel(nil)
 	forming.Wait()
-	return errors.Join(err, postgres.stop(syscall.SIGINT))
+	behind, _ := errors.AsType[behindError](context.Cause(ctx))
+	return behind.target, errors.Join(err, postgres.stop(syscall.SIGINT))
 }
 
 // startPostgres leaves the TCP port to the gateway.
