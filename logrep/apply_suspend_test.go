@@ -188,3 +188,13 @@ func TestRenamesBehindRows(t *testing.T) {
 		require.Equal(t, 85, p.Same("member"))
 	})
 }
+
+func TestChecksThatHideWhatTheyDo(t *testing.T) {
+	p := newPair(t, `CREATE TABLE trail (n int); CREATE FUNCTION logs() RETURNS bool LANGUAGE sql AS 'INSERT INTO public.trail VALUES (1) RETURNING true';
+		CREATE FUNCTION wrapped(int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.logs(); END'; CREATE DOMAIN logged AS int CHECK (logs());
+		CREATE TABLE by_wrapper (i int CHECK (wrapped(i))); CREATE TABLE by_cast (i int CHECK (i::logged > 0));
+		CREATE TABLE by_row (at timestamptz CHECK ((at, 1) > (date '2026-05-02', 0)))`)
+	p.Commit("INSERT INTO by_wrapper VALUES (1)", "INSERT INTO by_cast VALUES (1)",
+		"SET LOCAL TimeZone = 'Europe/Berlin'", "INSERT INTO by_row VALUES ('2026-05-02 00:30')")
+	require.Equal(t, 3, p.Same("trail", "by_row"))
+}

@@ -104,8 +104,11 @@ func (t *capturedTxn) change(subxid uint32, kind byte, body []byte, rels ...*rel
 
 // said takes what was certainly said by mtm itself: DDL travels, mtm's own notes to itself are heeded.
 func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
-	t.subxacts.steers(subxid)
+	if m.Prefix != payload.PrefixDerive {
+		t.subxacts.steers(subxid)
+	}
 	switch m.Prefix {
+	case payload.PrefixDerive: // no change by itself
 	case payload.PrefixDDL:
 		if err := t.sendDDL(); err != nil {
 			return err

@@ -36,6 +36,7 @@ type Recoverer struct {
 
 	startPath map[mtm.DatabaseID]string // of the next session; only Run looks
 	failedIn  mtm.DatabaseID            // likewise
+	leads     mtm.GID                   // must be the first of its group: see executor.UnsetError
 
 	more chan struct{} // the queue is not empty
 	warm chan struct{} // it is about to be filled
@@ -115,6 +116,10 @@ func (r *Recoverer) Run(ctx context.Context) error {
 			}
 			if needed, ok := errors.AsType[*executor.StartPathError](err); ok {
 				r.startPath[r.failedIn] = needed.Path
+				continue
+			}
+			if unset, ok := errors.AsType[*executor.UnsetError](err); ok {
+				r.leads = unset.GID
 				continue
 			}
 			r.cfg.Retrying(taskConnect, err)
@@ -310,7 +315,7 @@ func (r *Recoverer) next(limit int) []executor.RecoverJob {
 		if !slices.Contains(databases, job.Payload.Database) {
 			databases = append(databases, job.Payload.Database)
 		}
-		if n > 0 && (alone(job) || bytes > groupBytes || len(databases) > groupDatabases) {
+		if n > 0 && (alone(job) || job.GID == r.leads && !r.leads.IsZero() || bytes > groupBytes || len(databases) > groupDatabases) {
 			break
 		}
 		n++

@@ -4,6 +4,17 @@
 CREATE OR REPLACE FUNCTION mtm.is_empty(rel regclass, btree boolean DEFAULT false) RETURNS boolean LANGUAGE sql VOLATILE
 RETURN pg_relation_size(rel, 'main') <= CASE WHEN btree THEN current_setting('block_size')::int ELSE 0 END;
 
+-- Whether a column holds regclass or another OID alias type, at any depth. Other nodes then need the whole old row (executor/dangling.go),
+-- which PostgreSQL does not give of a table with a virtual column.
+CREATE OR REPLACE FUNCTION mtm.holds_alias(rel oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (WITH RECURSIVE used (typ) AS (
+            SELECT reltype FROM pg_class WHERE oid = rel AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 'v')
+            UNION SELECT unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0))
+            FROM used, LATERAL (SELECT * FROM pg_type WHERE oid = typ OFFSET 0) t)
+        SELECT FROM used WHERE typ < 16384 AND starts_with(ltrim(format_type(typ, -1), '"'), 'reg'));
+END $$;
+
 -- Every replicated table needs a replica identity: without one the publication makes PostgreSQL refuse UPDATE and DELETE. Who
 -- has no key gets FULL; who gets a key later goes back to it, unless the user chose FULL himself. This says what is to be
 -- done for a table and for what inherits from it: a partition loses its key with its parent. The exception lets go of the lock on
@@ -14,7 +25,8 @@ BEGIN
     -- The commonest case, without a subtransaction: a table with a plain primary key, of which mtm.full_identity cannot have a row.
     PERFORM FROM pg_class c WHERE c.oid = rel AND c.relreplident = 'd' AND NOT c.relhassubclass
         AND EXISTS (SELECT FROM pg_index x WHERE x.indrelid = rel AND x.indisprimary AND x.indisvalid AND x.indimmediate)
-        AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = rel AND a.attnum > 0 AND a.attgenerated <> '');
+        AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = rel AND a.attnum > 0
+            AND (a.attgenerated <> '' OR a.atttypid >= 10000 OR strpos(format_type(a.atttypid, -1), 'reg') > 0));
     IF FOUND AND mtm.is_empty('mtm.full_identity') THEN
         RETURN;
     END IF;
@@ -23,7 +35,7 @@ BEGIN
     ), t AS (
         SELECT c.oid, c.relreplident AS ident,
             EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND x.indisvalid AND x.indimmediate
-                AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary END
+                AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary AND NOT mtm.holds_alias(c.oid) END
                 -- before 18 generated columns are not decoded, and where rows are applied they are not written
                 AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '' AND a.attnum = ANY (x.indkey))) AS has_key
         FROM family f, LATERAL (SELECT * FROM pg_class WHERE oid = f.member OFFSET 0) c
@@ -495,4 +507,6 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.is_empty, mtm.who_ddl, mtm.nested_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;
+SELECT mtm.set_identities(); -- an older release had other rules
+
+REVOKE ALL ON FUNCTION mtm.is_empty, mtm.holds_alias, mtm.who_ddl, mtm.nested_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

@@ -90,6 +90,8 @@ var (
 	setvalSQL string
 	//go:embed light.sql
 	lightSQL string
+	//go:embed derive.sql
+	deriveSQL string
 	//go:embed rowlocks.sql
 	rowLocksSQL string
 	//go:embed index.sql
@@ -103,7 +105,7 @@ var (
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
 	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
-	sequencesDDLSQL, rolesSQL, clausesSQL, ddlSQL, describeSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
+	sequencesDDLSQL, rolesSQL, clausesSQL, ddlSQL, describeSQL, deriveSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, protectSQL,
 }
 

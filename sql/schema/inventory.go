@@ -123,7 +123,7 @@ func dependents(ctx context.Context, conn *pgx.Conn) (names []string, err error)
 			FROM members m JOIN pg_depend d ON (d.refclassid, d.refobjid) = (m.classid, m.objid), pg_identify_object(d.classid, d.objid, 0) o
 			WHERE d.deptype = 'n' AND o.identity !~ '(^| on | for )mtm[.]'
 				AND (d.classid, d.objid) NOT IN (SELECT tableoid, oid FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_'
-					UNION ALL SELECT tableoid, oid FROM pg_trigger WHERE tgfoid IN ('mtm.watch'::regproc, 'mtm.truncated'::regproc))
+					UNION ALL SELECT tableoid, oid FROM pg_trigger WHERE tgfoid IN ('mtm.watch'::regproc, 'mtm.truncated'::regproc, to_regproc('mtm.tell_settings')))
 			ORDER BY 1 LIMIT $1)`, listLimit).Scan(&names)
 	if err != nil {
 		return nil, fmt.Errorf("list what depends on schema mtm: %w", err)

@@ -10,29 +10,33 @@ DECLARE
     head text;
     query text;
     rows text[];
+    generated text[]; -- apart from the rows, where older releases pass them over
     one text;
     bytes bigint := 0;
     first boolean := true;
 BEGIN
-    SELECT json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'view', c.relkind = 'm', 'columns', coalesce(a.columns, '[]'))::text,
-        format('SELECT to_json(ARRAY[%s]::text[])::text FROM t', a.list) INTO head, query
+    SELECT json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'view', c.relkind = 'm', 'columns', coalesce(a.columns, '[]'), 'generated', a.stored,
+            'settings', (SELECT json_object_agg(s, current_setting(s, true)) FROM unnest(mtm.derived_with(rel)) s WHERE s ~ '[.]|lc_time|lc_numeric|search_config|xmlbinary'))::text,
+        format('SELECT concat(to_json(ARRAY[%s]::text[]), chr(10), to_json(ARRAY[%s]::text[])) FROM t', a.list, a.stored_list) INTO head, query
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace, LATERAL (
-        SELECT json_agg(json_build_object('name', a.attname, 'type', a.atttypid::bigint) ORDER BY a.attnum) AS columns,
-            string_agg(format('CASE WHEN %1$I IS DISTINCT FROM NULL THEN concat(%1$I) COLLATE "C" END', a.attname), ',' ORDER BY a.attnum) AS list
-        FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '') a
+        SELECT json_agg(col) FILTER (WHERE plain) AS columns, string_agg(value, ',') FILTER (WHERE plain) AS list,
+            json_agg(col) FILTER (WHERE NOT plain) AS stored, string_agg(value, ',') FILTER (WHERE NOT plain) AS stored_list
+        FROM (SELECT attgenerated = '', json_build_object('name', attname, 'type', atttypid::bigint), format('CASE WHEN %1$I IS DISTINCT FROM NULL THEN concat(%1$I) COLLATE "C" END', attname)
+            FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+                AND (attgenerated = '' OR attgenerated = 's' AND mtm.derived_with(rel) IS NOT NULL) ORDER BY attnum) x (plain, col, value)) a
     WHERE c.oid = rel;
     IF query IS NULL THEN
         RETURN;
     END IF;
-    FOR one IN SELECT * FROM mtm.read_as(rel, query) LOOP
-        IF bytes > 262144 THEN
-            PERFORM mtm.say('mtm.rows', format('{"head":%s,"first":%s,"rows":[%s]}', head, to_json(first), array_to_string(rows, ',')));
-            rows := '{}'; bytes := 0; first := false;
+    FOR one IN SELECT * FROM mtm.read_as(rel, query) UNION ALL SELECT NULL LOOP
+        IF bytes > 262144 OR one IS NULL THEN
+            PERFORM mtm.say('mtm.rows', format('{"head":%s,"first":%s,"rows":[%s],"generated":[%s]}', head, to_json(first), array_to_string(rows, ','), array_to_string(generated, ',')));
+            rows := '{}'; generated := '{}'; bytes := 0; first := false;
         END IF;
-        rows := array_append(rows, one);
+        rows := array_append(rows, split_part(one, E'\n', 1));
+        generated := array_append(generated, nullif(split_part(one, E'\n', 2), '[]'));
         bytes := bytes + length(one);
     END LOOP;
-    PERFORM mtm.say('mtm.rows', format('{"head":%s,"first":%s,"rows":[%s]}', head, to_json(first), array_to_string(rows, ',')));
 END $$;
 
 -- Whether an expression, as a catalog has its tree, may give another value on another node. A constant may have been 'now', and a user's function
@@ -93,13 +97,13 @@ BEGIN
     WHERE c.relispartition AND c.relpersistence <> 't' HAVING count(*) > 0;
 END $$;
 
--- Whether a rewrite is known to give the same rows on all nodes: it adds no column but generated ones, and a new type is a cast of PostgreSQL's
+-- Whether a rewrite is known to give the same rows on all nodes: it adds no column but generated ones that no setting changes, and a new type is a cast of PostgreSQL's
 -- own that reads no catalog and no clock. before has the former types of the columns that the command has changed, by their numbers.
 CREATE OR REPLACE FUNCTION mtm.rewrites_alike(rel oid, retypes boolean, before jsonb) RETURNS boolean LANGUAGE sql VOLATILE AS $$
     SELECT (NOT retypes OR mtm.has_clause('casts')) AND NOT EXISTS (SELECT FROM pg_attribute a, CAST(before ->> a.attnum::text AS oid) was
-        WHERE a.attrelid = rel AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND mtm.written_since(a.xmin, a.cmin, (mtm.state()).since)
-            AND (was = a.atttypid AND (was < 16384 OR NOT retypes)
-                OR NOT EXISTS (SELECT FROM pg_cast WHERE (castsource, casttarget) = (was, a.atttypid) AND oid >= 16384)
+        WHERE a.attrelid = rel AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR mtm.derived_with(rel) IS NOT NULL) AND mtm.written_since(a.xmin, a.cmin, (mtm.state()).since)
+            AND (was = a.atttypid AND a.attgenerated = '' AND (was < 16384 OR NOT retypes)
+                OR a.attgenerated = '' AND NOT EXISTS (SELECT FROM pg_cast WHERE (castsource, casttarget) = (was, a.atttypid) AND oid >= 16384)
                 AND (ARRAY[was, a.atttypid]::regtype[] <@ '{bool,int2,int4,int8,float4,float8,numeric,text,varchar,bpchar,bytea,uuid,json,jsonb}'
                     OR ARRAY[was, a.atttypid]::regtype[] <@ '{date,timestamp,timestamptz}')) IS NOT TRUE)
 $$;

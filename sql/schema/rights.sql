@@ -92,7 +92,7 @@ BEGIN
                 ELSE (SELECT refobjid FROM pg_shdepend WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
                     AND classid = u.class AND objid = u.id AND deptype = 'o') END
             LEFT JOIN LATERAL (SELECT CASE WHEN p.prosqlbody IS NULL THEN p.prosrc END AS body, p.proconfig,
-                    l.lanname NOT IN ('sql', 'plpgsql') OR p.prosrc ~* '\mexecute\M|u&"' AS computes
+                    l.lanname NOT IN ('sql', 'plpgsql') OR p.prosrc ~* '\m(execute|\w+_to_xml\w*|ts_stat|ts_rewrite)\M|u&"' AS computes
                 FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang -- SECURITY DEFINER has its owner's rights on every node
                 WHERE u.class = 'pg_proc'::regclass AND p.oid = u.id AND l.lanname NOT IN ('c', 'internal') AND NOT p.prosecdef
                     AND p.pronamespace <> 'mtm'::regnamespace OFFSET 0) f ON true;

@@ -78,6 +78,8 @@ func TestOneBusyCluster(t *testing.T) {
 		{"roles that DO makes and changes", rolesInDo},
 		{"a dropped role owns nothing", droppedRoleOwnsNothing},
 		{"rights on all tables", rightsOfMany},
+		{"peers derive what the origin derived", derivedAlike},
+		{"rows that name dropped objects", danglingAliases},
 	})
 }
 

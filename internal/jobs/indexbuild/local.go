@@ -126,6 +126,10 @@ func (svc *Service) build(ctx context.Context, x *mtmpb.HiddenIndex) error {
 		if err := dropByID(ctx, conn, x.GetId()); err != nil { // of an earlier attempt
 			return err
 		}
+		// Rows that other nodes write meanwhile get entries too, and need their settings.
+		if _, err := conn.Exec(ctx, "SELECT mtm.watch_settings(to_regclass($1), $2)", x.GetTable(), x.GetText()); err != nil {
+			return err
+		}
 		if err := becomeClient(ctx, conn, x, index); err != nil {
 			return err
 		}

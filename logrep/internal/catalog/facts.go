@@ -19,7 +19,14 @@ type TableFacts struct {
 	Equal   map[string]IndexEquality `json:"equal"` // by column
 	Checks  CheckKind                `json:"checks"`
 	Replays bool                     `json:"replays"` // a user's trigger or rule would fire again here
+
+	Derives  bool                  `json:"derives"`  // an index, a generated column or its partition key may depend on settings
+	Rechecks string                `json:"rechecks"` // its deferrable exclusion constraints, as SET CONSTRAINTS names them
+	Aliases  map[string][]TypePath `json:"aliases"`  // by column: where it holds regclass or another OID alias type
 }
+
+// TypePath leads from a value to parts of it. A step is a field's number, from 1, or 0 for all elements of an array.
+type TypePath []int
 
 // Rights says with whose rights a table is planned, read and written. The zero value is for one that only superusers control.
 type Rights struct {
@@ -82,5 +89,5 @@ const (
 	checksNone      CheckKind = iota
 	ChecksImmutable           // a failure means that the nodes' definitions differ
 	ChecksUnstable            // one is NOT VALID, or uses more than PostgreSQL's own immutable functions
-	ChecksVolatile            // one calls a user's volatile function
+	ChecksVolatile            // one may write
 )

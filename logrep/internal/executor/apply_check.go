@@ -56,7 +56,8 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
       AND t.tgfoid = 'pg_catalog.unique_key_recheck'::pg_catalog.regproc),
   'rights', mtm.rights_on(r.oid), 'calls', ` + callsSQL + `,
   'fires', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R')
-      AND t.tgfoid <> 'pg_catalog.unique_key_recheck'::pg_catalog.regproc),
+      AND t.tgfoid <> 'pg_catalog.unique_key_recheck'::pg_catalog.regproc AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('mtm.tell_settings')),
+  'derives', ` + derivesSQL + `, 'rechecks', ` + rechecksSQL + `, 'aliases', ` + aliasesSQL + `,
   'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.json_build_object('name', pg_catalog.format('%I.%I', n.nspname, y.typname),
         'oid', y.oid::pg_catalog.int8, 'array', CASE y.typdelim WHEN ',' THEN y.typarray::pg_catalog.int8 ELSE 0 END)) FROM pg_catalog.pg_attribute a
       JOIN pg_catalog.pg_type y ON y.oid = a.atttypid JOIN pg_catalog.pg_namespace n ON n.oid = y.typnamespace
@@ -164,7 +165,7 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		if !reflect.DeepEqual(rel.facts, facts) {
 			rel.stmts = map[string]*applyStmt{}
 		}
-		rel.facts = facts
+		rel.facts, rel.aliases = facts, facts.Aliases
 		if err := t.learnActor(rel); err != nil {
 			return err
 		}
@@ -180,6 +181,14 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 			}
 		}
 	}
+	if rel.derived.writer != t.writer {
+		if err := t.learnActor(rel); err != nil {
+			return err
+		}
+	}
+	if rel.derives && rel.facts.Rechecks != "" && rel.as.may(toInsert) && !slices.Contains(t.rechecks, rel) {
+		t.rechecks = append(t.rechecks, rel)
+	}
 	if rel.facts.Deferrable && !t.deferred {
 		t.deferred = true
 		t.sendOnce("SET CONSTRAINTS ALL DEFERRED", sentStmt{})
@@ -191,7 +200,7 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 // for the end.
 func (t *applyTxn) settle() {
 	if t.deferred {
-		t.deferred = false
+		t.deferred, t.rechecks = false, nil
 		t.runners.called = true
 		t.queue(t.statement("SELECT mtm.check_deferred($1, true)"), [][]byte{t.serverPath}, sentStmt{})
 	}

@@ -23,7 +23,7 @@ func (t *applyTxn) insertAll(rel *applyRel, bodies [][]byte) error {
 		if err != nil {
 			return err
 		}
-		if err := t.insertRow(rel, row); err != nil {
+		if err := t.insertRow(rel, rel.store(row)); err != nil {
 			return err
 		}
 	}
@@ -42,7 +42,7 @@ func (t *applyTxn) copyRows(rel *applyRel, bodies [][]byte) error {
 		if err != nil {
 			return err
 		}
-		if buf, err = appendCopyRow(buf, row); err != nil {
+		if buf, err = appendCopyRow(buf, rel.store(row)); err != nil {
 			return err
 		}
 	}

@@ -29,8 +29,8 @@ func (rel *applyRel) contentKeySQL() string {
 	parts := make([]string, len(rel.Columns))
 	for i, c := range rel.Columns {
 		col := "t." + postgres.QuoteIdent(c.Name)
-		parts[i] = "CASE WHEN " + col + " IS DISTINCT FROM NULL THEN 'v'" + concatOp + "pg_catalog.replace(pg_catalog.concat(" + col +
-			`) COLLATE pg_catalog."C", '|', '||')` + concatOp + `'|.' ELSE 'n' END`
+		parts[i] = "CASE WHEN " + col + " IS DISTINCT FROM NULL THEN 'v'" + concatOp + "pg_catalog.replace(" + rel.textOf(i, col) +
+			`, '|', '||')` + concatOp + `'|.' ELSE 'n' END`
 	}
 	return "(" + strings.Join(parts, concatOp) + `) COLLATE pg_catalog."C"`
 }

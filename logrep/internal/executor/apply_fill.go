@@ -16,17 +16,23 @@ import (
 // place of what its text makes here. With First, all that is there goes before.
 type rowsMessage struct {
 	Head struct {
-		V       int    `json:"v"` // 1
-		Schema  string `json:"schema"`
-		Name    string `json:"name"`
-		View    bool   `json:"view"` // it is a materialized view
-		Columns []struct {
-			Name string `json:"name"`
-			Type uint32 `json:"type"` // OID at the origin
-		} `json:"columns"`
+		V         int                `json:"v"` // 1
+		Schema    string             `json:"schema"`
+		Name      string             `json:"name"`
+		View      bool               `json:"view"` // it is a materialized view
+		Columns   []sentColumn       `json:"columns"`
+		Generated []sentColumn       `json:"generated"` // the stored ones; releases up to 0.3.0 neither send nor read them
+		Settings  map[string]*string `json:"settings"`  // that its indexes may read, beside those of the statement
 	} `json:"head"`
-	First bool        `json:"first"`
-	Rows  [][]*string `json:"rows"` // as the types' output functions write them
+	First     bool        `json:"first"`
+	Rows      [][]*string `json:"rows"`      // as the types' output functions write them
+	Generated [][]*string `json:"generated"` // for each of Rows
+}
+
+// sentColumn is a column of a rowsMessage.
+type sentColumn struct {
+	Name string `json:"name"`
+	Type uint32 `json:"type"` // OID at the origin
 }
 
 // missingMessage is the content of a logical message "mtm.missing": what a column that was added holds in the rows that were there before.
@@ -67,7 +73,10 @@ func (t *applyTxn) fill(content []byte) error {
 	if err := t.learnFacts(rel); err != nil {
 		return err
 	}
-	if err := t.fillRows(rel, m.Rows); err != nil {
+	if err := t.learnDDLSettings(rel, m.Head.Settings); err != nil {
+		return err
+	}
+	if err := t.fillGenerated(rel, &m); err != nil {
 		return err
 	}
 	if m.Head.View {
@@ -86,6 +95,38 @@ func (t *applyTxn) empty(rel *applyRel) error {
 	return t.sendRow(&applyStmt{sql: "DELETE FROM ONLY " + t.through(rel, toChange).name}, nil, sentStmt{rel: rel})
 }
 
+// fillGenerated inserts the rows of m, with their generated values if those depend on settings: other sessions may have computed them
+// long before the statement. Their columns are ordinary ones meanwhile, for this transaction only.
+func (t *applyTxn) fillGenerated(rel *applyRel, m *rowsMessage) error {
+	if !rel.derives || len(m.Head.Generated) == 0 {
+		return t.fillRows(rel, m.Rows)
+	}
+	if len(m.Generated) != len(m.Rows) {
+		return fmt.Errorf("%w: %s: generated values for %d of %d rows", payload.ErrPayload, payload.PrefixRows, len(m.Generated), len(m.Rows))
+	}
+	var names []string
+	for _, c := range m.Head.Generated {
+		rel.Columns, names = append(rel.Columns, pgoutput.Column{Name: c.Name, Type: c.Type}), append(names, mtm.QuoteLiteral(c.Name))
+	}
+	for i := range m.Rows {
+		m.Rows[i] = append(m.Rows[i], m.Generated[i]...)
+	}
+	become := func(kind string) {
+		t.resume() // the change would end a suspension
+		t.sendOnce("UPDATE pg_catalog.pg_attribute SET attgenerated = '"+kind+"' WHERE attrelid = pg_catalog.to_regclass("+mtm.QuoteLiteral(rel.name)+
+			") AND attname IN ("+strings.Join(names, ", ")+")", sentStmt{})
+	}
+	become("")
+	if err := t.suspend(rel); err != nil {
+		return err
+	}
+	if err := t.fillRows(rel, m.Rows); err != nil {
+		return err
+	}
+	become("s")
+	return nil
+}
+
 func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
 	buf := make([]byte, messageHeader)
 	tuple := make(pgoutput.Tuple, len(rel.Columns))
@@ -97,7 +138,7 @@ func (t *applyTxn) fillRows(rel *applyRel, rows [][]*string) error {
 		for i, v := range row {
 			tuple[i], params[i] = pgoutput.Value{Kind: pgoutput.Null}, nil
 			if v != nil {
-				params[i] = []byte(*v)
+				params[i] = rel.stored(i, []byte(*v))
 				tuple[i] = pgoutput.Value{Kind: pgoutput.Text, Data: params[i]}
 			}
 		}

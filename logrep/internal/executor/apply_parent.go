@@ -24,7 +24,7 @@ func (t *applyTxn) canLockParents(c *rowChange) bool {
 	}
 	sets := false
 	for _, f := range rel.fks {
-		if rel.as.path || !reachesParent(rel.as, f.fk) || rel.as.Plain && !f.fk.Rights.Plain {
+		if rel.as.path || rel.derives || !reachesParent(rel.as, f.fk) || rel.as.Plain && !f.fk.Rights.Plain {
 			return false
 		}
 		for _, i := range f.index {

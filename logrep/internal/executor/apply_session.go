@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"mtm"
 	"mtm/internal/pgpool"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/logkey"
@@ -40,6 +41,9 @@ type Session struct {
 	tainted    bool // DDL of a role that is no superuser ran in it: see Cleanse
 	runners    runnerState
 	serverPath []byte // search_path in the server's configuration; nil until a table needs it
+
+	firstJob mtm.GID // see UnsetError
+	hadJob   bool
 
 	startPath string // the search_path with which it began: see StartPathError
 	waived    suspensions

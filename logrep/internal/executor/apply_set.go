@@ -91,7 +91,7 @@ func (t *applyTxn) makesSets(rel *applyRel) bool {
 func (t *applyTxn) fitsSet(c *rowChange) bool {
 	rel, f := c.rel, c.rel.finder
 	switch {
-	case len(f.key) == 0, c.byContent != f.full:
+	case len(f.key) == 0, c.byContent != f.full, bytes.IndexByte(c.where, wherePattern) >= 0:
 		return false
 	case f.scans && len(c.set) == 0: // each single DELETE may scan the table too
 		return true
@@ -123,10 +123,10 @@ func (rel *applyRel) typed(i int) bool {
 }
 
 // inArray reports whether an array parameter can carry the values of column i. Types without a usable array type go as text and
-// are cast, but only PostgreSQL's own: the owner of another type could define that cast.
+// are cast, but only PostgreSQL's own: the owner of another type could define that cast. A cast would also read under the trigger's lateSettings.
 func (rel *applyRel) inArray(i int) bool {
 	typ := rel.facts.Types[rel.Columns[i].Name]
-	return rel.typed(i) && (typ.Array != 0 || typ.OID < firstUserOID && typ.OID != nodeTree)
+	return rel.typed(i) && (typ.Array != 0 || typ.OID < firstUserOID && typ.OID != nodeTree && !rel.derives)
 }
 
 // joins reports whether a set can find rows by column i through an index.
@@ -239,7 +239,7 @@ func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte) error {
 		if err != nil {
 			return err
 		}
-		for i, v := range row {
+		for i, v := range rel.store(row) {
 			arrays[i] = appendElement(arrays[i], v.Data)
 		}
 	}

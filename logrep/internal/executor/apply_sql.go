@@ -28,6 +28,10 @@ type applyRel struct {
 	fks   []relFK
 	as    actor
 
+	derives bool // its statements run under a writer's settings
+	derived derivation
+	aliases map[string][]catalog.TypePath // see dangling.go
+
 	finder rowFinder
 
 	equal    map[string]catalog.IndexEquality // by column
@@ -58,11 +62,12 @@ const (
 
 // How a column is found in WHERE. The letters are part of a statement's key in applyRel.stmts.
 const (
-	whereNot   = '-' // not at all
-	whereEqual = '='
-	whereText  = 't' // by its text form, as the origin wrote it: also for types that have no equality
-	whereBoth  = 'b' // an index may help, the text form decides
-	whereNull  = 'n'
+	whereNot     = '-' // not at all
+	whereEqual   = '='
+	whereText    = 't' // by its text form, as the origin wrote it: also for types that have no equality
+	whereBoth    = 'b' // an index may help, the text form decides
+	whereNull    = 'n'
+	wherePattern = '~' // see danglingPattern
 )
 
 func newApplyRel(m pgoutput.Relation, q quirk) *applyRel {
@@ -111,7 +116,7 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 			c.set, assumed = append(c.set, '-'), append(assumed, i)
 		default:
 			c.set = append(c.set, 's')
-			c.params = append(c.params, v.Data)
+			c.params = append(c.params, rel.stored(i, v.Data))
 		}
 	}
 	c.values = len(c.params)
@@ -132,7 +137,7 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple, also ...int) error {
 	c.byContent, c.where = kind == 'O', make([]byte, 0, len(old))
 	found := kind == 'O' && len(old) == 0 // rows without columns are all alike
 	for i, v := range old {
-		how := byte(whereNot)
+		how, pattern := byte(whereNot), c.rel.danglingPattern(i, v.Data)
 		switch {
 		case kind == 'K' && !c.rel.Columns[i].Key && !slices.Contains(also, i):
 		case v.Kind == pgoutput.Null:
@@ -141,6 +146,8 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple, also ...int) error {
 			return fmt.Errorf("change of %s: %w", c.rel.name, pgoutput.ErrMalformed)
 		case kind == 'K' && c.rel.quirk&quirkTextKey == 0:
 			how = whereEqual
+		case kind == 'O' && pattern != nil:
+			how, v.Data = wherePattern, pattern
 		case kind == 'O' && c.rel.indexed(i):
 			how = whereBoth
 		default:
@@ -322,11 +329,14 @@ func (c *rowChange) conditions(n int) (where string, byContent bool) {
 			terms = append(terms, c.rel.equals(i, n))
 		case whereText:
 			byContent = true
-			terms = append(terms, col+" IS DISTINCT FROM NULL", textOf(col)+equalOp+param+"::pg_catalog.text")
+			terms = append(terms, col+" IS DISTINCT FROM NULL", c.rel.textOf(i, col)+equalOp+param+"::pg_catalog.text")
+		case wherePattern:
+			byContent = true
+			terms = append(terms, c.rel.textOf(i, col)+" OPERATOR(pg_catalog.~) "+param+"::pg_catalog.text")
 		case whereBoth:
 			byContent = true
 			n++
-			terms = append(terms, c.rel.equals(i, n-1), textOf(col)+equalOp+"$"+strconv.Itoa(n)+"::pg_catalog.text")
+			terms = append(terms, c.rel.equals(i, n-1), c.rel.textOf(i, col)+equalOp+"$"+strconv.Itoa(n)+"::pg_catalog.text")
 		case whereNull:
 			byContent = true
 			terms = append(terms, col+" IS NOT DISTINCT FROM NULL")
@@ -335,9 +345,20 @@ func (c *rowChange) conditions(n int) (where string, byContent bool) {
 	return cmp.Or(strings.Join(terms, " AND "), "true"), byContent
 }
 
-// textOf is the text of a value as its output function writes it, which is what pgoutput sent. A cast to text is not: it
+// textOf is the text of col, which is column i, as its output function writes it, which is what pgoutput sent. A cast to text is not: it
 // writes true for t, and trims char(n).
+func (rel *applyRel) textOf(i int, col string) string {
+	if rel.derives && !oneNotation[rel.Columns[i].Type] {
+		return `mtm.text_of(` + col + `) COLLATE pg_catalog."C"`
+	}
+	return textOf(col)
+}
+
+// textOf is that text under the session's present settings.
 func textOf(col string) string { return `pg_catalog.concat(` + col + `) COLLATE pg_catalog."C"` }
+
+// oneNotation lists common types whose text no setting changes.
+var oneNotation = map[uint32]bool{16: true, 20: true, 21: true, 23: true, 25: true, 1042: true, 1043: true, 1700: true, 2950: true, 3802: true}
 
 // insert is the statement for one row of rel.
 func (rel *applyRel) insert() *applyStmt {

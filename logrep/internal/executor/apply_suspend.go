@@ -22,15 +22,23 @@ import (
 //     works, but locks catalog rows, so two such transactions conflict. It is for a transaction whose suspensions keep lapsing, for
 //     TRUNCATE, and for what cannot be suspended: the checks of domains and the bounds of a partition.
 //
-// Checks run until one fails, unless they call a volatile function, which may write.
+// Checks run until one fails, unless they may write. Any function that is not in C may, through another, whatever it is declared to be.
 
-// checksSQL is the catalog.CheckKind of table r.
+// checksSQL is the catalog.CheckKind of table r. It reads the parsed expressions, since pg_depend leaves out PostgreSQL's own functions.
+// Only the listed kinds of node count as immutable. The others can reach users' code only through a type, on which the check then depends.
 const checksSQL = `(SELECT COALESCE(pg_catalog.max(GREATEST(
-    CASE WHEN c.convalidated AND c.conbin::pg_catalog.text !~ '[{](SQLVALUEFUNCTION|COERCEVIAIO|COERCETODOMAIN) ' THEN 1 ELSE 2 END,
-    (SELECT pg_catalog.max(CASE WHEN p.oid >= 16384 AND p.provolatile = 'v' THEN 3 WHEN p.oid >= 16384 OR p.provolatile <> 'i' THEN 2 END)
+    CASE WHEN c.conbin::pg_catalog.text !~ '[{](?!(` + immutableNodes + `) )' THEN CASE WHEN c.convalidated THEN 1 ELSE 2 END
+      WHEN EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid
+        AND d.refclassid <> 'pg_catalog.pg_class'::pg_catalog.regclass) THEN 3 ELSE 2 END,
+    (SELECT pg_catalog.max(CASE WHEN p.provolatile = 'v' OR p.oid >= 16384 AND l.lanname NOT IN ('c', 'internal') THEN 3
+        WHEN p.oid >= 16384 OR p.provolatile <> 'i' THEN 2 END)
       FROM pg_catalog.regexp_matches(c.conbin::pg_catalog.text, ':(?:op)?funcid (\d+)', 'g') f (n)
-      JOIN pg_catalog.pg_proc p ON p.oid = f.n[1]::pg_catalog.oid))), 0)
+      JOIN pg_catalog.pg_proc p ON p.oid = f.n[1]::pg_catalog.oid JOIN pg_catalog.pg_language l ON l.oid = p.prolang))), 0)
   FROM pg_catalog.pg_constraint c WHERE c.conrelid = r.oid AND c.contype = 'c')`
+
+// immutableNodes compute nothing but by the functions that they name.
+const immutableNodes = "VAR|CONST|FUNCEXPR|OPEXPR|DISTINCTEXPR|NULLIFEXPR|SCALARARRAYOPEXPR|BOOLEXPR|NULLTEST|BOOLEANTEST|RELABELTYPE|COLLATE|COLLATEEXPR|" +
+	"CASE|CASEEXPR|WHEN|CASEWHEN|CASETESTEXPR|COALESCE|COALESCEEXPR|ARRAY|ARRAYEXPR|ARRAYCOERCEEXPR|ROW|ROWEXPR|FIELDSELECT|SUBSCRIPTINGREF"
 
 // replaysSQL reports whether table r has a user's trigger or rule that would fire in a session that replicates.
 const replaysSQL = `(EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal)

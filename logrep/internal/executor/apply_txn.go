@@ -35,6 +35,9 @@ type applyTxn struct {
 	gather   *Gather        // what is held back
 	fk       *fkChecks      // nil: foreign keys are not checked
 
+	writer   *writer     // of the next rows; nil: not known
+	rechecks []*applyRel // see recheck
+
 	nrunner  int                     // how many functions runner has made
 	views    map[lentView]string     // their names, see view
 	viewRels map[*applyRel]*applyRel // see through
@@ -51,6 +54,9 @@ const (
 )
 
 func (s *Session) newTxn(job *Job, gather *Gather) *applyTxn {
+	if !s.hadJob {
+		s.firstJob, s.hadJob = job.GID, true
+	}
 	return &applyTxn{Session: s, job: job, rels: map[uint32]*applyRel{}, known: map[uint32][]byte{}, gather: gather}
 }
 
@@ -103,6 +109,9 @@ func (t *applyTxn) prepare() error {
 	if err := t.checkReferences(); err != nil {
 		return err
 	}
+	if err := t.recheck(); err != nil {
+		return err
+	}
 	t.dropViews()
 	t.checkDeferred()
 	if !t.checked {
@@ -129,6 +138,9 @@ func (t *applyTxn) prepare() error {
 func (t *applyTxn) frame(f payload.Frame) error {
 	if f.IsLarge() {
 		return t.large(f)
+	}
+	if f.IsDerive() {
+		return t.followWriter(f)
 	}
 	if t.skip > 0 && f.Kind != 'M' && f.Kind != 'R' || t.fk == nil && f.IsFootprint() { // recovery has no t.fk, and takes no such locks
 		return nil

@@ -77,7 +77,7 @@ func newGather(mode gatherMode) *Gather {
 // table ends with the payload.
 func (t *applyTxn) movable(rel *applyRel) bool {
 	f := rel.facts
-	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && f.Checks <= catalog.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
+	return t.gather.mode != gatherRuns && !f.Fires && !f.Calls && !rel.derives && f.Checks <= catalog.ChecksImmutable && !f.Replays && rel.quirk == 0 &&
 		rel.as.may(toChange) && !slices.Contains(t.quiet, rel.name)
 }
 

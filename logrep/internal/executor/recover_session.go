@@ -147,6 +147,9 @@ func (s *RecoverSession) apply(job RecoverJob, together *Gather) error {
 				err = t.endHeld()
 			}
 			if err == nil {
+				err = t.recheck()
+			}
+			if err == nil {
 				t.dropViews()
 				return nil
 			}

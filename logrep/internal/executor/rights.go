@@ -18,10 +18,13 @@ import (
 type actor struct {
 	catalog.Rights
 	path bool // under the search_path with which its sessions begin
+
+	enter string // the statement that takes on a writer's settings, or empty: see derive.go
+	late  bool   // fixedLate must follow each statement
 }
 
 // contained reports whether statements go through mtm.run_all. The worker's own search_path stays empty.
-func (a actor) contained() bool { return a.Role != 0 || a.path }
+func (a actor) contained() bool { return a.Role != 0 || a.path || a.enter != "" }
 
 // Privileges that statements need, as catalog.Rights.Granted spells them.
 const (
@@ -56,13 +59,25 @@ func (t *applyTxn) actorFor(table string, rights catalog.Rights, path bool) (act
 		}
 		rights = facts.Rights
 	}
-	return actor{rights, path}, nil
+	return actor{Rights: rights, path: path}, nil
 }
 
 // learnActor sets who acts on rel, whose facts are known.
-func (t *applyTxn) learnActor(rel *applyRel) (err error) {
+func (t *applyTxn) learnActor(rel *applyRel) error { return t.learnActorFor(rel, t.writer) }
+
+// learnActorFor is learnActor for rows that w wrote.
+func (t *applyTxn) learnActorFor(rel *applyRel, w *writer) (err error) {
+	if rel.derived.state != t.state {
+		rel.derived = derivation{state: t.state}
+	}
 	rel.as, err = t.actorFor(rel.name, rel.facts.Rights, rel.quirk&quirkPath != 0)
 	rel.as.Plain = rel.as.Plain && rel.byCopy() // only a NULL can be given to a pg_node_tree, and only as a constant
+	if err == nil {
+		err = t.learnSettings(rel, w)
+	}
+	if rel.derived.writer = w; err != nil {
+		rel.state = nil // the actor is incomplete
+	}
 	return err
 }
 
@@ -78,9 +93,9 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	}
 	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
 	v := t.viewRels[rel]
-	if v == nil || v.name != name {
+	if v == nil || v.name != name || v.derives != rel.derives {
 		v = newApplyRel(rel.Relation, rel.quirk)
-		v.name, v.equal, v.identity = name, rel.equal, rel.identity
+		v.name, v.equal, v.identity, v.derives = name, rel.equal, rel.identity, rel.derives
 		t.viewRels[rel] = v
 	}
 	return v

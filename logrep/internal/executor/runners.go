@@ -61,6 +61,7 @@ type runnerState struct {
 type runnerCall struct {
 	role  uint32
 	path  bool
+	enter string
 	array []byte // the statements, as the elements of a text[] in binary format
 	notes []sentStmt
 }
@@ -83,11 +84,16 @@ func (s *Session) sendAs(a actor, st *applyStmt, params [][]byte, note sentStmt)
 		return s.send(st, params, note)
 	}
 	write, c := s.textFor(a, st, params), &s.runners.next
-	if c.role != a.Role || c.path != a.path {
+	if c.role != a.Role || c.path != a.path || c.enter != a.enter {
 		s.endCall()
 	}
 	if len(c.notes) == 0 {
 		c.role, c.path, c.array = a.Role, a.path, make([]byte, arrayHeader, 1024)
+		if c.enter = a.enter; a.enter != "" {
+			c.add(note, func(b []byte) []byte { return append(b, a.enter...) })
+		}
+	} else if a.late {
+		c.add(note, func(b []byte) []byte { return append(b, fixedLate...) })
 	}
 	c.add(note, write)
 	if s.waived.wary {

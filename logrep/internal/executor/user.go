@@ -28,6 +28,9 @@ func (t *applyTxn) announce(content []byte) error {
 		}
 		t.fk = &fkChecks{seen: map[string]bool{}}
 	}
+	if err := t.recheck(); err != nil {
+		return err
+	}
 	t.dropViews()
 	t.checkDeferred()
 	if err := t.drain(); err != nil {

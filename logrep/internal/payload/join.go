@@ -13,7 +13,7 @@ const (
 	emptyTail = 8        // bytes of the end of the frames, and of an empty list of sub-transactions
 )
 
-// Joinable reports whether p is small, and holds row changes, row locks and positions of sequences only.
+// Joinable reports whether p is small, and holds row changes, their settings, row locks and positions of sequences only.
 // Other logical messages speak of their transaction as a whole.
 func Joinable(p mtm.Payload) bool {
 	if p.Spill != "" || len(p.Data) > joinBytes {
@@ -28,7 +28,7 @@ func Joinable(p mtm.Payload) bool {
 		if err != nil {
 			return errors.Is(err, io.EOF)
 		}
-		if !slices.Contains([]byte("RIUD"), f.Kind) && !f.onlyLocksRows() && !f.hasPrefix(mtm.DrawnPrefix) {
+		if !slices.Contains([]byte("RIUD"), f.Kind) && !f.onlyLocksRows() && !f.hasPrefix(mtm.DrawnPrefix) && !f.derivesInAnySession() {
 			return false
 		}
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // PrefixReader reads the rows at the start of a payload that is still being written. It stops before any frame that is no
-// relation, insert, update or delete; Rest reads on from there when the payload is complete.
+// relation, insert, update or delete, or their settings; Rest reads on from there when the payload is complete.
 type PrefixReader struct {
 	file    io.Reader
 	read    int64  // bytes taken from file
@@ -50,7 +50,7 @@ func (r *PrefixReader) Next(size int64) (Frame, error) {
 		switch {
 		case n > maxFrame:
 			return Frame{}, fmt.Errorf("%w: a frame of %d bytes", ErrPayload, n)
-		case n == 0 || kind != 'R' && kind != 'I' && kind != 'U' && kind != 'D':
+		case n == 0 || kind != 'R' && kind != 'I' && kind != 'U' && kind != 'D' && (kind != 'M' || n > prefixBuffer):
 			return Frame{}, ErrNoRow
 		}
 		end := frameHeader + int(n)
@@ -58,6 +58,9 @@ func (r *PrefixReader) Next(size int64) (Frame, error) {
 			return Frame{}, err
 		}
 		f := Frame{Kind: kind, Body: r.buf[frameHeader+1 : end : end]}
+		if kind == 'M' && !f.IsDerive() {
+			return Frame{}, ErrNoRow
+		}
 		r.buf = r.buf[end:]
 		switch {
 		case subxid == 0 || kind == 'R':

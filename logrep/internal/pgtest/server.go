@@ -108,7 +108,7 @@ func template(t testing.TB, pg *testpg.Server) string {
 		return name
 	}
 	scripts := []string{ownSchema, "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'"}
-	for _, file := range []string{"apply.sql", "runners.sql", "rights.sql"} {
+	for _, file := range []string{"apply.sql", "runners.sql", "rights.sql", "derive.sql"} {
 		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
 		require.NoError(t, err)
 		scripts = append(scripts, string(script))

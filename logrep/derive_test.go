@@ -1,0 +1,154 @@
+package logrep
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/logrep/internal/payload"
+	"mtm/logrep/internal/pgtest"
+)
+
+// derived has a function whose result shows many settings, in a table with a key and in an ordinary role's table without one.
+const derived = `CREATE FUNCTION tenant() RETURNS text LANGUAGE sql STABLE AS $$ SELECT coalesce(CURRENT_SETTING /* ( */ ('app.Tenant', true), 'unset') $$;
+	CREATE FUNCTION shown(t timestamptz) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN concat_ws(' ', t, t - '2020-01-01 0:00+0',
+		1 / 3::float8, 'a'::bytea, to_tsvector('cats'), current_setting('array_nulls'), current_setting('xmloption'), current_setting('lc_monetary'), tenant()); END $$;
+	CREATE TABLE keyed (id int PRIMARY KEY, at timestamptz DEFAULT '2026-05-01 22:30+0', f float8 DEFAULT 1 / 3::float8, i interval DEFAULT '-1 day +2 hours',
+		a text[] DEFAULT '{NULL}', x xml DEFAULT 'text', m money DEFAULT 1.5, g text GENERATED ALWAYS AS (shown(at)) STORED);
+	CREATE TABLE keyless (LIKE keyed INCLUDING DEFAULTS INCLUDING GENERATED); ALTER TABLE keyless OWNER TO weak, REPLICA IDENTITY FULL`
+
+func TestPeersDeriveWithTheWritersSettings(t *testing.T) {
+	setup := []string{weakRole, derived, `CREATE FUNCTION in_tokyo() RETURNS void LANGUAGE sql SET TimeZone = 'Asia/Tokyo' AS 'INSERT INTO keyed VALUES (-1)';
+		CREATE TABLE builtin (b bytea PRIMARY KEY, g text GENERATED ALWAYS AS (b::text) STORED)`}
+	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
+		if p.A.Rows("SHOW server_version_num")[0] >= "|180000" {
+			p.A.Exec("ALTER PUBLICATION mtm SET (publish_generated_columns = stored)")
+		}
+		for n, set := range []string{
+			"TimeZone = 'Europe/Berlin'", "DateStyle = 'German'", "IntervalStyle = sql_standard", "extra_float_digits = -5", "bytea_output = escape",
+			"default_text_search_config = simple", "array_nulls = off", "xmloption = document", "lc_monetary = 'POSIX'", `app.tenant = 'it''s $$ \'`,
+		} {
+			sql := []string{"SET LOCAL " + set, fmt.Sprintf("INSERT INTO builtin VALUES ('%d')", n)}
+			for _, table := range []string{"keyed", "keyless"} {
+				sql = append(sql, fmt.Sprintf(`INSERT INTO %[1]s SELECT %[2]d + generate_series(1, 60); UPDATE %[1]s SET at = at + '1h' WHERE id > %[2]d + 40;
+					DELETE FROM %[1]s WHERE id > %[2]d + 50; UPDATE %[1]s SET f = f * 2 WHERE id = %[2]d + 1`, table, 100*n))
+			}
+			commit(sql...)
+			require.Equal(t, 101*(n+1), p.Same("keyed", "keyless", "builtin"), set)
+		}
+		commit("SELECT in_tokyo()", "INSERT INTO keyed VALUES (-2)",
+			"INSERT INTO keyed SELECT -n FROM generate_series(3, 9) n WHERE set_config('app.tenant', n::text, true) <> ''",
+			"SAVEPOINT s", "SET LOCAL TimeZone = 'Asia/Kolkata'", "INSERT INTO keyed SELECT generate_series(2000, 3000)", "ROLLBACK TO s",
+			"INSERT INTO keyed VALUES (-10)", "SET LOCAL TimeZone = 'Asia/Kolkata'", "INSERT INTO keyed VALUES (-11)")
+		require.Equal(t, 511, p.Same("keyed"))
+		require.Len(t, p.B.Rows("SELECT DISTINCT g FROM keyed WHERE id < 0"), 10)
+	})
+}
+
+const dayOf = `CREATE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN t::date; END';`
+
+func TestIndexesAndPartitionsInLocalTime(t *testing.T) {
+	setup := []string{dayOf + `CREATE TABLE sale (at timestamptz); CREATE UNIQUE INDEX ON sale (day_of(at));
+		CREATE TABLE partial (at timestamptz); CREATE INDEX ON partial (at) WHERE day_of(at) = '2026-05-02';
+		CREATE TABLE days (at timestamptz) PARTITION BY LIST (day_of(at));
+		CREATE TABLE may2 PARTITION OF days FOR VALUES IN ('2026-05-02'); CREATE TABLE other PARTITION OF days DEFAULT;
+		CREATE TABLE shift (at timestamptz PRIMARY KEY, EXCLUDE (day_of(at) WITH =) INITIALLY DEFERRED);
+		UPDATE pg_trigger SET tgenabled = 'A' WHERE tgdeferrable; ALTER TABLE sale DISABLE TRIGGER ALL`}
+	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
+		p.A.Exec("SET TimeZone = 'Europe/Berlin'")
+		p.B.Exec("SET TimeZone = 'Europe/Berlin'; SET enable_seqscan = off")
+		for _, table := range []string{"sale", "partial", "days", "shift"} {
+			commit("INSERT INTO " + table + " VALUES ('2026-05-01 12:00'), ('2026-05-02 00:30')")
+			require.Len(t, p.B.Rows("SELECT at FROM "+table+" WHERE day_of(at) = '2026-05-02'"), 1, table)
+		}
+		commit("INSERT INTO shift VALUES ('2026-05-02 00:40')", "DELETE FROM shift WHERE at = '2026-05-02 00:30'")
+		require.Equal(t, 2, p.Same("shift"))
+	})
+}
+
+func TestEachTransactionOfAGroupHasItsSettings(t *testing.T) {
+	p := newPair(t, weakRole, derived)
+	unset := []mtm.Payload{p.Committed("INSERT INTO keyed VALUES (1)").Payload, p.Committed("INSERT INTO keyed VALUES (2)").Payload}
+	require.False(t, payload.Joinable(unset[0]))
+	tenants := func(from int) mtm.Payload {
+		var parts []mtm.Payload
+		for id := from; id < from+3; id++ {
+			c := p.Committed(fmt.Sprintf("SET LOCAL app.tenant = %[1]d; INSERT INTO keyed VALUES (%[1]d)", id))
+			require.True(t, payload.Joinable(c.Payload))
+			parts = append(parts, c.Payload)
+		}
+		return payload.Join(parts)
+	}
+	for _, one := range []mtm.Payload{tenants(10), unset[0]} {
+		gid := p.GID()
+		require.Nil(t, p.Apply(pgtest.Captured{GID: gid, Payload: one}))
+		p.Finish(gid, true)
+	}
+	missed := []mtm.Payload{tenants(20), unset[1], tenants(30)}
+	r, sink := p.Recovery()
+	for i, one := range missed {
+		r.Apply(p.GID(), uint64(i+1), one)
+	}
+	sink.Reach(3)
+	require.Equal(t, 11, p.Same("keyed"))
+}
+
+// The origin has no trigger, as one of an older release.
+func TestRowsWithoutSettingsGetThoseOfTheDatabase(t *testing.T) {
+	p := newPair(t, dayOf+`CREATE TABLE sale (at timestamptz PRIMARY KEY, day date GENERATED ALWAYS AS (day_of(at)) STORED);
+		DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET TimeZone = ''Europe/Berlin''', current_database()); END $$; SET TimeZone = 'Europe/Berlin'`)
+	p.A.Exec(`DROP TRIGGER "~mtm_settings" ON sale`)
+	p.Commit("INSERT INTO sale VALUES ('2026-05-02 00:30')")
+	require.Equal(t, 1, p.Same("sale"))
+}
+
+func TestTheWritersPathGivesItNoRights(t *testing.T) {
+	p := newPair(t, weakRole, `CREATE SCHEMA "A b"; GRANT USAGE ON SCHEMA "A b" TO weak; CREATE SCHEMA own AUTHORIZATION weak;
+		CREATE FUNCTION "A b".lower(varchar) RETURNS text LANGUAGE sql RETURN 'overloaded';
+		CREATE FUNCTION own.who() RETURNS text LANGUAGE sql RETURN current_user; ALTER FUNCTION own.who OWNER TO weak;
+		CREATE FUNCTION f(v varchar) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN IF v = 'who' THEN RETURN who(); END IF; RETURN lower(v); END $$;
+		CREATE TABLE t (v varchar PRIMARY KEY, g text GENERATED ALWAYS AS (f(v)) STORED); GRANT ALL ON t TO weak`)
+	p.Commit("SET LOCAL SESSION AUTHORIZATION weak", `SET LOCAL search_path = "A b", PUBLIC, pg_temp`, "INSERT INTO t VALUES ('X')", "RESET SESSION AUTHORIZATION")
+	p.Commit("SET LOCAL search_path = own, public", "INSERT INTO t VALUES ('who')")
+	require.Equal(t, []string{"|overloaded", "|weak"}, p.B.Rows("SELECT g FROM t ORDER BY g"))
+}
+
+func TestOnlyTablesThatDeriveHaveTheTrigger(t *testing.T) {
+	p := newPair(t, dayOf+`CREATE EXTENSION pg_trgm; CREATE TABLE t (j jsonb, s text, at timestamptz CHECK (day_of(at) > '2000-01-01'));
+		CREATE INDEX ON t (lower(s), ((j ->> 'n')::int)) WHERE s <> ''; CREATE INDEX ON t USING gin (s gin_trgm_ops)`)
+	const watched = "SELECT tgname FROM pg_trigger WHERE tgrelid = 't'::regclass"
+	require.Empty(t, p.A.Rows(watched))
+	p.A.Exec("CREATE INDEX days ON t (day_of(at)); SET mtm.gateway = on")
+	require.Len(t, p.A.Rows(watched), 1)
+	p.A.Exec(`CREATE OR REPLACE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE sql IMMUTABLE RETURN current_setting('app.' || t, true)::date`)
+	_, err := p.A.Conn.Exec(t.Context(), "INSERT INTO t DEFAULT VALUES").ReadAll()
+	require.ErrorContains(t, err, "reads a setting that other nodes cannot be given")
+	p.A.Exec("DROP INDEX days")
+	require.Empty(t, p.A.Rows(watched))
+}
+
+func TestValuesThatNameDroppedObjects(t *testing.T) {
+	setup := []string{`CREATE DOMAIN rel AS regclass; CREATE TYPE entry AS (gone int, n int, note text, rels rel[]); ALTER TYPE entry DROP ATTRIBUTE gone;
+		CREATE TABLE registry (r regclass PRIMARY KEY, note text); CREATE TABLE nested (e entry[], y regtype); CREATE TABLE history (r rel);
+		ALTER TABLE registry REPLICA IDENTITY FULL; ALTER TABLE nested REPLICA IDENTITY FULL; ALTER TABLE history REPLICA IDENTITY FULL`}
+	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
+		const tables = `CREATE TABLE a (); CREATE TABLE b (); CREATE TABLE "123456" ()`
+		p.A.Exec(tables)
+		p.B.Exec("CREATE TABLE unrelated (); " + tables)
+		commit(`INSERT INTO registry VALUES ('a', 'a'), ('b', 'b'), ('"123456"', 'b')`,
+			`INSERT INTO nested SELECT ARRAY[(n, '"(\,{.', ARRAY['a', '"123456"', NULL, 'b']::rel[])::entry, NULL], 'a' FROM generate_series(50001, 50020) n`)
+		p.A.Exec("DROP TABLE a, b")
+		p.B.Exec("DROP TABLE a, b")
+		commit("UPDATE registry SET note = 'kept' WHERE note = 'a'", "DELETE FROM registry WHERE note = 'b' AND r NOT IN (SELECT oid FROM pg_class)",
+			"DELETE FROM nested WHERE (e[1]).n > 50002", "UPDATE nested SET y = 'int' WHERE (e[1]).n = 50002")
+		require.Equal(t, 4, p.Same("(SELECT note, relname FROM registry LEFT JOIN pg_class ON oid = r)", "(SELECT (e[1]).n, y = 'int'::regtype FROM nested)"))
+
+		taken := p.B.Rows("SELECT oid FROM pg_class WHERE oid >= 16384 AND oid <> ALL ('" + p.A.Rows("SELECT array_agg(oid) FROM pg_class")[0][1:] + "')")[0][1:]
+		commit("INSERT INTO history VALUES (" + taken + ")")
+		require.Empty(t, p.B.Rows("SELECT relname FROM history JOIN pg_class ON oid = r"))
+		commit("DELETE FROM history")
+		require.Zero(t, p.Same("history"))
+	})
+}
