@@ -82,7 +82,7 @@ Exit codes: 0 done, except for what it lists as "to do"; 1 a change failed; 2 in
 
 // useDevNode points o at a node of a dev cluster.
 func useDevNode(cmd *cobra.Command, o *setup.Options, dir string, id int) error {
-	cluster, err := devcluster.Open(dir)
+	n, err := devNodeInfo(cmd, dir, id)
 	if err != nil {
 		return err
 	}
@@ -90,19 +90,27 @@ func useDevNode(cmd *cobra.Command, o *setup.Options, dir string, id int) error 
 	if err != nil {
 		return err
 	}
-	for _, n := range cluster.Info(cmd.Context()).Nodes {
-		if n.ID != id {
-			continue
-		}
-		direct, err := pgx.ParseConfig(n.PgURL)
-		if err != nil {
-			return err
-		}
-		o.Config, o.User, o.NoRestart = n.MtmdConf, self.Username, true
-		o.Server = setup.Server{Host: direct.Host, Port: direct.Port, Superuser: direct.User}
-		return nil
+	direct, err := pgx.ParseConfig(n.PgURL)
+	if err != nil {
+		return err
 	}
-	return usageError{fmt.Errorf("--dev-node: no node %d in %s", id, dir)}
+	o.Config, o.User, o.NoRestart = n.MtmdConf, self.Username, true
+	o.Server = setup.Server{Host: direct.Host, Port: direct.Port, Superuser: direct.User}
+	return nil
+}
+
+// devNodeInfo finds the node that --dev and --dev-node name.
+func devNodeInfo(cmd *cobra.Command, dir string, id int) (devcluster.NodeInfo, error) {
+	cluster, err := devcluster.Open(dir)
+	if err != nil {
+		return devcluster.NodeInfo{}, err
+	}
+	for _, n := range cluster.Info(cmd.Context()).Nodes {
+		if n.ID == id {
+			return n, nil
+		}
+	}
+	return devcluster.NodeInfo{}, usageError{fmt.Errorf("--dev-node: no node %d in %s", id, dir)}
 }
 
 func newCertBundle() *cobra.Command {

@@ -11,12 +11,15 @@ import (
 
 	"mtm/internal/operator/admin"
 	"mtm/internal/xidskip"
+	"mtm/testcluster/devcluster"
 )
 
 func newSkipXIDs() *cobra.Command {
 	var server xidskip.Server
 	var flags change
 	var target uint64
+	var dev string
+	var devNode int
 	cmd := &cobra.Command{
 		Use: "skip-xids ID", Short: "Move the transaction IDs of a stopped PostgreSQL forward to the cluster's",
 		Long: `skip-xids makes the next transaction ID of a server on this machine at least ID, which includes the epoch. With one
@@ -32,12 +35,17 @@ Exit codes: 0 done; 1 failure; 2 invalid usage; 4 a prerequisite is not met; 7 n
 			if len(args) == 1 {
 				target, err = strconv.ParseUint(args[0], 10, 64)
 			}
-			if len(args) != 1 || err != nil || server.Data == "" {
-				return usageError{errors.New("specify one transaction ID, as a decimal number, and --pg-data")}
+			if len(args) != 1 || err != nil || (server.Data == "") == (dev == "") {
+				return usageError{errors.New("specify one transaction ID, as a decimal number, and either --pg-data or --dev")}
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if dev != "" {
+				var n devcluster.NodeInfo
+				n, err = devNodeInfo(cmd, dev, devNode)
+				server.Data, server.Bin = n.PgData, n.PgBin
+			}
 			for _, path := range []*string{&server.Data, &server.Bin, &server.Config} {
 				if *path != "" && err == nil {
 					*path, err = filepath.Abs(*path)
@@ -53,6 +61,8 @@ Exit codes: 0 done; 1 failure; 2 invalid usage; 4 a prerequisite is not met; 7 n
 	cmd.Flags().StringVar(&server.Data, "pg-data", "", "PostgreSQL's data directory")
 	cmd.Flags().StringVar(&server.Bin, "pg-bin", "", "directory of its programs (default: as at its last start)")
 	cmd.Flags().StringVar(&server.Config, "pg-config", "", "its postgresql.conf (default: as at its last start)")
+	cmd.Flags().StringVar(&dev, "dev", "", "directory of a dev cluster; replaces the --pg flags")
+	cmd.Flags().IntVar(&devNode, "dev-node", 1, "node of the dev cluster")
 	return cmd
 }
 

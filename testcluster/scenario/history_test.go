@@ -86,11 +86,11 @@ func TestNodeOfAnEarlierEpoch(t *testing.T) {
 	require.Contains(t, operate(t, c, "events"), "transaction IDs have gone back")
 	switchOver(t, c, 1)
 
-	skip := []string{"skip-xids", advised(), "--pg-data", young.Info().PgData, "--yes"}
-	out, code = mtmctl(t, skip...)
+	skip := []string{"skip-xids", advised(), "--yes"}
+	out, code = mtmctl(t, append(skip, "--dev", c.Dev().Dir(), "--dev-node", "2")...)
 	require.Equal(t, 4, code, "the server runs: %s", out)
 	young.Stop()
-	out, code = mtmctl(t, skip...)
+	out, code = mtmctl(t, append(skip, "--pg-data", young.Info().PgData)...)
 	require.Zero(t, code, out)
 	young.Start()
 	c.WaitOnline()
