@@ -103,8 +103,7 @@ func TestWhatMayNotBePreparedIsHeldOpenTheFirstTime(t *testing.T) {
 	require.Empty(t, h.fake.failed, "no PREPARE TRANSACTION was tried in vain")
 
 	const script = "begin|update t set v = 'y'|select run(concat('not', 'ify x'))|commit"
-	require.Equal(t, "0A000", code(h.play(t, script, false)))
-	require.NoError(t, h.play(t, script, false), "the function is known now")
+	require.NoError(t, h.play(t, script, false), "dynamic SQL may do anything")
 }
 
 func TestEventTriggerThatNotifies(t *testing.T) {

@@ -50,6 +50,8 @@ func setUp() error {
 		"create function mtm.announce(token text, prefix text, content text) returns pg_lsn language sql return pg_logical_emit_message(true, prefix, token || ' ' || content)",
 		"create type mtm.ddl_state as (scope text); create function mtm.state() returns mtm.ddl_state language sql return null::mtm.ddl_state",
 		"create function mtm.check_commit() returns void language plpgsql as 'begin end'",
+		"create function mtm.note_roles() returns void language plpgsql as 'begin end'",
+		"create function mtm.tell_roles(bool) returns text language sql return 'nothing'",
 		"create function mtm.fire_deferred() returns void language plpgsql as 'begin end'",
 		"create function mtm.is_own(x xid) returns bool language sql return pg_xact_status(x::text::xid8) = 'in progress'",
 		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",

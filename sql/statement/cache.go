@@ -34,7 +34,8 @@ const nameCost = 32
 func (e *entry) cost() int {
 	cost := len(e.key) + entryCost
 	for _, s := range e.stmts {
-		cost += entryCost + nameCost*(len(s.Body.Calls)+len(s.Body.Names)+len(s.Body.Targets)+len(s.Body.Locked))
+		cost += entryCost + nameCost*(len(s.Body.Calls)+len(s.Body.Names)+len(s.Body.Targets)+len(s.Body.Locked)+
+			len(s.Body.Written)+len(s.Body.Fields)+len(s.Body.Settings))
 		if s.Query != nil {
 			cost += nameCost * len(s.Query.Uses)
 		}
@@ -87,7 +88,8 @@ func (c *Cache) get(folded []byte, text string) *entry {
 // foldable reports whether what was said of a text holds for all that differ from it in digits only: not where the
 // place of a token or a literal matters.
 func foldable(s *Statement) bool {
-	return (s.Kind == Read || s.Kind == Write) && s.Hide == nil && s.Locks == nil && s.Locking == nil
+	return (s.Kind == Read || s.Kind == Write) && s.Hide == nil && s.Locks == nil && s.Locking == nil &&
+		!strings.ContainsAny(strings.Join(s.Body.Settings, ""), "0123456789")
 }
 
 func (c *Cache) add(e *entry) {

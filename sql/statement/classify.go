@@ -1,7 +1,6 @@
 package statement
 
 import (
-	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -81,9 +80,9 @@ func classify(text string, tokens []sqltoken.Token) *Statement {
 	}
 	mentions(w, s)
 	slots(w, s)
-	settings(w, s)
 	calls(w, s)
 	effects(w, s)
+	settings(w, s)
 	rowLocks(w, s)
 	hide(w, s)
 	protect(w, s)
@@ -93,29 +92,24 @@ func classify(text string, tokens []sqltoken.Token) *Statement {
 	return s
 }
 
-// rolesIn finds what a DO must name to change roles, in its text.
-var rolesIn = regexp.MustCompile(`(?i)role|user|group|grant|revoke|reassign|alter\s+database`)
+// classifyDo says what a DO is, once its Body is read.
+func classifyDo(s *Statement) {
+	obscure := s.Body.Effects&Obscure != 0
+	if s.Body.Commands |= Anonymous; obscure || s.Body.Commands&Listens != 0 {
+		s.Flags |= MayListen
+	}
+	if obscure || s.Body.Commands&ChangesRoles != 0 {
+		s.Kind, s.Flags = DDL, s.Flags|Roles
+	}
+}
 
 // classifyOther is for statements known by their first word.
 func classifyOther(w words, s *Statement) {
 	switch w.at(0) {
 	case t.Token_COPY:
 		classifyCopy(w, s)
-	case t.Token_CALL, t.Token_TRUNCATE:
+	case t.Token_CALL, t.Token_TRUNCATE, t.Token_DO:
 		s.Kind = Write
-		s.catalog(w, 1)
-	case t.Token_DO:
-		s.Kind = Write
-		for _, tok := range w.tokens {
-			text := w.text[tok.Start:tok.End]
-			if containsFold(text, "listen") {
-				s.Flags |= MayListen
-			}
-			if rolesIn.MatchString(text) {
-				s.Kind = DDL
-				s.Flags |= Roles
-			}
-		}
 		s.catalog(w, 1)
 	case t.Token_LOCK_P:
 		s.Kind, s.Flags = Read, BlockOnly
@@ -331,7 +325,7 @@ func containsFold(s, part string) bool { return strings.Contains(strings.ToLower
 // catalog notes that the table named from token i on is one of PostgreSQL's own.
 func (s *Statement) catalog(w words, i int) {
 	for ; i < len(w.tokens); i++ {
-		if word := strings.ToLower(w.word(i)); strings.HasPrefix(word, "pg_") || strings.HasPrefix(word, `"pg_`) {
+		if name, _ := w.value(i); w.isName(i) && strings.HasPrefix(name, "pg_") {
 			s.Flags |= Exclusive
 			return
 		}

@@ -18,9 +18,6 @@ const DatabaseCommandSpan = 64
 // MayChangeDatabase reports whether a part of a text that cannot be split may drop or alter a database.
 func MayChangeDatabase(part []byte) bool { return databaseCommand.Match(part) }
 
-// hiddenRemoval finds what closes or renames a database in DO, or by a write to pg_database.
-var hiddenRemoval = regexp.MustCompile(`(?is)\bdatabase\b.*\b(?:rename|allow_connections)\b|\bdatallowconn\b`)
-
 // RemovesDatabase reports whether text may drop the database of that name, rename it, or close it to connections. A name that cannot be
 // read counts as that one. The text must be one that the lexer reads as PostgreSQL does.
 func RemovesDatabase(text, name string) bool {
@@ -47,16 +44,21 @@ func (w words) removesDatabase(name string) bool {
 		return mayName(w.word(2), name)
 	case w.is(0, t.Token_ALTER, t.Token_DATABASE):
 		return mayName(w.word(2), name) && (w.has(t.Token_RENAME) || w.forbidsConnections())
-	case w.at(0) == t.Token_DO, w.at(0) == t.Token_UPDATE && w.has(t.Token_FALSE_P, t.Token_SCONST):
-		text := w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]
-		return hiddenRemoval.MatchString(text) && !reopens.MatchString(text) &&
-			regexp.MustCompile(`(?i)(?:^|[^\w$])`+regexp.QuoteMeta(strings.ToValidUTF8(name, ""))+`(?:$|\W)`).MatchString(text)
+	case w.at(0) == t.Token_DO, w.at(0) == t.Token_UPDATE && w.has(t.Token_FALSE_P, t.Token_SCONST) && !w.reopens():
+		said := " " + strings.Join(w.allWords(maxNesting), " ") + " "
+		has := func(text string) bool { return strings.Contains(said, " "+strings.Join(wordsOf(text), " ")+" ") }
+		return has(name) && (has("datallowconn") || has("database") && (has("rename") || has("allow_connections")))
 	}
 	return false
 }
 
-// reopens finds the UPDATE of pg_database that opens a database again.
-var reopens = regexp.MustCompile(`(?i)^update\s+\S+\s+set\s+datallowconn\s*=\s*'?t(?:rue)?\b`)
+// reopens reports whether w is the UPDATE of pg_database that opens a database again.
+func (w words) reopens() bool {
+	set := w.find(t.Token_SET)
+	column, _ := w.value(set + 1)
+	value, _ := w.value(set + 3)
+	return column == "datallowconn" && (value == "true" || value == "t") && w.among(set+4, t.Token_NUL, t.Token_WHERE, ',')
+}
 
 // altersProperties reports whether w is an ALTER DATABASE that changes what mtm.roles_now describes, and can run in a block.
 func (w words) altersProperties() bool {

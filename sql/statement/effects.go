@@ -1,7 +1,6 @@
 package statement
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -9,7 +8,7 @@ import (
 )
 
 // Effects are what code may do that bears on how its transaction commits, and that PostgreSQL does not show. They are read from the code's
-// text, so they err towards too many: each only makes the gateway choose a slower way that is right in any case.
+// tokens, so they err towards too many: each only makes the gateway choose a slower way that is right in any case.
 type Effects uint16
 
 // The effects.
@@ -25,10 +24,26 @@ const (
 	Unlocks                             // releases a session-level advisory lock
 	UnlocksAll                          // releases all of them
 	LocksTable                          // runs LOCK TABLE
-	Obscure                             // has a name that PostgreSQL reads otherwise than it is written
+	Obscure                             // runs something that cannot be read, and so may do anything
 	WritesLarge                         // creates, changes or removes a large object
 	Draws                               // takes a value from a sequence
+	Lingers                             // does what no rollback undoes, so it must not run twice
+	Sets                                // changes Code.Settings beyond its transaction
 )
+
+// Commands are statements in code that the gateway must know of beforehand.
+type Commands uint8
+
+// The commands.
+const (
+	Listens      Commands = 1 << iota // LISTEN
+	ChangesRoles                      // a statement about roles or databases, for which no event trigger fires
+	SetsSequence                      // a call of setval()
+	Anonymous                         // the code is that of a client's DO
+)
+
+// AnyName in a Code stands for a name that is computed at run time. No name or operator is spelled so.
+const AnyName = "(any)"
 
 // Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
 type Code struct {
@@ -37,6 +52,11 @@ type Code struct {
 	Names   []string // other names, which may be those of views; of a statement, only if it is a Read
 	Targets []string // those other names, if it is no Read
 	Locked  []string // with LocksRows: see lockedNames
+
+	Written  []string // the relations that it changes
+	Fields   []string // what calls a function without a parenthesis: names behind a dot, and operators beyond SQL's own
+	Settings []string // with Sets: their names, in lower case
+	Commands Commands
 }
 
 // Timing says when the code of a statement runs.
@@ -64,54 +84,6 @@ var builtinEffects = map[string]Effects{
 // BuiltinEffects are those of PostgreSQL's own function whose CodeName is name.
 func BuiltinEffects(name string) Effects { return builtinEffects[name] }
 
-// phrases find statements with effects in source text that is in lower case, also inside strings, which may be executed. A pattern is tried
-// only if the text has its word.
-var phrases = []struct {
-	word    string
-	pattern *regexp.Regexp
-	effects Effects
-}{
-	{"notify", regexp.MustCompile(`\bnotify\s+(?:["%']|[^\s;,'$]+\s*(?:[;,'$]|--|/\*|$))`), Unpreparable},
-	{"listen", regexp.MustCompile(`\b(?:un)?listen\s+(?:["%']|[^\s;,'$]+\s*(?:[;'$]|--|/\*|$))`), Unpreparable},
-	{"hold", regexp.MustCompile(`\bwith\s+hold\b`), Unpreparable},
-	{"concurrently", regexp.MustCompile(`\bview\s+concurrently\b`), Unpreparable},
-	{"for", lockingPhrase, LocksRows},
-	{"temp", regexp.MustCompile(`\b(?:create|replace|local|global|into)\s+temp(?:orary)?\b|\bpg_temp"?\s*\.`), Unpreparable | MakesTemporary},
-	{"lock", regexp.MustCompile(`(?:^|[;'$\n]|\*/|\b(?:begin|then|else|loop)\s)\s*lock\s+(?:table\b|only\b|["%']|[^\s;,]+\s*(?:[;,'$]|(?:in|nowait)\b|$))`), LocksTable},
-	{"exception", regexp.MustCompile(`\bexception\s*(?:when\b|--|/\*)`), Undoes},
-	{"large", regexp.MustCompile(`\blarge\s+object\b`), WritesLarge},
-	{`u&"`, regexp.MustCompile(`u&"`), Obscure},
-}
-
-// ReadCode reads the source of a function or DO block, in any language.
-func ReadCode(source string) Code {
-	var c Code
-	lower := strings.ToLower(source)
-	for _, p := range phrases {
-		if strings.Contains(lower, p.word) && p.pattern.MatchString(lower) {
-			c.Effects |= p.effects
-		}
-	}
-	if c.Effects&LocksRows != 0 {
-		c.Locked = lockedNames(lower)
-	}
-	for rest := lower; ; {
-		start := strings.IndexFunc(rest, func(r rune) bool { return !notInName(r) })
-		if start < 0 {
-			break
-		}
-		rest = rest[start:]
-		n := strings.IndexFunc(rest, notInName)
-		if n < 0 {
-			n = len(rest)
-		}
-		c.add(rest[:n], strings.HasPrefix(strings.TrimLeft(rest[n:], "\" \t\r\n"), "("))
-		rest = rest[n:]
-	}
-	c.tidy()
-	return c
-}
-
 // CodeName is how an object of that name stands in a Code: the last word of it in lower case, as CalledAs gives that.
 func CodeName(name string) string {
 	lower := strings.TrimRightFunc(strings.ToLower(name), notInName)
@@ -122,26 +94,11 @@ func notInName(r rune) bool {
 	return r != '_' && (r < 'a' || r > 'z') && (r < '0' || r > '9') && r < 0x80
 }
 
-func (c *Code) add(name string, called bool) {
-	if len(name) > maxIdentifier || len(name) > 2 && name[1:3] == `&"` {
-		c.Effects |= Obscure
-	}
-	name = CodeName(name)
-	c.Effects |= builtinEffects[strings.TrimSuffix(strings.TrimPrefix(name, "be_"), "_with_oid")] & WritesLarge // also as (1).f, or by its symbol
-	if called {
-		c.Effects |= builtinEffects[name]
-		c.Calls = append(c.Calls, name)
-	} else {
-		c.Names = append(c.Names, name)
-	}
-}
-
 func (c *Code) tidy() {
-	slices.Sort(c.Calls)
-	slices.Sort(c.Names)
-	slices.Sort(c.Targets)
-	c.Targets = slices.Clone(slices.Compact(c.Targets))
-	c.Calls, c.Names = slices.Clone(slices.Compact(c.Calls)), slices.Clone(slices.Compact(c.Names))
+	for _, names := range []*[]string{&c.Calls, &c.Names, &c.Written, &c.Fields, &c.Settings} {
+		slices.Sort(*names)
+		*names = slices.Clone(slices.Compact(*names))
+	}
 }
 
 // effects fills s.Body. The strings of DO, and of a routine's definition, are code; any other is data.
@@ -155,27 +112,22 @@ func effects(w words, s *Statement) {
 	case s.Kind == DDL && w.at(w.find(t.Token_LARGE_P)+1) == t.Token_OBJECT_P:
 		c.Effects = WritesLarge
 		return
-	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter":
+	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter" && w.at(0) != t.Token_REFRESH:
 		return
 	case w.at(0) == t.Token_DO, s.Has(Routine):
-		*c = ReadCode(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End])
-		c.Targets = c.Names
-		c.Names = nil
+		c.read(w, 1)
+	case w.among(0, t.Token_SET, t.Token_RESET), s.Has(DiscardsAll):
+		c.sets(w.settingNames()...)
 	case s.ReadsOrWrites(), s.Kind == Read, w.at(0) == t.Token_PREPARE:
-		for i, tok := range w.tokens {
-			called := w.at(i+1) == '('
-			switch {
-			case tok.Code == t.Token_SCONST || !named(w.word(i)):
-			case called || s.Kind == Read:
-				c.add(w.word(i), called)
-			default:
-				c.Targets = append(c.Targets, CodeName(w.word(i)))
-			}
-			if tok.Code == t.Token_NOTIFY && s.Kind == DDL { // a rule
-				c.Effects |= Unpreparable
-			}
+		if c.read(w, 0); s.Kind == DDL && w.has(t.Token_NOTIFY) { // a rule
+			c.Effects |= Unpreparable
 		}
-		c.tidy()
+	}
+	if c.tidy(); s.Kind != Read {
+		c.Targets, c.Names = c.Names, nil
+	}
+	if w.at(0) == t.Token_DO {
+		classifyDo(s)
 	}
 	switch {
 	case defines(w, s):
@@ -192,7 +144,7 @@ func defines(w words, s *Statement) bool {
 		return s.Kind == Session
 	case t.Token_CREATE:
 		kind := w.find(t.Token_TABLE, t.Token_MATERIALIZED)
-		return kind < 0 || kind > 3 || !w.has(t.Token_SELECT, t.Token_EXECUTE) // else it fills a table or view
+		return kind < 0 || kind > 3 || !w.has(t.Token_SELECT, t.Token_EXECUTE) && !w.among(w.nextOuter(kind, t.Token_AS)+1, t.Token_TABLE, t.Token_VALUES) // else it fills a table or view
 	case t.Token_ALTER:
 		return true
 	}

@@ -10,7 +10,7 @@ func TestEffectsInSourceText(t *testing.T) {
 	for source, want := range map[string]Effects{
 		"BEGIN NOTIFY jobs; END":                       Unpreparable,
 		"notify \"Jobs\", 'x'":                         Unpreparable,
-		"EXECUTE 'LISTEN ' || channel":                 Unpreparable,
+		"EXECUTE 'LISTEN ' || channel":                 Obscure,
 		"PERFORM pg_catalog.\"pg_notify\" ('a', 'b')":  Unpreparable,
 		"CREATE TEMPORARY TABLE x ()":                  Unpreparable | MakesTemporary,
 		"BEGIN NULL; EXCEPTION\n WHEN others THEN END": Undoes,

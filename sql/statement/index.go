@@ -87,7 +87,7 @@ func createdIndex(w words, i int) (Index, bool) {
 			depth--
 		case t.Token_SCONST, t.Token_USCONST:
 			x.Strings = true
-			if moment.MatchString(w.word(i)) {
+			if value, ok := w.value(i); !ok || moment.MatchString(value) {
 				return Index{}, false
 			}
 		}

@@ -1,13 +1,16 @@
 package statement
 
 import (
-	"regexp"
+	"slices"
 	"strings"
 
 	t "github.com/pganalyze/pg_query_go/v6"
 )
 
-var altersGuard = regexp.MustCompile(`(?is)\b(?:alter|all\s+in)\s+database\b[^;]*\b(?:default_transaction_read_only|reset\s+all)\b`)
+const guard = "default_transaction_read_only"
+
+// AllSettings in Code.Settings stands for those that RESET ALL resets.
+const AllSettings = "(all)"
 
 // settings notes what a statement does to settings that the gateway must know of.
 func settings(w words, s *Statement) {
@@ -19,7 +22,7 @@ func settings(w words, s *Statement) {
 		s.Why, s.Hint = "ALTER ROLE ALL IN DATABASE cannot set or reset default_transaction_read_only", "Use ALTER DATABASE, which has the same effect."
 		return
 	}
-	if w.at(0) == t.Token_DO && s.Has(Roles) && altersGuard.MatchString(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End]) {
+	if w.at(0) == t.Token_DO && s.Has(Roles) && w.altersGuard() {
 		s.Flags |= SetsGuard
 	}
 	if w.at(0) == t.Token_SET && (w.is(1, t.Token_TRANSACTION, t.Token_SNAPSHOT) || w.is(2, t.Token_TRANSACTION, t.Token_SNAPSHOT)) {
@@ -36,5 +39,80 @@ func settings(w words, s *Statement) {
 
 // setsGuard reports whether token i begins a SET or RESET of default_transaction_read_only.
 func (w words) setsGuard(i int) bool {
-	return (w.at(i) == t.Token_SET || w.at(i) == t.Token_RESET) && (w.at(i+1) == t.Token_ALL || containsFold(w.word(i+1), "default_transaction_read_only"))
+	name, ok := w.value(i + 1)
+	return w.among(i, t.Token_SET, t.Token_RESET) && (w.at(i+1) == t.Token_ALL || !ok || strings.EqualFold(name, guard))
+}
+
+// altersGuard reports whether a DO has the words for such a change of a database, in its code or in its constants.
+func (w words) altersGuard() bool {
+	all := w.allWords(maxNesting)
+	has := func(word string) bool { return slices.Contains(all, word) }
+	return has("alter") && has("database") && (has(guard) || has("reset") && has("all"))
+}
+
+// spelledSettings are those that SET and RESET name by keywords. The key is the first of these.
+var spelledSettings = map[t.Token][]string{
+	t.Token_TIME: {"timezone"}, t.Token_SCHEMA: {"search_path"}, t.Token_NAMES: {"client_encoding"}, t.Token_XML_P: {"xmloption"},
+	t.Token_AUTHORIZATION: {"session_authorization"}, t.Token_ALL: {AllSettings},
+	t.Token_CHARACTERISTICS: {"default_transaction_isolation", "default_transaction_deferrable", guard},
+	t.Token_LOCAL:           nil, t.Token_TRANSACTION: nil, t.Token_CONSTRAINTS: nil,
+}
+
+// settingNames are the settings that a SET or RESET changes for the session.
+func (w words) settingNames() []string {
+	i := 1
+	for w.at(i) == t.Token_SESSION && w.at(i+1) != '.' {
+		i++
+	}
+	if names, ok := spelledSettings[w.at(i)]; ok && w.at(i+1) != '.' {
+		return names
+	}
+	var parts []string
+	for last := w.lastPart(i); i <= last; i += 2 {
+		part, ok := w.value(i)
+		if !ok {
+			return []string{AnyName}
+		}
+		parts = append(parts, part)
+	}
+	return []string{strings.Join(parts, ".")}
+}
+
+// readSetConfig reads a call of set_config().
+func (c *Code) readSetConfig(args []words) {
+	name := AnyName
+	if len(args) == 3 {
+		if local, _ := args[2].constant(0); len(args[2].tokens) == 1 && (args[2].at(0) == t.Token_TRUE_P || local == "true" || local == "t") {
+			return
+		}
+		if constant, ok := args[0].constant(0); ok && len(args[0].tokens) == 1 {
+			name = constant
+		}
+	}
+	c.sets(name)
+}
+
+// maxSetting is the longest name of a setting that is kept, in bytes.
+const maxSetting = 256
+
+func (c *Code) sets(names ...string) {
+	for _, name := range names {
+		switch name = strings.Clone(strings.ToLower(name)); {
+		case name == "transaction_isolation", name == "transaction_read_only", name == "transaction_deferrable", name == "seed": // no value stays
+			continue
+		case name == "session_authorization":
+			c.Settings = append(c.Settings, "role")
+		case CalledAs(name) == "", len(name) > maxSetting, strings.Contains(name, computedName):
+			name = AnyName
+		}
+		c.Effects, c.Settings = c.Effects|Sets, append(c.Settings, name)
+	}
+}
+
+// SetValue is the last value in the text of one SET. ok is false for RESET and DEFAULT.
+func SetValue(text string) (value string, ok bool) {
+	tokens, _ := scan(text)
+	w, last := words{text, tokens}, len(tokens)-1
+	value, _ = w.value(last)
+	return value, w.at(0) == t.Token_SET && w.at(last) != t.Token_DEFAULT
 }

@@ -20,10 +20,17 @@ func slots(w words, s *Statement) {
 		return
 	}
 	for i := range w.tokens {
-		if !w.is(i, t.Token_IDENT, '(', t.Token_SCONST) || !slotChangers[identifier(w.word(i))] {
+		if w.at(i+1) != '(' {
 			continue
 		}
-		if name, _ := plainLiteral(w.word(i + 2)); ownSlot.MatchString(name) {
+		if function, _ := w.value(i); !slotChangers[function] {
+			continue
+		}
+		argument := i + 2
+		if w.among(argument+1, t.Token_EQUALS_GREATER, t.Token_COLON_EQUALS) {
+			argument += 2
+		}
+		if name, _ := w.constant(argument); ownSlot.MatchString(name) {
 			s.Kind, s.Flags, s.Code = Refused, 0, "42501"
 			s.Why, s.Hint = "permission denied: \""+name+"\" is reserved for mtm", "Replication depends on it. To take a node out of the cluster, use mtmctl drop-node."
 			return

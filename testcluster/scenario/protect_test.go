@@ -86,6 +86,9 @@ func databaseInDo(t *testing.T, c *testcluster.Cluster) {
 		EXECUTE format('REVOKE GRANT OPTION FOR CREATE ON DATABASE %I FROM guest', current_database());
 		EXECUTE format('GRANT TEMP ON DATABASE %I TO public', current_database()); END $$`)
 	requireOnAllNodes(t, c, "heir f t", state)
+	execAll(t, db, "CREATE FUNCTION enrol() RETURNS void LANGUAGE sql AS 'CREATE ROLE spelled_a'", "DO 'BEGIN PERFORM enrol(); END'",
+		`DO E'BEGIN CREATE R\x4fLE spelled_b; END'`, "DO $$ BEGIN EXECUTE concat('CREATE RO', 'LE spelled_c'); END $$")
+	requireOnAllNodes(t, c, "3", "SELECT count(*)::text FROM pg_roles WHERE rolname ^@ 'spelled_'")
 }
 
 func reassignInDo(t *testing.T, c *testcluster.Cluster) {

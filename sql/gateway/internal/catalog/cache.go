@@ -6,11 +6,13 @@ package catalog
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/statement"
 )
@@ -53,9 +55,9 @@ func (c *Cache) Current() *Snapshot {
 	if err == nil {
 		return fresh
 	}
-	c.log.Warn("could not read function definitions; transactions that send notifications from new functions may fail", "err", err)
+	c.log.Warn("could not read function definitions; for 5 s, commits are slower and statements are not retried", "err", err)
 	stale, until := *known, time.Now().Add(retryAfter)
-	stale.traps = unknownTraps
+	stale.unread = true
 	stale.current = func() bool { return time.Now().Before(until) }
 	c.known.CompareAndSwap(known, &stale)
 	return c.Known()
@@ -66,16 +68,14 @@ func (c *Cache) refresh(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) 
 	if old.current() {
 		return old, nil
 	}
-	version, learned := c.version(), old.lessons
-	if old.version != version {
-		learned.Suspects = nil
-	}
-	fresh, err := readRoutines(ctx, conn, old.sources, learned.Wary)
+	version := c.version()
+	fresh, err := readSnapshot(ctx, conn, old)
 	if err != nil {
 		return nil, err
 	}
-	fresh.version = version
-	fresh.learn(learned)
+	if fresh.version = version; old.version == version {
+		fresh.suspects = old.suspects
+	}
 	fresh.current = func() bool { return c.version() == version }
 	c.known.Store(fresh)
 	return fresh, nil
@@ -92,11 +92,37 @@ func (c *Cache) EventEffects() statement.Effects {
 	}
 	switch found, err := c.conn.Holds(EventTriggersSQL); {
 	case err != nil:
-		return c.Known().effects[object{kind: byDDL}]
+		return c.Known().events()
 	case found:
-		return c.Current().effects[object{kind: byDDL}]
+		return c.Current().events()
 	}
 	return 0
+}
+
+func (r *Snapshot) events() statement.Effects { return r.At(graph.Node{Kind: graph.Events}).All() }
+
+// EventsSet reports whether an event trigger may change a setting for its session.
+func (r *Snapshot) EventsSet() bool { return r.events()&(statement.Sets|statement.Obscure) != 0 }
+
+// Lessons is what the gateway has learned from a transaction that PostgreSQL would not prepare, for a reason that the graph did not show.
+type Lessons struct {
+	Suspects []string // functions that it called; until the catalog changes, transactions that call them are held open
+	Wary     bool     // it sent a notification, perhaps by a trigger that was made on a direct connection: the catalog is read again
+}
+
+// Learn shares l with all sessions.
+func (c *Cache) Learn(l Lessons) {
+	for len(l.Suspects) > 0 || l.Wary {
+		old := c.Known()
+		learned := *old
+		learned.suspects = slices.Compact(slices.Sorted(slices.Values(slices.Concat(old.suspects, l.Suspects))))
+		if l.Wary {
+			learned.current = func() bool { return false }
+		}
+		if c.known.CompareAndSwap(old, &learned) {
+			return
+		}
+	}
 }
 
 // Check says which commits call mtm.check_commit().

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/statement"
 )
@@ -17,7 +18,7 @@ import (
 // PostgreSQL runs the query of a cursor WITH HOLD during COMMIT. The transaction is read-only by then, and a function that traps errors
 // would hide that it could not write. So such a COMMIT is refused unless each query is known not to reach both a trap and a write.
 //
-// PostgreSQL tells the queries, whoever declared them. What they reach comes from the committed catalog (traps.go), which is not the one
+// PostgreSQL tells the queries, whoever declared them. What they reach comes from the committed catalog, which is not the one
 // that they run with if the transaction has changed code. Then they count as reaching everything.
 
 // heldCursors is the answer of HeldCursorsSQL.
@@ -28,6 +29,12 @@ type heldCursors struct {
 	AddsHandlers bool      // it has defined a function in a procedural language
 	HasTemporary bool      // the session may have temporary objects
 }
+
+// address names an object as pg_depend does.
+type address struct{ Class, ID uint32 }
+
+// kindOfClass is for the OIDs of pg_type, pg_proc, pg_class and pg_operator, which are the same in all versions.
+var kindOfClass = map[uint32]graph.Kind{1247: graph.Type, 1255: graph.Call, 1259: graph.Use, 2617: graph.Field}
 
 // NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
 const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
@@ -42,7 +49,9 @@ const ownRow = "pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND pg_c
 // HeldCursorsSQL finds what was dropped by its lock. The lock of a constraint does not tell whether it was a table's or a domain's.
 var HeldCursorsSQL = `WITH uses AS (SELECT classid, refclassid, refobjid FROM pg_catalog.pg_depend WHERE ` + ownRow + `),
 		functions AS (SELECT prolang FROM pg_catalog.pg_proc WHERE ` + ownRow + `),
-		touched AS (SELECT refclassid, refobjid FROM uses UNION SELECT tableoid, oid FROM pg_catalog.pg_type WHERE ` + ownRow + `)
+		types AS (SELECT tableoid AS class, oid, typrelid FROM pg_catalog.pg_type WHERE ` + ownRow + `),
+		touched AS (SELECT refclassid, refobjid FROM uses UNION SELECT class, oid FROM types
+			UNION SELECT 'pg_catalog.pg_class'::pg_catalog.regclass::pg_catalog.oid, typrelid FROM types)
 	SELECT pg_catalog.json_build_object(
 		'Texts', ARRAY(SELECT DISTINCT CASE WHEN pg_catalog.octet_length(statement) OPERATOR(pg_catalog.<=) ` + strconv.Itoa(statement.MaxText) + `
 			THEN pg_catalog.encode(pg_catalog.convert_to(statement, pg_catalog.getdatabaseencoding()), 'hex') END FROM ` + NewHeldCursors + `),
@@ -70,21 +79,21 @@ func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
 	if err := json.Unmarshal([]byte(answer), &held); err != nil {
 		return &mtm.Error{Code: "XX000", Msg: "PostgreSQL returned no list of cursors", Err: err}
 	}
-	known, failure := c.committedTraps(held.HasTemporary)
+	known, failure := c.committed(held.HasTemporary)
 	if failure == nil && held.mayLoseWrites(known) {
 		return ErrHeldTrap
 	}
 	return failure
 }
 
-// committedTraps returns the hazards of what is committed. Temporary objects do not outdate the gateway's copy, so it lacks them.
-func (c *Cache) committedTraps(withTemporary bool) (*traps, *mtm.Error) {
+// committed returns the graph of what is committed. Temporary objects do not outdate the gateway's copy, so it lacks them.
+func (c *Cache) committed(withTemporary bool) (*Snapshot, *mtm.Error) {
 	known := c.Current()
-	if !c.Reads() || !withTemporary && known.traps != unknownTraps {
-		return known.traps, nil
+	if !c.Reads() || !withTemporary && !known.unread {
+		return known, nil
 	}
 	fresh, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) {
-		return readRoutines(ctx, conn, known.sources, known.lessons.Wary)
+		return readSnapshot(ctx, conn, known)
 	})
 	if err != nil {
 		return nil, &mtm.Error{
@@ -92,43 +101,41 @@ func (c *Cache) committedTraps(withTemporary bool) (*traps, *mtm.Error) {
 			Hint: "The transaction might succeed if retried.", Err: err,
 		}
 	}
-	return fresh.traps, nil
+	return fresh, nil
 }
 
-func (h heldCursors) mayLoseWrites(known *traps) bool {
-	if known == nil || h.ChangesCode {
-		return known != nil || h.AddsHandlers
+func (h heldCursors) mayLoseWrites(known *Snapshot) bool {
+	if !known.Traps || h.ChangesCode {
+		return known.Traps || h.AddsHandlers
 	}
-	var found Hazards
+	var found graph.Facts
 	for _, at := range h.Touched {
-		found |= known.byAddress[at]
+		found = found.And(known.At(graph.Node{Kind: kindOfClass[at.Class], OID: at.ID}))
 	}
 	for _, text := range h.Texts {
-		found |= known.of(cursorCode(text))
+		if text == nil {
+			return true
+		}
+		found = found.And(known.ofCursors(*text))
 	}
-	return found == LosesWrites
+	return found.LosesWrites()
 }
 
-// cursorCode is what the cursors WITH HOLD in a text name. If they cannot be told from the rest, it is all that the text names.
-func cursorCode(hexadecimal *string) statement.Code {
-	if hexadecimal == nil {
-		return statement.Code{Effects: statement.Obscure}
-	}
-	raw, err := hex.DecodeString(*hexadecimal)
+// ofCursors is what the cursors WITH HOLD in a text may do. If they cannot be told from the rest, it is all that the text may do.
+func (r *Snapshot) ofCursors(hexadecimal string) (found graph.Facts) {
+	raw, err := hex.DecodeString(hexadecimal)
 	if err != nil {
-		return statement.Code{Effects: statement.Obscure}
+		return graph.Facts{Direct: statement.Obscure}
 	}
-	text := string(raw)
+	text, declared := string(raw), false
 	stmts, _ := statement.Split(text)
-	var code statement.Code
 	for _, st := range stmts {
 		if st.Has(statement.Holds) {
-			code.Effects |= st.Body.Effects
-			code.Calls, code.Names = append(code.Calls, st.Body.Calls...), append(code.Names, st.Body.Names...)
+			found, declared = found.And(r.Of(st.Body)), true
 		}
 	}
-	if len(code.Names) == 0 || strings.Contains(text, `\`) { // a backslash means what the session's settings said then
-		return statement.ReadCode(text)
+	if !declared || strings.Contains(text, `\`) { // a backslash means what the session's settings said then
+		return r.Of(statement.ReadCode(text))
 	}
-	return code
+	return found
 }

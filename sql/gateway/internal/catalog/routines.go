@@ -4,246 +4,201 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
-// objectKind says how an object comes to run code.
-type objectKind string
-
-const (
-	byCall  objectKind = "call"  // a function
-	byUse   objectKind = "use"   // a view, a table with a policy, a foreign table
-	byWrite objectKind = "write" // a table with triggers, rules, defaults or checks
-	byDDL   objectKind = "ddl"   // the event triggers
-)
-
-// object is something that runs code. Objects of one name count as one, whatever their schemas and arguments.
-type object struct {
-	kind objectKind
-	name string // as statement.CodeName gives it
-}
-
-// Snapshot is what the user's functions may do, directly or through others, and which relations lead to them. It is never changed once it
-// is shared.
+// Snapshot is the graph of the user's code at one time. It is never changed once it is shared.
 type Snapshot struct {
-	current     func() bool // the catalog has not changed since it was read
-	effects     map[object]statement.Effects
-	whenUsed    []string                  // OIDs of relations whose use may keep a transaction from being prepared
-	whenWritten []string                  // … and whose change may
-	sources     map[string]statement.Code // by OID and xmin, so that each is read once
+	graph.Graph
 
 	LocksTables   bool // a trigger, rule, default, policy or view may run LOCK TABLE
 	TakesAdvisory bool // one of those, or an event trigger, may take an advisory lock
-	WritesLarge   bool // a trigger, rule, default, policy or view may write a large object
+	Traps         bool // a function may trap an error, or a view or the like write a large object
 	Defers        bool // a trigger of the user's can be deferred
 	ViewsDraw     bool // a view or rule names a sequence
 
+	current      func() bool // the catalog has not changed since it was read
+	version      Version     // of the catalog, when it was read
+	unread       bool        // it has changed, and could not be read: any statement may do anything
+	builtins     []functionRow
+	sources      map[string]statement.Code    // by OID and xmin, so that each is read once
+	functions    map[string]bool              // the user's, by name
+	suspects     []string                     // see Lessons
+	watched      map[graph.Kind][]string      // OIDs of relations whose use, or change, may keep a transaction from being prepared
 	lockingViews map[string]statement.Clauses // by name
-
-	leads   map[string]bool // the names that lead to a relation of whenUsed or whenWritten: see reach.go
-	version Version         // of the catalog, when it was read
-	lessons Lessons
-	traps   *traps
 }
 
 // Has reports whether the user has a function of that name.
-func (r *Snapshot) Has(function string) bool {
-	_, ok := r.effects[object{byCall, function}]
-	return ok
+func (r *Snapshot) Has(function string) bool { return r.functions[function] }
+
+// Of is what code may do.
+func (r *Snapshot) Of(code statement.Code) graph.Facts {
+	facts := r.Graph.Of(code)
+	if r.unread {
+		facts.Fired |= statement.Obscure
+	}
+	if slices.ContainsFunc(r.suspects, func(name string) bool { return slices.Contains(code.Calls, name) }) {
+		facts.Direct |= statement.Unpreparable
+	}
+	return facts
 }
 
-// EffectsOf is what code may do.
-func (r *Snapshot) EffectsOf(code statement.Code) statement.Effects {
-	effects := code.Effects
-	if len(r.effects) == 0 {
-		return effects
-	}
-	for _, name := range code.Calls {
-		effects |= r.effects[object{byCall, name}]
-	}
-	for _, name := range code.Names {
-		effects |= r.effects[object{byUse, name}]
-	}
-	return effects
+// Watches reports whether any relation leads to what cannot be prepared.
+func (r *Snapshot) Watches() bool { return len(r.watched) > 0 }
+
+// Watched gives the OIDs of those relations, as arrays in PostgreSQL's syntax.
+func (r *Snapshot) Watched() (whenUsed, whenWritten string) {
+	return "{" + strings.Join(r.watched[graph.Use], ",") + "}", "{" + strings.Join(r.watched[graph.Write], ",") + "}"
 }
 
 const (
-	// functionsSQL lists the user's functions, and whether each may write.
-	functionsSQL = `SELECT p.oid || '/' || p.xmin::text, proname::text,
-			provolatile = 'v' AND lanname NOT IN ('c', 'internal') AND prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
-		FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE p.oid >= 16384 AND pronamespace IS DISTINCT FROM to_regnamespace('mtm')`
+	// functionsSQL gives functionRows, without the sources that are known ($1). A body that is stored parsed has none: see edgesSQL.
+	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
+			prorettype IN ('trigger'::regtype, 'event_trigger'::regtype), pronargs > 0 AND pronargs - pronargdefaults <= 1,
+			coalesce((SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = proargtypes[0] AND p.oid >= 16384), false),
+			proargtypes::oid[] && '{text,varchar,name,cstring,regclass,refcursor}'::regtype[]::oid[],
+			key, CASE WHEN key IN (SELECT unnest($1::text[])) THEN '' ELSE prosrc END
+		FROM pg_proc p JOIN pg_language l ON l.oid = prolang, concat(p.oid, '/', p.xmin) key WHERE 'internal'::regtype <> ALL (proargtypes) AND `
+	usersSQL    = functionsSQL + `p.oid >= 16384 AND pronamespace IS DISTINCT FROM to_regnamespace('mtm')`
+	builtinsSQL = functionsSQL + `p.oid < 16384 AND (provolatile = 'v' OR proname ~ '_to_xml') AND prorettype <> 'trigger'::regtype`
 
-	// sourcesSQL gives the text of the functions $1. A function in C has its symbol, and a body that is stored parsed the calls of PostgreSQL's
-	// own functions: to print it would lock the tables that it names.
-	sourcesSQL = `SELECT key, concat(prosrc, CASE WHEN probin IS NULL THEN ' ' ELSE '()' END, (SELECT string_agg(f.proname || '(', ' ')
-			FROM regexp_matches(p.prosqlbody::text, ':funcid (\d+)', 'g') m JOIN pg_proc f ON f.oid = m[1]::oid))
-		FROM unnest($1::text[]) key JOIN pg_proc p ON p.oid = split_part(key, '/', 1)::oid`
+	// edgesSQL gives edgeRows, with the letters of graph.Kind. A part, such as a rule, runs for its owner. It leads to what it depends on, and
+	// to those of PostgreSQL's functions ($1) that its parse tree has, since pg_depend omits them. 3036 is pg_notify, 1574 nextval.
+	edgesSQL = `WITH part (class, id, kind, owner, tree) AS (
+			SELECT r.tableoid, r.oid, CASE WHEN ev_type = '1' AND relkind <> 'm' THEN 'u' ELSE 'w' END, ev_class,
+				replace(concat(ev_action, ev_qual), '{NOTIFY', ':funcid 3036 ') FROM pg_rewrite r JOIN pg_class c ON c.oid = ev_class
+				WHERE r.oid >= 16384 AND relnamespace IS DISTINCT FROM to_regnamespace('mtm')
+			UNION ALL SELECT tableoid, oid, CASE WHEN polcmd IN ('a', 'd') THEN 'w' ELSE 'u' END, polrelid, concat(polqual, polwithcheck) FROM pg_policy
+			UNION ALL SELECT tableoid, oid, 'w', adrelid, replace(adbin::text, ':funcid 1574 ', '') FROM pg_attrdef
+			UNION ALL SELECT tableoid, oid, CASE contypid WHEN 0 THEN 'w' ELSE 't' END, greatest(conrelid, contypid), conbin::text FROM pg_constraint WHERE contype = 'c'
+			UNION ALL SELECT tableoid, oid, 'w', tgrelid, tgqual::text FROM pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
+			UNION ALL SELECT 'pg_class'::regclass, indexrelid, 'w', indrelid, NULL FROM pg_index WHERE indexprs IS NOT NULL OR indpred IS NOT NULL
+			UNION ALL SELECT tableoid, oid, 'e', 0, NULL FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtname !~ '^[!~]mtm_'
+			UNION ALL SELECT tableoid, oid, 'f', oid, concat(prosqlbody, proargdefaults) FROM pg_proc
+				WHERE oid >= 16384 AND pronamespace IS DISTINCT FROM to_regnamespace('mtm')
+			UNION ALL SELECT tableoid, oid, 't', oid, typdefaultbin::text FROM pg_type
+				WHERE oid >= 16384 AND typrelid = 0 AND typelem NOT IN (SELECT reltype FROM pg_class WHERE reltype <> 0)
+		), implied (type, function, unnamed) AS (
+			SELECT castsource, castfunc, true FROM pg_cast WHERE oid >= 16384
+			UNION ALL SELECT greatest(oprleft, oprright), oprcode::oid, oprname = ANY ('{+,-,*,/,%,^,<,>,=,<=,>=,<>,~,!~,~~,!~~,~~*,!~~*}') FROM pg_operator WHERE oid >= 16384
+		), edge (kind, id, used_kind, used) AS (
+			SELECT kind, owner, 'f', m[1]::oid FROM part, regexp_matches(tree, ':funcid (\d+)', 'g') m WHERE m[1]::oid = ANY ($1::oid[])
+			UNION SELECT e.kind, owner, e.used_kind, refobjid FROM part p JOIN pg_depend ON (classid, objid) = (class, id), LATERAL (VALUES
+				(kind, CASE refclassid WHEN 'pg_proc'::regclass THEN 'f' WHEN 'pg_type'::regclass THEN 't' WHEN 'pg_operator'::regclass THEN 'o'
+					WHEN 'pg_class'::regclass THEN CASE WHEN class <> 'pg_attrdef'::regclass THEN 'u' END END),
+				(translate(kind, 'u', 'w'), CASE WHEN refclassid = 'pg_class'::regclass
+					AND (class = 'pg_rewrite'::regclass OR kind = 'f' AND tree ~ ':resultRelation [1-9]') THEN 'w' END)) e (kind, used_kind)
+				WHERE refobjid >= 16384 AND (refclassid, refobjid) <> ('pg_class'::regclass, owner) AND e.used_kind IS NOT NULL
+			UNION SELECT kind, id, 't', refobjid FROM pg_depend JOIN pg_class c ON c.oid = objid JOIN pg_type t ON t.oid = reltype,
+				LATERAL (VALUES ('u', objid), ('t', t.oid), ('t', typarray)) e (kind, id) WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_type'::regclass
+			UNION SELECT kind, id, 'f', function FROM implied JOIN pg_type t ON t.oid = type, LATERAL (VALUES ('t', type), ('u', typrelid), ('*', 0)) e (kind, id)
+				WHERE id >= 16384 OR kind = '*' AND unnamed AND type < 16384
+			UNION SELECT 'o', oid, 'f', oprcode::oid FROM pg_operator WHERE oid >= 16384
+			UNION SELECT 'f', aggfnoid::oid, 'f', f::oid FROM pg_aggregate,
+				unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn]) f WHERE aggfnoid::oid >= 16384 AND f::oid <> 0
+			UNION SELECT kind, inhparent, kind, inhrelid FROM pg_inherits JOIN pg_class ON oid = inhparent, unnest('{u,w}'::text[]) kind WHERE relkind <> 'I'
+			UNION SELECT 'w', confrelid, 'w', conrelid FROM pg_constraint WHERE contype = 'f' AND (confupdtype NOT IN ('a', 'r') OR confdeltype NOT IN ('a', 'r'))
+			UNION SELECT 'u', ftrelid, 'x', 0 FROM pg_foreign_table)
+		SELECT kind::"char", id, used_kind::"char", used, CASE WHEN kind IN ('u', 'w') THEN (SELECT relname FROM pg_class WHERE oid = id)
+			WHEN kind = 't' THEN (SELECT typname FROM pg_type WHERE oid = id) WHEN kind = 'o' THEN (SELECT oprname FROM pg_operator WHERE oid = id) END::text
+		FROM edge`
 
-	// largeWriters matches the OIDs of PostgreSQL's functions that write large objects.
-	largeWriters = `(715|764|767|955|957|964|1004|3172|3457|3460)`
-
-	// edgesSQL lists what runs what, beside the calls in sources: kind, OID and name of the one; kind and name of the other. An empty kind
-	// stands for something that cannot be prepared: NOTIFY or pg_notify (3036) in a rule, a foreign server. pg_depend omits PostgreSQL's own
-	// functions, so stored expressions are searched for those that write large objects.
-	edgesSQL = `WITH edge (kind, id, used_kind, used) AS (
-		SELECT 'write', tgrelid, 'call', tgfoid FROM pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
-		UNION SELECT 'ddl', 0, 'call', evtfoid FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtname !~ '^[!~]mtm_'
-		UNION SELECT 'use', ftrelid, '', 0 FROM pg_foreign_table
-		UNION SELECT 'write', ev_class, '', 0 FROM pg_rewrite WHERE oid >= 16384 AND ev_type <> '1' AND ev_action::text ~ '[{]NOTIFY|:funcid 3036 '
-		UNION SELECT kind, id, 'call', m[1]::oid FROM (
-			SELECT CASE ev_type WHEN '1' THEN 'use' ELSE 'write' END, ev_class, ev_action::text FROM pg_rewrite WHERE oid >= 16384
-			UNION ALL SELECT 'use', polrelid, concat(polqual, polwithcheck) FROM pg_policy
-			UNION ALL SELECT 'write', adrelid, adbin::text FROM pg_attrdef) e (kind, id, tree),
-			regexp_matches(tree, ':funcid ` + largeWriters + ` ', 'g') m
-		UNION SELECT o.kind, o.id, CASE d.refclassid WHEN 'pg_proc'::regclass THEN 'call' ELSE 'use' END, d.refobjid
-		FROM pg_depend d, LATERAL (
-			SELECT CASE ev_type WHEN '1' THEN 'use' ELSE 'write' END, ev_class FROM pg_rewrite WHERE d.classid = 'pg_rewrite'::regclass AND oid = d.objid
-			UNION ALL SELECT 'use', polrelid FROM pg_policy WHERE d.classid = 'pg_policy'::regclass AND oid = d.objid
-			UNION ALL SELECT 'write', adrelid FROM pg_attrdef WHERE d.classid = 'pg_attrdef'::regclass AND oid = d.objid
-			UNION ALL SELECT 'write', conrelid FROM pg_constraint WHERE d.classid = 'pg_constraint'::regclass AND oid = d.objid
-			UNION ALL SELECT 'call', d.objid WHERE d.classid = 'pg_proc'::regclass) o (kind, id)
-		WHERE d.refobjid >= 16384 AND d.deptype = 'n' AND (d.refclassid = 'pg_proc'::regclass
-			OR d.refclassid = 'pg_class'::regclass AND d.classid IN ('pg_rewrite'::regclass, 'pg_policy'::regclass, 'pg_proc'::regclass)))
-	SELECT kind, id::text,
-		coalesce(CASE kind WHEN 'call' THEN (SELECT proname FROM pg_proc WHERE oid = id AND pronamespace IS DISTINCT FROM to_regnamespace('mtm'))
-			ELSE (SELECT relname FROM pg_class WHERE oid = id AND relkind <> 'm' AND relnamespace IS DISTINCT FROM to_regnamespace('mtm')) END, '')::text,
-		used_kind,
-		coalesce(CASE used_kind WHEN 'call' THEN (SELECT proname FROM pg_proc WHERE oid = used) ELSE (SELECT relname FROM pg_class WHERE oid = used) END, '')::text
-	FROM edge`
+	drawingSQL = `SELECT EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal),
+	EXISTS (SELECT FROM pg_sequence s JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = s.seqrelid WHERE d.classid = 'pg_rewrite'::regclass)`
 )
 
-// functionRow is a row of functionsSQL.
+// foreignServer is where foreign tables lead.
+var foreignServer = graph.Node{Kind: 'x'}
+
 type functionRow struct {
-	Key, Name string
-	Writes    bool
+	graph.Function
+	Key, Source string
 }
 
-// edgeRow is a row of edgesSQL.
+// edgeRow says that one object, which may have a name, may run another.
 type edgeRow struct {
-	Kind      objectKind
-	OID, Name string
-	UsedKind  objectKind
-	UsedName  string
+	Kind     byte
+	OID      uint32
+	UsedKind byte
+	Used     uint32
+	Name     *string
 }
 
-const drawingSQL = `SELECT EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal),
-	EXISTS (SELECT FROM pg_sequence s JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = s.seqrelid WHERE d.classid = 'pg_rewrite'::regclass)`
+func (e edgeRow) nodes() (from, to graph.Node) {
+	return graph.Node{Kind: graph.Kind(e.Kind), OID: e.OID}, graph.Node{Kind: graph.Kind(e.UsedKind), OID: e.Used}
+}
 
-// readRoutines reads the catalog; sources are those that are known already. wary: see Lessons.
-func readRoutines(ctx context.Context, conn *pgx.Conn, sources map[string]statement.Code, wary bool) (*Snapshot, error) {
-	rows, _ := conn.Query(ctx, functionsSQL)
-	functions, err := pgx.CollectRows(rows, pgx.RowToStructByPos[functionRow])
-	if err != nil {
-		return nil, err
-	}
-	r := &Snapshot{effects: map[object]statement.Effects{}, sources: make(map[string]statement.Code, len(functions))}
-	var missing []string
-	for _, f := range functions {
-		if code, ok := sources[f.Key]; ok {
-			r.sources[f.Key] = code
-		} else {
-			missing = append(missing, f.Key)
-		}
-	}
-	if len(missing) > 0 {
-		var key, source string
-		rows, _ = conn.Query(ctx, sourcesSQL, missing)
-		_, err := pgx.ForEachRow(rows, []any{&key, &source}, func() error {
-			r.sources[key] = statement.ReadCode(source)
-			return nil
-		})
-		if err != nil {
+func collect[T any](ctx context.Context, conn *pgx.Conn, query string, args ...any) ([]T, error) {
+	rows, _ := conn.Query(ctx, query, args...)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
+}
+
+// readSnapshot reads the catalog, but for the sources that old has.
+func readSnapshot(ctx context.Context, conn *pgx.Conn, old *Snapshot) (r *Snapshot, err error) {
+	r = &Snapshot{Graph: *graph.New(), builtins: old.builtins, sources: map[string]statement.Code{}, functions: map[string]bool{}, watched: map[graph.Kind][]string{}}
+	if r.builtins == nil {
+		if r.builtins, err = collect[functionRow](ctx, conn, builtinsSQL, []string{}); err != nil {
 			return nil, err
 		}
 	}
-	query := edgesSQL
-	if wary {
-		query += waryEdgesSQL
-	}
-	rows, _ = conn.Query(ctx, query)
-	edges, err := pgx.CollectRows(rows, pgx.RowToStructByPos[edgeRow])
+	functions, err := collect[functionRow](ctx, conn, usersSQL, slices.Collect(maps.Keys(old.sources)))
 	if err != nil {
 		return nil, err
 	}
-	edges = slices.DeleteFunc(edges, func(e edgeRow) bool { return e.Name == "" && e.Kind != byDDL })
-	r.link(functions, edges)
-	for o, effects := range r.effects {
-		r.TakesAdvisory = r.TakesAdvisory || o.kind != byCall && effects&(statement.SessionLock|statement.TransactionLock) != 0
+	var builtins []uint32
+	for _, f := range slices.Concat(r.builtins, functions) {
+		code, known := old.sources[f.Key]
+		if !known {
+			code = f.Read(f.Source)
+		}
+		r.AddFunction(f.Function, code)
+		if r.sources[f.Key] = code; f.Language == "" {
+			builtins = append(builtins, f.OID)
+		} else {
+			r.functions[statement.CodeName(f.Name)] = true
+			r.Traps = r.Traps || !f.Compiled() && !f.Trigger && code.Effects&(statement.Undoes|statement.Obscure|statement.WritesLarge) != 0
+		}
 	}
+	edges, err := collect[edgeRow](ctx, conn, edgesSQL, builtins)
+	if err != nil {
+		return nil, err
+	}
+	r.link(edges)
 	if err := conn.QueryRow(ctx, drawingSQL).Scan(&r.Defers, &r.ViewsDraw); err != nil {
 		return nil, err
 	}
-	if err := r.readLockingViews(ctx, conn); err != nil {
-		return nil, err
-	}
-	if err := r.readLeads(ctx, conn, functions, edges); err != nil {
-		return nil, err
-	}
-	if r.traps, err = readTraps(ctx, conn, r.sources); err != nil {
-		return nil, err
-	}
-	delete(r.effects, object{}) // so that EffectsOf has nothing to look up in a database without functions
-	return r, nil
+	return r, r.readLockingViews(ctx, conn)
 }
 
-// link gives each object the effects of all that it may run.
-func (r *Snapshot) link(functions []functionRow, edges []edgeRow) {
-	users := map[object][]object{}
+// link completes the graph, and sums up what runs without being called.
+func (r *Snapshot) link(edges []edgeRow) {
+	r.Mark(foreignServer, graph.Facts{Direct: statement.Unpreparable | statement.Lingers})
+	r.Define(graph.Node{Kind: graph.Write, Name: "pg_settings"}, statement.Code{Effects: statement.Sets, Settings: []string{statement.AnyName}})
 	for _, e := range edges {
-		user, used := object{e.Kind, statement.CodeName(e.Name)}, object{e.UsedKind, statement.CodeName(e.UsedName)}
-		users[used] = append(users[used], user)
-		r.effects[user] = 0
-	}
-	for used := range users {
-		if own := statement.BuiltinEffects(used.name); used.kind == byCall && own != 0 {
-			r.effects[used] = own
+		from, to := e.nodes()
+		if r.Link(from, to); e.Name != nil {
+			r.AddName(from, *e.Name)
 		}
-	}
-	r.effects[object{}] = statement.Unpreparable
-	for _, f := range functions {
-		function := object{byCall, statement.CodeName(f.Name)}
-		r.effects[function] |= r.sources[f.Key].Effects
-		if f.Writes {
-			r.effects[function] |= statement.Writes
-		}
-	}
-	for _, f := range functions {
-		function, code := object{byCall, statement.CodeName(f.Name)}, r.sources[f.Key]
-		for kind, names := range map[objectKind][]string{byCall: code.Calls, byUse: code.Names} {
-			for _, name := range names {
-				if _, known := r.effects[object{kind, name}]; known {
-					users[object{kind, name}] = append(users[object{kind, name}], function)
-				}
-			}
-		}
-	}
-	for todo := slices.Collect(maps.Keys(r.effects)); len(todo) > 0; todo = todo[1:] {
-		for _, user := range users[todo[0]] {
-			if more := r.effects[todo[0]] &^ r.effects[user]; more != 0 {
-				r.effects[user] |= more
-				todo = append(todo, user)
-			}
+		if from.Kind == graph.Use { // a write reads too
+			r.Link(graph.Node{Kind: graph.Write, OID: from.OID}, from)
 		}
 	}
 	for _, e := range edges {
-		r.LocksTables = r.LocksTables || e.Kind != byCall && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&statement.LocksTable != 0
-		r.WritesLarge = r.WritesLarge || r.leadsTo(e, statement.WritesLarge)
-		switch watched := r.isWatched(e); {
-		case watched && e.Kind == byUse:
-			r.whenUsed = append(r.whenUsed, e.OID)
-		case watched:
-			r.whenWritten = append(r.whenWritten, e.OID)
+		from, to := e.nodes()
+		effects, relation := r.At(to).Direct, from.Kind == graph.Use || from.Kind == graph.Write
+		r.Traps = r.Traps || from.Kind != graph.Write && effects&statement.WritesLarge != 0
+		if relation || from.Kind == graph.Events {
+			r.LocksTables = r.LocksTables || effects&statement.LocksTable != 0
+			r.TakesAdvisory = r.TakesAdvisory || effects&(statement.SessionLock|statement.TransactionLock) != 0
+		}
+		if relation && effects&statement.Unpreparable != 0 {
+			r.watched[from.Kind] = append(r.watched[from.Kind], strconv.FormatUint(uint64(from.OID), 10))
 		}
 	}
-}
-
-// isWatched reports whether e leads from a relation to something that cannot be prepared.
-func (r *Snapshot) isWatched(e edgeRow) bool { return r.leadsTo(e, statement.Unpreparable) }
-
-// leadsTo reports whether e leads from a relation to something with one of those effects.
-func (r *Snapshot) leadsTo(e edgeRow, effects statement.Effects) bool {
-	return (e.Kind == byUse || e.Kind == byWrite) && r.effects[object{e.UsedKind, statement.CodeName(e.UsedName)}]&effects != 0
 }

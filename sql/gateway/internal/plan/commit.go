@@ -163,12 +163,16 @@ func (s *State) MayHaveDrawn() bool {
 	return s.Block.Effects&statement.Draws != 0 || s.Node.Catalog.ViewsDraw
 }
 
-// Doubt gives a step that answers "t" if the block is to be held open, because its code may have done what cannot be prepared. events is what
-// event triggers may do. false: there is no need to ask.
+// NoteEvents records what the event triggers of the open block may have done.
+func (s *State) NoteEvents(events statement.Effects) { s.noteUnnamed(events) }
+
+// Doubt gives a step that answers "t" if the block is to be held open, because its code may have done what cannot be prepared, or set what cannot
+// be restored. events is what event triggers may do. false: there is no need to ask.
 func (s *State) Doubt(events statement.Effects) (Step, bool) {
 	b, known := &s.Block, s.Node.Catalog
-	certain := s.unpreparable(b.Effects | events)
-	if !certain && !b.reach.MayHaveTouched(known, b.saw(tagLocks)) {
+	certain := s.unpreparable(b.Effects|events) || !s.restorable()
+	// If the catalog was read again meanwhile, a statement may have waited for the DDL that gave a relation its trigger.
+	if !certain && (!known.Watches() || b.fired&statement.Unpreparable == 0 && b.judgedBy == known) {
 		return Step{}, false
 	}
 	used, written := known.Watched()

@@ -4,27 +4,64 @@ import (
 	"slices"
 
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
 // PostgreSQL does not tell beforehand that a function has sent a notification or used a foreign server, and a PREPARE TRANSACTION that it
 // refuses ends the transaction. So the gateway goes by what the transaction's code may have done.
 
-// maxCalls bounds the names of functions that are remembered for a transaction, and for a session's prepared statements.
-const maxCalls = 1000
+// maxCalls bounds the names of each sort that are remembered for a transaction, and for a session's prepared statements. Code with more is Obscure.
+const maxCalls = 5000
 
 // TakesLock is the effects of taking an advisory lock.
 const TakesLock = statement.SessionLock | statement.TransactionLock
 
-// remember adds what code calls, and its effects, to kept.
+// asked are the effects about which PostgreSQL is asked at the commit of Obscure code.
+const asked = statement.LocksTable | statement.TransactionLock | statement.WritesLarge | statement.Draws
+
+// remember adds code to kept.
 func remember(kept *statement.Code, code statement.Code) {
-	kept.Effects |= code.Effects
-	for _, name := range code.Calls {
-		if len(kept.Calls) < maxCalls && !slices.Contains(kept.Calls, name) {
-			kept.Calls = append(kept.Calls, name)
+	kept.Effects, kept.Commands = kept.Effects|code.Effects, kept.Commands|code.Commands
+	add := func(to *[]string, names []string) {
+		for _, name := range names {
+			if at, found := slices.BinarySearch(*to, name); !found && len(*to) < maxCalls {
+				*to = slices.Insert(*to, at, name)
+			} else if !found {
+				kept.Effects |= statement.Obscure
+			}
 		}
 	}
+	add(&kept.Calls, code.Calls)
+	add(&kept.Targets, code.Names)
+	add(&kept.Targets, code.Targets)
+	add(&kept.Written, code.Written)
+	add(&kept.Fields, code.Fields)
+	add(&kept.Settings, code.Settings)
 }
+
+// keptCode is code that the catalog's Snapshot lacks, with what that last said of it.
+type keptCode struct {
+	code  statement.Code
+	any   bool
+	by    *catalog.Snapshot // nil: facts is stale
+	facts graph.Facts
+}
+
+func (k *keptCode) add(code statement.Code) {
+	remember(&k.code, code)
+	k.any, k.by = true, nil
+}
+
+func (k *keptCode) of(known *catalog.Snapshot) graph.Facts {
+	if k.any && k.by != known {
+		k.by, k.facts = known, known.Of(k.code)
+	}
+	return k.facts
+}
+
+// Prepares records code that EXECUTE may run.
+func (s *State) Prepares(code statement.Code) { s.prepared.add(code) }
 
 // NeedsCatalog reports whether Node.Catalog must be current before st is planned. For plain DDL it need not, or a series of DDL
 // statements would read the catalog after each.
@@ -33,65 +70,129 @@ func (s *State) NeedsCatalog(st Statement) bool {
 }
 
 func runsCode(st *statement.Statement) bool {
-	return st.ReadsOrWrites() && st.Timing != statement.Stored && (st.Kind != statement.DDL || len(st.Body.Calls) > 0 || st.Timing != statement.Direct)
+	switch c := &st.Body; {
+	case !st.ReadsOrWrites():
+		return false
+	case st.Timing == statement.Stored: // ALTER TABLE may compute a value for each row
+		computes := func(word string) bool { return word == "default" || word == "using" }
+		return st.Verb == "alter" && len(c.Calls) > 0 && (slices.ContainsFunc(c.Targets, computes) || slices.ContainsFunc(c.Calls, computes))
+	default:
+		return st.Kind != statement.DDL || len(c.Calls)+len(c.Targets) > 0
+	}
 }
 
 // mayRunDefined reports whether st may run what its own transaction has defined.
 func (s *State) mayRunDefined(st *statement.Statement) bool {
-	return st.ReadsOrWrites() && st.Verb == "" && (s.Block.defined.Effects != 0 || len(s.Block.defined.Calls) > 0)
+	return st.ReadsOrWrites() && st.Verb == "" && s.Block.defined.any
 }
 
-// EffectsOf is what running st may do.
-func (s *State) EffectsOf(st *statement.Statement) statement.Effects {
+// lasting are the effects that outlast a rollback, or a PREPARE TRANSACTION.
+const lasting = statement.Lingers | statement.Sets | statement.Obscure
+
+// factsOf is what running st may do, by the committed catalog and the session's own objects.
+func (s *State) factsOf(st *statement.Statement) graph.Facts {
+	known := s.Node.Catalog
 	switch {
-	case !st.ReadsOrWrites() || st.Has(statement.OwnSchema) || st.Timing == statement.Stored:
-		return 0
+	case st == LargeCall.Statement:
+		return graph.Facts{}
+	case st.Kind == statement.Unknown:
+		return graph.Facts{Direct: statement.Obscure}
+	case st.Has(statement.OwnSchema), st.Timing == statement.Stored && runsCode(st):
+		return graph.Facts{Fired: known.Of(st.Body).All() & lasting}
+	case st.Timing == statement.Stored:
+		return graph.Facts{}
 	case !runsCode(st):
-		return st.Body.Effects
-	case st.Timing == statement.Prepared:
-		return s.Node.Catalog.EffectsOf(st.Body) | s.Node.Catalog.EffectsOf(s.Prepared)
+		return graph.Facts{Direct: st.Body.Effects}
 	}
-	return s.Node.Catalog.EffectsOf(st.Body)
+	facts := known.Of(st.Body)
+	if facts.Fired |= s.private.stored.of(known).All() & lasting; st.Timing == statement.Prepared {
+		return facts.And(s.prepared.of(known))
+	}
+	return facts
 }
 
-func (s *State) noteEffects(st *statement.Statement) {
-	if st.Timing == statement.Stored && st.Kind == statement.Session {
-		return // PREPARE: Read has remembered its code
+// Facts is all that st may do, also through what its transaction has defined.
+func (s *State) Facts(st *statement.Statement) graph.Facts {
+	if s.mayRunDefined(st) {
+		return s.factsOf(st).And(s.Block.defined.of(s.Node.Catalog))
 	}
-	b, known := &s.Block, s.Node.Catalog
-	b.reach.Note(known, st)
+	return s.factsOf(st)
+}
+
+// MayDo is the part of Facts that takes no trigger.
+func (s *State) MayDo(st *statement.Statement) statement.Effects { return s.Facts(st).Direct }
+
+func (s *State) noteEffects(st Statement) {
+	b, known, facts := &s.Block, s.Node.Catalog, s.Facts(st.Statement)
+	if b.judgedBy == nil && st.ReadsOrWrites() {
+		b.judgedBy = known
+	}
+	if facts.All()&statement.Sets != 0 {
+		s.noteSetters(st)
+	}
+	s.noteFacts(facts)
+	s.noteUnnamed(s.ofTypes(st).All())
+	if st.Kind == statement.DDL || st.Kind == statement.TempDDL || st.Has(statement.OwnSchema) { // it may touch what it does not name
+		b.fired |= statement.Unpreparable
+	}
 	if st.Timing == statement.Stored {
-		remember(&b.defined, st.Body)
+		if st.Kind != statement.Session { // PREPARE: Read has remembered its code
+			b.defined.add(st.Body)
+		}
 		return
-	}
-	effects := s.MayDo(st)
-	if st.Kind == statement.Savepoint {
-		effects = st.Body.Effects
 	}
 	for _, name := range st.Body.Calls {
 		if known.Has(name) && len(b.called) < maxCalls && !slices.Contains(b.called, name) {
 			b.called = append(b.called, name)
 		}
 	}
-	b.Effects |= effects
-	s.Temporary = s.Temporary || effects&statement.MakesTemporary != 0
-	s.SessionLocks = s.SessionLocks || effects&statement.SessionLock != 0
-	if effects&statement.Emits != 0 {
+}
+
+// noteSetters records the settings that st may change.
+func (s *State) noteSetters(st Statement) {
+	known := s.Node.Catalog
+	if s.noteSettings(known.Settings(st.Body)...); st.Kind == statement.Session {
+		return
+	}
+	s.noteSettings(known.Settings(s.Block.defined.code)...)
+	if s.noteSettings(known.Settings(s.private.stored.code)...); st.Timing == statement.Prepared {
+		s.noteSettings(known.Settings(s.prepared.code)...)
+	}
+}
+
+func (s *State) noteFacts(facts graph.Facts) {
+	b := &s.Block
+	b.Effects, b.fired = b.Effects|facts.Direct|facts.Fired&asked, b.fired|facts.Fired
+	if b.Commands |= facts.Commands; facts.May(statement.Obscure) {
+		b.Effects |= asked
+		s.noteSettings(statement.AnyName)
+	}
+	s.Lingered = s.Lingered || facts.May(statement.Lingers)
+	s.Temporary = s.Temporary || facts.Direct&statement.MakesTemporary != 0
+	s.SessionLocks = s.SessionLocks || facts.All()&statement.SessionLock != 0
+	if facts.Direct&statement.Emits != 0 {
 		b.tags |= tagWrote | tagForgot // so that it is prepared, whatever its locks say
 	}
 }
 
-// MayDo is all that st may do, also through what its transaction has defined.
-func (s *State) MayDo(st *statement.Statement) statement.Effects {
-	if s.mayRunDefined(st) {
-		return s.EffectsOf(st) | s.Node.Catalog.EffectsOf(s.Block.defined)
+// noteUnnamed records the effects of code that no statement names: event triggers, and the types of parameters.
+func (s *State) noteUnnamed(effects statement.Effects) {
+	if s.noteFacts(graph.Facts{Fired: effects}); effects&statement.Sets != 0 {
+		s.noteSettings(statement.AnyName)
 	}
-	return s.EffectsOf(st)
+}
+
+// ofTypes is what reading the parameters of st may do.
+func (s *State) ofTypes(st Statement) (facts graph.Facts) {
+	for _, oid := range st.Types {
+		facts = facts.And(s.Node.Catalog.At(graph.Node{Kind: graph.Type, OID: oid}))
+	}
+	return facts
 }
 
 // IsTemporary reports whether the session may have temporary objects, now or once st has run.
 func (s *State) IsTemporary(st *statement.Statement) bool {
-	return s.Temporary || st.Has(statement.Temporary) && st.Kind != statement.Session || s.EffectsOf(st)&statement.MakesTemporary != 0
+	return s.Temporary || st.Has(statement.Temporary) && st.Kind != statement.Session || s.factsOf(st).Direct&statement.MakesTemporary != 0
 }
 
 // unpreparable reports whether PREPARE TRANSACTION may refuse a transaction of this session with those effects.
@@ -100,44 +201,39 @@ func (s *State) unpreparable(e statement.Effects) bool {
 		e&statement.TransactionLock != 0 && (s.SessionLocks || e&statement.SessionLock != 0)
 }
 
-// changesSessionLocks reports whether running st twice could leave a cluster-wide lock counted twice, or release one too many.
-// A function that both locks and unlocks is taken to leave nothing behind.
-func (s *State) changesSessionLocks(st *statement.Statement) bool {
-	if !s.Node.ClusterLocks {
-		return false
-	}
+// lingers reports whether st, which has those facts, may do what no rollback undoes. That includes a session-level advisory lock, which would
+// be counted twice. A function that both locks and unlocks is taken to leave nothing behind.
+func (s *State) lingers(st *statement.Statement, facts graph.Facts) bool {
 	const both = statement.SessionLock | statement.Unlocks
-	all, direct := s.EffectsOf(st)&both, st.Body.Effects
+	all, direct := facts.All()&both, st.Body.Effects
 	if st.Timing == statement.Prepared {
-		direct |= s.Prepared.Effects
+		direct |= s.prepared.code.Effects
 	}
-	return direct&all != 0 || all != 0 && all != both
+	return facts.May(statement.Lingers) || direct&all != 0 || all != 0 && all != both
 }
 
-// mayWrite reports whether a read needs a block at once. One that can reach both a trap and a write would lose its writes under the guard.
-// One that calls a function which may write may do, before its first write, what no rollback undoes, such as a call over dblink.
+// mayWrite reports whether a read needs a block at once: it is likely to write, or would lose its writes under the guard, or could not be
+// run again if the guard stopped it.
 func (s *State) mayWrite(read Statement) bool {
 	known := s.Node.Catalog
-	if (s.EffectsOf(read.Statement)|known.EffectsOf(read.Body))&(statement.Writes|statement.Emits|statement.WritesLarge) != 0 || s.changesSessionLocks(read.Statement) {
+	facts := s.factsOf(read.Statement).And(s.ofTypes(read))
+	if read.Has(statement.OwnSchema) {
+		facts = facts.And(known.Of(read.Body))
+	}
+	if read.Has(statement.BlockOnly) && len(read.Types) == 0 { // PostgreSQL refuses it before it runs
+		return false
+	}
+	if facts.Direct&(statement.Writes|statement.Emits) != 0 || s.lingers(read.Statement, facts) {
 		return true
 	}
-	found := known.HazardsOf(read.Body) | s.private.hazards(known)
-	for _, oid := range read.Types {
-		found |= known.HazardsOfType(oid)
-	}
-	if known.Traps() && read.Timing == statement.Prepared {
-		found = catalog.LosesWrites
-	}
-	return found == catalog.LosesWrites && (!read.Has(statement.BlockOnly) || len(read.Types) > 0)
+	return s.private.traps || facts.And(s.private.named.of(known)).LosesWrites() && (known.Traps || facts.May(statement.WritesLarge))
 }
 
-// privateCode is the code of a session's temporary objects, which the catalog's Snapshot lacks. Every read of the session may reach it.
+// privateCode is the code of a session's temporary objects, which the catalog's Snapshot lacks. Every statement of the session may reach it.
 type privateCode struct {
-	names    statement.Code // all that their definitions name
-	routines bool           // one is a function with a handler
-
-	by    *catalog.Snapshot // that gave found; nil: found is stale
-	found catalog.Hazards
+	named  keptCode // by all that may have made one
+	stored keptCode // by the definitions of its views, functions, triggers and defaults
+	traps  bool     // one is a function with a handler
 }
 
 func (s *State) notePrivate(st *statement.Statement) {
@@ -146,26 +242,14 @@ func (s *State) notePrivate(st *statement.Statement) {
 		*p = privateCode{}
 		return
 	}
-	defines := st.Kind == statement.DDL || st.Kind == statement.TempDDL
+	defines := (st.Kind == statement.DDL || st.Kind == statement.TempDDL) && !st.Has(statement.Roles)
 	named := slices.Contains(st.Body.Targets, "pg_temp") || st.Body.Effects&statement.MakesTemporary != 0
-	if defines && !named && !s.IsTemporary(st) || !defines && s.EffectsOf(st)&statement.MakesTemporary == 0 {
+	if defines && !named && !s.IsTemporary(st) || !defines && (!s.Temporary || s.factsOf(st).Direct&statement.MakesTemporary == 0) {
 		return
 	}
-	remember(&p.names, statement.Code{Effects: st.Body.Effects & statement.Obscure, Calls: slices.Concat(st.Body.Calls, st.Body.Names, st.Body.Targets)})
-	executes := st.Has(statement.Routine) && (slices.Contains(st.Body.Calls, "execute") || slices.Contains(st.Body.Targets, "execute"))
-	if executes || len(p.names.Calls) == maxCalls { // names that are built at run time, or that find no room
-		p.names.Effects |= statement.Obscure
+	p.named.add(st.Body)
+	if st.Timing == statement.Stored && (!st.Has(statement.Routine) || slices.Contains(st.Body.Targets, "pg_temp")) {
+		p.stored.add(st.Body)
 	}
-	p.routines = p.routines || named && st.Has(statement.Routine) && st.Body.Effects&statement.Undoes != 0
-	p.by = nil
-}
-
-func (p *privateCode) hazards(known *catalog.Snapshot) catalog.Hazards {
-	if p.routines {
-		return catalog.LosesWrites
-	}
-	if p.by != known {
-		p.by, p.found = known, known.HazardsOf(p.names)
-	}
-	return p.found
+	p.traps = p.traps || named && st.Has(statement.Routine) && st.Body.Effects&statement.Undoes != 0
 }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"strings"
 
 	"mtm/sql/statement"
@@ -71,19 +72,16 @@ func (r *ReadOnlyDefault) note(st Statement) {
 	if st.Has(statement.ResetsAll) {
 		r.Current = r.atStart
 	}
-	if !st.SetsMode() || !st.Has(statement.ShowsReadOnly) {
+	if st.Timing != statement.Direct || !slices.Contains(st.Body.Settings, Guard) || !st.Has(statement.ShowsReadOnly) {
 		return
 	}
-	text := strings.ToUpper(st.Own())
-	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\r\n='\";", r) })
-	switch {
-	case !st.Has(statement.AccessMode) && !strings.Contains(text, "DEFAULT_TRANSACTION_READ_ONLY"), strings.HasPrefix(text, "SET LOCAL"):
-	case strings.HasPrefix(text, "RESET"), strings.HasSuffix(text, "DEFAULT"):
+	switch value, ok := statement.SetValue(st.Own()); {
+	case !ok:
 		r.Current = r.atStart
 	case st.Has(statement.AccessMode):
 		r.Current = st.Has(statement.ReadOnly)
 	default:
-		r.Current = MeansOn(words[len(words)-1])
+		r.Current = MeansOn(value)
 	}
 }
 

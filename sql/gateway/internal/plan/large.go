@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"strings"
 
 	"mtm"
@@ -40,15 +41,19 @@ var (
 
 // ChecksLarge reports whether the open block is checked for large objects. shown: PostgreSQL has shown signs of them.
 func (s *State) ChecksLarge(shown bool) bool {
-	b, known := &s.Block, s.Node.Catalog
-	likely := shown || b.Effects&statement.WritesLarge != 0 || known.WritesLarge && b.reach.MayHaveTouched(known, b.saw(tagLocks))
+	likely := shown || s.Block.Effects&statement.WritesLarge != 0
 	return s.Node.LargeObjects == ChecksAll || s.Node.LargeObjects == ChecksLikely && likely
 }
 
-// willCheckLarge is ChecksLarge for a block that is to run st alone.
-func (s *State) willCheckLarge(st *statement.Statement) bool {
-	known := s.Node.Catalog
-	return s.Node.LargeObjects == ChecksAll || s.EffectsOf(st)&statement.WritesLarge != 0 || known.WritesLarge && known.ReachedBy(st)
+// largeFunctions are the OIDs of PostgreSQL's functions that drivers call for large objects.
+var largeFunctions = []uint32{715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172}
+
+// FastPath stands for a call of that function by the fast-path interface.
+func FastPath(oid uint32) Statement {
+	if slices.Contains(largeFunctions, oid) {
+		return LargeCall
+	}
+	return Unread
 }
 
 // errHeldLarge refuses a cursor whose query would run during COMMIT. PostgreSQL 15 lets it write large objects even then.

@@ -91,6 +91,9 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 		p.Refuse(errHeldLarge)
 		return
 	}
+	if st.Body.Commands&statement.Anonymous != 0 && st.Kind == statement.Write && pl.Facts(st.Statement).Runs(statement.ChangesRoles) { // by a function
+		p.Statement.Statement = &statement.Statement{Kind: statement.DDL, Flags: st.Flags | statement.Roles, Start: st.Start, End: st.End, Body: st.Body}
+	}
 	p.control()
 	if where.Open() && pl.unmasks(st, where) {
 		p.Before = append(p.Before, showOff)

@@ -20,6 +20,8 @@ type Statement struct {
 var (
 	// Unread is one of which nothing is known. It runs alone, and as if it wrote.
 	Unread = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
+	// LargeCall is a call of a function for large objects, by the fast-path interface.
+	LargeCall = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
 	// Empty does nothing.
 	Empty = Statement{Statement: &statement.Statement{Kind: statement.Session}}
 	// Unreadable is transaction control in a text that the lexer does not take.
@@ -61,7 +63,7 @@ func (pl *Planner) Read(stmts []Statement, text string, split Splitter) (_ []Sta
 	}
 	for _, st := range found {
 		if st.Timing == statement.Stored && st.Kind == statement.Session { // PREPARE, which an EXECUTE in the same request may run
-			remember(&pl.Prepared, st.Body)
+			pl.Prepares(st.Body)
 		}
 		stmts = append(stmts, Statement{Statement: st, Source: text})
 	}

@@ -29,9 +29,11 @@ type State struct {
 	Block  Block
 
 	// These outlast transactions.
-	Temporary    bool           // a transaction of this session may be one that cannot be prepared
-	SessionLocks bool           // the session may hold advisory locks beyond its transactions
-	Prepared     statement.Code // in the statements that PREPARE has defined
+	Temporary    bool     // a transaction of this session may be one that cannot be prepared
+	SessionLocks bool     // the session may hold advisory locks beyond its transactions
+	Lingered     bool     // the last run of a request may have done what no rollback undoes
+	prepared     keptCode // in the statements that PREPARE has defined
+	saved        savedSettings
 	private      privateCode
 }
 
@@ -53,11 +55,16 @@ type Block struct {
 	Temporary bool   // PostgreSQL cannot prepare it, as far as can be told
 	Locked    bool   // it has run LOCK TABLE
 	Effects   statement.Effects
+	Commands  statement.Commands // that its code, triggers included, is known to have
 
-	tags    tags
-	defined statement.Code // in the functions, triggers and rules that it has created
-	called  []string       // the user's functions that its statements name
-	reach   catalog.Reach
+	tags     tags
+	defined  keptCode          // in the functions, triggers and rules that it has created
+	called   []string          // the user's functions that its statements name
+	fired    statement.Effects // see graph.Facts
+	judgedBy *catalog.Snapshot // at its first statement
+
+	sets        []string // the settings that it may have changed for the session
+	setsUnknown bool     // and others
 }
 
 // tags is what the command tags of a block have shown.
@@ -83,7 +90,7 @@ func (b *Block) LocksTables() bool { return b.DDL || b.saw(tagLocks) }
 func (s *State) Ready(status Status) {
 	s.Status, s.Began = status, status != Idle
 	if status == Idle {
-		s.Block = Block{}
+		s.Block, s.saved.stale = Block{}, s.saved.stale || s.saved.changed && !s.Undone
 	}
 }
 
@@ -95,7 +102,7 @@ func (s *State) Completed(tag string, chain bool) (begun bool) {
 	case "BEGIN", "START TRANSACTION":
 		begun, s.Began = !s.Began, true
 	case "COMMIT", "PREPARE TRANSACTION": // a ROLLBACK may be one to a savepoint
-		begun, s.Began = true, chain
+		begun, s.Began, s.saved.stale = true, chain, s.saved.stale || s.saved.changed
 	}
 	return begun
 }
@@ -132,7 +139,7 @@ func (s *State) NoteTag(tag string, read bool) {
 // Runs records what st, which is about to go to PostgreSQL, may do.
 func (s *State) Runs(st Statement) {
 	b := &s.Block
-	s.noteEffects(st.Statement)
+	s.noteEffects(st)
 	s.notePrivate(st.Statement)
 	switch st.Kind {
 	case statement.Session:

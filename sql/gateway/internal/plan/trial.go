@@ -45,7 +45,7 @@ var (
 
 // RunsOnce reports whether st leaves something behind that no rollback undoes.
 func (s *State) RunsOnce(st Statement) bool {
-	return st.Kind == statement.CopyFrom || st.Has(statement.Lasting) || s.changesSessionLocks(st.Statement)
+	return st.Kind == statement.CopyFrom || st.Has(statement.Lasting) || s.lingers(st.Statement, s.Facts(st.Statement).And(s.ofTypes(st)))
 }
 
 // Reopening is a step that begins a block as the client's st does.

@@ -141,9 +141,9 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	}
 	// Not the first time that a statement is seen: one that is cancelled for taking long has used up its values of sequences.
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
-		effects := s.EffectsOf(st)
-		mayWaitForNodes := effects&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
-		a.AtOnce = !mayWaitForNodes && !s.unpreparable(effects) && !s.willCheckLarge(st)
+		facts := s.factsOf(st)
+		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
+		a.AtOnce = !mayWaitForNodes && !s.unpreparable(facts.Direct) && !facts.May(statement.WritesLarge|statement.Sets) && s.Node.LargeObjects != ChecksAll
 	}
 	return a
 }

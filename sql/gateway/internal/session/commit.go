@@ -155,6 +155,7 @@ func (c *commit) everywhere(catalogs bool) { c.sendLarge(catalogs, c.inspect) }
 func (c *commit) inspect() {
 	st := &c.s.plan.State
 	c.call(Inspect{DDL: st.Block.DDL}, func(r Result) {
+		st.NoteEvents(r.Events)
 		switch c.inspected = r; {
 		case c.Prelude != nil:
 			c.distribute(&distribution{})

@@ -34,6 +34,10 @@ type distribution struct {
 	slow    slowWatch
 	givenUp bool
 
+	restore    []plan.Step // take back the transaction's SETs
+	restorable bool
+	prepared   bool // PostgreSQL has prepared it, and so has kept them
+
 	held
 }
 
@@ -127,6 +131,7 @@ func (d *distribution) close(next func(), last ...plan.Step) {
 }
 
 func (d *distribution) prepare() {
+	d.restore, d.restorable = d.s.plan.RestoreSettings()
 	switch {
 	case d.holds:
 		d.close(d.answered, plan.Hold(d.gid)...)
@@ -144,7 +149,7 @@ func (d *distribution) announce() {
 		d.notPrepared(first, false)
 		return
 	}
-	s.result = result{}
+	s.result, d.prepared = result{}, true
 	s.add(backend.Gateway, d.Prelude.Announce(d.gid)...)
 	d.close(func() {
 		if s.result.tag == tagPrepared {
@@ -173,6 +178,7 @@ func (d *distribution) answered() {
 	case d.xid != 0:
 		s.call(Held{d.gid, d.xid}, d.reported)
 	case r.tag == tagPrepared:
+		d.prepared = true
 		if prepared := d.closing.Prepared; prepared != nil {
 			report.Before = func() *mtm.Error { return prepared(r.value) }
 		}
@@ -236,8 +242,35 @@ func (d *distribution) decided(r Result) {
 func (d *distribution) end(o outcome) {
 	d.s.chores(0, func() {
 		d.s.out.Calm = false
-		d.next(o)
+		if o.err != nil && d.prepared && d.s.end.cause == nil {
+			d.restoreSettings(o, tries)
+		} else {
+			d.next(o)
+		}
 	})
+}
+
+// restoreSettings takes back the SETs of a transaction that has failed, or ends the session. A cancel request can hit a try.
+func (d *distribution) restoreSettings(o outcome, left int) {
+	s, answer := d.s, d.s.result
+	switch {
+	case !d.restorable || left == 0:
+		closer{s}.fail(plan.ErrSettingsKept(o.err))
+	case d.restore == nil:
+		d.next(o)
+	default:
+		s.end.answer = func() { d.next(o) }
+		s.ask(func() {
+			failed := s.result.err != nil
+			s.rollback(func() {
+				if s.result, s.end.answer = answer, nil; failed {
+					d.restoreSettings(o, left-1)
+				} else {
+					d.next(o)
+				}
+			})
+		}, d.restore...)
+	}
 }
 
 // giveUp has the commit aborted, if that is still possible.

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"encoding/binary"
 	"fmt"
 
 	"mtm/sql/gateway/internal/backend"
@@ -74,6 +75,12 @@ func (s receiver) tidy() bool {
 	if st.Settings.GuardOff && st.Status != plan.Failed {
 		s.guardAgain()
 		return true
+	}
+	if st.Status == plan.Idle {
+		if steps := st.SaveSettings(); steps != nil {
+			s.ask(func() { s.rollback(s.bound.receive) }, steps...)
+			return true
+		}
 	}
 	for _, f := range s.plan.Features {
 		if job := f.Chore(st, plan.BetweenRequests); job != nil {
@@ -214,7 +221,11 @@ func (s receiver) functionCall(size int) {
 	s.begin(plan.Query)
 	r.bytes = append(r.bytes, s.in.take(head)...)
 	s.in.stream(size-head, undecided)
-	r.stmts, r.messages = append(r.stmts, plan.Unread), append(r.messages, message{typ: 'F', n: head, to: 1, long: true})
+	st := plan.Unread
+	if head == 9 {
+		st = plan.FastPath(binary.BigEndian.Uint32(r.bytes[5:]))
+	}
+	r.stmts, r.messages = append(r.stmts, st), append(r.messages, message{typ: 'F', n: head, to: 1, long: true})
 	s.check(atSync)
 }
 

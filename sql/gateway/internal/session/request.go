@@ -25,6 +25,11 @@ func (s receiver) check(e end) {
 		}
 		return
 	}
+	for _, st := range r.stmts { // EXECUTE can run what a Parse has prepared
+		if st.Query != nil && st.Query.Executes != "" && s.names.statements[st.Query.Executes] != nil {
+			s.plan.Prepares(s.names.statements[st.Query.Executes].Body)
+		}
+	}
 	s.admit(s.admission(r.stmts, plan.PlaceOf(s.plan.Status)), s.bound.planAll)
 }
 

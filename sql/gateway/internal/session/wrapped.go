@@ -22,6 +22,7 @@ type wrapped struct {
 	attempt    plan.Attempt
 	began      time.Time
 	sentBefore bool // what the request prepares may be there already
+	opened     bool // the block of this attempt has begun
 	repeated   bool // for whatever reason
 	retries    int  // repetitions after a conflict: only they count against Config.Retries
 	waits      int  // those that followed the end of a winner, and do not count either
@@ -38,6 +39,7 @@ func (w *wrapped) start() {
 	s, r := w.s, &w.s.request
 	s.env.Count(Wrapped)
 	s.yield(func(e *mtm.Error) {
+		s.plan.Lingered = false
 		w.began, w.attempt = s.env.Now(), s.plan.FirstAttempt(r.plans, r.repeatable())
 		w.try(e)
 	})
@@ -80,7 +82,8 @@ func (w *wrapped) send(next func()) {
 	w.sentBefore = true
 	s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 	s.history.opening = s.plan.BeginStep()
-	s.add(backend.Gateway, s.history.opening)
+	w.opened, s.plan.Lingered = false, false
+	s.add(backend.Gateway, s.history.opening.Noting(func(*plan.State, string) { w.opened = true }))
 	for i, st := range r.stmts {
 		s.plan.Plan(&r.plans[i], st, plan.Wrapping, false)
 	}
@@ -176,7 +179,7 @@ const maxWaitPause = 100
 // again reports whether the request, which failed with e, is run again. If so, the session is in the first state of that.
 func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 	s, n, slow := w.s, w.retries, w.s.cancel.slow
-	if s.cancel.slow = false; s.cancel.byClient || s.end.deaf || s.end.cause != nil || !s.out.Intact() || w.attempt.Once {
+	if s.cancel.slow = false; s.cancel.byClient || s.end.deaf || s.end.cause != nil || !s.out.Intact() || !w.repeatable() {
 		return false
 	}
 	switch {
@@ -201,6 +204,11 @@ func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 	}
 	w.attempt.AtOnce, w.repeated = false, true
 	return true
+}
+
+// repeatable reports whether the request can be run again. One that must run once can, if the gateway's BEGIN has failed.
+func (w *wrapped) repeatable() bool {
+	return !w.attempt.Once && !w.s.plan.Lingered || w.s.plan.Lingered && !w.opened && w.s.request.repeatable()
 }
 
 // awaitWinner waits for the end of long work that the request has lost against.

@@ -1,0 +1,264 @@
+package statement
+
+import (
+	"slices"
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+)
+
+// maxNesting bounds how deep code is read inside of code: a DO in an EXECUTE in a function has three levels.
+const maxNesting = 4
+
+// maxLong bounds the commands between two semicolons that are read to their end, so that no text takes quadratic time.
+const maxLong = 8
+
+// ReadCode reads a source in SQL or PL/pgSQL, which share PostgreSQL's lexer.
+func ReadCode(source string) Code { return ReadRoutine("plpgsql", source) }
+
+// ReadRoutine reads the source of a function or DO block. What it cannot read is Obscure.
+func ReadRoutine(language, source string) Code {
+	var c Code
+	c.readSource(language, source, 1)
+	c.tidy()
+	return c
+}
+
+func (c *Code) readSource(language, source string, depth int) {
+	tokens, ok := scan(source)
+	if !ok || depth > maxNesting || language != "sql" && language != "plpgsql" {
+		c.Effects |= Obscure
+	} else {
+		c.read(words{source, tokens}, depth)
+		if escaped := strings.ReplaceAll(source, `\'`, `''`); escaped != source { // as with standard_conforming_strings = off
+			tokens, _ = scan(escaped)
+			c.read(words{escaped, tokens}, depth)
+		}
+	}
+	if c.Effects&Obscure != 0 {
+		c.guess(source)
+	}
+	if c.Effects&LocksRows != 0 {
+		c.Locked = lockedNames(strings.ToLower(source))
+	}
+}
+
+// guess adds to Obscure code what its words suggest, also those in strings and comments. It can only add effects.
+func (c *Code) guess(source string) {
+	parts := wordsOf(source)
+	for i, word := range parts {
+		c.Calls, c.Effects = append(c.Calls, CalledAs(word)), c.Effects|builtinEffects[word]
+		switch {
+		case word == "pg_temp", i > 0 && (word == "temp" || word == "temporary") && slices.Contains([]string{"create", "replace", "local", "global", "into"}, parts[i-1]):
+			c.Effects |= MakesTemporary
+		case word == "lock":
+			c.Effects |= LocksTable
+		case i > 0 && parts[i-1] == "for" && slices.Contains([]string{"update", "share", "no", "key"}, word):
+			c.Effects |= LocksRows
+		}
+	}
+}
+
+// read adds what the tokens name and do. depth is 0 for a client's own statement, whose Kind and Flags tell the rest.
+func (c *Code) read(w words, depth int) {
+	var rest words // of the statement
+	long, opens := 0, false
+	for i, tok := range w.tokens {
+		if len(rest.tokens) <= 1 {
+			rest, long = w.upToSemicolon(i), 0
+		} else {
+			rest.tokens = rest.tokens[1:]
+		}
+		if tok.Code == t.Token_Op {
+			c.Fields = append(c.Fields, strings.Clone(w.word(i)))
+		}
+		if !w.isName(i) {
+			continue
+		}
+		c.readName(w, i)
+		if c.readWrite(w, i); depth > 0 {
+			c.readPhrase(w, i, depth)
+		}
+		if i > 0 && (depth == 0 || !w.beginsCommand(i)) {
+			continue
+		}
+		if w.among(i, t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH, t.Token_DO, t.Token_CREATE) {
+			long++
+		}
+		if opens = opens || strings.EqualFold(w.word(i), "open"); long > maxLong {
+			c.Effects |= Obscure
+		} else if !opens || !w.among(i, t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE) { // a cursor that the code opens is gone after a rollback
+			c.readCommand(rest, depth)
+		}
+	}
+}
+
+func (w words) upToSemicolon(i int) words {
+	rest := words{w.text, w.tokens[i:]}
+	if end := rest.find(';'); end >= 0 {
+		rest.tokens = rest.tokens[:end]
+	}
+	return rest
+}
+
+func (w words) among(i int, codes ...t.Token) bool { return slices.Contains(codes, w.at(i)) }
+
+// beginsCommand reports whether token i may be the first of a statement in PL/pgSQL.
+func (w words) beginsCommand(i int) bool {
+	return w.among(i-1, ';', t.Token_BEGIN_P, t.Token_THEN, t.Token_ELSE) || strings.EqualFold(w.word(i-1), "loop")
+}
+
+// codeName is how the name at token i stands in a Code.
+func (c *Code) codeName(w words, i int) string {
+	name, ok := w.value(i)
+	if !ok {
+		c.Effects |= Obscure
+	}
+	if strings.Contains(name, computedName) {
+		return AnyName
+	}
+	return CodeName(name)
+}
+
+func (c *Code) readName(w words, i int) {
+	name, first := c.codeName(w, i), i
+	for w.at(first-1) == '.' && i-first < 4 {
+		first -= 2
+	}
+	if w.at(i+1) != '(' || w.among(first-1, t.Token_INTO, t.Token_TABLE, t.Token_EXISTS, t.Token_REFERENCES) {
+		if c.Names = append(c.Names, name); first < i {
+			c.Fields, c.Effects = append(c.Fields, name), c.Effects|builtinEffects[name]&WritesLarge
+		}
+		return
+	}
+	switch c.Calls, c.Effects = append(c.Calls, name), c.Effects|builtinEffects[name]; {
+	case name == AnyName:
+		c.Effects |= Obscure
+	case name == "setval":
+		c.Commands |= SetsSequence
+	case name == "set_config":
+		c.readSetConfig(w.arguments(i + 1))
+	case name == "pg_logical_emit_message" && !w.is(i+2, t.Token_TRUE_P, ','):
+		c.Effects |= Lingers
+	}
+}
+
+// readWrite notes the table that a statement at token i changes.
+func (c *Code) readWrite(w words, i int) {
+	switch {
+	case w.at(i) == t.Token_INTO && w.among(i-1, t.Token_INSERT, t.Token_MERGE), w.is(i-1, t.Token_DELETE_P, t.Token_FROM):
+	case w.at(i) == t.Token_UPDATE && !w.among(i-1, t.Token_FOR, t.Token_KEY, t.Token_ON, t.Token_DO):
+	default:
+		return
+	}
+	if i = w.lastPart(w.skip(w.skip(i+1, t.Token_ONLY), '(')); w.isName(i) {
+		c.Written = append(c.Written, c.codeName(w, i))
+	}
+}
+
+// readPhrase notes what token i means anywhere in a routine.
+func (c *Code) readPhrase(w words, i, depth int) {
+	name, _ := w.value(i)
+	switch strength, _ := w.lockingClause(i); {
+	case strength != 0:
+		c.Effects |= LocksRows
+	case w.is(i, t.Token_WITH, t.Token_HOLD), w.is(i, t.Token_VIEW, t.Token_CONCURRENTLY), w.is(i, t.Token_IMPORT_P, t.Token_FOREIGN):
+		c.Effects |= Unpreparable
+	case name == "pg_temp" && w.at(i+1) == '.',
+		w.among(i, t.Token_TEMP, t.Token_TEMPORARY) && w.among(i-1, t.Token_CREATE, t.Token_REPLACE, t.Token_LOCAL, t.Token_GLOBAL, t.Token_INTO):
+		c.Effects |= Unpreparable | MakesTemporary
+	case name == "exception" && w.at(i+1) == t.Token_WHEN:
+		c.Effects |= Undoes
+	case w.is(i, t.Token_LARGE_P, t.Token_OBJECT_P):
+		c.Effects |= WritesLarge
+	case w.at(i) != t.Token_EXECUTE, w.at(i-1) == '.', w.among(i+1, t.Token_ON, ','): // a column, a privilege
+	case w.among(i+1, t.Token_FUNCTION, t.Token_PROCEDURE) && w.at(w.lastPart(i+2)+1) == '(' && w.isName(i+2) && w.at(i+2) != t.Token_USING: // of a trigger
+	default:
+		if text, ok := w.executed(i + 1); ok {
+			c.readSource("sql", text, depth+1)
+		} else {
+			c.Effects |= Obscure
+		}
+	}
+}
+
+// readCommand notes what a statement does by its first words.
+func (c *Code) readCommand(w words, depth int) {
+	if w.among(1, '=', t.Token_COLON_EQUALS, t.Token_END_P, t.Token_ELSE, t.Token_WHEN) { // a variable or a column
+		return
+	}
+	switch w.at(0) {
+	case t.Token_SET, t.Token_RESET:
+		c.sets(w.settingNames()...)
+	case t.Token_LISTEN:
+		c.Effects, c.Commands = c.Effects|Unpreparable, c.Commands|Listens
+	case t.Token_NOTIFY, t.Token_UNLISTEN:
+		c.Effects |= Unpreparable
+	case t.Token_LOCK_P:
+		c.Effects |= LocksTable
+	case t.Token_COPY, t.Token_TRUNCATE, t.Token_REFRESH:
+		c.readBulk(w)
+	case t.Token_PREPARE, t.Token_DEALLOCATE, t.Token_FETCH, t.Token_MOVE, t.Token_CLOSE:
+		if depth > 0 {
+			c.Effects |= Lingers
+		}
+	case t.Token_GRANT, t.Token_REVOKE, t.Token_REASSIGN:
+		c.Commands |= ChangesRoles
+	case t.Token_DO:
+		c.readBody(w, depth)
+	case t.Token_CREATE, t.Token_ALTER, t.Token_DROP, t.Token_COMMENT:
+		what := w.skip(w.skip(1, t.Token_ON), t.Token_OR, t.Token_REPLACE)
+		if w.among(what, t.Token_ROLE, t.Token_USER, t.Token_GROUP_P, t.Token_OWNED, t.Token_DATABASE) {
+			c.Commands |= ChangesRoles
+		} else if w.at(0) == t.Token_CREATE && w.among(what, t.Token_FUNCTION, t.Token_PROCEDURE) {
+			c.readBody(w, depth)
+		}
+	default:
+		if w.word(0) == computedName { // quote_ident() leaves most keywords as they are
+			c.Effects |= Obscure
+		}
+	}
+}
+
+// readBulk reads COPY, TRUNCATE and REFRESH.
+func (c *Code) readBulk(w words) {
+	if w.at(0) == t.Token_COPY {
+		way := w.nextOuter(1, t.Token_FROM, t.Token_TO)
+		if w.at(way+1) == t.Token_PROGRAM || w.at(way) == t.Token_TO && !w.among(way+1, t.Token_STDOUT, t.Token_STDIN) {
+			c.Effects |= Lingers
+		}
+		if w.at(way) != t.Token_FROM {
+			return
+		}
+	}
+	for i := 1; i < len(w.tokens) && !w.among(i, t.Token_FROM, '('); i++ {
+		if w.at(i) == t.Token_CASCADE {
+			c.Written = append(c.Written, AnyName)
+		} else if w.isName(i) {
+			c.Written = append(c.Written, c.codeName(w, i))
+		}
+	}
+}
+
+// readBody reads the string of DO, or of a routine's definition.
+func (c *Code) readBody(w words, depth int) {
+	language, body := "plpgsql", 0
+	if w.at(0) == t.Token_DO {
+		body = 1
+	}
+	for i := 1; i < len(w.tokens) && !w.among(i, t.Token_BEGIN_P, t.Token_RETURN); i = w.after(i) {
+		switch {
+		case w.at(i) == t.Token_AS:
+			body = i + 1
+		case w.at(i) == t.Token_LANGUAGE && w.at(i+1) != '(':
+			if language, _ = w.value(i + 1); body == i {
+				body = i + 2
+			}
+		}
+	}
+	if source, ok := w.constant(body); ok {
+		c.readSource(language, source, depth+1)
+	} else if body > 0 {
+		c.Effects |= Obscure
+	}
+}

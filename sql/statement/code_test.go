@@ -1,0 +1,74 @@
+package statement
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+var spellings = map[string]Effects{
+	"begin NoTiFy/* a /* b */ */x; end":                                         Unpreparable,
+	`perform U&"pg_n\006ftify" -- x` + "\n('a', 'b')":                           Unpreparable,
+	`perform U&"pg_n!006ftify" uescape '!' ('a', 'b')`:                          Obscure,
+	`execute E'n\x6ftify x'`:                                                    Unpreparable,
+	`execute U&'n\006ftify x'`:                                                  Unpreparable,
+	"execute 'not'\n'ify x'":                                                    Unpreparable,
+	"execute 'not' || 'ify ' || quote_ident(c)":                                 Unpreparable,
+	"execute pg_catalog.format('select %1$I from t where a = %L', a, b) into c": 0,
+	"execute format('select %s', a)":                                            Obscure,
+	"execute format('select s.%I()', a)":                                        Obscure,
+	"execute format('%I x', a)":                                                 Obscure,
+	"execute format('do %L', a)":                                                Obscure,
+	"for r in execute q loop end loop":                                          Obscure,
+	"execute function":                                                          Obscure,
+	"do $a$ begin create/**/temp table t (); end $a$":                           Unpreparable | MakesTemporary,
+	"do language plperl 'x'":                                                    Obscure,
+	`raise 'it\'s'; notify x; raise 'it\'s'`:                                    Unpreparable,
+	"copy t to '/f'":                                                            Lingers,
+	"copy t from program 'p'":                                                   Lingers,
+	"fetch c into r":                                                            Lingers,
+	"open c; fetch c into r; close c; copy t from '/f'":                         0,
+	"raise 'notify x; execute q'; update t set a = 1; set local a.b = 1":        0,
+	"grant execute on function f to r; create trigger g after insert on t execute function s.f()": 0,
+}
+
+func TestSpellingDoesNotChangeEffects(t *testing.T) {
+	for source, want := range spellings {
+		require.Equal(t, want, ReadCode(source).Effects, source)
+	}
+}
+
+func TestWhatADoDoes(t *testing.T) {
+	for text, want := range map[string]Flags{
+		"do $$ begin /* grant */ update users set role = 'listen'; end $$": 0,
+		`do E'begin create r\x6fle r; end'`:                                Roles,
+		"do 'begin create ro'\n'le r; end'":                                Roles,
+		"do $$ begin execute 'lis' || 'ten x'; end $$":                     MayListen,
+		"do $$ begin execute q; end $$":                                    Roles | MayListen,
+		"do 'x' language plperl":                                           Roles | MayListen,
+		"do $$ begin alter/*;*/database d reset--\nall; end $$":            Roles | SetsGuard,
+	} {
+		stmts, ok := Split(text)
+		require.True(t, ok, text)
+		require.Equal(t, want, stmts[0].Flags, text)
+	}
+}
+
+func TestCacheTellsSettingsApartByDigits(t *testing.T) {
+	cache := NewCache(1 << 20)
+	for _, name := range []string{"a.b1", "a.b2"} {
+		stmts, _ := cache.Split("select set_config('" + name + "', '', false)")
+		require.Equal(t, []string{name}, stmts[0].Body.Settings)
+	}
+}
+
+func FuzzReadCode(f *testing.F) {
+	for source := range spellings {
+		f.Add(source)
+	}
+	f.Fuzz(func(t *testing.T, source string) {
+		if code := ReadCode(source); code.Effects&Obscure == 0 && len(source) < MaxText/2 {
+			require.Equal(t, code.Effects, ReadCode("/* notify x; */ "+source).Effects)
+		}
+	})
+}

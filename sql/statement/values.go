@@ -1,0 +1,157 @@
+package statement
+
+import (
+	"strings"
+
+	t "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm/internal/sqltoken"
+)
+
+// isName reports whether token i is a name, or a keyword, which may be one.
+func (w words) isName(i int) bool {
+	return w.at(i) == t.Token_UIDENT || named(w.word(i)) && !w.among(i, t.Token_SCONST, t.Token_USCONST, t.Token_BCONST, t.Token_XCONST)
+}
+
+// value is what PostgreSQL makes of the name, number or string constant at token i. ok is false if that is not known.
+func (w words) value(i int) (value string, ok bool) {
+	word := w.word(i)
+	switch w.at(i) {
+	case t.Token_SCONST, t.Token_USCONST, t.Token_UIDENT:
+		if value, ok = plainLiteral(word); ok {
+			return value, true
+		}
+		return w.unescaped(i)
+	}
+	if len(word) > 2 && word[0] == '"' {
+		word = strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)
+	} else {
+		word = sqltoken.Fold(word)
+	}
+	if len(word) > maxIdentifier {
+		return word[:maxIdentifier], CalledAs(word) != "" // where other characters are cut depends on the encoding
+	}
+	return word, true
+}
+
+// unescaped leaves the escapes of token i to PostgreSQL's parser, which has nothing to recurse into in one token.
+func (w words) unescaped(i int) (string, bool) {
+	if w.at(i+1) == t.Token_UESCAPE {
+		return "", false
+	}
+	tree, err := t.Parse("SELECT " + w.word(i))
+	if err != nil {
+		return "", false
+	}
+	for _, target := range tree.GetStmts()[0].GetStmt().GetSelectStmt().GetTargetList() {
+		node := target.GetResTarget().GetVal()
+		if fields := node.GetColumnRef().GetFields(); len(fields) == 1 {
+			return fields[0].GetString_().GetSval(), true
+		}
+		if text := node.GetAConst().GetSval(); text != nil {
+			return text.GetSval(), true
+		}
+	}
+	return "", false
+}
+
+// constant is value for a string constant only.
+func (w words) constant(i int) (string, bool) {
+	if !w.among(i, t.Token_SCONST, t.Token_USCONST) {
+		return "", false
+	}
+	return w.value(i)
+}
+
+// maxArguments bounds the tokens of a call whose arguments are looked at, so that nested calls take no quadratic time.
+const maxArguments = 2000
+
+// arguments are those in the parenthesis that token open is; nil if it does not end within maxArguments tokens.
+func (w words) arguments(open int) (args []words) {
+	depth, from := 0, open+1
+	for i := open; i < min(len(w.tokens), open+maxArguments); i++ {
+		if depth += w.tokens[i].Nesting(); depth == 0 || depth == 1 && w.at(i) == ',' {
+			args, from = append(args, words{w.text, w.tokens[from:i]}), i+1
+		}
+		if depth == 0 {
+			return args
+		}
+	}
+	return nil
+}
+
+// These stand in the text of an EXECUTE for what is quoted at run time, and so cannot change the kind of the statement.
+const computedName, computedValue = "mtm_computed_name", " $1 "
+
+// executed is the text that the expression at token i gives to EXECUTE. ok is false unless it joins only constants, quoted names and
+// quoted values, by || or format().
+func (w words) executed(i int) (string, bool) {
+	var text strings.Builder
+	for ; ; i++ {
+		if identifier(w.word(i)) == "pg_catalog" && w.at(i+1) == '.' {
+			i += 2
+		}
+		part, ok := w.constant(i)
+		if !ok && w.at(i+1) == '(' {
+			part, ok = quoted(identifier(w.word(i)), w.arguments(i+1))
+			i++
+		}
+		if !ok {
+			return "", false
+		}
+		text.WriteString(part)
+		if i = w.after(i); w.word(i) != "||" {
+			return text.String(), w.among(i, t.Token_NUL, ';', t.Token_INTO, t.Token_USING) || identifier(w.word(i)) == "loop"
+		}
+	}
+}
+
+// quoted is what a call gives to the text of an EXECUTE.
+func quoted(function string, args []words) (string, bool) {
+	switch {
+	case len(args) == 0:
+	case function == "quote_ident":
+		return computedName, true
+	case function == "quote_literal", function == "quote_nullable":
+		return computedValue, true
+	case function == "format" && len(args[0].tokens) == 1:
+		if format, ok := args[0].constant(0); ok {
+			return formatted(format)
+		}
+	}
+	return "", false
+}
+
+var specifiers = map[byte]string{'%': "%", 'I': computedName, 'L': computedValue}
+
+func formatted(format string) (string, bool) {
+	var text strings.Builder
+	for {
+		before, rest, found := strings.Cut(format, "%")
+		if text.WriteString(before); !found {
+			return text.String(), true
+		}
+		if rest = strings.TrimLeft(rest, "0123456789$"); rest == "" || specifiers[rest[0]] == "" {
+			return "", false
+		}
+		text.WriteString(specifiers[rest[0]])
+		format = rest[1:]
+	}
+}
+
+// allWords are the words in the names and constants of w, escapes resolved, and so in the constants of constants, up to that depth.
+func (w words) allWords(depth int) (all []string) {
+	for i := range w.tokens {
+		value, _ := w.value(i)
+		if depth > 0 && w.among(i, t.Token_SCONST, t.Token_USCONST) {
+			if tokens, ok := scan(value); ok {
+				all = append(all, words{value, tokens}.allWords(depth-1)...)
+				continue
+			}
+		}
+		all = append(all, wordsOf(value)...)
+	}
+	return all
+}
+
+func wordsOf(text string) []string { return strings.FieldsFunc(strings.ToLower(text), notInName) }
