@@ -34,6 +34,7 @@ var layers = []struct {
 	{"internal/sqltoken", 2, "sqltoken"},
 	{"internal/xidskip", 2, "xidskip"},
 	{"internal/rowdigest", 2, "rowdigest"},
+	{"internal/indexprobe", 2, "indexprobe"},
 	{"internal/pgpool", 2, "pgpool"},
 	{"internal/durable", 2, "durable"},
 	{"internal/testsize", 2, "testsize"},

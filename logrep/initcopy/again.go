@@ -31,7 +31,7 @@ const buckets = 1 << 16
 
 // rows describes the rows of p's table. Its digests are wide: a bucket that compares equal is never copied again.
 func (p Piece) rows() rowdigest.Rows {
-	return rowdigest.Rows{Row: rowdigest.TextOf(p.Columns), Buckets: buckets, Wide: true}
+	return rowdigest.Rows{Row: rowdigest.TextOf(p.allColumns()), Buckets: buckets, Wide: true}
 }
 
 func (p Piece) digestQuery() tableQuery {
@@ -83,7 +83,7 @@ func imprint(d Description, scripts ...string) string {
 	var tables []string // a materialized view may have been emptied, a table have become local
 	for _, p := range d.Pieces {
 		if p.First && !p.isLarge() {
-			tables = append(tables, fmt.Sprint(p.Table, p.View, p.Filled))
+			tables = append(tables, fmt.Sprint(p.Table, p.View, p.Filled, p.Generated))
 		}
 	}
 	slices.Sort(tables)

@@ -35,6 +35,8 @@ type Description struct {
 	ParameterGrants []ParameterGrant
 	ConnectionLimit *int              // of the database
 	Columns         map[string]string // all of a table, in order, unless a Piece has the same
+	Indexes         []Index
+	FreeOfOIDs      bool // no definition depends on OIDs; the caller of Describe may say so
 }
 
 // Role is a role of the server.
@@ -76,6 +78,8 @@ type Piece struct {
 	Only    []int32 // rows of these buckets only; nil: all
 	Filled  bool    // CREATE EXTENSION may have put rows there
 	View    bool    // a materialized view
+
+	Generated string `json:",omitempty"` // the stored generated columns, like Columns; an older release neither tells nor asks for them
 }
 
 // WithoutRows leaves the rows of these tables out.
@@ -235,6 +239,17 @@ UNION ALL ` + largeTablesSQL + `
 ORDER BY 6 DESC`
 
 func readTables(ctx context.Context, conn *pgx.Conn, d *Description) error {
+	generated := map[string]string{}
+	err := each(ctx, conn, `SELECT attrelid::regclass::text, string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+		WHERE attgenerated = 's' AND NOT attisdropped GROUP BY attrelid`, func(rows pgx.Rows) error {
+		var table, columns string
+		err := rows.Scan(&table, &columns)
+		generated[table] = columns
+		return err
+	})
+	if err != nil {
+		return err
+	}
 	return each(ctx, conn, tablesSQL, func(rows pgx.Rows) error {
 		var p Piece
 		var heap, all int64
@@ -242,6 +257,7 @@ func readTables(ctx context.Context, conn *pgx.Conn, d *Description) error {
 			return err
 		}
 		d.Bytes += all
+		p.Generated = generated[p.Table]
 		pages := heap / 8192
 		p.Of = int(max(1, (pages+piecePages-1)/piecePages))
 		for from := int64(0); from == 0 || from < pages; from += piecePages {

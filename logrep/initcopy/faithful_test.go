@@ -17,11 +17,13 @@ func (p pair) copyAll(src *initcopy.Source, d initcopy.Description) {
 	require.NoError(t, dst.Create(ctx, d))
 	require.NoError(t, dst.SchemaOf(ctx, d, pre))
 	require.NoError(t, dst.Mark(ctx, d, pre, p.schema(src, initcopy.PostData)))
+	require.NoError(t, dst.Views(ctx, d, true))
 	for n, piece := range d.Pieces {
 		require.NoError(t, dst.Rows(ctx, n, piece, p.rows(src, piece)))
 	}
 	post, err := dst.Unmark(ctx)
 	require.NoError(t, err)
+	require.NoError(t, dst.Views(ctx, d, false))
 	require.NoError(t, dst.SchemaOf(ctx, d, post))
 	require.NoError(t, dst.Complete(ctx, d, false))
 	require.NoError(t, dst.Swap(ctx))
@@ -84,6 +86,36 @@ func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 	} {
 		p.requireSame(query)
 	}
+}
+
+func TestACopyDerivesWhatItsDonorHas(t *testing.T) {
+	p := newPair(t)
+	p.exec(p.source, `CREATE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN t::date; END';
+		CREATE VIEW hours AS SELECT generate_series(timestamptz '2020-01-01 00:30Z', '2020-01-04 00:00Z', '1 hour') AS at;
+		CREATE ROLE shop; ALTER ROLE shop SET TimeZone = 'Asia/Tokyo'; SET TimeZone = 'Asia/Tokyo';
+		CREATE TABLE by_role AS TABLE hours; CREATE INDEX ON by_role (day_of(at));
+		CREATE TABLE by_owner AS TABLE hours; CREATE INDEX ON by_owner USING gin ((ARRAY[day_of(at)])); ALTER TABLE by_owner OWNER TO shop;
+		CREATE TABLE excluding (at timestamptz, EXCLUDE (day_of(at) WITH =)); INSERT INTO excluding VALUES ('2020-01-01 23:30'), ('2020-01-02 00:30');
+		CREATE TABLE parted (day date GENERATED ALWAYS AS (day_of(at)) STORED, at timestamptz) PARTITION BY LIST (day_of(at));
+		CREATE TABLE one PARTITION OF parted FOR VALUES IN ('2020-01-02'); CREATE TABLE rest PARTITION OF parted DEFAULT; INSERT INTO parted (at) TABLE hours;
+		CREATE TABLE mixed AS TABLE hours; CREATE INDEX ON mixed (day_of(at)); INSERT INTO mixed SELECT at FROM hours, generate_series(1, 5);
+		SET TimeZone = 'America/Denver'; INSERT INTO parted (at) TABLE hours; INSERT INTO mixed TABLE hours;
+		CREATE MATERIALIZED VIEW by_session AS TABLE hours; CREATE INDEX ON by_session (day_of(at))`)
+	src, d := p.open(p.source.PgURL())
+	require.Len(t, d.Indexes, 5)
+	for _, x := range d.Indexes {
+		require.Equal(t, x.Name == "public.mixed_day_of_idx", x.Doubtful, x.Name)
+	}
+	d.FreeOfOIDs = true
+	p.copyAll(src, d)
+	p.exec(p.source, "ALTER DATABASE postgres SET enable_seqscan = off")
+	p.exec(p.dest, "ALTER DATABASE postgres SET enable_seqscan = off")
+	for _, table := range []string{"by_role", "by_session", "excluding"} {
+		p.requireSame("SELECT at FROM " + table + " WHERE day_of(at) = '2020-01-02'")
+	}
+	p.requireSame("SELECT at FROM by_owner WHERE ARRAY[day_of(at)] @> '{2020-01-02}'")
+	p.requireSame("SELECT tableoid::regclass, * FROM parted")
+	p.requireSame("SELECT relname, relispartition, attgenerated FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE attname = 'day'")
 }
 
 // requireSame compares the rows of a query, of which there must be some.

@@ -128,7 +128,11 @@ func (s *Source) Describe(ctx context.Context) (Description, error) {
 	if err := s.view.QueryRow(ctx, fingerprintSQL).Scan(&s.print); err != nil {
 		return Description{}, err
 	}
-	return describe(ctx, s.view)
+	d, err := describe(ctx, s.view)
+	if err == nil {
+		d.Indexes, err = s.readIndexes(ctx)
+	}
+	return d, err
 }
 
 // fingerprintSQL is of the catalogs whose rows change with the schema: of tables, which are locked, and of everything else. Temporary objects are no part of it.
@@ -272,7 +276,7 @@ func (p Piece) query() tableQuery {
 	if p.Table == rowdigest.ObjectsTable {
 		return tableQuery{table: p.Table, columns: rowdigest.ObjectList(), rest: " t" + where}
 	}
-	return tableQuery{table: p.Table, columns: p.Columns, rest: where, whole: where == "" && p.Columns != "" && !p.View}
+	return tableQuery{table: p.Table, columns: p.allColumns(), rest: where, whole: where == "" && p.Generated == "" && p.Columns != "" && !p.View}
 }
 
 // Close ends the copy.
@@ -288,6 +292,12 @@ func (s *Source) Close() {
 
 // connect opens a session with settings in which a value is written the same way everywhere; database empty: that of dsn.
 func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
+	return connectWith(ctx, dsn, database, map[string]string{
+		"DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3", "TimeZone": "UTC", "bytea_output": "hex",
+	})
+}
+
+func connectWith(ctx context.Context, dsn, database string, styles map[string]string) (*pgx.Conn, error) {
 	conf, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		return nil, logrep.HideConnInfo(err)
@@ -296,11 +306,11 @@ func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 		conf.Database = database
 	}
 	conf.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	maps.Copy(conf.RuntimeParams, styles)
 	maps.Copy(conf.RuntimeParams, map[string]string{
-		"DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "extra_float_digits": "3", "TimeZone": "UTC",
-		"bytea_output": "hex", "lc_monetary": "C", "xmloption": "content", "row_security": "off", "default_transaction_read_only": "off",
+		"lc_monetary": "C", "xmloption": "content", "row_security": "off", "default_transaction_read_only": "off",
 		"default_transaction_isolation": "read committed", "client_min_messages": "error", "standard_conforming_strings": "on",
-		"check_function_bodies": "off", "synchronous_commit": "off", "client_encoding": "UTF8",
+		"check_function_bodies": "off", "synchronous_commit": "off", "client_encoding": "UTF8", "jit": "off",
 	})
 	if conf.ConnectTimeout == 0 {
 		conf.ConnectTimeout = 10 * time.Second

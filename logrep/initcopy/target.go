@@ -91,7 +91,7 @@ func (t *Target) Schema(ctx context.Context, script string) error {
 	return t.SchemaOf(ctx, Description{}, script)
 }
 
-// SchemaOf is Schema, with what a dump leaves out and d tells: the owners of extensions, and the order of columns.
+// SchemaOf is Schema, with what a dump leaves out and d tells: the owners of extensions, the order of columns, and the settings of indexes.
 func (t *Target) SchemaOf(ctx context.Context, d Description, script string) error {
 	entries, err := split(script)
 	if err != nil {
@@ -99,7 +99,9 @@ func (t *Target) SchemaOf(ctx context.Context, d Description, script string) err
 	}
 	orders := d.columnOrders()
 	return t.contain(ctx, func(conn *pgx.Conn) error {
+		settings := d.indexSettings(ctx, conn)
 		for i, e := range entries {
+			e.settings += settings[e.index()]
 			e, err := e.withOwner(ctx, conn, d)
 			if err == nil {
 				err = create(ctx, conn, e, entries[i+1:])
@@ -123,7 +125,7 @@ func (t *Target) Mark(ctx context.Context, d Description, pre, post string) erro
 	return t.inside(ctx, func(conn *pgx.Conn) error {
 		return run(ctx, conn, containSQL, "CREATE SCHEMA "+copying+` CREATE TABLE done (piece int PRIMARY KEY, relation text, parts int)
 			CREATE TABLE kept (relation text PRIMARY KEY) CREATE TABLE rest (script text, imprint text)`,
-			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")", waiveChecksSQL)
+			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")", waiveChecksSQL, waiveDerivedSQL(d))
 	})
 }
 
@@ -142,7 +144,7 @@ func (t *Target) Unmark(ctx context.Context) (rest string, err error) {
 		if err := conn.QueryRow(ctx, "SELECT script FROM "+copying+".rest").Scan(&rest); err != nil {
 			return err
 		}
-		return run(ctx, conn, restoreChecksSQL, "DROP SCHEMA "+copying+" CASCADE", releaseSQL)
+		return run(ctx, conn, restoreChecksSQL, restoreDerivedSQL, "DROP SCHEMA "+copying+" CASCADE", releaseSQL)
 	})
 }
 
@@ -188,10 +190,13 @@ func copyIn(ctx context.Context, conn *pgx.Conn, p Piece, r io.Reader) error {
 		return err
 	}
 	columns := ""
-	if p.Columns != "" {
-		columns = " (" + p.Columns + ")"
+	if p.allColumns() != "" {
+		columns = " (" + p.allColumns() + ")"
 	}
 	if _, err := conn.PgConn().CopyFrom(ctx, r, "COPY "+p.Table+columns+" FROM STDIN"+rawBytes); err != nil {
+		if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "23514" { // no other check is in force
+			return fmt.Errorf("copy %s: %w; if mtmctl advise lists definitions that depend on OIDs, replace them first", p.Table, err)
+		}
 		return fmt.Errorf("copy %s: %w", p.Table, err)
 	}
 	return run(ctx, conn, resetSQL)
@@ -269,6 +274,9 @@ func (t *Target) inside(ctx context.Context, f func(*pgx.Conn) error) error {
 // tables count by go past what is in the tables, since this node's numbers may have been another's before.
 func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 	return t.contain(ctx, func(conn *pgx.Conn) error {
+		if err := errors.Join(d.columnOrders().check(ctx, conn), rebuildEarly(ctx, conn, d)); err != nil { // an older mtmd may have begun the copy
+			return err
+		}
 		var sql []string
 		for _, step := range sequencesSQL(d, past) {
 			sql = append(sql, step, resetSQL)

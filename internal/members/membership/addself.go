@@ -383,6 +383,11 @@ func (a *adder) define(ctx context.Context, pre, post string) error {
 	if err := t.Inside(ctx, func(conn *pgx.Conn) error { return schema.PrepareCopy(ctx, conn) }); err != nil {
 		return err
 	}
+	for _, x := range what.Indexes {
+		if x.Doubtful {
+			a.mgr.cfg.Log.Warn("found no settings under which the donor's index finds all rows; run mtmctl verify after the copy", "index", x.Name)
+		}
+	}
 	if err := t.SchemaOf(ctx, what, pre); err != nil {
 		return err
 	}

@@ -152,6 +152,11 @@ func describe(ctx context.Context, src *initcopy.Source) (what initcopy.Descript
 		a, err = schema.ReadAdaptations(ctx, src.Conn())
 		what.WithoutRows(a.LocalTables)
 	}
+	if err == nil {
+		var dependent []string
+		dependent, err = schema.OIDDependent(ctx, src.Conn())
+		what.FreeOfOIDs = len(dependent) == 0
+	}
 	return what, a, err
 }
 

@@ -1,0 +1,118 @@
+package indexprobe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+)
+
+// A statement may take minPatience, and a second more for each bytesPerSecond of its table.
+const (
+	minPatience    = time.Minute
+	bytesPerSecond = 1 << 20
+)
+
+var errUntrusted = errors.New("it may run an ordinary role's code, and this database has no mtm.read_as to run that with the role's rights")
+
+// Prober probes the database of a session, which is outside a transaction between calls, and has only pg_catalog on its search_path.
+type Prober struct {
+	conn    *pgx.Conn
+	lends   bool   // a superuser, who can read with the rights of the role that controls a table
+	exposed bool   // a superuser, and ordinary roles have code
+	amcheck string // the quoted schema of that extension, if the session may use it
+	path    string // with which the session began
+}
+
+const sessionSQL = `SELECT super AND EXISTS (SELECT FROM pg_proc JOIN pg_roles o ON o.oid = proowner
+		WHERE proname = 'read_as' AND pronamespace = to_regnamespace('mtm') AND rolsuper),
+	super AND EXISTS (SELECT FROM pg_roles WHERE NOT rolsuper AND oid IN (SELECT proowner FROM pg_proc UNION SELECT typowner FROM pg_type WHERE typtype = 'd')),
+	coalesce((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'amcheck' AND super), ''),
+	(SELECT reset_val FROM pg_settings WHERE name = 'search_path')
+FROM (SELECT current_setting('is_superuser')::boolean) s (super)`
+
+// New finds out what the session can do.
+func New(ctx context.Context, conn *pgx.Conn) (*Prober, error) {
+	p := &Prober{conn: conn}
+	if err := conn.QueryRow(ctx, sessionSQL).Scan(&p.lends, &p.exposed, &p.amcheck, &p.path); err != nil {
+		return nil, fmt.Errorf("prepare to check indexes: %w", err)
+	}
+	return p, nil
+}
+
+// Faults is what a probe found. Keys with a NULL are not looked up.
+type Faults struct {
+	Lost       int64  // rows that the subject does not find
+	Duplicates int64  // rows whose unique key another row has
+	Example    string // the beginning of such a key, or of a partition's row
+	Digest     int64  // of all such keys
+	At         string // up to 50 of the rows, for Rows.At
+}
+
+// None reports whether all is well.
+func (f Faults) None() bool { return f.Lost == 0 && f.Duplicates == 0 }
+
+// Probe computes the keys of rows under settings, and looks them up. Where several indexes could answer, the planner chooses.
+func (p *Prober) Probe(ctx context.Context, s Subject, rows Rows, settings Settings) (f Faults, err error) {
+	text, err := p.read(ctx, s, settings, s.probeSQL(rows))
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &f)
+	}
+	if err == nil && strings.Trim(f.At, `{}"(),0123456789`) != "" { // it becomes part of a query
+		return Faults{}, fmt.Errorf("%q are no addresses of rows", f.At)
+	}
+	return f, err
+}
+
+// Amcheck gives what the extension amcheck finds wrong with a B-tree; nothing if that is not installed, or the session is no superuser's.
+// It compares an index with its table only if no expression is involved, which it would run as the table's owner.
+func (p *Prober) Amcheck(ctx context.Context, s Subject) (string, error) {
+	if p.amcheck == "" || s.Method != "btree" {
+		return "", nil
+	}
+	_, err := p.run(ctx, s, nil, fmt.Sprintf("SELECT %s.bt_index_check(%s::regclass, %t)::text", p.amcheck, mtm.QuoteLiteral(s.Name), !s.Computed))
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "XX001" || pg.Code == "XX002") { // data_corrupted, index_corrupted
+		return pg.Message, nil
+	}
+	return "", err
+}
+
+// read runs a query of the subject's table that gives one text.
+func (p *Prober) read(ctx context.Context, s Subject, settings Settings, query string) (string, error) {
+	switch {
+	case p.lends:
+		query = fmt.Sprintf("SELECT mtm.read_as(%s::regclass, %s, %s)", mtm.QuoteLiteral(s.Table), mtm.QuoteLiteral(query), mtm.QuoteLiteral(p.path))
+	case p.exposed && s.Computed:
+		return "", errUntrusted
+	}
+	return p.run(ctx, s, settings, query)
+}
+
+// plannerSQL leaves a lookup no way but a plain index scan, which does not compute the key again.
+const plannerSQL = `SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_indexscan = on; SET LOCAL enable_tidscan = on;
+	SET LOCAL constraint_exclusion = off; SET LOCAL jit = off`
+
+func (p *Prober) run(ctx context.Context, s Subject, settings Settings, query string) (text string, err error) {
+	access := "READ ONLY"
+	if p.lends && p.conn.PgConn().ParameterStatus("in_hot_standby") != "on" { // mtm.read_as may make a view, and undoes that
+		access = "READ WRITE"
+	}
+	patience := minPatience + time.Duration(s.Bytes/bytesPerSecond)*time.Second
+	if end, bounded := ctx.Deadline(); bounded {
+		patience = min(patience, max(time.Until(end), time.Millisecond))
+	}
+	_, err = p.conn.Exec(ctx, fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED, %s; SET LOCAL statement_timeout = %d; %s; %s",
+		access, min(patience.Milliseconds(), 1<<31-1), plannerSQL, settings.SQL()))
+	if err == nil {
+		err = p.conn.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&text)
+	}
+	_, failed := p.conn.Exec(ctx, "ROLLBACK")
+	return text, errors.Join(err, failed)
+}

@@ -1,0 +1,149 @@
+package initcopy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/internal/indexprobe"
+)
+
+// What PostgreSQL derives from a row may depend on the settings of the session that wrote it. So a copy computes as little as it can: generated
+// values are copied, and a row stays in its partition. An index has to be built, and gets the settings under which the donor's finds its rows.
+
+// Index says under which settings one that has expressions is built.
+type Index struct {
+	Name     string
+	Settings map[string]string
+	Doubtful bool // no settings were found under which the donor's finds its rows; these are those of the table's owner
+}
+
+// Settings are tried on the first fitRows of each table, for fitPatience in all.
+const (
+	fitRows     = 50000
+	fitPatience = 10 * time.Second
+)
+
+// readIndexes has a session of its own, which has the settings of the server. It needs no snapshot.
+func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
+	conn, err := connectWith(ctx, s.dsn, "", nil)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
+	if err := run(ctx, conn, "SET DateStyle = ISO; SET IntervalStyle = postgres; SET extra_float_digits = 3"); err != nil {
+		return nil, err
+	}
+	prober, err := indexprobe.New(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	subjects, err := prober.Subjects(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	subjects = slices.DeleteFunc(subjects, func(x indexprobe.Subject) bool { return x.IsPartition() || !x.Computed })
+	usual := map[uint32][]indexprobe.Settings{}
+	for _, x := range subjects {
+		if usual[x.Owner] == nil {
+			if usual[x.Owner], err = prober.Usual(ctx, x); err != nil {
+				return nil, err
+			}
+		}
+	}
+	fitting, cancel := context.WithTimeout(ctx, fitPatience)
+	defer cancel()
+	all := make([]Index, len(subjects))
+	for i, x := range subjects {
+		settings, fits := usual[x.Owner][0], true
+		if x.CanProbe() {
+			settings, fits = prober.Fit(fitting, x, indexprobe.Rows{First: fitRows}, usual[x.Owner])
+		}
+		all[i] = Index{Name: x.Name, Settings: settings, Doubtful: !fits}
+	}
+	return all, ctx.Err()
+}
+
+// indexSettings gives the statements that set them, by the canonical name of the index. A locale that this server lacks is left out: few
+// indexes depend on one, and no client could use it here.
+func (d *Description) indexSettings(ctx context.Context, conn *pgx.Conn) map[string]string {
+	all := map[string]string{}
+	for _, x := range d.Indexes {
+		settings := indexprobe.Settings(maps.Clone(x.Settings))
+		maps.DeleteFunc(settings, func(name, value string) bool {
+			return strings.HasPrefix(name, "lc_") && run(ctx, conn, indexprobe.Settings{name: value}.SQL()) != nil
+		})
+		all[canonical(x.Name)] = settings.SQL()
+	}
+	return all
+}
+
+// index is the canonical name of the index or constraint that the object creates, or empty.
+func (o object) index() string {
+	if at := o.find("INDEX"); o.has(0, "CREATE") && at > 0 && o.has(at+2, "ON") {
+		return ident(o.name(at+3), o.name(at+1))
+	}
+	if o.has(0, "ALTER", "TABLE", "ONLY") && o.has(6, "ADD", "CONSTRAINT") {
+		return ident(o.name(3), o.name(8))
+	}
+	return ""
+}
+
+// rebuildEarly builds those indexes anew that may have been there before their rows: of materialized views, and of extensions' tables.
+func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
+	early, err := names(ctx, conn, `SELECT indexrelid::regclass::text FROM pg_index JOIN pg_class c ON c.oid = indrelid
+		WHERE relkind = 'm' OR EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))`)
+	if err != nil {
+		return err
+	}
+	settings := d.indexSettings(ctx, conn)
+	for _, name := range early {
+		if set := settings[canonical(name)]; set != "" {
+			if err := create(ctx, conn, object{lexed: lex("REINDEX INDEX " + name), settings: set}, nil); err != nil {
+				return fmt.Errorf("index %s: %w", name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// allColumns are those whose values travel.
+func (p Piece) allColumns() string {
+	if p.Columns == "" || p.Generated == "" {
+		return p.Columns + p.Generated
+	}
+	return p.Columns + ", " + p.Generated
+}
+
+// waiveDerivedSQL makes plain columns of the generated ones that the donor sends, and plain tables of the partitions whose key has an
+// expression. Keys stay checked if one may depend on OIDs: the copy would not find such rows.
+func waiveDerivedSQL(d Description) string {
+	var tables []string
+	for _, p := range d.Pieces {
+		if p.First && p.Generated != "" {
+			tables = append(tables, mtm.QuoteLiteral(p.Table))
+		}
+	}
+	return `CREATE TABLE ` + copying + `.generated AS SELECT attrelid AS rel, attnum AS num FROM pg_attribute
+		WHERE attgenerated = 's' AND attrelid = ANY (ARRAY[` + strings.Join(tables, ", ") + `]::regclass[]);
+	CREATE TABLE ` + copying + `.partitions AS SELECT c.oid AS rel FROM pg_class c WHERE relispartition AND relkind = 'r'
+		AND ` + strconv.FormatBool(d.FreeOfOIDs) + ` AND EXISTS (
+			SELECT FROM pg_partition_ancestors(c.oid) JOIN pg_partitioned_table ON partrelid = relid WHERE partexprs IS NOT NULL);
+	UPDATE pg_attribute SET attgenerated = '' FROM ` + copying + `.generated WHERE (attrelid, attnum) = (rel, num);
+	UPDATE pg_class SET relispartition = false FROM ` + copying + `.partitions WHERE oid = rel`
+}
+
+// restoreDerivedSQL undoes it. A copy that an older mtmd began has noted nothing.
+const restoreDerivedSQL = `DO $$ BEGIN
+	IF to_regclass('` + copying + `.generated') IS NOT NULL THEN
+		UPDATE pg_attribute SET attgenerated = 's' FROM ` + copying + `.generated WHERE (attrelid, attnum) = (rel, num);
+		UPDATE pg_class SET relispartition = true FROM ` + copying + `.partitions WHERE oid = rel;
+	END IF;
+END $$`
