@@ -35,6 +35,8 @@ type verifyFlags struct {
 	rows     int
 	quiet    bool
 	fix      repairFlags
+
+	skipIndexes bool
 }
 
 func newVerify() *cobra.Command {
@@ -44,6 +46,10 @@ func newVerify() *cobra.Command {
 		Long: `verify compares a database across all nodes: its owner and settings, all object definitions, and the rows of all
 replicated tables, by key. By default it only reads, and clients may keep writing: a difference is rechecked until
 it disappears or has persisted for --settle. Each differing row is printed with its value on each node.
+
+It also checks each node for rows that their index or partition does not find (also by amcheck, if that is installed),
+duplicate keys, and sequences behind their columns. Each finding names its repair, and counts as a difference unless
+it is a warning.
 
 Select the nodes in one of three ways. PGUSER, PGPASSWORD and the other libpq variables apply.
   --url                   once per node; works with any PostgreSQL server
@@ -71,6 +77,7 @@ Exit codes: 0 equal, 5 different, 6 undecided because data kept changing; 1, 2 a
 	fl.DurationVar(&f.settle, "settle", 5*time.Second, "how long a difference must persist to be reported")
 	fl.IntVar(&f.rows, "max-rows", 10000, "maximum number of differing rows to recheck and print per table")
 	fl.BoolVar(&f.quiet, "quiet", false, "do not print progress")
+	fl.BoolVar(&f.skipIndexes, "skip-indexes", false, "do not check indexes and partitions, which reads a table once more for each")
 	f.fix.addTo(cmd)
 	return cmd
 }
@@ -90,7 +97,7 @@ func (f *verifyFlags) run(cmd *cobra.Command) error {
 	if len(sources) < 2 {
 		return usageError{errors.New("there must be at least two nodes to compare")}
 	}
-	o := verify.Options{Settle: f.settle, Rows: f.rows}
+	o := verify.Options{Settle: f.settle, Rows: f.rows, SkipIndexes: f.skipIndexes}
 	if !f.quiet {
 		o.Progress = progress(cmd)
 	}
@@ -218,6 +225,9 @@ func verifyText(w io.Writer, r *verify.Result) {
 	if len(r.Misplaced) > 0 {
 		fmt.Fprintln(w, schema.UserObjectsFix)
 	}
+	for _, f := range r.Findings {
+		findingText(w, r.Nodes, f)
+	}
 	verdict := "equal"
 	switch {
 	case r.Equal:
@@ -227,6 +237,20 @@ func verifyText(w io.Writer, r *verify.Result) {
 		verdict = "different"
 	}
 	fmt.Fprintf(w, "%d nodes, %d tables, %d rows: %s\n", len(r.Nodes), r.Tables, r.Rows, verdict)
+}
+
+func findingText(w io.Writer, nodes []string, f verify.Finding) {
+	level := "damage"
+	if f.Warning {
+		level = "warning"
+	}
+	_, _ = fmt.Fprintf(w, "%s: %s: %s%s\n", level, f.Kind, f.Name, inDatabase(f.Database))
+	for i, on := range f.On {
+		if on != "" {
+			_, _ = fmt.Fprintf(w, "  node %s: %s\n", nodes[i], on)
+		}
+	}
+	_, _ = fmt.Fprintf(w, "  repair: %s\n", f.Repair)
 }
 
 // inDatabase follows the name of an object that is not in the home.

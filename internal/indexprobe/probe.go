@@ -78,10 +78,18 @@ func (p *Prober) Amcheck(ctx context.Context, s Subject) (string, error) {
 		return "", nil
 	}
 	_, err := p.run(ctx, s, nil, fmt.Sprintf("SELECT %s.bt_index_check(%s::regclass, %t)::text", p.amcheck, mtm.QuoteLiteral(s.Name), !s.Computed))
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "XX001" || pg.Code == "XX002") { // data_corrupted, index_corrupted
-		return pg.Message, nil
+	if message := Corruption(err); message != "" {
+		return message, nil
 	}
 	return "", err
+}
+
+// Corruption is the message of an error by which PostgreSQL reports a damaged index or table; else it is empty.
+func Corruption(err error) string {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "XX001" || pg.Code == "XX002") {
+		return pg.Message
+	}
+	return ""
 }
 
 // read runs a query of the subject's table that gives one text.

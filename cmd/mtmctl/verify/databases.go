@@ -117,6 +117,10 @@ func (r *Result) include(other *Result, d schema.Database) {
 		t.Database, t.DatabaseID = d.Name, d.ID
 		r.Differing = append(r.Differing, t)
 	}
+	for _, f := range other.Findings {
+		f.Database = d.Name
+		r.Findings = append(r.Findings, f)
+	}
 	for _, m := range other.Misplaced {
 		m.Name = fmt.Sprintf("%s in database %q", m.Name, d.Name)
 		r.Misplaced = append(r.Misplaced, m)

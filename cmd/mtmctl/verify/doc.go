@@ -14,6 +14,8 @@
 //
 // Large objects are compared as the tables pg_largeobject and pg_largeobject_metadata, the latter with names of roles and with comments.
 //
+// Equal rows do not make equal answers. So each node is also checked by itself, for the kinds of Finding.
+//
 // Not compared: rows of unlogged, temporary and local tables (mtm.local_tables), values and steps of sequences (each node has its own), tablespaces,
 // the password of mtmd's role, and schema mtm, where user objects are reported instead (Misplaced). Between servers of different major versions, expressions that the server prints
 // (views, functions, triggers) are compared by name only.

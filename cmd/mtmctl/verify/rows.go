@@ -29,17 +29,21 @@ type digest struct {
 
 // rows describes the rows of t, for a query that calls it t.
 func (t table) rows() rowdigest.Rows {
-	r := rowdigest.Rows{Row: textOf(t.Columns), Buckets: min(maxBuckets, 1<<bits.Len64(uint64(max(t.Estimate, 1)/perBucket)))}
+	r := rowdigest.Rows{Row: t.textOf(t.Columns), Buckets: min(maxBuckets, 1<<bits.Len64(uint64(max(t.Estimate, 1)/perBucket)))}
 	if len(t.Key) > 0 {
-		r.Key = textOf(t.Key)
+		r.Key = t.textOf(t.Key)
 	}
 	return r
 }
 
-func textOf(columns []string) rowdigest.Text {
+// textOf prints the OID of a dropped object as 0: it has no name any more, and had another number on each node.
+func (t table) textOf(columns []string) rowdigest.Text {
 	list := make([]string, len(columns))
 	for i, c := range columns {
 		list[i] = "t." + c
+		if slices.Contains(t.Naming, c) {
+			list[i] = "pg_catalog.regexp_replace(t." + c + "::pg_catalog.text, '(?<![^{,])[0-9]+(?![^,}])', '0', 'g')"
+		}
 	}
 	return rowdigest.TextOf(list...)
 }

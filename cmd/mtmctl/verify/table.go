@@ -19,6 +19,7 @@ type table struct {
 	Name     string   // quoted, with its schema
 	OID      uint32   // on the first node
 	Columns  []string // quoted, in order
+	Naming   []string // those of Columns whose type names an object, as regclass does
 	Key      []string // quoted; none: rows are compared as a bag
 	KeyTypes []string // of Key, if the key can be looked up by its index; else none
 	Estimate int64    // of rows
@@ -36,6 +37,9 @@ func (t table) continues(earlier table) bool {
 const tablesSQL = `SELECT format('%I.%I', n.nspname, c.relname), c.oid,
 	(SELECT array_agg(format('%I', attname) ORDER BY attnum) FROM pg_attribute
 		WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
+	ARRAY(SELECT format('%I', attname) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND atttypid = ANY (ARRAY(
+		WITH RECURSIVE naming AS (SELECT oid FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
+			UNION SELECT t.oid FROM pg_type t JOIN naming n ON n.oid IN (t.typbasetype, t.typelem)) TABLE naming))),
 	coalesce(k.names, '{}'), CASE WHEN k.simple THEN k.types ELSE '{}' END,
 	greatest(c.reltuples::bigint, pg_relation_size(c.oid) / 500)
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -87,7 +91,10 @@ func (v *verifier) readTables(ctx context.Context, i int) (map[string]table, err
 	}
 	all := map[string]table{}
 	_, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t table, err error) {
-		err = row.Scan(&t.Name, &t.OID, &t.Columns, &t.Key, &t.KeyTypes, &t.Estimate)
+		err = row.Scan(&t.Name, &t.OID, &t.Columns, &t.Naming, &t.Key, &t.KeyTypes, &t.Estimate)
+		if slices.ContainsFunc(t.Key, func(c string) bool { return slices.Contains(t.Naming, c) }) { // see textOf
+			t.Key, t.KeyTypes = nil, nil
+		}
 		if !local[t.Name] {
 			all[t.Name] = t
 		}

@@ -28,6 +28,8 @@ type Options struct {
 	Settle   time.Duration                    // how long a difference must stay as it is to count; 0: 5 s
 	Rows     int                              // rows of a table that are followed and listed at most; 0: 10000
 	Progress func(format string, args ...any) // what is being done; may be nil
+
+	SkipIndexes bool // indexes and partitions are not checked
 }
 
 // Result is what was found.
@@ -39,6 +41,7 @@ type Result struct {
 	Definitions []Difference `json:"definitions"`
 	Differing   []Table      `json:"differing"`
 	Misplaced   []Misplaced  `json:"misplaced,omitempty"`
+	Findings    []Finding    `json:"findings,omitempty"`
 }
 
 // Difference is one thing that is not the same everywhere: an object, or a row.
@@ -67,7 +70,7 @@ type Table struct {
 
 // Undecided reports whether nothing differs for certain, but something kept changing for too long to be compared.
 func (r *Result) Undecided() bool {
-	if len(r.Misplaced) > 0 {
+	if len(r.Misplaced) > 0 || r.damaged() {
 		return false
 	}
 	some := false
@@ -141,14 +144,17 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	if err := v.misplaced(ctx); err != nil {
 		return nil, err
 	}
-	v.result.Equal = len(v.result.Definitions) == 0 && len(v.result.Differing) == 0 && len(v.result.Misplaced) == 0
+	if err := v.findings(ctx); err != nil {
+		return nil, err
+	}
+	v.result.Equal = len(v.result.Definitions) == 0 && len(v.result.Differing) == 0 && len(v.result.Misplaced) == 0 && !v.result.damaged()
 	return v.result, nil
 }
 
 // settings make every node print the same value in the same way.
 const settings = `SELECT set_config(name, value, false) FROM (VALUES ('datestyle', 'ISO'),
 	('intervalstyle', 'postgres'), ('timezone', 'UTC'), ('extra_float_digits', '1'), ('bytea_output', 'hex'),
-	('lc_monetary', 'C'), ('row_security', 'off'), ('statement_timeout', '0'), ('lock_timeout', '0'),
+	('lc_monetary', 'C'), ('row_security', 'off'), ('statement_timeout', '0'), ('lock_timeout', '0'), ('jit', 'off'),
 	('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'on')) AS s (name, value)
 	WHERE name IN (SELECT name FROM pg_settings)`
 
