@@ -26,7 +26,8 @@ func OIDDependent(ctx context.Context, conn *pgx.Conn) (definitions []string, er
 	query, _, _ = strings.Cut(query, ";\nEND")
 	var ids string
 	if err = conn.QueryRow(ctx, allDefinitions).Scan(&ids); err == nil {
-		err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT name FROM ("+query+") q (name) WHERE name IS NOT NULL ORDER BY 1 LIMIT $2)", ids, listLimit).Scan(&definitions)
+		// Since the query names mtm, a gateway does not filter its catalogs, which would leave out xmin and cmin.
+		err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT name FROM ("+query+") mtm (name) WHERE name IS NOT NULL ORDER BY 1 LIMIT $2)", ids, listLimit).Scan(&definitions)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list the definitions that depend on OIDs: %w", err)
