@@ -40,6 +40,8 @@ var oidDependent = []string{
 	`CREATE TABLE t (v regclass, g int8 GENERATED ALWAYS AS (v) STORED)`,
 	`CREATE TABLE t (v regclass, g int GENERATED ALWAYS AS (opaque(v)) STORED)`,
 	`CREATE TABLE t (v regclass, g bool GENERATED ALWAYS AS (v < 'old'::regclass) STORED)`,
+	`CREATE TABLE t (v regclass, g text GENERATED ALWAYS AS (v::oid::text) STORED)`,
+	`CREATE TABLE t (v regclass[], g oid[] GENERATED ALWAYS AS (v) STORED)`,
 	`ALTER TABLE sound ADD CHECK (hashenum(v) > 0)`,
 	`ALTER DOMAIN d ADD CHECK (hashenum(VALUE::e) > 0) NOT VALID`,
 	`CREATE UNIQUE INDEX ON old0 ((hashenum(v) % 2))`,
@@ -56,6 +58,7 @@ var oidIndependent = []string{
 	`CREATE TEMP TABLE t (v e) PARTITION BY HASH (v)`,
 	`CREATE TABLE t (b bool GENERATED ALWAYS AS (tableoid = 't'::regclass) STORED, c regclass GENERATED ALWAYS AS (tableoid) STORED, CHECK (tableoid::regclass::text = 't'))`,
 	`CREATE TABLE t (l regconfig, s text, g tsvector GENERATED ALWAYS AS (to_tsvector(l, s) || to_tsvector('english', s)) STORED)`,
+	`CREATE TABLE t (b bool GENERATED ALWAYS AS (tableoid = 't'::regclass::oid) STORED)`, // as pg_dump spells it
 	`CREATE INDEX ON old0 (hashenum(v))`,
 	`ALTER TYPE plain ADD ATTRIBUTE v text`,
 	`ALTER TYPE e ADD VALUE 'c'`,

@@ -39,6 +39,9 @@ const addSchema = `
 	CREATE FUNCTION folded(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower(bare($1))'; -- finds it by search_path
 	CREATE TABLE named (name text CHECK (folded(name) <> '')); CREATE INDEX ON named (folded(name)); INSERT INTO named VALUES ('A b');
 	CREATE TABLE late (id int UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO late VALUES (1), (2);
+	CREATE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN t::date; END';
+	SET TimeZone = 'America/Denver'; CREATE TABLE sale AS SELECT generate_series(timestamptz '2020-01-01', '2020-01-02', '1 hour') AS at;
+	CREATE INDEX ON sale (day_of(at)); ALTER TABLE sale OWNER TO clerk; RESET TimeZone;
 	CREATE UNLOGGED TABLE scratch (x int);
 	CREATE SEQUENCE few MAXVALUE 5; SELECT nextval('few');
 	CREATE PUBLICATION theirs FOR TABLE keyless;
@@ -118,6 +121,7 @@ func TestNodesAreAdded(t *testing.T) {
 	}
 	out, code = mtmctl(t, "verify", "--dev", dev.Dir(), "--quiet")
 	require.Zero(t, code, out)
+	require.NotContains(t, out, "not checked")
 	requireRefused(t, c, inSQL)
 	out, code = mtmctl(t, "drop-node", "3", "--dev", dev.Dir())
 	require.Zero(t, code, out)

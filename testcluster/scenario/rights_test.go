@@ -204,7 +204,7 @@ func (p *probes) repair(t *testing.T) {
 func (p *probes) copy(t *testing.T) {
 	_, err := p.c.Dev().AddNode(t.Context(), devcluster.AddOptions{})
 	require.NoError(t, err)
-	require.Contains(t, probeFiles(t, p.c.Node(4), "f"), "generated")
+	require.Contains(t, probeFiles(t, p.c.Node(4), "f"), "index")
 	out, code := mtmctl(t, "verify", "--dev", p.c.Dev().Dir(), "--quiet")
 	require.Zero(t, code, out)
 }
