@@ -129,7 +129,7 @@ func TestRowsOfOwnersWithoutRights(t *testing.T) {
 	require.Empty(t, p.B.Rows("SELECT 1 FROM pg_class WHERE relname LIKE 'rows mtm%'"))
 }
 
-// Functions that name things without a schema find them as in a session of the table's owner, or else of the database; or the transaction fails.
+// Unless the origin tells its path, functions that name things without a schema find them as in a session of the table's owner, or else of the database; or the transaction fails.
 func TestPathsOfContainedFunctions(t *testing.T) {
 	p := newPair(t, "DO $$ BEGIN CREATE ROLE weak; EXCEPTION WHEN duplicate_object THEN NULL; END $$; CREATE SCHEMA own AUTHORIZATION weak; CREATE SCHEMA a; CREATE SCHEMA b; "+
 		"GRANT USAGE ON SCHEMA mtm, a, b TO PUBLIC; CREATE FUNCTION a.inner_a(text) RETURNS int LANGUAGE sql IMMUTABLE RETURN 1; CREATE FUNCTION b.inner_b(text) RETURNS int LANGUAGE sql IMMUTABLE RETURN 1; "+
@@ -143,10 +143,12 @@ func TestPathsOfContainedFunctions(t *testing.T) {
 	for id := range 3 {
 		p.Commit(fmt.Sprintf("INSERT INTO own.ta VALUES (%d, 'x')", id), fmt.Sprintf("INSERT INTO own.tb VALUES (%d, 'x')", id), "UPDATE own.ta SET v = v || 'y'")
 	}
+	p.Commit("INSERT INTO own.tc VALUES (0, 'x')")
+	p.A.Exec(`DROP TRIGGER "~mtm_settings" ON own.tc`)
 	refused := p.Prepare("INSERT INTO own.tc VALUES (1, 'x')")
 	require.Equal(t, "42883", p.Apply(refused).Code)
 	p.Finish(refused.GID, false)
 	set("ROLE weak IN DATABASE %I", "b")
 	p.Commit("INSERT INTO own.tc VALUES (1, 'x')", "UPDATE own.tc SET v = 'y'")
-	require.Equal(t, 7, p.Same("own.ta", "own.tb", "own.tc"))
+	require.Equal(t, 8, p.Same("own.ta", "own.tb", "own.tc"))
 }

@@ -13,6 +13,7 @@ import (
 	"mtm"
 	"mtm/internal/pgpool"
 	"mtm/internal/rowdigest"
+	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
@@ -47,7 +48,8 @@ type Snapshot struct {
 	conn   *pgconn.PgConn
 	name   string // quoted
 	table  pgoutput.Relation
-	values []string // of its columns, for a query that calls it t
+	values []string     // of its columns, for a query that calls it t
+	naming map[int]bool // columns of regclass and the like, or of arrays of them
 	keyed  bool
 }
 
@@ -64,7 +66,7 @@ func (n *Node) Open(ctx context.Context, table string) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Snapshot{conn: conn}
+	s := &Snapshot{conn: conn, naming: map[int]bool{}}
 	if err := s.begin(ctx, table); err != nil {
 		s.Close()
 		return nil, err
@@ -95,15 +97,17 @@ func (s *Snapshot) begin(ctx context.Context, table string) error {
 	return postgres.Run(ctx, s.conn, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK TABLE ONLY "+s.name+" IN ACCESS SHARE MODE")
 }
 
-// columnsSQL lists the columns that are not generated. The key is that by which appliers find rows, or else the primary key;
+// columnsSQL lists the columns but for generated ones that no setting changes. The key is that by which appliers find rows, or else the primary key;
 // one with a generated column does not count.
-const columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false)
+const columnsSQL = `SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), coalesce(a.attnum = ANY (k.columns), false),
+	(SELECT ` + executor.AliasesSQL + ` FROM (SELECT $1::regclass::oid) r (oid)) ->> a.attname !~ '[1-9]'
 FROM pg_attribute a LEFT JOIN (
 	SELECT (i.indkey::int2[])[0:i.indnkeyatts - 1] AS columns FROM pg_index i
 	WHERE i.indrelid = $1::regclass AND (i.indisreplident OR i.indisprimary)
 		AND NOT EXISTS (SELECT FROM pg_attribute g WHERE g.attrelid = i.indrelid AND g.attgenerated <> '' AND g.attnum = ANY (i.indkey))
 	ORDER BY i.indisreplident DESC LIMIT 1) k ON true
-WHERE a.attrelid = $1::regclass AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' ORDER BY a.attnum`
+WHERE a.attrelid = $1::regclass AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's'
+	AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = a.attrelid AND tgfoid = to_regproc('mtm.tell_settings'))) ORDER BY a.attnum`
 
 // Take takes the snapshot, and describes the table's columns and key. Rows of two nodes are comparable if the descriptions are equal.
 func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
@@ -123,6 +127,9 @@ func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
 		c := pgoutput.Column{Name: string(row[0]), Type: uint32(typ), Key: string(row[3]) == "t"}
 		s.table.Columns, s.values = append(s.table.Columns, c), append(s.values, "t."+postgres.QuoteIdent(c.Name))
 		text := postgres.QuoteIdent(c.Name) + " " + string(row[2])
+		if string(row[4]) == "t" {
+			s.naming[len(described)], text = true, text+" (by name)"
+		}
 		if c.Key {
 			s.keyed, text = true, text+" (key)"
 		}
@@ -134,12 +141,16 @@ func (s *Snapshot) Take(ctx context.Context) (description string, err error) {
 // Close ends the snapshot.
 func (s *Snapshot) Close() { postgres.CloseConn(s.conn) }
 
-// columns lists the table's columns, or those of its key, for a query that calls it t.
+// columns lists the table's columns, or those of its key, as they are compared: a dropped object has another number on each node.
 func (s *Snapshot) columns(onlyKey bool) []string {
 	var list []string
 	for i, c := range s.table.Columns {
+		value := s.values[i]
+		if s.naming[i] {
+			value = "pg_catalog.regexp_replace(pg_catalog.concat(" + value + "), '(?<![^{,])[0-9]+(?![^,}])', '0', 'g')"
+		}
 		if c.Key || !onlyKey {
-			list = append(list, s.values[i])
+			list = append(list, value)
 		}
 	}
 	return list
@@ -245,7 +256,7 @@ func (s *Snapshot) Rows(ctx context.Context, ctids []string) ([][]byte, error) {
 	if len(ctids) > batchRows {
 		return nil, fmt.Errorf("%d rows were requested at once: at most %d are allowed", len(ctids), batchRows)
 	}
-	found, err := fetch(ctx, s.conn, readAs(s.name, append([]string{"t.ctid"}, s.columns(false)...), atPlaces(ctids)))
+	found, err := fetch(ctx, s.conn, readAs(s.name, append([]string{"t.ctid"}, s.values...), atPlaces(ctids)))
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,7 @@
 -- where they may has a hidden trigger, which tells the other nodes the settings under which each row is written (executor/derive.go).
 
 -- The settings on which what a relation derives may depend; NULL: none. coming is the text of an index that it is about to get.
--- PostgreSQL lists no application's settings, so they are looked for in all functions that may be called. '?' stands for any that cannot be sent.
+-- PostgreSQL lists no application's settings, so they are looked for in all functions that may be called. '?' stands for a computed name.
 CREATE OR REPLACE FUNCTION mtm.derived_with(rel oid, coming text DEFAULT NULL) RETURNS text[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 DECLARE
@@ -34,10 +34,11 @@ BEGIN
     IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718) ') IS NOT TRUE THEN
         RETURN NULL;
     END IF;
-    RETURN common || ARRAY(SELECT DISTINCT CASE WHEN strpos(n, '.') > 0 THEN n ELSE '?' END
+    RETURN common || ARRAY(SELECT DISTINCT n
         FROM regexp_matches(bodies, format(E'\\mcurrent_setting"?%1$s\\(%1$s(?:(?:e?''+|\\$\\w*\\$)([\\w.]+)(?:''+|\\$\\w*\\$)(?:::\\w+)?%1$s[,)])?|\\mshow\\M%1$s"?(\\w+\\.[\\w.]+)', gap), 'gi') m,
             lower(coalesce(m[1], m[2], '?')) n
-        WHERE n <> ALL (common) AND NOT starts_with(n, 'mtm.') AND n NOT IN (SELECT lower(name) FROM pg_settings WHERE context <> 'user') ORDER BY 1);
+        WHERE n <> ALL (common) AND n !~ '^(mtm[.]|[^.]*(client_|application_name|transaction|_timeout|row_security|exit_on_error|temp_|commit|debug_)[^.]*$)' -- a worker's own
+            AND coalesce((SELECT context = 'user' FROM pg_settings WHERE lower(name COLLATE "C") = n), n ~ '[.?]') ORDER BY 1);
 END $$;
 
 -- The trigger; its arguments are the settings. It runs under the writer's search_path, and looks nothing up in that.
@@ -55,7 +56,7 @@ BEGIN
         RETURN coalesce(NEW, OLD);
     ELSIF '?' OPERATOR(pg_catalog.=) ANY (TG_ARGV) AND TG_OP OPERATOR(pg_catalog.<>) 'DELETE' AND pg_catalog.current_setting('mtm.gateway', true) OPERATOR(pg_catalog.=) 'on' THEN
         RAISE EXCEPTION 'an index, generated column or partition key of table % reads a setting that other nodes cannot be given', TG_RELID::pg_catalog.regclass
-            USING ERRCODE = 'feature_not_supported', HINT = 'In its functions, call current_setting with the constant name of a setting of the application.';
+            USING ERRCODE = 'feature_not_supported', HINT = 'In its functions, call current_setting with a constant name.';
     END IF;
     settings := ARRAY['login', session_user::pg_catalog.text, 'role', pg_catalog.current_setting('role')];
     FOREACH name IN ARRAY TG_ARGV LOOP

@@ -43,6 +43,10 @@ ALTER TABLE "o'dd ""S"."T; %s$1" DROP gone;
 INSERT INTO "o'dd ""S"."T; %s$1" VALUES ('sad', ARRAY[('glad', 0.1)::pair], '\xff5c', 'orders', now(), ''),
 	('glad', NULL, '\x00', NULL, 'infinity', E'\\N\t\n''');
 
+CREATE FUNCTION day_of(t timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN t::date; END'; CREATE TABLE dropped ();
+CREATE TABLE derived (id int PRIMARY KEY, r regclass DEFAULT 0, at timestamptz DEFAULT '2026-05-01 11:00+0', day date GENERATED ALWAYS AS (day_of(at)) STORED);
+SET TimeZone = 'Pacific/Kiritimati'; INSERT INTO derived VALUES (1, 'dropped'), (2, 'dropped'); RESET TimeZone; DROP TABLE dropped;
+
 CREATE TABLE fired (what text);
 CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'a trigger fired'; END $$;
 CREATE TABLE watched (id int PRIMARY KEY, v int); INSERT INTO watched VALUES (1, 1), (2, 2);
@@ -67,6 +71,7 @@ UPDATE late SET id = 3 - id;
 TRUNCATE "o'dd ""S"."T; %s$1";
 UPDATE watched SET v = 0 WHERE id = 1; DELETE FROM watched WHERE id = 2;
 UPDATE owned SET v = 7 WHERE id = 1; DELETE FROM owned WHERE id = 2;
+UPDATE derived SET at = at WHERE id = 1;
 DELETE FROM fresh;`
 
 const repairTriggers = `
@@ -133,7 +138,7 @@ func TestRepairRowsThatDiffer(t *testing.T) {
 	require.Equal(t, 5, code)
 	for _, want := range []string{
 		"node 2, table public.orders: 1 to insert, 2 to update, 1 to delete", "node 3, table public.orders: 0 to insert, 1 to update, 0 to delete",
-		"node 2, table public.bag: 2 to insert, 0 to update, 2 to delete",
+		"node 2, table public.bag: 2 to insert, 0 to update, 2 to delete", "node 2, table public.derived: 0 to insert, 1 to update, 0 to delete",
 	} {
 		require.Contains(t, out, want)
 	}

@@ -96,7 +96,7 @@ func (t *applyTxn) empty(rel *applyRel) error {
 }
 
 // fillGenerated inserts the rows of m, with their generated values if those depend on settings: other sessions may have computed them
-// long before the statement. Their columns are ordinary ones meanwhile, for this transaction only.
+// long before the statement.
 func (t *applyTxn) fillGenerated(rel *applyRel, m *rowsMessage) error {
 	if !rel.derives || len(m.Head.Generated) == 0 {
 		return t.fillRows(rel, m.Rows)
@@ -106,21 +106,29 @@ func (t *applyTxn) fillGenerated(rel *applyRel, m *rowsMessage) error {
 	}
 	var names []string
 	for _, c := range m.Head.Generated {
-		rel.Columns, names = append(rel.Columns, pgoutput.Column{Name: c.Name, Type: c.Type}), append(names, mtm.QuoteLiteral(c.Name))
+		rel.Columns, names = append(rel.Columns, pgoutput.Column{Name: c.Name, Type: c.Type}), append(names, c.Name)
 	}
 	for i := range m.Rows {
 		m.Rows[i] = append(m.Rows[i], m.Generated[i]...)
 	}
+	return t.overriding(rel, names, func() error { return t.fillRows(rel, m.Rows) })
+}
+
+// overriding runs write while these stored generated columns of rel are ordinary ones, for this transaction only. Other writers must be locked out.
+func (t *applyTxn) overriding(rel *applyRel, columns []string, write func() error) error {
+	if len(columns) == 0 {
+		return write()
+	}
 	become := func(kind string) {
 		t.resume() // the change would end a suspension
 		t.sendOnce("UPDATE pg_catalog.pg_attribute SET attgenerated = '"+kind+"' WHERE attrelid = pg_catalog.to_regclass("+mtm.QuoteLiteral(rel.name)+
-			") AND attname IN ("+strings.Join(names, ", ")+")", sentStmt{})
+			") AND attname = ANY ("+mtm.QuoteLiteral(string(textArray(columns)))+")", sentStmt{})
 	}
 	become("")
 	if err := t.suspend(rel); err != nil {
 		return err
 	}
-	if err := t.fillRows(rel, m.Rows); err != nil {
+	if err := write(); err != nil {
 		return err
 	}
 	become("s")

@@ -18,8 +18,8 @@ import (
 
 const danglingOffset = 1 << 31
 
-// aliasesSQL is catalog.TableFacts.Aliases of table r.
-const aliasesSQL = `(WITH RECURSIVE part (col, typ, path) AS (
+// AliasesSQL is catalog.TableFacts.Aliases of table r.
+const AliasesSQL = `(WITH RECURSIVE part (col, typ, path) AS (
       SELECT attname, atttypid, '{}'::int[] FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0
       UNION ALL SELECT col, p.typ, path || p.step FROM part, LATERAL (SELECT * FROM pg_type WHERE oid = typ OFFSET 0) t, LATERAL (
         SELECT t.typbasetype, '{}'::int[] WHERE t.typtype = 'd'

@@ -211,7 +211,8 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	if !derives {
 		return nil
 	}
-	if w == nil {
+	usual := w == nil
+	if usual {
 		if w, err = t.usualWriter(rel); err != nil {
 			return err
 		}
@@ -220,6 +221,8 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	switch {
 	case err != nil:
 		return err
+	case usual && rel.as.path: // the call takes that path itself
+		path = ""
 	case rule.Allowed && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path): // another role may lack privileges: only if needed
 		rel.as.Rights = rule.Rights
 	default:

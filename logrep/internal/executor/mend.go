@@ -2,6 +2,8 @@ package executor
 
 import (
 	"errors"
+	"maps"
+	"slices"
 
 	"mtm"
 	"mtm/logrep/internal/catalog"
@@ -13,7 +15,7 @@ const MarkOwnWrite = sayRecovered
 
 // Mend deletes the rows at ctids from a table, and then inserts rows, which are bodies of Insert messages. It runs in the open
 // transaction, as recovery would: no trigger or rule fires, no foreign key is checked, and users' code has its owner's rights.
-// After an error the caller must call MendAgain.
+// Generated columns that table has get the values of rows. After an error the caller must call MendAgain.
 func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
 	t := s.newTxn(&Job{GID: mtm.GID{Origin: s.cfg.Node}}, newGather(gatherRuns))
 	if err := t.mend(table, ctids, rows); err != nil {
@@ -27,6 +29,7 @@ func (s *Session) Mend(table pgoutput.Relation, ctids []string, rows [][]byte) e
 }
 
 func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) error {
+	table.Identity = 'f' // so that dangling keys are moved too
 	rel, id, err := t.relation(pgoutput.Append(nil, table, false, 0)[1:])
 	if err != nil {
 		return err
@@ -41,12 +44,26 @@ func (t *applyTxn) mend(table pgoutput.Relation, ctids []string, rows [][]byte) 
 			return err
 		}
 	}
-	for _, row := range rows {
-		if err := t.insert(row); err != nil {
-			return err
+	var generated []string
+	for _, c := range table.Columns {
+		if slices.Contains(rel.facts.Generated, c.Name) {
+			generated = append(generated, c.Name)
 		}
 	}
-	if err := t.endHeld(); err != nil {
+	rel.leaveOut(nil)
+	rel.aliases = maps.Clone(rel.aliases) // a composite value is compared by its exact text
+	maps.DeleteFunc(rel.aliases, func(_ string, paths []catalog.TypePath) bool {
+		return slices.ContainsFunc(paths[0], func(step int) bool { return step > 0 })
+	})
+	err = t.overriding(rel, generated, func() error {
+		for _, row := range rows {
+			if err := t.insert(row); err != nil {
+				return err
+			}
+		}
+		return t.endHeld()
+	})
+	if err != nil {
 		return err
 	}
 	t.dropViews()
