@@ -104,9 +104,11 @@ func TestNoSuperuserOnBehalfOfARole(t *testing.T) {
 	t.Run("the probes work", func(t *testing.T) {
 		peer := c.For(t).Node(2)
 		ran := probeFiles(t, peer, "f")
-		for _, place := range strings.Fields("index predicate statistics check domain generated opclass partition_key parent leaf path bound boss_index by_name") {
+		for _, place := range strings.Fields("index predicate statistics domain generated opclass partition_key parent leaf path bound boss_index by_name") {
 			require.Contains(t, ran, place)
 		}
+		require.NotContains(t, ran, "check", "a check that may write runs at the origin only")
+		require.Contains(t, probeFiles(t, c.For(t).Node(1), "f"), "check")
 		execSQL(t, peer.Connect(), "SELECT probe.at('on_purpose')")
 		require.Contains(t, probeFiles(t, peer, "t"), "on_purpose")
 	})
