@@ -86,7 +86,7 @@ const DefaultRetryAutocommit = 5
 
 // Numbers is who draws numbers for the sequences of mode block, which nextval() has used up here.
 type Numbers interface {
-	// Short reports whether message, of an error 2200H of PostgreSQL's, is about such a sequence; numbers are then being drawn.
+	// Short reports whether message, of an error of nextval() or setval(), is about such a sequence; numbers are then being drawn.
 	// encoding is the message's, as client_encoding names it.
 	Short(ctx context.Context, message, encoding string) bool
 	// Refill returns when numbers were drawn, or could not be for a while.

@@ -139,6 +139,8 @@ func (f *features) look(msg []byte, more bool) (instead *mtm.Error, taken bool) 
 		if conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding) {
 			return session.ErrShort, false
 		}
+	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "22003" && wire.Field(body, 'R') == "do_setval":
+		return f.drawn.OutOfBounds(conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding)), false
 	}
 	return nil, false
 }

@@ -111,7 +111,7 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 			}
 		}
 		for _, t := range a.FullIdentity {
-			if _, err := tx.Exec(ctx, `INSERT INTO mtm.full_identity VALUES ($1::text::regclass)`, t); err != nil {
+			if _, err := tx.Exec(ctx, `INSERT INTO mtm.full_identity VALUES ($1::text::regclass) ON CONFLICT DO NOTHING`, t); err != nil {
 				return fmt.Errorf("table %s: %w", t, err)
 			}
 		}
@@ -126,7 +126,7 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 		if err := finishInstall(ctx, tx, p, false); err != nil {
 			return err
 		}
-		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.set_truncates()`); err != nil {
+		if _, err := tx.Exec(ctx, `SELECT mtm.empty_block(seqid) FROM mtm.blocks UNION ALL SELECT mtm.set_watches()`); err != nil {
 			return fmt.Errorf("discard the donor's sequence ranges: %w", err)
 		}
 		return tx.QueryRow(ctx, `SELECT coalesce(array_agg(c.oid::regclass::text), '{}')

@@ -30,26 +30,11 @@ $$;
 -- Sets the bounds in the catalog. PostgreSQL wants two values between them, at least; the one that is added is one that nextval() has passed.
 CREATE OR REPLACE FUNCTION mtm.fence_block(seq oid, one bigint, other bigint, start bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    low bigint := least(one, other);
-    high bigint := greatest(one, other);
 BEGIN
-    IF low = high AND (SELECT user_increment > 0 FROM mtm.sequences WHERE seqid = seq) THEN
-        low := low - 1;
-    ELSIF low = high THEN
-        high := high + 1;
-    END IF;
-    PERFORM mtm.allow_writes('pg_sequence');
-    UPDATE pg_sequence SET seqmin = low, seqmax = high, seqstart = start WHERE seqrelid = seq;
-    UPDATE mtm.sequences SET set_min = low, set_max = high, set_start = start, set_increment = user_increment WHERE seqid = seq;
-END $$;
-
--- Where a sequence stands: the value that nextval() would give if nothing bounded it, and whether the last one is given.
-CREATE OR REPLACE FUNCTION mtm.block_place(seq oid, OUT last bigint, OUT called boolean, OUT next numeric)
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    EXECUTE format('SELECT last_value, is_called FROM %s', seq::regclass) INTO last, called;
-    next := last::numeric + CASE WHEN called THEN (SELECT seqincrement FROM pg_sequence WHERE seqrelid = seq) ELSE 0 END;
+    UPDATE mtm.sequences SET set_start = start, set_increment = user_increment,
+        set_min = least(one, other) - (one = other AND user_increment > 0)::int,
+        set_max = greatest(one, other) + (one = other AND user_increment < 0)::int WHERE seqid = seq;
+    PERFORM mtm.write_sequence(seq, set_increment, set_start, set_min, set_max) FROM mtm.sequences WHERE seqid = seq;
 END $$;
 
 -- Leaves this node without values. The sequence has a new file in this transaction, or nobody uses it.
@@ -68,31 +53,19 @@ END $$;
 -- Begins anew at v, which may be past the end. The sequence has a new file in this transaction.
 CREATE OR REPLACE FUNCTION mtm.open_block(seq oid, v numeric) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    s mtm.sequences;
-    bound bigint;
 BEGIN
-    SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
-    bound := CASE WHEN s.user_increment > 0 THEN s.user_max ELSE s.user_min END;
-    PERFORM mtm.fence_block(seq, s.user_min, s.user_max, bound);
-    IF v BETWEEN s.user_min AND s.user_max THEN
-        PERFORM setval(seq::regclass, v::bigint, false);
-    ELSE
-        PERFORM setval(seq::regclass, bound, true);
-    END IF;
+    PERFORM mtm.fence_block(seq, user_min, user_max, mtm.range_end(s)), mtm.go_to(seq, v) FROM mtm.sequences s WHERE seqid = seq;
     INSERT INTO mtm.blocks VALUES (seq, v, (mtm.block_sizes()).least_, NULL, NULL, NULL, true, clock_timestamp())
         ON CONFLICT (seqid) DO UPDATE SET next = v, size = excluded.size, first = NULL, last = NULL, drawn = NULL, open = true, since = excluded.since;
     PERFORM mtm.must_send();
 END $$;
 
 -- Gives the sequence a new file, and the user's bounds, in this transaction; nobody else can use it until its end.
-CREATE OR REPLACE FUNCTION mtm.renew_block(seq oid) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+CREATE OR REPLACE FUNCTION mtm.renew_block(seq oid) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM mtm.allow_writes('pg_sequence');
-    UPDATE pg_sequence p SET seqmin = m.user_min, seqmax = m.user_max, seqstart = m.user_start FROM mtm.sequences m
-    WHERE p.seqrelid = seq AND m.seqid = seq;
-    EXECUTE format('ALTER SEQUENCE %s RESTART', seq::regclass);
+    UPDATE mtm.blocks SET seqid = seq WHERE seqid = seq;
+    PERFORM mtm.write_sequence(seq, user_increment, user_start, user_min, user_max) FROM mtm.sequences WHERE seqid = seq;
+    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s RESTART', seq::regclass));
 END $$;
 
 -- Tells the other nodes where drawing goes on. start: the first value drawn; NULL: the sequence began anew.
@@ -120,13 +93,13 @@ BEGIN
     IF b.seqid IS NULL OR s.seqid IS NULL THEN
         RETURN NULL;
     END IF;
-    place := mtm.block_place(seq);
+    place := mtm.sequence_place(seq);
     IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on' THEN -- what was given here, by a statement that ran on all nodes, is
         UPDATE mtm.blocks SET next = place.next WHERE seqid = seq AND (place.next - next) * s.user_increment > 0;
         PERFORM mtm.empty_block(seq);
         RETURN NULL;
     END IF;
-    bound := CASE WHEN s.user_increment > 0 THEN s.user_max ELSE s.user_min END;
+    bound := mtm.range_end(s);
     n := least(b.size, floor((bound - place.next) / s.user_increment) + 1);
     IF n < 2 THEN -- the end
         PERFORM mtm.fence_block(seq, bound, bound, bound), setval(seq::regclass, bound, true);
@@ -160,165 +133,63 @@ BEGIN
     UPDATE mtm.blocks SET next = upto WHERE seqid = seq;
 END $$;
 
--- A sequence that has just been created.
-CREATE OR REPLACE FUNCTION mtm.make_block(s mtm.sequences) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- For mtm.set_sequence: fits this node's range to the definition s. A sequence that has come to stand at an uncalled value is restarted.
+CREATE OR REPLACE FUNCTION mtm.set_block(old mtm.sequences, s mtm.sequences) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    place record := mtm.block_place(s.seqid);
-    start bigint := (SELECT seqstart FROM pg_sequence WHERE seqrelid = s.seqid); -- another, if it is LIKE one of mode block
-BEGIN
-    DELETE FROM mtm.sequences WHERE seqid = s.seqid; -- of a dropped sequence with the same oid
-    s.stepped := true;
-    s.mode := 'block';
-    INSERT INTO mtm.sequences SELECT (s).*;
-    PERFORM mtm.open_block(s.seqid, CASE WHEN NOT place.called AND place.last = start THEN s.user_start ELSE place.next END);
-END $$;
-
--- After DDL about a block sequence. The state's restarts: before_ddl saw that it may have been RESTART; then, where a client runs it, who stands at an
--- uncalled value has been restarted.
-CREATE OR REPLACE FUNCTION mtm.block_altered(seq oid) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
+    seq CONSTANT oid := s.seqid;
+    place CONSTANT record := mtm.sequence_place(seq);
+    before CONSTANT jsonb := (mtm.state()).shown -> seq::text;
+    low CONSTANT bigint := greatest(s.user_min, least(s.user_max, old.set_min));
+    high CONSTANT bigint := greatest(s.user_min, least(s.user_max, old.set_max));
     b mtm.blocks;
-    cat pg_sequence;
-    old mtm.sequences;
-    s mtm.sequences := mtm.sequence_wish(seq, false);
-    place record := mtm.block_place(seq);
     target numeric; -- where it begins anew
-    low bigint;
-    high bigint;
 BEGIN
     UPDATE mtm.blocks SET seqid = seq WHERE seqid = seq RETURNING * INTO b;
-    SELECT * INTO cat FROM pg_sequence WHERE seqrelid = seq;
-    SELECT * INTO old FROM mtm.sequences WHERE seqid = seq;
-    IF cat.seqcycle OR (SELECT relpersistence <> 'p' FROM pg_class WHERE oid = seq) THEN
+    IF (SELECT seqcycle OR relpersistence <> 'p' FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid WHERE seqrelid = seq) THEN
         RAISE EXCEPTION 'a sequence in block mode cannot become CYCLE or UNLOGGED' USING ERRCODE = 'feature_not_supported',
             DETAIL = 'Its values would be repeated on other nodes.', HINT = 'Create one with mtm.sequence_mode = step.';
-    END IF;
-    UPDATE mtm.sequences SET user_increment = s.user_increment, user_start = s.user_start, user_min = s.user_min, user_max = s.user_max WHERE seqid = seq;
-    IF NOT place.called AND place.last = old.set_start AND cat.seqstart = old.set_start THEN
+    ELSIF NOT place.called AND place.last = old.set_start AND before IS NULL THEN
         target := s.user_start;
-    ELSIF NOT place.called AND ((mtm.state()).restarts OR place.last NOT BETWEEN old.set_min AND old.set_max) THEN
-        target := place.last;
-    ELSIF sign(s.user_increment) <> sign(old.user_increment) THEN
+    ELSIF b.seqid IS NULL OR sign(s.user_increment) <> sign(old.user_increment)
+        OR NOT place.called AND (before <> to_jsonb(place.last) OR place.last NOT BETWEEN old.set_min AND old.set_max) THEN
         target := place.next;
+    ELSIF NOT b.open AND s.user_increment::numeric / old.user_increment > 1 THEN -- what a caller takes would reach into another range
+        target := b.next - old.user_increment + s.user_increment;
     END IF;
-    IF target IS NOT NULL AND (b.open OR current_setting('mtm.gateway', true) = 'on') THEN
+    IF target IS NOT NULL AND (b.open IS NOT FALSE OR current_setting('mtm.gateway', true) = 'on') THEN
         PERFORM mtm.open_block(seq, target);
     ELSIF target IS NOT NULL THEN
         PERFORM mtm.empty_block(seq);
     ELSIF b.open THEN
-        PERFORM mtm.fence_block(seq, s.user_min, s.user_max, CASE WHEN s.user_increment > 0 THEN s.user_max ELSE s.user_min END);
+        PERFORM mtm.fence_block(seq, s.user_min, s.user_max, mtm.range_end(s));
     ELSE
-        low := greatest(s.user_min, least(s.user_max, old.set_min));
-        high := greatest(s.user_min, least(s.user_max, old.set_max));
         PERFORM mtm.fence_block(seq, low, high, CASE WHEN s.user_increment > 0 THEN high ELSE low END);
         IF low = high AND NOT place.called THEN -- it would look like TRUNCATE ... RESTART IDENTITY
             PERFORM setval(seq::regclass, low, true);
         END IF;
         IF b.first + s.user_increment::numeric NOT BETWEEN s.user_min AND s.user_max OR b.first NOT BETWEEN s.user_min AND s.user_max THEN
             UPDATE mtm.blocks SET first = NULL, last = NULL WHERE seqid = seq; -- drawn, and beyond the new bounds
-        ELSIF s.user_increment > 0 THEN
-            UPDATE mtm.blocks SET last = least(last, first + div(s.user_max::numeric - first, s.user_increment) * s.user_increment) WHERE seqid = seq AND first IS NOT NULL;
-        ELSE
-            UPDATE mtm.blocks SET last = greatest(last, first + div(s.user_min::numeric - first, s.user_increment) * s.user_increment) WHERE seqid = seq AND first IS NOT NULL;
+        ELSIF b.last NOT BETWEEN s.user_min AND s.user_max THEN
+            UPDATE mtm.blocks SET last = first + div(mtm.range_end(s)::numeric - first, s.user_increment) * s.user_increment WHERE seqid = seq;
         END IF;
     END IF;
-END $$;
-
--- Whether there are block sequences. It leaves no lock behind.
-CREATE OR REPLACE FUNCTION mtm.has_blocks() RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    found boolean;
-BEGIN
-    IF mtm.is_empty('mtm.blocks') THEN
-        RETURN false;
-    END IF;
-    BEGIN
-        found := EXISTS (SELECT FROM mtm.blocks);
-        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
-    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-        RETURN found;
-    END;
-END $$;
-
--- setval(seq, v, called) of a client: it begins anew, on all nodes, when the transaction commits.
-CREATE OR REPLACE FUNCTION mtm.setval_block(seq oid, v bigint, called boolean) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    s mtm.sequences;
-BEGIN
-    SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
-    IF v NOT BETWEEN s.user_min AND s.user_max THEN
-        RAISE EXCEPTION 'setval: value % is out of bounds for sequence "%" (%..%)', v, (SELECT relname FROM pg_class WHERE oid = seq), s.user_min, s.user_max
-            USING ERRCODE = 'numeric_value_out_of_range';
-    END IF;
-    PERFORM mtm.renew_block(seq);
-    PERFORM mtm.open_block(seq, v::numeric + CASE WHEN called THEN s.user_increment ELSE 0 END);
 END $$;
 
 -- Triggers of tables that own block sequences: was it TRUNCATE ... RESTART IDENTITY?
 CREATE OR REPLACE FUNCTION mtm.truncated() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    s mtm.sequences;
-    place record;
 BEGIN
-    FOR s IN SELECT m.* FROM mtm.block_owners() o JOIN mtm.sequences m ON m.seqid = o.seq WHERE o.rel = TG_RELID LOOP
-        place := mtm.block_place(s.seqid);
-        IF NOT place.called AND place.last = s.set_start AND current_setting('mtm.gateway', true) = 'on' THEN
-            PERFORM mtm.open_block(s.seqid, s.user_start);
-        ELSIF NOT place.called AND place.last = s.set_start THEN
-            PERFORM mtm.empty_block(s.seqid);
-        END IF;
-    END LOOP;
+    PERFORM CASE WHEN current_setting('mtm.gateway', true) = 'on' THEN mtm.open_block(seqid, user_start) ELSE mtm.empty_block(seqid) END
+    FROM (SELECT m.* FROM mtm.sequences m, mtm.owning_column(seqid) o WHERE mode = 'block' AND o.rel = TG_RELID OFFSET 0) s, mtm.sequence_place(seqid) place
+    WHERE NOT place.called AND place.last = set_start;
     RETURN NULL;
-END $$;
-
-CREATE OR REPLACE FUNCTION mtm.block_owners(OUT rel oid, OUT seq oid) RETURNS SETOF record
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT c.oid, b.seqid FROM mtm.blocks b JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = b.seqid
-        AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i')
-        JOIN pg_class c ON c.oid = d.refobjid AND c.relkind IN ('r', 'p')
-$$;
-
--- Makes those triggers, as mtm.set_watches does. They fire on all nodes.
-CREATE OR REPLACE FUNCTION mtm.set_truncates() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
-DECLARE
-    w record;
-BEGIN
-    FOR w IN SELECT t.tgrelid::regclass AS rel FROM pg_trigger t
-        WHERE t.tgfoid = 'mtm.truncated'::regproc AND t.tgrelid NOT IN (SELECT o.rel FROM mtm.block_owners() o)
-    LOOP
-        EXECUTE format('DROP TRIGGER mtm_truncated ON %s', w.rel);
-    END LOOP;
-    FOR w IN SELECT DISTINCT o.rel FROM mtm.block_owners() o
-        WHERE NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = o.rel AND t.tgfoid = 'mtm.truncated'::regproc AND t.tgenabled = 'A')
-    LOOP
-        IF NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = w.rel AND t.tgfoid = 'mtm.truncated'::regproc) THEN
-            EXECUTE format('CREATE TRIGGER mtm_truncated AFTER TRUNCATE ON %s EXECUTE FUNCTION mtm.truncated()', w.rel::regclass);
-        END IF;
-        UPDATE pg_trigger SET tgisinternal = true, tgenabled = 'A' WHERE (tgrelid, tgname) = (w.rel, 'mtm_truncated');
-        UPDATE pg_class SET relhastriggers = true WHERE oid = w.rel; -- so that sessions look again
-    END LOOP;
 END $$;
 
 -- Gives a sequence back to PostgreSQL: it goes on behind all that was drawn.
 CREATE OR REPLACE FUNCTION mtm.release_block(seq oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    v numeric := (SELECT next FROM mtm.blocks WHERE seqid = seq);
-    s mtm.sequences;
 BEGIN
-    SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
-    PERFORM mtm.renew_block(seq);
-    IF v BETWEEN s.user_min AND s.user_max THEN
-        PERFORM setval(seq::regclass, v::bigint, false);
-    ELSE
-        PERFORM setval(seq::regclass, CASE WHEN s.user_increment > 0 THEN s.user_max ELSE s.user_min END, true);
-    END IF;
+    PERFORM mtm.renew_block(seq), mtm.go_to(seq, next) FROM mtm.blocks WHERE seqid = seq;
     DELETE FROM mtm.blocks WHERE seqid = seq;
     DELETE FROM mtm.sequences WHERE seqid = seq;
 END $$;
@@ -330,7 +201,6 @@ CREATE OR REPLACE FUNCTION mtm.block_work(seq oid, asked boolean, OUT b mtm.bloc
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     ends bigint;        -- the last value in use
-    bound bigint;
     rest numeric;       -- values left of those in use
     following numeric;  -- the value that nextval() gives
     width numeric;      -- as many as those, at least
@@ -341,14 +211,13 @@ BEGIN
         RETURN;
     END IF;
     ends := CASE WHEN s.user_increment > 0 THEN s.set_max ELSE s.set_min END;
-    bound := CASE WHEN s.user_increment > 0 THEN s.user_max ELSE s.user_min END;
-    following := (mtm.block_place(seq)).next;
+    following := (mtm.sequence_place(seq)).next;
     rest := greatest(0, floor((ends - following) / s.user_increment) + 1);
     -- If INCREMENT was another, nextval() may pass by the end, and give what is between it and the first, which is somebody else's.
     ahead := b.first IS NOT NULL AND b.first = ends::numeric + s.user_increment AND mod(following - b.first, s.user_increment) = 0;
     width := (s.set_max::numeric - s.set_min) / abs(s.user_increment::numeric) + 1;
     switch := b.first IS NOT NULL AND NOT ahead AND rest <= least(b.size, width) / 8;
-    IF b.first IS NULL AND rest <= b.size / 2 AND (asked OR b.drawn IS NOT NULL OR b.since < clock_timestamp() - interval '5 s') AND floor((bound - b.next) / s.user_increment) >= 1 THEN
+    IF b.first IS NULL AND rest <= b.size / 2 AND (asked OR b.drawn IS NOT NULL OR b.since < clock_timestamp() - interval '5 s') AND floor((mtm.range_end(s) - b.next) / s.user_increment) >= 1 THEN
         want := CASE WHEN b.drawn IS NULL THEN b.size
             WHEN rest = 0 THEN least(8 * b.size, (mtm.block_sizes()).most)
             WHEN b.drawn > clock_timestamp() - interval '3 s' THEN least(2 * b.size, (mtm.block_sizes()).most)
@@ -423,7 +292,7 @@ BEGIN
         PERFORM FROM mtm.blocks WHERE seqid = seq FOR UPDATE;
     END IF;
     SELECT * INTO b FROM mtm.blocks WHERE seqid = seq AND NOT open FOR UPDATE SKIP LOCKED;
-    SELECT s.user_increment, floor((CASE WHEN s.user_increment > 0 THEN s.user_max ELSE s.user_min END - b.next) / s.user_increment) + 1 INTO g, most
+    SELECT s.user_increment, floor((mtm.range_end(s) - b.next) / s.user_increment) + 1 INTO g, most
     FROM mtm.sequences s WHERE s.seqid = b.seqid;
     IF b.next - g NOT BETWEEN -9223372036854775808 AND 9223372036854775807 THEN -- use_block sets that
         b.next := b.next + g;
@@ -458,11 +327,10 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.reserve_numbers(seq regclass, n bigint) RETURNS void
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    who name := coalesce(nullif(current_setting('role'), 'none'), session_user);
     b mtm.blocks;
 BEGIN
     SELECT * INTO b FROM mtm.blocks WHERE seqid = seq;
-    IF NOT has_sequence_privilege(who, seq, 'USAGE') THEN
+    IF NOT mtm.may_use(seq, 'USAGE') THEN
         RAISE EXCEPTION 'permission denied for sequence %', seq USING ERRCODE = 'insufficient_privilege';
     ELSIF n NOT BETWEEN 2 AND 1000000000 THEN
         RAISE EXCEPTION 'cannot reserve % sequence values', n USING ERRCODE = 'invalid_parameter_value', HINT = 'The count must be between 2 and 1000000000.';
@@ -474,16 +342,16 @@ BEGIN
     END IF;
 END $$;
 
--- Whether what nextval() said of a sequence that is used up, in whatever language, is about the end of a range of this node's.
+-- Whether an error of nextval() or setval(), in whatever language, is about the end of a range of this node's.
 CREATE OR REPLACE FUNCTION mtm.is_block_end(message text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM mtm.sequences m JOIN pg_class c ON c.oid = m.seqid JOIN mtm.blocks b ON b.seqid = m.seqid
-            CROSS JOIN LATERAL (SELECT CASE WHEN m.user_increment > 0 THEN m.user_max ELSE m.user_min END) e (bound)
+    SELECT EXISTS (SELECT FROM mtm.sequences m JOIN pg_class c ON c.oid = m.seqid JOIN mtm.blocks b ON b.seqid = m.seqid, mtm.range_end(m) bound
         WHERE m.mode = 'block' AND message ~ (E'\\W' || regexp_replace(c.relname, E'(\\W)', E'\\\\\\1', 'g') || E'\\W')
         AND strpos(message, '(' || bound || ')') = 0 -- the end of all
+        AND strpos(message, format('(%s..%s)', m.user_min, m.user_max)) = 0
         AND (b.first IS NOT NULL OR b.drawn > clock_timestamp() - interval '5 s' OR floor((bound - b.next) / m.user_increment) >= 1))
+    OR EXISTS (SELECT FROM mtm.sequences WHERE (set_min <> user_min OR set_max <> user_max) AND strpos(message, format('(%s..%s)', set_min, set_max)) > 0)
 $$;
 
-REVOKE ALL ON FUNCTION mtm.fence_block, mtm.block_place, mtm.empty_block, mtm.open_block, mtm.renew_block, mtm.say_block, mtm.close_block, mtm.follow_block,
-    mtm.make_block, mtm.block_altered, mtm.has_blocks, mtm.setval_block, mtm.truncated, mtm.block_owners, mtm.set_truncates, mtm.release_block,
-    mtm.block_work, mtm.use_block, mtm.tend_blocks, mtm.draw_block, mtm.draw_blocks, mtm.is_block_end, mtm.may_block FROM public;
+REVOKE ALL ON FUNCTION mtm.fence_block, mtm.empty_block, mtm.open_block, mtm.renew_block, mtm.say_block, mtm.close_block, mtm.follow_block, mtm.set_block,
+    mtm.truncated, mtm.release_block, mtm.block_work, mtm.use_block, mtm.tend_blocks, mtm.draw_block, mtm.draw_blocks, mtm.is_block_end, mtm.may_block FROM public;

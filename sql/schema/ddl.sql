@@ -104,15 +104,11 @@ CREATE OR REPLACE FUNCTION mtm.note_ddl(permanent boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state mtm.ddl_state := mtm.state();
-    stack text;
 BEGIN
     IF permanent AND current_setting('session_replication_role') = 'replica' AND current_setting('mtm.gateway', true) = 'on'
-        AND state.announcer IS NULL THEN
-        GET DIAGNOSTICS stack = PG_CONTEXT;
-        IF stack !~ E'\\mmtm\\.(?!note_ddl|end_command|on_ddl|on_drop|is_temporary)\\w+\\(' THEN
-            RAISE EXCEPTION 'DDL in a function or DO needs session_replication_role = origin' USING ERRCODE = 'feature_not_supported',
-                DETAIL = 'The change would not be replicated.', HINT = 'Set session_replication_role to origin first, or run the statement by itself.';
-        END IF;
+        AND state.announcer IS NULL AND state.own IS NOT TRUE THEN
+        RAISE EXCEPTION 'DDL in a function or DO needs session_replication_role = origin' USING ERRCODE = 'feature_not_supported',
+            DETAIL = 'The change would not be replicated.', HINT = 'Set session_replication_role to origin first, or run the statement by itself.';
     END IF;
     IF permanent AND state.announcer IS NOT NULL THEN -- if that is a client's doing, capture must see it before the commit
         PERFORM mtm.must_send();

@@ -1,105 +1,92 @@
--- Sequences of mode ascending or dense. A transaction that has drawn from one carries its position to the other nodes, which move theirs
--- at least as far before they vote. So a value that is drawn after a commit, on any node, is beyond those of that transaction.
+-- What a commit tells the other nodes of sequences. They move theirs at least as far before they vote. It tells the position
+--   - of each ascending or dense one that it has drawn from, so that a value which is drawn after the commit, on any node, is beyond its own;
+--   - of each that it has set or restarted, in any mode.
 --
--- An ascending sequence has a class on each node (sequences.sql). A dense one is as the user wrote it on all, so only the leader may draw.
+-- A dense sequence is as the user wrote it on all nodes, so only the leader may draw. Another *shares* its values with other nodes if it has no
+-- room for classes, or PostgreSQL's own setval() has taken it out of its class. Then a transaction that draws from it conflicts with those of
+-- other nodes that do.
 --
--- An ascending one *shares* its values with other nodes if it has no room for classes, or PostgreSQL's own setval(), in a stored function,
--- has taken it out of its class. Then a transaction that draws from it conflicts with those of other nodes that do.
+-- A setval() that stays in the class may leave no trace. So the gateway says in mtm.sets whether the transaction's code has 'named' that
+-- function, or may have called it in another way ('maybe').
 
--- Relations among which are all sequences of those modes that this transaction has drawn from or looked at. It holds a lock on each.
+CREATE OR REPLACE FUNCTION mtm.shares_values(s mtm.sequences, last bigint) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    own CONSTANT numeric := mtm.own_value(s, last);
+BEGIN
+    RETURN CASE WHEN s.stepped THEN own <> last AND own BETWEEN s.set_min AND s.set_max ELSE s.mode NOT IN ('dense', 'off') END;
+END $$;
+
+-- Whether other nodes follow a sequence's draws. They do not if its table is not replicated; but a dense one may stop stepping.
+CREATE OR REPLACE FUNCTION mtm.is_followed(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (s.mode <> 'off' OR (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid)) AND NOT EXISTS (SELECT FROM pg_depend d
+        WHERE d.classid = 'pg_class'::regclass AND d.objid = s.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
+            AND (d.refobjid IN (SELECT relid FROM mtm.local_tables)
+                OR s.mode <> 'dense' AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (d.refobjid, s.seqid) AND relpersistence = 'p')));
+END $$;
+
+-- Relations among which are all sequences that this transaction has used or looked at, if there may be something to tell. It holds a lock on each.
 -- The view pg_sequences, which looks at all, may be among them.
 --
 -- pg_locks tells exactly, but takes longer than a small transaction. The session's counts of page reads are cheap, and err only towards too
 -- many: they include its last transactions, unless they were flushed since. They will do where it is harmless to carry a position in vain.
-CREATE OR REPLACE FUNCTION mtm.used_sequences(standing text) RETURNS oid[] LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION mtm.used_sequences(standing text) RETURNS oid[] LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
 DECLARE
     counted boolean; -- a value from the cache reads no page
     used oid[];
-    harmless boolean;
+    s mtm.sequences;
+    carried oid[];
 BEGIN
     SELECT count(*) < 500 AND bool_and(seqcache = 1) IS NOT FALSE AND current_setting('track_counts') = 'on',
         array_agg(seqrelid) FILTER (WHERE pg_stat_get_xact_blocks_fetched(seqrelid) <> 0)
-    INTO counted, used FROM (SELECT seqrelid, seqcache FROM pg_sequence LIMIT 500) s;
-    IF counted THEN
-        SELECT array_agg(seqid), bool_and(standing <> 'asking' AND (stepped OR mode = 'dense' AND standing = 'leader')) INTO used, harmless
-        FROM mtm.sequences WHERE seqid = ANY (used) AND mode IN ('dense', 'ascending');
-        IF used IS NULL THEN
-            RETURN NULL;
-        END IF;
-        PERFORM pg_stat_force_next_flush();
-        IF harmless AND mtm.may_look_at(used) THEN
-            RETURN used;
-        END IF;
+    INTO counted, used FROM (SELECT seqrelid, seqcache FROM pg_sequence LIMIT 500) p;
+    IF counted AND current_setting('mtm.sets', true) IS DISTINCT FROM 'named' THEN
+        BEGIN
+            FOR s IN SELECT * FROM mtm.sequences WHERE seqid = ANY (used) AND mode <> 'block' LOOP
+                carried := carried || CASE WHEN s.mode IN ('dense', 'ascending') OR current_setting('mtm.sets', true) = 'maybe' THEN ARRAY[s.seqid] END;
+                IF (carried IS NOT NULL AND standing = 'asking') OR NOT (s.stepped OR s.mode = 'dense' AND standing = 'leader')
+                    OR ((pg_sequence_last_value(s.seqid)::numeric - s.set_start) % s.set_increment = 0) IS NOT TRUE THEN
+                    RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
+                END IF;
+            END LOOP;
+            PERFORM pg_stat_force_next_flush() WHERE carried IS NOT NULL;
+            RETURN carried;
+        EXCEPTION WHEN OTHERS THEN -- also, one is being altered or dropped
+        END;
     END IF;
+    PERFORM pg_stat_force_next_flush() WHERE counted;
     RETURN ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (mode = 'RowExclusiveLock' OR relation = 'pg_sequences'::regclass));
 END $$;
 
--- Locks sequences as a draw does, unless one is being altered or dropped.
-CREATE OR REPLACE FUNCTION mtm.may_look_at(seqs oid[]) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
+-- Tells the other nodes of a sequence that the transaction may have set or restarted. leads: it may take them back.
+--
+-- With the lock, each other transaction that draws from a dense sequence is finished here before, or begins when this one is prepared on all
+-- nodes. So none is followed in vain. Without the lock they stay ahead, which leaves a gap.
+CREATE OR REPLACE FUNCTION mtm.tell_set(s mtm.sequences, leads boolean) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    seq oid;
-    last bigint;
+    place CONSTANT record := mtm.sequence_place(s.seqid);
+    news CONSTANT boolean := NOT mtm.is_noted('mtm.positions_told', s.seqid || ' ' || place.next);
+    evident CONSTANT boolean := news AND place.spare = 0 AND current_setting('mtm.sets', true) = 'named';
 BEGIN
-    FOREACH seq IN ARRAY seqs LOOP
-        last := pg_sequence_last_value(seq);
-    END LOOP;
-    RETURN true;
-EXCEPTION WHEN OTHERS THEN
-    RETURN false;
+    IF news AND (CASE WHEN s.mode = 'block' THEN evident AND NOT (SELECT open FROM mtm.blocks WHERE seqid = s.seqid)
+        WHEN place.called THEN evident OR s.mode NOT IN ('ascending', 'dense') ELSE place.last <> s.set_start OR evident AND s.mode = 'dense' END) THEN
+        PERFORM mtm.say_position(s.seqid, place.last, place.called);
+    END IF;
+    PERFORM mtm.append_setting('mtm.set_back', format('(%s)', s.seqid)) WHERE evident AND s.mode = 'dense' AND NOT s.stepped;
+    IF leads AND s.mode = 'dense' AND NOT s.stepped AND mtm.is_noted('mtm.set_back', s.seqid::text)
+        AND mtm.may_use(s.seqid, 'UPDATE') AND mtm.try_lock_sequence(s.seqid) THEN
+        PERFORM mtm.say_position(s.seqid, last, called, back => true) FROM mtm.sequence_place(s.seqid);
+    END IF;
 END $$;
-
--- Those of mtm.used_sequences that other nodes follow, and where they stand. sure: it has not merely looked. dense: only the leader may draw.
-CREATE OR REPLACE FUNCTION mtm.drawn_sequences(used oid[], may_lock boolean, OUT seq regclass, OUT sure boolean, OUT dense boolean, OUT shared boolean, OUT last bigint)
-RETURNS SETOF record LANGUAGE plpgsql STRICT AS $$
-DECLARE
-    m mtm.sequences;
-BEGIN
-    FOR m IN SELECT q.* FROM mtm.sequences q, LATERAL (SELECT * FROM pg_sequence WHERE seqrelid = q.seqid OFFSET 0) s
-        WHERE q.seqid = ANY (used) AND q.mode IN ('dense', 'ascending') AND NOT (s.seqcycle AND q.stepped)
-            AND NOT EXISTS (SELECT FROM pg_depend d -- the table that owns it is not replicated
-                WHERE d.classid = 'pg_class'::regclass AND d.objid = q.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-                    AND (d.refobjid IN (SELECT relid FROM mtm.local_tables) OR q.mode = 'ascending' -- a dense one may stop stepping
-                        AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (d.refobjid, q.seqid) AND relpersistence = 'p')))
-    LOOP
-        seq := m.seqid;
-        dense := m.mode = 'dense' AND NOT m.stepped;
-        last := pg_sequence_last_value(seq); -- with what the session has cached; NULL after a restart
-        CONTINUE WHEN last IS NULL;
-        BEGIN
-            sure := currval(seq) IS NOT NULL;
-        EXCEPTION WHEN object_not_in_prerequisite_state THEN
-            sure := 'pg_sequences'::regclass <> ALL (used); -- it has run DISCARD SEQUENCES
-        END;
-        shared := mtm.shares_values(m, last); -- also if it may only have looked
-        IF sure AND shared AND m.stepped AND may_lock AND mtm.may_use(seq, 'USAGE, UPDATE') AND mtm.try_lock_sequence(seq) THEN
-            last := pg_sequence_last_value(seq);
-            last := setval(seq, mtm.next_in_class(m, last));
-        END IF;
-        RETURN NEXT;
-    END LOOP;
-END $$;
-
--- The first value of this node's class from v on; v if the range has none.
-CREATE OR REPLACE FUNCTION mtm.next_in_class(s mtm.sequences, v bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
-DECLARE
-    next CONSTANT numeric := mtm.in_class(v, s.set_start, 16 * abs(s.grain::numeric), s.set_increment > 0);
-BEGIN
-    RETURN CASE WHEN next BETWEEN s.set_min AND s.set_max THEN next ELSE v END;
-END $$;
-
-CREATE OR REPLACE FUNCTION mtm.shares_values(s mtm.sequences, last bigint) RETURNS boolean LANGUAGE sql STABLE AS $$
-    SELECT CASE WHEN s.stepped THEN last <> mtm.next_in_class(s, last) ELSE s.mode = 'ascending' END
-$$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
 -- It is false, and does nothing, if a user's event trigger would fire.
-CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_' AND starts_with(evtevent, 'ddl_command')) THEN
         RETURN false;
     END IF;
-    EXECUTE format('ALTER SEQUENCE %s CACHE %s', seq, (SELECT seqcache FROM pg_sequence WHERE seqrelid = seq));
+    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
     RETURN true;
 END $$;
 
@@ -136,21 +123,47 @@ CREATE OR REPLACE FUNCTION mtm.drawn(standing text, may_lock boolean) RETURNS te
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
     SET quote_all_identifiers = off AS $$
 DECLARE
-    positions text;
-    refused text;
+    used CONSTANT oid[] := mtm.used_sequences(standing);
+    sets CONSTANT text := coalesce(current_setting('mtm.sets', true), '');
+    cat pg_sequence;
+    s mtm.sequences;
+    last bigint;    -- with what the session has cached; NULL: it is uncalled
+    sure boolean;   -- the transaction has not merely looked
+    locks boolean;
+    shared boolean;
+    positions jsonb;
 BEGIN
-    IF may_lock AND standing = 'leader' AND current_setting('mtm.set_back', true) <> '' THEN
-        PERFORM mtm.say_set_back(string_to_array(trim(current_setting('mtm.set_back')), ' ')::oid[]);
-    END IF;
-    SELECT json_object_agg(seq, json_build_object('last', last, 'shared', shared)),
-        min(seq::text) FILTER (WHERE dense AND standing IN ('former', 'other')) INTO positions, refused
-    FROM mtm.drawn_sequences(mtm.used_sequences(standing), may_lock) WHERE sure OR standing = 'leader' OR NOT dense AND standing <> 'asking';
-    IF refused IS NOT NULL AND standing = 'former' THEN
-        RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', refused USING ERRCODE = 'serialization_failure',
-            HINT = 'Connect again, and retry the transaction.';
-    ELSIF refused IS NOT NULL THEN
-        PERFORM mtm.refuse_dense(refused);
-    END IF;
+    FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (used) LOOP
+        s := mtm.known_sequence(cat, false, NULL);
+        CONTINUE WHEN s.mode IN ('off', 'block') AND sets <> 'named' OR NOT mtm.is_followed(s);
+        last := pg_sequence_last_value(s.seqid);
+        IF (sets = 'named' OR sets = 'maybe' AND s.mode IN ('step', 'monotonic') OR last IS NULL AND pg_current_xact_id_if_assigned() IS NOT NULL)
+            AND current_setting('transaction_read_only') = 'off' THEN
+            PERFORM mtm.tell_set(s, may_lock AND standing = 'leader');
+        END IF;
+        BEGIN
+            locks := may_lock;
+            sure := currval(s.seqid) IS NOT NULL;
+        EXCEPTION WHEN object_not_in_prerequisite_state THEN
+            sure := 'pg_sequences'::regclass <> ALL (used); -- it has run DISCARD SEQUENCES, or left it uncalled
+            locks := locks AND mtm.may_use(s.seqid, 'USAGE, UPDATE');
+        END;
+        shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
+        IF sure AND shared AND s.stepped AND locks AND mtm.try_lock_sequence(s.seqid) THEN -- back into its class
+            PERFORM setval(s.seqid, mtm.own_value(s, p.last)::bigint, p.called) FROM mtm.sequence_place(s.seqid) p WHERE mtm.shares_values(s, p.last);
+            last := pg_sequence_last_value(s.seqid);
+        END IF;
+        CONTINUE WHEN last IS NULL OR cat.seqcycle AND s.stepped OR s.mode NOT IN ('ascending', 'dense') AND (cat.seqcycle OR NOT shared)
+            OR NOT sure AND standing = 'asking';
+        IF s.mode <> 'dense' OR s.stepped OR standing IN ('leader', 'asking') THEN
+            positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', last, 'shared', shared));
+        ELSIF sure AND standing = 'former' THEN
+            RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', s.seqid::regclass USING ERRCODE = 'serialization_failure',
+                HINT = 'Connect again, and retry the transaction.';
+        ELSIF sure THEN
+            PERFORM mtm.refuse_dense(s.seqid::regclass::text);
+        END IF;
+    END LOOP;
     RETURN positions;
 END $$;
 
@@ -241,5 +254,5 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.may_look_at, mtm.drawn_sequences, mtm.next_in_class, mtm.shares_values, mtm.lock_sequence, mtm.try_lock_sequence,
+REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.is_followed, mtm.tell_set, mtm.shares_values, mtm.lock_sequence, mtm.try_lock_sequence,
     mtm.await_sequence, mtm.refuse_dense, mtm.follow_cycle, mtm.follow_drawn, mtm.is_used_here FROM public;

@@ -35,7 +35,6 @@ const (
 		IF kept IS NULL THEN
 			RETURN;
 		END IF;
-		PERFORM set_config('mtm.sequence_mode', 'off', true); -- or our event trigger steps them again
 		FOR seq IN SELECT p.seqrelid AS id, m.mode FROM pg_sequence p JOIN (SELECT * FROM jsonb_each_text(kept -> 'modes')
 			UNION ALL SELECT jsonb_array_elements_text(kept -> 'off'), 'off') m (name, mode) ON p.seqrelid = to_regclass(m.name)
 		LOOP
@@ -44,7 +43,7 @@ const (
 				PERFORM mtm.set_sequence(seq.id, seq.mode = 'block', seq.mode);
 			END IF;
 		END LOOP;
-		PERFORM mtm.set_watches(), mtm.set_truncates();
+		PERFORM mtm.set_watches();
 		PERFORM set_config('session_replication_role', 'replica', true);
 		ALTER TABLE mtm.local_tables DISABLE TRIGGER b_make; -- its check of foreign keys needs all tables at once
 		INSERT INTO mtm.local_tables SELECT to_regclass(name) FROM jsonb_array_elements_text(kept -> 'local') name WHERE to_regclass(name) IS NOT NULL;

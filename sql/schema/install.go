@@ -106,7 +106,7 @@ var (
 var functionsSQL = []string{
 	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
 	sequencesDDLSQL, rolesSQL, clausesSQL, ddlSQL, describeSQL, deriveSQL, replayValuesSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, protectSQL,
+	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, protectSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
@@ -120,6 +120,19 @@ var migrations = []string{
 		mtm.sees_all_rows, mtm.changes_suffice, mtm.replicated_tables, mtm.row_footprints, mtm.send_row_locks`,
 	migrate8SQL,
 }
+
+// deriveSequencesSQL renews the sequences whose increment was altered under version 7 or earlier. One that a prepared transaction
+// holds is left to its next ALTER: it must not keep the node from being upgraded.
+const deriveSequencesSQL = `DO $$ DECLARE s record; BEGIN
+	FOR s IN SELECT seqid, mode FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid
+		WHERE stepped AND mode <> 'block' AND user_increment <> grain AND (SELECT version FROM mtm.version) < 8
+	LOOP
+		BEGIN
+			PERFORM mtm.set_sequence(s.seqid, false, s.mode);
+		EXCEPTION WHEN lock_not_available THEN
+			RAISE WARNING 'sequence % is in use and keeps its step', s.seqid::regclass USING HINT = 'Repeat its ALTER SEQUENCE ... INCREMENT.';
+		END;
+	END LOOP; END $$`
 
 // functionsDigest tells one functionsSQL from another.
 func functionsDigest() string {
@@ -332,7 +345,7 @@ func migrate(ctx context.Context, tx pgx.Tx, from int) error {
 	if err := execAll(ctx, tx, functionsSQL...); err != nil {
 		return err
 	}
-	if err := execAll(ctx, tx, revokeDefaultsSQL, resume); err != nil {
+	if err := execAll(ctx, tx, deriveSequencesSQL, revokeDefaultsSQL, resume); err != nil {
 		return err
 	}
 	_, err := tx.Exec(ctx, `UPDATE mtm.version SET version = $1, functions = $2`, SchemaVersion, functionsDigest())

@@ -5,6 +5,10 @@ DROP FUNCTION IF EXISTS mtm.names_full_identity, mtm.computes, mtm.send_filled, 
 DO $$
 BEGIN
     IF to_regtype('mtm.ddl_state') IS NOT NULL THEN
-        ALTER TYPE mtm.ddl_state DROP ATTRIBUTE IF EXISTS rewritten;
+        ALTER TYPE mtm.ddl_state DROP ATTRIBUTE IF EXISTS rewritten, DROP ATTRIBUTE IF EXISTS restarts, DROP ATTRIBUTE IF EXISTS shown, ADD ATTRIBUTE shown jsonb;
     END IF;
 END $$;
+DROP FUNCTION IF EXISTS mtm.in_class, mtm.owner_of, mtm.copied_sequence, mtm.name_pattern, mtm.names_value, mtm.sequence_wish, mtm.sequence_plan,
+    mtm.sequence_restart, mtm.as_replica, mtm.has_cycles, mtm.close_bounds, mtm.say_set_back, mtm.may_look_at, mtm.drawn_sequences, mtm.next_in_class,
+    mtm.has_monotonic, mtm.wanted_watches, mtm.catch_up, mtm.block_place, mtm.make_block, mtm.block_altered, mtm.has_blocks, mtm.setval_block,
+    mtm.block_owners, mtm.set_truncates;

@@ -2,23 +2,6 @@
 -- sequence. Triggers on their tables, for who applies rows only, see what comes, and move this node's sequence on, before the row is
 -- committed anywhere. The sequence stays in the node's class (sequences.sql), so ids never meet; what was moved on and rolled back leaves gaps.
 
--- As in mtm.identity_work: it leaves no lock behind.
-CREATE OR REPLACE FUNCTION mtm.has_monotonic() RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    found boolean;
-BEGIN
-    IF mtm.is_empty('mtm.sequences_monotonic', true) THEN
-        RETURN false;
-    END IF;
-    BEGIN
-        found := EXISTS (SELECT FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE mode = 'monotonic');
-        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
-    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-        RETURN found;
-    END;
-END $$;
-
 -- Moves a sequence on until what it gives next is beyond seen. Others may call nextval() meanwhile, and nothing may ever go back: so
 -- it is nextval() that moves it, by the whole way at once. For that the step is another, in a sub-transaction that nobody else sees and that is
 -- rolled back; what nextval() did stays. The bound makes it fail, and be tried again, if others have moved the sequence on meanwhile, so that
@@ -30,7 +13,6 @@ CREATE OR REPLACE FUNCTION mtm.advance(seq oid, seen numeric) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     s pg_sequence;
-    last bigint;
     called boolean;
     next numeric;
     n numeric;          -- how many values are to be passed over
@@ -41,8 +23,7 @@ BEGIN
         RETURN;
     END IF;
     LOOP
-        EXECUTE format('SELECT last_value, is_called FROM %s', seq::regclass) INTO last, called;
-        next := last::numeric + CASE WHEN called THEN s.seqincrement ELSE 0 END;
+        SELECT p.called, p.next INTO called, next FROM mtm.sequence_place(seq) p;
         n := floor((seen - next) / s.seqincrement) + 1;
         IF n <= 0 OR next + n * s.seqincrement NOT BETWEEN s.seqmin AND s.seqmax THEN
             RETURN;
@@ -90,74 +71,50 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- The triggers that there must be: for each column, of whole numbers, whose default or identity is a monotonic sequence, of that table
--- and of what inherits from it. It too leaves no lock behind.
-CREATE OR REPLACE FUNCTION mtm.wanted_watches(OUT rel oid, OUT tgname name, OUT seq oid, OUT attnum int2) RETURNS SETOF record
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-#variable_conflict use_column
-BEGIN
-    RETURN QUERY WITH RECURSIVE family(seq, rel, col) AS (
-        SELECT m.seqid, coalesce(f.adrelid, d.refobjid), a.attname
-        FROM mtm.sequences m JOIN pg_sequence s ON s.seqrelid = m.seqid
-            JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = m.seqid AND d.refclassid = 'pg_class'::regclass
-                AND d.deptype = 'i' AND d.refobjsubid > 0
-              OR d.refclassid = 'pg_class'::regclass AND d.refobjid = m.seqid AND d.classid = 'pg_attrdef'::regclass
-            LEFT JOIN pg_attrdef f ON d.classid = 'pg_attrdef'::regclass AND f.oid = d.objid
-            JOIN pg_attribute a ON a.attrelid = coalesce(f.adrelid, d.refobjid) AND a.attnum = coalesce(f.adnum, d.refobjsubid)
-        WHERE m.mode = 'monotonic' AND m.stepped
-        UNION SELECT f.seq, i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel
-    )
-    SELECT f.rel, format('mtm_%s_%s_%s', f.seq, a.attnum, op)::name, f.seq, a.attnum
-    FROM family f JOIN pg_class c ON c.oid = f.rel AND c.relkind = 'r' AND c.relpersistence = 'p'
-        JOIN pg_attribute a ON a.attrelid = f.rel AND a.attname = f.col AND NOT a.attisdropped
+-- The columns of whole numbers whose default or identity is a sequence, in their tables and in what inherits from those.
+CREATE OR REPLACE FUNCTION mtm.filled_columns(seq oid, OUT rel oid, OUT attname name, OUT attnum int2) RETURNS SETOF record LANGUAGE sql STABLE AS $$
+    WITH RECURSIVE family (rel, col) AS (
+        SELECT rel, attname FROM mtm.owning_column(seq) WHERE identity
+        UNION SELECT a.attrelid, a.attname FROM pg_depend d JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
+            WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = seq AND d.classid = 'pg_attrdef'::regclass
+        UNION SELECT i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
+    SELECT f.rel, f.col, a.attnum FROM family f JOIN pg_class c ON c.oid = f.rel AND c.relkind = 'r' AND c.relpersistence = 'p'
+        JOIN pg_attribute a ON a.attrelid = f.rel AND a.attname = f.col
         JOIN pg_type t ON t.oid = a.atttypid AND coalesce(nullif(t.typbasetype, 0), t.oid) = ANY ('{int2,int4,int8}'::regtype[])
-        CROSS JOIN unnest('{insert,update}'::text[]) op;
-    RAISE EXCEPTION USING ERRCODE = 'MTM00';
-EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    NULL;
-END $$;
+$$;
 
--- Makes what lacks and drops what is too many. The triggers count as PostgreSQL's own, so that they show neither in \d nor in a dump.
--- As in mtm.set_sequence the user's event triggers do not see it.
-CREATE OR REPLACE FUNCTION mtm.set_watches() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $$
+-- Gives tables the triggers of monotonic and block sequences, and no others. They count as PostgreSQL's own, so that they show neither
+-- in \d nor in a dump. ENABLE or DISABLE TRIGGER ALL may have changed where they fire.
+CREATE OR REPLACE FUNCTION mtm.set_watches() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     w record;
 BEGIN
-    FOR w IN SELECT t.tgname, t.tgrelid::regclass AS rel FROM pg_trigger t
-        WHERE t.tgfoid = 'mtm.watch'::regproc AND (t.tgrelid, t.tgname) NOT IN (SELECT x.rel, x.tgname FROM mtm.wanted_watches() x)
+    FOR w IN WITH wanted (rel, name, fires, event, action) AS (
+            SELECT c.rel, format('mtm_%s_%s_%s', seqid, c.attnum, op)::name, 'R'::"char", op,
+                format('REFERENCING NEW TABLE AS mtm_seen EXECUTE FUNCTION mtm.watch(%s, %s)', seqid, c.attnum)
+            FROM mtm.sequences, mtm.filled_columns(seqid) c, unnest('{insert,update}'::text[]) op WHERE mode = 'monotonic' AND stepped
+            UNION SELECT c.oid, 'mtm_truncated', 'A', 'truncate', 'EXECUTE FUNCTION mtm.truncated()'
+            FROM mtm.blocks, mtm.owning_column(seqid) o, pg_class c WHERE c.oid = o.rel AND c.relkind IN ('r', 'p'))
+        SELECT * FROM wanted FULL JOIN (SELECT tgrelid AS rel, tgname AS name, tgenabled FROM pg_trigger
+            WHERE tgfoid IN ('mtm.watch'::regproc, 'mtm.truncated'::regproc)) t USING (rel, name) WHERE fires IS DISTINCT FROM tgenabled
     LOOP
-        EXECUTE format('DROP TRIGGER %I ON %s', w.tgname, w.rel);
-    END LOOP;
-    FOR w IN SELECT x.* FROM mtm.wanted_watches() x
-        WHERE NOT EXISTS (SELECT FROM pg_trigger t WHERE (t.tgrelid, t.tgname) = (x.rel, x.tgname))
-    LOOP
-        EXECUTE format('CREATE TRIGGER %I AFTER %s ON %s REFERENCING NEW TABLE AS mtm_seen FOR EACH STATEMENT EXECUTE FUNCTION mtm.watch(%s, %s)',
-            w.tgname, split_part(w.tgname, '_', 4), w.rel::regclass, w.seq, w.attnum);
-        UPDATE pg_trigger SET tgisinternal = true, tgenabled = 'R' WHERE (tgrelid, tgname) = (w.rel, w.tgname);
+        IF w.fires IS NULL THEN
+            PERFORM mtm.own_ddl(format('DROP TRIGGER %I ON %s', w.name, w.rel::regclass));
+            CONTINUE;
+        ELSIF w.tgenabled IS NULL THEN
+            PERFORM mtm.own_ddl(format('CREATE TRIGGER %I AFTER %s ON %s %s', w.name, w.event, w.rel::regclass, w.action));
+        END IF;
+        UPDATE pg_trigger SET tgisinternal = true, tgenabled = w.fires WHERE (tgrelid, tgname) = (w.rel, w.name);
         UPDATE pg_class SET relhastriggers = true WHERE oid = w.rel; -- so that sessions look again
     END LOOP;
-    WITH changed AS ( -- by ENABLE or DISABLE TRIGGER ALL
-        UPDATE pg_trigger SET tgenabled = 'R' WHERE tgfoid = 'mtm.watch'::regproc AND tgenabled <> 'R' RETURNING tgrelid
-    ) UPDATE pg_class SET relhastriggers = true WHERE oid IN (SELECT tgrelid FROM changed);
 END $$;
 
--- Has the sequences go on past the rows that are here.
-CREATE OR REPLACE FUNCTION mtm.catch_up() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    w record;
-    seen bigint;
+-- Has a sequence go on at least one increment past the rows that are here.
+CREATE OR REPLACE FUNCTION mtm.pass_rows(seq oid) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    FOR w IN SELECT x.rel::regclass AS rel, x.seq, a.attname, s.seqincrement > 0 AS up
-        FROM mtm.wanted_watches() x JOIN pg_sequence s ON s.seqrelid = x.seq JOIN pg_attribute a ON (a.attrelid, a.attnum) = (x.rel, x.attnum)
-        WHERE x.tgname LIKE '%insert'
-    LOOP
-        seen := (SELECT v::bigint FROM mtm.read_as(w.rel, format('SELECT %s(%I)::text FROM t', CASE WHEN w.up THEN 'max' ELSE 'min' END, w.attname)) v);
-        IF seen IS NOT NULL THEN
-            PERFORM mtm.advance(w.seq, seen);
-        END IF;
-    END LOOP;
+    PERFORM mtm.advance(seq, v::numeric + s.user_increment - sign(s.user_increment::numeric)) FROM mtm.sequences s, mtm.filled_columns(seq) c,
+        mtm.read_as(c.rel, format('SELECT %s(%I)::text FROM t', CASE WHEN s.user_increment > 0 THEN 'max' ELSE 'min' END, c.attname)) v
+    WHERE s.seqid = seq AND v IS NOT NULL;
 END $$;
 
 -- For the sequence of pg_repack's log. On a direct connection that log is this node's alone, and lacks other nodes' changes or their order.
@@ -169,4 +126,4 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.has_monotonic, mtm.advance, mtm.catch_up, mtm.watch, mtm.wanted_watches, mtm.set_watches, mtm.refuse_direct_repack FROM public;
+REVOKE ALL ON FUNCTION mtm.advance, mtm.pass_rows, mtm.watch, mtm.filled_columns, mtm.set_watches, mtm.refuse_direct_repack FROM public;

@@ -81,7 +81,9 @@ const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
 		UNION SELECT s.seqrelid, a.attrelid, a.attname FROM pg_sequence s
 			JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = s.seqrelid
 			JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
-			WHERE pg_get_expr(f.adbin, f.adrelid) ~ '^[(]*nextval[(]''([^'']|'''')*''::regclass[)]([)]::[a-z]+)?$'
+			CROSS JOIN format('nextval(''%s''::regclass)', replace(s.seqrelid::regclass::text, '''', '''''')) call
+			WHERE pg_get_expr(f.adbin, f.adrelid) IN (SELECT call UNION SELECT format('(%s)::%s', call, type) FROM unnest(ARRAY['smallint', 'integer',
+				'numeric', format_type(a.atttypid, a.atttypmod)]) type)
 		UNION SELECT f.seq, i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
 	SELECT f.seq::regclass::text, format(CASE WHEN to_regproc('mtm.read_as') IS NULL THEN 'WITH t AS NOT MATERIALIZED (TABLE ONLY %1$s) SELECT (%2$s)::bigint'
 			ELSE 'SELECT v::bigint FROM mtm.read_as(%1$L, %2$L) v' END, f.rel::regclass,

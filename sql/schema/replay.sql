@@ -100,16 +100,8 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.is_watched() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     state CONSTANT mtm.ddl_state := mtm.state();
-    stack text;
 BEGIN
-    IF state.announcer IS NULL AND current_setting('mtm.ddl_replay', true) IS DISTINCT FROM 'on' THEN
-        RETURN false;
-    END IF;
-    IF current_setting('session_replication_role') <> 'replica' THEN -- as in any role's session, whose text may imitate the context
-        RETURN state.own IS NOT TRUE;
-    END IF;
-    GET DIAGNOSTICS stack = PG_CONTEXT;
-    RETURN stack !~ E'\\mmtm\\.(set_sequence|renew_block|set_watches|set_truncates)\\(';
+    RETURN state.own IS NOT TRUE AND (state.announcer IS NOT NULL OR current_setting('mtm.ddl_replay', true) IS NOT DISTINCT FROM 'on');
 END $$;
 
 -- Tells mtm.is_watched that the commands which follow are mtm's own, or no longer.
@@ -368,6 +360,7 @@ BEGIN
         PERFORM mtm.refuse_temporary_needs(since);
     END IF;
     touched := mtm.listed('mtm.ddl_touched');
+    PERFORM mtm.refuse_oid_dependent(touched, since);
     IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND mtm.has_clause('like') THEN
         PERFORM mtm.refuse_hidden_copy(touched);
     END IF;

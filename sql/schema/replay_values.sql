@@ -115,11 +115,10 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp A
 DECLARE
     rel oid := pg_event_trigger_table_rewrite_oid();
     reason int := pg_event_trigger_table_rewrite_reason();
-    state mtm.ddl_state := mtm.state();
+    state mtm.ddl_state;
 BEGIN
-    IF mtm.has_cycles() THEN -- it may call nextval()
-        PERFORM mtm.close_bounds();
-    END IF;
+    PERFORM mtm.settle_shown(); -- it may call nextval()
+    state := mtm.state();
     IF state.announcer IS NOT NULL AND (reason & 1 <> 0 OR state.depth <> 1 OR NOT mtm.rewrites_alike(rel, reason & 4 <> 0,
         (SELECT jsonb_object_agg(attnum, atttypid) FROM pg_attribute WHERE attrelid = rel AND mtm.is_own(xmax)))) THEN
         state.recomputed := state.recomputed || rel;

@@ -1,149 +1,177 @@
--- What DDL does to sequences.
+-- How the user's definition of a sequence is read from the catalog after DDL.
+--
+-- An ALTER runs against the user's definition: mtm.before_ddl *shows* that in the catalog, so PostgreSQL checks the statement against it, and
+-- leaves the new definition there. Afterwards the node's own values return.
 
--- A cyclic sequence has bounds of its own on each node (sequences.sql), and so has one of mode block (blocks.sql), and PostgreSQL would refuse START or RESTART WITH a value
--- between the user's bound and that. So before an ALTER the user's bounds come back; on_ddl sets ours again. This writes
--- the catalog: an ALTER here would fire on_ddl at once. Those concerned are found by name, in the statement that the client
--- sent; if it calls a function which alters some sequence, it may be any of them. Nearly always there is none.
-CREATE OR REPLACE FUNCTION mtm.has_cycles() RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+-- The runs of letters and digits in a text, in lower case and between blanks.
+CREATE OR REPLACE FUNCTION mtm.spaced(words text) RETURNS text LANGUAGE sql IMMUTABLE
+RETURN regexp_replace(' ' || lower(words COLLATE "C") || ' ', '[^a-z0-9_]+', ' ', 'g');
+
+-- Words among which are all keywords and names of the running command; NULL: unknown. They serve only to skip what it cannot be about.
+CREATE OR REPLACE FUNCTION mtm.command_words(tag text) RETURNS text LANGUAGE plpgsql SET lc_messages = 'C' AS $$
 DECLARE
-    found boolean;
+    sent text;
 BEGIN
-    IF mtm.is_empty('mtm.sequences_bounded', true) THEN
-        RETURN false;
+    GET DIAGNOSTICS sent = PG_CONTEXT;
+    sent := sent || ' ' || current_query();
+    IF strpos(sent, '&"') > 0 OR strpos(sent, 'SQL function "') > 0 THEN -- a name with escapes; a body, which the context lacks
+        RETURN NULL;
     END IF;
-    BEGIN
-        found := EXISTS (SELECT FROM mtm.sequences WHERE set_min <> user_min OR set_max <> user_max OR mode = 'block');
-        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
-    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-        RETURN found;
-    END;
+    sent := mtm.spaced(sent);
+    RETURN CASE WHEN sent LIKE '% ' || replace(lower(tag), ' ', ' %') || ' %' THEN sent END; -- else it is in an extension's script
 END $$;
 
+-- PostgreSQL does not tell beforehand which sequence will be altered. To show all would give the same definitions, but lock them all.
 CREATE OR REPLACE FUNCTION mtm.before_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    any_of_them boolean;
-    sent text;
-    stack text;
     state mtm.ddl_state := mtm.state();
-    seq record;
+    words text;
+    any_option boolean; -- else only bounds of the node's own could be in the way
+    seq oid;
+    s mtm.sequences;
 BEGIN
-    IF mtm.is_light() OR NOT mtm.has_cycles() THEN
+    IF mtm.is_light() OR state.own OR mtm.is_empty('mtm.sequences') THEN
         RETURN;
     END IF;
-    GET DIAGNOSTICS stack = PG_CONTEXT;
-    sent := lower(current_query());
-    any_of_them := tg_tag = 'ALTER SEQUENCE' AND sent !~ E'alter\\s+sequence';
-    state.restarts := sent || lower(stack) ~ E'\\mrestart\\M' AND current_setting('mtm.gateway', true) = 'on'
-        AND current_setting('session_replication_role') <> 'replica' AND strpos(stack, 'mtm.set_sequence(oid,boolean,text)') = 0;
-    PERFORM mtm.set_state(state);
-    IF strpos(stack, 'mtm.renew_block(oid)') > 0 OR strpos(stack, 'mtm.set_sequence(oid,boolean,text)') > 0 THEN
-        RETURN; -- an ALTER of ours has set all bounds that it needs; other sequences it must neither lock nor advance
+    words := mtm.command_words(tg_tag);
+    any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}');
+    IF NOT any_option AND mtm.is_empty('mtm.sequences_bounded', true) THEN
+        RETURN;
     END IF;
-    -- Who draws, and moves the bounds, is waited for: beside him the UPDATE would find nothing, and PostgreSQL refuse what the user's bounds allow.
-    -- Names are told roughly, so nothing stays locked.
-    BEGIN
-        PERFORM FROM mtm.blocks b JOIN pg_class c ON c.oid = b.seqid
-            LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid
-                AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-            LEFT JOIN pg_class o ON o.oid = d.refobjid
-            WHERE any_of_them OR strpos(sent, lower(c.relname)) > 0 OR strpos(sent, lower(o.relname)) > 0
-            ORDER BY b.seqid FOR UPDATE OF b;
-        RAISE EXCEPTION USING ERRCODE = 'MTM00';
-    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    END;
-    FOR seq IN UPDATE pg_sequence p SET seqmin = m.user_min, seqmax = m.user_max, seqstart = CASE m.mode WHEN 'block' THEN m.user_start ELSE p.seqstart END
-    FROM mtm.sequences m JOIN pg_class c ON c.oid = m.seqid
-        LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid
-            AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-        LEFT JOIN pg_class o ON o.oid = d.refobjid
-    WHERE p.seqrelid = m.seqid AND (m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
-        AND (p.seqmin, p.seqmax) = (m.set_min, m.set_max) AND (m.mode <> 'block' OR p.seqstart = m.set_start)
-        AND (any_of_them OR strpos(sent, lower(c.relname)) > 0 OR strpos(sent, lower(o.relname)) > 0)
-    RETURNING m.seqid, m.mode
+    FOR seq IN SELECT m.seqid FROM mtm.sequences m
+            JOIN pg_class c ON c.oid = CASE tg_tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
+        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
+            AND (words IS NULL OR strpos(words, rtrim(mtm.spaced(c.relname)) || CASE WHEN octet_length(c.relname) < 60 THEN ' ' ELSE '' END) > 0) -- or cut short
+        ORDER BY 1
     LOOP
-        IF state.restarts AND seq.mode = 'block' THEN -- one value is lost, or else "uncalled" would not tell that it was restarted
-            PERFORM mtm.advance(seq.seqid, place.last) FROM mtm.block_place(seq.seqid) place WHERE NOT place.called;
+        PERFORM FROM mtm.blocks WHERE seqid = seq FOR UPDATE; -- an allocation moves the bounds
+        PERFORM FROM pg_sequence WHERE seqrelid = seq FOR UPDATE;
+        CONTINUE WHEN NOT FOUND;
+        SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
+        IF s.mode = 'block' AND words LIKE '% restart %' IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
+            PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq) WHERE NOT called AND current_setting('mtm.gateway', true) = 'on';
         END IF;
+        PERFORM mtm.write_sequence(seq, s.user_increment, s.user_start, s.user_min, s.user_max);
+        state.shown := coalesce(state.shown, '{}') || (SELECT jsonb_build_object(seq, CASE WHEN NOT called THEN last END) FROM mtm.sequence_place(seq));
     END LOOP;
+    PERFORM mtm.set_state(state);
 END $$;
 
--- Sets again what before_ddl opened and nobody altered.
-CREATE OR REPLACE FUNCTION mtm.close_bounds() RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE pg_sequence p SET seqmin = m.set_min, seqmax = m.set_max, seqstart = CASE m.mode WHEN 'block' THEN m.set_start ELSE p.seqstart END
-    FROM mtm.sequences m
-    WHERE p.seqrelid = m.seqid AND (m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
-        AND (p.seqmin, p.seqmax) = (m.user_min, m.user_max) AND (m.mode <> 'block' OR p.seqstart = m.user_start)
-$$;
+-- Ends that for the sequences that are shown, unless they are done already. A rewrite of a table needs it too, for it may draw.
+CREATE OR REPLACE FUNCTION mtm.settle_shown(done oid[] DEFAULT '{}') RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    state mtm.ddl_state := mtm.state();
+BEGIN
+    IF state.shown IS NOT NULL THEN
+        PERFORM mtm.set_sequence(seqid, false, mode) FROM jsonb_object_keys(state.shown) shown JOIN mtm.sequences ON seqid = shown::oid
+            JOIN pg_sequence ON seqrelid = seqid WHERE seqid <> ALL (done);
+        state := mtm.state();
+        state.shown := NULL;
+        PERFORM mtm.set_state(state);
+    END IF;
+END $$;
 
--- For mtm.on_drop.
+-- A sequence's row of mtm.sequences, or one of mode off that stands for it.
+--
+-- LIKE ... INCLUDING IDENTITY copies this node's values. Its source has the same values, for a column of that name and type, in a table
+-- that this transaction has locked. The copy's classes are made of the copied values, so they do not depend on finding the source.
+CREATE OR REPLACE FUNCTION mtm.known_sequence(cat pg_sequence, fresh boolean, new_mode text) RETURNS mtm.sequences LANGUAGE plpgsql AS $$
+DECLARE
+    s mtm.sequences;
+BEGIN
+    IF NOT fresh THEN
+        SELECT * INTO s FROM mtm.sequences WHERE seqid = cat.seqrelid;
+        IF FOUND THEN
+            RETURN s;
+        END IF;
+    ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.blocks')) AND mtm.command_words('CREATE TABLE') LIKE '% including %' IS NOT FALSE THEN
+        SELECT m.* INTO s FROM mtm.owning_column(cat.seqrelid) copy, mtm.sequences m, mtm.owning_column(m.seqid) source
+        WHERE m.stepped AND (m.set_min, m.set_max, m.set_start, m.set_increment) = (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement)
+            AND copy.identity AND source.identity AND (copy.attname, copy.atttypid) = (source.attname, source.atttypid)
+            AND source.rel IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel)
+            AND (m.mode = 'block' OR new_mode <> 'block' AND m.user_max::numeric - m.user_min >= 16 * abs(m.set_increment::numeric));
+    END IF;
+    RETURN ROW(cat.seqrelid, false, CASE s.mode WHEN 'block' THEN s.user_start ELSE cat.seqstart END, cat.seqincrement,
+        coalesce(s.user_increment, cat.seqincrement), coalesce(s.user_start, cat.seqstart), coalesce(s.user_min, cat.seqmin), coalesce(s.user_max, cat.seqmax),
+        cat.seqincrement, cat.seqstart, cat.seqmin, cat.seqmax, 'off')::mtm.sequences;
+END $$;
+
+-- s with the definition that it has now: the catalog's values if it is shown, and else those of them that mtm has not put there.
+CREATE OR REPLACE FUNCTION mtm.defined_sequence(cat pg_sequence, s mtm.sequences) RETURNS mtm.sequences LANGUAGE plpgsql AS $$
+DECLARE
+    shown CONSTANT boolean := (mtm.state()).shown ? s.seqid::text;
+BEGIN
+    s.user_increment := CASE WHEN shown OR cat.seqincrement <> s.set_increment THEN cat.seqincrement ELSE s.user_increment END;
+    s.user_min := CASE WHEN shown OR cat.seqmin <> s.set_min THEN cat.seqmin ELSE s.user_min END;
+    s.user_max := CASE WHEN shown OR cat.seqmax <> s.set_max THEN cat.seqmax ELSE s.user_max END;
+    s.user_start := greatest(s.user_min, least(s.user_max, CASE WHEN shown OR cat.seqstart <> s.set_start THEN cat.seqstart ELSE s.user_start END));
+    RETURN s;
+END $$;
+
+-- For mtm.on_drop. It also waits for an allocation.
 CREATE OR REPLACE FUNCTION mtm.sequences_dropped() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF mtm.has_blocks() THEN -- also, this waits for who is drawing
-        DELETE FROM mtm.blocks b USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = b.seqid AND d.objsubid = 0;
-        DELETE FROM mtm.sequences m USING pg_event_trigger_dropped_objects() d WHERE m.mode = 'block' AND d.classid = 'pg_class'::regclass AND d.objid = m.seqid AND d.objsubid = 0;
+    IF NOT mtm.is_empty('mtm.blocks') THEN
+        WITH gone AS (DELETE FROM mtm.blocks USING pg_event_trigger_dropped_objects() d
+            WHERE d.classid = 'pg_class'::regclass AND d.objid = seqid AND d.objsubid = 0 RETURNING seqid)
+        DELETE FROM mtm.sequences WHERE seqid IN (TABLE gone);
     END IF;
+END $$;
+
+-- Whether a sequence has mode block, or monotonic. The exception releases the locks, which a user would see.
+CREATE OR REPLACE FUNCTION mtm.uses_mode(wanted text) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT (CASE wanted WHEN 'block' THEN mtm.is_empty('mtm.blocks') ELSE mtm.is_empty('mtm.sequences_monotonic', true) END) THEN
+        BEGIN
+            PERFORM FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE mode = wanted AND (mode = 'block' OR mode = 'monotonic') LIMIT 1; -- as indexed
+            RAISE EXCEPTION USING ERRCODE = 'MTM00';
+        EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+        END;
+    END IF;
+    RETURN FOUND;
 END $$;
 
 -- For mtm.on_ddl.
 CREATE OR REPLACE FUNCTION mtm.sequences_changed(tag text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     r record;
-    mode text;
-    has text;
+    old mtm.sequences;
 BEGIN
-    IF tag = 'ALTER SCHEMA' THEN
-        IF mtm.has_blocks() THEN
-            UPDATE mtm.blocks b SET seqid = seqid FROM pg_class c, pg_event_trigger_ddl_commands() d
-            WHERE c.oid = b.seqid AND d.classid = 'pg_namespace'::regclass AND d.objid = c.relnamespace;
-        END IF;
+    IF (mtm.state()).own THEN
         RETURN;
     END IF;
-    FOR r IN
-        SELECT d.objid, c.relkind, c.relpersistence, bool_or(d.command_tag = 'CREATE SEQUENCE') AS fresh
+    FOR r IN SELECT c.oid, c.relkind, c.relnamespace, c.relpersistence, bool_or(d.command_tag = 'CREATE SEQUENCE') AS fresh
         FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
-        WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('S', 'r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
-        GROUP BY 1, 2, 3
+        WHERE d.classid = 'pg_class'::regclass AND (c.relkind = 'S' OR tag = 'ALTER TABLE') AND c.relpersistence <> 't' AND d.schema_name <> 'mtm'
+        GROUP BY 1, 2, 3, 4
     LOOP
-        IF r.relkind <> 'S' THEN
-            -- SET LOGGED and SET UNLOGGED take its sequences along, and do not report them.
-            IF tag = 'ALTER TABLE' AND EXISTS (SELECT FROM pg_depend d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) s
-                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.objid AND d.classid = 'pg_class'::regclass AND s.relkind = 'S')
-            THEN
-                PERFORM mtm.set_sequence(m.seqid, false, m.mode) FROM pg_depend d JOIN mtm.sequences m ON m.seqid = d.objid
-                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.objid AND d.classid = 'pg_class'::regclass AND m.mode = 'dense'
-                    AND m.stepped = (r.relpersistence = 'p');
-            END IF;
-            CONTINUE;
-        END IF;
-        mode := coalesce(mode, mtm.sequence_mode());
-        has := CASE WHEN NOT r.fresh THEN (SELECT m.mode FROM mtm.sequences m WHERE m.seqid = r.objid) END;
-        IF r.relpersistence = 't' THEN
-            CONTINUE;
-        ELSIF r.fresh AND (SELECT relnamespace FROM pg_class WHERE oid = r.objid) = to_regnamespace('repack') THEN
+        IF r.relkind <> 'S' THEN -- SET LOGGED and SET UNLOGGED take its sequences along, and do not report them
+            CONTINUE WHEN NOT EXISTS (SELECT FROM pg_depend d, LATERAL (SELECT FROM pg_sequence WHERE seqrelid = d.objid OFFSET 0) s
+                WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.oid);
+            PERFORM mtm.set_sequence(m.seqid, false, m.mode) FROM pg_depend d JOIN mtm.sequences m ON m.seqid = d.objid
+            WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = r.oid AND d.classid = 'pg_class'::regclass AND m.mode = 'dense'
+                AND m.stepped = (r.relpersistence = 'p') AND ((mtm.state()).shown ? m.seqid::text) IS NOT TRUE;
+        ELSIF r.fresh AND r.relnamespace = to_regnamespace('repack') THEN
             -- pg_repack replays its log in the order of this sequence, which must be that of each row's changes, whichever node made them.
-            PERFORM mtm.refuse_direct_repack();
-            PERFORM mtm.set_sequence(r.objid, true, 'monotonic');
-        ELSIF mode <> 'off' OR has = 'block' THEN
-            PERFORM mtm.set_sequence(r.objid, r.fresh, coalesce(has, mode));
-        ELSIF r.fresh THEN -- of a dropped sequence with the same oid
-            DELETE FROM mtm.sequences WHERE seqid = r.objid;
-            DELETE FROM mtm.blocks WHERE seqid = r.objid;
+            PERFORM mtm.refuse_direct_repack(), mtm.set_sequence(r.oid, true, 'monotonic');
+        ELSE
+            SELECT * INTO old FROM mtm.sequences WHERE seqid = r.oid AND NOT r.fresh;
+            PERFORM mtm.set_sequence(r.oid, r.fresh, coalesce(old.mode, mtm.sequence_mode()));
+            IF old.mode IN ('step', 'monotonic') THEN -- the values that a caller takes now must not be those of a node that was ahead
+                PERFORM mtm.pass_rows(r.oid) FROM mtm.sequences WHERE seqid = r.oid AND set_increment <> old.set_increment;
+            END IF;
         END IF;
     END LOOP;
-    IF mtm.has_blocks() THEN -- sequences go to another schema with their tables
-        UPDATE mtm.blocks b SET seqid = seqid FROM mtm.block_owners() o, pg_event_trigger_ddl_commands() d
-        WHERE o.seq = b.seqid AND tag = 'ALTER TABLE' AND d.classid = 'pg_class'::regclass AND d.objid = o.rel;
-        PERFORM mtm.set_truncates();
-    END IF;
-    IF mtm.has_monotonic() THEN
+    PERFORM mtm.settle_shown(ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands())) WHERE (mtm.state()).shown IS NOT NULL;
+    IF mtm.uses_mode('block') THEN -- a sequence may have got a new name with its schema or table
+        UPDATE mtm.blocks SET seqid = seqid FROM pg_class c, pg_event_trigger_ddl_commands() d
+        WHERE c.oid = seqid AND tag IN ('ALTER SCHEMA', 'ALTER TABLE') AND d.objid IN (c.relnamespace, (SELECT rel FROM mtm.owning_column(seqid)));
         PERFORM mtm.set_watches();
-    END IF;
-    IF mtm.has_cycles() THEN
-        PERFORM mtm.close_bounds();
+    ELSIF mtm.uses_mode('monotonic') THEN
+        PERFORM mtm.set_watches();
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.has_cycles, mtm.close_bounds, mtm.before_ddl, mtm.sequences_dropped, mtm.sequences_changed FROM public;
+REVOKE ALL ON FUNCTION mtm.command_words, mtm.settle_shown, mtm.before_ddl, mtm.known_sequence, mtm.defined_sequence, mtm.sequences_dropped, mtm.uses_mode,
+    mtm.sequences_changed FROM public;

@@ -1,21 +1,14 @@
--- setval() through the gateway. It keeps a sequence in its node's class (sequences.sql), and takes the other nodes along: forwards, and
--- for a dense one (drawn.sql) also backwards.
+-- Any setval() is found by its effect when its transaction commits (drawn.sql). One that a client's statement calls itself runs as
+-- mtm.setval(), which never takes the sequence out of its node's class, and so spares the commit a lock.
 
 -- Gives seq, and notes it if it is dense and is to go backwards. It precedes setval().
 CREATE OR REPLACE FUNCTION mtm.note_set_back(seq regclass, v bigint, called boolean) RETURNS regclass
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    s pg_sequence;
-    next numeric;
 BEGIN
-    SELECT p.* INTO s FROM mtm.sequences JOIN pg_sequence p ON seqrelid = seqid WHERE seqid = seq AND mode = 'dense' AND NOT stepped;
-    IF NOT FOUND OR NOT mtm.may_use(seq, 'UPDATE') THEN
-        RETURN seq;
-    END IF;
-    EXECUTE format('SELECT last_value::numeric + is_called::int * $1 FROM %s', seq) INTO next USING s.seqincrement;
-    IF s.seqcycle OR (next - v - called::int * s.seqincrement) * s.seqincrement > 0 THEN
+    IF (SELECT seqcycle OR ((mtm.sequence_place(seq)).next - v - called::int * seqincrement) * seqincrement > 0
+        FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE seqid = seq AND mode = 'dense' AND NOT stepped AND mtm.may_use(seq, 'UPDATE')) THEN
         PERFORM mtm.refuse_dense(seq::text) WHERE current_setting('mtm.gateway', true) = 'on' AND current_setting('mtm.route', true) IS DISTINCT FROM 'leader';
-        PERFORM mtm.append_setting('mtm.set_back', ' ' || seq::oid) WHERE strpos(concat(current_setting('mtm.set_back', true), ' '), ' ' || seq::oid || ' ') = 0;
+        PERFORM mtm.append_setting('mtm.set_back', format('(%s)', seq::oid)) WHERE NOT mtm.is_noted('mtm.set_back', seq::oid::text);
     END IF;
     RETURN seq;
 END $$;
@@ -24,21 +17,16 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.may_use(seq oid, privileges text) RETURNS boolean LANGUAGE sql STABLE
 RETURN has_sequence_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), seq, privileges);
 
--- Has the other nodes go back to where dense sequences stand. With the lock, each other transaction that draws from it is finished here
--- before, or begins when this one is prepared on all nodes. So none is followed in vain. Without the lock they stay ahead, which leaves a gap.
-CREATE OR REPLACE FUNCTION mtm.say_set_back(seqs oid[]) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    seq regclass;
-    last bigint;
-    called boolean;
+-- Whether a setting lists an entry, in parentheses.
+CREATE OR REPLACE FUNCTION mtm.is_noted(setting text, entry text) RETURNS boolean LANGUAGE sql STABLE
+RETURN strpos(coalesce(current_setting(setting, true), ''), '(' || entry || ')') > 0;
+
+-- Tells the other nodes to go forward to a position, or back to it. The commit need not tell them again, if the sequence stays where it is.
+CREATE OR REPLACE FUNCTION mtm.say_position(seq oid, v bigint, called boolean, back boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    FOR seq IN SELECT seqid FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE seqid = ANY (seqs) AND mode = 'dense' AND NOT stepped LOOP
-        EXIT WHEN NOT (mtm.may_use(seq, 'UPDATE') AND mtm.try_lock_sequence(seq));
-        EXECUTE format('SELECT last_value, is_called FROM %s', seq) INTO last, called;
-        PERFORM mtm.must_send(), mtm.say('mtm.setval',
-            json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'value', last, 'called', called, 'back', true)::text)
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = seq;
-    END LOOP;
+    PERFORM mtm.must_send(), mtm.say('mtm.setval', json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'value', v, 'called', called, 'back', back)::text)
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = seq;
+    PERFORM set_config('mtm.positions_told', right(format('%s(%s %s)', current_setting('mtm.positions_told', true), seq, (mtm.sequence_place(seq)).next), 10000), true);
 END $$;
 
 -- For a worker. It stays ahead rather than abort a session that has looked at the sequence.
@@ -58,28 +46,18 @@ CREATE OR REPLACE FUNCTION mtm.setval_target(seq oid, v bigint, called boolean, 
 LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     s mtm.sequences;
-    up boolean;
     next numeric;
-    base numeric;
 BEGIN
     SELECT * INTO s FROM mtm.sequences WHERE seqid = seq AND stepped AND mode <> 'block' AND v BETWEEN user_min AND user_max;
-    IF s.seqid IS NULL THEN
+    IF NOT FOUND THEN
         RETURN;
-    END IF;
-    up := s.set_increment > 0;
-    base := s.anchor::numeric + ((SELECT id FROM mtm.node) - 1) * s.grain::numeric;
-    IF s.mode IN ('ascending', 'dense') AND mtm.shares_values(s, pg_sequence_last_value(seq)) THEN -- only a commit that has it alone may end that
+    ELSIF mtm.shares_values(s, pg_sequence_last_value(seq)) THEN -- only a commit that has it alone may end that
         s.set_start := pg_sequence_last_value(seq);
-        base := s.set_start;
     END IF;
-    next := mtm.in_class(CASE WHEN NOT called THEN v::numeric WHEN up THEN v::numeric + 1 ELSE v::numeric - 1 END,
-        base, 16 * abs(s.grain::numeric), up);
-    fits := next BETWEEN s.set_min AND s.set_max;
-    value := CASE WHEN fits THEN next WHEN up THEN s.set_max ELSE s.set_min END;
-    IF fits AND called AND s.mode IN ('ascending', 'dense') THEN
-        value := mtm.next_in_class(s, v);
-        fits := false;
-    END IF;
+    fits := NOT called OR s.mode NOT IN ('ascending', 'dense');
+    next := mtm.own_value(s, v::numeric + (called AND fits)::int * s.user_increment);
+    value := greatest(s.set_min, least(s.set_max, next));
+    fits := fits AND value = next;
 END $$;
 
 -- Who may set a sequence may tell the other nodes so: checked as who does it. Nothing stays in the table.
@@ -93,14 +71,17 @@ BEGIN
 END $$;
 CREATE OR REPLACE FUNCTION mtm.say_setval() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    s CONSTANT mtm.sequences := (SELECT m FROM mtm.sequences m WHERE seqid = NEW.seq AND mode = 'block');
 BEGIN
-    IF EXISTS (SELECT FROM mtm.blocks WHERE seqid = NEW.seq) THEN
-        PERFORM mtm.setval_block(NEW.seq, NEW.v, NEW.called);
-        RETURN NULL;
+    IF s.seqid IS NULL THEN
+        PERFORM mtm.say_position(NEW.seq, NEW.v, NEW.called) FROM pg_class WHERE oid = NEW.seq AND relpersistence = 'p';
+    ELSIF NEW.v BETWEEN s.user_min AND s.user_max THEN
+        PERFORM mtm.renew_block(NEW.seq), mtm.open_block(NEW.seq, NEW.v::numeric + NEW.called::int * s.user_increment);
+    ELSE
+        RAISE EXCEPTION 'setval: value % is out of bounds for sequence "%" (%..%)', NEW.v, (SELECT relname FROM pg_class WHERE oid = NEW.seq), s.user_min, s.user_max
+            USING ERRCODE = 'numeric_value_out_of_range';
     END IF;
-    PERFORM mtm.must_send(),
-        mtm.say('mtm.setval', json_build_object('v', 1, 'schema', n.nspname, 'name', c.relname, 'value', NEW.v, 'called', NEW.called)::text)
-    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = NEW.seq AND c.relpersistence = 'p';
     RETURN NULL;
 END $$;
 
@@ -131,31 +112,43 @@ $$;
 CREATE OR REPLACE FUNCTION mtm.follow_setval(schema text, name text, v bigint, called boolean) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    seq regclass := to_regclass(format('%I.%I', schema, name));
-    p pg_sequence;
-    target record;
-    next numeric;
-    steps numeric;
+    seq CONSTANT regclass := to_regclass(format('%I.%I', schema, name));
+    cat CONSTANT pg_sequence := (SELECT p FROM pg_sequence p WHERE seqrelid = seq);
+    s CONSTANT mtm.sequences := mtm.known_sequence(cat, false, NULL);
+    next CONSTANT numeric := v::numeric + called::int * s.user_increment;
 BEGIN
-    SELECT * INTO p FROM pg_sequence WHERE seqrelid = seq;
-    IF p.seqrelid IS NULL THEN
+    IF cat.seqrelid IS NULL THEN
         RETURN;
-    END IF;
-    IF called AND NOT p.seqcycle AND EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq AND mode IN ('ascending', 'dense')) THEN
+    ELSIF s.mode = 'block' THEN
+        UPDATE mtm.blocks SET first = NULL, last = NULL WHERE seqid = seq AND (v::numeric - first) * s.user_increment >= 0;
+    ELSIF called AND NOT cat.seqcycle AND s.mode IN ('ascending', 'dense') THEN
         PERFORM mtm.follow_drawn(seq, v, NULL);
     END IF;
-    target := mtm.setval_target(seq, v, called);
-    IF target.fits IS NULL THEN
-        target.fits := v BETWEEN p.seqmin AND p.seqmax AND NOT called;
-        target.value := greatest(p.seqmin, least(p.seqmax, v));
-    END IF;
-    EXECUTE format('SELECT last_value::numeric + CASE WHEN is_called AND $1 THEN $2 ELSE 0 END FROM %s', seq) INTO next USING target.fits, p.seqincrement;
-    steps := ceil((target.value - next) / p.seqincrement);
-    IF steps > 0 AND target.fits AND NOT p.seqcycle THEN
-        PERFORM mtm.advance(seq, target.value - sign(p.seqincrement::numeric));
-    ELSIF steps > 0 THEN
-        PERFORM setval(seq, target.value, NOT target.fits);
+    PERFORM mtm.advance(seq, next - sign(s.user_increment::numeric));
+    IF (next - (mtm.sequence_place(seq)).next) * s.user_increment > 0 THEN -- it cycles, or its range ends before
+        PERFORM mtm.go_to(seq, mtm.own_value(s, next));
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.may_use, mtm.say_set_back, mtm.follow_set_back, mtm.may_setval, mtm.say_setval, mtm.follow_setval FROM public;
+-- The gateway calls this before (lift) and after code that calls setval(). PostgreSQL would refuse a value outside this node's own bounds,
+-- so the sequences that have such bounds, and that the role may set, have the user's meanwhile. A block sequence is opened for that.
+CREATE OR REPLACE FUNCTION mtm.lift_bounds(lift boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    s mtm.sequences;
+BEGIN
+    FOR s IN SELECT * FROM mtm.sequences WHERE (set_min <> user_min OR set_max <> user_max OR mode = 'block') AND mtm.may_use(seqid, 'UPDATE')
+        AND current_setting('transaction_read_only') = 'off' AND mtm.restore_gateway() ORDER BY seqid
+    LOOP
+        IF s.mode <> 'block' AND lift THEN
+            PERFORM mtm.write_sequence(s.seqid, s.set_increment, s.set_start, s.user_min, s.user_max);
+        ELSIF s.mode <> 'block' THEN
+            PERFORM mtm.set_sequence(s.seqid, false, s.mode);
+        ELSIF lift AND NOT (SELECT open FROM mtm.blocks WHERE seqid = s.seqid) THEN
+            PERFORM mtm.renew_block(s.seqid);
+            PERFORM mtm.open_block(seqid, next) FROM mtm.blocks WHERE seqid = s.seqid;
+        END IF;
+    END LOOP;
+END $$;
+
+REVOKE ALL ON FUNCTION mtm.may_use, mtm.say_position, mtm.follow_set_back, mtm.may_setval, mtm.say_setval, mtm.follow_setval FROM public;

@@ -25,7 +25,6 @@ BEGIN
         tag text,                    -- of the command that ended last, which in the end is the outermost; NULL once it is reported
         preceded boolean,            -- users' event triggers run before it, and it has not begun itself
         unreported boolean,          -- users' sql_drop triggers have ended it before its report
-        restarts boolean,            -- it may restart a sequence
         recomputed oid[],            -- rewritten tables whose rows must be sent
         local_functions oid[],       -- functions and types that name a temporary object, which it may drop
 
@@ -36,7 +35,9 @@ BEGIN
         -- The function or DO around it.
         counts jsonb,                -- see mtm.count_ddl
         roles_noted boolean,         -- it is watched for changes of roles
-        owned text[]);               -- see mtm.note_owners
+        owned text[],                -- see mtm.note_owners
+
+        shown jsonb);                -- the sequences that mtm.before_ddl shows, by OID, each with its value if it stood uncalled
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.state() RETURNS mtm.ddl_state LANGUAGE sql STABLE

@@ -1,7 +1,6 @@
 package statement
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -110,44 +109,39 @@ func hide(w words, s *Statement) {
 	s.Hide = catalogsRead(w, catalogs)
 }
 
-// setvalCall finds calls of setval() in a text: a name as PostgreSQL has it, behind nothing that would make it another's.
-var setvalCall = regexp.MustCompile(`(?i)(^|[^\w$."])((?:pg_catalog\s*\.\s*)?setval)\s*\(`)
-
-// setval has calls of setval() run as mtm.setval(), which leads the other nodes' sequences along: those of the statement itself, and in a DO
-// those of its code.
+// setval has the statement's own calls of setval() run as mtm.setval(), which keeps a sequence in its node's class. Other calls are found
+// by their effect, at the commit.
 func setval(w words, s *Statement) {
-	code := w.at(0) == t.Token_DO
-	if len(w.tokens) == 0 || s.Kind == DDL || w.at(0) == t.Token_EXPLAIN && s.Kind == Read && !code {
-		return
-	}
-	start, end := w.tokens[0].Start, w.tokens[len(w.tokens)-1].End
-	if !containsFold(w.text[start:end], "setval") {
+	if len(w.tokens) == 0 || s.Kind == DDL || w.at(0) == t.Token_EXPLAIN && s.Kind == Read {
 		return
 	}
 	for i, tok := range w.tokens {
-		word := w.word(i)
-		switch {
-		case code && tok.Code == t.Token_SCONST:
-			for _, at := range setvalCall.FindAllStringSubmatchIndex(word, -1) {
-				s.Hide = append(s.Hide, Patch{At: tok.Start + at[4], Len: at[5] - at[4], Text: ownSetval})
-			}
-		case tok.Code == t.Token_IDENT && strings.EqualFold(strings.Trim(word, `"`), "setval") && w.at(i+1) == '(':
-			from := tok.Start
-			if w.at(i-1) == '.' {
-				if w.word(i-2) != "pg_catalog" {
-					continue
-				}
-				from = w.tokens[i-2].Start
-			}
-			s.Hide = append(s.Hide, Patch{At: from, Len: tok.End - from, Text: ownSetval})
-		default:
+		if tok.Code != t.Token_IDENT || w.at(i+1) != '(' || identifier(w.word(i)) != "setval" || !w.callsAt(i) {
 			continue
 		}
-		if s.Kind == Read && len(s.Hide) > 0 {
+		from := tok.Start
+		if w.at(i-1) == '.' {
+			if identifier(w.word(i-2)) != "pg_catalog" {
+				continue
+			}
+			from = w.tokens[i-2].Start
+		}
+		s.Hide = append(s.Hide, Patch{At: from, Len: tok.End - from, Text: ownSetval})
+		if s.Kind == Read {
 			s.Kind = Write
 		}
 	}
 	slices.SortFunc(s.Hide, func(a, b Patch) int { return a.At - b.At })
+}
+
+// callsAt is false if the name at i, which a parenthesis follows, is plainly that of a table, alias, statement or procedure.
+func (w words) callsAt(i int) bool {
+	switch w.at(i - 1) {
+	case t.Token_INTO, t.Token_COPY, t.Token_AS, t.Token_WITH, t.Token_RECURSIVE, t.Token_PREPARE, t.Token_EXECUTE, t.Token_CALL,
+		t.Token_ANALYZE, t.Token_IDENT, ')':
+		return false
+	}
+	return true
 }
 
 const ownSetval = "mtm.setval"

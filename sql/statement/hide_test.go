@@ -64,8 +64,8 @@ func TestSetval(t *testing.T) {
 	for _, want := range []string{
 		"select @('s', 5)", "SELECT @ ( 's', max(id), true) FROM t", "insert into t select @('s', 1)", "select @('s', 1) from t group by 1",
 		"prepare p as select @('s', $1)", "copy (select @('s', 1)) to stdout", "explain analyze select @('s', 1)", "call p(@('s', 1))",
-		"select s.setval('s', 1), setval, 'setval(', nextval('s'), @('t', 1)", "do $$ begin perform @('s', 1); x.setval(2); my_setval(3); @ (4); end $$",
-		"do 'begin execute ''select @(1)''; end'",
+		"select s.setval('s', 1), setval, 'setval(', nextval('s'), @('t', 1)", "do $$ begin perform setval('s', 1); end $$",
+		"do 'begin execute ''select setval(1)''; end'", "insert into setval (a) select a from (values (1)) setval (a)", `select "SetVal"(1)`,
 		"explain select setval('s', 5)", "create function f() returns bigint language sql as 'select setval(1)'", "select 'setval(1)'",
 	} {
 		for _, written := range []string{"setval", "pg_catalog.setval", "SetVal", "pg_catalog . setval"} {

@@ -69,6 +69,7 @@ func TestIDsAscend(t *testing.T) {
 	require.Greater(t, one[int64](t, sessions[0], "SELECT nextval('late')"), one[int64](t, sessions[2], "SELECT currval('late')"), "drawn by a deferred trigger")
 
 	smallSequence(t, sessions)
+	sequencesMoveByEffect(t, sessions)
 
 	altering := c.Node(1).Connect()
 	sendEach(t, sessions[0], "SELECT pg_stat_force_next_flush()", "BEGIN", "SELECT nextval('down')", "ROLLBACK")
@@ -232,8 +233,12 @@ func TestOneWriter(t *testing.T) {
 		"INSERT INTO staged SELECT FROM generate_series(1, 3)", "SELECT nextval('wide')",
 		"CREATE SEQUENCE unused INCREMENT 5; CREATE SEQUENCE owned OWNED BY staged.id", "SELECT nextval('owned')",
 		"ALTER TABLE empty SET LOGGED", "ALTER SEQUENCE wide INCREMENT 1", "ALTER SEQUENCE unused INCREMENT 1")
+	execAll(t, c.Node(1).Connect(), importSchema, "SELECT resync(900, true)", "SELECT resync(70, false)", "CREATE TABLE countries (id serial)",
+		"INSERT INTO countries SELECT FROM generate_series(1, 2000); ALTER SEQUENCE countries_id_seq INCREMENT 50")
 	operate(t, c, "switchover", "2")
 	w.goesOn(1, 2)
+	require.Equal(t, 70, one[int](t, c.Node(1).Connect(), newImported), "set back in a function")
+	require.GreaterOrEqual(t, one[int](t, c.Node(1).Connect(), "SELECT nextval('countries_id_seq')"), 2050, "drawn and altered at once")
 	execAll(t, c.Node(1).Connect(), "ALTER TABLE staged SET LOGGED")                                                          // on a node that has not drawn
 	for sequence, first := range map[string]int{"staged_id_seq": 35, "empty_id_seq": 1, "wide": 7, "unused": 1, "owned": 2} { // they step no more
 		got := one[[]int](t, c.Node(1).Connect(), "SELECT array_agg(nextval('"+sequence+"')) FROM generate_series(1, 2)")

@@ -153,14 +153,27 @@ var (
 
 // LastWrites runs the deferred triggers, and answers as Writes does. A blank and the transaction's ID follow if it must be audited: capture
 // never sees a transaction that commits on this node alone, and so cannot refuse its catalog writes.
-func LastWrites(check catalog.Check) []Step {
+func (s *State) LastWrites(check catalog.Check) []Step {
 	last := [...]Step{catalog.CheckNone: Writes, catalog.CheckSuspect: writesDrawn, catalog.CheckAll: writesChecked}
-	return []Step{Immediate, fireAgain, last[check]}
+	return append(s.NoteSetval([]Step{Immediate, fireAgain}), last[check])
 }
 
-// MayHaveDrawn reports whether the block's code, or any view, names nextval(), which need not give it a transaction ID.
+var noteSetval = Declare("note_setval", "SELECT FROM pg_catalog.set_config('mtm.sets', $1::pg_catalog.text, true) v WHERE v IS NULL")
+
+// NoteSetval appends a step that tells mtm.drawn if the block's code may have called setval().
+func (s *State) NoteSetval(steps []Step) []Step {
+	switch b := &s.Block; {
+	case b.Commands&statement.SetsSequence != 0:
+		return append(steps, noteSetval.With("named"))
+	case (b.Effects|b.fired)&statement.Obscure != 0:
+		return append(steps, noteSetval.With("maybe"))
+	}
+	return steps
+}
+
+// MayHaveDrawn reports whether the block's code, or any view, names nextval() or setval(), which need not give it a transaction ID.
 func (s *State) MayHaveDrawn() bool {
-	return s.Block.Effects&statement.Draws != 0 || s.Node.Catalog.ViewsDraw
+	return s.Block.Effects&statement.Draws != 0 || s.Block.Commands&statement.SetsSequence != 0 || s.Node.Catalog.ViewsDraw
 }
 
 // NoteEvents records what the event triggers of the open block may have done.

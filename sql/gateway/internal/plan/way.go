@@ -143,7 +143,8 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		facts := s.factsOf(st)
 		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
-		a.AtOnce = !mayWaitForNodes && !s.unpreparable(facts.Direct) && !facts.May(statement.WritesLarge|statement.Sets) && s.Node.LargeObjects != ChecksAll
+		a.AtOnce = !mayWaitForNodes && !s.unpreparable(facts.Direct) && !facts.May(statement.WritesLarge|statement.Sets) &&
+			!facts.Runs(statement.SetsSequence) && s.Node.LargeObjects != ChecksAll
 	}
 	return a
 }

@@ -88,7 +88,7 @@ func (c *commit) classify() {
 				c.written(value)
 				return
 			}
-			c.call(Inspect{}, func(r Result) { c.ask(c.written, plan.LastWrites(r.Check)...) })
+			c.call(Inspect{}, func(r Result) { c.ask(c.written, c.s.plan.LastWrites(r.Check)...) })
 		}, plan.Writes)
 	}
 }

@@ -41,6 +41,7 @@ type Feature struct {
 	Routed bool // the session has mtm.route = leader
 
 	writer atomic.Pointer[Writer]
+	lifts  atomic.Bool // a setval() has met this node's own bounds since the session's last commit
 }
 
 // Note is called when the session has its permit, which a change of the leader waits for.
@@ -48,6 +49,7 @@ func (f *Feature) Note(w Writer) { f.writer.Store(&w) }
 
 // Closing implements plan.Feature.
 func (f *Feature) Closing(c *plan.Closing) {
+	f.lifts.Store(false)
 	w := f.writer.Load()
 	if w == nil || c.Check != catalog.CheckSuspect { // the schema is not upgraded yet
 		return
@@ -61,7 +63,7 @@ func (f *Feature) Closing(c *plan.Closing) {
 	} else if f.Routed {
 		is = former
 	}
-	if c.Before = append(c.Before, positions.With(string(is), strconv.FormatBool(!c.TwoPhase))); w.XIDLimit != 0 && is != other {
+	if c.Before = append(c.State.NoteSetval(c.Before), positions.With(string(is), strconv.FormatBool(!c.TwoPhase))); w.XIDLimit != 0 && is != other {
 		c.Before = append(c.Before, checkXID.With(strconv.FormatUint(w.XIDLimit, 10)))
 	}
 }

@@ -1,0 +1,40 @@
+package drawn
+
+import (
+	"mtm"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// A block sequence, or one that cycles, has narrower bounds on each node than the user gave it. These steps lift them for code that calls
+// PostgreSQL's own setval(). A schema that is not upgraded yet lacks the function.
+var (
+	liftBounds    = plan.Declare("lift_bounds", liftSQL("true"))
+	restoreBounds = plan.Declare("restore_bounds", liftSQL("false"))
+)
+
+func liftSQL(lift string) string {
+	return "DO $$ BEGIN IF pg_catalog.to_regproc('mtm.lift_bounds') IS NOT NULL THEN PERFORM mtm.lift_bounds(" + lift + "); END IF; END $$"
+}
+
+var errOwnBounds = &mtm.Error{
+	Code: mtm.CodeSerialization, Msg: "setval: the value is outside this node's range of the sequence",
+	Detail: "The session's next transaction gets the whole range.", Hint: "Retry the transaction in this session, or call mtm.setval instead.",
+}
+
+// OutOfBounds gives what replaces an error of setval(), or nil. own: the bounds that it names are this node's.
+func (f *Feature) OutOfBounds(own bool) *mtm.Error {
+	if lifted := f.lifts.Swap(false); lifted || !own {
+		return nil
+	}
+	f.lifts.Store(true)
+	return errOwnBounds
+}
+
+// Statement implements plan.Feature. To lift the bounds locks sequences, so a function, which may run often, must first fail without.
+func (f *Feature) Statement(p *plan.Plan) {
+	const setsInDo = statement.Anonymous | statement.SetsSequence
+	if p.Where.Open() && (p.Body.Commands&setsInDo == setsInDo || f.lifts.Load() && p.State.Facts(p.Statement.Statement).Runs(statement.SetsSequence)) {
+		p.Before, p.After = append([]plan.Step{liftBounds}, p.Before...), append(p.After, restoreBounds)
+	}
+}

@@ -1,0 +1,67 @@
+package scenario
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+)
+
+const (
+	importSchema = `CREATE TABLE imported (id serial PRIMARY KEY /* mtm.set_sequence( */); CREATE TABLE imports (last int);
+		CREATE FUNCTION resync(bigint, boolean) RETURNS bigint LANGUAGE sql AS 'SELECT pg_catalog.setval(''imported_id_seq'', $1, $2)';
+		CREATE FUNCTION imported() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM resync(NEW.last, true); RETURN NULL; END';
+		CREATE TRIGGER imported AFTER INSERT ON imports FOR EACH ROW EXECUTE FUNCTION imported()`
+	newImported = "INSERT INTO imported DEFAULT VALUES RETURNING id"
+)
+
+// sequencesMoveByEffect sets and alters a sequence of each mode that all nodes draw from.
+func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
+	t.Helper()
+	for _, mode := range []string{"ascending", "step", "monotonic", "block"} {
+		execAll(t, sessions[0], "SET mtm.sequence_mode = "+mode, importSchema, "RESET mtm.sequence_mode")
+		for i, form := range []string{
+			"SELECT resync(%d, true)", "SELECT resync(%d + 1, false)", "SELECT resync(%d + 16, false)", "INSERT INTO imports VALUES (%d)",
+			"SELECT resync(%d, true), nextval('imported_id_seq')", "SELECT resync(%d + 1, true), nextval('imported_id_seq')",
+			"BEGIN; DO $$ BEGIN PERFORM setval('imported_id_seq', %d + 1, false); END $$; COMMIT",
+			"DO $$ BEGIN EXECUTE 'SELECT set' || 'val(''imported_id_seq'', %d)'; END $$",
+		} {
+			past := 160000*(i+1) + 1 + i%3 // in the class of the node that sets it
+			repeated(t, func() error { return errOf(sessions[i%3].Exec(t.Context(), fmt.Sprintf(form, past))) })
+			for turn := range sessions { // that node comes last
+				node := (i + 1 + turn) % 3
+				id := one[int](t, sessions[node], newImported)
+				require.Greater(t, id, past, "%s: %s", mode, form)
+				require.True(t, mode == "block" || id%16 == node+1, "%s: %s: node %d gave %d", mode, form, node+1, id)
+			}
+		}
+		poolsLieApart(t, sessions, mode)
+		execSQL(t, sessions[0], "DROP TABLE imported, imports; DROP FUNCTION resync, imported")
+	}
+
+	execAll(t, sessions[1], "CREATE SEQUENCE daily MAXVALUE 99 CYCLE; CREATE FUNCTION new_day() RETURNS bigint RETURN setval('daily', 1, false)")
+	for _, reset := range []string{"DO $$ BEGIN PERFORM setval('daily', 1, false); END $$", "SELECT new_day()"} {
+		execAll(t, sessions[1], "SELECT nextval('daily')", reset)
+		require.Equal(t, 2, one[int](t, sessions[1], "SELECT nextval('daily')"), reset)
+	}
+	require.Equal(t, "22003", stateOf(t, sessions[1], "SELECT setval('daily', 100)"))
+}
+
+// poolsLieApart widens the increment while another node is ahead.
+func poolsLieApart(t *testing.T, sessions []*pgx.Conn, mode string) {
+	t.Helper()
+	execSQL(t, sessions[2], "INSERT INTO imported SELECT FROM generate_series(1, 100)")
+	repeated(t, func() error {
+		return errOf(sessions[0].Exec(t.Context(), "ALTER SEQUENCE imported_id_seq INCREMENT 50"))
+	})
+	values := []int{one[int](t, sessions[0], "SELECT max(id) FROM imported")}
+	for _, db := range sessions {
+		values = append(values, one[int](t, db, "SELECT nextval('imported_id_seq')"))
+	}
+	slices.Sort(values[1:])
+	for i, v := range values[1:] {
+		require.GreaterOrEqual(t, v-values[i], 50, "%s: %v", mode, values)
+	}
+}
