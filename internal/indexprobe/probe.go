@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -72,12 +73,18 @@ func (p *Prober) Probe(ctx context.Context, s Subject, rows Rows, settings Setti
 }
 
 // Amcheck gives what the extension amcheck finds wrong with a B-tree; nothing if that is not installed, or the session is no superuser's.
-// It compares an index with its table only if no expression is involved, which it would run as the table's owner.
+// It compares an index with its table only if no expression is involved, which may depend on settings. It runs an operator class
+// as the table's owner, so a superuser's table is left out if an ordinary role may control it.
 func (p *Prober) Amcheck(ctx context.Context, s Subject) (string, error) {
 	if p.amcheck == "" || s.Method != "btree" {
 		return "", nil
 	}
-	_, err := p.run(ctx, s, nil, fmt.Sprintf("SELECT %s.bt_index_check(%s::regclass, %t)::text", p.amcheck, mtm.QuoteLiteral(s.Name), !s.Computed))
+	trusted := strconv.FormatBool(!p.exposed)
+	if p.lends {
+		trusted = "mtm.controlling_role(c.oid) = 0"
+	}
+	_, err := p.run(ctx, s, nil, fmt.Sprintf(`SELECT count(%s.bt_index_check(%s::regclass, %t))::text FROM pg_class c JOIN pg_roles o ON o.oid = relowner
+		WHERE c.oid = %s::regclass AND (NOT rolsuper OR %s)`, p.amcheck, mtm.QuoteLiteral(s.Name), !s.Computed, mtm.QuoteLiteral(s.Table), trusted))
 	if message := Corruption(err); message != "" {
 		return message, nil
 	}
@@ -103,8 +110,8 @@ func (p *Prober) read(ctx context.Context, s Subject, settings Settings, query s
 	return p.run(ctx, s, settings, query)
 }
 
-// plannerSQL leaves a lookup no way but a plain index scan, which does not compute the key again.
-const plannerSQL = `SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_indexscan = on; SET LOCAL enable_tidscan = on;
+// plannerSQL leaves a lookup no way but an index. A bitmap scan could combine several, so only GIN, which has no other, gets that.
+const plannerSQL = `SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = %t; SET LOCAL enable_indexscan = on; SET LOCAL enable_tidscan = on;
 	SET LOCAL constraint_exclusion = off; SET LOCAL jit = off`
 
 func (p *Prober) run(ctx context.Context, s Subject, settings Settings, query string) (text string, err error) {
@@ -117,7 +124,7 @@ func (p *Prober) run(ctx context.Context, s Subject, settings Settings, query st
 		patience = min(patience, max(time.Until(end), time.Millisecond))
 	}
 	_, err = p.conn.Exec(ctx, fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED, %s; SET LOCAL statement_timeout = %d; %s; %s",
-		access, min(patience.Milliseconds(), 1<<31-1), plannerSQL, settings.SQL()))
+		access, min(patience.Milliseconds(), 1<<31-1), fmt.Sprintf(plannerSQL, s.Method == "gin"), settings.SQL()))
 	if err == nil {
 		err = p.conn.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&text)
 	}

@@ -36,7 +36,8 @@ type Subject struct {
 // IsPartition reports whether it is one, and no index.
 func (s Subject) IsPartition() bool { return s.Method == "" }
 
-// CanProbe reports whether Prober.Probe works for it: for partitions, and for B-tree and hash indexes with their types' usual equality.
+// CanProbe reports whether Prober.Probe works for it: for partitions, and for indexes with their types' usual equality.
+// Lookups in other kinds than B-tree and hash are slow, so those must also have an expression.
 func (s Subject) CanProbe() bool { return s.IsPartition() || len(s.Operators) > 0 }
 
 // Subjects lists those of all logged tables that have pages, smallest first; with a name, only that one.

@@ -18,7 +18,7 @@ WITH tables AS (
             SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname) AS equals
             FROM pg_opclass usual JOIN pg_am b ON b.oid = usual.opcmethod AND b.amname = 'btree'
             JOIN pg_amop a ON (amopfamily, amoplefttype, amoprighttype, amopstrategy) = (usual.opcfamily, y.oid, y.oid, 3) JOIN pg_operator p ON p.oid = amopopr
-            WHERE usual.opcdefault AND usual.opcintype = y.oid AND m.amname IN ('btree', 'hash')
+            WHERE usual.opcdefault AND usual.opcintype = y.oid AND (m.amname IN ('btree', 'hash') OR m.amname IN ('gin', 'gist', 'spgist') AND indexprs IS NOT NULL)
                 AND EXISTS (SELECT FROM pg_amop WHERE amopopr = p.oid AND amopfamily = o.opcfamily) LIMIT 1) e ON true) k
     WHERE indisvalid AND NOT starts_with(c.relname, '_mtm_')
     UNION ALL

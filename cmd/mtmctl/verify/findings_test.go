@@ -77,6 +77,10 @@ var findingCases = []struct {
 	},
 	{name: "duplicate", all: ids + unindexed("INSERT INTO t VALUES (1)"), want: []string{"duplicate keys public.t_pkey: abc"}},
 	{name: "other zone on one node", all: byDay, a: farEast + hours, bc: hours, want: []string{"index public.i: a"}, repairable: true},
+	{
+		name: "GIN and GiST", all: byDay + "DROP INDEX i; CREATE INDEX j ON t USING gin ((ARRAY[day_of(at)])); CREATE INDEX k ON t USING gist (daterange(day_of(at), NULL))",
+		a: farEast + hours, bc: hours, want: []string{"index public.j: a", "index public.k: a"},
+	},
 	{name: "other zone on all nodes", all: byDay + farEast + hours, want: []string{"index public.i: abc?"}},
 	{name: "zone of the owner", all: byDay + farEast + hours + "; ALTER TABLE t OWNER TO eastern"},
 	{
