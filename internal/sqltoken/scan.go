@@ -1,6 +1,6 @@
 // Package sqltoken reads SQL text with PostgreSQL's own lexer, and finds where its statements end.
 //
-// It never runs PostgreSQL's parser: that recurses, and a deep expression would end the process. It sets no limit on a text;
+// It never runs PostgreSQL's parser on more than one token: that recurses, and a deep expression would end the process. It sets no limit on a text;
 // a caller that reads a client's text must.
 package sqltoken
 

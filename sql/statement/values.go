@@ -21,7 +21,10 @@ func (w words) value(i int) (value string, ok bool) {
 		if value, ok = plainLiteral(word); ok {
 			return value, true
 		}
-		return w.unescaped(i)
+		if w.at(i+1) == t.Token_UESCAPE {
+			return "", false
+		}
+		return sqltoken.Unquote(word)
 	}
 	if len(word) > 2 && word[0] == '"' {
 		word = strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)
@@ -32,27 +35,6 @@ func (w words) value(i int) (value string, ok bool) {
 		return word[:maxIdentifier], CalledAs(word) != "" // where other characters are cut depends on the encoding
 	}
 	return word, true
-}
-
-// unescaped leaves the escapes of token i to PostgreSQL's parser, which has nothing to recurse into in one token.
-func (w words) unescaped(i int) (string, bool) {
-	if w.at(i+1) == t.Token_UESCAPE {
-		return "", false
-	}
-	tree, err := t.Parse("SELECT " + w.word(i))
-	if err != nil {
-		return "", false
-	}
-	for _, target := range tree.GetStmts()[0].GetStmt().GetSelectStmt().GetTargetList() {
-		node := target.GetResTarget().GetVal()
-		if fields := node.GetColumnRef().GetFields(); len(fields) == 1 {
-			return fields[0].GetString_().GetSval(), true
-		}
-		if text := node.GetAConst().GetSval(); text != nil {
-			return text.GetSval(), true
-		}
-	}
-	return "", false
 }
 
 // constant is value for a string constant only.

@@ -17,6 +17,10 @@ func (s Text) OwnedDatabase() (name string, is bool) {
 
 func (s Text) nameAt(i int) string {
 	name := s.text[s.tokens[i].Start:s.tokens[i].End]
+	if strings.HasPrefix(s.word(i), `u&"`) {
+		name, _ = sqltoken.Unquote(name)
+		return name
+	}
 	if quoted, is := strings.CutPrefix(name, `"`); is {
 		return strings.ReplaceAll(strings.TrimSuffix(quoted, `"`), `""`, `"`)
 	}

@@ -37,6 +37,8 @@ func TestEditsOfReplayedText(t *testing.T) {
 	}{
 		{dated, false, "CREATE TABLE t (a date DEFAULT 'Tomorrow', b text DEFAULT 'now', c time DEFAULT 'now'::time)",
 			"CREATE TABLE t (a date DEFAULT '2001-03-01', b text DEFAULT 'now', c time DEFAULT '2001-02-28 10:00:00+01'::time)"},
+		{dated, false, `CREATE TABLE t (a date DEFAULT U&'\0074oday')`, "CREATE TABLE t (a date DEFAULT '2001-02-28')"},
+		{nil, true, `ALTER TABLE t ADD a int DEFAULT U&"pg_tem\0070".g()`, "ALTER TABLE t ADD a int DEFAULT NULL"},
 		{dated, false, "CREATE FUNCTION f() RETURNS date AS 'SELECT today()'", ""},
 		{nil, false, "COMMENT ON TABLE t IS 'today'", ""},
 		{nil, false, "ALTER ROLE r PASSWORD 'today' VALID UNTIL 'yesterday'", "ALTER ROLE r PASSWORD 'today' VALID UNTIL '2001-02-27'"},

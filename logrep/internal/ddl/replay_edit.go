@@ -8,6 +8,9 @@ import (
 	"time"
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
+
+	"mtm"
+	"mtm/internal/sqltoken"
 )
 
 // This file changes the text of a replayed statement where it would mean something else here than at the origin. It goes by tokens, so
@@ -117,37 +120,38 @@ var (
 // so, or if the origin's definitions have dates and do not have the string. r may be nil.
 func (s Text) frozenMoments(now string, r *Report) (edits []Edit) {
 	day, err := time.Parse(time.DateOnly, now[:min(len(now), len(time.DateOnly))])
-	if err != nil {
+	if err != nil || r != nil && !r.hasMoments() {
 		return nil
 	}
 	values := map[string]string{"now": now, "today": day.Format(time.DateOnly),
 		"tomorrow": day.AddDate(0, 0, 1).Format(time.DateOnly), "yesterday": day.AddDate(0, 0, -1).Format(time.DateOnly)}
-	for i, tok := range s.tokens {
-		literal := s.text[tok.Start:tok.End]
-		if tok.Code != pg_query.Token_SCONST || s.word(i-1) == "as" || !momentWord.MatchString(literal) {
+	for i := range s.tokens {
+		value := s.constant(i)
+		if s.word(i-1) == "as" || strings.Contains(value, `\`) || !momentWord.MatchString(value) {
 			continue
 		}
 		typed := momentType.MatchString(s.word(i-1)) || s.word(i+1) == "::" && momentType.MatchString(s.word(i+2))
-		if r == nil && (typed || s.word(i-1) == "until") || r.hasMoments() && (typed || !r.keeps(literal)) {
-			edits = append(edits, Edit{i, i, momentWord.ReplaceAllStringFunc(literal, func(w string) string { return values[strings.ToLower(w)] })})
+		if typed || r == nil && s.word(i-1) == "until" || r != nil && !r.keeps(value) {
+			frozen := momentWord.ReplaceAllStringFunc(value, func(w string) string { return values[strings.ToLower(w)] })
+			edits = append(edits, Edit{i, i, mtm.QuoteLiteral(frozen)})
 		}
 	}
 	return edits
 }
 
-// hasMoments reports whether the origin's definitions have a constant date or time. r may be nil.
+// hasMoments reports whether the origin's definitions have a constant date or time.
 func (r *Report) hasMoments() bool {
-	return r != nil && slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool { return printedConstant.MatchString(p.Printed) })
+	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool { return printedConstant.MatchString(p.Printed) })
 }
 
 // keeps reports whether the origin's definitions still have the words of a string constant. They may be quoted, spaced and ordered in
 // another way, as arrays and JSON are.
-func (r *Report) keeps(literal string) bool {
-	want := wordsOf(literal)
+func (r *Report) keeps(value string) bool {
+	want := wordsOf(value)
 	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool {
 		printed := ScanText(p.Printed, false)
-		for i, tok := range printed.tokens {
-			if tok.Code == pg_query.Token_SCONST && slices.Equal(wordsOf(printed.word(i)), want) {
+		for i := range printed.tokens {
+			if slices.Equal(wordsOf(printed.constant(i)), want) {
 				return true
 			}
 		}
@@ -156,12 +160,23 @@ func (r *Report) keeps(literal string) bool {
 	})
 }
 
-// quoting is what may have letters in a string constant, and is not part of its value.
-var quoting = regexp.MustCompile(`^e'|^\$\w*\$|\$\w*\$$|\\[bfnrt]`)
+// constant is the value of token i if that is a string constant, and else empty.
+func (s Text) constant(i int) string {
+	tok := s.tokens[i]
+	if tok.Code != pg_query.Token_SCONST && tok.Code != pg_query.Token_USCONST || s.word(i+1) == "uescape" {
+		return ""
+	}
+	literal := s.text[tok.Start:tok.End]
+	if strings.HasPrefix(literal, "'") && strings.Contains(literal, `\`) { // it may have been lexed with escapes, and be several tokens without
+		return ""
+	}
+	value, _ := sqltoken.Unquote(literal)
+	return value
+}
 
-// wordsOf is the sorted set of the words in a string constant.
-func wordsOf(literal string) []string {
-	words := strings.FieldsFunc(quoting.ReplaceAllString(strings.ToLower(literal), " "), func(c rune) bool { return c < 'a' || c > 'z' })
+// wordsOf is the sorted set of the words in a text.
+func wordsOf(text string) []string {
+	words := strings.FieldsFunc(strings.ToLower(text), func(c rune) bool { return c < 'a' || c > 'z' })
 	slices.Sort(words)
 	return slices.Compact(words)
 }
