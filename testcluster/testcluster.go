@@ -52,6 +52,8 @@ var mtmd = sync.OnceValues(func() (string, error) {
 // Start makes a cluster, waits until all its nodes are online, and arranges its end with that of the test. Without
 // PostgreSQL on the machine the test is skipped, but in CI (CI set in the environment) it fails. So it does after 15 minutes, or shortly before
 // go test's timeout, and tells who waits for whom; not with -timeout 0.
+//
+// The cluster has a history (Options.Aged), unless Options.Newborn says why not, or it has spare WAL for a measurement.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if text := os.Getenv("MTM_PG_BINS"); text != "" && len(o.PgBins) == 0 {
@@ -70,7 +72,7 @@ func Start(t testing.TB, o Options) *Cluster {
 		}
 		o.Mtmd = path
 	}
-	o.DieWithParent = true
+	o.DieWithParent, o.Aged = true, o.Newborn == "" && o.SpareWAL == 0
 	// Not t.TempDir: the user postgres must be able to enter it, and a path of a socket must stay short.
 	dir, err := os.MkdirTemp(parentDir(o), "mtm-")
 	if err != nil {

@@ -30,6 +30,10 @@ type Cluster struct {
 // Start makes a cluster in dir, which must be empty or absent, and returns when all its nodes are online. If anything
 // fails, what was started is stopped, and the files are left for inspection.
 func Start(ctx context.Context, dir string, opts Options) (*Cluster, error) {
+	return start(ctx, dir, opts, true)
+}
+
+func start(ctx context.Context, dir string, opts Options, mayUseImage bool) (*Cluster, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
 		return nil, err
@@ -52,7 +56,7 @@ func Start(ctx context.Context, dir string, opts Options) (*Cluster, error) {
 	if err := c.plan(ctx); err != nil {
 		return nil, err
 	}
-	if err := c.startAll(ctx); err != nil {
+	if err := c.startAll(ctx, mayUseImage && opts.usesImage()); err != nil {
 		return nil, errors.Join(err, c.killAll(context.WithoutCancel(ctx)))
 	}
 	return c, nil
@@ -219,18 +223,16 @@ func (c *Cluster) planProxy(take func() int) {
 func linkName(from, to int) string { return fmt.Sprintf("%d-%d", from, to) }
 
 // startAll brings up what plan decided.
-func (c *Cluster) startAll(ctx context.Context) error {
+func (c *Cluster) startAll(ctx context.Context, fromImage bool) error {
 	o := c.opts
 	o.Progress("starting %d PostgreSQL (%s) in %s", len(c.st.Nodes), c.versions(), c.dir)
-	err := c.forEach(func(n *node) error {
-		if err := n.initdb(ctx, o, c.cred); err != nil {
-			return err
-		}
-		if err := n.startPostgres(ctx, c.cred, o.DieWithParent); err != nil {
-			return err
-		}
-		return n.createDatabase(ctx, o.Database)
-	})
+	startServers, form := c.startNewServers, c.Init
+	if fromImage {
+		startServers, form = c.startImageServers, c.resumeImage
+	} else if o.endsWithCopy() {
+		form = c.initWithCopy
+	}
+	err := startServers(ctx)
 	if err = errors.Join(err, c.st.save(c.dir)); err != nil || o.PostgresOnly {
 		return err
 	}
@@ -254,14 +256,23 @@ func (c *Cluster) startAll(ctx context.Context) error {
 		return err
 	}
 	o.Progress("initializing the cluster")
-	form := c.Init
-	if o.endsWithCopy() {
-		form = c.initWithCopy
-	}
 	if err := form(ctx); err != nil {
 		return err
 	}
 	return c.WaitStatus(ctx, "online", c.IDs()...)
+}
+
+func (c *Cluster) startNewServers(ctx context.Context) error {
+	o := c.opts
+	return c.forEach(func(n *node) error {
+		if err := n.initdb(ctx, o, c.cred); err != nil {
+			return err
+		}
+		if err := n.startPostgres(ctx, c.cred, o.DieWithParent); err != nil {
+			return err
+		}
+		return n.createDatabase(ctx, o.Database)
+	})
 }
 
 // forEach does f for all nodes at once.

@@ -17,8 +17,8 @@ import (
 
 // This file gives a cluster a history (Options.Aged): new servers are alike in ways that those in use are not.
 
-// agedSettings are those of all sessions. A time that is printed with them does not read back the same: IST is also Israel's.
-var agedSettings = []string{"timezone=Asia/Kolkata", "datestyle=SQL, DMY"}
+// agedSettings are those of all sessions. A time that is printed with them does not read back the same: PST is also California's.
+var agedSettings = []string{"timezone=Asia/Manila", "datestyle=SQL, DMY"}
 
 // agedXID is in a later epoch, and negative as an int32.
 const agedXID = 1<<32 + 3<<30

@@ -42,6 +42,8 @@ type Options struct {
 	// timeline, and the time zone and date style are not the defaults. Without NoInit and Referee, the last node is a copy of the first,
 	// made from the tables of schema aged, which have dropped, added and inherited columns.
 	Aged bool
+	// Newborn is the reason why a test needs a cluster without a history. Without one, testcluster.Start sets Aged.
+	Newborn string
 
 	// ProxyCommand runs the fault proxy as a process of its own ("--dir DIR" is appended); empty runs it in this one.
 	ProxyCommand []string

@@ -39,6 +39,11 @@ func (n *node) initdb(ctx context.Context, o Options, cred *syscall.Credential) 
 	if err := n.makeDataDir(ctx, o, cred); err != nil {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
+	return n.configure(o, cred)
+}
+
+// configure adds the settings and rules of o to the data directory of n.
+func (n *node) configure(o Options, cred *syscall.Credential) error {
 	if err := appendFile(filepath.Join(n.PgData, "postgresql.conf"), n.pgConf(o.Settings)); err != nil {
 		return err
 	}

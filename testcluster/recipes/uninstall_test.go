@@ -32,10 +32,10 @@ func (m *recipe) ask(where, sql string) string {
 
 var dumpKey = regexp.MustCompile(`(?m)^\\(un)?restrict .*$`)
 
-// definitions is the output of pg_dump -s.
+// definitions is the output of pg_dump -s, without the tables that the cluster has started with.
 func (m *recipe) definitions(where string) string {
 	m.t.Helper()
-	m.sh("pg_dump -s -f definitions.sql " + where)
+	m.sh("pg_dump -s -N aged -f definitions.sql " + where)
 	return dumpKey.ReplaceAllString(m.file("definitions.sql"), "")
 }
 
@@ -181,7 +181,7 @@ func TestUninstallFirstRelease(t *testing.T) {
 	t.Parallel()
 	release, err := testcluster.BuildRelease(t.Context(), testcluster.FirstRelease)
 	require.NoError(t, err)
-	c := startShop(t, testcluster.Options{Nodes: 2, Mtmd: filepath.Join(release, "mtmd")})
+	c := startShop(t, testcluster.Options{Nodes: 2, Mtmd: filepath.Join(release, "mtmd"), Newborn: "a copy of that release has another order of columns"})
 	m := openShell(t, c)
 	const ddl = `CREATE TABLE t (id serial PRIMARY KEY); CREATE TABLE keyless (a int UNIQUE DEFERRABLE); CREATE SEQUENCE down INCREMENT -2 MINVALUE -999 CYCLE;
 		SET mtm.sequence_mode = block; CREATE TABLE dense (id serial); SET mtm.sequence_mode = monotonic; CREATE TABLE ascending (id serial);`

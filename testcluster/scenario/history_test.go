@@ -28,7 +28,7 @@ func hasHistory(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, []string{"1", "2", "1"}, each("SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 8, 1)"))
 	require.Equal(t, []string{"1", "2", "3"}, each("SELECT ('aged.parent'::regclass::int / 100000)::text"))
 	require.Equal(t, []string{"3", "3", "2"}, each("SELECT attnum::text FROM pg_attribute WHERE attrelid = 'aged.parent'::regclass AND attname = 'kept'"))
-	require.Equal(t, "01/02/2000 05:30:00 IST", each("SELECT '2000-02-01 00:00+00'::timestamptz::text")[0])
+	require.Equal(t, "01/02/2000 08:00:00 PST", each("SELECT '2000-02-01 00:00+00'::timestamptz::text")[0])
 }
 
 // leaderSession waits for a session through n.
@@ -56,7 +56,7 @@ func switchOver(t *testing.T, c *testcluster.Cluster, to int) {
 func TestNodeOfAnEarlierEpoch(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Aged: true, NoProxy: true, Nodes: 2, Referee: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, Referee: true})
 	old, young := c.Node(1), c.Node(2)
 	const write = "INSERT INTO written DEFAULT VALUES RETURNING xid::text::int8"
 	operate(t, c, "route", "leader")
@@ -105,7 +105,7 @@ func TestNodeOfAnEarlierEpoch(t *testing.T) {
 // TestCopyStartsInItsDonorsEpoch by itself in a dev cluster. For another server, add-node and setup tell how.
 func TestCopyStartsInItsDonorsEpoch(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Aged: true, NoProxy: true, Nodes: 2, NoInit: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Nodes: 2, NoInit: true})
 	const next = 7<<32 + 4_000_000_000
 	donor := c.Node(1)
 	donor.Stop()
@@ -135,7 +135,7 @@ const unloggedTables = `CREATE UNLOGGED TABLE login (id int PRIMARY KEY); CREATE
 
 func TestUnloggedRowsLastForOneTerm(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Aged: true, NoProxy: true, Route: schema.RouteLeader, AllDatabases: true})
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Route: schema.RouteLeader, AllDatabases: true})
 	switchOver(t, c, 1)
 	first, shop, apart := c.Node(1), c.In("shop").Node(1), c.In("apart").Node(1)
 	execAll(t, first.Connect(), "CREATE DATABASE shop", "CREATE DATABASE apart", "ALTER DATABASE apart SET mtm.route = local")

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,9 +20,9 @@ func TestALostSlotIsMadeAgain(t *testing.T) {
 	n.FreezeMtmd() // it would read the slot again
 	execSQL(t, pg, "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots")
 	execSQL(t, pg, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
-	execSQL(t, pg, "BEGIN READ WRITE; INSERT INTO lost VALUES (1); PREPARE TRANSACTION 'mtm-1-1-1000'")
-	n.KillMtmd()
 	generation := c.Node(2).Status().GenNum
+	execSQL(t, pg, fmt.Sprintf("BEGIN READ WRITE; INSERT INTO lost VALUES (1); PREPARE TRANSACTION 'mtm-1-%d-1000'", generation))
+	n.KillMtmd()
 	n.StartMtmd()
 	c.WaitOnline()
 	require.Equal(t, generation, n.Status().GenNum)

@@ -37,6 +37,7 @@ func runParts(t *testing.T, c *testcluster.Cluster, parts []clusterPart) {
 func TestOneCluster(t *testing.T) {
 	t.Parallel()
 	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), []clusterPart{
+		{"the nodes have a history", hasHistory},
 		{"what one node commits the others read at once", committedIsRead},
 		{"the COMMIT of what is held open fails", openCommitFails},
 		{"the COMMIT of what is held open waits", openCommitWaits},
@@ -373,7 +374,7 @@ func settingsOfDDL(t *testing.T, c *testcluster.Cluster) {
 		rows := one[string](t, db, "SELECT concat(t, r) FROM meant.rows_"+role)
 		require.Contains(t, rows, "it's")
 		want := one[string](t, c.Node(1+i).Connect(), state)
-		require.Contains(t, want, "nested_"+role+" '2020-02-01'::date")
+		require.Contains(t, want, "nested_"+role+" '"+one[string](t, c.Node(1).Connect(), "SELECT date '2020-02-01'::text")+"'::date")
 		require.Contains(t, want, "nested_"+role+` 'a\b it''s'::text`)
 		for _, n := range c.Nodes() {
 			require.Equal(t, want, one[string](t, n.Connect(), state), "node %d", n.ID)
@@ -387,7 +388,7 @@ func settingsOfDDL(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), "CREATE TABLE meant.zone (at timestamptz DEFAULT '2020-06-01 12:00')")
 	for _, n := range c.Nodes() {
 		db := n.Connect()
-		execSQL(t, db, "SET timezone = 'UTC'")
+		execSQL(t, db, "SET timezone = 'UTC'; SET DateStyle = ISO")
 		require.Contains(t, one[string](t, db, state), "2020-06-01 06:30:00+00", "node %d", n.ID)
 	}
 	execAll(t, admin, "ALTER SYSTEM RESET timezone", "SELECT pg_reload_conf()")
