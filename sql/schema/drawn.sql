@@ -69,7 +69,9 @@ DECLARE
     evident CONSTANT boolean := news AND place.spare = 0 AND current_setting('mtm.sets', true) = 'named';
 BEGIN
     IF news AND (CASE WHEN s.mode = 'block' THEN evident AND NOT (SELECT open FROM mtm.blocks WHERE seqid = s.seqid)
-        WHEN place.called THEN evident OR s.mode NOT IN ('ascending', 'dense') ELSE place.last <> s.set_start OR evident AND s.mode = 'dense' END) THEN
+        WHEN place.called THEN evident OR s.mode NOT IN ('ascending', 'dense')
+        WHEN place.last <> s.set_start THEN true -- the start may be where it was set to, unless CREATE or a restart has given it a new file
+        ELSE evident OR current_setting('mtm.sets', true) = 'maybe' AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid) END) THEN
         PERFORM mtm.say_position(s.seqid, place.last, place.called);
     END IF;
     PERFORM mtm.append_setting('mtm.set_back', format('(%s)', s.seqid)) WHERE evident AND s.mode = 'dense' AND NOT s.stepped;

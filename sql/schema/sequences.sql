@@ -124,8 +124,12 @@ BEGIN
         RETURN NULL;
     ELSIF place.called THEN
         target := CASE WHEN target = place.last OR s.set_increment = s.user_increment THEN target ELSE mtm.own_value(s, place.last::numeric + s.user_increment) END;
+        IF target <> place.last AND target = s.set_start AND (s.mode = 'dense' OR s.user_increment <> old.user_increment) THEN
+            RETURN target + s.set_increment; -- at its start it would look unused
+        END IF;
         RETURN CASE WHEN target <> place.last AND target BETWEEN s.set_min AND s.set_max THEN target END;
-    ELSIF place.last = s.user_start OR place.last = old.set_start AND s.user_start = old.user_start THEN -- it has given nothing
+    ELSIF place.last = s.user_start OR place.last = old.set_start AND s.user_start = old.user_start
+        AND (old.mode IN ('off', 'dense') OR (s.set_start::numeric - place.last) * s.set_increment >= 0) THEN -- it has given nothing
         target := s.set_start;
     ELSIF s.stepped AND s.user_increment <> old.user_increment AND place.last = mtm.own_value(old, place.last) THEN
         target := mtm.own_value(s, place.last::numeric + s.user_increment); -- it may have been moved here from a value just before

@@ -58,6 +58,15 @@ func TestAlteredIncrementKeepsValuesApart(t *testing.T) {
 	}
 }
 
+func TestAlteredIncrementNeverGoesBack(t *testing.T) {
+	conn := newNode(t, 2) // with an increment of 50 it starts at 562
+	for _, mode := range []string{"ascending", "dense"} {
+		mustExec(t, conn, `SET mtm.sequence_mode = `+mode+`; DROP SEQUENCE IF EXISTS s; CREATE SEQUENCE s; SELECT setval('s', 18);
+			ALTER SEQUENCE s INCREMENT 50; ALTER SEQUENCE s INCREMENT 1`)
+		require.Equal(t, []string{"t"}, query(t, conn, `SELECT nextval('s') > 18`), mode)
+	}
+}
+
 // Version 7 left the nodes one value apart when the increment grew.
 func TestUpgradeDerivesSequencesAgain(t *testing.T) {
 	c := newCluster(t)

@@ -22,6 +22,8 @@ func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
 	t.Helper()
 	for _, mode := range []string{"ascending", "step", "monotonic", "block"} {
 		execAll(t, sessions[0], "SET mtm.sequence_mode = "+mode, importSchema, "RESET mtm.sequence_mode")
+		execSQL(t, sessions[2], "SELECT resync(3, false)") // where that node starts anyway
+		require.GreaterOrEqual(t, one[int](t, sessions[0], newImported), 3, mode)
 		for i, form := range []string{
 			"SELECT resync(%d, true)", "SELECT resync(%d + 1, false)", "SELECT resync(%d + 16, false)", "INSERT INTO imports VALUES (%d)",
 			"SELECT resync(%d, true), nextval('imported_id_seq')", "SELECT resync(%d + 1, true), nextval('imported_id_seq')",
