@@ -104,7 +104,10 @@ BEGIN
         PERFORM mtm.watch_settings(tgrelid) FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid)
         WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings')
             AND NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE schema_name IN ('mtm', 'pg_temp'));
-    ELSE
+    ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands(), LATERAL (SELECT * FROM pg_class WHERE oid = objid OFFSET 0) c -- most tables plainly need none
+        WHERE relhastriggers AND tg_tag = 'ALTER TABLE' OR relhassubclass OR relispartition OR tg_tag = 'ALTER INDEX'
+            OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = objid AND attnum > 0 AND attgenerated <> '' OFFSET 0)
+            OR EXISTS (SELECT FROM pg_index WHERE (indrelid = objid OR indexrelid = objid) AND (coalesce(indexprs, indpred) IS NOT NULL OR 16384 <= ANY (indclass)) OFFSET 0)) THEN
         PERFORM mtm.watch_settings(rel) FROM (WITH RECURSIVE family (rel) AS (
             SELECT coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = objid), objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass
             UNION SELECT inhrelid FROM family, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = rel OFFSET 0) i) TABLE family) f;
