@@ -62,6 +62,9 @@ func (f Faults) None() bool { return f.Lost == 0 && f.Duplicates == 0 }
 
 // Probe computes the keys of rows under settings, and looks them up. Where several indexes could answer, the planner chooses.
 func (p *Prober) Probe(ctx context.Context, s Subject, rows Rows, settings Settings) (f Faults, err error) {
+	if s, err = p.withCondition(ctx, s); err != nil {
+		return f, err
+	}
 	text, err := p.read(ctx, s, settings, s.probeSQL(rows))
 	if err == nil {
 		err = json.Unmarshal([]byte(text), &f)
@@ -70,6 +73,14 @@ func (p *Prober) Probe(ctx context.Context, s Subject, rows Rows, settings Setti
 		return Faults{}, fmt.Errorf("%q are no addresses of rows", f.At)
 	}
 	return f, err
+}
+
+// withCondition adds that of a partition. Printing it evaluates the constant parts of the key, so Subjects must not.
+func (p *Prober) withCondition(ctx context.Context, s Subject) (_ Subject, err error) {
+	if s.IsPartition() {
+		s.Condition, err = p.read(ctx, s, nil, "SELECT coalesce(pg_get_partition_constraintdef("+mtm.QuoteLiteral(s.Table)+"::regclass), 'true')")
+	}
+	return s, err
 }
 
 // Amcheck gives what the extension amcheck finds wrong with a B-tree; nothing if that is not installed, or the session is no superuser's.

@@ -71,6 +71,10 @@ func (p *Prober) DependsOnSettings(ctx context.Context, s Subject, rows Rows, us
 	if !s.Computed {
 		return false
 	}
+	s, err := p.withCondition(ctx, s)
+	if err != nil {
+		return true
+	}
 	first, err := p.read(ctx, s, usual, s.valuesSQL(rows))
 	return err != nil || p.readsOwnSettings(ctx, s) || slices.ContainsFunc(extremes, func(extreme Settings) bool {
 		other, err := p.read(ctx, s, usual.with(extreme), s.valuesSQL(rows))

@@ -27,7 +27,7 @@ type Subject struct {
 	Method     string // "btree"; empty: it is a partition
 	Unique     bool
 	Computed   bool     // it has expressions, which may depend on settings
-	Condition  string   // that its rows meet
+	Condition  string   // that the rows of an index meet
 	Keys       []string // expressions
 	Collations []string // a COLLATE clause for each key, or empty
 	Operators  []string // the equality of each key; none: the index cannot be asked for a key

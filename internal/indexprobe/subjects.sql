@@ -5,7 +5,7 @@ WITH tables AS (
     WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND relispopulated AND nspname NOT IN ('information_schema', 'mtm') AND NOT starts_with(nspname, 'pg_')
 ), subjects AS (
     SELECT format('%I.%I', nspname, c.relname) AS name, t.name AS rel, t.relowner, pg_relation_size(t.oid) AS bytes, amname::text, indisunique,
-        num_nonnulls(indexprs, indpred) > 0, coalesce(pg_get_expr(indpred, indrelid), 'true') AS condition, k.keys, k.collations,
+        num_nonnulls(indexprs, indpred) > 0, coalesce(pg_get_expr(indpred, indrelid), 'true'), k.keys, k.collations,
         -- The planner passes over an index that is newer than the oldest transaction, if it was built over updated rows.
         CASE WHEN k.complete AND NOT (indcheckxmin AND age(i.xmin) <= age(pg_snapshot_xmin(pg_current_snapshot())::xid)) THEN k.operators END
     FROM tables t JOIN pg_index i ON indrelid = t.oid JOIN pg_class c ON c.oid = indexrelid JOIN pg_am m ON m.oid = c.relam, LATERAL (
@@ -24,7 +24,7 @@ WITH tables AS (
     UNION ALL
     SELECT name, name, relowner, pg_relation_size(oid), '', false,
         EXISTS (SELECT FROM pg_partition_ancestors(oid) JOIN pg_partitioned_table ON partrelid = relid WHERE partexprs IS NOT NULL),
-        pg_get_partition_constraintdef(oid), NULL, NULL, NULL
+        '', NULL, NULL, NULL
     FROM tables WHERE relispartition
 )
-SELECT * FROM subjects WHERE $1::text IN ('', name) AND bytes > 0 AND condition IS NOT NULL ORDER BY bytes, name
+SELECT * FROM subjects WHERE $1::text IN ('', name) AND bytes > 0 ORDER BY bytes, name

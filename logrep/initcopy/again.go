@@ -31,7 +31,7 @@ const buckets = 1 << 16
 
 // rows describes the rows of p's table. Its digests are wide: a bucket that compares equal is never copied again.
 func (p Piece) rows() rowdigest.Rows {
-	return rowdigest.Rows{Row: rowdigest.TextOf(p.allColumns()), Buckets: buckets, Wide: true}
+	return rowdigest.Rows{Row: rowdigest.TextOf(p.values()), Buckets: buckets, Wide: true}
 }
 
 func (p Piece) digestQuery() tableQuery {

@@ -1,6 +1,7 @@
 package initcopy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -113,6 +114,39 @@ func rebuildEarly(ctx context.Context, conn *pgx.Conn, d Description) error {
 	}
 	return nil
 }
+
+// valuesSQL gives Generated and Values of the tables that have either. A regclass or the like whose object was dropped prints as a number, which
+// may be another object's in the copy. So it gets its highest bit set, as when it is replicated.
+const valuesSQL = `WITH RECURSIVE naming (type, depth) AS (
+	SELECT oid, 0 FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
+	UNION SELECT t.oid, depth + (type <> typbasetype)::int FROM pg_type t JOIN naming ON type IN (typbasetype, typelem)
+)
+SELECT attrelid::regclass::text, coalesce(string_agg(quote_ident(attname), ', ' ORDER BY attnum) FILTER (WHERE attgenerated = 's'), ''),
+	CASE WHEN count(type) = 0 THEN '' ELSE string_agg(CASE depth WHEN 0 THEN format(one, attname)
+		WHEN 1 THEN format('CASE WHEN array_ndims(%1$I) = 1 AND array_lower(%1$I, 1) = 1 THEN ARRAY(SELECT %2$s FROM unnest(%1$I) e)::text ELSE %1$I::text END',
+			attname, format(one, 'e'))
+		ELSE quote_ident(attname) END, ', ' ORDER BY attgenerated, attnum) END
+FROM pg_attribute LEFT JOIN naming ON type = atttypid,
+	(VALUES ('CASE WHEN %1$I::text = %1$I::oid::text AND %1$I::oid::int8 >= 16384 THEN (%1$I::oid::int8 | 2147483648)::text ELSE %1$I::text END')) f (one)
+WHERE attrelid >= 16384 AND attnum > 0 AND NOT attisdropped AND attgenerated IN ('', 's') GROUP BY attrelid HAVING count(type) > 0 OR bool_or(attgenerated = 's')`
+
+// readValues follows readTables.
+func readValues(ctx context.Context, conn *pgx.Conn, d *Description) error {
+	special := map[string]Piece{}
+	err := each(ctx, conn, valuesSQL, func(rows pgx.Rows) error {
+		var p Piece
+		err := rows.Scan(&p.Table, &p.Generated, &p.Values)
+		special[p.Table] = p
+		return err
+	})
+	for i, p := range d.Pieces {
+		d.Pieces[i].Generated, d.Pieces[i].Values = special[p.Table].Generated, special[p.Table].Values
+	}
+	return err
+}
+
+// values is the select list for allColumns.
+func (p Piece) values() string { return cmp.Or(p.Values, p.allColumns()) }
 
 // allColumns are those whose values travel.
 func (p Piece) allColumns() string {

@@ -80,6 +80,7 @@ type Piece struct {
 	View    bool    // a materialized view
 
 	Generated string `json:",omitempty"` // the stored generated columns, like Columns; an older release neither tells nor asks for them
+	Values    string `json:",omitempty"` // the select list that gives Columns and Generated, unless that is their names
 }
 
 // WithoutRows leaves the rows of these tables out.
@@ -113,7 +114,7 @@ const piecePages = 16384
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 	steps := []func(context.Context, *pgx.Conn, *Description) error{
-		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readSequences,
+		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readValues, readSequences,
 	}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {
@@ -239,17 +240,6 @@ UNION ALL ` + largeTablesSQL + `
 ORDER BY 6 DESC`
 
 func readTables(ctx context.Context, conn *pgx.Conn, d *Description) error {
-	generated := map[string]string{}
-	err := each(ctx, conn, `SELECT attrelid::regclass::text, string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
-		WHERE attgenerated = 's' AND NOT attisdropped GROUP BY attrelid`, func(rows pgx.Rows) error {
-		var table, columns string
-		err := rows.Scan(&table, &columns)
-		generated[table] = columns
-		return err
-	})
-	if err != nil {
-		return err
-	}
 	return each(ctx, conn, tablesSQL, func(rows pgx.Rows) error {
 		var p Piece
 		var heap, all int64
@@ -257,7 +247,6 @@ func readTables(ctx context.Context, conn *pgx.Conn, d *Description) error {
 			return err
 		}
 		d.Bytes += all
-		p.Generated = generated[p.Table]
 		pages := heap / 8192
 		p.Of = int(max(1, (pages+piecePages-1)/piecePages))
 		for from := int64(0); from == 0 || from < pages; from += piecePages {

@@ -100,6 +100,7 @@ func TestACopyDerivesWhatItsDonorHas(t *testing.T) {
 		CREATE TABLE one PARTITION OF parted FOR VALUES IN ('2020-01-02'); CREATE TABLE rest PARTITION OF parted DEFAULT; INSERT INTO parted (at) TABLE hours;
 		CREATE TABLE mixed AS TABLE hours; CREATE INDEX ON mixed (day_of(at)); INSERT INTO mixed SELECT at FROM hours, generate_series(1, 5);
 		SET TimeZone = 'America/Denver'; INSERT INTO parted (at) TABLE hours; INSERT INTO mixed TABLE hours;
+		CREATE TABLE gone (); CREATE DOMAIN rels AS regclass[]; CREATE TABLE registry AS SELECT 'gone'::regclass AS r, '{gone,one,NULL}'::rels AS e; DROP TABLE gone;
 		CREATE MATERIALIZED VIEW by_session AS TABLE hours; CREATE INDEX ON by_session (day_of(at))`)
 	src, d := p.open(p.source.PgURL())
 	require.Len(t, d.Indexes, 5)
@@ -114,6 +115,7 @@ func TestACopyDerivesWhatItsDonorHas(t *testing.T) {
 		p.requireSame("SELECT at FROM " + table + " WHERE day_of(at) = '2020-01-02'")
 	}
 	p.requireSame("SELECT at FROM by_owner WHERE ARRAY[day_of(at)] @> '{2020-01-02}'")
+	require.Equal(t, "t t {one,NULL}", p.text(p.dest, "SELECT concat_ws(' ', r::oid::int8 > 2 ^ 31, e[1] = r, e[2:]) FROM registry"))
 	p.requireSame("SELECT tableoid::regclass, * FROM parted")
 	p.requireSame("SELECT relname, relispartition, attgenerated FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE attname = 'day'")
 }

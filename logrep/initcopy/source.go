@@ -276,7 +276,7 @@ func (p Piece) query() tableQuery {
 	if p.Table == rowdigest.ObjectsTable {
 		return tableQuery{table: p.Table, columns: rowdigest.ObjectList(), rest: " t" + where}
 	}
-	return tableQuery{table: p.Table, columns: p.allColumns(), rest: where, whole: where == "" && p.Generated == "" && p.Columns != "" && !p.View}
+	return tableQuery{table: p.Table, columns: p.values(), rest: where, whole: where == "" && p.values() == p.Columns && p.Columns != "" && !p.View}
 }
 
 // Close ends the copy.
