@@ -85,7 +85,7 @@ BEGIN
     IF args IS NOT DISTINCT FROM (SELECT CASE tgenabled WHEN 'A' THEN tgargs ELSE '' END FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc) THEN
         RETURN;
     END IF;
-    UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- one maker at a time; and sessions look again
+    UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- one maker at a time
     DELETE FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc RETURNING oid INTO id;
     DELETE FROM pg_depend WHERE classid = 'pg_trigger'::regclass AND objid = id;
     IF args IS NOT NULL THEN -- BEFORE INSERT OR UPDATE OR DELETE FOR EACH ROW, after the user's triggers
@@ -94,6 +94,7 @@ BEGIN
         INSERT INTO pg_depend VALUES ('pg_trigger'::regclass, id, 0, 'pg_class'::regclass, rel, 0, 'a'),
             ('pg_trigger'::regclass, id, 0, 'pg_proc'::regclass, 'mtm.tell_settings'::regproc, 0, 'n');
     END IF;
+    UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- last: a table that is new or rewritten is read again at once
 END $$;
 
 -- Looks at the tables that a command has touched, or at all that have the trigger if it does not name them.

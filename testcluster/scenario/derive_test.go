@@ -45,13 +45,19 @@ func derivedAlike(t *testing.T, c *testcluster.Cluster) {
 	require.NoError(t, <-built)
 	everywhere(2, "sale"+indexed)
 
-	execAll(t, db, "ALTER TABLE sale ADD day text GENERATED ALWAYS AS (day_of(at)) STORED",
-		"BEGIN", "INSERT INTO sale VALUES (3)", "PREPARE TRANSACTION 'sale'", "COMMIT PREPARED 'sale'",
+	execAll(t, db, "BEGIN", "ALTER TABLE sale ADD day text GENERATED ALWAYS AS (day_of(at)) STORED",
+		"INSERT INTO sale VALUES (3)", "PREPARE TRANSACTION 'sale'", "COMMIT PREPARED 'sale'",
 		"BEGIN", "CREATE TEMP TABLE held () ON COMMIT DROP", "INSERT INTO sale VALUES (4)", "COMMIT",
 		"INSERT INTO sale SELECT generate_series(7, 2000)", "BEGIN ISOLATION LEVEL SERIALIZABLE", "INSERT INTO sale VALUES (5)")
 	execAll(t, other, "BEGIN ISOLATION LEVEL SERIALIZABLE", "INSERT INTO sale VALUES (6)", "COMMIT")
 	execSQL(t, db, "COMMIT")
 	everywhere(2000, "sale"+indexed+" AND day = 'a02'")
+
+	execAll(t, db, "CREATE TABLE altered AS SELECT at FROM sale WHERE id = 1", "BEGIN",
+		"ALTER TABLE altered ADD day text GENERATED ALWAYS AS (day_of(at)) STORED", "INSERT INTO altered SELECT at FROM altered",
+		"CREATE TABLE made (at timestamptz)", "CREATE INDEX ON made (day_of(at))", "INSERT INTO made SELECT at FROM altered", "COMMIT")
+	everywhere(2, "altered WHERE day = 'a02'")
+	everywhere(2, "made"+indexed)
 
 	execAll(t, db, "DELETE FROM sale WHERE id > 300", "CREATE MATERIALIZED VIEW sales AS SELECT at FROM sale", "CREATE INDEX ON sales (day_of(at))",
 		"REFRESH MATERIALIZED VIEW sales", "SET shop.tenant = 'b'", "ALTER TABLE sale ADD luck float8 DEFAULT random()")
