@@ -68,7 +68,7 @@ func (n *node) age(ctx context.Context, dir string, h history, cred *syscall.Cre
 	if err := run("pg_resetwal", "--next-oid", strconv.Itoa(int(h.nextOID)), "-D", dir); err != nil || !h.recovered {
 		return err
 	}
-	start := []string{"--single", "-F", "-D", dir, "-c", "restore_command=false", "template1"}
+	start := []string{"--single", "-F", "-D", dir, "-c", "restore_command=false", "-c", "hot_standby=off", "template1"}
 	if err := run("postgres", start...); err != nil { // recovery refuses the wal_level that pg_resetwal records
 		return err
 	}
