@@ -6,6 +6,7 @@
 --   like       it may copy a temporary table, or a hidden index
 --   full       REPLICA IDENTITY FULL, which changes no catalog if the table has mtm's
 --   casts      no USING computes a column's new values
+-- The gateway adds the names of the application's settings that the session has set. Each has a dot.
 CREATE OR REPLACE FUNCTION mtm.has_clause(clause text) RETURNS boolean LANGUAGE sql STABLE
 RETURN coalesce(clause = ANY (string_to_array(CASE WHEN current_setting('mtm.ddl_replay', true) = 'on' AND (mtm.state()).words IS NULL
     THEN current_setting('mtm.replayed_clauses', true) ELSE (mtm.state()).words END, ' ')), false);

@@ -50,8 +50,8 @@ BEGIN
     RETURN n;
 END $$;
 
--- The settings that a statement or a function may read by name. PostgreSQL does not list the ones that an application made up, so each word
--- of the statement is tried, and all that functions have between quotes. Only those travel that any role may set.
+-- The settings that a statement or a function may read by name. PostgreSQL does not list the ones that an application made up, so these are
+-- tried: each word of sent, the roles' and databases' own, and all that functions have between quotes. Only those travel that any role may set.
 CREATE OR REPLACE FUNCTION mtm.named_settings(sent text, runs_code boolean DEFAULT true) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
@@ -61,14 +61,16 @@ BEGIN
         RETURN NULL;
     END IF;
     names := ARRAY(SELECT DISTINCT lower(n COLLATE "C") FROM (SELECT regexp_split_to_table(sent, E'[\\s''"$]+')
-        UNION ALL SELECT string_to_table(replace(body, '$', ''''), '''') FROM pg_proc p, coalesce(nullif(p.prosrc, ''), pg_get_function_sqlbody(p.oid)) body
+        UNION ALL SELECT name FROM pg_db_role_setting, unnest(setconfig) entry, split_part(entry, '=', 1) name WHERE strpos(name, '.') > 0
+        UNION ALL SELECT string_to_table(replace(body, '$', ''''), '''') FROM pg_proc p, -- to print a parsed body locks its tables
+            coalesce(CASE WHEN p.prosqlbody::text NOT LIKE '% :relid %' AND p.prosqlbody::text ~ ':funcid (2077|3294) ' THEN pg_get_function_sqlbody(p.oid) END, p.prosrc) body
         WHERE runs_code AND p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace AND lower(body COLLATE "C") LIKE ANY ('{%current_setting%,%u&%}')) words (n)
-        WHERE current_setting(n, true) IS NOT NULL);
+        WHERE current_setting(n, true) IS NOT NULL AND NOT starts_with(lower(n), 'mtm.'));
     IF cardinality(names) = 0 THEN
         RETURN NULL;
     END IF;
     RETURN (SELECT jsonb_object_agg(n, current_setting(n, true)) FROM unnest(names) n LEFT JOIN pg_settings s ON lower(s.name COLLATE "C") = n
-        WHERE coalesce(s.context = 'user', strpos(n, '.') > 0 AND NOT starts_with(n, 'mtm.')));
+        WHERE coalesce(s.context = 'user', strpos(n, '.') > 0));
 END $$;
 
 -- Begins to watch a statement, and completes the message that announces it.
@@ -93,7 +95,7 @@ BEGIN
     PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
         set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
     RETURN message - 'clauses' || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
-        'named_settings', mtm.named_settings(message ->> 'text', 'code' = ANY (clauses)));
+        'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', state.words), 'code' = ANY (clauses)));
 END $$;
 
 -- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.

@@ -55,6 +55,13 @@ func (s *State) noteSettings(names ...string) {
 	}
 }
 
+// CustomSettings are the names, each with a dot and without a blank, of the settings that the session is known to have set.
+func (s *State) CustomSettings() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.saved.values)), func(name string) bool {
+		return !strings.Contains(name, ".") || strings.Contains(name, " ")
+	})
+}
+
 // restorable reports whether the values are known that the block's settings had before it.
 func (s *State) restorable() bool {
 	return !s.Block.setsUnknown && (len(s.Block.sets) == 0 || !s.saved.stale)
