@@ -81,21 +81,22 @@ BEGIN
     END IF;
 END $$;
 
--- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
+-- Waits for the transactions that use a sequence, and keeps others from it until this one ends. With new_file, a rollback undoes how it is moved.
 -- It is false, and does nothing, if a user's event trigger would fire.
-CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass, new_file boolean DEFAULT true) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_' AND starts_with(evtevent, 'ddl_command')) THEN
         RETURN false;
     END IF;
-    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
+    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s %s', seq, CASE WHEN new_file THEN 'CACHE ' || seqcache ELSE 'OWNER TO ' || relowner::regrole END))
+    FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid WHERE seqrelid = seq;
     RETURN true;
 END $$;
 
 -- The same for a client's commit, which does not wait for long.
-CREATE OR REPLACE FUNCTION mtm.try_lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
+CREATE OR REPLACE FUNCTION mtm.try_lock_sequence(seq regclass, new_file boolean DEFAULT true) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
 BEGIN
-    RETURN mtm.lock_sequence(seq);
+    RETURN mtm.lock_sequence(seq, new_file);
 EXCEPTION WHEN lock_not_available OR deadlock_detected OR read_only_sql_transaction THEN
     RETURN false;
 END $$;
@@ -131,7 +132,8 @@ DECLARE
     s mtm.sequences;
     last bigint;    -- with what the session has cached; NULL: it is uncalled
     sure boolean;   -- the transaction has not merely looked
-    locks boolean;
+    own_last bigint;
+    foreign_value boolean;
     shared boolean;
     positions jsonb;
 BEGIN
@@ -144,16 +146,25 @@ BEGIN
             PERFORM mtm.tell_set(s, may_lock AND standing = 'leader');
         END IF;
         BEGIN
-            locks := may_lock;
-            sure := currval(s.seqid) IS NOT NULL;
-        EXCEPTION WHEN object_not_in_prerequisite_state THEN
-            sure := 'pg_sequences'::regclass <> ALL (used); -- it has run DISCARD SEQUENCES, or left it uncalled
-            locks := locks AND mtm.may_use(s.seqid, 'USAGE, UPDATE');
+            own_last := currval(s.seqid);
+        EXCEPTION WHEN object_not_in_prerequisite_state THEN -- also after DISCARD SEQUENCES, or if it has left the sequence uncalled
+            own_last := NULL;
         END;
+        sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (used);
         shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
-        IF sure AND shared AND s.stepped AND locks AND mtm.try_lock_sequence(s.seqid) THEN -- back into its class
+        -- In these modes no commit tells how far the class's own node has counted since another transaction's setval().
+        foreign_value := sure AND sets = '' AND s.mode IN ('step', 'monotonic') AND s.stepped AND NOT cat.seqcycle AND last IS NOT NULL
+            AND (shared OR cat.seqcache > 1) AND mtm.shares_values(s, coalesce(own_last, last)) AND current_setting('transaction_read_only') = 'off';
+        IF sure AND shared AND s.stepped AND (may_lock OR foreign_value) AND (own_last IS NOT NULL OR mtm.may_use(s.seqid, 'USAGE, UPDATE'))
+            AND mtm.try_lock_sequence(s.seqid, new_file => NOT foreign_value) THEN -- back into its class
             PERFORM setval(s.seqid, mtm.own_value(s, p.last)::bigint, p.called) FROM mtm.sequence_place(s.seqid) p WHERE mtm.shares_values(s, p.last);
             last := pg_sequence_last_value(s.seqid);
+        END IF;
+        IF foreign_value THEN
+            DISCARD SEQUENCES;
+            RAISE EXCEPTION 'sequence % has given a value of another node', s.seqid::regclass USING ERRCODE = 'serialization_failure',
+                DETAIL = 'setval has taken it out of this node''s class. It returns there when no other transaction uses it.',
+                HINT = 'Retry the transaction. If that does not help, run any ALTER SEQUENCE on it.';
         END IF;
         CONTINUE WHEN last IS NULL OR cat.seqcycle AND s.stepped OR s.mode NOT IN ('ascending', 'dense') AND (cat.seqcycle OR NOT shared)
             OR NOT sure AND standing = 'asking';

@@ -286,7 +286,8 @@ func namesKeepNoDDL(k catalogClient) {
 		`CREATE FUNCTION `+twin+`() RETURNS void LANGUAGE sql AS $$COMMENT ON TABLE theirs IS 'third'$$`))
 	k.refused("from this context", "SELECT "+twin+"()")
 
-	k.refused("same effect", inFunction("CREATE TABLE drawn /* mtm.set_sequence( */ (id int)")) // the origin reports it all the same
+	require.NoError(k.t, k.commit(inFunction("CREATE TABLE drawn /* mtm.set_sequence( */ (id int)")))
+	assert.Equal(k.t, "drawn", k.onAll("SELECT to_regclass('drawn')::text"))
 }
 
 func ordinaryCatalogWork(k catalogClient) {

@@ -39,6 +39,12 @@ func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
 				require.True(t, mode == "block" || id%16 == node+1, "%s: %s: node %d gave %d", mode, form, node+1, id)
 			}
 		}
+		if mode != "block" { // the rollback leaves node 1 in the class of node 2, which counts on
+			last := one[int](t, sessions[1], newImported)
+			sendEach(t, sessions[0], "BEGIN", fmt.Sprintf("SELECT resync(%d, true)", last), "ROLLBACK")
+			const next = "SELECT nextval('imported_id_seq')"
+			require.NotEqual(t, one[int](t, sessions[1], next), one[int](t, sessions[0], next), mode)
+		}
 		poolsLieApart(t, sessions, mode)
 		execSQL(t, sessions[0], "DROP TABLE imported, imports; DROP FUNCTION resync, imported")
 	}
