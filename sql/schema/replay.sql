@@ -94,7 +94,7 @@ BEGIN
     END IF;
     PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
         set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
-    RETURN message - 'clauses' || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
+    RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
         'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', state.words), 'code' = ANY (clauses)));
 END $$;
 

@@ -59,6 +59,7 @@ func TestTextIsNotTakenForAMoment(t *testing.T) {
 	kept := &Report{Parts: []DefinitionPart{{Printed: "'2001-02-28'::date"}, {Printed: `'{"a": "now", "b": 1}'::jsonb`}}}
 	for text, report := range map[string]*Report{
 		`CREATE TABLE t (d date DEFAULT '2001-02-28', j jsonb DEFAULT $j${"b":1,"a":"now"}$j$)`: kept,
+		`CREATE TABLE t (d date DEFAULT '1999-01-01', n int DEFAULT nextval('today'))`:          {Parts: []DefinitionPart{{Printed: "'1999-01-01'::date"}}},
 		`CREATE SERVER s FOREIGN DATA WRAPPER w OPTIONS (date 'today')`:                         {},
 	} {
 		require.Empty(t, report.Edits(ScanText(text, false), "2001-02-28 10:00:00+01", false), text)

@@ -1,6 +1,7 @@
 package ddl
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,6 +31,8 @@ type Message struct {
 	NamedSettings map[string]string `json:"named_settings,omitempty"`
 	// The origin's databases that are not replicated, if the text may name one.
 	LocalDatabases []string `json:"local_databases,omitempty"`
+	// The clauses that the origin has read or assumed (sql/schema/clauses.sql). Release 0.3.0 sends none.
+	Clauses string `json:"clauses,omitempty"`
 	// Of a statement that may run an extension's script: the search_path with which the session began.
 	StartPath *string `json:"start_path,omitempty"`
 	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only
@@ -90,8 +93,8 @@ func (s Text) aboutRoles() bool {
 func (d *Message) AddSettings(s Text, r *Report) {
 	named := map[string]string{}
 	maps.Copy(named, d.NamedSettings)
-	if clauses := s.clauses(); clauses&sqltoken.FullIdentity != 0 {
-		named["mtm.replayed_clauses"] = clauses.String()
+	if full := sqltoken.FullIdentity.String(); slices.Contains(strings.Fields(cmp.Or(d.Clauses, s.clauses().String())), full) {
+		named["mtm.replayed_clauses"] = full
 	}
 	if from := s.find("from"); r != nil && from > 0 && s.word(from+1) == "current" {
 		for _, entry := range r.Configured {

@@ -112,15 +112,14 @@ var (
 	// momentWord is a word of a date or time that PostgreSQL resolves when it parses the constant.
 	momentWord = regexp.MustCompile(`(?i)\b(now|today|tomorrow|yesterday)\b`)
 	// momentType is the name of a type whose constants may have one.
-	momentType      = regexp.MustCompile(`^(date|time|timetz|timestamp|timestamptz|(date|ts|tstz)(multi)?range)$`)
-	printedConstant = regexp.MustCompile(`\d[^']*'::(date|time|ts(tz)?(multi)?range)`)
+	momentType = regexp.MustCompile(`^(date|time|timetz|timestamp|timestamptz|(date|ts|tstz)(multi)?range)$`)
 )
 
 // frozenMoments writes out constants such as 'now' and 'today' as the origin resolved them. A string is such a constant if its place says
 // so, or if the origin's definitions have dates and do not have the string. r may be nil.
 func (s Text) frozenMoments(now string, r *Report) (edits []Edit) {
 	day, err := time.Parse(time.DateOnly, now[:min(len(now), len(time.DateOnly))])
-	if err != nil || r != nil && !r.hasMoments() {
+	if err != nil || r != nil && !r.hasMoments(day) {
 		return nil
 	}
 	values := map[string]string{"now": now, "today": day.Format(time.DateOnly),
@@ -139,9 +138,15 @@ func (s Text) frozenMoments(now string, r *Report) (edits []Edit) {
 	return edits
 }
 
-// hasMoments reports whether the origin's definitions have a constant date or time.
-func (r *Report) hasMoments() bool {
-	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool { return printedConstant.MatchString(p.Printed) })
+// hasMoments reports whether the origin's definitions have a constant time, or a date that such a word can give on that day, in any zone.
+func (r *Report) hasMoments(day time.Time) bool {
+	signs := []string{"'::time ", "'::time("}
+	for days := -2; days <= 2; days++ {
+		signs = append(signs, day.AddDate(0, 0, days).Format(time.DateOnly))
+	}
+	return slices.ContainsFunc(r.Parts, func(p DefinitionPart) bool {
+		return slices.ContainsFunc(signs, func(sign string) bool { return strings.Contains(p.Printed, sign) })
+	})
 }
 
 // keeps reports whether the origin's definitions still have the words of a string constant. They may be quoted, spaced and ordered in
