@@ -162,7 +162,7 @@ func TestDecidingCodeIsPure(t *testing.T) {
 // The gateway's state machine names times and contexts, but has no clock.
 func TestGatewayDecidesWithoutEffects(t *testing.T) {
 	effect := regexp.MustCompile(`"(net|os|sync|log|math/rand|syscall|runtime|github\.com)[/"]|\btime\.(Now|Since|Until|Sleep|After|Tick|New)|(?m:^\s*go )`)
-	for _, dir := range []string{"plan", "session", "backend", "reply"} {
+	for _, dir := range []string{"graph", "plan", "session", "backend", "reply"} {
 		names, err := filepath.Glob("sql/gateway/internal/" + dir + "/*.go")
 		require.NoError(t, err)
 		require.NotEmpty(t, names)

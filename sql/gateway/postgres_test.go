@@ -52,6 +52,7 @@ func setUp() error {
 		"create function mtm.check_commit() returns void language plpgsql as 'begin end'",
 		"create function mtm.note_roles() returns void language plpgsql as 'begin end'",
 		"create function mtm.tell_roles(bool) returns text language sql return 'nothing'",
+		"create function mtm.keep_guard() returns text language sql return 'nothing'",
 		"create function mtm.fire_deferred() returns void language plpgsql as 'begin end'",
 		"create function mtm.is_own(x xid) returns bool language sql return pg_xact_status(x::text::xid8) = 'in progress'",
 		"create function mtm.allow_streaming() returns void language plpgsql as 'begin end'",

@@ -37,6 +37,16 @@ BEGIN
     RETURN told; -- a scope, as in mtm.ddl_state
 END $$;
 
+-- Follows a DO whose text did not show such a change: if it has taken a guard down all the same, that is the user's value.
+CREATE OR REPLACE FUNCTION mtm.keep_guard() RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM FROM pg_database d LEFT JOIN pg_db_role_setting s ON (s.setdatabase, s.setrole) = (d.oid, 0)
+    WHERE mtm.rows_written('pg_db_role_setting') > 0 AND (d.datname = current_database() OR d.oid IN (SELECT mtm.replicated_databases()))
+        AND (s.setconfig IS NULL OR mtm.is_own(s.xmin) AND 'default_transaction_read_only=on' <> ALL (s.setconfig));
+    RETURN CASE WHEN FOUND THEN mtm.swap_guard(true) ELSE 'nothing' END;
+END $$;
+
 -- The settings of a row of pg_db_role_setting as the user made them: for this database, with its own value in the place of the guard, and for
 -- another replicated one without it. The gateway shows these to clients, so that pg_dump --create and pg_dumpall do not carry the guard. NULL: there are none.
 CREATE OR REPLACE FUNCTION mtm.user_settings(database oid, role oid, settings text[]) RETURNS text[]

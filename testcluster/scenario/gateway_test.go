@@ -30,6 +30,8 @@ func TestGatewayWithSchemaAndPeers(t *testing.T) {
 			{"BEGIN; " + alter + " SET default_transaction_read_only TO true; COMMIT", "25006"},
 			{alter + " RESET ALL", ""},
 			{"DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = on', current_database()); END $$", "25006"},
+			{"DO $$ BEGIN EXECUTE concat('" + alter + " SET default_transaction', '_read_only = off'); END $$", ""},
+			{alter + " SET default_transaction_read_only = on", "25006"},
 		} {
 			execAll(t, db, step.sql)
 			_, err := c.Node(1).Connect().Exec(t.Context(), "DELETE FROM job")

@@ -96,7 +96,8 @@ const (
 					AND (class = 'pg_rewrite'::regclass OR kind = 'f' AND tree ~ ':resultRelation [1-9]') THEN 'w' END)) e (kind, used_kind)
 				WHERE refobjid >= 16384 AND (refclassid, refobjid) <> ('pg_class'::regclass, owner) AND e.used_kind IS NOT NULL
 			UNION SELECT kind, id, 't', refobjid FROM pg_depend JOIN pg_class c ON c.oid = objid JOIN pg_type t ON t.oid = reltype,
-				LATERAL (VALUES ('u', objid), ('t', t.oid), ('t', typarray)) e (kind, id) WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_type'::regclass
+				LATERAL (VALUES ('u', objid), ('t', t.oid), ('t', typarray)) e (kind, id)
+				WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_type'::regclass AND refobjid >= 16384
 			UNION SELECT kind, id, 'f', function FROM implied JOIN pg_type t ON t.oid = type, LATERAL (VALUES ('t', type), ('u', typrelid), ('*', 0)) e (kind, id)
 				WHERE id >= 16384 OR kind = '*' AND unnamed AND type < 16384
 			UNION SELECT 'o', oid, 'f', oprcode::oid FROM pg_operator WHERE oid >= 16384

@@ -61,6 +61,7 @@ var (
 	noteRoles  = plan.Declare("note_roles", "SELECT mtm.note_roles()")
 	tellRoles  = plan.Declare("tell_roles", "SELECT mtm.tell_roles(true)").Noting(noteScope)
 	swapGuard  = plan.Declare("swap_guard", "SELECT mtm.swap_guard($1::pg_catalog.bool)")
+	keepGuard  = plan.Declare("keep_guard", "SELECT mtm.keep_guard()").Noting(noteScope)
 
 	// End follows what Begin has announced.
 	End = plan.Declare("ddl_end", ddlEnd).Noting(noteScope)
@@ -103,6 +104,8 @@ func (Feature) Statement(p *plan.Plan) {
 	}
 	if setsGuard {
 		p.After = append(p.After, swapGuard.With("true").Noting(noteScope))
+	} else if p.Body.Commands&statement.Anonymous != 0 {
+		p.After = append(p.After, keepGuard)
 	}
 }
 
