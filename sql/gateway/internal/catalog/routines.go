@@ -21,7 +21,6 @@ type Snapshot struct {
 	TakesAdvisory bool // one of those, or an event trigger, may take an advisory lock
 	Traps         bool // a function may trap an error, or a view or the like write a large object
 	Defers        bool // a trigger of the user's can be deferred
-	ViewsDraw     bool // a view or rule names a sequence
 
 	current      func() bool // the catalog has not changed since it was read
 	version      Version     // of the catalog, when it was read
@@ -110,8 +109,7 @@ const (
 			WHEN kind = 't' THEN (SELECT typname FROM pg_type WHERE oid = id) WHEN kind = 'o' THEN (SELECT oprname FROM pg_operator WHERE oid = id) END::text
 		FROM edge`
 
-	drawingSQL = `SELECT EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal),
-	EXISTS (SELECT FROM pg_sequence s JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = s.seqrelid WHERE d.classid = 'pg_rewrite'::regclass)`
+	defersSQL = `SELECT EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal)`
 )
 
 // foreignServer is where foreign tables lead.
@@ -171,7 +169,7 @@ func readSnapshot(ctx context.Context, conn *pgx.Conn, old *Snapshot) (r *Snapsh
 		return nil, err
 	}
 	r.link(edges)
-	if err := conn.QueryRow(ctx, drawingSQL).Scan(&r.Defers, &r.ViewsDraw); err != nil {
+	if err := conn.QueryRow(ctx, defersSQL).Scan(&r.Defers); err != nil {
 		return nil, err
 	}
 	return r, r.readLockingViews(ctx, conn)

@@ -171,9 +171,9 @@ func (s *State) NoteSetval(steps []Step) []Step {
 	return steps
 }
 
-// MayHaveDrawn reports whether the block's code, or any view, names nextval() or setval(), which need not give it a transaction ID.
+// MayHaveDrawn reports whether the block's code names nextval() or setval(), which need not give it a transaction ID.
 func (s *State) MayHaveDrawn() bool {
-	return s.Block.Effects&statement.Draws != 0 || s.Block.Commands&statement.SetsSequence != 0 || s.Node.Catalog.ViewsDraw
+	return s.Block.Effects&statement.Draws != 0 || s.Block.Commands&statement.SetsSequence != 0
 }
 
 // NoteEvents records what the event triggers of the open block may have done.
