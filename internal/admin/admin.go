@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -24,7 +25,8 @@ import (
 // adminServer is what mtmctl talks to: methods by name, JSON in and out. New calls go into the typed service Operator.
 type adminServer struct {
 	mtmpb.UnimplementedAdminServer
-	svc *Service
+	svc       *Service
+	wantedXID atomic.Uint64 // see ctl.WantXID
 }
 
 // Register adds the gRPC services Admin and Operator to s.
@@ -55,6 +57,12 @@ func (s *adminServer) Call(ctx context.Context, req *mtmpb.AdminRequest) (*mtmpb
 		err = s.svc.cfg.Members.Leave(ctx)
 	case "status":
 		out = s.svc.cfg.Report()
+	case "want_xid":
+		var w ctl.WantedXID
+		if err = json.Unmarshal(req.GetJson(), &w); w.Next != 0 {
+			s.wantedXID.Store(w.Next)
+		}
+		out = ctl.WantedXID{Next: s.wantedXID.Load()}
 	case "repair_roles":
 		err = s.svc.cfg.Settings.SpreadRoles(ctx)
 	case "databases":

@@ -127,8 +127,8 @@ func (n *node) form(ctx context.Context, stop context.CancelCauseFunc) {
 		n.withNodes(ctx, func(self admin.Node, others []admin.Node) error {
 			own, err := statusOf(ctx, self)
 			if err == nil && len(own.Configured) == 0 {
-				if behind, is := errors.AsType[behindError](checkXIDs(ctx, self, others)); is {
-					stop(behind)
+				if target := skipTarget(ctx, self); target != 0 {
+					stop(behindError{target})
 					return nil
 				}
 			}
@@ -205,9 +205,10 @@ func (n *node) admit(ctx context.Context, fresh admin.Node, members []admin.Node
 		return nil
 	case state.Database != n.database || !slices.Contains(state.Roles, n.user):
 		return fmt.Errorf("node %d needs POSTGRES_DB=%s and POSTGRES_USER=%s: start it with those, and an empty volume", fresh.ID, n.database, n.user)
-	}
-	if err := checkXIDs(ctx, fresh, members); err != nil {
-		return fmt.Errorf("waiting for node %d: %w", fresh.ID, err)
+	case state.Phase == admin.CopyWaiting:
+		if err := askToSkip(ctx, fresh, members); err != nil {
+			return fmt.Errorf("waiting for node %d: %w", fresh.ID, err)
+		}
 	}
 	plan, err := admin.PlanReinit(ctx, fresh, members, admin.ReinitOptions{})
 	switch {

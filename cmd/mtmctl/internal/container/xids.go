@@ -2,11 +2,15 @@ package container
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"mtm/internal/operator/admin"
 	"mtm/internal/xidskip"
 )
+
+// A copy starts at the cluster's transaction IDs. A new node may not call the members, so the one that admits it leaves the ID with its
+// mtmd, where its container finds it.
 
 // behindError ends the servers of an empty node, which must skip to that transaction ID before it gets its copy.
 type behindError struct{ target uint64 }
@@ -15,20 +19,27 @@ func (e behindError) Error() string {
 	return fmt.Sprintf("its transaction IDs are far behind the cluster's %d", e.target)
 }
 
-// checkXIDs gives a behindError if fresh waits for a copy, and is far behind a node that is online. Both fresh and the node that would
-// admit it ask.
-func checkXIDs(ctx context.Context, fresh admin.Node, others []admin.Node) error {
+// askToSkip tells fresh if it is far behind a member, and then gives a behindError.
+func askToSkip(ctx context.Context, fresh admin.Node, members []admin.Node) error {
 	var target uint64
-	for _, other := range others {
-		if says, err := statusOf(ctx, other); err == nil && len(says.Online) > 0 {
-			target = max(target, admin.NextXID(ctx, other))
-		}
+	for _, member := range members {
+		target = max(target, admin.NextXID(ctx, member))
 	}
 	if target <= xidskip.Far || !xidskip.IsFar(admin.NextXID(ctx, fresh), target) {
 		return nil
 	}
-	if state, err := inspect(ctx, fresh); err != nil || state.Phase != admin.CopyWaiting || !state.Blank {
-		return err
+	_, err := admin.WantXID(ctx, fresh, target)
+	return errors.Join(behindError{target}, err)
+}
+
+// skipTarget is the ID that this node was asked to skip to; 0: none, or it is not empty.
+func skipTarget(ctx context.Context, self admin.Node) uint64 {
+	target, err := admin.WantXID(ctx, self, 0)
+	if err != nil || target == 0 {
+		return 0
 	}
-	return behindError{target}
+	if state, err := inspect(ctx, self); err != nil || state.Phase != admin.CopyWaiting || !state.Blank {
+		return 0
+	}
+	return target
 }
