@@ -71,6 +71,7 @@ var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held
   FROM tree t, LATERAL (SELECT oid, xmin, relname, relnamespace FROM pg_catalog.pg_class WHERE oid = t.rel OFFSET 0) c,
     LATERAL (SELECT oid, nspname FROM pg_catalog.pg_namespace WHERE oid = c.relnamespace OFFSET 0) n
   WHERE pg_catalog.pg_relation_is_publishable(c.oid) AND n.nspname <> 'mtm' AND CASE WHEN pg_catalog.age(c.xmin) OPERATOR(pg_catalog.>) 0 THEN true
+    WHEN NOT mtm.is_own(c.xmin) THEN true
     ELSE NOT EXISTS (SELECT FROM held h WHERE h.relation = c.oid AND (h.mode = t.mode OR h.mode = 'AccessExclusiveLock')) END
   LIMIT `+strconv.Itoa(maxLockedTables)+`
 )
