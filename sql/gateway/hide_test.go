@@ -27,3 +27,11 @@ func TestOwnObjectsDoNotShow(t *testing.T) {
 	require.ErrorAs(t, err, &e)
 	require.EqualValues(t, 43, e.Position)
 }
+
+func TestUsersOwnSetvalIsCalled(t *testing.T) {
+	h, _ := withHiddenCode(t)
+	fresh(t, h)
+	h.run(t, "create function fx.setval(text, text) returns text return $1 || $2", "select")
+	require.NoError(t, h.play(t, "insert into t select 1, setval('a'::text, 'b'::text)", false))
+	require.Equal(t, 1, h.direct(t, "select count(*) from t where v = 'ab'"))
+}

@@ -96,14 +96,12 @@ func hide(w words, s *Statement) {
 		return
 	}
 	catalogs, information := false, false
-	for i, tok := range w.tokens {
-		if tok.End-tok.Start <= maxHidden {
-			_, view := w.informationView(i)
-			catalogs, information = catalogs || hidden[strings.ToLower(w.word(i))] != "", information || view != ""
-		}
+	for i := range w.tokens {
+		_, view := w.informationView(i)
+		catalogs, information = catalogs || hidden[w.nameAt(i)] != "", information || view != ""
 	}
 	catalogs = catalogs && !w.has(t.Token_GROUP_P, t.Token_GROUPING)
-	if !catalogs && !information || containsFold(w.text[w.tokens[0].Start:w.tokens[len(w.tokens)-1].End], "mtm") {
+	if !catalogs && !information || slices.ContainsFunc(w.allWords(0), isOurs) {
 		return
 	}
 	s.Hide = catalogsRead(w, catalogs)
@@ -146,13 +144,36 @@ func (w words) callsAt(i int) bool {
 
 const ownSetval = "mtm.setval"
 
-// maxHidden is how long the names of hidden are, at most, in bytes.
-const maxHidden = len("pg_publication_tables")
+// AssumesSetval reports whether p takes a setval without a schema for PostgreSQL's.
+func (p Patch) AssumesSetval() bool { return p.Text == ownSetval && p.Len <= len(`"setval"`) }
+
+// isOurs reports whether a word of a name or a constant is one of mtm's.
+func isOurs(word string) bool { return strings.HasPrefix(strings.TrimLeft(word, "_"), "mtm") }
+
+// nameAt is the name that token i is, however it is spelled; else empty.
+func (w words) nameAt(i int) (name string) {
+	if w.isName(i) {
+		name, _ = w.value(i)
+	}
+	return name
+}
+
+// shadowed are the names of hidden that the query gives to queries of its own, by WITH.
+func (w words) shadowed() map[string]bool {
+	names := map[string]bool{}
+	for i := range w.tokens {
+		if w.among(i-1, t.Token_WITH, t.Token_RECURSIVE, ',') && hidden[w.nameAt(i)] != "" &&
+			(w.at(i+1) == '(' || w.at(i+1) == t.Token_AS && w.among(i+2, '(', t.Token_NOT, t.Token_MATERIALIZED)) {
+			names[w.nameAt(i)] = true
+		}
+	}
+	return names
+}
 
 // catalogsRead makes the patches: of names that stand where FROM expects a table, and of columns with table and schema before them, for what is read
 // there then has no schema. Without catalogs, they are only for information_schema.
 func catalogsRead(w words, catalogs bool) (patches []Patch) {
-	identity := w.mentions("relreplident")
+	identity, shadowed := w.mentions("relreplident"), w.shadowed()
 	system := slices.DeleteFunc(slices.Clone(systemColumns), func(column string) bool { return !w.mentions(column) })
 	var from []bool // per depth of parentheses: in a FROM list
 	from = append(from, false)
@@ -182,17 +203,17 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 		case t.Token_SELECT, t.Token_WHERE, t.Token_ORDER, t.Token_LIMIT, t.Token_HAVING, t.Token_UNION, t.Token_INTERSECT,
 			t.Token_EXCEPT, t.Token_WINDOW, t.Token_OFFSET, t.Token_FETCH:
 			from[top] = false
-		case t.Token_IDENT:
+		case t.Token_IDENT, t.Token_UIDENT:
 			name, view := w.informationView(i)
-			catalog := catalogs && w.word(i) == "pg_catalog" && w.at(i+1) == '.'
+			catalog := catalogs && w.nameAt(i) == "pg_catalog" && w.at(i+1) == '.'
 			switch {
-			case w.at(i+3) == '.' && (view != "" || catalog && hidden[strings.ToLower(w.word(i+2))] != ""):
+			case w.at(i+3) == '.' && (view != "" || catalog && hidden[w.nameAt(i+2)] != ""):
 				patches = append(patches, Patch{At: w.tokens[i].Start, Len: w.tokens[i+2].Start - w.tokens[i].Start})
 				i += 2
 			case table && view != "":
 				patches = append(patches, w.subquery(i, i+2, view, name))
 				i += 2
-			case table && catalogs:
+			case table && catalogs && !shadowed[w.nameAt(i)]:
 				first := i
 				if catalog {
 					i += 2
@@ -209,7 +230,7 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 
 // hiddenAt is the patch for the table whose name is tokens first to last, if it is one of hidden.
 func (w words) hiddenAt(first, last int, system []string, identity bool) (p Patch, ok bool) {
-	name := strings.ToLower(w.word(last))
+	name := w.nameAt(last)
 	sub, ok := hidden[name]
 	if !ok || w.at(last+1) == '.' || w.at(last+1) == '(' {
 		return p, false
@@ -237,14 +258,17 @@ func (w words) subquery(first, last int, sub, name string) Patch {
 	if next := last + 1; w.at(next) != t.Token_AS && !(next < len(w.tokens) && w.tokens[next].Alias) {
 		sub += " AS " + name
 	}
+	if last+1 < len(w.tokens) && w.tokens[last+1].Start == w.tokens[last].End && w.isName(last+1) { // behind a closing quote
+		sub += " "
+	}
 	at := w.tokens[first].Start
 	return Patch{At: at, Len: w.tokens[last].End - at, Text: sub}
 }
 
 // mentions reports whether some token is this word, which is in lower case.
 func (w words) mentions(word string) bool {
-	for i, tok := range w.tokens {
-		if tok.End-tok.Start == len(word) && strings.ToLower(w.word(i)) == word {
+	for i := range w.tokens {
+		if w.nameAt(i) == word {
 			return true
 		}
 	}

@@ -25,6 +25,11 @@ func TestHide(t *testing.T) {
 		"select * from sequences, s.sequences, pg_sequences":      "select * from sequences, s.sequences, {pg_sequences} AS pg_sequences",
 		"select pg_catalog.pg_class.relname from pg_catalog.pg_class join pg_catalog.pg_namespace on pg_catalog.pg_namespace.oid = pg_catalog . pg_class.relnamespace where pg_catalog.pg_table_is_visible(pg_catalog.pg_class.oid)":// SQLAlchemy
 		"select pg_class.relname from {pg_class} AS pg_class join {pg_namespace} AS pg_namespace on pg_namespace.oid = pg_class.relnamespace where pg_catalog.pg_table_is_visible(pg_class.oid)",
+		`select from "pg_catalog"."pg_tables"where a = 'stmtmeta' /* mtm */ or b`: "select from {pg_tables} AS pg_tables where a = 'stmtmeta' /* mtm */ or b",
+		`select from PG_CATALOG.U&"pg_t\0061bles" t, "PG_TABLES"`:                 `select from {pg_tables} t, "PG_TABLES"`,
+		`select from "information_schema"."sequences" s`:                          "select from {information_schema.sequences} s",
+		"with pg_tables as (select) select from pg_tables":                        "",
+
 		"select * from s.pg_class":                       "",
 		"select * from pg_class('x')":                    "",
 		"select a is distinct from pg_class from b":      "",

@@ -1,10 +1,6 @@
 package statement
 
-import (
-	"strings"
-
-	t "github.com/pganalyze/pg_query_go/v6"
-)
+import "strings"
 
 // informationSchemas has, for each view of information_schema that can have rows of ours, the column with the schema of their object.
 var informationSchemas = func() map[string]string {
@@ -32,10 +28,10 @@ var informationSchemas = func() map[string]string {
 // informationView is what a client sees instead of the view of information_schema whose name is tokens i to i+2. It is empty if they are
 // no such name, or the view shows nothing of ours.
 func (w words) informationView(i int) (name, instead string) {
-	if w.at(i) != t.Token_IDENT || w.at(i+1) != '.' || identifier(w.word(i)) != "information_schema" {
+	if w.at(i+1) != '.' || w.nameAt(i) != "information_schema" {
 		return "", ""
 	}
-	name = identifier(w.word(i + 2))
+	name = w.nameAt(i + 2)
 	if column := informationSchemas[name]; column != "" {
 		return name, "(SELECT * FROM information_schema." + name + " WHERE " + column + "::pg_catalog.name OPERATOR(pg_catalog.<>) 'mtm')"
 	}

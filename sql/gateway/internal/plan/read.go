@@ -95,13 +95,17 @@ func (s *State) NeedsReadWrite(st Statement) bool {
 
 // Patches says how the Source of st is changed on its way to PostgreSQL, in the order of the text.
 func (s *State) Patches(st Statement) []statement.Patch {
+	hide := st.Hide
+	if len(hide) > 0 && s.Node.Catalog.Has("setval") { // the call may mean the user's own
+		hide = slices.DeleteFunc(slices.Clone(hide), statement.Patch.AssumesSetval)
+	}
 	switch {
 	case st.Writable:
 		return []statement.Patch{{At: st.End, Text: " READ WRITE"}}
 	case len(st.Locking) == 0 || !s.Node.ClusterLocks:
-		return st.Hide
+		return hide
 	}
-	all := slices.Concat(st.Hide, st.Locking)
+	all := slices.Concat(hide, st.Locking)
 	slices.SortStableFunc(all, func(a, b statement.Patch) int { return cmp.Or(a.At-b.At, a.Len-b.Len) }) // an insertion precedes a replacement
 	return all
 }
