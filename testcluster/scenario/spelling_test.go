@@ -31,6 +31,7 @@ var speltCases = []replayCase{
 	}, "SELECT concat(t, u) FROM t, u", ""},
 	{"settings", []string{
 		"SET app.tenant = 7; SET jit = on", `ALTER~TABLE t ADD a int DEFAULT "current_setting"~(~E'app.tenant')::int`,
+		"ALTER TABLE t ADD b int DEFAULT current_setting('app.' || 'tenant')::int",
 		"CREATE~FUNCTION f() RETURNS int SET~app~.~tenant~FROM~CURRENT SET jit FROM CURRENT RETURN 1",
 	}, "SELECT concat(a, (SELECT proconfig FROM pg_proc WHERE oid = 'f'::regproc)) FROM t", "7{app.tenant=7,jit=on}"},
 	{"who chose FULL", []string{

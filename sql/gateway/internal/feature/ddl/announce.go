@@ -111,23 +111,23 @@ func (Feature) Statement(p *plan.Plan) {
 
 // announcement leaves out what is about the session's temporary objects, if it has any, and says what LIKE means then.
 func announcement(p *plan.Plan) plan.Step {
-	text := p.Replicated()
+	text, clauses := p.Replicated(), strings.Join(append(p.State.CustomSettings(), p.Clauses), " ")
 	around := func(part statement.Patch) (before, after string) {
 		return text[:part.At-p.Start], text[part.At-p.Start+part.Len:]
 	}
 	switch temporary := p.State.IsTemporary(p.Statement.Statement); {
 	case temporary && p.Like.Len > 0:
 		before, after := around(p.Like)
-		return like.With(before, p.Clauses, p.Target, after, p.Like.Text)
+		return like.With(before, clauses, p.Target, after, p.Like.Text)
 	case temporary && len(p.Several) > 0:
 		before, after := around(p.SeveralAt)
-		return several.With(before, p.Clauses, after, plan.Array(p.Several))
+		return several.With(before, clauses, after, plan.Array(p.Several))
 	case temporary && p.Target != "":
-		return unlessTemp.With(text, p.Clauses, p.Target)
+		return unlessTemp.With(text, clauses, p.Target)
 	case p.Has(statement.SwitchesTriggers):
-		return light.With(text, p.Clauses)
+		return light.With(text, clauses)
 	case p.Runs != "":
-		return execute.With(text, p.Clauses, p.Runs)
+		return execute.With(text, clauses, p.Runs)
 	}
-	return message.With(text, p.Clauses)
+	return message.With(text, clauses)
 }
