@@ -45,7 +45,8 @@ BEGIN
             FOR s IN SELECT * FROM mtm.sequences WHERE seqid = ANY (used) AND mode <> 'block' LOOP
                 carried := carried || CASE WHEN s.mode IN ('dense', 'ascending') OR current_setting('mtm.sets', true) = 'maybe' THEN ARRAY[s.seqid] END;
                 IF (carried IS NOT NULL AND standing = 'asking') OR NOT (s.stepped OR s.mode = 'dense' AND standing = 'leader')
-                    OR ((pg_sequence_last_value(s.seqid)::numeric - s.set_start) % s.set_increment = 0) IS NOT TRUE THEN
+                    OR ((pg_sequence_last_value(s.seqid)::numeric - s.set_start) % s.set_increment = 0) IS NOT TRUE
+                    OR (currval(s.seqid)::numeric - s.set_start) % s.set_increment <> 0 THEN
                     RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
                 END IF;
             END LOOP;
@@ -81,22 +82,60 @@ BEGIN
     END IF;
 END $$;
 
--- Waits for the transactions that use a sequence, and keeps others from it until this one ends. With new_file, a rollback undoes how it is moved.
+-- Takes a sequence back into this node's class, for good and without waiting for its users: what they draw meanwhile is of another class.
+-- The lock is against a second caller. only_set: the session has not drawn since its setval(), so its currval() may change.
+CREATE OR REPLACE FUNCTION mtm.return_to_class(s mtm.sequences, only_set boolean) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    LOCK TABLE mtm.version IN EXCLUSIVE MODE;
+    PERFORM CASE WHEN called AND only_set THEN setval(s.seqid, mtm.own_value(s, last)::bigint)::text
+        ELSE mtm.go_to(s.seqid, mtm.own_value(s, last::numeric + called::int * s.user_increment))::text END
+    FROM mtm.sequence_place(s.seqid) WHERE mtm.shares_values(s, last);
+    RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases the lock
+EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+END $$;
+
+-- Whether own_last, the session's last value, is of another node's class, and no earlier commit has dealt with it.
+CREATE OR REPLACE FUNCTION mtm.has_foreign_value(s mtm.sequences, own_last bigint) RETURNS boolean LANGUAGE sql STABLE
+RETURN s.mode <> 'block' AND mtm.shares_values(s, own_last) AND (own_last::numeric - s.set_start) % (16 * s.grain::numeric) <> 0
+    AND NOT mtm.is_noted('mtm.foreign_values', s.seqid || ' ' || own_last);
+
+-- For the commit of a transaction that has used a sequence which is out of its class (astray), or has been. It returns whether the
+-- transaction may share values with an open one of another node. One that has not set the sequence itself is refused if that node may have
+-- committed them already: only while an ascending sequence is astray do such commits meet it here (mtm.follow_drawn).
+CREATE OR REPLACE FUNCTION mtm.settle_class(s mtm.sequences, own_last bigint, astray boolean, cycles boolean) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    sets CONSTANT boolean := coalesce(current_setting('mtm.sets', true), '') <> '';
+    place CONSTANT record := mtm.sequence_place(s.seqid);
+    only_set CONSTANT boolean := sets AND astray AND place.spare = 0 AND (place.last = own_last OR NOT place.called) IS TRUE
+        AND NOT mtm.is_noted('mtm.set_astray', s.seqid::text);
+    drew CONSTANT boolean := NOT only_set AND NOT cycles AND (CASE WHEN astray THEN mtm.shares_values(s, coalesce(own_last, place.last))
+        ELSE mtm.has_foreign_value(s, own_last) END);
+BEGIN
+    PERFORM mtm.return_to_class(s, only_set) WHERE astray;
+    IF drew AND NOT sets AND (NOT astray OR s.mode IN ('step', 'monotonic')) AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid) THEN
+        DISCARD SEQUENCES;
+        RAISE EXCEPTION 'sequence % has given a value of another node', s.seqid::regclass USING ERRCODE = 'serialization_failure',
+            DETAIL = 'A concurrent setval had taken it out of this node''s class.', HINT = 'The transaction might succeed if retried.';
+    END IF;
+    PERFORM set_config('mtm.foreign_values', right(format('%s(%s %s)', current_setting('mtm.foreign_values', true), s.seqid, own_last), 10000), false);
+    RETURN drew;
+END $$;
+
+-- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
 -- It is false, and does nothing, if a user's event trigger would fire.
-CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass, new_file boolean DEFAULT true) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_' AND starts_with(evtevent, 'ddl_command')) THEN
         RETURN false;
     END IF;
-    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s %s', seq, CASE WHEN new_file THEN 'CACHE ' || seqcache ELSE 'OWNER TO ' || relowner::regrole END))
-    FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid WHERE seqrelid = seq;
+    PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq, seqcache)) FROM pg_sequence WHERE seqrelid = seq;
     RETURN true;
 END $$;
 
 -- The same for a client's commit, which does not wait for long.
-CREATE OR REPLACE FUNCTION mtm.try_lock_sequence(seq regclass, new_file boolean DEFAULT true) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
+CREATE OR REPLACE FUNCTION mtm.try_lock_sequence(seq regclass) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
 BEGIN
-    RETURN mtm.lock_sequence(seq, new_file);
+    RETURN mtm.lock_sequence(seq);
 EXCEPTION WHEN lock_not_available OR deadlock_detected OR read_only_sql_transaction THEN
     RETURN false;
 END $$;
@@ -133,7 +172,6 @@ DECLARE
     last bigint;    -- with what the session has cached; NULL: it is uncalled
     sure boolean;   -- the transaction has not merely looked
     own_last bigint;
-    foreign_value boolean;
     shared boolean;
     positions jsonb;
 BEGIN
@@ -152,19 +190,12 @@ BEGIN
         END;
         sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (used);
         shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
-        -- In these modes no commit tells how far the class's own node has counted since another transaction's setval().
-        foreign_value := sure AND sets = '' AND s.mode IN ('step', 'monotonic') AND s.stepped AND NOT cat.seqcycle AND last IS NOT NULL
-            AND (shared OR cat.seqcache > 1) AND mtm.shares_values(s, coalesce(own_last, last)) AND current_setting('transaction_read_only') = 'off';
-        IF sure AND shared AND s.stepped AND (may_lock OR foreign_value) AND (own_last IS NOT NULL OR mtm.may_use(s.seqid, 'USAGE, UPDATE'))
-            AND mtm.try_lock_sequence(s.seqid, new_file => NOT foreign_value) THEN -- back into its class
-            PERFORM setval(s.seqid, mtm.own_value(s, p.last)::bigint, p.called) FROM mtm.sequence_place(s.seqid) p WHERE mtm.shares_values(s, p.last);
-            last := pg_sequence_last_value(s.seqid);
-        END IF;
-        IF foreign_value THEN
-            DISCARD SEQUENCES;
-            RAISE EXCEPTION 'sequence % has given a value of another node', s.seqid::regclass USING ERRCODE = 'serialization_failure',
-                DETAIL = 'setval has taken it out of this node''s class. It returns there when no other transaction uses it.',
-                HINT = 'Retry the transaction. If that does not help, run any ALTER SEQUENCE on it.';
+        IF sure AND s.stepped AND s.mode <> 'block' AND current_setting('transaction_read_only') = 'off' AND standing <> 'asking'
+            AND (shared OR mtm.shares_values(s, own_last)) THEN
+            shared := mtm.settle_class(s, own_last, shared, cat.seqcycle);
+        ELSIF standing = 'asking' AND s.stepped AND 'pg_sequences'::regclass <> ALL (used) AND current_setting('transaction_read_only') = 'off'
+            AND mtm.has_foreign_value(s, own_last) THEN
+            RETURN '{}';
         END IF;
         CONTINUE WHEN last IS NULL OR cat.seqcycle AND s.stepped OR s.mode NOT IN ('ascending', 'dense') AND (cat.seqcycle OR NOT shared)
             OR NOT sure AND standing = 'asking';
@@ -267,5 +298,6 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.is_followed, mtm.tell_set, mtm.shares_values, mtm.lock_sequence, mtm.try_lock_sequence,
+REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.is_followed, mtm.tell_set, mtm.return_to_class, mtm.has_foreign_value, mtm.settle_class,
+    mtm.shares_values, mtm.lock_sequence, mtm.try_lock_sequence,
     mtm.await_sequence, mtm.refuse_dense, mtm.follow_cycle, mtm.follow_drawn, mtm.is_used_here FROM public;

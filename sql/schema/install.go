@@ -129,6 +129,7 @@ const deriveSequencesSQL = `DO $$ DECLARE s record; BEGIN
 	LOOP
 		BEGIN
 			PERFORM mtm.set_sequence(s.seqid, false, s.mode);
+			PERFORM mtm.pass_rows(s.seqid) WHERE s.mode IN ('step', 'monotonic');
 		EXCEPTION WHEN lock_not_available THEN
 			RAISE WARNING 'sequence % is in use and keeps its step', s.seqid::regclass USING HINT = 'Repeat its ALTER SEQUENCE ... INCREMENT.';
 		END;

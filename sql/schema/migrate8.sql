@@ -12,4 +12,3 @@ DROP FUNCTION IF EXISTS mtm.in_class, mtm.owner_of, mtm.copied_sequence, mtm.nam
     mtm.sequence_restart, mtm.as_replica, mtm.has_cycles, mtm.close_bounds, mtm.say_set_back, mtm.may_look_at, mtm.drawn_sequences, mtm.next_in_class,
     mtm.has_monotonic, mtm.wanted_watches, mtm.catch_up, mtm.block_place, mtm.make_block, mtm.block_altered, mtm.has_blocks, mtm.setval_block,
     mtm.block_owners, mtm.set_truncates;
-DROP FUNCTION IF EXISTS mtm.lock_sequence, mtm.try_lock_sequence;

@@ -21,9 +21,19 @@ BEGIN
     RETURN CASE WHEN sent LIKE '% ' || replace(lower(tag), ' ', ' %') || ' %' THEN sent END; -- else it is in an extension's script
 END $$;
 
+-- Whether such words may have a name among them. A long one may have been cut short.
+CREATE OR REPLACE FUNCTION mtm.may_name(words text, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN words IS NULL OR strpos(words, rtrim(mtm.spaced(name)) || CASE WHEN octet_length(name) < 60 THEN ' ' ELSE '' END) > 0;
+
+-- It needs the client's search_path, and looks nothing up in that.
+CREATE OR REPLACE FUNCTION mtm.before_ddl() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+    PERFORM mtm.show_sequences(tg_tag, pg_catalog.current_setting('search_path'));
+END $$;
+
 -- PostgreSQL does not tell beforehand which sequence will be altered. To show all would give the same definitions, but lock them all.
-CREATE OR REPLACE FUNCTION mtm.before_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+CREATE OR REPLACE FUNCTION mtm.show_sequences(tag text, path text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     state mtm.ddl_state := mtm.state();
     words text;
@@ -31,18 +41,20 @@ DECLARE
     seq oid;
     s mtm.sequences;
 BEGIN
-    IF mtm.is_light() OR state.own OR mtm.is_empty('mtm.sequences') THEN
+    IF state.words = 'light' OR state.own OR mtm.is_empty('mtm.sequences') THEN
         RETURN;
     END IF;
-    words := mtm.command_words(tg_tag);
-    any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}');
+    words := mtm.command_words(tag);
+    any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}') AND (tag = 'ALTER SEQUENCE' OR words LIKE '% set %');
     IF NOT any_option AND mtm.is_empty('mtm.sequences_bounded', true) THEN
         RETURN;
     END IF;
     FOR seq IN SELECT m.seqid FROM mtm.sequences m
-            JOIN pg_class c ON c.oid = CASE tg_tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
+            JOIN pg_class c ON c.oid = CASE tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
         WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
-            AND (words IS NULL OR strpos(words, rtrim(mtm.spaced(c.relname)) || CASE WHEN octet_length(c.relname) < 60 THEN ' ' ELSE '' END) > 0) -- or cut short
+            AND mtm.may_name(words, c.relname)
+            AND (SELECT mtm.may_name(words || mtm.spaced(path), nspname) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
+                FROM pg_namespace WHERE oid = c.relnamespace)
         ORDER BY 1
     LOOP
         PERFORM FROM mtm.blocks WHERE seqid = seq FOR UPDATE; -- an allocation moves the bounds
@@ -173,5 +185,5 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.command_words, mtm.settle_shown, mtm.before_ddl, mtm.known_sequence, mtm.defined_sequence, mtm.sequences_dropped, mtm.uses_mode,
+REVOKE ALL ON FUNCTION mtm.command_words, mtm.settle_shown, mtm.before_ddl, mtm.show_sequences, mtm.known_sequence, mtm.defined_sequence, mtm.sequences_dropped, mtm.uses_mode,
     mtm.sequences_changed FROM public;

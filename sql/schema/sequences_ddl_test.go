@@ -67,16 +67,28 @@ func TestAlteredIncrementNeverGoesBack(t *testing.T) {
 	}
 }
 
+func TestAlterLocksNoOtherSequence(t *testing.T) {
+	conn := newNode(t, 2)
+	other := connectAs(t, conn.Config().Database, "postgres")
+	mustExec(t, conn, `CREATE SCHEMA north CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY); CREATE SCHEMA south CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY)`)
+	for _, ddl := range []string{`BEGIN`, `ALTER TABLE south.t ADD start date`, `SET search_path = north`, `ALTER SEQUENCE t_id_seq INCREMENT 16`} {
+		mustExec(t, conn, ddl)
+	}
+	require.Equal(t, []string{"south.t_id_seq"}, query(t, other, `SELECT seqrelid::regclass FROM pg_sequence FOR UPDATE SKIP LOCKED`))
+	require.Equal(t, []string{"16"}, query(t, conn, `COMMIT; SELECT max(user_increment) FROM mtm.sequences`))
+}
+
 // Version 7 left the nodes one value apart when the increment grew.
 func TestUpgradeDerivesSequencesAgain(t *testing.T) {
 	c := newCluster(t)
-	c.ddl(t, `CREATE SEQUENCE pools; CREATE SEQUENCE plain; SELECT nextval('pools'), nextval('plain');
+	c.ddl(t, `SET mtm.sequence_mode = step; CREATE SEQUENCE pools; CREATE SEQUENCE plain; CREATE TABLE t (id int DEFAULT nextval('pools')); INSERT INTO t VALUES (1200);
+		SELECT nextval('pools'), nextval('plain');
 		UPDATE pg_sequence SET seqincrement = 800 WHERE seqrelid = 'pools'::regclass;
 		UPDATE mtm.sequences SET user_increment = 50, set_increment = 800 WHERE seqid = 'pools'::regclass; UPDATE mtm.version SET version = 7`)
 	require.Equal(t, "801, 802, 803", c.next(t, "pools", 1))
 	for _, conn := range c {
 		require.NoError(t, Upgrade(testContext(t), conn))
 	}
-	require.Equal(t, "1633 2449, 1378 2194, 1123 1939", c.next(t, "pools", 2))
+	require.Equal(t, "1633 2449, 1378 2194, 1939 2755", c.next(t, "pools", 2))
 	require.Equal(t, "17, 18, 19", c.next(t, "plain", 1))
 }

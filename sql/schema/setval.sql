@@ -1,5 +1,5 @@
 -- Any setval() is found by its effect when its transaction commits (drawn.sql). One that a client's statement calls itself runs as
--- mtm.setval(), which never takes the sequence out of its node's class, and so spares the commit a lock.
+-- mtm.setval(), which never takes the sequence out of its node's class.
 
 -- Gives seq, and notes it if it is dense and is to go backwards. It precedes setval().
 CREATE OR REPLACE FUNCTION mtm.note_set_back(seq regclass, v bigint, called boolean) RETURNS regclass
@@ -51,7 +51,8 @@ BEGIN
     SELECT * INTO s FROM mtm.sequences WHERE seqid = seq AND stepped AND mode <> 'block' AND v BETWEEN user_min AND user_max;
     IF NOT FOUND THEN
         RETURN;
-    ELSIF mtm.shares_values(s, pg_sequence_last_value(seq)) THEN -- only a commit that has it alone may end that
+    ELSIF mtm.shares_values(s, pg_sequence_last_value(seq)) THEN -- the transaction may have drawn so, and its commit must know
+        PERFORM mtm.append_setting('mtm.set_astray', format('(%s)', seq)) WHERE NOT mtm.is_noted('mtm.set_astray', seq::text);
         s.set_start := pg_sequence_last_value(seq);
     END IF;
     fits := NOT called OR s.mode NOT IN ('ascending', 'dense');
@@ -132,13 +133,17 @@ END $$;
 
 -- The gateway calls this before (lift) and after code that calls setval(). PostgreSQL would refuse a value outside this node's own bounds,
 -- so the sequences that have such bounds, and that the role may set, have the user's meanwhile. A block sequence is opened for that.
-CREATE OR REPLACE FUNCTION mtm.lift_bounds(lift boolean) RETURNS void
+-- Afterwards, what the code has only set returns to its class at once, before others draw.
+CREATE OR REPLACE FUNCTION mtm.lift_bounds(lift boolean, cycles boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     s mtm.sequences;
 BEGIN
+    IF current_setting('transaction_read_only') = 'on' OR NOT mtm.restore_gateway() THEN
+        RETURN;
+    END IF;
     FOR s IN SELECT * FROM mtm.sequences WHERE (set_min <> user_min OR set_max <> user_max OR mode = 'block') AND mtm.may_use(seqid, 'UPDATE')
-        AND current_setting('transaction_read_only') = 'off' AND mtm.restore_gateway() ORDER BY seqid
+        AND (cycles OR mode = 'block') ORDER BY seqid
     LOOP
         IF s.mode <> 'block' AND lift THEN
             PERFORM mtm.write_sequence(s.seqid, s.set_increment, s.set_start, s.user_min, s.user_max);
@@ -148,6 +153,11 @@ BEGIN
             PERFORM mtm.renew_block(s.seqid);
             PERFORM mtm.open_block(seqid, next) FROM mtm.blocks WHERE seqid = s.seqid;
         END IF;
+    END LOOP;
+    FOR s IN SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid WHERE NOT lift AND stepped
+        AND seqid IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock')
+    LOOP
+        PERFORM mtm.return_to_class(s, true) FROM mtm.sequence_place(s.seqid) WHERE spare = 0 AND mtm.shares_values(s, last) AND mtm.may_use(s.seqid, 'UPDATE');
     END LOOP;
 END $$;
 

@@ -44,6 +44,7 @@ func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
 			sendEach(t, sessions[0], "BEGIN", fmt.Sprintf("SELECT resync(%d, true)", last), "ROLLBACK")
 			const next = "SELECT nextval('imported_id_seq')"
 			require.NotEqual(t, one[int](t, sessions[1], next), one[int](t, sessions[0], next), mode)
+			setWhileInUse(t, sessions, last+1600)
 		}
 		poolsLieApart(t, sessions, mode)
 		execSQL(t, sessions[0], "DROP TABLE imported, imports; DROP FUNCTION resync, imported")
@@ -72,4 +73,18 @@ func poolsLieApart(t *testing.T, sessions []*pgx.Conn, mode string) {
 	for i, v := range values[1:] {
 		require.GreaterOrEqual(t, v-values[i], 50, "%s: %v", mode, values)
 	}
+}
+
+// setWhileInUse has node 1 set values of node 2's class, from v on, while a transaction there has drawn.
+func setWhileInUse(t *testing.T, sessions []*pgx.Conn, v int) {
+	t.Helper()
+	sendEach(t, sessions[1], "BEGIN", newImported)
+	sendEach(t, sessions[0], "BEGIN", fmt.Sprintf("DO $$ BEGIN PERFORM setval('imported_id_seq', %d); END $$", v), newImported, "COMMIT",
+		"BEGIN", fmt.Sprintf("SELECT resync(%d, true)", v+160), "COMMIT")
+	sendEach(t, sessions[1], "COMMIT")
+
+	sendEach(t, sessions[0], "BEGIN", fmt.Sprintf("SELECT resync(%d, true)", v+320))
+	id := one[int](t, sessions[0], newImported)
+	sendEach(t, sessions[0], "COMMIT")
+	require.Equal(t, id, one[int](t, sessions[0], "DELETE FROM imported WHERE id = currval('imported_id_seq') RETURNING id"))
 }

@@ -9,12 +9,12 @@ import (
 // A block sequence, or one that cycles, has narrower bounds on each node than the user gave it. These steps lift them for code that calls
 // PostgreSQL's own setval(). A schema that is not upgraded yet lacks the function.
 var (
-	liftBounds    = plan.Declare("lift_bounds", liftSQL("true"))
-	restoreBounds = plan.Declare("restore_bounds", liftSQL("false"))
+	liftBlocks, restoreBlocks = plan.Declare("lift_blocks", liftSQL("true, false")), plan.Declare("restore_blocks", liftSQL("false, false"))
+	liftAll, restoreAll       = plan.Declare("lift_bounds", liftSQL("true, true")), plan.Declare("restore_bounds", liftSQL("false, true"))
 )
 
-func liftSQL(lift string) string {
-	return "DO $$ BEGIN IF pg_catalog.to_regproc('mtm.lift_bounds') IS NOT NULL THEN PERFORM mtm.lift_bounds(" + lift + "); END IF; END $$"
+func liftSQL(arguments string) string {
+	return "DO $$ BEGIN IF pg_catalog.to_regproc('mtm.lift_bounds') IS NOT NULL THEN PERFORM mtm.lift_bounds(" + arguments + "); END IF; END $$"
 }
 
 var errOwnBounds = &mtm.Error{
@@ -34,7 +34,11 @@ func (f *Feature) OutOfBounds(own bool) *mtm.Error {
 // Statement implements plan.Feature. To lift the bounds locks sequences, so a function, which may run often, must first fail without.
 func (f *Feature) Statement(p *plan.Plan) {
 	const setsInDo = statement.Anonymous | statement.SetsSequence
-	if p.Where.Open() && (p.Body.Commands&setsInDo == setsInDo || f.lifts.Load() && p.State.Facts(p.Statement.Statement).Runs(statement.SetsSequence)) {
-		p.Before, p.After = append([]plan.Step{liftBounds}, p.Before...), append(p.After, restoreBounds)
+	switch {
+	case !p.Where.Open():
+	case f.lifts.Load() && p.State.Facts(p.Statement.Statement).Runs(statement.SetsSequence):
+		p.Before, p.After = append([]plan.Step{liftAll}, p.Before...), append(p.After, restoreAll)
+	case p.Body.Commands&setsInDo == setsInDo:
+		p.Before, p.After = append([]plan.Step{liftBlocks}, p.Before...), append(p.After, restoreBlocks)
 	}
 }
