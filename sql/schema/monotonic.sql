@@ -87,17 +87,22 @@ $$;
 -- in \d nor in a dump. ENABLE or DISABLE TRIGGER ALL may have changed where they fire.
 CREATE OR REPLACE FUNCTION mtm.set_watches() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    work jsonb;
     w record;
 BEGIN
-    FOR w IN WITH wanted (rel, name, fires, event, action) AS (
+    BEGIN
+        WITH wanted (rel, name, fires, event, action) AS (
             SELECT c.rel, format('mtm_%s_%s_%s', seqid, c.attnum, op)::name, 'R'::"char", op,
                 format('REFERENCING NEW TABLE AS mtm_seen EXECUTE FUNCTION mtm.watch(%s, %s)', seqid, c.attnum)
             FROM mtm.sequences, mtm.filled_columns(seqid) c, unnest('{insert,update}'::text[]) op WHERE mode = 'monotonic' AND stepped
             UNION SELECT c.oid, 'mtm_truncated', 'A', 'truncate', 'EXECUTE FUNCTION mtm.truncated()'
             FROM mtm.blocks, mtm.owning_column(seqid) o, pg_class c WHERE c.oid = o.rel AND c.relkind IN ('r', 'p'))
-        SELECT * FROM wanted FULL JOIN (SELECT tgrelid AS rel, tgname AS name, tgenabled FROM pg_trigger
-            WHERE tgfoid IN ('mtm.watch'::regproc, 'mtm.truncated'::regproc)) t USING (rel, name) WHERE fires IS DISTINCT FROM tgenabled
-    LOOP
+        SELECT jsonb_agg(j) INTO work FROM (wanted FULL JOIN (SELECT tgrelid AS rel, tgname AS name, tgenabled FROM pg_trigger
+            WHERE tgfoid IN ('mtm.watch'::regproc, 'mtm.truncated'::regproc)) t USING (rel, name)) j WHERE fires IS DISTINCT FROM tgenabled;
+        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases the locks, as in mtm.uses_mode
+    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+    END;
+    FOR w IN SELECT * FROM jsonb_to_recordset(work) x (rel oid, name name, fires "char", event text, action text, tgenabled "char") LOOP
         IF w.fires IS NULL THEN
             PERFORM mtm.own_ddl(format('DROP TRIGGER %I ON %s', w.name, w.rel::regclass));
             CONTINUE;
