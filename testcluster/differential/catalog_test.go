@@ -57,7 +57,7 @@ SELECT kind, relation, name, type, typekind FROM (
   UNION ALL SELECT 'policy', name, quote_ident(polname), '', '' FROM rel JOIN pg_policy ON polrelid = rel.oid
   UNION ALL SELECT 'rule', name, quote_ident(rulename), '', '' FROM rel JOIN pg_rewrite ON ev_class = rel.oid WHERE rulename <> '_RETURN'
   UNION ALL SELECT CASE typtype WHEN 'e' THEN 'enum' ELSE 'domain' END, '', oid::regtype::text, '', '' FROM pg_type
-    WHERE oid >= 16384 AND typtype IN ('e', 'd')
+    WHERE oid >= 16384 AND typtype IN ('e', 'd') AND typnamespace <> 'fixture'::regnamespace
   UNION ALL SELECT 'function', '', oid::regproc::text, '', '' FROM pg_proc WHERE oid >= 16384 AND proname ~ '^f\d'
   UNION ALL SELECT 'schema', '', quote_ident(nspname), '', '' FROM pg_namespace WHERE nspname ~ '^[sS]'
   UNION ALL SELECT 'role', '', quote_ident(rolname), '', '' FROM pg_roles WHERE rolname ~ '^r\d'

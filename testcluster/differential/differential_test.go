@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -51,14 +53,32 @@ func planFromEnvironment(t *testing.T) plan {
 	return p
 }
 
+// featuresFromEnvironment leaves out the templates that MTM_DIFFERENTIAL_WITHOUT matches, to look past a fault that is known.
+func featuresFromEnvironment(t *testing.T) (kept []feature) {
+	text := os.Getenv("MTM_DIFFERENTIAL_WITHOUT")
+	if text == "" {
+		return features
+	}
+	without, err := regexp.Compile(text)
+	require.NoError(t, err, "MTM_DIFFERENTIAL_WITHOUT must be a regular expression")
+	for _, f := range features {
+		if f.templates = slices.DeleteFunc(slices.Clone(f.templates), without.MatchString); len(f.templates) > 0 {
+			kept = append(kept, f)
+		}
+	}
+	return kept
+}
+
 func TestClusterEqualsPlainServer(t *testing.T) {
 	t.Parallel()
 	p := planFromEnvironment(t)
 	counts := newTally()
 	p.end = time.Now().Add(p.duration)
-	for findings := 0; findings < maxFindings; findings++ { // a finding may leave the nodes different, so a new cluster follows it
-		passed := t.Run(fmt.Sprint("from seed ", p.seed), func(t *testing.T) { p.runEpisodes(t, counts) })
-		if passed || p.over() || counts.transactions == 0 { // what fails before the first transaction would fail with any seed
+	for findings := 0; findings < maxFindings; {
+		if !t.Run(fmt.Sprint("from seed ", p.seed), func(t *testing.T) { p.runEpisodes(t, counts) }) {
+			findings++
+		}
+		if p.over() || counts.transactions == 0 { // what fails before the first transaction would fail with any seed
 			break
 		}
 	}
@@ -72,16 +92,19 @@ func (p *plan) over() bool {
 	return p.episodes == 0 || p.episodes <= p.optional && time.Now().After(p.end)
 }
 
-// runEpisodes runs at least one episode on a new cluster, and stops at the first finding.
+// runEpisodes runs at least one episode on a new cluster, until a finding or a new node has changed that, or another route is due.
 func (p *plan) runEpisodes(t *testing.T, counts *tally) {
-	s := &session{servers: startServers(t), tally: counts}
+	s := &session{servers: startServers(t, kind(p.seed).route()), tally: counts}
 	defer s.close(t.Context())
 	for more := true; more; more = !p.over() {
-		e := &episode{generator: newGenerator(p.seed, features), seed: p.seed, session: s, servers: s.servers}
+		e := &episode{generator: newGenerator(p.seed, featuresFromEnvironment(t)), kind: kind(p.seed), session: s, servers: s.servers}
 		p.seed++
 		p.episodes--
 		if err := e.run(t.Context()); err != nil {
 			report(t, e, err)
+			return
+		}
+		if e.addsNode() || kind(p.seed).route() != e.route() {
 			return
 		}
 	}
@@ -90,12 +113,12 @@ func (p *plan) runEpisodes(t *testing.T, counts *tally) {
 // report fails the test with the finding and the latest SQL, and saves the whole episode.
 func report(t *testing.T, e *episode, finding error) {
 	t.Helper()
-	text := fmt.Sprintf("seed %d: %v\n--- latest SQL, through node %d:\n%s\n", e.seed, finding, e.session.node, strings.Join(e.script[e.latest:], "\n"))
+	text := fmt.Sprintf("seed %d: %v\n--- latest SQL, through node %d:\n%s\n", e.kind, finding, e.session.node, strings.Join(e.script[e.latest:], "\n"))
 	if errors.Is(finding, errHang) {
 		text += e.servers.diagnose(t.Context()) + "\n"
 	}
-	t.Errorf("%s--- replay: make differential SEED=%d MINUTES=0", text, e.seed)
-	file, err := os.CreateTemp("", fmt.Sprintf("mtm-differential-%d-*.sql", e.seed))
+	t.Errorf("%s--- replay: make differential SEED=%d MINUTES=0", text, e.kind)
+	file, err := os.CreateTemp("", fmt.Sprintf("mtm-differential-%d-*.sql", e.kind))
 	require.NoError(t, err)
 	_, err = file.WriteString(strings.Join(e.script, "\n\n") + "\n")
 	require.NoError(t, errors.Join(err, file.Close()))

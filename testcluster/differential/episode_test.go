@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"mtm/sql/schema"
 )
 
 // episodeLength is the number of generated transactions in an episode.
@@ -13,47 +15,42 @@ const episodeLength = 30
 // episode is a series of transactions on an empty database, all decided by one seed.
 type episode struct {
 	*generator
-	seed    uint64
+	kind
 	session *session
 	servers *servers
 	script  []string // what was done so far, for psql
 	latest  int      // where in script the latest transaction begins
 }
 
-// run returns the first finding. If the seed is odd, a node is away for a while, and recovers under the transactions that follow.
-// In two of four episodes, an ordinary role owns the fixture and runs most sessions.
+// kind is the seed of an episode. Its remainders say what happens, so that 140 episodes in a row have every combination.
+type kind uint64
+
+func (k kind) losesNode() bool    { return k%2 == 1 }
+func (k kind) hasOwner() bool     { return k%4 >= 2 } // an ordinary role owns the fixture, and runs most sessions
+func (k kind) hasOneWriter() bool { return k%5 >= 3 }
+func (k kind) addsNode() bool     { return k%7 == 3 }
+
+func (k kind) route() schema.Route {
+	if k.hasOneWriter() {
+		return schema.RouteLeader
+	}
+	return schema.RouteLocal
+}
+
+// run returns the first finding.
 func (e *episode) run(ctx context.Context) error {
-	leaves, returns, online := -1, -1, -1
-	if e.seed%2 == 1 {
-		leaves = e.rand.IntN(episodeLength / 2)
-		returns = leaves + 3 + e.rand.IntN(8)
-		online = returns + e.rand.IntN(4)
+	setup, users := slices.Concat(fixture, e.pin.fixture(), idsFixture(pick(e.rand, otherModes))), []string{""}
+	if e.hasOwner() {
+		setup, users = slices.Concat(setup, ownersFixture), []string{"", owner, owner, owner}
 	}
-	setup, users := fixture, []string{""}
-	if e.seed%4 >= 2 {
-		setup, users = slices.Concat(fixture, ownersFixture), []string{"", owner, owner, owner}
-	}
-	if err := e.connect(ctx, ""); err != nil {
+	e.servers.pin = e.pin
+	e.announce("the route is %s, and all sessions log in with %v", e.route(), e.pin)
+	if err := e.asSuperuser(ctx, setup); err != nil {
 		return err
 	}
-	if err := e.mustCommit(ctx, setup); err != nil {
-		return err
-	}
-	for i := range episodeLength {
-		if i == leaves {
-			e.stopNode(ctx)
-		}
-		if i == returns {
-			e.log(fmt.Sprintf("-- node %d starts again", e.servers.away))
-			e.servers.cluster.Node(e.servers.away).Start()
-		}
-		if i == online {
-			e.latest = len(e.script)
-			e.log(fmt.Sprintf("-- node %d must be online", e.servers.away))
-			if err := e.servers.rejoin(ctx); err != nil {
-				return err
-			}
-			if err := e.servers.compare(ctx); err != nil {
+	for _, events := range e.schedule() {
+		for _, happen := range events {
+			if err := happen(ctx); err != nil {
 				return err
 			}
 		}
@@ -61,10 +58,15 @@ func (e *episode) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := e.connect(ctx, ""); err != nil {
+	if err := e.checkSequences(ctx); err != nil {
 		return err
 	}
-	return e.mustCommit(ctx, cleanup)
+	return e.asSuperuser(ctx, cleanup)
+}
+
+func (e *episode) checkSequences(ctx context.Context) error {
+	e.log("-- all nodes draw from the sequences of " + strings.Join(idTables, ", "))
+	return e.servers.checkSequences(ctx)
 }
 
 func (e *episode) step(ctx context.Context, users []string) error {
@@ -88,8 +90,16 @@ func (e *episode) step(ctx context.Context, users []string) error {
 		return err
 	}
 	e.session.tally.ended(txn, result, e.servers.away != 0, e.session.user)
-	if err := e.servers.compare(ctx); err != nil || result != committed || !strings.Contains(txn.String(), "fixture.ballast") {
+	if err := e.servers.compare(ctx); err != nil {
 		return err
+	}
+	if e.oneIn(3) && strings.Contains(txn.unspelt(), "fixture.ids") { // not always: a draw may mend what a later event would show
+		if err := e.checkSequences(ctx); err != nil {
+			return err
+		}
+	}
+	if result != committed || !strings.Contains(txn.unspelt(), "fixture.ballast") {
+		return nil
 	}
 	_, err = e.play(ctx, single(emptyBallast)) // keeps comparisons cheap
 	return err
@@ -97,7 +107,8 @@ func (e *episode) step(ctx context.Context, users []string) error {
 
 // endPrepared needs a superuser if the transaction was prepared as another role than the session's.
 func (e *episode) endPrepared(ctx context.Context) (outcome, error) {
-	end := single(pick(e.rand, []string{"COMMIT", "COMMIT", "ROLLBACK"}) + " PREPARED 'differential'")
+	end := single(pick(e.rand, []string{"COMMIT", "COMMIT", "ROLLBACK"}) + " PREPARED " + preparedName)
+	respell(e.spelling, end)
 	result, err := e.play(ctx, end)
 	if err != nil {
 		return result, err
@@ -113,15 +124,24 @@ func (e *episode) endPrepared(ctx context.Context) (outcome, error) {
 }
 
 func (e *episode) play(ctx context.Context, txn transaction) (outcome, error) {
+	if txn.unspelt() != txn.String() {
+		e.log(commented(txn.unspelt()))
+	}
 	e.log(txn.String())
 	result, err := e.session.run(ctx, txn)
 	if result == refused { // so that a replay of the script on a plain server skips it, too
-		e.script[len(e.script)-1] = "/* refused:\n" + txn.String() + "\n*/"
+		e.script[len(e.script)-1] = commented("refused:\n" + txn.String())
 	}
 	return result, err
 }
 
-func (e *episode) mustCommit(ctx context.Context, script []string) error {
+func commented(text string) string { return "-- " + strings.ReplaceAll(text, "\n", "\n-- ") }
+
+// asSuperuser runs a script in a new session. Each of its lines must commit.
+func (e *episode) asSuperuser(ctx context.Context, script []string) error {
+	if err := e.connect(ctx, ""); err != nil {
+		return err
+	}
 	for _, sql := range script {
 		e.latest = len(e.script)
 		result, err := e.play(ctx, single(sql))
@@ -145,23 +165,10 @@ func (e *episode) connect(ctx context.Context, user string) error {
 	return e.session.open(ctx, node)
 }
 
-func (e *episode) stopNode(ctx context.Context) {
-	node := pick(e.rand, e.servers.cluster.Nodes())
-	if node.ID == e.session.node {
-		e.session.close(ctx)
-	}
-	e.servers.away = node.ID
-	switch e.rand.IntN(3) {
-	case 0:
-		e.log(fmt.Sprintf("-- mtmd of node %d stops", node.ID))
-		node.StopMtmd()
-	case 1:
-		e.log(fmt.Sprintf("-- mtmd of node %d is killed", node.ID))
-		node.KillMtmd()
-	default:
-		e.log(fmt.Sprintf("-- mtmd and PostgreSQL of node %d are killed", node.ID))
-		node.Kill()
-	}
+// announce logs something other than SQL, at which a report then begins.
+func (e *episode) announce(format string, args ...any) {
+	e.latest = len(e.script)
+	e.log("-- " + fmt.Sprintf(format, args...))
 }
 
 func (e *episode) log(entry string) { e.script = append(e.script, entry) }

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -20,6 +19,8 @@ const (
 // generator writes the transactions of one episode. Its choices depend on the seed and on the plain server's catalog only.
 type generator struct {
 	rand     *rand.Rand
+	spelling *rand.Rand // apart from rand, so that a seed keeps its statements when the speller changes
+	pin      pin
 	features []feature
 	names    int // used for objects so far
 	keys     int // used for rows so far
@@ -31,7 +32,8 @@ type generator struct {
 }
 
 func newGenerator(seed uint64, features []feature) *generator {
-	return &generator{rand: rand.New(rand.NewPCG(seed, 0)), features: features, names: 10}
+	r := rand.New(rand.NewPCG(seed, 0))
+	return &generator{rand: r, spelling: rand.New(rand.NewPCG(seed, 1)), pin: pick(r, pins), features: features, names: 10}
 }
 
 func pick[T any](r *rand.Rand, among []T) T { return among[r.IntN(len(among))] }
@@ -57,6 +59,7 @@ func (g *generator) transaction(ctx context.Context, db *pgx.Conn) (transaction,
 		txn = g.autocommit(ctx)
 	}
 	g.control(ctx, "ROLLBACK")
+	respell(g.spelling, txn)
 	return txn, g.err
 }
 
@@ -241,7 +244,7 @@ func (g *generator) try(ctx context.Context, statements []statement) bool {
 		if got, g.err = (request{protocol: extended, statements: []statement{s}}).send(ctx, g.db.PgConn()); got.err == nil {
 			continue
 		}
-		if got.err.Code == "42601" && strings.HasPrefix(got.err.Message, "syntax error") {
+		if got.syntaxError() {
 			g.err = fmt.Errorf("a template is wrong: %s: %w", s.sql, got.err)
 		}
 		g.control(ctx, "ROLLBACK TO try; RELEASE try")

@@ -62,6 +62,12 @@ func (f *filling) hole(name string) string {
 		return f.choose(f.catalog.find(name, "")).Name
 	case "partition", "constraint", "trigger", "policy", "rule":
 		return f.choose(f.catalog.find(name, f.subject)).Name
+	case "setting":
+		setting := f.hole("anysetting")
+		f.missing = f.missing || strings.HasPrefix(setting, f.pin.name)
+		return setting
+	case "decoy":
+		return literal(pick(f.rand, decoys))
 	case "id":
 		f.names++
 		return strconv.Itoa(f.names)
@@ -147,7 +153,7 @@ func (f *filling) value(c object) string {
 	case len(values[c.Type]) == 0 || f.rand.IntN(12) == 0:
 		return "NULL::" + c.Type
 	}
-	return fmt.Sprintf("(%s)::%s", pick(f.rand, values[c.Type]), c.Type)
+	return fmt.Sprintf("(%s)::%s", f.expand(pick(f.rand, values[c.Type])), c.Type)
 }
 
 // newKeys reserves count keys that no row has yet, and gives the first. Keys below 10 are those of a table's first rows.
@@ -167,7 +173,7 @@ var values = map[string][]string{
 	"bigint":                      {"g * 4000000000", "abs(g) % 8 + 1"},
 	"numeric":                     {"g / 7.0", "'NaN'", "1.500"},
 	"double precision":            {"g / 7.0", "'-Infinity'", "'-0'", "0.1::float8 + 0.2::float8"},
-	"text":                        {"g", "'it''s ' || g", `E'a\\b\n\t"ü€;' || g`, "''"},
+	"text":                        {"g", "'it''s ' || g", `E'a\\b\n\t"ü€;' || g`, "''", "{decoy}"},
 	"character varying":           {"g", "'x '"},
 	"citext":                      {"'Key' || g"},
 	"boolean":                     {"g % 2 = 0"},
@@ -187,8 +193,8 @@ var values = map[string][]string{
 // phrases are the holes that stand for one of several texts.
 var phrases = map[string][]string{
 	"in":        {"", "", "public.", "{schema}."},
-	"newtable":  {"{in}t{id9}", "{in}t{id9}", `{in}"T {id9};'"`},
-	"newcol":    {"c{id8}", "c{id8}", `"c {id8}"""`},
+	"newtable":  {"{in}t{id9}", "{in}t{id9}", `{in}"T {id9};'"`, `{in}"t{id9} {keywords}"`},
+	"newcol":    {"c{id8}", "c{id8}", `"c {id8}"""`, `"c{id8} {keywords}"`},
 	"cascade":   {"", " CASCADE"},
 	"where":     {"{k} = {n}", "{k} % 3 = {n} % 3", "{k} BETWEEN {n} AND 40", "{k} % 2 = 0"},
 	"grantee":   {"{role}", "{role}", "PUBLIC"},
@@ -223,7 +229,22 @@ var phrases = map[string][]string{
 		"k int PRIMARY KEY DEFERRABLE, c1 int, c2 text",
 		"k int, c1 int DEFAULT 1, c2 text, g1 int GENERATED ALWAYS AS (c1 * 2) STORED, PRIMARY KEY (c1, k)",
 	},
-	"setting": {
+	"keywords":    {"set default", "using now()", "restart", "setval(1)", "on pg_temp.x", "replica identity full", "like", "-- temp", "/* role"},
+	"varying":     {"random()", "gen_random_uuid()", "clock_timestamp()", "CURRENT_TIMESTAMP", "pg_backend_pid()", "fixture.chance(1)", "(OPERATOR(fixture.@!) 1)"},
+	"settenant":   {"SET LOCAL app.tenant = {n}", "SELECT set_config('app.tenant', '{n}', true)"},
+	"tenant":      {"current_setting('app.tenant')::int", "current_setting('app.tenant', true)::int", "fixture.tenant()", "fixture.setting('tenant')"},
+	"unpinned":    {"fixture.computed", "fixture.indexed", "fixture.parted"},
+	"registry":    {"CREATE TABLE IF NOT EXISTS fixture.registry (k int, c1 regclass{registrykey})"},
+	"registrykey": {"", ", PRIMARY KEY (k)", ", PRIMARY KEY (c1)"},
+	"ids":         idTables,
+	"increment":   {"1", "3", "16", "50", "50"},
+	"newids":      {"INSERT INTO {ids} SELECT FROM generate_series(1, {n})"},
+	"importids":   {"INSERT INTO {ids} SELECT g + (SELECT coalesce(max(v1), 0) FROM {ids}) FROM generate_series(1, {n}0) g"},
+	"halves": {
+		"CREATE TABLE t{id6} PARTITION OF {newtable} FOR VALUES WITH (MODULUS 2, REMAINDER 0) ;; " +
+			"CREATE TABLE t{id7} PARTITION OF {newtable} FOR VALUES WITH (MODULUS 2, REMAINDER 1)",
+	},
+	"anysetting": {
 		"search_path = {schema}, public", "search_path = {schema}, public", "TimeZone = 'Asia/Kathmandu'", "DateStyle = 'SQL, DMY'",
 		"IntervalStyle = sql_standard", "extra_float_digits = -3", "bytea_output = escape", "app.tenant = {n}",
 		"check_function_bodies = off", "default_toast_compression = pglz", "array_nulls = off", "client_min_messages = error",

@@ -14,6 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
+
+	"mtm/sql/schema"
 )
 
 //go:embed testdata/pairs.sql
@@ -30,7 +32,7 @@ const (
 func TestPairsConflictAsOnPlainServer(t *testing.T) {
 	t.Parallel()
 	p := planFromEnvironment(t)
-	s := startServers(t)
+	s := startServers(t, schema.RouteLocal)
 	r := newPairRunner(t, s)
 	blocked, free := 0, 0
 	p.end = time.Now().Add(p.duration)

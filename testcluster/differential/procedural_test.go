@@ -76,7 +76,7 @@ func (g *generator) exceptionBlock(inner []statement) string {
 	if g.oneIn(2) {
 		handler = plpgsql(inner)
 	}
-	failure := "RAISE 'undo'; EXCEPTION WHEN raise_exception"
+	failure := "RAISE USING MESSAGE = 'undo'; EXCEPTION WHEN raise_exception"
 	if g.oneIn(2) {
 		failure = g.violation().sql + "; EXCEPTION WHEN integrity_constraint_violation"
 	}

@@ -2,6 +2,7 @@ package differential
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +13,10 @@ import (
 )
 
 // prepareSQL ends a block that a later transaction commits or rolls back.
-const prepareSQL = "PREPARE TRANSACTION 'differential'"
+const prepareSQL = "PREPARE TRANSACTION " + preparedName
+
+// preparedName must be a plain string constant (docs/transactions.md).
+const preparedName = "'differential'"
 
 type protocol string
 
@@ -24,11 +28,14 @@ const (
 var protocols = []protocol{simple, extended}
 
 type statement struct {
-	sql      string
+	sql      string   // as the templates spell it
+	spelt    string   // what is sent instead, if anything
 	param    string   // $1, or the line that COPY reads
 	features []string // that it exercises
 	then     interlude
 }
+
+func (s statement) text() string { return cmp.Or(s.spelt, s.sql) }
 
 // interlude is what happens on the origin between a request that begins with the statement and the next one.
 type interlude int
@@ -65,7 +72,7 @@ func single(sql string) transaction {
 func joinSQL(statements []statement) string {
 	var all []string
 	for _, s := range statements {
-		all = append(all, s.sql)
+		all = append(all, s.text())
 	}
 	return strings.Join(all, "; ")
 }
@@ -93,7 +100,7 @@ func (r request) send(ctx context.Context, conn *pgconn.PgConn) (answer, error) 
 
 func (r request) exchange(ctx context.Context, conn *pgconn.PgConn) ([]*pgconn.Result, error) {
 	if first := r.statements[0]; strings.HasPrefix(first.sql, "COPY ") {
-		tag, err := conn.CopyFrom(ctx, strings.NewReader(first.param+"\n"), first.sql)
+		tag, err := conn.CopyFrom(ctx, strings.NewReader(first.param+"\n"), first.text())
 		return []*pgconn.Result{{CommandTag: tag, Err: err}}, err
 	}
 	if r.protocol == simple {
@@ -105,7 +112,7 @@ func (r request) exchange(ctx context.Context, conn *pgconn.PgConn) ([]*pgconn.R
 		if s.param != "" {
 			params = [][]byte{[]byte(s.param)}
 		}
-		batch.ExecParams(s.sql, params, nil, nil, nil)
+		batch.ExecParams(s.text(), params, nil, nil, nil)
 	}
 	return conn.ExecBatch(ctx, &batch).ReadAll()
 }
@@ -122,13 +129,13 @@ func (r request) script() string {
 	first := r.statements[0]
 	switch {
 	case strings.HasPrefix(first.sql, "COPY "):
-		return first.sql + ";\n" + first.param + "\n\\."
+		return first.text() + ";\n" + first.param + "\n\\."
 	case first.param != "":
-		return first.sql + ` \bind ` + first.param + ` \g`
+		return first.text() + ` \bind ` + first.param + ` \g`
 	}
 	var all []string
 	for _, s := range r.statements {
-		all = append(all, s.sql)
+		all = append(all, s.text())
 	}
 	text := strings.Join(all, " \\;\n  ") + ";"
 	if r.protocol == extended {
@@ -143,6 +150,23 @@ func (t transaction) String() string {
 		lines = append(lines, r.String())
 	}
 	return strings.Join(lines, "\n")
+}
+
+// unspelt is the script as the templates spell it.
+func (t transaction) unspelt() string {
+	var usual transaction
+	for _, r := range t {
+		r.statements = slices.Clone(r.statements)
+		for i := range r.statements {
+			r.statements[i].spelt = ""
+		}
+		usual = append(usual, r)
+	}
+	return usual.String()
+}
+
+func (a answer) syntaxError() bool {
+	return a.err != nil && a.err.Code == "42601" && strings.HasSuffix(a.err.Routine, "yyerror")
 }
 
 func (a answer) String() string {

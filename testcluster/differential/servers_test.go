@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
+	"mtm/sql/schema"
 	"mtm/testcluster"
 )
 
@@ -33,18 +34,21 @@ type servers struct {
 	direct    map[int]string
 	observers map[int]*pgx.Conn // direct connections, opened on demand
 	away      int               // the node that is stopped or still recovers; 0 if none
+	route     schema.Route
+	pin       pin // of the episode
 }
 
-func startServers(t *testing.T) *servers {
+func startServers(t *testing.T, route schema.Route) *servers {
 	plain := testcluster.Start(t, testcluster.Options{Nodes: 1, PostgresOnly: true, Settings: settings})
 	s := &servers{
-		cluster:   testcluster.Start(t, testcluster.Options{Nodes: nodes, Settings: settings, NoProxy: true}),
+		cluster:   testcluster.Start(t, testcluster.Options{Nodes: nodes, Route: route, Settings: settings, NoProxy: true}),
+		route:     route,
 		gateways:  map[int]string{},
 		direct:    map[int]string{plainID: plain.Node(1).PgURL()},
 		observers: map[int]*pgx.Conn{},
 	}
 	for _, n := range s.cluster.Nodes() {
-		s.gateways[n.ID], s.direct[n.ID] = n.URL(), n.PgURL()
+		s.register(n)
 	}
 	t.Cleanup(func() {
 		for _, db := range s.observers {
@@ -54,17 +58,35 @@ func startServers(t *testing.T) *servers {
 	return s
 }
 
+func (s *servers) register(n *testcluster.Node) {
+	s.gateways[n.ID], s.direct[n.ID] = n.URL(), n.PgURL()
+}
+
+// serving tells on which node a session runs.
+func (s *servers) serving(ctx context.Context, db *pgx.Conn) (int, error) {
+	var port string
+	if err := db.QueryRow(ctx, "SHOW port").Scan(&port); err != nil {
+		return 0, err
+	}
+	for id, url := range s.direct {
+		if strings.Contains(url, ":"+port+"/") {
+			return id, nil
+		}
+	}
+	return 0, fmt.Errorf("no node has its PostgreSQL on port %s", port)
+}
+
 func hangUp(db *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = db.Close(ctx) // the server may be gone
 }
 
-// poll calls try until it succeeds or limit is over, and returns its last error.
+// poll calls try, ever more seldom, until it succeeds or limit is over, and returns its last error.
 func poll(limit time.Duration, try func() error) error {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(limit); ; <-tick.C {
+	pause := 20 * time.Millisecond
+	for end := time.Now().Add(limit); ; <-time.After(pause) {
+		pause += pause / 8
 		if err := try(); err == nil || time.Now().After(end) {
 			return err
 		}
@@ -80,7 +102,7 @@ func (s *servers) observer(ctx context.Context, id int) (*pgx.Conn, error) {
 	if db := s.observers[id]; db != nil && !db.IsClosed() {
 		return db, nil
 	}
-	db, err := pgx.Connect(ctx, s.direct[id]+"&search_path=pg_catalog")
+	db, err := pgx.Connect(ctx, s.direct[id]+"&search_path=pg_catalog&TimeZone=UTC&DateStyle=ISO,MDY&IntervalStyle=postgres&extra_float_digits=1&bytea_output=hex")
 	if err == nil {
 		s.observers[id] = db
 	}
@@ -214,7 +236,7 @@ func (s *servers) snapshots(ctx context.Context) ([]snapshot, error) {
 			if connectErr != nil {
 				return connectErr
 			}
-			all[i], err = takeSnapshot(ctx, name, db)
+			all[i], err = takeSnapshot(ctx, name, db, s.pin)
 			return err
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/sql/schema"
 )
 
 // conflictsAllowed is how often one transaction may get 40001 or 57P03 in one generation. It has no other client to conflict with.
@@ -21,6 +22,9 @@ const (
 	decodedEarlyAllowed = 20
 	decodedEarly        = "decoded rows with a definition from later in the transaction"
 )
+
+// codeLeaderChanged ends the sessions of a leader that is one no more.
+const codeLeaderChanged = "57P01"
 
 var (
 	errHang   = errors.New("the cluster hangs")
@@ -41,14 +45,15 @@ const (
 type session struct {
 	servers        *servers
 	tally          *tally
-	node           int
+	node           int    // that it has dialed
+	origin         int    // that serves it
 	user           string // empty: the superuser
 	gateway, plain *pgx.Conn
 }
 
 func (s *session) open(ctx context.Context, node int) error {
 	s.close(ctx)
-	s.node = node
+	s.node, s.origin = node, node
 	return poll(patience, func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
@@ -58,6 +63,10 @@ func (s *session) open(ctx context.Context, node int) error {
 			}
 		}
 		s.gateway, err = s.connect(ctx, s.servers.gateways[node])
+		if err != nil || s.servers.route == schema.RouteLocal {
+			return err
+		}
+		s.origin, err = s.servers.serving(ctx, s.gateway)
 		return err
 	})
 }
@@ -68,6 +77,7 @@ func (s *session) connect(ctx context.Context, url string) (*pgx.Conn, error) {
 		return nil, err
 	}
 	config.User = cmp.Or(s.user, config.User)
+	config.RuntimeParams[s.servers.pin.name] = s.servers.pin.value
 	return pgx.ConnectConfig(ctx, config)
 }
 
@@ -131,6 +141,10 @@ func (s *session) runOnce(ctx context.Context, txn transaction) (outcome, error)
 			switch got.err.Code {
 			case mtm.CodeSerialization, mtm.CodeCannotConnect:
 				return "", fmt.Errorf("%w: %v\n  at: %v", errRepeat, got, r)
+			case codeLeaderChanged: // on a busy machine the cluster may exclude its leader
+				if s.servers.route == schema.RouteLeader {
+					return "", fmt.Errorf("%w: %v\n  at: %v", errRepeat, got, r)
+				}
 			case mtm.CodeOutcomeUnknown:
 				return s.resolve(ctx, r, got)
 			}
@@ -143,11 +157,14 @@ func (s *session) runOnce(ctx context.Context, txn transaction) (outcome, error)
 		if err != nil {
 			return "", fmt.Errorf("the plain server: %w", err)
 		}
+		if want.syntaxError() {
+			return "", fmt.Errorf("the generator has misspelt a statement: %w", want.err)
+		}
 		if !got.agrees(want) {
 			return "", fmt.Errorf("the answers differ to %.100q:\n  the plain server: %v\n  node %d: %v", r, want, s.node, got)
 		}
 		s.tally.answered(got)
-		if err := s.servers.interlude(ctx, s.node, r.statements[0].then); err != nil {
+		if err := s.servers.interlude(ctx, s.origin, r.statements[0].then); err != nil {
 			return "", err
 		}
 	}
@@ -189,7 +206,7 @@ func (s *session) resolve(ctx context.Context, r request, unknown answer) (outco
 	err := poll(patience, func() error {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
-		db, err := s.servers.observer(ctx, s.node)
+		db, err := s.servers.observer(ctx, s.origin)
 		if err == nil {
 			err = db.QueryRow(ctx, "SELECT mtm.outcome($1)", gidPattern.FindString(unknown.err.Detail)).Scan(&state)
 		}

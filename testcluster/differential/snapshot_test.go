@@ -17,13 +17,21 @@ const shownLines = 6
 //go:embed testdata/definitions.sql
 var definitionsSQL string
 
+//go:embed testdata/lookups.sql
+var lookupsSQL string
+
+// unspecified is what the plain server has for a fact in which nodes may differ from it.
+const unspecified = "unspecified"
+
 // rowQueriesSQL writes for each table a query of its rows. Of a volatile column, the plain server can only tell whether it is NULL.
+// A regclass whose table is gone counts as NULL.
 const rowQueriesSQL = `
 SELECT 'rows of ' || c.oid::regclass, format('SELECT ROW(%s)::text AS common, ROW(%s)::text AS among_nodes FROM ONLY %s',
-  string_agg(quote_ident(attname) || CASE WHEN attname ~ '^v' THEN ' IS NULL' ELSE '' END, ', ' ORDER BY attnum),
+  string_agg(format(CASE WHEN attname ~ '^v' THEN '%I IS NULL'
+    WHEN atttypid = 'regclass'::regtype THEN '(SELECT oid::regclass FROM pg_class WHERE oid = %I)' ELSE '%I' END, attname), ', ' ORDER BY attnum),
   string_agg(quote_ident(attname), ', ' ORDER BY attnum) FILTER (WHERE attname ~ '^[kv]'), c.oid::regclass)
 FROM pg_class c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
-WHERE c.oid >= 16384 AND relkind IN ('r', 'm') AND relispopulated AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'mtm'
+WHERE c.oid >= 16384 AND relkind IN ('r', 'm') AND relispopulated AND relpersistence <> 't' AND relnamespace::regnamespace::text NOT IN ('mtm', 'aged')
 GROUP BY c.oid`
 
 // fact is one definition, or a digest of one table's rows.
@@ -40,7 +48,7 @@ type snapshot struct {
 	facts  map[string]fact
 }
 
-func takeSnapshot(ctx context.Context, server string, db *pgx.Conn) (snapshot, error) {
+func takeSnapshot(ctx context.Context, server string, db *pgx.Conn, pinned pin) (snapshot, error) {
 	s := snapshot{server: server, db: db, facts: map[string]fact{}}
 	definitions, err := queryText(ctx, db, definitionsSQL)
 	if err != nil {
@@ -52,7 +60,31 @@ func takeSnapshot(ctx context.Context, server string, db *pgx.Conn) (snapshot, e
 	if err := s.digestRows(ctx); err != nil {
 		return s, fmt.Errorf("rows of %s: %w", server, err)
 	}
+	if err := s.lookUpRows(ctx, pinned); err != nil {
+		return s, fmt.Errorf("indexes and partitions of %s: %w", server, err)
+	}
 	return s, nil
+}
+
+// lookUpRows reads the rows back through indexes and partitions, under the setting that they were written with.
+func (s snapshot) lookUpRows(ctx context.Context, pinned pin) error {
+	lookups, err := queryText(ctx, s.db, lookupsSQL)
+	if err != nil {
+		return err
+	}
+	queries := []string{"SET LOCAL " + pinned.String(), "SET LOCAL enable_seqscan = off", "SET LOCAL enable_bitmapscan = off"}
+	first := len(queries)
+	for _, lookup := range lookups {
+		queries = append(queries, lookup[1])
+	}
+	results, err := s.db.PgConn().Exec(ctx, strings.Join(queries, ";")).ReadAll()
+	if err != nil {
+		return err
+	}
+	for i, lookup := range lookups {
+		s.facts[lookup[0]] = fact{common: string(results[first+i].Rows[0][0])}
+	}
+	return nil
 }
 
 func (s snapshot) digestRows(ctx context.Context) error {
@@ -112,7 +144,7 @@ func differences(ctx context.Context, a, b snapshot, in aspect) (found []string)
 			found = append(found, fmt.Sprintf("%s: on %s, not on %s", name, b.server, a.server))
 		case !inB:
 			found = append(found, fmt.Sprintf("%s: on %s, not on %s", name, a.server, b.server))
-		case in.of(x) != in.of(y):
+		case in.of(x) != in.of(y) && in.of(x) != unspecified:
 			text := fmt.Sprintf("%s:\n  %s: %s\n  %s: %s", name, a.server, in.of(x), b.server, in.of(y))
 			if x.rowQuery != "" {
 				text += surplusRows(ctx, a, b, name, in) + surplusRows(ctx, b, a, name, in)

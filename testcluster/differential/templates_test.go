@@ -1,5 +1,7 @@
 package differential
 
+import "slices"
+
 // place says where a statement can stand. Each allows what the ones before it do, except alone.
 type place int
 
@@ -33,6 +35,10 @@ var fixture = []string{
 	`CREATE FUNCTION fixture.stamp() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
   RETURN jsonb_populate_record(NEW, jsonb_build_object('c2', to_jsonb(NEW)->>'c2' || '+')); END$$`,
 	`CREATE FUNCTION fixture.audit_ddl() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO fixture.journal (c1) VALUES (TG_TAG); END'`,
+	`CREATE FUNCTION fixture.chance(n int) RETURNS float8 LANGUAGE plpgsql AS 'BEGIN RETURN random(); END';
+CREATE OPERATOR fixture.@! (RIGHTARG = int, FUNCTION = fixture.chance);
+CREATE FUNCTION fixture.tenant() RETURNS int STABLE LANGUAGE plpgsql AS $$BEGIN RETURN current_setting('app.tenant'); END$$;
+CREATE FUNCTION fixture.setting(name text) RETURNS int STABLE LANGUAGE sql RETURN current_setting('app.' || name)::int`,
 	`CREATE TYPE e1 AS ENUM ('a', 'b'); CREATE TABLE t1 (k int PRIMARY KEY, c1 int, c2 text); CREATE TABLE s1.t2 (k int, c1 int, c2 text)`,
 	`INSERT INTO t1 SELECT g, g, g FROM generate_series(1, 8) g; INSERT INTO s1.t2 TABLE t1; ALTER TABLE s1.t2 OWNER TO r1`,
 	`SELECT lo_from_bytea(4000000000 + g, convert_to(repeat('x', g * 3000), 'UTF8')) FROM generate_series(1, 4) g; ALTER LARGE OBJECT 4000000001 OWNER TO r1`,
@@ -46,6 +52,8 @@ var ownersFixture = []string{
 	`CREATE ROLE app LOGIN IN ROLE r1, r2; GRANT CREATE ON DATABASE postgres TO app`,
 	`ALTER SCHEMA s1 OWNER TO app; ALTER TYPE e1 OWNER TO app; ALTER TABLE t1 OWNER TO app`,
 	`ALTER TABLE fixture.journal OWNER TO app; ALTER TABLE fixture.ballast OWNER TO app; ALTER TABLE fixture.strict OWNER TO app`,
+	`ALTER TABLE fixture.ids1 OWNER TO app; ALTER TABLE fixture.ids2 OWNER TO app; ALTER TABLE fixture.ids3 OWNER TO app;
+ALTER TABLE fixture.computed OWNER TO app; ALTER TABLE fixture.indexed OWNER TO app; ALTER FUNCTION fixture.pinned OWNER TO app`,
 	`ALTER FUNCTION fixture.note OWNER TO app; ALTER FUNCTION fixture.stable_note OWNER TO app`,
 	`ALTER FUNCTION fixture.audit OWNER TO app; ALTER FUNCTION fixture.stamp OWNER TO app`,
 }
@@ -79,7 +87,15 @@ const (
 	largeObjects   = "large objects"
 )
 
-var features = []feature{
+// What a run counts beside transactions.
+const (
+	addedNodes   = "nodes added"
+	movedLeaders = "changes of leader"
+)
+
+var features = slices.Concat(generalFeatures, derivedFeatures, sequenceFeatures)
+
+var generalFeatures = []feature{
 	{"insert", 14, anywhere, []string{
 		`INSERT INTO {table} ({cols}) SELECT {values} FROM {keys}`,
 		`INSERT INTO {table} ({cols}) SELECT {values} FROM {keys} ;; UPDATE {table} SET {k} = -{k} WHERE {k} > 9 AND {k} % 4 = 0`,
@@ -87,6 +103,7 @@ var features = []feature{
 		`INSERT INTO {table} ({cols}) SELECT {values} FROM generate_series({n}, 9) g ON CONFLICT ({k}) DO UPDATE SET {col} = excluded.{col}`,
 		`INSERT INTO {table} ({k}) SELECT DISTINCT {otherk} + {key} * 10000 FROM {table2} WHERE {otherk} BETWEEN 1 AND 30`,
 		`INSERT INTO {table} ({k}) VALUES ({key}), ({n})`,
+		`INSERT INTO fixture.journal (c1) VALUES ({decoy}), ({decoy2})`,
 	}},
 	{"update and delete", 14, anywhere, []string{
 		`UPDATE {table} SET {col} = (SELECT {value} FROM (SELECT {k} % 1000) s(g)) WHERE {where}`,
@@ -207,7 +224,7 @@ var features = []feature{
 	}},
 	{"partitions", 5, anywhere, []string{
 		`CREATE TABLE {newtable} (k int PRIMARY KEY, c1 int, c2 text) PARTITION BY RANGE (k) ;; CREATE TABLE t{id} PARTITION OF {newtable} FOR VALUES FROM (1) TO (20) ;; CREATE TABLE t{id2} PARTITION OF {newtable} DEFAULT ;; {firstrows}`,
-		`CREATE TABLE {newtable} (k int, c1 int, c2 text, v1 serial) PARTITION BY HASH (k) ;; CREATE TABLE t{id} PARTITION OF {newtable} FOR VALUES WITH (MODULUS 2, REMAINDER 0) ;; CREATE TABLE t{id2} PARTITION OF {newtable} FOR VALUES WITH (MODULUS 2, REMAINDER 1) ;; {firstrows}`,
+		`CREATE TABLE {newtable} (k int, c1 int, c2 text, v1 serial) PARTITION BY HASH (k) ;; {halves} ;; {firstrows}`,
 		`CREATE TABLE {newtable} PARTITION OF {parent} FOR VALUES FROM ({key}) TO ({key} + 50)`,
 		`CREATE TABLE {newtable} (LIKE {parent}) ;; INSERT INTO {newtable} ({k}) VALUES (-{key}) ;; ALTER TABLE {parent} ATTACH PARTITION {newtable} FOR VALUES FROM (-{key}) TO (1 - {key})`,
 		`ALTER TABLE {parent} DETACH PARTITION {partition}`,
@@ -227,6 +244,7 @@ var features = []feature{
 	}},
 	{"sequences", 2, anywhere, []string{
 		`CREATE SEQUENCE {in}q{id} START {n}`,
+		`CREATE SEQUENCE {in}"q{id} {keywords}" INCREMENT {increment}`,
 		`ALTER SEQUENCE {sequence} RESTART CACHE {n}`,
 		`ALTER SEQUENCE {sequence} OWNED BY {table}.{k}`,
 		`SELECT setval('{sequence}', {n}00) IS NULL`,
@@ -241,7 +259,8 @@ var features = []feature{
 	{"comments", 2, anywhere, []string{
 		`COMMENT ON TABLE {table} IS 'it''s; {id}'`,
 		`COMMENT ON TABLE {table} IS NULL`,
-		`COMMENT ON COLUMN {table}.{anycol} IS $c$ -- {id} $c$`,
+		`COMMENT ON COLUMN {table}.{anycol} IS $r$ -- {id} $r$`,
+		`COMMENT ON TABLE {table} IS {decoy}`,
 		`COMMENT ON INDEX {index} IS /* ; */ 'ü{id}'`,
 	}},
 	{"functions", 4, anywhere, []string{
@@ -350,6 +369,7 @@ var features = []feature{
 		`RESET ALL`,
 		`DISCARD TEMP`,
 		`CREATE INDEX CONCURRENTLY ON {heap} ({k})`,
+		`CREATE INDEX CONCURRENTLY ON {heap} (fixture.pinned({k}))`,
 		`VACUUM FULL {heap}`,
 	}},
 }

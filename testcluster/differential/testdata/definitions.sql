@@ -1,12 +1,19 @@
 -- Every definition that generated SQL can make, free of OIDs: its name, what must equal the plain server's, and what must only be
--- equal among nodes. The increment and start of sequences are left out: each node has its own.
-WITH ns AS (SELECT * FROM pg_namespace WHERE nspname !~ '^(pg_|mtm$|information_schema$)'),
+-- equal among nodes. The increment and start of sequences are left out: each node has its own. So is schema aged, which test clusters start with.
+-- Privileges that equal the default are NULL in a copy.
+WITH ns AS (SELECT * FROM pg_namespace WHERE nspname !~ '^(pg_|mtm$|aged$|information_schema$)'),
 rel AS (SELECT c.*, c.oid::regclass::text AS name FROM pg_class c WHERE c.oid >= 16384 AND relnamespace IN (SELECT oid FROM ns))
-SELECT 'schema ' || nspname, ROW(nspowner::regrole, ARRAY(SELECT unnest(nspacl)::text ORDER BY 1))::text, '' FROM ns
+SELECT 'schema ' || nspname, ROW(nspowner::regrole, ARRAY(SELECT unnest(coalesce(nspacl, acldefault('n', nspowner)))::text ORDER BY 1))::text, '' FROM ns
 UNION ALL
--- mtm gives REPLICA IDENTITY FULL to tables without a key.
+-- mtm gives REPLICA IDENTITY FULL to tables without a key, and to those with a regclass.
+SELECT 'replica identity of ' || name,
+  CASE WHEN relreplident = 'f' OR EXISTS (SELECT FROM pg_index WHERE indrelid = rel.oid AND indimmediate
+    AND CASE relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END) THEN relreplident::text ELSE 'unspecified' END, ''
+FROM rel WHERE relkind = 'r' AND name <> 'fixture.registry'
+UNION ALL
 SELECT 'relation ' || name,
-  ROW(relkind, relpersistence, relowner::regrole, ARRAY(SELECT unnest(relacl)::text ORDER BY 1), reloptions, relrowsecurity, relforcerowsecurity,
+  ROW(relkind, relpersistence, relowner::regrole, reloptions, relrowsecurity, relforcerowsecurity,
+    ARRAY(SELECT unnest(coalesce(relacl, acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", relowner)))::text ORDER BY 1),
     relispopulated, pg_get_expr(relpartbound, oid), CASE relkind WHEN 'p' THEN pg_get_partkeydef(oid) END,
     ARRAY(SELECT inhparent::regclass FROM pg_inherits WHERE inhrelid = rel.oid ORDER BY inhseqno))::text,
   relreplident::text
@@ -65,7 +72,8 @@ UNION ALL
 SELECT 'extension ' || extname, ROW(extversion, extnamespace::regnamespace, extowner::regrole)::text, '' FROM pg_extension
 UNION ALL
 SELECT 'large object ' || oid,
-  ROW(lomowner::regrole, ARRAY(SELECT unnest(lomacl)::text ORDER BY 1), obj_description(oid, 'pg_largeobject'), md5(lo_get(oid)),
+  ROW(lomowner::regrole, ARRAY(SELECT unnest(coalesce(lomacl, acldefault('L', lomowner)))::text ORDER BY 1),
+    obj_description(oid, 'pg_largeobject'), md5(lo_get(oid)),
     ARRAY(SELECT concat(refobjid::regrole, deptype) FROM pg_shdepend WHERE classid = 'pg_largeobject'::regclass AND objid = m.oid ORDER BY 1))::text, ''
 FROM pg_largeobject_metadata m
 UNION ALL
