@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -24,11 +25,13 @@ const polling = `set search_path = fx, public; create sequence runs;
 	create operator <+> (function = plus, leftarg = int, rightarg = int);
 	create function exports() returns int language plpgsql as $$ begin copy (select where false) to program 'true'; return 1; end $$;
 	create function counts(name text) returns int language plpgsql as $$ begin execute format('select %L', name); return 1; end $$;
+	create view draws as select n, nextval('runs') from feed;
 	create table sink (a int);
 	reset search_path`
 
 func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
-	h, _ := withHiddenCode(t)
+	h := start(t, func(c *Config) { c.Catalog, c.SlowStatement = func() any { return 0 }, time.Minute }) // a slow one would run once more
+	h.run(t, hiddenCode, "drop schema fx cascade")
 	h.run(t, polling, "select")
 	h.run(t, "create extension dblink schema fx", "select")
 	h.run(t, "select pg_create_logical_replication_slot('feed', 'test_decoding')", "select pg_drop_replication_slot('feed')")
@@ -70,8 +73,7 @@ func TestWhatNoRollbackUndoesRunsOnce(t *testing.T) {
 		}
 	}
 
-	h.run(t, "create view fx.draws as select n, nextval('fx.runs') from fx.feed", "select")
-	require.NoError(t, h.play(t, "select poll(), * from draws", false))
+	require.NoError(t, h.play(t, "table draws", false))
 	require.Zero(t, h.Stats().Repeated, "the guard has stopped a read of the slot")
 
 	for range 2 { // the second run of a text would hold a permit, and be cancelled if it took long

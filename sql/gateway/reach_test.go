@@ -78,6 +78,8 @@ func TestOnlyWhoMayNotifyPaysForIt(t *testing.T) {
 
 func TestEveryWayToATriggerThatNotifiesIsFound(t *testing.T) {
 	h, changed := withHiddenCode(t)
+	h.run(t, `create function mtm.note_roles() returns text return ''; create function mtm.tell_roles(bool) returns text return 'nothing';
+		create function mtm.keep_guard() returns text return 'nothing'`, "drop function mtm.note_roles, mtm.tell_roles, mtm.keep_guard") // around a dynamic DO
 	for _, c := range []struct{ define, use string }{
 		{"", "copy fired from program 'echo 1'"},
 		{"", "with w as (insert into fired select 1) select 1"},
