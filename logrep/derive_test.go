@@ -123,10 +123,39 @@ func TestOnlyTablesThatDeriveHaveTheTrigger(t *testing.T) {
 	p.A.Exec("CREATE INDEX days ON t (day_of(at)); SET mtm.gateway = on")
 	require.Len(t, p.A.Rows(watched), 1)
 	p.A.Exec(`CREATE OR REPLACE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE sql IMMUTABLE RETURN current_setting('app.' || t, true)::date`)
-	_, err := p.A.Conn.Exec(t.Context(), "INSERT INTO t DEFAULT VALUES").ReadAll()
-	require.ErrorContains(t, err, "reads a setting that other nodes cannot be given")
+	p.A.Exec("INSERT INTO t DEFAULT VALUES")
 	p.A.Exec("DROP INDEX days")
 	require.Empty(t, p.A.Rows(watched))
+}
+
+func TestAnUpdateComputesOnlyWhatItLists(t *testing.T) {
+	setup := []string{weakRole, `CREATE FUNCTION tag(v text, n text) RETURNS text LANGUAGE sql IMMUTABLE AS $$ SELECT v || current_setting(CAST('app.' AS text) || n) $$;
+		CREATE TABLE t (id int PRIMARY KEY, "a""" text, b json, n int, ga text GENERATED ALWAYS AS (tag("a""" || id, 'x')) STORED,
+			gb text GENERATED ALWAYS AS (tag(b::text, 'x')) STORED); CREATE SCHEMA closed; CREATE TEXT SEARCH CONFIGURATION closed.c (COPY = simple);
+		ALTER TABLE t OWNER TO weak; SET ROLE weak; ALTER TABLE t DISABLE TRIGGER ALL; RESET ROLE`}
+	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
+		require.Empty(t, p.A.Rows("SELECT tgname FROM pg_trigger WHERE tgrelid = 't'::regclass AND NOT tgisinternal"))
+		commit("SET default_text_search_config = 'closed.c'", "SET mtm.late_settings = 'on|content|C'", "SET app.x = old",
+			"INSERT INTO t SELECT generate_series(1, 9), 'a', '0'")
+		commit("SET app.x = new", "UPDATE t SET n = 1", "UPDATE t SET id = id WHERE id = 1", "UPDATE t SET b = b WHERE id = 2",
+			`INSERT INTO t VALUES (3) ON CONFLICT (id) DO UPDATE SET "a""" = 'z'`, "UPDATE t SET id = 10 WHERE id = 9", "UPDATE t SET n = 2 WHERE id = 4")
+		require.Equal(t, 9, p.Same("t"))
+		require.Equal(t, []string{"|a1new|0old", "|a2old|0new", "|a4old|0old"}, p.B.Rows("SELECT ga, gb FROM t WHERE id IN (1, 2, 4) ORDER BY id"))
+		p.A.Exec("ALTER TABLE t ALTER ga TYPE varchar(20); UPDATE t SET n = 3; ALTER TABLE t DROP gb; UPDATE t SET n = 4; DROP TABLE t")
+		p.B.Exec("DROP TABLE t")
+	})
+}
+
+func TestForeignKeysOnDroppedObjectsAreNotGuessed(t *testing.T) {
+	p := newPair(t, `CREATE TABLE t (r regclass PRIMARY KEY); CREATE TABLE child (r regclass REFERENCES t); ALTER TABLE t REPLICA IDENTITY FULL;
+		CREATE TABLE a (); CREATE TABLE b (); INSERT INTO t VALUES ('a'), ('b'); DROP TABLE a, b`)
+	for sql, code := range map[string]string{"DELETE FROM t WHERE r = (SELECT max(r) FROM t)": "40001", "INSERT INTO child TABLE t": "0A000"} {
+		c := p.Prepare(sql)
+		err := p.Apply(c)
+		require.NotNil(t, err, sql)
+		require.Equal(t, code, err.Code)
+		p.Finish(c.GID, false)
+	}
 }
 
 func TestValuesThatNameDroppedObjects(t *testing.T) {

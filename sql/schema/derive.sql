@@ -2,22 +2,22 @@
 -- where they may has a hidden trigger, which tells the other nodes the settings under which each row is written (executor/derive.go).
 
 -- The settings on which what a relation derives may depend; NULL: none. coming is the text of an index that it is about to get.
--- PostgreSQL lists no application's settings, so they are looked for in all functions that may be called. '?' stands for a computed name.
+-- PostgreSQL lists no application's settings, so all that stands between quotes in the functions that may be called counts as one.
 CREATE OR REPLACE FUNCTION mtm.derived_with(rel oid, coming text DEFAULT NULL) RETURNS text[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     common CONSTANT text[] := '{timezone,datestyle,intervalstyle,extra_float_digits,bytea_output,lc_monetary,lc_numeric,lc_time,default_text_search_config,
         timezone_abbreviations,xmlbinary,xmloption,array_nulls,quote_all_identifiers,standard_conforming_strings,transform_null_equals,search_path}';
-    gap CONSTANT text := E'(?:\\s|--[^\\n]*\\n|/\\*(?:[^*]|\\*(?!/))*\\*/)*';
+    printed text;
     trees text;
     bodies text;
 BEGIN
-    SELECT string_agg(tree, ' ') INTO trees FROM (
-        SELECT concat(indexprs, indpred) FROM pg_index WHERE indrelid = rel AND (indexprs IS NOT NULL OR indpred IS NOT NULL)
-        UNION ALL SELECT adbin::text FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE adrelid = rel AND attgenerated <> ''
-        UNION ALL SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = ANY (ARRAY(SELECT pg_partition_ancestors(rel)::oid))
-        UNION ALL SELECT ':funcid ' || amproc::oid FROM pg_index, unnest(indclass) class, pg_opclass c JOIN pg_amproc ON amprocfamily = opcfamily
-            WHERE indrelid = rel AND class >= 16384 AND c.oid = class) t (tree);
+    SELECT string_agg(tree, ' '), string_agg(pg_get_expr(mtm.node_tree(textout(tree)), owner), ' ') INTO trees, printed FROM (
+        SELECT unnest(ARRAY[indexprs::text, indpred::text]), rel FROM pg_index WHERE indrelid = rel
+        UNION ALL SELECT adbin::text, rel FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE adrelid = rel AND attgenerated <> ''
+        UNION ALL SELECT partexprs::text, NULL FROM pg_partitioned_table WHERE partrelid = ANY (ARRAY(SELECT pg_partition_ancestors(rel)::oid))
+        UNION ALL SELECT ':funcid ' || amproc::oid, NULL FROM pg_index, unnest(indclass) class, pg_opclass c JOIN pg_amproc ON amprocfamily = opcfamily
+            WHERE indrelid = rel AND class >= 16384 AND c.oid = class) t (tree, owner);
     IF trees IS NULL AND coming IS NULL THEN
         RETURN NULL;
     END IF;
@@ -30,81 +30,139 @@ BEGIN
             AND p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace
             AND NOT (l.lanname IN ('c', 'internal') AND EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e')))
     SELECT string_agg(body, E'\n') INTO bodies FROM called WHERE id <> 0;
-    -- Of PostgreSQL's own, these count as immutable and are not: XML, quote_ident, and the text of bytea, floats and shapes.
-    IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718) ') IS NOT TRUE THEN
+    -- Of PostgreSQL's own, these count as immutable and are not: XML, quote_ident, and the text of bytea, floats, shapes and what holds them.
+    IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718|[0-9]{5,}) ') IS NOT TRUE THEN
         RETURN NULL;
     END IF;
-    RETURN common || ARRAY(SELECT DISTINCT n
-        FROM regexp_matches(bodies, format(E'\\mcurrent_setting"?%1$s\\(%1$s(?:(?:e?''+|\\$\\w*\\$)([\\w.]+)(?:''+|\\$\\w*\\$)(?:::\\w+)?%1$s[,)])?|\\mshow\\M%1$s"?(\\w+\\.[\\w.]+)', gap), 'gi') m,
-            lower(coalesce(m[1], m[2], '?')) n
+    RETURN common || ARRAY(WITH word (w) AS (SELECT DISTINCT lower(m[1] COLLATE "C")
+            FROM regexp_matches(concat(bodies, printed, coming), E'(?:[''"$]|show\\s+)([a-z_][\\w.]*)(?=[''"$]|\\s+into|;)', 'gi') m WHERE bodies ~* E'current_setting|\\mshow\\M')
+        SELECT n FROM (TABLE word UNION SELECT a.w || b.w FROM word a, word b WHERE a.w LIKE '%.') names (n) LEFT JOIN pg_settings s ON lower(s.name COLLATE "C") = n
         WHERE n <> ALL (common) AND n !~ '^(mtm[.]|[^.]*(client_|application_name|transaction|_timeout|row_security|exit_on_error|temp_|commit|debug_)[^.]*$)' -- a worker's own
-            AND coalesce((SELECT context = 'user' FROM pg_settings WHERE lower(name COLLATE "C") = n), n ~ '[.?]') ORDER BY 1);
+            AND coalesce(s.context = 'user', n ~ '[.][^.]+$') ORDER BY 1);
 END $$;
 
--- The trigger; its arguments are the settings. It runs under the writer's search_path, and looks nothing up in that.
--- In a worker it takes on those settings that would have changed how the row's values were read.
-CREATE OR REPLACE FUNCTION mtm.tell_settings() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off AS $$
+-- Tells these settings and more, unless the transaction has just done so. It runs under the writer's search_path, and looks nothing up in that.
+CREATE OR REPLACE FUNCTION mtm.say_settings(names text[], more text[]) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
-    late CONSTANT pg_catalog.text[] := pg_catalog.string_to_array(pg_catalog.current_setting('mtm.late_settings', true), '|');
     name pg_catalog.text;
-    settings pg_catalog.text[];
     told pg_catalog.text;
 BEGIN
-    IF late[1] IS NOT NULL THEN
-        told := pg_catalog.concat(pg_catalog.set_config('array_nulls', late[1], true), pg_catalog.set_config('xmloption', late[2], true),
-            pg_catalog.set_config('lc_monetary', late[3], true));
-        RETURN coalesce(NEW, OLD);
-    ELSIF '?' OPERATOR(pg_catalog.=) ANY (TG_ARGV) AND TG_OP OPERATOR(pg_catalog.<>) 'DELETE' AND pg_catalog.current_setting('mtm.gateway', true) OPERATOR(pg_catalog.=) 'on' THEN
-        RAISE EXCEPTION 'an index, generated column or partition key of table % reads a setting that other nodes cannot be given', TG_RELID::pg_catalog.regclass
-            USING ERRCODE = 'feature_not_supported', HINT = 'In its functions, call current_setting with a constant name.';
-    END IF;
-    settings := ARRAY['login', session_user::pg_catalog.text, 'role', pg_catalog.current_setting('role')];
-    FOREACH name IN ARRAY TG_ARGV LOOP
-        settings := pg_catalog.array_cat(settings, ARRAY[name, pg_catalog.current_setting(name, true)]);
+    more := pg_catalog.array_cat(more, ARRAY['login', session_user::pg_catalog.text, 'role', pg_catalog.current_setting('role')]);
+    FOREACH name IN ARRAY names LOOP
+        more := pg_catalog.array_cat(more, ARRAY[name, pg_catalog.current_setting(name, true)]);
     END LOOP;
-    told := pg_catalog.json_object(settings);
+    told := pg_catalog.json_object(more);
     IF (told OPERATOR(pg_catalog.=) pg_catalog.current_setting('mtm.told_settings', true)) IS NOT TRUE THEN
         told := mtm.say('mtm.derive', pg_catalog.set_config('mtm.told_settings', told, true)); -- a rollback to a savepoint takes both back
+    END IF;
+END $$;
+
+-- The triggers' function; its argument is the settings. In a worker it takes on those that would have changed how the row's values were read.
+CREATE OR REPLACE FUNCTION mtm.tell_settings() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE
+    late CONSTANT pg_catalog.text[] := pg_catalog.string_to_array(pg_catalog.current_setting('mtm.late_settings', true), '|');
+    done pg_catalog.text;
+BEGIN
+    IF late[1] IS NOT NULL AND pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
+        done := pg_catalog.concat(pg_catalog.set_config('array_nulls', late[1], true), pg_catalog.set_config('xmloption', late[2], true),
+            pg_catalog.set_config('lc_monetary', late[3], true));
+    ELSIF TG_LEVEL OPERATOR(pg_catalog.=) 'ROW' THEN
+        done := mtm.say_settings(TG_ARGV[0]::pg_catalog.text[], NULL);
     END IF;
     RETURN coalesce(NEW, OLD);
 END $$;
 
--- Gives a table the trigger that it needs, or none. Not by CREATE TRIGGER, which blocks writers and fires event triggers.
--- The argument 'building' says that it has a hidden index (index.sql), of which workers know nothing.
+-- The WHEN of the AFTER UPDATE triggers, which runs just behind each row (executor/derive_update.go). The trigger of a listed column notes that;
+-- the last one tells all. An upsert or MERGE of PostgreSQL 15 computes every generated column: the trigger of one that has so changed notes its bases.
+CREATE OR REPLACE FUNCTION mtm.tell_update(trigger_id oid, was anyelement, becomes anyelement) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE
+    t record;
+    listed pg_catalog.text := pg_catalog.concat(pg_catalog.current_setting('mtm.listed_columns', true));
+BEGIN
+    IF pg_catalog.current_setting('mtm.late_settings', true) OPERATOR(pg_catalog.<>) '' AND pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
+        RETURN false;
+    END IF;
+    SELECT tgrelid, tgname OPERATOR(pg_catalog.=) '~mtm_updated' AS last, tgattr[0] AS col, pg_catalog.convert_from(pg_catalog.rtrim(tgargs, E'\\x00'::pg_catalog.bytea), pg_catalog.getdatabaseencoding()) AS arg INTO t
+    FROM pg_catalog.pg_trigger WHERE oid OPERATOR(pg_catalog.=) trigger_id AND tgfoid::pg_catalog.oid OPERATOR(pg_catalog.=) 'mtm.tell_settings'::pg_catalog.regproc::pg_catalog.oid;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'an index or a generated column of the table was changed concurrently' USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+    ELSIF t.last THEN
+        listed := mtm.say_settings(t.arg::pg_catalog.text[], ARRAY['table', t.tgrelid::pg_catalog.text, 'listed', listed]);
+    ELSIF t.col IS NULL AND (pg_catalog.record_image_eq(ROW(was), ROW(becomes)) OR EXISTS (SELECT FROM pg_catalog.jsonb_array_elements_text(pg_catalog.concat('[', t.arg, ']')::pg_catalog.jsonb) base
+        WHERE pg_catalog.jsonb_exists(pg_catalog.concat('[0', listed, ']')::pg_catalog.jsonb, base))) THEN
+        RETURN false;
+    END IF;
+    RETURN pg_catalog.set_config('mtm.listed_columns', CASE WHEN t.last THEN '' ELSE pg_catalog.concat(listed, ',', t.arg) END, true) IS NULL;
+END $$;
+
+-- Gives a table the triggers that it needs, or none. Not by CREATE TRIGGER, which blocks writers and fires event triggers.
+-- The setting 'building' says that it has a hidden index (index.sql), of which workers know nothing.
 CREATE OR REPLACE FUNCTION mtm.watch_settings(rel oid, coming text DEFAULT NULL) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    call CONSTANT text := '{FUNCEXPR :funcid %s :funcresulttype %s :funcretset false :funcvariadic false :funcformat 0 :funccollid 0 :inputcollid 0 :args (%s) :location -1}';
+    digits CONSTANT text := '{CONST :consttype 2275 :consttypmod -1 :constcollid 0 :constlen -2 :constbyval false :constisnull false :location -1 :constvalue %s [ %s 0 ]}';
     names text[] := (SELECT mtm.derived_with(rel, coming) FROM pg_class WHERE oid = rel AND relkind = 'r' AND relpersistence = 'p');
-    args bytea;
+    stores CONSTANT boolean := EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 's');
+    t record;
     id oid;
+    own text; -- id, as a parsed expression
 BEGIN
-    IF names IS NOT NULL THEN
-        names := names || ARRAY(SELECT 'building' WHERE coming IS NOT NULL
-            OR EXISTS (SELECT FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = rel AND starts_with(relname, '_mtm_')));
-        args := (SELECT string_agg(convert_to(n, getdatabaseencoding()) || decode('00', 'hex'), '') FROM unnest(names) n);
+    IF names IS NOT NULL AND (coming IS NOT NULL OR EXISTS (SELECT FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = rel AND starts_with(relname, '_mtm_'))) THEN
+        names := array_append(names, 'building');
     END IF;
-    IF args IS NOT DISTINCT FROM (SELECT CASE tgenabled WHEN 'A' THEN tgargs ELSE '' END FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc) THEN
-        RETURN;
-    END IF;
-    UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- one maker at a time
-    DELETE FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc RETURNING oid INTO id;
-    DELETE FROM pg_depend WHERE classid = 'pg_trigger'::regclass AND objid = id;
-    IF args IS NOT NULL THEN -- BEFORE INSERT OR UPDATE OR DELETE FOR EACH ROW, after the user's triggers
-        id := pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index');
-        INSERT INTO pg_trigger VALUES (id, rel, 0, '~mtm_settings', 'mtm.tell_settings'::regproc, 31, 'A', true, 0, 0, 0, false, false, cardinality(names), '', args);
-        INSERT INTO pg_depend VALUES ('pg_trigger'::regclass, id, 0, 'pg_class'::regclass, rel, 0, 'a'),
-            ('pg_trigger'::regclass, id, 0, 'pg_proc'::regclass, 'mtm.tell_settings'::regproc, 0, 'n');
-    END IF;
-    UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- last: a table that is new or rewritten is read again at once
+    -- The bits of a type: 1 for each row, 2 before, 4 insert, 8 delete, 16 update. The names sort behind those of the user's triggers.
+    FOR t IN WITH base AS (SELECT f.oid AS def, b.attnum, to_json(b.attname)::text AS name, -- var: the generated column in row %s, as this version writes that
+                regexp_replace(substring(adbin::text, '[{]VAR [^}]*[}]'), ':varno .* :vartypmod [^ ]+', format(':varno %%s :varattno %s :vartype %s :vartypmod -1', g.attnum, g.atttypid)) AS var
+            FROM pg_attribute g JOIN pg_attrdef f ON (adrelid, adnum) = (g.attrelid, g.attnum) JOIN pg_depend ON (classid, objid, refobjid, deptype) = (f.tableoid, f.oid, rel, 'n')
+                JOIN pg_attribute b ON (b.attrelid, b.attnum) = (rel, refobjsubid) WHERE g.attrelid = rel AND g.attgenerated = 's' AND b.attnum > 0
+        ), wanted (tgname, type, col, arg, def, var) AS (
+            SELECT '~mtm_settings'::name, CASE WHEN stores THEN 15 ELSE 31 END, '', names::text, NULL::oid, NULL::text
+            UNION SELECT *, '', names::text, NULL, NULL FROM (VALUES ('~mtm_late', 18), ('~mtm_updated', 17)) v WHERE stores
+            UNION SELECT '~mtm_listed_' || attnum, 17, attnum::text, name, NULL, NULL FROM base
+            UNION SELECT '~mtm_made_' || def, 17, '', string_agg(name, ',' ORDER BY attnum), def, var FROM base GROUP BY def, var)
+        SELECT tgname, type, col, args, def, var FROM (SELECT *, convert_to(arg, getdatabaseencoding()) || decode('00', 'hex') AS args FROM wanted WHERE names IS NOT NULL) w
+            FULL JOIN (SELECT * FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc) have USING (tgname)
+        WHERE (tgtype = type AND tgargs = args AND tgenabled = 'A') IS NOT TRUE
+    LOOP
+        PERFORM FROM pg_class WHERE oid = rel FOR NO KEY UPDATE; -- one maker at a time
+        DELETE FROM pg_trigger WHERE tgrelid = rel AND tgname = t.tgname AND tgfoid = 'mtm.tell_settings'::regproc RETURNING oid INTO id;
+        DELETE FROM pg_depend WHERE classid = 'pg_trigger'::regclass AND objid = id;
+        IF t.type IS NOT NULL THEN
+            id := coalesce(id, pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index'));
+            own := format(call, 'oidin'::regproc::oid, 26, format(digits, length(id::text) + 1, (SELECT string_agg(ascii(c)::text, ' ') FROM string_to_table(id::text, NULL) c)));
+            INSERT INTO pg_trigger VALUES (id, rel, 0, t.tgname, 'mtm.tell_settings'::regproc, t.type, 'A', true, 0, 0, 0, false, false, 1, t.col::int2vector, t.args,
+                CASE t.type WHEN 17 THEN mtm.node_tree(textout(format(call, 'mtm.tell_update'::regproc::oid, 16,
+                    concat_ws(' ', own, coalesce(format(t.var, 1), own), coalesce(format(t.var, 2), own))))) END);
+            INSERT INTO pg_depend VALUES ('pg_trigger'::regclass, id, 0, CASE WHEN t.def IS NULL THEN 'pg_class'::regclass ELSE 'pg_attrdef' END, coalesce(t.def, rel), 0, 'a'),
+                ('pg_trigger'::regclass, id, 0, 'pg_proc'::regclass, 'mtm.tell_settings'::regproc, 0, 'n');
+        END IF;
+        UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- sessions look again; at once if the table is new or rewritten
+    END LOOP;
 END $$;
 
 -- Looks at the tables that a command has touched, or at all that have the trigger if it does not name them.
+-- Only superusers may switch internal triggers. So ours are ordinary ones during a command that may be DISABLE TRIGGER ALL of their table.
 CREATE OR REPLACE FUNCTION mtm.on_derive() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    sent text;
+    id oid;
 BEGIN
-    IF tg_tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP INDEX') THEN
+    GET DIAGNOSTICS sent = PG_CONTEXT;
+    IF tg_tag = 'ALTER TABLE' AND concat(current_query(), sent) ~* 'trigger.*all' AND to_regproc('mtm.words') IS NOT NULL THEN -- not while this schema is made
+        sent := mtm.words(concat(current_query(), ' ', sent));
+        FOR id IN SELECT t.oid FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid) JOIN pg_class c ON c.oid = tgrelid
+            WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings') AND (NOT tgisinternal OR mtm.is_among(relname, sent))
+        LOOP
+            UPDATE pg_trigger SET tgisinternal = (tg_event = 'ddl_command_end') WHERE oid = id;
+        END LOOP;
+    END IF;
+    IF tg_event = 'ddl_command_start' THEN
+        RETURN;
+    ELSIF tg_tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP INDEX') THEN
         PERFORM mtm.watch_settings(tgrelid) FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid)
         WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings')
-            AND NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE schema_name IN ('mtm', 'pg_temp'));
+            AND tgname = '~mtm_settings' AND NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE schema_name IN ('mtm', 'pg_temp'));
     ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands(), LATERAL (SELECT * FROM pg_class WHERE oid = objid OFFSET 0) c -- most tables plainly need none
         WHERE relhastriggers AND tg_tag = 'ALTER TABLE' OR relhassubclass OR relispartition OR tg_tag = 'ALTER INDEX'
             OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = objid AND attnum > 0 AND attgenerated <> '' OFFSET 0)
@@ -120,11 +178,14 @@ CREATE OR REPLACE FUNCTION mtm.text_of(value anyelement) RETURNS text LANGUAGE p
     SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
     SET extra_float_digits = 3 SET lc_monetary = 'C' SET quote_all_identifiers = off AS 'BEGIN RETURN concat(value); END';
 
-GRANT EXECUTE ON FUNCTION mtm.text_of TO public;
-REVOKE ALL ON FUNCTION mtm.derived_with, mtm.tell_settings, mtm.watch_settings, mtm.on_derive FROM public;
+GRANT EXECUTE ON FUNCTION mtm.text_of, mtm.tell_update TO public;
+REVOKE ALL ON FUNCTION mtm.derived_with, mtm.say_settings, mtm.tell_settings, mtm.watch_settings, mtm.on_derive FROM public;
 
 DROP EVENT TRIGGER IF EXISTS "!mtm_derive";
 CREATE EVENT TRIGGER "!mtm_derive" ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA', 'CREATE INDEX', 'ALTER INDEX', 'DROP INDEX',
     'CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE') EXECUTE FUNCTION mtm.on_derive();
 ALTER EVENT TRIGGER "!mtm_derive" ENABLE ALWAYS;
+DROP EVENT TRIGGER IF EXISTS "!mtm_derive_start";
+CREATE EVENT TRIGGER "!mtm_derive_start" ON ddl_command_start WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION mtm.on_derive();
+ALTER EVENT TRIGGER "!mtm_derive_start" ENABLE ALWAYS;
 SELECT count(mtm.watch_settings(oid)) FROM pg_class WHERE oid >= 16384 AND relkind = 'r';

@@ -63,6 +63,10 @@ func derivedAlike(t *testing.T, c *testcluster.Cluster) {
 		"REFRESH MATERIALIZED VIEW sales", "SET shop.tenant = 'b'", "ALTER TABLE sale ADD luck float8 DEFAULT random()")
 	everywhere(300, "sales"+indexed)
 	everywhere(300, "(SELECT * FROM sale WHERE day_of(at) = 'b02' OFFSET 0) s WHERE day = 'a02'")
+	execAll(t, db, "ALTER TABLE sale DISABLE TRIGGER ALL", "UPDATE sale SET luck = 0", "DO $$ BEGIN ALTER TABLE sale ENABLE TRIGGER ALL; END $$")
+	everywhere(300, "sale WHERE day = 'a02' AND luck = 0")
+	execAll(t, admin, "CREATE TABLE shop.unset AS SELECT now() AS at", "CREATE INDEX ON shop.unset (shop.day_of(at))", "GRANT SELECT ON shop.unset TO clerk")
+	everywhere(1, "unset WHERE day_of(at) IS NULL")
 	execSQL(t, admin, "DROP SCHEMA shop CASCADE; DROP ROLE clerk")
 }
 

@@ -18,6 +18,9 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	if err := t.checkStartPath(d); err != nil {
 		return err
 	}
+	if t.leftover != "" && t.job.GID != t.firstJob {
+		return &BrokenError{&UnsetError{t.job.GID, t.leftover}}
+	}
 	t.dropViews()
 	t.settle()
 	if err := t.drain(); err != nil {

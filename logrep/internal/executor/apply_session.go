@@ -43,6 +43,7 @@ type Session struct {
 	serverPath []byte // search_path in the server's configuration; nil until a table needs it
 
 	firstJob mtm.GID // see UnsetError
+	leftover string  // a setting of an application that rows have left in it
 	hadJob   bool
 
 	startPath string // the search_path with which it began: see StartPathError

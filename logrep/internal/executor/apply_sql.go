@@ -86,6 +86,9 @@ type rowChange struct {
 	values int      // how many of params are new values; the others find the row
 	find   [][]byte // see findIn
 
+	bases, listed []string // see derive_update.go
+	sole          bool     // it must not choose among rows: see linksAliases
+
 	byContent    bool // the payload has the whole old row
 	locksParents bool // see canLockParents
 	renumbered   bool // an identity column may have changed whose old value the payload does not have
@@ -111,8 +114,10 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 		case v.Kind == pgoutput.Unchanged,
 			u.OldKind == 0 && rel.Columns[i].Key,
 			hasOld && v.Kind == u.Old[i].Kind && bytes.Equal(v.Data, u.Old[i].Data):
-			c.set = append(c.set, '-')
-		case identity && !hasOld && !c.renumbered:
+			if c.set = append(c.set, '-'); c.isListed(i) && !identity {
+				c.set[i] = setSelf
+			}
+		case identity && !hasOld && !c.renumbered, !identity && !hasOld && c.isBase(i) && !c.isListed(i):
 			c.set, assumed = append(c.set, '-'), append(assumed, i)
 		default:
 			c.set = append(c.set, 's')
@@ -124,7 +129,9 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 		return c.identify('K', u.New, assumed...)
 	}
 	for _, i := range assumed {
-		u.Old[i] = u.New[i]
+		if !rel.Columns[i].Key {
+			u.Old[i] = u.New[i]
+		}
 	}
 	return c.identify(u.OldKind, u.Old, assumed...)
 }
@@ -144,10 +151,12 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple, also ...int) error {
 			how = whereNull
 		case v.Kind != pgoutput.Text:
 			return fmt.Errorf("change of %s: %w", c.rel.name, pgoutput.ErrMalformed)
+		case kind == 'K' && !c.rel.Columns[i].Key && c.isBase(i) && !sameAsText[c.rel.Columns[i].Type]:
+			how = whereText
 		case kind == 'K' && c.rel.quirk&quirkTextKey == 0:
 			how = whereEqual
 		case kind == 'O' && pattern != nil:
-			how, v.Data = wherePattern, pattern
+			how, v.Data, c.sole = wherePattern, pattern, c.rel.linksAliases()
 		case kind == 'O' && c.rel.indexed(i):
 			how = whereBoth
 		default:
@@ -257,6 +266,8 @@ func (c *rowChange) sql() (with, sql string) {
 			n++
 			values[i] = c.rel.param(i, n)
 			set = append(set, postgres.QuoteIdent(c.rel.Columns[i].Name)+" = "+values[i])
+		} else if s == setSelf {
+			set = append(set, postgres.QuoteIdent(c.rel.Columns[i].Name)+" = "+postgres.QuoteIdent(c.rel.Columns[i].Name))
 		}
 	}
 	where := c.whereSQL(n)
@@ -277,7 +288,7 @@ func (c *rowChange) sql() (with, sql string) {
 // touch sets a column to itself; empty: UPDATE may set none.
 func (c *rowChange) touch() string {
 	for i, col := range c.rel.Columns {
-		if !c.rel.isIdentity(i) {
+		if !c.rel.isIdentity(i) && !c.isBase(i) {
 			return postgres.QuoteIdent(col.Name) + " = " + postgres.QuoteIdent(col.Name)
 		}
 	}
@@ -307,7 +318,7 @@ func (c *rowChange) reinsertSQL(where string) (with, sql string) {
 // whereSQL finds the row; parameters start after n. Without a key there may be several like it: one is taken.
 func (c *rowChange) whereSQL(n int) string {
 	where, byContent := c.conditions(n)
-	if !byContent {
+	if !byContent || c.sole {
 		return where
 	}
 	// The statement takes the stronger lock by itself if it deletes the row or changes a key, as it did at the origin.

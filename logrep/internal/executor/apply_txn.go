@@ -36,6 +36,7 @@ type applyTxn struct {
 	fk       *fkChecks      // nil: foreign keys are not checked
 
 	writer   *writer     // of the next rows; nil: not known
+	waiting  []byte      // see takeUpdate
 	rechecks []*applyRel // see recheck
 
 	nrunner  int                     // how many functions runner has made
@@ -103,6 +104,9 @@ func (t *applyTxn) frames(in frameReader) error {
 
 // prepare ends the transaction under the job's gid.
 func (t *applyTxn) prepare() error {
+	if err := t.endWaiting(); err != nil {
+		return err
+	}
 	if err := t.endHeld(); err != nil {
 		return err
 	}
@@ -136,11 +140,14 @@ func (t *applyTxn) prepare() error {
 
 // frame applies one message.
 func (t *applyTxn) frame(f payload.Frame) error {
-	if f.IsLarge() {
-		return t.large(f)
-	}
 	if f.IsDerive() {
 		return t.followWriter(f)
+	}
+	if err := t.endWaiting(); err != nil {
+		return err
+	}
+	if f.IsLarge() {
+		return t.large(f)
 	}
 	if t.skip > 0 && f.Kind != 'M' && f.Kind != 'R' || t.fk == nil && f.IsFootprint() { // recovery has no t.fk, and takes no such locks
 		return nil
@@ -156,7 +163,10 @@ func (t *applyTxn) frame(f payload.Frame) error {
 		t.rels[id], t.known[id] = rel, f.Body
 		return nil
 	}
-	if f.Kind != 'U' && f.Kind != 'D' {
+	if f.Kind == 'U' {
+		return t.takeUpdate(f.Body)
+	}
+	if f.Kind != 'D' {
 		if err := t.endHeld(); err != nil {
 			return err
 		}
@@ -166,8 +176,6 @@ func (t *applyTxn) frame(f payload.Frame) error {
 		return err
 	}
 	switch m := m.(type) {
-	case *pgoutput.Update:
-		return t.update(m)
 	case *pgoutput.Delete:
 		return t.delete(m)
 	case *pgoutput.Truncate:
@@ -201,7 +209,13 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 	if len(rel.Columns) == 0 { // all are generated: nothing can have changed
 		return nil
 	}
+	if t.writer.updated(m.Relation) {
+		c.bases, c.listed = rel.facts.Bases, t.writer.listed
+	}
 	if err := c.update(m); err != nil {
+		return err
+	}
+	if err := t.refuseDangling(rel, m.New, c.set); err != nil {
 		return err
 	}
 	if c.locksParents = t.canLockParents(c); !c.locksParents {
@@ -258,6 +272,9 @@ func (t *applyTxn) insert(body []byte) error {
 	if t.fk != nil && len(rel.fks) > 0 {
 		row, err := t.parseRow(rel, body)
 		if err != nil {
+			return err
+		}
+		if err := t.refuseDangling(rel, row, nil); err != nil {
 			return err
 		}
 		t.refer(rel, row, nil)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 
+	"mtm"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/pgoutput"
 )
@@ -115,6 +116,29 @@ func (rel *applyRel) danglingPattern(i int, text []byte) []byte {
 		return nil
 	}
 	return slices.Concat([]byte("^"), pattern, []byte("$"))
+}
+
+// linksAliases reports whether a foreign key may tell rel's dangling values apart. Then a change must match one row only.
+func (rel *applyRel) linksAliases() bool {
+	for i, c := range rel.Columns {
+		if rel.aliases[c.Name] != nil && (rel.facts.Referenced || rel.refers(i)) {
+			return true
+		}
+	}
+	return false
+}
+
+// refuseDangling fails for a new row that refers to its parent by a dangling value. set, of an UPDATE, says which columns are new.
+func (t *applyTxn) refuseDangling(rel *applyRel, row pgoutput.Tuple, set []byte) error {
+	for i := 0; t.fk != nil && rel.aliases != nil && i < len(row); i++ {
+		if (set == nil || set[i] == 's') && rel.refers(i) && rel.danglingPattern(i, row[i].Data) != nil {
+			return &mtm.Error{
+				Code: mtm.CodeNotSupported, Msg: "a foreign key of table " + rel.name + " cannot be set to the OID of a dropped object",
+				Hint: "Write the row before the object is dropped.",
+			}
+		}
+	}
+	return nil
 }
 
 // stored is what this node stores for a new value of column i. Without the whole old row, later changes find it by the origin's number.

@@ -27,6 +27,9 @@ var lateSettings = []string{"array_nulls", "xmloption", "lc_monetary"}
 
 const fixedLate = "SET LOCAL array_nulls = on; SET LOCAL xmloption = content; SET LOCAL lc_monetary = 'C'"
 
+// searchConfig is set by the worker itself: that takes rights on its schema, which a role needs only if its functions use it.
+const searchConfig = "default_text_search_config"
+
 // maxPaths bounds derivation.paths.
 const maxPaths = 64
 
@@ -36,7 +39,9 @@ type writer struct {
 	settings map[string]*string // by name in lower case; nil: the session did not have it
 	login    string
 	role     string
-	building bool // an index is built concurrently, so the facts of a table may not show yet that it derives
+	table    string   // see updated
+	listed   []string // the bases that its update has listed
+	building bool     // an index is built concurrently, so the facts of a table may not show yet that it derives
 }
 
 // derivation is what a session knows of the settings for one table, while its facts hold.
@@ -104,7 +109,11 @@ func parseWriter(message []byte) (*writer, error) {
 		w.role = ""
 	}
 	_, w.building = w.settings["building"]
-	for _, name := range []string{"login", "role", "building", "?"} {
+	w.table = w.get("table")
+	if err := json.Unmarshal([]byte("["+strings.TrimPrefix(w.get("listed"), ",")+"]"), &w.listed); err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", payload.ErrPayload, payload.PrefixDerive, err)
+	}
+	for _, name := range []string{"login", "role", "building", "table", "listed"} {
 		delete(w.settings, name)
 	}
 	return w, nil
@@ -150,7 +159,7 @@ func (w *writer) enter(path string) (sql string, late bool) {
 		calls = append(calls, set("search_path", path))
 	}
 	for _, name := range slices.Sorted(maps.Keys(w.settings)) {
-		if value := w.settings[name]; value != nil && name != "search_path" && !slices.Contains(lateSettings, name) {
+		if value := w.settings[name]; value != nil && name != "search_path" && name != searchConfig && !slices.Contains(lateSettings, name) {
 			calls = append(calls, set(name, *value))
 		}
 	}
@@ -168,6 +177,9 @@ func (t *applyTxn) followWriter(f payload.Frame) error {
 		return nil
 	}
 	w, err := parseWriter(told.Content)
+	if id, _ := pgoutput.RelationID(t.waiting); err == nil && !w.updated(id) {
+		err = t.endWaiting()
+	}
 	if err == nil {
 		err = t.endHeld()
 	}
@@ -228,7 +240,12 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	default:
 		path = ""
 	}
-	rel.as.Plain = false
+	for name, value := range w.settings {
+		if value != nil && strings.Contains(name, ".") {
+			t.leftover = name
+		}
+	}
+	rel.as.Plain, rel.as.config = false, w.get(searchConfig)
 	rel.as.enter, rel.as.late = w.enter(path)
 	return nil
 }

@@ -143,7 +143,7 @@ func (s *RecoverSession) apply(job RecoverJob, together *Gather) error {
 	for {
 		f, err := in.Next()
 		if err == io.EOF {
-			if err = nil; together == nil || together.fixed != nil { // movable rows wait for those of the next payload
+			if err = t.endWaiting(); err == nil && (together == nil || together.fixed != nil) { // movable rows wait for those of the next payload
 				err = t.endHeld()
 			}
 			if err == nil {

@@ -19,8 +19,9 @@ type actor struct {
 	catalog.Rights
 	path bool // under the search_path with which its sessions begin
 
-	enter string // the statement that takes on a writer's settings, or empty: see derive.go
-	late  bool   // fixedLate must follow each statement
+	enter  string // the statement that takes on a writer's settings, or empty: see derive.go
+	config string // its searchConfig
+	late   bool   // fixedLate must follow each statement
 }
 
 // contained reports whether statements go through mtm.run_all. The worker's own search_path stays empty.

@@ -59,11 +59,12 @@ type runnerState struct {
 
 // runnerCall is a call of mtm.run_all that takes further statements until something else is sent.
 type runnerCall struct {
-	role  uint32
-	path  bool
-	enter string
-	array []byte // the statements, as the elements of a text[] in binary format
-	notes []sentStmt
+	role   uint32
+	path   bool
+	enter  string
+	config string
+	array  []byte // the statements, as the elements of a text[] in binary format
+	notes  []sentStmt
 }
 
 // add appends an element that write completes.
@@ -84,12 +85,12 @@ func (s *Session) sendAs(a actor, st *applyStmt, params [][]byte, note sentStmt)
 		return s.send(st, params, note)
 	}
 	write, c := s.textFor(a, st, params), &s.runners.next
-	if c.role != a.Role || c.path != a.path || c.enter != a.enter {
+	if c.role != a.Role || c.path != a.path || c.enter != a.enter || c.config != a.config {
 		s.endCall()
 	}
 	if len(c.notes) == 0 {
 		c.role, c.path, c.array = a.Role, a.path, make([]byte, arrayHeader, 1024)
-		if c.enter = a.enter; a.enter != "" {
+		if c.enter, c.config = a.enter, a.config; a.enter != "" {
 			c.add(note, func(b []byte) []byte { return append(b, a.enter...) })
 		}
 	} else if a.late {
@@ -200,6 +201,9 @@ func (s *Session) endCall() {
 		return
 	}
 	s.runners.next = runnerCall{}
+	if c.config != "" {
+		s.queue(s.statement("SELECT pg_catalog.set_config('"+searchConfig+"', $1, true)"), [][]byte{[]byte(c.config)}, sentStmt{call: c.notes})
+	}
 	for i, field := range []int{1, 0, textOID, len(c.notes), 1} {
 		binary.BigEndian.PutUint32(c.array[4*i:], uint32(field))
 	}
