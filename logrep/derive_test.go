@@ -122,8 +122,8 @@ func TestOnlyTablesThatDeriveHaveTheTrigger(t *testing.T) {
 	require.Empty(t, p.A.Rows(watched))
 	p.A.Exec("CREATE INDEX days ON t (day_of(at)); SET mtm.gateway = on")
 	require.Len(t, p.A.Rows(watched), 1)
-	p.A.Exec(`CREATE OR REPLACE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE sql IMMUTABLE RETURN current_setting('app.' || t, true)::date`)
-	p.A.Exec("INSERT INTO t DEFAULT VALUES")
+	p.A.Exec(`CREATE OR REPLACE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE sql IMMUTABLE RETURN current_setting('app.' || 'day', true)::date`)
+	require.Len(t, p.A.Rows(watched+" AND position('app.day' IN tgargs) > 0"), 1)
 	p.A.Exec("DROP INDEX days")
 	require.Empty(t, p.A.Rows(watched))
 }

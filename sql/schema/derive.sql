@@ -162,7 +162,11 @@ BEGIN
     ELSIF tg_tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP INDEX') THEN
         PERFORM mtm.watch_settings(tgrelid) FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid)
         WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings')
-            AND tgname = '~mtm_settings' AND NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE schema_name IN ('mtm', 'pg_temp'));
+            AND tgname = '~mtm_settings' AND CASE WHEN starts_with(tg_tag, 'DROP') THEN tgrelid IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid())
+                ELSE EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c JOIN pg_proc f ON f.oid = c.objid -- only a function that something may call matters
+                    WHERE schema_name NOT IN ('mtm', 'pg_temp') AND f.probin IS NULL AND (EXISTS (SELECT FROM pg_depend WHERE (refclassid, refobjid) = (f.tableoid, f.oid) OFFSET 0)
+                        OR EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND p.oid <> f.oid AND p.pronamespace <> 'mtm'::regnamespace AND p.probin IS NULL
+                            AND NOT in_extension AND strpos(lower(p.prosrc COLLATE "C"), lower(f.proname)) > 0))) END;
     ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands(), LATERAL (SELECT * FROM pg_class WHERE oid = objid OFFSET 0) c -- most tables plainly need none
         WHERE relhastriggers AND tg_tag = 'ALTER TABLE' OR relhassubclass OR relispartition OR tg_tag = 'ALTER INDEX'
             OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = objid AND attnum > 0 AND attgenerated <> '' OFFSET 0)

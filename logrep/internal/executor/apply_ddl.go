@@ -18,8 +18,8 @@ func (t *applyTxn) runDDL(d ddl.Message) error {
 	if err := t.checkStartPath(d); err != nil {
 		return err
 	}
-	if t.leftover != "" && t.job.GID != t.firstJob {
-		return &BrokenError{&UnsetError{t.job.GID, t.leftover}}
+	if err := t.checkLeftovers(d.NamedSettings); err != nil {
+		return err
 	}
 	t.dropViews()
 	t.settle()

@@ -42,9 +42,9 @@ type Session struct {
 	runners    runnerState
 	serverPath []byte // search_path in the server's configuration; nil until a table needs it
 
-	firstJob mtm.GID // see UnsetError
-	leftover string  // a setting of an application that rows have left in it
-	hadJob   bool
+	firstJob  mtm.GID  // see UnsetError
+	leftovers []string // the settings of applications that it has had
+	hadJob    bool
 
 	startPath string // the search_path with which it began: see StartPathError
 	waived    suspensions

@@ -202,6 +202,26 @@ func (t *applyTxn) followWriter(f payload.Frame) error {
 	return nil
 }
 
+// leave notes that the session gets a setting.
+func (s *Session) leave(name string) {
+	if strings.Contains(name, ".") && !slices.Contains(s.leftovers, name) {
+		s.leftovers = append(s.leftovers, name)
+	}
+}
+
+// checkLeftovers gives up a session that has other settings of applications than those with which DDL is to be replayed.
+func (t *applyTxn) checkLeftovers(settings map[string]string) error {
+	for _, name := range t.leftovers {
+		if _, has := settings[name]; !has && t.job.GID != t.firstJob {
+			return &BrokenError{&UnsetError{t.job.GID, name}}
+		}
+	}
+	for name := range settings {
+		t.leave(name)
+	}
+	return nil
+}
+
 // usualWriter is the result of usualSQL for rel.
 func (t *applyTxn) usualWriter(rel *applyRel) (*writer, error) {
 	if rel.derived.usual != nil {
@@ -241,8 +261,8 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 		path = ""
 	}
 	for name, value := range w.settings {
-		if value != nil && strings.Contains(name, ".") {
-			t.leftover = name
+		if value != nil {
+			t.leave(name)
 		}
 	}
 	rel.as.Plain, rel.as.config = false, w.get(searchConfig)
