@@ -35,8 +35,8 @@ BEGIN
             -- prosrc is the symbol of a built-in function. Of a body that is a string the catalog knows no more, so a mention counts as a call.
             bool_or(use = 'h' OR f.prosrc ~* '[[:<:]](hash(enum|oid|_aclitem|_array|_record|_range|_multirange)(_?extended)?|satisfies_hash_partition)[[:>:]]') OVER whole AS hashes,
             bool_or(use IN ('r', 'number')
-                OR tree ~ ' :resulttype (23 [^{}]* :relabelformat 1|1028 |2[36] [^{}]* :relabelformat [^{}]*}[)]?$)' -- a cast to a number, but not just to compare
-                OR tree ~ ' :(varattno -6|resulttype 26) [^{}]*} :resulttype [^{}]* :coerceformat' -- the number as text
+                OR tree ~ ' :resulttype (23 [^{}]* :relabelformat 1|(1028|2[36] [^{}]* :relabelformat) [^{}]*}[)]?$)' -- a cast to a number, but not just to compare
+                OR tree ~ ' :(varattno -6|resulttype 26) [^{}]*} :resulttype (?!1028 )[^{}]* :coerceformat' -- the number as text
                 OR f.prosqlbody IS NULL AND f.prosrc NOT IN ('oideq', 'oidne')
                     AND f.proargtypes::oid[] && ('oid'::regtype::oid || ARRAY(SELECT oid FROM naming WHERE typname NOT IN ('regconfig', 'regdictionary')))) OVER whole AS counts
         FROM parts p LEFT JOIN LATERAL (SELECT * FROM pg_proc WHERE oid = p.function OFFSET 0) f ON true WINDOW whole AS (PARTITION BY class, id, use)

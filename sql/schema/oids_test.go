@@ -59,6 +59,7 @@ var oidIndependent = []string{
 	`CREATE TABLE t (b bool GENERATED ALWAYS AS (tableoid = 't'::regclass) STORED, c regclass GENERATED ALWAYS AS (tableoid) STORED, CHECK (tableoid::regclass::text = 't'))`,
 	`CREATE TABLE t (l regconfig, s text, g tsvector GENERATED ALWAYS AS (to_tsvector(l, s) || to_tsvector('english', s)) STORED)`,
 	`CREATE TABLE t (b bool GENERATED ALWAYS AS (tableoid = 't'::regclass::oid) STORED)`, // as pg_dump spells it
+	`CREATE TABLE t (v regclass, EXCLUDE (v WITH =) WHERE (v IN ('old'::regclass, 'old0'::regclass)))`,
 	`CREATE INDEX ON old0 (hashenum(v))`,
 	`ALTER TYPE plain ADD ATTRIBUTE v text`,
 	`ALTER TYPE e ADD VALUE 'c'`,
