@@ -2,8 +2,10 @@ package admin
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -91,11 +93,17 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 		_, err = conn.Exec(ctx, "SELECT set_config('search_path', $1, false)", o.SearchPath)
 	}
 	for _, sql := range []string{
-		"SET SESSION AUTHORIZATION " + pgx.Identifier{o.SessionUser}.Sanitize(), "SET ROLE " + pgx.Identifier{o.Role}.Sanitize(), o.Text,
+		"SET SESSION AUTHORIZATION " + pgx.Identifier{o.SessionUser}.Sanitize(), "SET ROLE " + pgx.Identifier{o.Role}.Sanitize(),
 	} {
 		if err == nil {
 			_, err = conn.PgConn().Exec(ctx, sql).ReadAll()
 		}
+	}
+	if err == nil {
+		err = takeSettings(ctx, conn, o.Settings)
+	}
+	if err == nil {
+		_, err = conn.PgConn().Exec(ctx, o.Text).ReadAll()
 	}
 	var pg *pgconn.PgError
 	switch {
@@ -109,6 +117,24 @@ func (svc *Service) reindex(ctx context.Context, o gateway.Reindex) (reindexed, 
 		return reindexed{Code: pg.Code, Error: pg.Message}, nil
 	}
 	return reindexed{}, err
+}
+
+// takeSettings gives the session those of Reindex.Settings, with its user's rights. A locale that this server lacks is left out.
+func takeSettings(ctx context.Context, conn *pgx.Conn, object string) error {
+	if object == "" {
+		return nil
+	}
+	var settings map[string]string
+	if err := json.Unmarshal([]byte(object), &settings); err != nil {
+		return fmt.Errorf("read the settings for REINDEX: %w", err)
+	}
+	for name, value := range settings {
+		_, err := conn.Exec(ctx, "SELECT pg_catalog.set_config($1, $2, false)", pgx.QueryExecModeExec, name, value)
+		if err != nil && !strings.HasPrefix(name, "lc_") {
+			return err
+		}
+	}
+	return nil
 }
 
 // tidyFor is for how long an index that is to go is waited for: its readers may take their time.

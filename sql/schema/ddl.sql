@@ -197,7 +197,7 @@ DECLARE
     common CONSTANT text[] := '{check_function_bodies,DateStyle,IntervalStyle,TimeZone,xmloption,standard_conforming_strings,
         backslash_quote,array_nulls,transform_null_equals,bytea_output,extra_float_digits,row_security}';
     others CONSTANT text[] := '{default_tablespace,default_table_access_method,default_toast_compression,lo_compat_privileges,lc_monetary,lc_numeric,lc_time,
-        default_text_search_config,createrole_self_grant,quote_all_identifiers,escape_string_warning,password_encryption,timezone_abbreviations}';
+        default_text_search_config,createrole_self_grant,quote_all_identifiers,escape_string_warning,password_encryption,timezone_abbreviations,xmlbinary}';
     now CONSTANT text := (SELECT string_agg(current_setting(n, true), ' ') FROM unnest(others) n);
     known text := current_setting('mtm.own_settings', true);
 BEGIN

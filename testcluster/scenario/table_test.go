@@ -25,6 +25,7 @@ func TestReferenceTable(t *testing.T) {
 		{"NOTIFY in a transaction that writes", notifyAndWrite},
 		{"ADD COLUMN DEFAULT random() or serial, CTAS, SELECT INTO, matview with random()", randomDDL},
 		{"REINDEX CONCURRENTLY, CREATE INDEX CONCURRENTLY", indexesConcurrently},
+		{"REINDEX CONCURRENTLY has the settings of its session", reindexWithSettings},
 		{"COMMIT AND CHAIN", commitAndChain},
 		{"id collision", idCollision}, // of its list of scenarios
 	} {

@@ -2,6 +2,7 @@ package index
 
 import (
 	"context"
+	"fmt"
 
 	"mtm"
 	"mtm/sql/gateway/internal/plan"
@@ -14,7 +15,17 @@ type Reindex struct {
 	Role        string `json:"role"`
 	SessionUser string `json:"session_user"`
 	SearchPath  string `json:"search_path"`
+	Settings    string `json:"settings,omitempty"` // a JSON object of those that an index's functions may read; an older release ignores it
 }
+
+// settingsSQL gives Reindex.Settings. It takes an array of the names that the session has made up.
+const settingsSQL = `pg_catalog.json_strip_nulls(pg_catalog.json_object_agg(n, pg_catalog.current_setting(n, true))) FROM (
+	SELECT pg_catalog.unnest('{timezone,datestyle,intervalstyle,extra_float_digits,bytea_output,lc_monetary,lc_numeric,lc_time,default_text_search_config,
+		timezone_abbreviations,xmlbinary,xmloption,array_nulls,quote_all_identifiers,standard_conforming_strings,transform_null_equals}'::pg_catalog.text[])
+	UNION SELECT n FROM (SELECT pg_catalog.unnest(%s::pg_catalog.text[])
+		UNION SELECT pg_catalog.split_part(pg_catalog.unnest(setconfig), '=', 1) FROM pg_catalog.pg_db_role_setting) own (n)
+	WHERE pg_catalog.textlike(n, '%%.%%') AND NOT pg_catalog.starts_with(n, 'mtm.')
+		AND coalesce(pg_catalog.array_position(pg_catalog.pg_settings_get_flags(n), 'NO_SHOW_ALL'), 0)::bool) names (n)`
 
 // Reindexing has the other nodes run a REINDEX CONCURRENTLY that has succeeded here. Its fields are those of gateway.Config.
 type Reindexing struct {
@@ -39,6 +50,7 @@ func (f Reindexing) Statement(p *plan.Plan) {
 		}
 		for what, to := range map[string]*string{
 			"current_user": &o.Role, "session_user": &o.SessionUser, "pg_catalog.current_setting('search_path')": &o.SearchPath,
+			fmt.Sprintf(settingsSQL, mtm.QuoteLiteral(plan.Array(state.CustomSettings()))): &o.Settings,
 		} {
 			var e *mtm.Error
 			if *to, e = c.Ask(plan.Once("SELECT " + what)); e != nil {
