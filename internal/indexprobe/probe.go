@@ -114,7 +114,7 @@ func Corruption(err error) string {
 func (p *Prober) read(ctx context.Context, s Subject, settings Settings, query string) (string, error) {
 	switch {
 	case p.lends:
-		query = fmt.Sprintf("SELECT mtm.read_as(%s::regclass, %s, %s)", mtm.QuoteLiteral(s.Table), mtm.QuoteLiteral(query), mtm.QuoteLiteral(p.path))
+		query = fmt.Sprintf("SELECT mtm.read_as(%s::regclass, %s, %s)", mtm.QuoteLiteral(s.Table), mtm.QuoteLiteral(query), mtm.QuoteLiteral(strings.TrimPrefix(p.path+","+s.Schema, ",")))
 	case p.exposed && s.Computed:
 		return "", errUntrusted
 	}

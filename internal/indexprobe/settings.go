@@ -76,16 +76,35 @@ func (p *Prober) DependsOnSettings(ctx context.Context, s Subject, rows Rows, us
 		return true
 	}
 	first, err := p.read(ctx, s, usual, s.valuesSQL(rows))
-	return err != nil || p.readsOwnSettings(ctx, s) || slices.ContainsFunc(extremes, func(extreme Settings) bool {
+	return err != nil || len(p.ownSettings(ctx, s)) > 0 || slices.ContainsFunc(extremes, func(extreme Settings) bool {
 		other, err := p.read(ctx, s, usual.with(extreme), s.valuesSQL(rows))
 		return err != nil || other != first
 	})
 }
 
-// readsOwnSettings reports whether mtm knows that the table's functions read settings of the application, whose values cannot be guessed.
-func (p *Prober) readsOwnSettings(ctx context.Context, s Subject) (reads bool) {
-	const query = `SELECT EXISTS (SELECT FROM unnest(mtm.derived_with($1::text::regclass)) name WHERE strpos(name, '.') > 0 OR name = '?')`
-	return p.lends && p.conn.QueryRow(ctx, query, s.Table).Scan(&reads) == nil && reads
+// ownSettings are those of the application that the table's functions may read, as far as mtm knows.
+func (p *Prober) ownSettings(ctx context.Context, s Subject) (names []string) {
+	const query = `SELECT ARRAY(SELECT name FROM unnest(mtm.derived_with($1::text::regclass)) name WHERE strpos(name, '.') > 0)`
+	if !p.lends || p.conn.QueryRow(ctx, query, s.Table).Scan(&names) != nil { // an older schema cannot tell
+		return nil
+	}
+	return names
+}
+
+// Blind says why no probe under these settings can vouch for a subject that may depend on others; else it is empty.
+func (p *Prober) Blind(ctx context.Context, s Subject, settings Settings) string {
+	if !s.Computed {
+		return ""
+	}
+	for _, name := range p.ownSettings(ctx, s) {
+		if _, known := settings[name]; !known {
+			return "it may read " + name + ", for which the table's owner has no default"
+		}
+	}
+	if !s.CanProbe() && p.DependsOnSettings(ctx, s, Rows{First: 1000}, settings) {
+		return "it depends on settings, and cannot be asked for a key"
+	}
+	return ""
 }
 
 // variationsSQL gives what a client may have set for its session. One time zone for each pair of offsets comes before the others.
@@ -97,9 +116,9 @@ const variationsSQL = `SELECT jsonb_build_object(name, value) FROM (
 	FROM pg_timezone_names WHERE strpos(name, '/') > 0 AND split_part(name, '/', 1) NOT IN ('posix', 'right')
 ) q (rank, name, value) ORDER BY rank, name DESC, value`
 
-// Fit gives settings under which an index finds all these rows. It tries usual, and then the first of those with one setting changed.
+// Fit gives settings under which an index finds all these rows. It tries usual, and with search also the first of those with one setting changed.
 // If none fits before ctx ends, it gives that first, and false.
-func (p *Prober) Fit(ctx context.Context, s Subject, rows Rows, usual []Settings) (Settings, bool) {
+func (p *Prober) Fit(ctx context.Context, s Subject, rows Rows, usual []Settings, search bool) (Settings, bool) {
 	var missed Rows // by the last settings; they refute most others at little cost
 	fits := func(settings Settings) bool {
 		if missed.At != "" {
@@ -114,7 +133,7 @@ func (p *Prober) Fit(ctx context.Context, s Subject, rows Rows, usual []Settings
 	if i := slices.IndexFunc(usual, fits); i >= 0 {
 		return usual[i], true
 	}
-	if missed.At == "" || !p.DependsOnSettings(ctx, s, missed, usual[0]) {
+	if !search || missed.At == "" || !p.DependsOnSettings(ctx, s, missed, usual[0]) {
 		return usual[0], false
 	}
 	found, _ := p.conn.Query(ctx, variationsSQL)

@@ -22,6 +22,7 @@ var subjectsSQL string
 type Subject struct {
 	Name       string
 	Table      string
+	Schema     string
 	Owner      uint32 // of the table
 	Bytes      int64  // of the table
 	Method     string // "btree"; empty: it is a partition

@@ -4,7 +4,7 @@ WITH tables AS (
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND relispopulated AND nspname NOT IN ('information_schema', 'mtm') AND NOT starts_with(nspname, 'pg_')
 ), subjects AS (
-    SELECT format('%I.%I', nspname, c.relname) AS name, t.name AS rel, t.relowner, pg_relation_size(t.oid) AS bytes, amname::text, indisunique,
+    SELECT format('%I.%I', nspname, c.relname) AS name, t.name AS rel, quote_ident(nspname), t.relowner, pg_relation_size(t.oid) AS bytes, amname::text, indisunique,
         num_nonnulls(indexprs, indpred) > 0, coalesce(pg_get_expr(indpred, indrelid), 'true'), k.keys, k.collations,
         -- The planner passes over an index that is newer than the oldest transaction, if it was built over updated rows.
         CASE WHEN k.complete AND NOT (indcheckxmin AND age(i.xmin) <= age(pg_snapshot_xmin(pg_current_snapshot())::xid)) THEN k.operators END
@@ -22,7 +22,7 @@ WITH tables AS (
                 AND EXISTS (SELECT FROM pg_amop WHERE amopopr = p.oid AND amopfamily = o.opcfamily) LIMIT 1) e ON true) k
     WHERE indisvalid AND NOT starts_with(c.relname, '_mtm_')
     UNION ALL
-    SELECT name, name, relowner, pg_relation_size(oid), '', false,
+    SELECT name, name, quote_ident(nspname), relowner, pg_relation_size(oid), '', false,
         EXISTS (SELECT FROM pg_partition_ancestors(oid) JOIN pg_partitioned_table ON partrelid = relid WHERE partexprs IS NOT NULL),
         '', NULL, NULL, NULL
     FROM tables WHERE relispartition

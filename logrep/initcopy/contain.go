@@ -3,6 +3,7 @@ package initcopy
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -80,7 +81,7 @@ func grantEarly(ctx context.Context, conn *pgx.Conn, entries []object) {
 
 // create runs an entry of a dump. rest are those that follow it.
 func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error {
-	var pathSet, granted bool
+	var pathSet, granted, widened bool
 	for {
 		err := run(ctx, conn, e.settings+e.unvalidated())
 		pg, _ := errors.AsType[*pgconn.PgError](err)
@@ -95,6 +96,13 @@ func create(ctx context.Context, conn *pgx.Conn, e object, rest []object) error 
 		case !granted && pg != nil && (pg.Code == "42501" || logrep.NeedsPath(err)): // search_path skips a schema without USAGE
 			granted = true
 			grantEarly(ctx, conn, rest)
+		case !widened && logrep.NeedsPath(err): // the application may set its path in each session
+			widened = true
+			if err := run(ctx, conn, e.ownPath()); err != nil {
+				return err
+			}
+		case logrep.NeedsPath(err):
+			return fmt.Errorf("%w; if its functions need a setting, make that a default of the database: ALTER DATABASE ... SET", err)
 		default:
 			return err
 		}

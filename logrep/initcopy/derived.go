@@ -23,7 +23,7 @@ import (
 type Index struct {
 	Name     string
 	Settings map[string]string
-	Doubtful bool // no settings were found under which the donor's finds its rows; these are those of the table's owner
+	Doubtful bool // the donor's is not known to find its rows under these
 }
 
 // Settings are tried on the first fitRows of each table, for fitPatience in all.
@@ -59,17 +59,45 @@ func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
 			}
 		}
 	}
-	fitting, cancel := context.WithTimeout(ctx, fitPatience)
+	return fitAll(ctx, prober, subjects, usual), ctx.Err()
+}
+
+// fitAll tries the usual settings on all indexes before it searches for any, which may use up the time. What a search finds is tried on the rest.
+func fitAll(ctx context.Context, prober *indexprobe.Prober, subjects []indexprobe.Subject, usual map[uint32][]indexprobe.Settings) []Index {
+	ctx, cancel := context.WithTimeout(ctx, fitPatience)
 	defer cancel()
 	all := make([]Index, len(subjects))
-	for i, x := range subjects {
-		settings, fits := usual[x.Owner][0], true
-		if x.CanProbe() {
-			settings, fits = prober.Fit(fitting, x, indexprobe.Rows{First: fitRows}, usual[x.Owner])
+	var found []indexprobe.Settings
+	for _, search := range []bool{false, true} {
+		for i, x := range subjects {
+			if search && (!all[i].Doubtful || ctx.Err() != nil) {
+				continue
+			}
+			settings, fits := usual[x.Owner][0], true
+			if x.CanProbe() {
+				settings, fits = prober.Fit(ctx, x, indexprobe.Rows{First: fitRows}, slices.Concat(usual[x.Owner], found), search)
+			}
+			if search && fits && !slices.ContainsFunc(found, func(s indexprobe.Settings) bool { return maps.Equal(s, settings) }) {
+				found = append(found, settings)
+			}
+			all[i] = Index{Name: x.Name, Settings: settings, Doubtful: !fits || prober.Blind(ctx, x, settings) != ""}
 		}
-		all[i] = Index{Name: x.Name, Settings: settings, Doubtful: !fits}
 	}
-	return all, ctx.Err()
+	return all
+}
+
+// analyze gathers statistics. That computes the keys of indexes, which may fail without the application's settings: such a table gets none.
+func analyze(ctx context.Context, conn *pgx.Conn, d Description) error {
+	err := run(ctx, conn, usualPath, "ANALYZE")
+	if err == nil || conn.IsClosed() {
+		return err
+	}
+	for _, p := range d.Pieces {
+		if p.First {
+			_ = run(ctx, conn, "ANALYZE "+p.Table)
+		}
+	}
+	return run(ctx, conn, resetSQL)
 }
 
 // indexSettings gives the statements that set them, by the canonical name of the index. A locale that this server lacks is left out: few

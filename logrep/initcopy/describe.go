@@ -106,6 +106,7 @@ type Sequence struct {
 	Column string // what counts by it: "table.column", quoted; may be empty
 	Table  string
 	Up     bool
+	Type   string `json:",omitempty"` // if it is not that of its identity column
 }
 
 // piecePages is how much of a table is copied at once: 128 MiB.
@@ -266,7 +267,8 @@ func readTables(ctx context.Context, conn *pgx.Conn, d *Description) error {
 
 func readSequences(ctx context.Context, conn *pgx.Conn, d *Description) error {
 	err := each(ctx, conn, `SELECT c.oid::regclass::text, coalesce(t.oid::regclass::text, ''), coalesce(quote_ident(a.attname), ''), s.seqincrement > 0,
-			format('INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s RESTART CACHE %s', seqincrement, seqmin, seqmax, seqstart, seqcache)
+			format('INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s RESTART CACHE %s', seqincrement, seqmin, seqmax, seqstart, seqcache),
+			CASE WHEN d.deptype = 'i' AND seqtypid <> a.atttypid THEN seqtypid::regtype::text ELSE '' END
 		FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid
 		LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.objsubid = 0
 			AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i')
@@ -275,7 +277,7 @@ func readSequences(ctx context.Context, conn *pgx.Conn, d *Description) error {
 		WHERE c.relkind = 'S' AND c.relpersistence <> 't' AND `+relations+` ORDER BY 1`,
 		func(rows pgx.Rows) error {
 			var s Sequence
-			err := rows.Scan(&s.Name, &s.Table, &s.Column, &s.Up, &s.Shape)
+			err := rows.Scan(&s.Name, &s.Table, &s.Column, &s.Up, &s.Shape, &s.Type)
 			d.Sequences = append(d.Sequences, s)
 			return err
 		})

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"mtm"
 	"mtm/internal/sqltoken"
 )
 
@@ -169,6 +170,18 @@ func (o object) ours() bool {
 		return strings.HasPrefix(o.name(kind+2), "!mtm_") || strings.HasPrefix(o.name(kind+2), "~mtm_")
 	}
 	return o.has(kind, "PUBLICATION") && o.name(kind+1) == "mtm"
+}
+
+// ownPath is the statement that puts the schemas which it names on the search_path, before the others.
+func (o object) ownPath() string {
+	var schemas strings.Builder
+	for i := range o.tokens {
+		if o.word(i+1) == "." && o.word(i) != "pg_catalog" {
+			schemas.WriteString(o.word(i) + ",")
+		}
+	}
+	return "SELECT pg_catalog.set_config('search_path', pg_catalog.rtrim(pg_catalog.concat(" + mtm.QuoteLiteral(schemas.String()) +
+		", pg_catalog.current_setting('search_path')), ','), false)"
 }
 
 // grants reports whether it sets the privileges on an object.

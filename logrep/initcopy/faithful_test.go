@@ -39,6 +39,9 @@ CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w;
 CREATE FOREIGN TABLE near () SERVER s; CREATE FOREIGN TABLE far (x int) INHERITS (near) SERVER s;
 ALTER TABLE near ADD y int; ALTER TABLE party ADD mail text DEFAULT 'none' CHECK (mail <> 'phone'), DROP gone; ALTER TABLE party ALTER mail SET STORAGE EXTERNAL;
 CREATE TABLE whole (a int, b text) PARTITION BY LIST (a); CREATE TABLE part (b text, a int); ALTER TABLE whole ATTACH PARTITION part DEFAULT;
+ALTER SEQUENCE person_n_seq AS bigint; CREATE SCHEMA tenant; SET search_path = tenant; CREATE FUNCTION helper(int) RETURNS int IMMUTABLE RETURN $1;
+CREATE FUNCTION caller(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN helper($1); END';
+CREATE TABLE t (n int); CREATE INDEX ON t (caller(n)); INSERT INTO t SELECT 1 WHERE current_setting('server_version_num')::int < 170000; RESET search_path;
 INSERT INTO person (id, phone, mail) VALUES (1, 'phone', 'mail'); CREATE TABLE history AS SELECT person AS was FROM person;`
 
 const textsLikeADump = `
@@ -82,6 +85,7 @@ func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 		"SELECT conrelid::regclass, conname, conislocal, coninhcount, pg_get_constraintdef(oid) FROM pg_constraint WHERE oid >= 16384",
 		"SELECT person, (was).phone FROM person, history",
 		"SELECT prosrc, obj_description('party'::regclass) FROM pg_proc WHERE proname = 'f'",
+		"SELECT seqtypid, seqmax FROM pg_sequence",
 		"SELECT prrelid::regclass FROM pg_publication_rel",
 	} {
 		p.requireSame(query)

@@ -125,7 +125,7 @@ func (t *Target) Mark(ctx context.Context, d Description, pre, post string) erro
 	return t.inside(ctx, func(conn *pgx.Conn) error {
 		return run(ctx, conn, containSQL, "CREATE SCHEMA "+copying+` CREATE TABLE done (piece int PRIMARY KEY, relation text, parts int)
 			CREATE TABLE kept (relation text PRIMARY KEY) CREATE TABLE rest (script text, imprint text)`,
-			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")", waiveChecksSQL, waiveDerivedSQL(d))
+			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")", waiveChecksSQL, waiveDerivedSQL(d), retypeSQL(d))
 	})
 }
 
@@ -182,6 +182,12 @@ func (t *Target) Rows(ctx context.Context, n int, p Piece, r io.Reader) error {
 	return run(ctx, conn, p.doneSQL(n)+"; COMMIT")
 }
 
+// rowHints are by SQLSTATE. No check is in force but those of partitions, and indexes come behind the rows.
+var rowHints = map[string]string{
+	"23514": "; if mtmctl advise lists definitions that depend on OIDs, replace them first",
+	"42P01": "; a regclass that names an index cannot be copied: change that column to text",
+}
+
 func copyIn(ctx context.Context, conn *pgx.Conn, p Piece, r io.Reader) error {
 	if p.Table == rowdigest.ObjectsTable {
 		return copyObjects(ctx, conn, r)
@@ -194,8 +200,8 @@ func copyIn(ctx context.Context, conn *pgx.Conn, p Piece, r io.Reader) error {
 		columns = " (" + p.allColumns() + ")"
 	}
 	if _, err := conn.PgConn().CopyFrom(ctx, r, "COPY "+p.Table+columns+" FROM STDIN"+rawBytes); err != nil {
-		if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "23514" { // no other check is in force
-			return fmt.Errorf("copy %s: %w; if mtmctl advise lists definitions that depend on OIDs, replace them first", p.Table, err)
+		if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+			return fmt.Errorf("copy %s: %w%s", p.Table, err, rowHints[pg.Code])
 		}
 		return fmt.Errorf("copy %s: %w", p.Table, err)
 	}
@@ -299,7 +305,10 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 				sql = append(sql, g.sql("DATABASE "+ident(t.filling)))
 			}
 		}
-		return run(ctx, conn, append(sql, usualPath, "ANALYZE")...)
+		if err := run(ctx, conn, sql...); err != nil {
+			return err
+		}
+		return analyze(ctx, conn, d)
 	})
 }
 
@@ -312,6 +321,17 @@ func (t *Target) SetSequences(ctx context.Context, d Description, names []string
 		}
 	}
 	return t.inside(ctx, func(conn *pgx.Conn) error { return run(ctx, conn, sequencesSQL(some, false)...) })
+}
+
+// retypeSQL gives the sequences of identity columns their types, which a dump takes to be those of the columns.
+func retypeSQL(d Description) string {
+	var sql strings.Builder
+	for _, s := range d.Sequences {
+		if s.Type != "" {
+			fmt.Fprintf(&sql, "ALTER SEQUENCE %s AS %s %s;", s.Name, s.Type, s.Shape)
+		}
+	}
+	return sql.String()
 }
 
 func sequencesSQL(d Description, past bool) (sql []string) {

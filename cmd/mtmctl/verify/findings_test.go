@@ -81,6 +81,10 @@ var findingCases = []struct {
 		name: "GIN and GiST", all: byDay + "DROP INDEX i; CREATE INDEX j ON t USING gin ((ARRAY[day_of(at)])); CREATE INDEX k ON t USING gist (daterange(day_of(at), NULL))",
 		a: farEast + hours, bc: hours, want: []string{"index public.j: a", "index public.k: a"},
 	},
+	{
+		name: "no equality", all: `CREATE FUNCTION words(text) RETURNS tsvector IMMUTABLE RETURN to_tsvector($1); CREATE TABLE t AS SELECT 'cats' AS s;
+			CREATE INDEX i ON t USING gin (words(s)); CREATE INDEX ON t USING gin (to_tsvector('english', s))`, want: []string{"not checked public.i: abc?"},
+	},
 	{name: "other zone on all nodes", all: byDay + farEast + hours, want: []string{"index public.i: abc?"}},
 	{name: "zone of the owner", all: byDay + farEast + hours + "; ALTER TABLE t OWNER TO eastern"},
 	{

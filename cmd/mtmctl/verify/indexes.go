@@ -81,6 +81,12 @@ func (c *indexCheck) run(ctx context.Context) error {
 			return err
 		}
 		c.settings = usual[0]
+		if why := c.probers[i].Blind(ctx, c.on[i].Subject, c.settings); why != "" && !c.on[i].IsPartition() {
+			c.report(Finding{
+				Kind: NotChecked, Name: c.name, On: slices.Repeat([]string{why}, len(c.on)), Warning: true,
+				Repair: "After an upgrade or a copy, in a session with the application's settings: REINDEX INDEX CONCURRENTLY " + c.name + ";",
+			})
+		}
 	}
 	err := c.each(func(i int) error { return c.look(ctx, i) })
 	if changedUnderway(err) || err == nil && slices.ContainsFunc(c.on, indexState.faulty) {

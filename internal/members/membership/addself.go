@@ -385,7 +385,11 @@ func (a *adder) define(ctx context.Context, pre, post string) error {
 	}
 	for _, x := range what.Indexes {
 		if x.Doubtful {
-			a.mgr.cfg.Log.Warn("found no settings under which the donor's index finds all rows; run mtmctl verify after the copy", "index", x.Name)
+			note := fmt.Sprintf("index %s may need other settings than its table's owner has. Afterwards, run this with the application's: REINDEX INDEX CONCURRENTLY %[1]s", x.Name)
+			a.mgr.cfg.Log.Warn("an index of the copy may differ from the donor's", "hint", note)
+			if err := a.tell(AddProgress{Phase: "schema", Donor: a.said.Donor, Database: a.said.Database, Note: note}); err != nil {
+				return err
+			}
 		}
 	}
 	if err := t.SchemaOf(ctx, what, pre); err != nil {

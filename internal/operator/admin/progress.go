@@ -21,6 +21,9 @@ func ProgressLine(p AddProgress) string {
 	case "joining":
 		return "the copy is complete"
 	}
+	if p.Note != "" {
+		return fmt.Sprintf("copying %s: warning: %s", source, p.Note)
+	}
 	return fmt.Sprintf("copying %s: %s", source, p.Phase)
 }
 
