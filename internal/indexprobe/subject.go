@@ -70,7 +70,8 @@ func (r Rows) from(table, condition string) string {
 }
 
 // faultsSQL gives the JSON of Faults, from a query with one row for each key: its text, its lost rows, and its surplus rows.
-const faultsSQL = `SELECT (WITH bad AS MATERIALIZED (SELECT * FROM (%s OFFSET 0) keys (key, lost, surplus) WHERE cardinality(lost) + cardinality(surplus) > 0)
+// By a name that begins with _mtm_, advise tells these queries from an application's.
+const faultsSQL = `SELECT (WITH bad AS MATERIALIZED (SELECT * FROM (%s OFFSET 0) _mtm_keys (key, lost, surplus) WHERE cardinality(lost) + cardinality(surplus) > 0)
 	SELECT json_build_object('Lost', sum(cardinality(lost)), 'Duplicates', sum(cardinality(surplus)), 'Example', left(min(key::text COLLATE "C"), 200),
 		'Digest', sum(hashtext(key::text COLLATE "C")), 'At', ARRAY(SELECT (lost || surplus)[1] FROM bad LIMIT 50)::text)::text FROM bad)`
 
@@ -93,6 +94,6 @@ func (s Subject) probeSQL(rows Rows) string {
 
 // valuesSQL gives a digest of what it computes. That is of the binary form, since the text of equal values depends on settings.
 func (s Subject) valuesSQL(rows Rows) string {
-	return fmt.Sprintf("SELECT concat(sum(hashtext(encode(record_send(v), 'hex')))) FROM (SELECT ROW(%s) AS v %s) q",
+	return fmt.Sprintf("SELECT concat(sum(hashtext(encode(record_send(v), 'hex')))) FROM (SELECT ROW(%s) AS v %s) _mtm_values",
 		strings.Join(append([]string{"ctid"}, s.Keys...), ", "), rows.from(s.Table, s.Condition))
 }

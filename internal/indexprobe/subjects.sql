@@ -27,4 +27,4 @@ WITH tables AS (
         '', NULL, NULL, NULL
     FROM tables WHERE relispartition
 )
-SELECT * FROM subjects WHERE $1::text IN ('', name) AND bytes > 0 ORDER BY bytes, name
+SELECT * FROM subjects _mtm_subjects WHERE $1::text IN ('', name) AND bytes > 0 ORDER BY bytes, name

@@ -24,10 +24,12 @@ const allDefinitions = `SELECT ARRAY(SELECT partrelid FROM pg_partitioned_table 
 func OIDDependent(ctx context.Context, conn *pgx.Conn) (definitions []string, err error) {
 	_, query, _ := strings.Cut(oidsSQL, "RETURN QUERY")
 	query, _, _ = strings.Cut(query, ";\nEND")
+	// Who wrote a row does not matter here, and advise would take a query of xmin for an application's.
+	query = strings.NewReplacer("xmin", "tableoid", "cmin", "tableoid").Replace(query)
 	var ids string
 	if err = conn.QueryRow(ctx, allDefinitions).Scan(&ids); err == nil {
-		// Since the query names mtm, a gateway does not filter its catalogs, which would leave out xmin and cmin.
-		err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT name FROM ("+query+") mtm (name) WHERE name IS NOT NULL ORDER BY 1 LIMIT $2)", ids, listLimit).Scan(&definitions)
+		// Since the query names mtm, a gateway does not filter its catalogs.
+		err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT mtm.name FROM ("+query+") mtm (name) WHERE name IS NOT NULL ORDER BY 1 LIMIT $2)", ids, listLimit).Scan(&definitions)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list the definitions that depend on OIDs: %w", err)
