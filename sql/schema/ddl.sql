@@ -9,7 +9,8 @@ RETURN pg_relation_size(rel, 'main') <= CASE WHEN btree THEN current_setting('bl
 CREATE OR REPLACE FUNCTION mtm.holds_alias(rel oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN EXISTS (WITH RECURSIVE used (typ) AS (
-            SELECT reltype FROM pg_class WHERE oid = rel AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 'v')
+            SELECT atttypid FROM pg_attribute a WHERE attrelid = rel AND attnum > 0 AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 'v')
+                AND (atttypid <> 'regconfig'::regtype OR a.attnum IN (SELECT unnest(conkey) FROM pg_constraint WHERE conrelid = rel AND contype IN ('p', 'f'))) -- else the language of a large text
             UNION SELECT unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0))
             FROM used, LATERAL (SELECT * FROM pg_type WHERE oid = typ OFFSET 0) t)
         SELECT FROM used WHERE typ < 16384 AND starts_with(ltrim(format_type(typ, -1), '"'), 'reg'));

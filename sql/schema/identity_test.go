@@ -36,6 +36,8 @@ func TestTablesWithoutAKeyCanBeUpdated(t *testing.T) {
 			[]string{"a f"}},
 		{`DROP TABLE a; CREATE TABLE a (x int NOT NULL); CREATE UNIQUE INDEX ax ON a (x); ALTER TABLE a REPLICA IDENTITY USING INDEX ax; DROP INDEX ax`,
 			[]string{"a f"}},
+		{`DROP TABLE a; CREATE TABLE a (x int PRIMARY KEY, l regconfig); CREATE TABLE b (l regconfig PRIMARY KEY)`, []string{"a d", "b f"}},
+		{`DROP TABLE b; ALTER TABLE a ADD r regclass[]`, []string{"a f"}},
 		{`DROP TABLE a; CREATE DOMAIN d AS int; CREATE TABLE a (x d PRIMARY KEY, y int); DROP DOMAIN d CASCADE; UPDATE a SET y = 2`, []string{"a f"}},
 	} {
 		mustExec(t, conn, step.ddl)
