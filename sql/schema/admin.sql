@@ -40,7 +40,6 @@ BEGIN
     END IF;
     RAISE EXCEPTION USING ERRCODE = failure->>'code', MESSAGE = failure->>'msg';
 END $$;
-REVOKE ALL ON FUNCTION mtm.carry_out(text) FROM public;
 
 -- Begins with a long argument.
 CREATE OR REPLACE FUNCTION mtm.carry_out(beginning text, argument text) RETURNS text
@@ -55,14 +54,11 @@ BEGIN
     END LOOP;
     RETURN mtm.carry_out(beginning);
 END $$;
-REVOKE ALL ON FUNCTION mtm.carry_out(text, text) FROM public;
 
 -- Adds the node whose waiting mtmd is at node, 'id=host:port', as mtmctl add-node does, and returns its number when it is a member.
 CREATE OR REPLACE FUNCTION mtm.add_node(node text) RETURNS int
 LANGUAGE sql VOLATILE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT mtm.carry_out('a', node)::int $$;
-REVOKE ALL ON FUNCTION mtm.add_node(text) FROM public;
-GRANT EXECUTE ON FUNCTION mtm.add_node(text) TO mtm_admin;
 
 -- Takes a node, dead or alive, out of the cluster for ever, as mtmctl drop-node does.
 CREATE OR REPLACE FUNCTION mtm.drop_node(node_id int) RETURNS void
@@ -75,8 +71,6 @@ BEGIN
         RAISE WARNING '%', warning;
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION mtm.drop_node(int) FROM public;
-GRANT EXECUTE ON FUNCTION mtm.drop_node(int) TO mtm_admin;
 
 -- Runs a query on all nodes, for one state of the data, and tells whether it gives the same rows, in whatever order. If not, a WARNING
 -- tells of one that differs. Superusers only: it runs as its user, on all nodes.
@@ -91,4 +85,3 @@ BEGIN
     END IF;
     RETURN pg_catalog.left(answer, 1) = 't';
 END $$;
-REVOKE ALL ON FUNCTION mtm.check_query(text) FROM public;

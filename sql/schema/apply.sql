@@ -142,6 +142,3 @@ BEGIN
         NULL;
     END;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.reload_table, mtm.set_enforcement, mtm.disable_table_code, mtm.disable_truncate_triggers, mtm.disable_domain_checks,
-    mtm.suspending, mtm.suspension_probe, mtm.is_suspended, mtm.require_suspended, mtm.suspend FROM public;

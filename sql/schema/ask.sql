@@ -17,7 +17,6 @@ BEGIN ATOMIC
     SELECT left(encode(sha256(d.key || sha256(d.key || convert_to(format('%s %s %s', pid, nonce, question), 'UTF8'))), 'hex'), 12)
     FROM mtm.daemon_state d;
 END;
-REVOKE ALL ON FUNCTION mtm.proof(int, text, text) FROM public;
 
 CREATE OR REPLACE FUNCTION mtm.ask(question text) RETURNS text
 LANGUAGE plpgsql VOLATILE STRICT SECURITY DEFINER
@@ -62,7 +61,6 @@ BEGIN
     END IF;
     RETURN CASE WHEN answer LIKE '=%' THEN substr(answer, 2) END;
 END $$;
-REVOKE ALL ON FUNCTION mtm.ask(text) FROM public;
 
 -- What became of a transaction: 'committed' or 'aborted', for ever; 'in progress'; or NULL, if no node in reach knows it.
 CREATE OR REPLACE FUNCTION mtm.outcome(gid text) RETURNS text

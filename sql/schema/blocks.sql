@@ -352,6 +352,3 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         AND (b.first IS NOT NULL OR b.drawn > clock_timestamp() - interval '5 s' OR floor((bound - b.next) / m.user_increment) >= 1))
     OR EXISTS (SELECT FROM mtm.sequences WHERE (set_min <> user_min OR set_max <> user_max) AND strpos(message, format('(%s..%s)', set_min, set_max)) > 0)
 $$;
-
-REVOKE ALL ON FUNCTION mtm.fence_block, mtm.empty_block, mtm.open_block, mtm.renew_block, mtm.say_block, mtm.close_block, mtm.follow_block, mtm.set_block,
-    mtm.truncated, mtm.release_block, mtm.block_work, mtm.use_block, mtm.tend_blocks, mtm.draw_block, mtm.draw_blocks, mtm.is_block_end, mtm.may_block FROM public;

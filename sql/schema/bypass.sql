@@ -223,6 +223,3 @@ END $$;
 
 DROP FUNCTION IF EXISTS mtm.catalog_rows_written, mtm.watched_rows, mtm.explained, mtm.row_traces, mtm.new_traces, mtm.explain_traces, mtm.note_bypass,
     mtm.refuse_unwatched_ddl, mtm.set_watch_depth, mtm.refuse_bypass, mtm.explain_reassignments;
-
-REVOKE ALL ON FUNCTION mtm.rows_written, mtm.restore_gateway, mtm.mark, mtm.closing_word, mtm.must_send, mtm.allow_writes, mtm.mark_first, mtm.mark_last,
-    mtm.watch_ddl_start, mtm.watch_ddl_end, mtm.on_ddl_begin, mtm.on_ddl_end, mtm.mark_own_rows, mtm.check_shared_text FROM public;

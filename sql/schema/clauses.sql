@@ -31,5 +31,3 @@ BEGIN
         CASE WHEN tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN 'extension' END,
         CASE WHEN letters LIKE '%like%' THEN 'like' END, CASE WHEN tag = 'ALTER TABLE' AND letters NOT LIKE '%using%' THEN 'casts' END);
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.has_clause, mtm.assumed_clauses FROM public;

@@ -81,5 +81,3 @@ BEGIN
         PERFORM mtm.label_databases();
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.label_databases, mtm.replicated_databases, mtm.hidden_database, mtm.rename_database, mtm.show_database, mtm.apply_database FROM public;

@@ -188,7 +188,6 @@ BEGIN
     INSERT INTO mtm.said (prefix, content) VALUES (say.prefix, say.content) RETURNING ctid INTO place;
     DELETE FROM mtm.said WHERE ctid = place; -- not by its key: SERIALIZABLE transactions would meet in the index
 END $$;
-REVOKE ALL ON FUNCTION mtm.say(text, text) FROM public;
 
 -- The settings that change what a DDL statement means: those that can be had everywhere, wherever the value comes from, for who applies it has
 -- his own; of the others those that the session has its own. mtm.sequence_mode is not in pg_settings.
@@ -248,7 +247,6 @@ BEGIN
     END LOOP;
     PERFORM set_config('lock_timeout', patience, true);
 END $$;
-REVOKE ALL ON FUNCTION mtm.lock_many() FROM public;
 
 CREATE OR REPLACE FUNCTION mtm.nested_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' /* it reads PG_CONTEXT */ AS $$
@@ -351,7 +349,6 @@ BEGIN
             DETAIL = 'Other nodes would run it as a superuser.', HINT = 'Run the statement as a superuser.';
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION mtm.may_ddl() FROM public;
 
 -- Event triggers of the user fire where the statement ran only; what they do travels by itself, rows as rows and DDL as nested DDL. So what
 -- the statement itself did ends before the first of them runs, and begins after the last that runs before it: the names of our event
@@ -505,5 +502,3 @@ BEGIN
 END $$;
 
 SELECT mtm.set_identities(); -- an older release had other rules
-
-REVOKE ALL ON FUNCTION mtm.is_empty, mtm.holds_alias, mtm.who_ddl, mtm.nested_ddl, mtm.note_ddl, mtm.grants_temporary, mtm.note_local_functions, mtm.is_temporary, mtm.node_tree, mtm.describe_again, mtm.others_fire, mtm.end_ddl, mtm.end_command, mtm.first_ddl, mtm.on_drop, mtm.identity_work, mtm.set_identity, mtm.set_checks, mtm.set_identities, mtm.on_ddl FROM public;

@@ -182,8 +182,6 @@ CREATE OR REPLACE FUNCTION mtm.text_of(value anyelement) RETURNS text LANGUAGE p
     SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
     SET extra_float_digits = 3 SET lc_monetary = 'C' SET quote_all_identifiers = off AS 'BEGIN RETURN concat(value); END';
 
-GRANT EXECUTE ON FUNCTION mtm.text_of, mtm.tell_update TO public;
-REVOKE ALL ON FUNCTION mtm.derived_with, mtm.say_settings, mtm.tell_settings, mtm.watch_settings, mtm.on_derive FROM public;
 
 DROP EVENT TRIGGER IF EXISTS "!mtm_derive";
 CREATE EVENT TRIGGER "!mtm_derive" ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA', 'CREATE INDEX', 'ALTER INDEX', 'DROP INDEX',

@@ -217,6 +217,3 @@ BEGIN
                 UNION ALL SELECT 'pg_constraint', oid FROM pg_constraint WHERE conrelid = rel AND contype <> 'n') o (class, object)
                 JOIN pg_description d ON d.classoid = o.class AND d.objoid = o.object, pg_identify_object(d.classoid, d.objoid, d.objsubid) i);
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.written_since, mtm.describe_rights, mtm.needs_temporary, mtm.describe_relation, mtm.describe_routine, mtm.describe_type,
-    mtm.describe, mtm.object_name, mtm.find_object, mtm.option_list, mtm.create_statements FROM public;

@@ -297,7 +297,3 @@ BEGIN
             DETAIL = 'A further range is being allocated.', HINT = 'The transaction might succeed if retried.';
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.used_sequences, mtm.is_followed, mtm.tell_set, mtm.return_to_class, mtm.has_foreign_value, mtm.settle_class,
-    mtm.shares_values, mtm.lock_sequence, mtm.try_lock_sequence,
-    mtm.await_sequence, mtm.refuse_dense, mtm.follow_cycle, mtm.follow_drawn, mtm.is_used_here FROM public;

@@ -85,5 +85,3 @@ CREATE OR REPLACE FUNCTION mtm.role_changes(facts jsonb) RETURNS TABLE (wanted b
     WITH theirs AS (SELECT * FROM jsonb_to_recordset(facts) f (kind text, role text, item text, value jsonb)), ours AS (SELECT * FROM mtm.role_facts())
     SELECT true, * FROM (TABLE theirs EXCEPT TABLE ours) t UNION ALL SELECT false, * FROM (TABLE ours EXCEPT TABLE theirs) o
 $$;
-
-REVOKE ALL ON FUNCTION mtm.role_facts, mtm.shared_digests, mtm.send_roles, mtm.align_roles, mtm.role_changes FROM public;

@@ -284,9 +284,6 @@ BEGIN
     RETURN true;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.hidden_indexes, mtm.may_index, mtm.is_loose_index, mtm.guard_index_constants, mtm.on_index_build,
-    mtm.default_index_name, mtm.index_text_is_stale, mtm.may_name_all_of, mtm.index_statements,
-    mtm.switch_index, mtm.refuse_hidden_copy, mtm.disable_hidden_index FROM public;
 
 -- For DETACH PARTITION CONCURRENTLY: runs LOCK TABLE commands with the caller's rights, and reports whether each got its lock in time.
 -- If not, none is kept.

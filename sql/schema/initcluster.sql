@@ -5,5 +5,3 @@ AS $$
 BEGIN
     RAISE EXCEPTION 'this node belongs to a cluster already' USING ERRCODE = '42710', HINT = 'To add a node, use mtm.add_node().';
 END $$;
-REVOKE ALL ON FUNCTION mtm.init_cluster(text, text[]) FROM public;
-GRANT EXECUTE ON FUNCTION mtm.init_cluster(text, text[]) TO mtm_admin;

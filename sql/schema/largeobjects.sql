@@ -218,8 +218,3 @@ BEGIN
     PERFORM mtm.put_large_object_notes(jsonb_agg(n || jsonb_build_object('oid', o -> 'oid')))
     FROM jsonb_array_elements(change -> 'new') o, jsonb_array_elements((o ->> 'notes')::jsonb) n;
 END $$;
-
-GRANT EXECUTE ON FUNCTION mtm.large_object_writer, mtm.send_large_objects TO public;
-REVOKE ALL ON FUNCTION mtm.is_about_large_objects, mtm.parse_acl, mtm.large_object_roles, mtm.lock_large_object_roles, mtm.send_pages, mtm.require_large_rows,
-    mtm.set_large_object_dependencies, mtm.avoid_oids, mtm.put_large_objects, mtm.put_large_object_notes, mtm.remove_large_rows, mtm.apply_large_objects,
-    mtm.mend_large_objects FROM public;

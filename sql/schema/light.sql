@@ -49,5 +49,3 @@ BEGIN
     END IF;
     RETURN c.own IS NOT FALSE;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.is_light, mtm.begin_light, mtm.switched_own FROM public;

@@ -87,5 +87,3 @@ BEGIN
         INSERT INTO mtm.local_tables VALUES (rel) ON CONFLICT DO NOTHING;
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.has_local, mtm.check_local, mtm.may_make_local, mtm.on_make_local FROM public;

@@ -130,5 +130,3 @@ BEGIN
             DETAIL = 'It could lose changes that other nodes make meanwhile.', HINT = 'Connect it to the gateway''s port.';
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.advance, mtm.pass_rows, mtm.watch, mtm.filled_columns, mtm.set_watches, mtm.refuse_direct_repack FROM public;

@@ -67,5 +67,3 @@ BEGIN
             HINT = 'Partition by LIST, or use a text column that has the label or name.';
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.oid_dependent, mtm.refuse_oid_dependent FROM public;

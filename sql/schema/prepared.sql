@@ -19,7 +19,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role')::name END;
 END;
-REVOKE ALL ON FUNCTION mtm.client_role() FROM public;
 
 -- They are for a statement of their own: in a function of a SECURITY DEFINER's they would not see whose rights are meant.
 CREATE OR REPLACE FUNCTION mtm.by_itself(stack text) RETURNS void
@@ -30,7 +29,6 @@ BEGIN
             HINT = 'Use PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED.';
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION mtm.by_itself(text) FROM public;
 
 -- Announces what this session has prepared as gid. Only the transaction that the gateway prepares next, under the name in gid, may: capture
 -- refuses any other. It is not held for certain before the transaction that calls this is committed.

@@ -1,6 +1,6 @@
 -- Keeps users' objects out of schema mtm, and clients' statements off mtm's own objects. Only sessions of the gateway (mtm.gateway = on) are
 -- refused anything: the installation, the daemon and the appliers use direct connections, and a peer must accept what an origin of an older
--- release accepted. This script runs last, because it records what the others made.
+-- release accepted. This script follows all that make objects, because it records what the others made.
 
 CREATE OR REPLACE FUNCTION mtm.refuse_change(object text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -307,9 +307,6 @@ BEGIN
     END LOOP;
 END $$;
 
-REVOKE ALL ON FUNCTION mtm.blocking_locks, mtm.end_lock_holders, mtm.switch_search_path, mtm.restore_search_path,
-    mtm.protect_before_drop, mtm.protect_after_drop, mtm.granted_on, mtm.protect_after_ddl,
-    mtm.protect_runners, mtm.own_relative, mtm.protect_without_events, mtm.is_own_write FROM public;
 
 -- Ours is what the installing transaction wrote, what was ours before, and the relations and types that an upgrade does not write.
 DO $$

@@ -388,7 +388,3 @@ BEGIN
     state.announcer := NULL;
     PERFORM mtm.set_state(state);
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.count_ddl, mtm.named_settings, mtm.begin_ddl, mtm.is_watched, mtm.note_own, mtm.note_tag, mtm.close_ddl, mtm.effect, mtm.note_touched,
-    mtm.note_dropped, mtm.touched_objects, mtm.touched_parts, mtm.made_relations, mtm.refuse_temporary_needs, mtm.refuse_permanent_shells, mtm.instead_of_text,
-    mtm.validated_checks, mtm.send_values, mtm.runs_code, mtm.report_ddl FROM public;

@@ -118,5 +118,3 @@ BEGIN
         WHERE here.shape IS DISTINCT FROM there.shape
             OR here.printed IS DISTINCT FROM there.printed AND (same_version OR mtm.moments(here.printed) <> mtm.moments(there.printed));
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.begin_replay, mtm.replay_wrote, mtm.take_for_valid, mtm.follow_names, mtm.moments, mtm.end_replay FROM public;

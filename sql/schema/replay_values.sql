@@ -202,6 +202,3 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.tables_of(rels oid[]) RETURNS oid[] LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (mtm.family(rels)) AND relkind = 'r')
 $$;
-
-REVOKE ALL ON FUNCTION mtm.send_rows, mtm.send_missing, mtm.send_bounds, mtm.varies, mtm.note_columns, mtm.rewrites_alike, mtm.on_rewrite, mtm.filled_tables,
-    mtm.write_counts, mtm.replicated, mtm.written_tables, mtm.send_whole, mtm.family, mtm.tables_of FROM public;

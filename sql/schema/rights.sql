@@ -254,7 +254,6 @@ BEGIN
     END LOOP;
     RETURN rows;
 END $$;
-GRANT EXECUTE ON FUNCTION mtm.next_rows TO public;
 
 -- The rows of a query, run with the rights of the role that controls rel. It calls that relation t, with ctid and xmin if it has them, and gives one
 -- column of text. Its names are looked up in pg_catalog. If a function that it reaches needs a search_path, it is planned under the usual one, and
@@ -346,6 +345,3 @@ BEGIN
     END IF;
     RETURN view;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.parts_of, mtm.words, mtm.is_among, mtm.named_in, mtm.writer_of, mtm.controlling_role, mtm.granted, mtm.rights_on,
-    mtm.server_path, mtm.usual_path, mtm.enter_path, mtm.check_deferred, mtm.check_now, mtm.set_missing, mtm.pin_name, mtm.read_as, mtm.lend_view FROM public;

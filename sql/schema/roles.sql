@@ -227,6 +227,3 @@ BEGIN
     END IF;
     RETURN told;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.roles_now(), mtm.setting_value, mtm.note_owners, mtm.reassignments, mtm.has_reassigned, mtm.say_ddl, mtm.tell_passwords FROM public;
-GRANT EXECUTE ON FUNCTION mtm.is_own TO public; -- for mtm.may_ddl; it tells no more than pg_xact_status

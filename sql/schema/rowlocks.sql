@@ -95,5 +95,3 @@ BEGIN
     END IF;
     PERFORM mtm.run_all(role, path || format('SELECT pg_catalog.count(*) FROM (%s) t', query));
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.row_id_of, mtm.scanning_role, mtm.row_ids, mtm.name_rows, mtm.search_rows, mtm.occupy_rows FROM public;

@@ -199,6 +199,3 @@ BEGIN
     PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_replay', before[2], true), set_config('mtm.ddl_writes', before[3], true),
         set_config('mtm.ddl_effects', after[1], true), set_config('mtm.sequence_mode', after[2], true);
 END $$;
-
-REVOKE ALL ON ROUTINE mtm.runner, mtm.runner_name, mtm.runners, mtm.drop_runner, mtm.is_runner, mtm.has_runner, mtm.lend_runner, mtm.make_runner,
-    mtm.ddl_runner, mtm.restore_session, mtm.run_all, mtm.run_as, mtm.after_running, mtm.replay_as FROM public;

@@ -184,6 +184,3 @@ BEGIN
         PERFORM mtm.set_watches();
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.command_words, mtm.settle_shown, mtm.before_ddl, mtm.show_sequences, mtm.known_sequence, mtm.defined_sequence, mtm.sequences_dropped, mtm.uses_mode,
-    mtm.sequences_changed FROM public;

@@ -29,5 +29,3 @@ BEGIN
     PERFORM mtm.say('mtm.setting', setting || '=' || new);
     RETURN true;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.apply_setting, mtm.change_setting FROM public;

@@ -160,5 +160,3 @@ BEGIN
         PERFORM mtm.return_to_class(s, true) FROM mtm.sequence_place(s.seqid) WHERE spare = 0 AND mtm.shares_values(s, last) AND mtm.may_use(s.seqid, 'UPDATE');
     END LOOP;
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.may_use, mtm.say_position, mtm.follow_set_back, mtm.may_setval, mtm.say_setval, mtm.follow_setval FROM public;

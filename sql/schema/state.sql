@@ -62,6 +62,3 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STABLE AS $$
     SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
 $$;
-
-GRANT EXECUTE ON FUNCTION mtm.state, mtm.set_state TO public; -- they do no more than SHOW and SET
-REVOKE ALL ON FUNCTION mtm.state_settings, mtm.forget_state, mtm.append_setting, mtm.listed FROM public;

@@ -8,8 +8,7 @@ BEGIN
     FOREACH name IN ARRAY ARRAY['daemon', 'node', 'peer', 'in_doubt'] LOOP
         EXECUTE format($f$CREATE OR REPLACE FUNCTION mtm.%1$s_rows() RETURNS SETOF mtm.%1$s_state
             LANGUAGE plpgsql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
-            AS 'BEGIN IF NOT pg_is_in_recovery() THEN RETURN QUERY TABLE mtm.%1$s_state; END IF; END';
-            REVOKE ALL ON FUNCTION mtm.%1$s_rows FROM public$f$, name);
+            AS 'BEGIN IF NOT pg_is_in_recovery() THEN RETURN QUERY TABLE mtm.%1$s_state; END IF; END'$f$, name);
     END LOOP;
 END $$;
 
