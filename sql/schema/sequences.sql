@@ -167,7 +167,15 @@ BEGIN
     END IF;
     target := mtm.sequence_target(old, s);
     PERFORM mtm.write_sequence(seq, s.set_increment, s.set_start, s.set_min, s.set_max);
-    PERFORM mtm.go_to(seq, target) WHERE target IS NOT NULL;
+    IF target IS NULL THEN
+        RETURN;
+    END IF;
+    PERFORM mtm.go_to(seq, target);
+    IF (SELECT relpersistence = 'u' FROM pg_class WHERE oid = seq) THEN -- a crash takes it back to where it stood when its file was made
+        PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, cat.seqcache));
+    ELSIF s.mode = 'dense' AND old.stepped AND NOT s.stepped THEN -- it looks unused, as it does if it was set to a value before its start
+        PERFORM mtm.pass_rows(seq);
+    END IF;
 END $$;
 
 -- Brings all sequences to a mode. keep: those that have one keep it. Whether it is block is decided when a sequence is created: from then on
