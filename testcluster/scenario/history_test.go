@@ -131,7 +131,9 @@ const unloggedTables = `CREATE UNLOGGED TABLE login (id int PRIMARY KEY); CREATE
 	CREATE TABLE heir () INHERITS (login); CREATE UNLOGGED TABLE own (id int); SELECT mtm.make_table_local('own');
 	CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''fired''; END';
 	CREATE TRIGGER refuse BEFORE DELETE OR TRUNCATE ON login EXECUTE FUNCTION refuse(); ALTER TABLE login ENABLE ALWAYS TRIGGER refuse;
-	INSERT INTO heir VALUES (1); INSERT INTO own VALUES (1)`
+	INSERT INTO heir VALUES (1); INSERT INTO own VALUES (1);
+	CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.own VALUES (2); END';
+	CREATE EVENT TRIGGER audit ON ddl_command_end WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION audit(); ALTER EVENT TRIGGER audit ENABLE ALWAYS`
 
 func TestUnloggedRowsLastForOneTerm(t *testing.T) {
 	t.Parallel()

@@ -144,7 +144,13 @@ func silently(ctx context.Context, conn *pgx.Conn, format string, tables ...unlo
 		} else if !unchanged {
 			return errors.New("it was altered meanwhile")
 		}
-		_, err := tx.Exec(ctx, disable+fmt.Sprintf(format, list)+";"+enable)
+		var unmute string
+		if disable != "" { // that is DDL, for which users' event triggers must not fire
+			if err := tx.QueryRow(ctx, "SELECT mtm.begin_replay(false)").Scan(&unmute); err != nil {
+				return err
+			}
+		}
+		_, err := tx.Exec(ctx, disable+fmt.Sprintf(format, list)+";"+enable+unmute)
 		return err
 	})
 }
