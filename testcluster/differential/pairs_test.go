@@ -72,6 +72,7 @@ const (
 type pairRunner struct {
 	plain    [2]*pgx.Conn
 	gateways map[int]*pgx.Conn
+	connect  func(url string) *pgx.Conn
 }
 
 func newPairRunner(t *testing.T, s *servers) *pairRunner {
@@ -84,7 +85,7 @@ func newPairRunner(t *testing.T, s *servers) *pairRunner {
 		t.Cleanup(func() { hangUp(db) })
 		return db
 	}
-	r := &pairRunner{plain: [2]*pgx.Conn{connect(s.direct[plainID]), connect(s.direct[plainID])}, gateways: map[int]*pgx.Conn{}}
+	r := &pairRunner{plain: [2]*pgx.Conn{connect(s.direct[plainID]), connect(s.direct[plainID])}, gateways: map[int]*pgx.Conn{}, connect: connect}
 	for id, url := range s.gateways {
 		r.gateways[id] = connect(url)
 	}
@@ -115,6 +116,12 @@ func execAll(ctx context.Context, db *pgx.Conn, statements ...string) error {
 func hasState(err error, prefix string) bool {
 	pg, is := errors.AsType[*pgconn.PgError](err)
 	return is && strings.HasPrefix(pg.Code, prefix)
+}
+
+// endsSession reports whether a prepared transaction with unreadable code has failed (docs/transactions.md, "Settings after a failed commit").
+func endsSession(err error) bool {
+	pg, is := errors.AsType[*pgconn.PgError](err)
+	return is && pg.SeverityUnlocalized == "FATAL" && strings.Contains(pg.Detail, "cannot be restored") && strings.HasPrefix(err.Error(), "PREPARE TRANSACTION")
 }
 
 // probe runs the pair on the plain server, and rolls it back. Only a session that waits gets a lock timeout.
@@ -184,13 +191,19 @@ func (r *pairRunner) run(ctx context.Context, p pair) (alone int, conflict, err 
 			if <-begun[i]; failures[i] == nil {
 				failures[i] = execAll(ctx, r.gateways[side.node], side.ending.statements(i)...)
 			}
+			if endsSession(failures[i]) {
+				return nil
+			}
 			return execAll(ctx, r.gateways[side.node], "ROLLBACK")
 		})
 	}
 	if err := commits.Wait(); err != nil {
 		return 0, nil, err
 	}
-	for _, failure := range failures {
+	for i, failure := range failures {
+		if endsSession(failure) {
+			r.gateways[p[i].node] = r.connect(r.gateways[p[i].node].Config().ConnString())
+		}
 		if failure != nil && !hasState(failure, "40") && !hasState(failure, "23") && !hasState(failure, "57P03") {
 			return 0, nil, failure
 		}
