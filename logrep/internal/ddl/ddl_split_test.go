@@ -28,7 +28,7 @@ func TestRunningStatement(t *testing.T) {
 }
 
 func TestEditsOfReplayedText(t *testing.T) {
-	dated := &Report{Parts: []DefinitionPart{{Printed: "'2001-02-28'::date"}, {Printed: "'now'::text"}}}
+	dated := &Report{Parts: []DefinitionPart{{Shape: "on public.due_today", Printed: "'2001-02-28'::date"}, {Printed: "'now'::text"}}}
 	validated := &Report{Validated: []json.RawMessage{nil}}
 	for _, c := range []struct {
 		report   *Report

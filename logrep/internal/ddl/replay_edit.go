@@ -160,8 +160,7 @@ func (r *Report) keeps(value string) bool {
 				return true
 			}
 		}
-		shape := wordsOf(p.Shape)
-		return !slices.ContainsFunc(want, func(word string) bool { return !slices.Contains(shape, word) })
+		return strings.Contains(p.Shape, "="+value) // an option or a setting
 	})
 }
 
