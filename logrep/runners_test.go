@@ -56,7 +56,7 @@ func TestRunnersAreKeptAndContainTheirCode(t *testing.T) {
 	require.Empty(t, p.B.Rows("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
 	require.Empty(t, p.B.Rows("SELECT 1 FROM pg_class WHERE relname LIKE 'rows %'"))
 
-	// Also if it fails before mtm.run_as has looked.
+	// Also if it fails before mtm.run_all has looked.
 	c = p.Prepare(plain(), insert(hijack+"; SELECT 1 / 0"))
 	require.Equal(t, "22012", p.Apply(c).Code)
 	p.Finish(c.GID, false)

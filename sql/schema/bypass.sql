@@ -100,25 +100,8 @@ BEGIN
     PERFORM mtm.mark(CASE tg_event WHEN 'ddl_command_end' THEN mtm.closing_word() || ' leave' ELSE 'leave' END);
 END $$;
 
-CREATE OR REPLACE FUNCTION mtm.watch_ddl_start() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF current_setting('mtm.index_build', true) <> '' AND NOT mtm.restore_gateway() THEN
-        PERFORM mtm.on_index_build(tg_event);
-    END IF;
-END $$;
-
-CREATE OR REPLACE FUNCTION mtm.watch_ddl_end() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF current_setting('mtm.index_build', true) <> '' AND NOT mtm.restore_gateway() THEN
-        PERFORM mtm.on_index_build(tg_event);
-    END IF;
-END $$;
-
 -- mtm.announce begins a statement of the gateway with this. Nothing is kept of what a client may have set. temporary: the gateway has
 -- found its target to be so.
-DROP FUNCTION IF EXISTS mtm.on_ddl_begin();
 CREATE OR REPLACE FUNCTION mtm.on_ddl_begin(temporary boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -189,13 +172,6 @@ BEGIN
             'pg_ts_config_map,pg_ts_dict,pg_ts_parser,pg_ts_template,pg_type}') ORDER BY oid));
 END $$;
 
-DO $$
-BEGIN
-    IF (SELECT prorettype FROM pg_proc WHERE oid = to_regprocedure('mtm.check_commit()')) = 'void'::regtype THEN
-        DROP FUNCTION mtm.check_commit;
-    END IF;
-END $$;
-
 -- The gateway calls this before a commit on this node alone, and before any other whose transaction did more than read and write rows.
 -- It returns the transaction's id if that needs an audit, and else NULL, for which it runs no query and reads few counters. A catalog of
 -- which no page was fetched has not been written, except by an insert that gave it its first page (16 and later do not count that as a fetch).
@@ -220,6 +196,3 @@ BEGIN
     END;
     RETURN mtm.prepare_audit();
 END $$;
-
-DROP FUNCTION IF EXISTS mtm.catalog_rows_written, mtm.watched_rows, mtm.explained, mtm.row_traces, mtm.new_traces, mtm.explain_traces, mtm.note_bypass,
-    mtm.refuse_unwatched_ddl, mtm.set_watch_depth, mtm.refuse_bypass, mtm.explain_reassignments;

@@ -455,7 +455,7 @@ BEGIN
     IF state.announcer IS NULL AND state.unreported AND tag = 'ALTER TABLE' THEN
         state.unreported := NULL;
         PERFORM mtm.set_state(state);
-        PERFORM mtm.send_missing();
+        PERFORM mtm.refuse_oid_dependent(jsonb_agg(jsonb_build_object('class', classid, 'object', objid)), 0), mtm.send_missing() FROM pg_event_trigger_ddl_commands();
         PERFORM mtm.send_rows(rel) FROM unnest(mtm.replicated(mtm.filled_tables())) rel;
     ELSIF state.announcer IS NOT NULL AND current_setting('session_replication_role') <> 'replica' THEN -- else nested_ddl has not counted it
         state.depth := state.depth - 1;

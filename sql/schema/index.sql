@@ -82,14 +82,16 @@ BEGIN
     END IF;
 END $$;
 
--- For the event triggers of bypass.sql, in a session that builds. mtm.index_build is the table if its constants need the guard, else '-'.
+-- At both ends of CREATE INDEX, in a session that builds. mtm.index_build is the table if its constants need the guard, else '-'.
 -- The end runs in the transaction that makes the index valid, so no other session sees it valid.
-CREATE OR REPLACE FUNCTION mtm.on_index_build(event text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.on_index_build() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     built oid;
 BEGIN
-    IF event = 'ddl_command_start' THEN
+    IF coalesce(current_setting('mtm.index_build', true), '') = '' OR mtm.restore_gateway() THEN
+        RETURN;
+    ELSIF tg_event = 'ddl_command_start' THEN
         PERFORM set_config('mtm.index_since', xid(pg_snapshot_xmin(pg_current_snapshot()))::text, false);
         PERFORM mtm.guard_index_constants(rel::regclass) FROM current_setting('mtm.index_build') rel WHERE rel <> '-';
         RETURN;

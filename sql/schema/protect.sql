@@ -375,8 +375,8 @@ BEGIN
         ('!mtm_a_protect_runners', $w$ddl_command_end WHEN TAG IN ('CREATE PROCEDURE', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER EXTENSION',
             'GRANT', 'REVOKE', 'COMMENT', 'SECURITY LABEL')$w$, 'protect_runners'),
         ('!mtm_columns', $w$ddl_command_end WHEN TAG IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE')$w$, 'note_columns'),
-        ('!mtm_a_watch', 'ddl_command_start', 'watch_ddl_start'),
-        ('~mtm_z_watch', 'ddl_command_end', 'watch_ddl_end'),
+        ('!mtm_a_watch', $w$ddl_command_start WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
+        ('~mtm_z_watch', $w$ddl_command_end WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
         ('~mtm_z_path', 'ddl_command_end', 'restore_search_path')) v (name, event, function)
         WHERE name NOT IN (SELECT evtname FROM pg_event_trigger)
     LOOP

@@ -324,8 +324,9 @@ BEGIN
     IF cardinality(whole) > 0 THEN
         PERFORM mtm.send_whole(ARRAY(SELECT DISTINCT unnest(whole) ORDER BY 1));
     END IF;
-    PERFORM mtm.send_bounds(array_agg(DISTINCT x.object)) FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text)
-    WHERE x.class = 'pg_class'::regclass AND x.tag IN ('CREATE TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA', 'ALTER TABLE') HAVING count(*) > 0;
+    IF mtm.rows_written('pg_inherits') > 0 THEN
+        PERFORM mtm.send_bounds(array_agg(DISTINCT x.object)) FROM jsonb_to_recordset(touched) x (class oid, object oid) WHERE x.class = 'pg_class'::regclass;
+    END IF;
     IF tag <> 'ALTER TABLE' OR cardinality(sent) = 0 OR touched @> '[{"type": "sequence"}]' THEN
         RETURN NULL;
     END IF;
@@ -362,7 +363,10 @@ BEGIN
         PERFORM mtm.refuse_temporary_needs(since);
     END IF;
     touched := mtm.listed('mtm.ddl_touched');
-    PERFORM mtm.refuse_oid_dependent(touched, since);
+    IF tag <> 'CREATE TABLE' OR mtm.has_clause('like') OR mtm.rows_written('pg_partitioned_table') + mtm.rows_written('pg_attrdef') > 0 OR EXISTS (SELECT FROM pg_constraint
+        WHERE conrelid = ANY (ARRAY(SELECT x.object FROM jsonb_to_recordset(touched) x (object oid))) AND contype IN ('c', 'x')) THEN -- else it has no expression
+        PERFORM mtm.refuse_oid_dependent(touched, since);
+    END IF;
     IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND mtm.has_clause('like') THEN
         PERFORM mtm.refuse_hidden_copy(touched);
     END IF;

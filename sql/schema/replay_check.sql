@@ -3,7 +3,6 @@
 -- Begins to watch. Event triggers of users are off until the statement that this returns is run, even those that fire always: what they did at
 -- the origin comes with the transaction.
 -- runs_code: mtm.replay_wrote will be asked.
-DROP FUNCTION IF EXISTS mtm.begin_replay();
 CREATE OR REPLACE FUNCTION mtm.begin_replay(runs_code boolean DEFAULT true) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

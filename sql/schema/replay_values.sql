@@ -94,7 +94,7 @@ BEGIN
     FROM (SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits WHERE (inhrelid = ANY (rels) OR inhparent = ANY (rels))
             AND mtm.written_since(xmin, cmin, (mtm.state()).since)) i,
         LATERAL (SELECT * FROM pg_catalog.pg_class WHERE oid = i.inhrelid OFFSET 0) c -- a lookup, whatever the statistics say
-    WHERE c.relispartition AND c.relpersistence <> 't' HAVING count(*) > 0;
+    WHERE c.relpartbound IS NOT NULL AND c.relpersistence <> 't' HAVING count(*) > 0;
 END $$;
 
 -- Whether a rewrite is known to give the same rows on all nodes: it adds no column but generated ones that no setting changes, and a new type is a cast of PostgreSQL's

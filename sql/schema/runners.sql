@@ -164,11 +164,6 @@ BEGIN
     RETURN answer.result;
 END $$;
 
-CREATE OR REPLACE FUNCTION mtm.run_as(role pg_catalog.oid, statement pg_catalog.text) RETURNS pg_catalog.void LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM mtm.run_all(role, ARRAY[statement]);
-END $$;
-
 CREATE OR REPLACE FUNCTION mtm.after_running(first pg_catalog.text, result pg_catalog.text) RETURNS pg_catalog.text LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE first;

@@ -32,7 +32,7 @@ func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {
 		`ALTER PROCEDURE @ DEPENDS ON EXTENSION tsm_system_rows`: "42501", `ALTER EXTENSION tsm_system_rows ADD PROCEDURE @`: "42501",
 		`CREATE OR REPLACE PROCEDURE @(statements text[], query text, INOUT result record) LANGUAGE plpgsql AS 'BEGIN END'`: "42501", `COMMENT ON PROCEDURE @ IS 'x'`: "42501",
 		`GRANT EXECUTE ON PROCEDURE @ TO public`: "42501", `REVOKE ALL ON ROUTINE @ FROM public`: "42501", `CALL @('{}', NULL, NULL)`: "42501",
-		`SELECT mtm.run_as('runner_owner'::regrole, 'SELECT')`: "42501", `SELECT mtm.make_runner(10)`: "42501",
+		`SELECT mtm.run_all('runner_owner'::regrole, '{SELECT}')`: "42501", `SELECT mtm.make_runner(10)`: "42501",
 		`DROP PROCEDURE @ CASCADE`: "2BP01", `CREATE VIEW own.v AS SELECT @('{}', NULL, NULL)`: "42809",
 	} {
 		_, err := owner.Exec(ctx, strings.ReplaceAll(sql, "@", runners[0]))
@@ -40,7 +40,7 @@ func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {
 	}
 	_, err := owner.Exec(ctx, `ALTER PROCEDURE `+runners[0]+` SET SCHEMA own`)
 	require.Contains(t, []string{"42501", "XX000"}, sqlState(err)) // later versions miss its dependency on the schema before our trigger fires
-	mustExec(t, node, `SELECT mtm.run_as('runner_owner'::regrole, 'CREATE TABLE own.made ()')`)
+	mustExec(t, node, `SELECT mtm.run_all('runner_owner'::regrole, '{CREATE TABLE own.made ()}') IS NULL`)
 	require.Equal(t, []string{"runner_owner"}, query(t, node, `SELECT relowner::regrole FROM pg_class WHERE relname = 'made'`))
 
 	require.NoError(t, owner.Close(ctx))
@@ -66,7 +66,7 @@ func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {
 // backToVersion5 takes away what version 6 has added, and restores the function that it has replaced.
 const backToVersion5 = `DROP EVENT TRIGGER "!mtm_a_protect_runners";
 	DROP ROUTINE mtm.protect_runners, mtm.runner, mtm.runner_name, mtm.runners, mtm.drop_runner, mtm.has_runner, mtm.make_runner,
-		mtm.ddl_runner, mtm.run_as, mtm.after_running, mtm.replay_as, mtm.begin_replay CASCADE;
+		mtm.ddl_runner, mtm.after_running, mtm.replay_as, mtm.begin_replay CASCADE;
 	CREATE FUNCTION mtm.begin_replay() RETURNS text LANGUAGE sql RETURN 'version 5';
 	UPDATE mtm.version SET version = 5`
 
