@@ -216,13 +216,14 @@ func largeInCode(t *testing.T, c *testcluster.Cluster) {
 	requireContent(t, c, 200, []byte("deferred"))
 }
 
+// largeUnforeseen: the gateway knows PostgreSQL's functions by their names.
 func largeUnforeseen(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(3).Connect()
-	execAll(t, db, "CREATE OPERATOR @@@ (RIGHTARG = oid, FUNCTION = lo_create)", "BEGIN", "INSERT INTO doc VALUES (-2, @@@ 201)")
+	execAll(t, db, "ALTER FUNCTION lo_from_bytea RENAME TO unheard_of", "BEGIN", "INSERT INTO doc VALUES (-2, unheard_of(201, ''))")
 	require.Equal(t, mtm.CodeSerialization, stateOf(t, db, "COMMIT"))
-	require.Empty(t, stateOf(t, db, "BEGIN; INSERT INTO doc VALUES (-2, @@@ 202); COMMIT"))
+	require.Empty(t, stateOf(t, db, "BEGIN; INSERT INTO doc VALUES (-2, unheard_of(202, '')); COMMIT"))
 	requireOnAllNodes(t, c, "202", "SELECT string_agg(oid::text, ' ') FROM pg_largeobject_metadata WHERE oid IN (201, 202)")
-	execSQL(t, db, "DROP OPERATOR @@@ (NONE, oid)")
+	execSQL(t, db, "ALTER FUNCTION unheard_of RENAME TO lo_from_bytea")
 }
 
 // largeInReads: PostgreSQL 15 does not refuse these in a read-only transaction.
