@@ -78,7 +78,7 @@ func (p *Prober) Probe(ctx context.Context, s Subject, rows Rows, settings Setti
 // withCondition adds that of a partition. Printing it evaluates the constant parts of the key, so Subjects must not.
 func (p *Prober) withCondition(ctx context.Context, s Subject) (_ Subject, err error) {
 	if s.IsPartition() {
-		s.Condition, err = p.read(ctx, s, nil, "SELECT coalesce(pg_get_partition_constraintdef("+mtm.QuoteLiteral(s.Table)+"::regclass), 'true')")
+		s.Condition, err = p.read(ctx, s, printing, "SELECT coalesce(pg_get_partition_constraintdef("+mtm.QuoteLiteral(s.Table)+"::regclass), 'true')")
 	}
 	return s, err
 }

@@ -15,6 +15,9 @@ import (
 // Settings are values by the names of settings, in lower case. None of them changes how a definition that PostgreSQL has printed is read.
 type Settings map[string]string
 
+// printing spells constants so that they are read back the same under any settings.
+var printing = Settings{"datestyle": "ISO", "intervalstyle": "postgres", "extra_float_digits": "3"}
+
 // SQL sets them until the transaction ends.
 func (s Settings) SQL() string {
 	var sql strings.Builder

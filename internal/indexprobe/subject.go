@@ -43,8 +43,15 @@ func (s Subject) CanProbe() bool { return s.IsPartition() || len(s.Operators) > 
 
 // Subjects lists those of all logged tables that have pages, smallest first; with a name, only that one.
 func (p *Prober) Subjects(ctx context.Context, name string) ([]Subject, error) {
-	rows, _ := p.conn.Query(ctx, subjectsSQL, name)
-	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Subject])
+	var all []Subject
+	err := pgx.BeginFunc(ctx, p.conn, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, printing.SQL())
+		if err == nil {
+			rows, _ := tx.Query(ctx, subjectsSQL, name)
+			all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Subject])
+		}
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("list indexes and partitions: %w", err)
 	}

@@ -39,9 +39,6 @@ func (s *Source) readIndexes(ctx context.Context) ([]Index, error) {
 		return nil, err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-	if err := run(ctx, conn, "SET DateStyle = ISO; SET IntervalStyle = postgres; SET extra_float_digits = 3"); err != nil {
-		return nil, err
-	}
 	prober, err := indexprobe.New(ctx, conn)
 	if err != nil {
 		return nil, err

@@ -111,6 +111,7 @@ func TestSequencesGoPastWhatAnEarlierNodeGave(t *testing.T) {
 		"SELECT setval('s.x', 5, true) WHERE (SELECT 5 BETWEEN seqmin AND seqmax FROM pg_sequence WHERE seqrelid = 's.x'::regclass)",
 		"SELECT setval('y', -3, false) WHERE (SELECT -3 BETWEEN seqmin AND seqmax FROM pg_sequence WHERE seqrelid = 'y'::regclass)",
 	}, sequencesSQL(d, false))
-	require.Equal(t, "SELECT setval('s.x', v, true) FROM (SELECT max(id)::bigint FROM s.t) x (v) WHERE v > 5 AND "+
+	require.Equal(t, "SELECT setval('s.x', v, true) FROM (SELECT max(id)::bigint FROM s.t WHERE id <> "+
+		"(SELECT seqmax FROM pg_sequence WHERE seqrelid = 's.x'::regclass)) x (v) WHERE v > 5 AND "+
 		"(SELECT v BETWEEN seqmin AND seqmax FROM pg_sequence WHERE seqrelid = 's.x'::regclass)", sequencesSQL(d, true)[1])
 }

@@ -52,7 +52,8 @@ func (t *Target) Advance(ctx context.Context, sequences []string, former Positio
 }
 
 // extremesSQL gives a query for the furthest value of each column that uses a sequence without owning it.
-const extremesSQL = `SELECT format('SELECT %%s(%%I)::bigint FROM ONLY %%s', CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname, attrelid::regclass)
+const extremesSQL = `SELECT format('SELECT %%s(%%I)::bigint FROM ONLY %%s WHERE %%2$I <> %%4$s', CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname,
+		attrelid::regclass, CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END)
 	FROM pg_sequence JOIN pg_depend d ON (d.refclassid, d.refobjid, d.classid) = ('pg_class'::regclass, seqrelid, 'pg_attrdef'::regclass)
 	JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) JOIN pg_class c ON c.oid = attrelid
 	WHERE seqrelid = %s::regclass AND relkind = 'r' AND atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)

@@ -344,7 +344,8 @@ func sequencesSQL(d Description, past bool) (sql []string) {
 			if !s.Up {
 				extreme, order = "min", "<"
 			}
-			sql = append(sql, fmt.Sprintf("SELECT setval(%s, v, true) FROM (SELECT %s(%s)::bigint FROM %s) x (v) WHERE v %s %d AND (SELECT v %s)",
+			sql = append(sql, fmt.Sprintf("SELECT setval(%s, v, true) FROM (SELECT %s(%s)::bigint FROM %s WHERE %[3]s <> "+ // a row with the last value is a sentinel
+				"(SELECT seq%[2]s FROM pg_sequence WHERE seqrelid = %[1]s::regclass)) x (v) WHERE v %[5]s %d AND (SELECT v %s)",
 				mtm.QuoteLiteral(s.Name), extreme, s.Column, s.Table, order, s.Last, within))
 		}
 	}

@@ -100,6 +100,11 @@ var findingCases = []struct {
 	{name: "columns", a: "CREATE TABLE t (x int, y int)", bc: "CREATE TABLE t (y int, x int)", want: []string{"column order public.t: abc"}},
 	{name: "next id taken", all: ids, a: "SELECT setval('t_id_seq', 2)", want: []string{"sequence public.t_id_seq of public.t.id: a"}, repairable: true},
 	{name: "own ids", all: ids + "INSERT INTO t VALUES (100)", want: []string{"sequence public.t_id_seq of public.t.id: abc?"}, repairable: true},
+	{name: "sentinel", all: ids + "INSERT INTO t VALUES (2147483647)"},
+	{
+		name: "numbers for each year", all: ids + "ALTER TABLE t ADD year int DEFAULT 1, DROP CONSTRAINT t_pkey, ADD UNIQUE (year, id); SELECT setval('t_id_seq', 2)",
+		want: []string{"sequence public.t_id_seq of public.t.id: abc?"},
+	},
 	{name: "follower", all: ids + modes + "'dense' AS mode", bc: "ALTER SEQUENCE t_id_seq RESTART", want: []string{"sequence public.t_id_seq of public.t.id: bc"}},
 	{name: "other class", all: ids + modes + "'step' AS mode; ALTER SEQUENCE t_id_seq INCREMENT 16; INSERT INTO t VALUES (100)"},
 }
@@ -126,4 +131,13 @@ func TestFindings(t *testing.T) {
 			}
 		})
 	}
+	t.Run("a zone whose abbreviation is another's", func(t *testing.T) {
+		w := &world{t: t, sources: shared.sources, dbs: shared.dbs}
+		w.on("abc", `DROP SCHEMA IF EXISTS public, mtm CASCADE; CREATE SCHEMA public; ALTER ROLE ALL SET TimeZone = 'Asia/Manila'; ALTER ROLE ALL SET DateStyle = 'SQL, DMY';
+			CREATE TABLE t (at timestamptz, k int) PARTITION BY RANGE (at); CREATE TABLE p PARTITION OF t FOR VALUES FROM ('2020-01-01') TO (MAXVALUE);
+			CREATE UNIQUE INDEX ON p (k) WHERE at < '2020-01-01'; INSERT INTO t VALUES ('2020-01-01', 1), ('2020-01-01', 1)`)
+		defer w.on("abc", "ALTER ROLE ALL RESET ALL")
+		lines, _ := w.findings()
+		require.Empty(t, lines)
+	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // A sequence that is behind its column may be the application's doing, by ids of its own, and is then only worth a warning. It is damage if the
-// column is part of a unique key, and either another node has given the value that this one is behind, or the sequence is in use and its very next
+// column alone is a unique key, and either another node has given the value that this one is behind, or the sequence is in use and its very next
 // value is taken.
 
 // counter is an integer column that a sequence fills, on one node.
@@ -34,7 +34,8 @@ const countersSQL = `WITH used (sequence, rel, name) AS (
 )
 SELECT DISTINCT seqrelid::regclass::text, c.oid::regclass::text, quote_ident(attname),
 	(SELECT string_agg(DISTINCT format('SELECT %%I::int8 FROM %%s', u.name, coalesce(pg_partition_root(u.rel), u.rel::regclass)), ' UNION ALL ') FROM used u WHERE u.sequence = seqrelid),
-	seqincrement, seqmin, seqmax, EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND attnum = ANY (indkey)),
+	seqincrement, seqmin + (seqincrement < 0)::int, seqmax - (seqincrement > 0)::int, -- a row with the last value is a sentinel
+	EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND indnkeyatts = 1 AND attnum = indkey[0]),
 	seqcache = 1 AND coalesce(%s IN ('ascending', 'dense'), false)
 FROM used JOIN pg_sequence s ON seqrelid = sequence, LATERAL (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel)) leaf (id), pg_class c, pg_attribute
 WHERE c.oid = leaf.id AND (attrelid, attname) = (c.oid, name) AND relkind = 'r' AND relpersistence = 'p' AND relnamespace IS DISTINCT FROM to_regnamespace('mtm')
@@ -160,7 +161,8 @@ func (v *verifier) sequenceFinding(ctx context.Context, name string, counters []
 			continue
 		}
 		c := counters[i]
-		f.Repair = fmt.Sprintf("Through one gateway, while nobody inserts: SELECT setval(%s, %s(v)) FROM (%s) ids (v);", mtm.QuoteLiteral(c.Sequence), c.extreme(), c.Values)
+		f.Repair = fmt.Sprintf("Through one gateway, while nobody inserts: SELECT setval(%s, %s(v)) FROM (%s) ids (v) WHERE v BETWEEN %d AND %d;",
+			mtm.QuoteLiteral(c.Sequence), c.extreme(), c.Values, c.Min, c.Max)
 		if c.Unique && (s.collides || c.Follows && given) {
 			f.Warning = false
 		}
