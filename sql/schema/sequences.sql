@@ -203,7 +203,3 @@ BEGIN
     END IF;
     PERFORM mtm.mark('command'), mtm.adapt_sequences(mtm.sequence_mode(), mtm.sequence_mode() = 'dense'), mtm.mark('local');
 END $$;
-
-REVOKE ALL ON FUNCTION mtm.owning_column, mtm.sequence_place, mtm.go_to, mtm.own_ddl, mtm.write_sequence, mtm.derive_sequence, mtm.sequence_target, mtm.set_sequence,
-    mtm.adapt_sequences, mtm.alter_sequences FROM public;
-GRANT EXECUTE ON FUNCTION mtm.alter_sequences TO mtm_admin;
