@@ -4,7 +4,7 @@
 --
 -- A dense sequence is as the user wrote it on all nodes, so only the leader may draw. Another *shares* its values with other nodes if it has no
 -- room for classes, or PostgreSQL's own setval() has taken it out of its class. Then a transaction that draws from it conflicts with those of
--- other nodes that do.
+-- other nodes that do. A value that they have committed already meets a unique key, or else mtm.check_new_values.
 --
 -- A setval() that stays in the class may leave no trace. So the gateway says in mtm.sets whether the transaction's code has 'named' that
 -- function, or may have called it in another way ('maybe').
@@ -16,13 +16,29 @@ BEGIN
     RETURN CASE WHEN s.stepped THEN own <> last AND own BETWEEN s.set_min AND s.set_max ELSE s.mode NOT IN ('dense', 'off') END;
 END $$;
 
--- Whether other nodes follow a sequence's draws. They do not if its table is not replicated; but a dense one may stop stepping.
+-- The file that says when a sequence last returned to its class: a row would go with a rollback. Sequences share at most 1024 of them.
+CREATE OR REPLACE FUNCTION mtm.return_file(seq oid) RETURNS text LANGUAGE sql IMMUTABLE RETURN 'pg_stat_tmp/mtm_returned_' || (seq::bigint % 1024)::text;
+
+-- That time, if this transaction had begun. 0: the file is being written.
+CREATE OR REPLACE FUNCTION mtm.returned_at(seq oid) RETURNS numeric LANGUAGE plpgsql AS $$
+BEGIN
+    IF (pg_stat_file(mtm.return_file(seq), true)).modification > now() - interval '2 s' THEN -- it has whole seconds; a crash may have garbled an older file
+        RETURN (SELECT at FROM CAST('0' || pg_read_file(mtm.return_file(seq)) AS numeric) at
+            WHERE at = 0 OR at BETWEEN extract(epoch FROM now()) AND extract(epoch FROM clock_timestamp()) + 1);
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- Whether other nodes follow a sequence's draws. They do not if its table is not replicated; but a dense one may stop stepping, or fill another.
 CREATE OR REPLACE FUNCTION mtm.is_followed(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN (s.mode <> 'off' OR (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid)) AND NOT EXISTS (SELECT FROM pg_depend d
+    IF (s.mode <> 'off' OR (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid)) AND NOT EXISTS (SELECT FROM pg_depend d
         WHERE d.classid = 'pg_class'::regclass AND d.objid = s.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
             AND (d.refobjid IN (SELECT relid FROM mtm.local_tables)
-                OR s.mode <> 'dense' AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (d.refobjid, s.seqid) AND relpersistence = 'p')));
+                OR s.mode <> 'dense' AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (d.refobjid, s.seqid) AND relpersistence = 'p'))) THEN
+        RETURN true;
+    END IF;
+    RETURN s.mode = 'dense' AND EXISTS (SELECT FROM mtm.filled_columns(s.seqid) WHERE rel NOT IN (SELECT relid FROM mtm.local_tables));
 END $$;
 
 -- Relations among which are all sequences that this transaction has used or looked at, if there may be something to tell. It holds a lock on each.
@@ -46,7 +62,7 @@ BEGIN
                 carried := carried || CASE WHEN s.mode IN ('dense', 'ascending') OR current_setting('mtm.sets', true) = 'maybe' THEN ARRAY[s.seqid] END;
                 IF (carried IS NOT NULL AND standing = 'asking') OR NOT (s.stepped OR s.mode = 'dense' AND standing = 'leader')
                     OR ((pg_sequence_last_value(s.seqid)::numeric - s.set_start) % s.set_increment = 0) IS NOT TRUE
-                    OR (currval(s.seqid)::numeric - s.set_start) % s.set_increment <> 0 THEN
+                    OR (currval(s.seqid)::numeric - s.set_start) % s.set_increment <> 0 OR mtm.returned_at(s.seqid) IS NOT NULL THEN
                     RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
                 END IF;
             END LOOP;
@@ -85,11 +101,15 @@ END $$;
 -- Takes a sequence back into this node's class, for good and without waiting for its users: what they draw meanwhile is of another class.
 -- The lock is against a second caller. only_set: the session has not drawn since its setval(), so its currval() may change.
 CREATE OR REPLACE FUNCTION mtm.return_to_class(s mtm.sequences, only_set boolean) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    file CONSTANT text := current_setting('data_directory') || '/' || mtm.return_file(s.seqid);
 BEGIN
     LOCK TABLE mtm.version IN EXCLUSIVE MODE;
+    EXECUTE format('COPY (SELECT extract(epoch FROM clock_timestamp()) + 1) TO %L', file); -- for those who commit before the true time is there
     PERFORM CASE WHEN called AND only_set THEN setval(s.seqid, mtm.own_value(s, last)::bigint)::text
         ELSE mtm.go_to(s.seqid, mtm.own_value(s, last::numeric + called::int * s.user_increment))::text END
     FROM mtm.sequence_place(s.seqid) WHERE mtm.shares_values(s, last);
+    EXECUTE format('COPY (SELECT extract(epoch FROM clock_timestamp())) TO %L', file);
     RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases the lock
 EXCEPTION WHEN SQLSTATE 'MTM00' THEN
 END $$;
@@ -119,6 +139,28 @@ BEGIN
     END IF;
     PERFORM set_config('mtm.foreign_values', right(format('%s(%s %s)', current_setting('mtm.foreign_values', true), s.seqid, own_last), 10000), false);
     RETURN drew;
+END $$;
+
+-- The columns that a sequence fills, if this transaction has written their tables, and no unique key would stop a value that is given twice.
+CREATE OR REPLACE FUNCTION mtm.unkeyed_columns(seq oid, OUT rel oid, OUT attname name) RETURNS SETOF record LANGUAGE sql AS $$
+    SELECT rel, attname FROM (SELECT *, count(*) OVER () AS filled FROM mtm.filled_columns(seq)) c
+    WHERE rel IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock') AND NOT EXISTS (SELECT FROM pg_index
+        WHERE filled = 1 AND indrelid = rel AND indisunique AND indisvalid AND indnkeyatts = 1 AND indkey[0] = attnum AND indpred IS NULL)
+$$;
+
+-- For a worker, whose transaction may have values of any class in such columns. The sequence passes those of this node. It is false if another
+-- transaction may have one of them: an open one is looked for first, so that none commits unseen.
+CREATE OR REPLACE FUNCTION mtm.check_new_values(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    written CONSTANT bigint[] := ARRAY(SELECT v::bigint FROM mtm.unkeyed_columns(s.seqid) c,
+        mtm.read_as(c.rel, format('SELECT %I::text FROM t WHERE age(xmin) <= %s AND mtm.is_own(xmin)', c.attname, age(pg_current_xact_id()::xid))) v);
+BEGIN
+    PERFORM mtm.advance(s.seqid, v) FROM (SELECT v FROM unnest(written) v WHERE v = mtm.own_value(s, v) ORDER BY v::numeric * s.user_increment DESC LIMIT 1) furthest;
+    IF mtm.is_used_here(s.seqid, written = '{}') THEN
+        RETURN false;
+    END IF;
+    RETURN written = '{}' OR NOT EXISTS (SELECT FROM mtm.filled_columns(s.seqid) c,
+        mtm.read_as(c.rel, format('SELECT ''found'' FROM t WHERE %I IN (SELECT unnest(%L::bigint[])) AND NOT mtm.is_own(xmin) LIMIT 1', c.attname, written)));
 END $$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
@@ -172,12 +214,23 @@ DECLARE
     last bigint;    -- with what the session has cached; NULL: it is uncalled
     sure boolean;   -- the transaction has not merely looked
     own_last bigint;
+    reads bigint;   -- of its page: one for each setval() or draw
     shared boolean;
+    unseen text;
     positions jsonb;
 BEGIN
+    IF current_setting('mtm.old_snapshot', true) = 'true' THEN -- set by the gateway; pg_identify_object ignores the snapshot
+        FOR unseen IN SELECT o.identity FROM pg_lock_status() l, pg_identify_object('pg_class'::regclass, l.relation, 0) o
+            WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND o.type = 'sequence' AND NOT EXISTS (SELECT FROM pg_sequence WHERE seqrelid = l.relation)
+        LOOP
+            RAISE EXCEPTION 'sequence % is newer than the snapshot of this transaction', unseen USING ERRCODE = 'serialization_failure',
+                HINT = 'The transaction might succeed if retried.';
+        END LOOP;
+    END IF;
     FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (used) LOOP
         s := mtm.known_sequence(cat, false, NULL);
         CONTINUE WHEN s.mode IN ('off', 'block') AND sets <> 'named' OR NOT mtm.is_followed(s);
+        reads := pg_stat_get_xact_blocks_fetched(s.seqid);
         last := pg_sequence_last_value(s.seqid);
         IF (sets = 'named' OR sets = 'maybe' AND s.mode IN ('step', 'monotonic') OR last IS NULL AND pg_current_xact_id_if_assigned() IS NOT NULL)
             AND current_setting('transaction_read_only') = 'off' THEN
@@ -197,6 +250,10 @@ BEGIN
             AND mtm.has_foreign_value(s, own_last) THEN
             RETURN '{}';
         END IF;
+        IF s.stepped AND s.mode <> 'block' AND (reads <> 1 OR cat.seqcache > 1) AND mtm.returned_at(s.seqid) IS NOT NULL THEN -- own_last does not tell all
+            shared := shared OR NOT mtm.is_noted('mtm.only_set', s.seqid || ' ' || mtm.returned_at(s.seqid)) AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid));
+        END IF;
+        last := coalesce(last, CASE WHEN shared AND s.stepped AND sure THEN own_last END);
         CONTINUE WHEN last IS NULL OR cat.seqcycle AND s.stepped OR s.mode NOT IN ('ascending', 'dense') AND (cat.seqcycle OR NOT shared)
             OR NOT sure AND standing = 'asking';
         IF s.mode <> 'dense' OR s.stepped OR standing IN ('leader', 'asking') THEN
@@ -222,7 +279,6 @@ BEGIN
     PERFORM setval(s.seqrelid, seen) WHERE seen BETWEEN s.seqmin AND s.seqmax AND (passed < size / 4) IS NOT TRUE;
     RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which lets go of the lock
 EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-    NULL;
 END $$;
 
 -- For a worker: moves a sequence on until its last value is at or beyond seen, or its range has no more. As in mtm.advance, only nextval()
@@ -259,12 +315,13 @@ BEGIN
         last := pg_sequence_last_value(seq);
     END LOOP;
     here := mtm.shares_values(m, last); -- its steps have kept its class
-    IF (shared OR shared IS NOT NULL AND here AND m.stepped) AND mtm.is_used_here(seq, true) THEN -- whoever draws from now on is beyond seen
+    IF (CASE WHEN shared AND m.stepped THEN NOT mtm.check_new_values(m) -- whoever draws from now on is beyond seen
+        WHEN shared OR shared IS NOT NULL AND here AND m.stepped THEN mtm.is_used_here(seq, true) END) THEN
         -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
         -- which one of the two wins.
         IF m.stepped OR NOT mtm.await_sequence(seq) THEN
             RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
-                DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
+                DETAIL = 'Both may have got the same value.', HINT = 'Retry the transaction. If its code calls setval, call mtm.setval instead.';
         END IF;
     END IF;
     IF (here OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- that voids what sessions have cached

@@ -133,6 +133,8 @@ BEGIN
         target := s.set_start;
     ELSIF s.stepped AND s.user_increment <> old.user_increment AND place.last = mtm.own_value(old, place.last) THEN
         target := mtm.own_value(s, place.last::numeric + s.user_increment); -- it may have been moved here from a value just before
+    ELSIF s.mode = 'dense' AND target = s.set_start AND NOT EXISTS (SELECT FROM mtm.filled_columns(s.seqid)) THEN
+        target := target + s.stepped::int * s.set_increment; -- at its start it would look unused, and no rows would tell otherwise
     END IF;
     RETURN nullif(target, place.last);
 END $$;

@@ -45,6 +45,11 @@ BEGIN
         RETURN;
     END IF;
     words := mtm.command_words(tag);
+    IF words LIKE '% setval %' AND words LIKE ANY ('{"% minvalue %","% maxvalue %"}') AND current_setting('mtm.gateway', true) = 'on' THEN
+        PERFORM mtm.say_position(seqid, last, called) FROM (SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid -- all nodes check it against new bounds
+            JOIN pg_lock_status() l ON relation = seqid WHERE pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND m.mode <> 'block' AND mtm.is_followed(m) OFFSET 0) used,
+            mtm.sequence_place(seqid) WHERE last <> set_start;
+    END IF;
     any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}') AND (tag = 'ALTER SEQUENCE' OR words LIKE '% set %');
     IF NOT any_option AND mtm.is_empty('mtm.sequences_bounded', true) THEN
         RETURN;

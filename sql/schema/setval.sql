@@ -58,7 +58,7 @@ BEGIN
     fits := NOT called OR s.mode NOT IN ('ascending', 'dense');
     next := mtm.own_value(s, v::numeric + (called AND fits)::int * s.user_increment);
     value := greatest(s.set_min, least(s.set_max, next));
-    fits := fits AND value = next;
+    fits := fits AND value = next AND NOT (s.mode = 'dense' AND next = s.set_start AND v <> s.user_start); -- there it would look unused
 END $$;
 
 -- Who may set a sequence may tell the other nodes so: checked as who does it. Nothing stays in the table.
@@ -122,7 +122,7 @@ BEGIN
         RETURN;
     ELSIF s.mode = 'block' THEN
         UPDATE mtm.blocks SET first = NULL, last = NULL WHERE seqid = seq AND (v::numeric - first) * s.user_increment >= 0;
-    ELSIF called AND NOT cat.seqcycle AND s.mode IN ('ascending', 'dense') THEN
+    ELSIF (called OR s.mode = 'dense' AND s.stepped AND v <> s.user_start) AND NOT cat.seqcycle AND s.mode IN ('ascending', 'dense') THEN
         PERFORM mtm.follow_drawn(seq, v, NULL);
     END IF;
     PERFORM mtm.advance(seq, next - sign(s.user_increment::numeric));
@@ -138,6 +138,7 @@ CREATE OR REPLACE FUNCTION mtm.lift_bounds(lift boolean, cycles boolean) RETURNS
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     s mtm.sequences;
+    once boolean; -- the transaction has read the sequence's page once, so it has not drawn before
 BEGIN
     IF current_setting('transaction_read_only') = 'on' OR NOT mtm.restore_gateway() THEN
         RETURN;
@@ -157,6 +158,8 @@ BEGIN
     FOR s IN SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid WHERE NOT lift AND stepped
         AND seqid IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock')
     LOOP
+        once := pg_stat_get_xact_blocks_fetched(s.seqid) = 1;
         PERFORM mtm.return_to_class(s, true) FROM mtm.sequence_place(s.seqid) WHERE spare = 0 AND mtm.shares_values(s, last) AND mtm.may_use(s.seqid, 'UPDATE');
+        PERFORM mtm.append_setting('mtm.only_set', format('(%s %s)', s.seqid, mtm.returned_at(s.seqid))) WHERE FOUND AND once;
     END LOOP;
 END $$;

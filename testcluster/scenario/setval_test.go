@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -45,6 +46,7 @@ func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
 			const next = "SELECT nextval('imported_id_seq')"
 			require.NotEqual(t, one[int](t, sessions[1], next), one[int](t, sessions[0], next), mode)
 			setWhileInUse(t, sessions, last+1600)
+			noValueTwiceWithoutKey(t, sessions, mode)
 		}
 		poolsLieApart(t, sessions, mode)
 		execSQL(t, sessions[0], "DROP TABLE imported, imports; DROP FUNCTION resync, imported")
@@ -56,6 +58,38 @@ func sequencesMoveByEffect(t *testing.T, sessions []*pgx.Conn) {
 		require.Equal(t, 2, one[int](t, sessions[1], "SELECT nextval('daily')"), reset)
 	}
 	require.Equal(t, "22003", stateOf(t, sessions[1], "SELECT setval('daily', 100)"))
+
+	execAll(t, sessions[1], "CREATE SEQUENCE raised", "DO $$ BEGIN PERFORM setval('raised', 1000); ALTER SEQUENCE raised MINVALUE 1000 START 1000; END $$")
+	require.Greater(t, one[int](t, sessions[0], "SELECT nextval('raised')"), 1000)
+
+	for i, draw := range []string{"INSERT INTO newer0 DEFAULT VALUES", "SELECT nextval('newer1_id_seq')"} {
+		sendEach(t, sessions[0], "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+		execSQL(t, sessions[1], fmt.Sprintf("CREATE TABLE newer%d (id serial)", i))
+		sendEach(t, sessions[0], draw)
+		require.ErrorContains(t, errOf(sessions[0].Exec(t.Context(), "COMMIT")), "newer than the snapshot", draw)
+	}
+}
+
+// noValueTwiceWithoutKey has node 1 draw in the class of node 2, which commits the same value first if it may.
+func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
+	t.Helper()
+	const set, insert = "PERFORM setval('keyless_id_seq', max(id)) FROM keyless;", "INSERT INTO keyless DEFAULT VALUES;"
+	execAll(t, sessions[0], "SET mtm.sequence_mode = "+mode, "CREATE TABLE keyless (id serial)", "RESET mtm.sequence_mode")
+	for _, code := range []string{set + insert, set + insert + set, set + "INSERT INTO keyless SELECT FROM generate_series(1, 33);"} {
+		do := "DO $$ BEGIN " + code + " END $$"
+		execAll(t, sessions[1], "DELETE FROM keyless", insert)
+		sendEach(t, sessions[0], "BEGIN", do)
+		sendEach(t, sessions[1], "BEGIN", insert)
+		second, first := errOf(sessions[1].Exec(t.Context(), "COMMIT")), errOf(sessions[0].Exec(t.Context(), "COMMIT"))
+		require.NotEqual(t, first == nil, second == nil, "%s: %s: %v, %v", mode, code, first, second)
+		require.ErrorContains(t, errors.Join(first, second), "40001")
+		execAll(t, sessions[0], do)
+		execAll(t, sessions[1], insert)
+		require.Zero(t, one[int](t, sessions[2], "SELECT count(*) - count(DISTINCT id) FROM keyless"), "%s: %s", mode, code)
+	}
+	// Values may repeat on purpose beside a setval.
+	sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN "+set+" END $$", "COMMIT")
+	execSQL(t, sessions[0], "DROP TABLE keyless")
 }
 
 // poolsLieApart widens the increment while another node is ahead.

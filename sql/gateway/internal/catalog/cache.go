@@ -42,6 +42,9 @@ func (c *Cache) Reads() bool { return c.conn != nil && c.version != nil }
 // Known is the last Snapshot that was read. It does not block.
 func (c *Cache) Known() *Snapshot { return c.known.Load() }
 
+// Outdated reports whether the catalog may have changed since r was read. One that was never read does not tell.
+func (r *Snapshot) Outdated() bool { return r != nil && (r.unread || r.version != nil && !r.current()) }
+
 // retryAfter is for how long the old Snapshot is used when the catalog cannot be read.
 const retryAfter = 5 * time.Second
 

@@ -155,13 +155,19 @@ var (
 // never sees a transaction that commits on this node alone, and so cannot refuse its catalog writes.
 func (s *State) LastWrites(check catalog.Check) []Step {
 	last := [...]Step{catalog.CheckNone: Writes, catalog.CheckSuspect: writesDrawn, catalog.CheckAll: writesChecked}
-	return append(s.NoteSetval([]Step{Immediate, fireAgain}), last[check])
+	return append(s.NoteSequences([]Step{Immediate, fireAgain}), last[check])
 }
 
 var noteSetval = Declare("note_setval", "SELECT FROM pg_catalog.set_config('mtm.sets', $1::pg_catalog.text, true) v WHERE v IS NULL")
 
-// NoteSetval appends a step that tells mtm.drawn if the block's code may have called setval().
-func (s *State) NoteSetval(steps []Step) []Step {
+var noteSnapshot = Declare("note_snapshot", Qualify(`SELECT FROM pg_catalog.set_config('mtm.old_snapshot', `+
+	`(pg_catalog.current_setting('transaction_isolation') <> 'read committed')::pg_catalog.text, true) v WHERE v IS NULL`))
+
+// NoteSequences appends steps that tell mtm.drawn if the block's snapshot may lack a sequence, and if its code may have called setval().
+func (s *State) NoteSequences(steps []Step) []Step {
+	if s.Block.judgedBy.Outdated() {
+		steps = append(steps, noteSnapshot)
+	}
 	switch b := &s.Block; {
 	case b.Commands&statement.SetsSequence != 0:
 		return append(steps, noteSetval.With("named"))

@@ -30,7 +30,8 @@ var (
 	// positions calls nothing unless the session has lately read a sequence's page, or may have cached values. See mtm.used_sequences.
 	positions = plan.Declare("drawn", plan.Qualify(`SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.DrawnPrefix+`', `+
 		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM mtm.drawn($1::pg_catalog.text, $2::pg_catalog.bool) d WHERE d IS NOT NULL `+
-		`AND (SELECT pg_catalog.count(*) = 500 OR pg_catalog.bool_or(seqcache <> 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(seqrelid) <> 0 `+
+		`AND (SELECT pg_catalog.count(*) = 500 OR pg_catalog.current_setting('mtm.old_snapshot', true) = 'true' `+
+		`OR pg_catalog.bool_or(seqcache <> 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(seqrelid) <> 0 `+
 		`OR pg_catalog.current_setting('track_counts') <> 'on') FROM (SELECT seqrelid, seqcache FROM pg_catalog.pg_sequence LIMIT 500) s)`))
 	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
@@ -63,7 +64,7 @@ func (f *Feature) Closing(c *plan.Closing) {
 	} else if f.Routed {
 		is = former
 	}
-	if c.Before = append(c.State.NoteSetval(c.Before), positions.With(string(is), strconv.FormatBool(!c.TwoPhase))); w.XIDLimit != 0 && is != other {
+	if c.Before = append(c.State.NoteSequences(c.Before), positions.With(string(is), strconv.FormatBool(!c.TwoPhase))); w.XIDLimit != 0 && is != other {
 		c.Before = append(c.Before, checkXID.With(strconv.FormatUint(w.XIDLimit, 10)))
 	}
 }
