@@ -41,11 +41,9 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.empty_block(seq oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    s mtm.sequences;
-    v bigint;
+    v CONSTANT bigint := CASE WHEN user_increment > 0 THEN greatest(user_start, user_min + 1) ELSE least(user_start, user_max - 1) END
+        FROM mtm.sequences WHERE seqid = seq;
 BEGIN
-    SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
-    v := CASE WHEN s.user_increment > 0 THEN greatest(s.user_start, s.user_min + 1) ELSE least(s.user_start, s.user_max - 1) END;
     PERFORM mtm.fence_block(seq, v, v, v), setval(seq::regclass, v, true);
     UPDATE mtm.blocks SET open = false, first = NULL, last = NULL, size = (mtm.block_sizes()).least_, drawn = NULL, since = clock_timestamp() WHERE seqid = seq;
 END $$;
@@ -257,24 +255,18 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.tend_blocks(asked boolean, OUT seq oid, OUT want bigint) RETURNS SETOF record
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' AS $$
 DECLARE
-    one oid;
     w record;
 BEGIN
     PERFORM set_config('synchronous_commit', 'off', true); -- the sooner other sessions see the new bounds; what is lost in a crash is repeated
-    FOR one IN SELECT seqid FROM mtm.blocks WHERE NOT open LOOP
+    FOR seq IN SELECT seqid FROM mtm.blocks WHERE NOT open LOOP
         BEGIN
-            w := mtm.block_work(one, asked);
+            w := mtm.block_work(seq, asked);
             IF w.ahead OR w.switch THEN
-                PERFORM mtm.use_block(one, false);
-                w := mtm.block_work(one, asked);
+                PERFORM mtm.use_block(seq, false);
+                w := mtm.block_work(seq, asked);
             END IF;
-            IF w.want IS NOT NULL THEN
-                seq := one;
-                want := w.want;
-                RETURN NEXT;
-            END IF;
+            RETURN QUERY SELECT seq, w.want WHERE w.want IS NOT NULL;
         EXCEPTION WHEN lock_not_available OR undefined_table OR internal_error THEN
-            NULL;
         END;
     END LOOP;
 END $$;
@@ -326,18 +318,15 @@ END $$;
 -- whatever becomes of the transaction that asks; what the node had left of its numbers may be lost by that.
 CREATE OR REPLACE FUNCTION mtm.reserve_numbers(seq regclass, n bigint) RETURNS void
 LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    b mtm.blocks;
 BEGIN
-    SELECT * INTO b FROM mtm.blocks WHERE seqid = seq;
     IF NOT mtm.may_use(seq, 'USAGE') THEN
         RAISE EXCEPTION 'permission denied for sequence %', seq USING ERRCODE = 'insufficient_privilege';
     ELSIF n NOT BETWEEN 2 AND 1000000000 THEN
         RAISE EXCEPTION 'cannot reserve % sequence values', n USING ERRCODE = 'invalid_parameter_value', HINT = 'The count must be between 2 and 1000000000.';
-    ELSIF b.seqid IS NULL THEN
+    ELSIF NOT mtm.is_block(seq) THEN
         RAISE EXCEPTION 'sequence % is not in block mode', seq USING ERRCODE = 'object_not_in_prerequisite_state',
             HINT = 'Its values do not need to be reserved.';
-    ELSIF NOT b.open THEN
+    ELSIF NOT (SELECT open FROM mtm.blocks WHERE seqid = seq) THEN
         PERFORM mtm.ask('b' || seq::oid || ' ' || n);
     END IF;
 END $$;

@@ -10,7 +10,7 @@
 -- PostgreSQL logs a sequence 32 steps ahead, and then not again for those: a long step among them would be lost in a crash. A cache that
 -- is larger than that makes it log, and the bound leaves only the one value to cache. A short way is gone by the sequence's own steps.
 CREATE OR REPLACE FUNCTION mtm.advance(seq oid, seen numeric) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     s pg_sequence;
     called boolean;
@@ -30,23 +30,20 @@ BEGIN
         END IF;
         BEGIN
             n := least(n, floor(9e18 / abs(s.seqincrement)));
-            IF NOT called OR n <= 8 THEN -- nextval() gives the first value as it is
-                n := 1;
-            END IF;
+            n := CASE WHEN called AND n > 8 THEN n ELSE 1 END; -- nextval() gives the first value as it is
             IF n = 1 AND s.seqcache = 1 THEN
                 PERFORM nextval(seq::regclass);
                 CONTINUE;
             END IF;
             slack := 8 + floor(n / 8);
             UPDATE pg_sequence SET seqcache = CASE WHEN n = 1 THEN 1 ELSE 64 END,
-                seqincrement = CASE WHEN called THEN n * s.seqincrement ELSE s.seqincrement END,
+                seqincrement = n * s.seqincrement,
                 seqmax = CASE WHEN s.seqincrement > 0 THEN least(s.seqmax, next + (n - 1 + slack) * s.seqincrement) ELSE s.seqmax END,
                 seqmin = CASE WHEN s.seqincrement < 0 THEN greatest(s.seqmin, next + (n - 1 + slack) * s.seqincrement) ELSE s.seqmin END
             WHERE seqrelid = seq;
             PERFORM nextval(seq::regclass);
             RAISE EXCEPTION USING ERRCODE = 'MTM00';
         EXCEPTION WHEN SQLSTATE 'MTM00' OR sequence_generator_limit_exceeded THEN
-            NULL;
         END;
     END LOOP;
 END $$;
@@ -64,9 +61,7 @@ BEGIN
     WHERE a.attrelid = TG_RELID AND a.attnum = TG_ARGV[1]::int2 AND NOT a.attisdropped AND s.seqrelid = TG_ARGV[0]::oid;
     IF FOUND THEN
         EXECUTE format('SELECT %s(%I) FROM mtm_seen', extreme, col) INTO seen;
-        IF seen IS NOT NULL THEN
-            PERFORM mtm.advance(TG_ARGV[0]::oid, seen);
-        END IF;
+        PERFORM mtm.advance(TG_ARGV[0]::oid, seen);
     END IF;
     RETURN NULL;
 END $$;
@@ -119,7 +114,7 @@ CREATE OR REPLACE FUNCTION mtm.pass_rows(seq oid) RETURNS void LANGUAGE plpgsql 
 BEGIN
     PERFORM mtm.advance(seq, v::numeric + s.user_increment - sign(s.user_increment::numeric)) FROM mtm.sequences s, mtm.filled_columns(seq) c,
         mtm.read_as(c.rel, format('SELECT %s(%I)::text FROM t', CASE WHEN s.user_increment > 0 THEN 'max' ELSE 'min' END, c.attname)) v
-    WHERE s.seqid = seq AND v IS NOT NULL;
+    WHERE s.seqid = seq;
 END $$;
 
 -- For the sequence of pg_repack's log. On a direct connection that log is this node's alone, and lacks other nodes' changes or their order.

@@ -104,10 +104,7 @@ CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint, called boolean) RE
     SELECT mtm.setval_done(seq, v, called, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v, called),
         coalesce((mtm.setval_target(seq, v, called)).value, v), coalesce(NOT (mtm.setval_target(seq, v, called)).fits, called)) END)
 $$;
-CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint) RETURNS bigint LANGUAGE sql VOLATILE AS $$
-    SELECT mtm.setval_done(seq, v, true, CASE WHEN mtm.is_block(seq) THEN v ELSE pg_catalog.setval(mtm.note_set_back(seq, v, true),
-        coalesce((mtm.setval_target(seq, v, true)).value, v), coalesce(NOT (mtm.setval_target(seq, v, true)).fits, true)) END)
-$$;
+CREATE OR REPLACE FUNCTION mtm.setval(seq regclass, v bigint) RETURNS bigint LANGUAGE sql VOLATILE AS $$ SELECT mtm.setval(seq, v, true) $$;
 
 -- Takes this node's sequence along when setval() was called on another: forward only, for what it has given it must not give again.
 CREATE OR REPLACE FUNCTION mtm.follow_setval(schema text, name text, v bigint, called boolean) RETURNS void
