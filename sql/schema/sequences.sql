@@ -129,7 +129,8 @@ BEGIN
         END IF;
         RETURN CASE WHEN target <> place.last AND target BETWEEN s.set_min AND s.set_max THEN target END;
     ELSIF place.last = s.user_start OR place.last = old.set_start AND s.user_start = old.user_start
-        AND (old.mode IN ('off', 'dense') OR (s.set_start::numeric - place.last) * s.set_increment >= 0) THEN -- it has given nothing
+        AND (old.mode = 'off' OR old.mode = 'dense' AND mtm.command_words('ALTER') LIKE '% restart %' IS NOT TRUE
+            OR (s.set_start::numeric - place.last) * s.set_increment >= 0) THEN -- it has given nothing
         target := s.set_start;
     ELSIF s.stepped AND s.user_increment <> old.user_increment AND place.last = mtm.own_value(old, place.last) THEN
         target := mtm.own_value(s, place.last::numeric + s.user_increment); -- it may have been moved here from a value just before
@@ -190,7 +191,7 @@ BEGIN
     FROM pg_class c LEFT JOIN mtm.sequences m ON m.seqid = c.oid
     WHERE c.relkind = 'S' AND c.relpersistence <> 't' AND c.relnamespace <> 'mtm'::regnamespace AND m.mode IS DISTINCT FROM 'block' ORDER BY c.oid;
     PERFORM mtm.set_watches();
-    PERFORM mtm.pass_rows(m.seqid) FROM mtm.sequences m WHERE m.mode = 'monotonic' AND m.stepped;
+    PERFORM mtm.pass_rows(m.seqid) FROM mtm.sequences m WHERE (m.mode = 'monotonic' OR m.mode = 'ascending' AND NOT keep) AND m.stepped;
 END $$;
 
 -- Brings all sequences to this session's mtm.sequence_mode. None becomes dense that has a mode:
