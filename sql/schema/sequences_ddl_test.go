@@ -81,7 +81,7 @@ func TestAlteredIncrementNeverGoesBack(t *testing.T) {
 
 func TestConversionToAscendingPassesTheRows(t *testing.T) {
 	conn := newNode(t, 2)
-	mustExec(t, conn, `SET mtm.sequence_mode = step; CREATE TABLE t (id serial); INSERT INTO t VALUES (1585)`)
+	mustExec(t, conn, `SET mtm.sequence_mode = step; CREATE TABLE t (id serial); INSERT INTO t VALUES (1585), (2147483647)`)
 	mustExec(t, conn, `SET mtm.sequence_mode = ascending; SELECT mtm.alter_sequences()`)
 	require.Equal(t, []string{"1586"}, query(t, conn, `SELECT nextval('t_id_seq')`))
 }
