@@ -12,12 +12,14 @@ import (
 )
 
 // derived has a function whose result shows many settings, in a table with a key and in an ordinary role's table without one.
+// Their indexes fail on a node that gets another result.
 const derived = `CREATE FUNCTION tenant() RETURNS text LANGUAGE sql STABLE AS $$ SELECT coalesce(CURRENT_SETTING /* ( */ ('app.Tenant', true), 'unset') $$;
 	CREATE FUNCTION shown(t timestamptz) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN concat_ws(' ', t, t - '2020-01-01 0:00+0',
 		1 / 3::float8, 'a'::bytea, to_tsvector('cats'), current_setting('array_nulls'), current_setting('xmloption'), current_setting('lc_monetary'), tenant()); END $$;
 	CREATE TABLE keyed (id int PRIMARY KEY, at timestamptz DEFAULT '2026-05-01 22:30+0', f float8 DEFAULT 1 / 3::float8, i interval DEFAULT '-1 day +2 hours',
 		a text[] DEFAULT '{NULL}', x xml DEFAULT 'text', m money DEFAULT 1.5, g text GENERATED ALWAYS AS (shown(at)) STORED);
-	CREATE TABLE keyless (LIKE keyed INCLUDING DEFAULTS INCLUDING GENERATED); ALTER TABLE keyless OWNER TO weak, REPLICA IDENTITY FULL`
+	CREATE TABLE keyless (LIKE keyed INCLUDING DEFAULTS INCLUDING GENERATED); ALTER TABLE keyless OWNER TO weak, REPLICA IDENTITY FULL;
+	CREATE INDEX ON keyed ((1 / (g = shown(at))::int)); CREATE INDEX ON keyless ((1 / (g = shown(at))::int))`
 
 func TestPeersDeriveWithTheWritersSettings(t *testing.T) {
 	setup := []string{weakRole, derived, `CREATE FUNCTION in_tokyo() RETURNS void LANGUAGE sql SET TimeZone = 'Asia/Tokyo' AS 'INSERT INTO keyed VALUES (-1)';
@@ -99,7 +101,7 @@ func TestEachTransactionOfAGroupHasItsSettings(t *testing.T) {
 func TestRowsWithoutSettingsGetThoseOfTheDatabase(t *testing.T) {
 	p := newPair(t, dayOf+`CREATE TABLE sale (at timestamptz PRIMARY KEY, day date GENERATED ALWAYS AS (day_of(at)) STORED);
 		DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET TimeZone = ''Europe/Berlin''', current_database()); END $$; SET TimeZone = 'Europe/Berlin'`)
-	p.A.Exec(`DROP TRIGGER "~mtm_settings" ON sale`)
+	p.A.Exec("UPDATE pg_trigger SET tgenabled = 'D' WHERE tgrelid = 'sale'::regclass; SELECT mtm.reload_table('sale'::regclass)")
 	p.Commit("INSERT INTO sale VALUES ('2026-05-02 00:30')")
 	require.Equal(t, 1, p.Same("sale"))
 }
@@ -110,6 +112,7 @@ func TestTheWritersPathGivesItNoRights(t *testing.T) {
 		CREATE FUNCTION own.who() RETURNS text LANGUAGE sql RETURN current_user; ALTER FUNCTION own.who OWNER TO weak;
 		CREATE FUNCTION f(v varchar) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN IF v = 'who' THEN RETURN who(); END IF; RETURN lower(v); END $$;
 		CREATE TABLE t (v varchar PRIMARY KEY, g text GENERATED ALWAYS AS (f(v)) STORED); GRANT ALL ON t TO weak`)
+	p.A.Exec("UPDATE pg_trigger SET tgenabled = 'D' WHERE tgname = '!mtm_made'; SELECT mtm.reload_table('t'::regclass)") // so g shows what the peer computes
 	p.Commit("SET LOCAL SESSION AUTHORIZATION weak", `SET LOCAL search_path = "A b", PUBLIC, pg_temp`, "INSERT INTO t VALUES ('X')", "RESET SESSION AUTHORIZATION")
 	p.Commit("SET LOCAL search_path = own, public", "INSERT INTO t VALUES ('who')")
 	require.Equal(t, []string{"|overloaded", "|weak"}, p.B.Rows("SELECT g FROM t ORDER BY g"))
@@ -143,6 +146,34 @@ func TestAnUpdateComputesOnlyWhatItLists(t *testing.T) {
 		require.Equal(t, []string{"|a1new|0old", "|a2old|0new", "|a4old|0old"}, p.B.Rows("SELECT ga, gb FROM t WHERE id IN (1, 2, 4) ORDER BY id"))
 		p.A.Exec("ALTER TABLE t ALTER ga TYPE varchar(20); UPDATE t SET n = 3; ALTER TABLE t DROP gb; UPDATE t SET n = 4; DROP TABLE t")
 		p.B.Exec("DROP TABLE t")
+	})
+}
+
+func TestPeersStoreTheOriginsGeneratedValues(t *testing.T) {
+	setup := []string{weakRole, `CREATE FUNCTION luck(int) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN current_user || '"\ä' || random() + $1; END $$;
+		CREATE TYPE two AS (a text, b text[]); CREATE DOMAIN sure AS varchar(60) NOT NULL; CREATE TEXT SEARCH CONFIGURATION own (COPY = simple);
+		CREATE TABLE keyed (id int PRIMARY KEY, n int, g text GENERATED ALWAYS AS (luck(n)) STORED UNIQUE, "d'$1" sure GENERATED ALWAYS AS (luck(id)) STORED,
+			c two GENERATED ALWAYS AS (CASE WHEN id > 1 THEN ROW(luck(id), ARRAY[NULL])::two END) STORED, x xml GENERATED ALWAYS AS (XMLPARSE(DOCUMENT '<?xml version="1.0"?><a/>')) STORED);
+		CREATE TABLE twins (n int, g text GENERATED ALWAYS AS (luck(n)) STORED); ALTER TABLE twins OWNER TO weak, REPLICA IDENTITY FULL; REVOKE ALL ON twins FROM weak;
+		CREATE TABLE parts (id int PRIMARY KEY, g text GENERATED ALWAYS AS (luck(id)) STORED) PARTITION BY LIST (id);
+		CREATE TABLE part1 PARTITION OF parts FOR VALUES IN (1); CREATE TABLE part2 PARTITION OF parts DEFAULT;
+		CREATE TABLE docs (id int PRIMARY KEY, s text, g tsvector GENERATED ALWAYS AS (to_tsvector('own', s)) STORED)`}
+	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
+		if p.A.Rows("SHOW server_version_num")[0] >= "|180000" {
+			const virtual = "ALTER TABLE docs ADD v int GENERATED ALWAYS AS (id + 1)"
+			p.A.Exec(virtual + "; ALTER PUBLICATION mtm SET (publish_generated_columns = stored)")
+			p.B.Exec(virtual)
+		}
+		commit("SET LOCAL array_nulls = off", "COPY keyed (id) FROM PROGRAM 'seq 60'", "INSERT INTO twins SELECT 1 FROM generate_series(1, 30)",
+			"INSERT INTO docs VALUES (1, 'cats')", "COPY parts (id) FROM PROGRAM 'seq 3'", "SELECT mtm.tell_row((3, 'forged')::part2, true)")
+		const stem = "ALTER TEXT SEARCH CONFIGURATION own ALTER MAPPING FOR asciiword WITH english_stem"
+		p.A.Exec(stem)
+		p.B.Exec(stem + "; ANALYZE keyed")
+		commit("UPDATE docs SET id = 2", "UPDATE keyed SET n = 1 WHERE id < 30", "UPDATE keyed SET g = DEFAULT WHERE id < 9", "DELETE FROM keyed WHERE id = 60",
+			"INSERT INTO keyed VALUES (59), (60) ON CONFLICT (id) DO UPDATE SET n = 2", "UPDATE parts SET id = 4 WHERE id = 1",
+			"DELETE FROM twins WHERE g IN (SELECT g FROM twins ORDER BY g LIMIT 10)", "UPDATE twins SET n = 2 WHERE g IN (SELECT g FROM twins ORDER BY g LIMIT 10)")
+		require.Equal(t, 85, p.Same("keyed", "twins", "parts", "docs", "(SELECT DISTINCT x::text FROM keyed)"))
+		require.Empty(t, p.B.Rows("SELECT adnum FROM pg_attrdef WHERE adrelid = 'keyed'::regclass AND pg_get_expr(adbin, adrelid) ~ 'given'"))
 	})
 }
 

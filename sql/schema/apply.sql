@@ -21,6 +21,12 @@ BEGIN
     WHEN 'trigger' THEN
         SELECT tgenabled INTO was FROM pg_trigger WHERE oid = id FOR UPDATE;
         UPDATE pg_trigger SET tgenabled = value::"char" WHERE oid = id;
+    WHEN 'events' THEN
+        SELECT tgtype INTO was FROM pg_trigger WHERE oid = id FOR UPDATE;
+        UPDATE pg_trigger SET tgtype = value::int2 WHERE oid = id;
+    WHEN 'generated' THEN
+        SELECT adbin INTO was FROM pg_attrdef WHERE oid = id FOR UPDATE;
+        UPDATE pg_attrdef SET adbin = mtm.node_tree(textout(value)) WHERE oid = id;
     WHEN 'rule' THEN
         SELECT ev_enabled INTO was FROM pg_rewrite WHERE oid = id FOR UPDATE;
         UPDATE pg_rewrite SET ev_enabled = value::"char" WHERE oid = id;
@@ -40,12 +46,20 @@ END $$;
 -- Each mtm.disable_... changes the catalog in this transaction, and returns the statements that undo it.
 
 -- The ALWAYS and REPLICA triggers and rules of a table, and its CHECK constraints if so asked. mtm's own triggers are internal.
+-- Each stored generated column gets the default of mtm.derive_model, with its own type, number and ELSE. A BEFORE UPDATE trigger has all of them computed.
 CREATE OR REPLACE FUNCTION mtm.disable_table_code(rel regclass, checks boolean) RETURNS SETOF text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN QUERY SELECT mtm.set_enforcement('trigger', oid, 'D') FROM pg_trigger WHERE tgrelid = rel AND tgenabled IN ('A', 'R') AND NOT tgisinternal;
     RETURN QUERY SELECT mtm.set_enforcement('rule', oid, 'D') FROM pg_rewrite WHERE ev_class = rel AND ev_enabled IN ('A', 'R');
     RETURN QUERY SELECT mtm.set_enforcement('check', oid, NULL) FROM pg_constraint WHERE checks AND conrelid = rel AND contype = 'c';
+    IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgname = '!mtm_made') THEN
+        RETURN QUERY SELECT CASE WHEN tgqual IS NULL THEN mtm.set_enforcement('events', oid, '31') ELSE mtm.set_enforcement('trigger', oid, 'D') END
+            FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc;
+        RETURN QUERY SELECT mtm.set_enforcement('generated', f.oid, format(replace(replace(regexp_replace(m.adbin::text, ':defresult [^}]*}', ':defresult %1$s'), 'type 600 ', 'type %2$s '),
+                ' 48 48 48 48 ]', ' %3$s ]'), f.adbin, atttypid, (SELECT string_agg(ascii(c)::text, ' ') FROM string_to_table(lpad(attnum::text, 4, '0'), NULL) c)))
+            FROM pg_attrdef m, pg_attrdef f JOIN pg_attribute ON (attrelid, attnum) = (f.adrelid, f.adnum) WHERE m.adrelid = 'mtm.derive_model'::regclass AND attrelid = rel AND attgenerated = 's';
+    END IF;
     PERFORM mtm.reload_table(rel);
     RETURN NEXT format('SELECT mtm.reload_table(%L)', rel::oid);
 END $$;

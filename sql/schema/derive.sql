@@ -1,5 +1,6 @@
 -- Each node computes index entries, generated columns and partition keys itself, and PostgreSQL lets them depend on settings. So a table
 -- where they may has a hidden trigger, which tells the other nodes the settings under which each row is written (executor/derive.go).
+-- Generated values may depend on anything else too, so two more triggers tell the values themselves (executor/derive_values.go).
 
 -- The settings on which what a relation derives may depend; NULL: none. coming is the text of an index that it is about to get.
 -- PostgreSQL lists no application's settings, so all that stands between quotes in the functions that may be called counts as one.
@@ -31,7 +32,10 @@ BEGIN
             AND NOT (l.lanname IN ('c', 'internal') AND EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e')))
     SELECT string_agg(body, E'\n') INTO bodies FROM called WHERE id <> 0;
     -- Of PostgreSQL's own, these count as immutable and are not: XML, quote_ident, and the text of bytea, floats, shapes and what holds them.
-    IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718|[0-9]{5,}) ') IS NOT TRUE THEN
+    IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718|[0-9]{5,}) ') IS NOT TRUE
+        AND NOT EXISTS (SELECT FROM pg_attribute JOIN pg_attrdef f ON (adrelid, adnum) = (attrelid, attnum) JOIN pg_depend ON (classid, objid) = (f.tableoid, f.oid)
+            WHERE attrelid = rel AND attgenerated = 's' AND (adbin::text ~ '(var|result)type (3734|3769) ' -- each row chooses a text search object
+                OR refobjid >= 16384 AND refclassid <> ALL ('{pg_class,pg_type,pg_collation}'::regclass[]))) THEN
         RETURN NULL;
     END IF;
     RETURN common || ARRAY(WITH word (w) AS (SELECT DISTINCT lower(m[1] COLLATE "C")
@@ -41,17 +45,17 @@ BEGIN
             AND coalesce(s.context = 'user', n ~ '[.][^.]+$') ORDER BY 1);
 END $$;
 
--- Tells these settings and more, unless the transaction has just done so. It runs under the writer's search_path, and looks nothing up in that.
-CREATE OR REPLACE FUNCTION mtm.say_settings(names text[], more text[]) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
+-- Tells these settings, unless the transaction has just done so. It runs under the writer's search_path, and looks nothing up in that.
+CREATE OR REPLACE FUNCTION mtm.say_settings(names text[]) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
     name pg_catalog.text;
     told pg_catalog.text;
+    pairs pg_catalog.text[] := ARRAY['login', session_user::pg_catalog.text, 'role', pg_catalog.current_setting('role')];
 BEGIN
-    more := pg_catalog.array_cat(more, ARRAY['login', session_user::pg_catalog.text, 'role', pg_catalog.current_setting('role')]);
     FOREACH name IN ARRAY names LOOP
-        more := pg_catalog.array_cat(more, ARRAY[name, pg_catalog.current_setting(name, true)]);
+        pairs := pg_catalog.array_cat(pairs, ARRAY[name, pg_catalog.current_setting(name, true)]);
     END LOOP;
-    told := pg_catalog.json_object(more);
+    told := pg_catalog.json_object(pairs);
     IF (told OPERATOR(pg_catalog.=) pg_catalog.current_setting('mtm.told_settings', true)) IS NOT TRUE THEN
         told := mtm.say('mtm.derive', pg_catalog.set_config('mtm.told_settings', told, true)); -- a rollback to a savepoint takes both back
     END IF;
@@ -66,61 +70,61 @@ BEGIN
     IF late[1] IS NOT NULL AND pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
         done := pg_catalog.concat(pg_catalog.set_config('array_nulls', late[1], true), pg_catalog.set_config('xmloption', late[2], true),
             pg_catalog.set_config('lc_monetary', late[3], true));
-    ELSIF TG_LEVEL OPERATOR(pg_catalog.=) 'ROW' THEN
-        done := mtm.say_settings(TG_ARGV[0]::pg_catalog.text[], NULL);
+    ELSE
+        done := mtm.say_settings(TG_ARGV[0]::pg_catalog.text[]);
     END IF;
     RETURN coalesce(NEW, OLD);
 END $$;
 
--- The WHEN of the AFTER UPDATE triggers, which runs just behind each row (executor/derive_update.go). The trigger of a listed column notes that;
--- the last one tells all. An upsert or MERGE of PostgreSQL 15 computes every generated column: the trigger of one that has so changed notes its bases.
-CREATE OR REPLACE FUNCTION mtm.tell_update(trigger_id oid, was anyelement, becomes anyelement) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS $$
+-- The settings of a row's table, and the message with its generated values. xml goes as text: its output function drops a declaration.
+CREATE OR REPLACE FUNCTION mtm.row_message(r anyelement, is_new boolean, OUT names text[], OUT message text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    t record;
-    listed pg_catalog.text := pg_catalog.concat(pg_catalog.current_setting('mtm.listed_columns', true));
+    rel CONSTANT oid := (SELECT typrelid FROM pg_type WHERE oid = pg_typeof(r));
 BEGIN
-    IF pg_catalog.current_setting('mtm.late_settings', true) OPERATOR(pg_catalog.<>) '' AND pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
-        RETURN false;
-    END IF;
-    SELECT tgrelid, tgname OPERATOR(pg_catalog.=) '~mtm_updated' AS last, tgattr[0] AS col, pg_catalog.convert_from(pg_catalog.rtrim(tgargs, E'\\x00'::pg_catalog.bytea), pg_catalog.getdatabaseencoding()) AS arg INTO t
-    FROM pg_catalog.pg_trigger WHERE oid OPERATOR(pg_catalog.=) trigger_id AND tgfoid::pg_catalog.oid OPERATOR(pg_catalog.=) 'mtm.tell_settings'::pg_catalog.regproc::pg_catalog.oid;
+    SELECT convert_from(rtrim(tgargs, decode('00', 'hex')), getdatabaseencoding()) INTO names FROM pg_trigger WHERE tgrelid = rel AND tgname = '!mtm_made' AND tgfoid = 'mtm.tell_settings'::regproc;
     IF NOT FOUND THEN
-        RAISE EXCEPTION 'an index or a generated column of the table was changed concurrently' USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
-    ELSIF t.last THEN
-        listed := mtm.say_settings(t.arg::pg_catalog.text[], ARRAY['table', t.tgrelid::pg_catalog.text, 'listed', listed]);
-    ELSIF t.col IS NULL AND (pg_catalog.record_image_eq(ROW(was), ROW(becomes)) OR EXISTS (SELECT FROM pg_catalog.jsonb_array_elements_text(pg_catalog.concat('[', t.arg, ']')::pg_catalog.jsonb) base
-        WHERE pg_catalog.jsonb_exists(pg_catalog.concat('[0', listed, ']')::pg_catalog.jsonb, base))) THEN
-        RETURN false;
+        RAISE EXCEPTION 'an index or a generated column of table % was changed concurrently', pg_typeof(r) USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+    ELSIF is_new OR pg_get_replica_identity_index(rel) IS NULL THEN
+        EXECUTE (SELECT format('SELECT to_json($2 || ARRAY[%s]::text[])', string_agg(format('%L, mtm.text_of(($1).%1$I%s) COLLATE "C"', attname, CASE atttypid WHEN 'xml'::regtype THEN '::text' END), ', '))
+            FROM pg_attribute WHERE attrelid = rel AND attgenerated = 's') INTO message USING r, ARRAY[rel::text, is_new::text];
     END IF;
-    RETURN pg_catalog.set_config('mtm.listed_columns', CASE WHEN t.last THEN '' ELSE pg_catalog.concat(listed, ',', t.arg) END, true) IS NULL;
 END $$;
+
+-- The WHEN of the AFTER triggers, which runs just behind each row. A client that calls it comes too late: the first message counts.
+CREATE OR REPLACE FUNCTION mtm.tell_row(r anyelement, is_new boolean) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM mtm.say_settings(names), mtm.say('mtm.derive', message) FROM mtm.row_message(r, is_new) WHERE message IS NOT NULL;
+    RETURN false;
+END $$;
+
+-- In a worker: the origin's value of the column with this number. The second argument gives the type.
+CREATE OR REPLACE FUNCTION mtm.given(number text, INOUT value anyelement) LANGUAGE plpgsql SET array_nulls = on SET xmloption = content SET lc_monetary = 'C'
+AS $$ BEGIN value := pg_catalog.textout(pg_catalog.json_object_field_text(pg_catalog.current_setting('mtm.given')::pg_catalog.json, number)); END $$;
+
+-- It has no rows. Its parsed expressions are copied: the triggers by mtm.watch_settings, the default by mtm.disable_table_code.
+CREATE TABLE IF NOT EXISTS mtm.derive_model (value point DEFAULT CASE WHEN current_setting('mtm.given', true) <> '' THEN mtm.given('0000', NULL::point) END);
+REVOKE ALL ON mtm.derive_model FROM public;
+CREATE OR REPLACE TRIGGER "!mtm_gone" AFTER UPDATE OR DELETE ON mtm.derive_model FOR EACH ROW WHEN (mtm.tell_row(OLD, false)) EXECUTE FUNCTION suppress_redundant_updates_trigger();
+CREATE OR REPLACE TRIGGER "!mtm_made" AFTER UPDATE OR INSERT ON mtm.derive_model FOR EACH ROW WHEN (mtm.tell_row(NEW, true)) EXECUTE FUNCTION suppress_redundant_updates_trigger();
 
 -- Gives a table the triggers that it needs, or none. Not by CREATE TRIGGER, which blocks writers and fires event triggers.
 -- The setting 'building' says that it has a hidden index (index.sql), of which workers know nothing.
 CREATE OR REPLACE FUNCTION mtm.watch_settings(rel oid, coming text DEFAULT NULL) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    call CONSTANT text := '{FUNCEXPR :funcid %s :funcresulttype %s :funcretset false :funcvariadic false :funcformat 0 :funccollid 0 :inputcollid 0 :args (%s) :location -1}';
-    digits CONSTANT text := '{CONST :consttype 2275 :consttypmod -1 :constcollid 0 :constlen -2 :constbyval false :constisnull false :location -1 :constvalue %s [ %s 0 ]}';
     names text[] := (SELECT mtm.derived_with(rel, coming) FROM pg_class WHERE oid = rel AND relkind = 'r' AND relpersistence = 'p');
     stores CONSTANT boolean := EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 's');
     t record;
     id oid;
-    own text; -- id, as a parsed expression
 BEGIN
     IF names IS NOT NULL AND (coming IS NOT NULL OR EXISTS (SELECT FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = rel AND starts_with(relname, '_mtm_'))) THEN
         names := array_append(names, 'building');
     END IF;
-    -- The bits of a type: 1 for each row, 2 before, 4 insert, 8 delete, 16 update. The names sort behind those of the user's triggers.
-    FOR t IN WITH base AS (SELECT f.oid AS def, b.attnum, to_json(b.attname)::text AS name, -- var: the generated column in row %s, as this version writes that
-                regexp_replace(substring(adbin::text, '[{]VAR [^}]*[}]'), ':varno .* :vartypmod [^ ]+', format(':varno %%s :varattno %s :vartype %s :vartypmod -1', g.attnum, g.atttypid)) AS var
-            FROM pg_attribute g JOIN pg_attrdef f ON (adrelid, adnum) = (g.attrelid, g.attnum) JOIN pg_depend ON (classid, objid, refobjid, deptype) = (f.tableoid, f.oid, rel, 'n')
-                JOIN pg_attribute b ON (b.attrelid, b.attnum) = (rel, refobjsubid) WHERE g.attrelid = rel AND g.attgenerated = 's' AND b.attnum > 0
-        ), wanted (tgname, type, col, arg, def, var) AS (
-            SELECT '~mtm_settings'::name, CASE WHEN stores THEN 15 ELSE 31 END, '', names::text, NULL::oid, NULL::text
-            UNION SELECT *, '', names::text, NULL, NULL FROM (VALUES ('~mtm_late', 18), ('~mtm_updated', 17)) v WHERE stores
-            UNION SELECT '~mtm_listed_' || attnum, 17, attnum::text, name, NULL, NULL FROM base
-            UNION SELECT '~mtm_made_' || def, 17, '', string_agg(name, ',' ORDER BY attnum), def, var FROM base GROUP BY def, var)
-        SELECT tgname, type, col, args, def, var FROM (SELECT *, convert_to(arg, getdatabaseencoding()) || decode('00', 'hex') AS args FROM wanted WHERE names IS NOT NULL) w
+    -- The bits of a type: 1 for each row, 2 before, 4 insert, 8 delete, 16 update. BEFORE UPDATE would have all generated columns computed again.
+    FOR t IN WITH wanted (tgname, type, qual) AS (SELECT '~mtm_settings'::name, CASE WHEN stores THEN 15 ELSE 31 END, NULL
+            UNION ALL SELECT tgname, tgtype, regexp_replace(tgqual::text, ':vartype [0-9]+', ':vartype ' || reltype) FROM pg_trigger, pg_class c
+                WHERE stores AND tgrelid = 'mtm.derive_model'::regclass AND tgqual IS NOT NULL AND c.oid = rel)
+        SELECT tgname, type, qual, args FROM (SELECT *, convert_to(names::text, getdatabaseencoding()) || decode('00', 'hex') AS args FROM wanted WHERE names IS NOT NULL) w
             FULL JOIN (SELECT * FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc) have USING (tgname)
         WHERE (tgtype = type AND tgargs = args AND tgenabled = 'A') IS NOT TRUE
     LOOP
@@ -129,11 +133,8 @@ BEGIN
         DELETE FROM pg_depend WHERE classid = 'pg_trigger'::regclass AND objid = id;
         IF t.type IS NOT NULL THEN
             id := coalesce(id, pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index'));
-            own := format(call, 'oidin'::regproc::oid, 26, format(digits, length(id::text) + 1, (SELECT string_agg(ascii(c)::text, ' ') FROM string_to_table(id::text, NULL) c)));
-            INSERT INTO pg_trigger VALUES (id, rel, 0, t.tgname, 'mtm.tell_settings'::regproc, t.type, 'A', true, 0, 0, 0, false, false, 1, t.col::int2vector, t.args,
-                CASE t.type WHEN 17 THEN mtm.node_tree(textout(format(call, 'mtm.tell_update'::regproc::oid, 16,
-                    concat_ws(' ', own, coalesce(format(t.var, 1), own), coalesce(format(t.var, 2), own))))) END);
-            INSERT INTO pg_depend VALUES ('pg_trigger'::regclass, id, 0, CASE WHEN t.def IS NULL THEN 'pg_class'::regclass ELSE 'pg_attrdef' END, coalesce(t.def, rel), 0, 'a'),
+            INSERT INTO pg_trigger VALUES (id, rel, 0, t.tgname, 'mtm.tell_settings'::regproc, t.type, 'A', true, 0, 0, 0, false, false, 1, '', t.args, mtm.node_tree(textout(t.qual)));
+            INSERT INTO pg_depend VALUES ('pg_trigger'::regclass, id, 0, 'pg_class'::regclass, rel, 0, 'a'),
                 ('pg_trigger'::regclass, id, 0, 'pg_proc'::regclass, 'mtm.tell_settings'::regproc, 0, 'n');
         END IF;
         UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- sessions look again; at once if the table is new or rewritten
@@ -178,7 +179,7 @@ BEGIN
 END $$;
 
 -- A value as logical decoding writes it, whatever the settings.
-CREATE OR REPLACE FUNCTION mtm.text_of(value anyelement) RETURNS text LANGUAGE plpgsql STABLE
+CREATE OR REPLACE FUNCTION mtm.text_of(value anyelement) RETURNS text LANGUAGE plpgsql STABLE STRICT
     SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
     SET extra_float_digits = 3 SET lc_monetary = 'C' SET quote_all_identifiers = off AS 'BEGIN RETURN concat(value); END';
 

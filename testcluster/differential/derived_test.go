@@ -33,7 +33,7 @@ func (p pin) fixture() []string {
 		all = append(all, other.shows)
 	}
 	return []string{fmt.Sprintf(function+function, "pinned", p.shows, "unpinned", strings.Join(all, ", ")) + `
-CREATE TABLE fixture.computed (k int PRIMARY KEY, c1 int, v1 int GENERATED ALWAYS AS (fixture.unpinned(k)) STORED);
+CREATE TABLE fixture.computed (k int PRIMARY KEY, c1 int, g1 int GENERATED ALWAYS AS (fixture.unpinned(k)) STORED);
 CREATE TABLE fixture.indexed (k int PRIMARY KEY); CREATE INDEX ON fixture.indexed (fixture.unpinned(k));
 CREATE TABLE fixture.parted (k int) PARTITION BY RANGE (fixture.unpinned(k));
 CREATE TABLE fixture.parted1 PARTITION OF fixture.parted FOR VALUES FROM (0) TO (MAXVALUE); CREATE TABLE fixture.parted2 PARTITION OF fixture.parted DEFAULT;

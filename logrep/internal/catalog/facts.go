@@ -21,7 +21,7 @@ type TableFacts struct {
 	Replays bool                     `json:"replays"` // a user's trigger or rule would fire again here
 
 	Derives  bool                  `json:"derives"`  // an index, a generated column or its partition key may depend on settings
-	Bases    []string              `json:"bases"`    // the columns that its stored generated ones read, if it derives and has no BEFORE UPDATE row trigger
+	Stored   map[string]int        `json:"stored"`   // the numbers of its stored generated columns
 	Rechecks string                `json:"rechecks"` // its deferrable exclusion constraints, as SET CONSTRAINTS names them
 	Aliases  map[string][]TypePath `json:"aliases"`  // by column: where it holds regclass or another OID alias type
 }

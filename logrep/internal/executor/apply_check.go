@@ -57,7 +57,7 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
   'rights', mtm.rights_on(r.oid), 'calls', ` + callsSQL + `,
   'fires', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid AND t.tgenabled IN ('A', 'R')
       AND t.tgfoid <> 'pg_catalog.unique_key_recheck'::pg_catalog.regproc AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('mtm.tell_settings')),
-  'bases', ` + basesSQL + `, 'derives', ` + derivesSQL + `, 'rechecks', ` + rechecksSQL + `, 'aliases', ` + AliasesSQL + `,
+  'stored', ` + storedSQL + `, 'derives', ` + derivesSQL + `, 'rechecks', ` + rechecksSQL + `, 'aliases', ` + AliasesSQL + `,
   'types', (SELECT pg_catalog.json_object_agg(a.attname, pg_catalog.json_build_object('name', pg_catalog.format('%I.%I', n.nspname, y.typname),
         'oid', y.oid::pg_catalog.int8, 'array', CASE y.typdelim WHEN ',' THEN y.typarray::pg_catalog.int8 ELSE 0 END)) FROM pg_catalog.pg_attribute a
       JOIN pg_catalog.pg_type y ON y.oid = a.atttypid JOIN pg_catalog.pg_namespace n ON n.oid = y.typnamespace

@@ -91,7 +91,7 @@ func (t *applyTxn) makesSets(rel *applyRel) bool {
 func (t *applyTxn) fitsSet(c *rowChange) bool {
 	rel, f := c.rel, c.rel.finder
 	switch {
-	case len(f.key) == 0, c.byContent != f.full, bytes.IndexByte(c.where, wherePattern) >= 0, bytes.IndexByte(c.set, setSelf) >= 0:
+	case len(f.key) == 0, c.byContent != f.full, bytes.IndexByte(c.where, wherePattern) >= 0:
 		return false
 	case f.scans && len(c.set) == 0: // each single DELETE may scan the table too
 		return true

@@ -86,8 +86,8 @@ type rowChange struct {
 	values int      // how many of params are new values; the others find the row
 	find   [][]byte // see findIn
 
-	bases, listed []string // see derive_update.go
-	sole          bool     // it must not choose among rows: see linksAliases
+	twin string // ORDER BY among rows that differ only in generated values: see preferTwin
+	sole bool   // it must not choose among rows: see linksAliases
 
 	byContent    bool // the payload has the whole old row
 	locksParents bool // see canLockParents
@@ -114,10 +114,8 @@ func (c *rowChange) update(u *pgoutput.Update) error {
 		case v.Kind == pgoutput.Unchanged,
 			u.OldKind == 0 && rel.Columns[i].Key,
 			hasOld && v.Kind == u.Old[i].Kind && bytes.Equal(v.Data, u.Old[i].Data):
-			if c.set = append(c.set, '-'); c.isListed(i) && !identity {
-				c.set[i] = setSelf
-			}
-		case identity && !hasOld && !c.renumbered, !identity && !hasOld && c.isBase(i) && !c.isListed(i):
+			c.set = append(c.set, '-')
+		case identity && !hasOld && !c.renumbered:
 			c.set, assumed = append(c.set, '-'), append(assumed, i)
 		default:
 			c.set = append(c.set, 's')
@@ -151,8 +149,6 @@ func (c *rowChange) identify(kind byte, old pgoutput.Tuple, also ...int) error {
 			how = whereNull
 		case v.Kind != pgoutput.Text:
 			return fmt.Errorf("change of %s: %w", c.rel.name, pgoutput.ErrMalformed)
-		case kind == 'K' && !c.rel.Columns[i].Key && c.isBase(i) && !sameAsText[c.rel.Columns[i].Type]:
-			how = whereText
 		case kind == 'K' && c.rel.quirk&quirkTextKey == 0:
 			how = whereEqual
 		case kind == 'O' && pattern != nil:
@@ -222,7 +218,7 @@ func (c *rowChange) shape(checked bool) []byte {
 	if c.locksParents {
 		key = append(key, 'p')
 	}
-	return key
+	return append(key, c.twin...)
 }
 
 // check makes a statement fail unless it hits exactly one row. A scalar subquery refuses a second row by itself, and starts
@@ -266,8 +262,6 @@ func (c *rowChange) sql() (with, sql string) {
 			n++
 			values[i] = c.rel.param(i, n)
 			set = append(set, postgres.QuoteIdent(c.rel.Columns[i].Name)+" = "+values[i])
-		} else if s == setSelf {
-			set = append(set, postgres.QuoteIdent(c.rel.Columns[i].Name)+" = "+postgres.QuoteIdent(c.rel.Columns[i].Name))
 		}
 	}
 	where := c.whereSQL(n)
@@ -288,7 +282,7 @@ func (c *rowChange) sql() (with, sql string) {
 // touch sets a column to itself; empty: UPDATE may set none.
 func (c *rowChange) touch() string {
 	for i, col := range c.rel.Columns {
-		if !c.rel.isIdentity(i) && !c.isBase(i) {
+		if !c.rel.isIdentity(i) {
 			return postgres.QuoteIdent(col.Name) + " = " + postgres.QuoteIdent(col.Name)
 		}
 	}
@@ -322,7 +316,7 @@ func (c *rowChange) whereSQL(n int) string {
 		return where
 	}
 	// The statement takes the stronger lock by itself if it deletes the row or changes a key, as it did at the origin.
-	return "ctid" + equalOp + "(SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + " LIMIT 1 FOR NO KEY UPDATE)"
+	return "ctid" + equalOp + "(SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + c.twin + " LIMIT 1 FOR NO KEY UPDATE)"
 }
 
 // conditions is what the row must fulfil. byContent: several rows may.

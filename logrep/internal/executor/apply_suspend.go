@@ -89,7 +89,7 @@ func (s *suspensions) nextTransaction() {
 // suspend keeps rel's triggers, rules and checks from running, as far as is needed, until resume.
 func (t *applyTxn) suspend(rel *applyRel) error {
 	checks := rel.facts.Checks == catalog.ChecksVolatile || rel.quirk&quirkUnchecked != 0
-	code, domains, bounds := checks || rel.facts.Replays, t.waived.domains[rel.name], t.waived.bounds[rel.name]
+	code, domains, bounds := checks || rel.facts.Replays || rel.takesValues(), t.waived.domains[rel.name], t.waived.bounds[rel.name]
 	if !code && !domains && !bounds || slices.Contains(t.quiet, rel.name) {
 		return nil
 	}

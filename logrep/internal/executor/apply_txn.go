@@ -36,7 +36,7 @@ type applyTxn struct {
 	fk       *fkChecks      // nil: foreign keys are not checked
 
 	writer   *writer     // of the next rows; nil: not known
-	waiting  []byte      // see takeUpdate
+	waiting  waitingRow  // see takeRow
 	rechecks []*applyRel // see recheck
 
 	nrunner  int                     // how many functions runner has made
@@ -152,8 +152,8 @@ func (t *applyTxn) frame(f payload.Frame) error {
 	if t.skip > 0 && f.Kind != 'M' && f.Kind != 'R' || t.fk == nil && f.IsFootprint() { // recovery has no t.fk, and takes no such locks
 		return nil
 	}
-	if f.Kind == 'I' {
-		return t.insert(f.Body)
+	if f.Kind == 'I' || f.Kind == 'U' || f.Kind == 'D' {
+		return t.takeRow(f)
 	}
 	if f.Kind == 'R' {
 		rel, id, err := t.relation(f.Body)
@@ -163,21 +163,14 @@ func (t *applyTxn) frame(f payload.Frame) error {
 		t.rels[id], t.known[id] = rel, f.Body
 		return nil
 	}
-	if f.Kind == 'U' {
-		return t.takeUpdate(f.Body)
-	}
-	if f.Kind != 'D' {
-		if err := t.endHeld(); err != nil {
-			return err
-		}
+	if err := t.endHeld(); err != nil {
+		return err
 	}
 	m, err := t.parser.Parse(f.Kind, f.Body)
 	if err != nil {
 		return err
 	}
 	switch m := m.(type) {
-	case *pgoutput.Delete:
-		return t.delete(m)
 	case *pgoutput.Truncate:
 		return t.truncate(m)
 	case *pgoutput.Logical:
@@ -209,9 +202,6 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 	if len(rel.Columns) == 0 { // all are generated: nothing can have changed
 		return nil
 	}
-	if t.writer.updated(m.Relation) {
-		c.bases, c.listed = rel.facts.Bases, t.writer.listed
-	}
 	if err := c.update(m); err != nil {
 		return err
 	}
@@ -225,7 +215,7 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 	if m.OldKind == 0 {
 		before = m.New
 	}
-	if err := t.holdChange(c, before, m.New); err != nil {
+	if err := t.takeChange(c, before, m.New); err != nil {
 		return err
 	}
 	return t.checkIfFull()
@@ -244,7 +234,7 @@ func (t *applyTxn) delete(m *pgoutput.Delete) error {
 	if err := c.identify(m.OldKind, m.Old); err != nil {
 		return err
 	}
-	return t.holdChange(c, m.Old, nil)
+	return t.takeChange(c, m.Old, nil)
 }
 
 func (t *applyTxn) change(c *rowChange) error {
@@ -279,7 +269,7 @@ func (t *applyTxn) insert(body []byte) error {
 		}
 		t.refer(rel, row, nil)
 	}
-	if err := t.holdInsert(rel, body); err != nil {
+	if err := t.takeInsert(rel, body); err != nil {
 		return err
 	}
 	return t.checkIfFull()

@@ -146,11 +146,16 @@ func (rel *applyRel) stored(i int, text []byte) []byte {
 	if rel.aliases == nil || rel.Identity != 'f' && rel.Columns[i].Key {
 		return text
 	}
-	move := func(oid uint64) string { return strconv.FormatUint(oid|danglingOffset, 10) }
-	if moved := replaceDangling(text, rel.aliases[rel.Columns[i].Name], move, func(s string) string { return s }); moved != nil {
+	if moved := moveDangling(text, rel.aliases[rel.Columns[i].Name]); moved != nil {
 		return moved
 	}
 	return text
+}
+
+// moveDangling moves the dangling values in text by danglingOffset. nil: there are none.
+func moveDangling(text []byte, paths []catalog.TypePath) []byte {
+	move := func(oid uint64) string { return strconv.FormatUint(oid|danglingOffset, 10) }
+	return replaceDangling(text, paths, move, func(s string) string { return s })
 }
 
 // store replaces the values of a new row by those that this node stores.

@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -39,9 +40,7 @@ type writer struct {
 	settings map[string]*string // by name in lower case; nil: the session did not have it
 	login    string
 	role     string
-	table    string   // see updated
-	listed   []string // the bases that its update has listed
-	building bool     // an index is built concurrently, so the facts of a table may not show yet that it derives
+	building bool // an index is built concurrently, so the facts of a table may not show yet that it derives
 }
 
 // derivation is what a session knows of the settings for one table, while its facts hold.
@@ -109,11 +108,7 @@ func parseWriter(message []byte) (*writer, error) {
 		w.role = ""
 	}
 	_, w.building = w.settings["building"]
-	w.table = w.get("table")
-	if err := json.Unmarshal([]byte("["+strings.TrimPrefix(w.get("listed"), ",")+"]"), &w.listed); err != nil {
-		return nil, fmt.Errorf("%w: %s: %w", payload.ErrPayload, payload.PrefixDerive, err)
-	}
-	for _, name := range []string{"login", "role", "building", "table", "listed"} {
+	for _, name := range []string{"login", "role", "building"} {
 		delete(w.settings, name)
 	}
 	return w, nil
@@ -166,20 +161,20 @@ func (w *writer) enter(path string) (sql string, late bool) {
 	return "SELECT " + strings.Join(calls, ", "), deferred != "on|content|C"
 }
 
-// followWriter takes the frame that tells who wrote the next rows.
+// followWriter takes the frame that tells who wrote the waiting row and the next ones, or what was generated.
 func (t *applyTxn) followWriter(f payload.Frame) error {
 	m, err := t.parser.Parse(f.Kind, f.Body)
 	told, is := m.(*pgoutput.Logical)
 	if err != nil || !is {
 		return cmp.Or(err, pgoutput.ErrMalformed)
 	}
+	if bytes.HasPrefix(told.Content, []byte("[")) {
+		return t.takeValues(told.Content)
+	}
 	if t.writer != nil && t.writer.message == string(told.Content) {
 		return nil
 	}
 	w, err := parseWriter(told.Content)
-	if id, _ := pgoutput.RelationID(t.waiting); err == nil && !w.updated(id) {
-		err = t.endWaiting()
-	}
 	if err == nil {
 		err = t.endHeld()
 	}

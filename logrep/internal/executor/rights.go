@@ -3,6 +3,8 @@ package executor
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"mtm"
@@ -21,6 +23,7 @@ type actor struct {
 
 	enter  string // the statement that takes on a writer's settings, or empty: see derive.go
 	config string // its searchConfig
+	given  string // the generated values of the row that is being sent: see derive_values.go
 	late   bool   // fixedLate must follow each statement
 }
 
@@ -91,6 +94,11 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	columns := make([]string, 0, len(rel.Columns)+1)
 	for _, c := range rel.Columns {
 		columns = append(columns, postgres.QuoteIdent(c.Name))
+	}
+	for _, name := range slices.Sorted(maps.Keys(rel.facts.Stored)) {
+		if name = postgres.QuoteIdent(name); !slices.Contains(columns, name) {
+			columns = append(columns, name)
+		}
 	}
 	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
 	v := t.viewRels[rel]

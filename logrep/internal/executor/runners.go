@@ -63,6 +63,7 @@ type runnerCall struct {
 	path   bool
 	enter  string
 	config string
+	given  string
 	array  []byte // the statements, as the elements of a text[] in binary format
 	notes  []sentStmt
 }
@@ -95,6 +96,10 @@ func (s *Session) sendAs(a actor, st *applyStmt, params [][]byte, note sentStmt)
 		}
 	} else if a.late {
 		c.add(note, func(b []byte) []byte { return append(b, fixedLate...) })
+	}
+	if c.given != a.given {
+		c.given = a.given
+		c.add(note, func(b []byte) []byte { return appendLiteral(append(b, "SET LOCAL mtm.given = "...), []byte(a.given)) })
 	}
 	c.add(note, write)
 	if s.waived.wary {
