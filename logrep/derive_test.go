@@ -212,3 +212,14 @@ func TestValuesThatNameDroppedObjects(t *testing.T) {
 		require.Zero(t, p.Same("history"))
 	})
 }
+
+func TestValuesThatNameTemporaryObjects(t *testing.T) {
+	bothWays(t, []string{"CREATE TABLE t (r regclass PRIMARY KEY, a regclass[], n int); ALTER TABLE t REPLICA IDENTITY FULL"}, func(t *testing.T, p *pair, commit func(...string)) {
+		p.A.Exec(`CREATE TEMP TABLE x (); CREATE TEMP TABLE "A b" ()`)
+		oids := p.A.Rows(`SELECT ARRAY['x', '"A b"', 't']::regclass[]::oid[]`)[0][1:]
+		commit("INSERT INTO t SELECT unnest(a), a FROM CAST('"+oids+"' AS regclass[]) a", "UPDATE t SET n = 1")
+		p.A.Exec("DISCARD TEMP")
+		commit("UPDATE t SET n = 2")
+		require.Equal(t, 3, p.Same("(SELECT n, a[3], relname FROM t LEFT JOIN pg_class ON oid = r)"))
+	})
+}

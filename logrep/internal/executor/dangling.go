@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strconv"
@@ -16,8 +17,14 @@ import (
 //   - In an old row, a dangling value matches any other. Such tables have REPLICA IDENTITY FULL, so the other columns tell rows apart, and
 //     an UPDATE leaves alone what it has not changed.
 //   - In a new row, the origin's number could name an unrelated object here, now or later. It is moved by danglingOffset.
+//   - A temporary object is on one node only, so its name dangles on the others. It gets a random number: such names are used again.
 
 const danglingOffset = 1 << 31
+
+var temporaryName = regexp.MustCompile(`^pg_(toast_)?temp_[0-9]+(\.|$)`)
+
+// anyDangling matches a dangling value, and what it may be at its origin.
+const anyDangling = `(?:[0-9]{5,}|pg_temp_[0-9]+(?:\.\w+)?)`
 
 // AliasesSQL is catalog.TableFacts.Aliases of table r.
 const AliasesSQL = `(WITH RECURSIVE part (col, typ, path) AS (
@@ -71,7 +78,11 @@ type danglingOID struct {
 // dangling finds the numbers at path. A name that consists of digits has quotes.
 func (p piece) dangling(path catalog.TypePath) (found []danglingOID) {
 	if len(path) == 0 {
-		if oid, err := strconv.ParseUint(string(p.text), 10, 32); err == nil && oid >= firstUserOID {
+		oid, err := strconv.ParseUint(string(p.text), 10, 32)
+		if temporaryName.Match(p.text) {
+			oid, err = firstUserOID+rand.Uint64N(danglingOffset-firstUserOID), nil
+		}
+		if err == nil && oid >= firstUserOID {
 			found = append(found, danglingOID{oid, p.at[0], p.at[len(p.at)-1] + 1})
 		}
 		return found
@@ -104,14 +115,22 @@ func replaceDangling(text []byte, paths []catalog.TypePath, number func(uint64) 
 	var out []byte
 	done := 0
 	for _, d := range found {
+		for d.from > done && isQuote(text[d.from-1]) { // a name may have them, and a number has none
+			d.from--
+		}
+		for d.to < len(text) && isQuote(text[d.to]) {
+			d.to++
+		}
 		out, done = append(out, rest(string(text[done:d.from]))+number(d.oid)...), d.to
 	}
 	return append(out, rest(string(text[done:]))...)
 }
 
+func isQuote(c byte) bool { return c == '"' || c == '\\' }
+
 // danglingPattern is a regular expression for what an old value of column i is here; nil: its text is the same.
 func (rel *applyRel) danglingPattern(i int, text []byte) []byte {
-	pattern := replaceDangling(text, rel.aliases[rel.Columns[i].Name], func(uint64) string { return "[0-9]{5,}" }, regexp.QuoteMeta)
+	pattern := replaceDangling(text, rel.aliases[rel.Columns[i].Name], func(uint64) string { return anyDangling }, regexp.QuoteMeta)
 	if pattern == nil {
 		return nil
 	}
