@@ -144,7 +144,7 @@ func TestPathsOfContainedFunctions(t *testing.T) {
 		p.Commit(fmt.Sprintf("INSERT INTO own.ta VALUES (%d, 'x')", id), fmt.Sprintf("INSERT INTO own.tb VALUES (%d, 'x')", id), "UPDATE own.ta SET v = v || 'y'")
 	}
 	p.Commit("INSERT INTO own.tc VALUES (0, 'x')")
-	p.A.Exec(`DROP TRIGGER "~mtm_settings" ON own.tc`)
+	p.A.Exec("UPDATE pg_trigger SET tgenabled = 'D' WHERE tgrelid = 'own.tc'::regclass; SELECT mtm.reload_table('own.tc'::regclass)")
 	refused := p.Prepare("INSERT INTO own.tc VALUES (1, 'x')")
 	require.Equal(t, "42883", p.Apply(refused).Code)
 	p.Finish(refused.GID, false)

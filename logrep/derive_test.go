@@ -127,6 +127,10 @@ func TestOnlyTablesThatDeriveHaveTheTrigger(t *testing.T) {
 	require.Len(t, p.A.Rows(watched), 1)
 	p.A.Exec(`CREATE OR REPLACE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE sql IMMUTABLE RETURN current_setting('app.' || 'day', true)::date`)
 	require.Len(t, p.A.Rows(watched+" AND position('app.day' IN tgargs) > 0"), 1)
+	for _, sql := range []string{`DROP TRIGGER "~mtm_settings" ON t`, `ALTER TRIGGER "~mtm_settings" ON t RENAME TO mine`} {
+		p.A.Exec(sql)
+		require.Equal(t, []string{"|~mtm_settings"}, p.A.Rows(watched), sql)
+	}
 	p.A.Exec("DROP INDEX days")
 	require.Empty(t, p.A.Rows(watched))
 }

@@ -160,6 +160,8 @@ BEGIN
     END IF;
     IF tg_event = 'ddl_command_start' THEN
         RETURN;
+    ELSIF tg_tag IN ('ALTER TRIGGER', 'DROP TRIGGER') THEN -- it may have been ours
+        PERFORM mtm.watch_settings(relation) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock';
     ELSIF tg_tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP INDEX') THEN
         PERFORM mtm.watch_settings(tgrelid) FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid)
         WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings')
@@ -186,7 +188,7 @@ CREATE OR REPLACE FUNCTION mtm.text_of(value anyelement) RETURNS text LANGUAGE p
 
 DROP EVENT TRIGGER IF EXISTS "!mtm_derive";
 CREATE EVENT TRIGGER "!mtm_derive" ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA', 'CREATE INDEX', 'ALTER INDEX', 'DROP INDEX',
-    'CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE') EXECUTE FUNCTION mtm.on_derive();
+    'CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'ALTER TRIGGER', 'DROP TRIGGER') EXECUTE FUNCTION mtm.on_derive();
 ALTER EVENT TRIGGER "!mtm_derive" ENABLE ALWAYS;
 DROP EVENT TRIGGER IF EXISTS "!mtm_derive_start";
 CREATE EVENT TRIGGER "!mtm_derive_start" ON ddl_command_start WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION mtm.on_derive();
