@@ -227,3 +227,11 @@ func TestValuesThatNameTemporaryObjects(t *testing.T) {
 		require.Equal(t, 3, p.Same("(SELECT n, a[3], relname FROM t LEFT JOIN pg_class ON oid = r)"))
 	})
 }
+
+func TestAnIndexOnAFunctionNewerThanTheSnapshotIsRefused(t *testing.T) {
+	p := newPair(t, "CREATE TABLE t (at timestamptz)")
+	old := p.A.Session()
+	require.NoError(t, old.Exec(t.Context(), "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").Close())
+	p.A.Exec(dayOf)
+	require.ErrorContains(t, old.Exec(t.Context(), "CREATE INDEX ON t (day_of(at))").Close(), "40001")
+}

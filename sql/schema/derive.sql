@@ -21,6 +21,8 @@ BEGIN
             WHERE indrelid = rel AND class >= 16384 AND c.oid = class) t (tree, owner);
     IF trees IS NULL AND coming IS NULL THEN
         RETURN NULL;
+    ELSIF EXISTS (SELECT FROM regexp_matches(trees, 'funcid ([1-9][0-9]*)', 'g') m WHERE NOT EXISTS (SELECT FROM pg_proc WHERE oid = m[1]::oid OFFSET 0)) THEN
+        RAISE EXCEPTION 'table % uses a function that was created after this transaction began', rel::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
     END IF;
     WITH RECURSIVE called (id, body) AS (
         SELECT 0::oid, concat(trees, ' ', coming) COLLATE "C"
