@@ -235,3 +235,9 @@ func TestAnIndexOnAFunctionNewerThanTheSnapshotIsRefused(t *testing.T) {
 	p.A.Exec(dayOf)
 	require.ErrorContains(t, old.Exec(t.Context(), "CREATE INDEX ON t (day_of(at))").Close(), "40001")
 }
+
+func TestTheWritersPathDoesNotChangeNamesInValues(t *testing.T) {
+	p := newPair(t, dayOf+"CREATE TABLE t (c regconfig, at timestamptz); CREATE INDEX ON t (day_of(at)); CREATE TEXT SEARCH CONFIGURATION english (COPY = simple)")
+	p.Commit("SET LOCAL search_path = public, pg_catalog", "INSERT INTO t VALUES ('pg_catalog.english'), ('english')")
+	require.Equal(t, 2, p.Same("t"))
+}

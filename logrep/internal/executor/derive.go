@@ -271,6 +271,9 @@ func (t *applyTxn) pathOf(rel *applyRel, w *writer) (string, pathRule, error) {
 	if len(schemas) == 0 {
 		return "", pathRule{}, nil
 	}
+	if rel.aliases != nil { // their values name PostgreSQL's own objects without a schema
+		schemas = slices.Insert(schemas, 0, "pg_catalog")
+	}
 	quoted := make([]string, len(schemas))
 	for i, name := range schemas {
 		quoted[i] = postgres.QuoteIdent(name)
