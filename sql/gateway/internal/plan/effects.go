@@ -95,7 +95,7 @@ func (s *State) factsOf(st *statement.Statement) graph.Facts {
 	switch {
 	case st == LargeCall.Statement:
 		return graph.Facts{}
-	case st.Kind == statement.Unknown:
+	case st.Kind == statement.Unknown && (st.Timing != statement.Prepared || !s.prepared.any): // else a Bind of what PREPARE has made
 		return graph.Facts{Direct: statement.Obscure}
 	case st.Has(statement.OwnSchema), st.Timing == statement.Stored && runsCode(st):
 		return graph.Facts{Fired: known.Of(st.Body).All() & lasting}

@@ -218,7 +218,7 @@ func unparsed(name string) *backend.Prepared {
 	if name == "" {
 		return noUnnamed
 	}
-	st := &statement.Statement{Kind: plan.Unread.Kind}
+	st := &statement.Statement{Kind: plan.Unread.Kind, Timing: statement.Prepared}
 	st.Query = &statement.Query{Uses: []string{statement.QueryName(name)}}
 	return &backend.Prepared{Statement: plan.Statement{Statement: st}}
 }
