@@ -120,6 +120,11 @@ var replayCases = []replayCase{
 		"CREATE TABLE t (v int); CREATE TABLE child (r float8 DEFAULT random()) INHERITS (t); INSERT INTO t VALUES (1); INSERT INTO child VALUES (2)",
 		"ALTER TABLE t ADD g int GENERATED ALWAYS AS (0) STORED, ALTER v TYPE bigint USING v + 10",
 	}, "SELECT sum(v) FROM t", "23"},
+	{"sent rows with generated values of another role's function", []string{
+		"CREATE ROLE #_r; GRANT USAGE ON SCHEMA # TO #_r; CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 + 1; END'",
+		"ALTER FUNCTION f OWNER TO #_r; CREATE TABLE t (id int PRIMARY KEY, g int GENERATED ALWAYS AS (f(id)) STORED)", "INSERT INTO t VALUES (1)",
+		"ALTER TABLE t ADD h int GENERATED ALWAYS AS (f(id)) STORED",
+	}, "SELECT t FROM t", "(1,2,2)"},
 	{"a serial column for rows that are there", []string{"CREATE TABLE t AS SELECT generate_series(1, 40) AS k", "ALTER TABLE t ADD v serial"},
 		"SELECT last_value >= (SELECT max(v) FROM t) FROM t_v_seq", "t"},
 	{"materialized views, also inside another statement", []string{

@@ -102,7 +102,7 @@ func (t *applyTxn) through(rel *applyRel, privileges string) *applyRel {
 	}
 	name := t.view("SELECT "+strings.Join(append(columns, "ctid"), ", ")+" FROM ONLY "+rel.name, rel.as, rel)
 	v := t.viewRels[rel]
-	if v == nil || v.name != name || v.derives != rel.derives {
+	if v == nil || v.name != name || v.derives != rel.derives || len(v.Columns) != len(rel.Columns) { // sent rows add the generated columns
 		v = newApplyRel(rel.Relation, rel.quirk)
 		v.name, v.equal, v.identity, v.derives = name, rel.equal, rel.identity, rel.derives
 		t.viewRels[rel] = v
