@@ -121,7 +121,7 @@ func dependents(ctx context.Context, conn *pgx.Conn) (names []string, err error)
 		SELECT ARRAY(SELECT mtm.user_objects()
 			UNION SELECT pg_describe_object(d.classid, d.objid, d.objsubid)
 			FROM members m JOIN pg_depend d ON (d.refclassid, d.refobjid) = (m.classid, m.objid), pg_identify_object(d.classid, d.objid, 0) o
-			WHERE d.deptype = 'n' AND o.identity !~ '(^| on | for )mtm[.]'
+			WHERE d.deptype = 'n' AND o.identity !~ '(^|^for | on | for )mtm[.]'
 				AND (d.classid, d.objid) NOT IN (SELECT tableoid, oid FROM pg_event_trigger WHERE evtname ~ '^[!~]mtm_'
 					UNION ALL SELECT tableoid, oid FROM pg_trigger WHERE tgfoid IN ('mtm.watch'::regproc, 'mtm.truncated'::regproc, to_regproc('mtm.tell_settings')))
 			ORDER BY 1 LIMIT $1)`, listLimit).Scan(&names)
