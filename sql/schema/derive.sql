@@ -85,7 +85,8 @@ DECLARE
     rel CONSTANT oid := (SELECT typrelid FROM pg_type WHERE oid = pg_typeof(r));
 BEGIN
     SELECT convert_from(rtrim(tgargs, decode('00', 'hex')), getdatabaseencoding()) INTO names FROM pg_trigger WHERE tgrelid = rel AND tgname = '!mtm_made' AND tgfoid = 'mtm.tell_settings'::regproc;
-    IF NOT FOUND THEN
+    IF NOT FOUND OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 's' AND xmax <> '0' -- the function ignores the snapshot
+        AND attname IS DISTINCT FROM (pg_identify_object_as_address('pg_class'::regclass, rel, attnum)).object_names[3]) THEN
         RAISE EXCEPTION 'an index or a generated column of table % was changed concurrently', pg_typeof(r) USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
     ELSIF is_new OR pg_get_replica_identity_index(rel) IS NULL THEN
         EXECUTE (SELECT format('SELECT to_json($2 || ARRAY[%s]::text[])', string_agg(format('%L, mtm.text_of(($1).%1$I%s) COLLATE "C"', attname, CASE atttypid WHEN 'xml'::regtype THEN '::text' END), ', '))

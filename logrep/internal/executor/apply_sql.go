@@ -86,7 +86,7 @@ type rowChange struct {
 	values int      // how many of params are new values; the others find the row
 	find   [][]byte // see findIn
 
-	twin string // ORDER BY among rows that differ only in generated values: see preferTwin
+	twin string // chooses among rows that differ only in generated values: see preferTwin
 	sole bool   // it must not choose among rows: see linksAliases
 
 	byContent    bool // the payload has the whole old row
@@ -316,7 +316,13 @@ func (c *rowChange) whereSQL(n int) string {
 		return where
 	}
 	// The statement takes the stronger lock by itself if it deletes the row or changes a key, as it did at the origin.
-	return "ctid" + equalOp + "(SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + c.twin + " LIMIT 1 FOR NO KEY UPDATE)"
+	first := func(also string) string {
+		return "(SELECT ctid FROM ONLY " + c.rel.name + " WHERE " + where + also + " LIMIT 1 FOR NO KEY UPDATE)"
+	}
+	if c.twin != "" {
+		return "ctid" + equalOp + "COALESCE(" + first(c.twin) + ", " + first("") + ")"
+	}
+	return "ctid" + equalOp + first("")
 }
 
 // conditions is what the row must fulfil. byContent: several rows may.

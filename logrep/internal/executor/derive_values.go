@@ -163,7 +163,7 @@ func (c *rowChange) preferTwin(gone generated) {
 	var terms []string
 	for _, name := range slices.Sorted(maps.Keys(c.rel.facts.Stored)) {
 		c.params = append(c.params, jsonText(gone[name]))
-		terms = append(terms, fmt.Sprintf(`ARRAY[mtm.text_of(%s) COLLATE pg_catalog."C"]%sARRAY[$%d::pg_catalog.text] DESC`, postgres.QuoteIdent(name), equalOp, len(c.params)))
+		terms = append(terms, fmt.Sprintf(`ARRAY[mtm.text_of(%s) COLLATE pg_catalog."C"]%sARRAY[$%d::pg_catalog.text]`, postgres.QuoteIdent(name), equalOp, len(c.params)))
 	}
-	c.twin = " ORDER BY " + strings.Join(terms, ", ")
+	c.twin = " AND " + strings.Join(terms, " AND ")
 }
