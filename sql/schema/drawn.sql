@@ -320,8 +320,9 @@ BEGIN
         -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
         -- which one of the two wins.
         IF m.stepped OR NOT mtm.await_sequence(seq) THEN
-            RAISE EXCEPTION 'a transaction of another node is using sequence %', seq USING ERRCODE = 'serialization_failure',
-                DETAIL = 'Both may have got the same value.', HINT = 'Retry the transaction. If its code calls setval, call mtm.setval instead.';
+            RAISE EXCEPTION 'a transaction of another node is using sequence %', seq || CASE WHEN m.stepped
+                THEN ', or a row has the value already: in code, call mtm.setval instead of setval' ELSE '' END USING ERRCODE = 'serialization_failure',
+                DETAIL = 'Both may have got the same value.', HINT = 'The transaction might succeed if retried.';
         END IF;
     END IF;
     IF (here OR shared) AND s.seqcache > 1 AND NOT mtm.lock_sequence(seq) AND shared IS NOT NULL THEN -- that voids what sessions have cached
