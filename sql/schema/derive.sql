@@ -131,7 +131,7 @@ BEGIN
             FULL JOIN (SELECT * FROM pg_trigger WHERE tgrelid = rel AND tgfoid = 'mtm.tell_settings'::regproc) have USING (tgname)
         WHERE (tgtype = type AND tgargs = args AND tgenabled = 'A') IS NOT TRUE
     LOOP
-        PERFORM FROM pg_class WHERE oid = rel FOR NO KEY UPDATE; -- one maker at a time
+        UPDATE pg_class SET relhastriggers = true WHERE oid = rel; -- one maker at a time
         DELETE FROM pg_trigger WHERE tgrelid = rel AND tgname = t.tgname AND tgfoid = 'mtm.tell_settings'::regproc RETURNING oid INTO id;
         DELETE FROM pg_depend WHERE classid = 'pg_trigger'::regclass AND objid = id;
         IF t.type IS NOT NULL THEN

@@ -63,7 +63,7 @@ BEGIN
         ORDER BY 1
     LOOP
         PERFORM FROM mtm.blocks WHERE seqid = seq FOR UPDATE; -- an allocation moves the bounds
-        PERFORM FROM pg_sequence WHERE seqrelid = seq FOR UPDATE;
+        UPDATE pg_sequence SET seqcache = seqcache WHERE seqrelid = seq; -- not FOR UPDATE: with a savepoint, the WAL could show a later update as a deletion
         CONTINUE WHEN NOT FOUND;
         SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
         IF s.mode = 'block' AND words LIKE '% restart %' IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
