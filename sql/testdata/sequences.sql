@@ -16,7 +16,7 @@ CREATE SEQUENCE down INCREMENT BY -2 START WITH -10;
 SELECT nextval('down') <= -10;
 SELECT nextval('down') < lag FROM (SELECT currval('down') AS lag) x;
 ALTER SEQUENCE s INCREMENT BY 7 RESTART WITH 1000;
-SELECT nextval('s') BETWEEN 1000 AND 1200;
+SELECT v BETWEEN 1000 AND 1200 FROM nextval('s') v;
 ALTER SEQUENCE s RESTART;
 SELECT nextval('s') < 200;
 SET client_min_messages = error; -- a cluster warns that it is too small to share

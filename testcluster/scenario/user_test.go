@@ -59,7 +59,7 @@ func prepareAs(t testing.TB, n *testcluster.Node, name, sql string) {
 
 // holds lists what users have prepared, as a client of n sees it.
 func holds(t testing.TB, n *testcluster.Node) string {
-	return one[string](t, n.Connect(), "SELECT coalesce(string_agg(gid || ' ' || owner || ' ' || prepared, ', ' ORDER BY gid), '') FROM pg_prepared_xacts")
+	return one[string](t, n.Connect(), "SELECT coalesce(string_agg(gid || ' ' || owner || ' ' || to_char(prepared, 'YYYY-MM-DD HH24:MI:SS.US'), ', ' ORDER BY gid), '') FROM pg_prepared_xacts")
 }
 
 func stateOf(t testing.TB, db *pgx.Conn, sql string) string {
