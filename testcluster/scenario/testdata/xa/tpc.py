@@ -6,7 +6,7 @@ one, two = sys.argv[1:3]
 
 def run(module):
     name = module.__name__
-    a, b = module.connect(one), module.connect(two)
+    a, b = module.connect(one), module.connect(two, options="-c DateStyle=ISO")  # psycopg 3 reads no other
     for i, end in enumerate(["commit", "rollback"]):
         x = a.xid(42, "gtrid %s" % name, "bqual-%d" % i)
         a.tpc_begin(x)
