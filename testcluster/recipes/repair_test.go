@@ -260,7 +260,7 @@ func TestCoreRepairBetweenMajorVersions(t *testing.T) {
 	c.ExcuseIncidents("committed directly in PostgreSQL")
 	m := openShell(t, c)
 	damageEveryKind(t, c)
-	require.Len(t, repairJSON(m, "--yes", 0).Repairs, 12)
+	require.Len(t, repairJSON(m, "--yes", 0).Repairs, 13)
 	bypass(t, c.Node(1), "DELETE FROM orders WHERE id = 1; UPDATE lines SET n = 0")
 	require.Len(t, repairJSON(m, "--yes --repair-from 2", 0).Repairs, 2)
 }
