@@ -65,7 +65,7 @@ func run(ctx context.Context, args []string) error {
 	scale := fs.Int("scale", 10, "pgbench's scale: 100,000 accounts each")
 	out := fs.String("o", "", "write the report to this file too")
 	check := fs.Bool("check", false, "exit 1 if a required value is missed, or the nodes differ")
-	against := fs.String("against", "", "hash of a commit whose mtmd takes turns with this tree's, in pgbench and tpcb (default for tpcb: release 0.1.0)")
+	against := fs.String("against", "", "hash of a commit whose mtmd takes turns with this tree's, in pgbench, tpcb, cost, owner and release (default: a release, by subject)")
 	var settings, mtmdSet list
 	fs.Var(&settings, "set", "key=value for every PostgreSQL; repeated")
 	fs.Var(&mtmdSet, "mtmd-set", "key=value for mtmd; repeated")

@@ -1,14 +1,8 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"path/filepath"
-
-	"mtm/testcluster"
-	"mtm/testcluster/devcluster"
 )
 
 // superuserApplies is the commit of release 0.2.0, which applies a table without users' code as a superuser.
@@ -22,30 +16,13 @@ func ownerPrograms(choices) error {
 }
 
 // owner compares sysbench on an ordinary role's table with the same under an earlier mtmd. Both clusters are new.
-func (l *lab) owner(ctx context.Context) (goals []goal, err error) {
-	earlier := cmp.Or(l.against, superuserApplies)
-	titles, daemons := []string{"mtm"}, []string{l.mtmd}
-	if !l.alone {
-		l.progress("building " + earlier)
-		dir, err := testcluster.BuildRelease(ctx, earlier)
-		if err != nil {
-			return nil, err
-		}
-		titles, daemons = append(titles, earlier), append(daemons, filepath.Join(dir, "mtmd"))
-	}
-	var clusters []*system
-	defer func() {
-		for _, s := range clusters {
-			err = errors.Join(err, s.stop(ctx))
-		}
-	}()
+func (l *lab) owner(ctx context.Context) ([]goal, error) {
+	return l.besideEarlier(ctx, superuserApplies, func(clusters []*system) ([]goal, error) { return l.compareOwners(ctx, clusters) })
+}
+
+func (l *lab) compareOwners(ctx context.Context, clusters []*system) ([]goal, error) {
 	var systems []sysbenchSystem
-	for i, mtmd := range daemons {
-		s, err := l.start(ctx, titles[i], devcluster.Options{Nodes: 3, NoProxy: true, Mtmd: mtmd})
-		if err != nil {
-			return nil, err
-		}
-		clusters = append(clusters, s)
+	for _, s := range clusters {
 		if _, err := s.ordinaryRole(ctx); err != nil {
 			return nil, err
 		}

@@ -42,6 +42,7 @@ var subjects = []subject{
 	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true},
 	{name: "cost", measure: (*lab).cost, programs: ownerPrograms, ownClusters: true},
 	{name: "owner", measure: (*lab).owner, programs: ownerPrograms, ownClusters: true},
+	{name: "release", measure: (*lab).release, ownClusters: true},
 	{name: "databases", measure: (*lab).databases, programs: ownerPrograms},
 	{name: "growth", measure: (*lab).growth, ownClusters: true},
 }

@@ -1,17 +1,14 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strconv"
 
 	"golang.org/x/sync/errgroup"
 
 	"mtm/testcluster"
-	"mtm/testcluster/devcluster"
 )
 
 // lastRelease is the commit of release 0.1.0, with which TPC-B is compared unless -against names another.
@@ -20,29 +17,12 @@ const lastRelease = "a5c4038"
 var tpcbTarget = target{direction: atLeast, required: 1}
 
 // tpcb compares conflicting transactions on three nodes with the same under an earlier mtmd. Both clusters are new.
-func (l *lab) tpcb(ctx context.Context) (goals []goal, err error) {
-	earlier := cmp.Or(l.against, lastRelease)
-	titles, daemons := []string{"mtm"}, []string{l.mtmd}
-	if !l.alone {
-		l.progress("building " + earlier)
-		dir, err := testcluster.BuildRelease(ctx, earlier)
-		if err != nil {
-			return nil, err
-		}
-		titles, daemons = append(titles, cmp.Or(l.against, "release 0.1.0")), append(daemons, filepath.Join(dir, "mtmd"))
-	}
-	var systems []*system
-	defer func() {
-		for _, s := range systems {
-			err = errors.Join(err, s.stop(ctx))
-		}
-	}()
-	for i, mtmd := range daemons {
-		s, err := l.start(ctx, titles[i], devcluster.Options{Nodes: 3, NoProxy: true, Mtmd: mtmd})
-		if err != nil {
-			return nil, err
-		}
-		systems = append(systems, s)
+func (l *lab) tpcb(ctx context.Context) ([]goal, error) {
+	return l.besideEarlier(ctx, lastRelease, func(systems []*system) ([]goal, error) { return l.compareTPCB(ctx, systems) })
+}
+
+func (l *lab) compareTPCB(ctx context.Context, systems []*system) (goals []goal, _ error) {
+	for _, s := range systems {
 		l.progress(fmt.Sprintf("filling %s, scale %d", s.title, l.scale))
 		if err := l.fillTPCB(ctx, s); err != nil {
 			return nil, err
@@ -65,7 +45,7 @@ func (l *lab) tpcb(ctx context.Context) (goals []goal, err error) {
 			table += fmt.Sprintf("| %d | %s | %s | %.2f | %s |\n", clients, s.title, seriesOf(turns[i], rateOf), retries, cpuCells(turns[i]))
 		}
 		if !l.alone {
-			goals = append(goals, ratioGoal("TPC-B on three nodes, "+clientsText(clients), tpcbTarget, "tps", seriesOf(turns[0], rateOf), titles[1], seriesOf(turns[1], rateOf)))
+			goals = append(goals, ratioGoal("TPC-B on three nodes, "+clientsText(clients), tpcbTarget, "tps", seriesOf(turns[0], rateOf), systems[1].title, seriesOf(turns[1], rateOf)))
 		}
 	}
 	l.print(table)
