@@ -100,30 +100,6 @@ BEGIN
     PERFORM mtm.mark(CASE tg_event WHEN 'ddl_command_end' THEN mtm.closing_word() || ' leave' ELSE 'leave' END);
 END $$;
 
--- mtm.announce begins a statement of the gateway with this. Nothing is kept of what a client may have set. temporary: the gateway has
--- found its target to be so.
-CREATE OR REPLACE FUNCTION mtm.on_ddl_begin(temporary boolean) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    state mtm.ddl_state;
-BEGIN
-    PERFORM mtm.mark('reset command');
-    state.announcer := 'gateway';
-    state.depth := 0;
-    state.scope := CASE WHEN temporary THEN 'temporary' END;
-    PERFORM mtm.set_state(state);
-END $$;
-
--- ... and ends it with this. The statement may be one without event triggers.
-CREATE OR REPLACE FUNCTION mtm.on_ddl_end() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    word CONSTANT text := mtm.closing_word();
-BEGIN
-    PERFORM mtm.mark('enter'), mtm.protect_without_events(), mtm.check_shared_text(), mtm.close_ddl();
-    PERFORM mtm.mark(word || CASE word WHEN 'local' THEN '' ELSE ' send' END || ' leave');
-END $$;
-
 -- Marks the new rows that are this node's own, in catalogs where only their content tells: no other session can read them yet.
 CREATE OR REPLACE FUNCTION mtm.mark_own_rows() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

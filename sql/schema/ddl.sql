@@ -31,15 +31,13 @@ BEGIN
     IF FOUND AND mtm.is_empty('mtm.full_identity') THEN
         RETURN;
     END IF;
-    RETURN QUERY WITH RECURSIVE family(member) AS (
-        VALUES (rel) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i
-    ), t AS (
+    RETURN QUERY WITH t AS (
         SELECT c.oid, c.relreplident AS ident,
             EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND x.indisvalid AND x.indimmediate
                 AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary AND NOT mtm.holds_alias(c.oid) END
                 -- before 18 generated columns are not decoded, and where rows are applied they are not written
                 AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '' AND a.attnum = ANY (x.indkey))) AS has_key
-        FROM family f, LATERAL (SELECT * FROM pg_class WHERE oid = f.member OFFSET 0) c
+        FROM unnest(mtm.family(ARRAY[rel])) member, LATERAL (SELECT * FROM pg_class WHERE oid = member OFFSET 0) c
         WHERE c.relkind = 'r' AND c.relpersistence = 'p'
     )
     SELECT t.oid, w.action
@@ -115,8 +113,7 @@ BEGIN
         PERFORM mtm.must_send();
     END IF;
     IF permanent OR state.scope IS DISTINCT FROM 'permanent' THEN
-        state.scope := CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END;
-        PERFORM mtm.set_state(state);
+        PERFORM mtm.change_state(jsonb_build_object('scope', CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END));
     END IF;
 END $$;
 
@@ -137,17 +134,14 @@ END $$;
 -- Notes the functions and types that name a temporary object, before a command that may drop them together with that knowledge.
 CREATE OR REPLACE FUNCTION mtm.note_local_functions() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
-DECLARE
-    state mtm.ddl_state := mtm.state();
 BEGIN
-    state.local_functions := ARRAY(WITH RECURSIVE temporary (class, object) AS (
+    PERFORM mtm.change_state(jsonb_build_object('local_functions', ARRAY(WITH RECURSIVE temporary (class, object) AS (
             SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()
             UNION SELECT d.classid, d.objid FROM temporary t, LATERAL (SELECT * FROM pg_depend WHERE refclassid = t.class AND refobjid = t.object OFFSET 0) d
             WHERE d.classid = 'pg_type'::regclass AND d.deptype = 'i')
         SELECT unnest(d.objid || ARRAY(SELECT typarray FROM pg_type WHERE oid = d.objid AND tableoid = d.classid))
         FROM temporary t, LATERAL (SELECT * FROM pg_depend WHERE refclassid = t.class AND refobjid = t.object OFFSET 0) d
-        WHERE t.class IN ('pg_type'::regclass, 'pg_class'::regclass) AND d.classid IN ('pg_proc'::regclass, 'pg_type'::regclass) AND d.deptype <> 'i');
-    PERFORM mtm.set_state(state);
+        WHERE t.class IN ('pg_type'::regclass, 'pg_class'::regclass) AND d.classid IN ('pg_proc'::regclass, 'pg_type'::regclass) AND d.deptype <> 'i')));
 END $$;
 
 -- Whether an object is as short-lived as a temporary one: it is one, it belongs to one (a policy, rule or trigger has no schema of its
@@ -215,14 +209,11 @@ END $$;
 -- statement, and with which search_path, is found out as him, by who_ddl, which fires just before.
 -- Nothing in it is looked up in search_path: that is the client's, and nested_ddl believes what it says.
 CREATE OR REPLACE FUNCTION mtm.who_ddl() RETURNS event_trigger LANGUAGE plpgsql AS $$
-DECLARE
-    state mtm.ddl_state := mtm.state();
 BEGIN
-    IF state.announcer IS NOT NULL THEN
-        RETURN; -- as nested_ddl does
+    IF (mtm.state()).announcer IS NULL THEN -- else nested_ddl announces nothing
+        PERFORM mtm.change_state(pg_catalog.jsonb_build_object('client',
+            pg_catalog.jsonb_build_object('role', current_user, 'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())));
     END IF;
-    state.client := pg_catalog.jsonb_build_object('role', current_user, 'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings());
-    PERFORM mtm.set_state(state);
 END $$;
 
 -- lock_many waits for all who make objects, and keeps others who want to waiting for a moment only: a transaction that a user has prepared holds its lock for as
@@ -257,15 +248,12 @@ DECLARE
     malformed regtype;
     n bigint;
     nth int;
-    state mtm.ddl_state := mtm.state();
-    client CONSTANT jsonb := state.client;
+    state CONSTANT mtm.ddl_state := mtm.state();
 BEGIN
     IF mtm.is_light() THEN
         LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE; -- as below
         RETURN;
     END IF;
-    state.client := NULL; -- REINDEX has no marks, and must leave the state as it was
-    PERFORM mtm.set_state(state);
     -- What comes to many objects, or to all that come after, and what makes objects, must be in one order on all nodes. Both lock pg_default_acl, as
     -- who applies them does (logrep). Nobody who reads it waits.
     IF state.announcer IS NOT NULL THEN -- told, or part of what was
@@ -276,11 +264,10 @@ BEGIN
         IF state.preceded THEN
             PERFORM mtm.say('mtm.ddlrun', ''), set_config('mtm.ddl_writes', mtm.write_counts()::text, true);
         END IF;
-        state.depth := state.depth + 1;
-        state.preceded := NULL;
-        PERFORM mtm.set_state(state);
+        PERFORM mtm.change_state(jsonb_build_object('depth', state.depth + 1, 'preceded', NULL));
         RETURN;
     END IF;
+    PERFORM mtm.change_state('{"client": null}'); -- REINDEX has no marks, and must leave the state as it was
     IF current_setting('mtm.gateway', true) IS DISTINCT FROM 'on'
         OR tg_tag = ANY ('{CREATE SUBSCRIPTION,ALTER SUBSCRIPTION,DROP SUBSCRIPTION,REINDEX}'::text[]) THEN
         RETURN; -- the last are this node's own
@@ -315,13 +302,9 @@ BEGIN
         RAISE EXCEPTION '% cannot be replicated from this context', tg_tag USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The text of the statement could not be determined.', HINT = 'Use a PL/pgSQL function, or run the statement by itself.';
     END IF;
-    state := mtm.state();
-    state.announcer := 'nested';
-    state.depth := 1;
-    state.scope := NULL;
-    PERFORM mtm.set_state(state);
+    PERFORM mtm.change_state('{"announcer": "nested", "depth": 1, "scope": null}');
     PERFORM mtm.say('mtm.ddl', mtm.begin_ddl(jsonb_build_object('v', 1, 'text', sent, 'session_user', session_user, 'counts_all', nth IS NOT NULL,
-        'nth', coalesce(nth, mtm.count_ddl(sent, stack)), 'clauses', mtm.assumed_clauses(tg_tag, sent)) || client));
+        'nth', coalesce(nth, mtm.count_ddl(sent, stack)), 'clauses', mtm.assumed_clauses(tg_tag, sent)) || state.client));
     LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE;
 END $$;
 
@@ -359,9 +342,6 @@ BEGIN
         AND strpos((SELECT event), evtevent) > 0); -- the subquery: one plan for all events
 END $$;
 
--- A value of pg_node_tree, for who applies rows: they come from a table of that type. Nobody else may: PostgreSQL trusts what is in one.
-CREATE OR REPLACE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin';
-
 -- Says that the statement whose text was sent has been done.
 CREATE OR REPLACE FUNCTION mtm.end_ddl() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -369,7 +349,7 @@ DECLARE
     state CONSTANT mtm.ddl_state := mtm.state();
 BEGIN
     PERFORM mtm.protect_without_events() WHERE state.announcer = 'nested';
-    PERFORM mtm.close_ddl();
+    PERFORM mtm.report_ddl(), mtm.change_state('{"tag": null, "announcer": null}');
     PERFORM mtm.say('mtm.ddlend', coalesce(state.scope, ''));
     IF coalesce(state.scope, 'permanent') = 'permanent' THEN
         PERFORM mtm.must_send();
@@ -383,8 +363,7 @@ DECLARE
     state mtm.ddl_state := mtm.state();
 BEGIN
     IF state.announcer = 'gateway' AND state.depth = 0 AND mtm.others_fire('ddl_command_start') THEN
-        state.preceded := true;
-        PERFORM mtm.set_state(state), mtm.say('mtm.ddlbefore', '');
+        PERFORM mtm.change_state('{"preceded": true}'), mtm.say('mtm.ddlbefore', '');
     END IF;
 END $$;
 
@@ -426,9 +405,7 @@ BEGIN
         AND (tg_tag ~ '^DROP ' OR state.scope = 'permanent')
         AND mtm.others_fire(CASE WHEN tg_tag ~ '^DROP ' THEN 'sql_drop,ddl_command_end' ELSE 'sql_drop' END) THEN
         IF tg_tag !~ '^DROP ' THEN -- what else it did is not known yet: on_ddl sends the values, and nothing is compared
-            state.tag := NULL;
-            state.unreported := true;
-            PERFORM mtm.set_state(state);
+            PERFORM mtm.change_state('{"tag": null, "unreported": true}');
         END IF;
         PERFORM mtm.end_ddl();
     END IF;
@@ -449,18 +426,15 @@ BEGIN
     END IF;
     state := mtm.state();
     IF large OR state.scope IS NULL AND tag ~ '^(CREATE|DROP) ' AND tag <> 'DROP OWNED' THEN
-        state.scope := 'nothing';
-        PERFORM mtm.set_state(state);
+        PERFORM mtm.change_state('{"scope": "nothing"}');
     END IF;
     IF state.announcer IS NULL AND state.unreported AND tag = 'ALTER TABLE' THEN
-        state.unreported := NULL;
-        PERFORM mtm.set_state(state);
+        PERFORM mtm.change_state('{"unreported": null, "recomputed": null}');
         PERFORM mtm.refuse_oid_dependent(jsonb_agg(jsonb_build_object('class', classid, 'object', objid)), 0), mtm.send_missing() FROM pg_event_trigger_ddl_commands();
-        PERFORM mtm.send_rows(rel) FROM unnest(mtm.replicated(mtm.filled_tables())) rel;
+        PERFORM mtm.send_rows(rel) FROM unnest(mtm.replicated(state.recomputed)) rel;
     ELSIF state.announcer IS NOT NULL AND current_setting('session_replication_role') <> 'replica' THEN -- else nested_ddl has not counted it
-        state.depth := state.depth - 1;
-        PERFORM mtm.set_state(state);
-        IF state.depth = 0 AND (state.announcer = 'nested' OR mtm.others_fire('ddl_command_end')) THEN
+        PERFORM mtm.change_state(jsonb_build_object('depth', state.depth - 1));
+        IF state.depth = 1 AND (state.announcer = 'nested' OR mtm.others_fire('ddl_command_end')) THEN
             PERFORM mtm.end_ddl();
         END IF;
     END IF;
@@ -501,4 +475,4 @@ BEGIN
     END IF;
 END $$;
 
-SELECT mtm.set_identities(); -- an older release had other rules
+SELECT mtm.set_identities(); -- also at an upgrade: an older release had other rules

@@ -2,6 +2,9 @@
 -- where they may has a hidden trigger, which tells the other nodes the settings under which each row is written (executor/derive.go).
 -- Generated values may depend on anything else too, so two more triggers tell the values themselves (executor/derive_values.go).
 
+-- A value of pg_node_tree, for who applies rows: they come from a table of that type. Nobody else may: PostgreSQL trusts what is in one.
+CREATE OR REPLACE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin';
+
 -- The settings on which what a relation derives may depend; NULL: none. coming is the text of an index that it is about to get.
 -- PostgreSQL lists no application's settings, so all that stands between quotes in the functions that may be called counts as one.
 CREATE OR REPLACE FUNCTION mtm.derived_with(rel oid, coming text DEFAULT NULL) RETURNS text[]
@@ -153,7 +156,7 @@ DECLARE
     id oid;
 BEGIN
     GET DIAGNOSTICS sent = PG_CONTEXT;
-    IF tg_tag = 'ALTER TABLE' AND concat(current_query(), sent) ~* 'trigger.*all' AND to_regproc('mtm.words') IS NOT NULL THEN -- not while this schema is made
+    IF tg_tag = 'ALTER TABLE' AND concat(current_query(), sent) ~* 'trigger.*all' THEN
         sent := mtm.words(concat(current_query(), ' ', sent));
         FOR id IN SELECT t.oid FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid) JOIN pg_class c ON c.oid = tgrelid
             WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings') AND (NOT tgisinternal OR mtm.is_among(relname, sent))
@@ -177,9 +180,8 @@ BEGIN
         WHERE relhastriggers AND tg_tag = 'ALTER TABLE' OR relhassubclass OR relispartition OR tg_tag = 'ALTER INDEX'
             OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = objid AND attnum > 0 AND attgenerated <> '' OFFSET 0)
             OR EXISTS (SELECT FROM pg_index WHERE (indrelid = objid OR indexrelid = objid) AND (coalesce(indexprs, indpred) IS NOT NULL OR 16384 <= ANY (indclass)) OFFSET 0)) THEN
-        PERFORM mtm.watch_settings(rel) FROM (WITH RECURSIVE family (rel) AS (
-            SELECT coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = objid), objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass
-            UNION SELECT inhrelid FROM family, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = rel OFFSET 0) i) TABLE family) f;
+        PERFORM mtm.watch_settings(rel) FROM unnest(mtm.family(ARRAY(SELECT coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = objid), objid)
+            FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass))) rel;
     END IF;
 END $$;
 
@@ -188,12 +190,4 @@ CREATE OR REPLACE FUNCTION mtm.text_of(value anyelement) RETURNS text LANGUAGE p
     SET search_path = '' SET DateStyle = 'ISO, MDY' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET bytea_output = 'hex'
     SET extra_float_digits = 3 SET lc_monetary = 'C' SET quote_all_identifiers = off AS 'BEGIN RETURN concat(value); END';
 
-
-DROP EVENT TRIGGER IF EXISTS "!mtm_derive";
-CREATE EVENT TRIGGER "!mtm_derive" ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA', 'CREATE INDEX', 'ALTER INDEX', 'DROP INDEX',
-    'CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'ALTER TRIGGER', 'DROP TRIGGER') EXECUTE FUNCTION mtm.on_derive();
-ALTER EVENT TRIGGER "!mtm_derive" ENABLE ALWAYS;
-DROP EVENT TRIGGER IF EXISTS "!mtm_derive_start";
-CREATE EVENT TRIGGER "!mtm_derive_start" ON ddl_command_start WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION mtm.on_derive();
-ALTER EVENT TRIGGER "!mtm_derive_start" ENABLE ALWAYS;
 SELECT count(mtm.watch_settings(oid)) FROM pg_class WHERE oid >= 16384 AND relkind = 'r';

@@ -9,7 +9,6 @@ CREATE UNLOGGED TABLE IF NOT EXISTS mtm.event_state (
     message text NOT NULL
 );
 REVOKE ALL ON mtm.event_state FROM public;
-ALTER TABLE mtm.event_state ENABLE ROW LEVEL SECURITY; -- as in tables.sql
 
 CREATE OR REPLACE FUNCTION mtm.list_events(OUT seq int8, OUT event_time timestamptz, OUT node int, OUT kind text, OUT severity text,
     OUT message text) RETURNS SETOF record

@@ -3,17 +3,17 @@
 DO $$
 DECLARE
     for_all CONSTANT name[] := '{
-        advisory_acquire, advisory_local, advisory_queue, advisory_released, allow_streaming, announce, announce_prepared, block_sizes, check_commit,
+        advisory_acquire, advisory_local, advisory_queue, advisory_released, allow_streaming, announce, announce_prepared, block_sizes, change_state, check_commit,
         check_xid, command_id, common_catalogs, concurrent_table, daemon, ddl_search_path, ddl_settings, default_sequence_mode, doubts, drawn,
         finish_prepared, fire_deferred, given, guard, index_settings, is_block, is_hidden_index, is_noted, is_own, keep_guard, large_object_writer, last_gid,
-        lift_bounds, list_events, list_locks, list_sessions, make_table_local, may_name, names_after, next_rows, nodes, note_roles, note_set_back,
+        lift_bounds, list_events, list_locks, list_sessions, make_table_local, names_after, next_rows, nodes, note_roles, note_set_back,
         object_key, outcome, own_objects, own_value, planner_statistics, prepare_audit, publish_index, range_end, read_locks, recovery, refuse_change,
-        reserve_numbers, schema_members, send_large_objects, sequence_mode, set_state, setval, setval_done, setval_target, spaced, sparse_catalogs,
+        reserve_numbers, schema_members, send_large_objects, sequence_mode, setval, setval_done, setval_target, sparse_catalogs,
         state, status, swap_guard, tell_roles, tell_row, text_of, try_locks, user_objects, user_settings, works_for_mtm}';
 BEGIN
     EXECUTE (SELECT format('REVOKE ALL ON ROUTINE %s FROM public', string_agg(p.oid::regprocedure::text, ', '))
         FROM mtm.schema_members() m JOIN pg_proc p ON (p.tableoid, p.oid) = (m.classid, m.objid)
         WHERE m.key IN (SELECT unnest(mtm.own_objects())) AND p.proname <> ALL (for_all) AND NOT starts_with(p.proname, 'pg_'));
 END $$;
-GRANT EXECUTE ON FUNCTION mtm.is_own, mtm.state, mtm.set_state TO public; -- older releases did not; they do no more than pg_xact_status, SHOW and SET
+GRANT EXECUTE ON FUNCTION mtm.is_own, mtm.state, mtm.change_state TO public; -- older releases did not; they do no more than pg_xact_status, SHOW and SET
 GRANT EXECUTE ON FUNCTION mtm.add_node(text), mtm.drop_node(int), mtm.init_cluster(text, text[]), mtm.alter_sequences() TO mtm_admin;

@@ -253,8 +253,7 @@ BEGIN
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, (mtm.state()).since, tag),
         'runs_code', tag = 'CREATE INDEX', 'index', change,
         'instead', CASE WHEN stale THEN mtm.index_statements(ready) END)::text);
-    PERFORM mtm.note_tag(NULL);
-    PERFORM mtm.mark('leave');
+    PERFORM mtm.change_state('{"tag": null}'), mtm.mark('leave');
     RETURN true;
 END $$;
 
@@ -285,7 +284,6 @@ BEGIN
     UPDATE pg_index SET indisvalid = false, indisready = false WHERE indexrelid = index AND (indisvalid OR indisready);
     RETURN true;
 END $$;
-
 
 -- For DETACH PARTITION CONCURRENTLY: runs LOCK TABLE commands with the caller's rights, and reports whether each got its lock in time.
 -- If not, none is kept.

@@ -6,4 +6,3 @@ CREATE TABLE IF NOT EXISTS mtm.journal (
     record bigint NOT NULL
 );
 REVOKE ALL ON mtm.journal FROM public;
-ALTER TABLE mtm.journal ENABLE ROW LEVEL SECURITY; -- as in tables.sql

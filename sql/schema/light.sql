@@ -20,18 +20,13 @@ END $$;
 -- For mtm.announce: begins one, unless something else may run in it, or it may be about a temporary table.
 CREATE OR REPLACE FUNCTION mtm.begin_light() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    state mtm.ddl_state;
     done text;
 BEGIN
     IF pg_my_temp_schema() <> 0 OR mtm.others_fire('ddl_command_start,ddl_command_end') THEN
         RETURN false;
     END IF;
-    state.announcer := 'gateway';
-    state.depth := 1;
-    state.scope := 'permanent';
-    state.words := 'light';
     done := mtm.forget_state();
-    done := mtm.set_state(state);
+    done := mtm.change_state('{"announcer": "gateway", "depth": 1, "scope": "permanent", "words": "light"}');
     done := mtm.mark('reset command leave');
     RETURN true;
 END $$;

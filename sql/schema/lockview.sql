@@ -5,7 +5,6 @@ CREATE UNLOGGED TABLE IF NOT EXISTS mtm.lock_state (
     locks json NOT NULL -- an array of package schema's Lock
 );
 REVOKE ALL ON mtm.lock_state FROM public;
-ALTER TABLE mtm.lock_state ENABLE ROW LEVEL SECURITY; -- against pg_read_all_data: it has other roles' queries
 
 -- Every role sees all rows, as in pg_locks. It sees the queries that pg_stat_activity would show it.
 CREATE OR REPLACE FUNCTION mtm.read_locks(OUT node int, OUT pid int, OUT gid text, OUT scope text, OUT locktype text, OUT object text,

@@ -11,8 +11,6 @@ CREATE TABLE IF NOT EXISTS mtm.prepared (
 REVOKE ALL ON mtm.prepared FROM public;
 GRANT SELECT ON mtm.prepared TO public;
 
-CREATE OR REPLACE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mtm.prepared EXECUTE FUNCTION mtm.guard();
-
 -- Who a session is for PostgreSQL's own PREPARE TRANSACTION, asked in a function that runs as its owner.
 CREATE OR REPLACE FUNCTION mtm.client_role() RETURNS name
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp

@@ -55,8 +55,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     FROM entry
 $$;
 
--- These two set mtm.ddl_search_path for the length of one DDL statement, in every session: appliers too. mtm.saved_paths is the stack of
--- paths to go back to. A SET clause would undo their work, so they look nothing up in the client's search_path.
+-- Sets mtm.ddl_search_path for the length of one DDL statement, in every session: appliers too. mtm.saved_paths is the stack of
+-- paths to go back to. A SET clause would undo its work, so it looks nothing up in the client's search_path.
 CREATE OR REPLACE FUNCTION mtm.switch_search_path() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE
     path pg_catalog.text := pg_catalog.current_setting('search_path');
@@ -65,19 +65,11 @@ BEGIN
     IF pg_catalog.current_setting('mtm.saved_paths', true) OPERATOR(pg_catalog.<>) ALL (ARRAY['', '{}']) THEN
         saved := pg_catalog.current_setting('mtm.saved_paths');
     END IF;
-    IF saved IS NOT NULL OR current_user OPERATOR(pg_catalog.=) 'mtm' OR path OPERATOR(pg_catalog.~*) 'mtm' THEN
+    IF saved IS NOT NULL AND tg_event OPERATOR(pg_catalog.=) 'ddl_command_end' THEN
+        PERFORM pg_catalog.set_config('search_path', saved[1], true), pg_catalog.set_config('mtm.saved_paths', saved[2:]::pg_catalog.text, true);
+    ELSIF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND (saved IS NOT NULL OR current_user OPERATOR(pg_catalog.=) 'mtm' OR path OPERATOR(pg_catalog.~*) 'mtm') THEN
         PERFORM pg_catalog.set_config('search_path', mtm.ddl_search_path(path, current_user), true),
             pg_catalog.set_config('mtm.saved_paths', pg_catalog.array_prepend(path, saved)::pg_catalog.text, true);
-    END IF;
-END $$;
-
-CREATE OR REPLACE FUNCTION mtm.restore_search_path() RETURNS event_trigger LANGUAGE plpgsql AS $$
-DECLARE
-    saved pg_catalog.text[];
-BEGIN
-    IF pg_catalog.current_setting('mtm.saved_paths', true) OPERATOR(pg_catalog.<>) ALL (ARRAY['', '{}']) THEN
-        saved := pg_catalog.current_setting('mtm.saved_paths');
-        PERFORM pg_catalog.set_config('search_path', saved[1], true), pg_catalog.set_config('mtm.saved_paths', saved[2:]::pg_catalog.text, true);
     END IF;
 END $$;
 
@@ -261,7 +253,7 @@ BEGIN
     RETURN stack ~ E'\\nPL/pgSQL function "?mtm"?\\.(?!"?guard"?\\()';
 END $$;
 
--- The statement trigger on our tables. This definition replaces the one that tables.sql needs to make its triggers.
+-- The statement trigger on our tables.
 CREATE OR REPLACE FUNCTION mtm.guard() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -307,7 +299,6 @@ BEGIN
     END LOOP;
 END $$;
 
-
 -- Ours is what the installing transaction wrote, what was ours before, and the relations and types that an upgrade does not write.
 DO $$
 BEGIN
@@ -325,7 +316,9 @@ BEGIN
         ORDER BY 1)));
 END $$;
 
--- Guards the tables that tables.sql has not. Three are empty outside of a transaction and written often: only TRUNCATE, with its lock, does
+-- Guards our new tables. Row security gives pg_read_all_data and pg_write_all_data no more than others have. Tables that others may read cannot
+-- have it: under row_security = off, as pg_dump's, it would be an error.
+-- Three are empty outside of a transaction and written often: only TRUNCATE, with its lock, does
 -- harm there. They are also those that a prepared transaction may have locked, which must not keep the node from being upgraded.
 DO $$
 DECLARE
@@ -336,15 +329,16 @@ BEGIN
         DROP TRIGGER guard ON mtm.cluster_settings; -- that of release 0.2.0 fires only through a gateway
     END IF;
     FOR t IN SELECT c.oid::regclass AS rel, c.relname IN ('said', 'setvals', 'noted_roles') AS scratch,
-            c.relrowsecurity OR c.relname = 'setvals' AS secured FROM pg_class c
+            c.relname, NOT has_table_privilege('public', c.oid, 'SELECT, INSERT') AS private FROM pg_class c
         WHERE c.relnamespace = 'mtm'::regnamespace AND 'table mtm.' || c.relname = ANY (mtm.own_objects())
             AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'guard')
     LOOP
         BEGIN
             PERFORM set_config('lock_timeout', CASE WHEN t.scratch THEN '1500ms' ELSE patience END, true);
             EXECUTE format('CREATE TRIGGER guard BEFORE %s TRUNCATE ON %s %s EXECUTE FUNCTION mtm.guard()',
-                CASE WHEN t.scratch THEN '' ELSE 'INSERT OR UPDATE OR DELETE OR' END, t.rel,
-                CASE WHEN t.secured THEN 'WHEN (current_setting(''mtm.gateway'', true) = ''on'')' END); -- else nothing stops pg_write_all_data
+                CASE WHEN t.scratch THEN '' WHEN t.relname = 'local_tables' THEN 'UPDATE OR DELETE OR' ELSE 'INSERT OR UPDATE OR DELETE OR' END, t.rel,
+                CASE WHEN t.private OR t.scratch THEN 'WHEN (current_setting(''mtm.gateway'', true) = ''on'')' END); -- else nothing stops pg_write_all_data
+            UPDATE pg_class SET relrowsecurity = true WHERE oid = t.rel AND t.private;
             UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = t.rel AND tgname = 'guard'; -- so that it does not show
         EXCEPTION WHEN lock_not_available THEN
             IF NOT t.scratch THEN
@@ -375,9 +369,13 @@ BEGIN
         ('!mtm_a_protect_runners', $w$ddl_command_end WHEN TAG IN ('CREATE PROCEDURE', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER EXTENSION',
             'GRANT', 'REVOKE', 'COMMENT', 'SECURITY LABEL')$w$, 'protect_runners'),
         ('!mtm_columns', $w$ddl_command_end WHEN TAG IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE')$w$, 'note_columns'),
+        ('!mtm_derive_start', $w$ddl_command_start WHEN TAG IN ('ALTER TABLE')$w$, 'on_derive'),
+        ('!mtm_derive', $w$ddl_command_end WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA', 'CREATE INDEX', 'ALTER INDEX', 'DROP INDEX',
+            'CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'ALTER TRIGGER', 'DROP TRIGGER',
+            'ALTER TEXT SEARCH CONFIGURATION', 'ALTER TEXT SEARCH DICTIONARY')$w$, 'on_derive'),
         ('!mtm_a_watch', $w$ddl_command_start WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
         ('~mtm_z_watch', $w$ddl_command_end WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
-        ('~mtm_z_path', 'ddl_command_end', 'restore_search_path')) v (name, event, function)
+        ('~mtm_z_path', 'ddl_command_end', 'switch_search_path')) v (name, event, function)
         WHERE name NOT IN (SELECT evtname FROM pg_event_trigger)
     LOOP
         EXECUTE format('CREATE EVENT TRIGGER %I ON %s EXECUTE FUNCTION mtm.%I()', t.name, t.event, t.function);

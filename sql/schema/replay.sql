@@ -8,6 +8,7 @@ CREATE OR REPLACE FUNCTION mtm.announce(token text, prefix text, content text) R
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     ended mtm.ddl_state;
+    closing text;
     done text; -- PERFORM would start an executor
 BEGIN
     IF current_setting('transaction_read_only') = 'on' THEN
@@ -15,15 +16,18 @@ BEGIN
     ELSIF prefix = 'mtm.ddl' AND content::jsonb ? 'light' AND mtm.begin_light() THEN
         content := content::jsonb - 'light';
     ELSIF prefix = 'mtm.ddl' THEN
-        done := mtm.on_ddl_begin((content::jsonb -> 'temporary')::boolean);
+        done := concat(mtm.mark('reset command'), mtm.forget_state()); -- nothing is kept of what a client may have set
+        done := mtm.change_state(jsonb_build_object('announcer', 'gateway', 'depth', 0, 'scope', CASE WHEN (content::jsonb -> 'temporary')::boolean THEN 'temporary' END));
         content := mtm.begin_ddl(content::jsonb - 'temporary' - 'light');
         done := mtm.mark('leave');
     ELSIF (mtm.state()).words = 'light' THEN
         done := mtm.mark('enter sent send leave');
         done := mtm.forget_state();
-    ELSE
+    ELSE -- the statement may be one without event triggers
         ended := mtm.state();
-        done := mtm.on_ddl_end();
+        closing := mtm.closing_word();
+        PERFORM mtm.mark('enter'), mtm.protect_without_events(), mtm.check_shared_text(), mtm.report_ddl(), mtm.change_state('{"tag": null, "announcer": null}');
+        done := mtm.mark(closing || CASE closing WHEN 'local' THEN '' ELSE ' send' END || ' leave');
     END IF;
     done := mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
     IF ended.since IS NOT NULL AND mtm.rows_written('pg_authid') > 0 THEN
@@ -36,7 +40,7 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.count_ddl(sent text, stack text) RETURNS int
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    state mtm.ddl_state := mtm.state();
+    counts CONSTANT jsonb := coalesce((mtm.state()).counts, '{}');
     place text;
     n int;
 BEGIN
@@ -44,9 +48,8 @@ BEGIN
         RETURN 0;
     END IF;
     place := left(encode(sha256(convert_to(sent || stack, getdatabaseencoding())), 'base64'), 16);
-    n := coalesce((state.counts ->> place)::int, 0) + 1;
-    state.counts := coalesce(state.counts, '{}') || jsonb_build_object(place, n);
-    PERFORM mtm.set_state(state);
+    n := coalesce((counts ->> place)::int, 0) + 1;
+    PERFORM mtm.change_state(jsonb_build_object('counts', counts || jsonb_build_object(place, n)));
     RETURN n;
 END $$;
 
@@ -77,12 +80,9 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    state mtm.ddl_state := mtm.state();
-    clauses CONSTANT text[] := string_to_array(coalesce(message ->> 'clauses', ''), ' ');
+    words CONSTANT text := coalesce(message ->> 'clauses', '');
+    clauses CONSTANT text[] := string_to_array(words, ' ');
 BEGIN
-    state.since := mtm.command_id();
-    state.tag := NULL;
-    state.words := array_to_string(clauses, ' ');
     IF 'many' = ANY (clauses) THEN
         PERFORM mtm.lock_many();
     END IF;
@@ -92,10 +92,11 @@ BEGIN
         message := message || jsonb_build_object('local_databases',
             ARRAY(SELECT datname FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases())));
     END IF;
-    PERFORM mtm.set_state(state), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
+    PERFORM mtm.change_state(jsonb_build_object('since', mtm.command_id(), 'tag', NULL, 'words', words)),
+        set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
         set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
     RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
-        'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', state.words), 'code' = ANY (clauses)));
+        'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', words), 'code' = ANY (clauses)));
 END $$;
 
 -- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.
@@ -104,24 +105,6 @@ DECLARE
     state CONSTANT mtm.ddl_state := mtm.state();
 BEGIN
     RETURN state.own IS NOT TRUE AND (state.announcer IS NOT NULL OR current_setting('mtm.ddl_replay', true) IS NOT DISTINCT FROM 'on');
-END $$;
-
--- Tells mtm.is_watched that the commands which follow are mtm's own, or no longer.
-CREATE OR REPLACE FUNCTION mtm.note_own(own boolean) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    state mtm.ddl_state := mtm.state();
-BEGIN
-    state.own := own;
-    PERFORM mtm.set_state(state);
-END $$;
-
--- Notes the command that has ended. NULL: mtm.report_ddl has nothing to tell.
-CREATE OR REPLACE FUNCTION mtm.note_tag(tag text) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    state mtm.ddl_state := mtm.state();
-BEGIN
-    state.tag := tag;
-    PERFORM mtm.set_state(state);
 END $$;
 
 -- An entry of mtm.ddl_effects. alike: all versions of PostgreSQL report it.
@@ -137,7 +120,7 @@ BEGIN
     IF NOT mtm.is_watched() THEN
         RETURN;
     END IF;
-    PERFORM mtm.note_tag(tag),
+    PERFORM mtm.change_state(jsonb_build_object('tag', tag)),
         mtm.append_setting('mtm.ddl_touched', string_agg(',' || jsonb_build_object('class', classid, 'object', objid, 'tag', tag, 'type', object_type)::text, '')),
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('created', object_type, object_identity), '')
             FILTER (WHERE command_tag ~ '^(CREATE|SELECT) '))
@@ -152,7 +135,7 @@ BEGIN
     IF NOT mtm.is_watched() THEN
         RETURN;
     END IF;
-    PERFORM mtm.note_tag(tag),
+    PERFORM mtm.change_state(jsonb_build_object('tag', tag)),
         mtm.append_setting('mtm.ddl_effects', string_agg(mtm.effect('dropped', object_type, object_identity), ''))
     FROM pg_event_trigger_dropped_objects()
     WHERE coalesce(schema_name, '') !~ '^(mtm|pg_toast.*)$' AND NOT mtm.is_temporary(classid, objid, address_names, is_temporary)
@@ -297,7 +280,7 @@ $$;
 CREATE OR REPLACE FUNCTION mtm.send_values(touched jsonb, since bigint, tag text, altered oid[]) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    filled oid[] := mtm.filled_tables();
+    filled oid[] := coalesce((mtm.state()).recomputed, '{}');
     whole oid[] := '{}';
     sent oid[];
     tables oid[];
@@ -318,7 +301,8 @@ BEGIN
         whole := whole || mtm.replicated(filled);
     END IF;
     sent := mtm.replicated(filled);
-    IF cardinality(sent) > 0 THEN
+    IF cardinality(filled) > 0 THEN
+        PERFORM mtm.change_state('{"recomputed": null}');
         PERFORM mtm.send_rows(rel) FROM unnest(sent) rel WHERE rel <> ALL (whole);
     END IF;
     IF cardinality(whole) > 0 THEN
@@ -339,7 +323,7 @@ BEGIN
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY (tables));
 END $$;
 
--- Tells what the statement did, once. Of one that fired no event trigger (roles, the database's owner) there is nothing to tell.
+-- Tells what the statement did. Of one that fired no event trigger (roles, the database's owner) there is nothing to tell.
 -- Its plans outlive the growth of the catalogs, so they must use indexes however small those are at first.
 CREATE OR REPLACE FUNCTION mtm.report_ddl() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
@@ -352,7 +336,6 @@ DECLARE
     domains oid[];
     emptied jsonb;
 BEGIN
-    PERFORM mtm.note_tag(NULL);
     IF tag IS NULL OR since IS NULL OR state.scope = 'nothing' THEN
         RETURN;
     ELSIF state.scope = 'temporary' THEN
@@ -380,15 +363,4 @@ BEGIN
         'configured', (SELECT proconfig FROM pg_proc WHERE oid = (touched -> 0 ->> 'object')::oid AND tag ~ ' (FUNCTION|PROCEDURE|ROUTINE)$'),
         'runs_code', mtm.has_clause('code') AND mtm.runs_code(tag),
         'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
-END $$;
-
--- Reports the statement that was announced, and ends it.
-CREATE OR REPLACE FUNCTION mtm.close_ddl() RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    state mtm.ddl_state;
-BEGIN
-    PERFORM mtm.report_ddl();
-    state := mtm.state();
-    state.announcer := NULL;
-    PERFORM mtm.set_state(state);
 END $$;

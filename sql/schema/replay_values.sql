@@ -115,28 +115,13 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp A
 DECLARE
     rel oid := pg_event_trigger_table_rewrite_oid();
     reason int := pg_event_trigger_table_rewrite_reason();
-    state mtm.ddl_state;
+    state CONSTANT mtm.ddl_state := mtm.state();
 BEGIN
     PERFORM mtm.settle_shown(); -- it may call nextval()
-    state := mtm.state();
     IF state.announcer IS NOT NULL AND (reason & 1 <> 0 OR state.depth <> 1 OR NOT mtm.rewrites_alike(rel, reason & 4 <> 0,
         (SELECT jsonb_object_agg(attnum, atttypid) FROM pg_attribute WHERE attrelid = rel AND mtm.is_own(xmax)))) THEN
-        state.recomputed := state.recomputed || rel;
-        PERFORM mtm.set_state(state);
+        PERFORM mtm.change_state(jsonb_build_object('recomputed', state.recomputed || rel));
     END IF;
-END $$;
-
--- The tables that mtm.on_rewrite has noted since this was last asked.
-CREATE OR REPLACE FUNCTION mtm.filled_tables() RETURNS oid[] LANGUAGE plpgsql AS $$
-DECLARE
-    state mtm.ddl_state := mtm.state();
-    filled CONSTANT oid[] := state.recomputed;
-BEGIN
-    IF filled IS NOT NULL THEN
-        state.recomputed := NULL;
-        PERFORM mtm.set_state(state);
-    END IF;
-    RETURN coalesce(filled, '{}');
 END $$;
 
 -- The replicated tables that this transaction writes to, each with a count that moves when it does. Without statistics it always moves.

@@ -28,13 +28,6 @@ END $$;
 
 -- PostgreSQL does not record what a function's body uses if that is a string. So everything counts as used whose name is among its words.
 -- This errs on the safe side only: a superuser wrote the text, and where it may compute names, mtm.controlling_role assumes the worst.
-CREATE OR REPLACE FUNCTION mtm.words(source text) RETURNS text LANGUAGE sql IMMUTABLE
-RETURN regexp_replace(' ' || lower(source COLLATE "C") || ' ', '\W+', ' ', 'g');
-
--- PostgreSQL cuts long names, so their first letters decide. An operator is among any words.
-CREATE OR REPLACE FUNCTION mtm.is_among(name name, words text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN strpos(words, left(mtm.words(name), 20)) > 0;
-
 CREATE OR REPLACE FUNCTION mtm.named_in(words text, schemas oid[], OUT class oid, OUT id oid, OUT schema oid) RETURNS SETOF record
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT classid, objid, refobjid FROM pg_depend

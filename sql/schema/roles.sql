@@ -79,16 +79,13 @@ CREATE OR REPLACE FUNCTION mtm.note_owners() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     db oid := (SELECT oid FROM pg_database WHERE datname = current_database());
-    state mtm.ddl_state := mtm.state();
 BEGIN
-    state.roles_noted := true;
-    state.owned := array_remove(ARRAY(SELECT (
+    PERFORM mtm.change_state(jsonb_build_object('roles_noted', true, 'owned', array_remove(ARRAY(SELECT (
         SELECT concat_ws(':', r.oid, s.classid, s.objid) FROM pg_shdepend s
         WHERE (s.refclassid, s.refobjid, s.dbid, s.deptype) = (r.tableoid, r.oid, db, 'o')
             AND s.classid <> ALL ('{pg_default_acl,pg_user_mapping,pg_largeobject,pg_event_trigger,pg_subscription}'::regclass[])
             AND coalesce((pg_identify_object(s.classid, s.objid, 0)).schema, '') !~ '^pg_temp' LIMIT 1)
-        FROM pg_authid r WHERE r.oid >= 16384), NULL); -- array_nulls may be off when it is read
-    PERFORM mtm.set_state(state);
+        FROM pg_authid r WHERE r.oid >= 16384), NULL))); -- array_nulls may be off when it is read
 END $$;
 
 -- What REASSIGN OWNED has done in this transaction since mtm.note_owners.
@@ -160,14 +157,12 @@ DECLARE
     here boolean;
     told text := 'nothing';
     listed CONSTANT boolean := current_setting('server_version_num')::int >= 160000; -- memberships are by grantor
-    state mtm.ddl_state := mtm.state();
 BEGIN
-    IF state.roles_noted IS NOT TRUE THEN
+    IF (mtm.state()).roles_noted IS NOT TRUE THEN
         RETURN told;
     END IF;
     PERFORM mtm.mark(CASE WHEN mtm.has_reassigned() THEN 'enter reassigned' ELSE 'enter told' END), mtm.protect_without_events();
-    state.roles_noted := NULL;
-    PERFORM mtm.set_state(state);
+    PERFORM mtm.change_state('{"roles_noted": null}');
     FOR one, here IN
         WITH x AS (
             SELECT o.kind IS NOT NULL AS was, n.kind IS NOT NULL AS there, coalesce(o.kind, n.kind) AS kind, coalesce(o.a, n.a) AS role, coalesce(o.b, n.b) AS b,

@@ -76,22 +76,18 @@ END $$;
 -- False: the role is not committed.
 CREATE OR REPLACE FUNCTION mtm.make_runner(role oid) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    model pg_proc;
-    copy pg_proc;
+    id oid;
 BEGIN
-    SELECT * INTO STRICT model FROM pg_proc WHERE oid = 'mtm.runner'::regproc FOR UPDATE; -- one maker at a time
+    PERFORM FROM pg_proc WHERE oid = 'mtm.runner'::regproc FOR UPDATE; -- one maker at a time
     PERFORM mtm.drop_runner(p.oid) FROM pg_proc p
     WHERE p.oid = ANY (ARRAY(SELECT mtm.runners()))
         AND NOT (mtm.has_runner(p.proowner) AND p.proname = mtm.runner_name(p.proowner) AND p.proowner IN (SELECT oid FROM pg_authid));
     IF mtm.has_runner(role) OR NOT EXISTS (SELECT FROM pg_authid WHERE oid = role) THEN
         RETURN mtm.has_runner(role);
     END IF;
-    copy := model;
-    copy.oid := pg_nextoid('pg_proc', 'oid', 'pg_proc_oid_index');
-    copy.proname := mtm.runner_name(role);
-    copy.proowner := role;
-    INSERT INTO pg_proc SELECT (copy).*;
-    INSERT INTO pg_depend VALUES ('pg_proc'::regclass, copy.oid, 0, 'pg_proc'::regclass, model.oid, 0, 'i');
+    id := (mtm.lend_runner(role)).id;
+    UPDATE pg_proc SET proname = mtm.runner_name(role) WHERE oid = id;
+    INSERT INTO pg_depend VALUES ('pg_proc'::regclass, id, 0, 'pg_proc'::regclass, 'mtm.runner'::regproc, 0, 'i');
     RETURN true;
 END $$;
 

@@ -62,9 +62,9 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_r
 DECLARE
     before CONSTANT boolean := (mtm.state()).own;
 BEGIN
-    PERFORM mtm.mark('enter'), mtm.note_own(true), mtm.mark('leave');
+    PERFORM mtm.mark('enter'), mtm.change_state('{"own": true}'), mtm.mark('leave');
     EXECUTE command;
-    PERFORM mtm.mark('enter'), mtm.note_own(before), mtm.mark('leave');
+    PERFORM mtm.mark('enter'), mtm.change_state(jsonb_build_object('own', before)), mtm.mark('leave');
 END $$;
 
 -- Writes a sequence's row of the catalog. ALTER would wait for all who use it, and fire event triggers.

@@ -3,28 +3,6 @@
 -- An ALTER runs against the user's definition: mtm.before_ddl *shows* that in the catalog, so PostgreSQL checks the statement against it, and
 -- leaves the new definition there. Afterwards the node's own values return.
 
--- The runs of letters and digits in a text, in lower case and between blanks.
-CREATE OR REPLACE FUNCTION mtm.spaced(words text) RETURNS text LANGUAGE sql IMMUTABLE
-RETURN regexp_replace(' ' || lower(words COLLATE "C") || ' ', '[^a-z0-9_]+', ' ', 'g');
-
--- Words among which are all keywords and names of the running command; NULL: unknown. They serve only to skip what it cannot be about.
-CREATE OR REPLACE FUNCTION mtm.command_words(tag text) RETURNS text LANGUAGE plpgsql SET lc_messages = 'C' AS $$
-DECLARE
-    sent text;
-BEGIN
-    GET DIAGNOSTICS sent = PG_CONTEXT;
-    sent := sent || ' ' || current_query();
-    IF strpos(sent, '&"') > 0 OR strpos(sent, 'SQL function "') > 0 THEN -- a name with escapes; a body, which the context lacks
-        RETURN NULL;
-    END IF;
-    sent := mtm.spaced(sent);
-    RETURN CASE WHEN sent LIKE '% ' || replace(lower(tag), ' ', ' %') || ' %' THEN sent END; -- else it is in an extension's script
-END $$;
-
--- Whether such words may have a name among them. A long one may have been cut short.
-CREATE OR REPLACE FUNCTION mtm.may_name(words text, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN words IS NULL OR strpos(words, rtrim(mtm.spaced(name)) || CASE WHEN octet_length(name) < 60 THEN ' ' ELSE '' END) > 0;
-
 -- It needs the client's search_path, and looks nothing up in that.
 CREATE OR REPLACE FUNCTION mtm.before_ddl() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
@@ -57,8 +35,8 @@ BEGIN
     FOR seq IN SELECT m.seqid FROM mtm.sequences m
             JOIN pg_class c ON c.oid = CASE tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
         WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
-            AND mtm.may_name(words, c.relname)
-            AND (SELECT mtm.may_name(words || mtm.spaced(path), nspname) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
+            AND mtm.is_among(c.relname, words)
+            AND (SELECT mtm.is_among(nspname, words || mtm.words(path)) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
                 FROM pg_namespace WHERE oid = c.relnamespace)
         ORDER BY 1
     LOOP
@@ -72,20 +50,16 @@ BEGIN
         PERFORM mtm.write_sequence(seq, s.user_increment, s.user_start, s.user_min, s.user_max);
         state.shown := coalesce(state.shown, '{}') || (SELECT jsonb_build_object(seq, CASE WHEN NOT called THEN last END) FROM mtm.sequence_place(seq));
     END LOOP;
-    PERFORM mtm.set_state(state);
+    PERFORM mtm.change_state(jsonb_build_object('shown', state.shown));
 END $$;
 
 -- Ends that for the sequences that are shown, unless they are done already. A rewrite of a table needs it too, for it may draw.
 CREATE OR REPLACE FUNCTION mtm.settle_shown(done oid[] DEFAULT '{}') RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    state mtm.ddl_state := mtm.state();
 BEGIN
-    IF state.shown IS NOT NULL THEN
-        PERFORM mtm.set_sequence(seqid, false, mode) FROM jsonb_object_keys(state.shown) shown JOIN mtm.sequences ON seqid = shown::oid
+    IF (mtm.state()).shown IS NOT NULL THEN
+        PERFORM mtm.set_sequence(seqid, false, mode) FROM jsonb_object_keys((mtm.state()).shown) shown JOIN mtm.sequences ON seqid = shown::oid
             JOIN pg_sequence ON seqrelid = seqid WHERE seqid <> ALL (done);
-        state := mtm.state();
-        state.shown := NULL;
-        PERFORM mtm.set_state(state);
+        PERFORM mtm.change_state('{"shown": null}');
     END IF;
 END $$;
 

@@ -5,7 +5,6 @@ CREATE UNLOGGED TABLE IF NOT EXISTS mtm.session_state (
     sessions jsonb NOT NULL -- an array of package schema's Session, each with its usesysid
 );
 REVOKE ALL ON mtm.session_state FROM public;
-ALTER TABLE mtm.session_state ENABLE ROW LEVEL SECURITY; -- against pg_read_all_data: it has other roles' addresses
 
 -- Every role sees all rows. As in pg_stat_activity and pg_stat_ssl, what describes the client is NULL unless the reader has the privileges
 -- of the session's role or of pg_read_all_stats.

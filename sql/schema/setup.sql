@@ -41,7 +41,6 @@ UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid IN ('mtm.local_tables'::
 UPDATE pg_class SET relhastriggers = true WHERE oid IN ('mtm.local_tables'::regclass, 'mtm.setvals'::regclass, 'mtm.blocks'::regclass);
 
 SELECT mtm.adapt_sequences(mtm.sequence_mode(), true);
-SELECT mtm.set_identities();
 
 -- The guard: a session that does not come through the gateway cannot write, unless it insists.
 DO $$

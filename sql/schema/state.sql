@@ -43,9 +43,9 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.state() RETURNS mtm.ddl_state LANGUAGE sql STABLE
 RETURN nullif(current_setting('mtm.ddl_state', true), '')::mtm.ddl_state;
 
--- Read the state just before you change it: what you call in between may have changed it too.
-CREATE OR REPLACE FUNCTION mtm.set_state(state mtm.ddl_state) RETURNS text LANGUAGE sql VOLATILE
-RETURN set_config('mtm.ddl_state', CASE WHEN state IS NULL THEN '' ELSE state::text END, true);
+-- Sets these fields, and keeps the others as they are now. A state without any is empty, as when a transaction begins.
+CREATE OR REPLACE FUNCTION mtm.change_state(fields jsonb) RETURNS text LANGUAGE sql VOLATILE
+RETURN set_config('mtm.ddl_state', coalesce(nullif(jsonb_populate_record(mtm.state(), fields)::text, '(,,,,,,,,,,,,,,,)'), ''), true);
 
 CREATE OR REPLACE FUNCTION mtm.state_settings() RETURNS text[] LANGUAGE sql IMMUTABLE
 RETURN '{mtm.ddl_state,mtm.ddl_effects,mtm.ddl_touched,mtm.ddl_writes}'::text[];

@@ -145,27 +145,3 @@ REVOKE ALL ON ALL TABLES IN SCHEMA mtm FROM public;
 GRANT SELECT ON mtm.version, mtm.sequences, mtm.blocks, mtm.full_identity TO public;
 GRANT INSERT ON mtm.setvals TO public;
 GRANT SELECT, INSERT ON mtm.local_tables TO public; -- the triggers say who may (local.sql)
-
--- Members of pg_read_all_data and pg_write_all_data may no more than others. Not by policies where others may read: under
--- row_security = off, as pg_dump's, these would be errors.
-DO $$
-DECLARE t regclass;
-BEGIN
-    FOR t IN SELECT oid FROM pg_class WHERE relnamespace = 'mtm'::regnamespace AND relkind = 'r' AND NOT has_table_privilege('public', oid, 'SELECT, INSERT') LOOP
-        EXECUTE format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY', t);
-    END LOOP;
-END $$;
-
-CREATE OR REPLACE FUNCTION mtm.guard() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) THEN
-        RAISE EXCEPTION 'permission denied for table %', TG_TABLE_NAME USING ERRCODE = '42501';
-    END IF;
-    RETURN NULL;
-END $$;
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mtm.version EXECUTE FUNCTION mtm.guard();
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mtm.sequences EXECUTE FUNCTION mtm.guard();
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mtm.blocks EXECUTE FUNCTION mtm.guard();
-CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mtm.full_identity EXECUTE FUNCTION mtm.guard();
-CREATE TRIGGER guard BEFORE UPDATE OR DELETE OR TRUNCATE ON mtm.local_tables EXECUTE FUNCTION mtm.guard();
