@@ -417,7 +417,7 @@ func (s *captureStream) committed(t *capturedTxn, end mtm.LSN) error {
 func (s *captureStream) relation(ctx context.Context, subxid uint32, body []byte, m pgoutput.Relation) error {
 	name := m.Schema + "." + m.Name
 	s.serial++
-	rel := &relation{body: slices.Clone(body), name: name, replicated: !isOwn(name), serial: s.serial, subxid: subxid}
+	rel := &relation{body: slices.Clone(body), name: name, replicated: !isOwn(name), naming: namingColumnsOf(m), serial: s.serial, subxid: subxid}
 	if rel.replicated {
 		local, err := isLocal(ctx, s.lists, m.ID)
 		if err != nil {
@@ -466,6 +466,9 @@ func (s *captureStream) row(subxid uint32, kind byte, body []byte) error {
 	}
 	if !rel.replicated {
 		return nil
+	}
+	if err := t.names.add(&s.parser, rel.naming, kind, body); err != nil {
+		return err
 	}
 	return t.change(subxid, kind, body, rel)
 }

@@ -19,8 +19,9 @@ type relation struct {
 	name       string // schema.table
 	replicated bool
 	own        *pgoutput.Relation // of a table of ours whose rows speak to the other nodes; else nil
-	serial     uint64             // its place among the relation messages of the stream
-	subxid     uint32             // the subtransaction that a streamed one came with
+	naming     namingColumns
+	serial     uint64 // its place among the relation messages of the stream
+	subxid     uint32 // the subtransaction that a streamed one came with
 }
 
 // capturedTxn is one transaction on its way out of the slot.
@@ -52,6 +53,7 @@ type capturedTxn struct {
 	forged    bool // somebody other than the gateway has called mtm.announce
 	ahead     yielding
 	large     largeobj.Tally
+	names     writtenNames
 
 	refusal   *mtm.Error     // of a transaction that a user prepared, for its announcement
 	announced []announcement // of what users prepared

@@ -94,6 +94,8 @@ var (
 	lightSQL string
 	//go:embed derive.sql
 	deriveSQL string
+	//go:embed names.sql
+	namesSQL string
 	//go:embed rowlocks.sql
 	rowLocksSQL string
 	//go:embed index.sql
@@ -108,7 +110,7 @@ var (
 var functionsSQL = []string{
 	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
 	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, protectSQL, grantsSQL,
+	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, namesSQL, protectSQL, grantsSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.

@@ -373,6 +373,10 @@ BEGIN
         ('!mtm_derive', $w$ddl_command_end WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA', 'CREATE INDEX', 'ALTER INDEX', 'DROP INDEX',
             'CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'ALTER TRIGGER', 'DROP TRIGGER',
             'ALTER TEXT SEARCH CONFIGURATION', 'ALTER TEXT SEARCH DICTIONARY')$w$, 'on_derive'),
+        ('!mtm_names_drop', 'sql_drop', 'retire_names'),
+        ('!mtm_names_end', $w$ddl_command_end WHEN TAG IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER VIEW', 'ALTER MATERIALIZED VIEW', 'ALTER INDEX',
+            'ALTER SEQUENCE', 'ALTER TYPE', 'ALTER DOMAIN', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER AGGREGATE', 'ALTER OPERATOR',
+            'ALTER COLLATION', 'ALTER SCHEMA', 'ALTER EXTENSION', 'ALTER TEXT SEARCH CONFIGURATION', 'ALTER TEXT SEARCH DICTIONARY')$w$, 'retire_names'),
         ('!mtm_a_watch', $w$ddl_command_start WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
         ('~mtm_z_watch', $w$ddl_command_end WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
         ('~mtm_z_path', 'ddl_command_end', 'switch_search_path')) v (name, event, function)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"mtm/testcluster"
@@ -89,4 +90,44 @@ func danglingAliases(t *testing.T, c *testcluster.Cluster) {
 			FROM alias.registry NATURAL JOIN alias.nested NATURAL JOIN alias.beside LEFT JOIN pg_class ON oid = rel`), "node %d", n.ID)
 	}
 	execSQL(t, db, "DROP SCHEMA alias CASCADE")
+}
+
+// retiredNames: a transaction does not commit a name that another has taken away meanwhile, on its own node or on another.
+func retiredNames(t *testing.T, c *testcluster.Cluster) {
+	sessions := []*pgx.Conn{c.Node(1).Connect(), c.Node(2).Connect(), c.Node(1).Connect()}
+	for _, db := range sessions {
+		execSQL(t, db, "SET search_path = naming")
+	}
+	writer := sessions[2]
+	execSQL(t, writer, `CREATE SCHEMA naming; CREATE TYPE mood AS ENUM ('a', 'b'); CREATE DOMAIN rel AS regclass; CREATE TYPE two AS (a text, b text);
+		CREATE TABLE "Log ä" (); CREATE ROLE named1; CREATE FUNCTION f() RETURNS int RETURN 1; CREATE TABLE procs (v regproc);
+		CREATE TABLE rels (v regclass); CREATE TABLE nested (v rel[]); CREATE TABLE moods (v mood[]); CREATE TABLE roles (v regrole); CREATE TABLE twos (v two)`)
+	const named, anew = `rels VALUES ('"Log ä"')`, `; CREATE TABLE "Log ä" ()`
+	for i, tc := range []struct {
+		insert, ddl string
+		commits     bool
+	}{
+		{named, `ALTER TABLE "Log ä" RENAME TO old1` + anew, false},
+		{named, `DO $$ BEGIN ALTER TABLE "Log ä" /**/ RENAME TO old2` + anew + "; END $$", false},
+		{named, `DROP TABLE "Log ä"` + anew, false},
+		{`nested VALUES (ARRAY['"Log ä"'::rel])`, `DROP TABLE "Log ä"` + anew, false},
+		{"procs VALUES ('f')", "DROP FUNCTION f; CREATE FUNCTION f() RETURNS int RETURN 2", false},
+		{"moods VALUES ('{a}')", "ALTER TYPE mood RENAME VALUE 'a' TO 'c'; ALTER TYPE mood RENAME VALUE 'b' TO 'a'", false},
+		{"twos VALUES ('(a,b)')", "ALTER TYPE two DROP ATTRIBUTE a, ADD ATTRIBUTE c text", false},
+		{"roles VALUES ('named1')", "ALTER ROLE named1 RENAME TO named2; CREATE ROLE named1", false},
+		{named, `DROP TABLE old1; ALTER TABLE old2 RENAME TO old3; ALTER TABLE "Log ä" ADD n int`, true},
+		{named, `BEGIN; SAVEPOINT s; DROP TABLE "Log ä"; ROLLBACK TO s; CREATE TABLE other (); COMMIT`, true},
+		{"moods VALUES ('{a}')", "ALTER TYPE mood ADD VALUE 'd'; DROP TABLE old3", true},
+		{named + `; DROP TABLE "Log ä"`, "DROP ROLE named1, named2", true},
+	} {
+		sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert)
+		execSQL(t, sessions[i%2], tc.ddl)
+		if err := errOf(writer.Exec(t.Context(), "COMMIT")); tc.commits {
+			require.NoError(t, err, tc.ddl)
+		} else {
+			require.ErrorContains(t, err, "40001", tc.ddl)
+			sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert, "COMMIT")
+		}
+	}
+	execSQL(t, writer, "DROP SCHEMA naming CASCADE")
 }

@@ -81,6 +81,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"rights on all tables", rightsOfMany},
 		{"peers derive what the origin derived", derivedAlike},
 		{"rows that name dropped objects", danglingAliases},
+		{"names that change before the commit", retiredNames},
 	})
 }
 

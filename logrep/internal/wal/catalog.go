@@ -78,6 +78,9 @@ func (k *tracker) newCID(r *record, c *cursor) {
 		t.catalog.addPage(e)
 		return
 	}
+	if deleted && e.File.Database == 0 {
+		t.retires.add(Retirement{File: e.File, xid: r.xid})
+	}
 	if all := t.catalog.entries; deleted && len(k.ownerless) > 0 && r.xid != t.xid && (len(all) == 0 || all[len(all)-1].xid != r.xid) {
 		made := k.ownerless[0]
 		k.ownerless, made.xid = k.ownerless[1:], r.xid
@@ -132,9 +135,9 @@ const (
 	longTextHead = 3 + 4
 )
 
-// marked takes the record of an insertion, if the row looks like a mark.
+// marked takes the record of an insertion, if the row looks like a mark or a Retirement.
 func (k *tracker) marked(t *Transaction, r *record) {
-	if len(r.blockData) <= contentAt || string(r.blockData[prefixAt:contentAt]) != markPrefix {
+	if len(r.blockData) <= contentAt {
 		return
 	}
 	content := r.blockData[contentAt:]
@@ -143,5 +146,10 @@ func (k *tracker) marked(t *Transaction, r *record) {
 	} else {
 		content = content[longTextHead:]
 	}
-	t.catalog.add(CatalogEntry{Op: Marked, File: r.pages[0].file, Mark: string(content), xid: r.xid})
+	switch string(r.blockData[prefixAt:contentAt]) {
+	case markPrefix:
+		t.catalog.add(CatalogEntry{Op: Marked, File: r.pages[0].file, Mark: string(content), xid: r.xid})
+	case retirePrefix:
+		t.retires.add(Retirement{File: r.pages[0].file, Message: string(content[:min(len(content), maxShortText)]), xid: r.xid})
+	}
 }

@@ -53,6 +53,7 @@ type tracker struct {
 	last     *Transaction // and its answer
 
 	ownerless []CatalogEntry // new files whose records name no transaction
+	retired   retiredLog     // of committed transactions
 
 	known  mtm.LSN   // the transactions that end later were read from their start
 	unsent []mtm.LSN // see Reader.Unsent
@@ -118,7 +119,7 @@ func (k *tracker) findOwner(r *record) *Transaction {
 	}
 	t := k.open[top]
 	if t == nil {
-		t = &Transaction{xid: top}
+		t = &Transaction{xid: top, retiredBefore: k.retired.end()}
 		k.open[top] = t
 	}
 	if top != r.xid {
@@ -144,6 +145,7 @@ func (k *tracker) xact(r *record, c *cursor) {
 	switch r.info & opMask {
 	case xactCommit:
 		k.committing(r)
+		k.retired.take(k.open[r.xid])
 		k.end(r.xid)
 	case xactAbort: // of a transaction, or of a subtransaction with those that were released into it
 		k.end(r.xid)
@@ -151,10 +153,16 @@ func (k *tracker) xact(r *record, c *cursor) {
 		for range subxactCount(r, c) {
 			k.abortSub(c.u32())
 		}
-	case xactCommitPrepared, xactAbortPrepared:
+	case xactCommitPrepared:
+		xid := k.preparedXID(r, c)
+		k.retired.take(k.open[xid])
+		k.end(xid)
+	case xactAbortPrepared:
 		k.end(k.preparedXID(r, c))
 	default:
-		k.owner(r)
+		if t := k.owner(r); t != nil && r.info&opMask == xactPrepare {
+			t.prepared = true
+		}
 	}
 }
 

@@ -17,6 +17,10 @@ type Transaction struct {
 	exclusive []exclusiveLock
 	catalog   catalogLog
 	vouched   bool // it says that it is mtm's own work
+	prepared  bool
+
+	retires       retiredLog
+	retiredBefore int // the end of tracker.retired at its first record
 }
 
 type exclusiveLock struct{ xid, relation uint32 }

@@ -1,0 +1,151 @@
+package capture
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mtm"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/wal"
+	"mtm/logrep/pgoutput"
+)
+
+// Decoding spells an enum or a regclass by the name that it had when its row was written. If another transaction has taken that name away
+// since, the other nodes would find no object, or the wrong one. sql/schema/names.sql logs such names.
+
+var errNameRetired = mtm.Conflict("An object or an enum label that its rows may name was dropped or renamed concurrently.")
+
+// The OIDs of the OID alias types and their arrays.
+var (
+	roleAliases   = []uint32{4096, 4097}
+	objectAliases = []uint32{24, 1008, 2202, 2203, 2204, 2205, 2206, 2207, 2208, 2209, 2210, 2211, 3734, 3735, 3769, 3770, 4089, 4090, 4191, 4192}
+)
+
+const (
+	firstUserOID = 16384
+	maxNameWords = 20000 // of one transaction; one with more may have any
+)
+
+// namingColumns are those of a table whose values may have names in them.
+type namingColumns struct {
+	aliases []int    // the places of those with one of objectAliases
+	types   []uint32 // of the others
+}
+
+func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
+	for i, c := range m.Columns {
+		if slices.Contains(objectAliases, c.Type) {
+			n.aliases = append(n.aliases, i)
+		} else if c.Type >= firstUserOID || slices.Contains(roleAliases, c.Type) {
+			n.types = append(n.types, c.Type)
+		}
+	}
+	return n
+}
+
+// writtenNames is what a transaction has in such columns.
+type writtenNames struct {
+	words map[string]bool // as mtm.words gives them; nil: it has no value of objectAliases
+	types []uint32
+}
+
+// add takes a row change.
+func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte, body []byte) error {
+	for _, oid := range columns.types {
+		if at, found := slices.BinarySearch(w.types, oid); !found {
+			w.types = slices.Insert(w.types, at, oid)
+		}
+	}
+	if columns.aliases == nil {
+		return nil
+	}
+	m, err := p.Parse(kind, body)
+	switch m := m.(type) {
+	case *pgoutput.Insert:
+		w.addWords(columns.aliases, m.New)
+	case *pgoutput.Update:
+		w.addWords(columns.aliases, m.Old)
+		w.addWords(columns.aliases, m.New)
+	case *pgoutput.Delete:
+		w.addWords(columns.aliases, m.Old)
+	}
+	return err
+}
+
+func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
+	separates := func(r rune) bool {
+		return r != '_' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
+	}
+	for _, i := range places {
+		if i >= len(row) || row[i].Kind != pgoutput.Text {
+			continue
+		}
+		if w.words == nil {
+			w.words = map[string]bool{}
+		}
+		for word := range bytes.FieldsFuncSeq(row[i].Data, separates) {
+			if len(w.words) < maxNameWords {
+				w.words[strings.ToLower(string(word))] = true
+			}
+		}
+	}
+}
+
+// mayName reports whether a value of objectAliases may have the name that consists of these words.
+func (w *writtenNames) mayName(words string) bool {
+	return w.words != nil && (len(w.words) == maxNameWords || !slices.ContainsFunc(strings.Fields(words), func(word string) bool { return !w.words[word] }))
+}
+
+// heldTypesSQL lists the types $1 and all that are in them, each with the files of mtm.said and pg_authid.
+const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[])
+	UNION SELECT unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
+		UNION ALL SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))) FROM held, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t)
+	SELECT type, pg_relation_filenode('mtm.said'), pg_relation_filenode('pg_authid') FROM held`
+
+func decimal(oid uint32) string { return strconv.FormatUint(uint64(oid), 10) }
+
+// checkNames refuses transaction xid if it may have written a name that is no longer valid. The caller holds logMu.
+func (s *captureStream) checkNames(ctx context.Context, w *writtenNames, xid uint32) error {
+	if w.words == nil && w.types == nil {
+		return nil
+	}
+	retired, whole := s.log.RetiredBeside(xid)
+	if !whole {
+		return errNameRetired
+	} else if len(retired) == 0 {
+		return nil
+	}
+	held := map[string]bool{"0": true} // so that there is a row
+	for _, oid := range w.types {
+		held[decimal(oid)] = true
+	}
+	rows, err := postgres.Query(ctx, s.lists, heldTypesSQL, "{"+strings.Join(slices.Collect(maps.Keys(held)), ",")+"}")
+	if err != nil {
+		return fmt.Errorf("look into the types that transaction %d has written: %w", xid, err)
+	}
+	for _, row := range rows {
+		held[string(row[0])] = true
+	}
+	holds := func(oid uint32) bool { return held[decimal(oid)] }
+	anyRole, anyObject := slices.ContainsFunc(roleAliases, holds), slices.ContainsFunc(objectAliases, holds)
+	if slices.ContainsFunc(retired, func(r wal.Retirement) bool {
+		switch oid, words, _ := strings.Cut(r.Message, " "); {
+		case r.File.Database == 0:
+			return anyRole && decimal(r.File.Node) == string(rows[0][2])
+		case decimal(r.File.Node) != string(rows[0][1]):
+			return false
+		case oid == "0":
+			return anyObject || w.mayName(words)
+		default:
+			return held[oid]
+		}
+	}) {
+		return errNameRetired
+	}
+	return nil
+}

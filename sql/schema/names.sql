@@ -1,0 +1,24 @@
+-- Values of enums, of regclass and of its relatives travel as the names that they had when they were written, and their writers lock nothing.
+-- So each node logs which names DDL takes away, and its capture refuses a concurrent transaction that may have one (logrep/capture/names.go).
+-- A message is the OID of a type whose values are now spelled otherwise, or 0 and the words of an object's former name; none: of any.
+--
+-- Being STABLE, it reads the catalogs as they were when the command began. Each of these has the name in its second column.
+CREATE OR REPLACE FUNCTION mtm.retire_names() RETURNS event_trigger
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    named CONSTANT regclass[] := '{pg_class,pg_type,pg_proc,pg_operator,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict,pg_constraint,pg_extension}';
+    words CONSTANT text := CASE WHEN tg_event = 'sql_drop' OR (mtm.state()).words = 'light' THEN '' ELSE mtm.command_words(tg_tag) END;
+    c record;
+    former name;
+BEGIN
+    IF tg_event = 'sql_drop' THEN
+        PERFORM mtm.say('mtm.name', '0' || mtm.words(name)) FROM (SELECT DISTINCT coalesce(object_name, address_names[2]) FROM pg_event_trigger_dropped_objects()
+            WHERE classid = ANY (named[:8]) AND objsubid = 0 AND NOT is_temporary AND coalesce(schema_name, '') NOT IN ('mtm', 'pg_toast')) d (name);
+    ELSIF words LIKE ANY ('{"% rename %","% set %schema %","% attribute %"}') IS NOT FALSE THEN
+        FOR c IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE classid = ANY (named) AND objsubid = 0 AND coalesce(schema_name, '') NOT IN ('mtm', 'pg_temp') LOOP
+            EXECUTE format('SELECT name FROM %s o (id, name) WHERE id = $1', c.classid::regclass) INTO former USING c.objid;
+            PERFORM mtm.say('mtm.name', concat('0', CASE WHEN words NOT LIKE '% set %schema %' THEN mtm.words(former) END)); -- a move takes other objects along
+            PERFORM mtm.say('mtm.name', coalesce((SELECT reltype FROM pg_class WHERE (tableoid, oid) = (c.classid, c.objid)), c.objid)::text) WHERE tg_tag = 'ALTER TYPE';
+        END LOOP;
+    END IF;
+END $$;
