@@ -41,6 +41,7 @@ var hidden = map[string]string{
 	"pg_namespace":          `(SELECT %s* FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.<>) 'mtm')`,
 	"pg_publication":        `(SELECT %s* FROM pg_catalog.pg_publication WHERE pubname OPERATOR(pg_catalog.<>) 'mtm')`,
 	"pg_publication_tables": `(SELECT %s* FROM pg_catalog.pg_publication_tables WHERE pubname OPERATOR(pg_catalog.<>) 'mtm')`,
+	"pg_trigger":            `(SELECT %s* FROM pg_catalog.pg_trigger WHERE tgname OPERATOR(pg_catalog.!~) '^[!~]mtm_')`,
 	"pg_event_trigger":      `(SELECT %s* FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_')`,
 	// The database's default_transaction_read_only shows as the user set it (schema's readonly.sql).
 	"pg_db_role_setting": `(SELECT %ssetdatabase, setrole, u.setconfig FROM pg_catalog.pg_db_role_setting s, ` +
@@ -71,7 +72,7 @@ const stepped = `(SELECT n.nspname, c.relname, q.* FROM mtm.sequences q JOIN pg_
 	`JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace WHERE q.stepped) m`
 
 // systemColumns are those that a client may ask a catalog for.
-var systemColumns = []string{"tableoid", "xmin"}
+var systemColumns = []string{"tableoid", "xmin", "xmax", "cmin", "cmax", "ctid"}
 
 // views are those of hidden that have no system columns.
 var views = map[string]bool{
@@ -192,7 +193,7 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 			from[top] = w.at(i-1) != t.Token_DISTINCT
 			table = from[top]
 			continue
-		case t.Token_JOIN:
+		case t.Token_JOIN, t.Token_TABLE:
 			table = true
 			continue
 		case ',':
@@ -204,6 +205,10 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 			t.Token_EXCEPT, t.Token_WINDOW, t.Token_OFFSET, t.Token_FETCH:
 			from[top] = false
 		case t.Token_IDENT, t.Token_UIDENT:
+			first := i
+			if table && w.at(i+1) == '.' && w.at(i+3) == '.' { // the name of the database
+				i += 2
+			}
 			name, view := w.informationView(i)
 			catalog := catalogs && w.nameAt(i) == "pg_catalog" && w.at(i+1) == '.'
 			switch {
@@ -211,10 +216,9 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 				patches = append(patches, Patch{At: w.tokens[i].Start, Len: w.tokens[i+2].Start - w.tokens[i].Start})
 				i += 2
 			case table && view != "":
-				patches = append(patches, w.subquery(i, i+2, view, name))
+				patches = append(patches, w.subquery(first, i+2, view, name))
 				i += 2
 			case table && catalogs && !shadowed[w.nameAt(i)]:
-				first := i
 				if catalog {
 					i += 2
 				}
@@ -260,6 +264,12 @@ func (w words) subquery(first, last int, sub, name string) Patch {
 	}
 	if last+1 < len(w.tokens) && w.tokens[last+1].Start == w.tokens[last].End && w.isName(last+1) { // behind a closing quote
 		sub += " "
+	}
+	if w.at(first-1) == t.Token_ONLY {
+		first--
+	}
+	if w.at(first-1) == t.Token_TABLE {
+		first, sub = first-1, "SELECT * FROM "+sub
 	}
 	at := w.tokens[first].Start
 	return Patch{At: at, Len: w.tokens[last].End - at, Text: sub}

@@ -18,7 +18,7 @@ func TestHide(t *testing.T) {
 		"select 1 from a join pg_proc p on p.oid = pg_class":      "select 1 from a join {pg_proc} p on p.oid = pg_class",
 		"select 1 from (a cross join pg_proc) where pg_type":      "select 1 from (a cross join {pg_proc} AS pg_proc) where pg_type",
 		"select (select count(*) from pg_class), pg_class from t": "select (select count(*) from {pg_class} AS pg_class), pg_class from t",
-		"select 1 from lateral (select 1) x, only pg_type name":   "select 1 from lateral (select 1) x, only {pg_type} name",
+		"select 1 from lateral (select 1) x, only pg_type name":   "select 1 from lateral (select 1) x, {pg_type} name",
 		"select 'pg_class'::regclass, 1::pg_class":                "",
 		"select * from information_schema.sequences":              "select * from {information_schema.sequences} AS sequences",
 		"select increment from Information_Schema . SEQUENCES s":  "select increment from {information_schema.sequences} s",
@@ -28,6 +28,8 @@ func TestHide(t *testing.T) {
 		`select from "pg_catalog"."pg_tables"where a = 'stmtmeta' /* mtm */ or b`: "select from {pg_tables} AS pg_tables where a = 'stmtmeta' /* mtm */ or b",
 		`select from PG_CATALOG.U&"pg_t\0061bles" t, "PG_TABLES"`:                 `select from {pg_tables} t, "PG_TABLES"`,
 		`select from "information_schema"."sequences" s`:                          "select from {information_schema.sequences} s",
+		"table only db.pg_catalog.pg_trigger limit 1":                             "SELECT * FROM {pg_trigger} AS pg_trigger limit 1",
+		"select from db.information_schema.sequences s, db.s.pg_type":             "select from {information_schema.sequences} s, db.s.pg_type",
 		"with pg_tables as (select) select from pg_tables":                        "",
 
 		"select * from s.pg_class":                       "",

@@ -77,6 +77,8 @@ func (w words) executed(i int) (string, bool) {
 		if !ok && w.at(i+1) == '(' {
 			part, ok = quoted(identifier(w.word(i)), w.arguments(i+1))
 			i++
+		} else if n := w.givesName(i); n > 0 {
+			part, ok, i = computedName, true, i+n-1
 		}
 		if !ok {
 			return "", false
@@ -86,6 +88,17 @@ func (w words) executed(i int) (string, bool) {
 			return text.String(), w.among(i, t.Token_NUL, ';', t.Token_INTO, t.Token_USING) || identifier(w.word(i)) == "loop"
 		}
 	}
+}
+
+// givesName is the number of tokens from i on that give the name of a table or schema: a trigger's variable, or a cast to regclass.
+func (w words) givesName(i int) int {
+	switch name := w.nameAt(i); {
+	case name != "" && w.at(i+1) == t.Token_TYPECAST && w.nameAt(i+2) == "regclass":
+		return 3
+	case name == "tg_table_name", name == "tg_table_schema", name == "tg_relname":
+		return 1
+	}
+	return 0
 }
 
 // quoted is what a call gives to the text of an EXECUTE.
@@ -98,7 +111,7 @@ func quoted(function string, args []words) (string, bool) {
 		return computedValue, true
 	case function == "format" && len(args[0].tokens) == 1:
 		if format, ok := args[0].constant(0); ok {
-			return formatted(format)
+			return formatted(format, args[1:])
 		}
 	}
 	return "", false
@@ -106,17 +119,30 @@ func quoted(function string, args []words) (string, bool) {
 
 var specifiers = map[byte]string{'%': "%", 'I': computedName, 'L': computedValue}
 
-func formatted(format string) (string, bool) {
+func formatted(format string, args []words) (string, bool) {
 	var text strings.Builder
 	for {
 		before, rest, found := strings.Cut(format, "%")
 		if text.WriteString(before); !found {
 			return text.String(), true
 		}
-		if rest = strings.TrimLeft(rest, "0123456789$"); rest == "" || specifiers[rest[0]] == "" {
+		place := len(rest)
+		if rest = strings.TrimLeft(rest, "0123456789$"); rest == "" {
+			return "", false
+		} else if len(rest) < place { // it picks its argument, or has a width
+			args = nil
+		}
+		part := specifiers[rest[0]]
+		if rest[0] != '%' && len(args) > 0 {
+			if rest[0] == 's' && args[0].givesName(0) == len(args[0].tokens) {
+				part = computedName
+			}
+			args = args[1:]
+		}
+		if part == "" {
 			return "", false
 		}
-		text.WriteString(specifiers[rest[0]])
+		text.WriteString(part)
 		format = rest[1:]
 	}
 }
