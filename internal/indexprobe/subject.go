@@ -89,7 +89,7 @@ func (s Subject) probeSQL(rows Rows) string {
 	var computed, names, matches []string
 	for i, key := range s.Keys {
 		name := fmt.Sprintf(`"mtm rows".k%d`, i)
-		computed = append(computed, fmt.Sprintf("%s%s AS k%d", key, s.Collations[i], i))
+		computed = append(computed, fmt.Sprintf("COALESCE(%s)%s AS k%d", key, s.Collations[i], i)) // a whole row would be expanded
 		names = append(names, name)
 		matches = append(matches, fmt.Sprintf("%s %s %s%s", key, s.Operators[i], name, s.Collations[i]))
 	}

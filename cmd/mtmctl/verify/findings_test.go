@@ -56,7 +56,8 @@ const (
 			SELECT g, g % 7, 'x', ROW(g % 3, NULL)::c, ARRAY[g % 5, NULL], 'NaN', 'gone', g > 9, '10/8' FROM generate_series(1, 50) g; DROP TABLE gone;
 		CREATE UNIQUE INDEX ON t (id DESC, b) INCLUDE (f); CREATE UNIQUE INDEX ON t1 (n); CREATE INDEX ON t1 (v COLLATE "POSIX" text_pattern_ops);
 		CREATE INDEX ON t1 (d, c, a, f, r, k0, places); CREATE INDEX ON t1 USING hash (lower(v)) WHERE v LIKE '1%'; CREATE INDEX ON t1 USING gin (a);
-		CREATE INDEX ON t1 (c record_image_ops); CREATE INDEX ON t1 ((1), (t1 IS NULL))`
+		CREATE INDEX ON t1 (c record_image_ops); CREATE INDEX ON t1 ((1), (t1 IS NULL));
+		CREATE TABLE whole AS SELECT 1 AS n; CREATE INDEX ON whole ((whole))`
 )
 
 var findingCases = []struct {
