@@ -205,9 +205,9 @@ func TestSetsOfALargeTransaction(t *testing.T) {
 
 // A function that reads its own table sees other rows in a set than in a statement for one row.
 func TestASetThatFailsIsRepeatedRowByRow(t *testing.T) {
-	p := newPair(t, `CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT g, 0 FROM generate_series(1, 9) g;
+	p := newPair(t, `CREATE TABLE t (id int PRIMARY KEY, v int);
 		CREATE FUNCTION follows(int, int) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT $2 <= COALESCE((SELECT v FROM public.t WHERE id = $1 - 1), $2)';
-		ALTER TABLE t ADD one int GENERATED ALWAYS AS (1 / follows(id, v)::int) STORED`)
+		CREATE INDEX ON t ((1 / follows(id, v)::int)); INSERT INTO t SELECT g, 0 FROM generate_series(1, 9) g`)
 	p.Commit("DO $$ BEGIN FOR i IN 1..9 LOOP UPDATE t SET v = 1 WHERE id = i; END LOOP; END $$")
 	require.Equal(t, 9, p.Same("t"))
 	require.Equal(t, 9, p.statements("t"))

@@ -115,7 +115,8 @@ func TestTheWritersPathGivesItNoRights(t *testing.T) {
 	p.A.Exec("UPDATE pg_trigger SET tgenabled = 'D' WHERE tgname = '!mtm_made'; SELECT mtm.reload_table('t'::regclass)") // so g shows what the peer computes
 	p.Commit("SET LOCAL SESSION AUTHORIZATION weak", `SET LOCAL search_path = "A b", PUBLIC, pg_temp`, "INSERT INTO t VALUES ('X')", "RESET SESSION AUTHORIZATION")
 	p.Commit("SET LOCAL search_path = own, public", "INSERT INTO t VALUES ('who')")
-	require.Equal(t, []string{"|overloaded", "|weak"}, p.B.Rows("SELECT g FROM t ORDER BY g"))
+	p.Commit("SET LOCAL SESSION AUTHORIZATION weak", `SET LOCAL search_path = own, "A b"`, "INSERT INTO public.t VALUES ('Y')", "RESET SESSION AUTHORIZATION")
+	require.Equal(t, []string{"|overloaded", "|overloaded", "|weak"}, p.B.Rows("SELECT g FROM t ORDER BY g"))
 }
 
 func TestOnlyTablesThatDeriveHaveTheTrigger(t *testing.T) {
@@ -240,4 +241,36 @@ func TestTheWritersPathDoesNotChangeNamesInValues(t *testing.T) {
 	p := newPair(t, dayOf+"CREATE TABLE t (c regconfig, at timestamptz); CREATE INDEX ON t (day_of(at)); CREATE TEXT SEARCH CONFIGURATION english (COPY = simple)")
 	p.Commit("SET LOCAL search_path = public, pg_catalog", "INSERT INTO t VALUES ('pg_catalog.english'), ('english')")
 	require.Equal(t, 2, p.Same("t"))
+}
+
+func TestSettingsWhoseNamesAreComputed(t *testing.T) {
+	p := newPair(t, `CREATE FUNCTION rate(n text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN coalesce(current_setting(format('app.rate_%s', n), true), 'none'); END $$;
+		CREATE TABLE t (currency text, want text); CREATE INDEX ON t ((1 / (rate(currency) || rate('base') = want)::int))`)
+	unset := p.Committed("SET app.rate_base = 1", "INSERT INTO t VALUES ('EUR', 'none1')")
+	p.Commit("SET LOCAL app.rate_eur = 2", "SET LOCAL app.rate_yen = 3", "INSERT INTO t VALUES ('EUR', '21'), ('yen', '31'), ('usd', 'none1')")
+	require.Nil(t, p.Apply(unset))
+	p.B.Exec(unset.GID.SQL("COMMIT PREPARED"))
+	require.Equal(t, 4, p.Same("t"))
+}
+
+func TestAWriterCannotKeepItsSettingsFromBeingTold(t *testing.T) {
+	p := newPair(t, weakRole, derived)
+	err := p.A.Session().Exec(t.Context(), "SET ROLE weak; INSERT INTO keyless VALUES (1); SELECT set_config('backtrace_functions', 'f', true)").Close()
+	require.ErrorContains(t, err, "42501")
+	p.Commit("INSERT INTO keyed VALUES (1)", "SELECT 1 / length(current_setting('backtrace_functions'))", "RESET ALL", "SET LOCAL app.tenant = b", "INSERT INTO keyed VALUES (2)")
+	require.Equal(t, 2, p.Same("keyed"))
+}
+
+func TestAlteredAndDroppedTextSearchConfigurations(t *testing.T) {
+	p := newPair(t, `CREATE TEXT SEARCH CONFIGURATION gone (COPY = simple); SET default_text_search_config = gone; DROP TEXT SEARCH CONFIGURATION gone;
+		CREATE TABLE docs (id int PRIMARY KEY, s text, g tsvector GENERATED ALWAYS AS (to_tsvector('irish', s)) STORED); INSERT INTO docs VALUES (1, 'cats')`)
+	require.Empty(t, p.A.Rows("SELECT tgname FROM pg_trigger WHERE tgrelid = 'docs'::regclass"))
+	const stem = "ALTER TEXT SEARCH CONFIGURATION irish ALTER MAPPING FOR asciiword WITH english_stem"
+	p.A.Exec(stem)
+	p.B.Exec(stem)
+	p.Commit("UPDATE docs SET id = 2")
+	require.Equal(t, 1, p.Same("docs"))
+	p.Commit("DELETE FROM docs", "INSERT INTO docs SELECT n, n FROM generate_series(1, 20) n", "UPDATE docs SET s = s || 'x'")
+	require.Equal(t, 20, p.Same("docs"))
+	require.Equal(t, 1, p.statements("docs"), "rows with generated values go as a set")
 }

@@ -17,6 +17,12 @@ BEGIN
     EXECUTE format('CREATE OR REPLACE FUNCTION mtm.common_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE RETURN %L::oid[]', ARRAY(
         SELECT oid FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
             AND relname <> ALL ('{pg_statistic,pg_statistic_ext_data,pg_subscription,pg_subscription_rel,pg_replication_origin,pg_tablespace}') ORDER BY oid));
+    -- Those of mtm.common_catalogs() that may have no page: all but those in which PostgreSQL keeps rows that cannot be dropped.
+    EXECUTE format('CREATE OR REPLACE FUNCTION mtm.sparse_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE RETURN %L::oid[]', ARRAY(
+        SELECT oid FROM pg_class WHERE oid = ANY (mtm.common_catalogs()) AND relname <> ALL (
+            '{pg_aggregate,pg_am,pg_amop,pg_amproc,pg_attribute,pg_authid,pg_cast,pg_class,pg_collation,pg_constraint,pg_conversion,pg_database,pg_depend,'
+            'pg_description,pg_index,pg_language,pg_namespace,pg_opclass,pg_operator,pg_opfamily,pg_proc,pg_range,pg_rewrite,pg_ts_config,'
+            'pg_ts_config_map,pg_ts_dict,pg_ts_parser,pg_ts_template,pg_type}') ORDER BY oid));
 END $$;
 
 -- Whether the session is the gateway's. A client may have changed mtm.gateway: this restores its value at login.
@@ -84,6 +90,10 @@ BEGIN
     IF tg_event = 'ddl_command_start' AND tg_tag ~ '^(DROP |ALTER TABLE)' AND pg_my_temp_schema() <> 0 THEN
         PERFORM mtm.note_local_functions();
     END IF;
+    IF tg_event = 'ddl_command_start' AND (mtm.state()).announcer = 'gateway' AND (mtm.state()).depth = 0
+        AND current_setting('session_replication_role') <> 'replica' AND mtm.others_fire(tg_event) THEN
+        PERFORM mtm.change_state('{"preceded": true}'), mtm.say('mtm.ddlbefore', '');
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.mark_last() RETURNS event_trigger
@@ -136,16 +146,6 @@ BEGIN
     PERFORM mtm.protect_without_events(), mtm.mark_own_rows();
     PERFORM pg_stat_force_next_flush(); -- so that the session's next transaction starts with no counts
     RETURN pg_current_xact_id_if_assigned()::xid;
-END $$;
-
--- Those of mtm.common_catalogs() that may have no page: all but those in which PostgreSQL keeps rows that cannot be dropped.
-DO $$
-BEGIN
-    EXECUTE format('CREATE OR REPLACE FUNCTION mtm.sparse_catalogs() RETURNS oid[] LANGUAGE sql IMMUTABLE RETURN %L::oid[]', ARRAY(
-        SELECT oid FROM pg_class WHERE oid = ANY (mtm.common_catalogs()) AND relname <> ALL (
-            '{pg_aggregate,pg_am,pg_amop,pg_amproc,pg_attribute,pg_authid,pg_cast,pg_class,pg_collation,pg_constraint,pg_conversion,pg_database,pg_depend,'
-            'pg_description,pg_index,pg_language,pg_namespace,pg_opclass,pg_operator,pg_opfamily,pg_proc,pg_range,pg_rewrite,pg_ts_config,'
-            'pg_ts_config_map,pg_ts_dict,pg_ts_parser,pg_ts_template,pg_type}') ORDER BY oid));
 END $$;
 
 -- The gateway calls this before a commit on this node alone, and before any other whose transaction did more than read and write rows.

@@ -112,7 +112,7 @@ BEGIN
     IF permanent AND state.announcer IS NOT NULL THEN -- if that is a client's doing, capture must see it before the commit
         PERFORM mtm.must_send();
     END IF;
-    IF permanent OR state.scope IS DISTINCT FROM 'permanent' THEN
+    IF state.scope IS DISTINCT FROM 'permanent' THEN
         PERFORM mtm.change_state(jsonb_build_object('scope', CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END));
     END IF;
 END $$;
@@ -356,17 +356,6 @@ BEGIN
     END IF;
 END $$;
 
--- Before any event trigger of the user.
-CREATE OR REPLACE FUNCTION mtm.first_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    state mtm.ddl_state := mtm.state();
-BEGIN
-    IF state.announcer = 'gateway' AND state.depth = 0 AND mtm.others_fire('ddl_command_start') THEN
-        PERFORM mtm.change_state('{"preceded": true}'), mtm.say('mtm.ddlbefore', '');
-    END IF;
-END $$;
-
 -- Other nodes find a table by the name that logical decoding told them, and before 16 it does not tell it anew when the schema gets another one: rows would go to
 -- the old name, which may be another table's by now. Touching pg_class makes it. Nor does ALTER SCHEMA wait for who writes to the tables, whose rows
 -- and row locks would arrive after it under the old name.
@@ -469,7 +458,9 @@ BEGIN
         PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
         PERFORM mtm.set_checks(r.objid);
     END LOOP;
-    PERFORM mtm.sequences_changed(tg_tag);
+    IF tg_tag <> 'CREATE TABLE' OR mtm.rows_written('pg_sequence') + mtm.rows_written('pg_attrdef') + mtm.rows_written('pg_inherits') > 0 THEN
+        PERFORM mtm.sequences_changed(tg_tag);
+    END IF;
     IF tg_tag <> 'CREATE SEQUENCE' AND mtm.has_local() THEN
         PERFORM mtm.check_local(relid) FROM mtm.local_tables;
     END IF;

@@ -5,8 +5,16 @@
 -- A value of pg_node_tree, for who applies rows: they come from a table of that type. Nobody else may: PostgreSQL trusts what is in one.
 CREATE OR REPLACE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin';
 
+-- Whether one of PostgreSQL's own text search objects has changed since initdb, which makes PL/pgSQL after them.
+CREATE OR REPLACE FUNCTION mtm.altered_search() RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT EXISTS (SELECT FROM (SELECT xmin FROM pg_ts_dict WHERE oid < 16384 UNION ALL SELECT xmin FROM pg_ts_config_map WHERE mapcfg < 16384
+            UNION ALL SELECT xmin FROM pg_depend WHERE classid = 'pg_ts_config'::regclass AND objid < 16384) o (wrote)
+        WHERE wrote::text::int8 > (SELECT xmin::text::int8 FROM pg_extension WHERE extname = 'plpgsql'))
+$$;
+
 -- The settings on which what a relation derives may depend; NULL: none. coming is the text of an index that it is about to get.
 -- PostgreSQL lists no application's settings, so all that stands between quotes in the functions that may be called counts as one.
+-- One that ends with a dot or an underscore may be the start of a name, which another constant or the row completes.
 CREATE OR REPLACE FUNCTION mtm.derived_with(rel oid, coming text DEFAULT NULL) RETURNS text[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 DECLARE
@@ -40,43 +48,56 @@ BEGIN
     IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718|[0-9]{5,}) ') IS NOT TRUE
         AND NOT EXISTS (SELECT FROM pg_attribute JOIN pg_attrdef f ON (adrelid, adnum) = (attrelid, attnum) JOIN pg_depend ON (classid, objid) = (f.tableoid, f.oid)
             WHERE attrelid = rel AND attgenerated = 's' AND (adbin::text ~ '(var|result)type (3734|3769) ' -- each row chooses a text search object
+                OR adbin::text ~ 'consttype (3734|3769) ' AND mtm.altered_search()
                 OR refobjid >= 16384 AND refclassid <> ALL ('{pg_class,pg_type,pg_collation}'::regclass[]))) THEN
         RETURN NULL;
     END IF;
     RETURN common || ARRAY(WITH word (w) AS (SELECT DISTINCT lower(m[1] COLLATE "C")
-            FROM regexp_matches(concat(bodies, printed, coming), E'(?:[''"$]|show\\s+)([a-z_][\\w.]*)(?=[''"$]|\\s+into|;)', 'gi') m WHERE bodies ~* E'current_setting|\\mshow\\M')
-        SELECT n FROM (TABLE word UNION SELECT a.w || b.w FROM word a, word b WHERE a.w LIKE '%.') names (n) LEFT JOIN pg_settings s ON lower(s.name COLLATE "C") = n
+            FROM regexp_matches(concat(bodies, printed, coming), E'(?:[''"$]|show\\s+)([a-z_][\\w.]*)(?=[''"$%]|\\s+into|;)', 'gi') m WHERE bodies ~* E'current_setting|\\mshow\\M')
+        SELECT n FROM (TABLE word UNION SELECT a.w || b.w FROM word a, word b WHERE a.w ~ '[.](.*_)?$') names (n) LEFT JOIN pg_settings s ON lower(s.name COLLATE "C") = n
         WHERE n <> ALL (common) AND n !~ '^(mtm[.]|[^.]*(client_|application_name|transaction|_timeout|row_security|exit_on_error|temp_|commit|debug_)[^.]*$)' -- a worker's own
-            AND coalesce(s.context = 'user', n ~ '[.][^.]+$') ORDER BY 1);
+            AND coalesce(s.context = 'user', n ~ '[.]') ORDER BY 1);
 END $$;
 
--- Tells these settings, unless the transaction has just done so. It runs under the writer's search_path, and looks nothing up in that.
-CREATE OR REPLACE FUNCTION mtm.say_settings(names text[]) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
+-- Tells these settings for row r, unless the transaction has just done so. It runs under the writer's search_path, and looks nothing up in that.
+-- A digest of the last message is in backtrace_functions: no ordinary role can set that, and a rollback to a savepoint takes both back.
+CREATE OR REPLACE FUNCTION mtm.say_settings(names text[], r anyelement) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
     name pg_catalog.text;
-    told pg_catalog.text;
-    pairs pg_catalog.text[] := ARRAY['login', session_user::pg_catalog.text, 'role', pg_catalog.current_setting('role')];
+    digest pg_catalog.text;
+    settings pg_catalog.text[] := ARRAY[session_user::pg_catalog.text, pg_catalog.current_setting('role')];
 BEGIN
-    FOREACH name IN ARRAY names LOOP
-        pairs := pg_catalog.array_cat(pairs, ARRAY[name, pg_catalog.current_setting(name, true)]);
-    END LOOP;
-    told := pg_catalog.json_object(pairs);
-    IF (told OPERATOR(pg_catalog.=) pg_catalog.current_setting('mtm.told_settings', true)) IS NOT TRUE THEN
-        told := mtm.say('mtm.derive', pg_catalog.set_config('mtm.told_settings', told, true)); -- a rollback to a savepoint takes both back
+    IF pg_catalog.array_to_string(names[18:], ' ') OPERATOR(pg_catalog.~) ('[._]( |$)' COLLATE pg_catalog."C") THEN -- behind the common ones
+        names := mtm.complete_names(names, mtm.text_of(r));
     END IF;
+    FOREACH name IN ARRAY names LOOP
+        settings := pg_catalog.array_append(settings, pg_catalog.current_setting(name, true));
+    END LOOP;
+    digest := pg_catalog.to_hex(pg_catalog.hash_array_extended(pg_catalog.array_cat(names, settings), 0));
+    IF digest OPERATOR(pg_catalog.<>) pg_catalog.current_setting('backtrace_functions') THEN
+        PERFORM mtm.say('mtm.derive', pg_catalog.json_object(pg_catalog.array_cat('{login,role}', names), settings)::pg_catalog.text),
+            pg_catalog.set_config('backtrace_functions', digest, true);
+    END IF;
+END $$;
+
+-- names, and those of the session's settings that are one of them followed by a word of a row.
+CREATE OR REPLACE FUNCTION mtm.complete_names(names text[], r text) RETURNS text[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN names || ARRAY(SELECT DISTINCT start || word FROM unnest(names) start, string_to_table(mtm.words(r), ' ') word
+        WHERE start ~ '[._]$' AND current_setting(start || word, true) IS NOT NULL ORDER BY 1);
 END $$;
 
 -- The triggers' function; its argument is the settings. In a worker it takes on those that would have changed how the row's values were read.
 CREATE OR REPLACE FUNCTION mtm.tell_settings() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE
-    late CONSTANT pg_catalog.text[] := pg_catalog.string_to_array(pg_catalog.current_setting('mtm.late_settings', true), '|');
+    late CONSTANT pg_catalog.text := pg_catalog.current_setting('mtm.late_settings', true);
     done pg_catalog.text;
 BEGIN
-    IF late[1] IS NOT NULL AND pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
-        done := pg_catalog.concat(pg_catalog.set_config('array_nulls', late[1], true), pg_catalog.set_config('xmloption', late[2], true),
-            pg_catalog.set_config('lc_monetary', late[3], true));
-    ELSE
-        done := mtm.say_settings(TG_ARGV[0]::pg_catalog.text[]);
+    IF (late OPERATOR(pg_catalog.<>) '' AND pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica') IS NOT TRUE THEN
+        done := mtm.say_settings(TG_ARGV[0]::pg_catalog.text[], coalesce(NEW, OLD));
+    ELSIF late OPERATOR(pg_catalog.<>) 'on|content|C' THEN
+        done := pg_catalog.concat(pg_catalog.set_config('array_nulls', pg_catalog.split_part(late, '|', 1), true),
+            pg_catalog.set_config('xmloption', pg_catalog.split_part(late, '|', 2), true), pg_catalog.set_config('lc_monetary', pg_catalog.split_part(late, '|', 3), true));
     END IF;
     RETURN coalesce(NEW, OLD);
 END $$;
@@ -100,7 +121,7 @@ END $$;
 -- The WHEN of the AFTER triggers, which runs just behind each row. A client that calls it comes too late: the first message counts.
 CREATE OR REPLACE FUNCTION mtm.tell_row(r anyelement, is_new boolean) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off AS $$
 BEGIN
-    PERFORM mtm.say_settings(names), mtm.say('mtm.derive', message) FROM mtm.row_message(r, is_new) WHERE message IS NOT NULL;
+    PERFORM mtm.say_settings(names, r), mtm.say('mtm.derive', message) FROM mtm.row_message(r, is_new) WHERE message IS NOT NULL;
     RETURN false;
 END $$;
 
@@ -147,6 +168,14 @@ BEGIN
     END LOOP;
 END $$;
 
+-- These relations and all that inherit from them.
+CREATE OR REPLACE FUNCTION mtm.family(rels oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN ARRAY(WITH RECURSIVE family(member) AS (
+        SELECT unnest(rels) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i)
+        SELECT member FROM family);
+END $$;
+
 -- Looks at the tables that a command has touched, or at all that have the trigger if it does not name them.
 -- Only superusers may switch internal triggers. So ours are ordinary ones during a command that may be DISABLE TRIGGER ALL of their table.
 CREATE OR REPLACE FUNCTION mtm.on_derive() RETURNS event_trigger
@@ -168,6 +197,8 @@ BEGIN
         RETURN;
     ELSIF tg_tag IN ('ALTER TRIGGER', 'DROP TRIGGER') THEN -- it may have been ours
         PERFORM mtm.watch_settings(relation) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock';
+    ELSIF starts_with(tg_tag, 'ALTER TEXT SEARCH') THEN
+        PERFORM mtm.watch_settings(rel) FROM (SELECT DISTINCT attrelid FROM pg_attribute WHERE attgenerated = 's' AND mtm.altered_search()) t (rel);
     ELSIF tg_tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP INDEX') THEN
         PERFORM mtm.watch_settings(tgrelid) FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid)
         WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings')

@@ -37,17 +37,15 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.describe_relation(rel oid, since bigint) RETURNS TABLE (part text, shape text, printed text)
 LANGUAGE plpgsql AS $$
 DECLARE
-    c pg_class;
-    touched boolean;
+    c record;
 BEGIN
-    SELECT * INTO c FROM pg_class WHERE oid = rel;
-    SELECT bool_or(mtm.written_since(xmin, cmin, since)) INTO touched FROM pg_class WHERE oid = rel;
+    SELECT *, mtm.written_since(xmin, cmin, since) AS touched INTO c FROM pg_class WHERE oid = rel;
     IF c.relkind IN ('i', 'I') THEN
         RETURN QUERY SELECT 'index', format('on %s unique %s primary %s', x.indrelid::regclass, x.indisunique, x.indisprimary), pg_get_indexdef(rel)
-            FROM pg_index x WHERE x.indexrelid = rel AND (touched OR mtm.written_since(x.xmin, x.cmin, since));
+            FROM pg_index x WHERE x.indexrelid = rel AND (c.touched OR mtm.written_since(x.xmin, x.cmin, since));
         RETURN;
     END IF;
-    IF touched THEN
+    IF c.touched THEN
         RETURN QUERY VALUES ('relation',
                 format('kind %s persistence %s owner %s row security %s %s parents %s', c.relkind, c.relpersistence, pg_get_userbyid(c.relowner),
                     c.relrowsecurity, c.relforcerowsecurity, ARRAY(SELECT inhparent::regclass FROM pg_inherits WHERE inhrelid = rel ORDER BY inhseqno)),

@@ -32,7 +32,9 @@ END $$;
 -- Whether other nodes follow a sequence's draws. They do not if its table is not replicated; but a dense one may stop stepping, or fill another.
 CREATE OR REPLACE FUNCTION mtm.is_followed(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    IF (s.mode <> 'off' OR (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid)) AND NOT EXISTS (SELECT FROM pg_depend d
+    IF (SELECT relpersistence = 'p' AND mtm.is_empty('mtm.local_tables') FROM pg_class WHERE oid = s.seqid) THEN -- the usual case, sooner
+        RETURN true;
+    ELSIF (s.mode <> 'off' OR (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid)) AND NOT EXISTS (SELECT FROM pg_depend d
         WHERE d.classid = 'pg_class'::regclass AND d.objid = s.seqid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
             AND (d.refobjid IN (SELECT relid FROM mtm.local_tables)
                 OR s.mode <> 'dense' AND NOT EXISTS (SELECT FROM pg_class WHERE oid IN (d.refobjid, s.seqid) AND relpersistence = 'p'))) THEN
@@ -46,16 +48,17 @@ END $$;
 --
 -- pg_locks tells exactly, but takes longer than a small transaction. The session's counts of page reads are cheap, and err only towards too
 -- many: they include its last transactions, unless they were flushed since. They will do where it is harmless to carry a position in vain.
-CREATE OR REPLACE FUNCTION mtm.used_sequences(standing text) RETURNS oid[] LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
+-- If the transaction has only drawn, and in its node's classes, nothing is left to look at: positions is the result of mtm.drawn.
+CREATE OR REPLACE FUNCTION mtm.used_sequences(standing text, OUT used oid[], OUT positions jsonb) LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
 DECLARE
     counted boolean; -- a value from the cache reads no page
-    used oid[];
+    cycles boolean;
     s mtm.sequences;
     carried oid[];
 BEGIN
     SELECT count(*) < 500 AND bool_and(seqcache = 1) IS NOT FALSE AND current_setting('track_counts') = 'on',
-        array_agg(seqrelid) FILTER (WHERE pg_stat_get_xact_blocks_fetched(seqrelid) <> 0)
-    INTO counted, used FROM (SELECT seqrelid, seqcache FROM pg_sequence LIMIT 500) p;
+        array_agg(seqrelid) FILTER (WHERE pg_stat_get_xact_blocks_fetched(seqrelid) <> 0), bool_or(seqcycle)
+    INTO counted, used, cycles FROM (SELECT seqrelid, seqcache, seqcycle FROM pg_sequence LIMIT 500) p;
     IF counted AND current_setting('mtm.sets', true) IS DISTINCT FROM 'named' THEN
         BEGIN
             FOR s IN SELECT * FROM mtm.sequences WHERE seqid = ANY (used) AND mode <> 'block' LOOP
@@ -64,15 +67,18 @@ BEGIN
                     OR ((pg_sequence_last_value(s.seqid)::numeric - s.set_start) % s.set_increment = 0) IS NOT TRUE
                     OR (currval(s.seqid)::numeric - s.set_start) % s.set_increment <> 0 OR mtm.returned_at(s.seqid) IS NOT NULL THEN
                     RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
+                ELSIF s.mode IN ('dense', 'ascending') AND mtm.is_followed(s) THEN
+                    positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', pg_sequence_last_value(s.seqid), 'shared', false));
                 END IF;
             END LOOP;
             PERFORM pg_stat_force_next_flush() WHERE carried IS NOT NULL;
-            RETURN carried;
+            used := CASE WHEN cycles OR current_setting('mtm.sets', true) = 'maybe' THEN carried END;
+            RETURN;
         EXCEPTION WHEN OTHERS THEN -- also, one is being altered or dropped
         END;
     END IF;
     PERFORM pg_stat_force_next_flush() WHERE counted;
-    RETURN ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (mode = 'RowExclusiveLock' OR relation = 'pg_sequences'::regclass));
+    used := ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (mode = 'RowExclusiveLock' OR relation = 'pg_sequences'::regclass));
 END $$;
 
 -- Tells the other nodes of a sequence that the transaction may have set or restarted. leads: it may take them back.
@@ -90,6 +96,9 @@ BEGIN
         WHEN place.last <> s.set_start THEN true -- the start may be where it was set to, unless CREATE or a restart has given it a new file
         ELSE evident OR current_setting('mtm.sets', true) = 'maybe' AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid) END) THEN
         PERFORM mtm.say_position(s.seqid, place.last, place.called);
+    END IF;
+    IF evident AND s.mode = 'dense' AND place.last <> s.user_start AND mtm.own_value(s, place.last) = s.set_start THEN -- there it would look unused
+        PERFORM mtm.advance(s.seqid, s.set_start);
     END IF;
     PERFORM mtm.append_setting('mtm.set_back', format('(%s)', s.seqid)) WHERE evident AND s.mode = 'dense' AND NOT s.stepped;
     IF leads AND s.mode = 'dense' AND NOT s.stepped AND mtm.is_noted('mtm.set_back', s.seqid::text)
@@ -148,19 +157,28 @@ CREATE OR REPLACE FUNCTION mtm.unkeyed_columns(seq oid, OUT rel oid, OUT attname
         WHERE filled = 1 AND indrelid = rel AND indisunique AND indisvalid AND indnkeyatts = 1 AND indkey[0] = attnum AND indpred IS NULL)
 $$;
 
+-- The values that this transaction has written to such columns.
+CREATE OR REPLACE FUNCTION mtm.unkeyed_values(seq oid) RETURNS bigint[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(SELECT v::bigint FROM mtm.unkeyed_columns(seq) c,
+        mtm.read_as(c.rel, format('SELECT %I::text FROM t WHERE age(xmin) <= %s AND mtm.is_own(xmin)', c.attname, age(pg_current_xact_id()::xid))) v);
+END $$;
+
+-- Whether a row of another transaction has one of them. older: of one that began to write before this one.
+CREATE OR REPLACE FUNCTION mtm.is_repeated(seq oid, written bigint[], older boolean) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN written <> '{}' AND EXISTS (SELECT FROM mtm.filled_columns(seq) c, mtm.read_as(c.rel, format('SELECT ''found'' FROM t WHERE %I IN (SELECT unnest(%L::bigint[])) AND %s LIMIT 1',
+        c.attname, written, CASE WHEN older THEN 'age(xmin) > ' || age(pg_current_xact_id()::xid) ELSE 'NOT mtm.is_own(xmin)' END)));
+END $$;
+
 -- For a worker, whose transaction may have values of any class in such columns. The sequence passes those of this node. It is false if another
 -- transaction may have one of them: an open one is looked for first, so that none commits unseen.
 CREATE OR REPLACE FUNCTION mtm.check_new_values(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    written CONSTANT bigint[] := ARRAY(SELECT v::bigint FROM mtm.unkeyed_columns(s.seqid) c,
-        mtm.read_as(c.rel, format('SELECT %I::text FROM t WHERE age(xmin) <= %s AND mtm.is_own(xmin)', c.attname, age(pg_current_xact_id()::xid))) v);
+    written CONSTANT bigint[] := mtm.unkeyed_values(s.seqid);
 BEGIN
     PERFORM mtm.advance(s.seqid, v) FROM (SELECT v FROM unnest(written) v WHERE v = mtm.own_value(s, v) ORDER BY v::numeric * s.user_increment DESC LIMIT 1) furthest;
-    IF mtm.is_used_here(s.seqid, written = '{}') THEN
-        RETURN false;
-    END IF;
-    RETURN written = '{}' OR NOT EXISTS (SELECT FROM mtm.filled_columns(s.seqid) c,
-        mtm.read_as(c.rel, format('SELECT ''found'' FROM t WHERE %I IN (SELECT unnest(%L::bigint[])) AND NOT mtm.is_own(xmin) LIMIT 1', c.attname, written)));
+    RETURN CASE WHEN mtm.is_used_here(s.seqid, written = '{}') THEN false ELSE NOT mtm.is_repeated(s.seqid, written, false) END;
 END $$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
@@ -207,7 +225,7 @@ CREATE OR REPLACE FUNCTION mtm.drawn(standing text, may_lock boolean) RETURNS te
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
     SET quote_all_identifiers = off AS $$
 DECLARE
-    used CONSTANT oid[] := mtm.used_sequences(standing);
+    seen CONSTANT record := mtm.used_sequences(standing);
     sets CONSTANT text := coalesce(current_setting('mtm.sets', true), '');
     cat pg_sequence;
     s mtm.sequences;
@@ -216,6 +234,7 @@ DECLARE
     own_last bigint;
     reads bigint;   -- of its page: one for each setval() or draw
     shared boolean;
+    drew boolean;   -- its last value is of another class
     unseen text;
     positions jsonb;
 BEGIN
@@ -227,8 +246,11 @@ BEGIN
                 HINT = 'The transaction might succeed if retried.';
         END LOOP;
     END IF;
-    FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (used) LOOP
-        s := mtm.known_sequence(cat, false, NULL);
+    IF seen.used IS NULL THEN
+        RETURN seen.positions;
+    END IF;
+    FOR cat IN SELECT * FROM pg_sequence WHERE seqrelid = ANY (seen.used) LOOP
+        s := mtm.known_sequence(cat, false);
         CONTINUE WHEN s.mode IN ('off', 'block') AND sets <> 'named' OR NOT mtm.is_followed(s);
         reads := pg_stat_get_xact_blocks_fetched(s.seqid);
         last := pg_sequence_last_value(s.seqid);
@@ -241,17 +263,21 @@ BEGIN
         EXCEPTION WHEN object_not_in_prerequisite_state THEN -- also after DISCARD SEQUENCES, or if it has left the sequence uncalled
             own_last := NULL;
         END;
-        sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (used);
+        sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (seen.used);
         shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
         IF sure AND s.stepped AND s.mode <> 'block' AND current_setting('transaction_read_only') = 'off' AND standing <> 'asking'
             AND (shared OR mtm.shares_values(s, own_last)) THEN
             shared := mtm.settle_class(s, own_last, shared, cat.seqcycle);
-        ELSIF standing = 'asking' AND s.stepped AND 'pg_sequences'::regclass <> ALL (used) AND current_setting('transaction_read_only') = 'off'
+        ELSIF standing = 'asking' AND s.stepped AND 'pg_sequences'::regclass <> ALL (seen.used) AND current_setting('transaction_read_only') = 'off'
             AND mtm.has_foreign_value(s, own_last) THEN
             RETURN '{}';
         END IF;
+        drew := shared;
         IF s.stepped AND s.mode <> 'block' AND (reads <> 1 OR cat.seqcache > 1) AND mtm.returned_at(s.seqid) IS NOT NULL THEN -- own_last does not tell all
             shared := shared OR NOT mtm.is_noted('mtm.only_set', s.seqid || ' ' || mtm.returned_at(s.seqid)) AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid));
+        END IF;
+        IF shared AND s.stepped AND sets = 'named' AND (s.mode = 'ascending' OR NOT drew) THEN -- what repeats older rows is meant to, and would fail at each try
+            shared := NOT mtm.is_repeated(s.seqid, mtm.unkeyed_values(s.seqid), true);
         END IF;
         last := coalesce(last, CASE WHEN shared AND s.stepped AND sure THEN own_last END);
         CONTINUE WHEN last IS NULL OR cat.seqcycle AND s.stepped OR s.mode NOT IN ('ascending', 'dense') AND (cat.seqcycle OR NOT shared)

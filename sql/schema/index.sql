@@ -157,6 +157,7 @@ BEGIN
     LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE; -- as all DDL does
     IF (SELECT relkind FROM pg_class WHERE oid = rel) = 'r' THEN -- other DDL on the table comes before this or after it on all nodes
         EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', rel);
+        PERFORM set_config('mtm.ddl_writes', mtm.write_counts()::text, true) WHERE current_setting('mtm.ddl_replay', true) = 'on'; -- that lock is no write
     END IF;
     EXECUTE format('ALTER INDEX %s RENAME TO %I', old, change ->> 'to'); -- its lock keeps out a DROP INDEX CONCURRENTLY
     UPDATE pg_index SET indisvalid = NOT hides, indisclustered = false

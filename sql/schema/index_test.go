@@ -48,3 +48,13 @@ func TestAHiddenIndexIsNeverListedByItsPublishedName(t *testing.T) {
 	require.Equal(t, []string{"public._mtm_ready_0123456789abcdef"}, query(t, sweeper, `SELECT name FROM mtm.hidden_indexes()`))
 	mustExec(t, sweeper, `ROLLBACK`)
 }
+
+// A worker's counts of written rows include those of its last transactions.
+func TestPublishingAnIndexIsNoWriteToItsTable(t *testing.T) {
+	conn := newNode(t, 2)
+	mustExec(t, conn, `CREATE TABLE items (v int); CREATE INDEX _mtm_ready_0123456789abcdef ON items (v)`)
+	require.Equal(t, []string{"t"}, query(t, conn, `BEGIN; INSERT INTO items VALUES (1); COMMIT; BEGIN; DO 'BEGIN PERFORM mtm.begin_replay(); END';
+		SELECT mtm.switch_index('{"verb": "created", "schema": "public", "table": "public.items", "from": "_mtm_ready_0123456789abcdef", "to": "i"}')`))
+	require.Empty(t, query(t, conn, `SELECT mtm.replay_wrote()`))
+	mustExec(t, conn, `ROLLBACK`)
+}

@@ -94,6 +94,8 @@ var (
 	lightSQL string
 	//go:embed derive.sql
 	deriveSQL string
+	//go:embed words.sql
+	wordsSQL string
 	//go:embed names.sql
 	namesSQL string
 	//go:embed rowlocks.sql
@@ -108,7 +110,7 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	stateSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
+	stateSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
 	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
 	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, namesSQL, protectSQL, grantsSQL,
 }

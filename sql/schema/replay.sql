@@ -16,10 +16,10 @@ BEGIN
     ELSIF prefix = 'mtm.ddl' AND content::jsonb ? 'light' AND mtm.begin_light() THEN
         content := content::jsonb - 'light';
     ELSIF prefix = 'mtm.ddl' THEN
-        done := concat(mtm.mark('reset command'), mtm.forget_state()); -- nothing is kept of what a client may have set
+        done := mtm.forget_state(); -- nothing is kept of what a client may have set
         done := mtm.change_state(jsonb_build_object('announcer', 'gateway', 'depth', 0, 'scope', CASE WHEN (content::jsonb -> 'temporary')::boolean THEN 'temporary' END));
         content := mtm.begin_ddl(content::jsonb - 'temporary' - 'light');
-        done := mtm.mark('leave');
+        done := mtm.mark('reset command leave');
     ELSIF (mtm.state()).words = 'light' THEN
         done := mtm.mark('enter sent send leave');
         done := mtm.forget_state();
@@ -353,9 +353,11 @@ BEGIN
     IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND mtm.has_clause('like') THEN
         PERFORM mtm.refuse_hidden_copy(touched);
     END IF;
-    SELECT array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_class'::regclass AND x.tag = 'ALTER TABLE'),
-        array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_type'::regclass AND x.tag = 'ALTER DOMAIN') INTO altered, domains
-    FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text);
+    IF tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN
+        SELECT array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_class'::regclass AND x.tag = 'ALTER TABLE'),
+            array_agg(DISTINCT x.object) FILTER (WHERE x.class = 'pg_type'::regclass AND x.tag = 'ALTER DOMAIN') INTO altered, domains
+        FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text);
+    END IF;
     emptied := mtm.send_values(touched, since, tag, altered);
     PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, since, tag), 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,

@@ -11,9 +11,9 @@ BEGIN
     PERFORM set_config('track_counts', 'on', true), set_config('mtm.ddl_replay', 'on', true), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true);
     PERFORM set_config('mtm.ddl_writes', CASE WHEN runs_code THEN mtm.write_counts()::text ELSE '' END, true);
     SELECT string_agg(format('UPDATE pg_catalog.pg_event_trigger SET evtenabled = %L WHERE oid = %s;', evtenabled, oid), '') INTO restore
-    FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_';
+    FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND left(evtname, 5) NOT IN ('!mtm_', '~mtm_');
     IF restore IS NOT NULL THEN
-        UPDATE pg_event_trigger SET evtenabled = 'D' WHERE evtenabled IN ('A', 'R') AND evtname !~ '^[!~]mtm_';
+        UPDATE pg_event_trigger SET evtenabled = 'D' WHERE evtenabled IN ('A', 'R') AND left(evtname, 5) NOT IN ('!mtm_', '~mtm_');
     END IF;
     RETURN coalesce(restore, '');
 END $$;

@@ -175,15 +175,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- These relations and all that inherit from them.
-CREATE OR REPLACE FUNCTION mtm.family(rels oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN ARRAY(WITH RECURSIVE family(member) AS (
-        SELECT unnest(rels) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i)
-        SELECT member FROM family);
-END $$;
-
--- Those of the family that have rows.
+-- Those of mtm.family that have rows.
 CREATE OR REPLACE FUNCTION mtm.tables_of(rels oid[]) RETURNS oid[] LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (mtm.family(rels)) AND relkind = 'r')
 $$;

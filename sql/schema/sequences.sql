@@ -89,7 +89,7 @@ DECLARE
 BEGIN
     IF adopted AND s.user_increment = 16 * s.grain::numeric THEN -- its increment is the step of an earlier cluster (earlier.go)
         n := 1;
-    ELSIF n > 1 AND s.grain % 16 = 0 THEN -- perhaps a copy by LIKE, whose anchors differ between nodes by less than a grain
+    ELSIF n > 1 AND s.grain % 16 = 0 THEN -- perhaps an older release's copy by LIKE, whose anchors differ between nodes by less than a grain
         n := n + 1;
     END IF;
     n := n + 1 - n % 2;
@@ -119,6 +119,7 @@ CREATE OR REPLACE FUNCTION mtm.sequence_target(old mtm.sequences, s mtm.sequence
 DECLARE
     place CONSTANT record := mtm.sequence_place(s.seqid);
     target numeric := mtm.own_value(s, place.last);
+    altering CONSTANT text := 'ALTER';
 BEGIN
     IF s.mode = 'off' THEN
         RETURN NULL;
@@ -128,9 +129,11 @@ BEGIN
             RETURN target + s.set_increment; -- at its start it would look unused
         END IF;
         RETURN CASE WHEN target <> place.last AND target BETWEEN s.set_min AND s.set_max THEN target END;
+    ELSIF old.mode = 'dense' AND place.last = old.set_start AND place.last <> s.user_start AND (mtm.state()).shown ? s.seqid::text
+        AND mtm.command_words(altering) LIKE '% restart %' IS NOT FALSE THEN
+        target := target + s.stepped::int * s.set_increment; -- it may have been set to its start, and only look unused
     ELSIF place.last = s.user_start OR place.last = old.set_start AND s.user_start = old.user_start
-        AND (old.mode = 'off' OR old.mode = 'dense' AND mtm.command_words('ALTER') LIKE '% restart %' IS NOT TRUE
-            OR (s.set_start::numeric - place.last) * s.set_increment >= 0) THEN -- it has given nothing
+        AND (old.mode IN ('off', 'dense') OR (s.set_start::numeric - place.last) * s.set_increment >= 0) THEN -- it has given nothing
         target := s.set_start;
     ELSIF s.stepped AND s.user_increment <> old.user_increment AND place.last = mtm.own_value(old, place.last) THEN
         target := mtm.own_value(s, place.last::numeric + s.user_increment); -- it may have been moved here from a value just before
@@ -145,7 +148,7 @@ CREATE OR REPLACE FUNCTION mtm.set_sequence(seq oid, fresh boolean, mode text) R
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     cat CONSTANT pg_sequence := (SELECT p FROM pg_sequence p WHERE seqrelid = seq);
-    old CONSTANT mtm.sequences := mtm.known_sequence(cat, fresh, mode);
+    old CONSTANT mtm.sequences := mtm.known_sequence(cat, fresh);
     s mtm.sequences := mtm.defined_sequence(cat, old);
     target numeric;
 BEGIN

@@ -23,18 +23,18 @@ BEGIN
         RETURN;
     END IF;
     words := mtm.command_words(tag);
-    IF words LIKE '% setval %' AND words LIKE ANY ('{"% minvalue %","% maxvalue %"}') AND current_setting('mtm.gateway', true) = 'on' THEN
+    IF words LIKE ANY ('{"% minvalue %","% maxvalue %"}') AND current_setting('mtm.gateway', true) = 'on' THEN
         PERFORM mtm.say_position(seqid, last, called) FROM (SELECT m.* FROM mtm.sequences m JOIN pg_sequence ON seqrelid = seqid -- all nodes check it against new bounds
             JOIN pg_lock_status() l ON relation = seqid WHERE pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND m.mode <> 'block' AND mtm.is_followed(m) OFFSET 0) used,
             mtm.sequence_place(seqid) WHERE last <> set_start;
     END IF;
     any_option := words IS NULL OR words LIKE ANY ('{"% increment %","% start %"}') AND (tag = 'ALTER SEQUENCE' OR words LIKE '% set %');
-    IF NOT any_option AND mtm.is_empty('mtm.sequences_bounded', true) THEN
+    IF NOT any_option AND words NOT LIKE '% restart %' AND mtm.is_empty('mtm.sequences_bounded', true) THEN
         RETURN;
     END IF;
     FOR seq IN SELECT m.seqid FROM mtm.sequences m
             JOIN pg_class c ON c.oid = CASE tag WHEN 'ALTER SEQUENCE' THEN m.seqid ELSE (SELECT rel FROM mtm.owning_column(m.seqid) WHERE identity) END
-        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block')
+        WHERE m.stepped AND (any_option OR m.set_min <> m.user_min OR m.set_max <> m.user_max OR m.mode = 'block' OR m.mode = 'dense' AND words LIKE '% restart %')
             AND mtm.is_among(c.relname, words)
             AND (SELECT mtm.is_among(nspname, words || mtm.words(path)) OR nspname IN (SELECT rolname FROM pg_authid) -- "$user"
                 FROM pg_namespace WHERE oid = c.relnamespace)
@@ -46,6 +46,9 @@ BEGIN
         SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
         IF s.mode = 'block' AND words LIKE '% restart %' IS NOT FALSE THEN -- one value is lost, so that a restart at that very value shows
             PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq) WHERE NOT called AND current_setting('mtm.gateway', true) = 'on';
+        ELSIF s.mode = 'dense' AND s.set_start <> s.user_start THEN -- this transaction may have set it to its start, where it would look unused
+            PERFORM mtm.advance(seq, last) FROM mtm.sequence_place(seq), pg_lock_status() l JOIN pg_class c ON c.oid = relation
+            WHERE last = s.set_start AND relation = seq AND pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND NOT mtm.is_own(c.xmin);
         END IF;
         PERFORM mtm.write_sequence(seq, s.user_increment, s.user_start, s.user_min, s.user_max);
         state.shown := coalesce(state.shown, '{}') || (SELECT jsonb_build_object(seq, CASE WHEN NOT called THEN last END) FROM mtm.sequence_place(seq));
@@ -66,9 +69,10 @@ END $$;
 -- A sequence's row of mtm.sequences, or one of mode off that stands for it.
 --
 -- LIKE ... INCLUDING IDENTITY copies this node's values. Its source has the same values, for a column of that name and type, in a table
--- that this transaction has locked. The copy's classes are made of the copied values, so they do not depend on finding the source.
-CREATE OR REPLACE FUNCTION mtm.known_sequence(cat pg_sequence, fresh boolean, new_mode text) RETURNS mtm.sequences LANGUAGE plpgsql AS $$
+-- that this transaction has locked. The copy gets its definition and its classes.
+CREATE OR REPLACE FUNCTION mtm.known_sequence(cat pg_sequence, fresh boolean) RETURNS mtm.sequences LANGUAGE plpgsql AS $$
 DECLARE
+    tag CONSTANT text := 'CREATE TABLE';
     s mtm.sequences;
 BEGIN
     IF NOT fresh THEN
@@ -76,14 +80,13 @@ BEGIN
         IF FOUND THEN
             RETURN s;
         END IF;
-    ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.blocks')) AND mtm.command_words('CREATE TABLE') LIKE '% including %' IS NOT FALSE THEN
+    ELSIF (cat.seqincrement % 16 = 0 OR NOT mtm.is_empty('mtm.blocks')) AND mtm.command_words(tag) LIKE '% including %' IS NOT FALSE THEN
         SELECT m.* INTO s FROM mtm.owning_column(cat.seqrelid) copy, mtm.sequences m, mtm.owning_column(m.seqid) source
         WHERE m.stepped AND (m.set_min, m.set_max, m.set_start, m.set_increment) = (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement)
             AND copy.identity AND source.identity AND (copy.attname, copy.atttypid) = (source.attname, source.atttypid)
-            AND source.rel IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel)
-            AND (m.mode = 'block' OR new_mode <> 'block' AND m.user_max::numeric - m.user_min >= 16 * abs(m.set_increment::numeric));
+            AND source.rel IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel);
     END IF;
-    RETURN ROW(cat.seqrelid, false, CASE s.mode WHEN 'block' THEN s.user_start ELSE cat.seqstart END, cat.seqincrement,
+    RETURN ROW(cat.seqrelid, false, coalesce(s.anchor, cat.seqstart), coalesce(s.grain, cat.seqincrement),
         coalesce(s.user_increment, cat.seqincrement), coalesce(s.user_start, cat.seqstart), coalesce(s.user_min, cat.seqmin), coalesce(s.user_max, cat.seqmax),
         cat.seqincrement, cat.seqstart, cat.seqmin, cat.seqmax, 'off')::mtm.sequences;
 END $$;

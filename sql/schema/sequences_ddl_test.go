@@ -71,11 +71,26 @@ func TestAlteredIncrementNeverGoesBack(t *testing.T) {
 	require.Equal(t, []string{"21"}, query(t, conn, `SELECT nextval('t_id_seq')`))
 	for _, set := range []string{
 		`ALTER SEQUENCE s RESTART 21`, `ALTER SEQUENCE s INCREMENT 1 RESTART 51`,
+		`ALTER SEQUENCE s RESTART/**/51`, `SELECT setval('s', 51, false); ALTER SEQUENCE s INCREMENT 1`,
+		`SELECT setval('s', 21, false); SET LOCAL mtm.sets = named; SELECT mtm.drawn('leader', true)`,
 		`SELECT mtm.setval('s', 21, false)`, `SELECT mtm.follow_setval('public', 's', 21, false)`,
 	} {
-		mustExec(t, conn, `DROP SEQUENCE s; CREATE SEQUENCE s INCREMENT 50; `+set)
+		mustExec(t, conn, `DROP SEQUENCE s; CREATE SEQUENCE s INCREMENT 50`)
+		mustExec(t, conn, set)
 		mustExec(t, conn, `ALTER SEQUENCE s INCREMENT 1`)
 		require.Equal(t, []string{"t"}, query(t, conn, `SELECT nextval('s') >= 21`), set)
+	}
+}
+
+func TestCopiesOfCopiesKeepTheirDefinition(t *testing.T) {
+	c := newCluster(t)
+	c.ddl(t, `CREATE TABLE t0 (id int GENERATED ALWAYS AS IDENTITY (START 5 MAXVALUE 200))`)
+	for n := range 3 {
+		c.ddl(t, fmt.Sprintf(`CREATE TABLE t%d (LIKE t%d INCLUDING ALL)`, n+1, n))
+	}
+	require.Equal(t, "5 21, 6 22, 7 23", c.next(t, "t3_id_seq", 2))
+	for _, conn := range c {
+		require.Equal(t, []string{"1|5"}, query(t, conn, `SELECT DISTINCT user_increment, user_start FROM mtm.sequences`))
 	}
 }
 

@@ -93,8 +93,8 @@ func TestEveryWayToMakeASequence(t *testing.T) {
 		require.Equal(t, "1 17, 2 18, 3 19", c.next(t, seq, 2), seq)
 	}
 	require.Equal(t, "100 260, 110 270, 120 280", c.next(t, "a_c_seq", 2))
-	c.ddl(t, `CREATE TABLE l (LIKE a INCLUDING IDENTITY)`) // copies the node's own step: sparser, and still apart
-	require.Equal(t, "1 257, 18 274, 35 291", c.next(t, "l_e_seq", 2))
+	c.ddl(t, `CREATE TABLE l (LIKE a INCLUDING IDENTITY)`)
+	require.Equal(t, "1 17, 2 18, 3 19", c.next(t, "l_e_seq", 2))
 }
 
 func TestTemporarySequencesAreLeftAlone(t *testing.T) {

@@ -112,7 +112,7 @@ LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     seq CONSTANT regclass := to_regclass(format('%I.%I', schema, name));
     cat CONSTANT pg_sequence := (SELECT p FROM pg_sequence p WHERE seqrelid = seq);
-    s CONSTANT mtm.sequences := mtm.known_sequence(cat, false, NULL);
+    s CONSTANT mtm.sequences := mtm.known_sequence(cat, false);
     next CONSTANT numeric := v::numeric + called::int * s.user_increment;
 BEGIN
     IF cat.seqrelid IS NULL THEN

@@ -54,10 +54,8 @@ RETURN '{mtm.ddl_state,mtm.ddl_effects,mtm.ddl_touched,mtm.ddl_writes}'::text[];
 CREATE OR REPLACE FUNCTION mtm.forget_state() RETURNS text LANGUAGE sql VOLATILE
 RETURN set_config('mtm.ddl_state', '', true) || set_config('mtm.ddl_effects', '', true) || set_config('mtm.ddl_touched', '', true) || set_config('mtm.ddl_writes', '', true);
 
-CREATE OR REPLACE FUNCTION mtm.append_setting(name text, more text) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM set_config(name, coalesce(current_setting(name, true), '') || more, true) WHERE more IS NOT NULL;
-END $$;
+CREATE OR REPLACE FUNCTION mtm.append_setting(name text, more text) RETURNS text LANGUAGE sql VOLATILE
+RETURN set_config(name, concat(current_setting(name, true), more), true);
 
 CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STABLE AS $$
     SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb

@@ -27,6 +27,10 @@ BEGIN ATOMIC
         AND l.mode = 'ExclusiveLock' AND l.granted AND l.pid = d.pid;
 END;
 
+-- What the daemon has written of its node, if it is the one that lives.
+CREATE OR REPLACE FUNCTION mtm.live_state() RETURNS SETOF mtm.node_state LANGUAGE sql STABLE
+AS 'SELECT s.* FROM mtm.node_rows() s JOIN mtm.daemon_rows() ds USING (pid), mtm.daemon() d WHERE d.alive';
+
 -- While the daemon is down nobody is connected or online, whatever it wrote last; of the generation the last
 -- known is told, and NULL if nothing is known.
 CREATE OR REPLACE FUNCTION mtm.status(OUT my_node_id int, OUT status text, OUT connected int[], OUT gen_num int8,
@@ -41,10 +45,8 @@ BEGIN ATOMIC
            CASE WHEN live.yes THEN s.gen_members_online ELSE '{}' END,
            coalesce(s.gen_configured, ARRAY(SELECT p.id FROM mtm.peers p ORDER BY p.id))
     FROM mtm.node n
-    CROSS JOIN mtm.daemon() d
-    LEFT JOIN mtm.daemon_rows() ds ON true
     LEFT JOIN mtm.node_rows() s ON true
-    CROSS JOIN LATERAL (SELECT d.alive AND coalesce(s.pid = ds.pid, false)) AS live(yes);
+    CROSS JOIN LATERAL (SELECT count(*) > 0 FROM mtm.live_state()) AS live(yes);
 END;
 
 -- While a node is brought up to date: from whom, how much is still to come, how fast it comes nearer, and for how long it will; NULL: not known.
@@ -53,9 +55,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT s.donor, s.behind, s.rows_behind, s.rate, s.time_left
     FROM mtm.node n
-    CROSS JOIN mtm.daemon() d
-    LEFT JOIN mtm.daemon_rows() ds ON true
-    LEFT JOIN mtm.node_rows() s ON d.alive AND s.pid = ds.pid AND s.donor IS NOT NULL;
+    LEFT JOIN mtm.live_state() s ON s.donor IS NOT NULL;
 END;
 
 CREATE OR REPLACE FUNCTION mtm.nodes(OUT id int, OUT conninfo text, OUT is_self boolean, OUT enabled boolean,
@@ -71,10 +71,7 @@ BEGIN ATOMIC
            CASE WHEN live.yes THEN coalesce(t.n_workers, 0) ELSE 0 END,
            CASE WHEN live.yes THEN coalesce(t.receiver_mode, 'disabled') ELSE 'disabled' END
     FROM mtm.node n
-    CROSS JOIN mtm.daemon() d
-    LEFT JOIN mtm.daemon_rows() ds ON true
-    LEFT JOIN mtm.node_rows() s ON true
-    CROSS JOIN LATERAL (SELECT d.alive AND coalesce(s.pid = ds.pid, false)) AS live(yes)
+    CROSS JOIN LATERAL (SELECT count(*) > 0 FROM mtm.live_state()) AS live(yes)
     CROSS JOIN mtm.peers p
     LEFT JOIN mtm.peer_rows() t ON t.id = p.id
     ORDER BY p.id;
@@ -87,11 +84,7 @@ RETURNS SETOF record
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT t.gid, split_part(t.gid, '-', 2)::int, clock_timestamp() - t.began, t.prepared, t.votes, t.waits_for
-    FROM mtm.in_doubt_rows() t
-    CROSS JOIN mtm.daemon() d
-    JOIN mtm.daemon_rows() ds ON true
-    JOIN mtm.node_rows() s ON s.pid = ds.pid
-    WHERE d.alive
+    FROM mtm.in_doubt_rows() t, mtm.live_state()
     UNION ALL
     SELECT x.gid, split_part(x.gid, '-', 2)::int, clock_timestamp() - x.prepared, true, NULL, NULL
     FROM pg_prepared_xacts x

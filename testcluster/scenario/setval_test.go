@@ -89,6 +89,10 @@ func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
 	}
 	// Values may repeat on purpose beside a setval.
 	sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN "+set+" END $$", "COMMIT")
+	sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN PERFORM last_value FROM keyless_id_seq;"+set+" END $$", "COMMIT")
+	if mode == "ascending" {
+		sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN "+set+insert+" END $$", "COMMIT")
+	}
 	execSQL(t, sessions[0], "DROP TABLE keyless")
 }
 

@@ -10,20 +10,24 @@ import (
 // copyFrom is how many INSERTs into one table are worth a COPY.
 const copyFrom = 50
 
-// insertAll sends INSERTs of one table: by COPY, as a set, or one by one.
-func (t *applyTxn) insertAll(rel *applyRel, bodies [][]byte) error {
+// insertAll sends INSERTs of one table: by COPY, as a set, or one by one. given is nil, or has each row's generated values.
+func (t *applyTxn) insertAll(rel *applyRel, bodies [][]byte, given []string) error {
 	switch {
 	case len(bodies) >= copyFrom && rel.byCopy() && !t.guarded(rel):
 		return t.copyRows(rel, bodies)
 	case len(bodies) >= setFrom && t.insertsSet(rel, bodies):
-		return t.insertSet(rel, bodies)
+		return t.insertSet(rel, bodies, given)
 	}
-	for _, body := range bodies {
+	for i, body := range bodies {
 		row, err := t.parseRow(rel, body)
 		if err != nil {
 			return err
 		}
-		if err := t.insertRow(rel, rel.store(row)); err != nil {
+		var values string
+		if given != nil {
+			values = given[i]
+		}
+		if err := t.insertRow(rel, rel.store(row), values); err != nil {
 			return err
 		}
 	}

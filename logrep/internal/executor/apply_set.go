@@ -195,7 +195,11 @@ func (t *applyTxn) changeAll(changes []*rowChange) error {
 func (t *applyTxn) changeSet(changes []*rowChange) error {
 	first, rel := changes[0], changes[0].rel
 	arrays := make([][]byte, first.values+len(first.find), first.values+len(first.find)+1)
+	var given []string
 	for _, c := range changes {
+		if rel.takesValues() && c.values > 0 {
+			given = append(given, c.given)
+		}
 		for i, v := range c.params[:c.values] {
 			arrays[i] = appendElement(arrays[i], v)
 		}
@@ -218,7 +222,7 @@ func (t *applyTxn) changeSet(changes []*rowChange) error {
 		shape = "*" + string(kindOf(first, checked)) + string(first.set)
 	}
 	st := t.setStmt(rel, toChange, shape, func(b *setBuilder) string { return b.change(first, checked) })
-	return t.sendRow(st, setParams(arrays, len(changes)), note)
+	return t.sendSet(st, arrays, given, len(changes), note)
 }
 
 // insertsSet reports whether these INSERTs can go as a set.
@@ -232,7 +236,7 @@ func (t *applyTxn) insertsSet(rel *applyRel, bodies [][]byte) bool {
 }
 
 // insertSet sends INSERTs as one statement: too few for a COPY, or of a table that its owner must write.
-func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte) error {
+func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte, given []string) error {
 	arrays := make([][]byte, len(rel.Columns), len(rel.Columns)+1)
 	for _, body := range bodies {
 		row, err := t.parseRow(rel, body)
@@ -243,7 +247,7 @@ func (t *applyTxn) insertSet(rel *applyRel, bodies [][]byte) error {
 			arrays[i] = appendElement(arrays[i], v.Data)
 		}
 	}
-	return t.sendRow(t.setStmt(rel, toInsert, "*I", (*setBuilder).insert), setParams(arrays, len(bodies)), sentStmt{rel: rel, set: keyedSet})
+	return t.sendSet(t.setStmt(rel, toInsert, "*I", (*setBuilder).insert), arrays, given, len(bodies), sentStmt{rel: rel, set: keyedSet})
 }
 
 // setStmt finds or builds the statement for sets of one shape.

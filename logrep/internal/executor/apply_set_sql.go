@@ -57,7 +57,7 @@ func (b *setBuilder) rows() (query, count string) {
 func (b *setBuilder) insert() string {
 	columns, values := make([]string, len(b.rel.Columns)), make([]string, len(b.rel.Columns))
 	for i, c := range b.rel.Columns {
-		columns[i], values[i] = postgres.QuoteIdent(c.Name), b.value(i)
+		columns[i], values[i] = postgres.QuoteIdent(c.Name), b.give(b.value(i))
 	}
 	rows, _ := b.rows()
 	return "INSERT INTO " + b.target + " (" + strings.Join(columns, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " +
@@ -71,7 +71,7 @@ func (b *setBuilder) change(c *rowChange, checked bool) string {
 	for i, s := range c.set {
 		if s == 's' {
 			values[i] = b.value(i)
-			set = append(set, postgres.QuoteIdent(b.rel.Columns[i].Name)+" = "+values[i])
+			set = append(set, postgres.QuoteIdent(b.rel.Columns[i].Name)+" = "+b.give(values[i]))
 		}
 	}
 	for _, i := range c.findColumns() {

@@ -86,8 +86,9 @@ type rowChange struct {
 	values int      // how many of params are new values; the others find the row
 	find   [][]byte // see findIn
 
-	twin string // chooses among rows that differ only in generated values: see preferTwin
-	sole bool   // it must not choose among rows: see linksAliases
+	given string // see applyTxn.given
+	twin  string // chooses among rows that differ only in generated values: see preferTwin
+	sole  bool   // it must not choose among rows: see linksAliases
 
 	byContent    bool // the payload has the whole old row
 	locksParents bool // see canLockParents

@@ -215,7 +215,7 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 	if m.OldKind == 0 {
 		before = m.New
 	}
-	if err := t.takeChange(c, before, m.New); err != nil {
+	if err := t.holdChange(c, before, m.New); err != nil {
 		return err
 	}
 	return t.checkIfFull()
@@ -234,7 +234,7 @@ func (t *applyTxn) delete(m *pgoutput.Delete) error {
 	if err := c.identify(m.OldKind, m.Old); err != nil {
 		return err
 	}
-	return t.takeChange(c, m.Old, nil)
+	return t.holdChange(c, m.Old, nil)
 }
 
 func (t *applyTxn) change(c *rowChange) error {
@@ -243,7 +243,7 @@ func (t *applyTxn) change(c *rowChange) error {
 	}
 	rel := c.rel
 	c.rel = t.through(rel, toChange)
-	return t.sendRow(c.stmt(t.checked || t.guarded(rel)), c.params, sentStmt{rel: rel, one: true})
+	return t.sendGiven(c.given, c.stmt(t.checked || t.guarded(rel)), c.params, sentStmt{rel: rel, one: true})
 }
 
 // insert holds an INSERT back until it is clear whether it is one of many.
@@ -269,18 +269,18 @@ func (t *applyTxn) insert(body []byte) error {
 		}
 		t.refer(rel, row, nil)
 	}
-	if err := t.takeInsert(rel, body); err != nil {
+	if err := t.holdInsert(rel, body); err != nil {
 		return err
 	}
 	return t.checkIfFull()
 }
 
-func (t *applyTxn) insertRow(rel *applyRel, row pgoutput.Tuple) error {
+func (t *applyTxn) insertRow(rel *applyRel, row pgoutput.Tuple, given string) error {
 	params := make([][]byte, len(row))
 	for i, v := range row {
 		params[i] = v.Data
 	}
-	return t.sendRow(t.through(rel, toInsert).insert(), params, sentStmt{rel: rel})
+	return t.sendGiven(given, t.through(rel, toInsert).insert(), params, sentStmt{rel: rel})
 }
 
 // check makes sure that row can be inserted into rel.

@@ -13,7 +13,6 @@ import (
 	"mtm"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
-	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )
 
@@ -31,6 +30,10 @@ const fixedLate = "SET LOCAL array_nulls = on; SET LOCAL xmloption = content; SE
 // searchConfig is set by the worker itself: that takes rights on its schema, which a role needs only if its functions use it.
 const searchConfig = "default_text_search_config"
 
+// setConfigSQL sets it, unless it has been dropped: then no function can have used it.
+const setConfigSQL = `SELECT set_config('` + searchConfig + `', $1, true) FROM pg_ts_config JOIN pg_namespace n ON n.oid = cfgnamespace
+  WHERE (SELECT parse_ident($1)::name[]) IN (ARRAY[nspname, cfgname], ARRAY[cfgname]) LIMIT 1`
+
 // maxPaths bounds derivation.paths.
 const maxPaths = 64
 
@@ -40,7 +43,8 @@ type writer struct {
 	settings map[string]*string // by name in lower case; nil: the session did not have it
 	login    string
 	role     string
-	building bool // an index is built concurrently, so the facts of a table may not show yet that it derives
+	starts   []string // of names that the words of a row may complete
+	building bool     // an index is built concurrently, so the facts of a table may not show yet that it derives
 }
 
 // derivation is what a session knows of the settings for one table, while its facts hold.
@@ -51,10 +55,10 @@ type derivation struct {
 	paths  map[[2]string]pathRule // by search_path and login
 }
 
-// pathRule says whether a table's functions may run under a search_path, and who controls the table then.
+// pathRule says under which part of a search_path a table's functions may run, and who controls the table then.
 type pathRule struct {
-	Allowed bool           `json:"allowed"`
-	Rights  catalog.Rights `json:"rights"`
+	Path   string         `json:"path"` // empty: none
+	Rights catalog.Rights `json:"rights"`
 }
 
 // derivesSQL is catalog.TableFacts.Derives of table r. A materialized view has no trigger. Schema mtm may not be upgraded yet.
@@ -78,15 +82,20 @@ const usualSQL = `WITH files AS MATERIALIZED (TABLE pg_file_settings), server AS
     FROM unnest(mtm.derived_with(c.oid)) n), '{}')
   FROM pg_class c WHERE c.oid = $1::regclass`
 
-// pathRuleSQL is the pathRule of table $1, which role $2 controls, for the path $3 of schemas $4 that login $5 chose. The path must give
-// nobody that role's rights: either the login has them, or all have them who can put code on the path.
-const pathRuleSQL = `SELECT json_build_object('rights', mtm.rights_on(c.oid, $3), 'allowed',
-    EXISTS (SELECT FROM pg_authid WHERE rolname = $5 AND pg_has_role(oid, r.role, 'MEMBER'))
-    OR NOT EXISTS (SELECT FROM pg_namespace n, pg_authid o WHERE n.nspname = ANY ($4::name[]) AND NOT pg_has_role(o.oid, r.role, 'MEMBER')
-      AND (o.oid >= 16384 AND (has_schema_privilege(o.oid, n.oid, 'CREATE') OR pg_has_role(o.oid, n.nspowner, 'MEMBER'))
-        OR o.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = n.oid UNION SELECT typowner FROM pg_type WHERE typnamespace = n.oid
-          UNION SELECT oprowner FROM pg_operator WHERE oprnamespace = n.oid))))
-  FROM pg_class c, COALESCE(NULLIF($2::oid, 0), c.relowner) r (role) WHERE c.oid = $1::regclass`
+// pathRuleSQL is the pathRule of table $1, which role $2 controls, for the path of schemas $3 that login $4 chose. A schema must give
+// nobody that role's rights: either the login has them, or all have them who can put code there.
+// If one is left out, and $5, the usual path of role $6 follows the rest.
+const pathRuleSQL = `SELECT json_build_object('rights', mtm.rights_on(c.oid, path), 'path', path)
+  FROM pg_class c, COALESCE(NULLIF($2::oid, 0), c.relowner) r (role), LATERAL (
+    SELECT concat_ws(', ', string_agg(quote_ident(name), ', ' ORDER BY place),
+      CASE WHEN count(*) < cardinality($3::name[]) AND $5::bool THEN nullif(mtm.usual_path($6, $7), '') END) AS path
+    FROM unnest($3::name[]) WITH ORDINALITY s (name, place)
+    WHERE EXISTS (SELECT FROM pg_authid WHERE rolname = $4 AND pg_has_role(oid, r.role, 'MEMBER'))
+      OR NOT EXISTS (SELECT FROM pg_namespace n, pg_authid o WHERE n.nspname = name AND NOT pg_has_role(o.oid, r.role, 'MEMBER')
+        AND (o.oid >= 16384 AND (has_schema_privilege(o.oid, n.oid, 'CREATE') OR pg_has_role(o.oid, n.nspowner, 'MEMBER'))
+          OR o.oid IN (SELECT proowner FROM pg_proc WHERE pronamespace = n.oid UNION SELECT typowner FROM pg_type WHERE typnamespace = n.oid
+            UNION SELECT oprowner FROM pg_operator WHERE oprnamespace = n.oid)))) safe
+  WHERE c.oid = $1::regclass`
 
 // UnsetError says that transaction GID must be the first of a new session: its origin did not have a setting, and PostgreSQL cannot forget
 // one. It comes in a BrokenError.
@@ -110,6 +119,11 @@ func parseWriter(message []byte) (*writer, error) {
 	_, w.building = w.settings["building"]
 	for _, name := range []string{"login", "role", "building"} {
 		delete(w.settings, name)
+	}
+	for name, value := range w.settings {
+		if value == nil && (strings.HasSuffix(name, ".") || strings.HasSuffix(name, "_")) {
+			w.starts = append(w.starts, name)
+		}
 	}
 	return w, nil
 }
@@ -197,6 +211,21 @@ func (t *applyTxn) followWriter(f payload.Frame) error {
 	return nil
 }
 
+// checkCompleted gives up a session that has a setting which row may name, and which its writer did not have.
+func (t *applyTxn) checkCompleted(row []byte) error {
+	if t.writer == nil || t.job.GID == t.firstJob {
+		return nil
+	}
+	for _, start := range t.writer.starts {
+		for _, name := range t.leftovers {
+			if word, is := strings.CutPrefix(name, start); is && t.writer.settings[name] == nil && bytes.Contains(bytes.ToLower(row), []byte(word)) {
+				return &BrokenError{&UnsetError{t.job.GID, name}}
+			}
+		}
+	}
+	return nil
+}
+
 // leave notes that the session gets a setting.
 func (s *Session) leave(name string) {
 	if strings.Contains(name, ".") && !slices.Contains(s.leftovers, name) {
@@ -244,13 +273,14 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 			return err
 		}
 	}
-	path, rule, err := t.pathOf(rel, w)
+	rule, err := t.pathOf(rel, w)
+	path := rule.Path
 	switch {
 	case err != nil:
 		return err
 	case usual && rel.as.path: // the call takes that path itself
 		path = ""
-	case rule.Allowed && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path): // another role may lack privileges: only if needed
+	case path != "" && (rule.Rights.Role == rel.facts.Rights.Role || rel.as.path): // another role may lack privileges: only if needed
 		rel.as.Rights = rule.Rights
 	default:
 		path = ""
@@ -265,36 +295,32 @@ func (t *applyTxn) learnSettings(rel *applyRel, w *writer) (err error) {
 	return nil
 }
 
-// pathOf is w's search_path for a worker, and its rule for rel.
-func (t *applyTxn) pathOf(rel *applyRel, w *writer) (string, pathRule, error) {
+// pathOf is the rule of w's search_path for rel.
+func (t *applyTxn) pathOf(rel *applyRel, w *writer) (pathRule, error) {
 	schemas := w.schemas()
 	if len(schemas) == 0 {
-		return "", pathRule{}, nil
+		return pathRule{}, nil
 	}
 	if rel.aliases != nil { // their values name PostgreSQL's own objects without a schema
 		schemas = slices.Insert(schemas, 0, "pg_catalog")
 	}
-	quoted := make([]string, len(schemas))
-	for i, name := range schemas {
-		quoted[i] = postgres.QuoteIdent(name)
-	}
-	path, d := strings.Join(quoted, ", "), &rel.derived
-	rule, known := d.paths[[2]string{path, w.login}]
+	list, d := string(textArray(schemas)), &rel.derived
+	rule, known := d.paths[[2]string{list, w.login}]
 	if known {
-		return path, rule, nil
+		return rule, nil
 	}
-	rows, err := t.rowsAgain(pathRuleSQL, rel.name, fmt.Sprint(rel.facts.Rights.Role), path, string(textArray(schemas)), w.login)
+	rows, err := t.rowsAgain(pathRuleSQL, rel.name, fmt.Sprint(rel.facts.Rights.Role), list, w.login, fmt.Sprint(rel.as.path), fmt.Sprint(rel.as.Role), string(t.serverPath))
 	if err != nil {
-		return "", rule, err
+		return rule, err
 	}
 	if err := json.Unmarshal([]byte(strings.Join(rows, "")), &rule); err != nil {
-		return "", rule, fmt.Errorf("rights on %s: %w", rel.name, err)
+		return rule, fmt.Errorf("rights on %s: %w", rel.name, err)
 	}
 	if d.paths == nil || len(d.paths) >= maxPaths {
 		d.paths = map[[2]string]pathRule{}
 	}
-	d.paths[[2]string{path, w.login}] = rule
-	return path, rule, nil
+	d.paths[[2]string{list, w.login}] = rule
+	return rule, nil
 }
 
 // learnDDLSettings is learnSettings for rows that the last DDL statement has sent, with more settings than its own.

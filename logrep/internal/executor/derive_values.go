@@ -97,6 +97,9 @@ func (t *applyTxn) endWaiting() error {
 		return nil
 	}
 	defer func() { t.waiting = waitingRow{} }()
+	if err := t.checkCompleted(t.waiting.Body); err != nil {
+		return err
+	}
 	if t.waiting.Kind == 'I' {
 		return t.insert(t.waiting.Body)
 	}
@@ -113,30 +116,10 @@ func (t *applyTxn) endWaiting() error {
 	return payload.ErrPayload
 }
 
-// takeInsert is holdInsert, but a row with generated values joins no set.
-func (t *applyTxn) takeInsert(rel *applyRel, body []byte) error {
+// given is mtm.given for the waiting row; empty: it has no new generated values.
+func (t *applyTxn) given(rel *applyRel) string {
 	if t.waiting.made == nil {
-		return t.holdInsert(rel, body)
-	}
-	return t.giving(rel, func() error { return t.insertAll(rel, [][]byte{body}) })
-}
-
-// takeChange is the same for holdChange.
-func (t *applyTxn) takeChange(c *rowChange, before, after pgoutput.Tuple) error {
-	if t.waiting.made == nil && t.waiting.gone == nil {
-		return t.holdChange(c, before, after)
-	}
-	c.preferTwin(t.waiting.gone)
-	return t.giving(c.rel, func() error { return t.change(c) })
-}
-
-// giving has write send the waiting row with its new generated values.
-func (t *applyTxn) giving(rel *applyRel, write func() error) error {
-	if t.job.IsCancelled() {
-		return ErrCancelled
-	}
-	if err := t.endHeld(); err != nil {
-		return err
+		return ""
 	}
 	var fields []string
 	for name, value := range t.waiting.made {
@@ -147,11 +130,38 @@ func (t *applyTxn) giving(rel *applyRel, write func() error) error {
 		}
 		fields = append(fields, fmt.Sprintf(`"%04d":%s`, rel.facts.Stored[name], value))
 	}
-	if fields != nil {
-		rel.as.given = "{" + strings.Join(fields, ",") + "}"
+	return "{" + strings.Join(fields, ",") + "}"
+}
+
+// sendGiven is sendRow under that value of mtm.given.
+func (t *applyTxn) sendGiven(given string, st *applyStmt, params [][]byte, note sentStmt) error {
+	as := note.rel.as
+	as.given = given
+	return t.sendAs(as, st, params, note)
+}
+
+// givenBySet is a value of mtm.given that no row has, so that it is set again after a set.
+const givenBySet = "{}"
+
+// give is a new value. In a table that takes generated values, the first one also sets mtm.given from a further column of v.
+// PostgreSQL writes each row before it computes the next.
+func (b *setBuilder) give(value string) string {
+	if !b.rel.takesValues() || len(b.source) > 1 {
+		return value
 	}
-	defer func() { rel.as.given = "" }()
-	return write()
+	return "CASE WHEN pg_catalog.set_config('mtm.given', " + b.array(textArrayOID, "pg_catalog.text") + ", true) IS NULL THEN " + value + " ELSE " + value + " END"
+}
+
+// sendSet sends a set. arrays are by column, and open. given, unless nil, is by row, and becomes the second column.
+func (t *applyTxn) sendSet(st *applyStmt, arrays [][]byte, given []string, rows int, note sentStmt) error {
+	if given == nil {
+		return t.sendRow(st, setParams(arrays, rows), note)
+	}
+	var array []byte
+	for _, values := range given {
+		array = appendElement(array, []byte(values))
+	}
+	return t.sendGiven(givenBySet, st, setParams(slices.Insert(arrays, 1, array), rows), note)
 }
 
 // preferTwin has c take, among rows that are otherwise alike, one with these generated values. It does not require them: an older release

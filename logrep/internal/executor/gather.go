@@ -49,6 +49,7 @@ type gathered struct {
 	deletes []*rowChange
 	updates []*rowChange
 	inserts [][]byte // message bodies
+	given   []string // of inserts, if the table takes generated values
 	bytes   int
 	parent  bool // it is in Gather.parents
 
@@ -111,8 +112,12 @@ func (t *applyTxn) holdInsert(rel *applyRel, body []byte) error {
 		return err
 	}
 	one.inserts = append(one.inserts, body)
+	given := t.given(rel)
+	if rel.takesValues() {
+		one.given = append(one.given, given)
+	}
 	t.gather.mayBeParent(one)
-	return t.grew(one, insertBytes+len(body))
+	return t.grew(one, insertBytes+len(body)+len(given))
 }
 
 // holdChange holds an UPDATE or DELETE back, or sends it if it fits no set. before identifies the row; after is nil for a DELETE.
@@ -126,11 +131,13 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 			return err
 		}
 	}
-	size := changeBytes
+	c.given = t.given(c.rel)
+	c.preferTwin(t.waiting.gone)
+	size := changeBytes + len(c.given)
 	for _, p := range c.params {
 		size += len(p)
 	}
-	if size > setMaxBytes || !one.endsLike(c) && !t.fitsSet(c) {
+	if size > setMaxBytes || c.twin != "" || !one.endsLike(c) && !t.fitsSet(c) {
 		if err := t.sendHeld(one); err != nil {
 			return err
 		}
@@ -251,17 +258,17 @@ func (t *applyTxn) sendHeld(one *gathered) error {
 	if t.job.IsCancelled() {
 		return ErrCancelled
 	}
-	deletes, updates, inserts := one.deletes, one.updates, one.inserts
+	deletes, updates, inserts, given := one.deletes, one.updates, one.inserts, one.given
 	t.gather.bytes -= one.bytes
 	one.wroteLast = len(one.written)
-	one.deletes, one.updates, one.inserts, one.bytes, one.written, one.hashed = nil, nil, nil, 0, nil, 0
+	one.deletes, one.updates, one.inserts, one.given, one.bytes, one.written, one.hashed = nil, nil, nil, nil, 0, nil, 0
 	if err := t.changeAll(deletes); err != nil {
 		return err
 	}
 	if err := t.changeAll(updates); err != nil {
 		return err
 	}
-	err := t.insertAll(one.rel, inserts)
+	err := t.insertAll(one.rel, inserts, given)
 	clear(inserts)
 	clear(updates)
 	one.inserts, one.updates = inserts[:0], updates[:0]

@@ -207,7 +207,7 @@ func (s *Session) endCall() {
 	}
 	s.runners.next = runnerCall{}
 	if c.config != "" {
-		s.queue(s.statement("SELECT pg_catalog.set_config('"+searchConfig+"', $1, true)"), [][]byte{[]byte(c.config)}, sentStmt{call: c.notes})
+		s.queue(s.statement(setConfigSQL), [][]byte{[]byte(c.config)}, sentStmt{call: c.notes})
 	}
 	for i, field := range []int{1, 0, textOID, len(c.notes), 1} {
 		binary.BigEndian.PutUint32(c.array[4*i:], uint32(field))

@@ -107,12 +107,14 @@ func template(t testing.TB, pg *testpg.Server) string {
 	if name, made := templates[key]; made {
 		return name
 	}
-	scripts := []string{ownSchema, "CREATE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin'"}
-	for _, file := range []string{"apply.sql", "runners.sql", "rights.sql", "derive.sql"} {
+	scripts := []string{ownSchema}
+	for _, file := range []string{"words.sql", "apply.sql", "runners.sql", "rights.sql", "derive.sql"} {
 		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
 		require.NoError(t, err)
 		scripts = append(scripts, string(script))
 	}
+	scripts = append(scripts, `CREATE EVENT TRIGGER "!mtm_derive" ON ddl_command_end EXECUTE FUNCTION mtm.on_derive(); ALTER EVENT TRIGGER "!mtm_derive" ENABLE ALWAYS;
+		CREATE EVENT TRIGGER "!mtm_derive_start" ON ddl_command_start EXECUTE FUNCTION mtm.on_derive(); ALTER EVENT TRIGGER "!mtm_derive_start" ENABLE ALWAYS`)
 	name := fmt.Sprintf("with_schema_%d", len(templates))
 	require.NoError(t, pg.Exec("postgres", "CREATE DATABASE "+name+DatabaseOptions))
 	require.NoError(t, pg.Exec(name, scripts...))
