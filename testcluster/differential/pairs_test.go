@@ -67,6 +67,7 @@ const (
 	pairInvalid pairVerdict = iota // a statement fails by itself
 	pairBlocks
 	pairFree
+	pairFetchWaits // for a lock that it gives up again. A FETCH cannot be repeated, so it may lose (docs/locks.md, "Row locks")
 )
 
 type pairRunner struct {
@@ -143,6 +144,14 @@ func (r *pairRunner) probe(ctx context.Context, p pair) (verdict pairVerdict, er
 	if hasState(err, "55P03") {
 		return pairBlocks, nil
 	}
+	for _, step := range p[1].steps {
+		if err == nil && step.undone && strings.Contains(step.sql, "FETCH") {
+			err = execAll(ctx, r.plain[1], step.sql)
+		}
+	}
+	if hasState(err, "55P03") {
+		return pairFetchWaits, nil
+	}
 	return pairFree, err
 }
 
@@ -155,7 +164,7 @@ func (r *pairRunner) check(ctx context.Context, p pair, onPlain pairVerdict) err
 			return err
 		case onPlain == pairBlocks && alone > 1:
 			return errors.New("the second blocks on one server, but both committed without seeing the other")
-		case onPlain == pairBlocks || conflict == nil || p.locksWholeTable():
+		case onPlain != pairFree || conflict == nil || p.locksWholeTable():
 			return nil
 		case attempt == pairAttempts:
 			return fmt.Errorf("neither blocks on one server, but on the cluster: %w", conflict)

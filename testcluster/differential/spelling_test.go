@@ -118,6 +118,9 @@ func (s speller) dollarQuote(tag, body string) string {
 func (s speller) constant(text string) string {
 	head, tail := s.split(text)
 	tag := fmt.Sprintf("$s%d$", len(text)) // a constant within it is shorter
+	if len(text) == 1 && unicode.IsLetter(rune(text[0])) {
+		tag = "'" // between dollars it could be one of codeTags
+	}
 	return pick(s.rand, []string{
 		literal(text),
 		literal(head) + "\n" + literal(tail),
