@@ -70,6 +70,7 @@ var derivedFeatures = []feature{
 		`CREATE INDEX ON {table} (fixture.pinned({k})) ;; INSERT INTO {table} ({k}) SELECT g FROM {keys}`,
 		`CREATE INDEX ON {table} (({k} + 0)) WHERE fixture.pinned({k}) > 0`,
 		`ALTER TABLE {table} ADD g{id} int GENERATED ALWAYS AS (fixture.pinned({k})) STORED`,
+		`ALTER TABLE fixture.computed ALTER g1 TYPE bigint ;; ALTER TABLE fixture.computed ALTER g1 TYPE int`,
 		`CREATE TABLE {newtable} (k int, c1 int, c2 text) PARTITION BY HASH (fixture.pinned(k)) ;; {halves} ;; {firstrows}`,
 	}},
 	{"values derived under changing settings", 4, anywhere, []string{

@@ -116,6 +116,9 @@ func (t *applyTxn) beginReplay() error {
 				return err
 			}
 		}
+		if err := t.beforeMessage(); err != nil { // the statement must not find them suspended
+			return err
+		}
 	}
 	if err := t.takeForValid(e.report); err != nil { // then VALIDATE CONSTRAINT has nothing to do
 		return err
