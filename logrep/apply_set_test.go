@@ -234,3 +234,12 @@ func TestConcatenatedPayloads(t *testing.T) {
 	require.Equal(t, 128, w.Same("a", "b"))
 	require.Equal(t, []int{1, 1}, []int{w.statements("a"), w.statements("b")})
 }
+
+func TestAnUpdateThatChangesNothingLeavesTheKeyUnlocked(t *testing.T) {
+	p := newPair(t, `CREATE TABLE t (id int UNIQUE, v int); ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1, 0);
+		CREATE TRIGGER never BEFORE UPDATE ON t FOR EACH ROW WHEN (false) EXECUTE FUNCTION suppress_redundant_updates_trigger()`)
+	c := p.Prepare("UPDATE t SET v = 0")
+	require.Nil(t, p.Apply(c))
+	require.Len(t, p.B.Rows("SELECT id FROM t FOR KEY SHARE SKIP LOCKED"), 1)
+	p.Finish(c.GID, true)
+}

@@ -280,14 +280,17 @@ func (c *rowChange) sql() (with, sql string) {
 	return "", "UPDATE ONLY " + c.rel.name + " SET " + strings.Join(set, ", ") + " WHERE " + where
 }
 
-// touch sets a column to itself; empty: UPDATE may set none.
-func (c *rowChange) touch() string {
+// touch sets a column to itself; empty: UPDATE may set none. It prefers one without an index: in a table with a BEFORE UPDATE trigger, to
+// list a unique column locks the row against foreign keys.
+func (c *rowChange) touch() (set string) {
 	for i, col := range c.rel.Columns {
-		if !c.rel.isIdentity(i) {
-			return postgres.QuoteIdent(col.Name) + " = " + postgres.QuoteIdent(col.Name)
+		if _, indexed := c.rel.equal[col.Name]; !c.rel.isIdentity(i) && (set == "" || !indexed) {
+			if set = postgres.QuoteIdent(col.Name) + " = " + postgres.QuoteIdent(col.Name); !indexed {
+				break
+			}
 		}
 	}
-	return ""
+	return set
 }
 
 // reinsertSQL is an UPDATE as a DELETE and an INSERT, which may set every column.
