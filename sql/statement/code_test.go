@@ -25,6 +25,7 @@ var spellings = map[string]Effects{
 	"execute format('select %2$s from %1$s', tg_relname, a)":                      Obscure,
 	"execute format('table %s', tg_relname || a)":                                 Obscure,
 	"execute 'select ' || tg_table_name || '()'":                                  Obscure,
+	"execute 'table ' || r::regclass::text":                                       0,
 	"execute function":                                                            Obscure,
 	"do $a$ begin create/**/temp table t (); end $a$":                             Unpreparable | MakesTemporary,
 	"do language plperl 'x'":                                                      Obscure,

@@ -72,7 +72,10 @@ const stepped = `(SELECT n.nspname, c.relname, q.* FROM mtm.sequences q JOIN pg_
 	`JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace WHERE q.stepped) m`
 
 // systemColumns are those that a client may ask a catalog for.
-var systemColumns = []string{"tableoid", "xmin", "xmax", "cmin", "cmax", "ctid"}
+var systemColumns = []string{"tableoid", "xmin"}
+
+// rareColumns are given too, unless a star would show them.
+var rareColumns = []string{"xmax", "cmin", "cmax", "ctid"}
 
 // views are those of hidden that have no system columns.
 var views = map[string]bool{
@@ -175,7 +178,11 @@ func (w words) shadowed() map[string]bool {
 // there then has no schema. Without catalogs, they are only for information_schema.
 func catalogsRead(w words, catalogs bool) (patches []Patch) {
 	identity, shadowed := w.mentions("relreplident"), w.shadowed()
-	system := slices.DeleteFunc(slices.Clone(systemColumns), func(column string) bool { return !w.mentions(column) })
+	system := slices.Clone(systemColumns)
+	if !w.has('*') {
+		system = append(system, rareColumns...)
+	}
+	system = slices.DeleteFunc(system, func(column string) bool { return !w.mentions(column) })
 	var from []bool // per depth of parentheses: in a FROM list
 	from = append(from, false)
 	table := false // a table may come
@@ -206,14 +213,14 @@ func catalogsRead(w words, catalogs bool) (patches []Patch) {
 			from[top] = false
 		case t.Token_IDENT, t.Token_UIDENT:
 			first := i
-			if table && w.at(i+1) == '.' && w.at(i+3) == '.' { // the name of the database
+			if w.at(i+1) == '.' && w.at(i+3) == '.' && (table || w.at(i+5) == '.' && w.nameAt(i) != "pg_catalog") { // the name of the database
 				i += 2
 			}
 			name, view := w.informationView(i)
 			catalog := catalogs && w.nameAt(i) == "pg_catalog" && w.at(i+1) == '.'
 			switch {
 			case w.at(i+3) == '.' && (view != "" || catalog && hidden[w.nameAt(i+2)] != ""):
-				patches = append(patches, Patch{At: w.tokens[i].Start, Len: w.tokens[i+2].Start - w.tokens[i].Start})
+				patches = append(patches, Patch{At: w.tokens[first].Start, Len: w.tokens[i+2].Start - w.tokens[first].Start})
 				i += 2
 			case table && view != "":
 				patches = append(patches, w.subquery(first, i+2, view, name))
@@ -259,6 +266,9 @@ func (w words) hiddenAt(first, last int, system []string, identity bool) (p Patc
 
 // subquery puts sub in the place of the table whose name is tokens first to last, and ends with name.
 func (w words) subquery(first, last int, sub, name string) Patch {
+	if w.at(first-2) == t.Token_ONLY && w.at(first-1) == '(' && w.at(last+1) == ')' {
+		first, last = first-1, last+1
+	}
 	if next := last + 1; w.at(next) != t.Token_AS && !(next < len(w.tokens) && w.tokens[next].Alias) {
 		sub += " AS " + name
 	}

@@ -30,6 +30,8 @@ func TestHide(t *testing.T) {
 		`select from "information_schema"."sequences" s`:                          "select from {information_schema.sequences} s",
 		"table only db.pg_catalog.pg_trigger limit 1":                             "SELECT * FROM {pg_trigger} AS pg_trigger limit 1",
 		"select from db.information_schema.sequences s, db.s.pg_type":             "select from {information_schema.sequences} s, db.s.pg_type",
+		"select db.pg_catalog.pg_type.oid from only (db.pg_catalog.pg_type)":      "select pg_type.oid from {pg_type} AS pg_type",
+		"select t.ctid, p.* from t, pg_type p":                                    "select t.ctid, p.* from t, {pg_type} p",
 		"with pg_tables as (select) select from pg_tables":                        "",
 
 		"select * from s.pg_class":                       "",

@@ -94,6 +94,9 @@ func (w words) executed(i int) (string, bool) {
 func (w words) givesName(i int) int {
 	switch name := w.nameAt(i); {
 	case name != "" && w.at(i+1) == t.Token_TYPECAST && w.nameAt(i+2) == "regclass":
+		if w.at(i+3) == t.Token_TYPECAST && w.nameAt(i+4) == "text" {
+			return 5
+		}
 		return 3
 	case name == "tg_table_name", name == "tg_table_schema", name == "tg_relname":
 		return 1
