@@ -97,7 +97,8 @@ BEGIN
         ELSE evident OR current_setting('mtm.sets', true) = 'maybe' AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid) END) THEN
         PERFORM mtm.say_position(s.seqid, place.last, place.called);
     END IF;
-    IF evident AND s.mode = 'dense' AND place.last <> s.user_start AND mtm.own_value(s, place.last) = s.set_start THEN -- there it would look unused
+    IF s.mode = 'dense' AND (evident OR place.last <> s.set_start OR current_setting('mtm.sets', true) = 'maybe' AND NOT (SELECT mtm.is_own(xmin) FROM pg_class WHERE oid = s.seqid))
+        AND place.last <> s.user_start AND mtm.own_value(s, place.last) = s.set_start THEN -- there it would look unused
         PERFORM mtm.advance(s.seqid, s.set_start);
     END IF;
     PERFORM mtm.append_setting('mtm.set_back', format('(%s)', s.seqid)) WHERE evident AND s.mode = 'dense' AND NOT s.stepped;
@@ -164,21 +165,22 @@ BEGIN
         mtm.read_as(c.rel, format('SELECT %I::text FROM t WHERE age(xmin) <= %s AND mtm.is_own(xmin)', c.attname, age(pg_current_xact_id()::xid))) v);
 END $$;
 
--- Whether a row of another transaction has one of them. older: of one that began to write before this one.
-CREATE OR REPLACE FUNCTION mtm.is_repeated(seq oid, written bigint[], older boolean) RETURNS boolean LANGUAGE plpgsql AS $$
+-- How many of them are in rows of other transactions. older: of those that began to write before this one. An ascending sequence has passed
+-- those rows, so to repeat them is meant.
+CREATE OR REPLACE FUNCTION mtm.repeated(seq oid, written bigint[], older boolean) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN written <> '{}' AND EXISTS (SELECT FROM mtm.filled_columns(seq) c, mtm.read_as(c.rel, format('SELECT ''found'' FROM t WHERE %I IN (SELECT unnest(%L::bigint[])) AND %s LIMIT 1',
-        c.attname, written, CASE WHEN older THEN 'age(xmin) > ' || age(pg_current_xact_id()::xid) ELSE 'NOT mtm.is_own(xmin)' END)));
+    RETURN (SELECT count(DISTINCT v) FROM mtm.filled_columns(seq) c, mtm.read_as(c.rel, format('SELECT %1$I::text FROM t WHERE %1$I IN (SELECT unnest(%L::bigint[])) AND %s',
+        c.attname, written, CASE WHEN older THEN 'age(xmin) > ' || age(pg_current_xact_id()::xid) ELSE 'NOT mtm.is_own(xmin)' END)) v WHERE written <> '{}');
 END $$;
 
 -- For a worker, whose transaction may have values of any class in such columns. The sequence passes those of this node. It is false if another
--- transaction may have one of them: an open one is looked for first, so that none commits unseen.
-CREATE OR REPLACE FUNCTION mtm.check_new_values(s mtm.sequences) RETURNS boolean LANGUAGE plpgsql AS $$
+-- transaction may have more of them than are meant: an open one is looked for first, so that none commits unseen.
+CREATE OR REPLACE FUNCTION mtm.check_new_values(s mtm.sequences, meant bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     written CONSTANT bigint[] := mtm.unkeyed_values(s.seqid);
 BEGIN
     PERFORM mtm.advance(s.seqid, v) FROM (SELECT v FROM unnest(written) v WHERE v = mtm.own_value(s, v) ORDER BY v::numeric * s.user_increment DESC LIMIT 1) furthest;
-    RETURN CASE WHEN mtm.is_used_here(s.seqid, written = '{}') THEN false ELSE NOT mtm.is_repeated(s.seqid, written, false) END;
+    RETURN CASE WHEN mtm.is_used_here(s.seqid, written = '{}') THEN false ELSE mtm.repeated(s.seqid, written, false) <= meant END;
 END $$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
@@ -234,7 +236,6 @@ DECLARE
     own_last bigint;
     reads bigint;   -- of its page: one for each setval() or draw
     shared boolean;
-    drew boolean;   -- its last value is of another class
     unseen text;
     positions jsonb;
 BEGIN
@@ -272,18 +273,15 @@ BEGIN
             AND mtm.has_foreign_value(s, own_last) THEN
             RETURN '{}';
         END IF;
-        drew := shared;
         IF s.stepped AND s.mode <> 'block' AND (reads <> 1 OR cat.seqcache > 1) AND mtm.returned_at(s.seqid) IS NOT NULL THEN -- own_last does not tell all
             shared := shared OR NOT mtm.is_noted('mtm.only_set', s.seqid || ' ' || mtm.returned_at(s.seqid)) AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid));
-        END IF;
-        IF shared AND s.stepped AND sets = 'named' AND (s.mode = 'ascending' OR NOT drew) THEN -- what repeats older rows is meant to, and would fail at each try
-            shared := NOT mtm.is_repeated(s.seqid, mtm.unkeyed_values(s.seqid), true);
         END IF;
         last := coalesce(last, CASE WHEN shared AND s.stepped AND sure THEN own_last END);
         CONTINUE WHEN last IS NULL OR cat.seqcycle AND s.stepped OR s.mode NOT IN ('ascending', 'dense') AND (cat.seqcycle OR NOT shared)
             OR NOT sure AND standing = 'asking';
         IF s.mode <> 'dense' OR s.stepped OR standing IN ('leader', 'asking') THEN
-            positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', last, 'shared', shared));
+            positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', last, 'shared', shared, 'meant',
+                CASE WHEN shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' THEN mtm.repeated(s.seqid, mtm.unkeyed_values(s.seqid), true) END));
         ELSIF sure AND standing = 'former' THEN
             RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', s.seqid::regclass USING ERRCODE = 'serialization_failure',
                 HINT = 'Connect again, and retry the transaction.';
@@ -311,7 +309,7 @@ END $$;
 -- moves it, because others may call that meanwhile.
 --
 -- shared is as the origin has found it. NULL: the transaction may be committed already, and is not refused.
-CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint, shared boolean) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint, shared boolean, meant bigint DEFAULT 0) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     last bigint := pg_sequence_last_value(seq);
     s pg_sequence;
@@ -341,7 +339,7 @@ BEGIN
         last := pg_sequence_last_value(seq);
     END LOOP;
     here := mtm.shares_values(m, last); -- its steps have kept its class
-    IF (CASE WHEN shared AND m.stepped THEN NOT mtm.check_new_values(m) -- whoever draws from now on is beyond seen
+    IF (CASE WHEN shared AND m.stepped THEN NOT mtm.check_new_values(m, meant) -- whoever draws from now on is beyond seen
         WHEN shared OR shared IS NOT NULL AND here AND m.stepped THEN mtm.is_used_here(seq, true) END) THEN
         -- Without classes, the other transaction meets this one on its origin in the same way. So to wait is a conflict as about a row,
         -- which one of the two wins.

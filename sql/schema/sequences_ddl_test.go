@@ -73,6 +73,7 @@ func TestAlteredIncrementNeverGoesBack(t *testing.T) {
 		`ALTER SEQUENCE s RESTART 21`, `ALTER SEQUENCE s INCREMENT 1 RESTART 51`,
 		`ALTER SEQUENCE s RESTART/**/51`, `SELECT setval('s', 51, false); ALTER SEQUENCE s INCREMENT 1`,
 		`SELECT setval('s', 21, false); SET LOCAL mtm.sets = named; SELECT mtm.drawn('leader', true)`,
+		`SELECT setval('s', 51, false); SET LOCAL mtm.sets = maybe; SELECT mtm.drawn('leader', true)`,
 		`SELECT mtm.setval('s', 21, false)`, `SELECT mtm.follow_setval('public', 's', 21, false)`,
 	} {
 		mustExec(t, conn, `DROP SEQUENCE s; CREATE SEQUENCE s INCREMENT 50`)

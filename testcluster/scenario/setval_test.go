@@ -89,9 +89,13 @@ func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
 	}
 	// Values may repeat on purpose beside a setval.
 	sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN "+set+" END $$", "COMMIT")
-	sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN PERFORM last_value FROM keyless_id_seq;"+set+" END $$", "COMMIT")
-	if mode == "ascending" {
-		sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN "+set+insert+" END $$", "COMMIT")
+	if repeat := "DO $$ BEGIN INSERT INTO keyless TABLE keyless;" + set + insert + " END $$"; mode == "ascending" {
+		execSQL(t, sessions[1], insert)
+		sendEach(t, sessions[0], "BEGIN", repeat, "COMMIT")
+		execSQL(t, sessions[1], insert)
+		sendEach(t, sessions[0], "BEGIN", repeat, "DO $$ BEGIN "+set+" END $$") // which returns it to its class
+		sendEach(t, sessions[1], "BEGIN", insert, "COMMIT")
+		require.ErrorContains(t, errOf(sessions[0].Exec(t.Context(), "COMMIT")), "40001", "a new value is not among those that are meant")
 	}
 	execSQL(t, sessions[0], "DROP TABLE keyless")
 }

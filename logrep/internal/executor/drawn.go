@@ -15,6 +15,7 @@ import (
 type position struct {
 	Last   int64 `json:"last"`
 	Shared bool  `json:"shared"` // other nodes may give the same values
+	Meant  int64 `json:"meant"`  // how many values of older rows the transaction repeats
 }
 
 // followDrawn moves this node's sequences as far as the origin's were. content has their positions by quoted name.
@@ -25,16 +26,20 @@ func (t *applyTxn) followDrawn(content []byte) error {
 	if err := json.Unmarshal(content, &positions); err != nil {
 		return fmt.Errorf("%w: %s: %w", payload.ErrPayload, mtm.DrawnPrefix, err)
 	}
-	query := "SELECT mtm.follow_drawn(pg_catalog.to_regclass($1::pg_catalog.text), $2::pg_catalog.int8, $3::pg_catalog.bool)"
+	query := "SELECT mtm.follow_drawn(pg_catalog.to_regclass($1::pg_catalog.text), $2::pg_catalog.int8, $3::pg_catalog.bool"
 	if t.job.Payload.Has(mtm.PayloadEarly) {
-		query = "SELECT mtm.follow_drawn($1::pg_catalog.text::pg_catalog.regclass, $2::pg_catalog.int8, $3::pg_catalog.bool)"
+		query = "SELECT mtm.follow_drawn($1::pg_catalog.text::pg_catalog.regclass, $2::pg_catalog.int8, $3::pg_catalog.bool"
 	}
 	for _, name := range slices.Sorted(maps.Keys(positions)) {
 		params := [][]byte{[]byte(name), strconv.AppendInt(nil, positions[name].Last, 10), nil}
 		if t.job.Refusable {
 			params[2] = strconv.AppendBool(nil, positions[name].Shared)
 		}
-		if err := t.send(t.statement(query), params, sentStmt{}); err != nil {
+		end := ")" // a schema that is not upgraded yet takes no more
+		if meant := positions[name].Meant; meant > 0 {
+			end, params = ", $4::pg_catalog.int8)", append(params, strconv.AppendInt(nil, meant, 10))
+		}
+		if err := t.send(t.statement(query+end), params, sentStmt{}); err != nil {
 			return err
 		}
 	}
