@@ -274,3 +274,8 @@ func TestAlteredAndDroppedTextSearchConfigurations(t *testing.T) {
 	require.Equal(t, 20, p.Same("docs"))
 	require.Equal(t, 1, p.statements("docs"), "rows with generated values go as a set")
 }
+
+func TestADroppedMappingCountsAsAChange(t *testing.T) {
+	p := newPair(t, "ALTER TEXT SEARCH CONFIGURATION simple DROP MAPPING FOR email")
+	require.Equal(t, []string{"|t"}, p.A.Rows("SELECT mtm.altered_search()"))
+}

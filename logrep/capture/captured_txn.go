@@ -111,6 +111,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 	}
 	switch m.Prefix {
 	case payload.PrefixDerive: // no change by itself
+		t.names.derives = true
 	case payload.PrefixDDL:
 		if err := t.sendDDL(); err != nil {
 			return err
@@ -185,6 +186,7 @@ func (t *capturedTxn) sendDDL() error {
 		return nil
 	}
 	t.flags |= mtm.PayloadDDL
+	t.names.defines = true
 	t.changes[t.ddlXID]++
 	t.late = t.late || t.told
 	if t.table == "" {

@@ -2,6 +2,7 @@ package capture
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -22,12 +23,13 @@ var errNameRetired = mtm.Conflict("An object or an enum label that its rows may 
 
 // The OIDs of the OID alias types and their arrays.
 var (
-	roleAliases   = []uint32{4096, 4097}
+	roleAliases   = []uint32{1033, 1034, 4096, 4097} // and aclitem
 	objectAliases = []uint32{24, 1008, 2202, 2203, 2204, 2205, 2206, 2207, 2208, 2209, 2210, 2211, 3734, 3735, 3769, 3770, 4089, 4090, 4191, 4192}
 )
 
 const (
 	firstUserOID = 16384
+	noWord       = "?"   // stands for a name without any
 	maxNameWords = 20000 // of one transaction; one with more may have any
 )
 
@@ -50,8 +52,10 @@ func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
 
 // writtenNames is what a transaction has in such columns.
 type writtenNames struct {
-	words map[string]bool // as mtm.words gives them; nil: it has no value of objectAliases
-	types []uint32
+	words   map[string]bool // as mtm.words gives them; nil: it has no value of objectAliases
+	types   []uint32
+	defines bool // it has DDL, whose text may have a value of any type
+	derives bool // it may have generated values, whose columns decoding leaves out
 }
 
 // add takes a row change.
@@ -88,6 +92,9 @@ func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
 		if w.words == nil {
 			w.words = map[string]bool{}
 		}
+		if bytes.ContainsFunc(row[i].Data, func(r rune) bool { return r != '.' && separates(r) }) {
+			w.words[noWord] = true
+		}
 		for word := range bytes.FieldsFuncSeq(row[i].Data, separates) {
 			if len(w.words) < maxNameWords {
 				w.words[strings.ToLower(string(word))] = true
@@ -98,20 +105,31 @@ func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
 
 // mayName reports whether a value of objectAliases may have the name that consists of these words.
 func (w *writtenNames) mayName(words string) bool {
-	return w.words != nil && (len(w.words) == maxNameWords || !slices.ContainsFunc(strings.Fields(words), func(word string) bool { return !w.words[word] }))
+	lacks := func(word string) bool { return !w.words[word] }
+	return len(w.words) >= maxNameWords || !slices.ContainsFunc(strings.Fields(cmp.Or(words, noWord)), lacks)
 }
 
-// heldTypesSQL lists the types $1 and all that are in them, each with the files of mtm.said and pg_authid.
-const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[])
+// heldTypesSQL lists the types $1, those of the generated columns of the tables $2, and all that are in them. There is at least one row.
+// Each has the files of mtm.said and pg_authid.
+const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[] || 0::oid || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = ANY ($2::oid[]) AND attgenerated = 's'))
 	UNION SELECT unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
 		UNION ALL SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))) FROM held, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t)
 	SELECT type, pg_relation_filenode('mtm.said'), pg_relation_filenode('pg_authid') FROM held`
 
 func decimal(oid uint32) string { return strconv.FormatUint(uint64(oid), 10) }
 
-// checkNames refuses transaction xid if it may have written a name that is no longer valid. The caller holds logMu.
-func (s *captureStream) checkNames(ctx context.Context, w *writtenNames, xid uint32) error {
-	if w.words == nil && w.types == nil {
+func oidArray(oids []uint32) string {
+	texts := make([]string, len(oids))
+	for i, oid := range oids {
+		texts[i] = decimal(oid)
+	}
+	return "{" + strings.Join(texts, ",") + "}"
+}
+
+// checkNames refuses t, whose ID is xid, if it may have written a name that is no longer valid. The caller holds logMu.
+func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint32) error {
+	w := &t.names
+	if w.words == nil && w.types == nil && !w.derives && !w.defines {
 		return nil
 	}
 	retired, whole := s.log.RetiredBeside(xid)
@@ -120,29 +138,26 @@ func (s *captureStream) checkNames(ctx context.Context, w *writtenNames, xid uin
 	} else if len(retired) == 0 {
 		return nil
 	}
-	held := map[string]bool{"0": true} // so that there is a row
-	for _, oid := range w.types {
-		held[decimal(oid)] = true
-	}
-	rows, err := postgres.Query(ctx, s.lists, heldTypesSQL, "{"+strings.Join(slices.Collect(maps.Keys(held)), ",")+"}")
+	rows, err := postgres.Query(ctx, s.lists, heldTypesSQL, oidArray(w.types), oidArray(slices.Collect(maps.Keys(t.wrote))))
 	if err != nil {
 		return fmt.Errorf("look into the types that transaction %d has written: %w", xid, err)
 	}
+	held := map[string]bool{}
 	for _, row := range rows {
 		held[string(row[0])] = true
 	}
 	holds := func(oid uint32) bool { return held[decimal(oid)] }
 	anyRole, anyObject := slices.ContainsFunc(roleAliases, holds), slices.ContainsFunc(objectAliases, holds)
 	if slices.ContainsFunc(retired, func(r wal.Retirement) bool {
-		switch oid, words, _ := strings.Cut(r.Message, " "); {
+		switch oid, words, named := strings.Cut(r.Message, " "); {
 		case r.File.Database == 0:
 			return anyRole && decimal(r.File.Node) == string(rows[0][2])
 		case decimal(r.File.Node) != string(rows[0][1]):
 			return false
 		case oid == "0":
-			return anyObject || w.mayName(words)
+			return anyObject || w.words != nil && (!named || w.mayName(words))
 		default:
-			return held[oid]
+			return w.defines || held[oid]
 		}
 	}) {
 		return errNameRetired

@@ -10,6 +10,7 @@ CREATE OR REPLACE FUNCTION mtm.altered_search() RETURNS boolean LANGUAGE sql STA
     SELECT EXISTS (SELECT FROM (SELECT xmin FROM pg_ts_dict WHERE oid < 16384 UNION ALL SELECT xmin FROM pg_ts_config_map WHERE mapcfg < 16384
             UNION ALL SELECT xmin FROM pg_depend WHERE classid = 'pg_ts_config'::regclass AND objid < 16384) o (wrote)
         WHERE wrote::text::int8 > (SELECT xmin::text::int8 FROM pg_extension WHERE extname = 'plpgsql'))
+        OR (SELECT count(*) <> 19 FROM pg_ts_config_map WHERE mapcfg = 'pg_catalog.simple'::regconfig) -- it has no dependency that DROP MAPPING would write
 $$;
 
 -- The settings on which what a relation derives may depend; NULL: none. coming is the text of an index that it is about to get.

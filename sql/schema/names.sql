@@ -1,10 +1,10 @@
 -- Values of enums, of regclass and of its relatives travel as the names that they had when they were written, and their writers lock nothing.
 -- So each node logs which names DDL takes away, and its capture refuses a concurrent transaction that may have one (logrep/capture/names.go).
--- A message is the OID of a type whose values are now spelled otherwise, or 0 and the words of an object's former name; none: of any.
+-- A message is the OID of a type whose values are now spelled otherwise, or 0 and the words of an object's former name; 0 alone: of any.
 --
 -- Being STABLE, it reads the catalogs as they were when the command began. Each of these has the name in its second column.
 CREATE OR REPLACE FUNCTION mtm.retire_names() RETURNS event_trigger
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     named CONSTANT regclass[] := '{pg_class,pg_type,pg_proc,pg_operator,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict,pg_constraint,pg_extension}';
     words CONSTANT text := CASE WHEN tg_event = 'sql_drop' OR (mtm.state()).words = 'light' THEN '' ELSE mtm.command_words(tg_tag) END;
@@ -20,5 +20,10 @@ BEGIN
             PERFORM mtm.say('mtm.name', concat('0', CASE WHEN words NOT LIKE '% set %schema %' THEN mtm.words(former) END)); -- a move takes other objects along
             PERFORM mtm.say('mtm.name', coalesce((SELECT reltype FROM pg_class WHERE (tableoid, oid) = (c.classid, c.objid)), c.objid)::text) WHERE tg_tag = 'ALTER TYPE';
         END LOOP;
+    END IF;
+    IF tg_tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE') AND words LIKE ANY ('{"% add %","% drop %"}') IS NOT FALSE THEN -- its row type may be in another's column
+        PERFORM mtm.say('mtm.name', t.oid::text) FROM pg_class r JOIN pg_type t ON t.oid = reltype
+        WHERE r.oid = ANY (mtm.family(ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands()))) AND relpersistence <> 't' AND EXISTS (SELECT FROM pg_depend
+            WHERE refclassid = t.tableoid AND refobjid IN (t.oid, typarray) AND deptype = 'n' AND classid IN (r.tableoid, t.tableoid) OFFSET 0);
     END IF;
 END $$;

@@ -57,6 +57,7 @@ func derivedAlike(t *testing.T, c *testcluster.Cluster) {
 	execAll(t, db, "CREATE TABLE altered AS SELECT at FROM sale WHERE id = 1", "BEGIN",
 		"ALTER TABLE altered ADD day text GENERATED ALWAYS AS (day_of(at)) STORED", "INSERT INTO altered SELECT at FROM altered",
 		"CREATE TABLE made (at timestamptz)", "CREATE INDEX ON made (day_of(at))", "INSERT INTO made SELECT at FROM altered", "COMMIT")
+	execSQL(t, db, "ALTER TABLE altered ALTER day TYPE varchar(9)")
 	everywhere(2, "altered WHERE day = 'a02'")
 	everywhere(2, "made"+indexed)
 
@@ -101,7 +102,10 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 	writer := sessions[2]
 	execSQL(t, writer, `CREATE SCHEMA naming; CREATE TYPE mood AS ENUM ('a', 'b'); CREATE DOMAIN rel AS regclass; CREATE TYPE two AS (a text, b text);
 		CREATE TABLE "Log ä" (); CREATE ROLE named1; CREATE FUNCTION f() RETURNS int RETURN 1; CREATE TABLE procs (v regproc);
-		CREATE TABLE rels (v regclass); CREATE TABLE nested (v rel[]); CREATE TABLE moods (v mood[]); CREATE TABLE roles (v regrole); CREATE TABLE twos (v two)`)
+		CREATE TABLE rels (v regclass); CREATE TABLE nested (v rel[]); CREATE TABLE moods (v mood[]); CREATE TABLE roles (v regrole); CREATE TABLE twos (v two);
+		CREATE TABLE versioned (a int, b int); CREATE TABLE versions (v versioned); CREATE TABLE acls (v aclitem); CREATE TABLE "ж" (); CREATE TABLE "ы" ();
+		CREATE FUNCTION g() RETURNS mood IMMUTABLE RETURN 'a'::mood; CREATE TABLE made (v mood GENERATED ALWAYS AS (g()) STORED)`)
+	const swap = "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'c' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'c'"
 	const named, anew = `rels VALUES ('"Log ä"')`, `; CREATE TABLE "Log ä" ()`
 	for i, tc := range []struct {
 		insert, ddl string
@@ -115,6 +119,12 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		{"moods VALUES ('{a}')", "ALTER TYPE mood RENAME VALUE 'a' TO 'c'; ALTER TYPE mood RENAME VALUE 'b' TO 'a'", false},
 		{"twos VALUES ('(a,b)')", "ALTER TYPE two DROP ATTRIBUTE a, ADD ATTRIBUTE c text", false},
 		{"roles VALUES ('named1')", "ALTER ROLE named1 RENAME TO named2; CREATE ROLE named1", false},
+		{"acls VALUES ('named1=r/named1')", "DROP ROLE named2; ALTER ROLE named1 RENAME TO named2; CREATE ROLE named1", false},
+		{"made DEFAULT VALUES", swap, false},
+		{"procs VALUES (NULL); ALTER TABLE procs ADD m mood DEFAULT 'a'", swap, false},
+		{"versions VALUES ('(1,2)')", "ALTER TABLE versioned DROP a, ADD c int", false},
+		{`rels VALUES ('"ж"')`, `DROP TABLE "ж"; CREATE TABLE "ж" ()`, false},
+		{"rels VALUES ('rels')", `DROP TABLE "ы"`, true},
 		{named, `DROP TABLE old1; ALTER TABLE old2 RENAME TO old3; ALTER TABLE "Log ä" ADD n int`, true},
 		{named, `BEGIN; SAVEPOINT s; DROP TABLE "Log ä"; ROLLBACK TO s; CREATE TABLE other (); COMMIT`, true},
 		{"moods VALUES ('{a}')", "ALTER TYPE mood ADD VALUE 'd'; DROP TABLE old3", true},
