@@ -5,6 +5,7 @@
 --   database   it may name a database that is not replicated
 --   like       it may copy a temporary table, or a hidden index
 --   full       REPLICA IDENTITY FULL, which changes no catalog if the table has mtm's
+--   maybe_full so the tables that it may name lose mtm's while it runs
 --   casts      no USING computes a column's new values
 -- The gateway adds the names of the application's settings that the session has set. Each has a dot.
 CREATE OR REPLACE FUNCTION mtm.has_clause(clause text) RETURNS boolean LANGUAGE sql STABLE
@@ -13,19 +14,11 @@ RETURN coalesce(clause = ANY (string_to_array(CASE WHEN current_setting('mtm.ddl
 
 -- No lexer sees DDL in a function before it runs. It takes the safe way, unless its tag rules a clause out, or its text lacks the letters
 -- of a keyword, which has no other spelling.
-CREATE OR REPLACE FUNCTION mtm.assumed_clauses(tag text, sent text) RETURNS text LANGUAGE plpgsql SET client_min_messages = error AS $$
+CREATE OR REPLACE FUNCTION mtm.assumed_clauses(tag text, sent text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     letters CONSTANT text := lower(sent COLLATE "C");
-    says_full boolean;
 BEGIN
-    IF tag = 'ALTER TABLE' AND letters LIKE '%replica%identity%full%' THEN
-        BEGIN -- PostgreSQL's parser takes SIMPLE in the place of any other FULL. Nothing runs: no statement ends with a comma
-            EXECUTE replace(letters, 'full', 'simple') || E'\n,';
-        EXCEPTION WHEN syntax_error THEN
-            says_full := SQLERRM = 'syntax error at or near "simple"';
-        END;
-    END IF;
-    RETURN concat_ws(' ', CASE WHEN says_full THEN 'full' END,
+    RETURN concat_ws(' ', CASE WHEN tag = 'ALTER TABLE' AND letters LIKE '%replica%identity%full%' THEN 'maybe_full' END,
         CASE WHEN tag IN ('ALTER DEFAULT PRIVILEGES', 'DROP OWNED') OR tag IN ('GRANT', 'REVOKE') AND letters LIKE '%on%all%in%schema%' THEN 'many' END,
         CASE WHEN mtm.runs_code(tag) AND (tag <> 'CREATE TABLE' OR letters LIKE '%partition%') THEN 'code' END,
         CASE WHEN tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN 'extension' END,

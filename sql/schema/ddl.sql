@@ -449,15 +449,18 @@ BEGIN
         RETURN;
     END IF;
     FOR r IN
-        SELECT DISTINCT d.objid FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
+        SELECT DISTINCT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
         WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
     LOOP
-        IF tg_tag = 'ALTER TABLE' AND mtm.has_clause('full') THEN -- it is the user's own now, and outlasts a new key and the uninstallation
-            PERFORM mtm.set_identity(r.objid, 'forget');
+        IF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
+            PERFORM mtm.set_identity(r.objid, 'forget'); -- it is the user's own now, and outlasts a new key and the uninstallation
         END IF;
         PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
         PERFORM mtm.set_checks(r.objid);
     END LOOP;
+    IF tg_tag = 'ALTER TABLE' AND mtm.has_clause('maybe_full') THEN
+        PERFORM mtm.set_identity(oid, 'full') FROM pg_class WHERE oid IN (TABLE mtm.full_identity) AND relreplident = 'd' AND mtm.is_own(xmin);
+    END IF;
     IF tg_tag <> 'CREATE TABLE' OR mtm.rows_written('pg_sequence') + mtm.rows_written('pg_attrdef') + mtm.rows_written('pg_inherits') > 0 THEN
         PERFORM mtm.sequences_changed(tg_tag);
     END IF;

@@ -39,9 +39,10 @@ var speltCases = []replayCase{
 		"ALTER~TABLE b ALTER k SET DEFAULT 'alter table b replica identity full'", "ALTER~TABLE c ADD PRIMARY KEY (k), REPLICA IDENTITY FULL",
 		"ALTER TABLE a ADD PRIMARY KEY (k); ALTER TABLE b ADD PRIMARY KEY (k)",
 	}, "SELECT string_agg(relreplident::text, '' ORDER BY relname) FROM pg_class WHERE oid = ANY ('{a,b,c}'::regclass[])", "fdf"},
-	{"FULL among several statements, where all nodes take the safe way", []string{"CREATE TABLE u (k int)",
-		"DO $$ BEGIN EXECUTE 'ALTER TABLE t REPLICA IDENTITY FULL; ALTER TABLE u ADD v int'; END $$", "ALTER TABLE u ADD PRIMARY KEY (k)",
-	}, "SELECT relreplident FROM pg_class WHERE oid = 'u'::regclass", ""},
+	{"FULL among several statements", []string{"CREATE TABLE u (k int); CREATE TABLE v (k int); INSERT INTO u VALUES (1)",
+		"DO $$ BEGIN EXECUTE 'ALTER TABLE u ADD n int; ALTER TABLE v REPLICA IDENTITY FULL; UPDATE u SET n = 1'; END $$",
+		"ALTER TABLE u ADD PRIMARY KEY (k); ALTER TABLE v ADD PRIMARY KEY (k)",
+	}, "SELECT string_agg(relreplident::text, '' ORDER BY relname) FROM pg_class WHERE oid = ANY ('{u,v}'::regclass[])", "df"},
 	{"what is temporary", []string{
 		"CREATE TEMP TABLE x (k int PRIMARY KEY); CREATE FUNCTION pg_temp.f() RETURNS int IMMUTABLE RETURN 3",
 		"CREATE~TABLE pg_temperature (~LIKE~x INCLUDING ALL)", "CREATE~TABLE u (LIKE pg_temp~.~x)", "INSERT INTO pg_temperature VALUES (1)",

@@ -1,7 +1,6 @@
 package ddl
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -31,8 +30,6 @@ type Message struct {
 	NamedSettings map[string]string `json:"named_settings,omitempty"`
 	// The origin's databases that are not replicated, if the text may name one.
 	LocalDatabases []string `json:"local_databases,omitempty"`
-	// The clauses that the origin has read or assumed (sql/schema/clauses.sql). Release 0.3.0 sends none.
-	Clauses string `json:"clauses,omitempty"`
 	// Of a statement that may run an extension's script: the search_path with which the session began.
 	StartPath *string `json:"start_path,omitempty"`
 	// Of DDL in a function, up to capture: Text may hold several statements, and the Nth runs, from 1 and round and round. Only
@@ -93,8 +90,8 @@ func (s Text) aboutRoles() bool {
 func (d *Message) AddSettings(s Text, r *Report) {
 	named := map[string]string{}
 	maps.Copy(named, d.NamedSettings)
-	if full := sqltoken.FullIdentity.String(); slices.Contains(strings.Fields(cmp.Or(d.Clauses, s.clauses().String())), full) {
-		named["mtm.replayed_clauses"] = full
+	if s.clauses()&sqltoken.FullIdentity != 0 {
+		named["mtm.replayed_clauses"] = sqltoken.FullIdentity.String()
 	}
 	if from := s.find("from"); r != nil && from > 0 && s.word(from+1) == "current" {
 		for _, entry := range r.Configured {
