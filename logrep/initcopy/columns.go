@@ -42,6 +42,19 @@ func readColumns(ctx context.Context, conn *pgx.Conn, d *Description) (err error
 	return err
 }
 
+// storageSQL gives Description.Storage. pg_dump says only what is not the default, so a restored column would inherit its parent's.
+const storageSQL = `SELECT format('ALTER TABLE ONLY %s ALTER %I SET STORAGE %s' || CASE relkind WHEN 'r' THEN ', ALTER %2$I SET COMPRESSION %4$s' ELSE '' END,
+		c.oid::regclass, attname, CASE attstorage WHEN 'p' THEN 'PLAIN' WHEN 'e' THEN 'EXTERNAL' WHEN 'm' THEN 'MAIN' ELSE 'EXTENDED' END,
+		CASE attcompression WHEN 'p' THEN 'pglz' WHEN 'l' THEN 'lz4' ELSE 'DEFAULT' END)
+	FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE attinhcount > 0 AND NOT attisdropped AND NOT relispartition AND ` + relations + `
+		AND attname IN (SELECT attname FROM pg_inherits JOIN pg_attribute ON attrelid = inhparent JOIN pg_type t ON t.oid = atttypid
+			WHERE attstorage <> typstorage OR attcompression <> '')`
+
+func readStorage(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
+	d.Storage, err = names(ctx, conn, storageSQL)
+	return err
+}
+
 // columnOrders are the names of the donor's columns, by the canonical name of their table. An older release tells only those that it sends rows of.
 type columnOrders map[string][]string
 

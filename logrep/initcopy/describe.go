@@ -35,6 +35,7 @@ type Description struct {
 	ParameterGrants []ParameterGrant
 	ConnectionLimit *int              // of the database
 	Columns         map[string]string // all of a table, in order, unless a Piece has the same
+	Storage         []string          // statements that say how inherited columns are stored
 	Indexes         []Index
 	FreeOfOIDs      bool // no definition depends on OIDs; the caller of Describe may say so
 }
@@ -115,7 +116,7 @@ const piecePages = 16384
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 	steps := []func(context.Context, *pgx.Conn, *Description) error{
-		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readValues, readSequences,
+		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readStorage, readValues, readSequences,
 	}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {

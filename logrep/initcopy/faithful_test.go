@@ -38,6 +38,7 @@ CREATE TABLE ") INHERITS (" (x int, since date); ALTER TABLE ") INHERITS (" INHE
 CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w;
 CREATE FOREIGN TABLE near () SERVER s; CREATE FOREIGN TABLE far (x int) INHERITS (near) SERVER s;
 ALTER TABLE near ADD y int; ALTER TABLE party ADD mail text DEFAULT 'none' CHECK (mail <> 'phone'), DROP gone; ALTER TABLE party ALTER mail SET STORAGE EXTERNAL;
+ALTER TABLE person ALTER mail SET STORAGE EXTENDED; ALTER TABLE ONLY person ALTER phone SET COMPRESSION pglz;
 CREATE TABLE whole (a int, b text) PARTITION BY LIST (a); CREATE TABLE part (b text, a int); ALTER TABLE whole ATTACH PARTITION part DEFAULT;
 ALTER SEQUENCE person_n_seq AS bigint; CREATE SCHEMA tenant; SET search_path = tenant; CREATE FUNCTION helper(int) RETURNS int IMMUTABLE RETURN $1;
 CREATE FUNCTION caller(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN helper($1); END';
@@ -78,7 +79,7 @@ func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 	p.copyAll(src, d)
 	for _, query := range []string{
 		`SELECT relname, (SELECT amname FROM pg_am WHERE oid = relam), rank() OVER (PARTITION BY attrelid ORDER BY attnum), attname, format_type(atttypid, atttypmod),
-			attcollation, attnotnull, attstorage, attgenerated, attidentity, attislocal, attinhcount, pg_get_expr(adbin, adrelid)
+			attcollation, attnotnull, attstorage, attcompression, attgenerated, attidentity, attislocal, attinhcount, pg_get_expr(adbin, adrelid)
 		FROM pg_class c JOIN pg_attribute ON attrelid = c.oid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
 		WHERE c.oid >= 16384 AND relkind IN ('r', 'p', 'f') AND attnum > 0 AND NOT attisdropped`,
 		"SELECT inhrelid::regclass, inhparent::regclass, inhseqno FROM pg_inherits",

@@ -125,7 +125,8 @@ func (t *Target) Mark(ctx context.Context, d Description, pre, post string) erro
 	return t.inside(ctx, func(conn *pgx.Conn) error {
 		return run(ctx, conn, containSQL, "CREATE SCHEMA "+copying+` CREATE TABLE done (piece int PRIMARY KEY, relation text, parts int)
 			CREATE TABLE kept (relation text PRIMARY KEY) CREATE TABLE rest (script text, imprint text)`,
-			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")", waiveChecksSQL, waiveDerivedSQL(d), retypeSQL(d))
+			"INSERT INTO "+copying+".rest VALUES ("+mtm.QuoteLiteral(post)+", "+mtm.QuoteLiteral(imprint(d, pre, post))+")",
+			strings.Join(d.Storage, ";"), waiveChecksSQL, waiveDerivedSQL(d), retypeSQL(d))
 	})
 }
 
