@@ -165,22 +165,23 @@ BEGIN
         mtm.read_as(c.rel, format('SELECT %I::text FROM t WHERE age(xmin) <= %s AND mtm.is_own(xmin)', c.attname, age(pg_current_xact_id()::xid))) v);
 END $$;
 
--- How many of them are in rows of other transactions. older: of those that began to write before this one. An ascending sequence has passed
--- those rows, so to repeat them is meant.
-CREATE OR REPLACE FUNCTION mtm.repeated(seq oid, written bigint[], older boolean) RETURNS bigint LANGUAGE plpgsql AS $$
+-- For how many of them the rows of a table that have the value meet an aggregate condition.
+CREATE OR REPLACE FUNCTION mtm.repeated(seq oid, written bigint[], condition text) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN (SELECT count(DISTINCT v) FROM mtm.filled_columns(seq) c, mtm.read_as(c.rel, format('SELECT %1$I::text FROM t WHERE %1$I IN (SELECT unnest(%L::bigint[])) AND %s',
-        c.attname, written, CASE WHEN older THEN 'age(xmin) > ' || age(pg_current_xact_id()::xid) ELSE 'NOT mtm.is_own(xmin)' END)) v WHERE written <> '{}');
+    RETURN (SELECT count(DISTINCT v) FROM mtm.filled_columns(seq) c,
+        mtm.read_as(c.rel, format('SELECT %1$I::text FROM t WHERE %1$I IN (SELECT unnest(%L::bigint[])) GROUP BY 1 HAVING %s', c.attname, written, condition)) v WHERE written <> '{}');
 END $$;
 
 -- For a worker, whose transaction may have values of any class in such columns. The sequence passes those of this node. It is false if another
--- transaction may have more of them than are meant: an open one is looked for first, so that none commits unseen.
+-- transaction may have one of them: an open one is looked for first, so that none commits unseen. A row that it has updated may be another's too.
+-- With meant, the origin has refused other nodes' draws for as long as it had such values, and so many of them repeat older rows.
 CREATE OR REPLACE FUNCTION mtm.check_new_values(s mtm.sequences, meant bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     written CONSTANT bigint[] := mtm.unkeyed_values(s.seqid);
 BEGIN
     PERFORM mtm.advance(s.seqid, v) FROM (SELECT v FROM unnest(written) v WHERE v = mtm.own_value(s, v) ORDER BY v::numeric * s.user_increment DESC LIMIT 1) furthest;
-    RETURN CASE WHEN mtm.is_used_here(s.seqid, written = '{}') THEN false ELSE mtm.repeated(s.seqid, written, false) <= meant END;
+    RETURN CASE WHEN mtm.is_used_here(s.seqid, written = '{}') THEN false
+        ELSE mtm.repeated(s.seqid, written, format('NOT every(mtm.is_own(xmin)) OR count(*) > 1 AND %L', meant IS NULL)) <= coalesce(meant, 0) END;
 END $$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
@@ -236,6 +237,7 @@ DECLARE
     own_last bigint;
     reads bigint;   -- of its page: one for each setval() or draw
     shared boolean;
+    returned numeric; -- to its class, before this commit
     unseen text;
     positions jsonb;
 BEGIN
@@ -254,6 +256,7 @@ BEGIN
         s := mtm.known_sequence(cat, false);
         CONTINUE WHEN s.mode IN ('off', 'block') AND sets <> 'named' OR NOT mtm.is_followed(s);
         reads := pg_stat_get_xact_blocks_fetched(s.seqid);
+        returned := mtm.returned_at(s.seqid);
         last := pg_sequence_last_value(s.seqid);
         IF (sets = 'named' OR sets = 'maybe' AND s.mode IN ('step', 'monotonic') OR last IS NULL AND pg_current_xact_id_if_assigned() IS NOT NULL)
             AND current_setting('transaction_read_only') = 'off' THEN
@@ -281,7 +284,8 @@ BEGIN
             OR NOT sure AND standing = 'asking';
         IF s.mode <> 'dense' OR s.stepped OR standing IN ('leader', 'asking') THEN
             positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', last, 'shared', shared, 'meant',
-                CASE WHEN shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' THEN mtm.repeated(s.seqid, mtm.unkeyed_values(s.seqid), true) END));
+                CASE WHEN shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' AND (returned IS NULL OR mtm.is_noted('mtm.only_set', returned::text))
+                    THEN mtm.repeated(s.seqid, mtm.unkeyed_values(s.seqid), 'max(age(xmin)) > ' || age(pg_current_xact_id()::xid)) END));
         ELSIF sure AND standing = 'former' THEN
             RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', s.seqid::regclass USING ERRCODE = 'serialization_failure',
                 HINT = 'Connect again, and retry the transaction.';
@@ -309,7 +313,7 @@ END $$;
 -- moves it, because others may call that meanwhile.
 --
 -- shared is as the origin has found it. NULL: the transaction may be committed already, and is not refused.
-CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint, shared boolean, meant bigint DEFAULT 0) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION mtm.follow_drawn(seq regclass, seen bigint, shared boolean, meant bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     last bigint := pg_sequence_last_value(seq);
     s pg_sequence;

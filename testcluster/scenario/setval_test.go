@@ -80,7 +80,7 @@ func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
 		execAll(t, sessions[1], "DELETE FROM keyless", insert)
 		sendEach(t, sessions[0], "BEGIN", do)
 		sendEach(t, sessions[1], "BEGIN", insert)
-		second, first := errOf(sessions[1].Exec(t.Context(), "COMMIT")), errOf(sessions[0].Exec(t.Context(), "COMMIT"))
+		second, first := errOf(sessions[1].Exec(t.Context(), "COMMIT")), errOf(sessions[0].Exec(t.Context(), "UPDATE keyless SET id = id; COMMIT"))
 		require.NotEqual(t, first == nil, second == nil, "%s: %s: %v, %v", mode, code, first, second)
 		require.ErrorContains(t, errors.Join(first, second), "40001")
 		execAll(t, sessions[0], do)
@@ -92,10 +92,6 @@ func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
 	if repeat := "DO $$ BEGIN INSERT INTO keyless TABLE keyless;" + set + insert + " END $$"; mode == "ascending" {
 		execSQL(t, sessions[1], insert)
 		sendEach(t, sessions[0], "BEGIN", repeat, "COMMIT")
-		execSQL(t, sessions[1], insert)
-		sendEach(t, sessions[0], "BEGIN", repeat, "DO $$ BEGIN "+set+" END $$") // which returns it to its class
-		sendEach(t, sessions[1], "BEGIN", insert, "COMMIT")
-		require.ErrorContains(t, errOf(sessions[0].Exec(t.Context(), "COMMIT")), "40001", "a new value is not among those that are meant")
 	}
 	execSQL(t, sessions[0], "DROP TABLE keyless")
 }

@@ -13,9 +13,9 @@ import (
 
 // position is where a sequence of the origin stood.
 type position struct {
-	Last   int64 `json:"last"`
-	Shared bool  `json:"shared"` // other nodes may give the same values
-	Meant  int64 `json:"meant"`  // how many values of older rows the transaction repeats
+	Last   int64  `json:"last"`
+	Shared bool   `json:"shared"` // other nodes may give the same values
+	Meant  *int64 `json:"meant"`  // see mtm.check_new_values
 }
 
 // followDrawn moves this node's sequences as far as the origin's were. content has their positions by quoted name.
@@ -36,8 +36,8 @@ func (t *applyTxn) followDrawn(content []byte) error {
 			params[2] = strconv.AppendBool(nil, positions[name].Shared)
 		}
 		end := ")" // a schema that is not upgraded yet takes no more
-		if meant := positions[name].Meant; meant > 0 {
-			end, params = ", $4::pg_catalog.int8)", append(params, strconv.AppendInt(nil, meant, 10))
+		if meant := positions[name].Meant; meant != nil {
+			end, params = ", $4::pg_catalog.int8)", append(params, strconv.AppendInt(nil, *meant, 10))
 		}
 		if err := t.send(t.statement(query+end), params, sentStmt{}); err != nil {
 			return err
