@@ -42,13 +42,18 @@ func readColumns(ctx context.Context, conn *pgx.Conn, d *Description) (err error
 	return err
 }
 
-// storageSQL gives Description.Storage. pg_dump says only what is not the default, so a restored column would inherit its parent's.
+// A restored column inherits how its parent's is stored, and two parents must agree on that. So a table that inherits is created while all
+// columns are stored in the default way, and Description.Storage gives them their own back.
+const (
+	ownStorage      = `attrelid = c.oid AND relkind IN ('r', 'f') AND t.oid = atttypid AND (attstorage <> typstorage OR attcompression <> '') AND ` + relations
+	plainStorageSQL = `UPDATE pg_attribute SET attstorage = typstorage, attcompression = '' FROM pg_class c, pg_type t WHERE ` + ownStorage
+)
+
+// storageSQL gives Description.Storage.
 const storageSQL = `SELECT format('ALTER TABLE ONLY %s ALTER %I SET STORAGE %s' || CASE relkind WHEN 'r' THEN ', ALTER %2$I SET COMPRESSION %4$s' ELSE '' END,
 		c.oid::regclass, attname, CASE attstorage WHEN 'p' THEN 'PLAIN' WHEN 'e' THEN 'EXTERNAL' WHEN 'm' THEN 'MAIN' ELSE 'EXTENDED' END,
 		CASE attcompression WHEN 'p' THEN 'pglz' WHEN 'l' THEN 'lz4' ELSE 'DEFAULT' END)
-	FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE attinhcount > 0 AND NOT attisdropped AND NOT relispartition AND ` + relations + `
-		AND attname IN (SELECT attname FROM pg_inherits JOIN pg_attribute ON attrelid = inhparent JOIN pg_type t ON t.oid = atttypid
-			WHERE attstorage <> typstorage OR attcompression <> '')`
+	FROM pg_class c, pg_attribute, pg_type t WHERE EXISTS (SELECT FROM pg_class WHERE relhassubclass AND relkind IN ('r', 'f')) AND ` + ownStorage
 
 func readStorage(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
 	d.Storage, err = names(ctx, conn, storageSQL)

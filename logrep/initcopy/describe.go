@@ -35,7 +35,7 @@ type Description struct {
 	ParameterGrants []ParameterGrant
 	ConnectionLimit *int              // of the database
 	Columns         map[string]string // all of a table, in order, unless a Piece has the same
-	Storage         []string          // statements that say how inherited columns are stored
+	Storage         []string          // statements that say how columns are stored, if any table inherits
 	Indexes         []Index
 	FreeOfOIDs      bool // no definition depends on OIDs; the caller of Describe may say so
 }

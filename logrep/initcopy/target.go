@@ -102,6 +102,11 @@ func (t *Target) SchemaOf(ctx context.Context, d Description, script string) err
 		settings := d.indexSettings(ctx, conn)
 		for i, e := range entries {
 			e.settings += settings[e.index()]
+			if len(d.Storage) > 0 && e.find(")", "INHERITS", "(") >= 0 {
+				if err := run(ctx, conn, plainStorageSQL); err != nil {
+					return err
+				}
+			}
 			e, err := e.withOwner(ctx, conn, d)
 			if err == nil {
 				err = create(ctx, conn, e, entries[i+1:])
