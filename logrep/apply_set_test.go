@@ -236,7 +236,7 @@ func TestConcatenatedPayloads(t *testing.T) {
 }
 
 func TestAnUpdateThatChangesNothingLeavesTheKeyUnlocked(t *testing.T) {
-	p := newPair(t, `CREATE TABLE t (id int UNIQUE, v int); ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1, 0);
+	p := newPair(t, `CREATE TABLE t (id int UNIQUE, v int); CREATE INDEX ON t (v); ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1, 0);
 		CREATE TRIGGER never BEFORE UPDATE ON t FOR EACH ROW WHEN (false) EXECUTE FUNCTION suppress_redundant_updates_trigger()`)
 	c := p.Prepare("UPDATE t SET v = 0")
 	require.Nil(t, p.Apply(c))

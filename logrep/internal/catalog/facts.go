@@ -78,6 +78,7 @@ func (c FKColumn) Matches(value string) string {
 // IndexEquality is how a column is compared so that its index is used. A plain "=" is looked up in search_path, which is empty here:
 // for a type of an extension it finds nothing, or PostgreSQL's own operator behind a cast.
 type IndexEquality struct {
+	Unique   bool   `json:"unique"`   // the index is
 	Operator string `json:"operator"` // OPERATOR(schema.name)
 	Type     string `json:"type"`     // of the column, without domains and modifiers
 	Collate  string `json:"collate"`  // the clause, with a leading space, if the index has a collation of its own

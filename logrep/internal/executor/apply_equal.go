@@ -20,7 +20,7 @@ const operandSQL = `pg_catalog.format_type(y.oid, -1) FROM pg_catalog.pg_type y
 // A unique index may tell apart what the column's own collation does not.
 const equalSQL = `(SELECT pg_catalog.json_object_agg(attname, how) FROM (
     SELECT DISTINCT ON (a.attname) a.attname, pg_catalog.json_build_object(
-      'operator', pg_catalog.format('OPERATOR(%I.%s)', n.nspname, o.oprname),
+      'unique', x.indisunique, 'operator', pg_catalog.format('OPERATOR(%I.%s)', n.nspname, o.oprname),
       'type', COALESCE((SELECT ` + operandSQL + `o.oprleft), pg_catalog.format_type((WITH RECURSIVE base (oid) AS (SELECT a.atttypid UNION ALL
           SELECT t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype = 'd')
         SELECT b.oid FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.oid WHERE t.typtype <> 'd'), -1)),

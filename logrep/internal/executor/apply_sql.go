@@ -280,12 +280,12 @@ func (c *rowChange) sql() (with, sql string) {
 	return "", "UPDATE ONLY " + c.rel.name + " SET " + strings.Join(set, ", ") + " WHERE " + where
 }
 
-// touch sets a column to itself; empty: UPDATE may set none. It prefers one without an index: in a table with a BEFORE UPDATE trigger, to
+// touch sets a column to itself; empty: UPDATE may set none. It prefers one without a unique index: in a table with a BEFORE UPDATE trigger, to
 // list a unique column locks the row against foreign keys.
 func (c *rowChange) touch() (set string) {
 	for i, col := range c.rel.Columns {
-		if _, indexed := c.rel.equal[col.Name]; !c.rel.isIdentity(i) && (set == "" || !indexed) {
-			if set = postgres.QuoteIdent(col.Name) + " = " + postgres.QuoteIdent(col.Name); !indexed {
+		if unique := c.rel.equal[col.Name].Unique; !c.rel.isIdentity(i) && (set == "" || !unique) {
+			if set = postgres.QuoteIdent(col.Name) + " = " + postgres.QuoteIdent(col.Name); !unique {
 				break
 			}
 		}
