@@ -117,6 +117,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 			return err
 		}
 		m.Content = ddl.RunningStatement(m.Content)
+		t.names.addDDL(m.Content)
 		t.ddl, t.ddlXID, t.before = logicalBody(m), subxid, false
 		return nil
 	case payload.PrefixDDLBefore, payload.PrefixDDLRun:
@@ -130,7 +131,10 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
-	case payload.PrefixRows, payload.PrefixMissing, payload.PrefixBounds, payload.PrefixReport:
+	case payload.PrefixRows, payload.PrefixMissing:
+		t.names.addComputed(m.Content)
+		fallthrough
+	case payload.PrefixBounds, payload.PrefixReport:
 		if err := t.sendDDL(); err != nil {
 			return err
 		}
@@ -186,7 +190,6 @@ func (t *capturedTxn) sendDDL() error {
 		return nil
 	}
 	t.flags |= mtm.PayloadDDL
-	t.names.defines = true
 	t.changes[t.ddlXID]++
 	t.late = t.late || t.told
 	if t.table == "" {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 	"mtm/logrep/pgoutput"
@@ -54,16 +56,14 @@ func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
 type writtenNames struct {
 	words   map[string]bool // as mtm.words gives them; nil: it has no value of objectAliases
 	types   []uint32
-	defines bool // it has DDL, whose text may have a value of any type
+	defines bool // its DDL has a value of unknown type
 	derives bool // it may have generated values, whose columns decoding leaves out
 }
 
 // add takes a row change.
 func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte, body []byte) error {
 	for _, oid := range columns.types {
-		if at, found := slices.BinarySearch(w.types, oid); !found {
-			w.types = slices.Insert(w.types, at, oid)
-		}
+		w.addType(oid)
 	}
 	if columns.aliases == nil {
 		return nil
@@ -81,24 +81,63 @@ func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte,
 	return err
 }
 
+// addDDL takes a statement. Only a string constant can be such a value.
+func (w *writtenNames) addDDL(message []byte) {
+	var d ddl.Message
+	if json.Unmarshal(message, &d) != nil {
+		return // no node will run it
+	}
+	for _, constant := range ddl.ScanText(d.Text, d.Escapes()).Constants() {
+		w.defines = true
+		w.addValue([]byte(constant))
+	}
+}
+
+// addComputed takes the values that a statement has computed: a message of payload.PrefixRows or PrefixMissing.
+func (w *writtenNames) addComputed(message []byte) {
+	var m struct {
+		Head  struct{ Columns, Generated []struct{ Type uint32 } }
+		Value string
+	}
+	if json.Unmarshal(message, &m) != nil {
+		return // no node will store them
+	}
+	for _, c := range slices.Concat(m.Head.Columns, m.Head.Generated) {
+		w.addType(c.Type)
+	}
+	if m.Value != "" {
+		w.defines = true
+		w.addValue([]byte(m.Value))
+	}
+}
+
+func (w *writtenNames) addType(oid uint32) {
+	if at, found := slices.BinarySearch(w.types, oid); !found {
+		w.types = slices.Insert(w.types, at, oid)
+	}
+}
+
 func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
+	for _, i := range places {
+		if i < len(row) && row[i].Kind == pgoutput.Text {
+			w.addValue(row[i].Data)
+		}
+	}
+}
+
+func (w *writtenNames) addValue(text []byte) {
 	separates := func(r rune) bool {
 		return r != '_' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
 	}
-	for _, i := range places {
-		if i >= len(row) || row[i].Kind != pgoutput.Text {
-			continue
-		}
-		if w.words == nil {
-			w.words = map[string]bool{}
-		}
-		if bytes.ContainsFunc(row[i].Data, func(r rune) bool { return r != '.' && separates(r) }) {
-			w.words[noWord] = true
-		}
-		for word := range bytes.FieldsFuncSeq(row[i].Data, separates) {
-			if len(w.words) < maxNameWords {
-				w.words[strings.ToLower(string(word))] = true
-			}
+	if w.words == nil {
+		w.words = map[string]bool{}
+	}
+	if bytes.ContainsFunc(text, func(r rune) bool { return r != '.' && separates(r) }) {
+		w.words[noWord] = true
+	}
+	for word := range bytes.FieldsFuncSeq(text, separates) {
+		if len(w.words) < maxNameWords {
+			w.words[strings.ToLower(string(word))] = true
 		}
 	}
 }
@@ -129,7 +168,7 @@ func oidArray(oids []uint32) string {
 // checkNames refuses t, whose ID is xid, if it may have written a name that is no longer valid. The caller holds logMu.
 func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint32) error {
 	w := &t.names
-	if w.words == nil && w.types == nil && !w.derives && !w.defines {
+	if w.words == nil && w.types == nil && !w.derives {
 		return nil
 	}
 	retired, whole := s.log.RetiredBeside(xid)
@@ -157,7 +196,7 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint
 		case oid == "0":
 			return anyObject || w.words != nil && (!named || w.mayName(words))
 		default:
-			return w.defines || held[oid]
+			return w.defines && !named || held[oid]
 		}
 	}) {
 		return errNameRetired

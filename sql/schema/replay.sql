@@ -90,7 +90,8 @@ BEGIN
         message := message || jsonb_build_object('start_path', (SELECT reset_val FROM pg_settings WHERE name = 'search_path'));
     ELSIF 'maybe_full' = ANY (clauses) THEN
         UPDATE pg_class SET relreplident = 'd' WHERE oid IN (TABLE mtm.full_identity) AND relreplident = 'f' AND pg_has_role((message ->> 'role')::name, relowner, 'USAGE')
-            AND (mtm.is_among(relname, (SELECT mtm.words(message ->> 'text'))) OR strpos(message ->> 'text', '&"') > 0);
+            AND (mtm.is_among(relname, (SELECT mtm.words(message ->> 'text'))) AND relnamespace IN (SELECT oid FROM pg_namespace
+                WHERE mtm.is_among(nspname, (SELECT mtm.words(concat_ws(' ', message ->> 'text', message ->> 'search_path', message ->> 'role'))))) OR strpos(message ->> 'text', '&"') > 0);
     ELSIF 'database' = ANY (clauses) THEN
         message := message || jsonb_build_object('local_databases',
             ARRAY(SELECT datname FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases())));

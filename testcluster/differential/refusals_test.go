@@ -32,7 +32,7 @@ var refusals = []refusal{
 		"0A000", `^the query of a cursor WITH HOLD may run`, `(?s)` + changesCode + `.*WITH HOLD|WITH HOLD.*` + changesCode,
 		"has defined or dropped other objects than tables",
 	},
-	{"0A000", `^the query of a cursor WITH HOLD may change large`, `(?s)` + changesCode + `.*WITH HOLD`, "its transaction has defined code that may"},
+	{"0A000", `^the query of a cursor WITH HOLD may change large`, `(?s)\bCREATE (OR REPLACE )?(FUNCTION|PROCEDURE) .*WITH HOLD`, "its transaction has defined code that may"},
 	{"0A000", `was created or changed cannot be replicated`, `(?s)\bDO .*REASSIGN OWNED BY (?P<one>\w+) TO (?P<same>\w+)`, "both by and to one role in one `DO`"},
 	{"0A000", `^a transaction cannot both change large objects`, `(DROP|REASSIGN) OWNED`, "changes large objects, and runs `DROP ROLE`"},
 	{"0A000", `depends on OIDs`, `PARTITION BY HASH \(c1\)`, "depends on OIDs"},

@@ -104,6 +104,7 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		CREATE TABLE "Log ä" (); CREATE ROLE named1; CREATE FUNCTION f() RETURNS int RETURN 1; CREATE TABLE procs (v regproc);
 		CREATE TABLE rels (v regclass); CREATE TABLE nested (v rel[]); CREATE TABLE moods (v mood[]); CREATE TABLE roles (v regrole); CREATE TABLE twos (v two);
 		CREATE TABLE versioned (a int, b int); CREATE TABLE versions (v versioned); CREATE TABLE acls (v aclitem); CREATE TABLE "ж" (); CREATE TABLE "ы" ();
+		CREATE VIEW seen AS SELECT 1 AS a; CREATE TABLE views (v seen);
 		CREATE FUNCTION g() RETURNS mood IMMUTABLE RETURN 'a'::mood; CREATE TABLE made (v mood GENERATED ALWAYS AS (g()) STORED)`)
 	const swap = "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'c' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'c'"
 	const named, anew = `rels VALUES ('"Log ä"')`, `; CREATE TABLE "Log ä" ()`
@@ -125,6 +126,10 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		{"versions VALUES ('(1,2)')", "ALTER TABLE versioned DROP a, ADD c int", false},
 		{`rels VALUES ('"ж"')`, `DROP TABLE "ж"; CREATE TABLE "ж" ()`, false},
 		{"rels VALUES ('rels')", `DROP TABLE "ы"`, true},
+		{`procs VALUES (NULL); ALTER TABLE procs ADD r regclass DEFAULT '"Log ä"'`, `ALTER TABLE "Log ä" RENAME TO old0` + anew, false},
+		{"views VALUES (NULL)", "CREATE OR REPLACE VIEW seen AS SELECT 1 AS a, 2 AS b", false},
+		{"rels VALUES (NULL); CREATE TABLE later AS SELECT NULL::versioned AS v", "ALTER TABLE versioned ADD d int", false},
+		{"rels VALUES (NULL); CREATE INDEX ON rels (v)", swap + "; ALTER TABLE versioned ADD e int", true},
 		{named, `DROP TABLE old1; ALTER TABLE old2 RENAME TO old3; ALTER TABLE "Log ä" ADD n int`, true},
 		{named, `BEGIN; SAVEPOINT s; DROP TABLE "Log ä"; ROLLBACK TO s; CREATE TABLE other (); COMMIT`, true},
 		{"moods VALUES ('{a}')", "ALTER TYPE mood ADD VALUE 'd'; DROP TABLE old3", true},

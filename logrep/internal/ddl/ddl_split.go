@@ -1,6 +1,7 @@
 package ddl
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -57,6 +58,17 @@ func (s Text) clauses() sqltoken.Clauses { return sqltoken.ReadClauses(s.text, s
 
 // String is the text from the first token to the last.
 func (s Text) String() string { return s.text[s.tokens[0].Start:s.tokens[len(s.tokens)-1].End] }
+
+// Constants are its string constants that are read as values: not a routine's body, a comment, or the like behind AS or IS.
+func (s Text) Constants() (all []string) {
+	for i, tok := range s.tokens {
+		if (tok.Code == pg_query.Token_SCONST || tok.Code == pg_query.Token_USCONST) && s.word(i-1) != "as" && s.word(i-1) != "is" {
+			value, _ := sqltoken.Unquote(s.text[tok.Start:tok.End])
+			all = append(all, cmp.Or(value, s.text[tok.Start:tok.End]))
+		}
+	}
+	return all
+}
 
 // word is token i in lower case, or "" beyond the ends.
 func (s Text) word(i int) string {
