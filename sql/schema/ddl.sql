@@ -4,6 +4,19 @@
 CREATE OR REPLACE FUNCTION mtm.is_empty(rel regclass, btree boolean DEFAULT false) RETURNS boolean LANGUAGE sql VOLATILE
 RETURN pg_relation_size(rel, 'main') <= CASE WHEN btree THEN current_setting('block_size')::int ELSE 0 END;
 
+-- Whether one of our tables has rows now; for a B-tree, whether the FROM clause that it serves has. It leaves no lock, which a user would see.
+CREATE OR REPLACE FUNCTION mtm.has_rows(rel regclass, source text DEFAULT NULL, OUT has boolean) LANGUAGE plpgsql AS $$
+BEGIN
+    has := NOT mtm.is_empty(rel, source IS NOT NULL);
+    IF has THEN
+        BEGIN
+            EXECUTE format('SELECT EXISTS (SELECT FROM %s)', coalesce(source, rel::text)) INTO has;
+            RAISE EXCEPTION USING ERRCODE = 'MTM00';
+        EXCEPTION WHEN SQLSTATE 'MTM00' THEN
+        END;
+    END IF;
+END $$;
+
 -- Whether a column holds regclass or another OID alias type, at any depth. Other nodes then need the whole old row (executor/dangling.go),
 -- which PostgreSQL does not give of a table with a virtual column.
 CREATE OR REPLACE FUNCTION mtm.holds_alias(rel oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
@@ -386,7 +399,7 @@ BEGIN
               AND NOT EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary END);
     END IF;
     PERFORM mtm.sequences_dropped();
-    IF mtm.has_local() THEN
+    IF mtm.has_rows('mtm.local_tables') THEN
         DELETE FROM mtm.local_tables l USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relid AND d.objsubid = 0;
     END IF;
     state := mtm.state();
@@ -464,7 +477,7 @@ BEGIN
     IF tg_tag <> 'CREATE TABLE' OR mtm.rows_written('pg_sequence') + mtm.rows_written('pg_attrdef') + mtm.rows_written('pg_inherits') > 0 THEN
         PERFORM mtm.sequences_changed(tg_tag);
     END IF;
-    IF tg_tag <> 'CREATE SEQUENCE' AND mtm.has_local() THEN
+    IF tg_tag <> 'CREATE SEQUENCE' AND mtm.has_rows('mtm.local_tables') THEN
         PERFORM mtm.check_local(relid) FROM mtm.local_tables;
     END IF;
 END $$;

@@ -2,23 +2,6 @@
 -- owns a table adds it; capture tells the other nodes, which do the same (logrep's capture_local.go). The table is locked
 -- against writers meanwhile, on every node: so a transaction that writes to it is wholly before or wholly behind this one.
 
--- As in mtm.identity_work: it leaves no lock behind.
-CREATE OR REPLACE FUNCTION mtm.has_local() RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    found boolean;
-BEGIN
-    IF mtm.is_empty('mtm.local_tables') THEN
-        RETURN false;
-    END IF;
-    BEGIN
-        found := EXISTS (SELECT FROM mtm.local_tables);
-        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- as in mtm.identity_work
-    EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-        RETURN found;
-    END;
-END $$;
-
 -- Whether what is true of a local table can be kept true.
 CREATE OR REPLACE FUNCTION mtm.check_local(rel regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

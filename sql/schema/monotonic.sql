@@ -94,7 +94,7 @@ BEGIN
             FROM mtm.blocks, mtm.owning_column(seqid) o, pg_class c WHERE c.oid = o.rel AND c.relkind IN ('r', 'p'))
         SELECT jsonb_agg(j) INTO work FROM (wanted FULL JOIN (SELECT tgrelid AS rel, tgname AS name, tgenabled FROM pg_trigger
             WHERE tgfoid IN ('mtm.watch'::regproc, 'mtm.truncated'::regproc)) t USING (rel, name)) j WHERE fires IS DISTINCT FROM tgenabled;
-        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases the locks, as in mtm.uses_mode
+        RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases the locks, as in mtm.has_rows
     EXCEPTION WHEN SQLSTATE 'MTM00' THEN
     END;
     FOR w IN SELECT * FROM jsonb_to_recordset(work) x (rel oid, name name, fires "char", event text, action text, tgenabled "char") LOOP

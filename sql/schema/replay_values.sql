@@ -141,7 +141,7 @@ BEGIN
         RETURN '{}';
     END IF;
     rels := ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (rels) AND relkind = 'r' AND relpersistence = 'p' ORDER BY oid);
-    IF mtm.has_local() THEN
+    IF mtm.has_rows('mtm.local_tables') THEN
         rels := ARRAY(SELECT r FROM unnest(rels) r WHERE r NOT IN (SELECT relid::oid FROM mtm.local_tables));
     END IF;
     RETURN rels;

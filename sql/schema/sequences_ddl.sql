@@ -113,19 +113,6 @@ BEGIN
     END IF;
 END $$;
 
--- Whether a sequence has mode block, or monotonic. The exception releases the locks, which a user would see.
-CREATE OR REPLACE FUNCTION mtm.uses_mode(wanted text) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-    IF NOT (CASE wanted WHEN 'block' THEN mtm.is_empty('mtm.blocks') ELSE mtm.is_empty('mtm.sequences_monotonic', true) END) THEN
-        BEGIN
-            PERFORM FROM mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE mode = wanted AND (mode = 'block' OR mode = 'monotonic') LIMIT 1; -- as indexed
-            RAISE EXCEPTION USING ERRCODE = 'MTM00';
-        EXCEPTION WHEN SQLSTATE 'MTM00' THEN
-        END;
-    END IF;
-    RETURN FOUND;
-END $$;
-
 -- For mtm.on_ddl.
 CREATE OR REPLACE FUNCTION mtm.sequences_changed(tag text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -158,11 +145,11 @@ BEGIN
         END IF;
     END LOOP;
     PERFORM mtm.settle_shown(ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands())) WHERE (mtm.state()).shown IS NOT NULL;
-    IF mtm.uses_mode('block') THEN -- a sequence may have got a new name with its schema or table
+    IF mtm.has_rows('mtm.blocks') THEN -- a sequence may have got a new name with its schema or table
         UPDATE mtm.blocks SET seqid = seqid FROM pg_class c, pg_event_trigger_ddl_commands() d
         WHERE c.oid = seqid AND tag IN ('ALTER SCHEMA', 'ALTER TABLE') AND d.objid IN (c.relnamespace, (SELECT rel FROM mtm.owning_column(seqid)));
         PERFORM mtm.set_watches();
-    ELSIF mtm.uses_mode('monotonic') THEN
+    ELSIF mtm.has_rows('mtm.sequences_monotonic', 'mtm.sequences JOIN pg_sequence ON seqrelid = seqid WHERE mode = ''monotonic''') THEN
         PERFORM mtm.set_watches();
     END IF;
 END $$;
