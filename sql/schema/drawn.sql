@@ -165,23 +165,24 @@ BEGIN
         mtm.read_as(c.rel, format('SELECT %I::text FROM t WHERE age(xmin) <= %s AND mtm.is_own(xmin)', c.attname, age(pg_current_xact_id()::xid))) v);
 END $$;
 
--- For how many of them the rows of a table that have the value meet an aggregate condition.
+-- How many of them are in a row that meets a condition.
 CREATE OR REPLACE FUNCTION mtm.repeated(seq oid, written bigint[], condition text) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
     RETURN (SELECT count(DISTINCT v) FROM mtm.filled_columns(seq) c,
-        mtm.read_as(c.rel, format('SELECT %1$I::text FROM t WHERE %1$I IN (SELECT unnest(%L::bigint[])) GROUP BY 1 HAVING %s', c.attname, written, condition)) v WHERE written <> '{}');
+        mtm.read_as(c.rel, format('SELECT %1$I::text FROM t WHERE %1$I IN (SELECT unnest(%L::bigint[])) AND %s', c.attname, written, condition)) v WHERE written <> '{}');
 END $$;
 
 -- For a worker, whose transaction may have values of any class in such columns. The sequence passes those of this node. It is false if another
 -- transaction may have one of them: an open one is looked for first, so that none commits unseen. A row that it has updated may be another's too.
--- With meant, the origin has refused other nodes' draws for as long as it had such values, and so many of them repeat older rows.
+-- With meant, so many of them repeat older rows, and the origin has refused other nodes' draws for as long as it was seen out of its class.
 CREATE OR REPLACE FUNCTION mtm.check_new_values(s mtm.sequences, meant bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     written CONSTANT bigint[] := mtm.unkeyed_values(s.seqid);
 BEGIN
     PERFORM mtm.advance(s.seqid, v) FROM (SELECT v FROM unnest(written) v WHERE v = mtm.own_value(s, v) ORDER BY v::numeric * s.user_increment DESC LIMIT 1) furthest;
     RETURN CASE WHEN mtm.is_used_here(s.seqid, written = '{}') THEN false
-        ELSE mtm.repeated(s.seqid, written, format('NOT every(mtm.is_own(xmin)) OR count(*) > 1 AND %L', meant IS NULL)) <= coalesce(meant, 0) END;
+        WHEN meant IS NULL AND EXISTS (SELECT FROM unnest(written) v WHERE v = mtm.own_value(s, v) GROUP BY v HAVING count(*) > 1) THEN false
+        ELSE mtm.repeated(s.seqid, written, 'NOT mtm.is_own(xmin)') <= coalesce(meant, 0) END;
 END $$;
 
 -- Waits for the transactions that use a sequence, and keeps others from it until this one ends. A rollback then undoes how it is moved.
@@ -238,6 +239,7 @@ DECLARE
     reads bigint;   -- of its page: one for each setval() or draw
     shared boolean;
     returned numeric; -- to its class, before this commit
+    traceless boolean; -- it may have left its class, and been set back into it
     unseen text;
     positions jsonb;
 BEGIN
@@ -279,13 +281,15 @@ BEGIN
         IF s.stepped AND s.mode <> 'block' AND (reads <> 1 OR cat.seqcache > 1) AND mtm.returned_at(s.seqid) IS NOT NULL THEN -- own_last does not tell all
             shared := shared OR NOT mtm.is_noted('mtm.only_set', s.seqid || ' ' || mtm.returned_at(s.seqid)) AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid));
         END IF;
+        traceless := NOT shared AND mtm.is_noted('mtm.set_again', s.seqid::text) AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid));
+        shared := shared OR traceless;
         last := coalesce(last, CASE WHEN shared AND s.stepped AND sure THEN own_last END);
         CONTINUE WHEN last IS NULL OR cat.seqcycle AND s.stepped OR s.mode NOT IN ('ascending', 'dense') AND (cat.seqcycle OR NOT shared)
             OR NOT sure AND standing = 'asking';
         IF s.mode <> 'dense' OR s.stepped OR standing IN ('leader', 'asking') THEN
             positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', last, 'shared', shared, 'meant',
-                CASE WHEN shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' AND (returned IS NULL OR mtm.is_noted('mtm.only_set', returned::text))
-                    THEN mtm.repeated(s.seqid, mtm.unkeyed_values(s.seqid), 'max(age(xmin)) > ' || age(pg_current_xact_id()::xid)) END));
+                CASE WHEN traceless OR shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' AND (returned IS NULL OR mtm.is_noted('mtm.only_set', s.seqid || ' ' || returned))
+                    THEN mtm.repeated(s.seqid, mtm.unkeyed_values(s.seqid), 'age(xmin) > ' || age(pg_current_xact_id()::xid)) END));
         ELSIF sure AND standing = 'former' THEN
             RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', s.seqid::regclass USING ERRCODE = 'serialization_failure',
                 HINT = 'Connect again, and retry the transaction.';

@@ -156,8 +156,9 @@ BEGIN
         AND seqid IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock')
     LOOP
         once := pg_stat_get_xact_blocks_fetched(s.seqid) = 1;
+        PERFORM mtm.append_setting('mtm.set_again', format('(%s)', s.seqid)) WHERE s.mode <> 'block' AND pg_stat_get_xact_blocks_fetched(s.seqid) > 2;
         PERFORM mtm.return_to_class(s, true) FROM mtm.sequence_place(s.seqid) WHERE spare = 0 AND mtm.shares_values(s, last) AND mtm.may_use(s.seqid, 'UPDATE')
             AND (once OR NOT EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid))); -- else other nodes must go on meeting it here
-        PERFORM mtm.append_setting('mtm.only_set', format('(%s)(%s %1$s)', mtm.returned_at(s.seqid), CASE WHEN once THEN s.seqid END)) WHERE FOUND;
+        PERFORM mtm.append_setting('mtm.only_set', format('(%s %s)', s.seqid, mtm.returned_at(s.seqid))) WHERE FOUND AND once;
     END LOOP;
 END $$;
