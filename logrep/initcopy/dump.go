@@ -184,6 +184,18 @@ func (o object) ownPath() string {
 		", pg_catalog.current_setting('search_path')), ','), false)"
 }
 
+// uncompressed leaves out the SET COMPRESSION that pg_dump writes for an inherited column of a foreign table. PostgreSQL refuses it.
+func (o object) uncompressed() object {
+	for at := o.find("SET", "COMPRESSION"); at >= 0 && o.has(0, "CREATE", "FOREIGN", "TABLE"); at = o.find("SET", "COMPRESSION") {
+		first := at
+		for first > 0 && o.word(first-1) != ";" {
+			first--
+		}
+		o.lexed = lex(o.without(first, min(at+3, len(o.tokens)-1)))
+	}
+	return o
+}
+
 // grants reports whether it sets the privileges on an object.
 func (o object) grants() bool {
 	return o.has(0, "GRANT") || o.has(0, "REVOKE") || o.has(0, "SET", "SESSION", "AUTHORIZATION")

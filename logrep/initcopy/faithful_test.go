@@ -40,6 +40,7 @@ CREATE FOREIGN TABLE near () SERVER s; CREATE FOREIGN TABLE far (x int) INHERITS
 ALTER TABLE near ADD y int; ALTER TABLE party ADD mail text DEFAULT 'none' CHECK (mail <> 'phone'), DROP gone; ALTER TABLE party ALTER mail SET STORAGE EXTERNAL;
 ALTER TABLE person ALTER mail SET STORAGE EXTENDED; ALTER TABLE ONLY person ALTER phone SET COMPRESSION pglz;
 CREATE TABLE m1 (a text); CREATE TABLE m2 (a text); CREATE TABLE m () INHERITS (m1, m2); ALTER TABLE m1 ALTER a SET STORAGE MAIN;
+CREATE TABLE packed (a text COMPRESSION pglz); CREATE FOREIGN TABLE unpacked () INHERITS (packed) SERVER s;
 CREATE TABLE whole (a int, b text) PARTITION BY LIST (a); CREATE TABLE part (b text, a int); ALTER TABLE whole ATTACH PARTITION part DEFAULT;
 ALTER SEQUENCE person_n_seq AS bigint; CREATE SCHEMA tenant; SET search_path = tenant; CREATE FUNCTION helper(int) RETURNS int IMMUTABLE RETURN $1;
 CREATE FUNCTION caller(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN helper($1); END';
@@ -80,7 +81,7 @@ func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 	p.copyAll(src, d)
 	for _, query := range []string{
 		`SELECT relname, (SELECT amname FROM pg_am WHERE oid = relam), rank() OVER (PARTITION BY attrelid ORDER BY attnum), attname, format_type(atttypid, atttypmod),
-			attcollation, attnotnull, attstorage, attcompression, attgenerated, attidentity, attislocal, attinhcount, pg_get_expr(adbin, adrelid)
+			attcollation, attnotnull, attstorage, CASE relkind WHEN 'r' THEN attcompression END, attgenerated, attidentity, attislocal, attinhcount, pg_get_expr(adbin, adrelid)
 		FROM pg_class c JOIN pg_attribute ON attrelid = c.oid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
 		WHERE c.oid >= 16384 AND relkind IN ('r', 'p', 'f') AND attnum > 0 AND NOT attisdropped`,
 		"SELECT inhrelid::regclass, inhparent::regclass, inhseqno FROM pg_inherits",

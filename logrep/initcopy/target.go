@@ -107,7 +107,7 @@ func (t *Target) SchemaOf(ctx context.Context, d Description, script string) err
 					return err
 				}
 			}
-			e, err := e.withOwner(ctx, conn, d)
+			e, err := e.uncompressed().withOwner(ctx, conn, d)
 			if err == nil {
 				err = create(ctx, conn, e, entries[i+1:])
 			}
