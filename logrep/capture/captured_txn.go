@@ -45,15 +45,16 @@ type capturedTxn struct {
 	late    bool    // … and it changed something all the same
 	claims  bool    // … or so it says: that cannot be verified of an earlier life
 
-	imported  bool   // its session has a replication origin, ours or a client's
-	emitted   bool   // it holds a logical message of its client's
-	beforeXID uint32 // the subtransaction that set before
-	subxacts  subxacts
-	messages  streamedMessages
-	forged    bool // somebody other than the gateway has called mtm.announce
-	ahead     yielding
-	large     largeobj.Tally
-	names     writtenNames
+	imported   bool   // its session has a replication origin, ours or a client's
+	emitted    bool   // it holds a logical message of its client's
+	beforeXID  uint32 // the subtransaction that set before
+	subxacts   subxacts
+	messages   streamedMessages
+	forged     bool // somebody other than the gateway has called mtm.announce
+	ahead      yielding
+	large      largeobj.Tally
+	names      writtenNames
+	ddlMessage []byte // the content of ddl
 
 	refusal   *mtm.Error     // of a transaction that a user prepared, for its announcement
 	announced []announcement // of what users prepared
@@ -117,7 +118,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 			return err
 		}
 		m.Content = ddl.RunningStatement(m.Content)
-		t.names.addDDL(m.Content)
+		t.ddlMessage = slices.Clone(m.Content)
 		t.ddl, t.ddlXID, t.before = logicalBody(m), subxid, false
 		return nil
 	case payload.PrefixDDLBefore, payload.PrefixDDLRun:
@@ -190,6 +191,7 @@ func (t *capturedTxn) sendDDL() error {
 		return nil
 	}
 	t.flags |= mtm.PayloadDDL
+	t.names.addDDL(t.ddlMessage)
 	t.changes[t.ddlXID]++
 	t.late = t.late || t.told
 	if t.table == "" {

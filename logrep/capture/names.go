@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,6 +29,9 @@ var (
 	roleAliases   = []uint32{1033, 1034, 4096, 4097} // and aclitem
 	objectAliases = []uint32{24, 1008, 2202, 2203, 2204, 2205, 2206, 2207, 2208, 2209, 2210, 2211, 3734, 3735, 3769, 3770, 4089, 4090, 4191, 4192}
 )
+
+// rowValue matches the start of a row, also in an array or a range.
+var rowValue = regexp.MustCompile(`(^|[{\[,])[\s"\\]*\(`)
 
 const (
 	firstUserOID = 16384
@@ -54,9 +58,11 @@ func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
 
 // writtenNames is what a transaction has in such columns.
 type writtenNames struct {
-	words   map[string]bool // as mtm.words gives them; nil: it has no value of objectAliases
+	words   wordSet // of its values of objectAliases, and of the constants in its DDL
+	named   wordSet // of the names in its DDL
 	types   []uint32
-	defines bool // its DDL has a value of unknown type
+	labels  bool // its DDL has a constant, which may be of any enum
+	rows    bool // … or of any row type
 	derives bool // it may have generated values, whose columns decoding leaves out
 }
 
@@ -81,23 +87,27 @@ func (w *writtenNames) add(p *pgoutput.Parser, columns namingColumns, kind byte,
 	return err
 }
 
-// addDDL takes a statement. Only a string constant can be such a value.
+// addDDL takes a statement.
 func (w *writtenNames) addDDL(message []byte) {
 	var d ddl.Message
 	if json.Unmarshal(message, &d) != nil {
 		return // no node will run it
 	}
-	for _, constant := range ddl.ScanText(d.Text, d.Escapes()).Constants() {
-		w.defines = true
-		w.addValue([]byte(constant))
+	text := ddl.ScanText(d.Text, d.Escapes())
+	for _, name := range text.Names() {
+		w.named.add([]byte(name))
+	}
+	for _, constant := range text.Constants() {
+		w.labels, w.rows = true, w.rows || rowValue.MatchString(constant)
+		w.words.add([]byte(constant))
 	}
 }
 
 // addComputed takes the values that a statement has computed: a message of payload.PrefixRows or PrefixMissing.
 func (w *writtenNames) addComputed(message []byte) {
 	var m struct {
-		Head  struct{ Columns, Generated []struct{ Type uint32 } }
-		Value string
+		Head struct{ Columns, Generated []struct{ Type uint32 } }
+		Type uint32
 	}
 	if json.Unmarshal(message, &m) != nil {
 		return // no node will store them
@@ -105,10 +115,7 @@ func (w *writtenNames) addComputed(message []byte) {
 	for _, c := range slices.Concat(m.Head.Columns, m.Head.Generated) {
 		w.addType(c.Type)
 	}
-	if m.Value != "" {
-		w.defines = true
-		w.addValue([]byte(m.Value))
-	}
+	w.addType(m.Type)
 }
 
 func (w *writtenNames) addType(oid uint32) {
@@ -120,32 +127,35 @@ func (w *writtenNames) addType(oid uint32) {
 func (w *writtenNames) addWords(places []int, row pgoutput.Tuple) {
 	for _, i := range places {
 		if i < len(row) && row[i].Kind == pgoutput.Text {
-			w.addValue(row[i].Data)
+			w.words.add(row[i].Data)
 		}
 	}
 }
 
-func (w *writtenNames) addValue(text []byte) {
+// wordSet has the words of some texts, as mtm.words gives them; nil: there was no text.
+type wordSet map[string]bool
+
+func (s *wordSet) add(text []byte) {
 	separates := func(r rune) bool {
 		return r != '_' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
 	}
-	if w.words == nil {
-		w.words = map[string]bool{}
+	if *s == nil {
+		*s = wordSet{}
 	}
 	if bytes.ContainsFunc(text, func(r rune) bool { return r != '.' && separates(r) }) {
-		w.words[noWord] = true
+		(*s)[noWord] = true
 	}
 	for word := range bytes.FieldsFuncSeq(text, separates) {
-		if len(w.words) < maxNameWords {
-			w.words[strings.ToLower(string(word))] = true
+		if len(*s) < maxNameWords {
+			(*s)[strings.ToLower(string(word))] = true
 		}
 	}
 }
 
-// mayName reports whether a value of objectAliases may have the name that consists of these words.
-func (w *writtenNames) mayName(words string) bool {
-	lacks := func(word string) bool { return !w.words[word] }
-	return len(w.words) >= maxNameWords || !slices.ContainsFunc(strings.Fields(cmp.Or(words, noWord)), lacks)
+// mayName reports whether a text may have the name that consists of these words, or any name if that is not known.
+func (s wordSet) mayName(words string, known bool) bool {
+	lacks := func(word string) bool { return !s[word] }
+	return s != nil && (!known || len(s) >= maxNameWords || !slices.ContainsFunc(strings.Fields(cmp.Or(words, noWord)), lacks))
 }
 
 // heldTypesSQL lists the types $1, those of the generated columns of the tables $2, and all that are in them. There is at least one row.
@@ -168,7 +178,7 @@ func oidArray(oids []uint32) string {
 // checkNames refuses t, whose ID is xid, if it may have written a name that is no longer valid. The caller holds logMu.
 func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint32) error {
 	w := &t.names
-	if w.words == nil && w.types == nil && !w.derives {
+	if w.words == nil && w.named == nil && w.types == nil && !w.derives {
 		return nil
 	}
 	retired, whole := s.log.RetiredBeside(xid)
@@ -188,15 +198,15 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint
 	holds := func(oid uint32) bool { return held[decimal(oid)] }
 	anyRole, anyObject := slices.ContainsFunc(roleAliases, holds), slices.ContainsFunc(objectAliases, holds)
 	if slices.ContainsFunc(retired, func(r wal.Retirement) bool {
-		switch oid, words, named := strings.Cut(r.Message, " "); {
+		switch oid, words, more := strings.Cut(r.Message, " "); {
 		case r.File.Database == 0:
 			return anyRole && decimal(r.File.Node) == string(rows[0][2])
 		case decimal(r.File.Node) != string(rows[0][1]):
 			return false
-		case oid == "0":
-			return anyObject || w.words != nil && (!named || w.mayName(words))
+		case oid == "0", oid == "1":
+			return anyObject || w.words.mayName(words, more) || oid == "1" && w.named.mayName(words, more)
 		default:
-			return w.defines && !named || held[oid]
+			return held[oid] || w.rows || w.labels && !more
 		}
 	}) {
 		return errNameRetired

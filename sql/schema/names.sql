@@ -1,7 +1,7 @@
 -- Values of enums, of regclass and of its relatives travel as the names that they had when they were written, and their writers lock nothing.
 -- So each node logs which names DDL takes away, and its capture refuses a concurrent transaction that may have one (logrep/capture/names.go).
 -- A message is the OID of a type whose values are now spelled otherwise, with the word row if only columns have come or gone. Or it is
--- 0 and the words of an object's former name; 0 alone: of any.
+-- 0 and the words of an object's former name; 0 alone: of any. It is 1 instead if DDL can name the object without locking it.
 -- Being STABLE, it reads the catalogs as they were when the command began. Each of these has the name in its second column.
 CREATE OR REPLACE FUNCTION mtm.retire_names() RETURNS event_trigger
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
@@ -18,13 +18,15 @@ BEGIN
     ELSIF tg_tag <> 'CREATE VIEW' AND words LIKE ANY ('{"% rename %","% set %schema %","% attribute %"}') IS NOT FALSE THEN
         FOR c IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE classid = ANY (named) AND objsubid = 0 AND coalesce(schema_name, '') NOT IN ('mtm', 'pg_temp') LOOP
             EXECUTE format('SELECT name FROM %s o (id, name) WHERE id = $1', c.classid::regclass) INTO former USING c.objid;
-            PERFORM mtm.say('mtm.name', concat('0', CASE WHEN words NOT LIKE '% set %schema %' THEN mtm.words(former) END)); -- a move takes other objects along
+            PERFORM mtm.say('mtm.name', concat((c.classid NOT IN ('pg_class'::regclass, 'pg_constraint'::regclass))::int,
+                CASE WHEN words NOT LIKE '% set %schema %' THEN mtm.words(former) END)); -- a move takes other objects along
             PERFORM mtm.say('mtm.name', coalesce((SELECT reltype FROM pg_class WHERE (tableoid, oid) = (c.classid, c.objid)), c.objid)::text) WHERE tg_tag = 'ALTER TYPE';
         END LOOP;
     END IF;
     IF tg_tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE', 'CREATE VIEW') AND words LIKE ANY ('{"% add %","% replace %"}') IS NOT FALSE THEN
         PERFORM mtm.say('mtm.name', reltype || ' row') FROM pg_class WHERE relpersistence <> 't' AND relkind NOT IN ('i', 'I', 'S') AND oid = ANY (mtm.family(ARRAY(
             SELECT unnest(objid || ARRAY(SELECT oid FROM pg_class WHERE tg_tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = objid)))
-            FROM pg_event_trigger_ddl_commands() WHERE schema_name <> 'mtm')));
+            FROM pg_event_trigger_ddl_commands() WHERE schema_name <> 'mtm')))
+            AND has_column_privilege(oid, (relnatts + 1)::int2, 'SELECT') IS NOT NULL; -- it has a further column now
     END IF;
 END $$;

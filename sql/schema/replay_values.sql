@@ -72,7 +72,7 @@ DECLARE
 BEGIN
     FOR col IN WITH noted AS (SELECT rel, min(coalesce(columns, 0)) AS columns, bool_and(exact) AS exact
             FROM jsonb_to_recordset(mtm.listed('mtm.ddl_touched')) x (rel oid, columns int, exact boolean) GROUP BY rel)
-        SELECT c.oid, (SELECT nspname FROM pg_namespace WHERE oid = c.relnamespace), c.relname, a.attname, a.attmissingval::text AS value, noted.exact
+        SELECT c.oid, (SELECT nspname FROM pg_namespace WHERE oid = c.relnamespace), c.relname, a.attname, a.atttypid, a.attmissingval::text AS value, noted.exact
         FROM unnest(mtm.family(ARRAY(SELECT rel FROM noted))) member LEFT JOIN noted ON noted.rel = member,
             LATERAL (SELECT * FROM pg_class WHERE oid = member AND relkind = 'r' AND relpersistence = 'p' OFFSET 0) c,
             LATERAL (SELECT * FROM pg_attribute WHERE attrelid = member AND attnum > coalesce(noted.columns, 0) AND NOT attisdropped AND attgenerated = '' OFFSET 0) a
@@ -80,7 +80,7 @@ BEGIN
         IF col.value IS NULL AND col.exact IS NOT TRUE THEN
             CONTINUE WHEN EXISTS (SELECT FROM mtm.read_as(col.oid, format('SELECT ''''::text FROM t WHERE %I IS DISTINCT FROM NULL LIMIT 1', col.attname)));
         END IF;
-        PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'value', coalesce(col.value, ''))::text);
+        PERFORM mtm.say('mtm.missing', json_build_object('v', 1, 'schema', col.nspname, 'name', col.relname, 'column', col.attname, 'type', col.atttypid::int8, 'value', coalesce(col.value, ''))::text);
     END LOOP;
 END $$;
 

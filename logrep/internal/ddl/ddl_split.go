@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"unicode"
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
@@ -65,6 +66,19 @@ func (s Text) Constants() (all []string) {
 		if (tok.Code == pg_query.Token_SCONST || tok.Code == pg_query.Token_USCONST) && s.word(i-1) != "as" && s.word(i-1) != "is" {
 			value, _ := sqltoken.Unquote(s.text[tok.Start:tok.End])
 			all = append(all, cmp.Or(value, s.text[tok.Start:tok.End]))
+		}
+	}
+	return all
+}
+
+// Names are its tokens that may be names, with escapes resolved.
+func (s Text) Names() (all []string) {
+	for i, tok := range s.tokens {
+		if tok.Code == pg_query.Token_UIDENT {
+			name, _ := sqltoken.Unquote(s.text[tok.Start:tok.End])
+			all = append(all, name)
+		} else if tok.Code != pg_query.Token_SCONST && tok.Code > unicode.MaxASCII {
+			all = append(all, s.word(i))
 		}
 	}
 	return all
