@@ -22,7 +22,7 @@ import (
 // Decoding spells an enum or a regclass by the name that it had when its row was written. If another transaction has taken that name away
 // since, the other nodes would find no object, or the wrong one. sql/schema/names.sql logs such names.
 
-var errNameRetired = mtm.Conflict("An object or an enum label that its rows may name was dropped or renamed concurrently.")
+var errNameRetired = mtm.Conflict("An object or an enum label that it may name was dropped or renamed concurrently.")
 
 // The OIDs of the OID alias types and their arrays.
 var (
@@ -176,9 +176,10 @@ func oidArray(oids []uint32) string {
 }
 
 // checkNames refuses t, whose ID is xid, if it may have written a name that is no longer valid. The caller holds logMu.
-func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint32) error {
+// One that an earlier process has seen is journaled already, or is rolled back anyway.
+func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
 	w := &t.names
-	if w.words == nil && w.named == nil && w.types == nil && !w.derives {
+	if end <= s.began || w.words == nil && w.named == nil && w.types == nil && !w.derives {
 		return nil
 	}
 	retired, whole := s.log.RetiredBeside(xid)

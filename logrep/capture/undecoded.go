@@ -80,7 +80,7 @@ func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid ui
 	if err := t.checkDefinitions(s.log.Transaction(xid)); err != nil {
 		return err
 	}
-	if err := s.checkNames(ctx, t, xid); err != nil {
+	if err := s.checkNames(ctx, t, xid, end); err != nil {
 		return err
 	}
 	if err := s.auditCatalogs(ctx, t, xid, end); err != nil {
