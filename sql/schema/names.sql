@@ -1,6 +1,6 @@
 -- Values of enums, of regclass and of its relatives travel as the names that they had when they were written, and their writers lock nothing.
 -- So each node logs which names DDL takes away, and its capture refuses a concurrent transaction that may have one (logrep/capture/names.go).
--- A message is the OID of a type whose values are now spelled otherwise, with the word row if only columns have come or gone. Or it is
+-- A message is the OID of a type whose values are now spelled otherwise, with the word row unless a label may have changed. Or it is
 -- 0 and the words of an object's former name; 0 alone: of any. It is 1 instead if DDL can name the object without locking it.
 -- Being STABLE, it reads the catalogs as they were when the command began. Each of these has the name in its second column.
 CREATE OR REPLACE FUNCTION mtm.retire_names() RETURNS event_trigger
@@ -18,9 +18,12 @@ BEGIN
     ELSIF tg_tag <> 'CREATE VIEW' AND words LIKE ANY ('{"% rename %","% set %schema %","% attribute %"}') IS NOT FALSE THEN
         FOR c IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE classid = ANY (named) AND objsubid = 0 AND coalesce(schema_name, '') NOT IN ('mtm', 'pg_temp') LOOP
             EXECUTE format('SELECT name FROM %s o (id, name) WHERE id = $1', c.classid::regclass) INTO former USING c.objid;
-            PERFORM mtm.say('mtm.name', concat((c.classid NOT IN ('pg_class'::regclass, 'pg_constraint'::regclass))::int,
-                CASE WHEN words NOT LIKE '% set %schema %' THEN mtm.words(former) END)); -- a move takes other objects along
-            PERFORM mtm.say('mtm.name', coalesce((SELECT reltype FROM pg_class WHERE (tableoid, oid) = (c.classid, c.objid)), c.objid)::text) WHERE tg_tag = 'ALTER TYPE';
+            PERFORM mtm.say('mtm.name', concat((c.classid NOT IN ('pg_class'::regclass, 'pg_constraint'::regclass))::int, CASE WHEN tg_tag <> 'ALTER EXTENSION' THEN mtm.words(name) END))
+                FROM (WITH RECURSIVE moved (class, id) AS (SELECT c.classid, c.objid WHERE words LIKE '% set %schema %' IS NOT FALSE -- it takes its parts along
+                    UNION SELECT classid, objid FROM moved JOIN pg_depend ON (refclassid, refobjid) = (class, id) WHERE deptype IN ('a', 'i'))
+                    SELECT former UNION SELECT name FROM moved, pg_identify_object(class, id, 0) WHERE name IS NOT NULL) n (name);
+            PERFORM mtm.say('mtm.name', coalesce((SELECT reltype FROM pg_class WHERE (tableoid, oid) = (c.classid, c.objid)), c.objid)
+                || CASE WHEN words NOT LIKE '% value %' OR NOT EXISTS (SELECT FROM pg_enum WHERE enumtypid = c.objid) THEN ' row' ELSE '' END) WHERE tg_tag = 'ALTER TYPE';
         END LOOP;
     END IF;
     IF tg_tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE', 'CREATE VIEW') AND words LIKE ANY ('{"% add %","% replace %"}') IS NOT FALSE THEN

@@ -104,9 +104,11 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		CREATE TABLE "Log ä" (); CREATE ROLE named1; CREATE FUNCTION f() RETURNS int RETURN 1; CREATE TABLE procs (v regproc);
 		CREATE TABLE rels (v regclass); CREATE TABLE nested (v rel[]); CREATE TABLE moods (v mood[]); CREATE TABLE roles (v regrole); CREATE TABLE twos (v two);
 		CREATE TABLE versioned (a int, b int); CREATE TABLE versions (v versioned); CREATE TABLE acls (v aclitem); CREATE TABLE "ж" (); CREATE TABLE "ы" ();
-		CREATE VIEW seen AS SELECT 1 AS a; CREATE TABLE views (v seen);
+		CREATE VIEW seen AS SELECT 1 AS a; CREATE TABLE views (v seen); CREATE SCHEMA elsewhere; CREATE TABLE mover (id serial PRIMARY KEY);
+		CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat);
 		CREATE FUNCTION g() RETURNS mood IMMUTABLE RETURN 'a'::mood; CREATE TABLE made (v mood GENERATED ALWAYS AS (g()) STORED)`)
 	const swap = "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'c' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'c'"
+	const move = "ALTER TABLE mover SET SCHEMA elsewhere; CREATE TABLE mover (id serial PRIMARY KEY)"
 	const named, anew = `rels VALUES ('"Log ä"')`, `; CREATE TABLE "Log ä" ()`
 	for i, tc := range []struct {
 		insert, ddl string
@@ -133,6 +135,12 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		{"rels VALUES (NULL); CREATE TABLE typed (v two)", "ALTER TYPE two RENAME TO former; CREATE TYPE two AS (a int)", false},
 		{"rels VALUES (NULL); CREATE TABLE filled (v versioned DEFAULT '(1,2,3,4)')", "ALTER TABLE versioned DROP b, ADD f int", false},
 		{"rels VALUES (NULL); CREATE TEMP TABLE own AS SELECT 'a'; ALTER TABLE typed ADD n int DEFAULT 0", swap, true},
+		{"rels VALUES ('mover_pkey')", move, false},
+		{"rels VALUES ('rels'); CREATE VIEW constant AS SELECT ''::text", "DROP TABLE elsewhere.mover; " + move + `; DROP TABLE elsewhere.mover;
+			ALTER FUNCTION f SET SCHEMA elsewhere; ALTER TYPE former RENAME ATTRIBUTE b TO value`, true},
+		{"rels VALUES ('mover_id_seq')", move, false},
+		{"rels VALUES (NULL); CREATE VIEW raised AS SELECT v::text ^ v::text FROM rels",
+			"ALTER OPERATOR ^ (text, text) SET SCHEMA elsewhere; CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = text_larger)", false},
 		{"versions VALUES (NULL)", "ALTER TABLE versioned ADD CHECK (c > 0)", true},
 		{named, `DROP TABLE old1; ALTER TABLE old2 RENAME TO old3; ALTER TABLE "Log ä" ADD n int`, true},
 		{named, `BEGIN; SAVEPOINT s; DROP TABLE "Log ä"; ROLLBACK TO s; CREATE TABLE other (); COMMIT`, true},
@@ -148,5 +156,5 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 			sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert, "COMMIT")
 		}
 	}
-	execSQL(t, writer, "DROP SCHEMA naming CASCADE")
+	execSQL(t, writer, "DROP SCHEMA naming, elsewhere CASCADE")
 }

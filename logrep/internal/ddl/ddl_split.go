@@ -71,13 +71,13 @@ func (s Text) Constants() (all []string) {
 	return all
 }
 
-// Names are its tokens that may be names, with escapes resolved.
+// Names are its tokens that may be names or operators, with escapes resolved.
 func (s Text) Names() (all []string) {
 	for i, tok := range s.tokens {
 		if tok.Code == pg_query.Token_UIDENT {
 			name, _ := sqltoken.Unquote(s.text[tok.Start:tok.End])
 			all = append(all, name)
-		} else if tok.Code != pg_query.Token_SCONST && tok.Code > unicode.MaxASCII {
+		} else if tok.Code != pg_query.Token_SCONST && tok.Code > unicode.MaxASCII || strings.ContainsRune("+-*/<>=%^", rune(tok.Code)) {
 			all = append(all, s.word(i))
 		}
 	}
