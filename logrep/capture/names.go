@@ -35,6 +35,7 @@ var rowValue = regexp.MustCompile(`(^|[{\[,])[\s"\\]*\(`)
 
 const (
 	firstUserOID = 16384
+	maxName      = 63    // bytes, at which PostgreSQL cuts a name
 	noWord       = "?"   // stands for a name without any
 	maxNameWords = 20000 // of one transaction; one with more may have any
 )
@@ -60,6 +61,7 @@ func namingColumnsOf(m pgoutput.Relation) (n namingColumns) {
 type writtenNames struct {
 	words   wordSet // of its values of objectAliases, and of the constants in its DDL
 	named   wordSet // of the names in its DDL
+	schemas wordSet // of those, and of the schemas in which they were looked for
 	types   []uint32
 	labels  bool // its DDL has a constant, which may be of any enum
 	rows    bool // … or of any row type
@@ -96,7 +98,9 @@ func (w *writtenNames) addDDL(message []byte) {
 	text := ddl.ScanText(d.Text, d.Escapes())
 	for _, name := range text.Names() {
 		w.named.add([]byte(name))
+		w.schemas.add([]byte(name))
 	}
+	w.schemas.add([]byte("pg_catalog " + d.SearchPath + " " + cmp.Or(d.Role, d.SessionUser)))
 	for _, constant := range text.Constants() {
 		w.labels, w.rows = true, w.rows || rowValue.MatchString(constant)
 		w.words.add([]byte(constant))
@@ -147,7 +151,7 @@ func (s *wordSet) add(text []byte) {
 	}
 	for word := range bytes.FieldsFuncSeq(text, separates) {
 		if len(*s) < maxNameWords {
-			(*s)[strings.ToLower(string(word))] = true
+			(*s)[strings.ToLower(string(word[:min(len(word), maxName)]))] = true
 		}
 	}
 }
@@ -199,13 +203,14 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint
 	holds := func(oid uint32) bool { return held[decimal(oid)] }
 	anyRole, anyObject := slices.ContainsFunc(roleAliases, holds), slices.ContainsFunc(objectAliases, holds)
 	if slices.ContainsFunc(retired, func(r wal.Retirement) bool {
-		switch oid, words, more := strings.Cut(r.Message, " "); {
+		object, schema, _ := strings.Cut(r.Message, "/")
+		switch oid, words, more := strings.Cut(object, " "); {
 		case r.File.Database == 0:
 			return anyRole && decimal(r.File.Node) == string(rows[0][2])
 		case decimal(r.File.Node) != string(rows[0][1]):
 			return false
 		case oid == "0", oid == "1":
-			return anyObject || w.words.mayName(words, more) || oid == "1" && w.named.mayName(words, more)
+			return anyObject || w.words.mayName(words, more) || oid == "1" && w.named.mayName(words, more) && w.schemas.mayName(schema, schema != "")
 		default:
 			return held[oid] || w.rows || w.labels && !more
 		}

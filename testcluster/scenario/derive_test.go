@@ -2,6 +2,8 @@ package scenario
 
 import (
 	"fmt"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -108,6 +110,14 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat);
 		CREATE FUNCTION g() RETURNS mood IMMUTABLE RETURN 'a'::mood; CREATE TABLE made (v mood GENERATED ALWAYS AS (g()) STORED)`)
 	const swap = "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'c' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'c'"
+	long := strings.Repeat("n", 59)
+	longest := long + "." + long + long
+	execAll(t, writer, "CREATE SCHEMA "+long, "CREATE DOMAIN "+longest+" int")
+	// Newer servers lock what DDL depends on. There the other session would wait in these cases.
+	waits := regexp.MustCompile(`regclass DEFAULT|VIEW raised|typed ADD [egl] `)
+	sendEach(t, writer, "BEGIN", "CREATE DOMAIN probe mood")
+	locks := one[bool](t, writer, "SELECT EXISTS (SELECT FROM pg_locks WHERE objid = 'mood'::regtype)")
+	execSQL(t, writer, "ROLLBACK")
 	const move = "ALTER TABLE mover SET SCHEMA elsewhere; CREATE TABLE mover (id serial PRIMARY KEY)"
 	const named, anew = `rels VALUES ('"Log ä"')`, `; CREATE TABLE "Log ä" ()`
 	for i, tc := range []struct {
@@ -141,12 +151,23 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		{"rels VALUES ('mover_id_seq')", move, false},
 		{"rels VALUES (NULL); CREATE VIEW raised AS SELECT v::text ^ v::text FROM rels",
 			"ALTER OPERATOR ^ (text, text) SET SCHEMA elsewhere; CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = text_larger)", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD m mover", "ALTER TABLE mover RENAME TO old4; CREATE TABLE mover (); CREATE TYPE gone AS ()", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD a _mover", "ALTER TABLE mover RENAME TO old5; CREATE TABLE mover ()", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD o mover", "ALTER TABLE elsewhere.mover RENAME TO old", true},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD g gone", "DROP TYPE gone; CREATE TYPE gone AS ENUM ()", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD l " + longest, "DROP DOMAIN " + longest + "; CREATE DOMAIN " + longest + " text", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD mover int", "ALTER TABLE mover ADD attribute text; CREATE TYPE element AS ENUM ()", true},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD e _element", "DROP TYPE element; CREATE TYPE element AS ()", false},
+		{"rels VALUES (NULL); CREATE VIEW star AS SELECT * FROM rels", "ALTER OPERATOR ^ (text, text) SET (RESTRICT = NONE)", true},
 		{"versions VALUES (NULL)", "ALTER TABLE versioned ADD CHECK (c > 0)", true},
 		{named, `DROP TABLE old1; ALTER TABLE old2 RENAME TO old3; ALTER TABLE "Log ä" ADD n int`, true},
 		{named, `BEGIN; SAVEPOINT s; DROP TABLE "Log ä"; ROLLBACK TO s; CREATE TABLE other (); COMMIT`, true},
 		{"moods VALUES ('{a}')", "ALTER TYPE mood ADD VALUE 'd'; DROP TABLE old3", true},
 		{named + `; DROP TABLE "Log ä"`, "DROP ROLE named1, named2", true},
 	} {
+		if locks && waits.MatchString(tc.insert) {
+			continue
+		}
 		sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert)
 		execSQL(t, sessions[i%2], tc.ddl)
 		if err := errOf(writer.Exec(t.Context(), "COMMIT")); tc.commits {
@@ -156,5 +177,5 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 			sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert, "COMMIT")
 		}
 	}
-	execSQL(t, writer, "DROP SCHEMA naming, elsewhere CASCADE")
+	execSQL(t, writer, "DROP SCHEMA naming, elsewhere, "+long+" CASCADE")
 }

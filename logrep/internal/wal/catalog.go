@@ -150,6 +150,6 @@ func (k *tracker) marked(t *Transaction, r *record) {
 	case markPrefix:
 		t.catalog.add(CatalogEntry{Op: Marked, File: r.pages[0].file, Mark: string(content), xid: r.xid})
 	case retirePrefix:
-		t.retires.add(Retirement{File: r.pages[0].file, Message: string(content[:min(len(content), maxShortText)]), xid: r.xid})
+		t.retires.add(Retirement{File: r.pages[0].file, Message: string(content[:min(len(content), maxRetirement)]), xid: r.xid})
 	}
 }

@@ -13,6 +13,9 @@ type Retirement struct {
 // retirePrefix is as long as markPrefix.
 const retirePrefix = "mtm.name"
 
+// maxRetirement is the longest message: a digit, a slash, and two names between blanks.
+const maxRetirement = 2 + 2*(1+63+1)
+
 // maxRetired is how many are remembered at least, of committed transactions together and of each open one.
 const maxRetired = 1 << 16
 
