@@ -9,7 +9,6 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"mtm"
@@ -169,16 +168,6 @@ const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[] || 
 		UNION ALL SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))) FROM held, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t)
 	SELECT type, pg_relation_filenode('mtm.said'), pg_relation_filenode('pg_authid') FROM held`
 
-func decimal(oid uint32) string { return strconv.FormatUint(uint64(oid), 10) }
-
-func oidArray(oids []uint32) string {
-	texts := make([]string, len(oids))
-	for i, oid := range oids {
-		texts[i] = decimal(oid)
-	}
-	return "{" + strings.Join(texts, ",") + "}"
-}
-
 // checkNames refuses t, whose ID is xid, if it may have written a name that is no longer valid. The caller holds logMu.
 // One that an earlier process has seen is journaled already, or is rolled back anyway.
 func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
@@ -192,7 +181,7 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint
 	} else if len(retired) == 0 {
 		return nil
 	}
-	rows, err := postgres.Query(ctx, s.lists, heldTypesSQL, oidArray(w.types), oidArray(slices.Collect(maps.Keys(t.wrote))))
+	rows, err := postgres.Query(ctx, s.lists, heldTypesSQL, postgres.Decimals(w.types), postgres.Decimals(slices.Collect(maps.Keys(t.wrote))))
 	if err != nil {
 		return fmt.Errorf("look into the types that transaction %d has written: %w", xid, err)
 	}
@@ -200,14 +189,14 @@ func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint
 	for _, row := range rows {
 		held[string(row[0])] = true
 	}
-	holds := func(oid uint32) bool { return held[decimal(oid)] }
+	holds := func(oid uint32) bool { return held[postgres.Decimal(oid)] }
 	anyRole, anyObject := slices.ContainsFunc(roleAliases, holds), slices.ContainsFunc(objectAliases, holds)
 	if slices.ContainsFunc(retired, func(r wal.Retirement) bool {
 		object, schema, _ := strings.Cut(r.Message, "/")
 		switch oid, words, more := strings.Cut(object, " "); {
 		case r.File.Database == 0:
-			return anyRole && decimal(r.File.Node) == string(rows[0][2])
-		case decimal(r.File.Node) != string(rows[0][1]):
+			return anyRole && postgres.Decimal(r.File.Node) == string(rows[0][2])
+		case postgres.Decimal(r.File.Node) != string(rows[0][1]):
 			return false
 		case oid == "0", oid == "1":
 			return anyObject || w.words.mayName(words, more) || oid == "1" && w.named.mayName(words, more) && w.schemas.mayName(schema, schema != "")

@@ -4,6 +4,8 @@ import (
 	"context"
 	"strconv"
 	"time"
+
+	"mtm/logrep/internal/postgres"
 )
 
 // Holder describes a session that blocks another.
@@ -20,7 +22,7 @@ type Holder struct {
 
 // Holder describes the blocker of w. lasts is false if that wait is over.
 func (s Session) Holder(ctx context.Context, w Wait) (h Holder, lasts bool, err error) {
-	rows, err := s.ask(ctx, askHolder, decimal(w.Blocker), decimal(w.PID))
+	rows, err := s.ask(ctx, askHolder, postgres.Decimal(w.Blocker), postgres.Decimal(w.PID))
 	if err != nil || len(rows) == 0 {
 		return h, false, err
 	}
@@ -33,13 +35,13 @@ func (s Session) Holder(ctx context.Context, w Wait) (h Holder, lasts bool, err 
 
 // Runs reports whether session pid runs transaction xid.
 func (s Session) Runs(ctx context.Context, pid, xid uint32) (bool, error) {
-	rows, err := s.ask(ctx, askRuns, decimal(pid), decimal(xid))
+	rows, err := s.ask(ctx, askRuns, postgres.Decimal(pid), postgres.Decimal(xid))
 	return len(rows) > 0, err
 }
 
 // Working reports whether the blocker of w may end by itself. Unless it is young, it must be seen to rewrite a table or to make an index.
 func (s Session) Working(ctx context.Context, w Wait, young bool) (bool, error) {
-	rows, err := s.ask(ctx, askWorking, decimal(w.Blocker), decimal(w.PID), strconv.FormatBool(young))
+	rows, err := s.ask(ctx, askWorking, postgres.Decimal(w.Blocker), postgres.Decimal(w.PID), strconv.FormatBool(young))
 	return err == nil && len(rows) == 1, err
 }
 

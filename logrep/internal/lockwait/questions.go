@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -59,16 +58,6 @@ func (s Session) ask(ctx context.Context, q *question, args ...string) ([][][]by
 	}
 	res := s.Conn.ExecPrepared(ctx, q.name, postgres.Texts(args), nil, nil).Read()
 	return res.Rows, res.Err
-}
-
-func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
-
-func array(pids []uint32) string {
-	list := make([]string, len(pids))
-	for i, pid := range pids {
-		list[i] = decimal(pid)
-	}
-	return "{" + strings.Join(list, ",") + "}"
 }
 
 // number reads a value of an answer. NULL is 0.

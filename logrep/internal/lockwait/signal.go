@@ -1,6 +1,10 @@
 package lockwait
 
-import "context"
+import (
+	"context"
+
+	"mtm/logrep/internal/postgres"
+)
 
 var (
 	askCancel    = &question{"cancel", "SELECT pg_cancel_backend($1::int4) WHERE $2::int4 = 0 OR $1::int4 = ANY (pg_blocking_pids($2::int4))", []string{"0", "1"}}
@@ -9,18 +13,18 @@ var (
 
 // Cancel cancels what a backend runs.
 func (s Session) Cancel(ctx context.Context, pid uint32) error {
-	_, err := s.ask(ctx, askCancel, decimal(pid), "0")
+	_, err := s.ask(ctx, askCancel, postgres.Decimal(pid), "0")
 	return err
 }
 
 // CancelBlocker cancels what the blocker of w runs, if it still is in the way: since it was looked at, its transaction may have ended.
 func (s Session) CancelBlocker(ctx context.Context, w Wait) error {
-	_, err := s.ask(ctx, askCancel, decimal(w.Blocker), decimal(w.PID))
+	_, err := s.ask(ctx, askCancel, postgres.Decimal(w.Blocker), postgres.Decimal(w.PID))
 	return err
 }
 
 // TerminateBlocker ends the session of w's blocker, if it still is in the way.
 func (s Session) TerminateBlocker(ctx context.Context, w Wait) error {
-	_, err := s.ask(ctx, askTerminate, decimal(w.Blocker), decimal(w.PID))
+	_, err := s.ask(ctx, askTerminate, postgres.Decimal(w.Blocker), postgres.Decimal(w.PID))
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"mtm/internal/pgpool"
 
 	"mtm"
+	"mtm/logrep/internal/postgres"
 )
 
 // Wait is process PID's wait for the process Blocker or, if that is 0, for the prepared transaction GID.
@@ -28,7 +29,7 @@ func (w Wait) Conflicts() bool {
 
 // Waits lists for whom these processes wait.
 func (s Session) Waits(ctx context.Context, pids ...uint32) ([]Wait, error) {
-	rows, err := s.ask(ctx, askBlockers, array(pids))
+	rows, err := s.ask(ctx, askBlockers, postgres.Decimals(pids))
 	waits := make([]Wait, len(rows))
 	for i, row := range rows {
 		w := Wait{PID: uint32(number(row[0])), Blocker: uint32(number(row[1])), State: string(row[2]), Backend: string(row[3]), GID: string(row[5])}
@@ -78,7 +79,7 @@ type Standing struct {
 
 // Standings has one entry for each of these processes.
 func (s Session) Standings(ctx context.Context, pids ...uint32) ([]Standing, error) {
-	rows, err := s.ask(ctx, askStanding, array(pids))
+	rows, err := s.ask(ctx, askStanding, postgres.Decimals(pids))
 	all := make([]Standing, len(rows))
 	for i, row := range rows {
 		all[i] = Standing{PID: uint32(number(row[0])), Blocks: is(row[1]), Blocked: is(row[2])}

@@ -1,0 +1,18 @@
+package postgres
+
+import (
+	"strconv"
+	"strings"
+)
+
+// Decimal is an OID, a transaction ID or a process ID as a parameter.
+func Decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
+
+// Decimals is an array of them.
+func Decimals(numbers []uint32) string {
+	texts := make([]string, len(numbers))
+	for i, n := range numbers {
+		texts[i] = Decimal(n)
+	}
+	return "{" + strings.Join(texts, ",") + "}"
+}
