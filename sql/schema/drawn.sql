@@ -288,7 +288,8 @@ BEGIN
             OR NOT sure AND standing = 'asking';
         IF s.mode <> 'dense' OR s.stepped OR standing IN ('leader', 'asking') THEN
             positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', last, 'shared', shared, 'meant',
-                CASE WHEN traceless OR shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' AND (returned IS NULL OR mtm.is_noted('mtm.only_set', s.seqid || ' ' || returned))
+                CASE WHEN traceless AND EXISTS (SELECT FROM mtm.unkeyed_columns(s.seqid) WHERE pg_stat_get_xact_tuples_updated(rel) + pg_stat_get_xact_tuples_deleted(rel) > 0) THEN NULL
+                WHEN traceless OR shared AND s.stepped AND s.mode = 'ascending' AND sets = 'named' AND (returned IS NULL OR mtm.is_noted('mtm.only_set', s.seqid || ' ' || returned))
                     THEN mtm.repeated(s.seqid, mtm.unkeyed_values(s.seqid), 'age(xmin) > ' || age(pg_current_xact_id()::xid)) END));
         ELSIF sure AND standing = 'former' THEN
             RAISE EXCEPTION 'could not commit values of sequence % because the leader has changed', s.seqid::regclass USING ERRCODE = 'serialization_failure',

@@ -87,10 +87,12 @@ func noValueTwiceWithoutKey(t *testing.T, sessions []*pgx.Conn, mode string) {
 		execAll(t, sessions[1], insert)
 		require.Zero(t, one[int](t, sessions[2], "SELECT count(*) - count(DISTINCT id) FROM keyless"), "%s: %s", mode, code)
 	}
-	execAll(t, sessions[1], "DELETE FROM keyless", insert)
-	sendEach(t, sessions[0], "BEGIN", "DO $$ BEGIN "+set+insert+"PERFORM setval('keyless_id_seq', lastval() + 15); END $$")
-	execAll(t, sessions[1], insert)
-	require.ErrorContains(t, errOf(sessions[0].Exec(t.Context(), "COMMIT")), "40001", "%s: set back into its class", mode)
+	for _, end := range []string{"COMMIT", "UPDATE keyless SET id = id; COMMIT"} {
+		execAll(t, sessions[1], "DELETE FROM keyless", insert)
+		sendEach(t, sessions[0], "BEGIN", "DO $$ BEGIN "+set+insert+"PERFORM setval('keyless_id_seq', lastval() + 15); END $$")
+		execAll(t, sessions[1], insert)
+		require.ErrorContains(t, errOf(sessions[0].Exec(t.Context(), end)), "40001", "%s: set back into its class: %s", mode, end)
+	}
 	// Values may repeat on purpose beside a setval.
 	sendEach(t, sessions[0], "BEGIN", "INSERT INTO keyless TABLE keyless", "DO $$ BEGIN "+set+" END $$", "COMMIT")
 	if repeat := "DO $$ BEGIN INSERT INTO keyless TABLE keyless;" + set + insert + " END $$"; mode == "ascending" {
