@@ -398,7 +398,10 @@ BEGIN
             WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'mtm' AND c.relreplident IN ('d', 'i')
               AND NOT EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary END);
     END IF;
-    PERFORM mtm.sequences_dropped();
+    IF NOT mtm.is_empty('mtm.blocks') THEN -- it also waits for an allocation
+        WITH gone AS (DELETE FROM mtm.blocks USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = seqid AND d.objsubid = 0 RETURNING seqid)
+        DELETE FROM mtm.sequences WHERE seqid IN (TABLE gone);
+    END IF;
     IF mtm.has_rows('mtm.local_tables') THEN
         DELETE FROM mtm.local_tables l USING pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relid AND d.objsubid = 0;
     END IF;
@@ -462,10 +465,12 @@ BEGIN
         RETURN;
     END IF;
     FOR r IN
-        SELECT DISTINCT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
-        WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
+        SELECT DISTINCT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d LEFT JOIN LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c ON true
+        WHERE d.object_type IN ('table', 'table column') AND d.schema_name IS DISTINCT FROM 'mtm'
     LOOP
-        IF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
+        IF tg_tag = 'ALTER TABLE' AND r.objid >= 16384 AND NOT EXISTS (SELECT FROM pg_depend WHERE (refclassid, refobjid, classid) = ('pg_class'::regclass, r.objid, 'pg_type'::regclass)) THEN
+            RAISE EXCEPTION 'table % is newer than the snapshot of this transaction', r.objid::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+        ELSIF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
             PERFORM mtm.set_identity(r.objid, 'forget'); -- it is the user's own now, and outlasts a new key and the uninstallation
         END IF;
         PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;

@@ -103,16 +103,6 @@ BEGIN
     RETURN s;
 END $$;
 
--- For mtm.on_drop. It also waits for an allocation.
-CREATE OR REPLACE FUNCTION mtm.sequences_dropped() RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    IF NOT mtm.is_empty('mtm.blocks') THEN
-        WITH gone AS (DELETE FROM mtm.blocks USING pg_event_trigger_dropped_objects() d
-            WHERE d.classid = 'pg_class'::regclass AND d.objid = seqid AND d.objsubid = 0 RETURNING seqid)
-        DELETE FROM mtm.sequences WHERE seqid IN (TABLE gone);
-    END IF;
-END $$;
-
 -- For mtm.on_ddl.
 CREATE OR REPLACE FUNCTION mtm.sequences_changed(tag text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
