@@ -57,7 +57,7 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 		s, err = a.attempt(ctx, w, s, job)
 	}
 	if ctx.Err() == nil {
-		a.done(w, job, a.report(job, err))
+		a.conclude(ctx, w, job, err)
 	}
 	return s
 }

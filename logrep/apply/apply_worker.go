@@ -62,7 +62,7 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		a.done(w, job, a.report(job, err))
+		a.conclude(ctx, w, job, err)
 		job = a.next(ctx, w)
 	}
 	return ctx.Err()

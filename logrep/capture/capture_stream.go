@@ -39,6 +39,7 @@ type captureStream struct {
 
 	logMu sync.Mutex // flush uses log too
 	log   *wal.Reader
+	looks uint64 // see catalog.Naming.Enter
 }
 
 // drop throws away what was not complete when the stream broke: it comes again, from its start.
@@ -320,7 +321,7 @@ func (s *captureStream) prepared(ctx context.Context, t *capturedTxn, m pgoutput
 		s.decoded(gid)
 		return t.abort()
 	}
-	err := s.addUndecoded(ctx, t, m.XID, lsn)
+	err := s.addUndecoded(ctx, t, gid, m.XID, lsn)
 	if err == nil {
 		t, err = s.withUser(gid, t)
 	}
@@ -376,7 +377,7 @@ func (s *captureStream) heldOpen(ctx context.Context, t *capturedTxn) error {
 		refusal = errHeldOrder
 	} else if t.subxacts.rolledBack {
 		refusal = errRolledBackEarly
-	} else if err := s.addUndecoded(ctx, t, uint32(t.xid), t.openAt); err != nil && !errors.As(err, &refusal) {
+	} else if err := s.addUndecoded(ctx, t, t.open, uint32(t.xid), t.openAt); err != nil && !errors.As(err, &refusal) {
 		return err
 	}
 	if refusal != nil {

@@ -136,6 +136,9 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 		t.names.addComputed(m.Content)
 		fallthrough
 	case payload.PrefixBounds, payload.PrefixReport:
+		if m.Prefix == payload.PrefixReport {
+			t.names.addReport(m.Content)
+		}
 		if err := t.sendDDL(); err != nil {
 			return err
 		}

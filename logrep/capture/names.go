@@ -3,25 +3,17 @@ package capture
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
-	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
-	"mtm"
 	"mtm/logrep/internal/ddl"
-	"mtm/logrep/internal/postgres"
-	"mtm/logrep/internal/wal"
 	"mtm/logrep/pgoutput"
 )
 
 // Decoding spells an enum or a regclass by the name that it had when its row was written. If another transaction has taken that name away
 // since, the other nodes would find no object, or the wrong one. sql/schema/names.sql logs such names.
-
-var errNameRetired = mtm.Conflict("An object or an enum label that it may name was dropped or renamed concurrently.")
 
 // The OIDs of the OID alias types and their arrays.
 var (
@@ -61,6 +53,7 @@ type writtenNames struct {
 	words   wordSet // of its values of objectAliases, and of the constants in its DDL
 	named   wordSet // of the names in its DDL
 	schemas wordSet // of those, and of the schemas in which they were looked for
+	uses    wordSet // the OIDs of what the objects of its DDL depend on
 	types   []uint32
 	labels  bool // its DDL has a constant, which may be of any enum
 	rows    bool // … or of any row type
@@ -121,6 +114,14 @@ func (w *writtenNames) addComputed(message []byte) {
 	w.addType(m.Type)
 }
 
+// addReport takes a message of payload.PrefixReport.
+func (w *writtenNames) addReport(message []byte) {
+	var report struct{ Uses string }
+	if json.Unmarshal(message, &report) == nil {
+		w.uses.add([]byte(report.Uses))
+	}
+}
+
 func (w *writtenNames) addType(oid uint32) {
 	if at, found := slices.BinarySearch(w.types, oid); !found {
 		w.types = slices.Insert(w.types, at, oid)
@@ -159,52 +160,4 @@ func (s *wordSet) add(text []byte) {
 func (s wordSet) mayName(words string, known bool) bool {
 	lacks := func(word string) bool { return !s[word] }
 	return s != nil && (!known || len(s) >= maxNameWords || !slices.ContainsFunc(strings.Fields(cmp.Or(words, noWord)), lacks))
-}
-
-// heldTypesSQL lists the types $1, those of the generated columns of the tables $2, and all that are in them. There is at least one row.
-// Each has the files of mtm.said and pg_authid.
-const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[] || 0::oid || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = ANY ($2::oid[]) AND attgenerated = 's'))
-	UNION SELECT unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
-		UNION ALL SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))) FROM held, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t)
-	SELECT type, pg_relation_filenode('mtm.said'), pg_relation_filenode('pg_authid') FROM held`
-
-// checkNames refuses t, whose ID is xid, if it may have written a name that is no longer valid. The caller holds logMu.
-// One that an earlier process has seen is journaled already, or is rolled back anyway.
-func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
-	w := &t.names
-	if end <= s.began || w.words == nil && w.named == nil && w.types == nil && !w.derives {
-		return nil
-	}
-	retired, whole := s.log.RetiredBeside(xid)
-	if !whole {
-		return errNameRetired
-	} else if len(retired) == 0 {
-		return nil
-	}
-	rows, err := postgres.Query(ctx, s.lists, heldTypesSQL, postgres.Decimals(w.types), postgres.Decimals(slices.Collect(maps.Keys(t.wrote))))
-	if err != nil {
-		return fmt.Errorf("look into the types that transaction %d has written: %w", xid, err)
-	}
-	held := map[string]bool{}
-	for _, row := range rows {
-		held[string(row[0])] = true
-	}
-	holds := func(oid uint32) bool { return held[postgres.Decimal(oid)] }
-	anyRole, anyObject := slices.ContainsFunc(roleAliases, holds), slices.ContainsFunc(objectAliases, holds)
-	if slices.ContainsFunc(retired, func(r wal.Retirement) bool {
-		object, schema, _ := strings.Cut(r.Message, "/")
-		switch oid, words, more := strings.Cut(object, " "); {
-		case r.File.Database == 0:
-			return anyRole && postgres.Decimal(r.File.Node) == string(rows[0][2])
-		case postgres.Decimal(r.File.Node) != string(rows[0][1]):
-			return false
-		case oid == "0", oid == "1":
-			return anyObject || w.words.mayName(words, more) || oid == "1" && w.named.mayName(words, more) && w.schemas.mayName(schema, schema != "")
-		default:
-			return held[oid] || w.rows || w.labels && !more
-		}
-	}) {
-		return errNameRetired
-	}
-	return nil
 }

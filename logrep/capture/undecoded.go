@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"mtm"
+	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/wal"
 )
 
@@ -62,6 +63,19 @@ func (s *captureStream) searchTo(ctx context.Context, end mtm.LSN) error {
 	return s.checkOrigins()
 }
 
+// searchAll is searchTo the end of what is flushed.
+func (s *captureStream) searchAll(ctx context.Context) error {
+	rows, err := postgres.Query(ctx, s.lists, "SELECT pg_current_wal_flush_lsn()")
+	if err != nil {
+		return fmt.Errorf("find the end of the write-ahead log: %w", err)
+	}
+	end, err := postgres.ParseLSN(rows[0][0])
+	if err != nil {
+		return err
+	}
+	return s.searchTo(ctx, end)
+}
+
 // mayPass is searchTo for a caller that does not.
 func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 	s.logMu.Lock()
@@ -71,7 +85,7 @@ func (s *captureStream) mayPass(ctx context.Context, end mtm.LSN) error {
 
 // addUndecoded completes t, a transaction of this node's gateway that has made its last change before end, with what the log says of it.
 // An *mtm.Error refuses it.
-func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid uint32, end mtm.LSN) error {
+func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
 	s.logMu.Lock()
 	defer s.logMu.Unlock()
 	if err := s.searchTo(ctx, end); err != nil {
@@ -80,7 +94,10 @@ func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, xid ui
 	if err := t.checkDefinitions(s.log.Transaction(xid)); err != nil {
 		return err
 	}
-	if err := s.checkNames(ctx, t, xid, end); err != nil {
+	if err := s.checkNames(ctx, t, gid, xid, end); err != nil {
+		return err
+	}
+	if err := s.awaitWriters(ctx, gid, xid); err != nil {
 		return err
 	}
 	if err := s.auditCatalogs(ctx, t, xid, end); err != nil {

@@ -52,7 +52,7 @@ func (s *captureStream) userPrepared(ctx context.Context, t *capturedTxn, gid mt
 			}
 		}
 		t.changes[0]++ // it goes to the other nodes with its locks, even if it has changed nothing
-		if err := s.addUndecoded(ctx, t, xid, lsn); err != nil && !errors.As(err, &t.refusal) {
+		if err := s.addUndecoded(ctx, t, gid, xid, lsn); err != nil && !errors.As(err, &t.refusal) {
 			return errors.Join(err, t.abort())
 		}
 		s.user[gid] = t

@@ -367,6 +367,9 @@ BEGIN
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, since, tag), 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
         'made', (SELECT jsonb_agg(to_jsonb(m) - 'relid' ORDER BY m.relid) FROM mtm.made_relations(touched) m WHERE tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|SCHEMA)$'),
         'configured', (SELECT proconfig FROM pg_proc WHERE oid = (touched -> 0 ->> 'object')::oid AND tag ~ ' (FUNCTION|PROCEDURE|ROUTINE)$'),
+        'uses', (SELECT string_agg(DISTINCT d.refobjid::text, ' ') FROM jsonb_to_recordset(touched) x (class oid, object oid), -- see names.sql
+            LATERAL (SELECT x.class, x.object UNION ALL SELECT classid, objid FROM pg_depend WHERE (refclassid, refobjid) = (x.class, x.object) AND deptype <> 'n') part,
+            LATERAL (SELECT refobjid FROM pg_depend WHERE (classid, objid) = (part.class, part.object) AND deptype = 'n' OFFSET 0) d),
         'runs_code', mtm.has_clause('code') AND mtm.runs_code(tag),
         'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
 END $$;

@@ -82,6 +82,8 @@ func TestOneBusyCluster(t *testing.T) {
 		{"peers derive what the origin derived", derivedAlike},
 		{"rows that name dropped objects", danglingAliases},
 		{"names that change before the commit", retiredNames},
+		{"names that change during the commit", namesInFlight},
+		{"tables newer than the snapshot", tablesNewerThanTheSnapshot},
 	})
 }
 

@@ -20,6 +20,7 @@ type Catalog struct {
 type common struct {
 	now    atomic.Pointer[State]
 	Rivals Rivals
+	Naming Naming
 	mu     sync.Mutex
 	ddl    map[mtm.GID]bool // prepared here, and may change tables
 	user   map[mtm.GID]bool // see Announces
@@ -90,6 +91,7 @@ func (c *Catalog) Prepared(gid mtm.GID) {
 // asks again.
 func (c *Catalog) Finished(gid mtm.GID) {
 	c.Rivals.Leave(gid)
+	c.Naming.Leave(gid)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ddl[gid] {

@@ -68,3 +68,6 @@ func (r *Reader) RetiredBeside(xid uint32) (all []Retirement, whole bool) {
 	}
 	return beside.last, beside.forgotten == 0
 }
+
+// Retires reports whether t, which may be nil, may have Retirements.
+func (t *Transaction) Retires() bool { return t != nil && t.retires.end() > 0 }

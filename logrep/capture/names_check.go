@@ -1,0 +1,144 @@
+package capture
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm"
+	"mtm/logrep/internal/await"
+	"mtm/logrep/internal/catalog"
+	"mtm/logrep/internal/postgres"
+	"mtm/logrep/internal/wal"
+)
+
+var (
+	errNameRetired = mtm.Conflict("An object or an enum label that it may name was dropped or renamed concurrently.")
+	errNameInUse   = mtm.Conflict("It drops or renames an object or an enum label that a committing transaction may name.")
+)
+
+const (
+	writersWait = 500 * time.Millisecond // of local DDL for transactions in flight; the stream waits with it
+	writersPoll = 5 * time.Millisecond
+	recheckWait = 2 * time.Second
+)
+
+// heldTypesSQL lists the types $1, those of the generated columns of the tables $2, and all that are in them. There is at least one row.
+// Each has the files of mtm.said and pg_authid.
+const heldTypesSQL = `WITH RECURSIVE held (type) AS (SELECT unnest($1::oid[] || 0::oid || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = ANY ($2::oid[]) AND attgenerated = 's'))
+	UNION SELECT unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
+		UNION ALL SELECT rngsubtype FROM pg_range WHERE type IN (rngtypid, rngmultitypid))) FROM held, LATERAL (SELECT * FROM pg_type WHERE oid = type OFFSET 0) t)
+	SELECT type, pg_relation_filenode('mtm.said'), pg_relation_filenode('pg_authid') FROM held`
+
+// namedTxn is a transaction of this node that has written names.
+type namedTxn struct {
+	capture *Capture
+	gid     mtm.GID
+	xid     uint32
+	names   writtenNames
+	tables  []uint32
+}
+
+// checkNames refuses t if it may have written a name that is no longer valid. The caller holds logMu.
+// One that an earlier process has seen is journaled already, or is rolled back anyway.
+func (s *captureStream) checkNames(ctx context.Context, t *capturedTxn, gid mtm.GID, xid uint32, end mtm.LSN) error {
+	if w := &t.names; end <= s.began || w.words == nil && w.named == nil && w.types == nil && !w.derives || s.log.Transaction(xid) == nil {
+		return nil
+	}
+	named := &namedTxn{capture: s.Capture, gid: gid, xid: xid, names: t.names, tables: slices.Collect(maps.Keys(t.wrote))}
+	t.names = writtenNames{} // other goroutines read them now
+	if looks := s.cfg.Catalog.Naming.Enter(gid, named); looks != s.looks {
+		if err := s.searchAll(ctx); err != nil {
+			return err
+		}
+		s.looks = looks
+	}
+	outdated, err := named.outdatedIn(ctx, s.log, s.lists)
+	if outdated {
+		s.cfg.Catalog.Naming.Leave(gid)
+		return errNameRetired
+	}
+	return err
+}
+
+// awaitWriters keeps a transaction that takes names away behind those in flight that may have written them. The caller holds logMu.
+func (s *captureStream) awaitWriters(ctx context.Context, gid mtm.GID, xid uint32) error {
+	if !s.log.Transaction(xid).Retires() {
+		return nil
+	}
+	s.logMu.Unlock() // the stream of another database may be asking this one
+	defer s.logMu.Lock()
+	deadline := time.Now().Add(writersWait)
+	return s.cfg.Catalog.Naming.Await(gid, func(t catalog.Named) bool {
+		own, ok := t.(*namedTxn)
+		if !ok || own.capture != s.Capture {
+			return t.Outdated(ctx)
+		}
+		s.logMu.Lock()
+		defer s.logMu.Unlock()
+		outdated, err := own.outdatedIn(ctx, s.log, s.lists)
+		return outdated || err != nil
+	}, func(mtm.GID) error {
+		if time.Now().After(deadline) {
+			return errNameInUse
+		}
+		return await.Sleep(ctx, writersPoll)
+	})
+}
+
+// Outdated implements catalog.Named.
+func (t *namedTxn) Outdated(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, recheckWait)
+	defer cancel()
+	outdated, err := errand(ctx, t.capture, func(ctx context.Context, a *auditing) (bool, error) {
+		a.stream.logMu.Lock()
+		defer a.stream.logMu.Unlock()
+		if err := a.stream.log.CatchUpOn(ctx, a.conn, a.end); err != nil {
+			return false, err
+		}
+		return t.outdatedIn(ctx, a.stream.log, a.conn)
+	})
+	return outdated || err != nil
+}
+
+// outdatedIn is Outdated as far as the log was read.
+func (t *namedTxn) outdatedIn(ctx context.Context, log *wal.Reader, conn *pgconn.PgConn) (bool, error) {
+	if log.Transaction(t.xid) == nil { // it may have ended before it entered
+		t.capture.cfg.Catalog.Naming.Leave(t.gid)
+	}
+	retired, whole := log.RetiredBeside(t.xid)
+	if !whole || len(retired) == 0 {
+		return !whole, nil
+	}
+	w := &t.names
+	rows, err := postgres.Query(ctx, conn, heldTypesSQL, postgres.Decimals(w.types), postgres.Decimals(t.tables))
+	if err != nil {
+		return false, fmt.Errorf("look into the types that transaction %d has written: %w", t.xid, err)
+	}
+	held := map[string]bool{}
+	for _, row := range rows {
+		held[string(row[0])] = true
+	}
+	holds := func(oid uint32) bool { return held[postgres.Decimal(oid)] }
+	anyRole, anyObject := slices.ContainsFunc(roleAliases, holds), slices.ContainsFunc(objectAliases, holds)
+	return slices.ContainsFunc(retired, func(r wal.Retirement) bool {
+		object, schema, _ := strings.Cut(r.Message, "/")
+		switch oid, words, more := strings.Cut(object, " "); {
+		case r.File.Database == 0:
+			return anyRole && postgres.Decimal(r.File.Node) == string(rows[0][2])
+		case postgres.Decimal(r.File.Node) != string(rows[0][1]):
+			return false
+		case oid == "0", oid == "1":
+			return anyObject || w.words.mayName(words, more) || oid == "1" && w.named.mayName(words, more) && w.schemas.mayName(schema, schema != "")
+		case words == "gone":
+			return w.uses.mayName(oid, true)
+		default:
+			return held[oid] || w.rows || w.labels && !more
+		}
+	}), nil
+}

@@ -1,0 +1,65 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"sync"
+
+	"mtm"
+)
+
+// Naming keeps DDL from overtaking a transaction of this node that has written a name which the DDL takes away: another node would read
+// the name with its new meaning.
+//
+// Such a transaction enters before capture checks its names, and DDL looks here after it is prepared. So one of the two sees the other.
+type Naming struct {
+	mu       sync.Mutex
+	inFlight map[mtm.GID]Named
+	looks    uint64
+}
+
+// Named is a transaction that has written names.
+type Named interface {
+	// Outdated reports whether one of them may be taken away by what is prepared now.
+	Outdated(ctx context.Context) bool
+}
+
+// Enter lasts until Leave. The result changes with each call of Await: the caller must then read the log to its end.
+func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.inFlight == nil {
+		n.inFlight = map[mtm.GID]Named{}
+	}
+	n.inFlight[gid] = t
+	return n.looks
+}
+
+// Leave says that gid is finished here, or refused.
+func (n *Naming) Leave(gid mtm.GID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.inFlight, gid)
+}
+
+func (n *Naming) has(gid mtm.GID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.inFlight[gid] != nil
+}
+
+// Await is for DDL that is prepared. It calls wait for as long as an outdated transaction of its generation is in flight, or until that fails.
+func (n *Naming) Await(ddl mtm.GID, outdated func(Named) bool, wait func(mtm.GID) error) error {
+	n.mu.Lock()
+	n.looks++
+	earlier := maps.Clone(n.inFlight)
+	n.mu.Unlock()
+	for gid, t := range earlier {
+		for gid != ddl && gid.Gen == ddl.Gen && n.has(gid) && outdated(t) && n.has(gid) {
+			if err := wait(gid); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

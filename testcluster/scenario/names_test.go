@@ -1,0 +1,144 @@
+package scenario
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// retiredNames: a transaction does not commit a name that another has taken away meanwhile, on its own node or on another.
+func retiredNames(t *testing.T, c *testcluster.Cluster) {
+	sessions := []*pgx.Conn{c.Node(1).Connect(), c.Node(2).Connect(), c.Node(1).Connect()}
+	for _, db := range sessions {
+		execSQL(t, db, "SET search_path = naming")
+	}
+	writer := sessions[2]
+	execSQL(t, writer, `CREATE SCHEMA naming; CREATE TYPE mood AS ENUM ('a', 'b'); CREATE DOMAIN rel AS regclass; CREATE TYPE two AS (a text, b text);
+		CREATE TABLE "Log ä" (); CREATE ROLE named1; CREATE FUNCTION f() RETURNS int RETURN 1; CREATE TABLE procs (v regproc);
+		CREATE TABLE rels (v regclass); CREATE TABLE nested (v rel[]); CREATE TABLE moods (v mood[]); CREATE TABLE roles (v regrole); CREATE TABLE twos (v two);
+		CREATE TABLE versioned (a int, b int); CREATE TABLE versions (v versioned); CREATE TABLE acls (v aclitem); CREATE TABLE "ж" (); CREATE TABLE "ы" ();
+		CREATE VIEW seen AS SELECT 1 AS a; CREATE TABLE views (v seen); CREATE SCHEMA elsewhere; CREATE TABLE shape (); CREATE TABLE cut (); CREATE TABLE mover (id serial PRIMARY KEY);
+		CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat);
+		CREATE FUNCTION g() RETURNS mood IMMUTABLE RETURN 'a'::mood; CREATE TABLE made (v mood GENERATED ALWAYS AS (g()) STORED)`)
+	const swap = "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'c' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'c'"
+	long := strings.Repeat("n", 59)
+	longest := long + "." + long + long
+	execAll(t, writer, "CREATE SCHEMA "+long, "CREATE DOMAIN "+longest+" int")
+	// Newer servers lock what DDL depends on. There the other session would wait in these cases.
+	waits := regexp.MustCompile(`regclass DEFAULT|VIEW raised|typed ADD [degls] `)
+	sendEach(t, writer, "BEGIN", "CREATE DOMAIN probe mood")
+	locks := one[bool](t, writer, "SELECT EXISTS (SELECT FROM pg_locks WHERE objid = 'mood'::regtype)")
+	execSQL(t, writer, "ROLLBACK")
+	const move = "ALTER TABLE mover SET SCHEMA elsewhere; CREATE TABLE mover (id serial PRIMARY KEY)"
+	const named, anew = `rels VALUES ('"Log ä"')`, `; CREATE TABLE "Log ä" ()`
+	for i, tc := range []struct {
+		insert, ddl string
+		commits     bool
+	}{
+		{named, `ALTER TABLE "Log ä" RENAME TO old1` + anew, false},
+		{named, `DO $$ BEGIN ALTER TABLE "Log ä" /**/ RENAME TO old2` + anew + "; END $$", false},
+		{named, `DROP TABLE "Log ä"` + anew, false},
+		{`nested VALUES (ARRAY['"Log ä"'::rel])`, `DROP TABLE "Log ä"` + anew, false},
+		{"procs VALUES ('f')", "DROP FUNCTION f; CREATE FUNCTION f() RETURNS int RETURN 2", false},
+		{"moods VALUES ('{a}')", "ALTER TYPE mood RENAME VALUE 'a' TO 'c'; ALTER TYPE mood RENAME VALUE 'b' TO 'a'", false},
+		{"twos VALUES ('(a,b)')", "ALTER TYPE two DROP ATTRIBUTE a, ADD ATTRIBUTE c text", false},
+		{"roles VALUES ('named1')", "ALTER ROLE named1 RENAME TO named2; CREATE ROLE named1", false},
+		{"acls VALUES ('named1=r/named1')", "DROP ROLE named2; ALTER ROLE named1 RENAME TO named2; CREATE ROLE named1", false},
+		{"made DEFAULT VALUES", swap, false},
+		{"procs VALUES (NULL); ALTER TABLE procs ADD m mood DEFAULT 'a'", swap, false},
+		{"versions VALUES ('(1,2)')", "ALTER TABLE versioned DROP a, ADD c int", false},
+		{`rels VALUES ('"ж"')`, `DROP TABLE "ж"; CREATE TABLE "ж" ()`, false},
+		{"rels VALUES ('rels')", `DROP TABLE "ы"`, true},
+		{`procs VALUES (NULL); ALTER TABLE procs ADD r regclass DEFAULT '"Log ä"'; ALTER TABLE procs ALTER r DROP DEFAULT`, `ALTER TABLE "Log ä" RENAME TO old0` + anew, false},
+		{"views VALUES (NULL)", "CREATE OR REPLACE VIEW seen AS SELECT 1 AS a, 2 AS b", false},
+		{"rels VALUES (NULL); CREATE TABLE later AS SELECT NULL::versioned AS v", "ALTER TABLE versioned ADD d int", false},
+		{"rels VALUES (NULL); CREATE INDEX ON rels (v)", swap + "; ALTER TABLE versioned ADD e int", true},
+		{"rels VALUES (NULL); CREATE TABLE typed (v two)", "ALTER TYPE two RENAME TO former; CREATE TYPE two AS (a int)", false},
+		{"rels VALUES (NULL); CREATE TABLE filled (v versioned DEFAULT '(1,2,3,4)')", "ALTER TABLE versioned DROP b, ADD f int", false},
+		{"rels VALUES (NULL); CREATE TEMP TABLE own AS SELECT 'a'; ALTER TABLE typed ADD n int DEFAULT 0", swap, true},
+		{"rels VALUES ('mover_pkey')", move, false},
+		{"rels VALUES ('rels'); CREATE VIEW constant AS SELECT ''::text", "DROP TABLE elsewhere.mover; " + move + `; DROP TABLE elsewhere.mover;
+			ALTER FUNCTION f SET SCHEMA elsewhere; ALTER TYPE former RENAME ATTRIBUTE b TO value`, true},
+		{"rels VALUES ('mover_id_seq')", move, false},
+		{"rels VALUES (NULL); CREATE VIEW raised AS SELECT v::text ^ v::text FROM rels",
+			"ALTER OPERATOR ^ (text, text) SET SCHEMA elsewhere; CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = text_larger)", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD m mover", "ALTER TABLE mover RENAME TO old4; CREATE TABLE mover (); CREATE TYPE gone AS ()", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD a _mover", "ALTER TABLE mover RENAME TO old5; CREATE TABLE mover ()", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD o mover", "ALTER TABLE elsewhere.mover RENAME TO old", true},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD g gone", "DROP TYPE gone; CREATE TYPE gone AS ENUM ()", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD l " + longest, "DROP DOMAIN " + longest + "; CREATE DOMAIN " + longest + " text", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD mover int", "ALTER TABLE mover ADD attribute text; CREATE TYPE element AS ENUM ()", true},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD e _element", "DROP TYPE element; CREATE TYPE element AS ()", false},
+		{"rels VALUES (NULL); CREATE VIEW star AS SELECT * FROM rels", "ALTER OPERATOR ^ (text, text) SET (RESTRICT = NONE)", true},
+		{"rels VALUES (NULL); CREATE VIEW raised2 AS SELECT v::text ^ v::text FROM rels",
+			"DROP OPERATOR ^ (text, text) CASCADE; CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat)", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD s shape[]", "DROP TABLE shape; CREATE TABLE shape (n int)", false},
+		{"rels VALUES (NULL); ALTER TABLE typed ADD cut int", "DROP TABLE cut; CREATE SCHEMA " + long + long + "; CREATE DOMAIN " + long + long + ".d int", true},
+		{"rels VALUES (NULL); SET LOCAL search_path = naming, " + long + long + "; ALTER TABLE typed ADD d d",
+			"DROP DOMAIN " + long + long + ".d; CREATE DOMAIN " + long + long + ".d text", false},
+		{"versions VALUES (NULL)", "ALTER TABLE versioned ADD CHECK (c > 0)", true},
+		{named, `DROP TABLE old1; ALTER TABLE old2 RENAME TO old3; ALTER TABLE "Log ä" ADD n int`, true},
+		{named, `BEGIN; SAVEPOINT s; DROP TABLE "Log ä"; ROLLBACK TO s; CREATE TABLE other (); COMMIT`, true},
+		{"moods VALUES ('{a}')", "ALTER TYPE mood ADD VALUE 'd'; DROP TABLE old3", true},
+		{named + `; DROP TABLE "Log ä"`, "DROP ROLE named1, named2", true},
+	} {
+		if locks && waits.MatchString(tc.insert) {
+			continue
+		}
+		sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert)
+		execSQL(t, sessions[i%2], tc.ddl)
+		if err := errOf(writer.Exec(t.Context(), "COMMIT")); tc.commits {
+			require.NoError(t, err, tc.ddl)
+		} else {
+			require.ErrorContains(t, err, "40001", tc.ddl)
+			sendEach(t, writer, "BEGIN", "INSERT INTO "+tc.insert, "COMMIT")
+		}
+	}
+	execSQL(t, writer, "DROP SCHEMA naming, elsewhere, "+long+", "+long+long+" CASCADE")
+}
+
+// namesInFlight: DDL does not overtake a transaction that node 3 is still applying, if that has a name which the DDL takes away.
+func namesInFlight(t *testing.T, c *testcluster.Cluster) {
+	writer, slow := c.Node(1).Connect(), c.Node(3).ConnectPg()
+	execSQL(t, writer, `CREATE SCHEMA flight; SET search_path = flight; CREATE TYPE mood AS ENUM ('a', 'b'); CREATE TABLE moods (v mood); CREATE TABLE brake (n int);
+		CREATE FUNCTION brake(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+			WHILE EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 5656) LOOP PERFORM pg_sleep(0.01); END LOOP; RETURN n; END $$;
+		CREATE INDEX ON brake (brake(n))`)
+	const swap = "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'b' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'b'"
+	for id := 1; id <= 2; id++ {
+		db := c.Node(id).Connect()
+		execAll(t, db, "SET search_path = flight", "CREATE TYPE unrelated AS ENUM ()")
+		execSQL(t, slow, "SELECT pg_advisory_lock(5656)")
+		sendEach(t, writer, "BEGIN", "INSERT INTO brake DEFAULT VALUES; INSERT INTO moods VALUES ('a')")
+		written := inBackground(t, writer, "COMMIT")
+		awaitRows(t, c, slow, "SELECT DISTINCT 'slow' FROM pg_stat_activity WHERE application_name = 'mtm_apply' AND wait_event = 'PgSleep'", "slow")
+		execSQL(t, db, "DROP TYPE unrelated")
+		swapped := errOf(db.Exec(t.Context(), "BEGIN;"+swap+"; COMMIT"))
+		execSQL(t, slow, "SELECT pg_advisory_unlock(5656)")
+		loser, winner := swapped, <-written
+		if id == 2 { // DDL of another node wins a conflict
+			loser, winner = winner, loser
+		}
+		require.ErrorContains(t, loser, "40001")
+		require.NoError(t, winner)
+	}
+	for _, n := range c.Nodes() {
+		require.Equal(t, "b", one[string](t, n.Connect(), "SELECT string_agg(v::text, ' ' ORDER BY v::text) FROM flight.moods"), "node %d", n.ID)
+	}
+	execSQL(t, writer, "DROP SCHEMA flight CASCADE")
+}
+
+// tablesNewerThanTheSnapshot: what mtm knows of such a table is hidden too, so it is not altered.
+func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	const alter = "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"
+	sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+	execSQL(t, c.Node(2).Connect(), "CREATE TABLE unseen (n int)")
+	require.ErrorContains(t, errOf(db.Exec(t.Context(), alter)), "40001")
+	sendEach(t, db, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", alter, "DROP TABLE unseen", "COMMIT")
+}
