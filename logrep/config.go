@@ -187,3 +187,14 @@ func (c *Catalog) AnnouncesNot(gid mtm.GID) { c.shared.AnnouncesNot(gid) }
 func (c *Catalog) Yield(ctx context.Context, node mtm.NodeID, gid mtm.GID, quiet, limit time.Duration) bool {
 	return c.shared.Yield(ctx, node, gid, quiet, limit)
 }
+
+// PinNames says that gid, which a session holds open, may be accepted from now on, or that it is finished everywhere. c may be nil.
+func (c *Catalog) PinNames(gid mtm.GID, on bool) {
+	switch {
+	case c == nil:
+	case on:
+		c.shared.Naming.Pin(gid)
+	default:
+		c.shared.Naming.Unpin(gid)
+	}
+}

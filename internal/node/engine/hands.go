@@ -199,6 +199,7 @@ func (a *actor) act(action coordinator.Action) {
 	case coordinator.AskNumber:
 		a.gate.number()
 	case coordinator.Confirm:
+		a.gate.holds.catalog.Load().PinNames(x.GID, true)
 		a.gate.confirm(x.GID)
 	case coordinator.AckCapture:
 		a.others.captureIn(x.Database).Ack(x.LSN)
@@ -210,6 +211,7 @@ func (a *actor) act(action coordinator.Action) {
 			a.hurry(x.Seq)
 		}
 	case coordinator.Release:
+		a.gate.holds.catalog.Load().PinNames(x.GID, false)
 		a.gate.release()
 		a.others.unplace(x.GID, true)
 	case coordinator.DropPayload:

@@ -15,6 +15,7 @@ import (
 type Naming struct {
 	mu       sync.Mutex
 	inFlight map[mtm.GID]Named
+	pinned map[mtm.GID]bool
 	looks    uint64
 }
 
@@ -29,7 +30,7 @@ func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.inFlight == nil {
-		n.inFlight = map[mtm.GID]Named{}
+		n.inFlight, n.pinned = map[mtm.GID]Named{}, map[mtm.GID]bool{}
 	}
 	n.inFlight[gid] = t
 	return n.looks
@@ -39,23 +40,53 @@ func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 func (n *Naming) Leave(gid mtm.GID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.pinned[gid] {
+		n.inFlight[gid] = nil
+	} else {
+		delete(n.inFlight, gid)
+	}
+}
+
+// Pin is for a held-open transaction that may be accepted. If its session is lost, its payload is applied here too, and the log no longer
+// knows it. So between Leave and Unpin it counts as outdated.
+func (n *Naming) Pin(gid mtm.GID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.inFlight[gid] != nil {
+		n.pinned[gid] = true
+	}
+}
+
+// Unpin says that gid is finished everywhere.
+func (n *Naming) Unpin(gid mtm.GID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.pinned, gid)
 	delete(n.inFlight, gid)
 }
 
-func (n *Naming) has(gid mtm.GID) bool {
+func (n *Naming) find(gid mtm.GID) (t Named, inFlight bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.inFlight[gid] != nil
+	t, inFlight = n.inFlight[gid]
+	return t, inFlight
 }
 
-// Await is for DDL that is prepared. It calls wait for as long as an outdated transaction of its generation is in flight, or until that fails.
+func (n *Naming) stands(gid mtm.GID, outdated func(Named) bool) bool {
+	t, _ := n.find(gid)
+	was := t != nil && outdated(t)
+	t, inFlight := n.find(gid)
+	return inFlight && (was || t == nil)
+}
+
+// Await is for DDL that is prepared. It calls wait for as long as an outdated transaction is in flight, or until that fails.
 func (n *Naming) Await(ddl mtm.GID, outdated func(Named) bool, wait func(mtm.GID) error) error {
 	n.mu.Lock()
 	n.looks++
 	earlier := maps.Clone(n.inFlight)
 	n.mu.Unlock()
-	for gid, t := range earlier {
-		for gid != ddl && gid.Gen == ddl.Gen && n.has(gid) && outdated(t) && n.has(gid) {
+	for gid := range earlier {
+		for gid != ddl && n.stands(gid, outdated) {
 			if err := wait(gid); err != nil {
 				return err
 			}
