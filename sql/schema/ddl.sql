@@ -468,8 +468,9 @@ BEGIN
         SELECT DISTINCT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d LEFT JOIN LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c ON true
         WHERE d.object_type IN ('table', 'table column') AND d.schema_name IS DISTINCT FROM 'mtm'
     LOOP
-        IF tg_tag = 'ALTER TABLE' AND r.objid >= 16384 AND NOT EXISTS (SELECT FROM pg_depend WHERE (refclassid, refobjid, classid) = ('pg_class'::regclass, r.objid, 'pg_type'::regclass)) THEN
-            RAISE EXCEPTION 'table % is newer than the snapshot of this transaction', r.objid::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+        IF tg_tag = 'ALTER TABLE' AND r.objid >= 16384 AND current_setting('transaction_isolation') <> 'read committed' AND EXISTS (SELECT FROM (SELECT r.objid UNION SELECT relid FROM pg_partition_tree(r.objid)) t (rel)
+            WHERE 1 <> (SELECT count(*) FROM pg_class c JOIN pg_depend ON (classid, objid, refclassid) = ('pg_type'::regclass, reltype, c.tableoid) WHERE c.oid = rel)) THEN
+            RAISE EXCEPTION 'table % or a partition of it is newer than the snapshot of this transaction', r.objid::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
         ELSIF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
             PERFORM mtm.set_identity(r.objid, 'forget'); -- it is the user's own now, and outlasts a new key and the uninstallation
         END IF;

@@ -136,9 +136,16 @@ func namesInFlight(t *testing.T, c *testcluster.Cluster) {
 // tablesNewerThanTheSnapshot: what mtm knows of such a table is hidden too, so it is not altered.
 func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
-	const alter = "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"
-	sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
-	execSQL(t, c.Node(2).Connect(), "CREATE TABLE unseen (n int)")
-	require.ErrorContains(t, errOf(db.Exec(t.Context(), alter)), "40001")
-	sendEach(t, db, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", alter, "DROP TABLE unseen", "COMMIT")
+	execSQL(t, db, "CREATE TABLE whole (n int PRIMARY KEY) PARTITION BY LIST (n)")
+	for _, tc := range []struct{ other, alter string }{
+		{"CREATE TABLE unseen (n int)", "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"},
+		{"TRUNCATE unseen", "ALTER TABLE unseen ADD m int"},
+		{"CREATE TABLE piece (n int NOT NULL)", "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"},
+	} {
+		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+		execSQL(t, c.Node(2).Connect(), tc.other)
+		require.ErrorContains(t, errOf(db.Exec(t.Context(), tc.alter)), "40001", tc.alter)
+		sendEach(t, db, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", tc.alter, "COMMIT")
+	}
+	execSQL(t, db, "DROP TABLE unseen, whole")
 }
