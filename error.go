@@ -13,6 +13,8 @@ type Error struct {
 	Hint   string
 	Err    error
 	Winner *Winner // the long work that the transaction lost against; nil: none
+
+	NodeFault bool // the cause lies with a node or a link, not with the transaction, so its origin may propose it again
 }
 
 // Error implements error: "message (SQLSTATE 40001): cause".
@@ -53,6 +55,13 @@ func Conflict(detail string) *Error {
 		Code: CodeSerialization, Msg: "could not commit on all nodes of the cluster", Detail: detail,
 		Hint: "The transaction might succeed if retried.",
 	}
+}
+
+// Interrupted is a Conflict with NodeFault.
+func Interrupted(detail string) *Error {
+	e := Conflict(detail)
+	e.NodeFault = true
+	return e
 }
 
 // Unknown is a commit whose fate could not be learned in time.

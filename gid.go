@@ -1,6 +1,7 @@
 package mtm
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -106,11 +107,12 @@ func (e Ended) Name() string {
 	return e.GID.String()
 }
 
-// Parts names the clients' transactions that a group commits as one. They have the group's origin and generation, and their
+// Parts names the clients' transactions that a group commits as one. They have the group's origin, and one generation, and their
 // sequence numbers lie within MaxParts of each other. The zero value is no group.
 type Parts struct {
 	First uint64 // the lowest sequence number
 	Mask  uint64 // bit i stands for First+i
+	Gen   uint64 // theirs, if it is not the group's; else 0
 }
 
 // MaxParts bounds a group.
@@ -125,6 +127,11 @@ func (p Parts) Len() int { return bits.OnesCount64(p.Mask) }
 // Has reports whether the sequence number is one of p.
 func (p Parts) Has(seq uint64) bool { return seq >= p.First && p.Mask>>(seq-p.First)&1 == 1 }
 
+// Names reports whether gid is a part of group.
+func (p Parts) Names(group, gid GID) bool {
+	return gid.Origin == group.Origin && gid.Gen == cmp.Or(p.Gen, group.Gen) && p.Has(gid.Seq)
+}
+
 // Of lists the parts of group, ascending.
 func (p Parts) Of(group GID) []GID {
 	if p.IsZero() {
@@ -132,7 +139,7 @@ func (p Parts) Of(group GID) []GID {
 	}
 	gids := make([]GID, 0, p.Len())
 	for mask := p.Mask; mask != 0; mask &= mask - 1 {
-		gids = append(gids, GID{Origin: group.Origin, Gen: group.Gen, Seq: p.First + uint64(bits.TrailingZeros64(mask))})
+		gids = append(gids, GID{Origin: group.Origin, Gen: cmp.Or(p.Gen, group.Gen), Seq: p.First + uint64(bits.TrailingZeros64(mask))})
 	}
 	return gids
 }

@@ -108,6 +108,10 @@ type Heartbeat struct {
 	Connected  NodeSet // whom the sender hears, itself counted
 	Leave      Leave
 	Lull       Lull
+	Pace       Pace
+	Echo       uint64 // the receiver's last Sent, plus the milliseconds since it came; 0: none
+	Lease      uint64 // that the sender asks for, in milliseconds; 0: the shortest
+	StayOut    uint64 // milliseconds for which the receiver is not to ask to be a member
 }
 
 // Leave is how far a node that is being stopped has come, or, of the others, what they do about it.
@@ -124,7 +128,8 @@ const (
 // HeartbeatAck gives the sender of a heartbeat a lease: the answerer votes for no generation without it until the
 // lease has run out.
 type HeartbeatAck struct {
-	Sent uint64
+	Sent  uint64
+	Lease uint64 // that is granted, in milliseconds; 0: the shortest
 }
 
 // Campaign asks for a vote for a generation.

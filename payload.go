@@ -36,6 +36,7 @@ const (
 	PayloadSerializable                          // its isolation level was SERIALIZABLE
 	PayloadEarly                                 // for Apply only: what it may have seen is not finished here, so whatever misses something must fail
 	PayloadOneTrip                               // the votes for it carry their acceptance: see Offer
+	PayloadBound                                 // for Captured only: it depends on its GID or its generation, so it is proposed only once
 )
 
 // OpenPrefix is the prefix of the logical message with which a session says that it has done all that a transaction does

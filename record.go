@@ -93,6 +93,8 @@ type RecGeneration struct {
 	Vote       Generation
 	Barred     NodeSet // without whom this node voted for a generation above Gen: they get no lease in Gen
 	Since      uint64  // the first generation with the configured nodes of Gen that this node was in
+
+	LongestLease uint64 // that this node may have granted, in milliseconds; 0: the shortest
 }
 
 // Sync implements Record.

@@ -13,7 +13,7 @@ package proto
 //go:generate protoc --go_out=mtmpb --go_opt=paths=source_relative --go-grpc_out=mtmpb --go-grpc_opt=paths=source_relative mtm.proto operator.proto
 
 // The versions that this daemon writes. It reads MinWireVersion and MinRecordVersion and everything up to its own,
-// and also GroupRecordVersion and DatabaseRecordVersion.
+// and also GroupRecordVersion, DatabaseRecordVersion and CarryRecordVersion.
 const (
 	WireVersion      = 1
 	MinWireVersion   = 1

@@ -14,9 +14,10 @@ func encodeGenerations(p *mtmpb.Message, body mtm.Body) {
 	case mtm.Heartbeat:
 		p.Body = &mtmpb.Message_Beat{Beat: &mtmpb.Beat{Sent: b.Sent, Gen: encodeGeneration(b.Gen), Donors: uint64(b.Donors),
 			LastOnline: b.LastOnline, Connected: uint64(b.Connected), Leave: uint32(b.Leave),
-			LullOffered: b.Lull.Offered, LullAsk: b.Lull.Ask, LullQuiet: b.Lull.Quiet}}
+			LullOffered: b.Lull.Offered, LullAsk: b.Lull.Ask, LullQuiet: b.Lull.Quiet,
+			Pace: encodePace(b.Pace), Echo: b.Echo, Lease: b.Lease, StayOut: b.StayOut}}
 	case mtm.HeartbeatAck:
-		p.Body = &mtmpb.Message_BeatAck{BeatAck: &mtmpb.BeatAck{Sent: b.Sent}}
+		p.Body = &mtmpb.Message_BeatAck{BeatAck: &mtmpb.BeatAck{Sent: b.Sent, Lease: b.Lease}}
 	case mtm.Campaign:
 		p.Body = &mtmpb.Message_Campaign{Campaign: &mtmpb.Campaign{Gen: encodeGeneration(b.Gen)}}
 	case mtm.CampaignVote:
@@ -45,9 +46,10 @@ func (d *decoder) generations(p *mtmpb.Message) mtm.Body {
 	case *mtmpb.Message_Beat:
 		return mtm.Heartbeat{Sent: b.Beat.GetSent(), Gen: d.generation(b.Beat.GetGen()), Donors: d.nodes(b.Beat.GetDonors()),
 			LastOnline: b.Beat.GetLastOnline(), Connected: d.nodes(b.Beat.GetConnected()), Leave: d.leave(b.Beat.GetLeave()),
-			Lull: mtm.Lull{Offered: b.Beat.GetLullOffered(), Ask: b.Beat.GetLullAsk(), Quiet: b.Beat.GetLullQuiet()}}
+			Lull: mtm.Lull{Offered: b.Beat.GetLullOffered(), Ask: b.Beat.GetLullAsk(), Quiet: b.Beat.GetLullQuiet()},
+			Pace: d.pace(b.Beat.GetPace()), Echo: b.Beat.GetEcho(), Lease: b.Beat.GetLease(), StayOut: b.Beat.GetStayOut()}
 	case *mtmpb.Message_BeatAck:
-		return mtm.HeartbeatAck{Sent: b.BeatAck.GetSent()}
+		return mtm.HeartbeatAck{Sent: b.BeatAck.GetSent(), Lease: b.BeatAck.GetLease()}
 	case *mtmpb.Message_Campaign:
 		return mtm.Campaign{Gen: d.generation(b.Campaign.GetGen())}
 	case *mtmpb.Message_CampaignVote:
@@ -79,7 +81,7 @@ func encodeRecovery(r mtm.Record) *mtmpb.Record {
 	case mtm.RecGeneration:
 		return &mtmpb.Record{Body: &mtmpb.Record_Generation{Generation: &mtmpb.RecGeneration{Gen: encodeGeneration(r.Gen),
 			Donors: uint64(r.Donors), LastOnline: r.LastOnline, Vote: encodeGeneration(r.Vote), Barred: uint64(r.Barred),
-			Since: r.Since}}}
+			Since: r.Since, LongestLease: r.LongestLease}}}
 	case mtm.RecMark:
 		return &mtmpb.Record{Body: &mtmpb.Record_Mark{Mark: &mtmpb.RecMark{
 			Gen: encodeGeneration(r.Gen), Prepared: encodeGIDs(r.Prepared), Forgotten: encodeDeps(r.Forgotten)}}}
@@ -103,7 +105,7 @@ func (d *decoder) recovery(p *mtmpb.Record) mtm.Record {
 	case *mtmpb.Record_Generation:
 		g := b.Generation
 		return mtm.RecGeneration{Gen: d.generation(g.GetGen()), Donors: d.nodes(g.GetDonors()), LastOnline: g.GetLastOnline(),
-			Vote: d.generation(g.GetVote()), Barred: d.nodes(g.GetBarred()), Since: g.GetSince()}
+			Vote: d.generation(g.GetVote()), Barred: d.nodes(g.GetBarred()), Since: g.GetSince(), LongestLease: g.GetLongestLease()}
 	case *mtmpb.Record_Mark:
 		return mtm.RecMark{Gen: d.generation(b.Mark.GetGen()), Prepared: d.gids(b.Mark.GetPrepared()),
 			Forgotten: d.deps(b.Mark.GetForgotten())}

@@ -25,6 +25,13 @@ func versionOf(r mtm.Record) byte {
 		p = r.Payload
 	case mtm.RecDecide:
 		p.Parts = r.Parts
+	case mtm.RecGeneration:
+		if r.LongestLease != 0 {
+			return CarryRecordVersion
+		}
+	}
+	if p.Parts.Gen != 0 || p.Parts.Len() == 1 {
+		return CarryRecordVersion
 	}
 	if p.Database != mtm.HomeDatabase {
 		return DatabaseRecordVersion
@@ -39,14 +46,14 @@ func encodeParts(p mtm.Parts) *mtmpb.Parts {
 	if p.IsZero() {
 		return nil
 	}
-	return &mtmpb.Parts{First: p.First, Mask: p.Mask}
+	return &mtmpb.Parts{First: p.First, Mask: p.Mask, Gen: p.Gen}
 }
 
 func decodeParts(p *mtmpb.Parts) (mtm.Parts, error) {
 	if p != nil && (p.First == 0 || p.First > math.MaxUint64-mtm.MaxParts || p.Mask&1 == 0) {
 		return mtm.Parts{}, errors.New("parts of a group: the first one is missing or out of range")
 	}
-	return mtm.Parts{First: p.GetFirst(), Mask: p.GetMask()}, nil
+	return mtm.Parts{First: p.GetFirst(), Mask: p.GetMask(), Gen: p.GetGen()}, nil
 }
 
 func (d *decoder) parts(p *mtmpb.Parts) mtm.Parts {

@@ -21,7 +21,7 @@ const (
 	FeatureOneTrip                      // PayloadOneTrip and Offer
 
 	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead
-	OwnFeatures = AllFeatures | FeatureLargeObjects | FeatureDatabases
+	OwnFeatures = AllFeatures | FeatureLargeObjects | FeatureDatabases | FeatureCarry
 )
 
 // Has reports whether f includes all of need.

@@ -161,9 +161,9 @@ func TestRecordOfAnotherVersion(t *testing.T) {
 	require.Error(t, err)
 	data, err := AppendRecord(nil, mtm.RecCheckpointEnd{})
 	require.NoError(t, err)
-	data[0] = DatabaseRecordVersion + 1
+	data[0] = CarryRecordVersion + 1
 	_, err = ParseRecord(data)
-	require.ErrorContains(t, err, "version 4: this daemon reads 1 to 3")
+	require.ErrorContains(t, err, "version 5: this daemon reads 1 to 4")
 	_, err = ParseRecord([]byte{RecordVersion})
 	require.ErrorContains(t, err, "unknown kind")
 	_, err = ParseRecord(append([]byte{RecordVersion}, make([]byte, MaxRecord)...))

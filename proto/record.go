@@ -60,8 +60,8 @@ func ParseRecord(data []byte) (mtm.Record, error) {
 	if len(data) == 0 {
 		return nil, errors.New("empty record")
 	}
-	if v := data[0]; v < MinRecordVersion || v > DatabaseRecordVersion {
-		return nil, fmt.Errorf("record of version %d: this daemon reads %d to %d", v, MinRecordVersion, DatabaseRecordVersion)
+	if v := data[0]; v < MinRecordVersion || v > CarryRecordVersion {
+		return nil, fmt.Errorf("record of version %d: this daemon reads %d to %d", v, MinRecordVersion, CarryRecordVersion)
 	}
 	if len(data) > MaxRecord {
 		return nil, fmt.Errorf("record is too large (%d bytes, at most %d)", len(data), MaxRecord)
@@ -103,7 +103,7 @@ func decodeRecord(p *mtmpb.Record) (mtm.Record, error) {
 		rec = d.recovery(p)
 	}
 	if rec == nil {
-		return nil, fmt.Errorf("record of an unknown kind, perhaps of a newer version than %d", DatabaseRecordVersion)
+		return nil, fmt.Errorf("record of an unknown kind, perhaps of a newer version than %d", CarryRecordVersion)
 	}
 	if d.err != nil {
 		return nil, fmt.Errorf("%T: %w", rec, d.err)

@@ -10,12 +10,11 @@
 package mtmpb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -873,6 +872,7 @@ type Error struct {
 	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
 	Hint          string                 `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	Winner        *Winner                `protobuf:"bytes,5,opt,name=winner,proto3" json:"winner,omitempty"`
+	NodeFault     bool                   `protobuf:"varint,6,opt,name=node_fault,json=nodeFault,proto3" json:"node_fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -940,6 +940,13 @@ func (x *Error) GetWinner() *Winner {
 		return x.Winner
 	}
 	return nil
+}
+
+func (x *Error) GetNodeFault() bool {
+	if x != nil {
+		return x.NodeFault
+	}
+	return false
 }
 
 // A session's transaction that another one lost against.
@@ -1160,6 +1167,7 @@ type Parts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
 	Mask          uint64                 `protobuf:"varint,2,opt,name=mask,proto3" json:"mask,omitempty"`
+	Gen           uint64                 `protobuf:"varint,3,opt,name=gen,proto3" json:"gen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1204,6 +1212,13 @@ func (x *Parts) GetFirst() uint64 {
 func (x *Parts) GetMask() uint64 {
 	if x != nil {
 		return x.Mask
+	}
+	return 0
+}
+
+func (x *Parts) GetGen() uint64 {
+	if x != nil {
+		return x.Gen
 	}
 	return 0
 }
@@ -2418,6 +2433,10 @@ type Beat struct {
 	LullOffered   bool                   `protobuf:"varint,10,opt,name=lull_offered,json=lullOffered,proto3" json:"lull_offered,omitempty"`
 	LullAsk       uint64                 `protobuf:"varint,11,opt,name=lull_ask,json=lullAsk,proto3" json:"lull_ask,omitempty"`
 	LullQuiet     uint64                 `protobuf:"varint,12,opt,name=lull_quiet,json=lullQuiet,proto3" json:"lull_quiet,omitempty"`
+	Pace          *Pace                  `protobuf:"bytes,13,opt,name=pace,proto3" json:"pace,omitempty"`
+	Echo          uint64                 `protobuf:"varint,14,opt,name=echo,proto3" json:"echo,omitempty"`
+	Lease         uint64                 `protobuf:"varint,15,opt,name=lease,proto3" json:"lease,omitempty"`
+	StayOut       uint64                 `protobuf:"varint,16,opt,name=stay_out,json=stayOut,proto3" json:"stay_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2515,9 +2534,38 @@ func (x *Beat) GetLullQuiet() uint64 {
 	return 0
 }
 
+func (x *Beat) GetPace() *Pace {
+	if x != nil {
+		return x.Pace
+	}
+	return nil
+}
+
+func (x *Beat) GetEcho() uint64 {
+	if x != nil {
+		return x.Echo
+	}
+	return 0
+}
+
+func (x *Beat) GetLease() uint64 {
+	if x != nil {
+		return x.Lease
+	}
+	return 0
+}
+
+func (x *Beat) GetStayOut() uint64 {
+	if x != nil {
+		return x.StayOut
+	}
+	return 0
+}
+
 type BeatAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sent          uint64                 `protobuf:"varint,1,opt,name=sent,proto3" json:"sent,omitempty"`
+	Lease         uint64                 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2555,6 +2603,13 @@ func (*BeatAck) Descriptor() ([]byte, []int) {
 func (x *BeatAck) GetSent() uint64 {
 	if x != nil {
 		return x.Sent
+	}
+	return 0
+}
+
+func (x *BeatAck) GetLease() uint64 {
+	if x != nil {
+		return x.Lease
 	}
 	return 0
 }
@@ -4322,6 +4377,7 @@ type RecGeneration struct {
 	Vote          *Generation            `protobuf:"bytes,4,opt,name=vote,proto3" json:"vote,omitempty"`
 	Barred        uint64                 `protobuf:"varint,5,opt,name=barred,proto3" json:"barred,omitempty"`
 	Since         uint64                 `protobuf:"varint,6,opt,name=since,proto3" json:"since,omitempty"` // the first generation with these configured nodes
+	LongestLease  uint64                 `protobuf:"varint,7,opt,name=longest_lease,json=longestLease,proto3" json:"longest_lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4394,6 +4450,13 @@ func (x *RecGeneration) GetBarred() uint64 {
 func (x *RecGeneration) GetSince() uint64 {
 	if x != nil {
 		return x.Since
+	}
+	return 0
+}
+
+func (x *RecGeneration) GetLongestLease() uint64 {
+	if x != nil {
+		return x.LongestLease
 	}
 	return 0
 }
@@ -4682,6 +4745,123 @@ func (x *RecHave) GetSpans() []*Span {
 	return nil
 }
 
+// See mtm.Pace.
+type Pace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Usual         uint64                 `protobuf:"varint,1,opt,name=usual,proto3" json:"usual,omitempty"`
+	Peak          uint64                 `protobuf:"varint,2,opt,name=peak,proto3" json:"peak,omitempty"`
+	Symptom       uint32                 `protobuf:"varint,3,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Loaded        bool                   `protobuf:"varint,4,opt,name=loaded,proto3" json:"loaded,omitempty"`
+	Blocked       bool                   `protobuf:"varint,5,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	Late          uint32                 `protobuf:"varint,6,opt,name=late,proto3" json:"late,omitempty"`
+	LateBy        uint64                 `protobuf:"varint,7,opt,name=late_by,json=lateBy,proto3" json:"late_by,omitempty"`
+	InTime        uint64                 `protobuf:"varint,8,opt,name=in_time,json=inTime,proto3" json:"in_time,omitempty"`
+	Suspects      uint64                 `protobuf:"varint,9,opt,name=suspects,proto3" json:"suspects,omitempty"`
+	Measured      bool                   `protobuf:"varint,10,opt,name=measured,proto3" json:"measured,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Pace) Reset() {
+	*x = Pace{}
+	mi := &file_mtm_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Pace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Pace) ProtoMessage() {}
+
+func (x *Pace) ProtoReflect() protoreflect.Message {
+	mi := &file_mtm_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Pace.ProtoReflect.Descriptor instead.
+func (*Pace) Descriptor() ([]byte, []int) {
+	return file_mtm_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *Pace) GetUsual() uint64 {
+	if x != nil {
+		return x.Usual
+	}
+	return 0
+}
+
+func (x *Pace) GetPeak() uint64 {
+	if x != nil {
+		return x.Peak
+	}
+	return 0
+}
+
+func (x *Pace) GetSymptom() uint32 {
+	if x != nil {
+		return x.Symptom
+	}
+	return 0
+}
+
+func (x *Pace) GetLoaded() bool {
+	if x != nil {
+		return x.Loaded
+	}
+	return false
+}
+
+func (x *Pace) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
+}
+
+func (x *Pace) GetLate() uint32 {
+	if x != nil {
+		return x.Late
+	}
+	return 0
+}
+
+func (x *Pace) GetLateBy() uint64 {
+	if x != nil {
+		return x.LateBy
+	}
+	return 0
+}
+
+func (x *Pace) GetInTime() uint64 {
+	if x != nil {
+		return x.InTime
+	}
+	return 0
+}
+
+func (x *Pace) GetSuspects() uint64 {
+	if x != nil {
+		return x.Suspects
+	}
+	return 0
+}
+
+func (x *Pace) GetMeasured() bool {
+	if x != nil {
+		return x.Measured
+	}
+	return false
+}
+
 var File_mtm_proto protoreflect.FileDescriptor
 
 const file_mtm_proto_rawDesc = "" +
@@ -4742,13 +4922,15 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\"*\n" +
 	"\x06Ballot\x12\f\n" +
 	"\x01n\x18\x01 \x01(\x04R\x01n\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\rR\x04node\"\x81\x01\n" +
+	"\x04node\x18\x02 \x01(\rR\x04node\"\xa0\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x10\n" +
 	"\x03msg\x18\x02 \x01(\tR\x03msg\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x12\n" +
 	"\x04hint\x18\x04 \x01(\tR\x04hint\x12&\n" +
-	"\x06winner\x18\x05 \x01(\v2\x0e.mtm.v1.WinnerR\x06winner\"`\n" +
+	"\x06winner\x18\x05 \x01(\v2\x0e.mtm.v1.WinnerR\x06winner\x12\x1d\n" +
+	"\n" +
+	"node_fault\x18\x06 \x01(\bR\tnodeFault\"`\n" +
 	"\x06Winner\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x14\n" +
@@ -4765,10 +4947,11 @@ const file_mtm_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x14\n" +
 	"\x05flags\x18\x04 \x01(\rR\x05flags\x12#\n" +
 	"\x05parts\x18\x05 \x01(\v2\r.mtm.v1.PartsR\x05parts\x12\x1a\n" +
-	"\bdatabase\x18\x06 \x01(\x06R\bdatabase\"1\n" +
+	"\bdatabase\x18\x06 \x01(\x06R\bdatabase\"C\n" +
 	"\x05Parts\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
-	"\x04mask\x18\x02 \x01(\x04R\x04mask\"X\n" +
+	"\x04mask\x18\x02 \x01(\x04R\x04mask\x12\x10\n" +
+	"\x03gen\x18\x03 \x01(\x04R\x03gen\"X\n" +
 	"\n" +
 	"Generation\x12\x10\n" +
 	"\x03num\x18\x01 \x01(\x04R\x03num\x12\x18\n" +
@@ -4852,7 +5035,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03for\x18\x02 \x01(\v2\v.mtm.v1.GIDR\x03for\".\n" +
 	"\x06Forget\x12\x12\n" +
 	"\x04upto\x18\x01 \x01(\x04R\x04upto\x12\x10\n" +
-	"\x03gen\x18\x02 \x01(\x04R\x03gen\"\x8a\x02\n" +
+	"\x03gen\x18\x02 \x01(\x04R\x03gen\"\xf1\x02\n" +
 	"\x04Beat\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\x04R\x04sent\x12$\n" +
 	"\x03gen\x18\x02 \x01(\v2\x12.mtm.v1.GenerationR\x03gen\x12\x16\n" +
@@ -4865,9 +5048,14 @@ const file_mtm_proto_rawDesc = "" +
 	" \x01(\bR\vlullOffered\x12\x19\n" +
 	"\blull_ask\x18\v \x01(\x04R\alullAsk\x12\x1d\n" +
 	"\n" +
-	"lull_quiet\x18\f \x01(\x04R\tlullQuiet\"\x1d\n" +
+	"lull_quiet\x18\f \x01(\x04R\tlullQuiet\x12 \n" +
+	"\x04pace\x18\r \x01(\v2\f.mtm.v1.PaceR\x04pace\x12\x12\n" +
+	"\x04echo\x18\x0e \x01(\x04R\x04echo\x12\x14\n" +
+	"\x05lease\x18\x0f \x01(\x04R\x05lease\x12\x19\n" +
+	"\bstay_out\x18\x10 \x01(\x04R\astayOut\"3\n" +
 	"\aBeatAck\x12\x12\n" +
-	"\x04sent\x18\x01 \x01(\x04R\x04sent\"0\n" +
+	"\x04sent\x18\x01 \x01(\x04R\x04sent\x12\x14\n" +
+	"\x05lease\x18\x02 \x01(\x04R\x05lease\"0\n" +
 	"\bCampaign\x12$\n" +
 	"\x03gen\x18\x01 \x01(\v2\x12.mtm.v1.GenerationR\x03gen\"\x7f\n" +
 	"\fCampaignVote\x12$\n" +
@@ -5008,7 +5196,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x01 \x01(\v2\x12.mtm.v1.GenerationR\n" +
 	"generation\"\x12\n" +
-	"\x10RecCheckpointEnd\"\xc4\x01\n" +
+	"\x10RecCheckpointEnd\"\xe9\x01\n" +
 	"\rRecGeneration\x12$\n" +
 	"\x03gen\x18\x01 \x01(\v2\x12.mtm.v1.GenerationR\x03gen\x12\x16\n" +
 	"\x06donors\x18\x02 \x01(\x04R\x06donors\x12\x1f\n" +
@@ -5016,7 +5204,8 @@ const file_mtm_proto_rawDesc = "" +
 	"lastOnline\x12&\n" +
 	"\x04vote\x18\x04 \x01(\v2\x12.mtm.v1.GenerationR\x04vote\x12\x16\n" +
 	"\x06barred\x18\x05 \x01(\x04R\x06barred\x12\x14\n" +
-	"\x05since\x18\x06 \x01(\x04R\x05since\"\x8a\x01\n" +
+	"\x05since\x18\x06 \x01(\x04R\x05since\x12#\n" +
+	"\rlongest_lease\x18\a \x01(\x04R\flongestLease\"\x8a\x01\n" +
 	"\aRecMark\x12$\n" +
 	"\x03gen\x18\x01 \x01(\v2\x12.mtm.v1.GenerationR\x03gen\x12'\n" +
 	"\bprepared\x18\x02 \x03(\v2\v.mtm.v1.GIDR\bprepared\x120\n" +
@@ -5035,7 +5224,19 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03gen\x18\x02 \x01(\x04R\x03gen\"E\n" +
 	"\aRecHave\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\"\n" +
-	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans2d\n" +
+	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xfa\x01\n" +
+	"\x04Pace\x12\x14\n" +
+	"\x05usual\x18\x01 \x01(\x04R\x05usual\x12\x12\n" +
+	"\x04peak\x18\x02 \x01(\x04R\x04peak\x12\x18\n" +
+	"\asymptom\x18\x03 \x01(\rR\asymptom\x12\x16\n" +
+	"\x06loaded\x18\x04 \x01(\bR\x06loaded\x12\x18\n" +
+	"\ablocked\x18\x05 \x01(\bR\ablocked\x12\x12\n" +
+	"\x04late\x18\x06 \x01(\rR\x04late\x12\x17\n" +
+	"\alate_by\x18\a \x01(\x04R\x06lateBy\x12\x17\n" +
+	"\ain_time\x18\b \x01(\x04R\x06inTime\x12\x1a\n" +
+	"\bsuspects\x18\t \x01(\x04R\bsuspects\x12\x1a\n" +
+	"\bmeasured\x18\n" +
+	" \x01(\bR\bmeasured2d\n" +
 	"\x04Peer\x12.\n" +
 	"\x04Link\x12\x11.mtm.v1.LinkFrame\x1a\x0f.mtm.v1.LinkAck(\x010\x01\x12,\n" +
 	"\x04Bulk\x12\x11.mtm.v1.BulkChunk\x1a\x0f.mtm.v1.BulkAck(\x012t\n" +
@@ -5055,7 +5256,7 @@ func file_mtm_proto_rawDescGZIP() []byte {
 	return file_mtm_proto_rawDescData
 }
 
-var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_mtm_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_mtm_proto_goTypes = []any{
 	(*AdminRequest)(nil),     // 0: mtm.v1.AdminRequest
 	(*AdminResponse)(nil),    // 1: mtm.v1.AdminResponse
@@ -5121,6 +5322,7 @@ var file_mtm_proto_goTypes = []any{
 	(*RecVoid)(nil),          // 61: mtm.v1.RecVoid
 	(*RecBase)(nil),          // 62: mtm.v1.RecBase
 	(*RecHave)(nil),          // 63: mtm.v1.RecHave
+	(*Pace)(nil),             // 64: mtm.v1.Pace
 }
 var file_mtm_proto_depIdxs = []int32{
 	2,   // 0: mtm.v1.Hello.end:type_name -> mtm.v1.End
@@ -5182,68 +5384,69 @@ var file_mtm_proto_depIdxs = []int32{
 	12,  // 56: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
 	12,  // 57: mtm.v1.Wound.for:type_name -> mtm.v1.GID
 	19,  // 58: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
-	19,  // 59: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	19,  // 60: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	19,  // 61: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	38,  // 62: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
-	39,  // 63: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	12,  // 64: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	12,  // 65: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	16,  // 66: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 67: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	16,  // 68: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
-	44,  // 69: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
-	45,  // 70: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
-	44,  // 71: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
-	49,  // 72: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
-	50,  // 73: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
-	51,  // 74: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
-	53,  // 75: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
-	54,  // 76: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
-	55,  // 77: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
-	56,  // 78: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
-	57,  // 79: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
-	58,  // 80: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
-	59,  // 81: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
-	60,  // 82: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
-	61,  // 83: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
-	63,  // 84: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
-	62,  // 85: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
-	52,  // 86: mtm.v1.Record.vote:type_name -> mtm.v1.RecVote
-	12,  // 87: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
-	16,  // 88: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 89: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
-	12,  // 90: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
-	13,  // 91: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
-	12,  // 92: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
-	13,  // 93: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 94: mtm.v1.RecVote.gid:type_name -> mtm.v1.GID
-	12,  // 95: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
-	18,  // 96: mtm.v1.RecDecide.parts:type_name -> mtm.v1.Parts
-	19,  // 97: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
-	19,  // 98: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
-	19,  // 99: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
-	19,  // 100: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
-	12,  // 101: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
-	16,  // 102: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
-	12,  // 103: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
-	16,  // 104: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 105: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
-	39,  // 106: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
-	38,  // 107: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
-	6,   // 108: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
-	8,   // 109: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
-	0,   // 110: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
-	0,   // 111: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
-	7,   // 112: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	11,  // 113: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	1,   // 114: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
-	1,   // 115: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
-	112, // [112:116] is the sub-list for method output_type
-	108, // [108:112] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	64,  // 59: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
+	19,  // 60: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	19,  // 61: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	19,  // 62: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	38,  // 63: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
+	39,  // 64: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	12,  // 65: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	12,  // 66: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	16,  // 67: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 68: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	16,  // 69: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	44,  // 70: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
+	45,  // 71: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
+	44,  // 72: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
+	49,  // 73: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
+	50,  // 74: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
+	51,  // 75: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
+	53,  // 76: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
+	54,  // 77: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
+	55,  // 78: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
+	56,  // 79: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
+	57,  // 80: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
+	58,  // 81: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
+	59,  // 82: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
+	60,  // 83: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
+	61,  // 84: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
+	63,  // 85: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
+	62,  // 86: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
+	52,  // 87: mtm.v1.Record.vote:type_name -> mtm.v1.RecVote
+	12,  // 88: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
+	16,  // 89: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 90: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
+	12,  // 91: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
+	13,  // 92: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
+	12,  // 93: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
+	13,  // 94: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 95: mtm.v1.RecVote.gid:type_name -> mtm.v1.GID
+	12,  // 96: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
+	18,  // 97: mtm.v1.RecDecide.parts:type_name -> mtm.v1.Parts
+	19,  // 98: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
+	19,  // 99: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
+	19,  // 100: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
+	19,  // 101: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
+	12,  // 102: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
+	16,  // 103: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
+	12,  // 104: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
+	16,  // 105: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 106: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
+	39,  // 107: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
+	38,  // 108: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
+	6,   // 109: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
+	8,   // 110: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
+	0,   // 111: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
+	0,   // 112: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
+	7,   // 113: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	11,  // 114: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	1,   // 115: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
+	1,   // 116: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
+	113, // [113:117] is the sub-list for method output_type
+	109, // [109:113] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_mtm_proto_init() }
@@ -5299,7 +5502,7 @@ func file_mtm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mtm_proto_rawDesc), len(file_mtm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   64,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

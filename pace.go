@@ -1,0 +1,74 @@
+package mtm
+
+import "fmt"
+
+// Symptom is what a slow node is slow at.
+type Symptom uint8
+
+// The symptoms. A node measures all of them itself, except SlowAnswers.
+const (
+	SlowPostgres Symptom = iota // the probe's write in PostgreSQL
+	SlowJournal                 // the probe's sync of the journal
+	SlowProcess                 // mtmd does not run
+	SlowCommit                  // COMMIT PREPARED or ROLLBACK PREPARED of a small transaction
+	SlowRefusing                // it refuses transactions for faults of its own
+	SlowElected                 // it is elected, and not online
+	SlowAnswers                 // an origin's small commits wait for it
+)
+
+var symptoms = [...]struct{ name, phrase string }{
+	SlowPostgres: {"postgres", "a write in its PostgreSQL takes"},
+	SlowJournal:  {"journal", "a sync of its journal takes"},
+	SlowProcess:  {"process", "its mtmd pauses for"},
+	SlowCommit:   {"commit", "a commit in its PostgreSQL takes"},
+	SlowRefusing: {"refusing", "it has been unable to apply transactions for"},
+	SlowElected:  {"elected", "it has been elected without coming online for"},
+	SlowAnswers:  {"answers", "its answers delay commits by"},
+}
+
+// String is one word, for labels and JSON.
+func (s Symptom) String() string {
+	if int(s) >= len(symptoms) {
+		return "other"
+	}
+	return symptoms[s].name
+}
+
+// Pace is what a heartbeat says of its sender's last seconds. Times are in milliseconds.
+type Pace struct {
+	Measured bool    // false: the sender is of an older release, or has just become a member
+	Usual    uint64  // its own delay was at least this for 40 % of the time
+	Peak     uint64  // … and this for 15 %
+	Symptom  Symptom // of Usual
+	Loaded   bool    // it has had DDL, a large transaction, or much WAL to write
+	Blocked  bool    // other nodes' transactions have waited for locks there
+
+	Late     NodeID  // the member that delays its small commits far more than the others do; 0: none
+	LateBy   uint64  // as Usual
+	InTime   uint64  // the Peak of the others
+	Suspects NodeSet // the members that it would vote out for being slow
+}
+
+// Slowness is the measurement by which a node counts as slow.
+type Slowness struct {
+	Node    NodeID // 0: none does
+	Symptom Symptom
+	Millis  uint64
+	Others  uint64 // what it was compared with
+}
+
+// String is "a sync of its journal takes 420 ms, against 3 ms on the others".
+func (s Slowness) String() string {
+	phrase := "it is late by"
+	if int(s.Symptom) < len(symptoms) {
+		phrase = symptoms[s.Symptom].phrase
+	}
+	return fmt.Sprintf("%s %d ms, against %d ms on the others", phrase, s.Millis, s.Others)
+}
+
+// Absence is a node that may not become a member again yet.
+type Absence struct {
+	Node   NodeID
+	Millis uint64   // until it may, if it is stable from now on
+	Slow   Slowness // for which it was excluded; zero: it was lost repeatedly, or it is the node that tells this
+}

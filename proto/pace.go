@@ -1,0 +1,36 @@
+package proto
+
+import (
+	"mtm"
+	"mtm/proto/mtmpb"
+)
+
+// FeatureCarry is groups of one part, parts of an earlier generation, and mtm.Error.NodeFault.
+const FeatureCarry Features = 1 << 6
+
+// CarryRecordVersion is the version of the records with such parts, or with a LongestLease. An older daemon would overlook both.
+const CarryRecordVersion = 4
+
+func encodePace(p mtm.Pace) *mtmpb.Pace {
+	if p == (mtm.Pace{}) {
+		return nil
+	}
+	return &mtmpb.Pace{
+		Measured: p.Measured, Usual: p.Usual, Peak: p.Peak, Symptom: uint32(p.Symptom), Loaded: p.Loaded, Blocked: p.Blocked,
+		Late: uint32(p.Late), LateBy: p.LateBy, InTime: p.InTime, Suspects: uint64(p.Suspects),
+	}
+}
+
+func (d *decoder) pace(p *mtmpb.Pace) mtm.Pace {
+	if p == nil {
+		return mtm.Pace{}
+	}
+	pace := mtm.Pace{
+		Measured: p.Measured, Usual: p.Usual, Peak: p.Peak, Symptom: mtm.Symptom(min(p.Symptom, 255)), Loaded: p.Loaded, Blocked: p.Blocked,
+		LateBy: p.LateBy, InTime: p.InTime, Suspects: d.nodes(p.Suspects),
+	}
+	if p.Late != 0 {
+		pace.Late = d.node(p.Late)
+	}
+	return pace
+}
