@@ -6,12 +6,14 @@ import "mtm"
 func (m *Machine) Tick(now uint64) {
 	m.stoodStill(now)
 	m.now = max(m.now, now)
+	m.watchAbsent()
+	m.forgetLongest()
 	if m.now >= m.beatAt {
 		m.beat()
 	}
 	m.considerAll()
-	if c := m.campaign; c != nil && (m.now >= c.until || c.asked && m.clique().Contains(c.gen.Configured)) {
-		m.failed(60) // too late, or the peer is back before the referee has answered
+	if c := m.campaign; c != nil && (m.now >= c.until || !m.Connected().Contains(c.voters) || c.asked && m.clique().Contains(c.gen.Configured) && !m.suspects(c.gen.Configured.Minus(c.gen.Members))) {
+		m.failed(60) // too late, a voter is lost, or the peer is back before the referee has answered
 	}
 	m.expireLull()
 	m.tellReferee()
@@ -55,6 +57,7 @@ func (m *Machine) standSoon() {
 // spread is a delay that differs between nodes and between tries, so that candidates seldom compete: at first by
 // rank among the members that stay, then by a hash (SplitMix64's finalizer: Steele, Lea, Flood, 2014) over more and more.
 func (m *Machine) spread(step uint64) uint64 {
+	step += m.Reach()
 	if m.failures == 0 {
 		stay := m.Connected().Intersect(m.st.Gen.Members).Minus(m.Leavers())
 		return step * uint64(stay.Intersect(mtm.NodeSet(1)<<uint(m.cfg.ID)-1).Len())
@@ -71,6 +74,9 @@ func (m *Machine) Receive(from mtm.NodeID, b mtm.Body) bool {
 	if p == nil {
 		return false
 	}
+	if m.now-p.heard > m.cfg.Silence/2 {
+		p.probation.shakyEnd = m.now + shakyFor
+	}
 	p.heard = m.now
 	if m.Detached() {
 		return m.receiveDetached(from, p, b)
@@ -79,9 +85,7 @@ func (m *Machine) Receive(from mtm.NodeID, b mtm.Body) bool {
 	case mtm.Heartbeat:
 		m.onHeartbeat(from, p, b)
 	case mtm.HeartbeatAck:
-		if at, ok := m.sentAt(b.Sent); ok && (!p.hasAcked || at > p.acked) {
-			p.acked, p.hasAcked = at, true
-		}
+		m.onAck(p, b)
 	case mtm.Campaign:
 		if m.asked[from] != b.Gen {
 			m.asked[from], p.askedAt = b.Gen, m.now
@@ -103,7 +107,9 @@ func (m *Machine) onHeartbeat(from mtm.NodeID, p *peer, b mtm.Heartbeat) {
 		before = p.beat.Leave
 	}
 	b.Lull.Ask = p.asks(b)
-	p.beat, p.hasBeaten = b, true
+	p.beat, p.hasBeaten, p.beatAt = b, true, m.now
+	p.probation.planned = b.Leave == mtm.Leaving || b.Leave == mtm.Left
+	m.measure(p, b.Echo)
 	m.heardLeave(p, b, before)
 	m.highest = max(m.highest, b.Gen.Num)
 	if !m.isHearsay(b) {
@@ -116,9 +122,8 @@ func (m *Machine) onHeartbeat(from mtm.NodeID, p *peer, b mtm.Heartbeat) {
 	if m.Superseded() || b.Gen.Num != m.st.Gen.Num || !m.st.Gen.Members.Has(from) || m.excluding(from) || b.Leave == mtm.Left {
 		return // V3: no lease for whom a newer generation excludes, or one that is voted or asked for
 	}
-	p.promised = m.now + promise
 	p.life, p.hasLife = b.Sent>>lifeShift, true
-	m.send(from, mtm.HeartbeatAck{Sent: b.Sent})
+	m.send(from, mtm.HeartbeatAck{Sent: b.Sent, Lease: m.grant(p, b.Lease)})
 }
 
 // excluding reports whether this node voted, or is about to vote, for a generation without id.
@@ -145,6 +150,7 @@ func (m *Machine) learn(g mtm.Generation, donors mtm.NodeSet) {
 			m.campaign = nil // it was to follow a generation of others
 		}
 	}
+	m.countLosses(g)
 	m.st.Gen, m.st.Donors, m.failures = g, donors, 0
 	m.configure(g.Configured)
 	m.highest = max(m.highest, g.Num)
@@ -163,7 +169,7 @@ func (m *Machine) learn(g mtm.Generation, donors mtm.NodeSet) {
 // consider answers a campaign: now, when a lease that stands against it has run out (V1 to V3), or when this node has noticed too what it is for.
 func (m *Machine) consider(from mtm.NodeID, g mtm.Generation) {
 	needless := m.needless(g)
-	if m.held || !m.acceptable(from, g) || needless && (from == m.cfg.ID || m.now >= m.peers[from].askedAt+promise) {
+	if m.held || !m.acceptable(from, g) || needless && (from == m.cfg.ID || m.now >= m.peers[from].askedAt+promise+m.Reach()) {
 		delete(m.asked, from)
 		m.send(from, mtm.CampaignVote{Gen: g, LastOnline: m.st.LastOnline, Highest: m.highest})
 		return
@@ -218,11 +224,11 @@ func (m *Machine) acceptable(from mtm.NodeID, g mtm.Generation) bool {
 // leave it may have heard first that it has.
 func (m *Machine) needless(g mtm.Generation) bool {
 	return g != m.st.Vote && g.Configured == m.st.Gen.Configured && m.Online() && m.clique().Contains(m.st.Gen.Members) &&
-		!g.Members.Contains(m.st.Gen.Members.Minus(m.Leavers()))
+		!g.Members.Contains(m.st.Gen.Members.Minus(m.Leavers())) && !m.suspects(m.st.Gen.Members.Minus(g.Members))
 }
 
 func (m *Machine) leasesOver(g mtm.Generation) bool {
-	if m.now < m.born+promise {
+	if m.now < m.free {
 		return false
 	}
 	for id, p := range m.peers {
@@ -247,7 +253,7 @@ func (m *Machine) cliqueOf(among mtm.NodeSet) mtm.NodeSet {
 			links[id] = p.beat.Connected
 		}
 	}
-	return Clique(links)
+	return m.steadiest(links)
 }
 
 // maybeCampaign stands for a generation when one is needed: members are lost, or this node wants to be one again.
@@ -261,16 +267,22 @@ func (m *Machine) maybeCampaign() {
 	if !clique.Has(m.cfg.ID) {
 		return
 	}
-	if m.st.Vote.Num > g.Num && m.votedFor != m.cfg.ID && m.now < m.votedAt+2*m.cfg.Heartbeat && clique.Has(m.votedFor) {
+	members, wait := g.Members.Intersect(clique).With(m.cfg.ID), 2*m.cfg.Heartbeat+2*m.Reach()
+	if m.st.Vote.Members == members {
+		wait = 2 * m.voteTime()
+	}
+	if m.st.Vote.Num > g.Num && m.votedFor != m.cfg.ID && m.now < m.votedAt+wait && clique.Has(m.votedFor) {
 		return // the one that it voted for is about to win: two elections in a row cost the slower node a recovery
 	}
-	members := g.Members.Intersect(clique).With(m.cfg.ID)
 	member := g.Members.Has(m.cfg.ID)
 	lost := member && !clique.Contains(g.Members)
-	join := !member && m.caughtUp
+	if slow := m.convicted(members); slow != 0 && member {
+		members, lost = members.Minus(slow), true
+	}
+	join := !member && m.caughtUp && m.keptOut() == 0 && !m.displaces(members)
 	stuck := member && !m.Online() && m.st.Vote.Num != g.Num && m.caughtUp
 	unsettled := member && m.st.Vote.Num > g.Num && // whoever asked for it is gone, or was this node, which asked the referee
-		(m.now > m.votedAt+patience || m.st.Vote.Sole())
+		(m.now > m.votedAt+patience+4*m.Reach() || m.st.Vote.Sole())
 	if m.Sole() || !lost && !join && !stuck && !unsettled {
 		m.maybeChange()
 		return
@@ -288,7 +300,7 @@ func (m *Machine) stand(gen mtm.Generation, voters mtm.NodeSet, base uint64) {
 	m.campaigns++
 	m.highest++
 	gen.Num = m.highest
-	m.campaign = &campaign{gen: gen, voters: voters, base: base, votes: map[mtm.NodeID]uint64{}, until: m.now + 2*promise}
+	m.campaign = &campaign{gen: gen, voters: voters, base: base, votes: map[mtm.NodeID]uint64{}, until: m.now + 2*m.voteTime()<<min(m.failures/2, 2)}
 	m.asked[m.cfg.ID] = gen
 	for _, id := range voters.Without(m.cfg.ID).IDs() {
 		m.send(id, mtm.Campaign{Gen: gen})
@@ -341,6 +353,9 @@ func (m *Machine) win(c *campaign) {
 		if lo == highest && c.gen.Members.Has(id) {
 			donors = donors.With(id)
 		}
+	}
+	if highest == m.st.Gen.Num { // D2
+		donors = donors.Union(m.st.Donors.Intersect(c.gen.Members))
 	}
 	m.campaign = nil
 	m.learn(c.gen, donors) // who was dropped is a guest now, and hears of it

@@ -34,7 +34,7 @@ func (m *Machine) Return(life uint64) {
 	if m.leave == mtm.Leaving || m.leave == mtm.Left {
 		m.leave, m.cfg.Life = mtm.Staying, life
 		for _, p := range m.peers {
-			p.acked, p.hasAcked = 0, false
+			p.leased = 0
 		}
 	}
 	m.lull = lull{quiet: m.lull.quiet}

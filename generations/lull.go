@@ -43,7 +43,7 @@ func (m *Machine) Lulled() bool {
 	}
 	switch {
 	case quiet && !l.granted:
-		l.granted, l.until = true, max(l.until, m.now+patience) // time for a campaign that fails, and for the next
+		l.granted, l.until = true, max(l.until, m.now+patience+4*m.Reach()) // time for a campaign that fails, and for the next
 	case l.ask == 0 && m.now >= l.nextAt:
 		l.ask, l.until = m.stamp(), m.now+m.lullLength()
 		m.beat()
@@ -99,7 +99,7 @@ func (m *Machine) lullFor(p *peer) mtm.Lull {
 }
 
 func (m *Machine) lullLength() uint64 {
-	return m.cfg.Lull >> (lullDoublings - min(m.lull.tries, lullDoublings))
+	return min(m.cfg.Lull>>(lullDoublings-min(m.lull.tries, lullDoublings))+3*m.Reach(), m.cfg.Lull)
 }
 
 // expireLull withdraws a lull whose time is over, but not during the campaign that it is for.

@@ -11,17 +11,22 @@ type Config struct {
 	Life      uint64         // of this process: differs from those of its earlier lives
 	Initial   mtm.Generation // the first generation, in which every member is online
 	Heartbeat uint64         // between two heartbeats; default 50, under Lease
-	Silence   uint64         // after which a peer counts as lost; default 700, at most MaxSilence
+	Silence   uint64         // after which a peer counts as lost; default 700
 	Lull      uint64         // the longest pause in commits that it asks for before a planned change; 0: it asks for none, and keeps none
 	Referee   bool           // two nodes and a referee: one of them may go on alone, by its grant
+
+	SlowAfter uint64 // the floor of a slow member's delay
+	Slow      SlowPolicy
+	Rejoin    uint64 // for which a node that was lost twice must be stable; 0: none stays out
+	Plant     LeasePlant
 }
 
 // Times that are the same on all nodes, in milliseconds.
 const (
-	Lease      = 140                  // how long an acknowledged heartbeat lets a node answer reads
+	Lease      = 140                  // how long an acknowledged heartbeat lets a node answer reads, at least
 	promise    = Lease + Lease/10 + 1 // how long a voter keeps to it: clocks drift
 	patience   = 5 * promise          // what a vote, or a referee's word, is good for without news
-	MaxSilence = patience - 25        // who is silent is missed before that
+	MaxSilence = patience - 25        // the longest Silence that releases up to 0.3.0 heed
 )
 
 func (c Config) withDefaults() Config {
@@ -31,7 +36,6 @@ func (c Config) withDefaults() Config {
 	if c.Silence == 0 {
 		c.Silence = 700
 	}
-	c.Silence = min(c.Silence, MaxSilence)
 	return c
 }
 
@@ -48,7 +52,7 @@ type Machine struct {
 	cfg   Config
 	st    mtm.RecGeneration
 	now   uint64
-	born  uint64 // when this life began
+	free  uint64 // when all leases that earlier lives granted are over
 	peers map[mtm.NodeID]*peer
 	ready Ready
 
@@ -64,6 +68,9 @@ type Machine struct {
 	failures  uint64     // how many of them failed, since the last that was won
 	probe     probing
 	lull      lull
+	grantedAt uint64 // when a lease longer than Lease was granted last
+	pace      mtm.Pace
+	slow      []mtm.Slowness
 
 	held     bool       // the operator wants no elections
 	leave    mtm.Leave  // this node is being stopped, or another is
@@ -74,8 +81,7 @@ type Machine struct {
 type peer struct {
 	up        bool
 	heard     uint64 // when it was last heard
-	acked     uint64 // when we sent the newest heartbeat that it acknowledged
-	hasAcked  bool
+	leased    uint64 // until when its acknowledgements count; 0: there is none
 	promised  uint64 // until when we keep to the lease we gave it
 	life      uint64 // of its process, to which we gave the lease
 	hasLife   bool
@@ -83,6 +89,11 @@ type peer struct {
 	beat      mtm.Heartbeat
 	hasBeaten bool
 	askedAt   uint64 // when it first asked for the generation that it stands for
+	beatAt    uint64 // when beat came
+	distance  distance
+	slow      mtm.Slowness
+	suspected uint64 // until when slow counts
+	probation probation
 }
 
 // campaign is a candidacy of this node.
@@ -98,7 +109,10 @@ type campaign struct {
 
 // New makes a machine; st is what was persisted last, zero at the very first start.
 func New(cfg Config, st mtm.RecGeneration, now uint64) *Machine {
-	m := &Machine{cfg: cfg.withDefaults(), st: st, now: now, born: now, peers: map[mtm.NodeID]*peer{}, asked: map[mtm.NodeID]mtm.Generation{}}
+	m := &Machine{cfg: cfg.withDefaults(), st: st, now: now, free: now + promiseOf(max(st.LongestLease, Lease)), grantedAt: now, peers: map[mtm.NodeID]*peer{}, asked: map[mtm.NodeID]mtm.Generation{}}
+	if cfg.Plant.Forgotten {
+		m.free = now + promise
+	}
 	if st.Gen.Num == 0 {
 		m.st = mtm.RecGeneration{Gen: cfg.Initial, Donors: cfg.Initial.Members, LastOnline: cfg.Initial.Num, Vote: cfg.Initial, Since: cfg.Initial.Num}
 	}
@@ -166,6 +180,9 @@ func (m *Machine) Hold(on bool) {
 	}
 }
 
+// Silence is Config.Silence, or its default.
+func (m *Machine) Silence() uint64 { return m.cfg.Silence }
+
 // Held reports whether elections are on hold here.
 func (m *Machine) Held() bool { return m.held }
 
@@ -186,6 +203,9 @@ func (m *Machine) PeerUp(id mtm.NodeID) {
 	}
 	if p != nil {
 		p.up, p.heard = true, m.now
+		if p.probation.shakyEnd != 0 {
+			p.probation.shakyEnd = m.now + shakyFor
+		}
 		m.beatAt = m.now // all hear at once that this link is whole again: somebody may be about to exclude the peer for it
 	}
 }
@@ -194,6 +214,7 @@ func (m *Machine) PeerUp(id mtm.NodeID) {
 func (m *Machine) PeerDown(id mtm.NodeID) {
 	if p := m.peers[id]; p != nil {
 		p.up, p.hasBeaten = false, false
+		p.probation.shakyEnd = m.now + shakyFor
 		m.standSoon()
 	}
 }
@@ -259,17 +280,17 @@ func (m *Machine) LeaseEnd() uint64 {
 	}
 	best := uint64(0)
 	for id, p := range m.peers {
-		if !p.hasAcked || !configured.Has(id) {
+		if !configured.Has(id) {
 			continue
 		}
 		count := 0
 		for id, q := range m.peers {
-			if q.hasAcked && q.acked >= p.acked && configured.Has(id) {
+			if q.leased >= p.leased && configured.Has(id) {
 				count++
 			}
 		}
 		if count >= need {
-			best = max(best, p.acked+Lease)
+			best = max(best, p.leased)
 		}
 	}
 	return best
@@ -311,8 +332,11 @@ func (m *Machine) others() []mtm.NodeID {
 
 func (m *Machine) beat() {
 	for _, id := range m.others() {
-		if m.peers[id].up {
-			m.send(id, mtm.Heartbeat{Sent: m.stamp(), Gen: m.st.Gen, Donors: m.st.Donors, LastOnline: m.st.LastOnline, Connected: m.announced(), Leave: m.leave, Lull: m.lullFor(m.peers[id])})
+		if p := m.peers[id]; p.up {
+			m.send(id, mtm.Heartbeat{
+				Sent: m.stamp(), Gen: m.st.Gen, Donors: m.st.Donors, LastOnline: m.st.LastOnline, Connected: m.announced(), Leave: m.leave, Lull: m.lullFor(p),
+				Pace: m.pace, Echo: m.echo(p), Lease: leaseFor(p.distance.trip()), StayOut: m.stayOut(id),
+			})
 		}
 	}
 	m.beatAt = m.now + m.cfg.Heartbeat

@@ -38,7 +38,7 @@ func (m *Machine) mayStandAlone() bool {
 	if m.now < m.probe.fresh {
 		return true
 	}
-	if m.now >= m.probe.at && m.now >= m.born+promise { // no vote before that either
+	if m.now >= m.probe.at && m.now >= m.free { // no vote before that either
 		m.probe.at = m.now + 4*m.cfg.Heartbeat
 		m.ask(mtm.RefereeProbe, m.highest+1)
 	}

@@ -1,0 +1,140 @@
+package generations
+
+import (
+	"slices"
+
+	"mtm"
+)
+
+// This file is about members that answer, but slowly. All nodes judge by the same heartbeats, and say whom they suspect. When all healthy
+// members suspect one, they elect a generation without it. No rule of safety depends on this, and Connected does not change.
+
+// SlowPolicy says when a slow member is excluded.
+type SlowPolicy uint8
+
+// The policies.
+const (
+	ExcludeByMajority SlowPolicy = iota // if the others are a majority
+	ExcludeNever
+	ExcludeAlways // also by the referee's grant
+)
+
+const (
+	slowMultiple = 4    // of the others' Peak. Their Usual would flip at nearly the same time when all are slow, but not quite
+	loadedFloor  = 10   // times Config.SlowAfter, for a node with large work
+	suspectFor   = 1000 // milliseconds: a campaign that a suspicion has caused gets the vote
+)
+
+// SetPace takes this node's measurements, and judges all nodes again.
+func (m *Machine) SetPace(own mtm.Pace) {
+	m.pace, m.slow = own, nil
+	members := m.st.Gen.Members
+	for _, id := range members.IDs() {
+		if p := m.paceOf(id); p.Measured {
+			if others, beyond := m.beyond(id, p.Usual); beyond {
+				m.slow = append(m.slow, mtm.Slowness{Node: id, Symptom: p.Symptom, Millis: p.Usual, Others: others})
+			}
+		}
+	}
+	for _, id := range members.Minus(m.slowNodes()).IDs() { // a slow origin is no witness
+		p := m.paceOf(id)
+		if late := m.paceOf(p.Late); late.Measured && members.Minus(m.slowNodes()).Has(p.Late) && !late.Blocked && !late.Loaded && !p.Loaded {
+			m.slow = append(m.slow, mtm.Slowness{Node: p.Late, Symptom: mtm.SlowAnswers, Millis: p.LateBy, Others: p.InTime})
+		}
+	}
+	for _, s := range m.slow {
+		if p := m.peers[s.Node]; p != nil && m.mayExclude(s.Node) {
+			m.pace.Suspects = m.pace.Suspects.With(s.Node)
+			p.slow, p.suspected = s, m.now+suspectFor+2*m.Reach()
+		}
+	}
+}
+
+// Pace is what this node's heartbeats say.
+func (m *Machine) Pace() mtm.Pace { return m.pace }
+
+// Slow lists the members that are slow now, whether or not they can be excluded. The caller must not change it.
+func (m *Machine) Slow() []mtm.Slowness { return m.slow }
+
+func (m *Machine) slowNodes() (nodes mtm.NodeSet) {
+	for _, s := range m.slow {
+		nodes = nodes.With(s.Node)
+	}
+	return nodes
+}
+
+// paceOf is what a node says of itself. Its excuses lapse when its heartbeats stop.
+func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
+	switch p := m.peers[id]; {
+	case id == m.cfg.ID:
+		return m.pace
+	case p == nil || !p.hasBeaten:
+		return mtm.Pace{}
+	case m.now > p.beatAt+2*m.cfg.Silence:
+		return mtm.Pace{Measured: p.beat.Pace.Measured}
+	default:
+		return p.beat.Pace
+	}
+}
+
+// beyond reports whether a delay of a node is beyond both the floor and a multiple of the other members'.
+func (m *Machine) beyond(id mtm.NodeID, delay uint64) (others uint64, yes bool) {
+	floor := m.cfg.SlowAfter
+	if m.paceOf(id).Loaded {
+		floor *= loadedFloor
+	}
+	if delay < floor {
+		return 0, false
+	}
+	var peaks []uint64
+	for _, other := range m.st.Gen.Members.Without(id).IDs() {
+		if p := m.paceOf(other); p.Measured {
+			peaks = append(peaks, p.Peak)
+		}
+	}
+	return Outlier(delay, peaks, m.st.Gen.Configured.Len()/2+1)
+}
+
+// Outlier reports whether delay is a multiple of each of the lowest peaks, of which there are as many as quorum says. It sorts peaks.
+func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool) {
+	if len(peaks) == 0 {
+		return 0, false
+	}
+	slices.Sort(peaks)
+	others = peaks[min(quorum, len(peaks))-1]
+	return others, delay/slowMultiple >= others
+}
+
+// mayExclude reports whether the members that have all commits and are not slow could go on without id, and may.
+func (m *Machine) mayExclude(id mtm.NodeID) bool {
+	healthy := m.OnlinePeers().Union(m.st.Donors).Intersect(m.Connected()).Minus(m.slowNodes()).Minus(m.Leavers()).Without(id)
+	return !m.held && m.cfg.Slow != ExcludeNever && (healthy.IsMajorityOf(m.st.Gen.Configured) || m.cfg.Slow == ExcludeAlways && m.alone(healthy))
+}
+
+// suspects reports whether this node would vote all of these out.
+func (m *Machine) suspects(nodes mtm.NodeSet) bool {
+	return !slices.ContainsFunc(nodes.IDs(), func(id mtm.NodeID) bool { return m.peers[id] == nil || m.now >= m.peers[id].suspected })
+}
+
+// convicted is who is to be left out of these members for being slow. That is the slowest whom all the healthy ones suspect, and the first
+// of those proposes it. After a failed campaign it is all such: one of them may be too slow to vote.
+func (m *Machine) convicted(members mtm.NodeSet) (all mtm.NodeSet) {
+	if m.pace.Suspects == 0 {
+		return 0
+	}
+	healthy, worst := members.Minus(m.slowNodes()).IDs(), mtm.Slowness{}
+	for _, s := range m.slow {
+		if members.Has(s.Node) && !slices.ContainsFunc(healthy, func(id mtm.NodeID) bool { return !m.paceOf(id).Suspects.Has(s.Node) }) {
+			if all = all.With(s.Node); s.Millis > worst.Millis {
+				worst = s
+			}
+		}
+	}
+	switch {
+	case all == 0 || !slices.Contains(healthy, m.cfg.ID) || healthy[0] != m.cfg.ID && members == m.st.Gen.Members:
+		return 0
+	case m.failures == 0:
+		return mtm.Nodes(worst.Node)
+	}
+	return all
+}
