@@ -4,7 +4,7 @@ import "mtm"
 
 // accept takes a value at a ballot, durably before anybody hears of it.
 func (n *Node) accept(t *txn, b mtm.Ballot, commit bool) {
-	t.promised, t.accepted, t.acceptVal = b, b, commit
+	t.promised, t.accepted, t.acceptVal, t.stepAt = b, b, commit, n.now
 	n.persist(mtm.RecAccept{GID: t.gid, Ballot: b, Commit: commit, Acceptors: t.acceptors})
 }
 
@@ -40,7 +40,7 @@ func (n *Node) mindResolver(t *txn, b mtm.Ballot) {
 	lost := t.coord == nil && (!up || !n.gen.Members.Has(t.gid.Origin))
 	if (b.N > 0 || lost) && !t.orphan {
 		n.makeOrphan(t)
-		t.retryAt += 4 * n.cfg.ResolveAfter
+		t.retryAt += 4 * n.resolveAfter()
 	}
 }
 
@@ -74,7 +74,7 @@ func (n *Node) onCollect(from mtm.NodeID, c mtm.Collect) {
 	}
 	if t.coord != nil && t.accepted.IsZero() {
 		// Nobody has accepted ballot 0, and now nobody will: the origin ends it at once.
-		n.abort(t, mtm.Conflict("Another node has begun to resolve the transaction."))
+		n.abort(t, mtm.Interrupted("Another node has begun to resolve the transaction."))
 		if t.outcome == aborted { // what was offered needs the ballot
 			n.send(from, mtm.Decided{GID: c.GID, Commit: false})
 			return

@@ -12,8 +12,8 @@ import (
 //
 //   - G1. Parts were prepared side by side, so none has seen or locked anything of another, and one transaction can do what all did.
 //   - G2. While its group is not aborted, a part has no fate of its own. It is in Node.parts, not in Node.txns, and no message names it.
-//   - G3. An aborted group is taken apart: each part leaves again alone, under its own GID, unless it has lost itself.
-//   - G4. All parts are of one database.
+//   - G3. An aborted group is taken apart: each part leaves again alone, unless it has lost itself (carry.go).
+//   - G4. All parts are of one database, and of one generation.
 
 // FinishGroup is Finish with Commit for each of Parts. Nothing that needs PostgreSQL to be at rest may come between them.
 // → Finished, for each.
@@ -27,31 +27,37 @@ func (FinishGroup) action() {}
 func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
 	g := n.newTxn(gid)
 	g.local = localPrepared
-	g.coord = &coord{members: n.gen.Members, prepared: true, permitted: true, isGroup: true, parts: parts}
+	g.coord = &coord{members: n.gen.Members, prepared: true, permitted: true, isGroup: true, parts: parts, sentAt: n.now}
 	names := mtm.Parts{First: slices.MinFunc(parts, func(a, b *txn) int { return cmp.Compare(a.gid.Seq, b.gid.Seq) }).gid.Seq}
 	payloads := make([]mtm.Payload, len(parts))
 	for i, p := range parts {
 		payloads[i], g.age = p.payload, max(g.age, p.age)
 		names.Mask |= 1 << (p.gid.Seq - names.First)
-		p.coord.group, n.parts[p.gid] = g, p
+		p.coord.group, p.coord.members, n.parts[p.gid] = g, n.gen.Members, p
+		p.coord.attempts.leaves(n.now)
 		delete(n.txns, p.gid)
 	}
-	g.payload = n.cfg.Joiner.Join(payloads)
-	g.payload.Flags, g.payload.Parts, g.payload.Database = 0, names, payloads[0].Database
+	if gen := parts[0].gid.Gen; gen != gid.Gen && !n.cfg.Plant.Carry.OwnGen {
+		names.Gen = gen
+	}
+	if g.payload = payloads[0]; len(parts) > 1 {
+		g.payload = n.cfg.Joiner.Join(payloads)
+	}
+	g.payload.Flags, g.payload.Parts, g.payload.Database = payloads[0].Flags&mtm.PayloadDDL, names, payloads[0].Database
 	return g
 }
 
 // txnOrPart finds a transaction that is not finished everywhere.
 func (n *Node) txnOrPart(gid mtm.GID) *txn { return cmp.Or(n.txns[gid], n.parts[gid]) }
 
-// groupOf finds the group, of any origin, that decides gid.
-func (n *Node) groupOf(gid mtm.GID) *txn {
+// groupOf finds the group, of any origin, that decides gid: the last one, for this node may not know yet that the others are aborted.
+func (n *Node) groupOf(gid mtm.GID) (g *txn) {
 	for _, t := range n.txns {
-		if t.gid.Origin == gid.Origin && t.gid.Gen == gid.Gen && t.payload.Parts.Has(gid.Seq) && t.outcome != aborted {
-			return t
+		if t.payload.Parts.Names(t.gid, gid) && t.outcome != aborted && (g == nil || t.gid.Seq > g.gid.Seq) {
+			g = t
 		}
 	}
-	return nil
+	return g
 }
 
 // abortPart has p fail, unless its group commits.
@@ -117,8 +123,12 @@ func (n *Node) settleGroup(g *txn) {
 	if !c.replied || !over {
 		return
 	}
+	if g.outcome == committed && n.now < c.sentAt+n.cfg.SlowAfter+3*n.reach() {
+		n.pace.promptAt = n.now
+	}
 	n.outcomes[g.gid] = g.outcome == committed
 	delete(n.txns, g.gid)
+	n.dropUnshared(g.payload)
 	for _, p := range c.parts {
 		delete(n.parts, p.gid)
 		if p.coord.permitted {
@@ -131,11 +141,12 @@ func (n *Node) settleGroup(g *txn) {
 // takeApart gives the parts of an aborted group their own fates (G3). They leave only when it is over, rolled back on all members:
 // it would block them there.
 func (n *Node) takeApart(g *txn, over bool) {
-	hopeless := n.cannotSend(g)
+	obstacle := n.obstacle()
 	parts := g.coord.parts
 	g.coord.parts = nil
 	for _, p := range parts {
-		why := cmp.Or(p.failure, hopeless)
+		p.coord.attempts.cause = g.failure
+		why := cmp.Or(p.failure, n.hopeless(p, obstacle))
 		if why == nil && !over {
 			g.coord.parts = append(g.coord.parts, p)
 			continue
@@ -143,10 +154,17 @@ func (n *Node) takeApart(g *txn, over bool) {
 		delete(n.parts, p.gid)
 		n.txns[p.gid], p.coord.group = p, nil
 		if why != nil {
-			n.abort(p, why)
+			n.fail(p, why)
 		} else {
-			n.sendOut(p, false)
+			n.again(p)
 		}
+	}
+}
+
+// dropUnshared drops a payload, unless a group or its part still has it.
+func (n *Node) dropUnshared(p mtm.Payload) {
+	if p.Spill != "" && !n.Spills()[p.Spill] {
+		n.drop(p)
 	}
 }
 

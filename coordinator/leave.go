@@ -23,7 +23,7 @@ func (n *Node) beginLeaving() {
 	if n.leaving {
 		return
 	}
-	n.leaving, n.leaveBy = true, n.now+n.cfg.LeaveAfter
+	n.leaving, n.leaveBy = true, n.now+n.cfg.LeaveAfter+3*n.reach()
 	if n.m != nil {
 		n.m.Leave()
 	}

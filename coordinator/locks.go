@@ -115,7 +115,7 @@ func (n *Node) takeLocks() {
 // here, or one of this node's earlier incarnations on any member.
 func (n *Node) hasEarlierWork() bool {
 	for _, t := range n.txns {
-		if t.coord != nil && !t.coord.permitted || t.gid.Gen < n.gen.Num && (t.holdsOrWill() || t.open) {
+		if t.coord != nil && !t.coord.permitted || t.gid.Gen < n.gen.Num && (t.holdsOrWill() || t.open) && !t.unsent() {
 			return true
 		}
 	}

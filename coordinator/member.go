@@ -30,7 +30,7 @@ func (n *Node) onPrepare(from mtm.NodeID, p mtm.Prepare) {
 	}
 	if p.GID.Gen != n.gen.Num || !n.gen.Members.Has(n.cfg.ID) || !n.online() {
 		n.drop(p.Payload)
-		n.send(from, mtm.Vote{GID: p.GID, Err: mtm.Conflict(fmt.Sprintf("Node %d is in %v.", n.cfg.ID, n.gen))})
+		n.send(from, mtm.Vote{GID: p.GID, Err: mtm.Interrupted(fmt.Sprintf("Node %d is in %v.", n.cfg.ID, n.gen))})
 		return
 	}
 	if t == nil {
@@ -118,6 +118,11 @@ func (n *Node) applied(ev Applied) {
 	default:
 		t.local = localFailed
 		t.failure = ev.Err
+		if n.stale(t) && !ev.Err.NodeFault { // it may have been cancelled for that
+			t.failure = n.leftBehind()
+		} else if ev.Err.NodeFault {
+			n.pace.refused(n.now)
+		}
 	}
 	if t.outcome != undecided {
 		n.finish(t)
@@ -143,7 +148,7 @@ func (n *Node) vote(t *txn) {
 	case localFailed, localLost:
 		why := t.failure
 		if why == nil {
-			why = mtm.Conflict(fmt.Sprintf("Node %d was restarted.", n.cfg.ID))
+			why = mtm.Interrupted(fmt.Sprintf("Node %d was restarted.", n.cfg.ID))
 		}
 		n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Err: why})
 	}
@@ -159,7 +164,7 @@ func (n *Node) decide(t *txn, commit bool) {
 	switch {
 	case t.coord == nil:
 	case commit:
-		to = to.Minus(n.findOut(t))
+		to = to.Minus(n.findOut(t)).Minus(n.keptOut(t))
 	default:
 		to = t.coord.sent // nobody else has heard of it
 	}
@@ -199,7 +204,7 @@ func (n *Node) setOutcome(t *txn, commit bool) {
 	if commit && (n.notYet(t) || n.misses(t)) {
 		return
 	}
-	t.outcome = outcomeOf(commit)
+	t.outcome, t.stepAt = outcomeOf(commit), n.now
 	n.seenOf(t.gid.Origin).decided(t.gid.Seq)
 	t.attempt = nil
 	t.retryAt, t.backoff = n.now+n.cfg.Retransmit, n.cfg.Retransmit
@@ -244,7 +249,7 @@ func (n *Node) finish(t *txn) {
 			t.open, t.payload.Data = false, nil
 			defer n.endCommitting(t)
 		}
-		t.local = localFinishing
+		t.local, t.stepAt = localFinishing, n.now
 		n.doSoon(n.needsNoRecord(t), Finish{GID: t.gid, Commit: t.outcome == committed, Open: t.open})
 	case localNone, localWaiting:
 		n.settled(t)
@@ -336,7 +341,7 @@ func (n *Node) settleOwn(t *txn) {
 			n.empties[t.gid] = true
 		}
 		delete(n.txns, t.gid)
-		n.drop(t.payload)
+		n.dropUnshared(t.payload)
 		if c.permitted {
 			n.doSoon(n.needsNoRecord(t), Release{GID: t.gid})
 		}
@@ -350,5 +355,5 @@ func (n *Node) replyError(t *txn) *mtm.Error {
 	if t.failure != nil {
 		return t.failure
 	}
-	return mtm.Conflict("The cluster decided to abort it.")
+	return mtm.Interrupted("The cluster decided to abort it.")
 }

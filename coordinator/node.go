@@ -35,10 +35,16 @@ type Config struct {
 	NoSlot      bool // nothing that is prepared here can be captured before the first Recaptured
 
 	// With Elections, and peers that understand them (queue.go):
-	OneTrip bool   // let votes carry their acceptance where that is safe
-	Joiner  Joiner // lets transactions leave in groups; nil: each leaves alone
-	Linger  uint64 // how long at most a group holds back the next, unless others are about to join that; default 10
-	Wary    int    // how many transactions do without both after a conflict
+	OneTrip  bool   // let votes carry their acceptance where that is safe
+	Joiner   Joiner // lets transactions leave in groups; nil: each leaves alone
+	Linger   uint64 // how long at most a group holds back the next, unless others are about to join that; default 10
+	Wary     int    // how many transactions do without both after a conflict
+	CarryFor uint64 // how long in all a transaction waits to be proposed again (carry.go); 0: none is
+
+	// With Elections; see generations.Config.
+	SlowAfter uint64 // 0: nothing is measured
+	Slow      generations.SlowPolicy
+	Rejoin    uint64
 }
 
 // Plant names faults that the simulator must be able to find.
@@ -71,6 +77,8 @@ type Plant struct {
 	HalfGroup        bool // after a restart, take a group that is partly committed for undecided
 
 	Locks locks.Plant
+	Carry CarryPlant
+	Lease generations.LeasePlant
 }
 
 func (c Config) withDefaults() Config {
@@ -120,6 +128,7 @@ type Node struct {
 	queue queue
 	parts map[mtm.GID]*txn // own ones that share the fate of a group
 	able  abilities
+	pace  pace
 
 	// With elections.
 	m           *generations.Machine
@@ -158,7 +167,7 @@ type Node struct {
 // New makes a Node that knows nothing yet.
 func New(cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), gen: cfg.Generation, noSlot: cfg.NoSlot, peers: map[mtm.NodeID]uint64{}}
-	n.locks = n.newLocks()
+	n.locks, n.pace.peers = n.newLocks(), map[mtm.NodeID]*delays{}
 	n.reset()
 	return n
 }
@@ -210,6 +219,10 @@ func (n *Node) Step(ev Event) {
 			t.coord.confirmed = true
 			n.tryPrecommit(t)
 		}
+	case Probing:
+		n.pace.probe.next(n.now)
+	case Probed:
+		n.probed(ev)
 	case Lost:
 		n.lost(ev.GID)
 	case Cancelled:
@@ -340,7 +353,7 @@ func sortedIf(txns map[mtm.GID]*txn, keep func(*txn) bool) []*txn {
 }
 
 func (n *Node) newTxn(gid mtm.GID) *txn {
-	t := &txn{gid: gid, acceptors: n.gen.Configured, backoff: n.cfg.Retransmit, retryAt: n.now + n.cfg.Retransmit}
+	t := &txn{gid: gid, acceptors: n.gen.Configured, backoff: n.cfg.Retransmit, stepAt: n.now, retryAt: n.now + n.cfg.Retransmit + 4*n.reach()}
 	n.txns[gid] = t
 	n.seenOf(gid.Origin).hear(gid.Seq)
 	return t

@@ -57,7 +57,7 @@ func (n *Node) voteOneTrip(t *txn) {
 	switch {
 	case t.voted:
 	case !t.promised.IsZero() && !n.cfg.Plant.VoteAfterPromise || t.recovered || n.stale(t) || !n.online():
-		n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Err: mtm.Conflict(fmt.Sprintf("Node %d had given up waiting for node %d.", n.cfg.ID, t.gid.Origin))})
+		n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Err: mtm.Interrupted(fmt.Sprintf("Node %d had given up waiting for node %d.", n.cfg.ID, t.gid.Origin))})
 		return
 	case !t.offered:
 		return

@@ -15,7 +15,7 @@ func (n *Node) permitted(ev Permitted) {
 	t.coord = &coord{members: n.gen.Members, permitted: true, ddlAge: ev.DDLAge}
 	n.next, n.queue.next = max(n.next, ev.GID.Seq+1), t
 	if n.stale(t) || !n.online() {
-		n.abort(t, mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen)))
+		n.abort(t, n.movedOn())
 	}
 	if n.noSlot {
 		n.abort(t, errSlotLost)
@@ -36,7 +36,7 @@ func (n *Node) extendReserve() {
 }
 
 func (n *Node) openGate() {
-	n.gateOpen, n.gateClosed = true, false
+	n.gateOpen, n.gateClosed, n.queue.starved = true, false, false
 	n.do(OpenGate{Gen: n.gen.Num, First: n.next, Below: n.reserved, Limit: n.limit()})
 }
 
@@ -158,17 +158,14 @@ func (n *Node) distribute(t *txn, ev Captured) {
 	if t.payload.Has(mtm.PayloadDDL) && t.coord.ddlAge != 0 {
 		t.age = t.coord.ddlAge // no other node has heard of it yet
 	}
-	if !n.enqueue(t) {
+	t.payload.Flags &^= mtm.PayloadBound
+	switch {
+	case n.enqueue(t, ev.Payload.Flags):
+	case n.stale(t):
+		n.fail(t, n.movedOn())
+	default:
 		n.sendOut(t, false)
 	}
-}
-
-// cannotSend says why an own transaction that has not left yet cannot commit any more; nil: it can.
-func (n *Node) cannotSend(t *txn) *mtm.Error {
-	if n.stale(t) || !n.online() {
-		return mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen))
-	}
-	return n.outOfReach(t)
 }
 
 // outOfReach names the members of an own transaction that are not up; nil: all are.
@@ -181,10 +178,10 @@ func (n *Node) outOfReach(t *txn) *mtm.Error {
 
 // sendOut journals an own transaction, and hands it to the members.
 func (n *Node) sendOut(t *txn, oneTrip bool) {
-	if oneTrip && n.cannotSend(t) == nil {
+	if oneTrip {
 		t.payload.Flags |= mtm.PayloadOneTrip
 	}
-	t.deps = n.depsNow()
+	t.deps, t.stepAt = n.depsNow(), n.now
 	n.journal(t)
 	if why := n.outOfReach(t); why != nil {
 		n.abort(t, why)
@@ -235,6 +232,9 @@ func (n *Node) onVote(from mtm.NodeID, v mtm.Vote) {
 	case t.coord == nil || !t.accepted.IsZero():
 		// Precommitted: an acceptance, or the resolver, answers.
 	case v.Err != nil:
+		if n.cfg.Plant.Carry.AsConflict {
+			v.Err = mtm.Conflict(v.Err.Detail)
+		}
 		n.sawConflict()
 		n.abort(t, v.Err)
 	default:
@@ -261,7 +261,7 @@ func (n *Node) tryPrecommit(t *txn) {
 	}
 	ballot := mtm.Ballot{Node: n.cfg.ID}
 	if ballot.Less(t.promised) {
-		n.abort(t, mtm.Conflict("Another node has begun to resolve the transaction."))
+		n.abort(t, mtm.Interrupted("Another node has begun to resolve the transaction."))
 		return
 	}
 	if !t.open {
@@ -272,7 +272,7 @@ func (n *Node) tryPrecommit(t *txn) {
 	if t.isOffered() {
 		c.accepts = c.accepts.Union(c.votes) // T2
 	} else {
-		n.sendAll(t.acceptors, mtm.Accept{GID: t.gid, Ballot: ballot, Commit: true, Acceptors: t.acceptors})
+		n.sendAll(t.acceptors.Minus(n.keptOut(t)), mtm.Accept{GID: t.gid, Ballot: ballot, Commit: true, Acceptors: t.acceptors})
 	}
 	n.countPrecommit(t)
 }
@@ -291,10 +291,20 @@ func (n *Node) countPrecommit(t *txn) {
 	}
 }
 
-// abort gives up an own transaction that was not precommitted.
+// abort gives up an own transaction that was not precommitted, unless it can outlast the cause (carry.go).
 func (n *Node) abort(t *txn, why *mtm.Error) {
-	if t.coord == nil || t.outcome != undecided || !t.accepted.IsZero() {
+	if !why.NodeFault || !n.mayWait(t) {
+		n.fail(t, why)
+	}
+}
+
+// fail is abort whatever the cause. A group of one passes on to its part what is not the fault of a node.
+func (n *Node) fail(t *txn, why *mtm.Error) {
+	if t.coord == nil || t.outcome != undecided || !t.accepted.IsZero() || n.plantedAbort(t, why) {
 		return
+	}
+	if c := t.coord; len(c.parts) == 1 && c.parts[0].failure == nil && !why.NodeFault && !c.withdrawn {
+		c.parts[0].failure, c.parts[0].coord.lostTo = why, c.lostTo
 	}
 	switch {
 	case t.coord.group != nil:

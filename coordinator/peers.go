@@ -44,7 +44,9 @@ func (n *Node) peerDown(id mtm.NodeID) {
 		case t.coord.isGroup && t.outcome == aborted:
 			n.settleOwn(t) // its parts wait no longer
 		case t.wasCaptured() && t.coord.members.Has(id) && !t.coord.votes.Has(id):
-			n.abort(t, mtm.Conflict(fmt.Sprintf("Node %d was lost before it voted.", id)))
+			why := mtm.Conflict(fmt.Sprintf("Node %d was lost before it voted.", id))
+			why.NodeFault = !n.cfg.Plant.Carry.LostAborts
+			n.abort(t, why)
 		}
 	}
 	n.orphanAll(id)
@@ -55,15 +57,15 @@ func (n *Node) peerDown(id mtm.NodeID) {
 // taken apart instead.
 func (n *Node) blocked(ev Blocked) {
 	w, h := n.txnOrPart(ev.Waiter), n.txnOrPart(ev.Holder)
-	if w == nil || h == nil || h.outcome != undecided || !h.accepted.IsZero() {
+	if w == nil || h == nil || h.unit().outcome != undecided || !h.unit().accepted.IsZero() {
 		return
 	}
-	if !w.returns() && (w.deps.Covers(h.gid) || h.deps.Covers(w.gid)) {
+	if !w.returns() && (w.unit().deps.Covers(h.unit().gid) || h.unit().deps.Covers(w.unit().gid)) {
 		return // one was decided before the other, and this node has yet to hear how
 	}
 	n.sawConflict()
 	if !older(w, h) && !w.returns() {
-		if !w.payload.Parts.IsZero() && w.local == localApplying {
+		if w.payload.Parts.Len() > 1 && w.local == localApplying {
 			n.send(w.gid.Origin, mtm.Wound{GID: w.gid, For: h.gid})
 		}
 		return
@@ -86,6 +88,7 @@ func (n *Node) onWound(w mtm.Wound) {
 }
 
 func (n *Node) tick(now uint64) {
+	gap := now - min(n.now, now)
 	n.now = now
 	if !n.started {
 		return
@@ -93,6 +96,7 @@ func (n *Node) tick(now uint64) {
 	if n.m != nil {
 		n.m.Tick(now)
 		n.answerWithoutExcluded()
+		n.tickPace(gap)
 	}
 	if now >= n.retriesAt {
 		n.retriesAt = now + uint64(len(n.txns))/retryShare
@@ -109,6 +113,9 @@ const retryShare = 256
 
 func (n *Node) retryAll() {
 	now := n.now
+	for _, g := range sortedIf(n.txns, func(t *txn) bool { return t.outcome == aborted && t.coord != nil && len(t.coord.parts) > 0 }) {
+		n.settleOwn(g) // its parts do not wait for ever
+	}
 	for _, t := range sortedIf(n.txns, func(t *txn) bool { return now >= t.retryAt }) {
 		if t.open && t.local == localLost && t.outcome == undecided {
 			n.prepareAgain(t)
@@ -117,7 +124,7 @@ func (n *Node) retryAll() {
 			n.startAttempt(t)
 			continue
 		}
-		if t.coord != nil && t.coord.isGroup {
+		if t.coord != nil && len(t.coord.parts) > 1 {
 			n.abort(t, mtm.Conflict("The group took too long.")) // one of its parts may hold up the others
 		}
 		t.backoff = min(2*t.backoff, 16*n.cfg.Retransmit)

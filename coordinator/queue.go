@@ -18,9 +18,11 @@ type Joiner interface {
 }
 
 // AskNumber asks the gate for a GID for a group. It is no permit, and is not released. → Numbered.
-type AskNumber struct{}
+type AskNumber struct {
+	Gen uint64 // if the gate was last opened for this generation, it may be closed now
+}
 
-// Numbered answers AskNumber, in its place among the Permitted. A zero GID says that the gate is closed or has no number left.
+// Numbered answers AskNumber, in its place among the Permitted. A zero GID says that the gate has no number for that generation.
 type Numbered struct {
 	GID mtm.GID
 }
@@ -33,11 +35,14 @@ const groupBytes = 256 << 10
 
 // abilities are the peers that had a feature when they were last up.
 type abilities struct {
-	groups, oneTrip mtm.NodeSet
+	groups, oneTrip, carry mtm.NodeSet
 }
 
 func (a *abilities) note(ev PeerUp) {
-	a.groups, a.oneTrip = a.groups.Without(ev.Node), a.oneTrip.Without(ev.Node)
+	a.groups, a.oneTrip, a.carry = a.groups.Without(ev.Node), a.oneTrip.Without(ev.Node), a.carry.Without(ev.Node)
+	if ev.Carry {
+		a.carry = a.carry.With(ev.Node)
+	}
 	if ev.Groups {
 		a.groups = a.groups.With(ev.Node)
 	}
@@ -48,12 +53,13 @@ func (a *abilities) note(ev PeerUp) {
 
 // queue holds this node's transactions between their capture and their journal record.
 type queue struct {
-	txns  []*txn // in the order of capture
-	under *txn   // what left last
-	left  uint64 // when it did
-	next  *txn   // what was permitted last
-	asked bool   // AskNumber is under way
-	wary  int    // so many more transactions leave at once, alone, and can be aborted alone
+	txns    []*txn // in the order of capture
+	under   *txn   // what left last
+	left    uint64 // when it did
+	next    *txn   // what was permitted last
+	asked   bool   // AskNumber is under way
+	starved bool   // the gate has no number before it opens
+	wary    int    // so many more transactions leave at once, alone, and can be aborted alone
 }
 
 // groupsPossible reports whether all configured nodes understand groups: one that is away will recover them.
@@ -61,23 +67,17 @@ func (n *Node) groupsPossible() bool {
 	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1 && n.able.groups.With(n.cfg.ID).Contains(n.gen.Configured)
 }
 
-// enqueue reports whether t goes through the queue.
-func (n *Node) enqueue(t *txn) bool {
-	q := &n.queue
-	if q.wary > 0 {
-		q.wary--
-		return false
+// enqueue reports whether t goes through the queue. flags are those that it was captured with.
+func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
+	q, c := &n.queue, t.coord
+	c.offerable = q.wary == 0 && n.m != nil && flags&^mtm.PayloadWaitLocal == 0 && t.payload.Spill == ""
+	c.joinable = c.offerable && n.groupsPossible() && n.cfg.Joiner.Joinable(t.payload)
+	q.wary = max(q.wary-1, 0)
+	carried := n.carryPossible() && flags&^(mtm.PayloadWaitLocal|mtm.PayloadDDL) == 0 && !n.cfg.Plant.Carry.SentAsPart
+	if c.queued = carried || c.joinable || c.offerable && n.oneTripPossible(); c.queued {
+		q.txns = append(q.txns, t)
 	}
-	if n.m == nil || t.payload.Flags&^mtm.PayloadWaitLocal != 0 || t.payload.Spill != "" {
-		return false
-	}
-	t.coord.joinable = n.groupsPossible() && n.cfg.Joiner.Joinable(t.payload)
-	if !t.coord.joinable && !n.oneTripPossible() {
-		return false
-	}
-	t.coord.queued = true
-	q.txns = append(q.txns, t)
-	return true
+	return c.queued
 }
 
 // sawConflict turns groups and offers off for a while: both make an abort cost a round trip, with the rows locked.
@@ -89,28 +89,43 @@ func (n *Node) driveQueue() {
 	if len(q.txns) == 0 {
 		return
 	}
-	var first *txn
-	ready := 0
+	obstacle := n.obstacle()
 	for _, t := range q.txns {
-		switch {
-		case t.outcome != undecided || !t.coord.prepared:
-		case !t.coord.joinable:
-			n.sendOut(t, n.oneTripPossible())
-		default:
-			if ready++; first == nil {
-				first = t
-			}
+		if why := n.hopeless(t, obstacle); why != nil {
+			n.fail(t, why)
 		}
 	}
-	switch {
-	case ready == 0 || q.asked || n.holdsBack() && ready < mtm.MaxParts:
-	case ready == 1:
-		n.sendUnit(first)
-	default:
-		q.asked = true
-		n.ready.Start = append(n.ready.Start, AskNumber{})
+	for q.tidy(); obstacle == nil && !q.asked; q.tidy() {
+		unit, more := n.nextUnit(n.holdsBack())
+		switch {
+		case unit == nil, q.starved && n.carryPossible():
+			return
+		case n.carryPossible() || len(unit) > 1 && !q.starved: // R1
+			q.asked = true
+			n.ready.Start = append(n.ready.Start, AskNumber{Gen: n.gen.Num})
+		default:
+			n.sendUnit(unit[0], unit[0], more || len(unit) > 1)
+		}
 	}
-	q.tidy()
+}
+
+// nextUnit is what leaves next, together. more: others could not join it, and follow at once. With hold, what may join others waits.
+func (n *Node) nextUnit(hold bool) (unit []*txn, more bool) {
+	var ready []*txn
+	for _, t := range n.queue.txns {
+		switch {
+		case t.outcome != undecided || !t.coord.prepared || n.now < t.coord.attempts.notBefore:
+		case !t.coord.joinable:
+			return []*txn{t}, false
+		default:
+			ready = append(ready, t)
+		}
+	}
+	if len(ready) == 0 || hold && len(ready) < mtm.MaxParts {
+		return nil, false
+	}
+	unit = fitting(ready, func(t *txn) bool { return n.mayJoin(ready[0], t) })
+	return unit, len(unit) < len(ready)
 }
 
 // tidy forgets what has left or ended.
@@ -142,53 +157,46 @@ func (q *queue) awaitsAnother() bool {
 	return t != nil && t.outcome == undecided && !t.journaled && (!t.coord.queued || !t.coord.prepared)
 }
 
-func (n *Node) sendUnit(t *txn) {
-	n.queue.under, n.queue.left = t, n.now
-	n.sendOut(t, n.oneTripPossible())
+// sendUnit sends t, which is first or its group.
+func (n *Node) sendUnit(t, first *txn, more bool) {
+	if q := &n.queue; more {
+		q.under = nil
+	} else if first.coord.joinable {
+		q.under, q.left = t, n.now
+	}
+	n.sendOut(t, first.coord.offerable && n.oneTripPossible())
 }
 
-// numbered makes a group of what is ready. Without a number, or without company, each leaves alone.
+// numbered makes a group of what is ready.
 func (n *Node) numbered(gid mtm.GID) {
 	q := &n.queue
+	if gid.IsZero() {
+		if q.asked, q.starved = n.gateOpen, !n.gateOpen; q.asked {
+			n.do(AskNumber{Gen: n.gen.Num}) // behind the OpenGate, which waits for the journal
+		}
+		return
+	}
 	q.asked = false
-	defer q.tidy()
-	var ready []*txn
-	for _, t := range q.txns {
-		if t.outcome == undecided && t.coord.prepared && t.coord.joinable {
-			ready = append(ready, t)
-		}
+	n.next = max(n.next, gid.Seq+1)
+	n.extendReserve()
+	unit, more := n.nextUnit(false)
+	if gid.Gen == n.gen.Num && n.obstacle() == nil && (len(unit) > 1 || len(unit) == 1 && n.carryPossible()) {
+		n.sendUnit(n.newGroup(gid, unit), unit[0], more)
+		q.tidy()
+		return
 	}
-	joins := func(t *txn) bool { return n.mayJoin(ready[0], t) }
-	for len(ready) > 1 && !slices.ContainsFunc(ready[1:], joins) {
-		n.sendUnit(ready[0])
-		ready = ready[1:]
-	}
-	if !gid.IsZero() {
-		n.next = max(n.next, gid.Seq+1)
-		n.extendReserve()
-		if parts := fitting(ready, gid, joins); len(parts) > 1 {
-			n.sendUnit(n.newGroup(gid, parts))
-			if len(parts) < len(ready) {
-				q.under = nil
-			}
-			return
-		}
-		n.seenOf(gid.Origin).hear(gid.Seq)
-		n.seenOf(gid.Origin).decided(gid.Seq)
-	}
-	for _, t := range ready {
-		n.sendUnit(t)
-	}
+	n.seenOf(gid.Origin).hear(gid.Seq)
+	n.seenOf(gid.Origin).decided(gid.Seq)
 }
 
-// mayJoin reports whether two transactions are of one database (G4). What is not of the first one's follows its group at once.
+// mayJoin is G4.
 func (n *Node) mayJoin(a, b *txn) bool {
-	return a.payload.Database == b.payload.Database || n.cfg.Plant.MixedGroup
+	return (a.payload.Database == b.payload.Database || n.cfg.Plant.MixedGroup) && (a.gid.Gen == b.gid.Gen || n.cfg.Plant.Carry.MixedGens)
 }
 
-// fitting picks, of those that joins accepts, the ones that fit into one group of that name.
-func fitting(ready []*txn, group mtm.GID, joins func(*txn) bool) (parts []*txn) {
-	first := group.Seq
+// fitting picks, of those that joins accepts, the ones that fit into one group.
+func fitting(ready []*txn, joins func(*txn) bool) (parts []*txn) {
+	first := ready[0].gid.Seq
 	for _, t := range ready {
 		if joins(t) {
 			first = min(first, t.gid.Seq)
@@ -196,7 +204,7 @@ func fitting(ready []*txn, group mtm.GID, joins func(*txn) bool) (parts []*txn) 
 	}
 	room := groupBytes
 	for _, t := range ready {
-		if size := len(t.payload.Data); joins(t) && t.gid.Gen == group.Gen && t.gid.Seq < min(group.Seq, first+mtm.MaxParts) && size <= room {
+		if size := len(t.payload.Data); joins(t) && t.gid.Seq < first+mtm.MaxParts && (size <= room || parts == nil) {
 			parts, room = append(parts, t), room-size
 		}
 	}

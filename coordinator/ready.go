@@ -175,6 +175,7 @@ type PeerUp struct {
 	Locks       bool // the peer has a lock manager
 	Groups      bool // … understands groups
 	OneTrip     bool // … and PayloadOneTrip
+	Carry       bool // … and that a transaction may be proposed again
 }
 
 // PeerDown: the link to a peer is lost, or the peer is silent for heartbeat_recv_timeout.

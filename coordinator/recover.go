@@ -52,10 +52,10 @@ func (n *Node) toApply() uint64 {
 // driveRecovery keeps a stream going, and does what came.
 func (n *Node) driveRecovery() {
 	r := &n.rec
-	if r.donor != 0 && (!n.mayDonate(r.donor) || n.now > r.heard+n.cfg.RecoverAfter) {
+	if r.donor != 0 && (!n.mayDonate(r.donor) || n.now > r.heard+n.cfg.RecoverAfter+2*n.reach()) {
 		n.stopRecovery()
 	}
-	if r.donor == 0 && n.idle() && r.mark != n.gen.Num {
+	if r.donor == 0 && n.idle() && r.mark != n.gen.Num && !n.m.IsDonor() {
 		n.askDonor()
 	}
 	for len(r.queue) > 0 && n.takeUp(r.queue[0]) {
@@ -162,7 +162,7 @@ func (n *Node) changeStream() {
 		n.stopRecovery()
 		return
 	}
-	n.rec.stays = n.now + donorStays
+	n.rec.stays = n.now + donorStays + 2*n.reach()
 }
 
 func (n *Node) askDonor() {

@@ -47,7 +47,7 @@ func (n *Node) resolveAlone() {
 		return
 	}
 	for _, t := range sorted(n.txns) {
-		if t.outcome != undecided || t.gid.Gen == n.gen.Num {
+		if t.outcome != undecided || t.gid.Gen == n.gen.Num || t.unsent() {
 			continue
 		}
 		if !t.orphan {

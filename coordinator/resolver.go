@@ -17,7 +17,7 @@ func (n *Node) orphanAll(origin mtm.NodeID) {
 
 func (n *Node) makeOrphan(t *txn) {
 	t.orphan = true
-	t.retryAt = n.now + n.cfg.ResolveAfter*n.rank()
+	t.retryAt = n.now + n.resolveAfter()*n.rank()
 }
 
 // originExcluded: a member does not wait for its turn any more. The node before it may know the outcome, and so never begin, while whatever
@@ -45,7 +45,7 @@ func (n *Node) rank() uint64 {
 // nextAttempt is how long a node leaves the field to others after its own attempt: longer with each, for two that
 // compete in short periods could outbid each other for ever.
 func (n *Node) nextAttempt(t *txn) uint64 {
-	return n.cfg.ResolveAfter * (1 + n.rank()) << min(t.attempts, 5)
+	return n.resolveAfter() * (1 + n.rank()) << min(t.attempts, 5)
 }
 
 func (n *Node) startAttempt(t *txn) {

@@ -25,6 +25,12 @@ type Status struct {
 	NoSlot     bool        // it serves nobody before PostgreSQL has made its slot: Config.NoSlot
 	Truncated  bool        // no donor's journal reaches back to what it lacks: it needs a fresh copy
 	Rests      bool        // what PostgreSQL has yet to decode is of use to nobody: there will be a Recapture, for much less than it takes to decode all
+
+	Pace   mtm.Pace       // of this node
+	Slow   []mtm.Slowness // the members that are slow now
+	Absent []mtm.Absence  // the nodes that this one keeps out, or itself
+	Stall  Stall
+	Reach  uint64 // the round trip to the furthest peer, in milliseconds; 0 on a local network
 }
 
 // Doubt is a transaction that the resolver has to decide.
@@ -62,6 +68,7 @@ func (n *Node) Status() Status {
 	if n.m != nil {
 		s.Online, s.LeaseEnd = n.m.OnlinePeers().Intersect(s.Connected), n.lease()
 		s.Donor = n.rec.donor
+		s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
 		if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
 			s.Behind = n.rec.behind + n.toApply()
 		}
@@ -100,7 +107,7 @@ func (n *Node) Status() Status {
 // InJournal reports whether all nodes have finished the transaction, this one too, and it has forgotten how: the journal may tell.
 // So it may of one of an earlier generation that is unknown here: it can have been part of an aborted group.
 func (n *Node) InJournal(gid mtm.GID) bool {
-	return !n.inBase(gid) && (n.isForgotten(gid) || n.m != nil && n.online() && gid.Gen < n.gen.Num && n.Outcome(gid) == "")
+	return !n.inBase(gid) && (n.isForgotten(gid) || n.m != nil && n.online() && gid.Gen < n.gen.Num && !n.mayReturn(gid) && n.Outcome(gid) == "")
 }
 
 // What Outcome tells.

@@ -18,12 +18,12 @@ func (n *Node) startMachine() {
 	cfg := generations.Config{
 		ID: n.cfg.ID, Initial: n.cfg.Generation, Heartbeat: n.cfg.Heartbeat, Silence: n.cfg.Silence, Lull: n.cfg.Lull,
 		Referee: n.cfg.Referee, Life: n.cfg.Incarnation, AnyBase: n.cfg.Plant.AnyBase, ServeOn: n.cfg.Plant.ServeOn,
-		AnyEpoch: n.cfg.Plant.AnyEpoch,
+		AnyEpoch: n.cfg.Plant.AnyEpoch, Plant: n.cfg.Plant.Lease, SlowAfter: n.cfg.SlowAfter, Slow: n.cfg.Slow, Rejoin: n.cfg.Rejoin,
 	}
 	first := n.saved.Gen.Num == 0
 	n.m = generations.New(cfg, n.saved, n.now)
 	n.gen = n.m.State().Gen
-	n.gateClosed = true
+	n.gateClosed, n.pace.sampleAt, n.pace.electedAt = true, n.now, n.now
 	if first {
 		n.persist(n.m.State())
 		n.mark()
@@ -66,14 +66,20 @@ func (n *Node) takeMachine() (switched bool) {
 	return r.Switch
 }
 
-// leave ends what this node did in its old generation: own transactions that were not precommitted abort, what is
+// leave ends what this node did in its old generation: own transactions that were not precommitted abort or wait (carry.go), what is
 // not prepared yet is refused. What is prepared stays; the resolver ends what an excluded origin leaves behind.
 func (n *Node) leave() {
+	n.enterPace(n.m.State().Gen)
 	n.gen = n.m.State().Gen
 	clear(n.served) // what was asked for in an earlier generation is refused, so a node that is added again may count from anywhere
 	n.changeStream()
 	n.enterLocks()
-	why := mtm.Conflict(fmt.Sprintf("The cluster moved on to %v.", n.gen))
+	why := n.movedOn()
+	for _, p := range n.parts {
+		if p.failure == nil && !n.mayEnter(p) { // R3: its group may be decided in a later generation
+			p.failure = why
+		}
+	}
 	n.checkGate()
 	for _, t := range sorted(n.txns) {
 		switch {
@@ -84,7 +90,7 @@ func (n *Node) leave() {
 		case t.outcome == undecided && n.stale(t):
 			n.giveUp(t)
 		}
-		if t.outcome == undecided && !n.gen.Members.Has(t.gid.Origin) {
+		if t.outcome == undecided && !t.unsent() && !n.gen.Members.Has(t.gid.Origin) {
 			n.originExcluded(t)
 		}
 	}
@@ -104,11 +110,15 @@ func (n *Node) giveUp(t *txn) {
 	case localWaiting:
 		delete(n.waiting, t.gid)
 		t.local = localFailed
-		t.failure = mtm.Conflict(fmt.Sprintf("Node %d moved on to %v.", n.cfg.ID, n.gen))
+		t.failure = n.leftBehind()
 		n.vote(t)
 	case localApplying:
 		n.do(CancelApply{GID: t.gid})
 	}
+}
+
+func (n *Node) leftBehind() *mtm.Error {
+	return mtm.Interrupted(fmt.Sprintf("Node %d moved on to %v.", n.cfg.ID, n.gen))
 }
 
 // idle: nothing of an older generation is under way here any more.
@@ -157,7 +167,7 @@ func (n *Node) becomeOnline() {
 	// If a generation may have been elected between, without this node, others may have acknowledged what is in doubt here.
 	if !n.m.IsDonor() || n.gen.Num > n.m.State().LastOnline+1 {
 		for _, t := range n.txns {
-			t.veils = t.veils || (t.local == localPrepared || t.local == localFinishing) && !t.payload.Has(mtm.PayloadEmpty)
+			t.veils = t.veils || (t.local == localPrepared || t.local == localFinishing) && !t.payload.Has(mtm.PayloadEmpty) && !t.unsent()
 			n.veiled = n.veiled || t.veils
 		}
 	}
@@ -248,7 +258,7 @@ func (n *Node) statusOf() mtm.Status {
 		return mtm.StatusOnline
 	case n.m.Online():
 		return mtm.StatusIsolated
-	case n.m.Recovering():
+	case n.m.Recovering(), n.m.IsDonor():
 		return mtm.StatusRecovery
 	case n.rec.donor != 0:
 		return mtm.StatusCatchup

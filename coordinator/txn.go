@@ -68,6 +68,7 @@ type txn struct {
 	orphan    bool             // its origin is lost, or forgot it: the resolver may decide
 	retryAt   uint64           // when to say again what was not answered, or to start an attempt
 	backoff   uint64
+	stepAt    uint64 // when it was begun, sent, accepted or decided, whichever came last
 	seenN     uint64 // highest ballot number seen
 	attempts  uint64 // made by this node since it became an orphan here
 }
@@ -89,11 +90,14 @@ type coord struct {
 	permitted bool // by the gate of this life, which counts it
 	withdrawn bool // it was offered, and this node will never accept its commit
 
-	queued   bool // it was captured, and went into the queue
-	joinable bool // … and may be part of a group
-	group    *txn // of a part
-	isGroup  bool
-	parts    []*txn // of a group: those that share its fate
+	queued    bool // it was captured, and went into the queue
+	joinable  bool // … and may be part of a group
+	offerable bool // … and may have PayloadOneTrip
+	attempts  attempts
+	group     *txn   // of a part
+	sentAt    uint64 // of a group
+	isGroup   bool
+	parts     []*txn // of a group: those that share its fate
 }
 
 // attempt is one ballot of a resolver.
@@ -109,13 +113,26 @@ type attempt struct {
 
 // older is the total order that settles conflicts, the same on every node.
 func older(a, b *txn) bool {
-	if a.gid.Gen != b.gid.Gen {
-		return a.gid.Gen < b.gid.Gen
+	if x, y := a.unit().gid.Gen, b.unit().gid.Gen; x != y {
+		return x < y
 	}
 	if a.age != b.age {
 		return a.age < b.age
 	}
 	return a.gid.Less(b.gid)
+}
+
+// unit is what the other nodes know t as: its group, unless that is aborted, or else t.
+func (t *txn) unit() *txn {
+	if c := t.coord; c != nil && c.group != nil && c.group.outcome != aborted {
+		return c.group
+	}
+	return t
+}
+
+// isLarge reports whether t may take long on a healthy node.
+func (t *txn) isLarge() bool {
+	return t.payload.Has(mtm.PayloadDDL) || t.payload.Spill != "" || t.payload.Size > groupBytes
 }
 
 // wasCaptured reports whether the slot has delivered the transaction, or need not.

@@ -73,6 +73,7 @@ func Start(t testing.TB, o Options) *Cluster {
 		o.Mtmd = path
 	}
 	o.DieWithParent, o.Aged = true, o.Newborn == "" && o.SpareWAL == 0
+	o.QuickRejoin = !strings.Contains(strings.Join(o.MtmdSettings, " "), "rejoin_delay")
 	// Not t.TempDir: the user postgres must be able to enter it, and a path of a socket must stay short.
 	dir, err := os.MkdirTemp(parentDir(o), "mtm-")
 	if err != nil {

@@ -68,11 +68,13 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.engine = engine.New(engine.Config{
 		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
 		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
+		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
 	})
 	d.ahead = large.NewAhead(large.Config{Timeout: cfg.ApplyAhead, Core: d.engine, Open: j.Spills().OpenGrowing, Registry: d.metrics.Registry})
 	d.monitor = pgmonitor.New(pgmonitor.Config{
 		DataDir: cfg.DataDir, Journal: j, Store: d.store, Connect: d.pg.Connect, Log: log, Incident: d.incidents.Record, Gateway: d.gatewayConfig, Status: d.engine.Status,
+		Silence:       cfg.HeartbeatRecv,
 		Excluded:      func() []string { return d.settings.Current().LocalDatabases() },
 		Replicated:    func(ctx context.Context) ([]schema.Database, error) { return d.databases.List(ctx) },
 		UpgradeOthers: func(ctx context.Context) error { return d.databases.Upgrade(ctx) },

@@ -45,6 +45,7 @@ var (
 	LockWaits    = reserved("mtm_monitor", 3) // of apply, of early starts, and of recovery or a watchdog
 	Cancel       = reserved("mtm_cancel", 1)
 	Watch        = reserved("mtm_watch", 1)
+	Probe        = reserved("mtm_probe", 1)
 	Lookout      = reserved("mtm_lookout", 1)
 	Advisor      = reserved("mtm_advisor", 1)
 	Gateway      = reserved("mtm_gateway", 2) // lookups, signals

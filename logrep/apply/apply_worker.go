@@ -79,7 +79,7 @@ func (a *Applier) report(job *applyJob, err error) *mtm.Error {
 	case errors.Is(err, executor.ErrCancelled) && job.behind.Load() != nil:
 		return mtm.Conflict(fmt.Sprintf("node %d: blocked by a lock of prepared transaction %q", a.cfg.Node, *job.behind.Load()))
 	case errors.Is(err, executor.ErrCancelled) && job.blocker.Load() != nil:
-		return mtm.Conflict(fmt.Sprintf("node %d: blocked by a lock of a frozen process: %v", a.cfg.Node, job.blocker.Load()))
+		return mtm.Interrupted(fmt.Sprintf("node %d: blocked by a lock of a frozen process: %v", a.cfg.Node, job.blocker.Load()))
 	case errors.Is(err, executor.ErrCancelled):
 		return mtm.Conflict(fmt.Sprintf("node %d: cancelled", a.cfg.Node))
 	}

@@ -116,7 +116,7 @@ func (r *Reservation) Close() { r.close() }
 // handOver gives job to the worker of its reservation, and reports whether there is one. Caller holds mu.
 func (a *Applier) handOver(job *applyJob) bool {
 	for _, r := range a.reserved {
-		if r.gid == job.GID && r.worker != nil && r.job == nil {
+		if (r.gid == job.GID || job.Payload.Parts.Names(job.GID, r.gid)) && r.worker != nil && r.job == nil {
 			r.job = job
 			a.blocked--
 			job.started = time.Now()

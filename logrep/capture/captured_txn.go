@@ -143,7 +143,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 			return err
 		}
 	case payload.PrefixSetting, payload.PrefixDatabase:
-		t.flags |= mtm.PayloadDDL // caches of the settings are read again
+		t.flags |= mtm.PayloadDDL | mtm.PayloadBound // caches of the settings are read again
 		fallthrough
 	case payload.PrefixSetval, payload.PrefixBlock, mtm.DrawnPrefix:
 		if err := t.sendDDL(); err != nil {

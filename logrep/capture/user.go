@@ -101,7 +101,7 @@ func (t *capturedTxn) preparedRow(subxid uint32, inserted bool, row map[string]p
 	t.orders[subxid]++
 	t.changes[subxid]++
 	t.late = t.late || t.told
-	t.flags |= mtm.PayloadDDL
+	t.flags |= mtm.PayloadDDL | mtm.PayloadBound
 	if t.table == "" {
 		t.table = tablePrepared
 	}
@@ -150,7 +150,7 @@ func (s *captureStream) withUser(gid mtm.GID, t *capturedTxn) (*capturedTxn, err
 	case len(user.orders) > 0 || len(user.announced) > 0:
 		return t, cmp.Or[error](user.abort(), errPreparedOrder)
 	}
-	user.flags |= t.flags | mtm.PayloadDDL
+	user.flags |= t.flags | mtm.PayloadDDL | mtm.PayloadBound
 	return user, errors.Join(user.out.Frame(0, 'M', t.announced[0].body), t.abort())
 }
 

@@ -122,6 +122,9 @@ func (c *Cluster) plan(ctx context.Context) error {
 		c.opts.PgBins = []string{bin}
 	}
 	c.st = &state{Version: 1, Name: "dev", Database: c.opts.Database, AllDatabases: c.opts.AllDatabases, Route: c.opts.Route, MtmdEnv: c.opts.MtmdEnv, PostgresOnly: c.opts.PostgresOnly}
+	if c.opts.QuickRejoin { // older releases would refuse it in their file
+		c.st.MtmdEnv = append([]string{"MTM_REJOIN_DELAY=0s"}, c.st.MtmdEnv...)
+	}
 	c.st.Template = template{
 		PgBin: c.opts.pgBin(c.opts.Nodes), Locale: c.opts.Locale, Encoding: c.opts.Encoding, Settings: c.opts.Settings, HBA: c.opts.HBA,
 		MtmdSettings: c.opts.MtmdSettings, Aged: c.opts.Aged,

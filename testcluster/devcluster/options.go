@@ -25,6 +25,7 @@ type Options struct {
 	Mtmd         string   // path of mtmd. Empty: found or built, see FindMtmd
 	MtmdSettings []string // "key=value" for mtmd.toml; the value is TOML, or a plain word
 	MtmdEnv      []string // "NAME=value" for mtmd's environment, at every start
+	QuickRejoin  bool     // rejoin_delay is 0s, for those who make one node fail again and again
 
 	FaultDisks   bool         // the disks of nodes can be made bad: SetDisk, PowerLoss; cc is needed
 	Referee      bool         // two nodes and a referee

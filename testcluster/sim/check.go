@@ -8,6 +8,7 @@ import (
 
 // record is what an observer who sees everything knows of a transaction.
 type record struct {
+	gid       mtm.GID
 	images    []image
 	waitLocal bool
 	acked     bool
@@ -55,7 +56,7 @@ func (c *checker) begin(gid mtm.GID, images []image, waitLocal bool) {
 	if c.txns[gid] != nil {
 		c.w.fail("S9 %s is given twice", gid)
 	}
-	c.txns[gid] = &record{images: slices.Clone(images), waitLocal: waitLocal}
+	c.txns[gid] = &record{gid: gid, images: slices.Clone(images), waitLocal: waitLocal}
 	c.gids = append(c.gids, gid)
 }
 
@@ -122,7 +123,8 @@ func (c *checker) generation(n *node, g mtm.RecGeneration) {
 	if old, ok := c.gens[g.Gen.Num]; ok && old != g.Gen {
 		c.w.fail("S6 there are two generations %d: %v and %v", g.Gen.Num, old, g.Gen)
 	}
-	c.gens[g.Gen.Num] = g.Gen
+	c.gens[g.Gen.Num], n.longest = g.Gen, g.LongestLease
+	c.excluded(g.Gen)
 	if g.LastOnline != c.last[n.id] && g.LastOnline < c.votes[n.id] {
 		c.w.fail("S6 n%d is online in generation %d, and voted for %d", n.id, g.LastOnline, c.votes[n.id])
 	}
@@ -136,6 +138,7 @@ func (c *checker) generation(n *node, g mtm.RecGeneration) {
 // quorum is S5: a majority of the configured nodes accepted it, or one that went on alone in its generation or later.
 func (c *checker) quorum(gid mtm.GID, r *record) bool {
 	r = r.unit()
+	gid = r.gid
 	for id, num := range c.alone {
 		if num >= gid.Gen && r.accepted.Has(id) {
 			return true
@@ -146,7 +149,7 @@ func (c *checker) quorum(gid mtm.GID, r *record) bool {
 
 // members are who has to prepare a transaction.
 func (c *checker) members(gid mtm.GID) mtm.NodeSet {
-	if g, ok := c.gens[gid.Gen]; ok {
+	if g, ok := c.gens[c.unitOf(gid).Gen]; ok {
 		return g.Members
 	}
 	return c.w.initial
@@ -257,6 +260,7 @@ func (c *checker) acknowledged(n *node, gid mtm.GID) {
 	r.acked = true
 	c.agree(gid, r)
 	c.acks++
+	c.w.steady.commits = append(c.w.steady.commits, c.w.now)
 	if len(r.images) == 0 {
 		return
 	}
@@ -292,6 +296,7 @@ func (c *checker) failed(n *node, gid mtm.GID, err *mtm.Error) {
 	r := c.txns[gid]
 	r.failed = err
 	c.w.checkPlanned(gid, err)
+	c.w.undisturbed(gid, err)
 	if r.committed != 0 {
 		c.w.fail("S4 %s is reported as failed, and committed on %v", gid, r.committed)
 	}

@@ -33,7 +33,7 @@ type serial struct{ turn int }
 func newClient(w *world, id int) {
 	c := &client{w: w, id: id, left: w.plan.txns}
 	w.clients = append(w.clients, c)
-	w.after(w.between(0, 50*ms), c.begin)
+	w.after(w.steady.warm+w.between(0, 50*ms), c.begin)
 }
 
 func (c *client) idle() bool { return c.left == 0 && c.n == nil }
@@ -44,7 +44,7 @@ func (c *client) begin() {
 	if c.left == 0 {
 		return
 	}
-	n := w.pickNode()
+	n := w.pickNode(c)
 	if c.lock != nil {
 		n = c.lock.n
 	}
@@ -72,6 +72,9 @@ func (c *client) begin() {
 
 func (c *client) statements() []stmt {
 	w := c.w
+	if w.mode == modeSteady {
+		return []stmt{{op: opUpdate, key: 2 * c.id, val: 1}}
+	}
 	key := w.keysOfOneDatabase()
 	if c.empty {
 		return []stmt{{op: opRead, key: key()}}
@@ -105,8 +108,11 @@ func (c *client) commit() {
 		c.over()
 		return
 	}
-	turn := c.turn
-	c.w.after(c.w.between(300*ms, 1*second), func() {
+	turn, patience := c.turn, c.w.between(300*ms, 1*second)
+	if c.w.mode == modeSteady {
+		patience = carryFor * ms
+	}
+	c.w.after(patience, func() {
 		if c.turn == turn && c.n != nil && c.gid.IsZero() {
 			c.n.gate.withdraw(c)
 			c.n.pg.kill(c.x, mtm.NotOnline("isolated", ""))
@@ -141,7 +147,7 @@ func (c *client) permitted(gid mtm.GID) {
 		c.n.pg.holdOpen(c, fails)
 		return
 	}
-	if !w.calm && w.chance(0.02) {
+	if !w.calm && w.mode != modeSteady && w.chance(0.02) {
 		w.after(w.between(0, 3*ms), func() { c.disconnect(gid) })
 	}
 	c.n.pg.prepare(c.x, fails)
@@ -160,6 +166,7 @@ func (c *client) disconnect(gid mtm.GID) {
 // ended: the backend has answered PREPARE, or ended the transaction before.
 func (c *client) ended(e end) {
 	if c.gid.IsZero() {
+		c.w.undisturbed(c.gid, e.err)
 		c.n.gate.withdraw(c)
 		c.over()
 		return

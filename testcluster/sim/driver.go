@@ -23,7 +23,9 @@ func (n *node) act(a coordinator.Action) {
 			n.finish(coordinator.Finish{GID: gid, Commit: true}, n.life)
 		}
 	case coordinator.AskNumber:
-		n.gate.number()
+		n.gate.number(a.Gen)
+	case coordinator.Probe:
+		n.probe()
 	case partAnswer:
 		n.tellPart(a.gid)
 	case coordinator.Confirm:
@@ -77,7 +79,7 @@ func (n *node) apply(a coordinator.Apply) {
 		w.fail("n%d applies %s, whose payload is gone: %+v", n.id, a.GID, a.Payload)
 		return
 	}
-	if !n.pg.up {
+	if !n.pg.up || n.sickness == sickRefuses && !w.calm {
 		n.post(w.between(100, 5*ms), life, coordinator.Applied{GID: a.GID, Err: errShutdown})
 		return
 	}
@@ -100,7 +102,7 @@ func (n *node) apply(a coordinator.Apply) {
 		ended := x.ended
 		x.finished = func() { n.pg.prepareUser(x, u, absolute(images)[0], ended) }
 	}
-	w.after(w.between(50, 1*ms), func() { x.next(0) })
+	w.after(w.between(50, 1*ms)+n.lag(sickApplies), func() { x.next(0) })
 	w.after(20, func() {
 		if n.alive && n.life == life {
 			n.rumour(a.GID)
@@ -129,7 +131,7 @@ func (n *node) statements(gid mtm.GID, images []image) []stmt {
 // rumour tells the brain that gid and others in flight are in each other's way, as logrep does before they wait when they change
 // the same row; here also when they do not: it is a hint, and a wrong one must do no harm.
 func (n *node) rumour(gid mtm.GID) {
-	if (7*gid.Seq+3*uint64(gid.Origin)+uint64(n.id))%4 != 0 {
+	if (7*gid.Seq+3*uint64(gid.Origin)+uint64(n.id))%4 != 0 || n.w.mode == modeSteady {
 		return
 	}
 	for _, x := range n.pg.live {
@@ -170,7 +172,7 @@ func (n *node) finish(f coordinator.Finish, life uint64) {
 		}
 		return
 	}
-	w.after(w.between(50, 3*ms), func() {
+	w.after(w.between(50, 3*ms)+n.lag(sickCommits), func() {
 		gone := !n.alive || n.life != life
 		switch {
 		case gone && (n.alive || w.chance(0.5)):

@@ -208,6 +208,12 @@ func (w *world) scheduleFaults() {
 		w.roll(0)
 		return
 	}
+	if w.mode == modeSteady {
+		for _, id := range w.steady.sick.IDs() {
+			w.at(w.steady.sickAt+w.between(0, 300*ms), w.node(id).fallSick)
+		}
+		return
+	}
 	w.repeatFault(w.linkEvery, w.linkFault)
 	w.repeatFault(w.crashEvery, w.crashFault)
 	w.repeatFault(w.refereeEvery, w.refereeFault)

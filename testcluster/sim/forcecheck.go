@@ -37,7 +37,7 @@ func (c *checker) fork(lost mtm.NodeSet) {
 func (c *checker) stillMembers(gid mtm.GID) mtm.NodeSet {
 	members := c.members(gid)
 	for num, g := range c.gens {
-		if num > gid.Gen {
+		if num > c.unitOf(gid).Gen {
 			members = members.Intersect(g.Members)
 		}
 	}

@@ -33,7 +33,7 @@ type shortcuts struct {
 
 // setShortcuts leaves one run in seven without them, and all with a fault planted elsewhere.
 func (w *world) setShortcuts() {
-	planted := slices.Contains(groupPlants, w.plant)
+	planted := slices.Contains(groupPlants, w.plant) || slices.Contains(steadyPlants, w.plant)
 	if !w.elections || !planted && (w.plant != "" || w.seed%7 == 0) {
 		return
 	}
@@ -51,7 +51,7 @@ func (w *world) setShortcuts() {
 
 // setGroupTraps lets an origin die between the commits of a group's parts, and cuts it off for a moment just when it offers.
 func (w *world) setGroupTraps() {
-	if !w.shortcuts.groups && !w.shortcuts.oneTrip || w.mode == "calm" || w.mode == modeRolling {
+	if !w.shortcuts.groups && !w.shortcuts.oneTrip || w.mode == "calm" || w.mode == modeRolling || w.mode == modeSteady {
 		return
 	}
 	w.traps = append(w.traps, &trap{kind: "FinishGroup", after: w.rng.IntN(3), do: pick(w.rng, trapCrash, trapPower), late: w.between(1, 2*ms)})
@@ -89,7 +89,11 @@ func (s shortcuts) configure(n *node, cfg *coordinator.Config) {
 }
 
 // pickNode is where a client begins its next transaction.
-func (w *world) pickNode() *node {
+func (w *world) pickNode(c *client) *node {
+	if w.mode == modeSteady {
+		healthy := w.all.Minus(w.steady.sick).IDs()
+		return w.node(healthy[c.id%len(healthy)])
+	}
 	if w.shortcuts.crowd && w.chance(0.8) {
 		return w.nodes[int(w.now/second)%len(w.nodes)]
 	}
@@ -121,9 +125,9 @@ func (j joiner) Join(parts []mtm.Payload) mtm.Payload {
 }
 
 // number carries out coordinator.AskNumber.
-func (g *gate) number() {
+func (g *gate) number(gen uint64) {
 	var ev coordinator.Numbered
-	if g.opened && g.next < g.below {
+	if g.gen == gen && g.next < g.below {
 		ev.GID = mtm.GID{Origin: g.n.id, Gen: g.gen, Seq: g.next}
 		g.next++
 	}
@@ -142,6 +146,10 @@ func (c *checker) leaving(n *node, rec mtm.RecPrepare) {
 	parts := rec.Payload.Parts.Of(rec.GID)
 	var images []image
 	for _, gid := range parts {
+		if c.txns[gid] == nil {
+			c.w.fail("S1 group %s names %s, which a restart would not find in PostgreSQL", rec.GID, gid)
+			return
+		}
 		images = append(images, c.txns[gid].images...)
 	}
 	sent, _ := n.content(rec.Payload)
@@ -155,6 +163,14 @@ func (c *checker) leaving(n *node, rec mtm.RecPrepare) {
 	for _, gid := range parts {
 		c.txns[gid].group = g
 	}
+}
+
+// unitOf is the GID under which gid left its origin last.
+func (c *checker) unitOf(gid mtm.GID) mtm.GID {
+	if r := c.txns[gid]; r != nil {
+		return r.unit().gid
+	}
+	return gid
 }
 
 // unit is what was voted on and accepted for r.

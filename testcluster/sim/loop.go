@@ -1,6 +1,8 @@
 package main
 
 import (
+	"slices"
+
 	"mtm"
 	"mtm/coordinator"
 )
@@ -16,6 +18,9 @@ type node struct {
 	alive    bool
 	life     uint64 // incarnation; grows with each start
 	born     uint64
+	voted    uint64
+	leases   [mtm.MaxNodes + 1]uint64 // until when each peer has granted it one, by its clock
+	ticked   uint64
 	frozen   uint64  // the process stands still until then
 	rate     float64 // of its clock
 	streams  map[mtm.NodeID]*stream
@@ -29,9 +34,13 @@ type node struct {
 	gate     gate
 	sessions []*client // connected now
 	spills   map[string]int
-	crashed  bool // ever
-	absent   bool // not added yet, or gone for ever
-	noSlot   bool // before the first recapture
+	crashed  bool   // ever
+	absent   bool   // not added yet, or gone for ever
+	unsaid   int    // records of generations that are not durable yet
+	longest  uint64 // the durable LongestLease
+	sickness sickness
+	stall    uint64 // how bad it is
+	noSlot   bool   // before the first recapture
 
 	lost         bool   // a quorum is forced without it: no client uses it, and the checker ignores it
 	superseded   bool   // it knows that, durably
@@ -59,15 +68,17 @@ func (n *node) start() {
 		return
 	}
 	n.life++
+	clear(n.leases[:])
 	n.alive, n.busy, n.born, n.inbox = true, true, w.now, nil
-	n.outbox, n.writing, n.answers = nil, false, nil
-	n.gate = gate{n: n}
+	n.outbox, n.writing, n.answers, n.unsaid = nil, false, nil, 0
+	n.gate, n.ticked = gate{n: n}, 0
 	n.streams, n.recQueue, n.recBusy, n.frozen = map[mtm.NodeID]*stream{}, nil, false, 0
 	cfg := w.plan.config()
 	cfg.ID = n.id
 	cfg.Generation = mtm.Generation{Num: 1, Members: w.initial, Configured: w.initial}
 	cfg.Incarnation = n.life
 	w.shortcuts.configure(n, &cfg)
+	w.steady.configure(n, &cfg)
 	n.pg.endAll() // nothing of the earlier life may prepare after this
 	cfg.Recovered = n.pg.recovered
 	if cfg.NoSlot = w.elections && w.user == 0 && n.life > 1 && w.chance(0.1); cfg.NoSlot {
@@ -132,7 +143,9 @@ func (n *node) tick(life uint64) {
 	if !n.alive || n.life != life {
 		return
 	}
-	n.push(coordinator.Tick{Now: n.clock()})
+	if !n.w.steady.on || n.frozen <= n.w.now {
+		n.push(coordinator.Tick{Now: n.clock()})
+	}
 	if n.w.plant == plantEarlyClear {
 		n.clearTooEarly()
 	}
@@ -176,17 +189,30 @@ func (n *node) received(m mtm.Message) {
 		p.Payload.Spill = n.newSpill(int(p.Payload.Size))
 		m.Body = p
 	}
+	if b, ok := m.Body.(mtm.Heartbeat); ok && (!n.w.steady.on || !n.w.shortcuts.knownTo(n) && !n.w.calm) { // an older release measures and grants nothing
+		b.Lease, b.Echo = 0, 0
+		m.Body = b
+	}
 	n.push(coordinator.Received{Message: m})
 }
 
 // turn drains some of the inbox. What may happen at once does; the rest waits for the writer, and the brain goes on
 // meanwhile, as in mtmd.
 func (n *node) turn() {
+	if n.w.steady.on && n.clock() > n.ticked+10 { // the time comes first, as in mtmd
+		n.inbox = slices.Insert(n.inbox, 0, coordinator.Event(coordinator.Tick{Now: n.clock()}))
+	}
 	k := min(len(n.inbox), 1+n.w.rng.IntN(n.w.batch))
 	for _, ev := range n.inbox[:k] {
 		if q, ok := ev.(survivorQuestion); ok {
 			n.answers = append(n.answers, n.answer(q))
 			continue
+		}
+		if t, ok := ev.(coordinator.Tick); ok {
+			if t.Now < n.ticked {
+				continue
+			}
+			n.ticked = t.Now
 		}
 		n.w.traceEvent(n, ev)
 		n.brain.Step(ev)
@@ -205,6 +231,8 @@ func (n *node) hand() {
 	for _, rec := range r.Persist {
 		if p, ok := rec.(mtm.RecPrepare); ok {
 			n.w.check.leaving(n, p)
+		} else if g, ok := rec.(mtm.RecGeneration); ok {
+			n.w.check.voting(n, g.Vote)
 		}
 	}
 	if n.w.chance(n.w.compact) && len(n.disk.records) > 6 {
@@ -222,6 +250,7 @@ func (n *node) hand() {
 		}
 		r.Send = nil
 	}
+	r.Send = n.sendBeats(r)
 	n.outbox = append(n.outbox, r)
 	if !n.writing {
 		n.writing = true
@@ -252,7 +281,7 @@ func (n *node) write() {
 		return
 	}
 	life := n.life
-	n.w.after(n.w.between(50, n.w.fsync), n.unlessFrozen(func() {
+	n.w.after(n.w.between(50, n.w.fsync)+n.lag(sickJournal), n.unlessFrozen(func() {
 		if n.alive && n.life == life && n.synced() {
 			if mark >= 0 {
 				n.disk.shorten(mark, n.w.elections)
@@ -315,6 +344,7 @@ func (n *node) synced() bool {
 // release is what follows Persist.
 func (n *node) release(batch []coordinator.Ready) {
 	for _, r := range batch {
+		n.unsaid -= generationsIn(r)
 		if !n.sendAll(r.Send) || !n.actAll(r.Do) || !n.replyAll(r.Reply) {
 			return
 		}

@@ -28,6 +28,9 @@ func (t *network) lose(to mtm.NodeID) { t.loseTo = to }
 
 func (t *network) send(m mtm.Message) {
 	w := t.w
+	if a, ok := m.Body.(mtm.HeartbeatAck); ok {
+		w.check.granted(w.node(m.From), m.To, a)
+	}
 	p, isPrepare := m.Body.(mtm.Prepare)
 	spilled := isPrepare && p.Payload.Spill != ""
 	if t.cut[m.From][m.To] || !w.calm && w.chance(w.loss) || t.loseTo == m.To {
@@ -50,6 +53,8 @@ func (t *network) deliver(m mtm.Message) {
 	if !w.calm && w.chance(w.spike) {
 		d = w.between(w.delay, w.spikeMax)
 	}
+	d += w.detour(m)
+	ordered := w.mode == modeSteady
 	switch b := m.Body.(type) {
 	case mtm.Offer:
 		if m.To == t.slowTo && t.slowUntil > w.now {
@@ -60,6 +65,9 @@ func (t *network) deliver(m mtm.Message) {
 			d += t.slowUntil - w.now + 50*ms
 		}
 	case mtm.RecoverTxn, mtm.RecoverDone: // links keep the order; all other messages are proof against disorder
+		ordered = true
+	}
+	if ordered {
 		at := max(w.now+d, t.ordered[m.From][m.To]+1)
 		t.ordered[m.From][m.To] = at
 		d = at - w.now
@@ -87,7 +95,7 @@ func (t *network) breakLink(a, b mtm.NodeID) {
 
 func (t *network) works(i, j mtm.NodeID) bool {
 	return t.w.node(i).alive && t.w.node(j).alive && !t.cut[i][j] && !t.cut[j][i] &&
-		t.w.node(j).frozen <= t.w.now
+		(t.w.node(j).frozen <= t.w.now || t.w.node(j).sickness == sickStutters)
 }
 
 // changed: something happened to node j, or to the link between i and j; both will notice in a while.
@@ -124,7 +132,7 @@ func (t *network) look(i, j mtm.NodeID, d uint64) {
 		if inc := w.node(j).life; up && t.told[i][j] != inc {
 			t.told[i][j] = inc
 			knows := w.shortcuts.knownTo(w.node(j))
-			n.push(coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0, Groups: knows, OneTrip: knows})
+			n.push(coordinator.PeerUp{Node: j, Incarnation: inc, Locks: w.locks.chance > 0, Groups: knows, OneTrip: knows, Carry: knows})
 		}
 	})
 }

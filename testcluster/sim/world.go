@@ -28,6 +28,7 @@ type world struct {
 	traps    []*trap
 	check    checker
 	users    users
+	steady   steady
 	locks    lockWorkload
 	payloads [][]image // what Payload.Data and Payload.Spill stand for
 	calm     bool      // the second phase: no more faults
@@ -81,6 +82,7 @@ func newWorld(seed uint64, o options) *world {
 	if o.plant == plantNoPromise {
 		o.mode = modeAmnesia
 	}
+	o = steadyOptions(seed, o)
 	w := &world{seed: seed, rng: rng, curious: rand.New(rand.NewPCG(seed, 1)), plan: newPlan(rng, nodesFor(seed, o.nodes), o.plant, o.mode), out: o.trace}
 	if o.elections || o.mode == modeRolling || slices.Contains(electionPlants, o.plant) || slices.Contains(lockPlants, o.plant) {
 		w.setElections(rng)
@@ -96,12 +98,13 @@ func newWorld(seed uint64, o options) *world {
 		w.setForce()
 	}
 	w.setShortcuts()
+	w.setSteady()
 	w.users = newUsers()
-	if w.elections && !o.members && !o.force && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
+	if w.elections && !o.members && !o.force && w.mode != modeSteady && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {
 		w.user = 0.25
 	}
 	w.locks.w = w
-	if w.elections && o.plant == "" && seed%5 < 2 || slices.Contains(lockPlants, o.plant) {
+	if w.elections && (o.plant == "" && seed%5 < 2 || o.plant == plantNoDonor) && w.mode != modeSteady || slices.Contains(lockPlants, o.plant) {
 		w.locks.chance = 0.6
 		if w.shortcuts.crowd {
 			w.locks.chance = 0.15 // its clients would take turns
@@ -123,6 +126,7 @@ func newWorld(seed uint64, o options) *world {
 // play runs until all is at rest, or an assertion fails.
 func (w *world) play() {
 	w.tracef("plan %+v", w.plan)
+	w.tracef("FAR %v by %d ms", w.steady.far, w.steady.oneWay/ms)
 	w.setTraps()
 	w.setStorms()
 	if w.hasReferee {
@@ -192,9 +196,14 @@ func (w *world) tracef(format string, args ...any) {
 func (w *world) beginCalm() {
 	w.tracef("CALM")
 	w.calm = true
+	if w.mode == modeSteady {
+		w.endSickness()
+	}
 	w.traps = nil
 	w.net.healAll()
-	w.calmReferee()
+	if w.mode != modeSteady { // there a node that is still sick must not get the grant
+		w.calmReferee()
+	}
 	var away *node
 	if w.chance(w.awayChance) {
 		away = w.nodes[w.rng.IntN(len(w.nodes))]

@@ -155,7 +155,9 @@ func (s *slot) deliver(gid mtm.GID, lsn mtm.LSN) {
 	n.rumour(gid)
 	var flags []mtm.PayloadFlags
 	if w.users.byGID[gid] != nil || w.users.orders[gid].of != nil {
-		flags = append(flags, mtm.PayloadDDL) // so that nothing of it is applied early
+		flags = append(flags, mtm.PayloadDDL, mtm.PayloadBound) // so that nothing of it is applied early
+	} else if w.steady.on && w.spill > 0 && gid.Seq%11 == 0 {
+		flags = append(flags, mtm.PayloadDDL)
 	}
 	s.handOver(coordinator.Captured{GID: gid, LSN: lsn, Payload: n.payload(images, rec.waitLocal, flags...)})
 }

@@ -28,6 +28,7 @@ type Config struct {
 	Store   *store.Store
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
+	Silence time.Duration // heartbeat_recv_timeout: PostgreSQL may pause for as long
 
 	Incident func(text string) // records that the nodes may differ
 	Gateway  func() movein.Gateway
@@ -102,7 +103,7 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 				mon.cfg.Log.Warn("could not persist the WAL position", logkey.Error, err)
 			}
 		},
-		late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
+		silence: mon.cfg.Silence, late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
 	}
 	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }}
 }

@@ -47,6 +47,7 @@ type pgWatch struct {
 	end     func(*mtm.Error) // all that clients do
 	again   func()           // there is a new session in place of one that broke: others may have, too
 	log     *slog.Logger
+	silence time.Duration // extends pgPatience
 
 	away, ended bool
 }
@@ -64,7 +65,7 @@ func (w *pgWatch) Run(ctx context.Context) error {
 			err = w.watch(ctx, conn)
 			localpg.CloseNow(conn)
 			if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-				err = fmt.Errorf("no answer for %v", pgPatience)
+				err = fmt.Errorf("no answer for %v", max(pgPatience, w.silence))
 			} else if ctx.Err() == nil {
 				continue // this session may have ended alone
 			}
@@ -98,7 +99,7 @@ func (w *pgWatch) back() {
 }
 
 func (w *pgWatch) open(ctx context.Context) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, pgPatience)
+	ctx, cancel := context.WithTimeout(ctx, max(pgPatience, w.silence))
 	defer cancel()
 	return w.connect(ctx)
 }
@@ -115,7 +116,7 @@ func (w *pgWatch) watch(ctx context.Context, conn *pgx.Conn) error {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			return err
 		}
-		answer, cancel := context.WithTimeout(ctx, pgPatience)
+		answer, cancel := context.WithTimeout(ctx, max(pgPatience, w.silence))
 		err = conn.Ping(answer) // needs no catalog: a session can lock those against everybody
 		cancel()
 		if err != nil {

@@ -58,6 +58,7 @@ type Config struct {
 	RetentionTime time.Duration
 
 	Commits
+	Slow   SlowNodes
 	Access hba.Access // the rules, certificates and limits for clients, with their files read
 }
 
@@ -106,6 +107,9 @@ var settings = []setting{
 	{"trust_remote", false, "accept remote clients even if pg_hba.conf requires no authentication from the gateway"},
 	{"heartbeat_send_timeout", 50 * time.Millisecond, "time between two heartbeats"},
 	{"heartbeat_recv_timeout", 700 * time.Millisecond, "time without heartbeats after which a peer is considered unreachable"},
+	{"exclude_slow_nodes", "majority", "when a slow node is excluded: majority (if the others are one), always (also one of two, with a referee) or never"},
+	{"slow_node_threshold", 50 * time.Millisecond, "the delay below which no node counts as slow"},
+	{"rejoin_delay", 2 * time.Second, "how long a node that was lost twice must be stable before it returns; it doubles with each further loss; 0s: it returns at once"},
 	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
 	{"drain_on_stop", time.Duration(0), "on SIGTERM, drain the node first, and let open transactions take this long; 0s: do not drain"},
 	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
@@ -204,6 +208,10 @@ func readConfig(v *viper.Viper) (Config, error) {
 		},
 		DrainOnStop: v.GetDuration("drain_on_stop"), HealthListen: v.GetString("health_listen"),
 		RetryAuto: v.GetInt("retry_autocommit"), Referee: v.GetString("referee"), Peers: map[mtm.NodeID]string{},
+	}
+	slow, slowErr := readSlowNodes(v)
+	if c.Slow = slow; slowErr != nil {
+		return Config{}, slowErr
 	}
 	if c.Referee == "false" {
 		c.Referee = ""

@@ -10,6 +10,7 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/generations"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/metrics"
@@ -26,6 +27,9 @@ type Config struct {
 	ResolveTimeout time.Duration
 	LogMinCommit   time.Duration
 	OneRoundTrip   bool
+	SlowAfter      time.Duration
+	Slow           generations.SlowPolicy
+	Rejoin         time.Duration
 	Referee        string // host:port; empty: none
 	RefereeConfig  func() (referee.ClientConfig, error)
 	Journal        *journal.Journal
@@ -120,6 +124,14 @@ func (e *Engine) CancelSession(pid int32) error {
 	return errors.New("the node is not ready yet")
 }
 
+// reach is the round trip to the furthest peer; 0 on a local network.
+func (e *Engine) reach() time.Duration {
+	if s := e.Status(); s != nil {
+		return time.Duration(s.Reach) * time.Millisecond
+	}
+	return 0
+}
+
 // departLimit bounds an orderly leave; the brain gives up earlier.
 const departLimit = time.Second
 
@@ -134,7 +146,7 @@ func (e *Engine) Depart() {
 	e.mail.post(coordinator.Leave{})
 	select {
 	case <-l.gone:
-	case <-time.After(departLimit):
+	case <-time.After(departLimit + 3*e.reach()):
 		e.cfg.Log.Warn("the other nodes have not excluded this node yet; stopping anyway")
 	}
 }

@@ -11,11 +11,11 @@ import (
 const waryFor = 16
 
 // number carries out coordinator.AskNumber. Like Permitted, the answer is posted under the lock.
-func (g *gate) number() {
+func (g *gate) number(gen uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var ev coordinator.Numbered
-	if g.open && g.next < g.below {
+	if g.gen == gen && g.next < g.below {
 		ev.GID = mtm.GID{Origin: g.id, Gen: g.gen, Seq: g.next}
 		g.next++
 	}
@@ -36,7 +36,7 @@ func (g *gate) sending(p mtm.Prepare) {
 		if c == nil || c.sentAs == p.GID {
 			continue
 		}
-		if gid != p.GID {
+		if len(gids) > 1 {
 			grouped++
 		}
 		if !c.sentAs.IsZero() {

@@ -125,6 +125,7 @@ func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
 	has := s.features(id).Has
 	s.mail.post(coordinator.PeerUp{
 		Node: id, Incarnation: incarnation, Locks: has(proto.FeatureLocks), Groups: has(proto.FeatureGroups), OneTrip: has(proto.FeatureOneTrip),
+		Carry: has(proto.FeatureCarry),
 	})
 	s.peerUp(id)
 }
@@ -150,6 +151,7 @@ type actor struct {
 	streams   *journal.Streamer
 	referee   *judge
 	renew     *renewer
+	prober    *prober
 	gone      func()
 	outdated  func()
 	warm      func()
@@ -197,7 +199,9 @@ func (a *actor) act(action coordinator.Action) {
 		}
 		a.finishes.finish(parts...)
 	case coordinator.AskNumber:
-		a.gate.number()
+		a.gate.number(x.Gen)
+	case coordinator.Probe:
+		a.prober.ask()
 	case coordinator.Confirm:
 		a.gate.holds.catalog.Load().PinNames(x.GID, true)
 		a.gate.confirm(x.GID)

@@ -159,8 +159,8 @@ func (l *loop) think(ctx context.Context) error {
 			if first || !SameStatus(s, last) {
 				last = s
 				l.status(s)
-			} else if s.InFlight != last.InFlight || s.Undecided != last.Undecided || s.CountsOn != last.CountsOn {
-				last.InFlight, last.Undecided, last.CountsOn = s.InFlight, s.Undecided, s.CountsOn
+			} else if s.InFlight != last.InFlight || s.Undecided != last.Undecided || s.CountsOn != last.CountsOn || !samePace(s, last) {
+				last = s
 				l.counted(last)
 			}
 		}
@@ -249,6 +249,10 @@ func SameStatus(a, b coordinator.Status) bool {
 		a.Donor == b.Donor && a.Behind == b.Behind && a.Dropped == b.Dropped && a.Sealed == b.Sealed && a.Held == b.Held && a.Out == b.Out && a.Rests == b.Rests && a.NoSlot == b.NoSlot && a.Truncated == b.Truncated && slices.Equal(a.InDoubt, b.InDoubt)
 }
 
+func samePace(a, b coordinator.Status) bool {
+	return a.Pace == b.Pace && a.Stall == b.Stall && a.Reach == b.Reach && slices.Equal(a.Slow, b.Slow) && slices.Equal(a.Absent, b.Absent)
+}
+
 // hand starts what may start at once, and queues the rest.
 func (l *loop) hand(ctx context.Context) error {
 	r := l.node.Ready()
@@ -290,14 +294,17 @@ func (l *loop) hand(ctx context.Context) error {
 }
 
 // sendBeats sends the heartbeats and their answers of r, and gives the rest: they do not wait for the disk. What an answer
-// promises is kept by a restart too, without a record. A heartbeat tells the sender's generation, so it waits when that
+// promises is kept by a restart too, without a record; a longer lease is cut short until that is durable. A heartbeat tells the sender's generation, so it waits when that
 // is not durable yet.
 func (l *loop) sendBeats(r coordinator.Ready) []mtm.Message {
 	free := l.unsaid.Load() == 0 && generationsOf(r) == 0
 	rest := r.Send[:0]
 	for _, m := range r.Send {
-		switch m.Body.(type) {
+		switch b := m.Body.(type) {
 		case mtm.HeartbeatAck:
+			if !free {
+				m.Body = mtm.HeartbeatAck{Sent: b.Sent}
+			}
 			l.hands.send(m)
 			continue
 		case mtm.Heartbeat:

@@ -81,10 +81,11 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	m.catchUp, m.finishes = &catchUp{taken: recoverer.Taken}, &finishes{to: m.others, open: e.gate.end}
 	sink.finishes, e.gate.holds.finished = m.finishes, m.finishes.finished
 	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
+	prober := &prober{connect: e.cfg.Connect, post: e.mail.post, log: log, asked: make(chan struct{}, 1)}
 	acts := &actor{
 		others: m.others, recovers: links.Recovers, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
 		journal: e.cfg.Journal, ledger: r.ledger, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
-		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }),
+		gone: sync.OnceFunc(func() { close(m.gone) }), outdated: sync.OnceFunc(func() { close(m.older) }), prober: prober,
 	}
 	send := func(m mtm.Message) {
 		if p, ok := m.Body.(mtm.Prepare); ok {
@@ -108,7 +109,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		links.Status(s)
 	}
 	m.parts = []func(context.Context) error{
-		loop.Run, queue.Run, m.Capture.Run, m.Capture.TendSlot, m.applier.Run, m.Finisher.Run, recoverer.Run, sink.streams.Run,
+		loop.Run, queue.Run, m.Capture.Run, m.Capture.TendSlot, m.applier.Run, m.Finisher.Run, recoverer.Run, sink.streams.Run, prober.run,
 		m.referee.run, fates.run, e.cancelOverdue, renew.run, m.failIfOlder, m.others.captures.Run, m.others.finishers.Run, m.others.placeStrays,
 		func(ctx context.Context) error { return r.ledger.Run(ctx, m.Capture.Decoded) },
 	}

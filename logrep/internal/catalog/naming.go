@@ -15,7 +15,7 @@ import (
 type Naming struct {
 	mu       sync.Mutex
 	inFlight map[mtm.GID]Named
-	pinned map[mtm.GID]bool
+	pinned   map[mtm.GID]bool
 	looks    uint64
 }
 

@@ -84,15 +84,17 @@ func ApplyError(node mtm.NodeID, err error) *mtm.Error {
 	var own *mtm.Error
 	switch {
 	case errors.As(err, &st) && !transient(st.err.Code):
-		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint}
+		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint, NodeFault: nodeFault(st.err.Code)}
 	case errors.As(err, &st):
-		return mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
+		e := mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
+		e.NodeFault = nodeFault(st.err.Code)
+		return e
 	case errors.As(err, &own):
-		return &mtm.Error{Code: own.Code, Msg: own.Msg, Detail: fmt.Sprintf("node %d", node) + joinDetail(own.Detail), Hint: own.Hint, Err: own.Err}
+		return &mtm.Error{Code: own.Code, Msg: own.Msg, Detail: fmt.Sprintf("node %d", node) + joinDetail(own.Detail), Hint: own.Hint, Err: own.Err, NodeFault: own.NodeFault}
 	case errors.Is(err, payload.ErrPayload), errors.Is(err, pgoutput.ErrMalformed):
 		return &mtm.Error{Code: "XX001", Msg: err.Error(), Detail: fmt.Sprintf("node %d", node)}
 	}
-	return mtm.Conflict(fmt.Sprintf("node %d: %v", node, err))
+	return mtm.Interrupted(fmt.Sprintf("node %d: %v", node, err))
 }
 
 func joinDetail(detail string) string {
@@ -124,6 +126,11 @@ func transient(code string) bool {
 		return true
 	}
 	return false
+}
+
+// nodeFault tells failures of the server from those of the transaction: connections, resources, shutdowns, I/O and damaged pages.
+func nodeFault(code string) bool {
+	return code[:2] == "08" || code[:2] == "53" || code[:3] == "57P" || code == "58030" || code == "XX001" || code == "XX002"
 }
 
 // NamedEarly is the refusal of a transaction with DDL whose rows name what does not exist at their place in it; nil for any other failure.

@@ -1,0 +1,295 @@
+package coordinator
+
+import (
+	"cmp"
+	"math/bits"
+	"slices"
+
+	"mtm"
+	"mtm/generations"
+)
+
+// This file measures how slow this node is, and who delays its small commits. generations/slow.go judges by that.
+//
+// Delays are sampled by the clock, not by the commit: a node that stalls completes few commits, but takes most of the time.
+
+// Probe asks for a small durable write in PostgreSQL. It follows a sync of the journal. → Probing at once, and then Probed.
+type Probe struct{}
+
+// Probing says that the driver has a Probe.
+type Probing struct{}
+
+// Probed ends a Probe, whether or not the write succeeded.
+type Probed struct {
+	Loaded  bool // PostgreSQL writes much WAL
+	Blocked bool // another node's transaction waits for a lock
+}
+
+func (Probe) action()  {}
+func (Probing) event() {}
+func (Probed) event()  {}
+
+// Stall is the small commit of this node that has waited longest for its present step.
+type Stall struct {
+	Millis uint64
+	For    mtm.NodeSet // whose answers are missing; this node if it has not left yet
+}
+
+// Times are in milliseconds.
+const (
+	paceSamples = 100
+	usualShare  = 40 // of the samples; see mtm.Pace
+	peakShare   = 15
+	recentShare = 25 // a delay that is in none of the last so many samples is over
+
+	paceWindow     = 10_000 // at least
+	windowSilences = 4      // … and so many times Config.Silence: one pause that the operator allows convicts nobody
+
+	probeEvery  = 250
+	probeIdle   = 5000     // while nothing commits, and nothing is slow
+	refusalsGap = 2000     // refusals with less between them are one stretch
+	firstWindow = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
+)
+
+// delay is one sample.
+type delay struct {
+	millis  uint64
+	symptom mtm.Symptom
+}
+
+func (d *delay) atLeast(millis uint64, s mtm.Symptom) {
+	if millis > d.millis {
+		*d = delay{millis, s}
+	}
+}
+
+// delays are the last samples, the newest first.
+type delays struct {
+	all   [paceSamples]delay
+	count int
+}
+
+func (d *delays) add(sample delay) {
+	copy(d.all[1:], d.all[:])
+	d.all[0], d.count = sample, min(d.count+1, paceSamples)
+}
+
+// known reports whether there are enough samples to compare others with.
+func (d *delays) known() bool { return d.count >= usualShare }
+
+// reached is the delay that share of the samples reach.
+func (d *delays) reached(share int) delay {
+	all := d.all
+	some := slices.DeleteFunc(all[:], func(s delay) bool { return s.millis == 0 })
+	if len(some) < share {
+		return delay{}
+	}
+	slices.SortFunc(some, func(a, b delay) int { return cmp.Compare(b.millis, a.millis) })
+	return some[share-1]
+}
+
+func (d *delays) usual(floor uint64) delay {
+	if !slices.ContainsFunc(d.all[:recentShare], func(s delay) bool { return s.millis >= floor }) {
+		return delay{}
+	}
+	return d.reached(usualShare)
+}
+
+// pace is the state of the measurements.
+type pace struct {
+	own      delays
+	peers    map[mtm.NodeID]*delays
+	sampleAt uint64
+	stall    Stall
+	promptAt uint64 // when a group last committed in good time: one slow transaction beside it accuses nobody
+
+	probe      probe
+	loadedEnd  uint64
+	blockedEnd uint64
+	busyEnd    uint64 // until when to probe often
+	electedAt  uint64 // when this node was last online, or no member
+	refusing   uint64 // since when it refuses transactions for faults of its own
+	refusedEnd uint64
+}
+
+type probe struct {
+	running bool
+	step    mtm.Symptom
+	at      uint64 // when that step began, or the last probe ended
+	took    delay  // by the slower step of this probe
+	last    delay  // … and of the last
+}
+
+func (n *Node) paceWindow() uint64 { return max(paceWindow, windowSilences*n.m.Silence()) }
+
+// tickPace is called with the time since the previous tick.
+func (n *Node) tickPace(gap uint64) {
+	p, period := &n.pace, n.paceWindow()/paceSamples
+	if n.cfg.SlowAfter == 0 {
+		return
+	}
+	if len(n.txns) > 0 || len(n.outcomes) > 0 || p.own.all[0].millis >= n.cfg.SlowAfter {
+		p.busyEnd = n.now + n.paceWindow()
+	}
+	if idle := n.now - p.probe.at; !p.probe.running && !n.m.Detached() && !n.leaving && (idle >= probeIdle || idle >= p.probe.pause() && n.now < p.busyEnd) {
+		p.probe = probe{running: true, step: mtm.SlowJournal, at: n.now, last: p.probe.last}
+		n.persist(mtm.RecReserve{Upto: n.reserved}) // nothing new, but synced like any vote
+		n.do(Probe{})
+	}
+	if n.now < p.sampleAt {
+		return
+	}
+	own, late := n.sample()
+	if gap >= n.cfg.SlowAfter { // what has come meanwhile is not read yet
+		own, late = delay{gap, mtm.SlowProcess}, nil
+	}
+	due := 1 + (n.now-p.sampleAt)/period
+	p.sampleAt += due * period
+	for range min(due, 1+n.m.Silence()/period) {
+		p.own.add(own)
+	}
+	for _, id := range n.gen.Members.Without(n.cfg.ID).IDs() {
+		if p.peers[id] == nil {
+			p.peers[id] = &delays{}
+		}
+		p.peers[id].add(delay{millis: late[id]})
+	}
+	n.m.SetPace(n.summary())
+}
+
+// sample is this node's own delay now, and for how long its small commits have waited for each peer.
+func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
+	p := &n.pace
+	own, late, p.stall = p.probe.last, map[mtm.NodeID]uint64{}, Stall{}
+	if p.probe.running {
+		own.atLeast(max(n.now-p.probe.at, p.probe.took.millis), p.probe.step)
+	}
+	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
+		p.electedAt = n.now
+	}
+	own.atLeast(n.now-p.electedAt, mtm.SlowElected)
+	if n.now < p.refusedEnd {
+		own.atLeast(n.now-p.refusing, mtm.SlowRefusing)
+	}
+	for _, t := range n.txns {
+		if t.isLarge() && t.local != localMissed {
+			p.loadedEnd = n.now + n.paceWindow()
+			continue
+		}
+		waited := n.now - t.stepAt
+		if t.local == localFinishing && !t.open {
+			own.atLeast(waited, mtm.SlowCommit)
+		}
+		awaited := n.awaitedBy(t)
+		for _, id := range awaited.Intersect(n.up()).IDs() {
+			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
+			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
+		}
+		if awaited != 0 && waited > p.stall.Millis {
+			p.stall = Stall{Millis: waited, For: awaited}
+		}
+	}
+	return own, late
+}
+
+// awaitedBy is whose answers an own transaction lacks for its present step.
+func (n *Node) awaitedBy(t *txn) mtm.NodeSet {
+	switch c := t.coord; {
+	case c == nil || !c.permitted || !c.prepared:
+		return 0
+	case t.outcome != undecided:
+		return n.holdersOf(t).Minus(c.done)
+	case !t.journaled:
+		return cmp.Or(n.gen.Members.Minus(n.up()), mtm.Nodes(n.cfg.ID))
+	case c.withdrawn || !t.accepted.IsZero():
+		return cmp.Or(n.gen.Members.Minus(c.accepts).Without(n.cfg.ID), mtm.Nodes(n.cfg.ID))
+	default:
+		return cmp.Or(c.members.Minus(c.votes).Without(n.cfg.ID), mtm.Nodes(n.cfg.ID))
+	}
+}
+
+func (n *Node) summary() mtm.Pace {
+	p, floor := &n.pace, n.cfg.SlowAfter
+	usual := p.own.usual(floor)
+	s := mtm.Pace{
+		Measured: p.own.known(), Usual: usual.millis, Symptom: usual.symptom, Peak: p.own.reached(peakShare).millis,
+		Loaded: n.now < p.loadedEnd, Blocked: n.now < p.blockedEnd,
+	}
+	peers := n.gen.Members.Without(n.cfg.ID)
+	for _, id := range peers.IDs() {
+		by := p.peers[id].usual(floor).millis
+		if by < floor || by <= s.LateBy {
+			continue
+		}
+		var peaks []uint64
+		for _, other := range peers.Without(id).IDs() {
+			if d := p.peers[other]; d.known() {
+				peaks = append(peaks, d.reached(peakShare).millis)
+			}
+		}
+		if others, late := generations.Outlier(by, peaks, n.gen.Configured.Len()/2); late {
+			s.Late, s.LateBy, s.InTime = id, by, others
+		}
+	}
+	return s
+}
+
+// pause varies, so that the probes do not fall in step with a stall that repeats.
+func (p *probe) pause() uint64 { return probeEvery/2 + (p.at*0x9e3779b97f4a7c15>>32)%probeEvery }
+
+// next ends a step of the probe.
+func (p *probe) next(now uint64) {
+	p.took.atLeast(now-p.at, p.step)
+	p.step, p.at = mtm.SlowPostgres, now
+}
+
+func (n *Node) probed(ev Probed) {
+	p := &n.pace
+	p.probe.next(n.now)
+	p.probe.running, p.probe.last = false, p.probe.took
+	if ev.Loaded {
+		p.loadedEnd = n.now + n.paceWindow()
+	}
+	if ev.Blocked {
+		p.blockedEnd = n.now + n.paceWindow()
+	}
+}
+
+// refused notes that this node could not apply a transaction, for a fault of its own.
+func (p *pace) refused(now uint64) {
+	if now >= p.refusedEnd {
+		p.refusing = now
+	}
+	p.refusedEnd = now + refusalsGap
+}
+
+// enterPace is called before a switch to g. A node that returns is judged anew.
+func (n *Node) enterPace(g mtm.Generation) {
+	for _, id := range g.Members.Minus(n.gen.Members).IDs() {
+		if delete(n.pace.peers, id); id == n.cfg.ID {
+			n.pace.own = delays{}
+			clear(n.pace.peers)
+		}
+	}
+}
+
+// reach is what deadlines must allow for each round trip.
+func (n *Node) reach() uint64 {
+	if n.m == nil {
+		return 0
+	}
+	return n.m.Reach()
+}
+
+// resolveAfter is the time that a resolver needs.
+func (n *Node) resolveAfter() uint64 { return n.cfg.ResolveAfter + 2*n.reach() }
+
+// keptOut are the nodes that need not hear of t: they take no part in it, and may be too slow to keep up. Recovery brings it.
+func (n *Node) keptOut(t *txn) (nodes mtm.NodeSet) {
+	if n.m != nil && t.gid.Gen == n.gen.Num && n.gen.Members != n.gen.Configured {
+		for _, a := range n.m.Absent() {
+			nodes = nodes.With(a.Node)
+		}
+	}
+	return nodes
+}

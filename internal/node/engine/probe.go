@@ -1,0 +1,90 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/coordinator"
+	"mtm/internal/node/localpg"
+	"mtm/internal/node/logkey"
+	"mtm/internal/pgpool"
+)
+
+const (
+	// probeLimit ends a probe and its session. It is too short to convict a node of which only that one process is frozen.
+	probeLimit = 2500 * time.Millisecond
+	heavyWAL   = 4 << 20 // bytes a second
+)
+
+// probeSQL commits one record of WAL. It reads no table, so it waits for no lock.
+const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_message(true, 'mtm.flush', ''), '0/0')::pg_catalog.float8,
+	EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(NULL)
+		WHERE application_name OPERATOR(pg_catalog.=) 'mtm_apply' AND wait_event_type OPERATOR(pg_catalog.=) 'Lock')`
+
+// prober carries out coordinator.Probe.
+type prober struct {
+	connect localpg.ConnectFunc
+	post    func(coordinator.Event)
+	log     *slog.Logger
+	asked   chan struct{} // has room for the one that is under way
+
+	conn   *pgx.Conn
+	wal    float64 // position at the last probe
+	probed time.Time
+}
+
+func (p *prober) ask() {
+	p.post(coordinator.Probing{})
+	p.asked <- struct{}{}
+}
+
+func (p *prober) run(ctx context.Context) error {
+	defer p.disconnect()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-p.asked:
+		}
+		found, err := p.probe(ctx)
+		if err != nil { // the monitor of PostgreSQL reports an outage
+			p.log.Debug("could not probe PostgreSQL", logkey.Error, err)
+			p.disconnect()
+		}
+		p.post(found)
+	}
+}
+
+func (p *prober) probe(ctx context.Context) (found coordinator.Probed, err error) {
+	if p.conn == nil {
+		if p.conn, err = p.connect(ctx, pgpool.Probe); err != nil {
+			return found, err
+		}
+		if _, err := p.conn.Exec(ctx, fmt.Sprintf("SET synchronous_commit = local; SET statement_timeout = %d", probeLimit.Milliseconds())); err != nil {
+			return found, err
+		}
+	}
+	before, since := p.wal, p.probed
+	if time.Since(since) < 3*probeLimit { // else a new session has not helped, and each would stay behind in a server that hangs
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, probeLimit)
+		defer cancel()
+	}
+	if err := p.conn.QueryRow(ctx, probeSQL).Scan(&p.wal, &found.Blocked); err != nil {
+		return found, err
+	}
+	p.probed = time.Now()
+	found.Loaded = p.wal-before > heavyWAL*p.probed.Sub(since).Seconds()
+	return found, nil
+}
+
+func (p *prober) disconnect() {
+	if p.conn != nil {
+		localpg.CloseNow(p.conn)
+		p.conn = nil
+	}
+}
