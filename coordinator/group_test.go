@@ -24,6 +24,7 @@ func (joinAll) Join(parts []mtm.Payload) (p mtm.Payload) {
 
 func withShortcuts(cfg Config, d *datadriven.TestData) Config {
 	cfg.OneTrip, cfg.Wary = d.HasArg("onetrip"), argInt(d, "wary", 0)
+	cfg.CarryFor = uint64(argInt(d, "carry", 0))
 	if d.HasArg("groups") {
 		cfg.Joiner = joinAll{}
 	}

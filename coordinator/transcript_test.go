@@ -39,7 +39,7 @@ import (
 //	referee node= kind=grant gen= [ok] [holder= holdergen=]    the referee's answer (cluster nodes=2 elections referee)
 //	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
-//	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=]; up [old])
+//	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=] [carry=]; up [old])
 //	plan keep= | seal keep= | force keep=    the steps of mtmctl force-quorum
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -113,7 +113,7 @@ func (s *stage) startWith(id mtm.NodeID, prepared, committed []mtm.GID) {
 
 func (s *stage) linkUp(id mtm.NodeID) {
 	for _, peer := range s.all.Without(id).IDs() {
-		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true})
+		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true, Carry: true})
 	}
 }
 

@@ -18,6 +18,10 @@ func TestOnlyNewRecordsHaveTheNewVersion(t *testing.T) {
 			mtm.RecVote{GID: gid}, mtm.RecDecide{GID: gid, Parts: parts}, mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts}},
 			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Parts: parts}}, mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Flags: mtm.PayloadOneTrip}},
 		},
+		CarryRecordVersion: {
+			mtm.RecDecide{GID: gid, Parts: mtm.Parts{First: 3, Mask: 1}}, mtm.RecGeneration{LongestLease: 800},
+			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Parts: mtm.Parts{First: 3, Mask: 0b11, Gen: 1}, Database: 1}},
+		},
 		DatabaseRecordVersion: {
 			mtm.RecPrepare{GID: gid, Payload: mtm.Payload{Database: 1 << 62}}, mtm.RecRecover{GID: gid, Payload: mtm.Payload{Parts: parts, Database: 1}},
 		},
@@ -30,6 +34,17 @@ func TestOnlyNewRecordsHaveTheNewVersion(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, r, back)
 		}
+	}
+}
+
+func TestPaceLeasesAndFaultsCrossTheWire(t *testing.T) {
+	pace := mtm.Pace{Measured: true, Usual: 1, Peak: 2, Symptom: mtm.SlowCommit, Loaded: true, Blocked: true, Late: 3, LateBy: 4, InTime: 5, Suspects: mtm.Nodes(3)}
+	for _, body := range []mtm.Body{
+		mtm.Heartbeat{Pace: pace, Echo: 6, Lease: 7, StayOut: 8}, mtm.HeartbeatAck{Lease: 9}, mtm.Vote{GID: gid, Err: mtm.Interrupted("why")},
+	} {
+		back, err := DecodeMessage(EncodeMessage(mtm.Message{From: 1, To: 2, Body: body}))
+		require.NoError(t, err)
+		require.Equal(t, body, back.Body)
 	}
 }
 
