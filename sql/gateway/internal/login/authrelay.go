@@ -90,6 +90,9 @@ func (r *authRelay) admit(ctx context.Context, msg []byte) error {
 		return e
 	}
 	r.ticket.settle()
+	if e := r.gate.checkRoom(r.Login); e != nil {
+		return e
+	}
 	r.out = append(r.out, msg...)
 	return nil
 }
