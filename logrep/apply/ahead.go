@@ -90,7 +90,7 @@ type earlyStart struct {
 func (a *Applier) Ahead(g Growing) mtm.Follower {
 	e := &earlyStart{Growing: g, applier: a, tables: a.cfg.Catalog.Current(), wake: make(chan struct{}, 1), released: make(chan struct{})}
 	a.mu.Lock()
-	room := len(a.ahead.open) < min(maxAhead, a.cfg.MaxWorkers/4)
+	room := len(a.ahead.open) < min(maxAhead, a.maxWorkers()/4)
 	if room {
 		a.ahead.begun++
 		e.early.GID = mtm.GID{Origin: g.Origin, Seq: a.ahead.begun} // of no generation, so no transaction has it
@@ -190,7 +190,7 @@ func (e *earlyStart) obstacle(job *applyJob) AheadOutcome {
 	switch {
 	case job.GID.Origin != e.Origin || job.GID.Gen != e.Gen || job.insists || a.before[job.GID] || a.abandoned[job.GID] != nil:
 		return AheadGeneration
-	case job.Payload.Has(mtm.PayloadDDL) || slices.ContainsFunc(a.reserved, func(r *Reservation) bool { return r.gid == job.GID }):
+	case job.Payload.Has(mtm.PayloadDDL) || slices.ContainsFunc(a.reserved, func(r *Reservation) bool { return job.carries(r.gid) }):
 		return AheadDDL
 	case e.worker == nil:
 		return AheadCrowded

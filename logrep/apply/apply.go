@@ -39,6 +39,7 @@ type Applier struct {
 	in      map[mtm.DatabaseID]int     // of those, by database
 	blocked int                        // of those, waiting for locks
 	spare   int                        // workers that Warm still wants
+	ceiling int                        // of workers, while PostgreSQL has no more connections; else 0
 	warming bool
 	hired   time.Time // when the last was
 	watch   watchState
@@ -336,6 +337,11 @@ func (a *Applier) oldest() int {
 	return first
 }
 
+// carries reports whether the job has the changes of the transaction that its origin has prepared as gid.
+func (j *applyJob) carries(gid mtm.GID) bool {
+	return j.GID == gid || j.Payload.Parts.Names(j.GID, gid)
+}
+
 // older is the total order of coordinator, by which conflicts are settled.
 func (j *applyJob) older(k *applyJob) bool {
 	switch {
@@ -350,7 +356,7 @@ func (j *applyJob) older(k *applyJob) bool {
 // makeRoom refuses the youngest job if every worker there may be waits for a lock, while an older one is queued: others may
 // wait for that one, and nobody could tell. So the oldest of all always gets on. Caller holds mu.
 func (a *Applier) makeRoom() {
-	if len(a.queue) == 0 || a.blocked < a.cfg.MaxWorkers {
+	if len(a.queue) == 0 || a.blocked < a.maxWorkers() {
 		return
 	}
 	youngest := a.queue[a.oldest()]
@@ -380,6 +386,12 @@ func (a *Applier) waits(w *applyWorker) {
 // next ends w's job, if any, and is its next one; nil means that w should end.
 func (a *Applier) next(ctx context.Context, w *applyWorker) *applyJob {
 	a.mu.Lock()
+	if a.workers > a.maxWorkers() && a.connected() > 0 {
+		a.remove(w)
+		a.dispatch()
+		a.mu.Unlock()
+		return nil
+	}
 	if next := a.nextFor(w.database); next >= 0 {
 		job := a.pop(w, next)
 		a.mu.Unlock()
@@ -437,5 +449,6 @@ func (a *Applier) unblock(job *applyJob) {
 
 // retire lets workers beyond the hot set go that have nothing to do, the longest idle first. Caller holds mu.
 func (a *Applier) retire() {
+	a.ceiling = 0 // PostgreSQL may have room again
 	a.dismiss(func(w *applyWorker) bool { return a.in[w.database] > a.cfg.HotWorkers })
 }

@@ -28,7 +28,10 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 		a.mu.Unlock()
 	}()
 	in := w.database
-	s, _ = a.connect(ctx, w, 0) // if it fails, who needs it tries again
+	s, err := a.connect(ctx, w, 0) // if it fails, who needs it tries again
+	if postgres.SQLState(err) == codeTooManyConnections && a.doWithout(w) {
+		return nil
+	}
 	if a.warmed() {
 		s.Touch(ctx)
 	}
@@ -57,7 +60,6 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 				continue
 			}
 		}
-		var err error
 		s, err = attempt(ctx, w, s, job)
 		if ctx.Err() != nil {
 			return ctx.Err()

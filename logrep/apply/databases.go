@@ -22,7 +22,7 @@ const (
 
 // hasRoom reports whether a database may have another worker. Caller holds mu.
 func (a *Applier) hasRoom(database mtm.DatabaseID) bool {
-	return a.workers < a.cfg.MaxWorkers && a.in[database] < a.wanted()
+	return a.workers < a.maxWorkers() && a.in[database] < a.wanted()
 }
 
 // understaffed is the place of a job for which a worker is to be hired, or -1. Caller holds mu.
@@ -54,6 +54,11 @@ func (a *Applier) leave(w *applyWorker) {
 	}
 }
 
+func (a *Applier) remove(w *applyWorker) {
+	a.leave(w)
+	a.workers--
+}
+
 // dismiss ends the idle workers that goes selects, the longest idle first. Caller holds mu.
 func (a *Applier) dismiss(goes func(*applyWorker) bool) {
 	a.idle = slices.DeleteFunc(a.idle, func(w *applyWorker) bool {
@@ -61,8 +66,7 @@ func (a *Applier) dismiss(goes func(*applyWorker) bool) {
 			return false
 		}
 		close(w.jobs)
-		a.leave(w)
-		a.workers--
+		a.remove(w)
 		return true
 	})
 	a.dispatch()

@@ -31,7 +31,7 @@ func (a *Applier) wanted() int {
 			slow++
 		}
 	}
-	return min(a.cfg.MaxWorkers, a.cfg.HotWorkers+a.blocked+slow)
+	return min(a.maxWorkers(), a.cfg.HotWorkers+a.blocked+slow)
 }
 
 // admitsBulky reports whether a bulky job may start. It is kept waiting only for jobs that are at work, and so end without it. Caller
@@ -43,13 +43,13 @@ func (a *Applier) admitsBulky() bool {
 			working++
 		}
 	}
-	return working == 0 || working+a.blocked < a.cfg.MaxWorkers-max(1, a.cfg.MaxWorkers/10)
+	return working == 0 || working+a.blocked < a.maxWorkers()-max(1, a.maxWorkers()/10)
 }
 
 // nextFor is the place of the job that the next worker in a database takes, or -1: the first of that database that may start. If there
 // cannot be more workers, it is the oldest of any database. Caller holds mu.
 func (a *Applier) nextFor(database mtm.DatabaseID) int {
-	full := a.workers >= a.cfg.MaxWorkers
+	full := a.workers >= a.maxWorkers()
 	if len(a.queue) > 0 && !full && !a.queue[0].bulky() && a.queue[0].Payload.Database == database {
 		return 0
 	}
@@ -65,7 +65,7 @@ func (a *Applier) nextFor(database mtm.DatabaseID) int {
 // relieve refuses one job if a small one has starved because every worker is taken for long: the youngest, and a small one rather than
 // a bulky one, whose work is worth more. Caller holds mu.
 func (a *Applier) relieve() {
-	if a.workers < a.cfg.MaxWorkers || len(a.idle) > 0 || !a.starves() {
+	if a.workers < a.maxWorkers() || len(a.idle) > 0 || !a.starves() {
 		return
 	}
 	var victim *applyJob

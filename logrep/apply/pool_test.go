@@ -71,3 +71,12 @@ func TestOnlyAJobAfterALullWakesTheLockMonitor(t *testing.T) {
 	require.Equal(t, retireEvery, m.pause(), "no job came")
 	require.True(t, runJob())
 }
+
+func TestAGroupTakesTheReservationOfItsPartAndNoEarlyStart(t *testing.T) {
+	a := NewApplier(postgres.Config{}, nil)
+	a.reserved = []*Reservation{{gid: mtm.GID{Origin: 2, Gen: 1, Seq: 5}, worker: &applyWorker{}}}
+	job := &applyJob{Job: executor.Job{GID: mtm.GID{Origin: 2, Gen: 1, Seq: 6}, Payload: mtm.Payload{Parts: mtm.Parts{First: 5, Mask: 1}}}}
+	early := &earlyStart{Growing: Growing{Origin: 2, Gen: 1}, applier: a}
+	require.Equal(t, AheadDDL, early.obstacle(job))
+	require.True(t, a.handOver(job))
+}

@@ -65,7 +65,7 @@ func (a *Applier) ReserveIn(database mtm.DatabaseID, owner mtm.LockOwner, ageOf 
 	r.close = sync.OnceFunc(func() { close(r.closed) })
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.reserved) >= a.cfg.MaxWorkers/2 {
+	if len(a.reserved) >= a.maxWorkers()/2 {
 		return nil, fmt.Errorf("node %d holds table locks for %d transactions already: raise max_workers", a.cfg.Node, len(a.reserved))
 	}
 	a.reserved = append(a.reserved, r)
@@ -116,7 +116,7 @@ func (r *Reservation) Close() { r.close() }
 // handOver gives job to the worker of its reservation, and reports whether there is one. Caller holds mu.
 func (a *Applier) handOver(job *applyJob) bool {
 	for _, r := range a.reserved {
-		if (r.gid == job.GID || job.Payload.Parts.Names(job.GID, r.gid)) && r.worker != nil && r.job == nil {
+		if job.carries(r.gid) && r.worker != nil && r.job == nil {
 			r.job = job
 			a.blocked--
 			job.started = time.Now()
