@@ -161,3 +161,12 @@ func TestAnOldPeerIsSentNothingAhead(t *testing.T) {
 	l.mu.Unlock()
 	require.Nil(t, p.a.SendAhead(mtm.Nodes(2), "large2"))
 }
+
+func TestAPayloadThatIsProposedAgainGetsAFileOfItsOwn(t *testing.T) {
+	p := startAhead(t, patience)
+	first := p.finish(t)
+	p.a.Send(p.message)
+	second := waitPrepares(t, p.b, 2)[1]
+	require.NotEqual(t, first.Payload.Spill, second.Payload.Spill)
+	require.Equal(t, p.data, spilled(t, p.b, second))
+}

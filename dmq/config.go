@@ -71,7 +71,7 @@ type Config struct {
 
 	HeartbeatInterval time.Duration // default 50 ms
 	RecvTimeout       time.Duration // heartbeat_recv_timeout: silence that means PeerDown; default 700 ms
-	DownGrace         time.Duration // how long a broken connection may take to come back unreported; default 300 ms
+	DownGrace         time.Duration // how long a broken connection may take to come back unreported, beside its round trips; default 3/7 of RecvTimeout, at least 300 ms
 	MaxQueueBytes     int           // unacknowledged, or undelivered, per peer; default 64 MiB
 	MaxQueue          int           // messages, likewise; default 1<<18
 
@@ -148,7 +148,7 @@ func (c *Config) fill() {
 	}
 	setDefault(&c.HeartbeatInterval, 50*time.Millisecond)
 	setDefault(&c.RecvTimeout, 700*time.Millisecond)
-	setDefault(&c.DownGrace, 300*time.Millisecond)
+	setDefault(&c.DownGrace, max(300*time.Millisecond, c.RecvTimeout/7*3))
 	setDefault(&c.MaxQueueBytes, 64<<20)
 	setDefault(&c.MaxQueue, 1<<18)
 }

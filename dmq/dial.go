@@ -98,11 +98,11 @@ func lost(err error, n int) bool {
 // dial connects to the peer: TCP, then TLS, then nothing is said yet. The connection is made here and not by gRPC, so
 // that errors are what the system said, and reconnecting is ours to time.
 func (l *link) dial(ctx context.Context) (cc *grpc.ClientConn, closeConn func(), err error) {
-	return l.dialBy(ctx, l.reach)
+	return l.dialBy(ctx, max(connectTimeout, l.cfg.RecvTimeout), l.reach)
 }
 
-func (l *link) dialBy(ctx context.Context, reach func(context.Context) (net.Conn, error)) (cc *grpc.ClientConn, closeConn func(), err error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+func (l *link) dialBy(ctx context.Context, limit time.Duration, reach func(context.Context) (net.Conn, error)) (cc *grpc.ClientConn, closeConn func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	raw, err := reach(ctx)
 	if err != nil {

@@ -336,3 +336,11 @@ func TestThreeNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestABrokenConnectionHasAShareOfRecvTimeoutToComeBack(t *testing.T) {
+	for timeout, grace := range map[time.Duration]time.Duration{0: 300 * time.Millisecond, 7 * time.Second: 3 * time.Second} {
+		c := Config{RecvTimeout: timeout}
+		c.fill()
+		require.Equal(t, grace, c.DownGrace)
+	}
+}

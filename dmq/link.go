@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )
@@ -331,7 +332,7 @@ func (l *link) ended(s *stream) {
 		return
 	}
 	session := l.mine
-	l.grace = time.AfterFunc(l.cfg.DownGrace, func() {
+	l.grace = time.AfterFunc(l.cfg.DownGrace+min(remote.FirstCall(l.rtt), connectTimeout), func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.mine == session && l.grace != nil && (l.out == nil || l.in == nil) {

@@ -139,7 +139,7 @@ func (q *Queue) start(ctx context.Context, g *errgroup.Group, l *link) {
 }
 
 func (q *Queue) newServer() *grpc.Server {
-	s := remote.NewServer(10*time.Second,
+	s := remote.NewPatientServer(10*time.Second, q.cfg.RecvTimeout,
 		grpc.Creds(loggedTLS{credentials.NewTLS(q.cfg.ServerTLS), q.cfg.Logger}),
 		grpc.StreamInterceptor(q.cfg.admitStream), grpc.UnaryInterceptor(q.cfg.admitUnary),
 		grpc.MaxRecvMsgSize(maxGRPC), grpc.MaxSendMsgSize(maxGRPC),

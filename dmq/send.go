@@ -41,7 +41,7 @@ type beat struct {
 
 // connect dials the peer and serves the stream until it ends. established: both sides had agreed on it.
 func (l *link) connect(ctx context.Context) (established bool, err error) {
-	cc, closeConn, err := l.dialBy(ctx, l.reachAnew)
+	cc, closeConn, err := l.dialBy(ctx, connectTimeout, l.reachAnew)
 	if err != nil {
 		return false, err
 	}
@@ -59,6 +59,7 @@ func (l *link) connect(ctx context.Context) (established bool, err error) {
 	if o.rpc, err = mtmpb.NewPeerClient(cc).Link(ctx); err != nil {
 		return false, cause(ctx, err)
 	}
+	o.silence.heard() // the call has waited a round trip for the peer's HTTP/2 settings, and the greeting takes another
 	if err := o.greet(); err != nil {
 		return false, cause(ctx, err)
 	}

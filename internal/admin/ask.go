@@ -9,6 +9,7 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/members/membership"
+	"mtm/internal/node/engine"
 	"mtm/internal/node/logkey"
 	"mtm/sql/schema"
 )
@@ -37,14 +38,14 @@ func (svc *Service) OutcomeElsewhere(ctx context.Context, gid mtm.GID) (known st
 	if err != nil {
 		return ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, peerWait)
+	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(svc.cfg.Core.Status(), peerWait))
 	defer cancel()
 	others := r.Others().IDs()
 	said := make(chan string, len(others))
 	for _, id := range others {
 		go func() { said <- svc.outcomeOf(ctx, r, id, gid) }()
 	}
-	for range others { // each ends within peerWait
+	for range others { // each ends with ctx
 		switch a := <-said; a {
 		case coordinator.OutcomeCommitted, coordinator.OutcomeAborted:
 			cancel()

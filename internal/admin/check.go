@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	ctl "mtm/internal/operator/admin"
 	"mtm/internal/pgpool"
@@ -198,7 +199,7 @@ func (c *check) read(ctx context.Context, sql string, row func([]byte) error) er
 func (c *check) step(ctx context.Context, svc *Service, method string, req checkRequest) (a checkAnswer, err error) {
 	switch method {
 	case "check_hold":
-		c.release, err = svc.cfg.Core.Quiesce(ctx, checkHold)
+		c.release, err = svc.cfg.Core.Quiesce(ctx, engine.CallLimit(svc.cfg.Core.Status(), checkHold))
 	case "check_snapshot":
 		_, err = c.conn.PgConn().Exec(ctx, "ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM pg_class LIMIT 1").ReadAll()
 		if s := svc.cfg.Core.Status(); s != nil {

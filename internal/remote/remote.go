@@ -27,6 +27,9 @@ const (
 	clientQuiet, clientWait = 12 * time.Second, 8 * time.Second
 )
 
+// FirstCall is what the distance adds to a call that has to connect: a round trip each for TCP, TLS, HTTP/2 and the call, and one to spare.
+func FirstCall(roundTrip time.Duration) time.Duration { return 5 * roundTrip }
+
 // Dial prepares to call target, which is not resolved further. Later options override the defaults.
 func Dial(target string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+target, append([]grpc.DialOption{
@@ -42,8 +45,13 @@ func WithOwnHeartbeats() grpc.DialOption {
 
 // NewServer makes a server that ends the calls of a silent client. It closes a connection without calls after idle; 0: never.
 func NewServer(idle time.Duration, opts ...grpc.ServerOption) *grpc.Server {
+	return NewPatientServer(idle, ServerWait, opts...)
+}
+
+// NewPatientServer is NewServer with wait instead of ServerWait, if that is longer.
+func NewPatientServer(idle, wait time.Duration, opts ...grpc.ServerOption) *grpc.Server {
 	return grpc.NewServer(append([]grpc.ServerOption{
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: idle, Time: serverQuiet, Timeout: ServerWait}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: idle, Time: serverQuiet, Timeout: max(wait, ServerWait)}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: serverQuiet / 2, PermitWithoutStream: true}),
 		grpc.ConnectionTimeout(ConnectWait),
 	}, opts...)...)

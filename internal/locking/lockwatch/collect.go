@@ -11,13 +11,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/node/engine"
 	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
 
 // collect reads the locks of this node and of the other members, all at once. The error names the nodes that are missing from them.
 func (w *Watcher) collect(ctx context.Context, database mtm.DatabaseID, waitsOnly bool) ([]*mtmpb.NodeLocks, error) {
-	ctx, cancel := context.WithTimeout(ctx, readLimit)
+	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(w.cfg.Core.Status(), readLimit))
 	defer cancel()
 	ids := []mtm.NodeID{w.cfg.NodeID}
 	if s := w.cfg.Core.Status(); s != nil {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/node/engine"
 	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
@@ -36,7 +37,7 @@ func (l *Lease) HeldRows(ctx context.Context, r *mtmpb.HeldRowsRequest) (*mtmpb.
 
 // HeldElsewhere implements gateway.SoleLocker.
 func (l *Lease) HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.RowID {
-	ctx, cancel := context.WithTimeout(ctx, heldLimit)
+	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(l.cfg.Core.Status(), heldLimit))
 	defer cancel()
 	var mu sync.Mutex
 	var all []mtm.RowID

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/node/engine"
 	"mtm/internal/node/settings"
 	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
@@ -181,7 +182,7 @@ func (r *Router) ask(ctx context.Context, node mtm.NodeID, req *mtmpb.Switchover
 func (r *Router) drain(ctx context.Context) (resume func()) {
 	r.setDraining(true)
 	if open := r.openTerms(); len(open) > 0 {
-		if release, err := r.cfg.Core.Quiesce(ctx, drainLimit); err == nil {
+		if release, err := r.cfg.Core.Quiesce(ctx, engine.CallLimit(r.cfg.Core.Status(), drainLimit)); err == nil {
 			defer release()
 		}
 		for _, t := range open {

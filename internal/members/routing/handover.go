@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/node/engine"
 )
 
 // handOverWait is how long new routed sessions wait for those of a leader that is drained. Transactions of two leaders could conflict.
@@ -43,7 +44,7 @@ func (r *Router) HandOver(ctx context.Context, to mtm.NodeID) error {
 // followed their sequences before it draws. A cluster whose route has never been leader has no dense ones, and need not wait to the end.
 func (r *Router) resign(ctx context.Context) error {
 	r.resigning.Store(true)
-	release, err := r.cfg.Core.Quiesce(ctx, drainLimit)
+	release, err := r.cfg.Core.Quiesce(ctx, engine.CallLimit(r.cfg.Core.Status(), drainLimit))
 	if err == nil {
 		release()
 	} else if r.cfg.Settings.Current().Settings.XIDRange().Leader != 0 {
