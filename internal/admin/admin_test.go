@@ -1,17 +1,22 @@
 package admin
 
 import (
+	"context"
+	"log/slog"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mtm"
 	"mtm/coordinator/journal"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
 	"mtm/proto/mtmpb"
+	"mtm/sql/gateway"
 )
 
 // TestInitThatWasCutOffIsCompleted by another one of the same nodes. Until then the node says what to do; afterwards it cannot be undone.
@@ -42,4 +47,22 @@ func TestInitThatWasCutOffIsCompleted(t *testing.T) {
 	require.Len(t, joined, 1)
 	_, err = call("rollback_init", same)
 	require.Equal(t, codes.AlreadyExists, status.Code(err), err)
+}
+
+type excludingCore struct {
+	Core
+	excluded atomic.Bool
+}
+
+func (c *excludingCore) CommitsWith(mtm.NodeID) bool { return !c.excluded.Load() }
+
+func TestNobodyWaitsForAnExcludedNode(t *testing.T) {
+	core := &excludingCore{}
+	svc := New(Config{NodeID: 1, Core: core, Log: slog.New(slog.DiscardHandler)})
+	require.ErrorIs(t, svc.whileMember(t.Context(), 2, func(ctx context.Context) error {
+		core.excluded.Store(true)
+		<-ctx.Done()
+		return ctx.Err()
+	}), errExcluded)
+	require.Equal(t, errExcluded.Error(), svc.reindexOn(t.Context(), nil, 2, gateway.Reindex{}).Detail)
 }

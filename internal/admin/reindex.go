@@ -51,11 +51,14 @@ func (svc *Service) ReindexOthers(ctx context.Context, o gateway.Reindex) (faile
 
 func (svc *Service) reindexOn(ctx context.Context, r *membership.Roster, id mtm.NodeID, o gateway.Reindex) *mtm.Error {
 	var a reindexed
-	conn, err := svc.cfg.Members.DialNode(r.Cluster(), id)
-	if err == nil {
+	err := svc.whileMember(ctx, id, func(ctx context.Context) error {
+		conn, err := svc.cfg.Members.DialNode(r.Cluster(), id)
+		if err != nil {
+			return err
+		}
 		defer conn.Close() //nolint:errcheck // nothing is lost
-		err = ctl.In(conn, svc.cfg.Database).Call(ctx, "reindex", o, &a)
-	}
+		return ctl.In(conn, svc.cfg.Database).Call(ctx, "reindex", o, &a)
+	})
 	if err == nil && a.Error != "" {
 		err = errors.New(a.Error)
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -13,8 +14,10 @@ import (
 	"mtm/proto/mtmpb"
 )
 
-// memberCheck is how often a wait for another node's winner checks that the node is still a member. A node that is cut off answers nothing.
+// memberCheck is how often a wait for another node checks that the node is still a member. A node that is cut off answers nothing.
 const memberCheck = 200 * time.Millisecond
+
+var errExcluded = errors.New("the node is excluded from the cluster")
 
 // AwaitWinner implements gateway.Config.AwaitWinner.
 func (svc *Service) AwaitWinner(ctx context.Context, w mtm.Winner) error {
@@ -30,10 +33,18 @@ func (svc *Service) AwaitWinner(ctx context.Context, w mtm.Winner) error {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
+	return svc.whileMember(ctx, w.Node, func(ctx context.Context) error { return conn.AwaitWinner(ctx, w) })
+}
+
+// whileMember runs a call to node, and cancels it when that is found to be no member.
+func (svc *Service) whileMember(ctx context.Context, node mtm.NodeID, call func(context.Context) error) error {
+	if !svc.cfg.Core.CommitsWith(node) {
+		return errExcluded
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ended := make(chan error, 1)
-	go func() { ended <- conn.AwaitWinner(ctx, w) }()
+	go func() { ended <- call(ctx) }()
 	tick := time.NewTicker(memberCheck)
 	defer tick.Stop()
 	for {
@@ -41,8 +52,10 @@ func (svc *Service) AwaitWinner(ctx context.Context, w mtm.Winner) error {
 		case err := <-ended:
 			return err
 		case <-tick.C:
-			if !svc.cfg.Core.CommitsWith(w.Node) {
+			if !svc.cfg.Core.CommitsWith(node) {
 				cancel()
+				<-ended
+				return errExcluded
 			}
 		}
 	}

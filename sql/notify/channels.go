@@ -64,7 +64,7 @@ func (o *own) from(known uint64) *Channels {
 	return c
 }
 
-// Listen says that a client is about to LISTEN. It returns when what another node in reach commits from now on will come here,
+// Listen says that a client is about to LISTEN. It returns when what another member in reach commits from now on will come here,
 // or after listenWait. nil is undone by one Unlisten; an error is for the client.
 func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
 	if checkName([]byte(channel)) != nil {
@@ -90,7 +90,7 @@ func (r *Relay) Listen(ctx context.Context, channel string) *mtm.Error {
 	defer cancel()
 	err := await(ctx, &r.mu, &r.changed, func() bool {
 		for _, p := range r.peers {
-			if p != nil && p.gone.IsZero() && p.known < version && p.fails < maxFails {
+			if p != nil && p.gone.IsZero() && p.known < version && p.fails < maxFails && (r.cfg.Members == nil || r.cfg.Members().Has(p.id)) {
 				return false
 			}
 		}

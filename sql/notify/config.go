@@ -23,6 +23,8 @@ type Config struct {
 	Connect func(ctx context.Context) (*pgx.Conn, error)
 	// Peers are the other nodes that are in reach.
 	Peers func() mtm.NodeSet
+	// Members are the nodes that can commit, for which LISTEN waits; nil: all Peers. It must not block.
+	Members func() mtm.NodeSet
 	// Call hands a message to Receive of another node. It must end within a few seconds.
 	Call func(ctx context.Context, to mtm.NodeID, m Message) (Answer, error)
 	// Have is what is committed on this node: at least all that was committed when it was called.

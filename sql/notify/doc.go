@@ -13,7 +13,7 @@
 //     (Config.Have, Config.Caught). So whoever is told finds the rows.
 //   - Once: a batch has a number, and is repeated until it is acknowledged; the receiver takes each number of a sender's life
 //     once. What the session itself says it does not pass on.
-//   - LISTEN counts, for all nodes in reach, from its answer on: Listen returns when they listen (or after listenWait).
+//   - LISTEN counts, for all members in reach, from its answer on: Listen returns when they listen (or after listenWait).
 //   - Nobody's memory is another's to fill: the number of channels, the bytes of each queue and of each message are bounded.
 //
 // What it does not: a notification is lost when this node's PostgreSQL, the daemon or the session fails before it was passed on,

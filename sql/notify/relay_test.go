@@ -399,3 +399,13 @@ func TestQueuesAreBounded(t *testing.T) {
 	}
 	require.InDelta(t, fit, int(seq), 200)
 }
+
+func TestListenDoesNotWaitForAnExcludedNode(t *testing.T) {
+	var log strings.Builder
+	r := New(Config{ // it does not run, so node 2 never answers
+		Node: 1, Life: 1, Log: slog.New(slog.NewTextHandler(&log, nil)),
+		Peers: func() mtm.NodeSet { return mtm.Nodes(2) }, Members: func() mtm.NodeSet { return mtm.Nodes(1) },
+	})
+	require.Nil(t, r.Listen(t.Context(), "a"))
+	require.Empty(t, log.String(), "the wait has timed out")
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"mtm"
+	"mtm/coordinator"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
@@ -46,6 +47,7 @@ type Nodes interface {
 
 // Core orders notifications after the commits that they follow (engine.Engine).
 type Core interface {
+	Status() *coordinator.Status
 	HaveNow(context.Context) (notify.Position, error)
 	Caught(context.Context, notify.Position) error
 }
@@ -70,6 +72,12 @@ func New(cfg Config) Relay {
 		Peers: func() mtm.NodeSet {
 			if r, err := cfg.Nodes.Roster(); err == nil {
 				return r.Others()
+			}
+			return 0
+		},
+		Members: func() mtm.NodeSet {
+			if s := cfg.Core.Status(); s != nil {
+				return s.Generation.Members
 			}
 			return 0
 		},
