@@ -105,10 +105,11 @@ func result(err error) *mtmpb.IndexResult {
 	return &mtmpb.IndexResult{Code: mtm.CodeConnectionLost, Message: valid(err.Error())}
 }
 
-// recovering reports whether this node applies what it missed, and so serves nobody.
+// recovering reports whether this node applies what it missed, and so serves nobody. A node that only enters the next generation has
+// the status recovery too, but no donor.
 func (svc *Service) recovering() bool {
 	st := svc.cfg.Core.Status()
-	return st != nil && (st.Status == mtm.StatusCatchup || st.Status == mtm.StatusRecovery && !st.NoSlot)
+	return st != nil && (st.Status == mtm.StatusCatchup || st.Status == mtm.StatusRecovery && !st.NoSlot && st.Donor != 0)
 }
 
 // members are those of the current generation.
