@@ -47,7 +47,7 @@ func Make(dir string) error {
 }
 
 // Set says what is wrong from now on: "slow 20000" (microseconds more for each sync), "eio" (syncs fail), "enospc" (writes fail),
-// "clock 3600" (PostgreSQL's clock is so many seconds ahead), "" (nothing).
+// "slow-journal 20000" (slow for mtmd only), "clock 3600" (PostgreSQL's clock is so many seconds ahead), "" (nothing).
 func Set(dir, fault string) error {
 	temp := filepath.Join(dir, "fault.new")
 	if err := os.WriteFile(temp, []byte(fault), 0o644); err != nil {

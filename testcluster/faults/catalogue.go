@@ -13,39 +13,40 @@ import (
 // Fault is one thing that goes wrong.
 type Fault struct {
 	Name   string
+	scope  scope
 	can    func(*Injector) bool // whether this cluster can have it; nil: each can
 	inject func(context.Context, *Injector) (what string, err error)
 }
 
-// All are the faults that there are.
+// All are the faults that Strike chooses from. Injector.Slow has the others.
 var All = []Fault{
-	{Name: "kill", inject: kill},
+	{Name: "kill", scope: ofNode, inject: kill},
 	{Name: "kill all", inject: killAll},
 	{Name: "kill again in recovery", inject: killAgain},
-	{Name: "kill at a step", can: func(in *Injector) bool { return len(in.Points) > 0 }, inject: killAtStep},
-	{Name: "kill a backend", inject: killBackend},
-	{Name: "stop", inject: stop},
-	{Name: "freeze", inject: freeze},
-	{Name: "freeze a backend", inject: freezeBackend},
-	{Name: "cut off", inject: cutOff},
-	{Name: "cut one way", inject: cutOneWay},
-	{Name: "reject", inject: reject},
-	{Name: "cut between two", can: many, inject: cutEdge},
+	{Name: "kill at a step", scope: ofNode, can: func(in *Injector) bool { return len(in.Points) > 0 }, inject: killAtStep},
+	{Name: "kill a backend", scope: ofNode, inject: killBackend},
+	{Name: "stop", scope: ofNode, inject: stop},
+	{Name: "freeze", scope: ofNode, inject: freeze},
+	{Name: "freeze a backend", scope: ofNode, inject: freezeBackend},
+	{Name: "cut off", scope: ofNode, inject: cutOff},
+	{Name: "cut one way", scope: ofNode, inject: cutOneWay},
+	{Name: "reject", scope: ofNode, inject: reject},
+	{Name: "cut between two", scope: ofLink, can: many, inject: cutEdge},
 	{Name: "cut all", can: many, inject: cutAll},
-	{Name: "flap", inject: flap},
-	{Name: "delay", inject: delay},
-	{Name: "loss", inject: loss},
-	{Name: "reset", inject: reset},
-	{Name: "reorder", inject: reorder},
-	{Name: "power loss", can: disks, inject: powerLoss},
+	{Name: "flap", scope: ofNode, inject: flap},
+	{Name: "delay", scope: ofLink, inject: delay},
+	{Name: "loss", scope: ofLink, inject: loss},
+	{Name: "reset", scope: ofLink, inject: reset},
+	{Name: "reorder", scope: ofLink, inject: reorder},
+	{Name: "power loss", scope: ofNode, can: disks, inject: powerLoss},
 	{Name: "power loss of all", can: disks, inject: powerLossOfAll},
-	{Name: "slow disk", can: disks, inject: slowDisk},
-	{Name: "full disk", can: disks, inject: badDisk("enospc")},
-	{Name: "failing fsync", can: disks, inject: badDisk("eio")},
-	{Name: "clock jump", can: disks, inject: clockJump},
-	{Name: "kill the referee", can: refereed, inject: killReferee},
-	{Name: "freeze the referee", can: refereed, inject: freezeReferee},
-	{Name: "cut the referee off", can: refereed, inject: cutReferee},
+	{Name: "slow disk", scope: ofNode, can: disks, inject: slowDisk},
+	{Name: "full disk", scope: ofNode, can: disks, inject: badDisk("enospc")},
+	{Name: "failing fsync", scope: ofNode, can: disks, inject: badDisk("eio")},
+	{Name: "clock jump", scope: ofNode, can: disks, inject: clockJump},
+	{Name: "kill the referee", scope: ofReferee, can: refereed, inject: killReferee},
+	{Name: "freeze the referee", scope: ofReferee, can: refereed, inject: freezeReferee},
+	{Name: "cut the referee off", scope: ofReferee, can: refereed, inject: cutReferee},
 }
 
 func many(in *Injector) bool     { return len(in.ids) > 2 }
@@ -203,6 +204,8 @@ func (in *Injector) others(id int, with bool) string {
 	}
 	if with && in.referee {
 		all = append(all, string(devcluster.Referee))
+	} else if len(in.ids) == 2 {
+		in.health.strike(in.ids...) // only their link is cut, so the referee may choose either
 	}
 	return strings.Join(all, ",")
 }
@@ -336,7 +339,7 @@ func freezeReferee(ctx context.Context, in *Injector) (string, error) {
 }
 
 func cutReferee(ctx context.Context, in *Injector) (string, error) {
-	sides, oneWay := fmt.Sprintf("%d/referee", in.node()), in.chance(0.5)
+	sides, oneWay := fmt.Sprintf("%d/referee", in.anyNode()), in.chance(0.5)
 	if in.chance(0.3) {
 		sides = "1,2/referee"
 	}

@@ -17,6 +17,7 @@ type Options struct {
 	Seed   uint64
 	Points []string                         // names of mtmd's fail points; none: no kill at a step
 	Only   []string                         // names of faults; none: all that the cluster can have
+	Role   string                           // an ordinary role that may log in; none: no leaking pool
 	Log    func(format string, args ...any) // told what is done; may be nil
 	Relief func()                           // called by Mend when nodes cannot catch up with the load for reliefAfter; may be nil
 }
@@ -52,6 +53,9 @@ type Injector struct {
 	frozen  map[process]bool
 	armed   map[int]bool // mtmd that will die at a step, unless it has
 	count   map[string]int
+	health  Health
+	target  []int       // during StrikeOne, the indexes in ids of the node and of the other end of the link
+	over    func() bool // during Sustain
 }
 
 // New makes an Injector. A name in Only that is unknown is an error.
@@ -64,20 +68,31 @@ func New(ctx context.Context, o Options) (*Injector, error) {
 		frozen: map[process]bool{}, armed: map[int]bool{}, count: map[string]int{},
 	}
 	for _, name := range o.Only {
-		if !slices.ContainsFunc(All, func(f Fault) bool { return f.Name == name }) {
+		if !slices.ContainsFunc(slices.Concat(All, slowFaults), func(f Fault) bool { return f.Name == name }) {
 			return nil, fmt.Errorf("no fault %q", name)
 		}
 	}
-	for _, f := range All {
-		if (len(o.Only) == 0 || slices.Contains(o.Only, f.Name)) && (f.can == nil || f.can(in)) {
-			in.faults = append(in.faults, f)
-		}
+	if in.health.voters = len(in.ids); in.referee {
+		in.health.voters++
 	}
-	if len(in.faults) == 0 {
+	if in.faults = in.allowed(All); len(in.faults)+len(in.Slow()) == 0 {
 		return nil, errors.New("no fault is left to choose from")
 	}
 	return in, nil
 }
+
+func (in *Injector) allowed(all []Fault) []Fault {
+	return filter(all, func(f Fault) bool {
+		return (len(in.Only) == 0 || slices.Contains(in.Only, f.Name)) && (f.can == nil || f.can(in))
+	})
+}
+
+func filter(all []Fault, keep func(Fault) bool) []Fault {
+	return slices.DeleteFunc(slices.Clone(all), func(f Fault) bool { return !keep(f) })
+}
+
+// CanStrike is false if Only names nothing but slow faults.
+func (in *Injector) CanStrike() bool { return len(in.faults) > 0 }
 
 // Counts is how often each fault was injected.
 func (in *Injector) Counts() map[string]int { return in.count }
@@ -85,8 +100,33 @@ func (in *Injector) Counts() map[string]int { return in.count }
 // Strike injects so many faults, one after another with pauses between them; what they break stays broken, often, so that they
 // meet. Mend afterwards.
 func (in *Injector) Strike(ctx context.Context, faults int) error {
+	return in.strike(ctx, in.faults, faults)
+}
+
+// StrikeOne is Strike on one node, one link or the referee, so that a majority stays healthy. At times the nodes are far apart.
+// If Only allows no such fault, it is Strike.
+func (in *Injector) StrikeOne(ctx context.Context, faults int) error {
+	narrow := filter(in.faults, func(f Fault) bool { return f.scope != ofSeveral })
+	if len(narrow) == 0 {
+		return in.Strike(ctx, faults)
+	}
+	if far := filter(in.Slow(), func(f Fault) bool { return f.Name == Distance }); len(far) > 0 && in.chance(0.25) {
+		if err := in.strike(ctx, far, 1); err != nil {
+			return err
+		}
+	}
+	chosen := narrow[in.rng.IntN(len(narrow))].scope
+	in.target = in.rng.Perm(len(in.ids))
+	defer func() { in.target = nil }()
+	return in.strike(ctx, filter(narrow, func(f Fault) bool { return f.scope == chosen }), faults)
+}
+
+func (in *Injector) strike(ctx context.Context, from []Fault, faults int) error {
+	if len(from) == 0 {
+		return errors.New("only slow faults are left to choose from")
+	}
 	for range faults {
-		f := in.faults[in.rng.IntN(len(in.faults))]
+		f := from[in.rng.IntN(len(from))]
 		if err := in.Inject(ctx, f); err != nil {
 			return err
 		}
@@ -98,6 +138,12 @@ func (in *Injector) Strike(ctx context.Context, faults int) error {
 // Inject does one fault now, to whom the seed says.
 func (in *Injector) Inject(ctx context.Context, f Fault) error {
 	in.count[f.Name]++
+	switch f.scope { // node and pair note the other scopes
+	case ofSeveral:
+		in.health.strike(in.ids...)
+	case ofReferee:
+		in.health.strike()
+	}
 	what, err := f.inject(ctx, in)
 	in.Log("%s %s: %s", time.Now().Format("15:04:05.000"), f.Name, what)
 	if err != nil {
@@ -168,12 +214,27 @@ func (in *Injector) pause(ctx context.Context, limit time.Duration) {
 
 func (in *Injector) chance(p float64) bool { return in.rng.Float64() < p }
 
-func (in *Injector) node() int { return in.ids[in.rng.IntN(len(in.ids))] }
+func (in *Injector) anyNode() int { return in.ids[in.rng.IntN(len(in.ids))] }
 
-// pair is two nodes.
+// node chooses a node, which is sick from now on.
+func (in *Injector) node() int {
+	id := in.anyNode()
+	if in.target != nil {
+		id = in.ids[in.target[0]]
+	}
+	in.health.strike(id)
+	return id
+}
+
+// pair chooses two nodes, whose link is sick from now on.
 func (in *Injector) pair() (int, int) {
 	order := in.rng.Perm(len(in.ids))
-	return in.ids[order[0]], in.ids[order[1]]
+	if in.target != nil {
+		order = in.target
+	}
+	a, b := in.ids[order[0]], in.ids[order[1]]
+	in.health.strike(a, b)
+	return a, b
 }
 
 func (in *Injector) what() devcluster.What {

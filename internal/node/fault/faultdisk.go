@@ -11,7 +11,7 @@ import (
 )
 
 // Disk lets tests make the journal's disk bad (testcluster/faultdisk): MTM_FAULT_DISK names a directory in which the file
-// fault says "slow MICROSECONDS", "eio" or "enospc", and in which we keep, in the file synced, how far the log is durable, so that a power
+// fault says "slow MICROSECONDS" (or "slow-journal"), "eio" or "enospc", and in which we keep, in the file synced, how far the log is durable, so that a power
 // cut can lose the rest. Without the variable both are nil.
 func Disk() (before func(point string) error, synced func(path string, offset int64)) {
 	dir := os.Getenv("MTM_FAULT_DISK")
@@ -22,7 +22,7 @@ func Disk() (before func(point string) error, synced func(path string, offset in
 		kind, n := readFault(dir)
 		syncs := point == "sync" || point == "put"
 		switch {
-		case kind == "slow" && syncs:
+		case (kind == "slow" || kind == "slow-journal") && syncs:
 			time.Sleep(time.Duration(n) * time.Microsecond)
 		case kind == "eio" && syncs:
 			return syscall.EIO
