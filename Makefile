@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-long test-quick test-race test-matrix demo bench sim soak differential away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build install dist image test test-long test-quick test-race test-matrix demo bench sim soak overload differential away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -71,6 +71,9 @@ sim: ## simulate SEEDS seeds: crashes and cuts, elections and recovery, members,
 soak: deps ## random faults on real clusters for MINUTES each: all, or NODES=3, NODES=2+1, NODES=databases or NODES=queue; SEED= repeats a choice
 	@LONG=1 MTM_MEMORY_DIR=$${TMPDIR:-/tmp} MTM_SOAK=$(MINUTES)m MTM_SOAK_SEED=$(SEED) MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 \
 		-run 'TestSoak$(if $(NODES),/$(if $(filter 2%,$(NODES)),two,$(subst 3,three,$(NODES))))'
+
+overload: deps ## MINUTES of overload on all nodes, with loads of a million rows; no node may be excluded
+	@LONG=1 MTM_MEMORY_DIR=$${TMPDIR:-/tmp} MTM_OVERLOAD=$(MINUTES)m MTM_KEEP=1 $(GO) test ./testcluster/scenario -count=1 -v -timeout 0 -run TestOverloadExcludesNobody
 
 differential: deps ## generated SQL on a cluster and on one plain PostgreSQL for MINUTES; SEED= is the first episode, MINUTES=0 runs only that
 	@MTM_DIFFERENTIAL=$(MINUTES)m MTM_DIFFERENTIAL_SEED=$(SEED) $(GO) test ./testcluster/differential -count=1 -v -timeout 0

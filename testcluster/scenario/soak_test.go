@@ -31,6 +31,7 @@ var soakPause = testsize.Of(100*time.Millisecond, 0)
 type bulk struct {
 	urls    []string
 	rows    int
+	pause   time.Duration // see session
 	stop    atomic.Bool
 	running sync.WaitGroup
 	next    atomic.Int64
@@ -40,7 +41,7 @@ type bulk struct {
 }
 
 func newBulk(t testing.TB, c *testcluster.Cluster, rows int) *bulk {
-	b := &bulk{rows: rows, fates: map[int64]fate{}}
+	b := &bulk{rows: rows, pause: 5 * soakPause, fates: map[int64]fate{}}
 	for _, n := range c.Nodes() {
 		b.urls = append(b.urls, n.URL())
 	}
@@ -66,7 +67,7 @@ func (b *bulk) finish() {
 }
 
 func (b *bulk) client(node int) {
-	s := session{url: b.urls[node], app: "bulk", pause: 5 * soakPause}
+	s := session{url: b.urls[node], app: "bulk", pause: b.pause}
 	defer s.close()
 	for !b.stop.Load() {
 		if !s.open() {
@@ -130,14 +131,15 @@ func (b *bulk) check(t testing.TB, c *testcluster.Cluster) {
 	t.Logf("bulk: %d tried, %d there", len(b.fates), len(found))
 }
 
-// TestSoak does to a cluster under load whatever package faults can, at random, several things at a time, and checks S1 to S9 after each
+// TestSoak does to a cluster under load whatever package faults can, at random, several things at a time, and checks S1 to S9 and S11 after each
 // round: three nodes, two with a referee, and three with three databases. Then a job queue runs, without faults and with them. It is for "make soak": what it meets differs from run to run. The environment says more:
 //
-//	MTM_SOAK          for how long, of each; without it, one round of seed 1
+//	MTM_SOAK          for how long, of each; without it, one round of seed 1, and on three nodes one with a limping PostgreSQL
 //	MTM_SOAK_SEED     chooses the faults (that of the clock; it is logged). It repeats the faults, not what they meet
-//	MTM_SOAK_ONLY     "cut off,kill": these faults only
+//	MTM_SOAK_ONLY     "cut off,kill": these faults only; each slow one at least once
 //	MTM_SOAK_STRICT   1: plain reads must be linearizable, too
-//	LONG              1: the clients do not pause
+//	MTM_SOAK_GO_ON    1: a violation of S11 fails the run, but does not end it
+//	LONG              1: the clients do not pause, and slow faults last 40 s
 func TestSoak(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
@@ -168,7 +170,8 @@ func TestFaults(t *testing.T) {
 	w := newWorkloads(t, testcluster.Start(t, testcluster.Options{FaultDisks: true}))
 	for _, name := range []string{"loss", "slow disk", "full disk", "failing fsync", "power loss", "power loss of all", "clock jump"} {
 		ok := t.Run(name, func(t *testing.T) {
-			w.round(t, w.injector(t, faults.Options{Seed: 1, Only: []string{name}, Log: t.Logf}), 1, true)
+			in := w.injector(t, faults.Options{Seed: 1, Only: []string{name}, Log: t.Logf})
+			w.round(t, in, func() error { return in.Strike(t.Context(), 1) }, true)
 		})
 		if !ok {
 			return // what follows would only repeat it
@@ -187,6 +190,8 @@ type workloads struct {
 
 	beside  string   // the database of l and g; "": the home
 	passing *passing // nil: there is one database
+
+	bystanders *bystanders // of this round; nil: S11 is not checked
 }
 
 func newWorkloads(t testing.TB, c *testcluster.Cluster) *workloads {
@@ -226,8 +231,8 @@ func (w *workloads) injector(t testing.TB, o faults.Options) *faults.Injector {
 	return in
 }
 
-// round injects so many faults under load, mends them, and checks S1 to S9. calm: the load has ended by then.
-func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm bool) {
+// round has strike inject faults under load, mends them, and checks S1 to S9. calm: the load has ended by then.
+func (w *workloads) round(t *testing.T, in *faults.Injector, strike func() error, calm bool) {
 	c, l := w.c.For(t), w.l
 	l.start(t)
 	w.b.start(t)
@@ -237,7 +242,7 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm b
 		w.passing.start(t)
 	}
 	l.awaitProgress(t, c, 5)
-	require.NoError(t, in.Strike(t.Context(), strikes), logs(c))
+	require.NoError(t, strike(), logs(c))
 	if calm {
 		w.finish()
 	}
@@ -248,6 +253,9 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm b
 	whole(t, c)
 	l.recovered(t, c)
 	w.finish()
+	if w.bystanders != nil {
+		w.bystanders.check(t, in.Health())
+	}
 	began := time.Now()
 	l.check(t, c.In(w.beside))
 	w.b.check(t, c)
@@ -258,7 +266,49 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strikes int, calm b
 		w.passing.check(t, c)
 	}
 	t.Logf("%s checked in %v", time.Now().Format("15:04:05.000"), time.Since(began).Round(time.Millisecond))
-	require.False(t, t.Failed())
+}
+
+// soakRound injects the faults of one round.
+type soakRound func(*bystanders) error
+
+// steadyRound is round with the checks of S11.
+func (w *workloads) steadyRound(t *testing.T, in *faults.Injector, strike soakRound) {
+	b := startBystanders(t, w.c.In(w.beside))
+	w.bystanders = b
+	w.round(t, in, func() error { return strike(b) }, false)
+	in.Recovered()
+	w.l.pause, w.b.pause = soakPause, 5*soakPause
+}
+
+// lighten leaves only bank and bulk running, both paced, so that a bystander's rate depends on the fault and not on the processors.
+func (w *workloads) lighten(t *testing.T) {
+	w.finish()
+	w.l.pause, w.b.pause = 300*time.Millisecond, time.Second
+	w.l.start(t)
+	w.b.start(t)
+}
+
+// soakRounds is the cycle of rounds: faults anywhere, a slow fault, faults of one part, and again with the next slow fault.
+func (w *workloads) soakRounds(t *testing.T, in *faults.Injector) (rounds []soakRound) {
+	anywhere := func(*bystanders) error { return in.Strike(t.Context(), 5) }
+	onePart := func(*bystanders) error { return in.StrikeOne(t.Context(), 5) }
+	slow := in.Slow()
+	if len(slow) == 0 {
+		return []soakRound{anywhere, onePart}
+	}
+	for i := range slow {
+		f := slow[(in.Seed-1+uint64(i))%uint64(len(slow))] // seed 1 begins with the first
+		sustain := func(b *bystanders) error {
+			w.lighten(t)
+			return b.sustain(t, in, f)
+		}
+		if in.CanStrike() {
+			rounds = append(rounds, anywhere, sustain, onePart)
+		} else {
+			rounds = append(rounds, sustain)
+		}
+	}
+	return rounds
 }
 
 func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64) {
@@ -267,22 +317,36 @@ func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64)
 	if o.AllDatabases {
 		begin = newWorkloadsOnDatabases
 	}
+	// A node stays out for at most 32 times this: longer than a flapping link is up, and shorter than Mend waits under load.
+	o.MtmdSettings = []string{fmt.Sprintf("rejoin_delay=%dms", testsize.Of(125, 500))}
+	if o.Referee {
+		o.MtmdSettings = append(o.MtmdSettings, "exclude_slow_nodes=always")
+	}
 	w := begin(t, testcluster.Start(t, o))
-	options := faults.Options{Seed: seed, Points: failPoints(t), Log: t.Logf}
+	execSQL(t, w.c.Node(1).Connect(), "CREATE ROLE pool LOGIN")
+	execSQL(t, w.c.In(w.beside).Node(1).Connect(), "CREATE TABLE bystanders (id uuid PRIMARY KEY, node int)")
+	options := faults.Options{Seed: seed, Points: failPoints(t), Role: "pool", Log: t.Logf}
 	if text := os.Getenv("MTM_SOAK_ONLY"); text != "" {
 		options.Only = strings.Split(text, ",")
 	}
 	in := w.injector(t, options)
 	w.r.strict = os.Getenv("MTM_SOAK_STRICT") != ""
-	rounds := 0
-	for end := time.Now().Add(limit); rounds == 0 || time.Now().Before(end); rounds++ {
-		w.round(t, in, 5, false)
+	cycle, rounds, fewest := w.soakRounds(t, in), 0, 1
+	if len(options.Only) > 0 {
+		fewest = len(cycle)
+	} else if !o.Referee && !o.AllDatabases {
+		fewest = 2
+	}
+	for end := time.Now().Add(limit); rounds < fewest || time.Now().Before(end); rounds++ {
+		w.steadyRound(t, in, cycle[rounds%len(cycle)])
+		require.False(t, t.Failed() && os.Getenv("MTM_SOAK_GO_ON") == "", "round %d failed", rounds+1)
 	}
 	w.tell(t)
 	counts := in.Counts()
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("fault: %4d %s", counts[name], name)
 	}
+	require.False(t, t.Failed())
 	t.Logf("%d rounds, seed %d, no violation", rounds, seed)
 }
 
