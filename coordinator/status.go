@@ -31,6 +31,9 @@ type Status struct {
 	Absent []mtm.Absence  // the nodes that this one keeps out, or itself
 	Stall  Stall
 	Reach  uint64 // the round trip to the furthest peer, in milliseconds; 0 on a local network
+
+	Awaited mtm.NodeSet // as Stall.For, but DDL and large transactions count too
+	Probe   uint64      // milliseconds that the running probe has taken, or the last one if that is more
 }
 
 // Doubt is a transaction that the resolver has to decide.
@@ -40,6 +43,7 @@ type Doubt struct {
 	Prepared bool        // in this node's PostgreSQL: it holds locks
 	Votes    mtm.NodeSet // who has answered this node's present attempt to decide it; none: it makes none now
 	WaitsFor mtm.NodeSet // who has not, of the nodes of which a majority decides it
+	Parts    mtm.Parts   // the clients' transactions, if it is a group whose payload is here
 }
 
 // restStuck is after how many milliseconds without progress the slot is read all the same: what recovery waits for may be a transaction whose
@@ -47,7 +51,7 @@ type Doubt struct {
 const restStuck = 3000
 
 func doubtOf(t *txn) Doubt {
-	d := Doubt{GID: t.gid, Age: t.age, Prepared: t.local == localPrepared}
+	d := Doubt{GID: t.gid, Age: t.age, Prepared: t.local == localPrepared, Parts: t.payload.Parts}
 	if at := t.attempt; at != nil {
 		d.Votes = at.promises
 		if at.phase2 {
@@ -56,6 +60,28 @@ func doubtOf(t *txn) Doubt {
 	}
 	d.WaitsFor = t.acceptors.Minus(d.Votes)
 	return d
+}
+
+// longestAwaited is Status.Awaited.
+func (n *Node) longestAwaited() (nodes mtm.NodeSet) {
+	since := n.now
+	for _, t := range n.txns {
+		switch awaited := n.awaitedBy(t); {
+		case awaited != 0 && t.stepAt < since:
+			nodes, since = awaited, t.stepAt
+		case t.stepAt == since:
+			nodes = nodes.Union(awaited)
+		}
+	}
+	return nodes
+}
+
+// millis is Status.Probe.
+func (p *probe) millis(now uint64) uint64 {
+	if p.running {
+		return max(p.last.millis, p.took.millis, now-p.at)
+	}
+	return p.last.millis
 }
 
 // LeaseEnd is Status().LeaseEnd, for who asks often.
@@ -69,6 +95,7 @@ func (n *Node) Status() Status {
 		s.Online, s.LeaseEnd = n.m.OnlinePeers().Intersect(s.Connected), n.lease()
 		s.Donor = n.rec.donor
 		s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
+		s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.millis(n.now)
 		if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
 			s.Behind = n.rec.behind + n.toApply()
 		}

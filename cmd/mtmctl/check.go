@@ -42,10 +42,10 @@ func newCheck() *cobra.Command {
 for each further warning. The warnings are those of mtmctl status.
 
 Its exit codes are those of a Nagios plugin, not those of the other commands:
-  0  OK        every node serves
+  0  OK        every node serves, none is slow, and no commit hangs
   1  WARNING   the cluster serves, but needs attention
   2  CRITICAL  no node accepts writes, nodes may differ, a disk is full, a certificate has under 7 days left,
-               or a transaction has been in doubt for a minute
+               or for a minute small commits have hung or a transaction has been in doubt
   3  UNKNOWN   invalid usage, or the certificate files cannot be read`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := noArgs(cmd, args); err != nil {

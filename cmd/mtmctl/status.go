@@ -53,6 +53,7 @@ STATUS is one of:
   draining     turning new sessions away; drained: it has left
   disabled     not serving; the reason is printed below the table
   unreachable  did not respond
+"(slow)" marks a member that delays commits, and "(kept out)" a node that must be stable before it returns.
 For the referee it is new (it has not seen both nodes online yet), idle, or granted (one node continues alone).
 
 Other columns:

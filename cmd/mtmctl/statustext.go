@@ -52,6 +52,9 @@ func statusText(w io.Writer, all []nodeStatus) {
 		if n.Paused {
 			status += " (paused)"
 		}
+		if remark := n.Remark(); remark != "" {
+			status += " (" + remark + ")"
+		}
 		t.row(cmp.Or(numberCell(n.ID), n.Address), status, n.Name, numberCell(n.Generation.Num), ids(n.Generation.Members), ids(n.Connected),
 			n.Version, postgresCell(n.Postgres), lagCell(n.Lag), seenCell(n.LastSeen, o.Time))
 	}
@@ -150,6 +153,9 @@ func doubtsText(w io.Writer, nodes []overview.Node) {
 				line += ", and holds its locks there"
 			}
 			printLine(w, line)
+			if len(d.Parts) > 0 {
+				printLine(w, "    its clients know it as "+strings.Join(d.Parts, ", "))
+			}
 		}
 	}
 }

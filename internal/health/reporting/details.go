@@ -76,6 +76,9 @@ func (rep *Reporter) outage() error {
 // details describes the node, whose status is s; nil: it is not part of a running cluster.
 func (rep *Reporter) details(s *coordinator.Status) overview.Details {
 	d := overview.Details{Host: hostname(), Postgres: &overview.Postgres{Up: rep.outage() == nil}, Problems: rep.problems(s)}
+	if s != nil {
+		rep.addPace(&d, *s)
+	}
 	if pg := rep.seen.server.Load(); pg != nil {
 		d.Postgres.Version, _, _ = strings.Cut(pg.version, " ") // a packager's suffix follows
 	}

@@ -36,6 +36,7 @@ type causeGauges struct{ rep *Reporter }
 func (causeGauges) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		buildInfo, problem, postgresUp, paused, generation, members, peerConnected, peerRTT, peerMessages, refereeReachable, diskFree, diskSize, databaseCommits,
+		nodeSlow, nodeOut, commitHang,
 	} {
 		out <- d
 	}
@@ -72,6 +73,9 @@ func (g causeGauges) Collect(out chan<- prometheus.Metric) {
 		if p.Connected {
 			gauge(peerRTT, p.RTT, strconv.Itoa(p.ID))
 		}
+	}
+	for _, id := range r.GenConfigured {
+		paceGauges(r, id, gauge)
 	}
 	for _, d := range r.Databases {
 		counter(databaseCommits, float64(d.Committed), d.Name, "committed")

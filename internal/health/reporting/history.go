@@ -102,9 +102,11 @@ func (rep *Reporter) Watch(ctx context.Context, certificate *cert.Watch) error {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	var was Report
+	var hang lingeringHang
 	for {
 		rep.measureDisks()
 		now := rep.Report()
+		now.Problems = hang.keep(time.Now(), now.Problems)
 		rep.noteProblems(was.Problems, now.Problems)
 		rep.noteReferee(was.Referee, now.Referee)
 		was = now
@@ -119,6 +121,7 @@ func (rep *Reporter) Watch(ctx context.Context, certificate *cert.Watch) error {
 // loggedElsewhere are the causes whose beginning and end other events tell.
 var loggedElsewhere = []overview.Code{
 	overview.CodePostgresDown, overview.CodeDraining, overview.CodePaused, overview.CodeIncidents, overview.CodeNotInCluster, overview.CodeNotServing,
+	overview.CodeSlow, overview.CodeKeptOut,
 }
 
 // noteProblems compares by cause and severity, since messages have numbers that change.
@@ -127,6 +130,9 @@ func (rep *Reporter) noteProblems(was, now []overview.Warning) {
 		known := slices.ContainsFunc(was, func(o overview.Warning) bool { return sameCause(o, w) && o.Severity == w.Severity })
 		if !known && !slices.Contains(loggedElsewhere, w.Code) {
 			rep.record(overview.EventWarning, w.Severity, "%s", eventText(w))
+		}
+		if !known && w.Code == overview.CodeCommitsHang {
+			rep.cfg.Log.Warn(w.Message)
 		}
 	}
 	for _, w := range was {

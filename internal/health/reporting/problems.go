@@ -105,6 +105,8 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 		return []overview.Warning{warn(overview.CodeDropped, engine.DroppedDetail, "Stop its mtmd, and remove it from --node and MTM_NODES. Or bring it back with mtmctl reinit.")}
 	case s.Truncated:
 		return []overview.Warning{warn(overview.CodeTooFarBehind, engine.TruncatedDetail, "")}
+	case engine.KeptOut(*s) != "":
+		return []overview.Warning{warn(overview.CodeKeptOut, engine.KeptOut(*s), "")}
 	case s.NoSlot:
 		return []overview.Warning{warn(overview.CodeNoSlot, "its replication slot is being created, which requires all open and prepared transactions to end",
 			"If this lasts, see the log of its mtmd.")}

@@ -268,7 +268,7 @@ func (rep *Reporter) coreReport(s *coordinator.Status) Report {
 		return r
 	}
 	r.Warnings, r.ClusterLocks, r.Leader = rep.cfg.Warnings(), rep.cfg.ClusterLocks(), int(rep.cfg.Leader())
-	r.Status, r.Detail = string(s.Status), ""
+	r.Status, r.Detail = string(s.Status), engine.KeptOut(*s)
 	if s.Dropped {
 		r.Detail = engine.DroppedDetail
 	}
@@ -303,15 +303,19 @@ func (rep *Reporter) serves(r Report) bool {
 
 // doubtReport is a transaction in doubt, as mtm.in_doubt shows it.
 type doubtReport struct {
-	GID      string  `json:"gid"`
-	Age      float64 `json:"age_seconds,omitempty"`
-	Prepared bool    `json:"prepared"`
-	Votes    []int   `json:"votes"`
-	WaitsFor []int   `json:"waits_for"`
+	GID      string   `json:"gid"`
+	Age      float64  `json:"age_seconds,omitempty"`
+	Prepared bool     `json:"prepared"`
+	Votes    []int    `json:"votes"`
+	WaitsFor []int    `json:"waits_for"`
+	Parts    []string `json:"parts,omitempty"` // not in the view
 }
 
 func (rep *Reporter) reportDoubt(t coordinator.Doubt) doubtReport {
 	r := doubtReport{GID: t.GID.String(), Prepared: t.Prepared, Votes: store.Numbers(t.Votes), WaitsFor: store.Numbers(t.WaitsFor)}
+	for _, part := range t.Parts.Of(t.GID) {
+		r.Parts = append(r.Parts, part.String())
+	}
 	if began := rep.cfg.Core.Began(t.Age); began > 0 {
 		r.Age = time.Since(time.UnixMicro(int64(began))).Seconds()
 	}

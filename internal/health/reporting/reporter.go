@@ -23,6 +23,7 @@ type Core interface {
 	LeaseHeld() bool
 	Began(age uint64) uint64
 	Progress(coordinator.Status) engine.Progress
+	Hang(coordinator.Status) engine.Hang
 	Referee() *engine.RefereeReport
 }
 

@@ -35,6 +35,8 @@ func milliseconds(seconds float64) string {
 // Tone is the severity that colours a node's status.
 func (view) Tone(n overview.Node) overview.Severity {
 	switch {
+	case n.Answered() && n.Remark() != "", n.Serving && n.Hang != nil:
+		return overview.Warn
 	case n.Serving:
 		return overview.OK
 	case n.Draining, n.Lag != nil && n.Lag.Donor != 0:

@@ -49,6 +49,9 @@ type gate struct {
 	inFlight  int                 // are not finished everywhere
 	waiting   map[mtm.GID]*commit // until Wait has taken the outcome
 	changed   chan struct{}       // closed and replaced whenever somebody may go on
+
+	queued     int       // sessions that wait for a permit
+	queueMoved time.Time // when the first of them came, or a permit was given last
 }
 
 // commit is one transaction between its permit and its outcome.
@@ -62,6 +65,7 @@ type commit struct {
 	spans []span     // so far
 
 	database mtm.DatabaseID
+	prepared time.Time // zero until it is
 
 	sentAs  mtm.GID // under which name it left last: its own, or that of its group
 	reached string  // the last phase that the loop has marked
@@ -156,7 +160,7 @@ func (g *gate) permitIn(ctx context.Context, database mtm.DatabaseID, age uint64
 			g.inFlight++
 			c := &commit{database: database, done: make(chan *mtm.Error, 1), asked: asked, began: time.Now(), spans: make([]span, 0, 7)}
 			c.end("permit", c.began.Sub(asked))
-			g.waiting[gid] = c
+			g.waiting[gid], g.queueMoved = c, c.began
 			c.age = g.ages.of(age)
 			g.post(coordinator.Permitted{GID: gid, Age: c.age, DDLAge: g.ages.ofDDL(age)})
 			g.mu.Unlock()
@@ -168,6 +172,7 @@ func (g *gate) permitIn(ctx context.Context, database mtm.DatabaseID, age uint64
 		if timer == nil {
 			timer = time.NewTimer(g.timeout)
 			defer timer.Stop()
+			defer g.enqueue()()
 		}
 		select {
 		case <-changed:
@@ -211,6 +216,7 @@ func (g *gate) ended(ev coordinator.Prepared, expect *func(mtm.GID)) {
 	if c := g.waiting[gid]; c != nil {
 		c.last = c.began
 		g.endPhase(c, "prepare")
+		c.prepared = c.last
 	}
 	if expect != nil {
 		(*expect)(gid)

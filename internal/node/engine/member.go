@@ -97,8 +97,12 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	loop := newLoop(r.node, e.mail, e.cfg.Journal, effects, e.cfg.Metrics, log, e.gate.lease.clock)
 	e.upgrading.on.Store(links.Upgrade != nil)
 	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }
-	loop.shown = e.upgrading.status
-	loop.counted = func(s coordinator.Status) { e.status.Store(&s) }
+	slow := &slowHistory{log: log}
+	loop.shown = func(s coordinator.Status) coordinator.Status {
+		slow.note(time.Now(), s)
+		return e.upgrading.status(s)
+	}
+	loop.counted = e.onCounted
 	loop.status = func(s coordinator.Status) {
 		m.catchUp.note(time.Now(), s)
 		if s.Donor != 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"mtm"
 	"mtm/coordinator"
@@ -25,9 +26,7 @@ func whyEnded(ctx context.Context) error {
 
 // onStatus tells operators, and lets clients in or turns them away. was is nil at first. changed is called unless only progress differs.
 func (e *Engine) onStatus(was *coordinator.Status, s coordinator.Status, changed func()) {
-	if !e.stopping.Load() {
-		e.gate.lease.refuse(e.upgrading.refusal(refusalOf(s, e.cfg.Referee != "")))
-	}
+	e.refuseBy(s)
 	progress := s
 	progress.Behind, progress.InDoubt, progress.Rests = 0, nil, false
 	if was != nil {
@@ -44,6 +43,19 @@ func (e *Engine) onStatus(was *coordinator.Status, s coordinator.Status, changed
 	}
 	if s.Truncated && (was == nil || !was.Truncated) {
 		e.cfg.Log.Error(TruncatedDetail)
+	}
+}
+
+// onCounted takes a status of which only counts and measurements differ from the last.
+func (e *Engine) onCounted(s coordinator.Status) {
+	if was := e.status.Swap(&s); was != nil && KeptOut(*was) != KeptOut(s) {
+		e.refuseBy(s)
+	}
+}
+
+func (e *Engine) refuseBy(s coordinator.Status) {
+	if !e.stopping.Load() {
+		e.gate.lease.refuse(e.upgrading.refusal(refusalOf(s, e.cfg.Referee != "")))
 	}
 }
 
@@ -72,6 +84,8 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 		detail = SealedDetail
 	} else if s.Truncated {
 		detail = TruncatedDetail
+	} else if why := KeptOut(s); why != "" {
+		detail = strings.ToUpper(why[:1]) + why[1:] + "."
 	} else if s.Behind > 0 {
 		detail = fmt.Sprintf("It is %d bytes behind.", s.Behind)
 	} else if s.NoSlot {

@@ -25,7 +25,7 @@ func (c *cluster) warnings(o Overview) []Warning {
 			all = append(all, c.aboutNode(s.report)...)
 		}
 	}
-	return slices.Concat(all, c.aboutLinks(), c.aboutReferee(o.Referee), aboutPause(o), c.aboutDrift(), aboutVersions(o))
+	return slices.Concat(all, aboutSlowNodes(o), c.aboutLinks(), c.aboutReferee(o.Referee), aboutPause(o), c.aboutDrift(), aboutVersions(o))
 }
 
 // whyNoWrites explains a cluster in which no node serves.
@@ -127,7 +127,7 @@ func (c *cluster) aboutNode(r *report) (all []Warning) {
 		add(Warn, CodeOtherCluster, fmt.Sprintf("it belongs to cluster %q, not to %q", r.Cluster, c.current.Cluster), "Check --node and MTM_NODES.")
 	}
 	for _, w := range r.Problems {
-		if w.Code != CodePaused { // said once, for the cluster
+		if w.Code != CodePaused && w.Code != CodeSlow && w.Code != CodeKeptOut { // said once, for the cluster
 			add(w.Severity, w.Code, w.Message, w.Hint)
 		}
 	}
@@ -141,6 +141,7 @@ func (c *cluster) aboutNode(r *report) (all []Warning) {
 	}
 	switch {
 	case r.stopped() || r.online() && !c.foreign(r.ID):
+	case c.absence(r.ID) != nil: // it follows a donor meanwhile, but that is not what it waits for
 	case r.Donor != 0:
 		add(Warn, CodeRecovering, fmt.Sprintf("it is catching up from node %d, and serves no client until it is done", r.Donor), "")
 	case c.foreign(r.ID) && r.Joining:

@@ -141,6 +141,7 @@ func (c *cluster) views(id int) (views []Peer) {
 func (c *cluster) describe(s source) Node {
 	n := Node{ID: s.ID, Name: nameOf(s.Address, ""), Address: s.Address, Status: Unreachable}
 	n.Member = c.current != nil && slices.Contains(c.current.Members, s.ID)
+	n.Slow, n.KeptOut = c.slowness(s.ID), c.absence(s.ID)
 	r := s.report
 	if r == nil {
 		n.LastSeen = c.lastSeen(s.ID)
@@ -151,6 +152,7 @@ func (c *cluster) describe(s source) Node {
 	n.Name, n.Status, n.Version, n.Postgres, n.LastSeen = nameOf(s.Address, r.Host), r.Status, r.Version, r.Postgres, &c.now
 	n.Generation, n.Connected, n.Paused, n.InDoubt, n.Latency = r.generation(), r.Connected, r.Paused, r.Doubts, r.Latency
 	n.Serving, n.Draining, n.Databases = r.online() && !c.foreign(s.ID), r.has(CodeDraining), r.Databases
+	n.Hang = r.Hang
 	if r.Drain != "" {
 		n.Status = r.Drain
 	} else if r.has(CodePostgresDown) {

@@ -37,7 +37,7 @@ type GenerationStart struct {
 // and drained.
 const Unreachable = "unreachable"
 
-// Node is one node. Of an unreachable one, only ID, Name, Address, Status, Member and LastSeen are known.
+// Node is one node. Of an unreachable one, only ID, Name, Address, Status, Member, LastSeen, Slow and KeptOut are known.
 type Node struct {
 	ID       int        `json:"id"` // 0: not known
 	Name     string     `json:"name"`
@@ -57,6 +57,10 @@ type Node struct {
 	InDoubt    []Doubt    `json:"in_doubt,omitempty"`
 	Latency    []Phase    `json:"latency,omitempty"`
 	Databases  []Database `json:"databases,omitempty"`
+
+	Slow    *Slowness `json:"slow,omitempty"` // of a member
+	KeptOut *Absence  `json:"kept_out,omitempty"`
+	Hang    *Hang     `json:"hang,omitempty"`
 }
 
 // Answered reports whether the node itself was heard.

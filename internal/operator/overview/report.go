@@ -16,6 +16,10 @@ type Details struct {
 	Shared   *Shared   `json:"shared,omitempty"` // only for a caller with a certificate
 
 	Databases []Database `json:"databases,omitempty"` // the replicated ones, the home first
+
+	Slow    []Slowness `json:"slow,omitempty"`     // the members that are slow now
+	KeptOut []Absence  `json:"kept_out,omitempty"` // by this node, or this node itself
+	Hang    *Hang      `json:"hang,omitempty"`
 }
 
 // Database is a replicated one, with the outcomes of the commits that began on a node since its mtmd started.
@@ -59,11 +63,12 @@ type Phase struct {
 
 // Doubt is a transaction whose origin is lost, and that waits for a majority.
 type Doubt struct {
-	GID      string  `json:"gid"`
-	Age      float64 `json:"age_seconds,omitempty"`
-	Prepared bool    `json:"prepared"`
-	Votes    []int   `json:"votes"`
-	WaitsFor []int   `json:"waits_for"`
+	GID      string   `json:"gid"`
+	Age      float64  `json:"age_seconds,omitempty"`
+	Prepared bool     `json:"prepared"`
+	Votes    []int    `json:"votes"`
+	WaitsFor []int    `json:"waits_for"`
+	Parts    []string `json:"parts,omitempty"` // of a group: the GIDs that its clients know
 }
 
 // report is what is read of the status of a node or referee, of any release.

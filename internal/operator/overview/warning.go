@@ -65,6 +65,13 @@ const (
 	CodeLocalDatabases Code = "local_databases" // the server has databases that are not replicated
 )
 
+// Causes that have to do with slow nodes.
+const (
+	CodeSlow        Code = "slow"     // a member
+	CodeKeptOut     Code = "kept_out" // an excluded node that may not return yet
+	CodeCommitsHang Code = "commits_hang"
+)
+
 // Warning is something that an operator should know.
 type Warning struct {
 	Severity Severity `json:"severity"`
@@ -85,7 +92,7 @@ func (w Warning) StopsNode() bool {
 
 // order puts a cause before what follows from it.
 func (c Code) order() int {
-	if c == CodeRecovering || c == CodeAlone {
+	if c == CodeRecovering || c == CodeAlone || c == CodeKeptOut || c == CodeCommitsHang {
 		return 1
 	}
 	return 0

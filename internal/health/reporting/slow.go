@@ -1,0 +1,77 @@
+package reporting
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"mtm/coordinator"
+	"mtm/internal/node/engine"
+	"mtm/internal/node/store"
+	"mtm/internal/operator/overview"
+)
+
+var (
+	nodeSlow   = describe("mtm_node_slow_seconds", "The delay by which that node counts as slow, or for which it is kept out; else 0.", "node", "symptom")
+	nodeOut    = describe("mtm_node_kept_out_seconds", "Time until that node may return, if it is stable from now on; 0: it is not kept out.", "node")
+	commitHang = describe("mtm_commit_hang_seconds", "How long commits that hang on this node have waited for that node; else 0.", "node")
+)
+
+// addPace adds to d the nodes that are slow or kept out, and the commits that hang.
+func (rep *Reporter) addPace(d *overview.Details, s coordinator.Status) {
+	for _, m := range s.Slow {
+		slow := engine.SlownessOf(m)
+		if d.Slow = append(d.Slow, slow); m.Node == s.ID {
+			d.Problems = append(d.Problems, warn(overview.CodeSlow, slow.Message(), ""))
+		}
+	}
+	for _, a := range s.Absent {
+		d.KeptOut = append(d.KeptOut, engine.AbsenceOf(a, s.ID))
+	}
+	if h := rep.cfg.Core.Hang(s); h.Waited > 0 {
+		d.Hang = &overview.Hang{Seconds: h.Waited.Seconds(), WaitsFor: store.Numbers(h.For), Step: h.Step, Large: h.Large}
+		d.Problems = append(d.Problems, d.Hang.Warning())
+	}
+}
+
+// hangLingers makes one event of hangs with less time between them.
+const hangLingers = 10 * time.Second
+
+// lingeringHang is the last warning about commits that hang.
+type lingeringHang struct {
+	last  overview.Warning
+	until time.Time
+}
+
+// keep adds it to problems that have none, for hangLingers.
+func (h *lingeringHang) keep(now time.Time, problems []overview.Warning) []overview.Warning {
+	if at := slices.IndexFunc(problems, func(w overview.Warning) bool { return w.Code == overview.CodeCommitsHang }); at >= 0 {
+		h.last, h.until = problems[at], now.Add(hangLingers)
+	} else if now.Before(h.until) {
+		return append(problems, h.last)
+	}
+	return problems
+}
+
+// paceGauges exports what r says of the node id.
+func paceGauges(r Report, id int, gauge func(*prometheus.Desc, float64, ...string)) {
+	var slow overview.Slowness
+	var left, waited float64
+	if at := slices.IndexFunc(r.Slow, func(s overview.Slowness) bool { return s.Node == id }); at >= 0 {
+		slow = r.Slow[at]
+	}
+	if at := slices.IndexFunc(r.KeptOut, func(a overview.Absence) bool { return a.Node == id }); at >= 0 {
+		if left = r.KeptOut[at].Seconds; r.KeptOut[at].Slow != nil {
+			slow = *r.KeptOut[at].Slow
+		}
+	}
+	if r.Hang != nil && slices.Contains(r.Hang.WaitsFor, id) {
+		waited = r.Hang.Seconds
+	}
+	node := strconv.Itoa(id)
+	gauge(nodeSlow, slow.Seconds, node, slow.Symptom)
+	gauge(nodeOut, left, node)
+	gauge(commitHang, waited, node)
+}
