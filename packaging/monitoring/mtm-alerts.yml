@@ -67,7 +67,7 @@ groups:
           summary: "{{ $value }} transactions are in doubt on {{ $labels.instance }}"
           description: "They keep their locks. The view mtm.in_doubt names the nodes that they wait for."
       - alert: MtmNotCatchingUp
-        expr: mtm_bytes_behind > 0 and deriv(mtm_bytes_behind[10m]) >= 0
+        expr: mtm_bytes_behind > 0 and deriv(mtm_bytes_behind[10m]) >= 0 unless on (job, instance) mtm_problem{code="kept_out"}
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -99,6 +99,26 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 30 days"
           description: "Issue a new one with mtmctl cert."
+      - alert: MtmNodeSlow
+        expr: mtm_node_slow_seconds > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} finds node {{ $labels.node }} slow ({{ $labels.symptom }}: {{ $value }} s)"
+          description: "Check the disks, load and network of that node. mtmctl status shows whether it is excluded."
+      - alert: MtmNodeKeptOut
+        expr: mtm_node_kept_out_seconds > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} is kept out until it has been stable for {{ $value }} s"
+          description: "It was slow, or was lost repeatedly. mtmctl status names the cause."
+      - alert: MtmCommitsHang
+        expr: mtm_commit_hang_seconds > 0 and on (job, instance) mtm_problem{code="commits_hang",severity="critical"}
+        labels: {severity: critical}
+        annotations:
+          summary: "Commits on {{ $labels.instance }} have waited {{ $value }} s for node {{ $labels.node }}"
+          description: "See mtm.locks, and the disks and load of that node."
       - alert: MtmSlowCommits
         expr: histogram_quantile(0.99, rate(mtm_commit_phase_seconds_bucket{phase="total"}[5m])) > 1
         for: 10m

@@ -32,6 +32,12 @@ tests:
       - {series: 'mtm_referee_reachable{job="mtm",instance="a"}', values: 0x40}
       - {series: 'mtm_problem{job="mtm",instance="a",code="incidents",severity="critical"}', values: 1x40}
       - {series: 'mtm_problem{job="mtm",instance="a",code="too_far_behind",severity="warning"}', values: 1x40}
+      - {series: 'mtm_problem{job="mtm",instance="a",code="commits_hang",severity="critical"}', values: 1x40}
+      - {series: 'mtm_commit_hang_seconds{job="mtm",instance="a",node="2"}', values: 70x40}
+      - {series: 'mtm_node_slow_seconds{job="mtm",instance="a",node="3",symptom="postgres"}', values: 2x40}
+      - {series: 'mtm_node_kept_out_seconds{job="mtm",instance="a",node="3"}', values: 8x40}
+      - {series: 'mtm_problem{job="mtm",instance="out",code="kept_out",severity="warning"}', values: 1x40}
+      - {series: 'mtm_bytes_behind{job="mtm",instance="out"}', values: 5000x40}
       - {series: 'mtm_in_doubt{job="mtm",instance="a"}', values: 2x40}
       - {series: 'mtm_bytes_behind{job="mtm",instance="a"}', values: 5000+100x40}
       - {series: 'mtm_paused{job="mtm",instance="a"}', values: 1x40}
@@ -60,4 +66,7 @@ tests:
           - {labels: '{alertname="MtmMembershipFlaps"}', value: 1}
           - {labels: '{alertname="MtmDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="MtmCertificateExpires"}', value: 1}
+          - {labels: '{alertname="MtmNodeSlow"}', value: 1}
+          - {labels: '{alertname="MtmNodeKeptOut"}', value: 1}
+          - {labels: '{alertname="MtmCommitsHang"}', value: 1}
           - {labels: '{alertname="MtmSlowCommits"}', value: 1}
