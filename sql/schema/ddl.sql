@@ -103,9 +103,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     DELETE FROM mtm.full_identity m WHERE NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = m.relid);
     PERFORM mtm.set_identity(w.relid, w.action)
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace CROSS JOIN LATERAL mtm.identity_work(c.oid) w
-        WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384
-          AND n.nspname NOT IN ('mtm', 'pg_catalog', 'information_schema');
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, mtm.identity_work(c.oid) w
+        WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname NOT IN ('mtm', 'pg_catalog', 'information_schema');
     PERFORM mtm.set_checks(rel) FROM (SELECT DISTINCT tgrelid FROM pg_trigger
         WHERE tgfoid = 'unique_key_recheck'::regproc AND tgisinternal AND tgenabled = 'O') t (rel);
 END $$;
@@ -393,9 +392,8 @@ BEGIN
     PERFORM mtm.note_dropped(tg_tag);
     IF tg_tag NOT IN ('ALTER TABLE', 'DROP TABLE') AND EXISTS (SELECT FROM pg_event_trigger_dropped_objects() WHERE object_type = 'index') THEN
         -- A table may have lost its key: its replica identity to DROP INDEX, or a column of it to DROP EXTENSION CASCADE.
-        PERFORM mtm.set_identity(w.relid, w.action)
-            FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace CROSS JOIN LATERAL mtm.identity_work(c.oid) w
-            WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'mtm' AND c.relreplident IN ('d', 'i')
+        PERFORM mtm.set_identity(w.relid, w.action) FROM pg_class c, mtm.identity_work(c.oid) w
+            WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AND c.relnamespace <> 'mtm'::regnamespace AND c.relreplident IN ('d', 'i')
               AND NOT EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary END);
     END IF;
     IF NOT mtm.is_empty('mtm.blocks') THEN -- it also waits for an allocation
@@ -468,9 +466,11 @@ BEGIN
         SELECT DISTINCT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d LEFT JOIN LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c ON true
         WHERE d.object_type IN ('table', 'table column') AND d.schema_name IS DISTINCT FROM 'mtm'
     LOOP
-        IF tg_tag = 'ALTER TABLE' AND r.objid >= 16384 AND current_setting('transaction_isolation') <> 'read committed' AND EXISTS (SELECT FROM (SELECT r.objid UNION SELECT relid FROM pg_partition_tree(r.objid)) t (rel)
-            WHERE 1 <> (SELECT count(*) FROM pg_class c JOIN pg_depend ON (classid, objid, refclassid) = ('pg_type'::regclass, reltype, c.tableoid) WHERE c.oid = rel)) THEN
-            RAISE EXCEPTION 'table % or a partition of it is newer than the snapshot of this transaction', r.objid::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+        IF tg_tag = 'ALTER TABLE' AND current_setting('transaction_isolation') <> 'read committed' AND EXISTS (SELECT FROM pg_lock_status(), pg_identify_object('pg_class'::regclass, relation, 0) o
+            WHERE pid = pg_backend_pid() AND relation >= 16384 AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock') AND o.type = 'table' AND o.schema <> 'mtm'
+                AND (SELECT bool_or(pg_xact_status((pg_current_xact_id()::text::int8 + age(pg_current_xact_id()::xid) - age(nullif(xmax, '0')))::text::xid8) IS NOT DISTINCT FROM 'committed')
+                    FROM pg_class WHERE oid = relation AND EXISTS (SELECT FROM pg_depend WHERE (classid, objid) = ('pg_type'::regclass, reltype))) IS NOT FALSE) THEN
+            RAISE EXCEPTION 'table %, or another that this transaction has locked, is newer than its snapshot', r.objid::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
         ELSIF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
             PERFORM mtm.set_identity(r.objid, 'forget'); -- it is the user's own now, and outlasts a new key and the uninstallation
         END IF;

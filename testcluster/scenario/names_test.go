@@ -140,6 +140,8 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	for _, tc := range []struct{ other, alter string }{
 		{"CREATE TABLE unseen (n int)", "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"},
 		{"TRUNCATE unseen", "ALTER TABLE unseen ADD m int"},
+		{"CREATE TABLE heir (PRIMARY KEY (m)) INHERITS (unseen)", "ALTER TABLE unseen DROP m"},
+		{"ALTER TABLE heir ADD PRIMARY KEY (n)", "ALTER TABLE unseen DROP n"},
 		{"CREATE TABLE piece (n int NOT NULL)", "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"},
 	} {
 		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
@@ -147,5 +149,5 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 		require.ErrorContains(t, errOf(db.Exec(t.Context(), tc.alter)), "40001", tc.alter)
 		sendEach(t, db, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", tc.alter, "COMMIT")
 	}
-	execSQL(t, db, "DROP TABLE unseen, whole")
+	execSQL(t, db, "DROP TABLE heir, unseen, whole")
 }
