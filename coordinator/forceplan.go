@@ -28,7 +28,8 @@ type Survivor struct {
 // HeldTxn is a transaction that a node holds prepared, without an outcome.
 type HeldTxn struct {
 	GID    mtm.GID
-	ReadBy mtm.GID // a committed transaction that may have seen it; zero: none is known
+	ReadBy mtm.GID   // a committed transaction that may have seen it; zero: none is known
+	Parts  mtm.Parts // of a group
 }
 
 // Evidence is what a node knows of a transaction's outcome.
@@ -53,7 +54,7 @@ func (n *Node) Survivor(ask []mtm.GID) Survivor {
 	s.Missed = len(sortedIf(n.txns, func(t *txn) bool { return t.local == localMissed }))
 	commits := sortedIf(n.txns, func(t *txn) bool { return t.outcome == committed && t.journaled })
 	for _, t := range sortedIf(n.txns, func(t *txn) bool { return t.outcome == undecided && t.held() }) {
-		held := HeldTxn{GID: t.gid}
+		held := HeldTxn{GID: t.gid, Parts: t.payload.Parts}
 		if i := slices.IndexFunc(commits, func(c *txn) bool { return c.deps.Covers(t.gid) }); i >= 0 {
 			held.ReadBy = commits[i].gid
 		}

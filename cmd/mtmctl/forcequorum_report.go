@@ -3,7 +3,9 @@ package main
 import (
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
+	"strings"
 	"text/tabwriter"
 
 	"mtm"
@@ -39,6 +41,7 @@ type doubtfulTxn struct {
 	Outcome string             `json:"outcome"` // as mtm.outcome() will tell
 	Reason  coordinator.Reason `json:"reason"`
 	ReadBy  string             `json:"read_by,omitempty"` // a committed transaction that may have read what is rolled back
+	Parts   []string           `json:"parts,omitempty"`   // of a group: the GIDs that its clients know
 }
 
 var verdictReasons = map[coordinator.Reason]string{
@@ -70,7 +73,7 @@ func newQuorumReport(p admin.QuorumPlan) quorumReport {
 		r.MayBeLost = mayBeLost(source, p.Last, lost)
 	}
 	for _, v := range p.Verdicts {
-		t := doubtfulTxn{GID: v.GID.String(), Outcome: coordinator.OutcomeAborted, Reason: v.Reason}
+		t := doubtfulTxn{GID: v.GID.String(), Outcome: coordinator.OutcomeAborted, Reason: v.Reason, Parts: partsOf(v.GID, p.Kept)}
 		if v.Commit {
 			t.Outcome = coordinator.OutcomeCommitted
 		} else if v.Reason != coordinator.ReasonKnown && v.Reason != coordinator.ReasonNeverAgreed && !v.ReadBy.IsZero() {
@@ -79,6 +82,18 @@ func newQuorumReport(p admin.QuorumPlan) quorumReport {
 		r.InDoubt = append(r.InDoubt, t)
 	}
 	return r
+}
+
+// partsOf names the transactions of a group. A node of an older release does not tell them.
+func partsOf(group mtm.GID, kept []coordinator.Survivor) (names []string) {
+	for _, s := range kept {
+		if at := slices.IndexFunc(s.Held, func(h coordinator.HeldTxn) bool { return h.GID == group }); at >= 0 && names == nil {
+			for _, part := range s.Held[at].Parts.Of(group) {
+				names = append(names, part.String())
+			}
+		}
+	}
+	return names
 }
 
 // mayBeLost lists the acknowledged commits that the kept nodes may lack.
@@ -133,6 +148,9 @@ func (r quorumReport) writeDoubts(w io.Writer) {
 		if t.ReadBy != "" {
 			why += fmt.Sprintf(", and %s, which is committed, may have read it", t.ReadBy)
 		}
+		if len(t.Parts) > 0 {
+			why += "; its clients know it as " + strings.Join(t.Parts, ", ")
+		}
 		_, _ = fmt.Fprintf(table, "  %s\t%s\t%s\n", t.GID, action, why)
 	}
 	_ = table.Flush()
@@ -140,7 +158,7 @@ func (r quorumReport) writeDoubts(w io.Writer) {
 
 // writeResult repeats what differs from the plan that was shown.
 func (r quorumReport) writeResult(w io.Writer, shown quorumReport) {
-	if !r.AlreadyForced && !slices.Equal(r.InDoubt, shown.InDoubt) {
+	if !r.AlreadyForced && !reflect.DeepEqual(r.InDoubt, shown.InDoubt) {
 		_, _ = fmt.Fprintln(w, "The kept nodes have learned more since the plan was shown.")
 		r.writeDoubts(w)
 	}

@@ -35,12 +35,12 @@ func TestForceQuorumNamesARolledBackTransactionThatMayHaveBeenRead(t *testing.T)
 	gen := mtm.Generation{Num: 4, Members: mtm.Nodes(1, 2, 3), Configured: mtm.Nodes(1, 2, 3)}
 	kept := []coordinator.Survivor{{
 		ID: 1, State: mtm.RecGeneration{Gen: gen, Vote: gen, LastOnline: 4}, Connected: mtm.Nodes(1), Missed: 2,
-		Held: []coordinator.HeldTxn{{GID: mtm.GID{Origin: 3, Gen: 4, Seq: 7}, ReadBy: mtm.GID{Origin: 2, Gen: 4, Seq: 9}}},
+		Held: []coordinator.HeldTxn{{GID: mtm.GID{Origin: 3, Gen: 4, Seq: 7}, ReadBy: mtm.GID{Origin: 2, Gen: 4, Seq: 9}, Parts: mtm.Parts{First: 6, Mask: 1}}},
 	}}
 	plan, err := coordinator.PlanForce(kept)
 	require.NoError(t, err)
 	var text strings.Builder
 	newQuorumReport(admin.QuorumPlan{ForcePlan: plan, Kept: kept}).writePlan(&text)
-	require.Regexp(t, `mtm-3-4-7 +roll back .* mtm-2-4-9, which is committed, may have read it`, text.String())
+	require.Regexp(t, `mtm-3-4-7 +roll back .* mtm-2-4-9, which is committed, may have read it; its clients know it as mtm-3-4-6`, text.String())
 	require.Contains(t, text.String(), "At least 2 commits")
 }

@@ -535,7 +535,10 @@ func (x *QuorumSurvivor) GetLeaving() bool {
 type QuorumHeld struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gid           string                 `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
-	ReadBy        string                 `protobuf:"bytes,2,opt,name=read_by,json=readBy,proto3" json:"read_by,omitempty"` // empty: none
+	ReadBy        string                 `protobuf:"bytes,2,opt,name=read_by,json=readBy,proto3" json:"read_by,omitempty"`              // empty: none
+	PartsFirst    uint64                 `protobuf:"varint,3,opt,name=parts_first,json=partsFirst,proto3" json:"parts_first,omitempty"` // these three are mtm.Parts
+	PartsMask     uint64                 `protobuf:"varint,4,opt,name=parts_mask,json=partsMask,proto3" json:"parts_mask,omitempty"`
+	PartsGen      uint64                 `protobuf:"varint,5,opt,name=parts_gen,json=partsGen,proto3" json:"parts_gen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -582,6 +585,27 @@ func (x *QuorumHeld) GetReadBy() string {
 		return x.ReadBy
 	}
 	return ""
+}
+
+func (x *QuorumHeld) GetPartsFirst() uint64 {
+	if x != nil {
+		return x.PartsFirst
+	}
+	return 0
+}
+
+func (x *QuorumHeld) GetPartsMask() uint64 {
+	if x != nil {
+		return x.PartsMask
+	}
+	return 0
+}
+
+func (x *QuorumHeld) GetPartsGen() uint64 {
+	if x != nil {
+		return x.PartsGen
+	}
+	return 0
 }
 
 type QuorumEvidence struct {
@@ -717,11 +741,16 @@ const file_quorum_proto_rawDesc = "" +
 	" \x01(\x04R\x06missed\x12&\n" +
 	"\x04held\x18\v \x03(\v2\x12.mtm.v1.QuorumHeldR\x04held\x122\n" +
 	"\bevidence\x18\f \x03(\v2\x16.mtm.v1.QuorumEvidenceR\bevidence\x12\x18\n" +
-	"\aleaving\x18\r \x01(\bR\aleaving\"7\n" +
+	"\aleaving\x18\r \x01(\bR\aleaving\"\x94\x01\n" +
 	"\n" +
 	"QuorumHeld\x12\x10\n" +
 	"\x03gid\x18\x01 \x01(\tR\x03gid\x12\x17\n" +
-	"\aread_by\x18\x02 \x01(\tR\x06readBy\"\xba\x01\n" +
+	"\aread_by\x18\x02 \x01(\tR\x06readBy\x12\x1f\n" +
+	"\vparts_first\x18\x03 \x01(\x04R\n" +
+	"partsFirst\x12\x1d\n" +
+	"\n" +
+	"parts_mask\x18\x04 \x01(\x04R\tpartsMask\x12\x1b\n" +
+	"\tparts_gen\x18\x05 \x01(\x04R\bpartsGen\"\xba\x01\n" +
 	"\x0eQuorumEvidence\x12\x10\n" +
 	"\x03gid\x18\x01 \x01(\tR\x03gid\x12\x18\n" +
 	"\aoutcome\x18\x02 \x01(\tR\aoutcome\x12\x1a\n" +

@@ -93,7 +93,7 @@ func (c *Conn) survivor(p *mtmpb.QuorumSurvivor, err error) (coordinator.Survivo
 	}
 	var gids gidParser
 	for _, h := range p.GetHeld() {
-		held := coordinator.HeldTxn{GID: gids.parse(h.GetGid())}
+		held := coordinator.HeldTxn{GID: gids.parse(h.GetGid()), Parts: mtm.Parts{First: h.GetPartsFirst(), Mask: h.GetPartsMask(), Gen: h.GetPartsGen()}}
 		if h.GetReadBy() != "" {
 			held.ReadBy = gids.parse(h.GetReadBy())
 		}
@@ -166,7 +166,7 @@ func encodeSurvivor(s coordinator.Survivor, err error) (*mtmpb.QuorumSurvivor, e
 		Connected: uint64(s.Connected), Serves: s.Serves, Forcing: s.Forcing, Leaving: s.Leaving, Dropped: s.Dropped, Truncated: s.Truncated, Missed: uint64(s.Missed),
 	}
 	for _, h := range s.Held {
-		held := &mtmpb.QuorumHeld{Gid: h.GID.String()}
+		held := &mtmpb.QuorumHeld{Gid: h.GID.String(), PartsFirst: h.Parts.First, PartsMask: h.Parts.Mask, PartsGen: h.Parts.Gen}
 		if !h.ReadBy.IsZero() {
 			held.ReadBy = h.ReadBy.String()
 		}
