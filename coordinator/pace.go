@@ -45,10 +45,12 @@ const (
 	paceWindow     = 10_000 // at least
 	windowSilences = 4      // … and so many times Config.Silence: one pause that the operator allows convicts nobody
 
-	probeEvery  = 250
-	probeIdle   = 5000     // while nothing commits, and nothing is slow
-	refusalsGap = 2000     // refusals with less between them are one stretch
-	firstWindow = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
+	probeEvery   = 250
+	probeIdle    = 5000     // while nothing commits, and nothing is slow
+	briefDDL     = 500      // a step of DDL that takes less is no large work
+	backlogLimit = 15_000   // for which an elected node may apply what it has missed
+	refusalsGap  = 2000     // refusals with less between them are one stretch
+	firstWindow  = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
 )
 
 // delay is one sample.
@@ -92,7 +94,11 @@ func (d *delays) usual(floor uint64) delay {
 	if !slices.ContainsFunc(d.all[:recentShare], func(s delay) bool { return s.millis >= floor }) {
 		return delay{}
 	}
-	return d.reached(usualShare)
+	usual := d.reached(usualShare)
+	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing { // the samples are the ages of one stretch
+		usual.millis = d.reached(1).millis
+	}
+	return usual
 }
 
 // pace is the state of the measurements.
@@ -167,16 +173,22 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
-	own.atLeast(n.now-p.electedAt, mtm.SlowElected)
+	if elected := n.now - p.electedAt; elected > 0 && elected < backlogLimit && len(n.pending) > 0 {
+		p.blockedEnd = n.now + n.paceWindow() // under load it might never return, unless the others wait
+	} else {
+		own.atLeast(elected, mtm.SlowElected)
+	}
 	if n.now < p.refusedEnd {
 		own.atLeast(n.now-p.refusing, mtm.SlowRefusing)
 	}
 	for _, t := range n.txns {
-		if t.isLarge() && t.local != localMissed {
-			p.loadedEnd = n.now + n.paceWindow()
+		waited := n.now - t.stepAt
+		if t.isLarge() {
+			if t.local != localMissed && (t.payload.Size > groupBytes || t.payload.Spill != "" || waited >= briefDDL) {
+				p.loadedEnd = n.now + n.paceWindow()
+			}
 			continue
 		}
-		waited := n.now - t.stepAt
 		if t.local == localFinishing && !t.open {
 			own.atLeast(waited, mtm.SlowCommit)
 		}

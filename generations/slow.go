@@ -38,7 +38,9 @@ func (m *Machine) SetPace(own mtm.Pace) {
 	}
 	for _, id := range members.Minus(m.slowNodes()).IDs() { // a slow origin is no witness
 		p := m.paceOf(id)
-		if late := m.paceOf(p.Late); late.Measured && members.Minus(m.slowNodes()).Has(p.Late) && !late.Blocked && !late.Loaded && !p.Loaded {
+		late := m.paceOf(p.Late)
+		excused := late.Blocked || (late.Loaded || p.Loaded) && p.LateBy < loadedFloor*m.cfg.SlowAfter
+		if late.Measured && members.Minus(m.slowNodes()).Has(p.Late) && !excused {
 			m.slow = append(m.slow, mtm.Slowness{Node: p.Late, Symptom: mtm.SlowAnswers, Millis: p.LateBy, Others: p.InTime})
 		}
 	}

@@ -88,6 +88,8 @@ func TestWhoIsExcludedForBeingSlow(t *testing.T) {
 		"large work":                {paces: paces{3: {Usual: 400, Loaded: true}}},
 		"a stall in large work":     {paces: paces{3: {Usual: 900, Loaded: true}}, out: mtm.Nodes(3)},
 		"late answers":              {paces: paces{1: accuses}, out: mtm.Nodes(3)},
+		"late in large work":        {paces: paces{1: accuses, 3: {Loaded: true}}},
+		"a hang in large work":      {paces: paces{1: {Late: 3, LateBy: 900}, 3: {Loaded: true}}, out: mtm.Nodes(3)},
 		"a lock":                    {paces: paces{1: accuses, 3: {Blocked: true}}},
 		"a sick witness":            {paces: paces{2: {Usual: 100, Late: 3, LateBy: 900}}, out: mtm.Nodes(2)},
 		"turned off":                {paces: paces{3: {Usual: 900}}, policy: ExcludeNever},

@@ -45,7 +45,6 @@ var (
 	LockWaits    = reserved("mtm_monitor", 3) // of apply, of early starts, and of recovery or a watchdog
 	Cancel       = reserved("mtm_cancel", 1)
 	Watch        = reserved("mtm_watch", 1)
-	Probe        = reserved("mtm_probe", 1)
 	Lookout      = reserved("mtm_lookout", 1)
 	Advisor      = reserved("mtm_advisor", 1)
 	Gateway      = reserved("mtm_gateway", 2) // lookups, signals
@@ -73,6 +72,7 @@ var (
 var (
 	Stream   = outside("mtm_capture")   // max_wal_senders
 	Apply    = outside("mtm_apply")     // max_workers
+	Probe    = outside("mtm_probe")     // one
 	XIDs     = outside("mtm_xids")      // one, and only while the cluster's route is leader
 	Unlogged = outside("mtm_unlogged")  // one, for a moment after a change of the leader
 	Registry = outside("mtm_databases") // one, and only on a node with several databases

@@ -20,6 +20,10 @@ const (
 	heavyWAL   = 4 << 20 // bytes a second
 )
 
+// probeSetup has the probe wait for all that a PREPARE does, also for a synchronous standby.
+const probeSetup = `SET statement_timeout = %d; SELECT pg_catalog.set_config('synchronous_commit', 'local', false)
+	WHERE pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'`
+
 // probeSQL commits one record of WAL. It reads no table, so it waits for no lock.
 const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_message(true, 'mtm.flush', ''), '0/0')::pg_catalog.float8,
 	EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(NULL)
@@ -64,7 +68,7 @@ func (p *prober) probe(ctx context.Context) (found coordinator.Probed, err error
 		if p.conn, err = p.connect(ctx, pgpool.Probe); err != nil {
 			return found, err
 		}
-		if _, err := p.conn.Exec(ctx, fmt.Sprintf("SET synchronous_commit = local; SET statement_timeout = %d", probeLimit.Milliseconds())); err != nil {
+		if _, err := p.conn.Exec(ctx, fmt.Sprintf(probeSetup, probeLimit.Milliseconds())); err != nil {
 			return found, err
 		}
 	}

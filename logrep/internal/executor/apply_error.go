@@ -84,10 +84,10 @@ func ApplyError(node mtm.NodeID, err error) *mtm.Error {
 	var own *mtm.Error
 	switch {
 	case errors.As(err, &st) && !transient(st.err.Code):
-		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint, NodeFault: nodeFault(st.err.Code)}
+		return &mtm.Error{Code: st.err.Code, Msg: st.err.Message, Detail: where(node, st) + joinDetail(st.err.Detail), Hint: st.err.Hint, NodeFault: nodeFault(st.err)}
 	case errors.As(err, &st):
 		e := mtm.Conflict(where(node, st) + ": " + st.err.Message + " (SQLSTATE " + st.err.Code + ")")
-		e.NodeFault = nodeFault(st.err.Code)
+		e.NodeFault = nodeFault(st.err)
 		return e
 	case errors.As(err, &own):
 		return &mtm.Error{Code: own.Code, Msg: own.Msg, Detail: fmt.Sprintf("node %d", node) + joinDetail(own.Detail), Hint: own.Hint, Err: own.Err, NodeFault: own.NodeFault}
@@ -128,9 +128,16 @@ func transient(code string) bool {
 	return false
 }
 
-// nodeFault tells failures of the server from those of the transaction: connections, resources, shutdowns, I/O and damaged pages.
-func nodeFault(code string) bool {
-	return code[:2] == "08" || code[:2] == "53" || code[:3] == "57P" || code == "58030" || code == "XX001" || code == "XX002"
+// nodeFault tells failures of the server from those of the transaction. One that exceeds a limit here must not commit without this node,
+// which could not recover it either.
+func nodeFault(e *pgconn.PgError) bool {
+	switch e.Code {
+	case "53000", "53100", "53300", "58030", "XX001", "XX002": // files, space, connections, I/O, damaged pages
+		return true
+	case mtm.CodeTooManyPrepared: // or out of memory, or of locks
+		return e.Routine == "MarkAsPreparing"
+	}
+	return strings.HasPrefix(e.Code, "57P")
 }
 
 // NamedEarly is the refusal of a transaction with DDL whose rows name what does not exist at their place in it; nil for any other failure.
