@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"mtm"
 )
@@ -119,6 +120,11 @@ func (n *Node) again(p *txn) {
 		a.notBefore = n.now + min(uint64(firstPause)<<min(a.count-2, 16), maxPause)
 	}
 	n.queue.txns = append(n.queue.txns, p)
+}
+
+// MayCheckpoint is false while a part waits whose spill file only an aborted group names: the journal could then remove that file.
+func (n *Node) MayCheckpoint() bool {
+	return !slices.ContainsFunc(n.queue.txns, func(t *txn) bool { return t.payload.Spill != "" && t.coord.attempts.count > 0 })
 }
 
 // mayReturn is R4 for a transaction that is in no group here. Once all members are online without its origin, that is no donor again.

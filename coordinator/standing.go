@@ -29,6 +29,8 @@ func (n *Node) Standing(gid mtm.GID) Standing {
 	switch recovers := slices.ContainsFunc(n.pending, func(p pendingTxn) bool { return p.gid == gid }); {
 	case t == nil && !n.inBase(gid) && gid.Seq > n.highest(gid.Origin):
 		return StandingUnheard
+	case t == nil && n.wasWaiting(gid):
+		return StandingAborted
 	case t == nil || recovers || n.finished(gid) || t.payload.Has(mtm.PayloadEmpty) || t.open:
 		return StandingClosed
 	case t.outcome == aborted:
@@ -41,6 +43,12 @@ func (n *Node) Standing(gid mtm.GID) Standing {
 		return StandingPresumed
 	}
 	return StandingUndecided
+}
+
+// wasWaiting reports whether gid is a part of this node that has been in aborted groups only.
+func (n *Node) wasWaiting(gid mtm.GID) bool {
+	names := func(t *txn) bool { return n.isOwnGroup(t) && t.payload.Parts.Names(t.gid, gid) }
+	return !n.finished(gid) && !n.isForgotten(gid) && n.groupOf(gid) == nil && len(sortedIf(n.txns, names)) > 0
 }
 
 // highest is the highest number of origin's transactions that the replayed journal knows of.

@@ -44,3 +44,14 @@ func TestOwnGroupIsPresumedOnlyIfAPartIsGone(t *testing.T) {
 	require.Empty(t, n.Presumed(parts))
 	require.Equal(t, []mtm.GID{group}, n.Presumed(parts[:1]))
 }
+
+func TestAWaitingPartWasNotCommittedByThisNode(t *testing.T) {
+	n := New(Config{ID: 1, Elections: true})
+	part, first, second := mtm.GID{Origin: 1, Gen: 1, Seq: 1}, mtm.GID{Origin: 1, Gen: 1, Seq: 2}, mtm.GID{Origin: 1, Gen: 2, Seq: 3}
+	n.Replay(mtm.RecPrepare{GID: first, Payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: 1}}})
+	n.Replay(mtm.RecDecide{GID: first})
+	require.Equal(t, StandingAborted, n.Standing(part))
+	n.Replay(mtm.RecPrepare{GID: second, Payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: 1, Gen: 1}}})
+	n.Replay(mtm.RecDecide{GID: second, Commit: true})
+	require.Equal(t, StandingCommitted, n.Standing(part))
+}

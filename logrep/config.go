@@ -198,3 +198,6 @@ func (c *Catalog) PinNames(gid mtm.GID, on bool) {
 		c.shared.Naming.Unpin(gid)
 	}
 }
+
+// UnknownNames says that gid, which a session of an earlier process held open, may be applied here again. DDL waits until it is finished.
+func (c *Catalog) UnknownNames(gid mtm.GID) { c.shared.Naming.Enter(gid, nil) }

@@ -201,7 +201,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			d.home.publisher.Changed(s)
 			d.others.changed(s)
 		},
-		Changed:  d.home.relay.Look,
+		Changed:  func() { d.home.relay.Look(); marks.Wake() },
 		Recovers: d.others.recovers,
 		Describe: d.databases.Describe,
 	}

@@ -238,7 +238,7 @@ func (l *loop) step(ev coordinator.Event) bool {
 // checkpoint lets the journal be short: what still matters is written again. Only between two batches of events: it goes
 // after all that the brain has to persist, so it must know of all of that, or replay would forget it.
 func (l *loop) checkpoint() {
-	if !l.marking.Load() && (l.records.Load() >= l.due.Load() || l.journal.Grown() >= checkpointBytes) { // in this order: shorten clears the flag last
+	if !l.marking.Load() && (l.records.Load() >= l.due.Load() || l.journal.Grown() >= checkpointBytes) && l.node.MayCheckpoint() { // in this order: shorten clears the flag last
 		l.marking.Store(true)
 		l.extra = l.node.Checkpoint()
 	}

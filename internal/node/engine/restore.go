@@ -65,6 +65,8 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 			return nil, fmt.Errorf("transaction %v: %w", o.GID, err)
 		} else if done {
 			committed = append(committed, o.GID)
+		} else {
+			from.Logrep.Catalog.UnknownNames(o.GID)
 		}
 	}
 	r := &Restored{node: node, prepared: estate.Prepared, from: from, elsewhere: estate.Elsewhere}

@@ -25,7 +25,8 @@ type Named interface {
 	Outdated(ctx context.Context) bool
 }
 
-// Enter lasts until Leave. The result changes with each call of Await: the caller must then read the log to its end.
+// Enter lasts until Leave. A nil t is always outdated.
+// The result changes with each call of Await: the caller must then read the log to its end.
 func (n *Naming) Enter(gid mtm.GID, t Named) (looks uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
