@@ -36,7 +36,8 @@ var rateWindow = testsize.Of(3*time.Second, 10*time.Second)
 type bystanders struct {
 	c       *testcluster.Cluster
 	began   time.Time
-	cured   time.Time // when the slow fault ended; zero: there was none
+	cured   time.Time    // when the slow fault ended; zero: there was none
+	pace    atomic.Int64 // a time.Duration
 	stop    atomic.Bool
 	running sync.WaitGroup
 
@@ -51,6 +52,7 @@ type bystanderResult struct {
 
 func startBystanders(t testing.TB, c *testcluster.Cluster) *bystanders {
 	b := &bystanders{c: c, began: time.Now(), results: map[int][]bystanderResult{}}
+	b.pace.Store(int64(bystanderPace))
 	for _, n := range c.Nodes() {
 		url := n.URL()
 		b.running.Go(func() { b.client(n.ID, url) })
@@ -73,7 +75,7 @@ func (b *bystanders) client(node int, url string) {
 		b.mu.Lock()
 		b.results[node] = append(b.results[node], bystanderResult{span{began, time.Now()}, err})
 		b.mu.Unlock()
-		<-time.After(bystanderPace - time.Since(began))
+		<-time.After(time.Duration(b.pace.Load()) - time.Since(began))
 	}
 }
 

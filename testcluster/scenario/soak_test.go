@@ -219,13 +219,21 @@ func (w *workloads) finish() {
 	w.g.finish()
 }
 
+// relieve lets a node catch up. Bystanders go on, because its return must give them no error.
+func (w *workloads) relieve() {
+	if w.bystanders != nil {
+		w.bystanders.pace.Store(int64(10 * bystanderPace))
+	}
+	w.finish()
+}
+
 func (w *workloads) tell(t testing.TB) {
 	w.l.tell(t)
 	t.Logf("bulk: %d; registers: %d swaps, %d reads", len(w.b.fates), w.r.swaps, w.r.reads)
 }
 
 func (w *workloads) injector(t testing.TB, o faults.Options) *faults.Injector {
-	o.Dev, o.Relief = w.c.Dev(), w.finish
+	o.Dev, o.Relief = w.c.Dev(), w.relieve
 	in, err := faults.New(t.Context(), o)
 	require.NoError(t, err)
 	return in
