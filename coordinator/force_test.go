@@ -149,3 +149,14 @@ func TestRecoveryDoesNotRunAheadOfTheKnownGeneration(t *testing.T) {
 	require.Empty(t, s.nodes[3].pending)
 	require.Len(t, s.nodes[3].rec.queue, 1)
 }
+
+func TestAForcedQuorumCommitsNoPartTwice(t *testing.T) {
+	n := New(Config{ID: 1, Elections: true})
+	first, second := mtm.GID{Origin: 3, Gen: 1, Seq: 2}, mtm.GID{Origin: 3, Gen: 2, Seq: 3}
+	n.Replay(mtm.RecPrepare{GID: first, Payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: 1}}})
+	n.Replay(mtm.RecVote{GID: first})
+	require.Equal(t, OutcomeInProgress, n.evidence(first).Outcome)
+	n.Replay(mtm.RecPrepare{GID: second, Payload: mtm.Payload{Parts: mtm.Parts{First: 1, Mask: 1, Gen: 1}}})
+	require.Equal(t, OutcomeAborted, n.evidence(first).Outcome)
+	require.Equal(t, OutcomeInProgress, n.evidence(second).Outcome)
+}

@@ -73,8 +73,18 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 		if t.accepted.IsZero() && (t.voted || t.isOffered()) { // a vote is an acceptance, and so is the withdrawal of an offer
 			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
 		}
+		if t.outcome == undecided && n.superseded(t) {
+			e.Outcome = OutcomeAborted
+		}
 	}
 	return e
+}
+
+// superseded reports whether a part of group g is in a later one, or committed. Then g is aborted (R2), and must not commit that part again.
+func (n *Node) superseded(g *txn) bool {
+	return slices.ContainsFunc(g.payload.Parts.Of(g.gid), func(part mtm.GID) bool {
+		return n.groupOf(part) != g || n.have[part.Origin].Has(part.Seq)
+	})
 }
 
 // HeldBy lists what any of the nodes holds in doubt, ascending. PlanForce needs each node's evidence about all of it.

@@ -101,6 +101,7 @@ func (r *recovery) near(now uint64) bool {
 const (
 	nearEnd      = 100 // milliseconds; donors tell their end twice as often
 	nearPatience = 3000
+	staleEnds    = 3 // with more in the queue, the first is not near
 )
 
 // ackStream tells the donor how far this node is: it sends only so much ahead.
@@ -456,6 +457,10 @@ func (n *Node) takeMark(d mtm.RecoverDone) bool {
 	n.truncated = 0
 	if d.Gen == 0 && d.Behind > 0 {
 		n.rec.behind = d.Behind
+		return true
+	}
+	if r := &n.rec; d.Gen == 0 && r.caughtUp && len(r.ends) > staleEnds { // to wait at each would keep a slow node behind
+		r.ends = r.ends[1:]
 		return true
 	}
 	if len(n.pending) > 0 || !n.idle() || d.Gen > n.gen.Num && !n.cfg.Plant.AnyDonor { // it has yet to hear of that generation

@@ -190,6 +190,9 @@ func (c *checker) committedParts(n *node, r *record) {
 	}
 	for _, gid := range r.parts {
 		p := c.txns[gid]
+		if r.forced && p.committed == 0 { // its lost origin may have proposed it again
+			p.group = r
+		}
 		if p.failed != nil || p.rolled != 0 || p.group != r {
 			c.w.fail("S1 n%d commits a group with %s, which has failed (%v), was rolled back (%v), or has left it", n.id, gid, p.failed, p.rolled)
 		}

@@ -199,7 +199,7 @@ func (n *node) received(m mtm.Message) {
 // turn drains some of the inbox. What may happen at once does; the rest waits for the writer, and the brain goes on
 // meanwhile, as in mtmd.
 func (n *node) turn() {
-	if n.w.steady.on && n.clock() > n.ticked+10 { // the time comes first, as in mtmd
+	if n.w.steady.on && n.clock() > n.ticked+staleClock { // the time comes first, as in mtmd
 		n.inbox = slices.Insert(n.inbox, 0, coordinator.Event(coordinator.Tick{Now: n.clock()}))
 	}
 	k := min(len(n.inbox), 1+n.w.rng.IntN(n.w.batch))

@@ -168,6 +168,9 @@ func (c *checker) granted(n *node, to mtm.NodeID, a mtm.HeartbeatAck) {
 // lifeShift is where a heartbeat's stamp has the sender's incarnation, above its clock.
 const lifeShift = 44
 
+// staleClock is by how many milliseconds the time that a state machine knows may lag.
+const staleClock = 10
+
 // voting is V3, whether or not anybody reads under the lease.
 func (c *checker) voting(n *node, vote mtm.Generation) {
 	if !c.w.steady.on || vote.Num <= n.voted || c.w.forcer != nil || c.w.stepIns > 0 {
@@ -175,7 +178,7 @@ func (c *checker) voting(n *node, vote mtm.Generation) {
 	}
 	n.voted = vote.Num
 	for _, o := range c.w.nodes {
-		if o.alive && !vote.Members.Has(o.id) && o.leases[n.id] > o.clock() && !o.brain.Status().Out {
+		if o.alive && !vote.Members.Has(o.id) && o.leases[n.id] > o.clock()+staleClock && !o.brain.Status().Out {
 			c.w.fail("S7 n%d votes for %v while its lease for n%d runs", n.id, vote, o.id)
 		}
 	}

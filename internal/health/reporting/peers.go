@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
 	ctl "mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
@@ -31,13 +32,13 @@ type overviewCache struct {
 	last overview.Overview
 }
 
-// Overview is the whole cluster as this node sees it, with recent events and generations. It takes at most overviewWait, and may be
+// Overview is the whole cluster as this node sees it, with recent events and generations. It takes at most overviewWait and a few round trips, and may be
 // overviewFresh old. The caller must not change it.
 func (rep *Reporter) Overview(ctx context.Context) overview.Overview {
 	rep.cache.mu.Lock()
 	defer rep.cache.mu.Unlock()
 	if time.Since(rep.cache.last.Time) >= overviewFresh {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), overviewWait) // other readers get the result too
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), engine.CallLimit(rep.cfg.Core.Status(), overviewWait)) // other readers get the result too
 		defer cancel()
 		rep.cache.last = rep.collect(ctx)
 	}
