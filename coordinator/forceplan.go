@@ -80,10 +80,10 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	return e
 }
 
-// superseded reports whether a part of group g is in a later one, or committed. Then g is aborted (R2), and must not commit that part again.
+// superseded reports whether a part of group g has gone on without it. Then g is aborted (R2), and must not commit that part.
 func (n *Node) superseded(g *txn) bool {
 	return slices.ContainsFunc(g.payload.Parts.Of(g.gid), func(part mtm.GID) bool {
-		return n.groupOf(part) != g || n.have[part.Origin].Has(part.Seq)
+		return n.groupOf(part) != g || n.txns[part] != nil || n.finished(part)
 	})
 }
 
