@@ -136,12 +136,13 @@ func namesInFlight(t *testing.T, c *testcluster.Cluster) {
 // tablesNewerThanTheSnapshot: what mtm knows of such a table is hidden too, so it is not altered.
 func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
-	execSQL(t, db, "CREATE TABLE whole (n int PRIMARY KEY) PARTITION BY LIST (n)")
+	execSQL(t, db, "CREATE TABLE whole (n int PRIMARY KEY) PARTITION BY LIST (n); CREATE TABLE rekeyed (i int PRIMARY KEY, j int NOT NULL)")
 	for _, tc := range []struct{ other, alter string }{
 		{"CREATE TABLE unseen (n int)", "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"},
 		{"TRUNCATE unseen", "ALTER TABLE unseen ADD m int"},
 		{"CREATE TABLE heir (PRIMARY KEY (m)) INHERITS (unseen)", "ALTER TABLE unseen DROP m"},
 		{"ALTER TABLE heir ADD PRIMARY KEY (n)", "ALTER TABLE unseen DROP n"},
+		{"ALTER TABLE rekeyed DROP CONSTRAINT rekeyed_pkey, ADD PRIMARY KEY (j)", "ALTER TABLE rekeyed DROP j"},
 		{"CREATE TABLE piece (n int NOT NULL)", "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"},
 	} {
 		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
@@ -149,5 +150,8 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 		require.ErrorContains(t, errOf(db.Exec(t.Context(), tc.alter)), "40001", tc.alter)
 		sendEach(t, db, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", tc.alter, "COMMIT")
 	}
-	execSQL(t, db, "DROP TABLE heir, unseen, whole")
+	execSQL(t, db, "SELECT FROM pg_class WHERE oid = 'rekeyed'::regclass FOR UPDATE") // that is no change
+	sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "ALTER TABLE rekeyed ALTER i SET DEFAULT 1", "ALTER TABLE rekeyed REPLICA IDENTITY FULL, ADD PRIMARY KEY (i)", "COMMIT")
+	require.Equal(t, "f", one[string](t, db, "SELECT relreplident::text FROM pg_class WHERE oid = 'rekeyed'::regclass"))
+	execSQL(t, db, "DROP TABLE rekeyed, heir, unseen, whole")
 }
