@@ -122,9 +122,9 @@ func (n *Node) again(p *txn) {
 	n.queue.txns = append(n.queue.txns, p)
 }
 
-// MayCheckpoint is false while a part waits whose spill file only an aborted group names: the journal could then remove that file.
+// MayCheckpoint is false while a part waits that only an aborted group names: the journal would forget it, and could remove its spill file.
 func (n *Node) MayCheckpoint() bool {
-	return !slices.ContainsFunc(n.queue.txns, func(t *txn) bool { return t.payload.Spill != "" && t.coord.attempts.count > 0 })
+	return !slices.ContainsFunc(n.queue.txns, func(t *txn) bool { return t.coord.attempts.count > 0 })
 }
 
 // mayReturn is R4 for a transaction that is in no group here. Once all members are online without its origin, that is no donor again.

@@ -135,13 +135,17 @@ func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	for _, code := range transient {
 		require.NoError(t, insert(code, false), code)
 		err := insert(code, true)
+		if code == "53100" || code == "57P01" {
+			require.NoError(t, err, "%s is a fault of the node, so the origin proposes the block again", code)
+			continue
+		}
 		require.Equal(t, "40001", sqlState(err), "%s: %v", code, err)
 		require.Regexp(t, "node 2.*planted.*"+code, detailOf(err))
 	}
 	err := insert("23514", false)
 	require.Equal(t, "23514", sqlState(err), "%v", err)
 	require.Equal(t, `planted (node 2, table "public"."failing")`, detailOf(err))
-	require.Equal(t, append([]string{"40P01"}, transient...), one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
+	require.Equal(t, []string{"40P01", "53100", "53100", "53200", "55P03", "57P01", "57P01"}, one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
 }
 
 // killBackend: PostgreSQL ends all its processes and recovers, under a daemon that lives.
