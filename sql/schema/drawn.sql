@@ -326,10 +326,8 @@ DECLARE
     here boolean; -- it shares its values on this node
 BEGIN
     SELECT * INTO s FROM pg_sequence WHERE seqrelid = seq;
-    IF NOT FOUND THEN
-        RETURN;
-    ELSIF s.seqcycle THEN
-        PERFORM mtm.follow_cycle(s, seen);
+    IF NOT FOUND OR s.seqcycle THEN
+        PERFORM mtm.follow_cycle(s, seen) WHERE s.seqcycle;
         RETURN;
     END IF;
     SELECT * INTO m FROM mtm.sequences WHERE seqid = seq;

@@ -137,12 +137,16 @@ func namesInFlight(t *testing.T, c *testcluster.Cluster) {
 func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
 	execSQL(t, db, "CREATE TABLE whole (n int PRIMARY KEY) PARTITION BY LIST (n); CREATE TABLE rekeyed (i int PRIMARY KEY, j int NOT NULL)")
+	execSQL(t, db, `CREATE TABLE late (i int NOT NULL, j int UNIQUE); ALTER TABLE late REPLICA IDENTITY FULL;
+		CREATE TABLE elder (i int); CREATE TABLE early () INHERITS (elder)`)
 	for _, tc := range []struct{ other, alter string }{
 		{"CREATE TABLE unseen (n int)", "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"},
 		{"TRUNCATE unseen", "ALTER TABLE unseen ADD m int"},
 		{"CREATE TABLE heir (PRIMARY KEY (m)) INHERITS (unseen)", "ALTER TABLE unseen DROP m"},
 		{"ALTER TABLE heir ADD PRIMARY KEY (n)", "ALTER TABLE unseen DROP n"},
 		{"ALTER TABLE rekeyed DROP CONSTRAINT rekeyed_pkey, ADD PRIMARY KEY (j)", "ALTER TABLE rekeyed DROP j"},
+		{"ALTER TABLE late ADD PRIMARY KEY (i)", "ALTER TABLE late REPLICA IDENTITY DEFAULT"},
+		{"ALTER TABLE late INHERIT elder", "ALTER TABLE elder ALTER i TYPE regclass"},
 		{"CREATE TABLE piece (n int NOT NULL)", "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"},
 	} {
 		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
@@ -153,5 +157,5 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, db, "SELECT FROM pg_class WHERE oid = 'rekeyed'::regclass FOR UPDATE") // that is no change
 	sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "ALTER TABLE rekeyed ALTER i SET DEFAULT 1", "ALTER TABLE rekeyed REPLICA IDENTITY FULL, ADD PRIMARY KEY (i)", "COMMIT")
 	require.Equal(t, "f", one[string](t, db, "SELECT relreplident::text FROM pg_class WHERE oid = 'rekeyed'::regclass"))
-	execSQL(t, db, "DROP TABLE rekeyed, heir, unseen, whole")
+	execSQL(t, db, "DROP TABLE late, early, elder, rekeyed, heir, unseen, whole")
 }
