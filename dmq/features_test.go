@@ -11,7 +11,7 @@ import (
 
 func TestAPeerIsSentOnlyWhatItUnderstands(t *testing.T) {
 	a, b, _, _ := pair(t, nil)
-	require.Equal(t, proto.OwnFeatures, a.Features(2))
+	require.Equal(t, proto.Supported(), a.Features(2))
 	a.Send(mtm.Message{To: 2, Body: mtm.LockReply{Seq: 1}})
 	l := a.link(2)
 	l.mu.Lock()

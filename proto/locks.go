@@ -14,15 +14,18 @@ import (
 // Features is what a daemon understands beyond release 0.1.0. It is told in Hello.
 type Features uint64
 
-// The features. AllFeatures are those of release 0.2.0, and OwnFeatures those of this daemon.
+// The features. AllFeatures are those of release 0.2.0, and OwnFeatures those of 0.3.0.
 const (
 	FeatureLocks   Features = 1 << iota // LockReport and LockReply
 	FeatureGroups                       // Payload.Parts
 	FeatureOneTrip                      // PayloadOneTrip and Offer
 
 	AllFeatures = FeatureLocks | FeatureGroups | FeatureOneTrip | FeatureAhead
-	OwnFeatures = AllFeatures | FeatureLargeObjects | FeatureDatabases | FeatureCarry
+	OwnFeatures = AllFeatures | FeatureLargeObjects | FeatureDatabases
 )
+
+// Supported is the features of this daemon.
+func Supported() Features { return OwnFeatures | FeatureCarry }
 
 // Has reports whether f includes all of need.
 func (f Features) Has(need Features) bool { return f&need == need }
