@@ -44,7 +44,7 @@ type Pace struct {
 	Blocked  bool    // other nodes' transactions have waited for locks there, or for its recovery
 
 	Late     NodeID  // the member that delays its small commits far more than the others do; 0: none
-	LateBy   uint64  // as Usual
+	LateBy   uint64  // at least, for 25 % of the time
 	InTime   uint64  // the Peak of the others
 	Suspects NodeSet // the members that it would vote out for being slow
 }

@@ -101,6 +101,7 @@ func (n *Node) applied(ev Applied) {
 	if t == nil || t.local != localApplying {
 		return
 	}
+	n.pace.refusals.note(n.now, t, ev.Err)
 	switch {
 	case t.open:
 		n.preparedAgain(t, ev.Err)
@@ -120,8 +121,6 @@ func (n *Node) applied(ev Applied) {
 		t.failure = ev.Err
 		if n.stale(t) && !ev.Err.NodeFault { // it may have been cancelled for that
 			t.failure = n.leftBehind()
-		} else if ev.Err.NodeFault {
-			n.pace.refused(n.now)
 		}
 	}
 	if t.outcome != undecided {

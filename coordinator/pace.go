@@ -39,6 +39,7 @@ type Stall struct {
 const (
 	paceSamples = 100
 	usualShare  = 40 // of the samples; see mtm.Pace
+	lateShare   = 25 // for answers: the first milliseconds of each wait are below the floor, so short waits take more time than they show
 	peakShare   = 15
 	recentShare = 25 // a delay that is in none of the last so many samples is over
 
@@ -90,11 +91,11 @@ func (d *delays) reached(share int) delay {
 	return some[share-1]
 }
 
-func (d *delays) usual(floor uint64) delay {
+func (d *delays) usual(floor uint64, share int) delay {
 	if !slices.ContainsFunc(d.all[:recentShare], func(s delay) bool { return s.millis >= floor }) {
 		return delay{}
 	}
-	usual := d.reached(usualShare)
+	usual := d.reached(share)
 	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing { // the samples are the ages of one stretch
 		usual.millis = d.reached(1).millis
 	}
@@ -114,8 +115,7 @@ type pace struct {
 	blockedEnd uint64
 	busyEnd    uint64 // until when to probe often
 	electedAt  uint64 // when this node was last online, or no member
-	refusing   uint64 // since when it refuses transactions for faults of its own
-	refusedEnd uint64
+	refusals   refusals
 }
 
 type probe struct {
@@ -178,8 +178,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	} else {
 		own.atLeast(elected, mtm.SlowElected)
 	}
-	if n.now < p.refusedEnd {
-		own.atLeast(n.now-p.refusing, mtm.SlowRefusing)
+	if r := p.refusals; n.now < r.last+refusalsGap {
+		own.atLeast(r.last-r.first, mtm.SlowRefusing)
 	}
 	for _, t := range n.txns {
 		waited := n.now - t.stepAt
@@ -222,14 +222,14 @@ func (n *Node) awaitedBy(t *txn) mtm.NodeSet {
 
 func (n *Node) summary() mtm.Pace {
 	p, floor := &n.pace, n.cfg.SlowAfter
-	usual := p.own.usual(floor)
+	usual := p.own.usual(floor, usualShare)
 	s := mtm.Pace{
 		Measured: p.own.known(), Usual: usual.millis, Symptom: usual.symptom, Peak: p.own.reached(peakShare).millis,
 		Loaded: n.now < p.loadedEnd, Blocked: n.now < p.blockedEnd,
 	}
 	peers := n.gen.Members.Without(n.cfg.ID)
 	for _, id := range peers.IDs() {
-		by := p.peers[id].usual(floor).millis
+		by := p.peers[id].usual(floor, lateShare).millis
 		if by < floor || by <= s.LateBy {
 			continue
 		}
@@ -267,12 +267,23 @@ func (n *Node) probed(ev Probed) {
 	}
 }
 
-// refused notes that this node could not apply a transaction, for a fault of its own.
-func (p *pace) refused(now uint64) {
-	if now >= p.refusedEnd {
-		p.refusing = now
+// refusals is a stretch in which this node refuses transactions for faults of its own.
+type refusals struct {
+	first, last uint64
+	of          mtm.GID // the client's transaction that was refused last; zero: there is no stretch
+}
+
+// note takes the result of an apply. The stretch is over when what was refused succeeds.
+func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
+	switch {
+	case err == nil && t.payload.Parts.Names(t.gid, r.of):
+		*r = refusals{}
+	case err != nil && err.NodeFault:
+		if r.of.IsZero() || now >= r.last+refusalsGap {
+			r.first = now
+		}
+		r.last, r.of = now, append(t.payload.Parts.Of(t.gid), t.gid)[0]
 	}
-	p.refusedEnd = now + refusalsGap
 }
 
 // enterPace is called before a switch to g. A node that returns is judged anew.

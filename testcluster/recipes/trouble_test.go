@@ -144,21 +144,20 @@ func endByHand(m *recipe, verb string) (gid string) {
 	return gid
 }
 
-// abortAfterTheVote leaves node 3 down, with a transaction prepared that it has voted for and that the others have aborted.
-func abortAfterTheVote(t *testing.T, c *testcluster.Cluster, key int) {
+// abortAfterTheVote leaves node 3 down, with a group prepared that it has voted for and that the others have aborted. Its part commits in another.
+func abortAfterTheVote(t *testing.T, c *testcluster.Cluster) {
 	c.Node(3).StopMtmd()
 	c.Node(3).StartMtmd("MTM_FAIL_AT=vote-persisted")
 	awaitMembers(c, 1, 2, 3)
 	db := c.Node(1).Connect()
 	mustExec(t, db, "BEGIN")
-	mustExec(t, db, fmt.Sprintf("INSERT INTO t VALUES (%d)", key))
-	_, err := db.Exec(t.Context(), "COMMIT")
-	require.ErrorContains(t, err, "40001")
+	mustExec(t, db, "DELETE FROM t; INSERT INTO t VALUES (1)")
+	mustExec(t, db, "COMMIT")
 	c.Node(3).WaitMtmdGone()
 }
 
 func rolledBackWhileDown(t *testing.T, c *testcluster.Cluster, m *recipe) {
-	abortAfterTheVote(t, c, 1)
+	abortAfterTheVote(t, c)
 	gid := endByHand(m, "ROLLBACK")
 	c.Node(3).StartMtmd()
 	c.WaitOnline()
@@ -166,7 +165,7 @@ func rolledBackWhileDown(t *testing.T, c *testcluster.Cluster, m *recipe) {
 }
 
 func committedWhileDown(t *testing.T, c *testcluster.Cluster, m *recipe) {
-	abortAfterTheVote(t, c, 2)
+	abortAfterTheVote(t, c)
 	gid := endByHand(m, "COMMIT")
 	c.ExcuseIncidents(gid)
 	c.Node(3).StartMtmd()
