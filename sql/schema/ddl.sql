@@ -470,6 +470,7 @@ BEGIN
     LOOP -- these functions ignore the snapshot
         IF old_snapshot AND r.objid >= 16384 AND (SELECT bool_or(currtid2('pg_catalog.pg_class', ctid) <> ctid OR EXISTS (SELECT FROM pg_index WHERE indrelid = r.objid AND (indisprimary OR indisreplident) AND pg_get_indexdef(indexrelid) IS NULL)
                 OR EXISTS (SELECT FROM pg_attribute a WHERE attrelid = r.objid HAVING bool_or(currtid2('pg_catalog.pg_attribute', a.ctid) <> a.ctid))
+                OR EXISTS (SELECT FROM pg_index x WHERE indrelid = r.objid AND indisunique HAVING bool_or(currtid2('pg_catalog.pg_index', x.ctid) <> x.ctid))
                 OR pg_get_replica_identity_index(oid) <> ALL (SELECT indexrelid FROM pg_index WHERE indrelid = r.objid UNION ALL SELECT 0) IS TRUE) FROM pg_class WHERE oid = r.objid AND EXISTS (SELECT FROM pg_depend WHERE (classid, objid) = ('pg_type'::regclass, reltype))) IS NOT FALSE THEN
             RAISE EXCEPTION 'table % was created or altered after the snapshot of this transaction', r.objid::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
         ELSIF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN

@@ -138,7 +138,8 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
 	execSQL(t, db, "CREATE TABLE whole (n int PRIMARY KEY) PARTITION BY LIST (n); CREATE TABLE rekeyed (i int PRIMARY KEY, j int NOT NULL)")
 	execSQL(t, db, `CREATE TABLE late (i int NOT NULL, j int UNIQUE); ALTER TABLE late REPLICA IDENTITY FULL;
-		CREATE TABLE elder (i int); CREATE TABLE early () INHERITS (elder)`)
+		CREATE TABLE elder (i int); CREATE TABLE early () INHERITS (elder);
+		CREATE TABLE twin (a int NOT NULL UNIQUE, b int NOT NULL UNIQUE); ALTER TABLE twin REPLICA IDENTITY USING INDEX twin_a_key`)
 	for _, tc := range []struct{ other, alter string }{
 		{"CREATE TABLE unseen (n int)", "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"},
 		{"TRUNCATE unseen", "ALTER TABLE unseen ADD m int"},
@@ -147,6 +148,7 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 		{"ALTER TABLE rekeyed DROP CONSTRAINT rekeyed_pkey, ADD PRIMARY KEY (j)", "ALTER TABLE rekeyed DROP j"},
 		{"ALTER TABLE late ADD PRIMARY KEY (i)", "ALTER TABLE late REPLICA IDENTITY DEFAULT"},
 		{"ALTER TABLE late INHERIT elder", "ALTER TABLE elder ALTER i TYPE regclass"},
+		{"ALTER TABLE twin REPLICA IDENTITY USING INDEX twin_b_key", "ALTER TABLE twin DROP b"},
 		{"CREATE TABLE piece (n int NOT NULL)", "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"},
 	} {
 		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
@@ -157,5 +159,5 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, db, "SELECT FROM pg_class WHERE oid = 'rekeyed'::regclass FOR UPDATE") // that is no change
 	sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "ALTER TABLE rekeyed ALTER i SET DEFAULT 1", "ALTER TABLE rekeyed REPLICA IDENTITY FULL, ADD PRIMARY KEY (i)", "COMMIT")
 	require.Equal(t, "f", one[string](t, db, "SELECT relreplident::text FROM pg_class WHERE oid = 'rekeyed'::regclass"))
-	execSQL(t, db, "DROP TABLE late, early, elder, rekeyed, heir, unseen, whole")
+	execSQL(t, db, "DROP TABLE twin, late, early, elder, rekeyed, heir, unseen, whole")
 }
