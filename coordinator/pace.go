@@ -80,7 +80,7 @@ func (d *delays) add(sample delay) {
 // known reports whether there are enough samples to compare others with.
 func (d *delays) known() bool { return d.count >= usualShare }
 
-// reached is the delay that share of the samples reach.
+// reached is the delay that share of the samples reach, with the symptom that most of those have.
 func (d *delays) reached(share int) delay {
 	all := d.all
 	some := slices.DeleteFunc(all[:], func(s delay) bool { return s.millis == 0 })
@@ -88,7 +88,14 @@ func (d *delays) reached(share int) delay {
 		return delay{}
 	}
 	slices.SortFunc(some, func(a, b delay) int { return cmp.Compare(b.millis, a.millis) })
-	return some[share-1]
+	reached := some[share-1]
+	var count [1 << 8]uint8
+	for _, s := range some[:share] {
+		if count[s.symptom]++; count[s.symptom] > count[reached.symptom] {
+			reached.symptom = s.symptom
+		}
+	}
+	return reached
 }
 
 func (d *delays) usual(floor uint64, share int) delay {
@@ -166,10 +173,7 @@ func (n *Node) tickPace(gap uint64) {
 // sample is this node's own delay now, and for how long its small commits have waited for each peer.
 func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	p := &n.pace
-	own, late, p.stall = p.probe.last, map[mtm.NodeID]uint64{}, Stall{}
-	if p.probe.running {
-		own.atLeast(max(n.now-p.probe.at, p.probe.took.millis), p.probe.step)
-	}
+	own, late, p.stall = p.probe.delay(n.now), map[mtm.NodeID]uint64{}, Stall{}
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
@@ -248,6 +252,16 @@ func (n *Node) summary() mtm.Pace {
 
 // pause varies, so that the probes do not fall in step with a stall that repeats.
 func (p *probe) pause() uint64 { return probeEvery/2 + (p.at*0x9e3779b97f4a7c15>>32)%probeEvery }
+
+// delay is that of the slowest step of the last probe and of the running one.
+func (p *probe) delay(now uint64) delay {
+	d := p.last
+	if p.running {
+		d.atLeast(p.took.millis, p.took.symptom)
+		d.atLeast(now-p.at, p.step)
+	}
+	return d
+}
 
 // next ends a step of the probe.
 func (p *probe) next(now uint64) {

@@ -76,14 +76,6 @@ func (n *Node) longestAwaited() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// millis is Status.Probe.
-func (p *probe) millis(now uint64) uint64 {
-	if p.running {
-		return max(p.last.millis, p.took.millis, now-p.at)
-	}
-	return p.last.millis
-}
-
 // LeaseEnd is Status().LeaseEnd, for who asks often.
 func (n *Node) LeaseEnd() uint64 { return n.lease() }
 
@@ -95,7 +87,7 @@ func (n *Node) Status() Status {
 		s.Online, s.LeaseEnd = n.m.OnlinePeers().Intersect(s.Connected), n.lease()
 		s.Donor = n.rec.donor
 		s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
-		s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.millis(n.now)
+		s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.delay(n.now).millis
 		if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
 			s.Behind = n.rec.behind + n.toApply()
 		}

@@ -127,7 +127,7 @@ func (e *Engine) CancelSession(pid int32) error {
 // reach is the round trip to the furthest peer; 0 on a local network.
 func (e *Engine) reach() time.Duration {
 	if s := e.Status(); s != nil {
-		return time.Duration(s.Reach) * time.Millisecond
+		return duration(s.Reach)
 	}
 	return 0
 }

@@ -12,5 +12,5 @@ func CallLimit(s *coordinator.Status, near time.Duration) time.Duration {
 	if s == nil {
 		return near
 	}
-	return near + remote.FirstCall(time.Duration(s.Reach)*time.Millisecond)
+	return near + remote.FirstCall(duration(s.Reach))
 }
