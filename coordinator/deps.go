@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"maps"
 	"slices"
 
 	"mtm"
@@ -125,4 +126,61 @@ func (n *Node) unfinishedOf(t *txn) map[mtm.GID]bool {
 		}
 	}
 	return wait
+}
+
+// awaitDeps has t wait for its Deps among the transactions that this node took up before it. So no two wait for each other.
+func (n *Node) awaitDeps(t *txn) {
+	if t.waitsFor = n.unfinishedOf(t); len(t.waitsFor) > 0 {
+		n.waiting[t.gid] = t
+	}
+}
+
+// outOfTurn puts off a commit until its Deps are finished here, as if the decision had come later. So PostgreSQL has commits in the
+// order in which they saw each other, and so has the journal, from which others recover.
+func (n *Node) outOfTurn(t *txn) bool {
+	maps.DeleteFunc(t.waitsFor, func(gid mtm.GID, _ bool) bool { return n.txns[gid] == nil || !n.txns[gid].holdsOrWill() })
+	if t.local != localPrepared || len(t.waitsFor) == 0 || n.cfg.Plant.OutOfTurn {
+		return false
+	}
+	t.learned, t.attempt = true, nil
+	return true
+}
+
+// applying reports whether one of deps is being applied.
+func (n *Node) applying(deps mtm.Deps) bool {
+	for gid, u := range n.txns {
+		if u.local == localApplying && deps.Covers(gid) {
+			return true
+		}
+	}
+	return false
+}
+
+// depsFirst lists the decided transactions, and then each undecided one after its Deps.
+func (n *Node) depsFirst() (ordered []*txn) {
+	var open []*txn
+	for _, t := range sorted(n.txns) {
+		if t.outcome == undecided && t.journaled {
+			open = append(open, t)
+		} else {
+			ordered = append(ordered, t)
+		}
+	}
+	var place func(i int)
+	place = func(i int) {
+		t := open[i]
+		if open[i] = nil; t == nil {
+			return
+		}
+		for k, u := range open {
+			if u != nil && t.deps.Covers(u.gid) {
+				place(k)
+			}
+		}
+		ordered = append(ordered, t)
+	}
+	for i := range open {
+		place(i)
+	}
+	return ordered
 }

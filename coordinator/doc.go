@@ -21,7 +21,7 @@
 //     before it is rolled back, the commit need not be (txn.tellsItself).
 //   - Before ballot 0 is persisted the origin may abort on its own. After it, or for anybody else, only a quorum can:
 //     Paxos (Lamport, Paxos Made Simple, 2001), one instance per transaction, acceptors are the configured nodes.
-//   - A transaction is finished only after everything its origin had finished, and that is prepared here, is finished
+//   - A commit is journaled and finished only after everything its origin had finished, and that is prepared here, is finished
 //     here (Deps), so nobody sees it before what it saw itself. DDL is applied only then, too; rows may be tried early,
 //     since what they need is prepared here: they wait for its locks, or fail and are applied again in their turn.
 //   - Between two transactions that block each other the older wins (generation, age, origin, sequence), on every node

@@ -44,8 +44,7 @@ func (n *Node) onPrepare(from mtm.NodeID, p mtm.Prepare) {
 		n.makeOrphan(t) // its last word before it was lost
 	}
 	t.local = localWaiting
-	n.waiting[t.gid] = t
-	t.waitsFor = n.unfinishedOf(t)
+	n.awaitDeps(t)
 	n.startIfFree(t)
 }
 
@@ -58,8 +57,8 @@ func (n *Node) startIfFree(t *txn) {
 	if len(t.waitsFor) == 0 {
 		delete(n.waiting, t.gid)
 	}
-	if t.local == localPrepared && t.outcome != undecided {
-		n.finish(t)
+	if t.local == localPrepared && t.learned && t.outcome == undecided {
+		n.setOutcome(t, true)
 	}
 	if t.local != localWaiting {
 		return
@@ -200,7 +199,7 @@ func (n *Node) onDecided(from mtm.NodeID, d mtm.Decided) {
 // setOutcome records a decision and carries it out here. The record precedes COMMIT PREPARED in the journal, so that
 // the order of decisions respects every row lock.
 func (n *Node) setOutcome(t *txn, commit bool) {
-	if commit && (n.notYet(t) || n.misses(t)) {
+	if commit && (n.notYet(t) || n.misses(t) || n.outOfTurn(t)) {
 		return
 	}
 	t.outcome, t.stepAt = outcomeOf(commit), n.now
@@ -235,9 +234,6 @@ func (n *Node) finish(t *txn) {
 	case localApplying:
 		n.do(CancelApply{GID: t.gid})
 	case localPrepared, localLost, localFailed:
-		if t.outcome == committed && len(t.waitsFor) > 0 && n.online() {
-			return // nobody may see it before what it saw itself
-		}
 		if t.coord != nil && t.coord.isGroup {
 			n.finishGroup(t)
 			return

@@ -52,6 +52,7 @@ type Plant struct {
 	MajorityPrepare bool // precommit when a majority voted, instead of all members
 	StaleBallot     bool // accept a ballot below the promise
 	NoDeps          bool // apply without waiting for what the origin saw
+	OutOfTurn       bool // commit before what the origin saw is finished
 	SkipMark        bool // leave out what the donor held prepared at its mark
 	AnyDonor        bool // recover from whoever is up
 	AcceptorsNow    bool // a ballot counts who is configured now, not who was when the transaction began

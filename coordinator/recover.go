@@ -343,7 +343,7 @@ func (n *Node) finished(gid mtm.GID) bool {
 // takeCommitted: what is prepared here is committed where it stands in the order; anything else is applied.
 func (n *Node) takeCommitted(t *txn, b mtm.RecoverTxn) bool {
 	if t != nil {
-		t.told = true
+		t.told, t.waitsFor = true, nil // the donor's order counts
 		switch t.local {
 		case localLost:
 			if t.open {
@@ -403,7 +403,7 @@ func (n *Node) takeUndecided(t *txn, b mtm.RecoverTxn) bool {
 	if n.cfg.Plant.SkipMark {
 		return true
 	}
-	if len(n.pending) > 0 || t != nil && t.returns() {
+	if len(n.pending) > 0 || n.applying(b.Deps) || t != nil && t.returns() {
 		return false // it may need their rows, or comes back by itself
 	}
 	if t == nil {
@@ -421,7 +421,8 @@ func (n *Node) takeUndecided(t *txn, b mtm.RecoverTxn) bool {
 	n.drop(t.payload) // what was refused before came in a file of its own
 	t.age, t.deps, t.payload, t.recovered = b.Age, b.Deps, b.Payload, true
 	t.acceptedBy(b.Acceptors)
-	t.journaled, t.early, t.waitsFor = true, false, nil
+	t.journaled, t.early = true, false
+	n.awaitDeps(t)
 	n.learnDeps(b.GID.Origin, b.Deps)
 	n.persist(mtm.RecPrepare{GID: t.gid, Age: t.age, Deps: t.deps, Payload: t.payload, Recovered: true, Acceptors: t.acceptors})
 	t.local = localApplying

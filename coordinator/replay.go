@@ -126,7 +126,7 @@ func (n *Node) Start(prepared []mtm.GID, committed ...mtm.GID) {
 		}
 	}
 	n.startOpen(held, committed)
-	for _, t := range sorted(n.txns) {
+	for _, t := range n.depsFirst() {
 		switch {
 		case t.local != localNone:
 		case n.isOwnGroup(t):
@@ -225,6 +225,7 @@ func (n *Node) startTxn(t *txn, held bool) {
 			n.prepareAgain(t)
 		}
 		if t.coord == nil {
+			n.awaitDeps(t)
 			t.retryAt += 4 * n.cfg.ResolveAfter // its origin may well be there: the vote asks it first
 		}
 	}

@@ -188,7 +188,7 @@ func (n *Node) becomeOnline() {
 
 func (n *Node) mark() {
 	m := mtm.RecMark{Gen: n.gen, Forgotten: n.forgottenVector()}
-	for _, t := range sorted(n.txns) {
+	for _, t := range n.depsFirst() {
 		if t.outcome == undecided && t.journaled && (t.local == localPrepared || t.open && t.local == localFinishing) {
 			m.Prepared = append(m.Prepared, t.gid)
 		}

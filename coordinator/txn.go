@@ -56,7 +56,7 @@ type txn struct {
 	tried     bool             // an Apply was started
 	early     bool             // its Apply was started before that was finished, so it may fail for the lack of it
 	recovered bool             // it came from a donor
-	learned   bool             // the cluster has committed it, and it is not prepared here yet
+	learned   bool             // the cluster has committed it, and it is not prepared here yet, or waits for its Deps
 	veils     bool             // this node came back with it undecided, and reads wait for it
 	open      bool             // own: a session holds it open, or held it, instead of a PREPARE (open.go)
 	chosen    bool             // open, and a majority accepted commit

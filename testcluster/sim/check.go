@@ -22,6 +22,7 @@ type record struct {
 
 	group *record   // in which it left its origin last
 	parts []mtm.GID // of a group
+	saw   []*record // see inTurn
 
 	owed          mtm.NodeSet // were members when it was acknowledged, and waited for
 	lostCommitted bool        // by a node that is lost for good
@@ -41,6 +42,8 @@ type checker struct {
 	votes map[mtm.NodeID]uint64 // highest generation that a node voted for, durably
 	last  map[mtm.NodeID]uint64 // in which it was online last
 	alone map[mtm.NodeID]uint64 // in which it last was online alone, by a referee's grant
+
+	recent map[mtm.NodeID][]*record // see inTurn
 }
 
 func newChecker(w *world) checker {
@@ -48,7 +51,7 @@ func newChecker(w *world) checker {
 		w: w, txns: map[mtm.GID]*record{},
 		order: make([][]mtm.GID, w.rowsInAll()), fresh: make([]int, w.rowsInAll()),
 		gens: map[uint64]mtm.Generation{}, votes: map[mtm.NodeID]uint64{}, last: map[mtm.NodeID]uint64{},
-		alone: map[mtm.NodeID]uint64{},
+		alone: map[mtm.NodeID]uint64{}, recent: map[mtm.NodeID][]*record{},
 	}
 }
 
@@ -56,7 +59,7 @@ func (c *checker) begin(gid mtm.GID, images []image, waitLocal bool) {
 	if c.txns[gid] != nil {
 		c.w.fail("S9 %s is given twice", gid)
 	}
-	c.txns[gid] = &record{gid: gid, images: slices.Clone(images), waitLocal: waitLocal}
+	c.txns[gid] = &record{gid: gid, images: slices.Clone(images), waitLocal: waitLocal, saw: c.recent[gid.Origin]}
 	c.gids = append(c.gids, gid)
 }
 
@@ -177,6 +180,7 @@ func (c *checker) recovered(n *node, it recoverItem) {
 	}
 	r.committed = r.committed.With(n.id)
 	c.agree(it.gid, r)
+	c.inTurn(n, r)
 	c.committedParts(n, r)
 }
 
@@ -204,6 +208,7 @@ func (c *checker) commit(n *node, x *xact) {
 	}
 	r.committed = r.committed.With(n.id)
 	c.agree(gid, r)
+	c.inTurn(n, r)
 	c.committedParts(n, r)
 	for _, k := range x.held {
 		c.version(n, gid, k, r.images)

@@ -159,6 +159,7 @@ func (o *operator) copyTo(n *node) bool {
 			return false
 		}
 	}
+	delete(w.check.recent, n.id)
 	for gid, r := range w.check.txns {
 		if r.committed.Has(donor.id) {
 			w.check.txns[gid].committed = r.committed.With(n.id)

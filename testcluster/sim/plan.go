@@ -20,11 +20,12 @@ const (
 
 // Those that need elections.
 const (
-	plantNoLease  = "no-lease"              // reads are answered without a lease
-	plantVote     = "vote-forgotten"        // the disk loses a synced vote in a crash
-	plantSkipMark = "mark-skipped"          // what was prepared at the mark is left out
-	plantLowDonor = "low-donor"             // recovery from a donor of a lower generation
-	plantDisorder = "recovery-out-of-order" // the donor sends the second of two first
+	plantNoLease   = "no-lease"              // reads are answered without a lease
+	plantVote      = "vote-forgotten"        // the disk loses a synced vote in a crash
+	plantSkipMark  = "mark-skipped"          // what was prepared at the mark is left out
+	plantLowDonor  = "low-donor"             // recovery from a donor of a lower generation
+	plantDisorder  = "recovery-out-of-order" // the donor sends the second of two first
+	plantOutOfTurn = "out-of-turn"           // a commit does not wait for what it has seen
 	// Of what a session holds open:
 	plantNoConfirm = "open-not-confirmed" // accepted without a sign of life of the session
 	plantEarly     = "open-decided-early" // committed elsewhere before its origin has it
@@ -53,7 +54,7 @@ const (
 
 var refereePlants = []string{plantTwoGrants, plantGrantLost, plantEarlyClear, plantNoWait, plantSoft}
 
-var electionPlants = []string{plantNoLease, plantVote, plantSkipMark, plantLowDonor, plantDisorder, plantNoConfirm, plantEarly, plantFateless, plantUserDropped, plantOrderLost, plantServeOn, plantOwn}
+var electionPlants = []string{plantNoLease, plantVote, plantSkipMark, plantLowDonor, plantDisorder, plantNoConfirm, plantEarly, plantFateless, plantUserDropped, plantOrderLost, plantServeOn, plantOwn, plantOutOfTurn}
 
 var plants = []string{plantMajority, plantStale, plantNoDeps, plantForget, plantSend, plantNoPromise}
 
@@ -183,6 +184,7 @@ func (p plan) config() coordinator.Config {
 		Plant: coordinator.Plant{
 			MajorityPrepare: p.plant == plantMajority,
 			StaleBallot:     p.plant == plantStale,
+			OutOfTurn:       p.plant == plantOutOfTurn,
 			NoDeps:          p.plant == plantNoDeps,
 			SkipMark:        p.plant == plantSkipMark,
 			AnyDonor:        p.plant == plantLowDonor,
