@@ -46,12 +46,13 @@ const (
 	paceWindow     = 10_000 // at least
 	windowSilences = 4      // … and so many times Config.Silence: one pause that the operator allows convicts nobody
 
-	probeEvery   = 250
-	probeIdle    = 5000     // while nothing commits, and nothing is slow
-	briefDDL     = 500      // a step of DDL that takes less is no large work
-	backlogLimit = 15_000   // for which an elected node may apply what it has missed
-	refusalsGap  = 2000     // refusals with less between them are one stretch
-	firstWindow  = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
+	probeEvery    = 250
+	probeIdle     = 5000     // while nothing commits, and nothing is slow
+	briefDDL      = 500      // a step of DDL that takes less is no large work
+	backlogLimit  = 15_000   // for which an elected node may apply what it has missed
+	backlogExcuse = 8        // times as long as that took, its late answers are excused. A brief backlog has few samples, and must hide no sickness
+	refusalsGap   = 2000     // refusals with less between them are one stretch
+	firstWindow   = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
 )
 
 // delay is one sample.
@@ -178,7 +179,7 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 		p.electedAt = n.now
 	}
 	if elected := n.now - p.electedAt; elected > 0 && elected < backlogLimit && len(n.pending) > 0 {
-		p.blockedEnd = n.now + n.paceWindow() // under load it might never return, unless the others wait
+		p.blockedEnd = max(p.blockedEnd, n.now+min(n.paceWindow(), backlogExcuse*elected)) // under load it might never return, unless the others wait
 	} else {
 		own.atLeast(elected, mtm.SlowElected)
 	}
