@@ -157,13 +157,13 @@ func (d *daemon) live(ctx context.Context, cluster *store.Cluster) error {
 
 // waitForCluster serves the admin service only, until somebody makes this a node.
 func (d *daemon) waitForCluster(ctx context.Context) error {
-	d.log.Info("waiting for mtmctl init-cluster or add-node", "peer_listen", d.cfg.PeerListen)
-	_, _ = sd.SdNotify(false, sd.SdNotifyReady)
 	joined := d.members.BeginWait()
 	queue, err := d.newQueue(nil, nopSink{})
 	if err != nil {
 		return err
 	}
+	d.log.Info("waiting for mtmctl init-cluster or add-node", "peer_listen", d.cfg.PeerListen)
+	_, _ = sd.SdNotify(false, sd.SdNotifyReady)
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()
 	g, inner := errgroup.WithContext(inner)

@@ -94,7 +94,7 @@ func (c *Cluster) makeNode(ctx context.Context, o AddOptions) (id int, err error
 		func() error {
 			return n.writeMtmdConf(c.st, cert.In(c.certDir(), cert.NodeName(id)), c.dialled(id), t.MtmdSettings) // with a third node nobody asks a referee
 		},
-		func() error { return n.startMtmd(ctx, c.st.Mtmd, c.st.MtmdEnv, c.opts.DieWithParent) },
+		func() error { return n.startNewMtmd(ctx, c.st.Mtmd, c.st.MtmdEnv, c.opts.DieWithParent) },
 		func() error { return c.st.save(c.dir) },
 		func() error { return c.waitAdmin(ctx) },
 	}

@@ -253,7 +253,7 @@ func (c *Cluster) startAll(ctx context.Context, fromImage bool) error {
 		if err := n.writeMtmdConf(c.st, cert.In(c.certDir(), cert.NodeName(n.ID)), c.dialled(n.ID), append(c.refereeSetting(n.ID), o.MtmdSettings...)); err != nil {
 			return err
 		}
-		return n.startMtmd(ctx, c.st.Mtmd, c.st.MtmdEnv, o.DieWithParent)
+		return n.startNewMtmd(ctx, c.st.Mtmd, c.st.MtmdEnv, o.DieWithParent)
 	})
 	if err = errors.Join(err, c.st.save(c.dir)); err != nil || o.NoInit {
 		return err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -187,6 +188,22 @@ func (n *node) startMtmd(ctx context.Context, mtmd string, env []string, die boo
 		err = ended
 	}
 	return n.explain(err)
+}
+
+// startNewMtmd also waits for the port of init-cluster and add-node, which opens after that of the status.
+func (n *node) startNewMtmd(ctx context.Context, mtmd string, env []string, die bool) error {
+	if err := n.startMtmd(ctx, mtmd, env, die); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, mtmdStartWait, fmt.Errorf("after %v", mtmdStartWait))
+	defer cancel()
+	return n.explain(poll(ctx, fmt.Sprintf("the peer port of node %d", n.ID), func(ctx context.Context) error {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr(n.PeerPort))
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}))
 }
 
 // stopMtmd asks mtmd to end, and insists after half a minute.
