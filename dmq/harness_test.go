@@ -111,7 +111,8 @@ func (s *sink) wait(t testing.TB, what string, enough func(all []seen) bool) []s
 // waitCounts does so by the counts; enough is called with s locked.
 func (s *sink) waitCounts(t testing.TB, what string, enough func(c counts) bool) []seen {
 	t.Helper()
-	limit := time.After(patience)
+	const streaming = 1000 // while so many things come in each period, the machine is only slow
+	told, limit := 0, time.After(patience)
 	for {
 		s.mu.Lock()
 		ok, all, changed := enough(s.counts), s.all[:len(s.all):len(s.all)], s.changed
@@ -122,6 +123,10 @@ func (s *sink) waitCounts(t testing.TB, what string, enough func(c counts) bool)
 		select {
 		case <-changed:
 		case <-limit:
+			if len(all) > told+streaming {
+				told, limit = len(all), time.After(patience)
+				continue
+			}
 			require.FailNow(t, "waited in vain", "for %s; told: %d things, the last %+v", what, len(all), all[max(0, len(all)-3):])
 		}
 	}

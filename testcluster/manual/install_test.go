@@ -53,9 +53,9 @@ func TestInstallationManual(t *testing.T) {
 	require.Equal(t, "hello from node 1", s.query(1, "TABLE greeting"))
 	db1.run("systemctl reload mtmd")
 	s.await("the reload", func() bool { return strings.Contains(db1.run("cat /var/log/mtmd.log"), "configuration reloaded") })
-	warnsOfCaptureAsStandby(s, db3)
-
 	drainsOnStop(s, db3)
+	warnsOfCaptureAsStandby(s, db1) // which makes its commits slow, but now the majority needs it
+
 	require.Contains(t, db1.run("dpkg --purge mtm"), "/var/lib/mtm is kept")
 	db1.run(`[ ! -e /usr/bin/mtmd ] && [ ! -e "/proc/$(cat /run/units/mtmd.pid)" ] && [ -s /etc/mtm/mtmd.toml ] && [ -n "$(ls /var/lib/mtm)" ]`)
 }
