@@ -220,6 +220,10 @@ func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 		}
 		return w.s.SimpleAnswer()
 	}
+	if err := w.s.StampCommits(ctx); err != nil {
+		w.put(batch...)
+		return err
+	}
 	for _, job := range batch {
 		w.s.SendQuery(job.sql())
 	}

@@ -58,6 +58,16 @@ func (all sessions) keep(parts []part) {
 	}
 }
 
+// groupLimit is how many transactions the next batch may have.
+func (all sessions) groupLimit() int {
+	for _, s := range all {
+		if s.Feeds() {
+			return feedTxns
+		}
+	}
+	return groupTxns
+}
+
 // attempt is how far a batch has come.
 type attempt struct {
 	session  *executor.RecoverSession // that was used last

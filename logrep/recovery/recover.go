@@ -71,6 +71,9 @@ func jobBytes(j executor.RecoverJob) int64 { return max(j.Payload.Size, int64(le
 const (
 	groupTxns  = 4000    // transactions in one local transaction
 	groupBytes = 8 << 20 // of their payloads
+
+	// feedTxns replaces groupTxns where no updates are merged: each must pass all versions that its transaction has left of the row.
+	feedTxns = 256
 )
 
 // NewRecoverer makes a Recoverer; nothing happens before Run.
@@ -202,7 +205,7 @@ func (r *Recoverer) work(ctx context.Context, s *executor.RecoverSession) error 
 		a, err := r.commit(ctx, all, group)
 		r.setBusy(busyGroup{})
 		if err == nil {
-			failures, limit = 0, min(2*limit, groupTxns)
+			failures, limit = 0, min(2*limit, all.groupLimit())
 			r.rows.Add(a.rows)
 			for _, job := range group {
 				r.bytes.Add(uint64(jobBytes(job)))

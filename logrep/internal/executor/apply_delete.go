@@ -36,13 +36,14 @@ func (rel *applyRel) contentKeySQL() string {
 }
 
 // matchByContent adds to each of rows, which are v, the place of a row of rel with this content: of equal rows, another for each.
-// A statement for one such row may scan the whole table; this scans it once for all.
+// A statement for one such row may scan the whole table; this scans it once for all. The rows keep their order.
 func (rel *applyRel) matchByContent(target, rows, content string) string {
-	return "(WITH v AS MATERIALIZED " + rows + " SELECT d.*, m.place FROM (SELECT place, k, pg_catalog.row_number() OVER (PARTITION BY k) AS n " +
+	return "(WITH v AS MATERIALIZED (SELECT *, pg_catalog.row_number() OVER () AS turn FROM " + rows + " v) " +
+		"SELECT d.*, m.place FROM (SELECT place, k, pg_catalog.row_number() OVER (PARTITION BY k) AS n " +
 		"FROM (SELECT t.ctid AS place, " + rel.contentKeySQL() + " AS k FROM ONLY " + target + " t) r " +
 		"WHERE (k" + equalOp + "ANY (SELECT " + content + " FROM v)) IS TRUE) m FULL JOIN (" + // both leave the planner no nested loop
 		"SELECT v.*, " + content + " AS k, pg_catalog.row_number() OVER (PARTITION BY " + content + ") AS n FROM v) d " +
-		"ON m.k" + equalOp + "d.k AND m.n" + equalOp + "d.n WHERE COALESCE(d.n, 0) OPERATOR(pg_catalog.>) 0 OFFSET 0)"
+		"ON m.k" + equalOp + "d.k AND m.n" + equalOp + "d.n WHERE COALESCE(d.n, 0) OPERATOR(pg_catalog.>) 0 ORDER BY d.turn OFFSET 0)"
 }
 
 // textArray is an array in PostgreSQL's text form.

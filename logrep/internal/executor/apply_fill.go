@@ -45,6 +45,7 @@ type missingMessage struct {
 }
 
 // fill takes rows over. Nothing but REFRESH writes to a materialized view: it is a table meanwhile, for this transaction only.
+// It is marked as being rewritten, with its TOAST table, so that no publication sends its rows as those of a table.
 func (t *applyTxn) fill(content []byte) error {
 	var m rowsMessage
 	if err := json.Unmarshal(content, &m); err != nil {
@@ -59,12 +60,17 @@ func (t *applyTxn) fill(content []byte) error {
 	became := func(what string) string {
 		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = pg_catalog.to_regclass(" + mtm.QuoteLiteral(rel.name) + ")"
 	}
+	toastBecame := func(what string) string {
+		return "UPDATE pg_catalog.pg_class SET " + what + " WHERE oid = (SELECT reltoastrelid FROM pg_catalog.pg_class WHERE oid = pg_catalog.to_regclass(" +
+			mtm.QuoteLiteral(rel.name) + "))"
+	}
 	switch {
 	case m.Head.View:
 		if m.First && t.skip > 0 { // part of another statement, whose replay has filled it
 			t.sendOnce("REFRESH MATERIALIZED VIEW "+rel.name+" WITH NO DATA", sentStmt{})
 		}
-		t.sendOnce(became("relkind = 'r', relispopulated = true"), sentStmt{one: true})
+		t.sendOnce(became("relkind = 'r', relispopulated = true, relrewrite = oid"), sentStmt{one: true})
+		t.sendOnce(toastBecame("relrewrite = oid"), sentStmt{})
 	case m.First:
 		if err := t.empty(rel); err != nil {
 			return err
@@ -80,7 +86,8 @@ func (t *applyTxn) fill(content []byte) error {
 		return err
 	}
 	if m.Head.View {
-		t.sendOnce(became("relkind = 'm'"), sentStmt{one: true})
+		t.sendOnce(became("relkind = 'm', relrewrite = 0"), sentStmt{one: true})
+		t.sendOnce(toastBecame("relrewrite = 0"), sentStmt{})
 	}
 	return t.drain()
 }

@@ -48,6 +48,7 @@ type Session struct {
 
 	startPath string // the search_path with which it began: see StartPathError
 	waived    suspensions
+	feed      feedWatch
 	Backend   *WatchedBackend // nil: no watchdog knows of it
 }
 
@@ -102,7 +103,7 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 // NewSession connects a session that reads while it writes.
 func NewSession(ctx context.Context, c *postgres.Config, use pgpool.Use, params map[string]string, onWait func()) (*Session, error) {
 	s := &Session{cfg: c, rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{}, waived: newSuspensions()}
-	s.runners.made = map[uint32]bool{}
+	s.runners.made, s.feed = map[uint32]bool{}, newFeedWatch(c.Slot)
 	settings := map[string]string{"track_counts": "on"} // mtm.check_deferred relies on it
 	maps.Copy(settings, params)
 	s.startPath = params["search_path"]

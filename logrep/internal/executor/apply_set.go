@@ -176,7 +176,13 @@ func (t *applyTxn) changeAll(changes []*rowChange) error {
 			n++
 		}
 		var err error
-		if t.worthSet(first.rel, n) {
+		singly := !t.worthSet(first.rel, n)
+		if !singly && len(first.findColumns()) > 1 { // an index on another of them allows a plan that reads the table in its own order
+			if singly, err = t.feeds(); err != nil {
+				return err
+			}
+		}
+		if !singly {
 			err = t.changeSet(changes[:n])
 		} else {
 			for i := 0; i < n && err == nil; i++ {

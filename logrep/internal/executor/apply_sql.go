@@ -93,6 +93,7 @@ type rowChange struct {
 	byContent    bool // the payload has the whole old row
 	locksParents bool // see canLockParents
 	renumbered   bool // an identity column may have changed whose old value the payload does not have
+	inPlace      bool // see allowIdentity
 }
 
 // errNoIdentity is a change that cannot be traced to a row.
@@ -219,6 +220,9 @@ func (c *rowChange) shape(checked bool) []byte {
 	if c.locksParents {
 		key = append(key, 'p')
 	}
+	if c.inPlace {
+		key = append(key, 'i')
+	}
 	return append(key, c.twin...)
 }
 
@@ -271,7 +275,7 @@ func (c *rowChange) sql() (with, sql string) {
 		return "", "DELETE FROM ONLY " + c.rel.name + " WHERE " + where
 	case len(set) == 0 && c.touch() != "": // nothing to change, but the row must be there, and stay
 		return "", "UPDATE ONLY " + c.rel.name + " SET " + c.touch() + " WHERE " + where
-	case len(set) == 0 || c.setsIdentity():
+	case len(set) == 0 || c.setsIdentity() && !c.inPlace:
 		return c.reinsertSQL(where)
 	case c.locksParents:
 		return "", "UPDATE ONLY " + c.rel.name + " t SET " + strings.Join(set, ", ") + " WHERE " + where + " AND " +

@@ -3,6 +3,7 @@ package executor
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"mtm"
@@ -241,6 +242,9 @@ func (t *applyTxn) change(c *rowChange) error {
 	if t.singles++; t.singles > checkedSingles {
 		t.checked = false
 	}
+	if err := t.allowIdentity(c); err != nil {
+		return err
+	}
 	rel := c.rel
 	c.rel = t.through(rel, toChange)
 	return t.sendGiven(c.given, c.stmt(t.checked || t.guarded(rel)), c.params, sentStmt{rel: rel, one: true})
@@ -317,12 +321,16 @@ func (t *applyTxn) truncate(m *pgoutput.Truncate) error {
 			names = append(names, "ONLY "+rel.name)
 		}
 	}
-	if m.RestartIdentity { // their sequences
-		parents, err := t.wholePartitioned(names)
+	feeds, err := t.feeds()
+	if err != nil {
+		return err
+	}
+	if m.RestartIdentity || feeds { // for their sequences; and publish_via_partition_root leaves out the TRUNCATE of a partition
+		parents, err := t.lockWholePartitioned(names)
 		if err != nil {
 			return err
 		}
-		names = append(names, parents...)
+		names = append(parents, names...)
 	}
 	t.settle()
 	t.resume()
@@ -337,9 +345,32 @@ func (t *applyTxn) truncate(m *pgoutput.Truncate) error {
 	if m.RestartIdentity {
 		sql += " RESTART IDENTITY"
 	}
-	t.sendOnce(sql+" CASCADE", sentStmt{})
+	cascades := m.Cascade || !feeds
+	if !cascades { // a consumer may repeat the option on its own tables
+		others, err := t.rows("SELECT 1 FROM pg_catalog.pg_constraint WHERE confrelid = ANY ($1::pg_catalog.regclass[]) "+
+			"AND conrelid <> ALL ($1::pg_catalog.regclass[])", string(textArray(tables)))
+		if err != nil {
+			return err
+		}
+		cascades = len(others) > 0
+	}
+	if cascades {
+		sql += " CASCADE"
+	}
+	t.sendOnce(sql, sentStmt{})
 	t.resume()
 	return nil
+}
+
+// lockWholePartitioned is wholePartitioned under their locks: the origin may have had none, so that a partition can be attached meanwhile.
+func (t *applyTxn) lockWholePartitioned(tables []string) ([]string, error) {
+	locked, err := t.wholePartitioned(tables)
+	if err != nil || len(locked) == 0 {
+		return nil, err
+	}
+	t.sendOnce("LOCK TABLE ONLY "+strings.Join(locked, ", ONLY "), sentStmt{})
+	whole, err := t.wholePartitioned(tables)
+	return slices.DeleteFunc(whole, func(name string) bool { return !slices.Contains(locked, name) }), err
 }
 
 // wholePartitioned lists the partitioned tables of which every leaf is among tables, as truncate names them.

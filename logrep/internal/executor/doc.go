@@ -3,7 +3,8 @@
 //
 // Row changes are held back for a moment and sent as sets where that gives the same rows (see Gather): COPY for inserts, a join
 // against arrays for updates and deletes. At most 4 MiB are held. If a set fails for another reason than a missing row, the
-// transaction is repeated with single statements for that table.
+// transaction is repeated with single statements for that table. A transaction that a user's logical slot may decode writes
+// every change, in the payload's order.
 //
 // A Session is for one goroutine at a time.
 //

@@ -16,8 +16,11 @@ import (
 //   - Of one table the DELETEs go first, then the UPDATEs in their order, then the INSERTs. An earlier DELETE and a later INSERT
 //     only leave fewer rows to collide with in a unique index.
 //   - No row is held twice: a change of a row that a held change has written sends the table's changes first.
+//
+// For a feed (feed.go) no change passes or replaces another. A Gather is for one PostgreSQL transaction.
 type Gather struct {
 	mode   gatherMode
+	feed   feedState
 	tables map[string]*gathered // by quoted name
 	order  []*gathered          // in the order of their first rows
 	bytes  int
@@ -89,7 +92,14 @@ func (t *applyTxn) heldOf(rel *applyRel, kind byte) (*gathered, error) {
 		return g.fixed, nil
 	}
 	one := g.tables[rel.name]
-	if g.fixed != nil || !movable || one != nil && one.rel != rel {
+	ends := g.fixed != nil || !movable || one != nil && one.rel != rel || one == nil && g.feed == feedPresent
+	if !ends && one != nil && g.passes(one, kind) {
+		var err error
+		if ends, err = t.feeds(); err != nil {
+			return nil, err
+		}
+	}
+	if ends {
 		if err := t.endHeld(); err != nil {
 			return nil, err
 		}
@@ -103,6 +113,11 @@ func (t *applyTxn) heldOf(rel *applyRel, kind byte) (*gathered, error) {
 		g.fixed, g.fixedKind = one, kind
 	}
 	return one, nil
+}
+
+// passes reports whether a further change of one may be sent before a change that is held.
+func (g *Gather) passes(one *gathered, kind byte) bool {
+	return one != g.order[len(g.order)-1] || kind != 'I' && len(one.inserts) > 0 || kind == 'D' && len(one.updates) > 0
 }
 
 // holdInsert holds the body of an Insert message back.
@@ -138,7 +153,7 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 		size += len(p)
 	}
 	if size > setMaxBytes || c.twin != "" || !one.endsLike(c) && !t.fitsSet(c) {
-		if err := t.sendHeld(one); err != nil {
+		if err := t.sendEarly(one); err != nil {
 			return err
 		}
 		return t.change(c)
@@ -149,10 +164,14 @@ func (t *applyTxn) holdChange(c *rowChange, before, after pgoutput.Tuple) error 
 	}
 	if at, again := one.written[c.rel.finder.hash(before, nil)]; again {
 		if t.gather.mode == gatherMerged && at >= 0 && c.replaces(one.updates[at]) {
-			one.updates[at] = c
-			return t.grew(one, size)
+			if feeds, err := t.feeds(); err != nil {
+				return err
+			} else if !feeds {
+				one.updates[at] = c
+				return t.grew(one, size)
+			}
 		}
-		if err := t.sendHeld(one); err != nil {
+		if err := t.sendEarly(one); err != nil {
 			return err
 		}
 	}
@@ -218,7 +237,7 @@ func (g *Gather) mayBeParent(one *gathered) {
 func (t *applyTxn) sendParents() error {
 	for _, one := range t.gather.parents {
 		one.parent = false
-		if err := t.sendHeld(one); err != nil {
+		if err := t.sendEarly(one); err != nil {
 			return err
 		}
 	}
@@ -235,7 +254,7 @@ func (t *applyTxn) grew(one *gathered, bytes int) error {
 	case t.gather.bytes >= gatherMaxBytes:
 		return t.endHeld()
 	case one.bytes >= setMaxBytes && !scans:
-		return t.sendHeld(one)
+		return t.sendEarly(one)
 	}
 	return nil
 }
@@ -251,6 +270,26 @@ func (t *applyTxn) endHeld() error {
 	clear(g.tables)
 	g.order, g.parents, g.fixed = nil, nil, nil
 	return nil
+}
+
+// sendEarly sends what is held of one table, and for a feed what came before it.
+func (t *applyTxn) sendEarly(one *gathered) error {
+	for _, earlier := range t.gather.order {
+		if earlier == one {
+			break
+		}
+		feeds, err := t.feeds()
+		if err != nil {
+			return err
+		}
+		if !feeds {
+			break
+		}
+		if err := t.sendHeld(earlier); err != nil {
+			return err
+		}
+	}
+	return t.sendHeld(one)
 }
 
 // sendHeld sends what is held of one table.

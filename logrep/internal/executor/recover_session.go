@@ -28,7 +28,8 @@ const (
 // RecoverGroup commits all of group, which may be empty, in one transaction with the position at.
 func (s *RecoverSession) RecoverGroup(ctx context.Context, group []RecoverJob, together *Gather, at uint64) error {
 	// The position comes last: what a user prepared is prepared on the way, and must not carry it.
-	err := s.run(ctx, group, together, fmt.Sprintf("INSERT INTO mtm.recovered (at) VALUES (%d) ON CONFLICT (id) DO UPDATE SET at = excluded.at", at), "COMMIT")
+	err := s.run(ctx, group, together, fmt.Sprintf("INSERT INTO mtm.recovered (at) VALUES (%d) ON CONFLICT (id) DO UPDATE SET at = excluded.at", at),
+		stampCommit, "COMMIT")
 	if err != nil {
 		return err
 	}

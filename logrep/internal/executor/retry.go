@@ -30,7 +30,7 @@ func (s *Session) Curable(err error) (again, news bool) {
 	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
 		return true, false // somebody else's cancel; prepared before, see attempt; a cycle within this node
 	}
-	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) {
+	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) || s.feedAppeared(st) {
 		return true, true
 	}
 	if _, missing := missingRow(err); missing {
