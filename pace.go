@@ -41,7 +41,7 @@ type Pace struct {
 	Peak     uint64  // … and this for 15 %
 	Symptom  Symptom // of Usual
 	Loaded   bool    // it has had DDL, a large transaction, or much WAL to write
-	Blocked  bool    // other nodes' transactions have waited for locks there, or for its recovery
+	Blocked  bool    // other nodes' transactions have waited for locks there
 
 	Late     NodeID  // the member that delays its small commits far more than the others do; 0: none
 	LateBy   uint64  // at least, for 25 % of the time

@@ -46,13 +46,12 @@ const (
 	paceWindow     = 10_000 // at least
 	windowSilences = 4      // … and so many times Config.Silence: one pause that the operator allows convicts nobody
 
-	probeEvery    = 250
-	probeIdle     = 5000     // while nothing commits, and nothing is slow
-	briefDDL      = 500      // a step of DDL that takes less is no large work
-	backlogLimit  = 15_000   // for which an elected node may apply what it has missed
-	backlogExcuse = 8        // times as long as that took, its late answers are excused. A brief backlog has few samples, and must hide no sickness
-	refusalsGap   = 2000     // refusals with less between them are one stretch
-	firstWindow   = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
+	probeEvery   = 250
+	probeIdle    = 5000     // while nothing commits, and nothing is slow
+	briefDDL     = 500      // a step of DDL that takes less is no large work
+	backlogLimit = 15_000   // for which an elected node may apply what it has missed
+	refusalsGap  = 2000     // refusals with less between them are one stretch
+	firstWindow  = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
 )
 
 // delay is one sample.
@@ -178,9 +177,7 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
-	if elected := n.now - p.electedAt; elected > 0 && elected < backlogLimit && len(n.pending) > 0 {
-		p.blockedEnd = max(p.blockedEnd, n.now+min(n.paceWindow(), backlogExcuse*elected)) // under load it might never return, unless the others wait
-	} else {
+	if elected := n.now - p.electedAt; elected >= backlogLimit || len(n.pending) == 0 { // under load it might never return, unless the others wait
 		own.atLeast(elected, mtm.SlowElected)
 	}
 	if r := p.refusals; n.now < r.last+refusalsGap {
@@ -198,7 +195,7 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 			own.atLeast(waited, mtm.SlowCommit)
 		}
 		awaited := n.awaitedBy(t)
-		for _, id := range awaited.Intersect(n.up()).IDs() {
+		for _, id := range awaited.Intersect(n.up()).Intersect(n.m.OnlinePeers()).IDs() { // the others accuse themselves, as above
 			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
 			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
 		}
