@@ -72,6 +72,9 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
   'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> ''))
 FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r WHERE r.oid IS NOT NULL`
 
+// planningSQL has factsSQL planned once instead of six times, with its joins as they are written. NULL resets a setting.
+const planningSQL = `SELECT pg_catalog.set_config('plan_cache_mode', $1, true), pg_catalog.set_config('join_collapse_limit', $2, true)`
+
 // callsSQL is catalog.TableFacts.Calls of table r. PostgreSQL records no dependency on its own functions.
 const callsSQL = `EXISTS (SELECT FROM (SELECT 'pg_catalog.pg_class'::pg_catalog.regclass, r.oid
       UNION ALL SELECT 'pg_catalog.pg_class', x.indexrelid FROM pg_catalog.pg_index x WHERE x.indrelid = r.oid
@@ -240,10 +243,12 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 	if f := t.state.Get(name); f != nil {
 		return f, nil
 	}
+	t.queue(t.statement(planningSQL), [][]byte{[]byte("force_generic_plan"), []byte("1")}, sentStmt{})
 	rows, err := t.rowsAgain(factsSQL, name)
 	if err != nil {
 		return nil, err
 	}
+	t.queue(t.statement(planningSQL), [][]byte{nil, nil}, sentStmt{})
 	if len(rows) == 0 { // nobody knows who will control a table of that name
 		return nil, &stmtError{err: &pgconn.PgError{Severity: "ERROR", Code: "42P01", Message: "relation " + name + " does not exist"}}
 	}
