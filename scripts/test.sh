@@ -22,6 +22,9 @@ slow_units="mtm/logrep mtm/sql/schema mtm/sql/gateway mtm/logrep/capture"
 # These use no PostgreSQL and no clock, and their code starts no goroutine: the race detector and a second version would add nothing.
 pure_units="mtm mtm/coordinator mtm/coordinator/locks mtm/generations mtm/sql/statement mtm/sql/gateway/internal/plan mtm/sql/gateway/internal/session"
 
+# This tests the simulator, not the product. It takes the processor time that test-long leaves unused.
+planted='^TestPlantedFaultsAreCaught$'
+
 # other_units prints the packages with tests that none of the lists above has, apart from the simulator and the manual.
 other_units() {
 	go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... |
@@ -30,6 +33,7 @@ other_units() {
 
 # build compiles all that jobs have in common, which each would else do by itself.
 build() {
+	local -x GOGC=400
 	go build -ldflags=-w -o "$MTM_BUILT/" ./cmd/... ./testcluster/{testlog,testqueue} &&
 		go test -c -vet=off -ldflags=-w -o "$MTM_BUILT/" $(printf './%s ' $cluster_packages) && go tool -n test2json >/dev/null
 }
@@ -87,7 +91,7 @@ unit_jobs() {
 
 # race_jobs [COMMAND...]
 race_jobs() {
-	[ -n "${STEP:-}" ] || always race-build go build -race ./...
+	[ -n "${STEP:-}" ] || always race-build env GOGC=400 go build -race ./...
 	others=$(grep -v ^mtm/testcluster <<<"$others") unit_jobs race-units "$@" go_test -race
 	job race-cluster shared race-cluster race_cluster "${one_cluster[@]}"
 }
@@ -112,10 +116,10 @@ test_usual() {
 	[ -z "${LONG:-}" ] || size=()
 	provide_drivers
 	background format formatted
-	background vet go vet ./...
-	background lint scripts/lint.sh
+	background vet env GOGC=400 go vet ./...
+	background lint env GOGC=200 scripts/lint.sh
 	background simulator env SEEDS="$SEEDS" scripts/sim.sh
-	background simulator-tests with GOGC=400 go_test -timeout 80m ./testcluster/sim
+	background simulator-tests with GOGC=400 go_test -timeout 80m -skip "$planted" ./testcluster/sim
 	background pure-units with GOGC=400 go_test -timeout 80m $pure_units
 	unit_jobs units go_test
 	job clusters shared manual go_test "${size[@]}" -timeout 60m -run "$(pattern_of usual testcluster/manual)" ./testcluster/manual
@@ -132,6 +136,7 @@ test_long() {
 	always fetch-18 scripts/fetch-pg.sh 18
 	on_18=(with "MTM_PG_BIN=$(tail -1 "$dir/fetch-18/fetch-18.log")")
 	background apidiff scripts/apidiff.sh
+	background planted-bugs with GOGC=400 go_test -timeout 80m -run "$planted" ./testcluster/sim
 	job packages shared manual go_test -parallel 2 -timeout 60m -run "$(pattern_of long testcluster/manual)" ./testcluster/manual
 	job benchmark shared benchmark benchmark "$tmp/tools" "$(pattern_of long testcluster/bench)"
 	race_jobs "${on_18[@]}"
