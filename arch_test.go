@@ -32,6 +32,7 @@ var layers = []struct {
 	{"cert", 2, "cert"},
 	{"internal/socket", 2, "socket"},
 	{"internal/sqltoken", 2, "sqltoken"},
+	{"internal/sealed", 2, "sealed"},
 	{"internal/xidskip", 2, "xidskip"},
 	{"internal/rowdigest", 2, "rowdigest"},
 	{"internal/indexprobe", 2, "indexprobe"},

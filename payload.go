@@ -51,6 +51,14 @@ const (
 // content follows it after one. No client must ever see one that is new.
 const TokenPrefix = "mtm-token-"
 
+// Any slot can read a message, so the gateway writes a proof in place of the token. That is the token with its last TokenSecret
+// characters replaced by a SHA-256 in hexadecimal: of the token, one of these purposes, and the 32-bit transaction id in decimal.
+const (
+	TokenSecret    = 32
+	ProofOfDDL     = " ddl "
+	ProofOfMessage = " message "
+)
+
 // Has reports whether all of f is set.
 func (p Payload) Has(f PayloadFlags) bool { return p.Flags&f == f }
 

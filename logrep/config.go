@@ -38,6 +38,8 @@ type Config struct {
 
 	// Genuine tells whether this node's gateway has given out a token, for a message to the other nodes; nil: none is.
 	Genuine func(token string) bool
+	// Proves is Genuine for the proof of a token (mtm.ProofOfDDL). use is the purpose and the transaction id.
+	Proves func(proof, use string) bool
 
 	// RowLocks reports, cheaply, whether row locks travel with their transactions; nil: they do not.
 	RowLocks func() bool
@@ -111,6 +113,7 @@ func (c Config) inner() postgres.Config {
 		RecoverOrigin:   c.RecoverOrigin,
 		Revival:         (*await.Revival)(c.Revival),
 		Genuine:         c.Genuine,
+		Proves:          c.Proves,
 		RowLocks:        c.RowLocks,
 		Certify:         c.Certify,
 		AbortSession:    c.AbortSession,

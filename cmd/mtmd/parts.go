@@ -246,7 +246,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 func (d *daemon) logrepConfig() logrep.Config {
 	return logrep.Config{
 		DSN: d.cfg.Postgres, Node: d.cfg.NodeID, Spills: logrepSpills{d.journal.Spills()}, Log: d.log,
-		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Genuine: d.tokens.genuine, Ending: d.pg.End,
+		MaxWorkers: d.cfg.MaxWorkers, Catalog: logrep.NewCatalog(), Proves: d.tokens.proves, Ending: d.pg.End,
 		Revival: &d.revival, Follow: d.ahead.Send, RowLocks: d.settings.ClusterLocks, ReportOnce: d.incidents.Once, Databases: d.databases,
 	}
 }

@@ -31,15 +31,16 @@ func (t *tokens) give() string {
 	return mtm.TokenPrefix + number + "-" + t.seal(number)
 }
 
-// genuine reports whether give made it.
-func (t *tokens) genuine(token string) bool {
-	rest, ours := strings.CutPrefix(token, mtm.TokenPrefix)
-	number, seal, whole := strings.Cut(rest, "-")
-	return ours && whole && hmac.Equal([]byte(seal), []byte(t.seal(number)))
+// proves reports whether proof was made for this use, from a token that give made.
+func (t *tokens) proves(proof, use string) bool {
+	rest, ours := strings.CutPrefix(proof, mtm.TokenPrefix)
+	number, digest, _ := strings.Cut(rest, "-")
+	want := sha256.Sum256([]byte(mtm.TokenPrefix + number + "-" + t.seal(number) + use))
+	return ours && hmac.Equal([]byte(digest), hex.AppendEncode(nil, want[:]))
 }
 
 func (t *tokens) seal(number string) string {
 	mac := hmac.New(sha256.New, t.key[:])
 	mac.Write([]byte(number))
-	return hex.EncodeToString(mac.Sum(nil)[:16])
+	return hex.EncodeToString(mac.Sum(nil))[:mtm.TokenSecret]
 }

@@ -34,6 +34,7 @@ type captureStream struct {
 	sent    mtm.LSN                 // what the last keepalive said
 	serial  uint64                  // of the last relation message
 	auditor audit.Auditor
+	saidKey []byte // see unseal
 
 	skipsApplied bool // PostgreSQL leaves out what has a replication origin
 
@@ -149,7 +150,7 @@ func (s *captureStream) message(ctx context.Context, b []byte) error {
 	}
 	switch kind {
 	case 'I', 'U', 'D':
-		return s.row(subxid, kind, body)
+		return s.row(ctx, subxid, kind, body)
 	case 'Y':
 		return nil // names find everything on the other side
 	}
@@ -444,7 +445,7 @@ func (s *captureStream) find(t *capturedTxn, id uint32) *relation {
 	return s.rels[id]
 }
 
-func (s *captureStream) row(subxid uint32, kind byte, body []byte) error {
+func (s *captureStream) row(ctx context.Context, subxid uint32, kind byte, body []byte) error {
 	id, ok := pgoutput.RelationID(body)
 	t := s.current()
 	if !ok || t == nil {
@@ -463,7 +464,7 @@ func (s *captureStream) row(subxid uint32, kind byte, body []byte) error {
 		return t.becomesLocal(subxid, m.(*pgoutput.Insert).New)
 	}
 	if rel.own != nil {
-		return s.ownRow(t, subxid, kind, body, rel.own)
+		return s.ownRow(ctx, t, subxid, kind, body, rel.own)
 	}
 	if !rel.replicated {
 		return nil

@@ -51,6 +51,7 @@ type capturedTxn struct {
 	subxacts   subxacts
 	messages   streamedMessages
 	forged     bool // somebody other than the gateway has called mtm.announce
+	unreadable bool // one of its rows of mtm.said could not be decrypted
 	ahead      yielding
 	large      largeobj.Tally
 	names      writtenNames

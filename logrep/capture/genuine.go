@@ -2,6 +2,8 @@ package capture
 
 import (
 	"bytes"
+	"context"
+	"fmt"
 	"strings"
 
 	"mtm"
@@ -13,8 +15,8 @@ import (
 //
 //   - rows of tables that only their owner can write: mtm.prepared, and mtm.said, through which functions of the schema that
 //     clients cannot call (event triggers) speak;
-//   - messages of the gateway, which runs in the client's own session: they begin with a token that the gateway gave out for this one
-//     message, and that the client does not know (Config.Genuine);
+//   - messages of the gateway, which runs in the client's own session: they begin with the proof of a token that the client
+//     does not know. Other slots can read the proof, so it holds only in its transaction (Config.Proves);
 //   - notes (payload.PrefixNote) of anybody: they say of a transaction what its client may say of it.
 
 // The tables of ours whose rows speak to the other nodes.
@@ -34,7 +36,7 @@ func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logic
 		t.messages.note(mtm.LSN(m.LSN))
 	case payload.PrefixDDL, payload.PrefixDDLEnd, mtm.OpenPrefix, mtm.FootprintPrefix, mtm.DrawnPrefix, payload.PrefixObjects, payload.PrefixPages:
 		token, content, _ := bytes.Cut(m.Content, []byte(" "))
-		if s.cfg.Genuine == nil || !s.cfg.Genuine(string(token)) {
+		if !s.fromGateway(m.Prefix, string(token)) {
 			t.claims = t.claims || m.Prefix == mtm.OpenPrefix
 			return nil
 		}
@@ -48,8 +50,17 @@ func (s *captureStream) logical(t *capturedTxn, subxid uint32, m *pgoutput.Logic
 	return nil
 }
 
+// fromGateway reports whether a message of the current transaction that begins with this word is the gateway's.
+func (s *captureStream) fromGateway(prefix, word string) bool {
+	purpose := mtm.ProofOfMessage
+	if prefix == payload.PrefixDDL || prefix == payload.PrefixDDLEnd {
+		purpose = mtm.ProofOfDDL
+	}
+	return s.cfg.Proves != nil && s.cfg.Proves(word, fmt.Sprint(purpose, s.at.xid)) || s.cfg.Genuine != nil && s.cfg.Genuine(word)
+}
+
 // ownRow takes a change of a table of ours.
-func (s *captureStream) ownRow(t *capturedTxn, subxid uint32, kind byte, body []byte, rel *pgoutput.Relation) error {
+func (s *captureStream) ownRow(ctx context.Context, t *capturedTxn, subxid uint32, kind byte, body []byte, rel *pgoutput.Relation) error {
 	if kind == 'D' || t.origin {
 		return nil
 	}
@@ -78,6 +89,10 @@ func (s *captureStream) ownRow(t *capturedTxn, subxid uint32, kind byte, body []
 		return nil
 	}
 	said := &pgoutput.Logical{Transactional: true, Prefix: string(row["prefix"].Data), Content: row["content"].Data}
+	if ok, err := s.unseal(ctx, said); !ok {
+		t.unreadable = true
+		return err
+	}
 	if said.Prefix == prefixGateway {
 		return s.announced(t, subxid, said.Content)
 	}
@@ -91,7 +106,7 @@ const prefixGateway = "mtm.gateway"
 func (s *captureStream) announced(t *capturedTxn, subxid uint32, row []byte) error {
 	prefix, content, _ := strings.Cut(string(row), " ")
 	token, _, _ := strings.Cut(content, " ")
-	if prefix != payload.PrefixDDL && prefix != payload.PrefixDDLEnd || s.cfg.Genuine == nil || !s.cfg.Genuine(token) {
+	if prefix != payload.PrefixDDL && prefix != payload.PrefixDDLEnd || !s.fromGateway(prefix, token) {
 		t.forged = true
 		return nil
 	}

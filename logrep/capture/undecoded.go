@@ -91,6 +91,9 @@ func (s *captureStream) addUndecoded(ctx context.Context, t *capturedTxn, gid mt
 	if err := s.searchTo(ctx, end); err != nil {
 		return err
 	}
+	if t.unreadable {
+		return errOtherKey
+	}
 	if err := t.checkDefinitions(s.log.Transaction(xid)); err != nil {
 		return err
 	}

@@ -46,6 +46,7 @@ func setUp() error {
 		"create role plainer login password 'secret'",
 		"create sequence seq",
 		"create schema mtm; create table mtm.full_identity (relid oid); create publication mtm; grant usage on schema mtm to public",
+		"create table mtm.all_tables (publications name[]); grant select on mtm.all_tables to public",
 		"create table mtm.sequences (seqid oid, stepped bool, user_start int8, user_increment int8, user_min int8, user_max int8)",
 		"create function mtm.announce(token text, prefix text, content text) returns pg_lsn language sql return pg_logical_emit_message(true, prefix, token || ' ' || content)",
 		"create type mtm.ddl_state as (scope text); create function mtm.state() returns mtm.ddl_state language sql return null::mtm.ddl_state",

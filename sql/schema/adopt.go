@@ -17,6 +17,7 @@ type Adaptations struct {
 	Sequences    []AdaptedSequence
 	FullIdentity []string // tables whose REPLICA IDENTITY FULL is our doing
 	LocalTables  []string // quoted, with their schemas
+	AllTables    []string // publications FOR ALL TABLES, which are stored as lists of schemas
 	GuardBefore  *string  // the database's own default_transaction_read_only
 	Settings     Settings // of the cluster
 }
@@ -32,7 +33,7 @@ type AdaptedSequence struct {
 
 // ReadAdaptations reads them in the session's transaction, whose search_path must be empty.
 func ReadAdaptations(ctx context.Context, conn *pgx.Conn) (a Adaptations, err error) {
-	if err := conn.QueryRow(ctx, `SELECT guard_before FROM mtm.node`).Scan(&a.GuardBefore); err != nil {
+	if err := conn.QueryRow(ctx, `SELECT guard_before, publications::text[] FROM mtm.node, mtm.all_tables`).Scan(&a.GuardBefore, &a.AllTables); err != nil {
 		return a, fmt.Errorf("read the installation: %w", err)
 	}
 	if a.Settings, err = ReadSettings(ctx, conn); err != nil {
@@ -119,6 +120,9 @@ func InstallCopy(ctx context.Context, conn *pgx.Conn, p Params, a Adaptations) (
 			if _, err := tx.Exec(ctx, `INSERT INTO mtm.local_tables VALUES ($1::text::regclass)`, t); err != nil {
 				return fmt.Errorf("table %s: %w", t, err)
 			}
+		}
+		if _, err := tx.Exec(ctx, `UPDATE mtm.all_tables SET publications = publications || $1::text[]::name[]`, a.AllTables); err != nil {
+			return fmt.Errorf("record the publications: %w", err)
 		}
 		if err := writeSettings(ctx, tx, a.Settings); err != nil {
 			return err

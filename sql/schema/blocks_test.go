@@ -26,7 +26,7 @@ func newBlockCluster(t *testing.T) *blockCluster {
 	for _, conn := range c.cluster {
 		mustExec(t, conn, `CREATE TABLE heard (id serial, prefix text, content text);
 			CREATE FUNCTION hear() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.heard (prefix, content)
-				SELECT NEW.prefix, NEW.content WHERE NEW.prefix IN ('mtm.ddl', 'mtm.block'); RETURN NULL; END $$;
+				SELECT split_part(NEW.prefix, ':', 2), NEW.content WHERE NEW.prefix IN ('sealed1:mtm.ddl', 'sealed1:mtm.block'); RETURN NULL; END $$;
 			CREATE TRIGGER hear AFTER INSERT ON mtm.said FOR EACH ROW EXECUTE FUNCTION hear();
 			SET mtm.gateway = on; SET mtm.sequence_mode = block`)
 	}
@@ -50,7 +50,11 @@ func (c *blockCluster) transact(node int, end fate, sql, also string) {
 	for _, one := range strings.Split(sql+";\nSET CONSTRAINTS ALL IMMEDIATE", ";\n") {
 		mustExec(c.t, conn, one)
 	}
-	told := query(c.t, conn, `SELECT json_build_object('prefix', prefix, 'content', content::json)::text FROM heard ORDER BY id`)
+	told := query(c.t, conn, `SELECT prefix, content FROM heard ORDER BY id`)
+	for i, row := range told {
+		prefix, content, _ := strings.Cut(row, "|")
+		told[i] = fmt.Sprintf(`{"prefix": %q, "content": %s}`, prefix, unseal(c.t, conn, content))
+	}
 	for i, other := range c.cluster {
 		switch {
 		case i == node && end == committed:

@@ -184,17 +184,6 @@ BEGIN
             UNION ALL SELECT rngsubtype FROM pg_range WHERE class = 'pg_type'::regclass AND object IN (rngtypid, rngmultitypid)));
 END $$;
 
--- Tells the other nodes something, in its place in the stream of changes. They believe it because only the owner can: a logical message
--- anybody can write. Whoever can be called by clients must not pass on what they say.
-CREATE OR REPLACE FUNCTION mtm.say(prefix text, content text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    place tid;
-BEGIN
-    INSERT INTO mtm.said (prefix, content) VALUES (say.prefix, say.content) RETURNING ctid INTO place;
-    DELETE FROM mtm.said WHERE ctid = place; -- not by its key: SERIALIZABLE transactions would meet in the index
-END $$;
-
 -- The settings that change what a DDL statement means: those that can be had everywhere, wherever the value comes from, for who applies it has
 -- his own; of the others those that the session has its own. mtm.sequence_mode is not in pg_settings.
 -- To read pg_settings takes a millisecond. So a transaction remembers which of the others are its own, for as long as their values stay.

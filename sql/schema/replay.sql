@@ -47,7 +47,7 @@ BEGIN
     IF sent !~ E';\\s*\\S' THEN
         RETURN 0;
     END IF;
-    place := left(encode(sha256(convert_to(sent || stack, getdatabaseencoding())), 'base64'), 16);
+    place := left(encode(sha256(convert_to(sent || stack, getdatabaseencoding()) || mtm.said_key()), 'base64'), 16); -- else a mark would confirm a guess of the text
     n := coalesce((counts ->> place)::int, 0) + 1;
     PERFORM mtm.change_state(jsonb_build_object('counts', counts || jsonb_build_object(place, n)));
     RETURN n;

@@ -51,6 +51,11 @@ DO $$
 DECLARE
     made CONSTANT boolean := (SELECT made_role FROM mtm.node);
 BEGIN
+    IF to_regclass('mtm.all_tables') IS NOT NULL THEN -- after the last write to our tables, which they would publish
+        WITH whole AS (UPDATE pg_publication SET puballtables = true FROM mtm.all_tables WHERE pubname = ANY (publications) RETURNING oid),
+            entries AS (DELETE FROM pg_publication_namespace WHERE pnpubid IN (TABLE whole) RETURNING tableoid, oid)
+        DELETE FROM pg_depend WHERE (classid, objid) IN (TABLE entries);
+    END IF;
     DROP SCHEMA mtm CASCADE;
     -- The role is the whole server's. It stays if others made it, or if somebody gave it rights that we do not know.
     BEGIN

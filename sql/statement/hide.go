@@ -39,10 +39,14 @@ var hidden = map[string]string{
 	"pg_rewrite": `(SELECT %s* FROM pg_catalog.pg_rewrite WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c ` +
 		`WHERE c.oid OPERATOR(pg_catalog.=) ev_class AND c.relnamespace OPERATOR(pg_catalog.=) 'mtm'::pg_catalog.regnamespace))`,
 	"pg_namespace":          `(SELECT %s* FROM pg_catalog.pg_namespace WHERE nspname OPERATOR(pg_catalog.<>) 'mtm')`,
-	"pg_publication":        `(SELECT %s* FROM pg_catalog.pg_publication WHERE pubname OPERATOR(pg_catalog.<>) 'mtm')`,
 	"pg_publication_tables": `(SELECT %s* FROM pg_catalog.pg_publication_tables WHERE pubname OPERATOR(pg_catalog.<>) 'mtm')`,
 	"pg_trigger":            `(SELECT %s* FROM pg_catalog.pg_trigger WHERE tgname OPERATOR(pg_catalog.!~) '^[!~]mtm_')`,
 	"pg_event_trigger":      `(SELECT %s* FROM pg_catalog.pg_event_trigger WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_')`,
+	// FOR ALL TABLES is stored as a list of schemas (schema's publications.sql).
+	"pg_publication": `(SELECT %su.* FROM pg_catalog.pg_publication p, pg_catalog.jsonb_populate_record(p, pg_catalog.jsonb_build_object(` +
+		`'puballtables', p.puballtables OR ` + allTables + `)) u WHERE p.pubname OPERATOR(pg_catalog.<>) 'mtm')`,
+	"pg_publication_namespace": `(SELECT %s* FROM pg_catalog.pg_publication_namespace WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_publication p ` +
+		`WHERE p.oid OPERATOR(pg_catalog.=) pnpubid AND ` + allTables + `))`,
 	// The database's default_transaction_read_only shows as the user set it (schema's readonly.sql).
 	"pg_db_role_setting": `(SELECT %ssetdatabase, setrole, u.setconfig FROM pg_catalog.pg_db_role_setting s, ` +
 		`mtm.user_settings(setdatabase, setrole, s.setconfig) u (setconfig) WHERE u.setconfig IS NOT NULL)`,
@@ -66,6 +70,9 @@ var hidden = map[string]string{
 		`COALESCE(m.user_increment, s.increment_by) AS increment_by, s.cycle, s.cache_size, s.last_value FROM pg_catalog.pg_sequences s LEFT JOIN ` +
 		stepped + ` ON m.nspname OPERATOR(pg_catalog.=) s.schemaname AND m.relname OPERATOR(pg_catalog.=) s.sequencename)`,
 }
+
+// allTables is true of a publication p that was made FOR ALL TABLES, and is stored otherwise.
+const allTables = `EXISTS (SELECT FROM mtm.all_tables WHERE p.pubname OPERATOR(pg_catalog.=) ANY (publications))`
 
 // stepped are the sequences that count in steps of ours, by their names.
 const stepped = `(SELECT n.nspname, c.relname, q.* FROM mtm.sequences q JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) q.seqid ` +

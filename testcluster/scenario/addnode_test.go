@@ -44,7 +44,7 @@ const addSchema = `
 	CREATE INDEX ON sale (day_of(at)); ALTER TABLE sale OWNER TO clerk; RESET TimeZone;
 	CREATE UNLOGGED TABLE scratch (x int);
 	CREATE SEQUENCE few MAXVALUE 5; SELECT nextval('few');
-	CREATE PUBLICATION theirs FOR TABLE keyless;
+	CREATE PUBLICATION theirs FOR TABLE keyless; CREATE PUBLICATION everything FOR ALL TABLES;
 	CREATE VIEW seen AS SELECT * FROM shop.t; GRANT SELECT ON seen TO staff;
 	CREATE TABLE child (id int PRIMARY KEY, t int REFERENCES shop.t); INSERT INTO child VALUES (1, 1);
 	CREATE TABLE own (id serial PRIMARY KEY); INSERT INTO own DEFAULT VALUES;

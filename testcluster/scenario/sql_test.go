@@ -61,6 +61,7 @@ func TestOneCluster(t *testing.T) {
 		{"a machine that stands still loses no node", allFrozen},
 		{"NOTIFY reaches listeners on every node", notifications},
 		{"NOTIFY when a node was killed and is back", notificationsOfARestartedNode},
+		{"no change feed shows a secret", feedsShowNoSecret},
 	})
 }
 

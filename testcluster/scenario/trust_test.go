@@ -133,7 +133,7 @@ func ownWords(t *testing.T, c *testcluster.Cluster) {
 	for _, sql := range []string{"INSERT INTO mtm.additions VALUES (1)", "DELETE FROM mtm.databases", "DELETE FROM mtm.cluster_settings"} {
 		require.Equal(t, "42501", stateOf(t, direct, sql), sql)
 	}
-	require.Zero(t, one[int](t, db, "SELECT (SELECT count(*) FROM mtm.daemon_state) + (SELECT count(*) FROM mtm.peers)"))
+	require.Zero(t, one[int](t, db, "SELECT (SELECT count(*) FROM mtm.daemon_state) + (SELECT count(*) FROM mtm.peers) + (SELECT count(*) FROM mtm.said_secret)"))
 	execSQL(t, root, "REVOKE pg_read_all_data, pg_write_all_data FROM mallory")
 }
 

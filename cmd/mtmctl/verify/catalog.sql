@@ -84,7 +84,9 @@ UNION ALL
 SELECT 'extension', format('%I', extname), concat_ws(' ', extnamespace::regnamespace, CASE WHEN $1 THEN extversion END)
 FROM pg_extension WHERE extname <> 'plpgsql'
 UNION ALL
-SELECT 'publication', format('%I', pubname), concat_ws(' ', puballtables, pubinsert, pubupdate, pubdelete, pubtruncate,
+SELECT 'publication', format('%I', pubname), concat_ws(' ', puballtables OR CASE WHEN to_regclass('mtm.all_tables') IS NULL THEN false
+        ELSE query_to_xml(format('SELECT FROM mtm.all_tables WHERE %L = ANY (publications)', pubname), false, false, '')::text LIKE '%<row>%' END,
+    pubinsert, pubupdate, pubdelete, pubtruncate,
     (SELECT string_agg(prrelid::regclass::text, ',' ORDER BY prrelid::regclass::text) FROM pg_publication_rel WHERE prpubid = p.oid))
 FROM pg_publication p WHERE pubname <> 'mtm'
 UNION ALL

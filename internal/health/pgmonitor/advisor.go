@@ -171,7 +171,10 @@ func (mon *Monitor) lookAtServer(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	var found []string
+	found, err := schema.PublicationWarnings(ctx, conn)
+	if err != nil {
+		return err
+	}
 	if r := schema.CheckStandbys(standbys); r.Severity == schema.Fatal {
 		found = append(found, r.Detail+". "+r.Fix)
 	}

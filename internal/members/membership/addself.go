@@ -207,7 +207,7 @@ func (mgr *Manager) copyFrom(ctx context.Context, req AddRequest, from store.Nod
 	if err := mgr.saveAdding(&a.state); err != nil {
 		return err
 	}
-	ask := CopyRequest{NodeID: mgr.cfg.NodeID, Settings: true, Databases: true}
+	ask := CopyRequest{NodeID: mgr.cfg.NodeID, Settings: true, Databases: true, AllTables: true}
 	if a.resume {
 		ask.Copy = a.state.Copy
 	}

@@ -32,6 +32,7 @@ type CopyRequest struct {
 	Settings bool             `json:"settings"` // of copy: the new node can keep the settings of the cluster
 
 	Databases bool           `json:"databases"`          // of copy: … and the databases beside the home
+	AllTables bool           `json:"all_tables"`         // of copy: … and Adaptations.AllTables
 	Only      string         `json:"only,omitempty"`     // of copy: the name of a database that is being added, and is all that is wanted
 	Database  mtm.DatabaseID `json:"database,omitempty"` // of Only, Section and Piece
 }
@@ -160,6 +161,10 @@ func (mgr *Manager) heldCopy(ctx context.Context, req CopyRequest) (*heldCopy, e
 	if len(start.Others) > 0 && !req.Databases {
 		src.Close()
 		return nil, fmt.Errorf("node %d would lack all databases but one: %w", req.NodeID, admin.ErrTooOld)
+	}
+	if start.publishesAllTables() && !req.AllTables {
+		src.Close()
+		return nil, fmt.Errorf("on node %d, a publication FOR ALL TABLES would lack later schemas: %w", req.NodeID, admin.ErrTooOld)
 	}
 	start.Copy, start.Nodes = rand.Text(), r.now.Load().Nodes
 	text, err := json.Marshal(start)
@@ -335,4 +340,13 @@ func copyStream(ctx context.Context, from watcher, method string, req CopyReques
 // watcher calls a method that answers with many parts (admin.Conn).
 type watcher interface {
 	Watch(ctx context.Context, method string, in any, each func([]byte) error) error
+}
+
+// publishesAllTables reports whether one of its databases has a publication FOR ALL TABLES.
+func (s *copyStart) publishesAllTables() bool {
+	count := len(s.Adaptations.AllTables)
+	for _, other := range s.Others {
+		count += len(other.Adaptations.AllTables)
+	}
+	return count > 0
 }

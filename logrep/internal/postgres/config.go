@@ -40,6 +40,7 @@ type Config struct {
 	RecoverOrigin   string
 	Revival         *await.Revival
 	Genuine         func(token string) bool
+	Proves          func(proof, use string) bool
 	RowLocks        func() bool
 	Certify         func(gid mtm.GID, access mtm.Access) *mtm.Error
 	AbortSession    func(pid uint32, cause *mtm.Error) bool

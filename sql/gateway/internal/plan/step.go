@@ -37,8 +37,8 @@ const (
 	Deallocate                       // it is no statement: it closes all that the gateway has prepared
 )
 
-// Declare gives a Step that is prepared once in a session, so that it costs only a Bind and an Execute. $token in text stands for a token,
-// in the parameter that follows all others.
+// Declare gives a Step that is prepared once in a session, so that it costs only a Bind and an Execute. $token in text stands for the proof of
+// a token, which is the parameter that follows all others; $token_ddl for one that can announce DDL.
 func Declare(name, text string) Step {
 	s := Step{Name: "_mtm_" + name, Text: text}
 	if strings.Contains(text, "$token") {
@@ -46,9 +46,16 @@ func Declare(name, text string) Step {
 		for strings.Contains(text, "$"+strconv.Itoa(n)) {
 			n++
 		}
-		s.Text, s.Flags = strings.ReplaceAll(text, "$token", "$"+strconv.Itoa(n)), Token
+		s.Text, s.Flags = strings.NewReplacer("$token_ddl", proof(n, mtm.ProofOfDDL), "$token", proof(n, mtm.ProofOfMessage)).Replace(text), Token
 	}
 	return s
+}
+
+// proof is the expression that binds the token in parameter n to a purpose and to the transaction.
+func proof(n int, purpose string) string {
+	token := "$" + strconv.Itoa(n) + "::pg_catalog.text"
+	return "pg_catalog.concat(pg_catalog.left(" + token + ", -" + strconv.Itoa(mtm.TokenSecret) + "), pg_catalog.encode(pg_catalog.sha256(pg_catalog.convert_to(" +
+		"pg_catalog.concat(" + token + ", '" + purpose + "', pg_catalog.pg_current_xact_id()::pg_catalog.xid), 'UTF8')), 'hex'))"
 }
 
 // Once gives a Step that is parsed each time. Its text may be a client's.

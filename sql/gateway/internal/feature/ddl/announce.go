@@ -12,12 +12,12 @@ import (
 // ddlMessage tells the other nodes what statement comes, and what it needs to mean the same there. It is believed because of its token, its
 // last parameter. mtm.announce writes it as a row: unlike a logical message, a row of a streamed transaction names its subtransaction,
 // so a rollback to a savepoint takes it back.
-const ddlMessage = `SELECT mtm.announce($token::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
+const ddlMessage = `SELECT mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
 	`'v', 1, 'text', $1::pg_catalog.text, 'clauses', $2::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
 	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())::pg_catalog.text)`
 
 // ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
-const ddlEnd = "SELECT scope, mtm.announce($token::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
+const ddlEnd = "SELECT scope, mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
 
 // Variants of ddlMessage.
 var (

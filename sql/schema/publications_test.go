@@ -1,0 +1,70 @@
+package schema
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+)
+
+const publishedTables = `SELECT pubname, schemaname, tablename FROM pg_publication_tables WHERE pubname <> 'mtm' ORDER BY 1, 2, 3`
+
+func requireFails(t *testing.T, conn *pgx.Conn, code, sql string) {
+	t.Helper()
+	_, err := conn.PgConn().Exec(testContext(t), sql).ReadAll()
+	require.Equal(t, code, sqlState(err), "%s: %v", sql, err)
+	mustExec(t, conn, `ROLLBACK`)
+}
+
+func TestAllTablesFeedsASubscriberWithoutSchemaMtm(t *testing.T) {
+	node, subscriber := connectAs(t, newDatabase(t), "postgres"), connectAs(t, newDatabase(t), "postgres")
+	const table, later = `CREATE TABLE t (id serial PRIMARY KEY);`, `CREATE SCHEMA later CREATE TABLE u (id int);`
+	mustExec(t, node, table+`CREATE PUBLICATION feed FOR ALL TABLES; CREATE PUBLICATION other FOR TABLE t`)
+	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
+	mustExec(t, node, `SELECT pg_create_logical_replication_slot('feed', 'pgoutput')`)
+	mustExec(t, node, `SET LOCAL mtm.gateway = on;`+later+`INSERT INTO later.u VALUES (1);
+		ALTER PUBLICATION other DROP TABLE t; ALTER PUBLICATION feed SET (publish = 'insert'); INSERT INTO t VALUES (1)`)
+
+	mustExec(t, subscriber, table+later+fmt.Sprintf(`CREATE SUBSCRIPTION feed CONNECTION 'host=127.0.0.1 port=%d user=postgres dbname=%s'
+		PUBLICATION feed WITH (create_slot = false, copy_data = false)`, server.Port, node.Config().Database))
+	defer mustExec(t, subscriber, `DROP SUBSCRIPTION feed`)
+	require.Eventually(t, func() bool { return len(query(t, subscriber, `SELECT FROM t, later.u`)) == 1 }, time.Minute, 20*time.Millisecond)
+}
+
+func TestAllTablesFollowsDDL(t *testing.T) {
+	node := newNode(t, 1)
+	other := connectAs(t, node.Config().Database, "postgres")
+	mustExec(t, node, `SET mtm.gateway = on; CREATE TABLE t (id int)`)
+
+	mustExec(t, other, `BEGIN; CREATE SCHEMA open CREATE TABLE u ()`)
+	requireFails(t, node, "55P03", `SET LOCAL lock_timeout = 10; CREATE PUBLICATION first FOR ALL TABLES`)
+	mustExec(t, other, `COMMIT; BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT`)
+	mustExec(t, node, `CREATE PUBLICATION first FOR ALL TABLES`)
+	requireFails(t, other, "40001", `CREATE SCHEMA unseen`)
+
+	mustExec(t, node, `ALTER PUBLICATION first RENAME TO feed; CREATE PUBLICATION first; CREATE SCHEMA later CREATE TABLE v ()`)
+	require.Equal(t, []string{"feed|later|v", "feed|open|u", "feed|public|t"}, query(t, node, publishedTables))
+	requireFails(t, node, "55000", `ALTER PUBLICATION feed DROP TABLES IN SCHEMA later`)
+	requireFails(t, node, "42501", `ALTER PUBLICATION first ADD TABLE mtm.said`)
+	requireFails(t, node, "42501", `CREATE PUBLICATION ours FOR TABLES IN SCHEMA mtm`)
+	mustExec(t, node, `DROP SCHEMA later, open CASCADE; DROP PUBLICATION feed`)
+	require.Empty(t, query(t, node, `TABLE pg_publication_namespace; SELECT unnest(publications) FROM mtm.all_tables`))
+
+	const fix = `ALTER PUBLICATION feed OWNER TO postgres`
+	for _, harm := range []string{`BEGIN ISOLATION LEVEL SERIALIZABLE; CREATE PUBLICATION feed FOR ALL TABLES; COMMIT`, `DELETE FROM pg_publication_namespace`} {
+		mustExec(t, node, harm)
+		warnings, err := PublicationWarnings(testContext(t), node)
+		require.NoError(t, err)
+		require.Contains(t, fmt.Sprint(warnings), fix)
+		mustExec(t, node, fix)
+		warnings, err = PublicationWarnings(testContext(t), node)
+		require.NoError(t, err)
+		require.Empty(t, warnings)
+		require.Equal(t, []string{"feed|public|t"}, query(t, node, publishedTables))
+	}
+
+	require.NoError(t, Uninstall(testContext(t), other))
+	require.Equal(t, []string{"feed"}, query(t, other, `SELECT pubname FROM pg_publication WHERE puballtables; TABLE pg_publication_namespace`))
+}
