@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"mtm/cmd/mtmctl/advise"
 	"mtm/cmd/mtmctl/verify"
 	"mtm/internal/operator/admin"
+	"mtm/internal/operator/variables"
 	"mtm/internal/units"
 )
 
@@ -56,6 +58,7 @@ func endings() []os.Signal {
 
 // run runs one command line and gives its exit code.
 func run(ctx context.Context, args []string, out, errOut io.Writer) int {
+	variables.Warn(slog.New(slog.NewTextHandler(errOut, nil)), os.Environ())
 	root := newRoot()
 	root.SetArgs(args)
 	root.SetOut(out)

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mtm/internal/node/config"
+	"mtm/internal/operator/variables"
 )
 
 // Program describes one of the two programs.
@@ -59,6 +60,7 @@ func (p Program) command() *cobra.Command {
 		Version: p.Version, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := config.Load(file, cmd.Flags())
+			variables.Warn(NewLogger(cfg, slog.LevelWarn), os.Environ()) // first, since one may be the cause of err
 			if err != nil {
 				return errUsage{err}
 			}
