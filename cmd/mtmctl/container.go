@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/mtmctl/internal/container"
+	"mtm/internal/operator/variables"
 )
 
 // newContainer is the entry point of the image. As in the official image of PostgreSQL, its arguments are the server's options, or another
@@ -33,11 +34,15 @@ func newContainer() *cobra.Command {
 					return err
 				}
 				if args[0] == "mtm-referee" && !slices.ContainsFunc(args, asks) {
-					if err := container.SetRefereeDefaults(); err != nil {
+					if err := container.SetRefereeDefaults(args); err != nil {
 						return err
 					}
 				}
-				return syscall.Exec(path, args, os.Environ())
+				env := os.Environ()
+				if slices.Contains([]string{"mtmd", "mtmctl", "mtm-referee"}, args[0]) {
+					env = slices.DeleteFunc(env, variables.IsUnknown) // they have had their warning
+				}
+				return syscall.Exec(path, args, env)
 			}
 			hostname, _ := os.Hostname() // without it, MTM_NODE_ID is asked for
 			config, err := container.ReadConfig(os.Getenv, hostname)

@@ -15,35 +15,35 @@ import (
 	"mtm/internal/operator/admin"
 )
 
-type variables map[string]string
+type environment map[string]string
 
 func TestVariables(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, cert.InitCA(dir, "shop"))
 	require.NoError(t, cert.Issue(dir, "node-2"))
 	require.NoError(t, os.WriteFile(dir+"/secret", []byte("from a file\n"), 0o600))
-	read := func(more variables) (*Config, error) {
-		env := variables{"PGDATA": "/data", "MTM_CERT_DIR": dir, "MTM_NODES": "2=mtm-1.mtm:7000, 1=mtm-10.mtm:7433"}
+	read := func(more environment) (*Config, error) {
+		env := environment{"PGDATA": "/data", "MTM_CERT_DIR": dir, "MTM_NODES": "2=mtm-1.mtm:7000, 1=mtm-10.mtm:7433"}
 		maps.Copy(env, more)
 		return ReadConfig(func(name string) string { return env[name] }, "mtm-1")
 	}
-	c, err := read(variables{"POSTGRES_PASSWORD_FILE": dir + "/secret", "POSTGRES_USER": `it's \ me`})
+	c, err := read(environment{"POSTGRES_PASSWORD_FILE": dir + "/secret", "POSTGRES_USER": `it's \ me`})
 	require.NoError(t, err)
 	require.Equal(t, []string{"from a file", `it's \ me`, "shop"}, []string{c.password, c.database, c.cluster})
 	require.Equal(t, []int{2, 1}, []int{c.self.ID, c.nodes[0].ID})
 
-	env := variables{}
+	env := environment{}
 	for _, v := range c.daemonEnv([]string{"MTM_DRAIN_ON_STOP=1s", "MTM_DATA_DIR=/elsewhere", "PGPASSWORD=user's"}) {
 		name, value, _ := strings.Cut(v, "=")
 		env[name] = value
 	}
-	require.Subset(t, env, variables{"MTM_DRAIN_ON_STOP": "1s", "MTM_DATA_DIR": "/data/mtm/data", "MTM_PEER_LISTEN": ":7000", "MTM_NODE_ID": "2"})
+	require.Subset(t, env, environment{"MTM_DRAIN_ON_STOP": "1s", "MTM_DATA_DIR": "/data/mtm/data", "MTM_PEER_LISTEN": ":7000", "MTM_NODE_ID": "2"})
 	require.NotContains(t, env, "PGPASSWORD")
 	pg, err := pgconn.ParseConfig(env["MTM_POSTGRES"])
 	require.NoError(t, err)
 	require.Equal(t, c.database, pg.Database)
 
-	for want, env := range map[string]variables{
+	for want, env := range map[string]environment{
 		"MTM_NODES is not set":           {"MTM_NODES": ""},
 		"given before":                   {"MTM_NODES": "1=a:1 1=b:1"},
 		"must be id=host:port":           {"MTM_NODES": "a:1"},

@@ -13,6 +13,7 @@ import (
 
 	"mtm/cert"
 	"mtm/internal/operator/admin"
+	"mtm/internal/operator/variables"
 	"mtm/logrep/conninfo"
 	"mtm/referee"
 	"mtm/sql/schema"
@@ -133,8 +134,14 @@ func certificateEnv(files cert.Files, cluster string) []string {
 	return []string{"MTM_CLUSTER=" + cluster, "MTM_TLS_CA=" + files.CA, "MTM_TLS_CERT=" + files.Cert, "MTM_TLS_KEY=" + files.Key}
 }
 
-// SetRefereeDefaults gives mtm-referee those variables that the user has not set.
-func SetRefereeDefaults() error {
+// SetRefereeDefaults gives mtm-referee those variables that the user has not set. args is its command line.
+func SetRefereeDefaults(args []string) error {
+	if os.Getenv("MTM_DATA_DIR") == "" && !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--data-dir") }) {
+		// A referee that starts empty has forgotten which node may go on alone.
+		if err := (&Config{data: os.Getenv("PGDATA")}).checkLayout(refereeMark); err != nil {
+			return err
+		}
+	}
 	files, cluster, err := readCertificate(os.Getenv, referee.Name)
 	for _, variable := range append(certificateEnv(files, cluster),
 		"MTM_DATA_DIR="+filepath.Join(os.Getenv("PGDATA"), "referee"), "MTM_PEER_LISTEN=:7433", "MTM_HTTP_LISTEN="+defaultHealth) {
@@ -151,12 +158,13 @@ func (c *Config) stateDir() string { return filepath.Join(c.data, "mtm") }
 func (c *Config) passFile() string { return filepath.Join(c.stateDir(), "pgpass") }
 
 // daemonEnv is the environment of mtmd. What environ sets of its settings stands, but for the place of its data.
+// Unknown variables have had their warning.
 func (c *Config) daemonEnv(environ []string) []string {
 	_, peerPort, _ := net.SplitHostPort(c.self.Peer)
 	return slices.Concat([]string{
 		"MTM_LISTEN=:" + port, "MTM_PEER_LISTEN=:" + peerPort, "MTM_PEER_ADVERTISE=" + c.self.Peer, "MTM_HEALTH_LISTEN=" + defaultHealth,
 		"MTM_DRAIN_ON_STOP=30s", "MTM_TRUST_REMOTE=" + strconv.FormatBool(c.method == "trust"),
-	}, withoutClientSettings(environ), certificateEnv(c.certs, c.cluster), []string{
+	}, slices.DeleteFunc(withoutClientSettings(environ), variables.IsUnknown), certificateEnv(c.certs, c.cluster), []string{
 		"MTM_NODE_ID=" + strconv.Itoa(c.self.ID), "MTM_DATA_DIR=" + filepath.Join(c.stateDir(), "data"),
 		fmt.Sprintf("MTM_POSTGRES=host=%s port=%s user=%s dbname=%s passfile=%s", socketDir, port, role, conninfo.Quote(c.database), conninfo.Quote(c.passFile())),
 	})

@@ -44,6 +44,11 @@ func Run(ctx context.Context, c *Config, postgresArgs []string, log *slog.Logger
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
+	for _, name := range []string{"MTM_DATA_DIR", "MTM_POSTGRES"} {
+		if os.Getenv(name) != "" {
+			log.Warn("environment variable is ignored in a container: use PGDATA and POSTGRES_DB", "variable", name)
+		}
+	}
 	if err := command(ctx, c.daemonEnv(os.Environ()), "mtmd", "--check-config").Run(); err != nil {
 		return fmt.Errorf("mtmd --check-config: %w", err)
 	}

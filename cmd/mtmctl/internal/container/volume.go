@@ -35,6 +35,9 @@ const ownOption = "mtm.container=on"
 
 // openVolume keeps other containers off PGDATA until the file is closed, and clears what an earlier one has left.
 func (c *Config) openVolume() (lock *os.File, state volumeState, err error) {
+	if err := c.checkLayout(serverMark); err != nil {
+		return nil, 0, err
+	}
 	if os.Geteuid() == 0 {
 		return nil, 0, errors.New("PostgreSQL does not run as root: leave the container's user as it is, or name another")
 	}
@@ -93,7 +96,7 @@ func (c *Config) tidy() (volumeState, error) {
 		return prepared, nil
 	case c.has(creatingMark):
 		return empty, c.clear()
-	case c.has("PG_VERSION"):
+	case c.has(serverMark):
 		return plain, nil
 	case slices.ContainsFunc(entries, ofServer):
 		return 0, fmt.Errorf("%s is neither empty nor a data directory of PostgreSQL: set PGDATA to a directory in it", c.data)
