@@ -36,6 +36,7 @@ var layers = []struct {
 	{"internal/xidskip", 2, "xidskip"},
 	{"internal/rowdigest", 2, "rowdigest"},
 	{"internal/indexprobe", 2, "indexprobe"},
+	{"internal/obstacle", 2, "obstacle"},
 	{"internal/pgpool", 2, "pgpool"},
 	{"internal/durable", 2, "durable"},
 	{"internal/testsize", 2, "testsize"},

@@ -20,21 +20,23 @@ const adviseConnectWait = 10 * time.Second
 func newAdvise() *cobra.Command {
 	var url string
 	cmd := &cobra.Command{
-		Use: "advise", Short: "Name what in a database needs one writer or care", Args: noArgs,
+		Use: "advise", Short: "Name what in a database is refused, or needs one writer or care", Args: noArgs,
 		Long: fmt.Sprintf(`advise reads the catalogs of one database, and its statements in pg_stat_statements. The server may be a plain
 PostgreSQL before the move, a gateway, or a node's PostgreSQL. It only reads, and any role can run it; to see the
-statements of other roles it needs pg_read_all_stats. PGPASSWORD and the other libpq variables apply.
+statements of other roles and the background workers it needs pg_monitor, and to count the ids that are left, SELECT
+on the sequences. PGPASSWORD and the other libpq variables apply.
 
 Each finding has a kind, a cause, a remedy, its objects, and one of these levels:
-  refused            fails in a cluster, also with one writer
+  refused            fails in a cluster or is not replicated, also with one writer
   needs one writer   goes wrong with many writers
   needs care         works with many writers, on a condition that the database does not show
 
-The text lists up to %d objects of each kind, and JSON all. Statements are cut to %d characters. The last line gives
+The text lists up to %d objects of each kind, and JSON all. Statements are cut to %d characters. The first line gives
 the verdict, and says what could not be read.
 
 advise sees only statements that have run since the statistics were reset, and not which of them share a transaction.
-It leaves out mtm's own objects and statements, and all of an extension but its types.
+It leaves out mtm's own objects and statements, and cannot read functions in C. An extension's routines count only if
+they are refused. So do a migration's statements: DDL, table locks and the filling of a column, if they ran only once.
 
 Exit codes: 0 the report was printed, whatever its verdict; 1, 2 and 3 as for other commands.`, advise.MaxListed, advise.MaxStatement),
 		Example: "  mtmctl advise --url postgres://db1/shop\n" +

@@ -3,9 +3,13 @@ package schema
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/obstacle"
 )
 
 // This file is about what an existing database does otherwise once it is replicated.
@@ -15,18 +19,45 @@ var differencesSQL = `SELECT
 		AND database <> ALL (ARRAY[current_database(), 'mtm_filling', 'mtm_before']) ORDER BY 1),
 	ARRAY(SELECT o.oid::regclass::text FROM pg_class o WHERE o.relkind = 'S' AND ` + userRelation + ` ORDER BY 1 LIMIT $1),
 	ARRAY(SELECT o.oid::regprocedure::text FROM pg_proc o WHERE o.oid >= 16384 AND o.prokind = 'p' AND o.pronamespace::regnamespace::text <> 'mtm'
-		AND o.prosrc ~* E'\\m(commit|rollback)\\M' ORDER BY 1 LIMIT $1),
-	ARRAY(SELECT spcname::text FROM pg_tablespace WHERE oid >= 16384
-		AND oid IN (SELECT reltablespace FROM pg_class UNION SELECT dattablespace FROM pg_database WHERE datname = current_database()) ORDER BY 1),
-	ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_name !~ '^mtm(_.*)?$' AND NOT temporary ORDER BY 1),
-	ARRAY(SELECT o.oid::regclass::text FROM pg_class o JOIN pg_index ON indexrelid = o.oid
-		WHERE o.relkind = 'i' AND NOT indisvalid AND o.relname !~ '^_mtm_' AND ` + userRelation + ` ORDER BY 1 LIMIT $1)`
+		AND o.prosrc ~* E'\\m(commit|rollback)\\M' ORDER BY 1 LIMIT $1)`
 
 func (f *Facts) readDifferences(ctx context.Context, tx pgx.Tx) (err error) {
 	if f.OIDDependent, err = OIDDependent(ctx, tx.Conn()); err != nil {
 		return err
 	}
-	return tx.QueryRow(ctx, differencesSQL, listLimit).Scan(&f.OtherClusters, &f.Sequences, &f.Committing, &f.Tablespaces, &f.OtherSlots, &f.InvalidIndexes)
+	found, err := obstacle.Read(ctx, tx, true)
+	if err != nil {
+		return err
+	}
+	f.addObstacles(found)
+	return tx.QueryRow(ctx, differencesSQL, listLimit).Scan(&f.OtherClusters, &f.Sequences, &f.Committing)
+}
+
+func (f *Facts) readIDs(ctx context.Context, conn *pgx.Conn) error {
+	found, err := obstacle.ReadIDs(ctx, conn, false)
+	f.addObstacles(found)
+	return err
+}
+
+func (f *Facts) addObstacles(found []obstacle.Object) {
+	fields := map[obstacle.Kind]*[]string{
+		obstacle.UnloggedTable: &f.Unlogged, obstacle.Subscription: &f.Subscriptions, obstacle.DirectWriter: &f.GuardOff,
+		obstacle.Tablespace: &f.Tablespaces, obstacle.ReplicationSlot: &f.OtherSlots, obstacle.InvalidIndex: &f.InvalidIndexes,
+	}
+	for _, field := range fields {
+		*field = append([]string{}, *field...) // a list in JSON, also if empty
+	}
+	if f.Obstacles == nil {
+		f.Obstacles = map[string][]string{}
+	}
+	for _, o := range found {
+		add := func(names []string) []string { return append(names, o.Name)[:min(len(names)+1, listLimit)] }
+		if field := fields[o.Kind]; field != nil {
+			*field = add(*field)
+		} else if o.Kind != obstacle.PreloadedLibrary { // Settings has those
+			f.Obstacles[string(o.Kind)] = add(f.Obstacles[string(o.Kind)])
+		}
+	}
 }
 
 // Differences are the failed checks of CheckFacts that tell what the database will do otherwise in a cluster.
@@ -74,6 +105,11 @@ func (c *checker) databaseDifferences() {
 	c.none("oid_dependent", "these depend on OIDs, which differ between nodes", c.f.OIDDependent, OIDDependentFix)
 	c.none("procedures", "COMMIT and ROLLBACK will fail in", c.f.Committing, "Let the client end each transaction, and call the procedure for each step.")
 	c.none("tablespaces", "a node that is added keeps all in its default tablespace, and lacks", c.f.Tablespaces, "Give its data directory room for that.")
+	for _, kind := range slices.Sorted(maps.Keys(c.f.Obstacles)) {
+		if a := obstacle.Kind(kind).Advice(); a.Cause != "" {
+			c.warn(strings.ReplaceAll(kind, "-", "_"), false, list(c.f.Obstacles[kind]), a.Cause+" "+a.Remedy)
+		}
+	}
 }
 
 func (c *checker) differences() {

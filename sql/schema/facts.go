@@ -62,6 +62,8 @@ type Facts struct {
 	OtherSlots     []string // replication slots of others
 	InvalidIndexes []string // that a concurrent build has left
 	OIDDependent   []string // definitions that would mean something else on each node
+
+	Obstacles map[string][]string // what else mtmctl advise finds in the catalogs, by its kind
 }
 
 // Empty reports whether the database holds nothing of a user's.
@@ -110,8 +112,6 @@ var factsSQL = `SELECT current_setting('server_version_num')::int,
 		WHERE o.relkind = 'r' AND o.relpersistence = 'p' AND ` + userRelation + `
 			AND NOT EXISTS (SELECT FROM pg_index x WHERE x.indrelid = o.oid AND x.indisvalid AND x.indimmediate
 			AND (x.indisprimary OR x.indisreplident)) ORDER BY 1 LIMIT $2),
-	ARRAY(SELECT o.oid::regclass::text FROM pg_class o
-		WHERE o.relkind = 'r' AND o.relpersistence = 'u' AND ` + userRelation + ` ORDER BY 1 LIMIT $2),
 	ARRAY(SELECT pg_describe_object('pg_class'::regclass, o.oid, 0) FROM pg_class o
 			WHERE o.relkind NOT IN ('r', 'p', 'i', 'I', 't') AND ` + userRelation + `
 		UNION ALL SELECT pg_describe_object('pg_proc'::regclass, o.oid, 0) FROM pg_proc o WHERE ` + userObject("pg_proc", "pronamespace") + `
@@ -125,10 +125,6 @@ var factsSQL = `SELECT current_setting('server_version_num')::int,
 	ARRAY(SELECT gid FROM pg_prepared_xacts WHERE database = current_database() ORDER BY 1 LIMIT $2),
 	ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_name ~ '^mtm(_.*)?$' AND database = current_database() ORDER BY 1),
 	ARRAY(SELECT roname FROM pg_replication_origin WHERE roname ~ '^mtm([^a-z].*)?$' ORDER BY 1),
-	ARRAY(SELECT subname::text FROM pg_subscription WHERE subdbid = d.oid ORDER BY 1),
-	ARRAY(SELECT DISTINCT r.rolname::text FROM pg_db_role_setting s JOIN pg_roles r ON r.oid = s.setrole, unnest(s.setconfig) c
-		WHERE s.setdatabase IN (0, d.oid) AND c IN ('default_transaction_read_only=off', 'default_transaction_read_only=false',
-			'default_transaction_read_only=no', 'default_transaction_read_only=0') ORDER BY 1),
 	ARRAY(SELECT pid || ' ' || quote_literal(application_name) FROM pg_stat_activity WHERE datid = d.oid AND backend_type = 'client backend'
 		AND pid <> pg_backend_pid() AND pid <> ALL (coalesce($3::int4[], '{}')) ORDER BY pid LIMIT $2),
 	ARRAY(SELECT rolname::text FROM pg_roles WHERE oid >= 16384 OR oid = 10 ORDER BY 1 LIMIT $2),
@@ -171,8 +167,8 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 		}
 		err := tx.QueryRow(ctx, factsSQL, settingNames, listLimit, own).Scan(&f.Version, &f.SystemIdentifier, &f.Database, &f.User, &f.Superuser,
 			&f.InRecovery, &f.Settings, &f.Encoding, &f.Collate, &f.Ctype, &f.Provider, &f.Locale, &f.CollationVersion,
-			&f.SlotsUsed, &f.OriginsUsed, &f.SendersUsed, &f.Connections, &f.ConnLimit, &f.Tables, &f.Keyless, &f.Unlogged, &f.OtherObjects,
-			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Subscriptions, &f.GuardOff, &f.Sessions, &f.Roles, &f.HasPublication, &f.Owner, &f.DatabaseSettings,
+			&f.SlotsUsed, &f.OriginsUsed, &f.SendersUsed, &f.Connections, &f.ConnLimit, &f.Tables, &f.Keyless, &f.OtherObjects,
+			&f.LargeObjects, &f.Prepared, &f.MtmSlots, &f.MtmOrigins, &f.Sessions, &f.Roles, &f.HasPublication, &f.Owner, &f.DatabaseSettings,
 			&f.EarlierSteps, &f.ReadOnly)
 		if err == nil {
 			err = f.readDifferences(ctx, tx)
@@ -182,6 +178,9 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 		}
 		return tx.QueryRow(ctx, loginSQL).Scan(&f.LoginMethod)
 	})
+	if err == nil && f.Installed == 0 && len(f.Sequences) > 0 {
+		err = f.readIDs(ctx, conn)
+	}
 	if err != nil {
 		return Facts{}, fmt.Errorf("read the server's configuration and catalogs: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/obstacle"
 	"mtm/internal/operator/overview"
 )
 
@@ -24,7 +25,7 @@ func Run(ctx context.Context, config *pgx.ConnConfig) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", ErrConnect, overview.Printable(err.Error()))
 	}
-	defer func() { _ = conn.Close(ctx) }() // also ends the transaction, which has nothing to commit
+	defer func() { _ = conn.Close(ctx) }()
 	s := survey{objects: map[Kind]*objects{}}
 	if err := s.read(ctx, conn); err != nil {
 		return nil, fmt.Errorf("reading the database: %s", overview.Printable(err.Error()))
@@ -37,10 +38,15 @@ func (s *survey) read(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context, pgx.Tx) error{s.readNode, s.readServerIsolation, s.readCatalog, s.readOIDDependent, s.readRecorded} {
+	for _, step := range []func(context.Context, pgx.Tx) error{s.readNode, s.readServerIsolation, s.readObstacles, s.readCatalog, s.readOIDDependent, s.readRecorded} {
 		if err := step(ctx, tx); err != nil {
 			return err
 		}
 	}
-	return nil
+	if err := tx.Rollback(ctx); err != nil {
+		return err
+	}
+	found, err := obstacle.ReadIDs(ctx, conn, s.onNode())
+	s.addObstacles(found)
+	return err
 }

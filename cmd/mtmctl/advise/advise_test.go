@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"mtm/cmd/mtmctl/advise"
+	"mtm/sql/schema"
 	"mtm/testcluster"
 )
 
@@ -88,6 +89,8 @@ func TestOnPlainServer(t *testing.T) {
 	run("text is bounded and printable", textIsBoundedAndPrintable)
 	run("objects of mtm", objectsOfMtm)
 	run("text that is not SQL", textThatIsNotSQL)
+	run("beside the schema", besideTheSchema)
+	run("newer features", newerFeatures)
 	run("server settings", serverSettings) // last: it restarts the server
 }
 
@@ -95,10 +98,10 @@ func ordinaryRole(w world) {
 	w.exec("CREATE UNLOGGED TABLE u ()", "SELECT xmin FROM t", "SET ROLE app", "SELECT txid_current()", "RESET ROLE")
 	r := w.advise("app")
 	require.Equal(w, []string{"transaction-id: statement SELECT txid_current()", "unlogged-table: table public.u"}, found(r))
-	require.Equal(w, []advise.GapKind{advise.StatementsHidden}, gaps(r))
+	require.Equal(w, []advise.GapKind{advise.WorkersHidden, advise.StatementsHidden, advise.SequencesHidden}, gaps(r))
 	require.Contains(w, r.Summary, "pg_read_all_stats")
 
-	w.exec("GRANT pg_read_all_stats TO app")
+	w.exec("GRANT pg_monitor TO app; GRANT USAGE ON SCHEMA public TO app; GRANT SELECT ON t_id_seq TO app")
 	r = w.advise("app")
 	require.Contains(w, found(r), "row-version: statement SELECT xmin FROM t")
 	require.Empty(w, r.Gaps)
@@ -126,12 +129,13 @@ func textIsBoundedAndPrintable(w world) {
 	require.Less(w, strings.Count(r.Text(), "é"), advise.MaxStatement)
 	require.Equal(w, advise.MaxListed, strings.Count(r.Text(), "    table "))
 	require.Contains(w, r.Text(), "and 2 more")
-	require.True(w, strings.HasSuffix(r.Text(), "\n"+r.Summary+"\n"))
+	require.True(w, strings.HasPrefix(r.Text(), r.Summary+"\n"))
 }
 
 func objectsOfMtm(w world) {
 	w.exec("CREATE SCHEMA mtm CREATE UNLOGGED TABLE state (x xid8)")
-	require.Len(w, found(w.advise("postgres")), 2, "a user's schema of that name")
+	require.Equal(w, []string{"reserved-name: schema mtm", "transaction-id: column mtm.state.x", "unlogged-table: table mtm.state"}, found(w.advise("postgres")))
+	w.exec("CREATE TABLE mtm.sequences (seqid oid, stepped bool, user_increment int8, user_start int8, user_min int8, user_max int8)")
 	w.exec("CREATE FUNCTION mtm.outcome(text) RETURNS text RETURN txid_current()", "SELECT xmin FROM mtm.state", "SELECT xmin FROM t")
 	r := w.advise("postgres")
 	require.Equal(w, []string{"row-version: statement SELECT xmin FROM t"}, found(r))
@@ -149,20 +153,54 @@ func textThatIsNotSQL(w world) {
 	require.Contains(w, r.Summary, "function public.broken(), function public.native()")
 }
 
+// besideTheSchema also shows that setup and init-cluster report the same.
+func besideTheSchema(w world) {
+	w.exec("CREATE SUBSCRIPTION inflow CONNECTION '' PUBLICATION p WITH (connect = false, slot_name = NONE)", "SELECT pg_create_physical_replication_slot('standby')",
+		"ALTER ROLE app SET default_transaction_read_only = 'OFF'", "ALTER TABLE t ALTER id TYPE smallint",
+		"CREATE EXTENSION tcn; UPDATE pg_extension SET extname = 'pg_cron' WHERE extname = 'tcn'")
+	defer w.exec("DROP SUBSCRIPTION inflow", "SELECT pg_drop_replication_slot('standby')")
+	w.forget()
+	const ids = "public.t_id_seq with at most 2047 ids left for column public.t.id (smallint)"
+	require.Equal(w, []string{
+		"subscription: subscription inflow", "background-worker: extension pg_cron", "ids-run-out: sequence " + ids,
+		"direct-writer: role app", "replication-slot: slot standby",
+	}, found(w.advise("postgres")))
+
+	facts, err := schema.ReadFacts(w.Context(), w.conn)
+	require.NoError(w, err)
+	details := map[string]string{}
+	for _, c := range schema.Differences(facts) {
+		details[c.Name] = c.Detail
+	}
+	require.Subset(w, details, map[string]string{"subscriptions": "inflow", "background_worker": "pg_cron", "ids_run_out": ids, "read_only_guard": "app"})
+}
+
+func newerFeatures(w world) {
+	var want []string
+	if w.conn.PgConn().ParameterStatus("server_version") >= "18" {
+		w.exec("CREATE FUNCTION f() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t DEFAULT VALUES; END'",
+			"CREATE EVENT TRIGGER e ON login EXECUTE FUNCTION f()",
+			"CREATE TABLE v (a int, b int GENERATED ALWAYS AS (a)); ALTER TABLE t ADD b int GENERATED ALWAYS AS (n)",
+			"CREATE TABLE p (a int4range, b daterange, PRIMARY KEY (a, b WITHOUT OVERLAPS), CONSTRAINT k FOREIGN KEY (a, PERIOD b) REFERENCES p)")
+		want = []string{"login-write: event trigger e", "replica-identity: table public.v", "local-foreign-key: constraint k on public.p"}
+	}
+	require.Equal(w, want, found(w.advise("postgres")))
+}
+
 func serverSettings(w world) {
 	w.exec("ALTER DATABASE postgres SET pg_stat_statements.track_utility = off")
 	require.Equal(w, []advise.GapKind{advise.StatementsNotTracked}, gaps(w.advise("postgres")))
 	w.exec("ALTER DATABASE postgres RESET ALL",
-		"ALTER SYSTEM SET shared_preload_libraries = plpgsql", "ALTER SYSTEM SET default_transaction_isolation = serializable")
+		"ALTER SYSTEM SET shared_preload_libraries = plpgsql, tcn", "ALTER SYSTEM SET default_transaction_isolation = serializable")
 	w.node.StopPostgres()
 	w.node.StartPostgres()
 	r := w.advise("postgres")
-	require.Equal(w, []string{"serializable: default_transaction_isolation of the server"}, found(r))
+	require.Equal(w, []string{"serializable: default_transaction_isolation of the server", "preloaded-library: library tcn"}, found(r))
 	require.Equal(w, []advise.GapKind{advise.StatementsNotPreloaded}, gaps(r))
 
 	w.conn = w.node.ConnectPg()
 	w.exec("DROP EXTENSION pg_stat_statements", "ALTER DATABASE postgres SET default_transaction_isolation = 'read committed'")
 	r = w.advise("postgres")
 	require.Equal(w, []advise.GapKind{advise.StatementsAbsent}, gaps(r))
-	require.Regexp(w, `^As far as could be read, many writers will do\. .*Not read: .*CREATE EXTENSION pg_stat_statements`, r.Summary)
+	require.Regexp(w, `^As far as could be read, many writers will do, if .*Not read: .*CREATE EXTENSION pg_stat_statements`, r.Summary)
 }

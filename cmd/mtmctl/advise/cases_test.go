@@ -39,7 +39,9 @@ func function(body string) string {
 }
 
 var cases = []useCase{
-	{"add-column-refuses-writer", []string{"ALTER TABLE t ADD note text", "CREATE INDEX CONCURRENTLY ON t (n)"},
+	{"add-column-refuses-writer", []string{
+		"ALTER TABLE t ADD note text", "ALTER TABLE t DROP note", "ALTER TABLE t ADD note text", "CREATE INDEX CONCURRENTLY ON t (n)", "CREATE INDEX CONCURRENTLY ON t (n)",
+	},
 		[]string{"table-lock: statement ALTER TABLE t ADD note text"}, withCare},
 	{"advisory-in-function", []string{function("PERFORM pg_advisory_xact_lock(1)")},
 		[]string{"advisory-lock-in-function: function public.f()"}, one},
@@ -97,6 +99,45 @@ var cases = []useCase{
 		"ALTER ROLE app SET default_transaction_isolation = 'SERIALIZABLE'", "ALTER DATABASE postgres SET default_transaction_isolation TO serializable",
 		"SELECT ext.pg_stat_statements_reset()",
 	}, []string{"serializable: default_transaction_isolation of database postgres", "serializable: default_transaction_isolation of role app"}, one},
+
+	{"refused in an extension", []string{
+		"CREATE EXTENSION ltree", "CREATE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'", "CREATE UNLOGGED TABLE u ()",
+		"ALTER EXTENSION ltree ADD PROCEDURE p", "ALTER EXTENSION ltree ADD TABLE u",
+	}, []string{"commit-in-procedure: procedure public.p() of extension ltree", "unlogged-table: table public.u"}, refused + one},
+	{"roles", []string{function("CREATE ROLE r"), "DO 'BEGIN CREATE ROLE r; DROP ROLE r; END'"}, []string{"roles-in-function: function public.f()"}, refused},
+	{"nested DDL", []string{
+		"CREATE FUNCTION e() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN CREATE TABLE x (); END'", "CREATE EVENT TRIGGER e ON table_rewrite EXECUTE FUNCTION e()",
+		function("CREATE TABLE x ()") + " SET session_replication_role = replica",
+		"CREATE FUNCTION g() RETURNS void LANGUAGE sql AS 'CREATE TABLE x ()'", "CREATE FUNCTION g(int) RETURNS int RETURN 1",
+	}, []string{"nested-ddl: event trigger e", "nested-ddl: function public.f()", "nested-ddl: function public.g()"}, refused},
+	{"catalogs", []string{"DELETE FROM pg_enum WHERE false", "UPDATE pg_class SET reltuples = 1 WHERE false", "ALTER SYSTEM RESET work_mem"},
+		[]string{"catalog-write: statement DELETE", "local-statement: statement ALTER SYSTEM"}, refused},
+	{"serializable and temporary", []string{"BEGIN ISOLATION LEVEL SERIALIZABLE", "CREATE TEMP TABLE s () ON COMMIT DROP", "COMMIT"},
+		[]string{"serializable-unpreparable: statement CREATE TEMP", "serializable: statement BEGIN"}, refused + one},
+	{"tables", []string{
+		"CREATE TABLE u (x xml, a int, b int GENERATED ALWAYS AS (a) STORED REFERENCES t)", "CREATE RULE r AS ON DELETE TO u DO NOTHING",
+		"ALTER TABLE u REPLICA IDENTITY NOTHING, ENABLE REPLICA RULE r",
+		"CREATE EXTENSION postgres_fdw; CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw; CREATE FOREIGN TABLE far () SERVER s",
+	}, []string{
+		"replica-identity: table public.u", "local-foreign-key: constraint u_b_fkey", "replica-trigger: rule r", "remote-write: foreign table public.far",
+		"lossy-output: column public.u.x",
+	}, refused + one},
+	{"ids", []string{
+		"CREATE SEQUENCE a; CREATE SEQUENCE b AS int INCREMENT -1; CREATE SEQUENCE c; CREATE SEQUENCE d; CREATE SEQUENCE round MAXVALUE 99 CYCLE; CREATE DOMAIN code numeric(6, 2)",
+		"CREATE TABLE u (a int DEFAULT nextval('a'), c bigint DEFAULT nextval('c') UNIQUE, d code DEFAULT nextval('d'), e int GENERATED ALWAYS AS IDENTITY, wide bigserial)",
+		"CREATE TABLE v (c smallint REFERENCES u (c)); ALTER TABLE u ALTER e RESTART 2147483000",
+		"SELECT setval('a', 200000000), setval('b', -2147483000), setval('u_wide_seq', 1e18::int8), setval('t_id_seq', 1000000)", "SELECT ext.pg_stat_statements_reset()",
+	}, []string{
+		"ids-run-out: sequence public.a with at most 121717727 ids left for column public.u.a (integer)",
+		"ids-run-out: sequence public.b with at most 40 ids left for its own bound",
+		"ids-run-out: sequence public.c with at most 2047 ids left for column public.v.c (smallint)",
+		"ids-run-out: sequence public.d with at most 624 ids left for column public.u.d (public.code)",
+		"ids-run-out: sequence public.u_e_seq with at most 40 ids left for column public.u.e (integer)", "type-oid: domain",
+	}, withCare},
+	{"a migration", []string{
+		"ALTER TABLE t ADD note text", "UPDATE t SET note = '' WHERE note IS NULL", "CREATE INDEX ON t (n)", "TRUNCATE t RESTART IDENTITY",
+		"DO 'BEGIN PERFORM pg_advisory_xact_lock(1); DROP TABLE t; END'",
+	}, nil, many},
 
 	{"nothing", nil, nil, many},
 	{"harmless statements", []string{

@@ -5,9 +5,11 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/obstacle"
 	"mtm/sql/schema"
 )
 
@@ -16,6 +18,9 @@ var catalogSQL string
 
 // otherLanguage is the kind by which catalog.sql names a routine that the lexer is not for.
 const otherLanguage Kind = "unread"
+
+// places has the kinds by which catalog.sql says where a text runs.
+var places = map[Kind]place{"": 0, "routine": routine, "no-ddl": noDDL, "login": atLogin}
 
 // A schema mtm without this function is a user's. Since the query names mtm, the gateway hides nothing from it.
 // Clients are taken to share mtmd's role if initdb made it, or if it owns one of their tables.
@@ -40,13 +45,18 @@ func (s *survey) readNode(ctx context.Context, tx pgx.Tx) error {
 func (s *survey) readCatalog(ctx context.Context, tx pgx.Tx) error {
 	var kind Kind
 	var object, text string
+	var ofExtension bool
 	rows, _ := tx.Query(ctx, catalogSQL, s.onNode()) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&kind, &object, &text}, func() error {
-		switch kind {
-		case "":
-			statements, ok := storedStatements(text)
-			s.match(object, statements, ok)
-		case otherLanguage:
+	_, err := pgx.ForEachRow(rows, []any{&kind, &object, &text, &ofExtension}, func() error {
+		switch where, isText := places[kind]; {
+		case isText:
+			statements, ok := storedStatements(text, where)
+			kinds := kindsOf(statements)
+			if ofExtension { // most of its routines are never called, so they do not decide the number of writers
+				kinds = onlyRefusals(kinds)
+			}
+			s.match(object, kinds, ok)
+		case kind == otherLanguage:
 			s.match(object, nil, false)
 		default:
 			s.add(kind, object)
@@ -54,6 +64,28 @@ func (s *survey) readCatalog(ctx context.Context, tx pgx.Tx) error {
 		return nil
 	})
 	return err
+}
+
+func (s *survey) readObstacles(ctx context.Context, tx pgx.Tx) error {
+	found, err := obstacle.Read(ctx, tx, s.onNode())
+	s.addObstacles(found)
+	return err
+}
+
+func (s *survey) addObstacles(found []obstacle.Object) {
+	names := map[obstacle.Kind][]string{}
+	for _, o := range found {
+		names[o.Kind] = append(names[o.Kind], o.Name)
+		if s.add(Kind(o.Kind), o.Type+" "+o.Name); o.Kind == obstacle.RemoteWrite {
+			s.add(unpreparable, o.Type+" "+o.Name)
+		}
+	}
+	if roles := names[obstacle.UnreadServerState]; roles != nil {
+		s.gap(WorkersHidden, "background workers and preloaded libraries", "connect as a member of "+strings.Join(roles, " and "))
+	}
+	if unread := names[obstacle.UnreadSequence]; unread != nil {
+		s.gap(SequencesHidden, "the position of "+count(len(unread), "sequence")+", such as "+unread[0], "grant SELECT on them, or repeat when none is locked")
+	}
 }
 
 func (s *survey) readOIDDependent(ctx context.Context, tx pgx.Tx) error {

@@ -1,13 +1,13 @@
 -- What the catalogs show of the users' objects: either a kind of finding, or a text for the rules. $1: schema mtm is mtm's.
--- A kind of 'unread' is a routine in a language that is not SQL.
+-- A kind of 'unread' is a routine in a language that is not SQL. The kind of a text says where it runs (places, in catalog.go).
 WITH RECURSIVE schemas AS (
     SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' AND NOT (nspname = 'mtm' AND $1)
 ), members AS (
-    SELECT classid, objid FROM pg_depend WHERE deptype = 'e'
+    SELECT classid, objid, extname FROM pg_depend JOIN pg_extension e ON e.oid = refobjid WHERE deptype = 'e'
 ), relations AS (
-    SELECT oid, relkind, relpersistence, relispartition, oid::regclass::text AS name FROM pg_class
+    SELECT oid, relkind, relispartition, oid::regclass::text AS name FROM pg_class
     WHERE relnamespace IN (SELECT oid FROM schemas) AND relkind IN ('r', 'p', 'v', 'm', 'f')
-        AND oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_class'::regclass)
+        AND (relkind IN ('r', 'p') OR oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_class'::regclass))
 ), columns AS (
     SELECT r.oid, r.relkind, attnum, atttypid, r.name || '.' || quote_ident(attname) AS name
     FROM relations r JOIN pg_attribute ON attrelid = r.oid WHERE attnum > 0 AND NOT attisdropped AND NOT r.relispartition
@@ -21,13 +21,15 @@ WITH RECURSIVE schemas AS (
     UNION
     SELECT t.oid FROM pg_type t JOIN id_types i ON i.oid IN (t.typbasetype, t.typelem)
 ), routines AS (
-    SELECT p.oid, prosrc, prosqlbody IS NOT NULL AS parsed, proconfig, lanname,
-        CASE prokind WHEN 'p' THEN 'procedure ' ELSE 'function ' END || p.oid::regprocedure::text AS name
-    FROM pg_proc p JOIN pg_language l ON l.oid = prolang
-    WHERE pronamespace IN (SELECT oid FROM schemas) AND lanname <> 'internal'
-        AND p.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_proc'::regclass)
+    SELECT p.oid, prosrc, prosqlbody IS NOT NULL AS parsed, proconfig, lanname, extname, proname,
+        CASE prokind WHEN 'p' THEN 'procedure ' ELSE 'function ' END || p.oid::regprocedure::text || coalesce(' of extension ' || extname, '') AS name
+    FROM pg_proc p JOIN pg_language l ON l.oid = prolang LEFT JOIN members ON classid = 'pg_proc'::regclass AND objid = p.oid
+    WHERE (pronamespace IN (SELECT oid FROM schemas) OR pronamespace = 'pg_catalog'::regnamespace AND p.oid >= 16384)
+        AND lanname <> 'internal' AND (extname IS NULL OR lanname <> 'c')
 ), found (kind, object, text) AS (
-    SELECT 'unlogged-table', 'table ' || name, '' FROM relations WHERE relpersistence = 'u'
+    SELECT 'reserved-name', 'schema mtm', '' FROM pg_namespace WHERE nspname = 'mtm' AND NOT $1
+    UNION ALL
+    SELECT 'reserved-name', 'publication mtm', '' FROM pg_publication WHERE pubname = 'mtm' AND NOT $1
     UNION ALL
     SELECT 'transaction-id', 'column ' || name, '' FROM columns WHERE relkind IN ('r', 'p', 'm') AND atttypid IN (SELECT oid FROM id_types)
     UNION ALL
@@ -46,7 +48,14 @@ WITH RECURSIVE schemas AS (
     UNION ALL
     SELECT 'unread', name, '' FROM routines WHERE lanname NOT IN ('sql', 'plpgsql')
     UNION ALL
-    SELECT '', name, CASE WHEN parsed THEN pg_get_function_sqlbody(oid) ELSE prosrc END FROM routines WHERE lanname IN ('sql', 'plpgsql')
+    SELECT CASE evtevent WHEN 'login' THEN 'login' ELSE 'no-ddl' END, 'event trigger ' || quote_ident(evtname), prosrc
+    FROM pg_event_trigger JOIN routines r ON r.oid = evtfoid
+    WHERE evtevent IN ('login', 'ddl_command_start', 'table_rewrite') AND evtenabled IN ('O', 'A') AND lanname = 'plpgsql'
+    UNION ALL
+    SELECT 'no-ddl', name, prosrc FROM routines r WHERE lanname IN ('sql', 'plpgsql') AND 'session_replication_role=replica' = ANY (proconfig)
+        OR lanname = 'sql' AND EXISTS (SELECT FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE p.proname = r.proname AND p.oid <> r.oid AND l.lanname = 'sql')
+    UNION ALL
+    SELECT 'routine', name, CASE WHEN parsed THEN pg_get_function_sqlbody(oid) ELSE prosrc END FROM routines WHERE lanname IN ('sql', 'plpgsql')
     UNION ALL
     SELECT '', name, pg_get_function_arguments(oid) FROM routines WHERE oid IN (SELECT oid FROM pg_proc WHERE pronargdefaults > 0)
     UNION ALL
@@ -68,4 +77,5 @@ WITH RECURSIVE schemas AS (
     WHERE tgqual IS NOT NULL AND tgparentid = 0 AND NOT (pronamespace::regnamespace::text = 'mtm' AND $1)
 )
 -- The text is NULL if its object has been dropped meanwhile.
-SELECT kind, object, text FROM found WHERE text IS NOT NULL ORDER BY object COLLATE "C"
+SELECT kind, object, text, object IN (SELECT name FROM routines WHERE extname IS NOT NULL)
+FROM found WHERE text IS NOT NULL ORDER BY object COLLATE "C"

@@ -10,5 +10,6 @@
 //   - Whatever it could not read is a Gap of the report, and the verdict's line names every gap.
 //   - No text of the database reaches a report with a control character in it.
 //
-// Left out: mtm's own objects and statements (own.go), temporary objects, and members of extensions other than their types.
+// Left out: mtm's own objects and statements (own.go), temporary objects, and extensions' views and functions in C. Their other routines,
+// and a migration's one-off statements, count only if they are refused. What setup and init-cluster report too comes from package obstacle.
 package advise

@@ -1,6 +1,11 @@
 package advise
 
-import "mtm/sql/schema"
+import (
+	"slices"
+
+	"mtm/internal/obstacle"
+	"mtm/sql/schema"
+)
 
 // Level says what a finding asks of the application.
 type Level string
@@ -15,7 +20,7 @@ const (
 // Kind names a cause. The values are part of the interface.
 type Kind string
 
-// The kinds. The table advice has the meaning of each.
+// The kinds. The table advice has the meaning of each, and of further ones that setup and init-cluster report too.
 const (
 	CommitInProcedure      Kind = "commit-in-procedure"
 	SerializableNotify     Kind = "serializable-notify"
@@ -38,9 +43,30 @@ const (
 	DenseIDs               Kind = "dense-ids"
 	TableLock              Kind = "table-lock"
 
+	RolesInFunction          Kind = "roles-in-function"
+	NestedDDL                Kind = "nested-ddl"
+	CatalogWrite             Kind = "catalog-write"
+	LoginWrite               Kind = "login-write"
+	ReservedName             Kind = "reserved-name"
+	SerializableUnpreparable Kind = "serializable-unpreparable"
+	LocalStatement           Kind = "local-statement"
+
 	// notifies is reported as SerializableNotify, and only if something is Serializable.
 	notifies Kind = "notifies"
+	// unpreparable is the same for SerializableUnpreparable.
+	unpreparable Kind = "unpreparable"
 )
+
+// onlyRefusals drops the kinds that cannot be reported as Refused.
+func onlyRefusals(kinds []Kind) []Kind {
+	return slices.DeleteFunc(kinds, func(kind Kind) bool {
+		return slices.ContainsFunc(advice, func(f Finding) bool { return f.Kind == kind && f.Level != Refused })
+	})
+}
+
+func ofObstacle(kind obstacle.Kind, level Level) Finding {
+	return Finding{Kind: Kind(kind), Level: level, Cause: kind.Advice().Cause, Remedy: kind.Advice().Remedy}
+}
 
 const (
 	chooseOne  = "Choose one writer"
@@ -58,6 +84,30 @@ var advice = []Finding{
 	{Kind: OIDDependent, Level: Refused,
 		Cause:  "These depend on OIDs, as the hash of an enum does, so each node would place or compute rows differently. Defining one fails with 0A000, also with one writer.",
 		Remedy: schema.OIDDependentFix},
+	{Kind: SerializableUnpreparable, Level: Refused,
+		Cause:  "SERIALIZABLE is in use. Such a transaction fails with 0A000 if it writes, and uses temporary objects, foreign tables, LISTEN, WITH HOLD or an exported snapshot.",
+		Remedy: "If a SERIALIZABLE transaction uses one of these, use REPEATABLE READ for it."},
+	{Kind: RolesInFunction, Level: Refused,
+		Cause:  "A stored function or procedure that changes roles or a database, or runs REASSIGN OWNED, fails with 0A000 at commit.",
+		Remedy: "Have the client send the statement, by itself or in DO."},
+	{Kind: NestedDDL, Level: Refused,
+		Cause: "DDL fails with 0A000 in an overloaded SQL function, in a trigger on ddl_command_start or table_rewrite, in code under session_replication_role = replica, " +
+			"and with event_triggers = off. So does code that changes event triggers, or creates a table by EXPLAIN ANALYZE.",
+		Remedy: "Have the client send the statement, and leave those settings as they are. In an event trigger, use ddl_command_end."},
+	{Kind: CatalogWrite, Level: Refused,
+		Cause:  "Writing or locking a system catalog directly fails with 0A000.",
+		Remedy: "Use the DDL that has this effect, or a direct connection to each node."},
+	{Kind: LoginWrite, Level: Refused,
+		Cause:  "If a login trigger writes, the login fails with 25006.",
+		Remedy: "Drop the trigger before the move, and use log_connections."},
+	{Kind: ReservedName, Level: Refused,
+		Cause:  "mtm needs these names, so init-cluster refuses the database.",
+		Remedy: "Rename them."},
+	ofObstacle(obstacle.Subscription, Refused),
+	ofObstacle(obstacle.BackgroundWorker, Refused),
+	ofObstacle(obstacle.ReplicaIdentity, Refused),
+	ofObstacle(obstacle.AccessMethod, Refused),
+	ofObstacle(obstacle.InvalidIndex, Refused),
 
 	{Kind: TransactionID, Level: OneWriter,
 		Cause:  "Each node counts transaction ids by itself. Ids and snapshots of different nodes cannot be compared, so a reader that follows them skips rows.",
@@ -65,9 +115,8 @@ var advice = []Finding{
 	{Kind: RowVersion, Level: OneWriter,
 		Cause:  "A row's xmin and xmax differ between nodes, so a token that was read on one node does not match on another.",
 		Remedy: "Use a version column. Or choose one writer; tokens then fail to match only after the leader has changed."},
-	{Kind: UnloggedTable, Level: OneWriter,
-		Cause:  "Rows of an unlogged table stay on the node that wrote them, and its keys are unique only there.",
-		Remedy: "Run ALTER TABLE ... SET LOGGED. Or choose one writer; the rows then vanish when the leader changes."},
+	ofObstacle(obstacle.UnloggedTable, OneWriter),
+	ofObstacle(obstacle.LocalForeignKey, OneWriter),
 	{Kind: AdvisoryLockInFunction, Level: OneWriter,
 		Cause:  "An advisory lock that a function, trigger, view or DO takes does not wait for other nodes: one of two transactions gets 40001.",
 		Remedy: chooseOne + ". Or have the client take the lock in a statement of its own first, or retry on 40001."},
@@ -87,6 +136,18 @@ var advice = []Finding{
 		Cause:  "Between nodes SERIALIZABLE is checked by table, so transactions get 40001 although they use different rows.",
 		Remedy: chooseOne + ". Or route the role that uses it: ALTER ROLE ... SET mtm.route = leader."},
 
+	ofObstacle(obstacle.IDsRunOut, Care),
+	ofObstacle(obstacle.PreloadedLibrary, Care),
+	ofObstacle(obstacle.DirectWriter, Care),
+	ofObstacle(obstacle.ReplicaTrigger, Care),
+	ofObstacle(obstacle.RemoteWrite, Care),
+	ofObstacle(obstacle.ReplicationSlot, Care),
+	ofObstacle(obstacle.Tablespace, Care),
+	ofObstacle(obstacle.UndecodableText, Care),
+	ofObstacle(obstacle.LossyOutput, Care),
+	{Kind: LocalStatement, Level: Care,
+		Cause:  "ALTER SYSTEM, and the progress of a replication origin, stay on one node.",
+		Remedy: "Change settings with mtmctl config. Keep a position in a table."},
 	{Kind: UnknownIsolation, Level: Care,
 		Cause:  "These set the isolation level, but pg_stat_statements does not keep the value.",
 		Remedy: "Look it up in the application. If it is SERIALIZABLE, choose one writer, and do not notify in such a transaction."},

@@ -78,8 +78,11 @@ func marksMtm(w words, i int) bool {
 	return w.at(i).form != literal && strings.HasPrefix(w.at(i).text, "_mtm_")
 }
 
-// marksMtmd matches what only mtmd's own sessions add to that: they read the system's tables, and cast process ids.
+// marksMtmd matches what only mtmd's own sessions add to that: they change settings and origins, read the system's tables, and cast process ids.
 func marksMtmd(w words, i int) bool {
+	if w.phrase(i, "alter", "system") || w.calls(i, "pg_replication_origin_session_setup") {
+		return true
+	}
 	if w.at(i).form != bare || !strings.HasPrefix(w.at(i).text, "pg_") {
 		return false
 	}

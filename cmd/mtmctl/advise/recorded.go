@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/obstacle"
 )
 
 // The extension's own view, whatever else has its name. Version 1.9 added the column toplevel and pg_stat_statements_info.
@@ -20,7 +23,7 @@ const trackingSQL = `SELECT dealloc > 0, current_setting('pg_stat_statements.tra
 
 // Nested statements are left out: their functions are read in the catalog, or belong to mtm or an extension.
 // queryid is NULL where the text is hidden.
-const recordedSQL = `SELECT pg_get_userbyid(userid), CASE WHEN queryid IS NOT NULL THEN coalesce(query, '') END FROM %s.pg_stat_statements
+const recordedSQL = `SELECT pg_get_userbyid(userid), CASE WHEN queryid IS NOT NULL THEN coalesce(query, '') END, calls FROM %s.pg_stat_statements
 	WHERE toplevel AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) ORDER BY calls DESC, query COLLATE "C"`
 
 const (
@@ -61,13 +64,14 @@ func (s *survey) readRecorded(ctx context.Context, tx pgx.Tx) error {
 func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error {
 	var role string
 	var text *string
+	var calls int64
 	hidden := 0
 	rows, _ := tx.Query(ctx, fmt.Sprintf(recordedSQL, schema)) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&role, &text}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&role, &text, &calls}, func() error {
 		if text == nil {
 			hidden++
 		} else {
-			s.matchRecorded(role, *text)
+			s.matchRecorded(role, *text, calls)
 		}
 		return nil
 	})
@@ -88,8 +92,11 @@ func (s *survey) readTexts(ctx context.Context, tx pgx.Tx, schema string) error 
 	return nil
 }
 
-func (s *survey) matchRecorded(role, text string) {
+func (s *survey) matchRecorded(role, text string, calls int64) {
 	statements, ok := sentStatements(text)
+	if len(statements) > 0 && statements[0].mentions(obstacle.Mark) {
+		return
+	}
 	if s.onNode() && len(statements) > 0 {
 		by := anyRole
 		if role == s.mtmdRole {
@@ -100,7 +107,12 @@ func (s *survey) matchRecorded(role, text string) {
 		}
 	}
 	s.statements++
-	s.match("statement "+shorten(text), statements, ok && text != "") // empty: the file of texts is lost
+	kinds := kindsOf(statements)
+	if calls <= 1 && slices.ContainsFunc(statements, migrates) { // what is refused would fail in the next database that is migrated
+		s.oneOff++
+		kinds = onlyRefusals(kinds)
+	}
+	s.match("statement "+shorten(text), kinds, ok && text != "") // empty: the file of texts is lost
 }
 
 func (s *survey) readTracking(ctx context.Context, tx pgx.Tx, schema string) error {

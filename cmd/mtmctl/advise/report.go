@@ -19,6 +19,7 @@ type Report struct {
 	Findings   []Finding `json:"findings"`   // one for each kind that was found, gravest first
 	Gaps       []Gap     `json:"not_read"`   // the verdict does not cover these
 	Statements int       `json:"statements"` // how many of pg_stat_statements were read
+	OneOff     int       `json:"one_off"`    // how many of those are a migration's, and count only if they are refused
 }
 
 // Verdict says how many writers suit what was read. What is Refused fails with either.
@@ -60,22 +61,23 @@ const (
 	MtmdRole               GapKind = "mtmd-role"                // a client that shares mtmd's role can be taken for mtmd
 	ServerIsolationHidden  GapKind = "server-isolation-hidden"  // the session has another default than the server
 	TextUnread             GapKind = "text-unread"              // the lexer is not for a text, or refused it
+	WorkersHidden          GapKind = "workers-hidden"           // the role may not see the server's processes or libraries
+	SequencesHidden        GapKind = "sequences-hidden"         // the role may not read a sequence, or it is locked
 )
 
-// Text is the report for a terminal. Its last line is the summary.
+// Text is the report for a terminal. Its first line is the summary.
 func (r *Report) Text() string {
-	var lines []string
+	lines := []string{r.Summary}
 	for _, f := range r.Findings {
-		lines = append(lines, fmt.Sprintf("%s: %s", f.Kind, f.Level), "  Cause:  "+f.Cause, "  Remedy: "+f.Remedy)
+		lines = append(lines, "", fmt.Sprintf("%s: %s", f.Kind, f.Level), "  Cause:  "+f.Cause, "  Remedy: "+f.Remedy)
 		for _, object := range f.Objects[:min(len(f.Objects), MaxListed)] {
 			lines = append(lines, "    "+object)
 		}
 		if more := len(f.Objects) - MaxListed; more > 0 {
 			lines = append(lines, fmt.Sprintf("    and %d more; --output json lists all", more))
 		}
-		lines = append(lines, "")
 	}
-	return strings.Join(append(lines, r.Summary), "\n") + "\n"
+	return strings.Join(lines, "\n") + "\n"
 }
 
 // kinds counts the findings of a level.
@@ -102,6 +104,9 @@ func (r *Report) summary() string {
 		line = "First change what is refused. " + line
 	}
 	line += ". Read: the catalogs and " + count(r.Statements, "statement") + "."
+	if r.OneOff > 0 {
+		line += " Left out unless refused: " + count(r.OneOff, "one-off statement") + " of migrations."
+	}
 	for _, g := range r.Gaps {
 		line += fmt.Sprintf(" Not read: %s (%s).", g.What, g.Remedy)
 	}

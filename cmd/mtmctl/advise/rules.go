@@ -3,6 +3,8 @@ package advise
 import (
 	"slices"
 	"strings"
+
+	"mtm/internal/obstacle"
 )
 
 // rule finds one kind in the text of a statement.
@@ -19,6 +21,16 @@ func (r rule) matches(s statement) bool {
 
 var rules = []rule{
 	{CommitInProcedure, stored, endsTransaction, nil},
+	{RolesInFunction, routine, changesRoles, nil},
+	{NestedDDL, nested, unseenDDL, nil},
+	{NestedDDL, noDDL, definesPermanent, nil},
+	{NestedDDL, running, sets("event_triggers", "off"), nil},
+	{CatalogWrite, nested, writesCatalog, nil},
+	{CatalogWrite, sent, either(writesCatalog, locksCatalog), setsOnlyEstimates},
+	{LoginWrite, atLogin, either(writes, definesPermanent), nil},
+	{unpreparable, running | defines, either(createsTemporary, keyword("listen"), phrase("with", "hold", "for"), call("pg_export_snapshot")), nil},
+	{LocalStatement, running, either(phrase("alter", "system"), call("pg_replication_origin_session_setup")), nil},
+	{Kind(obstacle.RemoteWrite), running, call("dblink", "dblink_exec", "dblink_send_query"), nil},
 	{notifies, running, either(keyword("notify"), call("pg_notify")), nil},
 	{TransactionID, running, call(transactionIDFunctions...), nil},
 	{RowVersion, running, column("xmin"), mention("pg_replication_slots")},

@@ -9,7 +9,7 @@ import (
 
 func TestEveryRuleHasAdvice(t *testing.T) {
 	for _, r := range rules {
-		require.True(t, r.kind == notifies || slices.ContainsFunc(advice, func(f Finding) bool { return f.Kind == r.kind }), r.kind)
+		require.True(t, r.kind == notifies || r.kind == unpreparable || slices.ContainsFunc(advice, func(f Finding) bool { return f.Kind == r.kind }), r.kind)
 	}
 }
 
@@ -49,13 +49,32 @@ func TestStatementsOnANode(t *testing.T) {
 	}
 }
 
+func TestRefusalsInRoutines(t *testing.T) {
+	for text, want := range map[string][]Kind{
+		`IF a = 'x' THEN EXECUTE format('CREATE ROLE %I', a); END IF`: {RolesInFunction},
+		`GRANT staff TO app`:                                         {RolesInFunction},
+		`REVOKE ALL ON DATABASE d FROM app`:                          {RolesInFunction},
+		`REASSIGN OWNED BY a TO b`:                                   {RolesInFunction},
+		`ALTER EVENT TRIGGER e DISABLE`:                              {NestedDDL},
+		`EXPLAIN ANALYZE CREATE TABLE a AS SELECT`:                   {NestedDDL},
+		`SET session_replication_role = replica; DROP VIEW v`:        {NestedDDL},
+		`DELETE FROM ONLY pg_catalog."pg_enum"`:                      {CatalogWrite},
+		`GRANT ALL ON role TO app; DROP USER MAPPING FOR a SERVER s`: nil,
+		`DELETE FROM pg_search_documents; comment := a FROM b`:       nil,
+	} {
+		statements, ok := storedStatements(text, routine)
+		require.True(t, ok, text)
+		require.Equal(t, want, kindsOf(statements), text)
+	}
+}
+
 func FuzzText(f *testing.F) {
 	for _, text := range []string{"", `DO $a$ BEGIN EXECUTE E'\'' || U&'x' || "q"; END $a$`, "UPDATE t SET a = (1 WHERE a))", "mtm.", "SELECT '\x00'", "\xff"} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		fromClient, _ := sentStatements(text)
-		inBody, _ := storedStatements(text)
+		inBody, _ := storedStatements(text, routine|noDDL|atLogin)
 		kindsOf(ofClients(append(fromClient, inBody...), sharedRole))
 		require.LessOrEqual(t, len([]rune(shorten(text))), MaxStatement)
 	})

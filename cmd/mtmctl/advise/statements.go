@@ -14,6 +14,11 @@ const (
 	stored                    // in a routine, a DO, a view or an expression of the catalog
 	dynamic                   // in the string constants of a routine or a DO
 
+	// These go with stored or dynamic.
+	routine // in a function or procedure
+	noDDL   // where DDL cannot be replicated
+	atLogin // in a login trigger
+
 	nested  = stored | dynamic
 	running = sent | nested
 )
@@ -37,7 +42,7 @@ func sentStatements(text string) (all []statement, ok bool) {
 		if w.is(i-1, "language") {
 			ok = ok && w.says(i, "plpgsql")
 		} else if word.form == literal {
-			body, read := storedStatements(word.text)
+			body, read := storedStatements(word.text, 0)
 			all, ok = append(all, body...), ok && read
 		}
 	}
@@ -45,18 +50,21 @@ func sentStatements(text string) (all []statement, ok bool) {
 }
 
 // storedStatements reads a body or a definition, and the dynamic SQL in it. ok is false if some of it could not be read.
-func storedStatements(text string) (all []statement, ok bool) {
+func storedStatements(text string, where place) (all []statement, ok bool) {
 	body, ok := lex(text)
+	if body.some(sets("session_replication_role", "replica")) {
+		where |= noDDL
+	}
 	executes := body.some(runsText)
 	for _, w := range body.split() {
-		all = append(all, statement{w, stored})
+		all = append(all, statement{w, stored | where})
 		if !executes || !mayBuildSQL(w) {
 			continue
 		}
 		built, read := lexConstants(w)
 		ok = ok && read
 		for _, part := range built.split() {
-			all = append(all, statement{part, dynamic})
+			all = append(all, statement{part, dynamic | where})
 		}
 	}
 	return all, ok
@@ -95,6 +103,13 @@ func lexConstants(w words) (words, bool) {
 		return built, true
 	}
 	return lex(strings.Map(harmless, text))
+}
+
+// migrates reports whether a statement is one that migrations have: DDL, a table lock, or the filling of a new column.
+func migrates(s statement) bool {
+	end := len(s.words)
+	fills := s.is(0, "update") && s.is(end-4, "where") && s.phrase(end-2, "is", "null")
+	return fills || s.some(either(definesPermanent, locksTable)) && !s.phrase(0, "alter", "system")
 }
 
 // kindsOf gives the kinds of all rules that match one of the statements.

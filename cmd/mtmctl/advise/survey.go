@@ -31,6 +31,7 @@ type survey struct {
 	unread     objects
 	gaps       []Gap
 	statements int
+	oneOff     int
 }
 
 func (s *survey) onNode() bool { return s.mtmdRole != "" }
@@ -42,9 +43,9 @@ func (s *survey) add(kind Kind, object string) {
 	s.objects[kind].add(object)
 }
 
-// match applies the rules to the statements of an object. whole says that they are all of it.
-func (s *survey) match(object string, statements []statement, whole bool) {
-	for _, kind := range kindsOf(statements) {
+// match notes what the rules have found in an object. whole says that they saw all of it.
+func (s *survey) match(object string, kinds []Kind, whole bool) {
+	for _, kind := range kinds {
 		s.add(kind, object)
 	}
 	if !whole {
@@ -59,13 +60,14 @@ func (s *survey) gap(kind GapKind, what, remedy string) {
 func (s *survey) report() *Report {
 	if s.objects[Serializable] != nil {
 		s.objects[SerializableNotify] = s.objects[notifies]
+		s.objects[SerializableUnpreparable] = s.objects[unpreparable]
 	}
 	if names := s.unread.names; len(names) > 0 {
 		const examples = 3
 		s.gap(TextUnread, fmt.Sprintf("%s in another language, too long or malformed, such as %s",
 			count(len(names), "text"), strings.Join(names[:min(len(names), examples)], ", ")), "review them yourself")
 	}
-	r := &Report{Verdict: ManyWriters, Findings: []Finding{}, Gaps: append([]Gap{}, s.gaps...), Statements: s.statements}
+	r := &Report{Verdict: ManyWriters, Findings: []Finding{}, Gaps: append([]Gap{}, s.gaps...), Statements: s.statements, OneOff: s.oneOff}
 	for _, f := range advice {
 		if found := s.objects[f.Kind]; found != nil {
 			f.Objects = found.names

@@ -1,0 +1,102 @@
+// Package obstacle finds in the catalogs of a database what a cluster refuses, does not replicate, or uses up sooner.
+//
+// It is the one source for mtmctl advise and for the checks of setup and init-cluster. It only reads, needs neither schema mtm nor
+// a privilege, and runs no code of users. Members of extensions count like other objects.
+package obstacle
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Kind names a cause. mtmctl advise prints the values.
+type Kind string
+
+// The kinds.
+const (
+	Subscription      Kind = "subscription"
+	InvalidIndex      Kind = "invalid-index"
+	UnloggedTable     Kind = "unlogged-table"
+	Tablespace        Kind = "tablespace"
+	ReplicationSlot   Kind = "replication-slot"
+	PreloadedLibrary  Kind = "preloaded-library"
+	DirectWriter      Kind = "direct-writer"
+	BackgroundWorker  Kind = "background-worker"
+	ReplicaIdentity   Kind = "replica-identity"
+	AccessMethod      Kind = "access-method"
+	LocalForeignKey   Kind = "local-foreign-key"
+	ReplicaTrigger    Kind = "replica-trigger"
+	RemoteWrite       Kind = "remote-write"
+	UndecodableText   Kind = "undecodable-text"
+	LossyOutput       Kind = "lossy-output"
+	IDsRunOut         Kind = "ids-run-out"
+	UnreadSequence    Kind = "unread-sequence" // no obstacle, but it may hide one
+	UnreadServerState Kind = "unread-server"   // the same
+)
+
+// Advice is what users are told of a kind.
+type Advice struct{ Cause, Remedy string }
+
+// Advice is empty for what could not be read.
+func (k Kind) Advice() Advice { return advice[k] }
+
+var advice = map[Kind]Advice{
+	Subscription: {"A subscription writes on one node only, so a cluster refuses one that fills replicated tables.",
+		"Let it catch up, and drop it before init-cluster; see docs/migrate.md. In a cluster it may fill only local tables."},
+	InvalidIndex: {"Other nodes would not get an invalid index, so init-cluster refuses the database.",
+		"Unless it is being built, run DROP INDEX or REINDEX INDEX."},
+	UnloggedTable: {"Rows of an unlogged table stay on the node that wrote them, and its keys are unique only there.",
+		"Run ALTER TABLE ... SET LOGGED. Or choose one writer; the rows then vanish when the leader changes."},
+	Tablespace: {"Tablespaces are not replicated. A node that is added keeps all in its default tablespace.",
+		"Give its data directory room for that, and create the tablespace on each node before DDL names it."},
+	ReplicationSlot: {"A replication slot stays on its node, so its consumer stops while that node is down.",
+		"Plan how the consumer moves to another node; see docs/change-feeds.md."},
+	PreloadedLibrary: {"A preloaded library may start background workers or keep data of its own. Neither is replicated.",
+		"Load the same on each node, and find out whether it writes to this database."},
+	DirectWriter: {"These roles turn default_transaction_read_only off, so they can make unreplicated writes on a direct connection.",
+		"Run ALTER ROLE ... RESET default_transaction_read_only."},
+	BackgroundWorker: {"A background worker does not pass the gateway, so its writes fail with 25006, or stay on one node.",
+		"Turn it off for this database, and run its jobs through a gateway, as docs/change-feeds.md shows for pg_cron."},
+	ReplicaIdentity: {"UPDATE and DELETE fail with REPLICA IDENTITY NOTHING (55000), or if whole rows must be the identity and a column is VIRTUAL or unpublished (42P10).",
+		"Give the table a primary key, and REPLICA IDENTITY DEFAULT or USING INDEX."},
+	AccessMethod: {"mtm replicates the rows of heap tables, and these are stored otherwise.",
+		"Run ALTER TABLE ... SET ACCESS METHOD heap."},
+	LocalForeignKey: {"A foreign key with PERIOD or on a generated column is checked only on the node that writes, so two nodes can break it together.",
+		"Choose one writer, or use a foreign key on plain columns."},
+	ReplicaTrigger: {"Triggers and rules fire only on the node that writes, also with ENABLE REPLICA or ALWAYS.",
+		"Use ordinary triggers: what they write is replicated."},
+	RemoteWrite: {"A write to a foreign table or by dblink is no part of the cluster's commit. It fails with 25006 if it goes directly to a node's PostgreSQL.",
+		"Let each node reach the other server. If that is this cluster, connect to a gateway."},
+	UndecodableText: {"This encoding accepts text that has no UTF-8 form. Writing such text fails with 22021 or 22P05.",
+		"Store it as bytea, or move to a database in UTF8."},
+	LossyOutput: {"Values are replicated in their output form, which for these types can lose an XML declaration or digits.",
+		"If the exact value matters, store its text, and derive the value in a generated column."},
+	IDsRunOut: {"These have few ids left. With many writers a sequence steps by 16, and runs out up to 32 times sooner.",
+		"Make the columns bigint, and run ALTER SEQUENCE ... AS bigint NO MAXVALUE. Or create the cluster with one writer, whose ids are dense."},
+}
+
+// Object is one thing that was found.
+type Object struct {
+	Kind Kind
+	Type string // such as "table"
+	Name string // qualified
+}
+
+// Mark is a name in statements of this package, by which a reader of pg_stat_statements tells them from an application's.
+const Mark = "_mtm_obstacles"
+
+//go:embed catalog.sql
+var catalogSQL string
+
+// Read finds all but IDsRunOut, ordered by name, and locks no table. The search_path must be pg_catalog. onNode says that schema mtm is mtm's.
+func Read(ctx context.Context, tx pgx.Tx, onNode bool) ([]Object, error) {
+	rows, _ := tx.Query(ctx, catalogSQL, onNode) // CollectRows returns the error
+	found, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Object])
+	if err != nil {
+		return nil, fmt.Errorf("list what cannot be replicated: %w", err)
+	}
+	return found, nil
+}
