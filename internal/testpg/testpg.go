@@ -74,6 +74,32 @@ func run(m *testing.M, setUp func() error, servers []*Server) (err error) {
 	return goleak.Find()
 }
 
+// New starts a server that is removed when the test ends.
+func New(t testing.TB, settings ...string) *Server {
+	t.Helper()
+	dir, err := os.MkdirTemp(MemoryDir(), "mtm-pg-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &Server{Dir: dir, Settings: settings}
+	t.Cleanup(func() {
+		if s.Stop(); t.Failed() {
+			log := s.log()
+			t.Log(log[max(0, len(log)-logTail):])
+		}
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := s.create(); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// logTail is how many bytes of its log such a server prints after a failure.
+const logTail = 4 << 10
+
 func (s *Server) data() string { return filepath.Join(s.Dir, "data") }
 
 func (s *Server) log() string {

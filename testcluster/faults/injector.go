@@ -152,6 +152,13 @@ func (in *Injector) Inject(ctx context.Context, f Fault) error {
 	return nil
 }
 
+// Note records a fault that the caller is about to inject into a node by itself.
+func (in *Injector) Note(name string, id int) {
+	in.count[name]++
+	in.health.strike(id)
+	in.Log("%s %s: node %d", time.Now().Format("15:04:05.000"), name, id)
+}
+
 // Mend undoes everything: who is frozen goes on, the network and the disks are good, what does not run is started. It
 // returns when all nodes are online, or ctx is over.
 func (in *Injector) Mend(ctx context.Context) error {

@@ -134,7 +134,7 @@ func (b *bulk) check(t testing.TB, c *testcluster.Cluster) {
 // TestSoak does to a cluster under load whatever package faults can, at random, several things at a time, and checks S1 to S9 and S11 after each
 // round: three nodes, two with a referee, and three with three databases. Then a job queue runs, without faults and with them. It is for "make soak": what it meets differs from run to run. The environment says more:
 //
-//	MTM_SOAK          for how long, of each; without it, one round of seed 1, and on three nodes one with a limping PostgreSQL
+//	MTM_SOAK          for how long, of each; without it, one round of seed 1, and on three nodes one against a subscriber's node and one with a limping PostgreSQL
 //	MTM_SOAK_SEED     chooses the faults (that of the clock; it is logged). It repeats the faults, not what they meet
 //	MTM_SOAK_ONLY     "cut off,kill": these faults only; each slow one at least once
 //	MTM_SOAK_STRICT   1: plain reads must be linearizable, too
@@ -188,8 +188,9 @@ type workloads struct {
 	r *registers
 	g *guards
 
-	beside  string   // the database of l and g; "": the home
-	passing *passing // nil: there is one database
+	beside     string      // the database of l and g; "": the home
+	passing    *passing    // nil: there is one database
+	subscriber *subscriber // may be nil
 
 	bystanders *bystanders // of this round; nil: S11 is not checked
 }
@@ -273,6 +274,9 @@ func (w *workloads) round(t *testing.T, in *faults.Injector, strike func() error
 		c.RequireEqual()
 		w.passing.check(t, c)
 	}
+	if w.subscriber != nil {
+		w.subscriber.check(t, c)
+	}
 	t.Logf("%s checked in %v", time.Now().Format("15:04:05.000"), time.Since(began).Round(time.Millisecond))
 }
 
@@ -340,10 +344,13 @@ func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64)
 	in := w.injector(t, options)
 	w.r.strict = os.Getenv("MTM_SOAK_STRICT") != ""
 	cycle, rounds, fewest := w.soakRounds(t, in), 0, 1
+	if !o.Referee && !o.AllDatabases {
+		w.subscriber = newSubscriber(t, w.c)
+	}
 	if len(options.Only) > 0 {
 		fewest = len(cycle)
-	} else if !o.Referee && !o.AllDatabases {
-		fewest = 2
+	} else if w.subscriber != nil {
+		cycle, fewest = slices.Insert(cycle, 0, func(*bystanders) error { return w.strikePublisher(t, in) }), 3
 	}
 	for end := time.Now().Add(limit); rounds < fewest || time.Now().Before(end); rounds++ {
 		w.steadyRound(t, in, cycle[rounds%len(cycle)])
