@@ -15,7 +15,7 @@ import (
 // open is a session that this gateway serves.
 type open struct {
 	login  *login.Login
-	driver *driver // nil: it is not of a replicated database
+	driver *driver // nil: it is not of a replicated database, or is a replication connection
 }
 
 // connection serves one client from its first byte to its last.
@@ -92,18 +92,20 @@ func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) err
 	}
 	defer leave()
 	o := &open{login: l}
-	if l.Mode == login.Replicated {
+	if l.Mode == login.Replicated && !l.Logical {
 		o.driver = newDriver(ctx, s, db, l)
 		o.driver.mu.Lock() // no input may have an effect before the client has its ReadyForQuery
 	}
 	defer s.register(o)()
 	_ = l.Open() // if the client has gone, the next read says so
-	switch l.Mode {
-	case login.Replicated:
+	switch {
+	case l.Logical:
+		s.serveLogical(ctx, l)
+	case l.Mode == login.Replicated:
 		o.driver.mu.Unlock()
 		s.drain.onDrain(l, o.driver.tick)
 		return o.driver.run()
-	case login.Physical:
+	case l.Mode == login.Physical:
 		relay.Bytes(ctx, l)
 	default:
 		relay.Messages(ctx, l, s.watchRelayed(l, 0), s.protected(ctx), s.excluded)

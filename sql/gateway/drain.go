@@ -13,7 +13,7 @@ import (
 )
 
 // While a Server drains it refuses new sessions, and ends each open one between two transactions. A statement that is answered with
-// relay.ErrDrained has not run. Operators' sessions (mtm_admin) and open physical replication connections stay.
+// relay.ErrDrained has not run. Operators' sessions (mtm_admin) and open physical replication connections stay. A logical stream ends at once.
 
 // errDraining comes before authentication, and has the SQLSTATE on which libpq tries its next host.
 var errDraining = &mtm.Error{
@@ -70,7 +70,7 @@ func (s *Server) Interrupt() int {
 // enlist lets a drain end the session of l, or refuses that during one.
 func (s *Server) enlist(ctx context.Context, l *login.Login, cut context.CancelCauseFunc) *mtm.Error {
 	d := &s.drain
-	if d.strict.Load() && !d.on.Load() && l.Mode == login.Replicated && !l.ClaimsAdmin {
+	if (d.strict.Load() || l.Logical) && !d.on.Load() && l.Mode == login.Replicated && !l.ClaimsAdmin {
 		if e := wire.AsError(s.conf.Commits.Admit(ctx, false)); e != nil {
 			return e
 		}

@@ -96,8 +96,7 @@ func TestOtherDatabasesPassThrough(t *testing.T) {
 
 func TestReplicationConnections(t *testing.T) {
 	h := start(t)
-	_, err := pgx.Connect(bg, h.url("postgres")+"&replication=database")
-	require.Equal(t, "0A000", code(err))
+	require.NoError(t, h.logical(t).Exec(bg, "IDENTIFY_SYSTEM").Close())
 	conf, err := pgx.ParseConfig(h.url("postgres") + "&replication=true")
 	require.NoError(t, err)
 	conf.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol

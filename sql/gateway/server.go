@@ -35,6 +35,7 @@ type Server struct {
 	cache     *statement.Cache
 	databases Databases // nil: there are no others
 	excluded  func(database string) bool
+	feeds     Feeds
 	winners   winner.Waits
 	drain     drainer
 	count     counters

@@ -64,7 +64,11 @@ func (s *Server) Sessions() []OpenSession {
 
 // Owns reports whether pid is the PostgreSQL process of a session of this gateway. Nobody else may end it: one that Doom
 // refused may be about to prepare, and its client would get 08007 for a transaction whose outcome is known.
-func (s *Server) Owns(pid int32) bool { return s.find(pid) != nil }
+// A logical replication connection never prepares, and counts as a direct one.
+func (s *Server) Owns(pid int32) bool {
+	o := s.find(pid)
+	return o != nil && !o.login.Logical
+}
 
 // Holds is the transaction that the session of that PostgreSQL process holds open instead of a PREPARE, if it does.
 func (s *Server) Holds(pid int32) (mtm.GID, bool) {
@@ -94,7 +98,7 @@ type Standing struct {
 func (s *Server) Standing(pid int32) Standing {
 	o := s.find(pid)
 	if o == nil || o.driver == nil {
-		return Standing{Direct: o == nil}
+		return Standing{Direct: o == nil || o.login.Logical}
 	}
 	st := o.driver.standing()
 	_, lasting := o.driver.features.advisory.Holds()

@@ -67,6 +67,7 @@ type Login struct {
 	Client      Client
 	Forwarded   bool // another gateway relays it
 	Mode        Mode
+	Logical     bool // a logical replication connection, to the database that Mode says
 	ClaimsAdmin bool // its application_name is AdminName
 	Defaults    Defaults
 	Settings    plan.Settings
@@ -123,12 +124,9 @@ func (a *Login) Admit(ctx context.Context) *mtm.Error {
 	}
 	replication := st.get("replication")
 	a.who = Identity{User: ClipName(st.get("user")), Database: ClipName(cmp.Or(st.get("database"), st.get("user"))), Physical: plan.MeansOn(replication)}
-	a.ClaimsAdmin = st.get("application_name") == AdminName
+	a.Logical = strings.EqualFold(replication, "database")
+	a.ClaimsAdmin = st.get("application_name") == AdminName && !a.Logical
 	switch {
-	case strings.EqualFold(replication, "database"):
-		return &mtm.Error{
-			Code: mtm.CodeNotSupported, Msg: "the gateway does not support logical replication connections", Hint: "Connect directly to PostgreSQL.",
-		}
 	case g.Stopping():
 		return &mtm.Error{Code: mtm.CodeCannotConnect, Msg: "the database system is shutting down"}
 	case a.who.Physical:

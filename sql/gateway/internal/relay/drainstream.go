@@ -23,10 +23,13 @@ type Client struct {
 	owed     int  // ReadyForQuery messages
 	syncs    int  // of those, for Syncs since the last Execute or Query: a COPY FROM STDIN that it began ignores them
 	unsynced bool // extended messages were sent since the last Sync
-	status   byte // of the last ReadyForQuery
+	status   byte // of the last ReadyForQuery, or streaming
 	writing  bool
 	ended    bool
 }
+
+// streaming is the type of CopyBothResponse. A change feed has no end to wait for, and its consumer resumes where it was cut.
+const streaming = 'W'
 
 // ErrDrained ends a session between two transactions. A statement that is answered with it has not run.
 var ErrDrained = &mtm.Error{
@@ -99,8 +102,11 @@ func (w *Client) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	w.down.scan(b, func(typ, last byte) {
-		if typ == 'Z' {
+		switch typ {
+		case 'Z':
 			w.owed, w.status = max(w.owed-1, 0), last
+		case streaming:
+			w.status = streaming
 		}
 	})
 	ends := w.endsNow()
@@ -137,7 +143,8 @@ func (w *Client) EndIfIdle() {
 
 // endsNow decides that the session ends, once; mu is held.
 func (w *Client) endsNow() bool {
-	if w.ended || w.writing || !w.draining() || w.owed > 0 || w.unsynced || w.status != 'I' || w.up.partial() || w.down.partial() {
+	busy := w.status != streaming && (w.owed > 0 || w.unsynced || w.status != 'I' || w.up.partial())
+	if w.ended || w.writing || !w.draining() || busy || w.down.partial() {
 		return false
 	}
 	w.ended = true

@@ -1,5 +1,6 @@
 // Package relay passes on the sessions that do not concern mtm: those of other databases, and physical replication. It only keeps them from
 // removing the replicated database, warns of changes that are not replicated, and lets a drain end them.
+// It also serves logical replication connections, which commit no write (logical.go).
 package relay
 
 import (

@@ -1,0 +1,143 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"mtm"
+	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+// A logical replication connection takes SQL too, but not the extended protocol, by which a session commits on all nodes. So it commits no
+// write at all: each statement runs by itself inside a transaction block, where no code can commit, and a block commits only after PostgreSQL
+// has said that it has no transaction ID. READ ONLY merely makes the usual write fail sooner.
+
+var (
+	errWrites = &mtm.Error{
+		Code: mtm.CodeReadOnly, Msg: "cannot write on a replication connection", Hint: "Use a connection without replication=database, to the same address.",
+	}
+	errNotLogical = &mtm.Error{
+		Code: mtm.CodeNotSupported, Msg: "the gateway cannot read this as a query or as a command of logical replication",
+		Hint: "Check its syntax. Physical replication and base backups need replication=true.",
+	}
+	errAmbiguous = &mtm.Error{
+		Code: mtm.CodeNotSupported, Msg: "the gateway cannot tell where this statement ends",
+		Hint: "Set standard_conforming_strings to on, and client_encoding to UTF8.",
+	}
+	errOrigins = &mtm.Error{
+		Code: mtm.CodeNotSupported, Msg: "a change feed cannot leave out transactions that have a replication origin",
+		Detail: "The cluster's commits have one, on every node.", Hint: "Use origin = any, and do not use only-local.",
+	}
+)
+
+// unwrittenSQL closes the cursors first: COMMIT would run the query of one WITH HOLD.
+const unwrittenSQL = "CLOSE ALL; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NULL"
+
+// query answers a Query, up to its ReadyForQuery.
+func (w *walsender) query(ctx context.Context, text string) {
+	if command, ok := statement.ParseReplication(text); ok {
+		w.command(ctx, command, text)
+		return
+	}
+	all, ok := statement.Split(text)
+	if !ok {
+		w.refuse(errNotLogical)
+	} else if len(all) == 0 {
+		w.run("")
+	}
+	for _, st := range all {
+		own := st.Text(text)
+		if st.Kind == statement.Read && w.login.Mode == login.Replicated {
+			own = statement.Apply(text[:st.End], st.Hide)[st.Start:]
+		}
+		if !w.statement(st, own) {
+			return
+		}
+	}
+}
+
+func (w *walsender) command(ctx context.Context, c statement.Replication, text string) {
+	if c.Refusal != nil {
+		w.refuse(c.Refusal)
+		return
+	}
+	var e *mtm.Error
+	switch {
+	case w.cluster.Feeds == nil, c.Action == statement.OtherAction:
+	case c.Action == statement.DropsSlot:
+		defer func() { _ = w.cluster.Feeds(ctx, c) }() // if that fails, the node finds out by itself
+	case statement.FiltersOrigins(text):
+		e = errOrigins
+	default:
+		e = w.cluster.Feeds(ctx, c)
+	}
+	if e == nil {
+		w.run(text)
+		return
+	}
+	if c.Action == statement.StreamsSlot { // a subscription counts an error, and heeds disable_on_error, only once its stream has begun
+		w.tell([]byte{'W', 0, 0, 0, 7, 0, 0, 0})
+	}
+	w.refuse(e)
+}
+
+// statement runs one, and reports whether it has succeeded.
+func (w *walsender) statement(st *statement.Statement, text string) bool {
+	if strings.Contains(text, ";") && w.last.settings.Misread(`\`) {
+		return w.refuse(errAmbiguous)
+	}
+	switch st.Kind {
+	case statement.Begin:
+		return w.run(text) && w.ask("SET TRANSACTION READ ONLY")
+	case statement.Commit:
+		return w.unwritten() && w.run(text)
+	case statement.Rollback, statement.Savepoint:
+		return w.run(text)
+	case statement.Read, statement.Session:
+		return w.read(st, text)
+	case statement.Refused:
+		return w.refuse(&mtm.Error{Code: cmp.Or(st.Code, mtm.CodeNotSupported), Msg: st.Why, Hint: st.Hint})
+	case statement.Unknown:
+		return w.refuse(errNotLogical)
+	default:
+		return w.refuse(errWrites)
+	}
+}
+
+// read runs a statement in the client's block, or in one of the gateway's. That commits, so that settings last.
+func (w *walsender) read(st *statement.Statement, text string) bool {
+	if w.last.status != plan.Idle {
+		return w.run(text)
+	}
+	begin := "BEGIN READ ONLY"
+	if st.Has(statement.Show) { // drivers tell a primary by transaction_read_only
+		begin = "BEGIN READ WRITE"
+	}
+	ok := w.ask(begin) && w.run(text) && w.unwritten() && w.ask("COMMIT")
+	if w.last.status != plan.Idle {
+		w.ask("ROLLBACK")
+	}
+	return ok
+}
+
+// unwritten reports whether a COMMIT would commit no write. If not, the block is rolled back, and the client has an error.
+func (w *walsender) unwritten() bool {
+	if w.last.status != plan.InBlock {
+		return true
+	}
+	ok := w.ask(unwrittenSQL) && (w.last.value == "t" || w.refuse(errWrites))
+	if !ok {
+		w.ask("ROLLBACK")
+	}
+	return ok
+}
+
+// refuse gives the client an error, and returns false.
+func (w *walsender) refuse(e *mtm.Error) bool {
+	w.tell(wire.AppendError(nil, 'E', "ERROR", e))
+	return false
+}

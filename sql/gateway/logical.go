@@ -1,0 +1,24 @@
+package gateway
+
+import (
+	"context"
+
+	"mtm"
+	"mtm/sql/gateway/internal/login"
+	"mtm/sql/gateway/internal/relay"
+	"mtm/sql/statement"
+)
+
+// Feeds is asked before a logical replication connection creates or streams a slot of a replicated database, and after it has dropped one.
+type Feeds func(context.Context, statement.Replication) *mtm.Error
+
+// SetFeeds must be called before Run. Without it a slot streams from any node.
+func (s *Server) SetFeeds(feeds Feeds) { s.feeds = feeds }
+
+func (s *Server) serveLogical(ctx context.Context, l *login.Login) {
+	var cluster relay.Cluster
+	if l.Mode == login.Replicated {
+		cluster = relay.Cluster{Lease: s.conf.Commits.Admit, Feeds: s.feeds}
+	}
+	relay.Logical(ctx, l, s.watchRelayed(l, 0), cluster)
+}
