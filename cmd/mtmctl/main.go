@@ -179,6 +179,7 @@ Exit codes:
 		newClusterLocks(),
 		newRoute(),
 		newDatabases(),
+		newFeeds(),
 
 		// Disasters
 		newForceQuorum(),

@@ -19,6 +19,7 @@ import (
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
 	"mtm/internal/jobs/databases"
+	"mtm/internal/jobs/feeds"
 	"mtm/internal/locking/lockwatch"
 	"mtm/internal/locking/solelock"
 	"mtm/internal/members/drain"
@@ -63,6 +64,7 @@ type daemon struct {
 	soleLock  *solelock.Lease
 	drain     *drain.Service
 	databases *databases.Registry
+	feeds     *feeds.Keeper
 	home      *served
 	others    *others
 

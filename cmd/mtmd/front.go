@@ -39,6 +39,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	g.SetAudit(home.Audit)
 	g.SetLargeObjects(home)
 	g.SetDatabases(d.others)
+	g.SetFeeds(d.feeds.Admit)
 	g.SetExcluded(d.settings.Excluded)
 	onDemand := anyTLS(pg)
 	g.SetAccess(func() gateway.Access {

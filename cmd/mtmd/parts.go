@@ -20,6 +20,7 @@ import (
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
 	"mtm/internal/jobs/databases"
+	"mtm/internal/jobs/feeds"
 	"mtm/internal/locking/lockwatch"
 	"mtm/internal/locking/solelock"
 	"mtm/internal/members/drain"
@@ -101,6 +102,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Core: d.engine, Server: d.pg, Settings: d.settings, Dial: d.members.Dial, IsNode: d.isNode, Adding: d.members.Donates, Fill: d.members.FillDatabase,
 		Vacate: func(id mtm.DatabaseID) { d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
 	})
+	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
 		Databases: d.databases, State: j,
@@ -116,7 +118,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.router.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.router.Problems, d.feeds.Problems},
 		Shared: d.monitor.Shared,
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
@@ -223,6 +225,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			func(ctx context.Context) error { return d.room.Run(ctx, member.StayAway) },
 			func(ctx context.Context) error { return restored.ConfirmPresumed(ctx, d.home.admin.OutcomeElsewhere) },
 			func(ctx context.Context) error { return d.databases.RunWatcher(ctx, member.Capture) },
+			func(ctx context.Context) error { return d.feeds.Run(ctx, outdated) },
 		},
 		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
@@ -276,4 +279,5 @@ func (d *daemon) register(s *grpc.Server) {
 	d.quorum.Register(s)
 	d.settings.Register(s)
 	d.router.Register(s)
+	d.feeds.Register(s)
 }
