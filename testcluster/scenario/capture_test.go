@@ -142,4 +142,6 @@ func TestClientMessages(t *testing.T) {
 		got := one[[]string](t, pg, "SELECT array_agg(split_part(data, 'content:', 2)) FROM pg_logical_slot_get_changes('outbox', NULL, NULL) WHERE data ~ 'prefix: outbox'")
 		require.Equal(t, "rows alone bound block do function temporary", strings.Join(got, " "))
 	}
+	requireNoViewRowsInFeeds(t, db, consumers)
+	requireOriginFiltersAreNamed(t, c.Node(2))
 }

@@ -175,6 +175,11 @@ func (mon *Monitor) lookAtServer(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
+	filters, err := mon.originFilters(ctx, conn)
+	if err != nil {
+		return err
+	}
+	found = append(found, filters...)
 	if r := schema.CheckStandbys(standbys); r.Severity == schema.Fatal {
 		found = append(found, r.Detail+". "+r.Fix)
 	}
