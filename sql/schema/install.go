@@ -112,9 +112,9 @@ var (
 
 // functionsSQL is run by Install, and by Upgrade when it is not what was run last: everything in it is CREATE OR REPLACE, or IF NOT EXISTS.
 var functionsSQL = []string{
-	stateSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
+	publicationsSQL, stateSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
 	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, namesSQL, publicationsSQL, protectSQL, grantsSQL,
+	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, namesSQL, protectSQL, grantsSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
@@ -215,7 +215,7 @@ func install(ctx context.Context, tx pgx.Tx, p Params) error {
 	if _, err := tx.Exec(ctx, defaultModeSQL, settings.SequenceMode()); err != nil {
 		return err
 	}
-	if err := execAll(ctx, tx, roleSQL, tablesSQL, adoptStepsSQL); err != nil {
+	if err := execAll(ctx, tx, roleSQL, tablesSQL, publicationsSQL, adoptStepsSQL); err != nil {
 		return err
 	}
 	if err := finishInstall(ctx, tx, p, makesRole); err != nil {

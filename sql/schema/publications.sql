@@ -8,7 +8,16 @@ CREATE TABLE IF NOT EXISTS mtm.all_tables (
     publications name[] NOT NULL
 );
 GRANT SELECT ON mtm.all_tables TO public;
-INSERT INTO mtm.all_tables SELECT true, '{}' WHERE NOT EXISTS (SELECT FROM mtm.all_tables);
+DO $$
+DECLARE
+    existing CONSTANT oid[] := ARRAY(SELECT oid FROM pg_publication WHERE puballtables AND pubname <> 'mtm');
+BEGIN
+    IF NOT EXISTS (SELECT FROM mtm.all_tables) THEN -- the row would stop their subscribers
+        UPDATE pg_publication SET puballtables = false WHERE oid = ANY (existing);
+        INSERT INTO mtm.all_tables VALUES (true, '{}');
+        UPDATE pg_publication SET puballtables = true WHERE oid = ANY (existing);
+    END IF;
+END $$;
 
 CREATE OR REPLACE FUNCTION mtm.unpublished_schemas(publication oid) RETURNS SETOF oid
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -74,7 +83,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Those that were there before. DDL that began without the triggers must end first; if it does not, mtmctl status names the publication.
+-- Those that were there before: so this script precedes all that write a table of ours.
+-- DDL that began without the triggers must end first; if it does not, mtmctl status names the publication.
 DO $$
 BEGIN
     IF EXISTS (SELECT FROM pg_publication WHERE puballtables AND pubname <> 'mtm') THEN

@@ -22,8 +22,8 @@ func TestAllTablesFeedsASubscriberWithoutSchemaMtm(t *testing.T) {
 	node, subscriber := connectAs(t, newDatabase(t), "postgres"), connectAs(t, newDatabase(t), "postgres")
 	const table, later = `CREATE TABLE t (id serial PRIMARY KEY);`, `CREATE SCHEMA later CREATE TABLE u (id int);`
 	mustExec(t, node, table+`CREATE PUBLICATION feed FOR ALL TABLES; CREATE PUBLICATION other FOR TABLE t`)
-	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
 	mustExec(t, node, `SELECT pg_create_logical_replication_slot('feed', 'pgoutput')`)
+	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
 	mustExec(t, node, `SET LOCAL mtm.gateway = on;`+later+`INSERT INTO later.u VALUES (1);
 		ALTER PUBLICATION other DROP TABLE t; ALTER PUBLICATION feed SET (publish = 'insert'); INSERT INTO t VALUES (1)`)
 

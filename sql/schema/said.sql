@@ -16,6 +16,7 @@ BEGIN
     -- Encrypted text does not compress, and would go to the TOAST table.
     EXECUTE format('ALTER TABLE mtm.said SET (toast_tuple_target = %s)', current_setting('block_size')::int - 32);
 END $$;
+REVOKE ALL ON mtm.said_secret FROM public;
 
 -- The exception lets go of the lock, which a user would see. A snapshot that is older than the key gets one that nobody has, and capture
 -- refuses its transaction.
