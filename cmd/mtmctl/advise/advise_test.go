@@ -91,6 +91,7 @@ func TestOnPlainServer(t *testing.T) {
 	run("text that is not SQL", textThatIsNotSQL)
 	run("beside the schema", besideTheSchema)
 	run("newer features", newerFeatures)
+	run("encoding", encodingCountsOnceThereAreTables)
 	run("server settings", serverSettings) // last: it restarts the server
 }
 
@@ -203,4 +204,20 @@ func serverSettings(w world) {
 	r = w.advise("postgres")
 	require.Equal(w, []advise.GapKind{advise.StatementsAbsent}, gaps(r))
 	require.Regexp(w, `^As far as could be read, many writers will do, if .*Not read: .*CREATE EXTENSION pg_stat_statements`, r.Summary)
+}
+
+func encodingCountsOnceThereAreTables(w world) {
+	w.exec("CREATE DATABASE bytes TEMPLATE template0 ENCODING SQL_ASCII LOCALE_PROVIDER libc LOCALE 'C'")
+	config := w.conn.Config()
+	config.Database = "bytes"
+	var err error
+	w.conn, err = pgx.ConnectConfig(w.Context(), config)
+	require.NoError(w, err)
+	defer func() { _ = w.conn.Close(w.Context()) }()
+	for _, want := range [][]string{nil, {"undecodable-text: encoding SQL_ASCII"}} {
+		r, err := advise.Run(w.Context(), config)
+		require.NoError(w, err)
+		require.Equal(w, want, found(r))
+		w.exec("CREATE TABLE IF NOT EXISTS t (a text)")
+	}
 }
