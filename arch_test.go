@@ -38,6 +38,7 @@ var layers = []struct {
 	{"internal/indexprobe", 2, "indexprobe"},
 	{"internal/obstacle", 2, "obstacle"},
 	{"internal/pgpool", 2, "pgpool"},
+	{"internal/pgconf", 2, "pgconf"},
 	{"internal/durable", 2, "durable"},
 	{"internal/testsize", 2, "testsize"},
 	{"internal/testpg", 2, "testpg"},

@@ -13,7 +13,7 @@ import (
 // readingCommands change nothing. Every other command counts as one that does, so a new one is checked until it is listed here.
 var readingCommands = []string{
 	"advise", "status", "nodes", "outcome", "crosscheck", "events", "check", "wait", "version", "help",
-	"devcluster info", "devcluster url", "devcluster compare",
+	"devcluster info", "devcluster url", "devcluster compare", "config show",
 }
 
 // destroyingCommands must ask first.

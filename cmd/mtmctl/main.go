@@ -178,6 +178,7 @@ Exit codes:
 		newSwitchover(),
 		newClusterLocks(),
 		newRoute(),
+		newConfig(),
 		newDatabases(),
 		newFeeds(),
 

@@ -34,6 +34,7 @@ import (
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
+	"mtm/internal/node/serverconf"
 	"mtm/internal/node/settings"
 	"mtm/internal/node/store"
 	"mtm/logrep"
@@ -60,6 +61,7 @@ type daemon struct {
 	incidents *repair.Incidents
 	reporter  *reporting.Reporter
 	settings  *settings.Cluster
+	pgConfig  *serverconf.Keeper
 	router    *routing.Router
 	soleLock  *solelock.Lease
 	drain     *drain.Service

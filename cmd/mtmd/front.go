@@ -59,8 +59,8 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 		Everywhere: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
 		Cancel: core.CancelSession, Catalog: core.CatalogState, Certifier: core.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: core.Locks(),
 		Reserve: s.reserve.Begin, Rows: core.Rows(), SoleLocker: d.soleLock,
-		Analyze: s.statistics.OnOthers,
-		Writer:  d.router.Writer, Defaults: d.sessionDefaults,
+		Analyze: s.statistics.OnOthers, Node: d.cfg.NodeID,
+		Writer: d.router.Writer, Defaults: d.sessionDefaults,
 		Router: d.router, AwaitWinner: s.admin.AwaitWinner,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },
 	}

@@ -37,6 +37,7 @@ import (
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
+	"mtm/internal/node/serverconf"
 	"mtm/internal/node/settings"
 	"mtm/internal/node/store"
 	"mtm/internal/node/threads"
@@ -78,6 +79,8 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Silence:       cfg.HeartbeatRecv,
 		Excluded:      func() []string { return d.settings.Current().LocalDatabases() },
 		Replicated:    func(ctx context.Context) ([]schema.Database, error) { return d.databases.List(ctx) },
+		Reloaded:      func() { d.pgConfig.Reloaded() },
+		PerNode:       func(name string) bool { return d.pgConfig.PerNode(name) },
 		UpgradeOthers: func(ctx context.Context) error { return d.databases.Upgrade(ctx) },
 	})
 	d.members = membership.New(membership.Config{
@@ -97,6 +100,9 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.settings = settings.New(settings.Config{
 		NodeID: cfg.NodeID, Status: d.engine.Status, Catalog: d.engine.CatalogState, Commits: d.engine.Commits(), Dial: d.members.Dial,
 		Adding: d.members.Adding, Connect: d.pg.Connect, Log: log,
+	})
+	d.pgConfig = serverconf.New(serverconf.Config{
+		NodeID: cfg.NodeID, Workers: cfg.MaxWorkers, Journal: j, Status: d.engine.Status, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
 	})
 	d.databases = databases.New(databases.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Server: d.pg, Settings: d.settings, Dial: d.members.Dial, IsNode: d.isNode, Adding: d.members.Donates, Fill: d.members.FillDatabase,
@@ -118,7 +124,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.router.Problems, d.feeds.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems},
 		Shared: d.monitor.Shared,
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
@@ -227,7 +233,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			func(ctx context.Context) error { return d.databases.RunWatcher(ctx, member.Capture) },
 			func(ctx context.Context) error { return d.feeds.Run(ctx, outdated) },
 		},
-		[]func(context.Context) error{d.drain.Run, d.quorum.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
+		[]func(context.Context) error{d.drain.Run, d.quorum.Run, d.pgConfig.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
@@ -278,6 +284,7 @@ func (d *daemon) register(s *grpc.Server) {
 	d.drain.Register(s)
 	d.quorum.Register(s)
 	d.settings.Register(s)
+	d.pgConfig.Register(s)
 	d.router.Register(s)
 	d.feeds.Register(s)
 }

@@ -23,6 +23,8 @@ type Config struct {
 	// Connect opens a superuser's connection to Database, by which the gateway reads pg_hba.conf, settings and the catalog. nil: it reads
 	// none of them, and on a Unix socket, where it cannot tell trust from peer then, lets nobody in without a password.
 	Connect func(context.Context) (*pgx.Conn, error)
+	// Node is named in the notice that follows ALTER SYSTEM. 0: there is none.
+	Node mtm.NodeID
 	// TrustRemote lets in clients of other machines of whom pg_hba.conf asks nothing.
 	TrustRemote bool
 	// RetryAutocommit is how often a statement outside a block is tried again after 40001. 0: never.

@@ -108,7 +108,7 @@ func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) err
 	case l.Mode == login.Physical:
 		relay.Bytes(ctx, l)
 	default:
-		relay.Messages(ctx, l, s.watchRelayed(l, 0), s.protected(ctx), s.excluded)
+		relay.Messages(ctx, s.conf.Node, l, s.watchRelayed(l, 0), s.protected(ctx), s.excluded)
 	}
 	return nil
 }

@@ -133,6 +133,10 @@ func (f *features) look(msg []byte, more bool) (instead *mtm.Error, taken bool) 
 			conf.Asked()
 		}
 		return nil, true
+	case msg[0] == 'C':
+		if notice := relay.SystemNotice(f.d.srv.conf.Node, msg); notice != nil {
+			f.d.input(bystander, func(s *session.Session) { s.Jobs().Warn(notice) })
+		}
 	case msg[0] == 'N':
 		return nil, f.advisory.Notice(body)
 	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "2200H": // nextval() is past the last value

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/pgconf"
 )
 
 // Compare checks what must be equal on all nodes, and what must not. Nodes must agree on how they compare and store text, or
@@ -28,6 +29,7 @@ func Compare(facts map[mtm.NodeID]Facts) []CheckResult {
 	c.equal("default_isolation", Warning, "", func(f Facts) string { return f.Settings["default_transaction_isolation"] })
 	c.equal("owner", Warning, "ALTER DATABASE … OWNER TO …", func(f Facts) string { return f.Owner })
 	c.equal("database_settings", Warning, "ALTER DATABASE … SET …", func(f Facts) string { return strings.Join(f.DatabaseSettings, ", ") })
+	c.settings()
 	c.distinct()
 	c.roles()
 	return c.out
@@ -57,6 +59,15 @@ func (c *comparer) equal(name string, s Severity, by string, value func(Facts) s
 	for _, id := range c.ids {
 		groups[value(c.facts[id])] = append(groups[value(c.facts[id])], id)
 	}
+	r := CheckResult{Name: "same_" + name, OK: len(groups) <= 1, Severity: s, Detail: sides(groups)}
+	if !r.OK {
+		r.Fix = compareFix(name, by)
+	}
+	c.out = append(c.out, r)
+}
+
+// sides says which nodes have each value.
+func sides(groups map[string][]mtm.NodeID) string {
 	var parts []string
 	for v, ids := range groups {
 		if v == "" {
@@ -65,11 +76,7 @@ func (c *comparer) equal(name string, s Severity, by string, value func(Facts) s
 		parts = append(parts, fmt.Sprintf("%s on %s", v, nodeList(ids)))
 	}
 	sort.Strings(parts)
-	r := CheckResult{Name: "same_" + name, OK: len(groups) <= 1, Severity: s, Detail: strings.Join(parts, "; ")}
-	if !r.OK {
-		r.Fix = compareFix(name, by)
-	}
-	c.out = append(c.out, r)
+	return strings.Join(parts, "; ")
 }
 
 func compareFix(name, by string) string {
@@ -83,6 +90,24 @@ func compareFix(name, by string) string {
 		return "Mixed versions are supported for upgrades; statements that need the newer version fail on the older one."
 	}
 	return "This is supported, but clients will see a difference between nodes."
+}
+
+// settings warns of each setting of the servers that changes results and differs.
+func (c *comparer) settings() {
+	ids := slices.DeleteFunc(slices.Clone(c.ids), func(id mtm.NodeID) bool { return c.facts[id].Results == nil })
+	var servers []pgconf.Results
+	for _, id := range ids {
+		servers = append(servers, c.facts[id].Results)
+	}
+	for _, d := range pgconf.Compare(servers) {
+		groups := map[string][]mtm.NodeID{}
+		for i, value := range d.On {
+			groups[value] = append(groups[value], ids[i])
+		}
+		c.out = append(c.out, CheckResult{
+			Name: "same_" + strings.ToLower(d.Name), Severity: Warning, Detail: sides(groups), Fix: "A node gets the value of mtmctl config when it joins, if there is one. " + d.Fix(),
+		})
+	}
 }
 
 // distinct checks that no two nodes are one server: slots, origins and roles would meet.

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/pgconf"
 )
 
 // Facts is what must be known of a PostgreSQL before it joins a cluster. It travels to the other nodes as JSON. Fields
@@ -24,6 +25,7 @@ type Facts struct {
 	LoginMethod      string // of pg_hba.conf, for this role by the local socket; empty: not by that, or not known
 	InRecovery       bool
 	Settings         map[string]string // of settingNames, as SHOW prints numbers without units
+	Results          pgconf.Results    // the server's settings that change results; nil from an older release
 
 	Encoding         string // of the database
 	Collate          string
@@ -174,6 +176,9 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 			err = f.readDifferences(ctx, tx)
 		}
 		if err != nil || !f.Superuser {
+			return err
+		}
+		if f.Results, err = pgconf.ReadResults(ctx, tx); err != nil {
 			return err
 		}
 		return tx.QueryRow(ctx, loginSQL).Scan(&f.LoginMethod)

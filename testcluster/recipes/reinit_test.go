@@ -43,6 +43,7 @@ func TestFreshCopy(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(m.dataDir(n.Info()), "log")))
 	m.sh(`psql -h db3 -p 5432 -c "BEGIN READ WRITE; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'left behind'"`)
 	awaitMembers(c, 1, 2)
+	m.sh("mtmctl config set work_mem=33MB --on 3")
 	requireExit(m, "mtmctl reinit 2 --yes", 4, "nothing was changed") // node 1 would be alone
 
 	stop := keepRestarting(t, c, 3)
@@ -56,6 +57,7 @@ func TestFreshCopy(t *testing.T) {
 	require.Contains(t, out, "Replace the copy of node 3?")
 	require.Contains(t, out, "node 3 has a fresh copy and is online")
 	stop()
+	awaitOutput(m, showOn(3, "work_mem"), "33MB")
 	load.requireBeyond(3, loose)
 	load.finish()
 	m.verify(1, 2, 3)

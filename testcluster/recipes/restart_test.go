@@ -21,19 +21,33 @@ func TestRestartANode(t *testing.T) {
 	m := openRecipe(t, c, "Restart a node")
 	initClusterInSQL(m)
 
+	config := openRecipe(t, c, "Change PostgreSQL's settings")
+	c.WaitOnline()
+	refusedSettingsChangeNothing(config)
+
 	load := startRestartLoad(m)
+	config.next()
+	require.Equal(t, []int{1, 2, 3}, pendingRestart(m))
 	require.Contains(t, m.next(), "node 3 is drained")
+	require.Equal(t, []int{1, 2}, pendingRestart(m))
 	for _, id := range []string{"1", "2"} {
 		load.awaitCommits()
-		block := strings.NewReplacer("drain 3", "drain "+id, "db3", "db"+id).Replace(m.blocks[0])
-		require.NotContains(t, m.sh(block), "warning: ")
+		block := strings.NewReplacer("drain 3", "drain "+id, "db3", "db"+id).Replace(config.blocks[1])
+		out := m.sh(block)
+		require.NotContains(t, out, "warning: ")
+		require.Regexp(t, "max_connections +"+id+" +400", out)
 	}
+	config.ran++
+	require.Empty(t, pendingRestart(m))
+	require.Regexp(t, "(?s)3 +64MB +node.*3 +16MB +cluster", config.next())
 	require.Contains(t, m.next(), "node 2 is online")
 	load.finish(c.Node(2))
 
 	drainWaitsForOpenTransactions(m)
 	drainKeepsTheMajority(m)
 	dryRunsChangeNothing(m)
+	settingsReachAnAbsentNode(m)
+	changesByHandAreNamed(m)
 	m.verify()
 }
 

@@ -118,6 +118,9 @@ func (r *Result) include(other *Result, d schema.Database) {
 		r.Differing = append(r.Differing, t)
 	}
 	for _, f := range other.Findings {
+		if f.Kind == ServerSetting {
+			continue
+		}
 		f.Database = d.Name
 		r.Findings = append(r.Findings, f)
 	}

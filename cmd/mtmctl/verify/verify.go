@@ -147,6 +147,9 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	if err := v.findings(ctx); err != nil {
 		return nil, err
 	}
+	if err := v.serverSettings(ctx, sources); err != nil {
+		return nil, err
+	}
 	v.result.Equal = len(v.result.Definitions) == 0 && len(v.result.Differing) == 0 && len(v.result.Misplaced) == 0 && !v.result.damaged()
 	return v.result, nil
 }
@@ -166,6 +169,10 @@ func (v *verifier) connect(ctx context.Context, sources []Source) error {
 }
 
 func (s Source) connect(ctx context.Context) (*pgx.Conn, error) {
+	return s.connectWith(ctx, settings)
+}
+
+func (s Source) connectWith(ctx context.Context, setup string) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(s.URL)
 	if err != nil {
 		return nil, conninfo.Hide(err)
@@ -178,7 +185,7 @@ func (s Source) connect(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConnect, err)
 	}
-	if _, err := conn.Exec(ctx, "SET search_path = pg_catalog; "+settings); err != nil {
+	if _, err := conn.Exec(ctx, "SET search_path = pg_catalog; "+setup); err != nil {
 		_ = conn.Close(ctx)
 		return nil, err
 	}

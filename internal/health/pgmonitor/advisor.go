@@ -35,6 +35,8 @@ const (
 // it for as long as it holds.
 type advisor struct {
 	ofServer, ofClients findings
+	ofSettings          findings
+	settings            atomic.Pointer[settingsLook]
 	notices             atomic.Pointer[[]overview.Warning]
 	replicated          atomic.Pointer[[]schema.Database]
 }
@@ -63,7 +65,7 @@ type look func(context.Context, *pgx.Conn) error
 
 // advise takes the looks of the home until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
-	looks := []look{mon.lookAtServer, mon.lookForClients, mon.lookAtShared, check, schema.SweepRunners}
+	looks := []look{mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, check, schema.SweepRunners}
 	return mon.keepLooking(ctx, mon.cfg.Connect, looks, schedule{every: adviseEvery, linger: pgpool.Forever})
 }
 
@@ -163,10 +165,6 @@ func (mon *Monitor) Notices() []overview.Warning {
 }
 
 func (mon *Monitor) lookAtServer(ctx context.Context, conn *pgx.Conn) error {
-	var standbys string
-	if err := conn.QueryRow(ctx, "SHOW synchronous_standby_names").Scan(&standbys); err != nil {
-		return err
-	}
 	objects, err := schema.UserObjects(ctx, conn)
 	if err != nil {
 		return err
@@ -180,9 +178,6 @@ func (mon *Monitor) lookAtServer(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	found = append(found, filters...)
-	if r := schema.CheckStandbys(standbys); r.Severity == schema.Fatal {
-		found = append(found, r.Detail+". "+r.Fix)
-	}
 	if len(objects) > 0 {
 		found = append(found, "user objects in schema mtm are not replicated or dumped: "+strings.Join(objects, ", ")+". "+schema.UserObjectsFix)
 	}

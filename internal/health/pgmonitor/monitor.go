@@ -35,6 +35,9 @@ type Config struct {
 	Status   func() *coordinator.Status
 	Excluded func() []string // the databases that are local on purpose
 
+	Reloaded func()                    // PostgreSQL has read its configuration files
+	PerNode  func(setting string) bool // it differs between nodes on purpose
+
 	Replicated    func(context.Context) ([]schema.Database, error) // the databases beside the home
 	UpgradeOthers func(context.Context) error                      // their schemas
 }
@@ -110,7 +113,7 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.
 func (mon *Monitor) Warnings() []string {
-	return slices.Concat(mon.advisor.ofServer.list(), mon.advisor.ofClients.list())
+	return slices.Concat(mon.advisor.ofSettings.list(), mon.advisor.ofServer.list(), mon.advisor.ofClients.list())
 }
 
 // stopLimit bounds NoteEnd.

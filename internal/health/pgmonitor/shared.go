@@ -37,12 +37,13 @@ func (mon *Monitor) onlineIn() uint64 {
 }
 
 func (mon *Monitor) lookAtShared(ctx context.Context, conn *pgx.Conn) (err error) {
-	now := sharedLook{shared: overview.Shared{User: conn.Config().User}, generation: mon.onlineIn(), began: time.Now(), repeats: 1}
+	now := sharedLook{shared: overview.Shared{User: conn.Config().User, Settings: mon.sharedSettings()}, generation: mon.onlineIn(), began: time.Now(), repeats: 1}
 	if now.shared.Digests, err = schema.SharedDigests(ctx, conn); err != nil || now.shared.Digests == nil {
 		return err
 	}
 	now.shared.Digests[overview.SharedAccess] = strconv.FormatBool(mon.cfg.Gateway().Open)
-	if last := mon.shared.Load(); last != nil && last.generation == now.generation && maps.Equal(last.shared.Digests, now.shared.Digests) {
+	if last := mon.shared.Load(); last != nil && last.generation == now.generation && maps.Equal(last.shared.Digests, now.shared.Digests) &&
+		maps.Equal(last.shared.Settings, now.shared.Settings) {
 		now.repeats += last.repeats
 	}
 	mon.shared.Store(&now)

@@ -5,12 +5,16 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"mtm/internal/pgconf"
 )
 
 // Shared is what a node has of the things that should be the same on all.
 type Shared struct {
 	User    string            `json:"user"`    // mtmd's role, which the digest of the roles leaves out
 	Digests map[string]string `json:"digests"` // by the name of the thing
+
+	Settings pgconf.Results `json:"settings,omitzero"` // of the server; nil from an older release
 }
 
 // The things that have a remedy of their own.
@@ -39,6 +43,7 @@ func (c *cluster) aboutDrift() (all []Warning) {
 	for _, r := range telling {
 		maps.Copy(things, r.Shared.Digests)
 	}
+	all = aboutSettings(telling, things)
 	for _, thing := range slices.Sorted(maps.Keys(things)) {
 		nodes := map[string][]int{}
 		for _, r := range telling {

@@ -10,6 +10,7 @@ import (
 
 // localWatch warns a session once that its writes stay on this node. It goes by command tags, so it misses a SELECT that writes.
 type localWatch struct {
+	node     mtm.NodeID
 	database string
 	excluded func(database string) bool // nil: nobody is warned, or no more
 }
@@ -32,6 +33,9 @@ func writes(head []byte) bool {
 
 // fromBackend looks at the beginning of a message of PostgreSQL, and gives what is to precede it.
 func (w *localWatch) fromBackend(head []byte) (before []byte) {
+	if notice := SystemNotice(w.node, head); notice != nil {
+		return wire.AppendError(nil, 'N', "NOTICE", notice)
+	}
 	if w.excluded == nil || !writes(head) {
 		return nil
 	}

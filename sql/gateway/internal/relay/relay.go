@@ -8,6 +8,7 @@ import (
 	"context"
 	"sync"
 
+	"mtm"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/reply"
 )
@@ -19,8 +20,8 @@ func Bytes(ctx context.Context, l *login.Login) {
 
 // Messages is Bytes for a session of a database that is not replicated. client watches l.Conn. Unless excluded is nil, or
 // true of that database, the session's first write gets a warning.
-func Messages(ctx context.Context, l *login.Login, client *Client, protected Protected, excluded func(database string) bool) {
-	watch, local := &sharedWatch{database: protected.Home, others: protected.Others}, &localWatch{database: l.Database(), excluded: excluded}
+func Messages(ctx context.Context, node mtm.NodeID, l *login.Login, client *Client, protected Protected, excluded func(database string) bool) {
+	watch, local := &sharedWatch{database: protected.Home, others: protected.Others}, &localWatch{node: node, database: l.Database(), excluded: excluded}
 	warnings := func(head []byte) []byte { return append(watch.fromBackend(head), local.fromBackend(head)...) }
 	both(ctx, l, func() error {
 		return copyMessages(bufio.NewWriterSize(client.toServer(l.Backend), reply.WriteAt), l.FromClient, watch.fromClient, watch.passText)

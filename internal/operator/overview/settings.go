@@ -1,0 +1,38 @@
+package overview
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"mtm/internal/pgconf"
+)
+
+// CodePendingRestart says that a changed setting of PostgreSQL takes effect only then.
+const CodePendingRestart Code = "pending_restart"
+
+// aboutSettings names each setting that changes results and differs. It takes that out of things, where one is for older releases.
+func aboutSettings(telling []*report, things map[string]string) (all []Warning) {
+	var ids []int
+	var servers []pgconf.Results
+	for _, r := range telling {
+		if r.Shared.Settings != nil {
+			ids, servers = append(ids, r.ID), append(servers, r.Shared.Settings)
+		}
+	}
+	for _, d := range pgconf.Compare(servers) {
+		nodes := map[string][]int{}
+		for i, value := range d.On {
+			nodes[value] = append(nodes[value], ids[i])
+		}
+		var sides []string
+		for _, value := range slices.Sorted(maps.Keys(nodes)) {
+			sides = append(sides, value+" on "+NodeList(nodes[value]))
+		}
+		delete(things, "the setting "+d.Name)
+		message := fmt.Sprintf("the nodes differ in the setting %s: %s", d.Name, strings.Join(sides, "; "))
+		all = append(all, Warning{Severity: Warn, Code: CodeDrift, Message: message, Hint: d.Fix()})
+	}
+	return all
+}
