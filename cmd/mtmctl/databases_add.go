@@ -52,6 +52,9 @@ func addAllDatabases(cmd *cobra.Command, nodes []admin.Node, dryRun bool) error 
 	if err != nil {
 		return fmt.Errorf("%w\nNothing was changed", err)
 	}
+	for _, d := range plan {
+		warnOfAddition(cmd, d.Warning)
+	}
 	if dryRun {
 		var names []string
 		for _, d := range plan {
@@ -63,6 +66,12 @@ func addAllDatabases(cmd *cobra.Command, nodes []admin.Node, dryRun bool) error 
 		return err
 	}
 	return show(cmd, map[string]bool{"all_databases": true}, func(w io.Writer) { _, _ = fmt.Fprintln(w, "all databases are replicated") })
+}
+
+func warnOfAddition(cmd *cobra.Command, warning string) {
+	if warning != "" {
+		reportProgress(cmd, "warning: "+warning)
+	}
 }
 
 func replicateAll(cmd *cobra.Command, nodes []admin.Node, plan []admin.LocalDatabase) error {
@@ -78,9 +87,11 @@ func addDatabase(cmd *cobra.Command, nodes []admin.Node, a admin.Addition) error
 		if !slices.ContainsFunc(theirs, func(d admin.Database) bool { return d.Name == a.Name }) {
 			continue
 		}
-		if err := n.Admin.Call(cmd.Context(), "add_database", a, nil); err != nil {
+		var found admin.Added
+		if err := n.Admin.Call(cmd.Context(), "add_database", a, &found); err != nil {
 			return err
 		}
+		warnOfAddition(cmd, found.Warning)
 		if a.DryRun {
 			return showDryRun(cmd, fmt.Sprintf("end the sessions of database %q, and copy it from %s", a.Name, n.Peer))
 		}

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/jobs/databases"
@@ -130,6 +132,11 @@ func (o *others) services(ctx context.Context, id mtm.DatabaseID) (databases.Ser
 	}
 	s := o.of(id)
 	return s.services, s.sessions.Keep(), nil
+}
+
+// subscriptions is for the parts that are made before d.databases.
+func (d *daemon) subscriptions(ctx context.Context, home *pgx.Conn) ([]string, error) {
+	return d.databases.Subscriptions(ctx, home)
 }
 
 // Find implements gateway.Databases.

@@ -82,12 +82,14 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Reloaded:      func() { d.pgConfig.Reloaded() },
 		PerNode:       func(name string) bool { return d.pgConfig.PerNode(name) },
 		UpgradeOthers: func(ctx context.Context) error { return d.databases.Upgrade(ctx) },
+		Subscriptions: d.subscriptions,
 	})
 	d.members = membership.New(membership.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Postgres: cfg.Postgres, PeerAdvertise: cfg.PeerAdvertise, Peers: cfg.Peers,
 		MaxWorkers: cfg.MaxWorkers, Certs: cfg.CertFiles(), Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		Logrep: d.logrepConfig, Connect: d.pg.Connect, Journal: j, Store: d.store, Core: d.engine, Positions: supervisor.Positions, Gateway: d.gatewayConfig, Log: log,
 		CheckReplaceable: func(ctx context.Context, name string) error { return d.databases.CheckReplaceable(ctx, name) },
+		Subscriptions:    d.subscriptions,
 	})
 	d.locks = lockwatch.New(lockwatch.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() lockwatch.Sessions { return d.gateway }, Dial: d.members.Dial,

@@ -104,6 +104,33 @@ func (s *Server) enter(ctx context.Context, l *login.Login, found *Database) (in
 	return in, leave, e
 }
 
+// roleOwner is Databases whose Run also takes the statements of a restore.
+type roleOwner interface{ OwnsRole(name string) bool }
+
+func (f *features) databaseFeature() database.Feature {
+	srv := f.d.srv
+	feature := database.Feature{
+		Concerns: func() bool { return srv.databases.Concerns() },
+		Run: func(ctx context.Context, c database.Command) (bool, *mtm.Error) {
+			taken, e := srv.databases.Run(ctx, DatabaseCommand(c))
+			f.stopped.Store(c.Stops(login.ClipName(srv.conf.Database), e))
+			return taken, e
+		},
+	}
+	if owner, ok := srv.databases.(roleOwner); ok {
+		feature.OwnsRole = owner.OwnsRole
+	}
+	return feature
+}
+
+// stoppedRestore ends a session whose restore must not go on.
+func (f *features) stoppedRestore() *mtm.Error {
+	if f.stopped.Load() {
+		return database.ErrStopped
+	}
+	return nil
+}
+
 var errCreateHere = &mtm.Error{
 	Code: mtm.CodeNotSupported, Msg: "a replicated database cannot be created, dropped or renamed from one that is not replicated",
 	Hint: "Connect to a replicated database. mtmctl databases lists them.",
@@ -114,6 +141,11 @@ func (s *Server) protected(ctx context.Context) relay.Protected {
 	p := relay.Protected{Home: s.conf.Database}
 	if s.databases == nil {
 		return p
+	}
+	if _, ok := s.databases.(roleOwner); ok {
+		p.Restore = func(ctx context.Context, c database.Command) (bool, *mtm.Error) {
+			return s.databases.Run(ctx, DatabaseCommand(c))
+		}
 	}
 	p.Others = func(text string) ([]string, *mtm.Error) {
 		if !s.databases.Concerns() {

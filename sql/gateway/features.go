@@ -10,7 +10,6 @@ import (
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/analyze"
 	"mtm/sql/gateway/internal/feature/bootstrap"
-	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/feature/ddl"
 	"mtm/sql/gateway/internal/feature/drawn"
 	"mtm/sql/gateway/internal/feature/hide"
@@ -42,6 +41,7 @@ type features struct {
 
 	clusterLocks atomic.Bool // Config.ClusterLocks, which may wait for PostgreSQL, and so is asked without the session's lock
 	admin        atomic.Bool // the client is an operator, who gets in while the node is not online
+	stopped      atomic.Bool // see stoppedRestore
 	verified     bool        // its claim to be one was checked
 	ending       sync.Once   // Config.Ending
 	hangUp       sync.Once   // starts watchHangUp
@@ -95,12 +95,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	add(&analyze.Feature{Elsewhere: func(ctx context.Context, a analyze.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
 	add(&f.listen, conf.Channels != nil)
 	add(bootstrap.Feature{Founder: db.founder}, db.founder != nil)
-	add(database.Feature{
-		Concerns: func() bool { return srv.databases.Concerns() },
-		Run: func(ctx context.Context, c database.Command) (bool, *mtm.Error) {
-			return srv.databases.Run(ctx, DatabaseCommand(c))
-		},
-	}, srv.databases != nil)
+	add(f.databaseFeature(), srv.databases != nil)
 	add(f, true)
 
 	d.session = session.New(session.Config{Env: f, Features: list, Settings: l.Settings, ReadOnly: l.Defaults.ReadOnly, Retries: conf.RetryAutocommit})
@@ -211,6 +206,9 @@ func (f *features) Split(text string) ([]*statement.Statement, bool) {
 
 func (f *features) Dismissal(idle bool) *mtm.Error {
 	if e := f.d.srv.stops(); e != nil {
+		return e
+	}
+	if e := f.stoppedRestore(); e != nil {
 		return e
 	}
 	if idle && f.d.srv.drain.on.Load() && !f.admin.Load() {

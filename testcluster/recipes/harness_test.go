@@ -45,8 +45,11 @@ var mtmctlDir = sync.OnceValues(func() (string, error) {
 })
 
 // sections gives the sh blocks of docs/operations.md, by the second-level heading above them.
-func sections(t *testing.T) map[string][]string {
-	text, err := os.ReadFile("../../docs/operations.md")
+func sections(t *testing.T) map[string][]string { return sectionsOf(t, "operations.md") }
+
+// sectionsOf is sections for any page.
+func sectionsOf(t *testing.T, page string) map[string][]string {
+	text, err := os.ReadFile("../../docs/" + page)
 	require.NoError(t, err)
 	blocks, heading := map[string][]string{}, ""
 	for i, part := range strings.Split(string(text), "\n```") {

@@ -87,6 +87,12 @@ func (r *Registry) Add(ctx context.Context, a admin.Addition) (found admin.Added
 		if _, err := r.checkNodes(); err != nil {
 			return err
 		}
+		if names, err := subscriptionsOf(ctx, conn, s.Name); err != nil {
+			return err
+		} else if len(names) > 0 {
+			found.Warning = fmt.Sprintf("database %q has subscriptions, whose later rows reach node %d only: %s. %s",
+				s.Name, r.cfg.NodeID, schema.ListNames(names), schema.SubscriptionsFix)
+		}
 		if found.Empty, err = r.checkAddition(ctx, conn, s.Name); err != nil || a.DryRun {
 			return err
 		}

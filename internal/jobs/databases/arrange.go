@@ -129,6 +129,9 @@ func (a *arrangement) steps(ctx context.Context) error {
 		} else if err != nil {
 			return fmt.Errorf("find the database with ID %d: %w", id, err)
 		}
+		if err := a.checkUnsubscribed(ctx, template); err != nil {
+			return err
+		}
 		if err := a.vacate(ctx, template); err != nil {
 			return err
 		}
@@ -236,9 +239,7 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 	if err := hidden.Drop(ctx, a.conn, name); err != nil { // of an earlier attempt
 		return err
 	}
-	err := a.asClient(ctx, func() error { // one statement: the options are the client's text
-		return a.conn.PgConn().ExecParams(ctx, "CREATE DATABASE "+ident(name)+" TEMPLATE "+ident(template)+" "+o.Options, nil, nil, nil, nil).Read().Err
-	})
+	err := a.createAs(ctx, name, template)
 	var open bool
 	if err == nil {
 		err = a.conn.QueryRow(ctx, `SELECT datallowconn FROM pg_database WHERE datname = $1`, name).Scan(&open)
@@ -257,6 +258,13 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 			return err
 		}
 		return schema.InstallBeside(ctx, conn, a.conn)
+	})
+}
+
+// createAs runs CREATE DATABASE with the order's role and options.
+func (a *arrangement) createAs(ctx context.Context, name, template string) error {
+	return a.asClient(ctx, func() error { // one statement: the options are the client's text
+		return a.conn.PgConn().ExecParams(ctx, "CREATE DATABASE "+ident(name)+" TEMPLATE "+ident(template)+" "+a.order.Options, nil, nil, nil, nil).Read().Err
 	})
 }
 

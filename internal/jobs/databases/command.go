@@ -33,14 +33,28 @@ func (r *Registry) Concerns() bool {
 
 // Run implements gateway.Databases.
 func (r *Registry) Run(ctx context.Context, c gateway.DatabaseCommand) (taken bool, _ *mtm.Error) {
-	err := r.inTurn(ctx, func(conn *pgx.Conn) error {
-		order, err := r.orderFor(ctx, conn, c)
-		if taken = order != nil || err != nil; order == nil {
-			return err
+	run := r.order
+	if c.Restores != 0 && c.Refusal == nil {
+		if !r.cfg.IsNode() {
+			return false, nil
 		}
-		return r.send(ctx, conn, *order)
+		run = r.restore
+	}
+	taken = true // an error of inTurn is the answer
+	err := r.inTurn(ctx, func(conn *pgx.Conn) (err error) {
+		taken, err = run(ctx, conn, c)
+		return err
 	})
-	return taken || err != nil, asError(err)
+	return taken, asError(err)
+}
+
+// order is Run in its turn.
+func (r *Registry) order(ctx context.Context, conn *pgx.Conn, c gateway.DatabaseCommand) (taken bool, _ error) {
+	order, err := r.orderFor(ctx, conn, c)
+	if order == nil {
+		return err != nil, err
+	}
+	return true, r.send(ctx, conn, *order)
 }
 
 // inTurn runs do when no other order is under way, and this node has the effects of all earlier ones.
@@ -126,6 +140,8 @@ func (r *Registry) orderFor(ctx context.Context, conn *pgx.Conn, c gateway.Datab
 		return nil, err
 	case c.Verb == statement.CreateDatabase:
 		return r.orderToCreate(ctx, conn, c, s)
+	case s.Exists && s.Name == defaultTemplate && r.cfg.Settings.Current().AllDatabases():
+		return nil, errKeepTemplate
 	case s.Exists && !s.Home && s.ID == 0:
 		return nil, nil
 	case c.Refusal != nil:
@@ -173,7 +189,8 @@ func (r *Registry) checkName(s subject) error {
 
 func (r *Registry) orderToCreate(ctx context.Context, conn *pgx.Conn, c gateway.DatabaseCommand, s subject) (*schema.DatabaseOrder, error) {
 	settings, err := schema.ReadSettings(ctx, conn) // not from the cache, which may be older
-	if err != nil || !settings.AllDatabases() || slices.Contains(settings.LocalDatabases(), s.Name) {
+	replicated := settings.AllDatabases() || c.Restores != 0 && slices.Contains(settings.DroppedDatabases(), s.Name)
+	if err != nil || !replicated || s.Name == defaultTemplate || slices.Contains(settings.LocalDatabases(), s.Name) {
 		return nil, err
 	}
 	template, err := look(ctx, conn, cmp.Or(c.Template, "template1"), c.Role)

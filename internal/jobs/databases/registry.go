@@ -62,12 +62,15 @@ type Registry struct {
 	dirty   atomic.Bool // there may be something to sweep
 	doors   doors
 	sweeper sync.Mutex
+
+	role       func() string // mtmd's
+	subscribed atomic.Pointer[subscriptionLook]
 }
 
 // New starts no goroutine.
 func New(cfg Config) *Registry {
 	connect := func(ctx context.Context) (*pgx.Conn, error) { return cfg.Server.Connect(ctx, pgpool.Registry) }
-	return &Registry{cfg: cfg, lookups: pgpool.Keep(connect, lookupSetup, lookupLinger)}
+	return &Registry{cfg: cfg, lookups: pgpool.Keep(connect, lookupSetup, lookupLinger), role: sync.OnceValue(cfg.Server.Role)}
 }
 
 // pendingSQL: an order is prepared here. Each writes mtm.databases.

@@ -16,6 +16,7 @@ import (
 	"mtm/logrep"
 	"mtm/logrep/initcopy"
 	"mtm/referee"
+	"mtm/sql/schema"
 )
 
 // Core is the state machine, as engine.Engine offers it.
@@ -46,6 +47,8 @@ type Config struct {
 	Gateway       func() movein.Gateway
 
 	CheckReplaceable func(ctx context.Context, database string) error // fails if this server has data under that name
+
+	Subscriptions schema.FindSubscriptions
 
 	Log *slog.Logger
 }

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -69,6 +70,10 @@ func (mgr *Manager) precheckDonor(ctx context.Context, fresh store.Node) (a admi
 		checkOf(admin.CheckPgDump, initcopy.TryDump(ctx, mgr.cfg.Postgres),
 			"Install the pg_dump of this server's version, and use only libpq's keywords in mtmd's setting postgres; or choose another --donor."),
 	}
+	filling, err := mgr.cfg.Subscriptions(ctx, conn)
+	subscribed := checkOf("subscriptions", cmp.Or(err, listError(schema.SubscriptionsProblem, filling)), schema.SubscriptionsFix)
+	subscribed.Severity = string(schema.Warning)
+	a.Checks = append(a.Checks, subscribed)
 	return a, nil
 }
 

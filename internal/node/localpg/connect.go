@@ -30,6 +30,15 @@ type Server struct {
 // New prepares to connect to dsn. stopping reports whether the node is shutting down.
 func New(dsn string, stopping func() bool) *Server { return &Server{dsn: dsn, stopping: stopping} }
 
+// Role is the one that mtmd logs in as; empty if the setting cannot be read.
+func (s *Server) Role() string {
+	cfg, err := pgconn.ParseConfig(s.dsn)
+	if err != nil {
+		return ""
+	}
+	return cfg.User
+}
+
 // Connect implements ConnectFunc.
 func (s *Server) Connect(ctx context.Context, use pgpool.Use) (*pgx.Conn, error) {
 	return s.ConnectAt(ctx, use, func(*pgconn.Config) error { return nil })

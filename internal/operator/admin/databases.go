@@ -46,6 +46,8 @@ type Addition struct {
 // Added is the answer to "add_database".
 type Added struct {
 	Empty bool `json:"empty"` // it has no objects
+
+	Warning string `json:"warning,omitempty"`
 }
 
 // databaseKey is the metadata of a call that is about another database than the home. A node that does not know it has no other.
@@ -103,6 +105,8 @@ type LocalDatabase struct {
 	Name  string
 	From  Node
 	empty bool
+
+	Warning string // as in Added
 }
 
 // maxRefusals is after how many databases that cannot be added PlanAll stops.
@@ -120,7 +124,7 @@ func PlanAll(ctx context.Context, nodes []Node) (plan []LocalDatabase, _ error) 
 			var found Added
 			err := n.Admin.Call(ctx, "add_database", Addition{Name: d.Name, DryRun: true}, &found)
 			if err == nil {
-				plan, err = withLocal(plan, LocalDatabase{d.Name, n, found.Empty})
+				plan, err = withLocal(plan, LocalDatabase{d.Name, n, found.Empty, found.Warning})
 			}
 			if err == nil {
 				continue

@@ -23,6 +23,7 @@ type sharedWatch struct {
 	others   func(text string) ([]string, *mtm.Error) // see Protected
 	named    atomic.Bool                              // the last text that the client sent matches sharedText
 	spoiled  atomic.Bool                              // see passLongText
+	restorer *restorer
 }
 
 // fromClient looks at the beginning of a message of the client.
@@ -60,12 +61,12 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	})
 }
 
-// textCopier copies the message of size bytes that comes next.
-type textCopier func(dst *bufio.Writer, src *wire.Reader, size int) error
+// copier may take the message of that type and size that comes next, and more.
+type copier func(dst *bufio.Writer, src *wire.Reader, typ byte, size int) (taken bool, _ error)
 
 // copyMessages copies messages until either side ends. look sees the first readBuffer bytes of each, and gives what is to precede it.
-// passText, unless nil, copies each Query and Parse.
-func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (before []byte), passText textCopier) error {
+// Then special is offered it.
+func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (before []byte), special copier) error {
 	defer func() { _ = dst.Flush() }()
 	need := func(n int) error { // nothing stays buffered while more is waited for
 		if src.Buffered() >= n {
@@ -90,10 +91,9 @@ func copyMessages(dst *bufio.Writer, src *wire.Reader, look func(head []byte) (b
 		if _, err := dst.Write(look(src.Peek()[:min(size, wire.ReadBuffer)])); err != nil {
 			return err
 		}
-		if passText != nil && (typ == 'Q' || typ == 'P') {
-			if err := passText(dst, src, size); err != nil {
-				return err
-			}
+		if taken, err := special(dst, src, typ, size); err != nil {
+			return err
+		} else if taken {
 			continue
 		}
 		for size > 0 {

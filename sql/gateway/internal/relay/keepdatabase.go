@@ -3,9 +3,11 @@ package relay
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"regexp"
 
 	"mtm"
+	"mtm/sql/gateway/internal/feature/database"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/wire"
 	"mtm/sql/statement"
@@ -18,12 +20,14 @@ import (
 type Protected struct {
 	Home   string
 	Others func(text string) (names []string, refusal *mtm.Error) // for a text that may be about a database; may be nil
+
+	Restore func(context.Context, database.Command) (taken bool, _ *mtm.Error) // as database.Feature.Run; may be nil
 }
 
 // errKeepDatabase refuses that.
-func errKeepDatabase(database string) *mtm.Error {
+func errKeepDatabase(name string) *mtm.Error {
 	return &mtm.Error{
-		Code: "55006", Msg: "database \"" + database + "\" is replicated, and cannot be dropped, renamed or closed to connections",
+		Code: "55006", Msg: "database \"" + name + "\" is replicated, and cannot be dropped, renamed or closed to connections",
 		Hint: "Run the statement by itself in another replicated database. To remove the cluster's home, run mtmctl uninstall first.",
 	}
 }
@@ -54,6 +58,11 @@ func (w *sharedWatch) passText(dst *bufio.Writer, src *wire.Reader, size int) er
 		name, body, _ = wire.Cut(body)
 	}
 	text, rest, ok := wire.Cut(body)
+	if ok && msg[0] == 'Q' {
+		if taken, err := w.restorer.offer(dst, text); taken || err != nil {
+			return err
+		}
+	}
 	if e := w.refusal(text); ok && e != nil {
 		refusal, at := wire.Begin(nil, msg[0])
 		if msg[0] == 'P' {

@@ -1,5 +1,5 @@
 // Package relay passes on the sessions that do not concern mtm: those of other databases, and physical replication. It only keeps them from
-// removing the replicated database, warns of changes that are not replicated, and lets a drain end them.
+// removing the replicated database, warns of changes that are not replicated, hands the cluster its part of a restore, and lets a drain end them.
 // It also serves logical replication connections, which commit no write (logical.go).
 package relay
 
@@ -11,6 +11,7 @@ import (
 	"mtm"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/reply"
+	"mtm/sql/gateway/internal/wire"
 )
 
 // Bytes copies both ways, until either side or ctx ends.
@@ -23,10 +24,21 @@ func Bytes(ctx context.Context, l *login.Login) {
 func Messages(ctx context.Context, node mtm.NodeID, l *login.Login, client *Client, protected Protected, excluded func(database string) bool) {
 	watch, local := &sharedWatch{database: protected.Home, others: protected.Others}, &localWatch{node: node, database: l.Database(), excluded: excluded}
 	warnings := func(head []byte) []byte { return append(watch.fromBackend(head), local.fromBackend(head)...) }
+	watch.restorer = newRestorer(l, client, protected)
+	texts := func(dst *bufio.Writer, src *wire.Reader, typ byte, size int) (bool, error) {
+		if typ != 'Q' && typ != 'P' {
+			return false, nil
+		}
+		return true, watch.passText(dst, src, size)
+	}
+	answers := func(dst *bufio.Writer, src *wire.Reader, _ byte, _ int) (bool, error) {
+		return watch.restorer.intercept(ctx, dst, src)
+	}
 	both(ctx, l, func() error {
-		return copyMessages(bufio.NewWriterSize(client.toServer(l.Backend), reply.WriteAt), l.FromClient, watch.fromClient, watch.passText)
+		return copyMessages(bufio.NewWriterSize(client.toServer(l.Backend), reply.WriteAt), l.FromClient, watch.fromClient, texts)
 	}, func() error {
-		return copyMessages(bufio.NewWriterSize(client, reply.WriteAt), l.FromBackend, warnings, nil)
+		defer close(watch.restorer.taken)
+		return copyMessages(bufio.NewWriterSize(client, reply.WriteAt), l.FromBackend, warnings, answers)
 	})
 }
 

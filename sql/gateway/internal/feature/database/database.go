@@ -3,7 +3,6 @@ package database
 
 import (
 	"context"
-	"encoding/hex"
 	"strings"
 
 	"mtm"
@@ -17,6 +16,10 @@ type Command struct {
 	Role    string     // current_user
 	Current string     // the session's database
 	Refusal *mtm.Error // if it is the cluster's to run; nil: it may run
+
+	Restores statement.DumpStep // 0: the session restores no dump, and the statement is a DatabaseCommand
+	Text     string             // in UTF-8
+	Relayed  bool               // the session's database is not replicated
 }
 
 // Feature is that.
@@ -24,23 +27,49 @@ type Feature struct {
 	plan.Passive
 	// Concerns reports, cheaply, whether any command may be the cluster's.
 	Concerns func() bool
-	// Run returns false if the command is not the cluster's. An error with SQLSTATE 00000 is a notice.
+	// Run returns false if the command is not the cluster's. Either way, the error may be a remark (IsRemark).
 	Run func(context.Context, Command) (taken bool, _ *mtm.Error)
+	// OwnsRole reports whether mtm depends on a role. It may be nil.
+	OwnsRole func(name string) bool
 }
-
-// inUTF8 gives role, database and the text $1, each in UTF-8 and hex.
-const inUTF8 = `SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(part, 'UTF8'), 'hex'), ' ')
-	FROM pg_catalog.unnest(ARRAY[current_user::pg_catalog.text, pg_catalog.current_database()::pg_catalog.text, $1::pg_catalog.text]) part`
 
 // Statement implements plan.Feature.
 func (f Feature) Statement(p *plan.Plan) {
-	if p.Kind != statement.Local || !p.Has(statement.Unguarded) || !f.Concerns() {
+	local := p.Kind == statement.Local && p.Has(statement.Unguarded)
+	switch {
+	case local && f.Concerns() && f.command(p):
+	case !p.Alone || p.Where != plan.Outside || p.State.ReadOnly.Current || f.OwnsRole == nil:
+	case local, (p.Kind == statement.DDL || p.Kind == statement.Write) && statement.MayBeAboutServer(p.Own()):
+		f.ofDump(p)
+	}
+}
+
+// ofDump plans a statement that is the cluster's only in a restore.
+func (f Feature) ofDump(p *plan.Plan) {
+	text := p.Own()
+	parsed := statement.ParseDumpCommand(text)
+	if step := parsed.Step; step != statement.StepDatabase && step != statement.StepTablespace && step != statement.StepNoTemplate &&
+		(step != statement.StepRole || !f.OwnsRole(parsed.Name)) {
 		return
 	}
+	p.Replace(parsed.Tag, func(ctx context.Context, c plan.Conn) *mtm.Error {
+		command, e := ask(c, text)
+		switch {
+		case e != nil && !strings.HasPrefix(e.Code, "42"): // else PostgreSQL says it again, with its position
+			return e
+		case command.Restores == 0:
+			return plan.ErrDeclined
+		}
+		return f.run(ctx, c, command)
+	})
+}
+
+// command plans a statement.DatabaseCommand, and reports whether it is one.
+func (f Feature) command(p *plan.Plan) bool {
 	text := p.Own()
 	parsed, found := statement.ParseDatabaseCommand(text)
 	if !found {
-		return
+		return false
 	}
 	tag := parsed.Verb.Tag()
 	if !p.Alone || p.Where != plan.Outside { // nothing may run in the session, so a name that is not ASCII cannot be read
@@ -49,13 +78,21 @@ func (f Feature) Statement(p *plan.Plan) {
 			_, e := f.Run(ctx, Command{DatabaseCommand: parsed, Refusal: notInBlock(parsed.Verb)})
 			return e
 		}
-		return
+		return true
 	}
 	var refusal *mtm.Error
 	if p.State.ReadOnly.Current {
 		refusal = &mtm.Error{Code: "25006", Msg: "cannot execute " + tag + " in a read-only transaction"}
 	}
-	p.Replace(tag, func(ctx context.Context, c plan.Conn) *mtm.Error { return f.run(ctx, c, text, refusal) })
+	p.Replace(tag, func(ctx context.Context, c plan.Conn) *mtm.Error {
+		command, e := ask(c, text)
+		if e != nil {
+			return e
+		}
+		command.Refusal = refusal
+		return f.run(ctx, c, command)
+	})
+	return true
 }
 
 // notInBlock is PostgreSQL's own refusal, where it has one.
@@ -69,28 +106,27 @@ func notInBlock(verb statement.DatabaseVerb) *mtm.Error {
 	}
 }
 
-func (f Feature) run(ctx context.Context, c plan.Conn, text string, refusal *mtm.Error) *mtm.Error {
-	answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly), plan.Once(inUTF8, text))
-	if e != nil {
-		return e
-	}
-	var parts [3]string
-	for i, field := range strings.SplitN(answer, " ", len(parts)) {
-		part, _ := hex.DecodeString(field) // PostgreSQL has encoded it
-		parts[i] = string(part)
-	}
-	command := Command{Role: parts[0], Current: parts[1], Refusal: refusal}
-	command.DatabaseCommand, _ = statement.ParseDatabaseCommand(parts[2])
+// ask has PostgreSQL check the syntax, and describe the session.
+func ask(c plan.Conn, text string) (Command, *mtm.Error) {
+	answer, e := c.Ask(plan.Once(text).Flagged(plan.ParseOnly|plan.Silent), plan.Once(Question, text))
+	command, _ := Read(answer)
+	return command, e
+}
+
+func (f Feature) run(ctx context.Context, c plan.Conn, command Command) *mtm.Error {
 	var taken bool
 	var result *mtm.Error
 	ended := c.Await(ctx, plan.Wait{Run: func(ctx context.Context) *mtm.Error {
-		taken, result = f.Run(ctx, command)
+		if taken, result = f.Run(ctx, command); IsRemark(result) {
+			return nil
+		}
 		return result
 	}})
-	switch {
-	case result != nil && result.Code == mtm.CodeSuccess:
+	if IsRemark(result) {
 		c.Warn(result)
-		return nil
+		result = nil
+	}
+	switch {
 	case taken && result == nil: // also if a cancel request came too late
 		return nil
 	case taken && result.Code == mtm.CodeOutcomeUnknown:

@@ -89,6 +89,7 @@ type Feature struct{ plan.Passive }
 // The database's default_transaction_read_only is the guard of direct connections. What a client sets it to is the user's own value, which
 // mtm.swap_guard keeps aside on this node.
 func (Feature) Statement(p *plan.Plan) {
+	trySubscription(p)
 	if p.Kind != statement.DDL || !p.Where.Open() {
 		return
 	}

@@ -1,0 +1,32 @@
+package statement
+
+import t "github.com/pganalyze/pg_query_go/v6"
+
+// WithoutSlot gives a CREATE SUBSCRIPTION with create_slot = false, which leaves nothing on the publisher and may run in a block.
+// ok is false for any other statement.
+func WithoutSlot(text string) (_ string, ok bool) {
+	tokens, _ := scan(text)
+	w := words{text, tokens}
+	if !w.is(0, t.Token_CREATE, t.Token_SUBSCRIPTION) {
+		return "", false
+	}
+	open := w.find('(')
+	if open < 0 {
+		last := len(tokens) - 1
+		for w.at(last) == ';' {
+			last--
+		}
+		return text[:tokens[last].End] + " WITH (create_slot = false)", true
+	}
+	head, from := text[:tokens[open].End], open
+	for i := open + 1; i < len(tokens); i++ {
+		if !w.among(i, ',', ')') {
+			continue
+		}
+		if w.nameAt(from+1) != "create_slot" {
+			head += text[tokens[from].End:tokens[i].Start] + ","
+		}
+		from = i
+	}
+	return head + "create_slot = false)", true
+}
