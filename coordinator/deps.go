@@ -146,6 +146,9 @@ func (n *Node) outOfTurn(t *txn) bool {
 	return true
 }
 
+// putOff reports whether outOfTurn has done that.
+func (t *txn) putOff() bool { return t.learned && t.local == localPrepared && t.outcome == undecided }
+
 // applying reports whether one of deps is being applied.
 func (n *Node) applying(deps mtm.Deps) bool {
 	for gid, u := range n.txns {

@@ -160,3 +160,18 @@ func TestAForcedQuorumCommitsNoPartTwice(t *testing.T) {
 	require.Equal(t, OutcomeAborted, n.evidence(first).Outcome)
 	require.Equal(t, OutcomeInProgress, n.evidence(second).Outcome)
 }
+
+func TestASurvivorReportsACommitThatWaitsForItsDeps(t *testing.T) {
+	s := newStage(t, 3, Config{Elections: true})
+	first, second := mtm.GID{Origin: 1, Gen: 1, Seq: 1}, mtm.GID{Origin: 2, Gen: 1, Seq: 1}
+	s.hear(1, 3, prepareOf(first, 1))
+	s.step(3, Applied{GID: first})
+	p := prepareOf(second, 2)
+	p.Deps = mtm.Deps{{Origin: 1, Upto: 1}}
+	s.hear(2, 3, p)
+	s.step(3, Applied{GID: second})
+	s.hear(2, 3, mtm.Decided{GID: second, Commit: true})
+	report := s.nodes[3].Survivor(nil)
+	require.Equal(t, []HeldTxn{{GID: first, ReadBy: second}, {GID: second}}, report.Held)
+	require.Equal(t, OutcomeCommitted, report.Evidence[second].Outcome)
+}

@@ -57,7 +57,7 @@ func (n *Node) startIfFree(t *txn) {
 	if len(t.waitsFor) == 0 {
 		delete(n.waiting, t.gid)
 	}
-	if t.local == localPrepared && t.learned && t.outcome == undecided {
+	if t.putOff() {
 		n.setOutcome(t, true)
 	}
 	if t.local != localWaiting {
