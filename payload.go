@@ -51,10 +51,9 @@ const (
 // content follows it after one. No client must ever see one that is new.
 const TokenPrefix = "mtm-token-"
 
-// Any slot can read a message, so the gateway writes a proof in place of the token. That is the token with its last TokenSecret
-// characters replaced by a SHA-256 in hexadecimal: of the token, one of these purposes, and the 32-bit transaction id in decimal.
+// Any slot can read a message. So a token may be given to the gateway with a blank and a secret behind it. The gateway then writes a proof:
+// the token and a SHA-256 in hexadecimal, of all that it was given, one of these purposes, and the 32-bit transaction id in decimal.
 const (
-	TokenSecret    = 32
 	ProofOfDDL     = " ddl "
 	ProofOfMessage = " message "
 )

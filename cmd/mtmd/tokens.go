@@ -25,22 +25,22 @@ func newTokens() *tokens {
 	return t
 }
 
-// give makes a new token.
+// give makes a new token, with its secret.
 func (t *tokens) give() string {
 	number := strconv.FormatUint(t.given.Add(1), 10)
-	return mtm.TokenPrefix + number + "-" + t.seal(number)
+	return t.withSecret(number)
 }
 
 // proves reports whether proof was made for this use, from a token that give made.
 func (t *tokens) proves(proof, use string) bool {
 	rest, ours := strings.CutPrefix(proof, mtm.TokenPrefix)
 	number, digest, _ := strings.Cut(rest, "-")
-	want := sha256.Sum256([]byte(mtm.TokenPrefix + number + "-" + t.seal(number) + use))
+	want := sha256.Sum256([]byte(t.withSecret(number) + use))
 	return ours && hmac.Equal([]byte(digest), hex.AppendEncode(nil, want[:]))
 }
 
-func (t *tokens) seal(number string) string {
+func (t *tokens) withSecret(number string) string {
 	mac := hmac.New(sha256.New, t.key[:])
 	mac.Write([]byte(number))
-	return hex.EncodeToString(mac.Sum(nil))[:mtm.TokenSecret]
+	return mtm.TokenPrefix + number + "- " + hex.EncodeToString(mac.Sum(nil)[:16])
 }

@@ -51,10 +51,10 @@ func Declare(name, text string) Step {
 	return s
 }
 
-// proof is the expression that binds the token in parameter n to a purpose and to the transaction.
+// proof is the expression that binds the token in parameter n to a purpose and to the transaction. One without a secret stays as it is.
 func proof(n int, purpose string) string {
 	token := "$" + strconv.Itoa(n) + "::pg_catalog.text"
-	return "pg_catalog.concat(pg_catalog.left(" + token + ", -" + strconv.Itoa(mtm.TokenSecret) + "), pg_catalog.encode(pg_catalog.sha256(pg_catalog.convert_to(" +
+	return "pg_catalog.regexp_replace(" + token + ", ' .*', pg_catalog.encode(pg_catalog.sha256(pg_catalog.convert_to(" +
 		"pg_catalog.concat(" + token + ", '" + purpose + "', pg_catalog.pg_current_xact_id()::pg_catalog.xid), 'UTF8')), 'hex'))"
 }
 
