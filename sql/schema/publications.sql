@@ -43,9 +43,12 @@ BEGIN
     names := ARRAY(SELECT pubname FROM pg_publication WHERE pubname = ANY (names) OR oid = ANY (taken) ORDER BY 1);
     UPDATE mtm.all_tables SET publications = names WHERE publications <> names;
     DELETE FROM pg_publication_namespace WHERE pnpubid NOT IN (SELECT oid FROM pg_publication) OR pnnspid NOT IN (SELECT oid FROM pg_namespace);
-    INSERT INTO pg_publication_namespace (oid, pnpubid, pnnspid)
-    SELECT pg_nextoid('pg_publication_namespace', 'oid', 'pg_publication_namespace_oid_index'), p.oid, missing
-    FROM pg_publication p, mtm.unpublished_schemas(p.oid) missing WHERE pubname = ANY (names);
+    -- From 18 on, a running feed heeds new entries only once some schema has changed. One is touched that nobody else is likely to alter.
+    WITH added AS (INSERT INTO pg_publication_namespace (oid, pnpubid, pnnspid)
+        SELECT pg_nextoid('pg_publication_namespace', 'oid', 'pg_publication_namespace_oid_index'), p.oid, missing
+        FROM pg_publication p, mtm.unpublished_schemas(p.oid) missing WHERE pubname = ANY (names) RETURNING pnnspid)
+    UPDATE pg_namespace SET nspname = nspname
+    WHERE oid = (SELECT pnnspid FROM added ORDER BY pnnspid <> to_regnamespace('information_schema'), pnnspid DESC LIMIT 1);
 END $$;
 
 -- During an ALTER PUBLICATION they are FOR ALL TABLES again, so that PostgreSQL allows and refuses what it would. No table of ours may be
@@ -88,7 +91,7 @@ END $$;
 DO $$
 BEGIN
     IF EXISTS (SELECT FROM pg_publication WHERE puballtables AND pubname <> 'mtm') THEN
-        LOCK mtm.said IN EXCLUSIVE MODE;
+        LOCK pg_default_acl IN SHARE MODE; -- all DDL locks it before it begins, also in a worker
     END IF;
     PERFORM mtm.publish_schemas(true);
 EXCEPTION WHEN lock_not_available THEN

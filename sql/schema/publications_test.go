@@ -33,6 +33,38 @@ func TestAllTablesFeedsASubscriberWithoutSchemaMtm(t *testing.T) {
 	require.Eventually(t, func() bool { return len(query(t, subscriber, `SELECT FROM t, later.u`)) == 1 }, time.Minute, 20*time.Millisecond)
 }
 
+func TestUpgradeAwaitsAReplayedSchema(t *testing.T) {
+	node := newNode(t, 1)
+	worker := connectAs(t, node.Config().Database, "postgres")
+	mustExec(t, node, `UPDATE pg_event_trigger SET evtenabled = 'D' WHERE evtname ~ '_feed'; UPDATE mtm.version SET functions = ''`)
+	mustExec(t, node, `CREATE PUBLICATION feed FOR ALL TABLES`)
+	mustExec(t, worker, `BEGIN; SET LOCAL session_replication_role = replica; LOCK pg_default_acl IN ROW EXCLUSIVE MODE; CREATE SCHEMA late`)
+
+	ctx, upgraded := testContext(t), make(chan error, 1)
+	go func() { upgraded <- Upgrade(ctx, node) }()
+	require.Eventually(t, func() bool {
+		return len(upgraded) > 0 || len(query(t, worker, `SELECT FROM pg_locks WHERE NOT granted`)) > 0
+	}, time.Minute, 20*time.Millisecond)
+	mustExec(t, worker, `COMMIT`)
+	require.NoError(t, <-upgraded)
+	mustExec(t, node, `CREATE TABLE late.t ()`)
+	require.Contains(t, query(t, node, publishedTables), "feed|late|t")
+}
+
+func TestRunningFeedGetsAMissedSchema(t *testing.T) {
+	node := newNode(t, 1)
+	for _, sql := range []string{
+		`CREATE TABLE t (v text); CREATE PUBLICATION feed FOR ALL TABLES; DELETE FROM pg_publication_namespace`,
+		`SELECT pg_create_logical_replication_slot('missed', 'pgoutput', true)`,
+		`INSERT INTO t VALUES ('before')`, `ALTER PUBLICATION feed OWNER TO postgres`, `SET synchronous_commit = on; INSERT INTO t VALUES ('after')`,
+	} {
+		mustExec(t, node, sql)
+	}
+	defer mustExec(t, node, `SELECT pg_drop_replication_slot('missed')`)
+	require.Contains(t, fmt.Sprint(query(t, node, `SELECT encode(data, 'escape')
+		FROM pg_logical_slot_get_binary_changes('missed', NULL, NULL, 'proto_version', '1', 'publication_names', 'feed')`)), "after")
+}
+
 func TestAllTablesFollowsDDL(t *testing.T) {
 	node := newNode(t, 1)
 	other := connectAs(t, node.Config().Database, "postgres")
