@@ -81,6 +81,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Replicated:    func(ctx context.Context) ([]schema.Database, error) { return d.databases.List(ctx) },
 		Reloaded:      func() { d.pgConfig.Reloaded() },
 		PerNode:       func(name string) bool { return d.pgConfig.PerNode(name) },
+		ConnectTo:     func(id mtm.DatabaseID) localpg.ConnectFunc { return d.databases.Connect(id) },
 		UpgradeOthers: func(ctx context.Context) error { return d.databases.Upgrade(ctx) },
 		Subscriptions: d.subscriptions,
 	})

@@ -30,6 +30,7 @@ func TestEveryDatabase(t *testing.T) {
 			{"local tables", localTables},
 			{"direct connections are read-only", directIsReadOnly},
 			{"NOTIFY", notifications},
+			{"a publication with mtm's tables is named", publicationIsNamed},
 		})
 	})
 	runParts(t, c, []clusterPart{

@@ -1,7 +1,9 @@
 package scenario
 
 import (
+	"errors"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -58,4 +60,27 @@ func feedsShowNoSecret(t *testing.T, c *testcluster.Cluster) {
 		"COMMIT")
 	c.RequireEqual()
 	execAll(t, db, "DROP PUBLICATION everything", "DROP SCHEMA vault CASCADE", "DROP FOREIGN DATA WRAPPER vault CASCADE", "DROP ROLE keeper")
+}
+
+// publicationIsNamed runs in database shop, beside the home.
+func publicationIsNamed(t *testing.T, c *testcluster.Cluster) {
+	db, pg := c.Node(1).Connect(), c.Node(1).ConnectPg()
+	awaitNamed := func(want bool) {
+		await(t, c, "the warning to change", func() error {
+			if out, _ := mtmctl(t, "status", "--dev", c.Dev().Dir()); strings.Contains(out, `in database "shop", publication whole`) != want {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
+	execAll(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "CREATE PUBLICATION whole FOR ALL TABLES", "COMMIT")
+	execSQL(t, pg, "SELECT pg_create_logical_replication_slot('whole', 'pgoutput', true)")
+	awaitNamed(true)
+	execSQL(t, db, "ALTER PUBLICATION whole OWNER TO CURRENT_USER")
+	awaitNamed(false)
+	execSQL(t, pg, "SELECT pg_drop_replication_slot('whole')")
+
+	execAll(t, db, "GRANT CREATE ON DATABASE shop TO guest", "SET ROLE guest", "CREATE SCHEMA guests CREATE TABLE t ()", "RESET ROLE")
+	requireOnAll(t, c, "whole", "SELECT pubname::text FROM pg_publication_tables WHERE schemaname = 'guests'")
+	execAll(t, db, "DROP SCHEMA guests CASCADE", "DROP PUBLICATION whole", "REVOKE CREATE ON DATABASE shop FROM guest")
 }

@@ -35,6 +35,7 @@ const (
 // it for as long as it holds.
 type advisor struct {
 	ofServer, ofClients findings
+	ofPublications      publicationsLook
 	ofSubscriptions     findings
 	ofSettings          findings
 	settings            atomic.Pointer[settingsLook]
@@ -66,7 +67,7 @@ type look func(context.Context, *pgx.Conn) error
 
 // advise takes the looks of the home until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
-	looks := []look{mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners}
+	looks := []look{mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
 	return mon.keepLooking(ctx, mon.cfg.Connect, looks, schedule{every: adviseEvery, linger: pgpool.Forever})
 }
 

@@ -40,6 +40,7 @@ type Config struct {
 
 	Replicated    func(context.Context) ([]schema.Database, error) // the databases beside the home
 	UpgradeOthers func(context.Context) error                      // their schemas
+	ConnectTo     func(mtm.DatabaseID) localpg.ConnectFunc
 
 	Subscriptions schema.FindSubscriptions
 }
@@ -115,7 +116,7 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 
 // Warnings lists what an operator must correct in PostgreSQL although the node runs.
 func (mon *Monitor) Warnings() []string {
-	return slices.Concat(mon.advisor.ofSettings.list(), mon.advisor.ofServer.list(), mon.advisor.ofSubscriptions.list(), mon.advisor.ofClients.list())
+	return slices.Concat(mon.advisor.ofSettings.list(), mon.advisor.ofServer.list(), mon.advisor.ofSubscriptions.list(), mon.advisor.ofPublications.list(), mon.advisor.ofClients.list())
 }
 
 // stopLimit bounds NoteEnd.
