@@ -27,6 +27,11 @@ type subscriptionLook struct {
 
 // Subscriptions names those of this node that fill replicated tables. It connects only to databases that have a subscription.
 func (r *Registry) Subscriptions(ctx context.Context, home *pgx.Conn) ([]string, error) {
+	var due bool // the schema may not be upgraded yet
+	const dueSQL = `SELECT EXISTS (SELECT FROM pg_subscription) AND to_regproc('mtm.subscribed_table') IS NOT NULL`
+	if err := home.QueryRow(ctx, dueSQL).Scan(&due); err != nil || !due {
+		return nil, err
+	}
 	look := subscriptionLook{at: time.Now()}
 	var ids []int64
 	err := home.QueryRow(ctx, `SELECT coalesce(string_agg(concat_ws(' ', s.oid, s.xmin, id), ' '), ''), array_agg(DISTINCT coalesce(id, 0))
