@@ -65,6 +65,24 @@ func TestRunningFeedGetsAMissedSchema(t *testing.T) {
 		FROM pg_logical_slot_get_binary_changes('missed', NULL, NULL, 'proto_version', '1', 'publication_names', 'feed')`)), "after")
 }
 
+func TestARootThatPeersCannotTruncateIsNamed(t *testing.T) {
+	node := newNode(t, 1)
+	mustExec(t, node, `CREATE TABLE root (id int) PARTITION BY LIST (id); CREATE TABLE one PARTITION OF root DEFAULT;
+		CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w`)
+	for _, step := range []struct{ sql, want string }{
+		{`CREATE PUBLICATION feed FOR TABLE root WITH (publish_via_partition_root)`, `^\[]$`},
+		{`CREATE UNLOGGED TABLE two PARTITION OF root FOR VALUES IN (2)`, `feed misses a TRUNCATE of root .* two `},
+		{`ALTER PUBLICATION feed SET (publish = 'insert')`, `^\[]$`},
+		{`DROP TABLE two; CREATE FOREIGN TABLE far PARTITION OF root FOR VALUES IN (2) SERVER s; CREATE PUBLICATION whole FOR ALL TABLES`, `^\[]$`},
+		{`ALTER PUBLICATION whole SET (publish_via_partition_root)`, `whole misses a TRUNCATE of root .* far `},
+	} {
+		mustExec(t, node, step.sql)
+		warnings, err := PublicationWarnings(testContext(t), node)
+		require.NoError(t, err)
+		require.Regexp(t, step.want, fmt.Sprint(warnings), step.sql)
+	}
+}
+
 func TestAllTablesFollowsDDL(t *testing.T) {
 	node := newNode(t, 1)
 	other := connectAs(t, node.Config().Database, "postgres")
