@@ -114,6 +114,7 @@ func TestRulesDecideWhoGetsIn(t *testing.T) {
 		host      all         all          127.0.0.9/32  gss`)})
 	h.run(t, "create role outer_group; create role inner_group in role outer_group; create role member login in role inner_group",
 		"drop role member, inner_group, outer_group")
+	const logical = "replication=database"
 	const noEntry, weaker, noCert = "no entry of the gateway's hba_file", "which PostgreSQL did not ask for", "requires a valid client certificate"
 	for v, refusal := range map[visitor]string{
 		{user: "postgres"}:        `for host "127.0.0.1", user "postgres", database "postgres", no encryption (SQLSTATE 28000)`,
@@ -146,6 +147,14 @@ func TestRulesDecideWhoGetsIn(t *testing.T) {
 		{user: "scrammer", from: 7, params: "password=wrong"}: "28P01", // trust does not waive what PostgreSQL asks for
 		{user: "postgres", from: 7, params: "replication=on"}: noEntry,
 		{user: "postgres", from: 8}:                           noEntry,
+
+		{user: "scrammer", from: 2, tls: true, params: logical}:    "",
+		{user: "scrammer", from: 2, params: logical}:               noEntry,
+		{user: "postgres", from: 2, tls: true, params: logical}:    weaker,
+		{user: "postgres", from: 5, cert: own, params: logical}:    "",
+		{user: "postgres", from: 5, cert: forged, params: logical}: noCert,
+		{user: "member", from: 7, params: logical}:                 "rejects connection",
+		{user: "postgres", from: 8, params: logical}:               noEntry, // the keyword replication means physical
 	} {
 		v.expect(t, h, refusal)
 	}

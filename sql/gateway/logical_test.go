@@ -22,7 +22,7 @@ func (h *harness) logical(t *testing.T) *pgconn.PgConn {
 }
 
 func TestLogicalConnectionCommitsNoWrite(t *testing.T) {
-	require.NoError(t, pg.Exec("postgres", "create schema past; create table past.t (a int)",
+	require.NoError(t, pg.Exec("postgres", "create schema past; create table past.t (a int); create sequence past.s",
 		"create function past.put() returns int language sql as 'insert into past.t values (1) returning a'"))
 	defer func() { require.NoError(t, pg.Exec("postgres", "drop schema past cascade")) }()
 	h := start(t)
@@ -30,6 +30,10 @@ func TestLogicalConnectionCommitsNoWrite(t *testing.T) {
 	for text, want := range map[string]string{
 		"insert into past.t values (1)":                                                               "25006",
 		"set default_transaction_read_only = off; select past.put()":                                  "25006",
+		"begin; select lo_create(0); commit":                                                          "25006",
+		writable + "select nextval('past.s'); rollback":                                               "25006",
+		"alter system reset work_mem":                                                                 "25006",
+		"commit prepared 'p'":                                                                         "25006",
 		"select lo_create(0)":                                                                         "25006",
 		"do 'begin commit; perform past.put(); end'":                                                  "25006",
 		writable + "select past.put(); commit":                                                        "25006",
@@ -51,7 +55,7 @@ func TestLogicalConnectionCommitsNoWrite(t *testing.T) {
 		} else {
 			require.Equal(t, want, code(err), "%s: %v", text, err)
 		}
-		res, err := conn.Exec(bg, "rollback; select set_config('search_path', 'past', false); table t").ReadAll()
+		res, err := conn.Exec(bg, "rollback; select set_config('search_path', 'past', false); table t union select 1 from s where is_called").ReadAll()
 		require.NoError(t, err, text)
 		require.Empty(t, res[2].Rows, text)
 		require.NoError(t, conn.Close(bg))

@@ -14,7 +14,7 @@ import (
 
 // A logical replication connection takes SQL too, but not the extended protocol, by which a session commits on all nodes. So it commits no
 // write at all: each statement runs by itself inside a transaction block, where no code can commit, and a block commits only after PostgreSQL
-// has said that it has no transaction ID. READ ONLY merely makes the usual write fail sooner.
+// has said that it has no transaction ID. Each query also starts READ ONLY, because no rollback undoes the change of a sequence.
 
 var (
 	errWrites = &mtm.Error{
@@ -91,11 +91,9 @@ func (w *walsender) statement(st *statement.Statement, text string) bool {
 		return w.refuse(errAmbiguous)
 	}
 	switch st.Kind {
-	case statement.Begin:
-		return w.run(text) && w.ask("SET TRANSACTION READ ONLY")
 	case statement.Commit:
 		return w.unwritten() && w.run(text)
-	case statement.Rollback, statement.Savepoint:
+	case statement.Begin, statement.Rollback, statement.Savepoint:
 		return w.run(text)
 	case statement.Read, statement.Session:
 		return w.read(st, text)
@@ -111,7 +109,7 @@ func (w *walsender) statement(st *statement.Statement, text string) bool {
 // read runs a statement in the client's block, or in one of the gateway's. That commits, so that settings last.
 func (w *walsender) read(st *statement.Statement, text string) bool {
 	if w.last.status != plan.Idle {
-		return w.run(text)
+		return (st.Kind != statement.Read || w.ask("SET TRANSACTION READ ONLY")) && w.run(text)
 	}
 	begin := "BEGIN READ ONLY"
 	if st.Has(statement.Show) { // drivers tell a primary by transaction_read_only
