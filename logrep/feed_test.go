@@ -28,6 +28,8 @@ const feedTables = `CREATE TABLE plain (id int PRIMARY KEY, v int);
 	CREATE TABLE part0 PARTITION OF part FOR VALUES WITH (MODULUS 2, REMAINDER 0);
 	CREATE TABLE part1 PARTITION OF part FOR VALUES WITH (MODULUS 2, REMAINDER 1);
 	CREATE TABLE wide (v text);
+	CREATE TABLE made (g int GENERATED ALWAYS AS (1) STORED); ALTER TABLE made REPLICA IDENTITY FULL;
+	CREATE TABLE counted (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY, g int GENERATED ALWAYS AS (id) STORED);
 	DO $$ BEGIN CREATE ROLE feed_owner; EXCEPTION WHEN duplicate_object THEN END $$;
 	CREATE TABLE owned (LIKE numbered INCLUDING ALL); ALTER TABLE owned OWNER TO feed_owner`
 
@@ -47,6 +49,8 @@ func feedTransactions() []string {
 		"INSERT INTO two VALUES (101); INSERT INTO plain VALUES (103); UPDATE child SET parent = 103 WHERE id < 9",
 		"INSERT INTO two VALUES (102); INSERT INTO wide SELECT repeat('w', 100000) FROM generate_series(1, 7)",
 		"INSERT INTO two VALUES (103); UPDATE keyless SET v = v WHERE id = 1",
+		"INSERT INTO made SELECT FROM generate_series(1, 9); UPDATE made SET g = DEFAULT",
+		"INSERT INTO counted DEFAULT VALUES; UPDATE counted SET g = DEFAULT",
 		"UPDATE two SET v = 1", "UPDATE keyless SET v = 1", "DELETE FROM keyless WHERE id > 30",
 		"UPDATE numbered SET n = DEFAULT WHERE id < 3; UPDATE numbered SET v = 1 WHERE id = 3", "UPDATE owned SET n = DEFAULT WHERE id < 3")
 	statements := []string{
@@ -68,6 +72,9 @@ func feedTransactions() []string {
 
 func TestAFeedShowsWhatTheOriginDid(t *testing.T) {
 	p := newPair(t, feedTables)
+	if p.A.Rows("SHOW server_version_num")[0] >= "|180000" {
+		p.A.Exec("ALTER PUBLICATION mtm SET (publish_generated_columns = stored)")
+	}
 	p.A.Exec(createFeed)
 	p.B.Exec(createFeed)
 	began := p.B.Rows("SELECT now()")[0][1:]

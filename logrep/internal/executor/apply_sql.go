@@ -294,6 +294,9 @@ func (c *rowChange) touch() (set string) {
 			}
 		}
 	}
+	if f := c.rel.facts; set == "" && f != nil && len(f.Generated) > 0 { // a view has no facts
+		return postgres.QuoteIdent(f.Generated[0]) + " = DEFAULT"
+	}
 	return set
 }
 

@@ -200,8 +200,8 @@ func (t *applyTxn) update(m *pgoutput.Update) error {
 	}
 	m.Old, m.New = rel.strip(m.Old), rel.strip(m.New)
 	c := &rowChange{rel: rel, renumbered: t.waived.renumbered[rel.name]}
-	if len(rel.Columns) == 0 { // all are generated: nothing can have changed
-		return nil
+	if len(rel.Columns) == 0 {
+		return t.updateGenerated(c, m.OldKind == 'O')
 	}
 	if err := c.update(m); err != nil {
 		return err

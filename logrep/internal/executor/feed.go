@@ -75,6 +75,19 @@ func (t *applyTxn) feeds() (bool, error) {
 	return g.feed == feedPresent, nil
 }
 
+// updateGenerated is the UPDATE of a table whose columns are all generated. It changes nothing, so only a feed needs it, and any like row will do.
+// A view cannot set such a column, and rows that take the origin's values are told apart only by the whole old row.
+func (t *applyTxn) updateGenerated(c *rowChange, wholeRow bool) error {
+	if !c.rel.as.may(toChange) || c.rel.takesValues() && !wholeRow {
+		return nil
+	}
+	if feeds, err := t.feeds(); !feeds {
+		return err
+	}
+	c.set, c.byContent = []byte{'-'}, true
+	return t.holdChange(c, nil, nil)
+}
+
 // feedAppeared reports whether st is that failure, and has the next try ask.
 func (s *Session) feedAppeared(st *stmtError) bool {
 	if s.feed.seen || st.rel != nil || !strings.Contains(st.err.Message, metFeed) {
