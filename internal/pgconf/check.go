@@ -53,6 +53,14 @@ func (all Server) check(ctx context.Context, conn *pgx.Conn, name string) error 
 		if value == "replica" {
 			return errors.New("mtm needs its triggers to fire: set it in a session")
 		}
+	case "pre_auth_delay", "post_auth_delay":
+		if value != "0" {
+			return errors.New("mtmd could not open its sessions in time: leave it at 0")
+		}
+	case "exit_on_error":
+		if value == "on" {
+			return errors.New("errors that the gateway handles would end its clients' sessions: leave it off")
+		}
 	case "output_plugin_libraries":
 		if !slices.Contains(items(value, false), "pgoutput") {
 			return errors.New("mtm needs pgoutput")

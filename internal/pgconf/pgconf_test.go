@@ -68,6 +68,9 @@ func TestRefusals(t *testing.T) {
 		"synchronous_standby_names=absent":   "every commit would wait",
 		"session_replication_role=replica":   "triggers",
 		"plpgsql.variable_conflict=never":    "does not accept",
+		"pre_auth_delay=6":                   "sessions in time",
+		"post_auth_delay=1min":               "sessions in time",
+		"exit_on_error=yes":                  "would end",
 		"port=1":                             "might not reach",
 		"listen_addresses=":                  "might not reach",
 		"unix_socket_directories=/absent":    "cannot write",
@@ -140,6 +143,24 @@ func TestOnlyMeaningsDiffer(t *testing.T) {
 	_, server := open(t, "user=app search_path=x")
 	require.NotContains(t, server, "search_path")
 	require.Equal(t, "UTC", server["timezone"].Value)
+}
+
+func TestLanguageChangesNoCategory(t *testing.T) {
+	t.Setenv("LANGUAGE", "de") // counts under any locale but C
+	pg.Stop()
+	require.NoError(t, pg.Start())
+	conn, server := open(t, "lc_messages=C.UTF-8")
+	var category string
+	require.NoError(t, conn.QueryRow(t.Context(), `SELECT category FROM pg_settings WHERE name = 'work_mem'`).Scan(&category))
+	if neutralCategory.MatchString(category) {
+		t.Skip("this server does not translate its messages")
+	}
+	require.False(t, server["work_mem"].ChangesResults())
+
+	set(t, "lc_messages=C.UTF-8")
+	defer set(t, "lc_messages")
+	_, server = open(t, "")
+	require.Equal(t, "C.UTF-8", server["lc_messages"].Value)
 }
 
 func TestOthersManageTheSetting(t *testing.T) {

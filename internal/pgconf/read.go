@@ -45,7 +45,8 @@ type Server map[string]Setting
 const (
 	settingsSQL = `SELECT json_object_agg(lower(name COLLATE "C"), json_build_object('Name', name, 'Category', category, 'Context', context, 'Type', vartype,
 		'Unit', unit, 'Source', source, 'Value', current_setting(name), 'Boot', boot_val, 'Pending', pending_restart)), current_setting('is_superuser') = 'on',
-		has_table_privilege('pg_file_settings', 'SELECT') FROM pg_settings`
+		has_table_privilege('pg_file_settings', 'SELECT') FROM pg_settings
+		WHERE (SELECT count(set_config('lc_messages', 'C', true)) FROM pg_roles WHERE rolname = current_user AND rolsuper) >= 0`
 	filesSQL = `SELECT coalesce(json_agg(json_build_object('Name', lower(name COLLATE "C"), 'Value', setting, 'Failed', error IS NOT NULL,
 		'Auto', sourcefile LIKE '%/postgresql.auto.conf') ORDER BY seqno), '[]'), pg_read_binary_file('postmaster.opts', 0, 1048576, true)
 		FROM pg_file_settings WHERE setting IS NOT NULL`
@@ -55,6 +56,7 @@ const (
 var option = regexp.MustCompile(`"(?:-c ?|--)?([\w.-]+)=(.*?)"(?: |\n)`)
 
 // Read reads all settings. Only a superuser sees the files, so others lack the settings that their session overrides.
+// The server translates the categories, so Read sets lc_messages of a superuser's transaction to C.
 func Read(ctx context.Context, q Querier) (all Server, err error) {
 	var superuser, permitted bool
 	var options []byte
