@@ -36,6 +36,7 @@ func TestMoveInAndRestore(t *testing.T) {
 	restoreAPlainServer(m)
 	restoreTheCluster(m)
 	restoreKeepsWhatItCannotReplace(m)
+	homeIsEmptiedOnlyToBeReplaced(m)
 	require.Len(t, m.blocks, m.ran)
 }
 
@@ -155,5 +156,14 @@ func restoreKeepsWhatItCannotReplace(m *recipe) {
 		require.Contains(m.t, out, want)
 	}
 	require.NoError(m.t, reader.Close(m.t.Context()))
+	require.Equal(m.t, "1", m.ask(secondGateway, "SELECT count(*) FROM keyless"))
+}
+
+func homeIsEmptiedOnlyToBeReplaced(m *recipe) {
+	const restore = "pg_restore --create --clean --exit-on-error shop.dump " + firstGateway
+	requireExit(m, restore+" -d shop", 1, "cannot drop the currently open database")
+	requireExit(m, restore+" -d crm --role clerk", 1, "could not create it again")
+	m.ask(firstGateway, "ALTER DATABASE shop IS_TEMPLATE true")
+	requireExit(m, restore+" -d template1", 1, "cannot drop a template database")
 	require.Equal(m.t, "1", m.ask(secondGateway, "SELECT count(*) FROM keyless"))
 }

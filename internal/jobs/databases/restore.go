@@ -177,6 +177,16 @@ func (s restore) inHome(ctx context.Context, text string) error {
 
 // emptyHome takes the place of DROP DATABASE.
 func (s restore) emptyHome(ctx context.Context, home subject) error {
+	switch {
+	case s.Single && home.Name == s.Current: // a server's dump has dropped other databases by now, and must go on
+		return &mtm.Error{Code: "55006", Msg: "cannot drop the currently open database", Hint: "Start the restore in another one, such as template1."}
+	case home.Template:
+		return &mtm.Error{Code: "42809", Msg: "cannot drop a template database"}
+	case !home.MayCreate:
+		e := failure("42501", "permission denied to empty database %s: this role could not create it again", home.Name)
+		e.Hint = "Restore as a superuser, or as an owner with CREATEDB."
+		return e
+	}
 	err := s.everywhere(ctx, func(tx pgx.Tx) error { return schema.EmptyHome(ctx, tx, s.Role) })
 	for err == nil {
 		var left bool

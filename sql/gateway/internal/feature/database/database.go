@@ -20,6 +20,7 @@ type Command struct {
 	Restores statement.DumpStep // 0: the session restores no dump, and the statement is a DatabaseCommand
 	Text     string             // in UTF-8
 	Relayed  bool               // the session's database is not replicated
+	Single   bool               // the statement is from the dump of one database, and not from the beginning of a server's
 }
 
 // Feature is that.

@@ -19,11 +19,11 @@ const restoringSQL = `(SELECT COALESCE(names OPERATOR(pg_catalog.@>) '{client_en
 // Question asks a session for what Read needs: each part in UTF-8 and hex. $1 is the statement.
 var Question = plan.Qualify(`SELECT pg_catalog.string_agg(pg_catalog.encode(pg_catalog.convert_to(part, 'UTF8'), 'hex'), ' ')
 	FROM pg_catalog.unnest(ARRAY[current_user::pg_catalog.text, pg_catalog.current_database()::pg_catalog.text, $1::pg_catalog.text,
-		` + restoringSQL + `::pg_catalog.text, pg_catalog.current_setting('transaction_read_only')]) part`)
+		` + restoringSQL + `::pg_catalog.text, pg_catalog.current_setting('transaction_read_only'), pg_catalog.current_setting('row_security')]) part`)
 
 // Read takes the answer to Question. readOnly is PostgreSQL's view, which in a replicated database is the guard.
 func Read(answer string) (c Command, readOnly bool) {
-	var parts [5]string
+	var parts [6]string
 	for i, field := range strings.SplitN(answer, " ", len(parts)) {
 		part, _ := hex.DecodeString(field) // PostgreSQL has encoded it
 		parts[i] = string(part)
@@ -31,7 +31,7 @@ func Read(answer string) (c Command, readOnly bool) {
 	parsed := statement.ParseDumpCommand(parts[2])
 	c = Command{DatabaseCommand: parsed.DatabaseCommand, Role: parts[0], Current: parts[1], Text: parts[2]}
 	if parts[3] == "true" {
-		c.Restores = parsed.Step
+		c.Restores, c.Single = parsed.Step, parts[5] == "off"
 	}
 	return c, parts[4] == "on"
 }
