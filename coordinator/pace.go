@@ -195,7 +195,7 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 			own.atLeast(waited, mtm.SlowCommit)
 		}
 		awaited := n.awaitedBy(t)
-		for _, id := range awaited.Intersect(n.up()).Intersect(n.m.OnlinePeers()).IDs() { // the others accuse themselves, as above
+		for _, id := range awaited.Intersect(n.up()).Minus(n.m.Arriving()).IDs() { // those accuse themselves, as above
 			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
 			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
 		}

@@ -72,11 +72,24 @@ func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
 		return m.pace
 	case p == nil || !p.hasBeaten:
 		return mtm.Pace{}
-	case m.now > p.beatAt+2*m.cfg.Silence:
+	case m.mute(p):
 		return mtm.Pace{Measured: p.beat.Pace.Measured}
 	default:
 		return p.beat.Pace
 	}
+}
+
+// mute reports whether a peer's heartbeats have stopped. With a journal that hangs, it still answers those of others.
+func (m *Machine) mute(p *peer) bool { return m.now > p.beatAt+2*m.cfg.Silence }
+
+// Arriving are the members that say that they are not online yet.
+func (m *Machine) Arriving() (nodes mtm.NodeSet) {
+	for _, id := range m.st.Gen.Members.Minus(m.OnlinePeers()).IDs() {
+		if p := m.peers[id]; p != nil && !m.mute(p) {
+			nodes = nodes.With(id)
+		}
+	}
+	return nodes
 }
 
 // beyond reports whether a delay of a node is beyond both the floor and a multiple of the other members'.

@@ -152,3 +152,12 @@ func TestLeasesFollowTheRoundTrip(t *testing.T) {
 	require.Zero(t, m.State().LongestLease)
 	require.LessOrEqual(t, m.LeaseEnd(), b.now+Lease)
 }
+
+func TestAMemberWhoseHeartbeatsStopIsNotTakenForArriving(t *testing.T) {
+	b := newBench(Config{}, 1, 2, 3)
+	m := b.nodes[1]
+	m.peers[3].beat.LastOnline = 0
+	require.Equal(t, mtm.Nodes(3), m.Arriving())
+	m.Tick(b.now + 3*m.Silence())
+	require.Zero(t, m.Arriving())
+}
