@@ -236,6 +236,7 @@ func (n *Node) dropForgotten(t *txn) {
 	if n.m != nil {
 		if t.local == localNone && !t.journaled {
 			delete(n.txns, t.gid) // all that is committed is here, so this is not
+			delete(n.waiting, t.gid)
 			return
 		}
 		if !t.orphan {

@@ -575,6 +575,7 @@ func (n *Node) applyUpto(at uint64) {
 		n.seenOf(gid.Origin).decided(gid.Seq)
 		n.haveParts(gid, parts)
 		delete(n.txns, gid)
+		delete(n.waiting, gid)
 	}
 }
 

@@ -56,3 +56,16 @@ func (n *Node) resolveAlone() {
 		n.startAttempt(t)
 	}
 }
+
+// leaveSole forgets the commits that this node has chosen alone, and put off. Its mark lists them as undecided, so the peer must accept
+// them first: else it could abort them when it goes on alone in its turn.
+func (n *Node) leaveSole() {
+	if !n.gen.Sole() {
+		return
+	}
+	for _, t := range n.waiting {
+		if t.putOff() {
+			t.learned, t.retryAt = false, n.now
+		}
+	}
+}

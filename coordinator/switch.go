@@ -70,6 +70,7 @@ func (n *Node) takeMachine() (switched bool) {
 // not prepared yet is refused. What is prepared stays; the resolver ends what an excluded origin leaves behind.
 func (n *Node) leave() {
 	n.enterPace(n.m.State().Gen)
+	n.leaveSole()
 	n.gen = n.m.State().Gen
 	clear(n.served) // what was asked for in an earlier generation is refused, so a node that is added again may count from anywhere
 	n.changeStream()

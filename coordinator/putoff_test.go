@@ -1,0 +1,43 @@
+package coordinator
+
+import (
+	"testing"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+)
+
+func TestACommitThatWasChosenAloneAndPutOffNeedsThePeerAgain(t *testing.T) {
+	s := newStage(t, 2, Config{Elections: true, Referee: true})
+	s.elapse([]string{"1", "2"}, 400)
+	first, second := mtm.GID{Origin: 2, Gen: 1, Seq: 1}, mtm.GID{Origin: 2, Gen: 1, Seq: 2}
+	for _, gid := range []mtm.GID{first, second} {
+		p := prepareOf(gid, gid.Seq)
+		p.Deps, p.Payload.Flags = mtm.Deps{{Origin: 2, Upto: gid.Seq - 1}}, mtm.PayloadOneTrip
+		s.hear(2, 1, p)
+		s.hear(2, 1, mtm.Offer{GID: gid})
+		s.step(1, Applied{GID: gid})
+	}
+	s.step(1, PeerDown{Node: 2})
+	s.elapse([]string{"1"}, 420)
+	s.script("referee node=1 kind=probe gen=2 ok", "elapse nodes=1 to=1000", "closed node=1 next=1 seq=1", "referee node=1 kind=grant gen=2 ok")
+	require.True(t, s.nodes[1].txns[second].putOff())
+
+	s.linkUp(1)
+	s.hear(2, 1, mtm.Heartbeat{Gen: mtm.Generation{Num: 3, Members: s.all, Configured: s.all}, Donors: mtm.Nodes(1), LastOnline: 1, Connected: s.all})
+	s.step(1, Finished{GID: first})
+	require.Equal(t, undecided, s.nodes[1].txns[second].outcome)
+	s.elapse([]string{"1"}, 1100)
+	require.Contains(t, s.done, "1: send to 2: Collect mtm-2-1-2 {4,1}")
+}
+
+// script runs commands of a transcript.
+func (s *stage) script(lines ...string) {
+	for _, line := range lines {
+		cmd, args, err := datadriven.ParseLine(line)
+		require.NoError(s.t, err)
+		s.command(&datadriven.TestData{Cmd: cmd, CmdArgs: args})
+	}
+}
