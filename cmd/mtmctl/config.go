@@ -69,6 +69,9 @@ func newConfigChange(withValues bool, cmd *cobra.Command) *cobra.Command {
 	var flags change
 	var on string
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if t.dev != "" && cmd.Flags().Changed("node") {
+			return usageError{errors.New("--dev replaces --node; to change one node, use --on")}
+		}
 		node := 0
 		if cmd.Flags().Changed("on") {
 			if node, err = parseNodeID(on); err != nil {

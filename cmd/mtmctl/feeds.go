@@ -38,6 +38,10 @@ func newFeeds() *cobra.Command {
 				table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 				_, _ = fmt.Fprintln(table, "SLOT\tNODE\tSTATE\tDATABASE\tWAL")
 				for _, f := range all {
+					if f.Database == "" {
+						_, _ = fmt.Fprintf(table, "%s\t%d\t%s\t-\t-\n", f.Slot, f.Node, f.State)
+						continue
+					}
 					_, _ = fmt.Fprintf(table, "%s\t%d\t%s\t%q\t%d MiB\n", f.Slot, f.Node, f.State, f.Database, f.WALBytes>>20)
 				}
 				_ = table.Flush()
@@ -113,6 +117,9 @@ until it has given up the position that it had on the old node.`,
 			}
 			if !slices.ContainsFunc(all, func(f admin.Feed) bool { return f.Slot == args[0] && f.Database != "" }) {
 				reportProgress(cmd, fmt.Sprintf("node %d has no such slot yet: copy a spare slot there, or have the consumer copy the data again", to))
+			} else if !keep {
+				reportProgress(cmd, fmt.Sprintf("warning: the slot on node %d has no changes from before it was created; "+
+					"those that the consumer has not read from the old node are lost", to))
 			}
 			if flags.dryRun {
 				return showDryRun(cmd, fmt.Sprintf("move feed %q to node %d", args[0], to))
@@ -123,7 +130,7 @@ until it has given up the position that it had on the old node.`,
 	t.addFlags(cmd)
 	flags.addFlags(cmd)
 	cmd.Flags().IntVar(&to, "to", 0, "number of the node that the feed is to stream from")
-	cmd.Flags().BoolVar(&keep, "keep-position", false, "accept the consumer's position: only if it was read from this very slot, as after pg_upgrade")
+	cmd.Flags().BoolVar(&keep, "keep-position", false, "accept the consumer's position: only if it was read from this very slot")
 	return withExitCodes(cmd, exitNotReachable)
 }
 

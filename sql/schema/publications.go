@@ -15,7 +15,7 @@ var publicationsSQL string
 
 const publicationWarningsSQL = `SELECT ARRAY(
 	SELECT format('publication %I %s. Run ALTER PUBLICATION %1$I OWNER TO %3$s through a gateway, at the isolation level READ COMMITTED.', pubname,
-		CASE WHEN puballtables THEN 'includes the tables of schema mtm, which a subscriber lacks' ELSE 'is FOR ALL TABLES, but leaves out a schema' END,
+		CASE WHEN puballtables THEN 'includes the tables of schema mtm, which a subscriber lacks' ELSE 'is FOR ALL TABLES, but leaves out a schema, whose tables its consumers must copy again' END,
 		pubowner::regrole)
 	FROM mtm.all_tables, pg_publication p
 	WHERE CASE WHEN pubname = ANY (publications) THEN EXISTS (SELECT FROM mtm.unpublished_schemas(p.oid)) ELSE puballtables AND pubname <> 'mtm' END

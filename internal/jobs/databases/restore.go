@@ -68,7 +68,7 @@ func (r *Registry) restore(ctx context.Context, conn *pgx.Conn, c gateway.Databa
 			return true, errTablespace
 		}
 	case statement.StepDefine, statement.StepCopy:
-		if c.Current == defaultTemplate && s.settings.AllDatabases() {
+		if c.Current == defaultTemplate {
 			return true, errInTemplate
 		}
 	case statement.StepDatabase, statement.StepOwner, statement.StepNoTemplate:
@@ -120,7 +120,7 @@ func (s restore) changeDatabase(ctx context.Context) (taken bool, _ error) {
 		return true, s.emptyHome(ctx, db)
 	case db.Home && s.Verb == statement.CreateDatabase:
 		return true, s.reuseHome(ctx, db)
-	case db.Name == defaultTemplate && db.Owned && s.settings.AllDatabases():
+	case db.Name == defaultTemplate && db.Owned:
 		return true, failure(mtm.CodeSuccess, "each node keeps its database %s, skipping", db.Name)
 	case s.Restores == statement.StepDatabase && !s.settings.AllDatabases():
 		return s.keepReplicated(ctx, db)

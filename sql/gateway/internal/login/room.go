@@ -42,7 +42,7 @@ func (r room) refusal(claimsAdmin bool) *mtm.Error {
 
 // checkRoom refuses an authenticated client that would leave mtmd too few connections. If that cannot be found out, the client gets in.
 func (g *Gate) checkRoom(a *Login) *mtm.Error {
-	if a.Mode == Physical { // it counts against max_wal_senders
+	if a.Mode == Physical || a.Logical { // it counts against max_wal_senders
 		return nil
 	}
 	r, err := own.LookUp(g.Own, func(ctx context.Context, conn *pgx.Conn) (r room, err error) {

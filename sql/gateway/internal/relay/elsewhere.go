@@ -56,7 +56,7 @@ func (w *sharedWatch) fromBackend(head []byte) (before []byte) {
 	}
 	return wire.AppendError(nil, 'N', "WARNING", &mtm.Error{
 		Code: "01000", Msg: "this change of roles or privileges stays on this node",
-		Detail: "Only changes made in database \"" + w.database + "\" are replicated.",
+		Detail: "Only changes made in a replicated database, such as \"" + w.database + "\", reach the other nodes.",
 		Hint:   "Connect to that database to change roles and privileges on all nodes.",
 	})
 }
