@@ -8,12 +8,12 @@ import (
 
 func TestDatabaseIsCopiedFromWhereItHasObjects(t *testing.T) {
 	var plan []LocalDatabase
-	for _, d := range []LocalDatabase{{"crm", Node{Peer: "a"}, true}, {"crm", Node{Peer: "b"}, false}, {"crm", Node{Peer: "c"}, true}} {
+	for _, d := range []LocalDatabase{{Name: "crm", From: Node{Peer: "a"}, empty: true}, {Name: "crm", From: Node{Peer: "b"}, empty: false}, {Name: "crm", From: Node{Peer: "c"}, empty: true}} {
 		var err error
 		plan, err = withLocal(plan, d)
 		require.NoError(t, err)
 	}
-	require.Equal(t, []LocalDatabase{{"crm", Node{Peer: "b"}, false}}, plan)
-	_, err := withLocal(plan, LocalDatabase{"crm", Node{Peer: "d"}, false})
+	require.Equal(t, []LocalDatabase{{Name: "crm", From: Node{Peer: "b"}, empty: false}}, plan)
+	_, err := withLocal(plan, LocalDatabase{Name: "crm", From: Node{Peer: "d"}, empty: false})
 	require.ErrorContains(t, err, `b and d each have objects in database "crm"`)
 }
