@@ -84,6 +84,11 @@ func oneSlot(_ *cobra.Command, args []string) error {
 	return nil
 }
 
+type movedFeed struct {
+	Slot string `json:"slot"`
+	Node int    `json:"node"`
+}
+
 func newMoveFeed() *cobra.Command {
 	t := target{needsEachNode: true}
 	var flags change
@@ -124,7 +129,7 @@ until it has given up the position that it had on the old node.`,
 			if flags.dryRun {
 				return showDryRun(cmd, fmt.Sprintf("move feed %q to node %d", args[0], to))
 			}
-			return show(cmd, map[string]any{"slot": args[0], "node": to}, func(w io.Writer) { _, _ = fmt.Fprintf(w, "feed %q is on node %d\n", args[0], to) })
+			return show(cmd, movedFeed{Slot: args[0], Node: to}, func(w io.Writer) { _, _ = fmt.Fprintf(w, "feed %q is on node %d\n", args[0], to) })
 		},
 	}
 	t.addFlags(cmd)
