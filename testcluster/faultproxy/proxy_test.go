@@ -244,12 +244,16 @@ func TestRejectedIsResetAtOnce(t *testing.T) {
 	server := <-w.served
 	w.set(t, Direction{2, 1}, Rule{Rejected: true}) // the answer is
 	say(t, c, "hello")
-	fresh := w.dial(t)
-	for _, one := range []net.Conn{c, fresh} {
-		_, err := one.Read(make([]byte, 1))
-		require.ErrorIs(t, err, syscall.ECONNRESET)
+	_, err := c.Read(make([]byte, 1))
+	require.ErrorIs(t, err, syscall.ECONNRESET)
+	fresh, err := net.Dial("tcp", w.listen)
+	if err == nil { // else the reset has come before Dial looked
+		defer fresh.Close()
+		require.NoError(t, fresh.SetDeadline(time.Now().Add(time.Minute)))
+		_, err = fresh.Read(make([]byte, 1))
 	}
-	_, err := server.Read(make([]byte, 1))
+	require.ErrorIs(t, err, syscall.ECONNRESET)
+	_, err = server.Read(make([]byte, 1))
 	require.Error(t, err)
 	require.Empty(t, w.served)
 	require.NoError(t, w.Heal(t.Context()))
