@@ -1,14 +1,23 @@
 package main
 
 import (
+	"runtime"
+	"runtime/metrics"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
 func TestALargeHeapIsCollectedAsEver(t *testing.T) {
-	require.Equal(t, 800, gcPercent(0))
-	require.Equal(t, 400, gcPercent(3<<20))
-	require.Equal(t, 100, gcPercent(12<<20))
-	require.Equal(t, 100, gcPercent(1<<40))
+	t.Setenv("GOGC", "")
+	read := func(name string) uint64 {
+		runtime.GC()
+		sample := []metrics.Sample{{Name: name}}
+		metrics.Read(sample)
+		return sample[0].Value.Uint64()
+	}
+	percent := read("/gc/gogc:percent")
+	collectSeldom()
+	require.Greater(t, read("/gc/heap/live:bytes"), uint64(spareHeap))
+	require.Equal(t, percent, read("/gc/gogc:percent"))
 }
