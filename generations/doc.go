@@ -22,7 +22,7 @@
 //   - C2: a node votes only for generations with the configured nodes of its own generation, or for a change of them.
 //   - D1: donors are the voters with the highest LastOnline; they hold everything that was ever committed, since every
 //     commit was prepared by all members of its generation.
-//   - D2: so are the voters that were donors of that generation. If one was not online there, nothing was committed in it.
+//   - D2: so are the voters that were donors of that generation, or of a later one. If one was not online since, nothing was committed.
 //   - L1: a lease runs from the sending of the newest heartbeat that a majority (self counted) has acknowledged.
 //   - L2 to L4: see distance.go.
 //   - F1 to F3: see force.go.

@@ -354,7 +354,7 @@ func (m *Machine) win(c *campaign) {
 			donors = donors.With(id)
 		}
 	}
-	if highest == m.st.Gen.Num { // D2
+	if highest <= m.st.Gen.Num { // D2
 		donors = donors.Union(m.st.Donors.Intersect(c.gen.Members))
 	}
 	m.campaign = nil

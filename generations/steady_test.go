@@ -161,3 +161,15 @@ func TestAMemberWhoseHeartbeatsStopIsNotTakenForArriving(t *testing.T) {
 	m.Tick(b.now + 3*m.Silence())
 	require.Zero(t, m.Arriving())
 }
+
+// Only node 3 was online in generation 2, and nobody in generation 3.
+func TestDonorsOutlastGenerationsThatNeverRan(t *testing.T) {
+	b := newBench(Config{}, 1, 2, 3)
+	m := b.nodes[1]
+	gen := func(num uint64) mtm.Generation { return mtm.Generation{Num: num, Members: b.all, Configured: b.all} }
+	m.learn(gen(3), mtm.Nodes(1, 3))
+	m.win(&campaign{gen: gen(4), votes: map[mtm.NodeID]uint64{1: 1, 2: 1, 3: 2}})
+	require.Equal(t, mtm.Nodes(1, 3), m.State().Donors)
+	m.win(&campaign{gen: gen(6), votes: map[mtm.NodeID]uint64{1: 1, 2: 5, 3: 5}})
+	require.Equal(t, mtm.Nodes(2, 3), m.State().Donors, "node 1 has missed generation 5")
+}
