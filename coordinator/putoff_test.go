@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"strconv"
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
@@ -40,4 +41,15 @@ func (s *stage) script(lines ...string) {
 		require.NoError(s.t, err)
 		s.command(&datadriven.TestData{Cmd: cmd, CmdArgs: args})
 	}
+}
+
+func TestTheMarkWaitsForAHeldOpenCommitThatWasChosenAlone(t *testing.T) {
+	s := newStage(t, 2, Config{Elections: true, Referee: true})
+	s.script("elapse nodes=1,2 to=400", "down node=1 peer=2", "elapse nodes=1 to=420", "referee node=1 kind=probe gen=2 ok",
+		"elapse nodes=1 to=1000", "closed node=1 next=1 seq=1", "referee node=1 kind=grant gen=2 ok", "permit node=1 gid=mtm-1-2-1 age=10",
+		"prepared node=1 gid=mtm-1-2-1 open", "captured node=1 gid=mtm-1-2-1 open", "confirmed node=1 gid=mtm-1-2-1")
+	s.linkUp(1)
+	s.hear(2, 1, mtm.Heartbeat{Gen: mtm.Generation{Num: 3, Members: s.all, Configured: s.all}, Donors: mtm.Nodes(1), LastOnline: 1, Connected: s.all})
+	s.script("closed node=1 next=2 seq="+strconv.FormatUint(s.nodes[1].closes, 10), "finished node=1 gid=mtm-1-2-1")
+	require.Contains(t, s.done, "1: persist mark of gen 3, prepared []")
 }

@@ -131,6 +131,9 @@ func (n *Node) idle() bool {
 		if t.returns() {
 			return false // whether it may be committed is not known yet, and nobody would hear of it at the mark
 		}
+		if n.cfg.Referee && !n.gen.Sole() && t.chosen && t.local == localFinishing && t.outcome == undecided {
+			return false // this node may have chosen it alone: see leaveSole
+		}
 		if t.coord == nil && (t.local == localApplying || t.local == localRetrying || t.local == localWaiting) {
 			return false
 		}
