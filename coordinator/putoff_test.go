@@ -49,6 +49,8 @@ func TestTheMarkWaitsForAHeldOpenCommitThatWasChosenAlone(t *testing.T) {
 		"elapse nodes=1 to=1000", "closed node=1 next=1 seq=1", "referee node=1 kind=grant gen=2 ok", "permit node=1 gid=mtm-1-2-1 age=10",
 		"prepared node=1 gid=mtm-1-2-1 open", "captured node=1 gid=mtm-1-2-1 open", "confirmed node=1 gid=mtm-1-2-1")
 	s.linkUp(1)
+	s.hear(2, 1, mtm.Heartbeat{Gen: s.nodes[1].gen, Donors: mtm.Nodes(1), LastOnline: 1, Connected: s.all})
+	s.hear(2, 1, mtm.Campaign{Gen: mtm.Generation{Num: 3, Members: s.all, Configured: s.all}})
 	s.hear(2, 1, mtm.Heartbeat{Gen: mtm.Generation{Num: 3, Members: s.all, Configured: s.all}, Donors: mtm.Nodes(1), LastOnline: 1, Connected: s.all})
 	s.script("closed node=1 next=2 seq="+strconv.FormatUint(s.nodes[1].closes, 10), "finished node=1 gid=mtm-1-2-1")
 	require.Contains(t, s.done, "1: persist mark of gen 3, prepared []")
