@@ -175,3 +175,49 @@ func TestASurvivorReportsACommitThatWaitsForItsDeps(t *testing.T) {
 	require.Equal(t, []HeldTxn{{GID: first, ReadBy: second}, {GID: second}}, report.Held)
 	require.Equal(t, OutcomeCommitted, report.Evidence[second].Outcome)
 }
+
+// Node 2 has heard that a transaction is committed, and prepares it for its return. Node 1 holds it, and has accepted nothing.
+func TestAForcedQuorumKeepsACommitThatAKeptNodeIsStillPreparing(t *testing.T) {
+	s := newStage(t, 5, Config{Elections: true})
+	gid := mtm.GID{Origin: 3, Gen: 2, Seq: 1}
+	without := mtm.Generation{Num: 2, Members: s.all.Without(2), Configured: s.all}
+	with := mtm.Generation{Num: 3, Members: s.all, Configured: s.all}
+	enter := func(id mtm.NodeID, g mtm.Generation) {
+		s.hear(3, id, mtm.Elected{Gen: g, Donors: without.Members})
+		s.step(id, GateClosed{Next: 1, Seq: s.nodes[id].closes})
+	}
+	s.script("elapse nodes=1,2,3,4,5 to=400", "down node=1 peer=2")
+	s.hear(3, 1, mtm.Campaign{Gen: without})
+	s.script("elapse nodes=1 to=620")
+	enter(1, without)
+	p := prepareOf(gid, 1)
+	p.Acceptors = s.all
+	s.hear(3, 1, p)
+	s.step(1, Applied{GID: gid})
+
+	s.step(1, PeerUp{Node: 2, Incarnation: 1})
+	enter(2, without)
+	s.hear(3, 2, mtm.Decided{GID: gid, Commit: true})
+	for _, id := range []mtm.NodeID{1, 2} {
+		for _, from := range s.all.Without(id).IDs() {
+			s.hear(from, id, mtm.Heartbeat{Gen: without, Donors: without.Members, LastOnline: 1, Connected: s.all})
+		}
+	}
+	s.hear(2, 1, mtm.Campaign{Gen: with})
+	enter(1, with)
+	enter(2, with)
+	s.hear(1, 2, mtm.Heartbeat{Gen: with, Donors: without.Members, LastOnline: 3, Connected: s.all})
+	s.recoverTxn(2, gid, mtm.FateUndecided)
+	require.Equal(t, localApplying, s.nodes[2].txns[gid].local)
+
+	var kept []Survivor
+	for _, id := range []mtm.NodeID{1, 2} {
+		for _, lost := range []mtm.NodeID{3, 4, 5} {
+			s.step(id, PeerDown{Node: lost})
+		}
+		kept = append(kept, s.nodes[id].Survivor([]mtm.GID{gid}))
+	}
+	plan, err := PlanForce(kept)
+	require.NoError(t, err)
+	require.Equal(t, []Verdict{{HeldTxn: HeldTxn{GID: gid}, Commit: true, Reason: ReasonKnown}}, plan.Verdicts)
+}

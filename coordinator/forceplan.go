@@ -52,7 +52,7 @@ func (n *Node) Survivor(ask []mtm.GID) Survivor {
 		Serves: n.statusOf() == mtm.StatusOnline && n.m.OnlinePeers() == n.gen.Members && n.lease() > n.now,
 	}
 	s.Missed = len(sortedIf(n.txns, func(t *txn) bool { return t.local == localMissed }))
-	commits := sortedIf(n.txns, func(t *txn) bool { return (t.outcome == committed || t.putOff()) && t.journaled })
+	commits := sortedIf(n.txns, func(t *txn) bool { return (t.outcome == committed || t.boundToCommit()) && t.journaled })
 	for _, t := range sortedIf(n.txns, func(t *txn) bool { return t.outcome == undecided && t.held() }) {
 		held := HeldTxn{GID: t.gid, Parts: t.payload.Parts}
 		if i := slices.IndexFunc(commits, func(c *txn) bool { return c.deps.Covers(t.gid) }); i >= 0 {
@@ -73,7 +73,7 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 		if t.accepted.IsZero() && (t.voted || t.isOffered()) { // a vote is an acceptance, and so is the withdrawal of an offer
 			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
 		}
-		if t.putOff() {
+		if t.boundToCommit() {
 			e.Outcome = OutcomeCommitted
 		} else if t.outcome == undecided && n.superseded(t) {
 			e.Outcome = OutcomeAborted
@@ -81,6 +81,9 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	}
 	return e
 }
+
+// boundToCommit reports whether this node knows of a commit that it is still preparing, or has put off. A seal does not stop that.
+func (t *txn) boundToCommit() bool { return t.learned && t.outcome == undecided }
 
 // superseded reports whether a part of group g has gone on without it. Then g is aborted (R2), and must not commit that part.
 func (n *Node) superseded(g *txn) bool {
