@@ -269,6 +269,9 @@ func (n *Node) Step(ev Event) {
 		n.driveLeave()
 		n.turn()
 	}
+	if n.m != nil {
+		n.m.SetNeedsGrant(n.needsGrant())
+	}
 	n.stepLocks(ev)
 }
 

@@ -57,6 +57,19 @@ func (n *Node) resolveAlone() {
 	}
 }
 
+// needsGrant reports whether this node holds a transaction in doubt that would need its peer, if other nodes were configured.
+func (n *Node) needsGrant() bool {
+	if !n.sole() {
+		return false
+	}
+	for _, t := range n.txns {
+		if t.outcome == undecided && t.acceptors == n.gen.Configured && t.held() {
+			return true
+		}
+	}
+	return false
+}
+
 // leaveSole forgets the commits that this node has chosen alone, and put off. Its mark lists them as undecided, so the peer must accept
 // them first: else it could abort them when it goes on alone in its turn.
 func (n *Node) leaveSole() {

@@ -16,6 +16,9 @@ func (m *Machine) Drop(id mtm.NodeID) {
 	}
 }
 
+// SetNeedsGrant says whether this node holds a transaction that only the referee's grant lets it decide (C3).
+func (m *Machine) SetNeedsGrant(yes bool) { m.needsGrant = yes }
+
 // Joining reports whether this node has never been configured: it recovers, and asks to be added.
 func (m *Machine) Joining() bool {
 	return !m.st.Gen.Configured.Has(m.cfg.ID) && m.st.LastOnline == 0 && !m.Superseded()
@@ -64,7 +67,7 @@ func (m *Machine) maybeChange() {
 			voters = g.Members // the one that goes must agree
 		}
 		if gen.Members.IsMajorityOf(gen.Configured) && (voters.IsMajorityOf(g.Configured) || m.Sole()) &&
-			(m.OnlinePeers().Contains(voters) || m.cfg.AnyBase) && m.clique().Contains(voters) && m.mayChange() {
+			(m.OnlinePeers().Contains(voters) || m.cfg.AnyBase) && m.clique().Contains(voters) && m.mayChange() && !m.needsGrant {
 			m.stand(gen, voters, g.Num)
 		}
 	}
@@ -74,7 +77,7 @@ func (m *Machine) maybeChange() {
 func (m *Machine) acceptableChange(from mtm.NodeID, g mtm.Generation) bool {
 	cur := m.st.Gen
 	added, dropped := g.Configured.Minus(cur.Configured), cur.Configured.Minus(g.Configured)
-	if added.Len()+dropped.Len() != 1 || g.Members != cur.Members.Union(added).Minus(dropped) {
+	if m.needsGrant || added.Len()+dropped.Len() != 1 || g.Members != cur.Members.Union(added).Minus(dropped) {
 		return false
 	}
 	if added != 0 && added != mtm.Nodes(from) || dropped == mtm.Nodes(from) {

@@ -20,6 +20,7 @@
 //     new ones, each of them (but for who is added) online in the generation that the change starts from. See
 //     configure.go, and docs/design-generations.md for why.
 //   - C2: a node votes only for generations with the configured nodes of its own generation, or for a change of them.
+//   - C3: a node that goes on alone votes for no change of them while it holds a transaction of the pair in doubt.
 //   - D1: donors are the voters with the highest LastOnline; they hold everything that was ever committed, since every
 //     commit was prepared by all members of its generation.
 //   - D2: so are the voters that were donors of that generation, or of a later one. If one was not online since, nothing was committed.

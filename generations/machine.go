@@ -75,6 +75,8 @@ type Machine struct {
 	held     bool       // the operator wants no elections
 	leave    mtm.Leave  // this node is being stopped, or another is
 	dropping mtm.NodeID // this node wants it to be configured no more; 0: none
+
+	needsGrant bool // see SetNeedsGrant
 }
 
 // peer is what is known of another node.
