@@ -436,13 +436,15 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.on_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    old_snapshot CONSTANT boolean := tg_tag = 'ALTER TABLE' AND current_setting('transaction_isolation') <> 'read committed';
     r record;
 BEGIN
     IF NOT mtm.is_light() THEN
         PERFORM mtm.end_command(tg_tag);
     ELSIF NOT mtm.switched_own() THEN
         RETURN;
+    END IF;
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+        PERFORM mtm.check_snapshot(tg_tag);
     END IF;
     IF tg_tag = 'ALTER SCHEMA' THEN -- perhaps renamed
         PERFORM mtm.describe_again(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_namespace'::regclass;
@@ -451,18 +453,10 @@ BEGIN
     IF tg_tag NOT IN ('CREATE SEQUENCE', 'ALTER SEQUENCE', 'CREATE TABLE', 'ALTER TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE FOREIGN TABLE', 'ALTER FOREIGN TABLE', 'CREATE SCHEMA') THEN
         RETURN;
     END IF;
-    FOR r IN SELECT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
+    FOR r IN SELECT DISTINCT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
         WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
-        UNION SELECT relation, NULL FROM pg_lock_status(), pg_identify_object('pg_class'::regclass, relation, 0) o -- an old snapshot may hide children
-        WHERE old_snapshot AND pid = pg_backend_pid() AND relation >= 16384
-            AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock', 'SIReadLock') AND o.type = 'table' AND o.schema <> 'mtm' ORDER BY 2 NULLS LAST
-    LOOP -- these functions ignore the snapshot
-        IF old_snapshot AND r.objid >= 16384 AND (SELECT bool_or(currtid2('pg_catalog.pg_class', ctid) <> ctid OR EXISTS (SELECT FROM pg_index WHERE indrelid = r.objid AND (indisprimary OR indisreplident) AND pg_get_indexdef(indexrelid) IS NULL)
-                OR EXISTS (SELECT FROM pg_attribute a WHERE attrelid = r.objid HAVING bool_or(currtid2('pg_catalog.pg_attribute', a.ctid) <> a.ctid))
-                OR EXISTS (SELECT FROM pg_index x WHERE indrelid = r.objid AND indisunique HAVING bool_or(currtid2('pg_catalog.pg_index', x.ctid) <> x.ctid))
-                OR pg_get_replica_identity_index(oid) <> ALL (SELECT indexrelid FROM pg_index WHERE indrelid = r.objid UNION ALL SELECT 0) IS TRUE) FROM pg_class WHERE oid = r.objid AND EXISTS (SELECT FROM pg_depend WHERE (classid, objid) = ('pg_type'::regclass, reltype))) IS NOT FALSE THEN
-            RAISE EXCEPTION 'table % was created or altered after the snapshot of this transaction', r.objid::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
-        ELSIF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
+    LOOP
+        IF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
             PERFORM mtm.set_identity(r.objid, 'forget'); -- it is the user's own now, and outlasts a new key and the uninstallation
         END IF;
         PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;

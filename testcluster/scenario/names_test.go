@@ -23,14 +23,15 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		CREATE TABLE rels (v regclass); CREATE TABLE nested (v rel[]); CREATE TABLE moods (v mood[]); CREATE TABLE roles (v regrole); CREATE TABLE twos (v two);
 		CREATE TABLE versioned (a int, b int); CREATE TABLE versions (v versioned); CREATE TABLE acls (v aclitem); CREATE TABLE "ж" (); CREATE TABLE "ы" ();
 		CREATE VIEW seen AS SELECT 1 AS a; CREATE TABLE views (v seen); CREATE SCHEMA elsewhere; CREATE TABLE shape (); CREATE TABLE cut (); CREATE TABLE mover (id serial PRIMARY KEY);
-		CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat);
+		CREATE OPERATOR ^ (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat); CREATE SCHEMA blue; CREATE TYPE pair AS (l int, r int);
+		CREATE TABLE senior (l int, r int); CREATE TABLE junior () INHERITS (senior); CREATE UNIQUE INDEX loose ON senior (r);
 		CREATE FUNCTION g() RETURNS mood IMMUTABLE RETURN 'a'::mood; CREATE TABLE made (v mood GENERATED ALWAYS AS (g()) STORED)`)
 	const swap = "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'c' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'c'"
 	long := strings.Repeat("n", 59)
 	longest := long + "." + long + long
 	execAll(t, writer, "CREATE SCHEMA "+long, "CREATE DOMAIN "+longest+" int")
 	// Newer servers lock what DDL depends on. There the other session would wait in these cases.
-	waits := regexp.MustCompile(`regclass DEFAULT|VIEW raised|typed ADD [degls] `)
+	waits := regexp.MustCompile(`regclass DEFAULT|VIEW (raised|field)|typed ADD [degls] `)
 	sendEach(t, writer, "BEGIN", "CREATE DOMAIN probe mood")
 	locks := one[bool](t, writer, "SELECT EXISTS (SELECT FROM pg_locks WHERE objid = 'mood'::regtype)")
 	execSQL(t, writer, "ROLLBACK")
@@ -81,6 +82,13 @@ func retiredNames(t *testing.T, c *testcluster.Cluster) {
 		{"rels VALUES (NULL); ALTER TABLE typed ADD cut int", "DROP TABLE cut; CREATE SCHEMA " + long + long + "; CREATE DOMAIN " + long + long + ".d int", true},
 		{"rels VALUES (NULL); SET LOCAL search_path = naming, " + long + long + "; ALTER TABLE typed ADD d d",
 			"DROP DOMAIN " + long + long + ".d; CREATE DOMAIN " + long + long + ".d text", false},
+		{"rels VALUES (NULL); SET LOCAL search_path = blue, naming; CREATE TABLE placed ()", "ALTER SCHEMA blue RENAME TO faded; CREATE SCHEMA blue", false},
+		{"rels VALUES (NULL); CREATE TABLE unplaced ()", "DROP SCHEMA blue, faded CASCADE", true},
+		{"rels VALUES (NULL); CREATE VIEW field AS SELECT (NULL::pair).l", "ALTER TYPE pair RENAME ATTRIBUTE l TO x; ALTER TYPE pair RENAME ATTRIBUTE r TO l", false},
+		{"rels VALUES (NULL); CREATE VIEW field2 AS SELECT (NULL::junior).l", "ALTER TABLE senior RENAME l TO x; ALTER TABLE senior RENAME r TO l", false},
+		{"rels VALUES (NULL); CREATE VIEW field3 AS SELECT (NULL::junior).x", "ALTER TABLE senior DROP x, ADD x int", false},
+		{"rels VALUES ('loose')", "ALTER TABLE senior ADD CONSTRAINT tight UNIQUE USING INDEX loose; CREATE INDEX loose ON senior (l)", false},
+		{"rels VALUES ('tight')", "ALTER TABLE senior ADD y int", true},
 		{"versions VALUES (NULL)", "ALTER TABLE versioned ADD CHECK (c > 0)", true},
 		{named, `DROP TABLE old1; ALTER TABLE old2 RENAME TO old3; ALTER TABLE "Log ä" ADD n int`, true},
 		{named, `BEGIN; SAVEPOINT s; DROP TABLE "Log ä"; ROLLBACK TO s; CREATE TABLE other (); COMMIT`, true},
@@ -133,13 +141,14 @@ func namesInFlight(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, writer, "DROP SCHEMA flight CASCADE")
 }
 
-// tablesNewerThanTheSnapshot: what mtm knows of such a table is hidden too, so it is not altered.
+// tablesNewerThanTheSnapshot: what mtm knows of such an object is hidden too, so DDL neither alters it nor builds upon it.
 func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	db := c.Node(1).Connect()
 	execSQL(t, db, "CREATE TABLE whole (n int PRIMARY KEY) PARTITION BY LIST (n); CREATE TABLE rekeyed (i int PRIMARY KEY, j int NOT NULL)")
 	execSQL(t, db, `CREATE TABLE late (i int NOT NULL, j int UNIQUE); ALTER TABLE late REPLICA IDENTITY FULL;
 		CREATE TABLE elder (i int); CREATE TABLE early () INHERITS (elder);
-		CREATE TABLE twin (a int NOT NULL UNIQUE, b int NOT NULL UNIQUE); ALTER TABLE twin REPLICA IDENTITY USING INDEX twin_a_key`)
+		CREATE TABLE twin (a int NOT NULL UNIQUE, b int NOT NULL UNIQUE); ALTER TABLE twin REPLICA IDENTITY USING INDEX twin_a_key;
+		CREATE TABLE marked (a int NOT NULL); CREATE UNIQUE INDEX mark ON marked (a); CREATE VIEW first_name AS SELECT 1; CREATE TYPE grown AS (a int)`)
 	for _, tc := range []struct{ other, alter string }{
 		{"CREATE TABLE unseen (n int)", "DO $$ BEGIN ALTER TABLE unseen REPLICA IDENTITY FULL; END $$"},
 		{"TRUNCATE unseen", "ALTER TABLE unseen ADD m int"},
@@ -150,14 +159,28 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 		{"ALTER TABLE late INHERIT elder", "ALTER TABLE elder ALTER i TYPE regclass"},
 		{"ALTER TABLE twin REPLICA IDENTITY USING INDEX twin_b_key", "ALTER TABLE twin DROP b"},
 		{"CREATE TABLE piece (n int NOT NULL)", "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"},
+		{"CREATE TYPE shade AS ENUM ('a')", "CREATE TABLE shaded (v shade[])"},
+		{"ALTER TYPE grown ADD ATTRIBUTE s shade", "CREATE TABLE holder (v grown PRIMARY KEY)"},
+		{"CREATE DOMAIN pointer regclass", "ALTER TABLE holder ADD p pointer"},
+		{"CREATE TABLE indexed (i int)", "CREATE INDEX ON indexed ((i + 1))"},
+		{"ALTER TABLE whole DETACH PARTITION piece; CREATE TABLE slice PARTITION OF whole DEFAULT", "CREATE INDEX ON whole ((n + 1))"},
+		{"ALTER TABLE marked REPLICA IDENTITY USING INDEX mark", "DROP INDEX mark"},
+		{"CREATE DOMAIN code int; CREATE TABLE coded (i code PRIMARY KEY, j int)", "DROP DOMAIN code CASCADE"},
+		{"ALTER VIEW first_name RENAME TO second_name", "ALTER VIEW second_name RENAME TO third_name"},
+		{"ALTER TYPE shade RENAME TO tone", "ALTER TYPE tone RENAME TO hue"},
 	} {
 		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
 		execSQL(t, c.Node(2).Connect(), tc.other)
 		require.ErrorContains(t, errOf(db.Exec(t.Context(), tc.alter)), "40001", tc.alter)
 		sendEach(t, db, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", tc.alter, "COMMIT")
 	}
+	sendEach(t, db, "BEGIN ISOLATION LEVEL SERIALIZABLE", "SELECT 1")
+	execSQL(t, c.Node(2).Connect(), "TRUNCATE coded; CREATE TABLE beside (v hue)")
+	sendEach(t, db, "CREATE TABLE unhindered (id serial PRIMARY KEY, v hue CHECK (v = 'a'))", "CREATE INDEX ON unhindered (v)", "ALTER TABLE unhindered ADD g grown",
+		"CREATE VIEW reading AS TABLE coded", "DROP VIEW reading", "DROP TABLE unhindered", "COMMIT")
 	execSQL(t, db, "SELECT FROM pg_class WHERE oid = 'rekeyed'::regclass FOR UPDATE") // that is no change
 	sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "ALTER TABLE rekeyed ALTER i SET DEFAULT 1", "ALTER TABLE rekeyed REPLICA IDENTITY FULL, ADD PRIMARY KEY (i)", "COMMIT")
 	require.Equal(t, "f", one[string](t, db, "SELECT relreplident::text FROM pg_class WHERE oid = 'rekeyed'::regclass"))
-	execSQL(t, db, "DROP TABLE twin, late, early, elder, rekeyed, heir, unseen, whole")
+	execSQL(t, db, "DROP TABLE twin, late, early, elder, rekeyed, heir, unseen, whole, piece, marked, shaded, holder, indexed, coded, beside")
+	execSQL(t, db, "DROP VIEW third_name; DROP TYPE grown, hue, pointer")
 }
