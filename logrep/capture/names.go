@@ -122,6 +122,14 @@ func (w *writtenNames) addReport(message []byte) {
 	}
 }
 
+// mayResolve reports whether its DDL may have looked up a name. One without a schema may be a schema's own, which search_path supplies.
+func (w *writtenNames) mayResolve(words string, known bool, schema string) bool {
+	if schema == "" {
+		return w.named != nil && w.schemas.mayName(words, known)
+	}
+	return w.named.mayName(words, known) && w.schemas.mayName(schema, true)
+}
+
 func (w *writtenNames) addType(oid uint32) {
 	if at, found := slices.BinarySearch(w.types, oid); !found {
 		w.types = slices.Insert(w.types, at, oid)

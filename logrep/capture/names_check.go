@@ -134,7 +134,7 @@ func (t *namedTxn) outdatedIn(ctx context.Context, log *wal.Reader, conn *pgconn
 		case postgres.Decimal(r.File.Node) != string(rows[0][1]):
 			return false
 		case oid == "0", oid == "1":
-			return anyObject || w.words.mayName(words, more) || oid == "1" && w.named.mayName(words, more) && w.schemas.mayName(schema, schema != "")
+			return anyObject || w.words.mayName(words, more) || oid == "1" && w.mayResolve(words, more, schema)
 		case words == "gone":
 			return w.uses.mayName(oid, true)
 		default:

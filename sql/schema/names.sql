@@ -2,7 +2,8 @@
 -- So each node logs which names DDL takes away, and its capture refuses a concurrent transaction that may have one (logrep/capture/names.go).
 -- A message is the OID of a type whose values are now spelled otherwise, with the word row unless a label may have changed. Or it is
 -- 0, the words of an object's former name, / and those of its schema, unless that may have been cut short; 0 alone: of any.
--- It is 1 instead if DDL can name the object without locking it. Or it is the OID of a dropped type or operator, with the word gone.
+-- It is 1 instead if DDL can name the object without locking it. Or it is an OID with the word gone: of a dropped type or operator, or
+-- of a relation that has lost a column's name.
 -- Being STABLE, it reads the catalogs as they were when the command began. Each of these has the name in its second column, and any schema in its third.
 CREATE OR REPLACE FUNCTION mtm.retire_names() RETURNS event_trigger
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
@@ -17,8 +18,12 @@ BEGIN
                 mtm.words(coalesce(object_name, address_names[2])), '/', CASE WHEN octet_length(schema_name) < 60 THEN mtm.words(schema_name) END) FROM pg_event_trigger_dropped_objects()
             WHERE classid = ANY (named[:8]) AND objsubid = 0 AND NOT is_temporary AND coalesce(schema_name, '') NOT IN ('mtm', 'pg_toast')) d (message);
         PERFORM mtm.say('mtm.name', reltype || ' row') FROM pg_class WHERE oid = ANY (ARRAY(SELECT objid FROM pg_event_trigger_dropped_objects() WHERE objsubid > 0 AND NOT is_temporary));
-        PERFORM mtm.say('mtm.name', objid || ' gone') FROM pg_event_trigger_dropped_objects() WHERE object_type IN ('type', 'operator') AND NOT is_temporary AND schema_name <> 'mtm';
+        PERFORM mtm.say('mtm.name', objid || ' gone') FROM pg_event_trigger_dropped_objects()
+            WHERE (object_type IN ('type', 'operator') OR objsubid > 0) AND NOT is_temporary AND schema_name <> 'mtm';
     ELSIF tg_tag <> 'CREATE VIEW' AND words LIKE ANY ('{"% rename %","% set %schema %","% attribute %"}') IS NOT FALSE THEN
+        PERFORM mtm.say('mtm.name', rel || ' gone') FROM unnest(mtm.family(ARRAY(
+            SELECT unnest(objid || ARRAY(SELECT oid FROM pg_class WHERE tg_tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = objid)))
+            FROM pg_event_trigger_ddl_commands() WHERE objsubid > 0 AND schema_name NOT IN ('mtm', 'pg_temp')))) rel;
         FOR c IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE classid = ANY (named) AND objsubid = 0 AND coalesce(schema_name, '') NOT IN ('mtm', 'pg_temp') LOOP
             EXECUTE format('SELECT name, nspname FROM (SELECT id, name, home FROM %s o (id, name, home)) o LEFT JOIN pg_namespace n ON n.oid = home AND $2 WHERE id = $1',
                 c.classid::regclass) INTO former USING c.objid, c.schema_name IS NOT NULL;
@@ -37,5 +42,8 @@ BEGIN
             SELECT unnest(objid || ARRAY(SELECT oid FROM pg_class WHERE tg_tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = objid)))
             FROM pg_event_trigger_ddl_commands() WHERE schema_name <> 'mtm')))
             AND has_column_privilege(oid, (relnatts + 1)::int2, 'SELECT') IS NOT NULL; -- it has a further column now
+        PERFORM mtm.say('mtm.name', '0' || mtm.words(relname) || '/') FROM pg_class i -- ADD CONSTRAINT ... USING INDEX renames the index
+        WHERE oid = ANY (ARRAY(SELECT indexrelid FROM pg_event_trigger_ddl_commands() JOIN pg_index ON indrelid = objid WHERE indisunique AND schema_name NOT IN ('mtm', 'pg_temp')))
+            AND relname <> (pg_identify_object_as_address(i.tableoid, i.oid, 0)).object_names[2];
     END IF;
 END $$;
