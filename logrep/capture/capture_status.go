@@ -2,11 +2,13 @@ package capture
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"mtm"
 )
@@ -34,7 +36,7 @@ func (c *Capture) status(ctx context.Context, conn *pgconn.PgConn) error {
 		if c.home == nil {
 			confirmed = c.others.confirm(confirmed)
 		}
-		if err := sendStatus(ctx, conn, seen, confirmed); err != nil {
+		if err := sendStatus(conn, seen, confirmed); err != nil {
 			return err
 		}
 		last := time.Now()
@@ -106,16 +108,22 @@ func (c *Capture) positions() (seen, confirmed mtm.LSN) {
 	return max(c.idle, c.delivered), min(confirmed, c.others.searched())
 }
 
+// postgresEpoch is the start of the year 2000 in Unix microseconds.
+const postgresEpoch = 946_684_800_000_000
+
 // sendStatus writes a standby status update. PostgreSQL takes a flush position of zero as none.
 //
-// It runs beside the reader: pgproto3's sending and receiving halves share nothing.
-func sendStatus(ctx context.Context, conn *pgconn.PgConn, seen, confirmed mtm.LSN) error {
-	// pglogrepl replaces a flush position of zero with the write position, which would confirm what was only seen.
-	if confirmed == 0 {
-		seen = 0
+// It runs beside the reader, and so must not use pgconn's buffer: when a read fails, pgconn sends Terminate through that.
+func sendStatus(conn *pgconn.PgConn, seen, confirmed mtm.LSN) error {
+	update := []byte{pglogrepl.StandbyStatusUpdateByteID}
+	for _, position := range []mtm.LSN{seen, confirmed, confirmed} { // written, flushed, applied
+		update = binary.BigEndian.AppendUint64(update, uint64(position))
 	}
-	return pglogrepl.SendStandbyStatusUpdate(ctx, conn, pglogrepl.StandbyStatusUpdate{
-		WALWritePosition: pglogrepl.LSN(seen), WALFlushPosition: pglogrepl.LSN(confirmed), WALApplyPosition: pglogrepl.LSN(confirmed),
-		ReplyRequested: true, // a reply shows that the walsender is alive, and how far it is
-	})
+	update = binary.BigEndian.AppendUint64(update, uint64(time.Now().UnixMicro()-postgresEpoch))
+	update = append(update, 1) // asks for a reply, which shows that the walsender is alive, and how far it is
+	message, err := (&pgproto3.CopyData{Data: update}).Encode(nil)
+	if err == nil {
+		_, err = conn.Conn().Write(message)
+	}
+	return err
 }

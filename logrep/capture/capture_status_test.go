@@ -1,7 +1,6 @@
 package capture
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -47,15 +46,18 @@ func TestExpectWakesTheWalsender(t *testing.T) {
 func TestStatusUpdatesConfirmOnlyWhatIsAcknowledged(t *testing.T) {
 	const seen = 900
 	for _, confirmed := range []mtm.LSN{0, 500, seen} {
-		var wire bytes.Buffer
 		near, far := net.Pipe()
 		conf, err := pgconn.ParseConfig("host=127.0.0.1")
 		require.NoError(t, err)
-		conf.BuildFrontend = func(r io.Reader, _ io.Writer) *pgproto3.Frontend { return pgproto3.NewFrontend(r, &wire) }
 		conn, err := pgconn.Construct(&pgconn.HijackedConn{Conn: near, Config: conf})
 		require.NoError(t, err)
-		require.NoError(t, sendStatus(t.Context(), conn, seen, confirmed))
-		require.NoError(t, errors.Join(near.Close(), far.Close()))
+		conn.Frontend().Send(&pgproto3.Terminate{}) // that buffer belongs to the reader, so this must stay in it
+		sent := make(chan error, 1)
+		go func() { sent <- sendStatus(conn, seen, confirmed) }()
+		msg, err := pgproto3.NewBackend(far, io.Discard).Receive()
+		require.NoError(t, errors.Join(err, near.Close(), far.Close()))
+		require.IsType(t, &pgproto3.CopyData{}, msg)
+		require.NoError(t, <-sent)
 
 		var update struct {
 			Kind                byte
@@ -63,16 +65,13 @@ func TestStatusUpdatesConfirmOnlyWhatIsAcknowledged(t *testing.T) {
 			Time                int64
 			ReplyRequested      bool
 		}
-		msg, err := pgproto3.NewBackend(&wire, io.Discard).Receive()
-		require.NoError(t, err)
 		_, err = binary.Decode(msg.(*pgproto3.CopyData).Data, binary.BigEndian, &update)
 		require.NoError(t, err)
 		require.Equal(t, confirmed, update.Flush)
 		require.Equal(t, confirmed, update.Apply)
 		require.True(t, update.ReplyRequested)
-		if confirmed != 0 {
-			require.EqualValues(t, seen, update.Write)
-		}
+		require.EqualValues(t, seen, update.Write)
+		require.WithinDuration(t, time.Now(), time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(update.Time)*time.Microsecond), time.Hour)
 	}
 }
 
