@@ -64,7 +64,7 @@ func startAhead(t *testing.T, idle time.Duration) *aheadPair {
 	p := &aheadPair{}
 	p.a, p.b, _, p.toB = pair(t, func(c *Config) {
 		files := c.Spills
-		c.Spills, c.DownGrace, c.RecvTimeout = countedSpills{files, &p.resent}, patience, patience
+		c.Spills = countedSpills{files, &p.resent}
 		c.Ahead = Ahead{
 			Open: func(name string) (io.ReadCloser, error) { return files.Open(name) }, Idle: idle,
 			Receive: func(_ mtm.NodeID, spill string) mtm.Follower {

@@ -3,11 +3,10 @@ package dmq
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -27,10 +26,7 @@ import (
 func large(t testing.TB, n *node, seq uint64, size int) (mtm.Message, []byte) {
 	t.Helper()
 	data := make([]byte, size)
-	// Eight random digits at a time, without fmt, which takes a second per MiB under the race detector.
-	for i := 0; i+8 <= size; i += 8 {
-		binary.LittleEndian.PutUint64(data[i:], rand.Uint64()&0x0707070707070707|0x3030303030303030)
-	}
+	rand.Read(data) // in one call: the race detector makes a loop cost more than the transfer
 	name := fmt.Sprintf("large%d", seq)
 	require.NoError(t, os.WriteFile(filepath.Join(n.dir, name), data, 0o600))
 	return mtm.Message{To: 2, Body: mtm.Prepare{GID: mtm.GID{Origin: 1, Seq: seq},
@@ -123,7 +119,7 @@ func TestMessagesOvertakeALargePayload(t *testing.T) {
 }
 
 func TestCutTransfersArriveOnce(t *testing.T) {
-	a, b, _, toB := pair(t, func(c *Config) { c.DownGrace = patience })
+	a, b, _, toB := pair(t, nil)
 	const n = 12
 	for i := range uint64(n) {
 		m, _ := large(t, a, i, 8<<20)
@@ -152,7 +148,7 @@ func TestCutTransfersArriveOnce(t *testing.T) {
 }
 
 func TestLinkLossAbortsTheTransfer(t *testing.T) {
-	a, b, toA, toB := pair(t, nil)
+	a, b, toA, toB := pair(t, defaultTimeouts)
 	m, _ := large(t, a, 1, 100<<20)
 	a.Send(m)
 	require.Eventually(t, func() bool {

@@ -85,7 +85,7 @@ func TestPeerIsAdded(t *testing.T) {
 // TestPeerIsMovedAndRemoved: a peer is dialled at another address from the moment that it is told, and one that was removed is not
 // let in any more, until it is added again.
 func TestPeerIsMovedAndRemoved(t *testing.T) {
-	a, b, _, _ := pair(t, nil)
+	a, b, _, _ := pair(t, func(c *Config) { c.DownGrace = time.Millisecond })
 	la := listen(t, "127.0.0.1:0") // nobody answers there
 	defer la.Close()
 	addr := b.link(1).address()

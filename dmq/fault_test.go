@@ -96,7 +96,7 @@ func testCuts(t *testing.T, grace time.Duration) {
 }
 
 func TestShortCutIsNotReported(t *testing.T) {
-	a, b, toA, toB := pair(t, func(c *Config) { c.DownGrace = patience })
+	a, b, toA, toB := pair(t, nil)
 	for i := range uint64(20) {
 		ca, cb := a.Stats()[0].Connects, b.Stats()[0].Connects
 		a.Send(msg(2, 2*i+1))
@@ -129,7 +129,7 @@ func TestConnectionThatEndsAfterASilenceIsNotAwaited(t *testing.T) {
 const beforeKeepalive = remote.Silence * 9 / 10
 
 func TestSilenceIsReportedWithinTheTimeout(t *testing.T) {
-	a, b, toA, toB := pair(t, nil)
+	a, b, toA, toB := pair(t, defaultTimeouts)
 	began := time.Now()
 	toA.freeze()
 	toB.freeze()
@@ -148,7 +148,7 @@ func TestSilenceIsReportedWithinTheTimeout(t *testing.T) {
 }
 
 func TestOneWaySilenceIsReportedAtBothEnds(t *testing.T) {
-	a, b, toA, _ := pair(t, nil)
+	a, b, toA, _ := pair(t, defaultTimeouts)
 	toA.freeze() // what b dials
 	a.sink.waitDown(t, 1)
 	b.sink.waitDown(t, 1)
@@ -230,7 +230,7 @@ func TestPeerThatLostItsPowerComesBack(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	toA, toB := newProxy(t, la.Addr().String()), newProxy(t, lb.Addr().String())
 	addr, peers := lb.Addr().String(), map[mtm.NodeID]string{1: toA.addr()}
-	a := start(t, dir, 1, la, map[mtm.NodeID]string{2: toB.addr()}, nil)
+	a := start(t, dir, 1, la, map[mtm.NodeID]string{2: toB.addr()}, defaultTimeouts)
 	b := start(t, dir, 2, lb, peers, nil)
 	a.sink.waitUp(t, 1)
 	b.sink.waitUp(t, 1)
@@ -282,7 +282,7 @@ func TestSlowSinkDelaysNoHeartbeat(t *testing.T) {
 }
 
 func TestSlowSinkIsBounded(t *testing.T) {
-	a, b, _, _ := pair(t, func(c *Config) { c.MaxQueueBytes = 4 << 20 })
+	a, b, _, _ := pair(t, func(c *Config) { c.MaxQueueBytes = 4 << 20; defaultTimeouts(c) })
 	block := make(chan struct{})
 	b.sink.mu.Lock()
 	b.sink.block = block

@@ -173,13 +173,17 @@ func testLogger(id mtm.NodeID) *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, nil)).With("node", int(id))
 }
 
-// start runs node id; change may alter the configuration.
+// defaultTimeouts is for tests in which silence must take a link down.
+func defaultTimeouts(c *Config) { c.RecvTimeout, c.DownGrace = 0, 0 }
+
+// start runs node id; change may alter the configuration. No timeout runs out within a test's patience unless that shortens it:
+// a link that a busy machine takes down drops its messages.
 func start(t testing.TB, pki string, id mtm.NodeID, l net.Listener, peers map[mtm.NodeID]string, change func(*Config)) *node {
 	t.Helper()
 	server, client := tlsOf(t, pki, nodeName(id))
 	n := &node{sink: newSink(), dir: t.TempDir()}
 	cfg := Config{Node: id, Cluster: "test", Listener: l, Peers: peers, ServerTLS: server, ClientTLS: client,
-		Sink: n.sink, Spills: spills{n.dir}, Logger: testLogger(id)}
+		Sink: n.sink, Spills: spills{n.dir}, Logger: testLogger(id), RecvTimeout: 2 * patience, DownGrace: patience}
 	if change != nil {
 		change(&cfg)
 	}
