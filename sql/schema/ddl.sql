@@ -186,25 +186,27 @@ END $$;
 
 -- The settings that change what a DDL statement means: those that can be had everywhere, wherever the value comes from, for who applies it has
 -- his own; of the others those that the session has its own. mtm.sequence_mode is not in pg_settings.
--- To read pg_settings takes a millisecond. So a transaction remembers which of the others are its own, for as long as their values stay.
-CREATE OR REPLACE FUNCTION mtm.ddl_settings() RETURNS pg_catalog.json LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+-- To read pg_settings takes a millisecond. So the session remembers which of the others are its own, for as long as their values and the
+-- stamp stay. That is the gateway's count of its SETs, or else stands for the transaction.
+CREATE OR REPLACE FUNCTION mtm.ddl_settings(stamp text) RETURNS pg_catalog.json LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     common CONSTANT text[] := '{check_function_bodies,DateStyle,IntervalStyle,TimeZone,xmloption,standard_conforming_strings,
         backslash_quote,array_nulls,transform_null_equals,bytea_output,extra_float_digits,row_security}';
     others CONSTANT text[] := '{default_tablespace,default_table_access_method,default_toast_compression,lo_compat_privileges,lc_monetary,lc_numeric,lc_time,
         default_text_search_config,createrole_self_grant,quote_all_identifiers,escape_string_warning,password_encryption,timezone_abbreviations,xmlbinary}';
-    now CONSTANT text := (SELECT string_agg(current_setting(n, true), ' ') FROM unnest(others) n);
+    now CONSTANT text := (SELECT stamp || ' ' || string_agg(current_setting(n, true), ' ') FROM unnest(others) n);
     known text := current_setting('mtm.own_settings', true);
 BEGIN
     IF starts_with(known, now || E'\n') IS NOT TRUE THEN
         known := set_config('mtm.own_settings', now || E'\n' || array_to_string(ARRAY(SELECT name FROM pg_settings
-            WHERE name = ANY (others) AND source = ANY ('{session,client,user,database,"database user"}')), ','), true);
+            WHERE name = ANY (others) AND source = ANY ('{session,client,user,database,"database user"}')), ','), false);
     END IF;
     RETURN (SELECT json_object_agg(name, setting) FROM (
         SELECT 'mtm.sequence_mode', coalesce(nullif(current_setting('mtm.sequence_mode', true), ''), mtm.default_sequence_mode())
         UNION ALL SELECT n, current_setting(n) FROM unnest(common || string_to_array(substr(known, length(now) + 2), ',')) n
         WHERE n = ANY (common || others)) x (name, setting));
 END $$;
+CREATE OR REPLACE FUNCTION mtm.ddl_settings() RETURNS pg_catalog.json LANGUAGE sql STABLE RETURN mtm.ddl_settings(now()::text);
 
 -- DDL inside functions and DO, where the gateway cannot see it, is told to the other nodes from here: PG_CONTEXT has its text. Who runs the
 -- statement, and with which search_path, is found out as him, by who_ddl, which fires just before.
@@ -337,10 +339,10 @@ END $$;
 -- Event triggers of the user fire where the statement ran only; what they do travels by itself, rows as rows and DDL as nested DDL. So what
 -- the statement itself did ends before the first of them runs, and begins after the last that runs before it: the names of our event
 -- triggers, which are the order in which PostgreSQL fires them, begin with ! or ~.
-CREATE OR REPLACE FUNCTION mtm.others_fire(event text) RETURNS boolean LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.others_fire(event text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = on AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM pg_event_trigger WHERE evtname NOT LIKE E'!mtm\\_%' AND evtname NOT LIKE E'~mtm\\_%' AND evtenabled IN ('O', 'A')
-        AND strpos((SELECT event), evtevent) > 0); -- the subquery: one plan for all events
+    RETURN EXISTS (SELECT FROM pg_event_trigger WHERE left(evtname, 5) NOT IN ('!mtm_', '~mtm_') AND evtenabled IN ('O', 'A') AND strpos(event, evtevent) > 0);
 END $$;
 
 -- Says that the statement whose text was sent has been done.

@@ -46,6 +46,7 @@ func TestOneCluster(t *testing.T) {
 		{"status and nodes on all", statusOnAll},
 		{"numbers drawn in blocks come once", blockSequences},
 		{"settings that DDL depends on", settingsOfDDL},
+		{"a SET to the same value travels", setToTheSameValue},
 		{"advise counts the ids that are left", adviseOnANode},
 		{"outcomes are asked", outcomesAreAsked},
 		{"groups commit, and are taken apart", groupsCommit},

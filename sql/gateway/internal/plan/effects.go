@@ -130,6 +130,9 @@ func (s *State) noteEffects(st Statement) {
 	if facts.All()&statement.Sets != 0 {
 		s.noteSetters(st)
 	}
+	if st.Kind == statement.Session || facts.All()&(statement.Sets|statement.Obscure) != 0 {
+		s.SetCount++
+	}
 	s.noteFacts(facts)
 	s.noteUnnamed(s.ofTypes(st).All())
 	if st.Kind == statement.DDL || st.Kind == statement.TempDDL || st.Has(statement.OwnSchema) { // it may touch what it does not name

@@ -32,6 +32,7 @@ type State struct {
 	Temporary    bool     // a transaction of this session may be one that cannot be prepared
 	SessionLocks bool     // the session may hold advisory locks beyond its transactions
 	Lingered     bool     // the last run of a request may have done what no rollback undoes
+	SetCount     int      // how many statements may have set a setting, if only to the value that it had
 	prepared     keptCode // in the statements that PREPARE has defined
 	saved        savedSettings
 	private      privateCode

@@ -2,6 +2,7 @@
 package ddl
 
 import (
+	"strconv"
 	"strings"
 
 	"mtm/internal/sqltoken"
@@ -14,7 +15,7 @@ import (
 // so a rollback to a savepoint takes it back.
 const ddlMessage = `SELECT mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
 	`'v', 1, 'text', $1::pg_catalog.text, 'clauses', $2::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
-	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())::pg_catalog.text)`
+	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings($3::pg_catalog.text))::pg_catalog.text)`
 
 // ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
 const ddlEnd = "SELECT scope, mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
@@ -24,9 +25,9 @@ var (
 	// Something may be temporary that the event triggers do not speak of.
 	// If the target is temporary, the event triggers need only say whether anything else is not.
 	ddlUnlessTemp = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'temporary', EXISTS ("+
-		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($3::pg_catalog.text) "+
+		"SELECT FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) "+
 		"AND relpersistence OPERATOR(pg_catalog.=) 't'),", 1)
-	// CREATE TABLE (… LIKE $3 …): what stands for LIKE goes between $1 and $4; of a temporary table the other nodes are told the columns.
+	// CREATE TABLE (… LIKE $4 …): what stands for LIKE goes between $1 and $5; of a temporary table the other nodes are told the columns.
 	ddlLike = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
 		"(SELECT pg_catalog.string_agg(pg_catalog.format('%I %s', a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)) "+
 		"OPERATOR(pg_catalog.||) CASE WHEN a.attcollation OPERATOR(pg_catalog.<>) t.typcollation THEN "+
@@ -35,20 +36,20 @@ var (
 		"ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN a.attnotnull THEN ' NOT NULL' ELSE '' END, ', ' ORDER BY a.attnum) "+
 		"FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid OPERATOR(pg_catalog.=) c.oid "+
 		"JOIN pg_catalog.pg_type t ON t.oid OPERATOR(pg_catalog.=) a.atttypid "+
-		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($3::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
-		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $5::pg_catalog.text) OPERATOR(pg_catalog.||) $4::pg_catalog.text", 1)
-	// DROP of several, whose names $4 go between $1 and $3: the other nodes are told those that are not temporary.
+		"WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($4::pg_catalog.text) AND c.relpersistence OPERATOR(pg_catalog.=) 't' "+
+		"AND a.attnum OPERATOR(pg_catalog.>) 0 AND NOT a.attisdropped), $6::pg_catalog.text) OPERATOR(pg_catalog.||) $5::pg_catalog.text", 1)
+	// DROP of several, whose names $5 go between $1 and $4: the other nodes are told those that are not temporary.
 	ddlSeveral = strings.Replace(ddlMessage, "$1::pg_catalog.text", "$1::pg_catalog.text OPERATOR(pg_catalog.||) COALESCE("+
-		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($4::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
+		"(SELECT pg_catalog.string_agg(n, ', ' ORDER BY i) FROM pg_catalog.unnest($5::pg_catalog.text[]) WITH ORDINALITY x (n, i) "+
 		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
-		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($4, ', ')) OPERATOR(pg_catalog.||) $3::pg_catalog.text", 1)
+		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($5, ', ')) OPERATOR(pg_catalog.||) $4::pg_catalog.text", 1)
 	// No setting bears on a statement that only switches triggers: see light.sql of package schema.
-	ddlLight   = strings.Replace(ddlMessage, "'settings', mtm.ddl_settings()", "'light', true", 1)
-	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $3::pg_catalog.text, 'prepare', ("+
+	ddlLight   = strings.Replace(ddlMessage, "'settings', mtm.ddl_settings($3::pg_catalog.text)", "'light', true", 1)
+	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $4::pg_catalog.text, 'prepare', ("+
 		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
 		"pg_catalog.cardinality(parameter_types) OPERATOR(pg_catalog.>) 0 THEN pg_catalog.format('(%s)', "+
 		"pg_catalog.array_to_string(parameter_types, ',')) END, statement) END "+
-		"FROM pg_catalog.pg_prepared_statements WHERE name OPERATOR(pg_catalog.=) $3),", 1)
+		"FROM pg_catalog.pg_prepared_statements WHERE name OPERATOR(pg_catalog.=) $4),", 1)
 )
 
 var (
@@ -68,7 +69,9 @@ var (
 )
 
 // Begin announces a statement about an index.
-func Begin(text string) plan.Step { return message.With(text, sqltoken.RunsCode.String()) }
+func Begin(s *plan.State, text string) plan.Step {
+	return message.With(text, sqltoken.RunsCode.String(), strconv.Itoa(s.SetCount))
+}
 
 // noteScope learns what a statement was about.
 func noteScope(s *plan.State, scope string) {
@@ -113,22 +116,23 @@ func (Feature) Statement(p *plan.Plan) {
 // announcement leaves out what is about the session's temporary objects, if it has any, and says what LIKE means then.
 func announcement(p *plan.Plan) plan.Step {
 	text, clauses := p.Replicated(), strings.Join(append(p.State.CustomSettings(), p.Clauses), " ")
+	sets := strconv.Itoa(p.State.SetCount)
 	around := func(part statement.Patch) (before, after string) {
 		return text[:part.At-p.Start], text[part.At-p.Start+part.Len:]
 	}
 	switch temporary := p.State.IsTemporary(p.Statement.Statement); {
 	case temporary && p.Like.Len > 0:
 		before, after := around(p.Like)
-		return like.With(before, clauses, p.Target, after, p.Like.Text)
+		return like.With(before, clauses, sets, p.Target, after, p.Like.Text)
 	case temporary && len(p.Several) > 0:
 		before, after := around(p.SeveralAt)
-		return several.With(before, clauses, after, plan.Array(p.Several))
+		return several.With(before, clauses, sets, after, plan.Array(p.Several))
 	case temporary && p.Target != "":
-		return unlessTemp.With(text, clauses, p.Target)
+		return unlessTemp.With(text, clauses, sets, p.Target)
 	case p.Has(statement.SwitchesTriggers):
 		return light.With(text, clauses)
 	case p.Runs != "":
-		return execute.With(text, clauses, p.Runs)
+		return execute.With(text, clauses, sets, p.Runs)
 	}
-	return message.With(text, clauses)
+	return message.With(text, clauses, sets)
 }

@@ -179,7 +179,7 @@ func (j *indexJob) publish(c plan.Conn) (e *mtm.Error) {
 
 func (j *indexJob) tryPublish(c plan.Conn, request plan.Request) *mtm.Error {
 	state := c.State()
-	published, e := c.Ask(state.BeginStep(), ddl.Begin(j.text), plan.Once(indexPublish, j.arguments(j.ID)...))
+	published, e := c.Ask(state.BeginStep(), ddl.Begin(&state, j.text), plan.Once(indexPublish, j.arguments(j.ID)...))
 	if e == nil && published != "t" {
 		e = plan.ErrDeclined
 	}
