@@ -14,27 +14,12 @@
 -- Takes the local lock: key1 alone, or two integers.
 CREATE OR REPLACE FUNCTION mtm.advisory_local(key1 int8, key2 int4, shared boolean, xact boolean, try boolean) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    result text;
 BEGIN
-    IF try THEN
-        RETURN CASE
-            WHEN key2 IS NULL AND xact AND shared THEN pg_try_advisory_xact_lock_shared(key1)
-            WHEN key2 IS NULL AND xact THEN pg_try_advisory_xact_lock(key1)
-            WHEN key2 IS NULL AND shared THEN pg_try_advisory_lock_shared(key1)
-            WHEN key2 IS NULL THEN pg_try_advisory_lock(key1)
-            WHEN xact AND shared THEN pg_try_advisory_xact_lock_shared(key1::int4, key2)
-            WHEN xact THEN pg_try_advisory_xact_lock(key1::int4, key2)
-            WHEN shared THEN pg_try_advisory_lock_shared(key1::int4, key2)
-            ELSE pg_try_advisory_lock(key1::int4, key2) END;
-    END IF;
-    RETURN CASE
-        WHEN key2 IS NULL AND xact AND shared THEN pg_advisory_xact_lock_shared(key1)
-        WHEN key2 IS NULL AND xact THEN pg_advisory_xact_lock(key1)
-        WHEN key2 IS NULL AND shared THEN pg_advisory_lock_shared(key1)
-        WHEN key2 IS NULL THEN pg_advisory_lock(key1)
-        WHEN xact AND shared THEN pg_advisory_xact_lock_shared(key1::int4, key2)
-        WHEN xact THEN pg_advisory_xact_lock(key1::int4, key2)
-        WHEN shared THEN pg_advisory_lock_shared(key1::int4, key2)
-        ELSE pg_advisory_lock(key1::int4, key2) END IS NOT NULL;
+    EXECUTE format('SELECT pg_%sadvisory_%slock%s(%s)', CASE WHEN try THEN 'try_' END, CASE WHEN xact THEN 'xact_' END, CASE WHEN shared THEN '_shared' END,
+        CASE WHEN key2 IS NULL THEN '$1' ELSE '$1::int4, $2' END) INTO result USING key1, key2;
+    RETURN result <> 'false';
 END $$;
 
 -- Whether the transaction of a process is mtm's own, and has said so by a lock that no client's statement takes, and only a superuser can.

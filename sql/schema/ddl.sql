@@ -223,23 +223,13 @@ END $$;
 -- long as he likes, and he may need some of them before he ends it. Each moment is long enough for PostgreSQL to find a deadlock.
 CREATE OR REPLACE FUNCTION mtm.lock_many() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    patience text := current_setting('lock_timeout');
+    command CONSTANT text := 'LOCK TABLE pg_default_acl IN SHARE ROW EXCLUSIVE MODE';
+    moment CONSTANT int := extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1000 + 200;
 BEGIN
-    LOOP
-        IF patience = '0' THEN
-            PERFORM set_config('lock_timeout', (SELECT (setting::int + 200)::text FROM pg_settings WHERE name = 'deadlock_timeout'), true);
-        END IF;
-        BEGIN
-            LOCK TABLE pg_default_acl IN SHARE ROW EXCLUSIVE MODE;
-            EXIT;
-        EXCEPTION WHEN lock_not_available THEN
-            IF patience <> '0' THEN
-                RAISE;
-            END IF;
-        END;
+    WHILE current_setting('lock_timeout') = '0' AND NOT mtm.try_locks(ARRAY[command], moment::text) LOOP
         PERFORM pg_sleep(0.1);
     END LOOP;
-    PERFORM set_config('lock_timeout', patience, true);
+    EXECUTE command; -- it waits only under the session's own lock_timeout
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.nested_ddl() RETURNS event_trigger

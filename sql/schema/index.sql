@@ -286,7 +286,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- For DETACH PARTITION CONCURRENTLY: runs LOCK TABLE commands with the caller's rights, and reports whether each got its lock in time.
+-- Runs LOCK TABLE commands with the caller's rights, and reports whether each got its lock in time.
 -- If not, none is kept.
 CREATE OR REPLACE FUNCTION mtm.try_locks(commands text[], patience text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 AS $$

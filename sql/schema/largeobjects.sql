@@ -141,15 +141,13 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.put_large_objects(objects jsonb) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     o record;
-    n bigint;
 BEGIN
     FOR o IN SELECT x.oid, x.new, quote_ident(x.owner)::regrole AS owner, mtm.parse_acl(x.acl) AS acl FROM jsonb_to_recordset(objects) x (oid oid, new boolean, owner text, acl text) LOOP
         IF o.new THEN
             INSERT INTO pg_largeobject_metadata VALUES (o.oid, o.owner, o.acl);
         ELSE
             UPDATE pg_largeobject_metadata SET lomowner = o.owner, lomacl = o.acl WHERE oid = o.oid;
-            GET DIAGNOSTICS n = ROW_COUNT;
-            PERFORM mtm.require_large_rows(n, 1);
+            PERFORM mtm.require_large_rows(FOUND::int, 1);
         END IF;
     END LOOP;
     PERFORM mtm.set_large_object_dependencies(array_agg(oid)) FROM jsonb_to_recordset(objects) x (oid oid);

@@ -13,7 +13,7 @@ CREATE OR REPLACE FUNCTION mtm.read_locks(OUT node int, OUT pid int, OUT gid tex
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-    reader name := coalesce(nullif(current_setting('role'), 'none'), session_user);
+    reader name := mtm.client_role();
     missing text;
 BEGIN
     IF pg_is_in_recovery() THEN -- a standby is not a node, and holds no lock of the cluster

@@ -21,9 +21,8 @@ BEGIN
         PERFORM mtm.say('mtm.name', objid || ' gone') FROM pg_event_trigger_dropped_objects()
             WHERE (object_type IN ('type', 'operator') OR objsubid > 0) AND NOT is_temporary AND schema_name <> 'mtm';
     ELSIF tg_tag <> 'CREATE VIEW' AND words LIKE ANY ('{"% rename %","% set %schema %","% attribute %"}') IS NOT FALSE THEN
-        PERFORM mtm.say('mtm.name', rel || ' gone') FROM unnest(mtm.family(ARRAY(
-            SELECT unnest(objid || ARRAY(SELECT oid FROM pg_class WHERE tg_tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = objid)))
-            FROM pg_event_trigger_ddl_commands() WHERE objsubid > 0 AND schema_name NOT IN ('mtm', 'pg_temp')))) rel;
+        PERFORM mtm.say('mtm.name', rel || ' gone') FROM pg_event_trigger_ddl_commands(), mtm.altered_with(objid, tg_tag) rel
+        WHERE objsubid > 0 AND schema_name NOT IN ('mtm', 'pg_temp');
         FOR c IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE classid = ANY (named) AND objsubid = 0 AND coalesce(schema_name, '') NOT IN ('mtm', 'pg_temp') LOOP
             EXECUTE format('SELECT name, nspname FROM (SELECT id, name, home FROM %s o (id, name, home)) o LEFT JOIN pg_namespace n ON n.oid = home AND $2 WHERE id = $1',
                 c.classid::regclass) INTO former USING c.objid, c.schema_name IS NOT NULL;
@@ -38,9 +37,8 @@ BEGIN
         END LOOP;
     END IF;
     IF tg_tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE', 'CREATE VIEW') AND words LIKE ANY ('{"% add %","% replace %"}') IS NOT FALSE THEN
-        PERFORM mtm.say('mtm.name', reltype || ' row') FROM pg_class WHERE relpersistence <> 't' AND relkind NOT IN ('i', 'I', 'S') AND oid = ANY (mtm.family(ARRAY(
-            SELECT unnest(objid || ARRAY(SELECT oid FROM pg_class WHERE tg_tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = objid)))
-            FROM pg_event_trigger_ddl_commands() WHERE schema_name <> 'mtm')))
+        PERFORM mtm.say('mtm.name', reltype || ' row') FROM pg_class WHERE relpersistence <> 't' AND relkind NOT IN ('i', 'I', 'S')
+            AND oid = ANY (ARRAY(SELECT rel FROM pg_event_trigger_ddl_commands(), mtm.altered_with(objid, tg_tag) rel WHERE schema_name <> 'mtm'))
             AND has_column_privilege(oid, (relnatts + 1)::int2, 'SELECT') IS NOT NULL; -- it has a further column now
         PERFORM mtm.say('mtm.name', '0' || mtm.words(relname) || '/') FROM pg_class i -- ADD CONSTRAINT ... USING INDEX renames the index
         WHERE oid = ANY (ARRAY(SELECT indexrelid FROM pg_event_trigger_ddl_commands() JOIN pg_index ON indrelid = objid WHERE indisunique AND schema_name NOT IN ('mtm', 'pg_temp')))

@@ -143,17 +143,11 @@ END $$;
 -- A table of ours that rel inherits from, has as a child, or references by a foreign key; NULL if there is none.
 CREATE OR REPLACE FUNCTION mtm.own_relative(rel oid) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
-DECLARE
-    other regclass;
 BEGIN
-    FOR other IN SELECT inhparent FROM pg_inherits WHERE inhrelid = rel UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent = rel
-        UNION ALL SELECT confrelid FROM pg_constraint WHERE conrelid = rel AND contype = 'f'
-    LOOP
-        IF mtm.object_key('table', other::text) = ANY (mtm.own_objects()) THEN
-            RETURN 'table ' || other;
-        END IF;
-    END LOOP;
-    RETURN NULL;
+    RETURN (SELECT min('table ' || other::regclass) FROM (SELECT inhparent FROM pg_inherits WHERE inhrelid = rel
+            UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent = rel
+            UNION ALL SELECT confrelid FROM pg_constraint WHERE conrelid = rel AND contype = 'f' OFFSET 0) related (other)
+        WHERE mtm.object_key('table', other::regclass::text) = ANY (mtm.own_objects()));
 END $$;
 
 -- Refuses a statement that has made or changed something in schema mtm, or has taken one of our objects away from it.
@@ -368,6 +362,7 @@ BEGIN
         ('!mtm_a_protect_end', 'ddl_command_end', 'protect_after_ddl'),
         ('!mtm_a_protect_runners', $w$ddl_command_end WHEN TAG IN ('CREATE PROCEDURE', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER EXTENSION',
             'GRANT', 'REVOKE', 'COMMENT', 'SECURITY LABEL')$w$, 'protect_runners'),
+        ('!mtm_a_subscription', $w$ddl_command_end WHEN TAG IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION')$w$, 'check_subscription'),
         ('!mtm_columns', $w$ddl_command_end WHEN TAG IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE')$w$, 'note_columns'),
         ('!mtm_derive_start', $w$ddl_command_start WHEN TAG IN ('ALTER TABLE')$w$, 'on_derive'),
         ('!mtm_derive', $w$ddl_command_end WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA', 'CREATE INDEX', 'ALTER INDEX', 'DROP INDEX',

@@ -104,12 +104,8 @@ BEGIN
 END $$;
 
 -- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.
-CREATE OR REPLACE FUNCTION mtm.is_watched() RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-    state CONSTANT mtm.ddl_state := mtm.state();
-BEGIN
-    RETURN state.own IS NOT TRUE AND (state.announcer IS NOT NULL OR current_setting('mtm.ddl_replay', true) IS NOT DISTINCT FROM 'on');
-END $$;
+CREATE OR REPLACE FUNCTION mtm.is_watched() RETURNS boolean LANGUAGE sql STABLE
+RETURN (mtm.state()).own IS NOT TRUE AND ((mtm.state()).announcer IS NOT NULL OR current_setting('mtm.ddl_replay', true) IS NOT DISTINCT FROM 'on');
 
 -- An entry of mtm.ddl_effects. alike: all versions of PostgreSQL report it.
 CREATE OR REPLACE FUNCTION mtm.effect(verb text, type text, identity text) RETURNS text LANGUAGE sql STABLE AS $$

@@ -28,17 +28,12 @@ BEGIN
 END $$;
 
 -- Takes for valid the constraints that the origin has validated. pg_class is touched so that sessions look again.
-CREATE OR REPLACE FUNCTION mtm.take_for_valid(report jsonb) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    k record;
-BEGIN
-    FOR k IN UPDATE pg_constraint c SET convalidated = true FROM jsonb_to_recordset(report -> 'validated') x ("table" text, domain text, name text)
+CREATE OR REPLACE FUNCTION mtm.take_for_valid(report jsonb) RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH valid AS (UPDATE pg_constraint c SET convalidated = true FROM jsonb_to_recordset(report -> 'validated') x ("table" text, domain text, name text)
         WHERE c.conrelid = coalesce(to_regclass(x."table"), 0) AND c.contypid = coalesce(to_regtype(x.domain), 0) AND c.conname = x.name
-            AND c.contype = 'c' AND NOT c.convalidated RETURNING c.conrelid
-    LOOP
-        UPDATE pg_class SET relname = relname WHERE oid = k.conrelid;
-    END LOOP;
-END $$;
+            AND c.contype = 'c' AND NOT c.convalidated RETURNING c.conrelid)
+    UPDATE pg_class SET relname = relname WHERE oid = ANY (ARRAY(TABLE valid))
+$$;
 
 -- Gives the origin's names to the sequences and indexes that PostgreSQL has named itself. It avoids names that open transactions have taken,
 -- and those differ between nodes. If such a transaction still has the name, this waits for it, and the conflict is settled like any other.

@@ -48,6 +48,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
             WHERE p.provolatile <> 'i' OR p.oid >= 16384)
 $$;
 
+-- The relations whose columns change with those of rel: itself, the tables of that type, and what inherits from them.
+CREATE OR REPLACE FUNCTION mtm.altered_with(rel oid, tag text) RETURNS SETOF oid LANGUAGE sql STABLE AS $$
+    SELECT unnest(mtm.family(rel || ARRAY(SELECT oid FROM pg_class WHERE tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = rel))))
+$$;
+
 -- Notes how many columns the altered tables had. Being STABLE, it reads the catalogs as they were when the command began. That is exact
 -- unless another transaction has changed them since.
 CREATE OR REPLACE FUNCTION mtm.note_columns() RETURNS event_trigger
@@ -55,8 +60,7 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp A
 BEGIN
     IF ((mtm.state()).announcer IS NOT NULL OR (mtm.state()).unreported) AND NOT mtm.is_light() THEN
         PERFORM mtm.append_setting('mtm.ddl_touched', string_agg(',' || jsonb_build_object('rel', rel, 'columns', c.relnatts, 'exact', mtm.is_own(c.xmax))::text, ''))
-        FROM pg_event_trigger_ddl_commands() d, unnest(mtm.family(d.objid || ARRAY(SELECT oid FROM pg_class
-                WHERE tg_tag = 'ALTER TYPE' AND reloftype = (SELECT reltype FROM pg_class WHERE oid = d.objid)))) rel
+        FROM pg_event_trigger_ddl_commands() d, mtm.altered_with(d.objid, tg_tag) rel
             LEFT JOIN LATERAL (SELECT relnatts, xmax FROM pg_class WHERE oid = rel OFFSET 0) c ON true
         WHERE d.classid = 'pg_class'::regclass;
     END IF;

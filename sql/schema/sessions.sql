@@ -13,7 +13,7 @@ CREATE OR REPLACE FUNCTION mtm.list_sessions(OUT pid int, OUT datname name, OUT 
 RETURNS SETOF record LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-    reader name := coalesce(nullif(current_setting('role'), 'none'), session_user);
+    reader name := mtm.client_role();
 BEGIN
     IF pg_is_in_recovery() THEN -- a standby has no gateway
         RETURN;

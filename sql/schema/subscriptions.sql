@@ -22,12 +22,3 @@ BEGIN
                 'For a lasting feed, use local tables (mtm.make_table_local) or a database that is not replicated.';
     END IF;
 END $$;
-
-DO $$
-BEGIN
-    IF NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '!mtm_a_subscription') THEN
-        CREATE EVENT TRIGGER "!mtm_a_subscription" ON ddl_command_end WHEN TAG IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION')
-            EXECUTE FUNCTION mtm.check_subscription();
-        ALTER EVENT TRIGGER "!mtm_a_subscription" ENABLE ALWAYS;
-    END IF;
-END $$;

@@ -27,22 +27,10 @@ BEGIN
     PERFORM mtm.release_block(seqid) FROM mtm.blocks;
     PERFORM set_config('mtm.sequence_mode', 'off', true);
     PERFORM mtm.alter_sequences();
-    FOR t IN SELECT c.oid FROM mtm.full_identity m JOIN pg_class c ON c.oid = m.relid WHERE c.relreplident = 'f' LOOP
-        PERFORM mtm.set_identity(t.oid, 'default');
-    END LOOP;
+    PERFORM mtm.set_identity(c.oid, 'default') FROM mtm.full_identity m JOIN pg_class c ON c.oid = m.relid WHERE c.relreplident = 'f';
     PERFORM mtm.set_checks(rel, 'A', 'O') FROM (SELECT DISTINCT tgrelid FROM pg_trigger
         WHERE tgfoid = 'unique_key_recheck'::regproc AND tgisinternal AND tgenabled = 'A') d (rel);
-END $$;
-
-DO $$
-DECLARE
-    before text := (SELECT guard_before FROM mtm.node);
-BEGIN
-    IF before IS NULL THEN
-        EXECUTE format('ALTER DATABASE %I RESET default_transaction_read_only', current_database());
-    ELSE
-        EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = %L', current_database(), before);
-    END IF;
+    EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only TO %s', current_database(), coalesce((SELECT quote_literal(guard_before) FROM mtm.node), 'DEFAULT'));
 END $$;
 
 DROP PUBLICATION IF EXISTS mtm;
