@@ -24,6 +24,7 @@ DECLARE
     printed text;
     trees text;
     bodies text;
+    replaced boolean;
 BEGIN
     SELECT string_agg(tree, ' '), string_agg(pg_get_expr(mtm.node_tree(textout(tree)), owner), ' ') INTO trees, printed FROM (
         SELECT unnest(ARRAY[indexprs::text, indpred::text]), rel FROM pg_index WHERE indrelid = rel
@@ -33,8 +34,6 @@ BEGIN
             WHERE indrelid = rel AND class >= 16384 AND c.oid = class) t (tree, owner);
     IF trees IS NULL AND coming IS NULL THEN
         RETURN NULL;
-    ELSIF EXISTS (SELECT FROM regexp_matches(trees, 'funcid ([1-9][0-9]*)', 'g') m WHERE NOT EXISTS (SELECT FROM pg_proc WHERE oid = m[1]::oid OFFSET 0)) THEN
-        RAISE EXCEPTION 'table % uses a function that was created after this transaction began', rel::regclass USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
     END IF;
     WITH RECURSIVE called (id, body) AS (
         SELECT 0::oid, concat(trees, ' ', coming) COLLATE "C"
@@ -44,7 +43,12 @@ BEGIN
                     LATERAL (SELECT oid FROM pg_proc WHERE proname = coalesce(m[1], lower(m[2]))::name UNION ALL SELECT oprcode FROM pg_operator WHERE oprname = m[2]::name) f))
             AND p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace
             AND NOT (l.lanname IN ('c', 'internal') AND EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e')))
-    SELECT string_agg(body, E'\n') INTO bodies FROM called WHERE id <> 0;
+    SELECT string_agg(body, E'\n'), bool_or(current_setting('transaction_isolation') NOT LIKE 'read %' AND NOT mtm.is_current('pg_proc', id))
+    INTO bodies, replaced FROM called WHERE id <> 0;
+    IF replaced OR EXISTS (SELECT FROM regexp_matches(trees, 'funcid ([1-9][0-9]*)', 'g') m WHERE NOT EXISTS (SELECT FROM pg_proc WHERE oid = m[1]::oid OFFSET 0)) THEN
+        RAISE EXCEPTION 'table % uses a function that was created or altered after this transaction began', rel::regclass
+            USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+    END IF;
     -- Of PostgreSQL's own, these count as immutable and are not: XML, quote_ident, and the text of bytea, floats, shapes and what holds them.
     IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718|[0-9]{5,}) ') IS NOT TRUE
         AND NOT EXISTS (SELECT FROM pg_attribute JOIN pg_attrdef f ON (adrelid, adnum) = (attrelid, attnum) JOIN pg_depend ON (classid, objid) = (f.tableoid, f.oid)

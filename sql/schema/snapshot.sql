@@ -46,6 +46,16 @@ BEGIN
         WHERE (tag IN ('ALTER TABLE', 'ALTER TYPE') OR starts_with(tag, 'DROP ')) AND pid = pg_backend_pid() AND relation >= 16384
             AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock', 'SIReadLock') AND o.type = 'table' AND o.schema <> 'mtm' OFFSET 0) reached
     WHERE NOT mtm.is_current(class, id) LIMIT 1;
+    -- Nothing tells which hidden objects use a function or type that it has changed. So no table may be hidden, nor an index of one that runs
+    -- users' code. The publication's tables and pg_indexes_size ignore the snapshot.
+    IF NOT FOUND AND (tag IN ('ALTER FUNCTION', 'ALTER ROUTINE') OR starts_with(tag, 'ALTER TEXT SEARCH')
+        OR tag = 'CREATE FUNCTION' AND (pg_stat_get_xact_tuples_updated('pg_proc'::regclass) > 0 OR current_setting('track_counts') = 'off')
+        OR tag = 'ALTER TYPE' AND mtm.rows_written('pg_attribute') > 0) THEN
+        SELECT 'table ' || relid::regclass INTO hidden FROM pg_get_publication_tables('mtm')
+        WHERE (SELECT bool_and(currtid2('pg_class', ctid) = ctid) FROM pg_class WHERE oid = relid) IS NOT TRUE
+            OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = relid AND tgname = '~mtm_settings')
+                AND pg_indexes_size(relid) <> (SELECT coalesce(sum(pg_table_size(indexrelid)), 0) FROM pg_index WHERE indrelid = relid AND indislive);
+    END IF;
     IF FOUND THEN
         RAISE EXCEPTION '% was created or altered after the snapshot of this transaction', coalesce(hidden, 'an object')
             USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';

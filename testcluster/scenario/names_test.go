@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"mtm/testcluster"
@@ -183,4 +184,30 @@ func tablesNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	require.Equal(t, "f", one[string](t, db, "SELECT relreplident::text FROM pg_class WHERE oid = 'rekeyed'::regclass"))
 	execSQL(t, db, "DROP TABLE twin, late, early, elder, rekeyed, heir, unseen, whole, piece, marked, shaded, holder, indexed, coded, beside")
 	execSQL(t, db, "DROP VIEW third_name; DROP TYPE grown, hue, pointer")
+}
+
+// dependentsNewerThanTheSnapshot: a table that the snapshot hides may use the function or type that DDL changes, and a function's text may call
+// one that has changed. The origin would not learn which settings the table's writers must tell.
+func dependentsNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
+	db, other := c.Node(1).Connect(), c.Node(2).Connect()
+	define := func(name, body string) string {
+		return "CREATE OR REPLACE FUNCTION stale." + name + "(int) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN " + body + "; END $$"
+	}
+	reads := func(name string) string { return define(name, "current_setting('app."+name+"', true)") }
+	execAll(t, db, "CREATE SCHEMA stale", define("a", "1"), define("b", "1"), define("c", "1"), define("d", "1"), define("caller", "stale.d($1)"),
+		"CREATE TABLE stale.old (i int); CREATE TYPE stale.key AS (i int)")
+	for _, tc := range []struct{ other, alter, told string }{
+		{"CREATE TABLE stale.new (i int); CREATE INDEX ON stale.new (stale.a(i))", reads("a"), "app.a"},
+		{"CREATE INDEX ON stale.old (stale.b(i))", reads("b"), "app.b"},
+		{"CREATE INDEX ON stale.old (stale.c(i))", reads("c"), "app.c"},
+		{reads("d"), "CREATE INDEX ON stale.old (stale.caller(i))", "app.d"},
+		{"CREATE TABLE stale.keyed (k stale.key)", "ALTER TYPE stale.key ADD ATTRIBUTE j int", ""},
+	} {
+		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+		execSQL(t, other, tc.other)
+		assert.ErrorContains(t, errOf(db.Exec(t.Context(), tc.alter)), "40001", tc.alter)
+		sendEach(t, db, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", tc.alter, "COMMIT")
+		require.Contains(t, one[string](t, c.Node(1).ConnectPg(), "SELECT string_agg(encode(tgargs, 'escape'), '') FROM pg_trigger"), tc.told)
+	}
+	execSQL(t, db, "DROP SCHEMA stale CASCADE")
 }

@@ -87,6 +87,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"names that change before the commit", retiredNames},
 		{"names that change during the commit", namesInFlight},
 		{"tables newer than the snapshot", tablesNewerThanTheSnapshot},
+		{"dependents newer than the snapshot", dependentsNewerThanTheSnapshot},
 	})
 }
 
