@@ -5,7 +5,7 @@ import "fmt"
 // Symptom is what a slow node is slow at.
 type Symptom uint8
 
-// The symptoms. A node measures all of them itself, except SlowAnswers.
+// The symptoms. A node measures all of them itself, except SlowAnswers and SlowLinks.
 const (
 	SlowPostgres Symptom = iota // the probe's write in PostgreSQL
 	SlowJournal                 // the probe's sync of the journal
@@ -14,6 +14,8 @@ const (
 	SlowRefusing                // it refuses transactions for faults of its own
 	SlowElected                 // it is elected, and not online
 	SlowAnswers                 // an origin's small commits wait for it
+	SlowLinks                   // its answers to the heartbeats of several members are late
+	SlowFrozen                  // a process that applied a transaction does not run, and keeps its locks
 )
 
 var symptoms = [...]struct{ name, phrase string }{
@@ -24,6 +26,8 @@ var symptoms = [...]struct{ name, phrase string }{
 	SlowRefusing: {"refusing", "it has been unable to apply transactions for"},
 	SlowElected:  {"elected", "it has been elected without coming online for"},
 	SlowAnswers:  {"answers", "its answers delay commits by"},
+	SlowLinks:    {"links", "its links stall for"},
+	SlowFrozen:   {"frozen", "a frozen process of its PostgreSQL has kept its locks for"},
 }
 
 // String is one word, for labels and JSON.
@@ -40,13 +44,16 @@ type Pace struct {
 	Usual    uint64  // its own delay was at least this for 40 % of the time
 	Peak     uint64  // … and this for 15 %
 	Symptom  Symptom // of Usual
-	Loaded   bool    // it has had DDL, a large transaction, or much WAL to write
+	Loaded   bool    // DDL, a large transaction or much WAL may explain its delays
 	Blocked  bool    // other nodes' transactions have waited for locks there
 
 	Late     NodeID  // the member that delays its small commits far more than the others do; 0: none
 	LateBy   uint64  // at least, for 25 % of the time
 	InTime   uint64  // the Peak of the others
 	Suspects NodeSet // the members that it would vote out for being slow
+
+	Lagging NodeID // the member whose link to it stalls, while its links to a majority do not; 0: none
+	LagBy   uint64 // at least, for 25 % of the time
 }
 
 // Slowness is the measurement by which a node counts as slow.

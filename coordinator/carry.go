@@ -38,7 +38,9 @@ type CarryPlant struct {
 // attempts is what an origin knows of the groups that a transaction has been in.
 type attempts struct {
 	count     uint64
-	cause     *mtm.Error // why the last one ended
+	cause     *mtm.Error  // why the last one ended
+	refusers  mtm.NodeSet // that have refused one for faults of their own
+	began     uint64      // when the first left
 	notBefore uint64
 	fewest    int    // members that it has waited with
 	waited    uint64 // milliseconds before since
@@ -109,7 +111,16 @@ func (a *attempts) leaves(now uint64) {
 	if a.since != 0 && a.count < freeTries {
 		a.waited, a.since = a.waited+now-a.since, 0
 	}
-	a.count++
+	a.count, a.began = a.count+1, cmp.Or(a.began, now)
+}
+
+// refusedBy notes for the parts of a group which member could not take it.
+func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error) {
+	for _, p := range t.coord.parts {
+		if a := &p.coord.attempts; why.NodeFault {
+			a.refusers = a.refusers.With(member)
+		}
+	}
 }
 
 // again queues a part of an aborted group (R2). It leaves alone, and can be aborted without a round trip.

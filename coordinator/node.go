@@ -168,7 +168,7 @@ type Node struct {
 // New makes a Node that knows nothing yet.
 func New(cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), gen: cfg.Generation, noSlot: cfg.NoSlot, peers: map[mtm.NodeID]uint64{}}
-	n.locks, n.pace.peers = n.newLocks(), map[mtm.NodeID]*delays{}
+	n.locks, n.pace.peers = n.newLocks(), map[mtm.NodeID]*peerDelays{}
 	n.reset()
 	return n
 }

@@ -236,6 +236,7 @@ func (n *Node) onVote(from mtm.NodeID, v mtm.Vote) {
 			v.Err = mtm.Conflict(v.Err.Detail)
 		}
 		n.sawConflict()
+		t.refusedBy(from, v.Err)
 		n.abort(t, v.Err)
 	default:
 		t.coord.votes = t.coord.votes.With(from)

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"math/bits"
-	"slices"
 
 	"mtm"
 	"mtm/generations"
@@ -23,6 +22,7 @@ type Probing struct{}
 type Probed struct {
 	Loaded  bool // PostgreSQL writes much WAL
 	Blocked bool // another node's transaction waits for a lock
+	Frozen  bool // a process that applied one does not run, and keeps its locks
 }
 
 func (Probe) action()  {}
@@ -41,6 +41,9 @@ const (
 	usualShare  = 40 // of the samples; see mtm.Pace
 	lateShare   = 25 // for answers: the first milliseconds of each wait are below the floor, so short waits take more time than they show
 	peakShare   = 15
+	loadedShare = 20 // below lateShare: a node that applies large work may hear of it after its origin
+	lagShare    = 5  // in which a link stalls: well before either of its ends is late
+	cleanShare  = 3  // … and in fewer it does not
 	recentShare = 25 // a delay that is in none of the last so many samples is over
 
 	paceWindow     = 10_000 // at least
@@ -49,70 +52,16 @@ const (
 	probeEvery   = 250
 	probeIdle    = 5000     // while nothing commits, and nothing is slow
 	briefDDL     = 500      // a step of DDL that takes less is no large work
+	loadedAfter  = 1000     // for which large work counts after it was seen
 	backlogLimit = 15_000   // for which an elected node may apply what it has missed
 	refusalsGap  = 2000     // refusals with less between them are one stretch
 	firstWindow  = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
 )
 
-// delay is one sample.
-type delay struct {
-	millis  uint64
-	symptom mtm.Symptom
-}
-
-func (d *delay) atLeast(millis uint64, s mtm.Symptom) {
-	if millis > d.millis {
-		*d = delay{millis, s}
-	}
-}
-
-// delays are the last samples, the newest first.
-type delays struct {
-	all   [paceSamples]delay
-	count int
-}
-
-func (d *delays) add(sample delay) {
-	copy(d.all[1:], d.all[:])
-	d.all[0], d.count = sample, min(d.count+1, paceSamples)
-}
-
-// known reports whether there are enough samples to compare others with.
-func (d *delays) known() bool { return d.count >= usualShare }
-
-// reached is the delay that share of the samples reach, with the symptom that most of those have.
-func (d *delays) reached(share int) delay {
-	all := d.all
-	some := slices.DeleteFunc(all[:], func(s delay) bool { return s.millis == 0 })
-	if len(some) < share {
-		return delay{}
-	}
-	slices.SortFunc(some, func(a, b delay) int { return cmp.Compare(b.millis, a.millis) })
-	reached := some[share-1]
-	var count [1 << 8]uint8
-	for _, s := range some[:share] {
-		if count[s.symptom]++; count[s.symptom] > count[reached.symptom] {
-			reached.symptom = s.symptom
-		}
-	}
-	return reached
-}
-
-func (d *delays) usual(floor uint64, share int) delay {
-	if !slices.ContainsFunc(d.all[:recentShare], func(s delay) bool { return s.millis >= floor }) {
-		return delay{}
-	}
-	usual := d.reached(share)
-	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing { // the samples are the ages of one stretch
-		usual.millis = d.reached(1).millis
-	}
-	return usual
-}
-
 // pace is the state of the measurements.
 type pace struct {
 	own      delays
-	peers    map[mtm.NodeID]*delays
+	peers    map[mtm.NodeID]*peerDelays
 	sampleAt uint64
 	stall    Stall
 	promptAt uint64 // when a group last committed in good time: one slow transaction beside it accuses nobody
@@ -122,8 +71,12 @@ type pace struct {
 	blockedEnd uint64
 	busyEnd    uint64 // until when to probe often
 	electedAt  uint64 // when this node was last online, or no member
+	frozenAt   uint64 // since when all probes have found a frozen process; 0: the last has not
 	refusals   refusals
 }
+
+// peerDelays are how late a peer answers.
+type peerDelays struct{ commits, beats delays }
 
 type probe struct {
 	running bool
@@ -153,9 +106,11 @@ func (n *Node) tickPace(gap uint64) {
 		return
 	}
 	own, late := n.sample()
-	if gap >= n.cfg.SlowAfter { // what has come meanwhile is not read yet
-		own, late = delay{gap, mtm.SlowProcess}, nil
+	paused := gap >= n.cfg.SlowAfter // what has come meanwhile is not read yet
+	if paused {
+		own, late = delay{millis: gap, symptom: mtm.SlowProcess}, nil
 	}
+	own.loaded = n.now < p.loadedEnd+gap
 	due := 1 + (n.now-p.sampleAt)/period
 	p.sampleAt += due * period
 	for range min(due, 1+n.m.Silence()/period) {
@@ -163,9 +118,11 @@ func (n *Node) tickPace(gap uint64) {
 	}
 	for _, id := range n.gen.Members.Without(n.cfg.ID).IDs() {
 		if p.peers[id] == nil {
-			p.peers[id] = &delays{}
+			p.peers[id] = &peerDelays{}
 		}
-		p.peers[id].add(delay{millis: late[id]})
+		if p.peers[id].commits.add(delay{millis: late[id]}); !paused {
+			p.peers[id].beats.add(delay{millis: n.m.Unanswered(id)})
+		}
 	}
 	n.m.SetPace(n.summary())
 }
@@ -183,11 +140,14 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	if r := p.refusals; n.now < r.last+refusalsGap {
 		own.atLeast(r.last-r.first, mtm.SlowRefusing)
 	}
+	if p.frozenAt != 0 {
+		own.atLeast(n.now-p.frozenAt, mtm.SlowFrozen)
+	}
 	for _, t := range n.txns {
 		waited := n.now - t.stepAt
 		if t.isLarge() {
 			if t.local != localMissed && (t.payload.Size > groupBytes || t.payload.Spill != "" || waited >= briefDDL) {
-				p.loadedEnd = n.now + n.paceWindow()
+				p.loadedEnd = n.now + loadedAfter
 			}
 			continue
 		}
@@ -199,11 +159,24 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
 			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
 		}
-		if awaited != 0 && waited > p.stall.Millis {
-			p.stall = Stall{Millis: waited, For: awaited}
+		if stall := n.stallOf(t, awaited); awaited != 0 && stall.Millis > p.stall.Millis {
+			p.stall = stall
 		}
 	}
 	return own, late
+}
+
+// stallOf is the wait of t for its present step. If a member refuses it for a fault of its own, all attempts since are one wait for that member.
+func (n *Node) stallOf(t *txn, awaited mtm.NodeSet) Stall {
+	if c := t.coord; c != nil {
+		if len(c.parts) > 0 {
+			c = c.parts[0].coord
+		}
+		if by := c.attempts.refusers.Intersect(n.gen.Members); by != 0 {
+			return Stall{Millis: n.now - c.attempts.began, For: by}
+		}
+	}
+	return Stall{Millis: n.now - t.stepAt, For: awaited}
 }
 
 // awaitedBy is whose answers an own transaction lacks for its present step.
@@ -227,17 +200,17 @@ func (n *Node) summary() mtm.Pace {
 	usual := p.own.usual(floor, usualShare)
 	s := mtm.Pace{
 		Measured: p.own.known(), Usual: usual.millis, Symptom: usual.symptom, Peak: p.own.reached(peakShare).millis,
-		Loaded: n.now < p.loadedEnd, Blocked: n.now < p.blockedEnd,
+		Loaded: p.own.loaded(floor), Blocked: n.now < p.blockedEnd,
 	}
 	peers := n.gen.Members.Without(n.cfg.ID)
 	for _, id := range peers.IDs() {
-		by := p.peers[id].usual(floor, lateShare).millis
+		by := p.peers[id].commits.usual(floor, lateShare).millis
 		if by < floor || by <= s.LateBy {
 			continue
 		}
 		var peaks []uint64
 		for _, other := range peers.Without(id).IDs() {
-			if d := p.peers[other]; d.known() {
+			if d := &p.peers[other].commits; d.known() {
 				peaks = append(peaks, d.reached(peakShare).millis)
 			}
 		}
@@ -245,7 +218,26 @@ func (n *Node) summary() mtm.Pace {
 			s.Late, s.LateBy, s.InTime = id, by, others
 		}
 	}
+	s.Lagging, s.LagBy = n.lagging(peers)
 	return s
+}
+
+// lagging is mtm.Pace.Lagging and LagBy. Heartbeats show links that no commit of this node uses.
+func (n *Node) lagging(peers mtm.NodeSet) (worst mtm.NodeID, by uint64) {
+	floor, clean, most := n.cfg.SlowAfter, mtm.Nodes(n.cfg.ID), lagShare-1
+	for _, id := range peers.IDs() {
+		beats := &n.pace.peers[id].beats
+		switch stalls := beats.above(floor); {
+		case stalls < cleanShare:
+			clean = clean.With(id)
+		case stalls > most:
+			worst, by, most = id, beats.usual(floor, lateShare).millis, stalls
+		}
+	}
+	if !clean.IsMajorityOf(n.gen.Configured) {
+		return 0, 0
+	}
+	return worst, by
 }
 
 // pause varies, so that the probes do not fall in step with a stall that repeats.
@@ -272,7 +264,10 @@ func (n *Node) probed(ev Probed) {
 	p.probe.next(n.now)
 	p.probe.running, p.probe.last = false, p.probe.took
 	if ev.Loaded {
-		p.loadedEnd = n.now + n.paceWindow()
+		p.loadedEnd = n.now + loadedAfter
+	}
+	if p.frozenAt = cmp.Or(p.frozenAt, n.now); !ev.Frozen {
+		p.frozenAt = 0
 	}
 	if ev.Blocked {
 		p.blockedEnd = n.now + n.paceWindow()

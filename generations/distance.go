@@ -107,6 +107,7 @@ func (m *Machine) grant(p *peer, asked uint64) (granted uint64) {
 }
 
 func (m *Machine) onAck(p *peer, a mtm.HeartbeatAck) {
+	p.ackedAt = m.now
 	if m.cfg.Plant.AsAsked {
 		a.Lease = leaseFor(p.distance.trip())
 	}

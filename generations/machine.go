@@ -92,6 +92,7 @@ type peer struct {
 	hasBeaten bool
 	askedAt   uint64 // when it first asked for the generation that it stands for
 	beatAt    uint64 // when beat came
+	ackedAt   uint64 // when it last answered a heartbeat
 	distance  distance
 	slow      mtm.Slowness
 	suspected uint64 // until when slow counts

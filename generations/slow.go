@@ -22,6 +22,7 @@ const (
 const (
 	slowMultiple = 4    // of the others' Peak. Their Usual would flip at nearly the same time when all are slow, but not quite
 	loadedFloor  = 10   // times Config.SlowAfter, for a node with large work
+	badLinks     = 2    // so many show at which end the fault is
 	suspectFor   = 1000 // milliseconds: a campaign that a suspicion has caused gets the vote
 )
 
@@ -36,20 +37,51 @@ func (m *Machine) SetPace(own mtm.Pace) {
 			}
 		}
 	}
-	for _, id := range members.Minus(m.slowNodes()).IDs() { // a slow origin is no witness
-		p := m.paceOf(id)
-		late := m.paceOf(p.Late)
-		excused := late.Blocked || (late.Loaded || p.Loaded) && p.LateBy < loadedFloor*m.cfg.SlowAfter
-		if late.Measured && members.Minus(m.slowNodes()).Has(p.Late) && !excused {
-			m.slow = append(m.slow, mtm.Slowness{Node: p.Late, Symptom: mtm.SlowAnswers, Millis: p.LateBy, Others: p.InTime})
-		}
-	}
+	m.hearWitnesses(members.Minus(m.slowNodes()))
 	for _, s := range m.slow {
 		if p := m.peers[s.Node]; p != nil && m.mayExclude(s.Node) {
 			m.pace.Suspects = m.pace.Suspects.With(s.Node)
 			p.slow, p.suspected = s, m.now+suspectFor+2*m.Reach()
 		}
 	}
+}
+
+// hearWitnesses judges members by what they say of each other. A bad link makes each of its ends late for the other. So a member whose links
+// to two others stall is no witness, nor is one that is found slow; and those speak first against whom the fewest do.
+func (m *Machine) hearWitnesses(members mtm.NodeSet) {
+	var against, stalling, stalled [mtm.MaxNodes + 1]int
+	blame := func(witness mtm.Pace, s mtm.Slowness) {
+		accused := m.paceOf(s.Node)
+		excused := accused.Blocked && s.Symptom == mtm.SlowAnswers || (accused.Loaded || witness.Loaded) && s.Millis < loadedFloor*m.cfg.SlowAfter
+		if accused.Measured && members.Has(s.Node) && !excused {
+			m.slow, members = append(m.slow, s), members.Without(s.Node)
+		}
+	}
+	for _, id := range m.st.Gen.Configured.IDs() { // one that a sick witness has put out must keep it from doing so again
+		p := m.paceOf(id)
+		against[p.Late]++
+		against[p.Lagging]++
+		if stalling[p.Lagging]++; members.Has(id) && p.LagBy >= m.cfg.SlowAfter {
+			if stalled[p.Lagging]++; stalled[p.Lagging] >= badLinks {
+				blame(p, mtm.Slowness{Node: p.Lagging, Symptom: mtm.SlowLinks, Millis: p.LagBy})
+			}
+		}
+	}
+	ids := members.IDs()
+	slices.SortStableFunc(ids, func(a, b mtm.NodeID) int { return against[a] - against[b] })
+	for _, id := range ids {
+		if p := m.paceOf(id); members.Has(id) && stalling[id] < badLinks {
+			blame(p, mtm.Slowness{Node: p.Late, Symptom: mtm.SlowAnswers, Millis: p.LateBy, Others: p.InTime})
+		}
+	}
+}
+
+// Unanswered is by how many milliseconds a peer's next answer to a heartbeat is overdue. A steady distance adds nothing to that.
+func (m *Machine) Unanswered(id mtm.NodeID) uint64 {
+	if p := m.peers[id]; p != nil && p.ackedAt != 0 {
+		return m.now - min(m.now, p.ackedAt+m.cfg.Heartbeat)
+	}
+	return 0
 }
 
 // Pace is what this node's heartbeats say.

@@ -75,7 +75,7 @@ func (b *bench) secondsToReturn() uint64 {
 
 func TestWhoIsExcludedForBeingSlow(t *testing.T) {
 	type paces = map[mtm.NodeID]mtm.Pace
-	accuses := mtm.Pace{Late: 3, LateBy: 300}
+	accuses, stalls := mtm.Pace{Late: 3, LateBy: 300}, mtm.Pace{Lagging: 3, LagBy: 100}
 	for name, tc := range map[string]struct {
 		paces  paces
 		policy SlowPolicy
@@ -92,6 +92,12 @@ func TestWhoIsExcludedForBeingSlow(t *testing.T) {
 		"a hang in large work":      {paces: paces{1: {Late: 3, LateBy: 900}, 3: {Loaded: true}}, out: mtm.Nodes(3)},
 		"a lock":                    {paces: paces{1: accuses, 3: {Blocked: true}}},
 		"a sick witness":            {paces: paces{2: {Usual: 100, Late: 3, LateBy: 900}}, out: mtm.Nodes(2)},
+		"both ends of a link":       {paces: paces{1: accuses, 3: {Late: 1, LateBy: 300}}, out: mtm.Nodes(3)},
+		"two against one":           {paces: paces{1: accuses, 2: {Lagging: 1}, 3: {Late: 1, LateBy: 300}}, out: mtm.Nodes(1)},
+		"a witness with bad links":  {paces: paces{1: accuses, 2: {Lagging: 1}, 3: {Lagging: 1}}},
+		"one link stalls":           {paces: paces{1: stalls}},
+		"two links stall":           {paces: paces{1: stalls, 2: stalls, 3: {Blocked: true}}, out: mtm.Nodes(3)},
+		"links full of large work":  {paces: paces{1: stalls, 2: stalls, 3: {Loaded: true}}},
 		"turned off":                {paces: paces{3: {Usual: 900}}, policy: ExcludeNever},
 	} {
 		b := newBench(Config{Slow: tc.policy}, 1, 2, 3)
@@ -172,4 +178,14 @@ func TestDonorsOutlastGenerationsThatNeverRan(t *testing.T) {
 	require.Equal(t, mtm.Nodes(1, 3), m.State().Donors)
 	m.win(&campaign{gen: gen(6), votes: map[mtm.NodeID]uint64{1: 1, 2: 5, 3: 5}})
 	require.Equal(t, mtm.Nodes(2, 3), m.State().Donors, "node 1 has missed generation 5")
+}
+
+func TestASickWitnessPutsOutNoSecondNode(t *testing.T) {
+	b := newBench(Config{}, 1, 2, 3, 4, 5)
+	b.paces[1], b.paces[3] = mtm.Pace{Late: 3, LateBy: 300}, mtm.Pace{Lagging: 1}
+	require.Equal(t, mtm.Nodes(1, 2, 4, 5), b.run(2000), "one bad link may be either end's fault")
+	b.paces[2] = mtm.Pace{Lagging: 1}
+	b.run(100)
+	b.paces[1] = mtm.Pace{Late: 2, LateBy: 300}
+	require.Equal(t, mtm.Nodes(1, 2, 4, 5), b.run(3000))
 }

@@ -38,7 +38,7 @@ func TestOnlyNewRecordsHaveTheNewVersion(t *testing.T) {
 }
 
 func TestPaceLeasesAndFaultsCrossTheWire(t *testing.T) {
-	pace := mtm.Pace{Measured: true, Usual: 1, Peak: 2, Symptom: mtm.SlowCommit, Loaded: true, Blocked: true, Late: 3, LateBy: 4, InTime: 5, Suspects: mtm.Nodes(3)}
+	pace := mtm.Pace{Measured: true, Usual: 1, Peak: 2, Symptom: mtm.SlowCommit, Loaded: true, Blocked: true, Late: 3, LateBy: 4, InTime: 5, Suspects: mtm.Nodes(3), Lagging: 2, LagBy: 10}
 	for _, body := range []mtm.Body{
 		mtm.Heartbeat{Pace: pace, Echo: 6, Lease: 7, StayOut: 8}, mtm.HeartbeatAck{Lease: 9}, mtm.Vote{GID: gid, Err: mtm.Interrupted("why")},
 	} {

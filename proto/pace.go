@@ -17,7 +17,7 @@ func encodePace(p mtm.Pace) *mtmpb.Pace {
 	}
 	return &mtmpb.Pace{
 		Measured: p.Measured, Usual: p.Usual, Peak: p.Peak, Symptom: uint32(p.Symptom), Loaded: p.Loaded, Blocked: p.Blocked,
-		Late: uint32(p.Late), LateBy: p.LateBy, InTime: p.InTime, Suspects: uint64(p.Suspects),
+		Late: uint32(p.Late), LateBy: p.LateBy, InTime: p.InTime, Suspects: uint64(p.Suspects), Lagging: uint32(p.Lagging), LagBy: p.LagBy,
 	}
 }
 
@@ -27,10 +27,13 @@ func (d *decoder) pace(p *mtmpb.Pace) mtm.Pace {
 	}
 	pace := mtm.Pace{
 		Measured: p.Measured, Usual: p.Usual, Peak: p.Peak, Symptom: mtm.Symptom(min(p.Symptom, 255)), Loaded: p.Loaded, Blocked: p.Blocked,
-		LateBy: p.LateBy, InTime: p.InTime, Suspects: d.nodes(p.Suspects),
+		LateBy: p.LateBy, InTime: p.InTime, Suspects: d.nodes(p.Suspects), LagBy: p.LagBy,
 	}
 	if p.Late != 0 {
 		pace.Late = d.node(p.Late)
+	}
+	if p.Lagging != 0 {
+		pace.Lagging = d.node(p.Lagging)
 	}
 	return pace
 }

@@ -78,3 +78,10 @@ func (a *Applier) behindFrozen(w *applyWorker, frozen *executor.FrozenError) {
 		a.Cancel(job.GID)
 	}
 }
+
+// Frozen reports whether a backend that has written for another node does not run, and so keeps its locks.
+func (a *Applier) Frozen() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.abandoned) > 0
+}

@@ -4758,6 +4758,8 @@ type Pace struct {
 	InTime        uint64                 `protobuf:"varint,8,opt,name=in_time,json=inTime,proto3" json:"in_time,omitempty"`
 	Suspects      uint64                 `protobuf:"varint,9,opt,name=suspects,proto3" json:"suspects,omitempty"`
 	Measured      bool                   `protobuf:"varint,10,opt,name=measured,proto3" json:"measured,omitempty"`
+	Lagging       uint32                 `protobuf:"varint,11,opt,name=lagging,proto3" json:"lagging,omitempty"`
+	LagBy         uint64                 `protobuf:"varint,12,opt,name=lag_by,json=lagBy,proto3" json:"lag_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4860,6 +4862,20 @@ func (x *Pace) GetMeasured() bool {
 		return x.Measured
 	}
 	return false
+}
+
+func (x *Pace) GetLagging() uint32 {
+	if x != nil {
+		return x.Lagging
+	}
+	return 0
+}
+
+func (x *Pace) GetLagBy() uint64 {
+	if x != nil {
+		return x.LagBy
+	}
+	return 0
 }
 
 var File_mtm_proto protoreflect.FileDescriptor
@@ -5224,7 +5240,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03gen\x18\x02 \x01(\x04R\x03gen\"E\n" +
 	"\aRecHave\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\"\n" +
-	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xfa\x01\n" +
+	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xab\x02\n" +
 	"\x04Pace\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\x04R\x05usual\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x04R\x04peak\x12\x18\n" +
@@ -5236,7 +5252,9 @@ const file_mtm_proto_rawDesc = "" +
 	"\ain_time\x18\b \x01(\x04R\x06inTime\x12\x1a\n" +
 	"\bsuspects\x18\t \x01(\x04R\bsuspects\x12\x1a\n" +
 	"\bmeasured\x18\n" +
-	" \x01(\bR\bmeasured2d\n" +
+	" \x01(\bR\bmeasured\x12\x18\n" +
+	"\alagging\x18\v \x01(\rR\alagging\x12\x15\n" +
+	"\x06lag_by\x18\f \x01(\x04R\x05lagBy2d\n" +
 	"\x04Peer\x12.\n" +
 	"\x04Link\x12\x11.mtm.v1.LinkFrame\x1a\x0f.mtm.v1.LinkAck(\x010\x01\x12,\n" +
 	"\x04Bulk\x12\x11.mtm.v1.BulkChunk\x1a\x0f.mtm.v1.BulkAck(\x012t\n" +

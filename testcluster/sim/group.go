@@ -91,6 +91,9 @@ func (s shortcuts) configure(n *node, cfg *coordinator.Config) {
 // pickNode is where a client begins its next transaction.
 func (w *world) pickNode(c *client) *node {
 	if w.mode == modeSteady {
+		if w.steady.trial.sickWrites && w.node(1).brain.Status().Generation.Members.Has(1) {
+			return w.node(1)
+		}
 		healthy := w.all.Minus(w.steady.sick).IDs()
 		return w.node(healthy[c.id%len(healthy)])
 	}
@@ -225,8 +228,8 @@ func (n *node) tellPart(gid mtm.GID) {
 		return whole == gid || whole.Origin == gid.Origin && parts.Has(gid.Seq)
 	}
 	touched, committed := false, false
-	for _, rec := range n.disk.records[:n.disk.durable] {
-		switch rec := rec.(type) {
+	for i := n.disk.durable - 1; i >= 0 && !committed; i-- { // it is one of the last
+		switch rec := n.disk.records[i].(type) {
 		case mtm.RecPrepare:
 			touched = touched || names(rec.GID, rec.Payload.Parts)
 		case mtm.RecRecover:

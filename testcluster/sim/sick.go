@@ -21,6 +21,7 @@ const (
 	sickCommits  sickness = "commits"  // COMMIT PREPARED hangs
 	sickApplies  sickness = "applies"  // its workers are slow, and its probe is not
 	sickRefuses  sickness = "refuses"  // it has no connection left
+	sickFrozen   sickness = "frozen"   // a worker does not run; only in a trial
 )
 
 // fallSick gives n a sickness. Of two nodes, neither can tell who is to blame for late answers.
@@ -31,6 +32,9 @@ func (n *node) fallSick() {
 		all = append(all, sickLossy, sickApplies)
 	}
 	n.sickness, n.stall = pick(w.rng, all...), w.between(200*ms, 2*second)
+	if t := w.steady.trial; t.sickness != "" {
+		n.sickness, n.stall = t.sickness, t.stall
+	}
 	w.tracef("n%d SICK: %s, %d ms", n.id, n.sickness, n.stall/ms)
 	n.fit()
 }
@@ -87,11 +91,16 @@ func (w *world) detour(m mtm.Message) (d uint64) {
 	if far := w.steady.far; (far.Has(m.From) || far.Has(m.To)) && w.now >= w.steady.warm/8 { // all get into the first generation
 		d = w.steady.oneWay
 	}
+	if clean := w.steady.trial.cleanLink; clean.Has(m.From) || clean.Has(m.To) {
+		return d
+	}
 	return d + w.node(m.From).lag(sickLossy) + w.node(m.To).lag(sickLossy)
 }
 
 // probe carries out coordinator.Probe.
 func (n *node) probe() {
 	n.push(coordinator.Probing{})
-	n.post(n.w.between(50, 3*ms)+n.lag(sickPostgres), n.life, coordinator.Probed{})
+	every := n.w.steady.trial.loadedEvery
+	found := coordinator.Probed{Loaded: every > 0 && n.w.now%every < 400*ms, Frozen: n.sickness == sickFrozen && !n.w.calm}
+	n.post(n.w.between(50, 3*ms)+n.lag(sickPostgres), n.life, found)
 }

@@ -54,6 +54,16 @@ type steady struct {
 	warm    uint64 // from here to sickAt, the healthy rate is counted
 	sickAt  uint64
 	commits []uint64 // when each was acknowledged
+	trial   trial
+}
+
+// trial is a run of mode steady whose fault a test has chosen. It lasts long enough to compare rates.
+type trial struct {
+	sickness    sickness
+	stall       uint64
+	sickWrites  bool        // all clients use the sick node, for as long as it is a member
+	cleanLink   mtm.NodeSet // the nodes to which it loses nothing
+	loadedEvery uint64      // a probe finds much WAL so often
 }
 
 // steadyOptions completes o for a seed.
@@ -75,7 +85,7 @@ func (w *world) setSteady() {
 	if w.plant == plantWithOld || w.plant == plantAsAsked {
 		w.shortcuts.old = 2
 	}
-	if w.mode != modeRolling && w.chance(0.1) || lease {
+	if w.mode != modeRolling && s.trial.sickness == "" && w.chance(0.1) || lease {
 		s.far, s.oneWay = pick(w.rng, mtm.Nodes(1), mtm.Nodes(2), mtm.Nodes(1, 2, 3, 4, 5)), w.between(20*ms, 150*ms)
 	}
 	if w.mode == modeSteady {
@@ -92,7 +102,7 @@ func (w *world) planSickness() {
 	s.warm = 400*ms + 20*s.oneWay
 	s.sickAt = s.warm + 100*ms
 	lasts := w.between(1*second, 3*second)
-	if w.chance(0.1) {
+	if w.chance(0.1) || s.trial.sickness != "" {
 		s.sickAt, lasts = s.warm+2*second+20*s.oneWay, steadyWithin
 	}
 	w.shortcuts.old, w.shortcuts.crowd = 0, false
@@ -107,6 +117,9 @@ func (w *world) planSickness() {
 	}
 	for range max(1, (nodes-1)/2) {
 		s.sick = s.sick.With(mtm.NodeID(1 + w.rng.IntN(nodes)))
+	}
+	if s.trial.sickness != "" {
+		s.sick = mtm.Nodes(1)
 	}
 }
 
@@ -194,7 +207,7 @@ func (c *checker) excluded(g mtm.Generation) {
 
 // undisturbed is S11 for a client's error.
 func (w *world) undisturbed(gid mtm.GID, err *mtm.Error) {
-	if w.mode == modeSteady && err.Code != "23503" {
+	if w.mode == modeSteady && err.Code != "23503" && !w.steady.sick.Has(gid.Origin) {
 		w.fail("S11 %s of a healthy node fails: %v", gid, err)
 	}
 }

@@ -4,6 +4,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm"
+	"mtm/coordinator"
 )
 
 // Runs must have commits that outlive a switch, and nodes that are excluded although they answer, else nothing of S11 is tested.
@@ -24,4 +27,36 @@ func TestSteadyRunsCarryCommitsAndExcludeSlowNodes(t *testing.T) {
 	}
 	require.Greater(t, carried, 20)
 	require.Greater(t, excluded, 2)
+}
+
+// The checker fails a run in which a healthy node is excluded, or the rate stays low.
+func TestTheSickNodeIsTheOneExcluded(t *testing.T) {
+	lossy := trial{sickness: sickLossy, stall: 400 * ms, sickWrites: true}
+	partly := lossy
+	partly.cleanLink = mtm.Nodes(4, 5)
+	for name, o := range map[string]options{
+		"the only writer loses packets": {nodes: 3, trial: lossy},
+		"it loses them on two links":    {nodes: 5, trial: partly},
+		"beside some large work":        {nodes: 3, trial: trial{sickness: sickPostgres, stall: 300 * ms, loadedEvery: 4 * second}},
+		"a frozen worker":               {nodes: 3, trial: trial{sickness: sickFrozen}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o.mode = modeSteady
+			for seed := uint64(1); seed <= 3; seed++ {
+				w := newWorld(seed, o)
+				w.play()
+				require.NoError(t, w.failure, "seed %d", seed)
+				require.Greater(t, len(w.check.gens), 1, "seed %d", seed)
+			}
+		})
+	}
+}
+
+func TestAllRefusedAttemptsAreOneWaitForTheRefuser(t *testing.T) {
+	w := newWorld(1, options{mode: modeSteady, nodes: 3, trial: trial{sickness: sickRefuses}})
+	var stall coordinator.Stall
+	w.at(w.steady.sickAt+3*second, func() { stall = w.node(2).brain.Status().Stall })
+	w.play()
+	require.Equal(t, mtm.Nodes(1), stall.For)
+	require.Greater(t, stall.Millis, uint64(2000))
 }

@@ -48,6 +48,7 @@ type options struct {
 	referee   bool
 	members   bool
 	force     bool
+	trial     trial
 	trace     io.Writer
 }
 
@@ -98,6 +99,7 @@ func newWorld(seed uint64, o options) *world {
 		w.setForce()
 	}
 	w.setShortcuts()
+	w.steady.trial = o.trial
 	w.setSteady()
 	w.users = newUsers()
 	if w.elections && !o.members && !o.force && w.mode != modeSteady && (seed%3 == 0 || slices.Contains(userPlants, o.plant)) {

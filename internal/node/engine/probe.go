@@ -33,6 +33,7 @@ const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_m
 type prober struct {
 	connect localpg.ConnectFunc
 	post    func(coordinator.Event)
+	frozen  func() bool
 	log     *slog.Logger
 	asked   chan struct{} // has room for the one that is under way
 
@@ -59,6 +60,7 @@ func (p *prober) run(ctx context.Context) error {
 			p.log.Debug("could not probe PostgreSQL", logkey.Error, err)
 			p.disconnect()
 		}
+		found.Frozen = p.frozen()
 		p.post(found)
 	}
 }
