@@ -70,6 +70,9 @@ func (s Slowness) String() string {
 	if int(s.Symptom) < len(symptoms) {
 		phrase = symptoms[s.Symptom].phrase
 	}
+	if s.Symptom == SlowLinks { // the others are only known to be below the threshold
+		return fmt.Sprintf("%s %d ms", phrase, s.Millis)
+	}
 	return fmt.Sprintf("%s %d ms, against %d ms on the others", phrase, s.Millis, s.Others)
 }
 

@@ -172,7 +172,7 @@ func (n *Node) stallOf(t *txn, awaited mtm.NodeSet) Stall {
 		if len(c.parts) > 0 {
 			c = c.parts[0].coord
 		}
-		if by := c.attempts.refusers.Intersect(n.gen.Members); by != 0 {
+		if by := c.attempts.refusers.Intersect(n.gen.Members).Minus(t.coord.votes); by != 0 {
 			return Stall{Millis: n.now - c.attempts.began, For: by}
 		}
 	}

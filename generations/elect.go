@@ -102,6 +102,9 @@ func (m *Machine) Receive(from mtm.NodeID, b mtm.Body) bool {
 }
 
 func (m *Machine) onHeartbeat(from mtm.NodeID, p *peer, b mtm.Heartbeat) {
+	if !m.st.Gen.Members.Has(m.cfg.ID) { // it gets no answers, and measures the link by this
+		p.ackedAt = m.now
+	}
 	before := mtm.Staying
 	if p.hasBeaten {
 		before = p.beat.Leave

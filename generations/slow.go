@@ -47,7 +47,8 @@ func (m *Machine) SetPace(own mtm.Pace) {
 }
 
 // hearWitnesses judges members by what they say of each other. A bad link makes each of its ends late for the other. So a member whose links
-// to two others stall is no witness, nor is one that is found slow; and those speak first against whom the fewest do.
+// to two others stall is no witness against them, short of a hang. One that is found slow is none at all, and those
+// speak first against whom the fewest do.
 func (m *Machine) hearWitnesses(members mtm.NodeSet) {
 	var against, stalling, stalled [mtm.MaxNodes + 1]int
 	blame := func(witness mtm.Pace, s mtm.Slowness) {
@@ -70,7 +71,9 @@ func (m *Machine) hearWitnesses(members mtm.NodeSet) {
 	ids := members.IDs()
 	slices.SortStableFunc(ids, func(a, b mtm.NodeID) int { return against[a] - against[b] })
 	for _, id := range ids {
-		if p := m.paceOf(id); members.Has(id) && stalling[id] < badLinks {
+		p := m.paceOf(id)
+		ownFault := stalling[id] >= badLinks && m.paceOf(p.Late).Lagging == id && p.LateBy < loadedFloor*m.cfg.SlowAfter
+		if members.Has(id) && !ownFault {
 			blame(p, mtm.Slowness{Node: p.Late, Symptom: mtm.SlowAnswers, Millis: p.LateBy, Others: p.InTime})
 		}
 	}

@@ -95,6 +95,7 @@ func TestWhoIsExcludedForBeingSlow(t *testing.T) {
 		"both ends of a link":       {paces: paces{1: accuses, 3: {Late: 1, LateBy: 300}}, out: mtm.Nodes(3)},
 		"two against one":           {paces: paces{1: accuses, 2: {Lagging: 1}, 3: {Late: 1, LateBy: 300}}, out: mtm.Nodes(1)},
 		"a witness with bad links":  {paces: paces{1: accuses, 2: {Lagging: 1}, 3: {Lagging: 1}}},
+		"a hang beside bad links":   {paces: paces{1: {Late: 3, LateBy: 900}, 2: {Lagging: 1}, 3: {Lagging: 1}}, out: mtm.Nodes(3)},
 		"one link stalls":           {paces: paces{1: stalls}},
 		"two links stall":           {paces: paces{1: stalls, 2: stalls, 3: {Blocked: true}}, out: mtm.Nodes(3)},
 		"links full of large work":  {paces: paces{1: stalls, 2: stalls, 3: {Loaded: true}}},
@@ -184,6 +185,7 @@ func TestASickWitnessPutsOutNoSecondNode(t *testing.T) {
 	b := newBench(Config{}, 1, 2, 3, 4, 5)
 	b.paces[1], b.paces[3] = mtm.Pace{Late: 3, LateBy: 300}, mtm.Pace{Lagging: 1}
 	require.Equal(t, mtm.Nodes(1, 2, 4, 5), b.run(2000), "one bad link may be either end's fault")
+	require.Less(t, b.nodes[3].Unanswered(4), uint64(50), "it still knows its good links")
 	b.paces[2] = mtm.Pace{Lagging: 1}
 	b.run(100)
 	b.paces[1] = mtm.Pace{Late: 2, LateBy: 300}
