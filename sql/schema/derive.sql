@@ -43,7 +43,7 @@ BEGIN
                     LATERAL (SELECT oid FROM pg_proc WHERE proname = coalesce(m[1], lower(m[2]))::name UNION ALL SELECT oprcode FROM pg_operator WHERE oprname = m[2]::name) f))
             AND p.oid >= 16384 AND p.pronamespace <> 'mtm'::regnamespace
             AND NOT (l.lanname IN ('c', 'internal') AND EXISTS (SELECT FROM pg_depend WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e')))
-    SELECT string_agg(body, E'\n'), bool_or(current_setting('transaction_isolation') NOT LIKE 'read %' AND NOT mtm.is_current('pg_proc', id))
+    SELECT string_agg(body, E'\n'), bool_or(current_setting('transaction_isolation') NOT LIKE 'read %' AND (NOT mtm.is_current('pg_proc', id) OR mtm.hides_function(body)))
     INTO bodies, replaced FROM called WHERE id <> 0;
     IF replaced OR EXISTS (SELECT FROM regexp_matches(trees, 'funcid ([1-9][0-9]*)', 'g') m WHERE NOT EXISTS (SELECT FROM pg_proc WHERE oid = m[1]::oid OFFSET 0)) THEN
         RAISE EXCEPTION 'table % uses a function that was created or altered after this transaction began', rel::regclass
@@ -210,6 +210,7 @@ BEGIN
             AND tgname = '~mtm_settings' AND CASE WHEN starts_with(tg_tag, 'DROP') THEN tgrelid IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid())
                 ELSE EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c JOIN pg_proc f ON f.oid = c.objid -- only a function that something may call matters
                     WHERE schema_name NOT IN ('mtm', 'pg_temp') AND f.probin IS NULL AND (EXISTS (SELECT FROM pg_depend WHERE (refclassid, refobjid) = (f.tableoid, f.oid) OFFSET 0)
+                        OR current_setting('transaction_isolation') NOT LIKE 'read %' -- the snapshot may hide a caller
                         OR EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND p.oid <> f.oid AND p.pronamespace <> 'mtm'::regnamespace AND p.probin IS NULL
                             AND NOT in_extension AND strpos(lower(p.prosrc COLLATE "C"), lower(f.proname)) > 0))) END;
     ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands(), LATERAL (SELECT * FROM pg_class WHERE oid = objid OFFSET 0) c -- most tables plainly need none

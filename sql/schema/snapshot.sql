@@ -32,6 +32,25 @@ BEGIN
             FROM pg_class WHERE oid = id AND relkind IN ('r', 'p') LIMIT 1) IS NOT TRUE;
 END $$;
 
+-- Nothing tells which hidden objects use a function or type. So this is any table that the snapshot hides, or one that runs users' code and has
+-- a hidden index; NULL: none. The publication's tables and pg_indexes_size ignore the snapshot, but they open tables that others may be altering.
+CREATE OR REPLACE FUNCTION mtm.hidden_table() RETURNS text LANGUAGE plpgsql SET lock_timeout = '500ms' AS $$
+BEGIN
+    RETURN (SELECT 'table ' || relid::regclass FROM pg_get_publication_tables('mtm')
+        WHERE (SELECT bool_and(currtid2('pg_class', ctid) = ctid) FROM pg_class WHERE oid = relid) IS NOT TRUE
+            OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = relid AND tgname = '~mtm_settings')
+                AND pg_indexes_size(relid) <> (SELECT coalesce(sum(pg_table_size(indexrelid)), 0) FROM pg_index WHERE indrelid = relid AND indislive) LIMIT 1);
+EXCEPTION WHEN lock_not_available OR internal_error THEN
+    RETURN 'a table';
+END $$;
+
+-- Whether the snapshot hides a function that one of these words may name. to_regproc ignores it, and gives NULL for several.
+CREATE OR REPLACE FUNCTION mtm.hides_function(words text) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT EXISTS (SELECT FROM (SELECT DISTINCT coalesce(m[1], lower(m[2]))::name FROM regexp_matches(words, E'"(?=([^"]+)")|(\\w[\\w$]*)', 'g') m) w (word),
+        (SELECT * FROM pg_namespace WHERE NOT starts_with(nspname, 'pg_') OFFSET 0) n
+        WHERE to_regproc(format('%I.%I', nspname, word))::oid IS DISTINCT FROM (SELECT min(oid) FROM pg_proc WHERE (proname, pronamespace) = (word, n.oid) HAVING count(*) = 1))
+$$;
+
 -- For mtm.on_ddl. Only its locks tell which tables a command has reached by inheritance or CASCADE.
 CREATE OR REPLACE FUNCTION mtm.check_snapshot(tag text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -46,15 +65,10 @@ BEGIN
         WHERE (tag IN ('ALTER TABLE', 'ALTER TYPE') OR starts_with(tag, 'DROP ')) AND pid = pg_backend_pid() AND relation >= 16384
             AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock', 'SIReadLock') AND o.type = 'table' AND o.schema <> 'mtm' OFFSET 0) reached
     WHERE NOT mtm.is_current(class, id) LIMIT 1;
-    -- Nothing tells which hidden objects use a function or type that it has changed. So no table may be hidden, nor an index of one that runs
-    -- users' code. The publication's tables and pg_indexes_size ignore the snapshot.
     IF NOT FOUND AND (tag IN ('ALTER FUNCTION', 'ALTER ROUTINE') OR starts_with(tag, 'ALTER TEXT SEARCH')
         OR tag = 'CREATE FUNCTION' AND (pg_stat_get_xact_tuples_updated('pg_proc'::regclass) > 0 OR current_setting('track_counts') = 'off')
         OR tag = 'ALTER TYPE' AND mtm.rows_written('pg_attribute') > 0) THEN
-        SELECT 'table ' || relid::regclass INTO hidden FROM pg_get_publication_tables('mtm')
-        WHERE (SELECT bool_and(currtid2('pg_class', ctid) = ctid) FROM pg_class WHERE oid = relid) IS NOT TRUE
-            OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = relid AND tgname = '~mtm_settings')
-                AND pg_indexes_size(relid) <> (SELECT coalesce(sum(pg_table_size(indexrelid)), 0) FROM pg_index WHERE indrelid = relid AND indislive);
+        SELECT t INTO hidden FROM mtm.hidden_table() t WHERE t IS NOT NULL;
     END IF;
     IF FOUND THEN
         RAISE EXCEPTION '% was created or altered after the snapshot of this transaction', coalesce(hidden, 'an object')

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,5 +23,7 @@ func setToTheSameValue(t *testing.T, c *testcluster.Cluster) {
 		require.False(t, one[bool](t, db, travels))
 		execSQL(t, db, fmt.Sprintf("%s; DROP TABLE stored_%d", set, i))
 		require.True(t, one[bool](t, db, travels), set)
+		execSQL(t, db, "DROP TABLE IF EXISTS stored_0")
+		require.Equal(t, !strings.Contains(set, "LOCAL"), one[bool](t, db, travels), set)
 	}
 }

@@ -195,12 +195,14 @@ func dependentsNewerThanTheSnapshot(t *testing.T, c *testcluster.Cluster) {
 	}
 	reads := func(name string) string { return define(name, "current_setting('app."+name+"', true)") }
 	execAll(t, db, "CREATE SCHEMA stale", define("a", "1"), define("b", "1"), define("c", "1"), define("d", "1"), define("caller", "stale.d($1)"),
-		"CREATE TABLE stale.old (i int); CREATE TYPE stale.key AS (i int)")
+		define("inner_most", "1"), define("early", "stale.late($1)"), "CREATE TABLE stale.old (i int); CREATE TYPE stale.key AS (i int)")
 	for _, tc := range []struct{ other, alter, told string }{
 		{"CREATE TABLE stale.new (i int); CREATE INDEX ON stale.new (stale.a(i))", reads("a"), "app.a"},
 		{"CREATE INDEX ON stale.old (stale.b(i))", reads("b"), "app.b"},
 		{"CREATE INDEX ON stale.old (stale.c(i))", reads("c"), "app.c"},
 		{reads("d"), "CREATE INDEX ON stale.old (stale.caller(i))", "app.d"},
+		{define("c", "current_setting('app.c', true) || stale.inner_most($1)"), reads("inner_most"), "app.inner_most"},
+		{reads("late"), "CREATE INDEX ON stale.old (stale.early(i))", "app.late"},
 		{"CREATE TABLE stale.keyed (k stale.key)", "ALTER TYPE stale.key ADD ATTRIBUTE j int", ""},
 	} {
 		sendEach(t, db, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")

@@ -131,7 +131,7 @@ func (s *State) noteEffects(st Statement) {
 		s.noteSetters(st)
 	}
 	if st.Kind == statement.Session || facts.All()&(statement.Sets|statement.Obscure) != 0 {
-		s.SetCount++
+		s.SetCount, b.tags = s.SetCount+1, b.tags|tagSet
 	}
 	s.noteFacts(facts)
 	s.noteUnnamed(s.ofTypes(st).All())

@@ -32,7 +32,7 @@ type State struct {
 	Temporary    bool     // a transaction of this session may be one that cannot be prepared
 	SessionLocks bool     // the session may hold advisory locks beyond its transactions
 	Lingered     bool     // the last run of a request may have done what no rollback undoes
-	SetCount     int      // how many statements may have set a setting, if only to the value that it had
+	SetCount     int      // how often a setting may have been set, if only to the value that it had
 	prepared     keptCode // in the statements that PREPARE has defined
 	saved        savedSettings
 	private      privateCode
@@ -77,6 +77,7 @@ const (
 	tagForgot                  // RESET, which may have undone the setting that shows DDL in a function
 	tagAlters                  // ALTER, DO or CALL
 	tagLocks                   // TRUNCATE or LOCK TABLE
+	tagSet                     // what State.SetCount counts
 )
 
 func (b *Block) saw(t tags) bool { return b.tags&t != 0 }
@@ -91,6 +92,9 @@ func (b *Block) LocksTables() bool { return b.DDL || b.saw(tagLocks) }
 func (s *State) Ready(status Status) {
 	s.Status, s.Began = status, status != Idle
 	if status == Idle {
+		if s.Block.saw(tagSet) { // a SET LOCAL ends
+			s.SetCount++
+		}
 		s.Block, s.saved.stale = Block{}, s.saved.stale || s.saved.changed && !s.Undone
 	}
 }
