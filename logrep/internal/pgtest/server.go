@@ -107,8 +107,8 @@ func template(t testing.TB, pg *testpg.Server) string {
 	if name, made := templates[key]; made {
 		return name
 	}
-	scripts := []string{ownSchema}
-	for _, file := range []string{"words.sql", "apply.sql", "runners.sql", "rights.sql", "derive.sql"} {
+	scripts := []string{ownSchema, "SET check_function_bodies = off"} // some routines name what these tests leave out
+	for _, file := range []string{"words.sql", "apply.sql", "runners.sql", "rights.sql", "snapshot.sql", "derive.sql"} {
 		script, err := os.ReadFile(filepath.Join(moduleRoot(t), "sql/schema", file))
 		require.NoError(t, err)
 		scripts = append(scripts, string(script))
