@@ -105,15 +105,42 @@ func TestLargePayloadOfRecoveryArrives(t *testing.T) {
 	require.EqualValues(t, 3, got.Seq)
 }
 
+// heldSpills keep a transfer under way: the end of a file is read only when until is closed.
+type heldSpills struct {
+	Spills
+	until <-chan struct{}
+}
+
+type heldFile struct {
+	io.ReadSeekCloser
+	until <-chan struct{}
+}
+
+func (s heldSpills) Open(name string) (io.ReadSeekCloser, error) {
+	f, err := s.Spills.Open(name)
+	return heldFile{f, s.until}, err
+}
+
+// Read knows the end as the one chunk that is not full.
+func (f heldFile) Read(p []byte) (int, error) {
+	if len(p) < bulkChunk {
+		<-f.until
+	}
+	return f.ReadSeekCloser.Read(p)
+}
+
 func TestMessagesOvertakeALargePayload(t *testing.T) {
-	a, b, _, _ := pair(t, nil)
-	m, _ := large(t, a, 1, 64<<20)
+	held, release := context.WithCancel(t.Context())
+	defer release()
+	a, b, _, _ := pair(t, func(c *Config) { c.Spills = heldSpills{c.Spills, held.Done()} })
+	m, _ := large(t, a, 1, 64<<20+1)
 	a.Send(m)
 	for i := range uint64(50) {
 		a.Send(msg(2, i+1))
 		b.sink.wait(t, "a message", func(all []seen) bool { return len(numbers(all)) > int(i) })
 	}
 	require.Empty(t, prepares(b.sink.wait(t, "", func([]seen) bool { return true })), "still on its way")
+	release()
 	waitPrepares(t, b, 1)
 	require.Zero(t, a.Stats()[0].Downs)
 }
@@ -148,8 +175,10 @@ func TestCutTransfersArriveOnce(t *testing.T) {
 }
 
 func TestLinkLossAbortsTheTransfer(t *testing.T) {
-	a, b, toA, toB := pair(t, defaultTimeouts)
-	m, _ := large(t, a, 1, 100<<20)
+	held, release := context.WithCancel(t.Context())
+	defer release()
+	a, b, toA, toB := pair(t, func(c *Config) { defaultTimeouts(c); c.Spills = heldSpills{c.Spills, held.Done()} })
+	m, _ := large(t, a, 1, 4<<20+1)
 	a.Send(m)
 	require.Eventually(t, func() bool {
 		started, _ := filepath.Glob(filepath.Join(b.dir, "tmp-*"))
@@ -159,6 +188,7 @@ func TestLinkLossAbortsTheTransfer(t *testing.T) {
 	toB.freeze()
 	a.sink.waitDown(t, 1)
 	b.sink.waitDown(t, 1)
+	release()
 	toA.thaw()
 	toB.thaw()
 	a.sink.waitUp(t, 2)
