@@ -22,6 +22,8 @@ type Prepare struct {
 type Vote struct {
 	GID GID
 	Err *Error
+
+	Pledge bool // the sender lets no reader in until it has finished the transaction, so the client need not wait for that
 }
 
 // Accept is Paxos phase 2a: accept this outcome at this ballot. At ballot {0, origin} it is the precommit, or withdraws an Offer.
@@ -230,3 +232,16 @@ type Offer struct {
 }
 
 func (Offer) body() {}
+
+// Recall asks the origin to free the sender of its Vote.Pledge, since a reader waits. If it is too late, Decided is on its way.
+type Recall struct {
+	GID GID
+}
+
+// Recalled answers Recall: the origin has not answered its client, and will wait for the receiver's Finished before it does.
+type Recalled struct {
+	GID GID
+}
+
+func (Recall) body()   {}
+func (Recalled) body() {}

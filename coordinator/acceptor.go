@@ -46,6 +46,10 @@ func (n *Node) mindResolver(t *txn, b mtm.Ballot) {
 
 func (n *Node) onAccepted(from mtm.NodeID, a mtm.Accepted) {
 	t := n.txns[a.GID]
+	if t != nil && t.coord != nil && t.outcome == committed && a.Commit {
+		t.coord.accepts = t.coord.accepts.With(from) // W2
+		n.settleOwn(t)
+	}
 	if t == nil || t.outcome != undecided {
 		return
 	}

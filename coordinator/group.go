@@ -115,7 +115,7 @@ func (n *Node) settleGroup(g *txn) {
 	soon := n.needsNoRecord(g)
 	c.replied = true
 	for _, p := range c.parts {
-		if !p.coord.replied && g.outcome == committed && c.done.Contains(n.waitedFor(p)) {
+		if !p.coord.replied && g.outcome == committed && n.showing(g).Contains(n.waitedFor(p)) {
 			n.replySoon(soon, p)
 		}
 		c.replied = c.replied && p.coord.replied

@@ -11,7 +11,7 @@ func (n *Node) quiet() bool {
 		return false
 	}
 	for _, t := range n.txns {
-		if t.coord != nil && !t.coord.replied {
+		if t.coord != nil && (!t.coord.replied || n.showing(t).Minus(t.coord.done).Intersect(n.gen.Members) != 0) { // a node leaves with all that was acknowledged
 			return false
 		}
 	}

@@ -122,15 +122,15 @@ func (n *Node) hasEarlierWork() bool {
 	return false
 }
 
-// finishedUpTo reports whether all members have finished a session's last transaction, and the earlier ones whose clients were
+// finishedUpTo reports whether all members have finished, or show, a session's last transaction, and the earlier ones whose clients were
 // answered before that (PayloadWaitLocal). Which session those belong to is not known here, so all count.
 func (n *Node) finishedUpTo(last mtm.GID) bool {
-	if n.txnOrPart(last) != nil {
+	if t := n.txnOrPart(last); t != nil && !n.shownByAll(t) {
 		return false
 	}
 	for _, txns := range []map[mtm.GID]*txn{n.txns, n.parts} {
 		for _, t := range txns {
-			if t.coord != nil && t.coord.replied && t.outcome == committed && t.gid.Seq < last.Seq {
+			if t.coord != nil && t.coord.replied && t.outcome == committed && t.gid.Seq < last.Seq && !n.shownByAll(t) {
 				return false
 			}
 		}

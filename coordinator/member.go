@@ -130,6 +130,9 @@ func (n *Node) applied(ev Applied) {
 		n.setOutcome(t, true)
 		return
 	}
+	if ev.NoReaders && t.local == localPrepared {
+		n.pledge(t)
+	}
 	n.vote(t)
 }
 
@@ -142,7 +145,7 @@ func (n *Node) vote(t *txn) {
 			n.voteOneTrip(t)
 			return
 		}
-		n.send(t.gid.Origin, mtm.Vote{GID: t.gid})
+		n.voteYes(t)
 	case localFailed, localLost:
 		why := t.failure
 		if why == nil {
@@ -327,7 +330,7 @@ func (n *Node) settleOwn(t *txn) {
 		n.settleGroup(t)
 		return
 	}
-	if !c.replied && c.done.Contains(n.waitedFor(t)) {
+	if !c.replied && n.showing(t).Contains(n.waitedFor(t)) {
 		n.replySoon(n.needsNoRecord(t), t)
 	}
 	if c.replied && c.done.Contains(n.holdersOf(t)) {

@@ -80,6 +80,8 @@ type Plant struct {
 	Locks locks.Plant
 	Carry CarryPlant
 	Lease generations.LeasePlant
+
+	Pledge PledgePlant
 }
 
 func (c Config) withDefaults() Config {
@@ -124,6 +126,7 @@ type Node struct {
 	forgetRepeat int              // rounds until Forget is repeated
 	shadow       *Node            // while a checkpoint is replayed
 	waiting      map[mtm.GID]*txn // those that are localWaiting
+	pledged      map[mtm.GID]*txn // those for which readers wait; see Pledged
 	committing   map[mtm.GID]bool // own ones that are accepted, and whose session commits, or that are prepared again
 
 	queue queue
@@ -180,6 +183,7 @@ func (n *Node) reset() {
 	n.forgotten = map[mtm.NodeID]uint64{}
 	n.seen = map[mtm.NodeID]*seen{}
 	n.waiting = map[mtm.GID]*txn{}
+	n.pledged = map[mtm.GID]*txn{}
 	n.next, n.reserved = 1, 1
 	n.have = map[mtm.NodeID]mtm.Spans{}
 	n.strays = map[mtm.GID]bool{}
@@ -230,6 +234,8 @@ func (n *Node) Step(ev Event) {
 		n.cancelled(ev)
 	case Applied:
 		n.applied(ev)
+	case ReaderWaits:
+		n.recallPledges()
 	case Blocked:
 		n.blocked(ev)
 	case Finished:
@@ -300,6 +306,10 @@ func (n *Node) receive(m mtm.Message) {
 		n.onOffer(m.From, b)
 	case mtm.Vote:
 		n.onVote(m.From, b)
+	case mtm.Recall:
+		n.onRecall(m.From, b)
+	case mtm.Recalled:
+		n.onRecalled(m.From, b)
 	case mtm.Accept:
 		n.onAccept(m.From, b)
 	case mtm.Accepted:

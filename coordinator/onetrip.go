@@ -65,7 +65,7 @@ func (n *Node) voteOneTrip(t *txn) {
 		t.voted = true
 		n.persist(mtm.RecVote{GID: t.gid})
 	}
-	n.send(t.gid.Origin, mtm.Vote{GID: t.gid})
+	n.voteYes(t)
 }
 
 // allButOriginVoted reports whether the origin may have committed t without any of those who promised knowing (T3).

@@ -239,6 +239,9 @@ func (n *Node) onVote(from mtm.NodeID, v mtm.Vote) {
 		t.refusedBy(from, v.Err)
 		n.abort(t, v.Err)
 	default:
+		if v.Pledge && !t.coord.votes.Has(from) { // a later one is only assumed (W4)
+			t.coord.pledges.given = t.coord.pledges.given.With(from)
+		}
 		t.coord.votes = t.coord.votes.With(from)
 		n.tryPrecommit(t)
 	}

@@ -35,20 +35,19 @@ const groupBytes = 256 << 10
 
 // abilities are the peers that had a feature when they were last up.
 type abilities struct {
-	groups, oneTrip, carry mtm.NodeSet
+	groups, oneTrip, carry, pledges mtm.NodeSet
 }
 
 func (a *abilities) note(ev PeerUp) {
-	a.groups, a.oneTrip, a.carry = a.groups.Without(ev.Node), a.oneTrip.Without(ev.Node), a.carry.Without(ev.Node)
-	if ev.Carry {
-		a.carry = a.carry.With(ev.Node)
+	set := func(peers *mtm.NodeSet, has bool) {
+		if *peers = peers.Without(ev.Node); has {
+			*peers = peers.With(ev.Node)
+		}
 	}
-	if ev.Groups {
-		a.groups = a.groups.With(ev.Node)
-	}
-	if ev.OneTrip {
-		a.oneTrip = a.oneTrip.With(ev.Node)
-	}
+	set(&a.groups, ev.Groups)
+	set(&a.oneTrip, ev.OneTrip)
+	set(&a.carry, ev.Carry)
+	set(&a.pledges, ev.Pledges)
 }
 
 // queue holds this node's transactions between their capture and their journal record.

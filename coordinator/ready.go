@@ -176,6 +176,7 @@ type PeerUp struct {
 	Groups      bool // … understands groups
 	OneTrip     bool // … and PayloadOneTrip
 	Carry       bool // … and that a transaction may be proposed again
+	Pledges     bool // … and mtm.Vote.Pledge
 }
 
 // PeerDown: the link to a peer is lost, or the peer is silent for heartbeat_recv_timeout.
@@ -228,6 +229,8 @@ type Cancelled struct {
 type Applied struct {
 	GID mtm.GID
 	Err *mtm.Error
+
+	NoReaders bool // this node has none, and lets none in before it has asked Node.Pledged
 }
 
 // Blocked: the Apply of Waiter waits for a lock that Holder has in this node's PostgreSQL, prepared or applying.

@@ -135,6 +135,7 @@ func (n *Node) Start(prepared []mtm.GID, committed ...mtm.GID) {
 			n.startTxn(t, held[t.gid])
 		}
 	}
+	n.assumePledges(prepared)
 	n.next = max(n.next, n.reserved)
 	n.ownNumbers()
 	n.extendReserve()

@@ -40,6 +40,7 @@ import (
 //	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
 //	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=] [carry=]; up [old])
+//	reader node=                  a client is about to read (applied … noreaders)
 //	plan keep= | seal keep= | force keep=    the steps of mtmctl force-quorum
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -113,7 +114,7 @@ func (s *stage) startWith(id mtm.NodeID, prepared, committed []mtm.GID) {
 
 func (s *stage) linkUp(id mtm.NodeID) {
 	for _, peer := range s.all.Without(id).IDs() {
-		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true, Carry: true})
+		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true, Carry: true, Pledges: true})
 	}
 }
 
@@ -230,7 +231,10 @@ func (s *stage) command(d *datadriven.TestData) {
 	case "captured":
 		s.step(id, Captured{GID: gid, LSN: mtm.LSN(gid.Seq), Payload: argPayload(d, gid)})
 	case "applied":
-		s.step(id, Applied{GID: gid, Err: failure})
+		s.step(id, Applied{GID: gid, Err: failure, NoReaders: d.HasArg("noreaders")})
+	case "reader":
+		fmt.Fprintf(&s.out, "waits: %v\n", s.nodes[id].Pledged())
+		s.step(id, ReaderWaits{})
 	case "finished":
 		s.step(id, Finished{GID: gid})
 	case "cancel":
@@ -261,7 +265,7 @@ func (s *stage) command(d *datadriven.TestData) {
 		s.elapse(strings.Split(argString(d, "nodes"), ","), uint64(argInt(d, "to", 0)))
 	case "up":
 		s.step(id, PeerUp{Node: mtm.NodeID(argInt(d, "peer", 0)), Incarnation: uint64(argInt(d, "incarnation", 1)),
-			Groups: !d.HasArg("old"), OneTrip: !d.HasArg("old")})
+			Groups: !d.HasArg("old"), OneTrip: !d.HasArg("old"), Pledges: !d.HasArg("old")})
 	case "numbered":
 		s.step(id, Numbered{GID: gid})
 	case "down":
@@ -436,6 +440,9 @@ func describe(v any) string {
 	case mtm.Vote:
 		if v.Err != nil {
 			return fmt.Sprintf("Vote %s no: %s %s", v.GID, v.Err.Code, v.Err.Detail)
+		}
+		if v.Pledge {
+			return fmt.Sprintf("Vote %s yes, with a pledge", v.GID)
 		}
 		return fmt.Sprintf("Vote %s yes", v.GID)
 	case mtm.Accept:

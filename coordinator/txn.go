@@ -94,6 +94,7 @@ type coord struct {
 	joinable  bool // … and may be part of a group
 	offerable bool // … and may have PayloadOneTrip
 	attempts  attempts
+	pledges   pledges
 	group     *txn   // of a part
 	sentAt    uint64 // of a group
 	isGroup   bool

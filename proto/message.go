@@ -21,7 +21,11 @@ func EncodeMessage(m mtm.Message) *mtmpb.Message {
 	case mtm.Offer:
 		p.Body = &mtmpb.Message_Offer{Offer: &mtmpb.Offer{Gid: encodeGID(b.GID), Acceptors: uint64(b.Acceptors)}}
 	case mtm.Vote:
-		p.Body = &mtmpb.Message_Vote{Vote: &mtmpb.Vote{Gid: encodeGID(b.GID), Err: encodeError(b.Err)}}
+		p.Body = &mtmpb.Message_Vote{Vote: &mtmpb.Vote{Gid: encodeGID(b.GID), Err: encodeError(b.Err), Pledge: b.Pledge}}
+	case mtm.Recall:
+		p.Body = &mtmpb.Message_Recall{Recall: encodeGID(b.GID)}
+	case mtm.Recalled:
+		p.Body = &mtmpb.Message_Recalled{Recalled: encodeGID(b.GID)}
 	case mtm.Accept:
 		p.Body = &mtmpb.Message_Accept{Accept: &mtmpb.Accept{
 			Gid: encodeGID(b.GID), Ballot: encodeBallot(b.Ballot), Commit: b.Commit, Acceptors: uint64(b.Acceptors)}}
@@ -82,7 +86,11 @@ func decodeBody(p *mtmpb.Message) (mtm.Body, error) {
 	case *mtmpb.Message_Offer:
 		body = mtm.Offer{GID: d.gid(b.Offer.GetGid()), Acceptors: d.nodes(b.Offer.GetAcceptors())}
 	case *mtmpb.Message_Vote:
-		body = mtm.Vote{GID: d.gid(b.Vote.GetGid()), Err: d.error(b.Vote.GetErr())}
+		body = mtm.Vote{GID: d.gid(b.Vote.GetGid()), Err: d.error(b.Vote.GetErr()), Pledge: b.Vote.GetPledge()}
+	case *mtmpb.Message_Recall:
+		body = mtm.Recall{GID: d.gid(b.Recall)}
+	case *mtmpb.Message_Recalled:
+		body = mtm.Recalled{GID: d.gid(b.Recalled)}
 	case *mtmpb.Message_Accept:
 		body = mtm.Accept{GID: d.gid(b.Accept.GetGid()), Ballot: d.ballot(b.Accept.GetBallot()),
 			Commit: b.Accept.GetCommit(), Acceptors: d.nodes(b.Accept.GetAcceptors())}

@@ -36,6 +36,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	}
 	home := d.engine.In(mtm.HomeDatabase)
 	g.SetFounder(d.home.admin)
+	g.SetReaders(d.engine.Readers())
 	g.SetAudit(home.Audit)
 	g.SetLargeObjects(home)
 	g.SetDatabases(d.others)

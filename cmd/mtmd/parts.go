@@ -69,7 +69,8 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.incidents = repair.OpenIncidents(cfg.DataDir, log)
 	d.engine = engine.New(engine.Config{
 		NodeID: cfg.NodeID, HeartbeatSend: cfg.HeartbeatSend, HeartbeatRecv: cfg.HeartbeatRecv, PermitTimeout: cfg.PermitTimeout,
-		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
+		ResolveTimeout: cfg.ResolveTimeout, LogMinCommit: cfg.LogMinCommit, OneRoundTrip: cfg.OneRoundTrip, ReadersWait: cfg.ReadersWait,
+		Referee: cfg.Referee, RefereeConfig: d.refereeConfig,
 		SlowAfter: cfg.Slow.Threshold, Slow: cfg.Slow.Exclude, Rejoin: cfg.Slow.Rejoin,
 		Journal: j, Connect: d.pg.Connect, Metrics: d.metrics, Incident: d.incidents.Record, Log: log,
 	})

@@ -49,6 +49,7 @@ type Applier struct {
 	abandoned map[mtm.GID]*executor.FrozenError // a frozen backend may still prepare them
 	reserved  []*Reservation                    // queued and held
 	ahead     earlyStarts
+	readers   map[mtm.DatabaseID]*executor.DirectReaders
 }
 
 // applyJob is one Apply.
@@ -91,7 +92,7 @@ func NewApplier(cfg postgres.Config, sink ApplySink) *Applier {
 		cfg: cfg.WithDefaults(), sink: sink, more: make(chan struct{}, 1), look: make(chan struct{}, 1), cancels: make(chan cancelOrder),
 		jobs: map[mtm.GID]*applyJob{}, running: map[*applyWorker]*applyJob{}, in: map[mtm.DatabaseID]int{},
 		dog: executor.NewWatchdog(cfg.WithDefaults()), abandoned: map[mtm.GID]*executor.FrozenError{},
-		ahead: earlyStarts{look: make(chan struct{}, 1)},
+		ahead: earlyStarts{look: make(chan struct{}, 1)}, readers: map[mtm.DatabaseID]*executor.DirectReaders{},
 	}
 }
 
@@ -105,7 +106,7 @@ func (a *Applier) enqueue(gid mtm.GID, age uint64, p mtm.Payload, insists bool) 
 		a.mu.Unlock()
 		return
 	}
-	job := &applyJob{Job: executor.Job{GID: gid, Payload: p, Refusable: !insists}, age: age, insists: insists, queued: time.Now()}
+	job := &applyJob{Job: executor.Job{GID: gid, Payload: p, Refusable: !insists, Readers: a.readersOf(p)}, age: age, insists: insists, queued: time.Now()}
 	a.jobs[gid] = job
 	others := a.cfg.Catalog.Rivals.Enter(gid, p)
 	if !a.adopt(job) && !a.handOver(job) {
@@ -437,7 +438,7 @@ func (a *Applier) done(w *applyWorker, job *applyJob, err *mtm.Error) {
 	case job.Payload.Has(mtm.PayloadDDL):
 		a.cfg.Catalog.Prepared(job.GID)
 	}
-	a.sink.Applied(job.GID, err)
+	a.tellApplied(job, err)
 }
 
 func (a *Applier) unblock(job *applyJob) {

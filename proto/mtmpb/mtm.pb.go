@@ -1312,6 +1312,8 @@ type Message struct {
 	//	*Message_LockReport
 	//	*Message_LockReply
 	//	*Message_Offer
+	//	*Message_Recall
+	//	*Message_Recalled
 	Body          isMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1575,6 +1577,24 @@ func (x *Message) GetOffer() *Offer {
 	return nil
 }
 
+func (x *Message) GetRecall() *GID {
+	if x != nil {
+		if x, ok := x.Body.(*Message_Recall); ok {
+			return x.Recall
+		}
+	}
+	return nil
+}
+
+func (x *Message) GetRecalled() *GID {
+	if x != nil {
+		if x, ok := x.Body.(*Message_Recalled); ok {
+			return x.Recalled
+		}
+	}
+	return nil
+}
+
 type isMessage_Body interface {
 	isMessage_Body()
 }
@@ -1671,6 +1691,14 @@ type Message_Offer struct {
 	Offer *Offer `protobuf:"bytes,38,opt,name=offer,proto3,oneof"` // only to a peer with FeatureOneTrip
 }
 
+type Message_Recall struct {
+	Recall *GID `protobuf:"bytes,39,opt,name=recall,proto3,oneof"` // only to a peer with FeaturePledges
+}
+
+type Message_Recalled struct {
+	Recalled *GID `protobuf:"bytes,40,opt,name=recalled,proto3,oneof"` // likewise
+}
+
 func (*Message_Prepare) isMessage_Body() {}
 
 func (*Message_Vote) isMessage_Body() {}
@@ -1716,6 +1744,10 @@ func (*Message_LockReport) isMessage_Body() {}
 func (*Message_LockReply) isMessage_Body() {}
 
 func (*Message_Offer) isMessage_Body() {}
+
+func (*Message_Recall) isMessage_Body() {}
+
+func (*Message_Recalled) isMessage_Body() {}
 
 type Prepare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1849,6 +1881,7 @@ type Vote struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gid           *GID                   `protobuf:"bytes,1,opt,name=gid,proto3" json:"gid,omitempty"`
 	Err           *Error                 `protobuf:"bytes,2,opt,name=err,proto3" json:"err,omitempty"`
+	Pledge        bool                   `protobuf:"varint,3,opt,name=pledge,proto3" json:"pledge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1895,6 +1928,13 @@ func (x *Vote) GetErr() *Error {
 		return x.Err
 	}
 	return nil
+}
+
+func (x *Vote) GetPledge() bool {
+	if x != nil {
+		return x.Pledge
+	}
+	return false
 }
 
 type Accept struct {
@@ -4974,7 +5014,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x01(\x04R\amembers\x12\x1e\n" +
 	"\n" +
 	"configured\x18\x03 \x01(\x04R\n" +
-	"configured\"\xee\b\n" +
+	"configured\"\xc0\t\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12+\n" +
@@ -5004,7 +5044,9 @@ const file_mtm_proto_rawDesc = "" +
 	"lockReport\x122\n" +
 	"\n" +
 	"lock_reply\x18% \x01(\v2\x11.mtm.v1.LockReplyH\x00R\tlockReply\x12%\n" +
-	"\x05offer\x18& \x01(\v2\r.mtm.v1.OfferH\x00R\x05offerB\x06\n" +
+	"\x05offer\x18& \x01(\v2\r.mtm.v1.OfferH\x00R\x05offer\x12%\n" +
+	"\x06recall\x18' \x01(\v2\v.mtm.v1.GIDH\x00R\x06recall\x12)\n" +
+	"\brecalled\x18( \x01(\v2\v.mtm.v1.GIDH\x00R\brecalledB\x06\n" +
 	"\x04body\"\xab\x01\n" +
 	"\aPrepare\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x10\n" +
@@ -5014,10 +5056,11 @@ const file_mtm_proto_rawDesc = "" +
 	"\tacceptors\x18\x05 \x01(\x04R\tacceptors\"D\n" +
 	"\x05Offer\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x1c\n" +
-	"\tacceptors\x18\x02 \x01(\x04R\tacceptors\"F\n" +
+	"\tacceptors\x18\x02 \x01(\x04R\tacceptors\"^\n" +
 	"\x04Vote\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12\x1f\n" +
-	"\x03err\x18\x02 \x01(\v2\r.mtm.v1.ErrorR\x03err\"\x85\x01\n" +
+	"\x03err\x18\x02 \x01(\v2\r.mtm.v1.ErrorR\x03err\x12\x16\n" +
+	"\x06pledge\x18\x03 \x01(\bR\x06pledge\"\x85\x01\n" +
 	"\x06Accept\x12\x1d\n" +
 	"\x03gid\x18\x01 \x01(\v2\v.mtm.v1.GIDR\x03gid\x12&\n" +
 	"\x06ballot\x18\x02 \x01(\v2\x0e.mtm.v1.BallotR\x06ballot\x12\x16\n" +
@@ -5379,92 +5422,94 @@ var file_mtm_proto_depIdxs = []int32{
 	46,  // 33: mtm.v1.Message.lock_report:type_name -> mtm.v1.LockReport
 	47,  // 34: mtm.v1.Message.lock_reply:type_name -> mtm.v1.LockReply
 	22,  // 35: mtm.v1.Message.offer:type_name -> mtm.v1.Offer
-	12,  // 36: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
-	16,  // 37: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 38: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
-	12,  // 39: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
-	12,  // 40: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
-	14,  // 41: mtm.v1.Vote.err:type_name -> mtm.v1.Error
-	12,  // 42: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
-	13,  // 43: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 44: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
-	13,  // 45: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
-	12,  // 46: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
-	13,  // 47: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
-	12,  // 48: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
-	13,  // 49: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
-	13,  // 50: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
-	12,  // 51: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
-	13,  // 52: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
-	13,  // 53: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
-	12,  // 54: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
-	12,  // 55: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
-	12,  // 56: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
-	12,  // 57: mtm.v1.Wound.for:type_name -> mtm.v1.GID
-	19,  // 58: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
-	64,  // 59: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
-	19,  // 60: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
-	19,  // 61: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
-	19,  // 62: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
-	38,  // 63: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
-	39,  // 64: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
-	12,  // 65: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
-	12,  // 66: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
-	16,  // 67: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 68: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
-	16,  // 69: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
-	44,  // 70: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
-	45,  // 71: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
-	44,  // 72: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
-	49,  // 73: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
-	50,  // 74: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
-	51,  // 75: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
-	53,  // 76: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
-	54,  // 77: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
-	55,  // 78: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
-	56,  // 79: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
-	57,  // 80: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
-	58,  // 81: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
-	59,  // 82: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
-	60,  // 83: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
-	61,  // 84: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
-	63,  // 85: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
-	62,  // 86: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
-	52,  // 87: mtm.v1.Record.vote:type_name -> mtm.v1.RecVote
-	12,  // 88: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
-	16,  // 89: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 90: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
-	12,  // 91: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
-	13,  // 92: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
-	12,  // 93: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
-	13,  // 94: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
-	12,  // 95: mtm.v1.RecVote.gid:type_name -> mtm.v1.GID
-	12,  // 96: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
-	18,  // 97: mtm.v1.RecDecide.parts:type_name -> mtm.v1.Parts
-	19,  // 98: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
-	19,  // 99: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
-	19,  // 100: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
-	19,  // 101: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
-	12,  // 102: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
-	16,  // 103: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
-	12,  // 104: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
-	16,  // 105: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
-	17,  // 106: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
-	39,  // 107: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
-	38,  // 108: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
-	6,   // 109: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
-	8,   // 110: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
-	0,   // 111: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
-	0,   // 112: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
-	7,   // 113: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
-	11,  // 114: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
-	1,   // 115: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
-	1,   // 116: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
-	113, // [113:117] is the sub-list for method output_type
-	109, // [109:113] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	12,  // 36: mtm.v1.Message.recall:type_name -> mtm.v1.GID
+	12,  // 37: mtm.v1.Message.recalled:type_name -> mtm.v1.GID
+	12,  // 38: mtm.v1.Prepare.gid:type_name -> mtm.v1.GID
+	16,  // 39: mtm.v1.Prepare.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 40: mtm.v1.Prepare.payload:type_name -> mtm.v1.Payload
+	12,  // 41: mtm.v1.Offer.gid:type_name -> mtm.v1.GID
+	12,  // 42: mtm.v1.Vote.gid:type_name -> mtm.v1.GID
+	14,  // 43: mtm.v1.Vote.err:type_name -> mtm.v1.Error
+	12,  // 44: mtm.v1.Accept.gid:type_name -> mtm.v1.GID
+	13,  // 45: mtm.v1.Accept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 46: mtm.v1.Accepted.gid:type_name -> mtm.v1.GID
+	13,  // 47: mtm.v1.Accepted.ballot:type_name -> mtm.v1.Ballot
+	12,  // 48: mtm.v1.Collect.gid:type_name -> mtm.v1.GID
+	13,  // 49: mtm.v1.Collect.ballot:type_name -> mtm.v1.Ballot
+	12,  // 50: mtm.v1.Promised.gid:type_name -> mtm.v1.GID
+	13,  // 51: mtm.v1.Promised.ballot:type_name -> mtm.v1.Ballot
+	13,  // 52: mtm.v1.Promised.accepted:type_name -> mtm.v1.Ballot
+	12,  // 53: mtm.v1.Rejected.gid:type_name -> mtm.v1.GID
+	13,  // 54: mtm.v1.Rejected.ballot:type_name -> mtm.v1.Ballot
+	13,  // 55: mtm.v1.Rejected.promised:type_name -> mtm.v1.Ballot
+	12,  // 56: mtm.v1.Decided.gid:type_name -> mtm.v1.GID
+	12,  // 57: mtm.v1.Finished.gid:type_name -> mtm.v1.GID
+	12,  // 58: mtm.v1.Wound.gid:type_name -> mtm.v1.GID
+	12,  // 59: mtm.v1.Wound.for:type_name -> mtm.v1.GID
+	19,  // 60: mtm.v1.Beat.gen:type_name -> mtm.v1.Generation
+	64,  // 61: mtm.v1.Beat.pace:type_name -> mtm.v1.Pace
+	19,  // 62: mtm.v1.Campaign.gen:type_name -> mtm.v1.Generation
+	19,  // 63: mtm.v1.CampaignVote.gen:type_name -> mtm.v1.Generation
+	19,  // 64: mtm.v1.Elected.gen:type_name -> mtm.v1.Generation
+	38,  // 65: mtm.v1.OriginHave.above:type_name -> mtm.v1.Span
+	39,  // 66: mtm.v1.Recover.have:type_name -> mtm.v1.OriginHave
+	12,  // 67: mtm.v1.Recover.undecided:type_name -> mtm.v1.GID
+	12,  // 68: mtm.v1.RecoverTxn.gid:type_name -> mtm.v1.GID
+	16,  // 69: mtm.v1.RecoverTxn.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 70: mtm.v1.RecoverTxn.payload:type_name -> mtm.v1.Payload
+	16,  // 71: mtm.v1.RecoverDone.forgotten:type_name -> mtm.v1.OriginDeps
+	44,  // 72: mtm.v1.LockReport.epoch:type_name -> mtm.v1.LockEpoch
+	45,  // 73: mtm.v1.LockReport.claims:type_name -> mtm.v1.LockClaim
+	44,  // 74: mtm.v1.LockReply.epoch:type_name -> mtm.v1.LockEpoch
+	49,  // 75: mtm.v1.Record.prepare:type_name -> mtm.v1.RecPrepare
+	50,  // 76: mtm.v1.Record.promise:type_name -> mtm.v1.RecPromise
+	51,  // 77: mtm.v1.Record.accept:type_name -> mtm.v1.RecAccept
+	53,  // 78: mtm.v1.Record.decide:type_name -> mtm.v1.RecDecide
+	54,  // 79: mtm.v1.Record.reserve:type_name -> mtm.v1.RecReserve
+	55,  // 80: mtm.v1.Record.forget:type_name -> mtm.v1.RecForget
+	56,  // 81: mtm.v1.Record.checkpoint:type_name -> mtm.v1.RecCheckpoint
+	57,  // 82: mtm.v1.Record.checkpoint_end:type_name -> mtm.v1.RecCheckpointEnd
+	58,  // 83: mtm.v1.Record.generation:type_name -> mtm.v1.RecGeneration
+	59,  // 84: mtm.v1.Record.mark:type_name -> mtm.v1.RecMark
+	60,  // 85: mtm.v1.Record.recover:type_name -> mtm.v1.RecRecover
+	61,  // 86: mtm.v1.Record.void:type_name -> mtm.v1.RecVoid
+	63,  // 87: mtm.v1.Record.have:type_name -> mtm.v1.RecHave
+	62,  // 88: mtm.v1.Record.base:type_name -> mtm.v1.RecBase
+	52,  // 89: mtm.v1.Record.vote:type_name -> mtm.v1.RecVote
+	12,  // 90: mtm.v1.RecPrepare.gid:type_name -> mtm.v1.GID
+	16,  // 91: mtm.v1.RecPrepare.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 92: mtm.v1.RecPrepare.payload:type_name -> mtm.v1.Payload
+	12,  // 93: mtm.v1.RecPromise.gid:type_name -> mtm.v1.GID
+	13,  // 94: mtm.v1.RecPromise.ballot:type_name -> mtm.v1.Ballot
+	12,  // 95: mtm.v1.RecAccept.gid:type_name -> mtm.v1.GID
+	13,  // 96: mtm.v1.RecAccept.ballot:type_name -> mtm.v1.Ballot
+	12,  // 97: mtm.v1.RecVote.gid:type_name -> mtm.v1.GID
+	12,  // 98: mtm.v1.RecDecide.gid:type_name -> mtm.v1.GID
+	18,  // 99: mtm.v1.RecDecide.parts:type_name -> mtm.v1.Parts
+	19,  // 100: mtm.v1.RecCheckpoint.generation:type_name -> mtm.v1.Generation
+	19,  // 101: mtm.v1.RecGeneration.gen:type_name -> mtm.v1.Generation
+	19,  // 102: mtm.v1.RecGeneration.vote:type_name -> mtm.v1.Generation
+	19,  // 103: mtm.v1.RecMark.gen:type_name -> mtm.v1.Generation
+	12,  // 104: mtm.v1.RecMark.prepared:type_name -> mtm.v1.GID
+	16,  // 105: mtm.v1.RecMark.forgotten:type_name -> mtm.v1.OriginDeps
+	12,  // 106: mtm.v1.RecRecover.gid:type_name -> mtm.v1.GID
+	16,  // 107: mtm.v1.RecRecover.deps:type_name -> mtm.v1.OriginDeps
+	17,  // 108: mtm.v1.RecRecover.payload:type_name -> mtm.v1.Payload
+	39,  // 109: mtm.v1.RecBase.have:type_name -> mtm.v1.OriginHave
+	38,  // 110: mtm.v1.RecHave.spans:type_name -> mtm.v1.Span
+	6,   // 111: mtm.v1.Peer.Link:input_type -> mtm.v1.LinkFrame
+	8,   // 112: mtm.v1.Peer.Bulk:input_type -> mtm.v1.BulkChunk
+	0,   // 113: mtm.v1.Admin.Call:input_type -> mtm.v1.AdminRequest
+	0,   // 114: mtm.v1.Admin.Watch:input_type -> mtm.v1.AdminRequest
+	7,   // 115: mtm.v1.Peer.Link:output_type -> mtm.v1.LinkAck
+	11,  // 116: mtm.v1.Peer.Bulk:output_type -> mtm.v1.BulkAck
+	1,   // 117: mtm.v1.Admin.Call:output_type -> mtm.v1.AdminResponse
+	1,   // 118: mtm.v1.Admin.Watch:output_type -> mtm.v1.AdminResponse
+	115, // [115:119] is the sub-list for method output_type
+	111, // [111:115] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_mtm_proto_init() }
@@ -5496,6 +5541,8 @@ func file_mtm_proto_init() {
 		(*Message_LockReport)(nil),
 		(*Message_LockReply)(nil),
 		(*Message_Offer)(nil),
+		(*Message_Recall)(nil),
+		(*Message_Recalled)(nil),
 	}
 	file_mtm_proto_msgTypes[48].OneofWrappers = []any{
 		(*Record_Prepare)(nil),

@@ -35,6 +35,10 @@ func (d *driver) call(c session.Call) {
 		d.stopWait = stop
 		d.follow()
 	}
+	if a, ok := c.(session.Admit); ok && a.Lease && d.reading.stale != nil && !d.features.admin.Load() {
+		d.session.Return(session.Result{Err: wire.AsError(d.reading.stale)})
+		return
+	}
 	var r session.Result
 	d.workers++
 	d.unlocked(func() { r = d.perform(ctx, c) })

@@ -24,6 +24,7 @@ type driver struct {
 	mu       sync.Mutex
 	changed  sync.Cond
 	session  *session.Session
+	reading  reading
 	backend  writer
 	client   writer
 	stopWait func() // ends the wait that PostgreSQL knows nothing of; nil: there is none
@@ -164,6 +165,9 @@ func (d *driver) follow() {
 		d.timerAt = at
 		d.timer.Stop()
 	}
+	if view.AtRest {
+		d.stopReading()
+	}
 	if view.Closed && !d.closed {
 		d.closed = true
 		_, _ = d.login.Conn.SetReadDeadline(time.Unix(1, 0)), d.login.Backend.SetWriteDeadline(time.Now().Add(lastWrite))
@@ -242,6 +246,7 @@ func (d *driver) run() error {
 		d.changed.Wait()
 	}
 	d.timer.Stop()
+	d.stopReading()
 	told, cause := d.session.Cause()
 	d.mu.Unlock()
 	if e, ok := cause.(*mtm.Error); told && (cause == wire.ErrLeft || ok && e.Code == mtm.CodeProtocol) {
@@ -275,7 +280,10 @@ func (d *driver) readClient() {
 			b, err = d.login.FromClient.Piece(wire.ReadBuffer)
 			d.features.refresh()
 		}
-		if d.unlocked(read); d.closed {
+		if d.unlocked(read); err == nil && !d.closed {
+			d.startReading()
+		}
+		if d.closed {
 			return
 		}
 		if d.srv.count.fromClient.Add(int64(len(b))); err != nil {

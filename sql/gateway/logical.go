@@ -19,6 +19,9 @@ func (s *Server) serveLogical(ctx context.Context, l *login.Login) {
 	var cluster relay.Cluster
 	if l.Mode == login.Replicated {
 		cluster = relay.Cluster{Lease: s.conf.Commits.Admit, Feeds: s.feeds}
+		if s.readers != nil {
+			cluster.Enter, cluster.Leave = s.readers.Enter, s.readers.Leave
+		}
 	}
 	relay.Logical(ctx, l, s.watchRelayed(l, 0), cluster)
 }

@@ -36,6 +36,7 @@ type Server struct {
 	databases Databases // nil: there are no others
 	excluded  func(database string) bool
 	feeds     Feeds
+	readers   Readers // nil: the node always keeps up
 	winners   winner.Waits
 	drain     drainer
 	count     counters

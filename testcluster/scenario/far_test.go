@@ -24,6 +24,7 @@ func TestFullAndFarNodes(t *testing.T) {
 	c.Node(3).StartMtmd()
 	c.WaitOnline()
 	execAll(t, c.Node(3).Connect(), "INSERT INTO t VALUES (3)")
+	t.Run("readers wait", func(t *testing.T) { readersWait(t, c.For(t)) })
 	deadlockHasOneVictim(t, c, []deadlockStep{
 		{2, "SELECT pg_advisory_xact_lock(1)", "SELECT pg_advisory_xact_lock(2)"},
 		{3, "SELECT pg_advisory_xact_lock(2)", "SELECT pg_advisory_xact_lock(1)"},

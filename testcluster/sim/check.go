@@ -282,7 +282,7 @@ func (c *checker) acknowledged(n *node, gid mtm.GID) {
 	if c.w.elections {
 		lacking = 0
 		for _, o := range c.w.nodes {
-			if o.readable() && !r.committed.Has(o.id) {
+			if o.readable() && !r.committed.Has(o.id) && !o.brain.Pledged() {
 				lacking = lacking.With(o.id)
 			}
 		}

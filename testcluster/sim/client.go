@@ -52,6 +52,10 @@ func (c *client) begin() {
 		w.after(w.between(5*ms, 60*ms)+w.locks.pause(c), c.begin)
 		return
 	}
+	if !n.letsIn() {
+		w.after(w.between(1*ms, 20*ms), c.begin)
+		return
+	}
 	if !w.locks.begin(c, n) {
 		return
 	}

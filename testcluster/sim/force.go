@@ -20,7 +20,7 @@ const (
 	plantNotTold    = "force-referee-alone" // the referee is not told
 )
 
-var forcePlants = []string{plantHearsLost, plantOneWitness, plantAnySource, plantAnyEpoch, plantNotTold}
+var forcePlants = []string{plantPledgeUnaccepted, plantHearsLost, plantOneWitness, plantAnySource, plantAnyEpoch, plantNotTold}
 
 // forcer is the disaster, and the operator who recovers from it.
 type forcer struct {

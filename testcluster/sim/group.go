@@ -33,7 +33,7 @@ type shortcuts struct {
 
 // setShortcuts leaves one run in seven without them, and all with a fault planted elsewhere.
 func (w *world) setShortcuts() {
-	planted := slices.Contains(groupPlants, w.plant) || slices.Contains(steadyPlants, w.plant)
+	planted := slices.Contains(groupPlants, w.plant) || slices.Contains(steadyPlants, w.plant) || slices.Contains(pledgePlants, w.plant)
 	if !w.elections || !planted && (w.plant != "" || w.seed%7 == 0) {
 		return
 	}

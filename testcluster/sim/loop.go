@@ -41,6 +41,7 @@ type node struct {
 	sickness sickness
 	stall    uint64 // how bad it is
 	noSlot   bool   // before the first recapture
+	unread   bool   // see watchPledges
 
 	lost         bool   // a quorum is forced without it: no client uses it, and the checker ignores it
 	superseded   bool   // it knows that, durably
@@ -71,7 +72,7 @@ func (n *node) start() {
 	clear(n.leases[:])
 	n.alive, n.busy, n.born, n.inbox = true, true, w.now, nil
 	n.outbox, n.writing, n.answers, n.unsaid = nil, false, nil, 0
-	n.gate, n.ticked = gate{n: n}, 0
+	n.gate, n.ticked, n.unread = gate{n: n}, 0, true
 	n.streams, n.recQueue, n.recBusy, n.frozen = map[mtm.NodeID]*stream{}, nil, false, 0
 	cfg := w.plan.config()
 	cfg.ID = n.id
@@ -214,9 +215,11 @@ func (n *node) turn() {
 			}
 			n.ticked = t.Now
 		}
+		ev = n.withReaders(ev)
 		n.w.traceEvent(n, ev)
 		n.brain.Step(ev)
 	}
+	n.watchPledges()
 	if n.lost {
 		n.lostTurn()
 	}

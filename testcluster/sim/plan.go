@@ -67,7 +67,7 @@ const (
 
 var memberPlants = []string{plantAcceptors, plantAnyBase, plantCopy}
 
-var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants, forcePlants, groupPlants, steadyPlants)
+var allPlants = slices.Concat(plants, electionPlants, refereePlants, memberPlants, []string{plantQuietEarly}, lockPlants, forcePlants, groupPlants, steadyPlants, pledgePlants)
 
 const (
 	ms     = 1000
@@ -201,6 +201,7 @@ func (p plan) config() coordinator.Config {
 			HearsLost:       p.plant == plantHearsLost,
 			AnyEpoch:        p.plant == plantAnyEpoch,
 			Locks:           lockPlant(p.plant),
+			Pledge:          pledgePlant(p.plant),
 		},
 	}
 }

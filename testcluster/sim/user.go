@@ -249,7 +249,7 @@ func (w *world) ender() {
 	w.after(w.between(10*ms, 150*ms), w.ender)
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	name := w.keys + w.rng.IntN(names)
-	if !n.alive || !n.pg.up || !n.readable() || !n.pg.rows[name].exists {
+	if !n.alive || !n.pg.up || !n.readable() || !n.pg.rows[name].exists || !n.letsIn() {
 		return
 	}
 	c := &client{w: w, id: 100 + name, n: n, life: n.life, age: w.now, orders: true}

@@ -79,7 +79,7 @@ func newWorld(seed uint64, o options) *world {
 	if o.plant == plantOneTripMany {
 		o.nodes = 5
 	}
-	o.elections = o.elections || slices.Contains(groupPlants, o.plant)
+	o.elections = o.elections || slices.Contains(groupPlants, o.plant) || slices.Contains(pledgePlants, o.plant)
 	if o.plant == plantNoPromise {
 		o.mode = modeAmnesia
 	}

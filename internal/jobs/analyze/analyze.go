@@ -31,6 +31,7 @@ const pollInterval = 100 * time.Millisecond
 type Service struct {
 	mtmpb.UnimplementedStatisticsServer
 	Status  func() *coordinator.Status
+	Fresh   func(context.Context) error // waits until this node has the acknowledged commits
 	Dial    func(mtm.NodeID) (*admin.Conn, error)
 	Connect localpg.ConnectFunc
 }
@@ -108,6 +109,9 @@ func (svc *Service) Analyze(ctx context.Context, req *mtmpb.AnalyzeRequest) (*mt
 		if stmts, ok := statement.Split(string(text)); !strings.HasPrefix(string(text), "ANALYZE ") || ok && len(stmts) != 1 {
 			return nil, admin.Refusal(fmt.Errorf("%.100q is not an ANALYZE statement", text))
 		}
+	}
+	if err := svc.Fresh(ctx); err != nil {
+		return nil, admin.Refusal(err)
 	}
 	conn, err := svc.Connect(ctx, pgpool.Analyze)
 	if err != nil {

@@ -68,6 +68,11 @@ func (s server) Lock(ctx context.Context, req *mtmpb.ReserveRequest) (*mtmpb.Res
 		}
 		tables[i] = mtm.TableLock{TableName: mtm.TableName{Schema: t.GetSchema(), Name: t.GetName()}, Mode: mtm.LockMode(t.GetMode())}
 	}
+	if req.GetNowait() {
+		if err := s.svc.cfg.Fresh(ctx); err != nil {
+			return nil, status.Error(codes.Unavailable, err.Error())
+		}
+	}
 	if e := r.Lock(ctx, int(req.GetStep()), tables, req.GetNowait()); e != nil {
 		return &mtmpb.ReserveResponse{Sqlstate: e.Code, Message: e.Msg, Detail: e.Detail}, nil
 	}

@@ -17,6 +17,7 @@ type Config struct {
 	NodeID  mtm.NodeID
 	Dial    func(mtm.NodeID) (*admin.Conn, error)
 	Reserve func(mtm.LockOwner) (*apply.Reservation, error) // on this node
+	Fresh   func(context.Context) error                     // waits until acknowledged commits hold no locks here
 	Log     *slog.Logger
 }
 

@@ -68,6 +68,7 @@ type Commits struct {
 	ResolveTimeout time.Duration
 	LogMinCommit   time.Duration
 	OneRoundTrip   bool
+	ReadersWait    bool
 	ApplyAhead     time.Duration
 }
 
@@ -113,6 +114,7 @@ var settings = []setting{
 	{"permit_timeout", 10 * time.Second, "how long a commit waits until the node may commit"},
 	{"drain_on_stop", time.Duration(0), "on SIGTERM, drain the node first, and let open transactions take this long; 0s: do not drain"},
 	{"resolve_timeout", 60 * time.Second, "how long a commit waits for its outcome before the client gets 08007; it keeps waiting while the node is online"},
+	{"readers_wait", true, "while nobody reads on this node, let other nodes answer a commit before it is finished here, and the next reader wait instead"},
 	{"one_round_trip", true, "with two or three nodes, decide commits after one round trip; false: after two, but a node that is cut off can abort more of them by itself"},
 	{"max_workers", 100, "maximum number of connections that apply the other nodes' transactions"},
 	{"apply_ahead_timeout", 30 * time.Second, "how long the other nodes keep what they have applied of a large transaction that writes nothing more; 0s: apply only at commit"},
@@ -204,6 +206,7 @@ func readConfig(v *viper.Viper) (Config, error) {
 		HeartbeatRecv: v.GetDuration("heartbeat_recv_timeout"), MaxWorkers: v.GetInt("max_workers"),
 		Commits: Commits{
 			PermitTimeout: v.GetDuration("permit_timeout"), ResolveTimeout: v.GetDuration("resolve_timeout"),
+			ReadersWait:  v.GetBool("readers_wait"),
 			LogMinCommit: v.GetDuration("log_min_commit_duration"), OneRoundTrip: v.GetBool("one_round_trip"), ApplyAhead: v.GetDuration("apply_ahead_timeout"),
 		},
 		DrainOnStop: v.GetDuration("drain_on_stop"), HealthListen: v.GetString("health_listen"),

@@ -27,6 +27,7 @@ type Config struct {
 	ResolveTimeout time.Duration
 	LogMinCommit   time.Duration
 	OneRoundTrip   bool
+	ReadersWait    bool
 	SlowAfter      time.Duration
 	Slow           generations.SlowPolicy
 	Rejoin         time.Duration
@@ -45,6 +46,7 @@ type Engine struct {
 	cfg       Config
 	mail      *mailbox
 	gate      *gate
+	readers   *readers
 	locks     *lockClient
 	upgrading upgrading
 	activity  activity
@@ -61,6 +63,8 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mail: newMailbox()}
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
+	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
+	e.readers.pledged.Store(true) // until the journal is read
 	e.locks = newLockClient(e.mail.post, e.gate.lease, cfg.Metrics.Locks)
 	return e
 }

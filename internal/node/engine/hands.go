@@ -21,6 +21,7 @@ type sink struct {
 	node     mtm.NodeID
 	large    *largeTransactions
 	mail     *mailbox
+	readers  *readers
 	streams  *journal.Streamer
 	gateway  *gateway.Server
 	ages     *ages
@@ -125,7 +126,7 @@ func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
 	has := s.features(id).Has
 	s.mail.post(coordinator.PeerUp{
 		Node: id, Incarnation: incarnation, Locks: has(proto.FeatureLocks), Groups: has(proto.FeatureGroups), OneTrip: has(proto.FeatureOneTrip),
-		Carry: has(proto.FeatureCarry),
+		Carry: has(proto.FeatureCarry), Pledges: has(proto.FeaturePledges),
 	})
 	s.peerUp(id)
 }

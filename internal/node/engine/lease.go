@@ -28,7 +28,14 @@ func newLease(c clock, limit time.Duration) *lease {
 
 // extend takes over what the brain says; 0: no lease.
 func (l *lease) extend(end uint64) {
-	if l.end.Swap(end) != end && l.waiting.Load() > 0 {
+	if l.end.Swap(end) != end {
+		l.announce()
+	}
+}
+
+// announce has those who wait look again.
+func (l *lease) announce() {
+	if l.waiting.Load() > 0 {
 		l.mu.Lock()
 		l.wake()
 		l.mu.Unlock()
@@ -70,10 +77,11 @@ func (l *lease) hold(ctx context.Context) error {
 	if l.held() {
 		return nil
 	}
-	return l.wait(ctx)
+	return l.await(ctx, mtm.NotOnline(mtm.StatusIsolated, "The other nodes do not confirm that it is up to date."), l.held)
 }
 
-func (l *lease) wait(ctx context.Context) error {
+// await waits until ok, or fails with late.
+func (l *lease) await(ctx context.Context, late *mtm.Error, ok func() bool) error {
 	l.waiting.Add(1)
 	defer l.waiting.Add(-1)
 	timer := time.NewTimer(l.limit)
@@ -83,7 +91,7 @@ func (l *lease) wait(ctx context.Context) error {
 		refusal, news := l.refusal, l.news
 		l.mu.Unlock()
 		switch {
-		case l.held():
+		case ok():
 			return nil
 		case refusal != nil:
 			return refusal
@@ -93,7 +101,7 @@ func (l *lease) wait(ctx context.Context) error {
 		case <-ctx.Done():
 			return whyEnded(ctx)
 		case <-timer.C:
-			return mtm.NotOnline(mtm.StatusIsolated, "The other nodes do not confirm that it is up to date.")
+			return late
 		}
 	}
 }

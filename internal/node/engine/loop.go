@@ -37,6 +37,7 @@ type loop struct {
 	metrics  *metrics.Metrics
 	log      *slog.Logger
 	clock    clock
+	readers  *readers
 	lease    func(end uint64)                            // told after each batch of events: Status.LeaseEnd
 	status   func(coordinator.Status)                    // told when it changed
 	counted  func(coordinator.Status)                    // told instead when only the unfinished transactions have
@@ -69,7 +70,7 @@ const (
 // newLoop makes a loop whose brain counts time by c from its first tick on.
 func newLoop(node *coordinator.Node, mail *mailbox, j *journal.Journal, h hands, m *metrics.Metrics, log *slog.Logger, c clock) *loop {
 	l := &loop{
-		node: node, mail: mail, journal: j, hands: h, metrics: m, log: log, clock: c,
+		node: node, mail: mail, journal: j, hands: h, metrics: m, log: log, clock: c, readers: &readers{lease: newLease(c, 0)},
 		lease: func(uint64) {}, status: func(coordinator.Status) {}, counted: func(coordinator.Status) {},
 		shown:    func(s coordinator.Status) coordinator.Status { return s },
 		ready:    make(chan coordinator.Ready, 1024),
@@ -142,6 +143,7 @@ func (l *loop) think(ctx context.Context) error {
 			ticker.Reset(retry.Until(tickPeriod(soon)))
 		}
 		l.tellCaught()
+		l.readers.follow(l.node, now)
 		l.lease(l.node.LeaseEnd())
 		l.checkpoint()
 		if err := l.hand(ctx); err != nil {
@@ -202,6 +204,9 @@ func (l *loop) tell(now, age uint64) bool {
 
 // step hands one event to the brain; it reports whether the event may change the status.
 func (l *loop) step(ev coordinator.Event) bool {
+	if a, ok := ev.(coordinator.Applied); ok && a.NoReaders && !l.readers.exclude() {
+		ev = coordinator.Applied{GID: a.GID}
+	}
 	l.node.Step(ev)
 	switch ev := ev.(type) {
 	case coordinator.PeerUp:

@@ -54,7 +54,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	sink.features = queue.Features
+	sink.features, sink.readers = queue.Features, e.readers
 	sink.streams = journal.NewStreamer(e.cfg.Journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: log})
 	var renew *renewer
 	sink.serial, lr.Certify = e.gate.serial, e.gate.serial.arrive
@@ -90,11 +90,14 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	send := func(m mtm.Message) {
 		if p, ok := m.Body.(mtm.Prepare); ok {
 			e.gate.sending(p)
+		} else if v, ok := m.Body.(mtm.Vote); ok && v.Pledge {
+			e.cfg.Metrics.Pledges.Inc()
 		}
 		queue.Send(m)
 	}
 	effects := hands{send: send, act: acts.act, reply: e.gate.reply, mark: e.gate.mark, heard: e.gate.heard}
 	loop := newLoop(r.node, e.mail, e.cfg.Journal, effects, e.cfg.Metrics, log, e.gate.lease.clock)
+	loop.readers = e.readers
 	e.upgrading.on.Store(links.Upgrade != nil)
 	loop.lease = func(end uint64) { e.gate.lease.extend(e.upgrading.lease(end)) }
 	slow := &slowHistory{log: log}

@@ -20,6 +20,8 @@ type Metrics struct {
 	Locks    *Locks
 	Groups   *Groups
 
+	Pledges, ReaderWaits prometheus.Counter
+
 	Databases Databases // package reporting exports them, by name
 }
 
@@ -40,8 +42,14 @@ func New() *Metrics {
 		Unheard: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "mtm_notifications_lost_total", Help: "Notifications that may not have reached another node's listeners.",
 		}),
+		Pledges: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "mtm_pledges_total", Help: "Votes of this node that let the writer go on without waiting for the commit here.",
+		}),
+		ReaderWaits: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "mtm_reader_waits_total", Help: "Requests that waited until this node had finished such commits.",
+		}),
 	}
-	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, collectors.NewGoCollector(),
+	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, m.Pledges, m.ReaderWaits, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	m.Locks, m.Groups = newLocks(m.Registry), newGroups(m.Registry)
 	return m

@@ -60,6 +60,8 @@ type sentStmt struct {
 	fk   *catalog.ForeignKey // it is this one's check
 	set  setKind
 	call []sentStmt // it is a call of a runner, for these statements
+
+	row func([][]byte) // takes what it selects; may be nil
 }
 
 const (
@@ -283,6 +285,10 @@ func (s *Session) answer(note sentStmt) error {
 			return &BrokenError{err}
 		}
 		switch msg := msg.(type) {
+		case *pgproto3.DataRow:
+			if note.row != nil {
+				note.row(msg.Values)
+			}
 		case *pgproto3.CommandComplete:
 			if note.one {
 				note.rows = 1

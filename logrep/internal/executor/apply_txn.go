@@ -127,6 +127,7 @@ func (t *applyTxn) prepare() error {
 	if t.job.IsCancelled() {
 		return ErrCancelled
 	}
+	t.askForReaders()
 	t.sendOnce(t.job.GID.SQL("PREPARE TRANSACTION"), sentStmt{})
 	t.sync()
 	t.job.Preparing = true

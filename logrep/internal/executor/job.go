@@ -16,6 +16,9 @@ type Job struct {
 	Cancelled atomic.Bool
 	Preparing bool // PREPARE TRANSACTION was sent; only the worker looks
 	User      bool // … of what a user prepared; only the worker looks
+
+	Readers *DirectReaders // of its database; nil: nobody asks
+	Unread  bool           // there were none when it was prepared; only the worker looks
 }
 
 func (j *Job) IsCancelled() bool { return j.Cancelled.Load() }

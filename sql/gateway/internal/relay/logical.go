@@ -17,8 +17,11 @@ import (
 
 // This file carries the messages of a logical replication connection; logical_query.go decides what may run on it.
 
-// Cluster is what a logical replication connection asks of its node. In a database that is not replicated both are nil.
+// Cluster is what a logical replication connection asks of its node. In a database that is not replicated all are nil.
 type Cluster struct {
+	// Enter and Leave enclose each query in SQL: see gateway.Readers.
+	Enter func(context.Context) error
+	Leave func()
 	// Lease is asked before each message. It must be cheap. An error ends the session.
 	Lease func(ctx context.Context, write bool) error
 	// Feeds may refuse to create or stream a slot on this node, and is told when one was dropped.

@@ -43,6 +43,13 @@ func (w *walsender) query(ctx context.Context, text string) {
 		w.command(ctx, command, text)
 		return
 	}
+	if w.cluster.Enter != nil {
+		defer w.cluster.Leave()
+		if e := wire.AsError(w.cluster.Enter(ctx)); e != nil {
+			w.refuse(e)
+			return
+		}
+	}
 	all, ok := statement.Split(text)
 	if !ok {
 		w.refuse(errNotLogical)

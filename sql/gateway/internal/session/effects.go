@@ -214,6 +214,7 @@ type View struct {
 	Closed       bool
 	Interrupted  bool // the wait that is under way is to end
 	WantsInput   bool // more of the client's bytes may be read
+	AtRest       bool // nothing of the client runs before it sends more
 	InBlock      bool
 	Runs         bool // PostgreSQL owes an answer
 	LastAnswer   bool // the next ReadyForQuery is all that it owes
@@ -228,6 +229,7 @@ func (s *Session) View() View {
 		Closed:      s.waits == forEver,
 		Interrupted: s.calls.interruptible && (s.cancel.byClient || s.conflict.aborting() || s.end.cause != nil),
 		WantsInput:  s.in.wantsMore() && s.pg.Due() < batchLimit,
+		AtRest:      s.waits == forClient && !s.request.begun && len(owed) == 0 && len(s.in.bytes()) == 0,
 		InBlock:     s.plan.Began, Runs: len(owed) > 0, LastAnswer: last && s.pg.Syncs() == 1, SessionLocks: s.plan.SessionLocks,
 	}
 }

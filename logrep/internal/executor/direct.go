@@ -1,0 +1,81 @@
+package executor
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"mtm/internal/pgpool"
+)
+
+// DirectReaders finds out, with each transaction that is applied, whether anybody could read a database past the gateway: on a direct
+// connection, or on a synchronous standby. Nothing can make those wait.
+//
+// A list of sessions costs as much as there are, so it is made seldom. It holds while PostgreSQL's count of logins stands still, which a
+// session raises before its first statement.
+type DirectReaders struct {
+	Proxied func(pid int32) bool // the process serves a client of the gateway
+
+	mu     sync.Mutex
+	logins string
+	since  time.Time // of the last list, or of the last login
+	none   bool
+}
+
+// listEvery is how often sessions are listed, and for how long a login counts as a reader: a script makes one for each statement.
+const listEvery = 250 * time.Millisecond
+
+// The count is read first, so the list has all that it counts. pg_cron's and other background workers count; walsenders do not.
+const (
+	loginsSQL = `SELECT pg_catalog.pg_stat_get_db_sessions(d.oid), pg_catalog.current_setting('synchronous_standby_names')`
+	listSQL   = `, (SELECT pg_catalog.string_agg(a.pid::pg_catalog.text, ' ') FROM pg_catalog.pg_stat_get_activity(NULL) a
+		WHERE a.datid OPERATOR(pg_catalog.=) d.oid
+		AND a.backend_type OPERATOR(pg_catalog.<>) ALL ('{walsender,autovacuum worker,parallel worker}'::pg_catalog.text[]))`
+	ofDatabaseSQL = ` FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database()`
+)
+
+// question is the query that is due; empty: there may be readers, whatever it would say.
+func (d *DirectReaders) question(now time.Time) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case now.Sub(d.since) >= listEvery:
+		return loginsSQL + listSQL + ofDatabaseSQL
+	case d.none:
+		return loginsSQL + ofDatabaseSQL
+	}
+	return ""
+}
+
+// absent takes the answer, and reports whether there is no such reader.
+func (d *DirectReaders) absent(now time.Time, row [][]byte) bool {
+	listed := len(row) > 2
+	found := len(row[1]) > 0 || listed && slices.ContainsFunc(strings.Fields(string(row[2])), d.isDirect)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if found = found || string(row[0]) != d.logins; found || listed {
+		d.logins, d.since, d.none = string(row[0]), now, !found
+	}
+	return d.none
+}
+
+func (d *DirectReaders) isDirect(text string) bool {
+	pid, err := strconv.ParseInt(text, 10, 32)
+	return err != nil || !d.Proxied(int32(pid)) && !pgpool.IsOwn(uint32(pid))
+}
+
+// askForReaders queues the question whose answer sets Job.Unread.
+func (t *applyTxn) askForReaders() {
+	t.endCall()
+	job := t.job
+	if job.Unread = false; job.Readers == nil {
+		return
+	}
+	if sql := job.Readers.question(time.Now()); sql != "" {
+		stale := t.stale
+		t.queue(t.statement(sql), nil, sentStmt{row: func(row [][]byte) { job.Unread = job.Readers.absent(time.Now(), row) }})
+		t.stale = stale // no DDL outdates it
+	}
+}
