@@ -88,7 +88,7 @@ func (n *Node) mayBeEarly(t *txn) bool {
 		return false
 	}
 	for gid := range t.waitsFor {
-		if n.txns[gid].payload.Has(mtm.PayloadDDL) {
+		if n.txns[gid].payload.Has(mtm.PayloadDDL) || n.mayFollow(t, gid) {
 			return false
 		}
 	}

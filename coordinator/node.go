@@ -134,6 +134,8 @@ type Node struct {
 	able  abilities
 	pace  pace
 
+	chores chores
+
 	// With elections.
 	m           *generations.Machine
 	saved       mtm.RecGeneration // as replayed
@@ -272,6 +274,9 @@ func (n *Node) Step(ev Event) {
 	n.turn()
 	if n.started {
 		n.driveQueue()
+		if n.chores.syncs {
+			n.doChores()
+		}
 		n.driveLeave()
 		n.turn()
 	}
@@ -327,6 +332,10 @@ func (n *Node) receive(m mtm.Message) {
 	case mtm.Wound:
 		n.onWound(b)
 	case mtm.Forget:
+		if n.now < n.chores.until {
+			n.chores.forgets = append(n.chores.forgets, m)
+			return
+		}
 		n.onForget(m.From, b)
 	}
 }

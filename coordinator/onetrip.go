@@ -62,7 +62,7 @@ func (n *Node) voteOneTrip(t *txn) {
 	case !t.offered:
 		return
 	default:
-		t.voted = true
+		t.voted, n.chores.syncs = true, true
 		n.persist(mtm.RecVote{GID: t.gid})
 	}
 	n.voteYes(t)

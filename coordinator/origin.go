@@ -180,6 +180,7 @@ func (n *Node) outOfReach(t *txn) *mtm.Error {
 func (n *Node) sendOut(t *txn, oneTrip bool) {
 	if oneTrip {
 		t.payload.Flags |= mtm.PayloadOneTrip
+		n.chores.syncs = true
 	}
 	t.deps, t.stepAt = n.depsNow(), n.now
 	n.journal(t)

@@ -97,11 +97,6 @@ func (n *Node) tickPace(gap uint64) {
 	if len(n.txns) > 0 || len(n.outcomes) > 0 || p.own.all[0].millis >= n.cfg.SlowAfter {
 		p.busyEnd = n.now + n.paceWindow()
 	}
-	if idle := n.now - p.probe.at; !p.probe.running && !n.m.Detached() && !n.leaving && (idle >= probeIdle || idle >= p.probe.pause() && n.now < p.busyEnd) {
-		p.probe = probe{running: true, step: mtm.SlowJournal, at: n.now, last: p.probe.last}
-		n.persist(mtm.RecReserve{Upto: n.reserved}) // nothing new, but synced like any vote
-		n.do(Probe{})
-	}
 	if n.now < p.sampleAt {
 		return
 	}
@@ -125,6 +120,19 @@ func (n *Node) tickPace(gap uint64) {
 		}
 	}
 	n.m.SetPace(n.summary())
+}
+
+// startProbe does, if one is due.
+func (n *Node) startProbe() {
+	p := &n.pace
+	if n.cfg.SlowAfter == 0 {
+		return
+	}
+	if idle := n.now - p.probe.at; !p.probe.running && !n.m.Detached() && !n.leaving && (idle >= probeIdle || idle >= p.probe.pause() && n.now < p.busyEnd) {
+		p.probe = probe{running: true, step: mtm.SlowJournal, at: n.now, last: p.probe.last}
+		n.persist(mtm.RecReserve{Upto: n.reserved}) // nothing new, but synced like any vote
+		n.do(Probe{})
+	}
 }
 
 // sample is this node's own delay now, and for how long its small commits have waited for each peer.

@@ -102,10 +102,7 @@ func (n *Node) tick(now uint64) {
 		n.retriesAt = now + uint64(len(n.txns))/retryShare
 		n.retryAll()
 	}
-	if now >= n.forgetAt {
-		n.forgetAt = now + n.cfg.ForgetEvery
-		n.tellForget()
-	}
+	n.doChores()
 }
 
 // retryShare is for how many transactions another millisecond passes between two looks for those that wait too long.

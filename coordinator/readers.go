@@ -71,13 +71,25 @@ func (n *Node) voteYes(t *txn) {
 	n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Pledge: n.pledged[t.gid] == t})
 }
 
-// recallPledges asks to be freed of what is undecided: that may wait for a third node.
+// recallPatience is after how many times Config.ResolveAfter an origin is given up that neither frees nor tells its decision.
+const recallPatience = 5
+
+// recallPledges asks to be freed of what is undecided: that may wait for a third node. If the origin itself stalls, the resolver decides.
 func (n *Node) recallPledges() {
-	for _, t := range sorted(n.pledged) {
-		if t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) {
-			n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
+	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) }) {
+		n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
+		if t.recallEnd == 0 {
+			t.recallEnd = n.now + recallPatience*n.resolveAfter()
+		} else if n.now >= t.recallEnd && !t.orphan && !t.learned {
+			n.makeOrphan(t)
 		}
 	}
+}
+
+// mayFollow reports whether t may be the next transaction of a client that was answered on the pledge for gid. It would often miss
+// a row if it were applied early, and that commit is about to end.
+func (n *Node) mayFollow(t *txn, gid mtm.GID) bool {
+	return n.pledged[gid] != nil && t.payload.Parts.Len() <= 1
 }
 
 // onRecall is W3. It needs no record, since a restart has no client to answer. An earlier incarnation may have answered one.

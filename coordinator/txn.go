@@ -69,6 +69,7 @@ type txn struct {
 	retryAt   uint64           // when to say again what was not answered, or to start an attempt
 	backoff   uint64
 	stepAt    uint64 // when it was begun, sent, accepted or decided, whichever came last
+	recallEnd uint64 // until when a reader waits for its origin; 0: none has
 	seenN     uint64 // highest ballot number seen
 	attempts  uint64 // made by this node since it became an orphan here
 }

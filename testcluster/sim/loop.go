@@ -42,6 +42,7 @@ type node struct {
 	stall    uint64 // how bad it is
 	noSlot   bool   // before the first recapture
 	unread   bool   // see watchPledges
+	readAt   uint64 // when a client last came
 
 	lost         bool   // a quorum is forced without it: no client uses it, and the checker ignores it
 	superseded   bool   // it knows that, durably

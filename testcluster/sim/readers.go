@@ -29,12 +29,13 @@ func (n *node) withReaders(ev coordinator.Event) coordinator.Event {
 		return ev
 	}
 	a.NoReaders = !slices.ContainsFunc(n.sessions, func(c *client) bool { return c.x != nil && c.x.state == xactActive })
+	a.NoReaders = a.NoReaders && (n.w.mode != modeSteady || n.w.now > n.readAt+second) // where rates count, as seldom as in mtmd
 	return a
 }
 
 // letsIn reports whether a client may begin on a node that serves. If not, it comes again.
 func (n *node) letsIn() bool {
-	if n.brain.Pledged() && n.w.plant != plantReaderPasses {
+	if n.readAt = n.w.now; n.brain.Pledged() && n.w.plant != plantReaderPasses {
 		n.push(coordinator.ReaderWaits{})
 		return false
 	}
