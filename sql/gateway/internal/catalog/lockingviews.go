@@ -8,11 +8,11 @@ import (
 	"mtm/sql/statement"
 )
 
-// lockingViewsSQL lists the locking clauses in views and rules, each for all relations that lead to it. PostgreSQL numbers the strengths
+// lockingViewsSQL lists the locking clauses in the rules of the relations $1, each for all relations that lead to it. PostgreSQL numbers the strengths
 // as statement.RowStrength does.
 const lockingViewsSQL = `WITH RECURSIVE clause (rel, strength, hurried) AS (
 		SELECT ev_class, m[1]::int, m[2] <> '0' FROM pg_rewrite,
-			regexp_matches(ev_action::text, '[{]ROWMARKCLAUSE :rti \d+ :strength (\d) :waitPolicy (\d)', 'g') m WHERE oid >= 16384
+			regexp_matches(ev_action::text, '[{]ROWMARKCLAUSE :rti \d+ :strength (\d) :waitPolicy (\d)', 'g') m WHERE ev_class = ANY ($1)
 		UNION SELECT r.ev_class, c.strength, c.hurried FROM clause c
 			JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = c.rel AND d.classid = 'pg_rewrite'::regclass
 			JOIN pg_rewrite r ON r.oid = d.objid)
@@ -24,9 +24,17 @@ type lockingViewRow struct {
 	Hurried  bool
 }
 
-func (r *Snapshot) readLockingViews(ctx context.Context, conn *pgx.Conn) error {
-	rows, _ := conn.Query(ctx, lockingViewsSQL)
-	views, err := pgx.CollectRows(rows, pgx.RowToStructByPos[lockingViewRow])
+func (r *Snapshot) readLockingViews(ctx context.Context, conn *pgx.Conn, edges []edgeRow) error {
+	var owners []uint32
+	for _, e := range edges {
+		if e.UsedKind == locksRows {
+			owners = append(owners, e.OID)
+		}
+	}
+	if r.lockingViews = nil; owners == nil {
+		return nil
+	}
+	views, err := collect[lockingViewRow](ctx, conn, lockingViewsSQL, owners)
 	r.lockingViews = make(map[string]statement.Clauses, len(views))
 	for _, v := range views {
 		name := statement.QueryName(v.Name)

@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,8 +24,8 @@ type Snapshot struct {
 	current      func() bool // the catalog has not changed since it was read
 	version      Version     // of the catalog, when it was read
 	unread       bool        // it has changed, and could not be read: any statement may do anything
-	builtins     []functionRow
-	sources      map[string]statement.Code    // by OID and xmin, so that each is read once
+	builtins     []function
+	ranges       ranges
 	functions    map[string]bool              // the user's, by name
 	suspects     []string                     // see Lessons
 	watched      map[graph.Kind][]string      // OIDs of relations whose use, or change, may keep a transaction from being prepared
@@ -57,57 +56,66 @@ func (r *Snapshot) Watched() (whenUsed, whenWritten string) {
 }
 
 const (
-	// functionsSQL gives functionRows, without the sources that are known ($1). A body that is stored parsed has none: see edgesSQL.
+	// functionsSQL gives the functionRows from OID $1 to $2. A body that is stored parsed has none: see edgesSQL.
 	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
 			prorettype IN ('trigger'::regtype, 'event_trigger'::regtype), pronargs > 0 AND pronargs - pronargdefaults <= 1,
 			coalesce((SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = proargtypes[0] AND p.oid >= 16384), false),
 			proargtypes::oid[] && '{text,varchar,name,cstring,regclass,refcursor}'::regtype[]::oid[],
-			key, CASE WHEN key IN (SELECT unnest($1::text[])) THEN '' ELSE prosrc END
-		FROM pg_proc p JOIN pg_language l ON l.oid = prolang, concat(p.oid, '/', p.xmin) key WHERE 'internal'::regtype <> ALL (proargtypes) AND `
+			p.xmin, prosrc
+		FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE p.oid BETWEEN $1 AND $2 AND 'internal'::regtype <> ALL (proargtypes) AND `
 	usersSQL    = functionsSQL + `p.oid >= 16384 AND pronamespace IS DISTINCT FROM to_regnamespace('mtm')`
-	builtinsSQL = functionsSQL + `p.oid < 16384 AND (provolatile = 'v' OR proname ~ '_to_xml') AND prorettype <> 'trigger'::regtype`
+	builtinsSQL = functionsSQL + `(provolatile = 'v' OR proname ~ '_to_xml') AND prorettype <> 'trigger'::regtype`
 
-	// edgesSQL gives edgeRows, with the letters of graph.Kind. A part, such as a rule, runs for its owner. It leads to what it depends on, and
-	// to those of PostgreSQL's functions ($1) that its parse tree has, since pg_depend omits them. 3036 is pg_notify, 1574 nextval.
-	edgesSQL = `WITH part (class, id, kind, owner, tree) AS (
-			SELECT r.tableoid, r.oid, CASE WHEN ev_type = '1' AND relkind <> 'm' THEN 'u' ELSE 'w' END, ev_class,
-				replace(concat(ev_action, ev_qual), '{NOTIFY', ':funcid 3036 ') FROM pg_rewrite r JOIN pg_class c ON c.oid = ev_class
-				WHERE r.oid >= 16384 AND relnamespace IS DISTINCT FROM to_regnamespace('mtm')
-			UNION ALL SELECT tableoid, oid, CASE WHEN polcmd IN ('a', 'd') THEN 'w' ELSE 'u' END, polrelid, concat(polqual, polwithcheck) FROM pg_policy
-			UNION ALL SELECT tableoid, oid, 'w', adrelid, replace(adbin::text, ':funcid 1574 ', '') FROM pg_attrdef
-			UNION ALL SELECT tableoid, oid, CASE contypid WHEN 0 THEN 'w' ELSE 't' END, greatest(conrelid, contypid), conbin::text FROM pg_constraint WHERE contype = 'c'
-			UNION ALL SELECT tableoid, oid, 'w', tgrelid, tgqual::text FROM pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
-			UNION ALL SELECT 'pg_class'::regclass, indexrelid, 'w', indrelid, NULL FROM pg_index WHERE indexprs IS NOT NULL OR indpred IS NOT NULL
-			UNION ALL SELECT tableoid, oid, 'e', 0, NULL FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtname !~ '^[!~]mtm_'
-			UNION ALL SELECT tableoid, oid, 'f', oid, concat(prosqlbody, proargdefaults) FROM pg_proc
-				WHERE oid >= 16384 AND pronamespace IS DISTINCT FROM to_regnamespace('mtm')
-			UNION ALL SELECT tableoid, oid, 't', oid, typdefaultbin::text FROM pg_type
-				WHERE oid >= 16384 AND typrelid = 0 AND typelem NOT IN (SELECT reltype FROM pg_class WHERE reltype <> 0)
+	// partsSQL begins a query, with the letters of graph.Kind. A part, such as a rule, runs for its owner. A link is an edge that the
+	// catalogs have as it is. 3036 is pg_notify, 1574 nextval.
+	partsSQL = `WITH part (class, id, version, kind, owner, tree) AS (
+			SELECT r.tableoid, r.oid, r.xmin, CASE WHEN ev_type = '1' AND (SELECT relkind FROM pg_class WHERE oid = ev_class) <> 'm' THEN 'u' ELSE 'w' END, ev_class,
+				replace(concat(ev_action, ev_qual), '{NOTIFY', ':funcid 3036 ') FROM pg_rewrite r WHERE r.oid >= 16384
+				AND ev_class NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_namespace'::regclass AND refobjid = to_regnamespace('mtm'))
+			UNION ALL SELECT tableoid, oid, xmin, CASE WHEN polcmd IN ('a', 'd') THEN 'w' ELSE 'u' END, polrelid, concat(polqual, polwithcheck) FROM pg_policy
+			UNION ALL SELECT tableoid, oid, xmin, 'w', adrelid, replace(adbin::text, ':funcid 1574 ', '') FROM pg_attrdef
+			UNION ALL SELECT tableoid, oid, xmin, CASE contypid WHEN 0 THEN 'w' ELSE 't' END, greatest(conrelid, contypid), conbin::text FROM pg_constraint WHERE contype = 'c'
+			UNION ALL SELECT tableoid, oid, xmin, 'w', tgrelid, tgqual::text FROM pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
+			UNION ALL SELECT 'pg_class'::regclass::oid, indexrelid, xmin, 'w', indrelid, NULL FROM pg_index WHERE indexprs IS NOT NULL OR indpred IS NOT NULL
+			UNION ALL SELECT tableoid, oid, xmin, 'e', 0::oid, NULL FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtname !~ '^[!~]mtm_'
+			UNION ALL SELECT tableoid, oid, xmin, 'f', oid, concat(prosqlbody, proargdefaults) FROM pg_proc
+				WHERE oid >= 16384 AND pronamespace IS DISTINCT FROM (SELECT to_regnamespace('mtm'))
+			UNION ALL SELECT tableoid, oid, xmin, 't', oid, typdefaultbin::text FROM pg_type
+				WHERE oid = ANY (ARRAY(SELECT unnest(ARRAY[oid, typarray]) FROM pg_type WHERE typrelid = 0 AND typarray >= 16384))
 		), implied (type, function, unnamed) AS (
 			SELECT castsource, castfunc, true FROM pg_cast WHERE oid >= 16384
 			UNION ALL SELECT greatest(oprleft, oprright), oprcode::oid, oprname = ANY ('{+,-,*,/,%,^,<,>,=,<=,>=,<>,~,!~,~~,!~~,~~*,!~~*}') FROM pg_operator WHERE oid >= 16384
+		), link (kind, id, used_kind, used) AS (
+			SELECT kind, id, 't', refobjid FROM pg_depend,
+				LATERAL (SELECT oid, typarray FROM pg_type WHERE oid = (SELECT reltype FROM pg_class WHERE oid = objid) OFFSET 0) t,
+				LATERAL (VALUES ('u', objid), ('t', t.oid), ('t', typarray)) e (kind, id)
+				WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_type'::regclass AND refobjid >= 16384
+			UNION ALL SELECT kind, id, 'f', function FROM implied JOIN pg_type t ON t.oid = type, LATERAL (VALUES ('t', type), ('u', typrelid), ('*', 0)) e (kind, id)
+				WHERE id >= 16384 OR kind = '*' AND unnamed AND type < 16384
+			UNION ALL SELECT 'o', oid, 'f', oprcode::oid FROM pg_operator WHERE oid >= 16384
+			UNION ALL SELECT 'f', aggfnoid::oid, 'f', f::oid FROM pg_aggregate,
+				unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn]) f WHERE aggfnoid::oid >= 16384 AND f::oid <> 0
+			UNION ALL SELECT kind, inhparent, kind, inhrelid FROM pg_inherits JOIN pg_class ON oid = inhparent, unnest('{u,w}'::text[]) kind WHERE relkind <> 'I'
+			UNION ALL SELECT 'w', confrelid, 'w', conrelid FROM pg_constraint WHERE contype = 'f' AND (confupdtype NOT IN ('a', 'r') OR confdeltype NOT IN ('a', 'r'))
+			UNION ALL SELECT 'u', ftrelid, 'x', 0::oid FROM pg_foreign_table) `
+
+	// edgesSQL gives the edgeRows that begin at the OIDs from $2 to $3. A part leads to what it depends on, and to those of PostgreSQL's
+	// functions ($1) that its parse tree has, since pg_depend omits them.
+	edgesSQL = partsSQL + `, asked AS (SELECT * FROM part WHERE owner BETWEEN $2 AND $3
 		), edge (kind, id, used_kind, used) AS (
-			SELECT kind, owner, 'f', m[1]::oid FROM part, regexp_matches(tree, ':funcid (\d+)', 'g') m WHERE m[1]::oid = ANY ($1::oid[])
-			UNION SELECT e.kind, owner, e.used_kind, refobjid FROM part p JOIN pg_depend ON (classid, objid) = (class, id), LATERAL (VALUES
+			SELECT kind, owner, 'f', m[1]::oid FROM asked, regexp_matches(tree, ':funcid (\d+)', 'g') m WHERE m[1]::oid = ANY ($1::oid[])
+			UNION SELECT e.kind, owner, e.used_kind, refobjid FROM asked p,
+				LATERAL (SELECT * FROM pg_depend WHERE (classid, objid) = (class, id) OFFSET 0) d, LATERAL (VALUES
 				(kind, CASE refclassid WHEN 'pg_proc'::regclass THEN 'f' WHEN 'pg_type'::regclass THEN 't' WHEN 'pg_operator'::regclass THEN 'o'
 					WHEN 'pg_class'::regclass THEN CASE WHEN class <> 'pg_attrdef'::regclass THEN 'u' END END),
 				(translate(kind, 'u', 'w'), CASE WHEN refclassid = 'pg_class'::regclass
 					AND (class = 'pg_rewrite'::regclass OR kind = 'f' AND tree ~ ':resultRelation [1-9]') THEN 'w' END)) e (kind, used_kind)
 				WHERE refobjid >= 16384 AND (refclassid, refobjid) <> ('pg_class'::regclass, owner) AND e.used_kind IS NOT NULL
-			UNION SELECT kind, id, 't', refobjid FROM pg_depend JOIN pg_class c ON c.oid = objid JOIN pg_type t ON t.oid = reltype,
-				LATERAL (VALUES ('u', objid), ('t', t.oid), ('t', typarray)) e (kind, id)
-				WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_type'::regclass AND refobjid >= 16384
-			UNION SELECT kind, id, 'f', function FROM implied JOIN pg_type t ON t.oid = type, LATERAL (VALUES ('t', type), ('u', typrelid), ('*', 0)) e (kind, id)
-				WHERE id >= 16384 OR kind = '*' AND unnamed AND type < 16384
-			UNION SELECT 'o', oid, 'f', oprcode::oid FROM pg_operator WHERE oid >= 16384
-			UNION SELECT 'f', aggfnoid::oid, 'f', f::oid FROM pg_aggregate,
-				unnest(ARRAY[aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn]) f WHERE aggfnoid::oid >= 16384 AND f::oid <> 0
-			UNION SELECT kind, inhparent, kind, inhrelid FROM pg_inherits JOIN pg_class ON oid = inhparent, unnest('{u,w}'::text[]) kind WHERE relkind <> 'I'
-			UNION SELECT 'w', confrelid, 'w', conrelid FROM pg_constraint WHERE contype = 'f' AND (confupdtype NOT IN ('a', 'r') OR confdeltype NOT IN ('a', 'r'))
-			UNION SELECT 'u', ftrelid, 'x', 0 FROM pg_foreign_table)
-		SELECT kind::"char", id, used_kind::"char", used, CASE WHEN kind IN ('u', 'w') THEN (SELECT relname FROM pg_class WHERE oid = id)
-			WHEN kind = 't' THEN (SELECT typname FROM pg_type WHERE oid = id) WHEN kind = 'o' THEN (SELECT oprname FROM pg_operator WHERE oid = id) END::text
-		FROM edge`
+			UNION SELECT kind, owner, 'l', 0 FROM asked WHERE class = 'pg_rewrite'::regclass AND strpos(tree, '{ROWMARKCLAUSE') > 0
+			UNION SELECT * FROM link WHERE id BETWEEN $2 AND $3)
+		SELECT kind::"char", id, used_kind::"char", used, concat(CASE WHEN kind IN ('u', 'w') THEN (SELECT relname FROM pg_class WHERE oid = id)
+			WHEN kind = 't' THEN (SELECT typname FROM pg_type WHERE oid = id) WHEN kind = 'o' THEN (SELECT oprname FROM pg_operator WHERE oid = id) END)
+		FROM edge ORDER BY 1, 2, 3, 4`
 
 	defersSQL = `SELECT EXISTS (SELECT FROM pg_trigger WHERE tgdeferrable AND NOT tgisinternal)`
 )
@@ -115,9 +123,13 @@ const (
 // foreignServer is where foreign tables lead.
 var foreignServer = graph.Node{Kind: 'x'}
 
+// locksRows is the kind of what a rule with a locking clause leads to.
+const locksRows = 'l'
+
 type functionRow struct {
 	graph.Function
-	Key, Source string
+	Version uint32
+	Source  string
 }
 
 // edgeRow says that one object, which may have a name, may run another.
@@ -126,7 +138,7 @@ type edgeRow struct {
 	OID      uint32
 	UsedKind byte
 	Used     uint32
-	Name     *string
+	Name     string
 }
 
 func (e edgeRow) nodes() (from, to graph.Node) {
@@ -138,41 +150,49 @@ func collect[T any](ctx context.Context, conn *pgx.Conn, query string, args ...a
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
 }
 
-// readSnapshot reads the catalog, but for the sources that old has.
-func readSnapshot(ctx context.Context, conn *pgx.Conn, old *Snapshot) (r *Snapshot, err error) {
-	r = &Snapshot{Graph: *graph.New(), builtins: old.builtins, sources: map[string]statement.Code{}, functions: map[string]bool{}, watched: map[graph.Kind][]string{}}
-	if r.builtins == nil {
-		if r.builtins, err = collect[functionRow](ctx, conn, builtinsSQL, []string{}); err != nil {
-			return nil, err
+// firstUserOID is the first that initdb does not use.
+const firstUserOID = 16384
+
+// readSnapshot reads what has changed since old.
+func readSnapshot(ctx context.Context, conn *pgx.Conn, old *Snapshot) (*Snapshot, error) {
+	r := *old
+	r.unread, r.suspects = false, nil
+	const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL max_parallel_workers_per_gather = 0; " +
+		"SET LOCAL plan_cache_mode = force_generic_plan"
+	return &r, pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) (err error) {
+		if r.builtins == nil {
+			if r.builtins, err = readFunctions(ctx, conn, builtinsSQL, 0, firstUserOID-1); err != nil {
+				return err
+			}
 		}
-	}
-	functions, err := collect[functionRow](ctx, conn, usersSQL, slices.Collect(maps.Keys(old.sources)))
-	if err != nil {
-		return nil, err
-	}
-	var builtins []uint32
-	for _, f := range slices.Concat(r.builtins, functions) {
-		code, known := old.sources[f.Key]
-		if !known {
-			code = f.Read(f.Source)
+		if r.ranges, err = old.ranges.renewed(ctx, conn, r.builtins); err != nil {
+			return err
 		}
-		r.AddFunction(f.Function, code)
-		if r.sources[f.Key] = code; f.Language == "" {
-			builtins = append(builtins, f.OID)
-		} else {
-			r.functions[statement.CodeName(f.Name)] = true
-			r.Traps = r.Traps || !f.Compiled() && !f.Trigger && code.Effects&(statement.Undoes|statement.Obscure|statement.WritesLarge) != 0
+		functions, edges := r.ranges.content()
+		oldFunctions, oldEdges := old.ranges.content()
+		same := func(a, b function) bool { return a.functionRow == b.functionRow }
+		if old.ranges == nil || !slices.Equal(edges, oldEdges) || !slices.EqualFunc(functions, oldFunctions, same) {
+			r.build(functions, edges)
 		}
+		if err := conn.QueryRow(ctx, defersSQL).Scan(&r.Defers); err != nil {
+			return err
+		}
+		return r.readLockingViews(ctx, conn, edges)
+	})
+}
+
+// build makes the graph anew.
+func (r *Snapshot) build(functions []function, edges []edgeRow) {
+	*r = Snapshot{Graph: *graph.New(), builtins: r.builtins, ranges: r.ranges, functions: map[string]bool{}, watched: map[graph.Kind][]string{}}
+	for _, f := range r.builtins {
+		r.AddFunction(f.Function, f.code)
 	}
-	edges, err := collect[edgeRow](ctx, conn, edgesSQL, builtins)
-	if err != nil {
-		return nil, err
+	for _, f := range functions {
+		r.AddFunction(f.Function, f.code)
+		r.functions[statement.CodeName(f.Name)] = true
+		r.Traps = r.Traps || !f.Compiled() && !f.Trigger && f.code.Effects&(statement.Undoes|statement.Obscure|statement.WritesLarge) != 0
 	}
 	r.link(edges)
-	if err := conn.QueryRow(ctx, defersSQL).Scan(&r.Defers); err != nil {
-		return nil, err
-	}
-	return r, r.readLockingViews(ctx, conn)
 }
 
 // link completes the graph, and sums up what runs without being called.
@@ -181,8 +201,8 @@ func (r *Snapshot) link(edges []edgeRow) {
 	r.Define(graph.Node{Kind: graph.Write, Name: "pg_settings"}, statement.Code{Effects: statement.Sets, Settings: []string{statement.AnyName}})
 	for _, e := range edges {
 		from, to := e.nodes()
-		if r.Link(from, to); e.Name != nil {
-			r.AddName(from, *e.Name)
+		if r.Link(from, to); e.Name != "" {
+			r.AddName(from, e.Name)
 		}
 		if from.Kind == graph.Use { // a write reads too
 			r.Link(graph.Node{Kind: graph.Write, OID: from.OID}, from)
