@@ -46,7 +46,8 @@ func ReadClauses(text string, tokens []Token) (c Clauses) {
 	note(Many, s.begins(t.Token_ALTER, t.Token_DEFAULT) || s.begins(t.Token_DROP, t.Token_OWNED) || s.begins(t.Token_REASSIGN) ||
 		(s.begins(t.Token_GRANT) || s.begins(t.Token_REVOKE)) && s.has(t.Token_ON, t.Token_ALL))
 	note(Extension, s.begins(t.Token_CREATE, t.Token_EXTENSION) || s.begins(t.Token_ALTER, t.Token_EXTENSION))
-	note(RunsCode, altersRows || c&Extension != 0 || creates && (s.has(t.Token_INDEX) || s.has(t.Token_PARTITION)))
+	onlyOwner := altersTable && len(s) > 3 && s[len(s)-3:].begins(t.Token_OWNER, t.Token_TO) && !s.has(',')
+	note(RunsCode, altersRows && !onlyOwner || c&Extension != 0 || creates && (s.has(t.Token_INDEX) || s.has(t.Token_PARTITION)))
 	note(Database, s.has(t.Token_ON, t.Token_DATABASE) || s.has(t.Token_IN_P, t.Token_DATABASE))
 	note(Like, creates && (s.has('(', t.Token_LIKE) || s.has(',', t.Token_LIKE)))
 	note(FullIdentity, altersTable && s.has(t.Token_REPLICA, t.Token_IDENTITY_P, t.Token_FULL))

@@ -25,6 +25,8 @@ func TestClausesDoNotDependOnSpelling(t *testing.T) {
 		"ALTER TABLE t ALTER a TYPE int USING a :: regclass":                       "code",
 		"ALTER TABLE t ALTER a TYPE int USING b :: int":                            "code",
 		"ALTER TABLE t ALTER a SET DATA TYPE int USING DATA :: int":                "code",
+		"ALTER TABLE t OWNER TO r":                                                 "casts",
+		"ALTER TABLE t ADD a int DEFAULT f() , OWNER TO r":                         "code casts",
 		"ALTER TABLE USING a b c d e":                                              "code",
 	} {
 		for _, spelt := range []string{text, strings.ToLower(text), strings.ReplaceAll(text, " ", "/* using /* on all */ */"), strings.ReplaceAll(text, " ", "--, like\n")} {

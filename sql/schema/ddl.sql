@@ -90,10 +90,10 @@ BEGIN
         RETURN;
     END IF;
     triggers := ARRAY(SELECT t.oid FROM pg_trigger t WHERE t.tgfoid = 'unique_key_recheck'::regproc AND t.tgisinternal AND t.tgenabled = was
-        AND t.tgrelid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel)));
+        AND t.tgrelid = ANY (rel || ARRAY(SELECT relid::oid FROM pg_partition_tree(rel))));
     IF cardinality(triggers) > 0 THEN -- an UPDATE of no row keeps its lock too
         UPDATE pg_trigger SET tgenabled = becomes WHERE oid = ANY (triggers);
-        UPDATE pg_class SET relhastriggers = true WHERE relhastriggers AND oid IN (SELECT rel UNION SELECT relid FROM pg_partition_tree(rel));
+        UPDATE pg_class SET relhastriggers = true WHERE relhastriggers AND oid = ANY (rel || ARRAY(SELECT relid::oid FROM pg_partition_tree(rel)));
     END IF;
 END $$;
 
@@ -426,7 +426,7 @@ END $$;
 
 -- The plans that it makes, and those of what it calls, outlive the growth of our tables: they must use indexes however small those are at first.
 CREATE OR REPLACE FUNCTION mtm.on_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     r record;
 BEGIN

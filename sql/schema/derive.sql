@@ -124,7 +124,7 @@ BEGIN
 END $$;
 
 -- The WHEN of the AFTER triggers, which runs just behind each row. A client that calls it comes too late: the first message counts.
-CREATE OR REPLACE FUNCTION mtm.tell_row(r anyelement, is_new boolean) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off AS $$
+CREATE OR REPLACE FUNCTION mtm.tell_row(r anyelement, is_new boolean) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off SET jit = off AS $$
 BEGIN
     PERFORM mtm.say_settings(names, r), mtm.say('mtm.derive', message) FROM mtm.row_message(r, is_new) WHERE message IS NOT NULL;
     RETURN false;
@@ -184,7 +184,7 @@ END $$;
 -- Looks at the tables that a command has touched, or at all that have the trigger if it does not name them.
 -- Only superusers may switch internal triggers. So ours are ordinary ones during a command that may be DISABLE TRIGGER ALL of their table.
 CREATE OR REPLACE FUNCTION mtm.on_derive() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     sent text;
     id oid;

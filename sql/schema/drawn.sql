@@ -226,7 +226,7 @@ END $$;
 -- or to a 'former' one, or is an 'other'. 'asking' is for finding out whether a transaction without writes has anything to tell.
 -- may_lock: the transaction is about to end, so it may keep others from a sequence.
 CREATE OR REPLACE FUNCTION mtm.drawn(standing text, may_lock boolean) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     SET quote_all_identifiers = off AS $$
 DECLARE
     seen CONSTANT record := mtm.used_sequences(standing);

@@ -74,6 +74,8 @@ var (
 	protectSQL string
 	//go:embed grants.sql
 	grantsSQL string
+	//go:embed planning.sql
+	planningSQL string
 	//go:embed bypass.sql
 	bypassSQL string
 	//go:embed drift.sql
@@ -116,7 +118,7 @@ var (
 var functionsSQL = []string{
 	publicationsSQL, stateSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
 	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL,
+	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.

@@ -47,7 +47,7 @@ END $$;
 
 -- Emits one part, whose fields are those of largeobj.part. Anybody may call this: capture heeds the messages only if the token is the gateway's.
 CREATE OR REPLACE FUNCTION mtm.send_large_objects(part jsonb, token text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     created CONSTANT tid[] := ARRAY(SELECT jsonb_array_elements_text(part -> 'created'));
     objects CONSTANT tid[] := created || ARRAY(SELECT jsonb_array_elements_text(part -> 'changed')::tid);

@@ -6,7 +6,7 @@
 -- of a relation that has lost a column's name.
 -- Being STABLE, it reads the catalogs as they were when the command began. Each of these has the name in its second column, and any schema in its third.
 CREATE OR REPLACE FUNCTION mtm.retire_names() RETURNS event_trigger
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     named CONSTANT regclass[] := '{pg_class,pg_type,pg_proc,pg_operator,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict,pg_constraint,pg_extension}';
     words CONSTANT text := CASE WHEN tg_event = 'sql_drop' OR (mtm.state()).words = 'light' THEN '' ELSE mtm.command_words(tg_tag) END;
@@ -41,7 +41,7 @@ BEGIN
             AND oid = ANY (ARRAY(SELECT rel FROM pg_event_trigger_ddl_commands(), mtm.altered_with(objid, tg_tag) rel WHERE schema_name <> 'mtm'))
             AND has_column_privilege(oid, (relnatts + 1)::int2, 'SELECT') IS NOT NULL; -- it has a further column now
         PERFORM mtm.say('mtm.name', '0' || mtm.words(relname) || '/') FROM pg_class i -- ADD CONSTRAINT ... USING INDEX renames the index
-        WHERE oid = ANY (ARRAY(SELECT indexrelid FROM pg_event_trigger_ddl_commands() JOIN pg_index ON indrelid = objid WHERE indisunique AND schema_name NOT IN ('mtm', 'pg_temp')))
+        WHERE oid = ANY (ARRAY(SELECT indexrelid FROM pg_index WHERE indisunique AND indrelid = ANY (ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE schema_name NOT IN ('mtm', 'pg_temp')))))
             AND relname <> (pg_identify_object_as_address(i.tableoid, i.oid, 0)).object_names[2];
     END IF;
 END $$;

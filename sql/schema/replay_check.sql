@@ -19,7 +19,7 @@ BEGIN
 END $$;
 
 -- The replicated tables that the statement has written to here.
-CREATE OR REPLACE FUNCTION mtm.replay_wrote() RETURNS SETOF json LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.replay_wrote() RETURNS SETOF json LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     written oid[] := mtm.written_tables(false);
 BEGIN
