@@ -177,6 +177,17 @@ func (c *Catalog) inner() *catalog.Catalog {
 // State returns a comparable value that changes when PostgreSQL commits DDL here, before the commit is reported. c may be nil.
 func (c *Catalog) State() any { return c.inner().State() }
 
+// Pacer gives a function that a large transaction calls with the bytes that it has written since. That waits, for a bounded time, while
+// logical decoding is behind. c may be nil.
+func (c *Catalog) Pacer() func(bytes int) {
+	var pacer catalog.Pacer
+	return func(bytes int) {
+		if c != nil {
+			pacer.Step(&c.shared.Backlog, bytes)
+		}
+	}
+}
+
 // Finished reports that a session has ended gid, which it held open.
 func (c *Catalog) Finished(gid mtm.GID) { c.shared.Finished(gid) }
 

@@ -73,8 +73,8 @@ func newFinishRestore() *cobra.Command {
 		Use: "finish-restore", Short: "Prepare a server that was restored from a backup for a new cluster", Args: noArgs,
 		Long: `finish-restore is for one PostgreSQL that was restored from a node's physical backup, and has been promoted.
 
-A commit that was in progress at the recovery target comes back as a prepared transaction. It had not happened at that
-point, and may be the very change that the restore undoes, so it is rolled back. A transaction that an application
+A commit that was in progress at the recovery target comes back as a prepared transaction. This server had not committed it at that
+point, and it may be the very change that the restore undoes, so it is rolled back. A transaction that an application
 prepared itself ends as the application had ordered by then; if it had not, name it in --commit or --rollback.
 
 The server then leaves its old cluster, as by uninstall. The next init-cluster on it restores the sequences' modes,

@@ -37,6 +37,7 @@ func (d *daemon) newGateway() (*gateway.Server, error) {
 	home := d.engine.In(mtm.HomeDatabase)
 	g.SetFounder(d.home.admin)
 	g.SetReaders(d.engine.Readers())
+	g.SetPacers(d.engine.Pacer)
 	g.SetAudit(home.Audit)
 	g.SetLargeObjects(home)
 	g.SetDatabases(d.others)

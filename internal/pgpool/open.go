@@ -19,10 +19,11 @@ var Limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_
 // limitOf17 is another. Earlier versions refuse a session that names it.
 const limitOf17 = "transaction_timeout"
 
-// plain has the settings by which the owner of a database could otherwise take a session's rights, or keep it from starting or lasting.
+// plain has the settings by which the owner of a database could otherwise take a session's rights, keep it from starting or lasting, or spoil its plans.
 // The scenario TestEveryDatabase tries the extremes of all that the server knows.
 var plain = map[string]string{
 	"role": "none", "local_preload_libraries": "", "exit_on_error": "off", "wal_sender_timeout": "60s", "tcp_user_timeout": "0",
+	"jit": "off", "enable_indexscan": "on", "enable_tidscan": "on", "enable_nestloop": "on",
 }
 
 // server is what connecting to one has taught: an attempt in vain costs it a process.

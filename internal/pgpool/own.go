@@ -22,6 +22,7 @@ type ownSession struct {
 var own = struct {
 	sync.Mutex
 	sessions map[uint32]*ownSession // by process
+	opened   int64
 }{sessions: map[uint32]*ownSession{}}
 
 func noteOwn(conn *pgconn.PgConn) {
@@ -29,6 +30,14 @@ func noteOwn(conn *pgconn.PgConn) {
 	defer own.Unlock()
 	forgetClosed()
 	own.sessions[conn.PID()] = &ownSession{closed: conn.CleanupDone()}
+	own.opened++
+}
+
+// Opened counts the sessions that this program has ever opened.
+func Opened() int64 {
+	own.Lock()
+	defer own.Unlock()
+	return own.opened
 }
 
 // forgetClosed drops the sessions that have lingered. own is locked.

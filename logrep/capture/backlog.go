@@ -19,8 +19,9 @@ const (
 	backlogIdle  = time.Second           // without a large apply: measuring ends. Also the pause after a failure
 )
 
-// behindSQL gives a row if walsender $1 has more than $2 bytes left. It reads only what is flushed, and no table.
-const behindSQL = "SELECT FROM pg_stat_get_wal_senders() WHERE pid = $1::int4 AND pg_current_wal_flush_lsn() - sent_lsn > $2::int8"
+// behindSQL gives a row if walsender $1, or a follower's, has more than $2 bytes left. It reads only what is flushed, and no table.
+const behindSQL = `SELECT FROM pg_stat_get_wal_senders() WHERE pg_current_wal_flush_lsn() - sent_lsn > $2::int8
+	AND (pid = $1::int4 OR 'mtm_follower_' || pid IN (SELECT slot_name FROM pg_get_replication_slots()))`
 
 // watchBacklog tells large applies whether the walsender is behind, until ctx ends. It has a connection only while there are any.
 func (c *Capture) watchBacklog(ctx context.Context) {

@@ -6,7 +6,7 @@ import (
 	"mtm"
 )
 
-// Nothing can slow down a client's large statement, so its node's commits are prompt only if the walsender keeps up with it. Where
+// Nothing can slow down a client's large statement other than COPY, so its node's commits are prompt only if the walsender keeps up with it. Where
 // processors are short it does not: a Unix socket holds a millisecond of its output, and it stands still whenever mtmd gets no turn.
 // Sending the transaction ahead to the other nodes competes for those turns, and can wait. So it yields while commits are late.
 

@@ -35,13 +35,11 @@ func (d *driver) call(c session.Call) {
 		d.stopWait = stop
 		d.follow()
 	}
-	if a, ok := c.(session.Admit); ok && a.Lease && d.reading.stale != nil && !d.features.admin.Load() {
-		d.session.Return(session.Result{Err: wire.AsError(d.reading.stale)})
-		return
-	}
 	var r session.Result
 	d.workers++
-	d.unlocked(func() { r = d.perform(ctx, c) })
+	if r.Err = d.catchUp(ctx, c); r.Err == nil {
+		d.unlocked(func() { r = d.perform(ctx, c) })
+	}
 	d.workers--
 	d.stopWait = nil
 	d.session.Return(r)

@@ -82,7 +82,7 @@ func (s *Server) route(ctx context.Context, l *login.Login) error {
 
 // serve opens the session in this node's PostgreSQL, and runs it. It is registered before its client knows that it is open.
 func (s *Server) serve(ctx context.Context, l *login.Login, found *Database) error {
-	if err := l.Authenticate(ctx, s.refuses); err != nil {
+	if err := s.authenticate(ctx, l); err != nil {
 		s.count.rejected.Add(1)
 		return err
 	}

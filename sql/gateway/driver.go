@@ -20,6 +20,7 @@ type driver struct {
 	login    *login.Login
 	ctx      context.Context // of the session; goroutines of others make its calls too
 	features features
+	pacing   pacing
 
 	mu       sync.Mutex
 	changed  sync.Cond
@@ -166,7 +167,7 @@ func (d *driver) follow() {
 		d.timer.Stop()
 	}
 	if view.AtRest {
-		d.stopReading()
+		d.stopReading(view.InBlock)
 	}
 	if view.Closed && !d.closed {
 		d.closed = true
@@ -246,7 +247,7 @@ func (d *driver) run() error {
 		d.changed.Wait()
 	}
 	d.timer.Stop()
-	d.stopReading()
+	d.stopReading(false)
 	told, cause := d.session.Cause()
 	d.mu.Unlock()
 	if e, ok := cause.(*mtm.Error); told && (cause == wire.ErrLeft || ok && e.Code == mtm.CodeProtocol) {
@@ -278,17 +279,16 @@ func (d *driver) readClient() {
 		var err error
 		read := func() {
 			b, err = d.login.FromClient.Piece(wire.ReadBuffer)
+			d.paceInput(len(b))
 			d.features.refresh()
 		}
-		if d.unlocked(read); err == nil && !d.closed {
-			d.startReading()
-		}
-		if d.closed {
+		if d.unlocked(read); d.closed {
 			return
 		}
 		if d.srv.count.fromClient.Add(int64(len(b))); err != nil {
 			d.session.ClientGone()
 		} else {
+			d.startReading()
 			d.session.FromClient(b)
 		}
 		d.carryOut(clientReader)
@@ -325,6 +325,7 @@ func (d *driver) readMessages(r *wire.Reader) error {
 			return err
 		}
 		if msg != nil {
+			d.paceAnswer(typ, msg[5:])
 			instead, taken := d.features.look(msg, r.Buffered() > 0)
 			d.fromBackend(r, false, func(s *session.Session) {
 				if !taken {

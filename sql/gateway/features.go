@@ -183,7 +183,7 @@ func (f *features) Node() plan.Node {
 	_, lasting := f.advisory.Holds()
 	return plan.Node{
 		Catalog: f.d.db.catalog.Known(), ClusterLocks: f.clusterLocks.Load(), LastingLocks: lasting, Refuses: !f.d.login.ClaimsAdmin && srv.refuses(),
-		LargeObjects: f.largeObjects(),
+		LargeObjects: f.largeObjects(), Lags: f.d.reading.lags,
 	}
 }
 

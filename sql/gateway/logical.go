@@ -18,10 +18,7 @@ func (s *Server) SetFeeds(feeds Feeds) { s.feeds = feeds }
 func (s *Server) serveLogical(ctx context.Context, l *login.Login) {
 	var cluster relay.Cluster
 	if l.Mode == login.Replicated {
-		cluster = relay.Cluster{Lease: s.conf.Commits.Admit, Feeds: s.feeds}
-		if s.readers != nil {
-			cluster.Enter, cluster.Leave = s.readers.Enter, s.readers.Leave
-		}
+		cluster = relay.Cluster{Lease: s.conf.Commits.Admit, Feeds: s.feeds, Read: s.read}
 	}
 	relay.Logical(ctx, l, s.watchRelayed(l, 0), cluster)
 }

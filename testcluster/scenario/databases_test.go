@@ -34,6 +34,7 @@ func TestEveryDatabase(t *testing.T) {
 		})
 	})
 	runParts(t, c, []clusterPart{
+		{"a quiet one stays decoded", quietDatabaseStaysDecoded},
 		{"created, copied, renamed and dropped", databaseLives},
 		{"refusals", databaseRefusals},
 		{"properties", databaseProperties},

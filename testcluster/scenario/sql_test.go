@@ -48,6 +48,7 @@ func TestOneCluster(t *testing.T) {
 		{"settings that DDL depends on", settingsOfDDL},
 		{"a SET to the same value travels", setToTheSameValue},
 		{"advise counts the ids that are left", adviseOnANode},
+		{"planner switches", plannerSwitches},
 		{"outcomes are asked", outcomesAreAsked},
 		{"groups commit, and are taken apart", groupsCommit},
 		{"what PostgreSQL cannot decode stops nobody", undecodable},

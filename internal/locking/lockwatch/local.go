@@ -181,7 +181,7 @@ const sessionsSQL = `SELECT pid, datname, coalesce(usename, ''), application_nam
 func (w *Watcher) readPostgres(ctx context.Context, conn *pgx.Conn, n *mtmpb.NodeLocks, waitsOnly bool) error {
 	var b pgx.Batch
 	own, several := pgpool.OwnProcesses(), w.cfg.Several != nil && w.cfg.Several()
-	b.Queue(`SELECT setting::int8 FROM pg_settings WHERE name = 'deadlock_timeout'`).QueryRow(func(row pgx.Row) error {
+	b.Queue(`SELECT (1000 * extract(epoch FROM current_setting('deadlock_timeout')::interval))::int8`).QueryRow(func(row pgx.Row) error {
 		var ms int64
 		err := row.Scan(&ms)
 		w.timeout.Store(ms * int64(time.Millisecond))

@@ -3,6 +3,7 @@ package reserve
 import (
 	"context"
 	"math/rand/v2"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -69,9 +70,9 @@ func (s server) Lock(ctx context.Context, req *mtmpb.ReserveRequest) (*mtmpb.Res
 		tables[i] = mtm.TableLock{TableName: mtm.TableName{Schema: t.GetSchema(), Name: t.GetName()}, Mode: mtm.LockMode(t.GetMode())}
 	}
 	if req.GetNowait() {
-		if err := s.svc.cfg.Fresh(ctx); err != nil {
-			return nil, status.Error(codes.Unavailable, err.Error())
-		}
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_ = s.svc.cfg.Fresh(brief) // what still has its locks then makes the request fail
 	}
 	if e := r.Lock(ctx, int(req.GetStep()), tables, req.GetNowait()); e != nil {
 		return &mtmpb.ReserveResponse{Sqlstate: e.Code, Message: e.Msg, Detail: e.Detail}, nil

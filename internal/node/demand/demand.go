@@ -110,6 +110,16 @@ func (part *Part) Keep() (release func()) {
 	return release
 }
 
+// Warm is a use that ends at once, and is left out if it would have to wait.
+func (part *Part) Warm() {
+	p := part.pool
+	p.mu.Lock()
+	l := part.enter(len(p.waiting) == 0)
+	if p.mu.Unlock(); l != nil {
+		p.leave(l)
+	}
+}
+
 // StopIfUnused does not wait for Limits.Linger, nor for the end.
 func (part *Part) StopIfUnused() {
 	part.pool.mu.Lock()

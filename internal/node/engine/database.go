@@ -106,6 +106,7 @@ func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
 func (d Database) Vacate() {
 	if m := d.current.Load(); m != nil {
 		drivers := m.others.of(d.id)
+		m.others.cool(drivers)
 		drivers.capturing.StopIfUnused()
 		drivers.finishing.StopIfUnused()
 		m.applier.Vacate(d.id)

@@ -48,6 +48,7 @@ type drivers struct {
 	capture              *logrep.Capture
 	finisher             atomic.Pointer[logrep.Finisher] // of the latest life
 	capturing, finishing *demand.Part
+	committed            time.Time // when it last got a permit; others.mu
 }
 
 // placement says where a transaction is, and keeps the drivers that it needs.
@@ -101,6 +102,9 @@ func (o *others) place(gid mtm.GID, p placement) {
 	_, known := o.placed[gid]
 	if !known {
 		o.placed[gid] = p
+	}
+	if p.permitted {
+		p.committed = time.Now()
 	}
 	o.mu.Unlock()
 	if known {

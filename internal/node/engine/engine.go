@@ -117,6 +117,9 @@ func (e *Engine) Referee() *RefereeReport {
 // CatalogState implements gateway.Config.Catalog.
 func (e *Engine) CatalogState() any { return e.gate.holds.catalog.Load().State() }
 
+// Pacer is for gateway.Server.SetPacers.
+func (e *Engine) Pacer() gateway.Pacer { return e.gate.holds.catalog.Load().Pacer() }
+
 // Stopping reports whether the node is leaving the cluster, or has left it, by Depart.
 func (e *Engine) Stopping() bool { return e.stopping.Load() }
 

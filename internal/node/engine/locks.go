@@ -19,10 +19,11 @@ type lockClient struct {
 	lease   *lease
 	metrics *metrics.Locks
 
-	mu      sync.Mutex
-	last    mtm.LockTicket
-	waiting map[mtm.LockTicket]lockWait
-	tables  map[uint32]map[mtm.TableLock]bool // that each session holds
+	mu          sync.Mutex
+	last        mtm.LockTicket
+	waiting     map[mtm.LockTicket]lockWait
+	tables      map[uint32]map[mtm.TableLock]bool // that each session holds
+	tablesSince time.Time                         // when tables was last empty
 }
 
 // lockWait is an Acquire that has no answer yet.
@@ -131,6 +132,9 @@ func (c *lockClient) answered(a locks.Answer) {
 	}
 	delete(c.waiting, a.Ticket)
 	if a.Granted && !w.Key.IsAdvisory() && w.Key.Row == 0 && w.Key != mtm.AllRows {
+		if len(c.tables) == 0 {
+			c.tablesSince = time.Now()
+		}
 		if c.tables[w.PID] == nil {
 			c.tables[w.PID] = map[mtm.TableLock]bool{}
 		}

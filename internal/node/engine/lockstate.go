@@ -58,7 +58,7 @@ func (e *Engine) Reservations() map[uint32]mtm.LockOwner {
 	return nil
 }
 
-// MayDeadlock reports whether a session of this node has waited for the lock manager for so long, or holds a table.
+// MayDeadlock reports whether a session of this node has waited for the lock manager for so long, or its sessions have held tables.
 func (e *Engine) MayDeadlock(waited time.Duration) bool {
 	e.locks.mu.Lock()
 	defer e.locks.mu.Unlock()
@@ -67,7 +67,7 @@ func (e *Engine) MayDeadlock(waited time.Duration) bool {
 			return true
 		}
 	}
-	return len(e.locks.tables) > 0
+	return len(e.locks.tables) > 0 && time.Since(e.locks.tablesSince) >= waited
 }
 
 // FailLockWait makes the Acquire of a session return cause, and reports whether there was one.

@@ -30,10 +30,13 @@ const recentFor = 1000
 var errPledged = mtm.NotOnline(mtm.StatusIsolated, "It has not finished a commit that another node may have acknowledged.")
 
 // Enter implements gateway.Readers.
-func (r *readers) Enter(ctx context.Context) error {
-	if r.active.Add(1); !r.pledged.Load() {
-		return nil
-	}
+func (r *readers) Enter() (lags bool) {
+	r.active.Add(1)
+	return r.pledged.Load()
+}
+
+// CatchUp implements gateway.Readers.
+func (r *readers) CatchUp(ctx context.Context) error {
 	r.waited()
 	return r.lease.await(ctx, errPledged, func() bool { return !r.pledged.Load() })
 }
@@ -79,7 +82,10 @@ func (e *Engine) Readers() gateway.Readers { return e.readers }
 // another node asks for.
 func (e *Engine) Fresh(ctx context.Context) error {
 	defer e.readers.active.Add(-1)
-	return e.readers.Enter(ctx)
+	if e.readers.Enter() {
+		return e.readers.CatchUp(ctx)
+	}
+	return nil
 }
 
 var _ apply.ReaderSink = (*sink)(nil)

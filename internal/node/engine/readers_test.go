@@ -16,8 +16,9 @@ func TestReadersAndPledgesExcludeEachOther(t *testing.T) {
 	r.enabled = true
 	require.True(t, r.exclude())
 
+	require.True(t, r.Enter())
 	entered := make(chan error, 1)
-	go func() { entered <- r.Enter(t.Context()) }()
+	go func() { entered <- r.CatchUp(t.Context()) }()
 	<-waits
 	require.False(t, r.exclude(), "a reader waits only for the pledges before it")
 	require.Empty(t, entered)
@@ -30,5 +31,5 @@ func TestReadersAndPledgesExcludeEachOther(t *testing.T) {
 	r.recent.Store(0)
 	require.True(t, r.exclude())
 	r.lease.limit = time.Millisecond
-	require.ErrorIs(t, r.Enter(t.Context()), errPledged, "the wait is bounded")
+	require.ErrorIs(t, r.CatchUp(t.Context()), errPledged, "the wait is bounded")
 }

@@ -8,7 +8,7 @@ import (
 	"mtm/logrep/internal/await"
 )
 
-// Backlog lets a large apply wait for this node's walsender. That reads all WAL in order, more slowly than a bulk load writes it, and every
+// Backlog lets a large apply, or a large transaction of a client, wait for this node's walsender. That reads all WAL in order, more slowly than a bulk load writes it, and every
 // commit of a local client waits for what it has left. Capture measures; the zero value is not behind.
 type Backlog struct {
 	behind atomic.Bool
@@ -29,11 +29,12 @@ func (b *Backlog) SetBehind(behind bool) { b.behind.Store(behind) }
 func (b *Backlog) Behind() bool { return b.behind.Load() }
 
 const (
-	paceAfter = 1 << 20               // bytes of payload that are never paced
-	paceEvery = 64 << 10              // bytes between two looks at the backlog
-	paceRatio = 2                     // of a wait to the work before it
-	paceLeast = 20 * time.Millisecond // that may be waited: rows that only go into a socket's buffer seem to be no work
-	paceLimit = 200 * time.Millisecond
+	paceAfter = 1 << 20                // bytes of payload that are never paced
+	paceEvery = 64 << 10               // bytes between two looks at the backlog
+	paceRatio = 2                      // of a wait to the work before it
+	paceLeast = 20 * time.Millisecond  // that may be waited: rows that only go into a socket's buffer seem to be no work
+	paceLimit = 200 * time.Millisecond // for each paceEvery
+	paceMost  = time.Second
 	pacePoll  = 5 * time.Millisecond
 )
 
@@ -52,14 +53,14 @@ func (p *Pacer) Step(b *Backlog, n int) {
 	p.bytes = paceAfter - paceEvery
 	await.Signal(b.Wanted())
 	if !p.since.IsZero() {
-		for left := allowance(time.Since(p.since)); left > 0 && b.Behind(); left -= pacePoll {
+		for left := allowance(time.Since(p.since), n); left > 0 && b.Behind(); left -= pacePoll {
 			time.Sleep(min(left, pacePoll))
 		}
 	}
 	p.since = time.Now()
 }
 
-// allowance is how long an apply may wait after it has worked so long.
-func allowance(worked time.Duration) time.Duration {
-	return min(max(paceRatio*worked, paceLeast), paceLimit)
+// allowance is how long an apply may wait after it has worked so long, and its last step had n bytes.
+func allowance(worked time.Duration, n int) time.Duration {
+	return min(max(paceRatio*worked, paceLeast), paceLimit*time.Duration(max(n/paceEvery, 1)), paceMost)
 }

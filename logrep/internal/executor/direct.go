@@ -19,12 +19,13 @@ type DirectReaders struct {
 	Proxied func(pid int32) bool // the process serves a client of the gateway
 
 	mu     sync.Mutex
-	logins string
-	since  time.Time // of the last list, or of the last login
+	listed time.Time
+	logins int64 // PostgreSQL's count at that time
+	own    int64 // and that of this program's sessions
 	none   bool
 }
 
-// listEvery is how often sessions are listed, and for how long a login counts as a reader: a script makes one for each statement.
+// listEvery is how often sessions are listed, and for how long a client's login counts as a reader: a script makes one for each statement.
 const listEvery = 250 * time.Millisecond
 
 // The count is read first, so the list has all that it counts. pg_cron's and other background workers count; walsenders do not.
@@ -41,7 +42,7 @@ func (d *DirectReaders) question(now time.Time) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
-	case now.Sub(d.since) >= listEvery:
+	case now.Sub(d.listed) >= listEvery:
 		return loginsSQL + listSQL + ofDatabaseSQL
 	case d.none:
 		return loginsSQL + ofDatabaseSQL
@@ -51,12 +52,16 @@ func (d *DirectReaders) question(now time.Time) string {
 
 // absent takes the answer, and reports whether there is no such reader.
 func (d *DirectReaders) absent(now time.Time, row [][]byte) bool {
-	listed := len(row) > 2
-	found := len(row[1]) > 0 || listed && slices.ContainsFunc(strings.Fields(string(row[2])), d.isDirect)
+	logins, err := strconv.ParseInt(string(row[0]), 10, 64)
+	hasList, own := len(row) > 2, pgpool.Opened()
+	found := err != nil || len(row[1]) > 0 || hasList && slices.ContainsFunc(strings.Fields(string(row[2])), d.isDirect)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if found = found || string(row[0]) != d.logins; found || listed {
-		d.logins, d.since, d.none = string(row[0]), now, !found
+	if hasList {
+		d.none = !found && logins-d.logins <= own-d.own
+		d.listed, d.logins, d.own = now, logins, own
+	} else if found || logins != d.logins {
+		d.none, d.listed = false, time.Time{}
 	}
 	return d.none
 }

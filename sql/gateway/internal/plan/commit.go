@@ -86,7 +86,7 @@ const holdsCursor = "EXISTS (SELECT FROM " + catalog.NewHeldCursors + ")"
 var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND (COALESCE(pg_catalog.current_setting('mtm.ddl_nested', true), '') = 'on' ` +
 	`OR EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid() AND l.locktype = 'relation' ` +
 	`AND l.mode <> ALL ('{AccessShareLock,RowShareLock,ShareUpdateExclusiveLock}'::pg_catalog.text[]) AND pg_catalog.pg_relation_is_publishable(l.relation) ` +
-	`AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = l.relation AND n.nspname = 'mtm'))) ` +
+	`AND (SELECT c.relnamespace = pg_catalog.to_regnamespace('mtm')::pg_catalog.oid FROM pg_catalog.pg_class c WHERE c.oid = l.relation) IS NOT TRUE)) ` +
 	`THEN CASE WHEN ` + mayHaveWrittenLarge + ` THEN 'large' ELSE 'table' END WHEN ` + holdsCursor + ` THEN 'holds' WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN 'else' ELSE 'nothing' END`)
 
 // emitSQL makes a transaction that only locks visible to logical decoding. Its first column is the isolation level.
@@ -103,7 +103,7 @@ var (
 	// Writes answers with a Wrote.
 	Writes = Declare("locks", "SELECT "+wroteSQL)
 	// HeldCursors answers with what catalog.Cache.CheckHeldCursors reads.
-	HeldCursors = Declare("held_cursors", catalog.HeldCursorsSQL)
+	HeldCursors = Declare("held_cursors", catalog.HeldCursorsSQL).Flagged(Pinned)
 	// Seal keeps what runs at COMMIT from writing.
 	Seal = readOnly
 	// End commits on this node.
@@ -117,7 +117,7 @@ var (
 		`WHEN EXISTS (SELECT FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation WHERE l.pid = pg_catalog.pg_backend_pid() `+
 		`AND (l.locktype = 'relation' AND l.database <> 0 AND COALESCE(c.relpersistence, 't') = 't' OR l.locktype = 'object' AND l.objid = pg_catalog.pg_my_temp_schema())) `+
 		`OR `+holdsCursor+` OR EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t ON t.tgrelid = l.relation AND NOT t.tgisinternal `+
-		`JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid WHERE l.pid = pg_catalog.pg_backend_pid() AND p.prosrc OPERATOR(pg_catalog.~*) 'notify') THEN 'open' ELSE '' END`))
+		`JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid WHERE l.pid = pg_catalog.pg_backend_pid() AND p.prosrc OPERATOR(pg_catalog.~*) 'notify') THEN 'open' ELSE '' END`)).Flagged(Pinned)
 
 	// BeforeHolding does all that a transaction has left to do before it is held open, and frees it of its timeouts. It answers with a
 	// value if there are cursors WITH HOLD. Their queries get a lock_timeout: the node's other commits wait for that COMMIT with their locks
@@ -139,8 +139,8 @@ var (
 	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
 
 	// Only a trigger of the user's can defer one again, and mtm.fire_deferred() writes.
-	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t `+
-		`ON t.tgrelid = l.relation WHERE l.pid = pg_catalog.pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND t.tgdeferrable AND NOT t.tgisinternal)`))
+	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid() `+
+		`AND l.mode = 'RowExclusiveLock' AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgdeferrable AND NOT t.tgisinternal OFFSET 0))`))
 
 	// doubt: $1 says so, or the transaction has used one of the relations $2, or written one of $3.
 	doubt = Declare("doubt", Qualify(`SELECT pg_catalog.current_setting('transaction_isolation') <> 'serializable' AND ($1::pg_catalog.bool `+

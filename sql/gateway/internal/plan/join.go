@@ -13,7 +13,7 @@ const maxJoined = 500
 
 // AreLight answers "t" if statements that switch triggers are.
 var AreLight = Declare("are_light", "SELECT pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) 0 AND pg_catalog.to_regproc('mtm.begin_light') IS NOT NULL "+
-	"AND NOT ("+catalog.EventTriggersSQL+")")
+	"AND NOT ("+catalog.EventTriggersSQL+")").Flagged(Pinned)
 
 // Joinable is how many statements at the beginning of stmts, which are of one Query, Join may take.
 func Joinable(stmts []Statement) (n int) {

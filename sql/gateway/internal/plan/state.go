@@ -45,6 +45,7 @@ type Node struct {
 	LastingLocks bool // the session holds a cluster-wide lock of session level
 	Refuses      bool // the node does not serve this client
 	LargeObjects Sending
+	Lags         bool // it may lack acknowledged commits, until the session waits for them
 }
 
 // Block is what the open transaction block has done.

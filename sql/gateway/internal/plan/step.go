@@ -35,6 +35,7 @@ const (
 	Silent                           // its notices are not for the client
 	ParseOnly                        // it is checked, and not run
 	Deallocate                       // it is no statement: it closes all that the gateway has prepared
+	Pinned                           // it joins, sorts or reads a whole catalog, and so must not be planned by the session's settings: see Pin
 )
 
 // Declare gives a Step that is prepared once in a session, so that it costs only a Bind and an Execute. $token in text stands for the proof of
@@ -84,7 +85,7 @@ var (
 	Rollback      = Declare("rollback", "ROLLBACK").Flagged(Ends)
 	GuardOn       = Declare("guard_on", "SET default_transaction_read_only = on")
 	GuardOff      = Declare("guard_off", "SET default_transaction_read_only = off")
-	EventTriggers = Declare("fires", catalog.EventTriggersSQL)
+	EventTriggers = Declare("fires", catalog.EventTriggersSQL).Flagged(Pinned)
 	Immediate     = Declare("immediate", "SET CONSTRAINTS ALL IMMEDIATE").Flagged(UsersCode)
 
 	begin        = Declare("begin", "BEGIN READ WRITE")

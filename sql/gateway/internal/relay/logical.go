@@ -19,9 +19,8 @@ import (
 
 // Cluster is what a logical replication connection asks of its node. In a database that is not replicated all are nil.
 type Cluster struct {
-	// Enter and Leave enclose each query in SQL: see gateway.Readers.
-	Enter func(context.Context) error
-	Leave func()
+	// Read precedes each query in SQL, and done follows it, also after an error: see gateway.Readers.
+	Read func(context.Context) (done func(), err error)
 	// Lease is asked before each message. It must be cheap. An error ends the session.
 	Lease func(ctx context.Context, write bool) error
 	// Feeds may refuse to create or stream a slot on this node, and is told when one was dropped.

@@ -43,9 +43,10 @@ func (w *walsender) query(ctx context.Context, text string) {
 		w.command(ctx, command, text)
 		return
 	}
-	if w.cluster.Enter != nil {
-		defer w.cluster.Leave()
-		if e := wire.AsError(w.cluster.Enter(ctx)); e != nil {
+	if w.cluster.Read != nil {
+		done, err := w.cluster.Read(ctx)
+		defer done()
+		if e := wire.AsError(err); e != nil {
 			w.refuse(e)
 			return
 		}

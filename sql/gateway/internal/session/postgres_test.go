@@ -143,7 +143,7 @@ func (p *postgres) run(text string, typ byte) bool {
 		return true
 	case tag == "INSERT":
 		tag = "INSERT 0 1"
-	case tag == "SELECT":
+	case tag == "SELECT" && !strings.HasPrefix(text, "SELECT WHERE "):
 		value := p.value(text)
 		p.say(wire.End(append([]byte{'D', 0, 0, 0, 0, 0, 1, 0, 0, 0, byte(len(value))}, value...), 1), false)
 	}

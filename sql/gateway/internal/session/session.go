@@ -199,6 +199,11 @@ func (s *Session) add(owner backend.Owner, steps ...plan.Step) {
 		if step.Flags&plan.Token != 0 {
 			step.Params = append(step.Params[:len(step.Params):len(step.Params)], s.env.Token())
 		}
+		if step.Flags&plan.Pinned != 0 {
+			s.pg.AddStep(plan.Pin, owner)
+			s.pg.AddStep(step, owner)
+			step = plan.Unpin
+		}
 		s.pg.AddStep(step, owner)
 	}
 }

@@ -55,8 +55,8 @@ var (
 var (
 	message    = plan.Declare("ddl", ddlMessage)
 	unlessTemp = plan.Declare("ddl_unless_temp", ddlUnlessTemp)
-	like       = plan.Declare("ddl_like", ddlLike)
-	several    = plan.Declare("ddl_several", ddlSeveral)
+	like       = plan.Declare("ddl_like", ddlLike).Flagged(plan.Pinned)
+	several    = plan.Declare("ddl_several", ddlSeveral).Flagged(plan.Pinned)
 	execute    = plan.Declare("ddl_execute", ddlExecute)
 	light      = plan.Declare("ddl_light", ddlLight)
 	noteRoles  = plan.Declare("note_roles", "SELECT mtm.note_roles()")

@@ -28,11 +28,13 @@ const (
 
 var (
 	// positions calls nothing unless the session has lately read a sequence's page, or may have cached values. See mtm.used_sequences.
+	// The condition on seqrelid admits any kind of scan, which costs each commit less than plan.Pinned would.
 	positions = plan.Declare("drawn", plan.Qualify(`SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.DrawnPrefix+`', `+
 		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM mtm.drawn($1::pg_catalog.text, $2::pg_catalog.bool) d WHERE d IS NOT NULL `+
 		`AND (SELECT pg_catalog.count(*) = 500 OR pg_catalog.current_setting('mtm.old_snapshot', true) = 'true' `+
 		`OR pg_catalog.bool_or(seqcache <> 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(seqrelid) <> 0 `+
-		`OR pg_catalog.current_setting('track_counts') <> 'on') FROM (SELECT seqrelid, seqcache FROM pg_catalog.pg_sequence LIMIT 500) s)`))
+		`OR pg_catalog.current_setting('track_counts') <> 'on') FROM (SELECT seqrelid, seqcache FROM pg_catalog.pg_sequence `+
+		`WHERE seqrelid OPERATOR(pg_catalog.>) 0::pg_catalog.oid LIMIT 500) s)`))
 	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
 

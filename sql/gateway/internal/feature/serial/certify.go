@@ -53,7 +53,7 @@ WITH locks AS MATERIALIZED (
 )
 SELECT pg_catalog.concat('`+plan.AccessPrefix+`', pg_catalog.encode(content, 'hex'), ' ', (SELECT pg_catalog.string_agg(gid, ' ') FROM mtm.prepared)),
 	pg_catalog.pg_logical_emit_message(true, '`+mtm.FootprintPrefix+`', pg_catalog.convert_to($token::pg_catalog.text || ' ', 'UTF8') || content)
-FROM footprint WHERE pg_catalog.current_setting('transaction_isolation') = 'serializable'`))
+FROM footprint WHERE pg_catalog.current_setting('transaction_isolation') = 'serializable'`)).Flagged(plan.Pinned)
 
 var errUnseenIsolation = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "could not serialize access because the isolation level was set indirectly",

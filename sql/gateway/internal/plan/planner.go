@@ -1,0 +1,26 @@
+package plan
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Pin and Unpin enclose a step that is Pinned. A plan that uses a method which the session has disabled counts as very expensive, and so is
+// compiled at each run. Neither gives a row.
+var Pin, Unpin = pinning("jit=off", "enable_indexscan=on", "enable_nestloop=on", "max_parallel_workers_per_gather=0")
+
+func pinning(settings ...string) (pin, unpin Step) {
+	var saves, sets, restores []string
+	for i, setting := range settings {
+		name, value, _ := strings.Cut(setting, "=")
+		saves = append(saves, fmt.Sprintf("pg_catalog.current_setting('%s')", name))
+		sets = append(sets, fmt.Sprintf("pg_catalog.set_config('%s', '%s', true)", name, value))
+		restores = append(restores, fmt.Sprintf(
+			"pg_catalog.set_config('%s', pg_catalog.split_part(pg_catalog.current_setting('mtm.planner'), ' ', %d), true)", name, i+1))
+	}
+	save := "pg_catalog.set_config('mtm.planner', pg_catalog.concat_ws(' ', " + strings.Join(saves, ", ") + "), true)"
+	all := func(calls []string) string {
+		return "SELECT WHERE pg_catalog.concat(" + strings.Join(calls, ", ") + ") IS NULL"
+	}
+	return Declare("pin", all(append([]string{save}, sets...))), Declare("unpin", all(restores))
+}

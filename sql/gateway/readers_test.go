@@ -1,0 +1,90 @@
+package gateway
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"mtm"
+)
+
+// lagging is a node that catches up, or fails to, when the test says.
+type lagging struct {
+	lags    atomic.Bool
+	active  atomic.Int64
+	waiting chan chan error
+}
+
+func (l *lagging) Enter() bool { return l.active.Add(1) > 0 && l.lags.Load() }
+func (l *lagging) Leave()      { l.active.Add(-1) }
+
+func (l *lagging) CatchUp(ctx context.Context) error {
+	end := make(chan error)
+	l.waiting <- end
+	select {
+	case err := <-end:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func TestReadersWaitForANodeThatLags(t *testing.T) {
+	h, node := start(t), &lagging{waiting: make(chan chan error, 1)}
+	h.SetReaders(node)
+	fresh(t, h)
+	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
+	exec := mustExec(t, conn)
+	node.lags.Store(true)
+	exec("begin")
+	exec("rollback")
+	require.Empty(t, node.waiting, "these take no snapshot")
+
+	done := later(conn, "insert into t values (1, 'x')")
+	<-node.waiting
+	require.NoError(t, conn.PgConn().CancelRequest(bg))
+	require.Equal(t, mtm.CodeQueryCanceled, code(<-done))
+	done = later(conn, "insert into t values (1, 'x')")
+	close(<-node.waiting)
+	require.NoError(t, <-done)
+
+	exec("begin isolation level repeatable read")
+	go func() { <-node.waiting <- mtm.NotOnline(mtm.StatusIsolated, "") }()
+	_, err := conn.PgConn().Prepare(bg, "", "select * from t", nil)
+	require.NoError(t, err)
+	node.lags.Store(false)
+	require.ErrorContains(t, execIn(conn)("select * from t"), errStale.Msg, "the Parse has taken its snapshot")
+	exec("rollback")
+	exec("select * from t")
+	require.Eventually(t, func() bool { return node.active.Load() == 0 }, time.Minute, time.Millisecond, "an idle session is no reader")
+}
+
+func TestLargeTransactionsArePaced(t *testing.T) {
+	var pacers, told atomic.Int64
+	h := start(t)
+	h.SetPacers(func() Pacer {
+		pacers.Add(1)
+		return func(bytes int) { told.Add(int64(bytes)) }
+	})
+	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
+	exec := mustExec(t, conn)
+	exec("create temp table paced (i int)")
+	for range 3 {
+		exec("begin; insert into paced select generate_series(1, 400); select generate_series(1, 9000); rollback")
+	}
+	require.Zero(t, pacers.Load(), "reads, and small transactions")
+
+	exec("begin; insert into paced select generate_series(1, 1000); delete from paced; rollback")
+	require.EqualValues(t, 2000*bytesPerRow, told.Swap(0))
+	require.EqualValues(t, 1, pacers.Load())
+
+	data := strings.Repeat("1234567\n", 1<<17)
+	_, err := conn.PgConn().CopyFrom(bg, strings.NewReader(data), "copy paced from stdin")
+	require.NoError(t, err)
+	require.InEpsilon(t, len(data)*bytesPerCopied, told.Load(), 0.2)
+}

@@ -1,0 +1,57 @@
+package scenario
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// plannerSwitches: whatever a session has disabled, nothing of mtm's is compiled in it. The test's own statements plan no scan.
+func plannerSwitches(t *testing.T, c *testcluster.Cluster) {
+	const compiled = "SELECT pg_read_file('/proc/self/maps') ~ 'llvmjit'"
+	for _, off := range []string{"seqscan sort", "nestloop hashjoin mergejoin hashagg", "indexscan bitmapscan tidscan"} {
+		db := c.Node(1).Connect()
+		if !one[bool](t, c.Node(1).Connect(), "SELECT pg_jit_available()") {
+			t.Skip("this PostgreSQL has no JIT")
+		}
+		for method := range strings.FieldsSeq(off) {
+			execSQL(t, db, "SET enable_"+method+" = off")
+		}
+		for _, sql := range []string{
+			"CREATE TABLE planned (id serial PRIMARY KEY, n int)", "INSERT INTO planned DEFAULT VALUES", "BEGIN; SELECT 1; COMMIT",
+			"BEGIN; SELECT nextval('planned_id_seq'); COMMIT", "SELECT setval('planned_id_seq', 100)", "SELECT lo_unlink(lo_create(0))",
+			"BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO planned DEFAULT VALUES; COMMIT",
+			"BEGIN; LOCK planned; SELECT pg_advisory_xact_lock(1); NOTIFY planned; INSERT INTO planned DEFAULT VALUES; COMMIT",
+			"CREATE INDEX CONCURRENTLY ON planned (n)", "DO 'BEGIN ALTER TABLE planned ADD m int; END'", "CREATE ROLE planner", "DROP ROLE planner",
+			"CREATE TEMP TABLE mine (LIKE planned)", "INSERT INTO planned DEFAULT VALUES", "TRUNCATE planned", "BEGIN; DROP TABLE planned, mine",
+		} {
+			execSQL(t, db, sql)
+			require.False(t, one[bool](t, db, compiled), "without %s: %s", off, sql)
+		}
+		require.Equal(t, "on off", one[string](t, db, "SELECT current_setting('jit') || ' ' || current_setting($1)", "enable_"+strings.Fields(off)[0]))
+		execAll(t, db, "COMMIT", "SET jit_above_cost = 0", "SELECT sum(i) FROM generate_series(1, 2) i")
+		require.True(t, one[bool](t, db, compiled))
+	}
+}
+
+// quietDatabaseStaysDecoded: beside an open transaction, its next commit need not read all the WAL since.
+func quietDatabaseStaysDecoded(t *testing.T, c *testcluster.Cluster) {
+	holder, direct := c.Node(1).ConnectPg(), c.Node(1).ConnectPg()
+	execAll(t, holder, "BEGIN", "SELECT pg_logical_emit_message(true, 'filler', '')")
+	execSQL(t, direct, "SELECT pg_logical_emit_message(false, 'filler', repeat('x', 100000)) FROM generate_series(1, 50)")
+	execVisiting(t, c.In("shop").Node(1), "CREATE TABLE quiet (); DROP TABLE quiet")
+	since := one[time.Time](t, direct, "SELECT now()")
+	await(t, c, "a walsender that outlasts its last commit", func() error {
+		if one[bool](t, direct, `SELECT now() > $1::timestamptz + '8 s' AND EXISTS (SELECT FROM pg_stat_activity
+			WHERE datname = 'shop' AND backend_type = 'walsender' AND backend_start < $1::timestamptz)`, since) {
+			return nil
+		}
+		return errors.New("there is none")
+	})
+	execSQL(t, holder, "ROLLBACK")
+}
