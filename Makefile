@@ -61,9 +61,9 @@ test-matrix: deps build ## core scenarios on PostgreSQL 15 to 18
 demo: deps build ## three nodes, in one minute
 	@scripts/demo.sh
 
-bench: deps build ## measure against Galera, PgBouncer and one PostgreSQL (QUICK=1: shorter; BENCH=-h lists the options)
+bench: deps build ## measure against Galera, PgBouncer and one PostgreSQL, and write docs/performance.md (QUICK=1: shorter; BENCH=-h lists the options)
 	@scripts/deps.sh bench
-	@$(GO) run ./testcluster/bench $(if $(QUICK),-quick) $(BENCH)
+	@$(GO) run ./testcluster/bench $(if $(QUICK),-quick) $(if $(QUICK)$(BENCH),$(BENCH),-page docs/performance.md)
 
 sim: ## simulate SEEDS seeds: crashes and cuts, elections and recovery, members, a referee
 	@SEEDS=$(SEEDS) scripts/sim.sh

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -15,6 +17,8 @@ import (
 type job struct {
 	name       string
 	statements []string
+	copied     []byte // not nil: the job is to COPY this into big
+	empties    bool   // big is emptied before it
 	beside     string // the table into which the small clients insert meanwhile
 	target     target // for its time, as a multiple of one server's
 }
@@ -26,12 +30,17 @@ func fillBig(rows int) string {
 }
 
 // timedJobs is how many jobs run in every turn. The others, whose time has no target, run only in the last.
-const timedJobs = 3
+const timedJobs = 4
 
 // jobsOf lists the jobs in their order: each finds the table as the one before left it.
 func jobsOf(rows int) []job {
+	var lines []byte
+	for i := range rows {
+		lines = fmt.Appendf(lines, "%d\t%032x\t0\n", i+1, rand.Uint64())
+	}
 	return []job{
-		{name: "rolled-back load", statements: []string{"BEGIN", fillBig(rows), "ROLLBACK"}, beside: "small"},
+		{name: "`COPY`", copied: lines, beside: "small"},
+		{name: "rolled-back load", statements: []string{"BEGIN", fillBig(rows), "ROLLBACK"}, empties: true, beside: "small"},
 		{name: "load", statements: []string{fillBig(rows)}, beside: "small", target: target{atMost, 3.5, 2}},
 		{name: "update", statements: []string{"UPDATE big SET n = 1"}, beside: "small", target: target{atMost, 5, 2}},
 		{name: "concurrent index", statements: []string{"CREATE INDEX CONCURRENTLY ON big (md5(md5(v)))"}, beside: "big"},
@@ -84,6 +93,9 @@ func (l *lab) bulk(ctx context.Context) (goals []goal, err error) {
 		}
 		took, pause := seriesOf(runs[0], tookOf), median(seriesOf(runs[0], pauseOf))
 		paused := goal{target: pauseTarget(median(took)), what: "longest pause beside the " + job.name + ", s", ours: number(pause) + " s", beside: "–", figure: pause}
+		if job.copied != nil {
+			paused.target = pauseTarget(0) // it can be paced
+		}
 		if !l.alone {
 			paused.beside = systems[1].title + ": " + number(median(seriesOf(runs[1], pauseOf))) + " s"
 			if job.target != (target{}) {
@@ -113,6 +125,11 @@ func (l *lab) bulkTurn(ctx context.Context, s *system, jobs []job) (runs []jobRu
 		small = append(small, one...)
 	}
 	for _, j := range jobs {
+		if j.empties {
+			if err := executeOn(ctx, worker[0], "TRUNCATE big"); err != nil {
+				return nil, err
+			}
+		}
 		m, err := s.startMeter()
 		if err != nil {
 			return nil, err
@@ -154,6 +171,9 @@ func runJob(ctx context.Context, j job, worker *pgx.Conn, small sessions) (jobRu
 	time.Sleep(beforeJob)
 	start := time.Now()
 	err := executeOn(ctx, worker, j.statements...)
+	if j.copied != nil {
+		_, err = worker.PgConn().CopyFrom(ctx, bytes.NewReader(j.copied), "COPY big FROM STDIN")
+	}
 	r.took = time.Since(start)
 	time.Sleep(afterJob)
 	close(stop)

@@ -59,24 +59,38 @@ type galeraNode struct {
 func (n *galeraNode) data() string   { return filepath.Join(n.dir, "data") }
 func (n *galeraNode) socket() string { return filepath.Join(n.dir, "socket") }
 
+// galeraPorts is how many ports its nodes need.
+const galeraPorts = 12
+
 // startGalera returns when all nodes are in sync.
-func startGalera(ctx context.Context, dir string) (_ *galera, err error) {
-	g := &galera{}
-	if g.galeraPrograms, err = findGalera(); err != nil {
+func startGalera(ctx context.Context, dir string) (*galera, error) {
+	ports, err := freePorts(ctx, galeraPorts)
+	if err != nil {
 		return nil, err
 	}
+	g, err := planGalera(dir, ports)
+	if err != nil {
+		return nil, err
+	}
+	return g, g.start(ctx)
+}
+
+func planGalera(dir string, ports []int) (*galera, error) {
 	me, err := user.Current()
 	if err != nil {
 		return nil, err
 	}
-	g.user = me.Username
-	ports, err := freePorts(ctx, 12)
-	if err != nil {
-		return nil, err
-	}
+	g := &galera{user: me.Username}
 	for i := range 3 {
 		g.nodes = append(g.nodes, &galeraNode{dir: filepath.Join(dir, strconv.Itoa(i+1)),
 			port: ports[4*i], groupPort: ports[4*i+1], transferPort: ports[4*i+2], snapshotPort: ports[4*i+3]})
+	}
+	return g, nil
+}
+
+func (g *galera) start(ctx context.Context) (err error) {
+	if g.galeraPrograms, err = findGalera(); err != nil {
+		return err
 	}
 	defer func() {
 		if err != nil {
@@ -84,15 +98,15 @@ func startGalera(ctx context.Context, dir string) (_ *galera, err error) {
 		}
 	}()
 	if err := g.makeData(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	for _, n := range g.nodes {
 		if err := g.startNode(ctx, n); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	_, err = g.query(ctx, g.nodes[0], "CREATE DATABASE sb; CREATE USER sb@'"+loopback+"'; GRANT ALL ON sb.* TO sb@'"+loopback+"'")
-	return g, err
+	return err
 }
 
 // makeData installs an empty database on the first node. The others get it by a state transfer.

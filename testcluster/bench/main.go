@@ -49,7 +49,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
-	subjectList := fs.String("subjects", "", "what to measure: any of "+strings.Join(subjectNames(), ",")+"; "+requiredSubjects+" is all but growth; "+pgbenchSubject+
+	subjectList := fs.String("subjects", "", "what to measure: any of "+strings.Join(subjectNames(), ",")+"; "+requiredSubjects+" is all but tpcb, cost, owner and growth; "+pgbenchSubject+
 		" is the comparison with stock PostgreSQL (default "+requiredSubjects+", but "+pgbenchSubject+" with -"+strings.Join(pgbenchFlags, ", -")+")")
 	spread := fs.Bool("spread", false, "sysbench: clients on all three nodes of each system, not on one")
 	alone := fs.Bool("alone", false, "leave out the systems that the subjects compare mtm with")
@@ -64,6 +64,7 @@ func run(ctx context.Context, args []string) error {
 	rounds := fs.Int("rounds", 0, "turns of each system per cell (default 3; 2 for pgbench)")
 	scale := fs.Int("scale", 10, "pgbench's scale: 100,000 accounts each")
 	out := fs.String("o", "", "write the report to this file too")
+	page := fs.String("page", "", "fill in the tables of this page, if no subject fails")
 	check := fs.Bool("check", false, "exit 1 if a required value is missed, or the nodes differ")
 	against := fs.String("against", "", "hash of a commit whose mtmd takes turns with this tree's, in pgbench, tpcb, cost, owner and release (default: a release, by subject)")
 	var settings, mtmdSet list
@@ -123,6 +124,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	if *clients != "" {
 		c.clients = p.clients
+	}
+	if *page != "" {
+		return measureForPage(ctx, *page, chosen, c, report)
 	}
 	return measureSubjects(ctx, chosen, c, report)
 }

@@ -29,7 +29,7 @@ func (l *lab) roundTrips(ctx context.Context) (goals []goal, err error) {
 	for _, mode := range []struct {
 		wait   string
 		target target
-	}{{"off", target{atMost, 1.2, 1}}, {"on", target{atMost, 2.2, 1}}} {
+	}{{"off", target{atMost, 1.2, 1}}, {"on", target{atMost, 1.2, 1}}} {
 		client, err := openSessions(ctx, s.urls[0], 1, "SET mtm.wait_peer_commits = "+mode.wait)
 		if err != nil {
 			return nil, err

@@ -21,11 +21,13 @@ type subject struct {
 	programs func(choices) error
 	// ownClusters says that it starts clusters of its own, beside which the shared one must not run.
 	ownClusters bool
+	// optional says that it runs only if it is named.
+	optional bool
 }
 
 // Words of -subjects that are not in subjects.
 const (
-	requiredSubjects = "required" // all but growth
+	requiredSubjects = "required" // all that are not optional
 	pgbenchSubject   = "pgbench"  // the comparison with stock PostgreSQL
 )
 
@@ -39,12 +41,15 @@ var subjects = []subject{
 	{name: "migration", measure: (*lab).migration},
 	{name: "bulk", measure: (*lab).bulk},
 	{name: "roundtrips", measure: (*lab).roundTrips, ownClusters: true},
-	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true},
-	{name: "cost", measure: (*lab).cost, programs: ownerPrograms, ownClusters: true},
-	{name: "owner", measure: (*lab).owner, programs: ownerPrograms, ownClusters: true},
+	{name: "deployment", measure: (*lab).deployment, programs: sysbenchPrograms, ownClusters: true},
+	{name: "readers", measure: (*lab).readers, ownClusters: true},
+	{name: "restore", measure: (*lab).restore, ownClusters: true},
+	{name: "tpcb", measure: (*lab).tpcb, ownClusters: true, optional: true},
+	{name: "cost", measure: (*lab).cost, programs: ownerPrograms, ownClusters: true, optional: true},
+	{name: "owner", measure: (*lab).owner, programs: ownerPrograms, ownClusters: true, optional: true},
 	{name: "release", measure: (*lab).release, ownClusters: true},
 	{name: "databases", measure: (*lab).databases, programs: ownerPrograms},
-	{name: "growth", measure: (*lab).growth, ownClusters: true},
+	{name: "growth", measure: (*lab).growth, ownClusters: true, optional: true},
 }
 
 func subjectNames() (names []string) {
@@ -84,12 +89,12 @@ func chooseSubjects(text string) ([]subject, error) {
 	names := strings.Split(text, ",")
 	for _, name := range names {
 		if name != requiredSubjects && !slices.Contains(subjectNames(), name) {
-			return nil, fmt.Errorf("subject %q: there are %s; %s is all but growth; %s must stand alone",
+			return nil, fmt.Errorf("subject %q: there are %s; %s is all but tpcb, cost, owner and growth; %s must stand alone",
 				name, strings.Join(subjectNames(), ", "), requiredSubjects, pgbenchSubject)
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(subjects), func(s subject) bool {
-		return !slices.Contains(names, s.name) && (s.name == "growth" || !slices.Contains(names, requiredSubjects))
+		return !slices.Contains(names, s.name) && (s.optional || !slices.Contains(names, requiredSubjects))
 	}), nil
 }
 

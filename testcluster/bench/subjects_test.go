@@ -21,8 +21,8 @@ import (
 func TestSubjectsAreChosenInTheirOwnOrder(t *testing.T) {
 	for text, want := range map[string]string{
 		"bulk,sysbench,bulk": "sysbench bulk",
-		"required":           "sysbench reads function queue ddl migration bulk roundtrips tpcb cost owner release databases",
-		"growth,required":    "sysbench reads function queue ddl migration bulk roundtrips tpcb cost owner release databases growth",
+		"required":           "sysbench reads function queue ddl migration bulk roundtrips deployment readers restore release databases",
+		"growth,required":    "sysbench reads function queue ddl migration bulk roundtrips deployment readers restore release databases growth",
 	} {
 		chosen, err := chooseSubjects(text)
 		require.NoError(t, err)
@@ -98,10 +98,13 @@ SQL statistics:
     queries:                             9012   (1800.66 per sec.)
     ignored errors:                      3      (0.60 per sec.)
     reconnects:                          0      (0.00 per sec.)
+
+Latency (ms):
+         avg:                                    3.25
 `
 	got, err := parseSysbench(report)
 	require.NoError(t, err)
-	require.Equal(t, sample{count: 1500, rate: 299.71, retries: 3}, got)
+	require.Equal(t, sample{count: 1500, rate: 299.71, retries: 3, latency: 3250 * time.Microsecond}, got)
 	for _, bad := range []string{"", "FATAL: a thread failed\n" + report, strings.Replace(report, "1500", "0", 1)} {
 		_, err := parseSysbench(bad)
 		require.Error(t, err)
@@ -144,7 +147,8 @@ func TestEverySubjectRuns(t *testing.T) {
 	tools, err := filepath.Abs("../../.cache/tools/bin")
 	require.NoError(t, err)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
-	goals := map[string]int{"sysbench": 2, "reads": 1, "function": 1, "queue": 1, "ddl": 2, "migration": 1, "bulk": 8, "roundtrips": 2, "tpcb": 1, "cost": 2, "owner": 1, "release": 3, "databases": 1, "growth": 4}
+	goals := map[string]int{"sysbench": 2, "reads": 1, "function": 1, "queue": 1, "ddl": 2, "migration": 1, "bulk": 9,
+		"deployment": 1, "restore": 1, "readers": 2, "roundtrips": 2, "tpcb": 1, "cost": 2, "owner": 1, "release": 3, "databases": 1, "growth": 4}
 	require.ElementsMatch(t, subjectNames(), slices.Collect(maps.Keys(goals)))
 	lines := 0
 	if c, err := countCalls(os.Getpid()); err == nil {

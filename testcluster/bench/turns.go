@@ -12,7 +12,7 @@ type sample struct {
 	count   int           // transactions that succeeded
 	retries int           // conflicts, after which the client tried again
 	rate    float64       // transactions per second
-	latency time.Duration // the median of the turn; 0 if the client does not tell
+	latency time.Duration // the median of the turn, or sysbench's mean; 0 if the client does not tell
 	cpu     usage
 }
 
