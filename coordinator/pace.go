@@ -105,6 +105,7 @@ func (n *Node) tickPace(gap uint64) {
 	if paused {
 		own, late = delay{millis: gap, symptom: mtm.SlowProcess}, nil
 	}
+	n.noteDelay(own.millis)
 	own.loaded = n.now < p.loadedEnd+gap
 	due := 1 + (n.now-p.sampleAt)/period
 	p.sampleAt += due * period
@@ -161,6 +162,9 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 		}
 		if t.local == localFinishing && !t.open {
 			own.atLeast(waited, mtm.SlowCommit)
+		}
+		if t.local == localApplying || t.local == localSession {
+			n.noteDelay(waited)
 		}
 		awaited := n.awaitedBy(t)
 		for _, id := range awaited.Intersect(n.up()).Minus(n.m.Arriving()).IDs() { // those accuse themselves, as above

@@ -60,3 +60,9 @@ func TestAllRefusedAttemptsAreOneWaitForTheRefuser(t *testing.T) {
 	require.Equal(t, mtm.Nodes(1), stall.For)
 	require.Greater(t, stall.Millis, uint64(2000))
 }
+
+// Its PostgreSQL stutters at about the pace of coordinator's chores, and it has no third node to accuse it.
+func TestProbesDoNotFallInStepWithAStutter(t *testing.T) {
+	_, err := run(44211, options{referee: true})
+	require.NoError(t, err)
+}

@@ -31,10 +31,7 @@ type Call interface{ call() }
 // The calls.
 type (
 	// Admit asks whether the node may run a statement, and brings the catalog up to date. Result.OK: the answer needs a lease.
-	Admit struct {
-		Lease, Write, Catalog bool
-		CatchUp               Patience // with a node that lags
-	}
+	Admit struct{ Lease, Write, Catalog bool }
 	// Inspect gives Result.Check and Result.OK, which says whether the gateway reads the catalog; after DDL also Result.Events.
 	Inspect struct{ DDL bool }
 	// Audit checks the catalog writes of a transaction that is about to commit on this node alone. Result.OK: it must go to all nodes.
@@ -111,24 +108,12 @@ func (Run) call()          {}
 
 // Interruptible reports whether c is to end early when View.Interrupted.
 func Interruptible(c Call) bool {
-	switch c := c.(type) {
+	switch c.(type) {
 	case Permit, Yield:
 		return true
-	case Admit:
-		return c.Lease && c.CatchUp != NoWait
 	}
 	return false
 }
-
-// Patience is how long a request waits for its node to catch up.
-type Patience uint8
-
-// The values of Patience.
-const (
-	NoWait    Patience = iota // it takes no snapshot
-	BriefWait                 // it needs no lease
-	FullWait
-)
 
 // Result is that of a Call, or of a job's Request.
 type Result struct {

@@ -30,26 +30,7 @@ func (s receiver) check(e end) {
 			s.plan.Prepares(s.names.statements[st.Query.Executes].Body)
 		}
 	}
-	a := s.admission(r.stmts, plan.PlaceOf(s.plan.Status))
-	if s.plan.Node.Lags {
-		a.CatchUp = r.patience()
-	}
-	s.admit(a, s.bound.planAll)
-}
-
-// patience is that of a request that needs no lease. A Parse or a Bind takes a snapshot too, and so does a deferred trigger.
-func (r *request) patience() (p Patience) {
-	for _, st := range r.stmts {
-		if st.Kind == statement.Commit {
-			return FullWait
-		} else if !st.Controls() {
-			p = BriefWait
-		}
-	}
-	if r.form == plan.Batch {
-		return FullWait
-	}
-	return p
+	s.admit(s.admission(r.stmts, plan.PlaceOf(s.plan.Status)), s.bound.planAll)
 }
 
 // admission is what must be asked before stmts run.
@@ -69,9 +50,6 @@ func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) 
 // admit enters next with the node's refusal, or with nil. What a client reads must be true when it is told, and this node may have been cut
 // off since it was read. So the lease is asked for now, and again before each write of the answer.
 func (s *Session) admit(a Admit, next func(*mtm.Error)) {
-	if a.Lease && s.plan.Node.Lags {
-		a.CatchUp = FullWait
-	}
 	if a == (Admit{}) {
 		next(nil)
 		return
@@ -80,9 +58,6 @@ func (s *Session) admit(a Admit, next func(*mtm.Error)) {
 		if s.out.Leased = s.out.Leased || r.OK; s.end.cause != nil {
 			s.then(closer{s}.lost)
 			return
-		}
-		if r.Err != nil && Interruptible(a) && s.conflict.aborting() {
-			r.Err = s.conflict.takeCause(s.micros(), s.env.Now())
 		}
 		next(r.Err)
 	})
