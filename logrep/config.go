@@ -179,10 +179,11 @@ func (c *Catalog) State() any { return c.inner().State() }
 
 // Pacer gives a function that a large transaction calls with the bytes that it has written since. That waits, for a bounded time, while
 // logical decoding is behind. c may be nil.
-func (c *Catalog) Pacer() func(bytes int) {
+func (c *Catalog) Pacer() func(bytes int, hurried func() bool) {
 	var pacer catalog.Pacer
-	return func(bytes int) {
+	return func(bytes int, hurried func() bool) {
 		if c != nil {
+			pacer.Hurried = hurried
 			pacer.Step(&c.shared.Backlog, bytes)
 		}
 	}

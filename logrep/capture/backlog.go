@@ -19,9 +19,8 @@ const (
 	backlogIdle  = time.Second           // without a large apply: measuring ends. Also the pause after a failure
 )
 
-// behindSQL gives a row if walsender $1, or a follower's, has more than $2 bytes left. It reads only what is flushed, and no table.
-const behindSQL = `SELECT FROM pg_stat_get_wal_senders() WHERE pg_current_wal_flush_lsn() - sent_lsn > $2::int8
-	AND (pid = $1::int4 OR 'mtm_follower_' || pid IN (SELECT slot_name FROM pg_get_replication_slots()))`
+// behindSQL gives a row if one of the walsenders $1 has more than $2 bytes left. It reads only what is flushed, and no table.
+const behindSQL = "SELECT FROM pg_stat_get_wal_senders() WHERE pid = ANY ($1::int4[]) AND pg_current_wal_flush_lsn() - sent_lsn > $2::int8"
 
 // watchBacklog tells large applies whether the walsender is behind, until ctx ends. It has a connection only while there are any.
 func (c *Capture) watchBacklog(ctx context.Context) {
@@ -72,6 +71,19 @@ func (c *Capture) behind(ctx context.Context, conn *pgconn.PgConn) (bool, error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, questionLimit)
 	defer cancel()
-	rows, err := postgres.Query(ctx, conn, behindSQL, strconv.FormatUint(uint64(c.walsender.Load()), 10), strconv.Itoa(backlogBytes))
+	rows, err := postgres.Query(ctx, conn, behindSQL, c.awaitedSenders(), strconv.Itoa(backlogBytes))
 	return len(rows) > 0, err
+}
+
+// awaitedSenders is an array of the home's walsender, and those of the followers for which a commit waits.
+func (c *Capture) awaitedSenders() string {
+	pids := strconv.FormatUint(uint64(c.walsender.Load()), 10)
+	c.others.mu.Lock()
+	defer c.others.mu.Unlock()
+	for follower := range c.others.running {
+		if follower.awaited() {
+			pids += "," + strconv.FormatUint(uint64(follower.walsender.Load()), 10)
+		}
+	}
+	return "{" + pids + "}"
 }

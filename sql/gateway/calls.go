@@ -37,9 +37,7 @@ func (d *driver) call(c session.Call) {
 	}
 	var r session.Result
 	d.workers++
-	if r.Err = d.catchUp(ctx, c); r.Err == nil {
-		d.unlocked(func() { r = d.perform(ctx, c) })
-	}
+	d.unlocked(func() { r = d.perform(ctx, c) })
 	d.workers--
 	d.stopWait = nil
 	d.session.Return(r)
@@ -58,6 +56,8 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 		if c.Catalog && err == nil {
 			db.catalog.Current()
 		}
+	case session.CatchUp:
+		err = d.catchUp(ctx, c)
 	case session.Inspect:
 		d.features.refresh()
 		if r.Check, r.OK = db.catalog.Check(), db.catalog.Reads(); c.DDL {

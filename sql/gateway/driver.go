@@ -167,7 +167,7 @@ func (d *driver) follow() {
 		d.timer.Stop()
 	}
 	if view.AtRest {
-		d.stopReading(view.InBlock)
+		d.stopReading()
 	}
 	if view.Closed && !d.closed {
 		d.closed = true
@@ -247,7 +247,7 @@ func (d *driver) run() error {
 		d.changed.Wait()
 	}
 	d.timer.Stop()
-	d.stopReading(false)
+	d.stopReading()
 	told, cause := d.session.Cause()
 	d.mu.Unlock()
 	if e, ok := cause.(*mtm.Error); told && (cause == wire.ErrLeft || ok && e.Code == mtm.CodeProtocol) {

@@ -9,8 +9,9 @@ import (
 // A commit waits until logical decoding has read all WAL before it, and a bulk write makes WAL faster than that. So a large transaction
 // yields where the gateway can make it: in the data of COPY, and between its statements. Its own commit would wait as long.
 
-// Pacer paces one transaction. It is told about how many bytes of WAL were written since its last call, and may wait for a bounded time.
-type Pacer func(bytes int)
+// Pacer paces one transaction. It is told about how many bytes of WAL were written since its last call, and may wait for a bounded time,
+// or until hurried.
+type Pacer func(bytes int, hurried func() bool)
 
 // SetPacers gives each large transaction a Pacer. It must be called before Run.
 func (s *Server) SetPacers(pacers func() Pacer) { s.pacers = pacers }
@@ -63,14 +64,20 @@ func (d *driver) pace(m *meter, bytes int) {
 	if now := d.pacing.transaction.Load(); m.transaction != now {
 		*m = meter{transaction: now}
 	}
-	if m.untold += bytes; bytes == 0 || m.untold < pacedBytes || d.srv.pacers == nil || !d.standing().Commit.IsZero() { // others wait for a permit
+	if m.untold += bytes; bytes == 0 || m.untold < pacedBytes || d.srv.pacers == nil {
 		return
 	}
 	if m.pacer == nil {
 		m.pacer = d.srv.pacers()
 	}
-	m.pacer(m.untold)
+	m.pacer(m.untold, d.hurried)
 	m.untold = 0
+}
+
+// hurried reports whether anybody waits for the end of the transaction.
+func (d *driver) hurried() bool {
+	st := d.standing()
+	return st.Aborted || st.Cancelled || !st.Commit.IsZero() || d.view().Closed
 }
 
 // rowsWritten reads the body of a CommandComplete.

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"mtm"
@@ -51,8 +50,7 @@ func (s *Server) authenticate(ctx context.Context, l *login.Login) error {
 // many snapshots. It belongs to driver.mu.
 type reading struct {
 	entered bool
-	lags    bool       // the node did when it entered, and it has not waited yet
-	stale   *mtm.Error // it went on without the node having caught up, so its transaction may have too old a snapshot
+	lags    bool // the node did when it entered, and is not known to have caught up
 }
 
 // startReading precedes each input of the client.
@@ -62,51 +60,33 @@ func (d *driver) startReading() {
 	}
 }
 
-func (d *driver) stopReading(inBlock bool) {
+func (d *driver) stopReading() {
 	if d.reading.entered {
 		d.reading.entered = false
 		d.srv.readers.Leave()
-	}
-	if !inBlock {
-		d.reading.stale = nil
 	}
 }
 
 // briefWait is how long operators and questions about the cluster wait: they must get through while the node is in trouble.
 const briefWait = time.Second
 
-var errStale = &mtm.Error{
-	Code: mtm.CodeCannotConnect, Msg: "this transaction may not see the latest commits of other nodes",
-	Detail: "It began to read while this node was finishing them.", Hint: "Roll it back, and try again.",
-}
+var errLags = &mtm.Error{Code: "01000", Msg: "this node has not finished the latest commits of other nodes, so they may be missing"}
 
-// catchUp precedes a call, and may refuse it. mu is held, and released meanwhile.
-func (d *driver) catchUp(ctx context.Context, c session.Call) *mtm.Error {
-	r, admin := &d.reading, d.features.admin.Load()
-	a, _ := c.(session.Admit)
-	if a.CatchUp == session.NoWait || !r.lags {
-		if _, commits := c.(session.Permit); commits || a.Lease {
-			return r.stale
-		}
-		return nil
-	}
-	if admin || a.CatchUp == session.BriefWait {
+// catchUp performs that call.
+func (d *driver) catchUp(ctx context.Context, c session.CatchUp) error {
+	limited, lenient := ctx, c.Optional || d.features.admin.Load()
+	if lenient {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, briefWait)
+		limited, cancel = context.WithTimeout(ctx, briefWait)
 		defer cancel()
 	}
-	var err error
-	d.unlocked(func() { err = d.srv.readers.CatchUp(ctx) })
-	switch r.lags = false; {
+	switch err := d.srv.readers.CatchUp(limited); {
 	case err == nil:
-		return r.stale
-	case !admin:
-		r.stale = errStale
-	case errors.Is(err, context.DeadlineExceeded):
-		d.session.Jobs().Warn(errStale)
-		return nil
-	case ctx.Err() == nil: // the node is not online, and an operator knows that it lags
-		return nil
+		d.input(bystander, func(*session.Session) { d.reading.lags = false })
+	case !lenient || ctx.Err() != nil:
+		return err
+	case limited.Err() != nil: // else the node is not online, and promises nothing
+		jobConn{d}.Warn(errLags)
 	}
-	return wire.AsError(err)
+	return nil
 }

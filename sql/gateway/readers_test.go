@@ -53,14 +53,25 @@ func TestReadersWaitForANodeThatLags(t *testing.T) {
 	close(<-node.waiting)
 	require.NoError(t, <-done)
 
+	refused := func(status byte, do func() error) {
+		node.lags.Store(true)
+		go func() { <-node.waiting <- mtm.NotOnline(mtm.StatusIsolated, "") }()
+		require.Equal(t, mtm.CodeCannotConnect, code(do()))
+		require.Equal(t, status, conn.PgConn().TxStatus())
+		node.lags.Store(false)
+	}
 	exec("begin isolation level repeatable read")
-	go func() { <-node.waiting <- mtm.NotOnline(mtm.StatusIsolated, "") }()
-	_, err := conn.PgConn().Prepare(bg, "", "select * from t", nil)
-	require.NoError(t, err)
-	node.lags.Store(false)
-	require.ErrorContains(t, execIn(conn)("select * from t"), errStale.Msg, "the Parse has taken its snapshot")
-	exec("rollback")
+	refused('E', func() error { // it would take the block's snapshot
+		_, err := conn.PgConn().Prepare(bg, "", "select * from t", nil)
+		return err
+	})
+	exec("rollback; begin; insert into t values (2, 'x')")
+	refused('I', func() error { return execIn(conn)("commit") })
+	refused('I', func() error {
+		return conn.PgConn().ExecParams(bg, "insert into t values (3, $1)", [][]byte{[]byte(strings.Repeat("x", 1<<20))}, nil, nil, nil).Read().Err
+	})
 	exec("select * from t")
+	require.Equal(t, 1, h.direct(t, "select count(*) from t"))
 	require.Eventually(t, func() bool { return node.active.Load() == 0 }, time.Minute, time.Millisecond, "an idle session is no reader")
 }
 
@@ -69,7 +80,7 @@ func TestLargeTransactionsArePaced(t *testing.T) {
 	h := start(t)
 	h.SetPacers(func() Pacer {
 		pacers.Add(1)
-		return func(bytes int) { told.Add(int64(bytes)) }
+		return func(bytes int, _ func() bool) { told.Add(int64(bytes)) }
 	})
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	exec := mustExec(t, conn)

@@ -56,7 +56,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Sets mtm.ddl_search_path for the length of one DDL statement, in every session: appliers too. mtm.saved_paths is the stack of
--- paths to go back to. A SET clause would undo its work, so it looks nothing up in the client's search_path.
+-- paths to go back to. A clause SET search_path would undo its work, so it looks nothing up in the client's search_path.
 CREATE OR REPLACE FUNCTION mtm.switch_search_path() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE
     path pg_catalog.text := pg_catalog.current_setting('search_path');

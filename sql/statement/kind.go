@@ -50,14 +50,14 @@ const (
 	Exclusive                          // names a catalog in a statement that could lock it for good
 	Commits                            // FinishPrepared: COMMIT PREPARED
 	MayListen                          // DO: names LISTEN, so that it may do that
-	Roles                              // DDL: ALTER DATABASE, or a DO that may change roles; the other nodes are told what became of them
+	Roles                              // DDL: ALTER DATABASE, ALTER ROLE … FROM CURRENT, or a DO that may change roles; the other nodes are told what became of them
 	Lasting                            // PREPARE, DEALLOCATE, FETCH, MOVE, CLOSE: no rollback undoes it
 	Everywhere                         // Local: REINDEX CONCURRENTLY, which every node runs for itself
 	Fires                              // Local: event triggers fire
 	ResetsAll                          // Session: RESET ALL, DISCARD ALL
 	DeallocatesAll                     // Session: DEALLOCATE ALL
 	ChecksClient                       // may set client_connection_check_interval
-	SetsGuard                          // DDL: ALTER DATABASE, or a DO with one, that may change default_transaction_read_only
+	SetsGuard                          // DDL: ALTER DATABASE, ALTER ROLE … FROM CURRENT, or a DO with one, that may change default_transaction_read_only
 	ImportsSnapshot                    // Session: SET TRANSACTION SNAPSHOT
 	BlockOnly                          // Read: PostgreSQL refuses it outside a transaction block
 	Holds                              // Read: DECLARE … WITH HOLD

@@ -37,6 +37,9 @@ func plannerSwitches(t *testing.T, c *testcluster.Cluster) {
 		execAll(t, db, "COMMIT", "SET jit_above_cost = 0", "SELECT sum(i) FROM generate_series(1, 2) i")
 		require.True(t, one[bool](t, db, compiled))
 	}
+	execAll(t, c.Node(1).Connect(), "CREATE ROLE planner", "SET enable_nestloop = off", "ALTER ROLE planner SET enable_nestloop FROM CURRENT")
+	requireOnAll(t, c, "{enable_nestloop=off}", "SELECT rolconfig::text FROM pg_roles WHERE rolname = 'planner'")
+	execSQL(t, c.Node(1).Connect(), "DROP ROLE planner")
 }
 
 // quietDatabaseStaysDecoded: beside an open transaction, its next commit need not read all the WAL since.
@@ -53,5 +56,6 @@ func quietDatabaseStaysDecoded(t *testing.T, c *testcluster.Cluster) {
 		}
 		return errors.New("there is none")
 	})
+	execAll(t, direct, "SET default_transaction_read_only = off", "CREATE DATABASE local_copy TEMPLATE shop", "DROP DATABASE local_copy") // it makes way
 	execSQL(t, holder, "ROLLBACK")
 }

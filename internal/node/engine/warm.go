@@ -23,9 +23,12 @@ const (
 	warmEvery = time.Second
 )
 
-// farSQL says whether a start would take more than about a tenth of a second.
-const farSQL = `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND NOT ` + mtm.UsersSlot + `
-	AND pg_current_wal_lsn() - restart_lsn > 4 * 1024 * 1024)`
+// farSQL says whether a start would take more than about a tenth of a second. If so, it also says whether a command waits for all sessions
+// of a decoded database to end, as ALTER DATABASE … SET TABLESPACE does.
+const farSQL = `WITH slot AS (SELECT * FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT ` + mtm.UsersSlot + `)
+	SELECT far, far AND EXISTS (SELECT FROM pg_locks WHERE locktype = 'object' AND classid = 'pg_database'::regclass
+		AND mode IN ('ShareLock', 'AccessExclusiveLock') AND objid IN (SELECT datoid FROM slot WHERE temporary))
+	FROM (SELECT EXISTS (SELECT FROM slot WHERE NOT temporary AND pg_current_wal_lsn() - restart_lsn > 4 * 1024 * 1024)) f (far)`
 
 var taskWarm = retry.Task{Failure: "could not read the position of the replication slot", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
@@ -39,12 +42,14 @@ func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log 
 		}
 		limited, cancel := context.WithTimeout(ctx, questionLimit)
 		defer cancel()
-		var far bool
-		if err := pg.Use(limited, func(conn *pgx.Conn) error { return conn.QueryRow(limited, farSQL).Scan(&far) }); err != nil {
+		var far, inTheWay bool
+		if err := pg.Use(limited, func(conn *pgx.Conn) error { return conn.QueryRow(limited, farSQL).Scan(&far, &inTheWay) }); err != nil {
 			taskWarm.Failed(log, err)
 		}
-		if far {
-			for _, d := range o.committedLately() {
+		for _, d := range slices.Backward(o.committedLately()) { // the latest is the last to lose its seat
+			if inTheWay {
+				d.capturing.StopIfUnused()
+			} else if far {
 				d.capturing.Warm()
 			}
 		}

@@ -40,6 +40,8 @@ const (
 
 // Pacer paces one apply. The zero value is at its start.
 type Pacer struct {
+	Hurried func() bool // ends a wait; may be nil
+
 	bytes int
 	since time.Time // of the last look
 }
@@ -53,7 +55,7 @@ func (p *Pacer) Step(b *Backlog, n int) {
 	p.bytes = paceAfter - paceEvery
 	await.Signal(b.Wanted())
 	if !p.since.IsZero() {
-		for left := allowance(time.Since(p.since), n); left > 0 && b.Behind(); left -= pacePoll {
+		for left := allowance(time.Since(p.since), n); left > 0 && b.Behind() && (p.Hurried == nil || !p.Hurried()); left -= pacePoll {
 			time.Sleep(min(left, pacePoll))
 		}
 	}

@@ -27,6 +27,9 @@ func TestLargeAppliesWaitForTheWalsenderWithinBounds(t *testing.T) {
 		require.Equal(t, 24*time.Millisecond, waited(12*time.Millisecond, paceEvery), "a walsender that never catches up")
 		require.Equal(t, paceLeast, waited(0, paceEvery))
 		require.Equal(t, paceLimit, waited(time.Hour, paceEvery))
+		p.Hurried = func() bool { return true }
+		require.Zero(t, waited(time.Hour, paceEvery))
+		p.Hurried = nil
 		require.Equal(t, paceMost, waited(time.Hour, 100*paceEvery), "a large statement")
 		require.Zero(t, waited(time.Second, paceEvery-1))
 

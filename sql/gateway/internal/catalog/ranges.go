@@ -20,11 +20,11 @@ const rangeBits = 6
 // maxReads bounds the queries for scattered changes. Beyond it, all between them is read too.
 const maxReads = 16
 
-// digestsSQL sums up, for each range, all that usersSQL and edgesSQL read for it. A part's dependencies change only with its own row.
+// digestsSQL sums up, for each range, the rows that usersSQL and edgesSQL read for it. A part's dependencies change only with its own row.
 const digestsSQL = partsSQL + `SELECT id::int8 >> 6, bit_xor(digest) FROM (
 		SELECT owner, hash_array_extended(ARRAY[version], id::int8) FROM part
 		UNION ALL SELECT oid, hashnameextended(relname, oid::int8) FROM pg_class WHERE reltype >= 16384
-		UNION ALL SELECT id, hashtextextended(concat(kind, used_kind, used, ' ', name), id::int8) FROM (SELECT DISTINCT *,
+		UNION ALL SELECT id, hash_array_extended(ARRAY[concat(kind, used_kind, used, ' ', name)], id::int8) FROM (SELECT DISTINCT *,
 			CASE kind WHEN 't' THEN (SELECT typname FROM pg_type WHERE oid = id) END AS name FROM link) l
 	) row (id, digest) GROUP BY 1 ORDER BY 1`
 

@@ -32,6 +32,8 @@ type Call interface{ call() }
 type (
 	// Admit asks whether the node may run a statement, and brings the catalog up to date. Result.OK: the answer needs a lease.
 	Admit struct{ Lease, Write, Catalog bool }
+	// CatchUp waits for a node that lags. Optional: the request may run without that, since it reads no table and leaves no snapshot.
+	CatchUp struct{ Optional bool }
 	// Inspect gives Result.Check and Result.OK, which says whether the gateway reads the catalog; after DDL also Result.Events.
 	Inspect struct{ DDL bool }
 	// Audit checks the catalog writes of a transaction that is about to commit on this node alone. Result.OK: it must go to all nodes.
@@ -91,6 +93,7 @@ type (
 )
 
 func (Admit) call()        {}
+func (CatchUp) call()      {}
 func (Inspect) call()      {}
 func (Audit) call()        {}
 func (LargeObjects) call() {}
@@ -109,7 +112,7 @@ func (Run) call()          {}
 // Interruptible reports whether c is to end early when View.Interrupted.
 func Interruptible(c Call) bool {
 	switch c.(type) {
-	case Permit, Yield:
+	case CatchUp, Permit, Yield:
 		return true
 	}
 	return false
@@ -261,6 +264,7 @@ type Standing struct {
 	Tentative bool      // its statement may hold row locks that it would give up rather than fail
 	Retreated time.Time // when it last did so, or lost a transaction
 	Aborted   bool      // its transaction is being aborted
+	Cancelled bool      // its client has cancelled the request
 }
 
 // Standing gives the present one.
@@ -269,7 +273,7 @@ func (s *Session) Standing() Standing {
 	if st.Retreated = s.history.retreated; s.trial != nil {
 		st.Tentative = s.trial.phase != settled
 	}
-	st.Aborted = s.conflict.cause != nil || s.conflict.replacing
+	st.Aborted, st.Cancelled = s.conflict.cause != nil || s.conflict.replacing, s.cancel.byClient
 	if s.conflict.lostAt.After(st.Retreated) {
 		st.Retreated = s.conflict.lostAt
 	}

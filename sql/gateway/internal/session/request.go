@@ -17,8 +17,18 @@ func (s receiver) check(e end) {
 	}
 	if r.form == plan.Batch {
 		s.names.resolve(r, s.pg.Owed())
-	} else if first := r.stmts[0]; first.Statement != plan.Empty.Statement && s.conflict.tells(first, s.plan.Status) {
-		if first.EndsBlock() {
+	}
+	if s.plan.Node.Lags {
+		s.catchUp()
+	} else {
+		s.admitAll()
+	}
+}
+
+func (s receiver) admitAll() {
+	r := &s.request
+	if r.form != plan.Batch && r.stmts[0].Statement != plan.Empty.Statement && s.conflict.tells(r.stmts[0], s.plan.Status) {
+		if first := r.stmts[0]; first.EndsBlock() {
 			newScript(s.Session).start()
 		} else {
 			s.refuse(s.conflict.tell(first, s.plan.Status))
