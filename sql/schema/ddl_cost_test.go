@@ -3,6 +3,7 @@ package schema
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -79,6 +80,22 @@ func TestCreateTableDoesNotReadOtherTables(t *testing.T) {
 			for relation, n := range many {
 				assert.Less(t, n-few[i][relation], others*3/4, "%s, %s, after %s, session %d", relation, tableShapes[i/2], first, i%2)
 			}
+		}
+	}
+}
+
+// A restore adds keys in a session whose plans were made while the catalogs were small.
+func TestAddingKeysDoesNotReadOtherTables(t *testing.T) {
+	const others = 100
+	node := newNode(t, 1)
+	mustExec(t, node, `CREATE TABLE t (id int, parent int); CREATE TABLE parent (id int PRIMARY KEY)`)
+	origin, add := gatewaySession(t, node, "postgres"), topLevel(`ALTER TABLE t ADD PRIMARY KEY (id), ADD FOREIGN KEY (parent) REFERENCES parent`)
+	few := catalogRowsRead(t, origin, add)
+	mustExec(t, node, `DO $$ BEGIN FOR i IN 1..`+strconv.Itoa(others)+` LOOP
+		EXECUTE format('CREATE TABLE other%1$s (id int PRIMARY KEY REFERENCES other%1$s)', i); END LOOP; END $$`)
+	for relation, n := range catalogRowsRead(t, origin, add) {
+		if strings.HasPrefix(relation, "pg_index") || strings.HasPrefix(relation, "pg_trigger") {
+			assert.Less(t, n-few[relation], others*3/4, relation)
 		}
 	}
 }
