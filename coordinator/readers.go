@@ -101,7 +101,7 @@ func (n *Node) onRecall(from mtm.NodeID, r mtm.Recall) {
 	if !n.cfg.Plant.Pledge.KeptCount {
 		t.coord.pledges.freed = t.coord.pledges.freed.With(from)
 	}
-	n.sendSoon(true, from, mtm.Recalled{GID: r.GID})
+	n.sendSoon(true, from, mtm.Recalled(r))
 }
 
 func (n *Node) onRecalled(from mtm.NodeID, r mtm.Recalled) {
