@@ -56,7 +56,7 @@ func (r *Snapshot) Watched() (whenUsed, whenWritten string) {
 }
 
 const (
-	// functionsSQL gives the functionRows from OID $1 to $2. A body that is stored parsed has none: see edgesSQL.
+	// functionsSQL gives the functionRows from OID $1 to $2. A body that is stored parsed has no source: see edgesSQL.
 	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
 			prorettype IN ('trigger'::regtype, 'event_trigger'::regtype), pronargs > 0 AND pronargs - pronargdefaults <= 1,
 			coalesce((SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = proargtypes[0] AND p.oid >= 16384), false),

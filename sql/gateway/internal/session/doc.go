@@ -8,7 +8,7 @@
 // that waits for (wait). The states are grouped in tasks, of which each is a small type with the fields that only it needs:
 //
 //	receive      between requests, and gathering one (receive.go)
-//	  check      admits and plans a request, and chooses its plan.Way (request.go)
+//	  check      admits and plans a request, and chooses its plan.Way (request.go, catchup.go)
 //	  direct     Forward, Guarded, Unguarded; a statement that a job replaces (direct.go)
 //	  wrapped    Wrapped: a block of the gateway's, repeated after a conflict (wrapped.go)
 //	  script     Stepwise: transaction control, DDL and pipelines (script.go)
