@@ -33,6 +33,15 @@ func (d *delays) add(sample delay) {
 	d.all[0], d.count = sample, min(d.count+1, paceSamples)
 }
 
+// drop clears the samples of a symptom whose cause is over.
+func (d *delays) drop(s mtm.Symptom) {
+	for i := range d.all {
+		if d.all[i].symptom == s {
+			d.all[i].millis = 0
+		}
+	}
+}
+
 // known reports whether there are enough samples to compare others with.
 func (d *delays) known() bool { return d.count >= usualShare }
 

@@ -143,6 +143,9 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
+	if !n.gen.Members.Has(n.cfg.ID) { // or its last election would convict it at its next
+		p.own.drop(mtm.SlowElected)
+	}
 	if elected := n.now - p.electedAt; elected >= backlogLimit || len(n.pending) == 0 { // under load it might never return, unless the others wait
 		own.atLeast(elected, mtm.SlowElected)
 	}

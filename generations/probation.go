@@ -23,6 +23,11 @@ type probation struct {
 	shakyEnd uint64
 }
 
+// shaky reports whether the link to the peer has just failed, or the peer has just returned after several losses.
+func (b probation) shaky(now uint64) bool {
+	return now < b.shakyEnd || b.losses > 1 && now < b.joined+b.losses*shakyFor
+}
+
 // countLosses is called as this node moves from its generation to g.
 func (m *Machine) countLosses(g mtm.Generation) {
 	was := m.st.Gen.Members
@@ -137,7 +142,7 @@ func (m *Machine) steadiest(links map[mtm.NodeID]mtm.NodeSet) mtm.NodeSet {
 	}
 	best, all := Clique(links), len(links)
 	for id, p := range m.peers {
-		if m.now < p.probation.shakyEnd || m.now-p.heard > m.cfg.Silence/4 {
+		if p.probation.shaky(m.now) || m.now-p.heard > m.cfg.Silence/4 {
 			delete(links, id)
 		}
 	}
