@@ -170,3 +170,14 @@ func TestFailedCommitLeavesNoSetting(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"emit_checked", "once"}, ours, "local settings cost nothing")
 }
+
+// The gateway changes these for some of its own queries.
+func TestFailedCommitRestoresPlannerSettings(t *testing.T) {
+	h, _ := withHiddenCode(t)
+	_, run, state := h.settingSession(t, false)
+	require.NoError(t, run("set jit = on|set enable_nestloop = off"))
+	before := state()
+	h.fake.lose(1)
+	require.Equal(t, "40001", code(run("begin|set jit = off|set enable_nestloop = on|insert into keyless values (1)|commit")))
+	require.Equal(t, before, state())
+}

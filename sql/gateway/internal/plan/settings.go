@@ -72,7 +72,7 @@ var (
 	beginPlain   = Declare("begin_plain", "BEGIN ISOLATION LEVEL READ COMMITTED")
 	readSettings = Declare("settings", Qualify(`SELECT pg_catalog.string_agg(COALESCE('x'::pg_catalog.text || pg_catalog.encode(pg_catalog.convert_to(`+
 		`pg_catalog.current_setting(name, true), pg_catalog.getdatabaseencoding()), 'hex'), ''), ',' ORDER BY i) `+
-		`FROM pg_catalog.unnest($1::pg_catalog.text[]) WITH ORDINALITY s (name, i)`)).Flagged(Pinned)
+		`FROM pg_catalog.unnest($1::pg_catalog.text[]) WITH ORDINALITY s (name, i)`))
 	// NULL resets a setting. One that has its value is left alone, since the session may lack the right to set it.
 	restoreSetting = Declare("restore", Qualify(`SELECT pg_catalog.set_config($1::pg_catalog.text, value, false) IS NULL FROM (SELECT CASE WHEN $2::pg_catalog.text <> '' `+
 		`THEN pg_catalog.convert_from(pg_catalog.decode(pg_catalog.substr($2, 2), 'hex'), pg_catalog.getdatabaseencoding()) END) s (value) `+
