@@ -49,7 +49,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
-	subjectList := fs.String("subjects", "", "what to measure: any of "+strings.Join(subjectNames(), ",")+"; "+requiredSubjects+" is all but tpcb, cost, owner and growth; "+pgbenchSubject+
+	subjectList := fs.String("subjects", "", "what to measure: any of "+strings.Join(subjectNames(), ",")+"; "+explainRequired()+"; "+pgbenchSubject+
 		" is the comparison with stock PostgreSQL (default "+requiredSubjects+", but "+pgbenchSubject+" with -"+strings.Join(pgbenchFlags, ", -")+")")
 	spread := fs.Bool("spread", false, "sysbench: clients on all three nodes of each system, not on one")
 	alone := fs.Bool("alone", false, "leave out the systems that the subjects compare mtm with")

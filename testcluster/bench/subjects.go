@@ -59,6 +59,17 @@ func subjectNames() (names []string) {
 	return names
 }
 
+// explainRequired says which subjects requiredSubjects leaves out.
+func explainRequired() string {
+	var optional []string
+	for _, s := range subjects {
+		if s.optional {
+			optional = append(optional, s.name)
+		}
+	}
+	return requiredSubjects + " is all but " + strings.Join(optional, ", ")
+}
+
 // pgbenchFlags ask for the comparison with stock PostgreSQL, unless -subjects is given.
 var pgbenchFlags = []string{"systems", "workloads", "clients", "scale", "against"}
 
@@ -89,8 +100,8 @@ func chooseSubjects(text string) ([]subject, error) {
 	names := strings.Split(text, ",")
 	for _, name := range names {
 		if name != requiredSubjects && !slices.Contains(subjectNames(), name) {
-			return nil, fmt.Errorf("subject %q: there are %s; %s is all but tpcb, cost, owner and growth; %s must stand alone",
-				name, strings.Join(subjectNames(), ", "), requiredSubjects, pgbenchSubject)
+			return nil, fmt.Errorf("subject %q: there are %s; %s; %s must stand alone",
+				name, strings.Join(subjectNames(), ", "), explainRequired(), pgbenchSubject)
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(subjects), func(s subject) bool {
