@@ -57,7 +57,7 @@ const (
 	ResetsAll                          // Session: RESET ALL, DISCARD ALL
 	DeallocatesAll                     // Session: DEALLOCATE ALL
 	ChecksClient                       // may set client_connection_check_interval
-	SetsGuard                          // DDL: ALTER DATABASE, ALTER ROLE … FROM CURRENT, or a DO with one, that may change default_transaction_read_only
+	SetsGuard                          // DDL: ALTER DATABASE, or a DO with one, that may change default_transaction_read_only
 	ImportsSnapshot                    // Session: SET TRANSACTION SNAPSHOT
 	BlockOnly                          // Read: PostgreSQL refuses it outside a transaction block
 	Holds                              // Read: DECLARE … WITH HOLD
