@@ -167,6 +167,22 @@ func TestLocalSessionsDoNotStandInTheWayOfRecovery(t *testing.T) {
 	p.Same("t")
 }
 
+// TestWorkBetweenRecoveredTransactionsIsNotEnded: an upgrade of the schema keeps its locks for longer than recovery lets a client.
+func TestWorkBetweenRecoveredTransactionsIsNotEnded(t *testing.T) {
+	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
+	c := p.Committed("INSERT INTO t VALUES (1, 'a')")
+	r, sink := p.Recovery()
+	s := p.B.Session()
+	require.NoError(t, r.Between(func() error {
+		require.NoError(t, postgres.Run(t.Context(), s, "BEGIN; LOCK t"))
+		r.Apply(c.GID, 1, c.Payload)
+		return postgres.Run(t.Context(), s, "SELECT count(*) FROM (SELECT generate_series(1, 20000000)) work; COMMIT")
+	}))
+	sink.Reach(1)
+	require.Zero(t, sink.Conflicts)
+	p.Same("t")
+}
+
 // TestALocalSessionDoesNotStandInTheWayOfMuch: recovery does not hear that PostgreSQL waits while it sends more than that reads.
 func TestALocalSessionDoesNotStandInTheWayOfMuch(t *testing.T) {
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")

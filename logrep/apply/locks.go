@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
@@ -250,7 +251,8 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
 		return s.Cancel(ctx, w.Blocker)
 	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || w.App == postgres.AppRepair,
-		w.App == postgres.AppRows: // it gives way by itself
+		w.App == pgpool.Upgrade.App, // it would start again, and the job may need it
+		w.App == postgres.AppRows:   // it gives way by itself
 		return nil
 	}
 	if spared, err := m.spares(ctx, s, job, w); spared {

@@ -44,6 +44,8 @@ type Recoverer struct {
 
 	rows, bytes atomic.Uint64 // taken over so far
 
+	turn sync.Mutex // of one attempt at a group
+
 	mu        sync.Mutex
 	queue     []executor.RecoverJob
 	committed int    // of queue: in PostgreSQL, perhaps not on its disk yet
@@ -86,6 +88,13 @@ func NewRecoverer(cfg postgres.Config, sink RecoverSink) *Recoverer {
 
 // Taken is how many rows this process has recovered, and the bytes of their transactions.
 func (r *Recoverer) Taken() (rows, bytes uint64) { return r.rows.Load(), r.bytes.Load() }
+
+// Between runs f while no transaction is being recovered. It is for work that recovery needs, and would end for being in its way.
+func (r *Recoverer) Between(f func() error) error {
+	r.turn.Lock()
+	defer r.turn.Unlock()
+	return f()
+}
 
 // Warm connects before there is work.
 func (r *Recoverer) Warm() { await.Signal(r.warm) }
@@ -198,12 +207,15 @@ func (r *Recoverer) work(ctx context.Context, s *executor.RecoverSession) error 
 		if err := r.wait(ctx, nil); err != nil {
 			return err
 		}
+		r.turn.Lock()
 		group := r.next(limit)
 		if len(group) == 0 {
+			r.turn.Unlock()
 			continue
 		}
 		a, err := r.commit(ctx, all, group)
 		r.setBusy(busyGroup{})
+		r.turn.Unlock()
 		if err == nil {
 			failures, limit = 0, min(2*limit, all.groupLimit())
 			r.rows.Add(a.rows)

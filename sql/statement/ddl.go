@@ -27,11 +27,6 @@ func classifyDDL(w words, s *Statement) {
 	case t.Token_TEMP, t.Token_TEMPORARY:
 		s.Kind, s.Flags = TempDDL, Temporary
 		return
-	case t.Token_ROLE, t.Token_USER:
-		if w.at(0) == t.Token_ALTER && w.has(t.Token_FROM) && w.has(t.Token_CURRENT_P) {
-			s.Flags = Roles // what announces a statement has planner settings of its own
-			return
-		}
 	case t.Token_SYSTEM_P:
 		s.Kind = Local
 		return

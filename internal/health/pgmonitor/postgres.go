@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,14 +16,8 @@ import (
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
 	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
-
-var taskUpgrade = retry.Task{
-	Failure: "could not upgrade schema mtm yet", Level: slog.LevelWarn, Slow: true,
-	Hint: "The node serves no client until it can. End the sessions that hold locks in schema mtm, or remove the other cause.",
-}
 
 // connectKnown connects to a PostgreSQL that is what it was; goneBackError: it is not.
 func (mon *Monitor) connectKnown(ctx context.Context, use pgpool.Use) (*pgx.Conn, error) {
@@ -96,34 +89,23 @@ func (mon *Monitor) meet(ctx context.Context, cluster *store.Cluster) (f Facts, 
 	return f, mon.cfg.Store.SaveCluster(cluster)
 }
 
-// UpgradeSchema runs beside the other parts: it needs locks that a commit of an earlier life may keep until they have ended it.
+// UpgradeSchema makes one attempt to upgrade the schema mtm in all databases.
 func (mon *Monitor) UpgradeSchema(ctx context.Context) error {
-	defer taskUpgrade.Succeeded(mon.cfg.Log)
-	for {
-		conn, err := mon.connectKnown(ctx, pgpool.Upgrade)
-		if err == nil {
-			if err = mon.noteLocalObjects(ctx, conn); err == nil {
-				err = mon.cfg.UpgradeOthers(ctx) // first: only the home is asked whether it is outdated
-			}
-			if err == nil {
-				err = schema.Upgrade(ctx, conn)
-			}
-			if err == nil {
-				err = mon.noteJournal(ctx, conn) // the lookout may have come before the table
-			}
-			localpg.CloseNow(conn)
-		}
-		if err == nil {
-			mon.cfg.Log.Info("upgraded schema mtm")
-			return nil
-		}
-		taskUpgrade.Failed(mon.cfg.Log, err)
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(localpg.Retry):
-		}
+	conn, err := mon.connectKnown(ctx, pgpool.Upgrade)
+	if err != nil {
+		return err
 	}
+	defer localpg.CloseNow(conn)
+	if err := mon.noteLocalObjects(ctx, conn); err != nil {
+		return err
+	}
+	if err := mon.cfg.UpgradeOthers(ctx); err != nil { // first: only the home is asked whether it is outdated
+		return err
+	}
+	if err := schema.Upgrade(ctx, conn); err != nil {
+		return err
+	}
+	return mon.noteJournal(ctx, conn) // the lookout may have come before the table
 }
 
 // permanent reports whether waiting will not help: a wrong password, role or database, or a schema mtm that is not of this cluster, or of a newer mtmd.

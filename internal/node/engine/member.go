@@ -17,7 +17,7 @@ import (
 type Links struct {
 	Gateway  *gateway.Server
 	NewQueue func(dmq.Sink) (*dmq.Queue, error)
-	Upgrade  func(context.Context) error // upgrades the schema mtm; nil: it is current
+	Upgrade  func(context.Context) error // tries to upgrade the schema mtm; nil: it is current
 	PeerUp   func(mtm.NodeID)
 	PeerDown func()
 	Status   func(coordinator.Status) // gets each new status
@@ -122,7 +122,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		func(ctx context.Context) error { return m.others.keepWarm(ctx, e.cfg.Connect, log) },
 	}
 	if links.Upgrade != nil {
-		m.parts = append(m.parts, func(ctx context.Context) error { return e.upgrading.run(ctx, links.Upgrade) })
+		m.parts = append(m.parts, func(ctx context.Context) error { return e.upgrading.run(ctx, links.Upgrade, recoverer, log) })
 	}
 	e.current.Store(m)
 	return m, nil

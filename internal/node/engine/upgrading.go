@@ -2,10 +2,14 @@ package engine
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/node/localpg"
+	"mtm/internal/retry"
+	"mtm/logrep"
 )
 
 // upgrading keeps clients away while the schema mtm is that of an older mtmd: the gateway calls functions that it may lack. The node
@@ -14,11 +18,26 @@ type upgrading struct{ on atomic.Bool }
 
 var errUpgrading = mtm.NotOnline(mtm.StatusRecovery, "Its schema mtm is being upgraded; the log of mtmd shows what the upgrade is waiting for.")
 
-// run lets clients in once upgrade has succeeded.
-func (u *upgrading) run(ctx context.Context, upgrade func(context.Context) error) error {
-	err := upgrade(ctx)
-	u.on.Store(err != nil)
-	return err
+var taskUpgrade = retry.Task{
+	Failure: "could not upgrade schema mtm yet", Level: slog.LevelWarn, Slow: true,
+	Hint: "The node serves no client until it can. End the sessions that hold locks in schema mtm, or remove the other cause.",
+}
+
+// run repeats attempt until it succeeds, and then lets clients in. Attempts take turns with recovery, which may need the new schema.
+func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error, recoverer *logrep.Recoverer, log *slog.Logger) error {
+	defer taskUpgrade.Succeeded(log)
+	for {
+		err := recoverer.Between(func() error { return attempt(ctx) })
+		if err == nil {
+			log.Info("upgraded schema mtm")
+			u.on.Store(false)
+			return nil
+		}
+		taskUpgrade.Failed(log, err)
+		if err := retry.Pause(ctx, localpg.Retry); err != nil {
+			return err
+		}
+	}
 }
 
 // lease is the lease that clients are served under, given the core's.

@@ -2,26 +2,31 @@ package engine
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/logrep"
 )
 
 func TestNoClientIsServedUntilTheSchemaIsUpgraded(t *testing.T) {
 	var u upgrading
 	u.on.Store(true)
 	online := coordinator.Status{Status: mtm.StatusOnline, LeaseEnd: 100}
-	require.ErrorIs(t, u.run(t.Context(), func(context.Context) error { return context.Canceled }), context.Canceled)
+	recoverer, log := logrep.NewRecoverer(logrep.Config{}, nil), slog.New(slog.DiscardHandler)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.ErrorIs(t, u.run(ended, context.Context.Err, recoverer, log), context.Canceled)
 	require.NoError(t, u.run(t.Context(), func(context.Context) error {
 		require.Zero(t, u.lease(100))
 		require.Equal(t, mtm.StatusRecovery, u.status(online).Status)
 		require.Equal(t, errUpgrading, u.refusal(nil))
 		require.Equal(t, ErrStopping, u.refusal(ErrStopping))
 		return nil
-	}))
+	}, recoverer, log))
 	require.Equal(t, uint64(100), u.lease(100))
 	require.Equal(t, online, u.status(online))
 	require.Nil(t, u.refusal(nil))
