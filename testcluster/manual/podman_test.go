@@ -33,6 +33,8 @@ network_config_dir = "@/networks"
 	"storage.conf":    "[storage]\ndriver = \"overlay\"\ngraphroot = \"@/images\"\nrunroot = \"@/run\"\n",
 	"config.json":     "{}", // of Docker's client
 	"registries.conf": "",   // no short name is looked for anywhere
+	// Linux shares the processor among control groups and sessions. By default, all containers together get as much as one backend of another test.
+	"shares.yaml": "services: {db1: &node {cgroup_parent: /, cpu_shares: 8192}, db2: *node, db3: *node}",
 }
 
 // engineBoot is process 1 of the engine's namespaces. It ends, and all containers with it, when its input does.
@@ -43,7 +45,7 @@ read -r _`
 // engineStandIns are functions of bash for the page's commands. The image is built before, where packages can be fetched.
 const engineStandIns = `
 make() { [ "$*" = image ]; }
-docker() { [ "$1" = compose ] && shift && docker-compose "$@"; }
+docker() { [ "$1" = compose ] && shift && COMPOSE_FILE=$COMPOSE_FILE:$DIR/shares.yaml docker-compose "$@"; }
 `
 
 // engine is a machine for containers: podman's service in namespaces of its own, whose network reaches nothing else.
