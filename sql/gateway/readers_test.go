@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
 	"mtm"
@@ -70,7 +72,22 @@ func TestReadersWaitForANodeThatLags(t *testing.T) {
 	refused('I', func() error {
 		return conn.PgConn().ExecParams(bg, "insert into t values (3, $1)", [][]byte{[]byte(strings.Repeat("x", 1<<20))}, nil, nil, nil).Read().Err
 	})
-	exec("select * from t")
+	exec("begin; insert into t values (2, 'x')")
+	refused('I', func() error { return conn.PgConn().ExecParams(bg, "commit", nil, nil, nil, nil).Read().Err })
+	refused('E', func() error { // or what follows in a pipeline would commit alone
+		var batch pgconn.Batch
+		batch.ExecParams("begin", nil, nil, nil, nil)
+		batch.ExecParams("insert into t values (4, 'x')", nil, nil, nil, nil)
+		return conn.PgConn().ExecBatch(bg, &batch).Close()
+	})
+	exec("rollback; prepare every as select * from t; begin")
+	refused('E', func() error {
+		front := conn.PgConn().Frontend()
+		front.SendDescribe(&pgproto3.Describe{ObjectType: 'S', Name: "every"})
+		require.NoError(t, front.Flush())
+		return conn.PgConn().ExecBatch(bg, &pgconn.Batch{}).Close()
+	})
+	exec("rollback; select * from t")
 	require.Equal(t, 1, h.direct(t, "select count(*) from t"))
 	require.Eventually(t, func() bool { return node.active.Load() == 0 }, time.Minute, time.Millisecond, "an idle session is no reader")
 }

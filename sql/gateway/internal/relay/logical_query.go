@@ -3,6 +3,7 @@ package relay
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"mtm"
@@ -43,7 +44,11 @@ func (w *walsender) query(ctx context.Context, text string) {
 		w.command(ctx, command, text)
 		return
 	}
-	if w.cluster.Read != nil {
+	all, ok := statement.Split(text)
+	reads := func(st *statement.Statement) bool {
+		return st.Kind != statement.Rollback && st.Kind != statement.Commit
+	} // no trigger is deferred here
+	if w.cluster.Read != nil && slices.ContainsFunc(all, reads) {
 		done, err := w.cluster.Read(ctx)
 		defer done()
 		if e := wire.AsError(err); e != nil {
@@ -51,7 +56,6 @@ func (w *walsender) query(ctx context.Context, text string) {
 			return
 		}
 	}
-	all, ok := statement.Split(text)
 	if !ok {
 		w.refuse(errNotLogical)
 	} else if len(all) == 0 {

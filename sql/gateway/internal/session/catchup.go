@@ -4,18 +4,28 @@ import (
 	"slices"
 
 	"mtm"
+	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
 
-// catchUp has the messages wait for a node that lags. Not only a statement takes a snapshot: a Parse, a Bind and a deferred trigger do too.
-// So if the wait fails, none of them is sent.
+// mayRead reports whether st may take a snapshot. A COMMIT does, for deferred triggers.
+func mayRead(st plan.Statement) bool {
+	return st.Kind != statement.Begin && st.Kind != statement.Rollback && st.Kind != statement.Savepoint
+}
+
+// mayRead is that for a message of a Batch. To describe a statement may parse it again.
+func (m message) mayRead() bool {
+	if m.prepared == nil {
+		return m.typ == 'D' && m.traits&backend.OfStatement != 0
+	}
+	return mayRead(m.prepared.Statement) && (m.typ == 'E' || !m.prepared.EndsBlock())
+}
+
+// catchUp has the messages wait for a node that lags. If the wait fails, none that may read is sent.
 func (s receiver) catchUp() {
 	r := &s.request
-	mayRead := func(st plan.Statement) bool {
-		return st.Kind != statement.Begin && st.Kind != statement.Rollback && st.Kind != statement.Savepoint
-	}
-	if !slices.ContainsFunc(r.stmts, mayRead) && !slices.ContainsFunc(r.messages, func(m message) bool { return m.prepared != nil && mayRead(m.prepared.Statement) }) {
+	if !slices.ContainsFunc(r.stmts, mayRead) && !slices.ContainsFunc(r.messages, message.mayRead) {
 		s.admitAll()
 		return
 	}
@@ -25,25 +35,27 @@ func (s receiver) catchUp() {
 		switch {
 		case s.end.cause != nil:
 			s.then(closer(s).lost)
+		case result.Err == nil && s.cancel.byClient: // PostgreSQL was not told
+			s.refuseReads(errCanceled)
 		case result.Err == nil:
 			s.admitAll()
 		case s.conflict.aborting():
-			s.refuseAll(s.conflict.takeCause(s.micros(), s.env.Now()))
+			s.refuseReads(s.conflict.takeCause(s.micros(), s.env.Now()))
 		default:
-			s.refuseAll(result.Err)
+			s.refuseReads(result.Err)
 		}
 	})
 }
 
-// refuseAll answers the first message with e. The rest of the request is skipped.
-func (s receiver) refuseAll(e *mtm.Error) {
+// refuseReads answers the first message that may read with e. The rest of the request is skipped.
+func (s receiver) refuseReads(e *mtm.Error) {
 	switch r := &s.request; {
 	case r.form == plan.Batch:
 		if r.script == nil {
 			newScript(s.Session)
 		}
-		r.script.at = 0
-		r.script.refuse(e)
+		r.script.lagging = e
+		r.script.start()
 	case r.stmts[0].EndsBlock(): // as a COMMIT that fails does
 		s.rollback(func() { s.refuse(e) })
 	default:

@@ -25,6 +25,8 @@ type script struct {
 	plan  plan.Plan // of the statement that runs
 	age   uint64
 
+	lagging *mtm.Error // answers the first message that may read: see catchUp
+
 	apart       bool // its statements are not to be joined
 	failed      bool // the rest of the request is skipped
 	fresh       bool // the Implicit block has run nothing yet
@@ -57,6 +59,9 @@ func (sc *script) next() {
 			break
 		}
 		switch m := &r.messages[sc.at]; {
+		case sc.lagging != nil && m.mayRead():
+			sc.reject(sc.lagging, m.prepared != nil && m.prepared.EndsBlock())
+			return
 		case sc.where == plan.Outside && sc.needsBlock():
 			sc.confirm(false, sc.openBlock)
 			return
@@ -163,11 +168,8 @@ func (sc *script) statement(st plan.Statement) {
 			s.out.Hold(reply.Complete)
 		}
 	}
-	if e := s.conflict.tell(st, s.plan.Status); e != nil && st.EndsBlock() { // it ends the block, as a COMMIT that fails does
-		sc.confirm(true, func() { s.rollback(func() { sc.answer(e, "") }) })
-		return
-	} else if e != nil {
-		sc.refuse(e)
+	if e := s.conflict.tell(st, s.plan.Status); e != nil {
+		sc.reject(e, st.EndsBlock())
 		return
 	}
 	if veto := r.vetoes[r.messages[sc.at].from]; veto != nil && sc.where != plan.FailedOne {
@@ -187,6 +189,15 @@ func (sc *script) statement(st plan.Statement) {
 		}
 		sc.act()
 	})
+}
+
+// reject is refuse for what may be the end of a block. That ends it all the same, as a COMMIT that fails does.
+func (sc *script) reject(e *mtm.Error, endsBlock bool) {
+	if endsBlock {
+		sc.confirm(true, func() { sc.s.rollback(func() { sc.answer(e, "") }) })
+	} else {
+		sc.refuse(e)
+	}
 }
 
 func (sc *script) refuse(e *mtm.Error) {
