@@ -215,7 +215,8 @@ CREATE OR REPLACE FUNCTION mtm.who_ddl() RETURNS event_trigger LANGUAGE plpgsql 
 BEGIN
     IF (mtm.state()).announcer IS NULL THEN -- else nested_ddl announces nothing
         PERFORM mtm.change_state(pg_catalog.jsonb_build_object('client',
-            pg_catalog.jsonb_build_object('role', current_user, 'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings())));
+            pg_catalog.jsonb_build_object('role', current_user, 'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings(),
+                'planner', mtm.planner_settings())));
     END IF;
 END $$;
 

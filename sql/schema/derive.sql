@@ -86,7 +86,7 @@ BEGIN
 END $$;
 
 -- names, and those of the session's settings that are one of them followed by a word of a row.
-CREATE OR REPLACE FUNCTION mtm.complete_names(names text[], r text) RETURNS text[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.complete_names(names text[], r text) RETURNS text[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
     RETURN names || ARRAY(SELECT DISTINCT start || word FROM unnest(names) start, string_to_table(mtm.words(r), ' ') word
         WHERE start ~ '[._]$' AND current_setting(start || word, true) IS NOT NULL ORDER BY 1);
@@ -124,7 +124,7 @@ BEGIN
 END $$;
 
 -- The WHEN of the AFTER triggers, which runs just behind each row. A client that calls it comes too late: the first message counts.
-CREATE OR REPLACE FUNCTION mtm.tell_row(r anyelement, is_new boolean) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off SET jit = off AS $$
+CREATE OR REPLACE FUNCTION mtm.tell_row(r anyelement, is_new boolean) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off AS $$
 BEGIN
     PERFORM mtm.say_settings(names, r), mtm.say('mtm.derive', message) FROM mtm.row_message(r, is_new) WHERE message IS NOT NULL;
     RETURN false;

@@ -55,9 +55,9 @@ BEGIN
 END $$;
 
 -- The settings of this session for a build, beside mtm.ddl_settings.
-CREATE OR REPLACE FUNCTION mtm.index_settings(sent text) RETURNS jsonb
+CREATE OR REPLACE FUNCTION mtm.index_settings(sent text, planner jsonb DEFAULT mtm.planner_settings()) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(mtm.named_settings(sent), '{}') || coalesce(jsonb_object_agg(name, setting), '{}') FROM pg_settings
+    SELECT coalesce(mtm.named_settings(sent, true, planner), '{}') || coalesce(jsonb_object_agg(name, setting), '{}') FROM pg_settings
     WHERE name IN ('maintenance_work_mem', 'max_parallel_maintenance_workers') AND source IN ('session', 'client', 'user', 'database', 'database user')
 $$;
 

@@ -55,7 +55,7 @@ END $$;
 
 -- The settings that a statement or a function may read by name. PostgreSQL does not list the ones that an application made up, so these are
 -- tried: each word of sent, the roles' and databases' own, and all that functions have between quotes. Only those travel that any role may set.
-CREATE OR REPLACE FUNCTION mtm.named_settings(sent text, runs_code boolean DEFAULT true) RETURNS jsonb
+CREATE OR REPLACE FUNCTION mtm.named_settings(sent text, runs_code boolean, planner jsonb) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     names text[];
@@ -72,7 +72,7 @@ BEGIN
     IF cardinality(names) = 0 THEN
         RETURN NULL;
     END IF;
-    RETURN (SELECT jsonb_object_agg(n, current_setting(n, true)) FROM unnest(names) n LEFT JOIN pg_settings s ON lower(s.name COLLATE "C") = n
+    RETURN (SELECT jsonb_object_agg(n, coalesce(planner ->> n, current_setting(n, true))) FROM unnest(names) n LEFT JOIN pg_settings s ON lower(s.name COLLATE "C") = n
         WHERE coalesce(s.context = 'user', strpos(n, '.') > 0));
 END $$;
 
@@ -99,8 +99,8 @@ BEGIN
     PERFORM mtm.change_state(jsonb_build_object('since', mtm.command_id(), 'tag', NULL, 'words', words)),
         set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
         set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
-    RETURN message || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
-        'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', words), 'code' = ANY (clauses)));
+    RETURN message - 'planner' || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
+        'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', words), 'code' = ANY (clauses), message -> 'planner'));
 END $$;
 
 -- Whether the command that fires an event trigger is a client's, announced or replayed, and not one of mtm's own functions.

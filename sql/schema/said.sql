@@ -47,7 +47,7 @@ END $$;
 -- anybody can write. Whoever can be called by clients must not pass on what they say.
 -- Marks and retired names are read from the WAL itself, and stay as they are: they have only digests and the names of objects.
 CREATE OR REPLACE FUNCTION mtm.say(prefix text, content text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_tidscan = on AS $$
 DECLARE
     place tid;
 BEGIN

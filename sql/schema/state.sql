@@ -60,3 +60,9 @@ RETURN set_config(name, concat(current_setting(name, true), more), true);
 CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STABLE AS $$
     SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
 $$;
+
+-- The caller's values of the settings that planning.sql fixes. Code that may read them gets these on the other nodes.
+CREATE OR REPLACE FUNCTION mtm.planner_settings() RETURNS jsonb LANGUAGE sql STABLE
+RETURN jsonb_build_object('jit', current_setting('jit'), 'plan_cache_mode', current_setting('plan_cache_mode'),
+    'enable_seqscan', current_setting('enable_seqscan'), 'enable_indexscan', current_setting('enable_indexscan'), 'enable_tidscan', current_setting('enable_tidscan'),
+    'enable_nestloop', current_setting('enable_nestloop'), 'max_parallel_workers_per_gather', current_setting('max_parallel_workers_per_gather'));

@@ -42,6 +42,19 @@ func plannerSwitches(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), "DROP ROLE planner")
 }
 
+// plannerSettingsTravel: code that DDL runs on the other nodes reads the session's values, not those of mtm's routines.
+func plannerSettingsTravel(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	execAll(t, db, "SET plan_cache_mode = force_custom_plan", "SET enable_nestloop = off", "CREATE TABLE planned AS SELECT 1 AS n",
+		`CREATE FUNCTION as_set(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+			ASSERT current_setting('plan_cache_mode') = 'force_custom_plan' AND current_setting('enable_nestloop') = 'off'; RETURN n; END $$`,
+		"CREATE INDEX ON planned (as_set(n))", "DO 'BEGIN CREATE INDEX ON planned (as_set(n)); END'", "CREATE INDEX CONCURRENTLY ON planned (as_set(n))")
+	requireOnAll(t, c, "3", "SELECT count(*)::text FROM pg_index WHERE indrelid = 'planned'::regclass AND indisvalid")
+	require.Empty(t, one[[]string](t, db, `SELECT ARRAY(SELECT s FROM pg_proc, unnest(proconfig) s
+		WHERE oid = 'mtm.announce'::regproc AND s !~ '^search_path' AND NOT mtm.planner_settings() ? split_part(s, '=', 1))`))
+	execSQL(t, db, "DROP TABLE planned; DROP FUNCTION as_set")
+}
+
 // quietDatabaseStaysDecoded: beside an open transaction, its next commit need not read all the WAL since.
 func quietDatabaseStaysDecoded(t *testing.T, c *testcluster.Cluster) {
 	holder, direct := c.Node(1).ConnectPg(), c.Node(1).ConnectPg()

@@ -49,6 +49,7 @@ func TestOneCluster(t *testing.T) {
 		{"a SET to the same value travels", setToTheSameValue},
 		{"advise counts the ids that are left", adviseOnANode},
 		{"planner switches", plannerSwitches},
+		{"planner settings that code reads travel", plannerSettingsTravel},
 		{"outcomes are asked", outcomesAreAsked},
 		{"groups commit, and are taken apart", groupsCommit},
 		{"what PostgreSQL cannot decode stops nobody", undecodable},

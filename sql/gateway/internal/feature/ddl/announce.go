@@ -15,7 +15,9 @@ import (
 // so a rollback to a savepoint takes it back.
 const ddlMessage = `SELECT mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddl', pg_catalog.json_build_object(` +
 	`'v', 1, 'text', $1::pg_catalog.text, 'clauses', $2::pg_catalog.text, 'role', current_user, 'session_user', session_user, ` +
-	`'search_path', pg_catalog.current_setting('search_path'), 'settings', mtm.ddl_settings($3::pg_catalog.text))::pg_catalog.text)`
+	`'search_path', pg_catalog.current_setting('search_path'), ` + ddlSettings + `)::pg_catalog.text)`
+
+const ddlSettings = `'settings', mtm.ddl_settings($3::pg_catalog.text), 'planner', mtm.planner_settings()`
 
 // ddlEnd follows the statement. The event triggers of schema mtm say what it was about.
 const ddlEnd = "SELECT scope, mtm.announce($token_ddl::pg_catalog.text, 'mtm.ddlend', COALESCE(scope, '')) FROM mtm.state()"
@@ -44,7 +46,7 @@ var (
 		"WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(x.n) "+
 		"AND c.relpersistence OPERATOR(pg_catalog.=) 't')), pg_catalog.array_to_string($5, ', ')) OPERATOR(pg_catalog.||) $4::pg_catalog.text", 1)
 	// No setting bears on a statement that only switches triggers: see light.sql of package schema.
-	ddlLight   = strings.Replace(ddlMessage, "'settings', mtm.ddl_settings($3::pg_catalog.text)", "'light', true", 1)
+	ddlLight   = strings.Replace(ddlMessage, ddlSettings, "'light', true", 1)
 	ddlExecute = strings.Replace(ddlMessage, "'v', 1,", "'v', 1, 'prepared', $4::pg_catalog.text, 'prepare', ("+
 		"SELECT CASE WHEN from_sql THEN statement ELSE pg_catalog.format('PREPARE %I %s AS %s', name, CASE WHEN "+
 		"pg_catalog.cardinality(parameter_types) OPERATOR(pg_catalog.>) 0 THEN pg_catalog.format('(%s)', "+
