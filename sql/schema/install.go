@@ -76,6 +76,8 @@ var (
 	grantsSQL string
 	//go:embed planning.sql
 	planningSQL string
+	//go:embed event_triggers.sql
+	eventTriggersSQL string
 	//go:embed bypass.sql
 	bypassSQL string
 	//go:embed drift.sql
@@ -118,7 +120,7 @@ var (
 var functionsSQL = []string{
 	publicationsSQL, stateSQL, saidSQL, wordsSQL, statusSQL, askSQL, lockViewSQL, sessionsSQL, advisorySQL, adminSQL, initClusterSQL, sequencesSQL, setvalSQL, monotonicSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL,
 	sequencesDDLSQL, rolesSQL, clausesSQL, describeSQL, snapshotSQL, deriveSQL, replayValuesSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, rightsSQL, rowLocksSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL,
+	eventsSQL, indexSQL, bypassSQL, lightSQL, largeObjectsSQL, driftSQL, oidsSQL, dumpsSQL, subscriptionsSQL, namesSQL, protectSQL, grantsSQL, planningSQL, eventTriggersSQL,
 }
 
 // migrations[i] leads from version i+1 to i+2. It runs before functionsSQL, and may drop functions whose columns change.
