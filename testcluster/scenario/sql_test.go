@@ -69,10 +69,10 @@ func TestOneCluster(t *testing.T) {
 	})
 }
 
-// TestOneBusyCluster is a second list of such tests, which runs beside the first.
+// TestOneBusyCluster is a second list of such tests, which runs beside the first. They may hold a node's apply up for any time.
 func TestOneBusyCluster(t *testing.T) {
 	t.Parallel()
-	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true}), []clusterPart{
+	runParts(t, testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"exclude_slow_nodes=never"}}), []clusterPart{
 		{"blocks that change their access mode", accessModes},
 		{"a function that traps errors writes", trappingFunctions},
 		{"code that runs at COMMIT and traps errors", trapsAtCommit},
