@@ -19,8 +19,10 @@ const (
 	backlogIdle  = time.Second           // without a large apply: measuring ends. Also the pause after a failure
 )
 
-// behindSQL gives a row if one of the walsenders $1 has more than $2 bytes left. It reads only what is flushed, and no table.
-const behindSQL = "SELECT FROM pg_stat_get_wal_senders() WHERE pid = ANY ($1::int4[]) AND pg_current_wal_flush_lsn() - sent_lsn > $2::int8"
+// behindSQL gives a row if one of the walsenders $1 has more than $2 bytes left, and says whether half as many are not flushed. Those count
+// too, or a writer would get far ahead during a slow sync. It reads no table.
+const behindSQL = `SELECT pg_current_wal_insert_lsn() - pg_current_wal_flush_lsn() > $2::int8 / 2
+	FROM pg_stat_get_wal_senders() WHERE pid = ANY ($1::int4[]) AND pg_current_wal_insert_lsn() - sent_lsn > $2::int8`
 
 // watchBacklog tells large applies whether the walsender is behind, until ctx ends. It has a connection only while there are any.
 func (c *Capture) watchBacklog(ctx context.Context) {
@@ -41,17 +43,15 @@ func (c *Capture) watchBacklog(ctx context.Context) {
 func (c *Capture) measureBacklog(ctx context.Context) error {
 	backlog := &c.cfg.Catalog.Backlog
 	defer backlog.SetBehind(false)
-	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, nil)
+	conn, err := c.cfg.Connect(ctx, pgpool.CaptureMonitor, map[string]string{"synchronous_commit": "local"})
 	if err != nil {
 		return err
 	}
 	defer postgres.CloseConn(conn)
 	for asked := time.Now(); time.Since(asked) < backlogIdle; {
-		behind, err := c.behind(ctx, conn)
-		if err != nil {
+		if err := c.noteBacklog(ctx, conn); err != nil {
 			return err
 		}
-		backlog.SetBehind(behind)
 		if err := await.Sleep(ctx, backlogEvery); err != nil {
 			return err
 		}
@@ -64,15 +64,21 @@ func (c *Capture) measureBacklog(ctx context.Context) error {
 	return nil
 }
 
-// behind reports whether waiting for the walsender would serve this node's commits. During a rest there are none.
-func (c *Capture) behind(ctx context.Context, conn *pgconn.PgConn) (bool, error) {
+// noteBacklog says whether waiting for the walsender would serve this node's commits. During a rest there are none.
+func (c *Capture) noteBacklog(ctx context.Context, conn *pgconn.PgConn) error {
+	backlog := &c.cfg.Catalog.Backlog
 	if c.resting.Load() != nil {
-		return false, nil
+		backlog.SetBehind(false)
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, questionLimit)
 	defer cancel()
 	rows, err := postgres.Query(ctx, conn, behindSQL, c.awaitedSenders(), strconv.Itoa(backlogBytes))
-	return len(rows) > 0, err
+	backlog.SetBehind(len(rows) > 0)
+	if len(rows) > 0 && string(rows[0][0]) == "t" { // or writer and walsender would both wait for the WAL writer's next round
+		return postgres.Run(ctx, conn, postgres.FlushWAL)
+	}
+	return err
 }
 
 // awaitedSenders is an array of the home's walsender, and those of the followers for which a commit waits.
