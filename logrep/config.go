@@ -179,11 +179,10 @@ func (c *Catalog) State() any { return c.inner().State() }
 
 // Pacer gives a function that a large transaction calls with the bytes that it has written since. That waits, for a bounded time, while
 // logical decoding is behind. c may be nil.
-func (c *Catalog) Pacer() func(bytes int, hurried func() bool) {
-	var pacer catalog.Pacer
-	return func(bytes int, hurried func() bool) {
+func (c *Catalog) Pacer(hurried func() bool) func(bytes int) {
+	pacer := catalog.Pacer{Hurried: hurried}
+	return func(bytes int) {
 		if c != nil {
-			pacer.Hurried = hurried
 			pacer.Step(&c.shared.Backlog, bytes)
 		}
 	}

@@ -391,7 +391,7 @@ func position(ctx context.Context, conn *pgconn.PgConn) (uint64, error) {
 
 // connect opens a session in a database.
 func (r *Recoverer) connect(ctx context.Context, id mtm.DatabaseID) (*executor.RecoverSession, error) {
-	params := map[string]string{"synchronous_commit": "off", "enable_seqscan": "off", "jit": "off", "lc_messages": "C"}
+	params := map[string]string{"synchronous_commit": "off", "enable_seqscan": "off", "lc_messages": "C"}
 	postgres.NoticeWaits(params, r.cfg.LockNotice)
 	params["search_path"] = r.startPath[id]
 	session, err := executor.NewSession(ctx, new(r.cfg.In(id)), pgpool.Recover, params, r.waits)

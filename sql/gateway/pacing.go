@@ -9,12 +9,11 @@ import (
 // A commit waits until logical decoding has read all WAL before it, and a bulk write makes WAL faster than that. So a large transaction
 // yields where the gateway can make it: in the data of COPY, and between its statements. Its own commit would wait as long.
 
-// Pacer paces one transaction. It is told about how many bytes of WAL were written since its last call, and may wait for a bounded time,
-// or until hurried.
-type Pacer func(bytes int, hurried func() bool)
+// Pacer paces one transaction. It is told about how many bytes of WAL were written since its last call, and may wait for a bounded time.
+type Pacer func(bytes int)
 
-// SetPacers gives each large transaction a Pacer. It must be called before Run.
-func (s *Server) SetPacers(pacers func() Pacer) { s.pacers = pacers }
+// SetPacers gives each large transaction a Pacer, which does not wait while hurried. It must be called before Run.
+func (s *Server) SetPacers(pacers func(hurried func() bool) Pacer) { s.pacers = pacers }
 
 // Estimates of WAL.
 const (
@@ -68,9 +67,9 @@ func (d *driver) pace(m *meter, bytes int) {
 		return
 	}
 	if m.pacer == nil {
-		m.pacer = d.srv.pacers()
+		m.pacer = d.srv.pacers(d.hurried)
 	}
-	m.pacer(m.untold, d.hurried)
+	m.pacer(m.untold)
 	m.untold = 0
 }
 

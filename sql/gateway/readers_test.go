@@ -95,9 +95,9 @@ func TestReadersWaitForANodeThatLags(t *testing.T) {
 func TestLargeTransactionsArePaced(t *testing.T) {
 	var pacers, told atomic.Int64
 	h := start(t)
-	h.SetPacers(func() Pacer {
+	h.SetPacers(func(func() bool) Pacer {
 		pacers.Add(1)
-		return func(bytes int, _ func() bool) { told.Add(int64(bytes)) }
+		return func(bytes int) { told.Add(int64(bytes)) }
 	})
 	conn := h.connect(t, pgx.QueryExecModeSimpleProtocol)
 	exec := mustExec(t, conn)

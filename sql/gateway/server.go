@@ -36,8 +36,8 @@ type Server struct {
 	databases Databases // nil: there are no others
 	excluded  func(database string) bool
 	feeds     Feeds
-	pacers    func() Pacer // nil: nothing is paced
-	readers   Readers      // nil: the node always keeps up
+	pacers    func(hurried func() bool) Pacer // nil: nothing is paced
+	readers   Readers                         // nil: the node always keeps up
 	winners   winner.Waits
 	drain     drainer
 	count     counters

@@ -73,7 +73,7 @@ const (
 // idleLimit is how long the session stays open without use.
 const idleLimit = 10 * time.Second
 
-const setupSQL = "SET search_path = pg_catalog, pg_temp; SET client_encoding = 'UTF8'; SET jit = off; SET default_transaction_isolation = 'read committed'"
+const setupSQL = "SET search_path = pg_catalog, pg_temp; SET client_encoding = 'UTF8'; SET default_transaction_isolation = 'read committed'"
 
 // New makes a Watcher. It starts no goroutine.
 func New(cfg Config) *Watcher {

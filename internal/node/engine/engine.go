@@ -118,7 +118,9 @@ func (e *Engine) Referee() *RefereeReport {
 func (e *Engine) CatalogState() any { return e.gate.holds.catalog.Load().State() }
 
 // Pacer is for gateway.Server.SetPacers.
-func (e *Engine) Pacer() gateway.Pacer { return e.gate.holds.catalog.Load().Pacer() }
+func (e *Engine) Pacer(hurried func() bool) gateway.Pacer {
+	return e.gate.holds.catalog.Load().Pacer(hurried)
+}
 
 // Stopping reports whether the node is leaving the cluster, or has left it, by Depart.
 func (e *Engine) Stopping() bool { return e.stopping.Load() }

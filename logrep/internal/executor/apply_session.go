@@ -80,7 +80,7 @@ func OpenSession(ctx context.Context, c *postgres.Config, n int, use pgpool.Use,
 func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Use, startPath string, onWait func()) (*Session, error) {
 	params := map[string]string{
 		"deadlock_timeout": postgres.Milliseconds(c.DeadlockTimeout),
-		"enable_seqscan":   "off", "jit": "off", "lc_messages": "C", "search_path": startPath,
+		"enable_seqscan":   "off", "lc_messages": "C", "search_path": startPath,
 	}
 	if onWait != nil {
 		postgres.NoticeWaits(params, c.LockNotice)

@@ -42,7 +42,7 @@ func (w *Watcher) Open(ctx context.Context) error {
 	if w.IsOpen() {
 		return nil
 	}
-	conn, err := w.cfg.Connect(ctx, pgpool.LockWaits, map[string]string{"jit": "off"})
+	conn, err := w.cfg.Connect(ctx, pgpool.LockWaits, nil)
 	if err != nil {
 		return err
 	}
