@@ -53,7 +53,7 @@ func run(ctx context.Context, args []string) error {
 		" is the comparison with stock PostgreSQL (default "+requiredSubjects+", but "+pgbenchSubject+" with -"+strings.Join(pgbenchFlags, ", -")+")")
 	spread := fs.Bool("spread", false, "sysbench: clients on all three nodes of each system, not on one")
 	alone := fs.Bool("alone", false, "leave out the systems that the subjects compare mtm with")
-	rows := fs.Int("rows", 0, "rows of a large transaction (default 1000000 for bulk, 500000 for growth)")
+	rows := fs.Int("rows", 0, "rows of a large transaction (default 1000000 for bulk, 500000 for growth); restore has a table for each 1000")
 	tableRows := fs.Int("table-rows", 100000, "rows of sysbench's table")
 	elections := fs.Bool("allow-elections", false, "do not fail if a node was excluded for a while, though the figures then mean little")
 	quick := fs.Bool("quick", false, "shorter turns, and less data")

@@ -17,8 +17,7 @@ const dumpedSQL = `CREATE TABLE t%[1]d (id bigint PRIMARY KEY, parent bigint REF
 
 // restore compares the time of pg_restore for many small tables with that on one server. Each turn has new servers.
 func (l *lab) restore(ctx context.Context) ([]goal, error) {
-	const usualTables, usualSeconds = 1000, 10
-	tables, dump := usualTables*l.turnSeconds(usualSeconds)/usualSeconds, filepath.Join(l.dir, "tables.dump")
+	tables, dump := max(1, l.largeRows(1_000_000)/1000), filepath.Join(l.dir, "tables.dump")
 	titles := []string{"mtm", "one server"}
 	options := []devcluster.Options{{Nodes: 3, NoProxy: true}, {Nodes: 1, PostgresOnly: true, Settings: []string{"wal_level=replica"}}}
 	on := func(i int, do func(url string) error) (sample, error) {
