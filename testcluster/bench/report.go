@@ -112,7 +112,7 @@ func machine(dir string) string {
 	if out, err := exec.Command("git", "describe", "--always", "--dirty").Output(); err == nil {
 		commit = string(bytes.TrimSpace(out))
 	}
-	return fmt.Sprintf("%d x %s, %s, fdatasync %s, mtm %s, %s", runtime.NumCPU(), model, runtime.Version(), flushTime(dir), commit, time.Now().Format("2006-01-02"))
+	return fmt.Sprintf("%d x %s, %s, fdatasync %s, mtm %s", runtime.NumCPU(), model, runtime.Version(), flushTime(dir), commit)
 }
 
 // flushTime is the median of 200 writes of 8 kB, each followed by fdatasync.
