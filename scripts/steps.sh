@@ -65,7 +65,8 @@ with() { export "${1?}" && "${@:2}"; }
 reported() { tee "$events" | "$MTM_BUILT/testlog" print; }
 
 # go_test ARGUMENT... is go test within a job. Vet is a step of its own, and a program links faster without data for debuggers.
-go_test() { go test -json -count=1 -vet=off -ldflags=-w "$@" | reported; }
+# Compiler and linker collect less garbage; the tests keep the caller's GOGC.
+go_test() { GOGC=400 go test -exec "env -u GOGC ${GOGC:+GOGC=$GOGC}" -json -count=1 -vet=off -ldflags=-w "$@" | reported; }
 
 # built_test DIRECTORY ARGUMENT... runs the tests that the step build has compiled.
 built_test() {

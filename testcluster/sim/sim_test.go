@@ -117,9 +117,13 @@ func TestRunsWithElectionsExcludeAndRecover(t *testing.T) {
 
 // What the assertions are worth: each fault that is planted must be found.
 func TestPlantedFaultsAreCaught(t *testing.T) {
+	// The search for a rare one begins at a seed that shows it. If a change has moved that, the search goes on, and the log names the next.
+	first := map[string]uint64{
+		"order-lost": 2729, "open-not-confirmed": 2152, "referee-cleared-early": 1965, "lease-as-asked": 1262, "left-and-serves": 654, "abort-soft": 447,
+	}
 	for _, plant := range allPlants {
 		t.Run(plant, func(t *testing.T) {
-			done, _, seed, err := runMany(1, 20000, 2, options{plant: plant})
+			done, _, seed, err := runMany(max(1, first[plant]), 20000, 2, options{plant: plant})
 			require.Error(t, err, "%d seeds did not find it", done)
 			t.Logf("caught by seed %d after %d: %v", seed, done, err)
 		})
