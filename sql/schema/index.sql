@@ -54,6 +54,8 @@ BEGIN
     RETURN json_build_object('schema', schema::regnamespace, 'table', rel::regclass);
 END $$;
 
+DROP FUNCTION IF EXISTS mtm.index_settings(text), mtm.named_settings(text, boolean); -- version 8 may have these too
+
 -- The settings of this session for a build, beside mtm.ddl_settings.
 CREATE OR REPLACE FUNCTION mtm.index_settings(sent text, planner jsonb DEFAULT mtm.planner_settings()) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -125,6 +125,14 @@ func TestTablesHaveAVersion(t *testing.T) {
 	require.Equal(t, "8 29916677", fmt.Sprintf("%d %x", SchemaVersion, sum[:4]))
 }
 
+// TestUpgradeLeavesNoAmbiguousCall: no migration runs if only the functions are others.
+func TestUpgradeLeavesNoAmbiguousCall(t *testing.T) {
+	conn := newNode(t, 1)
+	mustExec(t, conn, `UPDATE mtm.version SET functions = 'others'; CREATE FUNCTION mtm.index_settings(sent text) RETURNS jsonb RETURN NULL::jsonb`)
+	require.NoError(t, Upgrade(testContext(t), conn))
+	mustExec(t, conn, `SELECT mtm.index_settings('')`)
+}
+
 func TestUpgrade(t *testing.T) {
 	ctx := testContext(t)
 	empty := connectAs(t, newDatabase(t), "postgres")
