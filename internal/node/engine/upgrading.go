@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"mtm"
 	"mtm/coordinator"
@@ -34,8 +35,10 @@ func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error
 			return nil
 		}
 		taskUpgrade.Failed(log, err)
-		if err := retry.Pause(ctx, localpg.Retry); err != nil {
-			return err
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(localpg.Retry): // recovery's turn, which retry.Pause could cut to nothing
 		}
 	}
 }
