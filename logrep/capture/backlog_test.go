@@ -2,10 +2,10 @@ package capture
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -21,9 +21,9 @@ func TestUnflushedWALIsBacklog(t *testing.T) {
 	}
 	require.NoError(t, postgres.Run(t.Context(), writer, "BEGIN")) // the end of a transaction wakes the WAL writer
 	for range 5 {                                                  // it may come by itself
-		require.Eventually(t, func() bool {
+		pgtest.Until(t, "the walsender has caught up", func() bool {
 			return p.capture.noteBacklog(t.Context(), monitor) == nil && !p.capture.cfg.Catalog.Backlog.Behind()
-		}, time.Minute, backlogEvery)
+		})
 		end := ask("SELECT pg_logical_emit_message(false, 'filler', repeat('x', 1100000))")
 		require.NoError(t, p.capture.noteBacklog(t.Context(), monitor))
 		require.Equal(t, "t", ask("SELECT $1::pg_lsn - pg_current_wal_flush_lsn() <= $2::int8", end, postgres.Decimal(backlogBytes)))

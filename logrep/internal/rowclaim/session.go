@@ -70,7 +70,7 @@ func (s *session) open(ctx context.Context) (err error) {
 	defer cancel()
 	s.conn, err = s.cfg.Connect(ctx, pgpool.Rows, map[string]string{
 		"statement_timeout": postgres.Milliseconds(s.limit), "lock_timeout": postgres.Milliseconds(lockLimit), "synchronous_commit": "off",
-		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "enable_tidscan": "on", "max_parallel_workers_per_gather": "0",
+		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0",
 		"constraint_exclusion": "off",
 	})
 	if err == nil {

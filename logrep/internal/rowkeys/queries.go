@@ -74,7 +74,7 @@ func (f *Finder) connect(ctx context.Context) error {
 	}
 	conn, err := f.cfg.Connect(ctx, pgpool.CaptureKeys, map[string]string{
 		"statement_timeout": postgres.Milliseconds(queryLimit), "synchronous_commit": "off",
-		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "enable_tidscan": "on", "max_parallel_workers_per_gather": "0",
+		"plan_cache_mode": "force_generic_plan", "enable_seqscan": "off", "max_parallel_workers_per_gather": "0",
 	})
 	if err != nil {
 		return err

@@ -46,8 +46,8 @@ func (w *walsender) query(ctx context.Context, text string) {
 	}
 	all, ok := statement.Split(text)
 	reads := func(st *statement.Statement) bool {
-		return st.Kind != statement.Rollback && st.Kind != statement.Commit
-	} // no trigger is deferred here
+		return st.Kind != statement.Rollback && st.Kind != statement.Commit // no trigger is deferred here
+	}
 	if w.cluster.Read != nil && slices.ContainsFunc(all, reads) {
 		done, err := w.cluster.Read(ctx)
 		defer done()
