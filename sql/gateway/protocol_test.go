@@ -679,14 +679,20 @@ func TestPipelineOfSeveralTransactions(t *testing.T) {
 	require.Equal(t, 4, h.direct(t, "select count(*) from t"))
 }
 
-// LOCK TABLE has the statements of a pipeline sent one by one.
-func TestPipelineWithLockMayWriteInAFunction(t *testing.T) {
-	h := start(t, func(c *Config) { c.Catalog = func() any { return 1 } })
-	fresh(t, h)
-	r := dialRaw(t, h.addr).login()
-	r.send(parse("", "select writes() as locking"), bind, execute, parse("", "lock table t"), bind, execute, sync_)
-	require.Contains(t, r.until("ReadyForQuery"), "CommandComplete LOCK TABLE")
-	require.Equal(t, 1, h.direct(t, "select count(*) from t where id = 1000"))
+// Each of these has the statements of a pipeline sent one by one, so that a read cannot be repeated.
+func TestPipelineInStepsMayWriteInAFunction(t *testing.T) {
+	for name, catalog := range map[string]func(*Config){"catalog": func(c *Config) { c.Catalog = func() any { return 1 } }, "none": func(*Config) {}} {
+		h := start(t, catalog)
+		for _, second := range []string{"lock table t", "savepoint s", "commit", "show transaction_read_only", "listen c", "select 1 from t for update"} {
+			t.Run(name+"/"+second, func(t *testing.T) {
+				fresh(t, h)
+				r := dialRaw(t, h.addr).login()
+				r.send(parse("", fmt.Sprintf("select writes() /* %s */", t.Name())), bind, execute, parse("", second), bind, execute, sync_)
+				require.NotContains(t, strings.Join(r.until("ReadyForQuery"), ", "), "ErrorResponse")
+				require.Equal(t, 1, h.direct(t, "select count(*) from t where id = 1000"))
+			})
+		}
+	}
 }
 
 func TestLongPipelineWithoutReading(t *testing.T) {

@@ -183,27 +183,32 @@ func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
 
 // NeedsBlock reports whether the statements that come next in a Stepwise request, up to the next transaction control, need an Implicit block.
 // complete: no more are to come. ended: a transaction has ended in this request, and what it did to the guard may have been committed.
+//
+// A read needs one too: it may turn out to write, and a Stepwise request is not run again.
 func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
 	begun, bound := false, false // PostgreSQL has begun a transaction, which BEGIN could not make one that writes; a Bind has not run yet
+	read := false
 	for use, st := range next {
 		switch {
 		case use == Parse:
 			begun = begun || st.Kind == statement.Read || st.Kind == statement.Write
 		case use == Bind:
 			bound = !complete
-		case st.Kind == statement.PrepareTx, st.Kind == statement.FinishPrepared:
+		case st.Kind == statement.FinishPrepared: // it is refused in a block
 			return begun && bound
+		case st.Kind == statement.PrepareTx:
+			return begun && bound || read
 		case st.Kind == statement.Savepoint:
-			return bound
+			return bound || read
 		case st.Controls():
 			return begun
 		case !Plain(st), !complete, ended && st.Kind != statement.Local:
 			return true
 		default:
-			begun = true
+			begun, read = true, read || st.Kind == statement.Read
 		}
 	}
-	return bound
+	return bound || read
 }
 
 // Use is what a message of a Batch does with a statement.
