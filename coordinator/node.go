@@ -254,9 +254,7 @@ func (n *Node) Step(ev Event) {
 		n.next = max(n.next, ev.Next)
 		n.gateClosed = n.gateClosed || !n.gateOpen && ev.Seq == n.closes
 	case Hold:
-		if n.m != nil {
-			n.m.Hold(ev.On)
-		}
+		n.holdElections(ev.On)
 	case DropNode:
 		if n.m != nil {
 			n.m.Drop(ev.Node)

@@ -312,10 +312,26 @@ func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 func (n *Node) enterPace(g mtm.Generation) {
 	for _, id := range g.Members.Minus(n.gen.Members).IDs() {
 		if delete(n.pace.peers, id); id == n.cfg.ID {
-			n.pace.own = delays{}
-			clear(n.pace.peers)
+			n.pace.forget()
 		}
 	}
+}
+
+// holdElections takes a Hold. At its end all nodes are judged anew: one that was away stayed a member, so its absence was sampled as a delay.
+func (n *Node) holdElections(on bool) {
+	if n.m == nil {
+		return
+	}
+	if n.m.Held() && !on {
+		n.pace.forget()
+		n.m.SetPace(mtm.Pace{})
+	}
+	n.m.Hold(on)
+}
+
+func (p *pace) forget() {
+	p.own = delays{}
+	clear(p.peers)
 }
 
 // reach is what deadlines must allow for each round trip.
