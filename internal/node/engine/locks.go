@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -62,6 +63,24 @@ func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mo
 		return false, e
 	}
 	return answers[0].Granted, answers[0].Err
+}
+
+// askAtOnce is how many locks awaitMany asks for in one event. Commits and heartbeats wait while the state machine, here and on the
+// master, takes that event in: some microseconds for each lock.
+const askAtOnce = 1000
+
+// awaitMany is await for any number of requests.
+func (c *lockClient) awaitMany(ctx context.Context, requests []locks.Request) ([]locks.Answer, *mtm.Error) {
+	answers := make([]locks.Answer, 0, len(requests))
+	for some := range slices.Chunk(requests, askAtOnce) {
+		more, e := c.await(ctx, some)
+		if e != nil {
+			c.withdraw(requests[:len(answers)])
+			return nil, e
+		}
+		answers = append(answers, more...)
+	}
+	return answers, nil
 }
 
 // await gives the answers to requests, in their order. After an error all are withdrawn.

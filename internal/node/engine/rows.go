@@ -61,7 +61,7 @@ func (r rowsIn) Try(ctx context.Context, pid int32, rows []mtm.LockedRow) (grant
 	for i, row := range rows {
 		requests[i] = locks.Request{PID: uint32(pid), Key: row.Key, Mode: row.Mode, Try: true}
 	}
-	answers, e := r.d.locks.await(ctx, requests)
+	answers, e := r.d.locks.awaitMany(ctx, requests)
 	for i, a := range answers {
 		switch {
 		case a.Granted:
