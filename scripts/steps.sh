@@ -46,6 +46,7 @@ job() {
 	shift 3
 	known+=("$step")
 	[ -z "${STEP:-}" ] || [[ " $STEP " == *" $step "* ]] || return 0
+	[ "$class" != shared ] || set -- with MTM_NICE=-10 "$@" # other jobs must not starve the heartbeats of its daemons
 	printf '%s\t%s\t%s\t%s\n' "$step" "$class" "$name" "$(printf '%q ' "$@")" >>"$tmp/jobs"
 }
 

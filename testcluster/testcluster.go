@@ -105,6 +105,9 @@ func Start(t testing.TB, o Options) *Cluster {
 				report, _, _ = strings.Cut(report, "==================")
 				t.Errorf("node %d: data race in mtmd:%s", n.ID, report)
 			}
+			if found := troubles(string(log)); t.Failed() && found != "" {
+				t.Logf("the last warnings of node %d:\n%s", n.ID, found)
+			}
 		}
 		keepOrRemove(t, dir, t.Failed())
 	})

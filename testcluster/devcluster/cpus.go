@@ -93,6 +93,17 @@ func joinGroup(dir string, pid int) {
 	}
 }
 
+// niceVariable holds a nice value for each mtmd. It stands in for CPUWeight of mtmd.service where several clusters share a machine: without
+// it, mtmd has the share of one PostgreSQL process, and 50 ms of work can take longer than heartbeat_recv_timeout.
+const niceVariable = "MTM_NICE"
+
+// renice sets the nice value of a process's session, by which Linux shares the processors (sched(7)). Where that fails it runs as any other.
+func renice(pid int, nice string) {
+	if nice != "" {
+		_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(nice), 0)
+	}
+}
+
 // removeGroups waits a little for the last processes: who was killed is in its group until it is gone for good.
 func (c *Cluster) removeGroups(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)

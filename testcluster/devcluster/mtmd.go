@@ -163,6 +163,7 @@ func (n *node) launchMtmd(mtmd string, env []string, die bool) error {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
 	n.Mtmd = p
+	renice(p.Pid, os.Getenv(niceVariable))
 	return nil
 }
 
