@@ -13,6 +13,9 @@ const (
 	lookEvery = time.Second
 	// enoughSpare is the number of processors that must have had nothing to do, for one more job to start.
 	enoughSpare = 0.3
+	// looksPerJob is how many more idle looks in a row each further job needs. A job stays when the lull is over, and its cluster takes
+	// processor time for as long as it lives, so too many at once finish later than a few in turn.
+	looksPerJob = 3
 )
 
 // queue decides when jobs start. Tests of faults mostly wait and loads do not, so a fixed number of them would either leave processors
@@ -30,10 +33,10 @@ func (q queue) drain(ctx context.Context, jobs []job, ended func(result)) (resul
 	running := map[class]int{}
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
-	for idle := false; ; {
+	for idle := 0; ; { // looks in a row
 		for len(jobs) > 0 && ctx.Err() == nil && q.admits(jobs[0].class, running, idle) {
 			j := jobs[0]
-			jobs, idle = jobs[1:], false
+			jobs, idle = jobs[1:], 0
 			running[j.class]++
 			go func() { done <- q.run(ctx, j) }()
 		}
@@ -43,16 +46,18 @@ func (q queue) drain(ctx context.Context, jobs []job, ended func(result)) (resul
 		select {
 		case r := <-done:
 			running[r.class]--
-			idle = false
+			idle = 0
 			results = append(results, r)
 			ended(r)
 		case <-look.C:
-			idle = q.spare() >= enoughSpare
+			if idle++; q.spare() < enoughSpare {
+				idle = 0
+			}
 		}
 	}
 }
 
-func (q queue) admits(next class, running map[class]int, idle bool) bool {
+func (q queue) admits(next class, running map[class]int, idle int) bool {
 	switch {
 	case next == background:
 		return true
@@ -61,7 +66,8 @@ func (q queue) admits(next class, running map[class]int, idle bool) bool {
 	case next == alone:
 		return running[shared] == 0
 	}
-	return running[shared] < q.fewest || idle && running[shared] < q.most
+	extra := running[shared] - q.fewest
+	return extra < 0 || idle > extra*looksPerJob && running[shared] < q.most
 }
 
 // idleMeter reads /proc/stat (proc(5)). Time at a lowered priority, that of background jobs, counts as idle.

@@ -26,7 +26,7 @@ func schedule(t *testing.T, spare float64, known times, lines ...string) map[str
 	known.order(jobs)
 	starts := map[string]float64{}
 	synctest.Test(t, func(t *testing.T) {
-		q := queue{fewest: 2, most: 3, spare: func() float64 { return spare }, run: func(_ context.Context, j job) result {
+		q := queue{fewest: 2, most: 4, spare: func() float64 { return spare }, run: func(_ context.Context, j job) result {
 			length, err := time.ParseDuration(j.command)
 			began := time.Now()
 			return result{job: j, err: err, began: began, ended: <-time.After(length)}
@@ -39,9 +39,9 @@ func schedule(t *testing.T, spare float64, known times, lines ...string) map[str
 }
 
 func TestOnlyAnIdleMachineGetsMoreJobs(t *testing.T) {
-	jobs := []string{"s shared a 10.5s", "s shared b 20.5s", "s shared c 30s", "s shared d 30s"}
-	require.Equal(t, map[string]float64{"a": 0, "b": 0, "c": 10.5, "d": 20.5}, schedule(t, 0, nil, jobs...))
-	require.Equal(t, map[string]float64{"a": 0, "b": 0, "c": 1, "d": 11}, schedule(t, 1, nil, jobs...))
+	jobs := []string{"s shared a 10.5s", "s shared b 20.5s", "s shared c 30s", "s shared d 30s", "s shared e 30s"}
+	require.Equal(t, map[string]float64{"a": 0, "b": 0, "c": 10.5, "d": 20.5, "e": 40.5}, schedule(t, 0, nil, jobs...))
+	require.Equal(t, map[string]float64{"a": 0, "b": 0, "c": 1, "d": 5, "e": 14}, schedule(t, 1, nil, jobs...))
 }
 
 func TestOnlyBackgroundJobsRunBesideOneThatRunsAlone(t *testing.T) {
