@@ -18,8 +18,8 @@ import (
 const (
 	// patience bounds every command and wait.
 	patience = 3 * time.Minute
-	// buildPatience bounds make, which may have to compile nfpm.
-	buildPatience = 20 * time.Minute
+	// buildPatience bounds make, which on a new machine compiles nfpm and all for arm64, beside other tests.
+	buildPatience = 45 * time.Minute
 	checkout      = "../.."
 )
 
