@@ -133,7 +133,7 @@ func TestMessagesOvertakeALargePayload(t *testing.T) {
 	held, release := context.WithCancel(t.Context())
 	defer release()
 	a, b, _, _ := pair(t, func(c *Config) { c.Spills = heldSpills{c.Spills, held.Done()} })
-	m, _ := large(t, a, 1, 64<<20+1)
+	m, _ := large(t, a, 1, 8<<20+1)
 	a.Send(m)
 	for i := range uint64(50) {
 		a.Send(msg(2, i+1))

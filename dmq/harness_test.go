@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = 30 * time.Second // the machine may be busy
+const patience = time.Minute // the machine may be busy
 
 // pki makes certificates for a cluster named "test".
 func pki(t testing.TB, names ...string) string {

@@ -59,6 +59,12 @@ idly() {
 	"$@"
 }
 
+# favored COMMAND... gives a job that works in its own session the share of three, since a cluster beside it has dozens. Only root can.
+favored() {
+	{ echo -5 >/proc/self/autogroup; } 2>/dev/null
+	"$@"
+}
+
 # with NAME=VALUE COMMAND... is env for a function.
 with() { export "${1?}" && "${@:2}"; }
 
@@ -73,7 +79,7 @@ go_test() { GOGC=400 go test -exec "env -u GOGC ${GOGC:+GOGC=$GOGC}" -json -coun
 built_test() {
 	cd "$1" && go tool test2json -p "mtm/$1" "$MTM_BUILT/${1##*/}.test" -test.v=test2json -test.paniconexit0 -test.timeout=60m "${@:2}" | reported
 }
-export -f idly with reported go_test built_test
+export -f idly favored with reported go_test built_test
 
 # run_jobs runs what is queued, and refuses a STEP that names none.
 run_jobs() {

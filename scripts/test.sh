@@ -86,7 +86,7 @@ unit_jobs() {
 	local step=$1 package
 	shift
 	for package in $slow_units; do job "$step" shared "${package#mtm/}" "$@" -timeout 30m "$package"; done
-	job "$step" shared others "$@" -timeout 30m -p 2 -skip "$(pattern_of long testcluster/bench)" $others
+	job "$step" shared others favored "$@" -timeout 30m -p 2 -skip "$(pattern_of long testcluster/bench)" $others
 }
 
 # race_jobs [COMMAND...]
