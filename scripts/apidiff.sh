@@ -4,11 +4,11 @@
 #
 # Three packages of cmd/mtmctl are aliases of those in internal/operator, and apidiff does not look behind an alias. So three checks cover them:
 #   - the types and functions behind them are compared in internal/operator, to which the release's own are moved first;
-#   - the aliases are compared with those of 0.3.0, which has every released name;
-#   - the mtmctl of 0.1.0 and 0.2.0 is compiled against today's tree. That of 0.3.0 does not import the aliases.
+#   - the aliases are compared with those of 0.3.0 and later, which have every released name;
+#   - the mtmctl of 0.1.0 and 0.2.0 is compiled against today's tree. Later ones do not import the aliases.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-releases=(0.1.0=a5c4038 0.2.0=da77b3b 0.3.0=e6519b56)
+releases=(0.1.0=a5c4038 0.2.0=da77b3b 0.3.0=e6519b56 0.4.0=60ebeeb6)
 importers=" 0.1.0 0.2.0 "
 aliased=(admin overview uninstall)
 unaliased=(overview.Database overview.Shared) # released as the types of fields

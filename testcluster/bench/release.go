@@ -14,8 +14,11 @@ import (
 	"mtm/testcluster/devcluster"
 )
 
-// newestRelease is the commit of release 0.3.0.
-const newestRelease = "e6519b56"
+// The commit of the newest release, and its name on the performance page.
+const (
+	newestRelease     = testcluster.Release040
+	newestReleaseName = "release 0.4.0"
+)
 
 // besideEarlier measures two new clusters: one of this tree and, unless mtm is measured alone, one of -against or else of commit.
 func (l *lab) besideEarlier(ctx context.Context, commit string, measure func([]*system) ([]goal, error)) (_ []goal, err error) {

@@ -41,11 +41,22 @@ func TestUpgradeFromRelease020(t *testing.T) {
 	})
 }
 
-// TestUpgradeFromRelease030: old and new nodes also write large objects, and into a database beside the home whose ids ascend.
 func TestUpgradeFromRelease030(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	u := startRelease(t, testcluster.Release030)
+	rollWithDatabases(t, testcluster.Release030, proto.GroupRecordVersion, proto.DatabaseRecordVersion)
+}
+
+func TestUpgradeFromRelease040(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	rollWithDatabases(t, testcluster.Release040, proto.GroupRecordVersion, proto.DatabaseRecordVersion, proto.CarryRecordVersion)
+}
+
+// rollWithDatabases upgrades a cluster whose old and new nodes also write large objects, and into a database beside the home whose ids
+// ascend. The release must leave journal records of the given versions to the new mtmd.
+func rollWithDatabases(t *testing.T, release string, records ...byte) {
+	u := startRelease(t, release)
 	archive := u.c.In("archive")
 	execAll(t, u.c.Node(1).Connect(), "CREATE DATABASE archive", "SELECT lo_create(7)")
 	runReleasedMtmctl(t, u.release, "databases", "add", "archive", "--dev", u.c.Dev().Dir())
@@ -61,7 +72,7 @@ func TestUpgradeFromRelease030(t *testing.T) {
 		requireOnAll(t, archive, writers, "SELECT string_agg(node::text, '' ORDER BY id) FROM writers")
 	}
 	u.roll(releaseTraits{
-		records:      []byte{proto.GroupRecordVersion, proto.DatabaseRecordVersion},
+		records:      records,
 		sequenceMode: "ascending",
 		afterFirst:   requireWritten,
 		afterSecond:  requireWritten,
@@ -201,6 +212,7 @@ func TestBundlesOfLastReleaseAreRead(t *testing.T) {
 	t.Parallel()
 	t.Run("0.2.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release020) })
 	t.Run("0.3.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release030) })
+	t.Run("0.4.0", func(t *testing.T) { readBundlesOf(t, testcluster.Release040) })
 }
 
 func readBundlesOf(t *testing.T, release string) {
