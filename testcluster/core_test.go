@@ -3,7 +3,6 @@ package testcluster_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
@@ -192,33 +190,10 @@ func pgbenchOnAll(t *testing.T, c *testcluster.Cluster) {
 		FROM pgbench_tellers) AND sum(abalance) = (SELECT coalesce(sum(delta), 0) FROM pgbench_history) FROM pgbench_accounts`, "t")
 }
 
-// TestCoreAllDaemonsKilledDuringInserts: what was acknowledged is there, once, on all nodes. MTM_ROWS sets the number of
-// rows; CI runs a part of the hundred thousand of a full run.
-func TestCoreAllDaemonsKilledDuringInserts(t *testing.T) {
-	t.Parallel()
-	rows := testsize.Of(2000, 6000)
-	if text := os.Getenv("MTM_ROWS"); text != "" {
-		var err error
-		rows, err = strconv.Atoi(text)
-		require.NoError(t, err)
-	}
-	c := three(t)
-	load := startInserts(t, c, 8, rows)
-	load.waitAcked(rows / 2)
-	for _, n := range c.Nodes() {
-		n.KillMtmd()
-	}
-	for _, n := range c.Nodes() {
-		n.StartMtmd()
-	}
-	load.finish()
-	require.GreaterOrEqual(t, load.count(), rows)
-}
-
 func TestCorePostgresAndDaemonKilledDuringInserts(t *testing.T) {
 	t.Parallel()
 	c := three(t)
-	load := startInserts(t, c, 4, 0)
+	load := startInserts(t, c, 4)
 	for _, n := range c.Nodes() {
 		load.waitAcked(100)
 		n.Kill()
@@ -232,7 +207,7 @@ func TestCorePostgresAndDaemonKilledDuringInserts(t *testing.T) {
 func TestCoreFreezeAndPartitionDuringInserts(t *testing.T) {
 	t.Parallel()
 	c := three(t)
-	load := startInserts(t, c, 4, 0)
+	load := startInserts(t, c, 4)
 	load.waitAcked(100)
 	c.Node(2).Freeze()
 	c.Node(1).WaitFor("loss of node 2", func(s testcluster.Status) bool { return len(s.Connected) == 2 })

@@ -22,7 +22,6 @@ type inserts struct {
 	t       *testing.T
 	c       *testcluster.Cluster
 	next    atomic.Int64
-	limit   int // rows to be acknowledged in all; 0: until finish
 	stopped chan struct{}
 	clients sync.WaitGroup
 	arrived chan struct{} // gets a token, without waiting for room, at each acknowledgement
@@ -34,12 +33,12 @@ type inserts struct {
 	odd     []string // errors that a client should never see
 }
 
-// startInserts makes the table and runs clients on every node until limit rows were acknowledged, or finish is called.
-func startInserts(t *testing.T, c *testcluster.Cluster, clientsPerNode, limit int) *inserts {
+// startInserts makes the table and runs clients on every node until finish is called.
+func startInserts(t *testing.T, c *testcluster.Cluster, clientsPerNode int) *inserts {
 	t.Helper()
 	_, err := c.Node(1).Connect().Exec(t.Context(), "CREATE TABLE load (n bigint PRIMARY KEY, node int, note text)")
 	require.NoError(t, err)
-	l := &inserts{t: t, c: c, limit: limit, stopped: make(chan struct{}), arrived: make(chan struct{}, 1)}
+	l := &inserts{t: t, c: c, stopped: make(chan struct{}), arrived: make(chan struct{}, 1)}
 	for _, n := range c.Nodes() {
 		for range clientsPerNode {
 			l.clients.Go(func() { l.client(n) })
@@ -91,7 +90,7 @@ func (l *inserts) done() bool {
 	case <-l.stopped:
 		return true
 	default:
-		return l.limit > 0 && l.count() >= l.limit
+		return false
 	}
 }
 
@@ -138,9 +137,7 @@ func (l *inserts) waitAcked(n int) {
 // finish ends the load, waits until the cluster has settled, and checks S1, S2, S4 and S8 of the design.
 func (l *inserts) finish() {
 	l.t.Helper()
-	if l.limit == 0 {
-		close(l.stopped)
-	}
+	close(l.stopped)
 	l.clients.Wait()
 	l.c.WaitOnline()
 	l.c.RequireEqual()

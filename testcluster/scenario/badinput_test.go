@@ -56,6 +56,9 @@ func TestInitClusterRefuses(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{NoInit: true, Settings: []string{"password_encryption=scram-sha-256"},
 		HBA: []string{"host all stranger 127.0.0.1/32 scram-sha-256"}})
 	before := catalogs(t, c)
+	for _, objects := range before {
+		require.NotRegexp(t, `(?m)^(slot |origin |publication |schema mtm$)`, objects, "a waiting mtmd has installed something")
+	}
 	init := func(t *testing.T, code int, more ...string) string {
 		t.Helper()
 		out, got := mtmctl(t, append([]string{"init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name()}, more...)...)
@@ -290,8 +293,11 @@ func TestWrongConfigurationIsRefused(t *testing.T) {
 		{good, "setting node_id is 0: it must be 1 to 16", 2},
 		{"node_id = 17\n" + good, "setting node_id is 17", 2},
 		{"node_id = 1\n", "it is required", 2},
+		{"node_id = 1\n" + strings.Replace(good, "data_dir", "# data_dir", 1), "data_dir", 2},
+		{"node_id = 1\n" + strings.Replace(good, "node-1.crt", "node-7.crt", 1), "tls_cert", 2},
 		{"node_id = 1\nlisen = \"127.0.0.1:1\"\n" + good, "unknown setting lisen (mtmd --help lists them)", 2},
 		{"node_id = 1\nlisten = \"nowhere\"\n" + good, `setting listen is "nowhere": it must be host:port`, 2},
+		{"node_id = 1\nlog_level = \"loud\"\n" + good, "log_level", 2},
 		{"node_id = 1\nlog_level = \"loud\"\n" + good, "it must be debug, info, warn or error", 2},
 		{"node_id = 1\nmax_workers = 1\n" + good, "max_workers (at least 2)", 2},
 		{"node_id = 1\nheartbeat_recv_timeout = \"1ms\"\n" + good, "at least twice heartbeat_send_timeout", 2},
@@ -299,6 +305,7 @@ func TestWrongConfigurationIsRefused(t *testing.T) {
 		{"node_id = \"one\"\n" + good, "node_id", 2},
 		{"permit_timeout = \"soon\"\nnode_id = 1\n" + good, "permit_timeout", 2},
 		{"this is not TOML", "mtmd.toml", 2},
+		{"node_id = = 1\n" + good, "config", 2},
 		{"node_id = 1\n" + good + "[peers]\n99 = \"127.0.0.1:1\"\n", `setting peers: "99" is not a node number`, 2},
 	} {
 		file := filepath.Join(dir, "mtmd.toml")
@@ -308,6 +315,7 @@ func TestWrongConfigurationIsRefused(t *testing.T) {
 		require.Equal(t, one.code, cmd.ProcessState.ExitCode(), "%s\n%s", one.file, out)
 		require.Contains(t, string(out), one.want, one.file)
 		require.NotContains(t, string(out), "secret")
+		require.NotContains(t, string(out), "goroutine ", one.file)
 	}
 	require.NoDirExists(t, filepath.Join(dir, "data"))
 }

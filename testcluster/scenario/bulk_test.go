@@ -21,13 +21,12 @@ import (
 	"mtm/testcluster"
 )
 
-// TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons proves S1, S2, S4 and S8 at length: 10,000 rows (LONG=1: 100,000)
+// TestCoreAllDaemonsKilledDuringInserts proves S1, S2, S4 and S8 at length: 2,000 rows (LONG=1: 100,000)
 // are inserted one by one on all three nodes at once, all three mtmd are killed and restarted in the middle, and each
 // acknowledged row is on all nodes, once.
-func TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons(t *testing.T) {
-	testcluster.Long(t)
+func TestCoreAllDaemonsKilledDuringInserts(t *testing.T) {
 	t.Parallel()
-	want := testsize.Of[int64](10_000, 100_000)
+	want := testsize.Of[int64](2000, 100_000)
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true})
 	l := newLoad(t, c, 24)
 	l.simple = true
@@ -67,6 +66,9 @@ func TestRowsInsertedOneByOneSurviveTheDeathOfAllDaemons(t *testing.T) {
 	l.tell(t)
 	l.check(t, c)
 	requireNonePrepared(t, c)
+	for code := range l.errors() {
+		require.NotRegexp(t, "^(23|XX)", code, "no row breaks a constraint, and no restart is an internal error")
+	}
 }
 
 func kill9(pid int) error {

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -41,6 +42,7 @@ func unharmed(t *testing.T, c *testcluster.Cluster, f func()) {
 	after := peaks(t, c)
 	for i := range after {
 		require.Less(t, after[i]-before[i], growth, "node %d: from %d to %d KiB", i+1, before[i], after[i])
+		require.Less(t, after[i], memoryLimit, "node %d", i+1)
 	}
 	c.WaitOnline()
 	table := pgx.Identifier{fmt.Sprintf("unharmed_%d", rand.Int64())}.Sanitize()
@@ -128,6 +130,30 @@ func garbageToPeers(t *testing.T, c *testcluster.Cluster) {
 				for _, size := range []uint32{1 << 30, 1<<32 - 1, 100} {
 					call(t, addr, cfg, path, append([]byte{0}, append(binary.BigEndian.AppendUint32(nil, size), random(rnd, 100)...)...))
 				}
+			}
+		}
+	})
+}
+
+// garbageToAllPorts sends the ports for clients, peers and HTTP what is meant for another of them, cut-off messages, and noise.
+func garbageToAllPorts(t *testing.T, c *testcluster.Cluster) {
+	afterHello := func(rest ...byte) []byte { return append(bytes.Clone(hello), rest...) }
+	pieces := [][]byte{
+		{}, {0}, {0, 0, 0, 0}, message(0, 1<<30-4, nil), message(0, 1<<30-4, make([]byte, 1<<16)), {0xff, 0xff, 0xff, 0xff, 0, 3, 0, 0},
+		{0, 0, 0, 8, 0, 0, 0, 0}, {0, 0, 0, 9, 0, 3, 0, 0, 0}, afterHello('Q', 0x40, 0, 0, 0), afterHello('Q', 0, 0, 0, 0), afterHello('Q', 0, 0, 0, 4),
+		afterHello('?', 0, 0, 0, 4), afterHello('B', 0, 0, 0, 5, 1), afterHello('P', 0, 0, 0, 6, 'x', 'y'), afterHello('d', 0x3f, 0xff, 0xff, 0xff),
+		afterHello('p', 0, 0, 0, 5, 0), []byte("GET / HTTP/1.1\r\n\r\n"), []byte("\x16\x03\x01\x02\x00\x01\x00"), []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
+	}
+	rnd := rand.New(rand.NewChaCha8([32]byte{3}))
+	for range 30 {
+		noise := random(rnd, rnd.IntN(4096))
+		pieces = append(pieces, noise, afterHello(noise...))
+	}
+	node := c.Node(1).Info()
+	unharmed(t, c, func() {
+		for _, addr := range []string{hostPort(t, node.URL), node.Peer, strings.TrimPrefix(node.HTTP, "http://")} {
+			for _, piece := range pieces {
+				throw(t, addr, piece)
 			}
 		}
 	})

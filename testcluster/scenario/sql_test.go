@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/cmd/mtmctl/admin"
 	"mtm/testcluster"
 )
 
@@ -61,6 +62,7 @@ func TestOneCluster(t *testing.T) {
 		{"mtm.check_query without false alarms", checkQueries},
 		{"garbage on the port for clients", garbageToGateway},
 		{"garbage on the port for peers", garbageToPeers},
+		{"the wrong protocol on each port", garbageToAllPorts},
 		{"a second init-cluster is refused", initTwice},
 		{"a machine that stands still loses no node", allFrozen},
 		{"NOTIFY reaches listeners on every node", notifications},
@@ -665,6 +667,10 @@ func initTwice(t *testing.T, c *testcluster.Cluster) {
 	out, code := mtmctl(t, "init-cluster", "--dev", c.Dev().Dir(), "--cluster", c.Dev().Name())
 	require.Equal(t, 4, code, out)
 	require.Contains(t, out, "belongs to a cluster already")
+	nodes, done, err := c.Dev().AdminNodes()
+	require.NoError(t, err)
+	defer done()
+	require.Error(t, admin.Init(t.Context(), c.Dev().Name(), nodes), "the nodes refuse a caller that skips the checks")
 	require.Equal(t, before, catalogs(t, c))
 	c.WaitOnline()
 }

@@ -10,10 +10,7 @@ import (
 
 // The runs must also have forced quorums of one node and of several, and ended transactions both ways, else nothing is tested.
 func TestForcedQuorumsHoldAllInvariants(t *testing.T) {
-	seeds := uint64(300)
-	if testing.Short() {
-		seeds = 48
-	}
+	const seeds = 48 // scripts/sim.sh runs more
 	sizes, verdicts, replaced := map[int]int{}, map[bool]int{}, 0
 	for seed := uint64(1); seed <= seeds; seed++ {
 		w := newWorld(seed, options{force: true})

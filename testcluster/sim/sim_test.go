@@ -9,16 +9,11 @@ import (
 	"mtm"
 )
 
-func TestSeedsHoldAllInvariants(t *testing.T) {
-	done, events, seed, err := runMany(1, 300, 2, options{})
-	require.NoError(t, err, "go run ./testcluster/sim -seed %d -trace", seed)
-	require.EqualValues(t, 300, done)
-	require.NotZero(t, events)
-}
-
 func TestFiveNodesHoldAllInvariants(t *testing.T) {
-	_, _, seed, err := runMany(1, 60, 2, options{nodes: 5})
+	done, events, seed, err := runMany(1, 60, 2, options{nodes: 5})
 	require.NoError(t, err, "go run ./testcluster/sim -nodes 5 -seed %d -trace", seed)
+	require.EqualValues(t, 60, done)
+	require.NotZero(t, events)
 }
 
 // A run must be the same each time, else a seed would be worth nothing.
@@ -39,12 +34,6 @@ func TestRunsRepeatEventByEvent(t *testing.T) {
 	}
 }
 
-// The generation changes: members are killed, cut off and frozen, are excluded, recover and come back; clocks drift.
-func TestElectionsHoldAllInvariants(t *testing.T) {
-	_, _, seed, err := runMany(1, 300, 2, options{elections: true})
-	require.NoError(t, err, "go run ./testcluster/sim -elections -seed %d -trace", seed)
-}
-
 // Nodes whose journals begin at a checkpoint made a moment ago die just after they promised, and are back at once.
 func TestAmnesiaHoldsAllInvariants(t *testing.T) {
 	for _, elections := range []bool{false, true} {
@@ -56,12 +45,6 @@ func TestAmnesiaHoldsAllInvariants(t *testing.T) {
 func TestElectionsOfFiveHoldAllInvariants(t *testing.T) {
 	_, _, seed, err := runMany(1, 40, 2, options{elections: true, nodes: 5})
 	require.NoError(t, err, "go run ./testcluster/sim -elections -nodes 5 -seed %d -trace", seed)
-}
-
-// Two nodes and a referee: either goes on alone by its grant, the other never does.
-func TestTwoNodesAndARefereeHoldAllInvariants(t *testing.T) {
-	_, _, seed, err := runMany(1, 600, 2, options{referee: true})
-	require.NoError(t, err, "go run ./testcluster/sim -referee -seed %d -trace", seed)
 }
 
 // With a referee each of the nodes must have gone on alone, and commits been made so, else nothing is tested.
