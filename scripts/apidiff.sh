@@ -28,6 +28,7 @@ export_release() {
 	rm -r "$tree/cmd/mtmd" # nothing of it can be imported
 	mkdir -p "$tree/internal/operator"
 	for name in "${aliased[@]}"; do
+		[ ! -d "$tree/internal/operator/$name" ] || continue
 		from=cmd/internal/$name
 		[ -d "$tree/$from" ] || from=cmd/mtmctl/$name
 		[ -d "$tree/$from" ] || continue

@@ -50,7 +50,7 @@ func TestUpgradeFromRelease030(t *testing.T) {
 func TestUpgradeFromRelease040(t *testing.T) {
 	testcluster.Long(t)
 	t.Parallel()
-	rollWithDatabases(t, testcluster.Release040, proto.GroupRecordVersion, proto.DatabaseRecordVersion, proto.CarryRecordVersion)
+	rollWithDatabases(t, testcluster.Release040, proto.CarryRecordVersion) // that release puts almost every transaction into a group of one
 }
 
 // rollWithDatabases upgrades a cluster whose old and new nodes also write large objects, and into a database beside the home whose ids
