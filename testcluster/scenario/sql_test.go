@@ -670,7 +670,7 @@ func initTwice(t *testing.T, c *testcluster.Cluster) {
 	nodes, done, err := c.Dev().AdminNodes()
 	require.NoError(t, err)
 	defer done()
-	require.Error(t, admin.Init(t.Context(), c.Dev().Name(), nodes), "the nodes refuse a caller that skips the checks")
+	require.ErrorIs(t, admin.Init(t.Context(), c.Dev().Name(), nodes), admin.ErrMember, "the nodes refuse a caller that skips the checks")
 	require.Equal(t, before, catalogs(t, c))
 	c.WaitOnline()
 }
