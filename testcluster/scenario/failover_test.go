@@ -163,8 +163,9 @@ func whole(t testing.TB, c *testcluster.Cluster) {
 // lost one commits nothing meanwhile, comes back by itself, and holds what they hold. MTM_FAILOVERS sets how often each
 // is done (1), also with two nodes and a referee; then it prints medians and worst cases, holds the worst to the limits, and measures the way back
 // without load, too. Each node has its share of the processors then, unless MTM_EQUAL_CPU is 0.
+//
+// Without MTM_FAILOVERS, the test checks the README's failover time loosely: see failoverSlack. It runs alone for that.
 func TestALostNodeStopsNobody(t *testing.T) {
-	t.Parallel()
 	times, measured := 1, false
 	if text := os.Getenv("MTM_FAILOVERS"); text != "" {
 		var err error
@@ -184,6 +185,13 @@ func TestALostNodeStopsNobody(t *testing.T) {
 	loseEach(t, o, ofTwo, times, true)
 }
 
+// failoverSlack is what a shared machine may add to the median of a fault's silences, beyond the fault's limit. A first silence that is
+// too long is followed by more, up to failoverSamples, so that one stall of the machine does not decide.
+const (
+	failoverSlack   = 500 * time.Millisecond
+	failoverSamples = 5
+)
+
 func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, measured bool) {
 	var l *load
 	start := sync.OnceValue(func() *testcluster.Cluster { // not for none of them
@@ -199,18 +207,21 @@ func loseEach(t *testing.T, o testcluster.Options, faults []fault, times int, me
 				awaitCalmDisk(t)
 			}
 			var before, gaps, returns []time.Duration
-			for range times {
+			loose := f.limit + failoverSlack
+			for len(gaps) < times || !measured && len(gaps) < failoverSamples && gaps[len(gaps)/2] >= loose {
 				calm, gap, ret := loseOnce(t, c, l, f, measured)
 				before, gaps, returns = append(before, calm), append(gaps, gap), append(returns, ret)
+				for _, all := range [][]time.Duration{before, gaps, returns} {
+					slices.Sort(all)
+				}
 			}
-			for _, all := range [][]time.Duration{before, gaps, returns} {
-				slices.Sort(all)
-			}
+			times := len(gaps)
 			t.Logf("longest silence of the others: median %v, worst %v; just before, without a fault: %v, %v; online again: %v, %v (%d times)",
 				gaps[times/2].Round(time.Millisecond), gaps[times-1].Round(time.Millisecond),
 				before[times/2].Round(time.Millisecond), before[times-1].Round(time.Millisecond),
 				returns[times/2].Round(time.Millisecond), returns[times-1].Round(time.Millisecond), times)
 			t.Logf("silences: %v", gaps)
+			require.Less(t, gaps[times/2], loose, "the median")
 			if !measured {
 				return
 			}
