@@ -73,7 +73,7 @@ func Start(t testing.TB, o Options) *Cluster {
 		o.Mtmd = path
 	}
 	o.DieWithParent, o.Aged = true, o.Newborn == "" && o.SpareWAL == 0
-	o.QuickRejoin = !strings.Contains(strings.Join(o.MtmdSettings, " "), "rejoin_delay")
+	o.QuickRejoin = !o.AsShipped && !strings.Contains(strings.Join(o.MtmdSettings, " "), "rejoin_delay")
 	// Not t.TempDir: the user postgres must be able to enter it, and a path of a socket must stay short.
 	dir, err := os.MkdirTemp(parentDir(o), "mtm-")
 	if err != nil {
@@ -119,9 +119,9 @@ func Start(t testing.TB, o Options) *Cluster {
 	return cluster
 }
 
-// parentDir is on a real disk if the cluster's disks can fail or its speed is measured, and else in memory.
+// parentDir is on a real disk if the cluster's disks can fail, its speed is measured or it runs as shipped, and else in memory.
 func parentDir(o Options) string {
-	if o.FaultDisks || o.OwnCPUs || o.EqualCPU || o.SpareWAL > 0 {
+	if o.AsShipped || o.FaultDisks || o.OwnCPUs || o.EqualCPU || o.SpareWAL > 0 {
 		return os.TempDir()
 	}
 	return testpg.MemoryDir()

@@ -45,6 +45,9 @@ type Options struct {
 	Aged bool
 	// Newborn is the reason why a test needs a cluster without a history. Without one, testcluster.Start sets Aged.
 	Newborn string
+	// AsShipped makes testcluster.Start leave out what it does for the sake of other tests. The data is then on a disk, and
+	// rejoin_delay has its default. A test that runs alone also gives mtmd no more priority than PostgreSQL, as in a container.
+	AsShipped bool
 
 	// ProxyCommand runs the fault proxy as a process of its own ("--dir DIR" is appended); empty runs it in this one.
 	ProxyCommand []string
