@@ -1,6 +1,6 @@
 # make help lists the targets.
 GO      ?= go
-SEEDS   ?= $(if $(LONG)$(filter sim,$(MAKECMDGOALS)),20000,4000)
+SEEDS   ?= $(if $(filter sim,$(MAKECMDGOALS)),20000,$(if $(LONG),2000,400))
 VERSION ?= $(shell git describe --always --dirty 2>/dev/null || echo devel)
 LDFLAGS  = -X main.version=$(VERSION)
 
@@ -20,7 +20,7 @@ NODES   ?=
 AWAY    ?= 60s
 MIB     ?=
 
-.PHONY: help build install dist image test test-long test-quick test-race test-matrix demo bench sim soak overload differential away fuzz lint apidiff fmt proto deps clean
+.PHONY: help build install dist image test test-ci test-release test-long test-quick test-race test-matrix demo bench sim soak overload differential away fuzz lint apidiff fmt proto deps clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -40,14 +40,21 @@ image: ## build the container image localhost/mtm (IMAGE=; BASE= and PG= choose 
 deps: ## install PostgreSQL if it is missing (as root), or say what is missing
 	@scripts/deps.sh
 
-test: ## vet, lint, simulator, unit tests, real clusters (STEP= runs one step; LONG=1: more seeds, larger volumes, then test-long)
-	@scripts/deps.sh test
+test: deps ## in ten minutes: lint, unit tests, simulator, the main cluster tests (STEP= runs one step or job; LONG=1: full size, then test-long)
 	@SEEDS=$(SEEDS) scripts/test.sh test
 	@$(if $(LONG),$(if $(STEP),,$(MAKE) test-long))
 
-test-long: ## the long cluster tests, packages and upgrades, unit tests with -race on PostgreSQL 18, apidiff (STEP= runs one step)
+test-ci: ## what CI runs after make test: changed tests, those that changed paths name, then the longest waiting (BUDGET=45 minutes; SINCE=commit)
+	@export BEGAN=$${BEGAN:-$$(date +%s)}; scripts/deps.sh long && SEEDS=$(SEEDS) scripts/test.sh test-ci
+
+test-release: LONG = 1
+test-release: ## everything, at full size, with new seeds, and on PostgreSQL 15 to 18; it resumes where it stopped
 	@scripts/deps.sh long
-	@scripts/test.sh test-long
+	@LONG=$(LONG) SEEDS=$(SEEDS) scripts/test.sh test-release
+
+test-long: ## all that CI runs in turn, without a budget: the other cluster tests, packages, upgrades, -race, apidiff (STEP= runs one step or job)
+	@scripts/deps.sh long
+	@SEEDS=$(SEEDS) scripts/test.sh test-long
 
 test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster
 	@scripts/test.sh test-quick
@@ -55,8 +62,9 @@ test-quick: deps ## vet, unit tests, some simulator seeds, one real cluster
 test-race: deps ## unit tests and one real cluster with -race
 	@scripts/test.sh test-race
 
-test-matrix: deps build ## core scenarios on PostgreSQL 15 to 18
-	@scripts/test-matrix.sh
+test-matrix: deps ## core scenarios on PostgreSQL 15 to 18 and on a mixed cluster, and unit tests on 16 to 18
+	@scripts/deps.sh test
+	@scripts/test.sh test-matrix
 
 demo: deps build ## three nodes, in one minute
 	@scripts/demo.sh

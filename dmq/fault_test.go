@@ -58,6 +58,7 @@ func flood(ctx context.Context, n *node, to mtm.NodeID) {
 }
 
 func TestCutConnectionsLoseAndRepeatNothing(t *testing.T) {
+	testsize.Long(t)
 	t.Run("back in time", func(t *testing.T) { testCuts(t, patience) })
 	t.Run("too late, now and then", func(t *testing.T) { testCuts(t, 3*time.Millisecond) })
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -37,6 +38,7 @@ func (p *pair) refuses(c pgtest.Captured, constraint string) {
 }
 
 func TestReferencesAreCheckedAgain(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, family)
 	for _, c := range []struct{ gone, sql, constraint string }{
 		{"DELETE FROM parent WHERE id = 5", "INSERT INTO child (id, p) VALUES (1, 5)", "child_p_fkey"},
@@ -66,6 +68,7 @@ func TestReferencesAreCheckedAgain(t *testing.T) {
 }
 
 func TestManyReferences(t *testing.T) {
+	testsize.Long(t)
 	const n = 3 * executor.FkMost
 	p := newPair(t, "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int PRIMARY KEY, p int REFERENCES parent DEFERRABLE INITIALLY DEFERRED)")
 	rows := fmt.Sprintf("INSERT INTO child SELECT g, g FROM generate_series(1, %d) g", n)

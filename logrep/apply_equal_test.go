@@ -5,10 +5,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // The member's own trigger, which is internal so that it fires, counts the rows that the applying transaction has read.
 func TestKeysOfOtherTypesUseTheirIndex(t *testing.T) {
+	testsize.Long(t)
 	const size = 500
 	setup := []string{`CREATE SCHEMA ext; CREATE EXTENSION citext SCHEMA ext; CREATE EXTENSION ltree SCHEMA ext;
 		CREATE DOMAIN email AS ext.citext; CREATE TYPE duo AS (a ext.citext, b int); CREATE TABLE reads (tab text, n bigint);

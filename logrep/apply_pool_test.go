@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/apply"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -17,6 +18,7 @@ const slowCode = `CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgs
 	'BEGIN WHILE NOT pg_try_advisory_xact_lock_shared(1) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN 1; END'`
 
 func TestSmallWritesPassSlowWork(t *testing.T) {
+	testsize.Long(t)
 	const workers, jobs = 4, 5
 	for name, c := range map[string]struct {
 		index   string // of each table, beforehand

@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/pgpool"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -100,6 +101,7 @@ func TestSetsCarryEveryType(t *testing.T) {
 
 // Random statements that change many rows, of tables on which a set could go wrong.
 func TestSetsGiveTheSameRows(t *testing.T) {
+	testsize.Long(t)
 	w := newSoleWorker(newPair(t, `CREATE TABLE plain (id int PRIMARY KEY, u int UNIQUE, v text); ALTER TABLE plain ALTER v SET STORAGE EXTERNAL;
 		CREATE TABLE whole (LIKE plain INCLUDING ALL); ALTER TABLE whole REPLICA IDENTITY FULL;
 		CREATE TABLE keyless (LIKE plain INCLUDING STORAGE); ALTER TABLE keyless REPLICA IDENTITY FULL;
@@ -138,10 +140,7 @@ func TestSetsGiveTheSameRows(t *testing.T) {
 			each("id", "UPDATE @ SET v = 'once' WHERE id = r.id; UPDATE @ SET v = 'twice' WHERE id = r.id - 5"),
 		}[rng.IntN(9)], "@", table)
 	}
-	rounds := 20
-	if testing.Short() {
-		rounds = 6
-	}
+	const rounds = 20
 	for round := range rounds {
 		var sql []string
 		for _, table := range append(tables, tables[rng.IntN(len(tables))]) {
@@ -165,6 +164,7 @@ func TestSetsGiveTheSameRows(t *testing.T) {
 }
 
 func TestSetsOfALargeTransaction(t *testing.T) {
+	testsize.Long(t)
 	const n = 4000
 	w := newSoleWorker(newPair(t, `CREATE TABLE t (a int, id int, u int UNIQUE, PRIMARY KEY (a, id)) WITH (autovacuum_enabled = off); CREATE INDEX ON t (id);
 		INSERT INTO t SELECT 0, g, g FROM generate_series(1, 5) g; ANALYZE t`))

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -49,6 +50,7 @@ func bothWays(t *testing.T, setup []string, test func(t *testing.T, p *pair, com
 }
 
 func TestTriggersAndRulesRunAtTheOriginOnly(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{weakRole, audited, `CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.v := NEW.v + 1; RETURN NEW; END';
 		CREATE TRIGGER bump BEFORE INSERT OR UPDATE ON doc FOR EACH ROW EXECUTE FUNCTION bump();
 		CREATE TRIGGER once AFTER INSERT OR TRUNCATE ON doc EXECUTE FUNCTION note();
@@ -89,6 +91,7 @@ func TestSuspendedTriggersLockNothing(t *testing.T) {
 
 // An internal trigger, which is not suspended, has the member reload the table in the middle of every try.
 func TestASuspensionThatLapses(t *testing.T) {
+	testsize.Long(t)
 	bothWays(t, []string{audited}, func(t *testing.T, p *pair, commit func(...string)) {
 		p.B.Exec(`CREATE SEQUENCE tries; SELECT setval('trail_id_seq', 1000);
 			CREATE FUNCTION reload() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('public.tries'), mtm.reload_table(TG_RELID); RETURN NULL; END $$;
@@ -104,6 +107,7 @@ func TestASuspensionThatLapses(t *testing.T) {
 }
 
 func TestChecksThatOnlyTheOriginPasses(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{weakRole, `CREATE TABLE timed (id int PRIMARY KEY, v timestamptz CHECK (v >= now()));
 		CREATE TABLE zoned (id int PRIMARY KEY, v timestamptz CHECK (v::date = '2020-01-02'));
 		CREATE TABLE by_role (id int PRIMARY KEY, v name CHECK (v = current_user)); GRANT ALL ON by_role TO weak;
@@ -172,6 +176,7 @@ func TestParentsThatAreReplacedMeanwhile(t *testing.T) {
 }
 
 func TestRenamesBehindRows(t *testing.T) {
+	testsize.Long(t)
 	setup := `CREATE SCHEMA s; CREATE TYPE kind AS ENUM ('a'); CREATE TABLE s.team (id int, k kind, PRIMARY KEY (id, k));
 		CREATE TABLE member (id serial PRIMARY KEY, team int, k kind, CONSTRAINT fk FOREIGN KEY (team, k) REFERENCES s.team);
 		INSERT INTO s.team SELECT g, 'a' FROM generate_series(1, 20) g`

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/apply"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -79,6 +80,7 @@ func TestAnotherWorkerBlocks(t *testing.T) {
 
 // TestWorkersConnectAheadOfWork: once, and what comes then starts no process.
 func TestWorkersConnectAheadOfWork(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	workers := func() []string {
 		return p.B.Rows("SELECT pid FROM pg_stat_activity WHERE application_name = '" + postgres.AppApply + "' AND datname = current_database() ORDER BY 1")
@@ -104,6 +106,7 @@ func TestWorkersConnectAheadOfWork(t *testing.T) {
 
 // TestWorkersThatWarmUpWaitForNobody: DDL that is prepared may itself wait for what they would be asked to apply.
 func TestWorkersThatWarmUpWaitForNobody(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY)")
 	p.Commit("INSERT INTO t VALUES (1)") // the catalog knows it
 	p.B.Exec("BEGIN; ALTER TABLE t ADD w int; PREPARE TRANSACTION 'mtm-2-1-77'")
@@ -145,6 +148,7 @@ func TestWorkersWithoutASessionAreAskedLast(t *testing.T) {
 
 // TestWhatIsLoggedDoesNotHoldUpWorkers: PostgreSQL tells them of lock waits as of what it logs.
 func TestWhatIsLoggedDoesNotHoldUpWorkers(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t SELECT g, '' FROM generate_series(1, 3000) g")
 	p.B.Exec("ALTER DATABASE " + p.B.Rows("SELECT current_database()")[0][1:] + " SET log_statement = 'all'")
 	update := "UPDATE t SET v = repeat(md5(id::text || v), 100)" // more than sockets hold
@@ -310,6 +314,7 @@ func TestBadPayloadsAreRefused(t *testing.T) {
 }
 
 func TestCancel(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'a')")
 	cfg := p.B.Cfg
 	cfg.MaxWorkers = 1

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/ddl"
 	"mtm/logrep/internal/pgtest"
 )
@@ -54,6 +55,7 @@ func TestDDLHasTheRightsOfItsRole(t *testing.T) {
 
 // What the indexes, checks, generated columns, domains and partition keys of a table call has the rights of the table's owner.
 func TestRowsHaveTheRightsOfTheirOwner(t *testing.T) {
+	testsize.Long(t)
 	setup := "DO $$ BEGIN CREATE ROLE weak; EXCEPTION WHEN duplicate_object THEN NULL; END $$; CREATE SCHEMA own AUTHORIZATION weak; GRANT USAGE ON SCHEMA mtm TO PUBLIC; " +
 		"CREATE TABLE own.did (what text); ALTER TABLE own.did OWNER TO weak; " +
 		`CREATE FUNCTION own.work(v text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/pgtest"
 )
@@ -22,6 +23,7 @@ const derived = `CREATE FUNCTION tenant() RETURNS text LANGUAGE sql STABLE AS $$
 	CREATE INDEX ON keyed ((1 / (g = shown(at))::int)); CREATE INDEX ON keyless ((1 / (g = shown(at))::int))`
 
 func TestPeersDeriveWithTheWritersSettings(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{weakRole, derived, `CREATE FUNCTION in_tokyo() RETURNS void LANGUAGE sql SET TimeZone = 'Asia/Tokyo' AS 'INSERT INTO keyed VALUES (-1)';
 		CREATE TABLE builtin (b bytea PRIMARY KEY, g text GENERATED ALWAYS AS (b::text) STORED)`}
 	bothWays(t, setup, func(t *testing.T, p *pair, commit func(...string)) {
@@ -52,6 +54,7 @@ func TestPeersDeriveWithTheWritersSettings(t *testing.T) {
 const dayOf = `CREATE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN t::date; END';`
 
 func TestIndexesAndPartitionsInLocalTime(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{dayOf + `CREATE TABLE sale (at timestamptz); CREATE UNIQUE INDEX ON sale (day_of(at));
 		CREATE TABLE partial (at timestamptz); CREATE INDEX ON partial (at) WHERE day_of(at) = '2026-05-02';
 		CREATE TABLE days (at timestamptz) PARTITION BY LIST (day_of(at));
@@ -71,6 +74,7 @@ func TestIndexesAndPartitionsInLocalTime(t *testing.T) {
 }
 
 func TestEachTransactionOfAGroupHasItsSettings(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, weakRole, derived)
 	unset := []mtm.Payload{p.Committed("INSERT INTO keyed VALUES (1)").Payload, p.Committed("INSERT INTO keyed VALUES (2)").Payload}
 	require.False(t, payload.Joinable(unset[0]))
@@ -137,6 +141,7 @@ func TestOnlyTablesThatDeriveHaveTheTrigger(t *testing.T) {
 }
 
 func TestAnUpdateComputesOnlyWhatItLists(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{weakRole, `CREATE FUNCTION tag(v text, n text) RETURNS text LANGUAGE sql IMMUTABLE AS $$ SELECT v || current_setting(CAST('app.' AS text) || n) $$;
 		CREATE TABLE t (id int PRIMARY KEY, "a""" text, b json, n int, ga text GENERATED ALWAYS AS (tag("a""" || id, 'x')) STORED,
 			gb text GENERATED ALWAYS AS (tag(b::text, 'x')) STORED); CREATE SCHEMA closed; CREATE TEXT SEARCH CONFIGURATION closed.c (COPY = simple);
@@ -155,6 +160,7 @@ func TestAnUpdateComputesOnlyWhatItLists(t *testing.T) {
 }
 
 func TestPeersStoreTheOriginsGeneratedValues(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{weakRole, `CREATE FUNCTION luck(int) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN current_user || '"\ä' || random() + $1; END $$;
 		CREATE TYPE two AS (a text, b text[]); CREATE DOMAIN sure AS varchar(60) NOT NULL; CREATE TEXT SEARCH CONFIGURATION own (COPY = simple);
 		CREATE TABLE keyed (id int PRIMARY KEY, n int, g text GENERATED ALWAYS AS (luck(n)) STORED UNIQUE, "d'$1" sure GENERATED ALWAYS AS (luck(id)) STORED,
@@ -195,6 +201,7 @@ func TestForeignKeysOnDroppedObjectsAreNotGuessed(t *testing.T) {
 }
 
 func TestValuesThatNameDroppedObjects(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{`CREATE DOMAIN rel AS regclass; CREATE TYPE entry AS (gone int, n int, note text, rels rel[]); ALTER TYPE entry DROP ATTRIBUTE gone;
 		CREATE TABLE registry (r regclass PRIMARY KEY, note text); CREATE TABLE nested (e entry[], y regtype); CREATE TABLE history (r rel);
 		ALTER TABLE registry REPLICA IDENTITY FULL; ALTER TABLE nested REPLICA IDENTITY FULL; ALTER TABLE history REPLICA IDENTITY FULL`}

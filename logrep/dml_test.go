@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 )
 
@@ -112,6 +113,7 @@ func TestAllTypes(t *testing.T) {
 }
 
 func TestEveryTypeCanBeAKey(t *testing.T) {
+	testsize.Long(t)
 	setup := []string{typeSetup}
 	var names []string
 	defs, values := typeColumns()

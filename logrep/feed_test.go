@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -71,6 +72,7 @@ func feedTransactions() []string {
 }
 
 func TestAFeedShowsWhatTheOriginDid(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, feedTables)
 	if p.A.Rows("SHOW server_version_num")[0] >= "|180000" {
 		p.A.Exec("ALTER PUBLICATION mtm SET (publish_generated_columns = stored)")

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -29,6 +30,7 @@ func list(name string) []string {
 // TestLocalTables: a table stops being replicated when the transaction that lists it commits, on both nodes, whatever was captured of
 // it before.
 func TestLocalTables(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, localSetup...)
 	note := "SELECT pg_logical_emit_message(true, 'mtm', '')"
 	p.Commit(`INSERT INTO "Loc" VALUES (1)`)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/pgpool"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -31,6 +32,7 @@ func (p *pair) commitSideBySide(all []pgtest.Captured) {
 }
 
 func TestABackendThatMissedItsLockIsWoken(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	dog, params := executor.NewWatchdog(p.B.Cfg), map[string]string{}
 	p.Run(dog.Run)
@@ -51,6 +53,7 @@ func TestABackendThatMissedItsLockIsWoken(t *testing.T) {
 }
 
 func TestWorkersThatExtendOneTableDoNotConflict(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, `DO $$ BEGIN CREATE ROLE extender; EXCEPTION WHEN duplicate_object THEN END $$;
 		CREATE FUNCTION quiet(v text) RETURNS bool IMMUTABLE LANGUAGE sql
 			RETURN (current_setting('log_lock_waits') = 'off') = (octet_length(v) > 1000) OR current_setting('session_replication_role') <> 'replica';

@@ -11,11 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/pgpool"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
 
 func TestSessionsKeepTheirPlacesUntilTheyEnd(t *testing.T) {
+	testsize.Long(t)
 	cfg := pgtest.NewNode(t, pgtest.ServerA, 1).Cfg
 	for range pgpool.Size {
 		_, err := cfg.Connect(t.Context(), pgpool.Question, map[string]string{"work_mem": "none"})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/recovery"
 )
@@ -73,6 +74,7 @@ func TestManyRowsOfEveryTypeAreRecoveredAtOnce(t *testing.T) {
 // TestLargeTransactionsAreRecoveredTogether: in spill files, by COPY in several pieces; a row that is refused in the middle of one makes
 // all of them go one by one.
 func TestLargeTransactionsAreRecoveredTogether(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE big (id int PRIMARY KEY, u int UNIQUE, v text)")
 	var all []pgtest.Captured
 	insert := func(from, to int) {
@@ -92,6 +94,7 @@ func TestLargeTransactionsAreRecoveredTogether(t *testing.T) {
 
 // TestGatheredChangesGiveTheSameRows: random changes of several tables, in many transactions.
 func TestGatheredChangesGiveTheSameRows(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, `CREATE TABLE acc (id int PRIMARY KEY, v int, w text);
 		CREATE TABLE log (id int, w text); ALTER TABLE log REPLICA IDENTITY FULL;
 		CREATE TABLE two (a int, b text, v numeric, PRIMARY KEY (b, a));
@@ -149,6 +152,7 @@ func TestGatheredChangesGiveTheSameRows(t *testing.T) {
 // TestGatheredChangesOfOddTablesGiveTheSameRows: rows that move between partitions, keys that come and go, columns that are computed,
 // identity columns, keys of other types, TRUNCATE in between.
 func TestGatheredChangesOfOddTablesGiveTheSameRows(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, `CREATE TABLE part (id int, r int, v text, PRIMARY KEY (id, r)) PARTITION BY LIST (r);
 		CREATE TABLE part0 PARTITION OF part FOR VALUES IN (0); CREATE TABLE part1 (v text, r int NOT NULL, id int NOT NULL);
 		ALTER TABLE part ATTACH PARTITION part1 FOR VALUES IN (1); CREATE TABLE part2 PARTITION OF part DEFAULT;

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/capture"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -26,6 +27,7 @@ func ddlNote(text string) string {
 var ddlEnd = pgtest.Say("mtm.ddlend", "")
 
 func TestWhatIsToldToBeRecoveredOutlivesACrash(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v int)")
 	r, sink := p.Recovery()
 	for at := 1; at <= 4; at++ {
@@ -42,6 +44,7 @@ func TestWhatIsToldToBeRecoveredOutlivesACrash(t *testing.T) {
 }
 
 func TestRecoveredTransactionsAreCommittedWithTheirPosition(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE log (v text); ALTER TABLE log REPLICA IDENTITY FULL")
 	incidents := pgtest.NewSink()
 	p.B.Exec("CREATE PUBLICATION mtm FOR ALL TABLES")
@@ -99,6 +102,7 @@ func TestRecoveredTransactionsAreCommittedWithTheirPosition(t *testing.T) {
 // TestRecoveryIsExactlyOnce kills what can be killed while transactions are recovered: the backend, PostgreSQL, and
 // recovery itself. The table has no key, so that a row applied twice is there twice.
 func TestRecoveryIsExactlyOnce(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE log (v int); CREATE TABLE t (id int PRIMARY KEY, v int)")
 	p.A.Exec("INSERT INTO t VALUES (1, 0)")
 	p.B.Exec("INSERT INTO t VALUES (1, 0)")
@@ -169,6 +173,7 @@ func TestLocalSessionsDoNotStandInTheWayOfRecovery(t *testing.T) {
 
 // TestWorkBetweenRecoveredTransactionsIsNotEnded: an upgrade of the schema keeps its locks for longer than recovery lets a client.
 func TestWorkBetweenRecoveredTransactionsIsNotEnded(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
 	c := p.Committed("INSERT INTO t VALUES (1, 'a')")
 	r, sink := p.Recovery()

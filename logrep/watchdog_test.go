@@ -9,11 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 )
 
 // Each row makes the member send more than a socket holds, while more than that is on its way to it.
 func TestNoticesDoNotStopTheApplier(t *testing.T) {
+	testsize.Long(t)
 	setup := `CREATE FUNCTION loud(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
 			IF current_setting('session_replication_role') = 'replica' THEN RAISE INFO '%', repeat('n', 100000); END IF; RETURN $1; END $$;
 		CREATE TABLE t (id int PRIMARY KEY, v text); CREATE INDEX ON t (loud(id))`
@@ -53,6 +55,7 @@ func (p *pair) awaitSessions(n int, cond string) {
 }
 
 func TestIdleBackendsThatFreezeAreReplaced(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	p.Commit("INSERT INTO t VALUES (1)")
 	p.awaitSessions(4, "application_name = 'mtm_finish' AND state = 'idle' AND query_start IS NOT NULL AND query !~ 'origin'")
@@ -66,6 +69,7 @@ func TestIdleBackendsThatFreezeAreReplaced(t *testing.T) {
 
 // The backend freezes inside PREPARE TRANSACTION, where a deferred check waits, and holds a row lock.
 func TestABackendThatFreezesWithLocks(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, `CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE DEFERRABLE); INSERT INTO t VALUES (1, 1);
 		UPDATE pg_trigger SET tgenabled = 'A' WHERE tgfoid = 'unique_key_recheck'::regproc; UPDATE pg_class SET relname = relname WHERE oid = 't'::regclass`)
 	p.B.Exec("BEGIN; INSERT INTO t VALUES (9, 5); PREPARE TRANSACTION 'mtm-2-1-77'")

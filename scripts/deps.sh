@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Finds what the tests, the demo and the benchmark need, installs PostgreSQL where that is possible, and says exactly
-# what is missing where it is not. With the argument "test" it also provides the programs that only make test needs,
-# with "long" those of make test-long too, and with "bench" those that make bench compares mtm with.
+# what is missing where it is not. With the argument "test" it also provides the programs that some tests outside
+# make test need, with "long" those for containers and packages too, and with "bench" those that make bench compares mtm with.
 set -euo pipefail
 . "$(dirname "$0")/pgbin.sh"
 

@@ -1,17 +1,22 @@
-# Sourced by scripts/test.sh: queues jobs, keeps their output and times in .cache/test/TARGET, and sums them up.
-# A step is a name for some jobs. One that fails stops no other. STEP="NAME..." in the environment leaves out all other steps.
+# Sourced by scripts/test.sh: runs jobs, keeps their output and times in .cache/test/TARGET, and sums them up.
+# A step is a name for some jobs. One that fails stops no other.
 logs=$PWD/.cache/test
 user_cache=${XDG_CACHE_HOME:-$HOME/.cache}/mtm
 export MTM_BUILT=$PWD/.cache/bin
-known=()
 memory= # removed at the end, so it must not come from the environment
 
-# begin TARGET forgets the target's earlier run, and makes $tmp, which PostgreSQL's user may enter.
+# begin TARGET forgets the target's earlier run, and makes $TEST_TMP, which PostgreSQL's user may enter.
+# The results of test-release stay in the user's cache, so that any clone can resume that run.
 begin() {
 	dir=$logs/$1
-	rm -rf "$dir" && mkdir -p "$dir" && tmp=$(mktemp -d) && chmod 711 "$tmp" || exit 1
-	trap 'rm -rf "$tmp" "$memory"' EXIT
-	: >"$tmp/jobs"
+	rm -rf "$dir" && mkdir -p "$logs" || exit 1
+	if [ "$1" = test-release ]; then
+		mkdir -p "$user_cache/$1" && ln -s "$user_cache/$1" "$dir" && rm -f "$dir"/{steps,seconds}
+	else
+		mkdir "$dir"
+	fi && TEST_TMP=$(mktemp -d) && chmod 711 "$TEST_TMP" || exit 1
+	export TEST_TMP
+	trap 'rm -rf "$TEST_TMP" "$memory"' EXIT
 }
 
 # use_memory gives the tests a directory in memory that goes with this script, also if they are killed. Full sizes and kept clusters need a disk.
@@ -29,30 +34,17 @@ use_memory() {
 always() {
 	local name=$1 code verdict=ok wall user system TIMEFORMAT='%0R %0U %0S'
 	shift
-	known+=("$name")
 	echo "=== $name"
 	mkdir -p "$dir/$name"
-	{ time "$@" 2>&1 | tee "$dir/$name/$name.log"; } 2>"$tmp/time"
+	{ time "$@" 2>&1 | tee "$dir/$name/$name.log"; } 2>"$TEST_TMP/time"
 	code=$?
 	[ $code = 0 ] || verdict=FAILED
-	read -r wall user system <"$tmp/time"
+	read -r wall user system <"$TEST_TMP/time"
 	echo "$name $verdict $wall $((user + system))" >>"$dir/steps"
 	return $code
 }
 
-# job STEP CLASS NAME COMMAND... queues a command; testcluster/testqueue explains the classes. A function in it must be exported.
-job() {
-	local step=$1 class=$2 name=$3
-	shift 3
-	known+=("$step")
-	[ -z "${STEP:-}" ] || [[ " $STEP " == *" $step "* ]] || return 0
-	[ "$class" != shared ] || set -- with MTM_NICE=-10 "$@" # other jobs must not starve the heartbeats of its daemons
-	printf '%s\t%s\t%s\t%s\n' "$step" "$class" "$name" "$(printf '%q ' "$@")" >>"$tmp/jobs"
-}
-
-# background STEP COMMAND... queues a step that has no time limits, for processor time that nothing else wants.
-background() { job "$1" background "$1" idly "${@:2}"; }
-
+# idly COMMAND... gives a background job only the processor time that nothing else wants.
 # Linux shares the processor among sessions first, and each job and each PostgreSQL process has one.
 idly() {
 	{ echo 19 >/proc/self/autogroup; renice -n 19 -p $$; chrt --idle -p 0 $$; } >/dev/null 2>&1
@@ -75,46 +67,61 @@ reported() { tee "$events" | "$MTM_BUILT/testlog" print; }
 # Compiler and linker collect less garbage; the tests keep the caller's GOGC.
 go_test() { GOGC=400 go test -exec "env -u GOGC ${GOGC:+GOGC=$GOGC}" -json -count=1 -vet=off -ldflags=-w "$@" | reported; }
 
-# built_test DIRECTORY ARGUMENT... runs the tests that the step build has compiled.
+# build_tests DIRECTORY compiles a package's tests once for all jobs of this run.
+build_tests() {
+	local done=$TEST_TMP/${1##*/}.built
+	{
+		flock 9 && { [ -e "$done" ] || { GOGC=400 go test -c -vet=off -ldflags=-w -o "$MTM_BUILT/" "./$1" && touch "$done"; }; }
+	} 9>"$done.lock"
+}
+
+# built_test DIRECTORY ARGUMENT... runs some tests of a package that has many jobs.
 built_test() {
-	cd "$1" && go tool test2json -p "mtm/$1" "$MTM_BUILT/${1##*/}.test" -test.v=test2json -test.paniconexit0 -test.timeout=60m "${@:2}" | reported
+	build_tests "$1" || return
+	cd "$1" && go tool test2json -t -p "mtm/$1" "$MTM_BUILT/${1##*/}.test" -test.v=test2json -test.paniconexit0 -test.timeout=60m \
+		-test.parallel=2 "${@:2}" | reported
 }
-export -f idly favored with reported go_test built_test
+export -f idly favored with reported go_test build_tests built_test
 
-# run_jobs runs what is queued, and refuses a STEP that names none.
+# run_jobs runs the target's jobs. Tests at full size take longer, and so have a record of their own.
 run_jobs() {
-	local name
-	for name in ${STEP:-}; do
-		[[ " ${known[*]} " == *" $name "* ]] ||
-			always "$name" sh -c 'echo "no such step; there are: $*"; exit 2' sh $(printf '%s\n' "${known[@]}" | sort -u)
-	done
-	echo "=== $(wc -l <"$tmp/jobs") jobs"
-	"$MTM_BUILT/testqueue" -dir "$dir" -times "$user_cache/test-times.json" ${JOBS:+-jobs "$JOBS"} <"$tmp/jobs" ||
+	"$MTM_BUILT/testqueue" run -target "$TEST_TARGET" -dir "$dir" -record "$user_cache/test-record${LONG:+-long}.json" -steps "${STEP:-}" \
+		-began "$BEGAN" ${BUDGET:+-budget "${BUDGET}m"} -since "${SINCE:-}" ${JOBS:+-jobs "$JOBS"} ||
 		grep -qs FAILED "$dir/steps" || echo "queue FAILED 0 0" >>"$dir/steps"
-}
-
-# events_of TARGET... prints the files that the jobs wrote.
-events_of() {
-	local target
-	for target; do compgen -G "$logs/$target/*/*.json"; done
 }
 
 # what_failed TARGET STEP
 what_failed() {
 	local name file
-	for name in $(awk -v step="$2/" 'index($1, step) == 1 && $2 != "ok" { print substr($1, length(step) + 1) }' "$logs/$1/jobs" 2>/dev/null | grep . || echo "$2"); do
+	for name in $(awk -v step="$2/" 'index($1, step) == 1 && $2 == "FAILED" { print substr($1, length(step) + 1) }' "$logs/$1/jobs" 2>/dev/null | grep . || echo "$2"); do
 		file=$logs/$1/$2/${name//\//-}
 		{ [ -e "$file.json" ] && "$MTM_BUILT/testlog" failures "$file.json" | grep .; } ||
 			{ echo "FAIL: $1/$2 $name" && tail -n 21 "$file.log" 2>/dev/null | cut -c 1-200 | sed 's/^/    /'; }
 	done
 }
 
-# summary TARGET... prints the costliest jobs, the times of each step, and what failed. That comes last, because CI keeps only the end.
+# jobs_of TARGET... prints a line for each job: name, outcome, seconds, and seconds of processor time.
+jobs_of() {
+	local target
+	for target; do cat "$logs/$target/jobs" 2>/dev/null; done
+}
+
+# not_finished OUTCOME TITLE TARGET... lists the jobs with that outcome, by step.
+not_finished() {
+	jobs_of "${@:3}" | awk -v outcome="$1" -v title="$2" '
+		$2 == outcome { step = name = $1; sub(/\/.*/, "", step); sub(/[^\/]*\//, "", name); names[step] = names[step] " " name; n++ }
+		END { if (n) print "=== " n " jobs " title; for (step in names) print step ":" names[step] }' | fold -s -w 160
+}
+
+# summary TARGET... prints what did not fit, the costliest jobs, the times of each step, and what failed. That comes last, because CI keeps
+# only the end.
 summary() {
 	local target name verdict seconds processor total=0 failed=()
 	echo "$SECONDS" >"$dir/seconds"
+	not_finished left-out "were left out for lack of time, and keep their places" "$@"
+	not_finished stopped "were stopped before their end" "$@"
 	echo "=== the costliest jobs: seconds, and seconds of processor time"
-	for target; do cat "$logs/$target/jobs" 2>/dev/null; done | sort -k 4,4nr | head -15 | awk '{ printf "%5d %5d  %s\n", $3, $4, $1 }'
+	jobs_of "$@" | sort -k 4,4nr | awk 'NR <= 20 && $3 { printf "%5d %5d  %s\n", $3, $4, $1 }'
 	echo "=== steps, which overlap"
 	for target; do
 		[ -s "$logs/$target/steps" ] && [ -s "$logs/$target/seconds" ] || { failed+=("$target/not-run") && continue; }
@@ -125,7 +132,7 @@ summary() {
 		done <"$logs/$target/steps"
 	done
 	total="$((total / 60)) min $((total % 60)) s"
-	[ ${#failed[@]} -gt 0 ] || { echo "all tests passed in $total" && return 0; }
+	[ ${#failed[@]} -gt 0 ] || { echo "all tests that ran have passed, in $total" && return 0; }
 	echo "=== what failed (all output is in $logs)"
 	for name in "${failed[@]}"; do what_failed "${name%/*}" "${name#*/}"; done | head -100
 	echo "FAILED after $total: ${failed[*]}"

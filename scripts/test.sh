@@ -1,41 +1,26 @@
 #!/usr/bin/env bash
-# scripts/test.sh [test|test-long|test-quick|test-race] runs the steps of that target of make; docs/testing.md lists them.
-# scripts/test.sh verdict sums up the last runs of test and test-long, and fails if one failed or a test ran in neither.
+# scripts/test.sh TARGET runs the jobs of that target of make: test, test-ci, test-release, test-long, test-quick, test-race or test-matrix.
+# testcluster/testqueue chooses the jobs, whose commands use the functions below. docs/testing.md explains the tiers.
+# scripts/test.sh verdict sums up the last runs of test and test-ci. It fails if a job failed, a test has no tier, or a selected test did not run.
 #
-#   STEP="NAME..."  only these steps
+#   STEP="NAME..."  only these steps or jobs
 #   JOBS=5          at most so many jobs at once; by default one more than twice the processors
-#   LONG=1          cluster tests take their full size
+#   LONG=1          tests take their full size
+#   BUDGET=45       the minutes of test-ci, from BEGAN (seconds since 1970; by default now)
+#   SINCE=COMMIT    test-ci takes what has changed since that commit
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . scripts/steps.sh
-SEEDS=${SEEDS:-4000}
+. scripts/pgbin.sh
+export SEEDS=${SEEDS:-400} BEGAN=${BEGAN:-$(date +%s)}
 
 export GOFLAGS=${GOFLAGS:-$(go env GOFLAGS)}
 [[ $GOFLAGS == *-trimpath* ]] || GOFLAGS+=" -trimpath" # as the Makefile does
 
-# Each test of these packages is a job. The tests of package manual share what make dist has built, and so are one.
-cluster_packages="testcluster testcluster/differential testcluster/recipes testcluster/scenario"
-
-# Each of these is a job. PostgreSQL does most of their work.
-slow_units="mtm/logrep mtm/sql/schema mtm/sql/gateway mtm/logrep/capture"
-
-# These use no PostgreSQL and no clock, and their code starts no goroutine: the race detector and a second version would add nothing.
-pure_units="mtm mtm/coordinator mtm/coordinator/locks mtm/generations mtm/sql/statement mtm/sql/gateway/internal/plan mtm/sql/gateway/internal/session"
-
-# This tests the simulator, not the product. It takes the processor time that test-long leaves unused.
-planted='^TestPlantedFaultsAreCaught$'
-
-# other_units prints the packages with tests that none of the lists above has, apart from the simulator and the manual.
-other_units() {
-	go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... |
-		grep -vxF "$(printf '%s\n' $slow_units $pure_units; printf 'mtm/%s\n' $cluster_packages testcluster/{manual,sim})"
-}
-
 # build compiles all that jobs have in common, which each would else do by itself.
 build() {
 	local -x GOGC=400
-	go build -ldflags=-w -o "$MTM_BUILT/" ./cmd/... ./testcluster/{testlog,testqueue} &&
-		go test -c -vet=off -ldflags=-w -o "$MTM_BUILT/" $(printf './%s ' $cluster_packages) && go tool -n test2json >/dev/null
+	go build -ldflags=-w -o "$MTM_BUILT/" ./cmd/... ./testcluster/{testlog,testqueue} && go tool -n test2json >/dev/null
 }
 
 formatted() {
@@ -44,132 +29,81 @@ formatted() {
 	[ -z "$bad" ] || { echo "not formatted (make fmt):"; echo "$bad"; return 1; }
 }
 
-# The tools are not unpacked into the clone, which PostgreSQL's user may be unable to read.
-benchmark() { MTM_TOOLS=$1 scripts/deps.sh bench && PATH=$PATH:$1/bin MTM_BENCH=1 go_test -timeout 60m -run "$2" ./testcluster/bench; }
+# more_seeds runs ten times as many seeds as the step simulator, beginning after that step's seeds.
+more_seeds() { SEED=$((SEED + SEEDS)) SEEDS=$((SEEDS * 10)) scripts/sim.sh; }
 
-one_cluster=(-timeout 10m -run '^TestCoreAllDaemonsKilledDuringInserts$' ./testcluster)
+# benchmark COMMAND... unpacks its tools outside the clone, which PostgreSQL's user may be unable to read.
+benchmark() { MTM_TOOLS=$TEST_TMP/tools scripts/deps.sh bench && PATH=$PATH:$TEST_TMP/tools/bin MTM_BENCH=1 "$@"; }
 
-race_cluster() { go build -race -ldflags=-w -o "$MTM_BUILT/mtmd-race" ./cmd/mtmd && MTM_MTMD=$MTM_BUILT/mtmd-race go_test -race "$@"; }
-export -f formatted benchmark race_cluster
+# short_unless_long COMMAND... runs a cluster test with -short, except at full size.
+short_unless_long() { if [ -n "${LONG:-}" ]; then "$@"; else "$@" -test.short; fi; }
 
-provide_drivers() {
-	always drivers scripts/drivers.sh
-	find_node_driver
+# on_postgres VERSION COMMAND...
+on_postgres() {
+	local bin
+	bin=$(scripts/fetch-pg.sh "$1") && with "MTM_PG_BIN=$bin" "${@:2}"
 }
 
-find_node_driver() {
-	[ ! -d .cache/node/node_modules/pg ] || export MTM_NODE_PATH=$PWD/.cache/node/node_modules
+# on_all_versions COMMAND... gives the nodes of a cluster this machine's PostgreSQL, and then 16, 17 and 18.
+on_all_versions() {
+	local bins
+	bins=$({ pg_bin && scripts/fetch-pg.sh; } | paste -sd :) && with "MTM_PG_BINS=$bins" "$@"
 }
 
-# tests_of usual|long DIRECTORY prints the name and the class of each test, which it takes from the test's own lines.
-tests_of() {
-	awk -v wanted="$1" '
-		/^func (Test|Fuzz)[A-Za-z0-9_]*\([a-z]+ \*testing\.[TF]\)/ { name = $2; sub(/\(.*/, "", name); size = "usual"; class = "alone" }
-		/^\t(testcluster\.)?Long\(t\)/ { size = "long" }
-		/^\tt\.Parallel\(\)/ { class = "shared" }
-		/^}|^func .*}$/ { if (name != "" && size == wanted) print name, class; name = "" }' "$2"/*_test.go
+# race_build compiles the tree for the race detector, once for all jobs. The C lexer compiles much faster without optimization.
+race_build() {
+	export CGO_CFLAGS=-O0
+	GOGC=400 flock "$TEST_TMP/race" go build -race ./...
 }
 
-# pattern_of usual|long DIRECTORY matches those tests.
-pattern_of() { tests_of "$@" | awk '{ print "^" $1 "$" }' | paste -sd '|'; }
-
-# cluster_jobs STEP usual|long DIRECTORY ARGUMENT...
-cluster_jobs() {
-	local name class
-	while read -r name class; do
-		job "$1" "$class" "$name" built_test "$3" -test.run "^$name\$" -test.parallel 2 "${@:4}"
-	done < <(tests_of "$2" "$3")
+# race_units ARGUMENT... also covers PostgreSQL 18, except in make test-race, which fetches nothing.
+race_units() {
+	race_build || return
+	if [ "$TEST_TARGET" = test-race ]; then go_test -race "$@"; else on_postgres 18 go_test -race "$@"; fi
 }
 
-# unit_jobs STEP COMMAND... gives packages to the command.
-unit_jobs() {
-	local step=$1 package
-	shift
-	for package in $slow_units; do job "$step" shared "${package#mtm/}" "$@" -timeout 30m "$package"; done
-	job "$step" shared others favored "$@" -timeout 30m -p 2 -skip "$(pattern_of long testcluster/bench)" $others
+race_cluster() { race_build && go build -race -ldflags=-w -o "$MTM_BUILT/mtmd-race" ./cmd/mtmd && with "MTM_MTMD=$MTM_BUILT/mtmd-race" "$@"; }
+export -f formatted more_seeds benchmark short_unless_long on_postgres on_all_versions pg_bin race_build race_units race_cluster
+
+# seed_of PATH... is a number that the last commit to those paths chooses. An unrelated commit keeps the seeds that have already passed.
+seed_of() {
+	local commit
+	commit=$(git log -1 --format=%H -- "$@" 2>/dev/null)
+	echo $((1 + 16#0${commit:0:8}))
 }
 
-# race_jobs [COMMAND...]
-race_jobs() {
-	[ -n "${STEP:-}" ] || always race-build env GOGC=400 go build -race ./...
-	others=$(grep -v ^mtm/testcluster <<<"$others") unit_jobs race-units "$@" go_test -race
-	job race-cluster shared race-cluster race_cluster "${one_cluster[@]}"
+# new_seeds is for a release: the generators of SQL, of faults and of simulated runs all try something new.
+new_seeds() {
+	SEED=${SEED:-$SRANDOM}
+	export MTM_SEED=$SEED MTM_SOAK_SEED=$SEED MTM_DIFFERENTIAL_SEED=$SEED MTM_DIFFERENTIAL=5m
+	echo "=== seed $SEED (SEED=$SEED repeats it)"
 }
 
-test_quick() {
-	find_node_driver
-	background format formatted
-	background vet go vet ./...
-	background simulator env SEEDS=400 scripts/sim.sh
-	background pure-units go_test -short $pure_units
-	unit_jobs units go_test -short
-	job one-cluster shared one-cluster go_test "${one_cluster[@]}"
-}
-
-test_race() {
-	find_node_driver
-	race_jobs
-}
-
-test_usual() {
-	local package size=(-test.short)
-	[ -z "${LONG:-}" ] || size=()
-	provide_drivers
-	background format formatted
-	background vet env GOGC=400 go vet ./...
-	background lint env GOGC=200 scripts/lint.sh
-	background simulator env SEEDS="$SEEDS" scripts/sim.sh
-	background simulator-tests with GOGC=400 go_test -timeout 80m -skip "$planted" ./testcluster/sim
-	background pure-units with GOGC=400 go_test -timeout 80m $pure_units
-	unit_jobs units go_test
-	job clusters shared manual go_test "${size[@]}" -timeout 60m -run "$(pattern_of usual testcluster/manual)" ./testcluster/manual
-	for package in $cluster_packages; do cluster_jobs clusters usual "$package" "${size[@]}"; done
-}
-
-# What is repeated on the newest PostgreSQL, whose catalogs and WAL differ from those of the oldest.
-clusters_on_18="testcluster:TestCoreSQL $(printf 'testcluster/scenario:%s ' TestLargeObjects TestRolesThatDrift TestReplayedDDL TestCatalogAudit \
-	TestReferenceTable 'TestSQLAsOnOneServer$/^scripts.*')"
-
-test_long() {
-	local package test on_18
-	provide_drivers
-	always fetch-18 scripts/fetch-pg.sh 18
-	on_18=(with "MTM_PG_BIN=$(tail -1 "$dir/fetch-18/fetch-18.log")")
-	background apidiff scripts/apidiff.sh
-	background planted-bugs with GOGC=400 go_test -timeout 80m -run "$planted" ./testcluster/sim
-	job packages shared manual go_test -parallel 2 -timeout 60m -run "$(pattern_of long testcluster/manual)" ./testcluster/manual
-	job benchmark shared benchmark benchmark "$tmp/tools" "$(pattern_of long testcluster/bench)"
-	race_jobs "${on_18[@]}"
-	for package in $cluster_packages; do cluster_jobs "${package##*/}" long "$package"; done
-	for test in $clusters_on_18; do
-		package=${test%:*} test=${test#*:}
-		job clusters-on-18 shared "${test%%\$*}" "${on_18[@]}" built_test "$package" -test.short -test.run "^$test\$"
-	done
-}
-
-target=${1:-test}
-case $target in
-test) steps=test_usual ;;
-test-long) steps=test_long ;;
-test-quick | quick) steps=test_quick ;;
-test-race | race) steps=test_race ;;
+export TEST_TARGET=${1:-test}
+case $TEST_TARGET in
+quick | race) TEST_TARGET=test-$1 ;;
+test | test-ci | test-release | test-long | test-quick | test-race | test-matrix) ;;
 verdict)
-	mapfile -t files < <(events_of test test-long)
+	second=$(ls -dt "$logs"/test-{ci,long} 2>/dev/null | head -1)
 	begin verdict
-	always every-test-ran "$MTM_BUILT/testlog" complete "${files[@]}"
-	summary test test-long verdict
+	always every-test-ran "$MTM_BUILT/testqueue" verdict "$logs/test" "${second:=$logs/test-ci}"
+	summary test "${second##*/}" verdict
 	exit
 	;;
-*) echo "usage: scripts/test.sh [test|test-long|test-quick|test-race|verdict]" >&2; exit 2 ;;
+*) echo "usage: scripts/test.sh [test|test-ci|test-release|test-long|test-quick|test-race|test-matrix|verdict]" >&2; exit 2 ;;
 esac
 
-begin "$target"
+begin "$TEST_TARGET"
+[ "$TEST_TARGET" != test-release ] || new_seeds
+export SEED=${SEED:-$(seed_of ':(glob)*.go' coordinator generations testcluster/sim ':!*_test.go' ':!coordinator/journal')}
+export MTM_SEED=${MTM_SEED:-$(seed_of sql/gateway sql/statement)}
 use_memory
-export MTM_INITDB_CACHE=$tmp/initdb
+export MTM_INITDB_CACHE=$TEST_TMP/initdb
 mkdir -m 1777 "$MTM_INITDB_CACHE"
 if always build build; then
-	others=$(other_units)
-	$steps
+	case $TEST_TARGET in test-ci | test-release | test-long | test-matrix) always drivers scripts/drivers.sh ;; esac
+	[ ! -d .cache/node/node_modules/pg ] || export MTM_NODE_PATH=$PWD/.cache/node/node_modules
 	run_jobs
+	[ "$TEST_TARGET" != test-release ] || [ -n "${STEP:-}" ] || always every-test-ran "$MTM_BUILT/testqueue" verdict "$dir"
 fi
-summary "$target"
+summary "$TEST_TARGET"

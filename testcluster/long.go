@@ -1,12 +1,14 @@
 package testcluster
 
-import "testing"
+import (
+	"testing"
 
-// Long gives a test to make test-long, and skips it with -short. Call it in the test function itself, not in a subtest or a helper:
-// scripts/test.sh finds the long tests by that line, as it does those that call t.Parallel.
+	"mtm/internal/testsize"
+)
+
+// Long marks a cluster test that takes minutes, so that go test -short skips it. Call it in the test function itself, not in a subtest or a
+// helper: testcluster/testqueue finds the long tests by that line, as it does those that call t.Parallel.
 func Long(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("make test-long runs it")
-	}
+	testsize.Long(t)
 }

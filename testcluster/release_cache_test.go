@@ -14,6 +14,7 @@ import (
 
 // Each call opens the lock file anew, so callers in one process exclude each other as processes do.
 func TestReleaseIsBuiltOnce(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "mtm", "release")
 	var builds atomic.Int32
 	var callers sync.WaitGroup
@@ -33,6 +34,7 @@ func TestReleaseIsBuiltOnce(t *testing.T) {
 }
 
 func TestUnfinishedReleaseIsNotUsed(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "release")
 	succeed := func(string) error { return nil }
 	cancelled, cancel := context.WithCancel(t.Context())

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 const (
@@ -23,6 +25,7 @@ var update = flag.Bool("update", false, "rewrite docs/commands.md")
 
 // TestCommandReference fails when docs/commands.md differs from the help of mtmctl and mtmd.
 func TestCommandReference(t *testing.T) {
+	testsize.Long(t)
 	t.Setenv("MTM_NODES", "") // both are defaults of flags
 	t.Setenv("MTM_CERT_DIR", "")
 	want := referencePage(newRoot(), mtmdHelp(t))

@@ -46,6 +46,7 @@ func child() {
 }
 
 func TestKilledProcessKeepsWhatItSynced(t *testing.T) {
+	testsize.Long(t)
 	dir := t.TempDir()
 	safe := uint64(0)
 	for range testsize.Of(8, 15) {

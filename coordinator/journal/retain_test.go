@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 // freeIs makes every disk have so many bytes free, until the test ends.
@@ -46,6 +47,7 @@ func TestAFewRecordsThatNameMuchAreGivenUp(t *testing.T) {
 }
 
 func TestANearlyFullDiskKeepsHalfOfTheJournal(t *testing.T) {
+	testsize.Long(t)
 	freeIs(t, 0)
 	j := small(t, t.TempDir(), Retention{})
 	for seq := uint64(1); seq <= 1000; seq++ {

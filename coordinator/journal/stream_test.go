@@ -677,6 +677,7 @@ func oracle(recs []mtm.Record, to mtm.NodeID, req mtm.Recover) (said []string) {
 // TestStreamsAgreeWithTheOracle: journals of chance, with requests of chance, of nodes that had read them up to somewhere.
 // Some have lost their beginning: a stream then says the same, or nothing at all.
 func TestStreamsAgreeWithTheOracle(t *testing.T) {
+	testsize.Long(t)
 	seeds, served, refused := testsize.Of[uint64](25, 50), 0, 0
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 1))

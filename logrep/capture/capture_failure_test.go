@@ -11,6 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/pgpool"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -161,6 +162,7 @@ func TestDecodingWaitsForALockOnlySoLong(t *testing.T) {
 }
 
 func TestWhatWaitsGivesWayWhileNoStreamCanStart(t *testing.T) {
+	testsize.Long(t)
 	o := newOrigin(t, "CREATE TABLE t (v text)", func(l *captureLimits) { l.lock = 200 * time.Millisecond })
 	o.goesOn()
 	holder, gid := o.A.Session(), o.GID()
@@ -289,6 +291,7 @@ func (o *origin) repaired(gid mtm.GID) {
 }
 
 func TestAFrozenWalsenderIsLeftForANewSlot(t *testing.T) {
+	testsize.Long(t)
 	o := newOrigin(t, "CREATE TABLE t (v text)", func(l *captureLimits) { l.frozen = 500 * time.Millisecond })
 	o.goesOn()
 	pid := int(o.capture.walsender.Load())

@@ -11,12 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
 
 func TestLargeTransactionIsStreamedToASpillFile(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE small (id int PRIMARY KEY)")
 	spills := p.A.Cfg.Spills.(*pgtest.DirSpills)
 	c := p.Commit("INSERT INTO t SELECT g, repeat('x', 100) FROM generate_series(1, 100000) g", "UPDATE t SET v = 'y' WHERE id % 10000 = 0",
@@ -28,6 +30,7 @@ func TestLargeTransactionIsStreamedToASpillFile(t *testing.T) {
 }
 
 func TestSavepointRolledBackInAStreamedTransaction(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)", "CREATE TABLE u (id int PRIMARY KEY)")
 	const fill = "INSERT INTO t SELECT g, repeat('x', 100) FROM generate_series(%d, %d) g"
 	c := p.Commit(fmt.Sprintf(fill, 1, 30000), "SAVEPOINT a", fmt.Sprintf(fill, 30001, 60000), "INSERT INTO u VALUES (1)",
@@ -280,6 +283,7 @@ func TestWhoHasTheCatalogsIsSeen(t *testing.T) {
 
 // TestWhatIsNotDecodedGivesWay: a question without an answer is all that is seen of who has PostgreSQL's catalogs to himself.
 func TestWhatIsNotDecodedGivesWay(t *testing.T) {
+	testsize.Long(t)
 	t.Parallel()
 	sink := pgtest.NewSink()
 	c := NewCapture(postgres.Config{}, sink)

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 )
@@ -60,6 +61,7 @@ func (p *pair) stream() {
 }
 
 func TestMessagesRolledBackInAStreamedTransactionStayBehind(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (v text)")
 	read := p.consumer()
 	large := fmt.Sprintf("SELECT pg_logical_emit_message(true, 'outbox', repeat('x', %d))", mtm.OpenPad)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -70,6 +71,7 @@ func TestWhatIsPreparedWhenASlotIsReplacedIsTold(t *testing.T) {
 
 // TestSlotsAreReplacedUnderWAL: what is written meanwhile moves the old slot past the beginning of the new one.
 func TestSlotsAreReplacedUnderWAL(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
 	p.Commit("INSERT INTO t VALUES (0, 'a')")
 	p.capture.renewLag = -1
@@ -94,6 +96,7 @@ func TestSlotsAreReplacedUnderWAL(t *testing.T) {
 
 // TestAMissingSlotIsMade: at the start of a daemon, or before its node comes back.
 func TestAMissingSlotIsMade(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
 	p.Commit("INSERT INTO t VALUES (1, 'a')")
 	e, err := recovery.Inherit(t.Context(), p.A.Cfg)
@@ -126,6 +129,7 @@ func TestAMissingSlotIsMade(t *testing.T) {
 
 // TestALostSlotEndsCapture: what is prepared after that would wait for ever.
 func TestALostSlotEndsCapture(t *testing.T) {
+	testsize.Long(t)
 	n := pgtest.NewNode(t, pgtest.ServerA, 1)
 	n.Exec("CREATE PUBLICATION mtm FOR ALL TABLES")
 	_, err := slots.CreateSlot(t.Context(), n.Cfg)
@@ -140,6 +144,7 @@ func TestALostSlotEndsCapture(t *testing.T) {
 
 // TestARestingCaptureGoesOn: with the slot that it has, or with another.
 func TestARestingCaptureGoesOn(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
 	p.Commit("INSERT INTO t VALUES (1, 'a')")
 	for i, lag := range []int64{1 << 30, -1} {
@@ -159,6 +164,7 @@ func TestARestingCaptureGoesOn(t *testing.T) {
 }
 
 func TestASlotThatKeepsMuchWALDoesNotRest(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
 	require.True(t, p.capture.keepsLittle(t.Context()))
 	p.capture.restWAL = 1 << 20

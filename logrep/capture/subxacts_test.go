@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
@@ -60,6 +61,7 @@ func (p *pair) end(held bool) pgtest.Captured {
 }
 
 func TestAbortsThatPostgreSQLDoesNotSend(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, subxactTables)
 	read := p.consumer()
 	run := func(sql ...string) func() {

@@ -7,10 +7,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // TestARestartDecodesLittleAgain: though PostgreSQL's background writer writes no running-xacts records, as after a clock that was set back.
 func TestARestartDecodesLittleAgain(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY, v text)")
 	writer, err := strconv.Atoi(p.A.Rows("SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")[0][1:])
 	require.NoError(t, err)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/logrep/initcopy"
 )
 
@@ -61,6 +62,7 @@ CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler; CREATE TABLE
 ALTER DATABASE postgres SET standard_conforming_strings = off`
 
 func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t)
 	p.exec(p.source, tablesWithAHistory+textsLikeADump)
 	src, d := p.open(p.source.PgURL())
@@ -96,6 +98,7 @@ func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 }
 
 func TestACopyDerivesWhatItsDonorHas(t *testing.T) {
+	testsize.Long(t)
 	p := newPair(t)
 	p.exec(p.source, `CREATE FUNCTION day_of(t timestamptz) RETURNS date LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN t::date; END';
 		CREATE VIEW hours AS SELECT generate_series(timestamptz '2020-01-01 00:30Z', '2020-01-04 00:00Z', '1 hour') AS at;

@@ -8,11 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/logrep/initcopy"
 	"mtm/testcluster"
 )
 
 func TestPrechecks(t *testing.T) {
+	testsize.Long(t)
 	node := testcluster.Start(t, testcluster.Options{Nodes: 1, PostgresOnly: true, Database: "shop", HBA: []string{
 		"host all everywhere all scram-sha-256",
 		"host shop,template1 unfilled all trust",

@@ -10,11 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/testpg"
+	"mtm/internal/testsize"
 )
 
 // TestBenchmark prints what pgbench makes of PostgreSQL and of the gateway, in turns. MTM_BENCH is the seconds that each
 // run takes. Without it each run has a few transactions, and only shows that it works.
 func TestBenchmark(t *testing.T) {
+	testsize.Long(t)
 	scale, length := "1", "--transactions=10"
 	if seconds := os.Getenv("MTM_BENCH"); seconds != "" {
 		scale, length = "5", "--time="+seconds

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 func TestDoom(t *testing.T) {
@@ -78,6 +79,7 @@ func TestDoom(t *testing.T) {
 
 // TestDoomedAtAnyMoment: whatever the signal hits, the gateway's own statements too, the client gets an answer, which is true, and no error but 40001.
 func TestDoomedAtAnyMoment(t *testing.T) {
+	testsize.Long(t)
 	h := start(t)
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {

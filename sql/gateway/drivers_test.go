@@ -10,11 +10,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // TestDrivers runs programs that use other people's drivers, which scripts/drivers.sh installs where it can; one that is not there
 // is skipped, but fails in CI. MTM_NODE_PATH is a node_modules folder with pg in it.
 func TestDrivers(t *testing.T) {
+	testsize.Long(t)
 	h := start(t)
 	const python, jar = "/usr/bin/python3", "/usr/share/java/postgresql.jar"
 	node := os.Getenv("MTM_NODE_PATH")

@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 const hiddenCode = `create schema fx; set search_path = fx, public;
@@ -62,6 +64,7 @@ func (h *harness) play(t *testing.T, script string, extended bool) error {
 }
 
 func TestWhatMayNotBePreparedIsHeldOpenTheFirstTime(t *testing.T) {
+	testsize.Long(t)
 	h, _ := withHiddenCode(t)
 	if h.direct(t, "select count(*) from pg_available_extensions where name = 'postgres_fdw'") == 0 {
 		t.Skip("postgres_fdw is not installed")

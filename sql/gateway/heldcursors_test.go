@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"mtm/internal/testsize"
 	"mtm/sql/gateway/internal/catalog"
 
 	"github.com/stretchr/testify/require"
@@ -53,6 +54,7 @@ func commitCursor(t *testing.T, h *harness, setUp func(*testing.T), script strin
 }
 
 func TestHeldCursorsThatMayLoseWrites(t *testing.T) {
+	testsize.Long(t)
 	var catalog atomic.Int64
 	h := start(t, func(c *Config) { c.Catalog = func() any { return catalog.Load() } })
 	with := func(code string) func(*testing.T) {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 func listenOnLoopback(t *testing.T) net.Listener {
@@ -91,7 +93,7 @@ const kerberosConf = `[libdefaults]
 func startKDC(t *testing.T) (env []string, keytab string) {
 	if _, err := exec.LookPath("krb5kdc"); err != nil {
 		require.Empty(t, os.Getenv("CI"), "%v", err)
-		t.Skipf("%v: make test provides it", err)
+		t.Skipf("%v: make test-long provides it", err)
 	}
 	dir, l := t.TempDir(), listenOnLoopback(t)
 	conf, keytab := filepath.Join(dir, "krb5.conf"), filepath.Join(dir, "postgres.keytab")
@@ -123,6 +125,7 @@ func startKDC(t *testing.T) (env []string, keytab string) {
 }
 
 func TestKerberosLogin(t *testing.T) {
+	testsize.Long(t)
 	env, keytab := startKDC(t)
 	front, _ := newAuthority(t).issue("gateway")
 	h := startWith(t, Access{Certificate: front, Rules: rules(t, "host all all all gss")})

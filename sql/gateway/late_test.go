@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"mtm/internal/testsize"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/wire"
 
@@ -98,6 +99,7 @@ func relayMessages(dst, src net.Conn, typed bool, change func([]byte) []byte) {
 
 // TestALateCancelLeavesTheSessionInStep has a cancel request take effect behind each statement that PostgreSQL is given in turn, the gateway's own among them.
 func TestALateCancelLeavesTheSessionInStep(t *testing.T) {
+	testsize.Long(t)
 	late := newLateCancel(t)
 	h := start(t, func(c *Config) { c.Backend = late.addr })
 	_, err := h.fake.pool.Exec(bg, "create table late (n int)")

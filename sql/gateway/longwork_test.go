@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 // losesTo names winner in each conflict.
@@ -27,6 +28,7 @@ func (l losesTo) Wait(ctx context.Context, gid mtm.GID) *mtm.Error {
 }
 
 func TestAStatementWaitsForItsWinner(t *testing.T) {
+	testsize.Long(t)
 	winner := mtm.Winner{LockOwner: mtm.LockOwner{Node: 2, PID: 7}}
 	ends := make(chan error, 100)
 	h := start(t, func(c *Config) {

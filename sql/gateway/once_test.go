@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 // polling has ways to read a slot. The sequence counts the runs of a statement.
@@ -118,6 +119,7 @@ func (h *harness) settingSession(t *testing.T, extended bool) (conn *pgx.Conn, r
 }
 
 func TestFailedCommitLeavesNoSetting(t *testing.T) {
+	testsize.Long(t)
 	h, _ := withHiddenCode(t)
 	h.run(t, setters, "select")
 	const write = "insert into keyless values (1)|"

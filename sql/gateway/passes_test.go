@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // listening opens a session that hands each notice to hear.
@@ -25,6 +27,7 @@ func listening(t *testing.T, url string, hear func(*pgconn.Notice)) *pgx.Conn {
 }
 
 func TestMessagesOfAnySize(t *testing.T) {
+	testsize.Long(t)
 	h := start(t)
 	fresh(t, h)
 	notice := 0

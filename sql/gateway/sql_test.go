@@ -19,6 +19,7 @@ import (
 
 	"mtm"
 	"mtm/internal/testpg"
+	"mtm/internal/testsize"
 )
 
 // psql runs a script by psql, straight or through the gateway.
@@ -34,6 +35,7 @@ var process = regexp.MustCompile(`PID \d+`)
 
 // TestPsqlSeesPostgreSQL runs scripts on PostgreSQL and through the gateway: what psql prints must be the same.
 func TestPsqlSeesPostgreSQL(t *testing.T) {
+	testsize.Long(t)
 	h := start(t)
 	for name, script := range map[string]string{
 		"autocommit": "insert into t values (1, 'a') returning *; select * from t; update t set v = 'b'; delete from t where id = 5;\n" +
@@ -539,6 +541,7 @@ func TestWhoWaitsForAPermitIsNoObstacle(t *testing.T) {
 
 // TestAPrepareThatWaitsGivesWay: its deferred foreign key waits for a client who idles. A single statement is tried again.
 func TestAPrepareThatWaitsGivesWay(t *testing.T) {
+	testsize.Long(t)
 	h := start(t)
 	fresh(t, h)
 	idle := direct(t)
@@ -588,6 +591,7 @@ func direct(t testing.TB) *pgx.Conn {
 }
 
 func TestResultsOfAnySize(t *testing.T) {
+	testsize.Long(t)
 	h := start(t)
 	for name, mode := range modes {
 		t.Run(name, func(t *testing.T) {
@@ -642,6 +646,7 @@ func TestStatementsLongerThanTheLexerReads(t *testing.T) {
 }
 
 func TestPgbench(t *testing.T) {
+	testsize.Long(t)
 	h := start(t)
 	args := []string{"-h", "127.0.0.1", "-p", fmt.Sprint(h.port), "-U", "postgres", "postgres"}
 	out, err := exec.Command(testpg.Program("pgbench"), append([]string{"-i", "-s", "1"}, args...)...).CombinedOutput()

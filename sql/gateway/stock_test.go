@@ -269,6 +269,7 @@ func shorten(all []said, differ func([]said) string) ([]said, string) {
 // TestAnswersLikePostgreSQL has random sessions say the same to PostgreSQL and to a gateway. The answers and the tables must be the
 // same, and whatever was written through the gateway must have been prepared. MTM_SEEDS says how many; MTM_SEED, with which to begin.
 func TestAnswersLikePostgreSQL(t *testing.T) {
+	testsize.Long(t)
 	gateways := []*harness{start(t), start(t, func(c *Config) { c.Catalog = func() any { return 1 } }), start(t)} // the second knows which functions write
 	seeds, first := testsize.Of[uint64](100, 200), rand.Uint64()>>1
 	for name, to := range map[string]*uint64{"MTM_SEEDS": &seeds, "MTM_SEED": &first} {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // trapCode has a function that writes one row and traps errors, and functions that call it although they claim to read.
@@ -26,6 +28,7 @@ const trapCode = `create schema fx; set search_path = fx, public;
 	reset search_path`
 
 func TestWritesInTrapsAreKept(t *testing.T) {
+	testsize.Long(t)
 	var catalog atomic.Int64
 	h := start(t, func(c *Config) { c.Catalog = func() any { return catalog.Load() } })
 	long := strings.Repeat("f", 63)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 // network joins the relays of a test.
@@ -179,6 +180,7 @@ func TestNotificationsReachWhoListensOnOtherNodes(t *testing.T) {
 }
 
 func TestNotificationsComeOnceThoughAnAnswerIsLost(t *testing.T) {
+	testsize.Long(t)
 	net := newNetwork(t, 1, 2)
 	b := net.listener(2, "news")
 	var n atomic.Int64

@@ -11,11 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 // TestAdministratorsHaveTheDaemonDoThings: an argument of any length and alphabet arrives, the end is waited for, an error comes with
 // all its parts; and the daemon is told who is an administrator, whoever asks.
 func TestAdministratorsHaveTheDaemonDoThings(t *testing.T) {
+	testsize.Long(t)
 	conn, daemon := announced(t)
 	argument, begun, polls := "", []string{}, 0
 	report := `{"code": "55000", "msg": "no ` + strings.Repeat("x", 500) + `", "detail": "d\u00e9tail", "hint": "a \"hint\""}`

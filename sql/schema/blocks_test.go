@@ -141,6 +141,7 @@ func (c *blockCluster) change(node int, end fate, anew bool, sql, also string) {
 }
 
 func TestBlocksAreOneNodesOwn(t *testing.T) {
+	testsize.Long(t)
 	c := newBlockCluster(t)
 	c.transact(0, committed, `CREATE TABLE t (x int)`, ``)
 	for seed := range testsize.Of[int64](2, 4) {
@@ -193,6 +194,7 @@ func TestBlocksAreOneNodesOwn(t *testing.T) {
 
 // Where INCREMENT changes, what a node has and what it draws next may look as if nothing lay between.
 func TestBlocksWhoseIncrementChanges(t *testing.T) {
+	testsize.Long(t)
 	c := newBlockCluster(t)
 	c.transact(0, committed, `CREATE SEQUENCE s`, ``)
 	c.next(0, 19)
@@ -224,6 +226,7 @@ func TestBlocksWhoseIncrementChanges(t *testing.T) {
 
 // A node gives nothing beyond MAXVALUE of what it had drawn before.
 func TestBlocksBeyondANewBound(t *testing.T) {
+	testsize.Long(t)
 	c := newBlockCluster(t)
 	for _, bound := range []int64{70, 65, 64} {
 		c.transact(0, committed, `CREATE SEQUENCE s`, ``)
@@ -248,6 +251,7 @@ func TestBlocksBeyondANewBound(t *testing.T) {
 
 // What begins one sequence anew, or makes one of another mode, neither changes nor locks the others.
 func TestBlocksLeaveEachOtherAlone(t *testing.T) {
+	testsize.Long(t)
 	c := newBlockCluster(t)
 	c.transact(0, committed, "CREATE SEQUENCE s;\nCREATE SEQUENCE other", ``)
 	c.transact(0, committed, `SELECT mtm.setval('s', 100)`, ``)
@@ -295,6 +299,7 @@ func TestBlocksOfAnotherType(t *testing.T) {
 }
 
 func TestBlocksFollowEachOther(t *testing.T) {
+	testsize.Long(t)
 	c := newBlockCluster(t)
 	c.transact(1, committed, `CREATE SEQUENCE s`, ``)
 	require.Empty(t, c.next(0, 1), "the numbers are those of the node that created it")
@@ -341,6 +346,7 @@ func TestBlocksFollowEachOther(t *testing.T) {
 
 // A copy of a node has none of its numbers; a database that is given back has all that follow.
 func TestBlocksOfACopyAndAfterUninstall(t *testing.T) {
+	testsize.Long(t)
 	conn := newNode(t, 1)
 	mustExec(t, conn, `SET mtm.gateway = on; SET mtm.sequence_mode = block; CREATE TABLE t (id serial, x int)`)
 	mustExec(t, conn, `BEGIN; INSERT INTO t SELECT FROM generate_series(1, 20); SET LOCAL search_path = ''`)

@@ -11,10 +11,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // The corpus gives the same whether schema mtm is installed or not: triggers, publication and replica identities do not show.
 func TestCorpus(t *testing.T) {
+	testsize.Long(t)
 	files, err := filepath.Glob("../testdata/*.sql")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)

@@ -9,6 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 var tableShapes = []string{`(id int PRIMARY KEY, v text)`, `(id int)`, `(id serial PRIMARY KEY)`}
@@ -53,9 +55,7 @@ func catalogRowsRead(t *testing.T, conn *pgx.Conn, sql string) map[string]int {
 }
 
 func TestCreateTableDoesNotReadOtherTables(t *testing.T) {
-	if testing.Short() {
-		t.Skip("creates hundreds of tables")
-	}
+	testsize.Long(t)
 	const others = 200
 	used := free
 	free = nil // a new database: the counts must not depend on what earlier tests left in the catalogs

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 const privilegesSQL = `SELECT concat_ws(' ', name, a.grantee::regrole, a.privilege_type) FROM (
@@ -12,6 +14,7 @@ const privilegesSQL = `SELECT concat_ws(' ', name, a.grantee::regrole, a.privile
 	UNION ALL SELECT nspname, nspacl FROM pg_namespace WHERE nspname = 'mtm') o (name, acl), aclexplode(acl) a ORDER BY 1`
 
 func TestDefaultPrivilegesDoNotApply(t *testing.T) {
+	testsize.Long(t)
 	want := query(t, newNode(t, 1), privilegesSQL)
 	node := connectAs(t, newDatabase(t), "postgres")
 	mustExec(t, node, `ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM public; ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO pg_monitor;

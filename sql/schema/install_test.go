@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 func threeNodes(self int) Params {
@@ -43,6 +44,7 @@ func catalog(t *testing.T, conn *pgx.Conn) []string {
 }
 
 func TestUninstallLeavesNothingBehind(t *testing.T) {
+	testsize.Long(t)
 	for _, before := range []string{"", "on", "off"} {
 		t.Run("guard="+before, func(t *testing.T) {
 			ctx := testContext(t)

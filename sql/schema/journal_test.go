@@ -5,9 +5,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 func TestNoteJournal(t *testing.T) {
+	testsize.Long(t)
 	ctx := testContext(t)
 	conn := newNode(t, 1)
 	known := func() JournalMark {

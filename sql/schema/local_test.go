@@ -5,6 +5,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // failsWith runs a statement that must fail.
@@ -43,6 +45,7 @@ func TestLocalTablesDoNotShowInLocks(t *testing.T) {
 }
 
 func TestWhatCannotBeLocal(t *testing.T) {
+	testsize.Long(t)
 	conn := newNode(t, 1)
 	mustExec(t, conn, `SET mtm.gateway = on; CREATE TABLE p (k int) PARTITION BY LIST (k); CREATE TABLE p1 PARTITION OF p DEFAULT; CREATE TABLE a (id int);
 		CREATE TABLE b () INHERITS (a); CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int PRIMARY KEY, p int REFERENCES parent);

@@ -4,9 +4,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 func TestOnlyMtmsOwnLockHoldersAreSpared(t *testing.T) {
+	testsize.Long(t)
 	node := newNode(t, 1)
 	client, own := connectAs(t, node.Config().Database, "postgres"), connectAs(t, node.Config().Database, "postgres")
 	mustExec(t, client, `SET application_name = mtm_status; BEGIN READ WRITE; LOCK TABLE mtm.full_identity IN SHARE MODE`)

@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 const typesWithOIDs = `CREATE TYPE e AS ENUM ('a', 'b'); CREATE DOMAIN d AS e; CREATE TYPE r AS RANGE (subtype = e); CREATE TYPE c AS (n int, v d[]);
@@ -71,6 +73,7 @@ var oidIndependent = []string{
 }
 
 func TestDefinitionsThatDependOnOIDs(t *testing.T) {
+	testsize.Long(t)
 	node := connectWith(t, newDatabase(t), "postgres", "default_transaction_read_only=off", "jit=off")
 	mustExec(t, node, typesWithOIDs)
 	facts, err := ReadFacts(t.Context(), node)

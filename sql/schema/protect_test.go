@@ -6,6 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // newRole makes a role for the length of the test. Call it before newDatabase, whose objects must go first.
@@ -75,6 +77,7 @@ func TestSchemaMtmInSearchPathComesLast(t *testing.T) {
 }
 
 func TestOwnObjectsAreSafeFromSuperusers(t *testing.T) {
+	testsize.Long(t)
 	newRole(t, "installer", "SUPERUSER LOGIN")
 	node := connectAs(t, newDatabase(t), "installer")
 	require.NoError(t, Install(testContext(t), node, threeNodes(1)))
@@ -142,6 +145,7 @@ func TestUserObjectsAreListedAndCanLeave(t *testing.T) {
 }
 
 func TestDaemonEndsWhoKeepsItsTablesLocked(t *testing.T) {
+	testsize.Long(t)
 	node, daemon := announced(t)
 	mustExec(t, node, `CREATE TABLE mine ()`)
 	locker, innocent := gatewaySession(t, node, "postgres"), gatewaySession(t, node, "postgres")

@@ -5,6 +5,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // removeFrom takes mtm out of the nodes of one cluster, as mtmctl does.
@@ -22,6 +24,7 @@ func removeFrom(t *testing.T, keepModes bool, nodes ...*pgx.Conn) {
 }
 
 func TestRemoveLeavesSequencesBeyondAllUsedValues(t *testing.T) {
+	testsize.Long(t)
 	one, three := newNode(t, 1), newNode(t, 3)
 	for _, node := range []*pgx.Conn{one, three} {
 		mustExec(t, node, `CREATE SEQUENCE unused START 5; CREATE SEQUENCE up; CREATE SEQUENCE down INCREMENT -2; CREATE SEQUENCE spent MAXVALUE 20;
@@ -105,6 +108,7 @@ func TestInstallDoesNotMultiplyAnEarlierStep(t *testing.T) {
 }
 
 func TestInstallRestoresKeptModes(t *testing.T) {
+	testsize.Long(t)
 	conn := newNode(t, 1)
 	mustExec(t, conn, `SET mtm.sequence_mode = monotonic; CREATE TABLE m (id serial); SET mtm.sequence_mode = block; CREATE TABLE b (id serial)`)
 	mustExec(t, conn, `SET mtm.sequence_mode = off; CREATE SEQUENCE o; RESET mtm.sequence_mode; CREATE TABLE "Local" (id int);

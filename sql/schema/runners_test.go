@@ -8,9 +8,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/testpg"
+	"mtm/internal/testsize"
 )
 
 func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {
+	testsize.Long(t)
 	ctx := testContext(t)
 	node := connectAs(t, newDatabase(t), "postgres")
 	db := node.Config().Database

@@ -7,10 +7,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // The values are those that mtm itself has put into some node's catalog, which therefore does not change.
 func TestDefinitionDoesNotDependOnSpelling(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE FUNCTION widen() RETURNS void LANGUAGE sql AS 'ALTER SEQUENCE t_id_seq INCREMENT 16 START 2'`)
 	for ddl, want := range map[string]string{
@@ -34,6 +37,7 @@ func TestDefinitionDoesNotDependOnSpelling(t *testing.T) {
 }
 
 func TestAlteredIncrementKeepsValuesApart(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE SEQUENCE up; CREATE SEQUENCE wide INCREMENT 7 START 9000000000000000001; CREATE SEQUENCE down INCREMENT -1;
 		CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY); CREATE TABLE copied (LIKE t INCLUDING ALL)`)
@@ -84,6 +88,7 @@ func TestAlteredIncrementNeverGoesBack(t *testing.T) {
 }
 
 func TestCopiesOfCopiesKeepTheirDefinition(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE TABLE t0 (id int GENERATED ALWAYS AS IDENTITY (START 5 MAXVALUE 200))`)
 	for n := range 3 {
@@ -134,6 +139,7 @@ func TestAlterLocksNoOtherSequence(t *testing.T) {
 
 // Version 7 left the nodes one value apart when the increment grew.
 func TestUpgradeDerivesSequencesAgain(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `SET mtm.sequence_mode = step; CREATE SEQUENCE pools; CREATE SEQUENCE plain; CREATE TABLE t (id int DEFAULT nextval('pools')); INSERT INTO t VALUES (1200);
 		SELECT nextval('pools'), nextval('plain');

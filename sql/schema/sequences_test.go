@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 // cluster is three nodes in three databases; DDL runs on all of them, as replication does it.
@@ -45,6 +47,7 @@ func (c cluster) next(t *testing.T, seq string, n int) string {
 }
 
 func TestSequenceClasses(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	for i, tc := range []struct{ options, want string }{
 		{"", "1 17 33, 2 18 34, 3 19 35"},
@@ -73,6 +76,7 @@ func TestSequenceClasses(t *testing.T) {
 }
 
 func TestEveryWayToMakeASequence(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `
 		CREATE TABLE a (id serial, b bigserial PRIMARY KEY, c int GENERATED ALWAYS AS IDENTITY (START 100 INCREMENT 10));
@@ -98,6 +102,7 @@ func TestEveryWayToMakeASequence(t *testing.T) {
 }
 
 func TestTemporarySequencesAreLeftAlone(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE TEMP SEQUENCE ts; CREATE TEMP TABLE tt (id serial)`)
 	require.Equal(t, "1 2, 1 2, 1 2", c.next(t, "ts", 2))
@@ -105,6 +110,7 @@ func TestTemporarySequencesAreLeftAlone(t *testing.T) {
 }
 
 func TestAlterSequence(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE SEQUENCE s`)
 	require.Equal(t, "1, 2, 3", c.next(t, "s", 1))
@@ -133,6 +139,7 @@ func TestAlterSequence(t *testing.T) {
 }
 
 func TestAlterIdentity(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY, x int)`)
 	c.ddl(t, `ALTER TABLE t ALTER COLUMN id SET INCREMENT BY 10`)
@@ -145,6 +152,7 @@ func TestAlterIdentity(t *testing.T) {
 
 // Each node has bounds of its own, but what the user may write is what PostgreSQL lets him write.
 func TestCyclicSequencesTakeAnyValueInTheirRange(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE SEQUENCE tickets MAXVALUE 40 CYCLE; CREATE SEQUENCE other MAXVALUE 50 CYCLE;
 		CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY (MAXVALUE 40 CYCLE), x int);
@@ -179,6 +187,7 @@ func TestIncrementOfTheUserIsKept(t *testing.T) {
 }
 
 func TestSequencesThatWereThereBefore(t *testing.T) {
+	testsize.Long(t)
 	var c cluster
 	for id := 1; id <= 3; id++ {
 		conn := connectAs(t, newDatabase(t), "postgres")
@@ -196,6 +205,7 @@ func TestSequencesThatWereThereBefore(t *testing.T) {
 }
 
 func TestAlterSequencesMendsSetval(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE SEQUENCE s; SELECT setval('s', 50)`)
 	c.ddl(t, `SELECT mtm.alter_sequences()`)
@@ -203,6 +213,7 @@ func TestAlterSequencesMendsSetval(t *testing.T) {
 }
 
 func TestSequenceModeOff(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	c.ddl(t, `CREATE SEQUENCE was; SET mtm.sequence_mode = off; CREATE SEQUENCE s INCREMENT 3; ALTER SEQUENCE s CACHE 2`)
 	require.Equal(t, "1 4, 1 4, 1 4", c.next(t, "s", 2))
@@ -258,6 +269,7 @@ func TestRolledBackDDL(t *testing.T) {
 
 // Whatever is done to a sequence, but setval: no two nodes ever give the same value.
 func TestIdsNeverMeet(t *testing.T) {
+	testsize.Long(t)
 	c := newCluster(t)
 	rnd := rand.New(rand.NewSource(1))
 	for round := range 6 {

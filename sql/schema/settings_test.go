@@ -5,9 +5,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"mtm/internal/testsize"
 )
 
 func TestClusterLocksAreOnInANewClusterAndOffAfterAnUpgrade(t *testing.T) {
+	testsize.Long(t)
 	ctx, conn := testContext(t), newNode(t, 2)
 	read := func() Settings {
 		s, err := ReadSettings(ctx, conn)

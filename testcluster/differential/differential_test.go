@@ -17,7 +17,7 @@ import (
 	"mtm/internal/testsize"
 )
 
-// The run of make test: the same episodes every time, or as many of them as begin within its time, but leastEpisodes.
+// The run of CI: the same episodes every time, or as many of them as begin within its time, but leastEpisodes.
 const (
 	shortSeed     = 1
 	shortEpisodes = 8

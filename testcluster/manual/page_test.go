@@ -60,6 +60,7 @@ func machinesOf(block string) []string {
 
 // TestFifteenCommands counts a command once for each machine on which it is typed.
 func TestFifteenCommands(t *testing.T) {
+	t.Parallel()
 	compound := regexp.MustCompile("[;&|(`]|^(for|while|ssh|sh|bash) ")
 	count := 0
 	for _, block := range readPage(t, manualPath).blocks["Three nodes"] {

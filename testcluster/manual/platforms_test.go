@@ -22,7 +22,7 @@ func TestArm64Commits(t *testing.T) {
 	}
 	skipOutsideCI(t, err)
 	dir := sharedTempDir(t)
-	require.NoError(t, runMake("dist", "ARCH=arm64", "DIST="+dir))
+	require.NoError(t, runMake("dist", "ARCH=arm64", "DIST="+dir, "CGO_CFLAGS=-O0")) // the C lexer compiles much faster so
 	require.Equal(t, "arm64\naarch64\n", shell(t, dir, `dpkg-deb --field mtm_*.deb Architecture; rpm -qp --qf '%{ARCH}\n' mtm-0*.rpm`))
 	shell(t, dir, `dpkg-deb -x mtm_*_arm64.deb root; tar -xOf mtm-*-linux-arm64.tar.gz --wildcards '*/bin/mtmd' | cmp - root/usr/bin/mtmd
 		for program in mtmd mtmctl; do

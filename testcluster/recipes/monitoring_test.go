@@ -25,7 +25,7 @@ const (
 	dashboardFile = "../../packaging/monitoring/mtm-dashboard.json"
 )
 
-// runTool runs a program that make test provides, and gives its standard output.
+// runTool runs a program that make test-long provides, and gives its standard output.
 func runTool(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	if _, err := exec.LookPath(name); err != nil && os.Getenv("CI") == "" {

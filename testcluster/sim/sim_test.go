@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
+	"mtm/internal/testsize"
 )
 
 func TestFiveNodesHoldAllInvariants(t *testing.T) {
@@ -100,6 +101,7 @@ func TestRunsWithElectionsExcludeAndRecover(t *testing.T) {
 
 // What the assertions are worth: each fault that is planted must be found.
 func TestPlantedFaultsAreCaught(t *testing.T) {
+	testsize.Long(t)
 	// The search for a rare one begins at a seed that shows it. If a change has moved that, the search goes on, and the log names the next.
 	first := map[string]uint64{
 		"order-lost": 2729, "open-not-confirmed": 2152, "referee-cleared-early": 1965, "lease-as-asked": 1262, "left-and-serves": 654, "abort-soft": 447,

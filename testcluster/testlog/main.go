@@ -3,7 +3,6 @@
 //	testlog print             reads standard input; prints a line for each package, and the output of what failed
 //	testlog slowest FILE...   lists the tests that took longest
 //	testlog failures FILE...  lists the tests that failed, with the start of their complaints
-//	testlog complete FILE...  fails if a test below the working directory, or a skipped subtest, ran in none of the files
 package main
 
 import (
@@ -11,6 +10,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"mtm/testcluster/internal/testevents"
 )
 
 func main() {
@@ -20,7 +21,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: testlog print | slowest FILE... | failures FILE... | complete FILE... (see go doc)")
+var errUsage = errors.New("usage: testlog print | slowest FILE... | failures FILE... (see go doc)")
 
 func run(args []string, in io.Reader, out io.Writer) error {
 	if len(args) == 0 {
@@ -29,7 +30,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	if args[0] == "print" {
 		return printLive(in, out)
 	}
-	results, err := readFiles(args[1:])
+	results, err := testevents.ReadFiles(args[1:])
 	if err != nil {
 		return err
 	}
@@ -38,8 +39,6 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		_, err = io.WriteString(out, slowest(results))
 	case "failures":
 		_, err = io.WriteString(out, failures(results))
-	case "complete":
-		err = complete(results, os.DirFS("."))
 	default:
 		err = errUsage
 	}

@@ -7,6 +7,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	"mtm/testcluster/internal/testevents"
 )
 
 // CI keeps only the end of the output, so the summary is short.
@@ -26,43 +28,43 @@ func printLive(in io.Reader, out io.Writer) error {
 			failure = err
 		}
 	}
-	err := read(in, func(r result) {
+	err := testevents.Read(in, func(r testevents.Result) {
 		switch {
-		case r.outcome == failed && r.Test != "":
-			write(fmt.Sprintf("--- FAIL: %s (%.1f s)\n%s", r.name, r.seconds, strings.Join(r.output, "")))
-		case r.outcome == failed:
-			write(strings.Join(r.output, ""))
-		case r.outcome == passed && r.Test == "":
-			write(fmt.Sprintf("ok  %6.1f s  %s\n", r.seconds, r.name))
+		case r.Outcome == testevents.Failed && r.Test != "":
+			write(fmt.Sprintf("--- FAIL: %s (%.1f s)\n%s", r.Name, r.Seconds, strings.Join(r.Output, "")))
+		case r.Outcome == testevents.Failed:
+			write(strings.Join(r.Output, ""))
+		case r.Outcome == testevents.Passed && r.Test == "":
+			write(fmt.Sprintf("ok  %6.1f s  %s\n", r.Seconds, r.Name))
 		}
 	}, write)
 	return errors.Join(err, failure)
 }
 
 // slowest lists tests without their subtests.
-func slowest(results []result) string {
-	tests := slices.DeleteFunc(slices.Clone(results), func(r result) bool {
-		return r.Test == "" || strings.Contains(r.Test, "/") || r.outcome == skipped
+func slowest(results []testevents.Result) string {
+	tests := slices.DeleteFunc(slices.Clone(results), func(r testevents.Result) bool {
+		return r.Test == "" || strings.Contains(r.Test, "/") || r.Outcome == testevents.Skipped
 	})
-	slices.SortStableFunc(tests, func(a, b result) int { return cmp.Compare(b.seconds, a.seconds) })
+	slices.SortStableFunc(tests, func(a, b testevents.Result) int { return cmp.Compare(b.Seconds, a.Seconds) })
 	var b strings.Builder
 	for _, r := range tests[:min(len(tests), slowestShown)] {
-		fmt.Fprintf(&b, "%6.0f s  %s (%s)\n", r.seconds, r.name, r.step)
+		fmt.Fprintf(&b, "%6.0f s  %s (%s)\n", r.Seconds, r.Name, r.Step)
 	}
 	return b.String()
 }
 
 // failures lists what failed by itself, and not because a part of it did.
-func failures(results []result) string {
-	all := slices.DeleteFunc(slices.Clone(results), func(r result) bool { return r.outcome != failed })
-	causes := slices.DeleteFunc(slices.Clone(all), func(r result) bool {
-		return slices.ContainsFunc(all, func(part result) bool { return part.partOf(r) })
+func failures(results []testevents.Result) string {
+	all := slices.DeleteFunc(slices.Clone(results), func(r testevents.Result) bool { return r.Outcome != testevents.Failed })
+	causes := slices.DeleteFunc(slices.Clone(all), func(r testevents.Result) bool {
+		return slices.ContainsFunc(all, func(part testevents.Result) bool { return partOf(part, r) })
 	})
 	var b strings.Builder
 	for i, r := range causes[:min(len(causes), failuresShown)] {
-		fmt.Fprintf(&b, "FAIL: %s (%s)\n", r.name, r.step)
+		fmt.Fprintf(&b, "FAIL: %s (%s)\n", r.Name, r.Step)
 		if i < complaintsFor {
-			b.WriteString(complaint(r.output))
+			b.WriteString(complaint(r.Output))
 		}
 	}
 	if more := len(causes) - failuresShown; more > 0 {
@@ -71,8 +73,8 @@ func failures(results []result) string {
 	return b.String()
 }
 
-func (r result) partOf(whole result) bool {
-	return r.step == whole.step && r.Package == whole.Package && r.Test != "" && (whole.Test == "" || strings.HasPrefix(r.Test, whole.Test+"/"))
+func partOf(r, whole testevents.Result) bool {
+	return r.Step == whole.Step && r.Package == whole.Package && r.Test != "" && (whole.Test == "" || strings.HasPrefix(r.Test, whole.Test+"/"))
 }
 
 // complaint gives the lines from the first failed assertion, panic or race on, or else the last ones.

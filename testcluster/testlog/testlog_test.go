@@ -19,7 +19,6 @@ var sample = map[string]string{
 		func TestMain(m *testing.M) { os.Exit(m.Run()) }
 		func TestPasses(t *testing.T) { t.Log("not shown") }
 		func TestLong(t *testing.T) { if testing.Short() { t.Skip() } }
-		func TestUnselected(t *testing.T) {}
 		func TestParts(t *testing.T) {
 			t.Run("never", func(t *testing.T) { t.Skip("no such program") })
 			t.Run("wrong", func(t *testing.T) { t.Error("one is not two") })
@@ -42,7 +41,7 @@ func TestReports(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, events, 0o644))
 		return events
 	}
-	events := goTest("short/all.json", "-short", "-skip", "Unselected", "./...")
+	events := goTest("short/all.json", "-short", "./...")
 	goTest("long/all.json", "-run", "Long", "./a")
 	testlog := func(args ...string) string {
 		var out strings.Builder
@@ -65,8 +64,4 @@ func TestReports(t *testing.T) {
 	require.Equal(t, 3, strings.Count(summary, "FAIL: "), summary)
 
 	require.Regexp(t, `^ +\d+ s  a TestLong \(long\)\n$`, testlog("slowest", "long/all.json"))
-
-	require.Regexp(t, `^2 tests ran nowhere:\na TestParts/never: skipped: .*no such program\na TestUnselected: no step started it$`,
-		testlog("complete", "short/all.json", "long/all.json"))
-	require.Contains(t, testlog("complete", "short/all.json"), "a TestLong: skipped")
 }

@@ -1,20 +1,19 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"mtm/testcluster/internal/testevents"
 )
 
 // class says what may run beside a job.
@@ -26,11 +25,21 @@ const (
 	background class = "background" // anything: it starts at once, and must lower its own priority
 )
 
+// job is a command that the queue starts or leaves out as a whole.
 type job struct {
-	step    string
-	class   class
+	step    string // the name of a group of jobs
 	name    string
-	command string
+	class   class
+	tier    tier
+	command string            // for bash, with the functions of scripts/test.sh
+	tests   []testevents.Name // that the command must run
+	repeat  bool              // other jobs run these tests too, so this one may skip some
+	guess   time.Duration     // how long the job may take on a machine that has no record of it
+
+	// The selection sets the rest.
+	estimate time.Duration // the time that the job needs to start
+	required bool          // the run fails unless the job has run
+	deadline time.Time     // by which the job should end; zero: none
 }
 
 func (j job) String() string { return j.step + "/" + j.name }
@@ -40,27 +49,24 @@ func (j job) path(dir, extension string) string {
 	return filepath.Join(dir, j.step, strings.ReplaceAll(j.name, "/", "-")+extension)
 }
 
-func readJobs(in io.Reader) (jobs []job, err error) {
-	lines := bufio.NewScanner(in)
-	for lines.Scan() {
-		fields := strings.SplitN(lines.Text(), "\t", 4)
-		if len(fields) < 4 || !slices.Contains([]class{alone, shared, background}, class(fields[1])) {
-			return nil, fmt.Errorf("line %d: %q is not a step, a class, a name and a command", len(jobs)+1, lines.Text())
-		}
-		j := job{step: fields[0], class: class(fields[1]), name: fields[2], command: fields[3]}
-		if slices.ContainsFunc(jobs, func(other job) bool { return other.path("", "") == j.path("", "") }) {
-			return nil, fmt.Errorf("line %d: there is a job %s already", len(jobs)+1, j)
-		}
-		jobs = append(jobs, j)
-	}
-	return jobs, lines.Err()
-}
+// fits reports whether the job would end by its deadline if it started now.
+func (j job) fits() bool { return j.deadline.IsZero() || time.Until(j.deadline) >= j.estimate }
 
-// run carries out the job, in a session of its own. It kills the job's process group when ctx ends.
+// run carries out the job, in a session of its own. It kills the job's process group when ctx ends, or when the job overruns its deadline.
 func (j job) run(ctx context.Context, dir string) result {
-	r := result{job: j, began: time.Now()}
+	if !j.deadline.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, j.deadline.Add(grace))
+		defer cancel()
+	}
+	r := result{job: j, outcome: passed, began: time.Now()}
 	r.processor, r.err = j.execute(ctx, dir)
 	r.ended = time.Now()
+	if r.err != nil && ctx.Err() != nil {
+		r.outcome = stopped
+	} else if r.err != nil {
+		r.outcome = failed
+	}
 	return r
 }
 
@@ -80,6 +86,9 @@ func (j job) execute(ctx context.Context, dir string) (processor time.Duration, 
 	cmd := exec.CommandContext(ctx, self, superviseArgument, j.command)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(os.Environ(), "events="+j.path(dir, ".json"))
+	if j.class == shared {
+		cmd.Env = append(cmd.Env, "MTM_NICE=-10") // other jobs must not starve the heartbeats of this job's daemons
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	if err = cmd.Run(); cmd.ProcessState != nil {

@@ -27,27 +27,33 @@ type queue struct {
 	run    func(context.Context, job) result
 }
 
-// drain runs jobs in their order, and calls ended for each. After ctx has ended it starts no more, and waits for those that run.
-func (q queue) drain(ctx context.Context, jobs []job, ended func(result)) (results []result) {
+// drain runs jobs in their order, leaves out those that would miss their deadlines, and calls ended for each. After ctx has ended it starts
+// no more, and waits for those that run.
+func (q queue) drain(ctx context.Context, jobs []job, ended func(result)) {
 	done := make(chan result)
 	running := map[class]int{}
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
 	for idle := 0; ; { // looks in a row
-		for len(jobs) > 0 && ctx.Err() == nil && q.admits(jobs[0].class, running, idle) {
+		for ; len(jobs) > 0 && ctx.Err() == nil; jobs = jobs[1:] {
 			j := jobs[0]
-			jobs, idle = jobs[1:], 0
+			if !j.fits() {
+				ended(result{job: j, outcome: leftOut})
+				continue
+			} else if !q.admits(j.class, running, idle) {
+				break
+			}
+			idle = 0
 			running[j.class]++
 			go func() { done <- q.run(ctx, j) }()
 		}
 		if running[alone]+running[shared]+running[background] == 0 {
-			return results
+			return
 		}
 		select {
 		case r := <-done:
 			running[r.class]--
 			idle = 0
-			results = append(results, r)
 			ended(r)
 		case <-look.C:
 			if idle++; q.spare() < enoughSpare {

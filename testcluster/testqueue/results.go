@@ -1,11 +1,9 @@
 package main
 
 import (
-	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,119 +13,146 @@ import (
 	"mtm/internal/durable"
 )
 
+// outcome is how a job ended.
+type outcome string
+
+const (
+	passed  outcome = "ok"
+	failed  outcome = "FAILED"
+	stopped outcome = "stopped"  // it overran its deadline, or the run was interrupted
+	leftOut outcome = "left-out" // it would not have ended by its deadline
+)
+
 // result is how a job went.
 type result struct {
 	job
+	outcome      outcome
 	err          error
 	began, ended time.Time
 	processor    time.Duration
 }
 
-func (r result) verdict() string {
-	if r.err != nil {
-		return "FAILED"
-	}
-	return "ok"
-}
-
 func (r result) seconds() float64 { return r.ended.Sub(r.began).Seconds() }
 
-// report is a line about the job, and its output if it failed.
+// fails reports whether the result fails the run.
+func (r result) fails() bool { return r.outcome == failed || r.required && r.outcome != passed }
+
+// report is a line about the job, and its output if it failed. The summary lists the jobs that were left out.
 func (r result) report(dir string) string {
-	text := fmt.Sprintf("%-6s %5.0f s %5.0f s of processor time  %s\n", r.verdict(), r.seconds(), r.processor.Seconds(), r.job)
-	if r.err == nil {
-		return text
+	text := fmt.Sprintf("%-7s %5.0f s %5.0f s of processor time  %s\n", r.outcome, r.seconds(), r.processor.Seconds(), r.job)
+	switch {
+	case r.outcome == failed:
+		output, err := os.ReadFile(r.path(dir, ".log"))
+		return fmt.Sprintf("%s%s%v\n", text, output, errors.Join(r.err, err))
+	case r.fails():
+		return text + "This job must run, and there is no time for it. Run make test-ci on this machine until the job has passed.\n"
+	case r.outcome == leftOut:
+		return ""
 	}
-	output, err := os.ReadFile(r.path(dir, ".log"))
-	return fmt.Sprintf("%s%s%v\n", text, output, errors.Join(r.err, err))
+	return text
 }
 
-func failures(results []result) (n int) {
-	for _, r := range results {
-		if r.err != nil {
-			n++
-		}
-	}
-	return n
+// line is a line of the file jobs or steps.
+type line struct {
+	name               string
+	outcome            outcome
+	seconds, processor float64
 }
 
-// bySteps joins the results of each step into one, from the start of its first job to the end of its last.
-func bySteps(results []result) (steps []result) {
-	for _, r := range results {
-		i := slices.IndexFunc(steps, func(s result) bool { return s.step == r.step })
-		if i < 0 {
-			steps = append(steps, r)
-			continue
-		}
-		s := &steps[i]
-		s.err, s.processor = errors.Join(s.err, r.err), s.processor+r.processor
-		s.began = slices.MinFunc([]time.Time{s.began, r.began}, time.Time.Compare)
-		s.ended = slices.MaxFunc([]time.Time{s.ended, r.ended}, time.Time.Compare)
-	}
-	return steps
-}
-
-func writeResults(dir string, results []result) error {
-	return errors.Join(
-		appendResults(filepath.Join(dir, "jobs"), results, job.String),
-		appendResults(filepath.Join(dir, "steps"), bySteps(results), func(j job) string { return j.step }))
-}
-
-func appendResults(path string, results []result, name func(job) string) error {
-	var lines strings.Builder
-	for _, r := range results {
-		fmt.Fprintf(&lines, "%s %s %.0f %.0f\n", name(r.job), r.verdict(), r.seconds(), r.processor.Seconds())
-	}
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+func readLines(path string) (lines []line, err error) {
+	text, err := os.ReadFile(path)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	_, err = f.WriteString(lines.String())
-	return errors.Join(err, f.Close())
-}
-
-// times are the seconds that jobs took when they last passed, by their names.
-type times map[string]float64
-
-// loadTimes gives none if the file is missing or damaged: they only decide the order.
-func loadTimes(path string) times {
-	var t times
-	if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &t) != nil || t == nil {
-		return times{}
-	}
-	return t
-}
-
-func (t times) save(path string, results []result) error {
-	if path == "" {
-		return nil
-	}
-	for _, r := range results {
-		if r.err == nil {
-			t[r.String()] = math.Round(r.seconds())
+	for one := range strings.Lines(string(text)) {
+		var l line
+		if _, err := fmt.Sscan(one, &l.name, &l.outcome, &l.seconds, &l.processor); err != nil {
+			return nil, fmt.Errorf("%s, line %d: %w", path, len(lines)+1, err)
 		}
+		lines = append(lines, l)
 	}
-	text, err := json.Marshal(t)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
+	return lines, nil
+}
+
+func writeLines(path string, lines []line) error {
+	var text []byte
+	for _, l := range lines {
+		text = fmt.Appendf(text, "%s %s %.0f %.0f\n", l.name, l.outcome, l.seconds, l.processor)
 	}
 	return durable.Replace(path, text)
 }
 
-// order puts background jobs first, and then those that run alone, whose idle time the former fill. The others follow, the longest
-// first, so that none runs by itself at the end. One that has never run counts as the longest.
-func (t times) order(jobs []job) {
-	classes := []class{background, alone, shared}
-	length := func(j job) float64 {
-		if seconds, known := t[j.String()]; known {
-			return seconds
+// results keeps the files jobs and steps of a run's directory.
+type results struct {
+	dir  string
+	jobs []line   // with those of an earlier run that this one resumes
+	own  []result // of this run
+}
+
+// openResults with resume keeps the jobs that have passed on the same tree.
+func openResults(dir string, tree treeID, resume bool) (*results, error) {
+	log := &results{dir: dir}
+	if earlier, _ := os.ReadFile(filepath.Join(dir, "tree")); resume && tree != "" && treeID(earlier) == tree { // none: a first run
+		lines, err := readLines(filepath.Join(dir, "jobs"))
+		if err != nil {
+			return nil, err
 		}
-		return math.Inf(1)
+		log.jobs = slices.DeleteFunc(lines, func(l line) bool { return l.outcome != passed })
+		fmt.Printf("=== %d jobs have already passed on these files\n", len(log.jobs))
 	}
-	slices.SortStableFunc(jobs, func(a, b job) int {
-		return cmp.Or(cmp.Compare(slices.Index(classes, a.class), slices.Index(classes, b.class)), cmp.Compare(length(b), length(a)))
+	if err := writeLines(filepath.Join(dir, "jobs"), log.jobs); err != nil {
+		return nil, err
+	}
+	return log, durable.Replace(filepath.Join(dir, "tree"), []byte(tree))
+}
+
+func (log *results) unfinished(jobs []job) []job {
+	return slices.DeleteFunc(jobs, func(j job) bool {
+		return slices.ContainsFunc(log.jobs, func(l line) bool { return l.name == j.String() })
 	})
+}
+
+func (log *results) add(r result) error {
+	log.own = append(log.own, r)
+	log.jobs = append(log.jobs, line{r.String(), r.outcome, r.seconds(), r.processor.Seconds()})
+	return writeLines(filepath.Join(log.dir, "jobs"), log.jobs)
+}
+
+// close adds the steps to those that scripts/test.sh has run itself. It returns an error if a job has failed.
+func (log *results) close() (err error) {
+	path := filepath.Join(log.dir, "steps")
+	steps, err := readLines(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	err = writeLines(path, append(steps, bySteps(log.own)...))
+	if bad := slices.DeleteFunc(slices.Clone(log.own), func(r result) bool { return !r.fails() }); len(bad) > 0 {
+		return errors.Join(err, fmt.Errorf("%d of %d jobs failed", len(bad), len(log.own)))
+	}
+	return err
+}
+
+// bySteps joins the results of each step into one line, from the start of its first job to the end of its last.
+func bySteps(all []result) (steps []line) {
+	began := map[string]time.Time{}
+	for _, r := range all {
+		if first, ok := began[r.step]; r.outcome != leftOut && (!ok || r.began.Before(first)) {
+			began[r.step] = r.began
+		}
+	}
+	for _, r := range all {
+		if r.outcome == leftOut && !r.required {
+			continue
+		}
+		i := slices.IndexFunc(steps, func(s line) bool { return s.name == r.step })
+		if i < 0 {
+			i, steps = len(steps), append(steps, line{name: r.step, outcome: passed})
+		}
+		s := &steps[i]
+		s.seconds, s.processor = max(s.seconds, r.ended.Sub(began[r.step]).Seconds()), s.processor+r.processor.Seconds()
+		if r.fails() {
+			s.outcome = failed
+		}
+	}
+	return steps
 }

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -19,21 +20,31 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// schedule gives the second at which each job starts. A job's command is its duration.
-func schedule(t *testing.T, spare float64, known times, lines ...string) map[string]float64 {
-	jobs, err := readJobs(strings.NewReader(strings.ReplaceAll(strings.Join(lines, "\n"), " ", "\t")))
-	require.NoError(t, err)
-	known.order(jobs)
+// pretend drains the jobs on two processors, within synctest.Test. A job's command is its duration.
+func pretend(t *testing.T, jobs []job, spare float64) (results []result) {
+	q := queue{fewest: 2, most: 4, spare: func() float64 { return spare }, run: func(_ context.Context, j job) result {
+		length, err := time.ParseDuration(j.command)
+		assert.NoError(t, err)
+		began := time.Now()
+		return result{job: j, outcome: passed, began: began, ended: <-time.After(length)}
+	}}
+	q.drain(t.Context(), jobs, func(r result) { results = append(results, r) })
+	return results
+}
+
+// schedule gives the second at which each job starts. Each line has a job's step, class, name and duration.
+func schedule(t *testing.T, spare float64, known record, lines ...string) map[string]float64 {
+	var jobs []job
+	for _, line := range lines {
+		fields := strings.Fields(line)
+		jobs = append(jobs, job{step: fields[0], class: class(fields[1]), name: fields[2], command: fields[3], guess: guessUsual})
+	}
 	starts := map[string]float64{}
 	synctest.Test(t, func(t *testing.T) {
-		q := queue{fewest: 2, most: 4, spare: func() float64 { return spare }, run: func(_ context.Context, j job) result {
-			length, err := time.ParseDuration(j.command)
-			began := time.Now()
-			return result{job: j, err: err, began: began, ended: <-time.After(length)}
-		}}
 		zero := time.Now()
-		results := q.drain(t.Context(), jobs, func(r result) { starts[r.name] = r.began.Sub(zero).Seconds() })
-		require.Zero(t, failures(results))
+		for _, r := range pretend(t, longestFirst(jobs, known), spare) {
+			starts[r.name] = r.began.Sub(zero).Seconds()
+		}
 	})
 	return starts
 }
@@ -50,43 +61,68 @@ func TestOnlyBackgroundJobsRunBesideOneThatRunsAlone(t *testing.T) {
 }
 
 func TestNewAndLongJobsStartFirst(t *testing.T) {
+	known := record{"s/short": {Passed: time.Now(), Seconds: 1}, "s/long": {Passed: time.Now(), Seconds: 9}}
 	require.Equal(t, map[string]float64{"new": 0, "long": 0, "short": 5},
-		schedule(t, 0, times{"s/short": 1, "s/long": 9}, "s shared short 1s", "s shared long 9s", "s shared new 5s"))
+		schedule(t, 0, known, "s shared short 1s", "s shared long 9s", "s shared new 5s"))
 }
 
-func TestBadJobsAreRefused(t *testing.T) {
-	for input, want := range map[string]string{
-		"s\tshared\ta":     "line 1",
-		"s\tsoon\ta\ttrue": "line 1",
-		"s\tshared\ta/b\ttrue\ns\talone\ta-b\tfalse": "line 2: there is a job",
-	} {
-		_, err := readJobs(strings.NewReader(input))
-		require.ErrorContains(t, err, want)
-	}
+// runJobs runs real commands for a target, in a directory that is named after it.
+func runJobs(t *testing.T, parent string, to target, jobs ...job) (steps string, err error) {
+	o := options{target: to, dir: filepath.Join(parent, string(to)), record: filepath.Join(parent, "cache", "record"), most: 1, began: time.Now(), budget: time.Hour}
+	require.NoError(t, os.MkdirAll(o.dir, 0o755))
+	require.NoError(t, os.RemoveAll(filepath.Join(o.dir, "steps")))
+	err = o.run(t.Context(), jobs)
+	text, errRead := os.ReadFile(filepath.Join(o.dir, "steps"))
+	require.NoError(t, errRead)
+	return string(text), err
 }
 
 func TestOneFailedJobFailsItsStep(t *testing.T) {
-	dir := t.TempDir()
-	var results []result
-	for _, j := range []job{
-		{step: "one", name: "a", command: "true"},
-		{step: "one", name: "p/b", command: `echo "wrong in $events"; false | cat`},
-		{step: "two", name: "c", command: "true"},
-		{step: "three", name: "d", command: "kill -9 $$"},
-	} {
-		results = append(results, j.run(t.Context(), dir))
-	}
-	require.Contains(t, results[1].report(dir), "wrong in "+filepath.Join(dir, "one", "p-b.json"))
-	require.NoError(t, writeResults(dir, results))
-	steps, err := os.ReadFile(filepath.Join(dir, "steps"))
-	require.NoError(t, err)
-	require.Regexp(t, `^one FAILED \d+ \d+\ntwo ok \d+ \d+\nthree FAILED \d+ \d+\n$`, string(steps))
+	parent := t.TempDir()
+	newClone(t)
+	wrong := job{step: "one", name: "p/b", class: shared, command: `echo "wrong in $events"; false | cat`}
+	require.Contains(t, wrong.run(t.Context(), parent).report(parent), "wrong in "+filepath.Join(parent, "one", "p-b.json"))
 
-	path := filepath.Join(dir, "cache", "times")
-	require.NoError(t, times{"old/job": 7}.save(path, results))
-	remembered := loadTimes(path)
-	require.Len(t, remembered, 3, "the old one, and those that passed")
-	require.Contains(t, remembered, "two/c")
+	steps, err := runJobs(t, parent, targetRelease,
+		job{step: "one", name: "a", class: shared, command: "true"}, wrong,
+		job{step: "two", name: "c", class: shared, command: "true"},
+		job{step: "three", name: "d", class: shared, command: "kill -9 $$"})
+	require.ErrorContains(t, err, "2 of 4 jobs failed")
+	require.Regexp(t, `^one FAILED \d+ \d+\ntwo ok \d+ \d+\nthree FAILED \d+ \d+\n$`, steps)
+	remembered := loadRecord(filepath.Join(parent, "cache", "record"))
+	require.NotZero(t, remembered["two/c"].Passed)
+	require.Equal(t, entry{Owed: true}, remembered["one/p/b"])
+}
+
+func TestAReleaseResumesUntilAFileChanges(t *testing.T) {
+	parent := t.TempDir()
+	c := newClone(t)
+	run := func() string {
+		require.NoError(t, os.RemoveAll(filepath.Join(parent, "ran")))
+		_, _ = runJobs(t, parent, targetRelease, // one of them fails
+			job{step: "s", name: "good", class: shared, command: "echo good >>" + parent + "/ran"},
+			job{step: "s", name: "bad", class: shared, command: "echo bad >>" + parent + "/ran; false"})
+		ran, err := os.ReadFile(filepath.Join(parent, "ran"))
+		require.NoError(t, err)
+		return string(ran)
+	}
+	require.ElementsMatch(t, []string{"good", "bad"}, strings.Fields(run()))
+	require.Equal(t, "bad\n", run())
+	require.Equal(t, "bad\n", run())
+	c.write("new.go", "package x")
+	require.ElementsMatch(t, []string{"good", "bad"}, strings.Fields(run()))
+}
+
+func TestAJobThatOverrunsIsStoppedAndOwed(t *testing.T) {
+	j := job{step: "s", name: "a", command: "tail -f /dev/null", deadline: time.Now().Add(100*time.Millisecond - grace)}
+	r := j.run(t.Context(), t.TempDir())
+	require.Equal(t, stopped, r.outcome)
+	require.False(t, r.fails(), "the budget is not the job's fault")
+	rec := record{}
+	rec.note(r, "")
+	require.True(t, rec["s/a"].Owed, "if the job hangs, the next run must show that")
+	r.required = true
+	require.True(t, r.fails())
 }
 
 func TestAnOrphansProcessorTimeCounts(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"mtm/cmd/mtmctl/advise"
+	"mtm/internal/testsize"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )
@@ -63,6 +64,7 @@ func gaps(r *advise.Report) (kinds []advise.GapKind) {
 }
 
 func TestOnPlainServer(t *testing.T) {
+	testsize.Long(t)
 	node := testcluster.Start(t, testcluster.Options{
 		Nodes: 1, PostgresOnly: true, Settings: []string{"shared_preload_libraries=pg_stat_statements", "fsync=off"},
 	}).Node(1)

@@ -8,11 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/testsize"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )
 
 func TestNewServerSkipsTransactionIDsInItsRestart(t *testing.T) {
+	testsize.Long(t)
 	const target = 5<<32 + 1_000_000_000
 	n := testcluster.Start(t, testcluster.Options{Nodes: 1, PostgresOnly: true}).Node(1)
 	pg := &postgres{Plan: newPlan(), conn: n.ConnectPg(), database: &schema.Facts{Installed: 1}}

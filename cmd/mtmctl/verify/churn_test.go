@@ -7,10 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/cmd/mtmctl/verify"
+	"mtm/internal/testsize"
 )
 
 // TestTablesThatChangeUnderway runs DDL on all nodes just before a table's rows are read.
 func TestTablesThatChangeUnderway(t *testing.T) {
+	testsize.Long(t)
 	w := newWorld(t)
 	before := func(ddl map[string]string) verify.Options {
 		return verify.Options{Progress: func(format string, args ...any) {

@@ -7,9 +7,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/cmd/mtmctl/verify"
+	"mtm/internal/testsize"
 )
 
 func TestDatabaseItself(t *testing.T) {
+	testsize.Long(t)
 	w := newWorld(t)
 	w.on("a", `CREATE ROLE clerk; ALTER DATABASE a OWNER TO clerk; ALTER DATABASE a SET work_mem = '5MB';
 		ALTER DATABASE b SET work_mem = '6MB'; ALTER ROLE clerk IN DATABASE c SET search_path = x, y`)
@@ -36,6 +38,7 @@ func TestDatabaseItself(t *testing.T) {
 }
 
 func TestLargeObjects(t *testing.T) {
+	testsize.Long(t)
 	w := newWorld(t)
 	w.on("a", `CREATE ROLE keeper`)
 	w.on("abc", `SELECT lo_from_bytea(g, 'same') FROM generate_series(1, 5) g`)

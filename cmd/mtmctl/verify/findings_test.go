@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/cmd/mtmctl/verify"
+	"mtm/internal/testsize"
 )
 
 // findings gives one line for each, with the nodes that it is on.
@@ -111,6 +112,7 @@ var findingCases = []struct {
 }
 
 func TestFindings(t *testing.T) {
+	testsize.Long(t)
 	shared := newWorld(t)
 	shared.on("a", "CREATE ROLE eastern; ALTER ROLE eastern SET TimeZone = 'Pacific/Kiritimati'")
 	for _, c := range findingCases {

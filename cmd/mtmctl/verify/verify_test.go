@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm/cmd/mtmctl/verify"
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
@@ -71,6 +72,7 @@ func (w *world) found(o verify.Options) (lines []string) {
 }
 
 func TestVerify(t *testing.T) {
+	testsize.Long(t)
 	w := newWorld(t)
 	w.on("abc", `CREATE TYPE mood AS ENUM ('sad', 'glad'); CREATE DOMAIN code AS bpchar(4);
 		CREATE TABLE k (a int, "B b" text, c bpchar(3), v numeric, PRIMARY KEY (a, "B b", c));
@@ -115,6 +117,7 @@ func TestVerify(t *testing.T) {
 }
 
 func TestVerifyDefinitions(t *testing.T) {
+	testsize.Long(t)
 	w := newWorld(t)
 	w.on("abc", `CREATE TABLE t (id int PRIMARY KEY, v int CHECK (v > 0)); CREATE VIEW v AS SELECT id FROM t;
 		CREATE FUNCTION f(int) RETURNS int LANGUAGE sql RETURN $1; CREATE TYPE mood AS ENUM ('sad')`)
@@ -153,6 +156,7 @@ func TestVerifyMoreRowsThanAreFollowed(t *testing.T) {
 // TestVerifyUnderLoad: nodes that get the same changes, one a little after the other, are equal; a row that differs is
 // found among the hot ones.
 func TestVerifyUnderLoad(t *testing.T) {
+	testsize.Long(t)
 	w := newWorld(t)
 	patient := verify.Options{Settle: 3 * time.Second} // a busy machine may stop the load between two nodes for a moment
 	w.on("abc", `CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, 0 FROM generate_series(1, 50) g;

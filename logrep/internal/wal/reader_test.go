@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/pgpool"
+	"mtm/internal/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
@@ -151,6 +152,7 @@ func TestKeyShareFollowsUpdates(t *testing.T) {
 }
 
 func TestTooManyLocksLeaveTheirFile(t *testing.T) {
+	testsize.Long(t)
 	l := newLab(t)
 	l.run(l.conn, fmt.Sprintf("CREATE TABLE many AS SELECT generate_series(1, %d)", wal.MaxRowLocks+1))
 	files := l.read(l.begin(l.session(), "SELECT count(*) FROM (SELECT FROM many FOR SHARE) m")).RowLocks()
@@ -218,6 +220,7 @@ func TestReaderFollowsTimelines(t *testing.T) {
 }
 
 func TestLargeRecordsSegmentsAndACrash(t *testing.T) {
+	testsize.Long(t)
 	l := newLab(t)
 	conn := l.session()
 	xid := l.begin(conn, `SELECT FROM t WHERE id = 1 FOR UPDATE; SELECT pg_switch_wal(); SELECT pg_logical_emit_message(true, 'x', repeat('x', 40000000));

@@ -7,10 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/operator/admin"
+	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 
 func TestOnlyAnEmptyNodeSkipsToTheClustersTransactionIDs(t *testing.T) {
+	testsize.Long(t)
 	c := testcluster.Start(t, testcluster.Options{Nodes: 2, NoInit: true, NoProxy: true}) // node 1 is an epoch ahead
 	nodes, done, err := c.Dev().AdminNodes()
 	require.NoError(t, err)

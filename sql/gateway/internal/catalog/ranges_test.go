@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/internal/testpg"
+	"mtm/internal/testsize"
 )
 
 // changes each alter what the gateway must know.
@@ -29,6 +30,7 @@ var changes = []string{
 }
 
 func TestReadingTheChangesEqualsReadingAll(t *testing.T) {
+	testsize.Long(t)
 	ctx := t.Context()
 	conn, err := pgx.Connect(ctx, fmt.Sprintf("host=127.0.0.1 port=%d user=postgres jit=off", testpg.New(t).Port))
 	require.NoError(t, err)

@@ -1,0 +1,90 @@
+package main
+
+import "slices"
+
+// tier is the first of the three commands that runs a job.
+type tier string
+
+const (
+	always  tier = "test"    // make test, and so every run of CI
+	inTurn  tier = "ci"      // CI, if a change names the job or its turn has come
+	release tier = "release" // make test-release only
+)
+
+// mainFeatures are the cluster tests of make test. All other cluster tests wait for their turn in CI. The whole of make test must take
+// ten minutes on two cores, also on a slow day, so a test that joins this list usually replaces another.
+var mainFeatures = []string{
+	"TestALostNodeStopsNobody",         // killed, frozen and partitioned nodes, and the README's failover time
+	"TestOverloadExcludesNobody",       // a busy cluster with the shipped defaults
+	"TestCoreSQL",                      // writes on all nodes, DDL, sequences, conflicts, pgbench
+	"TestMinorityIsSilent",             // no stale read behind a partition
+	oneCluster,                         // all daemons are killed, and no acknowledged row is lost
+	"TestReferee",                      // two nodes and a referee
+	"TestNewNodeIsComparedWithAMember", // add-node
+	"TestLeaderAndClusterSettings",     // one writer
+	"TestAdvisoryLocksHoldAcrossNodes", // locks across nodes
+}
+
+// subjects say which jobs a changed file names. A path is the beginning of a file's path, and a job is a part of a job's name, as
+// testqueue list prints it. Name the tests that a mistake in those files would break first; the others have their turn anyway.
+var subjects = []struct{ paths, jobs string }{
+	{"logrep/", "long-units/logrep"},
+	{"sql/", "long-units/sql/"},
+	{"cmd/ coordinator/journal/ dmq/ internal/ logrep/ sql/ docs/commands.md", "long-units/others"},
+	{"coordinator/ generations/ testcluster/sim/", "simulator planted-bugs"},
+	{"coordinator/ dmq/ internal/node/engine/ logrep/recovery/", "KilledAtEveryStep TestFaults TestSoak race-cluster"},
+	{"generations/ referee/", "TwoOfThreeDown TestLimping LostWinner"},
+	{"coordinator/locks/ coordinator/certify/ internal/locking/ sql/gateway/internal/feature/", "LocksHold LockingSelects LockView Serializable"},
+	{"logrep/ sql/schema/ sql/gateway/ sql/statement/", "TestOneCluster TestOneBusyCluster SQLAsOnOneServer differential/"},
+	{"logrep/ sql/schema/", "ReplayedDDL KeysHold IDsAscend TestLargeObjects race-units/logrep race-units/sql/schema"},
+	{"sql/gateway/", "WhoIsNotTrusted race-units/sql/gateway"},
+	{"proto/ sql/schema/ coordinator/journal/", "TestUpgradeFrom"},
+	{"logrep/initcopy/ internal/members/", "NodesAreAdded NodesAreDropped TestFreshCopy LostMajority TestOneWriter"},
+	{"internal/jobs/", "EveryDatabase ConcurrentIndexes FeedsMove TestAnalyze"},
+	{"cmd/ internal/admin/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
+	{"cmd/mtmctl/setup/ packaging/ docs/install.md docs/upgrade.md", "InstallationManual FifteenCommands"},
+	{"cmd/mtmctl/internal/container/ packaging/container/ docs/containers.md", "TestContainers"},
+	{"packaging/monitoring/ testcluster/recipes/testdata/", "AlertsFire DashboardQueries TestUninstall"},
+	{"docs/operations.md", "EverySectionWithCommands"},
+	{"docs/", "RefusalsAreDocumented"},
+	{"sql/testdata/ testcluster/scenario/testdata/", "SQLAsOnOneServer"},
+	{"testcluster/scenario/testdata/rights/", "NoSuperuserOnBehalf"},
+	{"testcluster/scenario/testdata/xa/", "WhatUsersPrepare"},
+	{"testcluster/differential/testdata/", "differential/"},
+	{"testcluster/", "harness-tests"},
+	{"testcluster/bench/", "benchmark"},
+}
+
+// target is a target of make.
+type target string
+
+const (
+	targetTest    target = "test"
+	targetCI      target = "test-ci"
+	targetRelease target = "test-release"
+	targetLong    target = "test-long"
+	targetQuick   target = "test-quick"
+	targetRace    target = "test-race"
+	targetMatrix  target = "test-matrix"
+)
+
+// targets say whether a target has a job.
+var targets = map[target]func(job) bool{
+	targetTest:    func(j job) bool { return j.tier == always },
+	targetCI:      func(j job) bool { return j.tier == inTurn },
+	targetRelease: func(job) bool { return true },
+	targetLong:    func(j job) bool { return j.tier == inTurn },
+	targetQuick:   isQuick,
+	targetRace:    func(j job) bool { return j.step == stepRaceUnits || j.step == stepRaceCluster },
+	targetMatrix: func(j job) bool {
+		return j.repeat || isCore(j.name)
+	},
+}
+
+func isQuick(j job) bool {
+	return j.step == stepVet || j.tier == always && j.step != "lint" && (j.step != stepClusters || j.name == oneCluster)
+}
+
+func (t target) of(all []job) []job {
+	return slices.DeleteFunc(slices.Clone(all), func(j job) bool { return !targets[t](j) })
+}
