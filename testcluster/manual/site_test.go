@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -26,22 +27,33 @@ const (
 // distDir is where make dist builds, once for all tests.
 var distDir string
 
+// TestMain takes the directory that scripts/test.sh gives to all its jobs, if there is one, so that they share the packages too.
 func TestMain(m *testing.M) {
-	var err error
-	if distDir, err = os.MkdirTemp("", "mtm-dist-"); err != nil {
-		panic(err)
+	dir := os.Getenv("TEST_TMP")
+	if dir == "" {
+		var err error
+		if dir, err = os.MkdirTemp("", "mtm-dist-"); err != nil {
+			panic(err)
+		}
+		defer func() { _ = os.RemoveAll(dir) }()
 	}
-	defer func() { _ = os.RemoveAll(distDir) }()
+	distDir = filepath.Join(dir, "dist")
 	m.Run()
 }
 
-var makeDist = sync.OnceValue(func() error { return runMake("dist", "DIST="+distDir) })
+var makeDist = sync.OnceValue(func() error {
+	return runBuild("flock", distDir+".lock", "sh", "-c", `[ -e "$1.done" ] || { make dist DIST="$1" && touch "$1.done"; }`, "sh", distDir)
+})
 
-func runMake(args ...string) error {
+func runMake(args ...string) error { return runBuild("make", args...) }
+
+func runBuild(program string, args ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), buildPatience)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, "make", append([]string{"-C", checkout}, args...)...).CombinedOutput(); err != nil {
-		return fmt.Errorf("make %v: %w\n%s", args, err, out)
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir = checkout
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s %v: %w\n%s", program, args, err, out)
 	}
 	return nil
 }
