@@ -86,14 +86,14 @@ export -f idly favored with reported go_test build_tests built_test
 # run_jobs runs the target's jobs. Tests at full size take longer, and so have a record of their own.
 run_jobs() {
 	"$MTM_BUILT/testqueue" run -target "$TEST_TARGET" -dir "$dir" -record "$user_cache/test-record${LONG:+-long}.json" -steps "${STEP:-}" \
-		-began "$BEGAN" ${BUDGET:+-budget "${BUDGET}m"} -since "${SINCE:-}" ${JOBS:+-jobs "$JOBS"} ||
+		-began "$BEGAN" ${BUDGET:+-budget "${BUDGET}m"} -since "${SINCE:-}" -variant "$SEED ${LONG:-}" ${JOBS:+-jobs "$JOBS"} ||
 		grep -qs FAILED "$dir/steps" || echo "queue FAILED 0 0" >>"$dir/steps"
 }
 
 # what_failed TARGET STEP
 what_failed() {
 	local name file
-	for name in $(awk -v step="$2/" 'index($1, step) == 1 && $2 == "FAILED" { print substr($1, length(step) + 1) }' "$logs/$1/jobs" 2>/dev/null | grep . || echo "$2"); do
+	for name in $(awk -v step="$2/" 'index($1, step) == 1 && ($2 == "FAILED" || $2 == "stopped") { print substr($1, length(step) + 1) }' "$logs/$1/jobs" 2>/dev/null | grep . || echo "$2"); do
 		file=$logs/$1/$2/${name//\//-}
 		{ [ -e "$file.json" ] && "$MTM_BUILT/testlog" failures "$file.json" | grep .; } ||
 			{ echo "FAIL: $1/$2 $name" && tail -n 21 "$file.log" 2>/dev/null | cut -c 1-200 | sed 's/^/    /'; }
@@ -119,6 +119,7 @@ summary() {
 	local target name verdict seconds processor total=0 failed=()
 	echo "$SECONDS" >"$dir/seconds"
 	not_finished left-out "were left out for lack of time, and keep their places" "$@"
+	not_finished skipped "have skipped a test" "$@"
 	not_finished stopped "were stopped before their end" "$@"
 	echo "=== the costliest jobs: seconds, and seconds of processor time"
 	jobs_of "$@" | sort -k 4,4nr | awk 'NR <= 20 && $3 { printf "%5d %5d  %s\n", $3, $4, $1 }'

@@ -73,8 +73,12 @@ seed_of() {
 }
 
 # new_seeds is for a release: the generators of SQL, of faults and of simulated runs all try something new.
+# A resumed run keeps its seed, so that a finding does not go away by itself.
 new_seeds() {
-	SEED=${SEED:-$SRANDOM}
+	local kept
+	kept=$dir/seed-$(git rev-parse HEAD)
+	[ -n "${SEED:-}" ] || SEED=$(cat "$kept" 2>/dev/null) || SEED=$((1 + (RANDOM << 15 | RANDOM)))
+	rm -f "$dir"/seed-* && echo "$SEED" >"$kept"
 	export MTM_SEED=$SEED MTM_SOAK_SEED=$SEED MTM_DIFFERENTIAL_SEED=$SEED MTM_DIFFERENTIAL=5m
 	echo "=== seed $SEED (SEED=$SEED repeats it)"
 }

@@ -16,7 +16,7 @@ func Of[N ~int | ~int64 | ~uint64](usual, full N) N {
 }
 
 // Long keeps a unit test out of make test, because it takes more than about two seconds, or needs another program than PostgreSQL.
-// CI runs the test when its package has changed, and otherwise in its turn; go test -short skips it. Call Long in the test function itself,
+// CI runs the test when a changed path names it, and otherwise in its turn; go test -short skips it. Call Long in the test function itself,
 // not in a subtest or a helper: testcluster/testqueue finds the long tests by that line.
 func Long(t testing.TB) {
 	t.Helper()

@@ -152,8 +152,12 @@ func (j job) running(goTest string, tests []test) job {
 		packages, names, j.tests = append(packages, t.Package), append(names, t.Test), append(j.tests, t.Name)
 	}
 	slices.Sort(packages)
+	timeout := "80m"
+	if j.tier == always { // it has no deadline, and a hang must leave CI the time to report it
+		timeout = "20m"
+	}
 	if len(tests) > 0 {
-		j.command = fmt.Sprintf("%s -timeout 80m -p 2 -run '^(%s)$' %s", goTest, strings.Join(names, "|"), strings.Join(slices.Compact(packages), " "))
+		j.command = fmt.Sprintf("%s -timeout %s -p 2 -run '^(%s)$' %s", goTest, timeout, strings.Join(names, "|"), strings.Join(slices.Compact(packages), " "))
 	}
 	return j
 }

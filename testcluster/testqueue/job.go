@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -62,12 +64,33 @@ func (j job) run(ctx context.Context, dir string) result {
 	r := result{job: j, outcome: passed, began: time.Now()}
 	r.processor, r.err = j.execute(ctx, dir)
 	r.ended = time.Now()
-	if r.err != nil && ctx.Err() != nil {
+	events, err := j.events(dir)
+	r.err = errors.Join(r.err, err)
+	has := func(wanted testevents.Action) bool {
+		return slices.ContainsFunc(events, func(e testevents.Result) bool { return e.Outcome == wanted && !e.CutOff })
+	}
+	hung := !j.deadline.IsZero() && r.ended.Sub(r.began) > max(hungAfter, 3*j.estimate)
+	switch {
+	case r.err != nil && ctx.Err() != nil && !hung && !has(testevents.Failed):
 		r.outcome = stopped
-	} else if r.err != nil {
+	case r.err != nil:
 		r.outcome = failed
+	case !j.repeat && has(testevents.Skipped):
+		r.outcome = skipped
 	}
 	return r
+}
+
+// events returns the results of the job's tests and of their subtests. A pattern can also select a namesake in another package.
+func (j job) events(dir string) ([]testevents.Result, error) {
+	all, err := testevents.ReadFiles([]string{j.path(dir, ".json")})
+	if errors.Is(err, fs.ErrNotExist) { // the job has no tests, or did not get to them
+		return nil, nil
+	}
+	return slices.DeleteFunc(all, func(r testevents.Result) bool {
+		whole, _, _ := strings.Cut(r.Test, "/")
+		return !slices.Contains(j.tests, testevents.Name{Package: r.Package, Test: whole})
+	}), err
 }
 
 func (j job) execute(ctx context.Context, dir string) (processor time.Duration, err error) {
@@ -76,6 +99,9 @@ func (j job) execute(ctx context.Context, dir string) (processor time.Duration, 
 		return 0, err
 	}
 	if err := os.MkdirAll(filepath.Join(dir, j.step), 0o755); err != nil {
+		return 0, err
+	}
+	if err := os.RemoveAll(j.path(dir, ".json")); err != nil { // of a run that this one resumes
 		return 0, err
 	}
 	log, err := os.Create(j.path(dir, ".log"))

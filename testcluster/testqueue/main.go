@@ -74,6 +74,7 @@ type options struct {
 	began       time.Time // when the budget began
 	budget      time.Duration
 	since       string
+	variant     string
 }
 
 func parseOptions(args []string) (o options, err error) {
@@ -83,6 +84,7 @@ func parseOptions(args []string) (o options, err error) {
 	began := flags.Int64("began", time.Now().Unix(), "when the budget of test-ci began, in `seconds` since 1970")
 	flags.DurationVar(&o.budget, "budget", 45*time.Minute, "the time of test-ci")
 	flags.StringVar(&o.since, "since", "", "test-ci takes what has changed since this `commit`, instead of asking the record")
+	flags.StringVar(&o.variant, "variant", "", "test-release resumes a run only if the files and this `text`, such as a seed, are the same")
 	flags.StringVar(&o.dir, "dir", "", "the `directory` for output and results")
 	flags.StringVar(&o.record, "record", "", "a `file` that remembers when each job passed, and how long it took")
 	flags.IntVar(&o.most, "jobs", 2*runtime.NumCPU()+1, "the most jobs at once, beside those in the background")
@@ -105,7 +107,11 @@ func (o options) run(ctx context.Context, all []job) error {
 	// Only CI needs git. Without a tree, the other targets resume nothing, and leave a record that names no tree.
 	repo, repoErr := openRepository(ctx, ".")
 	record := loadRecord(o.record)
-	log, err := openResults(o.dir, repo.tree, o.target == targetRelease)
+	identity := ""
+	if o.target == targetRelease && repoErr == nil {
+		identity = string(repo.tree) + " " + o.variant
+	}
+	log, err := openResults(o.dir, identity)
 	if err != nil {
 		return err
 	}
@@ -139,6 +145,10 @@ func (o options) run(ctx context.Context, all []job) error {
 			fmt.Fprintln(os.Stderr, "testqueue: the next run will not know of this job:", err)
 		}
 	})
+	if o.target == targetCI && len(o.steps) == 0 && ctx.Err() == nil {
+		record[lastCI] = entry{Tree: repo.tree}
+		err = errors.Join(err, record.save(o.record))
+	}
 	return errors.Join(err, log.close(), context.Cause(ctx))
 }
 

@@ -19,9 +19,13 @@ type outcome string
 const (
 	passed  outcome = "ok"
 	failed  outcome = "FAILED"
+	skipped outcome = "skipped"  // it passed, but skipped a test that no other job is sure to run
 	stopped outcome = "stopped"  // it overran its deadline, or the run was interrupted
 	leftOut outcome = "left-out" // it would not have ended by its deadline
 )
+
+// ran reports whether the job has run to its end.
+func (o outcome) ran() bool { return o != stopped && o != leftOut }
 
 // result is how a job went.
 type result struct {
@@ -35,7 +39,7 @@ type result struct {
 func (r result) seconds() float64 { return r.ended.Sub(r.began).Seconds() }
 
 // fails reports whether the result fails the run.
-func (r result) fails() bool { return r.outcome == failed || r.required && r.outcome != passed }
+func (r result) fails() bool { return r.outcome == failed || r.required && !r.outcome.ran() }
 
 // report is a line about the job, and its output if it failed. The summary lists the jobs that were left out.
 func (r result) report(dir string) string {
@@ -89,21 +93,21 @@ type results struct {
 	own  []result // of this run
 }
 
-// openResults with resume keeps the jobs that have passed on the same tree.
-func openResults(dir string, tree treeID, resume bool) (*results, error) {
+// openResults keeps the jobs that have passed in a run with the same identity. A run with an empty identity resumes nothing.
+func openResults(dir, identity string) (*results, error) {
 	log := &results{dir: dir}
-	if earlier, _ := os.ReadFile(filepath.Join(dir, "tree")); resume && tree != "" && treeID(earlier) == tree { // none: a first run
+	if earlier, _ := os.ReadFile(filepath.Join(dir, "identity")); identity != "" && string(earlier) == identity { // none: a first run
 		lines, err := readLines(filepath.Join(dir, "jobs"))
 		if err != nil {
 			return nil, err
 		}
 		log.jobs = slices.DeleteFunc(lines, func(l line) bool { return l.outcome != passed })
-		fmt.Printf("=== %d jobs have already passed on these files\n", len(log.jobs))
+		fmt.Printf("=== %d jobs have already passed on these files, with this seed\n", len(log.jobs))
 	}
 	if err := writeLines(filepath.Join(dir, "jobs"), log.jobs); err != nil {
 		return nil, err
 	}
-	return log, durable.Replace(filepath.Join(dir, "tree"), []byte(tree))
+	return log, durable.Replace(filepath.Join(dir, "identity"), []byte(identity))
 }
 
 func (log *results) unfinished(jobs []job) []job {

@@ -15,6 +15,10 @@ const (
 	requiredLimit = 80 * time.Minute
 	// longestEstimate lets a job start that has become too long for any budget. If it is then stopped, the next run requires it.
 	longestEstimate = 20 * time.Minute
+	// hungAfter is the least time after which a stopped job counts as failed. It must also have taken three times its estimate.
+	hungAfter = 15 * time.Minute
+	// overdue is the number of runs that may leave a job out before it counts as named. Broad changes name enough jobs to fill every run.
+	overdue = 4
 )
 
 // urgency is the reason to run a job. The most urgent jobs start first.
@@ -22,7 +26,7 @@ type urgency int
 
 const (
 	required urgency = iota // the job's test is new or has changed, or the job did not pass when it last ran
-	named                   // a changed path names the job, or a helper of many tests has changed
+	named                   // a changed path names the job, a helper of many tests has changed, or the job is overdue
 	waiting
 )
 
@@ -30,7 +34,7 @@ const (
 type selection struct {
 	record       record
 	commit       string
-	changesSince func(treeID) (changes, error) // the argument is empty for a job that has never passed
+	changesSince func(treeID) (changes, error) // the argument is empty on a new machine
 	began        time.Time
 	budget       time.Duration
 }
@@ -45,13 +49,15 @@ func (s selection) order(jobs []job) ([]job, error) {
 	urgencies := map[string]urgency{}
 	for i, j := range jobs {
 		e := s.record[j.String()]
-		c, err := s.changesSince(e.Tree)
+		c, err := s.changesSince(cmp.Or(e.Tree, s.record[lastCI].Tree))
 		if err != nil {
 			return nil, err
 		}
 		u := c.urgencyOf(j)
 		if e.Owed {
 			u = required
+		} else if e.LeftOut >= overdue {
+			u = min(u, named)
 		}
 		urgencies[j.String()] = u
 		j.required, j.deadline = u == required, s.began.Add(s.budget)
@@ -79,32 +85,33 @@ func (c changes) urgencyOf(j job) urgency {
 		}
 	}
 	for _, path := range c.paths {
-		switch {
-		case !names(path, j):
-		case strings.Contains(path, "/testdata/") && !j.repeat: // the data is a part of the test
-			return required
-		default:
-			u = min(u, named)
-		}
+		u = min(u, urgencyByPath(path, j))
 	}
 	return u
 }
 
-// names reports whether a changed file names the job.
-func names(path string, j job) bool {
-	if strings.HasSuffix(path, "_test.go") { // changedTests knows more exactly what such a file changes
-		return false
+// urgencyByPath is what one changed file means for a job.
+func urgencyByPath(path string, j job) urgency {
+	switch {
+	case strings.HasSuffix(path, "_test.go") && j.step != stepVet: // changedTests knows more exactly what such a file changes
+		return waiting
+	case strings.HasSuffix(path, ".go") && (j.step == stepVet || j.step == stepAPI):
+		return named
 	}
-	if j.step == stepVet || j.step == stepAPI {
-		return strings.HasSuffix(path, ".go")
-	}
+	u := waiting
 	for _, s := range subjects {
-		if slices.ContainsFunc(strings.Fields(s.paths), func(prefix string) bool { return strings.HasPrefix(path, prefix) }) &&
-			slices.ContainsFunc(strings.Fields(s.jobs), func(part string) bool { return strings.Contains(j.String(), part) }) {
-			return true
+		for _, prefix := range strings.Fields(s.paths) {
+			switch {
+			case !strings.HasPrefix(path, prefix):
+			case !slices.ContainsFunc(strings.Fields(s.jobs), func(part string) bool { return strings.Contains(j.String(), part) }):
+			case strings.Contains(prefix, "/testdata/") && !j.repeat: // the data is a part of the test
+				return required
+			default:
+				u = named
+			}
 		}
 	}
-	return false
+	return u
 }
 
 // longestFirst is the order of a target without a budget. Background jobs come first, and then those that run alone, whose idle time the

@@ -101,11 +101,15 @@ func newMachine(t *testing.T) ci {
 }
 
 func TestRepeatedRunsReachEveryJobWithinTheBudget(t *testing.T) {
-	for name, changed := range map[string]changes{"no change": {}, "each commit changes the referee": {paths: []string{"referee/server.go"}}} {
+	for name, changed := range map[string]changes{
+		"no change":                            {},
+		"each commit changes the referee":      {paths: []string{"referee/server.go"}},
+		"each commit names more jobs than fit": {paths: []string{"cmd/a.go", "coordinator/a.go", "logrep/a.go", "proto/a.go", "sql/gateway/a.go"}},
+	} {
 		t.Run(name, func(t *testing.T) {
 			c := newMachine(t)
 			synctest.Test(t, func(t *testing.T) {
-				const turn = 12 // runs in which each job must have its turn
+				const turn = 16 // runs in which each job must have its turn
 				for round := range 3 {
 					reached := map[string]bool{}
 					for i := range turn {
@@ -186,4 +190,15 @@ func TestChangedTestDataIsAChangedTest(t *testing.T) {
 	for path, want := range map[string]urgency{"sql/testdata/dml.sql": required, "sql/schema/ddl.sql": named, "sql/schema/ddl_test.go": waiting, "dmq/queue.go": waiting} {
 		require.Equal(t, want, changes{paths: []string{path}}.urgencyOf(j), path)
 	}
+	require.Equal(t, named, urgencyByPath("sql/gateway/internal/plan/testdata/features", j), "that is the data of another test")
+}
+
+func TestAJobThatNeverPassedLooksBackToTheLastRun(t *testing.T) {
+	var asked []treeID
+	_, err := selection{
+		record:       record{lastCI: {Tree: "last run"}, "s/old": {Tree: "own"}},
+		changesSince: func(tree treeID) (changes, error) { asked = append(asked, tree); return changes{}, nil },
+	}.order([]job{{step: "s", name: "old"}, {step: "s", name: "new"}})
+	require.NoError(t, err)
+	require.ElementsMatch(t, []treeID{"own", "last run"}, asked)
 }

@@ -53,7 +53,7 @@ func declaredTests(source fs.FS) (tests []test, err error) {
 }
 
 func isTest(function string) bool {
-	return function != "TestMain" && (strings.HasPrefix(function, "Test") || strings.HasPrefix(function, "Fuzz"))
+	return function != "TestMain" && (strings.HasPrefix(function, "Test") || strings.HasPrefix(function, "Fuzz") || strings.HasPrefix(function, "Example"))
 }
 
 // calls reports whether one of the function's own statements is x.name(…).

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster/internal/testevents"
 )
 
 func TestMain(m *testing.M) {
@@ -123,6 +126,35 @@ func TestAJobThatOverrunsIsStoppedAndOwed(t *testing.T) {
 	require.True(t, rec["s/a"].Owed, "if the job hangs, the next run must show that")
 	r.required = true
 	require.True(t, r.fails())
+}
+
+// reporting is a job with the test TestA. Its command reports one event, and then runs another command.
+func reporting(action testevents.Action, then string) job {
+	return job{step: "s", name: "a", tests: []testevents.Name{{Package: "p", Test: "TestA"}},
+		command: fmt.Sprintf(`echo '{"Package": "p", "Test": "TestA/part", "Action": %q}' >"$events"; %s`, action, then)}
+}
+
+func TestAStoppedJobHidesNoFailure(t *testing.T) {
+	for action, want := range map[testevents.Action]outcome{testevents.Failed: failed, "run": stopped} {
+		dir := t.TempDir()
+		j := reporting(action, "touch "+dir+"/reported; tail -f /dev/null")
+		ctx, stop := context.WithCancel(t.Context())
+		done := make(chan result)
+		go func() { done <- j.run(ctx, dir) }()
+		assert.EventuallyWithT(t, func(t *assert.CollectT) { assert.FileExists(t, dir+"/reported") }, time.Minute, 10*time.Millisecond)
+		stop()
+		require.Equal(t, want, (<-done).outcome)
+	}
+}
+
+func TestAJobThatSkipsATestIsOwed(t *testing.T) {
+	j := reporting(testevents.Skipped, "true")
+	r, rec := j.run(t.Context(), t.TempDir()), record{}
+	rec.note(r, "")
+	require.Equal(t, record{"s/a": {Owed: true}}, rec)
+	require.False(t, r.fails(), "make test may skip; the verdict may not")
+	j.repeat = true
+	require.Equal(t, passed, j.run(t.Context(), t.TempDir()).outcome)
 }
 
 func TestAnOrphansProcessorTimeCounts(t *testing.T) {

@@ -27,6 +27,7 @@ var mainFeatures = []string{
 
 // subjects say which jobs a changed file names. A path is the beginning of a file's path, and a job is a part of a job's name, as
 // testqueue list prints it. Name the tests that a mistake in those files would break first; the others have their turn anyway.
+// A path into testdata makes its jobs required, as changed tests are.
 var subjects = []struct{ paths, jobs string }{
 	{"logrep/", "long-units/logrep"},
 	{"sql/", "long-units/sql/"},
@@ -44,7 +45,11 @@ var subjects = []struct{ paths, jobs string }{
 	{"cmd/ internal/admin/ internal/health/ internal/operator/", "InitClusterRefuses WrongConfiguration SeeWaitAndMonitor RepairRows"},
 	{"cmd/mtmctl/setup/ packaging/ docs/install.md docs/upgrade.md", "InstallationManual FifteenCommands"},
 	{"cmd/mtmctl/internal/container/ packaging/container/ docs/containers.md", "TestContainers"},
-	{"packaging/monitoring/ testcluster/recipes/testdata/", "AlertsFire DashboardQueries TestUninstall"},
+	{"packaging/monitoring/", "AlertsFire DashboardQueries"},
+	{"testcluster/recipes/testdata/", "AlertsFire TestUninstall"},
+	{"testcluster/manual/testdata/", "InstallationManual"},
+	{"sql/gateway/testdata/", "long-units/sql/gateway"},
+	{"sql/schema/testdata/", "long-units/sql/schema"},
 	{"docs/operations.md", "EverySectionWithCommands"},
 	{"docs/", "RefusalsAreDocumented"},
 	{"sql/testdata/ testcluster/scenario/testdata/", "SQLAsOnOneServer"},
@@ -76,9 +81,7 @@ var targets = map[target]func(job) bool{
 	targetLong:    func(j job) bool { return j.tier == inTurn },
 	targetQuick:   isQuick,
 	targetRace:    func(j job) bool { return j.step == stepRaceUnits || j.step == stepRaceCluster },
-	targetMatrix: func(j job) bool {
-		return j.repeat || isCore(j.name)
-	},
+	targetMatrix:  func(j job) bool { return j.repeat || isCore(j.name) },
 }
 
 func isQuick(j job) bool {

@@ -1,10 +1,8 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -81,7 +79,7 @@ func (v *tally) addRun(dir string, all []job) error {
 	}
 	for _, j := range t.of(all) {
 		switch i := slices.IndexFunc(lines, func(l line) bool { return l.name == j.String() }); {
-		case i >= 0 && (lines[i].outcome == passed || lines[i].outcome == failed):
+		case i >= 0 && lines[i].outcome.ran():
 			if err := v.addJob(dir, j); err != nil {
 				return err
 			}
@@ -93,18 +91,16 @@ func (v *tally) addRun(dir string, all []job) error {
 }
 
 func (v *tally) addJob(dir string, j job) error {
-	results, err := testevents.ReadFiles([]string{j.path(dir, ".json")})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a job without tests has no such file
+	results, err := j.events(dir)
+	if err != nil {
 		return err
 	}
 	started := map[testevents.Name]bool{}
 	for _, r := range results {
-		whole, _, isPart := strings.Cut(r.Test, "/")
 		switch started[r.Name] = true; {
-		case !slices.Contains(j.tests, testevents.Name{Package: r.Package, Test: whole}): // a package, or a namesake of one of the job's tests
 		case r.Outcome != testevents.Skipped:
 			v.ran[r.Name] = true
-			if !isPart {
+			if !strings.Contains(r.Test, "/") {
 				v.outcomes[r.Outcome]++
 			}
 		case !j.repeat:

@@ -51,6 +51,7 @@ type Result struct {
 	Outcome Action
 	Seconds float64
 	Output  []string
+	CutOff  bool // the input ended before the test did
 }
 
 // Read calls ended for each test and package, and text for all else, such as the compiler's errors. A test that has not ended when its
@@ -94,6 +95,9 @@ func Read(in io.Reader, ended func(Result), text func(string)) error {
 			}
 		}
 		if err != nil {
+			for i := range open {
+				open[i].CutOff = true
+			}
 			end(func(Name) bool { return true }, Failed, 0)
 			if errors.Is(err, io.EOF) {
 				return nil
