@@ -371,6 +371,7 @@ func TestManyDatabases(t *testing.T) {
 		writers.Go(func() error { return insertThrice(t.Context(), c.In(fmt.Sprint("d", i)).Node(1)) })
 	}
 	require.NoError(t, writers.Wait())
+	requireNonePrepared(t, c) // a new direct connection does not wait for a commit that its node has only pledged (docs/sessions.md)
 	for i := range count {
 		db := c.In(fmt.Sprint("d", i)).Node(2).ConnectPg()
 		require.Equal(t, 3, one[int](t, db, "SELECT count(*) FROM t"))
