@@ -77,13 +77,17 @@ func partOf(r, whole testevents.Result) bool {
 	return r.Step == whole.Step && r.Package == whole.Package && r.Test != "" && (whole.Test == "" || strings.HasPrefix(r.Test, whole.Test+"/"))
 }
 
-// complaint gives the lines from the first failed assertion, panic or race on, or else the last ones.
+// complaint gives the lines from the first failed assertion, panic or race on. Without one, it gives the last lines that the test wrote
+// itself: a cluster adds the warnings of its nodes after a failure.
 func complaint(output []string) string {
 	output = slices.Collect(strings.Lines(strings.Join(output, ""))) // go test reports a long line in pieces
 	from := slices.IndexFunc(output, func(line string) bool {
 		return strings.Contains(line, "Error Trace:") || strings.HasPrefix(line, "panic:") || strings.Contains(line, "DATA RACE")
 	})
 	if from < 0 {
+		if added := slices.IndexFunc(output, func(line string) bool { return strings.Contains(line, "the last warnings of node") }); added >= 0 {
+			output = output[:added]
+		}
 		from = max(0, len(output)-complaintLines)
 	}
 	var b strings.Builder

@@ -21,7 +21,7 @@ var sample = map[string]string{
 		func TestLong(t *testing.T) { if testing.Short() { t.Skip() } }
 		func TestParts(t *testing.T) {
 			t.Run("never", func(t *testing.T) { t.Skip("no such program") })
-			t.Run("wrong", func(t *testing.T) { t.Error("one is not two") })
+			t.Run("wrong", func(t *testing.T) { t.Error("one is not two"); t.Log("the last warnings of node 1:\n1\n2\n3\n4\n5\n6\n7\n8\n9") })
 		}`,
 	"b/b_test.go": `package b
 		import "testing"
