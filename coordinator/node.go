@@ -150,6 +150,7 @@ type Node struct {
 	capture     captureState
 	noSlot      bool        // see Config
 	retriesAt   uint64      // when to look next who waits too long
+	restsUntil  uint64      // see Rest
 	capturedAt  uint64      // when it was new last
 	takenThen   uint64      // taken, at capturedAt
 	leavers     mtm.NodeSet // members that are being stopped

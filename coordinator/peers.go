@@ -88,8 +88,8 @@ func (n *Node) onWound(w mtm.Wound) {
 }
 
 func (n *Node) tick(now uint64) {
-	gap := now - min(n.now, now)
-	n.now = now
+	gap := now - min(max(n.now, n.restsUntil), now)
+	n.now, n.restsUntil = now, 0
 	if !n.started {
 		return
 	}

@@ -28,8 +28,6 @@ func (o *outgoing) flush() {
 
 // write sends heartbeats, and what flush has left.
 func (o *outgoing) write(ctx context.Context) error {
-	tick := time.NewTicker(o.l.cfg.HeartbeatInterval)
-	defer tick.Stop()
 	for due := true; ; {
 		o.sending.Lock()
 		sent, err := o.sendFrame(due)
@@ -39,7 +37,7 @@ func (o *outgoing) write(ctx context.Context) error {
 		}
 		if due = false; sent {
 			select {
-			case <-tick.C:
+			case <-o.due:
 				due = true
 			default:
 			}
@@ -47,7 +45,7 @@ func (o *outgoing) write(ctx context.Context) error {
 		}
 		select {
 		case <-o.l.wake:
-		case <-tick.C:
+		case <-o.due:
 			due = true
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -65,6 +63,7 @@ func (o *outgoing) sendFrame(due bool) (sent bool, err error) {
 	// What is urgent comes about as often as heartbeats do: it takes one along, and the next tick needs none.
 	if (due || state != nil) && time.Since(o.beatAt) >= o.l.cfg.HeartbeatInterval/2 {
 		o.seq, o.beatAt = o.seq+1, time.Now()
+		o.tick = postpone(o.tick, o.nextBeat(state != nil && len(o.messages) == 0), func() { signal(o.due) })
 		frame.Heartbeat = &mtmpb.Heartbeat{Seq: o.seq, Record: o.l.cfg.Mark().Record, State: state}
 	} else if state != nil {
 		frame.Heartbeat = &mtmpb.Heartbeat{State: state} // without a number: it wants no answer
@@ -74,6 +73,15 @@ func (o *outgoing) sendFrame(due bool) (sent bool, err error) {
 	}
 	o.count(&frame)
 	return true, o.rpc.Send(&frame)
+}
+
+// nextBeat is the time after a heartbeat at which the stream sends one by itself. If urgent messages take them along, it waits for the next
+// of those a while longer, since a node that rests sends them less often.
+func (o *outgoing) nextBeat(takenAlong bool) time.Duration {
+	if takenAlong {
+		return min(3*o.l.cfg.HeartbeatInterval, o.l.cfg.RecvTimeout/2)
+	}
+	return o.l.cfg.HeartbeatInterval
 }
 
 // count notes a frame before it is sent: a lease must not count from later.

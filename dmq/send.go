@@ -21,11 +21,13 @@ type outgoing struct {
 	s       *stream
 	rpc     grpc.BidiStreamingClient[mtmpb.LinkFrame, mtmpb.LinkAck]
 	silence *silence
+	due     chan struct{} // it is time for a heartbeat
 
 	sending  sync.Mutex // held while a frame is made and sent; it guards this group
 	messages []*mtmpb.Message
-	seq      uint64    // of the last heartbeat
-	beatAt   time.Time // when that was sent
+	tick     *time.Timer // signals due
+	seq      uint64      // of the last heartbeat
+	beatAt   time.Time   // when that was sent
 
 	mu      sync.Mutex
 	beats   []beat // sent and not acknowledged, ascending
@@ -48,7 +50,7 @@ func (l *link) connect(ctx context.Context) (established bool, err error) {
 	defer closeConn()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	o := &outgoing{l: l, s: &stream{cancel: cancel, done: ctx.Done()}}
+	o := &outgoing{l: l, s: &stream{cancel: cancel, done: ctx.Done()}, due: make(chan struct{}, 1)}
 	o.s.flush = o.flush
 	o.silence = newSilence(l.cfg.RecvTimeout, func() {
 		err := fmt.Errorf("no answer for %v", l.cfg.RecvTimeout)

@@ -52,8 +52,7 @@ func (s *silence) heard() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.ended {
-		s.passed = 0
-		s.timer.Reset(s.step)
+		s.passed, s.timer = 0, postpone(s.timer, s.step, s.pass)
 	}
 }
 
@@ -62,4 +61,12 @@ func (s *silence) stop() {
 	defer s.mu.Unlock()
 	s.ended = true
 	s.timer.Stop()
+}
+
+// postpone replaces t, which may be nil, by a timer that calls f after d. Timer.Reset would still wake an idle process at the old time.
+func postpone(t *time.Timer, d time.Duration, f func()) *time.Timer {
+	if t != nil {
+		t.Stop()
+	}
+	return time.AfterFunc(d, f)
 }

@@ -107,7 +107,7 @@ func (m *Machine) grant(p *peer, asked uint64) (granted uint64) {
 }
 
 func (m *Machine) onAck(p *peer, a mtm.HeartbeatAck) {
-	p.ackedAt = m.now
+	p.ackedAt, p.calledAt = m.now, 0
 	if m.cfg.Plant.AsAsked {
 		a.Lease = leaseFor(p.distance.trip())
 	}

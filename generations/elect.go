@@ -103,7 +103,7 @@ func (m *Machine) Receive(from mtm.NodeID, b mtm.Body) bool {
 
 func (m *Machine) onHeartbeat(from mtm.NodeID, p *peer, b mtm.Heartbeat) {
 	if !m.st.Gen.Members.Has(m.cfg.ID) { // it gets no answers, and measures the link by this
-		p.ackedAt = m.now
+		p.ackedAt, p.calledAt = m.now, 0
 	}
 	before := mtm.Staying
 	if p.hasBeaten {

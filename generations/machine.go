@@ -1,6 +1,10 @@
 package generations
 
-import "mtm"
+import (
+	"cmp"
+
+	"mtm"
+)
 
 // Config is what a Machine must be told. Times are milliseconds.
 type Config struct {
@@ -93,6 +97,7 @@ type peer struct {
 	askedAt   uint64 // when it first asked for the generation that it stands for
 	beatAt    uint64 // when beat came
 	ackedAt   uint64 // when it last answered a heartbeat
+	calledAt  uint64 // when the first heartbeat since then was sent to it; 0: none was
 	distance  distance
 	slow      mtm.Slowness
 	suspected uint64 // until when slow counts
@@ -336,6 +341,7 @@ func (m *Machine) others() []mtm.NodeID {
 func (m *Machine) beat() {
 	for _, id := range m.others() {
 		if p := m.peers[id]; p.up {
+			p.calledAt = cmp.Or(p.calledAt, m.now)
 			m.send(id, mtm.Heartbeat{
 				Sent: m.stamp(), Gen: m.st.Gen, Donors: m.st.Donors, LastOnline: m.st.LastOnline, Connected: m.announced(), Leave: m.leave, Lull: m.lullFor(p),
 				Pace: m.pace, Echo: m.echo(p), Lease: leaseFor(p.distance.trip()), StayOut: m.stayOut(id),

@@ -81,8 +81,8 @@ func (m *Machine) hearWitnesses(members mtm.NodeSet) {
 
 // Unanswered is by how many milliseconds a peer's next answer to a heartbeat is overdue. A steady distance adds nothing to that.
 func (m *Machine) Unanswered(id mtm.NodeID) uint64 {
-	if p := m.peers[id]; p != nil && p.ackedAt != 0 {
-		return m.now - min(m.now, p.ackedAt+m.cfg.Heartbeat)
+	if p := m.peers[id]; p != nil && p.ackedAt != 0 && (p.calledAt != 0 || !p.up) {
+		return m.now - min(m.now, max(p.ackedAt+m.cfg.Heartbeat, p.calledAt))
 	}
 	return 0
 }

@@ -51,6 +51,7 @@ type Recoverer struct {
 	committed int    // of queue: in PostgreSQL, perhaps not on its disk yet
 	told      uint64 // what Recovered said last
 	busy      busyGroup
+	begun     chan struct{} // busy has been set
 }
 
 // RecoverSink receives what became of Recoverer.Apply. Its methods must not block long.
@@ -82,7 +83,7 @@ const (
 func NewRecoverer(cfg postgres.Config, sink RecoverSink) *Recoverer {
 	return &Recoverer{
 		cfg: cfg.WithDefaults(), sink: sink, dog: executor.NewWatchdog(cfg.WithDefaults()), startPath: map[mtm.DatabaseID]string{},
-		more: make(chan struct{}, 1), warm: make(chan struct{}, 1), done: make(chan struct{}, 1),
+		more: make(chan struct{}, 1), warm: make(chan struct{}, 1), done: make(chan struct{}, 1), begun: make(chan struct{}, 1),
 	}
 }
 
@@ -341,6 +342,7 @@ func (r *Recoverer) next(limit int) []executor.RecoverJob {
 	group := queue[:n:n]
 	if n > 0 {
 		r.busy = busyGroup{gid: group[0].GID, since: time.Now(), bytes: bytes, pid: r.busy.pid}
+		await.Signal(r.begun)
 		await.Signal(r.done)
 	}
 	return group

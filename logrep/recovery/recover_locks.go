@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/internal/retry"
+	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"
@@ -35,6 +36,7 @@ func (r *Recoverer) setBusy(b busyGroup) {
 	defer r.mu.Unlock()
 	b.pid = r.busy.pid
 	r.busy = b
+	await.Signal(r.begun)
 }
 
 // waits: PostgreSQL says that recovery's connection waits for a lock.
@@ -65,7 +67,12 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 		}
 		b, late := r.late()
 		if !late {
-			looks = 1
+			if looks = 1; b.since.IsZero() {
+				select {
+				case <-r.begun:
+				case <-ctx.Done():
+				}
+			}
 			continue
 		}
 		if looks++; b != last {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/retry"
 )
 
 // Relay is one node's part. Make it with New; Listen, Unlisten, Receive and Look may be called at any time, from any goroutine.
@@ -133,6 +134,7 @@ func (r *Relay) watch(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
+			tick.Reset(retry.Until(lookEvery))
 		case <-r.look:
 		}
 	}

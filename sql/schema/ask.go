@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -65,7 +66,7 @@ func NewDesk(conn *pgx.Conn) *Desk {
 // Look returns the questions that it has not returned before, and takes back answers that nobody waits for any more. As the daemon calls it
 // every second, it also ends sessions that keep mtm's tables locked.
 func (d *Desk) Look(ctx context.Context) (fresh []Question, err error) {
-	if err := endLockHolders(ctx, d.conn); err != nil {
+	if err := endLockHolders(ctx, d.conn, time.Second/2); err != nil {
 		return nil, err
 	}
 	rows, err := d.conn.Query(ctx, `SELECT pid, application_name,

@@ -83,7 +83,7 @@ func Announce(ctx context.Context, conn *pgx.Conn, version string, wait time.Dur
 	if err != nil {
 		return fmt.Errorf("take the daemon's lock: %w", err)
 	}
-	if err := endLockHolders(ctx, conn); err != nil {
+	if err := endLockHolders(ctx, conn, 0); err != nil {
 		return err
 	}
 	key := make([]byte, 32)
@@ -109,7 +109,7 @@ func lockedError(ctx context.Context, conn *pgx.Conn, cause error) error {
 // Publish stores what status() and nodes() show, in unlogged tables and without waiting for the disk. It may use
 // another session than Announce, whose session must still be there (55000).
 func Publish(ctx context.Context, conn *pgx.Conn, s State) error {
-	if err := endLockHolders(ctx, conn); err != nil {
+	if err := endLockHolders(ctx, conn, 0); err != nil {
 		return err
 	}
 	return inTx(ctx, conn, func(tx pgx.Tx) error {

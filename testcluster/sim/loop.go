@@ -145,13 +145,18 @@ func (n *node) tick(life uint64) {
 	if !n.alive || n.life != life {
 		return
 	}
-	if !n.w.steady.on || n.frozen <= n.w.now {
+	if !n.w.steady.on || n.frozen <= n.w.now && !n.rests() {
 		n.push(coordinator.Tick{Now: n.clock()})
 	}
 	if n.w.plant == plantEarlyClear {
 		n.clearTooEarly()
 	}
 	n.w.after(n.w.plan.tick, func() { n.tick(life) })
+}
+
+// rests reports whether the brain can wait for the next tick, as that of an idle mtmd does.
+func (n *node) rests() bool {
+	return !n.busy && n.clock()+n.w.plan.tick/ms < n.ticked+n.brain.Rest()
 }
 
 // push puts an event into the inbox and sees that somebody takes it out.

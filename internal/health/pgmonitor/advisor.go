@@ -41,6 +41,8 @@ type advisor struct {
 	settings            atomic.Pointer[settingsLook]
 	notices             atomic.Pointer[[]overview.Warning]
 	replicated          atomic.Pointer[[]schema.Database]
+	misplaced           unchanged[[]string]
+	digests             unchanged[map[string]string]
 }
 
 // findings are the warnings that one look has found when it last succeeded.
@@ -167,7 +169,7 @@ func (mon *Monitor) Notices() []overview.Warning {
 }
 
 func (mon *Monitor) lookAtServer(ctx context.Context, conn *pgx.Conn) error {
-	objects, err := schema.UserObjects(ctx, conn)
+	objects, err := mon.advisor.misplaced.get(ctx, conn, schemaVersionSQL, schema.UserObjects)
 	if err != nil {
 		return err
 	}

@@ -80,7 +80,7 @@ func (l *lookout) look(ctx context.Context) error {
 			return err
 		}
 		select {
-		case <-time.After(pgPing):
+		case <-time.After(retry.Until(pgPing)):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -36,11 +36,13 @@ func (mon *Monitor) onlineIn() uint64 {
 	return 0
 }
 
-func (mon *Monitor) lookAtShared(ctx context.Context, conn *pgx.Conn) (err error) {
+func (mon *Monitor) lookAtShared(ctx context.Context, conn *pgx.Conn) error {
 	now := sharedLook{shared: overview.Shared{User: conn.Config().User, Settings: mon.sharedSettings()}, generation: mon.onlineIn(), began: time.Now(), repeats: 1}
-	if now.shared.Digests, err = schema.SharedDigests(ctx, conn); err != nil || now.shared.Digests == nil {
+	digests, err := mon.advisor.digests.get(ctx, conn, rolesVersionSQL, schema.SharedDigests)
+	if err != nil || digests == nil {
 		return err
 	}
+	now.shared.Digests = maps.Clone(digests)
 	now.shared.Digests[overview.SharedAccess] = strconv.FormatBool(mon.cfg.Gateway().Open)
 	if last := mon.shared.Load(); last != nil && last.generation == now.generation && maps.Equal(last.shared.Digests, now.shared.Digests) &&
 		maps.Equal(last.shared.Settings, now.shared.Settings) {

@@ -12,6 +12,7 @@ import (
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
+	"mtm/internal/retry"
 )
 
 // watchEvery is how often disks, warnings and the referee are looked at.
@@ -114,6 +115,7 @@ func (rep *Reporter) Watch(ctx context.Context, certificate *cert.Watch) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
+			tick.Reset(retry.Until(watchEvery))
 		}
 	}
 }

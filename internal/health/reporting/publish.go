@@ -151,6 +151,7 @@ func (p *Publisher) session(ctx context.Context, last *coordinator.Status, shown
 			said, late = time.Now(), false
 			err = p.publish(ctx, conn, s)
 		case <-alive.C:
+			alive.Reset(retry.Until(time.Second))
 			if late || last.ID != 0 && p.shown != p.cluster() { // or a node was moved
 				late = false
 				err = p.publish(ctx, conn, *last)

@@ -37,8 +37,11 @@ func (svc *Service) Run(ctx context.Context) error {
 	changed := svc.cfg.Core.WatchCatalog()
 	var last time.Time
 	svc.setDirty(true)
-	for pause(ctx) {
+	for period := pollInterval; retry.Pause(ctx, period) == nil; {
 		recovering, st := svc.recovering(), svc.cfg.Core.Status()
+		if period = pollInterval; st != nil && st.Status == mtm.StatusOnline {
+			period = sweepInterval / 4
+		}
 		if !recovering && (st == nil || st.Status != mtm.StatusOnline || time.Since(last) < sweepInterval) {
 			continue
 		}

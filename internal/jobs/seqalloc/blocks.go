@@ -201,7 +201,7 @@ func (b *Blocks) session(ctx context.Context) error {
 		case time.Since(busy) < blocksCalm:
 			timer.Reset(max(blocksBusy, min(2*blocksIdle, blocksShare*time.Since(began))))
 		default:
-			timer.Reset(max(blocksIdle, min(2*blocksIdle, blocksShare*time.Since(began))))
+			timer.Reset(retry.Until(blocksIdle) + min(blocksIdle, (blocksShare*time.Since(began)).Truncate(blocksIdle)))
 		}
 		release(waiting)
 		waiting = waiting[:0]

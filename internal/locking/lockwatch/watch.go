@@ -1,6 +1,7 @@
 package lockwatch
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync/atomic"
@@ -66,6 +67,7 @@ type Watcher struct {
 const (
 	readLimit     = time.Second           // for the locks of one node
 	minPeriod     = 50 * time.Millisecond // between two searches for deadlocks
+	usualTimeout  = time.Second           // PostgreSQL's default deadlock_timeout
 	maxPeriod     = 5 * time.Second
 	looksPerLimit = 4 // searches per deadlock_timeout
 )
@@ -105,7 +107,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 	defer w.peers.close()
 	defer w.pg.Close()
 	for {
-		period := min(max(time.Duration(w.timeout.Load())/looksPerLimit, minPeriod), maxPeriod)
+		period := min(max(cmp.Or(time.Duration(w.timeout.Load()), usualTimeout)/looksPerLimit, minPeriod), maxPeriod)
 		if err := retry.Pause(ctx, period); err != nil {
 			return err
 		}

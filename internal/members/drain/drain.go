@@ -14,6 +14,7 @@ import (
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
 	"mtm/internal/operator/overview"
+	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 )
 
@@ -96,6 +97,7 @@ func (svc *Service) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
+			tick.Reset(retry.Until(time.Second))
 			if svc.away && svc.Stage() == "" && svc.online() {
 				svc.setAway(false)
 			}

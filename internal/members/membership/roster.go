@@ -14,6 +14,7 @@ import (
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/admin"
+	"mtm/internal/retry"
 )
 
 // This file keeps the list of nodes: who they are and where they are reached. It is no matter of votes (generations say who
@@ -185,6 +186,7 @@ func (r *Roster) Run(ctx context.Context) error {
 				due = r.Others()
 			}
 		case <-again.C:
+			again.Reset(retry.Until(rosterRetry))
 			s := r.status()
 			if s == nil {
 				break

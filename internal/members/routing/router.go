@@ -26,6 +26,11 @@ import (
 // checkEvery is how often terms are compared with the leader, and how often a client that waits for one tries again.
 const checkEvery = 50 * time.Millisecond
 
+const (
+	restEvery = 500 * time.Millisecond // takes the place of checkEvery while nothing uses the leader
+	restAfter = 5 * time.Second        // after the last change of the node's status
+)
+
 // Core is the state machine, as engine.Engine offers it.
 type Core interface {
 	Status() *coordinator.Status
@@ -57,6 +62,7 @@ type Config struct {
 	State     State
 	Dial      func(mtm.NodeID) (*admin.Conn, error)
 	Connect   localpg.ConnectFunc
+	Stirred   func() <-chan struct{} // gives a channel that is closed when Core.Status changes; nil: the Router never rests
 	Log       *slog.Logger
 }
 
@@ -211,20 +217,42 @@ func (r *Router) checkTerms() {
 // Run ends terms, elects leaders, empties unlogged tables and keeps transaction IDs in order until ctx ends.
 func (r *Router) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return retry.Every(ctx, checkEvery, r.checkTerms) })
+	g.Go(func() error { return r.every(ctx, r.checkTerms) })
 	g.Go(func() error {
 		e := election{Router: r}
-		return retry.Every(ctx, checkEvery, func() { e.step(ctx, time.Now()) })
+		return r.every(ctx, func() { e.step(ctx, time.Now()) })
 	})
 	g.Go(func() error {
 		connect := func(ctx context.Context) (*pgx.Conn, error) { return r.cfg.Connect(ctx, pgpool.XIDs) }
 		x := xids{Router: r, pg: pgpool.Keep(connect, xidsSetup, time.Minute)}
 		defer x.pg.Close()
-		return retry.Every(ctx, checkEvery, func() { x.step(ctx) })
+		return r.every(ctx, func() { x.step(ctx) })
 	})
 	g.Go(func() error {
 		u := unlogged{Router: r, empty: r.emptyUnlogged}
-		return retry.Every(ctx, checkEvery, func() { u.step(ctx, time.Now()) })
+		return r.every(ctx, func() { u.step(ctx, time.Now()) })
 	})
 	return g.Wait()
+}
+
+// every calls do at each checkEvery. While no session is routed and the cluster does not change, it calls do at each restEvery. It returns ctx's error.
+func (r *Router) every(ctx context.Context, do func()) error {
+	var stirred <-chan struct{}
+	for changed := time.Now(); ctx.Err() == nil; {
+		period := checkEvery
+		if r.cfg.Stirred != nil && stirred == nil {
+			stirred = r.cfg.Stirred()
+		}
+		if stirred != nil && time.Since(changed) > restAfter && !r.cfg.Settings.Current().Routed && !r.wanted.Load() && len(r.openTerms()) == 0 {
+			period = restEvery
+		}
+		select {
+		case <-ctx.Done():
+		case <-stirred:
+			stirred, changed = nil, time.Now()
+		case <-time.After(retry.Until(period)):
+			do()
+		}
+	}
+	return ctx.Err()
 }

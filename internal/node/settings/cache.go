@@ -23,7 +23,7 @@ var taskRead = retry.Task{Failure: "could not read the cluster's settings", Hint
 
 const (
 	readLimit = 2 * time.Second        // for one read; a session may wait for it
-	readPause = 200 * time.Millisecond // between two attempts after a failed read
+	readPause = 500 * time.Millisecond // between two attempts after a failed read
 )
 
 // Commits commits a transaction on all nodes; it is a part of gateway.Commits.

@@ -12,6 +12,8 @@ import (
 
 const (
 	sampleEvery = 100 * time.Millisecond
+	restEvery   = 500 * time.Millisecond // between two samples of a daemon that uses less than restPercent
+	restPercent = 4
 	busyPercent = 75               // of one thread's time: above it, all processors are used
 	calmPercent = 60               // below it, one is enough; the same work costs more on several
 	calmSamples = 5                // in a row, before the daemon returns to one thread
@@ -26,15 +28,19 @@ func Run(ctx context.Context, disk Disk) error {
 	if os.Getenv("GOMAXPROCS") != "" {
 		return nil
 	}
-	if err := retry.Pause(ctx, sampleEvery); err != nil { // from then on it ticks with other loops
-		return err
-	}
-	tick := time.NewTicker(sampleEvery)
+	tick := time.NewTimer(sampleEvery)
 	defer tick.Stop()
-	start := time.Now()
+	start, last := time.Now(), usage{}
 	govern(ctx, tick.C, func() usage {
-		u := usage{wall: time.Since(start), cpu: processorTime()}
-		u.disk, u.syncs = disk()
+		u, period := usage{wall: time.Since(start), cpu: processorTime()}, sampleEvery
+		if u.disk, u.syncs = disk(); !u.since(last).exceeds(restPercent) {
+			period = restEvery
+		}
+		wait := retry.Until(period) // it ticks with other loops
+		if last = u; wait < period/2 {
+			wait += period
+		}
+		tick.Reset(wait)
 		return u
 	})
 	return ctx.Err()
