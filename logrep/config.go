@@ -177,6 +177,33 @@ func (c *Catalog) inner() *catalog.Catalog {
 // State returns a comparable value that changes when PostgreSQL commits DDL here, before the commit is reported. c may be nil.
 func (c *Catalog) State() any { return c.inner().State() }
 
+// Committing precedes the commit of gid in PostgreSQL. c may be nil.
+func (c *Catalog) Committing(gid mtm.GID) {
+	if c != nil {
+		c.shared.Committing(gid)
+	}
+}
+
+// Settling reports whether PostgreSQL may have committed DDL that State does not show yet. Ask it before State. c may be nil.
+func (c *Catalog) Settling() bool { return c != nil && c.shared.Settling() }
+
+// Mark is behind the last change that Since knows. c may be nil.
+func (c *Catalog) Mark() mtm.CatalogMark {
+	if c == nil {
+		return 0
+	}
+	return c.shared.Changes.Mark()
+}
+
+// Since gives the objects that have changed behind a mark, as far as the Capture of the home database has read the write-ahead log, and the
+// mark behind them. If whole is false, earlier ones are missing. c may be nil.
+func (c *Catalog) Since(mark mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool) {
+	if c == nil {
+		return nil, 0, false
+	}
+	return c.shared.Changes.Since(mark)
+}
+
 // Pacer gives a function that a large transaction calls with the bytes that it has written since. That waits, for a bounded time, while
 // logical decoding is behind. c may be nil.
 func (c *Catalog) Pacer(hurried func() bool) func(bytes int) {
@@ -208,8 +235,10 @@ func (c *Catalog) PinNames(gid mtm.GID, on bool) {
 	case c == nil:
 	case on:
 		c.shared.Naming.Pin(gid)
+		c.shared.Committing(gid)
 	default:
 		c.shared.Naming.Unpin(gid)
+		c.shared.Released(gid)
 	}
 }
 

@@ -77,6 +77,19 @@ func (c *Capture) Audit(ctx context.Context, xid uint32) (sends bool, err error)
 	})
 }
 
+// ReadLog returns when the write-ahead log has been read to its present end. Without a stream it fails at once.
+func (c *Capture) ReadLog(ctx context.Context) error {
+	if c.walsender.Load() == 0 {
+		return errNoHome
+	}
+	_, err := errand(ctx, c, func(ctx context.Context, a *auditing) (struct{}, error) {
+		a.stream.logMu.Lock()
+		defer a.stream.logMu.Unlock()
+		return struct{}{}, a.stream.log.CatchUpOn(ctx, a.conn, a.end)
+	})
+	return err
+}
+
 // unaudited is err as a refusal.
 func unaudited(err error) error {
 	var refusal *mtm.Error

@@ -11,7 +11,7 @@ import (
 
 	"mtm"
 	"mtm/internal/pgpool"
-	"mtm/logrep/internal/await"
+	"mtm/internal/retry"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )
@@ -49,7 +49,7 @@ type captureMonitor struct {
 
 // run checks until ctx ends. It has no connection while all is well.
 func (m *captureMonitor) run(ctx context.Context) {
-	for await.Sleep(ctx, m.limits.tick) == nil {
+	for retry.Pause(ctx, m.limits.tick) == nil {
 		m.checkSilence(ctx)
 		m.checkExpected(ctx)
 	}

@@ -21,6 +21,7 @@ func (s *captureStream) openLog(ctx context.Context) (err error) {
 	s.log.WatchOrigins(fmt.Sprintf("%s%d-", mtm.GIDPrefix, s.cfg.Node))
 	if s.home == nil {
 		s.log.Watch(s.others)
+		s.log.WatchCatalogs(s.cfg.Catalog.Changes.Begin())
 	}
 	return nil
 }

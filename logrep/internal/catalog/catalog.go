@@ -25,6 +25,9 @@ type common struct {
 	ddl    map[mtm.GID]bool // prepared here, and may change tables
 	user   map[mtm.GID]bool // see Announces
 
+	commits map[mtm.GID]func() // those of ddl that are Committing, with the result of Ending
+	ending  atomic.Int32       // the calls of Ending that are not over
+	Changes Changes
 	Backlog Backlog
 }
 
@@ -37,7 +40,7 @@ type State struct {
 
 // NewCatalog makes a Catalog that knows nothing yet.
 func NewCatalog() *Catalog {
-	c := &Catalog{common: &common{ddl: map[mtm.GID]bool{}, user: map[mtm.GID]bool{}}}
+	c := &Catalog{common: &common{ddl: map[mtm.GID]bool{}, user: map[mtm.GID]bool{}, commits: map[mtm.GID]func(){}}}
 	c.Changed()
 	return c
 }
@@ -87,11 +90,43 @@ func (c *Catalog) Prepared(gid mtm.GID) {
 	c.ddl[gid] = true
 }
 
+// Committing precedes the commit of gid in PostgreSQL. Finished or Released must follow.
+func (c *Catalog) Committing(gid mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ddl[gid] && c.commits[gid] == nil {
+		c.commits[gid] = c.Ending()
+	}
+}
+
+// Released says that gid has ended, in whatever way.
+func (c *Catalog) Released(gid mtm.GID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if ended := c.commits[gid]; ended != nil {
+		delete(c.commits, gid)
+		ended()
+	}
+}
+
+// Ending precedes the end of a transaction that may change tables. The result must be called afterwards.
+func (c *Catalog) Ending() (ended func()) {
+	c.ending.Add(1)
+	return func() {
+		c.Changed()
+		c.ending.Add(-1)
+	}
+}
+
+// Settling reports whether PostgreSQL may have committed DDL that State does not show yet.
+func (c *Catalog) Settling() bool { return c.ending.Load() > 0 }
+
 // Finished: PostgreSQL has committed gid or rolled it back. It is called before anybody hears of that: who depends on gid
 // asks again.
 func (c *Catalog) Finished(gid mtm.GID) {
 	c.Rivals.Leave(gid)
 	c.Naming.Leave(gid)
+	c.Released(gid)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ddl[gid] {

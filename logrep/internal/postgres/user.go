@@ -21,8 +21,9 @@ func CarryOut(ctx context.Context, conn *pgconn.PgConn, catalog *catalog.Catalog
 	rows, err := Query(ctx, conn, "SELECT gid, commits FROM mtm.prepared WHERE commits IS NOT NULL")
 	for _, row := range rows {
 		if err == nil {
+			ended := catalog.Ending()
 			err = EndUser(ctx, conn, string(row[0]), string(row[1]) == "t")
-			catalog.Changed()
+			ended()
 		}
 		if err == nil {
 			_, err = Query(ctx, conn, "DELETE FROM mtm.prepared WHERE gid = $1 AND commits IS NOT NULL", string(row[0]))

@@ -63,6 +63,8 @@ type tracker struct {
 
 	others Others  // may be nil
 	passed mtm.LSN // the end of the last record
+
+	changed func([]mtm.CatalogChange) // may be nil
 }
 
 func newTracker(database uint32, f format) *tracker {
@@ -145,6 +147,7 @@ func (k *tracker) xact(r *record, c *cursor) {
 	switch r.info & opMask {
 	case xactCommit:
 		k.committing(r)
+		k.invalidated(r.xid, k.invalidations(r, c))
 		k.retired.take(k.open[r.xid])
 		k.end(r.xid)
 	case xactAbort: // of a transaction, or of a subtransaction with those that were released into it
@@ -154,7 +157,9 @@ func (k *tracker) xact(r *record, c *cursor) {
 			k.abortSub(c.u32())
 		}
 	case xactCommitPrepared:
-		xid := k.preparedXID(r, c)
+		messages := k.invalidations(r, c)
+		xid := c.u32()
+		k.invalidated(xid, messages)
 		k.retired.take(k.open[xid])
 		k.end(xid)
 	case xactAbortPrepared:
@@ -196,19 +201,25 @@ func subxactCount(r *record, c *cursor) int {
 	return c.count(4)
 }
 
-// preparedXID is the transaction that a COMMIT PREPARED or ROLLBACK PREPARED ends. It follows four optional arrays.
+// preparedXID is the transaction that a COMMIT PREPARED or ROLLBACK PREPARED ends.
 func (k *tracker) preparedXID(r *record, c *cursor) uint32 {
+	k.invalidations(r, c)
+	return c.u32()
+}
+
+// invalidations reads the four optional arrays of a commit or abort record, and gives the last.
+func (k *tracker) invalidations(r *record, c *cursor) (last []byte) {
 	flags := endFlags(r, c)
 	for _, array := range [...]struct {
 		flag uint32
 		size int
-	}{{hasSubxacts, 4}, {hasFiles, 12}, {hasDroppedStats, k.format.statsItem}, {hasInvalidations, 16}} {
-		if flags&array.flag != 0 {
-			n := c.count(array.size)
-			c.b = c.b[n*array.size:]
+	}{{hasSubxacts, 4}, {hasFiles, 12}, {hasDroppedStats, k.format.statsItem}, {hasInvalidations, invalidationSize}} {
+		if last = nil; flags&array.flag != 0 {
+			n := c.count(array.size) * array.size
+			last, c.b = c.b[:n], c.b[n:]
 		}
 	}
-	return c.u32()
+	return last
 }
 
 func (k *tracker) standby(r *record, c *cursor) {
