@@ -40,6 +40,7 @@ type Gate struct {
 	Cancel      func(key Key, forwarded bool)     // handles a client's cancel request
 
 	limits limits
+	spare  spare
 	files  atomic.Pointer[serverSettings]
 }
 
