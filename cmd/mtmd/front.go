@@ -61,7 +61,7 @@ func (d *daemon) frontConfig(s *served) gateway.Config {
 		Everywhere: s.admin.ReindexOthers, ReindexFailed: func() { go s.admin.TidyIndexes([]int64{}) }, Ending: d.pg.End,
 		Cancel: core.CancelSession, Catalog: core.CatalogState, Certifier: core.Certifier(), ClusterLocks: d.settings.ClusterLocks, Locks: core.Locks(),
 		Reserve: s.reserve.Begin, Rows: core.Rows(), SoleLocker: d.soleLock,
-		Analyze: s.statistics.OnOthers, Node: d.cfg.NodeID,
+		Analyze: s.statistics.OnOthers, Node: d.cfg.NodeID, CatalogLog: d.engine.CatalogLog(),
 		Writer: d.router.Writer, Defaults: d.sessionDefaults,
 		Router: d.router, AwaitWinner: s.admin.AwaitWinner,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return s.connect(ctx, pgpool.Gateway) },

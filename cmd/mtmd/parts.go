@@ -115,7 +115,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
-		Databases: d.databases, State: j,
+		Databases: d.databases, State: j, Stirred: d.engine.Stirred,
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,

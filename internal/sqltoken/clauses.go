@@ -19,12 +19,13 @@ const (
 	Like                             // it creates a table LIKE another
 	FullIdentity                     // ALTER TABLE … REPLICA IDENTITY FULL
 	OnlyCasts                        // ALTER TABLE in which each new type of a column is a cast of the old value
+	OnlyKeys                         // it computes nothing but the keys of columns, so only their operators and casts may be users' code
 )
 
 // String lists the clauses as schema mtm names them.
 func (c Clauses) String() string {
 	var names []string
-	for i, name := range [...]string{"many", "code", "extension", "database", "like", "full", "casts"} {
+	for i, name := range [...]string{"many", "code", "extension", "database", "like", "full", "casts", "keys"} {
 		if c&(1<<i) != 0 {
 			names = append(names, name)
 		}
@@ -52,7 +53,44 @@ func ReadClauses(text string, tokens []Token) (c Clauses) {
 	note(Like, creates && (s.has('(', t.Token_LIKE) || s.has(',', t.Token_LIKE)))
 	note(FullIdentity, altersTable && s.has(t.Token_REPLICA, t.Token_IDENTITY_P, t.Token_FULL))
 	note(OnlyCasts, altersTable && s.onlyCasts(text))
+	note(OnlyKeys, altersTable && s[2:].addsKeyOrName() || (s.begins(t.Token_CREATE, t.Token_INDEX) || s.begins(t.Token_CREATE, t.Token_UNIQUE, t.Token_INDEX)) &&
+		!s.has(t.Token_WHERE) && s.depth() == 1)
 	return c
+}
+
+// addsKeyOrName reports whether what follows ALTER TABLE has one action, which adds a key, sets a default or renames.
+func (s phrase) addsKeyOrName() bool {
+	s = s.without(t.Token_IF_P, t.Token_EXISTS).without(t.Token_ONLY)
+	for s = s.from(1); s.begins('.'); {
+		s = s.from(2)
+	}
+	depth := 0
+	for _, tok := range s {
+		if depth += tok.Nesting(); depth == 0 && tok.Code == ',' {
+			return false
+		}
+	}
+	switch {
+	case s.begins(t.Token_ALTER):
+		return s.from(1).without(t.Token_COLUMN).from(1).begins(t.Token_SET, t.Token_DEFAULT)
+	case s.begins(t.Token_ADD_P, t.Token_CONSTRAINT):
+		s = s.from(3)
+	case s.begins(t.Token_ADD_P):
+		s = s.from(1)
+	default:
+		return s.begins(t.Token_RENAME)
+	}
+	return s.begins(t.Token_PRIMARY) || s.begins(t.Token_UNIQUE) || s.begins(t.Token_FOREIGN)
+}
+
+// depth is how deep its parentheses go.
+func (s phrase) depth() (deepest int) {
+	depth := 0
+	for _, tok := range s {
+		depth += tok.Nesting()
+		deepest = max(deepest, depth)
+	}
+	return deepest
 }
 
 // phrase is a run of tokens.
@@ -60,6 +98,16 @@ type phrase []Token
 
 func (s phrase) begins(codes ...t.Token) bool {
 	return len(s) >= len(codes) && slices.EqualFunc(s[:len(codes)], codes, func(tok Token, code t.Token) bool { return tok.Code == code })
+}
+
+func (s phrase) from(i int) phrase { return s[min(i, len(s)):] }
+
+// without is s behind those tokens, if it begins with them.
+func (s phrase) without(codes ...t.Token) phrase {
+	if s.begins(codes...) {
+		return s[len(codes):]
+	}
+	return s
 }
 
 func (s phrase) has(codes ...t.Token) bool {

@@ -5,6 +5,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/hba"
+	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/feature/advisory"
 	"mtm/sql/gateway/internal/feature/analyze"
 	"mtm/sql/gateway/internal/feature/bootstrap"
@@ -62,6 +63,9 @@ const (
 
 // OperatorSlots is how many operators get in beyond Access.MaxClients.
 const OperatorSlots = login.OperatorSlots
+
+// CatalogLog tells which objects committed transactions have changed.
+type CatalogLog catalog.Log
 
 // Audit checks the catalog writes of an open transaction that is about to commit on this node alone. sends: it must go to all nodes
 // instead. An error refuses it.

@@ -61,8 +61,14 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 	case session.Inspect:
 		d.features.refresh()
 		if r.Check, r.OK = db.catalog.Check(), db.catalog.Reads(); c.DDL {
-			r.Events = db.catalog.EventEffects()
+			r.Events = db.catalog.Events()
+		} else {
+			db.catalog.Current()
 		}
+	case session.Settle:
+		db.catalog.Settle()
+	case session.ReadTemporary:
+		r.Private = db.catalog.Private(c.Schema)
 	case session.Audit:
 		if db.audit != nil {
 			r.OK, err = db.audit(ctx, c.XID)

@@ -78,7 +78,9 @@ type Config struct {
 	Numbers Numbers
 	// Catalog gives something else whenever functions may have been made or altered on this node since; the same is cheap. nil: that is never
 	// looked at.
-	Catalog    func() any
+	Catalog func() any
+	// CatalogLog tells which objects have changed. nil: all are read again after each change, and commits ask pg_locks what they have used.
+	CatalogLog CatalogLog
 	CacheBytes int // for what is known of statement texts. 0: 8 MiB
 	Log        *slog.Logger
 }

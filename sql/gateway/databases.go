@@ -53,7 +53,7 @@ func newServed(conf Config) served {
 		conf.Ending = func() {}
 	}
 	lookups := own.New(conf.Connect)
-	return served{conf: conf, busy: &rowlock.Busy{}, lookups: lookups, signals: own.New(conf.Connect), catalog: catalog.NewCache(lookups, conf.Catalog, conf.Log)}
+	return served{conf: conf, busy: &rowlock.Busy{}, lookups: lookups, signals: own.New(conf.Connect), catalog: catalog.NewCache(lookups, conf.Catalog, conf.CatalogLog, conf.Log)}
 }
 
 // NewDatabase makes one for Databases.Find. What conf says about listening and logins does not count.

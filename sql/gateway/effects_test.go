@@ -35,7 +35,7 @@ const hiddenCode = `create schema fx; set search_path = fx, public;
 // withHiddenCode starts a gateway that knows hiddenCode; changed tells it that the catalog has changed.
 func withHiddenCode(t *testing.T) (h *harness, changed func()) {
 	var state atomic.Int64
-	h = start(t, func(c *Config) { c.Catalog = func() any { return state.Load() } })
+	h = start(t, func(c *Config) { c.Catalog, c.CatalogLog = func() any { return state.Load() }, forgetfulLog{} })
 	h.run(t, hiddenCode, "drop schema fx cascade")
 	return h, func() { state.Add(1) }
 }

@@ -53,7 +53,8 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	conf, f, pid := &db.conf, &d.features, l.Key.PID
 	d.changed.L, f.d, f.verified = &d.mu, d, !l.ClaimsAdmin
 	f.advisory = advisory.Feature{
-		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Signals: advisory.Signals{Conn: db.signals, Log: conf.Log},
+		PID: pid, Owner: lockOwner{d}, Locks: conf.Locks, Enabled: srv.clusterLocks, Redirects: f.clusterLocks.Load,
+		Signals: advisory.Signals{Conn: db.signals, Log: conf.Log},
 	}
 	f.tables = tablelock.Feature{PID: pid, Locks: conf.Locks, Own: db.lookups, Log: conf.Log}
 	f.tables.Reserve = func(pid int32) tablelock.Reservation { return conf.Reserve(pid) }

@@ -78,6 +78,7 @@ BEGIN
         IF clock_timestamp() - began >= nullif(current_setting('lock_timeout'), '0')::interval THEN
             RAISE EXCEPTION 'canceling statement due to lock timeout' USING ERRCODE = 'lock_not_available';
         END IF;
+        CONTINUE WHEN waited < interval '100 ms'; -- most answers come sooner, and to queue reads pg_locks
         PERFORM mtm.advisory_queue(key1, key2, shared);
     END LOOP;
     IF granted THEN

@@ -65,8 +65,10 @@ END $$;
 -- For our functions that write a catalog outside of DDL: it covers the next row.
 CREATE OR REPLACE FUNCTION mtm.allow_writes(catalog regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    done text;
 BEGIN
-    PERFORM mtm.mark('next:' || relname) FROM pg_class WHERE oid = catalog;
+    done := mtm.mark('next:' || translate(catalog::text, '"', ''));
 END $$;
 
 -- The gateway adds this 0 to the values of a statement that sets nothing but planner statistics in pg_class: they are each node's own.
@@ -79,11 +81,13 @@ $$;
 -- a transaction without an id.
 CREATE OR REPLACE FUNCTION mtm.mark_first() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    done text;
 BEGIN
     IF NOT mtm.restore_gateway() OR mtm.is_light() OR tg_tag = 'REINDEX' AND (mtm.state()).announcer IS NULL THEN
         RETURN;
     END IF;
-    PERFORM mtm.mark(CASE WHEN tg_event <> 'ddl_command_start' THEN 'enter'
+    done := mtm.mark(CASE WHEN tg_event <> 'ddl_command_start' THEN 'enter'
         WHEN tg_tag IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN 'enter query'
         WHEN tg_tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|DOMAIN|TYPE)$' THEN 'enter code'
         WHEN tg_tag = 'DROP OWNED' THEN 'enter owned' ELSE 'enter command' END);
@@ -101,13 +105,15 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state CONSTANT mtm.ddl_state := mtm.state();
     outermost CONSTANT boolean := state.announcer IS NULL;
+    done text;
 BEGIN
     IF NOT mtm.restore_gateway() OR mtm.is_light() OR tg_tag = 'REINDEX' AND outermost THEN
         RETURN;
     ELSIF tg_event = 'ddl_command_end' AND outermost AND state.roles_noted THEN
         PERFORM mtm.note_owners();
     END IF;
-    PERFORM mtm.mark(CASE tg_event WHEN 'ddl_command_end' THEN mtm.closing_word() || ' leave' ELSE 'leave' END);
+    done := mtm.mark(concat_ws(' ', CASE tg_event WHEN 'ddl_command_end' THEN mtm.closing_word() END,
+        CASE WHEN tg_event <> 'ddl_command_start' AND current_setting('mtm.ddl_nested', true) = 'on' THEN 'send' END, 'leave')); -- for mtm.note_ddl
 END $$;
 
 -- Marks the new rows that are this node's own, in catalogs where only their content tells: no other session can read them yet.

@@ -6,6 +6,7 @@
 --   like       it may copy a temporary table, or a hidden index
 --   full       REPLICA IDENTITY FULL, which changes no catalog if the table has mtm's
 --   maybe_full so the tables that it may name lose mtm's while it runs
+--   keys       its only code is that of the operators and casts of keys: see mtm.keys_run_code
 --   casts      no USING computes a column's new values
 -- The gateway adds the names of the application's settings that the session has set. Each has a dot.
 CREATE OR REPLACE FUNCTION mtm.has_clause(clause text) RETURNS boolean LANGUAGE sql STABLE
@@ -23,4 +24,14 @@ BEGIN
         CASE WHEN mtm.runs_code(tag) AND (tag <> 'CREATE TABLE' OR letters LIKE '%partition%') THEN 'code' END,
         CASE WHEN tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN 'extension' END,
         CASE WHEN letters LIKE '%like%' THEN 'like' END, CASE WHEN tag = 'ALTER TABLE' AND letters NOT LIKE '%using%' THEN 'casts' END);
+END $$;
+
+-- Whether an operator class or a cast has a function that is not compiled. If none has, to build an index on columns or to check a foreign key
+-- runs no code of users. It reads what extensions and users have added to these three catalogs.
+CREATE OR REPLACE FUNCTION mtm.keys_run_code() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM (SELECT amproc::oid FROM pg_amproc WHERE oid >= 16384
+            UNION ALL SELECT (SELECT oprcode::oid FROM pg_operator WHERE oid = amopopr) FROM pg_amop WHERE oid >= 16384
+            UNION ALL SELECT castfunc FROM pg_cast WHERE oid >= 16384) used (id)
+        WHERE (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = id)); -- internal and C
 END $$;

@@ -115,17 +115,18 @@ CREATE OR REPLACE FUNCTION mtm.note_ddl(permanent boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     state mtm.ddl_state := mtm.state();
+    done text;
 BEGIN
     IF permanent AND current_setting('session_replication_role') = 'replica' AND current_setting('mtm.gateway', true) = 'on'
         AND state.announcer IS NULL AND state.own IS NOT TRUE THEN
         RAISE EXCEPTION 'DDL in a function or DO needs session_replication_role = origin' USING ERRCODE = 'feature_not_supported',
             DETAIL = 'The change would not be replicated.', HINT = 'Set session_replication_role to origin first, or run the statement by itself.';
     END IF;
-    IF permanent AND state.announcer IS NOT NULL THEN -- if that is a client's doing, capture must see it before the commit
-        PERFORM mtm.must_send();
+    IF permanent AND state.announcer IS NOT NULL THEN -- if that is a client's doing, capture must see it before the commit: mtm.mark_last says so
+        done := set_config('mtm.ddl_nested', 'on', true);
     END IF;
     IF state.scope IS DISTINCT FROM 'permanent' THEN
-        PERFORM mtm.change_state(jsonb_build_object('scope', CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END));
+        done := mtm.change_state(jsonb_build_object('scope', CASE WHEN permanent THEN 'permanent' ELSE 'temporary' END));
     END IF;
 END $$;
 
@@ -243,6 +244,7 @@ DECLARE
     n bigint;
     nth int;
     state CONSTANT mtm.ddl_state := mtm.state();
+    done text;
 BEGIN
     IF mtm.is_light() THEN
         LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE; -- as below
@@ -258,7 +260,7 @@ BEGIN
         IF state.preceded THEN
             PERFORM mtm.say('mtm.ddlrun', ''), set_config('mtm.ddl_writes', mtm.write_counts()::text, true);
         END IF;
-        PERFORM mtm.change_state(jsonb_build_object('depth', state.depth + 1, 'preceded', NULL));
+        done := mtm.change_state(jsonb_build_object('depth', state.depth + 1, 'preceded', NULL));
         RETURN;
     END IF;
     PERFORM mtm.change_state('{"client": null}'); -- REINDEX has no marks, and must leave the state as it was
@@ -375,7 +377,7 @@ BEGIN
     IF tg_tag NOT IN ('ALTER TABLE', 'DROP TABLE') AND EXISTS (SELECT FROM pg_event_trigger_dropped_objects() WHERE object_type = 'index') THEN
         -- A table may have lost its key: its replica identity to DROP INDEX, or a column of it to DROP EXTENSION CASCADE.
         PERFORM mtm.set_identity(w.relid, w.action) FROM pg_class c, mtm.identity_work(c.oid) w
-            WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AND c.relnamespace <> 'mtm'::regnamespace AND c.relreplident IN ('d', 'i')
+            WHERE c.oid = ANY (ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid())) AND c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AND c.relnamespace <> 'mtm'::regnamespace AND c.relreplident IN ('d', 'i')
               AND NOT EXISTS (SELECT FROM pg_index x WHERE x.indrelid = c.oid AND CASE c.relreplident WHEN 'i' THEN x.indisreplident ELSE x.indisprimary END);
     END IF;
     IF NOT mtm.is_empty('mtm.blocks') THEN -- it also waits for an allocation
@@ -401,13 +403,14 @@ CREATE OR REPLACE FUNCTION mtm.end_command(tag text) RETURNS void LANGUAGE plpgs
 DECLARE
     state mtm.ddl_state;
     large CONSTANT boolean := mtm.is_about_large_objects(tag);
+    done text;
 BEGIN
     IF large THEN
         PERFORM mtm.mark('large');
     ELSE
         PERFORM mtm.note_ddl(bool_or(NOT mtm.is_temporary(classid, objid, NULL, schema_name IS NOT DISTINCT FROM 'pg_temp')))
             FROM pg_event_trigger_ddl_commands() HAVING count(*) > 0 AND tag <> 'REINDEX'; -- this node's own; from 17 on it fires
-        PERFORM mtm.note_touched(tag);
+        done := mtm.note_touched(tag);
     END IF;
     state := mtm.state();
     IF large OR state.scope IS NULL AND tag ~ '^(CREATE|DROP) ' AND tag <> 'DROP OWNED' THEN
@@ -418,7 +421,7 @@ BEGIN
         PERFORM mtm.refuse_oid_dependent(jsonb_agg(jsonb_build_object('class', classid, 'object', objid)), 0), mtm.send_missing() FROM pg_event_trigger_ddl_commands();
         PERFORM mtm.send_rows(rel) FROM unnest(mtm.replicated(state.recomputed)) rel;
     ELSIF state.announcer IS NOT NULL AND current_setting('session_replication_role') <> 'replica' THEN -- else nested_ddl has not counted it
-        PERFORM mtm.change_state(jsonb_build_object('depth', state.depth - 1));
+        done := mtm.change_state(jsonb_build_object('depth', state.depth - 1));
         IF state.depth = 1 AND (state.announcer = 'nested' OR mtm.others_fire('ddl_command_end')) THEN
             PERFORM mtm.end_ddl();
         END IF;
@@ -430,9 +433,10 @@ CREATE OR REPLACE FUNCTION mtm.on_ddl() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     r record;
+    done text;
 BEGIN
     IF NOT mtm.is_light() THEN
-        PERFORM mtm.end_command(tg_tag);
+        done := mtm.end_command(tg_tag);
     ELSIF NOT mtm.switched_own() THEN
         RETURN;
     END IF;
@@ -441,25 +445,25 @@ BEGIN
     END IF;
     IF tg_tag = 'ALTER SCHEMA' THEN -- perhaps renamed
         PERFORM mtm.describe_again(objid) FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_namespace'::regclass;
-        PERFORM mtm.sequences_changed(tg_tag);
+        done := mtm.sequences_changed(tg_tag);
     END IF;
     IF tg_tag NOT IN ('CREATE SEQUENCE', 'ALTER SEQUENCE', 'CREATE TABLE', 'ALTER TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE FOREIGN TABLE', 'ALTER FOREIGN TABLE', 'CREATE SCHEMA') THEN
         RETURN;
     END IF;
-    FOR r IN SELECT DISTINCT d.objid, c.relreplident FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
+    FOR r IN SELECT DISTINCT d.objid, c.relreplident, c.relhastriggers OR c.relhassubclass AS may_check FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT * FROM pg_class WHERE oid = d.objid OFFSET 0) c
         WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'p') AND d.schema_name IS DISTINCT FROM 'mtm'
     LOOP
         IF tg_tag = 'ALTER TABLE' AND r.relreplident = 'f' AND (mtm.has_clause('full') OR mtm.has_clause('maybe_full')) THEN
             PERFORM mtm.set_identity(r.objid, 'forget'); -- it is the user's own now, and outlasts a new key and the uninstallation
         END IF;
         PERFORM mtm.set_identity(w.relid, w.action) FROM mtm.identity_work(r.objid) w;
-        PERFORM mtm.set_checks(r.objid);
+        done := CASE WHEN r.may_check THEN mtm.set_checks(r.objid)::text END;
     END LOOP;
     IF tg_tag = 'ALTER TABLE' AND mtm.has_clause('maybe_full') THEN
         PERFORM mtm.set_identity(oid, 'full') FROM pg_class WHERE oid IN (TABLE mtm.full_identity) AND relreplident = 'd' AND mtm.is_own(xmin);
     END IF;
     IF tg_tag <> 'CREATE TABLE' OR mtm.rows_written('pg_sequence') + mtm.rows_written('pg_attrdef') + mtm.rows_written('pg_inherits') > 0 THEN
-        PERFORM mtm.sequences_changed(tg_tag);
+        done := mtm.sequences_changed(tg_tag);
     END IF;
     IF tg_tag <> 'CREATE SEQUENCE' AND mtm.has_rows('mtm.local_tables') THEN
         PERFORM mtm.check_local(relid) FROM mtm.local_tables;

@@ -38,6 +38,7 @@ CREATE OR REPLACE FUNCTION mtm.describe_relation(rel oid, since bigint) RETURNS 
 LANGUAGE plpgsql AS $$
 DECLARE
     c record;
+    parents regclass[] := '{}';
 BEGIN
     SELECT *, mtm.written_since(xmin, cmin, since) AS touched INTO c FROM pg_class WHERE oid = rel;
     IF c.relkind IN ('i', 'I') THEN
@@ -46,11 +47,18 @@ BEGIN
         RETURN;
     END IF;
     IF c.touched THEN
-        RETURN QUERY VALUES ('relation',
-                format('kind %s persistence %s owner %s row security %s %s parents %s', c.relkind, c.relpersistence, pg_get_userbyid(c.relowner),
-                    c.relrowsecurity, c.relforcerowsecurity, ARRAY(SELECT inhparent::regclass FROM pg_inherits WHERE inhrelid = rel ORDER BY inhseqno)),
-                concat_ws(' ', CASE c.relkind WHEN 'p' THEN pg_get_partkeydef(rel) END, pg_get_expr(c.relpartbound, rel))),
-            ('privileges', mtm.describe_rights(coalesce(c.relacl, acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner))), '');
+        IF c.relkind <> 'S' AND NOT mtm.is_empty('pg_inherits') THEN
+            parents := ARRAY(SELECT inhparent FROM pg_inherits WHERE inhrelid = rel ORDER BY inhseqno);
+        END IF;
+        part := 'relation';
+        shape := format('kind %s persistence %s owner %s row security %s %s parents %s', c.relkind, c.relpersistence, pg_get_userbyid(c.relowner),
+            c.relrowsecurity, c.relforcerowsecurity, parents);
+        printed := concat_ws(' ', CASE c.relkind WHEN 'p' THEN pg_get_partkeydef(rel) END, pg_get_expr(c.relpartbound, rel));
+        RETURN NEXT;
+        part := 'privileges';
+        shape := mtm.describe_rights(coalesce(c.relacl, acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner)));
+        printed := '';
+        RETURN NEXT;
     END IF;
     IF c.relkind = 'S' THEN
         RETURN;
@@ -78,10 +86,12 @@ BEGIN
         RETURN QUERY SELECT format('rule %I', r.rulename), format('on %s instead %s', r.ev_type, r.is_instead), pg_get_ruledef(r.oid)
             FROM pg_rewrite r WHERE r.ev_class = rel AND mtm.written_since(r.xmin, r.cmin, since);
     END IF;
-    RETURN QUERY SELECT format('policy %I', p.polname),
-            format('for %s permissive %s to %s', p.polcmd, p.polpermissive, ARRAY(SELECT r::regrole::text COLLATE "C" FROM unnest(p.polroles) r ORDER BY 1)),
-            format('using %s check %s', pg_get_expr(p.polqual, rel), pg_get_expr(p.polwithcheck, rel))
-        FROM pg_policy p WHERE p.polrelid = rel AND mtm.written_since(p.xmin, p.cmin, since);
+    IF NOT mtm.is_empty('pg_policy') THEN
+        RETURN QUERY SELECT format('policy %I', p.polname),
+                format('for %s permissive %s to %s', p.polcmd, p.polpermissive, ARRAY(SELECT r::regrole::text COLLATE "C" FROM unnest(p.polroles) r ORDER BY 1)),
+                format('using %s check %s', pg_get_expr(p.polqual, rel), pg_get_expr(p.polwithcheck, rel))
+            FROM pg_policy p WHERE p.polrelid = rel AND mtm.written_since(p.xmin, p.cmin, since);
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION mtm.describe_routine(routine oid, since bigint) RETURNS TABLE (part text, shape text, printed text)

@@ -46,39 +46,50 @@ END $$;
 -- Relations among which are all sequences that this transaction has used or looked at, if there may be something to tell. It holds a lock on each.
 -- The view pg_sequences, which looks at all, may be among them.
 --
--- pg_locks tells exactly, but takes longer than a small transaction. The session's counts of page reads are cheap, and err only towards too
--- many: they include its last transactions, unless they were flushed since. They will do where it is harmless to carry a position in vain.
--- If the transaction has only drawn, and in its node's classes, nothing is left to look at: positions is the result of mtm.drawn.
+-- The gateway lists in mtm.drawn_from those that the transaction's code reaches, and may have drawn from. The list errs towards too many, so it
+-- will do where it is harmless to carry a position in vain: if the transaction has only drawn, and in its node's classes. Then positions is the
+-- result of mtm.drawn. Otherwise, and without a list, pg_locks tells exactly.
 CREATE OR REPLACE FUNCTION mtm.used_sequences(standing text, OUT used oid[], OUT positions jsonb) LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
 DECLARE
-    counted boolean; -- a value from the cache reads no page
-    cycles boolean;
-    s mtm.sequences;
-    carried oid[];
+    listed CONSTANT oid[] := nullif(current_setting('mtm.drawn_from', true), '');
+    r record;
+    own_last bigint;
+    flushed boolean; -- PERFORM would start an executor
 BEGIN
-    SELECT count(*) < 500 AND bool_and(seqcache = 1) IS NOT FALSE AND current_setting('track_counts') = 'on',
-        array_agg(seqrelid) FILTER (WHERE pg_stat_get_xact_blocks_fetched(seqrelid) <> 0), bool_or(seqcycle)
-    INTO counted, used, cycles FROM (SELECT seqrelid, seqcache, seqcycle FROM pg_sequence LIMIT 500) p;
-    IF counted AND current_setting('mtm.sets', true) IS DISTINCT FROM 'named' THEN
+    IF listed IS NOT NULL AND current_setting('mtm.old_snapshot', true) IS DISTINCT FROM 'true' THEN
         BEGIN
-            FOR s IN SELECT * FROM mtm.sequences WHERE seqid = ANY (used) AND mode <> 'block' LOOP
-                carried := carried || CASE WHEN s.mode IN ('dense', 'ascending') OR current_setting('mtm.sets', true) = 'maybe' THEN ARRAY[s.seqid] END;
-                IF (carried IS NOT NULL AND standing = 'asking') OR NOT (s.stepped OR s.mode = 'dense' AND standing = 'leader')
-                    OR ((pg_sequence_last_value(s.seqid)::numeric - s.set_start) % s.set_increment = 0) IS NOT TRUE
-                    OR (currval(s.seqid)::numeric - s.set_start) % s.set_increment <> 0 OR mtm.returned_at(s.seqid) IS NOT NULL THEN
+            FOR r IN SELECT s, (SELECT seqcycle FROM pg_sequence WHERE seqrelid = seqid) AS cycles FROM mtm.sequences s WHERE seqid = ANY (listed) AND mode <> 'block' LOOP
+                IF pg_stat_get_xact_blocks_fetched((r.s).seqid) <> 0 THEN
+                    own_last := currval((r.s).seqid);
+                ELSE -- a value from the session's cache reads no page
+                    own_last := mtm.own_last((r.s).seqid);
+                    CONTINUE WHEN own_last IS NULL;
+                END IF;
+                IF NOT ((r.s).stepped OR (r.s).mode = 'dense' AND standing IN ('leader', 'asking'))
+                    OR ((pg_sequence_last_value((r.s).seqid)::numeric - (r.s).set_start) % (r.s).set_increment = 0) IS NOT TRUE
+                    OR (own_last::numeric - (r.s).set_start) % (r.s).set_increment <> 0 OR mtm.returned_at((r.s).seqid) IS NOT NULL THEN
                     RAISE EXCEPTION USING ERRCODE = 'MTM00'; -- which releases what was locked in vain
-                ELSIF s.mode IN ('dense', 'ascending') AND mtm.is_followed(s) THEN
-                    positions := coalesce(positions, '{}') || jsonb_build_object(s.seqid::regclass, jsonb_build_object('last', pg_sequence_last_value(s.seqid), 'shared', false));
+                ELSIF (r.s).mode IN ('dense', 'ascending') AND NOT (r.cycles AND (r.s).stepped) AND mtm.is_followed(r.s) THEN
+                    positions := coalesce(positions, '{}')
+                        || jsonb_build_object((r.s).seqid::regclass, jsonb_build_object('last', pg_sequence_last_value((r.s).seqid), 'shared', false));
                 END IF;
             END LOOP;
-            PERFORM pg_stat_force_next_flush() WHERE carried IS NOT NULL;
-            used := CASE WHEN cycles OR current_setting('mtm.sets', true) = 'maybe' THEN carried END;
+            flushed := CASE WHEN positions IS NOT NULL THEN pg_stat_force_next_flush() IS NULL END; -- the session's next transaction starts with no counts
             RETURN;
         EXCEPTION WHEN OTHERS THEN -- also, one is being altered or dropped
+            positions := NULL;
         END;
     END IF;
-    PERFORM pg_stat_force_next_flush() WHERE counted;
+    flushed := pg_stat_force_next_flush() IS NULL;
     used := ARRAY(SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (mode = 'RowExclusiveLock' OR relation = 'pg_sequences'::regclass));
+END $$;
+
+-- The session's last value of a sequence. NULL: it has drawn none, or none since DISCARD SEQUENCES, or has left the sequence uncalled.
+CREATE OR REPLACE FUNCTION mtm.own_last(seq oid) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN currval(seq);
+EXCEPTION WHEN object_not_in_prerequisite_state THEN
+    RETURN NULL;
 END $$;
 
 -- Tells the other nodes of a sequence that the transaction may have set or restarted. leads: it may take them back.
@@ -264,11 +275,7 @@ BEGIN
             AND current_setting('transaction_read_only') = 'off' THEN
             PERFORM mtm.tell_set(s, may_lock AND standing = 'leader');
         END IF;
-        BEGIN
-            own_last := currval(s.seqid);
-        EXCEPTION WHEN object_not_in_prerequisite_state THEN -- also after DISCARD SEQUENCES, or if it has left the sequence uncalled
-            own_last := NULL;
-        END;
+        own_last := mtm.own_last(s.seqid);
         sure := own_last IS NOT NULL OR 'pg_sequences'::regclass <> ALL (seen.used);
         shared := mtm.shares_values(s, coalesce(last, (mtm.sequence_place(s.seqid)).last)); -- also if it may only have looked
         IF sure AND s.stepped AND s.mode <> 'block' AND current_setting('transaction_read_only') = 'off' AND standing <> 'asking'

@@ -279,6 +279,12 @@ DECLARE
     held text[];
     l record;
 BEGIN
+    BEGIN -- to try the locks is cheaper than to read all of pg_locks
+        EXECUTE format('LOCK TABLE %s IN ROW EXCLUSIVE MODE NOWAIT',
+            (SELECT string_agg(substr(key, 7), ', ') FROM unnest(mtm.own_objects()) key WHERE starts_with(key, 'table ')));
+        RETURN;
+    EXCEPTION WHEN lock_not_available OR undefined_table THEN
+    END;
     FOR step IN 0 .. 40 LOOP
         held := ARRAY(SELECT b::text FROM mtm.blocking_locks() b WHERE (step = 0 OR b::text = ANY (held))
             AND b.pid IS NOT NULL AND NOT mtm.works_for_mtm(b.pid));

@@ -26,7 +26,10 @@ BEGIN
     ELSE -- the statement may be one without event triggers
         ended := mtm.state();
         closing := mtm.closing_word();
-        PERFORM mtm.mark('enter'), mtm.protect_without_events(), mtm.check_shared_text(), mtm.report_ddl(), mtm.change_state('{"tag": null, "announcer": null}');
+        done := mtm.mark('enter');
+        done := concat(mtm.protect_without_events(), mtm.check_shared_text(), mtm.report_ddl());
+        done := mtm.change_state('{"tag": null, "announcer": null}');
+        done := pg_stat_force_next_flush(); -- so that the session's next transaction starts with no counts
         done := mtm.mark(closing || CASE closing WHEN 'local' THEN '' ELSE ' send' END || ' leave');
     END IF;
     done := mtm.say('mtm.gateway', prefix || ' ' || token || ' ' || content);
@@ -80,9 +83,14 @@ END $$;
 CREATE OR REPLACE FUNCTION mtm.begin_ddl(message jsonb) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    words CONSTANT text := coalesce(message ->> 'clauses', '');
-    clauses CONSTANT text[] := string_to_array(words, ' ');
+    clauses text[] := string_to_array(coalesce(message ->> 'clauses', ''), ' ');
+    words text;
+    done text;
 BEGIN
+    IF 'keys' = ANY (clauses) AND NOT mtm.keys_run_code() THEN
+        clauses := array_remove(clauses, 'code');
+    END IF;
+    words := array_to_string(clauses, ' ');
     IF 'many' = ANY (clauses) THEN
         PERFORM mtm.lock_many();
     END IF;
@@ -96,9 +104,9 @@ BEGIN
         message := message || jsonb_build_object('local_databases',
             ARRAY(SELECT datname FROM pg_database WHERE datname <> current_database() AND oid NOT IN (SELECT mtm.replicated_databases())));
     END IF;
-    PERFORM mtm.change_state(jsonb_build_object('since', mtm.command_id(), 'tag', NULL, 'words', words)),
-        set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true),
-        set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
+    done := mtm.change_state(jsonb_build_object('since', mtm.command_id(), 'tag', NULL, 'words', words));
+    done := set_config('mtm.ddl_touched', '', true) || set_config('mtm.ddl_effects', '', true)
+        || set_config('mtm.ddl_writes', CASE WHEN 'code' = ANY (clauses) THEN mtm.write_counts()::text ELSE '' END, true);
     RETURN message - 'planner' || jsonb_build_object('database', current_database(), 'now', to_char(now(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
         'named_settings', mtm.named_settings(concat_ws(' ', message ->> 'text', words), 'code' = ANY (clauses), message -> 'planner'));
 END $$;
@@ -168,21 +176,34 @@ BEGIN
             rels := rels || ARRAY(SELECT y.typrelid FROM pg_type y WHERE y.oid = t.object AND t.class = 'pg_type'::regclass AND y.typrelid <> 0);
         END IF;
     END LOOP;
+    IF rels = '{}' THEN
+        RETURN;
+    END IF;
     rels := mtm.family(rels);
     RETURN QUERY SELECT c.tableoid::regclass, c.oid FROM pg_class c WHERE c.relpersistence <> 't' AND NOT mtm.is_hidden_index(c.relname)
         AND c.oid = ANY (rels || ARRAY(SELECT x.indexrelid FROM pg_index x WHERE x.indrelid = ANY (rels)));
 END $$;
 
 -- The parts that a statement wrote. Those of an extension's objects, and of PostgreSQL's own, are not alike in all versions.
-CREATE OR REPLACE FUNCTION mtm.touched_parts(touched jsonb, since bigint, tag text) RETURNS jsonb
+-- made is as mtm.made_relations gives it, for the statements in which PostgreSQL may choose names.
+CREATE OR REPLACE FUNCTION mtm.touched_parts_and_names(touched jsonb, since bigint, tag text, OUT parts jsonb, OUT made jsonb)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+DECLARE
+    with_rights CONSTANT boolean := tag ~ '^(GRANT|REVOKE|CREATE (TABLE|SCHEMA|SEQUENCE))';
+    with_names CONSTANT boolean := tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|SCHEMA)$';
 BEGIN
-    RETURN (SELECT coalesce(jsonb_agg(jsonb_build_object('class', o.class, 'name', mtm.object_name(o.class, o.object), 'part', d.part, 'shape', d.shape, 'printed', d.printed,
-            'alike', o.object >= 16384 AND (tag !~ 'EXTENSION' OR d.part = 'extension')
-                AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = o.class AND e.objid = o.object AND e.deptype = 'e'))), '[]')
-        FROM (SELECT DISTINCT * FROM mtm.touched_objects(touched, since)) o, mtm.describe(o.class, o.object, since) d
-        WHERE mtm.object_name(o.class, o.object) !~ E'^(mtm|pg_temp\\w*)(\\.|$)' AND (d.part <> 'privileges' OR tag ~ '^(GRANT|REVOKE|CREATE (TABLE|SCHEMA|SEQUENCE))'));
+    SELECT coalesce(jsonb_path_query_array(jsonb_agg(described), '$[*][*] ? (@ != null)'), '[]'), jsonb_agg(own_name ORDER BY object) FILTER (WHERE own_name IS NOT NULL) INTO parts, made
+    FROM (SELECT DISTINCT class, object FROM mtm.touched_objects(touched, since)) o, mtm.object_name(class, object) name,
+        LATERAL (SELECT bool_or(deptype = 'e'), bool_or(mtm.written_since(xmin, cmin, 0)) FROM pg_depend WHERE (classid, objid) = (class, object)) e (member, fresh),
+        LATERAL (SELECT (SELECT jsonb_agg(jsonb_build_object('class', class, 'name', name, 'part', part, 'shape', shape, 'printed', printed,
+                    'alike', object >= 16384 AND (tag !~ 'EXTENSION' OR part = 'extension') AND member IS NOT TRUE))
+                FROM mtm.describe(class, object, since) WHERE name !~ E'^(mtm|pg_temp\\w*)(\\.|$)' AND (part <> 'privileges' OR with_rights)),
+            (SELECT jsonb_build_object('schema', (pg_identify_object_as_address(class, object, 0)).object_names[1], 'name', relname, 'kind', relkind) FROM pg_class
+                WHERE with_names AND fresh AND class = 'pg_class'::regclass AND oid = object AND relkind IN ('S', 'i', 'I')) OFFSET 0) x (described, own_name);
 END $$;
+
+CREATE OR REPLACE FUNCTION mtm.touched_parts(touched jsonb, since bigint, tag text) RETURNS jsonb LANGUAGE sql
+RETURN (mtm.touched_parts_and_names(touched, since, tag)).parts;
 
 -- The sequences and indexes that the transaction has made for the objects that a statement touched, in the order of their making.
 CREATE OR REPLACE FUNCTION mtm.made_relations(touched jsonb) RETURNS TABLE (relid oid, schema name, name name, kind "char")
@@ -335,6 +356,11 @@ DECLARE
     altered oid[];
     domains oid[];
     emptied jsonb;
+    judged boolean := NOT mtm.has_clause('keys'); -- it may have made an expression
+    described record;
+    uses text;
+    configured text[];
+    done text;
 BEGIN
     IF tag IS NULL OR since IS NULL OR state.scope = 'nothing' THEN
         RETURN;
@@ -346,9 +372,12 @@ BEGIN
         PERFORM mtm.refuse_temporary_needs(since);
     END IF;
     touched := mtm.listed('mtm.ddl_touched');
-    IF tag <> 'CREATE TABLE' OR mtm.has_clause('like') OR mtm.rows_written('pg_partitioned_table') + mtm.rows_written('pg_attrdef') > 0 OR EXISTS (SELECT FROM pg_constraint
-        WHERE conrelid = ANY (ARRAY(SELECT x.object FROM jsonb_to_recordset(touched) x (object oid))) AND contype IN ('c', 'x')) THEN -- else it has no expression
-        PERFORM mtm.refuse_oid_dependent(touched, since);
+    IF tag = 'CREATE TABLE' AND NOT mtm.has_clause('like') THEN
+        judged := EXISTS (SELECT FROM jsonb_to_recordset(touched) x (object oid) WHERE (SELECT relkind = 'p' OR relispartition OR relchecks > 0 FROM pg_class WHERE oid = object)
+            OR (SELECT indisexclusion FROM pg_index WHERE indexrelid = object) OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = object AND attgenerated <> '' OFFSET 0));
+    END IF;
+    IF judged THEN
+        done := mtm.refuse_oid_dependent(touched, since);
     END IF;
     IF tag ~ '^CREATE (TABLE|SCHEMA)$' AND mtm.has_clause('like') THEN
         PERFORM mtm.refuse_hidden_copy(touched);
@@ -359,13 +388,15 @@ BEGIN
         FROM jsonb_to_recordset(touched) x (class oid, object oid, tag text);
     END IF;
     emptied := mtm.send_values(touched, since, tag, altered);
-    PERFORM mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
-        'effects', mtm.listed('mtm.ddl_effects'), 'parts', mtm.touched_parts(touched, since, tag), 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
-        'made', (SELECT jsonb_agg(to_jsonb(m) - 'relid' ORDER BY m.relid) FROM mtm.made_relations(touched) m WHERE tag ~ '^(CREATE|ALTER) (TABLE|FOREIGN TABLE|INDEX|SCHEMA)$'),
-        'configured', (SELECT proconfig FROM pg_proc WHERE oid = (touched -> 0 ->> 'object')::oid AND tag ~ ' (FUNCTION|PROCEDURE|ROUTINE)$'),
-        'uses', (SELECT string_agg(DISTINCT d.refobjid::text, ' ') FROM jsonb_to_recordset(touched) x (class oid, object oid), -- see names.sql
-            LATERAL (SELECT x.class, x.object UNION ALL SELECT classid, objid FROM pg_depend WHERE (refclassid, refobjid) = (x.class, x.object) AND deptype <> 'n') part,
-            LATERAL (SELECT refobjid FROM pg_depend WHERE (classid, objid) = (part.class, part.object) AND deptype = 'n' OFFSET 0) d),
-        'runs_code', mtm.has_clause('code') AND mtm.runs_code(tag),
-        'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
+    described := mtm.touched_parts_and_names(touched, since, tag);
+    IF tag ~ ' (FUNCTION|PROCEDURE|ROUTINE)$' THEN
+        configured := (SELECT proconfig FROM pg_proc WHERE oid = (touched -> 0 ->> 'object')::oid);
+    END IF;
+    SELECT string_agg(DISTINCT d.refobjid::text, ' ') INTO uses FROM jsonb_to_recordset(touched) x (class oid, object oid), -- see names.sql
+        LATERAL (SELECT x.class, x.object UNION ALL SELECT classid, objid FROM pg_depend WHERE (refclassid, refobjid) = (x.class, x.object) AND deptype <> 'n') part,
+        LATERAL (SELECT refobjid FROM pg_depend WHERE (classid, objid) = (part.class, part.object) AND deptype = 'n' OFFSET 0) d;
+    done := mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
+        'effects', mtm.listed('mtm.ddl_effects'), 'parts', described.parts, 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
+        'made', described.made, 'configured', configured, 'uses', uses, 'runs_code', mtm.has_clause('code') AND mtm.runs_code(tag),
+        'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') AND NOT mtm.has_clause('keys') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
 END $$;

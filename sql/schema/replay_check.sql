@@ -7,9 +7,10 @@ CREATE OR REPLACE FUNCTION mtm.begin_replay(runs_code boolean DEFAULT true) RETU
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     restore text;
+    done text;
 BEGIN
-    PERFORM set_config('track_counts', 'on', true), set_config('mtm.ddl_replay', 'on', true), set_config('mtm.ddl_touched', '', true), set_config('mtm.ddl_effects', '', true);
-    PERFORM set_config('mtm.ddl_writes', CASE WHEN runs_code THEN mtm.write_counts()::text ELSE '' END, true);
+    done := set_config('track_counts', 'on', true) || set_config('mtm.ddl_replay', 'on', true) || set_config('mtm.ddl_touched', '', true) || set_config('mtm.ddl_effects', '', true);
+    done := set_config('mtm.ddl_writes', CASE WHEN runs_code THEN mtm.write_counts()::text ELSE '' END, true);
     SELECT string_agg(format('UPDATE pg_catalog.pg_event_trigger SET evtenabled = %L WHERE oid = %s;', evtenabled, oid), '') INTO restore
     FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') AND left(evtname, 5) NOT IN ('!mtm_', '~mtm_');
     IF restore IS NOT NULL THEN
@@ -89,17 +90,22 @@ DECLARE
     scripted boolean := report ->> 'tag' ~ 'EXTENSION'; -- each version has scripts of its own
     -- Statements printed from a table make its indexes in another way than LIKE does.
     same_events boolean := same_version AND NOT (report ->> 'tag' = 'CREATE TABLE' AND report ->> 'instead' IS NOT NULL);
+    done text;
 BEGIN
-    PERFORM set_config('mtm.ddl_replay', '', true);
+    done := set_config('mtm.ddl_replay', '', true);
     -- Uses a command id. ALTER DOMAIN leaves invalidations pending until then, and no subtransaction could change a catalog.
     PERFORM FROM mtm.said WHERE false FOR UPDATE;
-    PERFORM mtm.follow_names(report -> 'made') WHERE report ->> 'made' IS NOT NULL;
-    RETURN QUERY WITH there AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(report -> 'effects') x (what text, alike boolean)
-                WHERE same_events OR x.alike AND (NOT scripted OR x.what ~ '^[a-z]+ extension ')),
-            here AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(mtm.listed('mtm.ddl_effects')) x (what text, alike boolean)
-                WHERE same_events OR x.alike AND (NOT scripted OR x.what ~ '^[a-z]+ extension '))
-        SELECT format('it %s %s', coalesce(there.what, here.what), CASE WHEN here.what IS NULL THEN 'at the origin only' ELSE 'here only' END)
-        FROM there FULL JOIN here ON here.what = there.what WHERE here.what IS NULL OR there.what IS NULL;
+    IF report ->> 'made' IS NOT NULL THEN
+        done := mtm.follow_names(report -> 'made');
+    END IF;
+    IF report -> 'effects' IS DISTINCT FROM mtm.listed('mtm.ddl_effects') THEN
+        RETURN QUERY WITH there AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(report -> 'effects') x (what text, alike boolean)
+                    WHERE same_events OR x.alike AND (NOT scripted OR x.what ~ '^[a-z]+ extension ')),
+                here AS (SELECT DISTINCT x.what FROM jsonb_to_recordset(mtm.listed('mtm.ddl_effects')) x (what text, alike boolean)
+                    WHERE same_events OR x.alike AND (NOT scripted OR x.what ~ '^[a-z]+ extension '))
+            SELECT format('it %s %s', coalesce(there.what, here.what), CASE WHEN here.what IS NULL THEN 'at the origin only' ELSE 'here only' END)
+            FROM there FULL JOIN here ON here.what = there.what WHERE here.what IS NULL OR there.what IS NULL;
+    END IF;
     RETURN QUERY WITH there AS (
             SELECT * FROM jsonb_to_recordset(report -> 'parts') x (class regclass, name text, part text, shape text, printed text, alike boolean)
             WHERE x.alike OR same_version

@@ -47,7 +47,10 @@ RETURN CASE WHEN s.user_increment > 0 THEN s.user_max ELSE s.user_min END;
 CREATE OR REPLACE FUNCTION mtm.sequence_place(seq oid, OUT last bigint, OUT called boolean, OUT next numeric, OUT spare bigint) LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE format('SELECT last_value, is_called, log_cnt FROM %s', seq::regclass) INTO last, called, spare;
-    next := last::numeric + CASE WHEN called THEN (SELECT seqincrement FROM pg_sequence WHERE seqrelid = seq) ELSE 0 END;
+    next := last;
+    IF called THEN
+        next := next + (SELECT seqincrement FROM pg_sequence WHERE seqrelid = seq);
+    END IF;
 END $$;
 
 -- Has a sequence give v next, or be at its end if v is beyond that.
@@ -69,9 +72,11 @@ END $$;
 
 -- Writes a sequence's row of the catalog. ALTER would wait for all who use it, and fire event triggers.
 CREATE OR REPLACE FUNCTION mtm.write_sequence(seq oid, step bigint, start bigint, low bigint, high bigint) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    done text;
 BEGIN
     IF EXISTS (SELECT FROM pg_sequence WHERE seqrelid = seq AND (seqincrement, seqstart, seqmin, seqmax) <> (step, start, low, high)) THEN
-        PERFORM mtm.allow_writes('pg_sequence');
+        done := mtm.allow_writes('pg_sequence');
         UPDATE pg_sequence SET seqincrement = step, seqstart = start, seqmin = low, seqmax = high WHERE seqrelid = seq;
     END IF;
 END $$;
@@ -94,10 +99,15 @@ BEGIN
     END IF;
     n := n + 1 - n % 2;
     step := 16 * n * abs(s.grain::numeric) * sign(s.user_increment::numeric);
-    SELECT s.user_increment, s.user_start, s.user_min, s.user_max INTO s.set_increment, s.set_start, s.set_min, s.set_max;
+    s.set_increment := s.user_increment;
+    s.set_start := s.user_start;
+    s.set_min := s.user_min;
+    s.set_max := s.user_max;
     -- A dense one steps if the next leader would repeat what no commit has told it: a pool of ids, which outlasts a rollback, or an unlogged value.
-    s.stepped := s.mode <> 'off' AND abs(step) <= least(s.user_max::numeric - s.user_min + 1, 9223372036854775807)
-        AND NOT (s.mode = 'dense' AND (cycles OR s.user_increment IN (1, -1)) AND (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid));
+    s.stepped := s.mode <> 'off' AND abs(step) <= least(s.user_max::numeric - s.user_min + 1, 9223372036854775807);
+    IF s.stepped AND s.mode = 'dense' AND (cycles OR s.user_increment IN (1, -1)) THEN
+        s.stepped := NOT (SELECT relpersistence = 'p' FROM pg_class WHERE oid = s.seqid);
+    END IF;
     IF NOT s.stepped THEN
         RETURN s;
     END IF;
@@ -151,8 +161,9 @@ DECLARE
     old CONSTANT mtm.sequences := mtm.known_sequence(cat, fresh);
     s mtm.sequences := mtm.defined_sequence(cat, old);
     target numeric;
+    done text;
 BEGIN
-    IF fresh THEN
+    IF fresh AND NOT mtm.is_empty('mtm.blocks') THEN
         DELETE FROM mtm.blocks WHERE seqid = seq; -- of a dropped sequence with the same oid
     END IF;
     s.mode := CASE WHEN mode = 'block' AND old.mode <> 'block' AND NOT (fresh AND mtm.may_block(s)) THEN 'step' ELSE mode END;
@@ -162,7 +173,9 @@ BEGIN
         s := mtm.derive_sequence(s, cat.seqcycle, adopted => s.user_increment = old.user_increment AND old.user_increment = old.set_increment);
     END IF;
     IF fresh OR s <> old THEN
-        DELETE FROM mtm.sequences WHERE seqid = seq;
+        IF NOT fresh OR EXISTS (SELECT FROM mtm.sequences WHERE seqid = seq) THEN -- a DELETE of no row would fire the guard too
+            DELETE FROM mtm.sequences WHERE seqid = seq;
+        END IF;
         INSERT INTO mtm.sequences SELECT (s).* WHERE s.mode <> 'off';
     END IF;
     IF s.mode = 'block' THEN
@@ -172,11 +185,11 @@ BEGIN
         PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, cat.seqcache)); -- see mtm.lock_sequence
     END IF;
     target := mtm.sequence_target(old, s);
-    PERFORM mtm.write_sequence(seq, s.set_increment, s.set_start, s.set_min, s.set_max);
+    done := mtm.write_sequence(seq, s.set_increment, s.set_start, s.set_min, s.set_max);
     IF target IS NULL THEN
         RETURN;
     END IF;
-    PERFORM mtm.go_to(seq, target);
+    done := mtm.go_to(seq, target);
     IF (SELECT relpersistence = 'u' FROM pg_class WHERE oid = seq) THEN -- a crash takes it back to where it stood when its file was made
         PERFORM mtm.own_ddl(format('ALTER SEQUENCE %s CACHE %s', seq::regclass, cat.seqcache));
     ELSIF s.mode = 'dense' AND old.stepped AND NOT s.stepped THEN -- it looks unused, as it does if it was set to a value before its start

@@ -5,8 +5,10 @@
 
 -- It needs the client's search_path, and looks nothing up in that.
 CREATE OR REPLACE FUNCTION mtm.before_ddl() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE
+    done pg_catalog.text;
 BEGIN
-    PERFORM mtm.show_sequences(tg_tag, pg_catalog.current_setting('search_path'));
+    done := mtm.show_sequences(tg_tag, pg_catalog.current_setting('search_path'));
 END $$;
 
 -- PostgreSQL does not tell beforehand which sequence will be altered. To show all would give the same definitions, but lock them all.
@@ -108,6 +110,7 @@ CREATE OR REPLACE FUNCTION mtm.sequences_changed(tag text) RETURNS void LANGUAGE
 DECLARE
     r record;
     old mtm.sequences;
+    done text;
 BEGIN
     IF (mtm.state()).own THEN
         RETURN;
@@ -126,15 +129,19 @@ BEGIN
         ELSIF r.fresh AND r.relnamespace = to_regnamespace('repack') THEN
             -- pg_repack replays its log in the order of this sequence, which must be that of each row's changes, whichever node made them.
             PERFORM mtm.refuse_direct_repack(), mtm.set_sequence(r.oid, true, 'monotonic');
+        ELSIF r.fresh THEN
+            done := mtm.set_sequence(r.oid, true, mtm.sequence_mode());
         ELSE
-            SELECT * INTO old FROM mtm.sequences WHERE seqid = r.oid AND NOT r.fresh;
-            PERFORM mtm.set_sequence(r.oid, r.fresh, coalesce(old.mode, mtm.sequence_mode()));
+            SELECT * INTO old FROM mtm.sequences WHERE seqid = r.oid;
+            done := mtm.set_sequence(r.oid, false, coalesce(old.mode, mtm.sequence_mode()));
             IF old.mode IN ('step', 'monotonic') THEN -- the values that a caller takes now must not be those of a node that was ahead
                 PERFORM mtm.pass_rows(r.oid) FROM mtm.sequences WHERE seqid = r.oid AND set_increment <> old.set_increment;
             END IF;
         END IF;
     END LOOP;
-    PERFORM mtm.settle_shown(ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands())) WHERE (mtm.state()).shown IS NOT NULL;
+    IF (mtm.state()).shown IS NOT NULL THEN
+        PERFORM mtm.settle_shown(ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands()));
+    END IF;
     IF mtm.has_rows('mtm.blocks') THEN -- a sequence may have got a new name with its schema or table
         UPDATE mtm.blocks SET seqid = seqid FROM pg_class c, pg_event_trigger_ddl_commands() d
         WHERE c.oid = seqid AND tag IN ('ALTER SCHEMA', 'ALTER TABLE') AND d.objid IN (c.relnamespace, (SELECT rel FROM mtm.owning_column(seqid)));

@@ -13,7 +13,11 @@ func advisory(w words, s *Statement) {
 	if s.Body.Effects&AdvisoryEffects == 0 || s.Kind != Read && s.Kind != Write && w.at(0) != t.Token_PREPARE {
 		return
 	}
+	calls, before := 0, len(s.Locking)
 	for i, tok := range w.tokens {
+		if name, _ := w.value(i); w.isName(i) && builtinEffects[CodeName(name)]&AdvisoryEffects != 0 {
+			calls++
+		}
 		if tok.Code != t.Token_IDENT || w.at(i+1) != '(' || builtinEffects[identifier(w.word(i))]&AdvisoryEffects == 0 {
 			continue
 		}
@@ -24,5 +28,8 @@ func advisory(w words, s *Statement) {
 			schema := w.tokens[i-2]
 			s.Locking = append(s.Locking, Patch{At: schema.Start, Len: schema.End - schema.Start, Text: " mtm"})
 		}
+	}
+	if calls == len(s.Locking)-before && s.Body.Commands&Anonymous == 0 {
+		s.Flags |= AsksForLocks
 	}
 }

@@ -13,7 +13,7 @@ const maxCached = 16 << 10
 const entryCost = 400
 
 // Cache remembers what Split said of a text, up to a number of bytes, and forgets what was used longest ago. Texts
-// that differ in digits only share an entry where that is safe, so that literals do not fill it.
+// that differ only in the digits of constants share an entry where that is safe, so that literals do not fill it.
 type Cache struct {
 	mu      sync.Mutex
 	limit   int
@@ -34,8 +34,10 @@ const nameCost = 32
 func (e *entry) cost() int {
 	cost := len(e.key) + entryCost
 	for _, s := range e.stmts {
-		cost += entryCost + nameCost*(len(s.Body.Calls)+len(s.Body.Names)+len(s.Body.Targets)+len(s.Body.Locked)+
-			len(s.Body.Written)+len(s.Body.Fields)+len(s.Body.Settings))
+		cost += entryCost
+		for _, names := range s.Body.Lists() {
+			cost += nameCost * len(*names)
+		}
 		if s.Query != nil {
 			cost += nameCost * len(s.Query.Uses)
 		}
@@ -88,8 +90,18 @@ func (c *Cache) get(folded []byte, text string) *entry {
 // foldable reports whether what was said of a text holds for all that differ from it in digits only: not where the
 // place of a token or a literal matters.
 func foldable(s *Statement) bool {
-	return (s.Kind == Read || s.Kind == Write) && s.Hide == nil && s.Locks == nil && s.Locking == nil &&
-		!strings.ContainsAny(strings.Join(s.Body.Settings, ""), "0123456789")
+	if s.Kind != Read && s.Kind != Write || s.Hide != nil || s.Locks != nil || s.Locking != nil {
+		return false
+	}
+	if s.Body.Effects&(Draws|Sets) == 0 && s.Body.Commands&Anonymous == 0 {
+		return true
+	}
+	for _, names := range s.Body.Lists() { // some come from literals: nextval('s1')
+		if strings.ContainsAny(strings.Join(*names, ""), "0123456789") {
+			return false
+		}
+	}
+	return true
 }
 
 func (c *Cache) add(e *entry) {
@@ -109,26 +121,60 @@ func (c *Cache) add(e *entry) {
 	}
 }
 
-// fold writes text to buf with each run of digits as one zero: the lexer finds the same tokens in all texts that fold
-// to the same, but for the names of dollar quotes, escapes (\u0061) and numbers like 0b1, so a text with such is left as it is. Folded texts begin with a NUL,
-// which no text from a client holds, so that they are not mistaken for others.
+// fold writes text to buf with each run of digits as one zero, unless they are part of a name: the lexer finds the same tokens and names in
+// all texts that fold to the same, but for the names of dollar quotes, escapes (\u0061) and numbers like 0b1, so a text with such is left as it is.
+// Folded texts begin with a NUL, which no text from a client holds, so that they are not mistaken for others.
 func fold(buf []byte, text string) []byte {
 	buf = append(buf, 0)
+	var in folding
 	digits := false
 	for i := 0; i < len(text); i++ {
 		b := text[i]
-		if b >= '0' && b <= '9' {
-			if !digits {
-				buf = append(buf, '0')
-			}
-			digits = true
-			continue
-		}
-		if b == '$' && (i+1 == len(text) || text[i+1] < '0' || text[i+1] > '9') || b == '\\' || digits && strings.IndexByte("xXoObB", b) >= 0 {
+		isDigit := b >= '0' && b <= '9'
+		switch {
+		case b == '$' && (i+1 == len(text) || text[i+1] < '0' || text[i+1] > '9') || b == '\\' || digits && strings.IndexByte("xXoObB", b) >= 0:
 			return append(buf[:0], text...)
+		case !isDigit:
+			n := in.pass(text[i:])
+			buf, digits, i = append(buf, text[i:i+n]...), false, i+n-1
+		case in.name || in.until == '"':
+			buf = append(buf, b)
+		case !digits:
+			buf, digits = append(buf, '0'), true
 		}
-		digits = false
-		buf = append(buf, b)
 	}
 	return buf
+}
+
+// folding is where fold is in a text.
+type folding struct {
+	name     bool // in a name without quotes
+	until    byte // the end of the string, quoted name or line comment that it is in; 0: in none
+	comments int  // how deep in block comments
+}
+
+// pass takes the first byte of rest, which is no digit, or the two that begin or end a comment. It returns how many.
+func (f *folding) pass(rest string) int {
+	b := rest[0]
+	switch {
+	case f.until != 0:
+		if b == f.until || f.until == '\n' && b == '\r' {
+			f.until = 0
+		}
+	case strings.HasPrefix(rest, "/*"):
+		f.comments, f.name = f.comments+1, false
+		return 2
+	case f.comments > 0:
+		if strings.HasPrefix(rest, "*/") {
+			f.comments--
+			return 2
+		}
+	case strings.HasPrefix(rest, "--"):
+		f.until, f.name = '\n', false
+	case b == '\'' || b == '"':
+		f.until, f.name = b, false
+	default:
+		f.name = named(rest) || f.name && b == '$'
+	}
+	return 1
 }

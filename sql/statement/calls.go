@@ -1,6 +1,7 @@
 package statement
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -52,6 +53,7 @@ func CalledAs(name string) string {
 	if strings.IndexFunc(name, func(r rune) bool { return r >= 0x80 }) >= 0 {
 		return ""
 	}
-	var buf [64]byte
-	return strings.TrimPrefix(string(fold(buf[:0], name)), "\x00")
+	return digits.ReplaceAllLiteralString(name, "0")
 }
+
+var digits = regexp.MustCompile("[0-9]+")

@@ -47,7 +47,7 @@ func (c *Code) readSource(language, source string, depth int) {
 func (c *Code) guess(source string) {
 	parts := wordsOf(source)
 	for i, word := range parts {
-		c.Calls, c.Effects = append(c.Calls, CalledAs(word)), c.Effects|builtinEffects[word]
+		c.Calls, c.Effects = append(c.Calls, CodeName(word)), c.Effects|builtinEffects[word]
 		switch {
 		case word == "pg_temp", i > 0 && (word == "temp" || word == "temporary") && slices.Contains([]string{"create", "replace", "local", "global", "into"}, parts[i-1]):
 			c.Effects |= MakesTemporary
@@ -125,6 +125,17 @@ func (c *Code) readName(w words, i int) {
 	for w.at(first-1) == '.' && i-first < 4 {
 		first -= 2
 	}
+	if w.at(i+1) != '.' && !w.is(first-2, t.Token_INSERT, t.Token_INTO) {
+		c.Queried = append(c.Queried, name)
+	}
+	switch {
+	case name == "nextval":
+		c.readNextval(w, i)
+	case name == "currval", name == "lastval", name == "setval":
+		c.Commands |= OpensSequence
+	case name == "mtm" && w.at(i+1) == '.':
+		c.Commands |= Unlisted
+	}
 	if w.at(i+1) != '(' || w.among(first-1, t.Token_INTO, t.Token_TABLE, t.Token_EXISTS, t.Token_REFERENCES) {
 		if c.Names = append(c.Names, name); first < i {
 			c.Fields, c.Effects = append(c.Fields, name), c.Effects|builtinEffects[name]&WritesLarge
@@ -143,17 +154,48 @@ func (c *Code) readName(w words, i int) {
 	}
 }
 
+// readNextval notes the sequence of the call at token i. Only a constant names one, such as 'shop.orders_id_seq'::regclass.
+func (c *Code) readNextval(w words, i int) {
+	name, constant := w.constant(i + 2)
+	end := i + 3
+	if w.at(end) == t.Token_TYPECAST && w.nameAt(end+1) == "regclass" {
+		end += 2
+	}
+	mayBeCut := len(name[strings.LastIndexByte(name, '.')+1:]) > maxIdentifier || len(name) > maxIdentifier && strings.Contains(name, `"`)
+	name = CodeName(name)
+	isOID := strings.Trim(name, "0123456789") == ""
+	if constant && w.at(i+1) == '(' && w.at(end) == ')' && !isOID && !mayBeCut && !strings.Contains(name, computedName) {
+		c.Names = append(c.Names, name)
+	} else {
+		c.Commands |= Unlisted
+	}
+}
+
 // readWrite notes the table that a statement at token i changes.
 func (c *Code) readWrite(w words, i int) {
+	inserts := w.is(i-1, t.Token_INSERT, t.Token_INTO)
 	switch {
-	case w.at(i) == t.Token_INTO && w.among(i-1, t.Token_INSERT, t.Token_MERGE), w.is(i-1, t.Token_DELETE_P, t.Token_FROM):
+	case inserts, w.is(i-1, t.Token_MERGE, t.Token_INTO), w.is(i-1, t.Token_DELETE_P, t.Token_FROM):
+	case w.is(i-1, t.Token_DO, t.Token_UPDATE, t.Token_SET): // an upsert of the table that was named last
+		c.Changed = append(c.Changed, c.Written[max(len(c.Written)-1, 0):]...)
+		return
 	case w.at(i) == t.Token_UPDATE && !w.among(i-1, t.Token_FOR, t.Token_KEY, t.Token_ON, t.Token_DO):
+	case w.is(i-1, t.Token_FOR, t.Token_UPDATE) && w.hasSet(i+1): // OPEN c FOR UPDATE t SET …
 	default:
 		return
 	}
-	if i = w.lastPart(w.skip(w.skip(i+1, t.Token_ONLY), '(')); w.isName(i) {
-		c.Written = append(c.Written, c.codeName(w, i))
+	if i = w.lastPart(w.skip(w.skip(i+1, t.Token_ONLY), '(')); !w.isName(i) {
+		return
 	}
+	if c.Written = append(c.Written, c.codeName(w, i)); !inserts {
+		c.Changed = append(c.Changed, c.Written[len(c.Written)-1])
+	}
+}
+
+// hasSet reports whether SET follows token i as closely as it follows the table of an UPDATE.
+func (w words) hasSet(i int) bool {
+	const longest = 12 // ONLY (a.b.c) AS d SET
+	return words{w.text, w.tokens[min(i, len(w.tokens)):min(i+longest, len(w.tokens))]}.has(t.Token_SET)
 }
 
 // readPhrase notes what token i means anywhere in a routine.
@@ -189,7 +231,9 @@ func (c *Code) readCommand(w words, depth int) {
 	}
 	switch w.at(0) {
 	case t.Token_SET, t.Token_RESET:
-		c.sets(w.settingNames()...)
+		c.readSet(w)
+	case t.Token_DISCARD:
+		c.Commands |= Unlisted
 	case t.Token_LISTEN:
 		c.Effects, c.Commands = c.Effects|Unpreparable, c.Commands|Listens
 	case t.Token_NOTIFY, t.Token_UNLISTEN:
@@ -207,6 +251,9 @@ func (c *Code) readCommand(w words, depth int) {
 	case t.Token_DO:
 		c.readBody(w, depth)
 	case t.Token_CREATE, t.Token_ALTER, t.Token_DROP, t.Token_COMMENT:
+		if depth > 0 {
+			c.Commands |= Unlisted
+		}
 		what := w.skip(w.skip(1, t.Token_ON), t.Token_OR, t.Token_REPLACE)
 		if w.among(what, t.Token_ROLE, t.Token_USER, t.Token_GROUP_P, t.Token_OWNED, t.Token_DATABASE) {
 			c.Commands |= ChangesRoles
@@ -230,6 +277,8 @@ func (c *Code) readBulk(w words) {
 		if w.at(way) != t.Token_FROM {
 			return
 		}
+	} else {
+		c.Commands |= Unlisted
 	}
 	for i := 1; i < len(w.tokens) && !w.among(i, t.Token_FROM, '('); i++ {
 		if w.at(i) == t.Token_CASCADE {

@@ -1,6 +1,8 @@
 package statement
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -77,4 +79,45 @@ func FuzzReadCode(f *testing.F) {
 			require.Equal(t, code.Effects, ReadCode("/* notify x; */ "+source).Effects)
 		}
 	})
+}
+
+func TestCacheTellsNamesApartByDigits(t *testing.T) {
+	for _, form := range []string{
+		"insert into t%d values (7)", `table "%d"`, "select f%d()", "select nextval('s%d')", "table a$%d", "do 'begin delete from t%d; end'",
+		"/* it's /* nested */ */ table t%d", "-- it's\ntable t%d", `select 'it''s', "it's" from t%d`,
+	} {
+		cache := NewCache(1 << 20)
+		cache.Split(fmt.Sprintf(form, 1))
+		cached, _ := cache.Split(fmt.Sprintf(form, 2))
+		fresh, _ := Split(fmt.Sprintf(form, 2))
+		require.Equal(t, fresh[0].Body, cached[0].Body, form)
+	}
+	cache := NewCache(1 << 20)
+	first, _ := cache.Split("/* job 1 */ update t1 set c = 'user12' where id = 3")
+	second, _ := cache.Split("/* job 22 */ update t1 set c = 'user3' where id = 45")
+	require.Same(t, first[0], second[0])
+}
+
+func TestWhichRelationsCodeNames(t *testing.T) {
+	type lists struct{ written, changed []string }
+	for source, want := range map[string]lists{
+		"insert into s.a select 1":                                     {[]string{"a"}, nil},
+		"insert into a values (1) on conflict (k) do update set n = 1": {[]string{"a"}, []string{"a"}},
+		"delete from a1; update only a2 set n = 1":                     {[]string{"a1", "a2"}, []string{"a1", "a2"}},
+		"open c for update a set n = 1 returning n":                    {[]string{"a"}, []string{"a"}},
+		"select from a for update of a":                                {},
+	} {
+		code := ReadCode(source)
+		require.Equal(t, fmt.Sprint(want), fmt.Sprint(lists{code.Written, code.Changed}), source)
+	}
+	require.NotContains(t, ReadCode("insert into a values (a.n)").Queried, "a")
+	require.Contains(t, ReadCode("insert into a table a").Queried, "a")
+	require.Contains(t, ReadCode(`select nextval('shop."Order ID1"'::regclass)`).Names, "id1")
+	for source, unlisted := range map[string]bool{
+		"select nextval('s')": false, "select nextval(name)": true, "select nextval('s' || n)": true, "select nextval('16400')": true, "select (s).nextval": true,
+		"select nextval('" + strings.Repeat("s", 64) + "')": true, "truncate a": true, "create view v as table a": true, "discard sequences": true,
+		"set local track_counts = off": true, "select set_config('Track_Counts', 'off', true)": true, "select mtm.alter_sequences()": true, "set local a.b = 1": false,
+	} {
+		require.Equal(t, unlisted, ReadCode(source).Commands&Unlisted != 0, source)
+	}
 }

@@ -3,6 +3,7 @@ package statement
 import (
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	t "github.com/pganalyze/pg_query_go/v6"
 )
@@ -36,16 +37,18 @@ type Commands uint8
 
 // The commands.
 const (
-	Listens      Commands = 1 << iota // LISTEN
-	ChangesRoles                      // a statement about roles or databases, for which no event trigger fires
-	SetsSequence                      // a call of setval()
-	Anonymous                         // the code is that of a client's DO
+	Listens       Commands = 1 << iota // LISTEN
+	ChangesRoles                       // a statement about roles or databases, for which no event trigger fires
+	SetsSequence                       // a call of setval()
+	Anonymous                          // the code is that of a client's DO
+	Unlisted                           // it may use a relation that it does not name, or in a way that PostgreSQL's statistics do not count
+	OpensSequence                      // a call of currval(), lastval() or setval(), whose sequence is not among the names
 )
 
 // AnyName in a Code stands for a name that is computed at run time. No name or operator is spelled so.
 const AnyName = "(any)"
 
-// Code is what the text of a statement or function tells of its effects. Names are as CalledAs gives them, sorted, each once.
+// Code is what the text of a statement or function tells of its effects. Names are as CodeName gives them, sorted, each once.
 type Code struct {
 	Effects Effects  // its own, and those of PostgreSQL's functions that it calls
 	Calls   []string // names that a parenthesis follows
@@ -57,6 +60,15 @@ type Code struct {
 	Fields   []string // what calls a function without a parenthesis: names behind a dot, and operators beyond SQL's own
 	Settings []string // with Sets: their names, in lower case
 	Commands Commands
+
+	Changed []string // those of Written in which it may update or delete rows, so that foreign keys act
+	Queried []string // the names that may be those of relations whose rows it reads
+	Scanned []string // the same for one INSERT, UPDATE, DELETE or MERGE, which never has parallel workers
+}
+
+// Lists are all its lists of names, always in the same order.
+func (c *Code) Lists() [10]*[]string {
+	return [...]*[]string{&c.Calls, &c.Names, &c.Targets, &c.Locked, &c.Written, &c.Fields, &c.Settings, &c.Changed, &c.Queried, &c.Scanned}
 }
 
 // Timing says when the code of a statement runs.
@@ -78,16 +90,21 @@ var builtinEffects = map[string]Effects{
 	"pg_advisory_xact_lock": TransactionLock, "pg_advisory_xact_lock_shared": TransactionLock,
 	"pg_try_advisory_xact_lock": TransactionLock, "pg_try_advisory_xact_lock_shared": TransactionLock,
 	"lo_creat": WritesLarge, "lo_create": WritesLarge, "lo_import": WritesLarge, "lo_from_bytea": WritesLarge, "lo_put": WritesLarge, "lo_unlink": WritesLarge,
-	"lowrite": WritesLarge, "lo_truncate": WritesLarge, CalledAs("lo_truncate64"): WritesLarge, "lo_manage": WritesLarge,
+	"lowrite": WritesLarge, "lo_truncate": WritesLarge, "lo_truncate64": WritesLarge, "lo_manage": WritesLarge,
 }
 
 // BuiltinEffects are those of PostgreSQL's own function whose CodeName is name.
 func BuiltinEffects(name string) Effects { return builtinEffects[name] }
 
-// CodeName is how an object of that name stands in a Code: the last word of it in lower case, as CalledAs gives that.
+// CodeName is how an object of that name stands in a Code: the last word of it in lower case. A word that is not ASCII is empty,
+// because a client spells it in its own encoding.
 func CodeName(name string) string {
 	lower := strings.TrimRightFunc(strings.ToLower(name), notInName)
-	return CalledAs(lower[strings.LastIndexFunc(lower, notInName)+1:])
+	word := lower[strings.LastIndexFunc(lower, notInName)+1:]
+	if strings.ContainsFunc(word, func(r rune) bool { return r >= utf8.RuneSelf }) {
+		return ""
+	}
+	return strings.Clone(word)
 }
 
 func notInName(r rune) bool {
@@ -95,7 +112,7 @@ func notInName(r rune) bool {
 }
 
 func (c *Code) tidy() {
-	for _, names := range []*[]string{&c.Calls, &c.Names, &c.Written, &c.Fields, &c.Settings} {
+	for _, names := range c.Lists() {
 		slices.Sort(*names)
 		*names = slices.Clone(slices.Compact(*names))
 	}
@@ -114,10 +131,12 @@ func effects(w words, s *Statement) {
 		return
 	case s.Kind == DDL && s.Verb != "" && s.Verb != "create" && s.Verb != "alter" && w.at(0) != t.Token_REFRESH:
 		return
+	case w.at(0) == t.Token_DISCARD && !s.Has(DiscardsAll):
+		c.Commands = Unlisted
 	case w.at(0) == t.Token_DO, s.Has(Routine):
 		c.read(w, 1)
 	case w.among(0, t.Token_SET, t.Token_RESET), s.Has(DiscardsAll):
-		c.sets(w.settingNames()...)
+		c.readSet(w)
 	case s.ReadsOrWrites(), s.Kind == Read, w.at(0) == t.Token_PREPARE:
 		if c.read(w, 0); s.Kind == DDL && w.has(t.Token_NOTIFY) { // a rule
 			c.Effects |= Unpreparable
@@ -125,6 +144,9 @@ func effects(w words, s *Statement) {
 	}
 	if c.tidy(); s.Kind != Read {
 		c.Targets, c.Names = c.Names, nil
+	}
+	if s.Has(PlainDML) {
+		c.Scanned, c.Queried = c.Queried, nil
 	}
 	if w.at(0) == t.Token_DO {
 		classifyDo(s)

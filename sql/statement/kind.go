@@ -63,6 +63,7 @@ const (
 	Holds                              // Read: DECLARE … WITH HOLD
 	DiscardsAll                        // Session: DISCARD ALL
 	SwitchesTriggers                   // DDL: ALTER TABLE that does nothing but ENABLE or DISABLE TRIGGER
+	AsksForLocks                       // it calls advisory lock functions, and Locking redirects each of those calls
 )
 
 // Has reports whether all of f is set.

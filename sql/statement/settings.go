@@ -82,6 +82,7 @@ func (w words) settingNames() []string {
 func (c *Code) readSetConfig(args []words) {
 	name := AnyName
 	if len(args) == 3 {
+		c.readCounting(args[0])
 		if local, _ := args[2].constant(0); len(args[2].tokens) == 1 && (args[2].at(0) == t.Token_TRUE_P || local == "true" || local == "t") {
 			return
 		}
@@ -90,6 +91,21 @@ func (c *Code) readSetConfig(args []words) {
 		}
 	}
 	c.sets(name)
+}
+
+// readSet notes what a SET or RESET does.
+func (c *Code) readSet(w words) {
+	c.sets(w.settingNames()...)
+	c.readCounting(w)
+}
+
+// readCounting notes whether the name of a setting in w may switch PostgreSQL's statistics, if only for the transaction.
+func (c *Code) readCounting(w words) {
+	for i := range w.tokens {
+		if name, _ := w.value(i); strings.EqualFold(name, "track_counts") || i == 1 && w.at(i) == t.Token_ALL {
+			c.Commands |= Unlisted
+		}
+	}
 }
 
 // maxSetting is the longest name of a setting that is kept, in bytes.

@@ -1,6 +1,7 @@
 package statement
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
@@ -219,7 +220,7 @@ func FuzzSplit(f *testing.F) {
 			t.Fatalf("%q: the cache says otherwise", text)
 		}
 		for i := range stmts {
-			if stmts[i].Kind != cached[i].Kind || stmts[i].Flags != cached[i].Flags {
+			if stmts[i].Kind != cached[i].Kind || stmts[i].Flags != cached[i].Flags || !reflect.DeepEqual(stmts[i].Body, cached[i].Body) {
 				t.Fatalf("%q: the cache says otherwise of statement %d", text, i)
 			}
 		}

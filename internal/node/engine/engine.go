@@ -53,6 +53,7 @@ type Engine struct {
 	stopping  atomic.Bool
 	current   atomic.Pointer[Member]             // nil until Attach
 	status    atomic.Pointer[coordinator.Status] // nil until the event loop runs
+	stirred   atomic.Pointer[chan struct{}]      // see Stirred; nil: nobody has asked since the last change
 }
 
 // New makes an Engine. It starts no goroutine.
@@ -112,6 +113,17 @@ func (e *Engine) Referee() *RefereeReport {
 		return m.referee.report()
 	}
 	return nil
+}
+
+// Stirred gives a channel that is closed when the status changes.
+func (e *Engine) Stirred() <-chan struct{} {
+	for {
+		if c := e.stirred.Load(); c != nil {
+			return *c
+		}
+		c := make(chan struct{})
+		e.stirred.CompareAndSwap(nil, &c)
+	}
 }
 
 // CatalogState implements gateway.Config.Catalog.

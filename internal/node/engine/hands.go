@@ -191,11 +191,13 @@ func (a *actor) act(action coordinator.Action) {
 		a.applier.Cancel(x.GID)
 	case coordinator.Finish:
 		a.ledger.Ordered(x.GID, x.Commit)
+		a.gate.holds.catalog.Load().Committing(x.GID)
 		a.finishes.finish(x)
 	case coordinator.FinishGroup:
 		parts := make([]coordinator.Finish, len(x.Parts))
 		for i, gid := range x.Parts {
 			a.ledger.Ordered(gid, true)
+			a.gate.holds.catalog.Load().Committing(gid)
 			parts[i] = coordinator.Finish{GID: gid, Commit: true}
 		}
 		a.finishes.finish(parts...)

@@ -97,7 +97,7 @@ func (l *loop) think(ctx context.Context) error {
 	}
 	ticker := time.NewTimer(tickEvery)
 	defer ticker.Stop()
-	soon, looked, lookAt := false, uint64(0), uint64(0)
+	period, looked, lookAt := tickEvery, uint64(0), uint64(0)
 	for first := true; ; first = false {
 		events, ticked, err := l.mail.take(ctx, ticker.C, spare)
 		if err != nil {
@@ -138,9 +138,12 @@ func (l *loop) think(ctx context.Context) error {
 			}
 			changed = l.step(ev) || changed
 		}
-		if e := l.node.Electing(); ticked || e != soon {
-			soon = e
-			ticker.Reset(retry.Until(tickPeriod(soon)))
+		if rest := l.rest(); rest > 0 {
+			period = 0
+			ticker.Reset(duration(rest))
+		} else if wanted := tickPeriod(l.node.Electing()); ticked || wanted != period {
+			period = wanted
+			ticker.Reset(retry.Until(period))
 		}
 		l.tellCaught()
 		l.readers.follow(l.node, now)
@@ -167,6 +170,14 @@ func (l *loop) think(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// rest is for how many milliseconds the brain needs no tick. A node with readers does not rest, so that their lease is renewed early.
+func (l *loop) rest() uint64 {
+	if l.readers.present() {
+		return 0
+	}
+	return l.node.Rest()
 }
 
 func tickPeriod(electing bool) time.Duration {

@@ -114,6 +114,9 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 		m.Capture.Rest(s.Rests)
 		e.onStatus(e.status.Swap(&s), s, links.Changed)
 		links.Status(s)
+		if c := e.stirred.Swap(nil); c != nil {
+			close(*c)
+		}
 	}
 	m.parts = []func(context.Context) error{
 		loop.Run, queue.Run, m.Capture.Run, m.Capture.TendSlot, m.applier.Run, m.Finisher.Run, recoverer.Run, sink.streams.Run, prober.run,

@@ -47,9 +47,10 @@ func (r *readers) Leave() {
 	r.active.Add(-1)
 }
 
-func (r *readers) idle() bool {
-	return r.enabled && r.active.Load() == 0 && r.lease.clock.now() >= r.recent.Load()
-}
+// present reports whether there are readers, or more are expected.
+func (r *readers) present() bool { return r.active.Load() > 0 || r.lease.clock.now() < r.recent.Load() }
+
+func (r *readers) idle() bool { return r.enabled && !r.present() }
 
 // exclude reports whether the node may pledge. If so, no reader begins before the next follow.
 func (r *readers) exclude() bool {

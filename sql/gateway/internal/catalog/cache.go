@@ -1,6 +1,7 @@
-// Package catalog is what the gateway knows of the user's functions, triggers and views: what a statement may do out of sight.
+// Package catalog is what the gateway knows of the user's functions, triggers and views: what a statement may do out of sight, and
+// which relations it may use.
 //
-// A Snapshot answers without I/O and never changes. The Cache reads the next one when the catalog has changed.
+// A Snapshot answers without I/O and never changes. The Cache makes the next one from the objects that have changed.
 package catalog
 
 import (
@@ -12,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm"
 	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/statement"
@@ -24,15 +26,19 @@ type Version = any
 type Cache struct {
 	conn    *own.Conn
 	version func() Version
+	changes Log // may be nil
 	log     *slog.Logger
 	known   atomic.Pointer[Snapshot]
-	audited atomic.Bool // schema mtm is known to have the audit of catalog writes
+	audited atomic.Bool   // schema mtm is known to have the audit of catalog writes
+	begun   atomic.Uint64 // counts the reads that have begun with a Flush
+	flushed atomic.Uint64 // the number of the last of those that has succeeded
+	lookAt  atomic.Int64  // when changes without a new Version are read next, in nanoseconds since 1970
 }
 
-// NewCache returns a Cache that stays empty if conn or version is nil.
-func NewCache(conn *own.Conn, version func() Version, log *slog.Logger) *Cache {
-	c := &Cache{conn: conn, version: version, log: log}
-	c.known.Store(&Snapshot{current: func() bool { return false }})
+// NewCache returns a Cache that stays empty if conn or version is nil. Without changes it reads all objects each time.
+func NewCache(conn *own.Conn, version func() Version, changes Log, log *slog.Logger) *Cache {
+	c := &Cache{conn: conn, version: version, changes: changes, log: log}
+	c.known.Store(&Snapshot{Index: &Index{Graph: &graph.Graph{}}, current: func() bool { return false }})
 	return c
 }
 
@@ -42,19 +48,37 @@ func (c *Cache) Reads() bool { return c.conn != nil && c.version != nil }
 // Known is the last Snapshot that was read. It does not block.
 func (c *Cache) Known() *Snapshot { return c.known.Load() }
 
-// Outdated reports whether the catalog may have changed since r was read. One that was never read does not tell.
-func (r *Snapshot) Outdated() bool { return r != nil && (r.unread || r.version != nil && !r.current()) }
+const (
+	retryAfter = 5 * time.Second // for how long the old Snapshot is used when the catalog cannot be read
+	flushLimit = time.Second     // the wait for the Log, after which all objects are read
+	lookEvery  = time.Second     // how often changes are read that bring no new Version: temporary objects, ANALYZE, DDL on a direct connection
+)
 
-// retryAfter is for how long the old Snapshot is used when the catalog cannot be read.
-const retryAfter = 5 * time.Second
-
-// Current reads the catalog again if it has changed.
+// Current reads the changes of the catalog, if there are any.
 func (c *Cache) Current() *Snapshot {
 	known := c.Known()
-	if !c.Reads() || known.current() {
-		return known
+	switch {
+	case !c.Reads():
+	case !known.current():
+		return c.read(func(r *Snapshot) bool { return r.current() })
+	case known.Follows() && c.changes.Mark() != known.mark:
+		if due, now := c.lookAt.Load(), time.Now(); now.UnixNano() >= due && c.lookAt.CompareAndSwap(due, now.Add(lookEvery).UnixNano()) {
+			return c.read(func(r *Snapshot) bool { return r != known })
+		}
 	}
-	fresh, err := own.LookUp(c.conn, c.refresh)
+	return known
+}
+
+// Settle reads all that is committed now, also DDL that Version does not show yet.
+func (c *Cache) Settle() *Snapshot {
+	before := c.begun.Load()
+	return c.read(func(*Snapshot) bool { return c.flushed.Load() > before })
+}
+
+// read refreshes the Snapshot, unless it is good enough by the time the connection is free.
+func (c *Cache) read(enough func(*Snapshot) bool) *Snapshot {
+	known := c.Known()
+	fresh, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) { return c.refresh(ctx, conn, enough) })
 	if err == nil {
 		return fresh
 	}
@@ -63,49 +87,72 @@ func (c *Cache) Current() *Snapshot {
 	stale.unread = true
 	stale.current = func() bool { return time.Now().Before(until) }
 	c.known.CompareAndSwap(known, &stale)
-	return c.Known()
+	return &stale
 }
 
-func (c *Cache) refresh(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) {
+func (c *Cache) refresh(ctx context.Context, conn *pgx.Conn, enough func(*Snapshot) bool) (*Snapshot, error) {
 	old := c.Known()
-	if old.current() {
+	if enough(old) {
 		return old, nil
 	}
-	version := c.version()
-	fresh, err := readSnapshot(ctx, conn, old)
+	number, version := c.begun.Add(1), c.version()
+	changes, mark, whole := c.changesSince(ctx, old.mark)
+	fresh, err := old.renewed(ctx, conn, changes, whole)
 	if err != nil {
 		return nil, err
 	}
-	if fresh.version = version; old.version == version {
-		fresh.suspects = old.suspects
+	if fresh.version, fresh.mark = version, mark; old.version != version {
+		fresh.suspects = nil
 	}
 	fresh.current = func() bool { return c.version() == version }
+	if c.changes != nil {
+		fresh.settled = func() bool { return !c.changes.Settling() && c.version() == version }
+	}
 	c.known.Store(fresh)
+	c.flushed.Store(number)
 	return fresh, nil
+}
+
+func (c *Cache) changesSince(ctx context.Context, mark mtm.CatalogMark) (_ []mtm.CatalogChange, next mtm.CatalogMark, whole bool) {
+	if c.changes == nil {
+		return nil, mark, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushLimit)
+	defer cancel()
+	err := c.changes.Flush(ctx)
+	changes, next, whole := c.changes.Since(mark)
+	return changes, next, whole && err == nil
+}
+
+// Private reads the objects of a session's temporary schema; nil: they could not be read.
+func (c *Cache) Private(schema uint32) *Private {
+	private, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Private, error) {
+		return c.Known().readPrivate(ctx, conn, schema)
+	})
+	if err != nil {
+		return nil
+	}
+	return private
 }
 
 // EventTriggersSQL says whether the user has an event trigger that is enabled.
 const EventTriggersSQL = "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger " +
 	"WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_' AND evtenabled OPERATOR(pg_catalog.<>) 'D')"
 
-// EventEffects is what the user's event triggers may do. Without any, a series of DDL statements does not read the catalog after each.
-func (c *Cache) EventEffects() statement.Effects {
+// Events is what the user's event triggers may do. Without any, a series of DDL statements does not read the catalog after each.
+func (c *Cache) Events() graph.Facts {
 	if !c.Reads() {
-		return 0
+		return graph.Facts{}
 	}
+	known := c.Known()
 	switch found, err := c.conn.Holds(EventTriggersSQL); {
-	case err != nil:
-		return c.Known().events()
-	case found:
-		return c.Current().events()
+	case err == nil && !found:
+		return graph.Facts{}
+	case err == nil:
+		known = c.Current()
 	}
-	return 0
+	return graph.Facts{Fired: known.events(), Commands: statement.Unlisted}
 }
-
-func (r *Snapshot) events() statement.Effects { return r.At(graph.Node{Kind: graph.Events}).All() }
-
-// EventsSet reports whether an event trigger may change a setting for its session.
-func (r *Snapshot) EventsSet() bool { return r.events()&(statement.Sets|statement.Obscure) != 0 }
 
 // Lessons is what the gateway has learned from a transaction that PostgreSQL would not prepare, for a reason that the graph did not show.
 type Lessons struct {

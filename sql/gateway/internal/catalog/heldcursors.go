@@ -27,7 +27,7 @@ type heldCursors struct {
 	Touched      []address // the types that the transaction has changed, and all that its definitions depend on
 	ChangesCode  bool      // it has defined, changed or dropped something other than the parts of tables
 	AddsHandlers bool      // it has defined a function in a procedural language
-	HasTemporary bool      // the session may have temporary objects
+	Temporary    uint32    // the session's temporary schema; 0: none
 }
 
 // address names an object as pg_depend does.
@@ -63,7 +63,7 @@ var HeldCursorsSQL = `WITH uses AS (SELECT classid, refclassid, refobjid FROM pg
 				AND locktype OPERATOR(pg_catalog.=) 'object' AND mode OPERATOR(pg_catalog.=) 'AccessExclusiveLock'
 				AND (classid OPERATOR(pg_catalog.<>) ALL (` + tableParts + `) OR classid OPERATOR(pg_catalog.=) 'pg_catalog.pg_constraint'::pg_catalog.regclass::pg_catalog.oid)),
 		'AddsHandlers', EXISTS (SELECT FROM functions JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) prolang WHERE lanispl),
-		'HasTemporary', pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0)`
+		'Temporary', pg_catalog.pg_my_temp_schema()::pg_catalog.int8)`
 
 // ErrHeldTrap refuses such a COMMIT.
 var ErrHeldTrap = &mtm.Error{
@@ -79,21 +79,28 @@ func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
 	if err := json.Unmarshal([]byte(answer), &held); err != nil {
 		return &mtm.Error{Code: "XX000", Msg: "PostgreSQL returned no list of cursors", Err: err}
 	}
-	known, failure := c.committed(held.HasTemporary)
+	known, failure := c.committed(held.Temporary)
 	if failure == nil && held.mayLoseWrites(known) {
 		return ErrHeldTrap
 	}
 	return failure
 }
 
-// committed returns the graph of what is committed. Temporary objects do not outdate the gateway's copy, so it lacks them.
-func (c *Cache) committed(withTemporary bool) (*Snapshot, *mtm.Error) {
+// committed returns the graph of what is committed, with the objects of a temporary schema.
+func (c *Cache) committed(temporary uint32) (*Snapshot, *mtm.Error) {
 	known := c.Current()
-	if !c.Reads() || !withTemporary && !known.unread {
+	if !c.Reads() || temporary == 0 && !known.unread {
 		return known, nil
 	}
 	fresh, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) {
-		return readSnapshot(ctx, conn, known)
+		fresh, err := c.refresh(ctx, conn, func(r *Snapshot) bool { return !r.unread })
+		if err != nil {
+			return nil, err
+		}
+		private, err := fresh.readPrivate(ctx, conn, temporary)
+		all := *fresh
+		all.Index = private.Over(fresh.Index)
+		return &all, err
 	})
 	if err != nil {
 		return nil, &mtm.Error{
@@ -105,8 +112,8 @@ func (c *Cache) committed(withTemporary bool) (*Snapshot, *mtm.Error) {
 }
 
 func (h heldCursors) mayLoseWrites(known *Snapshot) bool {
-	if !known.Traps || h.ChangesCode {
-		return known.Traps || h.AddsHandlers
+	if traps := known.Any(graph.Traps); !traps || h.ChangesCode {
+		return traps || h.AddsHandlers
 	}
 	var found graph.Facts
 	for _, at := range h.Touched {

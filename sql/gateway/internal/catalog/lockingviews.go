@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
@@ -24,12 +25,10 @@ type lockingViewRow struct {
 	Hurried  bool
 }
 
-func (r *Snapshot) readLockingViews(ctx context.Context, conn *pgx.Conn, edges []edgeRow) error {
+func (r *Snapshot) readLockingViews(ctx context.Context, conn *pgx.Conn) error {
 	var owners []uint32
-	for _, e := range edges {
-		if e.UsedKind == locksRows {
-			owners = append(owners, e.OID)
-		}
+	for _, view := range r.From(graph.Node{Kind: locksRows}) {
+		owners = append(owners, view.OID)
 	}
 	if r.lockingViews = nil; owners == nil {
 		return nil

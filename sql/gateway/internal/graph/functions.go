@@ -53,11 +53,15 @@ func (f Function) Read(source string) (code statement.Code) {
 			code.Effects |= statement.Writes
 		}
 	case slices.Contains(knownSymbols, source):
-		code.Effects = statement.BuiltinEffects(source)
+		if code.Effects = statement.BuiltinEffects(source); source == "autoinc" || source == "check_primary_key" { // their arguments name relations
+			code.Commands = statement.Unlisted
+		}
 	case strings.HasPrefix(source, "dblink_"): // it runs SQL in another session
 		code.Effects = statement.Lingers
 	case f.Parallel != 's' && (volatile || f.Volatility == 's' && f.TakesText):
 		code.Effects = statement.Obscure
+	case f.Volatility != 'i' && f.TakesText: // it may read a table by name
+		code.Commands = statement.Unlisted
 	}
 	return code
 }
@@ -68,6 +72,8 @@ func builtin(name string, volatile bool) statement.Code {
 	switch {
 	case name == "setval":
 		code.Commands = statement.SetsSequence
+	case name == "nextval":
+		code.Commands = statement.Unlisted
 	case name == "set_config":
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
 	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite": // they run a query
@@ -78,33 +84,59 @@ func builtin(name string, volatile bool) statement.Code {
 	return code
 }
 
-// AddFunction adds f, which does code, under its names.
-func (g *Graph) AddFunction(f Function, code statement.Code) {
-	n, name := Node{Kind: Call, OID: f.OID}, statement.CodeName(f.Name)
-	g.Define(n, code)
-	g.Mark(n, Facts{Refused: f.Compiled() && f.Volatility == 'v' && f.Parallel == 'u'})
-	if f.Language == "" && (name == "set_config" || name == "pg_logical_emit_message") {
-		return // where a text calls these, the lexer has read their arguments
+// Object is f, which does code, with the edges from its names.
+func (f Function) Object(code statement.Code) *Object {
+	o := &Object{Code: &code, Traits: TraitsOf(code.Effects), Refused: f.Compiled() && f.Volatility == 'v' && f.Parallel == 'u'}
+	if !f.Trigger && (!f.Compiled() && code.Effects&(statement.Undoes|statement.Obscure) != 0 || code.Effects&statement.WritesLarge != 0) {
+		o.Traits |= Traps
 	}
-	if g.Link(Node{Kind: Call, Name: name}, n); f.Unary {
-		g.Link(Node{Kind: Field, Name: name}, n)
+	n, name := Node{Kind: Call, OID: f.OID}, statement.CodeName(f.Name)
+	if f.Language == "" {
+		o.Traits = 0 // it counts where it is used
+		switch name {
+		case "set_config", "pg_logical_emit_message": // where a text calls these, the lexer has read their arguments
+			return o
+		case "nextval":
+			n = NamedDraw
+		}
+	}
+	if o.Edges = []Edge{{Node{Kind: Call, Name: name}, n}}; f.Unary {
+		o.Edges = append(o.Edges, Edge{Node{Kind: Field, Name: name}, n})
 	}
 	if f.Unary && f.OfRow {
-		g.Link(Node{Kind: Field, Name: statement.AnyName}, n)
+		o.Edges = append(o.Edges, Edge{Node{Kind: Field, Name: statement.AnyName}, n})
 	}
+	return o
 }
 
-// AddName gives a relation, a type or an operator its name.
-func (g *Graph) AddName(n Node, name string) {
-	if n.Kind == Field {
-		g.Link(Node{Kind: Field, Name: name}, n)
-		return
-	}
-	for _, name := range []string{statement.CodeName(name), statement.AnyName} {
-		if n.Kind == Write {
-			g.Link(Node{Kind: Write, Name: name}, n)
-		} else {
-			g.Link(Node{Kind: Use, Name: name}, n)
+// TraitsOf are those of an object that has such effects itself.
+func TraitsOf(effects statement.Effects) (traits Traits) {
+	for effect, trait := range map[statement.Effects]Traits{
+		statement.LocksTable: LocksTables, statement.SessionLock | statement.TransactionLock: TakesAdvisory, statement.Unpreparable: Unprepares,
+	} {
+		if effects&effect != 0 {
+			traits |= trait
 		}
+	}
+	return traits
+}
+
+// These stand for code that is no function. Their OIDs are not those of any.
+var (
+	NamedDraw     = Node{Kind: Call, OID: 1} // a call of nextval() whose sequence is known
+	ForeignServer = Node{Kind: Call, OID: 2} // where foreign tables lead
+	anySetting    = Node{Kind: Call, OID: 3} // a write to pg_settings
+)
+
+// Given are the objects behind those nodes, which every graph has.
+func Given() map[uint32]*Object {
+	const settingsView = 4
+	return map[uint32]*Object{
+		NamedDraw.OID:     {Code: &statement.Code{Effects: statement.Draws}, Refused: true},
+		ForeignServer.OID: {Code: &statement.Code{Effects: statement.Unpreparable | statement.Lingers}},
+		anySetting.OID:    {Code: &statement.Code{Effects: statement.Sets, Commands: statement.Unlisted, Settings: []string{statement.AnyName}}},
+		settingsView: {Edges: []Edge{
+			{Node{Kind: Use, Name: "pg_settings"}, Node{Kind: Use, OID: settingsView}}, {Node{Kind: Write, OID: settingsView}, anySetting},
+		}},
 	}
 }

@@ -1,10 +1,16 @@
-// Package graph tells what code may do, directly or through the functions, views, triggers and types that it reaches. It is pure.
+// Package graph tells what code may do, and which relations it may use, directly or through the functions, views, triggers and types that
+// it reaches. It is pure.
 //
-// A node is an object or a name, and has the facts of all that it leads to. A name leads to every object that has it, whatever its schema
-// and arguments, so answers err towards too much. What cannot be read is statement.Obscure, which must be taken for anything.
+// A node is an object or a name. A name leads to every object that has it, whatever its schema and arguments, so answers err towards too
+// much. What cannot be read is statement.Obscure, which must be taken for anything.
+//
+// The cost of a question depends on what the code reaches, and the cost of a change on what has changed. Neither depends on the size of the graph.
 package graph
 
 import (
+	"hash/maphash"
+	"maps"
+	"reflect"
 	"slices"
 
 	"mtm/sql/statement"
@@ -13,11 +19,16 @@ import (
 // Kind says what a Node is, and how it comes to run code.
 type Kind byte
 
-// The kinds.
+// The kinds. Some stand for others too: Fill and Change for Write, and Write for Use.
 const (
 	Call     Kind = 'f' // a function
-	Use      Kind = 'u' // a relation that is read: its query, its policies, the types of its columns
-	Write    Kind = 'w' // one that is changed: also its triggers, rules, defaults and checks
+	Use      Kind = 'u' // a relation that is named: its query, its policies, the types of its columns
+	Write    Kind = 'w' // one whose rows are written: its triggers, rules and checks, and the functions in its defaults
+	Fill     Kind = 'd' // one that code writes by name: the sequences in its defaults
+	Change   Kind = 'c' // one whose rows are updated or deleted: the foreign keys that refer to it
+	Scan     Kind = 's' // one whose rows the session itself may read
+	Query    Kind = 'q' // one whose rows parallel workers may read too
+	Heirs    Kind = 'h' // leads to the partitions and children of a table, which are treated as the table is
 	Type     Kind = 't' // its checks, casts and operators
 	Field    Kind = 'o' // an operator, or a function that is written as a field
 	Events   Kind = 'e' // the event triggers
@@ -31,121 +42,134 @@ type Node struct {
 	Name string
 }
 
-// Facts are what code may do.
-type Facts struct {
-	Direct   statement.Effects // by the functions that it calls and the relations that it reads
-	Fired    statement.Effects // by what its writes may fire, and by names that may be mere columns
-	Commands statement.Commands
-	Refused  bool // it may call a built-in function that a read-only transaction refuses
+// Edge says that From may run To.
+type Edge struct{ From, To Node }
+
+// Traits say what an Object is or has.
+type Traits uint8
+
+// The traits.
+const (
+	Sequence      Traits = 1 << iota // it is a sequence
+	Cached                           // … of which a session takes several values at once
+	Temporary                        // it is a temporary relation
+	Defers                           // it has a trigger of the user's that can be deferred
+	Traps                            // it may trap an error, or write a large object where no write is expected
+	LocksTables                      // it may run LOCK TABLE
+	TakesAdvisory                    // it may take an advisory lock
+	Unprepares                       // it may do what cannot be prepared
+)
+
+// Object is all that the catalogs say of one OID. Its edges may begin elsewhere: a foreign key leads from the table that it refers to.
+type Object struct {
+	Edges   []Edge
+	Traits  Traits
+	Code    *statement.Code // of a function
+	Refused bool            // see Facts
 }
 
-// All are its effects of both sorts.
-func (f Facts) All() statement.Effects { return f.Direct | f.Fired }
-
-// May reports whether it may have one of those effects. Obscure code may have any.
-func (f Facts) May(e statement.Effects) bool { return f.All()&(e|statement.Obscure) != 0 }
-
-// Runs is May for commands.
-func (f Facts) Runs(c statement.Commands) bool { return f.Commands&c != 0 || f.May(0) }
-
-// LosesWrites reports whether a read-only transaction may not tell that the code wanted to write: a handler may trap the error, and
-// PostgreSQL 15 raises none for large objects.
-func (f Facts) LosesWrites() bool {
-	return f.May(statement.WritesLarge) || f.May(statement.Undoes) && (f.Refused || f.May(statement.Writes))
-}
-
-// And are the facts of both.
-func (f Facts) And(o Facts) Facts {
-	return Facts{f.Direct | o.Direct, f.Fired | o.Fired, f.Commands | o.Commands, f.Refused || o.Refused}
-}
-
-func (f Facts) fired() Facts { return Facts{0, f.All(), f.Commands, f.Refused} }
-
-// Graph is built with Link, Mark and Define, in any order. Once shared, it must not change. The zero value knows nothing, and can only be asked.
+// Graph never changes. The zero value is empty.
 type Graph struct {
-	facts       map[Node]Facts
-	uses, users map[Node][]Node
-	settings    map[Node][]string
+	objects shared[uint32, *Object]
+	links   shared[Node, []link]
+	count   [8]int // of the objects with each trait
 }
 
-// New returns an empty Graph.
-func New() *Graph {
-	return &Graph{facts: map[Node]Facts{}, uses: map[Node][]Node{}, users: map[Node][]Node{}, settings: map[Node][]string{}}
+// link is the end of an edge, and the object that has the edge.
+type link struct {
+	to    Node
+	owner uint32
 }
 
-// Link notes that from may run to.
-func (g *Graph) Link(from, to Node) {
-	g.uses[from], g.users[to] = append(g.uses[from], to), append(g.users[to], from)
-	g.Mark(from, g.facts[to])
-}
-
-// Mark adds facts to n, and to all that lead to it.
-func (g *Graph) Mark(n Node, facts Facts) {
-	if n.Kind == Write || n.Name == statement.AnyName {
-		facts = facts.fired()
-	} else if n.Kind == Anywhere { // a plain write is left to the guard, or every read would need a block
-		facts.Direct, facts.Fired = facts.Direct&^statement.Writes, facts.All()
-	}
-	if old := g.facts[n]; old.And(facts) != old {
-		g.facts[n] = old.And(facts)
-		for _, user := range g.users[n] {
-			g.Mark(user, facts)
+// With is g with those objects in place of what it had for their OIDs; nil removes one. It is g itself if nothing differs.
+func (g *Graph) With(objects map[uint32]*Object) *Graph {
+	next, changed, added := *g, map[uint32]bool{}, map[Node][]link{}
+	setObject, setLinks := next.objects.edit(), next.links.edit()
+	for _, oid := range slices.Sorted(maps.Keys(objects)) {
+		old, fresh := g.objects.get(oid), objects[oid]
+		if reflect.DeepEqual(old, fresh) {
+			continue
+		}
+		changed[oid] = true
+		setObject(oid, fresh, fresh != nil)
+		for _, e := range next.tally(old, -1) {
+			added[e.From] = slices.Clip(added[e.From])
+		}
+		for _, e := range next.tally(fresh, 1) {
+			added[e.From] = append(added[e.From], link{e.To, oid})
 		}
 	}
+	if len(changed) == 0 {
+		return g
+	}
+	for from, more := range added {
+		links := slices.DeleteFunc(slices.Clone(g.links.get(from)), func(l link) bool { return changed[l.owner] })
+		links = append(links, more...)
+		setLinks(from, links, len(links) > 0)
+	}
+	return &next
 }
 
-// Define notes that n runs code.
-func (g *Graph) Define(n Node, code statement.Code) {
-	g.settings[n] = append(g.settings[n], code.Settings...)
-	g.Mark(n, Facts{Direct: code.Effects, Commands: code.Commands})
-	named(code, func(to Node, _ bool) { g.Link(n, to) })
-}
-
-// named visits the nodes that code names. likely: the name stands where it runs that node.
-func named(code statement.Code, visit func(n Node, likely bool)) {
-	each := func(kind Kind, names []string, likely bool) {
-		for _, name := range names {
-			visit(Node{Kind: kind, Name: name}, likely)
+// tally counts the traits of o, which may be nil, and gives its edges.
+func (g *Graph) tally(o *Object, by int) []Edge {
+	if o == nil {
+		return nil
+	}
+	for bit := range g.count {
+		if o.Traits&(1<<bit) != 0 {
+			g.count[bit] += by
 		}
 	}
-	each(Call, code.Calls, true)
-	each(Use, code.Calls, false) // a cast, or a table with a list of columns
-	each(Use, code.Names, true)
-	each(Use, code.Targets, false)
-	each(Write, code.Written, true)
-	each(Field, code.Fields, true)
-	visit(Node{Kind: Anywhere}, true)
+	return o.Edges
 }
 
-// At are the facts of n.
-func (g *Graph) At(n Node) Facts { return g.facts[n] }
-
-// Of are the facts of code.
-func (g *Graph) Of(code statement.Code) Facts {
-	all := Facts{Direct: code.Effects, Commands: code.Commands}
-	named(code, func(n Node, likely bool) {
-		if facts, ok := g.facts[n]; ok && likely {
-			all = all.And(facts)
-		} else if ok {
-			all = all.And(facts.fired())
-		}
-	})
-	return all
-}
-
-// Settings are those that code is known to change for its session, sorted.
-func (g *Graph) Settings(code statement.Code) []string {
-	names, seen := slices.Clone(code.Settings), map[Node]bool{}
-	var visit func(Node, bool)
-	visit = func(n Node, _ bool) {
-		if !seen[n] && g.facts[n].All()&statement.Sets != 0 {
-			seen[n], names = true, append(names, g.settings[n]...)
-			for _, to := range g.uses[n] {
-				visit(to, true)
-			}
+// Any reports whether an object has one of those traits.
+func (g *Graph) Any(traits Traits) bool {
+	for bit, n := range g.count {
+		if n > 0 && traits&(1<<bit) != 0 {
+			return true
 		}
 	}
-	named(code, visit)
-	slices.Sort(names)
-	return slices.Compact(names)
+	return false
+}
+
+// Traits are those of the object with that OID.
+func (g *Graph) Traits(oid uint32) Traits {
+	if o := g.objects.get(oid); o != nil {
+		return o.Traits
+	}
+	return 0
+}
+
+// From gives the ends of the edges that begin at n.
+func (g *Graph) From(n Node) (ends []Node) {
+	for _, l := range g.links.get(n) {
+		ends = append(ends, l.to)
+	}
+	return ends
+}
+
+// shared is a map whose copies share the parts that they have not changed.
+type shared[K comparable, V any] struct{ parts [256]map[K]V }
+
+var seed = maphash.MakeSeed()
+
+func (s *shared[K, V]) get(key K) V { return s.parts[uint8(maphash.Comparable(seed, key))][key] }
+
+// edit gives a function that sets or deletes keys in s, and in no other copy.
+func (s *shared[K, V]) edit() func(key K, value V, present bool) {
+	var own [256]bool
+	return func(key K, value V, present bool) {
+		at := uint8(maphash.Comparable(seed, key))
+		if !own[at] {
+			part := make(map[K]V, len(s.parts[at])+1)
+			maps.Copy(part, s.parts[at])
+			s.parts[at], own[at] = part, true
+		}
+		if present {
+			s.parts[at][key] = value
+		} else {
+			delete(s.parts[at], key)
+		}
+	}
 }

@@ -37,24 +37,42 @@ func TestWhatAFunctionDoesItself(t *testing.T) {
 	}
 }
 
+// of is what source may do, and the settings that it may change.
+func of(g *graph.Graph, source string) (facts graph.Facts, settings []string) {
+	code := statement.ReadCode(source)
+	facts.Direct = code.Effects
+	graph.Roots(&code, func(n graph.Node, likely bool) {
+		found := g.Walk(n)
+		facts, settings = facts.And(found.As(likely)), append(settings, found.Settings...)
+	})
+	facts.Commands = 0
+	return facts, settings
+}
+
 func TestWhatAStatementReaches(t *testing.T) {
-	g := graph.New()
-	for oid, f := range [][2]string{{"tells", "notify x; set a.b = 1; select loops()"}, {"loops", "select tells(); set role r"}, {"other", "set c.d = 1"}} {
-		g.AddFunction(graph.Function{OID: uint32(oid), Name: f[0], Language: "sql", Unary: true}, statement.ReadCode(f[1]))
+	objects := map[uint32]*graph.Object{}
+	for i, f := range [][2]string{{"tells", "notify x; set a.b = 1; select loops()"}, {"loops", "select tells(); set role r"}, {"other", "set c.d = 1"}} {
+		oid := uint32(i + 10)
+		objects[oid] = graph.Function{OID: oid, Name: f[0], Language: "sql", Unary: true}.Object(statement.ReadCode(f[1]))
 	}
 	for name, n := range map[string]graph.Node{"shown": {Kind: graph.Use, OID: 7}, "fired": {Kind: graph.Write, OID: 8}, "<+>": {Kind: graph.Field, OID: 9}} {
-		g.AddName(n, name)
-		g.Link(n, graph.Node{Kind: graph.Call, OID: 1})
+		named := graph.Edge{From: graph.Node{Kind: graph.Use, Name: name}, To: graph.Node{Kind: graph.Use, OID: n.OID}}
+		if n.Kind == graph.Field {
+			named.From.Kind, named.To.Kind = graph.Field, graph.Field
+		}
+		objects[n.OID] = &graph.Object{Edges: []graph.Edge{named, {From: n, To: graph.Node{Kind: graph.Call, OID: 11}}}}
 	}
+	g := new(graph.Graph).With(objects)
 	const both = statement.Unpreparable | statement.Sets
 	for source, want := range map[string]graph.Facts{
 		"select loops()": {Direct: both}, "select r.loops": {Direct: both}, "table shown": {Direct: both}, "select 1 <+> 2": {Direct: both},
 		"delete from only s.fired": {Fired: both}, "execute format('insert into %I (a) values (1)', t)": {Fired: both},
 		"select loops, 'tells()' from fired for update": {Direct: statement.LocksRows},
 	} {
-		code := statement.ReadCode(source)
-		if require.Equal(t, want, g.Of(code), source); want.May(statement.Sets) {
-			require.Equal(t, []string{"a.b", "role"}, g.Settings(code), source)
+		facts, settings := of(g, source)
+		if require.Equal(t, want, facts, source); want.May(statement.Sets) {
+			require.Subset(t, settings, []string{"a.b", "role"}, source)
+			require.NotContains(t, settings, "c.d", source)
 		}
 	}
 }
@@ -67,26 +85,36 @@ func TestUnknownMeansAnything(t *testing.T) {
 	require.True(t, traps.And(writes).LosesWrites())
 }
 
+// Objects are replaced at random. Each graph has the facts of its own objects, whatever is made of it later.
 func TestFactsAreThoseOfAllThatIsReached(t *testing.T) {
 	const size = 12
-	node := func(i int) graph.Node { return graph.Node{Kind: graph.Call, OID: uint32(i)} }
-	for seed := range uint64(200) {
-		random, g := rand.New(rand.NewPCG(seed, 0)), graph.New()
-		var want [size]statement.Effects
-		var edges [][2]int
-		for _, i := range random.Perm(size) {
-			edge := [2]int{random.IntN(size), random.IntN(size)}
-			want[i], edges = 1<<i, append(edges, edge)
-			g.Link(node(edge[0]), node(edge[1]))
-			g.Mark(node(i), graph.Facts{Direct: want[i]})
-		}
-		for range size {
-			for _, e := range edges {
-				want[e[0]] |= want[e[1]]
+	node := func(i int) graph.Node { return graph.Node{Kind: graph.Call, OID: uint32(i + 1)} }
+	for seed := range uint64(50) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		graphs, wanted := []*graph.Graph{{}}, [][size]statement.Effects{{}}
+		edges := map[int][2]int{} // by the object that has it
+		for range 40 {
+			owner, edge := random.IntN(size), [2]int{random.IntN(size), random.IntN(size)}
+			object := &graph.Object{Code: &statement.Code{Effects: 1 << owner}, Edges: []graph.Edge{{From: node(edge[0]), To: node(edge[1])}}}
+			if edges[owner] = edge; random.IntN(5) == 0 {
+				object = nil
+				delete(edges, owner)
 			}
+			var want [size]statement.Effects
+			for i := range edges {
+				want[i] = 1 << i
+			}
+			for range size {
+				for _, e := range edges {
+					want[e[0]] |= want[e[1]]
+				}
+			}
+			graphs, wanted = append(graphs, graphs[len(graphs)-1].With(map[uint32]*graph.Object{node(owner).OID: object})), append(wanted, want)
 		}
-		for i := range size {
-			require.Equal(t, want[i], g.At(node(i)).Direct, "seed %d", seed)
+		for at, g := range graphs {
+			for i := range size {
+				require.Equal(t, wanted[at][i], g.Walk(node(i)).Direct, "seed %d", seed)
+			}
 		}
 	}
 }

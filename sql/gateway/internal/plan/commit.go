@@ -1,11 +1,13 @@
 package plan
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
 	"mtm"
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/statement"
 )
 
@@ -33,7 +35,7 @@ type Mode uint8
 
 // The modes.
 const (
-	Unknown    Mode = iota // only PostgreSQL can tell: see Writes
+	Unknown    Mode = iota // only PostgreSQL can tell: see State.Writes
 	Everywhere             // on all nodes, or on none
 	Here                   // on this node alone
 	Sealed                 // so too, but cursors or triggers that were deferred again may run at COMMIT: it is made READ ONLY first
@@ -81,13 +83,33 @@ func (b *Block) Mode(w Wrote) Mode {
 
 const holdsCursor = "EXISTS (SELECT FROM " + catalog.NewHeldCursors + ")"
 
-// wroteSQL looks for a lock that only writing takes: a temporary child of a table takes ShareUpdateExclusiveLock, and DML never does.
-// Whether a table is replicated is asked of PostgreSQL's caches, since the snapshot may be older than the table.
+// ownLocks is a FROM item with a condition: the locks of the session, as l.
+const ownLocks = "pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid()"
+
+// wroteSQL takes the parameters of Reach.written. Without a list, it looks for a lock that only writing takes: a temporary child of a table takes
+// ShareUpdateExclusiveLock, and DML never does. Whether a table is replicated is asked of PostgreSQL's caches, since the snapshot may be older than the table.
 var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND (COALESCE(pg_catalog.current_setting('mtm.ddl_nested', true), '') = 'on' ` +
-	`OR EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid() AND l.locktype = 'relation' ` +
+	`OR CASE WHEN ` + Listed + ` THEN (SELECT $3::pg_catalog.bool) OR EXISTS (SELECT FROM ` + Among(2) + ` WHERE CASE WHEN ` + Changed +
+	` THEN pg_catalog.pg_relation_is_publishable(r) END) ELSE EXISTS (SELECT FROM ` + ownLocks + ` AND l.locktype = 'relation' ` +
 	`AND l.mode <> ALL ('{AccessShareLock,RowShareLock,ShareUpdateExclusiveLock}'::pg_catalog.text[]) AND pg_catalog.pg_relation_is_publishable(l.relation) ` +
-	`AND (SELECT c.relnamespace = pg_catalog.to_regnamespace('mtm')::pg_catalog.oid FROM pg_catalog.pg_class c WHERE c.oid = l.relation) IS NOT TRUE)) ` +
+	`AND (SELECT c.relnamespace = pg_catalog.to_regnamespace('mtm')::pg_catalog.oid FROM pg_catalog.pg_class c WHERE c.oid = l.relation) IS NOT TRUE) END) ` +
 	`THEN CASE WHEN ` + mayHaveWrittenLarge + ` THEN 'large' ELSE 'table' END WHEN ` + holdsCursor + ` THEN 'holds' WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN 'else' ELSE 'nothing' END`)
+
+// maxAsked is the most tables about which a commit asks. A transaction with an ID that may have written more, such as the partitions of a
+// table, is taken to have: to commit on all nodes is right in any case.
+const maxAsked = 64
+
+// written gives the parameters of wroteSQL. A table that is only read is among them, lest a write to it was not recognized.
+func (r *Reach) written() []string {
+	tables := r.Relations(graph.Use)
+	if len(tables) > maxAsked {
+		tables = r.Relations(graph.Write)
+	}
+	if len(tables) > maxAsked {
+		return []string{r.Condition(!r.Defines), "{}", "true"}
+	}
+	return []string{r.Condition(!r.Defines), OIDs(tables), "false"}
+}
 
 // emitSQL makes a transaction that only locks visible to logical decoding. Its first column is the isolation level.
 var emitSQL = Qualify(`SELECT pg_catalog.current_setting('transaction_isolation'), pg_catalog.pg_logical_emit_message(true, 'mtm', 'wait=' || ` +
@@ -100,8 +122,6 @@ var (
 	Characteristics = Declare("characteristics", Qualify(`SELECT ' ISOLATION LEVEL ' || pg_catalog.current_setting('transaction_isolation') `+
 		`|| CASE pg_catalog.current_setting('transaction_deferrable') WHEN 'on' THEN ' DEFERRABLE' ELSE '' END `+
 		`|| CASE pg_catalog.current_setting('transaction_read_only') WHEN 'on' THEN ' READ ONLY' ELSE '' END`))
-	// Writes answers with a Wrote.
-	Writes = Declare("locks", "SELECT "+wroteSQL)
 	// HeldCursors answers with what catalog.Cache.CheckHeldCursors reads.
 	HeldCursors = Declare("held_cursors", catalog.HeldCursorsSQL).Flagged(Pinned)
 	// Seal keeps what runs at COMMIT from writing.
@@ -111,12 +131,14 @@ var (
 	// Ping fails if the transaction has.
 	Ping = Declare("ping", "SELECT 'here'")
 
-	// Unpreparable answers "open" if PostgreSQL shows what would make PREPARE TRANSACTION fail: a temporary relation that is locked, or one
-	// that is gone; a cursor; a trigger that notifies. A serializable transaction is left to fail: its COMMIT may be refused, too late.
-	Unpreparable = Declare("open", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'serializable' `+
+	// unpreparable answers "open" if PREPARE TRANSACTION would fail: for a cursor, or a temporary relation. $2 says whether the list has such a
+	// relation. Without a list, it looks for one that is locked, or is gone, and for a trigger that notifies. A serializable transaction is
+	// left to fail: its COMMIT may be refused, too late.
+	unpreparable = Declare("open", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'serializable' `+
+		`WHEN `+holdsCursor+` THEN 'open' WHEN `+Listed+` THEN CASE WHEN (SELECT $2::pg_catalog.bool) THEN 'open' ELSE '' END `+
 		`WHEN EXISTS (SELECT FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation WHERE l.pid = pg_catalog.pg_backend_pid() `+
 		`AND (l.locktype = 'relation' AND l.database <> 0 AND COALESCE(c.relpersistence, 't') = 't' OR l.locktype = 'object' AND l.objid = pg_catalog.pg_my_temp_schema())) `+
-		`OR `+holdsCursor+` OR EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t ON t.tgrelid = l.relation AND NOT t.tgisinternal `+
+		`OR EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t ON t.tgrelid = l.relation AND NOT t.tgisinternal `+
 		`JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid WHERE l.pid = pg_catalog.pg_backend_pid() AND p.prosrc OPERATOR(pg_catalog.~*) 'notify') THEN 'open' ELSE '' END`)).Flagged(Pinned)
 
 	// BeforeHolding does all that a transaction has left to do before it is held open, and frees it of its timeouts. It answers with a
@@ -131,71 +153,87 @@ var (
 			" THEN pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('deadlock_timeout'), true) ELSE '' END"),
 	}
 
+	writes        = Declare("locks", "SELECT "+wroteSQL)
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
 	// The other nodes must follow a sequence from which it has drawn, as they follow a table.
-	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN mtm.drawn('asking', false) IS NULL THEN "+wroteSQL+
+	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN (SELECT d FROM "+Drawn(4, "'asking'", "false")+") IS NULL THEN "+wroteSQL+
 		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
 	emit        = Declare("emit", emitSQL)
 	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
 
 	// Only a trigger of the user's can defer one again, and mtm.fire_deferred() writes.
-	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid() `+
-		`AND l.mode = 'RowExclusiveLock' AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgdeferrable AND NOT t.tgisinternal OFFSET 0))`))
+	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE CASE WHEN `+Listed+` THEN false ELSE EXISTS (SELECT FROM `+ownLocks+
+		` AND l.mode = 'RowExclusiveLock' AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgdeferrable AND NOT t.tgisinternal OFFSET 0)) END`))
 
-	// doubt: $1 says so, or the transaction has used one of the relations $2, or written one of $3.
-	doubt = Declare("doubt", Qualify(`SELECT pg_catalog.current_setting('transaction_isolation') <> 'serializable' AND ($1::pg_catalog.bool `+
-		`OR EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid() AND (l.relation = ANY ($2::pg_catalog.oid[]) `+
-		`OR l.relation = ANY ($3::pg_catalog.oid[]) AND l.mode <> ALL ('{AccessShareLock,RowShareLock}'::pg_catalog.text[]))))`))
+	// doubt answers "t" if $2 says so, or if one of the tables $3 was changed. It answers "f" if $4 says that only foreign keys reach those, and
+	// none was scanned. Otherwise it lists the locked relations, each behind the letter of its graph.Kind.
+	doubt = Declare("doubt", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'f' `+
+		`WHEN (SELECT $2::pg_catalog.bool) OR EXISTS (SELECT FROM `+Among(3)+` WHERE `+Changed+`) THEN 't' `+
+		`WHEN `+Listed+` AND (SELECT $4::pg_catalog.bool) AND NOT EXISTS (SELECT FROM `+Among(3)+` WHERE `+Scanned+`) THEN 'f' `+
+		`ELSE (SELECT pg_catalog.string_agg(pg_catalog.concat(CASE WHEN l.mode = ANY ('{AccessShareLock,RowShareLock}'::pg_catalog.text[]) THEN 'u' ELSE 'w' END, `+
+		`l.relation), ' ') FROM `+ownLocks+` AND l.locktype = 'relation') END`)).Flagged(Pinned)
 
 	hold = Declare("hold", Qualify(`SELECT pg_catalog.pg_current_xact_id(), pg_catalog.pg_logical_emit_message(true, '`+mtm.OpenPrefix+`', pg_catalog.rpad(`+
 		`$token::pg_catalog.text || ' ' || $1::pg_catalog.text || ' ' || pg_catalog.pg_current_xact_id()::pg_catalog.text, `+strconv.Itoa(mtm.OpenPad)+`))`))
 )
 
+// Writes answers with a Wrote.
+func (s *State) Writes() Step { return writes.With(s.Reach().written()...) }
+
 // LastWrites runs the deferred triggers, and answers as Writes does. A blank and the transaction's ID follow if it must be audited: capture
 // never sees a transaction that commits on this node alone, and so cannot refuse its catalog writes.
 func (s *State) LastWrites(check catalog.Check) []Step {
-	last := [...]Step{catalog.CheckNone: Writes, catalog.CheckSuspect: writesDrawn, catalog.CheckAll: writesChecked}
-	return append(s.NoteSequences([]Step{Immediate, fireAgain}), last[check])
+	r := s.Reach()
+	steps := s.NoteSequences(r.runDeferred())
+	switch check {
+	case catalog.CheckNone:
+		return append(steps, writes.With(r.written()...))
+	case catalog.CheckAll:
+		return append(steps, writesChecked.With(r.written()...))
+	}
+	return append(steps, writesDrawn.With(append(r.written(), s.Draws(r)...)...))
 }
 
-var noteSetval = Declare("note_setval", "SELECT FROM pg_catalog.set_config('mtm.sets', $1::pg_catalog.text, true) v WHERE v IS NULL")
-
-var noteSnapshot = Declare("note_snapshot", Qualify(`SELECT FROM pg_catalog.set_config('mtm.old_snapshot', `+
-	`(pg_catalog.current_setting('transaction_isolation') <> 'read committed')::pg_catalog.text, true) v WHERE v IS NULL`))
-
-// NoteSequences appends steps that tell mtm.drawn if the block's snapshot may lack a sequence, and if its code may have called setval().
-func (s *State) NoteSequences(steps []Step) []Step {
-	if s.Block.judgedBy.Outdated() {
-		steps = append(steps, noteSnapshot)
-	}
-	switch b := &s.Block; {
-	case b.Commands&statement.SetsSequence != 0:
-		return append(steps, noteSetval.With("named"))
-	case (b.Effects|b.fired)&statement.Obscure != 0:
-		return append(steps, noteSetval.With("maybe"))
-	}
-	return steps
+// runDeferred runs the deferred triggers, also those that they defer again.
+func (r *Reach) runDeferred() []Step {
+	return []Step{Immediate, fireAgain.With(r.Condition(r.Traits&graph.Defers == 0))}
 }
 
-// MayHaveDrawn reports whether the block's code names nextval() or setval(), which need not give it a transaction ID.
-func (s *State) MayHaveDrawn() bool {
-	return s.Block.Effects&statement.Draws != 0 || s.Block.Commands&statement.SetsSequence != 0
+// Unpreparable answers "open" if PostgreSQL would not prepare the block of a session with temporary objects.
+func (s *State) Unpreparable() Step {
+	r := s.Reach()
+	return unpreparable.With(r.Condition(!r.Defines && !r.Runs(statement.OpensSequence)), strconv.FormatBool(r.Traits&graph.Temporary != 0))
 }
 
 // NoteEvents records what the event triggers of the open block may have done.
-func (s *State) NoteEvents(events statement.Effects) { s.noteUnnamed(events) }
+func (s *State) NoteEvents(events graph.Facts) {
+	s.noteUnnamed(events.All())
+	s.Block.ran.unlisted = s.Block.ran.unlisted || events.Runs(statement.Unlisted)
+}
 
-// Doubt gives a step that answers "t" if the block is to be held open, because its code may have done what cannot be prepared, or set what cannot
-// be restored. events is what event triggers may do. false: there is no need to ask.
-func (s *State) Doubt(events statement.Effects) (Step, bool) {
-	b, known := &s.Block, s.Node.Catalog
-	certain := s.unpreparable(b.Effects|events) || !s.restorable()
-	// If the catalog was read again meanwhile, a statement may have waited for the DDL that gave a relation its trigger.
-	if !certain && (!known.Watches() || b.fired&statement.Unpreparable == 0 && b.judgedBy == known) {
+// Doubt gives a step whose answer tells Holds whether the block is to be held open, because its code may have done what cannot be prepared, or
+// set what cannot be restored. events is what event triggers may do. false: there is no need to ask.
+func (s *State) Doubt(events graph.Facts) (Step, bool) {
+	r := s.Reach()
+	certain := s.unpreparable(s.Block.Effects|events.All()) || !s.restorable()
+	if !certain && !r.MayHave(statement.Unpreparable, graph.Unprepares) {
 		return Step{}, false
 	}
-	used, written := known.Watched()
-	return doubt.With(strconv.FormatBool(certain), used, written), true
+	watched := slices.DeleteFunc(r.Relations(graph.Write), func(oid uint32) bool { return !r.latest.Unprepares(oid, graph.Write) })
+	named := r.Relations(graph.Fill)
+	onlyByKeys := !slices.ContainsFunc(watched, func(oid uint32) bool { _, is := slices.BinarySearch(named, oid); return is }) &&
+		!slices.ContainsFunc(r.Relations(graph.Use), func(oid uint32) bool { return r.latest.Unprepares(oid, graph.Use) })
+	return doubt.With(r.Condition(true), strconv.FormatBool(certain), OIDs(watched), strconv.FormatBool(onlyByKeys)), true
+}
+
+// Holds reads the answer of Doubt.
+func (s *State) Holds(answer string) bool {
+	for lock := range strings.FieldsSeq(answer) {
+		if oid, err := strconv.ParseUint(lock[1:], 10, 32); err == nil && s.Node.Catalog.Unprepares(uint32(oid), graph.Kind(lock[0])) {
+			return true
+		}
+	}
+	return answer == "t"
 }
 
 // Prepare is PREPARE TRANSACTION.
@@ -216,6 +254,7 @@ type Closing struct {
 	GID      mtm.GID
 	TwoPhase bool
 	Check    catalog.Check
+	Reach    *Reach
 
 	Before []Step // the step that answers with the isolation level
 	After  []Step // it; one that gives a row replaces that answer
@@ -225,7 +264,7 @@ type Closing struct {
 
 // Closing appends those steps to steps. c has its GID and TwoPhase. held: the transaction is held open.
 func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held bool) []Step {
-	c.State, c.Check, c.Before, c.After = &pl.State, check, steps, nil
+	c.State, c.Check, c.Reach, c.Before, c.After = &pl.State, check, pl.Reach(), steps, nil
 	for _, f := range pl.Features {
 		f.Closing(c)
 	}

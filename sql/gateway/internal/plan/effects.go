@@ -38,6 +38,9 @@ func remember(kept *statement.Code, code statement.Code) {
 	add(&kept.Written, code.Written)
 	add(&kept.Fields, code.Fields)
 	add(&kept.Settings, code.Settings)
+	add(&kept.Changed, code.Changed)
+	add(&kept.Queried, code.Queried)
+	add(&kept.Scanned, code.Scanned)
 }
 
 // keptCode is code that the catalog's Snapshot lacks, with what that last said of it.
@@ -134,10 +137,8 @@ func (s *State) noteEffects(st Statement) {
 		s.SetCount, b.tags = s.SetCount+1, b.tags|tagSet
 	}
 	s.noteFacts(facts)
+	s.noteReach(st, facts)
 	s.noteUnnamed(s.ofTypes(st).All())
-	if st.Kind == statement.DDL || st.Kind == statement.TempDDL || st.Has(statement.OwnSchema) { // it may touch what it does not name
-		b.fired |= statement.Unpreparable
-	}
 	if st.Timing == statement.Stored {
 		if st.Kind != statement.Session { // PREPARE: Read has remembered its code
 			b.defined.add(st.Body)
@@ -229,7 +230,7 @@ func (s *State) mayWrite(read Statement) bool {
 	if facts.Direct&(statement.Writes|statement.Emits) != 0 || s.lingers(read.Statement, facts) {
 		return true
 	}
-	return s.private.traps || facts.And(s.private.named.of(known)).LosesWrites() && (known.Traps || facts.May(statement.WritesLarge))
+	return s.private.traps || facts.And(s.private.named.of(known)).LosesWrites() && (known.Any(graph.Traps) || facts.May(statement.WritesLarge))
 }
 
 // privateCode is the code of a session's temporary objects, which the catalog's Snapshot lacks. Every statement of the session may reach it.

@@ -33,11 +33,13 @@ var mayHaveWrittenLarge = func() string {
 }()
 
 var (
-	// LargeWriter runs the deferred triggers, and answers with the transaction's ID if it may have written a large object.
-	LargeWriter = []Step{Immediate, fireAgain, Declare("large_writer", "SELECT mtm.large_object_writer()")}
+	largeWriter = Declare("large_writer", "SELECT mtm.large_object_writer()")
 	// SendLarge emits one part of them.
 	SendLarge = Declare("send_large", "SELECT mtm.send_large_objects($1::pg_catalog.jsonb, $token::pg_catalog.text)")
 )
+
+// LargeWriter runs the deferred triggers, and answers with the transaction's ID if it may have written a large object.
+func (s *State) LargeWriter() []Step { return append(s.Reach().runDeferred(), largeWriter) }
 
 // ChecksLarge reports whether the open block is checked for large objects. shown: PostgreSQL has shown signs of them.
 func (s *State) ChecksLarge(shown bool) bool {

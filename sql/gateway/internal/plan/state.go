@@ -36,6 +36,9 @@ type State struct {
 	prepared     keptCode // in the statements that PREPARE has defined
 	saved        savedSettings
 	private      privateCode
+	temporary    temporary
+	// hidesPrepared: a function may have run PREPARE, so prepared may lack what an EXECUTE runs.
+	hidesPrepared bool
 }
 
 // Node is what plans need to know beyond their session.
@@ -64,6 +67,7 @@ type Block struct {
 	called   []string          // the user's functions that its statements name
 	fired    statement.Effects // see graph.Facts
 	judgedBy *catalog.Snapshot // at its first statement
+	ran      ran
 
 	sets        []string // the settings that it may have changed for the session
 	setsUnknown bool     // and others
@@ -107,6 +111,7 @@ func (s *State) Completed(tag string, chain bool) (begun bool) {
 	switch tag {
 	case "BEGIN", "START TRANSACTION":
 		begun, s.Began = !s.Began, true
+		s.Begins()
 	case "COMMIT", "PREPARE TRANSACTION": // a ROLLBACK may be one to a savepoint
 		begun, s.Began, s.saved.stale = true, chain, s.saved.stale || s.saved.changed
 	}
@@ -124,7 +129,10 @@ func (s *State) NoteTag(tag string, read bool) {
 	case "SET", "SHOW", "BEGIN", "START", "SAVEPOINT", "RELEASE", "ROLLBACK", "COMMIT", "DECLARE", "CLOSE", "":
 		return
 	case "PREPARE", "DEALLOCATE", "DISCARD", "LISTEN", "UNLISTEN", "NOTIFY":
-		s.Temporary = s.Temporary && tag != "DISCARD ALL" // which no block can undo
+		if tag == "DISCARD ALL" { // which no block can undo
+			s.temporary.discard(s.Temporary)
+			s.Temporary = false
+		}
 		return
 	case "RESET":
 		seen = tagForgot

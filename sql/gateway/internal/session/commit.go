@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -76,7 +77,23 @@ func (c *commit) call(call Call, next func(Result)) {
 	})
 }
 
+// classify first reads the session's temporary objects, if they have changed.
 func (c *commit) classify() {
+	st := &c.s.plan.State
+	if st.OnlyReads() || !st.LacksTemporary() {
+		c.choose()
+		return
+	}
+	c.ask(func(value string) {
+		schema, _ := strconv.ParseUint(value, 10, 32)
+		c.call(ReadTemporary{uint32(schema)}, func(r Result) {
+			st.KnowsTemporary(uint32(schema), r.Private)
+			c.choose()
+		})
+	}, plan.TemporarySchema)
+}
+
+func (c *commit) choose() {
 	switch mode := c.s.plan.Mode(); {
 	case mode == plan.Everywhere || c.TwoPhase:
 		c.everywhere(false)
@@ -88,9 +105,20 @@ func (c *commit) classify() {
 				c.written(value)
 				return
 			}
-			c.call(Inspect{}, func(r Result) { c.ask(c.written, c.s.plan.LastWrites(r.Check)...) })
-		}, plan.Writes)
+			c.call(Inspect{}, func(r Result) { c.lastWrites(r.Check) })
+		}, c.s.plan.Writes())
 	}
+}
+
+// lastWrites asks a second time if DDL may have given the block a table that the first question did not name.
+func (c *commit) lastWrites(check catalog.Check) {
+	c.ask(func(value string) {
+		if !strings.HasPrefix(value, string(plan.WroteTable)) && c.s.plan.Unsettled() {
+			c.lastWrites(check)
+		} else {
+			c.written(value)
+		}
+	}, c.s.plan.LastWrites(check)...)
 }
 
 func (c *commit) written(value string) {
@@ -154,7 +182,7 @@ func (c *commit) everywhere(catalogs bool) { c.sendLarge(catalogs, c.inspect) }
 // inspect finds out whether PostgreSQL shows that it would not prepare the block.
 func (c *commit) inspect() {
 	st := &c.s.plan.State
-	c.call(Inspect{DDL: st.Block.DDL}, func(r Result) {
+	c.call(Inspect{DDL: st.Block.Defines()}, func(r Result) {
 		st.NoteEvents(r.Events)
 		switch c.inspected = r; {
 		case c.Prelude != nil:
@@ -168,7 +196,7 @@ func (c *commit) inspect() {
 				} else {
 					c.doubt()
 				}
-			}, plan.Unpreparable)
+			}, st.Unpreparable())
 		}
 	})
 }
@@ -182,7 +210,7 @@ func (c *commit) doubt() {
 		return
 	}
 	c.ask(func(value string) {
-		if value == "t" {
+		if c.s.plan.Holds(value) {
 			c.hold()
 		} else {
 			prepare()
@@ -247,6 +275,7 @@ func (s *Session) chain(characteristics string, next func()) {
 			switch e := s.result.err; {
 			case e == nil:
 				s.plan.Block = plan.Block{Chain: characteristics}
+				s.plan.Begins()
 				s.plan.Observe(plan.Event{Kind: plan.NoSnapshot})
 				next()
 			case n == tries:

@@ -3,10 +3,12 @@ package session
 import (
 	"cmp"
 	"strconv"
+	"strings"
 	"time"
 
 	"mtm"
 	"mtm/sql/gateway/internal/backend"
+	"mtm/sql/gateway/internal/catalog"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -36,6 +38,7 @@ type distribution struct {
 
 	restore    []plan.Step // take back the transaction's SETs
 	restorable bool
+	redefined  bool // see recheck
 	prepared   bool // PostgreSQL has prepared it, and so has kept them
 
 	held
@@ -127,7 +130,24 @@ func (d *distribution) close(next func(), last ...plan.Step) {
 	s := d.s
 	d.closing = plan.Closing{GID: d.gid, TwoPhase: d.TwoPhase}
 	steps := append(s.plan.Closing(make([]plan.Step, 0, 4), &d.closing, d.inspected.Check, d.holds), last...)
-	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, next) })
+	asked, known := d.closing.Reach, s.plan.Node.Catalog
+	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, func() { d.recheck(asked, known, next) }) })
+}
+
+// recheck notes whether the Closing, which went by known, has asked about too few relations: a statement may have waited for DDL.
+func (d *distribution) recheck(asked *plan.Reach, known *catalog.Snapshot, next func()) {
+	s := d.s
+	if s.result.err != nil || !asked.Listed || asked.Defines || known.Settled() {
+		next()
+		return
+	}
+	answer := s.result
+	d.slow, d.phase = slowWatch{}, preparing
+	s.call(Settle{}, func(Result) {
+		s.result = answer
+		d.redefined = d.redefined || s.plan.Outgrown(asked, strings.HasPrefix(answer.value, plan.AccessPrefix))
+		next()
+	})
 }
 
 func (d *distribution) prepare() {
@@ -175,6 +195,9 @@ func (d *distribution) answered() {
 		}
 	}
 	switch report := (Report{GID: d.gid}); {
+	case d.redefined && r.err == nil:
+		d.xid, d.prepared = 0, !d.holds
+		d.notPrepared(failure(plan.ErrRedefined), d.prepared)
 	case d.xid != 0:
 		s.call(Held{d.gid, d.xid}, d.reported)
 	case r.tag == tagPrepared:

@@ -6,8 +6,8 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
-	"mtm/sql/statement"
 )
 
 // Effects is what the driver has to do, in the order of the fields. It is given once. The bytes are given apart, because each side takes
@@ -34,8 +34,13 @@ type (
 	Admit struct{ Lease, Write, Catalog bool }
 	// CatchUp waits for a node that lags. Optional: the request may run without that, since it reads no table and leaves no snapshot.
 	CatchUp struct{ Optional bool }
-	// Inspect gives Result.Check and Result.OK, which says whether the gateway reads the catalog; after DDL also Result.Events.
+	// Inspect gives Result.Check and Result.OK, which says whether the gateway reads the catalog. After DDL it gives Result.Events, and
+	// otherwise it brings the catalog up to date.
 	Inspect struct{ DDL bool }
+	// Settle brings the catalog up to date, also with DDL whose commit has not been reported yet.
+	Settle struct{}
+	// ReadTemporary gives Result.Private.
+	ReadTemporary struct{ Schema uint32 }
 	// Audit checks the catalog writes of a transaction that is about to commit on this node alone. Result.OK: it must go to all nodes.
 	Audit struct{ XID uint32 }
 	// LargeObjects gives Result.Parts, or nil if the transaction has changed no large object.
@@ -92,22 +97,24 @@ type (
 	Run struct{ Job plan.Job }
 )
 
-func (Admit) call()        {}
-func (CatchUp) call()      {}
-func (Inspect) call()      {}
-func (Audit) call()        {}
-func (LargeObjects) call() {}
-func (NextPart) call()     {}
-func (CheckCursors) call() {}
-func (Permit) call()       {}
-func (Report) call()       {}
-func (Held) call()         {}
-func (Obeyed) call()       {}
-func (Outcome) call()      {}
-func (Yield) call()        {}
-func (Pause) call()        {}
-func (AwaitWinner) call()  {}
-func (Run) call()          {}
+func (Admit) call()         {}
+func (CatchUp) call()       {}
+func (Inspect) call()       {}
+func (Settle) call()        {}
+func (ReadTemporary) call() {}
+func (Audit) call()         {}
+func (LargeObjects) call()  {}
+func (NextPart) call()      {}
+func (CheckCursors) call()  {}
+func (Permit) call()        {}
+func (Report) call()        {}
+func (Held) call()          {}
+func (Obeyed) call()        {}
+func (Outcome) call()       {}
+func (Yield) call()         {}
+func (Pause) call()         {}
+func (AwaitWinner) call()   {}
+func (Run) call()           {}
 
 // Interruptible reports whether c is to end early when View.Interrupted.
 func Interruptible(c Call) bool {
@@ -120,13 +127,14 @@ func Interruptible(c Call) bool {
 
 // Result is that of a Call, or of a job's Request.
 type Result struct {
-	Err    *mtm.Error
-	OK     bool
-	GID    mtm.GID
-	Value  string
-	Check  catalog.Check
-	Events statement.Effects
-	Parts  Parts
+	Err     *mtm.Error
+	OK      bool
+	GID     mtm.GID
+	Value   string
+	Check   catalog.Check
+	Events  graph.Facts
+	Private *catalog.Private
+	Parts   Parts
 }
 
 // Parts gives the arguments of plan.SendLarge, one at a time.

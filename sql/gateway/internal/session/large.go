@@ -22,7 +22,7 @@ func (c *commit) sendLarge(shown bool, next func()) {
 		default:
 			c.call(LargeObjects{uint32(id)}, func(r Result) { c.sendParts(r.Parts, next) })
 		}
-	}, plan.LargeWriter...)
+	}, c.s.plan.LargeWriter()...)
 }
 
 func (c *commit) sendParts(parts Parts, next func()) {

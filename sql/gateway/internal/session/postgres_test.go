@@ -183,7 +183,7 @@ func (p *postgres) value(text string) string {
 		return "table"
 	case strings.Contains(text, "'nothing'"):
 		return "nothing"
-	case strings.Contains(text, "'serializable' AND ($1"): // without a catalog, it is asked only if $1 is true
+	case strings.Contains(text, "'serializable' THEN 'f'"): // without a catalog, it is asked only if the answer is certain
 		return "t"
 	case strings.Contains(text, "pg_current_xact_id(),"):
 		p.wrote = false // the other nodes get it

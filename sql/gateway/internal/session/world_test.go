@@ -35,7 +35,7 @@ type world struct {
 }
 
 func newWorld() *world {
-	w := &world{now: time.Unix(1e9, 0), cache: statement.NewCache(1 << 16), known: catalog.NewCache(nil, nil, nil).Known()}
+	w := &world{now: time.Unix(1e9, 0), cache: statement.NewCache(1 << 16), known: catalog.NewCache(nil, nil, nil, nil).Known()}
 	w.pg = newPostgres(func(format string, args ...string) {
 		w.note("pg", strings.Replace(format, "%s", strings.Join(args, ""), 1))
 	})

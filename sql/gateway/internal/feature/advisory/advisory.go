@@ -68,8 +68,12 @@ type Feature struct {
 	Owner   Owner
 	Locks   Locks       // nil: all locks are local
 	Enabled func() bool // they hold across nodes now
-	Signals Signals
+	// Redirects is Enabled as it was when the statement that is being read arrived. It does not block.
+	Redirects func() bool
+	Signals   Signals
 
+	hidden       atomic.Bool // the session has run code that may take a lock without asking
+	unredirected atomic.Bool // it has sent a call that was left as it is
 	used         atomic.Bool // the session has asked for one, or may have taken one out of sight; until then the fields under mu are not looked at
 	holding      atomic.Bool // held is not empty
 	lasting      atomic.Bool // one of held is of session level
@@ -193,6 +197,7 @@ func (a *Feature) beginRequest(r *lockRequest) {
 // acquire takes the cluster's lock, unless the session has it.
 func (a *Feature) acquire(ctx context.Context, r *lockRequest) (bool, *mtm.Error) {
 	if a.Locks == nil || !a.Enabled() { // the statement was prepared before the setting was turned off
+		a.hidden.Store(true)
 		return true, nil
 	}
 	a.mu.Lock()
@@ -275,7 +280,9 @@ func (a *Feature) recheckSessionLocks() {
 	if !a.Owner.SessionLocks() || a.Signals.Conn == nil || a.holding.Load() {
 		return
 	}
-	if locks, err := a.Signals.backendLocks(a.PID); err == nil && len(locks) == 0 {
+	if !a.hidden.Load() {
+		a.Owner.NoSessionLocks()
+	} else if locks, err := a.Signals.backendLocks(a.PID); err == nil && len(locks) == 0 {
 		a.Owner.NoSessionLocks()
 	}
 }
@@ -310,7 +317,7 @@ func (a *Feature) releaseEnded(status byte) {
 	read := a.mustRead(status)
 	if read {
 		var err error
-		if local, err = a.Signals.backendLocks(a.PID); err != nil {
+		if local, err = a.Signals.stillHeld(a.PID, a.held); err != nil {
 			a.Signals.Log.Warn("could not read a session's advisory locks; their release is delayed", "err", err)
 			time.AfterFunc(releaseRetry, func() { a.releaseEnded(0) })
 			return

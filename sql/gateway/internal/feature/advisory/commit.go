@@ -3,8 +3,10 @@ package advisory
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"mtm"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -13,16 +15,50 @@ import (
 // gateway cannot redirect (in functions, triggers and DO): of two holders whose transactions overlap, at most one commits. Locks that
 // the cluster granted travel too, since the other holder may be such a hidden one.
 
-// footprint emits the backend's advisory locks, but for those in $1, if there are any.
-var footprint = plan.Declare("advisory", "SELECT pg_catalog.pg_logical_emit_message(true, '"+mtm.FootprintPrefix+"', pg_catalog.concat($token::pg_catalog.text, ' ', "+
-	"pg_catalog.json_build_object('advisory', pg_catalog.json_agg(pg_catalog.json_build_object("+
-	"'classid', classid::pg_catalog.int8, 'objid', objid::pg_catalog.int8, 'objsubid', objsubid, 'mode', mode))))) "+
-	"FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND granted AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() "+
-	"AND pg_catalog.concat_ws(' ', classid, objid, objsubid, mode) OPERATOR(pg_catalog.<>) ALL ($1::pg_catalog.text[]) "+
-	"HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 0")
+// emitSQL emits the locks of a FROM item that has these columns of pg_locks.
+func emitSQL(from string) string {
+	return "SELECT pg_catalog.pg_logical_emit_message(true, '" + mtm.FootprintPrefix + "', pg_catalog.concat($token::pg_catalog.text, ' ', " +
+		"pg_catalog.json_build_object('advisory', pg_catalog.json_agg(pg_catalog.json_build_object(" +
+		"'classid', classid::pg_catalog.int8, 'objid', objid::pg_catalog.int8, 'objsubid', objsubid::pg_catalog.int4, 'mode', mode))))) " +
+		"FROM " + from + " HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 0"
+}
+
+var (
+	// footprint emits the backend's advisory locks, but for those in $1, if there are any.
+	footprint = plan.Declare("advisory", emitSQL(plan.Qualify("pg_catalog.pg_locks WHERE locktype = 'advisory' AND granted AND pid = pg_catalog.pg_backend_pid() "+
+		"AND pg_catalog.concat_ws(' ', classid, objid, objsubid, mode) <> ALL ($1::pg_catalog.text[])")))
+	// granted emits the locks in $1. It does for a session all of whose locks the cluster has granted.
+	granted = plan.Declare("advisory_granted", emitSQL("(SELECT l[1], l[2], l[3], l[4] FROM pg_catalog.unnest($1::pg_catalog.text[]) t, "+
+		"pg_catalog.string_to_array(t, ' ') l) l (classid, objid, objsubid, mode)"))
+)
+
+// Observe implements plan.Feature. A statement that is prepared while locks are local keeps PostgreSQL's own functions.
+func (a *Feature) Observe(e plan.Event) {
+	if slices.ContainsFunc(e.Stmts, func(st *statement.Statement) bool { return st.Body.Effects&plan.TakesLock != 0 }) && !a.Redirects() {
+		a.unredirected.Store(true)
+	}
+}
+
+// hides reports whether the statement may take a lock without asking the gateway.
+func (a *Feature) hides(p *plan.Plan) bool {
+	if !p.State.Facts(p.Statement.Statement).May(plan.TakesLock) {
+		return false
+	}
+	if !p.Has(statement.AsksForLocks) || p.Timing != statement.Direct || p.State.Block.DDL || p.State.Temporary || a.unredirected.Load() {
+		return true
+	}
+	rest := p.Body
+	rest.Effects, rest.Calls = 0, slices.DeleteFunc(slices.Clone(rest.Calls), func(name string) bool {
+		return statement.BuiltinEffects(name)&plan.TakesLock != 0 && !p.State.Node.Catalog.Has(name)
+	})
+	return p.State.Node.Catalog.Of(rest).May(plan.TakesLock)
+}
 
 // Statement implements plan.Feature.
 func (a *Feature) Statement(p *plan.Plan) {
+	if a.hides(p) {
+		a.hidden.Store(true)
+	}
 	effects := p.State.MayDo(p.Statement.Statement)
 	if effects&statement.SessionLock != 0 && p.State.Node.ClusterLocks {
 		a.used.Store(true)
@@ -39,22 +75,29 @@ func (a *Feature) Closing(c *plan.Closing) {
 	if !s.Node.ClusterLocks {
 		return
 	}
-	triggers := s.Node.Catalog.TakesAdvisory && (!c.TwoPhase || s.Block.Ran())
+	r := c.Reach
+	triggers := (r.Fired&plan.TakesLock != 0 || !r.Listed && s.Node.Catalog.Any(graph.TakesAdvisory)) && (!c.TwoPhase || s.Block.Ran())
 	if triggers {
 		c.Before = append(c.Before, plan.Immediate) // deferred triggers take their locks now
 	}
 	if !triggers && s.Block.Effects&plan.TakesLock == 0 && (c.TwoPhase || !s.SessionLocks && !a.holding.Load()) {
 		return
 	}
-	var except []string
+	var except, carried []string
 	a.heldMu.Lock()
 	defer a.heldMu.Unlock()
 	for lock, levels := range a.held {
-		if c.TwoPhase && levels == levelSession {
-			except = append(except, fmt.Sprintf("%d %d %d %s", lock.ClassID, lock.ObjID, lock.ObjSubID, lock.Mode))
+		if text := fmt.Sprintf("%d %d %d %s", lock.ClassID, lock.ObjID, lock.ObjSubID, lock.Mode); c.TwoPhase && levels == levelSession {
+			except = append(except, text)
+		} else {
+			carried = append(carried, text)
 		}
 	}
-	c.Before = append(c.Before, footprint.With(plan.Array(except)))
+	if triggers || !r.Listed || a.hidden.Load() {
+		c.Before = append(c.Before, footprint.With(plan.Array(except)))
+	} else if slices.Sort(carried); len(carried) > 0 {
+		c.Before = append(c.Before, granted.With(plan.Array(carried)))
+	}
 }
 
 // Chore implements plan.Feature: the locks of a transaction last until its outcome.

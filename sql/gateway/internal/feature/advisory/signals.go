@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"slices"
 	"time"
 
 	"mtm/sql/gateway/internal/own"
@@ -49,6 +51,26 @@ func (s Signals) withdrawAnswer(key int64) {
 		_, err := conn.Exec(ctx, "SELECT pg_advisory_unlock($1::int8)", key)
 		return err
 	})
+}
+
+// stillHeld reads which of the granted locks a process holds, or more. A single lock that the gateway can take for an instant is held by
+// nobody, which spares most unlocks the reading of pg_locks.
+func (s Signals) stillHeld(pid int32, granted map[mtm.AdvisoryLock]lockLevels) ([]mtm.AdvisoryLock, error) {
+	if len(granted) != 1 || s.Conn == nil {
+		return s.backendLocks(pid)
+	}
+	var free bool
+	err := s.Conn.Use(context.Background(), func(ctx context.Context, conn *pgx.Conn) error {
+		key := slices.Collect(maps.Keys(granted))[0].AdvisoryKey
+		if key.ObjSubID == 1 {
+			return conn.QueryRow(ctx, "SELECT pg_try_advisory_xact_lock($1::int8)", int64(key.ClassID)<<32|int64(key.ObjID)).Scan(&free)
+		}
+		return conn.QueryRow(ctx, "SELECT pg_try_advisory_xact_lock($1::int4, $2::int4)", int32(key.ClassID), int32(key.ObjID)).Scan(&free)
+	})
+	if err != nil || free {
+		return nil, err
+	}
+	return s.backendLocks(pid)
 }
 
 // backendLocks reads the advisory locks that a PostgreSQL process holds.

@@ -8,6 +8,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/catalog"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 )
 
@@ -27,14 +28,8 @@ const (
 )
 
 var (
-	// positions calls nothing unless the session has lately read a sequence's page, or may have cached values. See mtm.used_sequences.
-	// The condition on seqrelid admits any kind of scan, which costs each commit less than plan.Pinned would.
 	positions = plan.Declare("drawn", plan.Qualify(`SELECT pg_catalog.pg_logical_emit_message(true, '`+mtm.DrawnPrefix+`', `+
-		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM mtm.drawn($1::pg_catalog.text, $2::pg_catalog.bool) d WHERE d IS NOT NULL `+
-		`AND (SELECT pg_catalog.count(*) = 500 OR pg_catalog.current_setting('mtm.old_snapshot', true) = 'true' `+
-		`OR pg_catalog.bool_or(seqcache <> 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(seqrelid) <> 0 `+
-		`OR pg_catalog.current_setting('track_counts') <> 'on') FROM (SELECT seqrelid, seqcache FROM pg_catalog.pg_sequence `+
-		`WHERE seqrelid OPERATOR(pg_catalog.>) 0::pg_catalog.oid LIMIT 500) s)`))
+		`pg_catalog.convert_to($token::pg_catalog.text || ' ' || d, 'UTF8')) FROM `)+plan.Drawn(2, "$5::pg_catalog.text", "$6::pg_catalog.bool")+" WHERE d IS NOT NULL")
 	checkXID = plan.Declare("check_xid", "SELECT mtm.check_xid($1::pg_catalog.xid8)")
 )
 
@@ -57,7 +52,7 @@ func (f *Feature) Closing(c *plan.Closing) {
 	if w == nil || c.Check != catalog.CheckSuspect { // the schema is not upgraded yet
 		return
 	}
-	if c.State.Node.Catalog.Defers {
+	if r := c.Reach; r.Traits&graph.Defers != 0 || !r.Listed && c.State.Node.Catalog.Any(graph.Defers) {
 		c.Before = append(c.Before, plan.Immediate) // deferred triggers draw now
 	}
 	is := other
@@ -66,7 +61,11 @@ func (f *Feature) Closing(c *plan.Closing) {
 	} else if f.Routed {
 		is = former
 	}
-	if c.Before = append(c.State.NoteSequences(c.Before), positions.With(string(is), strconv.FormatBool(!c.TwoPhase))); w.XIDLimit != 0 && is != other {
+	if !c.State.DrawsNothing(c.Reach) {
+		params := append([]string{c.Reach.Condition(true)}, c.State.Draws(c.Reach)...)
+		c.Before = append(c.State.NoteSequences(c.Before), positions.With(append(params, string(is), strconv.FormatBool(!c.TwoPhase))...))
+	}
+	if w.XIDLimit != 0 && is != other {
 		c.Before = append(c.Before, checkXID.With(strconv.FormatUint(w.XIDLimit, 10)))
 	}
 }

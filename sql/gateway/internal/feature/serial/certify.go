@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"mtm"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )
@@ -28,15 +29,23 @@ type Certifier interface {
 // access emits the footprint of a serializable transaction, and gives no row for another. It answers with plan.AccessPrefix, the footprint
 // in hexadecimal, and the users' prepared transactions that the snapshot shows.
 //
-// Reads are its predicate locks, which outlast a rollback to a savepoint. Those of the session's earlier transactions are told apart by the
-// virtual transaction ID. Names come from PostgreSQL's caches, since the snapshot may be older than a table. A relation that cannot be
+// The session's counts tell which of the tables $2 it has written, and which of $3 and $4 it has read. Parallel workers may have read one of $4
+// without a count: so if one has none, or there are no lists, it takes pg_locks. There, reads are its predicate locks, which outlast a rollback to a
+// savepoint. Those of the session's earlier transactions are told apart by the virtual transaction ID.
+//
+// Names come from PostgreSQL's caches, since the snapshot may be older than a table. A relation that cannot be
 // named has the empty name, which stands for all tables.
 var access = plan.Declare("access", plan.Qualify(`
-WITH locks AS MATERIALIZED (
-	SELECT relation, mode, virtualtransaction FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid()
+WITH lists AS MATERIALIZED (
+	SELECT `+plan.Listed+` AND NOT EXISTS (SELECT FROM `+plan.Among(4)+`
+			WHERE CASE WHEN NOT `+plan.Scanned+` THEN pg_catalog.pg_relation_is_publishable(r) AND pg_catalog.pg_relation_filenode(r) IS NOT NULL END) AS suffice,
+		pg_catalog.pg_stat_force_next_flush()
+), locks AS MATERIALIZED (
+	SELECT relation, mode, virtualtransaction FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND NOT (SELECT suffice FROM lists)
 ), used AS (
-	SELECT DISTINCT l.mode = 'SIReadLock' AS read,
-		COALESCE((SELECT i.indrelid FROM pg_catalog.pg_index i WHERE i.indexrelid = l.relation), l.relation) AS relation
+	SELECT false AS read, r AS relation FROM `+plan.Among(2)+` WHERE (SELECT suffice FROM lists) AND `+plan.Changed+`
+	UNION SELECT true, r FROM (SELECT r FROM `+plan.Among(3)+` UNION SELECT r FROM `+plan.Among(4)+`) x WHERE (SELECT suffice FROM lists) AND `+plan.Scanned+`
+	UNION SELECT l.mode = 'SIReadLock', COALESCE((SELECT i.indrelid FROM pg_catalog.pg_index i WHERE i.indexrelid = l.relation), l.relation)
 	FROM locks l
 	WHERE l.relation IS NOT NULL AND l.mode = ANY ('{SIReadLock,RowExclusiveLock,AccessExclusiveLock}'::pg_catalog.text[])
 		AND l.virtualtransaction = (SELECT virtualtransaction FROM locks WHERE mode <> 'SIReadLock' LIMIT 1)
@@ -114,7 +123,9 @@ func (f *Feature) Closing(c *plan.Closing) {
 		return
 	}
 	if f.Likely {
-		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, access)
+		r := c.Reach // the snapshot of a block that DDL has overtaken may lack an index
+		footprint := access.With(r.Condition(!r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
+		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, footprint)
 	}
 	gid := c.GID
 	c.Prepared = func(answer string) *mtm.Error {

@@ -16,6 +16,7 @@ import (
 
 	"mtm"
 	"mtm/sql/gateway/internal/feature/advisory"
+	"mtm/sql/gateway/internal/graph"
 	"mtm/sql/gateway/internal/own"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
@@ -85,7 +86,7 @@ func (f *Feature) Closing(c *plan.Closing) {
 		f.gid = c.GID
 		c.Before = append(c.Before, plan.Step{Job: func(context.Context, plan.Conn) *mtm.Error { r.Bind(f.gid); return nil }})
 	}
-	if b := &c.State.Block; b.Locked || b.Effects&statement.LocksTable != 0 || c.State.Node.Catalog.LocksTables {
+	if b := &c.State.Block; b.Locked || b.Effects&statement.LocksTable != 0 || c.Reach.MayHave(statement.LocksTable, graph.LocksTables) {
 		c.Before = append(c.Before, tableFootprint)
 	}
 }

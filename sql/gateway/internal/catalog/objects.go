@@ -1,0 +1,212 @@
+package catalog
+
+import (
+	"context"
+	_ "embed"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm/sql/gateway/internal/graph"
+	"mtm/sql/statement"
+)
+
+// firstUserOID is the first that initdb does not use.
+const firstUserOID = 16384
+
+const (
+	// allSQL gives every OID that namesSQL may know.
+	allSQL = `SELECT oid FROM pg_class WHERE oid >= 16384 AND relkind IN ` + usedKinds + ` UNION SELECT oid FROM pg_proc WHERE oid >= 16384
+		UNION SELECT oid FROM pg_type WHERE oid >= 16384 AND typrelid = 0 UNION SELECT oid FROM pg_operator WHERE oid >= 16384`
+	usedKinds = "('r', 'p', 'v', 'm', 'f', 'c', 'S')"
+
+	// temporarySQL gives the OIDs of what is in the temporary schema $1, and of the arrays of its types.
+	temporarySQL = `SELECT unnest(ARRAY[objid, (SELECT typarray FROM pg_type WHERE (tableoid, oid) = (classid, objid))]) FROM pg_depend
+		WHERE refclassid = 'pg_namespace'::regclass AND refobjid = $1`
+
+	// namesSQL gives the nameRows of those of the OIDs $1 that are the user's objects, and are permanent or in the temporary schema $2.
+	// A table that inherits from one of them comes along: it need not be among the changes, if its parent has no columns.
+	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema) FROM (
+			SELECT oid, 'u', relname, relnamespace, relkind = 'S', relkind = 'S' AND EXISTS (SELECT FROM pg_sequence WHERE seqrelid = oid AND seqcache > 1 OFFSET 0)
+			FROM pg_class WHERE relkind IN ` + usedKinds + ` AND oid = ANY ($1::oid[] || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ARRAY(
+				SELECT oid FROM pg_class WHERE oid = ANY ($1) AND relkind IN ('r', 'f') AND relhassubclass))))
+			UNION ALL SELECT oid, 'f', proname, pronamespace, false, false FROM pg_proc WHERE oid = ANY ($1)
+			UNION ALL SELECT oid, 't', typname, typnamespace, false, false FROM pg_type t WHERE oid = ANY ($1) AND typrelid = 0
+				AND NOT EXISTS (SELECT FROM pg_type WHERE oid = t.typelem AND typrelid <> 0 OFFSET 0)
+			UNION ALL SELECT oid, 'o', oprname, oprnamespace, false, false FROM pg_operator WHERE oid = ANY ($1)
+		) o (id, kind, name, schema, is_sequence, cached)
+		WHERE id >= 16384 AND schema IS DISTINCT FROM to_regnamespace('mtm') AND (schema = $2 OR NOT pg_is_other_temp_schema(schema)) ORDER BY 1, 2`
+
+	// functionsSQL gives functionRows. A body that is stored parsed has no source: see edgesSQL.
+	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
+			prorettype IN ('trigger'::regtype, 'event_trigger'::regtype), pronargs > 0 AND pronargs - pronargdefaults <= 1,
+			coalesce((SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = proargtypes[0] AND p.oid >= 16384), false),
+			proargtypes::oid[] && '{text,varchar,name,cstring,regclass,refcursor}'::regtype[]::oid[],
+			prosrc, strpos(concat(proconfig), 'track_counts=') > 0
+		FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE 'internal'::regtype <> ALL (proargtypes) AND `
+	usersSQL    = functionsSQL + `p.oid = ANY ($1)`
+	builtinsSQL = functionsSQL + `p.oid < 16384 AND (provolatile = 'v' OR proname ~ '_to_xml') AND prorettype <> 'trigger'::regtype`
+)
+
+//go:embed objects.sql
+var edgesSQL string
+
+// The kinds of edgesSQL that are not the graph's.
+const (
+	locksRows graph.Kind = 'l'
+	defers    graph.Kind = 'D'
+)
+
+type nameRow struct {
+	OID                         uint32
+	Kind                        byte
+	Name                        string
+	Sequence, Cached, Temporary bool
+}
+
+type functionRow struct {
+	graph.Function
+	Source        string
+	SwitchesStats bool // it has a SET clause for track_counts
+}
+
+type edgeRow struct {
+	Owner    uint32
+	Kind     byte
+	OID      uint32
+	UsedKind byte
+	Used     uint32
+}
+
+func collect[T any](ctx context.Context, conn *pgx.Conn, query string, args ...any) ([]T, error) {
+	rows, _ := conn.Query(ctx, query, args...)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
+}
+
+func collectOIDs(ctx context.Context, conn *pgx.Conn, query string, args ...any) (oids []uint32, _ error) {
+	rows, _ := conn.Query(ctx, query, args...)
+	var oid *uint32
+	_, err := pgx.ForEachRow(rows, []any{&oid}, func() error {
+		if oid != nil {
+			oids = append(oids, *oid)
+		}
+		return nil
+	})
+	return oids, err
+}
+
+// reader reads objects. All its queries must have one snapshot.
+type reader struct {
+	conn      *pgx.Conn
+	builtins  map[uint32]statement.Effects
+	temporary uint32 // the one temporary schema that it reads; 0: none
+	objects   map[uint32]*graph.Object
+}
+
+// readBuiltins reads those of PostgreSQL's functions that may have effects.
+func (r *reader) readBuiltins(ctx context.Context) error {
+	rows, err := collect[functionRow](ctx, r.conn, builtinsSQL)
+	maps.Copy(r.objects, graph.Given())
+	for _, f := range rows {
+		r.objects[f.OID] = f.Object(f.Read(f.Source))
+	}
+	r.builtins = map[uint32]statement.Effects{}
+	for oid, o := range r.objects {
+		if o.Code != nil {
+			r.builtins[oid] = o.Code.Effects
+		}
+	}
+	return err
+}
+
+// batch bounds the objects of one query, and so the memory that their parse trees take.
+const batch = 2000
+
+// read notes the objects with those OIDs, or nil for an OID that has none, and the object of OID 0.
+func (r *reader) read(ctx context.Context, oids []uint32) error {
+	for _, oid := range oids {
+		if oid >= firstUserOID {
+			r.objects[oid] = nil
+		}
+	}
+	r.objects[0] = &graph.Object{}
+	for first := true; first || len(oids) > 0; first = false {
+		n := min(len(oids), batch)
+		if err := r.readBatch(ctx, oids[:n], first); err != nil {
+			return err
+		}
+		oids = oids[n:]
+	}
+	return nil
+}
+
+func (r *reader) readBatch(ctx context.Context, oids []uint32, withZero bool) error {
+	names, err := collect[nameRow](ctx, r.conn, namesSQL, oids, r.temporary)
+	if err != nil {
+		return err
+	}
+	var found, functions []uint32
+	for _, n := range names {
+		if found, r.objects[n.OID] = append(found, n.OID), (&graph.Object{}); graph.Kind(n.Kind) == graph.Call {
+			functions = append(functions, n.OID)
+		}
+	}
+	if err := r.addFunctions(ctx, functions); err != nil {
+		return err
+	}
+	for _, n := range names {
+		n.addTo(r.objects[n.OID])
+	}
+	edges, err := collect[edgeRow](ctx, r.conn, edgesSQL, found, slices.Collect(maps.Keys(r.builtins)), withZero)
+	for _, e := range edges {
+		e.addTo(r.objects[e.Owner], r.builtins)
+	}
+	return err
+}
+
+func (r *reader) addFunctions(ctx context.Context, oids []uint32) error {
+	if len(oids) == 0 {
+		return nil
+	}
+	rows, err := collect[functionRow](ctx, r.conn, usersSQL, oids)
+	for _, f := range rows {
+		code := f.Read(f.Source)
+		if f.SwitchesStats {
+			code.Commands |= statement.Unlisted
+		}
+		r.objects[f.OID] = f.Object(code)
+	}
+	return err
+}
+
+func (n nameRow) addTo(o *graph.Object) {
+	self := graph.Node{Kind: graph.Kind(n.Kind), OID: n.OID}
+	switch self.Kind {
+	case graph.Call: // graph.Function.Object has given it its names
+		return
+	case graph.Field:
+		o.Edges = append(o.Edges, graph.Edge{From: graph.Node{Kind: graph.Field, Name: n.Name}, To: self})
+	default:
+		o.Edges = append(o.Edges, graph.Edge{From: graph.Node{Kind: graph.Use, Name: statement.CodeName(n.Name)}, To: self})
+	}
+	for trait, has := range map[graph.Traits]bool{graph.Sequence: n.Sequence, graph.Cached: n.Cached, graph.Temporary: n.Temporary} {
+		if has {
+			o.Traits |= trait
+		}
+	}
+}
+
+func (e edgeRow) addTo(o *graph.Object, builtins map[uint32]statement.Effects) {
+	from, to := graph.Node{Kind: graph.Kind(e.Kind), OID: e.OID}, graph.Node{Kind: graph.Kind(e.UsedKind), OID: e.Used}
+	if from.Kind == defers {
+		o.Traits |= graph.Defers
+		return
+	}
+	if o.Edges = append(o.Edges, graph.Edge{From: from, To: to}); to.Kind != graph.Call {
+		return
+	}
+	if o.Traits |= graph.TraitsOf(builtins[to.OID]); from.Kind != graph.Write && builtins[to.OID]&statement.WritesLarge != 0 {
+		o.Traits |= graph.Traps
+	}
+}

@@ -1,0 +1,105 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/sql/gateway/internal/graph"
+)
+
+// Log tells which objects have changed.
+type Log interface {
+	// Flush returns when Since has all that is committed now.
+	Flush(ctx context.Context) error
+	// Since gives the changes behind a mark, in all databases, and the mark of the last. If whole is false, some are missing.
+	Since(mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool)
+	// Mark is that of the last change that is known.
+	Mark() mtm.CatalogMark
+	// Settling reports whether DDL may be committed that the Version does not show yet. It is asked before the Version.
+	Settling() bool
+}
+
+// begin has plans that use indexes, and are kept however much the catalogs grow.
+const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL max_parallel_workers_per_gather = 0; " +
+	"SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL enable_seqscan = off"
+
+// openSQL gives the database, and which transactions its snapshot does not show.
+const openSQL = `SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), pg_snapshot_xmax(s)::xid,
+	ARRAY(SELECT pg_snapshot_xip(s)::xid) FROM pg_current_snapshot() s`
+
+// renewed is a copy of old in which the changed objects are read again. Unless the changes are whole, all objects are.
+//
+// A commit is in the log a moment before other sessions see it. So the changes that are not seen yet are kept for the next time.
+func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.CatalogChange, whole bool) (*Snapshot, error) {
+	r := *old
+	changes, whole = slices.Concat(old.unseen, changes), whole && old.builtins != nil
+	if r.unread, r.unseen = false, nil; whole && len(changes) == 0 {
+		return &r, nil
+	}
+	return &r, pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) (err error) {
+		var database, next uint32
+		var open, oids []uint32
+		if err := conn.QueryRow(ctx, openSQL).Scan(&database, &next, &open); err != nil {
+			return err
+		}
+		for _, c := range changes {
+			if c.Database != database {
+				continue
+			}
+			if int32(c.XID-next) >= 0 || slices.Contains(open, c.XID) {
+				r.unseen = append(r.unseen, c)
+			}
+			oids, whole = append(oids, c.OID), whole && c.OID != mtm.AllObjects
+		}
+		read := reader{conn: conn, builtins: r.builtins, objects: map[uint32]*graph.Object{}}
+		if !whole {
+			if oids, err = collectOIDs(ctx, conn, allSQL); err == nil {
+				err = read.readBuiltins(ctx)
+			}
+			r.Index, r.builtins = &Index{Graph: &graph.Graph{}}, read.builtins
+		}
+		if slices.Sort(oids); err != nil || whole && len(oids) == 0 {
+			return err
+		}
+		if err := read.read(ctx, slices.Compact(oids)); err != nil {
+			return err
+		}
+		r.Index = r.with(read.objects)
+		return r.readLockingViews(ctx, conn)
+	})
+}
+
+// Private is a session's temporary objects, which no Snapshot has.
+type Private struct {
+	objects  map[uint32]*graph.Object
+	over, is *Index // the last that they were added to, and the result
+}
+
+// Over is x with the temporary objects. p may be nil.
+func (p *Private) Over(x *Index) *Index {
+	if p == nil || len(p.objects) == 0 {
+		return x
+	}
+	if p.over != x {
+		p.over, p.is = x, x.with(p.objects)
+	}
+	return p.is
+}
+
+// readPrivate reads what is committed in a temporary schema.
+func (r *Snapshot) readPrivate(ctx context.Context, conn *pgx.Conn, schema uint32) (*Private, error) {
+	read := reader{conn: conn, builtins: r.builtins, temporary: schema, objects: map[uint32]*graph.Object{}}
+	err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) error {
+		oids, err := collectOIDs(ctx, conn, temporarySQL, schema)
+		if err != nil || len(oids) == 0 {
+			return err
+		}
+		return read.read(ctx, oids)
+	})
+	maps.DeleteFunc(read.objects, func(oid uint32, o *graph.Object) bool { return oid == 0 || o == nil })
+	return &Private{objects: read.objects}, err
+}

@@ -1,0 +1,177 @@
+package graph
+
+import (
+	"slices"
+
+	"mtm/sql/statement"
+)
+
+// Reach is all that a node leads to.
+type Reach struct {
+	Facts
+	Settings  []string          // that it is known to change for the session
+	Relations map[Kind][]uint32 // those that it reaches in each way. They are all, unless Commands has statement.Unlisted or it is Obscure
+	Sequences []uint32          // from which it may draw
+	Traits    Traits            // of the relations; Defers only of those that it writes
+}
+
+// Roots visits the nodes that code names. likely: the name stands where it runs that node.
+func Roots(code *statement.Code, visit func(n Node, likely bool)) {
+	each := func(kind Kind, names []string, likely bool) {
+		for _, name := range names {
+			visit(Node{Kind: kind, Name: name}, likely)
+		}
+	}
+	each(Call, code.Calls, true)
+	each(Use, code.Calls, false) // a cast, or a table with a list of columns
+	each(Use, code.Names, true)
+	each(Use, code.Targets, false)
+	each(Fill, code.Written, true)
+	each(Change, code.Changed, true)
+	each(Field, code.Fields, true)
+	visit(Node{Kind: Anywhere}, true)
+}
+
+// Sources visits the names whose rows code may read. They add nothing to its Facts.
+func Sources(code *statement.Code, visit func(n Node)) {
+	for _, name := range code.Queried {
+		visit(Node{Kind: Query, Name: name})
+	}
+	for _, name := range code.Scanned {
+		visit(Node{Kind: Scan, Name: name})
+	}
+}
+
+// ofRelation reports whether nodes of kind k are relations.
+func (k Kind) ofRelation() bool {
+	return k == Use || k == Write || k == Fill || k == Change || k == Scan || k == Query
+}
+
+// stored is the node under which the edges of n are kept: a name has one list for all that is done to a relation.
+func (n Node) stored() Node {
+	if n.OID == 0 && n.Kind.ofRelation() {
+		n.Kind = Use
+	}
+	return n
+}
+
+// Knows reports whether n may lead to anything. Most words of a statement are not the names of objects.
+func (g *Graph) Knows(n Node) bool {
+	return n.OID != 0 && (n.Kind == Call || n.Kind.ofRelation()) || n.Name == statement.AnyName || len(g.links.get(n.stored())) > 0
+}
+
+// Walk finds what n leads to.
+func (g *Graph) Walk(n Node) *Reach {
+	w := walker{Graph: g, found: &Reach{Relations: map[Kind][]uint32{}}, seen: map[Node]way{}}
+	w.visit(n, direct)
+	for kind, oids := range w.found.Relations {
+		w.found.Relations[kind] = sorted(oids)
+	}
+	w.found.Sequences, w.found.Settings = sorted(w.found.Sequences), sorted(w.found.Settings)
+	return w.found
+}
+
+func sorted[T uint32 | string](list []T) []T {
+	slices.Sort(list)
+	return slices.Clip(slices.Compact(list))
+}
+
+// way is how surely code is run. Each is one bit.
+type way uint8
+
+const (
+	direct   way = 1 << iota
+	anywhere     // by an Anywhere. A plain write there is left to the guard, or every read would need a block
+	fired        // by a write, or by a name that is computed or may be a mere column
+)
+
+// As is f if it is reached by a name that is likely, or not, to be meant.
+func (f Facts) As(likely bool) Facts {
+	if likely {
+		return f
+	}
+	return f.fired()
+}
+
+type walker struct {
+	*Graph
+	found *Reach
+	seen  map[Node]way
+}
+
+func (w *walker) visit(n Node, by way) {
+	switch {
+	case n.Kind == Write, n.Kind == Fill, n.Kind == Change, n.Name == statement.AnyName:
+		by = fired
+	case n.Kind == Anywhere && by == direct:
+		by = anywhere
+	}
+	if !w.Knows(n) || w.seen[n]&by != 0 {
+		return
+	}
+	w.seen[n] |= by
+	switch {
+	case n.Kind.ofRelation() && n.Name == statement.AnyName:
+		w.anyRelation(n.Kind)
+	case n.Kind.ofRelation() && n.OID != 0:
+		w.relation(n, by)
+	case n.Kind == Call && n.OID != 0:
+		w.function(n.OID, by)
+	}
+	for _, l := range w.links.get(n.stored()) {
+		if n.OID == 0 && n.Kind.ofRelation() && n.Kind != Use { // the name may be a type's too
+			if l.to.Kind != Use {
+				continue
+			}
+			l.to.Kind = n.Kind
+		}
+		w.visit(l.to, by)
+	}
+}
+
+// anyRelation is for a name that is computed. Only what has edges of its own can add facts.
+func (w *walker) anyRelation(kind Kind) {
+	if w.found.Commands |= statement.Unlisted; kind == Scan || kind == Query {
+		return
+	}
+	for _, part := range w.links.parts {
+		for n := range part {
+			if n.OID != 0 && (n.Kind == Use || n.Kind == Type && kind == Use || n.Kind == Write && kind != Use) {
+				w.visit(n, fired)
+			}
+		}
+	}
+}
+
+func (w *walker) relation(n Node, by way) {
+	traits := w.Traits(n.OID)
+	if w.found.Traits |= traits &^ Defers; traits&Sequence != 0 {
+		w.found.Sequences = append(w.found.Sequences, n.OID)
+	} else if traits&Temporary == 0 {
+		w.found.Relations[n.Kind] = append(w.found.Relations[n.Kind], n.OID)
+	}
+	switch n.Kind {
+	case Fill, Change:
+		w.visit(Node{Kind: Write, OID: n.OID}, by)
+	case Write:
+		w.found.Traits |= traits & Defers
+		w.visit(Node{Kind: Use, OID: n.OID}, by)
+	}
+	for _, l := range w.links.get(Node{Kind: Heirs, OID: n.OID}) {
+		w.visit(Node{Kind: n.Kind, OID: l.to.OID}, by)
+	}
+}
+
+func (w *walker) function(oid uint32, by way) {
+	o := w.objects.get(oid)
+	if o == nil || o.Code == nil {
+		return
+	}
+	facts := Facts{Direct: o.Code.Effects, Commands: o.Code.Commands, Refused: o.Refused}
+	if by == anywhere {
+		facts.Direct, facts.Fired = facts.Direct&^statement.Writes, facts.Direct
+	}
+	w.found.Facts, w.found.Settings = w.found.And(facts.As(by != fired)), append(w.found.Settings, o.Code.Settings...)
+	Roots(o.Code, func(n Node, _ bool) { w.visit(n, by) })
+	Sources(o.Code, func(n Node) { w.visit(n, by) })
+}
