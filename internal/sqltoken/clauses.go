@@ -53,13 +53,13 @@ func ReadClauses(text string, tokens []Token) (c Clauses) {
 	note(Like, creates && (s.has('(', t.Token_LIKE) || s.has(',', t.Token_LIKE)))
 	note(FullIdentity, altersTable && s.has(t.Token_REPLICA, t.Token_IDENTITY_P, t.Token_FULL))
 	note(OnlyCasts, altersTable && s.onlyCasts(text))
-	note(OnlyKeys, altersTable && s[2:].addsKeyOrName() || (s.begins(t.Token_CREATE, t.Token_INDEX) || s.begins(t.Token_CREATE, t.Token_UNIQUE, t.Token_INDEX)) &&
+	note(OnlyKeys, altersTable && s[2:].computesOnlyKeys(text) || (s.begins(t.Token_CREATE, t.Token_INDEX) || s.begins(t.Token_CREATE, t.Token_UNIQUE, t.Token_INDEX)) &&
 		!s.has(t.Token_WHERE) && s.depth() == 1)
 	return c
 }
 
-// addsKeyOrName reports whether what follows ALTER TABLE has one action, which adds a key, sets a default or renames.
-func (s phrase) addsKeyOrName() bool {
+// computesOnlyKeys reports whether what follows ALTER TABLE has one action, which adds a key or a plain column, sets a default, renames or drops.
+func (s phrase) computesOnlyKeys(text string) bool {
 	s = s.without(t.Token_IF_P, t.Token_EXISTS).without(t.Token_ONLY)
 	for s = s.from(1); s.begins('.'); {
 		s = s.from(2)
@@ -76,11 +76,34 @@ func (s phrase) addsKeyOrName() bool {
 	case s.begins(t.Token_ADD_P, t.Token_CONSTRAINT):
 		s = s.from(3)
 	case s.begins(t.Token_ADD_P):
-		s = s.from(1)
+		if s = s.from(1); s.without(t.Token_COLUMN).without(t.Token_IF_P, t.Token_NOT, t.Token_EXISTS).from(1).isPlainColumn(text) {
+			return true
+		}
 	default:
-		return s.begins(t.Token_RENAME)
+		return s.begins(t.Token_RENAME) || s.begins(t.Token_DROP)
 	}
 	return s.begins(t.Token_PRIMARY) || s.begins(t.Token_UNIQUE) || s.begins(t.Token_FOREIGN)
+}
+
+// plainTypes are names of PostgreSQL's types that are not keywords. mtm.keys_run_code has the same list, and finds a user's type with such a name.
+var plainTypes = []string{"text", "uuid", "json", "jsonb", "date", "timestamptz", "bytea", "bool", "int2", "int4", "int8", "float4", "float8", "inet"}
+
+// isPlainColumn reports whether what follows a new column's name is a type of PostgreSQL's, and at most NOT NULL and a constant default.
+// PostgreSQL then rewrites no row.
+func (s phrase) isPlainColumn(text string) bool {
+	keywords := []t.Token{t.Token_SMALLINT, t.Token_INT_P, t.Token_INTEGER, t.Token_BIGINT, t.Token_REAL, t.Token_FLOAT_P, t.Token_NUMERIC, t.Token_DECIMAL_P,
+		t.Token_BOOLEAN_P, t.Token_VARCHAR, t.Token_CHARACTER, t.Token_CHAR_P, t.Token_TIMESTAMP, t.Token_TIME, t.Token_INTERVAL}
+	if len(s) == 0 || !slices.Contains(keywords, s[0].Code) && !slices.Contains(plainTypes, strings.ToLower(text[s[0].Start:s[0].End])) {
+		return false
+	}
+	if s = s.from(1).without(t.Token_VARYING).without('(', t.Token_ICONST, ')').without('(', t.Token_ICONST, ',', t.Token_ICONST, ')'); s.from(1).begins(t.Token_TIME, t.Token_ZONE) {
+		s = s.from(3)
+	}
+	s = s.without(t.Token_NOT).without(t.Token_NULL_P)
+	for _, constant := range []t.Token{t.Token_ICONST, t.Token_FCONST, t.Token_SCONST, t.Token_TRUE_P, t.Token_FALSE_P, t.Token_NULL_P} {
+		s = s.without(t.Token_DEFAULT, constant)
+	}
+	return len(s.without(t.Token_NOT).without(t.Token_NULL_P).without(';')) == 0
 }
 
 // depth is how deep its parentheses go.

@@ -46,6 +46,8 @@ func TestOnlyWhoMayNotifyPaysForIt(t *testing.T) {
 	h, _ := withHiddenCode(t)
 	fresh(t, h)
 	run := h.loggedSession(t)
+	_, err := run("table t") // the gateway reads the catalog
+	require.NoError(t, err)
 	bystanders := func(when string) {
 		for _, run := range []func(string) ([]string, error){run, h.loggedSession(t)} {
 			ours, err := run("begin|insert into t select count(*), 'x' from t|update t set v = quiet()|commit")
@@ -58,7 +60,7 @@ func TestOnlyWhoMayNotifyPaysForIt(t *testing.T) {
 	}
 	bystanders("other tables have triggers that notify")
 
-	_, err := run("begin isolation level serializable|update t set v = 'z'|notify x|commit")
+	_, err = run("begin isolation level serializable|update t set v = 'z'|notify x|commit")
 	require.Equal(t, "0A000", code(err))
 	bystanders("a serializable transaction was refused")
 

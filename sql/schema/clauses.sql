@@ -27,11 +27,13 @@ BEGIN
 END $$;
 
 -- Whether an operator class or a cast has a function that is not compiled. If none has, to build an index on columns or to check a foreign key
--- runs no code of users. It reads what extensions and users have added to these three catalogs.
+-- runs no code of users. It reads what extensions and users have added to these three catalogs. The lexer takes some names for PostgreSQL's own
+-- types, so a user's type with one of them counts as code too.
 CREATE OR REPLACE FUNCTION mtm.keys_run_code() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM (SELECT amproc::oid FROM pg_amproc WHERE oid >= 16384
             UNION ALL SELECT (SELECT oprcode::oid FROM pg_operator WHERE oid = amopopr) FROM pg_amop WHERE oid >= 16384
             UNION ALL SELECT castfunc FROM pg_cast WHERE oid >= 16384) used (id)
-        WHERE (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = id)); -- internal and C
+        WHERE (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = id)) -- internal and C
+        OR (SELECT max(oid) FROM (SELECT oid FROM pg_type WHERE typname = ANY ('{text,uuid,json,jsonb,date,timestamptz,bytea,bool,int2,int4,int8,float4,float8,inet}') OFFSET 0) t) >= 16384;
 END $$;

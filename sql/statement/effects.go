@@ -43,6 +43,7 @@ const (
 	Anonymous                          // the code is that of a client's DO
 	Unlisted                           // it may use a relation that it does not name, or in a way that PostgreSQL's statistics do not count
 	OpensSequence                      // a call of currval(), lastval() or setval(), whose sequence is not among the names
+	SetsUnnamed                        // set_config() with a computed name, which may switch PostgreSQL's statistics off for a while
 )
 
 // AnyName in a Code stands for a name that is computed at run time. No name or operator is spelled so.
@@ -166,7 +167,7 @@ func defines(w words, s *Statement) bool {
 		return s.Kind == Session
 	case t.Token_CREATE:
 		kind := w.find(t.Token_TABLE, t.Token_MATERIALIZED)
-		return kind < 0 || kind > 3 || !w.has(t.Token_SELECT, t.Token_EXECUTE) && !w.among(w.nextOuter(kind, t.Token_AS)+1, t.Token_TABLE, t.Token_VALUES) // else it fills a table or view
+		return kind < 0 || kind > 3 || !w.has(t.Token_SELECT, t.Token_EXECUTE) && w.at(w.nextOuter(kind, t.Token_AS)) != t.Token_AS // else it fills a table or view
 	case t.Token_ALTER:
 		return true
 	}

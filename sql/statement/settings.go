@@ -82,6 +82,9 @@ func (w words) settingNames() []string {
 func (c *Code) readSetConfig(args []words) {
 	name := AnyName
 	if len(args) == 3 {
+		if _, ok := args[0].constant(0); !ok || len(args[0].tokens) != 1 {
+			c.Commands |= SetsUnnamed
+		}
 		c.readCounting(args[0])
 		if local, _ := args[2].constant(0); len(args[2].tokens) == 1 && (args[2].at(0) == t.Token_TRUE_P || local == "true" || local == "t") {
 			return

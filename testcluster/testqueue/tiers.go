@@ -53,6 +53,7 @@ var subjects = []struct{ paths, jobs string }{
 	{"docs/operations.md", "EverySectionWithCommands"},
 	{"docs/", "RefusalsAreDocumented"},
 	{"sql/testdata/ testcluster/scenario/testdata/", "SQLAsOnOneServer"},
+	{"logrep/ sql/ testcluster/scenario/testdata/size/", "CostDoesNotGrow"},
 	{"testcluster/scenario/testdata/rights/", "NoSuperuserOnBehalf"},
 	{"testcluster/scenario/testdata/xa/", "WhatUsersPrepare"},
 	{"testcluster/differential/testdata/", "differential/"},

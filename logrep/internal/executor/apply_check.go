@@ -66,7 +66,8 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
         WHERE x.indrelid = r.oid AND (x.indisreplident OR x.indisprimary) AND x.indisvalid AND x.indimmediate ORDER BY x.indisreplident DESC LIMIT 1) x
       CROSS JOIN pg_catalog.unnest(x.indkey::pg_catalog.int2[]) WITH ORDINALITY k (attnum, n)
       JOIN pg_catalog.pg_attribute a ON a.attrelid = r.oid AND a.attnum = k.attnum WHERE k.n <= x.indnkeyatts),
-  'referenced', EXISTS (SELECT FROM pg_catalog.pg_constraint c WHERE c.confrelid = r.oid),
+  'referenced', EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = r.oid -- confrelid has no index
+      AND (SELECT c.confrelid FROM pg_catalog.pg_constraint c WHERE c.oid = t.tgconstraint) = r.oid),
   'equal', ` + equalSQL + `, 'checks', ` + checksSQL + `, 'replays', ` + replaysSQL + `,
   'identity', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attidentity = 'a'),
   'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> ''))

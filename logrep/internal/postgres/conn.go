@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -117,6 +118,10 @@ func NoticeWaits(params map[string]string, d time.Duration) {
 	params["client_min_messages"] = "log"
 	params["log_min_messages"] = "fatal"
 	maps.Copy(params, logsNothing)
+	if os.Getenv("MTM_EXPLAIN_WORKERS") != "" { // for developers: auto_explain writes to the server's log, at a level that is not sent to us
+		delete(params, "auto_explain.log_min_duration")
+		params["auto_explain.log_level"], params["log_min_messages"] = "debug1", "debug1"
+	}
 }
 
 // logsNothing turns off what a DBA may have logged of statements: it would all be sent to us, who may be sending more than PostgreSQL reads meanwhile.

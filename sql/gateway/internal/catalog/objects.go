@@ -32,8 +32,7 @@ const (
 			FROM pg_class WHERE relkind IN ` + usedKinds + ` AND oid = ANY ($1::oid[] || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ARRAY(
 				SELECT oid FROM pg_class WHERE oid = ANY ($1) AND relkind IN ('r', 'f') AND relhassubclass))))
 			UNION ALL SELECT oid, 'f', proname, pronamespace, false, false FROM pg_proc WHERE oid = ANY ($1)
-			UNION ALL SELECT oid, 't', typname, typnamespace, false, false FROM pg_type t WHERE oid = ANY ($1) AND typrelid = 0
-				AND NOT EXISTS (SELECT FROM pg_type WHERE oid = t.typelem AND typrelid <> 0 OFFSET 0)
+			UNION ALL SELECT oid, 't', typname, typnamespace, false, false FROM pg_type WHERE oid = ANY ($1) AND typrelid = 0
 			UNION ALL SELECT oid, 'o', oprname, oprnamespace, false, false FROM pg_operator WHERE oid = ANY ($1)
 		) o (id, kind, name, schema, is_sequence, cached)
 		WHERE id >= 16384 AND schema IS DISTINCT FROM to_regnamespace('mtm') AND (schema = $2 OR NOT pg_is_other_temp_schema(schema)) ORDER BY 1, 2`

@@ -1,10 +1,11 @@
 -- The edges of the objects with the OIDs $1. Each catalog is read by index, so the cost depends on these objects alone.
+-- OFFSET 0 keeps the other conditions from the planner, which would choose another index by them.
 -- $2 has the OIDs of those of PostgreSQL's functions that have effects. $3 asks for the edges of OID 0 too.
 --
 -- A row is the OID of the object that has the edge, and the kind and OID of each end. The kinds are the letters of graph.Kind, and:
 --   l  the rule of the relation has a locking clause
 --   D  the relation has a trigger of the user's that can be deferred
--- OID 0 has the casts and the event triggers, which are few. The functions 1 and 2 are graph.NamedDraw and graph.ForeignServer.
+-- OID 0 has the casts, the event triggers and the functions of operator classes that are not compiled, which are few. The functions 1 and 2 are graph.NamedDraw and graph.ForeignServer.
 WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs for its owner
     SELECT tableoid, oid, CASE WHEN ev_type = '1' AND (SELECT relkind FROM pg_class WHERE oid = ev_class) <> 'm' THEN 'u' ELSE 'w' END, ev_class,
         replace(concat(ev_action, ev_qual), '{NOTIFY', ':funcid 3036 ') FROM pg_rewrite WHERE ev_class = ANY ($1) -- 3036 is pg_notify
@@ -14,6 +15,7 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
     UNION ALL SELECT tableoid, oid, 't', contypid, conbin::text FROM pg_constraint WHERE contypid = ANY ($1) AND contype = 'c'
     UNION ALL SELECT tableoid, oid, 'w', tgrelid, tgqual::text FROM pg_trigger WHERE tgrelid = ANY ($1) AND NOT tgisinternal AND tgenabled <> 'D'
     UNION ALL SELECT 'pg_class'::regclass::oid, indexrelid, 'w', indrelid, NULL FROM pg_index WHERE indrelid = ANY ($1) AND (indexprs IS NOT NULL OR indpred IS NOT NULL)
+    UNION ALL SELECT 'pg_class'::regclass::oid, partrelid, 'w', partrelid, NULL FROM pg_partitioned_table WHERE partrelid = ANY ($1) AND partexprs IS NOT NULL
     UNION ALL SELECT tableoid, oid, 'f', oid, concat(prosqlbody, proargdefaults) FROM pg_proc WHERE oid = ANY ($1)
     UNION ALL SELECT tableoid, oid, 't', oid, typdefaultbin::text FROM pg_type WHERE oid = ANY ($1)
     UNION ALL SELECT tableoid, oid, 'e', 0::oid, NULL FROM pg_event_trigger WHERE oid > 0 AND $3 AND evtenabled <> 'D' AND evtname !~ '^[!~]mtm_'
@@ -22,6 +24,7 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
         CASE class WHEN 'pg_attrdef'::regclass THEN '' ELSE ':funcid 1 ' END, 'g') AS tree FROM stored
 ), implied (owner, type, function, unnamed) AS (
     SELECT 0::oid, castsource, castfunc, true FROM pg_cast WHERE oid >= 16384 AND $3
+    UNION ALL SELECT 0::oid, amproclefttype, amproc::oid, true FROM pg_amproc WHERE oid >= 16384 AND $3 AND (SELECT prolang NOT IN (12, 13) FROM pg_proc WHERE oid = amproc)
     UNION ALL SELECT oid, greatest(oprleft, oprright), oprcode::oid, oprname = ANY ('{+,-,*,/,%,^,<,>,=,<=,>=,<>,~,!~,~~,!~~,~~*,!~~*}') FROM pg_operator WHERE oid = ANY ($1)
 ), edge (owner, kind, id, used_kind, used) AS (
     -- pg_depend omits PostgreSQL's own functions.
@@ -37,13 +40,14 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
     UNION SELECT tgrelid, 'D', 0, 'u', tgrelid FROM pg_trigger WHERE tgrelid = ANY ($1) AND tgdeferrable AND NOT tgisinternal
     -- The types of columns.
     UNION SELECT c.oid, kind, id, 't', refobjid FROM pg_class c,
-        LATERAL (SELECT refobjid FROM pg_depend WHERE (classid, objid) = (c.tableoid, c.oid) AND refclassid = 'pg_type'::regclass AND refobjid >= 16384 OFFSET 0) d,
-        LATERAL (VALUES ('u', c.oid), ('t', reltype), ('t', (SELECT typarray FROM pg_type WHERE oid = reltype))) e (kind, id) WHERE c.oid = ANY ($1) AND id <> 0
+        LATERAL (SELECT refclassid, refobjid FROM pg_depend WHERE (classid, objid) = (c.tableoid, c.oid) OFFSET 0) d,
+        LATERAL (VALUES ('u', c.oid), ('t', reltype), ('t', (SELECT typarray FROM pg_type WHERE oid = reltype))) e (kind, id)
+        WHERE c.oid = ANY ($1) AND id <> 0 AND refclassid = 'pg_type'::regclass AND refobjid >= 16384
     -- The sequences of identity columns. From PostgreSQL 17 on, a partition uses those of its root.
     UNION SELECT c.oid, 'd', c.oid, 'u', objid FROM pg_class c,
         unnest(ARRAY[c.oid, CASE WHEN relispartition THEN pg_partition_root(c.oid)::oid END]) holder,
-        LATERAL (SELECT objid FROM pg_attribute, LATERAL (SELECT objid FROM pg_depend WHERE (refclassid, refobjid, refobjsubid) = (c.tableoid, holder, attnum::int)
-            AND classid = c.tableoid AND deptype = 'i' OFFSET 0) d WHERE attrelid = holder AND attidentity <> '' OFFSET 0) s WHERE c.oid = ANY ($1)
+        LATERAL (SELECT objid FROM pg_attribute, LATERAL (SELECT classid, objid, deptype FROM pg_depend WHERE (refclassid, refobjid, refobjsubid) = (c.tableoid, holder, attnum::int)
+            OFFSET 0) d WHERE attrelid = holder AND attidentity <> '' AND classid = c.tableoid AND deptype = 'i' OFFSET 0) s WHERE c.oid = ANY ($1)
     UNION SELECT owner, kind, id, 'f', function FROM implied, LATERAL (SELECT typrelid FROM pg_type WHERE oid = type OFFSET 0) t,
         LATERAL (VALUES ('t', type), ('u', typrelid), ('*', 0)) e (kind, id) WHERE function <> 0 AND (id >= 16384 OR kind = '*' AND unnamed AND type < 16384)
     UNION SELECT oid, 'o', oid, 'f', oprcode::oid FROM pg_operator WHERE oid = ANY ($1) AND oprcode::oid <> 0

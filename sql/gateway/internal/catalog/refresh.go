@@ -68,6 +68,11 @@ func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.
 		if err := read.read(ctx, slices.Compact(oids)); err != nil {
 			return err
 		}
+		for oid, fresh := range read.objects {
+			if fresh.Replaces(oid, old.Object(oid)) {
+				r.Redefined = old.Redefined + 1
+			}
+		}
 		r.Index = r.with(read.objects)
 		return r.readLockingViews(ctx, conn)
 	})

@@ -89,6 +89,8 @@ func (d *database) renew(old *Snapshot, changed []mtm.CatalogChange) *Snapshot {
 	return fresh
 }
 
+func (d *database) readAll() *Snapshot { return d.renew(NewCache(nil, nil, nil, nil).Known(), nil) }
+
 // answers are all that r says about the objects that exist.
 func (d *database) answers(r *Snapshot) (all []*graph.Reach) {
 	rows, _ := d.conn.Query(d.Context(), `SELECT oid, relname::text FROM pg_class WHERE oid >= 16384 UNION ALL SELECT oid, proname FROM pg_proc WHERE oid >= 16384
@@ -112,11 +114,11 @@ func TestReadingTheChangesEqualsReadingAll(t *testing.T) {
 		DO $$ BEGIN FOR i IN 0..13 LOOP
 			EXECUTE format('CREATE TABLE t%s (n int PRIMARY KEY); CREATE VIEW v%1$s AS SELECT n FROM t%1$s', i);
 		END LOOP; END $$`)
-	known := d.renew(&Snapshot{}, nil)
+	known := d.readAll()
 	for _, change := range changes {
 		before := known
 		known = d.renew(known, d.run(change))
-		require.Equal(t, d.answers(d.renew(&Snapshot{}, nil)), d.answers(known), change)
+		require.Equal(t, d.answers(d.readAll()), d.answers(known), change)
 		require.NotSame(t, before.Index, known.Index, "%s has changed nothing", change)
 	}
 
@@ -129,7 +131,7 @@ func TestReadingTheChangesEqualsReadingAll(t *testing.T) {
 // The write-ahead log has a commit before other sessions see it.
 func TestAChangeThatIsNotVisibleYetIsReadAgain(t *testing.T) {
 	d := newDatabase(t)
-	known, other := d.renew(&Snapshot{}, nil), d.connect()
+	known, other := d.readAll(), d.connect()
 	_, err := other.Exec(t.Context(), "BEGIN; CREATE TABLE late ()")
 	require.NoError(t, err)
 	change := mtm.CatalogChange{Database: d.oid}

@@ -12,6 +12,7 @@ import (
 // Snapshot is the user's code and relations at one time. It is never changed once it is shared.
 type Snapshot struct {
 	*Index
+	Redefined int // differs once a function, type or operator has been altered or dropped
 
 	current      func() bool // the catalog has not changed since it was read
 	settled      func() bool // nor is it being changed; nil: that cannot be known

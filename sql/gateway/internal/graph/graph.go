@@ -68,6 +68,26 @@ type Object struct {
 	Refused bool            // see Facts
 }
 
+// Replaces reports whether old, which may be nil, is a function, type or operator of the user's with that OID. To alter one of those
+// waits for no transaction that uses it. o, which may be nil too, gets the old names of a type: a compiled function goes on using it by them.
+func (o *Object) Replaces(oid uint32, old *Object) (code bool) {
+	if old == nil || oid < firstUserOID {
+		return false
+	}
+	for _, e := range old.Edges {
+		if e.From.Name == "" || e.To.OID != oid || e.To.Kind == Use {
+			continue
+		}
+		if code = true; e.To.Kind == Type && o != nil && !slices.Contains(o.Edges, e) {
+			o.Edges = append(o.Edges, e)
+		}
+	}
+	return code || old.Code != nil
+}
+
+// firstUserOID is the first that initdb does not use.
+const firstUserOID = 16384
+
 // Graph never changes. The zero value is empty.
 type Graph struct {
 	objects shared[uint32, *Object]
@@ -132,6 +152,9 @@ func (g *Graph) Any(traits Traits) bool {
 	}
 	return false
 }
+
+// Object is that of an OID, or nil. It must not be changed.
+func (g *Graph) Object(oid uint32) *Object { return g.objects.get(oid) }
 
 // Traits are those of the object with that OID.
 func (g *Graph) Traits(oid uint32) Traits {

@@ -105,7 +105,7 @@ func (r *Reach) written() []string {
 	if len(tables) > maxAsked {
 		tables = r.Relations(graph.Write)
 	}
-	if len(tables) > maxAsked {
+	if len(tables) > maxAsked || !r.Counted() && len(r.Relations(graph.Write)) > 0 {
 		return []string{r.Condition(!r.Defines), "{}", "true"}
 	}
 	return []string{r.Condition(!r.Defines), OIDs(tables), "false"}
@@ -193,6 +193,9 @@ func (s *State) LastWrites(check catalog.Check) []Step {
 	}
 	return append(steps, writesDrawn.With(append(r.written(), s.Draws(r)...)...))
 }
+
+// FireDeferred runs the deferred triggers, also those that they defer again. It gives the transaction an ID.
+var FireDeferred = Declare("fire_deferred", "SELECT FROM mtm.fire_deferred() f WHERE f IS NULL")
 
 // runDeferred runs the deferred triggers, also those that they defer again.
 func (r *Reach) runDeferred() []Step {

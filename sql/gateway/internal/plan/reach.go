@@ -25,6 +25,7 @@ type ran struct {
 	by       []*catalog.Snapshot // PostgreSQL may have used the definitions of each
 	queries  bool                // it has run anything but what follows
 	defines  bool                // it has run DDL that runs no code
+	fills    bool                // it has named a table to write
 	executes bool                // it has run a statement that PREPARE has defined
 	unlisted bool
 }
@@ -33,6 +34,8 @@ type ran struct {
 func (r *ran) judge(known *catalog.Snapshot) {
 	switch n := len(r.by); {
 	case n > 0 && r.by[n-1] == known:
+	case n > 0 && r.by[n-1].Redefined != known.Redefined: // it may have run a version that neither describes
+		r.unlisted = true
 	case n > 1 && r.by[n-1].Index == known.Index && r.by[n-1].Follows(): // the first stays: it tells whether the catalog has changed since
 		r.by[n-1] = known
 	case n < maxSnapshots:
@@ -58,7 +61,7 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 		unlisted(facts), st.Timing == statement.Prepared && s.hidesPrepared:
 		r.unlisted, s.temporary.stale = true, true
 	}
-	r.queries = true
+	r.queries, r.fills = true, r.fills || len(st.Body.Written) > 0
 	s.hidesPrepared = s.hidesPrepared || st.Kind != statement.Session && !st.Has(statement.Lasting) && facts.May(statement.Lingers)
 	if r.judge(s.Node.Catalog); r.unlisted {
 		return
@@ -71,6 +74,9 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 		}
 	}
 }
+
+// Readies records a statement that is parsed or bound, and is not executed at once. PostgreSQL checks its parameters, and FETCH can run its portal.
+func (s *State) Readies(st Statement) { s.noteReach(st, s.Facts(st.Statement)) }
 
 // unlisted reports whether code with those facts may do to relations what the lists and counts do not show.
 func unlisted(facts graph.Facts) bool {
@@ -207,6 +213,9 @@ func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
 	slices.Sort(oids)
 	return slices.Compact(oids)
 }
+
+// Counted reports whether PostgreSQL's counts for the session show all that it has done.
+func (r *Reach) Counted() bool { return !r.Runs(statement.SetsUnnamed) }
 
 // MayHave reports whether the block may have had one of those effects. If it is not Listed, any object with the trait may have given it one.
 func (r *Reach) MayHave(effects statement.Effects, trait graph.Traits) bool {

@@ -2,7 +2,6 @@ package plan
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 
 	"mtm/sql/statement"
@@ -21,9 +20,15 @@ func Drawn(n int, standing, mayLock string) string {
 
 // Draws gives the parameters of Drawn: whether the lists will do, the sequences that show a draw by a read of their page, and those that need not.
 func (s *State) Draws(r *Reach) []string {
-	all := r.Sequences()
-	cached := slices.DeleteFunc(slices.Clone(all), func(oid uint32) bool { return !r.Cached(oid) })
-	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(slices.DeleteFunc(all, r.Cached)), OIDs(cached)}
+	var counted, silent []uint32
+	for _, oid := range r.Sequences() {
+		if r.Counted() && !r.Cached(oid) {
+			counted = append(counted, oid)
+		} else {
+			silent = append(silent, oid)
+		}
+	}
+	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent)}
 }
 
 // DrawsNothing reports whether the block is known not to have used a sequence, without asking.
@@ -55,5 +60,8 @@ func (s *State) NoteSequences(steps []Step) []Step {
 	return steps
 }
 
-// MayHaveDrawn reports whether the block's code names nextval() or setval(), which need not give it a transaction ID.
-func (s *State) MayHaveDrawn() bool { return s.Block.Effects&statement.Draws != 0 || s.setsSequence() }
+// MayHaveDrawn reports whether the block's code may have used a sequence, which need not give it a transaction ID.
+func (s *State) MayHaveDrawn() bool {
+	r := s.Reach()
+	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || len(r.Sequences()) > 0 || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)
+}

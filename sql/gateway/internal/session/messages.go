@@ -38,6 +38,7 @@ const (
 
 // message is one of the client's.
 type message struct {
+	executed bool // of a Parse or Bind: the next Execute runs its statement
 	typ      byte
 	at, n    int  // its bytes in request.bytes
 	long     bool // more follow in the input
@@ -257,6 +258,9 @@ func (n names) resolve(r *request, owed []backend.Expect) {
 		case 'E':
 			m.prepared, m.from, m.to = cmp.Or(n.portals[m.name], unknown), len(r.stmts), len(r.stmts)+1
 			r.stmts = append(r.stmts, m.prepared.Statement)
+			for j := i - 1; j >= 0 && r.messages[j].typ != 'E'; j-- {
+				r.messages[j].executed = r.messages[j].prepared == m.prepared
+			}
 		}
 	}
 }
@@ -282,6 +286,8 @@ func (s sender) send(m *message) {
 	s.noteBind(m)
 	if len(stmts) > 0 {
 		e.Traits |= s.runs(stmts)
+	} else if m.prepared != nil && !m.executed && s.plan.Status != plan.Failed {
+		s.plan.Readies(m.prepared.Statement)
 	}
 	if m.prepared != nil && isBrief(m.prepared.Statement) {
 		e.Traits |= backend.Brief

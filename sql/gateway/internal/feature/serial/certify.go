@@ -124,7 +124,7 @@ func (f *Feature) Closing(c *plan.Closing) {
 	}
 	if f.Likely {
 		r := c.Reach // the snapshot of a block that DDL has overtaken may lack an index
-		footprint := access.With(r.Condition(!r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
+		footprint := access.With(r.Condition(r.Counted() && !r.Defines && !c.State.Overtaken()), plan.OIDs(r.Relations(graph.Write)), plan.OIDs(r.Relations(graph.Scan)), plan.OIDs(r.Relations(graph.Query)))
 		c.Before, c.After = append(c.Before, plan.Immediate), append(c.After, footprint)
 	}
 	gid := c.GID
