@@ -19,7 +19,7 @@ END $$;
 
 -- Whether a column holds regclass or another OID alias type, at any depth. Other nodes then need the whole old row (executor/dangling.go),
 -- which PostgreSQL does not give of a table with a virtual column.
-CREATE OR REPLACE FUNCTION mtm.holds_alias(rel oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION mtm.holds_alias(rel oid) RETURNS boolean LANGUAGE plpgsql STABLE SET work_mem = 64 AS $$
 BEGIN
     RETURN EXISTS (WITH RECURSIVE used (typ) AS (
             SELECT atttypid FROM pg_attribute a WHERE attrelid = rel AND attnum > 0 AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = rel AND attgenerated = 'v')
@@ -146,7 +146,7 @@ END $$;
 
 -- Notes the functions and types that name a temporary object, before a command that may drop them together with that knowledge.
 CREATE OR REPLACE FUNCTION mtm.note_local_functions() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET work_mem = 64 AS $$
 BEGIN
     PERFORM mtm.change_state(jsonb_build_object('local_functions', ARRAY(WITH RECURSIVE temporary (class, object) AS (
             SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()

@@ -17,7 +17,7 @@ $$;
 -- PostgreSQL lists no application's settings, so all that stands between quotes in the functions that may be called counts as one.
 -- One that ends with a dot or an underscore may be the start of a name, which another constant or the row completes.
 CREATE OR REPLACE FUNCTION mtm.derived_with(rel oid, coming text DEFAULT NULL) RETURNS text[]
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off SET work_mem = 64 AS $$
 DECLARE
     common CONSTANT text[] := '{timezone,datestyle,intervalstyle,extra_float_digits,bytea_output,lc_monetary,lc_numeric,lc_time,default_text_search_config,
         timezone_abbreviations,xmlbinary,xmloption,array_nulls,quote_all_identifiers,standard_conforming_strings,transform_null_equals,search_path}';
@@ -174,7 +174,7 @@ BEGIN
 END $$;
 
 -- These relations and all that inherit from them.
-CREATE OR REPLACE FUNCTION mtm.family(rels oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.family(rels oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET work_mem = 64 AS $$
 BEGIN
     RETURN ARRAY(WITH RECURSIVE family(member) AS (
         SELECT unnest(rels) UNION SELECT i.inhrelid FROM family f, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = f.member OFFSET 0) i)

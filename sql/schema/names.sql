@@ -6,7 +6,7 @@
 -- of a relation that has lost a column's name.
 -- Being STABLE, it reads the catalogs as they were when the command began. Each of these has the name in its second column, and any schema in its third.
 CREATE OR REPLACE FUNCTION mtm.retire_names() RETURNS event_trigger
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET work_mem = 64 AS $$
 DECLARE
     named CONSTANT regclass[] := '{pg_class,pg_type,pg_proc,pg_operator,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict,pg_constraint,pg_extension}';
     words CONSTANT text := CASE WHEN tg_event = 'sql_drop' OR (mtm.state()).words = 'light' THEN '' ELSE mtm.command_words(tg_tag) END;

@@ -3,7 +3,7 @@
 
 -- Which of these partitioned tables, generation expressions, checks and unique indexes are such, once for each catalog row that they are made of.
 -- It reads parsed expressions. oids.go runs the same query where there is no schema mtm.
-CREATE OR REPLACE FUNCTION mtm.oid_dependent(oid[]) RETURNS TABLE (definition text, written_by xid, written_at cid) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION mtm.oid_dependent(oid[]) RETURNS TABLE (definition text, written_by xid, written_at cid) LANGUAGE plpgsql SET work_mem = 64 AS $$
 BEGIN
     RETURN QUERY WITH RECURSIVE defined (class, id, rel, use, type, tree, wrote, command) AS ( -- use: h and r are the strategies of a partition key
         SELECT 'pg_class'::regclass::oid, partrelid, partrelid,

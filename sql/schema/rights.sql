@@ -4,8 +4,10 @@
 -- The objects of which a relation is made, by pg_depend: what belongs to it, what that uses, and so on.
 -- Left out are foreign keys, whose parents are locked with their own rights, and triggers that do not fire in mtm's sessions.
 -- classes and ids are further objects to start from.
+--
+-- The planner expects a recursion over a large catalog to give a million rows, and each run would clear a hash table for them. The least work_mem prevents that.
 CREATE OR REPLACE FUNCTION mtm.parts_of(rel regclass, classes oid[] DEFAULT NULL, ids oid[] DEFAULT NULL, OUT class oid, OUT id oid) RETURNS SETOF record
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off SET work_mem = 64 AS $$
 BEGIN
     RETURN QUERY WITH RECURSIVE used (class, id, scanned) AS ( -- scanned: a query reads it, and so its partitions
         SELECT *, true FROM unnest('pg_class'::regclass::oid || classes, rel::oid || ids)

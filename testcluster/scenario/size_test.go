@@ -119,9 +119,14 @@ func TestCostDoesNotGrowWithTheDatabase(t *testing.T) {
 			sendEach(t, n.Connect(), "BEGIN", read.String())
 		}
 	}
-	for i, large := range e.allSized() {
-		require.NotEmpty(t, large)
-		requireNoGrowth(t, sized[i].measured, small[i], large)
+	for _, statistics := range []string{"SELECT", "ANALYZE pg_class, pg_attribute, pg_depend, pg_constraint, pg_index, pg_trigger, pg_type, pg_proc, pg_inherits, pg_sequence"} {
+		for _, n := range c.Nodes() { // plans are made for the small catalogs first, and then for the large ones
+			execAll(t, n.ConnectPg(), "SET default_transaction_read_only = off", statistics)
+		}
+		for i, large := range e.allSized() {
+			require.NotEmpty(t, large)
+			requireNoGrowth(t, sized[i].measured, small[i], large)
+		}
 	}
 }
 

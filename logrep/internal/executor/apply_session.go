@@ -29,6 +29,7 @@ type Session struct {
 	quirks map[string]quirk      // by quoted name
 	texts  map[string]*applyStmt // by text
 	nstmt  int
+	shared int // what it has added to allStmts
 
 	fresh  []*applyStmt // prepared in the transaction that is running
 	sent   []sentStmt   // whose answers have not been read
@@ -68,7 +69,6 @@ const (
 	batchBytes = 64 << 10 // of statements that go out in one write
 	batchStmts = 1024     // sent before their answers are read
 	batchAhead = 4 << 20  // bytes, likewise
-	maxStmts   = 2000     // prepared on one connection; past it all are dropped
 )
 
 // OpenSession connects worker number n and gives it a replication origin of its own, if there is one to be had.
@@ -150,6 +150,7 @@ func noOriginLeft(err error) bool {
 
 func (s *Session) Close() {
 	s.Backend.release()
+	s.share(0)
 	postgres.CloseConn(s.Conn)
 }
 

@@ -64,7 +64,7 @@ func (s *Session) newTxn(job *Job, gather *Gather) *applyTxn {
 
 // Apply runs the payload and prepares it.
 func (s *Session) Apply(job *Job) error {
-	if s.nstmt > maxStmts {
+	if s.crowded() {
 		if err := s.forget(); err != nil {
 			return err
 		}

@@ -48,7 +48,7 @@ func (s *RecoverSession) run(ctx context.Context, group []RecoverJob, together *
 			return &BrokenError{err}
 		}
 	}
-	if s.nstmt > maxStmts {
+	if s.crowded() {
 		if err := s.forget(); err != nil {
 			return err
 		}
