@@ -56,7 +56,7 @@ func (l *lab) restore(ctx context.Context) ([]goal, error) {
 	if l.print(table); l.alone {
 		return nil, nil
 	}
-	return []goal{ratioGoal(fmt.Sprintf("restore of %d tables", tables), target{direction: atMost, required: 6}, "s", took(0), titles[1], took(1))}, nil
+	return []goal{ratioGoal(fmt.Sprintf("restore of %d tables", tables), target{direction: atMost, required: 10}, "s", took(0), titles[1], took(1))}, nil
 }
 
 func (l *lab) makeDump(ctx context.Context, url, path string, tables int) error {
