@@ -151,7 +151,9 @@ func (e explainer) transcript(_ *testing.T, d *datadriven.TestData) string {
 	measured, undo, _ := strings.Cut(d.Input, "\n")
 	var out strings.Builder
 	for _, q := range e.queries("", measured, undo) {
-		_, _ = fmt.Fprintf(&out, "%d× %s\n", q.runs, strings.TrimSpace(fmt.Sprintf("%.170s", q.text)))
+		if !strings.Contains(q.text, "pg_stat_get_db_sessions") { // whether there are direct connections is asked by the clock
+			_, _ = fmt.Fprintf(&out, "%d× %s\n", q.runs, strings.TrimSpace(fmt.Sprintf("%.170s", q.text)))
+		}
 	}
 	return out.String()
 }

@@ -194,7 +194,7 @@ func (s *State) LastWrites(check catalog.Check) []Step {
 	return append(steps, writesDrawn.With(append(r.written(), s.Draws(r)...)...))
 }
 
-// FireDeferred runs the deferred triggers, also those that they defer again. It gives the transaction an ID.
+// FireDeferred runs the triggers that those of Immediate have deferred again. It gives the transaction an ID.
 var FireDeferred = Declare("fire_deferred", "SELECT FROM mtm.fire_deferred() f WHERE f IS NULL")
 
 // runDeferred runs the deferred triggers, also those that they defer again.

@@ -11,11 +11,12 @@ import (
 // has drawn from none. $1 is that of Listed, and State.Draws gives the three parameters from n on.
 //
 // mtm.drawn finds the sequences in the setting mtm.drawn_from, which is empty if they are not listed. A schema that is not upgraded yet ignores it.
+// The item has no join, which a session could have disabled: PostgreSQL would then compile the step.
 func Drawn(n int, standing, mayLock string) string {
-	return Qualify(fmt.Sprintf(`(SELECT CASE WHEN %s AND (SELECT $%d::pg_catalog.bool) THEN (ARRAY(SELECT r FROM %s `+
-		`WHERE pg_catalog.pg_stat_get_xact_blocks_fetched(r) <> 0) || (SELECT $%d::pg_catalog.oid[]))::pg_catalog.text ELSE '' END OFFSET 0) s (used), `+
-		`LATERAL (SELECT mtm.drawn(CASE WHEN pg_catalog.set_config('mtm.drawn_from', used, true) IS NOT NULL THEN %s END, %s) WHERE used <> '{}' OFFSET 0) m (d)`,
-		Listed, n, Among(n+1), n+2, standing, mayLock))
+	used := fmt.Sprintf(`SELECT CASE WHEN %s AND (SELECT $%d::pg_catalog.bool) THEN (ARRAY(SELECT r FROM %s `+
+		`WHERE pg_catalog.pg_stat_get_xact_blocks_fetched(r) <> 0) || (SELECT $%d::pg_catalog.oid[]))::pg_catalog.text ELSE '' END`, Listed, n, Among(n+1), n+2)
+	return Qualify(fmt.Sprintf(`(SELECT mtm.drawn(CASE WHEN pg_catalog.set_config('mtm.drawn_from', used, true) IS NOT NULL THEN %s END, %s) `+
+		`FROM (%s OFFSET 0) s (used) WHERE used <> '{}' OFFSET 0) m (d)`, standing, mayLock, used))
 }
 
 // Draws gives the parameters of Drawn: whether the lists will do, the sequences that show a draw by a read of their page, and those that need not.

@@ -28,8 +28,8 @@ var (
 	footprint = plan.Declare("advisory", emitSQL(plan.Qualify("pg_catalog.pg_locks WHERE locktype = 'advisory' AND granted AND pid = pg_catalog.pg_backend_pid() "+
 		"AND pg_catalog.concat_ws(' ', classid, objid, objsubid, mode) <> ALL ($1::pg_catalog.text[])")))
 	// granted emits the locks in $1. It does for a session all of whose locks the cluster has granted.
-	granted = plan.Declare("advisory_granted", emitSQL("(SELECT l[1], l[2], l[3], l[4] FROM pg_catalog.unnest($1::pg_catalog.text[]) t, "+
-		"pg_catalog.string_to_array(t, ' ') l) l (classid, objid, objsubid, mode)"))
+	granted = plan.Declare("advisory_granted", emitSQL("(SELECT l[1], l[2], l[3], l[4] FROM "+
+		"(SELECT pg_catalog.string_to_array(pg_catalog.unnest($1::pg_catalog.text[]), ' ')) t (l)) l (classid, objid, objsubid, mode)"))
 )
 
 // Observe implements plan.Feature. A statement that is prepared while locks are local keeps PostgreSQL's own functions.

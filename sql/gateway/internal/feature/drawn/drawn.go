@@ -53,7 +53,7 @@ func (f *Feature) Closing(c *plan.Closing) {
 		return
 	}
 	if r := c.Reach; r.Traits&graph.Defers != 0 || !r.Listed && c.State.Node.Catalog.Any(graph.Defers) {
-		c.Before = append(c.Before, plan.FireDeferred) // deferred triggers draw now
+		c.Before = append(c.Before, plan.Immediate, plan.FireDeferred) // deferred triggers draw now
 	}
 	is := other
 	if f.Routed && w.Leads { // any other session may have drawn before its node became the leader

@@ -64,7 +64,8 @@ var namedTables = plan.Declare("named_tables", plan.Qualify(`WITH RECURSIVE held
     AND NOT (pg_catalog.cardinality(pg_catalog.parse_ident(x.name)) = 1 AND EXISTS (SELECT FROM pg_catalog.pg_class h WHERE h.relname = c.relname
       AND CASE WHEN h.relpersistence = 't' THEN h.relnamespace::pg_catalog.regnamespace::pg_catalog.text = (SELECT temporary FROM held LIMIT 1) END OFFSET 0))
   UNION
-  SELECT i.inhrelid, t.mode, t.reach FROM tree t, LATERAL (SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = t.rel OFFSET 0) i WHERE t.reach <> 'only'
+  SELECT i.inhrelid, t.mode, t.reach FROM tree t, LATERAL (SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = t.rel OFFSET 0) i
+  WHERE t.reach <> 'only' AND (SELECT relhassubclass FROM pg_catalog.pg_class WHERE oid = t.rel)
 ), found AS (
   SELECT n.nspname AS schema, c.relname AS name, t.mode, c.oid::pg_catalog.int8 AS oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS quoted,
     pg_catalog.has_table_privilege(c.oid, '`+string(statement.LockPrivileges)+`') AND pg_catalog.has_schema_privilege(n.oid, 'USAGE') AS lockable
