@@ -311,19 +311,22 @@ CREATE OR REPLACE FUNCTION mtm.may_ddl() RETURNS event_trigger LANGUAGE plpgsql 
 DECLARE
     stack pg_catalog.text;
 BEGIN
+    IF (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) current_user) THEN
+        RETURN;
+    END IF;
     GET DIAGNOSTICS stack = PG_CONTEXT;
     IF pg_catalog.strpos(stack, E'\n') OPERATOR(pg_catalog.=) 0 -- at top level, so the query has its keywords
         AND pg_catalog.lower(pg_catalog.current_query() COLLATE pg_catalog."C") OPERATOR(pg_catalog.!~~) ALL ('{%always%,%replica%}'::pg_catalog.text[]) THEN
         RETURN;
     END IF;
-    IF NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) current_user) AND (EXISTS (
+    IF EXISTS (
             SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() d JOIN pg_catalog.pg_trigger t ON t.tgrelid OPERATOR(pg_catalog.=) d.objid
                 JOIN pg_catalog.pg_proc p ON p.oid OPERATOR(pg_catalog.=) t.tgfoid JOIN pg_catalog.pg_roles o ON o.oid OPERATOR(pg_catalog.=) p.proowner
             WHERE NOT t.tgisinternal AND t.tgenabled OPERATOR(pg_catalog.=) ANY ('{A,R}'::pg_catalog."char"[]) AND NOT o.rolsuper AND mtm.is_own(t.xmin)
                 AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger parent
                     WHERE parent.oid OPERATOR(pg_catalog.=) t.tgparentid AND parent.tgenabled OPERATOR(pg_catalog.=) t.tgenabled))
         OR EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() d JOIN pg_catalog.pg_rewrite r ON r.ev_class OPERATOR(pg_catalog.=) d.objid
-            WHERE r.ev_enabled OPERATOR(pg_catalog.=) ANY ('{A,R}'::pg_catalog."char"[]) AND mtm.is_own(r.xmin))) THEN
+            WHERE r.ev_enabled OPERATOR(pg_catalog.=) ANY ('{A,R}'::pg_catalog."char"[]) AND mtm.is_own(r.xmin)) THEN
         RAISE EXCEPTION 'permission denied to enable a trigger or rule ALWAYS or REPLICA' USING ERRCODE = '42501',
             DETAIL = 'Other nodes would run it as a superuser.', HINT = 'Run the statement as a superuser.';
     END IF;

@@ -189,9 +189,12 @@ DECLARE
     sent text;
     id oid;
 BEGIN
+    IF tg_tag = 'ALTER TABLE' THEN -- the text may have hundreds of statements, so it is read only if some table has the trigger
+        PERFORM FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings') LIMIT 1;
+    END IF;
     GET DIAGNOSTICS sent = PG_CONTEXT;
-    IF tg_tag = 'ALTER TABLE' AND concat(current_query(), sent) ~* 'trigger.*all' THEN
-        sent := mtm.words(concat(current_query(), ' ', sent));
+    IF FOUND AND concat(current_query(), sent) ~* 'trigger.*all' THEN
+        sent := CASE WHEN tg_event = 'ddl_command_start' THEN mtm.words(concat(current_query(), ' ', sent)) ELSE '' END;
         FOR id IN SELECT t.oid FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid) JOIN pg_class c ON c.oid = tgrelid
             WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings') AND (NOT tgisinternal OR mtm.is_among(relname, sent))
         LOOP
