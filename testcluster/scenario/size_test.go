@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -150,8 +151,11 @@ func requireNoGrowth(t *testing.T, what string, small, large []explainedQuery) {
 func (e explainer) transcript(_ *testing.T, d *datadriven.TestData) string {
 	measured, undo, _ := strings.Cut(d.Input, "\n")
 	var out strings.Builder
-	for _, q := range e.queries("", measured, undo) {
-		if !strings.Contains(q.text, "pg_stat_get_db_sessions") { // whether there are direct connections is asked by the clock
+	queries := e.queries("", measured, undo)
+	slices.SortFunc(queries, func(a, b explainedQuery) int { return strings.Compare(a.text, b.text) }) // their own order depends on OIDs
+	for _, q := range queries {
+		// Whether there are direct connections is asked by the clock. The peer's gateway works for the test's own read.
+		if !strings.Contains(q.text, "pg_stat_get_db_sessions") && !strings.HasPrefix(q.text, "2 mtm_gateway") {
 			_, _ = fmt.Fprintf(&out, "%d× %s\n", q.runs, strings.TrimSpace(fmt.Sprintf("%.170s", q.text)))
 		}
 	}
