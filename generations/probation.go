@@ -10,6 +10,7 @@ const (
 	slowLosses   = 4      // an exclusion for being slow counts as at least so many: it took seconds to find out
 	forgiveEvery = 30_000 // milliseconds as a member, for one loss
 	shakyFor     = 3000   // milliseconds after a link has failed, or nearly
+	turnRejoins  = 6      // times Config.Rejoin, between the returns of two slow nodes; less than a relapse costs, so that each gets its turn
 )
 
 // probation is what a member holds against a peer.
@@ -19,6 +20,7 @@ type probation struct {
 	needs    uint64       // milliseconds for which it must be stable
 	stable   uint64       // since when it is
 	slow     mtm.Slowness // for which it was excluded
+	turnAt   uint64       // before this time it stays out because of another slow node
 	planned  bool         // its last heartbeat said that it leaves
 	shakyEnd uint64
 }
@@ -30,13 +32,13 @@ func (b probation) shaky(now uint64) bool {
 
 // countLosses is called as this node moves from its generation to g.
 func (m *Machine) countLosses(g mtm.Generation) {
-	was := m.st.Gen.Members
+	was, wereOutAsSlow := m.st.Gen.Members, m.outAsSlow()
 	for id, p := range m.peers {
 		switch b := &p.probation; {
 		case !g.Configured.Has(id) || !g.Members.Has(m.cfg.ID):
 			*b = probation{}
 		case g.Members.Has(id) && !was.Has(id):
-			b.joined, b.needs, b.slow = m.now, 0, mtm.Slowness{}
+			b.joined, b.needs, b.slow, b.turnAt = m.now, 0, mtm.Slowness{}, 0
 		case !g.Members.Has(id) && was.Has(id) && was.Has(m.cfg.ID):
 			if b.losses -= min(b.losses, (m.now-b.joined)/forgiveEvery); b.planned {
 				break
@@ -52,6 +54,27 @@ func (m *Machine) countLosses(g mtm.Generation) {
 		p.suspected = 0
 	}
 	m.slow, m.pace.Suspects = nil, 0
+	m.takeTurns(wereOutAsSlow)
+}
+
+// outAsSlow are the nodes that were excluded for being slow, and have not returned.
+func (m *Machine) outAsSlow() (nodes mtm.NodeSet) {
+	for id, p := range m.peers {
+		if p.probation.slow.Node != 0 {
+			nodes = nodes.With(id)
+		}
+	}
+	return nodes
+}
+
+// takeTurns delays the nodes that stay out as slow, if another slow node has just left or returned. Only commits reveal some faults, so each
+// return can cost the clients seconds. Two such returns in a row would break S11.
+func (m *Machine) takeTurns(wereOut mtm.NodeSet) {
+	if areOut := m.outAsSlow(); areOut != wereOut {
+		for _, id := range areOut.Intersect(wereOut).IDs() {
+			m.peers[id].probation.turnAt = m.now + turnRejoins*m.cfg.Rejoin
+		}
+	}
 }
 
 // watchAbsent restarts the time of those that are not stable.
@@ -80,7 +103,8 @@ func (m *Machine) linksAll(id mtm.NodeID) bool {
 // stayOut is Heartbeat.StayOut for a peer.
 func (m *Machine) stayOut(id mtm.NodeID) uint64 {
 	g, b := m.st.Gen, m.peers[id].probation
-	if m.now >= b.stable+b.needs || g.Members.Has(id) || !m.Online() && !m.IsDonor() {
+	until := max(b.stable+b.needs, b.turnAt)
+	if m.now >= until || g.Members.Has(id) || !m.Online() && !m.IsDonor() {
 		return 0
 	}
 	healthy := m.cliqueOf(g.Members).Minus(m.Leavers())
@@ -90,7 +114,7 @@ func (m *Machine) stayOut(id mtm.NodeID) uint64 {
 	if healthy != g.Members && !healthy.IsMajorityOf(g.Configured) {
 		return 0 // the majority needs it
 	}
-	return b.stable + b.needs - m.now
+	return until - m.now
 }
 
 // keptOut is for how long the members still keep this node out.
