@@ -76,9 +76,10 @@ type applyJob struct {
 
 // applyWorker is one goroutine with one connection.
 type applyWorker struct {
-	id   int
-	jobs chan *applyJob // capacity 1; closed: end
-	pid  uint32         // of its backend; Applier.mu
+	id    int
+	jobs  chan *applyJob // capacity 1; closed: end
+	pid   uint32         // of its backend; Applier.mu
+	begun uint64         // jobs that its backend has got; Applier.mu
 
 	database mtm.DatabaseID // of its jobs; changed under Applier.mu, as it is given one
 
@@ -161,6 +162,7 @@ func (a *Applier) pop(w *applyWorker, first int) *applyJob {
 	job.started = time.Now()
 	job.probe, job.probes = job.started.Add(a.cfg.Grace), 0
 	a.running[w] = job
+	w.begun++
 	if a.watch == watchAsleep {
 		await.Signal(a.look)
 	}
@@ -446,10 +448,4 @@ func (a *Applier) unblock(job *applyJob) {
 		job.blocked = false
 		a.blocked--
 	}
-}
-
-// retire lets workers beyond the hot set go that have nothing to do, the longest idle first. Caller holds mu.
-func (a *Applier) retire() {
-	a.ceiling = 0 // PostgreSQL may have room again
-	a.dismiss(func(w *applyWorker) bool { return a.in[w.database] > a.cfg.HotWorkers })
 }

@@ -279,7 +279,7 @@ func (a *Applier) connect(ctx context.Context, w *applyWorker, patience time.Dur
 func (a *Applier) setPID(w *applyWorker, pid uint32) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	w.pid = pid
+	w.pid, w.begun = pid, 0
 }
 
 // connectPatience is how long a worker tries to connect before the transaction is refused.

@@ -59,7 +59,7 @@ func (a *Applier) remove(w *applyWorker) {
 	a.workers--
 }
 
-// dismiss ends the idle workers that goes selects, the longest idle first. Caller holds mu.
+// dismiss ends the idle workers that goes selects, in the order of Applier.idle. Caller holds mu.
 func (a *Applier) dismiss(goes func(*applyWorker) bool) {
 	a.idle = slices.DeleteFunc(a.idle, func(w *applyWorker) bool {
 		if !goes(w) {

@@ -1,6 +1,8 @@
 package apply
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"mtm"
@@ -32,6 +34,21 @@ func (a *Applier) wanted() int {
 		}
 	}
 	return min(a.maxWorkers(), a.cfg.HotWorkers+a.blocked+slow)
+}
+
+// Blocked reports whether a worker waits for a lock.
+func (a *Applier) Blocked() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.blocked > 0
+}
+
+// retire ends the idle workers beyond Config.HotWorkers. The workers whose sessions have done the most jobs stay, and get the next jobs: in
+// an application with a thousand tables, a new session needs thousands of transactions to fill its caches. Caller holds mu.
+func (a *Applier) retire() {
+	a.ceiling = 0 // PostgreSQL may have room again
+	slices.SortStableFunc(a.idle, func(x, y *applyWorker) int { return cmp.Compare(x.begun, y.begun) })
+	a.dismiss(func(w *applyWorker) bool { return a.in[w.database] > a.cfg.HotWorkers })
 }
 
 // admitsBulky reports whether a bulky job may start. It is kept waiting only for jobs that are at work, and so end without it. Caller

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -70,6 +71,23 @@ func TestOnlyAJobAfterALullWakesTheLockMonitor(t *testing.T) {
 	require.Equal(t, a.cfg.Grace, m.pause())
 	require.Equal(t, retireEvery, m.pause(), "no job came")
 	require.True(t, runJob())
+}
+
+func TestTheWorkersWithTheWarmestSessionsStay(t *testing.T) {
+	a := NewApplier(postgres.Config{HotWorkers: 2}, nil)
+	var workers []*applyWorker
+	for _, jobs := range []int{9, 1, 5, 2} {
+		w := &applyWorker{jobs: make(chan *applyJob, 1)}
+		for range jobs {
+			a.queue = []*applyJob{{}}
+			a.pop(w, 0)
+		}
+		delete(a.running, w)
+		workers = append(workers, w)
+	}
+	a.idle, a.workers, a.in[mtm.HomeDatabase] = slices.Clone(workers), len(workers), len(workers)
+	a.retire()
+	require.Equal(t, []*applyWorker{workers[2], workers[0]}, a.idle, "the last idle worker gets the next job")
 }
 
 func TestAGroupTakesTheReservationOfItsPartAndNoEarlyStart(t *testing.T) {

@@ -47,7 +47,7 @@ func (s Session) Working(ctx context.Context, w Wait, young bool) (bool, error) 
 
 var (
 	askHolder  = &question{"holder", holderSQL, []string{"0", "0"}}
-	askRuns    = &question{"runs", "SELECT FROM pg_stat_activity WHERE pid = $1::int4 AND backend_xid = $2::xid", []string{"0", "0"}}
+	askRuns    = &question{"runs", "SELECT FROM pg_stat_get_activity($1::int4) WHERE backend_xid = $2::xid", []string{"0", "0"}}
 	askWorking = &question{"working", workingSQL, []string{"0", "0", "true"}}
 )
 
@@ -73,7 +73,7 @@ const workingSQL = `
 WITH RECURSIVE chain (pid) AS (
   SELECT $1::int4 UNION SELECT unnest(pg_blocking_pids(pid)) FROM chain WHERE pid NOT IN (0, $2::int4)
 )
-SELECT 1 FROM chain LEFT JOIN pg_stat_activity a USING (pid)
+SELECT 1 FROM chain LEFT JOIN pg_stat_get_activity(chain.pid) a USING (pid)
 HAVING bool_and(coalesce(pid <> $2::int4 AND a.state = 'active' AND a.wait_event_type IS DISTINCT FROM 'Client', false))
   AND ($3::bool OR EXISTS (SELECT FROM pg_stat_progress_cluster WHERE pid = $1::int4
     UNION ALL SELECT FROM pg_stat_progress_create_index WHERE pid = $1::int4))`

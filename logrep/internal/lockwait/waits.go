@@ -49,14 +49,14 @@ var askBlockers = &question{"blockers", blockersSQL, []string{"{}"}}
 // of the lock on the prepared transaction's own xid. Locks on a page or on the extension of a relation are held for an instant: no conflict.
 const blockersSQL = `
 WITH waiting AS MATERIALIZED (
-  SELECT pid FROM pg_stat_activity WHERE pid = ANY ($1::int4[]) AND wait_event_type = 'Lock' AND wait_event NOT IN ('extend', 'page')
+  SELECT pid FROM unnest($1::int4[]) p, pg_stat_get_activity(p) WHERE wait_event_type = 'Lock' AND wait_event NOT IN ('extend', 'page')
 ), blocking AS MATERIALIZED (
   SELECT DISTINCT pid, unnest(pg_blocking_pids(pid)) AS blocker FROM waiting
 ), locks AS MATERIALIZED (
   SELECT * FROM pg_locks WHERE EXISTS (SELECT FROM blocking WHERE blocker = 0)
 )
 SELECT b.pid, b.blocker, coalesce(a.state, ''), coalesce(a.backend_type, ''), coalesce(a.application_name, ''), '', '', ''
-FROM blocking b LEFT JOIN pg_stat_activity a ON a.pid = b.blocker
+FROM blocking b LEFT JOIN pg_stat_get_activity(b.blocker) a ON true
 WHERE b.blocker <> 0
 UNION ALL
 SELECT b.pid, 0, '', '', '', p.gid, w.mode, h.mode
