@@ -238,8 +238,11 @@ func (d *driver) run() error {
 			_ = d.login.Conn.SetWriteDeadline(time.Now().Add(lastWrite))
 		}
 	})()
-	var reader sync.WaitGroup
-	reader.Go(d.readBackend)
+	backendEnded := make(chan struct{})
+	go func() {
+		defer close(backendEnded)
+		d.readBackend()
+	}()
 	d.readClient()
 
 	d.mu.Lock()
@@ -256,10 +259,8 @@ func (d *driver) run() error {
 	if told && cause == wire.ErrLeft { // it was dismissed
 		d.features.ending.Do(d.srv.conf.Ending)
 	}
-	_ = d.login.Backend.SetWriteDeadline(time.Now().Add(lastWrite))
-	_, _ = d.login.Backend.Write([]byte{'X', 0, 0, 0, 4})
-	_ = d.login.Backend.Close()
-	reader.Wait()
+	d.srv.exits.end(d.ctx, d.login.Backend, backendEnded)
+	<-backendEnded
 	d.features.close()
 	return cause
 }

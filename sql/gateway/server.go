@@ -40,6 +40,7 @@ type Server struct {
 	readers   Readers                         // nil: the node always keeps up
 	winners   winner.Waits
 	drain     drainer
+	exits     exits
 	count     counters
 	work      sync.WaitGroup // what runs beside sessions: cancel requests
 
@@ -61,7 +62,7 @@ func New(conf Config) (*Server, error) {
 		return nil, errors.New("gateway: Listen, Backend and Commits are required")
 	}
 	s := &Server{
-		served: newServed(conf), cache: statement.NewCache(conf.CacheBytes), sessions: map[int32]*open{},
+		served: newServed(conf), cache: statement.NewCache(conf.CacheBytes), sessions: map[int32]*open{}, exits: newExits(),
 		winners: winner.Waits{Await: conf.AwaitWinner, Refused: conf.Commits.Refused}, slowCancels: semaphore.NewWeighted(maxSlowCancels),
 	}
 	s.gate = login.Gate{

@@ -54,7 +54,7 @@ func (l *lab) application(ctx context.Context) (_ []goal, err error) {
 	defer func() {
 		for _, a := range all {
 			err = errors.Join(err, a.stop(ctx))
-			slices.Concat(a.writers, a.waiting).close(ctx) // hundreds of processes that end at once would starve the daemons
+			slices.Concat(a.writers, a.waiting).close(ctx)
 		}
 	}()
 	for i, title := range titles {

@@ -1,0 +1,47 @@
+package gateway
+
+import (
+	"context"
+	"net"
+	"runtime"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// exits lets only a few PostgreSQL processes end at a time. A process needs milliseconds of a processor to end. When an application
+// with 500 connections stops, all those processes together would keep mtmd from running, and the other nodes would exclude this one.
+type exits struct {
+	turns    *semaphore.Weighted
+	patience time.Duration // for which a session waits for its turn; then it ends without one
+	longest  time.Duration // for which one turn lasts, if the process does not end
+}
+
+func newExits() exits {
+	return exits{turns: semaphore.NewWeighted(int64(2 * runtime.NumCPU())), patience: 10 * time.Second, longest: 50 * time.Millisecond}
+}
+
+// end tells the process behind backend to end, and closes backend. ended is closed when PostgreSQL has closed its side, which it does as
+// the last step of the process. When ctx is done, end waits for nothing.
+func (e exits) end(ctx context.Context, backend net.Conn, ended <-chan struct{}) {
+	defer func() { _ = backend.Close() }()
+	select {
+	case <-ended:
+		return
+	default:
+	}
+	queued, cancel := context.WithTimeout(ctx, e.patience)
+	defer cancel()
+	hasTurn := e.turns.Acquire(queued, 1) == nil
+	_ = backend.SetWriteDeadline(time.Now().Add(lastWrite))
+	_, _ = backend.Write([]byte{'X', 0, 0, 0, 4})
+	if !hasTurn {
+		return
+	}
+	defer e.turns.Release(1)
+	select {
+	case <-ended:
+	case <-ctx.Done():
+	case <-time.After(e.longest):
+	}
+}
