@@ -66,13 +66,19 @@ func (s *system) whileFrozen(ctx context.Context, f func() error) (err error) {
 	if err != nil {
 		return err
 	}
-	// The status may still be that from before the freeze, and commits fail while leases are renewed or a generation is elected.
+	return s.awaitCommits(ctx)
+}
+
+// awaitCommits is awaitAllNodes for a cluster that has just started or thawed. All its nodes may say that they are online while an election
+// is under way. Commits fail or wait until that election is over.
+func (s *system) awaitCommits(ctx context.Context) error {
 	for deadline := time.Now().Add(serverWait); ; time.Sleep(100 * time.Millisecond) {
-		if err = s.settle(ctx); err == nil {
+		err := s.settle(ctx)
+		if err == nil {
 			return s.awaitAllNodes(ctx)
 		}
 		if ctx.Err() != nil || time.Now().After(deadline) {
-			return fmt.Errorf("after the freeze: %w", err)
+			return fmt.Errorf("commit on each node: %w", err)
 		}
 	}
 }

@@ -85,7 +85,7 @@ func (l *lab) start(ctx context.Context, title string, o devcluster.Options) (*s
 		}
 	}
 	if !o.PostgresOnly {
-		if err := s.awaitAllNodes(ctx); err != nil {
+		if err := s.awaitCommits(ctx); err != nil {
 			return nil, errors.Join(err, s.stop(ctx))
 		}
 	}
