@@ -45,6 +45,7 @@ released() {
 	for name in "${aliased[@]}"; do names+=($(sed -n 's/^\t.* = //p' "cmd/mtmctl/$name/released.go")); done
 	awk -v names="${names[*]}" '
 		BEGIN { gsub(/ /, "|", names); kept = "/internal/operator/(" names ")([^A-Za-z0-9_]|$)" }
+		/^(! second, different message|  first: |  second: )/ { next } # the tool remarks on a change, which it also lists
 		{ subject = $0; sub(/: .*/, "", subject); gsub(/[(*)]/, "", subject) }
 		subject ~ kept || subject !~ /\/internal\//'
 }
