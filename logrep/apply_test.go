@@ -28,10 +28,8 @@ func TestBlockedByAPreparedTransaction(t *testing.T) {
 		p.Applier.Apply(c.GID, 0, c.Payload)
 		pair := pgtest.Wait(t, p.Sink.Blocks, "Blocked")
 		require.Equal(t, [2]mtm.GID{c.GID, {Origin: 2, Gen: 1, Seq: 77}}, pair, hold)
-		require.True(t, p.Applier.Blocked())
 		p.Applier.Cancel(c.GID)
 		r := pgtest.Wait(t, p.Sink.Applies, "Applied")
-		require.False(t, p.Applier.Blocked())
 		require.Equal(t, mtm.CodeSerialization, r.Err.Code)
 		for len(p.Sink.Blocks) > 0 {
 			<-p.Sink.Blocks

@@ -36,13 +36,6 @@ func (a *Applier) wanted() int {
 	return min(a.maxWorkers(), a.cfg.HotWorkers+a.blocked+slow)
 }
 
-// Blocked reports whether a worker waits for a lock.
-func (a *Applier) Blocked() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.blocked > 0
-}
-
 // retire ends the idle workers beyond Config.HotWorkers. The workers whose sessions have done the most jobs stay, and get the next jobs: in
 // an application with a thousand tables, a new session needs thousands of transactions to fill its caches. Caller holds mu.
 func (a *Applier) retire() {

@@ -25,14 +25,15 @@ const probeSetup = `SET statement_timeout = %d; SELECT pg_catalog.set_config('sy
 	WHERE pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'`
 
 // probeSQL commits one record of WAL. It reads no table, so it waits for no lock.
-const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_message(true, 'mtm.flush', ''), '0/0')::pg_catalog.float8`
+const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_message(true, 'mtm.flush', ''), '0/0')::pg_catalog.float8,
+	EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(NULL)
+		WHERE application_name OPERATOR(pg_catalog.=) 'mtm_apply' AND wait_event_type OPERATOR(pg_catalog.=) 'Lock')`
 
 // prober carries out coordinator.Probe.
 type prober struct {
 	connect localpg.ConnectFunc
 	post    func(coordinator.Event)
 	frozen  func() bool
-	blocked func() bool
 	log     *slog.Logger
 	asked   chan struct{} // has room for the one that is under way
 
@@ -59,7 +60,7 @@ func (p *prober) run(ctx context.Context) error {
 			p.log.Debug("could not probe PostgreSQL", logkey.Error, err)
 			p.disconnect()
 		}
-		found.Frozen, found.Blocked = p.frozen(), p.blocked()
+		found.Frozen = p.frozen()
 		p.post(found)
 	}
 }
@@ -79,7 +80,7 @@ func (p *prober) probe(ctx context.Context) (found coordinator.Probed, err error
 		ctx, cancel = context.WithTimeout(ctx, probeLimit)
 		defer cancel()
 	}
-	if err := p.conn.QueryRow(ctx, probeSQL).Scan(&p.wal); err != nil {
+	if err := p.conn.QueryRow(ctx, probeSQL).Scan(&p.wal, &found.Blocked); err != nil {
 		return found, err
 	}
 	p.probed = time.Now()
