@@ -24,9 +24,9 @@ const (
 const probeSetup = `SET statement_timeout = %d; SELECT pg_catalog.set_config('synchronous_commit', 'local', false)
 	WHERE pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'`
 
-// probeSQL commits one record of WAL. It reads no table, so it waits for no lock.
+// probeSQL commits one record of WAL. It reads no table, so it waits for no lock. $1 lists mtmd's own processes.
 const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_message(true, 'mtm.flush', ''), '0/0')::pg_catalog.float8,
-	EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(NULL)
+	EXISTS (SELECT FROM pg_catalog.unnest($1::pg_catalog.int4[]) own, pg_catalog.pg_stat_get_activity(own)
 		WHERE application_name OPERATOR(pg_catalog.=) 'mtm_apply' AND wait_event_type OPERATOR(pg_catalog.=) 'Lock')`
 
 // prober carries out coordinator.Probe.
@@ -80,7 +80,7 @@ func (p *prober) probe(ctx context.Context) (found coordinator.Probed, err error
 		ctx, cancel = context.WithTimeout(ctx, probeLimit)
 		defer cancel()
 	}
-	if err := p.conn.QueryRow(ctx, probeSQL).Scan(&p.wal, &found.Blocked); err != nil {
+	if err := p.conn.QueryRow(ctx, probeSQL, pgpool.OwnProcesses()).Scan(&p.wal, &found.Blocked); err != nil {
 		return found, err
 	}
 	p.probed = time.Now()

@@ -197,6 +197,7 @@ func (t *applyTxn) learnFacts(rel *applyRel) error {
 		t.deferred = true
 		t.sendOnce("SET CONSTRAINTS ALL DEFERRED", sentStmt{})
 	}
+	t.planFor(rel)
 	return t.suspend(rel)
 }
 
@@ -250,6 +251,9 @@ func (t *applyTxn) loadFacts(name string) (*catalog.TableFacts, error) {
 		return nil, err
 	}
 	t.queue(t.statement(planningSQL), [][]byte{nil, nil}, sentStmt{})
+	if t.planning == planningGeneric {
+		t.planning = planningUnset
+	}
 	if len(rows) == 0 { // nobody knows who will control a table of that name
 		return nil, &stmtError{err: &pgconn.PgError{Severity: "ERROR", Code: "42P01", Message: "relation " + name + " does not exist"}}
 	}
@@ -377,6 +381,7 @@ func (t *applyTxn) checkReferences() error {
 
 // missingParents locks the parents of refs and returns those that have none.
 func (t *applyTxn) missingParents(refs []reference) (missing []reference, err error) {
+	t.planAsUsual()
 	for len(refs) > 0 {
 		fk := refs[0].fk
 		var batch, rest []reference

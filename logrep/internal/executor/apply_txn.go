@@ -21,12 +21,13 @@ type applyTxn struct {
 	*Session
 	pathChecked bool // see checkStartPath
 
-	job     *Job
-	parser  pgoutput.Parser
-	rels    map[uint32]*applyRel // by the sender's OID
-	known   map[uint32][]byte    // the relation messages they came from
-	checked bool
-	singles int // UPDATEs and DELETEs that were sent one by one
+	job      *Job
+	parser   pgoutput.Parser
+	rels     map[uint32]*applyRel // by the sender's OID
+	known    map[uint32][]byte    // the relation messages they came from
+	checked  bool
+	planning planning
+	singles  int // UPDATEs and DELETEs that were sent one by one
 
 	skip   int // depth of DDL whose own row changes are not applied
 	replay ddlReplay

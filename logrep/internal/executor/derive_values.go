@@ -154,6 +154,7 @@ func (b *setBuilder) give(value string) string {
 
 // sendSet sends a set. arrays are by column, and open. given, unless nil, is by row, and becomes the second column.
 func (t *applyTxn) sendSet(st *applyStmt, arrays [][]byte, given []string, rows int, note sentStmt) error {
+	t.planAsUsual()
 	if given == nil {
 		return t.sendRow(st, setParams(arrays, rows), note)
 	}

@@ -64,6 +64,7 @@ func (t *applyTxn) lockSet(rel *applyRel, l mtm.RowLocks, required bool) error {
 			arrays[i] = appendElement(arrays[i], append([]byte{}, value...))
 		}
 	}
+	t.planAsUsual()
 	rel.finder = rowFinder{key: []int{0}}
 	st := t.setStmt(rel, toLock, fmt.Sprint("*L", l.Mode, required), func(b *setBuilder) string {
 		where := make([]string, len(l.Columns))
