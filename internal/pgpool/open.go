@@ -19,6 +19,13 @@ var Limits = []string{"statement_timeout", "lock_timeout", "idle_in_transaction_
 // limitOf17 is another. Earlier versions refuse a session that names it.
 const limitOf17 = "transaction_timeout"
 
+// loginTriggers is the setting, from 17 on, by which Open keeps login event triggers from firing: what they write would be on this node only,
+// and one that fails would lock mtmd out.
+const loginTriggers = "event_triggers"
+
+// EventTriggersOn lets event triggers fire in a session of Open. It must follow RESET ALL.
+const EventTriggersOn = "SELECT pg_catalog.set_config('event_triggers', 'on', false) WHERE pg_catalog.current_setting('event_triggers', true) IS NOT NULL"
+
 // plain has the settings by which the owner of a database could otherwise take a session's rights, keep it from starting or lasting, or spoil its plans.
 // The scenario TestEveryDatabase tries the extremes of all that the server knows.
 var plain = map[string]string{
@@ -74,6 +81,11 @@ func Open[C any](ctx context.Context, u Use, conf *pgconn.Config, connect func()
 		noteOwn(conn)
 		_, secure := conn.Conn().(*tls.Conn)
 		learn(conf, func(s *server) { s.plain = !secure })
+		if _, off := conf.RuntimeParams[loginTriggers]; off {
+			if _, err := conn.Exec(ctx, EventTriggersOn).ReadAll(); err != nil {
+				return err
+			}
+		}
 		if after == nil {
 			return nil
 		}
@@ -82,7 +94,10 @@ func Open[C any](ctx context.Context, u Use, conf *pgconn.Config, connect func()
 	if u.App != "" {
 		conf.RuntimeParams["application_name"] = u.App
 	}
-	conf.RuntimeParams["session_replication_role"] = "replica" // no login event trigger fires: what it writes would be on this node only
+	conf.RuntimeParams["session_replication_role"] = "replica"
+	if !knownOf(conf).before17 {
+		conf.RuntimeParams[loginTriggers] = "off"
+	}
 	if c, err = Shielded(conf, connect); err != nil {
 		closed = nil
 	}
@@ -114,6 +129,7 @@ func Shielded[C any](conf *pgconn.Config, connect func() (C, error)) (C, error) 
 	c, err := connect()
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42704" {
 		delete(conf.RuntimeParams, limitOf17)
+		delete(conf.RuntimeParams, loginTriggers)
 		if c, err = connect(); err == nil {
 			learn(conf, func(s *server) { s.before17 = true })
 		}

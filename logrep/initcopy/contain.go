@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/pgpool"
 	"mtm/logrep"
 )
 
@@ -56,7 +57,7 @@ const releaseSQL = `DO $$ DECLARE functions oid[]; BEGIN IF to_regnamespace('` +
 END IF; END $$`
 
 // resetSQL undoes the settings that a role's function may have made.
-const resetSQL = "RESET ALL; " + emptyPath
+const resetSQL = "RESET ALL; " + pgpool.EventTriggersOn + "; " + emptyPath
 
 // contain runs f in a session with the database that is filled, where the code of ordinary roles has only their own rights.
 func (t *Target) contain(ctx context.Context, f func(*pgx.Conn) error) error {

@@ -98,7 +98,9 @@ var factsSQL = `SELECT current_setting('server_version_num')::int,
 	current_database(), current_user::text,
 	(SELECT rolsuper FROM pg_roles WHERE rolname = current_user),
 	pg_is_in_recovery(),
-	(SELECT json_object_agg(name, setting) FROM pg_settings WHERE name = ANY ($1)),
+	(SELECT json_object_agg(name, CASE WHEN name <> 'event_triggers' OR source <> 'session' THEN setting ELSE coalesce( -- mtmd sets it for itself
+		(SELECT CASE WHEN f.setting::bool THEN 'on' ELSE 'off' END FROM pg_file_settings f WHERE f.name = s.name AND applied), boot_val) END)
+		FROM pg_settings s WHERE name = ANY ($1)),
 	pg_encoding_to_char(d.encoding), coalesce(d.datcollate, ''), coalesce(d.datctype, ''),
 	CASE d.datlocprovider WHEN 'c' THEN 'libc' WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE d.datlocprovider::text END,
 	coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', ''),

@@ -111,6 +111,9 @@ CREATE OR REPLACE FUNCTION mtm.restore_session() RETURNS pg_catalog.void LANGUAG
 BEGIN
     RESET ALL;
     SET search_path = ''; -- the session may have begun with a client's
+    IF pg_catalog.current_setting('event_triggers', true) IS NOT NULL THEN -- from 17 on, it began with them off
+        SET event_triggers = on;
+    END IF;
     IF pg_my_temp_schema() <> 0 THEN
         RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
     END IF;
@@ -183,6 +186,9 @@ BEGIN
     after := ARRAY[pg_catalog.current_setting('mtm.ddl_effects', true), pg_catalog.current_setting('mtm.sequence_mode', true)];
     RESET ALL;
     SET search_path = ''; -- the session may have begun with a client's
+    IF pg_catalog.current_setting('event_triggers', true) IS NOT NULL THEN -- from 17 on, it began with them off
+        SET event_triggers = on;
+    END IF;
     IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
         RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
     END IF;

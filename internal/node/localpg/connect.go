@@ -65,6 +65,7 @@ func (s *Server) ConnectAt(ctx context.Context, use pgpool.Use, locate func(*pgc
 	var pg *pgconn.PgError
 	if errors.As(err, &pg) && pg.Code == "42501" { // no superuser: what is checked when a cluster is made says so better
 		delete(cfg.RuntimeParams, "session_replication_role")
+		delete(cfg.RuntimeParams, "event_triggers")
 		cfg.AfterConnect = nil
 		return pgx.ConnectConfig(ctx, cfg)
 	}

@@ -119,7 +119,7 @@ func (d *Message) names() []string {
 // does not have is passed over. Planning is for whatever the text does, not for finding rows by key.
 func (d *Message) Enter() string {
 	var b strings.Builder
-	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('enable_seqscan', 'on')")
+	b.WriteString("SELECT pg_catalog.set_config(n, v, true) FROM (VALUES ('enable_seqscan', 'on'), ('event_triggers', 'on')")
 	for _, name := range d.names() {
 		value := d.Settings[name]
 		switch name {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"mtm"
+	"mtm/internal/pgpool"
 	"mtm/logrep/internal/postgres"
 )
 
@@ -43,7 +44,7 @@ const secure = `DO 'BEGIN PERFORM pg_catalog.set_config(''search_path'', '''', t
 
 // discard is DISCARD ALL but for the plans, which PostgreSQL verifies before each use. Those of mtm's event triggers take longer to make
 // than a DDL statement to run.
-const discard = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; " + ownPath + "; DEALLOCATE ALL; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; " +
+const discard = "CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; " + ownPath + "; " + pgpool.EventTriggersOn + "; DEALLOCATE ALL; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; " +
 	"SELECT pg_catalog.pg_advisory_unlock_all()"
 
 // Cleanse gives a session that ran texts of clients its own state back. Nothing else may run in it before.
