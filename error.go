@@ -15,6 +15,7 @@ type Error struct {
 	Winner *Winner // the long work that the transaction lost against; nil: none
 
 	NodeFault bool // the cause lies with a node or a link, not with the transaction, so its origin may propose it again
+	Unable    bool // a member could not apply the transaction, for another reason than a conflict; the majority decides whose fault that is
 }
 
 // Error implements error: "message (SQLSTATE 40001): cause".

@@ -5,7 +5,7 @@ import "fmt"
 // Symptom is what a slow node is slow at.
 type Symptom uint8
 
-// The symptoms. A node measures all of them itself, except SlowAnswers and SlowLinks.
+// The symptoms. A node measures all of them itself, except SlowAnswers, SlowLinks, SlowOutvoted and SlowOverdue.
 const (
 	SlowPostgres Symptom = iota // the probe's write in PostgreSQL
 	SlowJournal                 // the probe's sync of the journal
@@ -16,6 +16,9 @@ const (
 	SlowAnswers                 // an origin's small commits wait for it
 	SlowLinks                   // its answers to the heartbeats of several members are late
 	SlowFrozen                  // a process that applied a transaction does not run, and keeps its locks
+	SlowFailing                 // the probe's writes in PostgreSQL fail
+	SlowOutvoted                // it cannot apply rows that a majority has prepared
+	SlowOverdue                 // it has returned, and commits wait for its backlog
 )
 
 var symptoms = [...]struct{ name, phrase string }{
@@ -28,6 +31,9 @@ var symptoms = [...]struct{ name, phrase string }{
 	SlowAnswers:  {"answers", "its answers delay commits by"},
 	SlowLinks:    {"links", "its links stall for"},
 	SlowFrozen:   {"frozen", "a frozen process of its PostgreSQL has kept its locks for"},
+	SlowFailing:  {"failing", "writes in its PostgreSQL have failed for"},
+	SlowOutvoted: {"outvoted", "it cannot apply a transaction that a majority has prepared"},
+	SlowOverdue:  {"overdue", "it returned, and did not apply its backlog in time"},
 }
 
 // String is one word, for labels and JSON.
@@ -46,6 +52,7 @@ type Pace struct {
 	Symptom  Symptom // of Usual
 	Loaded   bool    // DDL, a large transaction or much WAL may explain its delays
 	Blocked  bool    // other nodes' transactions have waited for locks there
+	Busy     bool    // its clients keep it working, while no other node commits
 
 	Late     NodeID  // the member that delays its small commits far more than the others do; 0: none
 	LateBy   uint64  // at least, for 25 % of the time
@@ -54,6 +61,9 @@ type Pace struct {
 
 	Lagging NodeID // the member whose link to it stalls, while its links to a majority do not; 0: none
 	LagBy   uint64 // at least, for 25 % of the time
+
+	Outvoted NodeSet // the members that keep refusing rows of the sender which a majority has prepared
+	Overdue  NodeSet // the members that have returned, and for whose backlog its commits have waited too long
 }
 
 // Slowness is the measurement by which a node counts as slow.
@@ -69,6 +79,9 @@ func (s Slowness) String() string {
 	phrase := "it is late by"
 	if int(s.Symptom) < len(symptoms) {
 		phrase = symptoms[s.Symptom].phrase
+	}
+	if s.Symptom == SlowOutvoted || s.Symptom == SlowOverdue {
+		return phrase
 	}
 	if s.Symptom == SlowLinks { // the others are only known to be below the threshold
 		return fmt.Sprintf("%s %d ms", phrase, s.Millis)

@@ -37,7 +37,14 @@ const (
 	PayloadEarly                                 // for Apply only: what it may have seen is not finished here, so whatever misses something must fail
 	PayloadOneTrip                               // the votes for it carry their acceptance: see Offer
 	PayloadBound                                 // for Captured only: it depends on its GID or its generation, so it is proposed only once
+	PayloadUsersRows                             // for Captured only: a user has prepared it, and that alone is why it has PayloadDDL
 )
+
+// Order is what a transaction does that only ends a user's prepared transaction.
+type Order struct {
+	Of     string // that transaction's name in PostgreSQL
+	Commit bool
+}
 
 // OpenPrefix is the prefix of the logical message with which a session says that it has done all that a transaction does
 // and holds it open: its gid and its transaction id follow, in decimal, then blanks up to OpenPad bytes. So much makes

@@ -18,7 +18,7 @@ import (
 const (
 	firstPause = 10 // milliseconds before the third attempt; the second has none
 	maxPause   = 500
-	freeTries  = 2 // the time of further attempts counts against Config.CarryFor, like that between them
+	freeTries  = 2 // a further attempt that a member is unable to apply counts against Config.CarryFor, like the time between attempts
 )
 
 // CarryPlant names faults for the simulator.
@@ -37,14 +37,16 @@ type CarryPlant struct {
 
 // attempts is what an origin knows of the groups that a transaction has been in.
 type attempts struct {
-	count     uint64
-	cause     *mtm.Error  // why the last one ended
-	refusers  mtm.NodeSet // that have refused one for faults of their own
-	began     uint64      // when the first left
-	notBefore uint64
-	fewest    int    // members that it has waited with
-	waited    uint64 // milliseconds before since
-	since     uint64 // when the present wait began; 0: it does not wait
+	count      uint64
+	cause      *mtm.Error  // why the last one ended
+	refusers   mtm.NodeSet // that have refused one for faults of their own
+	began      uint64      // when the first left
+	left       uint64      // when the last did, or was last counted
+	outvotedAt uint64      // when a majority first prepared one that a member could not
+	notBefore  uint64
+	fewest     int    // members that it has waited with
+	waited     uint64 // milliseconds before since
+	since      uint64 // when the present wait began; 0: it does not wait
 }
 
 // carryPossible reports whether all configured nodes understand R1 and R4.
@@ -90,7 +92,7 @@ func (n *Node) movedOn() *mtm.Error {
 func (n *Node) hopeless(t *txn, obstacle *mtm.Error) *mtm.Error {
 	a := &t.coord.attempts
 	if members := n.gen.Members.Len(); a.fewest == 0 || members < a.fewest { // one sick node may have hidden the next
-		a.fewest, a.waited, a.since = members, 0, 0
+		a.fewest, a.waited, a.since, a.outvotedAt = members, 0, 0, 0
 	}
 	if a.since == 0 && (obstacle != nil || a.count > 0 || n.queue.starved) {
 		a.since = n.now
@@ -108,17 +110,21 @@ func (n *Node) hopeless(t *txn, obstacle *mtm.Error) *mtm.Error {
 
 // leaves notes that another attempt begins.
 func (a *attempts) leaves(now uint64) {
-	if a.since != 0 && a.count < freeTries {
+	if a.since != 0 {
 		a.waited, a.since = a.waited+now-a.since, 0
 	}
-	a.count, a.began = a.count+1, cmp.Or(a.began, now)
+	a.count, a.began, a.left = a.count+1, cmp.Or(a.began, now), now
 }
 
 // refusedBy notes for the parts of a group which member could not take it.
-func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error) {
+func (t *txn) refusedBy(member mtm.NodeID, why *mtm.Error, now uint64) {
 	for _, p := range t.coord.parts {
-		if a := &p.coord.attempts; why.NodeFault {
+		a := &p.coord.attempts
+		if why.NodeFault {
 			a.refusers = a.refusers.With(member)
+		}
+		if why.Unable && a.count > freeTries {
+			a.waited, a.left = a.waited+now-a.left, now
 		}
 	}
 }

@@ -14,6 +14,7 @@ type delay struct {
 	millis  uint64
 	symptom mtm.Symptom
 	loaded  bool // it was taken beside large work
+	busy    bool // … or while a client's statement ran
 }
 
 func (d *delay) atLeast(millis uint64, s mtm.Symptom) {
@@ -68,7 +69,7 @@ func (d *delays) usual(floor uint64, share int) delay {
 		return delay{}
 	}
 	usual := d.reached(share)
-	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen { // the samples are the ages of one stretch
+	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen || usual.symptom == mtm.SlowFailing { // the samples are the ages of one stretch
 		usual.millis = d.reached(1).millis
 	}
 	return usual
@@ -95,4 +96,15 @@ func (d *delays) loaded(floor uint64) bool {
 		}
 	}
 	return d.count-quiet >= loadedShare && (slow < lateShare || 4*slow < 3*quiet)
+}
+
+// busy reports whether clients' statements ran for much of the time.
+func (d *delays) busy() bool {
+	count := 0
+	for _, s := range d.all[:d.count] {
+		if s.busy {
+			count++
+		}
+	}
+	return count >= busyShare
 }

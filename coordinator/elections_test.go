@@ -601,17 +601,18 @@ func TestASlotThatRestsIsReplacedInTime(t *testing.T) {
 }
 
 // What is prepared without a slot would wait for ever, and clients that write keep PostgreSQL from making one.
-func TestNobodyIsServedBeforeThereIsASlot(t *testing.T) {
+func TestOnlyReadsAndOrdersAreServedBeforeThereIsASlot(t *testing.T) {
 	s := newStage(t, 1, Config{Elections: true, NoSlot: true})
 	n := s.nodes[1]
 	require.Contains(t, s.done, "1: do Recapture")
 	s.step(1, Tick{Now: 20})
-	require.False(t, n.gateOpen)
-	require.Zero(t, n.LeaseEnd())
+	require.True(t, n.gateOpen && n.ordersOnly)
+	require.NotZero(t, n.LeaseEnd())
 	require.Equal(t, mtm.StatusRecovery, n.Status().Status)
 	require.True(t, n.Status().NoSlot)
 
 	s.step(1, Recaptured{})
+	require.False(t, n.ordersOnly)
 	require.True(t, n.gateOpen)
 	require.NotZero(t, n.LeaseEnd())
 	require.Equal(t, mtm.StatusOnline, n.Status().Status)

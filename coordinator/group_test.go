@@ -24,7 +24,8 @@ func (joinAll) Join(parts []mtm.Payload) (p mtm.Payload) {
 
 func withShortcuts(cfg Config, d *datadriven.TestData) Config {
 	cfg.OneTrip, cfg.Wary = d.HasArg("onetrip"), argInt(d, "wary", 0)
-	cfg.CarryFor = uint64(argInt(d, "carry", 0))
+	cfg.CarryFor, cfg.SlowAfter = uint64(argInt(d, "carry", 0)), uint64(argInt(d, "slow", 0))
+	cfg.Rejoin = 40 * cfg.SlowAfter
 	if d.HasArg("groups") {
 		cfg.Joiner = joinAll{}
 	}

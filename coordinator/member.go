@@ -36,7 +36,7 @@ func (n *Node) onPrepare(from mtm.NodeID, p mtm.Prepare) {
 	if t == nil {
 		t = n.newTxn(p.GID)
 	}
-	t.age, t.deps, t.payload = p.Age, p.Deps, p.Payload
+	t.age, t.deps, t.payload, n.pace.othersAt = p.Age, p.Deps, p.Payload, n.now
 	t.acceptedBy(p.Acceptors)
 	n.learnDeps(p.GID.Origin, p.Deps)
 	n.journal(t)

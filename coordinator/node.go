@@ -35,11 +35,12 @@ type Config struct {
 	NoSlot      bool // nothing that is prepared here can be captured before the first Recaptured
 
 	// With Elections, and peers that understand them (queue.go):
-	OneTrip  bool   // let votes carry their acceptance where that is safe
-	Joiner   Joiner // lets transactions leave in groups; nil: each leaves alone
-	Linger   uint64 // how long at most a group holds back the next, unless others are about to join that; default 10
-	Wary     int    // how many transactions do without both after a conflict
-	CarryFor uint64 // how long in all a transaction waits to be proposed again (carry.go); 0: none is
+	OneTrip  bool     // let votes carry their acceptance where that is safe
+	Joiner   Joiner   // lets transactions leave in groups; nil: each leaves alone
+	Linger   uint64   // how long at most a group holds back the next, unless others are about to join that; default 10
+	Wary     int      // how many transactions do without both after a conflict
+	CarryFor uint64   // how long in all a transaction waits to be proposed again (carry.go); 0: none is
+	Known    []PeerUp // what each peer understood when an earlier life met it last
 
 	// With Elections; see generations.Config.
 	SlowAfter uint64 // 0: nothing is measured
@@ -81,7 +82,8 @@ type Plant struct {
 	Carry CarryPlant
 	Lease generations.LeasePlant
 
-	Pledge PledgePlant
+	Pledge  PledgePlant
+	Outvote OutvotePlant
 }
 
 func (c Config) withDefaults() Config {
@@ -120,6 +122,7 @@ type Node struct {
 	next         uint64                // first own sequence that was not given, as far as known
 	reserved     uint64                // sequences below may be given
 	gateOpen     bool
+	ordersOnly   bool // of the last OpenGate
 	started      bool
 	forgetAt     uint64
 	forgetSent   uint64
@@ -133,6 +136,8 @@ type Node struct {
 	parts map[mtm.GID]*txn // own ones that share the fate of a group
 	able  abilities
 	pace  pace
+
+	refusers [mtm.MaxNodes + 1]refuser
 
 	chores chores
 
@@ -175,6 +180,9 @@ type Node struct {
 func New(cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), gen: cfg.Generation, noSlot: cfg.NoSlot, peers: map[mtm.NodeID]uint64{}}
 	n.locks, n.pace.peers = n.newLocks(), map[mtm.NodeID]*peerDelays{}
+	for _, peer := range cfg.Known {
+		n.able.note(peer)
+	}
 	n.reset()
 	return n
 }

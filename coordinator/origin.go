@@ -17,7 +17,7 @@ func (n *Node) permitted(ev Permitted) {
 	if n.stale(t) || !n.online() {
 		n.abort(t, n.movedOn())
 	}
-	if n.noSlot {
+	if n.noSlot && !ev.Order {
 		n.abort(t, errSlotLost)
 	}
 	n.extendReserve()
@@ -36,8 +36,8 @@ func (n *Node) extendReserve() {
 }
 
 func (n *Node) openGate() {
-	n.gateOpen, n.gateClosed, n.queue.starved = true, false, false
-	n.do(OpenGate{Gen: n.gen.Num, First: n.next, Below: n.reserved, Limit: n.limit()})
+	n.gateOpen, n.gateClosed, n.queue.starved, n.ordersOnly = true, false, false, n.noSlot
+	n.do(OpenGate{Gen: n.gen.Num, First: n.next, Below: n.reserved, Limit: n.limit(), OrdersOnly: n.noSlot})
 }
 
 // limit is how many transactions of this origin may be unfinished: every node must have room for those of all.
@@ -48,14 +48,14 @@ func (n *Node) limit() int {
 	return n.cfg.MaxInFlight
 }
 
-// checkGate opens the gate when every member is in reach and there is a slot, and closes it when one is not.
+// checkGate opens the gate when every member is in reach, and closes it when one is not.
 func (n *Node) checkGate() {
 	missing := n.gen.Members.Minus(n.up())
-	may := n.started && missing == 0 && n.online() && !n.noSlot && !n.leaving && n.leavers == 0
+	may := n.started && missing == 0 && n.online() && !n.leaving && n.leavers == 0
 	lull := may && n.planned.lull
 	switch {
 	case may && !lull:
-		if !n.gateOpen {
+		if !n.gateOpen || n.ordersOnly != n.noSlot {
 			n.openGate()
 		}
 	case n.gateOpen, !may && n.planned.closing && !n.gateClosed:
@@ -70,9 +70,6 @@ func (n *Node) checkGate() {
 		}
 		if n.m != nil && n.m.Held() {
 			why += " Elections are paused: commits wait for these nodes, or for mtmctl resume."
-		}
-		if n.noSlot {
-			why = "Its replication slot is being made again."
 		}
 		if n.leaving {
 			why = "This node is being stopped."
@@ -158,7 +155,8 @@ func (n *Node) distribute(t *txn, ev Captured) {
 	if t.payload.Has(mtm.PayloadDDL) && t.coord.ddlAge != 0 {
 		t.age = t.coord.ddlAge // no other node has heard of it yet
 	}
-	t.payload.Flags &^= mtm.PayloadBound
+	t.coord.usersRows = t.payload.Has(mtm.PayloadUsersRows)
+	t.payload.Flags &^= mtm.PayloadBound | mtm.PayloadUsersRows
 	switch {
 	case n.enqueue(t, ev.Payload.Flags):
 	case n.stale(t):
@@ -236,14 +234,13 @@ func (n *Node) onVote(from mtm.NodeID, v mtm.Vote) {
 		if n.cfg.Plant.Carry.AsConflict {
 			v.Err = mtm.Conflict(v.Err.Detail)
 		}
-		n.sawConflict()
-		t.refusedBy(from, v.Err)
-		n.abort(t, v.Err)
+		n.refused(t, from, v.Err)
 	default:
 		if v.Pledge && !t.coord.votes.Has(from) { // a later one is only assumed (W4)
 			t.coord.pledges.given = t.coord.pledges.given.With(from)
 		}
 		t.coord.votes = t.coord.votes.With(from)
+		n.countRefusals(t)
 		n.tryPrecommit(t)
 	}
 }

@@ -23,6 +23,8 @@ type Probed struct {
 	Loaded  bool // PostgreSQL writes much WAL
 	Blocked bool // another node's transaction waits for a lock
 	Frozen  bool // a process that applied one does not run, and keeps its locks
+	Failed  bool // the write has failed
+	Busy    bool // a client's statement is running
 }
 
 func (Probe) action()  {}
@@ -44,6 +46,7 @@ const (
 	loadedShare = 20 // below lateShare: a node that applies large work may hear of it after its origin
 	lagShare    = 5  // in which a link stalls: well before either of its ends is late
 	cleanShare  = 3  // … and in fewer it does not
+	busyShare   = 20 // in which clients' statements run; below lateShare, so that it is known before their load convicts
 	recentShare = 25 // a delay that is in none of the last so many samples is over
 
 	paceWindow     = 10_000 // at least
@@ -72,6 +75,10 @@ type pace struct {
 	busyEnd    uint64 // until when to probe often
 	electedAt  uint64 // when this node was last online, or no member
 	frozenAt   uint64 // since when all probes have found a frozen process; 0: the last has not
+	failedAt   uint64 // since when all probes have failed; 0: the last has not
+	busy       bool   // by the last probe
+	othersAt   uint64 // when another node last sent a transaction; 0: none has
+	switchedAt uint64 // when this generation began here
 	refusals   refusals
 }
 
@@ -106,7 +113,7 @@ func (n *Node) tickPace(gap uint64) {
 		own, late = delay{millis: gap, symptom: mtm.SlowProcess}, nil
 	}
 	n.noteDelay(own.millis)
-	own.loaded = n.now < p.loadedEnd+gap
+	own.loaded, own.busy = n.now < p.loadedEnd+gap, p.busy
 	due := 1 + (n.now-p.sampleAt)/period
 	p.sampleAt += due * period
 	for range min(due, 1+n.m.Silence()/period) {
@@ -154,6 +161,9 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	}
 	if p.frozenAt != 0 {
 		own.atLeast(n.now-p.frozenAt, mtm.SlowFrozen)
+	}
+	if p.failedAt != 0 {
+		own.atLeast(n.now-p.failedAt, mtm.SlowFailing)
 	}
 	for _, t := range n.txns {
 		waited := n.now - t.stepAt
@@ -215,7 +225,8 @@ func (n *Node) summary() mtm.Pace {
 	usual := p.own.usual(floor, usualShare)
 	s := mtm.Pace{
 		Measured: p.own.known(), Usual: usual.millis, Symptom: usual.symptom, Peak: p.own.reached(peakShare).millis,
-		Loaded: p.own.loaded(floor), Blocked: n.now < p.blockedEnd,
+		Loaded: p.own.loaded(floor), Blocked: n.now < p.blockedEnd, Busy: p.own.busy() && (p.othersAt == 0 || n.now >= p.othersAt+n.paceWindow()),
+		Outvoted: n.outvoted(), Overdue: n.overdue(),
 	}
 	peers := n.gen.Members.Without(n.cfg.ID)
 	for _, id := range peers.IDs() {
@@ -284,6 +295,9 @@ func (n *Node) probed(ev Probed) {
 	if p.frozenAt = cmp.Or(p.frozenAt, n.now); !ev.Frozen {
 		p.frozenAt = 0
 	}
+	if p.failedAt, p.busy = cmp.Or(p.failedAt, n.now), ev.Busy; !ev.Failed {
+		p.failedAt = 0
+	}
 	if ev.Blocked {
 		p.blockedEnd = n.now + n.paceWindow()
 	}
@@ -310,7 +324,9 @@ func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 
 // enterPace is called before a switch to g. A node that returns is judged anew.
 func (n *Node) enterPace(g mtm.Generation) {
+	n.pace.switchedAt = n.now
 	for _, id := range g.Members.Minus(n.gen.Members).IDs() {
+		n.pardon(id)
 		if delete(n.pace.peers, id); id == n.cfg.ID {
 			n.pace.forget()
 		}

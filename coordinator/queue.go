@@ -35,7 +35,7 @@ const groupBytes = 256 << 10
 
 // abilities are the peers that had a feature when they were last up.
 type abilities struct {
-	groups, oneTrip, carry, pledges mtm.NodeSet
+	groups, oneTrip, carry, pledges, outvotes mtm.NodeSet
 }
 
 func (a *abilities) note(ev PeerUp) {
@@ -48,6 +48,7 @@ func (a *abilities) note(ev PeerUp) {
 	set(&a.oneTrip, ev.OneTrip)
 	set(&a.carry, ev.Carry)
 	set(&a.pledges, ev.Pledges)
+	set(&a.outvotes, ev.Outvotes)
 }
 
 // queue holds this node's transactions between their capture and their journal record.

@@ -63,6 +63,10 @@ type OpenGate struct {
 	First uint64
 	Below uint64
 	Limit int
+
+	// OrdersOnly says that there is no slot. The gate then permits only orders that end users' prepared transactions, without which
+	// PostgreSQL may never make a slot. The driver reports such an order as Captured by itself.
+	OrdersOnly bool
 }
 
 // CloseGate stops new permits; those given are waited for. → GateClosed, with the same Seq, unless OpenGate follows.
@@ -177,6 +181,7 @@ type PeerUp struct {
 	OneTrip     bool // … and PayloadOneTrip
 	Carry       bool // … and that a transaction may be proposed again
 	Pledges     bool // … and mtm.Vote.Pledge
+	Outvotes    bool // … and mtm.Pace.Outvoted
 }
 
 // PeerDown: the link to a peer is lost, or the peer is silent for heartbeat_recv_timeout.
@@ -190,6 +195,7 @@ type Permitted struct {
 	Age uint64 // microseconds since 1970 when the client first asked to commit
 
 	DDLAge uint64 // its age if the payload turns out to have DDL, as of a function; 0: Age
+	Order  bool   // it was permitted under OpenGate.OrdersOnly
 }
 
 // Prepared: the session's PREPARE TRANSACTION was answered. Err set: it failed, or nobody knows.

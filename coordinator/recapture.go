@@ -55,7 +55,7 @@ func (n *Node) recaptured(ev Recaptured) {
 
 var errSlotLost = mtm.Conflict("The replication slot of this node was lost before the transaction was decoded.")
 
-// slotLost stops serving until there is a new slot. What was not captured is aborted: no other node knows of it, and PostgreSQL makes
+// slotLost stops writes until there is a new slot. What was not captured is aborted: no other node knows of it, and PostgreSQL makes
 // no slot before it has ended. What was captured goes on, and so do the transactions of other nodes.
 func (n *Node) slotLost() {
 	if n.noSlot {

@@ -70,7 +70,7 @@ func (n *Node) driveRecovery() {
 	// With nobody online in reach there is nobody to catch up with first: the election finds who is ahead.
 	alone := n.now > n.donorAt+n.cfg.RecoverAfter
 	// A first slot is not waited for: it is made when all that is prepared has ended, which may take an election that needs this node.
-	ready := r.caughtUp && (r.mark == n.gen.Num || (n.noSlot || n.recapture()) && r.near(n.now))
+	ready := r.caughtUp && (r.mark == n.gen.Num || (n.noSlot || n.recapture()) && (r.near(n.now) || n.cfg.Plant.Outvote.Unready))
 	if r.behind > 0 && r.behind < nearlyThere && !n.gen.Members.Has(n.cfg.ID) {
 		n.recapture() // it takes a while, and need not wait for the rest
 	}
@@ -92,14 +92,15 @@ func (n *Node) farBehind() bool {
 	return !n.rec.caughtUp && n.rec.behind > nearlyThere && !n.gen.Members.Has(n.cfg.ID)
 }
 
-// near reports whether there is little left to do of what was committed until now: the members wait while it is done. Who never gets there
-// is let in after a while.
+// near reports whether there is little left to do of what was committed until now: the members wait while it is done. Under a load that
+// keeps a node from getting that near, it may lag more after a while.
 func (r *recovery) near(now uint64) bool {
-	return r.next == r.endSeq+1 || now <= r.lastEnd+nearEnd || now > r.firstEnd+nearPatience
+	return r.next == r.endSeq+1 || now <= r.lastEnd+nearEnd || now > r.firstEnd+nearPatience && now <= r.lastEnd+nearEnough
 }
 
 const (
 	nearEnd      = 100 // milliseconds; donors tell their end twice as often
+	nearEnough   = returnLimit * 2 / 3
 	nearPatience = 3000
 	staleEnds    = 3 // with more in the queue, the first is not near
 )

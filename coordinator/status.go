@@ -22,7 +22,7 @@ type Status struct {
 	Held       bool        // elections are on hold here
 	Out        bool        // it has given its lease back, after StepOut or Leave
 	Joining    bool        // it is not configured yet
-	NoSlot     bool        // it serves nobody before PostgreSQL has made its slot: Config.NoSlot
+	NoSlot     bool        // it takes no writes before PostgreSQL has made its slot: Config.NoSlot
 	Truncated  bool        // no donor's journal reaches back to what it lacks: it needs a fresh copy
 	Rests      bool        // what PostgreSQL has yet to decode is of use to nobody: there will be a Recapture, for much less than it takes to decode all
 
@@ -34,6 +34,9 @@ type Status struct {
 
 	Awaited mtm.NodeSet // as Stall.For, but DDL and large transactions count too
 	Probe   uint64      // milliseconds that the running probe has taken, or the last one if that is more
+
+	Refusals   []Refusal
+	Overloaded mtm.Slowness // this node is slow, and stays a member because it is busy; zero: it is not
 }
 
 // Doubt is a transaction that the resolver has to decide.
@@ -87,6 +90,7 @@ func (n *Node) Status() Status {
 		s.Online, s.LeaseEnd = n.m.OnlinePeers().Intersect(s.Connected), n.lease()
 		s.Donor = n.rec.donor
 		s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
+		s.Refusals, s.Overloaded = n.refusalsShown(), n.m.Overloaded()
 		s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.delay(n.now).millis
 		if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
 			s.Behind = n.rec.behind + n.toApply()

@@ -232,10 +232,9 @@ func (n *Node) keep(p mtm.Prepare) bool {
 const maxKept = 4096
 
 // lease is until when this node may answer reads, by Tick's clock. What it took over undecided when it came back hides
-// rows that others may have shown already, so there is no lease before that is finished here. Nor is there one before there is a slot:
-// PostgreSQL makes it when all have ended who write.
+// rows that others may have shown already, so there is no lease before that is finished here.
 func (n *Node) lease() uint64 {
-	if n.m == nil || n.noSlot {
+	if n.m == nil {
 		return 0
 	}
 	end := n.m.LeaseEnd()

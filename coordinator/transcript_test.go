@@ -16,11 +16,11 @@ import (
 // difference.
 //
 //	cluster nodes=3               new nodes, started, with all links up; what that needs is not shown
-//	permit node=1 gid= age=       the gate gave a number
+//	permit node=1 gid= age= [order]    the gate gave a number
 //	prepared node=1 gid= [err= | unknown | open]
-//	captured node=1 gid= [empty] [waitlocal] [spill=] [open]
+//	captured node=1 gid= [empty] [waitlocal] [spill=] [open] [ddl]
 //	confirmed node= gid=          lost node= gid=    of one that a session holds open
-//	applied node=2 gid= [err=]    blocked node= waiter= holder=     finished node= gid=
+//	applied node=2 gid= [err= [unable]]    blocked node= waiter= holder=     finished node= gid=
 //	cancel node= gid=             tick node= now=                   closed node= next=
 //	up node= peer= [incarnation=] down node= peer=
 //	deliver [from=] [to=] [type=] [all]    messages that wait in the network, oldest first; all: until none is left
@@ -39,7 +39,7 @@ import (
 //	referee node= kind=grant gen= [ok] [holder= holdergen=]    the referee's answer (cluster nodes=2 elections referee)
 //	stepout node= patience=       stepin node= life=    planned work (cluster nodes=3 elections lull=)
 //	recovered node= at=           everything up to at is in PostgreSQL
-//	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=] [carry=]; up [old])
+//	numbered node= [gid=]         the gate's answer to AskNumber (cluster nodes=3 elections groups onetrip [wary=] [carry=] [slow=]; up [old])
 //	reader node=                  a client is about to read (applied … noreaders)
 //	plan keep= | seal keep= | force keep=    the steps of mtmctl force-quorum
 func TestTranscripts(t *testing.T) {
@@ -114,7 +114,7 @@ func (s *stage) startWith(id mtm.NodeID, prepared, committed []mtm.GID) {
 
 func (s *stage) linkUp(id mtm.NodeID) {
 	for _, peer := range s.all.Without(id).IDs() {
-		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true, Carry: true, Pledges: true})
+		s.step(id, PeerUp{Node: peer, Incarnation: s.lives[peer], Groups: true, OneTrip: true, Carry: true, Pledges: true, Outvotes: true})
 	}
 }
 
@@ -217,11 +217,11 @@ func (s *stage) command(d *datadriven.TestData) {
 	gid := argGID(s.t, d, "gid")
 	var failure *mtm.Error
 	if code := argString(d, "err"); code != "" {
-		failure = &mtm.Error{Code: code, Msg: "failed"}
+		failure = &mtm.Error{Code: code, Msg: "failed", Unable: d.HasArg("unable")}
 	}
 	switch d.Cmd {
 	case "permit":
-		s.step(id, Permitted{GID: gid, Age: uint64(argInt(d, "age", 0))})
+		s.step(id, Permitted{GID: gid, Age: uint64(argInt(d, "age", 0)), Order: d.HasArg("order")})
 	case "prepared":
 		s.step(id, Prepared{GID: gid, Err: failure, Unknown: d.HasArg("unknown"), Open: d.HasArg("open")})
 	case "confirmed":
@@ -375,6 +375,9 @@ func argPayload(d *datadriven.TestData, gid mtm.GID) mtm.Payload {
 	}
 	if d.HasArg("open") {
 		p.Flags |= mtm.PayloadStreamed
+	}
+	if d.HasArg("ddl") {
+		p.Flags |= mtm.PayloadDDL
 	}
 	if d.HasArg("waitlocal") {
 		p.Flags |= mtm.PayloadWaitLocal
@@ -533,6 +536,9 @@ func describe(v any) string {
 	case AckCapture:
 		return fmt.Sprintf("AckCapture %v", v.LSN)
 	case OpenGate:
+		if v.OrdersOnly {
+			return fmt.Sprintf("OpenGate gen %d for orders only", v.Gen)
+		}
 		return fmt.Sprintf("OpenGate gen %d, %d to below %d, limit %d", v.Gen, v.First, v.Below, v.Limit)
 	case CloseGate:
 		return fmt.Sprintf("CloseGate: %s", v.Reason.Detail)

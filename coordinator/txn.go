@@ -91,6 +91,10 @@ type coord struct {
 	permitted bool // by the gate of this life, which counts it
 	withdrawn bool // it was offered, and this node will never accept its commit
 
+	unable    mtm.NodeSet // could not apply it
+	refusal   *mtm.Error  // why the first of them could not
+	usersRows bool        // see mtm.PayloadUsersRows
+
 	queued    bool // it was captured, and went into the queue
 	joinable  bool // … and may be part of a group
 	offerable bool // … and may have PayloadOneTrip
@@ -136,6 +140,9 @@ func (t *txn) unit() *txn {
 func (t *txn) isLarge() bool {
 	return t.payload.Has(mtm.PayloadDDL) || t.payload.Spill != "" || t.payload.Size > groupBytes
 }
+
+// hasOnlyRows reports whether an own transaction changes no definition.
+func (t *txn) hasOnlyRows() bool { return !t.payload.Has(mtm.PayloadDDL) || t.coord.usersRows }
 
 // wasCaptured reports whether the slot has delivered the transaction, or need not.
 func (t *txn) wasCaptured() bool { return t.journaled || t.coord != nil && t.coord.queued }

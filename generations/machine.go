@@ -75,6 +75,7 @@ type Machine struct {
 	grantedAt uint64 // when a lease longer than Lease was granted last
 	pace      mtm.Pace
 	slow      []mtm.Slowness
+	busyOut   busyOut
 
 	held     bool       // the operator wants no elections
 	leave    mtm.Leave  // this node is being stopped, or another is

@@ -45,7 +45,7 @@ func (m *Machine) countLosses(g mtm.Generation) {
 			}
 			b.losses, b.stable = min(b.losses+1, maxLosses), m.now
 			if m.now < p.suspected {
-				b.losses, b.slow = max(b.losses, slowLosses), p.slow
+				m.lostAsSlow(p)
 			}
 			if b.losses > 1 {
 				b.needs = m.cfg.Rejoin << (b.losses - 2)
@@ -55,6 +55,17 @@ func (m *Machine) countLosses(g mtm.Generation) {
 	}
 	m.slow, m.pace.Suspects = nil, 0
 	m.takeTurns(wereOutAsSlow)
+}
+
+// lostAsSlow notes why a peer is excluded. A return that took too long was found out at once, so it counts as an ordinary loss.
+func (m *Machine) lostAsSlow(p *peer) {
+	b := &p.probation
+	if b.slow = p.slow; p.slow.Symptom != mtm.SlowOverdue {
+		b.losses = max(b.losses, slowLosses)
+	}
+	if p.beat.Pace.Busy {
+		m.busyOut = busyOut{millis: p.slow.Millis, until: m.now + busyMemory}
+	}
 }
 
 // outAsSlow are the nodes that were excluded for being slow, and have not returned.

@@ -37,9 +37,10 @@ func (m *Machine) SetPace(own mtm.Pace) {
 			}
 		}
 	}
+	m.hearAccusers()
 	m.hearWitnesses(members.Minus(m.slowNodes()))
 	for _, s := range m.slow {
-		if p := m.peers[s.Node]; p != nil && m.mayExclude(s.Node) {
+		if p := m.peers[s.Node]; p != nil && m.MayExclude(mtm.Nodes(s.Node)) {
 			m.pace.Suspects = m.pace.Suspects.With(s.Node)
 			p.slow, p.suspected = s, m.now+suspectFor+2*m.Reach()
 		}
@@ -53,7 +54,7 @@ func (m *Machine) hearWitnesses(members mtm.NodeSet) {
 	var against, stalling, stalled [mtm.MaxNodes + 1]int
 	blame := func(witness mtm.Pace, s mtm.Slowness) {
 		accused := m.paceOf(s.Node)
-		excused := accused.Blocked && s.Symptom == mtm.SlowAnswers || (accused.Loaded || witness.Loaded) && s.Millis < loadedFloor*m.cfg.SlowAfter
+		excused := accused.Blocked && s.Symptom == mtm.SlowAnswers || s.Millis < m.floorOf(accused) || witness.Loaded && s.Millis < loadedFloor*m.cfg.SlowAfter
 		if accused.Measured && members.Has(s.Node) && !excused {
 			m.slow, members = append(m.slow, s), members.Without(s.Node)
 		}
@@ -129,10 +130,10 @@ func (m *Machine) Arriving() (nodes mtm.NodeSet) {
 
 // beyond reports whether a delay of a node is beyond both the floor and a multiple of the other members'.
 func (m *Machine) beyond(id mtm.NodeID, delay uint64) (others uint64, yes bool) {
-	floor := m.cfg.SlowAfter
-	if m.paceOf(id).Loaded {
-		floor *= loadedFloor
-	}
+	return m.beyondFloor(id, delay, m.floorOf(m.paceOf(id)))
+}
+
+func (m *Machine) beyondFloor(id mtm.NodeID, delay, floor uint64) (others uint64, yes bool) {
 	if delay < floor {
 		return 0, false
 	}
@@ -155,9 +156,9 @@ func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool)
 	return others, delay/slowMultiple >= others
 }
 
-// mayExclude reports whether the members that have all commits and are not slow could go on without id, and may.
-func (m *Machine) mayExclude(id mtm.NodeID) bool {
-	healthy := m.OnlinePeers().Union(m.st.Donors).Intersect(m.Connected()).Minus(m.slowNodes()).Minus(m.Leavers()).Without(id)
+// MayExclude reports whether the members that have all commits and are not slow could go on without these nodes, and may.
+func (m *Machine) MayExclude(nodes mtm.NodeSet) bool {
+	healthy := m.OnlinePeers().Union(m.st.Donors).Intersect(m.Connected()).Minus(m.slowNodes()).Minus(m.Leavers()).Minus(nodes)
 	return !m.held && m.cfg.Slow != ExcludeNever && (healthy.IsMajorityOf(m.st.Gen.Configured) || m.cfg.Slow == ExcludeAlways && m.alone(healthy))
 }
 

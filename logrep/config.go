@@ -84,6 +84,8 @@ type Config struct {
 
 	// Elsewhere takes over from a Finisher what is not prepared in its database, but may be in another. It must not block, and may be nil.
 	Elsewhere func(gid mtm.GID, commit bool)
+	// Finishable returns when a Finisher has a session in that database. An Applier prepares nothing before. It may be nil.
+	Finishable func(context.Context, mtm.DatabaseID) error
 }
 
 // Databases knows the replicated databases beside the home.
@@ -127,6 +129,7 @@ func (c Config) inner() postgres.Config {
 		Database:        c.Database,
 		FinishSeat:      c.FinishSeat,
 		Elsewhere:       c.Elsewhere,
+		Finishable:      c.Finishable,
 	}
 }
 

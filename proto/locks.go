@@ -25,7 +25,7 @@ const (
 )
 
 // Supported is the features of this daemon.
-func Supported() Features { return OwnFeatures | FeatureCarry | FeaturePledges }
+func Supported() Features { return OwnFeatures | FeatureCarry | FeaturePledges | FeatureOutvote }
 
 // Has reports whether f includes all of need.
 func (f Features) Has(need Features) bool { return f&need == need }

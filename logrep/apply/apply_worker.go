@@ -64,6 +64,9 @@ func (a *Applier) work(ctx context.Context, w *applyWorker) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+		if err != nil && s != nil {
+			err = s.Excuse(ctx, err)
+		}
 		a.conclude(ctx, w, job, err)
 		job = a.next(ctx, w)
 	}
@@ -145,6 +148,9 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 			continue
 		}
 		if !arranged {
+			if err := a.finishable(ctx, job); err != nil {
+				return s, err
+			}
 			done, err := a.arrange(ctx, job)
 			if arranged = true; err != nil {
 				return s, err
@@ -187,6 +193,24 @@ func (a *Applier) attempt(ctx context.Context, w *applyWorker, s *executor.Sessi
 		}
 		repeat = postgres.SQLState(err) == "42710" || postgres.SQLState(err) == mtm.CodeQueryCanceled
 	}
+}
+
+// finishPatience is how long a transaction waits for a session that could finish it.
+const finishPatience = 5 * time.Second
+
+var errNoFinisher = errors.New("could not open a session to finish the transaction")
+
+// finishable returns when the job could be finished without a new login, which its own locks may prevent.
+func (a *Applier) finishable(ctx context.Context, job *applyJob) error {
+	if a.cfg.Finishable == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, finishPatience)
+	defer cancel()
+	if a.cfg.Finishable(ctx, job.Payload.Database) != nil {
+		return errNoFinisher
+	}
+	return nil
 }
 
 // verdict is the error to tell: a cancelled job's is that, whatever it looks like.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -22,6 +23,8 @@ type Finisher struct {
 	cfg  postgres.Config
 	sink FinishSink
 	dog  *executor.Watchdog
+
+	sessions atomic.Int32 // that its workers have
 
 	mu     sync.Mutex
 	idle   []*finishWorker // last in, first out: lone commits keep one backend's caches warm
@@ -61,6 +64,11 @@ func NewFinisher(cfg postgres.Config, sink FinishSink) *Finisher {
 // Finish commits or rolls back what is prepared under gid, however long it takes; Finished tells when it is done. A gid
 // that PostgreSQL does not know counts as done; see Config.Missing.
 func (f *Finisher) Finish(gid mtm.GID, commit bool) { f.put(finishJob{gid: gid, commit: commit}) }
+
+// Connected returns when a worker has a session, or with the error of ctx.
+func (f *Finisher) Connected(ctx context.Context) error {
+	return await.Until(ctx, func() bool { return f.sessions.Load() > 0 })
+}
 
 func (f *Finisher) put(jobs ...finishJob) {
 	f.mu.Lock()
@@ -110,13 +118,14 @@ func (f *Finisher) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// take is the next batch; nil when Run ends, empty if there is none and it is time to connect, or to see whether the session is there.
+// take is the next batch; nil when Run ends, empty if it is time to connect, or to see whether the session is there. A worker without a
+// session takes no job: the job's transaction may keep it from logging in.
 func (w *finishWorker) take() []finishJob {
 	f := w.Finisher
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.taken, w.has = f.taken-w.has, 0
-	for len(f.queue) == 0 && !f.done {
+	for (len(f.queue) == 0 || w.s == nil) && !f.done {
 		if w.s == nil || w.checked != f.checks {
 			w.checked = f.checks
 			return []finishJob{}
@@ -171,7 +180,7 @@ func (w *finishWorker) run(ctx context.Context) error {
 			continue
 		}
 		failures++
-		if len(batch) == 0 {
+		if len(batch) == 0 && !w.hasWork() {
 			failures = min(failures, 4) // soon there may be work
 		} else {
 			w.cfg.Retrying(taskFinishAll, err)
@@ -183,6 +192,7 @@ func (w *finishWorker) run(ctx context.Context) error {
 			}
 			w.s.Close()
 			w.s = nil
+			w.sessions.Add(-1)
 		}
 		if err := w.cfg.Backoff(ctx, failures); err != nil {
 			return err
@@ -191,25 +201,41 @@ func (w *finishWorker) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
+func (f *Finisher) hasWork() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.queue) > 0
+}
+
+// connect opens the worker's session. If the database is gone, it hands all jobs over.
+func (w *finishWorker) connect(ctx context.Context) error {
+	if !w.hasWork() && await.Sleep(ctx, time.Duration(w.id-1)*warmPause) != nil {
+		return ctx.Err()
+	}
+	s, err := executor.OpenSession(ctx, &w.cfg, w.origin, pgpool.Finish, nil)
+	if errors.Is(err, postgres.ErrNoDatabase) && w.cfg.Elsewhere != nil {
+		w.mu.Lock()
+		jobs := w.queue
+		w.queue = nil
+		w.mu.Unlock()
+		for _, job := range jobs {
+			w.cfg.Elsewhere(job.gid, job.commit)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	w.s = s
+	w.sessions.Add(1)
+	w.dog.Watch(s, postgres.AppFinish, nil)
+	return nil
+}
+
 // finish sends a batch in one write and reads what became of each. If the connection is lost, those without an answer
 // go back to the queue.
 func (w *finishWorker) finish(ctx context.Context, batch []finishJob) error {
 	if w.s == nil {
-		if len(batch) == 0 && await.Sleep(ctx, time.Duration(w.id-1)*warmPause) != nil {
-			return ctx.Err()
-		}
-		s, err := executor.OpenSession(ctx, &w.cfg, w.origin, pgpool.Finish, nil)
-		if errors.Is(err, postgres.ErrNoDatabase) && w.cfg.Elsewhere != nil {
-			for _, job := range batch {
-				w.cfg.Elsewhere(job.gid, job.commit)
-			}
-			return err
-		} else if err != nil {
-			w.put(batch...)
-			return err
-		}
-		w.s = s
-		w.dog.Watch(s, postgres.AppFinish, nil)
+		return w.connect(ctx)
 	}
 	defer postgres.Interruptible(ctx, w.s.Conn)()
 	w.s.AllRead()

@@ -43,6 +43,11 @@ func (c *Capture) Follow() (run func(context.Context)) {
 	}
 }
 
+// Connected returns when the slot is being read, or needless reports true, or with the error of ctx.
+func (c *Capture) Connected(ctx context.Context, needless func() bool) error {
+	return await.Until(ctx, func() bool { return c.walsender.Load() != 0 || needless() })
+}
+
 // Confirmed is a position before which the Capture has nothing more to deliver.
 func (c *Capture) Confirmed() mtm.LSN {
 	_, confirmed := c.positions()

@@ -25,6 +25,7 @@ const (
 	renewLag   = 1 << 20          // bytes of WAL that may be left to decode: Capture.renewLag
 	renewLimit = 10 * time.Second // then the node comes back all the same
 	renewPause = 100 * time.Millisecond
+	usersPause = time.Second
 )
 
 var (
@@ -76,8 +77,8 @@ func (c *Capture) Renew(ctx context.Context) ([]mtm.GID, error) {
 				if lag != noSlot {
 					return nil, errUsersPrepared
 				}
-				log.Warn(errUsersPrepared.Error(), "transactions", users)
-				pause = slots.CreateTimeout
+				taskUsers.Failed(log, errUsersPrepared, "transactions", users)
+				pause = usersPause
 			} else {
 				unreadable := c.unreadable() // a frozen walsender keeps its slot from being dropped
 				done, err := c.replace(ctx, conn, lag == noSlot && !unreadable)

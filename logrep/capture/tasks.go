@@ -1,6 +1,8 @@
 package capture
 
 import (
+	"log/slog"
+
 	"mtm/internal/retry"
 )
 
@@ -19,3 +21,8 @@ var (
 		Hint: "PostgreSQL may keep more WAL meanwhile. Remove the cause; its log may say more.",
 	}
 )
+
+var taskUsers = retry.Task{
+	Failure: "this node has no slot, and takes no writes", Level: slog.LevelWarn,
+	Hint: "End the transactions in pg_prepared_xacts with COMMIT PREPARED or ROLLBACK PREPARED, through the gateway of any member.",
+}

@@ -94,21 +94,21 @@ func (t *capturedTxn) preparedRow(subxid uint32, inserted bool, row map[string]p
 	if err := t.sendDDL(); err != nil {
 		return err
 	}
-	m.Prefix = payload.PrefixUserFinish
-	if m.Content, err = json.Marshal(payload.UserFinishMessage{V: 1, GID: text("gid"), Commits: text("commits") == "t"}); err != nil {
+	frame, err := orderFrame(mtm.Order{Of: text("gid"), Commit: text("commits") == "t"})
+	if err != nil {
 		return err
 	}
 	t.orders[subxid]++
 	t.changes[subxid]++
 	t.late = t.late || t.told
-	t.flags |= mtm.PayloadDDL | mtm.PayloadBound
+	t.flags |= orderFlags
 	if t.table == "" {
 		t.table = tablePrepared
 	}
 	if t.out == nil {
 		return nil
 	}
-	return t.out.Frame(subxid, 'M', logicalBody(m))
+	return t.out.Frame(subxid, 'M', frame)
 }
 
 // The refusals of what concerns users' prepared transactions.
@@ -149,6 +149,9 @@ func (s *captureStream) withUser(gid mtm.GID, t *capturedTxn) (*capturedTxn, err
 		return t, cmp.Or[error](user.abort(), user.refusal)
 	case len(user.orders) > 0 || len(user.announced) > 0:
 		return t, cmp.Or[error](user.abort(), errPreparedOrder)
+	}
+	if user.flags&mtm.PayloadDDL == 0 {
+		user.flags |= mtm.PayloadUsersRows
 	}
 	user.flags |= t.flags | mtm.PayloadDDL | mtm.PayloadBound
 	return user, errors.Join(user.out.Frame(0, 'M', t.announced[0].body), t.abort())

@@ -873,6 +873,7 @@ type Error struct {
 	Hint          string                 `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	Winner        *Winner                `protobuf:"bytes,5,opt,name=winner,proto3" json:"winner,omitempty"`
 	NodeFault     bool                   `protobuf:"varint,6,opt,name=node_fault,json=nodeFault,proto3" json:"node_fault,omitempty"`
+	Unable        bool                   `protobuf:"varint,7,opt,name=unable,proto3" json:"unable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -945,6 +946,13 @@ func (x *Error) GetWinner() *Winner {
 func (x *Error) GetNodeFault() bool {
 	if x != nil {
 		return x.NodeFault
+	}
+	return false
+}
+
+func (x *Error) GetUnable() bool {
+	if x != nil {
+		return x.Unable
 	}
 	return false
 }
@@ -4800,6 +4808,9 @@ type Pace struct {
 	Measured      bool                   `protobuf:"varint,10,opt,name=measured,proto3" json:"measured,omitempty"`
 	Lagging       uint32                 `protobuf:"varint,11,opt,name=lagging,proto3" json:"lagging,omitempty"`
 	LagBy         uint64                 `protobuf:"varint,12,opt,name=lag_by,json=lagBy,proto3" json:"lag_by,omitempty"`
+	Busy          bool                   `protobuf:"varint,13,opt,name=busy,proto3" json:"busy,omitempty"`
+	Outvoted      uint64                 `protobuf:"varint,14,opt,name=outvoted,proto3" json:"outvoted,omitempty"`
+	Overdue       uint64                 `protobuf:"varint,15,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4918,6 +4929,27 @@ func (x *Pace) GetLagBy() uint64 {
 	return 0
 }
 
+func (x *Pace) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
+func (x *Pace) GetOutvoted() uint64 {
+	if x != nil {
+		return x.Outvoted
+	}
+	return 0
+}
+
+func (x *Pace) GetOverdue() uint64 {
+	if x != nil {
+		return x.Overdue
+	}
+	return 0
+}
+
 var File_mtm_proto protoreflect.FileDescriptor
 
 const file_mtm_proto_rawDesc = "" +
@@ -4978,7 +5010,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\"*\n" +
 	"\x06Ballot\x12\f\n" +
 	"\x01n\x18\x01 \x01(\x04R\x01n\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\rR\x04node\"\xa0\x01\n" +
+	"\x04node\x18\x02 \x01(\rR\x04node\"\xb8\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x10\n" +
 	"\x03msg\x18\x02 \x01(\tR\x03msg\x12\x16\n" +
@@ -4986,7 +5018,8 @@ const file_mtm_proto_rawDesc = "" +
 	"\x04hint\x18\x04 \x01(\tR\x04hint\x12&\n" +
 	"\x06winner\x18\x05 \x01(\v2\x0e.mtm.v1.WinnerR\x06winner\x12\x1d\n" +
 	"\n" +
-	"node_fault\x18\x06 \x01(\bR\tnodeFault\"`\n" +
+	"node_fault\x18\x06 \x01(\bR\tnodeFault\x12\x16\n" +
+	"\x06unable\x18\a \x01(\bR\x06unable\"`\n" +
 	"\x06Winner\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12\x14\n" +
@@ -5283,7 +5316,7 @@ const file_mtm_proto_rawDesc = "" +
 	"\x03gen\x18\x02 \x01(\x04R\x03gen\"E\n" +
 	"\aRecHave\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\rR\x06origin\x12\"\n" +
-	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xab\x02\n" +
+	"\x05spans\x18\x02 \x03(\v2\f.mtm.v1.SpanR\x05spans\"\xf5\x02\n" +
 	"\x04Pace\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\x04R\x05usual\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x04R\x04peak\x12\x18\n" +
@@ -5297,7 +5330,10 @@ const file_mtm_proto_rawDesc = "" +
 	"\bmeasured\x18\n" +
 	" \x01(\bR\bmeasured\x12\x18\n" +
 	"\alagging\x18\v \x01(\rR\alagging\x12\x15\n" +
-	"\x06lag_by\x18\f \x01(\x04R\x05lagBy2d\n" +
+	"\x06lag_by\x18\f \x01(\x04R\x05lagBy\x12\x12\n" +
+	"\x04busy\x18\r \x01(\bR\x04busy\x12\x1a\n" +
+	"\boutvoted\x18\x0e \x01(\x04R\boutvoted\x12\x18\n" +
+	"\aoverdue\x18\x0f \x01(\x04R\aoverdue2d\n" +
 	"\x04Peer\x12.\n" +
 	"\x04Link\x12\x11.mtm.v1.LinkFrame\x1a\x0f.mtm.v1.LinkAck(\x010\x01\x12,\n" +
 	"\x04Bulk\x12\x11.mtm.v1.BulkChunk\x1a\x0f.mtm.v1.BulkAck(\x012t\n" +

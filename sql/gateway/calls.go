@@ -49,10 +49,7 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 	switch c := call.(type) {
 	case session.Admit:
 		d.features.refresh()
-		if c.Lease && !d.features.admin.Load() {
-			err = commits.Admit(ctx, c.Write)
-			r.OK = err == nil
-		}
+		r.OK, err = d.admit(ctx, c)
 		if c.Catalog && err == nil {
 			db.catalog.Current()
 		}
@@ -80,7 +77,11 @@ func (d *driver) perform(ctx context.Context, call session.Call) (r session.Resu
 	case session.CheckCursors:
 		r.Err = db.catalog.CheckHeldCursors(c.Answer)
 	case session.Permit:
-		r.GID, err = commits.Permit(ctx, c.Age)
+		if orders, has := commits.(Orders); has && c.Order != nil {
+			r.GID, err = orders.PermitOrder(ctx, c.Age, *c.Order)
+		} else {
+			r.GID, err = commits.Permit(ctx, c.Age)
+		}
 		if d.features.refresh(); db.conf.Writer != nil {
 			d.features.drawn.Note(db.conf.Writer())
 		}

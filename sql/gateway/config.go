@@ -132,6 +132,18 @@ type Commits interface {
 	Yield(ctx context.Context, gid mtm.GID, quiet, limit time.Duration) bool
 }
 
+// Orders may be implemented by a Commits that can end users' prepared transactions while it permits nothing else.
+type Orders interface {
+	// PermitOrder is Permit for a transaction that does nothing but give that order.
+	PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mtm.GID, error)
+}
+
+// Warmer may be implemented by a Commits that opens its sessions on demand.
+type Warmer interface {
+	// Warm opens them, or gives up after a while. It precedes DDL, which may lock the database against logins.
+	Warm(ctx context.Context)
+}
+
 // The keys of the log.
 const (
 	keyClient = "client"

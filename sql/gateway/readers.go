@@ -70,6 +70,24 @@ func (d *driver) stopReading() {
 // briefWait is how long operators and questions about the cluster wait: they must get through while the node is in trouble.
 const briefWait = time.Second
 
+// admit asks for the lease, unless the session is an operator's. leased: the answer needs one too.
+func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err error) {
+	commits := d.db.conf.Commits
+	if c.Brief {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, briefWait)
+		defer cancel()
+	}
+	if (c.Lease || c.Snapshot) && !d.features.admin.Load() {
+		err = commits.Admit(ctx, c.Write)
+		leased = c.Lease && err == nil
+	}
+	if warmer, is := commits.(Warmer); is && c.DDL && err == nil {
+		warmer.Warm(ctx)
+	}
+	return leased, err
+}
+
 var errLags = &mtm.Error{Code: "01000", Msg: "this node has not finished the latest commits of other nodes, so they may be missing"}
 
 // catchUp performs that call.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 
 	"mtm"
@@ -81,6 +82,10 @@ func (n *node) apply(a coordinator.Apply) {
 	}
 	if !n.pg.up || n.sickness == sickRefuses && !w.calm {
 		n.post(w.between(100, 5*ms), life, coordinator.Applied{GID: a.GID, Err: errShutdown})
+		return
+	}
+	if why := n.refusalOf(a.Payload, images); why != nil && !a.Insist && n.pg.prepared[a.GID] == nil {
+		n.post(w.between(100, 5*ms), life, coordinator.Applied{GID: a.GID, Err: why})
 		return
 	}
 	if x := n.pg.prepared[a.GID]; x != nil { // PostgreSQL crashed before it answered, and the driver looks
@@ -246,6 +251,7 @@ type gate struct {
 	opened      bool
 	seq         uint64 // of the last CloseGate
 	closing     bool
+	ordersOnly  bool
 	gen         uint64
 	next, below uint64
 	limit       int
@@ -256,6 +262,7 @@ type gate struct {
 
 func (g *gate) open(a coordinator.OpenGate) {
 	g.opened, g.closing, g.gen, g.limit = true, false, a.Gen, a.Limit
+	g.ordersOnly = a.OrdersOnly
 	g.next, g.below = max(g.next, a.First), a.Below
 	g.grant()
 }
@@ -289,9 +296,13 @@ func (g *gate) withdraw(c *client) {
 }
 
 func (g *gate) grant() {
-	for g.opened && g.next < g.below && g.unfinished < g.limit && len(g.queue) > 0 {
-		c := g.queue[0]
-		g.queue = g.queue[1:]
+	for g.opened && g.next < g.below && g.unfinished < g.limit {
+		at := slices.IndexFunc(g.queue, func(c *client) bool { return c.orders || !g.ordersOnly })
+		if at < 0 {
+			return
+		}
+		c := g.queue[at]
+		g.queue = slices.Delete(g.queue, at, at+1)
 		gid := mtm.GID{Origin: g.n.id, Gen: g.gen, Seq: g.next}
 		g.next++
 		g.preparing++

@@ -44,6 +44,9 @@ type node struct {
 	unread   bool   // see watchPledges
 	readAt   uint64 // when a client last came
 
+	breakage breakage
+	met      [mtm.MaxNodes + 1]coordinator.PeerUp // last, in any life
+
 	lost         bool   // a quorum is forced without it: no client uses it, and the checker ignores it
 	superseded   bool   // it knows that, durably
 	supersededIn uint64 // since this incarnation

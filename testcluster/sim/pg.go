@@ -149,6 +149,9 @@ func (pg *postgres) nowPrepared(x *xact) {
 	if x.session {
 		pg.slot.add(x.gid)
 	}
+	if x.session && pg.w.users.orders[x.gid].uncaptured && pg.n.alive {
+		pg.slot.deliver(x.gid, mtm.LSN(pg.slot.acked))
+	}
 }
 
 // finish is COMMIT PREPARED or ROLLBACK PREPARED; an unknown gid is done already.

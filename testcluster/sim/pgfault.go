@@ -9,7 +9,7 @@ import (
 
 // This file is how the fake PostgreSQL crashes, and what is left of sessions whose mtmd is gone.
 
-var errShutdown = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection", NodeFault: true}
+var errShutdown = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection", NodeFault: true, Unable: true}
 
 // crash loses everything but what is committed or prepared. A PREPARE under way may have reached the disk.
 func (pg *postgres) crash() {

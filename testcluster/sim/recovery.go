@@ -256,7 +256,7 @@ func (n *node) recapture() {
 		}
 		n.noSlot = false
 		var prepared []mtm.GID
-		if n.gate.opened || n.gate.preparing > 0 {
+		if (n.gate.opened || n.gate.preparing > 0) && !n.gate.ordersOnly {
 			w.fail("S1 n%d replaces its slot while sessions prepare", n.id)
 		}
 		replaced := len(n.pg.user) == 0 && w.chance(0.8)
@@ -308,6 +308,10 @@ func (n *node) recoverSome() {
 		n.recBusy = false
 		return
 	}
+	if images, _ := n.content(n.recQueue[0].Payload); n.cannotChange(images) {
+		again(50 * ms)
+		return
+	}
 	x := n.pg.begin(false)
 	for i, a := range n.recQueue[:min(len(n.recQueue), 1+w.rng.IntN(4))] {
 		alone := w.users.byGID[a.GID] != nil || w.users.orders[a.GID].of != nil
@@ -315,6 +319,9 @@ func (n *node) recoverSome() {
 			break
 		}
 		images, _ := n.content(a.Payload)
+		if n.cannotChange(images) {
+			break
+		}
 		x.items = append(x.items, recoverItem{a.GID, a.At, images})
 		x.stmts = append(x.stmts, n.statements(a.GID, images)...)
 		if alone {
@@ -333,7 +340,7 @@ func (n *node) recoverSome() {
 		n.pg.dropUser(u) // of an earlier try
 		x.finished = func() { n.pg.prepareUser(x, u, absolute(it.images)[0], ended) }
 	}
-	w.after(w.between(50, 1*ms), func() { x.next(0) })
+	w.after(w.between(50, 1*ms)+n.lag(sickBehind)/50, func() { x.next(0) })
 }
 
 // commit is a plain COMMIT of recovered transactions.

@@ -21,6 +21,9 @@ const (
 	sickCommits  sickness = "commits"  // COMMIT PREPARED hangs
 	sickApplies  sickness = "applies"  // its workers are slow, and its probe is not
 	sickRefuses  sickness = "refuses"  // it has no connection left
+	sickBroken   sickness = "broken"   // it cannot change some rows, for a cause that no list names
+	sickBehind   sickness = "behind"   // its workers are slow, and so is its recovery
+	sickFailing  sickness = "failing"  // its probes fail at once; only in a trial
 	sickFrozen   sickness = "frozen"   // a worker does not run; only in a trial
 )
 
@@ -29,11 +32,14 @@ func (n *node) fallSick() {
 	w := n.w
 	all := []sickness{sickDies, sickFreezes, sickFlaps, sickStutters, sickPostgres, sickJournal, sickCommits, sickRefuses}
 	if w.plan.nodes > 2 && w.steady.far == 0 {
-		all = append(all, sickLossy, sickApplies)
+		all = append(all, sickLossy, sickApplies, sickBroken, sickBroken, sickBehind)
 	}
 	n.sickness, n.stall = pick(w.rng, all...), w.between(200*ms, 2*second)
 	if t := w.steady.trial; t.sickness != "" {
 		n.sickness, n.stall = t.sickness, t.stall
+	}
+	if n.sickness == sickBroken {
+		n.breakage = w.drawBreakage()
 	}
 	w.tracef("n%d SICK: %s, %d ms", n.id, n.sickness, n.stall/ms)
 	n.fit()
@@ -73,6 +79,8 @@ func (n *node) lag(s sickness) uint64 {
 		if phase := w.now % (n.stall + 30*ms); phase < n.stall {
 			return n.stall - phase
 		}
+	case n.sickness == sickBehind && s == sickApplies:
+		return n.stall
 	case n.sickness != s:
 	case s == sickCommits:
 		return w.faultsUntil - w.now
@@ -101,6 +109,7 @@ func (w *world) detour(m mtm.Message) (d uint64) {
 func (n *node) probe() {
 	n.push(coordinator.Probing{})
 	every := n.w.steady.trial.loadedEvery
-	found := coordinator.Probed{Loaded: every > 0 && n.w.now%every < 400*ms, Frozen: n.sickness == sickFrozen && !n.w.calm}
+	found := coordinator.Probed{Loaded: every > 0 && n.w.now%every < 400*ms, Frozen: n.sickness == sickFrozen && !n.w.calm,
+		Failed: n.sickness == sickFailing && !n.w.calm}
 	n.post(n.w.between(50, 3*ms)+n.lag(sickPostgres), n.life, found)
 }

@@ -105,6 +105,7 @@ func TestPlantedFaultsAreCaught(t *testing.T) {
 	// The search for a rare one begins at a seed that shows it. If a change has moved that, the search goes on, and the log names the next.
 	first := map[string]uint64{
 		"order-lost": 2729, "open-not-confirmed": 2152, "referee-cleared-early": 1965, "lease-as-asked": 1262, "left-and-serves": 654, "abort-soft": 447,
+		"returns-unready": 32,
 	}
 	for _, plant := range allPlants {
 		t.Run(plant, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 // slotEvery is about how often that happens; 0: never in this run.
 func (w *world) slotEvery() uint64 {
-	if !w.elections || w.user != 0 || w.seed%8 != 5 {
+	if !w.elections || w.seed%8 != 5 {
 		return 0
 	}
 	return 400 * ms
@@ -42,10 +42,12 @@ func (n *node) reportLostSlot() {
 // delivered is refused first.
 func (n *node) replaceLostSlot() {
 	s := &n.pg.slot
-	waits := !n.pg.up || n.gate.opened || n.gate.preparing > 0
+	waits := !n.pg.up || n.gate.opened && !n.gate.ordersOnly || n.gate.preparing > 0 || len(n.pg.user) > 0
 	for _, gid := range s.entries[s.acked:] {
 		if n.pg.up && n.pg.prepared[gid] != nil {
-			waits = true
+			if waits = true; n.w.users.orders[gid].uncaptured {
+				continue
+			}
 			n.push(coordinator.Cancelled{GID: gid, Err: mtm.Conflict("The slot is lost.")})
 			s.handOver(coordinator.Captured{GID: gid, LSN: mtm.LSN(s.acked), Payload: mtm.Payload{Flags: mtm.PayloadEmpty}})
 		}

@@ -36,6 +36,7 @@ var (
 	leasePlants  = []string{plantAsAsked, plantForgotten, plantShortened, plantGrantEarly}
 	steadyPlants = append([]string{
 		plantSentAsPart, plantUndecided, plantSurvivors, plantNoDonor, plantTellsAborted, plantOwnGen, plantMixedGens, plantWithOld, plantLostAborts, plantAsConflict,
+		plantNoMajority, plantUnready,
 	}, leasePlants...)
 )
 
@@ -55,6 +56,8 @@ type steady struct {
 	sickAt  uint64
 	commits []uint64 // when each was acknowledged
 	trial   trial
+	poison  bool           // one client's transactions fail on every node but their origin
+	newest  mtm.Generation // that was elected
 }
 
 // trial is a run of mode steady whose fault a test has chosen. It lasts long enough to compare rates.
@@ -70,7 +73,7 @@ type trial struct {
 func steadyOptions(seed uint64, o options) options {
 	o.elections = o.elections || o.mode == modeSteady || slices.Contains(steadyPlants, o.plant)
 	drawn := o.elections && o.mode == "" && o.plant == "" && !o.force && !o.members && seed/16%4 == 3
-	if drawn || o.plant == plantLostAborts || o.plant == plantAsConflict {
+	if drawn || o.plant == plantLostAborts || o.plant == plantAsConflict || o.plant == plantNoMajority || o.plant == plantUnready {
 		o.mode = modeSteady
 	}
 	return o
@@ -102,7 +105,7 @@ func (w *world) planSickness() {
 	s.warm = 400*ms + 20*s.oneWay
 	s.sickAt = s.warm + 100*ms
 	lasts := w.between(1*second, 3*second)
-	if w.chance(0.1) || s.trial.sickness != "" {
+	if w.chance(0.1) || s.trial.sickness != "" || w.plant == plantUnready {
 		s.sickAt, lasts = s.warm+2*second+20*s.oneWay, steadyWithin
 	}
 	w.shortcuts.old, w.shortcuts.crowd = 0, false
@@ -121,6 +124,8 @@ func (w *world) planSickness() {
 	if s.trial.sickness != "" {
 		s.sick = mtm.Nodes(1)
 	}
+	s.poison = s.trial.sickness == "" && lasts < steadyWithin && w.seed%3 == 0
+	w.at(s.sickAt, w.watchPauses)
 }
 
 func (s *steady) configure(n *node, cfg *coordinator.Config) {
@@ -133,6 +138,12 @@ func (s *steady) configure(n *node, cfg *coordinator.Config) {
 	}
 	is := func(plant string) bool { return n.w.plant == plant }
 	cfg.Plant.Lease = generations.LeasePlant{AsAsked: is(plantAsAsked), Forgotten: is(plantForgotten), Shortened: is(plantShortened)}
+	cfg.Plant.Outvote = coordinator.OutvotePlant{NoMajority: is(plantNoMajority), Unready: is(plantUnready)}
+	for _, id := range n.w.all.IDs() {
+		if n.met[id].Node != 0 {
+			cfg.Known = append(cfg.Known, n.met[id])
+		}
+	}
 	cfg.Plant.Carry = coordinator.CarryPlant{
 		SentAsPart: is(plantSentAsPart), Undecided: is(plantUndecided), Survivors: is(plantSurvivors), NoDonor: is(plantNoDonor),
 		TellsAborted: is(plantTellsAborted), OwnGen: is(plantOwnGen), MixedGens: is(plantMixedGens), WithOld: is(plantWithOld),
@@ -200,6 +211,7 @@ func (c *checker) voting(n *node, vote mtm.Generation) {
 // excluded is S11 for a generation that was just elected.
 func (c *checker) excluded(g mtm.Generation) {
 	w := c.w
+	w.watchReturn(g)
 	if healthy := w.all.Minus(w.steady.sick); w.mode == modeSteady && w.now > w.steady.warm && !g.Members.Contains(healthy) {
 		w.fail("S11 %v excludes a healthy node", g)
 	}
@@ -207,7 +219,9 @@ func (c *checker) excluded(g mtm.Generation) {
 
 // undisturbed is S11 for a client's error.
 func (w *world) undisturbed(gid mtm.GID, err *mtm.Error) {
-	if w.mode == modeSteady && err.Code != "23503" && !w.steady.sick.Has(gid.Origin) {
+	if err.Code == codePoison {
+		w.refusalNamed(gid)
+	} else if w.mode == modeSteady && err.Code != "23503" && !w.steady.sick.Has(gid.Origin) {
 		w.fail("S11 %s of a healthy node fails: %v", gid, err)
 	}
 }

@@ -66,3 +66,16 @@ func TestProbesDoNotFallInStepWithAStutter(t *testing.T) {
 	_, err := run(44211, options{referee: true})
 	require.NoError(t, err)
 }
+
+func TestABrokenOrBehindNodeLeaves(t *testing.T) {
+	for _, sickness := range []sickness{sickBroken, sickBehind, sickFailing} {
+		for seed := uint64(1); seed <= 3; seed++ {
+			w := newWorld(seed, options{mode: modeSteady, nodes: 3, trial: trial{sickness: sickness, stall: second}})
+			var members mtm.NodeSet
+			w.at(w.faultsUntil-ms, func() { members = w.node(2).brain.Status().Generation.Members })
+			w.play()
+			require.NoError(t, w.failure, "%s, seed %d", sickness, seed)
+			require.Equal(t, mtm.Nodes(2, 3), members, "%s, seed %d", sickness, seed)
+		}
+	}
+}

@@ -27,8 +27,9 @@ type userTxn struct {
 
 // userOrder is what a transaction orders.
 type userOrder struct {
-	of     *userTxn
-	commit bool
+	of         *userTxn
+	commit     bool
+	uncaptured bool // there was no slot, so the driver delivers it by itself
 }
 
 // users is what is known of them.
@@ -265,7 +266,7 @@ func (w *world) ender() {
 func (c *client) permittedOrder(gid mtm.GID) {
 	w, n, x := c.w, c.n, c.x
 	u := w.users.byVal[n.pg.rows[x.images[0].key].val]
-	o := userOrder{of: u, commit: w.chance(0.5)}
+	o := userOrder{of: u, commit: w.chance(0.5), uncaptured: n.gate.ordersOnly}
 	w.users.orders[gid] = o
 	images := slices.Clone(x.images)
 	if o.commit {
@@ -273,7 +274,7 @@ func (c *client) permittedOrder(gid mtm.GID) {
 	}
 	w.check.begin(gid, images, false)
 	w.tracef("n%d orders by %s, commit %v, the end of %s", n.id, gid, o.commit, u.gid)
-	n.push(coordinator.Permitted{GID: gid, Age: c.age})
+	n.push(coordinator.Permitted{GID: gid, Age: c.age, Order: o.uncaptured})
 	if n.pg.user[u.gid] == nil {
 		w.fail("S8 n%d does not hold what %s announced", n.id, u.gid)
 		return

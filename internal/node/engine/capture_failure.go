@@ -26,7 +26,7 @@ var errSlotMade = mtm.NotOnline(mtm.StatusRecovery, "Its replication slot is bei
 // slotLost implements logrep.Config.SlotLost. endAll aborts the transactions of all clients.
 func (r *renewer) slotLost(cause error, endAll func(*mtm.Error)) {
 	if !r.missing.Swap(true) {
-		r.log.Error("this node cannot capture its transactions, and serves no client until it can", logkey.Error, cause)
+		r.log.Error("this node cannot capture its transactions, and takes no writes until it can", logkey.Error, cause)
 		loss := r.losses.Add(1)
 		time.AfterFunc(slotPatience, func() {
 			if r.missing.Load() && r.losses.Load() == loss {

@@ -58,19 +58,52 @@ type commitsIn struct {
 
 // Permit implements gateway.Commits.
 func (c commitsIn) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
-	m, _, captured, err := c.database.useCapture(ctx)
+	return c.permit(ctx, age, nil)
+}
+
+func (c commitsIn) permit(ctx context.Context, age uint64, order *mtm.Order) (mtm.GID, error) {
+	m, p, err := c.connectDrivers(ctx)
 	if err != nil {
 		return mtm.GID{}, err
 	}
-	gid, err := c.permitIn(ctx, c.database.id, age)
+	gid, err := c.permitIn(ctx, c.database.id, age, order)
 	if err != nil {
-		captured()
+		p.release()
 		return gid, err
+	}
+	m.others.place(gid, p)
+	return gid, nil
+}
+
+// Warm implements gateway.Warmer.
+func (c commitsIn) Warm(ctx context.Context) {
+	if _, p, err := c.connectDrivers(ctx); err == nil {
+		p.release()
+	}
+}
+
+var errNoSession = mtm.Conflict("mtmd could not log in to this database. The transaction may have locked it, as the creation of a login trigger does.")
+
+// connectDrivers returns when the database's drivers have their sessions. A transaction must not be prepared before: it may hold a lock that
+// keeps new sessions out, and only a session of its database can end it.
+func (c commitsIn) connectDrivers(ctx context.Context) (*Member, placement, error) {
+	m, capture, captured, err := c.database.useCapture(ctx)
+	if err != nil {
+		return nil, placement{}, err
 	}
 	drivers := m.others.of(c.database.id)
 	finished := drivers.finishing.Keep()
-	m.others.place(gid, placement{drivers: drivers, permitted: true, release: func() { captured(); finished() }})
-	return gid, nil
+	p := placement{drivers: drivers, permitted: true, release: func() { captured(); finished() }}
+	limited, cancel := context.WithTimeoutCause(ctx, c.timeout, errNoSession)
+	defer cancel()
+	if err = drivers.finisher.Load().Connected(limited); err == nil {
+		err = capture.Connected(limited, c.ordersOnly.Load)
+	}
+	if err != nil {
+		p.release()
+		return nil, placement{}, whyEnded(limited)
+	}
+	return m, p, nil
 }
 
 // Locks is the cluster's lock manager.

@@ -152,6 +152,14 @@ func (o *others) captureIn(id mtm.DatabaseID) *logrep.Capture {
 	return o.of(id).capture
 }
 
+// finisherIn is for a database that has a transaction placed.
+func (o *others) finisherIn(id mtm.DatabaseID) *logrep.Finisher {
+	if id == mtm.HomeDatabase {
+		return o.home.Finisher
+	}
+	return o.of(id).finisher.Load()
+}
+
 // Finish implements finisher. A wrong guess is safe: PostgreSQL refuses to end what another database has prepared.
 func (o *others) Finish(gid mtm.GID, commit bool) { o.finishIn(o.driversOf(gid), gid, commit) }
 

@@ -33,22 +33,24 @@ type gate struct {
 	serial     *certifier
 	large      largeTransactions
 	lease      *lease
+	ordered    atomic.Pointer[func(mtm.GID, mtm.Order)]                                          // has capture deliver an order without a slot
 	announce   atomic.Pointer[func(mtm.GID, bool)]                                               // tells logrep that a session prepares something for its client, or that it does not; nil before the node serves
 	yield      atomic.Pointer[func(context.Context, mtm.GID, time.Duration, time.Duration) bool] // nil before the node serves
 
-	mu        sync.Mutex
-	open      bool
-	reason    *mtm.Error // why it is not open
-	gen       uint64
-	next      uint64
-	below     uint64
-	limit     int
-	preparing int
-	stopped   int                 // who keeps new transactions waiting (still)
-	closing   uint64              // the Seq of the CloseGate that is being carried out
-	inFlight  int                 // are not finished everywhere
-	waiting   map[mtm.GID]*commit // until Wait has taken the outcome
-	changed   chan struct{}       // closed and replaced whenever somebody may go on
+	mu         sync.Mutex
+	open       bool
+	ordersOnly atomic.Bool // see coordinator.OpenGate; it changes under mu
+	reason     *mtm.Error  // why it is not open
+	gen        uint64
+	next       uint64
+	below      uint64
+	limit      int
+	preparing  int
+	stopped    int                 // who keeps new transactions waiting (still)
+	closing    uint64              // the Seq of the CloseGate that is being carried out
+	inFlight   int                 // are not finished everywhere
+	waiting    map[mtm.GID]*commit // until Wait has taken the outcome
+	changed    chan struct{}       // closed and replaced whenever somebody may go on
 
 	queued     int       // sessions that wait for a permit
 	queueMoved time.Time // when the first of them came, or a permit was given last
@@ -65,7 +67,8 @@ type commit struct {
 	spans []span     // so far
 
 	database mtm.DatabaseID
-	prepared time.Time // zero until it is
+	order    *mtm.Order // what it does, if there was no slot to capture that
+	prepared time.Time  // zero until it is
 
 	sentAs  mtm.GID // under which name it left last: its own, or that of its group
 	reached string  // the last phase that the loop has marked
@@ -109,6 +112,7 @@ func (g *gate) allow(a coordinator.OpenGate) {
 	defer g.mu.Unlock()
 	g.next = max(g.next, a.First)
 	g.open, g.reason, g.gen, g.below, g.limit = true, nil, a.Gen, a.Below, a.Limit
+	g.ordersOnly.Store(a.OrdersOnly)
 	g.wake()
 }
 
@@ -117,6 +121,7 @@ func (g *gate) forbid(a coordinator.CloseGate) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.open, g.reason, g.closing = false, a.Reason, a.Seq
+	g.ordersOnly.Store(false)
 	g.closedIfIdle()
 }
 
@@ -134,18 +139,30 @@ func (g *gate) closedIfIdle() {
 }
 
 // Admit implements gateway.Commits.
-func (g *gate) Admit(ctx context.Context, _ bool) error { return g.lease.hold(ctx) }
+func (g *gate) Admit(ctx context.Context, write bool) error {
+	if write && g.ordersOnly.Load() { // its open transaction would delay the new slot
+		return errNoSlot
+	}
+	return g.lease.hold(ctx)
+}
+
+// committing counts the sessions that wait for a permit or an outcome.
+func (g *gate) committing() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.waiting) + g.queued
+}
 
 // Refused implements gateway.Commits.
 func (g *gate) Refused() *mtm.Error { return g.lease.refused() }
 
 // Permit implements gateway.Commits.
 func (g *gate) Permit(ctx context.Context, age uint64) (mtm.GID, error) {
-	return g.permitIn(ctx, mtm.HomeDatabase, age)
+	return g.permitIn(ctx, mtm.HomeDatabase, age, nil)
 }
 
-// permitIn posts Permitted under the lock, so the core meets the numbers in order.
-func (g *gate) permitIn(ctx context.Context, database mtm.DatabaseID, age uint64) (mtm.GID, error) {
+// permitIn posts Permitted under the lock, so the core meets the numbers in order. order is nil for any other transaction.
+func (g *gate) permitIn(ctx context.Context, database mtm.DatabaseID, age uint64, order *mtm.Order) (mtm.GID, error) {
 	if age == 0 {
 		age = uint64(time.Now().UnixMicro())
 	}
@@ -153,16 +170,24 @@ func (g *gate) permitIn(ctx context.Context, database mtm.DatabaseID, age uint64
 	var timer *time.Timer
 	for {
 		g.mu.Lock()
+		slotless := g.ordersOnly.Load()
+		if slotless && order == nil {
+			g.mu.Unlock()
+			return mtm.GID{}, errNoSlot
+		}
 		if g.open && g.stopped == 0 && g.next < g.below && g.inFlight < g.limit {
 			gid := mtm.GID{Origin: g.id, Gen: g.gen, Seq: g.next}
 			g.next++
 			g.preparing++
 			g.inFlight++
 			c := &commit{database: database, done: make(chan *mtm.Error, 1), asked: asked, began: time.Now(), spans: make([]span, 0, 7)}
+			if slotless {
+				c.order = order
+			}
 			c.end("permit", c.began.Sub(asked))
 			g.waiting[gid], g.queueMoved = c, c.began
 			c.age = g.ages.of(age)
-			g.post(coordinator.Permitted{GID: gid, Age: c.age, DDLAge: g.ages.ofDDL(age)})
+			g.post(coordinator.Permitted{GID: gid, Age: c.age, DDLAge: g.ages.ofDDL(age), Order: slotless})
 			g.mu.Unlock()
 			fault.Point("permit")
 			return gid, nil
@@ -200,6 +225,9 @@ func (g *gate) Prepared(gid mtm.GID, err *mtm.Error, unknown bool) {
 	expect := g.expect.Load()
 	if err != nil || unknown {
 		expect = nil
+	} else if order := g.uncaptured(gid); order != nil {
+		expect = nil
+		(*g.ordered.Load())(gid, *order)
 	}
 	if announce := g.announce.Load(); announce != nil && err != nil && !unknown {
 		(*announce)(gid, false)

@@ -18,22 +18,23 @@ import (
 
 // sink turns what the drivers report into events for the brain.
 type sink struct {
-	node     mtm.NodeID
-	large    *largeTransactions
-	mail     *mailbox
-	readers  *readers
-	streams  *journal.Streamer
-	gateway  *gateway.Server
-	ages     *ages
-	serial   *certifier
-	peerUp   func(mtm.NodeID)
-	peerDown func()
-	features func(mtm.NodeID) proto.Features
-	finishes *finishes
-	ledger   *Ledger
-	incident func(text string)
-	others   *others
-	describe func(mtm.DatabaseID) string
+	node      mtm.NodeID
+	large     *largeTransactions
+	mail      *mailbox
+	readers   *readers
+	streams   *journal.Streamer
+	gateway   *gateway.Server
+	ages      *ages
+	serial    *certifier
+	peerUp    func(mtm.NodeID)
+	peerDown  func()
+	features  func(mtm.NodeID) proto.Features
+	abilities *abilities
+	finishes  *finishes
+	ledger    *Ledger
+	incident  func(text string)
+	others    *others
+	describe  func(mtm.DatabaseID) string
 }
 
 var (
@@ -123,11 +124,9 @@ func (s *sink) Received(m mtm.Message) { s.mail.post(coordinator.Received{Messag
 func (s *sink) Urgent(m mtm.Message) { s.mail.post(coordinator.Received{Message: m}) }
 
 func (s *sink) PeerUp(id mtm.NodeID, incarnation uint64) {
-	has := s.features(id).Has
-	s.mail.post(coordinator.PeerUp{
-		Node: id, Incarnation: incarnation, Locks: has(proto.FeatureLocks), Groups: has(proto.FeatureGroups), OneTrip: has(proto.FeatureOneTrip),
-		Carry: has(proto.FeatureCarry), Pledges: has(proto.FeaturePledges),
-	})
+	features := s.features(id)
+	s.mail.post(peerUp(id, incarnation, features))
+	s.abilities.note(id, features)
 	s.peerUp(id)
 }
 

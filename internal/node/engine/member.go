@@ -54,7 +54,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	sink.features, sink.readers = queue.Features, e.readers
+	sink.features, sink.readers, sink.abilities = queue.Features, e.readers, r.abilities
 	sink.streams = journal.NewStreamer(e.cfg.Journal, journal.StreamConfig{Send: queue.Send, Large: queue.Large, Every: recoverAfter / 3, Log: log})
 	var renew *renewer
 	sink.serial, lr.Certify = e.gate.serial, e.gate.serial.arrive
@@ -63,6 +63,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr.AbortSession = sink.abortSession
 	lr.SlotLost = func(cause error) { renew.slotLost(cause, links.Gateway.EndAll) }
 	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
+	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finisherIn(id).Connected(ctx) }
 	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
 	m.applier.SetArbiter(sink.arbitrate)
 	m.applier.Begin(r.prepared)
@@ -81,7 +82,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	m.catchUp, m.finishes = &catchUp{taken: recoverer.Taken}, &finishes{to: m.others, open: e.gate.end}
 	sink.finishes, e.gate.holds.finished = m.finishes, m.finishes.finished
 	renew = newRenewer(m.Capture.Renew, e.mail.post, log, r.node.Status().NoSlot)
-	prober := &prober{connect: e.cfg.Connect, post: e.mail.post, frozen: m.applier.Frozen, log: log, asked: make(chan struct{}, 1)}
+	prober := &prober{connect: e.cfg.Connect, post: e.mail.post, frozen: m.applier.Frozen, busy: e.busy, failures: e.cfg.Metrics.FailedProbes, log: log, asked: make(chan struct{}, 1)}
 	acts := &actor{
 		others: m.others, recovers: links.Recovers, applier: m.applier, finishes: m.finishes, recoverer: recoverer, gate: e.gate, locks: e.locks, gateway: links.Gateway,
 		journal: e.cfg.Journal, ledger: r.ledger, streams: sink.streams, referee: m.referee, renew: renew, log: log, warm: sync.OnceFunc(m.applier.Warm),
@@ -145,6 +146,8 @@ func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.C
 			catalog.AnnouncesNot(gid)
 		}
 	}
+	ordered := func(gid mtm.GID, o mtm.Order) { captureOf(gid).Ordered(gid, o) }
+	g.ordered.Store(&ordered)
 	g.expect.Store(&expect)
 	g.yield.Store(&yield)
 	g.announce.Store(&announce)

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"mtm/coordinator"
 	"mtm/internal/node/localpg"
-	"mtm/internal/node/logkey"
 	"mtm/internal/pgpool"
+	"mtm/internal/retry"
 )
 
 const (
@@ -29,13 +30,20 @@ const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_m
 	EXISTS (SELECT FROM pg_catalog.unnest($1::pg_catalog.int4[]) own, pg_catalog.pg_stat_get_activity(own)
 		WHERE application_name OPERATOR(pg_catalog.=) 'mtm_apply' AND wait_event_type OPERATOR(pg_catalog.=) 'Lock')`
 
+var taskProbe = retry.Task{Failure: "could not write in PostgreSQL", Hint: retry.SeePostgres, Level: slog.LevelDebug}
+
+// busy is coordinator.Probed.Busy. A session that waits for its commit runs no statement.
+func (e *Engine) busy() bool { return e.readers.active.Load() > int64(e.gate.committing()) }
+
 // prober carries out coordinator.Probe.
 type prober struct {
-	connect localpg.ConnectFunc
-	post    func(coordinator.Event)
-	frozen  func() bool
-	log     *slog.Logger
-	asked   chan struct{} // has room for the one that is under way
+	connect  localpg.ConnectFunc
+	post     func(coordinator.Event)
+	frozen   func() bool
+	busy     func() bool
+	failures prometheus.Counter
+	log      *slog.Logger
+	asked    chan struct{} // has room for the one that is under way
 
 	conn   *pgx.Conn
 	wal    float64 // position at the last probe
@@ -56,11 +64,14 @@ func (p *prober) run(ctx context.Context) error {
 		case <-p.asked:
 		}
 		found, err := p.probe(ctx)
-		if err != nil { // the monitor of PostgreSQL reports an outage
-			p.log.Debug("could not probe PostgreSQL", logkey.Error, err)
+		if err != nil {
+			taskProbe.Failed(p.log, err)
+			p.failures.Inc()
 			p.disconnect()
+		} else {
+			taskProbe.Succeeded(p.log)
 		}
-		found.Frozen = p.frozen()
+		found.Failed, found.Frozen, found.Busy = err != nil, p.frozen(), p.busy()
 		p.post(found)
 	}
 }

@@ -72,7 +72,7 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 		return mtm.NotOnline(s.Status, fmt.Sprintf("Nodes %v are unreachable: it is not connected to a majority.",
 			s.Generation.Configured.Minus(s.Connected)))
 	case mtm.StatusRecovery:
-		if s.Donor == 0 && !s.Dropped && !s.NoSlot && s.Generation.Members.Has(s.ID) && s.Connected.IsMajorityOf(s.Generation.Configured) {
+		if s.Donor == 0 && !s.Dropped && s.Generation.Members.Has(s.ID) && s.Connected.IsMajorityOf(s.Generation.Configured) {
 			return nil // it changes from one generation to the next, and needs nothing from anybody
 		}
 	}

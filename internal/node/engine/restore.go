@@ -27,11 +27,12 @@ type Startup struct {
 
 // Restored is a state machine that is ready for Attach.
 type Restored struct {
-	node     *coordinator.Node
-	prepared []mtm.GID // what PostgreSQL holds
-	ledger   *Ledger
-	users    *Users
-	presumed []mtm.GID // taken for committed, without a record of that
+	node      *coordinator.Node
+	prepared  []mtm.GID // what PostgreSQL holds
+	ledger    *Ledger
+	users     *Users
+	abilities *abilities
+	presumed  []mtm.GID // taken for committed, without a record of that
 
 	from      Startup
 	elsewhere map[mtm.GID]mtm.DatabaseID // of prepared, what the home does not hold
@@ -48,13 +49,17 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 	} else if estate.SlotMade {
 		e.cfg.Log.Warn("recreated the missing replication slot")
 	}
+	able, err := loadAbilities(e.cfg.Journal, e.cfg.Log)
+	if err != nil {
+		return nil, err
+	}
 	gen := mtm.Generation{Num: 1, Members: from.Nodes, Configured: from.Nodes}
 	node := coordinator.New(coordinator.Config{
 		ID: e.cfg.NodeID, Generation: gen, MaxPrepared: from.MaxPrepared * 9 / 10,
 		Lull: e.lull(), Elections: true, Incarnation: from.Incarnation, Recovered: estate.Recovered, Heartbeat: millis(e.cfg.HeartbeatSend),
 		Silence: millis(e.cfg.HeartbeatRecv), RecoverAfter: millis(recoverAfter), Referee: e.cfg.Referee != "", NoSlot: estate.SlotError != nil,
 		OneTrip: e.cfg.OneRoundTrip, Joiner: logrep.Joiner{}, Wary: waryFor, CarryFor: millis(e.cfg.PermitTimeout + 2*e.cfg.HeartbeatRecv),
-		SlowAfter: millis(e.cfg.SlowAfter), Slow: e.cfg.Slow, Rejoin: millis(e.cfg.Rejoin),
+		SlowAfter: millis(e.cfg.SlowAfter), Slow: e.cfg.Slow, Rejoin: millis(e.cfg.Rejoin), Known: able.known(),
 	})
 	if err := e.cfg.Journal.Replay(0, func(_ uint64, r mtm.Record) error { node.Replay(r); return nil }); err != nil {
 		return nil, err
@@ -69,7 +74,7 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 			from.Logrep.Catalog.UnknownNames(o.GID)
 		}
 	}
-	r := &Restored{node: node, prepared: estate.Prepared, from: from, elsewhere: estate.Elsewhere}
+	r := &Restored{node: node, prepared: estate.Prepared, from: from, elsewhere: estate.Elsewhere, abilities: able}
 	held, err := e.checkEnds(ctx, r)
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ type Metrics struct {
 	Locks    *Locks
 	Groups   *Groups
 
-	Pledges, ReaderWaits prometheus.Counter
+	Pledges, ReaderWaits, FailedProbes prometheus.Counter
 
 	Databases Databases // package reporting exports them, by name
 }
@@ -45,11 +45,14 @@ func New() *Metrics {
 		Pledges: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "mtm_pledges_total", Help: "Votes of this node that let the writer go on without waiting for the commit here.",
 		}),
+		FailedProbes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "mtm_failed_probes_total", Help: "Test writes in this node's PostgreSQL that failed.",
+		}),
 		ReaderWaits: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "mtm_reader_waits_total", Help: "Requests that waited until this node had finished such commits.",
 		}),
 	}
-	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, m.Pledges, m.ReaderWaits, collectors.NewGoCollector(),
+	m.Registry.MustRegister(m.phases, m.outcomes, m.Incident, m.Unheard, m.Pledges, m.ReaderWaits, m.FailedProbes, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	m.Locks, m.Groups = newLocks(m.Registry), newGroups(m.Registry)
 	return m

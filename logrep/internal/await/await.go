@@ -60,3 +60,13 @@ func PauseBefore(n int) time.Duration {
 
 // Sleep waits for d or until ctx ends.
 func Sleep(ctx context.Context, d time.Duration) error { return new(Revival).Wait(ctx, d) }
+
+// Until returns when holds is true, or with the error of ctx. It polls, so it is for what is seldom waited for.
+func Until(ctx context.Context, holds func() bool) error {
+	for n := 1; !holds(); n++ {
+		if err := Sleep(ctx, mtm.Backoff(time.Millisecond, 8*time.Millisecond, n)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -74,6 +75,44 @@ func missingParent(err error) (*applyRel, *catalog.ForeignKey, bool) {
 // ApplyError is err as the origin's client will see it. node is this one. Failures that another try may not meet get
 // 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
 func ApplyError(node mtm.NodeID, err error) *mtm.Error {
+	e := tell(node, err)
+	e.Unable = !isConflict(err)
+	return e
+}
+
+// isConflict reports whether err is known to come from other work on this node. Any other failure is put to the vote of the majority.
+func isConflict(err error) bool {
+	if _, is := errors.AsType[*buildError](err); is {
+		return true
+	}
+	if own, is := errors.AsType[*mtm.Error](err); is {
+		return own.Code == mtm.CodeSerialization
+	}
+	code := postgres.SQLState(err)
+	return strings.HasPrefix(code, "40") || code == "55P03" || code == "55006" || code == mtm.CodeQueryCanceled
+}
+
+// buildError is a failure in a table with an index that is being built concurrently. The other nodes may not maintain that index yet.
+type buildError struct{ error }
+
+func (e *buildError) Unwrap() error { return e.error }
+
+const buildsSQL = `SELECT FROM pg_catalog.pg_index x JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
+	WHERE x.indrelid = pg_catalog.to_regclass($1) AND pg_catalog.starts_with(i.relname, '_mtm_')`
+
+// Excuse marks the failure of an apply if an index that is being built may have caused it. The transaction must have been rolled back.
+func (s *Session) Excuse(ctx context.Context, err error) error {
+	st, is := errors.AsType[*stmtError](err)
+	if _, missing := missingRow(err); !is || missing || st.rel == nil || isConflict(err) || nodeFault(st.err) {
+		return err
+	}
+	if rows, failed := postgres.Query(ctx, s.Conn, buildsSQL, st.rel.name); failed == nil && len(rows) > 0 {
+		return &buildError{err}
+	}
+	return err
+}
+
+func tell(node mtm.NodeID, err error) *mtm.Error {
 	if rel, ok := missingRow(err); ok {
 		return mtm.Conflict(fmt.Sprintf("node %d, table %s: the row to change was not found", node, rel.name))
 	}
@@ -128,8 +167,7 @@ func transient(code string) bool {
 	return false
 }
 
-// nodeFault tells failures of the server from those of the transaction. One that exceeds a limit here must not commit without this node,
-// which could not recover it either.
+// nodeFault reports whether a failure is certainly the server's, so that the transaction may wait for its end even where no majority says so.
 func nodeFault(e *pgconn.PgError) bool {
 	switch e.Code {
 	case "53000", "53100", "53300", "58030", "XX001", "XX002": // files, space, connections, I/O, damaged pages

@@ -55,6 +55,7 @@ type Config struct {
 	Databases  Databases
 	FinishSeat int
 	Elsewhere  func(gid mtm.GID, commit bool)
+	Finishable func(context.Context, mtm.DatabaseID) error
 }
 
 // processors is read at the start: the daemon lowers GOMAXPROCS while its load is light.

@@ -18,6 +18,8 @@ type Request struct {
 	TwoPhase bool
 	// Prelude, if not nil, has the block prepared under another name. The transaction that is committed is one that announces it.
 	Prelude Prelude
+	// Order, if not nil, is all that the transaction does.
+	Order *mtm.Order
 }
 
 // Prelude is the client's own PREPARE TRANSACTION. gid is that of the announcement.

@@ -183,7 +183,7 @@ func (s answers) ready(msg []byte) error {
 	}
 	if status == plan.Idle {
 		s.conflict.untold, s.conflict.sparedTo = nil, time.Time{}
-		s.history.opening = plan.Step{}
+		s.history.opening, s.history.staleSnapshot = plan.Step{}, false
 		clear(s.names.portals)
 	}
 	return nil

@@ -61,6 +61,8 @@ type history struct {
 	retreated time.Time // when a run of a trial was last undone
 	committed mtm.GID
 	live      mtm.GID // the last that committed, or may have
+
+	staleSnapshot bool // the open transaction may have taken a snapshot without a lease
 }
 
 func (s *Session) distribute(d *distribution) {
@@ -74,7 +76,7 @@ func (d *distribution) request() {
 		return
 	}
 	d.Age = d.age(d.s.env.Now())
-	d.s.call(Permit{d.Age}, d.permitted)
+	d.s.call(Permit{d.Age, d.Order}, d.permitted)
 }
 
 // age is that with which the transaction commits. A retry keeps that of its first try. Long work counts from its beginning, and what cannot

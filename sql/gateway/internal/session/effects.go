@@ -31,7 +31,12 @@ type Call interface{ call() }
 // The calls.
 type (
 	// Admit asks whether the node may run a statement, and brings the catalog up to date. Result.OK: the answer needs a lease.
-	Admit struct{ Lease, Write, Catalog bool }
+	Admit struct {
+		Lease, Write, DDL, Catalog bool
+
+		Snapshot bool // it asks for a lease only now, for a snapshot that the transaction may keep
+		Brief    bool // … and waits only briefly, as a question about the cluster does
+	}
 	// CatchUp waits for a node that lags. Optional: the request may run without that, since it reads no table and leaves no snapshot.
 	CatchUp struct{ Optional bool }
 	// Inspect gives Result.Check and Result.OK, which says whether the gateway reads the catalog. After DDL it gives Result.Events, and
@@ -51,7 +56,10 @@ type (
 	CheckCursors struct{ Answer string }
 
 	// Permit asks for the right to prepare, and gives Result.GID.
-	Permit struct{ Age uint64 }
+	Permit struct {
+		Age   uint64
+		Order *mtm.Order // see plan.Request
+	}
 	// Report answers a Permit. Err nil: the transaction is prepared. Result.Err is a warning for the client.
 	Report struct {
 		GID     mtm.GID

@@ -40,7 +40,7 @@ func (s receiver) admitAll() {
 			s.plan.Prepares(s.names.statements[st.Query.Executes].Body)
 		}
 	}
-	s.admit(s.admission(r.stmts, plan.PlaceOf(s.plan.Status)), s.bound.planAll)
+	s.admitRequest(s.bound.planAll)
 }
 
 // admission is what must be asked before stmts run.
@@ -50,7 +50,8 @@ func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) 
 			continue
 		}
 		if where != plan.FailedOne && st.Admits() {
-			a.Lease, a.Write = true, a.Write || st.Kind != statement.Read
+			a.Lease, a.Write = true, a.Write || st.Kind != statement.Read && st.Kind != statement.FinishPrepared && st.Kind != statement.Unknown
+			a.DDL = a.DDL || st.Kind == statement.DDL
 		}
 		where, a.Catalog = plan.Explicit, a.Catalog || s.plan.NeedsCatalog(st)
 	}

@@ -74,12 +74,14 @@ var begin = plan.Once("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")
 func (f Feature) finish(c plan.Conn, name string, commit bool) *mtm.Error {
 	request := plan.Request{Age: uint64(time.Now().UnixMicro()), TwoPhase: true}
 	order := plan.Once("SELECT mtm.finish_prepared(" + mtm.QuoteLiteral(name) + ", " + strconv.FormatBool(commit) + ")")
+	find := plan.Once("SELECT gid FROM mtm.prepared WHERE name OPERATOR(pg_catalog.=) " + mtm.QuoteLiteral(name))
 	for n := 0; ; n++ {
 		e := c.Restart()
 		if e != nil {
 			return e
 		}
-		if _, e = c.Ask(begin, order); e != nil {
+		request.Order = &mtm.Order{Commit: commit}
+		if request.Order.Of, e = c.Ask(begin, order, find); e != nil {
 			e = plan.Bare(e)
 			c.Rollback()
 		} else {

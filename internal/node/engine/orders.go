@@ -1,0 +1,38 @@
+package engine
+
+import (
+	"context"
+
+	"mtm"
+	"mtm/sql/gateway"
+)
+
+// This file is about the commits of a node that has no slot: it permits only orders, which end users' prepared transactions.
+
+var errNoSlot = mtm.NotOnline(mtm.StatusRecovery, "It has no replication slot, and takes no writes until PostgreSQL has made one. "+
+	"That requires all open and prepared transactions to end; COMMIT PREPARED and ROLLBACK PREPARED work.")
+
+var (
+	_ gateway.Orders = (*gate)(nil)
+	_ gateway.Orders = commitsIn{}
+)
+
+// PermitOrder implements gateway.Orders.
+func (g *gate) PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mtm.GID, error) {
+	return g.permitIn(ctx, mtm.HomeDatabase, age, &o)
+}
+
+// PermitOrder implements gateway.Orders.
+func (c commitsIn) PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mtm.GID, error) {
+	return c.permit(ctx, age, &o)
+}
+
+// uncaptured is the order that gid gives, if it was permitted while there was no slot.
+func (g *gate) uncaptured(gid mtm.GID) *mtm.Order {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if c := g.waiting[gid]; c != nil {
+		return c.order
+	}
+	return nil
+}
