@@ -26,7 +26,8 @@ type nodeStatus struct {
 	Err  error
 	Raw  json.RawMessage
 
-	target overview.Target // set by a survey
+	target       overview.Target        // set by a survey
+	certificates []overview.Certificate // likewise
 }
 
 // MarshalJSON is the node's own object; a node that did not answer gives {"peer", "status":"unreachable", "error"}.

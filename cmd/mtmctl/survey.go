@@ -12,6 +12,7 @@ import (
 	"mtm/cert"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
+	"mtm/referee"
 )
 
 // survey asks a whole cluster, starting from the specified nodes.
@@ -61,8 +62,23 @@ func (s survey) statuses(ctx context.Context, limit time.Duration) (all []nodeSt
 		})
 		return status, err
 	}
-	for _, a := range overview.Gather(ctx, s.targets, ask) {
-		all = append(all, nodeStatus{Peer: a.Address, Err: a.Err, Raw: a.Status, target: a.Target})
+	for i, a := range overview.Gather(ctx, s.targets, ask) {
+		all = append(all, nodeStatus{Peer: a.Address, Err: a.Err, Raw: a.Status, target: a.Target, certificates: s.certificates(ctx, a, i == 0)})
+	}
+	return all
+}
+
+// certificates are those of which no node tells: the referee's, and with the first answer the operator's own. One that cannot be read has no
+// end; the calls that need it fail, and say why.
+func (s survey) certificates(ctx context.Context, a overview.Answer, first bool) (all []overview.Certificate) {
+	const hint = "Renew it with mtmctl cert issue."
+	if first {
+		end, _ := s.files.End()
+		all = append(all, overview.Certificate{What: "the admin certificate " + s.files.Cert, End: end, Hint: hint})
+	}
+	if a.Referee && a.Err == nil {
+		end, _ := s.files.EndAt(ctx, a.Address, referee.Name)
+		all = append(all, overview.Certificate{What: "the referee's certificate", End: end, Hint: hint})
 	}
 	return all
 }
@@ -91,7 +107,7 @@ func (s survey) eachNode(ctx context.Context, all []nodeStatus, nodes []overview
 func overviewOf(all []nodeStatus) overview.Overview {
 	answers := make([]overview.Answer, len(all))
 	for i, n := range all {
-		answers[i] = overview.Answer{Target: n.target, Status: n.Raw, Err: n.Err}
+		answers[i] = overview.Answer{Target: n.target, Status: n.Raw, Err: n.Err, Certificates: n.certificates}
 	}
 	return overview.Compute(answers, time.Now())
 }

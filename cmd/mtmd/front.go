@@ -8,12 +8,15 @@ import (
 	"net"
 	"path/filepath"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/cert"
 	"mtm/internal/operator/movein"
+	"mtm/internal/operator/overview"
 	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/gateway"
@@ -103,4 +106,16 @@ func anyTLS(pg *pgconn.Config) *tls.Config {
 		}
 	}
 	return pg.TLSConfig
+}
+
+// clientCertificates warns before the certificates for clients' connections expire.
+func (d *daemon) clientCertificates() []overview.Warning {
+	const hint = "Replace the file, and send mtmd SIGHUP."
+	access, now := d.currentAccess(), time.Now()
+	shown := overview.Certificate{What: "the certificate in client_tls_cert", Hint: hint}
+	if access.Certificate != nil {
+		shown.End = cert.ChainEnd(access.Certificate, nil)
+	}
+	authority := overview.Certificate{What: "the last authority in client_tls_ca", End: access.ClientCAsEnd, Hint: hint}
+	return append(shown.Warnings(now), authority.Warnings(now)...)
 }

@@ -40,6 +40,7 @@ type advisor struct {
 	ofSettings          findings
 	settings            atomic.Pointer[settingsLook]
 	notices             atomic.Pointer[[]overview.Warning]
+	horizons            atomic.Pointer[[]overview.Warning]
 	replicated          atomic.Pointer[[]schema.Database]
 	misplaced           unchanged[[]string]
 	digests             unchanged[map[string]string]
@@ -69,7 +70,7 @@ type look func(context.Context, *pgx.Conn) error
 
 // advise takes the looks of the home until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
-	looks := []look{mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
+	looks := []look{mon.lookAtHorizons, mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
 	return mon.keepLooking(ctx, mon.cfg.Connect, looks, schedule{every: adviseEvery, linger: pgpool.Forever})
 }
 

@@ -36,7 +36,7 @@ type causeGauges struct{ rep *Reporter }
 func (causeGauges) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		buildInfo, problem, postgresUp, paused, generation, members, peerConnected, peerRTT, peerMessages, refereeReachable, diskFree, diskSize, databaseCommits,
-		nodeSlow, nodeOut, commitHang,
+		nodeSlow, nodeOut, commitHang, refusedCommits,
 	} {
 		out <- d
 	}
@@ -54,6 +54,7 @@ func (g causeGauges) Collect(out chan<- prometheus.Metric) {
 	gauge, counter := ofKind(prometheus.GaugeValue), ofKind(prometheus.CounterValue)
 	flag := map[bool]float64{true: 1}
 	r := g.rep.Report()
+	countRefusals(g.rep.cfg.Core.Status(), counter)
 	gauge(buildInfo, 1, r.Version, r.Cluster, strconv.Itoa(r.NodeID))
 	gauge(postgresUp, flag[r.Postgres.Up])
 	gauge(paused, flag[r.Paused])

@@ -19,9 +19,6 @@ import (
 )
 
 const (
-	certificateWarn     = 30 * 24 * time.Hour
-	certificateCritical = 7 * 24 * time.Hour
-
 	// A disk is low with less than both diskLow bytes and 1/diskLowShare of its size free, and full with less than diskFull.
 	diskLow      = 2 << 30
 	diskLowShare = 10
@@ -52,6 +49,7 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	}
 	all = append(all, rep.retryProblems()...)
 	if s != nil {
+		all = append(all, refusalProblems(*s)...)
 		if s.Held {
 			all = append(all, warn(overview.CodePaused, "elections are paused", "Run mtmctl resume when the work is done."))
 		}
@@ -63,7 +61,7 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 		}
 	}
 	if w := rep.seen.certificate.Load(); w != nil {
-		all = append(all, certificateProblems(w.Expiry(), time.Now())...)
+		all = append(all, certificateProblems(w.End(), time.Now())...)
 	}
 	for _, d := range rep.disks() {
 		all = append(all, d.problems()...)
@@ -109,7 +107,7 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 		return []overview.Warning{warn(overview.CodeKeptOut, engine.KeptOut(*s), "")}
 	case s.NoSlot:
 		return []overview.Warning{warn(overview.CodeNoSlot, "its replication slot is being created, which requires all open and prepared transactions to end",
-			"If this lasts, see the log of its mtmd.")}
+			"Until then it serves only reads, COMMIT PREPARED and ROLLBACK PREPARED. If this lasts, see pg_prepared_xacts and the log of its mtmd.")}
 	case s.Status != mtm.StatusOnline && s.Status != mtm.StatusIsolated && s.Donor == 0 && s.Behind == 0 && told != "": // as during an upgrade of schema mtm
 		return []overview.Warning{warn(overview.CodeNotServing, told, "")}
 	}
@@ -117,18 +115,8 @@ func (rep *Reporter) whyNotServing(s *coordinator.Status) []overview.Warning {
 }
 
 func certificateProblems(expiry, now time.Time) []overview.Warning {
-	left := expiry.Sub(now)
-	if left >= certificateWarn {
-		return nil
-	}
-	w := warn(overview.CodeCertificate, "its certificate expires in "+overview.Span(left), "Renew it with mtmctl cert issue. mtmd needs no restart.")
-	if left < certificateCritical {
-		w.Severity = overview.Critical
-	}
-	if left <= 0 {
-		w.Message = "its certificate has expired: it cannot make new connections to other nodes"
-	}
-	return []overview.Warning{w}
+	const hint = "Renew it with mtmctl cert issue, and its authority too if that expires. mtmd needs no restart."
+	return overview.Certificate{What: "its certificate", End: expiry, Hint: hint}.Warnings(now)
 }
 
 // disk is the file system of a directory.

@@ -25,17 +25,22 @@ func (rep *Reporter) retryProblems() (all []overview.Warning) {
 		board.Excuse()
 	}
 	for _, s := range board.Stuck() {
-		text := strings.Join(strings.Fields(s.Err.Error()), " ")
-		if len(text) > maxRetryError {
-			text = text[:maxRetryError] + "..."
-		}
-		message := fmt.Sprintf("%s%s%s: %s", s.Failure, failingFor, overview.Span(time.Since(s.Since)), strings.ToValidUTF8(text, "\uFFFD"))
+		message := fmt.Sprintf("%s%s%s: %s", s.Failure, failingFor, overview.Span(time.Since(s.Since)), shortText(s.Err))
 		if pg, is := errors.AsType[*pgconn.PgError](s.Err); is && strings.HasPrefix(pg.Code, "28") { // whichever task needed the session
 			s.Hint = localpg.LoginHint
 		}
 		all = append(all, warn(overview.CodeRetrying, message, s.Hint))
 	}
 	return all
+}
+
+// shortText is an error in one line of bounded length.
+func shortText(err error) string {
+	text := strings.Join(strings.Fields(err.Error()), " ")
+	if len(text) > maxRetryError {
+		text = text[:maxRetryError] + "..."
+	}
+	return strings.ToValidUTF8(text, "\uFFFD")
 }
 
 // failingFor ends the part of a message that names the task.
@@ -45,7 +50,7 @@ const failingFor = ", for "
 func sameCause(a, b overview.Warning) bool {
 	taskA, _, _ := strings.Cut(a.Message, failingFor)
 	taskB, _, _ := strings.Cut(b.Message, failingFor)
-	return a.Code == b.Code && (a.Code != overview.CodeRetrying || taskA == taskB)
+	return a.Code == b.Code && (a.Code != overview.CodeRetrying && a.Code != overview.CodeRefused || taskA == taskB)
 }
 
 // eventText is how the beginning of a warning is recorded: with the way out.

@@ -27,6 +27,10 @@ func (rep *Reporter) addPace(d *overview.Details, s coordinator.Status) {
 			d.Problems = append(d.Problems, warn(overview.CodeSlow, slow.Message(), ""))
 		}
 	}
+	if s.Overloaded.Node != 0 {
+		d.Problems = append(d.Problems, warn(overview.CodeOverloaded, "its clients keep it so busy that it is slow: "+s.Overloaded.String(),
+			"It stays a member, since the load would only follow to the next node. Lower the load, spread it, or add processors."))
+	}
 	for _, a := range s.Absent {
 		d.KeptOut = append(d.KeptOut, engine.AbsenceOf(a, s.ID))
 	}

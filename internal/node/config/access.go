@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/viper"
 
+	"mtm/cert"
 	"mtm/sql/gateway/hba"
 )
 
@@ -45,7 +46,7 @@ func readAccess(v *viper.Viper) (a hba.Access, err error) {
 		if a.Certificate == nil {
 			return a, errors.New("setting client_tls_ca needs client_tls_cert and client_tls_key")
 		}
-		if a.ClientCAs, err = readAuthorities(file); err != nil {
+		if a.ClientCAs, a.ClientCAsEnd, err = readAuthorities(file); err != nil {
 			return a, fmt.Errorf("setting client_tls_ca: %w", err)
 		}
 	}
@@ -71,16 +72,16 @@ func parseNetworks(lists []string) (networks []netip.Prefix, _ error) {
 	return networks, nil
 }
 
-func readAuthorities(file string) (*x509.CertPool, error) {
+func readAuthorities(file string) (_ *x509.CertPool, end time.Time, _ error) {
 	text, err := readBounded(file)
 	if err != nil {
-		return nil, err
+		return nil, end, err
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s contains no certificate in PEM format", file)
+		return nil, end, fmt.Errorf("%s contains no certificate in PEM format", file)
 	}
-	return pool, nil
+	return pool, cert.AuthoritiesEnd(text), nil
 }
 
 // readRules also refuses rules that could never admit anybody with the certificates of a.

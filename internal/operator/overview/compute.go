@@ -39,6 +39,11 @@ func Compute(answers []Answer, now time.Time) Overview {
 		o.Links = append(o.Links, s.links()...)
 	}
 	o.Warnings = append([]Warning{}, c.warnings(o)...) // none is [] in JSON, not null
+	for _, a := range answers {
+		for _, used := range a.Certificates {
+			o.Warnings = append(o.Warnings, used.Warnings(now)...)
+		}
+	}
 	slices.SortStableFunc(o.Warnings, func(a, b Warning) int {
 		return cmp.Or(b.Severity.rank()-a.Severity.rank(), a.Code.order()-b.Code.order())
 	})

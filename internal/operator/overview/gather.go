@@ -25,6 +25,8 @@ type Answer struct {
 	Target
 	Status json.RawMessage
 	Err    error
+
+	Certificates []Certificate // that the caller has used for it, and of which no node tells
 }
 
 // AskFunc returns a target's status. It must return when its context ends, and be safe for concurrent use.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"mtm"
 )
 
 // hangCritical is the wait, in seconds, from which small commits that hang are critical.
@@ -19,7 +21,17 @@ type Slowness struct {
 }
 
 // Message describes a member that is slow.
-func (s Slowness) Message() string { return "it is slow, and delays all commits: " + s.Text }
+func (s Slowness) Message() string {
+	return "it is " + s.word() + ", and delays all commits: " + s.Text
+}
+
+// word says what the node is.
+func (s Slowness) word() string {
+	if s.Symptom == mtm.SlowOutvoted.String() {
+		return "outvoted"
+	}
+	return "slow"
+}
 
 // Reason is why a node is kept out.
 type Reason string
@@ -42,7 +54,7 @@ type Absence struct {
 func (a Absence) Message() string {
 	why := "slow, or was lost repeatedly"
 	if a.Slow != nil {
-		why = "slow: " + a.Slow.Text
+		why = a.Slow.word() + ": " + a.Slow.Text
 	} else if a.Reason == ReasonLosses {
 		why = "lost repeatedly"
 	}

@@ -65,11 +65,21 @@ const (
 	CodeLocalDatabases Code = "local_databases" // the server has databases that are not replicated
 )
 
+// Causes of writes that fail, or are about to.
+const (
+	CodeRefused     Code = "commits_refused" // another node cannot apply them
+	CodeOldPrepared Code = "old_prepared"
+	CodeWALHeld     Code = "wal_held"
+	CodeVacuumHeld  Code = "vacuum_held"
+	CodeWraparound  Code = "wraparound"
+)
+
 // Causes that have to do with slow nodes.
 const (
 	CodeSlow        Code = "slow"     // a member
 	CodeKeptOut     Code = "kept_out" // an excluded node that may not return yet
 	CodeCommitsHang Code = "commits_hang"
+	CodeOverloaded  Code = "overloaded" // a member that is slow because of its clients, and stays
 )
 
 // Warning is something that an operator should know.

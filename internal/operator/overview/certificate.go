@@ -1,0 +1,31 @@
+package overview
+
+import "time"
+
+const (
+	certificateWarn     = 30 * 24 * time.Hour
+	certificateCritical = 7 * 24 * time.Hour
+)
+
+// Certificate is one that is in use.
+type Certificate struct {
+	What string    // such as "its certificate"
+	End  time.Time // zero: there is none
+	Hint string    // how to renew it
+}
+
+// Warnings has one if the certificate expires soon.
+func (c Certificate) Warnings(now time.Time) []Warning {
+	left := c.End.Sub(now)
+	if c.End.IsZero() || left >= certificateWarn {
+		return nil
+	}
+	w := Warning{Severity: Warn, Code: CodeCertificate, Message: c.What + " expires in " + Span(left), Hint: c.Hint}
+	if left < certificateCritical {
+		w.Severity = Critical
+	}
+	if left <= 0 {
+		w.Message = c.What + " has expired: new connections that need it fail"
+	}
+	return []Warning{w}
+}
