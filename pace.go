@@ -53,6 +53,7 @@ type Pace struct {
 	Loaded   bool    // DDL, a large transaction or much WAL may explain its delays
 	Blocked  bool    // other nodes' transactions have waited for locks there
 	Busy     bool    // its clients keep it working, while no other node commits
+	NoSlot   bool    // it has no replication slot, so it should not lead
 
 	Late     NodeID  // the member that delays its small commits far more than the others do; 0: none
 	LateBy   uint64  // at least, for 25 % of the time

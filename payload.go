@@ -37,7 +37,7 @@ const (
 	PayloadEarly                                 // for Apply only: what it may have seen is not finished here, so whatever misses something must fail
 	PayloadOneTrip                               // the votes for it carry their acceptance: see Offer
 	PayloadBound                                 // for Captured only: it depends on its GID or its generation, so it is proposed only once
-	PayloadUsersRows                             // for Captured only: a user has prepared it, and that alone is why it has PayloadDDL
+	PayloadUsersRows                             // for Captured only: it has PayloadDDL only because it announces or ends a user's prepared transaction
 )
 
 // Order is what a transaction does that only ends a user's prepared transaction.

@@ -239,8 +239,7 @@ func (n *Node) onVote(from mtm.NodeID, v mtm.Vote) {
 		if v.Pledge && !t.coord.votes.Has(from) { // a later one is only assumed (W4)
 			t.coord.pledges.given = t.coord.pledges.given.With(from)
 		}
-		t.coord.votes = t.coord.votes.With(from)
-		n.countRefusals(t)
+		n.voted(t, from)
 		n.tryPrecommit(t)
 	}
 }

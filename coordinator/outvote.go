@@ -18,7 +18,14 @@ const (
 	outvoteAfter = 1000   // for which a transaction is tried again before the member must leave
 	accusedFor   = 3000   // after the last refusal; an election takes less
 	returnLimit  = 1200   // for which commits wait for a member that has returned; its exclusion takes the rest of 2 s
+	silenceLimit = 10_000 // for which a member may be silent about what a majority has prepared, at least
 	refusalShown = 20_000 // for which Status has a refusal
+)
+
+// A silent member also gets silenceTimes the majority's time, and a millisecond for each silenceBytes: the others may have begun early.
+const (
+	silenceTimes = 4
+	silenceBytes = 100
 )
 
 // OutvotePlant names faults for the simulator.
@@ -65,6 +72,15 @@ func (n *Node) mayOutvote(t *txn) bool {
 	return n.m != nil && n.cfg.SlowAfter > 0 && t.hasOnlyRows() && n.able.outvotes.With(n.cfg.ID).Contains(others)
 }
 
+// voted takes a member's vote for an own transaction.
+func (n *Node) voted(t *txn, member mtm.NodeID) {
+	c := t.coord
+	if c.votes = c.votes.With(member); c.majorityAt == 0 && c.votes.With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
+		c.majorityAt = n.now
+	}
+	n.countRefusals(t)
+}
+
 // countRefusals aborts a transaction that members were unable to apply, as soon as the votes show whose fault that is.
 func (n *Node) countRefusals(t *txn) {
 	c, all := t.coord, n.gen.Configured
@@ -108,7 +124,22 @@ func (n *Node) outvoted() (nodes mtm.NodeSet) {
 			nodes = nodes.With(id)
 		}
 	}
+	for _, t := range n.txns {
+		nodes = nodes.Union(n.silentAbout(t))
+	}
 	return nodes
+}
+
+// silentAbout are the members that owe their vote on an own transaction for far longer than the majority has needed, and wait for no lock.
+func (n *Node) silentAbout(t *txn) mtm.NodeSet {
+	c := t.coord
+	if c == nil || c.majorityAt == 0 || t.outcome != undecided || c.withdrawn || !t.accepted.IsZero() || !t.hasOnlyRows() {
+		return 0
+	}
+	if n.now < c.majorityAt+silenceLimit+silenceTimes*(c.majorityAt-t.stepAt)+uint64(t.payload.Size)/silenceBytes { //nolint:gosec // no size is negative
+		return 0
+	}
+	return c.members.Minus(c.votes).Without(n.cfg.ID).Minus(n.m.Blocked())
 }
 
 // overdue is mtm.Pace.Overdue.

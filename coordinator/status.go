@@ -37,6 +37,7 @@ type Status struct {
 
 	Refusals   []Refusal
 	Overloaded mtm.Slowness // this node is slow, and stays a member because it is busy; zero: it is not
+	Slotless   mtm.NodeSet  // the members that have said that they have no slot
 }
 
 // Doubt is a transaction that the resolver has to decide.
@@ -90,7 +91,7 @@ func (n *Node) Status() Status {
 		s.Online, s.LeaseEnd = n.m.OnlinePeers().Intersect(s.Connected), n.lease()
 		s.Donor = n.rec.donor
 		s.Pace, s.Slow, s.Absent, s.Stall, s.Reach = n.m.Pace(), n.m.Slow(), n.m.Absent(), n.pace.stall, n.m.Reach()
-		s.Refusals, s.Overloaded = n.refusalsShown(), n.m.Overloaded()
+		s.Refusals, s.Overloaded, s.Slotless = n.refusalsShown(), n.m.Overloaded(), n.m.Slotless()
 		s.Awaited, s.Probe = n.longestAwaited(), n.pace.probe.delay(n.now).millis
 		if n.rec.behind > 0 || n.rec.caughtUp { // else the donor has yet to count
 			s.Behind = n.rec.behind + n.toApply()

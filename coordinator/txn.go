@@ -91,9 +91,10 @@ type coord struct {
 	permitted bool // by the gate of this life, which counts it
 	withdrawn bool // it was offered, and this node will never accept its commit
 
-	unable    mtm.NodeSet // could not apply it
-	refusal   *mtm.Error  // why the first of them could not
-	usersRows bool        // see mtm.PayloadUsersRows
+	unable     mtm.NodeSet // could not apply it
+	refusal    *mtm.Error  // why the first of them could not
+	usersRows  bool        // see mtm.PayloadUsersRows
+	majorityAt uint64      // when a majority had prepared it; 0: none has
 
 	queued    bool // it was captured, and went into the queue
 	joinable  bool // … and may be part of a group

@@ -56,3 +56,22 @@ func (m *Machine) Overloaded() mtm.Slowness {
 	}
 	return mtm.Slowness{Node: m.cfg.ID, Symptom: p.Symptom, Millis: p.Usual, Others: others}
 }
+
+// Blocked are the members on which other nodes' transactions have lately waited for locks.
+func (m *Machine) Blocked() mtm.NodeSet {
+	return m.membersWith(func(p mtm.Pace) bool { return p.Blocked })
+}
+
+// Slotless are the members that have no replication slot, and so take no writes.
+func (m *Machine) Slotless() mtm.NodeSet {
+	return m.membersWith(func(p mtm.Pace) bool { return p.NoSlot })
+}
+
+func (m *Machine) membersWith(holds func(mtm.Pace) bool) (nodes mtm.NodeSet) {
+	for _, id := range m.st.Gen.Members.IDs() {
+		if holds(m.paceOf(id)) {
+			nodes = nodes.With(id)
+		}
+	}
+	return nodes
+}

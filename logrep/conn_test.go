@@ -49,10 +49,14 @@ func TestOwnSessionsFireNoLoginTrigger(t *testing.T) {
 		return // which has none
 	}
 	n.Exec("CREATE TABLE logins (who text); CREATE FUNCTION f() RETURNS event_trigger LANGUAGE plpgsql AS " +
-		"'BEGIN INSERT INTO logins VALUES (current_setting(''application_name'')); END'; CREATE EVENT TRIGGER l ON login EXECUTE FUNCTION f()")
+		"'BEGIN INSERT INTO logins VALUES (current_setting(''application_name'')); END'; CREATE EVENT TRIGGER l ON login EXECUTE FUNCTION f(); " +
+		"ALTER EVENT TRIGGER l ENABLE ALWAYS")
 	for _, use := range []pgpool.Use{pgpool.Apply, pgpool.Question} {
 		conn, err := n.Cfg.Connect(t.Context(), use, nil)
 		require.NoError(t, err)
+		rows, err := postgres.Query(t.Context(), conn, "SELECT current_setting('event_triggers')")
+		require.NoError(t, err)
+		require.Equal(t, "on", string(rows[0][0]))
 		postgres.CloseConn(conn)
 	}
 	client, err := pgconn.Connect(t.Context(), n.Cfg.DSN+" application_name=client")

@@ -119,3 +119,11 @@ func (d *daemon) clientCertificates() []overview.Warning {
 	authority := overview.Certificate{What: "the last authority in client_tls_ca", End: access.ClientCAsEnd, Hint: hint}
 	return append(shown.Warnings(now), authority.Warnings(now)...)
 }
+
+// storageErrors is gateway.Stats.StorageErrors.
+func (d *daemon) storageErrors() int64 {
+	if d.gateway == nil {
+		return 0
+	}
+	return d.gateway.Stats().StorageErrors
+}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm"
 	"mtm/internal/pgpool"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"
@@ -87,7 +86,7 @@ func (t *capturedTxn) becomesLocal(subxid uint32, row pgoutput.Tuple) error {
 	if err := t.sendDDL(); err != nil {
 		return err
 	}
-	t.flags |= mtm.PayloadDDL
+	t.defines(0)
 	t.changes[subxid]++
 	t.late = t.late || t.told
 	if t.table == "" {

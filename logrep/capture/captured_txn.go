@@ -144,7 +144,7 @@ func (t *capturedTxn) said(subxid uint32, m *pgoutput.Logical) error {
 			return err
 		}
 	case payload.PrefixSetting, payload.PrefixDatabase:
-		t.flags |= mtm.PayloadDDL | mtm.PayloadBound // caches of the settings are read again
+		t.defines(mtm.PayloadBound) // caches of the settings are read again
 		fallthrough
 	case payload.PrefixSetval, payload.PrefixBlock, mtm.DrawnPrefix:
 		if err := t.sendDDL(); err != nil {
@@ -194,7 +194,7 @@ func (t *capturedTxn) sendDDL() error {
 	if t.ddl = nil; body == nil {
 		return nil
 	}
-	t.flags |= mtm.PayloadDDL
+	t.defines(0)
 	t.names.addDDL(t.ddlMessage)
 	t.changes[t.ddlXID]++
 	t.late = t.late || t.told
@@ -262,4 +262,9 @@ func (t *capturedTxn) abort() error {
 		return nil
 	}
 	return t.out.Abort()
+}
+
+// defines notes that the transaction changes a definition, and has those flags too.
+func (t *capturedTxn) defines(also mtm.PayloadFlags) {
+	t.flags = t.flags&^mtm.PayloadUsersRows | mtm.PayloadDDL | also
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // orderFlags are those of a transaction that ends what a user has prepared.
-const orderFlags = mtm.PayloadDDL | mtm.PayloadBound
+const orderFlags = mtm.PayloadDDL | mtm.PayloadBound | mtm.PayloadUsersRows
 
 // orderFrame is the logical message that tells the other nodes of an order.
 func orderFrame(o mtm.Order) ([]byte, error) {

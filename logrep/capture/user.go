@@ -101,7 +101,11 @@ func (t *capturedTxn) preparedRow(subxid uint32, inserted bool, row map[string]p
 	t.orders[subxid]++
 	t.changes[subxid]++
 	t.late = t.late || t.told
-	t.flags |= orderFlags
+	if defines := t.flags&(mtm.PayloadDDL|mtm.PayloadUsersRows) == mtm.PayloadDDL; defines {
+		t.flags |= mtm.PayloadBound
+	} else {
+		t.flags |= orderFlags
+	}
 	if t.table == "" {
 		t.table = tablePrepared
 	}

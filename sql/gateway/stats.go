@@ -23,6 +23,7 @@ type Stats struct {
 	Cancelled       int64 // cancel requests
 	Doomed          int64 // statements and blocks ended for a remote transaction
 	Refused         int64 // statements refused
+	StorageErrors   int64 // statements that failed because a file of a table or an index could not be read or written
 	BytesFromClient int64
 	BytesToClient   int64
 }
@@ -41,7 +42,7 @@ func (s *Server) Stats() Stats {
 		Sessions: c.sessions.Load(), Accepted: c.accepted.Load(), Rejected: c.rejected.Load(), Cancelled: c.cancelled.Load(),
 		Statements: of(session.Statements), Wrapped: of(session.Wrapped), Repeated: of(session.Repeated), Retried: of(session.Retried),
 		Slow: of(session.Slow), Prepared: of(session.Prepared), Committed: of(session.Committed), Aborted: of(session.Aborted),
-		PlainCommits: of(session.PlainCommits), Doomed: of(session.Conflicts), Refused: of(session.Refused),
+		PlainCommits: of(session.PlainCommits), Doomed: of(session.Conflicts), Refused: of(session.Refused), StorageErrors: of(session.StorageErrors),
 		BytesFromClient: c.fromClient.Load(), BytesToClient: c.toClient.Load(),
 	}
 }

@@ -98,9 +98,7 @@ var factsSQL = `SELECT current_setting('server_version_num')::int,
 	current_database(), current_user::text,
 	(SELECT rolsuper FROM pg_roles WHERE rolname = current_user),
 	pg_is_in_recovery(),
-	(SELECT json_object_agg(name, CASE WHEN name <> 'event_triggers' OR source <> 'session' THEN setting ELSE coalesce( -- mtmd sets it for itself
-		(SELECT CASE WHEN f.setting::bool THEN 'on' ELSE 'off' END FROM pg_file_settings f WHERE f.name = s.name AND applied), boot_val) END)
-		FROM pg_settings s WHERE name = ANY ($1)),
+	(SELECT json_object_agg(name, setting) FROM pg_settings WHERE name = ANY ($1)),
 	pg_encoding_to_char(d.encoding), coalesce(d.datcollate, ''), coalesce(d.datctype, ''),
 	CASE d.datlocprovider WHEN 'c' THEN 'libc' WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE d.datlocprovider::text END,
 	coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale', ''),
@@ -183,6 +181,9 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 		if f.Results, err = pgconf.ReadResults(ctx, tx); err != nil {
 			return err
 		}
+		if err := f.readEventTriggers(ctx, tx); err != nil {
+			return err
+		}
 		return tx.QueryRow(ctx, loginSQL).Scan(&f.LoginMethod)
 	})
 	if err == nil && f.Installed == 0 && len(f.Sequences) > 0 {
@@ -192,6 +193,17 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 		return Facts{}, fmt.Errorf("read the server's configuration and catalogs: %w", err)
 	}
 	return f, nil
+}
+
+// readEventTriggers takes that setting from the configuration files, if the session has set it for itself, as mtmd's do.
+func (f *Facts) readEventTriggers(ctx context.Context, tx pgx.Tx) error {
+	var off bool
+	err := tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_settings s JOIN pg_file_settings f USING (name)
+		WHERE name = 'event_triggers' AND s.source = 'session' AND f.applied AND f.setting ~* '^(of|f|n|0)')`).Scan(&off)
+	if off {
+		f.Settings["event_triggers"] = "off"
+	}
+	return err
 }
 
 func serverVersion(ctx context.Context, tx pgx.Tx) (v int, err error) {

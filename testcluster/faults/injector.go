@@ -13,13 +13,14 @@ import (
 
 // Options of New. Dev and Seed must be given.
 type Options struct {
-	Dev    *devcluster.Cluster
-	Seed   uint64
-	Points []string                         // names of mtmd's fail points; none: no kill at a step
-	Only   []string                         // names of faults; none: all that the cluster can have
-	Role   string                           // an ordinary role that may log in; none: no leaking pool
-	Log    func(format string, args ...any) // told what is done; may be nil
-	Relief func()                           // called by Mend when nodes cannot catch up with the load for reliefAfter; may be nil
+	Dev       *devcluster.Cluster
+	Seed      uint64
+	Points    []string                         // names of mtmd's fail points; none: no kill at a step
+	Only      []string                         // names of faults; none: all that the cluster can have
+	Role      string                           // an ordinary role that may log in; none: no leaking pool
+	Breakable bool                             // clients write a table with an index on the function of BreakableSQL
+	Log       func(format string, args ...any) // told what is done; may be nil
+	Relief    func()                           // called by Mend when nodes cannot catch up with the load for reliefAfter; may be nil
 }
 
 // reliefAfter is how long Mend lets nodes catch up under load. A machine that runs all nodes, the load and more has no

@@ -24,6 +24,7 @@ var slowFaults = []Fault{
 	{Name: "lossy links", scope: ofNode, can: many, inject: lossyLinks},
 	{Name: "leaking pool", scope: ofNode, can: func(in *Injector) bool { return in.Role != "" }, inject: leakingPool},
 	{Name: "no connections", scope: ofNode, inject: noConnections},
+	{Name: "broken table", scope: ofNode, can: func(in *Injector) bool { return in.Breakable && many(in) }, inject: brokenTable},
 	{Name: Distance, scope: ofNobody, inject: distance},
 }
 

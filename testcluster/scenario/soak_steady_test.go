@@ -27,6 +27,7 @@ import (
 const (
 	bystanderPace = 100 * time.Millisecond // from one BEGIN to the next; a lost turn is not made up for
 	steadyWithin  = 30 * time.Second       // S11
+	longPause     = 4 * time.Second
 )
 
 // rateWindow is the time over which commits are counted. It is longer than any stall of a slow fault.
@@ -129,6 +130,7 @@ func (b *bystanders) sustain(t *testing.T, in *faults.Injector, f faults.Fault) 
 		return err
 	}
 	b.cured = time.Now()
+	b.requireNamed(t, in.Health(), began)
 	for _, id := range b.c.Dev().IDs() {
 		t.Logf("bystander %d: %d commits in %v before the fault, %d at its end", id, b.commits(id, began), rateWindow, b.commits(id, end))
 	}
@@ -136,6 +138,22 @@ func (b *bystanders) sustain(t *testing.T, in *faults.Injector, f faults.Fault) 
 		t.Errorf("S11: %s: healthy nodes %v commit at less than half their rate after %v\n%s", f.Name, nodes, steadyWithin, diagnosis(t, b.c))
 	}
 	return nil
+}
+
+// requireNamed fails if a client of a healthy node has had an error or a long pause since began, and mtmctl check has named no cause. The
+// events have each warning that check has shown.
+func (b *bystanders) requireNamed(t *testing.T, h faults.Health, began time.Time) {
+	b.mu.Lock()
+	disturbed := slices.ContainsFunc(b.c.Dev().IDs(), func(id int) bool {
+		return slices.ContainsFunc(b.results[id], func(r bystanderResult) bool {
+			return r.began.After(began) && h.Protects(id, r.ended) && (r.err != nil || r.ended.Sub(r.began) > longPause)
+		})
+	})
+	b.mu.Unlock()
+	if disturbed {
+		out, _ := mtmctl(t, "events", "--dev", b.c.Dev().Dir(), "--kind", "warning", "--kind", "link", "--since", time.Since(began).String())
+		require.Regexp(t, `node \d`, out, "S11: no warning names the cause of a pause")
+	}
 }
 
 // check ends the clients. No node that h protects may have returned an error, or have been excluded.

@@ -336,8 +336,9 @@ func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64)
 	}
 	w := begin(t, testcluster.Start(t, o))
 	execSQL(t, w.c.Node(1).Connect(), "CREATE ROLE pool LOGIN")
-	execSQL(t, w.c.In(w.beside).Node(1).Connect(), "CREATE TABLE bystanders (id uuid PRIMARY KEY, node int)")
-	options := faults.Options{Seed: seed, Points: failPoints(t), Role: "pool", Log: t.Logf}
+	execAll(t, w.c.In(w.beside).Node(1).Connect(), faults.BreakableSQL, "CREATE TABLE bystanders (id uuid PRIMARY KEY, node int)",
+		"CREATE INDEX ON bystanders (breakable(node))")
+	options := faults.Options{Seed: seed, Points: failPoints(t), Role: "pool", Breakable: true, Log: t.Logf}
 	if text := os.Getenv("MTM_SOAK_ONLY"); text != "" {
 		options.Only = strings.Split(text, ",")
 	}

@@ -107,7 +107,11 @@ func (n *node) apply(a coordinator.Apply) {
 		ended := x.ended
 		x.finished = func() { n.pg.prepareUser(x, u, absolute(images)[0], ended) }
 	}
-	w.after(w.between(50, 1*ms)+n.lag(sickApplies), func() { x.next(0) })
+	lag := n.lag(sickApplies)
+	if n.sickness == sickHangs && slices.Contains(keysOf(images), 0) {
+		lag = n.lag(sickHangs)
+	}
+	w.after(w.between(50, 1*ms)+lag, func() { x.next(0) })
 	w.after(20, func() {
 		if n.alive && n.life == life {
 			n.rumour(a.GID)

@@ -23,6 +23,7 @@ const (
 	sickRefuses  sickness = "refuses"  // it has no connection left
 	sickBroken   sickness = "broken"   // it cannot change some rows, for a cause that no list names
 	sickBehind   sickness = "behind"   // its workers are slow, and so is its recovery
+	sickHangs    sickness = "hangs"    // it never ends the apply of one client's rows; only in a trial
 	sickFailing  sickness = "failing"  // its probes fail at once; only in a trial
 	sickFrozen   sickness = "frozen"   // a worker does not run; only in a trial
 )
@@ -37,6 +38,9 @@ func (n *node) fallSick() {
 	n.sickness, n.stall = pick(w.rng, all...), w.between(200*ms, 2*second)
 	if t := w.steady.trial; t.sickness != "" {
 		n.sickness, n.stall = t.sickness, t.stall
+	}
+	if n.sickness == sickFlaps { // a link that is back before any lease has run out stays below the threshold, like a lossy one
+		n.stall += 4 * w.steady.oneWay
 	}
 	if n.sickness == sickBroken {
 		n.breakage = w.drawBreakage()
@@ -82,7 +86,7 @@ func (n *node) lag(s sickness) uint64 {
 	case n.sickness == sickBehind && s == sickApplies:
 		return n.stall
 	case n.sickness != s:
-	case s == sickCommits:
+	case s == sickCommits, s == sickHangs:
 		return w.faultsUntil - w.now
 	case s == sickLossy:
 		if w.chance(float64(n.stall) / (10 * second)) { // 2 to 20 %

@@ -79,3 +79,15 @@ func TestABrokenOrBehindNodeLeaves(t *testing.T) {
 		}
 	}
 }
+
+func TestAMemberThatNeverVotesLeaves(t *testing.T) {
+	w := newWorld(1, options{mode: modeSteady, nodes: 3, trial: trial{sickness: sickHangs}})
+	w.spill = 1 // a small commit that waits would convict it sooner
+	members := func(after uint64, want mtm.NodeSet) {
+		w.at(w.steady.sickAt+after, func() { require.Equal(t, want, w.node(2).brain.Status().Generation.Members) })
+	}
+	members(9*second, w.all)
+	members(12*second, mtm.Nodes(2, 3))
+	w.play()
+	require.NoError(t, w.failure)
+}

@@ -3,6 +3,8 @@ package reporting
 import (
 	"fmt"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -30,4 +32,30 @@ func countRefusals(s *coordinator.Status, counter func(*prometheus.Desc, float64
 	for _, r := range s.Refusals {
 		counter(refusedCommits, float64(r.Count), strconv.Itoa(int(r.Node)))
 	}
+}
+
+// storageShown is for how long after the last one storage errors are a warning.
+const storageShown = 20 * time.Second
+
+// StorageErrors makes a warning of the errors that the node's own clients get from its files. No other node hears of those.
+type StorageErrors struct {
+	Count func() int64
+
+	mu    sync.Mutex
+	count int64
+	until time.Time
+}
+
+// Problems has the warning, if the count has lately grown.
+func (s *StorageErrors) Problems() []overview.Warning {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if count := s.Count(); count != s.count {
+		s.count, s.until = count, time.Now().Add(storageShown)
+	}
+	if s.count == 0 || time.Now().After(s.until) {
+		return nil
+	}
+	return []overview.Warning{warn(overview.CodeStorage, "statements of its clients fail, because PostgreSQL cannot read or write a file of a table or an index",
+		"See the log of its PostgreSQL. Move the clients to another node with mtmctl drain, and remove the cause.")}
 }

@@ -52,7 +52,8 @@ func (e *election) step(ctx context.Context, now time.Time) {
 	seen := e.cfg.Settings.Current()
 	id := seen.Leader()
 	member := id != 0 && status.Generation.Members.Has(id)
-	if member && serves(seen.Settings) && (id != e.cfg.NodeID || e.hasRange(seen.Settings)) {
+	slotless := status.Slotless.Without(e.cfg.NodeID) // this node is online, so it has a slot
+	if member && !slotless.Has(id) && serves(seen.Settings) && (id != e.cfg.NodeID || e.hasRange(seen.Settings)) {
 		e.vacant = time.Time{}
 		e.overdue.Store(false)
 		e.vacancy.Store(nil)
@@ -62,7 +63,7 @@ func (e *election) step(ctx context.Context, now time.Time) {
 		e.vacant, e.since, e.named = cmp.Or(e.vacant, now), now, id
 	}
 	e.overdue.Store(now.Sub(e.vacant) >= orderLimit)
-	lowest, waited := status.Online.With(e.cfg.NodeID).IDs()[0], now.Sub(e.since)
+	lowest, waited := status.Online.Minus(slotless).With(e.cfg.NodeID).IDs()[0], now.Sub(e.since)
 	switch {
 	case !seen.Routed && !e.wanted.Load(), now.Before(e.next), lowest != e.cfg.NodeID && waited < electDelay:
 		return

@@ -52,7 +52,11 @@ type xids struct {
 
 func (x *xids) step(ctx context.Context) {
 	seen := x.cfg.Settings.Current().Settings
-	if status := x.cfg.Core.Status(); seen.Route() != schema.RouteLeader || status == nil || status.Status != mtm.StatusOnline {
+	status := x.cfg.Core.Status()
+	if status != nil && status.NoSlot && status.Online == status.Generation.Members {
+		return // a leader keeps its range, and so its sessions: they may read, and end prepared transactions
+	}
+	if seen.Route() != schema.RouteLeader || status == nil || status.Status != mtm.StatusOnline {
 		x.nextXID.Store(0) // PostgreSQL may come back with another
 		x.farFrom.Store(0)
 		return

@@ -22,6 +22,8 @@ func TestClientsWaitDuringASwitch(t *testing.T) {
 	require.ErrorContains(t, refusalOf(dropped, false), "dropped")
 	slotless := s
 	slotless.NoSlot = true
+	require.Nil(t, refusalOf(slotless, false), "it serves reads")
+	slotless.Donor = 2
 	require.ErrorContains(t, refusalOf(slotless, false), "slot")
 	excluded := s
 	excluded.Generation.Members = mtm.Nodes(2, 3)

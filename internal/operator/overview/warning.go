@@ -68,6 +68,7 @@ const (
 // Causes of writes that fail, or are about to.
 const (
 	CodeRefused     Code = "commits_refused" // another node cannot apply them
+	CodeStorage     Code = "storage_errors"
 	CodeOldPrepared Code = "old_prepared"
 	CodeWALHeld     Code = "wal_held"
 	CodeVacuumHeld  Code = "vacuum_held"

@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -76,40 +75,8 @@ func missingParent(err error) (*applyRel, *catalog.ForeignKey, bool) {
 // 40001; real ones keep PostgreSQL's code. It tells of err and does not wrap it: a cause is appended to the DETAIL on the way.
 func ApplyError(node mtm.NodeID, err error) *mtm.Error {
 	e := tell(node, err)
-	e.Unable = !isConflict(err)
+	e.Unable = isUnable(err)
 	return e
-}
-
-// isConflict reports whether err is known to come from other work on this node. Any other failure is put to the vote of the majority.
-func isConflict(err error) bool {
-	if _, is := errors.AsType[*buildError](err); is {
-		return true
-	}
-	if own, is := errors.AsType[*mtm.Error](err); is {
-		return own.Code == mtm.CodeSerialization
-	}
-	code := postgres.SQLState(err)
-	return strings.HasPrefix(code, "40") || code == "55P03" || code == "55006" || code == mtm.CodeQueryCanceled
-}
-
-// buildError is a failure in a table with an index that is being built concurrently. The other nodes may not maintain that index yet.
-type buildError struct{ error }
-
-func (e *buildError) Unwrap() error { return e.error }
-
-const buildsSQL = `SELECT FROM pg_catalog.pg_index x JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
-	WHERE x.indrelid = pg_catalog.to_regclass($1) AND pg_catalog.starts_with(i.relname, '_mtm_')`
-
-// Excuse marks the failure of an apply if an index that is being built may have caused it. The transaction must have been rolled back.
-func (s *Session) Excuse(ctx context.Context, err error) error {
-	st, is := errors.AsType[*stmtError](err)
-	if _, missing := missingRow(err); !is || missing || st.rel == nil || isConflict(err) || nodeFault(st.err) {
-		return err
-	}
-	if rows, failed := postgres.Query(ctx, s.Conn, buildsSQL, st.rel.name); failed == nil && len(rows) > 0 {
-		return &buildError{err}
-	}
-	return err
 }
 
 func tell(node mtm.NodeID, err error) *mtm.Error {

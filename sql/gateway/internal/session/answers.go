@@ -195,6 +195,9 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 	if e.Owner != backend.Client && e.Flags&plan.UsersCode == 0 {
 		msg = wire.SetField(msg, 'W', "") // the context may show a token (log_parameter_max_length_on_error)
 	}
+	if file := wire.Field(msg[5:], 'F'); file == "md.c" || file == "bufmgr.c" && code == "XX001" { // PostgreSQL's storage manager; no client can raise that
+		s.env.Count(StorageErrors)
+	}
 	if e.Position != nil {
 		msg = wire.MapPosition(msg, e.Position)
 	}

@@ -174,6 +174,7 @@ const (
 	PlainCommits
 	Conflicts
 	Refused
+	StorageErrors
 	Counters // how many there are
 )
 

@@ -84,7 +84,7 @@ func (s receiver) planAll(denied *mtm.Error) {
 		}
 	}
 	r.plans = s.plan.PlanAll(r.plans, r.form, r.stmts, len(r.stmts) == 1 && binds <= 1 && r.end == atSync && r.script == nil)
-	s.vet(0, denied)
+	s.vet(0, s.denial(denied))
 }
 
 // vet looks at the plans from the first-th on, and runs their Early jobs. One refusal refuses a whole Query, before any of it has run.

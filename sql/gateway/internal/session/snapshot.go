@@ -41,16 +41,24 @@ func (s *Session) admitRequest(next func(*mtm.Error)) {
 		s.history.staleSnapshot = false
 	}
 	a := s.admission(r.stmts, plan.PlaceOf(s.plan.Status))
-	switch {
-	case a.Lease && s.history.staleSnapshot:
-		next(errStaleSnapshot)
-	case !a.Lease && !s.history.staleSnapshot && s.keepsSnapshot():
-		a.Snapshot, a.Brief = true, slices.ContainsFunc(r.stmts, func(st plan.Statement) bool { return st.Has(statement.OwnSchema) })
-		s.admit(a, func(e *mtm.Error) {
-			s.history.staleSnapshot = e != nil
-			next(nil)
-		})
-	default:
+	if a.Lease || s.history.staleSnapshot || !s.keepsSnapshot() {
 		s.admit(a, next)
+		return
 	}
+	a.Snapshot, a.Brief = true, slices.ContainsFunc(r.stmts, func(st plan.Statement) bool { return st.Has(statement.OwnSchema) })
+	s.admit(a, func(e *mtm.Error) {
+		s.history.staleSnapshot = e != nil
+		next(nil)
+	})
+}
+
+// denial is what the request's reads are refused with, given the node's refusal. Either may be nil.
+func (s *Session) denial(ofNode *mtm.Error) *mtm.Error {
+	switch {
+	case ofNode != nil && s.request.form == plan.Batch: // its Parse and Bind are sent, and a savepoint would keep their snapshot
+		s.history.staleSnapshot = true
+	case ofNode == nil && s.history.staleSnapshot:
+		return errStaleSnapshot
+	}
+	return ofNode
 }

@@ -1,0 +1,186 @@
+package scenario
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+	"mtm/testcluster/faults"
+)
+
+// awaitCheck returns when the output of mtmctl check matches.
+func awaitCheck(t *testing.T, c *testcluster.Cluster, pattern string) {
+	t.Helper()
+	await(t, c, pattern, func() error {
+		if out, _ := mtmctl(t, "check", "--dev", c.Dev().Dir()); !regexp.MustCompile(pattern).MatchString(out) {
+			return fmt.Errorf("got %s", out)
+		}
+		return nil
+	})
+}
+
+func isMember(t *testing.T, db *pgx.Conn, id int32) bool {
+	return slices.Contains(one[[]int32](t, db, "SELECT gen_members FROM mtm.status()"), id)
+}
+
+func TestABrokenNodeIsOutvotedAndReturns(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"rejoin_delay=250ms"}})
+	db := c.Node(1).Connect()
+	execAll(t, db, faults.BreakableSQL, "CREATE TABLE t (id int PRIMARY KEY)", "CREATE INDEX ON t (breakable(id))", "CREATE TABLE other AS SELECT 1 AS id")
+	broken := func(id int, code string) { require.NoError(t, faults.Break(t.Context(), c.Dev(), id, code)) }
+	refused := func(sql, code, node string) {
+		t.Helper()
+		_, err := db.Exec(t.Context(), sql)
+		require.Equal(t, code, sqlState(err), "%v", err)
+		require.Regexp(t, node, detailOf(err))
+	}
+
+	broken(3, "ZZ123")
+	refused("CREATE INDEX ON other (breakable(id))", "ZZ123", "node 3")
+	broken(2, "ZZ123")
+	refused("INSERT INTO t VALUES (1)", "ZZ123", "node [23]")
+	require.True(t, isMember(t, db, 2) && isMember(t, db, 3), "no majority has prepared anything")
+
+	broken(2, "")
+	execAll(t, db, "BEGIN", "INSERT INTO t VALUES (1)", "COMMIT")
+	require.False(t, isMember(t, db, 3))
+	awaitCheck(t, c, `node 3: could not recover a transaction .*this node is broken`)
+	require.Regexp(t, `mtm_refused_commits_total{node="3"} [1-9]`, metricsOf(t, c.Node(1)))
+
+	broken(2, "58P01")
+	refused("INSERT INTO t VALUES (2)", "58P01", "node 2")
+	awaitCheck(t, c, `node 2 could not apply its commits.*58P01`)
+	require.True(t, isMember(t, db, 2), "the majority needs it")
+
+	broken(2, "")
+	broken(3, "")
+	c.WaitOnline()
+	c.RequireEqual()
+}
+
+func TestATransactionThatCannotWaitOutvotesAtOnce(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, MtmdSettings: []string{"rejoin_delay=1s"}})
+	db := c.Node(1).Connect()
+	execAll(t, db, faults.BreakableSQL, "CREATE TABLE t (id int PRIMARY KEY)", "CREATE INDEX ON t (breakable(id))")
+	for i, block := range [][]string{{"BEGIN ISOLATION LEVEL SERIALIZABLE", "COMMIT"}, {"BEGIN", "PREPARE TRANSACTION 'x'"}} {
+		require.NoError(t, faults.Break(t.Context(), c.Dev(), 3, "22012"))
+		execAll(t, db, block[0], fmt.Sprintf("INSERT INTO t VALUES (%d)", i))
+		_, err := db.Exec(t.Context(), block[1])
+		require.Equal(t, "40001", sqlState(err), "%v", err)
+		awaitCheck(t, c, `node 3: it is kept out because it was outvoted`)
+		require.NoError(t, faults.Break(t.Context(), c.Dev(), 3, ""))
+		c.WaitOnline()
+	}
+	requireNonePrepared(t, c)
+}
+
+func TestNodesWithoutSlotsEndAUsersPreparedTransaction(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Settings: []string{"max_slot_wal_keep_size=48MB"}})
+	db := c.Node(1).Connect()
+	execAll(t, db, "CREATE TABLE t (id int)", "BEGIN", "INSERT INTO t VALUES (1)", "PREPARE TRANSACTION 'kept'",
+		"BEGIN", "INSERT INTO t VALUES (2)", "PREPARE TRANSACTION 'dropped'")
+	writeWAL := func(segments int) {
+		for _, n := range c.Nodes() {
+			pg := n.ConnectPg()
+			for range segments {
+				execAll(t, pg, "SELECT pg_switch_wal()", "CHECKPOINT")
+			}
+		}
+	}
+	writeWAL(2)
+	awaitCheck(t, c, `its replication slot keeps \d+ MB of WAL`)
+	writeWAL(4)
+	for _, n := range c.Nodes() {
+		n.WaitStatus("recovery")
+	}
+	awaitCheck(t, c, `^MTM CRITICAL(?s:.*)node 3: this node has no slot`)
+
+	db = c.Node(2).Connect()
+	_, err := db.Exec(t.Context(), "INSERT INTO t VALUES (3)")
+	require.Equal(t, "57P03", sqlState(err))
+	execSQL(t, db, "COMMIT PREPARED 'kept'")
+	require.Equal(t, 1, one[int](t, c.Node(3).Connect(), "SELECT sum(id) FROM t"))
+	execSQL(t, db, "ROLLBACK PREPARED 'dropped'")
+	c.WaitOnline()
+	execSQL(t, c.Node(1).Connect(), "INSERT INTO t VALUES (4)")
+	require.Equal(t, 5, one[int](t, c.Node(3).Connect(), "SELECT sum(id) FROM t"))
+	requireNonePrepared(t, c)
+	c.RequireEqual()
+}
+
+func TestASnapshotWithoutALeaseServesNoRead(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{})
+	writer := c.Node(1).Connect()
+	execSQL(t, writer, "CREATE TABLE t (id int)")
+	simple := func(sql string) func(*pgx.Conn) error {
+		return func(db *pgx.Conn) error { return db.PgConn().Exec(t.Context(), sql).Close() }
+	}
+	openings := map[string]func(*pgx.Conn) error{
+		"PREPARE": simple("PREPARE q AS SELECT FROM t"), "status": simple("SELECT status FROM mtm.status()"), "DEALLOCATE": simple("DEALLOCATE ALL"),
+		"savepoint": func(db *pgx.Conn) error {
+			execSQL(t, db, "SAVEPOINT s")
+			require.Equal(t, "57P03", sqlState(db.PgConn().ExecParams(t.Context(), "SELECT FROM t", nil, nil, nil, nil).Read().Err))
+			return simple("ROLLBACK TO s")(db)
+		},
+		"Parse": func(db *pgx.Conn) error {
+			_, err := db.PgConn().Prepare(t.Context(), "p", "SELECT FROM t", nil)
+			return err
+		},
+	}
+	readers := map[string]*pgx.Conn{}
+	for name := range openings {
+		readers[name] = c.Node(3).Connect()
+	}
+	c.Partition("1,2/3")
+	execSQL(t, writer, "INSERT INTO t VALUES (1)")
+	for name, open := range openings {
+		execSQL(t, readers[name], "BEGIN ISOLATION LEVEL REPEATABLE READ")
+		require.NoError(t, open(readers[name]), name)
+	}
+	c.Heal()
+	c.WaitOnline()
+	for name, db := range readers {
+		require.Equal(t, "40001", sqlState(simple("SELECT FROM t")(db)), name)
+		execSQL(t, db, "ROLLBACK")
+		require.Equal(t, 1, one[int](t, db, "SELECT count(*) FROM t"), name)
+	}
+}
+
+// From PostgreSQL 17 on, the creation of a login trigger keeps new sessions out of its database until the commit.
+func TestALoginTriggerLocksNobodyOut(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, AllDatabases: true})
+	home := c.Node(1).Connect()
+	if one[bool](t, home, "SELECT current_setting('server_version_num')::int < 170000") {
+		t.Skip("there are no login triggers before PostgreSQL 17")
+	}
+	execSQL(t, home, "CREATE DATABASE shop")
+	shop := c.In("shop")
+	db := shop.Node(1).Connect()
+	execSQL(t, db, "CREATE FUNCTION greet() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
+	for _, n := range c.Nodes() {
+		pg := n.ConnectPg()
+		await(t, c, "the end of mtmd's sessions in the database", func() error {
+			if left := one[int](t, pg, "SELECT count(*) FROM pg_stat_activity WHERE datname = 'shop' AND application_name = 'mtm_finish'"); left > 0 {
+				return fmt.Errorf("%d are left", left)
+			}
+			return nil
+		})
+	}
+	execSQL(t, db, "CREATE EVENT TRIGGER greet ON login EXECUTE FUNCTION greet()")
+	require.Equal(t, 1, one[int](t, shop.Node(3).Connect(), "SELECT count(*) FROM pg_event_trigger WHERE evtevent = 'login'"))
+	requireNonePrepared(t, c)
+}
