@@ -186,13 +186,13 @@ BEGIN
     after := ARRAY[pg_catalog.current_setting('mtm.ddl_effects', true), pg_catalog.current_setting('mtm.sequence_mode', true)];
     RESET ALL;
     SET search_path = ''; -- the session may have begun with a client's
-    IF pg_catalog.current_setting('event_triggers', true) IS NOT NULL THEN -- from 17 on, it began with them off
-        SET event_triggers = on;
-    END IF;
     IF pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0 THEN
         RAISE EXCEPTION 'a function created temporary objects while another node applied the transaction' USING ERRCODE = '0A000';
     END IF;
     EXECUTE 'CLOSE ALL; SET LOCAL SESSION AUTHORIZATION DEFAULT';
+    IF pg_catalog.current_setting('event_triggers', true) IS NOT NULL THEN -- from 17 on, it began with them off
+        SET event_triggers = on;
+    END IF;
     PERFORM set_config('track_counts', before[1], true), set_config('mtm.ddl_replay', before[2], true), set_config('mtm.ddl_writes', before[3], true),
         set_config('mtm.ddl_effects', after[1], true), set_config('mtm.sequence_mode', after[2], true);
 END $$;

@@ -116,12 +116,14 @@ func oneThenTwoDown(t *testing.T, c *testcluster.Cluster, _ *load) {
 }
 
 // applyErrors: node 2 fails to apply a row twice (once it may try again by itself, if it began before what the row's transaction saw).
-// If the error may pass, a single statement is repeated, and a block's client is told to repeat it.
+// The origin proposes the transaction again, unless the error is a conflict, or node 3 has it too.
 func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	db := c.Node(1).Connect()
 	retried(t, db, `CREATE TABLE failing (code text, tries text);
 		CREATE FUNCTION fail_twice(code text, tries text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
-			IF nextval(tries) IN (2, 18) THEN RAISE 'planted' USING ERRCODE = code; END IF; -- the first numbers of node 2
+			IF nextval(tries) = ANY (CASE code WHEN '23514' THEN ARRAY[2, 18, 3, 19] ELSE ARRAY[2, 18] END) THEN -- the first numbers of nodes 2 and 3
+				RAISE 'planted' USING ERRCODE = code;
+			END IF;
 			RETURN 0;
 		END$$;
 		CREATE INDEX ON failing (fail_twice(code, tries))`)
@@ -135,7 +137,7 @@ func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	for _, code := range transient {
 		require.NoError(t, insert(code, false), code)
 		err := insert(code, true)
-		if code == "53100" || code == "57P01" {
+		if code != "55P03" {
 			require.NoError(t, err, "%s is a fault of the node, so the origin proposes the block again", code)
 			continue
 		}
@@ -144,8 +146,8 @@ func applyErrors(t *testing.T, c *testcluster.Cluster, _ *load) {
 	}
 	err := insert("23514", false)
 	require.Equal(t, "23514", sqlState(err), "%v", err)
-	require.Equal(t, `planted (node 2, table "public"."failing")`, detailOf(err))
-	require.Equal(t, []string{"40P01", "53100", "53100", "53200", "55P03", "57P01", "57P01"}, one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
+	require.Regexp(t, `^planted \(node [23], table "public"."failing"\)$`, detailOf(err))
+	require.Equal(t, []string{"40P01", "53100", "53100", "53200", "53200", "55P03", "57P01", "57P01"}, one[[]string](t, c.Node(2).Connect(), "SELECT array_agg(code ORDER BY code) FROM failing"))
 }
 
 // killBackend: PostgreSQL ends all its processes and recovers, under a daemon that lives.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"mtm"
 	"mtm/coordinator"
 	"mtm/internal/operator/overview"
 )
@@ -29,8 +30,12 @@ func countRefusals(s *coordinator.Status, counter func(*prometheus.Desc, float64
 	if s == nil {
 		return
 	}
+	counts := map[mtm.NodeID]uint64{}
 	for _, r := range s.Refusals {
-		counter(refusedCommits, float64(r.Count), strconv.Itoa(int(r.Node)))
+		counts[r.Node] = r.Count
+	}
+	for _, id := range s.Generation.Configured.Without(s.ID).IDs() {
+		counter(refusedCommits, float64(counts[id]), strconv.Itoa(int(id)))
 	}
 }
 

@@ -83,7 +83,7 @@ func (j Jobs) Restart() {
 				j.answerWith(e)
 				return
 			}
-			j.s.admit(Admit{Lease: true, Write: true}, j.answerWith)
+			j.s.admit(Admit{Lease: true}, j.answerWith)
 		})
 	})
 }
