@@ -35,12 +35,11 @@ type Config struct {
 	NoSlot      bool // nothing that is prepared here can be captured before the first Recaptured
 
 	// With Elections, and peers that understand them (queue.go):
-	OneTrip  bool     // let votes carry their acceptance where that is safe
-	Joiner   Joiner   // lets transactions leave in groups; nil: each leaves alone
-	Linger   uint64   // how long at most a group holds back the next, unless others are about to join that; default 10
-	Wary     int      // how many transactions do without both after a conflict
-	CarryFor uint64   // how long in all a transaction waits to be proposed again (carry.go); 0: none is
-	Known    []PeerUp // what each peer understood when an earlier life met it last
+	OneTrip  bool   // let votes carry their acceptance where that is safe
+	Joiner   Joiner // lets transactions leave in groups; nil: each leaves alone
+	Linger   uint64 // how long at most a group holds back the next, unless others are about to join that; default 10
+	Wary     int    // how many transactions do without both after a conflict
+	CarryFor uint64 // how long in all a transaction waits to be proposed again (carry.go); 0: none is
 
 	// With Elections; see generations.Config.
 	SlowAfter uint64 // 0: nothing is measured
@@ -180,12 +179,12 @@ type Node struct {
 func New(cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), gen: cfg.Generation, noSlot: cfg.NoSlot, peers: map[mtm.NodeID]uint64{}}
 	n.locks, n.pace.peers = n.newLocks(), map[mtm.NodeID]*peerDelays{}
-	for _, peer := range cfg.Known {
-		n.able.note(peer)
-	}
 	n.reset()
 	return n
 }
+
+// Remember tells, before Start, what a peer understood when an earlier life of this node met it last.
+func (n *Node) Remember(peer PeerUp) { n.able.note(peer) }
 
 func (n *Node) reset() {
 	n.txns = map[mtm.GID]*txn{}

@@ -92,6 +92,11 @@ func (n *node) start() {
 	cfg.NoSlot = cfg.NoSlot || n.pg.slot.lost
 	n.noSlot = cfg.NoSlot
 	n.brain = coordinator.New(cfg)
+	for _, peer := range n.met {
+		if peer.Node != 0 && cfg.CarryFor > 0 {
+			n.brain.Remember(peer)
+		}
+	}
 	for _, r := range n.disk.records[n.disk.base:] {
 		n.brain.Replay(r)
 	}

@@ -139,11 +139,6 @@ func (s *steady) configure(n *node, cfg *coordinator.Config) {
 	is := func(plant string) bool { return n.w.plant == plant }
 	cfg.Plant.Lease = generations.LeasePlant{AsAsked: is(plantAsAsked), Forgotten: is(plantForgotten), Shortened: is(plantShortened)}
 	cfg.Plant.Outvote = coordinator.OutvotePlant{NoMajority: is(plantNoMajority), Unready: is(plantUnready)}
-	for _, id := range n.w.all.IDs() {
-		if n.met[id].Node != 0 {
-			cfg.Known = append(cfg.Known, n.met[id])
-		}
-	}
 	cfg.Plant.Carry = coordinator.CarryPlant{
 		SentAsPart: is(plantSentAsPart), Undecided: is(plantUndecided), Survivors: is(plantSurvivors), NoDonor: is(plantNoDonor),
 		TellsAborted: is(plantTellsAborted), OwnGen: is(plantOwnGen), MixedGens: is(plantMixedGens), WithOld: is(plantWithOld),

@@ -39,7 +39,7 @@ func loadAbilities(j *journal.Journal, log *slog.Logger) (*abilities, error) {
 	return a, nil
 }
 
-// known is coordinator.Config.Known.
+// known is for coordinator.Node.Remember.
 func (a *abilities) known() (all []coordinator.PeerUp) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -59,8 +59,11 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 		Lull: e.lull(), Elections: true, Incarnation: from.Incarnation, Recovered: estate.Recovered, Heartbeat: millis(e.cfg.HeartbeatSend),
 		Silence: millis(e.cfg.HeartbeatRecv), RecoverAfter: millis(recoverAfter), Referee: e.cfg.Referee != "", NoSlot: estate.SlotError != nil,
 		OneTrip: e.cfg.OneRoundTrip, Joiner: logrep.Joiner{}, Wary: waryFor, CarryFor: millis(e.cfg.PermitTimeout + 2*e.cfg.HeartbeatRecv),
-		SlowAfter: millis(e.cfg.SlowAfter), Slow: e.cfg.Slow, Rejoin: millis(e.cfg.Rejoin), Known: able.known(),
+		SlowAfter: millis(e.cfg.SlowAfter), Slow: e.cfg.Slow, Rejoin: millis(e.cfg.Rejoin),
 	})
+	for _, peer := range able.known() {
+		node.Remember(peer)
+	}
 	if err := e.cfg.Journal.Replay(0, func(_ uint64, r mtm.Record) error { node.Replay(r); return nil }); err != nil {
 		return nil, err
 	}
