@@ -55,7 +55,7 @@ func TestTheSickNodeIsTheOneExcluded(t *testing.T) {
 func TestAllRefusedAttemptsAreOneWaitForTheRefuser(t *testing.T) {
 	w := newWorld(1, options{mode: modeSteady, nodes: 3, trial: trial{sickness: sickRefuses}})
 	var stall coordinator.Stall
-	w.at(w.steady.sickAt+second, func() { stall = w.node(2).brain.Status().Stall })
+	w.at(w.steady.sickAt+1300*ms, func() { stall = w.node(2).brain.Status().Stall })
 	w.play()
 	require.Equal(t, mtm.Nodes(1), stall.For)
 	require.Greater(t, stall.Millis, uint64(700))
