@@ -152,12 +152,16 @@ func (o *others) captureIn(id mtm.DatabaseID) *logrep.Capture {
 	return o.of(id).capture
 }
 
-// finisherIn is for a database that has a transaction placed.
-func (o *others) finisherIn(id mtm.DatabaseID) *logrep.Finisher {
-	if id == mtm.HomeDatabase {
-		return o.home.Finisher
+// finishable implements logrep.Config.Finishable.
+func (o *others) finishable(ctx context.Context, id mtm.DatabaseID) error {
+	f := o.home.Finisher
+	if id != mtm.HomeDatabase {
+		f = o.of(id).finisher.Load()
 	}
-	return o.of(id).finisher.Load()
+	if f == nil { // the database was dropped, which the apply finds out by itself
+		return nil
+	}
+	return f.Connected(ctx)
 }
 
 // Finish implements finisher. A wrong guess is safe: PostgreSQL refuses to end what another database has prepared.

@@ -63,7 +63,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr.AbortSession = sink.abortSession
 	lr.SlotLost = func(cause error) { renew.slotLost(cause, links.Gateway.EndAll) }
 	m := &Member{Queue: queue, gateway: links.Gateway, holds: &e.gate.holds, gone: make(chan struct{}), older: make(chan struct{})}
-	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finisherIn(id).Connected(ctx) }
+	lr.Finishable = func(ctx context.Context, id mtm.DatabaseID) error { return m.others.finishable(ctx, id) }
 	m.Capture, m.applier = logrep.NewCapture(lr, sink), logrep.NewApplier(lr, sink)
 	m.applier.SetArbiter(sink.arbitrate)
 	m.applier.Begin(r.prepared)
