@@ -113,6 +113,7 @@ type loaded struct {
 	cert  *tls.Certificate
 	pool  *x509.CertPool
 	stamp [3]stamp
+	end   time.Time // see ChainEnd
 }
 
 type stamp struct {
@@ -185,7 +186,7 @@ func (s *store) load() (l loaded, err error) {
 	if !l.pool.AppendCertsFromPEM(text) {
 		return loaded{}, fmt.Errorf("cert: %s contains no certificate", s.files.CA)
 	}
-	l.cert = &pair
+	l.cert, l.end = &pair, ChainEnd(&pair, l.pool)
 	return l, nil
 }
 

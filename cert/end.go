@@ -14,16 +14,11 @@ func (f Files) End() (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	return s.end(), nil
+	return s.current().end, nil
 }
 
 // End is Files.End for the certificate that is in use.
-func (w *Watch) End() time.Time { return w.store.end() }
-
-func (s *store) end() time.Time {
-	now := s.current()
-	return ChainEnd(now.cert, now.pool)
-}
+func (w *Watch) End() time.Time { return w.store.current().end }
 
 // ChainEnd is when the first certificate of the chain that c shows expires, or its authority among roots. roots may be nil.
 func ChainEnd(c *tls.Certificate, roots *x509.CertPool) time.Time {

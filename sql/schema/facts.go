@@ -199,7 +199,7 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 func (f *Facts) readEventTriggers(ctx context.Context, tx pgx.Tx) error {
 	var off bool
 	err := tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_settings s JOIN pg_file_settings f USING (name)
-		WHERE name = 'event_triggers' AND s.source = 'session' AND f.applied AND f.setting ~* '^(of|f|n|0)')`).Scan(&off)
+		WHERE s.source = 'session' AND CASE WHEN f.name = 'event_triggers' AND f.applied THEN NOT f.setting::bool END)`).Scan(&off)
 	if off {
 		f.Settings["event_triggers"] = "off"
 	}

@@ -198,6 +198,13 @@ func (s *Session) queue(st *applyStmt, params [][]byte, note sentStmt) {
 	s.sent = append(s.sent, note)
 }
 
+// queueTimeless is queue for a statement without parameters that no DDL outdates.
+func (s *Session) queueTimeless(sql string, note sentStmt) {
+	stale := s.stale
+	s.queue(s.statement(sql), nil, note)
+	s.stale = stale
+}
+
 // pace writes what is queued if that is much, and bounds how late a failure is noticed.
 func (s *Session) pace() error {
 	switch {

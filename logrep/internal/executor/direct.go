@@ -79,8 +79,6 @@ func (t *applyTxn) askForReaders() {
 		return
 	}
 	if sql := job.Readers.question(time.Now()); sql != "" {
-		stale := t.stale
-		t.queue(t.statement(sql), nil, sentStmt{row: func(row [][]byte) { job.Unread = job.Readers.absent(time.Now(), row) }})
-		t.stale = stale // no DDL outdates it
+		t.queueTimeless(sql, sentStmt{row: func(row [][]byte) { job.Unread = job.Readers.absent(time.Now(), row) }})
 	}
 }

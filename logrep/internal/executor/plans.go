@@ -27,22 +27,16 @@ func (t *applyTxn) planFor(rel *applyRel) {
 		t.planAsUsual()
 	case t.planning == planningUnset:
 		t.planning = planningGeneric
-		t.setPlanning("SET LOCAL plan_cache_mode = force_generic_plan")
+		t.queueTimeless("SET LOCAL plan_cache_mode = force_generic_plan", sentStmt{})
 	}
 }
 
 // planAsUsual leaves the choice of plans to PostgreSQL for the rest of the transaction.
 func (t *applyTxn) planAsUsual() {
 	if t.planning == planningGeneric {
-		t.setPlanning("SET LOCAL plan_cache_mode TO DEFAULT")
+		t.queueTimeless("SET LOCAL plan_cache_mode TO DEFAULT", sentStmt{})
 	}
 	t.planning = planningUsual
-}
-
-func (t *applyTxn) setPlanning(sql string) {
-	stale := t.stale
-	t.queue(t.statement(sql), nil, sentStmt{})
-	t.stale = stale // no DDL outdates it
 }
 
 // hasOnePlan reports whether generic plans are right for all that a change of one row of rel runs. They may be wrong for a search by a row's
