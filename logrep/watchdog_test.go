@@ -58,7 +58,7 @@ func TestIdleBackendsThatFreezeAreReplaced(t *testing.T) {
 	testsize.Long(t)
 	p := newPair(t, "CREATE TABLE t (id int PRIMARY KEY)")
 	p.Commit("INSERT INTO t VALUES (1)")
-	p.awaitSessions(4, "application_name = 'mtm_finish' AND state = 'idle' AND query_start IS NOT NULL AND query !~ 'origin'")
+	p.awaitSessions(4, "application_name = 'mtm_finish' AND state = 'idle' AND query_start IS NOT NULL AND query !~ 'origin_create'")
 	resume := p.freeze("application_name IN ('mtm_apply', 'mtm_finish')")
 	p.Commit("INSERT INTO t VALUES (2)")
 	resume()
