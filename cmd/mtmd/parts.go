@@ -113,9 +113,10 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Vacate: func(id mtm.DatabaseID) { d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
 	})
 	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
+	storage := &reporting.StorageErrors{Count: d.storageErrors}
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
-		Databases: d.databases, State: j, Stirred: d.engine.Stirred,
+		Databases: d.databases, State: j, Stirred: d.engine.Stirred, Damaged: storage.Recent,
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
@@ -124,7 +125,6 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	d.quorum = quorum.New(quorum.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Cluster: d.store.LoadCluster, Dial: d.members.DialNode, RefereeConfig: d.refereeConfig, Connect: d.pg.Connect, Log: log,
 	})
-	storage := &reporting.StorageErrors{Count: d.storageErrors}
 	d.reporter = reporting.New(reporting.Config{
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,

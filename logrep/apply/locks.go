@@ -3,6 +3,7 @@ package apply
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -228,6 +229,9 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 		holder, ours := mtm.ParseGID(w.GID)
 		if users && user != job.GID && w.Conflicts() {
 			return m.behindUser(ctx, s, job, user)
+		}
+		if !ours && !users && w.Conflicts() {
+			taskPassPrepared.Failed(m.cfg.Log, fmt.Errorf("%q holds a lock that they need", w.GID))
 		}
 		if !ours || !w.Conflicts() {
 			return nil

@@ -17,6 +17,10 @@ var (
 		Failure: "could not finish a prepared transaction",
 		Hint:    "It keeps its locks. Remove the cause, but do not commit it or roll it back by hand.",
 	}
+	taskPassPrepared = retry.Task{
+		Failure: "a transaction that was prepared on a direct connection blocks the commits of other nodes",
+		Hint:    "End it on a direct connection to this node, with ROLLBACK PREPARED.",
+	}
 	taskUndoUser  = retry.Task{Failure: "could not roll back a user's prepared transaction", Hint: retry.SeePostgres}
 	taskLockWaits = retry.Task{Failure: "could not read lock waits", Hint: retry.SeePostgres}
 )

@@ -361,6 +361,7 @@ func (r *Recoverer) reached(at uint64) {
 	if n > 0 || len(r.queue) == 0 {
 		taskConnect.Succeeded(r.cfg.Log)
 		taskRecover.Succeeded(r.cfg.Log)
+		taskAdvance.Succeeded(r.cfg.Log)
 	}
 	if len(r.queue) == 0 {
 		r.queue = nil

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -20,6 +21,12 @@ import (
 const (
 	clearFirst = 50 * time.Millisecond
 	clearMax   = time.Second
+)
+
+// Recovery counts as held up when a group of transactions has taken heldUpAfter, and a second more for each MB.
+const (
+	heldUpAfter   = 3 * time.Second
+	heldUpPerByte = time.Microsecond
 )
 
 // busyGroup is what recovery's connection is at.
@@ -77,6 +84,9 @@ func (r *Recoverer) clearWay(ctx context.Context) error {
 		}
 		if looks++; b != last {
 			last, looks = b, 1
+		}
+		if time.Since(b.since) > heldUpAfter+time.Duration(b.bytes)*heldUpPerByte {
+			taskAdvance.Failed(r.cfg.Log, fmt.Errorf("process %d still applies %v", b.pid, b.gid))
 		}
 		opening, cancel := context.WithTimeout(ctx, executor.OpenTimeout)
 		err := watcher.Open(opening)

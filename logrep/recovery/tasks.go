@@ -7,6 +7,10 @@ import (
 // What this package retries until it succeeds.
 var (
 	taskConnect = retry.Task{Failure: "recovery lost its connection", Hint: retry.SeePostgres, Slow: true}
+	taskAdvance = retry.Task{
+		Failure: "recovery is held up by one transaction",
+		Hint:    "See in pg_stat_activity on this node what the process runs or waits for. An index build may only need time.",
+	}
 	taskRecover = retry.Task{
 		Failure: "could not recover a transaction that other nodes committed", Slow: true,
 		Hint: "The node serves no client until it succeeds. Remove the cause on a direct connection to its PostgreSQL, or give it a fresh copy with mtmctl reinit.",

@@ -51,14 +51,19 @@ type StorageErrors struct {
 	until time.Time
 }
 
-// Problems has the warning, if the count has lately grown.
-func (s *StorageErrors) Problems() []overview.Warning {
+// Recent reports whether the count has lately grown.
+func (s *StorageErrors) Recent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if count := s.Count(); count != s.count {
 		s.count, s.until = count, time.Now().Add(storageShown)
 	}
-	if s.count == 0 || time.Now().After(s.until) {
+	return time.Now().Before(s.until)
+}
+
+// Problems has the warning, if the count has lately grown.
+func (s *StorageErrors) Problems() []overview.Warning {
+	if !s.Recent() {
 		return nil
 	}
 	return []overview.Warning{warn(overview.CodeStorage, "statements of its clients fail, because PostgreSQL cannot read or write a file of a table or an index",

@@ -3,14 +3,46 @@ package routing
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"mtm"
 	"mtm/internal/node/engine"
+	"mtm/internal/retry"
 )
 
 // handOverWait is how long new routed sessions wait for those of a leader that is drained. Transactions of two leaders could conflict.
 const handOverWait = 2 * time.Second
+
+// damagedPause is the least time between two switchovers that one node makes because it is damaged. All nodes may have the same damage.
+const damagedPause = 10 * time.Minute
+
+// leaveWhenDamaged makes another node the leader when the clients of this one meet a file that PostgreSQL cannot use. Their statements fail
+// before the commit, so no other node could outvote this one. It returns ctx's error.
+func (r *Router) leaveWhenDamaged(ctx context.Context) error {
+	var next time.Time
+	return retry.Every(ctx, restEvery, func() {
+		if r.cfg.Damaged == nil || !r.cfg.Damaged() || time.Now().Before(next) || r.Leader() != r.cfg.NodeID {
+			return
+		}
+		if status := r.cfg.Core.Status(); status == nil || status.Held {
+			return
+		}
+		to, err := r.switchover(ctx, 0, false)
+		if err != nil {
+			next = time.Now().Add(electPause)
+			taskLeave.Failed(r.cfg.Log, err)
+			return
+		}
+		next = time.Now().Add(damagedPause)
+		r.cfg.Log.Warn("handed over the leadership, because PostgreSQL cannot read or write a file", "leader", to)
+	})
+}
+
+var taskLeave = retry.Task{
+	Failure: "could not hand over the leadership of a damaged node", Level: slog.LevelWarn,
+	Hint: "Bring another node online, or run mtmctl switchover.",
+}
 
 // SetLeaving says whether this node is drained. Its gateway then ends each session between two transactions, so a change of the leader ends none.
 // As the leader it takes no new session: those wait for the next one.

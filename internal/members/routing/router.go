@@ -63,6 +63,7 @@ type Config struct {
 	Dial      func(mtm.NodeID) (*admin.Conn, error)
 	Connect   localpg.ConnectFunc
 	Stirred   func() <-chan struct{} // gives a channel that is closed when Core.Status changes; nil: the Router never rests
+	Damaged   func() bool            // reports whether clients of this node have lately met a file that PostgreSQL cannot use; nil: never
 	Log       *slog.Logger
 }
 
@@ -232,6 +233,7 @@ func (r *Router) Run(ctx context.Context) error {
 		u := unlogged{Router: r, empty: r.emptyUnlogged}
 		return r.every(ctx, func() { u.step(ctx, time.Now()) })
 	})
+	g.Go(func() error { return r.leaveWhenDamaged(ctx) })
 	return g.Wait()
 }
 

@@ -18,8 +18,13 @@ func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 	if _, open := s.gateway.Holds(int32(c.PID)); open {
 		return logrep.Verdict{} // as good as prepared
 	}
-	return rules{node: s.node, now: uint64(time.Now().UnixMicro()), longAfter: s.gateway.LongAfter(), title: s.gateway.RowTitle}.
-		judge(c, s.ages.wall(c.Age), s.gateway.Standing(int32(c.PID)))
+	holder := s.gateway.Standing(int32(c.PID))
+	verdict := rules{node: s.node, now: uint64(time.Now().UnixMicro()), longAfter: s.gateway.LongAfter(), title: s.gateway.RowTitle}.
+		judge(c, s.ages.wall(c.Age), holder)
+	if holder.Direct && verdict.Refuse != nil {
+		blockedByDirect(s.log, c.PID)
+	}
+	return verdict
 }
 
 // ofDDL is of, with the head start of a transaction that holds a table lock; 0 if wall is no clock's.

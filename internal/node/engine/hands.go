@@ -35,6 +35,7 @@ type sink struct {
 	incident  func(text string)
 	others    *others
 	describe  func(mtm.DatabaseID) string
+	log       *slog.Logger
 }
 
 var (

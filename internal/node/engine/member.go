@@ -49,7 +49,7 @@ type Member struct {
 // Attach connects the state machine to its drivers. The caller runs the Parts of the result.
 func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	lr, log := r.from.Logrep, e.cfg.Log
-	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe}
+	sink := &sink{node: e.cfg.NodeID, large: &e.gate.large, mail: e.mail, gateway: links.Gateway, ages: &e.gate.ages, peerUp: links.PeerUp, peerDown: links.PeerDown, ledger: r.ledger, incident: e.incident, describe: links.Describe, log: e.cfg.Log}
 	queue, err := links.NewQueue(sink)
 	if err != nil {
 		return nil, err

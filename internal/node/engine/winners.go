@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -13,12 +14,26 @@ import (
 	"mtm/coordinator"
 	"mtm/internal/node/localpg"
 	"mtm/internal/pgpool"
+	"mtm/internal/retry"
 )
 
 const (
 	winnerPoll    = 10 * time.Millisecond // between two reads of pg_stat_activity, however many wait
 	advisoryLimit = time.Second           // of one wait for a holder of advisory locks: it may have released the one that matters
 )
+
+// taskPassDirect fails while a session on a direct connection wins against other nodes' transactions. Their clients wait or get 40001, and
+// cannot see why: the session's lock exists on this node only.
+var taskPassDirect = retry.Task{
+	Failure: "a session on a direct connection blocks the commits of other nodes",
+	Hint:    "Find the process in pg_stat_activity on this node. Let its transaction end, or use pg_terminate_backend.",
+}
+
+func blockedByDirect(log *slog.Logger, pid uint32) {
+	if !pgpool.IsOwn(pid) {
+		taskPassDirect.Failed(log, fmt.Errorf("process %d holds a lock that they need", pid))
+	}
+}
 
 // AwaitWinner returns when w has ended: a prepared transaction on this node, or the transaction of one of this node's sessions, with its commit.
 func (e *Engine) AwaitWinner(ctx context.Context, w mtm.Winner) error {
@@ -33,12 +48,13 @@ func (e *Engine) AwaitWinner(ctx context.Context, w mtm.Winner) error {
 	tick := time.NewTicker(winnerPoll)
 	defer tick.Stop()
 	var commit mtm.GID
-	for began := time.Now(); ; {
+	for began, noted := time.Now(), time.Now(); ; {
 		sessions, err := e.activity.read(ctx, e.cfg.Connect, began)
 		if err != nil {
 			return fmt.Errorf("read pg_stat_activity: %w", err)
 		}
-		session, committing := sessions[w.PID], m.gateway.Standing(int32(w.PID)).Commit
+		standing := m.gateway.Standing(int32(w.PID))
+		session, committing := sessions[w.PID], standing.Commit
 		if w.Began == 0 {
 			w.Began = session.began
 		}
@@ -51,6 +67,10 @@ func (e *Engine) AwaitWinner(ctx context.Context, w mtm.Winner) error {
 		}
 		if !runs && (committing.IsZero() || committing != commit) {
 			return nil
+		}
+		if standing.Direct && time.Since(noted) > time.Second {
+			noted = time.Now()
+			blockedByDirect(e.cfg.Log, w.PID)
 		}
 		select {
 		case <-ctx.Done():
