@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/mtmctl/advise"
-	"mtm/cmd/mtmctl/verify"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/variables"
+	"mtm/internal/operator/verify"
 	"mtm/internal/units"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm"
-	"mtm/cmd/mtmctl/verify"
 	"mtm/internal/operator/admin"
+	"mtm/internal/operator/verify"
 )
 
 const repairHelp = `With --repair-from N, verify makes the rows that differ equal to those of node N, on all other nodes. It shows the

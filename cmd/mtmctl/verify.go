@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mtm/cmd/mtmctl/verify"
 	"mtm/internal/operator/admin"
+	"mtm/internal/operator/verify"
 	"mtm/logrep/conninfo"
 	"mtm/sql/schema"
 	"mtm/testcluster/devcluster"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/cmd/mtmctl/verify"
+	"mtm/internal/operator/verify"
 	"mtm/internal/testsize"
 )
 

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/cmd/mtmctl/verify"
+	"mtm/internal/operator/verify"
 	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
