@@ -271,7 +271,6 @@ func TestAWriterCannotKeepItsSettingsFromBeingTold(t *testing.T) {
 func TestAlteredAndDroppedTextSearchConfigurations(t *testing.T) {
 	p := newPair(t, `CREATE TEXT SEARCH CONFIGURATION gone (COPY = simple); SET default_text_search_config = gone; DROP TEXT SEARCH CONFIGURATION gone;
 		CREATE TABLE docs (id int PRIMARY KEY, s text, g tsvector GENERATED ALWAYS AS (to_tsvector('irish', s)) STORED); INSERT INTO docs VALUES (1, 'cats')`)
-	require.Empty(t, p.A.Rows("SELECT tgname FROM pg_trigger WHERE tgrelid = 'docs'::regclass"))
 	const stem = "ALTER TEXT SEARCH CONFIGURATION irish ALTER MAPPING FOR asciiword WITH english_stem"
 	p.A.Exec(stem)
 	p.B.Exec(stem)
@@ -282,7 +281,20 @@ func TestAlteredAndDroppedTextSearchConfigurations(t *testing.T) {
 	require.Equal(t, 1, p.statements("docs"), "rows with generated values go as a set")
 }
 
-func TestADroppedMappingCountsAsAChange(t *testing.T) {
-	p := newPair(t, "ALTER TEXT SEARCH CONFIGURATION simple DROP MAPPING FOR email")
-	require.Equal(t, []string{"|t"}, p.A.Rows("SELECT mtm.altered_search()"))
+func TestPeersComputeOnlyWhatIsKnownToBePure(t *testing.T) {
+	p := newPair(t, "CREATE TABLE model (n int, x numeric, f float8, s text, j jsonb, d date, at timestamptz, b bytea)")
+	for expression, want := range map[string]struct{ stored, index bool }{
+		"(n * 2 + x)::text": {true, true}, "coalesce(s, '') || substr(s, 2)": {true, true}, "j ->> 'k'": {true, true}, "(j ->> 'k')::int::text": {true, true},
+		"CASE WHEN d > '2020-01-01' THEN md5(s) END": {true, true}, "round(x, 2)::text": {true, true},
+		"lower(s)": {false, true}, "(s < 'm')::text": {false, true}, "substring(s FROM 'a+')": {false, true}, "length(to_tsvector('english', s))::text": {false, false},
+		"((at AT TIME ZONE 'Asia/Tokyo')::date > d)::text": {false, true},
+		"exp(x)::text": {false, false}, "f::text": {false, false}, "b::text": {false, false}, "quote_ident(s)": {false, false},
+	} {
+		p.A.Exec("CREATE TABLE stored (LIKE model, g text GENERATED ALWAYS AS (" + expression + ") STORED); " +
+			"CREATE TABLE indexed (LIKE model); CREATE INDEX ON indexed ((" + expression + "))")
+		for table, pure := range map[string]bool{"stored": want.stored, "indexed": want.index} {
+			require.Equal(t, pure, len(p.A.Rows("SELECT FROM pg_trigger WHERE tgrelid = '"+table+"'::regclass")) == 0, "%s: %s", table, expression)
+		}
+		p.A.Exec("DROP TABLE stored, indexed")
+	}
 }

@@ -5,13 +5,35 @@
 -- A value of pg_node_tree, for who applies rows: they come from a table of that type. Nobody else may: PostgreSQL trusts what is in one.
 CREATE OR REPLACE FUNCTION mtm.node_tree(cstring) RETURNS pg_node_tree LANGUAGE internal IMMUTABLE STRICT AS 'textin';
 
--- Whether one of PostgreSQL's own text search objects has changed since initdb, which makes PL/pgSQL after them.
-CREATE OR REPLACE FUNCTION mtm.altered_search() RETURNS boolean LANGUAGE sql STABLE AS $$
-    SELECT EXISTS (SELECT FROM (SELECT xmin FROM pg_ts_dict WHERE oid < 16384 UNION ALL SELECT xmin FROM pg_ts_config_map WHERE mapcfg < 16384
-            UNION ALL SELECT xmin FROM pg_depend WHERE classid = 'pg_ts_config'::regclass AND objid < 16384) o (wrote)
-        WHERE wrote::text::int8 > (SELECT xmin::text::int8 FROM pg_extension WHERE extname = 'plpgsql'))
-        OR (SELECT count(*) <> 19 FROM pg_ts_config_map WHERE mapcfg = 'pg_catalog.simple'::regconfig) -- it has no dependency that DROP MAPPING would write
-$$;
+DROP FUNCTION IF EXISTS mtm.altered_search(); -- version 8 may have it
+
+-- Whether a parsed expression is known to give the same value on every node. Whatever is not listed here may not: then its table gets the triggers.
+-- With stored, the value must depend on nothing but the row. Else it may depend on the machine, which each node's index must follow anyway,
+-- but on no setting. PostgreSQL's functions go by the names of their C code, which tell overloaded ones apart.
+CREATE OR REPLACE FUNCTION mtm.is_pure(tree text, stored boolean) RETURNS boolean LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    nodes CONSTANT text := 'VAR|CONST|(FUNC|OP|DISTINCT|NULLIF|SCALARARRAYOP|BOOL|CASETEST|ARRAYCOERCE|NAMEDARG)EXPR|(COLLATE|CASE|COALESCE|ARRAY|ROW)(EXPR)?|(CASE)?WHEN|'
+        'NULLTEST|BOOLEANTEST|RELABELTYPE|FIELDSELECT|SUBSCRIPTINGREF|COERCEVIAIO|COERCETODOMAIN' || CASE WHEN stored THEN '' ELSE '|MINMAX(EXPR)?' END;
+    plain_text CONSTANT text := '0|16|20|21|23|25|114|1042|1043|1700|2950|3802'; -- types whose text no setting changes
+    of_row CONSTANT text := '(int[248]+|float[48]+|bool|bytea|uuid_|enum_|date_|time_|timestamp_|interval_|numeric_)(eq|ne|lt|le|gt|ge)|'
+        '(int[248]+|float[48]+)(pl|mi|mul|div|mod|um|abs|and|or|xor|not|shl|shr)|numeric_(add|sub|mul|div|mod|uminus|abs|sign|round|trunc|ceil|floor)|d(round|ceil|floor|trunc)|'
+        'i[248]to(i[248]|[fd])|[fd]to([fd]|i[248])|int(28|48|82|84)|(int[248]|float[48])_numeric|numeric(_int[248]|_float[48])?|bool_int4|int4_bool|booltext|'
+        'date_(pli|mii|mi|timestamp|pl_interval|mi_interval)|(date)?time_(timestamp|pl_interval|mi_time)|timestamp_(date|time|mi|pl_interval|mi_interval|part|trunc|scale)|'
+        'extract_(date|time|timestamp|interval)|interval_(pl|mi|um|mul|div|part)|make_(date|time|timestamp|interval)|'
+        'text(cat|len|octetlen|eq|ne|pos|_left|_right|_reverse|_substr|_substr_no_len)|bpchar(eq|ne|len)?|varchar|[lrb]trim1?|[lr]pad|repeat|replace_text|split_part|translate|'
+        'bytea(cat|octetlen|_substr)|md5_(text|bytea)|sha(224|256|384|512)_bytea|binary_(en|de)code|array_(length|cardinality|cat|append)|'
+        'jsonb?_(object_field|array_element|extract_path)(_text)?|jsonb?_(array_length|typeof)|jsonb_(exists|int[248]|numeric|bool|float[48])|round|trunc';
+    of_machine CONSTANT text := 'lower|upper|initcap|casefold|unicode_normalize_func|text_(lt|le|gt|ge|starts_with)|bpchar(lt|le|gt|ge)|text(ic)?(n?like|regexeq|regexne)|'
+        'textregex(substr|replace|replace_noopt)|hash(text|int[248])(extended)?|timestamptz_(eq|ne|lt|le|gt|ge|zone|trunc_zone)|timestamp_zone|'
+        'to_tsvector_byid|jsonb?(_string)?_to_tsvector_byid|tsvector_(concat|setweight|strip)|range_(constructor[23]|lower|upper)|jsonb_(eq|ne|contains|exists_any|exists_all)|'
+        'array(_eq|contains|overlap)|text_to_array|construct_point|points_box';
+BEGIN
+    RETURN tree !~ ('[{](?!(' || nodes || ') )') AND (tree !~ 'COERCEVIAIO' OR tree !~ ('type (?!(' || plain_text || ') )'))
+        AND (NOT stored OR tree !~ ':inputcollid (?!(0|100|950|951) )') -- another collation may take different texts for equal
+        AND NOT EXISTS (SELECT FROM regexp_matches(tree, ':(?:op)?funcid ([0-9]+)', 'g') m WHERE m[1] <> '0' AND NOT EXISTS (SELECT FROM pg_proc
+            WHERE oid = m[1]::oid AND oid < 16384 AND provolatile = 'i'
+                AND CASE prolang WHEN 12 THEN prosrc ELSE proname::text END ~ ('^(' || of_row || CASE WHEN stored THEN '' ELSE '|' || of_machine END || ')$') OFFSET 0));
+END $$;
 
 -- The settings on which what a relation derives may depend; NULL: none. coming is the text of an index that it is about to get.
 -- PostgreSQL lists no application's settings, so all that stands between quotes in the functions that may be called counts as one.
@@ -25,13 +47,15 @@ DECLARE
     trees text;
     bodies text;
     replaced boolean;
+    pure boolean;
 BEGIN
-    SELECT string_agg(tree, ' '), string_agg(pg_get_expr(mtm.node_tree(textout(tree)), owner), ' ') INTO trees, printed FROM (
-        SELECT unnest(ARRAY[indexprs::text, indpred::text]), rel FROM pg_index WHERE indrelid = rel
-        UNION ALL SELECT adbin::text, rel FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE adrelid = rel AND attgenerated <> ''
-        UNION ALL SELECT partexprs::text, NULL FROM pg_partitioned_table WHERE partrelid = ANY (ARRAY(SELECT pg_partition_ancestors(rel)::oid))
-        UNION ALL SELECT ':funcid ' || amproc::oid, NULL FROM pg_index, unnest(indclass) class, pg_opclass c JOIN pg_amproc ON amprocfamily = opcfamily
-            WHERE indrelid = rel AND class >= 16384 AND c.oid = class) t (tree, owner);
+    SELECT string_agg(tree, ' '), string_agg(pg_get_expr(mtm.node_tree(textout(tree)), owner), ' '), bool_and(mtm.is_pure(tree, stored)) FILTER (WHERE tree IS NOT NULL AND stored IS NOT NULL)
+    INTO trees, printed, pure FROM (
+        SELECT unnest(ARRAY[indexprs::text, indpred::text]), rel, false FROM pg_index WHERE indrelid = rel
+        UNION ALL SELECT adbin::text, rel, attgenerated = 's' FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE adrelid = rel AND attgenerated <> ''
+        UNION ALL SELECT partexprs::text, NULL, false FROM pg_partitioned_table WHERE partrelid = ANY (ARRAY(SELECT pg_partition_ancestors(rel)::oid))
+        UNION ALL SELECT ':funcid ' || amproc::oid, NULL, NULL FROM pg_index, unnest(indclass) class, pg_opclass c JOIN pg_amproc ON amprocfamily = opcfamily
+            WHERE indrelid = rel AND class >= 16384 AND c.oid = class) t (tree, owner, stored);
     IF trees IS NULL AND coming IS NULL THEN
         RETURN NULL;
     END IF;
@@ -49,12 +73,7 @@ BEGIN
         RAISE EXCEPTION 'table % uses a function that was created or altered after this transaction began', rel::regclass
             USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
     END IF;
-    -- Of PostgreSQL's own, these count as immutable and are not: XML, quote_ident, and the text of bytea, floats, shapes and what holds them.
-    IF bodies IS NULL AND (trees ~ 'XMLEXPR|:funcid 1282 ' OR trees ~ 'COERCEVIAIO' AND trees ~ 'type (17|70[01]|60[0-4]|628|718|[0-9]{5,}) ') IS NOT TRUE
-        AND NOT EXISTS (SELECT FROM pg_attribute JOIN pg_attrdef f ON (adrelid, adnum) = (attrelid, attnum) JOIN pg_depend ON (classid, objid) = (f.tableoid, f.oid)
-            WHERE attrelid = rel AND attgenerated = 's' AND (adbin::text ~ '(var|result)type (3734|3769) ' -- each row chooses a text search object
-                OR adbin::text ~ 'consttype (3734|3769) ' AND mtm.altered_search()
-                OR refobjid >= 16384 AND refclassid <> ALL ('{pg_class,pg_type,pg_collation}'::regclass[]))) THEN
+    IF bodies IS NULL AND pure IS NOT FALSE AND (coming IS NULL OR coming ~ '^[^()]*[(][^()]*[)][[:space:];]*$') THEN -- a coming index must have plain columns
         RETURN NULL;
     END IF;
     RETURN common || ARRAY(WITH word (w) AS (SELECT DISTINCT lower(m[1] COLLATE "C")
@@ -205,8 +224,6 @@ BEGIN
         RETURN;
     ELSIF tg_tag IN ('ALTER TRIGGER', 'DROP TRIGGER') THEN -- it may have been ours
         PERFORM mtm.watch_settings(relation) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'AccessExclusiveLock';
-    ELSIF starts_with(tg_tag, 'ALTER TEXT SEARCH') THEN
-        PERFORM mtm.watch_settings(rel) FROM (SELECT DISTINCT attrelid FROM pg_attribute WHERE attgenerated = 's' AND mtm.altered_search()) t (rel);
     ELSIF tg_tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'DROP FUNCTION', 'DROP ROUTINE', 'DROP INDEX') THEN
         PERFORM mtm.watch_settings(tgrelid) FROM pg_depend JOIN pg_trigger t ON (t.tableoid, t.oid) = (classid, objid)
         WHERE refclassid = 'pg_proc'::regclass AND refobjid = to_regproc('mtm.tell_settings')
