@@ -107,7 +107,8 @@ func (all Server) Try(ctx context.Context, conn *pgx.Conn, changes Changes) (t T
 		}
 	}
 	values := next.Next()
-	err = shell(ctx, conn, trialScript, slices.Concat([]string{programs, values["config_file"], strings.Join(lines, "\n"), values["huge_pages"], logDirectory(values)},
+	err = shell(ctx, conn, trialScript, slices.Concat([]string{programs, values["config_file"], strings.Join(lines, "\n"), values["huge_pages"], logDirectory(values),
+		values["log_filename"], values["unix_socket_group"]},
 		items(values["unix_socket_directories"], false))...)
 	if err != nil {
 		return t, fmt.Errorf("PostgreSQL would not start: %w", err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -19,6 +20,12 @@ var errLockedOut = errors.New("mtmd might not reach its server any more. Change 
 // validSQL is for the setting of an extension: a starting server ignores a wrong value of it.
 const validSQL = `SELECT CASE WHEN vartype = 'enum' THEN $2::text ILIKE ANY (enumvals) WHEN min_val IS NULL THEN true
 	ELSE (SELECT $2::text)::float8 BETWEEN min_val::float8 AND max_val::float8 END FROM pg_settings WHERE name = $1`
+
+// knownTexts are the server's settings of type string that the trial or a check covers, or with which no value stops a server. PostgreSQL can
+// judge a number or a word by itself, but a text may name anything. Settings that any session may change are tried in one.
+var knownTexts = regexp.MustCompile(`^(listen_addresses|unix_socket_(directories|group)|shared_preload_libraries|ssl_\w+|krb_server_keyfile|output_plugin_libraries|` +
+	`log_(connections|destination|directory|filename|line_prefix|timezone)|lc_messages|syslog_ident|event_source|cluster_name|bonjour_name|external_pid_file|` +
+	`(archive|archive_cleanup|restore|recovery_end)_command|primary_(conninfo|slot_name)|backtrace_functions|wal_consistency_checking|extension_control_path)$`)
 
 // check finds what is wrong with the next value of a setting, and would pass the trial.
 func (all Server) check(ctx context.Context, conn *pgx.Conn, name string) error {
@@ -67,8 +74,15 @@ func (all Server) check(ctx context.Context, conn *pgx.Conn, name string) error 
 		}
 	case "session_preload_libraries", "local_preload_libraries":
 		return load(ctx, conn, name, items(value, false))
+	case "archive_library":
+		return load(ctx, conn, name, items(value, false))
+	case "dynamic_library_path":
+		return checkLibraryPath(ctx, conn, value)
 	case "synchronous_standby_names":
 		return checkStandbys(ctx, conn, value)
+	}
+	if s.Auto != nil && s.Type == "string" && s.Context != "user" && !Custom(name) && !knownTexts.MatchString(name) {
+		return errors.New("mtm cannot tell whether the server would work with that value. Change it by hand on a drained node")
 	}
 	if s.Auto != nil && (s.Context == "" || s.Type == "string" && s.Context == "user") { // it may name an object, which only a session can look up
 		_, err := conn.Exec(ctx, `SELECT set_config($1, $2, true) IS NULL`, name, value)
@@ -86,6 +100,18 @@ func load(ctx context.Context, conn *pgx.Conn, name string, libraries []string) 
 		if _, err := conn.Exec(ctx, "LOAD "+mtm.QuoteLiteral(library)); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// checkLibraryPath looks for the libraries that mtm needs, and for those that each session loads. The trial does that for the server's.
+func checkLibraryPath(ctx context.Context, conn *pgx.Conn, path string) error {
+	var preloaded string
+	if err := conn.QueryRow(ctx, `SELECT current_setting('session_preload_libraries') WHERE set_config('dynamic_library_path', $1, false) IS NOT NULL`, path).Scan(&preloaded); err != nil {
+		return err
+	}
+	if err := load(ctx, conn, "", append(items(preloaded, false), "plpgsql", "pgoutput")); err != nil {
+		return fmt.Errorf("the path must include $libdir, and all that sessions preload: %w", plain(err))
 	}
 	return nil
 }

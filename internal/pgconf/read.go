@@ -111,6 +111,9 @@ func (s Setting) settled(name string) Setting {
 	if s.Name == "" {
 		s.Name = name
 	}
+	if s.Source == fromServer && s.Type == "integer" && s.Context == "postmaster" { // such as wal_buffers: a file has asked the server to choose
+		s.Source = fromFile
+	}
 	if s.hidden() {
 		if s.Value, s.Source = s.Next(), fromDefault; inFiles {
 			s.Source = fromFile

@@ -1,6 +1,6 @@
 # Fails if PostgreSQL would not start with another postgresql.auto.conf. The remaining arguments are the directories of its sockets.
-programs=$1 config=$2 settings=$3 huge_pages=$4 logs=$5
-shift 5
+programs=$1 config=$2 settings=$3 huge_pages=$4 logs=$5 log_file=$6 socket_group=$7
+shift 7
 fail() { printf '%s\n' "$*" >&2; exit 1; }
 
 # A data directory without data, in which the relative paths of certificates and other files still work.
@@ -31,6 +31,13 @@ if [ "$huge_pages" = off ] || [ "$mb" -gt $huge ]; then
 	done
 fi
 
+if [ -n "$socket_group" ]; then
+	{ id -Gn && id -G; } | tr ' ' '\n' | grep -qxF -- "$socket_group" || fail "its user $(id -un) is not in the group $socket_group, which its sockets would get"
+fi
+
+case $log_file in
+*/* | *%D* | *%x*) [ -z "$logs" ] || fail "it creates no directory for a log file, so log_filename must not name one: use log_directory" ;;
+esac
 [ -e "$logs" ] || logs=$(dirname -- "$logs") # the server creates the last directory
 for dir in "$logs" "$@"; do
 	case $dir in
