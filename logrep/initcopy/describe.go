@@ -37,7 +37,9 @@ type Description struct {
 	Columns         map[string]string // all of a table, in order, unless a Piece has the same
 	Storage         []string          // statements that say how columns are stored, if any table inherits
 	Indexes         []Index
-	FreeOfOIDs      bool // no definition depends on OIDs; the caller of Describe may say so
+	NotNulls        []NotNull   `json:",omitempty"`
+	Placements      []Placement `json:",omitempty"`
+	FreeOfOIDs      bool        // no definition depends on OIDs; the caller of Describe may say so
 }
 
 // Role is a role of the server.
@@ -116,7 +118,7 @@ const piecePages = 16384
 // describe reads everything by a session with the snapshot and an empty search_path.
 func describe(ctx context.Context, conn *pgx.Conn) (d Description, err error) {
 	steps := []func(context.Context, *pgx.Conn, *Description) error{
-		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readStorage, readValues, readSequences,
+		readRoles, readParameterGrants, readSettings, readDatabase, readExtensions, readTables, readColumns, readStorage, readValues, readSequences, readAmendments,
 	}
 	for _, step := range steps {
 		if err := step(ctx, conn, &d); err != nil {

@@ -10,9 +10,10 @@ import (
 	"mtm"
 )
 
-// Extension says who owns one. A dump leaves that out, and its objects would belong to whoever restores it.
+// Extension says who owns one, and its version. A dump leaves both out: whoever restores it would own the default version.
 type Extension struct {
 	Name, Owner string   // not quoted
+	Version     string   `json:",omitempty"` // an older release does not tell it
 	Members     []string // ALTER … OWNER TO …, for those of its objects that another role owns
 }
 
@@ -33,7 +34,7 @@ const extensionsSQL = `WITH owned (class, id, owner, word) AS (
 	SELECT d.refobjid AS extension, o.*, (SELECT relkind FROM pg_class WHERE tableoid = o.class AND oid = o.id) AS relkind
 	FROM pg_depend d JOIN owned o ON (o.class, o.id) = (d.classid, d.objid) WHERE d.deptype = 'e'
 )
-SELECT extname::text, pg_get_userbyid(extowner)::text, ARRAY(
+SELECT extname::text, pg_get_userbyid(extowner)::text, extversion, ARRAY(
 	SELECT format('ALTER %s %s OWNER TO %s', word, (pg_identify_object(class, id, 0)).identity, owner::regrole) FROM members
 	WHERE extension = x.oid AND owner <> extowner ORDER BY relkind IS NULL OR relkind = 'S', id)
 FROM pg_extension x WHERE oid >= 16384 ORDER BY oid`
@@ -60,15 +61,28 @@ func (x Extension) asOwner(create string, isSuperuser bool) string {
 	return sql + " DO " + mtm.QuoteLiteral("BEGIN "+steps.String()+" END")
 }
 
-// withOwner is e, changed so that an extension that it creates gets the owners that it has in d.
+// withOwner is e, changed so that an extension that it creates gets the version and the owners that it has in d.
+// A server of another major version may lack that version, and then installs its default one.
 func (e object) withOwner(ctx context.Context, conn *pgx.Conn, d Description) (object, error) {
 	for _, x := range d.Extensions {
-		if e.extension() == x.Name {
-			var isSuperuser bool
-			err := conn.QueryRow(ctx, "SELECT rolsuper FROM pg_roles WHERE rolname = "+mtm.QuoteLiteral(x.Owner)).Scan(&isSuperuser)
-			e.lexed = lex(x.asOwner(e.sql, isSuperuser))
-			return e, err
+		if e.extension() != x.Name {
+			continue
 		}
+		var isSuperuser, available bool
+		var major int
+		err := conn.QueryRow(ctx, `SELECT rolsuper, EXISTS (SELECT FROM pg_available_extension_versions WHERE name = $2 AND version = $3),
+			current_setting('server_version_num')::int / 10000 FROM pg_roles WHERE rolname = $1`, x.Owner, x.Name, x.Version).Scan(&isSuperuser, &available, &major)
+		switch {
+		case err != nil:
+			return e, err
+		case available:
+			e.sql = e.insert(e.find(";"), " VERSION "+mtm.QuoteLiteral(x.Version))
+		case x.Version != "" && major == d.Version/10000:
+			return e, fmt.Errorf("this server cannot install version %s of extension %s: install the package that the donor has, or run ALTER EXTENSION %s UPDATE in the cluster",
+				x.Version, x.Name, ident(x.Name))
+		}
+		e.lexed = lex(x.asOwner(e.sql, isSuperuser))
+		break
 	}
 	return e, nil
 }

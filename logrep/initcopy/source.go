@@ -40,6 +40,7 @@ type Source struct {
 	snapshot string
 	print    string // of the schema, as the snapshot shows it
 	pgDump   string
+	logins   bool // the server knows login triggers
 }
 
 // lockPatience is how long a table's lock is waited for.
@@ -72,7 +73,7 @@ func OpenSource(ctx context.Context, dsn string) (s *Source, err error) {
 
 func (s *Source) findPgDump(ctx context.Context, conn *pgx.Conn) error {
 	var dir string
-	if err := conn.QueryRow(ctx, `SELECT setting FROM pg_config WHERE name = 'BINDIR'`).Scan(&dir); err != nil {
+	if err := conn.QueryRow(ctx, `SELECT setting, current_setting('server_version_num')::int >= 170000 FROM pg_config WHERE name = 'BINDIR'`).Scan(&dir, &s.logins); err != nil {
 		return err
 	}
 	s.pgDump = filepath.Join(dir, "pg_dump")
@@ -200,7 +201,9 @@ func (s *Source) dump(ctx context.Context, w io.Writer, args ...string) error {
 		"--no-subscriptions", "--exclude-schema", "mtm", "--dbname", withoutPassword(s.dsn))...)
 	var options string
 	params := map[string]string{"standard_conforming_strings": "on", "lc_monetary": "C", "quote_all_identifiers": "off"} // as connect reads it
-	pgpool.Shield(params)
+	if pgpool.Shield(params); s.logins {
+		params["event_triggers"] = "off"
+	}
 	for name, value := range params {
 		options += " -c " + name + "=" + value
 	}

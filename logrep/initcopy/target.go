@@ -118,6 +118,9 @@ func (t *Target) SchemaOf(ctx context.Context, d Description, script string) err
 				return fmt.Errorf("restore an object (%s): %w", e.heading, err)
 			}
 		}
+		if err := errors.Join(run(ctx, conn, renameSQL(d)), place(ctx, conn, d)); err != nil {
+			return err
+		}
 		return orders.check(ctx, conn)
 	})
 }

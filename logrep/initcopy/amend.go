@@ -1,0 +1,70 @@
+package initcopy
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+)
+
+// This file gives the copy what a dump leaves to the server that restores it.
+
+// NotNull is the name of a NOT NULL constraint, which PostgreSQL 18 has. A dump omits a name that looks generated, and the server that
+// restores it chooses another if that name is taken in the schema, as after CREATE TABLE ... LIKE.
+type NotNull struct {
+	Table        string // quoted, with its schema
+	Column, Name string // not quoted
+}
+
+// Placement is the tablespace of a table or an index that is not in its database's.
+type Placement struct {
+	Relation   string // quoted, with its schema
+	Tablespace string // not quoted
+}
+
+const (
+	notNullsSQL = `SELECT conrelid::regclass::text, attname::text, conname::text
+	FROM (SELECT *, count(*) OVER (PARTITION BY connamespace, conname) AS namesakes FROM pg_constraint) k
+		JOIN pg_class c ON c.oid = conrelid JOIN pg_attribute ON (attrelid, attnum) = (conrelid, conkey[1])
+	WHERE contype = 'n' AND (namesakes > 1 OR coninhcount > 0) AND ` + relations
+
+	placementsSQL = `SELECT c.oid::regclass::text, spcname::text FROM pg_class c JOIN pg_tablespace s ON s.oid = reltablespace
+	WHERE relkind IN ('r', 'p', 'm', 'i', 'I') AND ` + relations + ` ORDER BY c.oid`
+)
+
+func readAmendments(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
+	rows, _ := conn.Query(ctx, notNullsSQL)
+	if d.NotNulls, err = pgx.CollectRows(rows, pgx.RowToStructByPos[NotNull]); err != nil {
+		return err
+	}
+	rows, _ = conn.Query(ctx, placementsSQL)
+	d.Placements, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Placement])
+	return err
+}
+
+// recordsOf is a FROM item x with a row for each element of a list, and these text columns.
+func recordsOf[T NotNull | Placement](list []T, columns string) string {
+	data, _ := json.Marshal(append([]T{}, list...)) // strings cannot fail
+	return fmt.Sprintf("json_to_recordset(%s) x (%s)", mtm.QuoteLiteral(string(data)), columns)
+}
+
+// renameSQL gives the constraints that exist by now the donor's names.
+func renameSQL(d Description) string {
+	return `UPDATE pg_constraint SET conname = x."Name" FROM ` + recordsOf(d.NotNulls, `"Table" text, "Column" text, "Name" text`) + `
+		JOIN pg_attribute ON (attrelid, attname) = (to_regclass(x."Table"), x."Column"::name)
+		WHERE contype = 'n' AND (conrelid, conkey[1]) = (attrelid, attnum) AND conname <> x."Name"`
+}
+
+// place moves the relations that exist by now into the donor's tablespaces, where this server has one of that name.
+func place(ctx context.Context, conn *pgx.Conn, d Description) error {
+	moves, err := names(ctx, conn, `SELECT format('ALTER TABLE %s SET TABLESPACE %I', c.oid::regclass, spcname) FROM `+
+		recordsOf(d.Placements, `"Relation" text, "Tablespace" text`)+` JOIN pg_tablespace s ON spcname = x."Tablespace"
+		JOIN pg_class c ON c.oid = to_regclass(x."Relation") WHERE reltablespace <> s.oid`)
+	if err != nil {
+		return err
+	}
+	return run(ctx, conn, moves...)
+}
