@@ -15,10 +15,12 @@ import (
 	"mtm/sql/gateway/internal/feature/hide"
 	"mtm/sql/gateway/internal/feature/index"
 	"mtm/sql/gateway/internal/feature/listen"
+	"mtm/sql/gateway/internal/feature/onenode"
 	"mtm/sql/gateway/internal/feature/rowlock"
 	"mtm/sql/gateway/internal/feature/serial"
 	"mtm/sql/gateway/internal/feature/tablelock"
 	"mtm/sql/gateway/internal/feature/twophase"
+	"mtm/sql/gateway/internal/feature/untrack"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/relay"
@@ -94,6 +96,8 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	}
 	add(reindexing, true)
 	add(&analyze.Feature{Elsewhere: func(ctx context.Context, a analyze.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
+	add(onenode.Feature{Node: srv.conf.Node}, l.Forwarded)
+	add(untrack.Feature{}, l.Defaults.TracksGIDs)
 	add(&f.listen, conf.Channels != nil)
 	add(bootstrap.Feature{Founder: db.founder}, db.founder != nil)
 	add(f.databaseFeature(), srv.databases != nil)

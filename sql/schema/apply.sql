@@ -36,6 +36,9 @@ BEGIN
     WHEN 'not null' THEN
         SELECT typnotnull INTO was FROM pg_type WHERE oid = id FOR UPDATE;
         UPDATE pg_type SET typnotnull = value::boolean WHERE oid = id;
+    WHEN 'column not null' THEN -- of a constraint's column
+        SELECT attnotnull INTO was FROM pg_attribute JOIN pg_constraint k ON (attrelid, attnum) = (conrelid, conkey[1]) WHERE k.oid = id;
+        UPDATE pg_attribute SET attnotnull = value::boolean FROM pg_constraint k WHERE k.oid = id AND (attrelid, attnum) = (conrelid, conkey[1]);
     WHEN 'partition' THEN
         SELECT relispartition INTO was FROM pg_class WHERE oid = id FOR UPDATE;
         UPDATE pg_class SET relispartition = value::boolean WHERE oid = id;

@@ -19,15 +19,14 @@ CREATE OR REPLACE FUNCTION mtm.label_databases() RETURNS void LANGUAGE sql SET s
     WHERE (datname = current_database() OR oid IN (SELECT datoid FROM mtm.databases)) AND pg_replication_origin_oid('mtm_database_' || oid) IS NULL
 $$;
 
--- The replicated databases, as any of them sees them. There are none in a cluster that replicates its home alone, and will go on to do so;
--- but there too, the properties that a dump gives the home reach all nodes. pg_dump turns those two settings off.
+-- The replicated databases, as any of them sees them. In a cluster that replicates its home alone, and will go on to do so, a direct
+-- connection sees none: there it may change the home's options and settings on its own node.
 CREATE OR REPLACE FUNCTION mtm.replicated_databases() RETURNS SETOF oid LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
     SELECT oid FROM (
         SELECT oid, count(*) OVER () FROM pg_database JOIN pg_replication_origin ON roname = 'mtm_database_' || oid WHERE datname !~ '^mtm_gone_[0-9a-f]{16}$'
     ) labelled (oid, n) WHERE n > 1
     UNION SELECT oid FROM pg_database, mtm.cluster_settings WHERE datname = current_database() AND (name, value) = ('all_databases', 'on')
-    UNION SELECT oid FROM pg_database WHERE datname = current_database()
-        AND (current_setting('mtm.gateway', true), current_setting('row_security'), current_setting('check_function_bodies')) = ('on', 'off', 'off')
+    UNION SELECT oid FROM pg_database WHERE datname = current_database() AND current_setting('mtm.gateway', true) = 'on'
 $$;
 
 -- A database is created and dropped in no transaction. So mtmd does that under a hidden name, and a transaction only renames it.

@@ -58,3 +58,7 @@ BEGIN
     INSERT INTO mtm.said (prefix, content) VALUES (say.prefix, say.content) RETURNING ctid INTO place;
     DELETE FROM mtm.said WHERE ctid = place; -- not by its key: SERIALIZABLE transactions would meet in the index
 END $$;
+
+-- Keeps the rest of the transaction's utility statements out of pg_stat_statements. The gateway calls it just before PREPARE TRANSACTION.
+CREATE OR REPLACE FUNCTION mtm.untrack() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
+AS $$ BEGIN RETURN pg_catalog.set_config('pg_stat_statements.track_utility', 'off', true); END $$;

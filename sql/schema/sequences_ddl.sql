@@ -71,7 +71,7 @@ END $$;
 -- A sequence's row of mtm.sequences, or one of mode off that stands for it.
 --
 -- LIKE ... INCLUDING IDENTITY copies this node's values. Its source has the same values, for a column of that name and type, in a table
--- that this transaction has locked. The copy gets its definition and its classes.
+-- that this transaction has locked, or in the root of a partition that it has locked. The copy gets its definition and its classes.
 CREATE OR REPLACE FUNCTION mtm.known_sequence(cat pg_sequence, fresh boolean) RETURNS mtm.sequences LANGUAGE plpgsql AS $$
 DECLARE
     tag CONSTANT text := 'CREATE TABLE';
@@ -86,7 +86,7 @@ BEGIN
         SELECT m.* INTO s FROM mtm.owning_column(cat.seqrelid) copy, mtm.sequences m, mtm.owning_column(m.seqid) source
         WHERE m.stepped AND (m.set_min, m.set_max, m.set_start, m.set_increment) = (cat.seqmin, cat.seqmax, cat.seqstart, cat.seqincrement)
             AND copy.identity AND source.identity AND (copy.attname, copy.atttypid) = (source.attname, source.atttypid)
-            AND source.rel IN (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel);
+            AND source.rel IN (SELECT unnest(ARRAY[relation, pg_partition_root(relation)::oid]) FROM pg_lock_status() WHERE pid = pg_backend_pid() AND relation <> copy.rel);
     END IF;
     RETURN ROW(cat.seqrelid, false, coalesce(s.anchor, cat.seqstart), coalesce(s.grain, cat.seqincrement),
         coalesce(s.user_increment, cat.seqincrement), coalesce(s.user_start, cat.seqstart), coalesce(s.user_min, cat.seqmin), coalesce(s.user_max, cat.seqmax),

@@ -160,7 +160,12 @@ func classifyOther(w words, s *Statement) {
 		if w.at(0) == t.Token_VACUUM || w.at(0) == t.Token_ANALYZE || w.at(0) == t.Token_ANALYSE {
 			s.Analysis = w.analysis()
 		}
-		s.catalog(w, 1)
+		if w.at(0) != t.Token_ANALYZE && w.at(0) != t.Token_ANALYSE && w.at(0) != t.Token_LOAD {
+			s.Flags, s.Verb = s.Flags|Maintains, strings.ToLower(w.word(0))
+		}
+		if s.catalog(w, 1); w.at(0) == t.Token_CLUSTER && !s.Has(Exclusive) {
+			classifyCluster(w, s)
+		}
 	}
 }
 

@@ -189,3 +189,22 @@ func name(w words, i int) string {
 	dotted, _ := dottedName(w, i)
 	return dotted
 }
+
+// classifyCluster makes DDL of a CLUSTER that names an index, because PostgreSQL records that index in the table's definition.
+func classifyCluster(w words, s *Statement) {
+	first := w.skip(1, t.Token_VERBOSE)
+	if w.at(first) == '(' {
+		first = w.find(')') + 1
+	}
+	name, next := dottedName(w, first)
+	switch w.at(next) {
+	case t.Token_USING:
+		s.Target, s.ClusterIndex = name, w.word(next+1)
+	case t.Token_ON: // the old form: CLUSTER index ON table
+		s.Target, _ = dottedName(w, next+1)
+		s.ClusterIndex = name
+	default:
+		return
+	}
+	s.Kind, s.Flags, s.Clauses = DDL, 0, sqltoken.RunsCode.String()
+}

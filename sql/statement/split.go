@@ -13,13 +13,14 @@ type Statement struct {
 	Start int // byte where its first token begins
 	End   int // byte after its last token; the semicolon is not part of it
 
-	Target string // DDL: the table or view it is about, as written; empty if that is not plain
-	GID    string // PrepareTx, FinishPrepared: the name, if it is a plain literal
-	Why    string // Refused: what the client is told
-	Code   string // … its SQLSTATE; empty: 0A000
-	Hint   string // … and what he can do
-	Runs   string // DDL: CREATE TABLE … AS EXECUTE: the name of the prepared statement
-	Verb   string // DDL: the first word, in lower case; Begin: its tag, in lower case
+	Target       string // DDL: the table or view it is about, as written; empty if that is not plain
+	GID          string // PrepareTx, FinishPrepared: the name, if it is a plain literal
+	Why          string // Refused: what the client is told
+	Code         string // … its SQLSTATE; empty: 0A000
+	Hint         string // … and what he can do
+	ClusterIndex string // DDL: the index of CLUSTER … USING, as written
+	Runs         string // DDL: CREATE TABLE … AS EXECUTE: the name of the prepared statement
+	Verb         string // DDL: the first word, in lower case; Begin: its tag, in lower case
 
 	Clauses string // DDL: the facts that only its text has, as schema mtm names them
 

@@ -34,7 +34,7 @@ var (
 	pureUnits = strings.Fields(". coordinator coordinator/locks generations sql/statement sql/gateway/internal/plan sql/gateway/internal/session")
 
 	// versionTests are repeated on other versions of PostgreSQL, whose catalogs and WAL differ. After a slash comes a pattern of subtests.
-	versionTests = strings.Fields("TestCoreSQL TestLargeObjects TestRolesThatDrift TestReplayedDDL TestCatalogAudit TestReferenceTable TestALoginTriggerLocksNobodyOut " +
+	versionTests = strings.Fields("TestCoreSQL TestLargeObjects TestRolesThatDrift TestReplayedDDL TestCatalogAudit TestReferenceTable TestALoginTriggerLocksNobodyOut TestNodesStayAlike " +
 		"TestSQLAsOnOneServer/^scripts")
 )
 

@@ -106,7 +106,10 @@ func OpenSessionIn(ctx context.Context, c *postgres.Config, n int, use pgpool.Us
 func NewSession(ctx context.Context, c *postgres.Config, use pgpool.Use, params map[string]string, onWait func()) (*Session, error) {
 	s := &Session{cfg: c, rels: map[string]*applyRel{}, quirks: map[string]quirk{}, texts: map[string]*applyStmt{}, waived: newSuspensions()}
 	s.runners.made, s.feed = map[uint32]bool{}, newFeedWatch(c.Slot)
-	settings := map[string]string{"track_counts": "on"} // mtm.check_deferred relies on it
+	settings := map[string]string{
+		"track_counts":                     "on",  // mtm.check_deferred relies on it
+		"pg_stat_statements.track_utility": "off", // before PostgreSQL 17, each GID would get an entry
+	}
 	maps.Copy(settings, params)
 	s.startPath = params["search_path"]
 	conn, err := c.ConnectBy(ctx, use, settings, onWait, func(r io.Reader, w io.Writer) *pgproto3.Frontend {

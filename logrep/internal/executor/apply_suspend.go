@@ -20,7 +20,7 @@ import (
 //     transaction verifies at its end that this did not happen, and is repeated if it did.
 //   - To disable: the catalog is changed in the transaction itself, and put back before the transaction ends or runs DDL. That always
 //     works, but locks catalog rows, so two such transactions conflict. It is for a transaction whose suspensions keep lapsing, for
-//     TRUNCATE, and for what cannot be suspended: the checks of domains and the bounds of a partition.
+//     TRUNCATE, and for what cannot be suspended: the checks of domains, the bounds of a partition, and a NOT NULL that is NOT VALID.
 //
 // Checks run until one fails, unless they may write. Any function that is not in C may, through another, whatever it is declared to be.
 
@@ -47,6 +47,7 @@ const replaysSQL = `(EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid
 const (
 	codeLapsed         = "MTM01" // of mtm.require_suspended
 	CodeCheckViolation = "23514"
+	codeNotNull        = "23502"
 	MaxLapses          = 2     // of one transaction; then it disables
 	firstUserOID       = 16384 // PostgreSQL's FirstNormalObjectId
 )
@@ -60,6 +61,7 @@ type suspensions struct {
 	lapses  int
 	domains map[string]bool // the checks of its domains are to be disabled
 	bounds  map[string]bool // its partition bounds are
+	nulls   map[string]bool // its NOT NULL constraints that are NOT VALID are: rows that are older than those may have a NULL
 
 	renumbered map[string]bool // see mayBeRenumbered
 	referring  map[string]bool // see mayLackParent
@@ -71,7 +73,7 @@ type suspensions struct {
 func newSuspensions() suspensions {
 	return suspensions{
 		cached: map[string]bool{}, relied: map[string]bool{}, domains: map[string]bool{}, bounds: map[string]bool{}, renumbered: map[string]bool{},
-		referring: map[string]bool{}, singly: map[string]bool{},
+		nulls: map[string]bool{}, referring: map[string]bool{}, singly: map[string]bool{},
 	}
 }
 
@@ -81,6 +83,7 @@ func (s *suspensions) nextTransaction() {
 	clear(s.relied)
 	clear(s.domains)
 	clear(s.bounds)
+	clear(s.nulls)
 	clear(s.renumbered)
 	clear(s.referring)
 	clear(s.singly)
@@ -90,7 +93,7 @@ func (s *suspensions) nextTransaction() {
 func (t *applyTxn) suspend(rel *applyRel) error {
 	checks := rel.facts.Checks == catalog.ChecksVolatile || rel.quirk&quirkUnchecked != 0
 	code, domains, bounds := checks || rel.facts.Replays || rel.takesValues(), t.waived.domains[rel.name], t.waived.bounds[rel.name]
-	if !code && !domains && !bounds || slices.Contains(t.quiet, rel.name) {
+	if !code && !domains && !bounds && !t.waived.nulls[rel.name] || slices.Contains(t.quiet, rel.name) {
 		return nil
 	}
 	t.quiet = append(t.quiet, rel.name)
@@ -104,6 +107,11 @@ func (t *applyTxn) suspend(rel *applyRel) error {
 			return err
 		}
 	}
+	if t.waived.nulls[rel.name] {
+		if err := t.disable(allowNullsSQL, rel.name); err != nil {
+			return err
+		}
+	}
 	switch {
 	case !code:
 		return nil
@@ -113,6 +121,9 @@ func (t *applyTxn) suspend(rel *applyRel) error {
 	t.waived.cached[rel.name], t.waived.relied[rel.name] = true, checks
 	return t.send(t.statement("SELECT mtm.suspend($1, $2)"), postgres.Texts([]string{rel.name, strconv.FormatBool(checks)}), sentStmt{})
 }
+
+const allowNullsSQL = `SELECT mtm.set_enforcement('column not null', oid, 'false') FROM pg_catalog.pg_constraint
+  WHERE conrelid = $1::pg_catalog.regclass AND contype = 'n' AND NOT convalidated ORDER BY oid`
 
 // disable runs a query that changes the catalog, and keeps the statements that it returns for resume.
 func (t *applyTxn) disable(sql string, params ...string) error {
@@ -181,6 +192,8 @@ func (s *Session) waive(st *stmtError, from catalog.CheckKind) bool {
 	switch {
 	case code == CodeCheckViolation && st.err.Routine == "ExecPartitionCheckEmitError":
 		return addOnce(s.waived.bounds, rel.name)
+	case code == codeNotNull && st.err.ColumnName != "" && addOnce(s.waived.nulls, rel.name):
+		return true
 	case st.err.DataTypeName == "" && rel.facts.Checks >= from && s.learn(rel, quirkUnchecked):
 		return true
 	}

@@ -3,6 +3,7 @@ package login
 import (
 	"context"
 	"maps"
+	"strconv"
 	"strings"
 	"time"
 
@@ -56,6 +57,13 @@ const (
 	) s (name, value, of_role, of_database) WHERE name = ANY ($1) AND value IS NOT NULL ORDER BY of_role, of_database`
 )
 
+// serverSQL says when the server has loaded its files, whether schema mtm is installed, and Defaults.TracksGIDs.
+const serverSQL = `SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL,
+	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL`
+
+// settingTracksGIDs is no setting of PostgreSQL, and no client can start a session with it.
+const settingTracksGIDs setting = "tracks gids"
+
 // sessionDefaults gives the settings with which a session of the replicated database would start without the gateway. Where it has
 // none, it adds the cluster's to st.
 func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *startup) (settings, error) {
@@ -81,11 +89,11 @@ func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *
 // readDefaults puts into values what the server, the database and the role set.
 func (g *Gate) readDefaults(ctx context.Context, in *Place, conn *pgx.Conn, user string, values settings) error {
 	var loaded time.Time
-	var installed bool
-	err := conn.QueryRow(ctx, "SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL").Scan(&loaded, &installed)
-	if err != nil {
+	var installed, tracks bool
+	if err := conn.QueryRow(ctx, serverSQL).Scan(&loaded, &installed, &tracks); err != nil {
 		return err
 	}
+	values[settingTracksGIDs] = strconv.FormatBool(tracks)
 	if !installed {
 		in.Uninstalled()
 	}
@@ -167,6 +175,7 @@ type Defaults struct {
 	ReadOnly     bool // default_transaction_read_only
 	Serializable bool // default_transaction_isolation
 	ChecksClient bool // client_connection_check_interval
+	TracksGIDs   bool // pg_stat_statements would keep an entry for each PREPARE TRANSACTION
 }
 
 // applyDefaults notes those, and returns the startup packet for PostgreSQL.
@@ -174,7 +183,7 @@ func (a *Login) applyDefaults(st *startup) []byte {
 	interval := a.values[settingClientCheck]
 	a.Defaults = Defaults{
 		ReadOnly: plan.MeansOn(a.values[settingReadOnly]), Serializable: strings.EqualFold(a.values[settingIsolation], "serializable"),
-		ChecksClient: interval != "" && interval != "0",
+		ChecksClient: interval != "" && interval != "0", TracksGIDs: a.values[settingTracksGIDs] == "true",
 	}
 	if a.who.User == ownSchema {
 		path, set := a.values[settingSearchPath]

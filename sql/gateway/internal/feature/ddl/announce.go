@@ -95,6 +95,7 @@ type Feature struct{ plan.Passive }
 // mtm.swap_guard keeps aside on this node.
 func (Feature) Statement(p *plan.Plan) {
 	trySubscription(p)
+	clusterPartitions(p)
 	if p.Kind != statement.DDL || !p.Where.Open() {
 		return
 	}

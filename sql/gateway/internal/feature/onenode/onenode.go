@@ -1,0 +1,38 @@
+// Package onenode tells a client whose session runs on the leader that its maintenance has reached only that node, and not the one it dialed.
+package onenode
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"mtm"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/statement"
+)
+
+// Feature is that, for a session that another node has forwarded to this one.
+type Feature struct {
+	plan.Passive
+	Node mtm.NodeID
+}
+
+// Statement implements plan.Feature.
+func (f Feature) Statement(p *plan.Plan) {
+	if p.Kind != statement.Local || !p.Has(statement.Maintains) || p.Has(statement.Everywhere) {
+		return
+	}
+	earlier, verb := p.Finally, strings.ToUpper(p.Verb)
+	p.Finally = func(ctx context.Context, c plan.Conn) *mtm.Error {
+		if !c.State().Undone {
+			c.Warn(&mtm.Error{
+				Code: mtm.CodeSuccess, Msg: fmt.Sprintf("%s has run only on node %d, the leader", verb, f.Node),
+				Hint: "To run it on other nodes, use mtmctl maintain, or connect with options='-c mtm.route=local'.",
+			})
+		}
+		if earlier == nil {
+			return nil
+		}
+		return earlier(ctx, c)
+	}
+}

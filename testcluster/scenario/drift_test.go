@@ -1,0 +1,55 @@
+package scenario
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"mtm/testcluster"
+)
+
+// TestNodesStayAlike has statements whose effect once stayed on one node, or was lost in a copy. Some need a newer PostgreSQL than 15.
+func TestNodesStayAlike(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{NoProxy: true, Settings: []string{"shared_preload_libraries=pg_stat_statements", "timezone=Asia/Tokyo"}})
+	db := c.Node(1).Connect()
+	major := one[int](t, db, "SELECT current_setting('server_version_num')::int / 10000")
+
+	execAll(t, db, "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (2), (1)", "CLUSTER t USING t_pkey",
+		"CREATE TABLE p (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY) PARTITION BY RANGE (id)", "CREATE TABLE p1 PARTITION OF p DEFAULT", "CLUSTER p USING p_pkey",
+		"CREATE TEMPORARY TABLE tmp (id int PRIMARY KEY)", "CLUSTER tmp USING tmp_pkey", "DROP TABLE tmp",
+		"ALTER DATABASE postgres SET work_mem = '5MB'", "CREATE EXTENSION citext VERSION '1.4'", "CREATE EXTENSION pg_stat_statements",
+		"CREATE TABLE orders (id int PRIMARY KEY, total int NOT NULL)", "CREATE TABLE archive (LIKE orders)")
+	requireOnAll(t, c, "1 2", "SELECT string_agg(id::text, ' ' ORDER BY ctid) FROM t")
+	requireOnAll(t, c, "t_pkey p1_pkey", "SELECT string_agg(indexrelid::regclass::text, ' ' ORDER BY indexrelid) FROM pg_index WHERE indisclustered")
+	requireOnAll(t, c, "5MB", "SHOW work_mem")
+	for _, n := range c.Nodes() {
+		pg := n.ConnectPg()
+		execSQL(t, pg, "SELECT pg_stat_statements_reset()")
+		execSQL(t, db, fmt.Sprintf("INSERT INTO orders VALUES (%d, 1)", n.ID))
+		require.Zero(t, one[int](t, pg, "SELECT count(*) FROM pg_stat_statements WHERE query ~ 'mtm-[0-9]'"), "node %d", n.ID)
+	}
+	if major >= 17 {
+		execAll(t, db, "CREATE TABLE twin (LIKE p1 INCLUDING ALL)",
+			"CREATE TABLE docs (doc jsonb, at timestamptz GENERATED ALWAYS AS (JSON_VALUE(doc, '$.at' RETURNING timestamptz)) STORED)",
+			`INSERT INTO docs VALUES ('{"at": "2030-03-01 10:00"}')`)
+		requireOnAll(t, c, "10", "SELECT to_char(at, 'HH24') FROM docs")
+		requireOnAll(t, c, "1", "SELECT increment_by::text FROM pg_sequences WHERE sequencename = 'twin_id_seq'")
+	}
+	if major >= 18 {
+		execAll(t, db, "CREATE TABLE old (k int UNIQUE)", "INSERT INTO old VALUES (NULL), (1)", "ALTER TABLE old ADD NOT NULL k NOT VALID",
+			"ALTER TABLE old ADD r float8 DEFAULT random()")
+		requireOnAll(t, c, "true", "SELECT attnotnull::text FROM pg_attribute WHERE attrelid = 'old'::regclass AND attname = 'k'")
+	}
+
+	for _, n := range c.Nodes() {
+		execAll(t, writableDirectly(t, n), "SET allow_in_place_tablespaces = on", "CREATE TABLESPACE fast LOCATION ''")
+	}
+	execAll(t, db, "CREATE TABLE placed (id int PRIMARY KEY USING INDEX TABLESPACE fast) TABLESPACE fast", "INSERT INTO placed VALUES (1)")
+	operate(t, c, "reinit", "3", "--yes")
+	requireOnAll(t, c, "2", "SELECT count(*)::text FROM pg_class JOIN pg_tablespace s ON s.oid = reltablespace WHERE spcname = 'fast'")
+	requireOnAll(t, c, "1.4", "SELECT extversion FROM pg_extension WHERE extname = 'citext'")
+	operate(t, c, "verify", "--settle", "200ms")
+}
