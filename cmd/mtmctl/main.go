@@ -181,6 +181,8 @@ Exit codes:
 		newConfig(),
 		newDatabases(),
 		newFeeds(),
+		newScrub(),
+		newMaintain(),
 
 		// Disasters
 		newForceQuorum(),

@@ -120,6 +120,9 @@ func clusterText(w io.Writer, o overview.Overview) {
 	if o.Leader != 0 {
 		printLine(w, fmt.Sprintf("leader: node %d", o.Leader))
 	}
+	if o.Scrub != nil {
+		printLine(w, "scrub: "+o.Scrub.Text(o.Time))
+	}
 }
 
 // warningsText prints a heading for each severity.

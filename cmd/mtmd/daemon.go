@@ -18,6 +18,7 @@ import (
 	"mtm/internal/health/pgmonitor"
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
+	"mtm/internal/health/scrub"
 	"mtm/internal/jobs/databases"
 	"mtm/internal/jobs/feeds"
 	"mtm/internal/locking/lockwatch"
@@ -67,6 +68,7 @@ type daemon struct {
 	drain     *drain.Service
 	databases *databases.Registry
 	feeds     *feeds.Keeper
+	scrub     *scrub.Scrubber
 	home      *served
 	others    *others
 

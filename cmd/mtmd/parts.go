@@ -19,6 +19,7 @@ import (
 	"mtm/internal/health/pgmonitor"
 	"mtm/internal/health/repair"
 	"mtm/internal/health/reporting"
+	"mtm/internal/health/scrub"
 	"mtm/internal/jobs/databases"
 	"mtm/internal/jobs/feeds"
 	"mtm/internal/locking/lockwatch"
@@ -113,6 +114,10 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		Vacate: func(id mtm.DatabaseID) { d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
 	})
 	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
+	d.scrub = scrub.New(scrub.Config{
+		NodeID: cfg.NodeID, Core: d.engine, Store: j, Databases: d.databases, Dial: d.members.Dial, Log: log,
+		Incident: func(what, repair string) { d.metrics.Incident.Inc(); d.incidents.RecordDrift(what, repair) },
+	})
 	storage := &reporting.StorageErrors{Count: d.storageErrors}
 	d.router = routing.New(routing.Config{
 		NodeID: cfg.NodeID, Wait: cfg.PermitTimeout, Core: d.engine, Settings: d.settings, Dial: d.members.Dial, Connect: d.pg.Connect, Log: log,
@@ -129,8 +134,9 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 		NodeID: cfg.NodeID, Cluster: cfg.Cluster, Version: version, Conninfo: cfg.Conninfo, Core: d.engine, Warnings: d.monitor.Warnings,
 		Store: d.store, Registry: d.metrics.Registry, Connect: d.pg.Connect, Revival: &d.revival, Log: log,
 		ClusterLocks: func() bool { return d.settings.Current().ClusterLocks() }, Leader: d.router.Leader, Primary: d.router.Primary,
-		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.clientCertificates, storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems},
+		Checks: []func() []overview.Warning{d.quorum.Problems, d.room.Problems, d.incidents.Problems, d.monitor.Notices, d.monitor.Horizons, d.monitor.Collations, d.clientCertificates, storage.Problems, d.monitor.PendingRestart, d.pgConfig.Problems, d.router.Problems, d.feeds.Problems},
 		Shared: d.monitor.Shared,
+		Scrub:  d.scrub.Describe,
 		Drain:  d.drain.Stage,
 		Monitoring: reporting.Monitoring{
 			Events: d.events, Retries: retries, Latency: d.metrics.NewLatency(), Outage: d.monitor.Outage, PeerAddress: d.members.PeerAddress,
@@ -238,7 +244,7 @@ func (d *daemon) runParts(ctx context.Context, cluster *store.Cluster, restored 
 			func(ctx context.Context) error { return d.databases.RunWatcher(ctx, member.Capture) },
 			func(ctx context.Context) error { return d.feeds.Run(ctx, outdated) },
 		},
-		[]func(context.Context) error{d.drain.Run, d.quorum.Run, d.pgConfig.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
+		[]func(context.Context) error{d.drain.Run, d.quorum.Run, d.pgConfig.Run, d.scrub.Run, func(ctx context.Context) error { return threads.Run(ctx, d.journal.Waited) }},
 		d.monitor.Parts(pgmonitor.Hooks{
 			Capture: member.Capture, Stuck: member.Stuck, Reconnected: member.Finisher.Check, AbortAll: d.gateway.EndAll,
 			Check: restored.CheckUsers, Suspend: member.Suspend, Resume: func() { d.revival.Tell(); member.Resume() },
@@ -292,4 +298,5 @@ func (d *daemon) register(s *grpc.Server) {
 	d.pgConfig.Register(s)
 	d.router.Register(s)
 	d.feeds.Register(s)
+	d.scrub.Register(s)
 }

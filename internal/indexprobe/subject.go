@@ -62,12 +62,17 @@ func (p *Prober) Subjects(ctx context.Context, name string) ([]Subject, error) {
 type Rows struct {
 	First int    // so many
 	At    string // a tid[]
+
+	FromPage, Pages int64 // those in so many pages
 }
 
 // from is a FROM clause that uses no index: a sample scan reads the heap whatever the planner's settings.
 func (r Rows) from(table, condition string) string {
 	if r.At != "" {
 		return fmt.Sprintf("FROM ONLY %s WHERE ctid = ANY ('%s'::tid[]) AND coalesce(%s, false)", table, r.At, condition)
+	}
+	if r.Pages > 0 {
+		return fmt.Sprintf("FROM ONLY %s WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)' AND coalesce(%s, false)", table, r.FromPage, r.FromPage+r.Pages, condition)
 	}
 	sql := fmt.Sprintf("FROM ONLY %s TABLESAMPLE SYSTEM (100) WHERE %s", table, condition)
 	if r.First > 0 {
@@ -93,9 +98,11 @@ func (s Subject) probeSQL(rows Rows) string {
 		names = append(names, name)
 		matches = append(matches, fmt.Sprintf("%s %s %s%s", key, s.Operators[i], name, s.Collations[i]))
 	}
-	return fmt.Sprintf(faultsSQL, fmt.Sprintf(`SELECT ROW(%[1]s), ARRAY(SELECT unnest("mtm rows".places) EXCEPT SELECT ctid FROM ONLY %[2]s WHERE %[3]s AND %[4]s),
-			CASE WHEN %[5]t THEN places[2:] ELSE '{}' END
-		FROM (SELECT %[1]s, array_agg(ctid) AS places FROM (SELECT ctid, %[6]s %[7]s OFFSET 0) "mtm rows" WHERE num_nulls(%[1]s) = 0 GROUP BY %[1]s) "mtm rows"`,
+	return fmt.Sprintf(faultsSQL, fmt.Sprintf(`SELECT ROW(%[1]s), CASE WHEN places = found THEN '{}' ELSE ARRAY(SELECT unnest(places) EXCEPT SELECT unnest(found)) END,
+			CASE WHEN %[5]t AND (places <> found OR cardinality(places) > 1) THEN (ARRAY(SELECT unnest(places) UNION SELECT unnest(found) ORDER BY 1))[2:] ELSE '{}' END
+		FROM (SELECT *, ARRAY(SELECT ctid FROM ONLY %[2]s WHERE %[3]s AND %[4]s) AS found
+			FROM (SELECT %[1]s, array_agg(ctid) AS places FROM (SELECT ctid, %[6]s %[7]s OFFSET 0) "mtm rows" WHERE num_nulls(%[1]s) = 0 GROUP BY %[1]s) "mtm rows"
+			OFFSET 0) "mtm rows"`,
 		strings.Join(names, ", "), s.Table, s.Condition, strings.Join(matches, " AND "), s.Unique, strings.Join(computed, ", "), rows.from(s.Table, s.Condition)))
 }
 

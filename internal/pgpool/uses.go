@@ -70,14 +70,16 @@ var (
 
 // Sessions that other limits bound.
 var (
-	Stream   = outside("mtm_capture")   // max_wal_senders
-	Apply    = outside("mtm_apply")     // max_workers
-	Probe    = outside("mtm_probe")     // one
-	XIDs     = outside("mtm_xids")      // one, and only while the cluster's route is leader
-	Unlogged = outside("mtm_unlogged")  // one, for a moment after a change of the leader
-	Registry = outside("mtm_databases") // one, and only on a node with several databases
-	Warm     = outside("mtm_databases") // likewise
-	Settle   = outside("mtm_monitor")   // takes the place of a worker's or a client's session that is lost or frozen
+	Stream     = outside("mtm_capture")   // max_wal_senders
+	Apply      = outside("mtm_apply")     // max_workers
+	Probe      = outside("mtm_probe")     // one
+	XIDs       = outside("mtm_xids")      // one, and only while the cluster's route is leader
+	Unlogged   = outside("mtm_unlogged")  // one, for a moment after a change of the leader
+	Registry   = outside("mtm_databases") // one, and only on a node with several databases
+	Warm       = outside("mtm_databases") // likewise
+	Scrub      = outside("mtm_scrub")     // two, during a turn of the scrub
+	Collations = outside("mtm_advisor")   // two, for a moment after a start
+	Settle     = outside("mtm_monitor")   // takes the place of a worker's or a client's session that is lost or frozen
 
 	// These work for the command of a client or an operator, on any node, and count as its session does. If they waited for places,
 	// two commands could wait for each other across nodes.

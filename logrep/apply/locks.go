@@ -254,6 +254,8 @@ func (m *lockMonitor) tell(ctx context.Context, s lockwait.Session, job *applyJo
 	switch {
 	case w.Backend == "autovacuum worker": // it would yield, but only after deadlock_timeout
 		return s.Cancel(ctx, w.Blocker)
+	case w.App == pgpool.Scrub.App:
+		return s.TerminateBlocker(ctx, w)
 	case w.Backend != "client backend" || w.App == postgres.AppApply || w.App == postgres.AppFinish || w.App == postgres.AppRepair,
 		w.App == pgpool.Upgrade.App, // it would start again, and the job may need it
 		w.App == postgres.AppRows:   // it gives way by itself

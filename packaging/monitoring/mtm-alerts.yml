@@ -50,8 +50,14 @@ groups:
         expr: mtm_problem{code="incidents"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "A write on {{ $labels.instance }} bypassed the cluster"
-          description: "Run mtmctl verify, and repair with --repair-from."
+          summary: "The data of {{ $labels.instance }} may differ from that of the other nodes"
+          description: "A write has bypassed the cluster, or the scrub has found a difference. mtmctl status names the repair."
+      - alert: MtmScrubOverdue
+        expr: min by (job) (mtm_scrub_age_seconds) > 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have not been compared in full for two weeks"
+          description: "The scrub is paused, too slow, or waits for a node. See mtmctl scrub."
       - alert: MtmNodeNeedsCopy
         expr: mtm_problem{code=~"too_far_behind|no_slot"} == 1
         for: 1m

@@ -30,6 +30,7 @@ func Compare(facts map[mtm.NodeID]Facts) []CheckResult {
 	c.equal("owner", Warning, "ALTER DATABASE … OWNER TO …", func(f Facts) string { return f.Owner })
 	c.equal("database_settings", Warning, "ALTER DATABASE … SET …", func(f Facts) string { return strings.Join(f.DatabaseSettings, ", ") })
 	c.settings()
+	c.zones()
 	c.distinct()
 	c.roles()
 	return c.out
@@ -107,6 +108,19 @@ func (c *comparer) settings() {
 		c.out = append(c.out, CheckResult{
 			Name: "same_" + strings.ToLower(d.Name), Severity: Warning, Detail: sides(groups), Fix: "A node gets the value of mtmctl config when it joins, if there is one. " + d.Fix(),
 		})
+	}
+}
+
+// zones warns if the servers that know their rules of time zones differ in them.
+func (c *comparer) zones() {
+	groups := map[string][]mtm.NodeID{}
+	for _, id := range c.ids {
+		if rules := c.facts[id].ZoneRules; rules != "" {
+			groups["rules "+rules] = append(groups["rules "+rules], id)
+		}
+	}
+	if len(groups) > 1 {
+		c.out = append(c.out, CheckResult{Name: "same_time_zones", Severity: Warning, Detail: sides(groups), Fix: pgconf.FixSurroundings(pgconf.ZoneRules)})
 	}
 }
 

@@ -32,6 +32,7 @@ type Facts struct {
 	Ctype            string
 	Provider         string // "libc", "icu" or "builtin"
 	Locale           string // of icu and builtin
+	ZoneRules        string // a digest; empty: not known
 	CollationVersion string // what the server's library has now; empty for C, POSIX and builtin
 
 	SlotsUsed      int
@@ -179,6 +180,9 @@ func ReadFactsBeside(ctx context.Context, conn *pgx.Conn, own []int32) (Facts, e
 			return err
 		}
 		if f.Results, err = pgconf.ReadResults(ctx, tx); err != nil {
+			return err
+		}
+		if f.ZoneRules, err = pgconf.ReadZoneRules(ctx, tx); err != nil {
 			return err
 		}
 		if err := f.readEventTriggers(ctx, tx); err != nil {

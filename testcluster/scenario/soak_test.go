@@ -335,6 +335,9 @@ func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64)
 		o.MtmdSettings = append(o.MtmdSettings, "exclude_slow_nodes=always")
 	}
 	w := begin(t, testcluster.Start(t, o))
+	if limit > 0 { // an incident of the scrub fails the test, as any other does
+		operate(t, w.c, "scrub", "pace", "--percent", "100", "--every", "0s")
+	}
 	execSQL(t, w.c.Node(1).Connect(), "CREATE ROLE pool LOGIN")
 	execAll(t, w.c.In(w.beside).Node(1).Connect(), faults.BreakableSQL, "CREATE TABLE bystanders (id uuid PRIMARY KEY, node int)",
 		"CREATE INDEX ON bystanders (breakable(node))")
@@ -358,6 +361,11 @@ func soak(t *testing.T, o testcluster.Options, limit time.Duration, seed uint64)
 		require.False(t, t.Failed() && os.Getenv("MTM_SOAK_GO_ON") == "", "round %d failed", rounds+1)
 	}
 	w.tell(t)
+	if limit > 0 {
+		scrub := scrubOf(t, w.c)
+		t.Logf("scrub: %s; skipped: %q", scrub.Text(time.Now()), scrub.Skipped)
+		require.NotZero(t, scrub.LastPass)
+	}
 	counts := in.Counts()
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("fault: %4d %s", counts[name], name)

@@ -17,6 +17,7 @@ import (
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/movein"
 	"mtm/internal/operator/overview"
+	"mtm/internal/pgconf"
 	"mtm/internal/pgpool"
 	"mtm/internal/retry"
 	"mtm/sql/schema"
@@ -43,6 +44,8 @@ type advisor struct {
 	horizons            atomic.Pointer[[]overview.Warning]
 	replicated          atomic.Pointer[[]schema.Database]
 	misplaced           unchanged[[]string]
+	surroundings        unchanged[pgconf.Surroundings]
+	zones               unchanged[string]
 	digests             unchanged[map[string]string]
 }
 
@@ -70,7 +73,7 @@ type look func(context.Context, *pgx.Conn) error
 
 // advise takes the looks of the home until ctx ends. Other parts report a PostgreSQL that is away.
 func (mon *Monitor) advise(ctx context.Context, check look) error {
-	looks := []look{mon.lookAtHorizons, mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
+	looks := []look{mon.lookAtHorizons, mon.lookAtCollations, mon.lookAtSettings, mon.lookAtServer, mon.lookForClients, mon.lookAtShared, mon.lookAtSubscriptions, check, schema.SweepRunners, mon.lookAtPublications}
 	return mon.keepLooking(ctx, mon.cfg.Connect, looks, schedule{every: adviseEvery, linger: pgpool.Forever})
 }
 

@@ -1,6 +1,7 @@
 package pgmonitor
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -47,11 +48,12 @@ type Config struct {
 
 // Monitor watches the local PostgreSQL.
 type Monitor struct {
-	cfg     Config
-	past    *pasts // set by Verify
-	advisor advisor
-	shared  atomic.Pointer[sharedLook]
-	outage  outage
+	cfg        Config
+	past       *pasts // set by Verify
+	advisor    advisor
+	shared     atomic.Pointer[sharedLook]
+	outage     outage
+	collations collations
 }
 
 // New makes a Monitor. Until Verify has succeeded only Warnings and Outage may be called.
@@ -72,7 +74,11 @@ func (mon *Monitor) Verify(ctx context.Context, cluster *store.Cluster) (Facts, 
 	if mon.past, err = mon.loadPasts(); err != nil {
 		return Facts{}, err
 	}
-	return mon.meetPostgres(ctx, cluster)
+	facts, err := mon.meetPostgres(ctx, cluster)
+	if err == nil {
+		mon.meetCollations(ctx)
+	}
+	return facts, err
 }
 
 // Hooks is how the Monitor acts on the node.
@@ -109,7 +115,15 @@ func (mon *Monitor) Parts(h Hooks) []func(context.Context) error {
 				mon.cfg.Log.Warn("could not persist the WAL position", logkey.Error, err)
 			}
 		},
-		silence: mon.cfg.Silence, late: look.late, stuck: h.Stuck, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
+		stuck: func() error {
+			err := cmp.Or(mon.misordered(), h.Stuck())
+			mon.outage.update(err)
+			return err
+		},
+		silence: mon.cfg.Silence, late: look.late, met: mon.meetCollations, end: h.AbortAll, again: h.Reconnected, log: mon.cfg.Log,
+	}
+	if err := mon.misordered(); err != nil { // before the node can serve
+		watch.leave(err)
 	}
 	return []func(context.Context) error{watch.Run, look.Run, mon.tryLogins, func(ctx context.Context) error { return mon.advise(ctx, h.Check) }}
 }

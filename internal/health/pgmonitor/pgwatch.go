@@ -40,8 +40,9 @@ var errLocked = &mtm.Error{
 // as long as it looks alive the others wait for its votes. A session of ours breaks the moment PostgreSQL dies.
 type pgWatch struct {
 	connect func(context.Context) (*pgx.Conn, error)
-	late    func() time.Duration // how long PostgreSQL owes an answer that needs its catalogs
-	stuck   func() error         // why it cannot commit, though it answers
+	late    func() time.Duration  // how long PostgreSQL owes an answer that needs its catalogs
+	stuck   func() error          // why it cannot commit, though it answers
+	met     func(context.Context) // looks at a server that was away, before the node returns; may be nil
 	suspend func(error)
 	resume  func()
 	end     func(*mtm.Error) // all that clients do
@@ -60,7 +61,12 @@ func (w *pgWatch) Run(ctx context.Context) error {
 			return err
 		}
 		if err == nil {
-			w.back()
+			if w.met != nil && w.away {
+				w.met(ctx)
+			}
+			if w.stuck() == nil {
+				w.back()
+			}
 			w.again()
 			err = w.watch(ctx, conn)
 			localpg.CloseNow(conn)

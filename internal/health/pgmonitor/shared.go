@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/internal/operator/overview"
+	"mtm/internal/pgconf"
 	"mtm/sql/schema"
 )
 
@@ -42,14 +43,34 @@ func (mon *Monitor) lookAtShared(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil || digests == nil {
 		return err
 	}
+	if now.shared.Surroundings, err = mon.readSurroundings(ctx, conn); err != nil {
+		return err
+	}
 	now.shared.Digests = maps.Clone(digests)
 	now.shared.Digests[overview.SharedAccess] = strconv.FormatBool(mon.cfg.Gateway().Open)
 	if last := mon.shared.Load(); last != nil && last.generation == now.generation && maps.Equal(last.shared.Digests, now.shared.Digests) &&
-		maps.Equal(last.shared.Settings, now.shared.Settings) {
+		maps.Equal(last.shared.Settings, now.shared.Settings) && maps.Equal(last.shared.Surroundings, now.shared.Surroundings) {
 		now.repeats += last.repeats
 	}
 	mon.shared.Store(&now)
 	return nil
+}
+
+// surroundingsVersionSQL changes with the installed extensions, and twice a minute, because a package changes no catalog.
+const surroundingsVersionSQL = `SELECT concat_ws(' ', count(*), sum(hashtext(xmin::text || ctid::text)), floor(date_part('epoch', now()) / 30)) FROM pg_extension`
+
+func (mon *Monitor) readSurroundings(ctx context.Context, conn *pgx.Conn) (pgconf.Surroundings, error) {
+	a := &mon.advisor
+	return a.surroundings.get(ctx, conn, surroundingsVersionSQL, func(ctx context.Context, conn *pgx.Conn) (pgconf.Surroundings, error) {
+		all, err := pgconf.ReadSurroundings(ctx, conn)
+		if err != nil {
+			return nil, err
+		}
+		all[pgconf.ZoneRules], err = a.zones.get(ctx, conn, pgconf.ZoneVersionSQL, func(ctx context.Context, conn *pgx.Conn) (string, error) {
+			return pgconf.ReadZoneRules(ctx, conn)
+		})
+		return all, err
+	})
 }
 
 // Shared describes what should be the same on all nodes. It is nil while that changes, or the node is not online.

@@ -33,6 +33,7 @@ type record struct {
 	Cleared uint64    `json:"cleared"`
 	Last    string    `json:"last"`
 	At      time.Time `json:"at"`
+	Repair  string    `json:"repair,omitempty"`  // of the last incident, if that is a difference that the scrub has found
 	Through mtm.LSN   `json:"through,omitempty"` // where the last transaction ends that was reported or muted
 }
 
@@ -59,12 +60,20 @@ func OpenIncidents(dataDir string, log *slog.Logger) *Incidents {
 	return in
 }
 
-// Record adds an incident.
-func (in *Incidents) Record(text string) {
+// Record adds an incident: a write that has bypassed the gateway.
+func (in *Incidents) Record(text string) { in.add(text, "") }
+
+// RecordDrift adds an incident: a difference that the scrub has confirmed, and how to repair it.
+func (in *Incidents) RecordDrift(what, repair string) {
+	in.log.Error("incident: the scrub has found a difference", events.Key, overview.EventIncident, "what", what, "repair", repair)
+	in.add(what, repair)
+}
+
+func (in *Incidents) add(text, repair string) {
 	in.writing.Lock()
 	defer in.writing.Unlock()
 	r := *in.now.Load()
-	r.Total, r.Last, r.At = r.Total+1, text, time.Now()
+	r.Total, r.Last, r.Repair, r.At = r.Total+1, text, repair, time.Now()
 	in.now.Store(&r)
 	if err := in.save(r); err != nil {
 		in.log.Warn("could not store an incident: its warning will end when mtmd stops", logkey.Error, err)
@@ -93,6 +102,13 @@ func (in *Incidents) Problems() []overview.Warning {
 	r := in.now.Load()
 	if r.Total <= r.Cleared {
 		return nil
+	}
+	if r.Repair != "" {
+		message := fmt.Sprintf("the scrub has found, at %s: %s", r.At.UTC().Format(time.RFC3339), r.Last)
+		if earlier := r.Total - r.Cleared - 1; earlier > 0 {
+			message += fmt.Sprintf("; mtmctl events lists %d more", earlier)
+		}
+		return []overview.Warning{{Severity: overview.Critical, Code: overview.CodeIncidents, Message: message, Hint: r.Repair}}
 	}
 	count := "a write"
 	if n := r.Total - r.Cleared; n > 1 {

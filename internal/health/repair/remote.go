@@ -64,7 +64,7 @@ func (r *remote) explain(err error) error {
 // Align has the source catch up with this node before its snapshot, and this node with the source after it. This node cannot commit a
 // write to the table meanwhile, so if the second wait ends, the snapshot has no such write that is missing here.
 func (r *remote) Align(ctx context.Context) (string, error) {
-	here, err := position(ctx, r.core)
+	here, err := Position(ctx, r.core)
 	if err != nil {
 		return "", err
 	}
@@ -72,7 +72,7 @@ func (r *remote) Align(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return answer.GetDescription(), catchUp(ctx, r.core, answer.GetPosition())
+	return answer.GetDescription(), CatchUp(ctx, r.core, answer.GetPosition())
 }
 
 func (r *remote) Digests(ctx context.Context) (map[int32]string, error) {

@@ -70,11 +70,11 @@ func (svc *Service) answer(ctx context.Context, snapshot *rowsync.Snapshot, req 
 	out := &mtmpb.ReadTableResponse{}
 	switch step := req.GetStep().(type) {
 	case *mtmpb.ReadTableRequest_Align:
-		if err := catchUp(ctx, svc.cfg.Core, step.Align); err != nil {
+		if err := CatchUp(ctx, svc.cfg.Core, step.Align); err != nil {
 			return nil, err
 		}
 		if out.Description, err = snapshot.Take(ctx); err == nil {
-			out.Position, err = position(ctx, svc.cfg.Core)
+			out.Position, err = Position(ctx, svc.cfg.Core)
 		}
 	case *mtmpb.ReadTableRequest_Digests_:
 		out.Digests, err = snapshot.Digests(ctx)
@@ -112,7 +112,8 @@ func inPieces(rows [][]byte) (messages []*mtmpb.ReadTableResponse) {
 	return messages
 }
 
-func position(ctx context.Context, core Core) (*mtmpb.CommitPosition, error) {
+// Position is all that this node has finished.
+func Position(ctx context.Context, core Core) (*mtmpb.CommitPosition, error) {
 	if core.Status() == nil {
 		return nil, errors.New("the node is not part of a running cluster")
 	}
@@ -120,8 +121,8 @@ func position(ctx context.Context, core Core) (*mtmpb.CommitPosition, error) {
 	return proto.EncodePosition(at.Gen, at.Have), err
 }
 
-// catchUp waits until this node has every commit that the other had.
-func catchUp(ctx context.Context, core Core, other *mtmpb.CommitPosition) error {
+// CatchUp waits until this node has every commit that the other had.
+func CatchUp(ctx context.Context, core Core, other *mtmpb.CommitPosition) error {
 	var at notify.Position
 	var err error
 	if at.Gen, at.Have, err = proto.DecodePosition(other); err != nil {

@@ -85,6 +85,9 @@ func (rep *Reporter) details(s *coordinator.Status) overview.Details {
 	if rep.cfg.Shared != nil {
 		d.Shared = rep.cfg.Shared()
 	}
+	if rep.cfg.Scrub != nil {
+		d.Scrub = rep.cfg.Scrub()
+	}
 	if l := rep.cfg.Monitoring.Latency; l != nil {
 		d.Latency = l.Recent(time.Now())
 	}

@@ -2,6 +2,7 @@ package reporting
 
 import (
 	"strconv"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -26,6 +27,8 @@ var (
 	refereeReachable = describe("mtm_referee_reachable", "1 if the referee answered the node's last request.")
 	diskFree         = describe("mtm_disk_free_bytes", "Free space on the disk of data_dir, or of a local PostgreSQL.", "disk")
 	diskSize         = describe("mtm_disk_size_bytes", "Size of that disk.", "disk")
+	scrubDone        = describe("mtm_scrub_done_ratio", "The share of the scrub's pass that is done; 0 between passes.")
+	scrubAge         = describe("mtm_scrub_age_seconds", "Time since the scrub last ended a full pass, or for which it has ended none.")
 	databaseCommits  = describe("mtm_database_commits_total", "Commits that began on this node, in each replicated database.", "database", "outcome")
 )
 
@@ -36,7 +39,7 @@ type causeGauges struct{ rep *Reporter }
 func (causeGauges) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		buildInfo, problem, postgresUp, paused, generation, members, peerConnected, peerRTT, peerMessages, refereeReachable, diskFree, diskSize, databaseCommits,
-		nodeSlow, nodeOut, commitHang, refusedCommits,
+		nodeSlow, nodeOut, commitHang, refusedCommits, scrubDone, scrubAge,
 	} {
 		out <- d
 	}
@@ -81,6 +84,10 @@ func (g causeGauges) Collect(out chan<- prometheus.Metric) {
 	for _, d := range r.Databases {
 		counter(databaseCommits, float64(d.Committed), d.Name, "committed")
 		counter(databaseCommits, float64(d.Failed), d.Name, "failed")
+	}
+	if r.Scrub != nil {
+		gauge(scrubDone, r.Scrub.Done)
+		gauge(scrubAge, r.Scrub.Age(time.Now()).Seconds())
 	}
 	if r.Referee != nil {
 		gauge(refereeReachable, flag[r.Referee.Reachable])

@@ -69,9 +69,18 @@ func (rep *Reporter) problems(s *coordinator.Status) (all []overview.Warning) {
 	return all
 }
 
+// hintedError knows its way out.
+type hintedError interface {
+	error
+	Hint() string
+}
+
 func outageHint(err error) string {
 	if pg, is := errors.AsType[*pgconn.PgError](err); is && strings.HasPrefix(pg.Code, "28") {
 		return localpg.LoginHint
+	}
+	if hinted, is := errors.AsType[hintedError](err); is {
+		return hinted.Hint()
 	}
 	return "Start PostgreSQL, or see its log. The node then rejoins by itself."
 }

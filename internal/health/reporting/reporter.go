@@ -48,6 +48,7 @@ type Config struct {
 	Drain      func() string               // "draining", "drained" or ""; nil: always ""
 	Checks     []func() []overview.Warning // the problems that other parts know of; none may block
 	Shared     func() *overview.Shared     // may be nil
+	Scrub      func() *overview.Scrub      // may be nil
 	Monitoring Monitoring
 }
 

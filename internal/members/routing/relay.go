@@ -2,7 +2,6 @@ package routing
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/internal/operator/admin"
+	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )
@@ -19,7 +19,6 @@ import (
 // does not read holds up no other.
 
 const (
-	chunkSize   = 32 << 10        // bytes
 	termGrace   = time.Second     // after its term a relay stays open, for the former leader's last message
 	cancelLimit = 5 * time.Second // for passing on a cancel request
 	maxCancels  = 16              // passed on at once: anybody can send one
@@ -74,11 +73,11 @@ func (up *upstream) relay(client net.Conn) {
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		_ = sendAll(up, client)
+		_ = remote.SendAll(up, client, chunkOf)
 		_ = up.CloseSend()
 		_, _ = io.Copy(io.Discard, client) // closing with unread data would reset the connection, and lose the leader's last message
 	}()
-	_ = receiveAll(client, up)
+	_ = remote.ReceiveAll(client, up)
 	up.close()
 	if half, ok := client.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite()
@@ -115,39 +114,8 @@ func (r *Router) cancelOn(ctx context.Context, id mtm.NodeID, packet []byte) {
 	}
 	defer func() { _ = conn.Close() }()
 	if up, err := conn.Forward(admin.ForCancel(ctx)); err == nil && up.Send(&mtmpb.SessionChunk{Data: packet}) == nil {
-		_ = receiveAll(io.Discard, up) // the node hangs up when it is done
+		_ = remote.ReceiveAll(io.Discard, up) // the node hangs up when it is done
 	}
 }
 
-// chunkStream is either end of a call of Forward.
-type chunkStream interface {
-	Send(*mtmpb.SessionChunk) error
-	Recv() (*mtmpb.SessionChunk, error)
-}
-
-// sendAll sends what it reads, until either fails.
-func sendAll(to chunkStream, from io.Reader) error {
-	buf := make([]byte, chunkSize)
-	for {
-		n, err := from.Read(buf)
-		if n > 0 { // Send has encoded the chunk when it returns
-			err = errors.Join(err, to.Send(&mtmpb.SessionChunk{Data: buf[:n]}))
-		}
-		if err != nil {
-			return err
-		}
-	}
-}
-
-// receiveAll writes what it receives, until either fails.
-func receiveAll(to io.Writer, from chunkStream) error {
-	for {
-		chunk, err := from.Recv()
-		if err == nil {
-			_, err = to.Write(chunk.GetData())
-		}
-		if err != nil {
-			return err
-		}
-	}
-}
+func chunkOf(data []byte) *mtmpb.SessionChunk { return &mtmpb.SessionChunk{Data: data} }

@@ -10,13 +10,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/cert"
 	"mtm/internal/operator/admin"
+	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )
@@ -43,7 +41,7 @@ func (s service) Switchover(ctx context.Context, req *mtmpb.SwitchoverRequest) (
 // Forward hands another gateway's client to this one, through a socket pair: the gateway needs deadlines and half-closes.
 func (s service) Forward(stream mtmpb.Routing_ForwardServer) error {
 	ctx, self := stream.Context(), s.r.cfg.NodeID
-	via := callingNode(ctx)
+	via := admin.CallingNode(ctx)
 	if via == 0 {
 		return status.Error(codes.PermissionDenied, "only a node may forward a session")
 	}
@@ -65,10 +63,10 @@ func (s service) Forward(stream mtmpb.Routing_ForwardServer) error {
 	defer func() { _ = ours.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = ours.Close() })()
 	go func() { // Recv fails at the latest when this call returns
-		_ = receiveAll(ours, stream)
+		_ = remote.ReceiveAll(ours, stream)
 		_ = ours.CloseWrite()
 	}()
-	_ = sendAll(stream, ours)
+	_ = remote.SendAll(stream, ours, chunkOf)
 	return nil
 }
 
@@ -97,24 +95,6 @@ func (r *Router) admit(stream mtmpb.Routing_ForwardServer, route gateway.Route, 
 		return nil, errors.Join(err, ours.Close())
 	}
 	return ours, nil
-}
-
-// callingNode is the node that the caller's certificate names; 0: it names none. The listener has verified the certificate.
-func callingNode(ctx context.Context) mtm.NodeID {
-	p, ok := peer.FromContext(ctx)
-	if !ok {
-		return 0
-	}
-	info, ok := p.AuthInfo.(credentials.TLSInfo)
-	if !ok || len(info.State.PeerCertificates) == 0 {
-		return 0
-	}
-	for id := 1; id <= mtm.MaxNodes; id++ {
-		if info.State.PeerCertificates[0].Subject.CommonName == cert.NodeName(id) {
-			return mtm.NodeID(id)
-		}
-	}
-	return 0
 }
 
 func socketPair() (a, b *net.UnixConn, err error) {

@@ -31,7 +31,7 @@ func Compute(answers []Answer, now time.Time) Overview {
 	if r := c.current; r != nil {
 		o.Cluster, o.Generation = r.Cluster, r.generation()
 		if r.online() {
-			o.ClusterLocks, o.Leader = r.ClusterLocks, r.Leader
+			o.ClusterLocks, o.Leader, o.Scrub = r.ClusterLocks, r.Leader, r.Scrub
 		}
 	}
 	for _, s := range c.nodes {
@@ -39,6 +39,7 @@ func Compute(answers []Answer, now time.Time) Overview {
 		o.Links = append(o.Links, s.links()...)
 	}
 	o.Warnings = append([]Warning{}, c.warnings(o)...) // none is [] in JSON, not null
+	o.Warnings = append(o.Warnings, o.Scrub.warnings()...)
 	for _, a := range answers {
 		for _, used := range a.Certificates {
 			o.Warnings = append(o.Warnings, used.Warnings(now)...)

@@ -14,7 +14,8 @@ type Shared struct {
 	User    string            `json:"user"`    // mtmd's role, which the digest of the roles leaves out
 	Digests map[string]string `json:"digests"` // by the name of the thing
 
-	Settings pgconf.Results `json:"settings,omitzero"` // of the server; nil from an older release
+	Settings     pgconf.Results      `json:"settings,omitzero"`      // of the server; nil from an older release
+	Surroundings pgconf.Surroundings `json:"surroundings,omitempty"` // of the home
 }
 
 // The things that have a remedy of their own.
@@ -33,6 +34,9 @@ func driftHint(thing string) string {
 	case SharedAccess:
 		return "Give all nodes the same hba_file."
 	}
+	if thing == "the version of the collation" {
+		return pgconf.FixSurroundings(thing)
+	}
 	return "mtmctl verify shows the values. Make them equal on each node."
 }
 
@@ -43,7 +47,7 @@ func (c *cluster) aboutDrift() (all []Warning) {
 	for _, r := range telling {
 		maps.Copy(things, r.Shared.Digests)
 	}
-	all = aboutSettings(telling, things)
+	all = append(aboutSettings(telling, things), aboutSurroundings(telling)...)
 	for _, thing := range slices.Sorted(maps.Keys(things)) {
 		nodes := map[string][]int{}
 		for _, r := range telling {

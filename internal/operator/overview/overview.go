@@ -10,6 +10,7 @@ type Overview struct {
 	Generation   Generation `json:"generation"` // the current one; zero: not known
 	ClusterLocks *bool      `json:"cluster_locks,omitempty"`
 	Leader       int        `json:"leader,omitempty"`
+	Scrub        *Scrub     `json:"scrub,omitempty"`
 	Nodes        []Node     `json:"nodes"`
 	Links        []Link     `json:"links"` // from each node that answered, to each other node
 	Referee      *Referee   `json:"referee,omitempty"`

@@ -20,6 +20,8 @@ type Details struct {
 	Slow    []Slowness `json:"slow,omitempty"`     // the members that are slow now
 	KeptOut []Absence  `json:"kept_out,omitempty"` // by this node, or this node itself
 	Hang    *Hang      `json:"hang,omitempty"`
+
+	Scrub *Scrub `json:"scrub,omitempty"`
 }
 
 // Database is a replicated one, with the outcomes of the commits that began on a node since its mtmd started.

@@ -12,14 +12,15 @@ WITH ns AS (
     FROM pg_db_role_setting, unnest(setconfig) c, split_part(c, '=', 1) name, substr(c, strpos(c, '=') + 1) value
 )
 SELECT 'schema', format('%I', n.nspname), concat_ws(' ', pg_get_userbyid(nspowner),
-    (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(nspacl) a))
+    (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(coalesce(nspacl, acldefault('n', nspowner))) a))
 FROM pg_namespace n JOIN ns USING (oid)
 UNION ALL
 SELECT CASE relkind WHEN 'v' THEN 'view' WHEN 'm' THEN 'materialized view' WHEN 'c' THEN 'composite type'
         WHEN 'f' THEN 'foreign table' ELSE 'table' END, name,
     concat_ws(' ', relkind, relpersistence, relreplident, relrowsecurity, relforcerowsecurity, relispopulated,
         pg_get_userbyid(relowner), (SELECT string_agg(a, ',' ORDER BY a) FROM
-            (SELECT CASE WHEN $1 THEN x::text ELSE regexp_replace(x::text, 'm\*?([a-zA-Z*]*/[^/]*)$', '\1') END a FROM unnest(relacl) x) acl), -- MAINTAIN, from 17 on
+            (SELECT CASE WHEN $1 THEN x::text ELSE regexp_replace(x::text, 'm\*?([a-zA-Z*]*/[^/]*)$', '\1') END a
+            FROM unnest(coalesce(relacl, acldefault('r', relowner))) x) acl), -- MAINTAIN, from 17 on
         reloptions,
         pg_get_partkeydef(oid), pg_get_expr(relpartbound, oid),
         (SELECT string_agg(inhparent::regclass::text, ',' ORDER BY inhseqno) FROM pg_inherits WHERE inhrelid = rel.oid),
@@ -32,7 +33,9 @@ SELECT 'column', format('%s.%I', rel.name, attname),
         CASE WHEN attcollation <> 0 THEN attcollation::regcollation END,
         (SELECT string_agg(x::text, ',' ORDER BY x::text) FROM unnest(attacl) x),
         (SELECT 'default ' || CASE WHEN $1 THEN pg_get_expr(adbin, adrelid) ELSE '' END FROM pg_attrdef
-         WHERE adrelid = attrelid AND adnum = attnum))
+         WHERE adrelid = attrelid AND adnum = attnum AND NOT EXISTS ( -- a default that needs a temporary object exists on one node only
+            SELECT FROM pg_depend d, pg_identify_object(refclassid, refobjid, 0) o
+            WHERE (d.classid, d.objid, d.deptype) = ('pg_attrdef'::regclass, pg_attrdef.oid, 'n') AND o.schema ~ '^pg_temp')))
 FROM pg_attribute JOIN rel ON rel.oid = attrelid
 WHERE relkind IN ('r', 'p', 'v', 'm', 'c', 'f') AND attnum > 0 AND NOT attisdropped
 UNION ALL
@@ -40,21 +43,22 @@ SELECT 'constraint', format('%s.%I', coalesce(rel.name, contypid::regtype::text)
     concat_ws(' ', contype, CASE WHEN convalidated THEN 'valid' ELSE 'not valid' END,
         CASE WHEN $1 THEN pg_get_constraintdef(co.oid) END)
 FROM pg_constraint co LEFT JOIN rel ON rel.oid = conrelid
-WHERE connamespace IN (SELECT oid FROM ns) AND contype IN ('c', 'f', 'p', 'u', 'x') AND (rel.oid IS NOT NULL OR conrelid = 0)
+WHERE connamespace IN (SELECT oid FROM ns) AND (contype IN ('c', 'f', 'p', 'u', 'x') OR contype = 'n' AND $1) AND (rel.oid IS NOT NULL OR conrelid = 0)
 UNION ALL
 SELECT 'index', format('%I.%I', n.nspname, i.relname),
     concat_ws(' ', CASE WHEN indisvalid THEN 'valid' ELSE 'not valid' END, CASE WHEN indisreplident THEN 'replica identity' END,
         CASE WHEN indisclustered THEN 'clustered' END, CASE WHEN $1 THEN pg_get_indexdef(indexrelid) END)
 FROM pg_index JOIN rel ON rel.oid = indrelid JOIN pg_class i ON i.oid = indexrelid JOIN ns n ON n.oid = i.relnamespace
 WHERE i.relname !~ '^_mtm_(build|ready|stale)_[0-9a-f]{16}$' -- each node builds and drops these at its own pace
+    AND (indisvalid OR i.relname !~ '_cc(new|old)[0-9]*$') -- and those of REINDEX CONCURRENTLY
 UNION ALL
 SELECT 'sequence', rel.name, concat_ws(' ', format_type(seqtypid, NULL), CASE WHEN seqcycle THEN 'cycle' END, seqcache,
-    pg_get_userbyid(relowner), (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(relacl) a))
+    pg_get_userbyid(relowner), (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(coalesce(relacl, acldefault('s', relowner))) a))
 FROM pg_sequence JOIN rel ON rel.oid = seqrelid
 UNION ALL
 SELECT CASE prokind WHEN 'p' THEN 'procedure' WHEN 'a' THEN 'aggregate' ELSE 'function' END,
     format('%I.%I(%s)', n.nspname, proname, pg_get_function_identity_arguments(p.oid)),
-    concat_ws(' ', pg_get_userbyid(proowner), (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(proacl) a),
+    concat_ws(' ', pg_get_userbyid(proowner), (SELECT string_agg(a::text, ',' ORDER BY a::text) FROM unnest(coalesce(proacl, acldefault('f', proowner))) a),
         CASE WHEN $1 AND prokind <> 'a' THEN pg_get_functiondef(p.oid) END)
 FROM pg_proc p JOIN ns n ON n.oid = pronamespace
 UNION ALL

@@ -19,6 +19,7 @@ type indexCheck struct {
 	name     string
 	settings indexprobe.Settings // the same on all nodes
 	on       []indexState
+	rows     indexprobe.Rows // that are looked up
 }
 
 // indexState is what one node showed last.
@@ -52,8 +53,20 @@ func (v *verifier) indexes(ctx context.Context) error {
 	if v.SkipIndexes {
 		return nil
 	}
-	probers := make([]*indexprobe.Prober, len(v.conns))
-	each, names, err := listOnEach(v, func(i int) (_ map[string]indexState, err error) {
+	probers, each, names, err := v.listIndexes(ctx)
+	for _, name := range names {
+		if err == nil {
+			v.Progress("checking %s", name)
+			c := &indexCheck{verifier: v, probers: probers, name: name, on: pick(each, name)}
+			err = v.tolerate(ctx, name, c.run(ctx))
+		}
+	}
+	return err
+}
+
+func (v *verifier) listIndexes(ctx context.Context) (probers []*indexprobe.Prober, each []map[string]indexState, names []string, err error) {
+	probers = make([]*indexprobe.Prober, len(v.conns))
+	each, names, err = listOnEach(v, func(i int) (_ map[string]indexState, err error) {
 		if probers[i], err = indexprobe.New(ctx, v.conns[i]); err != nil {
 			return nil, err
 		}
@@ -64,15 +77,11 @@ func (v *verifier) indexes(ctx context.Context) error {
 		}
 		return byName, err
 	})
-	for _, name := range names {
-		if err == nil {
-			v.Progress("checking %s", name)
-			c := &indexCheck{verifier: v, probers: probers, name: name, on: pick(each, name)}
-			err = v.tolerate(ctx, name, c.run(ctx))
-		}
-	}
-	return err
+	return probers, each, names, err
 }
+
+// isWhole reports whether the check covers all rows. A range of pages has other rows on each node.
+func (c *indexCheck) isWhole() bool { return c.rows == indexprobe.Rows{} }
 
 func (c *indexCheck) run(ctx context.Context) error {
 	if i := slices.IndexFunc(c.on, func(s indexState) bool { return s.Computed }); i >= 0 {
@@ -120,10 +129,13 @@ func (c *indexCheck) look(ctx context.Context, i int) (err error) {
 	if s.Name == "" {
 		return nil
 	}
-	if s.corrupt, err = c.probers[i].Amcheck(ctx, s.Subject); err != nil || !s.CanProbe() {
+	if c.isWhole() { // amcheck cannot take a part of an index
+		s.corrupt, err = c.probers[i].Amcheck(ctx, s.Subject)
+	}
+	if err != nil || !s.CanProbe() {
 		return err
 	}
-	s.Faults, err = c.probers[i].Probe(ctx, s.Subject, indexprobe.Rows{}, c.settings)
+	s.Faults, err = c.probers[i].Probe(ctx, s.Subject, c.rows, c.settings)
 	if message := indexprobe.Corruption(err); message != "" {
 		s.corrupt = message
 	}
@@ -150,7 +162,7 @@ func (c *indexCheck) nodesDiffer(ctx context.Context, table string) (bool, error
 		first[i] = s.reading()
 	}
 	local, err := c.localTables(ctx, 0)
-	if err != nil || local[table] || same(first) {
+	if err != nil || local[table] || same(first) || !c.isWhole() {
 		return false, err
 	}
 	different, _, err := c.settle(ctx, []*watched{newWatched(c.name, first, time.Now())}, func(i int, _ []string) (map[string]reading, error) {

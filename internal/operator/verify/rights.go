@@ -43,6 +43,9 @@ func (v *verifier) withRights(ctx context.Context, f func() error) error {
 
 // query runs sql on node i. It calls the table t, and its columns have these types.
 func (v *verifier) query(ctx context.Context, i int, t table, types []string, sql string) (pgx.Rows, error) {
+	if t.Range != "" {
+		sql = "SELECT * FROM (WITH t AS NOT MATERIALIZED (SELECT * FROM t WHERE " + t.Range + ") " + sql + ") ranged"
+	}
 	if !v.lends[i] || t.Catalog != "" {
 		return v.conns[i].Query(ctx, "WITH t AS NOT MATERIALIZED (SELECT "+cmp.Or(t.Catalog, "*")+" FROM ONLY "+t.Name+" t) "+sql)
 	}

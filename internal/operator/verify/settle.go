@@ -99,6 +99,11 @@ func (v *verifier) settle(ctx context.Context, first []*watched, read func(i int
 			return nil, nil, ctx.Err()
 		case <-time.After(pause):
 		}
+		if v.align != nil {
+			if err := v.align(ctx); err != nil {
+				return nil, nil, err
+			}
+		}
 		keys := make([]string, len(open))
 		for k, w := range open {
 			keys[k] = w.key

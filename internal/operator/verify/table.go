@@ -24,6 +24,7 @@ type table struct {
 	KeyTypes []string // of Key, if the key can be looked up by its index; else none
 	Estimate int64    // of rows
 	Catalog  string   // not empty: it is a system catalog, and this select list gives Columns
+	Range    string   // not empty: only the rows that meet this condition are compared
 }
 
 // continues reports whether t is what has become of an earlier table, or has taken its place.
@@ -51,7 +52,7 @@ LEFT JOIN LATERAL (
 	WHERE i.indrelid = c.oid AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL
 		AND p.n <= i.indnkeyatts AND a.attrelid = c.oid AND a.attnum = p.att AND t.oid = a.atttypid
 	GROUP BY i.indexrelid, i.indisprimary, i.indisreplident
-	HAVING bool_and(a.attnotnull)
+	HAVING bool_and(a.attnotnull AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND contype = 'n' AND conkey[1] = a.attnum AND NOT convalidated))
 	ORDER BY i.indisprimary DESC, i.indisreplident DESC, min(i.indexrelid::regclass::text)
 	LIMIT 1
 ) k ON true

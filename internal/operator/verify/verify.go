@@ -105,19 +105,7 @@ const (
 	maxPasses     = 5 // how often what a concurrent change interrupted is tried again
 )
 
-// verifier is one run.
-type verifier struct {
-	Options
-	conns  []*pgx.Conn // one per source
-	lends  []bool      // per source: see lendsRights
-	result *Result
-}
-
-// Run compares the sources, two or more. The error is of the comparing itself: that nodes differ is in the result.
-func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
-	if len(sources) < 2 {
-		return nil, errors.New("there must be at least two nodes to compare")
-	}
+func (o Options) withDefaults() Options {
 	if o.Settle <= 0 {
 		o.Settle = defaultSettle
 	}
@@ -127,7 +115,24 @@ func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
 	if o.Progress == nil {
 		o.Progress = func(string, ...any) {}
 	}
-	v := &verifier{Options: o, conns: make([]*pgx.Conn, len(sources)), lends: make([]bool, len(sources)), result: &Result{}}
+	return o
+}
+
+// verifier is one run.
+type verifier struct {
+	Options
+	conns  []*pgx.Conn // one per source
+	lends  []bool      // per source: see lendsRights
+	result *Result
+	align  func(context.Context) error // see NewStepper; may be nil
+}
+
+// Run compares the sources, two or more. The error is of the comparing itself: that nodes differ is in the result.
+func Run(ctx context.Context, sources []Source, o Options) (*Result, error) {
+	if len(sources) < 2 {
+		return nil, errors.New("there must be at least two nodes to compare")
+	}
+	v := &verifier{Options: o.withDefaults(), conns: make([]*pgx.Conn, len(sources)), lends: make([]bool, len(sources)), result: &Result{}}
 	for _, s := range sources {
 		v.result.Nodes = append(v.result.Nodes, s.Name)
 	}

@@ -13,6 +13,7 @@ tests:
       - {series: 'mtm_referee_reachable{job="mtm",instance="a"}', values: 1x40}
       - {series: 'mtm_in_doubt{job="mtm",instance="a"}', values: 0x40}
       - {series: 'mtm_bytes_behind{job="mtm",instance="a"}', values: 5000-100x40}
+      - {series: 'mtm_scrub_age_seconds{job="mtm",instance="a"}', values: 1300000x40}
       - {series: 'mtm_paused{job="mtm",instance="a"}', values: 0x40}
       - {series: 'mtm_generation{job="mtm",instance="a"}', values: 1x30 2 3x9}
       - {series: 'mtm_disk_free_bytes{job="mtm",instance="a",disk="postgres"}', values: 50x40}
@@ -59,6 +60,7 @@ tests:
           - {labels: '{alertname="MtmLinkDown"}', value: 1}
           - {labels: '{alertname="MtmRefereeUnreachable"}', value: 1}
           - {labels: '{alertname="MtmNodesMayDiffer"}', value: 1}
+          - {labels: '{alertname="MtmScrubOverdue"}', value: 1}
           - {labels: '{alertname="MtmNodeNeedsCopy"}', value: 1}
           - {labels: '{alertname="MtmTransactionsInDoubt"}', value: 1}
           - {labels: '{alertname="MtmNotCatchingUp"}', value: 1}

@@ -1,0 +1,195 @@
+package scrub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"google.golang.org/protobuf/proto"
+
+	"mtm"
+	"mtm/coordinator"
+	"mtm/internal/node/localpg"
+	"mtm/internal/operator/admin"
+	"mtm/internal/operator/verify"
+	"mtm/internal/retry"
+	"mtm/proto/mtmpb"
+	"mtm/sql/schema"
+)
+
+const (
+	turnTime    = time.Second // after which a turn begins no further step
+	turnLimit   = time.Hour   // for a step over a large table without a key
+	maxFailures = 3           // of one step; then its object is skipped
+	maxSkipped  = 20          // objects that are named
+)
+
+// turn is some steps in one database, over one session with each node.
+type turn struct {
+	*Scrubber
+	status   *coordinator.Status
+	progress *mtmpb.ScrubProgress
+	database schema.Database
+	nodes    []mtm.NodeID
+	peers    map[mtm.NodeID]*admin.Conn
+}
+
+// takeTurn goes on with the pass, or begins one, and tells all nodes how far it has come.
+func (s *Scrubber) takeTurn(ctx context.Context, status *coordinator.Status) error {
+	ctx, cancel := context.WithTimeout(ctx, turnLimit)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() {
+		_ = retry.Every(ctx, lookEvery, func() {
+			if s.state().GetOrders().GetPaused() || !s.isStillIn(status) {
+				cancel()
+			}
+		})
+	})
+	p := proto.CloneOf(s.state().GetProgress())
+	if !p.GetRunning() {
+		p.Running, p.Began, p.Database, p.Cursor, p.Done, p.Skipped = true, time.Now().Unix(), uint64(mtm.HomeDatabase), nil, 0, nil
+	}
+	p.Starts = s.state().GetOrders().GetStarts()
+	others, err := s.cfg.Databases.List(ctx)
+	if err != nil {
+		return err
+	}
+	all := append([]schema.Database{{ID: mtm.HomeDatabase}}, others...)
+	slices.SortFunc(all, func(a, b schema.Database) int { return cmp.Compare(a.ID, b.ID) })
+	at := slices.IndexFunc(all, func(d schema.Database) bool { return uint64(d.ID) >= p.GetDatabase() })
+	if at >= 0 {
+		if id := uint64(all[at].ID); id != p.GetDatabase() {
+			p.Database, p.Cursor, p.Failures = id, nil, 0
+		}
+		t := &turn{Scrubber: s, status: status, progress: p, database: all[at], nodes: status.Generation.Members.IDs(), peers: map[mtm.NodeID]*admin.Conn{}}
+		err = t.run(ctx, func(done float64) { p.Done = (float64(at) + done) / float64(len(all)) })
+	}
+	if at < 0 || p.GetDatabase() > uint64(all[len(all)-1].ID) {
+		p.Running, p.Ended, p.LastSkipped, p.Skipped = false, time.Now().Unix(), p.GetSkipped(), nil
+	}
+	return errors.Join(err, s.publish(context.WithoutCancel(ctx), status, p))
+}
+
+// run takes steps for turnTime. It tells the share of the database that is done after each.
+func (t *turn) run(ctx context.Context, tell func(done float64)) error {
+	var names []string
+	var conns []*pgx.Conn
+	for _, id := range t.nodes {
+		if id != t.cfg.NodeID {
+			peer, err := t.cfg.Dial(id)
+			if err != nil {
+				return err
+			}
+			defer func() { _ = peer.Close() }()
+			t.peers[id] = peer
+		}
+		conn, wait, err := t.connect(ctx, id)
+		if err != nil {
+			return fmt.Errorf("node %d: %w", id, err)
+		}
+		defer wait()
+		defer localpg.CloseNow(conn)
+		names, conns = append(names, strconv.Itoa(int(id))), append(conns, conn)
+	}
+	stepper, err := verify.NewStepper(ctx, names, conns, t.align)
+	if err != nil {
+		return err
+	}
+	stored := t.progress.GetCursor()
+	c := verify.Cursor{Stage: verify.Stage(stored.GetStage()), Object: stored.GetObject(), After: stored.GetAfter(), Offset: stored.GetOffset(), Size: stored.GetSize()}
+	for began := time.Now(); err == nil && c.Stage < verify.Finished && time.Since(began) < turnTime; {
+		if err = t.step(ctx, stepper, &c); err == nil {
+			tell(stepper.Done(c))
+		}
+	}
+	t.progress.Cursor = &mtmpb.ScrubCursor{Stage: uint32(c.Stage), Object: c.Object, After: c.After, Offset: c.Offset, Size: c.Size}
+	if c.Stage >= verify.Finished {
+		t.progress.Database, t.progress.Cursor = t.progress.GetDatabase()+1, nil
+	}
+	return err
+}
+
+// step moves the cursor only when the incidents of the step are recorded, or when the step has failed too often.
+func (t *turn) step(ctx context.Context, stepper *verify.Stepper, c *verify.Cursor) error {
+	p, next := t.progress, *c
+	result, err := stepper.Step(ctx, &next)
+	switch {
+	case !t.isStillIn(t.status):
+		return errors.New("a node has left")
+	case errors.Is(err, errNotAligned), errors.Is(ctx.Err(), context.Canceled):
+		return err
+	case err != nil:
+		if *c, p.Failures = next, p.GetFailures()+1; p.GetFailures() >= maxFailures {
+			if len(p.GetSkipped()) < maxSkipped {
+				p.Skipped = append(p.Skipped, t.name(c.String()))
+			}
+			t.cfg.Log.Warn("the scrub skips what it cannot compare", "what", t.name(c.String()), "error", err)
+			p.Failures = 0
+			c.Skip()
+		}
+		return fmt.Errorf("%s: %w", t.name(next.String()), err)
+	}
+	for _, d := range t.drifts(result) {
+		if err := t.report(ctx, d); err != nil {
+			return err
+		}
+	}
+	*c, p.Failures = next, 0
+	return nil
+}
+
+// name adds the database to the name of an object outside the home.
+func (t *turn) name(object string) string {
+	if t.database.ID == mtm.HomeDatabase {
+		return object
+	}
+	return fmt.Sprintf("%s in database %q", object, t.database.Name)
+}
+
+var errNotAligned = errors.New("the nodes have not reached the same commits")
+
+// align asks each node for its position, and then has each wait for all of those.
+func (t *turn) align(ctx context.Context) error {
+	var positions []*mtmpb.CommitPosition
+	for range 2 {
+		ask := &mtmpb.ScrubPositions{Positions: positions}
+		for _, id := range t.nodes {
+			var own *mtmpb.CommitPosition
+			var err error
+			if peer := t.peers[id]; peer != nil {
+				limited, cancel := context.WithTimeout(ctx, 2*alignLimit)
+				own, err = peer.Scrub().AlignScrub(limited, ask)
+				cancel()
+			} else {
+				own, err = t.catchUp(ctx, ask)
+			}
+			if err != nil {
+				return fmt.Errorf("%w: node %d: %w", errNotAligned, id, err)
+			}
+			positions = append(positions, own)
+		}
+	}
+	return nil
+}
+
+// report records the incident on each node that it is about.
+func (t *turn) report(ctx context.Context, d drift) error {
+	ctx, cancel := context.WithTimeout(ctx, exchangeLimit)
+	defer cancel()
+	for _, id := range d.on.IDs() {
+		if peer := t.peers[id]; peer == nil {
+			t.cfg.Incident(d.what, d.repair)
+		} else if _, err := peer.Scrub().ReportDrift(ctx, &mtmpb.Drift{What: d.what, Repair: d.repair}); err != nil {
+			return fmt.Errorf("record an incident on node %d: %w", id, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,269 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"mtm"
+	"mtm/internal/indexprobe"
+)
+
+// This file makes the checks of Run in small steps, so that a comparison can rest between two steps, and go on in other sessions.
+
+// Stage is a part of the comparison of one database. The values are stored, and never change.
+type Stage uint32
+
+// The stages, in their order. Indexes come before rows, because a range of rows is read through an index.
+const (
+	Definitions Stage = iota
+	Indexes
+	Rows
+	Finished
+)
+
+// Cursor is where the next step begins. The zero value is the beginning of a database.
+type Cursor struct {
+	Stage  Stage
+	Object string   // the step takes the first index or table whose name is not before this one
+	After  []string // the last key of the table that was compared; none: its first key is next
+	Offset int64    // pages or rows of the object that are done
+	Size   int64    // pages or rows for the step; 0: the first size
+}
+
+// Skip moves the cursor behind its object.
+func (c *Cursor) Skip() {
+	if c.Stage == Definitions {
+		*c = Cursor{Stage: Indexes}
+		return
+	}
+	*c = Cursor{Stage: c.Stage, Object: c.Object + "\x01"} // the next name in byte order
+}
+
+// String names what the next step compares.
+func (c Cursor) String() string {
+	if c.Stage == Definitions {
+		return "the definitions"
+	}
+	return c.Object
+}
+
+// A step takes between stepTime and four times as long, once its size has adapted.
+const (
+	stepTime   = 50 * time.Millisecond
+	firstPages = 64
+	firstRows  = 2000
+	maxStep    = 1 << 20
+)
+
+func (c *Cursor) advance(size int64, took time.Duration) {
+	switch c.Offset, c.Size = c.Offset+size, size; {
+	case took < stepTime:
+		c.Size = min(2*size, maxStep)
+	case took > 4*stepTime:
+		c.Size = max(size/2, 16)
+	}
+}
+
+// Stepper compares one database in steps. It lists the tables and the indexes once, so it is for a few seconds of work.
+type Stepper struct {
+	v       *verifier
+	probers []*indexprobe.Prober
+	indexes []map[string]indexState // by node
+	tables  []table
+	objects []sized // of the stage listed, by name
+	listed  Stage
+}
+
+// sized is a table or an index, with its number of rows or pages.
+type sized struct {
+	name string
+	size int64
+}
+
+// NewStepper takes a session with each node, which the caller closes. align must return when each node has committed all that any node had
+// committed when it was called. So no difference is confirmed that a write in flight explains, however long that write takes.
+func NewStepper(ctx context.Context, names []string, conns []*pgx.Conn, align func(context.Context) error) (*Stepper, error) {
+	v := &verifier{Options: Options{}.withDefaults(), conns: conns, lends: make([]bool, len(conns)), result: &Result{Nodes: names}, align: align}
+	return &Stepper{v: v}, v.each(func(i int) error {
+		_, err := conns[i].Exec(ctx, "SET search_path = pg_catalog; SET client_encoding = UTF8; "+settings)
+		return err
+	})
+}
+
+// Step compares what comes at the cursor, and moves the cursor on. After an error the cursor names the object that has failed.
+func (s *Stepper) Step(ctx context.Context, c *Cursor) (*Result, error) {
+	v := s.v
+	v.result = &Result{Nodes: v.result.Nodes}
+	if c.Stage == Definitions {
+		err := v.definitions(ctx)
+		if err == nil {
+			c.Skip()
+		}
+		return v.result, err
+	}
+	if err := s.list(ctx, c.Stage); err != nil {
+		return nil, err
+	}
+	at, found := s.find(c.Object)
+	if at == len(s.objects) {
+		*c = Cursor{Stage: c.Stage + 1}
+		return v.result, nil
+	}
+	if !found {
+		*c = Cursor{Stage: c.Stage, Object: s.objects[at].name}
+	}
+	if c.Stage == Indexes {
+		return v.result, s.checkPages(ctx, c, s.objects[at].size)
+	}
+	return v.result, s.compareRange(ctx, c, s.tables[at])
+}
+
+func (s *Stepper) find(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.objects, name, func(o sized, name string) int { return strings.Compare(o.name, name) })
+}
+
+// Done estimates the share of the database that lies before the cursor, from 0 to 1. Indexes and rows count as a half each.
+func (s *Stepper) Done(c Cursor) float64 {
+	stages := float64(max(c.Stage, Indexes) - Indexes)
+	if c.Stage != s.listed {
+		return stages / 2
+	}
+	at, _ := s.find(c.Object)
+	done, all := int64(0), int64(1)
+	for i, o := range s.objects {
+		if all += o.size; i < at {
+			done += o.size
+		} else if i == at {
+			done += min(c.Offset, o.size)
+		}
+	}
+	return (stages + float64(done)/float64(all)) / 2
+}
+
+func (s *Stepper) list(ctx context.Context, stage Stage) (err error) {
+	if s.listed == stage {
+		return nil
+	}
+	if s.objects = nil; stage == Indexes {
+		err = s.listIndexes(ctx)
+	} else {
+		err = s.listTables(ctx)
+	}
+	if err == nil {
+		s.listed = stage
+	}
+	return err
+}
+
+func (s *Stepper) listIndexes(ctx context.Context) (err error) {
+	var names []string
+	s.probers, s.indexes, names, err = s.v.listIndexes(ctx)
+	for _, name := range names {
+		largest := slices.MaxFunc(pick(s.indexes, name), func(a, b indexState) int { return cmp.Compare(a.Bytes, b.Bytes) })
+		s.objects = append(s.objects, sized{name, largest.Bytes / pageBytes})
+	}
+	return err
+}
+
+func (s *Stepper) listTables(ctx context.Context) error {
+	large, err := s.v.largeTables(ctx)
+	if err != nil {
+		return err
+	}
+	if s.tables, err = s.v.commonTables(ctx); err != nil {
+		return err
+	}
+	s.tables = append(s.tables, large...)
+	slices.SortFunc(s.tables, func(a, b table) int { return strings.Compare(a.Name, b.Name) })
+	for _, t := range s.tables {
+		s.objects = append(s.objects, sized{t.Name, t.Estimate})
+	}
+	return nil
+}
+
+const (
+	pageBytes = 8192
+	// wholePages is the size up to which the indexes of a table are checked in one step: 16 MB.
+	wholePages = 2048
+)
+
+// checkPages looks up the rows of some pages in an index.
+func (s *Stepper) checkPages(ctx context.Context, c *Cursor, pages int64) error {
+	check := &indexCheck{verifier: s.v, probers: s.probers, name: c.Object, on: pick(s.indexes, c.Object)}
+	size, began := cmp.Or(c.Size, firstPages), time.Now()
+	if pages > wholePages {
+		check.rows = indexprobe.Rows{FromPage: c.Offset, Pages: size}
+	}
+	if err := check.run(ctx); err != nil {
+		return err
+	}
+	if c.advance(size, time.Since(began)); pages <= wholePages || c.Offset >= pages || s.v.result.damaged() {
+		c.Skip()
+	}
+	return nil
+}
+
+// compareRange compares the rows of some keys. A table that cannot be read in the order of its key is compared whole.
+func (s *Stepper) compareRange(ctx context.Context, c *Cursor, t table) error {
+	size, began := cmp.Or(c.Size, firstRows), time.Now()
+	var last []string
+	err := s.v.withRights(ctx, func() (err error) {
+		if len(t.KeyTypes) > 0 {
+			if len(c.After) == len(t.Key) {
+				t.Range = t.keyIs(">", c.After)
+			}
+			if last, err = s.v.nthKey(ctx, t, size); err != nil {
+				return err
+			}
+			t.Estimate = size
+		}
+		if last != nil {
+			t.Range = cmp.Or(t.Range, "true") + " AND " + t.keyIs("<=", last)
+		}
+		return s.v.table(ctx, t)
+	})
+	if err != nil {
+		return err
+	}
+	differs := len(s.v.result.Differing) > 0 && !s.v.result.Undecided()
+	if c.After = last; last == nil || differs {
+		c.Skip()
+	} else {
+		c.advance(size, time.Since(began))
+	}
+	return nil
+}
+
+// keyIs is the condition that compares a row's key with the texts of another key.
+func (t table) keyIs(operator string, texts []string) string {
+	values := make([]string, len(texts))
+	for i, text := range texts {
+		values[i] = mtm.QuoteLiteral(text) + "::" + t.KeyTypes[i]
+	}
+	return fmt.Sprintf("(%s) %s (%s)", t.keyColumns(), operator, strings.Join(values, ", "))
+}
+
+func (t table) keyColumns() string { return "t." + strings.Join(t.Key, ", t.") }
+
+// nthKey gives the texts of the nth key in the table's range on the first node; nil if the range has fewer rows.
+func (v *verifier) nthKey(ctx context.Context, t table, n int64) ([]string, error) {
+	rows, err := v.query(ctx, 0, t, slices.Repeat([]string{"text"}, len(t.Key)),
+		fmt.Sprintf("SELECT %s FROM (SELECT %s FROM t ORDER BY %[2]s OFFSET %d LIMIT 1) t", t.keyList(), t.keyColumns(), n-1))
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	var key []string
+	for rows.Next() {
+		for _, text := range rows.RawValues() {
+			key = append(key, string(text))
+		}
+	}
+	return key, rows.Err()
+}
