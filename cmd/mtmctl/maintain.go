@@ -20,8 +20,8 @@ import (
 
 type maintainFlags struct {
 	verifyFlags
-	change
-	on []int
+	flags change
+	on    []int
 }
 
 // maintained is what maintain prints.
@@ -47,8 +47,8 @@ It logs in at the gateways, as verify does: PGUSER, PGPASSWORD and the other lib
 		},
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args[0]) },
 	}
-	f.target.addFlags(cmd)
-	f.change.addFlags(cmd)
+	f.addFlags(cmd)
+	f.flags.addFlags(cmd)
 	cmd.Flags().IntSliceVar(&f.on, "on", nil, "IDs of the nodes (default: all)")
 	cmd.Flags().StringVar(&f.database, "database", "", "database in which it runs (default: the home)")
 	return withExitCodes(cmd, exitNotReachable)
@@ -78,7 +78,7 @@ func (f *maintainFlags) run(cmd *cobra.Command, sql string) error {
 	if chosen == nil {
 		chosen = nodes
 	}
-	if f.dryRun {
+	if f.flags.dryRun {
 		return showDryRun(cmd, fmt.Sprintf("run %s on %d nodes", sql, len(chosen)))
 	}
 	var done maintained
