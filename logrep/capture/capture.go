@@ -164,8 +164,8 @@ func (c *Capture) Run(ctx context.Context) error {
 }
 
 // session is one connection: a reader and a writer of status updates.
-func (c *Capture) session(ctx context.Context) error {
-	ctx, end := context.WithCancelCause(ctx)
+func (c *Capture) session(parent context.Context) error {
+	ctx, end := context.WithCancelCause(parent)
 	defer end(nil)
 	c.heard.Add(1)
 	c.endStream.Store(&end)
@@ -189,6 +189,9 @@ func (c *Capture) session(ctx context.Context) error {
 	s := &captureStream{Capture: c, conn: conn, rels: map[uint32]*relation{}, streams: map[uint32]*capturedTxn{}}
 	defer s.drop()
 	err = s.run(ctx, slot)
+	if parent.Err() != nil { // its cause is what clients are told at a stop, and no fault of the transaction in the stream
+		return parent.Err()
+	}
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
