@@ -287,7 +287,7 @@ func TestPeersComputeOnlyWhatIsKnownToBePure(t *testing.T) {
 		"(n * 2 + x)::text": {true, true}, "coalesce(s, '') || substr(s, 2)": {true, true}, "j ->> 'k'": {true, true}, "(j ->> 'k')::int::text": {true, true},
 		"CASE WHEN d > '2020-01-01' THEN md5(s) END": {true, true}, "round(x, 2)::text": {true, true},
 		"lower(s)": {false, true}, "(s < 'm')::text": {false, true}, "substring(s FROM 'a+')": {false, true}, "length(to_tsvector('english', s))::text": {false, false},
-		"((at AT TIME ZONE 'Asia/Tokyo')::date > d)::text": {false, true},
+		"((at AT TIME ZONE 'Asia/Tokyo')::date > d)::text": {false, false},
 		"exp(x)::text": {false, false}, "f::text": {false, false}, "b::text": {false, false}, "quote_ident(s)": {false, false},
 	} {
 		p.A.Exec("CREATE TABLE stored (LIKE model, g text GENERATED ALWAYS AS (" + expression + ") STORED); " +

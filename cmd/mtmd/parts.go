@@ -111,7 +111,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.databases = databases.New(databases.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Server: d.pg, Settings: d.settings, Dial: d.members.Dial, IsNode: d.isNode, Adding: d.members.Donates, Fill: d.members.FillDatabase,
-		Vacate: func(id mtm.DatabaseID) { d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
+		Vacate: func(id mtm.DatabaseID) { d.scrub.Vacate(id); d.others.vacate(id) }, Forget: func(id mtm.DatabaseID) { d.others.forget(id) }, Log: log,
 	})
 	d.feeds = feeds.New(feeds.Config{NodeID: cfg.NodeID, Settings: d.settings, Status: d.engine.Status, Replicated: d.databases.List, Log: log})
 	d.scrub = scrub.New(scrub.Config{

@@ -66,13 +66,17 @@ type Rows struct {
 	FromPage, Pages int64 // those in so many pages
 }
 
+func (r Rows) inPages() string {
+	return fmt.Sprintf("ctid >= '(%d,0)' AND ctid < '(%d,0)'", r.FromPage, r.FromPage+r.Pages)
+}
+
 // from is a FROM clause that uses no index: a sample scan reads the heap whatever the planner's settings.
 func (r Rows) from(table, condition string) string {
 	if r.At != "" {
 		return fmt.Sprintf("FROM ONLY %s WHERE ctid = ANY ('%s'::tid[]) AND coalesce(%s, false)", table, r.At, condition)
 	}
 	if r.Pages > 0 {
-		return fmt.Sprintf("FROM ONLY %s WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)' AND coalesce(%s, false)", table, r.FromPage, r.FromPage+r.Pages, condition)
+		return fmt.Sprintf("FROM ONLY %s WHERE %s AND coalesce(%s, false)", table, r.inPages(), condition)
 	}
 	sql := fmt.Sprintf("FROM ONLY %s TABLESAMPLE SYSTEM (100) WHERE %s", table, condition)
 	if r.First > 0 {
@@ -97,6 +101,9 @@ func (s Subject) probeSQL(rows Rows) string {
 		computed = append(computed, fmt.Sprintf("COALESCE(%s)%s AS k%d", key, s.Collations[i], i)) // a whole row would be expanded
 		names = append(names, name)
 		matches = append(matches, fmt.Sprintf("%s %s %s%s", key, s.Operators[i], name, s.Collations[i]))
+	}
+	if rows.Pages > 0 && !s.Unique { // a key may have most rows of the table
+		matches = append(matches, "coalesce("+rows.inPages()+", false)")
 	}
 	return fmt.Sprintf(faultsSQL, fmt.Sprintf(`SELECT ROW(%[1]s), CASE WHEN places = found THEN '{}' ELSE ARRAY(SELECT unnest(places) EXCEPT SELECT unnest(found)) END,
 			CASE WHEN %[5]t AND (places <> found OR cardinality(places) > 1) THEN (ARRAY(SELECT unnest(places) UNION SELECT unnest(found) ORDER BY 1))[2:] ELSE '{}' END

@@ -17,14 +17,19 @@ type Surroundings map[string]string
 // ZoneRules is the key of the time zones.
 const ZoneRules = "the rules of time zones"
 
-// surroundingsSQL reads the extensions' control files, and pg_depend by its index on what is referenced.
+// CollationInUse is the condition that a row of pg_collation has a version, and is used. It reads pg_depend by its index on what is referenced.
+// PostgreSQL records no dependency on its built-in collations, so for the one of ICU among them, "unicode", it reads pg_index.
+const CollationInUse = `collversion IS NOT NULL AND (oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)
+	OR oid < 10000 AND collprovider = 'i' AND EXISTS (SELECT FROM pg_index WHERE pg_collation.oid = ANY (indcollation)))`
+
+// surroundingsSQL reads the extensions' control files.
 // The extensions that come with PostgreSQL have other versions in each major version.
 const surroundingsSQL = `SELECT coalesce(json_object_agg(thing, value), '{}') FROM (
 	SELECT format('extension %I of PostgreSQL %s', extname, current_setting('server_version_num')::int / 10000),
 		format('version %s, with the files of %s', extversion, coalesce(default_version, 'none'))
 	FROM pg_extension LEFT JOIN pg_available_extensions ON name = extname
 	UNION ALL SELECT 'the version of collation ' || oid::regcollation, coalesce(pg_collation_actual_version(oid), 'none') FROM pg_collation
-	WHERE oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass) AND collversion IS NOT NULL) things (thing, value)`
+	WHERE ` + CollationInUse + `) things (thing, value)`
 
 // zoneFilesSQL has the directories with the zones of places, in the time zone database that the server was built to use.
 const zoneFilesSQL = `WITH areas AS (

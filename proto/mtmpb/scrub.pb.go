@@ -362,6 +362,7 @@ type ScrubCursor struct {
 	After         []string               `protobuf:"bytes,3,rep,name=after,proto3" json:"after,omitempty"`
 	Offset        int64                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
 	Size          int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
+	LeastNanos    int64                  `protobuf:"varint,6,opt,name=least_nanos,json=leastNanos,proto3" json:"least_nanos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -427,6 +428,13 @@ func (x *ScrubCursor) GetOffset() int64 {
 func (x *ScrubCursor) GetSize() int64 {
 	if x != nil {
 		return x.Size
+	}
+	return 0
+}
+
+func (x *ScrubCursor) GetLeastNanos() int64 {
+	if x != nil {
+		return x.LeastNanos
 	}
 	return 0
 }
@@ -655,13 +663,15 @@ const file_scrub_proto_rawDesc = "" +
 	"\x05ended\x18\n" +
 	" \x01(\x03R\x05ended\x12\x18\n" +
 	"\askipped\x18\v \x03(\tR\askipped\x12!\n" +
-	"\flast_skipped\x18\f \x03(\tR\vlastSkipped\"}\n" +
+	"\flast_skipped\x18\f \x03(\tR\vlastSkipped\"\x9e\x01\n" +
 	"\vScrubCursor\x12\x14\n" +
 	"\x05stage\x18\x01 \x01(\rR\x05stage\x12\x16\n" +
 	"\x06object\x18\x02 \x01(\tR\x06object\x12\x14\n" +
 	"\x05after\x18\x03 \x03(\tR\x05after\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x12\n" +
-	"\x04size\x18\x05 \x01(\x03R\x04size\"<\n" +
+	"\x04size\x18\x05 \x01(\x03R\x04size\x12\x1f\n" +
+	"\vleast_nanos\x18\x06 \x01(\x03R\n" +
+	"leastNanos\"<\n" +
 	"\n" +
 	"ScrubChunk\x12\x1a\n" +
 	"\bdatabase\x18\x01 \x01(\x04R\bdatabase\x12\x12\n" +

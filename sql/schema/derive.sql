@@ -24,7 +24,7 @@ DECLARE
         'bytea(cat|octetlen|_substr)|md5_(text|bytea)|sha(224|256|384|512)_bytea|binary_(en|de)code|array_(length|cardinality|cat|append)|'
         'jsonb?_(object_field|array_element|extract_path)(_text)?|jsonb?_(array_length|typeof)|jsonb_(exists|int[248]|numeric|bool|float[48])|round|trunc';
     of_machine CONSTANT text := 'lower|upper|initcap|casefold|unicode_normalize_func|text_(lt|le|gt|ge|starts_with)|bpchar(lt|le|gt|ge)|text(ic)?(n?like|regexeq|regexne)|'
-        'textregex(substr|replace|replace_noopt)|hash(text|int[248])(extended)?|timestamptz_(eq|ne|lt|le|gt|ge|zone|trunc_zone)|timestamp_zone|'
+        'textregex(substr|replace|replace_noopt)|hash(text|int[248])(extended)?|timestamptz_(eq|ne|lt|le|gt|ge)|'
         'to_tsvector_byid|jsonb?(_string)?_to_tsvector_byid|tsvector_(concat|setweight|strip)|range_(constructor[23]|lower|upper)|jsonb_(eq|ne|contains|exists_any|exists_all)|'
         'array(_eq|contains|overlap)|text_to_array|construct_point|points_box';
 BEGIN

@@ -48,6 +48,9 @@ func TestNodesStayAlike(t *testing.T) {
 		execAll(t, writableDirectly(t, n), "SET allow_in_place_tablespaces = on", "CREATE TABLESPACE fast LOCATION ''")
 	}
 	execAll(t, db, "CREATE TABLE placed (id int PRIMARY KEY USING INDEX TABLESPACE fast) TABLESPACE fast", "INSERT INTO placed VALUES (1)")
+	execAll(t, db, "CREATE ROLE b", "CREATE ROLE a", "CREATE TABLE ruled (s varchar CHECK (s IN ('a', 'b')), n int REFERENCES p CHECK (n BETWEEN 1 AND 9 AND n <> 5))",
+		"CREATE INDEX ON ruled (n) WHERE s IN ('a', 'c')", "CREATE VIEW some_rules AS SELECT n FROM ruled WHERE s IN ('a', 'c') AND n BETWEEN 1 AND 2",
+		"CREATE POLICY both_roles ON ruled TO a, b USING (true)", "GRANT SELECT ON ruled TO a", "REVOKE SELECT ON ruled FROM a")
 	operate(t, c, "reinit", "3", "--yes")
 	requireOnAll(t, c, "2", "SELECT count(*)::text FROM pg_class JOIN pg_tablespace s ON s.oid = reltablespace WHERE spcname = 'fast'")
 	requireOnAll(t, c, "1.4", "SELECT extversion FROM pg_extension WHERE extname = 'citext'")

@@ -46,7 +46,17 @@ func scrubIncidents(t *testing.T, c *testcluster.Cluster) (lines []string) {
 	return lines
 }
 
+// stallsTheScrub makes an index whose check takes a minute, and comes last.
+var stallsTheScrub = []string{
+	`CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
+		BEGIN PERFORM pg_sleep(60) WHERE current_setting('application_name') = 'mtm_scrub'; RETURN $1; END $$`,
+	"CREATE TABLE zzz AS SELECT 1 AS id", "CREATE INDEX zzz_slow ON zzz (slow(id))",
+}
+
+const scrubStalls = "SELECT count(*)::text FROM pg_stat_activity WHERE application_name = 'mtm_scrub' AND wait_event = 'PgSleep'"
+
 func TestTheScrubFindsWhatDiffers(t *testing.T) {
+	testcluster.Long(t)
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{NoProxy: true, AllDatabases: true})
 	c.ExcuseIncidents("")
@@ -87,6 +97,12 @@ func TestTheScrubFindsWhatDiffers(t *testing.T) {
 	execSQL(t, home, "CREATE OR REPLACE FUNCTION price() RETURNS int LANGUAGE sql AS 'SELECT 1'")
 	operate(t, c, "verify", "--repair-from", "2", "--yes", "--settle", "200ms")
 	awaitCheck(t, c, `^MTM OK`)
+
+	execAll(t, db, stallsTheScrub...)
+	require.NoError(t, db.Close(t.Context()))
+	operate(t, c, "scrub", "start")
+	awaitRows(t, c, c.Node(1).ConnectPg(), scrubStalls, "1")
+	execSQL(t, home, "DROP DATABASE shop WITH (FORCE)")
 }
 
 func TestTheScrubTakesSmallStepsAndResumes(t *testing.T) {
@@ -103,15 +119,11 @@ func TestTheScrubTakesSmallStepsAndResumes(t *testing.T) {
 	third := writableDirectly(t, c.Node(3))
 	execAll(t, third, "UPDATE pg_index SET indisunique = false WHERE indexrelid = 'by_pad'::regclass", "UPDATE wide SET pad = lpad('1', 200) WHERE id = 12000",
 		"UPDATE pg_index SET indisunique = true WHERE indexrelid = 'by_pad'::regclass")
-	operate(t, c, "scrub", "pace", "--percent", "1")
 	holder := c.Node(2).Connect()
-	execAll(t, holder, "CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN "+
-		"PERFORM pg_sleep(60) WHERE current_setting('application_name') = 'mtm_scrub'; RETURN $1; END $$",
-		"CREATE TABLE zzz AS SELECT 1 AS id", "CREATE INDEX zzz_slow ON zzz (slow(id))")
+	execAll(t, holder, stallsTheScrub...)
 	operate(t, c, "scrub", "pace", "--percent", "100")
 	operate(t, c, "scrub", "start")
-	const sleeps = "SELECT count(*)::text FROM pg_stat_activity WHERE application_name = 'mtm_scrub' AND wait_event = 'PgSleep'"
-	awaitRows(t, c, c.Node(1).ConnectPg(), sleeps, "1")
+	awaitRows(t, c, c.Node(1).ConnectPg(), scrubStalls, "1")
 	require.Len(t, scrubIncidents(t, c), 1)
 	require.Contains(t, scrubIncidents(t, c)[0], "index public.by_pad does not agree with its table on node 3")
 

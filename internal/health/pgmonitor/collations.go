@@ -14,6 +14,7 @@ import (
 
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/overview"
+	"mtm/internal/pgconf"
 	"mtm/internal/pgpool"
 )
 
@@ -32,11 +33,11 @@ const (
 	collationsLimit = 2 * time.Second
 )
 
-// collationsSQL lists the collations in use that have a version. It reads pg_depend by its index on what is referenced.
+// collationsSQL lists the collations in use that have a version.
 const collationsSQL = `SELECT concat(d.oid, '/', id), CASE WHEN recorded <> actual THEN format('%s of database "%s" from %s to %s', name, datname, recorded, actual) ELSE '' END
 	FROM pg_database d, LATERAL (SELECT 0::oid, 'the default collation', datcollversion, pg_database_collation_actual_version(d.oid)
 		UNION ALL SELECT oid, 'collation ' || oid::regcollation, collversion, pg_collation_actual_version(oid) FROM pg_collation
-		WHERE oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass) AND collversion IS NOT NULL
+		WHERE ` + pgconf.CollationInUse + `
 	) c (id, name, recorded, actual) WHERE datname = current_database() AND recorded IS NOT NULL ORDER BY 1`
 
 // collation is a row of collationsSQL.

@@ -64,6 +64,7 @@ type Scrubber struct {
 	cfg     Config
 	storing sync.Mutex
 	stored  atomic.Pointer[mtmpb.ScrubState] // nil until Run has read it
+	served  sync.Map                         // of *served
 }
 
 // New makes a Scrubber. It starts no goroutine.

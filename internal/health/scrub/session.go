@@ -80,8 +80,28 @@ func forward(ctx context.Context, client mtmpb.ScrubClient, database mtm.Databas
 
 func chunkOf(data []byte) *mtmpb.ScrubChunk { return &mtmpb.ScrubChunk{Data: data} }
 
+// served is a session that this node relays.
+type served struct {
+	database mtm.DatabaseID
+	end      context.CancelFunc
+}
+
+// Vacate ends the scrub's sessions in a database that is to be dropped, renamed or copied.
+func (s *Scrubber) Vacate(database mtm.DatabaseID) {
+	for key := range s.served.Range {
+		if session, is := key.(*served); is && session.database == database {
+			session.end()
+		}
+	}
+}
+
 // serve opens a session in this node's PostgreSQL, and relays it to the driver until either side ends.
 func (s *Scrubber) serve(ctx context.Context, database mtm.DatabaseID, driver net.Conn) error {
+	ctx, end := context.WithCancel(ctx)
+	defer end()
+	session := &served{database, end}
+	s.served.Store(session, true)
+	defer s.served.Delete(session)
 	connect := s.cfg.Databases.Connect(database)
 	conn, err := connect(ctx, pgpool.Scrub)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"google.golang.org/protobuf/proto"
 
 	"mtm"
@@ -93,6 +94,9 @@ func (t *turn) run(ctx context.Context, tell func(done float64)) error {
 		}
 		conn, wait, err := t.connect(ctx, id)
 		if err != nil {
+			if t.givesUp(ctx, t.name("anything"), err) {
+				t.endDatabase()
+			}
 			return fmt.Errorf("node %d: %w", id, err)
 		}
 		defer wait()
@@ -104,17 +108,40 @@ func (t *turn) run(ctx context.Context, tell func(done float64)) error {
 		return err
 	}
 	stored := t.progress.GetCursor()
-	c := verify.Cursor{Stage: verify.Stage(stored.GetStage()), Object: stored.GetObject(), After: stored.GetAfter(), Offset: stored.GetOffset(), Size: stored.GetSize()}
+	c := verify.Cursor{
+		Stage: verify.Stage(stored.GetStage()), Object: stored.GetObject(), After: stored.GetAfter(), Offset: stored.GetOffset(), Size: stored.GetSize(),
+		Least: time.Duration(stored.GetLeastNanos()),
+	}
 	for began := time.Now(); err == nil && c.Stage < verify.Finished && time.Since(began) < turnTime; {
 		if err = t.step(ctx, stepper, &c); err == nil {
 			tell(stepper.Done(c))
 		}
 	}
-	t.progress.Cursor = &mtmpb.ScrubCursor{Stage: uint32(c.Stage), Object: c.Object, After: c.After, Offset: c.Offset, Size: c.Size}
+	t.progress.Cursor = &mtmpb.ScrubCursor{Stage: uint32(c.Stage), Object: c.Object, After: c.After, Offset: c.Offset, Size: c.Size, LeastNanos: int64(c.Least)}
 	if c.Stage >= verify.Finished {
-		t.progress.Database, t.progress.Cursor = t.progress.GetDatabase()+1, nil
+		t.endDatabase()
 	}
 	return err
+}
+
+func (t *turn) endDatabase() {
+	t.progress.Database, t.progress.Cursor = t.progress.GetDatabase()+1, nil
+}
+
+// givesUp counts a failure at the cursor, unless the cluster or the end of the turn explains it. It reports whether to skip what has failed.
+func (t *turn) givesUp(ctx context.Context, what string, err error) bool {
+	p := t.progress
+	if errors.Is(err, errNotAligned) || errors.Is(ctx.Err(), context.Canceled) || !t.isStillIn(t.status) {
+		return false
+	}
+	if p.Failures++; p.GetFailures() < maxFailures {
+		return false
+	}
+	if p.Failures = 0; len(p.GetSkipped()) < maxSkipped {
+		p.Skipped = append(p.Skipped, what)
+	}
+	t.cfg.Log.Warn("the scrub skips what it cannot compare", "what", what, "error", err)
+	return true
 }
 
 // step moves the cursor only when the incidents of the step are recorded, or when the step has failed too often.
@@ -124,16 +151,17 @@ func (t *turn) step(ctx context.Context, stepper *verify.Stepper, c *verify.Curs
 	switch {
 	case !t.isStillIn(t.status):
 		return errors.New("a node has left")
-	case errors.Is(err, errNotAligned), errors.Is(ctx.Err(), context.Canceled):
+	case errors.Is(err, verify.ErrListing):
+		if t.givesUp(ctx, t.name("all tables or all indexes"), err) {
+			*c = verify.Cursor{Stage: c.Stage + 1}
+		}
 		return err
 	case err != nil:
-		if *c, p.Failures = next, p.GetFailures()+1; p.GetFailures() >= maxFailures {
-			if len(p.GetSkipped()) < maxSkipped {
-				p.Skipped = append(p.Skipped, t.name(c.String()))
-			}
-			t.cfg.Log.Warn("the scrub skips what it cannot compare", "what", t.name(c.String()), "error", err)
-			p.Failures = 0
+		if *c = next; t.givesUp(ctx, t.name(c.String()), err) {
 			c.Skip()
+		}
+		if pg, is := errors.AsType[*pgconn.PgError](err); is { // its message may quote a row, and the status page would show that
+			err = fmt.Errorf("SQLSTATE %s; see the logs of PostgreSQL", pg.Code)
 		}
 		return fmt.Errorf("%s: %w", t.name(next.String()), err)
 	}

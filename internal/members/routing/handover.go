@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"mtm"
@@ -25,10 +26,15 @@ func (r *Router) leaveWhenDamaged(ctx context.Context) error {
 		if r.cfg.Damaged == nil || !r.cfg.Damaged() || time.Now().Before(next) || r.Leader() != r.cfg.NodeID {
 			return
 		}
-		if status := r.cfg.Core.Status(); status == nil || status.Held {
+		status := r.cfg.Core.Status()
+		if status == nil || status.Held {
 			return
 		}
-		to, err := r.switchover(ctx, 0, false)
+		var to mtm.NodeID // the next higher node, so that two damaged ones do not take turns; 0: the lowest
+		if online := status.Online.With(r.cfg.NodeID).IDs(); online[len(online)-1] != r.cfg.NodeID {
+			to = online[slices.Index(online, r.cfg.NodeID)+1]
+		}
+		to, err := r.switchover(ctx, to, false)
 		if err != nil {
 			next = time.Now().Add(electPause)
 			taskLeave.Failed(r.cfg.Log, err)

@@ -108,7 +108,7 @@ func (v *verifier) readDefinitionsOnce(ctx context.Context, i int, exact, own bo
 			slices.Sort(both)
 			text = strings.Join(both, "; ")
 		}
-		all[key] = reading{version: "=" + text, text: orExists(text)}
+		all[key] = reading{version: "=" + asRestored(text), text: orExists(text)}
 		return nil
 	})
 	return all, err

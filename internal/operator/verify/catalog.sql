@@ -44,6 +44,7 @@ SELECT 'constraint', format('%s.%I', coalesce(rel.name, contypid::regtype::text)
         CASE WHEN $1 THEN pg_get_constraintdef(co.oid) END)
 FROM pg_constraint co LEFT JOIN rel ON rel.oid = conrelid
 WHERE connamespace IN (SELECT oid FROM ns) AND (contype IN ('c', 'f', 'p', 'u', 'x') OR contype = 'n' AND $1) AND (rel.oid IS NOT NULL OR conrelid = 0)
+    AND NOT (contype = 'f' AND conparentid <> 0) -- PostgreSQL names these parts of a foreign key itself, and no DDL can refer to them
 UNION ALL
 SELECT 'index', format('%I.%I', n.nspname, i.relname),
     concat_ws(' ', CASE WHEN indisvalid THEN 'valid' ELSE 'not valid' END, CASE WHEN indisreplident THEN 'replica identity' END,
@@ -75,7 +76,7 @@ SELECT 'rule', format('%s.%I', rel.name, rulename), concat_ws(' ', ev_enabled, C
 FROM pg_rewrite r JOIN rel ON rel.oid = ev_class WHERE rulename <> '_RETURN'
 UNION ALL
 SELECT 'policy', format('%s.%I', rel.name, polname), concat_ws(' ', polcmd, polpermissive,
-    (SELECT string_agg(CASE r WHEN 0 THEN 'public' ELSE pg_get_userbyid(r) END, ',' ORDER BY 1) FROM unnest(polroles) r),
+    (SELECT string_agg(role, ',' ORDER BY role) FROM unnest(polroles) r, concat(CASE r WHEN 0 THEN 'public' ELSE pg_get_userbyid(r) END) role),
     CASE WHEN $1 THEN pg_get_expr(polqual, polrelid) END, CASE WHEN $1 THEN pg_get_expr(polwithcheck, polrelid) END)
 FROM pg_policy JOIN rel ON rel.oid = polrelid
 UNION ALL

@@ -172,7 +172,7 @@ func (v *verifier) readRows(ctx context.Context, i int, t table, keys []string) 
 		sql = fmt.Sprintf(`SELECT %s, count(*)::text, min(left(%s, %d)) FROM t WHERE %[1]s = ANY (%[4]s) GROUP BY 1`,
 			r.KeyHash(), r.Row, shownText, numbers(hashes))
 	} else {
-		sql = t.lookUp(keys)
+		t.Range, sql = "", t.lookUp(keys) // a node that sorts differently has some of the keys in another range
 	}
 	rows, err := v.query(ctx, i, t, t.streamTypes(), sql)
 	if err != nil {

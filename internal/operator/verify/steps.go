@@ -3,6 +3,7 @@ package verify
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,10 +31,11 @@ const (
 // Cursor is where the next step begins. The zero value is the beginning of a database.
 type Cursor struct {
 	Stage  Stage
-	Object string   // the step takes the first index or table whose name is not before this one
-	After  []string // the last key of the table that was compared; none: its first key is next
-	Offset int64    // pages or rows of the object that are done
-	Size   int64    // pages or rows for the step; 0: the first size
+	Object string        // the step takes the first index or table whose name is not before this one
+	After  []string      // the last key of the table that was compared; none: its first key is next
+	Offset int64         // pages or rows of the object that are done
+	Size   int64         // pages or rows for the step; 0: the first size
+	Least  time.Duration // that a step of the object has taken; 0: none was taken
 }
 
 // Skip moves the cursor behind its object.
@@ -53,22 +55,27 @@ func (c Cursor) String() string {
 	return c.Object
 }
 
-// A step takes between stepTime and four times as long, once its size has adapted.
 const (
 	stepTime   = 50 * time.Millisecond
 	firstPages = 64
-	firstRows  = 2000
-	maxStep    = 1 << 20
+	firstRows  = 1000
+	maxStep    = 1 << 24
 )
 
-func (c *Cursor) advance(size int64, took time.Duration) {
-	switch c.Offset, c.Size = c.Offset+size, size; {
-	case took < stepTime:
+// advance chooses the next size, so that a step takes stepTime to four times as long, beside what even the smallest step costs. That is the round
+// trips to distant nodes, or the reading of an index with few different keys: smaller steps would only repeat it more often.
+func (c *Cursor) advance(size, first int64, took time.Duration) {
+	c.Offset, c.Size, c.Least = c.Offset+size, size, min(cmp.Or(c.Least, took), took)
+	switch {
+	case took < 2*c.Least+stepTime:
 		c.Size = min(2*size, maxStep)
-	case took > 4*stepTime:
-		c.Size = max(size/2, 16)
+	case took > 4*(c.Least+stepTime):
+		c.Size = max(size/2, first)
 	}
 }
+
+// ErrListing is wrapped by the error of a step that could not list the objects of its stage.
+var ErrListing = errors.New("could not list the tables or indexes")
 
 // Stepper compares one database in steps. It lists the tables and the indexes once, so it is for a few seconds of work.
 type Stepper struct {
@@ -108,7 +115,7 @@ func (s *Stepper) Step(ctx context.Context, c *Cursor) (*Result, error) {
 		return v.result, err
 	}
 	if err := s.list(ctx, c.Stage); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrListing, err)
 	}
 	at, found := s.find(c.Object)
 	if at == len(s.objects) {
@@ -203,7 +210,7 @@ func (s *Stepper) checkPages(ctx context.Context, c *Cursor, pages int64) error 
 	if err := check.run(ctx); err != nil {
 		return err
 	}
-	if c.advance(size, time.Since(began)); pages <= wholePages || c.Offset >= pages || s.v.result.damaged() {
+	if c.advance(size, firstPages, time.Since(began)); pages <= wholePages || c.Offset >= pages || s.v.result.damaged() {
 		c.Skip()
 	}
 	return nil
@@ -235,7 +242,7 @@ func (s *Stepper) compareRange(ctx context.Context, c *Cursor, t table) error {
 	if c.After = last; last == nil || differs {
 		c.Skip()
 	} else {
-		c.advance(size, time.Since(began))
+		c.advance(size, firstRows, time.Since(began))
 	}
 	return nil
 }
