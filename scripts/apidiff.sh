@@ -2,7 +2,7 @@
 # Fails if the exported API of an importable package is incompatible with that of a release. The version of apidiff is pinned in
 # scripts/apidiff.mod.
 #
-# Three packages of cmd/mtmctl are aliases of those in internal/operator, and apidiff does not look behind an alias. So three checks cover them:
+# Four packages of cmd/mtmctl are aliases of those in internal/operator, and apidiff does not look behind an alias. So three checks cover them:
 #   - the types and functions behind them are compared in internal/operator, to which the release's own are moved first;
 #   - the aliases are compared with those of 0.3.0 and later, which have every released name;
 #   - the mtmctl of 0.1.0 and 0.2.0 is compiled against today's tree. Later ones do not import the aliases.
@@ -10,8 +10,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 releases=(0.1.0=a5c4038 0.2.0=da77b3b 0.3.0=e6519b56 0.4.0=60ebeeb6)
 importers=" 0.1.0 0.2.0 "
-aliased=(admin overview uninstall)
-unaliased=(overview.Database overview.Shared) # released as the types of fields
+aliased=(admin overview uninstall verify)
+unaliased=(overview.Database overview.Shared verify.Run verify.RunAll verify.ErrConnect) # released as the types of fields, or wrapped
 
 apidiff=$(go tool -modfile=scripts/apidiff.mod -n apidiff)
 dir=$(mktemp -d)
