@@ -373,4 +373,5 @@ func (m *Machine) failed(step uint64) {
 	delete(m.asked, m.cfg.ID) // a vote for it would be for nothing, and against others
 	m.failures++
 	m.retryAt = m.now + 20 + m.spread(step)
+	m.releaseLull()
 }

@@ -102,6 +102,13 @@ func (m *Machine) lullLength() uint64 {
 	return min(m.cfg.Lull>>(lullDoublings-min(m.lull.tries, lullDoublings))+3*m.Reach(), m.cfg.Lull)
 }
 
+// releaseLull ends the lull of a campaign that has failed, if the next campaign is further away than a lull lasts.
+func (m *Machine) releaseLull() {
+	if m.retryAt > m.now+m.cfg.Lull {
+		m.lull.until = m.now
+	}
+}
+
 // expireLull withdraws a lull whose time is over, but not during the campaign that it is for.
 func (m *Machine) expireLull() {
 	l := &m.lull

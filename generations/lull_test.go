@@ -105,3 +105,19 @@ func TestACampaignEndsWithItsLull(t *testing.T) {
 	ms[3].Receive(1, mtm.Elected{Gen: other, Donors: other.Members})
 	require.Nil(t, ms[3].campaign, "the members commit again")
 }
+
+func TestCommitsDoNotWaitForADistantCampaign(t *testing.T) {
+	for step, askers := range map[uint64]mtm.NodeSet{20: mtm.Nodes(3), 2 * testLull: 0} {
+		ms := returning(t)
+		elapseAll(ms, 30)
+		ms[1].SetQuiet(true)
+		ms[2].SetQuiet(true)
+		carry(ms)
+		ms[3].Tick(ms[3].now + 1)
+		require.NotNil(t, ms[3].campaign)
+		ms[3].failures = 7 // the next campaign is up to 31 steps away
+		ms[3].failed(step)
+		elapseAll(ms, 10)
+		require.Equal(t, askers, ms[1].LullAskers(), "the next campaign is %d ms away", ms[3].retryAt-ms[3].now)
+	}
+}
