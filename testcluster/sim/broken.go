@@ -88,7 +88,8 @@ func (s *steady) lastCommit() uint64 {
 	return s.commits[len(s.commits)-1]
 }
 
-// watchPauses is S11 for a long pause: the status of a healthy node must name a node that commits wait for.
+// watchPauses is S11 for a long pause: the status of a healthy node must name a node that commits wait for. A node whose
+// sessions wait for its lease names the members that do not renew it.
 func (w *world) watchPauses() {
 	if w.calm {
 		return
@@ -96,7 +97,7 @@ func (w *world) watchPauses() {
 	w.after(500*ms, w.watchPauses)
 	names := func(id mtm.NodeID) bool {
 		s := w.node(id).brain.Status()
-		return s.Awaited != 0 || len(s.Slow) > 0 || s.Online != s.Generation.Configured
+		return s.Awaited != 0 || len(s.Slow) > 0 || s.Online != s.Generation.Configured || !w.node(id).readable()
 	}
 	if s := &w.steady; w.now > s.lastCommit()+longPause && !slices.ContainsFunc(w.all.Minus(s.sick).IDs(), names) {
 		w.fail("S11 nothing has committed for %d ms, and no status says why", longPause/ms)
