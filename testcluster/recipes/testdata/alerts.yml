@@ -13,7 +13,7 @@ tests:
       - {series: 'mtm_referee_reachable{job="mtm",instance="a"}', values: 1x40}
       - {series: 'mtm_in_doubt{job="mtm",instance="a"}', values: 0x40}
       - {series: 'mtm_bytes_behind{job="mtm",instance="a"}', values: 5000-100x40}
-      - {series: 'mtm_scrub_age_seconds{job="mtm",instance="a"}', values: 1300000x40}
+      - {series: 'mtm_scrub_age_seconds{job="mtm",instance="a"}', values: 600000x40}
       - {series: 'mtm_paused{job="mtm",instance="a"}', values: 0x40}
       - {series: 'mtm_generation{job="mtm",instance="a"}', values: 1x30 2 3x9}
       - {series: 'mtm_disk_free_bytes{job="mtm",instance="a",disk="postgres"}', values: 50x40}
@@ -41,6 +41,7 @@ tests:
       - {series: 'mtm_bytes_behind{job="mtm",instance="out"}', values: 5000x40}
       - {series: 'mtm_in_doubt{job="mtm",instance="a"}', values: 2x40}
       - {series: 'mtm_bytes_behind{job="mtm",instance="a"}', values: 5000+100x40}
+      - {series: 'mtm_scrub_age_seconds{job="mtm",instance="a"}', values: 1300000x40}
       - {series: 'mtm_paused{job="mtm",instance="a"}', values: 1x40}
       - {series: 'mtm_generation{job="mtm",instance="a"}', values: 1+1x40}
       - {series: 'mtm_disk_free_bytes{job="mtm",instance="a",disk="postgres"}', values: 5x40}
