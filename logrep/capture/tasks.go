@@ -24,5 +24,6 @@ var (
 
 var taskUsers = retry.Task{
 	Failure: "this node has no slot, and takes no writes", Level: slog.LevelWarn,
-	Hint: "End the transactions in pg_prepared_xacts with COMMIT PREPARED or ROLLBACK PREPARED, through the gateway of any member.",
+	Hint: "End the transactions in pg_prepared_xacts with COMMIT PREPARED or ROLLBACK PREPARED, through the gateway of any member. " +
+		"With one writer, connect with application_name=mtm_admin.",
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"mtm/sql/schema"
@@ -189,4 +190,39 @@ func TestABrokenLeaderIsReplaced(t *testing.T) {
 	execSQL(t, open, "ROLLBACK")
 	c.WaitOnline()
 	c.RequireEqual()
+}
+
+func TestAnOperatorNeedsNoLeaderToEndAPreparedTransaction(t *testing.T) {
+	testcluster.Long(t)
+	t.Parallel()
+	c := testcluster.Start(t, testcluster.Options{
+		NoProxy: true, Route: schema.RouteLeader, Settings: []string{"max_slot_wal_keep_size=32MB"}, MtmdSettings: []string{"permit_timeout=3s"},
+	})
+	execAll(t, c.Node(1).Connect(), "CREATE TABLE t (id int)", "BEGIN", "INSERT INTO t VALUES (1)", "PREPARE TRANSACTION 'forgotten'")
+	for _, n := range c.Nodes() {
+		pg := n.ConnectPg()
+		for range 5 {
+			execAll(t, pg, "SELECT pg_switch_wal()", "CHECKPOINT")
+		}
+	}
+	for _, n := range c.Nodes() {
+		n.WaitStatus("recovery")
+	}
+	c.Node(1).KillMtmd()
+
+	config, err := pgx.ParseConfig(c.Node(2).URL())
+	require.NoError(t, err)
+	_, err = pgx.ConnectConfig(t.Context(), config)
+	var refusal *pgconn.PgError
+	require.ErrorAs(t, err, &refusal)
+	require.Contains(t, refusal.Hint, "application_name=mtm_admin")
+
+	config.RuntimeParams["application_name"] = "mtm_admin"
+	operator, err := pgx.ConnectConfig(t.Context(), config)
+	require.NoError(t, err)
+	execSQL(t, operator, "COMMIT PREPARED 'forgotten'")
+	require.NoError(t, operator.Close(t.Context()))
+	c.Node(1).StartMtmd()
+	c.WaitOnline()
+	require.Equal(t, 1, one[int](t, c.Node(3).Connect(), "SELECT count(*) FROM t"))
 }

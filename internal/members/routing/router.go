@@ -143,12 +143,21 @@ func (r *Router) Route(ctx context.Context) (gateway.Route, *mtm.Error) {
 		select {
 		case <-time.After(checkEvery):
 		case <-ctx.Done():
-			return gateway.Route{}, &mtm.Error{
-				Code: mtm.CodeCannotConnect, Msg: "the cluster has no reachable leader", Detail: fmt.Sprintf("The session has mtm.route = leader, but %v.", err),
-				Hint: "Try again, or see mtmctl status.",
-			}
+			return gateway.Route{}, r.errNoLeader(err)
 		}
 	}
+}
+
+// errNoLeader is the error for a client that has waited in vain. To elect a leader is a commit, which a node without a slot cannot make.
+func (r *Router) errNoLeader(cause error) *mtm.Error {
+	e := &mtm.Error{
+		Code: mtm.CodeCannotConnect, Msg: "the cluster has no reachable leader", Detail: fmt.Sprintf("The session has mtm.route = leader, but %v.", cause),
+		Hint: "Try again, or see mtmctl status.",
+	}
+	if status := r.cfg.Core.Status(); status != nil && status.NoSlot {
+		e.Hint = "This node has no replication slot. Connect with application_name=mtm_admin, and end the transactions in pg_prepared_xacts."
+	}
+	return e
 }
 
 func (r *Router) tryRoute(ctx context.Context) (gateway.Route, error) {

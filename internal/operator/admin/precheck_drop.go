@@ -82,7 +82,7 @@ func PrecheckDrop(ctx context.Context, nodes []Node, id int) (DropPlan, error) {
 func checkOnline(cluster standing, id int) Check {
 	if cluster.GenNum == 0 {
 		return required("online", false, fmt.Sprintf("none of the specified nodes other than %d is online", id),
-			"bring a majority of the nodes online; if it is lost for good, see mtmctl force-quorum")
+			"if elections are paused, run mtmctl resume; else bring a majority of the nodes online, or see mtmctl force-quorum if it is lost for good")
 	}
 	return required("online", true, fmt.Sprintf("node %d is online in generation %d", cluster.NodeID, cluster.GenNum), "")
 }
