@@ -25,7 +25,16 @@ type Placement struct {
 	Tablespace string // not quoted
 }
 
+// Shell is an operator that has no function yet: another operator has named it as its commutator or negator. A dump omits it.
+type Shell struct {
+	Name, Owner string // quoted; the name has its schema
+	Left, Right string // the types; Left is empty for a prefix operator
+}
+
 const (
+	shellsSQL = `SELECT format('%I.%s', nspname, oprname), oprowner::regrole::text, CASE oprleft WHEN 0 THEN '' ELSE oprleft::regtype::text END, oprright::regtype::text
+	FROM pg_operator o JOIN pg_namespace n ON n.oid = oprnamespace WHERE oprcode = 0 AND NOT starts_with(nspname, 'pg_temp_') ORDER BY o.oid`
+
 	notNullsSQL = `SELECT conrelid::regclass::text, attname::text, conname::text
 	FROM (SELECT *, count(*) OVER (PARTITION BY connamespace, conname) AS namesakes FROM pg_constraint) k
 		JOIN pg_class c ON c.oid = conrelid JOIN pg_attribute ON (attrelid, attnum) = (conrelid, conkey[1])
@@ -38,6 +47,10 @@ const (
 func readAmendments(ctx context.Context, conn *pgx.Conn, d *Description) (err error) {
 	rows, _ := conn.Query(ctx, notNullsSQL)
 	if d.NotNulls, err = pgx.CollectRows(rows, pgx.RowToStructByPos[NotNull]); err != nil {
+		return err
+	}
+	rows, _ = conn.Query(ctx, shellsSQL)
+	if d.Shells, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Shell]); err != nil {
 		return err
 	}
 	rows, _ = conn.Query(ctx, placementsSQL)
@@ -56,6 +69,21 @@ func renameSQL(d Description) string {
 	return `UPDATE pg_constraint SET conname = x."Name" FROM ` + recordsOf(d.NotNulls, `"Table" text, "Column" text, "Name" text`) + `
 		JOIN pg_attribute ON (attrelid, attname) = (to_regclass(x."Table"), x."Column"::name)
 		WHERE contype = 'n' AND (conrelid, conkey[1]) = (attrelid, attnum) AND conname <> x."Name"`
+}
+
+// sql makes the shell if it is missing. SQL has no statement for that, so a scaffold names it as its negator, and is dropped again.
+func (s Shell) sql() []string {
+	left, leftArg, arguments := "NONE", "", s.Right
+	if s.Left != "" {
+		left, leftArg, arguments = s.Left, "LEFTARG = "+s.Left+", ", s.Left+", "+s.Right
+	}
+	signature := fmt.Sprintf("%s(%s, %s)", s.Name, left, s.Right)
+	scaffold := fmt.Sprintf(`CREATE SCHEMA mtm_scaffold; CREATE FUNCTION mtm_scaffold.f(%s) RETURNS boolean LANGUAGE internal AS 'booleq';
+		CREATE OPERATOR mtm_scaffold.! (%sRIGHTARG = %s, FUNCTION = mtm_scaffold.f, NEGATOR = OPERATOR(%s)); DROP SCHEMA mtm_scaffold CASCADE;`, arguments, leftArg, s.Right, s.Name)
+	return []string{
+		"DO " + mtm.QuoteLiteral(fmt.Sprintf("BEGIN IF to_regoperator(%s) IS NULL THEN %s END IF; END", mtm.QuoteLiteral(signature), scaffold)),
+		"ALTER OPERATOR " + signature + " OWNER TO " + s.Owner,
+	}
 }
 
 // place moves the relations that exist by now into the donor's tablespaces, where this server has one of that name.

@@ -39,6 +39,7 @@ type Description struct {
 	Indexes         []Index
 	NotNulls        []NotNull   `json:",omitempty"`
 	Placements      []Placement `json:",omitempty"`
+	Shells          []Shell     `json:",omitempty"`
 	FreeOfOIDs      bool        // no definition depends on OIDs; the caller of Describe may say so
 }
 

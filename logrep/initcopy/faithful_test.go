@@ -48,6 +48,13 @@ CREATE FUNCTION caller(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RET
 CREATE TABLE t (n int); CREATE INDEX ON t (caller(n)); INSERT INTO t SELECT 1 WHERE current_setting('server_version_num')::int < 170000; RESET search_path;
 INSERT INTO person (id, phone, mail) VALUES (1, 'phone', 'mail'); CREATE TABLE history AS SELECT person AS was FROM person;`
 
+const shellOperators = `
+CREATE ROLE "shell's owner"; CREATE DOMAIN "it's" AS int; CREATE FUNCTION odd("it's") RETURNS bool RETURN $1 % 2 = 1;
+CREATE OPERATOR ?? (RIGHTARG = "it's", FUNCTION = odd, NEGATOR = OPERATOR(tenant.!?)); DROP OPERATOR ?? (NONE, "it's");
+CREATE OPERATOR === (LEFTARG = int4, RIGHTARG = int8, FUNCTION = int48eq, COMMUTATOR = ===, NEGATOR = !==);
+ALTER OPERATOR !== (int4, int8) OWNER TO "shell's owner"; CREATE OPERATOR <<< (LEFTARG = int, RIGHTARG = int, FUNCTION = int4lt, COMMUTATOR = >>>);
+DROP OPERATOR <<< (int, int);`
+
 const textsLikeADump = `
 CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $$SELECT 'a\b';
 
@@ -64,7 +71,7 @@ ALTER DATABASE postgres SET standard_conforming_strings = off`
 func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 	testsize.Long(t)
 	p := newPair(t)
-	p.exec(p.source, tablesWithAHistory+textsLikeADump)
+	p.exec(p.source, tablesWithAHistory+shellOperators+textsLikeADump)
 	src, d := p.open(p.source.PgURL())
 
 	refusal := func(columns map[string]string) error {
@@ -90,6 +97,8 @@ func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 		"SELECT conrelid::regclass, conname, conislocal, coninhcount, pg_get_constraintdef(oid) FROM pg_constraint WHERE oid >= 16384",
 		"SELECT person, (was).phone FROM person, history",
 		"SELECT prosrc, obj_description('party'::regclass) FROM pg_proc WHERE proname = 'f'",
+		"SELECT oid::regoperator, oprowner::regrole, oprcode, oprcom::regoperator, oprnegate::regoperator FROM pg_operator WHERE oid >= 16384",
+		"SELECT count(*) FROM pg_namespace WHERE nspname ~ 'scaffold'",
 		"SELECT seqtypid, seqmax FROM pg_sequence",
 		"SELECT prrelid::regclass FROM pg_publication_rel",
 	} {

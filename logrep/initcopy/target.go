@@ -293,6 +293,9 @@ func (t *Target) Complete(ctx context.Context, d Description, past bool) error {
 			return err
 		}
 		var sql []string
+		for _, shell := range d.Shells {
+			sql = append(sql, shell.sql()...)
+		}
 		for _, step := range sequencesSQL(d, past) {
 			sql = append(sql, step, resetSQL)
 		}
