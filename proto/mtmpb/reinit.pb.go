@@ -156,6 +156,7 @@ type CopyState struct {
 	LocalTables      []string               `protobuf:"bytes,11,rep,name=local_tables,json=localTables,proto3" json:"local_tables,omitempty"` // local and unlogged tables, whose rows no other node has
 	Roles            []string               `protobuf:"bytes,12,rep,name=roles,proto3" json:"roles,omitempty"`
 	OtherDatabases   []string               `protobuf:"bytes,13,rep,name=other_databases,json=otherDatabases,proto3" json:"other_databases,omitempty"` // the replicated ones, which bytes includes
+	ZoneRules        string                 `protobuf:"bytes,14,opt,name=zone_rules,json=zoneRules,proto3" json:"zone_rules,omitempty"`                // a digest; empty: not known
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -279,6 +280,13 @@ func (x *CopyState) GetOtherDatabases() []string {
 		return x.OtherDatabases
 	}
 	return nil
+}
+
+func (x *CopyState) GetZoneRules() string {
+	if x != nil {
+		return x.ZoneRules
+	}
+	return ""
 }
 
 type DatabaseLocale struct {
@@ -469,7 +477,7 @@ const file_reinit_proto_rawDesc = "" +
 	"\x12InspectCopyRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x01(\rR\x05nodes\x12'\n" +
 	"\x05needs\x18\x02 \x01(\v2\x11.mtm.v1.CopyNeedsR\x05needs\x12,\n" +
-	"\x12discard_local_data\x18\x03 \x01(\bR\x10discardLocalData\"\xc8\x03\n" +
+	"\x12discard_local_data\x18\x03 \x01(\bR\x10discardLocalData\"\xe7\x03\n" +
 	"\tCopyState\x12'\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x11.mtm.v1.CopyPhaseR\x05phase\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12,\n" +
@@ -484,7 +492,9 @@ const file_reinit_proto_rawDesc = "" +
 	" \x01(\tR\x10collationVersion\x12!\n" +
 	"\flocal_tables\x18\v \x03(\tR\vlocalTables\x12\x14\n" +
 	"\x05roles\x18\f \x03(\tR\x05roles\x12'\n" +
-	"\x0fother_databases\x18\r \x03(\tR\x0eotherDatabases\"\x90\x01\n" +
+	"\x0fother_databases\x18\r \x03(\tR\x0eotherDatabases\x12\x1d\n" +
+	"\n" +
+	"zone_rules\x18\x0e \x01(\tR\tzoneRules\"\x90\x01\n" +
 	"\x0eDatabaseLocale\x12\x1a\n" +
 	"\bencoding\x18\x01 \x01(\tR\bencoding\x12\x1a\n" +
 	"\bprovider\x18\x02 \x01(\tR\bprovider\x12\x18\n" +

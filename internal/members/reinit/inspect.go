@@ -37,7 +37,7 @@ func (sup *Supervisor) inspect(ctx context.Context, req ctl.InspectRequest) ctl.
 	f := old.facts
 	state := ctl.CopyState{
 		SystemIdentifier: f.SystemIdentifier, Database: old.Database, Exists: old.Exists, Bytes: old.Bytes, Roles: f.Roles, Others: old.others,
-		Locale: ctl.LocaleOf(f), CollationVersion: f.CollationVersion, Checks: sup.checkOldCopy(old),
+		Locale: ctl.LocaleOf(f), CollationVersion: f.CollationVersion, ZoneRules: f.ZoneRules, Checks: sup.checkOldCopy(old),
 	}
 	if old.Exists {
 		state.Blank = f.Installed == 0 && f.Empty() && len(f.Prepared)+len(f.MtmSlots)+len(f.MtmOrigins) == 0

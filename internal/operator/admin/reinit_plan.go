@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/pgconf"
 	"mtm/internal/xidskip"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
@@ -190,8 +191,10 @@ func compareCopy(state CopyState, donor schema.Facts, all map[mtm.NodeID]schema.
 	strangers := slices.DeleteFunc(slices.Clone(state.Roles), func(role string) bool { return slices.Contains(donor.Roles, role) })
 	roles := required("same_roles", len(strangers) == 0, "roles that the cluster lacks, and that stay: "+strings.Join(strangers, ", "),
 		"if they were dropped while the node was away, drop them afterwards on a direct connection to its database template1")
-	roles.Severity = string(schema.Warning)
-	return []Check{distinct, sorts, roles}
+	zones := required("same_time_zones", state.ZoneRules == "" || donor.ZoneRules == "" || state.ZoneRules == donor.ZoneRules,
+		fmt.Sprintf("rules %s here, %s in the cluster", state.ZoneRules, donor.ZoneRules), pgconf.FixSurroundings(pgconf.ZoneRules))
+	roles.Severity, zones.Severity = string(schema.Warning), string(schema.Warning)
+	return []Check{distinct, sorts, roles, zones}
 }
 
 // awaitCopy inspects the node. It waits reachWait for its mtmd to answer, and until ctx ends while that discards its copy.

@@ -49,6 +49,7 @@ type CopyState struct {
 	Bytes            int64
 	Locale           initcopy.Locale
 	CollationVersion string
+	ZoneRules        string   // a digest of the time zones; empty: not known
 	LocalTables      []string // local and unlogged tables, whose rows no other node has
 	Roles            []string
 	Others           []string // the other replicated databases, which Bytes includes
@@ -97,6 +98,7 @@ func (c *Conn) InspectCopy(ctx context.Context, req InspectRequest) (CopyState, 
 		Phase: CopyPhase(out.GetPhase()), Problem: out.GetProblem(), SystemIdentifier: out.GetSystemIdentifier(), Database: out.GetDatabase(),
 		Exists: out.GetExists(), Blank: out.GetBlank(), Bytes: out.GetBytes(), Locale: decodeLocale(out.GetLocale()),
 		CollationVersion: out.GetCollationVersion(), LocalTables: out.GetLocalTables(), Roles: out.GetRoles(), Others: out.GetOtherDatabases(),
+		ZoneRules: out.GetZoneRules(),
 	}
 	for _, p := range out.GetChecks() {
 		severity := schema.Fatal
@@ -118,7 +120,7 @@ func (s reinitServer) InspectCopy(ctx context.Context, req *mtmpb.InspectCopyReq
 	out := &mtmpb.CopyState{
 		Phase: mtmpb.CopyPhase(state.Phase), Problem: validText(state.Problem), SystemIdentifier: state.SystemIdentifier,
 		Database: validText(state.Database), Exists: state.Exists, Blank: state.Blank, Bytes: state.Bytes, Locale: encodeLocale(state.Locale),
-		CollationVersion: state.CollationVersion, LocalTables: validTexts(state.LocalTables), Roles: validTexts(state.Roles),
+		CollationVersion: state.CollationVersion, ZoneRules: state.ZoneRules, LocalTables: validTexts(state.LocalTables), Roles: validTexts(state.Roles),
 		OtherDatabases: validTexts(state.Others),
 	}
 	for _, c := range state.Checks {

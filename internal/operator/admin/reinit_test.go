@@ -1,9 +1,12 @@
 package admin
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"mtm/sql/schema"
 )
 
 func stands(id int, status string, generation uint64, members, configured []int) standing {
@@ -51,4 +54,12 @@ func TestOldCopyIsKeptWhileATransactionCountsOnIt(t *testing.T) {
 	require.Contains(t, stillNeeded(one, []standing{one, other}, 3), "node 2 has undecided transactions")
 	other.CountsOn, other.GenNum = nil, 5
 	require.Contains(t, stillNeeded(one, []standing{one, other}, 3), "node 2 is not online in generation 6")
+}
+
+func TestReinitWarnsOfOtherTimeZones(t *testing.T) {
+	for rules, warns := range map[string]bool{"": false, "cafe": false, "beef": true} {
+		checks := compareCopy(CopyState{ZoneRules: rules}, schema.Facts{ZoneRules: "cafe"}, nil)
+		require.Equal(t, warns, slices.ContainsFunc(checks, func(c Check) bool { return c.Name == "same_time_zones" && !c.OK }), rules)
+		require.False(t, slices.ContainsFunc(checks, Check.Fatal))
+	}
 }
