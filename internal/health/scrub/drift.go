@@ -22,7 +22,7 @@ type drift struct {
 // drifts are the incidents in the result of a step.
 func (t *turn) drifts(r *verify.Result) (all []drift) {
 	for _, d := range r.Definitions {
-		if !d.Undecided && !isWatched(d) {
+		if !d.Undecided && !d.IsWatched() {
 			all = append(all, t.vote("the definition of "+t.name(d.Kind+" "+d.Name), []verify.Difference{d}, func(_, wrong mtm.NodeID) string {
 				return fmt.Sprintf("mtmctl verify shows the difference. Give the node a fresh copy: mtmctl reinit %d", wrong)
 			}))
@@ -41,11 +41,6 @@ func (t *turn) drifts(r *verify.Result) (all []drift) {
 		}
 	}
 	return all[:min(len(all), maxDrifts)]
-}
-
-// isWatched reports whether the nodes compare that all the time, and warn of it for as long as it differs.
-func isWatched(d verify.Difference) bool {
-	return d.OfRoles() || d.Kind == "setting" || d.Kind == "database setting" || d.Kind == "database" && d.Name == "collation version"
 }
 
 // vote finds the nodes that a majority outvotes in any of the differences.
@@ -69,8 +64,11 @@ func (t *turn) vote(subject string, differences []verify.Difference, repair func
 func majority(nodes []mtm.NodeID, on []string) mtm.NodeSet {
 	alike := map[string]mtm.NodeSet{}
 	for i, value := range on {
-		if alike[value] = alike[value].With(nodes[i]); len(alike[value].IDs()) > len(nodes)/2 && !slices.Contains(on[i+1:], value) {
-			return alike[value]
+		alike[value] = alike[value].With(nodes[i])
+	}
+	for _, group := range alike {
+		if group.IsMajorityOf(mtm.Nodes(nodes...)) {
+			return group
 		}
 	}
 	return 0

@@ -67,7 +67,7 @@ func later[M versioned](ours, theirs M) M {
 		data, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m) // it has been decoded or stored
 		return string(data)
 	}
-	if cmp.Or(cmp.Compare(theirs.GetVersion(), ours.GetVersion()), cmp.Compare(encoded(theirs), encoded(ours))) > 0 {
+	if theirs.GetVersion() > ours.GetVersion() || theirs.GetVersion() == ours.GetVersion() && encoded(theirs) > encoded(ours) {
 		return theirs
 	}
 	return ours

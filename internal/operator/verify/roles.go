@@ -13,6 +13,11 @@ func (d Difference) OfRoles() bool {
 	return d.Kind == "role" || strings.HasPrefix(d.Kind, "role ") || d.Kind == "database setting" && strings.Contains(d.Name, " of role ")
 }
 
+// IsWatched reports whether the nodes compare the subject of d all the time, and warn of it for as long as it differs.
+func (d Difference) IsWatched() bool {
+	return d.OfRoles() || d.Kind == "setting" || d.Kind == "database setting" || d.Kind == "database" && d.Name == "collation version"
+}
+
 const (
 	// keepersSQL gives mtmd's role, which owns schema mtm, and whether passwords can be read.
 	keepersSQL = `SELECT coalesce((SELECT pg_get_userbyid(nspowner)::text FROM pg_namespace WHERE nspname = 'mtm'), ''), has_table_privilege('pg_authid', 'SELECT')`
