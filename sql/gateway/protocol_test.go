@@ -814,3 +814,27 @@ func TestBackendKilled(t *testing.T) {
 	_, err = io.ReadAll(r.Conn)
 	require.NoError(t, err)
 }
+
+// PostgreSQL runs the first statement of a pipeline outside of any block, and skips the rest of the pipeline if that fails.
+func TestTheFirstStatementOfAPipelineIsInNoBlock(t *testing.T) {
+	h := start(t)
+	fresh(t, h)
+	r := dialRaw(t, h.addr).login()
+	rows := 0
+	for first, code := range map[string]string{
+		"vacuum t": "", "discard all": "", "reindex table concurrently t": "",
+		"vacuum nothing": "42P01", "lock table t": "25P01", "declare c cursor for select 1": "25P01",
+	} {
+		r.send(parse("", first), bind, execute, parse("", fmt.Sprintf("insert into t values (%d, 'x')", rows)), bind, execute, sync_)
+		answer := r.until("ReadyForQuery")
+		if code == "" {
+			require.Equal(t, []string{"ParseComplete", "BindComplete", "CommandComplete INSERT 0 1", "ReadyForQuery I"}, answer[3:], first)
+			rows++
+		} else {
+			require.Equal(t, []string{"ParseComplete", "BindComplete", "ErrorResponse " + code, "ReadyForQuery I"}, answer, first)
+		}
+		require.Equal(t, rows, h.direct(t, "select count(*) from t"), first)
+	}
+	r.send(parse("", "select 1"), bind, execute, parse("", "vacuum t"), bind, execute, sync_)
+	require.Contains(t, r.until("ReadyForQuery"), "ErrorResponse 25001")
+}

@@ -77,6 +77,11 @@ func (s *Statement) SaysReadOnly() bool { return s.Has(AccessMode | ReadOnly) }
 // transaction may write then.
 func (s *Statement) Unguards() bool { return s.Flags&(ShowsReadOnly|AccessMode) != 0 }
 
+// MindsBlock reports whether PostgreSQL takes the statement only in a transaction block, or only outside of one.
+func (s *Statement) MindsBlock() bool {
+	return s.Flags&(BlockOnly|Concurrently|Everywhere|DiscardsAll) != 0 || s.Kind == Local && (s.Verb == "vacuum" || s.Flags&(Unguarded|Fires) == Unguarded)
+}
+
 // SetsMode reports whether it is a SET or RESET of such a thing, and no SHOW.
 func (s *Statement) SetsMode() bool { return s.Kind == Session && s.Unguards() && !s.Has(Show) }
 

@@ -43,6 +43,7 @@ type Buffer struct {
 	spilled bool // some of what was to be held back was let go
 	extra   int  // so much may be held back beyond the limit
 	stage   stage
+	failed  bool // see Failed
 
 	sent   []uint32 // checksums of the notices that went ahead of a held answer
 	raised int      // how many of those the current attempt has raised
@@ -68,10 +69,14 @@ func (b *Buffer) Take(spare []byte) []byte {
 }
 
 // NewRequest forgets what concerned the request before, whose answer has been taken.
-func (b *Buffer) NewRequest() { b.Leased, b.sent, b.raised = false, nil, 0 }
+func (b *Buffer) NewRequest() { b.Leased, b.sent, b.raised, b.failed = false, nil, 0, false }
+
+// Failed reports whether the answer to the request has an error. Ask it only of an answer without rows: a piece of a row can look like an error.
+func (b *Buffer) Failed() bool { return b.failed }
 
 // Add gives the client a message, or a piece of one.
 func (b *Buffer) Add(msg []byte) {
+	b.failed = b.failed || len(msg) > 0 && msg[0] == 'E'
 	if b.stage.on {
 		b.addStaged(msg)
 	} else {
@@ -179,7 +184,7 @@ func (b *Buffer) HoldMore() bool {
 func (b *Buffer) Intact() bool { return b.holding && !b.spilled }
 
 // Drop throws away what is held back.
-func (b *Buffer) Drop() { b.buf, b.raised = b.buf[:b.free], 0 }
+func (b *Buffer) Drop() { b.buf, b.raised, b.failed = b.buf[:b.free], 0, false }
 
 // DropResults throws away the held results of what has failed: a CommandComplete says that a Query is committed, and some drivers take an
 // error behind it for a broken connection. The client must know which statements are prepared or closed: that stays, with all before it.

@@ -19,10 +19,11 @@
 //	close        answers an open permit, and tells the client why the session ends (close.go)
 //
 // A request is a Query, a FunctionCall, or the extended messages up to a Sync. It is answered to its end before the next one begins.
+// A statement such as VACUUM at the start of a pipeline is a request of its own, without a Sync (names.runsApart).
 //
 // # Invariants
 //
-//   - Only finish gives a ReadyForQuery: one for each request.
+//   - Only finish gives a ReadyForQuery: one for each Query, FunctionCall and Sync.
 //   - Only distribution asks for a permit. It reports each one once, or close does.
 //   - Nothing is written to PostgreSQL while a cancel request is on its way, since that could hit it.
 //   - COMMIT PREPARED is not run here.

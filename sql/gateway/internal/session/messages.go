@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"encoding/binary"
+	"slices"
 
 	"mtm"
 	"mtm/sql/gateway/internal/backend"
@@ -25,6 +26,9 @@ type request struct {
 	vetoes  map[int]*mtm.Error // refusals of statements that their plans do not show
 	script  *script            // nil unless it is Stepwise
 	finally []plan.Job
+
+	apart   bool // the client has sent no Sync after the statement: see runsApart
+	skipped bool // a statement that ran apart has failed, so all messages up to the next Sync are dropped
 }
 
 // end says what follows the messages.
@@ -66,7 +70,7 @@ func (r *request) sent() {
 // reset forgets the request.
 func (r *request) reset() {
 	r.sent()
-	r.begun, r.script, r.finally = false, nil, nil
+	r.begun, r.script, r.finally, r.apart = false, nil, nil, false
 }
 
 // add reads an extended message; false: it is malformed.
@@ -230,6 +234,24 @@ func (s *Session) Parsed(name string) *statement.Query {
 		return p.Query
 	}
 	return nil
+}
+
+// runsApart reports whether the messages so far end with the first Execute of a pipeline, and that statement must be a request of its own.
+// PostgreSQL runs the first statement of a pipeline outside of any block, so it takes VACUUM there, and refuses LOCK.
+func (n names) runsApart(r *request) bool {
+	last := len(r.messages) - 1
+	if last < 0 || r.script != nil || r.messages[last].typ != 'E' || slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'E' }) < last {
+		return false
+	}
+	bound, source := false, ""
+	for _, m := range slices.Backward(r.messages[:last]) {
+		if !bound && m.typ == 'B' && m.name == r.messages[last].name {
+			bound, source = true, m.source
+		} else if bound && m.typ == 'P' && m.name == source {
+			return m.prepared.MindsBlock()
+		}
+	}
+	return bound && n.statements[source] != nil && n.statements[source].MindsBlock()
 }
 
 // resolve finds out what each Execute of r runs, from the messages before it and from what was prepared earlier.

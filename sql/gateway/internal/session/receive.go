@@ -115,7 +115,14 @@ func (s receiver) message(typ byte, size int) bool {
 		return true
 	case !gathers && !copies && typ != 'Q' && typ != 'F' && typ != 'S' && typ != 'H':
 		closer(s).fail(wire.ProtocolError(fmt.Sprint("invalid frontend message type ", typ)))
+	case r.skipped && typ != 'S':
+		s.in.stream(size, dropped)
+		return true
+	case typ != 'S' && s.plan.Status == plan.Idle && s.names.runsApart(r):
+		r.apart = true
+		s.check(atSync)
 	case typ == 'S' || typ == 'H':
+		r.skipped = false
 		s.begin(plan.Batch)
 		s.in.stream(size, dropped)
 		s.in.relay(&s.pg)

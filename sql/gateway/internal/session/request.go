@@ -196,7 +196,11 @@ func (s receiver) finished() {
 		return
 	}
 	s.out.Hold(reply.None)
-	s.out.Add(wire.AppendReady(make([]byte, 0, 6), byte(s.plan.Status)))
+	if s.request.apart {
+		s.request.skipped = s.out.Failed()
+	} else {
+		s.out.Add(wire.AppendReady(make([]byte, 0, 6), byte(s.plan.Status)))
+	}
 	s.request.reset()
 	s.then(s.bound.receive)
 }
