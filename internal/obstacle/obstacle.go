@@ -60,7 +60,8 @@ var advice = map[Kind]Advice{
 		"Run ALTER ROLE ... RESET default_transaction_read_only."},
 	BackgroundWorker: {"A background worker does not pass the gateway, so its writes fail with 25006, or stay on one node.",
 		"Turn it off for this database, and run its jobs through a gateway, as docs/change-feeds.md shows for pg_cron."},
-	ReplicaIdentity: {"UPDATE and DELETE fail with REPLICA IDENTITY NOTHING (55000), or if whole rows must be the identity and a column is VIRTUAL or unpublished (42P10).",
+	ReplicaIdentity: {"UPDATE and DELETE fail with REPLICA IDENTITY NOTHING (55000), or if whole rows must be the identity and a column is unpublished (42P10). " +
+		"With a VIRTUAL column they fail (42P10) in a function that has just altered or truncated the table.",
 		"Give the table a primary key, and REPLICA IDENTITY DEFAULT or USING INDEX."},
 	AccessMethod: {"mtm replicates the rows of heap tables, and these are stored otherwise.",
 		"Run ALTER TABLE ... SET ACCESS METHOD heap."},

@@ -21,6 +21,7 @@ import (
 	"mtm/sql/gateway/internal/feature/tablelock"
 	"mtm/sql/gateway/internal/feature/twophase"
 	"mtm/sql/gateway/internal/feature/untrack"
+	"mtm/sql/gateway/internal/feature/virtual"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/gateway/internal/relay"
@@ -40,6 +41,7 @@ type features struct {
 	rows     rowlock.Feature
 	drawn    drawn.Feature
 	listen   listen.Feature
+	virtual  virtual.Feature
 
 	clusterLocks atomic.Bool // Config.ClusterLocks, which may wait for PostgreSQL, and so is asked without the session's lock
 	admin        atomic.Bool // the client is an operator, who gets in while the node is not online
@@ -98,6 +100,7 @@ func newDriver(ctx context.Context, srv *Server, db *served, l *login.Login) *dr
 	add(&analyze.Feature{Elsewhere: func(ctx context.Context, a analyze.Analyze) []*mtm.Error { return conf.Analyze(ctx, Analyze(a)) }}, conf.Analyze != nil)
 	add(onenode.Feature{Node: srv.conf.Node}, l.Forwarded)
 	add(untrack.Feature{}, l.Defaults.TracksGIDs)
+	add(&f.virtual, l.Defaults.Virtual)
 	add(&f.listen, conf.Channels != nil)
 	add(bootstrap.Feature{Founder: db.founder}, db.founder != nil)
 	add(f.databaseFeature(), srv.databases != nil)
@@ -145,6 +148,8 @@ func (f *features) look(msg []byte, more bool) (instead *mtm.Error, taken bool) 
 		}
 	case msg[0] == 'E' && conf.Numbers != nil && wire.Field(body, 'C') == "22003" && wire.Field(body, 'R') == "do_setval":
 		return f.drawn.OutOfBounds(conf.Numbers.Short(context.Background(), wire.Field(body, 'M'), jobConn{f.d}.State().Settings.Encoding)), false
+	case msg[0] == 'E':
+		return f.virtual.Replace(body), false
 	}
 	return nil, false
 }

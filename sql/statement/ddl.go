@@ -60,6 +60,9 @@ func classifyDDL(w words, s *Statement) {
 			s.Runs = strings.ToLower(s.Runs)
 		}
 	}
+	if w.is(0, t.Token_CREATE, t.Token_EVENT, t.Token_TRIGGER) && identifier(w.word(5)) == "login" {
+		s.OnLogin = CodeName(identifier(w.word(len(w.tokens) - 3))) // the statement ends with name ( )
+	}
 	s.Target = target(w, i)
 	if w.at(0) == t.Token_DROP && s.Target != "" {
 		s.several(w, i+1)

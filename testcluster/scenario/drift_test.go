@@ -37,10 +37,14 @@ func TestNodesStayAlike(t *testing.T) {
 			`INSERT INTO docs VALUES ('{"at": "2030-03-01 10:00"}')`)
 		requireOnAll(t, c, "10", "SELECT to_char(at, 'HH24') FROM docs")
 		requireOnAll(t, c, "1", "SELECT increment_by::text FROM pg_sequences WHERE sequencename = 'twin_id_seq'")
+		execSQL(t, db, "CREATE FUNCTION note_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (3); END'")
+		_, err := db.Exec(t.Context(), "CREATE EVENT TRIGGER note_login ON login EXECUTE FUNCTION public.note_login()")
+		require.Equal(t, "0A000", sqlState(err), "it would make every login fail")
 	}
 	if major >= 18 {
 		execAll(t, db, "CREATE TABLE old (k int UNIQUE)", "INSERT INTO old VALUES (NULL), (1)", "ALTER TABLE old ADD NOT NULL k NOT VALID",
 			"ALTER TABLE old ADD r float8 DEFAULT random()")
+		changeVirtualTables(t, c)
 		requireOnAll(t, c, "true", "SELECT attnotnull::text FROM pg_attribute WHERE attrelid = 'old'::regclass AND attname = 'k'")
 	}
 
@@ -55,4 +59,30 @@ func TestNodesStayAlike(t *testing.T) {
 	requireOnAll(t, c, "2", "SELECT count(*)::text FROM pg_class JOIN pg_tablespace s ON s.oid = reltablespace WHERE spcname = 'fast'")
 	requireOnAll(t, c, "1.4", "SELECT extversion FROM pg_extension WHERE extname = 'citext'")
 	operate(t, c, "verify", "--settle", "200ms")
+}
+
+// changeVirtualTables updates and deletes rows of tables that have a virtual column and no key. Each ANALYZE has the sessions reload the table.
+func changeVirtualTables(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	execAll(t, db, "CREATE ROLE tenant", "CREATE SCHEMA virt AUTHORIZATION tenant", "SET ROLE tenant",
+		"BEGIN", "CREATE TABLE virt.parent (id int PRIMARY KEY)", "INSERT INTO virt.parent SELECT generate_series(1, 3)",
+		"CREATE TABLE virt.t (id int REFERENCES virt.parent ON DELETE CASCADE, n int, twice int GENERATED ALWAYS AS (n * 2) VIRTUAL)",
+		"INSERT INTO virt.t VALUES (1, 0), (2, 0), (2, 0), (3, 0)", "UPDATE virt.t SET n = n + 1", "COMMIT",
+		`CREATE FUNCTION virt.planned() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
+			BEGIN ASSERT current_user = 'tenant', 'code of the owner ran as ' || current_user; RETURN 1; END $$`,
+		"CREATE STATISTICS virt.s ON (n + virt.planned()) FROM virt.t",
+		"CREATE FUNCTION virt.bump() RETURNS void LANGUAGE sql AS 'UPDATE virt.t SET n = n + 1'", "PREPARE bump AS UPDATE virt.t SET n = n + 1")
+	for _, change := range []string{
+		"UPDATE virt.t SET n = n + 1", "SELECT virt.bump()", "EXECUTE bump", "DO $$ BEGIN EXECUTE 'UPD' || 'ATE virt.t SET n = n + 1'; END $$",
+		"DELETE FROM virt.parent WHERE id = 3",
+	} {
+		execAll(t, db, "ANALYZE virt.t", change)
+	}
+	execAll(t, db, "DROP STATISTICS virt.s", "RESET ROLE")
+	requireOnAll(t, c, "10 10 10", "SELECT string_agg(twice::text, ' ') FROM virt.t")
+
+	execSQL(t, db, "CREATE PUBLICATION own FOR TABLE virt.t")
+	_, err := db.Exec(t.Context(), "DELETE FROM virt.t")
+	require.Equal(t, "42P10", sqlState(err), "PostgreSQL still guards the user's publication")
+	execSQL(t, db, "DROP PUBLICATION own")
 }

@@ -15,6 +15,7 @@ type TableFacts struct {
 
 	Generated []string `json:"generated"` // columns
 	Identity  []string `json:"identity"`  // columns that are GENERATED ALWAYS AS IDENTITY
+	Virtual   bool     `json:"virtual"`   // its rows can be changed only after mtm.allow_changes
 
 	Equal   map[string]IndexEquality `json:"equal"` // by column
 	Checks  CheckKind                `json:"checks"`

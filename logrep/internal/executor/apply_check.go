@@ -70,6 +70,8 @@ const factsSQL = `SELECT pg_catalog.json_build_object(
       AND (SELECT c.confrelid FROM pg_catalog.pg_constraint c WHERE c.oid = t.tgconstraint) = r.oid),
   'equal', ` + equalSQL + `, 'checks', ` + checksSQL + `, 'replays', ` + replaysSQL + `,
   'identity', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attidentity = 'a'),
+  'virtual', EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated = 'v')
+      AND (SELECT c.relreplident = 'f' FROM pg_catalog.pg_class c WHERE c.oid = r.oid) AND pg_catalog.to_regproc('mtm.allow_changes') IS NOT NULL,
   'generated', (SELECT pg_catalog.json_agg(a.attname) FROM pg_catalog.pg_attribute a WHERE a.attrelid = r.oid AND a.attgenerated <> ''))
 FROM (SELECT pg_catalog.to_regclass($1)::pg_catalog.oid AS oid) r WHERE r.oid IS NOT NULL`
 

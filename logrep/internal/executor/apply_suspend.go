@@ -92,30 +92,47 @@ func (s *suspensions) nextTransaction() {
 // suspend keeps rel's triggers, rules and checks from running, as far as is needed, until resume.
 func (t *applyTxn) suspend(rel *applyRel) error {
 	checks := rel.facts.Checks == catalog.ChecksVolatile || rel.quirk&quirkUnchecked != 0
-	code, domains, bounds := checks || rel.facts.Replays || rel.takesValues(), t.waived.domains[rel.name], t.waived.bounds[rel.name]
-	if !code && !domains && !bounds && !t.waived.nulls[rel.name] || slices.Contains(t.quiet, rel.name) {
+	code := checks || rel.facts.Replays || rel.takesValues()
+	waived := t.waived.domains[rel.name] || t.waived.bounds[rel.name] || t.waived.nulls[rel.name]
+	if !code && !waived && !rel.facts.Virtual || slices.Contains(t.quiet, rel.name) {
 		return nil
 	}
 	t.quiet = append(t.quiet, rel.name)
-	if domains {
+	if err := t.disableWaived(rel); err != nil {
+		return err
+	}
+	if code {
+		if err := t.suspendCode(rel, checks); err != nil {
+			return err
+		}
+	}
+	if !rel.facts.Virtual {
+		return nil
+	}
+	return t.send(t.statement("SELECT mtm.allow_changes(ARRAY[$1::pg_catalog.regclass::pg_catalog.oid])"), postgres.Texts([]string{rel.name}), sentStmt{})
+}
+
+// disableWaived disables the constraints of rel that have refused a row in an earlier try, and cannot be suspended.
+func (t *applyTxn) disableWaived(rel *applyRel) error {
+	if t.waived.domains[rel.name] {
 		if err := t.disable("SELECT mtm.disable_domain_checks($1)", rel.name); err != nil {
 			return err
 		}
 	}
-	if bounds {
+	if t.waived.bounds[rel.name] {
 		if err := t.disable("SELECT mtm.set_enforcement('partition', $1::pg_catalog.regclass, 'false')", rel.name); err != nil {
 			return err
 		}
 	}
 	if t.waived.nulls[rel.name] {
-		if err := t.disable(allowNullsSQL, rel.name); err != nil {
-			return err
-		}
+		return t.disable(allowNullsSQL, rel.name)
 	}
-	switch {
-	case !code:
-		return nil
-	case t.waived.lapses >= MaxLapses:
+	return nil
+}
+
+// suspendCode suspends the triggers and rules of rel, and with checks its CHECK constraints. After too many lapses it disables them instead.
+func (t *applyTxn) suspendCode(rel *applyRel, checks bool) error {
+	if t.waived.lapses >= MaxLapses {
 		return t.disable("SELECT mtm.disable_table_code($1, $2)", rel.name, strconv.FormatBool(checks))
 	}
 	t.waived.cached[rel.name], t.waived.relied[rel.name] = true, checks

@@ -30,6 +30,9 @@ func (s *Session) Curable(err error) (again, news bool) {
 	case mtm.CodeQueryCanceled, "42710", CodeDeadlock:
 		return true, false // somebody else's cancel; prepared before, see attempt; a cycle within this node
 	}
+	if st.err.Routine == "CheckCmdReplicaIdentity" && st.rel != nil && st.rel.facts != nil && st.rel.facts.Virtual {
+		return true, false // the table was reloaded after mtm.allow_changes
+	}
 	if s.tampered(st) || s.lapsed(st) || s.setFailed(err) || s.feedAppeared(st) {
 		return true, true
 	}

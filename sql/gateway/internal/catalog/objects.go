@@ -55,7 +55,11 @@ var edgesSQL string
 const (
 	locksRows graph.Kind = 'l'
 	defers    graph.Kind = 'D'
+	virtual   graph.Kind = 'V'
 )
+
+// traitKinds are the kinds that stand for a trait of the object, and not for an edge.
+var traitKinds = map[graph.Kind]graph.Traits{defers: graph.Defers, virtual: graph.Virtual}
 
 type nameRow struct {
 	OID                         uint32
@@ -198,8 +202,8 @@ func (n nameRow) addTo(o *graph.Object) {
 
 func (e edgeRow) addTo(o *graph.Object, builtins map[uint32]statement.Effects) {
 	from, to := graph.Node{Kind: graph.Kind(e.Kind), OID: e.OID}, graph.Node{Kind: graph.Kind(e.UsedKind), OID: e.Used}
-	if from.Kind == defers {
-		o.Traits |= graph.Defers
+	if trait, is := traitKinds[from.Kind]; is {
+		o.Traits |= trait
 		return
 	}
 	if o.Edges = append(o.Edges, graph.Edge{From: from, To: to}); to.Kind != graph.Call {

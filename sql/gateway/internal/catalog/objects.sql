@@ -5,6 +5,7 @@
 -- A row is the OID of the object that has the edge, and the kind and OID of each end. The kinds are the letters of graph.Kind, and:
 --   l  the rule of the relation has a locking clause
 --   D  the relation has a trigger of the user's that can be deferred
+--   V  the table has a virtual generated column, and REPLICA IDENTITY FULL
 -- OID 0 has the casts, the event triggers and the functions of operator classes that are not compiled, which are few. The functions 1 and 2 are graph.NamedDraw and graph.ForeignServer.
 WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs for its owner
     SELECT tableoid, oid, CASE WHEN ev_type = '1' AND (SELECT relkind FROM pg_class WHERE oid = ev_class) <> 'm' THEN 'u' ELSE 'w' END, ev_class,
@@ -38,6 +39,8 @@ WITH stored (class, id, kind, owner, tree) AS ( -- a part, such as a rule, runs 
         WHERE refobjid >= 16384 AND e.used_kind IS NOT NULL AND (NOT relation OR refobjid <> owner OR class = 'pg_rewrite'::regclass AND p.kind = 'w')
     UNION SELECT owner, 'l', 0, 'u', owner FROM part WHERE class = 'pg_rewrite'::regclass AND strpos(tree, '{ROWMARKCLAUSE') > 0
     UNION SELECT tgrelid, 'D', 0, 'u', tgrelid FROM pg_trigger WHERE tgrelid = ANY ($1) AND tgdeferrable AND NOT tgisinternal
+    UNION SELECT oid, 'V', 0, 'u', oid FROM pg_class c WHERE oid = ANY ($1) AND relreplident = 'f'
+        AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v' OFFSET 0)
     -- The types of columns.
     UNION SELECT c.oid, kind, id, 't', refobjid FROM pg_class c,
         LATERAL (SELECT refclassid, refobjid FROM pg_depend WHERE (classid, objid) = (c.tableoid, c.oid) OFFSET 0) d,

@@ -46,7 +46,7 @@ type Node struct {
 type Edge struct{ From, To Node }
 
 // Traits say what an Object is or has.
-type Traits uint8
+type Traits uint16
 
 // The traits.
 const (
@@ -58,6 +58,7 @@ const (
 	LocksTables                      // it may run LOCK TABLE
 	TakesAdvisory                    // it may take an advisory lock
 	Unprepares                       // it may do what cannot be prepared
+	Virtual                          // it has a virtual generated column, and the whole row is its replica identity
 )
 
 // Object is all that the catalogs say of one OID. Its edges may begin elsewhere: a foreign key leads from the table that it refers to.
@@ -92,7 +93,7 @@ const firstUserOID = 16384
 type Graph struct {
 	objects shared[uint32, *Object]
 	links   shared[Node, []link]
-	count   [8]int // of the objects with each trait
+	count   [16]int // of the objects with each trait
 }
 
 // link is the end of an edge, and the object that has the edge.

@@ -57,12 +57,16 @@ const (
 	) s (name, value, of_role, of_database) WHERE name = ANY ($1) AND value IS NOT NULL ORDER BY of_role, of_database`
 )
 
-// serverSQL says when the server has loaded its files, whether schema mtm is installed, and Defaults.TracksGIDs.
+// serverSQL says when the server has loaded its files, whether schema mtm is installed, Defaults.TracksGIDs and Defaults.Virtual.
 const serverSQL = `SELECT pg_conf_load_time(), to_regclass('mtm.node') IS NOT NULL,
-	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL`
+	current_setting('pg_stat_statements.max', true) IS NOT NULL AND current_setting('server_version_num')::int < 170000 AND to_regproc('mtm.untrack') IS NOT NULL,
+	current_setting('server_version_num')::int >= 180000 AND to_regproc('mtm.allow_changes') IS NOT NULL`
 
-// settingTracksGIDs is no setting of PostgreSQL, and no client can start a session with it.
-const settingTracksGIDs setting = "tracks gids"
+// These are no settings of PostgreSQL, and no client can start a session with them.
+const (
+	settingTracksGIDs setting = "tracks gids"
+	settingVirtual    setting = "has virtual columns"
+)
 
 // sessionDefaults gives the settings with which a session of the replicated database would start without the gateway. Where it has
 // none, it adds the cluster's to st.
@@ -89,11 +93,11 @@ func (g *Gate) sessionDefaults(ctx context.Context, in *Place, user string, st *
 // readDefaults puts into values what the server, the database and the role set.
 func (g *Gate) readDefaults(ctx context.Context, in *Place, conn *pgx.Conn, user string, values settings) error {
 	var loaded time.Time
-	var installed, tracks bool
-	if err := conn.QueryRow(ctx, serverSQL).Scan(&loaded, &installed, &tracks); err != nil {
+	var installed, tracks, virtual bool
+	if err := conn.QueryRow(ctx, serverSQL).Scan(&loaded, &installed, &tracks, &virtual); err != nil {
 		return err
 	}
-	values[settingTracksGIDs] = strconv.FormatBool(tracks)
+	values[settingTracksGIDs], values[settingVirtual] = strconv.FormatBool(tracks), strconv.FormatBool(virtual)
 	if !installed {
 		in.Uninstalled()
 	}
@@ -176,6 +180,7 @@ type Defaults struct {
 	Serializable bool // default_transaction_isolation
 	ChecksClient bool // client_connection_check_interval
 	TracksGIDs   bool // pg_stat_statements would keep an entry for each PREPARE TRANSACTION
+	Virtual      bool // the server has virtual generated columns, and schema mtm can allow changes of their tables
 }
 
 // applyDefaults notes those, and returns the startup packet for PostgreSQL.
@@ -183,7 +188,7 @@ func (a *Login) applyDefaults(st *startup) []byte {
 	interval := a.values[settingClientCheck]
 	a.Defaults = Defaults{
 		ReadOnly: plan.MeansOn(a.values[settingReadOnly]), Serializable: strings.EqualFold(a.values[settingIsolation], "serializable"),
-		ChecksClient: interval != "" && interval != "0", TracksGIDs: a.values[settingTracksGIDs] == "true",
+		ChecksClient: interval != "" && interval != "0", TracksGIDs: a.values[settingTracksGIDs] == "true", Virtual: a.values[settingVirtual] == "true",
 	}
 	if a.who.User == ownSchema {
 		path, set := a.values[settingSearchPath]

@@ -69,7 +69,7 @@ func (s *State) Prepares(code statement.Code) { s.prepared.add(code) }
 // NeedsCatalog reports whether Node.Catalog must be current before st is planned. For plain DDL it need not, or a series of DDL
 // statements would read the catalog after each.
 func (s *State) NeedsCatalog(st Statement) bool {
-	return st.Kind == statement.Read || runsCode(st.Statement) || s.mayRunDefined(st.Statement)
+	return st.Kind == statement.Read || st.OnLogin != "" || runsCode(st.Statement) || s.mayRunDefined(st.Statement)
 }
 
 func runsCode(st *statement.Statement) bool {

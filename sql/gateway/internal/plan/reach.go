@@ -83,6 +83,22 @@ func unlisted(facts graph.Facts) bool {
 	return facts.Runs(statement.Unlisted) || facts.May(statement.MakesTemporary|statement.LocksTable)
 }
 
+// MayChange gives the tables with a trait in which st may update or delete rows. If listed is false, it may be any table.
+func (s *State) MayChange(st *statement.Statement, trait graph.Traits) (tables []uint32, listed bool) {
+	known := s.Node.Catalog
+	if !known.Any(trait) && !s.Block.Defines() {
+		return nil, true
+	}
+	if facts := s.Facts(st); s.Block.Defines() || unlisted(facts) {
+		return nil, len(st.Body.Changed) == 0 && !facts.May(statement.Writes) && st.Timing != statement.Prepared
+	}
+	found := Reach{}
+	if found.add(known.Index, &st.Body); st.Timing == statement.Prepared {
+		found.add(known.Index, &s.prepared.code)
+	}
+	return slices.DeleteFunc(found.Relations(graph.Change), func(oid uint32) bool { return known.Traits(oid)&trait == 0 }), true
+}
+
 // Defines reports whether the block has run DDL, if only such as has changed nothing.
 func (b *Block) Defines() bool { return b.DDL || b.ran.defines }
 

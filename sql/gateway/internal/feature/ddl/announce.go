@@ -96,6 +96,7 @@ type Feature struct{ plan.Passive }
 func (Feature) Statement(p *plan.Plan) {
 	trySubscription(p)
 	clusterPartitions(p)
+	refuseLoginWrites(p)
 	if p.Kind != statement.DDL || !p.Where.Open() {
 		return
 	}

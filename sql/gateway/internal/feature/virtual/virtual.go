@@ -1,0 +1,56 @@
+// Package virtual lets a session update and delete rows of tables that have a virtual generated column and no key. PostgreSQL 18 refuses
+// that in a published table; package schema, virtual.sql, explains the way around the refusal.
+package virtual
+
+import (
+	"strconv"
+	"sync/atomic"
+
+	"mtm"
+	"mtm/sql/gateway/internal/graph"
+	"mtm/sql/gateway/internal/plan"
+	"mtm/sql/gateway/internal/wire"
+	"mtm/sql/statement"
+)
+
+var (
+	allowListed = plan.Declare("allow_changes", "SELECT mtm.allow_changes($1::pg_catalog.oid[])")
+	allowAll    = plan.Declare("allow_all_changes", "SELECT mtm.allow_changes(NULL, $1::pg_catalog.bool)")
+
+	errReloaded = &mtm.Error{
+		Code: mtm.CodeSerialization, Msg: "could not serialize access because a table without a key was analyzed or altered concurrently",
+		Hint: "Retry the transaction. A table with a virtual generated column is not affected if it has a primary key.",
+	}
+)
+
+// Feature prepares the session before each statement that may change rows of such a table.
+type Feature struct {
+	plan.Passive
+
+	allowed atomic.Bool // the running statement is plain DML, and PostgreSQL has just accepted its tables
+}
+
+// Statement implements plan.Feature.
+func (f *Feature) Statement(p *plan.Plan) {
+	if !p.Where.Open() || !p.ReadsOrWrites() {
+		return
+	}
+	tables, listed := p.State.MayChange(p.Statement.Statement, graph.Virtual)
+	if listed && len(tables) == 0 {
+		return
+	}
+	step, plain := allowListed.With(plan.OIDs(tables)), p.Has(statement.PlainDML)
+	if !listed {
+		step = allowAll.With(strconv.FormatBool(p.State.Node.Catalog.Any(graph.Virtual)))
+	}
+	p.Before = append(p.Before, step.Noting(func(_ *plan.State, value string) { f.allowed.Store(plain && value == "t") }))
+}
+
+// Replace gives the error that the client gets in place of PostgreSQL's, or nil. If PostgreSQL refuses a table that it has accepted a moment
+// before, the session has reloaded the table in between, for example after ANALYZE. Another try then succeeds.
+func (f *Feature) Replace(errorResponse []byte) *mtm.Error {
+	if f.allowed.Swap(false) && wire.Field(errorResponse, 'R') == "CheckCmdReplicaIdentity" && wire.Field(errorResponse, 'C') == "42P10" {
+		return errReloaded
+	}
+	return nil
+}
