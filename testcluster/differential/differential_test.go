@@ -54,7 +54,7 @@ func planFromEnvironment(t *testing.T) plan {
 }
 
 // featuresFromEnvironment leaves out the templates that MTM_DIFFERENTIAL_WITHOUT matches, to look past a fault that is known.
-func featuresFromEnvironment(t *testing.T) (kept []feature) {
+func featuresFromEnvironment(t *testing.T, features []feature) (kept []feature) {
 	text := os.Getenv("MTM_DIFFERENTIAL_WITHOUT")
 	if text == "" {
 		return features
@@ -97,7 +97,7 @@ func (p *plan) runEpisodes(t *testing.T, counts *tally) {
 	s := &session{servers: startServers(t, kind(p.seed).route()), tally: counts}
 	defer s.close(t.Context())
 	for more := true; more; more = !p.over() {
-		e := &episode{generator: newGenerator(p.seed, featuresFromEnvironment(t)), kind: kind(p.seed), session: s, servers: s.servers}
+		e := &episode{generator: newGenerator(p.seed, featuresFromEnvironment(t, s.servers.features(t))), kind: kind(p.seed), session: s, servers: s.servers}
 		p.seed++
 		p.episodes--
 		if err := e.run(t.Context()); err != nil {

@@ -39,6 +39,7 @@ var refusals = []refusal{
 	{"42704", `^unrecognized configuration parameter "app.tenant"`, `fixture.setting\('tenant'\)`, "computes the name of another"},
 	{"22P02", `^invalid input syntax for type integer: ""`, `fixture.setting\('tenant'\)`, "computes the name of another"},
 	{"42501", `^permission denied to enable a trigger or rule`, `ENABLE (ALWAYS|REPLICA)`, "`ENABLE REPLICA TRIGGER` or `RULE` are for superusers"},
+	{"42P10", `^cannot (update|delete from) table`, `\bDO |\bCREATE (OR REPLACE )?(FUNCTION|PROCEDURE) `, "in a function or `DO` that has just created, altered"},
 	{"42P01", `^relation ".*" does not exist`, `\(LIKE \S+ INCLUDING`, "(LIKE temporary INCLUDING …)"},
 }
 

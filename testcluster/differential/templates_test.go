@@ -93,7 +93,8 @@ const (
 	movedLeaders = "changes of leader"
 )
 
-var features = slices.Concat(generalFeatures, derivedFeatures, sequenceFeatures)
+// commonFeatures are those that every version of PostgreSQL has.
+var commonFeatures = slices.Concat(generalFeatures, derivedFeatures, sequenceFeatures)
 
 var generalFeatures = []feature{
 	{"insert", 14, anywhere, []string{
