@@ -33,17 +33,17 @@ func forbid(t *testing.T, pattern, owner, instead string) {
 }
 
 func TestRetriedErrorsReachTheStatus(t *testing.T) {
-	forbid(t, `; (retrying|reconnecting)[^"\n]*",`, "internal/retry", "report the failure to a retry.Task, so that operators see it")
+	forbid(t, `; (retrying|reconnecting)[^"\n]*",`, "internal/base/retry", "report the failure to a retry.Task, so that operators see it")
 }
 
 func TestCallsBetweenMachinesNoticeSilence(t *testing.T) {
-	forbid(t, `grpc\.(NewClient|Dial|DialContext|NewServer)\(`, "internal/remote", "use package remote, whose connections notice a silent peer")
+	forbid(t, `grpc\.(NewClient|Dial|DialContext|NewServer)\(`, "internal/base/remote", "use package remote, whose connections notice a silent peer")
 }
 
 func TestOnePackageReadsSQLTokens(t *testing.T) {
-	forbid(t, `(pg_?query|\bt)\.Scan\(|ScanToProtobuf\(`, "internal/sqltoken", "use sqltoken.Scan")
+	forbid(t, `(pg_?query|\bt)\.Scan\(|ScanToProtobuf\(`, "internal/base/sqltoken", "use sqltoken.Scan")
 }
 
 func TestOnePackageHashesRows(t *testing.T) {
-	forbid(t, `hashtextextended\(`, "internal/rowdigest", "use package rowdigest, whose values are the same in all releases")
+	forbid(t, `hashtextextended\(`, "internal/base/rowdigest", "use package rowdigest, whose values are the same in all releases")
 }

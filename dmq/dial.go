@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/internal/remote"
-	"mtm/internal/socket"
+	"mtm/internal/base/remote"
+	"mtm/internal/base/socket"
 )
 
 // run keeps the stream to the peer until ctx is done.

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/remote"
-	"mtm/internal/testsize"
+	"mtm/internal/base/remote"
+	"mtm/internal/base/testsize"
 )
 
 // exact checks what a sink was told: messages ascend, without a gap but where the peer was reported down between.

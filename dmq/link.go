@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
-	"mtm/internal/remote"
+	"mtm/internal/base/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

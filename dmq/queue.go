@@ -14,8 +14,8 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"mtm"
-	"mtm/internal/remote"
-	"mtm/internal/socket"
+	"mtm/internal/base/remote"
+	"mtm/internal/base/socket"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

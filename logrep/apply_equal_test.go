@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // The member's own trigger, which is internal so that it fires, counts the rows that the applying transaction has read.

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/logrep/capture"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"

@@ -20,7 +20,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/generations"
-	"mtm/internal/remote"
+	"mtm/internal/base/remote"
 	"mtm/proto"
 	"mtm/proto/mtmpb"
 )

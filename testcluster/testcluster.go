@@ -14,7 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/testpg"
+	"mtm/internal/base/testpg"
 	"mtm/testcluster/devcluster"
 )
 

@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"mtm/cmd/mtmctl/advise"
+	"mtm/internal/base/units"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/variables"
 	"mtm/internal/operator/verify"
-	"mtm/internal/units"
 )
 
 // The exit codes; they are part of the interface.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mtm/internal/base/xidskip"
 	"mtm/internal/operator/admin"
-	"mtm/internal/xidskip"
 	"mtm/testcluster/devcluster"
 )
 

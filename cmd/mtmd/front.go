@@ -15,9 +15,9 @@ import (
 
 	"mtm"
 	"mtm/cert"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/operator/movein"
 	"mtm/internal/operator/overview"
-	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/gateway"
 )

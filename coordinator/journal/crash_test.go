@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // childDir tells the test binary to be the process that is killed.

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // freeIs makes every disk have so many bytes free, until the test ends.

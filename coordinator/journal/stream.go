@@ -11,7 +11,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 var taskStream = retry.Task{

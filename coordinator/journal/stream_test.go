@@ -19,7 +19,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // small is a journal with segments of 8 KiB, and blocks of five records.

@@ -18,11 +18,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/rowdigest"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	ctl "mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
-	"mtm/internal/rowdigest"
 	"mtm/sql/statement"
 )
 

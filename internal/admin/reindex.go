@@ -12,11 +12,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	ctl "mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"
 )

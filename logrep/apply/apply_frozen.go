@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/logkey"

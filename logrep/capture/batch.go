@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/retry"
-	"mtm/internal/socket"
+	"mtm/internal/base/retry"
+	"mtm/internal/base/socket"
 	"mtm/logrep/internal/await"
 )
 

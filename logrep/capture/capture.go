@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/lockwait"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/rowclaim"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"
 	"mtm/logrep/internal/wal"

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/pgpool"
-	"mtm/internal/testsize"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/logrep/internal/logkey"
 	"mtm/logrep/internal/postgres"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/internal/sealed"
+	"mtm/internal/base/sealed"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )

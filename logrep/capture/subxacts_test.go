@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"

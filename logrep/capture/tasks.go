@@ -3,7 +3,7 @@ package capture
 import (
 	"log/slog"
 
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 // What this package retries until it succeeds.

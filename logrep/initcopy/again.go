@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 )
 
 // This file is about going on with a copy when its snapshot is lost, for the node that kept it is. A snapshot of another moment, perhaps

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 )
 
 func TestOnlyBucketsThatDifferComeAgain(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/indexprobe"
+	"mtm/internal/base/indexprobe"
 )
 
 // What PostgreSQL derives from a row may depend on the settings of the session that wrote it. So a copy computes as little as it can: generated

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // This file reads the script that pg_dump writes. Names, comments and the bodies of functions may contain any text, also that of a dump, and

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 )
 
 // Large objects are copied as rows of their catalogs, so that each node has the same pages. After a lost snapshot they are copied anew.

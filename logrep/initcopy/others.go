@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
 )
 
 // A database beside the home is filled under a hidden name, and replaces nothing before its node says so.

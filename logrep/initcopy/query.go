@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // tableQuery is SELECT columns FROM ONLY table, and then rest.

@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/pgpool"
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/rowdigest"
 	"mtm/logrep"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/internal/hidden"
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/hidden"
+	"mtm/internal/base/rowdigest"
 	"mtm/logrep"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"

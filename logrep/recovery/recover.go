@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/await"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/logkey"

@@ -1,7 +1,7 @@
 package recovery
 
 import (
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 // What this package retries until it succeeds.

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 )
 
 // A batch ends at either limit. A single row may be larger.

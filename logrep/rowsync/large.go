@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/internal/pgpool"
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/rowdigest"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/pgoutput"

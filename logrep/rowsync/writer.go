@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/executor"
 	"mtm/logrep/internal/postgres"
 )

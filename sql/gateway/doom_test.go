@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 func TestDoom(t *testing.T) {

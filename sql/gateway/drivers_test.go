@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // TestDrivers runs programs that use other people's drivers, which scripts/drivers.sh installs where it can; one that is not there

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 const hiddenCode = `create schema fx; set search_path = fx, public;

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/sql/gateway/internal/catalog"
 
 	"github.com/stretchr/testify/require"

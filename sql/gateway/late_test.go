@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/sql/gateway/internal/backend"
 	"mtm/sql/gateway/internal/wire"
 

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // losesTo names winner in each conflict.

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // polling has ways to read a slot. The sequence counts the runs of a statement.

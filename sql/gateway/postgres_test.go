@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testpg"
+	"mtm/internal/base/testpg"
 )
 
 // pg is the PostgreSQL that all tests of this package share.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testpg"
+	"mtm/internal/base/testpg"
 )
 
 // giveToPostgres copies a secret file to where PostgreSQL may read it.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"mtm"
-	"mtm/internal/retry"
-	"mtm/internal/socket"
+	"mtm/internal/base/retry"
+	"mtm/internal/base/socket"
 	"mtm/sql/gateway/internal/feature/winner"
 	"mtm/sql/gateway/internal/login"
 	"mtm/sql/gateway/internal/session"

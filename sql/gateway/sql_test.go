@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testpg"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testpg"
+	"mtm/internal/base/testsize"
 )
 
 // psql runs a script by psql, straight or through the gateway.

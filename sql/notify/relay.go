@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 // Relay is one node's part. Make it with New; Listen, Unlisten, Receive and Look may be called at any time, from any goroutine.

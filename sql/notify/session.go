@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 var taskSession = retry.Task{Failure: "could not open the notification session", Hint: retry.SeePostgres, Level: slog.LevelDebug}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/pgconf"
+	"mtm/internal/base/pgconf"
 )
 
 func TestCompareNamesSettings(t *testing.T) {

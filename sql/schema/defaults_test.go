@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 const privilegesSQL = `SELECT concat_ws(' ', name, a.grantee::regrole, a.privilege_type) FROM (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/obstacle"
+	"mtm/internal/base/obstacle"
 )
 
 // This file is about what an existing database does otherwise once it is replicated.

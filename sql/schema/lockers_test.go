@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 func TestOnlyMtmsOwnLockHoldersAreSpared(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testpg"
+	"mtm/internal/base/testpg"
 )
 
 // One PostgreSQL serves all tests of the package; each test has databases of its own.

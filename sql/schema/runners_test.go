@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testpg"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testpg"
+	"mtm/internal/base/testsize"
 )
 
 func TestRunnersCannotBeChangedAndAreInNobodysWay(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // The values are those that mtm itself has put into some node's catalog, which therefore does not change.

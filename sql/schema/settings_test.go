@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 func TestClusterLocksAreOnInANewClusterAndOffAfterAnUpgrade(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // classifyDDL is for statements on the catalog: which are for all nodes, which for this one, which for none.

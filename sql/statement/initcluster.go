@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // InitCluster finds out whether text is nothing but a call of mtm.init_cluster with two arguments, and gives their expressions.

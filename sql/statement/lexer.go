@@ -3,7 +3,7 @@ package statement
 import (
 	"sync"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // MaxText is the longest text, in bytes, that is given to the lexer. Its answer takes several times that.

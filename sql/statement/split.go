@@ -3,7 +3,7 @@ package statement
 import (
 	"sync/atomic"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // Statement is one statement of a string.

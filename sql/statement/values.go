@@ -5,7 +5,7 @@ import (
 
 	t "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // isName reports whether token i is a name, or a keyword, which may be one.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/xidskip"
 	"mtm/internal/operator/admin"
-	"mtm/internal/xidskip"
 	"mtm/sql/schema"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 // The run of CI: the same episodes every time, or as many of them as begin within its time, but leastEpisodes.

@@ -18,7 +18,7 @@ import (
 
 	"mtm/cert"
 	"mtm/cmd/mtmctl/admin"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/logrep"
 	"mtm/logrep/rowsync"
 	"mtm/testcluster"

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/cmd/mtmctl/admin"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )

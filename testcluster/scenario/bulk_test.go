@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/testcluster"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/xidskip"
+	"mtm/internal/base/xidskip"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 	"mtm/testcluster/devcluster"

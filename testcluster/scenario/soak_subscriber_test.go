@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testpg"
+	"mtm/internal/base/testpg"
 	"mtm/testcluster"
 	"mtm/testcluster/faults"
 )

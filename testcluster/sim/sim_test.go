@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 )
 
 func TestFiveNodesHoldAllInvariants(t *testing.T) {

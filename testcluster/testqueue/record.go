@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
 )
 
 // record is what this machine remembers of each job, by the job's name.

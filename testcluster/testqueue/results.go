@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
 )
 
 // outcome is how a job ended.

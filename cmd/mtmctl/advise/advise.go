@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/obstacle"
+	"mtm/internal/base/obstacle"
 	"mtm/internal/operator/overview"
 )
 

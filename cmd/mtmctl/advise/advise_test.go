@@ -11,7 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"mtm/cmd/mtmctl/advise"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testsize"
 	"mtm/sql/schema"
 	"mtm/testcluster"
 )

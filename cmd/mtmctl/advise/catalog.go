@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/obstacle"
+	"mtm/internal/base/obstacle"
 	"mtm/sql/schema"
 )
 

@@ -3,7 +3,7 @@ package advise
 import (
 	"slices"
 
-	"mtm/internal/obstacle"
+	"mtm/internal/base/obstacle"
 	"mtm/sql/schema"
 )
 

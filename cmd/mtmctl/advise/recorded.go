@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/obstacle"
+	"mtm/internal/base/obstacle"
 )
 
 // The extension's own view, whatever else has its name. Version 1.9 added the column toplevel and pg_stat_statements_info.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/obstacle"
+	"mtm/internal/base/obstacle"
 )
 
 // rule finds one kind in the text of a statement.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
 )
 
 // account is a user of the operating system.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 	"mtm/logrep"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
-	"mtm/internal/retry"
 	"mtm/logrep"
 )
 

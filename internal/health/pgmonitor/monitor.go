@@ -13,11 +13,11 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/movein"
-	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

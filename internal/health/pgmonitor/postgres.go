@@ -10,12 +10,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
-	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
 	"mtm/internal/operator/overview"

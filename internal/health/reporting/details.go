@@ -11,11 +11,11 @@ import (
 	"mtm/cert"
 	"mtm/coordinator"
 	"mtm/dmq"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/events"
 	"mtm/internal/node/metrics"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
 

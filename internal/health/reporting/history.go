@@ -9,10 +9,10 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 )
 
 // watchEvery is how often disks, warnings and the referee are looked at.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 	"mtm/sql/schema"
 )
 

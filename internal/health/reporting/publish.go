@@ -13,13 +13,13 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/overview"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )

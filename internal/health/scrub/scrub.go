@@ -13,11 +13,11 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/health/repair"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mtm"
+	"mtm/internal/base/remote"
 	"mtm/internal/health/repair"
 	"mtm/internal/operator/admin"
-	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 )
 

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/remote"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
-	"mtm/internal/remote"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 )
 

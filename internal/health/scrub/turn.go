@@ -16,10 +16,10 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/verify"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

@@ -16,9 +16,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"

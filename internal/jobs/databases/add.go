@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
 	"mtm/proto"

@@ -12,11 +12,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 
 	"mtm"
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

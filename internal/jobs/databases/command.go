@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
 	"mtm/internal/node/localpg"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"

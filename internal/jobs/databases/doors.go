@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

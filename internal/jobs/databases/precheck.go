@@ -6,9 +6,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 

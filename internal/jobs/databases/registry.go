@@ -16,12 +16,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/settings"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

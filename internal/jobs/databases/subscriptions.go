@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
-	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

@@ -15,10 +15,10 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/settings"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 	"mtm/sql/schema"
 	"mtm/sql/statement"
 )

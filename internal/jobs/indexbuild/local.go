@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 	"mtm/sql/statement"
 )

@@ -16,9 +16,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 )
 

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 )
 
 var taskSweep = retry.Task{

@@ -13,11 +13,11 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/members/membership"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
 	"mtm/sql/notify"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator/locks"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/engine"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
 	"mtm/proto/mtmpb"
 )
 

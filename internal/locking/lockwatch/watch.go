@@ -12,13 +12,13 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

@@ -10,11 +10,11 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
-	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/logrep/initcopy"
 )

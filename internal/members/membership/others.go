@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

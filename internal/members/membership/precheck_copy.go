@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

@@ -10,6 +10,7 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/fault"
@@ -17,7 +18,6 @@ import (
 	"mtm/internal/node/store"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
-	"mtm/internal/pgpool"
 	"mtm/referee"
 )
 

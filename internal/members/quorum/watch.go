@@ -7,8 +7,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/operator/admin"
-	"mtm/internal/retry"
 	"mtm/referee"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	ctl "mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

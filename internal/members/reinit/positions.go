@@ -14,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
-	"mtm/internal/pgpool"
 	"mtm/logrep/initcopy"
 )
 

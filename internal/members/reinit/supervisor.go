@@ -12,7 +12,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator/journal"
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
+	"mtm/internal/base/retry"
 	"mtm/internal/health/pgmonitor"
 	"mtm/internal/health/repair"
 	"mtm/internal/node/config"
@@ -20,7 +21,6 @@ import (
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	ctl "mtm/internal/operator/admin"
-	"mtm/internal/retry"
 	"mtm/logrep/initcopy"
 )
 

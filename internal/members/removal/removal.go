@@ -14,11 +14,11 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/store"
 	ctl "mtm/internal/operator/admin"
 	"mtm/internal/operator/uninstall"
-	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 

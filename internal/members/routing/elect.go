@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/settings"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )

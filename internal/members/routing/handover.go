@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
-	"mtm/internal/retry"
 )
 
 // handOverWait is how long new routed sessions wait for those of a leader that is drained. Transactions of two leaders could conflict.

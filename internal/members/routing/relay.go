@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/remote"
 	"mtm/internal/operator/admin"
-	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

@@ -14,11 +14,11 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/settings"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mtm"
+	"mtm/internal/base/remote"
 	"mtm/internal/operator/admin"
-	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )

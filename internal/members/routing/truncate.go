@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/settings"
-	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/settings"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 )
 
 // Rows of unlogged tables stay on the leader that wrote them, and must not return when it leads again. So a node empties those tables

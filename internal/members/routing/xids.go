@@ -11,12 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
+	"mtm/internal/base/xidskip"
 	"mtm/internal/node/events"
 	"mtm/internal/node/settings"
 	"mtm/internal/operator/overview"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
-	"mtm/internal/xidskip"
 	"mtm/sql/gateway"
 	"mtm/sql/schema"
 )

@@ -19,7 +19,7 @@ import (
 	"mtm"
 	"mtm/cert"
 	"mtm/generations"
-	"mtm/internal/units"
+	"mtm/internal/base/units"
 	"mtm/logrep/conninfo"
 	"mtm/referee"
 	"mtm/sql/gateway/hba"

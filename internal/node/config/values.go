@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/spf13/viper"
 
-	"mtm/internal/units"
+	"mtm/internal/base/units"
 )
 
 // parseValues replaces the text of each number, switch and duration by its value. Left to itself, viper would read

@@ -8,9 +8,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/demand"
 	"mtm/internal/node/localpg"
-	"mtm/internal/retry"
 	"mtm/logrep"
 )
 

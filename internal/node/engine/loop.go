@@ -12,10 +12,10 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/logkey"
 	"mtm/internal/node/metrics"
-	"mtm/internal/retry"
 )
 
 // hands are the drivers, as the loop sees them. None of the calls may block for long.

@@ -9,9 +9,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/fault"
 	"mtm/internal/node/localpg"
-	"mtm/internal/retry"
 	"mtm/logrep"
 	"mtm/sql/gateway"
 )

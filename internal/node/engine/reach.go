@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"mtm/coordinator"
-	"mtm/internal/remote"
+	"mtm/internal/base/remote"
 )
 
 // CallLimit extends the limit that suits a call to another node on a local network by the distance to the furthest. s may be nil.

@@ -8,8 +8,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/logkey"
-	"mtm/internal/retry"
 )
 
 var taskSlot = retry.Task{

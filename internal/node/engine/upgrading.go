@@ -8,8 +8,8 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
-	"mtm/internal/retry"
 	"mtm/logrep"
 )
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
-	"mtm/internal/pgpool"
 )
 
 // awaited names what a commit waits for, by the phase that it has ended last.

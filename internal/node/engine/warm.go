@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 )
 
 // A Capture that starts must read the WAL from where the home's slot would restart, which one open transaction holds back without bound.

@@ -12,9 +12,9 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
 	"mtm/internal/operator/overview"
 )
 

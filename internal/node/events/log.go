@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"mtm"
+	"mtm/internal/base/retry"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 )
 
 var taskStore = retry.Task{

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mtm"
-	"mtm/internal/pgconf"
+	"mtm/internal/base/pgconf"
 	"mtm/proto/mtmpb"
 )
 

@@ -21,10 +21,10 @@ import (
 	"mtm"
 	"mtm/coordinator"
 	"mtm/coordinator/journal"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
-	"mtm/internal/retry"
 	"mtm/proto/mtmpb"
 )
 

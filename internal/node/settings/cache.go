@@ -12,10 +12,10 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
-	"mtm/internal/retry"
 	"mtm/sql/schema"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/sql/schema"
 )
 

@@ -11,11 +11,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/pgpool"
 	"mtm/internal/node/events"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
-	"mtm/internal/pgpool"
 	"mtm/sql/schema"
 )
 

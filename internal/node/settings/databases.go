@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
 	"mtm/internal/operator/admin"
 	"mtm/sql/schema"
 )

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 const (

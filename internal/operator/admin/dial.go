@@ -15,7 +15,7 @@ import (
 
 	"mtm"
 	"mtm/cert"
-	"mtm/internal/remote"
+	"mtm/internal/base/remote"
 	"mtm/proto/mtmpb"
 )
 

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"mtm/cert"
+	"mtm/internal/base/remote"
 	"mtm/internal/operator/overview"
-	"mtm/internal/remote"
 	"mtm/proto/mtmpb"
 	"mtm/referee"
 )

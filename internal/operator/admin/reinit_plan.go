@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/pgconf"
-	"mtm/internal/xidskip"
+	"mtm/internal/base/pgconf"
+	"mtm/internal/base/xidskip"
 	"mtm/logrep/initcopy"
 	"mtm/sql/schema"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"mtm/internal/xidskip"
+	"mtm/internal/base/xidskip"
 	"mtm/sql/schema"
 )
 

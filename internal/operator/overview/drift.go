@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/pgconf"
+	"mtm/internal/base/pgconf"
 )
 
 // Shared is what a node has of the things that should be the same on all.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/remote"
 	"mtm/internal/operator/admin"
-	"mtm/internal/pgpool"
-	"mtm/internal/remote"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )

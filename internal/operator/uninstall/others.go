@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"mtm/internal/hidden"
+	"mtm/internal/base/hidden"
 	"mtm/sql/schema"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/testsize"
 	"mtm/internal/operator/verify"
-	"mtm/internal/testsize"
 )
 
 // TestTablesThatChangeUnderway runs DDL on all nodes just before a table's rows are read.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"mtm/internal/base/testsize"
 	"mtm/internal/operator/verify"
-	"mtm/internal/testsize"
 )
 
 func TestDatabaseItself(t *testing.T) {

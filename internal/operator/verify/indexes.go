@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"mtm/internal/indexprobe"
+	"mtm/internal/base/indexprobe"
 )
 
 const moveRows = "Through a gateway, copy the rows to a new table with INSERT ... SELECT ... ON CONFLICT DO NOTHING, which keeps one row of each key, and replace the old table."

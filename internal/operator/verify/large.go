@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 )
 
 // largeSQL tells whether the node has large objects, whether the session may read their contents, and about how many rows each table has.

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 )
 
 const (

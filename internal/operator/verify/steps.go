@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
-	"mtm/internal/indexprobe"
+	"mtm/internal/base/indexprobe"
 )
 
 // This file makes the checks of Run in small steps, so that a comparison can rest between two steps, and go on in other sessions.

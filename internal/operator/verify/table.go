@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 )
 
 // table is a replicated table that all nodes have, with the same columns.

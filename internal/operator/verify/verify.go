@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mtm"
-	"mtm/internal/pgpool"
-	"mtm/internal/remote"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/remote"
 	"mtm/logrep/conninfo"
 )
 

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
+	"mtm/internal/base/testsize"
 	"mtm/internal/operator/verify"
-	"mtm/internal/testsize"
 	"mtm/testcluster"
 )
 

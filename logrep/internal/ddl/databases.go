@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // OwnedDatabase is the database of ALTER DATABASE … OWNER TO, SET or RESET.

@@ -9,7 +9,7 @@ import (
 
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // RunningStatement cuts the text of an "mtm.ddl" message down to the statement that runs. PostgreSQL's error context, from which the

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mtm"
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 	"mtm/logrep/internal/postgres"
 )
 

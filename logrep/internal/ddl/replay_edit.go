@@ -10,7 +10,7 @@ import (
 	pg_query "github.com/pganalyze/pg_query_go/v6"
 
 	"mtm"
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 )
 
 // This file changes the text of a replayed statement where it would mean something else here than at the origin. It goes by tokens, so

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"mtm"
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/postgres"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 )
 
 // DirectReaders finds out, with each transaction that is applied, whether anybody could read a database past the gateway: on a direct

@@ -3,7 +3,7 @@ package lockwait
 import (
 	"context"
 
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 
 	"mtm"
 	"mtm/logrep/internal/postgres"

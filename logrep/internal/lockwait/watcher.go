@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 	"mtm/logrep/internal/postgres"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/pgpool"
-	"mtm/internal/testpg"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/testpg"
 	"mtm/logrep/internal/catalog"
 	"mtm/logrep/internal/payload"
 	"mtm/logrep/internal/postgres"

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"mtm/internal/pgpool"
-	"mtm/internal/socket"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/socket"
 	"mtm/logrep/conninfo"
 )
 

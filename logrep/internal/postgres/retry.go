@@ -1,7 +1,7 @@
 package postgres
 
 import (
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 	"mtm/logrep/internal/logkey"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/pgpool"
-	"mtm/internal/testsize"
+	"mtm/internal/base/pgpool"
+	"mtm/internal/base/testsize"
 	"mtm/logrep/internal/pgtest"
 	"mtm/logrep/internal/postgres"
 	"mtm/logrep/internal/slots"

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"mtm"
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
+	"mtm/internal/base/retry"
 	"mtm/internal/operator/admin"
-	"mtm/internal/retry"
 )
 
 const (

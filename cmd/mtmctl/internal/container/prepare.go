@@ -19,7 +19,7 @@ import (
 
 	"mtm"
 	"mtm/cmd/mtmctl/setup"
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
 	"mtm/internal/operator/movein"
 )
 

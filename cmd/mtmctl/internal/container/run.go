@@ -20,8 +20,8 @@ import (
 	"syscall"
 	"time"
 
-	"mtm/internal/retry"
-	"mtm/internal/xidskip"
+	"mtm/internal/base/retry"
+	"mtm/internal/base/xidskip"
 )
 
 const (

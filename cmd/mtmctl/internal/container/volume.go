@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"mtm/internal/durable"
+	"mtm/internal/base/durable"
 )
 
 // volumeState is what PGDATA holds.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"mtm/internal/base/xidskip"
 	"mtm/internal/operator/admin"
-	"mtm/internal/xidskip"
 )
 
 // A copy starts at the cluster's transaction IDs. A new node may not call the members, so the one that admits it leaves the ID with its

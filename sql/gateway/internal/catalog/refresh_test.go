@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm"
-	"mtm/internal/testpg"
-	"mtm/internal/testsize"
+	"mtm/internal/base/testpg"
+	"mtm/internal/base/testsize"
 	"mtm/sql/gateway/internal/graph"
 )
 

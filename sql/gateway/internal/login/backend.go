@@ -13,7 +13,7 @@ import (
 
 	"mtm"
 
-	"mtm/internal/socket"
+	"mtm/internal/base/socket"
 )
 
 // connectBackend opens a client's connection to PostgreSQL, by TLS if that is configured or needed.

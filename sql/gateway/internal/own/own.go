@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"mtm/internal/pgpool"
+	"mtm/internal/base/pgpool"
 
 	"github.com/jackc/pgx/v5"
 )

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mtm/internal/sqltoken"
+	"mtm/internal/base/sqltoken"
 	"mtm/sql/gateway/internal/plan"
 	"mtm/sql/statement"
 )

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/rowdigest"
+	"mtm/internal/base/rowdigest"
 	"mtm/testcluster"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/testpg"
+	"mtm/internal/base/testpg"
 )
 
 var pg = &testpg.Server{Settings: []string{"timezone=UTC", "shared_buffers=16MB", "session_preload_libraries=plpgsql"}}

@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 // ALTER SYSTEM checks one value at a time, has no dry run, and writes an empty list so that the server does not start. So a change is a whole

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"mtm/internal/retry"
+	"mtm/internal/base/retry"
 )
 
 var errRefused = errors.New("refused")
