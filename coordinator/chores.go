@@ -2,30 +2,32 @@ package coordinator
 
 import "mtm"
 
-// Probes and Forget each take a sync, behind which a commit would wait for its own. So while commits come in one round trip, these chores
-// share the sync of an offer or a vote. A probe then writes to PostgreSQL while that commit waits for other nodes.
+// Latency probes and Forget messages each cost a journal sync, which would delay the sync of a commit. While one-round-trip commits keep
+// arriving, this background work ("chores") therefore shares the sync of an offer or a vote. A probe then writes to PostgreSQL while that commit
+// waits for other nodes.
 
-// choresWait is for how many milliseconds after such a sync the chores wait for the next.
+// choresWait is how many milliseconds after the journal sync of an offer or a vote background work waits to share the next such sync.
 const choresWait = 200
 
-// chores is what waits so.
+// chores defers latency probes and Forget messages until they can share the journal sync of a commit.
 type chores struct {
-	syncs   bool          // this step has journaled an offer or a vote
-	until   uint64        // they wait
-	forgets []mtm.Message // to the protocol, they are only late
+	syncs   bool          // syncs is true if the current step has journaled an offer or a vote.
+	until   uint64        // until is the time up to which probes and Forget messages are deferred.
+	forgets []mtm.Message // forgets are the received Forget messages that are deferred. To the protocol they merely arrive late.
 
-	stalledEnd uint64 // until when they do not wait
+	stalledEnd uint64 // stalledEnd is the time up to which nothing is deferred, because this node has recently stalled.
 }
 
-// noteDelay takes how long this node has been at one step. After a stall, probes keep their own time: in step with the commits, they
-// would come just when a node that stutters runs.
+// noteDelay stops deferring probes for one measurement window if a step on this node has taken millis, and that reaches Config.SlowAfter. Probes
+// that were tied to commits would run only between the stalls of a node that stalls intermittently, and miss them.
 func (n *Node) noteDelay(millis uint64) {
 	if millis >= n.cfg.SlowAfter {
 		n.chores.until, n.chores.stalledEnd = 0, n.now+n.paceWindow()
 	}
 }
 
-// doChores does those that are due. It follows each tick, and each step that syncs.
+// doChores handles the deferred Forget messages, starts a probe and sends this node's Forget, as far as each is due. It is called after each
+// tick, and after each step that journals an offer or a vote.
 func (n *Node) doChores() {
 	c := &n.chores
 	if !c.syncs && n.now < c.until {

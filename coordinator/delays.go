@@ -7,14 +7,14 @@ import (
 	"mtm"
 )
 
-// This file is the window of samples by which pace.go measures.
+// This file holds the sliding window of latency samples that pace.go uses to detect slow nodes.
 
-// delay is one sample.
+// delay is one latency sample, with the kind of operation that was slow.
 type delay struct {
 	millis  uint64
 	symptom mtm.Symptom
-	loaded  bool // it was taken beside large work
-	busy    bool // … or while a client's statement ran
+	loaded  bool // loaded is true if the sample was taken during long DDL, a large transaction or heavy WAL writing.
+	busy    bool // busy is true if the sample was taken while a client's statement was running.
 }
 
 func (d *delay) atLeast(millis uint64, s mtm.Symptom) {
@@ -23,7 +23,7 @@ func (d *delay) atLeast(millis uint64, s mtm.Symptom) {
 	}
 }
 
-// delays are the last samples, the newest first.
+// delays is a sliding window of the latest latency samples, the newest first.
 type delays struct {
 	all   [paceSamples]delay
 	count int
@@ -34,7 +34,7 @@ func (d *delays) add(sample delay) {
 	d.all[0], d.count = sample, min(d.count+1, paceSamples)
 }
 
-// drop clears the samples of a symptom whose cause is over.
+// drop zeroes the samples that have symptom s. It is called when the cause of that symptom has ended.
 func (d *delays) drop(s mtm.Symptom) {
 	for i := range d.all {
 		if d.all[i].symptom == s {
@@ -43,10 +43,10 @@ func (d *delays) drop(s mtm.Symptom) {
 	}
 }
 
-// known reports whether there are enough samples to compare others with.
+// known reports whether the window has enough samples to serve as a baseline for other nodes.
 func (d *delays) known() bool { return d.count >= usualShare }
 
-// reached is the delay that share of the samples reach, with the symptom that most of those have.
+// reached returns the highest delay that at least share of the samples reach, with the most frequent symptom among those samples.
 func (d *delays) reached(share int) delay {
 	all := d.all
 	some := slices.DeleteFunc(all[:], func(s delay) bool { return s.millis == 0 })
@@ -69,13 +69,14 @@ func (d *delays) usual(floor uint64, share int) delay {
 		return delay{}
 	}
 	usual := d.reached(share)
-	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen || usual.symptom == mtm.SlowFailing { // the samples are the ages of one stretch
+	// For these symptoms each sample is the age of one ongoing condition, so the largest sample is its duration.
+	if usual.symptom == mtm.SlowElected || usual.symptom == mtm.SlowRefusing || usual.symptom == mtm.SlowFrozen || usual.symptom == mtm.SlowFailing {
 		usual.millis = d.reached(1).millis
 	}
 	return usual
 }
 
-// above counts the samples that reach floor.
+// above counts the samples that are at least floor milliseconds.
 func (d *delays) above(floor uint64) (count int) {
 	for i := range d.count {
 		if d.all[i].millis >= floor {
@@ -85,7 +86,8 @@ func (d *delays) above(floor uint64) (count int) {
 	return count
 }
 
-// loaded reports whether large work may explain a conviction: it took long enough for one, and the node is not mostly slow without it too.
+// loaded reports whether heavy work may explain why the node looks slow: the work covers enough samples to have caused that, and the node is not
+// also slow in most of the other samples. floor is the threshold for a slow sample.
 func (d *delays) loaded(floor uint64) bool {
 	quiet, slow := 0, 0
 	for _, s := range d.all[:d.count] {
@@ -98,7 +100,7 @@ func (d *delays) loaded(floor uint64) bool {
 	return d.count-quiet >= loadedShare && (slow < lateShare || 4*slow < 3*quiet)
 }
 
-// busy reports whether clients' statements ran for much of the time.
+// busy reports whether clients' statements were running in at least busyShare of the samples.
 func (d *delays) busy() bool {
 	count := 0
 	for _, s := range d.all[:d.count] {

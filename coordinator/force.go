@@ -6,25 +6,27 @@ import (
 	"mtm"
 )
 
-// This file carries out a forced quorum (generations/force.go; the argument is in docs/design-generations.md).
+// This file carries out a forced quorum, by which an operator lets a minority of "kept" nodes continue without the lost ones. See
+// generations/force.go, and docs/design-generations.md for the safety argument.
 //
-// F4: no transaction crosses into a later epoch. One kept node, the source, ends all of them before it enters the forced generation.
-// The others learn those outcomes by recovery, and no ballot counts any more.
+// No transaction crosses into a later epoch (F4). One kept node, the source, ends all transactions before it enters the forced generation. The
+// other kept nodes learn those outcomes by recovery, and Paxos ballots no longer count for them.
 
-// Seal is the first step of a forced quorum, on each kept node: it votes for Gen, durably, and from then on learns nothing from the
-// lost nodes. It is ignored while one of those is connected. Survivor tells whether it was done.
+// Seal is the event for the first step of a forced quorum, on each kept node. The node durably votes for Gen, and from then on ignores the lost
+// nodes. Seal has no effect while a lost node is connected; Node.Survivor shows whether it took effect.
 type Seal struct {
 	Gen mtm.Generation
 }
 
-// Force is the second step, on the source, once all members of Gen are sealed for it: it commits Commit, aborts what else is in
-// doubt, and enters Gen. It is not remembered: after a restart, plan again.
+// Force is the event for the second step of a forced quorum, sent to the source node once all members of Gen are sealed for it. The source
+// commits the transactions in Commit, aborts all others in doubt, and enters Gen. The event is not persisted: after a restart, plan again.
 type Force struct {
 	Gen    mtm.Generation
 	Commit []mtm.GID
 }
 
-// LaterEpoch tells of another node's generation. If that is of a later epoch, and this node is not sealed, it is superseded.
+// LaterEpoch reports another node's generation. If Gen is of a later epoch than this node has voted for, a quorum was forced without this node,
+// which is then dropped for good (superseded).
 type LaterEpoch struct {
 	Gen mtm.Generation
 }
@@ -56,12 +58,12 @@ func (n *Node) stepForce(ev Event) {
 
 func (n *Node) sealed() bool { return n.m != nil && n.m.Sealed() }
 
-// ofEarlierEpoch reports whether a forced quorum decides the transaction, instead of its acceptors.
+// ofEarlierEpoch reports whether transaction gid began before a forced quorum, which then decides its outcome in place of its acceptors.
 func (n *Node) ofEarlierEpoch(gid mtm.GID) bool {
 	return n.m != nil && mtm.Epoch(gid.Gen) < n.m.Epoch()
 }
 
-// driveForce brings the source nearer to the forced generation, and reports whether it has entered it.
+// driveForce advances a pending Force: it ends all transactions, and then enters the forced generation. It reports whether it has entered.
 func (n *Node) driveForce() bool {
 	if n.forcing == nil {
 		return false
@@ -81,7 +83,8 @@ func (n *Node) driveForce() bool {
 	return true
 }
 
-// endEarlierEpochs decides what is in doubt of earlier epochs, and forgets the commits that no recovery will bring.
+// endEarlierEpochs decides all in-doubt transactions of earlier epochs. One commits if this node holds it, and it is listed in commit or a
+// majority has accepted it. Commits that this node has only heard of become aborts, since no recovery will deliver them.
 func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 	for _, t := range sortedIf(n.txns, func(t *txn) bool { return n.ofEarlierEpoch(t.gid) }) {
 		if t.local == localMissed {
@@ -94,16 +97,17 @@ func (n *Node) endEarlierEpochs(commit []mtm.GID) {
 	}
 }
 
-// held reports whether this node can commit the transaction without help.
+// held reports whether this node can commit t without getting it from another node: t is journaled and prepared here, or was held open in a
+// session and accepted.
 func (t *txn) held() bool {
 	return t.journaled && t.local == localPrepared || t.open && !t.accepted.IsZero()
 }
 
-// retiredSeqs is more sequence numbers than a lost node can have used without this node's knowledge.
+// retiredSeqs is an upper bound on the GID sequence numbers that a lost node can have used without this node's knowledge.
 const retiredSeqs = 1_000_000_000_000
 
-// retireLostOrigins counts all numbers that the lost nodes may have used as finished. A node that is added under such an ID then
-// reuses none, and no copy is sent what this node journaled of a recovery and never applied.
+// retireLostOrigins marks all GID sequence numbers that the lost nodes may have used as finished. A node that is later added under a lost node's
+// ID then reuses no GID. Nor is a new copy of this node sent transactions that this node journaled during a recovery and never applied.
 func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	for _, id := range allOrigins {
 		if !kept.Has(id) && (n.gen.Configured.Has(id) || n.seen[id] != nil) {
@@ -112,7 +116,8 @@ func (n *Node) retireLostOrigins(kept mtm.NodeSet) {
 	}
 }
 
-// receiveAcrossEpochs handles what a forced quorum takes out of the protocol, and reports whether m was such a message.
+// receiveAcrossEpochs handles the messages that must bypass the commit protocol after a forced quorum: those about transactions of earlier
+// epochs, and all that reach a sealed or superseded node. It reports whether it has consumed m.
 func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	if n.m == nil || n.m.Epoch() == 0 || n.cfg.Plant.HearsLost {
 		return false
@@ -123,7 +128,8 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	}
 	switch b := m.Body.(type) {
 	case mtm.Prepare:
-		// The source may enter the forced generation and commit before this node hears of that. A spilled payload is not sent again.
+		// Keep a Prepare of the forced generation: the source may enter that generation and commit before this node hears of it, and a spilled
+		// payload is not sent again.
 		ahead := n.sealed() && !n.ofEarlierEpoch(gid) && n.m.State().Vote.Members.Has(m.From)
 		if !ahead || !n.keep(b) {
 			n.drop(b.Payload)
@@ -131,19 +137,21 @@ func (n *Node) receiveAcrossEpochs(m mtm.Message) bool {
 	case mtm.RecoverTxn:
 		n.drop(b.Payload)
 	case mtm.Decided:
-		// Commits come by recovery, in their order. An abort may be needed before that can begin (txn.returns).
+		// Ignore new commits, because recovery delivers them in the right order. Take aborts: recovery may be unable to begin
+		// without one (see txn.returns).
 		trusted := !n.m.Detached() && n.m.OnlinePeers().Has(m.From)
 		if trusted && (!b.Commit || n.finished(gid) || n.isForgotten(gid)) {
 			n.onDecided(m.From, b)
 		}
 	}
 	if asks && n.m.Online() && n.gen.Configured.Has(m.From) {
-		n.tellEarlier(m.From, gid)
+		n.answerEarlierEpoch(m.From, gid)
 	}
 	return true
 }
 
-// subjectOf is the transaction that a message of the commit protocol would help to decide. asks: its sender waits for the outcome.
+// subjectOf returns the transaction that a message of the commit protocol is about, or a zero GID for any other message. asks is true if the
+// sender waits for the transaction's outcome.
 func subjectOf(body mtm.Body) (gid mtm.GID, asks bool) {
 	switch b := body.(type) {
 	case mtm.Prepare:
@@ -168,8 +176,9 @@ func subjectOf(body mtm.Body) (gid mtm.GID, asks bool) {
 	return mtm.GID{}, false
 }
 
-// tellEarlier answers for a transaction of an earlier epoch. This node is online, so it has all that were committed (F4).
-func (n *Node) tellEarlier(to mtm.NodeID, gid mtm.GID) {
+// answerEarlierEpoch sends node to the outcome of a transaction from before a forced quorum. This node must be online: it then has every such
+// transaction that was committed, so an unknown one was aborted (F4).
+func (n *Node) answerEarlierEpoch(to mtm.NodeID, gid mtm.GID) {
 	if n.isForgotten(gid) || n.inBase(gid) {
 		n.tellForgotten(to, gid)
 		return

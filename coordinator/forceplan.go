@@ -10,41 +10,43 @@ import (
 
 // This file plans a forced quorum from what the kept nodes report. It changes nothing.
 
-// Survivor is what a node reports for a forced quorum.
+// Survivor is the state that a kept node reports so that a forced quorum can be planned.
 type Survivor struct {
 	ID        mtm.NodeID
 	State     mtm.RecGeneration
-	Connected mtm.NodeSet // itself counted
-	Serves    bool        // it is online with all members, and has a lease
-	Forcing   bool        // it is carrying out a Force
+	Connected mtm.NodeSet // Connected are the nodes that the node is connected to, including itself.
+	Serves    bool        // Serves is true if the node and all other members are online, and the node has a read lease.
+	Forcing   bool        // Forcing is true while the node carries out a Force event.
 	Dropped   bool
-	Leaving   bool                 // it is drained, or being stopped
-	Truncated bool                 // see Status
-	Missed    int                  // commits that it has heard of and does not have: there may be more
-	Held      []HeldTxn            // ascending
-	Evidence  map[mtm.GID]Evidence // about Held, and about what was asked
+	Leaving   bool // Leaving is true if the node is drained, or being stopped.
+	// Truncated is true if the node needs a fresh copy, because the other nodes' journals no longer have what it lacks.
+	Truncated bool
+	Missed    int                  // Missed counts the commits that the node has heard of but does not have. It may lack more.
+	Held      []HeldTxn            // Held lists the node's in-doubt transactions, in ascending order.
+	Evidence  map[mtm.GID]Evidence // Evidence is what the node knows of the outcomes of Held, and of the transactions that it was asked about.
 }
 
 // HeldTxn is a transaction that a node holds prepared, without an outcome.
 type HeldTxn struct {
 	GID    mtm.GID
-	ReadBy mtm.GID   // a committed transaction that may have seen it; zero: none is known
-	Parts  mtm.Parts // of a group
+	ReadBy mtm.GID   // ReadBy is a committed transaction that may have seen this one's changes, or zero if none is known.
+	Parts  mtm.Parts // Parts names the clients' transactions inside this one, if it is a group.
 }
 
 // Evidence is what a node knows of a transaction's outcome.
 type Evidence struct {
-	Outcome        string     // as Node.Outcome. The driver adds what only the journal knows (Node.InJournal).
-	Finished       bool       // it has ended here, even if Outcome cannot tell how
-	Accepted       mtm.Ballot // zero: nothing was accepted
+	// Outcome is the result of Node.Outcome. The caller fills in outcomes that only the journal still has (Node.InJournal).
+	Outcome        string
+	Finished       bool       // Finished is true if the transaction has ended on the node, even if Outcome does not say how.
+	Accepted       mtm.Ballot // Accepted is the Paxos ballot at which the node last accepted an outcome, or zero if it accepted none.
 	AcceptedCommit bool
 }
 
 // Sealed reports whether the node has voted for a forced generation that it has not entered.
 func (s Survivor) Sealed() bool { return mtm.Epoch(s.State.Vote.Num) > mtm.Epoch(s.State.Gen.Num) }
 
-// Survivor reports this node's state, with its evidence about ask. It holds once what the node has to persist is durable.
-// It needs Config.Elections, and a node that was started.
+// Survivor returns this node's state for planning a forced quorum, with its evidence about the transactions in ask. The result may be relied on
+// only after the node's pending journal records are durable. The node must have Config.Elections, and be started.
 func (n *Node) Survivor(ask []mtm.GID) Survivor {
 	s := Survivor{
 		ID: n.cfg.ID, State: n.m.State(), Connected: n.up(), Forcing: n.forcing != nil, Dropped: n.dropped(), Leaving: n.leaving,
@@ -70,7 +72,8 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	e := Evidence{Outcome: n.Outcome(gid), Finished: n.isForgotten(gid) || n.inBase(gid)}
 	if t := n.txns[gid]; t != nil {
 		e.Accepted, e.AcceptedCommit = t.accepted, t.acceptVal
-		if t.accepted.IsZero() && (t.voted || t.isOffered()) { // a vote is an acceptance, and so is the withdrawal of an offer
+		// A vote on an offer counts as accepting commit at ballot 0, and the origin's undecided offer as accepting abort.
+		if t.accepted.IsZero() && (t.voted || t.isOffered()) {
 			e.Accepted, e.AcceptedCommit = mtm.Ballot{Node: gid.Origin}, t.voted
 		}
 		if t.boundToCommit() {
@@ -82,10 +85,12 @@ func (n *Node) evidence(gid mtm.GID) Evidence {
 	return e
 }
 
-// boundToCommit reports whether this node knows of a commit that it is still preparing, or has put off. A seal does not stop that.
+// boundToCommit reports whether this node has learned that t is committed, but is still preparing t or waiting for its dependencies. Sealing the
+// node for a forced quorum does not stop that commit.
 func (t *txn) boundToCommit() bool { return t.learned && t.outcome == undecided }
 
-// superseded reports whether a part of group g has gone on without it. Then g is aborted (R2), and must not commit that part.
+// superseded reports whether a part of group g is now in a later group, is tracked on its own, or has finished. Then g was aborted (R2), and must
+// not commit that part.
 func (n *Node) superseded(g *txn) bool {
 	return slices.ContainsFunc(g.payload.Parts.Of(g.gid), func(part mtm.GID) bool {
 		return n.groupOf(part) != g || n.txns[part] != nil || n.finished(part)
@@ -103,34 +108,34 @@ func HeldBy(kept []Survivor) (gids []mtm.GID) {
 	return slices.Compact(gids)
 }
 
-// ForcePlan is how a quorum is forced.
+// ForcePlan is the plan for a forced quorum: the new generation, its source node, and the outcomes of the transactions in doubt.
 type ForcePlan struct {
-	Last     mtm.Generation // the newest that a kept node knows
-	Done     bool           // Last is of a forced epoch, with exactly the kept nodes: nothing below is set
-	Gen      mtm.Generation // for Seal and Force
-	Source   mtm.NodeID     // gets Force; the others recover from it
+	Last     mtm.Generation // Last is the newest generation that any kept node knows.
+	Done     bool           // Done is true if a quorum of exactly the kept nodes is already forced. Gen, Source and Verdicts are then not set.
+	Gen      mtm.Generation // Gen is the generation to force, for the Seal and Force events.
+	Source   mtm.NodeID     // Source is the node that gets the Force event. The other kept nodes recover from it.
 	Verdicts []Verdict
 }
 
-// Verdict is what becomes of a transaction in doubt.
+// Verdict is the outcome that a forced quorum assigns to an in-doubt transaction.
 type Verdict struct {
 	HeldTxn
 	Commit bool
 	Reason Reason
 }
 
-// Reason is why a Verdict is as it is.
+// Reason names the evidence on which a Verdict commits or aborts a transaction.
 type Reason string
 
-// The reasons. Only with the first two is the verdict certainly what the lost nodes decided, if they did.
+// The reasons for a Verdict. Only ReasonKnown and ReasonNeverAgreed guarantee that it matches any decision that the lost nodes made.
 const (
-	ReasonKnown       Reason = "known"        // a kept node knows the outcome
-	ReasonNeverAgreed Reason = "never_agreed" // the source never prepared it, or its kept origin never precommitted it
-	ReasonAccepted    Reason = "accepted"     // it is what a kept node accepted at the highest ballot
-	ReasonNotAccepted Reason = "not_accepted" // no kept node accepted anything
+	ReasonKnown       Reason = "known"        // A kept node knows the transaction's outcome.
+	ReasonNeverAgreed Reason = "never_agreed" // The source never prepared the transaction, or its origin is kept and never precommitted it.
+	ReasonAccepted    Reason = "accepted"     // The verdict is the outcome that a kept node accepted at the highest ballot.
+	ReasonNotAccepted Reason = "not_accepted" // No kept node accepted an outcome for the transaction.
 )
 
-// Force is the event for the source.
+// Force returns the event that makes the source node carry out the plan.
 func (p ForcePlan) Force() Force {
 	f := Force{Gen: p.Gen}
 	for _, v := range p.Verdicts {
@@ -141,8 +146,9 @@ func (p ForcePlan) Force() Force {
 	return f
 }
 
-// PlanForce plans to go on with the kept nodes, of which there is at least one, or says why that is refused. Its verdicts are final
-// if all nodes were sealed before they reported; Gen is then that of another attempt, and the one that they voted for is to be used.
+// PlanForce plans a forced quorum of the kept nodes, or returns why it is refused. kept must not be empty. The verdicts are final if all nodes
+// were sealed before they reported. In that case the plan's Gen belongs to a further attempt, and the caller must use the generation that the
+// nodes are sealed for instead.
 func PlanForce(kept []Survivor) (ForcePlan, error) {
 	var p ForcePlan
 	var keep mtm.NodeSet
@@ -194,7 +200,8 @@ func mayKeep(s Survivor, keep mtm.NodeSet, last mtm.Generation) error {
 	return nil
 }
 
-// needsForce refuses while the cluster can help itself, or a node that would be given up is alive.
+// needsForce returns an error if a quorum must not be forced: the cluster can elect a generation by itself, or a node that would be given up is
+// still connected. begun is true if an earlier attempt has sealed a node.
 func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bool) error {
 	electable := !begun && slices.ContainsFunc(kept, func(s Survivor) bool { return mtm.Epoch(s.State.LastOnline) == mtm.Epoch(last.Num) })
 	for _, s := range kept {
@@ -213,9 +220,9 @@ func needsForce(kept []Survivor, keep mtm.NodeSet, last mtm.Generation, begun bo
 	return nil
 }
 
-// sourceOf picks the node that has every commit of the others. One that was online in the last generation has, at least prepared,
-// all that was committed up to there, and nobody recovers beyond the generation that it knows. Nodes that all missed that generation
-// may each have recovered something that the others lack.
+// sourceOf picks the kept node that has every commit of the other kept nodes. A node that was online in the last generation qualifies: it has all
+// commits up to that generation, at least prepared, and no node recovers beyond the generation that it knows. If several nodes are kept and all
+// missed that generation, sourceOf fails, because each may have recovered commits that the others lack.
 func sourceOf(kept []Survivor, last mtm.Generation) (Survivor, error) {
 	best := slices.MaxFunc(kept, func(a, b Survivor) int {
 		return cmp.Or(cmp.Compare(a.State.LastOnline, b.State.LastOnline), cmp.Compare(b.ID, a.ID))

@@ -7,23 +7,24 @@ import (
 	"mtm"
 )
 
-// This file is about groups. For every other node a group is one ordinary transaction, with a GID and a Paxos instance of its own. On
-// its origin PostgreSQL holds its parts instead, each prepared by its client.
+// This file implements groups, which commit several clients' transactions (the "parts") of one origin as one. For every other node a group is one
+// ordinary transaction, with its own GID and Paxos instance. On the origin, PostgreSQL holds the parts, each prepared by its client.
 //
-//   - G1. Parts were prepared side by side, so none has seen or locked anything of another, and one transaction can do what all did.
-//   - G2. While its group is not aborted, a part has no fate of its own. It is in Node.parts, not in Node.txns, and no message names it.
-//   - G3. An aborted group is taken apart: each part leaves again alone, unless it has lost itself (carry.go).
-//   - G4. All parts are of one database, and of one generation.
+//   - G1. The parts were prepared at the same time, so none has seen or locked anything of another, and one transaction can do what all did.
+//   - G2. Unless its group is aborted, a part has no outcome of its own. It is in Node.parts, not in Node.txns, and no message names it.
+//   - G3. An aborted group is split: each part is sent again alone, unless the part itself has failed (carry.go).
+//   - G4. All parts of a group are of one database, and of one generation.
 
-// FinishGroup is Finish with Commit for each of Parts. Nothing that needs PostgreSQL to be at rest may come between them.
-// → Finished, for each.
+// FinishGroup asks the driver to run COMMIT PREPARED for each of Parts, and to answer each with Finished. Work that needs a moment with no commit
+// in progress, such as starting a copy of the node, must not run between the parts.
 type FinishGroup struct {
 	Parts []mtm.GID
 }
 
 func (FinishGroup) action() {}
 
-// newGroup has the age of its youngest part, so that it wins no conflict that any part would lose.
+// newGroup combines the transactions in parts into a group named gid. The group has the age of its youngest part, so that it wins no conflict
+// that any part would lose.
 func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
 	g := n.newTxn(gid)
 	g.local = localPrepared
@@ -47,10 +48,11 @@ func (n *Node) newGroup(gid mtm.GID, parts []*txn) *txn {
 	return g
 }
 
-// txnOrPart finds a transaction that is not finished everywhere.
+// txnOrPart returns the transaction or group part named gid, or nil if this node does not track it.
 func (n *Node) txnOrPart(gid mtm.GID) *txn { return cmp.Or(n.txns[gid], n.parts[gid]) }
 
-// groupOf finds the group, of any origin, that decides gid: the last one, for this node may not know yet that the others are aborted.
+// groupOf returns the group, of any origin, whose outcome decides transaction gid, or nil. If several groups contain gid, it returns the newest,
+// since this node may not know yet that the earlier ones were aborted.
 func (n *Node) groupOf(gid mtm.GID) (g *txn) {
 	for _, t := range n.txns {
 		if t.payload.Parts.Names(t.gid, gid) && t.outcome != aborted && (g == nil || t.gid.Seq > g.gid.Seq) {
@@ -60,7 +62,7 @@ func (n *Node) groupOf(gid mtm.GID) (g *txn) {
 	return g
 }
 
-// abortPart has p fail, unless its group commits.
+// abortPart marks part p as failed with why, and tries to abort its group. If the group commits all the same, so does p.
 func (n *Node) abortPart(p *txn, why *mtm.Error) {
 	p.failure = cmp.Or(p.failure, why)
 	if g := p.coord.group; g.outcome == aborted {
@@ -70,7 +72,8 @@ func (n *Node) abortPart(p *txn, why *mtm.Error) {
 	}
 }
 
-// finishGroup is finish for a group of this node.
+// finishGroup applies the outcome of one of this node's groups. It commits the parts of a committed group in PostgreSQL. The parts of an aborted
+// group stay prepared for now, since they may be proposed again.
 func (n *Node) finishGroup(g *txn) {
 	if g.outcome == aborted || len(g.coord.parts) == 0 {
 		n.settled(g)
@@ -95,7 +98,7 @@ func (n *Node) finishedPart(p *txn) {
 	}
 }
 
-// haveParts notes that PostgreSQL has committed the parts of a group, of any origin.
+// haveParts records that this node's PostgreSQL has committed the parts of a group, of any origin.
 func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	for _, gid := range parts.Of(group) {
 		if gid.Seq > n.forgotten[gid.Origin] {
@@ -105,7 +108,8 @@ func (n *Node) haveParts(group mtm.GID, parts mtm.Parts) {
 	}
 }
 
-// settleGroup is settleOwn for a group.
+// settleGroup follows up on a group of this node that is finished here. It splits an aborted group, answers the clients of a committed one once
+// the members that they wait for show it, and forgets the group when all members have finished it.
 func (n *Node) settleGroup(g *txn) {
 	c := g.coord
 	over := c.done.Contains(n.holdersOf(g))
@@ -138,8 +142,8 @@ func (n *Node) settleGroup(g *txn) {
 	c.parts = nil
 }
 
-// takeApart gives the parts of an aborted group their own fates (G3). They leave only when it is over, rolled back on all members:
-// it would block them there.
+// takeApart splits the aborted group g: each part either fails, or is queued to be proposed again (G3). over says that all members have rolled g
+// back. Until then no part is queued, because g's locks would block it on those members.
 func (n *Node) takeApart(g *txn, over bool) {
 	obstacle := n.obstacle()
 	parts := g.coord.parts
@@ -161,21 +165,23 @@ func (n *Node) takeApart(g *txn, over bool) {
 	}
 }
 
-// dropUnshared drops a payload, unless a group or its part still has it.
+// dropUnshared releases the spill file of payload p, unless a group or one of its parts still uses the file.
 func (n *Node) dropUnshared(p mtm.Payload) {
 	if p.Spill != "" && !n.Spills()[p.Spill] {
 		n.drop(p)
 	}
 }
 
-// isOwnGroup reports whether PostgreSQL holds the parts of t, and not t. One that this node had not journaled may come back whole, at a mark.
+// isOwnGroup reports whether t is a group of this node whose parts, rather than t itself, are prepared in PostgreSQL. That is not so for an own
+// group that this node never journaled and got back from a donor during recovery: it is prepared as one transaction.
 func (n *Node) isOwnGroup(t *txn) bool {
 	return t.gid.Origin == n.cfg.ID && !t.payload.Parts.IsZero() && !t.recovered
 }
 
 var errRestarted = mtm.Conflict("The node was restarted.")
 
-// startGroup is startTxn for a group of this node. If one of its parts is no longer prepared, that was committed.
+// startGroup reconciles a group of this node with PostgreSQL after a restart. held has the GIDs that are still prepared. If the group is
+// undecided and a part is no longer prepared, that part was committed, and so the whole group commits.
 func (n *Node) startGroup(g *txn, held map[mtm.GID]bool) {
 	g.local = localPrepared
 	g.veils = g.gid.Gen < n.gen.Num

@@ -5,15 +5,15 @@ import (
 	"mtm/coordinator/locks"
 )
 
-// This file drives the lock manager (package locks), and tells it what it needs to know of transactions and generations.
+// This file drives the lock manager (package locks), and passes it what it needs to know of transactions and generations.
 
-// AcquireLock is a session's request for a cluster-wide lock. → LockAnswered, unless WithdrawLock comes first.
+// AcquireLock is a session's request for a cluster-wide lock. A LockAnswered action follows, unless WithdrawLock comes first.
 type AcquireLock struct{ locks.Request }
 
-// WithdrawLock takes an AcquireLock back, even if it was granted meanwhile.
+// WithdrawLock cancels an AcquireLock, and releases the lock if it was granted meanwhile.
 type WithdrawLock struct{ Ticket mtm.LockTicket }
 
-// ReleaseLock gives up a session's lock, once all members have finished its transactions up to After.
+// ReleaseLock releases a session's cluster-wide lock, once all members have finished the session's transactions up to After.
 type ReleaseLock struct {
 	PID   uint32
 	Key   mtm.LockKey
@@ -21,19 +21,21 @@ type ReleaseLock struct {
 	After mtm.GID
 }
 
-// ReleaseLocks is ReleaseLock for all that a session holds or waits for.
+// ReleaseLocks releases all cluster-wide locks of a session, once all members have finished the session's transactions up to After. It also
+// cancels the session's pending lock requests.
 type ReleaseLocks struct {
 	PID   uint32
 	After mtm.GID
 }
 
-// LockBatch is several of the events above, in order. They share one report to the master.
+// LockBatch is a sequence of AcquireLock, WithdrawLock, ReleaseLock and ReleaseLocks events that share one report to the lock master.
 type LockBatch []Event
 
-// LockAnswered ends an AcquireLock. No event comes back.
+// LockAnswered delivers the answer to an AcquireLock. The driver sends no event in return.
 type LockAnswered struct{ locks.Answer }
 
-// LocksLost names sessions whose locks others may have held. They must get no permit from the next OpenGate on. No event comes back.
+// LocksLost lists the sessions whose cluster-wide locks were lost in a generation change, so that other sessions may have held them. The listed
+// sessions must get no commit permit from the next OpenGate on. The driver sends no event in return.
 type LocksLost struct{ PIDs []uint32 }
 
 func (AcquireLock) event()   {}
@@ -47,7 +49,7 @@ func (LocksLost) action()    {}
 // LockClaims lists the cluster-wide locks that this node's sessions hold or wait for.
 func (n *Node) LockClaims() []locks.Claim { return n.locks.Claims() }
 
-// LockWaits lists who waits for whom, if this node is the lock master.
+// LockWaits lists which session waits for which in the whole cluster. The list is empty unless this node is the lock master.
 func (n *Node) LockWaits() []locks.Wait { return n.locks.Waits() }
 
 func (n *Node) newLocks() *locks.Manager {
@@ -56,7 +58,7 @@ func (n *Node) newLocks() *locks.Manager {
 	})
 }
 
-// stepLocks hands the manager its part of an event that the rest of the node has taken in.
+// stepLocks passes an event to the lock manager after the rest of the node has handled it, and collects the manager's output.
 func (n *Node) stepLocks(ev Event) {
 	n.tellLocks(ev)
 	if n.locks.Settling() && n.online() && (n.cfg.Plant.Locks.ReportsEarly || !n.hasEarlierWork()) {
@@ -92,7 +94,7 @@ func (n *Node) tellLocks(ev Event) {
 	}
 }
 
-// enterLocks tells the manager of the node's generation. LocksLost precedes the OpenGate of that generation.
+// enterLocks moves the lock manager to the node's current generation. A resulting LocksLost precedes the OpenGate of that generation.
 func (n *Node) enterLocks() {
 	n.locks.Enter(n.gen, n.m == nil || n.m.IsDonor())
 	n.takeLocks()
@@ -111,8 +113,8 @@ func (n *Node) takeLocks() {
 	}
 }
 
-// hasEarlierWork reports whether a transaction whose locks may be lost can still become visible (K3): one of an earlier generation
-// here, or one of this node's earlier incarnations on any member.
+// hasEarlierWork reports whether a transaction whose cluster-wide locks may have been lost can still become visible: one of an earlier generation
+// on this node, or one of this node's earlier incarnations on any member. While one can, this node must not report to the lock master (K3).
 func (n *Node) hasEarlierWork() bool {
 	for _, t := range n.txns {
 		if t.coord != nil && !t.coord.permitted || t.gid.Gen < n.gen.Num && (t.holdsOrWill() || t.open) && !t.unsent() {
@@ -122,8 +124,9 @@ func (n *Node) hasEarlierWork() bool {
 	return false
 }
 
-// finishedUpTo reports whether all members have finished, or show, a session's last transaction, and the earlier ones whose clients were
-// answered before that (PayloadWaitLocal). Which session those belong to is not known here, so all count.
+// finishedUpTo reports whether a session's locks may be released (K5): every read on every member must see the session's last transaction, and
+// the earlier ones whose clients did not wait for the other members (PayloadWaitLocal). This node does not know the sessions of those earlier
+// transactions, so it checks all of them.
 func (n *Node) finishedUpTo(last mtm.GID) bool {
 	if t := n.txnOrPart(last); t != nil && !n.shownByAll(t) {
 		return false

@@ -1,34 +1,35 @@
 package coordinator
 
-// This file is about planned changes of generation, which abort no commit (generations/lull.go).
+// This file handles planned generation changes. They abort no commit, because the members first pause new commits in a "lull"
+// (generations/lull.go).
 
-// StepOut asks this node to leave its generation as after Leave, but in a lull, and without its process ending: Status.Out tells when it
-// has. After Patience milliseconds it leaves without a lull. A later StepOut may shorten that.
+// StepOut asks this node to leave its generation while its process keeps running, unlike after Leave. The node first waits for a pause in commits
+// (a lull), for at most Patience milliseconds; a later StepOut may shorten that wait. Status.Out shows when the node has left.
 type StepOut struct{ Patience uint64 }
 
-// StepIn undoes StepOut at any stage: the node recovers, and asks to be a member again. Life must differ from the Incarnation of every
-// process of this node, past and future, and from every other Life. After Leave it has no effect.
+// StepIn undoes StepOut at any stage: the node recovers, and asks to be a member again. Life is the node's new incarnation number. It must differ
+// from the Incarnation of every process of this node, past and future, and from every other Life. StepIn has no effect after Leave.
 type StepIn struct{ Life uint64 }
 
 func (StepOut) event() {}
 func (StepIn) event()  {}
 
-// outing is how far a StepOut has come.
+// outing is the stage that this node has reached in leaving its generation after a StepOut event.
 type outing uint8
 
 const (
 	outingNone    outing = iota
-	outingWaits          // for a lull
-	outingLeaves         // and its process stays
-	outingStopped        // Leave came: there is no way back
+	outingWaits          // The node waits for the members to pause their commits (a lull).
+	outingLeaves         // The node is leaving its generation, or has left it, and its process keeps running.
+	outingStopped        // The node got a Leave event and is shutting down, which StepIn cannot undo.
 )
 
-// planned is what a node knows of planned changes.
+// planned is a node's state for planned generation changes, before which the members pause new commits (a lull).
 type planned struct {
 	outing  outing
-	outBy   uint64 // when outingWaits ends without a lull
-	lull    bool   // somebody asks for a lull, so the gate is closed
-	closing bool   // the last CloseGate was only for that
+	outBy   uint64 // outBy is when the node stops waiting for a lull, and leaves without one.
+	lull    bool   // lull is true while any node asks for a pause in commits, so that the commit gate is closed.
+	closing bool   // closing is true if the last CloseGate was issued only for a lull.
 }
 
 func (n *Node) stepOut(ev StepOut) {
@@ -49,7 +50,8 @@ func (n *Node) stepIn(ev StepIn) {
 	}
 }
 
-// driveLull keeps the lulls that others ask for, and leaves when its own is granted.
+// driveLull pauses commits while any node asks for a lull. After a StepOut, it also starts leaving the generation once this node's own lull is
+// granted, or the wait for it has timed out.
 func (n *Node) driveLull() {
 	p := &n.planned
 	n.keepLull()
@@ -67,7 +69,7 @@ func (n *Node) keepLull() {
 	n.m.SetQuiet(n.planned.lull && n.gateClosed && (n.cfg.Plant.QuietEarly || !n.hasAbortable()))
 }
 
-// hasAbortable reports whether a switch would abort a client's commit.
+// hasAbortable reports whether a generation switch now would abort a client's commit on this node.
 func (n *Node) hasAbortable() bool {
 	for _, t := range n.txns {
 		if t.coord != nil && t.coord.permitted && (t.outcome == undecided && t.accepted.IsZero() || t.outcome == aborted && len(t.coord.parts) > 0) {

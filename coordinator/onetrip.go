@@ -6,17 +6,17 @@ import (
 	"mtm"
 )
 
-// This file is about commits in one round trip, whose votes carry the acceptance (Gray and Lamport, Consensus on Transaction Commit,
-// 2006). The argument is in docs/design.md.
+// This file implements commits in one round trip, in which a member's vote also counts as its Paxos acceptance (Gray and Lamport, Consensus on
+// Transaction Commit, 2006). docs/design.md has the safety argument.
 //
-//   - T1. A member votes only after the origin's Offer, and only while it has promised nothing. The vote is durable before it leaves.
-//   - T2. The commit is chosen when the origin has all votes and accepts. Its own COMMIT PREPARED is as good a record of that as RecAccept.
-//   - T3. A resolver that hears from everybody but the origin, and finds that all have voted, must commit.
-//   - T4. So the origin cannot abort alone. It withdraws: it proposes abort at ballot 0, and one other acceptor decides that.
+//   - T1. A member votes only after the origin's Offer, and only while it has promised no ballot. The vote is durable before it is sent.
+//   - T2. The commit is chosen when the origin has all votes and accepts. The origin's COMMIT PREPARED records that as well as RecAccept does.
+//   - T3. A resolver that hears from every node but the origin, and finds that all have voted, must commit.
+//   - T4. The origin therefore cannot abort alone. It withdraws its offer: it proposes abort at ballot 0, and one other acceptor decides that.
 //
 // T3 needs every majority without the origin to consist of all other members: three configured nodes at most, all of them members.
 
-// oneTripPossible reports whether this node may offer transactions now.
+// oneTripPossible reports whether this node may commit its transactions in one round trip now.
 func (n *Node) oneTripPossible() bool {
 	all := n.gen.Configured
 	if !n.cfg.OneTrip || n.gen.Members != all || all.Len() < 2 || all.Len() > 3 && !n.cfg.Plant.OneTripOfMany || !n.able.oneTrip.With(n.cfg.ID).Contains(all) {
@@ -24,13 +24,15 @@ func (n *Node) oneTripPossible() bool {
 	}
 	for _, t := range n.txns {
 		if t.open && (!t.accepted.IsZero() || t.coord != nil && t.coord.asked) {
-			return false // should its session be lost, what took its rows must be aborted without anybody's help
+			// If the session that holds t open is lost, this node must be able to abort, on its own, the transactions that then take t's rows.
+			return false
 		}
 	}
 	return true
 }
 
-// offer tells the members that have not voted that they may. It leaves once the payload is durable here.
+// offer sends the origin's own vote for t to the members that have not voted yet, which lets them vote. The Offer goes out only after t's payload
+// is durable in this node's journal.
 func (n *Node) offer(t *txn) {
 	for _, id := range t.coord.members.Minus(t.coord.votes).Without(n.cfg.ID).IDs() {
 		n.sendSoon(n.cfg.Plant.OfferEarly, id, mtm.Offer{GID: t.gid, Acceptors: t.acceptors})
@@ -52,7 +54,8 @@ func (n *Node) onOffer(from mtm.NodeID, o mtm.Offer) {
 	}
 }
 
-// voteOneTrip is vote for what is prepared here, and has PayloadOneTrip (T1).
+// voteOneTrip votes on a one-round-trip transaction that is prepared here. It journals and sends a yes only after the origin's Offer has arrived,
+// and votes no if this node has promised a ballot to a resolver or has left the transaction's generation (T1).
 func (n *Node) voteOneTrip(t *txn) {
 	switch {
 	case t.voted:
@@ -68,7 +71,8 @@ func (n *Node) voteOneTrip(t *txn) {
 	n.voteYes(t)
 }
 
-// allButOriginVoted reports whether the origin may have committed t without any of those who promised knowing (T3).
+// allButOriginVoted reports whether the resolver's attempt at lacks the origin's promise, and all other acceptors have voted for t. The origin
+// may then have committed t without their knowledge, so the resolver must commit too (T3).
 func (n *Node) allButOriginVoted(t *txn, at *attempt) bool {
 	others := t.acceptors.Without(t.gid.Origin)
 	if n.cfg.Plant.OneTripOfMany {
@@ -77,12 +81,13 @@ func (n *Node) allButOriginVoted(t *txn, at *attempt) bool {
 	return !at.promises.Has(t.gid.Origin) && at.voted.Contains(others) && !n.cfg.Plant.VotesIgnored
 }
 
-// isOffered reports whether t is this node's own, and members may have voted for it with an acceptance.
+// isOffered reports whether this node has sent its own transaction t for a one-round-trip commit, so that members' votes count as acceptances.
 func (t *txn) isOffered() bool {
 	return t.coord != nil && t.journaled && t.payload.Has(mtm.PayloadOneTrip)
 }
 
-// withdraw gives up what was offered (T4). It needs no record: what the origin has not accepted, it never accepts after a restart.
+// withdraw starts to abort a transaction that this node has offered for a one-round-trip commit, by proposing abort to the acceptors (T4). No
+// journal record is needed: after a restart, the origin never accepts a commit that it had not accepted before.
 func (n *Node) withdraw(t *txn, why *mtm.Error) {
 	if !t.coord.withdrawn {
 		t.coord.withdrawn, t.failure = true, why
@@ -94,13 +99,13 @@ func (n *Node) proposeAbort(t *txn) {
 	n.sendAll(t.acceptors, mtm.Accept{GID: t.gid, Ballot: mtm.Ballot{Node: n.cfg.ID}, Acceptors: t.acceptors})
 }
 
-// needsNoRecord reports whether the commit of t may be carried out and told before the journal has more of it: a restart reads
-// it off PostgreSQL (txn.tellsItself).
+// needsNoRecord reports whether t may be committed in PostgreSQL, and the commit announced, before the decision is journaled. That is safe when a
+// restart can infer the commit from t no longer being prepared (txn.tellsItself).
 func (n *Node) needsNoRecord(t *txn) bool {
 	return t.outcome == committed && t.payload.Has(mtm.PayloadOneTrip) && t.tellsItself(n.cfg.ID) && t.seenN == 0 && n.online()
 }
 
-// doSoon is do; with soon, it does not wait for the journal.
+// doSoon queues action a for the drivers. If soon is true, the action may start before the pending journal records are durable.
 func (n *Node) doSoon(soon bool, a Action) {
 	if soon {
 		n.ready.Start = append(n.ready.Start, a)
@@ -109,7 +114,7 @@ func (n *Node) doSoon(soon bool, a Action) {
 	n.do(a)
 }
 
-// sendSoon is send; with soon, it does not wait for the journal.
+// sendSoon queues a message to a peer. If soon is true, the message may be sent before the pending journal records are durable.
 func (n *Node) sendSoon(soon bool, to mtm.NodeID, b mtm.Body) {
 	if _, up := n.peers[to]; up && soon {
 		n.ready.Forward = append(n.ready.Forward, mtm.Message{From: n.cfg.ID, To: to, Body: b})
@@ -118,7 +123,7 @@ func (n *Node) sendSoon(soon bool, to mtm.NodeID, b mtm.Body) {
 	n.send(to, b)
 }
 
-// replySoon answers the client of t; with soon, it does not wait for the journal.
+// replySoon queues the answer to t's client. If soon is true, the answer may be sent before the pending journal records are durable.
 func (n *Node) replySoon(soon bool, t *txn) {
 	t.coord.replied = true
 	list := &n.ready.Reply

@@ -7,53 +7,56 @@ import (
 	"mtm"
 )
 
-// This file lets the majority decide whose fault a refusal is (S11). A member that is unable to apply rows which a majority has prepared is
-// outvoted. The origin then proposes the transaction again (carry.go), and names that member in its heartbeats until the others exclude it.
+// This file lets the majority decide whether a refusal is the fault of the transaction or of the member (S11). A member that is unable to apply
+// rows which a majority has prepared is outvoted. The origin then proposes the transaction again (carry.go), and names that member in its
+// heartbeats until the others exclude it.
 //
-// No conflict can be the cause: what conflicts with the transaction cannot have committed while a majority holds the transaction prepared.
-// No rule of safety depends on this file, because the transaction still needs the votes of all members of one generation (S5).
+// A conflict cannot be the cause of such a refusal: no conflicting transaction can have committed while a majority holds this one prepared. No
+// safety rule depends on this file, because the transaction still needs the votes of all members of one generation (S5).
 
 // Times are in milliseconds.
 const (
-	outvoteAfter = 1000   // for which a transaction is tried again before the member must leave
-	accusedFor   = 3000   // after the last refusal; an election takes less
-	returnLimit  = 1200   // for which commits wait for a member that has returned; its exclusion takes the rest of 2 s
-	silenceLimit = 10_000 // for which a member may be silent about what a majority has prepared, at least
-	refusalShown = 20_000 // for which Status has a refusal
+	outvoteAfter = 1000   // outvoteAfter is how long a transaction is retried before the origin asks to exclude the member that cannot apply it.
+	accusedFor   = 3000   // accusedFor is how long after a member's last refusal the origin keeps asking to exclude it. An election takes less.
+	returnLimit  = 1200   // returnLimit is how long commits wait for a rejoined member to catch up. Excluding it again takes the rest of 2 s.
+	silenceLimit = 10_000 // silenceLimit is the least time that a member gets to vote on a transaction that a majority has prepared.
+	refusalShown = 20_000 // refusalShown is how long Status shows the error of a member's last refusal.
 )
 
-// A silent member also gets silenceTimes the majority's time, and a millisecond for each silenceBytes: the others may have begun early.
+// On top of silenceLimit, a member that has not voted gets silenceTimes the time that the majority needed. It also gets a millisecond for each
+// silenceBytes of payload, because the other members may have started to apply the transaction early.
 const (
 	silenceTimes = 4
 	silenceBytes = 100
 )
 
-// OutvotePlant names faults for the simulator.
+// OutvotePlant holds bugs that the simulator can inject into the exclusion of members that block commits, to check that it finds them.
 type OutvotePlant struct {
-	NoMajority bool // the first member that refuses is outvoted, whatever the others say
-	Unready    bool // a node asks to return whatever its backlog, and the members wait for it
+	NoMajority bool // NoMajority outvotes the first member that refuses a transaction, however the others vote.
+	Unready    bool // Unready lets a node ask to rejoin however far behind it is, and makes the members wait for it.
 }
 
-// Refusal tells of the commits of this node that a member was unable to apply.
+// Refusal summarizes the transactions of this node that one member was unable to apply.
 type Refusal struct {
 	Node  mtm.NodeID
-	Count uint64     // since this process began
-	Err   *mtm.Error // the last one; nil: it is not recent, or the node has been out since
+	Count uint64     // Count is the number of the member's refusals since this process started.
+	Err   *mtm.Error // Err is the error of the last refusal, or nil if that is not recent or the member has rejoined since.
 }
 
-// refuser is what an origin holds against a member.
+// refuser is an origin's record of one member's refusals, with the times until which it shows them and asks to exclude the member.
 type refuser struct {
 	Refusal
 	shownEnd   uint64
 	accusedEnd uint64
 }
 
-// refused takes a member's vote against an own transaction.
+// refused handles a member's no vote on a transaction of this node. It aborts t at once, unless the other votes may outvote the member.
 func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 	n.sawConflict()
 	t.refusedBy(member, why, n.now)
 	c := t.coord
-	if why.Unable && !c.unable.Has(member) && len(c.parts) < 2 { // the parts of a larger group will each be tried alone
+	// A refusal of a larger group is not counted, because each of its parts will be retried alone.
+	if why.Unable && !c.unable.Has(member) && len(c.parts) < 2 {
 		r := &n.refusers[member]
 		r.Node, r.Err, r.shownEnd = member, why, n.now+refusalShown
 		r.Count++
@@ -66,13 +69,14 @@ func (n *Node) refused(t *txn, member mtm.NodeID, why *mtm.Error) {
 	n.countRefusals(t)
 }
 
-// mayOutvote is false for a definition: a node that lacks an extension or a tablespace could never recover it.
+// mayOutvote reports whether members that cannot apply t may be excluded for that. It is false for DDL: a node that lacks an extension or a
+// tablespace could never replay the DDL in recovery.
 func (n *Node) mayOutvote(t *txn) bool {
 	others := t.coord.members.Minus(t.coord.unable)
 	return n.m != nil && n.cfg.SlowAfter > 0 && t.hasOnlyRows() && n.able.outvotes.With(n.cfg.ID).Contains(others)
 }
 
-// voted takes a member's vote for an own transaction.
+// voted handles a member's yes vote on a transaction of this node.
 func (n *Node) voted(t *txn, member mtm.NodeID) {
 	c := t.coord
 	if c.votes = c.votes.With(member); c.majorityAt == 0 && c.votes.With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
@@ -81,7 +85,8 @@ func (n *Node) voted(t *txn, member mtm.NodeID) {
 	n.countRefusals(t)
 }
 
-// countRefusals aborts a transaction that members were unable to apply, as soon as the votes show whose fault that is.
+// countRefusals aborts a transaction that some members were unable to apply, as soon as the votes show who is at fault. If a majority has
+// prepared t and can go on without those members, they are outvoted. Otherwise the client gets the first member's error.
 func (n *Node) countRefusals(t *txn) {
 	c, all := t.coord, n.gen.Configured
 	switch {
@@ -100,8 +105,8 @@ func (n *Node) countRefusals(t *txn) {
 	}
 }
 
-// outvote has the transaction wait for a generation without its refusers. One that cannot be proposed again accuses them at once, so that
-// its client's next try succeeds.
+// outvote aborts t with a node fault, so that its parts are proposed again. Once they have been refused for outvoteAfter, it asks to exclude the
+// refusing members. If t cannot be proposed again, it asks at once, so that the client's retry succeeds.
 func (n *Node) outvote(t *txn) {
 	c, lasts := t.coord, true
 	for _, p := range c.parts {
@@ -117,7 +122,8 @@ func (n *Node) outvote(t *txn) {
 	n.abort(t, mtm.Interrupted(fmt.Sprintf("Nodes %v cannot apply it, and are to be excluded: %v", c.unable, c.refusal)))
 }
 
-// outvoted is mtm.Pace.Outvoted.
+// outvoted returns the members that this node asks to exclude, because they refuse or do not answer transactions that a majority has prepared.
+// Heartbeats carry the result as mtm.Pace.Outvoted.
 func (n *Node) outvoted() (nodes mtm.NodeSet) {
 	for _, id := range n.gen.Members.IDs() {
 		if n.now < n.refusers[id].accusedEnd {
@@ -125,13 +131,14 @@ func (n *Node) outvoted() (nodes mtm.NodeSet) {
 		}
 	}
 	for _, t := range n.txns {
-		nodes = nodes.Union(n.silentAbout(t))
+		nodes = nodes.Union(n.unresponsiveMembers(t))
 	}
 	return nodes
 }
 
-// silentAbout are the members that owe their vote on an own transaction for far longer than the majority has needed, and wait for no lock.
-func (n *Node) silentAbout(t *txn) mtm.NodeSet {
+// unresponsiveMembers returns the members whose vote on this node's transaction t is taking far longer than the majority's did. Members that
+// report lock waits are left out.
+func (n *Node) unresponsiveMembers(t *txn) mtm.NodeSet {
 	c := t.coord
 	if c == nil || c.majorityAt == 0 || t.outcome != undecided || c.withdrawn || !t.accepted.IsZero() || !t.hasOnlyRows() {
 		return 0
@@ -142,7 +149,8 @@ func (n *Node) silentAbout(t *txn) mtm.NodeSet {
 	return c.members.Minus(c.votes).Without(n.cfg.ID).Minus(n.m.Blocked())
 }
 
-// overdue is mtm.Pace.Overdue.
+// overdue returns the members that have rejoined, and have kept this node's commits waiting for longer than returnLimit while they catch up.
+// Heartbeats carry the result as mtm.Pace.Overdue.
 func (n *Node) overdue() (nodes mtm.NodeSet) {
 	returning := n.m.Arriving().Minus(n.m.State().Donors)
 	if returning == 0 || n.now < n.pace.switchedAt+returnLimit+4*n.reach() || n.cfg.Plant.Outvote.Unready {
@@ -154,12 +162,12 @@ func (n *Node) overdue() (nodes mtm.NodeSet) {
 	return nodes.Intersect(returning)
 }
 
-// pardon is for a node that becomes a member again.
-func (n *Node) pardon(id mtm.NodeID) {
+// clearRefusals stops showing the last refusal of node id, and stops asking to exclude it. It is called when the node becomes a member again.
+func (n *Node) clearRefusals(id mtm.NodeID) {
 	n.refusers[id].shownEnd, n.refusers[id].accusedEnd = 0, 0
 }
 
-// refusalsShown is Status.Refusals.
+// refusalsShown returns, for Status.Refusals, a summary for each node that was unable to apply transactions of this node.
 func (n *Node) refusalsShown() (all []Refusal) {
 	for _, id := range n.gen.Configured.IDs() {
 		if r := n.refusers[id]; r.Count > 0 {

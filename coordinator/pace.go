@@ -8,94 +8,104 @@ import (
 	"mtm/generations"
 )
 
-// This file measures how slow this node is, and who delays its small commits. generations/slow.go judges by that.
+// This file measures how slow this node is, and which peers delay its small commits. generations/slow.go uses that to exclude slow nodes.
 //
 // Delays are sampled by the clock, not by the commit: a node that stalls completes few commits, but takes most of the time.
 
-// Probe asks for a small durable write in PostgreSQL. It follows a sync of the journal. → Probing at once, and then Probed.
+// Probe asks the driver for a small durable write in PostgreSQL, to measure this node's latency. The action follows a journal sync. The driver
+// answers with Probing at once, and with Probed when the write has ended.
 type Probe struct{}
 
-// Probing says that the driver has a Probe.
+// Probing reports that the driver has received a Probe, which means that the journal sync before it has ended.
 type Probing struct{}
 
-// Probed ends a Probe, whether or not the write succeeded.
+// Probed reports that the write of a latency Probe has ended, successfully or not, and what else the driver observed.
 type Probed struct {
-	Loaded  bool // PostgreSQL writes much WAL
-	Blocked bool // another node's transaction waits for a lock
-	Frozen  bool // a process that applied one does not run, and keeps its locks
-	Failed  bool // the write has failed
-	Busy    bool // a client's statement is running
+	Loaded  bool // Loaded is true if PostgreSQL is writing WAL at a high rate.
+	Blocked bool // Blocked is true if an apply worker, running another node's transaction, waits for a lock.
+	Frozen  bool // Frozen is true if the backend of an apply worker has stopped running, and keeps its locks.
+	Failed  bool // Failed is true if the probe's write failed.
+	Busy    bool // Busy is true if a client's statement is running.
 }
 
 func (Probe) action()  {}
 func (Probing) event() {}
 func (Probed) event()  {}
 
-// Stall is the small commit of this node that has waited longest for its present step.
+// Stall describes the small commit of this node that has waited longest for its current protocol step.
 type Stall struct {
 	Millis uint64
-	For    mtm.NodeSet // whose answers are missing; this node if it has not left yet
+	For    mtm.NodeSet // For are the nodes whose answers the commit lacks, or this node if the commit has not been sent yet.
 }
 
-// Times are in milliseconds.
+// Times are in milliseconds. Each share is a number of samples out of paceSamples, and so a percentage of the time.
 const (
 	paceSamples = 100
-	usualShare  = 40 // of the samples; see mtm.Pace
-	lateShare   = 25 // for answers: the first milliseconds of each wait are below the floor, so short waits take more time than they show
-	peakShare   = 15
-	loadedShare = 20 // below lateShare: a node that applies large work may hear of it after its origin
-	lagShare    = 5  // in which a link stalls: well before either of its ends is late
-	cleanShare  = 3  // … and in fewer it does not
-	busyShare   = 20 // in which clients' statements run; below lateShare, so that it is known before their load convicts
-	recentShare = 25 // a delay that is in none of the last so many samples is over
+	usualShare  = 40 // usualShare is the share of samples that must reach a delay for it to count as the node's usual one (mtm.Pace.Usual).
+	// lateShare replaces usualShare for peers' answers. It is lower because each wait starts below the threshold, so short waits take more time
+	// than their samples show.
+	lateShare = 25
+	peakShare = 15
+	// loadedShare is the share of samples with heavy work that excuses slowness. It is below lateShare, because a node that applies heavy work
+	// may learn of it later than the origin.
+	loadedShare = 20
+	lagShare    = 5 // lagShare is the share of stalled samples at which a link counts as lagging, well before either end counts as late.
+	cleanShare  = 3 // cleanShare is the share of stalled samples below which a link counts as healthy.
+	// busyShare is the share of samples with running statements at which a node counts as busy. It is below lateShare, so that peers know of the
+	// load before it makes the node look slow.
+	busyShare   = 20
+	recentShare = 25 // recentShare is how many of the latest samples are checked for a delay. A delay that is in none of them has ended.
 
-	paceWindow     = 10_000 // at least
-	windowSilences = 4      // … and so many times Config.Silence: one pause that the operator allows convicts nobody
+	paceWindow = 10_000 // paceWindow is the minimum time that the window of samples covers.
+	// windowSilences is the window's minimum length in multiples of Config.Silence, so that one pause that the operator allows gets
+	// no node excluded.
+	windowSilences = 4
 
 	probeEvery   = 250
-	probeIdle    = 5000     // while nothing commits, and nothing is slow
-	briefDDL     = 500      // a step of DDL that takes less is no large work
-	loadedAfter  = 1000     // for which large work counts after it was seen
-	backlogLimit = 15_000   // for which an elected node may apply what it has missed
-	refusalsGap  = 2000     // refusals with less between them are one stretch
-	firstWindow  = 14 << 10 // bytes that TCP sends in its first round trip; each further one doubles that
+	probeIdle    = 5000     // probeIdle is the interval between probes while nothing commits and nothing is slow.
+	briefDDL     = 500      // briefDDL is the duration from which a protocol step of a DDL transaction counts as heavy work.
+	loadedAfter  = 1000     // loadedAfter is how long a node still counts as loaded after heavy work was last seen.
+	backlogLimit = 15_000   // backlogLimit is how long a newly elected member may apply missed commits before that counts as slowness.
+	refusalsGap  = 2000     // refusalsGap is the gap below which two refusals by this node count as one continuous period of refusing.
+	firstWindow  = 14 << 10 // firstWindow is how many bytes TCP sends in its first round trip. Each further round trip doubles that.
 )
 
-// pace is the state of the measurements.
+// pace holds the latency measurements of this node and of its peers, by which slow nodes are detected.
 type pace struct {
 	own      delays
 	peers    map[mtm.NodeID]*peerDelays
 	sampleAt uint64
 	stall    Stall
-	promptAt uint64 // when a group last committed in good time: one slow transaction beside it accuses nobody
+	promptAt uint64 // promptAt is when a group last committed quickly. One slow transaction among quick commits makes no peer count as late.
 
 	probe      probe
 	loadedEnd  uint64
 	blockedEnd uint64
-	busyEnd    uint64 // until when to probe often
-	electedAt  uint64 // when this node was last online, or no member
-	frozenAt   uint64 // since when all probes have found a frozen process; 0: the last has not
-	failedAt   uint64 // since when all probes have failed; 0: the last has not
-	busy       bool   // by the last probe
-	othersAt   uint64 // when another node last sent a transaction; 0: none has
-	switchedAt uint64 // when this generation began here
+	busyEnd    uint64 // busyEnd is the time until which probes run at the short interval, because the node was recently active or slow.
+	electedAt  uint64 // electedAt is when this node was last online, not a member, or without an online majority.
+	frozenAt   uint64 // frozenAt is since when every probe has found a frozen apply backend, or 0 if the last probe found none.
+	failedAt   uint64 // failedAt is since when every probe has failed, or 0 if the last probe succeeded.
+	busy       bool   // busy is true if the last probe found a client's statement running.
+	othersAt   uint64 // othersAt is when another node last sent this node a transaction, or 0 if none has.
+	switchedAt uint64 // switchedAt is when this node entered its current generation.
 	refusals   refusals
 }
 
-// peerDelays are how late a peer answers.
+// peerDelays holds samples of how late one peer answers this node's commits and heartbeats.
 type peerDelays struct{ commits, beats delays }
 
 type probe struct {
 	running bool
 	step    mtm.Symptom
-	at      uint64 // when that step began, or the last probe ended
-	took    delay  // by the slower step of this probe
-	last    delay  // … and of the last
+	at      uint64 // at is when the current step of the running probe began, or when the last probe ended.
+	took    delay  // took is the delay of the slowest completed step (journal sync or PostgreSQL write) of the current probe.
+	last    delay  // last is the delay of the slower step of the last completed probe.
 }
 
 func (n *Node) paceWindow() uint64 { return max(paceWindow, windowSilences*n.m.Silence()) }
 
-// tickPace is called with the time since the previous tick.
+// tickPace takes the latency samples that are due, and passes their summary to the generations machine. gap is the time since the
+// previous tick, in milliseconds.
 func (n *Node) tickPace(gap uint64) {
 	p, period := &n.pace, n.paceWindow()/paceSamples
 	if n.cfg.SlowAfter == 0 {
@@ -108,7 +118,7 @@ func (n *Node) tickPace(gap uint64) {
 		return
 	}
 	own, late := n.sample()
-	paused := gap >= n.cfg.SlowAfter // what has come meanwhile is not read yet
+	paused := gap >= n.cfg.SlowAfter // After a pause of this process, peers' answers may still be unread, so the peers are not counted as late.
 	if paused {
 		own, late = delay{millis: gap, symptom: mtm.SlowProcess}, nil
 	}
@@ -130,7 +140,7 @@ func (n *Node) tickPace(gap uint64) {
 	n.m.SetPace(n.summary())
 }
 
-// startProbe does, if one is due.
+// startProbe starts a latency probe (a journal sync, then a write in PostgreSQL), if one is due.
 func (n *Node) startProbe() {
 	p := &n.pace
 	if n.cfg.SlowAfter == 0 {
@@ -138,22 +148,24 @@ func (n *Node) startProbe() {
 	}
 	if idle := n.now - p.probe.at; !p.probe.running && !n.m.Detached() && !n.leaving && (idle >= probeIdle || idle >= p.probe.pause() && n.now < p.busyEnd) {
 		p.probe = probe{running: true, step: mtm.SlowJournal, at: n.now, last: p.probe.last}
-		n.persist(mtm.RecReserve{Upto: n.reserved}) // nothing new, but synced like any vote
+		n.persist(mtm.RecReserve{Upto: n.reserved}) // This record changes nothing; it only forces a journal sync like that of a vote.
 		n.do(Probe{})
 	}
 }
 
-// sample is this node's own delay now, and for how long its small commits have waited for each peer.
+// sample returns this node's own current delay, and how long its small commits have been waiting for each peer. It also updates pace.stall.
 func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	p := &n.pace
 	own, late, p.stall = p.probe.delay(n.now), map[mtm.NodeID]uint64{}, Stall{}
 	if n.online() || !n.gen.Members.Has(n.cfg.ID) || !n.m.OnlinePeers().With(n.cfg.ID).IsMajorityOf(n.gen.Configured) {
 		p.electedAt = n.now
 	}
-	if !n.gen.Members.Has(n.cfg.ID) { // or its last election would convict it at its next
+	// Drop the samples of this node's last slow catch-up, or they would get it excluded again as soon as it rejoins.
+	if !n.gen.Members.Has(n.cfg.ID) {
 		p.own.drop(mtm.SlowElected)
 	}
-	if elected := n.now - p.electedAt; elected >= backlogLimit || len(n.pending) == 0 { // under load it might never return, unless the others wait
+	// Applying missed commits is not slowness until backlogLimit: under load, a node might never catch up unless the others wait for it.
+	if elected := n.now - p.electedAt; elected >= backlogLimit || len(n.pending) == 0 {
 		own.atLeast(elected, mtm.SlowElected)
 	}
 	if r := p.refusals; n.now < r.last+refusalsGap {
@@ -180,7 +192,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 			n.noteDelay(waited)
 		}
 		awaited := n.awaitedBy(t)
-		for _, id := range awaited.Intersect(n.up()).Minus(n.m.Arriving()).IDs() { // those accuse themselves, as above
+		// Skip members that are not online yet: they report that delay themselves, as mtm.SlowElected.
+		for _, id := range awaited.Intersect(n.up()).Minus(n.m.Arriving()).IDs() {
 			travel := n.m.RoundTrip(id) * uint64(1+bits.Len64(uint64(t.payload.Size/firstWindow)))
 			late[id] = max(late[id], min(waited-min(waited, travel), n.now-p.promptAt))
 		}
@@ -191,7 +204,8 @@ func (n *Node) sample() (own delay, late map[mtm.NodeID]uint64) {
 	return own, late
 }
 
-// stallOf is the wait of t for its present step. If a member refuses it for a fault of its own, all attempts since are one wait for that member.
+// stallOf returns how long t has waited for its current protocol step, and for which nodes. If a member has refused t because of the member's own
+// fault, all attempts to commit t count as one wait for that member.
 func (n *Node) stallOf(t *txn, awaited mtm.NodeSet) Stall {
 	if c := t.coord; c != nil {
 		if len(c.parts) > 0 {
@@ -204,7 +218,8 @@ func (n *Node) stallOf(t *txn, awaited mtm.NodeSet) Stall {
 	return Stall{Millis: n.now - t.stepAt, For: awaited}
 }
 
-// awaitedBy is whose answers an own transaction lacks for its present step.
+// awaitedBy returns the nodes whose answers this node's transaction t lacks for its current protocol step. The set is empty if t is of another
+// node, or is not prepared yet.
 func (n *Node) awaitedBy(t *txn) mtm.NodeSet {
 	switch c := t.coord; {
 	case c == nil || !c.permitted || !c.prepared:
@@ -248,7 +263,8 @@ func (n *Node) summary() mtm.Pace {
 	return s
 }
 
-// lagging is mtm.Pace.Lagging and LagBy. Heartbeats show links that no commit of this node uses.
+// lagging returns the peer whose heartbeat answers stall most often, and by how many milliseconds (mtm.Pace.Lagging and LagBy). It returns zeros
+// unless this node's links to a majority are healthy. Heartbeats reveal stalls also on links that no commit of this node uses.
 func (n *Node) lagging(peers mtm.NodeSet) (worst mtm.NodeID, by uint64) {
 	floor, clean, most := n.cfg.SlowAfter, mtm.Nodes(n.cfg.ID), lagShare-1
 	for _, id := range peers.IDs() {
@@ -266,10 +282,10 @@ func (n *Node) lagging(peers mtm.NodeSet) (worst mtm.NodeID, by uint64) {
 	return worst, by
 }
 
-// pause varies, so that the probes do not fall in step with a stall that repeats.
+// pause returns the milliseconds until the next probe. The value is jittered, so that probes do not fall in step with a periodic stall.
 func (p *probe) pause() uint64 { return probeEvery/2 + (p.at*0x9e3779b97f4a7c15>>32)%probeEvery }
 
-// delay is that of the slowest step of the last probe and of the running one.
+// delay returns the duration of the slowest step of the last probe and of the running one.
 func (p *probe) delay(now uint64) delay {
 	d := p.last
 	if p.running {
@@ -279,7 +295,7 @@ func (p *probe) delay(now uint64) delay {
 	return d
 }
 
-// next ends a step of the probe.
+// next records the duration of the probe's current step, and starts timing the write in PostgreSQL.
 func (p *probe) next(now uint64) {
 	p.took.atLeast(now-p.at, p.step)
 	p.step, p.at = mtm.SlowPostgres, now
@@ -303,13 +319,13 @@ func (n *Node) probed(ev Probed) {
 	}
 }
 
-// refusals is a stretch in which this node refuses transactions for faults of its own.
+// refusals tracks a continuous period in which this node refuses other nodes' transactions because of its own faults.
 type refusals struct {
 	first, last uint64
-	of          mtm.GID // the client's transaction that was refused last; zero: there is no stretch
+	of          mtm.GID // of is the client's transaction that this node refused last, or zero if no period of refusals is open.
 }
 
-// note takes the result of an apply. The stretch is over when what was refused succeeds.
+// note records the result err of applying t. The period of refusals ends when the transaction that was refused last is applied successfully.
 func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 	switch {
 	case err == nil && t.payload.Parts.Names(t.gid, r.of):
@@ -322,18 +338,19 @@ func (r *refusals) note(now uint64, t *txn, err *mtm.Error) {
 	}
 }
 
-// enterPace is called before a switch to g. A node that returns is judged anew.
+// enterPace is called before a switch to generation g. It discards the samples and refusals of rejoining nodes, so that they start afresh.
 func (n *Node) enterPace(g mtm.Generation) {
 	n.pace.switchedAt = n.now
 	for _, id := range g.Members.Minus(n.gen.Members).IDs() {
-		n.pardon(id)
+		n.clearRefusals(id)
 		if delete(n.pace.peers, id); id == n.cfg.ID {
 			n.pace.forget()
 		}
 	}
 }
 
-// holdElections takes a Hold. At its end all nodes are judged anew: one that was away stayed a member, so its absence was sampled as a delay.
+// holdElections suspends or resumes elections, for a Hold event. Resuming discards all latency samples: a node that was down meanwhile stayed a
+// member, so its absence was sampled as a delay.
 func (n *Node) holdElections(on bool) {
 	if n.m == nil {
 		return
@@ -350,7 +367,7 @@ func (p *pace) forget() {
 	clear(p.peers)
 }
 
-// reach is what deadlines must allow for each round trip.
+// reach returns the milliseconds that deadlines must allow for each round trip to the furthest peer, or 0 on a local network.
 func (n *Node) reach() uint64 {
 	if n.m == nil {
 		return 0
@@ -358,10 +375,11 @@ func (n *Node) reach() uint64 {
 	return n.m.Reach()
 }
 
-// resolveAfter is the time that a resolver needs.
+// resolveAfter returns Config.ResolveAfter plus two round trips: the milliseconds that a resolver needs to decide an in-doubt transaction.
 func (n *Node) resolveAfter() uint64 { return n.cfg.ResolveAfter + 2*n.reach() }
 
-// keptOut are the nodes that need not hear of t: they take no part in it, and may be too slow to keep up. Recovery brings it.
+// keptOut returns the excluded nodes that may not rejoin yet, and so need no messages about t. They take no part in its commit, may be too slow
+// to keep up with the messages, and will get t by recovery.
 func (n *Node) keptOut(t *txn) (nodes mtm.NodeSet) {
 	if n.m != nil && t.gid.Gen == n.gen.Num && n.gen.Members != n.gen.Configured {
 		for _, a := range n.m.Absent() {

@@ -6,23 +6,25 @@ import (
 	"mtm"
 )
 
-// This file decides how a captured transaction leaves its origin: at once, or in a group with those that were captured while the
-// previous one was under way; and with or without PayloadOneTrip. A lone transaction waits for nothing.
+// This file decides how the origin sends a decoded transaction to the members: at once, or in a group with others that were decoded while the
+// previous one was in flight; and with or without a one-round-trip offer (PayloadOneTrip). A lone transaction is sent without delay.
 
-// Joiner makes one payload of several. It must be pure.
+// Joiner merges the payloads of several transactions into the payload of one group. Its methods must have no side effects.
 type Joiner interface {
-	// Joinable reports whether p changes or locks rows and nothing else, so that it means the same next to others.
+	// Joinable reports whether p only changes or locks rows, so that it has the same effect when it is merged with other payloads.
 	Joinable(p mtm.Payload) bool
-	// Join is a payload with the changes of all parts, in their order.
+	// Join returns a payload with the changes of all parts, in their order.
 	Join(parts []mtm.Payload) mtm.Payload
 }
 
-// AskNumber asks the gate for a GID for a group. It is no permit, and is not released. → Numbered.
+// AskNumber asks the commit gate to allocate a GID for a group. Unlike a commit permit, the GID needs no Release. The driver
+// answers with Numbered.
 type AskNumber struct {
-	Gen uint64 // if the gate was last opened for this generation, it may be closed now
+	Gen uint64 // Gen is the generation of the GID. The gate allocates one even while it is closed, if it was last opened for Gen.
 }
 
-// Numbered answers AskNumber, in its place among the Permitted. A zero GID says that the gate has no number for that generation.
+// Numbered answers AskNumber. It must be posted in GID order with the Permitted events. A zero GID means that the gate has no sequence number for
+// the requested generation.
 type Numbered struct {
 	GID mtm.GID
 }
@@ -33,7 +35,7 @@ func (Numbered) event()   {}
 // groupBytes bounds the payload of a group.
 const groupBytes = 256 << 10
 
-// abilities are the peers that had a feature when they were last up.
+// abilities holds, for each optional protocol feature, the peers that supported it when they were last connected.
 type abilities struct {
 	groups, oneTrip, carry, pledges, outvotes mtm.NodeSet
 }
@@ -51,23 +53,26 @@ func (a *abilities) note(ev PeerUp) {
 	set(&a.outvotes, ev.Outvotes)
 }
 
-// queue holds this node's transactions between their capture and their journal record.
+// queue holds this node's transactions from their decoding until they are journaled and sent to the members.
 type queue struct {
-	txns    []*txn // in the order of capture
-	under   *txn   // what left last
-	left    uint64 // when it did
-	next    *txn   // what was permitted last
-	asked   bool   // AskNumber is under way
-	starved bool   // the gate has no number before it opens
-	wary    int    // so many more transactions leave at once, alone, and can be aborted alone
+	txns    []*txn // txns are the waiting transactions, in the order in which they were decoded.
+	under   *txn   // under is the transaction or group that was sent last, for which the next group may wait.
+	left    uint64 // left is when the transaction or group in under was sent.
+	next    *txn   // next is the transaction that got a commit permit most recently.
+	asked   bool   // asked is true while an AskNumber has not been answered.
+	starved bool   // starved is true if the commit gate cannot allocate a GID for a group until it reopens.
+	// wary is how many more transactions are sent at once, ungrouped and without a one-round-trip offer, because of a recent conflict.
+	wary int
 }
 
-// groupsPossible reports whether all configured nodes understand groups: one that is away will recover them.
+// groupsPossible reports whether this node may send groups. All configured nodes must support them, since a node that is down will
+// get them in recovery.
 func (n *Node) groupsPossible() bool {
 	return n.cfg.Joiner != nil && n.gen.Members.Len() > 1 && n.able.groups.With(n.cfg.ID).Contains(n.gen.Configured)
 }
 
-// enqueue reports whether t goes through the queue. flags are those that it was captured with.
+// enqueue adds t to the send queue if t may be grouped, committed in one round trip or proposed again, and reports whether it did. flags are the
+// payload flags with which t was decoded.
 func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 	q, c := &n.queue, t.coord
 	c.offerable = q.wary == 0 && n.m != nil && flags&^mtm.PayloadWaitLocal == 0 && t.payload.Spill == ""
@@ -80,10 +85,12 @@ func (n *Node) enqueue(t *txn, flags mtm.PayloadFlags) bool {
 	return c.queued
 }
 
-// sawConflict turns groups and offers off for a while: both make an abort cost a round trip, with the rows locked.
+// sawConflict turns groups and one-round-trip offers off for the next Config.Wary transactions. Both make an abort cost a round trip, during
+// which the rows stay locked.
 func (n *Node) sawConflict() { n.queue.wary = n.cfg.Wary }
 
-// driveQueue sends what may leave. Nothing leaves before its PREPARE was answered: a restart must find it in PostgreSQL.
+// driveQueue sends the queued transactions that are ready, and fails those that may wait no longer. No transaction is sent before its PREPARE
+// TRANSACTION has returned, because a restart must find it in PostgreSQL.
 func (n *Node) driveQueue() {
 	q := &n.queue
 	if len(q.txns) == 0 {
@@ -95,12 +102,13 @@ func (n *Node) driveQueue() {
 			n.fail(t, why)
 		}
 	}
-	for q.tidy(); obstacle == nil && !q.asked; q.tidy() {
-		unit, more := n.nextUnit(n.holdsBack())
+	for q.removeSentAndEnded(); obstacle == nil && !q.asked; q.removeSentAndEnded() {
+		unit, more := n.nextUnit(n.waitsForPrevious())
 		switch {
 		case unit == nil, q.starved && n.carryPossible():
 			return
-		case n.carryPossible() || len(unit) > 1 && !q.starved: // R1
+		// A transaction that may be proposed again is always sent in a group, which needs a GID (R1).
+		case n.carryPossible() || len(unit) > 1 && !q.starved:
 			q.asked = true
 			n.ready.Start = append(n.ready.Start, AskNumber{Gen: n.gen.Num})
 		default:
@@ -109,7 +117,8 @@ func (n *Node) driveQueue() {
 	}
 }
 
-// nextUnit is what leaves next, together. more: others could not join it, and follow at once. With hold, what may join others waits.
+// nextUnit returns the queued transactions to send next, together. more is true if other ready transactions did not fit, and follow at once. If
+// hold is true, transactions that may be grouped keep waiting until they fill a group.
 func (n *Node) nextUnit(hold bool) (unit []*txn, more bool) {
 	var ready []*txn
 	for _, t := range n.queue.txns {
@@ -124,21 +133,21 @@ func (n *Node) nextUnit(hold bool) (unit []*txn, more bool) {
 	if len(ready) == 0 || hold && len(ready) < mtm.MaxParts {
 		return nil, false
 	}
-	unit = fitting(ready, func(t *txn) bool { return n.mayJoin(ready[0], t) })
+	unit = selectParts(ready, func(t *txn) bool { return n.mayJoin(ready[0], t) })
 	return unit, len(unit) < len(ready)
 }
 
-// tidy forgets what has left or ended.
-func (q *queue) tidy() {
+// removeSentAndEnded removes from the queue the transactions that were sent, put into a group, or decided.
+func (q *queue) removeSentAndEnded() {
 	q.txns = slices.DeleteFunc(q.txns, func(t *txn) bool { return t.outcome != undecided || t.journaled || t.coord.group != nil })
 }
 
-// crowdLingers is for how many times Config.Linger the queue may wait while others are about to join.
-const crowdLingers = 3
+// maxLingers is the longest that the queue waits for more transactions to join a group, in multiples of Config.Linger.
+const maxLingers = 3
 
-// holdsBack reports whether the queue waits for what left last: for its votes, and while others are about to join, also for its
-// commit on the members. Those waits are bounded, for it may be blocked.
-func (n *Node) holdsBack() bool {
+// waitsForPrevious reports whether the next group should wait for the one that was sent last. It waits for that group's votes and, while another
+// transaction is about to join the queue, also for its commit on the members. Both waits are bounded, because the previous group may be blocked.
+func (n *Node) waitsForPrevious() bool {
 	q := &n.queue
 	t := q.under
 	switch {
@@ -147,17 +156,18 @@ func (n *Node) holdsBack() bool {
 	case t.outcome == undecided && n.now < q.left+n.cfg.Linger:
 		return true
 	}
-	return q.awaitsAnother() && !t.coord.done.With(n.cfg.ID).Contains(t.coord.members) && n.now < q.left+crowdLingers*n.cfg.Linger
+	return q.awaitsAnother() && !t.coord.done.With(n.cfg.ID).Contains(t.coord.members) && n.now < q.left+maxLingers*n.cfg.Linger
 }
 
-// awaitsAnother reports whether the transaction that was permitted last has yet to be prepared or captured. An earlier one that is slow
-// delays nobody.
+// awaitsAnother reports whether the transaction that got a commit permit last has yet to be prepared or decoded. Earlier transactions are
+// ignored, so that a slow one does not delay the queue.
 func (q *queue) awaitsAnother() bool {
 	t := q.next
 	return t != nil && t.outcome == undecided && !t.journaled && (!t.coord.queued || !t.coord.prepared)
 }
 
-// sendUnit sends t, which is first or its group.
+// sendUnit sends t to the members. t is either the transaction first, or a group that begins with first. more is true if other queued
+// transactions follow at once, and must not wait for t.
 func (n *Node) sendUnit(t, first *txn, more bool) {
 	if q := &n.queue; more {
 		q.under = nil
@@ -167,12 +177,13 @@ func (n *Node) sendUnit(t, first *txn, more bool) {
 	n.sendOut(t, first.coord.offerable && n.oneTripPossible())
 }
 
-// numbered makes a group of what is ready.
+// numbered handles the GID that the gate has allocated for a group: it groups the transactions that are ready, and sends the group. If no group
+// can be sent now, the GID is marked as decided and stays unused.
 func (n *Node) numbered(gid mtm.GID) {
 	q := &n.queue
 	if gid.IsZero() {
 		if q.asked, q.starved = n.gateOpen, !n.gateOpen; q.asked {
-			n.do(AskNumber{Gen: n.gen.Num}) // behind the OpenGate, which waits for the journal
+			n.do(AskNumber{Gen: n.gen.Num}) // Ask again behind the OpenGate action, which is still waiting for the journal sync.
 		}
 		return
 	}
@@ -182,20 +193,21 @@ func (n *Node) numbered(gid mtm.GID) {
 	unit, more := n.nextUnit(false)
 	if gid.Gen == n.gen.Num && n.obstacle() == nil && (len(unit) > 1 || len(unit) == 1 && n.carryPossible()) {
 		n.sendUnit(n.newGroup(gid, unit), unit[0], more)
-		q.tidy()
+		q.removeSentAndEnded()
 		return
 	}
 	n.seenOf(gid.Origin).hear(gid.Seq)
 	n.seenOf(gid.Origin).decided(gid.Seq)
 }
 
-// mayJoin is G4.
+// mayJoin reports whether a and b may be in one group: they must be of the same database and generation (G4).
 func (n *Node) mayJoin(a, b *txn) bool {
 	return (a.payload.Database == b.payload.Database || n.cfg.Plant.MixedGroup) && (a.gid.Gen == b.gid.Gen || n.cfg.Plant.Carry.MixedGens)
 }
 
-// fitting picks, of those that joins accepts, the ones that fit into one group.
-func fitting(ready []*txn, joins func(*txn) bool) (parts []*txn) {
+// selectParts picks the transactions for one group from those in ready that joins accepts. They must fit into groupBytes, and into a range of
+// mtm.MaxParts sequence numbers.
+func selectParts(ready []*txn, joins func(*txn) bool) (parts []*txn) {
 	first := ready[0].gid.Seq
 	for _, t := range ready {
 		if joins(t) {

@@ -6,46 +6,46 @@ import (
 	"mtm"
 )
 
-// This file lets a member's readers wait for a commit, so that the writer need not. The argument for S7 is in docs/design.md.
+// This file lets a member's readers wait for a commit, so that the writer need not. docs/design.md shows why reads stay fresh (S7).
 //
-//   - W1. A member without readers may vote with a pledge: it lets none in until the transaction is finished there, or aborted.
-//   - W2. The origin counts a member that has pledged, and has accepted the commit, like one that has finished.
-//   - W3. A member is freed of a pledge only by the origin, and only before the decision. The origin then counts it no more.
-//   - W4. Pledges are not journaled. A restart assumes one for all that is prepared and could have had one.
+//   - W1. A member without readers may vote with a pledge: it admits no reader until the transaction is finished there, or aborted.
+//   - W2. The origin counts a member that has pledged, and has accepted the commit, like one that has finished the transaction.
+//   - W3. Only the origin releases a member from a pledge, and only before the decision. The origin then ignores that pledge.
+//   - W4. Pledges are not journaled. A restart assumes one for every prepared transaction that could have had one.
 
-// ReaderWaits says that a reader waits until Pledged is false. It is repeated while that lasts.
+// ReaderWaits reports that a client's request is blocked until Node.Pledged is false. The driver repeats the event while the request waits.
 type ReaderWaits struct{}
 
 func (ReaderWaits) event() {}
 
-// PledgePlant names faults that the simulator must be able to find.
+// PledgePlant holds bugs that the simulator can inject into the rules for pledges, to check that it finds them.
 type PledgePlant struct {
-	Forgotten  bool // a restart assumes no pledge (W4)
-	KeptCount  bool // the origin counts a member that it has freed (W3)
-	Unaccepted bool // … or one that has not accepted (W2)
+	Forgotten  bool // Forgotten makes a restarted node assume that it gave no pledge to block readers (breaks W4).
+	KeptCount  bool // KeptCount makes the origin rely on a pledge from which it has released the member (breaks W3).
+	Unaccepted bool // Unaccepted makes the origin rely on the pledge of a member that has not accepted the commit (breaks W2).
 }
 
-// pledges is what the origin knows of those for one transaction.
+// pledges is the origin's record of which members have promised to block their readers until they have finished one transaction.
 type pledges struct {
 	given mtm.NodeSet
-	freed mtm.NodeSet // for good: a vote may come late
+	freed mtm.NodeSet // freed are the members released from their pledge. None is ever removed, because its vote with the pledge may arrive late.
 }
 
-// Pledged reports whether this node may lack a commit that was acknowledged. No reader may begin while it does.
-// It becomes true only in Start, and by an Applied with NoReaders.
+// Pledged reports whether this node has promised to block readers for an unfinished transaction, whose commit the origin may already have
+// acknowledged. No reader may begin while Pledged is true. It becomes true only in Start, and by an Applied event with NoReaders.
 func (n *Node) Pledged() bool {
 	maps.DeleteFunc(n.pledged, func(gid mtm.GID, t *txn) bool { return n.txns[gid] != t || t.outcome == aborted })
 	return len(n.pledged) > 0
 }
 
-// pledgeable reports whether t is of another node, and only changes or locks rows. More than readers depend on the others: logins on
-// DDL, for one.
+// pledgeable reports whether this node may promise to block readers for t, so that the origin need not wait for t's commit here. t must be of
+// another node, and only change or lock rows. More than readers depend on other transactions: logins depend on DDL, for example.
 func (n *Node) pledgeable(t *txn) bool {
 	return n.m != nil && t.gid.Origin != n.cfg.ID && t.journaled && t.payload.Flags&^(mtm.PayloadOneTrip|mtm.PayloadWaitLocal) == 0
 }
 
-// pledge is W1, for a transaction that has just been prepared. What it has seen must be as certain here, or a forced quorum could keep
-// an acknowledged commit without that.
+// pledge promises to block readers until t, which has just been prepared here, is finished (W1). It gives no pledge while a transaction that t
+// may have seen is neither decided nor accepted here: a forced quorum could otherwise keep the acknowledged t, and lose what t saw.
 func (n *Node) pledge(t *txn) {
 	for gid := range t.waitsFor {
 		if u := n.txns[gid]; u != nil && u.outcome == undecided && !u.voted && !u.acceptVal {
@@ -57,7 +57,7 @@ func (n *Node) pledge(t *txn) {
 	}
 }
 
-// assumePledges is W4.
+// assumePledges blocks readers after a restart for each prepared transaction that could have had a pledge, since pledges are not journaled (W4).
 func (n *Node) assumePledges(prepared []mtm.GID) {
 	for _, gid := range prepared {
 		if t := n.txns[gid]; t != nil && n.pledgeable(t) && !n.cfg.Plant.Pledge.Forgotten {
@@ -66,15 +66,17 @@ func (n *Node) assumePledges(prepared []mtm.GID) {
 	}
 }
 
-// voteYes tells the origin that t is prepared here.
+// voteYes tells the origin that t is prepared here, and whether this node blocks readers until t is finished.
 func (n *Node) voteYes(t *txn) {
 	n.send(t.gid.Origin, mtm.Vote{GID: t.gid, Pledge: n.pledged[t.gid] == t})
 }
 
-// recallPatience is after how many times Config.ResolveAfter an origin is given up that neither frees nor tells its decision.
+// recallPatience is how long a member waits for the origin to release a pledge or announce the outcome, in multiples of Config.ResolveAfter.
+// After that time the member starts the resolver.
 const recallPatience = 5
 
-// recallPledges asks to be freed of what is undecided: that may wait for a third node. If the origin itself stalls, the resolver decides.
+// recallPledges asks the origins to release this node from its pledges for undecided transactions, so that a blocked reader need not wait for a
+// slow third node. If an origin does not answer in time, the resolver decides its transaction.
 func (n *Node) recallPledges() {
 	for _, t := range sortedIf(n.pledged, func(t *txn) bool { return t.outcome == undecided && n.able.pledges.Has(t.gid.Origin) }) {
 		n.sendSoon(true, t.gid.Origin, mtm.Recall{GID: t.gid})
@@ -86,13 +88,14 @@ func (n *Node) recallPledges() {
 	}
 }
 
-// mayFollow reports whether t may be the next transaction of a client that was answered on the pledge for gid. It would often miss
-// a row if it were applied early, and that commit is about to end.
+// mayFollow reports whether t may be the next transaction of a client whose commit gid was acknowledged on this node's pledge, and is not
+// finished here yet. Such a t should not be applied early: it would often miss a row of gid, and gid is about to finish.
 func (n *Node) mayFollow(t *txn, gid mtm.GID) bool {
 	return n.pledged[gid] != nil && t.payload.Parts.Len() <= 1
 }
 
-// onRecall is W3. It needs no record, since a restart has no client to answer. An earlier incarnation may have answered one.
+// onRecall releases a member from its pledge for an undecided transaction of this node (W3). That needs no journal record, since a restart leaves
+// no client to answer. A transaction of an earlier incarnation is not released, because its client may have been answered.
 func (n *Node) onRecall(from mtm.NodeID, r mtm.Recall) {
 	t := n.txns[r.GID]
 	if t == nil || t.coord == nil || !t.coord.permitted || t.outcome != undecided {
@@ -110,11 +113,11 @@ func (n *Node) onRecalled(from mtm.NodeID, r mtm.Recalled) {
 	}
 }
 
-// showing are the nodes on which no read can miss the outcome of an own transaction (W2). The acceptance is for a forced quorum, which
-// keeps a commit only on that evidence.
+// showing returns the nodes on which no read can miss the outcome of this node's transaction t: those that have finished t, and those that block
+// readers for t and have accepted its commit (W2). The acceptance is required because a forced quorum keeps a commit only on that evidence.
 func (n *Node) showing(t *txn) mtm.NodeSet {
 	c := t.coord
-	if t.outcome != committed || c.withdrawn { // what was accepted of a withdrawn one may be its abort
+	if t.outcome != committed || c.withdrawn { // After a withdrawn offer, what a member has accepted may be the abort.
 		return c.done
 	}
 	bound := c.pledges.given.Minus(c.pledges.freed)
@@ -124,7 +127,7 @@ func (n *Node) showing(t *txn) mtm.NodeSet {
 	return c.done.Union(bound)
 }
 
-// shownByAll reports whether every read on every member sees the commit of an own transaction, or of its group.
+// shownByAll reports whether every read on every member sees the commit of this node's transaction t, or of t's group.
 func (n *Node) shownByAll(t *txn) bool {
 	t = t.unit()
 	return t.coord != nil && t.outcome == committed && n.showing(t).Contains(n.holdersOf(t))

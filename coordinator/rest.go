@@ -1,7 +1,7 @@
 package coordinator
 
-// Rest asks for how many milliseconds the node needs no Tick; 0: it has work, and needs the usual ones. The driver must ask again after
-// each event. A Tick that comes within that time is not taken for a sign that the process has stood still.
+// Rest returns for how many milliseconds the idle node needs no Tick, or 0 if it has work and needs ticks at the usual rate. The driver must call
+// Rest again after each event. A Tick that comes within the returned time is not mistaken for a pause of the process.
 func (n *Node) Rest() uint64 {
 	n.restsUntil = 0
 	if n.m != nil && n.online() && !n.leaving && len(n.txns)+len(n.outcomes)+len(n.pending) == 0 && n.now >= n.pace.busyEnd {

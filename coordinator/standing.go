@@ -6,21 +6,25 @@ import (
 	"mtm"
 )
 
-// Standing is what the journal says of a transaction that this node's PostgreSQL has had prepared. Start relies on nobody else having ended
-// it; a caller that knows how PostgreSQL ended it can check that.
+// Standing is what the journal says of a transaction that was prepared in this node's PostgreSQL. Node.Start assumes that only mtmd ends such
+// transactions; a caller that knows how PostgreSQL ended one can check that assumption against its Standing.
 type Standing int
 
-// The standings.
+// The values of Standing.
 const (
-	StandingClosed    Standing = iota // this node may have ended it either way
-	StandingUnheard                   // its number is above all of its origin in the journal, so this node has committed no change of it
-	StandingUndecided                 // this node has not committed it, and may have rolled it back
-	StandingPresumed                  // undecided, and not rolled back by this node: Start takes it for committed unless it is prepared
+	StandingClosed Standing = iota // StandingClosed means that this node may have committed the transaction or rolled it back.
+	// StandingUnheard means that the sequence number is above all of that origin's in the journal, so this node has committed none of the
+	// transaction's changes.
+	StandingUnheard
+	StandingUndecided // StandingUndecided means that this node has not committed the transaction, and may have rolled it back.
+	// StandingPresumed means that the transaction is undecided, and this node has not rolled it back. Node.Start treats it as
+	// committed unless it is still prepared.
+	StandingPresumed
 	StandingCommitted
 	StandingAborted
 )
 
-// Standing is valid between Replay and Start. It changes nothing.
+// Standing returns what the replayed journal says of transaction gid. It may be called only between Replay and Start, and changes nothing.
 func (n *Node) Standing(gid mtm.GID) Standing {
 	t := n.txns[gid]
 	if g := n.groupOf(gid); t == nil && g != nil && n.isOwnGroup(g) {
@@ -29,7 +33,7 @@ func (n *Node) Standing(gid mtm.GID) Standing {
 	switch recovers := slices.ContainsFunc(n.pending, func(p pendingTxn) bool { return p.gid == gid }); {
 	case t == nil && !n.inBase(gid) && gid.Seq > n.highest(gid.Origin):
 		return StandingUnheard
-	case t == nil && n.wasWaiting(gid):
+	case t == nil && n.onlyInAbortedGroups(gid):
 		return StandingAborted
 	case t == nil || recovers || n.finished(gid) || t.payload.Has(mtm.PayloadEmpty) || t.open:
 		return StandingClosed
@@ -45,13 +49,13 @@ func (n *Node) Standing(gid mtm.GID) Standing {
 	return StandingUndecided
 }
 
-// wasWaiting reports whether gid is a part of this node that has been in aborted groups only.
-func (n *Node) wasWaiting(gid mtm.GID) bool {
+// onlyInAbortedGroups reports whether gid is an unfinished transaction of this node that was sent in groups, all of which were aborted.
+func (n *Node) onlyInAbortedGroups(gid mtm.GID) bool {
 	names := func(t *txn) bool { return n.isOwnGroup(t) && t.payload.Parts.Names(t.gid, gid) }
 	return !n.finished(gid) && !n.isForgotten(gid) && n.groupOf(gid) == nil && len(sortedIf(n.txns, names)) > 0
 }
 
-// highest is the highest number of origin's transactions that the replayed journal knows of.
+// highest returns the highest sequence number of origin's transactions that the replayed journal knows of.
 func (n *Node) highest(origin mtm.NodeID) uint64 {
 	seq := n.forgotten[origin]
 	if have := n.have[origin]; len(have) > 0 {
@@ -70,8 +74,8 @@ func (n *Node) highest(origin mtm.NodeID) uint64 {
 	return seq
 }
 
-// Presumed lists, between Replay and Start, the transactions and groups that Start(prepared) will take for committed without a record of that.
-// A group of this node is prepared as long as all its parts are.
+// Presumed lists the transactions and groups that Start(prepared) will treat as committed although the journal has no decision, because they are
+// no longer prepared. A group of this node counts as prepared only while all its parts are. Call Presumed between Replay and Start.
 func (n *Node) Presumed(prepared []mtm.GID) (gids []mtm.GID) {
 	ended := func(gid mtm.GID) bool { return !slices.Contains(prepared, gid) }
 	for _, t := range sorted(n.txns) {

@@ -6,9 +6,9 @@
 //
 // Every committed transaction was prepared on every member, so two conflicting ones meet on each of their origins:
 //
-//   - If the remote one is there first, Register refuses the local one.
-//   - If the local one is, Arrive refuses the remote one, or names the local one to be aborted before this node votes. That abort is too
-//     late only if the other origin has voted for it, and that origin has then aborted its own in time.
+//   - If the remote transaction is there first, Register refuses the local one.
+//   - If the local transaction is there first, Arrive refuses the remote one, or names the local one to be aborted before this node votes. That
+//     abort is too late only if the other origin has voted for the local transaction, and that origin has then aborted its own in time.
 //
 // Nodes may finish unrelated transactions in different orders, and local dependencies could close a cycle over that (a long fork). So a
 // remote transaction counts as visible only when the local ones that were committing beside it are too. Then each path that enters a node

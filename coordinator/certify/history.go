@@ -6,10 +6,11 @@ import (
 	"mtm"
 )
 
-// Mark is a moment in a History. A snapshot that is taken after History.Mark has all that the History counted as visible by then.
+// Mark is a logical timestamp in a History. A snapshot taken after a call of History.Mark sees all transactions that the History counted as
+// visible at that call.
 type Mark uint64
 
-// never is when a transaction in flight becomes visible.
+// never is a Mark later than all others. It is the visibility time of a transaction in flight, which no snapshot sees.
 const never Mark = math.MaxUint64
 
 // Transaction is a SERIALIZABLE transaction that is about to commit.
@@ -18,10 +19,12 @@ type Transaction struct {
 	Age    uint64
 	Access mtm.Access
 
-	Pending []mtm.GID // for Register: the announcements of users' prepared transactions that are unfinished in its snapshot
+	// Pending lists, for Register, the users' prepared transactions that are unfinished in this transaction's snapshot, each by the GID of the
+	// commit that announced it.
+	Pending []mtm.GID
 }
 
-// olderThan is the order by which the coordinator settles conflicts.
+// olderThan reports whether t wins a conflict against u. It uses the coordinator's order: generation, then age, then GID.
 func (t Transaction) olderThan(u Transaction) bool {
 	switch {
 	case t.GID.Gen != u.GID.Gen:
@@ -34,9 +37,9 @@ func (t Transaction) olderThan(u Transaction) bool {
 
 // Conflict says why a transaction must abort.
 type Conflict struct {
-	With    mtm.GID       // the winner; zero for transactions that this node recovered
-	Table   mtm.TableName // that one reads and the other writes; zero if it is not known
-	Pending bool          // With is one of Transaction.Pending
+	With    mtm.GID       // With is the transaction that wins the conflict, or zero if this node got the winner by recovery.
+	Table   mtm.TableName // Table is the table that one transaction reads and the other writes, or zero if that is not known.
+	Pending bool          // Pending is true if With is an unfinished user's prepared transaction, listed in Transaction.Pending.
 }
 
 // Victim is a local transaction that must abort.
@@ -49,14 +52,14 @@ type Victim struct {
 type local struct {
 	Transaction
 	own       summary
-	overtaken summary // the remote transactions that have committed here meanwhile
-	decided   bool    // to commit
+	overtaken summary // overtaken is what the remote transactions read and wrote that committed here while this one was committing.
+	decided   bool    // decided is true once the transaction is decided to commit.
 }
 
 // remote is a transaction of another node, between Arrive and its end.
 type remote struct {
 	own     summary
-	decided bool // to commit
+	decided bool // decided is true once the transaction is decided to commit.
 }
 
 // History is one node's knowledge of serializable transactions. Its size is bounded by the transactions in flight, maxTables and
@@ -64,17 +67,17 @@ type remote struct {
 // The zero value is ready. It is not safe for concurrent use.
 type History struct {
 	now       Mark
-	committed summary // remote transactions
+	committed summary // committed is what the committed remote transactions read and wrote.
 	locals    map[mtm.GID]*local
 	remotes   map[mtm.GID]*remote
 	announced announcements
 }
 
-// Mark is the present moment.
+// Mark returns the History's current logical timestamp.
 func (h *History) Mark() Mark { return h.now }
 
-// Register checks a local transaction whose snapshot was taken after since. It must precede the precommit. If there is a conflict, the
-// transaction must abort; else Decided must follow.
+// Register checks a local transaction, whose snapshot was taken after since, for conflicts with remote ones. Call it before the precommit. If it
+// reports a conflict, the transaction must abort. Otherwise the caller must call Decided later.
 func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 	if c, found := h.pendingConflict(t); found {
 		return c, true
@@ -99,11 +102,11 @@ func (h *History) Register(t Transaction, since Mark) (Conflict, bool) {
 	return Conflict{}, false
 }
 
-// Arrive checks a remote transaction before this node votes on it, and may be repeated. If refusal is not nil, the vote must be no.
-// Else the victims must be aborted before the vote, unless they are precommitted, and Decided must follow.
+// Arrive checks a remote transaction for conflicts with local ones before this node votes on it, and may be repeated. If refusal is not nil, the
+// vote must be no. Otherwise the caller must abort the victims before the vote, unless they are precommitted, and call Decided later.
 func (h *History) Arrive(t Transaction) (victims []Victim, refusal *Conflict) {
 	for gid, l := range h.locals {
-		if l.decided { // the origin of t has it, and has checked t against it
+		if l.decided { // l is decided, so the origin of t has prepared l, and has already checked t against it.
 			continue
 		}
 		c, found := l.own.conflict(0, t.Access)
@@ -119,7 +122,7 @@ func (h *History) Arrive(t Transaction) (victims []Victim, refusal *Conflict) {
 	return victims, nil
 }
 
-// Inherit notes a transaction that was prepared before the History began. It conflicts with all others.
+// Inherit records a transaction that was prepared before the History was created. Its tables are unknown, so it conflicts with all others.
 func (h *History) Inherit(gid mtm.GID) { h.addRemote(gid, everything) }
 
 func (h *History) addRemote(gid mtm.GID, access mtm.Access) {
@@ -129,7 +132,8 @@ func (h *History) addRemote(gid mtm.GID, access mtm.Access) {
 	h.remotes[gid] = &remote{own: summarize(gid, access)}
 }
 
-// Decided notes how this node is about to finish a transaction, which need not be known here. After a commit, Finished must follow.
+// Decided records that this node is about to commit or roll back a transaction, which the History need not know. After a commit,
+// the caller must call Finished.
 func (h *History) Decided(gid mtm.GID, commit bool) {
 	if l := h.locals[gid]; l != nil {
 		if l.decided = l.decided || commit; !l.decided {
@@ -143,7 +147,7 @@ func (h *History) Decided(gid mtm.GID, commit bool) {
 	}
 }
 
-// Finished notes that new snapshots have a transaction, if it was decided to commit.
+// Finished records that a transaction has become visible to new snapshots. It does nothing unless Decided has reported a commit.
 func (h *History) Finished(gid mtm.GID) {
 	if l := h.locals[gid]; l != nil && l.decided {
 		delete(h.locals, gid)
@@ -156,7 +160,7 @@ func (h *History) Finished(gid mtm.GID) {
 	}
 }
 
-// Recovered notes that this node has committed transactions that did not Arrive.
+// Recovered records that this node has committed transactions in recovery, without Arrive. They count as reading and writing every table.
 func (h *History) Recovered() { h.commit(summarize(mtm.GID{}, everything)) }
 
 func (h *History) commit(s summary) {
@@ -167,7 +171,7 @@ func (h *History) commit(s summary) {
 	}
 }
 
-// Renamed notes that the tables of the remote transactions so far may have other names from now on.
+// Renamed records that DDL may have renamed tables. From then on, the remote transactions recorded so far count as using every table.
 func (h *History) Renamed() {
 	h.committed.forgetNames()
 	for _, l := range h.locals {

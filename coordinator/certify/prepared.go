@@ -2,14 +2,15 @@ package certify
 
 import "mtm"
 
-// A user's prepared transaction is certified with its announcement, but becomes visible much later. A transaction whose snapshot shows
-// it as unfinished is concurrent with it. Its tables are not kept: it conflicts with all, unless it is known to be harmless.
+// A user's prepared transaction is certified when its PREPARE TRANSACTION is replicated (its announcement), but becomes visible much later. Any
+// transaction whose snapshot shows it as unfinished is concurrent with it. The History does not keep its tables, so it conflicts with all
+// concurrent transactions, unless it is known to be harmless.
 
-// maxAnnouncements bounds each half of announcements.
+// maxAnnouncements bounds the entries of each of the two maps in announcements.
 const maxAnnouncements = 4096
 
-// announcements holds, for each that it knows, the moment after which a remote commit makes it conflict. Those that were not added or asked
-// for lately are forgotten.
+// announcements maps the GID that announced a user's prepared transaction to a Mark. Once a remote transaction commits after that Mark, the
+// prepared transaction conflicts with concurrent ones. Entries that were not added or looked up recently are evicted.
 type announcements struct{ recent, older map[mtm.GID]Mark }
 
 func (a *announcements) put(gid mtm.GID, until Mark) {
@@ -29,11 +30,12 @@ func (a *announcements) get(gid mtm.GID) (until Mark, known bool) {
 	return until, known
 }
 
-// MayAnnounce notes that a transaction that is about to commit here may announce a user's prepared transaction. It precedes Finished.
+// MayAnnounce records that transaction gid, which is about to commit here, may announce a user's prepared transaction. Call it before Finished.
 func (h *History) MayAnnounce(gid mtm.GID) {
 	switch {
-	case h.remotes[gid] != nil: // serializable, or inherited: as unknown
-	case h.locals[gid] != nil: // PostgreSQL checks it, which is enough until a remote transaction overtakes it
+	// A remote transaction that is serializable, or predates the History, gets no entry, and so is treated as unknown.
+	case h.remotes[gid] != nil:
+	case h.locals[gid] != nil: // PostgreSQL checks a local serializable transaction itself, which is enough until a remote transaction commits.
 		h.announced.put(gid, h.now)
 	default:
 		h.announced.put(gid, never)

@@ -2,13 +2,13 @@ package certify
 
 import "mtm"
 
-// maxTables bounds the tables of one usage. Past it, they merge into anyTable.
+// maxTables bounds the tables that one usage tracks. Beyond that number, the entries are merged into anyTable.
 const maxTables = 4096
 
 // anyTable stands for every table.
 var anyTable mtm.TableName
 
-// everything is the access of a transaction of which nothing is known.
+// everything reads and writes every table. It is assumed for a transaction whose tables are unknown.
 var everything = mtm.Access{Reads: []mtm.TableName{anyTable}, Writes: []mtm.TableName{anyTable}}
 
 // stamp says which transaction used a table last, and when it became visible.
@@ -17,7 +17,7 @@ type stamp struct {
 	at  Mark
 }
 
-// usage is the last use of each table, in one way: by reading, or by writing.
+// usage records the last transaction that accessed each table, for one kind of access: either reads or writes.
 type usage struct {
 	tables map[mtm.TableName]stamp
 	last   stamp
@@ -33,14 +33,14 @@ func (u *usage) add(table mtm.TableName, s stamp) {
 	u.tables[table], u.last = s, s
 }
 
-// forgetNames makes the last use count for every table.
+// forgetNames replaces the entries of single tables by one that makes the latest access count for every table.
 func (u *usage) forgetNames() {
 	if len(u.tables) > 0 {
 		u.tables = map[mtm.TableName]stamp{anyTable: u.last}
 	}
 }
 
-// after finds a use of one of tables that became visible after since.
+// after returns a conflict with a transaction that accessed one of tables and became visible after since, if there is one.
 func (u *usage) after(since Mark, tables []mtm.TableName) (Conflict, bool) {
 	for _, table := range tables {
 		if s := u.tables[table]; s.at > since {
@@ -57,10 +57,10 @@ func (u *usage) after(since Mark, tables []mtm.TableName) (Conflict, bool) {
 	return Conflict{}, false
 }
 
-// summary is what some transactions read and wrote.
+// summary records which tables a set of transactions read and wrote.
 type summary struct{ reads, writes usage }
 
-// summarize describes a transaction that no snapshot has.
+// summarize returns the summary of one transaction in flight, which no snapshot sees yet.
 func summarize(gid mtm.GID, access mtm.Access) summary {
 	var s summary
 	for _, table := range access.Reads {
@@ -72,7 +72,7 @@ func summarize(gid mtm.GID, access mtm.Access) summary {
 	return s
 }
 
-// merge adds the transactions of other, as visible from at on.
+// merge adds the accesses in other to s, and marks them as having become visible at the time at.
 func (s *summary) merge(other summary, at Mark) {
 	for table, use := range other.reads.tables {
 		s.reads.add(table, stamp{use.gid, at})

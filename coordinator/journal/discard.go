@@ -9,8 +9,8 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// Discard removes the journal in dir, damaged or not, and leaves other files there alone. It calls first before it removes anything, and
-// holds the journal's lock throughout. After an error or a crash it must be repeated before the journal is opened.
+// Discard removes the journal in dir, damaged or not, and leaves other files there alone. It calls the function first before it removes anything,
+// and holds the journal's lock throughout. After an error or a crash, call Discard again before opening the journal.
 func Discard(dir string, first func() error) error {
 	lock, err := lockDir(dir)
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// Peek is Get for a journal that cannot be opened, as with a damaged log. It changes nothing, and fails while a process has the journal open.
+// Peek reads a stored value like Journal.Get, but without opening the journal, so it also works if the log is damaged. It changes nothing, and
+// fails while a process has the journal open.
 func Peek(dir, key string) (value []byte, err error) {
 	db, err := bbolt.Open(filepath.Join(dir, "state.db"), 0o600, &bbolt.Options{ReadOnly: true, Timeout: 100 * time.Millisecond})
 	if err != nil {

@@ -8,27 +8,29 @@ import (
 	"mtm"
 )
 
-// MaxClaims bounds the advisory locks that the sessions of one node hold or wait for, so that a full report fits in a message. A table
-// lock counts as one more for each claimBytes of its name. Rows count likewise, and have as much room again.
+// MaxClaims bounds the locks that the sessions of one node hold or wait for, so that a full report to the lock master fits in a message. An
+// advisory lock counts as one, and a table lock as one more for each claimBytes of the table's name. Row locks are counted in the same way,
+// against a separate limit of the same size.
 const MaxClaims = 1 << 15
 
-// claimBytes is at most what a claim takes in a message, apart from a table's name.
+// claimBytes is the maximum encoded size of one lock claim in a message, without the table's name.
 const claimBytes = 48
 
 type claimState uint8
 
 const (
-	deferred  claimState = iota // not reported until the session's earlier lock on the key is released
-	waiting                     // reported, and not answered
-	held                        // granted
-	releasing                   // given up, and held for the cluster until its transaction is finished (K5)
+	deferred claimState = iota // The claim is not reported to the master until the session's earlier lock on the key is released.
+	waiting                    // The claim is reported to the master, which has not answered yet.
+	held                       // The master has granted the claim.
+	// The session has released the lock, but the node keeps it until all members have finished the session's transaction (K5).
+	releasing
 )
 
-// claim is a Request of this node, until it is dropped.
+// claim is a lock that a session of this node has requested or holds.
 type claim struct {
 	Request
 	state claimState
-	after mtm.GID // while releasing
+	after mtm.GID // after is the transaction that all members must finish before a claim in state releasing is dropped.
 }
 
 func (c *claim) granted() bool { return c.state == held || c.state == releasing }
@@ -39,7 +41,8 @@ func (c *claim) encode() mtm.LockClaim {
 
 func sizeOf(key mtm.LockKey) int { return claimBytes + len(key.Table.Schema) + len(key.Table.Name) }
 
-// room is which bound a key counts against: many rows must not keep a session from an advisory lock.
+// room returns which of two size limits a lock on key counts against: 1 for rows, 0 for all others. The limits are separate so that many row
+// locks cannot keep a session from taking an advisory lock.
 func room(key mtm.LockKey) int {
 	if key.Row != 0 {
 		return 1
@@ -52,8 +55,8 @@ type claims struct {
 	byTicket  map[mtm.LockTicket]*claim
 	bySession map[uint32]map[mtm.LockKey][]*claim
 	newest    mtm.LockTicket
-	bytes     [2]int   // by room
-	releasing []*claim // in the order of their release
+	bytes     [2]int   // bytes is the encoded size of the claims under each of the two limits, indexed by room(key).
+	releasing []*claim // releasing lists the claims in state releasing, in the order in which their sessions released them.
 }
 
 func newClaims() claims {
@@ -89,7 +92,7 @@ func (s *claims) remove(c *claim) {
 // on lists a session's claims on a key. The caller may add and remove claims while it reads the list.
 func (s *claims) on(pid uint32, key mtm.LockKey) []*claim { return slices.Clone(s.bySession[pid][key]) }
 
-// of lists a session's claims, and all those of the node, by ticket, so that a run can be repeated.
+// of lists a session's claims. Like all, it sorts them by ticket, so that the state machine is deterministic.
 func (s *claims) of(pid uint32) []*claim {
 	list := slices.Concat(slices.Collect(maps.Values(s.bySession[pid]))...)
 	slices.SortFunc(list, byTicket)
@@ -100,7 +103,7 @@ func (s *claims) all() []*claim { return slices.SortedFunc(maps.Values(s.byTicke
 
 func byTicket(a, b *claim) int { return cmp.Compare(a.Ticket, b.Ticket) }
 
-// isReleasing reports whether the session's earlier lock on key is still held for the cluster.
+// isReleasing reports whether the session has released a lock on key that the node still keeps until all members finish its transaction.
 func (s *claims) isReleasing(pid uint32, key mtm.LockKey) bool {
 	return slices.ContainsFunc(s.bySession[pid][key], func(c *claim) bool { return c.state == releasing })
 }

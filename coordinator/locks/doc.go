@@ -1,4 +1,4 @@
-// Package locks is the cluster's lock manager. It is pure, like coordinator, which owns a Manager and drives it. It stores nothing:
+// Package locks is the cluster's lock manager. It does no I/O, like package coordinator, which owns a Manager and drives it. It persists nothing:
 // a lock belongs to a session, and no session outlives its daemon.
 //
 // The lowest member of the generation is the master, which keeps a queue per key. Each member, the master included, reports its

@@ -6,21 +6,21 @@ import (
 	"mtm"
 )
 
-// Config is what a Manager must be told. Times are in milliseconds of Tick.
+// Config configures a Manager. Times are in milliseconds, on the clock that is passed to Tick.
 type Config struct {
 	ID          mtm.NodeID
-	Incarnation uint64             // above 0, and above those of the node's earlier processes
-	Retransmit  uint64             // after which what was not answered is repeated
-	Finished    func(mtm.GID) bool // whether all members have finished a session's transactions up to this one
+	Incarnation uint64             // Incarnation identifies this process. It must be above 0, and above those of the node's earlier processes.
+	Retransmit  uint64             // Retransmit is the time after which an unanswered message is sent again.
+	Finished    func(mtm.GID) bool // Finished reports whether all members have finished a session's transactions up to the given one.
 	Plant       Plant
 }
 
-// Plant names faults that the simulator must be able to find.
+// Plant holds bugs that the simulator can inject into the lock manager, to check that it finds them.
 type Plant struct {
-	SurvivesExclusion bool // keep locks without being a donor (K4)
-	GrantsEarly       bool // grant before all members have reported (K1)
-	ReportsEarly      bool // report before earlier transactions are finished (K3)
-	ReleasesEarly     bool // release before the holder's transaction is finished (K5)
+	SurvivesExclusion bool // SurvivesExclusion keeps locks in a new generation on a node that is not a donor (breaks K4).
+	GrantsEarly       bool // GrantsEarly grants locks before all members have reported theirs to the master (breaks K1).
+	ReportsEarly      bool // ReportsEarly reports to the master before earlier generations' transactions are finished (breaks K3).
+	ReleasesEarly     bool // ReleasesEarly releases a lock before its holder's transaction is finished on all members (breaks K5).
 }
 
 // Request asks for a lock for the session whose PostgreSQL process is PID.
@@ -32,30 +32,31 @@ type Request struct {
 	Try    bool
 }
 
-// Answer ends a Request that was not withdrawn. Neither Granted nor Err: it was a try, and another owner is in its way.
+// Answer is the result of a Request that was not withdrawn. If Granted is false and Err is nil, the request was a try-lock, and
+// conflicts with another session.
 type Answer struct {
 	Ticket  mtm.LockTicket
 	Granted bool
 	Err     *mtm.Error
 }
 
-// Ready is what a Manager asks for. Send and Answers must wait until what the node has to persist is durable.
+// Ready is the output of a Manager. The caller must not deliver Send and Answers until the node's pending journal records are durable.
 type Ready struct {
 	Send    []mtm.Message
 	Answers []Answer
-	Lost    []uint32 // sessions whose locks are gone: they must commit nothing more
+	Lost    []uint32 // Lost lists the sessions that have lost their locks, and must commit nothing more.
 }
 
 // Manager is one node's part of the lock manager. It is not safe for concurrent use.
 type Manager struct {
 	cfg     Config
 	gen     mtm.Generation
-	capable mtm.NodeSet // peers in reach that have a lock manager
-	older   mtm.NodeSet // peers in reach that have none
+	capable mtm.NodeSet // capable are the connected peers that have a lock manager.
+	older   mtm.NodeSet // older are the connected peers that run a release without a lock manager.
 	own     claims
 	link    masterLink
-	master  *master    // nil on the other members
-	local   []mtm.Body // between this node as a member and as the master
+	master  *master    // master is the lock master's state, or nil if this node is not the lock master.
+	local   []mtm.Body // local queues the messages that this node sends to itself, since the master is also a member.
 	ready   Ready
 }
 
@@ -76,10 +77,11 @@ func (m *Manager) Ready() Ready {
 	return r
 }
 
-// Enter moves to a generation. donor: this node has all that was committed before it.
+// Enter moves the manager to generation gen. donor says that this node has every transaction committed before gen. A node that is not both a
+// donor and a member loses its locks (K4).
 func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	m.gen, m.link, m.master = gen, masterLink{}, nil
-	if (!donor || !gen.Members.Has(m.cfg.ID)) && !m.cfg.Plant.SurvivesExclusion { // K4
+	if (!donor || !gen.Members.Has(m.cfg.ID)) && !m.cfg.Plant.SurvivesExclusion { // Only a donor that is still a member keeps its locks (K4).
 		m.loseAll()
 	}
 	m.refuseWaiting()
@@ -89,13 +91,14 @@ func (m *Manager) Enter(gen mtm.Generation, donor bool) {
 	}
 }
 
-// Settling reports whether the manager waits for Settle.
+// Settling reports whether this node is a member that may not report its locks to the master yet, because Settle has not been called.
 func (m *Manager) Settling() bool { return !m.link.settled && m.gen.Members.Has(m.cfg.ID) }
 
-// Settle tells that this node may report in its generation (K3).
+// Settle lets this node report its locks to the master of the current generation. Call it once the node is online, and the transactions of
+// earlier generations and incarnations are finished (K3).
 func (m *Manager) Settle() { m.link.settled, m.link.due = true, reportFull }
 
-// PeerUp tells that the link to a peer works. A peer that is not capable is sent nothing.
+// PeerUp records that a peer is connected. capable says whether the peer has a lock manager; if not, it is sent no messages.
 func (m *Manager) PeerUp(id mtm.NodeID, capable bool) {
 	m.PeerDown(id)
 	if !capable {
@@ -112,12 +115,12 @@ func (m *Manager) PeerUp(id mtm.NodeID, capable bool) {
 	}
 }
 
-// PeerDown tells that the link is lost. The peer's locks stay until it is excluded, or reports again.
+// PeerDown records that the link to a peer is lost. The peer's locks stay until it is excluded, or reports again.
 func (m *Manager) PeerDown(id mtm.NodeID) {
 	m.capable, m.older = m.capable.Without(id), m.older.Without(id)
 }
 
-// Tick tells the time, and repeats what was not answered.
+// Tick advances the clock, and resends the reports and polls that have not been answered in time.
 func (m *Manager) Tick(now uint64) {
 	if l := &m.link; now >= l.retryAt {
 		l.retryAt = now + m.cfg.Retransmit
@@ -131,7 +134,7 @@ func (m *Manager) Tick(now uint64) {
 	}
 }
 
-// Receive takes in a message, and reports whether it was one of the lock manager.
+// Receive handles a message, and reports whether it was meant for the lock manager.
 func (m *Manager) Receive(from mtm.NodeID, body mtm.Body) bool {
 	switch b := body.(type) {
 	case mtm.LockReport:
@@ -139,7 +142,7 @@ func (m *Manager) Receive(from mtm.NodeID, body mtm.Body) bool {
 			m.master.onReport(from, b)
 		}
 	case mtm.LockReply:
-		if from == m.masterID() && b.Epoch.Gen == m.gen.Num { // K2
+		if from == m.masterID() && b.Epoch.Gen == m.gen.Num { // Take grants only from the master of this node's generation (K2).
 			m.onReply(b)
 		}
 	default:
@@ -166,7 +169,7 @@ func (m *Manager) send(to mtm.NodeID, body mtm.Body) {
 	}
 }
 
-// unavailable is why no lock can be granted to this node in its generation; nil: it can.
+// unavailable returns why this node can get no cluster-wide lock in its current generation, or nil if it can.
 func (m *Manager) unavailable() *mtm.Error {
 	if !m.gen.Members.Has(m.cfg.ID) {
 		return mtm.NotOnline(mtm.StatusDisabled, fmt.Sprintf("It is not a member of %v, so it cannot take a cluster-wide lock.", m.gen))

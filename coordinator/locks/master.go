@@ -13,11 +13,11 @@ type master struct {
 	members  [mtm.MaxNodes + 1]reporter
 	reported mtm.NodeSet
 	queues   map[mtm.LockKey]queue
-	tries    []*entry // that wait for their probe
+	tries    []*entry // tries are the blocked try-locks that wait for the blocking nodes to report again before they are denied (K6).
 	probes   uint64
 
-	touched []mtm.LockKey                    // by the report at hand
-	replies [mtm.MaxNodes + 1]*mtm.LockReply // that follow from it
+	touched []mtm.LockKey                    // touched lists the keys whose queues the report being processed has changed.
+	replies [mtm.MaxNodes + 1]*mtm.LockReply // replies collects, by node, the replies to send for the report being processed.
 }
 
 // reporter is what the master knows of a member.
@@ -65,12 +65,12 @@ func (s *master) onReport(from mtm.NodeID, r mtm.LockReport) {
 	s.sendReplies()
 }
 
-// open reports whether locks may be granted (K1).
+// open reports whether the master may grant locks, which requires a full report from every member (K1).
 func (s *master) open() bool {
 	return s.reported.Contains(s.m.gen.Members) || s.m.cfg.Plant.GrantsEarly
 }
 
-// take adds a claim. Of one that is known, it repeats the grant that the member lacks.
+// take queues a claim that member from has reported. If the claim is already granted and the member does not know that, take repeats the grant.
 func (s *master) take(from mtm.NodeID, c mtm.LockClaim) {
 	if e := s.members[from].entries[c.Ticket]; e != nil {
 		if e.Held && !c.Held {
@@ -104,7 +104,7 @@ func (s *master) dropExcept(id mtm.NodeID, keep []mtm.LockClaim) {
 	}
 }
 
-// entriesOf lists a member's entries by ticket, so that a run can be repeated.
+// entriesOf lists a member's entries, sorted by ticket so that the state machine is deterministic.
 func (s *master) entriesOf(id mtm.NodeID) (list []*entry) {
 	entries := s.members[id].entries
 	for _, ticket := range slices.Sorted(maps.Keys(entries)) {
@@ -125,7 +125,7 @@ func (s *master) keys() (keys []mtm.LockKey) {
 	return keys
 }
 
-// grant answers what can be answered on the touched keys.
+// grant grants the unblocked requests on the keys in s.touched, and probes or denies the try-locks that are blocked.
 func (s *master) grant() {
 	touched := s.touched
 	if s.touched = nil; !s.open() {
@@ -150,10 +150,11 @@ func (s *master) grant() {
 		}
 	}
 	s.tries = slices.DeleteFunc(s.tries, s.endTry)
-	s.touched = nil // nobody waits for a try
+	s.touched = nil // Removing a denied try-lock unblocks no request, since none queues behind a try-lock.
 }
 
-// probe asks the nodes in a try's way to report again (K6). Its own node has just done so, and the master's reports take no time.
+// probe asks the nodes that block the try-lock e to report again, in case they have released the lock (K6). It skips the node of e, which has
+// just reported, and the master, whose own reports arrive at once.
 func (s *master) probe(q queue, e *entry) {
 	s.probes++
 	e.probe = s.probes
@@ -167,7 +168,7 @@ func (s *master) probe(q queue, e *entry) {
 	s.tries = append(s.tries, e)
 }
 
-// unanswered is who has yet to repeat a try's probe.
+// unanswered returns the nodes that block the try-lock e, and have not reported again since the master probed them for it.
 func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	for _, id := range e.probed.IDs() {
 		if s.members[id].probe < e.probe {
@@ -177,7 +178,7 @@ func (s *master) unanswered(e *entry) (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// endTry denies a try whose probe is answered, and reports whether the try is over.
+// endTry denies the try-lock e once all nodes that block it have reported again. It returns true if e is granted, withdrawn or denied.
 func (s *master) endTry(e *entry) bool {
 	if e.Held || s.members[e.node].entries[e.Ticket] != e {
 		return true
@@ -220,7 +221,7 @@ func (s *master) poll(id mtm.NodeID) {
 	s.sendReplies()
 }
 
-// repeat polls the members that the master waits for.
+// repeat asks for a full report from each member that has not reported yet, or has not answered the probe for a try-lock.
 func (s *master) repeat() {
 	late := s.m.gen.Members.Minus(s.reported)
 	for _, e := range s.tries {

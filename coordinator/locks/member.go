@@ -7,7 +7,7 @@ import (
 	"mtm"
 )
 
-// This file is a member's side: its sessions' requests, and its reports to the master.
+// This file is a member's side of the lock manager: its sessions' requests, and its reports to the master.
 
 type reportKind uint8
 
@@ -19,19 +19,19 @@ const (
 
 // masterLink is what a member knows of the master of its generation.
 type masterLink struct {
-	settled bool   // K3
-	master  uint64 // its incarnation; 0: not known yet
-	seq     uint64 // of the last report
+	settled bool   // settled is true once this node may report to the master, because its earlier transactions are finished (K3).
+	master  uint64 // master is the incarnation of the lock master, or 0 if that is not known yet.
+	seq     uint64 // seq is the sequence number of the last report sent to the master.
 	acked   uint64
 	probe   uint64
 
 	due     reportKind
-	added   []mtm.LockClaim // since the last report
+	added   []mtm.LockClaim // added lists the claims made since the last report.
 	dropped []mtm.LockTicket
 
 	retryAt       uint64
-	overdue       uint64         // a report that should be acknowledged by retryAt
-	overdueTicket mtm.LockTicket // a request whose answer may be lost if it has not come by then
+	overdue       uint64         // overdue is the sequence number of the report that the master should have acknowledged by retryAt.
+	overdueTicket mtm.LockTicket // overdueTicket is the newest request that should be answered by retryAt. If it is not, its answer may be lost.
 }
 
 // CodeTooMany is the SQLSTATE of a request beyond MaxClaims.
@@ -42,7 +42,7 @@ var errTooMany = &mtm.Error{
 	Detail: fmt.Sprintf("The sessions of one node may hold or wait for %d of them.", MaxClaims), Hint: "Release locks sooner, or use fewer keys.",
 }
 
-// Acquire asks for a lock. One Answer follows, unless it is withdrawn first.
+// Acquire requests a lock. Exactly one Answer follows, unless the request is withdrawn first.
 func (m *Manager) Acquire(r Request) {
 	if err := m.unavailable(); err != nil {
 		m.answer(Answer{Ticket: r.Ticket, Err: err})
@@ -61,8 +61,8 @@ func (m *Manager) Acquire(r Request) {
 	m.ask(c)
 }
 
-// ask reports a claim, unless its session still counts as a holder of the key: it would pass the queue, and so would a new session with
-// the same process id.
+// ask queues a deferred claim for the next report to the master, unless the session's earlier lock on the key is still being released. The master
+// would treat the session as a holder, and let it skip the queue; the same goes for a new session with the same process ID.
 func (m *Manager) ask(c *claim) {
 	if c.state == deferred && !m.own.isReleasing(c.PID, c.Key) {
 		c.state = waiting
@@ -71,14 +71,14 @@ func (m *Manager) ask(c *claim) {
 	}
 }
 
-// Withdraw takes back a request whose answer nobody will read. If it was granted meanwhile, the lock is released.
+// Withdraw cancels a request whose answer is no longer awaited. If the lock was granted meanwhile, it is released.
 func (m *Manager) Withdraw(ticket mtm.LockTicket) {
 	if c := m.own.byTicket[ticket]; c != nil && c.state != releasing {
 		m.drop(c)
 	}
 }
 
-// Release gives a lock up once all members have finished the session's transactions up to after.
+// Release releases a session's lock once all members have finished the session's transactions up to after.
 func (m *Manager) Release(pid uint32, key mtm.LockKey, mode mtm.LockMode, after mtm.GID) {
 	for _, c := range m.own.on(pid, key) {
 		if c.state == held && c.Mode == mode {
@@ -87,7 +87,7 @@ func (m *Manager) Release(pid uint32, key mtm.LockKey, mode mtm.LockMode, after 
 	}
 }
 
-// ReleaseAll is Release for all that the session holds. What it waits for fails.
+// ReleaseAll releases all locks of a session once all members have finished its transactions up to after. Its pending requests fail.
 func (m *Manager) ReleaseAll(pid uint32, after mtm.GID) {
 	for _, c := range m.own.of(pid) {
 		switch c.state {
@@ -105,9 +105,9 @@ func (m *Manager) release(c *claim, after mtm.GID) {
 	m.own.releasing = append(m.own.releasing, c)
 }
 
-// finishReleases drops the locks whose transactions are finished (K5).
+// finishReleases drops the released locks whose holders' transactions are now finished on all members (K5).
 func (m *Manager) finishReleases() {
-	var last mtm.GID // a session that ends releases many locks after one transaction
+	var last mtm.GID // last caches one result of Config.Finished: a session that ends releases many locks after the same transaction.
 	finished := true
 	m.own.releasing = slices.DeleteFunc(m.own.releasing, func(c *claim) bool {
 		if c.after != last {
@@ -137,7 +137,7 @@ func (m *Manager) fail(c *claim, why *mtm.Error) {
 	m.answer(Answer{Ticket: c.Ticket, Err: why})
 }
 
-// refuseWaiting fails the requests that cannot be granted in this generation.
+// refuseWaiting fails all pending requests if this node can get no lock in its current generation.
 func (m *Manager) refuseWaiting() {
 	why := m.unavailable()
 	if why == nil {
@@ -150,7 +150,7 @@ func (m *Manager) refuseWaiting() {
 	}
 }
 
-// loseAll forgets the locks that this node holds: others may have held them meanwhile.
+// loseAll drops all locks that this node holds, because other nodes may have held them meanwhile, and lists their sessions in Ready.Lost.
 func (m *Manager) loseAll() {
 	var lost []uint32
 	for _, c := range m.own.all() {
@@ -169,7 +169,7 @@ func (m *Manager) loseAll() {
 	m.ready.Lost = append(m.ready.Lost, slices.Compact(lost)...)
 }
 
-// flush sends the report that is due.
+// flush completes the releases that are due, and sends the master a report if one is due.
 func (m *Manager) flush() {
 	m.finishReleases()
 	l := &m.link
@@ -181,7 +181,7 @@ func (m *Manager) flush() {
 		Full:  l.due == reportFull, Probe: l.probe, Claims: l.added, Dropped: l.dropped,
 	}
 	l.due, l.added, l.dropped = reportNothing, nil, nil
-	if !l.settled { // K3; Settle brings a full report
+	if !l.settled { // This node must not report before Settle (K3), which schedules a full report.
 		return
 	}
 	if r.Full {
@@ -199,7 +199,7 @@ func (m *Manager) flush() {
 
 func (m *Manager) onReply(r mtm.LockReply) {
 	l := &m.link
-	if r.Epoch.Master < l.master { // K2
+	if r.Epoch.Master < l.master { // Ignore a reply from an earlier incarnation of the master (K2).
 		return
 	}
 	if r.Epoch.Master > l.master {
@@ -212,7 +212,7 @@ func (m *Manager) onReply(r mtm.LockReply) {
 		l.probe, l.due = r.Probe, max(l.due, reportChanges)
 	}
 	if r.Epoch.Member != m.cfg.Incarnation {
-		return // the tickets are those of another process
+		return // The reply is for another incarnation of this node, so its tickets mean nothing here.
 	}
 	l.acked = max(l.acked, r.Seq)
 	for _, ticket := range r.Granted {
@@ -223,7 +223,7 @@ func (m *Manager) onReply(r mtm.LockReply) {
 	}
 	for _, ticket := range r.Denied {
 		if c := m.own.byTicket[ticket]; c != nil && c.state == waiting {
-			m.fail(c, nil) // the master hears of the drop: it may have granted a repetition of the request
+			m.fail(c, nil) // Report the denied claim as dropped: the master may have granted a retransmitted copy of the request.
 		}
 	}
 }

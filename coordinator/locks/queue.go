@@ -7,21 +7,21 @@ import (
 	"mtm"
 )
 
-// entry is a claim as the master keeps it.
+// entry is the lock master's record of one lock that a session holds or requests.
 type entry struct {
 	mtm.LockClaim
 	node   mtm.NodeID
-	probe  uint64      // of a try that could not be granted at once (K6)
-	probed mtm.NodeSet // who must repeat that number before it is denied
+	probe  uint64      // probe is the number of the probe sent for a try-lock that could not be granted at once, or 0 (K6).
+	probed mtm.NodeSet // probed are the nodes that must echo the probe's number in a report before the try-lock is denied.
 }
 
 func (e *entry) owner() mtm.LockOwner { return mtm.LockOwner{Node: e.node, PID: e.PID} }
 
-// queue is the entries of one key, in the order of their arrival.
+// queue holds the granted and the waiting entries of one lock key, in the order of their arrival.
 type queue []*entry
 
-// blockers yields what e waits for: other owners' conflicting locks, and their conflicting requests ahead of it. As in PostgreSQL, an
-// owner that holds the key does not queue behind those who wait for it, and nobody does for a row.
+// blockers yields the entries that e waits for: other owners' conflicting locks, and their conflicting requests ahead of e. As in PostgreSQL, an
+// owner that already holds the key does not queue behind waiting requests, and neither does a request for a row lock.
 func (q queue) blockers(e *entry) iter.Seq[*entry] {
 	return func(yield func(*entry) bool) {
 		queues := e.Key.Row == 0 && !slices.ContainsFunc(q, func(o *entry) bool { return o.Held && o.owner() == e.owner() })

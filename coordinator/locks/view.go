@@ -2,7 +2,7 @@ package locks
 
 import "mtm"
 
-// MaxBlockers bounds the Waits of one request.
+// MaxBlockers bounds how many blockers Manager.Waits lists for one waiting request.
 const MaxBlockers = 64
 
 // Claim is a lock that a session of this node holds or waits for.
@@ -11,10 +11,10 @@ type Claim struct {
 	Granted bool
 }
 
-// Wait says that a request cannot be granted before Blocker has released the key, or has had its turn.
+// Wait says that Waiter's lock request is blocked by Blocker, which holds a conflicting lock or is ahead in the queue.
 type Wait struct {
 	Waiter, Blocker mtm.LockOwner
-	Ticket          mtm.LockTicket // of the waiter's request
+	Ticket          mtm.LockTicket // Ticket identifies the waiter's request.
 }
 
 // Claims lists this node's claims, oldest first.
@@ -25,7 +25,7 @@ func (m *Manager) Claims() (list []Claim) {
 	return list
 }
 
-// Waits lists who waits for whom in the whole cluster. Only the master knows; the others list nothing.
+// Waits lists which session waits for which in the whole cluster. It returns nil unless this node is the lock master.
 func (m *Manager) Waits() (list []Wait) {
 	s := m.master
 	if s == nil {
