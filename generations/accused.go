@@ -2,16 +2,18 @@ package generations
 
 import "mtm"
 
-// This file is about members that are to leave without being measured, and about those whose measurements are excused.
+// This file handles members that are excluded on one origin's report, without latency samples, and members whose load excuses their delays.
 
 const (
-	busyMemory    = 600_000 // milliseconds for which the exclusion of a busy node is remembered
-	accusedMillis = 1000    // Slowness.Millis of an accused member: commits have waited for it at least so long
+	// busyMemory is how many milliseconds the exclusion of a busy node raises the slowness threshold for other busy nodes.
+	busyMemory = 600_000
+	// accusedMillis is the delay reported for an outvoted or overdue member. Commits have waited for it at least that long.
+	accusedMillis = 1000
 )
 
-// hearAccusers takes a member's word that another one is outvoted or overdue. It takes no word that would leave no majority. All nodes go
-// by ascending number, so they agree on who stays.
-func (m *Machine) hearAccusers() {
+// addAccusedMembers marks as slow each member that some member reports as outvoted (it cannot apply rows) or overdue (it is late to catch up). It
+// skips a member whose exclusion would leave no majority. All nodes go by ascending node ID, so they agree on which members stay.
+func (m *Machine) addAccusedMembers() {
 	var outvoted, overdue mtm.NodeSet
 	for _, id := range m.st.Gen.Members.IDs() {
 		p := m.paceOf(id)
@@ -29,8 +31,9 @@ func (m *Machine) hearAccusers() {
 	}
 }
 
-// floorOf is the delay from which on a node counts as slow. A busy node is not held to the pace of idle ones, since its clients would only
-// take their load to the next node. If that has just happened, the next node must be far slower than the last one was.
+// floorOf returns the delay from which a node with measurements p counts as slow. The threshold is higher during heavy work, and for a node that
+// is busy with clients while the others are idle, since excluding it would only move the load to the next node. If a busy node was excluded
+// recently, the next busy node must be far slower than that one was.
 func (m *Machine) floorOf(p mtm.Pace) uint64 {
 	switch {
 	case p.Busy && m.now < m.busyOut.until:
@@ -41,10 +44,11 @@ func (m *Machine) floorOf(p mtm.Pace) uint64 {
 	return m.cfg.SlowAfter
 }
 
-// busyOut is the last exclusion of a node that was slow while it was busy.
+// busyOut records the last exclusion of a node that was slow while busy with clients: its delay, and until when that is remembered.
 type busyOut struct{ millis, until uint64 }
 
-// Overloaded is the measurement by which this node would be slow if it were not busy. Its Node is 0 if there is none.
+// Overloaded returns the measurement by which this node would count as slow if its clients' load did not excuse it. The result's Node is 0 if
+// there is no such measurement.
 func (m *Machine) Overloaded() mtm.Slowness {
 	p := m.pace
 	if !p.Busy || p.Loaded || !p.Measured || m.slowNodes().Has(m.cfg.ID) {
@@ -57,12 +61,12 @@ func (m *Machine) Overloaded() mtm.Slowness {
 	return mtm.Slowness{Node: m.cfg.ID, Symptom: p.Symptom, Millis: p.Usual, Others: others}
 }
 
-// Blocked are the members on which other nodes' transactions have lately waited for locks.
+// Blocked returns the members on which other nodes' transactions have recently waited for locks.
 func (m *Machine) Blocked() mtm.NodeSet {
 	return m.membersWith(func(p mtm.Pace) bool { return p.Blocked })
 }
 
-// Slotless are the members that have no replication slot, and so take no writes.
+// Slotless returns the members that have no replication slot, and so take no writes.
 func (m *Machine) Slotless() mtm.NodeSet {
 	return m.membersWith(func(p mtm.Pace) bool { return p.NoSlot })
 }

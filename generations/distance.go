@@ -2,35 +2,36 @@ package generations
 
 import "mtm"
 
-// This file is about nodes that are far apart. Each heartbeat asks for a lease that suits the measured round trip, and its answer grants one.
+// This file adapts read leases and deadlines to nodes that are far apart. Each heartbeat asks for a lease that suits the measured round trip, and
+// its acknowledgement grants one.
 //
-//   - L2: a holder counts what was granted, not what it asked for. An answer that names no length grants Lease.
+//   - L2: the holder of a lease counts the length that was granted, not the one it asked for. An answer that names no length grants Lease.
 //   - L3: no grant is longer than State.LongestLease, which is durable first. A node that starts waits that long before it votes (V3).
-//   - L4: a short grant does not end the promise of a longer one.
+//   - L4: a shorter grant does not end the promise of an earlier, longer one.
 
 const (
-	// MaxLease bounds a grant, in milliseconds. It suits round trips of up to 430 ms.
+	// MaxLease is the longest read lease that a node grants, in milliseconds. It suits round trips of up to 430 ms.
 	MaxLease = 1000
 
-	nearTrip    = 30     // milliseconds: up to this round trip, Lease and the deadlines of a local network will do
-	leaseStep   = 100    // so that jitter seldom changes LongestLease
-	longestKept = 10_000 // milliseconds for which LongestLease outlasts its last use
+	nearTrip    = 30     // nearTrip is the longest round trip, in milliseconds, for which the default Lease and deadlines are enough.
+	leaseStep   = 100    // leaseStep is the unit to which lease lengths are rounded up, so that jitter seldom changes the persisted LongestLease.
+	longestKept = 10_000 // longestKept is how many milliseconds after the last extended lease was granted LongestLease is reset.
 
-	tripSamples = 8 // of a period, at least
+	tripSamples = 8 // tripSamples is the minimum number of round-trip samples in one measuring period.
 	tripPeriod  = 500
 )
 
-// LeasePlant names faults for tests.
+// LeasePlant holds bugs that tests can inject into the rules for lease lengths, to check that they find them.
 type LeasePlant struct {
-	AsAsked   bool // against L2
-	Forgotten bool // against L3
-	Shortened bool // against L4
+	AsAsked   bool // AsAsked makes a node count the lease length that it asked for, not the granted one (breaks L2).
+	Forgotten bool // Forgotten makes a restarted node ignore the longest lease that it has granted (breaks L3).
+	Shortened bool // Shortened lets a shorter lease replace a longer one that is still running (breaks L4).
 }
 
-// promiseOf is for how long a voter keeps to a lease: clocks drift.
+// promiseOf returns how long the granting node honors a lease of the given length: a tenth longer, to allow for clock drift.
 func promiseOf(lease uint64) uint64 { return lease + lease/10 + 1 }
 
-// distance is the shortest round trip of the last two periods, so that neither a pause nor a queue counts.
+// distance tracks the shortest round trip to a peer over the last two periods. Taking the minimum filters out pauses and queueing.
 type distance struct {
 	last, current uint64
 	samples       int
@@ -58,7 +59,8 @@ func (m *Machine) RoundTrip(id mtm.NodeID) uint64 {
 	return 0
 }
 
-// Reach is what deadlines must allow for each round trip, in milliseconds: that to the furthest peer, or 0 on a local network.
+// Reach returns the milliseconds that deadlines must allow for each round trip: the round trip to the furthest connected peer, or 0
+// on a local network.
 func (m *Machine) Reach() (trip uint64) {
 	for _, p := range m.peers {
 		if t := p.distance.trip(); p.up && t > nearTrip {
@@ -68,7 +70,7 @@ func (m *Machine) Reach() (trip uint64) {
 	return min(trip, MaxLease)
 }
 
-// echo is the stamp of the peer's last heartbeat, advanced by the time for which it has been here.
+// echo returns the timestamp of the peer's last heartbeat plus the time since it arrived, from which the peer computes the round trip.
 func (m *Machine) echo(p *peer) uint64 {
 	if !p.hasBeaten {
 		return 0
@@ -82,7 +84,7 @@ func (m *Machine) measure(p *peer, echo uint64) {
 	}
 }
 
-// leaseFor is Heartbeat.Lease for a round trip.
+// leaseFor returns the lease length to request from a peer with the given round trip (Heartbeat.Lease), or 0 for the default length.
 func leaseFor(trip uint64) uint64 {
 	if trip <= nearTrip {
 		return 0
@@ -90,19 +92,20 @@ func leaseFor(trip uint64) uint64 {
 	return min((Lease+2*trip+leaseStep-1)/leaseStep*leaseStep, MaxLease)
 }
 
-// grant promises a lease, and gives HeartbeatAck.Lease.
+// grant promises peer p a read lease of the length asked, up to MaxLease. It returns the length for HeartbeatAck.Lease, where 0
+// means the default.
 func (m *Machine) grant(p *peer, asked uint64) (granted uint64) {
 	if asked > Lease {
 		granted, m.grantedAt = min(asked, MaxLease), m.now
 	}
-	if granted > m.st.LongestLease { // L3
+	if granted > m.st.LongestLease { // Persist the longest lease before granting it, so that a restart waits it out (L3).
 		m.st.LongestLease = granted
 		m.persist()
 	}
 	if m.cfg.Plant.Shortened {
 		p.promised = 0
 	}
-	p.promised = max(p.promised, m.now+promiseOf(max(granted, Lease))) // L4
+	p.promised = max(p.promised, m.now+promiseOf(max(granted, Lease))) // A shorter lease never cuts an earlier, longer one short (L4).
 	return granted
 }
 
@@ -112,11 +115,12 @@ func (m *Machine) onAck(p *peer, a mtm.HeartbeatAck) {
 		a.Lease = leaseFor(p.distance.trip())
 	}
 	if at, ok := m.sentAt(a.Sent); ok {
-		p.leased = max(p.leased, at+max(min(a.Lease, MaxLease), Lease)) // L2
+		p.leased = max(p.leased, at+max(min(a.Lease, MaxLease), Lease)) // Count the length that the peer granted, not the requested one (L2).
 	}
 }
 
-// forgetLongest lets restarts be quick again when no peer is far any more.
+// forgetLongest resets the persisted LongestLease once no peer has needed an extended lease for a while, so that a restarted node
+// can vote sooner.
 func (m *Machine) forgetLongest() {
 	if m.st.LongestLease != 0 && m.now > m.grantedAt+longestKept {
 		m.st.LongestLease = 0
@@ -124,7 +128,7 @@ func (m *Machine) forgetLongest() {
 	}
 }
 
-// voteTime is how long a vote may take: the end of a lease, and a round trip.
+// voteTime returns how many milliseconds a vote in an election may take: the voter waits for a lease to expire, and a round trip is added.
 func (m *Machine) voteTime() uint64 {
 	reach := m.Reach()
 	return promiseOf(max(Lease, m.st.LongestLease, leaseFor(reach))) + reach

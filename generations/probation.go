@@ -2,26 +2,30 @@ package generations
 
 import "mtm"
 
-// This file keeps an unsteady node from disturbing the others again and again. Each member counts how often it has lost a node, and its
-// heartbeats tell that node how long to stay out. No rule of safety depends on this, and nothing of it is stored.
+// This file keeps a flapping node from disturbing the others again and again. Each member counts how often it has lost a node, and its heartbeats
+// tell that node how long to wait before rejoining. No safety rule depends on this state, and none of it is persisted.
 
 const (
-	maxLosses    = 7      // the second costs Config.Rejoin, and each further one twice as much
-	slowLosses   = 4      // an exclusion for being slow counts as at least so many: it took seconds to find out
-	forgiveEvery = 30_000 // milliseconds as a member, for one loss
-	shakyFor     = 3000   // milliseconds after a link has failed, or nearly
-	turnRejoins  = 6      // times Config.Rejoin, between the returns of two slow nodes; less than a relapse costs, so that each gets its turn
+	// maxLosses caps the count of a node's losses. The second loss keeps it out for Config.Rejoin, and each further one doubles that.
+	maxLosses = 7
+	// slowLosses is the least count of losses after an exclusion for slowness, which is penalized more because it takes seconds to detect.
+	slowLosses   = 4
+	forgiveEvery = 30_000 // forgiveEvery is how many milliseconds of membership take one off a node's count of losses.
+	shakyFor     = 3000   // shakyFor is how many milliseconds a link counts as unstable after it has failed, or nearly failed.
+	// turnRejoins is the time between the returns of two slow nodes, in multiples of Config.Rejoin. It is shorter than the penalty for being
+	// excluded as slow again, so that each node gets its turn.
+	turnRejoins = 6
 )
 
-// probation is what a member holds against a peer.
+// probation is a member's record of how often it has lost a peer, and of when that peer may rejoin.
 type probation struct {
 	losses   uint64
-	joined   uint64       // when it last became a member
-	needs    uint64       // milliseconds for which it must be stable
-	stable   uint64       // since when it is
-	slow     mtm.Slowness // for which it was excluded
-	turnAt   uint64       // before this time it stays out because of another slow node
-	planned  bool         // its last heartbeat said that it leaves
+	joined   uint64       // joined is when the peer last became a member.
+	needs    uint64       // needs is how many milliseconds the peer must be stable before it may rejoin.
+	stable   uint64       // stable is the time since which the peer has been stable.
+	slow     mtm.Slowness // slow is the measurement for which the peer was excluded, or zero if it is not out for slowness.
+	turnAt   uint64       // turnAt is the time before which the peer may not rejoin, because another slow node has just left or returned.
+	planned  bool         // planned is true if the peer's last heartbeat announced that it is leaving, which does not count as a loss.
 	shakyEnd uint64
 }
 
@@ -30,7 +34,7 @@ func (b probation) shaky(now uint64) bool {
 	return now < b.shakyEnd || b.losses > 1 && now < b.joined+b.losses*shakyFor
 }
 
-// countLosses is called as this node moves from its generation to g.
+// countLosses updates each peer's count of losses, and its wait before rejoining, as this node moves from its generation to g.
 func (m *Machine) countLosses(g mtm.Generation) {
 	was, wereOutAsSlow := m.st.Gen.Members, m.outAsSlow()
 	for id, p := range m.peers {
@@ -54,10 +58,11 @@ func (m *Machine) countLosses(g mtm.Generation) {
 		p.suspected = 0
 	}
 	m.slow, m.pace.Suspects = nil, 0
-	m.takeTurns(wereOutAsSlow)
+	m.staggerReturns(wereOutAsSlow)
 }
 
-// lostAsSlow notes why a peer is excluded. A return that took too long was found out at once, so it counts as an ordinary loss.
+// lostAsSlow records that peer p was excluded for slowness, and raises its count of losses to slowLosses. A peer that was only late to catch up
+// after rejoining counts as an ordinary loss, because that is detected at once.
 func (m *Machine) lostAsSlow(p *peer) {
 	b := &p.probation
 	if b.slow = p.slow; p.slow.Symptom != mtm.SlowOverdue {
@@ -68,7 +73,7 @@ func (m *Machine) lostAsSlow(p *peer) {
 	}
 }
 
-// outAsSlow are the nodes that were excluded for being slow, and have not returned.
+// outAsSlow returns the nodes that were excluded for being slow, and have not returned.
 func (m *Machine) outAsSlow() (nodes mtm.NodeSet) {
 	for id, p := range m.peers {
 		if p.probation.slow.Node != 0 {
@@ -78,9 +83,9 @@ func (m *Machine) outAsSlow() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// takeTurns delays the nodes that stay out as slow, if another slow node has just left or returned. Only commits reveal some faults, so each
-// return can cost the clients seconds. Two such returns in a row would break S11.
-func (m *Machine) takeTurns(wereOut mtm.NodeSet) {
+// staggerReturns postpones the return of the nodes that are out for slowness, if another slow node has just left or returned. Only commits reveal
+// some faults, so each return can stall clients for seconds. Two such returns in a row would break the throughput guarantee (S11).
+func (m *Machine) staggerReturns(wereOut mtm.NodeSet) {
 	if areOut := m.outAsSlow(); areOut != wereOut {
 		for _, id := range areOut.Intersect(wereOut).IDs() {
 			m.peers[id].probation.turnAt = m.now + turnRejoins*m.cfg.Rejoin
@@ -88,7 +93,8 @@ func (m *Machine) takeTurns(wereOut mtm.NodeSet) {
 	}
 }
 
-// watchAbsent restarts the time of those that are not stable.
+// watchAbsent restarts the wait before rejoining for each excluded peer that is not stable: it lacks a link to a member, is still slow, or has
+// not been heard recently.
 func (m *Machine) watchAbsent() {
 	for id, p := range m.peers {
 		if b := &p.probation; b.needs != 0 && (!m.linksAll(id) || m.stillSlow(id) || m.now-p.heard > m.cfg.Silence/2) {
@@ -105,13 +111,13 @@ func (m *Machine) stillSlow(id mtm.NodeID) bool {
 	return beyond
 }
 
-// linksAll reports whether a node and all members see each other.
+// linksAll reports whether node id and all members are connected to each other.
 func (m *Machine) linksAll(id mtm.NodeID) bool {
 	all := m.st.Gen.Members.With(id)
 	return m.Connected().Contains(all) && m.allSeeEachOther(all.With(m.cfg.ID))
 }
 
-// stayOut is Heartbeat.StayOut for a peer.
+// stayOut returns how many more milliseconds the excluded peer id must wait before it asks to rejoin (Heartbeat.StayOut), or 0 if it need not.
 func (m *Machine) stayOut(id mtm.NodeID) uint64 {
 	g, b := m.st.Gen, m.peers[id].probation
 	until := max(b.stable+b.needs, b.turnAt)
@@ -123,12 +129,12 @@ func (m *Machine) stayOut(id mtm.NodeID) uint64 {
 		healthy = healthy.Minus(m.slowNodes())
 	}
 	if healthy != g.Members && !healthy.IsMajorityOf(g.Configured) {
-		return 0 // the majority needs it
+		return 0 // The healthy members are not a majority without the peer, so it may rejoin at once.
 	}
 	return until - m.now
 }
 
-// keptOut is for how long the members still keep this node out.
+// keptOut returns how many more milliseconds this node must wait before it asks to rejoin, by the members' latest heartbeats.
 func (m *Machine) keptOut() (millis uint64) {
 	for _, id := range m.Connected().Intersect(m.st.Gen.Members).Without(m.cfg.ID).IDs() {
 		if p := m.peers[id]; p.hasBeaten {
@@ -138,7 +144,8 @@ func (m *Machine) keptOut() (millis uint64) {
 	return millis
 }
 
-// displaces reports whether this node, which is no member, would join in place of one that the others have not lost.
+// displaces reports whether a generation of the proposed members would let this excluded node in at the expense of a current member to which the
+// other members are still connected.
 func (m *Machine) displaces(members mtm.NodeSet) bool {
 	g := m.st.Gen
 	stay := members.Without(m.cfg.ID)
@@ -150,7 +157,7 @@ func (m *Machine) displaces(members mtm.NodeSet) bool {
 	return stay != 0 && stay != g.Members
 }
 
-// Absent lists the nodes that this one keeps out, or itself if it is kept out.
+// Absent lists the excluded nodes that may not rejoin yet: the peers that this node keeps out, and this node if the members keep it out.
 func (m *Machine) Absent() (list []mtm.Absence) {
 	for _, id := range m.st.Gen.Configured.Minus(m.st.Gen.Members).IDs() {
 		a := mtm.Absence{Node: id}
@@ -166,7 +173,8 @@ func (m *Machine) Absent() (list []mtm.Absence) {
 	return list
 }
 
-// steadiest is Clique, but gives up no member for a node that is none, nor a steady node for one whose link has just failed.
+// steadiest picks a largest set of mutually connected nodes from links, like Clique, but with two preferences. It drops no member in favor of a
+// non-member, and no stable node in favor of one whose link has just failed. It modifies links.
 func (m *Machine) steadiest(links map[mtm.NodeID]mtm.NodeSet) mtm.NodeSet {
 	if members := m.st.Gen.Members; members.Has(m.cfg.ID) && m.linksAll(m.cfg.ID) {
 		for id := range links {

@@ -1,14 +1,14 @@
 package generations
 
-// This file is about a node that has nothing to do. Its driver then ticks only when a heartbeat is nearly overdue. The heartbeat of a peer
-// also tells it the time, so all nodes come to beat together, and each wakes once for all heartbeats. No rule of safety depends on this:
-// a node that beats late only loses its lease sooner.
+// This file reduces the wakeups of an idle node. Its driver ticks only when a heartbeat is nearly overdue. A peer's heartbeat also advances the
+// node's clock, so all nodes come to send their heartbeats together, and each wakes once for all of them. No safety rule depends on this: a node
+// whose heartbeat is late only loses its read lease sooner.
 
-// restBeat is the longest time between two heartbeats of a node that rests, in milliseconds. The rest of Lease is left for the answer.
+// restBeat is the longest interval between two heartbeats of an idle node, in milliseconds. The remainder of Lease is left for the answer.
 const restBeat = 115
 
-// RestsUntil is the time of the next Tick that the node needs, if no event comes first. It is 0 unless all nodes that it hears are near,
-// online in its generation, and prompt.
+// RestsUntil returns the time of the next Tick that an idle node needs, if no event comes first. It returns 0, meaning the usual tick rate,
+// unless all connected nodes are on a local network, are online in this generation, and answer promptly.
 func (m *Machine) RestsUntil() uint64 {
 	members := m.st.Gen.Members
 	if !m.Established() || m.Electing() || m.Reach() != 0 || len(m.slow) > 0 || m.Leavers() != 0 || m.Connected() != members || m.OnlinePeers() != members {

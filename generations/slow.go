@@ -6,27 +6,30 @@ import (
 	"mtm"
 )
 
-// This file is about members that answer, but slowly. All nodes judge by the same heartbeats, and say whom they suspect. When all healthy
-// members suspect one, they elect a generation without it. No rule of safety depends on this, and Connected does not change.
+// This file detects members that answer, but slowly. All nodes evaluate the same heartbeats, and announce which members they suspect. When all
+// healthy members suspect one, they elect a generation without it. No safety rule depends on this, and Connected does not change.
 
 // SlowPolicy says when a slow member is excluded.
 type SlowPolicy uint8
 
-// The policies.
+// The values of SlowPolicy.
 const (
-	ExcludeByMajority SlowPolicy = iota // if the others are a majority
+	ExcludeByMajority SlowPolicy = iota // ExcludeByMajority excludes a slow member if the remaining members are a majority.
 	ExcludeNever
-	ExcludeAlways // also by the referee's grant
+	ExcludeAlways // ExcludeAlways also excludes a slow member if the remaining node needs the referee's grant to go on.
 )
 
 const (
-	slowMultiple = 4    // of the others' Peak. Their Usual would flip at nearly the same time when all are slow, but not quite
-	loadedFloor  = 10   // times Config.SlowAfter, for a node with large work
-	badLinks     = 2    // so many show at which end the fault is
-	suspectFor   = 1000 // milliseconds: a campaign that a suspicion has caused gets the vote
+	// slowMultiple is how many times the other members' Peak delay a node's delay must be to count as slow. Their Usual delay would not do: when
+	// all nodes slow down together, it rises at slightly different times on each.
+	slowMultiple = 4
+	loadedFloor  = 10 // loadedFloor is the slowness threshold for a node with heavy work, in multiples of Config.SlowAfter.
+	badLinks     = 2  // badLinks is how many links to one node must stall for the fault to be attributed to that node.
+	// suspectFor is how many milliseconds a suspicion of slowness lasts, so that the campaign that it causes still gets this node's vote.
+	suspectFor = 1000
 )
 
-// SetPace takes this node's measurements, and judges all nodes again.
+// SetPace stores this node's latency measurements, and re-evaluates which members are slow.
 func (m *Machine) SetPace(own mtm.Pace) {
 	m.pace, m.slow = own, nil
 	members := m.st.Gen.Members
@@ -37,8 +40,8 @@ func (m *Machine) SetPace(own mtm.Pace) {
 			}
 		}
 	}
-	m.hearAccusers()
-	m.hearWitnesses(members.Minus(m.slowNodes()))
+	m.addAccusedMembers()
+	m.addLateMembers(members.Minus(m.slowNodes()))
 	for _, s := range m.slow {
 		if p := m.peers[s.Node]; p != nil && m.MayExclude(mtm.Nodes(s.Node)) {
 			m.pace.Suspects = m.pace.Suspects.With(s.Node)
@@ -47,10 +50,10 @@ func (m *Machine) SetPace(own mtm.Pace) {
 	}
 }
 
-// hearWitnesses judges members by what they say of each other. A bad link makes each of its ends late for the other. So a member whose links
-// to two others stall is no witness against them, short of a hang. One that is found slow is none at all, and those
-// speak first against whom the fewest do.
-func (m *Machine) hearWitnesses(members mtm.NodeSet) {
+// addLateMembers marks members as slow by what the other members report about them. A bad link makes each of its ends look late to the other. So
+// the report of a member whose links to two others stall is ignored against those two, unless the delay amounts to a hang. A member that is found
+// slow is not believed at all, and the members with the fewest reports against them are heard first.
+func (m *Machine) addLateMembers(members mtm.NodeSet) {
 	var against, stalling, stalled [mtm.MaxNodes + 1]int
 	blame := func(witness mtm.Pace, s mtm.Slowness) {
 		accused := m.paceOf(s.Node)
@@ -59,7 +62,8 @@ func (m *Machine) hearWitnesses(members mtm.NodeSet) {
 			m.slow, members = append(m.slow, s), members.Without(s.Node)
 		}
 	}
-	for _, id := range m.st.Gen.Configured.IDs() { // one that a sick witness has put out must keep it from doing so again
+	// Count the reports of excluded nodes too: one that was excluded on a faulty node's report must keep that from happening again.
+	for _, id := range m.st.Gen.Configured.IDs() {
 		p := m.paceOf(id)
 		against[p.Late]++
 		against[p.Lagging]++
@@ -80,7 +84,8 @@ func (m *Machine) hearWitnesses(members mtm.NodeSet) {
 	}
 }
 
-// Unanswered is by how many milliseconds a peer's next answer to a heartbeat is overdue. A steady distance adds nothing to that.
+// Unanswered returns by how many milliseconds a peer's next answer to a heartbeat is overdue. A constant network latency adds
+// nothing to the result.
 func (m *Machine) Unanswered(id mtm.NodeID) uint64 {
 	if p := m.peers[id]; p != nil && p.ackedAt != 0 && (p.calledAt != 0 || !p.up) {
 		return m.now - min(m.now, max(p.ackedAt+m.cfg.Heartbeat, p.calledAt))
@@ -88,7 +93,7 @@ func (m *Machine) Unanswered(id mtm.NodeID) uint64 {
 	return 0
 }
 
-// Pace is what this node's heartbeats say.
+// Pace returns the latency measurements that this node sends in its heartbeats.
 func (m *Machine) Pace() mtm.Pace { return m.pace }
 
 // Slow lists the members that are slow now, whether or not they can be excluded. The caller must not change it.
@@ -101,34 +106,37 @@ func (m *Machine) slowNodes() (nodes mtm.NodeSet) {
 	return nodes
 }
 
-// paceOf is what a node says of itself. Its excuses lapse when its heartbeats stop.
+// paceOf returns the measurements that node id last reported. If its heartbeats have stopped, all but Measured are dropped, so that flags such as
+// Loaded no longer excuse its delays.
 func (m *Machine) paceOf(id mtm.NodeID) mtm.Pace {
 	switch p := m.peers[id]; {
 	case id == m.cfg.ID:
 		return m.pace
 	case p == nil || !p.hasBeaten:
 		return mtm.Pace{}
-	case m.mute(p):
+	case m.heartbeatsStopped(p):
 		return mtm.Pace{Measured: p.beat.Pace.Measured}
 	default:
 		return p.beat.Pace
 	}
 }
 
-// mute reports whether a peer's heartbeats have stopped. With a journal that hangs, it still answers those of others.
-func (m *Machine) mute(p *peer) bool { return m.now > p.beatAt+2*m.cfg.Silence }
+// heartbeatsStopped reports whether a peer has sent no heartbeat for twice Config.Silence. A peer whose journal hangs stops sending heartbeats,
+// but still answers those of others.
+func (m *Machine) heartbeatsStopped(p *peer) bool { return m.now > p.beatAt+2*m.cfg.Silence }
 
-// Arriving are the members that say that they are not online yet.
+// Arriving returns the members whose recent heartbeats say that they are not online in this generation yet.
 func (m *Machine) Arriving() (nodes mtm.NodeSet) {
 	for _, id := range m.st.Gen.Members.Minus(m.OnlinePeers()).IDs() {
-		if p := m.peers[id]; p != nil && !m.mute(p) {
+		if p := m.peers[id]; p != nil && !m.heartbeatsStopped(p) {
 			nodes = nodes.With(id)
 		}
 	}
 	return nodes
 }
 
-// beyond reports whether a delay of a node is beyond both the floor and a multiple of the other members'.
+// beyond reports whether delay makes node id slow: it reaches both the node's threshold and slowMultiple times the other members' peak delay,
+// which is returned as others.
 func (m *Machine) beyond(id mtm.NodeID, delay uint64) (others uint64, yes bool) {
 	return m.beyondFloor(id, delay, m.floorOf(m.paceOf(id)))
 }
@@ -146,7 +154,8 @@ func (m *Machine) beyondFloor(id mtm.NodeID, delay, floor uint64) (others uint64
 	return Outlier(delay, peaks, m.st.Gen.Configured.Len()/2+1)
 }
 
-// Outlier reports whether delay is a multiple of each of the lowest peaks, of which there are as many as quorum says. It sorts peaks.
+// Outlier reports whether delay is at least slowMultiple times each of the quorum lowest values in peaks, the highest of which it returns as
+// others. It sorts peaks in place.
 func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool) {
 	if len(peaks) == 0 {
 		return 0, false
@@ -156,19 +165,21 @@ func Outlier(delay uint64, peaks []uint64, quorum int) (others uint64, yes bool)
 	return others, delay/slowMultiple >= others
 }
 
-// MayExclude reports whether the members that have all commits and are not slow could go on without these nodes, and may.
+// MayExclude reports whether nodes may be excluded for slowness: the policy allows it, elections are not on hold, and the remaining members that
+// have all commits and are not slow could go on without them.
 func (m *Machine) MayExclude(nodes mtm.NodeSet) bool {
 	healthy := m.OnlinePeers().Union(m.st.Donors).Intersect(m.Connected()).Minus(m.slowNodes()).Minus(m.Leavers()).Minus(nodes)
 	return !m.held && m.cfg.Slow != ExcludeNever && (healthy.IsMajorityOf(m.st.Gen.Configured) || m.cfg.Slow == ExcludeAlways && m.alone(healthy))
 }
 
-// suspects reports whether this node would vote all of these out.
+// suspects reports whether this node currently suspects all of nodes of being slow, and so would vote to exclude them.
 func (m *Machine) suspects(nodes mtm.NodeSet) bool {
 	return !slices.ContainsFunc(nodes.IDs(), func(id mtm.NodeID) bool { return m.peers[id] == nil || m.now >= m.peers[id].suspected })
 }
 
-// convicted is who is to be left out of these members for being slow. That is the slowest whom all the healthy ones suspect, and the first
-// of those proposes it. After a failed campaign it is all such: one of them may be too slow to vote.
+// convicted returns the nodes that this node should propose to exclude from members for slowness. That is the slowest node that all healthy
+// members suspect, and the healthy member with the lowest ID proposes it. After a failed campaign it is all nodes that they suspect, since one of
+// those may be too slow to vote.
 func (m *Machine) convicted(members mtm.NodeSet) (all mtm.NodeSet) {
 	if m.pace.Suspects == 0 {
 		return 0
