@@ -17,8 +17,8 @@ import (
 
 const abilitiesKey = "peer-features"
 
-// abilities keeps the features that each peer had when it was last up. A commit outlives a switch only if all configured nodes are known to
-// understand that, and one of them may be down when this node starts.
+// abilities persists the protocol features that each peer had when it was last connected. A commit survives a generation switch only if all
+// configured nodes are known to support that, and one of them may be down when this node starts.
 type abilities struct {
 	journal *journal.Journal
 	log     *slog.Logger
@@ -39,7 +39,7 @@ func loadAbilities(j *journal.Journal, log *slog.Logger) (*abilities, error) {
 	return a, nil
 }
 
-// known is for coordinator.Node.Remember.
+// known returns the stored features of each peer, in the form that coordinator.Node.Remember takes.
 func (a *abilities) known() (all []coordinator.PeerUp) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -49,7 +49,7 @@ func (a *abilities) known() (all []coordinator.PeerUp) {
 	return all
 }
 
-// note writes to the disk only if the features have changed.
+// note records the features of peer id. It writes to disk only if they have changed.
 func (a *abilities) note(id mtm.NodeID, features proto.Features) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -5,7 +5,8 @@ import (
 	"mtm/logrep/apply"
 )
 
-// ApplyAhead makes an early start on a large transaction of another node, as apply.Applier.Ahead does.
+// ApplyAhead starts to apply a large transaction that is still running on another node (see apply.Applier.Ahead). It declines, and returns nil,
+// while this node is not part of a running cluster.
 func (e *Engine) ApplyAhead(g apply.Growing) mtm.Follower {
 	if m := e.current.Load(); m != nil {
 		return m.applier.Ahead(g)

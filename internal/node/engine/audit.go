@@ -20,7 +20,8 @@ func (d Database) Audit(ctx context.Context, xid uint32) (sends bool, err error)
 	return capture.Audit(ctx, xid)
 }
 
-// LargeObjects implements gateway.LargeObjects. A member that does not know them would refuse the transaction without saying why.
+// LargeObjects implements gateway.LargeObjects. It fails if a member's release cannot replicate large objects, since that member would refuse the
+// transaction without saying why.
 func (d Database) LargeObjects(ctx context.Context, xid uint32) (next func(context.Context) (string, error), err error) {
 	status := d.Status()
 	if status == nil {

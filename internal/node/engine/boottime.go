@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// The clock of leases is read twice for each statement and for each batch of events, and takes a system call. time.Now needs none. Its
-// monotonic reading runs with that clock, except while the machine sleeps; that time is added to its wall reading. So while those two
-// have advanced alike since the clock was last read, the clock has advanced by as much.
+// The lease clock (bootNanos) is read twice for each statement and for each batch of events, and costs a system call. time.Now needs none. Its
+// monotonic reading advances with the lease clock, except while the machine is suspended; that time shows only in its wall reading. So as long as
+// both readings have advanced equally since the lease clock was last read, the lease clock has advanced by the same amount.
 
-// reading says that bootNanos was nanos just before the moment at.
+// reading is a cached result of bootNanos: nanos was read just before the time at.
 type reading struct {
 	at    time.Time
 	nanos int64
@@ -18,13 +18,13 @@ type reading struct {
 var lastReading atomic.Pointer[reading]
 
 const (
-	// readingSlack is how far apart in time two clocks may be read.
+	// readingSlack is the largest difference at which readings of two clocks still count as simultaneous.
 	readingSlack = 500 * time.Microsecond
 	// clockLag is how far clock.now can be behind, in milliseconds: twice readingSlack.
 	clockLag = 1
 )
 
-// sinceBoot is bootNanos, or up to clockLag less.
+// sinceBoot returns the nanoseconds since boot like bootNanos, but usually without a system call. The result may be up to clockLag too low.
 func sinceBoot() int64 {
 	now := time.Now()
 	if r := lastReading.Load(); r != nil {
@@ -39,7 +39,8 @@ func sinceBoot() int64 {
 	return r.nanos
 }
 
-// after is the clock when that much monotonic and wall time have passed since r; false: they do not tell.
+// after extrapolates the boot clock from r, given the monotonic and the wall time that have passed since. ok is false if the two disagree, as
+// after a suspend, so that the clock must be read again.
 func (r *reading) after(monotonic, wall time.Duration) (nanos int64, ok bool) {
 	return r.nanos + int64(monotonic), monotonic >= 0 && (wall-monotonic).Abs() < readingSlack
 }

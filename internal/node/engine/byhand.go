@@ -15,27 +15,27 @@ import (
 	"mtm/logrep"
 )
 
-// The engine notices that somebody has committed or rolled back one of mtm's prepared transactions on a direct connection.
+// The engine detects that somebody has committed or rolled back one of mtm's prepared transactions by hand, on a direct connection.
 //
-// The state machine takes a transaction that is no longer prepared to have ended as it ordered. The Ledger checks that against how
-// PostgreSQL did end it, which its log tells: at a start for the time in which no mtmd ran (start.go), and then as it happens
-// (ledger.go). It reports an incident where the two differ. It only ever makes the state machine treat a transaction as still prepared,
-// so the cluster decides it as if nobody had touched it.
+// The state machine assumes that a transaction that is no longer prepared has ended as it ordered. The Ledger checks that against the WAL: at
+// startup for the time in which no mtmd ran (start.go), and then continuously (ledger.go). It reports an incident where the two differ. Its only
+// effect on the state machine is to present a transaction as still prepared, so the cluster decides it as if nobody had touched it.
 //
-// The log does not say who ran a COMMIT PREPARED. So the other nodes are asked about what a start presumes committed (confirm.go).
-// Users' prepared transactions have no outcome until a user orders one, so ending one by hand is always reported (user.go).
+// The WAL does not say who ran a COMMIT PREPARED, so the other nodes are asked about the transactions that startup presumes committed
+// (confirm.go). Users' prepared transactions have no outcome until a user orders one, so ending one by hand is always reported (user.go).
 
-// usersWait bounds the look at users' prepared transactions at a start.
+// usersWait is the timeout for checking, at startup, whether users' prepared transactions were ended on a direct connection.
 const usersWait = 2 * time.Second
 
-// incident reports a change of this node's PostgreSQL that the cluster has not made.
+// incident logs, counts and records a change to this node's PostgreSQL that bypassed replication.
 func (e *Engine) incident(text string) {
 	e.cfg.Metrics.Incident.Inc()
 	e.cfg.Log.Error("incident: unreplicated write bypassed the gateway", events.Key, overview.EventIncident, "what", text)
 	e.cfg.Incident(text)
 }
 
-// checkEnds finds out what was ended by hand while no mtmd ran, and returns what the state machine must start with as prepared.
+// checkEnds finds the prepared transactions that were ended on a direct connection while no mtmd ran. It returns the transactions that the state
+// machine must treat as prepared when it starts.
 func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, err error) {
 	ends, err := logrep.PeekEnds(ctx, r.from.Logrep)
 	if err != nil {
@@ -47,7 +47,8 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 	if err != nil {
 		return nil, err
 	}
-	// Now, because recovery may bring the order that removes the trace. After a failure the monitor's first look does it.
+	// Check users' prepared transactions now, because recovery may replay their COMMIT or ROLLBACK PREPARED, which removes the evidence. If this
+	// check fails, the monitor's first periodic check makes up for it.
 	ctx, cancel := context.WithTimeout(ctx, usersWait)
 	defer cancel()
 	if conn, err := e.cfg.Connect(ctx, pgpool.Start); err == nil {
@@ -57,17 +58,20 @@ func (e *Engine) checkEnds(ctx context.Context, r *Restored) (held []mtm.GID, er
 	return held, nil
 }
 
-// UsersCheck is Restored.CheckUsers for another database.
+// UsersCheck returns a function that reports users' prepared transactions that were ended on a direct connection. It does for one further
+// database what Restored.CheckUsers does for the home database.
 func (e *Engine) UsersCheck() func(context.Context, *pgx.Conn) error {
 	return (&Users{Incident: e.incident}).Check
 }
 
-// ConfirmPresumed asks the other nodes about what the start presumed committed. It returns when that is done.
+// ConfirmPresumed asks the other nodes about the transactions that startup presumed committed, and reports an incident for each that they
+// aborted. It blocks until all are answered (see Ledger.Confirm).
 func (r *Restored) ConfirmPresumed(ctx context.Context, ask AskFunc) error {
 	return r.ledger.Confirm(ctx, r.presumed, ask)
 }
 
-// CheckUsers reports the prepared transactions of users that were ended by hand. It is to be called every few seconds, by one goroutine.
+// CheckUsers reports an incident for each user's prepared transaction that was ended on a direct connection. Call it every few
+// seconds, from one goroutine.
 func (r *Restored) CheckUsers(ctx context.Context, conn *pgx.Conn) error {
 	return r.users.Check(ctx, conn)
 }

@@ -11,9 +11,11 @@ import (
 	"mtm/internal/node/fault"
 )
 
-// This file carries out the loop's Readys: it writes the journal, and releases what waited for that.
+// This file carries out the state machine's output (coordinator.Ready): it writes the journal records, and then releases the messages, actions
+// and replies that waited for them.
 
-// carryOut writes what was queued, syncs once, and only then lets the rest happen.
+// carryOut takes the state machine's queued output in batches until ctx ends or the journal fails. For each batch it writes the journal records
+// with one sync, and only then releases the messages, actions and replies that depend on them.
 func (l *loop) carryOut(ctx context.Context) error {
 	var batch []coordinator.Ready
 	for {
@@ -43,15 +45,15 @@ func (l *loop) carryOut(ctx context.Context) error {
 	}
 }
 
-// yieldToSenders lets the goroutines that Forward and Start have woken write to their sockets before a sync takes the thread, so that
-// the peers and PostgreSQL work meanwhile. It yields twice, because gRPC's writer yields once before it flushes.
+// yieldToSenders lets the goroutines woken by Ready.Forward and Ready.Start write to their sockets before a journal sync blocks the thread, so
+// that the peers and PostgreSQL work during the sync. It yields twice, because gRPC's writer yields once before it flushes.
 func yieldToSenders() {
 	runtime.Gosched()
 	runtime.Gosched()
 }
 
-// carry lets each Ready of batch happen once its records, and all before them, are written. The Readys ahead of the first that needs a
-// sync rest on nothing that it writes, and do not wait for it.
+// carry releases the messages, actions and replies of each Ready in batch once its journal records, and all earlier ones, are written. The Readys
+// ahead of the first one that needs a sync do not depend on that sync, and are released before it.
 func (l *loop) carry(batch []coordinator.Ready) error {
 	if n := slices.IndexFunc(batch, needsSync); n > 0 {
 		if err := l.carry(batch[:n]); err != nil {
@@ -85,17 +87,18 @@ func (l *loop) write(batch []coordinator.Ready) error {
 	began := time.Now()
 	first, err := l.journal.Append(recs, sync)
 	if err != nil {
-		return err // what was promised may not be durable: nothing more may be said or done
+		return err // The records may not be durable, so no message or action that relies on them may follow.
 	}
 	if sync {
 		l.metrics.Phase("journal", time.Since(began))
 	}
 	fault.Point("after-persist")
-	failPersisted(recs)
+	persistFaultPoints(recs)
 	return l.shorten(first, recs)
 }
 
-// shorten lets a restart begin at a checkpoint that is complete, and counts towards the next.
+// shorten counts the written records recs towards the next checkpoint. If they contain a checkpoint, it makes the journal's replay start there.
+// first is the journal index of recs[0].
 func (l *loop) shorten(first uint64, recs []mtm.Record) error {
 	l.records.Add(int64(len(recs)))
 	if !l.marking.Load() {
@@ -113,7 +116,7 @@ func (l *loop) shorten(first uint64, recs []mtm.Record) error {
 	return nil
 }
 
-func failPersisted(recs []mtm.Record) {
+func persistFaultPoints(recs []mtm.Record) {
 	if !fault.Armed() {
 		return
 	}

@@ -7,7 +7,7 @@ import (
 	"mtm/sql/gateway"
 )
 
-// CatalogLog is for gateway.Config.CatalogLog, of any database.
+// CatalogLog returns the log of catalog changes for gateway.Config.CatalogLog. The same log serves every database.
 func (e *Engine) CatalogLog() gateway.CatalogLog { return catalogLog{e} }
 
 type catalogLog struct{ e *Engine }

@@ -15,19 +15,19 @@ import (
 // certifier drives a certify.History for the sessions, the appliers and the event loop. It implements gateway.Certifier.
 type certifier struct {
 	post func(coordinator.Event)
-	now  atomic.Uint64 // history.Mark, which sessions read before each transaction
+	now  atomic.Uint64 // now caches history.Mark, so that sessions can read it without the lock before each transaction.
 
 	mu      sync.Mutex
 	history certify.History
-	ages    map[mtm.GID]uint64 // of the serializable transactions that are being applied
-	ddl     map[mtm.GID]bool   // the transactions in flight that may rename tables, or announce a user's prepared transaction
+	ages    map[mtm.GID]uint64 // ages holds the ages of the remote serializable transactions that are being applied.
+	ddl     map[mtm.GID]bool   // ddl holds the transactions in flight that may rename tables, or announce a user's prepared transaction.
 }
 
 func newCertifier(post func(coordinator.Event)) *certifier {
 	return &certifier{post: post, ages: map[mtm.GID]uint64{}, ddl: map[mtm.GID]bool{}}
 }
 
-// sessionCertifier adds what the gate knows of a transaction.
+// sessionCertifier implements gateway.Certifier for the sessions of one database. It adds the transaction's age, which the commit gate knows.
 type sessionCertifier struct {
 	gate     *gate
 	database mtm.DatabaseID
@@ -57,7 +57,8 @@ func (c *certifier) register(t certify.Transaction, since certify.Mark) {
 	}
 }
 
-// arrive implements logrep.Config.Certify. The state machine gets the aborts before the result of the apply, so before it votes.
+// arrive implements logrep.Config.Certify: it checks a remote serializable transaction against the local ones, and refuses it or aborts them. The
+// state machine gets those aborts before the result of the apply, and so before it votes.
 func (c *certifier) arrive(gid mtm.GID, access mtm.Access) *mtm.Error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,7 +72,7 @@ func (c *certifier) arrive(gid mtm.GID, access mtm.Access) *mtm.Error {
 	return nil
 }
 
-// inherit takes the transactions that an earlier incarnation left prepared.
+// inherit records the transactions that an earlier mtmd process left prepared. They conflict with all serializable transactions until they end.
 func (c *certifier) inherit(prepared []mtm.GID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,10 +81,11 @@ func (c *certifier) inherit(prepared []mtm.GID) {
 	}
 }
 
-// ddlWindow bounds certifier.ddl, in sequence numbers of one origin: what is captured after its rollback is never finished again.
+// ddlWindow is how many sequence numbers of one origin an entry of certifier.ddl is kept for. Without the bound, the entry of a transaction that
+// is decoded after its rollback would stay forever, since no Finish follows.
 const ddlWindow = 1 << 20
 
-// captured takes the payload of a transaction.
+// captured remembers transaction gid if its payload has DDL, because its commit may rename tables or announce a user's prepared transaction.
 func (c *certifier) captured(gid mtm.GID, p mtm.Payload) {
 	if p.Has(mtm.PayloadDDL) {
 		c.mu.Lock()
@@ -93,7 +95,7 @@ func (c *certifier) captured(gid mtm.GID, p mtm.Payload) {
 	}
 }
 
-// observe takes each action of the state machine before it is carried out.
+// observe updates the certifier for an action of the state machine. It must be called before the action is carried out.
 func (c *certifier) observe(action coordinator.Action) {
 	switch x := action.(type) {
 	case coordinator.Apply:
@@ -103,7 +105,7 @@ func (c *certifier) observe(action coordinator.Action) {
 			defer c.mu.Unlock()
 			c.ages[x.GID] = x.Age
 		}
-	case coordinator.FinishGroup: // parts that an earlier incarnation left prepared are known here
+	case coordinator.FinishGroup: // The history tracks the parts of a group that an earlier mtmd process left prepared.
 		for _, gid := range x.Parts {
 			c.observe(coordinator.Finish{GID: gid, Commit: true})
 		}
@@ -120,7 +122,8 @@ func (c *certifier) observe(action coordinator.Action) {
 	}
 }
 
-// finished must precede the event: a client that is told of a commit may begin its next transaction here.
+// finished records that transaction gid has ended in PostgreSQL. Call it before posting coordinator.Finished: a client that is told of the commit
+// may begin its next transaction on this node at once.
 func (c *certifier) finished(gid mtm.GID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,7 +138,7 @@ func (c *certifier) recovered() {
 	c.now.Store(uint64(c.history.Mark()))
 }
 
-// serializationFailure has the message of PostgreSQL's own.
+// serializationFailure returns the client's error for conflict c, with the same message as PostgreSQL's own serialization failure.
 func serializationFailure(c certify.Conflict) *mtm.Error {
 	e := mtm.Conflict("This node recovered transactions of other nodes while the transaction was open.")
 	e.Msg = "could not serialize access due to read/write dependencies among transactions"

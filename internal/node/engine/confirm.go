@@ -10,14 +10,14 @@ import (
 	"mtm/coordinator"
 )
 
-// confirmRounds bounds Confirm to about a day.
+// confirmRounds is how often Ledger.Confirm asks the other nodes at most, which takes about a day.
 const confirmRounds = 1500
 
-// AskFunc returns what the other nodes in reach know of a transaction, as coordinator.Node.Outcome does.
+// AskFunc asks the reachable other nodes for a transaction's outcome, and returns it in the format of coordinator.Node.Outcome.
 type AskFunc func(context.Context, mtm.GID) string
 
-// Confirm asks the other nodes about each transaction that the start presumed committed, until one knows it, and reports those that they
-// aborted. It returns nil when all are settled.
+// Confirm asks the other nodes about each transaction that startup presumed committed, until one of them knows its outcome. It reports an
+// incident for each that the cluster aborted. It returns nil when all outcomes are known, or after confirmRounds.
 func (l *Ledger) Confirm(ctx context.Context, presumed []mtm.GID, ask AskFunc) error {
 	for round := 1; len(presumed) > 0 && round <= confirmRounds; round++ {
 		select {

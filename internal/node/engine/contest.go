@@ -9,14 +9,16 @@ import (
 	"mtm/sql/gateway"
 )
 
-// busyAfter is how long a statement must have run to be given the time to become long work.
+// busyAfter is how long an older local transaction's statement must have run for a remote transaction that it blocks to wait, rather than abort
+// it. The wait lets the statement finish, or run long enough to win the conflict.
 const busyAfter = 5 * time.Millisecond
 
-// arbitrate settles a conflict between a remote transaction that is being applied and a local session that blocks it. To refuse the remote
-// one is always safe, because this node has not voted for it.
+// arbitrate settles a conflict between a remote transaction that is being applied and a local session that blocks it. Refusing the remote
+// transaction is always safe, because this node has not voted for it.
 func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 	if _, open := s.gateway.Holds(int32(c.PID)); open {
-		return logrep.Verdict{} // as good as prepared
+		// The session holds its transaction open for a cluster-wide commit, so the conflict is handled as with a prepared one.
+		return logrep.Verdict{}
 	}
 	holder := s.gateway.Standing(int32(c.PID))
 	verdict := rules{node: s.node, now: uint64(time.Now().UnixMicro()), longAfter: s.gateway.LongAfter(), title: s.gateway.RowTitle}.
@@ -27,7 +29,8 @@ func (s *sink) arbitrate(c logrep.Contest) logrep.Verdict {
 	return verdict
 }
 
-// ofDDL is of, with the head start of a transaction that holds a table lock; 0 if wall is no clock's.
+// ofDDL returns the age of a transaction that began at wall and holds a table lock: it is older by mtm.HeadStart, so that it wins conflicts. The
+// result is 0 if wall is not a plausible timestamp.
 func (a *ages) ofDDL(wall uint64) uint64 {
 	start := mtm.StartOf(wall, uint64(time.Now().UnixMicro()))
 	if start <= mtm.HeadStart {
@@ -36,7 +39,7 @@ func (a *ages) ofDDL(wall uint64) uint64 {
 	return a.of(start - mtm.HeadStart)
 }
 
-// rules decides contests at one moment. Ages are by this node's clock.
+// rules decides lock conflicts between apply workers and local sessions, as of the time now. Ages are by this node's clock.
 type rules struct {
 	node      mtm.NodeID
 	now       uint64
@@ -44,21 +47,23 @@ type rules struct {
 	title     func(pid int32, blocked mtm.GID, after time.Time) gateway.RowTitle
 }
 
-// judge lets the holder win if it holds a table lock or has worked for long, and would also win once both are prepared. The zero verdict
-// ends the holder's transaction. remote is the age of the transaction that waits.
+// judge decides a conflict between a remote transaction of age remote and the local session (holder) that blocks it. The holder wins if it holds
+// a table lock or has worked for long, and would also win by age once both are prepared. The zero Verdict aborts the holder's transaction.
 func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) logrep.Verdict {
 	winner := mtm.Winner{LockOwner: mtm.LockOwner{Node: r.node, PID: c.PID}, Began: c.Began}
-	if c.Advisory && (c.Began == 0 || holder.Direct || holder.KeepsAdvisoryLocks) { // to end its transaction would not release the lock
+	// Aborting the holder's transaction would not release its advisory lock, so the remote transaction must lose.
+	if c.Advisory && (c.Began == 0 || holder.Direct || holder.KeepsAdvisoryLocks) {
 		winner.Advisory = true
 		return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, "holds an advisory lock")}
 	}
-	if c.Began == 0 || holder.Committing && c.Waits { // a commit that waits for a lock also delays a change of generation
+	// Abort a committing holder that waits for a lock, since it also delays a generation change.
+	if c.Began == 0 || holder.Committing && c.Waits {
 		return logrep.Verdict{}
 	}
 	if verdict, settled := r.tentative(c, holder); settled {
 		return verdict
 	}
-	if holder.Aborted { // or both would lose
+	if holder.Aborted { // The holder is already being aborted, so refusing the remote transaction would make both lose.
 		return logrep.Verdict{}
 	}
 	start := r.now - min(uint64(c.Elapsed.Microseconds()), r.now)
@@ -77,7 +82,8 @@ func (r rules) judge(c logrep.Contest, remote uint64, holder gateway.Standing) l
 	return logrep.Verdict{Wait: older && !c.Waits && c.Busy >= busyAfter}
 }
 
-// refuse lets the holder win, unless its statement has locked a row that is another's in the cluster.
+// refuse lets the local holder win, and fails the remote transaction. But the holder loses if its statement has locked a row whose cluster-wide
+// lock belongs to another session, and the remote transaction waits while that is unknown.
 func (r rules) refuse(c logrep.Contest, winner mtm.Winner, why string) logrep.Verdict {
 	title := r.title(int32(c.PID), c.GID, c.Asked)
 	if title != gateway.RowsEntitled {
@@ -86,8 +92,9 @@ func (r rules) refuse(c logrep.Contest, winner mtm.Winner, why string) logrep.Ve
 	return logrep.Verdict{Refuse: mtm.LostTo(r.node, winner, why)}
 }
 
-// tentative is for a holder whose statement has locked rows that the cluster has not granted it yet. It finds out soon, and gives them up
-// if they are another's. If it waits for a lock itself, aborting it only has that statement run again. If it is slow, it may be long work.
+// tentative decides a conflict with a holder whose statement has locked rows for which it has no cluster-wide locks yet. The remote transaction
+// normally waits: the holder soon learns whether another session owns the rows, and then releases them. A holder that waits for a lock itself is
+// aborted, which only reruns its statement. For a slow holder settled is false, since it may win as long-running work.
 func (r rules) tentative(c logrep.Contest, holder gateway.Standing) (_ logrep.Verdict, settled bool) {
 	switch {
 	case c.Asked.Before(holder.Retreated):

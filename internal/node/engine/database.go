@@ -18,14 +18,14 @@ type Database struct {
 	id mtm.DatabaseID
 }
 
-// In gives that view.
+// In returns the view of the Engine for the sessions of database id.
 func (e *Engine) In(id mtm.DatabaseID) Database { return Database{e, id} }
 
 var errNoSeat = &mtm.Error{
 	Code: "53400", Msg: "too many databases are committing on this node at once", Hint: "Try again, or raise max_wal_senders.",
 }
 
-// useCapture keeps the database's Capture running until release. Its error is an *mtm.Error.
+// useCapture starts logical decoding of the database if needed, and keeps it running until release is called. Any error is an *mtm.Error.
 func (d Database) useCapture(ctx context.Context) (m *Member, capture *logrep.Capture, release func(), err error) {
 	if m = d.current.Load(); m == nil {
 		return nil, nil, nil, errNotReady
@@ -42,7 +42,7 @@ func (d Database) useCapture(ctx context.Context) (m *Member, capture *logrep.Ca
 	return m, drivers.capture, release, err
 }
 
-// Commits is how its sessions commit.
+// Commits returns the interface through which the database's sessions commit.
 func (d Database) Commits() gateway.Commits {
 	if d.id == mtm.HomeDatabase {
 		return d.gate
@@ -50,7 +50,7 @@ func (d Database) Commits() gateway.Commits {
 	return commitsIn{d.gate, d}
 }
 
-// commitsIn is the gate for a database beside the home.
+// commitsIn wraps the commit gate for a database other than the home database, and starts that database's drivers before each commit.
 type commitsIn struct {
 	*gate
 	database Database
@@ -84,8 +84,8 @@ func (c commitsIn) Warm(ctx context.Context) {
 
 var errNoSession = mtm.Conflict("mtmd could not log in to this database. The transaction may have locked it, as the creation of a login trigger does.")
 
-// connectDrivers returns when the database's drivers have their sessions. A transaction must not be prepared before: it may hold a lock that
-// keeps new sessions out, and only a session of its database can end it.
+// connectDrivers waits until the database's Capture and Finisher are connected to PostgreSQL. No transaction may be prepared before that: it may
+// hold a lock that blocks new sessions, and only a session in its own database can end it.
 func (c commitsIn) connectDrivers(ctx context.Context) (*Member, placement, error) {
 	m, capture, captured, err := c.database.useCapture(ctx)
 	if err != nil {
@@ -106,7 +106,7 @@ func (c commitsIn) connectDrivers(ctx context.Context) (*Member, placement, erro
 	return m, p, nil
 }
 
-// Locks is the cluster's lock manager.
+// Locks returns the cluster-wide lock manager, with its keys scoped to this database.
 func (d Database) Locks() gateway.Locks { return locksIn{d.locks, d.id} }
 
 type locksIn struct {
@@ -124,10 +124,10 @@ func (l locksIn) Release(pid int32, key mtm.LockKey, mode mtm.LockMode, after mt
 	l.lockClient.Release(pid, key, mode, after)
 }
 
-// Certifier is how its sessions have SERIALIZABLE transactions checked against those of other nodes.
+// Certifier returns the interface through which the database's sessions check SERIALIZABLE transactions against those of other nodes.
 func (d Database) Certifier() gateway.Certifier { return sessionCertifier{d.gate, d.id} }
 
-// Reserve begins a reservation of table locks on this node for a session of another.
+// Reserve starts a reservation, which holds table locks on this node on behalf of owner, a session of another node.
 func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
 	if m := d.current.Load(); m != nil {
 		return m.applier.ReserveIn(d.id, owner, d.gate.ages.of)
@@ -135,18 +135,18 @@ func (d Database) Reserve(owner mtm.LockOwner) (*apply.Reservation, error) {
 	return nil, fmt.Errorf("node %d is not part of a running cluster", d.cfg.NodeID)
 }
 
-// Vacate ends the sessions that the drivers have in the database and do not use.
+// Vacate closes the idle connections that decoding, finishing and apply workers have to the database.
 func (d Database) Vacate() {
 	if m := d.current.Load(); m != nil {
 		drivers := m.others.of(d.id)
-		m.others.cool(drivers)
+		m.others.stopKeepingWarm(drivers)
 		drivers.capturing.StopIfUnused()
 		drivers.finishing.StopIfUnused()
 		m.applier.Vacate(d.id)
 	}
 }
 
-// Forget is for a database that was dropped.
+// Forget closes the idle connections to a dropped database, and discards its drivers.
 func (d Database) Forget() {
 	if m := d.current.Load(); m != nil {
 		d.Vacate()
@@ -156,7 +156,7 @@ func (d Database) Forget() {
 	}
 }
 
-// Decode keeps the database's Capture running until release. decoded says how far it has come.
+// Decode keeps logical decoding of the database running until release is called. decoded returns the WAL position that decoding has reached.
 func (d Database) Decode(ctx context.Context) (decoded func() mtm.LSN, release func(), err error) {
 	_, capture, release, err := d.useCapture(ctx)
 	if err != nil {
@@ -165,7 +165,7 @@ func (d Database) Decode(ctx context.Context) (decoded func() mtm.LSN, release f
 	return capture.Confirmed, release, nil
 }
 
-// Decoded is how far the database's Capture has come.
+// Decoded returns the WAL position that logical decoding of the database has reached, or 0 if the node is not part of a running cluster.
 func (d Database) Decoded() mtm.LSN {
 	if m := d.current.Load(); m != nil {
 		return m.others.captureIn(d.id).Confirmed()
@@ -173,7 +173,8 @@ func (d Database) Decoded() mtm.LSN {
 	return 0
 }
 
-// AllHave fails unless all configured nodes are members in reach, and have a feature. It gives the generation of which that is true.
+// AllHave returns an error unless all configured nodes are connected members that support feature. On success it returns the number of the
+// generation for which it checked that.
 func (e *Engine) AllHave(feature proto.Features) (generation uint64, _ error) {
 	m, status := e.current.Load(), e.Status()
 	if m == nil || status == nil || status.Status != mtm.StatusOnline {

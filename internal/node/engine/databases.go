@@ -14,48 +14,52 @@ import (
 	"mtm/logrep"
 )
 
-// A database beside the home has a Capture and a Finisher of its own, which run only while it has transactions in flight here.
+// Each replicated database other than the home database has its own Capture (logical decoding) and Finisher (COMMIT and ROLLBACK PREPARED). They
+// run on demand, while the database has transactions in flight on this node.
 
 var taskPlace = retry.Task{Failure: "could not find the database of a prepared transaction", Hint: retry.SeePostgres}
 
 const (
-	driverLinger = 5 * time.Second
-	spareDrivers = 4
-	maxFollowers = 16 // captures of other databases at once
-	otherSenders = 4  // of max_wal_senders, what is left to the home and to backups
+	driverLinger       = 5 * time.Second
+	spareDrivers       = 4
+	maxFollowers       = 16 // maxFollowers is how many databases other than the home database may be decoded at once.
+	reservedWALSenders = 4  // reservedWALSenders is how many of max_wal_senders are left for the home database and for backups.
 )
 
-// others has the drivers of the other databases, and knows which transactions are theirs. It is the finisher of all.
+// others manages the drivers of all databases but the home database, and tracks which database each transaction in flight belongs to. It routes
+// every COMMIT or ROLLBACK PREPARED, also of the home database, to the right Finisher.
 type others struct {
 	logrep logrep.Config
 	sink   *sink
 	home   *Member
-	find   func(context.Context, mtm.GID) (mtm.DatabaseID, error) // asks PostgreSQL
+	find   func(context.Context, mtm.GID) (mtm.DatabaseID, error) // find asks PostgreSQL in which database a transaction is prepared.
 
 	captures, finishers *demand.Pool
-	strays              chan struct{} // capacity 1: stray is not empty
-	used                atomic.Bool   // drivers has ever had an entry
+	strays              chan struct{} // strays, of capacity 1, signals that the list stray is not empty.
+	used                atomic.Bool   // used is true once the map drivers has had an entry. Until then, lookups skip the mutex.
 
 	mu      sync.Mutex
 	drivers map[mtm.DatabaseID]*drivers
 	placed  map[mtm.GID]placement
-	ending  map[mtm.GID][]func() // each Finish under way uses a Finisher
-	stray   []coordinator.Finish // sent to the wrong database
+	ending  map[mtm.GID][]func() // ending holds, for each Finish in progress, the function that releases its Finisher.
+	stray   []coordinator.Finish // stray lists the Finish actions that went to the wrong database, and must be routed again.
 }
 
-// drivers are those of one database.
+// drivers holds the Capture and the Finisher of one database, and the handles that start and stop them on demand.
 type drivers struct {
 	capture              *logrep.Capture
-	finisher             atomic.Pointer[logrep.Finisher] // of the latest life
+	finisher             atomic.Pointer[logrep.Finisher] // finisher is the Finisher that was started most recently.
 	capturing, finishing *demand.Part
-	committed            time.Time // when it last got a permit; others.mu
+	committed            time.Time // committed is when a transaction of the database last got a commit permit. others.mu guards it.
 }
 
-// placement says where a transaction is, and keeps the drivers that it needs.
+// placement links a transaction in flight to the drivers of its database, and keeps them running until release is called.
 type placement struct {
 	*drivers
-	release   func()
-	permitted bool // it lasts until coordinator.Release; else until the transaction is not prepared
+	release func()
+	// permitted is true if the transaction has a commit permit of this node. The placement then lasts until coordinator.Release, and otherwise
+	// until the transaction is no longer prepared.
+	permitted bool
 }
 
 func newOthers(cfg logrep.Config, s *sink, home *Member, from Startup) *others {
@@ -64,7 +68,7 @@ func newOthers(cfg logrep.Config, s *sink, home *Member, from Startup) *others {
 		logrep: cfg, sink: s, home: home, find: from.FindPrepared, finishers: demand.NewPool(limits), strays: make(chan struct{}, 1),
 		drivers: map[mtm.DatabaseID]*drivers{}, placed: map[mtm.GID]placement{}, ending: map[mtm.GID][]func(){},
 	}
-	limits.Seats = min(max(from.MaxSenders-otherSenders, 1), maxFollowers)
+	limits.Seats = min(max(from.MaxSenders-reservedWALSenders, 1), maxFollowers)
 	o.captures = demand.NewPool(limits)
 	return o
 }
@@ -89,7 +93,7 @@ func (o *others) of(id mtm.DatabaseID) *drivers {
 	return d
 }
 
-// placeRemote notes the database of a transaction that has no permit here.
+// placeRemote records the database of a transaction that has no commit permit on this node, and keeps that database's Finisher running.
 func (o *others) placeRemote(gid mtm.GID, id mtm.DatabaseID) {
 	if id != mtm.HomeDatabase {
 		d := o.of(id)
@@ -112,7 +116,7 @@ func (o *others) place(gid mtm.GID, p placement) {
 	}
 }
 
-// unplace forgets gid, if its placement is of that kind.
+// unplace forgets the database of transaction gid and releases its drivers, but only if placement.permitted equals permitted.
 func (o *others) unplace(gid mtm.GID, permitted bool) {
 	if !o.used.Load() {
 		return
@@ -128,7 +132,7 @@ func (o *others) unplace(gid mtm.GID, permitted bool) {
 	}
 }
 
-// driversOf is nil for a transaction of the home, or one that is not known.
+// driversOf returns the drivers of transaction gid's database, or nil if gid is of the home database or is unknown.
 func (o *others) driversOf(gid mtm.GID) *drivers {
 	if !o.used.Load() {
 		return nil
@@ -158,13 +162,14 @@ func (o *others) finishable(ctx context.Context, id mtm.DatabaseID) error {
 	if id != mtm.HomeDatabase {
 		f = o.of(id).finisher.Load()
 	}
-	if f == nil { // the database was dropped, which the apply finds out by itself
+	if f == nil { // The database has no Finisher because it was dropped. The apply will fail on that by itself.
 		return nil
 	}
 	return f.Connected(ctx)
 }
 
-// Finish implements finisher. A wrong guess is safe: PostgreSQL refuses to end what another database has prepared.
+// Finish commits or rolls back the prepared transaction gid in its recorded database, or else in the home database. A wrong guess is safe:
+// PostgreSQL refuses to end a transaction that was prepared in another database.
 func (o *others) Finish(gid mtm.GID, commit bool) { o.finishIn(o.driversOf(gid), gid, commit) }
 
 func (o *others) finishIn(d *drivers, gid mtm.GID, commit bool) {
@@ -179,7 +184,7 @@ func (o *others) finishIn(d *drivers, gid mtm.GID, commit bool) {
 	d.finisher.Load().Finish(gid, commit)
 }
 
-// finished notes that a Finisher is done with gid.
+// finished records that a Finisher has completed one Finish of gid, and releases the Finisher so that it may stop.
 func (o *others) finished(gid mtm.GID) {
 	if !o.used.Load() {
 		return
@@ -195,20 +200,22 @@ func (o *others) finished(gid mtm.GID) {
 	}
 }
 
-// elsewhere implements logrep.Config.Elsewhere for the other databases, and notHome for the home.
+// elsewhere handles a Finisher's report that gid is prepared in another database, by queueing it to be routed again. It implements
+// logrep.Config.Elsewhere for all databases but the home database, which uses queueStray directly.
 func (o *others) elsewhere(gid mtm.GID, commit bool) {
 	o.finished(gid)
-	o.notHome(gid, commit)
+	o.queueStray(gid, commit)
 }
 
-func (o *others) notHome(gid mtm.GID, commit bool) {
+func (o *others) queueStray(gid mtm.GID, commit bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.stray = append(o.stray, coordinator.Finish{GID: gid, Commit: commit})
 	wake(o.strays)
 }
 
-// placeStrays finishes them where PostgreSQL has them, until ctx ends.
+// placeStrays finishes the prepared transactions whose Finish went to the wrong database, after asking PostgreSQL for the right
+// one. It runs until ctx ends.
 func (o *others) placeStrays(ctx context.Context) error {
 	for {
 		select {
@@ -224,7 +231,7 @@ func (o *others) placeStrays(ctx context.Context) error {
 			switch id, err := o.find(ctx, x.GID); {
 			case err != nil:
 				taskPlace.Failed(o.logrep.Log, err)
-				time.AfterFunc(localpg.Retry, func() { o.notHome(x.GID, x.Commit) })
+				time.AfterFunc(localpg.Retry, func() { o.queueStray(x.GID, x.Commit) })
 			case id == mtm.HomeDatabase:
 				o.finishIn(nil, x.GID, x.Commit)
 			default:
@@ -234,7 +241,7 @@ func (o *others) placeStrays(ctx context.Context) error {
 	}
 }
 
-// followerSink is the sink of the Capture of one database.
+// followerSink receives the decoded transactions of one database other than the home database, and tags them with that database.
 type followerSink struct {
 	*sink
 	database mtm.DatabaseID

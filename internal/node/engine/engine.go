@@ -18,7 +18,7 @@ import (
 	"mtm/sql/gateway"
 )
 
-// Config is what an Engine needs from the start of the process.
+// Config holds the settings and services that an Engine needs, all of which are available when the process starts.
 type Config struct {
 	NodeID         mtm.NodeID
 	HeartbeatSend  time.Duration
@@ -31,12 +31,12 @@ type Config struct {
 	SlowAfter      time.Duration
 	Slow           generations.SlowPolicy
 	Rejoin         time.Duration
-	Referee        string // host:port; empty: none
+	Referee        string // Referee is the referee's host:port, or empty if the cluster has none.
 	RefereeConfig  func() (referee.ClientConfig, error)
 	Journal        *journal.Journal
 	Connect        localpg.ConnectFunc
 	Metrics        *metrics.Metrics
-	Incident       func(text string) // records a write that bypassed the gateway
+	Incident       func(text string) // Incident records a write that bypassed the gateway.
 	Log            *slog.Logger
 }
 
@@ -51,9 +51,10 @@ type Engine struct {
 	upgrading upgrading
 	activity  activity
 	stopping  atomic.Bool
-	current   atomic.Pointer[Member]             // nil until Attach
-	status    atomic.Pointer[coordinator.Status] // nil until the event loop runs
-	stirred   atomic.Pointer[chan struct{}]      // see Stirred; nil: nobody has asked since the last change
+	current   atomic.Pointer[Member]             // current is the running Member, or nil before Attach.
+	status    atomic.Pointer[coordinator.Status] // status is the state machine's latest status, or nil until the event loop runs.
+	// stirred is closed at the next status change. It is nil if Stirred was not called since the last one.
+	stirred atomic.Pointer[chan struct{}]
 }
 
 // New makes an Engine. It starts no goroutine.
@@ -65,41 +66,41 @@ func New(cfg Config) *Engine {
 	e.gate = newGate(cfg.NodeID, e.mail.post, cfg.Metrics, newLease(newClock(), cfg.PermitTimeout), cfg.PermitTimeout, cfg.ResolveTimeout)
 	e.gate.log, e.gate.slow, e.gate.ages.skew = cfg.Log, cfg.LogMinCommit, fault.Clock()
 	e.readers = &readers{lease: e.gate.lease, waited: cfg.Metrics.ReaderWaits.Inc, enabled: cfg.ReadersWait}
-	e.readers.pledged.Store(true) // until the journal is read
+	e.readers.pledged.Store(true) // Block readers until the journal is replayed, since the last process may have pledged to do so.
 	e.locks = newLockClient(e.mail.post, e.gate.lease, cfg.Metrics.Locks)
 	return e
 }
 
-// Commits is how sessions commit.
+// Commits returns the interface through which the sessions of the home database commit.
 func (e *Engine) Commits() gateway.Commits { return e.gate }
 
 // Post queues an event for the state machine. It never blocks.
 func (e *Engine) Post(ev coordinator.Event) { e.mail.post(ev) }
 
-// Status is the latest status of the state machine; nil: the node is not part of a running cluster.
+// Status returns the latest status of the state machine, or nil if the node is not part of a running cluster.
 func (e *Engine) Status() *coordinator.Status { return e.status.Load() }
 
-// Refuse makes clients fail with why while there is no lease; nil makes them wait.
+// Refuse makes clients' requests fail with why while the node has no read lease. If why is nil, they wait for the lease instead.
 func (e *Engine) Refuse(why *mtm.Error) { e.gate.lease.refuse(why) }
 
-// Refusal is what clients get while there is no lease.
+// Refusal returns the error that clients get while the node has no read lease, or nil if they wait for the lease.
 func (e *Engine) Refusal() *mtm.Error { return e.gate.lease.why() }
 
 // LeaseHeld reports whether the node may answer reads now.
 func (e *Engine) LeaseHeld() bool { return e.gate.lease.held() }
 
-// Began is when a transaction of that age began by this node's clock, in microseconds since 1970; 0: unknown.
+// Began converts a transaction's age to its start time by this node's clock, in microseconds since 1970. It returns 0 if that is unknown.
 func (e *Engine) Began(age uint64) uint64 {
 	return mtm.StartOf(e.gate.ages.wall(age), uint64(time.Now().UnixMicro()))
 }
 
-// Quiesce keeps new commits waiting, and returns when none of this node is in progress; each of the two lasts limit at most.
-// release lets them go on, and reports whether they had waited until then.
+// Quiesce blocks new commits on this node, and returns when none is in progress. The block and the wait each last for limit at most. release
+// lifts the block, and reports whether it was still in force.
 func (e *Engine) Quiesce(ctx context.Context, limit time.Duration) (release func() bool, err error) {
 	return e.gate.still(ctx, limit)
 }
 
-// Progress estimates what remains of the recovery that s, the latest status, shows.
+// Progress estimates how much of this node's recovery remains. s must be the latest status.
 func (e *Engine) Progress(s coordinator.Status) Progress {
 	if m := e.current.Load(); m != nil {
 		return m.catchUp.now(s)
@@ -107,7 +108,7 @@ func (e *Engine) Progress(s coordinator.Status) Progress {
 	return Progress{}
 }
 
-// Referee is the state of the link to the referee; nil: there is none.
+// Referee returns the state of the link to the referee, or nil if there is no such link.
 func (e *Engine) Referee() *RefereeReport {
 	if m := e.current.Load(); m != nil {
 		return m.referee.report()
@@ -115,7 +116,7 @@ func (e *Engine) Referee() *RefereeReport {
 	return nil
 }
 
-// Stirred gives a channel that is closed when the status changes.
+// Stirred returns a channel that is closed at the next change of the node's status.
 func (e *Engine) Stirred() <-chan struct{} {
 	for {
 		if c := e.stirred.Load(); c != nil {
@@ -129,12 +130,12 @@ func (e *Engine) Stirred() <-chan struct{} {
 // CatalogState implements gateway.Config.Catalog.
 func (e *Engine) CatalogState() any { return e.gate.holds.catalog.Load().State() }
 
-// Pacer is for gateway.Server.SetPacers.
+// Pacer returns the function that throttles a large transaction while logical decoding is behind, for gateway.Server.SetPacers.
 func (e *Engine) Pacer(hurried func() bool) gateway.Pacer {
 	return e.gate.holds.catalog.Load().Pacer(hurried)
 }
 
-// Stopping reports whether the node is leaving the cluster, or has left it, by Depart.
+// Stopping reports whether Depart has been called, so that the node is leaving the cluster or has left it.
 func (e *Engine) Stopping() bool { return e.stopping.Load() }
 
 // CancelSession implements gateway.Config.Cancel.
@@ -145,7 +146,7 @@ func (e *Engine) CancelSession(pid int32) error {
 	return errors.New("the node is not ready yet")
 }
 
-// reach is the round trip to the furthest peer; 0 on a local network.
+// reach returns the round-trip time to the furthest peer, or 0 on a local network.
 func (e *Engine) reach() time.Duration {
 	if s := e.Status(); s != nil {
 		return duration(s.Reach)
@@ -153,10 +154,11 @@ func (e *Engine) reach() time.Duration {
 	return 0
 }
 
-// departLimit bounds an orderly leave; the brain gives up earlier.
+// departLimit is how long Depart waits for the other nodes to exclude this one. The state machine's own timeout for that is shorter.
 const departLimit = time.Second
 
-// Depart leaves the others: what is being committed is finished, the lease is given back, and they go on without this node.
+// Depart takes this node out of the cluster for a shutdown. The node finishes the commits in progress, gives up its read lease, and waits a
+// limited time for the other nodes to go on without it.
 func (e *Engine) Depart() {
 	l := e.current.Load()
 	if l == nil {

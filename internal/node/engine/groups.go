@@ -5,12 +5,14 @@ import (
 	"mtm/coordinator"
 )
 
-// This file is what the gate knows of groups.
+// This file holds the commit gate's support for groups, which commit several clients' transactions as one: their GIDs and their metrics.
 
-// waryFor is how many transactions leave alone, and can be aborted without a round trip, after a conflict between nodes.
-const waryFor = 16
+// aloneAfterConflict is how many transactions after a conflict between nodes are sent ungrouped and without a one-round-trip offer, so that the
+// origin can abort them without a round trip.
+const aloneAfterConflict = 16
 
-// number carries out coordinator.AskNumber. Like Permitted, the answer is posted under the lock.
+// number allocates a GID for a group (coordinator.AskNumber). Like Permitted, the answer is posted under the lock, so that the
+// state machine gets the GIDs in order.
 func (g *gate) number(gen uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -22,7 +24,8 @@ func (g *gate) number(gen uint64) {
 	g.post(ev)
 }
 
-// sending notes how the clients' transactions in p leave. It is called for each copy of p.
+// sending records under which GID the clients' transactions in p are sent, and updates the metrics of groups. It is called once for each
+// recipient of p, but counts each transaction once.
 func (g *gate) sending(p mtm.Prepare) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -53,7 +56,7 @@ func (g *gate) sending(p mtm.Prepare) {
 	}
 }
 
-// eachCommit calls do for the commit of that name, or for those in the group of that name; mu is held.
+// eachCommit calls do for the waiting commit named gid or, if gid names a group, for each commit in the group. The caller holds g.mu.
 func (g *gate) eachCommit(gid mtm.GID, do func(*commit)) {
 	if c := g.waiting[gid]; c != nil {
 		do(c)

@@ -10,28 +10,29 @@ import (
 
 const (
 	hangSmall = time.Second
-	hangLarge = 5 * time.Second // DDL and large transactions take their time
-	hangTrips = 4               // round trips that are allowed on top
+	hangLarge = 5 * time.Second // hangLarge is the wait after which any commit counts as hanging, even of DDL or a large transaction.
+	hangTrips = 4               // hangTrips is how many round trips to the furthest peer are added to hangSmall and hangLarge.
 )
 
-// Hang is a wait of this node's commits that is too long. The zero value is none.
+// Hang describes how long, and for which nodes, this node's commits have been stuck. The zero value means that none is stuck.
 type Hang struct {
 	Waited time.Duration
 	For    mtm.NodeSet
-	Step   string // what they wait for, in words; empty: not known
-	Large  bool   // no small commit is known to wait
+	Step   string // Step describes what the commits wait for, or is empty if that is not known.
+	Large  bool   // Large is true if no small commit is known to wait, so the cause may be DDL or a large transaction.
 }
 
-// Hang tells whether commits hang, by s, the latest status. It waits neither for the event loop nor for PostgreSQL.
+// Hang reports whether this node's commits are stuck. s must be the latest status. Hang waits neither for the event loop nor for PostgreSQL.
 func (e *Engine) Hang(s coordinator.Status) Hang { return hangOf(s, e.gate.waits(time.Now())) }
 
-// sessionWaits are the longest waits of sessions.
+// sessionWaits holds the longest current waits of sessions for the read lease, for a commit permit, and for a commit's outcome.
 type sessionWaits struct {
 	lease, permit, outcome time.Duration
-	step                   string // of outcome
+	step                   string // step describes what the commit with the longest wait for its outcome is waiting for.
 }
 
-// waits leaves out a transaction that is not prepared: its statement may still run.
+// waits returns the longest current waits of sessions. It ignores a transaction that is not prepared yet, since its statement may
+// still be running.
 func (g *gate) waits(now time.Time) (w sessionWaits) {
 	w.lease = g.lease.awaited()
 	g.mu.Lock()
@@ -41,7 +42,7 @@ func (g *gate) waits(now time.Time) (w sessionWaits) {
 	}
 	for _, c := range g.waiting {
 		if waited := now.Sub(c.prepared); !c.prepared.IsZero() && len(c.done) == 0 && waited > w.outcome {
-			w.outcome, w.step = waited, awaited[c.reached]
+			w.outcome, w.step = waited, nextStepByPhase[c.reached]
 		}
 	}
 	return w
@@ -61,7 +62,7 @@ func (g *gate) enqueue() (leave func()) {
 	}
 }
 
-// awaited is for how long the lease has lapsed, if a session waits for it.
+// awaited returns how long ago the read lease expired, if a session is waiting for its renewal, and 0 otherwise.
 func (l *lease) awaited() time.Duration {
 	if now, end := l.clock.now(), l.end.Load(); l.waiting.Load() > 0 && end != 0 && end < now {
 		return duration(now - end)
@@ -74,7 +75,8 @@ func duration(millis uint64) time.Duration { return time.Duration(millis) * time
 func hangOf(s coordinator.Status, w sessionWaits) Hang {
 	self, members, travel := mtm.Nodes(s.ID), s.Generation.Members, hangTrips*duration(s.Reach)
 	small, stall := hangSmall+travel, duration(s.Stall.Millis)
-	if s.Stall.For == self { // the core counts from the permit, which may precede a long statement
+	// The state machine counts from the commit permit, which a long statement may follow, so count only from the PREPARE.
+	if s.Stall.For == self {
 		stall = min(stall, w.outcome)
 	}
 	switch {

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	remembered  = 1 << 14 // entries of each kind that a Ledger keeps, at least
-	maxUnasked  = 256     // ends that are stored for the next start
-	unaskedKey  = "ended_unasked"
-	settleEvery = 250 * time.Millisecond
+	minRecentEntries = 1 << 14 // minRecentEntries is how many of the newest entries each of a Ledger's bounded maps keeps, at least.
+	maxUnasked       = 256     // maxUnasked is how many transactions that ended without the state machine's order are persisted for the next startup.
+	unaskedKey       = "ended_unasked"
+	settleEvery      = 250 * time.Millisecond
 )
 
 // State is durable storage for small values; the journal implements it.
@@ -25,22 +25,26 @@ type State interface {
 	Put(key string, value []byte) error
 }
 
-// Ledger compares what the state machine orders with what PostgreSQL does, for one incarnation. It is safe for concurrent use.
+// Ledger detects prepared transactions that were ended by hand. It compares the commits and rollbacks that the state machine orders with those in
+// PostgreSQL's WAL, during one run of mtmd. It is safe for concurrent use.
 type Ledger struct {
 	state    State
 	incident func(text string)
 	log      *slog.Logger
-	wake     chan struct{} // capacity 1: Run has work
+	wake     chan struct{} // wake, of capacity 1, signals that Run has work.
 
-	mu       sync.Mutex
-	last     map[bool]mtm.LSN    // of the newest end, by mtm.Ended.Elsewhere; a stream that restarts repeats older ones
-	ordered  recent[bool]        // whether to commit
-	ends     recent[mtm.Ended]   // rollbacks, and commits that were not ordered
-	missing  map[mtm.GID]mtm.LSN // ordered to commit, and found not prepared when the WAL ended there
-	suspects map[mtm.GID]bool    // own, and committed before this start without the journal knowing them
+	mu sync.Mutex
+	// last is the LSN of the newest COMMIT or ROLLBACK PREPARED seen, by mtm.Ended.Elsewhere. A restarted stream repeats older
+	// ones, which are skipped.
+	last    map[bool]mtm.LSN
+	ordered recent[bool]      // ordered holds the state machine's recent orders: true to commit, false to roll back.
+	ends    recent[mtm.Ended] // ends holds the recent rollbacks in the WAL, and the commits that the state machine did not order.
+	// missing holds the transactions that were not prepared when they were to be committed, with the end of the WAL at that time.
+	missing  map[mtm.GID]mtm.LSN
+	suspects map[mtm.GID]bool // suspects holds this node's transactions that were committed before this startup, but are not in the journal.
 	unasked  []mtm.Ended
 	unsaved  bool
-	findings []string // incidents that Run has yet to report
+	findings []string // findings are the incidents that Run has yet to report.
 }
 
 // NewLedger makes a Ledger that reports to incident. It starts no goroutine.
@@ -51,14 +55,15 @@ func NewLedger(state State, incident func(text string), log *slog.Logger) *Ledge
 	}
 }
 
-// Ordered is told of each order to end a transaction, before it is carried out. A rollback may precede another try of an apply.
+// Ordered records the state machine's order to commit or roll back gid. Call it before the order is carried out. A rollback is not always final:
+// the transaction may be applied again after it.
 func (l *Ledger) Ordered(gid mtm.GID, commit bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e, is := l.ends.get(gid); is && e.Commit {
 		l.ends.remove(gid)
 		if !commit {
-			l.contradicts(e)
+			l.reportContradiction(e)
 		}
 		return
 	}
@@ -67,7 +72,8 @@ func (l *Ledger) Ordered(gid mtm.GID, commit bool) {
 	}
 }
 
-// Recovers is told of each transaction that recovery commits. An order to roll back what this node held of it was not its outcome.
+// Recovers records that recovery commits transaction gid. It forgets any earlier order to roll back this node's copy, which was not the
+// transaction's outcome.
 func (l *Ledger) Recovers(gid mtm.GID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,13 +91,15 @@ func (l *Ledger) Ended(e mtm.Ended) {
 	commit, ordered := l.ordered.get(e.GID)
 	switch {
 	case e.Commit && ordered && !commit:
-		l.contradicts(e)
-	case e.Commit && ordered: // the order stays: a capture that is behind the log may yet repeat the PREPARE, and have a rollback ordered
+		l.reportContradiction(e)
+	// Keep the order: decoding that lags behind the WAL may still deliver the PREPARE again, and cause an order to roll back.
+	case e.Commit && ordered:
 		l.ends.remove(e.GID)
 	default:
 		l.ends.put(e.GID, e)
 	}
-	if !ordered && !e.User { // the slot will not tell the next incarnation, which may be the one to learn the outcome
+	// Persist an end that was not ordered: the slot will not repeat it to the next mtmd process, which may be the one to learn the outcome.
+	if !ordered && !e.User {
 		l.unasked, l.unsaved = append(l.unasked[max(len(l.unasked)+1-maxUnasked, 0):], e), true
 		l.signal()
 	}
@@ -105,18 +113,19 @@ func (l *Ledger) Missing(gid mtm.GID, at mtm.LSN) {
 	l.signal()
 }
 
-// Captured is told of each own transaction with changes that the slot delivers.
+// Captured is called for each transaction of this node that the slot delivers with replicated changes. It reports an incident if the transaction
+// was committed before this startup without being in the journal.
 func (l *Ledger) Captured(gid mtm.GID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.suspects[gid] {
 		delete(l.suspects, gid)
-		l.contradicts(mtm.Ended{GID: gid, Commit: true})
+		l.reportContradiction(mtm.Ended{GID: gid, Commit: true})
 	}
 }
 
-// contradicts has Run report that the cluster's outcome is the opposite of e; mu is held.
-func (l *Ledger) contradicts(e mtm.Ended) {
+// reportContradiction queues an incident, for Run to report, that says that the cluster's outcome is the opposite of e. The caller holds l.mu.
+func (l *Ledger) reportContradiction(e mtm.Ended) {
 	text := fmt.Sprintf("prepared transaction %s was rolled back on a direct connection, but the cluster committed it: this node lacks its changes", e.Name())
 	if e.Commit {
 		text = fmt.Sprintf("prepared transaction %s was committed on a direct connection, but not by the cluster: its changes are on this node only", e.Name())
@@ -132,8 +141,8 @@ func (l *Ledger) signal() {
 	}
 }
 
-// Run reports and stores what the other methods found, so that they never wait for the disk, until ctx ends. decoded is how far Ended
-// has been told.
+// Run reports incidents and persists what the Ledger's other methods found, so that those never wait for the disk. It runs until ctx ends.
+// decoded returns the WAL position up to which Ended has been called.
 func (l *Ledger) Run(ctx context.Context, decoded func() mtm.LSN) error {
 	var again <-chan time.Time
 	for {
@@ -150,16 +159,17 @@ func (l *Ledger) Run(ctx context.Context, decoded func() mtm.LSN) error {
 	}
 }
 
-// settle reports whether a missing transaction still waits for the decoder.
+// settle checks the missing transactions that decoding has reached, reports the queued incidents, and persists the ends that were not ordered. It
+// returns true if a missing transaction still waits for decoding.
 func (l *Ledger) settle(decoded mtm.LSN) (waits bool) {
 	l.mu.Lock()
 	for gid, at := range l.missing {
-		if at > decoded { // a rollback that is known by now may be that of an earlier try
+		if at > decoded { // Wait for decoding to reach at: a rollback seen so far may be that of an earlier attempt to apply gid.
 			continue
 		}
 		delete(l.missing, gid)
 		if e, is := l.ends.get(gid); is && !e.Commit {
-			l.contradicts(e)
+			l.reportContradiction(e)
 		}
 	}
 	var unasked []byte
@@ -180,7 +190,7 @@ func (l *Ledger) settle(decoded mtm.LSN) (waits bool) {
 	return waits
 }
 
-// recent is a map that keeps at least the newest entries, and at most twice as many. The zero value is ready to use.
+// recent is a bounded map that keeps at least the newest minRecentEntries entries, and at most twice as many. The zero value is ready to use.
 type recent[V any] struct{ newer, older map[mtm.GID]V }
 
 func (r *recent[V]) get(gid mtm.GID) (V, bool) {
@@ -192,7 +202,7 @@ func (r *recent[V]) get(gid mtm.GID) (V, bool) {
 }
 
 func (r *recent[V]) put(gid mtm.GID, v V) {
-	if r.newer == nil || len(r.newer) >= remembered {
+	if r.newer == nil || len(r.newer) >= minRecentEntries {
 		r.newer, r.older = map[mtm.GID]V{}, r.newer
 	}
 	r.newer[gid] = v

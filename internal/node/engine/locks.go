@@ -23,25 +23,25 @@ type lockClient struct {
 	mu          sync.Mutex
 	last        mtm.LockTicket
 	waiting     map[mtm.LockTicket]lockWait
-	tables      map[uint32]map[mtm.TableLock]bool // that each session holds
-	tablesSince time.Time                         // when tables was last empty
+	tables      map[uint32]map[mtm.TableLock]bool // tables holds the cluster-wide table locks of each session, by process ID.
+	tablesSince time.Time                         // tablesSince is when the map tables was last empty.
 }
 
 // lockWait is an Acquire that has no answer yet.
 type lockWait struct {
 	locks.Request
 	since  time.Time
-	answer chan locks.Answer // has room for it
+	answer chan locks.Answer // answer is buffered, so that sending the answer never blocks.
 }
 
-// leaseCheckEvery is how often a session that waits for a lock checks that its node still serves.
+// leaseCheckEvery is how often a session that waits for a cluster-wide lock checks that its node still has a read lease.
 const leaseCheckEvery = 250 * time.Millisecond
 
 func newLockClient(post func(coordinator.Event), l *lease, m *metrics.Locks) *lockClient {
 	return &lockClient{post: post, lease: l, metrics: m, waiting: map[mtm.LockTicket]lockWait{}, tables: map[uint32]map[mtm.TableLock]bool{}}
 }
 
-// Locks is the cluster's lock manager.
+// Locks returns the cluster-wide lock manager.
 func (e *Engine) Locks() gateway.Locks { return e.locks }
 
 // Acquire implements gateway.Locks. On a node without a lease it fails as a statement does, after permit_timeout at most.
@@ -65,14 +65,15 @@ func (c *lockClient) Acquire(ctx context.Context, pid int32, key mtm.LockKey, mo
 	return answers[0].Granted, answers[0].Err
 }
 
-// askAtOnce is how many locks awaitMany asks for in one event. Commits and heartbeats wait while the state machine, here and on the
-// master, takes that event in: some microseconds for each lock.
-const askAtOnce = 1000
+// lockBatchSize is how many locks awaitMany requests in one event. It is bounded because commits and heartbeats wait while the state machine,
+// here and on the lock master, handles the event, which takes some microseconds for each lock.
+const lockBatchSize = 1000
 
-// awaitMany is await for any number of requests.
+// awaitMany requests any number of locks, in batches of lockBatchSize, and returns the answers in order. After an error, all
+// requests are withdrawn.
 func (c *lockClient) awaitMany(ctx context.Context, requests []locks.Request) ([]locks.Answer, *mtm.Error) {
 	answers := make([]locks.Answer, 0, len(requests))
-	for some := range slices.Chunk(requests, askAtOnce) {
+	for some := range slices.Chunk(requests, lockBatchSize) {
 		more, e := c.await(ctx, some)
 		if e != nil {
 			c.withdraw(requests[:len(answers)])
@@ -83,7 +84,7 @@ func (c *lockClient) awaitMany(ctx context.Context, requests []locks.Request) ([
 	return answers, nil
 }
 
-// await gives the answers to requests, in their order. After an error all are withdrawn.
+// await requests locks, waits for all answers, and returns them in the order of requests. After an error, all requests are withdrawn.
 func (c *lockClient) await(ctx context.Context, requests []locks.Request) ([]locks.Answer, *mtm.Error) {
 	answered := c.ask(requests)
 	check := time.NewTicker(leaseCheckEvery)
@@ -107,7 +108,8 @@ func (c *lockClient) await(ctx context.Context, requests []locks.Request) ([]loc
 	return answers, nil
 }
 
-// ask gives the requests consecutive tickets. It posts under the lock, so that the state machine meets the tickets in order.
+// ask assigns consecutive tickets to the requests, posts them, and returns the channel for their answers. It posts under c.mu, so that the state
+// machine gets the tickets in order.
 func (c *lockClient) ask(requests []locks.Request) <-chan locks.Answer {
 	answered, batch, now := make(chan locks.Answer, len(requests)), make(coordinator.LockBatch, len(requests)), time.Now()
 	c.mu.Lock()
@@ -141,7 +143,7 @@ func (c *lockClient) postAll(batch coordinator.LockBatch) {
 	}
 }
 
-// answered carries out coordinator.LockAnswered.
+// answered passes the lock manager's answer (coordinator.LockAnswered) to the waiting session, and records a granted table lock.
 func (c *lockClient) answered(a locks.Answer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,7 +181,7 @@ func (c *lockClient) ReleaseAll(pid int32, after mtm.GID) {
 	defer c.mu.Unlock()
 	delete(c.tables, uint32(pid))
 	if c.last == 0 {
-		return // nobody has asked yet, and the event loop may not be running
+		return // No lock was ever requested, so there is nothing to release, and the event loop may not be running.
 	}
 	c.post(coordinator.ReleaseLocks{PID: uint32(pid), After: after})
 }

@@ -10,26 +10,26 @@ import (
 	"mtm/coordinator/locks"
 )
 
-// This file lets the daemon look at the lock manager, and end a wait.
+// This file lets the daemon inspect the lock manager, and cancel a session's wait for a lock.
 
-// LockState is the lock manager at one moment.
+// LockState is a snapshot of the cluster-wide lock manager, as this node sees it.
 type LockState struct {
-	Claims []locks.Claim                // of this node's sessions
-	Since  map[mtm.LockTicket]time.Time // of those that wait
-	Waits  []locks.Wait                 // of all nodes, if this one is the master
+	Claims []locks.Claim                // Claims are the locks that this node's sessions hold or wait for.
+	Since  map[mtm.LockTicket]time.Time // Since is when each of this node's waiting requests was made.
+	Waits  []locks.Wait                 // Waits are the lock waits of all nodes. Only the lock master has them.
 }
 
-// lockQuestion is an event for the loop, which asks the state machine between two steps.
+// lockQuestion asks the event loop for a LockState, which the loop reads from the state machine between two steps.
 type lockQuestion struct {
 	coordinator.Event
-	answer chan LockState // has room for one
+	answer chan LockState // answer has capacity 1, so that the event loop never blocks on it.
 }
 
 func (q lockQuestion) ask(n *coordinator.Node) {
 	q.answer <- LockState{Claims: n.LockClaims(), Waits: n.LockWaits()}
 }
 
-// LockState asks the state machine.
+// LockState returns a snapshot of the lock manager, taken by the event loop.
 func (e *Engine) LockState(ctx context.Context) (state LockState, err error) {
 	if e.Status() == nil {
 		return state, fmt.Errorf("node %d is not part of a running cluster", e.cfg.NodeID)
@@ -50,7 +50,7 @@ func (e *Engine) LockState(ctx context.Context) (state LockState, err error) {
 	return state, nil
 }
 
-// Reservations is, by PostgreSQL process, the sessions of other nodes for which this node holds or awaits table locks.
+// Reservations returns the sessions of other nodes for which this node holds or awaits table locks, keyed by the local backend that does so.
 func (e *Engine) Reservations() map[uint32]mtm.LockOwner {
 	if m := e.current.Load(); m != nil {
 		return m.applier.Reservations()
@@ -58,7 +58,8 @@ func (e *Engine) Reservations() map[uint32]mtm.LockOwner {
 	return nil
 }
 
-// MayDeadlock reports whether a session of this node has waited for the lock manager for so long, or its sessions have held tables.
+// MayDeadlock reports whether a check for deadlocks across nodes is worthwhile: a session of this node has waited for a cluster-wide lock for at
+// least waited, or its sessions have held table locks for that long without a break.
 func (e *Engine) MayDeadlock(waited time.Duration) bool {
 	e.locks.mu.Lock()
 	defer e.locks.mu.Unlock()
@@ -70,7 +71,7 @@ func (e *Engine) MayDeadlock(waited time.Duration) bool {
 	return len(e.locks.tables) > 0 && time.Since(e.locks.tablesSince) >= waited
 }
 
-// FailLockWait makes the Acquire of a session return cause, and reports whether there was one.
+// FailLockWait makes the pending Acquire of session pid fail with cause, and reports whether the session was waiting for a lock.
 func (e *Engine) FailLockWait(pid int32, cause *mtm.Error) bool {
 	c := e.locks
 	c.mu.Lock()

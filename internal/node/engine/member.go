@@ -13,21 +13,21 @@ import (
 	"mtm/sql/gateway"
 )
 
-// Links connects a Member to the parts of the daemon around it. Except for Upgrade, no function may block.
+// Links connects a Member to the other parts of the daemon. Except for Upgrade and Describe, no function may block.
 type Links struct {
 	Gateway  *gateway.Server
 	NewQueue func(dmq.Sink) (*dmq.Queue, error)
-	Upgrade  func(context.Context) error // tries to upgrade the schema mtm; nil: it is current
+	Upgrade  func(context.Context) error // Upgrade tries to upgrade the SQL schema mtm. It is nil if the schema is current.
 	PeerUp   func(mtm.NodeID)
 	PeerDown func()
-	Status   func(coordinator.Status) // gets each new status
-	Changed  func()                   // more than the progress of a recovery has changed
+	Status   func(coordinator.Status) // Status is called with each new status of the state machine.
+	Changed  func()                   // Changed is called when the status changes in more than the progress of a recovery.
 
-	Recovers func(mtm.DatabaseID)        // is told of each transaction that recovery is given
-	Describe func(mtm.DatabaseID) string // names a database in an incident; it may block
+	Recovers func(mtm.DatabaseID)        // Recovers is called with the database of each transaction that recovery is about to apply.
+	Describe func(mtm.DatabaseID) string // Describe returns a database's name for the text of an incident. It may block.
 }
 
-// Member is the event loop with its drivers, for one incarnation in a cluster.
+// Member is the event loop with its drivers, for one run of mtmd as a node of a cluster.
 type Member struct {
 	Queue    *dmq.Queue
 	Capture  *logrep.Capture
@@ -41,8 +41,8 @@ type Member struct {
 	referee  *judge
 	holds    *holds
 	absence  absence
-	gone     chan struct{} // closed when the other nodes go on without this one
-	older    chan struct{} // closed when this node turns out to be an older copy
+	gone     chan struct{} // gone is closed when this node has left, and the other nodes go on without it.
+	older    chan struct{} // older is closed when this node turns out to have been restored from an older copy of itself.
 	parts    []func(context.Context) error
 }
 
@@ -68,7 +68,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	m.applier.SetArbiter(sink.arbitrate)
 	m.applier.Begin(r.prepared)
 	m.others = newOthers(lr, sink, m, r.from)
-	sink.others, lr.Elsewhere = m.others, m.others.notHome
+	sink.others, lr.Elsewhere = m.others, m.others.queueStray
 	for gid, id := range r.elsewhere {
 		m.others.placeRemote(gid, id)
 	}
@@ -132,7 +132,7 @@ func (e *Engine) Attach(r *Restored, links Links) (*Member, error) {
 	return m, nil
 }
 
-// attach lets the gate tell logrep about the sessions' transactions.
+// attach gives the commit gate the callbacks through which it tells package logrep about the sessions' transactions.
 func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.Catalog) {
 	expect := func(gid mtm.GID) { captureOf(gid).Expect(gid) }
 	expectOpen := func(gid mtm.GID) { captureOf(gid).ExpectOpen(gid) }
@@ -155,7 +155,8 @@ func (g *gate) attach(captureOf func(mtm.GID) *logrep.Capture, catalog *logrep.C
 	g.holds.catalog.Store(catalog)
 }
 
-// Parts must all run, until the first error. dmq.ErrOlder means that the node is an older copy of itself.
+// Parts returns the Member's long-running functions. The caller must run them all concurrently, until the first error. The error dmq.ErrOlder
+// means that the node was restored from an older copy of itself.
 func (m *Member) Parts() []func(context.Context) error { return m.parts }
 
 func (m *Member) failIfOlder(ctx context.Context) error {
@@ -167,14 +168,14 @@ func (m *Member) failIfOlder(ctx context.Context) error {
 	}
 }
 
-// Suspend takes the node out of the cluster until Resume.
+// Suspend closes the node's links to its peers until Resume, because its PostgreSQL is unavailable for the reason why.
 func (m *Member) Suspend(why error) { m.setUnable(&m.absence.postgres, why) }
 
 // Resume undoes Suspend.
 func (m *Member) Resume() { m.setUnable(&m.absence.postgres, nil) }
 
-// StayAway takes the node out of the cluster because of its disk, until it is called with nil.
+// StayAway closes the node's links to its peers because of the disk problem why. A call with nil lifts that.
 func (m *Member) StayAway(why error) { m.setUnable(&m.absence.disk, why) }
 
-// Stuck says why the node cannot commit although PostgreSQL answers; nil: it can.
+// Stuck returns why the node cannot commit although PostgreSQL answers, or nil if it can.
 func (m *Member) Stuck() error { return m.holds.stuck() }

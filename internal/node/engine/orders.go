@@ -7,7 +7,8 @@ import (
 	"mtm/sql/gateway"
 )
 
-// This file is about the commits of a node that has no slot: it permits only orders, which end users' prepared transactions.
+// This file handles commits on a node that has no replication slot. Such a node permits only "orders": the COMMIT PREPARED or ROLLBACK PREPARED
+// of a user's prepared transaction.
 
 var errNoSlot = mtm.NotOnline(mtm.StatusRecovery, "It has no replication slot, and takes no writes until PostgreSQL has made one. "+
 	"That requires all open and prepared transactions to end; COMMIT PREPARED and ROLLBACK PREPARED work.")
@@ -27,7 +28,8 @@ func (c commitsIn) PermitOrder(ctx context.Context, age uint64, o mtm.Order) (mt
 	return c.permit(ctx, age, &o)
 }
 
-// uncaptured is the order that gid gives, if it was permitted while there was no slot.
+// uncaptured returns the user's COMMIT or ROLLBACK PREPARED that transaction gid carries, if gid got its permit while the node had no replication
+// slot to decode it from. Otherwise it returns nil.
 func (g *gate) uncaptured(gid mtm.GID) *mtm.Order {
 	g.mu.Lock()
 	defer g.mu.Unlock()

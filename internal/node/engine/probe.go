@@ -16,26 +16,28 @@ import (
 )
 
 const (
-	// probeLimit ends a probe and its session. It is too short to convict a node of which only that one process is frozen.
+	// probeLimit is the timeout after which a latency probe fails, and its connection is closed. It is short enough that a node is not excluded
+	// as slow when only the probe's backend is frozen.
 	probeLimit = 2500 * time.Millisecond
-	heavyWAL   = 4 << 20 // bytes a second
+	heavyWAL   = 4 << 20 // heavyWAL is the WAL rate, in bytes a second, above which the node counts as loaded.
 )
 
-// probeSetup has the probe wait for all that a PREPARE does, also for a synchronous standby.
+// probeSetup sets the probe's timeout, and makes its commit wait for all that a PREPARE TRANSACTION waits for, including a synchronous standby.
 const probeSetup = `SET statement_timeout = %d; SELECT pg_catalog.set_config('synchronous_commit', 'local', false)
 	WHERE pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off'`
 
-// probeSQL commits one record of WAL. It reads no table, so it waits for no lock. $1 lists mtmd's own processes.
+// probeSQL commits one WAL record, and returns its position and whether an apply worker waits for a lock. It reads no table, so it waits for no
+// lock itself. $1 lists the backends of mtmd's own connections.
 const probeSQL = `SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_logical_emit_message(true, 'mtm.flush', ''), '0/0')::pg_catalog.float8,
 	EXISTS (SELECT FROM pg_catalog.unnest($1::pg_catalog.int4[]) own, pg_catalog.pg_stat_get_activity(own)
 		WHERE application_name OPERATOR(pg_catalog.=) 'mtm_apply' AND wait_event_type OPERATOR(pg_catalog.=) 'Lock')`
 
 var taskProbe = retry.Task{Failure: "could not write in PostgreSQL", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
-// busy is coordinator.Probed.Busy. A session that waits for its commit runs no statement.
+// busy reports whether a client's statement is running, for coordinator.Probed.Busy. A session that only waits for its commit does not count.
 func (e *Engine) busy() bool { return e.readers.active.Load() > int64(e.gate.committing()) }
 
-// prober carries out coordinator.Probe.
+// prober measures this node's latency for coordinator.Probe, by a small durable write in PostgreSQL.
 type prober struct {
 	connect  localpg.ConnectFunc
 	post     func(coordinator.Event)
@@ -43,10 +45,10 @@ type prober struct {
 	busy     func() bool
 	failures prometheus.Counter
 	log      *slog.Logger
-	asked    chan struct{} // has room for the one that is under way
+	asked    chan struct{} // asked signals a requested probe. Capacity 1 is enough, since only one is in progress at a time.
 
 	conn   *pgx.Conn
-	wal    float64 // position at the last probe
+	wal    float64 // wal is the WAL position at the last successful probe.
 	probed time.Time
 }
 
@@ -86,7 +88,9 @@ func (p *prober) probe(ctx context.Context) (found coordinator.Probed, err error
 		}
 	}
 	before, since := p.wal, p.probed
-	if time.Since(since) < 3*probeLimit { // else a new session has not helped, and each would stay behind in a server that hangs
+	// Use the timeout only while probes have recently succeeded. After that, reconnecting has not helped, and each abandoned session would pile
+	// up in a server that hangs.
+	if time.Since(since) < 3*probeLimit {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, probeLimit)
 		defer cancel()

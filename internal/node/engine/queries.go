@@ -12,18 +12,19 @@ import (
 	"mtm/sql/notify"
 )
 
-// outcomeQuestion is an event for the loop, which asks the brain between two steps.
+// outcomeQuestion asks the event loop for a transaction's outcome, which the loop reads from the state machine between two steps.
 type outcomeQuestion struct {
 	coordinator.Event
 	gid    mtm.GID
-	answer chan outcomeAnswer // has room for one
+	answer chan outcomeAnswer // answer has capacity 1, so that the event loop never blocks on it.
 }
 
-// outcomeAnswer is carried out like an action: after all that the brain had to persist when it said so, so that no crash unsays it.
+// outcomeAnswer is the reply to an outcomeQuestion. It is delivered like an action, after all journal records that were pending when it was
+// computed are durable, so that no crash can invalidate it.
 type outcomeAnswer struct {
 	coordinator.Action
 	to        chan outcomeAnswer
-	outcome   string // coordinator.Node.Outcome
+	outcome   string // outcome is the result of coordinator.Node.Outcome.
 	inJournal bool
 }
 
@@ -33,7 +34,8 @@ func (q outcomeQuestion) ask(n *coordinator.Node) outcomeAnswer {
 
 func (a outcomeAnswer) tell() { a.to <- a }
 
-// OutcomeHere is what this node alone knows: as mtm.outcome(), "" for NULL.
+// OutcomeHere returns the outcome of transaction gid as far as this node knows it, without asking other nodes. The values are those of the SQL
+// function mtm.outcome(), with "" for NULL.
 func (e *Engine) OutcomeHere(ctx context.Context, gid mtm.GID) (string, error) {
 	if e.Status() == nil {
 		return "", fmt.Errorf("node %d is not part of a running cluster", e.cfg.NodeID)
@@ -61,7 +63,8 @@ func (e *Engine) OutcomeHere(ctx context.Context, gid mtm.GID) (string, error) {
 	return "", nil
 }
 
-// HaveNow is what is committed here, all that PostgreSQL has shown to anybody included.
+// HaveNow returns the set of transactions that are committed on this node. It first waits for the commits in progress, so the set includes every
+// transaction that PostgreSQL has made visible to any session.
 func (e *Engine) HaveNow(ctx context.Context) (at notify.Position, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, haveWait, errors.New("timed out waiting for a commit in progress"))
 	defer cancel()
@@ -74,15 +77,15 @@ func (e *Engine) HaveNow(ctx context.Context) (at notify.Position, err error) {
 	return notify.Position{Gen: a.status.Generation.Num, Have: a.have}, err
 }
 
-// caughtAsk is a question to the brain that is answered when this node has what another had.
+// caughtAsk asks the event loop to signal when this node has finished all transactions in at, a position reported by another node.
 type caughtAsk struct {
-	coordinator.Tick // an event; its time means nothing
+	coordinator.Tick // Tick is embedded only to make caughtAsk an event. Its time is unused.
 	at               notify.Position
-	caught           chan struct{} // closed then
+	caught           chan struct{} // caught is closed when this node has reached the position at.
 	gone             <-chan struct{}
 }
 
-// Caught blocks until this node is online, and has finished all that another had.
+// Caught blocks until this node is online, and has finished all transactions in at, a position that HaveNow returned on another node.
 func (e *Engine) Caught(ctx context.Context, at notify.Position) error {
 	ask := caughtAsk{at: at, caught: make(chan struct{}), gone: ctx.Done()}
 	e.mail.post(ask)
@@ -97,8 +100,8 @@ func (e *Engine) Caught(ctx context.Context, at notify.Position) error {
 // haveWait bounds how long HaveNow waits for commits that are in progress.
 const haveWait = 5 * time.Second
 
-// WhileIdle runs do while no transaction is being finished, so that PostgreSQL has exactly the transactions of have. Commits wait
-// meanwhile, for holdWait at most. The node must be a member.
+// WhileIdle runs do while no prepared transaction is being committed or rolled back, so that PostgreSQL has exactly the transactions in have.
+// Commits wait meanwhile, for holdWait at most. Call WhileIdle only after Attach.
 func (e *Engine) WhileIdle(ctx context.Context, do func(ctx context.Context, s coordinator.Status, have []mtm.OriginHave) error) error {
 	return e.current.Load().finishes.hold(ctx, func(ctx context.Context) error {
 		now, err := e.askHave(ctx)

@@ -7,7 +7,8 @@ import (
 	"mtm/internal/base/remote"
 )
 
-// CallLimit extends the limit that suits a call to another node on a local network by the distance to the furthest. s may be nil.
+// CallLimit returns the timeout for a call to another node: near, the timeout for a local network, extended by the latency to the
+// furthest peer. s may be nil.
 func CallLimit(s *coordinator.Status, near time.Duration) time.Duration {
 	if s == nil {
 		return near

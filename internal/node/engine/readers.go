@@ -10,21 +10,23 @@ import (
 	"mtm/sql/gateway"
 )
 
-// readers keeps this node's readers and its pledges apart (coordinator/readers.go): while there are any of one kind, none of the other
-// begins. Each side announces itself before it looks for the other, so they cannot miss each other.
+// readers makes clients' requests ("readers") and this node's pledges mutually exclusive. A pledge is a promise to admit no reader until a remote
+// transaction is finished here (coordinator/readers.go). No pledge is given while a reader is active, and no reader begins during a pledge. Each
+// side sets its own flag before it checks the other's, so they cannot miss each other.
 type readers struct {
-	lease   *lease // its waits, their bound and its refusal serve here too
+	// lease supplies the clock, and the waiting, timeout and refusal that blocked readers share with those that wait for the read lease.
+	lease   *lease
 	waited  func()
-	enabled bool // Config.ReadersWait
+	enabled bool // enabled is true if the node may give pledges (Config.ReadersWait).
 
-	active  atomic.Int64  // that read, or wait to
-	recent  atomic.Uint64 // until when more are expected, by the lease's clock
+	active  atomic.Int64  // active counts the readers that are running, or are waiting to begin.
+	recent  atomic.Uint64 // recent is the time, by the lease's clock, until which more readers are expected.
 	pledged atomic.Bool
 
-	recallAt uint64 // only the event loop looks
+	recallAt uint64 // recallAt is when the origins may next be asked to release this node's pledges. Only the event loop uses it.
 }
 
-// recentFor is for how many milliseconds after a reader the node gives no pledge. So readers wait at most once in that time.
+// recentFor is how many milliseconds after a reader the node gives no pledge to block readers. Readers therefore wait at most once in that time.
 const recentFor = 1000
 
 var errPledged = mtm.NotOnline(mtm.StatusIsolated, "It has not finished a commit that another node may have acknowledged.")
@@ -52,7 +54,8 @@ func (r *readers) present() bool { return r.active.Load() > 0 || r.lease.clock.n
 
 func (r *readers) idle() bool { return r.enabled && !r.present() }
 
-// exclude reports whether the node may pledge. If so, no reader begins before the next follow.
+// exclude tries to block new readers so that the node can give a pledge, and reports whether it may give one. If so, no reader begins before the
+// next call of follow.
 func (r *readers) exclude() bool {
 	if !r.idle() {
 		return false
@@ -61,10 +64,11 @@ func (r *readers) exclude() bool {
 	return r.active.Load() == 0
 }
 
-// recallEvery is after how many milliseconds the origins are asked again for a reader that waits.
+// recallEvery is the interval, in milliseconds, at which the origins are asked to release this node's pledges while a reader is blocked.
 const recallEvery = 100
 
-// follow ends a batch of the event loop. It must precede the lease: a restart has pledges from the first.
+// follow runs after each batch of events. It admits readers once the node has no pledge left, and otherwise asks to release the pledges that
+// block one. Call it before the read lease is published, since a restarted node has pledges from the start.
 func (r *readers) follow(node *coordinator.Node, now uint64) {
 	pledged := node.Pledged()
 	if r.pledged.Swap(pledged) && !pledged {
@@ -76,11 +80,12 @@ func (r *readers) follow(node *coordinator.Node, now uint64) {
 	}
 }
 
-// Readers is how sessions say that they read.
+// Readers returns the interface through which sessions register their requests, and wait for acknowledged commits that this node
+// has not finished.
 func (e *Engine) Readers() gateway.Readers { return e.readers }
 
-// Fresh returns when this node's PostgreSQL has the commits that were acknowledged on its pledge. It is for work that a session of
-// another node asks for.
+// Fresh blocks until this node's PostgreSQL has the commits that were acknowledged on its pledge to block readers. It is for work that a session
+// of another node requests, which does not pass through this node's gateway.
 func (e *Engine) Fresh(ctx context.Context) error {
 	defer e.readers.active.Add(-1)
 	if e.readers.Enter() {
@@ -95,5 +100,5 @@ func (s *sink) Idle() bool             { return s.readers.idle() }
 func (s *sink) Proxied(pid int32) bool { return s.gateway.Owns(pid) }
 
 func (s *sink) AppliedUnread(gid mtm.GID) {
-	s.mail.post(coordinator.Applied{GID: gid, NoReaders: true}) // the loop looks again
+	s.mail.post(coordinator.Applied{GID: gid, NoReaders: true}) // The event loop checks again that there are no readers.
 }

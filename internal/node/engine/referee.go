@@ -7,13 +7,13 @@ import (
 	"mtm/referee"
 )
 
-// judge is a node's side of its referee; without one it does nothing.
+// judge is this node's client of the referee, which lets one of two nodes go on alone. It does nothing if no referee is configured.
 type judge struct {
 	addr   string
-	client *referee.Client // nil: no referee
+	client *referee.Client // client is nil if no referee is configured.
 }
 
-// newJudge prepares to ask the referee, if the node has one.
+// newJudge creates the referee client, or one that does nothing if no referee is configured.
 func (e *Engine) newJudge() (*judge, error) {
 	if e.cfg.Referee == "" {
 		return &judge{}, nil
@@ -39,7 +39,7 @@ func (j *judge) ask(r mtm.RefereeRequest) {
 	}
 }
 
-// pause, with true: this node could not serve alone, for its PostgreSQL is away.
+// pause stops or resumes asking the referee for a grant. A node that could not serve alone, as when its PostgreSQL is down, must not ask.
 func (j *judge) pause(yes bool) {
 	if j.client != nil {
 		j.client.Pause(yes)
@@ -50,8 +50,8 @@ func (j *judge) pause(yes bool) {
 type RefereeReport struct {
 	Address   string `json:"address"`
 	Reachable bool   `json:"reachable"`
-	Holder    int    `json:"holder"` // who may go on alone, by its last answer; 0: nobody
-	Floor     uint64 `json:"-"`      // of its last answer
+	Holder    int    `json:"holder"` // Holder is the node that may go on alone by the referee's last answer, or 0 if none may.
+	Floor     uint64 `json:"-"`      // Floor is from the referee's last answer. The referee grants no generation at or below it.
 }
 
 func (j *judge) report() *RefereeReport {

@@ -15,7 +15,8 @@ import (
 // ErrStopping is what clients are told during a shutdown.
 var ErrStopping = &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection due to administrator command"}
 
-// whyEnded is what a client is told who waited until ctx ended. If an error ends the daemon, that is a shutdown to him, and no internal error of his statement.
+// whyEnded returns the error for a client whose wait was ended by ctx. If an internal error is stopping the daemon, the client gets a shutdown
+// error, since its statement is not at fault.
 func whyEnded(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	if _, ours := errors.AsType[*mtm.Error](cause); ours || errors.Is(cause, ctx.Err()) {
@@ -24,7 +25,8 @@ func whyEnded(ctx context.Context) error {
 	return &mtm.Error{Code: mtm.CodeAdminShutdown, Msg: "terminating connection because mtmd is exiting after an error", Err: cause}
 }
 
-// onStatus tells operators, and lets clients in or turns them away. was is nil at first. changed is called unless only progress differs.
+// onStatus handles a new status s of the state machine; was is the previous one, or nil at first. It updates whether clients are refused. Unless
+// only the progress of a recovery differs, it also logs the status and calls changed.
 func (e *Engine) onStatus(was *coordinator.Status, s coordinator.Status, changed func()) {
 	e.refuseBy(s)
 	progress := s
@@ -46,7 +48,8 @@ func (e *Engine) onStatus(was *coordinator.Status, s coordinator.Status, changed
 	}
 }
 
-// onCounted takes a status of which only counts and measurements differ from the last.
+// onCounted stores a status that differs from the last only in counts and measurements. It refreshes the clients' error if the wait before this
+// node may rejoin has changed.
 func (e *Engine) onCounted(s coordinator.Status) {
 	if was := e.status.Swap(&s); was != nil && KeptOut(*was) != KeptOut(s) {
 		e.refuseBy(s)
@@ -59,8 +62,9 @@ func (e *Engine) refuseBy(s coordinator.Status) {
 	}
 }
 
-// refusalOf is what clients are told by a node without a lease; nil: they wait, for it is a matter of a moment.
-// With a referee one of two that lost each other may serve in a moment; the other one hears from it that it may not.
+// refusalOf returns the error for clients of a node with status s and no read lease, or nil if they should wait because the lease
+// is expected soon. With a referee, the clients of two nodes that have lost each other wait: one node may soon get the grant, and
+// the other then learns that it may not serve.
 func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 	switch s.Status {
 	case mtm.StatusOnline:
@@ -73,7 +77,7 @@ func refusalOf(s coordinator.Status, referee bool) *mtm.Error {
 			s.Generation.Configured.Minus(s.Connected)))
 	case mtm.StatusRecovery:
 		if s.Donor == 0 && !s.Dropped && s.Generation.Members.Has(s.ID) && s.Connected.IsMajorityOf(s.Generation.Configured) {
-			return nil // it changes from one generation to the next, and needs nothing from anybody
+			return nil // The node is only switching generations, and needs no recovery from another node.
 		}
 	}
 	if s.Dropped {
@@ -104,8 +108,8 @@ func droppedError(s coordinator.Status) *mtm.Error {
 	return err
 }
 
-// DroppedDetail is about a node that was dropped.
+// DroppedDetail is the error detail for a node that was dropped from the cluster.
 const DroppedDetail = "This node was dropped from the cluster."
 
-// TruncatedDetail is about a node whose journal_retention at the others has run out.
+// TruncatedDetail is the error detail for a node that cannot recover, because the other nodes have discarded the journal records that it lacks.
 const TruncatedDetail = "It was offline for longer than the other nodes retain their journals (journal_retention), and needs a fresh copy: " + store.AddAnew + "."

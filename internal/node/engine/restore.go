@@ -11,31 +11,32 @@ import (
 	"mtm/logrep"
 )
 
-// recoverAfter is the silence of a donor after which another is asked.
+// recoverAfter is how long a recovering node waits for a silent donor before it asks another.
 const recoverAfter = time.Second
 
-// Startup is what an incarnation starts from, besides the journal.
+// Startup holds what Restore needs, besides the journal, to rebuild the state machine.
 type Startup struct {
-	Nodes       mtm.NodeSet // of the first generation
+	Nodes       mtm.NodeSet // Nodes are the nodes of the cluster's first generation.
 	Incarnation uint64
-	MaxPrepared int // PostgreSQL's max_prepared_transactions
-	MaxSenders  int // … and its max_wal_senders
+	MaxPrepared int // MaxPrepared is PostgreSQL's max_prepared_transactions.
+	MaxSenders  int // MaxSenders is PostgreSQL's max_wal_senders.
 	Logrep      logrep.Config
 
-	FindPrepared func(context.Context, mtm.GID) (mtm.DatabaseID, error) // the home, if no other database holds it
+	// FindPrepared returns the database in which a transaction is prepared, or the home database if no other holds it.
+	FindPrepared func(context.Context, mtm.GID) (mtm.DatabaseID, error)
 }
 
 // Restored is a state machine that is ready for Attach.
 type Restored struct {
 	node      *coordinator.Node
-	prepared  []mtm.GID // what PostgreSQL holds
+	prepared  []mtm.GID // prepared lists mtm's transactions that PostgreSQL held prepared at startup.
 	ledger    *Ledger
 	users     *Users
 	abilities *abilities
-	presumed  []mtm.GID // taken for committed, without a record of that
+	presumed  []mtm.GID // presumed lists the transactions that startup treats as committed although the journal has no decision for them.
 
 	from      Startup
-	elsewhere map[mtm.GID]mtm.DatabaseID // of prepared, what the home does not hold
+	elsewhere map[mtm.GID]mtm.DatabaseID // elsewhere has the database of each transaction in prepared that is not in the home database.
 }
 
 // Restore rebuilds the state machine from the journal and from what PostgreSQL holds.
@@ -58,7 +59,7 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 		ID: e.cfg.NodeID, Generation: gen, MaxPrepared: from.MaxPrepared * 9 / 10,
 		Lull: e.lull(), Elections: true, Incarnation: from.Incarnation, Recovered: estate.Recovered, Heartbeat: millis(e.cfg.HeartbeatSend),
 		Silence: millis(e.cfg.HeartbeatRecv), RecoverAfter: millis(recoverAfter), Referee: e.cfg.Referee != "", NoSlot: estate.SlotError != nil,
-		OneTrip: e.cfg.OneRoundTrip, Joiner: logrep.Joiner{}, Wary: waryFor, CarryFor: millis(e.cfg.PermitTimeout + 2*e.cfg.HeartbeatRecv),
+		OneTrip: e.cfg.OneRoundTrip, Joiner: logrep.Joiner{}, Wary: aloneAfterConflict, CarryFor: millis(e.cfg.PermitTimeout + 2*e.cfg.HeartbeatRecv),
 		SlowAfter: millis(e.cfg.SlowAfter), Slow: e.cfg.Slow, Rejoin: millis(e.cfg.Rejoin),
 	})
 	for _, peer := range able.known() {
@@ -67,7 +68,7 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 	if err := e.cfg.Journal.Replay(0, func(_ uint64, r mtm.Record) error { node.Replay(r); return nil }); err != nil {
 		return nil, err
 	}
-	var committed []mtm.GID // of what sessions of an earlier life held open
+	var committed []mtm.GID // committed lists the held-open (unprepared) transactions of an earlier mtmd process that PostgreSQL has committed.
 	for _, o := range node.Open() {
 		if done, err := logrep.Committed(ctx, from.Logrep, o.XID); err != nil {
 			return nil, fmt.Errorf("transaction %v: %w", o.GID, err)
@@ -82,7 +83,8 @@ func (e *Engine) Restore(ctx context.Context, from Startup) (*Restored, error) {
 	if err != nil {
 		return nil, err
 	}
-	node.Step(coordinator.Tick{Now: e.gate.lease.clock.now()}) // what an earlier life promised counts from here
+	// Set the clock before Start: the wait for leases that an earlier process granted counts from now.
+	node.Step(coordinator.Tick{Now: e.gate.lease.clock.now()})
 	node.Start(held, committed...)
 	paused, err := e.holds()
 	if err != nil {

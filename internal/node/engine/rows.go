@@ -9,7 +9,7 @@ import (
 	"mtm/sql/gateway"
 )
 
-// Rows is how its sessions hold row locks in the cluster.
+// Rows returns the interface through which the database's sessions take cluster-wide row locks.
 func (d Database) Rows() gateway.Rows { return rowsIn{d} }
 
 type rowsIn struct{ d Database }

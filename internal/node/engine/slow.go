@@ -11,20 +11,21 @@ import (
 	"mtm/internal/operator/overview"
 )
 
-// slowLingers is how long a measurement outlasts its last mention: a switch clears Status.Slow.
+// slowLingers is how long a member still counts as slow after Status.Slow last listed it, because a generation switch clears that list.
 const slowLingers = 2 * time.Second
 
-// slowHistory logs, as events, the nodes that are slow or kept out. Only the event loop uses it, since a member may be slow for
-// just a moment before it is excluded.
+// slowHistory logs an event when a node becomes slow, is excluded and may not rejoin yet, or recovers. Only the event loop uses it: the loop sees
+// every status, and a member may be slow for just a moment before it is excluded.
 type slowHistory struct {
 	log   *slog.Logger
-	slow  mtm.NodeSet // logged as slow members
-	out   mtm.NodeSet // logged as excluded
+	slow  mtm.NodeSet // slow are the members that were last logged as slow.
+	out   mtm.NodeSet // out are the nodes that were last logged as excluded.
 	last  [mtm.MaxNodes + 1]mtm.Slowness
 	until [mtm.MaxNodes + 1]time.Time
 }
 
-// note takes in each status. It adds to s.Absent the measurements that it remembers: the members do not tell a node why it is out.
+// note logs the changes in status s. If this node is excluded, note also adds its last known slowness to s.Absent, because the members do not
+// tell a node why they keep it out.
 func (h *slowHistory) note(now time.Time, s coordinator.Status) {
 	gen := s.Generation
 	h.slow, h.out = h.slow.Intersect(gen.Configured), h.out.Intersect(gen.Configured)
@@ -69,14 +70,14 @@ func (h *slowHistory) end(id mtm.NodeID, text string) {
 	h.log.Info(fmt.Sprintf("node %d: %s", id, text), events.Key, overview.EventWarning)
 }
 
-// SlownessOf is a measurement as operators see it.
+// SlownessOf converts a slow node's measurement to the form that operators see.
 func SlownessOf(s mtm.Slowness) overview.Slowness {
 	return overview.Slowness{
 		Node: int(s.Node), Symptom: s.Symptom.String(), Seconds: float64(s.Millis) / 1000, Others: float64(s.Others) / 1000, Text: s.String(),
 	}
 }
 
-// AbsenceOf is an absence as operators see it, when the node self tells of it.
+// AbsenceOf converts the record of a node that may not rejoin yet to the form that operators see. self is the node that reports it.
 func AbsenceOf(a mtm.Absence, self mtm.NodeID) overview.Absence {
 	told := overview.Absence{Node: int(a.Node), Seconds: float64((a.Millis + 999) / 1000)}
 	if a.Slow.Node != 0 {
@@ -87,7 +88,7 @@ func AbsenceOf(a mtm.Absence, self mtm.NodeID) overview.Absence {
 	return told
 }
 
-// KeptOut says why the members keep this node out, and for how long; empty: they do not.
+// KeptOut returns a message that says why, and for how long, the members do not let this node rejoin. It is empty if they do not keep it out.
 func KeptOut(s coordinator.Status) string {
 	for _, a := range s.Absent {
 		if a.Node == s.ID {

@@ -11,14 +11,15 @@ import (
 	"mtm/coordinator"
 )
 
-// Journal is the state machine between its replay and its start.
+// Journal is what Ledger.Start asks the state machine, after the journal is replayed and before the state machine starts.
 type Journal interface {
 	Standing(mtm.GID) coordinator.Standing
 	Presumed(prepared []mtm.GID) []mtm.GID
 }
 
-// Start compares the journal of node self with what its PostgreSQL holds prepared, and with the ends that the slot has not confirmed.
-// held is what the state machine must take for prepared. presumed is what it will take for committed without a record of the decision.
+// Start detects prepared transactions that were ended by hand while no mtmd ran. It compares the journal of node self with prepared, the
+// transactions that PostgreSQL holds, and with ends, the COMMIT and ROLLBACK PREPARED records that the slot has not confirmed. The state machine
+// must treat held as prepared. It will treat presumed as committed, although the journal has no decision for them.
 func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, ends []mtm.Ended) (held, presumed []mtm.GID, err error) {
 	var stored []mtm.Ended
 	text, err := l.state.Get(unaskedKey)
@@ -36,21 +37,23 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 		switch {
 		case e.User:
 			if e.Commit && (there || standing == coordinator.StandingUnheard || standing == coordinator.StandingAborted) {
-				l.contradicts(e) // nobody could order that before its announcement was committed
+				// The cluster cannot have ordered this commit, since the announcement of the user's PREPARE was not committed before it.
+				l.reportContradiction(e)
 			}
-		case there: // it was prepared again
+		case there: // The transaction was prepared again after this end, which is therefore obsolete.
 		case e.Commit && standing == coordinator.StandingUnheard && e.GID.Origin == self:
-			l.suspects[e.GID] = true // unless it has changed nothing that is replicated
+			l.suspects[e.GID] = true // This commit is an incident only if decoding shows that it has replicated changes.
 		case e.Commit && (standing == coordinator.StandingUnheard || standing == coordinator.StandingAborted),
 			!e.Commit && standing == coordinator.StandingCommitted:
-			l.contradicts(e)
+			l.reportContradiction(e)
 		case e.Commit && standing == coordinator.StandingUndecided, !e.Commit && standing == coordinator.StandingPresumed:
 			l.log.Warn("a prepared transaction was ended on a direct connection; the cluster decides it all the same", "gid", e.GID.String(), "committed", e.Commit)
 			held = append(held, e.GID)
 			l.ends.put(e.GID, e)
 			l.unasked = append(l.unasked, e)
 		case e.Commit:
-			// The slot may repeat the PREPARE of a user's transaction that it announced. The order to abort that then has no effect.
+			// Record the commit as ordered: the slot may repeat the PREPARE of a user's transaction that e announced, and the resulting order to
+			// abort must have no effect.
 			l.ordered.put(e.GID, true)
 		}
 	}
@@ -60,7 +63,7 @@ func (l *Ledger) Start(self mtm.NodeID, journal Journal, prepared []mtm.GID, end
 	return held, journal.Presumed(held), nil
 }
 
-// lastEnds keeps the newest end of each name, oldest first.
+// lastEnds returns the newest COMMIT or ROLLBACK PREPARED of each transaction name in ends, in WAL order.
 func lastEnds(ends []mtm.Ended) []mtm.Ended {
 	last := map[string]mtm.Ended{}
 	for _, e := range ends {

@@ -14,22 +14,25 @@ import (
 // maxLull is the longest pause in commits before a planned change of generation.
 const maxLull = 2 * time.Second
 
-// lull is coordinator.Config.Lull: commits that wait for its end must not time out.
+// lull returns the longest pause in commits before a planned generation change, in milliseconds (coordinator.Config.Lull). It is at most a
+// quarter of the permit timeout, so that the paused commits do not time out.
 func (e *Engine) lull() uint64 { return millis(min(maxLull, e.cfg.PermitTimeout/4)) }
 
-// StepOut has the node leave its generation when that aborts no commit, or after patience. Status().Out tells when it has.
+// StepOut makes the node leave its generation as soon as that aborts no commit, or after patience at the latest. It does not block: Status().Out
+// shows when the node has left.
 func (e *Engine) StepOut(patience time.Duration) {
 	e.mail.post(coordinator.StepOut{Patience: millis(max(patience, 0))})
 }
 
-// Disconnect closes the links of a node that has stepped out. It would otherwise keep an acceptance of every commit of the others.
+// Disconnect closes the links of a node that has left its generation by StepOut. While connected, the node would keep a Paxos acceptance of every
+// commit of the other nodes.
 func (e *Engine) Disconnect() {
 	if m := e.current.Load(); m != nil {
 		m.absence.set(m.Queue, &m.absence.drained, errors.New("the node is drained"))
 	}
 }
 
-// StepIn undoes StepOut and Disconnect. incarnation must be a new one.
+// StepIn undoes StepOut and Disconnect, so that the node recovers and rejoins. incarnation must be a number that the node has never used.
 func (e *Engine) StepIn(incarnation uint64) {
 	e.mail.post(coordinator.StepIn{Life: incarnation})
 	if m := e.current.Load(); m != nil {
@@ -37,7 +40,7 @@ func (e *Engine) StepIn(incarnation uint64) {
 	}
 }
 
-// absence is why a node's links are closed. They open when no reason is left.
+// absence holds the reasons why a node keeps its links to its peers closed. The links reopen when all reasons are nil.
 type absence struct {
 	mu                      sync.Mutex
 	postgres, disk, drained error
@@ -53,7 +56,8 @@ func (a *absence) set(q *dmq.Queue, reason *error, why error) {
 	}
 }
 
-// setUnable is set for a reason that also keeps the node from continuing alone, under the referee's grant.
+// setUnable sets or clears one reason, a field of m.absence, for keeping the node's links closed. While PostgreSQL or the disk is a reason, it
+// also keeps the node from asking the referee to go on alone.
 func (m *Member) setUnable(reason *error, why error) {
 	a := &m.absence
 	a.mu.Lock()

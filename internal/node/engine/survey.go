@@ -9,20 +9,20 @@ import (
 	"mtm/coordinator/journal"
 )
 
-// SealedDetail is about a node on which a forced quorum was begun.
+// SealedDetail is the error detail for a node on which mtmctl force-quorum was started, but has not finished.
 const SealedDetail = "mtmctl force-quorum was begun on this node. If it was interrupted, run it again; but if the other nodes serve again, run mtmctl reinit for this one."
 
-// SupersededDetail is about a node without which a quorum was forced.
+// SupersededDetail is the error detail for a node that mtmctl force-quorum has left out of the cluster.
 const SupersededDetail = DroppedDetail + " mtmctl force-quorum left it out, so it may hold commits that the cluster lacks."
 
-// surveyQuestion is an event for the loop, which asks the state machine between two steps.
+// surveyQuestion asks the event loop for the node's state for a forced quorum, which the loop reads from the state machine between two steps.
 type surveyQuestion struct {
 	coordinator.Event
 	gids   []mtm.GID
-	answer chan surveyAnswer // has room for one
+	answer chan surveyAnswer // answer has capacity 1, so that the event loop never blocks on it.
 }
 
-// surveyAnswer is told once all that it rests on is durable, like outcomeAnswer.
+// surveyAnswer is the reply to a surveyQuestion. It is delivered only after all journal records on which it depends are durable.
 type surveyAnswer struct {
 	coordinator.Action
 	to        chan surveyAnswer
@@ -42,7 +42,8 @@ func (q surveyQuestion) ask(n *coordinator.Node) surveyAnswer {
 
 func (a surveyAnswer) tell() { a.to <- a }
 
-// Survey reports the node's durable state for a forced quorum, after all events that were posted before.
+// Survey returns the node's durable state for planning a forced quorum, with what it knows of the outcomes of gids. The result reflects all
+// events that were posted before the call.
 func (e *Engine) Survey(ctx context.Context, gids []mtm.GID) (coordinator.Survivor, error) {
 	if e.Status() == nil {
 		return coordinator.Survivor{}, fmt.Errorf("node %d is not part of a running cluster", e.cfg.NodeID)
@@ -66,10 +67,10 @@ func (e *Engine) Survey(ctx context.Context, gids []mtm.GID) (coordinator.Surviv
 			s.Evidence[gid] = coordinator.Evidence{Outcome: coordinator.OutcomeAborted, Finished: true}
 		}
 	}
-	shown := e.Status() // what the rest of the daemon goes by lags a little
+	shown := e.Status() // The published status, which the rest of the daemon uses, lags a little behind the state machine's.
 	s.Serves = s.Serves && shown.Status == mtm.StatusOnline && shown.Generation == s.State.Gen
 	return s, nil
 }
 
-// Status is that of the state machine before it has heard of any other node. Call it before Attach.
+// Status returns the status of the restored state machine, before it has heard from any other node. Call it only before Attach.
 func (r *Restored) Status() coordinator.Status { return r.node.Status() }

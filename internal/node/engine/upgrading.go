@@ -13,8 +13,8 @@ import (
 	"mtm/logrep"
 )
 
-// upgrading keeps clients away while the schema mtm is that of an older mtmd: the gateway calls functions that it may lack. The node
-// takes part in the cluster meanwhile, since the upgrade may have to wait for a prepared transaction.
+// upgrading refuses clients while the SQL schema mtm is still that of an older mtmd, because the gateway calls functions that the schema may
+// lack. The node takes part in the cluster meanwhile, since the upgrade may have to wait for a prepared transaction.
 type upgrading struct{ on atomic.Bool }
 
 var errUpgrading = mtm.NotOnline(mtm.StatusRecovery, "Its schema mtm is being upgraded; the log of mtmd shows what the upgrade is waiting for.")
@@ -24,7 +24,7 @@ var taskUpgrade = retry.Task{
 	Hint: "The node serves no client until it can. End the sessions that hold locks in schema mtm, or remove the other cause.",
 }
 
-// run repeats attempt until it succeeds, and then lets clients in. Attempts take turns with recovery, which may need the new schema.
+// run calls attempt until the schema upgrade succeeds, and then admits clients. Attempts alternate with recovery, which may need the new schema.
 func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error, recoverer *logrep.Recoverer, log *slog.Logger) error {
 	defer taskUpgrade.Succeeded(log)
 	for {
@@ -38,12 +38,12 @@ func (u *upgrading) run(ctx context.Context, attempt func(context.Context) error
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(localpg.Retry): // recovery's turn, which retry.Pause could cut to nothing
+		case <-time.After(localpg.Retry): // A fixed pause gives recovery its turn. The pause of retry.Pause could be close to zero.
 		}
 	}
 }
 
-// lease is the lease that clients are served under, given the core's.
+// lease returns the end of the read lease that applies to clients: the state machine's value end, or 0 (no lease) during a schema upgrade.
 func (u *upgrading) lease(end uint64) uint64 {
 	if u.on.Load() {
 		return 0
@@ -51,7 +51,7 @@ func (u *upgrading) lease(end uint64) uint64 {
 	return end
 }
 
-// status is what the node reports, given the core's.
+// status returns the status that the node publishes: the state machine's status s, but "recovery" in place of "online" during a schema upgrade.
 func (u *upgrading) status(s coordinator.Status) coordinator.Status {
 	if u.on.Load() && s.Status == mtm.StatusOnline {
 		s.Status, s.LeaseEnd = mtm.StatusRecovery, 0
@@ -59,7 +59,7 @@ func (u *upgrading) status(s coordinator.Status) coordinator.Status {
 	return s
 }
 
-// refusal is what clients are told, given what they would be told otherwise.
+// refusal returns the error for clients: other if it is not nil, or else errUpgrading during a schema upgrade.
 func (u *upgrading) refusal(other *mtm.Error) *mtm.Error {
 	if other == nil && u.on.Load() {
 		return errUpgrading

@@ -8,23 +8,24 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// missingSQL finds users' prepared transactions that no order has ended and that PostgreSQL no longer holds.
+// missingSQL finds users' prepared transactions that PostgreSQL no longer holds, although the cluster has not committed or rolled them back.
 const missingSQL = `SELECT p.gid FROM mtm.prepared p
 	WHERE p.commits IS NULL AND NOT EXISTS (SELECT FROM pg_catalog.pg_prepared_xacts x WHERE x.gid OPERATOR(pg_catalog.=) p.gid)`
 
-// Users finds the prepared transactions of users that were ended by hand. One goroutine may use it at a time.
+// Users detects users' prepared transactions that were ended on a direct connection. Only one goroutine may use it at a time.
 type Users struct {
 	Incident func(text string)
 	reported []string
 }
 
-// Check reports each such transaction once.
+// Check reports an incident, once, for each user's prepared transaction that was committed or rolled back on a direct connection.
 func (u *Users) Check(ctx context.Context, conn *pgx.Conn) error {
 	first, err := missing(ctx, conn)
 	if err != nil || len(first) == 0 {
 		return err
 	}
-	// pg_prepared_xacts is newer than the query's snapshot, which may lack an order that has just been carried out.
+	// Query twice to rule out a race: pg_prepared_xacts is newer than the query's snapshot, which may miss that the cluster has
+	// just ended the transaction.
 	again, err := missing(ctx, conn)
 	if err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"mtm/internal/node/logkey"
 )
 
-// awaited names what a commit waits for, by the phase that it has ended last.
-var awaited = map[string]string{
+// nextStepByPhase describes what a commit waits for, keyed by the last phase that the commit has completed.
+var nextStepByPhase = map[string]string{
 	"":            "logical decoding on this node",
 	"capture":     "the votes of the other nodes",
 	"votes":       "a majority to accept it",
@@ -20,18 +20,19 @@ var awaited = map[string]string{
 	"commit_here": "the other nodes to commit it",
 }
 
-// waitsFor names what c waits for.
+// waitsFor describes, for messages, the protocol step that commit c is waiting for.
 func (g *gate) waitsFor(c *commit) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return awaited[c.reached]
+	return nextStepByPhase[c.reached]
 }
 
-// openCommitLimit is how long the COMMIT of a transaction that was held open may keep this node's other commits waiting. It runs the
-// queries of WITH HOLD cursors, and nothing is accepted here meanwhile.
+// openCommitLimit is how long the local COMMIT of a held-open (unprepared) transaction may keep this node's other commits waiting. That COMMIT
+// runs the queries of WITH HOLD cursors, and the node precommits none of its other transactions meanwhile.
 const openCommitLimit = 5 * time.Second
 
-// limitOpenCommit has the COMMIT of gid cancelled once it has kept another commit waiting that long. Its rows are committed all the same.
+// limitOpenCommit watches the local COMMIT of the held-open transaction gid, and has it cancelled once it has kept another commit waiting for
+// openCommitLimit. The transaction's replicated rows are committed all the same.
 func (g *gate) limitOpenCommit(gid mtm.GID) {
 	h := &g.holds
 	time.AfterFunc(time.Second, func() {
@@ -45,7 +46,7 @@ func (g *gate) limitOpenCommit(gid mtm.GID) {
 			h.noteOverdue(gid)
 			select {
 			case h.overdue <- goneTxn{gid, xid}:
-			default: // the next look repeats it
+			default: // The channel is full. The next check, in a second, tries again.
 			}
 		}
 		g.limitOpenCommit(gid)
@@ -60,7 +61,8 @@ func (h *holds) noteOverdue(gid mtm.GID) {
 	}
 }
 
-// stuck names a COMMIT that has not ended within openCommitLimit of its cancellation: its backend is frozen, and this node cannot commit.
+// stuck returns an error if the COMMIT of a held-open transaction has not ended within openCommitLimit of being cancelled. Its backend is then
+// frozen, and this node cannot commit.
 func (h *holds) stuck() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -72,7 +74,7 @@ func (h *holds) stuck() error {
 	return nil
 }
 
-// othersWait reports whether a commit other than gid was captured openCommitLimit ago, and is not accepted yet.
+// othersWait reports whether a commit other than gid was decoded more than openCommitLimit ago, and this node has not accepted it yet.
 func (g *gate) othersWait(gid mtm.GID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -84,10 +86,11 @@ func (g *gate) othersWait(gid mtm.GID) bool {
 	return false
 }
 
-// questionLimit bounds one attempt to learn the outcome of a lost session, or to cancel its COMMIT.
+// questionLimit is the timeout for one of the engine's own queries in PostgreSQL, such as for the outcome of a lost session, or to
+// cancel a COMMIT.
 const questionLimit = 10 * time.Second
 
-// cancelOverdue cancels what limitOpenCommit finds, until ctx ends.
+// cancelOverdue cancels in PostgreSQL each COMMIT that limitOpenCommit finds to be blocking other commits. It runs until ctx ends.
 func (e *Engine) cancelOverdue(ctx context.Context) error {
 	for {
 		select {

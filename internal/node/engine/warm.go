@@ -15,24 +15,26 @@ import (
 	"mtm/internal/node/localpg"
 )
 
-// A Capture that starts must read the WAL from where the home's slot would restart, which one open transaction holds back without bound.
-// PostgreSQL has no way to begin later. So while that is far, the databases that have committed lately are decoded all the time.
+// When decoding of a further database starts, it must read the WAL from the restart_lsn of the home database's slot, which one open transaction
+// can hold back without bound. PostgreSQL has no way to begin later. So while that position is far behind, the databases with recent commits are
+// decoded continuously.
 
 const (
-	warmFor   = time.Hour // after a database's last commit through this node
+	warmFor   = time.Hour // warmFor is how long after its last commit through this node a database counts as recently written.
 	warmEvery = time.Second
 )
 
-// farSQL says whether a start would take more than about a tenth of a second. If so, it also says whether a command waits for all sessions
-// of a decoded database to end, as ALTER DATABASE … SET TABLESPACE does.
-const farSQL = `WITH slot AS (SELECT * FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT ` + mtm.UsersSlot + `)
+// slotLagSQL returns whether the slot's restart_lsn is so far behind that starting to decode a database would take more than about 0.1 s. If so,
+// it also returns whether a command waits for all sessions of a decoded database to end, as ALTER DATABASE … SET TABLESPACE does.
+const slotLagSQL = `WITH slot AS (SELECT * FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT ` + mtm.UsersSlot + `)
 	SELECT far, far AND EXISTS (SELECT FROM pg_locks WHERE locktype = 'object' AND classid = 'pg_database'::regclass
 		AND mode IN ('ShareLock', 'AccessExclusiveLock') AND objid IN (SELECT datoid FROM slot WHERE temporary))
 	FROM (SELECT EXISTS (SELECT FROM slot WHERE NOT temporary AND pg_current_wal_lsn() - restart_lsn > 4 * 1024 * 1024)) f (far)`
 
 var taskWarm = retry.Task{Failure: "could not read the position of the replication slot", Hint: retry.SeePostgres, Level: slog.LevelDebug}
 
-// keepWarm does that until ctx ends.
+// keepWarm keeps decoding recently written databases while the slot's restart_lsn is far behind, so that their next commit need not read old WAL.
+// It runs until ctx ends.
 func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log *slog.Logger) error {
 	pg := pgpool.Keep(func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, pgpool.Warm) }, "SET search_path = pg_catalog, pg_temp", driverLinger)
 	defer pg.Close()
@@ -43,10 +45,11 @@ func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log 
 		limited, cancel := context.WithTimeout(ctx, questionLimit)
 		defer cancel()
 		var far, inTheWay bool
-		if err := pg.Use(limited, func(conn *pgx.Conn) error { return conn.QueryRow(limited, farSQL).Scan(&far, &inTheWay) }); err != nil {
+		if err := pg.Use(limited, func(conn *pgx.Conn) error { return conn.QueryRow(limited, slotLagSQL).Scan(&far, &inTheWay) }); err != nil {
 			taskWarm.Failed(log, err)
 		}
-		for _, d := range slices.Backward(o.committedLately()) { // the latest is the last to lose its seat
+		// Go from oldest to newest, so that the most recently written database is the last whose decoding is evicted.
+		for _, d := range slices.Backward(o.committedLately()) {
 			if inTheWay {
 				d.capturing.StopIfUnused()
 			} else if far {
@@ -56,7 +59,8 @@ func (o *others) keepWarm(ctx context.Context, connect localpg.ConnectFunc, log 
 	})
 }
 
-// committedLately lists as many of those databases as may run unused, the latest first.
+// committedLately returns the drivers of the databases that have committed within warmFor, the most recent first. It returns at most
+// spareDrivers, the number that may run while unused.
 func (o *others) committedLately() []*drivers {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -65,8 +69,8 @@ func (o *others) committedLately() []*drivers {
 	return all[:min(len(all), spareDrivers)]
 }
 
-// cool keeps a database from being decoded for that reason, until its next commit.
-func (o *others) cool(d *drivers) {
+// stopKeepingWarm stops keepWarm from decoding the database of d, until that database's next commit.
+func (o *others) stopKeepingWarm(d *drivers) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	d.committed = time.Time{}

@@ -18,12 +18,13 @@ import (
 )
 
 const (
-	winnerPoll    = 10 * time.Millisecond // between two reads of pg_stat_activity, however many wait
-	advisoryLimit = time.Second           // of one wait for a holder of advisory locks: it may have released the one that matters
+	winnerPoll = 10 * time.Millisecond // winnerPoll is the interval between reads of pg_stat_activity, which all callers of AwaitWinner share.
+	// advisoryLimit bounds one wait for a session that holds advisory locks, since it may already have released the conflicting one.
+	advisoryLimit = time.Second
 )
 
-// taskPassDirect fails while a session on a direct connection wins against other nodes' transactions. Their clients wait or get 40001, and
-// cannot see why: the session's lock exists on this node only.
+// taskPassDirect logs that a session on a direct connection blocks other nodes' transactions. Their clients wait or get 40001, and cannot see
+// why, because the session's lock exists on this node only.
 var taskPassDirect = retry.Task{
 	Failure: "a session on a direct connection blocks the commits of other nodes",
 	Hint:    "Find the process in pg_stat_activity on this node. Let its transaction end, or use pg_terminate_backend.",
@@ -35,7 +36,8 @@ func blockedByDirect(log *slog.Logger, pid uint32) {
 	}
 }
 
-// AwaitWinner returns when w has ended: a prepared transaction on this node, or the transaction of one of this node's sessions, with its commit.
+// AwaitWinner blocks until w, the transaction that won a conflict, has ended, so that the loser's retry can succeed. w is either prepared on this
+// node, or runs in one of this node's sessions; in that case AwaitWinner also waits for its commit.
 func (e *Engine) AwaitWinner(ctx context.Context, w mtm.Winner) error {
 	if !w.GID.IsZero() {
 		return e.gate.large.await(ctx, w.GID)
@@ -86,19 +88,19 @@ func (e *Engine) CommitsWith(node mtm.NodeID) bool {
 	return s != nil && s.Generation.Members.Has(node)
 }
 
-// activity reads what this node's sessions do, for all who wait for a winner. It has a connection only while somebody does.
+// activity polls pg_stat_activity on behalf of all callers of AwaitWinner. It keeps a connection only while there is such a caller.
 type activity struct {
 	mu       sync.Mutex
 	users    int
-	advisory int // of those, how many need pg_locks
+	advisory int // advisory counts the users that wait for a holder of advisory locks, and so need pg_locks too.
 	conn     *pgx.Conn
 	readAt   time.Time
-	sessions map[uint32]sessionActivity // by process; replaced, never changed
+	sessions map[uint32]sessionActivity // sessions is the last result, by backend PID. The map is replaced, never modified.
 }
 
 type sessionActivity struct {
-	began    int64 // as mtm.Winner.Began; 0: it is in no transaction
-	advisory bool  // it holds or awaits an advisory lock; known only while somebody waits for such a winner
+	began    int64 // began is the start of the session's transaction in microseconds since 1970, or 0 if it is in none.
+	advisory bool  // advisory is true if the session holds or awaits an advisory lock. It is read only while activity.advisory is above 0.
 }
 
 const activitySQL = `SELECT pid, COALESCE((extract(epoch FROM xact_start) * 1000000)::int8, 0),
@@ -113,7 +115,7 @@ func (a *activity) use(advisory bool) (done func()) {
 	defer a.mu.Unlock()
 	a.users++
 	a.advisory += locks
-	a.readAt = time.Time{} // what was read may lack the locks
+	a.readAt = time.Time{} // Invalidate the cached result, which may have been read without pg_locks.
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -131,7 +133,8 @@ func (a *activity) disconnect() {
 	}
 }
 
-// read returns the sessions as they were a moment ago, and not before after.
+// read returns the state of all sessions, by PID. It reuses the last result if that is younger than winnerPoll, and was read after
+// the time after.
 func (a *activity) read(ctx context.Context, connect localpg.ConnectFunc, after time.Time) (_ map[uint32]sessionActivity, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -160,8 +163,8 @@ func (a *activity) read(ctx context.Context, connect localpg.ConnectFunc, after 
 	return sessions, nil
 }
 
-// largeTransactions is the remote transactions with DDL or a spilled payload that are being applied here, or are prepared. Any other
-// is over too soon to be waited for. The zero value is ready.
+// largeTransactions tracks the remote transactions with DDL or a spilled payload that are being applied here, or are prepared, so that the loser
+// of a conflict can wait for them to end. Other transactions end too soon for that to be useful. The zero value is ready to use.
 type largeTransactions struct {
 	mu    sync.Mutex
 	ended map[mtm.GID]chan struct{}
@@ -181,7 +184,7 @@ func (l *largeTransactions) begin(a coordinator.Apply) {
 	}
 }
 
-// end notes that gid holds no lock here any more.
+// end records that transaction gid no longer holds locks on this node, and wakes those who wait for it.
 func (l *largeTransactions) end(gid mtm.GID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -210,7 +213,8 @@ func (l *largeTransactions) await(ctx context.Context, gid mtm.GID) error {
 	}
 }
 
-// lostTo is e, the error of a transaction that lost against the prepared transaction winner, with that as its Winner if it is large.
+// lostTo takes e, the error of a transaction that lost a conflict against transaction winner. If winner is large, it returns a copy of e that
+// names it as the Winner, so that a retry can wait for it. Otherwise it returns e.
 func (l *largeTransactions) lostTo(e *mtm.Error, winner mtm.GID) *mtm.Error {
 	if e == nil || winner.IsZero() || l.find(winner) == nil {
 		return e
