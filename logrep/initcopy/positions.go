@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/seqcolumn"
 )
 
 // A node that replaces another with its number draws the same class of values from each sequence. The donor's sequences do not show how
@@ -54,11 +55,10 @@ func (t *Target) Advance(ctx context.Context, sequences []string, former Positio
 // extremesSQL gives a query for the furthest value of each column that uses a sequence without owning it.
 const extremesSQL = `SELECT format('SELECT %%s(%%I)::bigint FROM ONLY %%s WHERE %%2$I <> %%4$s', CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname,
 		attrelid::regclass, CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END)
-	FROM pg_sequence JOIN pg_depend d ON (d.refclassid, d.refobjid, d.classid) = ('pg_class'::regclass, seqrelid, 'pg_attrdef'::regclass)
-	JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) JOIN pg_class c ON c.oid = attrelid
+	FROM pg_sequence JOIN ` + seqcolumn.Links + ` ON sequence_id = seqrelid AND link = 'default' AND plain
+	JOIN pg_attribute ON (attrelid, attnum) = (table_id, column_number) JOIN pg_class c ON c.oid = attrelid
 	WHERE seqrelid = %s::regclass AND relkind = 'r' AND atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
-		AND pg_get_expr(adbin, adrelid) = format('nextval(%%L::regclass)', seqrelid::regclass)
-		AND NOT EXISTS (SELECT FROM pg_depend o WHERE (o.classid, o.objid, o.refobjid, o.refobjsubid) = ('pg_class'::regclass, seqrelid, attrelid, attnum))`
+		AND NOT EXISTS (SELECT FROM ` + seqcolumn.Links + ` WHERE (sequence_id, table_id, column_number, link) = (seqrelid, attrelid, attnum, 'owner'))`
 
 // advanceSQL sets a sequence to the value of a query, unless that is behind it or outside its range.
 const advanceSQL = `SELECT setval(seqrelid, v, true) FROM pg_sequence, %[2]s s, (%[3]s) x (v)

@@ -69,9 +69,7 @@ END $$;
 -- The columns of whole numbers whose default or identity is a sequence, in their tables and in what inherits from those.
 CREATE OR REPLACE FUNCTION mtm.filled_columns(seq oid, OUT rel oid, OUT attname name, OUT attnum int2) RETURNS SETOF record LANGUAGE sql STABLE AS $$
     WITH RECURSIVE family (rel, col) AS (
-        SELECT rel, attname FROM mtm.owning_column(seq) WHERE identity
-        UNION SELECT a.attrelid, a.attname FROM pg_depend d JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
-            WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = seq AND d.classid = 'pg_attrdef'::regclass
+        SELECT table_id, column_name FROM :links WHERE sequence_id = seq AND link <> 'owner' -- install.go puts seqcolumn.Links there
         UNION SELECT i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
     SELECT f.rel, f.col, a.attnum FROM family f JOIN pg_class c ON c.oid = f.rel AND c.relkind = 'r' AND c.relpersistence = 'p'
         JOIN pg_attribute a ON a.attrelid = f.rel AND a.attname = f.col

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"mtm/internal/base/seqcolumn"
 )
 
 // Position is where a sequence stands, as setval takes it.
@@ -75,15 +77,7 @@ func ReadPositions(ctx context.Context, conn *pgx.Conn) (Positions, error) {
 // filledColumnsSQL makes a query for the furthest value in each numeric column that a sequence fills: as its identity, as its plain default, or
 // as its owner without a default. The sequence's last value is left out, because a row that has it is a sentinel. A cycle has no furthest value.
 const filledColumnsSQL = `WITH RECURSIVE family (seq, rel, col) AS (
-		SELECT s.seqrelid, a.attrelid, a.attname FROM pg_sequence s
-			JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = s.seqrelid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-			JOIN pg_attribute a ON (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid) AND NOT a.atthasdef
-		UNION SELECT s.seqrelid, a.attrelid, a.attname FROM pg_sequence s
-			JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = s.seqrelid
-			JOIN pg_attrdef f ON f.oid = d.objid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
-			CROSS JOIN format('nextval(''%s''::regclass)', replace(s.seqrelid::regclass::text, '''', '''''')) call
-			WHERE pg_get_expr(f.adbin, f.adrelid) IN (SELECT call UNION SELECT format('(%s)::%s', call, type) FROM unnest(ARRAY['smallint', 'integer',
-				'numeric', format_type(a.atttypid, a.atttypmod)]) type)
+		SELECT sequence_id, table_id, column_name FROM pg_sequence JOIN ` + seqcolumn.Links + ` ON sequence_id = seqrelid WHERE plain
 		UNION SELECT f.seq, i.inhrelid, f.col FROM family f JOIN pg_inherits i ON i.inhparent = f.rel)
 	SELECT f.seq::regclass::text, format(CASE WHEN to_regproc('mtm.read_as') IS NULL THEN 'WITH t AS NOT MATERIALIZED (TABLE ONLY %1$s) SELECT (%2$s)::bigint'
 			ELSE 'SELECT v::bigint FROM mtm.read_as(%1$L, %2$L) v' END, f.rel::regclass,

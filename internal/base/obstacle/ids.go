@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"mtm/internal/base/seqcolumn"
 )
 
 //go:embed ids.sql
@@ -48,7 +50,7 @@ func ReadIDs(ctx context.Context, conn *pgx.Conn, onNode bool) (found []Object, 
 	if onNode {
 		with = nodeSteps
 	}
-	all, err := query(ctx, conn, with+idsSQL, pgx.RowToStructByPos[sequence])
+	all, err := query(ctx, conn, with+strings.Replace(idsSQL, ":links", seqcolumn.Links, 1), pgx.RowToStructByPos[sequence])
 	if err != nil {
 		return nil, fmt.Errorf("list the sequences: %w", err)
 	}

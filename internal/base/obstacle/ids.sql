@@ -1,11 +1,8 @@
 -- Each sequence that can run out, and what ends it first: its own bound, or the type of a column that it fills or that refers to such a one.
 -- The caller defines steps: each sequence as its user wrote it, and its stride in a cluster. A descending one is mirrored.
+-- The caller also puts seqcolumn.Links in place of the FROM item that begins with a colon.
 , filled (seq, rel, num) AS (
-    SELECT objid, refobjid, refobjsubid FROM pg_depend JOIN steps ON seqrelid = objid
-    WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
-    UNION
-    SELECT refobjid, adrelid, adnum FROM pg_depend JOIN steps ON seqrelid = refobjid JOIN pg_attrdef f ON f.oid = objid
-    WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass
+    SELECT sequence_id, table_id, column_number::int FROM :links JOIN steps ON seqrelid = sequence_id
     UNION
     SELECT seq, conrelid, conkey[array_position(confkey, num::int2)] FROM filled JOIN pg_constraint ON confrelid = rel AND num = ANY (confkey)
 ), typed (seq, name, type, modifier) AS (

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"mtm"
+	"mtm/internal/base/seqcolumn"
 )
 
 // A sequence that is behind its column may be the application's doing, by ids of its own, and is then only worth a warning. It is damage if the
@@ -26,11 +27,7 @@ type counter struct {
 
 // countersSQL takes an expression for the mode of sequence s.
 const countersSQL = `WITH used (sequence, rel, name) AS (
-	SELECT objid, attrelid, attname FROM pg_depend JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-	WHERE (classid, refclassid, deptype) = ('pg_class'::regclass, 'pg_class'::regclass, 'i') AND attidentity <> ''
-	UNION SELECT refobjid, attrelid, attname FROM pg_depend JOIN pg_attrdef f ON f.oid = objid JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
-	WHERE (classid, refclassid) = ('pg_attrdef'::regclass, 'pg_class'::regclass) AND refobjid <> adrelid
-		AND pg_get_expr(adbin, adrelid) = format('nextval(%%L::regclass)', refobjid::regclass)
+	SELECT sequence_id, table_id, column_name FROM pg_sequence JOIN ` + seqcolumn.Links + ` ON sequence_id = seqrelid WHERE plain AND link <> 'owner'
 )
 SELECT DISTINCT seqrelid::regclass::text, c.oid::regclass::text, quote_ident(attname),
 	(SELECT string_agg(DISTINCT format('SELECT %%I::int8 FROM %%s', u.name, coalesce(pg_partition_root(u.rel), u.rel::regclass)), ' UNION ALL ') FROM used u WHERE u.sequence = seqrelid),
