@@ -12,7 +12,7 @@ BEGIN
         FROM pg_partitioned_table JOIN pg_attribute made ON (made.attrelid, made.attnum) = (partrelid, -1), unnest(partattrs::int2[], partclass::oid[]) k (attnum, class),
             LATERAL (SELECT * FROM pg_type WHERE oid = (SELECT opcintype FROM pg_opclass WHERE oid = k.class) OFFSET 0) t WHERE partrelid = ANY ($1)
         UNION ALL SELECT d.tableoid, d.oid, adrelid, CASE atttypid WHEN 'oid'::regtype THEN 'number' ELSE 'value' END, NULL, adbin::text, d.xmin, d.cmin
-        FROM pg_attrdef d JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE d.oid = ANY ($1) AND attgenerated <> ''
+        FROM pg_attrdef d JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE d.oid = ANY ($1) AND attgenerated = 's'
         UNION ALL SELECT tableoid, oid, conrelid, 'check', NULL, conbin::text, xmin, cmin FROM pg_constraint WHERE oid = ANY ($1) AND contype = 'c' AND conislocal
         UNION ALL SELECT 'pg_class'::regclass, indexrelid, indrelid, 'value', NULL, concat(indexprs, indpred), xmin, cmin
         FROM pg_index WHERE indexrelid = ANY ($1) AND (indisunique OR indisexclusion)

@@ -6,6 +6,7 @@
 -- publication, and a user's own publication still counts. If the session loses the verdict, the statement fails as it would have.
 
 -- Has PostgreSQL check a table as it does before a DELETE, and reports whether the table passes. With hidden, mtm's publication does not count.
+-- It gives NULL for a table that another session has locked or dropped, and never waits: the caller's statement may not use the table at all.
 CREATE OR REPLACE FUNCTION mtm.passes_publications(rel regclass, hidden boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -14,6 +15,7 @@ DECLARE
     runner name;
     answer record;
 BEGIN
+    EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', rel);
     PERFORM mtm.pin_name(rel);
     probe := format('EXPLAIN DELETE FROM ONLY %s WHERE false', rel);
     role := mtm.controlling_role(rel); -- the plan evaluates expressions of indexes and statistics
@@ -37,10 +39,11 @@ BEGIN
     RAISE EXCEPTION USING ERRCODE = 'MTM00';
 EXCEPTION
     WHEN SQLSTATE 'MTM00' THEN RETURN true;
-    WHEN invalid_column_reference OR insufficient_privilege OR undefined_table THEN RETURN false;
+    WHEN invalid_column_reference OR insufficient_privilege THEN RETURN false;
+    WHEN OTHERS THEN RETURN NULL;
 END $$;
 
--- Lets this session update and delete rows of those of the tables that PostgreSQL would refuse, and reports whether that has worked for all.
+-- Lets this session update and delete rows of those of the tables that PostgreSQL would refuse, and gives false if one stays refused.
 -- NULL stands for all tables without a key, and with every also for those that a user has given REPLICA IDENTITY FULL; only that reads all of pg_class.
 -- The function changes nothing, and leaves no lock.
 CREATE OR REPLACE FUNCTION mtm.allow_changes(rels oid[], every boolean DEFAULT false) RETURNS boolean
@@ -49,6 +52,7 @@ DECLARE
     rel oid;
     allowed boolean := true;
 BEGIN
+    every := every OR current_setting('transaction_isolation') = 'serializable'; -- such transactions would conflict in mtm.full_identity
     BEGIN
         rels := ARRAY(SELECT id FROM unnest(coalesce(rels, CASE WHEN every THEN ARRAY(SELECT oid FROM pg_class WHERE relreplident = 'f')
                 ELSE ARRAY(SELECT relid FROM mtm.full_identity) END)) id
@@ -61,7 +65,7 @@ BEGIN
     FOREACH rel IN ARRAY rels LOOP
         IF NOT mtm.passes_publications(rel, false) THEN
             PERFORM mtm.reload_table(rel);
-            allowed := mtm.passes_publications(rel, true) AND allowed;
+            allowed := mtm.passes_publications(rel, true) IS NOT FALSE AND allowed;
         END IF;
     END LOOP;
     RETURN allowed;

@@ -18,7 +18,7 @@ import (
 type table struct {
 	Name     string   // quoted, with its schema
 	OID      uint32   // on the first node
-	Columns  []string // quoted, in order
+	Columns  []string // quoted, in order, without the virtual ones: those store nothing
 	Naming   []string // those of Columns whose type names an object, as regclass does
 	Key      []string // quoted; none: rows are compared as a bag
 	KeyTypes []string // of Key, if the key can be looked up by its index; else none
@@ -37,7 +37,7 @@ func (t table) continues(earlier table) bool {
 // cast to its type; that is done for types of pg_catalog only, where "=" is certainly the right one.
 const tablesSQL = `SELECT format('%I.%I', n.nspname, c.relname), c.oid,
 	(SELECT array_agg(format('%I', attname) ORDER BY attnum) FROM pg_attribute
-		WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped),
+		WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'),
 	ARRAY(SELECT format('%I', attname) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND atttypid = ANY (ARRAY(
 		WITH RECURSIVE naming AS (SELECT oid FROM pg_type WHERE typname BETWEEN 'regclass' AND 'regtype' AND oid < 10000
 			UNION SELECT t.oid FROM pg_type t JOIN naming n ON n.oid IN (t.typbasetype, t.typelem)) TABLE naming))),

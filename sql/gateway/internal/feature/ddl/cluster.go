@@ -2,21 +2,38 @@ package ddl
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"mtm"
 	"mtm/sql/gateway/internal/plan"
 )
 
-// partitionsSQL answers with a CLUSTER for each partition of table $1 that has a part of index $2, as JSON in hex. It has no row unless both are
-// partitioned. PostgreSQL passes over the partitions that the role does not own.
-var partitionsSQL = plan.Qualify(`SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.to_json(ARRAY(
-		SELECT pg_catalog.format('CLUSTER %s USING %I', x.indrelid::pg_catalog.regclass, i.relname) FROM pg_catalog.pg_partition_tree(top.oid) part
-		JOIN pg_catalog.pg_index x ON x.indexrelid = part.relid::pg_catalog.oid JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
-		WHERE part.isleaf AND i.relkind = 'i' AND pg_catalog.pg_has_role(i.relowner, 'USAGE')))::pg_catalog.text, 'UTF8'), 'hex')
+// mayClusterSQL is the condition that the session's role may cluster the table with the OID %[1]s.
+const mayClusterSQL = `CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 170000 THEN pg_catalog.has_table_privilege(%[1]s, 'MAINTAIN')
+	ELSE pg_catalog.pg_has_role((SELECT relowner FROM pg_catalog.pg_class WHERE oid = %[1]s), 'USAGE') END`
+
+// partitionsSQL answers with the partitioning of table $1 and its index $2, as JSON in hex. It has no row unless both are partitioned.
+var partitionsSQL = plan.Qualify(`SELECT pg_catalog.encode(pg_catalog.convert_to(pg_catalog.json_build_object(
+		'usable', whole.indisvalid AND whole.indpred IS NULL, 'warns', pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 170000,
+		'leaves', ARRAY(SELECT pg_catalog.json_build_object('sql', pg_catalog.format('CLUSTER %s USING %I', x.indrelid::pg_catalog.regclass, i.relname),
+				'name', t.relname, 'allowed', ` + fmt.Sprintf(mayClusterSQL, "x.indrelid") + `)
+			FROM pg_catalog.pg_partition_tree(top.oid) part JOIN pg_catalog.pg_index x ON x.indexrelid = part.relid::pg_catalog.oid
+				JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid JOIN pg_catalog.pg_class t ON t.oid = x.indrelid
+			WHERE part.isleaf AND i.relkind = 'i'))::pg_catalog.text, 'UTF8'), 'hex')
 	FROM pg_catalog.pg_index whole JOIN pg_catalog.pg_class top ON top.oid = whole.indexrelid
 	WHERE whole.indrelid = pg_catalog.to_regclass($1)::pg_catalog.oid AND top.relname = (SELECT name FROM pg_catalog.unnest(pg_catalog.parse_ident($2)::pg_catalog.name[]) name)
-		AND top.relkind = 'I' AND top.relpersistence <> 't' AND whole.indisvalid AND whole.indpred IS NULL AND pg_catalog.pg_has_role(top.relowner, 'USAGE')`)
+		AND top.relkind = 'I' AND top.relpersistence <> 't' AND ` + fmt.Sprintf(mayClusterSQL, "whole.indrelid"))
+
+// partitioning is the answer of partitionsSQL.
+type partitioning struct {
+	Usable bool // PostgreSQL can cluster by the index
+	Warns  bool // PostgreSQL warns of each partition that the role may not cluster; older versions skip it in silence
+	Leaves []struct {
+		SQL, Name string
+		Allowed   bool
+	}
+}
 
 // clusterPartitions plans CLUSTER ... USING of a partitioned table, which PostgreSQL runs in no transaction block. As there, each partition
 // gets a transaction of its own.
@@ -30,17 +47,30 @@ func clusterPartitions(p *plan.Plan) {
 		if e != nil || answer == "" {
 			return plan.ErrDeclined
 		}
-		var statements []string
-		if e := plan.Decode(answer, &statements); e != nil {
+		var whole partitioning
+		if e := plan.Decode(answer, &whole); e != nil {
 			return e
 		}
-		for _, one := range statements {
-			if e := clusterOne(c, one); e != nil {
+		return whole.cluster(c, text)
+	})
+}
+
+// cluster runs CLUSTER for each partition. text is the client's statement, by which PostgreSQL raises its own error for an unusable index.
+func (whole partitioning) cluster(c plan.Conn, text string) *mtm.Error {
+	if !whole.Usable {
+		_, e := c.Ask(plan.Once(text).Flagged(plan.UsersCode))
+		return e
+	}
+	for _, leaf := range whole.Leaves {
+		if leaf.Allowed {
+			if e := clusterOne(c, leaf.SQL); e != nil {
 				return e
 			}
+		} else if whole.Warns {
+			c.Warn(&mtm.Error{Code: "01000", Msg: `permission denied to cluster "` + leaf.Name + `", skipping it`})
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 func clusterOne(c plan.Conn, text string) *mtm.Error {

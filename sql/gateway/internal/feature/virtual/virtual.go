@@ -27,7 +27,7 @@ var (
 type Feature struct {
 	plan.Passive
 
-	allowed atomic.Bool // the running statement is plain DML, and PostgreSQL has just accepted its tables
+	allowed atomic.Bool // the running statement is plain DML, and none of its tables has been refused a moment ago
 }
 
 // Statement implements plan.Feature.
