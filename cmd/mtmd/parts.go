@@ -125,7 +125,7 @@ func newDaemon(cfg config.Config, log *slog.Logger, supervisor *reinit.Superviso
 	})
 	d.drain = drain.New(drain.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Sessions: func() drain.Sessions { return d.gateway }, Router: d.router,
-		Ask: drain.AskBy(d.members.Dial), NextIncarnation: d.store.NextIncarnation, State: j, Log: log,
+		Dial: d.members.Dial, NextIncarnation: d.store.NextIncarnation, State: j, Log: log,
 	})
 	d.quorum = quorum.New(quorum.Config{
 		NodeID: cfg.NodeID, Core: d.engine, Cluster: d.store.LoadCluster, Dial: d.members.DialNode, RefereeConfig: d.refereeConfig, Connect: d.pg.Connect, Log: log,

@@ -15,6 +15,7 @@ import (
 	"mtm/internal/members/membership"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/store"
+	ctl "mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 )
@@ -59,10 +60,10 @@ func (c *excludingCore) CommitsWith(mtm.NodeID) bool { return !c.excluded.Load()
 func TestNobodyWaitsForAnExcludedNode(t *testing.T) {
 	core := &excludingCore{}
 	svc := New(Config{NodeID: 1, Core: core, Log: slog.New(slog.DiscardHandler)})
-	require.ErrorIs(t, svc.whileMember(t.Context(), 2, func(ctx context.Context) error {
-		core.excluded.Store(true)
-		<-ctx.Done()
-		return ctx.Err()
-	}), errExcluded)
-	require.Equal(t, errExcluded.Error(), svc.reindexOn(t.Context(), nil, 2, gateway.Reindex{}).Detail)
+	ctx, stop := ctl.While(t.Context(), func() error { return svc.checkMember(2) })
+	defer stop()
+	core.excluded.Store(true)
+	<-ctx.Done()
+	require.ErrorIs(t, context.Cause(ctx), errExcluded)
+	require.Equal(t, errExcluded.Error(), svc.reindexOn(t.Context(), 2, gateway.Reindex{}).Detail)
 }

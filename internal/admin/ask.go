@@ -3,14 +3,15 @@ package admin
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/members/membership"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/logkey"
+	ctl "mtm/internal/operator/admin"
 	"mtm/sql/schema"
 )
 
@@ -33,30 +34,26 @@ func (svc *Service) outcome(ctx context.Context, gid mtm.GID) (string, error) {
 }
 
 // OutcomeElsewhere is what the other nodes in reach know of a transaction; "": nothing.
-func (svc *Service) OutcomeElsewhere(ctx context.Context, gid mtm.GID) (known string) {
+func (svc *Service) OutcomeElsewhere(ctx context.Context, gid mtm.GID) string {
 	r, err := svc.cfg.Members.Roster()
 	if err != nil {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(svc.cfg.Core.Status(), peerWait))
 	defer cancel()
-	others := r.Others().IDs()
-	said := make(chan string, len(others))
-	for _, id := range others {
-		go func() { said <- svc.outcomeOf(ctx, r, id, gid) }()
-	}
-	for range others { // each ends with ctx
-		switch a := <-said; a {
-		case coordinator.OutcomeCommitted, coordinator.OutcomeAborted:
-			cancel()
-			known = a
-		case coordinator.OutcomeInProgress:
-			if known == "" {
-				known = a
-			}
+	outcomes := ctl.Each(r.Others(), func(id mtm.NodeID) string {
+		outcome := svc.outcomeOf(ctx, id, gid)
+		if outcome == coordinator.OutcomeCommitted || outcome == coordinator.OutcomeAborted {
+			cancel() // one node's word on a decision is final
+		}
+		return outcome
+	})
+	for _, outcome := range []string{coordinator.OutcomeCommitted, coordinator.OutcomeAborted, coordinator.OutcomeInProgress} {
+		if slices.Contains(outcomes, outcome) {
+			return outcome
 		}
 	}
-	return known
+	return ""
 }
 
 // outcomeRequest is what the methods outcome and outcome_here are told, and outcomeReport what they answer.
@@ -70,14 +67,12 @@ type outcomeReport struct {
 }
 
 // outcomeOf asks another node what it alone knows; "": nothing, or it does not answer.
-func (svc *Service) outcomeOf(ctx context.Context, r *membership.Roster, id mtm.NodeID, gid mtm.GID) string {
-	conn, err := svc.cfg.Members.DialNode(r.Cluster(), id)
-	if err != nil {
-		return ""
-	}
-	defer conn.Close() //nolint:errcheck // nothing is lost
+func (svc *Service) outcomeOf(ctx context.Context, id mtm.NodeID, gid mtm.GID) string {
 	var a outcomeReport
-	if err := conn.Call(ctx, "outcome_here", outcomeRequest{gid.String()}, &a); err != nil {
+	err := ctl.Dialer(svc.cfg.Members.Dial).Call(ctx, id, ctl.NoLimit, func(ctx context.Context, conn *ctl.Conn) error {
+		return conn.Call(ctx, "outcome_here", outcomeRequest{gid.String()}, &a)
+	})
+	if err != nil {
 		svc.cfg.Log.Debug("could not ask a node for an outcome", logkey.Node, id, logkey.Error, err)
 		return ""
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +14,6 @@ import (
 
 	"mtm"
 	"mtm/internal/base/pgpool"
-	"mtm/internal/members/membership"
 	"mtm/internal/node/localpg"
 	"mtm/internal/node/logkey"
 	ctl "mtm/internal/operator/admin"
@@ -31,32 +31,18 @@ type reindexed struct {
 }
 
 // ReindexOthers has the other nodes run what this node has run, all at once.
-func (svc *Service) ReindexOthers(ctx context.Context, o gateway.Reindex) (failed []*mtm.Error) {
+func (svc *Service) ReindexOthers(ctx context.Context, o gateway.Reindex) []*mtm.Error {
 	r, err := svc.cfg.Members.Roster()
 	if err != nil {
 		return nil
 	}
-	others := r.Others().IDs()
-	said := make(chan *mtm.Error, len(others))
-	for _, id := range others {
-		go func() { said <- svc.reindexOn(ctx, r, id, o) }()
-	}
-	for range others { // each ends with ctx
-		if e := <-said; e != nil {
-			failed = append(failed, e)
-		}
-	}
-	return failed
+	failed := ctl.Each(r.Others(), func(id mtm.NodeID) *mtm.Error { return svc.reindexOn(ctx, id, o) })
+	return slices.DeleteFunc(failed, func(e *mtm.Error) bool { return e == nil })
 }
 
-func (svc *Service) reindexOn(ctx context.Context, r *membership.Roster, id mtm.NodeID, o gateway.Reindex) *mtm.Error {
+func (svc *Service) reindexOn(ctx context.Context, id mtm.NodeID, o gateway.Reindex) *mtm.Error {
 	var a reindexed
-	err := svc.whileMember(ctx, id, func(ctx context.Context) error {
-		conn, err := svc.cfg.Members.DialNode(r.Cluster(), id)
-		if err != nil {
-			return err
-		}
-		defer conn.Close() //nolint:errcheck // nothing is lost
+	err := svc.callMember(ctx, id, func(ctx context.Context, conn *ctl.Conn) error {
 		return ctl.In(conn, svc.cfg.Database).Call(ctx, "reindex", o, &a)
 	})
 	if err == nil && a.Error != "" {

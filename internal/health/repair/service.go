@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -33,7 +32,7 @@ type Core interface {
 type Config struct {
 	NodeID    mtm.NodeID
 	Core      Core
-	Dial      func(mtm.NodeID) (*admin.Conn, error)
+	Dial      admin.Dialer
 	Logrep    func() logrep.Config
 	Incidents *Incidents
 	Log       *slog.Logger
@@ -46,10 +45,8 @@ type Service struct {
 	turn chan struct{} // holds a token during a repair
 }
 
-const (
-	turnWait     = 10 * time.Second // for the previous repair to end
-	pollInterval = 100 * time.Millisecond
-)
+// turnWait bounds the wait for the previous repair to end.
+const turnWait = 10 * time.Second
 
 // New makes a Service. It starts no goroutine.
 func New(cfg Config) *Service { return &Service{cfg: cfg, turn: make(chan struct{}, 1)} }
@@ -101,20 +98,14 @@ func (svc *Service) repair(ctx context.Context, source mtm.NodeID, job rowsync.J
 		return done, err
 	}
 	defer release()
-	conn, err := svc.cfg.Dial(source)
-	if err != nil {
-		return done, err
-	}
-	defer func() { _ = conn.Close() }()
-	ctx, stop := svc.whileBothOnline(ctx, source)
-	defer stop()
-	job.Open = func(ctx context.Context) (rowsync.Source, error) {
-		return openRemote(ctx, conn.Repair(), source, svc.cfg.Core, job.Table)
-	}
-	done, err = logrep.NewRowSync(svc.cfg.Logrep()).Repair(ctx, job)
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
-	}
+	online := func() error { return svc.bothOnline(source) }
+	err = svc.cfg.Dial.CallWhile(ctx, source, online, func(ctx context.Context, conn *admin.Conn) (err error) {
+		job.Open = func(ctx context.Context) (rowsync.Source, error) {
+			return openRemote(ctx, conn.Repair(), source, svc.cfg.Core, job.Table)
+		}
+		done, err = logrep.NewRowSync(svc.cfg.Logrep()).Repair(ctx, job)
+		return err
+	})
 	return done, err
 }
 
@@ -127,25 +118,6 @@ func (svc *Service) bothOnline(source mtm.NodeID) error {
 		absent = source
 	}
 	return fmt.Errorf("node %d is not online: repeat the command when it is, or give it a fresh copy with mtmctl reinit", absent)
-}
-
-// whileBothOnline returns a context that ends when this node or the source leaves the cluster. That bounds every wait for the source.
-func (svc *Service) whileBothOnline(ctx context.Context, source mtm.NodeID) (_ context.Context, stop func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var watcher sync.WaitGroup
-	watcher.Go(func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(pollInterval):
-			}
-			if err := svc.bothOnline(source); err != nil {
-				cancel(err)
-			}
-		}
-	})
-	return ctx, func() { cancel(nil); watcher.Wait() }
 }
 
 // ForgetIncidents is for a node that belongs to no cluster: its earlier incidents say nothing about the data that it will get.

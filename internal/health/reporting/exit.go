@@ -3,7 +3,6 @@ package reporting
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -24,7 +23,7 @@ func TellFailedStart(stored store.Config, peers map[mtm.NodeID]string, certs cer
 	var told sync.WaitGroup
 	for _, n := range cluster.Nodes {
 		if n.ID != stored.NodeID && !n.Gone() {
-			dial := func() (*ctl.Conn, error) { return ctl.Dial(cmp.Or(peers[n.ID], n.Peer), int(n.ID), certs) }
+			dial := func(mtm.NodeID) (*ctl.Conn, error) { return ctl.Dial(cmp.Or(peers[n.ID], n.Peer), int(n.ID), certs) }
 			told.Go(func() { tellExit(context.Background(), n.ID, dial, why.Error(), exitWait, log) })
 		}
 	}
@@ -32,13 +31,8 @@ func TellFailedStart(stored store.Config, peers map[mtm.NodeID]string, certs cer
 }
 
 // tellExit tells a node why this mtmd exits, for at most wait, even if ctx has ended.
-func tellExit(ctx context.Context, to mtm.NodeID, dial func() (*ctl.Conn, error), failure string, wait time.Duration, log *slog.Logger) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait)
-	defer cancel()
-	conn, err := dial()
-	if err == nil {
-		err = errors.Join(conn.ReportExit(ctx, failure), conn.Close())
-	}
+func tellExit(ctx context.Context, to mtm.NodeID, dial ctl.Dialer, failure string, wait time.Duration, log *slog.Logger) {
+	err := dial.Call(context.WithoutCancel(ctx), to, wait, func(ctx context.Context, conn *ctl.Conn) error { return conn.ReportExit(ctx, failure) })
 	if err != nil {
 		log.Debug("could not tell a node why mtmd exits", logkey.Node, to, logkey.Error, err)
 	}

@@ -57,23 +57,26 @@ func (rep *Reporter) collect(ctx context.Context) overview.Overview {
 		if t == self {
 			return json.Marshal(rep.Report())
 		}
-		conn, _, err := rep.dial(mtm.NodeID(t.ID))
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = conn.Close() }()
-		status, err := conn.Status(ctx)
-		if err == nil && !t.Referee {
-			theirs, _ := conn.Events(ctx, eventsAsked) // an older release has none
-			mu.Lock()
-			defer mu.Unlock()
-			events = append(events, theirs...)
-		}
-		return status, err
+		return ctl.Ask(ctx, rep.dialer, mtm.NodeID(t.ID), ctl.NoLimit, func(ctx context.Context, conn *ctl.Conn) (json.RawMessage, error) {
+			status, err := conn.Status(ctx)
+			if err == nil && !t.Referee {
+				theirs, _ := conn.Events(ctx, eventsAsked) // an older release has none
+				mu.Lock()
+				defer mu.Unlock()
+				events = append(events, theirs...)
+			}
+			return status, err
+		})
 	})
 	o := overview.Compute(answers, time.Now())
 	o.AddEvents(events, eventsShown)
 	return o
+}
+
+// dialer is dial as a ctl.Dialer.
+func (rep *Reporter) dialer(id mtm.NodeID) (*ctl.Conn, error) {
+	conn, _, err := rep.dial(id)
+	return conn, err
 }
 
 // dial prepares to call another node, or with 0 the referee, at the address that this node uses for replication.
@@ -111,11 +114,7 @@ func (rep *Reporter) Exiting(ctx context.Context, why error) {
 		if failure == "" && (s == nil || !s.Connected.Has(n.ID)) {
 			wait = exitWaitShort
 		}
-		dial := func() (*ctl.Conn, error) {
-			conn, _, err := rep.dial(n.ID)
-			return conn, err
-		}
-		told.Go(func() { tellExit(ctx, n.ID, dial, failure, wait, rep.cfg.Log) })
+		told.Go(func() { tellExit(ctx, n.ID, rep.dialer, failure, wait, rep.cfg.Log) })
 	}
 	told.Wait()
 }

@@ -27,8 +27,6 @@ var taskScrub = retry.Task{
 	Hint: "Remove the cause. The scrub then goes on by itself.",
 }
 
-var errNoMember = errors.New("this node is not part of a running cluster")
-
 const (
 	lookEvery     = time.Second
 	failurePause  = 5 * time.Second
@@ -54,7 +52,7 @@ type Config struct {
 	Core      repair.Core
 	Store     Store
 	Databases Databases
-	Dial      func(mtm.NodeID) (*admin.Conn, error)
+	Dial      admin.Dialer
 	Incident  func(what, repair string) // records a difference of this node
 	Log       *slog.Logger
 }
@@ -162,24 +160,16 @@ func (s *Scrubber) publish(ctx context.Context, status *coordinator.Status, prog
 // exchange merges the states of this node and of each other member in turn.
 func (s *Scrubber) exchange(ctx context.Context, status *coordinator.Status) (failed error) {
 	for _, id := range status.Generation.Members.Without(s.cfg.NodeID).IDs() {
-		if err := s.exchangeWith(ctx, id); err != nil {
+		err := s.cfg.Dial.Call(ctx, id, exchangeLimit, func(ctx context.Context, conn *admin.Conn) error {
+			theirs, err := conn.ExchangeScrub(ctx, s.state())
+			if err != nil {
+				return err
+			}
+			return s.merge(theirs)
+		})
+		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("node %d: %w", id, err))
 		}
 	}
 	return failed
-}
-
-func (s *Scrubber) exchangeWith(ctx context.Context, id mtm.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, exchangeLimit)
-	defer cancel()
-	conn, err := s.cfg.Dial(id)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	theirs, err := conn.ExchangeScrub(ctx, s.state())
-	if err != nil {
-		return err
-	}
-	return s.merge(theirs)
 }

@@ -37,7 +37,7 @@ func (svc service) ChangeScrub(ctx context.Context, change *mtmpb.ScrubChange) (
 	s, now := svc.s, svc.s.cfg.Core.Status()
 	switch {
 	case now == nil || s.state() == nil:
-		return nil, admin.Refusal(errNoMember)
+		return nil, admin.Refusal(admin.ErrNotRunning)
 	case proto.Size(change) == 0:
 		return s.state(), nil
 	case now.Status != mtm.StatusOnline:

@@ -40,7 +40,7 @@ func (s *Scrubber) merge(other *mtmpb.ScrubState) error {
 	defer s.storing.Unlock()
 	old := s.state()
 	if old == nil {
-		return errNoMember
+		return admin.ErrNotRunning
 	}
 	next := &mtmpb.ScrubState{Orders: later(old.GetOrders(), other.GetOrders()), Progress: later(old.GetProgress(), other.GetProgress())}
 	if next.GetOrders() == old.GetOrders() && next.GetProgress() == old.GetProgress() {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,7 +15,6 @@ import (
 
 	"mtm"
 	"mtm/coordinator"
-	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
 	"mtm/internal/operator/admin"
 	"mtm/internal/operator/verify"
@@ -44,16 +42,14 @@ type turn struct {
 // takeTurn goes on with the pass, or begins one, and tells all nodes how far it has come.
 func (s *Scrubber) takeTurn(ctx context.Context, status *coordinator.Status) error {
 	ctx, cancel := context.WithTimeout(ctx, turnLimit)
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
 	defer cancel()
-	watcher.Go(func() {
-		_ = retry.Every(ctx, lookEvery, func() {
-			if s.state().GetOrders().GetPaused() || !s.isStillIn(status) {
-				cancel()
-			}
-		})
+	ctx, stop := admin.While(ctx, func() error {
+		if s.state().GetOrders().GetPaused() || !s.isStillIn(status) {
+			return context.Canceled
+		}
+		return nil
 	})
+	defer stop()
 	p := proto.CloneOf(s.state().GetProgress())
 	if !p.GetRunning() {
 		p.Running, p.Began, p.Database, p.Cursor, p.Done, p.Skipped = true, time.Now().Unix(), uint64(mtm.HomeDatabase), nil, 0, nil

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"google.golang.org/grpc"
@@ -24,15 +22,12 @@ import (
 	"mtm/sql/statement"
 )
 
-// pollInterval is how often a node that is waited for is checked for being a member.
-const pollInterval = 100 * time.Millisecond
-
 // Service is both ends of the gRPC service Statistics.
 type Service struct {
 	mtmpb.UnimplementedStatisticsServer
 	Status  func() *coordinator.Status
 	Fresh   func(context.Context) error // waits until this node has the acknowledged commits
-	Dial    func(mtm.NodeID) (*admin.Conn, error)
+	Dial    admin.Dialer
 	Connect localpg.ConnectFunc
 }
 
@@ -49,57 +44,32 @@ func (svc *Service) OnOthers(ctx context.Context, job gateway.Analyze) []*mtm.Er
 	for _, text := range job.Statements {
 		req.Statements = append(req.Statements, []byte(text))
 	}
-	others := st.Generation.Configured.Without(st.ID).IDs()
-	failed := make([]*mtm.Error, len(others))
-	var calls sync.WaitGroup
-	for i, id := range others {
-		calls.Go(func() {
-			code, detail := mtm.CodeConnectionLost, ""
-			if answer, err := svc.call(ctx, id, req); err != nil {
-				detail = err.Error()
-			} else if code, detail = answer.GetSqlstate(), string(answer.GetMessage()); code == "" {
-				return
-			}
-			failed[i] = &mtm.Error{Code: code, Msg: fmt.Sprintf("node %d did not run ANALYZE", id), Detail: detail,
-				Hint: "Its statistics may be old. Repeat the statement later, or leave that to autovacuum."}
-		})
-	}
-	calls.Wait()
+	failed := admin.Each(st.Generation.Configured.Without(st.ID), func(id mtm.NodeID) *mtm.Error {
+		code, detail := mtm.CodeConnectionLost, ""
+		if answer, err := svc.call(ctx, id, req); err != nil {
+			detail = err.Error()
+		} else if code, detail = answer.GetSqlstate(), string(answer.GetMessage()); code == "" {
+			return nil
+		}
+		return &mtm.Error{Code: code, Msg: fmt.Sprintf("node %d did not run ANALYZE", id), Detail: detail,
+			Hint: "Its statistics may be old. Repeat the statement later, or leave that to autovacuum."}
+	})
 	return slices.DeleteFunc(failed, func(e *mtm.Error) bool { return e == nil })
 }
 
 var errAbsent = errors.New("the node is not online")
 
-func (svc *Service) call(ctx context.Context, id mtm.NodeID, req *mtmpb.AnalyzeRequest) (*mtmpb.AnalyzeResponse, error) {
-	member := func() bool {
-		st := svc.Status()
-		return st != nil && st.Generation.Members.Has(id) && st.Connected.Has(id)
-	}
-	if !member() {
-		return nil, errAbsent
-	}
-	conn, err := svc.Dial(id)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = conn.Close() }()
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watcher.Go(func() {
-		defer cancel()
-		for ctx.Err() == nil && member() {
-			select {
-			case <-ctx.Done():
-			case <-time.After(pollInterval):
-			}
+func (svc *Service) call(ctx context.Context, id mtm.NodeID, req *mtmpb.AnalyzeRequest) (answer *mtmpb.AnalyzeResponse, err error) {
+	present := func() error {
+		if st := svc.Status(); st == nil || !st.Generation.Members.Has(id) || !st.Connected.Has(id) {
+			return errAbsent
 		}
-	})
-	answer, err := conn.Analyze(ctx, req)
-	if err != nil && ctx.Err() != nil {
-		err = errAbsent
+		return nil
 	}
+	err = svc.Dial.CallWhile(ctx, id, present, func(ctx context.Context, conn *admin.Conn) (err error) {
+		answer, err = conn.Analyze(ctx, req)
+		return err
+	})
 	return answer, err
 }
 

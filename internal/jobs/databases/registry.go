@@ -42,7 +42,7 @@ type Config struct {
 	Core     *engine.Engine
 	Server   *localpg.Server
 	Settings *settings.Cluster
-	Dial     func(mtm.NodeID) (*admin.Conn, error)
+	Dial     admin.Dialer
 	IsNode   func() bool // the daemon belongs to a cluster
 	Adding   func() bool // a node may be being added
 	Log      *slog.Logger

@@ -14,6 +14,7 @@ import (
 	"mtm/internal/base/hidden"
 	"mtm/internal/base/retry"
 	"mtm/internal/node/localpg"
+	"mtm/internal/operator/admin"
 	"mtm/logrep"
 	"mtm/sql/schema"
 )
@@ -106,14 +107,10 @@ func (r *Registry) sweepEverywhere(ctx context.Context, conn *pgx.Conn) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	if status := r.cfg.Core.Status(); status != nil {
-		for _, id := range status.Generation.Members.Intersect(status.Connected).Without(r.cfg.NodeID).IDs() {
-			calls.Go(func() {
-				if peer, err := r.cfg.Dial(id); err == nil {
-					_ = peer.Call(ctx, "sweep_databases", nil, nil)
-					_ = peer.Close()
-				}
-			})
-		}
+		calls.Go(func() {
+			others := status.Generation.Members.Intersect(status.Connected).Without(r.cfg.NodeID)
+			r.cfg.Dial.Broadcast(ctx, others, admin.NoLimit, func(ctx context.Context, peer *admin.Conn) error { return peer.Call(ctx, "sweep_databases", nil, nil) })
+		})
 	}
 	_ = r.sweep(ctx, conn)
 }

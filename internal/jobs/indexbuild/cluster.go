@@ -14,6 +14,7 @@ import (
 
 	"mtm"
 	"mtm/internal/node/logkey"
+	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/gateway"
 	"mtm/sql/statement"
@@ -153,46 +154,38 @@ func (svc *Service) callBuild(ctx context.Context, node mtm.NodeID, x *mtmpb.Hid
 	if node == svc.cfg.NodeID {
 		return svc.buildAndKeep(ctx, x, built)
 	}
-	conn, err := svc.cfg.Dial(node)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	results, err := conn.Indexes().Build(ctx, x)
-	for err == nil {
-		var r *mtmpb.IndexResult
-		if r, err = results.Recv(); err == nil {
-			err = built(r)
+	return svc.cfg.Dial.Call(ctx, node, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) error {
+		results, err := conn.Indexes().Build(ctx, x)
+		for err == nil {
+			var r *mtmpb.IndexResult
+			if r, err = results.Recv(); err == nil {
+				err = built(r)
+			}
 		}
-	}
-	return err
+		return err
+	})
 }
 
 // Drop implements gateway.Indexes. A node that fails here drops the index later, by itself.
 func (svc *Service) Drop(ctx context.Context, x gateway.HiddenIndex) {
-	var wg sync.WaitGroup
-	for _, node := range svc.members().IDs() {
-		wg.Go(func() {
-			ctx, stop := svc.whileMember(ctx, node)
-			defer stop()
-			if err := svc.dropOn(ctx, node, svc.request(x)); err != nil {
-				svc.cfg.Log.Debug("a node has not dropped a hidden index yet", logkey.Node, node, logkey.Error, err)
-			}
-		})
-	}
-	wg.Wait()
+	admin.Each(svc.members(), func(node mtm.NodeID) error {
+		ctx, stop := svc.whileMember(ctx, node)
+		defer stop()
+		err := svc.dropOn(ctx, node, svc.request(x))
+		if err != nil {
+			svc.cfg.Log.Debug("a node has not dropped a hidden index yet", logkey.Node, node, logkey.Error, err)
+		}
+		return err
+	})
 }
 
 func (svc *Service) dropOn(ctx context.Context, node mtm.NodeID, x *mtmpb.HiddenIndex) error {
 	if node == svc.cfg.NodeID {
 		return svc.drop(ctx, x)
 	}
-	conn, err := svc.cfg.Dial(node)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	r, err := conn.Indexes().Drop(ctx, x)
+	r, err := admin.Ask(ctx, svc.cfg.Dial, node, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) (*mtmpb.IndexResult, error) {
+		return conn.Indexes().Drop(ctx, x)
+	})
 	if err == nil && r.GetCode() != "" {
 		err = errors.New(r.GetMessage())
 	}

@@ -33,7 +33,7 @@ type Core interface {
 type Config struct {
 	NodeID  mtm.NodeID
 	Core    Core
-	Dial    func(mtm.NodeID) (*admin.Conn, error)
+	Dial    admin.Dialer
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
 }
@@ -122,14 +122,12 @@ func (svc *Service) members() (none mtm.NodeSet) {
 
 // whileMember returns a context that ends when node is no member, or this node recovers. stop waits for the goroutine that watches.
 func (svc *Service) whileMember(ctx context.Context, node mtm.NodeID) (_ context.Context, stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		defer cancel()
-		for svc.members().Has(node) && !svc.recovering() && pause(ctx) {
+	return admin.While(ctx, func() error {
+		if !svc.members().Has(node) || svc.recovering() {
+			return context.Canceled
 		}
+		return nil
 	})
-	return ctx, func() { cancel(); wg.Wait() }
 }
 
 // pause waits for up to pollInterval; false: ctx has ended.

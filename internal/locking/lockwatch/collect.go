@@ -20,27 +20,23 @@ import (
 func (w *Watcher) collect(ctx context.Context, database mtm.DatabaseID, waitsOnly bool) ([]*mtmpb.NodeLocks, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.CallLimit(w.cfg.Core.Status(), readLimit))
 	defer cancel()
-	ids := []mtm.NodeID{w.cfg.NodeID}
+	ids := mtm.Nodes(w.cfg.NodeID)
 	if s := w.cfg.Core.Status(); s != nil {
-		ids = s.Generation.Members.With(w.cfg.NodeID).IDs()
+		ids = s.Generation.Members.With(w.cfg.NodeID)
 	}
 	req := &mtmpb.ListLocksRequest{WaitsOnly: waitsOnly}
-	nodes, errs := make([]*mtmpb.NodeLocks, len(ids)), make([]error, len(ids))
-	var calls sync.WaitGroup
-	for i, id := range ids {
-		calls.Go(func() {
-			var err error
-			if id == w.cfg.NodeID {
-				nodes[i], err = w.list(ctx, database, req)
-			} else {
-				nodes[i], err = w.peers.list(ctx, id, database, req)
-			}
-			if err != nil {
-				errs[i] = fmt.Errorf("node %d: %w", id, err)
-			}
-		})
-	}
-	calls.Wait()
+	nodes := make([]*mtmpb.NodeLocks, mtm.MaxNodes+1)
+	errs := admin.Each(ids, func(id mtm.NodeID) (err error) {
+		if id == w.cfg.NodeID {
+			nodes[id], err = w.list(ctx, database, req)
+		} else {
+			nodes[id], err = w.peers.list(ctx, id, database, req)
+		}
+		if err != nil {
+			return fmt.Errorf("node %d: %w", id, err)
+		}
+		return nil
+	})
 	nodes = slices.DeleteFunc(nodes, func(n *mtmpb.NodeLocks) bool { return n == nil })
 	joinQueues(nodes)
 	joinIndexWorkers(nodes)
@@ -90,7 +86,7 @@ func joinIndexWorkers(nodes []*mtmpb.NodeLocks) {
 
 // peers keeps a connection to each node that has answered.
 type peers struct {
-	dial  func(mtm.NodeID) (*admin.Conn, error)
+	dial  admin.Dialer
 	mu    sync.Mutex
 	conns [mtm.MaxNodes + 1]*admin.Conn // that are not in use
 }

@@ -46,7 +46,7 @@ type Config struct {
 	NodeID   mtm.NodeID
 	Core     Core
 	Sessions func() Sessions // called only while the node serves
-	Dial     func(mtm.NodeID) (*admin.Conn, error)
+	Dial     admin.Dialer
 	Connect  func(mtm.DatabaseID) localpg.ConnectFunc
 	Metrics  *metrics.Locks
 	Log      *slog.Logger

@@ -15,7 +15,7 @@ import (
 // Config is what a Service needs.
 type Config struct {
 	NodeID  mtm.NodeID
-	Dial    func(mtm.NodeID) (*admin.Conn, error)
+	Dial    admin.Dialer
 	Reserve func(mtm.LockOwner) (*apply.Reservation, error) // on this node
 	Fresh   func(context.Context) error                     // waits until acknowledged commits hold no locks here
 	Log     *slog.Logger

@@ -41,11 +41,12 @@ func (l *Lease) HeldElsewhere(ctx context.Context, like mtm.LockedRow) []mtm.Row
 	defer cancel()
 	var mu sync.Mutex
 	var all []mtm.RowID
-	l.askOthers(ctx, func(ctx context.Context, conn *admin.Conn) {
-		rows, _ := conn.HeldRows(ctx, like) // the statement finds them all the same, one by one
+	l.askOthers(ctx, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) error {
+		rows, err := conn.HeldRows(ctx, like) // after an error, the statement still finds the rows, one by one
 		mu.Lock()
 		defer mu.Unlock()
 		all = append(all, rows...)
+		return err
 	})
 	return all
 }

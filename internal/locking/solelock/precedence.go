@@ -42,7 +42,7 @@ func (l *Lease) GoFirst(ctx context.Context, pid int32, at mtm.LockedRow) {
 	l.precedences.own.Add(1)
 	defer l.precedences.own.Add(-1)
 	by := mtm.LockOwner{Node: l.cfg.NodeID, PID: uint32(pid)}
-	l.askOthers(ctx, func(ctx context.Context, conn *admin.Conn) { _ = conn.Precede(ctx, by, at.Key) }) // it ends with ctx
+	l.askOthers(ctx, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) error { return conn.Precede(ctx, by, at.Key) }) // it ends with ctx
 }
 
 // Precedences implements gateway.SoleLocker.

@@ -45,7 +45,7 @@ type Config struct {
 	NodeID mtm.NodeID
 	Core   Core
 	Claim  func(context.Context) // has all sessions take the rows that they have locked while the node was alone
-	Dial   func(mtm.NodeID) (*admin.Conn, error)
+	Dial   admin.Dialer
 }
 
 // Lease is this node's hold on the key. It implements gateway.SoleLocker, and is safe for concurrent use.
@@ -201,11 +201,7 @@ func (l *Lease) share(ctx context.Context) *mtm.Error {
 // keepAsking asks the members of the moment: one that returns can take the key first when the next master hears all requests anew.
 func (l *Lease) keepAsking(ctx context.Context) {
 	for ctx.Err() == nil {
-		l.askOthers(ctx, func(ctx context.Context, conn *admin.Conn) {
-			ctx, cancel := context.WithTimeout(ctx, askLimit)
-			defer cancel()
-			_ = conn.ShareRows(ctx)
-		})
+		l.askOthers(ctx, askLimit, func(ctx context.Context, conn *admin.Conn) error { return conn.ShareRows(ctx) })
 		select {
 		case <-ctx.Done():
 		case <-time.After(askEvery):
@@ -214,17 +210,8 @@ func (l *Lease) keepAsking(ctx context.Context) {
 }
 
 // askOthers asks the other members at once. It ignores errors: a node that cannot be asked is excluded soon, or is too old to have the key.
-func (l *Lease) askOthers(ctx context.Context, ask func(context.Context, *admin.Conn)) {
-	var askers sync.WaitGroup
-	defer askers.Wait()
-	for _, id := range l.generation().Members.Without(l.cfg.NodeID).IDs() {
-		askers.Go(func() {
-			if conn, err := l.cfg.Dial(id); err == nil {
-				ask(ctx, conn)
-				_ = conn.Close()
-			}
-		})
-	}
+func (l *Lease) askOthers(ctx context.Context, limit time.Duration, ask func(context.Context, *admin.Conn) error) {
+	l.cfg.Dial.Broadcast(ctx, l.generation().Members.Without(l.cfg.NodeID), limit, ask)
 }
 
 // tend follows a change of generation, tries to be alone while the key is used, and gives up a share that is not.

@@ -14,6 +14,7 @@ import (
 	"mtm/internal/node/engine"
 	"mtm/internal/node/events"
 	"mtm/internal/node/logkey"
+	"mtm/internal/operator/admin"
 	"mtm/internal/operator/overview"
 	"mtm/proto/mtmpb"
 )
@@ -55,7 +56,7 @@ type Config struct {
 	Core            Core
 	Sessions        func() Sessions
 	Router          Router
-	Ask             func(context.Context, mtm.NodeID) (*mtmpb.DrainState, error) // another node
+	Dial            admin.Dialer
 	NextIncarnation func() (uint64, error)
 	State           State
 	Log             *slog.Logger

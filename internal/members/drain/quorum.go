@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"mtm"
@@ -22,25 +21,22 @@ func (svc *Service) survey(ctx context.Context) (stay mtm.NodeSet, obstacle stri
 	if !s.Generation.Members.Has(svc.cfg.NodeID) && s.Online != 0 {
 		return 0, "" // they do already
 	}
-	ctx, cancel := context.WithTimeout(ctx, askWait)
-	defer cancel()
-	var mu sync.Mutex
-	var calls sync.WaitGroup
+	asked := s.Generation.Configured.Without(svc.cfg.NodeID)
+	states := admin.Each(asked, func(id mtm.NodeID) *mtmpb.DrainState {
+		state, err := admin.Ask(ctx, svc.cfg.Dial, id, askWait, func(ctx context.Context, conn *admin.Conn) (*mtmpb.DrainState, error) { return conn.DrainState(ctx) })
+		if errors.Is(err, admin.ErrTooOld) { // it cannot be draining; for the rest, this node's view must do
+			return &mtmpb.DrainState{Online: s.Online.Has(id), RefereeReachable: svc.refereeReachable()}
+		} else if err != nil {
+			return nil
+		}
+		return state
+	})
 	others := map[mtm.NodeID]*mtmpb.DrainState{}
-	for _, id := range s.Generation.Configured.Without(svc.cfg.NodeID).IDs() {
-		calls.Go(func() {
-			state, err := svc.cfg.Ask(ctx, id)
-			if errors.Is(err, admin.ErrTooOld) { // it cannot be draining; for the rest, this node's view must do
-				state, err = &mtmpb.DrainState{Online: s.Online.Has(id), RefereeReachable: svc.refereeReachable()}, nil
-			}
-			if err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				others[id] = state
-			}
-		})
+	for i, id := range asked.IDs() {
+		if states[i] != nil {
+			others[id] = states[i]
+		}
 	}
-	calls.Wait()
 	return judge(*s, svc.cfg.Core.Referee() != nil, others)
 }
 

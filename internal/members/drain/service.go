@@ -6,25 +6,12 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mtm"
 	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 )
 
 // Register adds the gRPC service Drain to s.
 func (svc *Service) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterDrainServer(s, server{svc: svc}) }
-
-// AskBy makes Config.Ask of a way to call other nodes.
-func AskBy(dial func(mtm.NodeID) (*admin.Conn, error)) func(context.Context, mtm.NodeID) (*mtmpb.DrainState, error) {
-	return func(ctx context.Context, id mtm.NodeID) (*mtmpb.DrainState, error) {
-		conn, err := dial(id)
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = conn.Close() }()
-		return conn.DrainState(ctx)
-	}
-}
 
 type server struct {
 	mtmpb.UnimplementedDrainServer

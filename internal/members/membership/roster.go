@@ -219,16 +219,13 @@ func (r *Roster) Others() mtm.NodeSet {
 }
 
 func (r *Roster) exchange(ctx context.Context, id mtm.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, rosterWait)
-	defer cancel()
 	state := r.now.Load()
-	conn, err := r.mgr.DialNode(state, id)
-	if err != nil {
-		return err
-	}
-	defer conn.Close() //nolint:errcheck // nothing is lost
+	dial := admin.Dialer(func(id mtm.NodeID) (*admin.Conn, error) { return r.mgr.DialNode(state, id) })
 	var answer RosterMessage
-	if err := conn.Call(ctx, "roster", RosterMessage{state.Nodes}, &answer); err != nil {
+	err := dial.Call(ctx, id, rosterWait, func(ctx context.Context, conn *admin.Conn) error {
+		return conn.Call(ctx, "roster", RosterMessage{state.Nodes}, &answer)
+	})
+	if err != nil {
 		return err
 	}
 	return r.merge(answer.Nodes)

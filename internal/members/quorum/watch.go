@@ -72,19 +72,10 @@ type answer struct {
 
 // askAll asks the other ones of nodes at once.
 func (s *Service) askAll(ctx context.Context, nodes mtm.NodeSet) []answer {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
-	defer cancel()
-	others := nodes.Without(s.cfg.NodeID).IDs()
-	answers := make([]answer, len(others))
-	var asking sync.WaitGroup
-	for i, id := range others {
-		asking.Go(func() {
-			m, err := s.ask(ctx, id)
-			answers[i] = answer{Standing: m, id: id, err: err}
-		})
-	}
-	asking.Wait()
-	return answers
+	return admin.Each(nodes.Without(s.cfg.NodeID), func(id mtm.NodeID) answer {
+		standing, err := s.ask(ctx, id)
+		return answer{Standing: standing, id: id, err: err}
+	})
 }
 
 func (s *Service) ask(ctx context.Context, id mtm.NodeID) (admin.Standing, error) {
@@ -92,10 +83,6 @@ func (s *Service) ask(ctx context.Context, id mtm.NodeID) (admin.Standing, error
 	if err != nil || cluster == nil {
 		return admin.Standing{}, err
 	}
-	conn, err := s.cfg.Dial(cluster, id)
-	if err != nil {
-		return admin.Standing{}, err
-	}
-	defer func() { _ = conn.Close() }()
-	return conn.Standing(ctx)
+	dial := func(id mtm.NodeID) (*admin.Conn, error) { return s.cfg.Dial(cluster, id) }
+	return admin.Ask(ctx, dial, id, askWait, func(ctx context.Context, conn *admin.Conn) (admin.Standing, error) { return conn.Standing(ctx) })
 }

@@ -13,6 +13,7 @@ import (
 	"mtm/internal/base/retry"
 	"mtm/internal/node/engine"
 	"mtm/internal/node/settings"
+	"mtm/internal/operator/admin"
 	"mtm/proto/mtmpb"
 	"mtm/sql/schema"
 )
@@ -170,13 +171,10 @@ func eventually(ctx context.Context, limit time.Duration, check func() error) er
 }
 
 func (r *Router) ask(ctx context.Context, node mtm.NodeID, req *mtmpb.SwitchoverRequest) error {
-	conn, err := r.cfg.Dial(node)
-	if err != nil {
+	return r.cfg.Dial.Call(ctx, node, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) error {
+		_, err := conn.Switchover(ctx, req)
 		return err
-	}
-	defer func() { _ = conn.Close() }()
-	_, err = conn.Switchover(ctx, req)
-	return err
+	})
 }
 
 // drain ends all routed sessions, between two commits if it can, and takes no new one until resume is called.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sync"
 	"time"
 
 	"mtm"
@@ -100,22 +99,17 @@ func (r *Router) Cancel(packet []byte) {
 	case <-ctx.Done():
 		return
 	}
-	var sending sync.WaitGroup
-	for _, id := range status.Connected.Intersect(status.Generation.Configured).Without(r.cfg.NodeID).IDs() {
-		sending.Go(func() { r.cancelOn(ctx, id, packet) })
-	}
-	sending.Wait()
-}
-
-func (r *Router) cancelOn(ctx context.Context, id mtm.NodeID, packet []byte) {
-	conn, err := r.cfg.Dial(id)
-	if err != nil {
-		return
-	}
-	defer func() { _ = conn.Close() }()
-	if up, err := conn.Forward(admin.ForCancel(ctx)); err == nil && up.Send(&mtmpb.SessionChunk{Data: packet}) == nil {
-		_ = remote.ReceiveAll(io.Discard, up) // the node hangs up when it is done
-	}
+	others := status.Connected.Intersect(status.Generation.Configured).Without(r.cfg.NodeID)
+	r.cfg.Dial.Broadcast(ctx, others, admin.NoLimit, func(ctx context.Context, conn *admin.Conn) error {
+		up, err := conn.Forward(admin.ForCancel(ctx))
+		if err != nil {
+			return err
+		}
+		if err := up.Send(&mtmpb.SessionChunk{Data: packet}); err != nil {
+			return err
+		}
+		return remote.ReceiveAll(io.Discard, up) // the node hangs up when it is done
+	})
 }
 
 func chunkOf(data []byte) *mtmpb.SessionChunk { return &mtmpb.SessionChunk{Data: data} }

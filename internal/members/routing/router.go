@@ -60,7 +60,7 @@ type Config struct {
 	Settings  Settings
 	Databases Databases
 	State     State
-	Dial      func(mtm.NodeID) (*admin.Conn, error)
+	Dial      admin.Dialer
 	Connect   localpg.ConnectFunc
 	Stirred   func() <-chan struct{} // gives a channel that is closed when Core.Status changes; nil: the Router never rests
 	Damaged   func() bool            // reports whether clients of this node have lately met a file that PostgreSQL cannot use; nil: never

@@ -48,7 +48,7 @@ type Config struct {
 	Workers int // max_workers
 	Journal *journal.Journal
 	Status  func() *coordinator.Status
-	Dial    func(mtm.NodeID) (*admin.Conn, error)
+	Dial    admin.Dialer
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
 }
@@ -138,21 +138,14 @@ func (k *Keeper) spread(ctx context.Context, told map[mtm.NodeID]exchange) {
 }
 
 func (k *Keeper) exchangeWith(ctx context.Context, id mtm.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, exchangeLimit)
-	defer cancel()
-	conn, err := k.cfg.Dial(id)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	theirs, err := conn.ExchangeConfig(ctx, k.entries())
+	theirs, err := admin.Ask(ctx, k.cfg.Dial, id, exchangeLimit, func(ctx context.Context, conn *admin.Conn) (entries, error) {
+		return conn.ExchangeConfig(ctx, k.entries())
+	})
 	if err != nil {
 		return err
 	}
 	return k.store(theirs, nil)
 }
-
-var errNoMember = errors.New("this node is not part of a running cluster")
 
 // store adds entries, and notes those that the server has got.
 func (k *Keeper) store(more, applied entries) error {
@@ -160,7 +153,7 @@ func (k *Keeper) store(more, applied entries) error {
 	defer k.storing.Unlock()
 	old := k.stored.Load()
 	if old == nil {
-		return errNoMember
+		return admin.ErrNotRunning
 	}
 	all, err := k.entries().merge(more)
 	changed := !slices.Equal(all, k.entries())

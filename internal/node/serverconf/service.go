@@ -44,7 +44,7 @@ func (s service) InspectConfig(ctx context.Context, req *mtmpb.InspectConfigRequ
 
 func (k *Keeper) inspect(ctx context.Context, names []string, proposed entries) (*mtmpb.NodeConfig, error) {
 	if k.stored.Load() == nil {
-		return nil, errNoMember
+		return nil, admin.ErrNotRunning
 	}
 	if err := k.converge(ctx); err != nil {
 		return nil, err

@@ -42,7 +42,7 @@ type Config struct {
 	Catalog func() any // as gateway.Config.Catalog
 	Commits Commits
 	Adding  func() mtm.NodeSet // nodes that add-node may be adding
-	Dial    func(mtm.NodeID) (*admin.Conn, error)
+	Dial    admin.Dialer
 	Connect localpg.ConnectFunc
 	Log     *slog.Logger
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -142,34 +141,13 @@ func (c *Cluster) checkNodes(ctx context.Context, all bool, q question) error {
 		return fmt.Errorf("node %d is not part of a running cluster", c.cfg.NodeID)
 	}
 	configured := status.Generation.Configured
-	others := slices.Concat(configured.Without(c.cfg.NodeID).IDs(), c.cfg.Adding().Minus(configured).IDs())
-	answers := make(chan error, len(others))
-	for _, id := range others {
-		go func() {
-			switch err := c.ask(ctx, id, q); {
-			case errors.Is(err, admin.ErrTooOld):
-				answers <- fmt.Errorf("node %d: %w", id, err)
-			case err != nil && all && configured.Has(id):
-				answers <- fmt.Errorf("could not verify that node %d is upgraded (start it, or drop it): %v", id, err)
-			default:
-				answers <- nil
-			}
-		}()
-	}
-	var failed error
-	for range others { // each ends within askLimit
-		failed = errors.Join(failed, <-answers)
-	}
-	return failed
-}
-
-func (c *Cluster) ask(ctx context.Context, id mtm.NodeID, q question) error {
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
-	defer cancel()
-	conn, err := c.cfg.Dial(id)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	return q(ctx, conn)
+	return errors.Join(admin.Each(configured.Union(c.cfg.Adding()).Without(c.cfg.NodeID), func(id mtm.NodeID) error {
+		switch err := c.cfg.Dial.Call(ctx, id, askLimit, q); {
+		case errors.Is(err, admin.ErrTooOld):
+			return fmt.Errorf("node %d: %w", id, err)
+		case err != nil && all && configured.Has(id):
+			return fmt.Errorf("could not verify that node %d is upgraded (start it, or drop it): %v", id, err)
+		}
+		return nil
+	})...)
 }
