@@ -193,7 +193,7 @@ func (c *checker) free(name, setting string, used, need int) {
 func (c *checker) slots() {
 	keep := c.setting("max_slot_wal_keep_size", -1)
 	c.warn("max_slot_wal_keep_size", keep < 0, fmt.Sprintf("max_slot_wal_keep_size = %d MB", keep),
-		"A slot that falls this far behind is invalidated, and the node needs a fresh copy: "+reload("max_slot_wal_keep_size", "-1"))
+		"A slot that falls this far behind is invalidated, and the node takes no writes until it has a new one: "+reload("max_slot_wal_keep_size", "-1"))
 	idle := c.setting("idle_replication_slot_timeout", 0)
 	c.warn("idle_replication_slot_timeout", idle == 0, fmt.Sprintf("idle_replication_slot_timeout = %d s", idle),
 		"While mtmd is down its slot may be lost: "+reload("idle_replication_slot_timeout", "0"))

@@ -67,7 +67,7 @@ const (
 	pairInvalid pairVerdict = iota // a statement fails by itself
 	pairBlocks
 	pairFree
-	pairFetchWaits // for a lock that it gives up again. A FETCH cannot be repeated, so it may lose (docs/locks.md, "Row locks")
+	pairFetchWaits // for a lock that it gives up again. A FETCH cannot be repeated, so it may lose (docs/rare-cases.md, "Statements with a locking clause")
 )
 
 type pairRunner struct {

@@ -1,4 +1,4 @@
-// Package recipes tests docs/operations.md: each test takes the sh blocks of one section, and runs them on a real cluster. It has tests only.
+// Package recipes tests the manual on real clusters. Most tests run the sh blocks of one section of the operators' pages. It has tests only.
 //
 // The blocks are changed in these ways, besides those that a test names:
 //

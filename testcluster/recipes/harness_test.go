@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/url"
 	"os"
 	"os/exec"
@@ -44,8 +45,14 @@ var mtmctlDir = sync.OnceValues(func() (string, error) {
 	return filepath.Dir(path), err
 })
 
-// sections gives the sh blocks of docs/operations.md, by the second-level heading above them.
-func sections(t *testing.T) map[string][]string { return sectionsOf(t, "operations.md") }
+// sections gives the sh blocks of the pages about operations, by the second-level heading above them.
+func sections(t *testing.T) map[string][]string {
+	all := map[string][]string{}
+	for _, page := range []string{"monitoring.md", "maintenance.md", "backup.md", "troubleshooting.md"} {
+		maps.Copy(all, sectionsOf(t, page))
+	}
+	return all
+}
 
 // sectionsOf is sections for any page.
 func sectionsOf(t *testing.T, page string) map[string][]string {
@@ -69,7 +76,7 @@ func openRecipe(t *testing.T, c *testcluster.Cluster, heading string) *recipe {
 	t.Helper()
 	m := openShell(t, c)
 	m.blocks = sections(t)[heading]
-	require.NotEmpty(t, m.blocks, "sh blocks under %q in docs/operations.md", heading)
+	require.NotEmpty(t, m.blocks, "sh blocks under %q in the pages about operations", heading)
 	t.Cleanup(func() {
 		if !t.Failed() && !t.Skipped() {
 			require.Len(t, m.blocks, m.ran, "not all blocks of %q have run", heading)

@@ -96,7 +96,7 @@ func monitorTheCluster(t *testing.T, c *testcluster.Cluster) {
 	m.tryNext() // on a busy machine the generation may just be changing
 	m.awaitOutput(m.blocks[0], 0, `^MTM OK - 3 of 3 nodes serve \| serving=3;3:;1:;0;3 generation=\d+ lag=0B;;;0 in_doubt=0;0;;0\n$`)
 	metrics := m.next()
-	manual, err := os.ReadFile("../../docs/operations.md")
+	manual, err := os.ReadFile("../../docs/monitoring.md")
 	require.NoError(t, err)
 	for _, row := range regexp.MustCompile("(?m)^\\| `(mtm_\\w+)`(?:, `(\\w+)`)? \\|").FindAllStringSubmatch(string(manual), -1) {
 		if row[1] != "mtm_problem" && row[1] != "mtm_referee_reachable" {
