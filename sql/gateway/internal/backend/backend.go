@@ -1,8 +1,8 @@
-// Package backend is the gateway's end of a session's connection to PostgreSQL: the messages that are to be sent, and the answers that
-// PostgreSQL owes for them. It is pure.
+// Package backend is the gateway's end of a session's connection to PostgreSQL: the messages that are to be sent, and the responses that
+// are still expected for them. It performs no I/O.
 //
-// The gateway's own statements are extended messages with names of their own. So they neither replace the client's unnamed statement and
-// portal, nor show in its pg_stat_activity, nor move the positions in its errors.
+// The gateway sends its own statements by the extended protocol, with reserved statement and portal names. These statements therefore do not
+// replace the client's unnamed statement and portal, do not show in its pg_stat_activity, and do not shift the positions in its errors.
 package backend
 
 import (
@@ -13,46 +13,56 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Owner says who gets the answer to a message.
+// Owner says who receives PostgreSQL's response to a message: the client or the gateway.
 type Owner uint8
 
-// The owners.
+// The values of Owner.
 const (
-	Client  Owner = iota
-	Exposed       // the gateway, but an error is the client's: PostgreSQL skips the client's messages after it
+	Client Owner = iota
+	// Exposed responses go to the gateway, except that an error goes to the client, because PostgreSQL skips the client's messages after it.
+	Exposed
 	Gateway
 )
 
-// Expect is one answer that PostgreSQL owes. The client gets no ReadyForQuery of PostgreSQL's.
+// Expect describes one response that PostgreSQL has yet to send. PostgreSQL's ReadyForQuery is never forwarded to the client.
 type Expect struct {
 	Op    byte // the type of the message that was sent
 	Owner Owner
-	Name  string // Parse, Close of a statement: that statement; else: the portal
+	// Name is the prepared statement that a Parse or a Close of a statement refers to. For other messages, Name is the portal.
+	Name string
 
-	// These are for a message of the client.
-	Traits   Traits
-	Prepared *Prepared     // Parse: what it defines; Bind: what its portal ran before
-	Position func(int) int // gives the position in an error in terms of what the client sent; may be nil
+	// The next three fields are set only for messages that came from the client.
+	Traits Traits
+	// Prepared is the statement that a Parse defines or, for a Bind, the statement to which the portal was bound before.
+	Prepared *Prepared
+	// Position, if not nil, maps an error's position in the rewritten SQL back to the text that the client sent.
+	Position func(int) int
 
-	// These are for a step.
+	// The next three fields are set only for the gateway's own statements (plan.Step).
 	Flags plan.StepFlags
 	Note  func(*plan.State, string)
-	Err   *mtm.Error // what the client is told instead of the error that comes
+	// Err, if not nil, replaces the error that PostgreSQL returns for this message.
+	Err *mtm.Error
 }
 
 // EndsWithReady reports whether the answer ends with a ReadyForQuery.
 func (e *Expect) EndsWithReady() bool { return e.Op == 'Q' || e.Op == 'S' || e.Op == 'F' }
 
-// Traits say more of a client's message.
+// Traits are flags that describe a message of the client.
 type Traits uint8
 
-// The traits.
+// The values of Traits.
 const (
-	Reads       Traits = 1 << iota // it writes nothing by its looks, whatever its tag says
-	Chains                         // it ends a block and begins the next
-	Brief                          // it waits for nobody, and a driver closes the connection if it fails: BEGIN, ROLLBACK
-	OfQuery                        // a Describe that stands for part of a Query: the client is not told NoData
-	OfStatement                    // a Close of a statement, not of a portal
+	// Reads marks a statement whose text shows no write, whatever its command tag suggests.
+	Reads Traits = 1 << iota
+	// Chains marks a statement that ends a transaction block and begins the next (COMMIT AND CHAIN).
+	Chains
+	// Brief marks BEGIN and ROLLBACK, which never wait for a lock. Client drivers close the connection if one of them fails.
+	Brief
+	// OfQuery marks a Describe that the gateway sends for a simple Query. Its NoData response is not forwarded to the client.
+	OfQuery
+	// OfStatement marks a Close or Describe of a prepared statement, as opposed to a portal.
+	OfStatement
 )
 
 // Prepared is a prepared statement of the client.
@@ -64,48 +74,52 @@ type Prepared struct {
 // Mode says how PostgreSQL treats the messages that it receives.
 type Mode uint8
 
-// The modes.
+// The values of Mode.
 const (
 	Normal   Mode = iota
-	Skipping      // after an error it discards them, up to a Sync
-	CopyIn        // it expects CopyData
+	Skipping      // after an error, PostgreSQL discards messages up to the next Sync
+	CopyIn        // PostgreSQL expects CopyData
 )
 
-// Line is one connection. The zero value is ready.
+// Line buffers the outgoing messages of one connection to PostgreSQL, and queues the responses that are expected. The zero value is ready to use.
 type Line struct {
 	Mode Mode
 
-	out      []byte
-	released int  // so much of out may be written
-	unsynced bool // extended messages were added since the last message that has a ReadyForQuery
+	out []byte
+	// released is the number of bytes at the start of out that may be written.
+	released int
+	// unsynced is true if extended-protocol messages were added since the last message that PostgreSQL answers with ReadyForQuery.
+	unsynced bool
 
 	queue []Expect
 	head  int
-	syncs int // ReadyForQuery messages owed
+	syncs int // the number of ReadyForQuery messages that are outstanding
 
-	own map[string]bool // the gateway's statements; false: in doubt
+	// own has the names of the gateway's prepared statements. The value is false if a statement must be prepared again before its next use.
+	own map[string]bool
 }
 
-// The names of the gateway's own.
+// The names that the gateway reserves for its own portal and prepared statements.
 const (
-	// ownPortal is closed behind each step, so that an answer is still owed when an error comes behind CommandComplete.
+	// ownPortal is the portal of the gateway's statements. It is closed after each statement, so that a response is still outstanding if an error
+	// follows the CommandComplete.
 	ownPortal = "_mtm_portal"
 	once      = "_mtm_once"
-	// Missing does not exist. To bind it is how an error of the gateway's is raised in PostgreSQL, so that the state of the transaction,
-	// and the skipping up to Sync, are always PostgreSQL's own.
+	// Missing names a prepared statement that never exists. The gateway raises its own errors by binding this name. PostgreSQL then fails the
+	// transaction and skips messages up to Sync by itself, so the gateway need not emulate either.
 	Missing = "_mtm_error"
 )
 
-// Add adds a message, or its beginning, and its answer.
+// Add appends a message, or the start of a long one, to the output, and queues e as its expected response.
 func (l *Line) Add(msg []byte, e Expect) {
 	l.out = append(l.out, msg...)
 	l.push(e)
 }
 
-// AddBytes adds what has no answer of its own.
+// AddBytes appends bytes for which no separate response is expected, such as the rest of a long message.
 func (l *Line) AddBytes(b []byte) { l.out = append(l.out, b...) }
 
-// AddQuery adds a Query.
+// AddQuery appends a simple Query message, and queues e as its expected response.
 func (l *Line) AddQuery(text string, e Expect) {
 	l.out = wire.AppendQuery(l.out, text)
 	l.push(e)
@@ -118,7 +132,7 @@ func (l *Line) push(e Expect) {
 	l.queue = append(l.queue, e)
 }
 
-// AddStep adds a statement of the gateway's.
+// AddStep appends the messages that run one of the gateway's own statements. It prepares the statement first if necessary.
 func (l *Line) AddStep(step plan.Step, owner Owner) {
 	if step.Flags&plan.Deallocate != 0 {
 		for name := range l.own {
@@ -144,7 +158,8 @@ func (l *Line) AddStep(step plan.Step, owner Owner) {
 		return
 	}
 	portal := ownPortal
-	if step.Flags&plan.Ends != 0 { // what has failed may have left that one behind
+	if step.Flags&plan.Ends != 0 {
+		// A failed statement may have left ownPortal open, so use the unnamed portal.
 		portal = ""
 	}
 	l.out = wire.AppendExecute(wire.AppendBind(l.out, portal, name, step.Params...), portal)
@@ -165,19 +180,20 @@ func (l *Line) AddClosePortal(name string, owner Owner) {
 	l.push(Expect{Op: 'C', Owner: owner})
 }
 
-// AddFence adds a message that does nothing. Behind its answer, no error comes for what precedes it.
+// AddFence appends a message that has no effect. Once PostgreSQL has answered it, no error can still arrive for an earlier message.
 func (l *Line) AddFence(owner Owner) { l.AddClosePortal(ownPortal, owner) }
 
-// AddError makes PostgreSQL fail where it stands, with e.
+// AddError appends a message that makes PostgreSQL raise an error at this point of the stream. The session replaces that error with e.
 func (l *Line) AddError(e *mtm.Error, owner Owner) {
 	l.out = wire.AppendBind(l.out, ownPortal, Missing)
 	l.push(Expect{Op: 'B', Owner: owner, Err: e})
 }
 
-// AddFlush has PostgreSQL send its answers.
+// AddFlush appends a Flush, which makes PostgreSQL send its buffered responses.
 func (l *Line) AddFlush() { l.out = wire.AppendFlush(l.out) }
 
-// AddSync adds a Sync, unless a ReadyForQuery is the last answer that is owed or has come. A Query that is skipped has none.
+// AddSync appends a Sync, unless the last message already ends with a ReadyForQuery. A Query that PostgreSQL skips after an error produces no
+// ReadyForQuery, so it still needs the Sync.
 func (l *Line) AddSync(owner Owner) {
 	if l.unsynced || l.Mode == Skipping && !l.Owes('S') {
 		l.out = wire.AppendSync(l.out)
@@ -185,16 +201,16 @@ func (l *Line) AddSync(owner Owner) {
 	}
 }
 
-// Release lets all that was added be written.
+// Release makes all messages that were added so far available to Take.
 func (l *Line) Release() { l.released = len(l.out) }
 
-// Due is how many bytes are to be written.
+// Due returns the number of released bytes that wait to be written to PostgreSQL.
 func (l *Line) Due() int { return l.released }
 
 // maxSpare bounds the buffer that is kept between writes, in bytes.
 const maxSpare = 128 << 10
 
-// Take gives them, in spare.
+// Take removes and returns the released bytes. The Line reuses spare as its next buffer.
 func (l *Line) Take(spare []byte) []byte {
 	if cap(spare) > maxSpare {
 		spare = nil
@@ -204,21 +220,21 @@ func (l *Line) Take(spare []byte) []byte {
 	return out
 }
 
-// Owed is the answers that are to come, oldest first. It is valid until the Line changes.
+// Owed returns the responses that PostgreSQL has yet to send, oldest first. The slice is valid until the Line changes.
 func (l *Line) Owed() []Expect { return l.queue[l.head:] }
 
 // Idle reports whether PostgreSQL has answered everything.
 func (l *Line) Idle() bool { return l.head == len(l.queue) }
 
-// Syncs is how many ReadyForQuery messages are owed.
+// Syncs returns the number of ReadyForQuery messages that PostgreSQL has yet to send.
 func (l *Line) Syncs() int { return l.syncs }
 
-// Owes reports whether an answer to such a message is owed.
+// Owes reports whether PostgreSQL has yet to answer a message of type op.
 func (l *Line) Owes(op byte) bool {
 	return slices.ContainsFunc(l.Owed(), func(e Expect) bool { return e.Op == op })
 }
 
-// Pop takes the first answer off the queue.
+// Pop removes and returns the oldest expected response.
 func (l *Line) Pop() Expect {
 	e := l.queue[l.head]
 	l.queue[l.head] = Expect{}
@@ -231,7 +247,8 @@ func (l *Line) Pop() Expect {
 	return e
 }
 
-// Ready takes off the queue what a ReadyForQuery answers, and what was skipped before it. false: none was owed.
+// Ready handles a ReadyForQuery: it dequeues the message that was answered, and those that PostgreSQL skipped before it. Ready returns false if no
+// ReadyForQuery was expected.
 func (l *Line) Ready() bool {
 	for skipping := l.Mode == Skipping; !l.Idle(); {
 		e := l.Pop()
@@ -250,17 +267,17 @@ func (l *Line) Ready() bool {
 	return false
 }
 
-// Abandon forgets all that is owed, of a connection that has ended.
+// Abandon discards all buffered messages and expected responses, after the connection has ended.
 func (l *Line) Abandon() { *l = Line{} }
 
-// Forget has the gateway's statements prepared again at their next use.
+// Forget marks the gateway's statements as deallocated, so that each is prepared again at its next use.
 func (l *Line) Forget() {
 	for name := range l.own {
 		l.own[name] = false
 	}
 }
 
-// Forgotten reports whether none was used since Forget.
+// Forgotten reports whether none of the gateway's statements has been prepared again since the last call of Forget.
 func (l *Line) Forgotten() bool {
 	for _, prepared := range l.own {
 		if prepared {

@@ -1,5 +1,5 @@
-// Package catalog is what the gateway knows of the user's functions, triggers and views: what a statement may do out of sight, and
-// which relations it may use.
+// Package catalog caches what the gateway knows of the user's functions, triggers and views: which side effects a statement may have through them,
+// and which relations it may use.
 //
 // A Snapshot answers without I/O and never changes. The Cache makes the next one from the objects that have changed.
 package catalog
@@ -19,7 +19,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// Version differs whenever functions may have been made or altered. Its type is that of gateway.Config.Catalog.
+// Version is an opaque value that changes whenever functions may have been created or altered. gateway.Config.Catalog supplies it.
 type Version = any
 
 // Cache holds the Snapshot that all sessions share.
@@ -29,13 +29,17 @@ type Cache struct {
 	changes Log // may be nil
 	log     *slog.Logger
 	known   atomic.Pointer[Snapshot]
-	audited atomic.Bool   // schema mtm is known to have the audit of catalog writes
-	begun   atomic.Uint64 // counts the reads that have begun with a Flush
-	flushed atomic.Uint64 // the number of the last of those that has succeeded
-	lookAt  atomic.Int64  // when changes without a new Version are read next, in nanoseconds since 1970
+	// audited is true once schema mtm is known to have the functions that audit writes to system catalogs.
+	audited atomic.Bool
+	// begun counts the refreshes that have started. Each starts with a Flush of the Log.
+	begun atomic.Uint64
+	// flushed is the value of begun for the last refresh that succeeded.
+	flushed atomic.Uint64
+	// lookAt is the earliest time, in Unix nanoseconds, at which changes that brought no new Version are read again.
+	lookAt atomic.Int64
 }
 
-// NewCache returns a Cache that stays empty if conn or version is nil. Without changes it reads all objects each time.
+// NewCache returns a Cache, which stays empty if conn or version is nil. If changes is nil, each refresh reads all objects.
 func NewCache(conn *own.Conn, version func() Version, changes Log, log *slog.Logger) *Cache {
 	c := &Cache{conn: conn, version: version, changes: changes, log: log}
 	c.known.Store(&Snapshot{Index: &Index{Graph: &graph.Graph{}}, current: func() bool { return false }})
@@ -45,16 +49,19 @@ func NewCache(conn *own.Conn, version func() Version, changes Log, log *slog.Log
 // Reads reports whether the Cache reads the catalog at all.
 func (c *Cache) Reads() bool { return c.conn != nil && c.version != nil }
 
-// Known is the last Snapshot that was read. It does not block.
+// Known returns the last Snapshot that was read, which may be out of date. It does not block.
 func (c *Cache) Known() *Snapshot { return c.known.Load() }
 
 const (
-	retryAfter = 5 * time.Second // for how long the old Snapshot is used when the catalog cannot be read
-	flushLimit = time.Second     // the wait for the Log, after which all objects are read
-	lookEvery  = time.Second     // how often changes are read that bring no new Version: temporary objects, ANALYZE, DDL on a direct connection
+	// retryAfter is how long the old Snapshot stays in use after the catalog could not be read.
+	retryAfter = 5 * time.Second
+	// flushLimit bounds the wait for Log.Flush. After a timeout, all objects are read instead of only the changed ones.
+	flushLimit = time.Second
+	// lookEvery is how often the Cache reads changes that bring no new Version: temporary objects, ANALYZE, and DDL that bypassed the gateway.
+	lookEvery = time.Second
 )
 
-// Current reads the changes of the catalog, if there are any.
+// Current returns an up-to-date Snapshot. It queries PostgreSQL only if the catalog has changed.
 func (c *Cache) Current() *Snapshot {
 	known := c.Known()
 	switch {
@@ -69,13 +76,13 @@ func (c *Cache) Current() *Snapshot {
 	return known
 }
 
-// Settle reads all that is committed now, also DDL that Version does not show yet.
+// Settle returns a Snapshot with all DDL that is committed now, including DDL that the Version does not reflect yet.
 func (c *Cache) Settle() *Snapshot {
 	before := c.begun.Load()
 	return c.read(func(*Snapshot) bool { return c.flushed.Load() > before })
 }
 
-// read refreshes the Snapshot, unless it is good enough by the time the connection is free.
+// read refreshes the Snapshot, unless enough accepts the cached one by the time the shared connection is free.
 func (c *Cache) read(enough func(*Snapshot) bool) *Snapshot {
 	known := c.Known()
 	fresh, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Snapshot, error) { return c.refresh(ctx, conn, enough) })
@@ -124,7 +131,7 @@ func (c *Cache) changesSince(ctx context.Context, mark mtm.CatalogMark) (_ []mtm
 	return changes, next, whole && err == nil
 }
 
-// Private reads the objects of a session's temporary schema; nil: they could not be read.
+// Private reads the objects of a session's temporary schema. It returns nil if they could not be read.
 func (c *Cache) Private(schema uint32) *Private {
 	private, err := own.LookUp(c.conn, func(ctx context.Context, conn *pgx.Conn) (*Private, error) {
 		return c.Known().readPrivate(ctx, conn, schema)
@@ -139,7 +146,8 @@ func (c *Cache) Private(schema uint32) *Private {
 const EventTriggersSQL = "SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger " +
 	"WHERE evtname OPERATOR(pg_catalog.!~) '^[!~]mtm_' AND evtenabled OPERATOR(pg_catalog.<>) 'D')"
 
-// Events is what the user's event triggers may do. Without any, a series of DDL statements does not read the catalog after each.
+// Events returns the possible effects of the user's event triggers. If there are no such triggers, it skips the refresh, so that a series of DDL
+// statements does not read the catalog after each one.
 func (c *Cache) Events() graph.Facts {
 	if !c.Reads() {
 		return graph.Facts{}
@@ -154,13 +162,17 @@ func (c *Cache) Events() graph.Facts {
 	return graph.Facts{Fired: known.events(), Commands: statement.Unlisted}
 }
 
-// Lessons is what the gateway has learned from a transaction that PostgreSQL would not prepare, for a reason that the graph did not show.
+// Lessons is what the gateway infers when PostgreSQL refuses to prepare a transaction for a reason that the cached catalog did not predict.
 type Lessons struct {
-	Suspects []string // functions that it called; until the catalog changes, transactions that call them are held open
-	Wary     bool     // it sent a notification, perhaps by a trigger that was made on a direct connection: the catalog is read again
+	// Suspects are the functions that the transaction called. Until the catalog changes, transactions that call them commit without PREPARE
+	// TRANSACTION (they are held open).
+	Suspects []string
+	// Wary is true if the transaction sent a notification. The cause may be a trigger whose creation bypassed the gateway, so the catalog is read
+	// again.
+	Wary bool
 }
 
-// Learn shares l with all sessions.
+// Learn records l in the shared Snapshot, so that all sessions benefit from it.
 func (c *Cache) Learn(l Lessons) {
 	for len(l.Suspects) > 0 || l.Wary {
 		old := c.Known()
@@ -180,12 +192,15 @@ type Check uint8
 
 // The values of Check.
 const (
-	CheckNone    Check = iota // the function does not exist before a cluster is made
-	CheckSuspect              // those that may have written a catalog in a way that the audit must be told of
-	CheckAll                  // the schema is not upgraded yet: it has no audit, and no mtm.drawn
+	// CheckNone means that no commit calls mtm.check_commit(), which does not exist before the cluster is created.
+	CheckNone Check = iota
+	// CheckSuspect means that a commit calls mtm.check_commit() if it may have written a system catalog in a way that the audit must know of.
+	CheckSuspect
+	// CheckAll means that every commit calls mtm.check_commit(), because schema mtm is not upgraded yet and lacks the audit and mtm.drawn.
+	CheckAll
 )
 
-// Check asks PostgreSQL each time, until the schema has the audit.
+// Check returns which commits must call mtm.check_commit(). It queries PostgreSQL on every call until it finds schema mtm upgraded.
 func (c *Cache) Check() Check {
 	if c.conn == nil {
 		return CheckNone

@@ -18,35 +18,43 @@ import (
 // PostgreSQL runs the query of a cursor WITH HOLD during COMMIT. The transaction is read-only by then, and a function that traps errors
 // would hide that it could not write. So such a COMMIT is refused unless each query is known not to reach both a trap and a write.
 //
-// PostgreSQL tells the queries, whoever declared them. What they reach comes from the committed catalog, which is not the one
-// that they run with if the transaction has changed code. Then they count as reaching everything.
+// PostgreSQL supplies the text of each cursor's query, whoever declared it. The code that a query reaches is looked up in the committed catalog. If
+// the transaction has itself changed code, that catalog is out of date, so the queries are assumed to reach everything.
 
-// heldCursors is the answer of HeldCursorsSQL.
+// heldCursors is the decoded result of HeldCursorsSQL: the open transaction's cursors WITH HOLD, and the definitions that it has changed.
 type heldCursors struct {
-	Texts        []*string // in hexadecimal, each with the statements that were sent with it; nil: too long to read
-	Touched      []address // the types that the transaction has changed, and all that its definitions depend on
-	ChangesCode  bool      // it has defined, changed or dropped something other than the parts of tables
-	AddsHandlers bool      // it has defined a function in a procedural language
-	Temporary    uint32    // the session's temporary schema; 0: none
+	// Texts has, in hexadecimal, the query string that declared each cursor, which may contain other statements too. An entry is nil if the string
+	// is too long to analyze.
+	Texts []*string
+	// Touched has the types that the transaction has changed, and all objects on which its new definitions depend.
+	Touched []address
+	// ChangesCode is true if the transaction has created, altered or dropped something other than tables and their parts.
+	ChangesCode bool
+	// AddsHandlers is true if the transaction has defined a function in a procedural language, which may have an exception handler.
+	AddsHandlers bool
+	// Temporary is the OID of the session's temporary schema, or 0 if it has none.
+	Temporary uint32
 }
 
 // address names an object as pg_depend does.
 type address struct{ Class, ID uint32 }
 
-// kindOfClass is for the OIDs of pg_type, pg_proc, pg_class and pg_operator, which are the same in all versions.
+// kindOfClass maps the OIDs of pg_type, pg_proc, pg_class and pg_operator to kinds of graph nodes. These OIDs are the same in all versions.
 var kindOfClass = map[uint32]graph.Kind{1247: graph.Type, 1255: graph.Call, 1259: graph.Use, 2617: graph.Field}
 
 // NewHeldCursors selects the cursors WITH HOLD that the open transaction has declared.
 const NewHeldCursors = "pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()"
 
-// tableParts are the catalogs whose rows add no code to a read, beyond what they depend on. Large objects are among them.
+// tableParts lists the system catalogs whose rows cannot make a read run new code, except through the objects that they depend on. The list
+// includes large objects.
 const tableParts = "'{pg_catalog.pg_class,pg_catalog.pg_type,pg_catalog.pg_attrdef,pg_catalog.pg_constraint,pg_catalog.pg_trigger," +
 	"pg_catalog.pg_statistic_ext,pg_catalog.pg_namespace,pg_catalog.pg_largeobject}'::pg_catalog.regclass[]::pg_catalog.oid[]"
 
-// ownRow selects the rows of a catalog that the transaction has written. The cheap conditions come first.
+// ownRow is an SQL condition for the catalog rows that the current transaction has written. The cheap tests come first.
 const ownRow = "pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND pg_catalog.age(xmin) OPERATOR(pg_catalog.<=) 0 AND mtm.is_own(xmin)"
 
-// HeldCursorsSQL finds what was dropped by its lock. The lock of a constraint does not tell whether it was a table's or a domain's.
+// HeldCursorsSQL returns a heldCursors as JSON. It detects dropped objects by the locks that the transaction holds on them. A dropped constraint
+// always counts as a change of code, because its lock does not show whether it belonged to a table or a domain.
 var HeldCursorsSQL = `WITH uses AS (SELECT classid, refclassid, refobjid FROM pg_catalog.pg_depend WHERE ` + ownRow + `),
 		functions AS (SELECT prolang FROM pg_catalog.pg_proc WHERE ` + ownRow + `),
 		types AS (SELECT tableoid AS class, oid, typrelid FROM pg_catalog.pg_type WHERE ` + ownRow + `),
@@ -65,7 +73,7 @@ var HeldCursorsSQL = `WITH uses AS (SELECT classid, refclassid, refobjid FROM pg
 		'AddsHandlers', EXISTS (SELECT FROM functions JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) prolang WHERE lanispl),
 		'Temporary', pg_catalog.pg_my_temp_schema()::pg_catalog.int8)`
 
-// ErrHeldTrap refuses such a COMMIT.
+// ErrHeldTrap refuses a COMMIT that would run the query of a cursor WITH HOLD, if that query may try to write and then trap the read-only error.
 var ErrHeldTrap = &mtm.Error{
 	Code: mtm.CodeNotSupported, Msg: "the query of a cursor WITH HOLD may run a function that writes and traps errors",
 	Detail: "The query runs at COMMIT, when it cannot write, and the function would hide that error.",
@@ -73,7 +81,8 @@ var ErrHeldTrap = &mtm.Error{
 		"Change functions and views, and drop constraints, in another transaction.",
 }
 
-// CheckHeldCursors says why a transaction may not commit its cursors WITH HOLD, if so. answer is that of HeldCursorsSQL.
+// CheckHeldCursors returns an error if the queries of a transaction's cursors WITH HOLD could silently lose writes at COMMIT. answer is the result
+// of HeldCursorsSQL.
 func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
 	var held heldCursors
 	if err := json.Unmarshal([]byte(answer), &held); err != nil {
@@ -86,7 +95,7 @@ func (c *Cache) CheckHeldCursors(answer string) *mtm.Error {
 	return failure
 }
 
-// committed returns the graph of what is committed, with the objects of a temporary schema.
+// committed returns a Snapshot of the committed catalog, extended by the objects of the given temporary schema.
 func (c *Cache) committed(temporary uint32) (*Snapshot, *mtm.Error) {
 	known := c.Current()
 	if !c.Reads() || temporary == 0 && !known.unread {
@@ -128,7 +137,8 @@ func (h heldCursors) mayLoseWrites(known *Snapshot) bool {
 	return found.LosesWrites()
 }
 
-// ofCursors is what the cursors WITH HOLD in a text may do. If they cannot be told from the rest, it is all that the text may do.
+// ofCursors returns the possible effects of the cursors WITH HOLD that a hex-encoded query string declares. If their declarations cannot be
+// isolated, it returns the effects of the whole string.
 func (r *Snapshot) ofCursors(hexadecimal string) (found graph.Facts) {
 	raw, err := hex.DecodeString(hexadecimal)
 	if err != nil {
@@ -141,7 +151,8 @@ func (r *Snapshot) ofCursors(hexadecimal string) (found graph.Facts) {
 			found, declared = found.And(r.Of(st.Body)), true
 		}
 	}
-	if !declared || strings.Contains(text, `\`) { // a backslash means what the session's settings said then
+	if !declared || strings.Contains(text, `\`) {
+		// The meaning of a backslash depends on the settings that the session had when it sent the text.
 		return r.Of(statement.ReadCode(text))
 	}
 	return found

@@ -9,8 +9,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// lockingViewsSQL lists the locking clauses in the rules of the relations $1, each for all relations that lead to it. PostgreSQL numbers the strengths
-// as statement.RowStrength does.
+// lockingViewsSQL lists the locking clauses (FOR UPDATE and the like) in the rules of the relations $1. Each clause is listed for its own relation
+// and for every relation whose rules reach that one. PostgreSQL numbers the lock strengths as statement.RowStrength does.
 const lockingViewsSQL = `WITH RECURSIVE clause (rel, strength, hurried) AS (
 		SELECT ev_class, m[1]::int, m[2] <> '0' FROM pg_rewrite,
 			regexp_matches(ev_action::text, '[{]ROWMARKCLAUSE :rti \d+ :strength (\d) :waitPolicy (\d)', 'g') m WHERE ev_class = ANY ($1)
@@ -42,5 +42,5 @@ func (r *Snapshot) readLockingViews(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// ClausesIn sums up the locking clauses of the views and rules of that name, as statement.QueryName gives it.
+// ClausesIn summarizes the locking clauses in the views and rules of the named relation. name must be normalized by statement.QueryName.
 func (r *Snapshot) ClausesIn(name string) statement.Clauses { return r.lockingViews[name] }

@@ -12,21 +12,21 @@ import (
 	"mtm/sql/statement"
 )
 
-// firstUserOID is the first that initdb does not use.
+// firstUserOID is the lowest OID of objects that are created after initdb (PostgreSQL's FirstNormalObjectId).
 const firstUserOID = 16384
 
 const (
-	// allSQL gives every OID that namesSQL may know.
+	// allSQL selects the OIDs of all objects that namesSQL can describe.
 	allSQL = `SELECT oid FROM pg_class WHERE oid >= 16384 AND relkind IN ` + usedKinds + ` UNION SELECT oid FROM pg_proc WHERE oid >= 16384
 		UNION SELECT oid FROM pg_type WHERE oid >= 16384 AND typrelid = 0 UNION SELECT oid FROM pg_operator WHERE oid >= 16384`
 	usedKinds = "('r', 'p', 'v', 'm', 'f', 'c', 'S')"
 
-	// temporarySQL gives the OIDs of what is in the temporary schema $1, and of the arrays of its types.
+	// temporarySQL selects the OIDs of the objects in the temporary schema $1, and of the array types of its types.
 	temporarySQL = `SELECT unnest(ARRAY[objid, (SELECT typarray FROM pg_type WHERE (tableoid, oid) = (classid, objid))]) FROM pg_depend
 		WHERE refclassid = 'pg_namespace'::regclass AND refobjid = $1`
 
-	// namesSQL gives the nameRows of those of the OIDs $1 that are the user's objects, and are permanent or in the temporary schema $2.
-	// A table that inherits from one of them comes along: it need not be among the changes, if its parent has no columns.
+	// namesSQL selects a nameRow for each OID in $1 that is a user's object, either permanent or in the temporary schema $2. It adds the tables
+	// that inherit from those objects, because a child whose parent has no columns may be missing from the log of changes.
 	namesSQL = `SELECT id, kind::"char", name::text, is_sequence, cached, pg_is_other_temp_schema(schema) FROM (
 			SELECT oid, 'u', relname, relnamespace, relkind = 'S', relkind = 'S' AND EXISTS (SELECT FROM pg_sequence WHERE seqrelid = oid AND seqcache > 1 OFFSET 0)
 			FROM pg_class WHERE relkind IN ` + usedKinds + ` AND oid = ANY ($1::oid[] || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ARRAY(
@@ -37,7 +37,7 @@ const (
 		) o (id, kind, name, schema, is_sequence, cached)
 		WHERE id >= 16384 AND schema IS DISTINCT FROM to_regnamespace('mtm') AND (schema = $2 OR NOT pg_is_other_temp_schema(schema)) ORDER BY 1, 2`
 
-	// functionsSQL gives functionRows. A body that is stored parsed has no source: see edgesSQL.
+	// functionsSQL selects functionRows. A function whose body is stored as a parse tree has no source text; edgesSQL covers that body.
 	functionsSQL = `SELECT p.oid, proname::text, CASE WHEN p.oid < 16384 THEN '' ELSE lanname::text END, provolatile, proparallel,
 			prorettype IN ('trigger'::regtype, 'event_trigger'::regtype), pronargs > 0 AND pronargs - pronargdefaults <= 1,
 			coalesce((SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = proargtypes[0] AND p.oid >= 16384), false),
@@ -51,14 +51,14 @@ const (
 //go:embed objects.sql
 var edgesSQL string
 
-// The kinds of edgesSQL that are not the graph's.
+// Kinds that edgesSQL returns in addition to those of package graph. objects.sql describes them.
 const (
 	locksRows graph.Kind = 'l'
 	defers    graph.Kind = 'D'
 	virtual   graph.Kind = 'V'
 )
 
-// traitKinds are the kinds that stand for a trait of the object, and not for an edge.
+// traitKinds maps the kinds of edgesSQL rows that describe a trait of an object, instead of an edge, to that trait.
 var traitKinds = map[graph.Kind]graph.Traits{defers: graph.Defers, virtual: graph.Virtual}
 
 type nameRow struct {
@@ -71,7 +71,7 @@ type nameRow struct {
 type functionRow struct {
 	graph.Function
 	Source        string
-	SwitchesStats bool // it has a SET clause for track_counts
+	SwitchesStats bool // the function has a SET clause for track_counts
 }
 
 type edgeRow struct {
@@ -99,15 +99,15 @@ func collectOIDs(ctx context.Context, conn *pgx.Conn, query string, args ...any)
 	return oids, err
 }
 
-// reader reads objects. All its queries must have one snapshot.
+// reader loads graph objects from the system catalogs. All its queries must run in one snapshot.
 type reader struct {
 	conn      *pgx.Conn
 	builtins  map[uint32]statement.Effects
-	temporary uint32 // the one temporary schema that it reads; 0: none
+	temporary uint32 // the OID of the only temporary schema to read, or 0 for none
 	objects   map[uint32]*graph.Object
 }
 
-// readBuiltins reads those of PostgreSQL's functions that may have effects.
+// readBuiltins loads the built-in functions that may have side effects.
 func (r *reader) readBuiltins(ctx context.Context) error {
 	rows, err := collect[functionRow](ctx, r.conn, builtinsSQL)
 	maps.Copy(r.objects, graph.Given())
@@ -123,10 +123,11 @@ func (r *reader) readBuiltins(ctx context.Context) error {
 	return err
 }
 
-// batch bounds the objects of one query, and so the memory that their parse trees take.
+// batch is the most objects that one query reads. It bounds the memory that their parse trees take.
 const batch = 2000
 
-// read notes the objects with those OIDs, or nil for an OID that has none, and the object of OID 0.
+// read loads the objects with the given OIDs into r.objects, with nil for an OID that no object has. It always loads the pseudo-object of OID 0,
+// which holds the casts and event triggers.
 func (r *reader) read(ctx context.Context, oids []uint32) error {
 	for _, oid := range oids {
 		if oid >= firstUserOID {
@@ -186,7 +187,7 @@ func (r *reader) addFunctions(ctx context.Context, oids []uint32) error {
 func (n nameRow) addTo(o *graph.Object) {
 	self := graph.Node{Kind: graph.Kind(n.Kind), OID: n.OID}
 	switch self.Kind {
-	case graph.Call: // graph.Function.Object has given it its names
+	case graph.Call: // graph.Function.Object has already added the edges from the function's name
 		return
 	case graph.Field:
 		o.Edges = append(o.Edges, graph.Edge{From: graph.Node{Kind: graph.Field, Name: n.Name}, To: self})

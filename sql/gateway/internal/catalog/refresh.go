@@ -11,29 +11,30 @@ import (
 	"mtm/sql/gateway/internal/graph"
 )
 
-// Log tells which objects have changed.
+// Log reports which catalog objects have changed.
 type Log interface {
-	// Flush returns when Since has all that is committed now.
+	// Flush waits until Since would return every change that is committed now.
 	Flush(ctx context.Context) error
-	// Since gives the changes behind a mark, in all databases, and the mark of the last. If whole is false, some are missing.
+	// Since returns the changes after the given mark, in all databases, and the mark of the last change. whole is false if some are missing.
 	Since(mtm.CatalogMark) (changes []mtm.CatalogChange, next mtm.CatalogMark, whole bool)
-	// Mark is that of the last change that is known.
+	// Mark returns the position of the last known change.
 	Mark() mtm.CatalogMark
-	// Settling reports whether DDL may be committed that the Version does not show yet. It is asked before the Version.
+	// Settling reports whether DDL may have committed that the Version does not reflect yet. Call Settling before reading the Version.
 	Settling() bool
 }
 
-// begin has plans that use indexes, and are kept however much the catalogs grow.
+// begin starts the transaction in which the catalog is read. Its settings force generic plans with index scans, which stay good however much the
+// catalogs grow.
 const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL max_parallel_workers_per_gather = 0; " +
 	"SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL enable_seqscan = off"
 
-// openSQL gives the database, and which transactions its snapshot does not show.
+// openSQL selects the current database's OID, and the xmax and in-progress list of the snapshot, which identify the invisible transactions.
 const openSQL = `SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), pg_snapshot_xmax(s)::xid,
 	ARRAY(SELECT pg_snapshot_xip(s)::xid) FROM pg_current_snapshot() s`
 
-// renewed is a copy of old in which the changed objects are read again. Unless the changes are whole, all objects are.
+// renewed returns a copy of old in which the changed objects are read again. If the list of changes is not whole, all objects are read.
 //
-// A commit is in the log a moment before other sessions see it. So the changes that are not seen yet are kept for the next time.
+// A commit appears in the log a moment before other sessions can see it. Changes that are not visible yet are therefore kept for the next refresh.
 func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.CatalogChange, whole bool) (*Snapshot, error) {
 	r := *old
 	changes, whole = slices.Concat(old.unseen, changes), whole && old.builtins != nil
@@ -78,13 +79,14 @@ func (old *Snapshot) renewed(ctx context.Context, conn *pgx.Conn, changes []mtm.
 	})
 }
 
-// Private is a session's temporary objects, which no Snapshot has.
+// Private holds a session's temporary objects, which the shared Snapshot leaves out.
 type Private struct {
-	objects  map[uint32]*graph.Object
-	over, is *Index // the last that they were added to, and the result
+	objects map[uint32]*graph.Object
+	// over and is cache the argument and the result of the last call of Over.
+	over, is *Index
 }
 
-// Over is x with the temporary objects. p may be nil.
+// Over returns x extended by the session's temporary objects. p may be nil.
 func (p *Private) Over(x *Index) *Index {
 	if p == nil || len(p.objects) == 0 {
 		return x
@@ -95,7 +97,7 @@ func (p *Private) Over(x *Index) *Index {
 	return p.is
 }
 
-// readPrivate reads what is committed in a temporary schema.
+// readPrivate reads the committed objects of a temporary schema.
 func (r *Snapshot) readPrivate(ctx context.Context, conn *pgx.Conn, schema uint32) (*Private, error) {
 	read := reader{conn: conn, builtins: r.builtins, temporary: schema, objects: map[uint32]*graph.Object{}}
 	err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) error {

@@ -9,23 +9,32 @@ import (
 	"mtm/sql/statement"
 )
 
-// Snapshot is the user's code and relations at one time. It is never changed once it is shared.
+// Snapshot describes the user's code and relations at one point in time. It is immutable once it is shared.
 type Snapshot struct {
 	*Index
-	Redefined int // differs once a function, type or operator has been altered or dropped
+	// Redefined is a counter that increases when a function, type or operator is altered or dropped.
+	Redefined int
 
-	current      func() bool // the catalog has not changed since it was read
-	settled      func() bool // nor is it being changed; nil: that cannot be known
-	version      Version     // of the catalog, when it was read
-	mark         mtm.CatalogMark
-	unseen       []mtm.CatalogChange          // those before mark whose transactions had not ended yet
-	unread       bool                         // the catalog has changed, and could not be read: any statement may do anything
-	builtins     map[uint32]statement.Effects // nil: it was never read
-	suspects     []string                     // see Lessons
-	lockingViews map[string]statement.Clauses // by name
+	// current reports whether the catalog is unchanged since the Snapshot was read.
+	current func() bool
+	// settled reports whether the catalog is unchanged and no DDL is being committed either. It is nil if that cannot be known.
+	settled func() bool
+	// version is the catalog's Version when the Snapshot was read.
+	version Version
+	mark    mtm.CatalogMark
+	// unseen has the changes before mark whose transactions were not yet visible when the Snapshot was read.
+	unseen []mtm.CatalogChange
+	// unread is true if the catalog has changed and could not be read. Any statement is then assumed to have any effect.
+	unread bool
+	// builtins has the effects of built-in functions by OID, or is nil if the catalog was never read.
+	builtins map[uint32]statement.Effects
+	// suspects names the functions that are assumed to make a transaction unpreparable (see Lessons).
+	suspects []string
+	// lockingViews has the locking clauses of views and rules, by relation name.
+	lockingViews map[string]statement.Clauses
 }
 
-// Index is a graph that remembers its answers.
+// Index is a graph.Graph with a cache of the results of Walk.
 type Index struct {
 	*graph.Graph
 	reached sync.Map // of *graph.Reach, by graph.Node
@@ -33,7 +42,7 @@ type Index struct {
 
 var nothing = &graph.Reach{}
 
-// Reach is what n leads to. It must not be changed.
+// Reach returns everything that is reachable from n. The result is shared, and must not be modified.
 func (x *Index) Reach(n graph.Node) *graph.Reach {
 	if !x.Knows(n) {
 		return nothing
@@ -46,10 +55,10 @@ func (x *Index) Reach(n graph.Node) *graph.Reach {
 	return reach
 }
 
-// At are the facts of n.
+// At returns the possible effects of all code that is reachable from n.
 func (x *Index) At(n graph.Node) graph.Facts { return x.Reach(n).Facts }
 
-// with is x with other objects.
+// with returns an Index in which the given objects are added, replaced or removed. It returns x itself if nothing differs.
 func (x *Index) with(objects map[uint32]*graph.Object) *Index {
 	if changed := x.With(objects); changed != x.Graph {
 		return &Index{Graph: changed}
@@ -57,13 +66,13 @@ func (x *Index) with(objects map[uint32]*graph.Object) *Index {
 	return x
 }
 
-// Settled reports whether no DDL can have been committed since r was read. Then PostgreSQL has run nothing that r does not know.
+// Settled reports whether no DDL can have committed since r was read, so that PostgreSQL has used no definition that r lacks.
 func (r *Snapshot) Settled() bool { return r.Follows() && r.settled() }
 
-// Follows reports whether r is kept up to date by all that changes the catalog. If not, it may lack relations.
+// Follows reports whether r was refreshed from a log of all catalog changes. If not, r may lack relations.
 func (r *Snapshot) Follows() bool { return r.settled != nil && !r.unread }
 
-// Outdated reports whether the catalog may have changed since r was read. One that was never read does not tell.
+// Outdated reports whether the catalog may have changed since r was read. It returns false for a nil or never-read Snapshot.
 func (r *Snapshot) Outdated() bool { return r != nil && (r.unread || r.version != nil && !r.current()) }
 
 // Has reports whether the user has a function of that name.
@@ -71,7 +80,7 @@ func (r *Snapshot) Has(function string) bool {
 	return slices.ContainsFunc(r.From(graph.Node{Kind: graph.Call, Name: function}), func(n graph.Node) bool { return n.OID >= firstUserOID })
 }
 
-// Of is what code may do.
+// Of returns the possible effects of code, including those of the functions, views and triggers that it reaches.
 func (r *Snapshot) Of(code statement.Code) graph.Facts {
 	facts := graph.Facts{Direct: code.Effects, Commands: code.Commands}
 	graph.Roots(&code, func(n graph.Node, likely bool) { facts = facts.And(r.At(n).As(likely)) })
@@ -84,7 +93,7 @@ func (r *Snapshot) Of(code statement.Code) graph.Facts {
 	return facts
 }
 
-// Settings are those that code is known to change for its session, sorted.
+// Settings returns the sorted names of the settings that code is known to change for the session, directly or through what it calls.
 func (r *Snapshot) Settings(code statement.Code) []string {
 	names := slices.Clone(code.Settings)
 	graph.Roots(&code, func(n graph.Node, _ bool) { names = append(names, r.Reach(n).Settings...) })
@@ -92,7 +101,8 @@ func (r *Snapshot) Settings(code statement.Code) []string {
 	return slices.Compact(names)
 }
 
-// Unprepares reports whether to use or write a relation runs, without a further write, code that cannot be prepared.
+// Unprepares reports whether reading or writing (as how says) the relation runs code that makes PREPARE TRANSACTION fail. Code that only a further
+// write would fire does not count.
 func (x *Index) Unprepares(oid uint32, how graph.Kind) bool {
 	leads := func(to graph.Node) bool { return x.At(to).Direct&statement.Unpreparable != 0 }
 	return slices.ContainsFunc(x.From(graph.Node{Kind: graph.Use, OID: oid}), leads) ||

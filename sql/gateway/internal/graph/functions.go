@@ -7,26 +7,32 @@ import (
 	"mtm/sql/statement"
 )
 
-// Function is what pg_proc says of one.
+// Function holds the attributes of one function from pg_proc.
 type Function struct {
-	OID        uint32
-	Name       string
-	Language   string // empty: it comes with PostgreSQL
-	Volatility byte   // provolatile
-	Parallel   byte   // proparallel. PostgreSQL demands that a safe one neither writes nor changes its session
-	Trigger    bool
-	Unary      bool // it can be called with one argument, and so as a field
-	OfRow      bool // … which is a row
-	TakesText  bool // or a name or a relation, so that in C it may run what it is given
+	OID  uint32
+	Name string
+	// Language is empty for a built-in function.
+	Language   string
+	Volatility byte // provolatile
+	// Parallel is proparallel. PostgreSQL requires that a parallel-safe function neither writes nor changes session state.
+	Parallel byte
+	Trigger  bool
+	// Unary is true if the function can be called with one argument, and therefore also in field notation (x.f).
+	Unary bool
+	// OfRow is true if the function's first argument can be a row.
+	OfRow bool
+	// TakesText is true if an argument is a text, a name or a relation, which a C function might run or read.
+	TakesText bool
 }
 
-// Compiled reports whether its source is only a symbol.
+// Compiled reports whether the function is built in or written in C, so that its prosrc is only a symbol name.
 func (f Function) Compiled() bool {
 	return f.Language == "" || f.Language == "c" || f.Language == "internal"
 }
 
-// repeatable has the beginnings of the names of PostgreSQL's volatile functions whose second call after a rollback does no harm: they only
-// read, or are undone, or leave a gap in a sequence. Any other, also one of a later version, Lingers. Advisory locks have effects of their own.
+// repeatable lists name prefixes of the built-in volatile functions that are safe to call again after a rollback: they only read, are rolled back,
+// or merely leave a gap in a sequence. Every other volatile built-in, including those of future versions, gets statement.Lingers. Advisory lock
+// functions have separate effects.
 var repeatable = strings.Fields(`amvalidate array_ brin_ clock_timestamp curr gen_random_uuid gin_ lastval nextval random setseed setval timeofday txid_ uuid
 	lo_close lo_creat lo_from_bytea lo_get lo_import lo_lseek lo_open lo_put lo_tell lo_truncate lo_unlink loread lowrite plpgsql_
 	pg_advisory_ pg_try_advisory_ pg_available_ pg_blocking_pids pg_clear_ pg_collation_ pg_control_ pg_current_ pg_database_ pg_export_snapshot
@@ -34,16 +40,16 @@ var repeatable = strings.Fields(`amvalidate array_ brin_ clock_timestamp curr ge
 	pg_partition_ pg_prepared_xact pg_read_ pg_relation_size pg_restore_ pg_safe_snapshot_ pg_sequence_ pg_show_ pg_sleep pg_stat_clear_snapshot
 	pg_stat_file pg_stat_force_ pg_stat_get_ pg_stat_have_ pg_table pg_total_relation_size pg_wal_summary_ pg_xact_ set_config`)
 
-// knownSymbols are those of the triggers in PostgreSQL's own extensions that run no SQL of the user's.
+// knownSymbols lists the C symbols of the trigger functions in PostgreSQL's contrib extensions that run no user SQL.
 var knownSymbols = []string{"autoinc", "insert_username", "moddatetime", "lo_manage", "triggered_change_notification", "check_primary_key"}
 
-// Read tells what the function does itself. source is its prosrc.
+// Read returns the effects of the function's own body, without those of its callees. source is its prosrc.
 func (f Function) Read(source string) (code statement.Code) {
 	volatile := f.Volatility == 'v'
 	switch {
 	case f.Language == "":
 		return builtin(f.Name, volatile)
-	case f.Language == "internal": // another name for one of PostgreSQL's
+	case f.Language == "internal": // an alias of a built-in function
 		name := strings.NewReplacer("be_", "", "_with_oid", "", "_by_name", "", "_oid", "").Replace(source)
 		code = builtin(name, false)
 		code.Calls = []string{statement.CodeName(name)}
@@ -53,20 +59,21 @@ func (f Function) Read(source string) (code statement.Code) {
 			code.Effects |= statement.Writes
 		}
 	case slices.Contains(knownSymbols, source):
-		if code.Effects = statement.BuiltinEffects(source); source == "autoinc" || source == "check_primary_key" { // their arguments name relations
+		if code.Effects = statement.BuiltinEffects(source); source == "autoinc" || source == "check_primary_key" {
+			// The trigger arguments of these two functions name relations, which the graph cannot list.
 			code.Commands = statement.Unlisted
 		}
-	case strings.HasPrefix(source, "dblink_"): // it runs SQL in another session
+	case strings.HasPrefix(source, "dblink_"): // dblink runs SQL in another session, which a rollback does not undo
 		code.Effects = statement.Lingers
 	case f.Parallel != 's' && (volatile || f.Volatility == 's' && f.TakesText):
 		code.Effects = statement.Obscure
-	case f.Volatility != 'i' && f.TakesText: // it may read a table by name
+	case f.Volatility != 'i' && f.TakesText: // the C function may read a table whose name it is passed
 		code.Commands = statement.Unlisted
 	}
 	return code
 }
 
-// builtin is what one of PostgreSQL's functions does, whatever its arguments are.
+// builtin returns the possible effects of the named built-in function, for any arguments.
 func builtin(name string, volatile bool) statement.Code {
 	code := statement.Code{Effects: statement.BuiltinEffects(statement.CodeName(name))}
 	switch {
@@ -76,7 +83,8 @@ func builtin(name string, volatile bool) statement.Code {
 		code.Commands = statement.Unlisted
 	case name == "set_config":
 		code.Effects, code.Settings = statement.Sets, []string{statement.AnyName}
-	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite": // they run a query
+	case strings.Contains(name, "_to_xml"), name == "ts_stat", name == "ts_rewrite":
+		// These functions run a query that is passed or built at run time.
 		code.Effects = statement.Obscure
 	case volatile && !slices.ContainsFunc(repeatable, func(start string) bool { return strings.HasPrefix(name, start) }):
 		code.Effects |= statement.Lingers
@@ -84,7 +92,7 @@ func builtin(name string, volatile bool) statement.Code {
 	return code
 }
 
-// Object is f, which does code, with the edges from its names.
+// Object builds the graph object for f, whose body is summarized by code. The object has the edges that lead from f's name to f.
 func (f Function) Object(code statement.Code) *Object {
 	o := &Object{Code: &code, Traits: TraitsOf(code.Effects), Refused: f.Compiled() && f.Volatility == 'v' && f.Parallel == 'u'}
 	if !f.Trigger && (!f.Compiled() && code.Effects&(statement.Undoes|statement.Obscure) != 0 || code.Effects&statement.WritesLarge != 0) {
@@ -92,9 +100,10 @@ func (f Function) Object(code statement.Code) *Object {
 	}
 	n, name := Node{Kind: Call, OID: f.OID}, statement.CodeName(f.Name)
 	if f.Language == "" {
-		o.Traits = 0 // it counts where it is used
+		o.Traits = 0 // the traits of a built-in count for the objects that use it
 		switch name {
-		case "set_config", "pg_logical_emit_message": // where a text calls these, the lexer has read their arguments
+		case "set_config", "pg_logical_emit_message":
+			// These two get no edge from their name, because the lexer derives the effects of each call from its arguments.
 			return o
 		case "nextval":
 			n = NamedDraw
@@ -109,7 +118,7 @@ func (f Function) Object(code statement.Code) *Object {
 	return o
 }
 
-// TraitsOf are those of an object that has such effects itself.
+// TraitsOf returns the traits of an object whose own code has the given effects.
 func TraitsOf(effects statement.Effects) (traits Traits) {
 	for effect, trait := range map[statement.Effects]Traits{
 		statement.LocksTable: LocksTables, statement.SessionLock | statement.TransactionLock: TakesAdvisory, statement.Unpreparable: Unprepares,
@@ -121,14 +130,17 @@ func TraitsOf(effects statement.Effects) (traits Traits) {
 	return traits
 }
 
-// These stand for code that is no function. Their OIDs are not those of any.
+// Pseudo-functions, which represent effects that belong to no real function. No real function has these OIDs.
 var (
-	NamedDraw     = Node{Kind: Call, OID: 1} // a call of nextval() whose sequence is known
-	ForeignServer = Node{Kind: Call, OID: 2} // where foreign tables lead
-	anySetting    = Node{Kind: Call, OID: 3} // a write to pg_settings
+	// NamedDraw represents a call of nextval() whose sequence is known.
+	NamedDraw = Node{Kind: Call, OID: 1}
+	// ForeignServer represents access to a foreign server. Every foreign table has an edge to it.
+	ForeignServer = Node{Kind: Call, OID: 2}
+	// anySetting represents a write to pg_settings, which may change any setting.
+	anySetting = Node{Kind: Call, OID: 3}
 )
 
-// Given are the objects behind those nodes, which every graph has.
+// Given returns the objects that every graph contains: NamedDraw, ForeignServer, anySetting and the view pg_settings.
 func Given() map[uint32]*Object {
 	const settingsView = 4
 	return map[uint32]*Object{

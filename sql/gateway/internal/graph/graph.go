@@ -1,8 +1,8 @@
-// Package graph tells what code may do, and which relations it may use, directly or through the functions, views, triggers and types that
-// it reaches. It is pure.
+// Package graph computes which effects SQL code may have, and which relations it may use, directly or through the functions, views, triggers and
+// types that it reaches. It performs no I/O.
 //
-// A node is an object or a name. A name leads to every object that has it, whatever its schema and arguments, so answers err towards too
-// much. What cannot be read is statement.Obscure, which must be taken for anything.
+// A node is an object or a name. A name leads to every object of that name, whatever its schema and arguments, so results are over-approximations.
+// Code that cannot be analyzed has the effect statement.Obscure, and must be assumed to do anything.
 //
 // The cost of a question depends on what the code reaches, and the cost of a change on what has changed. Neither depends on the size of the graph.
 package graph
@@ -19,23 +19,35 @@ import (
 // Kind says what a Node is, and how it comes to run code.
 type Kind byte
 
-// The kinds. Some stand for others too: Fill and Change for Write, and Write for Use.
+// The values of Kind. Some imply others: Fill and Change imply Write, and Write implies Use.
 const (
-	Call     Kind = 'f' // a function
-	Use      Kind = 'u' // a relation that is named: its query, its policies, the types of its columns
-	Write    Kind = 'w' // one whose rows are written: its triggers, rules and checks, and the functions in its defaults
-	Fill     Kind = 'd' // one that code writes by name: the sequences in its defaults
-	Change   Kind = 'c' // one whose rows are updated or deleted: the foreign keys that refer to it
-	Scan     Kind = 's' // one whose rows the session itself may read
-	Query    Kind = 'q' // one whose rows parallel workers may read too
-	Heirs    Kind = 'h' // leads to the partitions and children of a table, which are treated as the table is
-	Type     Kind = 't' // its checks, casts and operators
-	Field    Kind = 'o' // an operator, or a function that is written as a field
-	Events   Kind = 'e' // the event triggers
-	Anywhere Kind = '*' // what any statement may run unnamed: casts and SQL's own operators, between built-in types
+	// Call is a function that is called.
+	Call Kind = 'f'
+	// Use is a relation that is mentioned. It leads to the relation's view query, its policies and the types of its columns.
+	Use Kind = 'u'
+	// Write is a relation whose rows are written. It leads to the relation's triggers, rules and checks, and the functions in its defaults.
+	Write Kind = 'w'
+	// Fill is a relation that code names as the target of a write. It leads to the sequences in the relation's defaults.
+	Fill Kind = 'd'
+	// Change is a relation whose rows are updated or deleted. It leads along the foreign keys that reference the relation.
+	Change Kind = 'c'
+	// Scan is a relation whose rows the session's own process may read.
+	Scan Kind = 's'
+	// Query is a relation whose rows parallel workers may read too.
+	Query Kind = 'q'
+	// Heirs leads to the partitions and inheritance children of a table, which are treated like the table itself.
+	Heirs Kind = 'h'
+	// Type is a data type. It leads to the type's checks, casts and operators.
+	Type Kind = 't'
+	// Field is an operator, or a function that is called in field notation (x.f).
+	Field Kind = 'o'
+	// Events leads to the event triggers.
+	Events Kind = 'e'
+	// Anywhere leads to code that any statement may run without naming it: user-defined casts and standard operators between built-in types.
+	Anywhere Kind = '*'
 )
 
-// Node is an object by its OID, or all objects of a name, as statement.CodeName gives it.
+// Node identifies either one object by its OID, or all objects with a name, as normalized by statement.CodeName.
 type Node struct {
 	Kind Kind
 	OID  uint32
@@ -45,32 +57,34 @@ type Node struct {
 // Edge says that From may run To.
 type Edge struct{ From, To Node }
 
-// Traits say what an Object is or has.
+// Traits are flags that describe an Object.
 type Traits uint16
 
-// The traits.
+// The values of Traits.
 const (
-	Sequence      Traits = 1 << iota // it is a sequence
-	Cached                           // … of which a session takes several values at once
-	Temporary                        // it is a temporary relation
-	Defers                           // it has a trigger of the user's that can be deferred
-	Traps                            // it may trap an error, or write a large object where no write is expected
-	LocksTables                      // it may run LOCK TABLE
-	TakesAdvisory                    // it may take an advisory lock
-	Unprepares                       // it may do what cannot be prepared
-	Virtual                          // it has a virtual generated column, and the whole row is its replica identity
+	Sequence      Traits = 1 << iota // a sequence
+	Cached                           // a sequence with CACHE above 1
+	Temporary                        // a temporary relation
+	Defers                           // a relation with a deferrable user trigger
+	Traps                            // code that may trap an error, or write a large object where no write is expected
+	LocksTables                      // code that may run LOCK TABLE
+	TakesAdvisory                    // code that may take an advisory lock
+	Unprepares                       // code that may make PREPARE TRANSACTION fail
+	Virtual                          // a table with a virtual generated column and REPLICA IDENTITY FULL
 )
 
-// Object is all that the catalogs say of one OID. Its edges may begin elsewhere: a foreign key leads from the table that it refers to.
+// Object holds what the system catalogs say about one OID. Its edges may start at other objects: for example, the edge of a foreign key starts at
+// the referenced table.
 type Object struct {
 	Edges   []Edge
 	Traits  Traits
-	Code    *statement.Code // of a function
-	Refused bool            // see Facts
+	Code    *statement.Code // the summary of a function's body; nil for other objects
+	Refused bool            // see Facts.Refused
 }
 
-// Replaces reports whether old, which may be nil, is a function, type or operator of the user's with that OID. To alter one of those
-// waits for no transaction that uses it. o, which may be nil too, gets the old names of a type: a compiled function goes on using it by them.
+// Replaces reports whether old, the previous object with this OID, is a user-defined function, type or operator. PostgreSQL alters those without
+// waiting for the transactions that use them. For a type, Replaces also copies the old names to o, because an already compiled function keeps using
+// the type under them. Both o and old may be nil.
 func (o *Object) Replaces(oid uint32, old *Object) (code bool) {
 	if old == nil || oid < firstUserOID {
 		return false
@@ -86,23 +100,24 @@ func (o *Object) Replaces(oid uint32, old *Object) (code bool) {
 	return code || old.Code != nil
 }
 
-// firstUserOID is the first that initdb does not use.
+// firstUserOID is the lowest OID of objects that are created after initdb (PostgreSQL's FirstNormalObjectId).
 const firstUserOID = 16384
 
-// Graph never changes. The zero value is empty.
+// Graph is an immutable graph of catalog objects, with edges to the code and relations that each may use. The zero value is empty.
 type Graph struct {
 	objects shared[uint32, *Object]
 	links   shared[Node, []link]
-	count   [16]int // of the objects with each trait
+	count   [16]int // the number of objects with each trait, by bit position
 }
 
-// link is the end of an edge, and the object that has the edge.
+// link is the target of an edge, together with the OID of the object that contributed the edge.
 type link struct {
 	to    Node
 	owner uint32
 }
 
-// With is g with those objects in place of what it had for their OIDs; nil removes one. It is g itself if nothing differs.
+// With returns a copy of g in which the given objects replace those with the same OIDs; a nil object removes its OID. With returns g itself if
+// nothing differs.
 func (g *Graph) With(objects map[uint32]*Object) *Graph {
 	next, changed, added := *g, map[uint32]bool{}, map[Node][]link{}
 	setObject, setLinks := next.objects.edit(), next.links.edit()
@@ -131,7 +146,7 @@ func (g *Graph) With(objects map[uint32]*Object) *Graph {
 	return &next
 }
 
-// tally counts the traits of o, which may be nil, and gives its edges.
+// tally adds by to the counter of each trait of o, and returns o's edges. o may be nil.
 func (g *Graph) tally(o *Object, by int) []Edge {
 	if o == nil {
 		return nil
@@ -154,10 +169,10 @@ func (g *Graph) Any(traits Traits) bool {
 	return false
 }
 
-// Object is that of an OID, or nil. It must not be changed.
+// Object returns the object with the given OID, or nil. The result must not be modified.
 func (g *Graph) Object(oid uint32) *Object { return g.objects.get(oid) }
 
-// Traits are those of the object with that OID.
+// Traits returns the traits of the object with the given OID, or 0 if there is no such object.
 func (g *Graph) Traits(oid uint32) Traits {
 	if o := g.objects.get(oid); o != nil {
 		return o.Traits
@@ -165,7 +180,7 @@ func (g *Graph) Traits(oid uint32) Traits {
 	return 0
 }
 
-// From gives the ends of the edges that begin at n.
+// From returns the targets of the edges that start at n.
 func (g *Graph) From(n Node) (ends []Node) {
 	for _, l := range g.links.get(n) {
 		ends = append(ends, l.to)
@@ -173,14 +188,14 @@ func (g *Graph) From(n Node) (ends []Node) {
 	return ends
 }
 
-// shared is a map whose copies share the parts that they have not changed.
+// shared is a copy-on-write map. It is split into 256 parts, and copies share the parts that they have not changed.
 type shared[K comparable, V any] struct{ parts [256]map[K]V }
 
 var seed = maphash.MakeSeed()
 
 func (s *shared[K, V]) get(key K) V { return s.parts[uint8(maphash.Comparable(seed, key))][key] }
 
-// edit gives a function that sets or deletes keys in s, and in no other copy.
+// edit returns a function that sets or deletes keys in s without affecting other copies of s.
 func (s *shared[K, V]) edit() func(key K, value V, present bool) {
 	var own [256]bool
 	return func(key K, value V, present bool) {

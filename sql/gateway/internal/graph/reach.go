@@ -6,16 +6,21 @@ import (
 	"mtm/sql/statement"
 )
 
-// Reach is all that a node leads to.
+// Reach summarizes the code and the relations that are reachable from one node.
 type Reach struct {
 	Facts
-	Settings  []string          // that it is known to change for the session
-	Relations map[Kind][]uint32 // those that it reaches in each way. They are all, unless Commands has statement.Unlisted or it is Obscure
-	Sequences []uint32          // from which it may draw
-	Traits    Traits            // of the relations; Defers only of those that it writes
+	// Settings names the settings that the code is known to change for the session.
+	Settings []string
+	// Relations has the OIDs of the reached relations, by kind of access. The lists are complete unless the code is statement.Unlisted or
+	// statement.Obscure.
+	Relations map[Kind][]uint32
+	// Sequences has the OIDs of the sequences from which the code may take values.
+	Sequences []uint32
+	// Traits is the union of the reached relations' traits. Defers counts only for relations that are written.
+	Traits Traits
 }
 
-// Roots visits the nodes that code names. likely: the name stands where it runs that node.
+// Roots calls visit for each node that code refers to. likely is true if the name appears in a position where it would really run that node.
 func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 	each := func(kind Kind, names []string, likely bool) {
 		for _, name := range names {
@@ -23,7 +28,7 @@ func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 		}
 	}
 	each(Call, code.Calls, true)
-	each(Use, code.Calls, false) // a cast, or a table with a list of columns
+	each(Use, code.Calls, false) // what looks like a call may be a cast, or a table with a column list
 	each(Use, code.Names, true)
 	each(Use, code.Targets, false)
 	each(Fill, code.Written, true)
@@ -32,7 +37,7 @@ func Roots(code *statement.Code, visit func(n Node, likely bool)) {
 	visit(Node{Kind: Anywhere}, true)
 }
 
-// Sources visits the names whose rows code may read. They add nothing to its Facts.
+// Sources calls visit for each name of a relation whose rows code may read. These nodes add nothing to the code's Facts.
 func Sources(code *statement.Code, visit func(n Node)) {
 	for _, name := range code.Queried {
 		visit(Node{Kind: Query, Name: name})
@@ -47,7 +52,7 @@ func (k Kind) ofRelation() bool {
 	return k == Use || k == Write || k == Fill || k == Change || k == Scan || k == Query
 }
 
-// stored is the node under which the edges of n are kept: a name has one list for all that is done to a relation.
+// stored returns the key under which the edges of n are kept. All kinds of access to a relation's name share one list, under Use.
 func (n Node) stored() Node {
 	if n.OID == 0 && n.Kind.ofRelation() {
 		n.Kind = Use
@@ -60,7 +65,7 @@ func (g *Graph) Knows(n Node) bool {
 	return n.OID != 0 && (n.Kind == Call || n.Kind.ofRelation()) || n.Name == statement.AnyName || len(g.links.get(n.stored())) > 0
 }
 
-// Walk finds what n leads to.
+// Walk traverses the graph from n, and summarizes everything that it reaches.
 func (g *Graph) Walk(n Node) *Reach {
 	w := walker{Graph: g, found: &Reach{Relations: map[Kind][]uint32{}}, seen: map[Node]way{}}
 	w.visit(n, direct)
@@ -76,16 +81,19 @@ func sorted[T uint32 | string](list []T) []T {
 	return slices.Clip(slices.Compact(list))
 }
 
-// way is how surely code is run. Each is one bit.
+// way says how the walk reached a node, and thus how certain it is that the node's code runs. Each value is one bit.
 type way uint8
 
 const (
-	direct   way = 1 << iota
-	anywhere     // by an Anywhere. A plain write there is left to the guard, or every read would need a block
-	fired        // by a write, or by a name that is computed or may be a mere column
+	direct way = 1 << iota
+	// anywhere means reached through an Anywhere node. A plain write in such code is left for the read-only default to catch; otherwise every read
+	// would need a transaction block.
+	anywhere
+	// fired means reached through a write, or through a name that is computed or may be a mere column.
+	fired
 )
 
-// As is f if it is reached by a name that is likely, or not, to be meant.
+// As returns f unchanged if the name that led to it is likely to mean that code. Otherwise it moves the Direct effects to Fired.
 func (f Facts) As(likely bool) Facts {
 	if likely {
 		return f
@@ -129,7 +137,8 @@ func (w *walker) visit(n Node, by way) {
 	}
 }
 
-// anyRelation is for a name that is computed. Only what has edges of its own can add facts.
+// anyRelation handles a relation name that is computed at run time, by visiting every relation that it could mean. Only nodes with outgoing edges
+// can add facts, so the others are skipped.
 func (w *walker) anyRelation(kind Kind) {
 	if w.found.Commands |= statement.Unlisted; kind == Scan || kind == Query {
 		return

@@ -1,5 +1,5 @@
 // Package reply buffers the messages for a client. It can hold the answer to a request back, so that the request can be run again
-// unnoticed, and so that no CommandComplete precedes the outcome of its commit. It is pure.
+// unnoticed, and so that no CommandComplete precedes the outcome of its commit. It performs no I/O.
 package reply
 
 import (
@@ -11,45 +11,58 @@ import (
 
 // Sizes, in bytes.
 const (
-	WriteAt     = 16 << 10 // so much is written, whatever follows
-	readLimit   = 16 << 10 // of the answer to a read that is held back: it is rarely run again, and its client may wait for the first rows
-	answerLimit = 1 << 20  // of any other answer
-	cancelHold  = 1 << 20  // beyond those, while a request to cancel the statement is on its way
+	// WriteAt is the amount of output that is written to the client without waiting for more.
+	WriteAt = 16 << 10
+	// readLimit is how much of a read's response is held back. Reads are rarely retried, and the client may be waiting for the first rows.
+	readLimit = 16 << 10
+	// answerLimit is how much of any other response is held back.
+	answerLimit = 1 << 20
+	// cancelHold is added to readLimit or answerLimit while a cancel request for the statement is in flight.
+	cancelHold = 1 << 20
 
-	maxSentNotices = 4096 // of one request that are remembered; a repetition sends later ones again
+	// maxSentNotices is how many sent notices are remembered per request. A retry of the request sends any further ones a second time.
+	maxSentNotices = 4096
 )
 
-// Hold says what is held back.
+// Hold says which output a Buffer holds back from the client.
 type Hold uint8
 
-// The holds.
+// The values of Hold.
 const (
-	None     Hold = iota
-	Answer        // all, up to readLimit
-	Complete      // all, up to answerLimit, and then still each CommandComplete with what follows it
+	None Hold = iota
+	// Answer holds back all output, up to readLimit.
+	Answer
+	// Complete holds back all output up to answerLimit. Beyond that limit, it still holds back each CommandComplete and what follows it.
+	Complete
 )
 
 // Buffer is the output of one session. The zero value is ready.
 type Buffer struct {
-	// Leased: what was read may go out only while the node has a lease.
+	// Leased is true if the output has results of a read, which may be sent only while the node holds its lease (its permission to serve reads).
 	Leased bool
-	// Calm: a commit is under way, and a few bytes before its answer are not worth waking the client for.
+	// Calm is true during a commit. Output below WriteAt then stays buffered, to avoid waking the client before the commit's result.
 	Calm bool
 
-	buf     []byte
-	free    int // so much of buf is not held back
-	hold    Hold
-	holding bool // what is added is held back
-	spilled bool // some of what was to be held back was let go
-	extra   int  // so much may be held back beyond the limit
-	stage   stage
-	failed  bool // see Failed
+	buf []byte
+	// free is the number of bytes at the start of buf that are not held back.
+	free int
+	hold Hold
+	// holding is true while newly added output is held back.
+	holding bool
+	// spilled is true if output that should have been held back was released early.
+	spilled bool
+	// extra is the number of bytes that may be held back beyond the usual limit.
+	extra  int
+	stage  stage
+	failed bool // see Failed
 
-	sent   []uint32 // checksums of the notices that went ahead of a held answer
-	raised int      // how many of those the current attempt has raised
+	// sent has the checksums of the notices that were sent ahead of a held-back response, so that a retry does not send them again.
+	sent []uint32
+	// raised is how many of the notices in sent the current attempt has raised.
+	raised int
 }
 
-// Due is how many bytes are to be written.
+// Due returns the number of bytes that should be written to the client now.
 func (b *Buffer) Due() int {
 	if b.Calm && b.free < WriteAt {
 		return 0
@@ -57,7 +70,7 @@ func (b *Buffer) Due() int {
 	return b.free
 }
 
-// Take gives them, in spare.
+// Take removes and returns the bytes that are due to the client. The Buffer reuses spare as its next buffer.
 func (b *Buffer) Take(spare []byte) []byte {
 	n := b.Due()
 	if cap(spare) > 4*WriteAt {
@@ -68,13 +81,14 @@ func (b *Buffer) Take(spare []byte) []byte {
 	return out
 }
 
-// NewRequest forgets what concerned the request before, whose answer has been taken.
+// NewRequest resets the per-request state. The response to the previous request must have been taken.
 func (b *Buffer) NewRequest() { b.Leased, b.sent, b.raised, b.failed = false, nil, 0, false }
 
-// Failed reports whether the answer to the request has an error. Ask it only of an answer without rows: a piece of a row can look like an error.
+// Failed reports whether the response to the current request contains an error. It is reliable only for responses without rows, because a fragment
+// of a row can look like an ErrorResponse.
 func (b *Buffer) Failed() bool { return b.failed }
 
-// Add gives the client a message, or a piece of one.
+// Add appends a message, or a fragment of one, to the output for the client.
 func (b *Buffer) Add(msg []byte) {
 	b.failed = b.failed || len(msg) > 0 && msg[0] == 'E'
 	if b.stage.on {
@@ -94,7 +108,7 @@ func (b *Buffer) add(msg []byte) {
 	}
 }
 
-// AddComplete is Add for a CommandComplete.
+// AddComplete appends a CommandComplete. Under the hold Complete, the message is held back even if earlier output had to be released.
 func (b *Buffer) AddComplete(msg []byte) {
 	if b.stage.on {
 		b.completeStaged(msg)
@@ -107,7 +121,8 @@ func (b *Buffer) AddComplete(msg []byte) {
 	b.Add(msg)
 }
 
-// AddAside gives the client what belongs to no answer, such as a notification. It is never dropped, and waits only for a staged answer.
+// AddAside appends an asynchronous message, such as a notification, ahead of any held-back output. The message is never dropped, and is delayed
+// only while a response is staged.
 func (b *Buffer) AddAside(msg []byte) {
 	if b.stage.on {
 		b.stage.asides = append(b.stage.asides, msg...)
@@ -121,8 +136,8 @@ func (b *Buffer) addAside(msg []byte) {
 	b.free += len(msg)
 }
 
-// AddNotice gives the client a NoticeResponse, unless it has it from an earlier attempt. It reports whether that is held back: so the
-// messages of a quick statement keep their order. If the statement goes on running, SendNotices is due.
+// AddNotice appends a NoticeResponse, unless an earlier attempt of the request already sent it. It reports whether the notice is held back, which
+// keeps the messages of a quick statement in order. If the statement keeps running, the caller should then call SendNotices.
 func (b *Buffer) AddNotice(msg []byte) (held bool) {
 	if b.raised < len(b.sent) && b.sent[b.raised] == crc32.ChecksumIEEE(msg) {
 		b.raised++
@@ -140,7 +155,7 @@ func (b *Buffer) AddNotice(msg []byte) (held bool) {
 	return true
 }
 
-// SendNotices lets the notices that are held back go ahead of the rest. The request can still be run again.
+// SendNotices releases the held-back notices ahead of the rest of the response. The request can still be retried afterwards.
 func (b *Buffer) SendNotices() {
 	held := slices.Clone(b.buf[b.free:])
 	b.buf = b.buf[:b.free]
@@ -156,12 +171,12 @@ func (b *Buffer) SendNotices() {
 	}
 }
 
-// Hold lets go of what is held back, and holds what follows as h says.
+// Hold releases all held-back output, and applies h to the output that follows.
 func (b *Buffer) Hold(h Hold) {
 	b.free, b.hold, b.holding, b.spilled, b.extra = len(b.buf), h, h != None, false, 0
 }
 
-// Spill lets go of what is held back, in the middle of an answer.
+// Spill releases the held-back output in the middle of a response, after which the request cannot be retried unnoticed.
 func (b *Buffer) Spill() { b.free, b.holding, b.spilled = len(b.buf), false, true }
 
 func (b *Buffer) overfull(more int) bool {
@@ -172,7 +187,8 @@ func (b *Buffer) overfull(more int) bool {
 	return len(b.buf)-b.free+more > limit+b.extra
 }
 
-// HoldMore raises the limit, so that a statement's rows do not overtake its cancel. It fails if the client has part of the answer.
+// HoldMore raises the limit on held-back output, so that a statement's rows do not reach the client before a cancel request takes effect. It
+// returns false if part of the response was already released.
 func (b *Buffer) HoldMore() bool {
 	if !b.spilled {
 		b.extra = cancelHold
@@ -180,14 +196,15 @@ func (b *Buffer) HoldMore() bool {
 	return !b.spilled
 }
 
-// Intact reports whether all output since Hold is still here.
+// Intact reports whether all output since the last call of Hold is still held back.
 func (b *Buffer) Intact() bool { return b.holding && !b.spilled }
 
-// Drop throws away what is held back.
+// Drop discards the held-back output.
 func (b *Buffer) Drop() { b.buf, b.raised, b.failed = b.buf[:b.free], 0, false }
 
-// DropResults throws away the held results of what has failed: a CommandComplete says that a Query is committed, and some drivers take an
-// error behind it for a broken connection. The client must know which statements are prepared or closed: that stays, with all before it.
+// DropResults discards the held-back results of a request that has failed. Clients take a CommandComplete to mean that a Query has committed, and
+// some drivers treat an error after it as a broken connection. The last ParseComplete or CloseComplete stays, with all before it, because the
+// client must know which statements exist.
 func (b *Buffer) DropResults() {
 	first, left := len(b.buf), false
 	for at := b.free; at < len(b.buf); at += wire.Size(b.buf[at:]) {
@@ -199,7 +216,7 @@ func (b *Buffer) DropResults() {
 		}
 	}
 	b.buf = b.buf[:first]
-	b.Leased = b.Leased && (left || !b.Intact()) // else nothing is left of what was read
+	b.Leased = b.Leased && (left || !b.Intact()) // no lease is needed once all results are gone
 }
 
 // DropLastComplete removes the last CommandComplete that is held back.

@@ -2,26 +2,32 @@ package reply
 
 import "slices"
 
-// stage is the answer to one run of a statement, while it is not known whether that run counts. It is no part of the Buffer's output yet.
+// stage buffers the response to one run of a statement until it is known whether the run is kept or undone. Staged messages are not yet part of the
+// Buffer's output.
 type stage struct {
-	on       bool
-	spills   bool // beyond answerLimit it is let go; else it is lost
-	overflow bool // that has happened
+	on bool
+	// spills says what happens to data beyond answerLimit: it moves to the output if true, and is discarded if false.
+	spills bool
+	// overflow is true once the response has exceeded answerLimit.
+	overflow bool
 	data     []byte
-	complete []byte // its CommandComplete
-	asides   []byte // that follow it, whether it counts or not
+	// complete is the run's CommandComplete.
+	complete []byte
+	// asides are asynchronous messages, which follow the response whether or not the run is kept.
+	asides []byte
 }
 
-// Stage keeps what is added apart, until Accept or Discard. Beyond a limit it is lost, or with spills it is added, but for its last message.
+// Stage diverts further output to a separate buffer, until Accept or Discard. A response that exceeds answerLimit is lost, unless spills is set:
+// then it moves to the output, except for its last message.
 func (b *Buffer) Stage(spills bool) { b.stage = stage{on: true, spills: spills} }
 
-// Lost reports whether what was staged is.
+// Lost reports whether the staged response was discarded because it grew too large.
 func (b *Buffer) Lost() bool { return b.stage.overflow && !b.stage.spills }
 
-// Streamed reports whether a part of what was staged has been added.
+// Streamed reports whether part of the staged response has already moved to the output because it grew too large.
 func (b *Buffer) Streamed() bool { return b.stage.overflow && b.stage.spills }
 
-// Accept adds what was staged.
+// Accept ends staging, and appends the staged response to the output.
 func (b *Buffer) Accept() {
 	st := b.stage
 	b.stage = stage{}
@@ -32,7 +38,8 @@ func (b *Buffer) Accept() {
 	b.addAside(st.asides)
 }
 
-// Discard forgets what was staged. Of an answer that the client has in part, it gets the rest of the rows.
+// Discard ends staging, and drops the staged response. If part of it was already streamed, the client still gets the remaining rows, but no
+// CommandComplete.
 func (b *Buffer) Discard() {
 	if b.stage.complete = nil; !b.Streamed() {
 		b.stage.data = nil
