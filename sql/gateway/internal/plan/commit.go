@@ -11,36 +11,42 @@ import (
 	"mtm/sql/statement"
 )
 
-// Request says how the open block is to be committed.
+// Request holds the options for committing the open transaction block.
 type Request struct {
-	Age uint64 // of its first try, in microseconds since 1970; 0: now
-	// TwoPhase: it is part of a client's own two-phase commit. It goes to all nodes, whatever it has written.
+	// Age is the time of the transaction's first attempt, in Unix microseconds, or 0 for now. The older transaction wins a conflict.
+	Age uint64
+	// TwoPhase is true if the transaction is part of a client's own two-phase commit. It then goes to all nodes, whatever it has written.
 	TwoPhase bool
-	// Prelude, if not nil, has the block prepared under another name. The transaction that is committed is one that announces it.
+	// Prelude, if not nil, prepares the block under another name. The cluster then commits a second transaction, which announces the prepared one.
 	Prelude Prelude
-	// Order, if not nil, is all that the transaction does.
+	// Order, if not nil, is an instruction to finish a client's prepared transaction, and is all that this transaction does.
 	Order *mtm.Order
 }
 
-// Prelude is the client's own PREPARE TRANSACTION. gid is that of the announcement.
+// Prelude supplies the statements for a client's own PREPARE TRANSACTION, which a second transaction announces to the other nodes. In each method,
+// gid names that announcing transaction.
 type Prelude interface {
-	// Prepare prepares the open block.
+	// Prepare returns the steps that prepare the client's open block.
 	Prepare(gid mtm.GID) []Step
-	// Announce begins the announcement, and writes it.
+	// Announce returns the steps that begin the announcing transaction and write the announcement.
 	Announce(gid mtm.GID) []Step
-	// Undo rolls back what Prepare has prepared.
+	// Undo returns the step that rolls back the transaction that Prepare has prepared.
 	Undo(gid mtm.GID) Step
 }
 
-// Mode is how a block commits.
+// Mode says whether a transaction block commits on all nodes or only locally.
 type Mode uint8
 
-// The modes.
+// The values of Mode.
 const (
-	Unknown    Mode = iota // only PostgreSQL can tell: see State.Writes
-	Everywhere             // on all nodes, or on none
-	Here                   // on this node alone
-	Sealed                 // so too, but cursors or triggers that were deferred again may run at COMMIT: it is made READ ONLY first
+	// Unknown means that PostgreSQL must be asked what the block wrote (see State.Writes).
+	Unknown Mode = iota
+	// Everywhere commits atomically on all nodes.
+	Everywhere
+	// Here commits on this node alone.
+	Here
+	// Sealed commits on this node alone, after SET TRANSACTION READ ONLY, because cursors or re-deferred triggers could still write during COMMIT.
+	Sealed
 )
 
 // OnlyReads reports whether the block was begun READ ONLY and has written nothing.
@@ -49,7 +55,7 @@ func (s *State) OnlyReads() bool {
 	return b.ReadOnly && !b.saw(tagWrote) && !b.DDL && (s.Settings.StrictReadOnly || !b.saw(tagRan|tagForgot))
 }
 
-// Mode is that of the open block, as far as the tags of its statements tell.
+// Mode returns how the open block must commit, as far as the command tags of its statements show.
 func (s *State) Mode() Mode {
 	switch b := &s.Block; {
 	case s.OnlyReads():
@@ -60,19 +66,19 @@ func (s *State) Mode() Mode {
 	return Unknown
 }
 
-// Wrote is an answer to Writes.
+// Wrote classifies what a transaction has written. It is the result of the query from State.Writes.
 type Wrote string
 
 // What a transaction may have written.
 const (
-	WroteNothing Wrote = "nothing" // it has no transaction ID
-	WroteTable   Wrote = "table"   // a table that is replicated; or it ran DDL in a function
-	WroteLarge   Wrote = "large"   // that, and perhaps a large object
-	WroteCursor  Wrote = "holds"   // it holds cursors past its end
+	WroteNothing Wrote = "nothing" // the transaction has no transaction ID
+	WroteTable   Wrote = "table"   // the transaction wrote a replicated table, or ran DDL in a function
+	WroteLarge   Wrote = "large"   // as WroteTable, and it may also have written a large object
+	WroteCursor  Wrote = "holds"   // the transaction has declared a cursor WITH HOLD
 	WroteElse    Wrote = "else"
 )
 
-// Mode is that of a block that wrote w, once its deferred triggers have run.
+// Mode returns how the block must commit, given PostgreSQL's report w of what it wrote. Its deferred triggers must have run.
 func (b *Block) Mode(w Wrote) Mode {
 	switch {
 	case w == WroteNothing:
@@ -85,11 +91,12 @@ func (b *Block) Mode(w Wrote) Mode {
 
 const holdsCursor = "EXISTS (SELECT FROM " + catalog.NewHeldCursors + ")"
 
-// ownLocks is a FROM item with a condition: the locks of the session, as l.
+// ownLocks is a FROM item with a WHERE clause that selects the session's own rows of pg_locks, under the alias l.
 const ownLocks = "pg_catalog.pg_locks l WHERE l.pid = pg_catalog.pg_backend_pid()"
 
-// wroteSQL takes the parameters of Reach.written. Without a list, it looks for a lock that only writing takes: a temporary child of a table takes
-// ShareUpdateExclusiveLock, and DML never does. Whether a table is replicated is asked of PostgreSQL's caches, since the snapshot may be older than the table.
+// wroteSQL is an expression that yields a Wrote. Its parameters come from Reach.written. Without a list of candidate tables, it searches pg_locks
+// for a lock that only a write takes. It ignores ShareUpdateExclusiveLock, which creating a temporary child table takes, and DML never does. It
+// asks PostgreSQL's caches whether a table is replicated, since the snapshot may be older than the table.
 var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND (COALESCE(pg_catalog.current_setting('mtm.ddl_nested', true), '') = 'on' ` +
 	`OR CASE WHEN ` + Listed + ` THEN (SELECT $3::pg_catalog.bool) OR EXISTS (SELECT FROM ` + Among(2) + ` WHERE CASE WHEN ` + Changed +
 	` THEN pg_catalog.pg_relation_is_publishable(r) END) ELSE EXISTS (SELECT FROM ` + ownLocks + ` AND l.locktype = 'relation' ` +
@@ -97,11 +104,11 @@ var wroteSQL = Qualify(`CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS
 	`AND (SELECT c.relnamespace = pg_catalog.to_regnamespace('mtm')::pg_catalog.oid FROM pg_catalog.pg_class c WHERE c.oid = l.relation) IS NOT TRUE) END) ` +
 	`THEN CASE WHEN ` + mayHaveWrittenLarge + ` THEN 'large' ELSE 'table' END WHEN ` + holdsCursor + ` THEN 'holds' WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN 'else' ELSE 'nothing' END`)
 
-// maxAsked is the most tables about which a commit asks. A transaction with an ID that may have written more, such as the partitions of a
-// table, is taken to have: to commit on all nodes is right in any case.
+// maxAsked is the most tables that a commit checks for writes. A transaction with an ID that may have written more tables, such as many partitions,
+// is assumed to have written one, because committing on all nodes is always correct.
 const maxAsked = 64
 
-// written gives the parameters of wroteSQL. A table that is only read is among them, lest a write to it was not recognized.
+// written returns the parameters of wroteSQL. They include tables that seem to be only read, in case the analysis missed a write.
 func (r *Reach) written() []string {
 	tables := r.Relations(graph.Use)
 	if len(tables) > maxAsked {
@@ -120,22 +127,23 @@ var emitSQL = Qualify(`SELECT pg_catalog.current_setting('transaction_isolation'
 
 // The steps of a commit.
 var (
-	// Characteristics answers with those of the open transaction, for the one that AND CHAIN begins.
+	// Characteristics returns the open transaction's isolation level and modes as SQL text, with which AND CHAIN begins the next transaction.
 	Characteristics = Declare("characteristics", Qualify(`SELECT ' ISOLATION LEVEL ' || pg_catalog.current_setting('transaction_isolation') `+
 		`|| CASE pg_catalog.current_setting('transaction_deferrable') WHEN 'on' THEN ' DEFERRABLE' ELSE '' END `+
 		`|| CASE pg_catalog.current_setting('transaction_read_only') WHEN 'on' THEN ' READ ONLY' ELSE '' END`))
-	// HeldCursors answers with what catalog.Cache.CheckHeldCursors reads.
+	// HeldCursors describes the transaction's cursors WITH HOLD, as input for catalog.Cache.CheckHeldCursors.
 	HeldCursors = Declare("held_cursors", catalog.HeldCursorsSQL).Flagged(Pinned)
-	// Seal keeps what runs at COMMIT from writing.
+	// Seal makes the transaction read-only, so that code which runs during COMMIT cannot write.
 	Seal = readOnly
-	// End commits on this node.
+	// End is a plain COMMIT, on this node only.
 	End = Declare("commit", "COMMIT")
-	// Ping fails if the transaction has.
+	// Ping is a trivial query that fails if the transaction is aborted.
 	Ping = Declare("ping", "SELECT 'here'")
 
-	// unpreparable answers "open" if PREPARE TRANSACTION would fail: for a cursor, or a temporary relation. $2 says whether the list has such a
-	// relation. Without a list, it looks for one that is locked, or is gone, and for a trigger that notifies. A serializable transaction is
-	// left to fail: its COMMIT may be refused, too late.
+	// unpreparable returns "open" if PREPARE TRANSACTION would fail because of a cursor WITH HOLD or a temporary relation. If the transaction's
+	// relations are listed, $2 says whether one is temporary. Otherwise the query searches pg_locks for a temporary or dropped relation, and for a
+	// trigger that notifies. A serializable transaction is left to fail at PREPARE: if it were held open, PostgreSQL might refuse its COMMIT too
+	// late.
 	unpreparable = Declare("open", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'serializable' `+
 		`WHEN `+holdsCursor+` THEN 'open' WHEN `+Listed+` THEN CASE WHEN (SELECT $2::pg_catalog.bool) THEN 'open' ELSE '' END `+
 		`WHEN EXISTS (SELECT FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation WHERE l.pid = pg_catalog.pg_backend_pid() `+
@@ -143,9 +151,9 @@ var (
 		`OR EXISTS (SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_trigger t ON t.tgrelid = l.relation AND NOT t.tgisinternal `+
 		`JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid WHERE l.pid = pg_catalog.pg_backend_pid() AND p.prosrc OPERATOR(pg_catalog.~*) 'notify') THEN 'open' ELSE '' END`)).Flagged(Pinned)
 
-	// BeforeHolding does all that a transaction has left to do before it is held open, and frees it of its timeouts. It answers with a
-	// value if there are cursors WITH HOLD. Their queries get a lock_timeout: the node's other commits wait for that COMMIT with their locks
-	// held, which is a deadlock that PostgreSQL cannot see.
+	// BeforeHolding readies a transaction that cannot be prepared, and so stays open while the other nodes prepare it. The steps run its deferred
+	// triggers and disable its timeouts. The last step returns a non-empty value if there are cursors WITH HOLD, and gives their queries a
+	// lock_timeout: the node's other commits wait for this COMMIT while they hold locks, a deadlock that PostgreSQL cannot detect.
 	BeforeHolding = []Step{
 		Immediate, Declare("fire_deferred", "SELECT mtm.fire_deferred()"),
 		Declare("patient", Qualify(`SELECT pg_catalog.count(pg_catalog.set_config(name, CASE name WHEN 'synchronous_commit' THEN 'local' ELSE '0' END, true)) `+
@@ -157,18 +165,20 @@ var (
 
 	writes        = Declare("locks", "SELECT "+wroteSQL)
 	writesChecked = Declare("locks_checked", "SELECT pg_catalog.concat("+wroteSQL+", ' ', mtm.check_commit())")
-	// The other nodes must follow a sequence from which it has drawn, as they follow a table.
+	// writesDrawn also counts the use of a sequence as a write to a table, if the other nodes must learn of that use.
 	writesDrawn = Declare("locks_drawn", "SELECT pg_catalog.concat(CASE WHEN (SELECT d FROM "+Drawn(4, "'asking'", "false")+") IS NULL THEN "+wroteSQL+
 		" WHEN "+Qualify(mayHaveWrittenLarge)+" THEN 'large' ELSE 'table' END, ' ', mtm.check_commit())")
 	emit        = Declare("emit", emitSQL)
 	emitChecked = Declare("emit_checked", emitSQL+", mtm.check_commit()")
 
-	// Only a trigger of the user's can defer one again, and mtm.fire_deferred() writes.
+	// fireAgain runs the triggers that were deferred again. Only a user's trigger can cause that, and mtm.fire_deferred() writes, so the call is
+	// skipped unless such a trigger may exist.
 	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE CASE WHEN `+Listed+` THEN false ELSE EXISTS (SELECT FROM `+ownLocks+
 		` AND l.mode = 'RowExclusiveLock' AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgdeferrable AND NOT t.tgisinternal OFFSET 0)) END`))
 
-	// doubt answers "t" if $2 says so, or if one of the tables $3 was changed. It answers "f" if $4 says that only foreign keys reach those, and
-	// none was scanned. Otherwise it lists the locked relations, each behind the letter of its graph.Kind.
+	// doubt checks whether the transaction ran code that PostgreSQL cannot prepare. $3 lists the tables whose writes fire such code. The result is
+	// "t" if $2 is true or one of those tables was changed. It is "f" if $4 says that only foreign keys reach those tables, and none was scanned.
+	// Otherwise it lists the OIDs of the locked relations, each prefixed with the letter of its graph.Kind.
 	doubt = Declare("doubt", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'f' `+
 		`WHEN (SELECT $2::pg_catalog.bool) OR EXISTS (SELECT FROM `+Among(3)+` WHERE `+Changed+`) THEN 't' `+
 		`WHEN `+Listed+` AND (SELECT $4::pg_catalog.bool) AND NOT EXISTS (SELECT FROM `+Among(3)+` WHERE `+Scanned+`) THEN 'f' `+
@@ -179,11 +189,12 @@ var (
 		`$token::pg_catalog.text || ' ' || $1::pg_catalog.text || ' ' || pg_catalog.pg_current_xact_id()::pg_catalog.text, `+strconv.Itoa(mtm.OpenPad)+`))`))
 )
 
-// Writes answers with a Wrote.
+// Writes returns the query that asks PostgreSQL what the open transaction has written. The query's result is a Wrote.
 func (s *State) Writes() Step { return writes.With(s.Reach().written()...) }
 
-// LastWrites runs the deferred triggers, and answers as Writes does. A blank and the transaction's ID follow if it must be audited: capture
-// never sees a transaction that commits on this node alone, and so cannot refuse its catalog writes.
+// LastWrites returns steps that run the deferred triggers, and then yield a Wrote. If the transaction's writes to system catalogs must be audited,
+// a blank and its ID follow. The audit is needed because logical decoding (capture) never sees a transaction that commits on this node alone, and
+// so cannot refuse those writes.
 func (s *State) LastWrites(check catalog.Check) []Step {
 	r := s.Reach()
 	steps := s.NoteSequences(r.runDeferred())
@@ -196,15 +207,15 @@ func (s *State) LastWrites(check catalog.Check) []Step {
 	return append(steps, writesDrawn.With(append(r.written(), s.Draws(r)...)...))
 }
 
-// FireDeferred runs the triggers that those of Immediate have deferred again. It gives the transaction an ID.
+// FireDeferred runs the triggers that were deferred again during SET CONSTRAINTS ALL IMMEDIATE. It makes PostgreSQL assign a transaction ID.
 var FireDeferred = Declare("fire_deferred", "SELECT FROM mtm.fire_deferred() f WHERE f IS NULL")
 
-// runDeferred runs the deferred triggers, also those that they defer again.
+// runDeferred returns the steps that run all deferred triggers, including those that a trigger defers again.
 func (r *Reach) runDeferred() []Step {
 	return []Step{Immediate, fireAgain.With(r.Condition(r.Traits&graph.Defers == 0))}
 }
 
-// Unpreparable answers "open" if PostgreSQL would not prepare the block of a session with temporary objects.
+// Unpreparable returns a query for sessions with temporary objects. Its result is "open" if PostgreSQL would refuse to prepare the open block.
 func (s *State) Unpreparable() Step {
 	r := s.Reach()
 	return unpreparable.With(r.Condition(!r.Defines && !r.Runs(statement.OpensSequence)), strconv.FormatBool(r.Traits&graph.Temporary != 0))
@@ -216,8 +227,9 @@ func (s *State) NoteEvents(events graph.Facts) {
 	s.Block.ran.unlisted = s.Block.ran.unlisted || events.Runs(statement.Unlisted)
 }
 
-// Doubt gives a step whose answer tells Holds whether the block is to be held open, because its code may have done what cannot be prepared, or
-// set what cannot be restored. events is what event triggers may do. false: there is no need to ask.
+// Doubt returns a query that decides whether the block must be held open instead of prepared: its code may have done something that PostgreSQL
+// cannot prepare, or changed settings that cannot be restored. Pass the query's result to Holds. events has the effects of event triggers. The
+// second result is false if the block can be prepared without asking.
 func (s *State) Doubt(events graph.Facts) (Step, bool) {
 	r := s.Reach()
 	certain := s.unpreparable(s.Block.Effects|events.All()) || !s.restorable()
@@ -231,7 +243,7 @@ func (s *State) Doubt(events graph.Facts) (Step, bool) {
 	return doubt.With(r.Condition(true), strconv.FormatBool(certain), OIDs(watched), strconv.FormatBool(onlyByKeys)), true
 }
 
-// Holds reads the answer of Doubt.
+// Holds interprets the result of Doubt's query, and reports whether the transaction must be held open instead of prepared.
 func (s *State) Holds(answer string) bool {
 	for lock := range strings.FieldsSeq(answer) {
 		if oid, err := strconv.ParseUint(lock[1:], 10, 32); err == nil && s.Node.Catalog.Unprepares(uint32(oid), graph.Kind(lock[0])) {
@@ -241,19 +253,21 @@ func (s *State) Holds(answer string) bool {
 	return answer == "t"
 }
 
-// Prepare is PREPARE TRANSACTION.
+// Prepare returns the PREPARE TRANSACTION statement for gid.
 func Prepare(gid mtm.GID) Step { return Once(gid.SQL("PREPARE TRANSACTION")).Flagged(Ends | UsersCode) }
 
-// Hold takes the place of Prepare for a transaction that is held open. It emits the message that has PostgreSQL decode the transaction at
-// once, and answers with the transaction's ID. After a failed upsert, that takes mtm.allow_streaming().
+// Hold returns the steps that replace PREPARE TRANSACTION for a transaction that stays open during its commit. They emit a logical message that
+// makes PostgreSQL decode the transaction at once, and return the transaction's ID. After a failed upsert, that decoding needs
+// mtm.allow_streaming().
 func Hold(gid mtm.GID) []Step {
 	return []Step{Once("SELECT mtm.allow_streaming()"), hold.With(gid.String()), Seal}
 }
 
-// Chain begins the next block of AND CHAIN.
+// Chain returns the BEGIN that starts the next transaction of an AND CHAIN, with the given isolation level and modes.
 func Chain(characteristics string) Step { return Once("BEGIN READ WRITE" + characteristics) }
 
-// Closing is the last that a transaction runs before it is prepared or held open. It has its permit.
+// Closing collects the last statements that a transaction runs before it is prepared or held open. Features add to Before and After. By then the
+// transaction has its permit to commit, and so its GID.
 type Closing struct {
 	State    *State
 	GID      mtm.GID
@@ -261,41 +275,48 @@ type Closing struct {
 	Check    catalog.Check
 	Reach    *Reach
 
-	Before []Step // the step that answers with the isolation level
-	After  []Step // it; one that gives a row replaces that answer
-	// Prepared, if not nil, learns that answer when the transaction is prepared, before the cluster does. It may give a warning.
+	// Before runs ahead of the step that emits the transaction's logical message and returns its isolation level.
+	Before []Step
+	// After runs behind the step that returns the isolation level. If one of these steps returns a row, that row replaces the result.
+	After []Step
+	// Prepared, if not nil, is called with the result of the closing steps once the transaction is prepared, before the cluster is told. It may
+	// return a warning for the client.
 	Prepared func(answer string) *mtm.Error
 }
 
-// Closing appends those steps to steps. c has its GID and TwoPhase. held: the transaction is held open.
+// Closing appends to steps the statements that run just before PREPARE TRANSACTION, including those of each feature. The caller must have set c.GID
+// and c.TwoPhase. held is true if the transaction is held open instead of prepared.
 func (pl *Planner) Closing(steps []Step, c *Closing, check catalog.Check, held bool) []Step {
 	c.State, c.Check, c.Reach, c.Before, c.After = &pl.State, check, pl.Reach(), steps, nil
 	for _, f := range pl.Features {
 		f.Closing(c)
 	}
-	// mtm.check_commit() tells the audit of new rows that are this node's own: of a temporary schema, or of a database's settings.
+	// mtm.check_commit() tells the audit which new catalog rows are local to this node: those of a temporary schema, or of a database's settings.
 	if check == catalog.CheckAll || check == catalog.CheckSuspect && (held || pl.Block.saw(tagAlters)) {
 		return append(append(c.Before, emitChecked), c.After...)
 	}
 	return append(append(c.Before, emit), c.After...)
 }
 
-// Suspects are the user's functions that the block has called.
+// Suspects returns the user functions that the block has called. They are blamed if PostgreSQL unexpectedly refuses to prepare the block.
 func (b *Block) Suspects() []string { return b.called }
 
-// Refused learns from a PREPARE TRANSACTION that failed with e, of class 0A000. suspects are those of its block, and level is the answer
-// of its Closing. catalogs: the gateway reads the catalog, and so can find the triggers that notify.
+// Refused records that PREPARE TRANSACTION failed with e, of SQLSTATE 0A000, and returns what other sessions should learn from that. suspects are
+// the functions that the block called, and level is the result of its Closing steps. catalogs is true if the gateway reads the catalog, and so can
+// find the triggers that notify.
 func (s *State) Refused(e *mtm.Error, suspects []string, level string, catalogs bool) (l catalog.Lessons) {
 	l.Wary = catalogs && strings.Contains(e.Msg, "NOTIFY")
-	if l.Wary && (level == "serializable" || strings.HasPrefix(level, AccessPrefix)) { // it is never held open, whatever is known of it
+	if l.Wary && (level == "serializable" || strings.HasPrefix(level, AccessPrefix)) {
+		// A serializable transaction is never held open, so learning more about it would not help.
 		return catalog.Lessons{}
 	}
 	if strings.Contains(e.Msg, "PREPARE") {
 		l.Suspects = suspects
 	}
-	s.Temporary, s.Block.Temporary = s.Temporary || !l.Wary, true // a notification marks the retry only
+	// After a notification, only the retry is marked as unpreparable, and not the whole session.
+	s.Temporary, s.Block.Temporary = s.Temporary || !l.Wary, true
 	return l
 }
 
-// AccessPrefix begins the answer of the Closing of a serializable transaction, when that tells what it has read.
+// AccessPrefix starts the result of a serializable transaction's Closing steps, if that result reports what the transaction has read.
 const AccessPrefix = "access "

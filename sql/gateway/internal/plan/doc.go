@@ -1,7 +1,7 @@
-// Package plan decides what the gateway does with a client's statement. It is pure: from a Statement, the session's State and what is known
-// of the catalog, to steps. Package session carries them out.
+// Package plan decides what the gateway does with a client's statement. It performs no I/O: it derives steps from a Statement, the session's
+// State and the cached catalog. Package session carries the steps out.
 //
-//   - State.Read turns a text into Statements (read.go).
+//   - Planner.Read turns a text into Statements (read.go).
 //   - Planner.Plan says what happens to one statement: its Action, and what runs before and after it (plan.go).
 //   - State.Way says how the statements of one request go to PostgreSQL together, and whether they may be repeated (way.go).
 //   - State.Mode and Planner.Closing say how a transaction commits (commit.go).
@@ -11,6 +11,7 @@
 //
 // # The guard
 //
-// Sessions run with default_transaction_read_only = on, so nothing commits outside of a block that the gateway knows of. A statement that
-// writes is given such a block. A read runs as it is, and again in a block if PostgreSQL answers 25006.
+// Sessions run with default_transaction_read_only = on (the guard), so no write commits outside a transaction block that the gateway knows of.
+// The gateway opens such a block for a statement that writes. A read runs unchanged, and runs again in a block if PostgreSQL answers 25006
+// (read_only_sql_transaction).
 package plan

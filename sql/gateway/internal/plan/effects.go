@@ -8,19 +8,20 @@ import (
 	"mtm/sql/statement"
 )
 
-// PostgreSQL does not tell beforehand that a function has sent a notification or used a foreign server, and a PREPARE TRANSACTION that it
-// refuses ends the transaction. So the gateway goes by what the transaction's code may have done.
+// PostgreSQL does not report in advance that a function has sent a notification or used a foreign server, and a refused PREPARE TRANSACTION aborts
+// the transaction. The gateway therefore predicts such effects from the code that the transaction may have run.
 
-// maxCalls bounds the names of each sort that are remembered for a transaction, and for a session's prepared statements. Code with more is Obscure.
+// maxCalls bounds each list of names that is kept for a transaction, or for a session's prepared statements. Code with more names counts as
+// statement.Obscure, that is, as able to do anything.
 const maxCalls = 5000
 
-// TakesLock is the effects of taking an advisory lock.
+// TakesLock is the set of effects that mean taking an advisory lock, at session or transaction level.
 const TakesLock = statement.SessionLock | statement.TransactionLock
 
-// asked are the effects about which PostgreSQL is asked at the commit of Obscure code.
+// asked has the effects that a commit checks with PostgreSQL if the transaction ran code that cannot be analyzed (statement.Obscure).
 const asked = statement.LocksTable | statement.TransactionLock | statement.WritesLarge | statement.Draws
 
-// remember adds code to kept.
+// remember merges the effects and names of code into kept. If a list would exceed maxCalls, kept becomes statement.Obscure.
 func remember(kept *statement.Code, code statement.Code) {
 	kept.Effects, kept.Commands = kept.Effects|code.Effects, kept.Commands|code.Commands
 	add := func(to *[]string, names []string) {
@@ -43,11 +44,11 @@ func remember(kept *statement.Code, code statement.Code) {
 	add(&kept.Scanned, code.Scanned)
 }
 
-// keptCode is code that the catalog's Snapshot lacks, with what that last said of it.
+// keptCode accumulates code that the shared catalog Snapshot does not contain, such as prepared statements, and caches its possible effects.
 type keptCode struct {
 	code  statement.Code
 	any   bool
-	by    *catalog.Snapshot // nil: facts is stale
+	by    *catalog.Snapshot // the Snapshot from which facts was computed, or nil if facts is stale
 	facts graph.Facts
 }
 
@@ -63,11 +64,11 @@ func (k *keptCode) of(known *catalog.Snapshot) graph.Facts {
 	return k.facts
 }
 
-// Prepares records code that EXECUTE may run.
+// Prepares records the code of a prepared statement, which a later EXECUTE may run.
 func (s *State) Prepares(code statement.Code) { s.prepared.add(code) }
 
-// NeedsCatalog reports whether Node.Catalog must be current before st is planned. For plain DDL it need not, or a series of DDL
-// statements would read the catalog after each.
+// NeedsCatalog reports whether Node.Catalog must be refreshed before st is planned. Plain DDL needs no refresh; otherwise a series of DDL
+// statements would read the catalog after each one.
 func (s *State) NeedsCatalog(st Statement) bool {
 	return st.Kind == statement.Read || st.OnLogin != "" || runsCode(st.Statement) || s.mayRunDefined(st.Statement)
 }
@@ -84,21 +85,22 @@ func runsCode(st *statement.Statement) bool {
 	}
 }
 
-// mayRunDefined reports whether st may run what its own transaction has defined.
+// mayRunDefined reports whether st may run functions, triggers or rules that its own transaction has created.
 func (s *State) mayRunDefined(st *statement.Statement) bool {
 	return st.ReadsOrWrites() && st.Verb == "" && s.Block.defined.any
 }
 
-// lasting are the effects that outlast a rollback, or a PREPARE TRANSACTION.
+// lasting has the effects that may survive a rollback or a PREPARE TRANSACTION.
 const lasting = statement.Lingers | statement.Sets | statement.Obscure
 
-// factsOf is what running st may do, by the committed catalog and the session's own objects.
+// factsOf returns the possible effects of running st, according to the committed catalog and the session's own objects.
 func (s *State) factsOf(st *statement.Statement) graph.Facts {
 	known := s.Node.Catalog
 	switch {
 	case st == LargeCall.Statement:
 		return graph.Facts{}
-	case st.Kind == statement.Unknown && (st.Timing != statement.Prepared || !s.prepared.any): // else a Bind of what PREPARE has made
+	case st.Kind == statement.Unknown && (st.Timing != statement.Prepared || !s.prepared.any):
+		// An unread statement may do anything, unless it is a Bind of a statement that SQL's PREPARE has defined.
 		return graph.Facts{Direct: statement.Obscure}
 	case st.Has(statement.OwnSchema), st.Timing == statement.Stored && runsCode(st):
 		return graph.Facts{Fired: known.Of(st.Body).All() & lasting}
@@ -114,7 +116,7 @@ func (s *State) factsOf(st *statement.Statement) graph.Facts {
 	return facts
 }
 
-// Facts is all that st may do, also through what its transaction has defined.
+// Facts returns all possible effects of st, including those of code that its transaction has created and not yet committed.
 func (s *State) Facts(st *statement.Statement) graph.Facts {
 	if s.mayRunDefined(st) {
 		return s.factsOf(st).And(s.Block.defined.of(s.Node.Catalog))
@@ -122,13 +124,13 @@ func (s *State) Facts(st *statement.Statement) graph.Facts {
 	return s.factsOf(st)
 }
 
-// MayDo is the part of Facts that takes no trigger.
+// MayDo returns the effects that st may have directly, that is, without those of the triggers that it fires.
 func (s *State) MayDo(st *statement.Statement) statement.Effects { return s.Facts(st).Direct }
 
 func (s *State) noteEffects(st Statement) {
 	b, known, facts := &s.Block, s.Node.Catalog, s.Facts(st.Statement)
-	if b.judgedBy == nil && st.ReadsOrWrites() {
-		b.judgedBy = known
+	if b.firstCatalog == nil && st.ReadsOrWrites() {
+		b.firstCatalog = known
 	}
 	if facts.All()&statement.Sets != 0 {
 		s.noteSetters(st)
@@ -140,7 +142,8 @@ func (s *State) noteEffects(st Statement) {
 	s.noteReach(st, facts)
 	s.noteUnnamed(s.ofTypes(st).All())
 	if st.Timing == statement.Stored {
-		if st.Kind != statement.Session { // PREPARE: Read has remembered its code
+		if st.Kind != statement.Session {
+			// The kind Session means PREPARE here, whose code Planner.Read has already recorded.
 			b.defined.add(st.Body)
 		}
 		return
@@ -175,7 +178,7 @@ func (s *State) noteFacts(facts graph.Facts) {
 	s.Temporary = s.Temporary || facts.Direct&statement.MakesTemporary != 0
 	s.SessionLocks = s.SessionLocks || facts.All()&statement.SessionLock != 0
 	if facts.Direct&statement.Emits != 0 {
-		b.tags |= tagWrote | tagForgot // so that it is prepared, whatever its locks say
+		b.tags |= tagWrote | tagForgot // force a commit on all nodes, whatever the transaction's locks show
 	}
 }
 
@@ -186,7 +189,7 @@ func (s *State) noteUnnamed(effects statement.Effects) {
 	}
 }
 
-// ofTypes is what reading the parameters of st may do.
+// ofTypes returns the possible effects of converting st's parameters to their user-defined types, for example by domain checks.
 func (s *State) ofTypes(st Statement) (facts graph.Facts) {
 	for _, oid := range st.Types {
 		facts = facts.And(s.Node.Catalog.At(graph.Node{Kind: graph.Type, OID: oid}))
@@ -199,14 +202,14 @@ func (s *State) IsTemporary(st *statement.Statement) bool {
 	return s.Temporary || st.Has(statement.Temporary) && st.Kind != statement.Session || s.factsOf(st).Direct&statement.MakesTemporary != 0
 }
 
-// unpreparable reports whether PREPARE TRANSACTION may refuse a transaction of this session with those effects.
+// unpreparable reports whether PREPARE TRANSACTION may fail for a transaction of this session that has the effects e.
 func (s *State) unpreparable(e statement.Effects) bool {
 	return e&statement.Unpreparable != 0 || e&statement.Undoes != 0 && s.Temporary ||
 		e&statement.TransactionLock != 0 && (s.SessionLocks || e&statement.SessionLock != 0)
 }
 
-// lingers reports whether st, which has those facts, may do what no rollback undoes. That includes a session-level advisory lock, which would
-// be counted twice. A function that both locks and unlocks is taken to leave nothing behind.
+// lingers reports whether st, whose effects are facts, may do something that a rollback does not undo. That includes taking a session-level
+// advisory lock, which a retry would take twice. A function that both locks and unlocks is assumed to leave no lock behind.
 func (s *State) lingers(st *statement.Statement, facts graph.Facts) bool {
 	const both = statement.SessionLock | statement.Unlocks
 	all, direct := facts.All()&both, st.Body.Effects
@@ -216,15 +219,16 @@ func (s *State) lingers(st *statement.Statement, facts graph.Facts) bool {
 	return facts.May(statement.Lingers) || direct&all != 0 || all != 0 && all != both
 }
 
-// mayWrite reports whether a read needs a block at once: it is likely to write, or would lose its writes under the guard, or could not be
-// run again if the guard stopped it.
+// mayWrite reports whether a statement that looks like a read should run in a writable transaction block from the start. That is the case if it is
+// likely to write, if it would silently lose writes in a read-only transaction, or if it could not be retried after a read-only error.
 func (s *State) mayWrite(read Statement) bool {
 	known := s.Node.Catalog
 	facts := s.factsOf(read.Statement).And(s.ofTypes(read))
 	if read.Has(statement.OwnSchema) {
 		facts = facts.And(known.Of(read.Body))
 	}
-	if read.Has(statement.BlockOnly) && len(read.Types) == 0 { // PostgreSQL refuses it before it runs
+	if read.Has(statement.BlockOnly) && len(read.Types) == 0 {
+		// PostgreSQL rejects the statement outside a block, without running it.
 		return false
 	}
 	if facts.Direct&(statement.Writes|statement.Emits) != 0 || s.lingers(read.Statement, facts) {
@@ -233,11 +237,15 @@ func (s *State) mayWrite(read Statement) bool {
 	return s.private.traps || facts.And(s.private.named.of(known)).LosesWrites() && (known.Any(graph.Traps) || facts.May(statement.WritesLarge))
 }
 
-// privateCode is the code of a session's temporary objects, which the catalog's Snapshot lacks. Every statement of the session may reach it.
+// privateCode is the code of a session's temporary objects, which the shared catalog Snapshot lacks. Any statement of the session may run this
+// code.
 type privateCode struct {
-	named  keptCode // by all that may have made one
-	stored keptCode // by the definitions of its views, functions, triggers and defaults
-	traps  bool     // one is a function with a handler
+	// named has the code of every statement that may have created a temporary object.
+	named keptCode
+	// stored has the definitions of the session's temporary views, functions, triggers and defaults.
+	stored keptCode
+	// traps is true if a temporary function has an exception handler.
+	traps bool
 }
 
 func (s *State) notePrivate(st *statement.Statement) {

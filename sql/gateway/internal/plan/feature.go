@@ -2,16 +2,16 @@ package plan
 
 import "mtm/sql/statement"
 
-// Feature adds steps to the plans of one session. Its methods must not block; what waits goes into a Job. Observe may be called while
-// a Job of the feature runs.
+// Feature extends the plans of one session with extra steps. Its methods must not block: work that waits belongs in a Job. Observe may be called
+// while one of the feature's Jobs runs.
 type Feature interface {
-	// Statement adds to the plan of a statement. It is called at least once before each run.
+	// Statement may change or extend the plan of a statement. It is called at least once before each run of the statement.
 	Statement(p *Plan)
-	// Closing adds to what a transaction runs last before it is prepared.
+	// Closing may add steps that a transaction runs just before it is prepared.
 	Closing(c *Closing)
-	// Observe learns what has happened.
+	// Observe notifies the feature of an event in the session.
 	Observe(e Event)
-	// Chore gives work that is due now, or nil. Its error is ignored.
+	// Chore returns housekeeping work that is due at the given moment, or nil. The session ignores the Job's error.
 	Chore(s *State, at Moment) Job
 }
 
@@ -39,9 +39,10 @@ type Moment uint8
 
 // The moments for chores.
 const (
-	// AfterTransaction: the gateway has committed or rolled back a transaction, and the client does not know yet. The chore must not use its Conn.
+	// AfterTransaction is when the gateway has committed or rolled back a transaction, but has not told the client yet. A chore at this moment must
+	// not use its Conn.
 	AfterTransaction Moment = iota
-	// BetweenRequests: the client has all its answers.
+	// BetweenRequests is when the client's last request is fully answered.
 	BetweenRequests
 )
 
@@ -66,7 +67,7 @@ type Planner struct {
 	Features []Feature // their steps run in this order
 }
 
-// Observe tells all features.
+// Observe passes e to every feature.
 func (pl *Planner) Observe(e Event) {
 	for _, f := range pl.Features {
 		f.Observe(e)

@@ -7,15 +7,17 @@ import (
 	"mtm/sql/statement"
 )
 
-// Settings is what PostgreSQL reports and the gateway depends on.
+// Settings holds the PostgreSQL parameters that the gateway depends on, as reported by ParameterStatus messages.
 type Settings struct {
-	Encoding       string // client_encoding
-	GuardOff       bool   // default_transaction_read_only is off
-	Escapes        bool   // standard_conforming_strings is off
-	StrictReadOnly bool   // a READ ONLY transaction cannot write large objects, nor make itself writable by RESET: from PostgreSQL 16 on
+	Encoding string // client_encoding
+	GuardOff bool   // default_transaction_read_only is off
+	Escapes  bool   // standard_conforming_strings is off
+	// StrictReadOnly is true from PostgreSQL 16 on, where a READ ONLY transaction can neither write large objects nor become writable by RESET.
+	StrictReadOnly bool
 }
 
-// Guard is the setting that is the guard. Its reports are not for the client.
+// Guard names the setting that the gateway keeps on in every session, so that no write commits without replication. Its ParameterStatus messages
+// are not forwarded to the client.
 const Guard = "default_transaction_read_only"
 
 // Set records a ParameterStatus.
@@ -32,7 +34,8 @@ func (s *Settings) Set(name, value string) {
 	}
 }
 
-// Misread reports whether the lexer may read text otherwise than PostgreSQL does.
+// Misread reports whether the gateway's lexer may tokenize text differently from PostgreSQL, because the session's settings change what a backslash
+// means.
 func (s *Settings) Misread(text string) bool {
 	switch s.Encoding {
 	case "BIG5", "GB18030", "GBK", "JOHAB", "SJIS", "SHIFT_JIS_2004", "UHC": // a byte below 128 may be part of another character
@@ -44,20 +47,21 @@ func (s *Settings) Misread(text string) bool {
 	return strings.Contains(text, `\`)
 }
 
-// ReadOnlyDefault is the client's own default_transaction_read_only, which the guard masks.
+// ReadOnlyDefault tracks the value of default_transaction_read_only that the client has asked for. In PostgreSQL, the gateway keeps the setting on.
 type ReadOnlyDefault struct {
 	Current bool
-	atStart bool // to which RESET and DISCARD ALL go back
-	atIdle  bool // before the open transaction, to which a rollback goes back
+	atStart bool // the value at session start, which RESET and DISCARD ALL restore
+	atIdle  bool // the value before the open transaction, which a rollback restores
 }
 
-// NewReadOnlyDefault is that of a session that starts with the setting on or off.
+// NewReadOnlyDefault returns the ReadOnlyDefault of a session that starts with the given value.
 func NewReadOnlyDefault(on bool) ReadOnlyDefault { return ReadOnlyDefault{on, on, on} }
 
-// Undo takes back what the open transaction has set.
+// Undo restores the value from before the open transaction.
 func (r *ReadOnlyDefault) Undo() { r.Current = r.atIdle }
 
-// EndTransaction keeps what the last transaction has set, or takes it back. It may have turned the setting off by set_config().
+// EndTransaction keeps the client's default_transaction_read_only as the last transaction set it, or reverts it after a rollback. It also notices
+// if the transaction turned the setting off by set_config().
 func (s *State) EndTransaction() {
 	r := &s.ReadOnly
 	if s.Undone {
@@ -67,7 +71,8 @@ func (s *State) EndTransaction() {
 	r.atIdle, s.Undone = r.Current, false
 }
 
-// note follows SET and RESET. PostgreSQL runs them, and the session puts the guard up again.
+// note tracks a client's SET or RESET of default_transaction_read_only. PostgreSQL runs the statement, and the session turns the setting on again
+// afterwards.
 func (r *ReadOnlyDefault) note(st Statement) {
 	if st.Has(statement.ResetsAll) {
 		r.Current = r.atStart
@@ -85,15 +90,15 @@ func (r *ReadOnlyDefault) note(st Statement) {
 	}
 }
 
-// MeansOn reports whether PostgreSQL takes a word for true. It may be the beginning of one.
+// MeansOn reports whether PostgreSQL parses word as the boolean true. Prefixes of "true" and "yes" count.
 func MeansOn(word string) bool {
 	word = strings.ToLower(word)
 	return word == "on" || word == "1" || word != "" && (strings.HasPrefix("true", word) || strings.HasPrefix("yes", word))
 }
 
-// unmasks reports whether st would show the guard where the client expects its own value. A node that does not serve lets SHOW say
-// read-only: drivers that look for a node to write on (target_session_attrs) then go elsewhere.
-func (s *State) unmasks(st Statement, where Place) bool {
+// wouldShowGuard reports whether st would show the read-only default that the gateway forces, where the client expects its own value. On a node
+// that refuses clients, SHOW is allowed to report read-only, so that drivers which look for a writable node (target_session_attrs) go elsewhere.
+func (s *State) wouldShowGuard(st Statement, where Place) bool {
 	if !st.Has(statement.ShowsReadOnly) || s.ReadOnly.Current {
 		return false
 	}

@@ -5,17 +5,19 @@ import (
 	"mtm/sql/statement"
 )
 
-// Fixture loaders switch the triggers of all tables in one Query. Such statements are announced and locked as one, if they are light
-// (package schema, light.sql): the other nodes then need no word on each.
+// Fixture loaders enable or disable the triggers of all tables in one Query. If such statements qualify as light DDL (package schema, light.sql),
+// they are announced and locked as one statement, so the other nodes need no message for each.
 
-// maxJoined bounds them, so that all their tables are locked in advance.
+// maxJoined is the most ENABLE or DISABLE TRIGGER statements that Join merges, so that all their tables can be locked in advance.
 const maxJoined = 500
 
-// AreLight answers "t" if statements that switch triggers are.
+// AreLight returns "t" if ENABLE and DISABLE TRIGGER statements may be merged: the session has no temporary schema, mtm.begin_light exists, and the
+// user has no enabled event trigger.
 var AreLight = Declare("are_light", "SELECT pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) 0 AND pg_catalog.to_regproc('mtm.begin_light') IS NOT NULL "+
 	"AND NOT ("+catalog.EventTriggersSQL+")").Flagged(Pinned)
 
-// Joinable is how many statements at the beginning of stmts, which are of one Query, Join may take.
+// Joinable returns how many leading statements of stmts only enable or disable triggers, and so can be merged by Join. stmts must come from one
+// Query.
 func Joinable(stmts []Statement) (n int) {
 	for n < min(len(stmts), maxJoined) && stmts[n].Has(statement.SwitchesTriggers) && stmts[n].Locks != nil {
 		n++
@@ -23,7 +25,7 @@ func Joinable(stmts []Statement) (n int) {
 	return n
 }
 
-// Join is one statement that stands for them.
+// Join merges consecutive ENABLE or DISABLE TRIGGER statements into one Statement, which spans their text and locks all their tables.
 func Join(stmts []Statement) Statement {
 	first := stmts[0]
 	joined := &statement.Statement{

@@ -8,17 +8,21 @@ import (
 	"mtm/sql/statement"
 )
 
-// A transaction's large objects must be put into the stream of changes before it is prepared. To ask PostgreSQL whether it has written any
-// costs a round trip, so that is done where its code may have. Capture refuses a transaction that was missed.
+// Changes to large objects must be written to the logical decoding stream before their transaction is prepared. Asking PostgreSQL for such changes
+// costs a round trip, so the gateway asks only if the transaction's code may have made any. Capture refuses a transaction that this prediction
+// missed.
 
 // Sending says which transactions are checked for large objects.
 type Sending uint8
 
 // The values of Sending.
 const (
-	SendsNone    Sending = iota // nobody could send them
-	ChecksLikely                // those whose code may have written one
-	ChecksAll                   // one was missed on this node
+	// SendsNone checks no transaction, because nothing is available to send large objects.
+	SendsNone Sending = iota
+	// ChecksLikely checks the transactions whose code may have written a large object.
+	ChecksLikely
+	// ChecksAll checks every transaction, because a write to a large object was missed on this node.
+	ChecksAll
 )
 
 // mayHaveWrittenLarge is the condition that the session has lately written pg_largeobject, its metadata, a comment or a security label.
@@ -34,14 +38,15 @@ var mayHaveWrittenLarge = func() string {
 
 var (
 	largeWriter = Declare("large_writer", "SELECT mtm.large_object_writer()")
-	// SendLarge emits one part of them.
+	// SendLarge emits one part of a transaction's large-object changes into the logical decoding stream.
 	SendLarge = Declare("send_large", "SELECT mtm.send_large_objects($1::pg_catalog.jsonb, $token::pg_catalog.text)")
 )
 
-// LargeWriter runs the deferred triggers, and answers with the transaction's ID if it may have written a large object.
+// LargeWriter returns steps that run the deferred triggers, and then yield the transaction's ID if it may have written a large object.
 func (s *State) LargeWriter() []Step { return append(s.Reach().runDeferred(), largeWriter) }
 
-// ChecksLarge reports whether the open block is checked for large objects. shown: PostgreSQL has shown signs of them.
+// ChecksLarge reports whether the open block must be checked for changes to large objects. shown is true if an earlier query found signs of such
+// changes.
 func (s *State) ChecksLarge(shown bool) bool {
 	likely := shown || s.Block.Effects&statement.WritesLarge != 0
 	return s.Node.LargeObjects == ChecksAll || s.Node.LargeObjects == ChecksLikely && likely
@@ -50,7 +55,7 @@ func (s *State) ChecksLarge(shown bool) bool {
 // largeFunctions are the OIDs of PostgreSQL's functions that drivers call for large objects.
 var largeFunctions = []uint32{715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172}
 
-// FastPath stands for a call of that function by the fast-path interface.
+// FastPath returns the Statement that represents a fast-path FunctionCall of the function with the given OID.
 func FastPath(oid uint32) Statement {
 	if slices.Contains(largeFunctions, oid) {
 		return LargeCall

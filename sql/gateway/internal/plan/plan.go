@@ -11,17 +11,23 @@ import (
 // Place says in what kind of block a statement would run.
 type Place uint8
 
-// The places.
+// The values of Place.
 const (
-	Outside   Place = iota // in none
-	Wrapping               // in the gateway's block around a Wrapped request, which was planned Outside before
-	Implicit               // in one that the gateway has begun in the middle of a Query, where PostgreSQL has an implicit one
-	Pipeline               // likewise in a Batch. It takes savepoints and AND CHAIN, as the client's does
-	Explicit               // in the client's
-	FailedOne              // in the client's, which has failed
+	// Outside means that no transaction block is open.
+	Outside Place = iota
+	// Wrapping is the block that the gateway opens around a Wrapped request. The statement was first planned as Outside.
+	Wrapping
+	// Implicit is a block that the gateway has opened within a Query, where PostgreSQL would use an implicit transaction block.
+	Implicit
+	// Pipeline is a block that the gateway has opened within an extended-protocol batch. Like a client's block, it allows savepoints and AND CHAIN.
+	Pipeline
+	// Explicit is a block that the client has opened.
+	Explicit
+	// FailedOne is a client's block that an error has aborted.
+	FailedOne
 )
 
-// PlaceOf is the place that a status stands for.
+// PlaceOf returns the Place that corresponds to a transaction status of ReadyForQuery.
 func PlaceOf(status Status) Place {
 	switch status {
 	case InBlock:
@@ -32,51 +38,58 @@ func PlaceOf(status Status) Place {
 	return Outside
 }
 
-// Open reports whether it is a block that has not failed.
+// Open reports whether p is a transaction block that has not failed.
 func (p Place) Open() bool { return p != Outside && p != FailedOne }
 
 // Action is what the session does with a statement.
 type Action uint8
 
-// The actions.
+// The values of Action.
 const (
-	Send       Action = iota // pass it on
+	Send       Action = iota // forward the statement to PostgreSQL
 	Refuse                   // answer with Plan.Refusal
-	Begin                    // pass on a BEGIN that opens a block
-	BeginAgain               // run the text of a BEGIN in a block as a step, and answer with Plan.Tag
+	Begin                    // forward a BEGIN that opens a block
+	BeginAgain               // run a BEGIN inside an open block as a Step, and answer with Plan.Tag
 	Commit                   // commit the block
-	Abort                    // pass on a ROLLBACK
-	Mend                     // pass on what may end or mend a failed block, and find out what came of it
+	Abort                    // forward a ROLLBACK
+	Mend                     // forward a statement that may end or recover a failed block, and then read the new status
 	Rechain                  // end a failed block, begin the next one, and answer with Plan.Tag
 	Replace                  // run Plan.Instead, and answer with Plan.Tag
 )
 
-// Plan is what happens to one statement.
+// Plan describes how the session handles one statement: the action, and the steps that run before and after it.
 type Plan struct {
 	Statement
 	State *State
 	Where Place
-	Alone bool // the client has no block, and nothing else is known to run in its transaction
+	// Alone is true if the client has no open block, and no other statement is known to run in the same transaction.
+	Alone bool
 
 	Action  Action
 	Refusal *mtm.Error
-	Warning *mtm.Error // precedes its answer
+	// Warning, if not nil, is sent to the client before the statement's response.
+	Warning *mtm.Error
 	Tag     string
 
-	Early   Job    // runs before anything of the request does; an error refuses the statement
-	Before  []Step // run in the statement's transaction
-	After   []Step
-	Trial   Trial // nil: its first run counts
-	Instead Job   // of Replace; it may return ErrDeclined if the statement is Alone
-	Finally Job   // runs when the request has been answered, before its ReadyForQuery
+	// Early runs before any statement of the request. If it returns an error, the statement is refused.
+	Early Job
+	// Before and After run around the statement, in its transaction.
+	Before []Step
+	After  []Step
+	// Trial, if not nil, may have the statement undone and repeated. If it is nil, the first run is final.
+	Trial Trial
+	// Instead runs in place of the statement when Action is Replace. It may return ErrDeclined if the statement is Alone.
+	Instead Job
+	// Finally runs after the request has been answered, before its ReadyForQuery.
+	Finally Job
 }
 
-// ErrDeclined is returned by a Plan.Instead that has done nothing: the statement is to run as any other.
+// ErrDeclined is returned by a Plan.Instead job that has done nothing. The session then runs the statement normally.
 var ErrDeclined = &mtm.Error{Code: "XX000", Msg: "declined"}
 
 var warnNoBlock = &mtm.Error{Code: "25P01", Msg: "there is no transaction in progress"}
 
-// Plan makes the plan of st in p.
+// Plan overwrites p with the plan for st, including what each feature adds.
 func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 	*p = Plan{Statement: st, State: &pl.State, Where: where, Alone: alone}
 	if where == FailedOne {
@@ -91,11 +104,12 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 		p.Refuse(errHeldLarge)
 		return
 	}
-	if st.Body.Commands&statement.Anonymous != 0 && st.Kind == statement.Write && pl.Facts(st.Statement).Runs(statement.ChangesRoles) { // by a function
+	if st.Body.Commands&statement.Anonymous != 0 && st.Kind == statement.Write && pl.Facts(st.Statement).Runs(statement.ChangesRoles) {
+		// A DO block that may change roles through a function that it calls is treated as DDL on roles.
 		p.Statement.Statement = &statement.Statement{Kind: statement.DDL, Flags: st.Flags | statement.Roles, Start: st.Start, End: st.End, Body: st.Body}
 	}
 	p.control()
-	if where.Open() && pl.unmasks(st, where) {
+	if where.Open() && pl.wouldShowGuard(st, where) {
 		p.Before = append(p.Before, showOff)
 	}
 	for _, f := range pl.Features {
@@ -103,10 +117,10 @@ func (pl *Planner) Plan(p *Plan, st Statement, where Place, alone bool) {
 	}
 }
 
-// Refuse has the statement answered with e.
+// Refuse makes the session answer the statement with the error e, instead of running it.
 func (p *Plan) Refuse(e *mtm.Error) { p.Action, p.Refusal = Refuse, e }
 
-// Replace has job run in place of the statement.
+// Replace makes the session run job instead of the statement, and answer with the command tag tag.
 func (p *Plan) Replace(tag string, job Job) { p.Action, p.Tag, p.Instead = Replace, tag, job }
 
 // Admits reports whether the statement may run only on a node that is up to date.
@@ -114,7 +128,7 @@ func (st Statement) Admits() bool {
 	return st.ReadsOrWrites() || st.Kind == statement.PrepareTx || st.Kind == statement.FinishPrepared
 }
 
-// Controls reports whether it begins or ends a transaction, or a part of one.
+// Controls reports whether st is a transaction control statement, including savepoints and two-phase commit.
 func (st Statement) Controls() bool {
 	switch st.Kind {
 	case statement.Begin, statement.Commit, statement.Rollback, statement.Savepoint, statement.PrepareTx, statement.FinishPrepared:
@@ -142,12 +156,12 @@ func refusal(st Statement, where Place, alone bool) *mtm.Error {
 	return nil
 }
 
-// NotInBlock is PostgreSQL's error for a command that runs in no block.
+// NotInBlock returns the error that PostgreSQL raises for a command that cannot run inside a transaction block.
 func NotInBlock(command string) *mtm.Error {
 	return &mtm.Error{Code: "25001", Msg: command + " cannot run inside a transaction block"}
 }
 
-// needsClientsBlock names st if PostgreSQL refuses it in an implicit block.
+// needsClientsBlock returns the name of st's command if PostgreSQL refuses it in an implicit transaction block, and otherwise "".
 func needsClientsBlock(st Statement) string {
 	switch {
 	case st.Kind == statement.Commit && st.Has(statement.Chain):
@@ -166,7 +180,7 @@ func needsClientsBlock(st Statement) string {
 	return "ROLLBACK TO SAVEPOINT"
 }
 
-// control plans the statements that begin and end blocks. Outside of one, PostgreSQL itself warns of COMMIT.
+// control sets the action for statements that begin or end a block. A COMMIT outside a block is just forwarded, and PostgreSQL warns of it.
 func (p *Plan) control() {
 	if p.Where == Implicit && (p.EndsBlock() || p.Kind == statement.Rollback) {
 		p.Warning = warnNoBlock
@@ -179,12 +193,14 @@ func (p *Plan) control() {
 	case p.Kind != statement.Begin:
 	case p.Where == Outside:
 		p.Action = Begin
-		if wants := p.State.NeedsReadWrite(p.Statement); wants && !p.Writable { // the client's mode was another when it prepared it
+		if wants := p.State.NeedsReadWrite(p.Statement); wants && !p.Writable {
+			// The client's read-only default has changed since it prepared this BEGIN.
 			p.After = append(p.After, readWrite)
 		} else if !wants && p.Writable {
 			p.After = append(p.After, readOnly)
 		}
-	default: // PostgreSQL sets the modes that it says. It warns, unless the block is the gateway's.
+	default:
+		// BEGIN inside a block: PostgreSQL applies its transaction modes and warns. The warning is suppressed if the gateway opened the block.
 		p.Action, p.Tag = BeginAgain, strings.ToUpper(p.Verb)
 		step := Once(p.Own())
 		if p.Where != Explicit {
@@ -194,8 +210,9 @@ func (p *Plan) control() {
 	}
 }
 
-// inFailedBlock plans what PostgreSQL would refuse, but for the statements that end the block or go back to a savepoint. After AND CHAIN it
-// would give the next block the session's defaults, the guard among them, unless it had itself begun the failed one so.
+// inFailedBlock plans a statement in an aborted block, where PostgreSQL accepts only those that end the block or roll back to a savepoint. AND
+// CHAIN needs care: unless PostgreSQL itself began the failed block by AND CHAIN, it would give the next block the session's defaults, including
+// the read-only default that the gateway forces.
 func (p *Plan) inFailedBlock() {
 	b := &p.State.Block
 	switch chain := p.Has(statement.Chain); {

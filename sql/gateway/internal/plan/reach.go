@@ -11,32 +11,34 @@ import (
 	"mtm/sql/statement"
 )
 
-// A commit must know which relations its transaction has used. pg_locks tells that exactly, but copies the locks of all sessions. So the
-// gateway lists the relations that the block's code reaches, and PostgreSQL's counts for the session tell which of those were used.
-// pg_locks is read only if that list may lack one: after DDL, or code that cannot be read.
+// A commit must know which relations its transaction has used. pg_locks shows that exactly, but reading it copies the locks of all sessions. The
+// gateway therefore lists the relations that the block's code can reach, and the session's statistics counters show which of those were used.
+// pg_locks is read only if the list may be incomplete: after DDL, or after code that cannot be analyzed.
 
-// maxSnapshots bounds how often the catalog may change during a block that is still listed.
+// maxSnapshots is the most catalog snapshots that are tracked for one block. If the catalog changes more often, the commit falls back to pg_locks.
 const maxSnapshots = 8
 
-// ran is the code that a block has run.
+// ran records the code that a transaction block has run, from which Reach lists the relations that the block may have used.
 type ran struct {
 	code     statement.Code
-	types    []uint32            // of its parameters
-	by       []*catalog.Snapshot // PostgreSQL may have used the definitions of each
-	queries  bool                // it has run anything but what follows
-	defines  bool                // it has run DDL that runs no code
-	fills    bool                // it has named a table to write
-	executes bool                // it has run a statement that PREPARE has defined
+	types    []uint32            // the OIDs of the user-defined types of the block's parameters
+	by       []*catalog.Snapshot // the catalog snapshots whose definitions PostgreSQL may have used
+	queries  bool                // the block has run a statement other than DDL that runs no code
+	defines  bool                // the block has run DDL that runs no code
+	fills    bool                // a statement has named a table as the target of a write
+	executes bool                // the block has run a statement that PREPARE has defined
 	unlisted bool
 }
 
-// judge notes that PostgreSQL may use what known describes from now on.
-func (r *ran) judge(known *catalog.Snapshot) {
+// addSnapshot records that PostgreSQL may use the definitions in known from now on.
+func (r *ran) addSnapshot(known *catalog.Snapshot) {
 	switch n := len(r.by); {
 	case n > 0 && r.by[n-1] == known:
-	case n > 0 && r.by[n-1].Redefined != known.Redefined: // it may have run a version that neither describes
+	case n > 0 && r.by[n-1].Redefined != known.Redefined:
+		// The block may have run an intermediate version of a function, type or operator that neither snapshot describes.
 		r.unlisted = true
-	case n > 1 && r.by[n-1].Index == known.Index && r.by[n-1].Follows(): // the first stays: it tells whether the catalog has changed since
+	case n > 1 && r.by[n-1].Index == known.Index && r.by[n-1].Follows():
+		// Replace an equivalent snapshot, but never the first, which shows whether the catalog has changed during the block.
 		r.by[n-1] = known
 	case n < maxSnapshots:
 		r.by = append(r.by, known)
@@ -45,10 +47,11 @@ func (r *ran) judge(known *catalog.Snapshot) {
 	}
 }
 
-// Begins records that a block has begun. A session reloads a changed function only when it takes a lock, so it may still run the one of now.
-func (s *State) Begins() { s.Block.ran.judge(s.Node.Catalog) }
+// Begins records the catalog snapshot at the start of a block. A session reloads a changed function only when it takes a lock, so the block may
+// still run the definitions of this moment later on.
+func (s *State) Begins() { s.Block.ran.addSnapshot(s.Node.Catalog) }
 
-// noteReach records what st, which has those facts, may use.
+// noteReach adds st, whose effects are facts, to the code from which the block's relations are listed.
 func (s *State) noteReach(st Statement, facts graph.Facts) {
 	r := &s.Block.ran
 	switch {
@@ -63,7 +66,7 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 	}
 	r.queries, r.fills = true, r.fills || len(st.Body.Written) > 0
 	s.hidesPrepared = s.hidesPrepared || st.Kind != statement.Session && !st.Has(statement.Lasting) && facts.May(statement.Lingers)
-	if r.judge(s.Node.Catalog); r.unlisted {
+	if r.addSnapshot(s.Node.Catalog); r.unlisted {
 		return
 	}
 	remember(&r.code, st.Body)
@@ -75,15 +78,17 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 	}
 }
 
-// Readies records a statement that is parsed or bound, and is not executed at once. PostgreSQL checks its parameters, and FETCH can run its portal.
+// Readies records a statement that is parsed or bound, but not executed at once. Its code may run anyway: PostgreSQL checks its parameters, and
+// FETCH can run its portal.
 func (s *State) Readies(st Statement) { s.noteReach(st, s.Facts(st.Statement)) }
 
-// unlisted reports whether code with those facts may do to relations what the lists and counts do not show.
+// unlisted reports whether code with these facts may use relations in ways that the gateway's lists and PostgreSQL's statistics counters do not
+// show.
 func unlisted(facts graph.Facts) bool {
 	return facts.Runs(statement.Unlisted) || facts.May(statement.MakesTemporary|statement.LocksTable)
 }
 
-// MayChange gives the tables with a trait in which st may update or delete rows. If listed is false, it may be any table.
+// MayChange returns the tables with the given trait in which st may update or delete rows. If listed is false, st may change any table.
 func (s *State) MayChange(st *statement.Statement, trait graph.Traits) (tables []uint32, listed bool) {
 	known := s.Node.Catalog
 	if !known.Any(trait) && !s.Block.Defines() {
@@ -99,16 +104,16 @@ func (s *State) MayChange(st *statement.Statement, trait graph.Traits) (tables [
 	return slices.DeleteFunc(found.Relations(graph.Change), func(oid uint32) bool { return known.Traits(oid)&trait == 0 }), true
 }
 
-// Defines reports whether the block has run DDL, if only such as has changed nothing.
+// Defines reports whether the block has run any DDL statement, even one that changed nothing.
 func (b *Block) Defines() bool { return b.DDL || b.ran.defines }
 
-// onlyDefines reports whether a DDL statement is known to draw from no sequence, and to run no code but that of operators for keys.
+// onlyDefines reports whether a DDL statement is known to take no value from a sequence, and to run no code except the operators of keys.
 func onlyDefines(st *statement.Statement) bool {
 	clauses := strings.Fields(st.Clauses)
 	switch {
 	case st.Has(statement.Roles):
 		return false
-	case slices.Contains(clauses, "keys"), st.Clauses == "casts": // the latter is ALTER TABLE … OWNER TO
+	case slices.Contains(clauses, "keys"), st.Clauses == "casts": // "casts" alone means ALTER TABLE … OWNER TO
 		return true
 	}
 	return st.Clauses == "" && (st.Verb == "create" && st.Timing == statement.Stored || slices.Contains([]string{"comment", "drop", "grant", "revoke"}, st.Verb))
@@ -116,18 +121,18 @@ func onlyDefines(st *statement.Statement) bool {
 
 // temporary is what is known of a session's temporary objects.
 type temporary struct {
-	schema  uint32 // its OID; 0: the session is not known to have one
+	schema  uint32 // the OID of the temporary schema, or 0 if the session is not known to have one
 	objects *catalog.Private
-	stale   bool // they may have changed since they were read
-	used    bool // the session has had some, although DISCARD ALL may have dropped them
+	stale   bool // the temporary objects may have changed since they were read
+	used    bool // the session has had temporary objects, although DISCARD ALL may have dropped them
 }
 
-// discard follows DISCARD ALL, which leaves the schema empty. had: the session may have had objects.
+// discard records a DISCARD ALL, which empties the temporary schema. had is true if the session may have had temporary objects.
 func (t *temporary) discard(had bool) {
 	*t = temporary{schema: t.schema, stale: t.stale && t.schema == 0, used: t.used || had}
 }
 
-// TemporarySchema answers with the OID for KnowsTemporary.
+// TemporarySchema returns the OID of the session's temporary schema, as input for KnowsTemporary.
 var TemporarySchema = Declare("temporary_schema", "SELECT pg_catalog.pg_my_temp_schema()")
 
 // LacksTemporary reports whether the session's temporary objects should be read before the block commits.
@@ -143,13 +148,14 @@ func (s *State) KnowsTemporary(schema uint32, objects *catalog.Private) {
 	}
 }
 
-// Reach is what the code of a block may have used.
+// Reach describes the effects that a transaction block's code may have had, and the relations and sequences that it may have used.
 type Reach struct {
 	graph.Facts
-	Traits graph.Traits // of those relations
-	// Listed says that the lists lack nothing, provided that the SQL condition Listed holds. If false, they are empty.
+	Traits graph.Traits // the union of the reached relations' traits
+	// Listed is true if the lists of relations and sequences are complete, provided that the SQL condition Listed also holds. If false, the lists
+	// are empty.
 	Listed bool
-	// Defines says that the block has run DDL which runs no code, and nothing else. The lists lack what that DDL has locked.
+	// Defines is true if the block has run only DDL that runs no code. The lists omit the relations that this DDL has locked.
 	Defines bool
 
 	ran    ran
@@ -158,10 +164,11 @@ type Reach struct {
 	latest *catalog.Index
 }
 
-// Reach is that of the open block. One that has run no statement of the client is a Job's, whose code is not known.
+// Reach returns what the open block may have used. A block without any client statement belongs to a Job, whose code is unknown, so its Reach is
+// not Listed.
 func (s *State) Reach() *Reach {
 	b := &s.Block
-	b.ran.judge(s.Node.Catalog)
+	b.ran.addSnapshot(s.Node.Catalog)
 	b.ran.unlisted = b.ran.unlisted || !b.ran.defines && (b.DDL || !b.ran.queries)
 	found := s.reachOf(b.ran)
 	if found.Facts = found.And(graph.Facts{Direct: b.Effects, Fired: b.fired}); !found.Listed && !b.ran.unlisted {
@@ -179,7 +186,8 @@ func (s *State) reachOf(r ran) *Reach {
 		return found
 	}
 	var objects *catalog.Private
-	if t := &s.temporary; !t.stale { // else the SQL condition holds only in a session without a temporary schema
+	if t := &s.temporary; !t.stale {
+		// If the temporary objects are stale, found.schema stays 0, so the SQL condition Listed holds only in a session without a temporary schema.
 		objects, found.schema = t.objects, t.schema
 	}
 	for _, known := range r.by {
@@ -209,17 +217,17 @@ func (r *Reach) note(part *graph.Reach, likely bool) {
 	}
 }
 
-// Relations are the permanent relations that it reaches in that way, sorted.
+// Relations returns the sorted OIDs of the permanent relations that the block may have accessed in the given way.
 func (r *Reach) Relations(how graph.Kind) []uint32 {
 	return r.list(func(part *graph.Reach) []uint32 { return part.Relations[how] })
 }
 
-// Sequences are those from which it may have drawn, sorted.
+// Sequences returns the sorted OIDs of the sequences from which the block may have taken values.
 func (r *Reach) Sequences() []uint32 {
 	return r.list(func(part *graph.Reach) []uint32 { return part.Sequences })
 }
 
-// Cached reports whether a session takes several values of a sequence at once.
+// Cached reports whether the sequence has CACHE above 1, so that a session takes several values at once.
 func (r *Reach) Cached(sequence uint32) bool { return r.latest.Traits(sequence)&graph.Cached != 0 }
 
 func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
@@ -230,15 +238,17 @@ func (r *Reach) list(of func(*graph.Reach) []uint32) (oids []uint32) {
 	return slices.Compact(oids)
 }
 
-// Counted reports whether PostgreSQL's counts for the session show all that it has done.
+// Counted reports whether PostgreSQL's statistics counters cover all that the block did, that is, its code cannot have turned track_counts off.
 func (r *Reach) Counted() bool { return !r.Runs(statement.SetsUnnamed) }
 
-// MayHave reports whether the block may have had one of those effects. If it is not Listed, any object with the trait may have given it one.
+// MayHave reports whether the block may have had any of the given effects. If the block is not Listed, it also returns true when any object in the
+// catalog has the trait.
 func (r *Reach) MayHave(effects statement.Effects, trait graph.Traits) bool {
 	return r.All()&effects != 0 || !r.Listed && r.latest.Any(trait)
 }
 
-// Outgrown reports whether the code of r, a Listed one, reaches a further sequence by the latest catalog or, with tables, a further table.
+// Outgrown reports whether the code of r, which must be Listed, reaches more sequences under the latest catalog than r lists. If tables is true,
+// additional tables count too.
 func (s *State) Outgrown(r *Reach, tables bool) bool {
 	again := r.ran
 	again.by = append(slices.Clone(again.by), s.Node.Catalog)
@@ -250,13 +260,14 @@ func (s *State) Outgrown(r *Reach, tables bool) bool {
 	return grown
 }
 
-// ErrRedefined refuses a transaction whose Reach has turned out to be too small, after it was too late to ask again.
+// ErrRedefined aborts a transaction if concurrent DDL made its list of used relations incomplete, and that was noticed too late to ask PostgreSQL
+// again.
 var ErrRedefined = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "could not serialize access because a table or function of this transaction was altered concurrently",
 	Hint: "The transaction might succeed if retried.",
 }
 
-// Unsettled reports whether DDL may have been committed during the block. If so, the block is not Listed from now on.
+// Unsettled reports whether DDL may have committed while the block ran. If so, it marks the block's list of relations as incomplete (not Listed).
 func (s *State) Unsettled() bool {
 	r := &s.Block.ran
 	if r.unlisted || !slices.ContainsFunc(r.by, func(known *catalog.Snapshot) bool { return known.Follows() && !known.Settled() }) {
@@ -266,11 +277,12 @@ func (s *State) Unsettled() bool {
 	return true
 }
 
-// Listed is the SQL condition that a Reach lacks nothing, and that PostgreSQL counts what is done to its relations. $1 is its Condition.
-// Each parameter of these steps stands in a subquery, so that PostgreSQL keeps one plan for all values.
+// Listed is the SQL condition under which a Reach's lists can be trusted: track_counts is on, and the session's temporary schema is the expected
+// one. $1 comes from Reach.Condition. Steps that use Listed put each parameter in a subquery, so that PostgreSQL keeps one plan for all values.
 const Listed = "(SELECT pg_catalog.current_setting('track_counts') = 'on' AND pg_catalog.pg_my_temp_schema() = $1::pg_catalog.oid)"
 
-// Condition is the parameter of Listed. holds: the step can do with the lists.
+// Condition returns the parameter $1 of the SQL condition Listed. The value makes the condition false unless r is Listed and holds is true, by
+// which the caller says that the lists suffice for its query.
 func (r *Reach) Condition(holds bool) string {
 	if !r.Listed || !holds {
 		return "1" // no schema has this OID
@@ -278,7 +290,7 @@ func (r *Reach) Condition(holds bool) string {
 	return strconv.FormatUint(uint64(r.schema), 10)
 }
 
-// Among is a FROM item for the OIDs in parameter n, each as r.
+// Among returns a FROM item with one row, named r, for each OID in the array parameter $n.
 func Among(n int) string {
 	return "pg_catalog.unnest((SELECT $" + strconv.Itoa(n) + "::pg_catalog.oid[])) r"
 }
@@ -292,7 +304,7 @@ const (
 		"OR EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = r AND pg_catalog.pg_stat_get_xact_numscans(indexrelid) <> 0 OFFSET 0))"
 )
 
-// OIDs is an array of them, as PostgreSQL reads it.
+// OIDs formats oids as a PostgreSQL array literal.
 func OIDs(oids []uint32) string {
 	text := append(make([]byte, 0, 2+8*len(oids)), '{')
 	for i, oid := range oids {

@@ -8,32 +8,35 @@ import (
 	"mtm/sql/statement"
 )
 
-// Statement is a statement of the client.
+// Statement is one statement of the client, classified by the lexer, together with its source text.
 type Statement struct {
 	*statement.Statement
-	Source   string   // the text in which it stands
-	Types    []uint32 // the user's types that its Parse gives to parameters
-	Writable bool     // it is a BEGIN, which PostgreSQL has with READ WRITE added
+	// Source is the whole query string that contains the statement.
+	Source string
+	// Types has the OIDs of the user-defined types that the Parse message declares for parameters.
+	Types []uint32
+	// Writable is true for a BEGIN to which the gateway appends READ WRITE before it goes to PostgreSQL.
+	Writable bool
 }
 
-// Statements that stand for no text that was read.
+// Placeholder statements, for requests that have no text which the lexer has read.
 var (
-	// Unread is one of which nothing is known. It runs alone, and as if it wrote.
+	// Unread is a statement of which nothing is known. It runs alone, and is assumed to write.
 	Unread = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
 	// LargeCall is a call of a function for large objects, by the fast-path interface.
 	LargeCall = Statement{Statement: &statement.Statement{Kind: statement.Unknown}}
-	// Empty does nothing.
+	// Empty represents an empty query string.
 	Empty = Statement{Statement: &statement.Statement{Kind: statement.Session}}
-	// Unreadable is transaction control in a text that the lexer does not take.
+	// Unreadable represents transaction control in a text that the lexer cannot read. The statement is refused.
 	Unreadable = Refused(ErrUnreadable)
 )
 
-// ErrUnreadable is the error of Unreadable.
+// ErrUnreadable refuses a transaction control statement in a text that the lexer cannot read.
 var ErrUnreadable = &mtm.Error{
 	Code: mtm.CodeNotSupported, Msg: "transaction control in a query that the gateway cannot parse", Hint: "Send it by itself, without comments.",
 }
 
-// Refused is a statement that is answered with e.
+// Refused returns a placeholder statement that the session answers with the error e.
 func Refused(e *mtm.Error) Statement {
 	return Statement{Statement: &statement.Statement{Kind: statement.Refused, Code: e.Code, Why: e.Msg, Hint: e.Hint}}
 }
@@ -41,10 +44,10 @@ func Refused(e *mtm.Error) Statement {
 // Splitter is statement.Split, or a cache of it.
 type Splitter func(text string) ([]*statement.Statement, bool)
 
-// Read appends the statements of text to stmts: at least one. Their Source is what PostgreSQL is to be sent, with Patches applied.
+// Read splits text into statements, and appends at least one to stmts. PostgreSQL is later sent their Source, with State.Patches applied.
 //
-// If ok is false, the text was not read, and one statement stands for it. It may hold several, a COMMIT among them, so it must reach
-// PostgreSQL as a Parse, which refuses several.
+// If ok is false, the lexer could not read the text, and one placeholder represents it. The text may still hold several statements, including a
+// COMMIT, so it must be sent in a Parse message, in which PostgreSQL refuses multiple statements.
 func (pl *Planner) Read(stmts []Statement, text string, split Splitter) (_ []Statement, ok bool) {
 	found, ok := pl.split(text, split)
 	if !ok {
@@ -88,15 +91,17 @@ func unread(text string) Statement {
 	})
 }
 
-// NeedsReadWrite reports whether st is a BEGIN from which the guard would take the client's access mode.
+// NeedsReadWrite reports whether st is a BEGIN that needs READ WRITE appended: it has no access mode and the client expects to write, but the
+// gateway keeps default_transaction_read_only on.
 func (s *State) NeedsReadWrite(st Statement) bool {
 	return st.Kind == statement.Begin && !st.Has(statement.AccessMode) && !s.ReadOnly.Current
 }
 
-// Patches says how the Source of st is changed on its way to PostgreSQL, in the order of the text.
+// Patches returns the edits to apply to st.Source before it is sent to PostgreSQL, ordered by position.
 func (s *State) Patches(st Statement) []statement.Patch {
 	hide := st.Hide
-	if len(hide) > 0 && s.Node.Catalog.Has("setval") { // the call may mean the user's own
+	if len(hide) > 0 && s.Node.Catalog.Has("setval") {
+		// A call of setval may refer to the user's own function of that name.
 		hide = slices.DeleteFunc(slices.Clone(hide), statement.Patch.AssumesSetval)
 	}
 	switch {
@@ -110,10 +115,10 @@ func (s *State) Patches(st Statement) []statement.Patch {
 	return all
 }
 
-// Replicated is the text of st as the other nodes are told it.
+// Replicated returns the text of st as it is sent to the other nodes.
 func (st Statement) Replicated() string { return statement.Apply(st.Source, st.Hide)[st.Start:st.End] }
 
-// Kept is st as it is kept for a prepared statement: without its Source, if no plan looks at that.
+// Kept returns the copy of st to store for a prepared statement. It omits Source if no later plan needs the text.
 func (st Statement) Kept() Statement {
 	if (st.Kind == statement.Read || st.Kind == statement.Write) && len(st.Hide) == 0 {
 		st.Source = ""
@@ -121,10 +126,11 @@ func (st Statement) Kept() Statement {
 	return st
 }
 
-// Own is the text of st alone, as the client sent it. It is empty for a statement that was not read, and for the Read or Write of a Parse.
+// Own returns the text of st alone, as the client sent it. It is empty if the lexer did not read the statement, or if Kept has dropped the text.
 func (st Statement) Own() string {
 	if st.End > len(st.Source) {
-		return st.Source // a cached Statement may be that of a text with other digits
+		// The cached offsets may come from a text that differs from this one in its digits.
+		return st.Source
 	}
 	return st.Text(st.Source)
 }

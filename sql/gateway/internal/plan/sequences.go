@@ -7,11 +7,12 @@ import (
 	"mtm/sql/statement"
 )
 
-// Drawn is a FROM item for the result of mtm.drawn, as d. It has no row if the session has read the page of no listed sequence, and so
-// has drawn from none. $1 is that of Listed, and State.Draws gives the three parameters from n on.
+// Drawn returns a FROM item whose column d is the result of mtm.drawn, which reports the transaction's use of sequences. The item has no row if the
+// session has read the page of no listed sequence, and so has used none. $1 is the parameter of Listed, and State.Draws supplies the three
+// parameters from $n on.
 //
-// mtm.drawn finds the sequences in the setting mtm.drawn_from, which is empty if they are not listed. A schema that is not upgraded yet ignores it.
-// The item has no join, which a session could have disabled: PostgreSQL would then compile the step.
+// The candidate sequences are passed in the setting mtm.drawn_from, which is empty if they are not listed. A schema that is not upgraded yet
+// ignores the setting. The item avoids joins, because PostgreSQL would JIT-compile the query if the session had disabled the join method.
 func Drawn(n int, standing, mayLock string) string {
 	used := fmt.Sprintf(`SELECT CASE WHEN %s AND (SELECT $%d::pg_catalog.bool) THEN (ARRAY(SELECT r FROM %s `+
 		`WHERE pg_catalog.pg_stat_get_xact_blocks_fetched(r) <> 0) || (SELECT $%d::pg_catalog.oid[]))::pg_catalog.text ELSE '' END`, Listed, n, Among(n+1), n+2)
@@ -19,7 +20,8 @@ func Drawn(n int, standing, mayLock string) string {
 		`FROM (%s OFFSET 0) s (used) WHERE used <> '{}' OFFSET 0) m (d)`, standing, mayLock, used))
 }
 
-// Draws gives the parameters of Drawn: whether the lists will do, the sequences that show a draw by a read of their page, and those that need not.
+// Draws returns the three parameters of Drawn: whether the lists of sequences suffice, the sequences whose use shows in the page-read counters, and
+// those whose use may not show there.
 func (s *State) Draws(r *Reach) []string {
 	var counted, silent []uint32
 	for _, oid := range r.Sequences() {
@@ -32,7 +34,7 @@ func (s *State) Draws(r *Reach) []string {
 	return []string{strconv.FormatBool(!s.setsSequence()), OIDs(counted), OIDs(silent)}
 }
 
-// DrawsNothing reports whether the block is known not to have used a sequence, without asking.
+// DrawsNothing reports whether the block is known to have used no sequence, so that PostgreSQL need not be asked.
 func (s *State) DrawsNothing(r *Reach) bool {
 	return r.Listed && !s.temporary.stale && !s.setsSequence() && len(r.Sequences()) == 0
 }
@@ -45,9 +47,10 @@ var noteSnapshot = Declare("note_snapshot", Qualify(`SELECT FROM pg_catalog.set_
 	`(pg_catalog.current_setting('transaction_isolation') <> 'read committed')::pg_catalog.text, true) v WHERE v IS NULL`))
 
 // Overtaken reports whether DDL has been committed since the block's first statement, so that its snapshot may lack an object.
-func (s *State) Overtaken() bool { return s.Block.judgedBy.Outdated() }
+func (s *State) Overtaken() bool { return s.Block.firstCatalog.Outdated() }
 
-// NoteSequences appends steps that tell mtm.drawn if the block's snapshot may lack a sequence, and if its code may have called setval().
+// NoteSequences appends steps that set two hints for the SQL function mtm.drawn: that the block's snapshot may lack a sequence, and that its code
+// may have called setval(). Each step is added only if it applies.
 func (s *State) NoteSequences(steps []Step) []Step {
 	if s.Overtaken() {
 		steps = append(steps, noteSnapshot)
@@ -61,7 +64,7 @@ func (s *State) NoteSequences(steps []Step) []Step {
 	return steps
 }
 
-// MayHaveDrawn reports whether the block's code may have used a sequence, which need not give it a transaction ID.
+// MayHaveDrawn reports whether the block's code may have used a sequence. A transaction can do that without getting a transaction ID.
 func (s *State) MayHaveDrawn() bool {
 	r := s.Reach()
 	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || len(r.Sequences()) > 0 || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)

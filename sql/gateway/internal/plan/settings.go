@@ -10,22 +10,27 @@ import (
 	"mtm/sql/statement"
 )
 
-// PREPARE TRANSACTION keeps a transaction's SETs, also if the cluster then aborts it. So the gateway sets them back. PostgreSQL does not list
-// an application's own settings, so it goes by the names in the code, and reads their values after each transaction that may have changed
-// them. A transaction for which that is not enough is held open, where a rollback undoes all. If it cannot be, its failure ends the session.
+// PREPARE TRANSACTION keeps a transaction's SETs, even if the cluster then aborts the transaction, so the gateway must restore the old values.
+// PostgreSQL does not list an application's custom settings. The gateway therefore takes the names from the code, and reads their values after each
+// transaction that may have changed them. If that is not enough, the transaction is held open instead of prepared, so that a rollback undoes
+// everything. If it cannot be held open either, a failed commit ends the session.
 
-// maxSettings bounds the settings of a session whose values are kept, and maxValues their bytes, in hexadecimal.
+// maxSettings is the most settings whose values are saved for a session. maxValues bounds the total size of the hex-encoded values, in bytes.
 const maxSettings, maxValues = 200, 64 << 10
 
 // savedSettings are the values that a session's settings had before its transaction.
 type savedSettings struct {
-	values  map[string]string // by name: "x" and the value in hexadecimal; empty: the session has not set it
-	changed bool              // something may have changed one since they were read
-	stale   bool              // … in a transaction that has ended
-	partial bool              // the session may have set others
+	// values maps a setting's name to "x" plus its value in hexadecimal, or to "" if the session has not set it.
+	values map[string]string
+	// changed is true if a setting may have changed since values was read.
+	changed bool
+	// stale is true if values may be wrong, because a transaction that has already ended may have changed a setting.
+	stale bool
+	// partial is true if the session may have changed settings that are missing from values.
+	partial bool
 }
 
-// ErrSettingsKept ends a session whose commit has failed with e, and whose settings could not be set back.
+// ErrSettingsKept returns the error that ends a session whose commit has failed with e, and whose settings could not be restored.
 func ErrSettingsKept(e *mtm.Error) *mtm.Error {
 	return &mtm.Error{
 		Code: e.Code, Msg: e.Msg, Detail: strings.TrimSpace(e.Detail + " The session ends, because settings that the transaction may have changed cannot be restored."),
@@ -33,13 +38,14 @@ func ErrSettingsKept(e *mtm.Error) *mtm.Error {
 	}
 }
 
-// noteSettings records that the open transaction may change those settings.
+// noteSettings records that the open transaction may change the named settings.
 func (s *State) noteSettings(names ...string) {
 	v, b := &s.saved, &s.Block
 	if v.changed = true; v.values == nil {
 		v.values = map[string]string{}
 	}
-	partial := v.partial || s.Node.Catalog.EventsSet() // a login trigger
+	// A login event trigger may have changed settings before the first statement.
+	partial := v.partial || s.Node.Catalog.EventsSet()
 	for _, name := range names {
 		switch _, known := v.values[name]; {
 		case name == statement.AllSettings:
@@ -55,31 +61,33 @@ func (s *State) noteSettings(names ...string) {
 	}
 }
 
-// CustomSettings are the names, each with a dot and without a blank, of the settings that the session is known to have set.
+// CustomSettings returns the names of the custom settings (with a dot and without a blank) that the session is known to have set.
 func (s *State) CustomSettings() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.saved.values)), func(name string) bool {
 		return !strings.Contains(name, ".") || strings.Contains(name, " ")
 	})
 }
 
-// restorable reports whether the values are known that the block's settings had before it.
+// restorable reports whether the gateway knows the earlier value of every setting that the block may have changed.
 func (s *State) restorable() bool {
 	return !s.Block.setsUnknown && (len(s.Block.sets) == 0 || !s.saved.stale)
 }
 
 var (
-	// The session's own defaults might have it wait for a safe snapshot.
+	// beginPlain names its isolation level, because the session's defaults (SERIALIZABLE, DEFERRABLE) could make it wait for a safe snapshot.
 	beginPlain   = Declare("begin_plain", "BEGIN ISOLATION LEVEL READ COMMITTED")
 	readSettings = Declare("settings", Qualify(`SELECT pg_catalog.string_agg(COALESCE('x'::pg_catalog.text || pg_catalog.encode(pg_catalog.convert_to(`+
 		`pg_catalog.current_setting(name, true), pg_catalog.getdatabaseencoding()), 'hex'), ''), ',' ORDER BY i) `+
 		`FROM pg_catalog.unnest($1::pg_catalog.text[]) WITH ORDINALITY s (name, i)`))
-	// NULL resets a setting. One that has its value is left alone, since the session may lack the right to set it.
+	// restoreSetting sets $1 to the saved value $2, or resets it if $2 is empty. It skips a setting that already has that value, since the session
+	// may lack the right to set it.
 	restoreSetting = Declare("restore", Qualify(`SELECT pg_catalog.set_config($1::pg_catalog.text, value, false) IS NULL FROM (SELECT CASE WHEN $2::pg_catalog.text <> '' `+
 		`THEN pg_catalog.convert_from(pg_catalog.decode(pg_catalog.substr($2, 2), 'hex'), pg_catalog.getdatabaseencoding()) END) s (value) `+
 		`WHERE COALESCE(pg_catalog.current_setting($1, true) <> value, pg_catalog.current_setting($1, true) IS NOT NULL)`))
 )
 
-// SaveSettings gives the steps that read the settings of an idle session, once after each change; else nil. They may fail.
+// SaveSettings returns the steps that read an idle session's settings, or nil if none may have changed since the last call. If the steps fail, the
+// saved values stay marked as stale.
 func (s *State) SaveSettings() []Step {
 	v := &s.saved
 	if !v.changed {
@@ -99,11 +107,12 @@ func (s *State) SaveSettings() []Step {
 	}), End}
 }
 
-// identityFirst orders the settings that give the right to set others. The first resets the second.
+// identityFirst sorts session_authorization and role before all other settings, because they give the right to set the others.
+// session_authorization comes first, because setting it resets role.
 var identityFirst = map[string]int{"session_authorization": -2, "role": -1}
 
-// RestoreSettings gives the steps that take back the SETs of the open block, once it is prepared and has failed; nil: it has none. ok is
-// false if there are no such steps.
+// RestoreSettings returns the steps that undo the open block's SETs, in case it is prepared and then aborted. steps is nil if the block has changed
+// no setting. ok is false if the earlier values are unknown.
 func (s *State) RestoreSettings() (steps []Step, ok bool) {
 	if ok = s.restorable(); !ok || len(s.Block.sets) == 0 {
 		return nil, ok

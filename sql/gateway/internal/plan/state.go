@@ -7,7 +7,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// Status is that of a transaction, as ReadyForQuery gives it.
+// Status is the transaction status that a ReadyForQuery message reports.
 type Status byte
 
 // The values of Status.
@@ -17,72 +17,87 @@ const (
 	Failed  Status = 'E'
 )
 
-// State is what is known of a session in PostgreSQL.
+// State is what the gateway knows of one session in PostgreSQL: its settings, its transaction status, and what its open block has done.
 type State struct {
 	Node     Node
 	Settings Settings
 	ReadOnly ReadOnlyDefault
 
-	Status Status // at the last ReadyForQuery
-	Began  bool   // PostgreSQL is in a transaction block, also where no ReadyForQuery has said so
-	Undone bool   // what ran last has failed, or was rolled back
+	// Status is the status in the last ReadyForQuery.
+	Status Status
+	// Began is true while PostgreSQL is in a transaction block, even if no ReadyForQuery has reported that yet.
+	Began bool
+	// Undone is true if the last statement failed or was a rollback.
+	Undone bool
 	Block  Block
 
-	// These outlast transactions.
-	Temporary    bool     // a transaction of this session may be one that cannot be prepared
-	SessionLocks bool     // the session may hold advisory locks beyond its transactions
-	Lingered     bool     // the last run of a request may have done what no rollback undoes
-	SetCount     int      // how often a setting may have been set, if only to the value that it had
-	prepared     keptCode // in the statements that PREPARE has defined
-	saved        savedSettings
-	private      privateCode
-	temporary    temporary
-	// hidesPrepared: a function may have run PREPARE, so prepared may lack what an EXECUTE runs.
+	// The following fields persist across transactions.
+	// Temporary is true if PostgreSQL may refuse to prepare this session's transactions, usually because of temporary objects.
+	Temporary bool
+	// SessionLocks is true if the session may hold session-level advisory locks.
+	SessionLocks bool
+	// Lingered is true if the last attempt of a request may have done something that a rollback does not undo.
+	Lingered bool
+	// SetCount increases whenever a setting may have been set, even to the value that it already had.
+	SetCount int
+	// prepared has the code of the statements that PREPARE has defined.
+	prepared  keptCode
+	saved     savedSettings
+	private   privateCode
+	temporary temporary
+	// hidesPrepared is true if a function may have run PREPARE, so that the field prepared may lack the code that an EXECUTE runs.
 	hidesPrepared bool
 }
 
-// Node is what plans need to know beyond their session.
+// Node is the information from outside the session that planning needs: the cached catalog and the state of the local node.
 type Node struct {
 	Catalog      *catalog.Snapshot
-	ClusterLocks bool // advisory locks, row locks and SERIALIZABLE hold across nodes
-	LastingLocks bool // the session holds a cluster-wide lock of session level
+	ClusterLocks bool // advisory locks, row locks and SERIALIZABLE are enforced across nodes
+	LastingLocks bool // the session holds a cluster-wide session-level advisory lock
 	Refuses      bool // the node does not serve this client
 	LargeObjects Sending
-	Lags         bool // it may lack acknowledged commits, until the session waits for them
+	Lags         bool // the node may lack acknowledged commits, so the session must wait for them before it reads
 }
 
 // Block is what the open transaction block has done.
 type Block struct {
-	ReadOnly  bool   // it was begun READ ONLY, and nothing has run that may have changed that
-	Native    bool   // PostgreSQL began it, by AND CHAIN
-	Chain     string // the characteristics with which the gateway began it, for AND CHAIN
-	DDL       bool   // the other nodes must run a DDL statement
-	Temporary bool   // PostgreSQL cannot prepare it, as far as can be told
-	Locked    bool   // it has run LOCK TABLE
-	Effects   statement.Effects
-	Commands  statement.Commands // that its code, triggers included, is known to have
+	// ReadOnly is true if the block was begun READ ONLY, and nothing has run that could have made it writable.
+	ReadOnly bool
+	// Native is true if PostgreSQL itself began the block, by AND CHAIN.
+	Native bool
+	// Chain has the isolation level and modes with which the gateway began the block, if it did so to emulate AND CHAIN.
+	Chain string
+	// DDL is true if the block has run a DDL statement that the other nodes must run too.
+	DDL bool
+	// Temporary is true if PostgreSQL is expected to refuse to prepare the block.
+	Temporary bool
+	// Locked is true if the block has run LOCK TABLE.
+	Locked  bool
+	Effects statement.Effects
+	// Commands has the notable commands that the block's code, including triggers, is known to contain.
+	Commands statement.Commands
 
-	tags     tags
-	defined  keptCode          // in the functions, triggers and rules that it has created
-	called   []string          // the user's functions that its statements name
-	fired    statement.Effects // see graph.Facts
-	judgedBy *catalog.Snapshot // at its first statement
-	ran      ran
+	tags         tags
+	defined      keptCode          // the code of the functions, triggers and rules that the block has created
+	called       []string          // the user functions that the block's statements call by name
+	fired        statement.Effects // see graph.Facts.Fired
+	firstCatalog *catalog.Snapshot // the catalog snapshot at the block's first read or write
+	ran          ran
 
-	sets        []string // the settings that it may have changed for the session
-	setsUnknown bool     // and others
+	sets        []string // the settings that the block may have changed for the session
+	setsUnknown bool     // the block may also have changed settings that are not in sets
 }
 
-// tags is what the command tags of a block have shown.
+// tags is a set of flags that summarize which kinds of statements a block has run, mostly taken from their command tags.
 type tags uint8
 
 const (
 	tagRan    tags = 1 << iota // a statement that may have written
-	tagWrote                   // one that did
-	tagForgot                  // RESET, which may have undone the setting that shows DDL in a function
+	tagWrote                   // a statement that is known to have written
+	tagForgot                  // RESET, which may have cleared mtm.ddl_nested, the record of DDL in a function
 	tagAlters                  // ALTER, DO or CALL
 	tagLocks                   // TRUNCATE or LOCK TABLE
-	tagSet                     // what State.SetCount counts
+	tagSet                     // a statement that may have changed a setting
 )
 
 func (b *Block) saw(t tags) bool { return b.tags&t != 0 }
@@ -104,21 +119,22 @@ func (s *State) Ready(status Status) {
 	}
 }
 
-// Completed records that a statement, the client's or the gateway's, ended with tag. chain: it says AND CHAIN. It reports whether a
-// transaction has begun.
+// Completed records that a statement of the client or the gateway has ended with the command tag tag. chain is true if the statement says AND
+// CHAIN. Completed reports whether a new transaction starts here, as it does after the first BEGIN and after a commit.
 func (s *State) Completed(tag string, chain bool) (begun bool) {
 	s.Undone = tag == "ROLLBACK"
 	switch tag {
 	case "BEGIN", "START TRANSACTION":
 		begun, s.Began = !s.Began, true
 		s.Begins()
-	case "COMMIT", "PREPARE TRANSACTION": // a ROLLBACK may be one to a savepoint
+	case "COMMIT", "PREPARE TRANSACTION":
+		// ROLLBACK is left out, because ROLLBACK TO SAVEPOINT has the same tag.
 		begun, s.Began, s.saved.stale = true, chain, s.saved.stale || s.saved.changed
 	}
 	return begun
 }
 
-// NoteTag learns from the tag of a client's statement what the block did. read: the statement looks like a read.
+// NoteTag records what the block did, according to the command tag of a client's statement. read is true if the statement looks like a read.
 func (s *State) NoteTag(tag string, read bool) {
 	seen := tagRan
 	switch word, count, _ := strings.Cut(tag, " "); word {
@@ -129,7 +145,7 @@ func (s *State) NoteTag(tag string, read bool) {
 	case "SET", "SHOW", "BEGIN", "START", "SAVEPOINT", "RELEASE", "ROLLBACK", "COMMIT", "DECLARE", "CLOSE", "":
 		return
 	case "PREPARE", "DEALLOCATE", "DISCARD", "LISTEN", "UNLISTEN", "NOTIFY":
-		if tag == "DISCARD ALL" { // which no block can undo
+		if tag == "DISCARD ALL" { // DISCARD ALL cannot run in a block, so no rollback undoes it
 			s.temporary.discard(s.Temporary)
 			s.Temporary = false
 		}
@@ -150,14 +166,14 @@ func (s *State) NoteTag(tag string, read bool) {
 	s.Block.tags |= seen
 }
 
-// Runs records what st, which is about to go to PostgreSQL, may do.
+// Runs records the possible effects of st, which is about to be sent to PostgreSQL.
 func (s *State) Runs(st Statement) {
 	b := &s.Block
 	s.noteEffects(st)
 	s.notePrivate(st.Statement)
 	switch st.Kind {
 	case statement.Session:
-		b.ReadOnly = false // a SET may make it writable
+		b.ReadOnly = false // a SET may make the block writable
 		s.ReadOnly.note(st)
 	case statement.Unknown: // such as a call by the fast-path interface
 		b.ReadOnly = false
@@ -166,13 +182,15 @@ func (s *State) Runs(st Statement) {
 	case statement.Write, statement.CopyFrom:
 		b.tags |= tagRan
 	}
-	if st.Has(statement.Temporary) { // LISTEN, UNLISTEN and NOTIFY concern their own transaction only: every pool says UNLISTEN
+	if st.Has(statement.Temporary) {
+		// LISTEN, UNLISTEN and NOTIFY mark only their own transaction, and not the session, because every connection pool sends UNLISTEN.
 		s.Temporary, b.Temporary = s.Temporary || st.Kind != statement.Session, true
 	}
 	b.Locked = b.Locked || st.Locks != nil && st.Locks.Explicit
 }
 
-// BeginStep opens a block of the gateway's, in which the client's statement may do what it may outside of one.
+// BeginStep returns the BEGIN with which the gateway opens a block around a client's statement. The block is writable unless the client's own
+// default is read-only.
 func (s *State) BeginStep() Step {
 	if s.ReadOnly.Current {
 		return beginDefault

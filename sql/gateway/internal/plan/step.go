@@ -13,33 +13,43 @@ import (
 	"mtm/sql/gateway/internal/catalog"
 )
 
-// Step is a statement of the gateway's own, or a Job. The client does not see its answer.
+// Step is an internal SQL statement that the gateway runs in the client's session, or a Job. The client does not see its result.
 type Step struct {
-	Name   string // under which it stays prepared in the session; empty: it is parsed each time
+	// Name is the name under which the statement stays prepared in the session. If it is empty, the statement is parsed for each run.
+	Name   string
 	Text   string
 	Params []string
 	Flags  StepFlags
-	Note   func(s *State, value string) // learns the first column of its row; may be nil
+	// Note, if not nil, is called with the first column of the statement's result when the statement completes.
+	Note func(s *State, value string)
 
-	Job Job // if not nil, it takes the place of all the above; an error of it fails the client's statement
+	// Job, if not nil, runs instead of SQL, and the other fields are ignored. An error from the Job fails the client's statement.
+	Job Job
 }
 
-// StepFlags say more of a Step.
+// StepFlags are options that say how the session runs a Step.
 type StepFlags uint8
 
 // The flags of a Step.
 const (
-	Token      StepFlags = 1 << iota // its last parameter is a token, by which capture believes the message that it emits
-	Ends                             // it ends the transaction, which may have failed
-	UsersCode                        // it has no parameters and may run the user's code, so its errors keep their context
-	Silent                           // its notices are not for the client
-	ParseOnly                        // it is checked, and not run
-	Deallocate                       // it is no statement: it closes all that the gateway has prepared
-	Pinned                           // it joins, sorts or reads a whole catalog, and so must not be planned by the session's settings: see Pin
+	// Token makes the session append a token as the last parameter. The token authenticates the logical message that the step emits.
+	Token StepFlags = 1 << iota
+	// Ends marks a step that ends the transaction, which may already be aborted.
+	Ends
+	// UsersCode marks a step that may run user code and has no parameters. Its errors keep their CONTEXT, which cannot leak a token.
+	UsersCode
+	// Silent keeps the step's notices from the client.
+	Silent
+	// ParseOnly has PostgreSQL parse the step without running it.
+	ParseOnly
+	// Deallocate marks a pseudo-step that closes all of the gateway's prepared statements.
+	Deallocate
+	// Pinned runs the step under fixed planner settings (see Pin), because it joins, sorts, or reads a whole catalog.
+	Pinned
 )
 
-// Declare gives a Step that is prepared once in a session, so that it costs only a Bind and an Execute. $token in text stands for the proof of
-// a token, which is the parameter that follows all others; $token_ddl for one that can announce DDL.
+// Declare returns a Step that is prepared once per session, so that later runs cost only a Bind and an Execute. In text, $token expands to the
+// proof of an authentication token, which the session passes as an extra last parameter. $token_ddl expands to a proof that may announce DDL.
 func Declare(name, text string) Step {
 	s := Step{Name: "_mtm_" + name, Text: text}
 	if strings.Contains(text, "$token") {
@@ -52,35 +62,36 @@ func Declare(name, text string) Step {
 	return s
 }
 
-// proof is the expression that binds the token in parameter n to a purpose and to the transaction. One without a secret stays as it is.
+// proof returns an SQL expression that replaces the secret of the token in parameter $n with a hash of the token, the purpose and the transaction
+// ID. A token without a secret is left unchanged.
 func proof(n int, purpose string) string {
 	token := "$" + strconv.Itoa(n) + "::pg_catalog.text"
 	return "pg_catalog.regexp_replace(" + token + ", ' .*', pg_catalog.encode(pg_catalog.sha256(pg_catalog.convert_to(" +
 		"pg_catalog.concat(" + token + ", '" + purpose + "', pg_catalog.pg_current_xact_id()::pg_catalog.xid), 'UTF8')), 'hex'))"
 }
 
-// Once gives a Step that is parsed each time. Its text may be a client's.
+// Once returns a Step that is parsed for each run, and does not stay prepared. Its text may come from a client.
 func Once(text string, params ...string) Step { return Step{Text: text, Params: params} }
 
-// With is s with those parameters.
+// With returns a copy of s with the given parameters.
 func (s Step) With(params ...string) Step {
 	s.Params = params
 	return s
 }
 
-// Flagged is s with more flags.
+// Flagged returns a copy of s with the flags f added.
 func (s Step) Flagged(f StepFlags) Step {
 	s.Flags |= f
 	return s
 }
 
-// Noting is s with that Note.
+// Noting returns a copy of s whose result is passed to note.
 func (s Step) Noting(note func(s *State, value string)) Step {
 	s.Note = note
 	return s
 }
 
-// The steps that concern no single feature.
+// General-purpose steps, which belong to no single feature.
 var (
 	Rollback      = Declare("rollback", "ROLLBACK").Flagged(Ends)
 	GuardOn       = Declare("guard_on", "SET default_transaction_read_only = on")
@@ -99,7 +110,7 @@ var (
 // Qualify makes the operators =, <> and || of a text independent of the client's search_path.
 var Qualify = strings.NewReplacer(" = ", " OPERATOR(pg_catalog.=) ", " <> ", " OPERATOR(pg_catalog.<>) ", " || ", " OPERATOR(pg_catalog.||) ").Replace
 
-// Array is an array of texts, as PostgreSQL reads it.
+// Array formats texts as a PostgreSQL array literal.
 func Array(texts []string) string {
 	quoted := slices.Clone(texts)
 	for i, t := range quoted {
@@ -108,37 +119,39 @@ func Array(texts []string) string {
 	return "{" + strings.Join(quoted, ",") + "}"
 }
 
-// Job is work of a feature that waits: for PostgreSQL, or for other nodes. The driver runs it while the session does nothing else.
+// Job is a feature's work that may block, on PostgreSQL or on other nodes. The session's driver runs the Job while the session does nothing else.
 type Job func(ctx context.Context, c Conn) *mtm.Error
 
 // Conn is what a Job may do with its session. Once the connection to PostgreSQL has ended, each method fails.
 type Conn interface {
-	// Ask runs steps and a Sync, and gives the first column of the last row. The client is told nothing.
+	// Ask runs steps followed by a Sync, and returns the first column of the last row. The client sees neither results nor errors.
 	Ask(steps ...Step) (string, *mtm.Error)
-	// Probe runs steps among the client's messages, without a Sync. If one fails, the client has that error.
+	// Probe runs steps between the client's messages, without a Sync. If a step fails, the client receives that error.
 	Probe(steps ...Step) (string, *mtm.Error)
-	// Commit commits the open block. After an error it has been rolled back.
+	// Commit commits the open block. If it returns an error, the block has been rolled back.
 	Commit(Request) *mtm.Error
 	// Rollback ends the open block, if there is one.
 	Rollback()
-	// Restart precedes each try of a transaction of the Job's own. It lets those pass that the last try lost against.
+	// Restart must precede each attempt of a transaction that the Job runs itself. It first waits for the transactions against which the last
+	// attempt lost a conflict.
 	Restart() *mtm.Error
-	// Await runs a wait that PostgreSQL knows nothing of. It ends with ctx, whose cause is then the error, or with a cancel request, an abort
-	// or the session.
+	// Await runs w, a wait that happens outside PostgreSQL. The wait ends early on a cancel request, an abort or the end of the session. It also
+	// ends with ctx, whose cause is then the error.
 	Await(ctx context.Context, w Wait) *mtm.Error
-	// Block keeps the session in one statement that waits for a lock, until ctx ends. It may return sooner. It is for the Check of a Wait.
+	// Block keeps the session's backend in a statement that waits for a lock, until ctx ends. It may return sooner. Block is meant to be called
+	// from Wait.Check.
 	Block(ctx context.Context) *mtm.Error
 	// Warn sends the client a warning.
 	Warn(*mtm.Error)
-	// State is a copy of the session's.
+	// State returns a copy of the session's state.
 	State() State
 }
 
 // Wait is something that Conn.Await waits for.
 type Wait struct {
 	Run   func(context.Context) *mtm.Error
-	Every time.Duration     // how often Check is called; 0: never
-	Check func() *mtm.Error // may use the Conn; an error ends the wait
+	Every time.Duration     // how often Check is called, or 0 for never
+	Check func() *mtm.Error // may use the Conn, and ends the wait if it returns an error
 }
 
 // Timeout is the error of a statement that exceeded lock_timeout ("lock") or statement_timeout ("statement").
@@ -150,7 +163,7 @@ func Timeout(which, detail string) *mtm.Error {
 	return &mtm.Error{Code: code, Msg: "canceling statement due to " + which + " timeout", Detail: detail}
 }
 
-// Bare is e without what concerns a text of the gateway's: its position and its context. e may be nil.
+// Bare returns a copy of e without its position and context, which would refer to the gateway's SQL and not the client's. e may be nil.
 func Bare(e *mtm.Error) *mtm.Error {
 	if e == nil {
 		return nil
@@ -158,7 +171,7 @@ func Bare(e *mtm.Error) *mtm.Error {
 	return &mtm.Error{Code: e.Code, Msg: e.Msg, Detail: e.Detail, Hint: e.Hint}
 }
 
-// Decode reads an answer that is JSON in hexadecimal, which no client_encoding changes.
+// Decode parses a query result that is hex-encoded JSON. Queries use hexadecimal so that client_encoding cannot alter the result.
 func Decode[T any](answer string, into *T) *mtm.Error {
 	text, err := hex.DecodeString(answer)
 	if err == nil {

@@ -7,48 +7,51 @@ import (
 	"mtm/sql/statement"
 )
 
-// Trial has a statement run with its answer held back, and undone, until a run is accepted. Those of its methods that are no Jobs
-// must not block.
+// Trial controls a statement that may have to run several times, such as SELECT FOR UPDATE. The session withholds each run's response, and undoes
+// and repeats the run until Judge accepts it. The methods that take no context must not block.
 type Trial interface {
-	// Steps run before and behind each run. before has a Note.
+	// Steps returns the statements that run before and after each run. before must have a Note.
 	Steps() (before, behind Step)
-	// Judge follows a run. Nil accepts it. ErrAgain has it undone and repeated.
+	// Judge is called after each run. It returns nil to accept the run, or ErrAgain to have it undone and repeated.
 	Judge(ctx context.Context, c Conn, run Run) *mtm.Error
-	// Prepare precedes each repetition.
+	// Prepare is called before each repetition.
 	Prepare(ctx context.Context, c Conn) *mtm.Error
-	// Abandon follows a statement that has failed.
+	// Abandon is called when the statement has finally failed.
 	Abandon(ctx context.Context, c Conn) *mtm.Error
-	// Sure reports whether the next run is likely to count, so that a long answer need not be held back.
+	// Sure reports whether the next run is likely to be accepted, so that a long response need not be held back.
 	Sure() bool
 }
 
-// Run says what can become of a run of a Trial.
+// Run tells Trial.Judge how a run of the statement ended, and whether it can be repeated.
 type Run uint8
 
-// The runs.
+// The values of Run.
 const (
 	Repeatable Run = iota
-	Last           // it cannot be repeated: Judge must not return ErrAgain
-	Rehearsal      // its answer was too long to keep: if Judge has no objection, the Last run follows
-	Erring         // it has failed, and is undone: if Judge has no objection, its error stands
+	// Last is a run that cannot be repeated, so Judge must not return ErrAgain.
+	Last
+	// Rehearsal is a run whose response was too long to buffer. If Judge accepts it, the statement runs once more, as Last.
+	Rehearsal
+	// Erring is a run that has failed and was undone. If Judge returns nil, the client gets the run's error.
+	Erring
 )
 
-// ErrAgain is returned by Trial.Judge.
+// ErrAgain is returned by Trial.Judge to have the statement's run undone and repeated.
 var ErrAgain = &mtm.Error{Code: "XX000", Msg: "the statement is to run again"}
 
-// The steps of a Trial.
+// The savepoint commands with which the session undoes or keeps a run of a Trial.
 var (
 	BeginTrial = Declare("trial", "SAVEPOINT _mtm_trial")
 	UndoTrial  = Declare("trial_undo", "ROLLBACK TO _mtm_trial")
 	EndTrial   = Declare("trial_end", "RELEASE _mtm_trial")
 )
 
-// RunsOnce reports whether st leaves something behind that no rollback undoes.
+// RunsOnce reports whether st must not be retried, because it consumes COPY data or has effects that a rollback does not undo.
 func (s *State) RunsOnce(st Statement) bool {
 	return st.Kind == statement.CopyFrom || st.Has(statement.Lasting) || s.lingers(st.Statement, s.Facts(st.Statement).And(s.ofTypes(st)))
 }
 
-// Reopening is a step that begins a block as the client's st does.
+// Reopening returns a step that repeats the client's BEGIN statement st, so that the block can be restarted with the same modes.
 func (s *State) Reopening(st Statement) Step {
 	if s.NeedsReadWrite(st) {
 		return Once(st.Own() + " READ WRITE")

@@ -11,26 +11,31 @@ import (
 // Form is how the client has sent a request.
 type Form uint8
 
-// The forms.
+// The values of Form.
 const (
-	Query Form = iota // one message; PostgreSQL runs its statements as one transaction
-	Batch             // extended messages up to a Sync
+	Query Form = iota // one simple-protocol message, whose statements PostgreSQL runs as one transaction
+	Batch             // extended-protocol messages up to a Sync
 )
 
-// Way is how the statements of a request go to PostgreSQL.
+// Way is the strategy by which the session sends the statements of one request to PostgreSQL.
 type Way uint8
 
-// The ways.
+// The values of Way.
 const (
-	Forward   Way = iota // as they are
-	Guarded              // as they are, with their answer held back; Wrapped, if they turn out to write
-	Unguarded            // with the guard off: PostgreSQL refuses the statement in a block, and in a read-only transaction
-	Wrapped              // in a block that the gateway commits, and repeats after a conflict
-	Stepwise             // each by its Action
+	// Forward sends the statements unchanged.
+	Forward Way = iota
+	// Guarded sends the statements under the read-only default, and holds back the response. If they try to write, they run again as Wrapped.
+	Guarded
+	// Unguarded turns the read-only default off first, for a statement that PostgreSQL refuses both in a block and in a read-only transaction.
+	Unguarded
+	// Wrapped runs the statements in a block that the gateway opens and commits, and retries after a conflict.
+	Wrapped
+	// Stepwise handles the statements one at a time, each according to its Action.
+	Stepwise
 )
 
-// PlanAll appends the plans of a request's statements, as far as they can be made before any of them runs. The statements of a Query count
-// as being in a block. alone: the request has one statement, and it is complete.
+// PlanAll appends a plan for each statement of a request, as far as one can be made before any of them runs. The statements of a multi-statement
+// Query are planned as if in a block. alone is true if the request is complete and has only one statement.
 func (pl *Planner) PlanAll(plans []Plan, form Form, stmts []Statement, alone bool) []Plan {
 	where := PlaceOf(pl.Status)
 	for _, st := range stmts {
@@ -46,9 +51,10 @@ func (pl *Planner) PlanAll(plans []Plan, form Form, stmts []Statement, alone boo
 	return plans
 }
 
-// Way chooses the way of a request. plans are those of PlanAll. repeatable: its messages can be sent again.
+// Way chooses how a request is sent to PostgreSQL. plans must come from PlanAll. repeatable is true if the request's messages can be sent again.
 func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
-	for i := range plans { // first: NeedsBlock must know it too
+	for i := range plans {
+		// Mark the reads that may write before any return, because NeedsBlock relies on the marks too.
 		if p := &plans[i]; s.Status == Idle && p.Kind == statement.Read && !p.Wrote() && (p.Trial != nil || s.mayWrite(p.Statement)) {
 			p.MarkWrote()
 		}
@@ -69,7 +75,7 @@ func (s *State) Way(form Form, plans []Plan, repeatable bool) Way {
 	switch p := &plans[0]; {
 	case p.Alone && p.Has(statement.Unguarded) && !s.ReadOnly.Current:
 		return Unguarded
-	case p.Alone && (p.Kind == statement.Local || p.Kind == statement.Session && !s.unmasks(p.Statement, Outside)):
+	case p.Alone && (p.Kind == statement.Local || p.Kind == statement.Session && !s.wouldShowGuard(p.Statement, Outside)):
 		return Forward
 	case guarded && repeatable:
 		return Guarded
@@ -86,7 +92,7 @@ func (p *Plan) needsSteps(form Form, n int) bool {
 		return true
 	case p.Kind == statement.DDL:
 		return form == Batch || !p.Alone
-	case p.Kind == statement.CopyFrom && form == Batch: // PostgreSQL ignores the Sync behind it
+	case p.Kind == statement.CopyFrom && form == Batch: // PostgreSQL ignores a Sync that arrives during COPY FROM STDIN
 		return true
 	case p.State.Status == Idle:
 		return n > 1 && (p.Kind == statement.Read && p.Locks != nil ||
@@ -97,13 +103,15 @@ func (p *Plan) needsSteps(form Form, n int) bool {
 
 // runsGuarded reports whether st, one of n in its request, may run outside of a block.
 func (s *State) runsGuarded(st Statement, form Form, n int) bool {
-	if n > 1 && (st.Has(statement.Lasting) || st.Kind == statement.Local && form == Query) { // it could not be repeated
+	if n > 1 && (st.Has(statement.Lasting) || st.Kind == statement.Local && form == Query) {
+		// The request could not be repeated if another of its statements turned out to write.
 		return false
 	}
 	return Plain(st)
 }
 
-// Plain reports whether st can do no harm outside of a block: it looks like no write, and leaves the guard up.
+// Plain reports whether st is safe to run outside a transaction block: it does not look like a write, and it leaves default_transaction_read_only
+// on.
 func Plain(st Statement) bool {
 	switch st.Kind {
 	case statement.Read, statement.Session:
@@ -114,32 +122,33 @@ func Plain(st Statement) bool {
 	return false
 }
 
-// Attempt is how a Wrapped request is run next.
+// Attempt holds the options for the next run of a request that the gateway wraps in its own transaction block.
 type Attempt struct {
-	// AtOnce: PREPARE TRANSACTION goes out in the same write as the statement, which so holds a permit while it runs.
+	// AtOnce sends PREPARE TRANSACTION in the same write as the statement. The statement therefore holds a commit permit while it runs.
 	AtOnce bool
-	// Once: it cannot be run again. The client's data is gone, or something is left that no rollback undoes.
+	// Once is true if the request cannot be retried, because the client's data is not buffered or a rollback would not undo all its effects.
 	Once bool
-	// Hold: PostgreSQL would not prepare it, so its session holds it open.
+	// Hold is true if PostgreSQL would refuse to prepare the transaction, so that the session must hold it open during the commit.
 	Hold bool
 
 	temporary bool // the session was known to use temporary objects
-	bare      bool // the statement runs in a way that touches fewer of them
+	bare      bool // the statement is run in a form that touches fewer temporary objects (see Fallback)
 }
 
-// IsDML reports whether plans are those of one INSERT, UPDATE, DELETE or MERGE.
+// IsDML reports whether plans describe exactly one INSERT, UPDATE, DELETE or MERGE.
 func IsDML(plans []Plan) bool {
 	return len(plans) == 1 && plans[0].Kind == statement.Write && plans[0].Has(statement.PlainDML)
 }
 
-// FirstAttempt is the first Attempt of a Wrapped request.
+// FirstAttempt chooses the options for the first run of a Wrapped request.
 func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	a := Attempt{Once: !repeatable}
 	for _, p := range plans {
 		a.temporary = a.temporary || s.IsTemporary(p.Statement.Statement)
 		a.Once = a.Once || s.RunsOnce(p.Statement)
 	}
-	// Not the first time that a statement is seen: one that is cancelled for taking long has used up its values of sequences.
+	// AtOnce is never used the first time that a statement is seen: a slow one would be cancelled and repeated, which wastes the sequence values
+	// that it took.
 	if st := plans[0].Statement.Statement; IsDML(plans) && !s.ReadOnly.Current && !a.Once && !a.temporary && st.Seen() && !st.Slow() {
 		facts := s.factsOf(st)
 		mayWaitForNodes := facts.Direct&TakesLock != 0 && s.Node.ClusterLocks || plans[0].Trial != nil
@@ -149,7 +158,7 @@ func (s *State) FirstAttempt(plans []Plan, repeatable bool) Attempt {
 	return a
 }
 
-// Steps is what precedes first, the first statement of the request, in this attempt.
+// Steps returns the steps that this attempt runs before first, the request's first statement.
 func (a *Attempt) Steps(first Statement) []Step {
 	if a.bare && first.Has(statement.Routine) {
 		return []Step{noBodies}
@@ -157,15 +166,16 @@ func (a *Attempt) Steps(first Statement) []Step {
 	return nil
 }
 
-// Fallback reports whether a request that ran, and whose commit failed with e, is run again in another way. It may change the Source of
-// first, if that is DDL. In turn:
+// Fallback reports whether a request whose commit failed with e should be retried in another way, and adjusts a for that retry. If first is DDL,
+// Fallback may change its Source. The fallbacks are tried in this order:
 //
-//   - It was perhaps not known that the request touches temporary objects.
-//   - A function whose body names one is created without a look at its body, which has been checked by now. REFRESH without
-//     CONCURRENTLY needs no temporary table.
+//   - The request is simply repeated, since the gateway may not have known that it touches temporary objects.
+//   - A function whose body names a temporary object is created with check_function_bodies off; the failed attempt has checked the body.
+//     REFRESH runs without CONCURRENTLY, and then needs no temporary table.
 //   - The transaction is held open instead of being prepared.
 func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
-	bodyNamesOne := a.temporary && first.Has(statement.Routine) && strings.HasPrefix(e.Code, "42") // said by a node that lacks it
+	// Class 42 comes from another node, which lacks the temporary object that the function's body names.
+	bodyNamesOne := a.temporary && first.Has(statement.Routine) && strings.HasPrefix(e.Code, "42")
 	switch {
 	case e.Code != mtm.CodeNotSupported && !bodyNamesOne:
 		return false
@@ -181,12 +191,15 @@ func (a *Attempt) Fallback(first *Statement, e *mtm.Error) bool {
 	return again
 }
 
-// NeedsBlock reports whether the statements that come next in a Stepwise request, up to the next transaction control, need an Implicit block.
-// complete: no more are to come. ended: a transaction has ended in this request, and what it did to the guard may have been committed.
+// NeedsBlock reports whether the gateway must open an Implicit block for the next statements of a Stepwise request, up to the next transaction
+// control statement. complete is true if no more messages follow. ended is true if a transaction has ended in this request, which may have
+// committed a change of default_transaction_read_only.
 //
-// A read needs one too: it may turn out to write, and a Stepwise request is not run again.
+// Even a read needs a block, because it may turn out to write, and a Stepwise request is never retried.
 func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
-	begun, bound := false, false // PostgreSQL has begun a transaction, which BEGIN could not make one that writes; a Bind has not run yet
+	// begun means that PostgreSQL has started a transaction, which a later BEGIN could not make writable. bound means that a Bind has not been
+	// executed yet.
+	begun, bound := false, false
 	read := false
 	for use, st := range next {
 		switch {
@@ -194,7 +207,7 @@ func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
 			begun = begun || st.Kind == statement.Read || st.Kind == statement.Write
 		case use == Bind:
 			bound = !complete
-		case st.Kind == statement.FinishPrepared: // it is refused in a block
+		case st.Kind == statement.FinishPrepared: // COMMIT PREPARED and ROLLBACK PREPARED are refused in a block
 			return begun && bound
 		case st.Kind == statement.PrepareTx:
 			return begun && bound || read
@@ -214,7 +227,7 @@ func NeedsBlock(next iter.Seq2[Use, Statement], complete, ended bool) bool {
 // Use is what a message of a Batch does with a statement.
 type Use uint8
 
-// The uses.
+// The values of Use.
 const (
 	Parse Use = iota
 	Bind

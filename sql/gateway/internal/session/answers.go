@@ -12,16 +12,16 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// noticeDelay is how long a notice is held back with the answer of a statement that goes on running.
+// noticeDelay is how long a notice may be held back with a statement's response. If the statement is still running then, the notice is sent ahead.
 const noticeDelay = 50 * time.Millisecond
 
-// ErrShort stands for PostgreSQL's error when this node has used up its range of a sequence, and another is being allocated.
+// ErrShort replaces PostgreSQL's error when this node has used up its range of a sequence, and another range is being allocated.
 var ErrShort = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "this node's range of a sequence is exhausted",
 	Detail: "A larger range is being allocated.", Hint: "The transaction might succeed if retried.",
 }
 
-// FromBackend takes a whole message of PostgreSQL. instead, if not nil, replaces the error that it is.
+// FromBackend handles one complete message from PostgreSQL. If the message is an ErrorResponse and instead is not nil, instead replaces that error.
 func (s *Session) FromBackend(msg []byte, instead *mtm.Error) {
 	if s.end.cause != nil {
 		return
@@ -33,23 +33,24 @@ func (s *Session) FromBackend(msg []byte, instead *mtm.Error) {
 	s.advance()
 }
 
-// Passes reports whether a long message of PostgreSQL of that type is the client's data, and may come in pieces.
+// Passes reports whether a long message of type typ from PostgreSQL is data for the client, which may be passed to PieceFromBackend in fragments.
 func (s *Session) Passes(typ byte) bool {
 	return (typ == 'D' || typ == 'd' || typ == 'V') && !s.pg.Idle() && s.pg.Owed()[0].Owner == backend.Client
 }
 
-// PieceFromBackend takes such a piece.
+// PieceFromBackend forwards to the client one fragment of a long message from PostgreSQL, for which Passes has returned true.
 func (s *Session) PieceFromBackend(b []byte) {
 	if s.end.cause == nil {
 		s.out.Add(b)
 	}
 }
 
-// answers gives the client what is its own of PostgreSQL's messages, and notes the rest in Session.result.
+// answers groups the methods that handle PostgreSQL's messages. They forward the client's responses to it, and record the rest in Session.result.
 type answers struct{ *Session }
 
 func (s answers) take(msg []byte, instead *mtm.Error) error {
-	e := &backend.Expect{Op: 'E'} // with nothing owed, PostgreSQL hangs up, or an error comes late behind a Flush
+	// The placeholder is for messages that arrive while no response is expected: PostgreSQL is disconnecting, or an error comes late after a Flush.
+	e := &backend.Expect{Op: 'E'}
 	if !s.pg.Idle() {
 		e = &s.pg.Owed()[0]
 	}
@@ -60,7 +61,7 @@ func (s answers) take(msg []byte, instead *mtm.Error) error {
 		channel, _, _ := wire.Cut(msg[min(9, len(msg)):])
 		s.plan.Observe(plan.Event{Kind: plan.Notified, Text: string(channel)})
 		s.out.AddAside(msg)
-		s.in.stirred = true
+		s.in.workMayBeDue = true
 	case typ == 'S':
 		name, rest, _ := wire.Cut(msg[5:])
 		value, _, _ := wire.Cut(rest)
@@ -84,7 +85,7 @@ func (s answers) take(msg []byte, instead *mtm.Error) error {
 	return nil
 }
 
-// part takes a part of the answer e.
+// part handles one message of the expected response e, other than an error or a ReadyForQuery.
 func (s answers) part(e *backend.Expect, msg []byte) error {
 	visible := e.Owner == backend.Client
 	switch typ := msg[0]; typ {
@@ -109,7 +110,7 @@ func (s answers) part(e *backend.Expect, msg []byte) error {
 		return nil
 	case 'G', 'W':
 		s.pg.Mode, s.conflict.stalled = backend.CopyIn, time.Time{}
-		s.out.Spill() // the client has to act on it
+		s.out.Spill() // the client must see the CopyInResponse before it sends data
 	default:
 		return fmt.Errorf("unknown message type %q from PostgreSQL", typ)
 	}
@@ -119,8 +120,8 @@ func (s answers) part(e *backend.Expect, msg []byte) error {
 	return nil
 }
 
-// notice passes one on, unless it may show a token. What PostgreSQL logs of a step, and the client has asked to see, can show its parameters;
-// so can its plan, where the token is spelled otherwise.
+// notice forwards a NoticeResponse to the client, unless it could reveal one of the gateway's authentication tokens. LOG and DEBUG notices about
+// the gateway's own statements are dropped, because they can show parameters, or a plan in which the token is spelled differently.
 func (s answers) notice(e *backend.Expect, msg []byte) {
 	severity := wire.Field(msg[5:], 'V')
 	logged := severity == "LOG" || strings.HasPrefix(severity, "DEBUG")
@@ -132,7 +133,7 @@ func (s answers) notice(e *backend.Expect, msg []byte) {
 	}
 }
 
-// completed: a statement has succeeded, or is suspended; its tag is empty then.
+// completed records that a statement has succeeded with the given command tag. The tag is empty if the statement's portal was suspended.
 func (s answers) completed(tag string) {
 	e := s.pg.Owed()[0]
 	if s.pg.Mode = backend.Normal; e.Op != 'Q' {
@@ -161,7 +162,7 @@ func (s answers) completed(tag string) {
 
 const tagPrepared = "PREPARE TRANSACTION"
 
-// tagOf gives that of a CommandComplete, the usual ones without a copy.
+// tagOf returns the command tag of a CommandComplete message. It does not allocate for the most common tags.
 func tagOf(msg []byte) string {
 	tag := bytes.TrimRight(msg[5:], "\x00")
 	for _, usual := range [...]string{"SELECT 1", "UPDATE 1", "INSERT 0 1", "BEGIN", tagPrepared} {
@@ -182,20 +183,21 @@ func (s answers) ready(msg []byte) error {
 		s.plan.Observe(plan.Event{Kind: plan.Undone})
 	}
 	if status == plan.Idle {
-		s.conflict.untold, s.conflict.sparedTo = nil, time.Time{}
+		s.conflict.unreportedError, s.conflict.sparedTo = nil, time.Time{}
 		s.history.opening, s.history.staleSnapshot = plan.Step{}, false
 		clear(s.names.portals)
 	}
 	return nil
 }
 
-// failed takes an ErrorResponse that comes instead of the answer e.
+// failed handles an ErrorResponse that arrives in place of the expected response e.
 func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 	code := wire.Field(msg[5:], 'C')
 	if e.Owner != backend.Client && e.Flags&plan.UsersCode == 0 {
 		msg = wire.SetField(msg, 'W', "") // the context may show a token (log_parameter_max_length_on_error)
 	}
-	if file := wire.Field(msg[5:], 'F'); file == "md.c" || file == "bufmgr.c" && code == "XX001" { // PostgreSQL's storage manager; no client can raise that
+	if file := wire.Field(msg[5:], 'F'); file == "md.c" || file == "bufmgr.c" && code == "XX001" {
+		// These errors come from PostgreSQL's storage layer, so no client can fake them.
 		s.env.Count(StorageErrors)
 	}
 	if e.Position != nil {
@@ -209,14 +211,15 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 		s.pg.Mode = backend.Normal
 	}
 	if s.result.ended && code == mtm.CodeQueryCanceled && (e.Op == 'S' || e.Op == 'C' && e.Owner != backend.Client) {
-		// PostgreSQL heeds a cancel request behind CommandComplete if it logs durations. The transaction has ended all the same.
+		// If it logs durations, PostgreSQL can act on a cancel request after CommandComplete. The transaction has ended regardless, so ignore the
+		// error.
 		s.conflict.cause = nil
 		return
 	}
 	if e.Owner != backend.Client && e.Err == nil && code == codeNoStatement && strings.Contains(wire.Field(msg[5:], 'M'), `"_mtm_`) {
-		s.pg.Forget() // somebody has deallocated them
+		s.pg.Forget() // the gateway's prepared statements were deallocated
 	}
-	if e.Op == 'B' && code == "42P03" { // the portal exists, and is what it was
+	if e.Op == 'B' && code == "42P03" { // duplicate_cursor: the existing portal keeps its previous statement
 		s.names.portals[e.Name] = e.Prepared
 	}
 	s.plan.Undone = true
@@ -225,7 +228,7 @@ func (s answers) failed(e backend.Expect, msg []byte, instead *mtm.Error) {
 
 const codeNoStatement = "26000"
 
-// cause is what replaces an error with that code; nil: nothing does.
+// cause returns the error that should replace PostgreSQL's error with the given SQLSTATE, or nil to keep PostgreSQL's.
 func (s answers) cause(e backend.Expect, code string, instead *mtm.Error) (cause *mtm.Error) {
 	c := &s.conflict
 	switch {
@@ -236,13 +239,14 @@ func (s answers) cause(e backend.Expect, code string, instead *mtm.Error) (cause
 		cause = e.Err
 	case instead != nil:
 		cause = instead
-	case c.untold != nil && e.Owner == backend.Client && (code == "25P02" || s.plan.Status == plan.InBlock):
-		cause, c.untold = c.untold, nil // what the client knows is gone with its block: a table, a portal
+	case c.unreportedError != nil && e.Owner == backend.Client && (code == "25P02" || s.plan.Status == plan.InBlock):
+		// The gateway has rolled back the client's block, so a table or portal that the client relies on may be gone. Report the real cause.
+		cause, c.unreportedError = c.unreportedError, nil
 	}
 	return cause
 }
 
-// keep notes the first error, and gives the client one that is its own.
+// keep records the first error in Session.result, and forwards an error that belongs to the client, unless it is withheld for a retry.
 func (s answers) keep(owner backend.Owner, cause *mtm.Error, msg []byte) {
 	if cause != nil {
 		msg = wire.AppendError(nil, 'E', "ERROR", cause)
@@ -256,7 +260,8 @@ func (s answers) keep(owner backend.Owner, cause *mtm.Error, msg []byte) {
 	if first {
 		r.err, r.raw = cause, msg
 	}
-	if s.trial != nil { // it raises the error again, if that stands
+	if s.trial != nil {
+		// If the error turns out to be final, trial.fail raises it again for the client.
 		return
 	}
 	if (owner == backend.Client || owner == backend.Exposed && first) && (!r.catch || !first || !s.out.Intact()) {

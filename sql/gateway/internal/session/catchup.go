@@ -14,7 +14,8 @@ func mayRead(st plan.Statement) bool {
 	return st.Kind != statement.Begin && st.Kind != statement.Rollback && st.Kind != statement.Savepoint
 }
 
-// mayRead is that for a message of a Batch. To describe a statement may parse it again.
+// mayRead reports whether a message of the extended protocol may take a snapshot. Describing a statement may, because PostgreSQL may parse it
+// again.
 func (m message) mayRead() bool {
 	if m.prepared == nil {
 		return m.typ == 'D' && m.traits&backend.OfStatement != 0
@@ -22,7 +23,7 @@ func (m message) mayRead() bool {
 	return mayRead(m.prepared.Statement) && (m.typ == 'E' || !m.prepared.EndsBlock())
 }
 
-// catchUp has the messages wait for a node that lags. If the wait fails, none that may read is sent.
+// catchUp delays the request until the node has finished the commits that it lags behind on. If the wait fails, no message that may read is sent.
 func (s receiver) catchUp() {
 	r := &s.request
 	if !slices.ContainsFunc(r.stmts, mayRead) && !slices.ContainsFunc(r.messages, message.mayRead) {
@@ -35,7 +36,7 @@ func (s receiver) catchUp() {
 		switch {
 		case s.end.cause != nil:
 			s.then(closer(s).lost)
-		case result.Err == nil && s.cancel.byClient: // PostgreSQL was not told
+		case result.Err == nil && s.cancel.byClient: // the client cancelled during the wait, which PostgreSQL did not see
 			s.refuseReads(errCanceled)
 		case result.Err == nil:
 			s.admitAll()
@@ -56,7 +57,7 @@ func (s receiver) refuseReads(e *mtm.Error) {
 		}
 		r.script.lagging = e
 		r.script.start()
-	case r.stmts[0].EndsBlock(): // as a COMMIT that fails does
+	case r.stmts[0].EndsBlock(): // a failed COMMIT still ends the block, so roll it back
 		s.rollback(func() { s.refuse(e) })
 	default:
 		s.refuse(e)

@@ -7,14 +7,19 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// ending is why a session ends.
+// ending records why a session is ending, and what its client must still be told.
 type ending struct {
-	cause    error      // nil: it does not. Otherwise PostgreSQL is out of reach, and the next state that needs it gives way to closer.lost
-	fatal    []byte     // what the client is told; nil: it follows from cause
-	eviction *mtm.Error // see Evict
-	answer   func()     // tells the client of a commit whose next block is being begun; nil: there is none
-	stopping bool
-	deaf     bool // the client cannot be written to
+	// cause is nil while the session is alive. Once it is set, PostgreSQL is unreachable, and closer.lost replaces the next state that needs it.
+	cause error
+	// fatal is the FATAL message for the client. If it is nil, the message is derived from cause.
+	fatal []byte
+	// eviction is the error that was passed to Session.Evict, or nil.
+	eviction *mtm.Error
+	// answer, if not nil, reports a finished commit's outcome to the client. It is set while follow-up statements run, such as the BEGIN of AND
+	// CHAIN, in case the connection is lost then.
+	answer           func()
+	stopping         bool
+	clientUnwritable bool // a write to the client has failed
 }
 
 func (e *ending) lose(cause error) {
@@ -25,10 +30,10 @@ func (e *ending) lose(cause error) {
 
 func (e *ending) leave() { e.lose(wire.ErrLeft) }
 
-// closer is the states that end a session.
+// closer groups the states that end a session.
 type closer struct{ *Session }
 
-// cut ends the connection to PostgreSQL. The client is told e, or if that is nil, that the connection was lost.
+// cut closes the connection to PostgreSQL. The client gets e as a FATAL error or, if e is nil, an error that the connection was lost.
 func (s closer) cut(e *mtm.Error) {
 	if s.end.cause == nil && e != nil {
 		s.end.cause, s.end.fatal = e, wire.AppendError(nil, 'E', "FATAL", e)
@@ -43,24 +48,24 @@ func (s closer) fail(e *mtm.Error) {
 	s.then(s.lost)
 }
 
-// evict carries out Evict, unless a commit is under way that must learn its outcome.
+// evict ends the session if Evict was called. It does nothing yet if a commit is under way that must first learn its outcome.
 func (s closer) evict() {
 	if s.end.eviction == nil || s.end.cause != nil || s.commit != nil && s.commit.phase >= preparing {
 		return
 	}
 	if s.cut(s.end.eviction); !s.pg.Idle() {
-		s.cancel.send() // PostgreSQL would go on with the statement, and keep its locks
+		s.cancel.send() // otherwise PostgreSQL would finish the statement, and keep its locks meanwhile
 	}
 }
 
-// dismiss ends a session between two statements. The client is told at once, and PostgreSQL's process ends in its turn.
+// dismiss ends a session between two statements. The client gets the FATAL error e at once, and the PostgreSQL backend exits afterwards.
 func (s closer) dismiss(e *mtm.Error) {
 	s.end.cause, s.end.fatal = wire.ErrLeft, wire.AppendError(nil, 'E', "FATAL", e)
 	s.then(s.close)
 }
 
-// lost takes the place of a state that needs PostgreSQL. A commit is still answered, a transaction that was held open still has an
-// outcome, and a Job must return first.
+// lost is the state that replaces any state which needs PostgreSQL, once that connection is gone. Before the session closes, a finished commit is
+// still reported to the client, a held-open transaction still learns its outcome, and a running Job must return.
 func (s closer) lost() {
 	switch answer := s.end.answer; {
 	case answer != nil:
@@ -77,8 +82,8 @@ func (s closer) lost() {
 	}
 }
 
-// close answers the permit, if there is one. What is not known to be prepared is never precommitted, so the transaction is aborted,
-// whatever PostgreSQL made of it.
+// close ends the session. If the session holds a commit permit, close first reports the commit as failed. The cluster never precommits a
+// transaction that is not known to be prepared, so it aborts this one, whatever happened in PostgreSQL.
 func (s closer) close() {
 	s.await(forCancels, func() {
 		d := s.commit
@@ -105,5 +110,5 @@ func (s closer) closed() {
 	s.await(forEver, nil)
 }
 
-// Cause says why a session that is Closed has ended, and whether the client is told so.
+// Cause returns why a closed session has ended, and whether the client is sent a FATAL error about it.
 func (s *Session) Cause() (told bool, cause error) { return s.end.fatal != nil, s.end.cause }

@@ -15,12 +15,12 @@ import (
 //	classify → written → audited → here ─────────→ done
 //	    └─────────┴─────────┴→ everywhere → (large →) doubt → (hold →) distribution → done
 //
-// PostgreSQL is asked only what the tags of the statements leave open. Any error leads to abort.
+// PostgreSQL is queried only for what the statements' command tags do not show. Any error leads to abort.
 type commit struct {
 	s *Session
 	plan.Request
-	chain    bool // AND CHAIN
-	forwards bool // the caller can pass the client's own COMMIT on
+	chain    bool // the client said COMMIT AND CHAIN
+	forwards bool // the caller can forward the client's own COMMIT to PostgreSQL
 	next     func(outcome)
 
 	characteristics string
@@ -32,20 +32,24 @@ type outcome struct {
 	verdict verdict
 	err     *mtm.Error
 	held    bool   // the transaction was held open
-	answer  result // of a PREPARE TRANSACTION that has failed
+	answer  result // the response to a failed PREPARE TRANSACTION
 }
 
 type verdict uint8
 
 const (
-	ended   verdict = iota // the block has; tell the client
-	forward                // nothing was done: the block needs no other node, so pass the client's COMMIT on
-	skipped                // the client's Parse or Bind of the COMMIT has failed, and it has that error; the block remains
+	// ended means that the block has ended, and the caller must answer the client.
+	ended verdict = iota
+	// forward means that the block is still open and needs no other node, so the caller must forward the client's COMMIT.
+	forward
+	// skipped means that the client's Parse or Bind of the COMMIT has failed. The client has that error, and the block remains.
+	skipped
 )
 
 func (s *Session) commitBlock(c commit) {
 	s.history.opening = plan.Step{}
-	if c.s = s; c.chain && !s.plan.OnlyReads() { // before the block is sealed
+	if c.s = s; c.chain && !s.plan.OnlyReads() {
+		// Read the transaction's modes for AND CHAIN now, before the commit may make it READ ONLY.
 		c.ask(func(value string) {
 			c.characteristics = value
 			c.classify()
@@ -55,7 +59,7 @@ func (s *Session) commitBlock(c commit) {
 	c.classify()
 }
 
-// ask is Session.ask that aborts after an error.
+// ask runs steps, and passes their result to next. If a step fails, ask aborts the commit instead.
 func (c *commit) ask(next func(value string), steps ...plan.Step) {
 	c.s.ask(func() {
 		if r := c.s.result; r.err != nil {
@@ -66,7 +70,7 @@ func (c *commit) ask(next func(value string), steps ...plan.Step) {
 	}, steps...)
 }
 
-// call is Session.call likewise.
+// call has the driver make a blocking call, and passes the result to next. If the call fails, the commit is aborted instead.
 func (c *commit) call(call Call, next func(Result)) {
 	c.s.call(call, func(r Result) {
 		if r.Err != nil {
@@ -77,7 +81,7 @@ func (c *commit) call(call Call, next func(Result)) {
 	})
 }
 
-// classify first reads the session's temporary objects, if they have changed.
+// classify reloads the session's temporary objects if they may have changed, and then chooses between a local and a cluster-wide commit.
 func (c *commit) classify() {
 	st := &c.s.plan.State
 	if st.OnlyReads() || !st.LacksTemporary() {
@@ -110,7 +114,8 @@ func (c *commit) choose() {
 	}
 }
 
-// lastWrites asks a second time if DDL may have given the block a table that the first question did not name.
+// lastWrites runs the deferred triggers, and asks PostgreSQL what the block wrote. It asks a second time if concurrent DDL may have let the block
+// write a table that the first query did not list.
 func (c *commit) lastWrites(check catalog.Check) {
 	c.ask(func(value string) {
 		if !strings.HasPrefix(value, string(plan.WroteTable)) && c.s.plan.Unsettled() {
@@ -154,7 +159,8 @@ func (c *commit) audited(mode plan.Mode, wrote plan.Wrote) {
 	c.checkCursors(wrote == plan.WroteCursor, func() { c.ask(func(string) { c.here(mode) }, plan.Seal) })
 }
 
-// checkCursors refuses cursors WITH HOLD that may lose writes, if there are any. The deferred triggers must have run.
+// checkCursors aborts the commit if a cursor WITH HOLD could silently lose writes during COMMIT. has says whether there are such cursors. The
+// deferred triggers must have run.
 func (c *commit) checkCursors(has bool, next func()) {
 	if !has {
 		next()
@@ -163,7 +169,8 @@ func (c *commit) checkCursors(has bool, next func()) {
 	c.ask(func(value string) { c.call(CheckCursors{value}, func(Result) { next() }) }, plan.HeldCursors)
 }
 
-// here commits on this node alone. PostgreSQL would chain a READ ONLY block to one that was sealed.
+// here commits on this node alone. It does not forward a COMMIT AND CHAIN of a block that the gateway has made READ ONLY (plan.Sealed), because
+// PostgreSQL would make the next block READ ONLY too.
 func (c *commit) here(mode plan.Mode) {
 	s := c.s
 	if s.env.Count(PlainCommits); c.forwards && (mode == plan.Here || !c.chain) {
@@ -176,10 +183,10 @@ func (c *commit) here(mode plan.Mode) {
 	}, plan.End)
 }
 
-// everywhere commits on all nodes. catalogs: the block may have written one.
+// everywhere commits on all nodes. catalogs is true if the block may have written a system catalog, and so perhaps a large object.
 func (c *commit) everywhere(catalogs bool) { c.sendLarge(catalogs, c.inspect) }
 
-// inspect finds out whether PostgreSQL shows that it would not prepare the block.
+// inspect checks whether temporary objects or cursors would make PostgreSQL refuse to prepare the block. If so, the block is held open instead.
 func (c *commit) inspect() {
 	st := &c.s.plan.State
 	c.call(Inspect{DDL: st.Block.Defines()}, func(r Result) {
@@ -201,7 +208,7 @@ func (c *commit) inspect() {
 	})
 }
 
-// doubt holds the block open if its code may have done what cannot be prepared.
+// doubt holds the block open if its code may have done something that PostgreSQL cannot prepare, and otherwise prepares it.
 func (c *commit) doubt() {
 	prepare := func() { c.distribute(&distribution{suspects: c.s.plan.Block.Suspects()}) }
 	step, asks := c.s.plan.Doubt(c.inspected.Events)
@@ -238,8 +245,8 @@ func (c *commit) distribute(d *distribution) {
 	c.s.distribute(d)
 }
 
-// abort rolls back the block, whose commit has failed with e before it was prepared. The client's Parse and Bind of the COMMIT are answered
-// first: if one of them fails, PostgreSQL would skip the COMMIT.
+// abort rolls back the block, whose commit has failed with e before it was prepared. It first waits for the responses to the client's Parse and
+// Bind of the COMMIT: if one of those fails, PostgreSQL would have skipped the COMMIT, so the block must remain.
 func (c *commit) abort(e *mtm.Error) {
 	s := c.s
 	if s.result.shown {
@@ -267,7 +274,7 @@ func (c *commit) done(o outcome) {
 	c.next(o)
 }
 
-// chain begins the next block of AND CHAIN.
+// chain begins the next block of an AND CHAIN. It retries a failed BEGIN, and ends the session if that keeps failing.
 func (s *Session) chain(characteristics string, next func()) {
 	var try func(n int)
 	try = func(n int) {

@@ -16,33 +16,40 @@ import (
 // Winner is a remote transaction that needs a lock that the session holds.
 type Winner struct {
 	GID   mtm.GID
-	Cause *mtm.Error // what the client is told
+	Cause *mtm.Error // the error that the losing client gets
 	Age   uint64
 }
 
-// conflict is the abort that is under way, and the client's recent losses, which give its retries priority.
+// conflict tracks the abort of the session's transaction by a remote one, and the client's recent lost conflicts, which give its retries priority.
 //
-// An abort begins with cause. A running statement is cancelled, and fails with cause. An idle block is marked rollbackDue; the session
-// replaces it, and keeps the error in untold for the client's next statement.
+// An abort begins when cause is set. A running statement is cancelled, and fails with cause. An idle block is marked rollbackDue: the session
+// replaces it with an empty block, and keeps the error in unreportedError for the client's next statement.
 type conflict struct {
-	cause       *mtm.Error
-	rollbackDue bool
-	replacing   bool // PostgreSQL has not rolled the block back yet
-	untold      *mtm.Error
-	stalled     time.Time // when the running COPY FROM STDIN was first asked to end
+	cause           *mtm.Error
+	rollbackDue     bool
+	replacing       bool // the ROLLBACK of an aborted idle block was sent, and is not answered yet
+	unreportedError *mtm.Error
+	stalled         time.Time // when the running COPY FROM STDIN was first asked to end
 
-	since    uint64    // the age of the client's first try, if its last one lost; else 0
-	lostAt   time.Time // when that was
-	losses   int       // how many tries have lost
-	lostTo   mtm.GID   // the winner, or the client's own losing transaction; zero once it was waited for
-	pressing bool      // that wait timed out
-	sparedTo time.Time // until then the transaction is not aborted
+	// since is the age (start time) of the client's first attempt if its last attempt lost a conflict, and otherwise 0.
+	since uint64
+	// lostAt is when the client last lost a conflict.
+	lostAt time.Time
+	// losses counts the attempts that have lost since the first one.
+	losses int
+	// lostTo is the winner of the last conflict, or the client's own losing transaction. Session.yield waits for it, and then clears it.
+	lostTo mtm.GID
+	// yieldTimedOut is true if the last wait for conflicting remote transactions timed out.
+	yieldTimedOut bool
+	// sparedTo is the time until which requests to abort the open transaction are ignored.
+	sparedTo time.Time
 }
 
 const (
-	// retryWithin is how soon after a conflict a client's next transaction counts as another try. It keeps its age, so that it wins some day.
+	// retryWithin is how soon after a lost conflict a client's next transaction counts as a retry. A retry keeps the age of the first attempt, so
+	// that it wins eventually.
 	retryWithin = 5 * time.Second
-	// patience is how long a session is spared for each time that it lost, up to patienceMax.
+	// patience is how long a session's abort is postponed for each conflict that it has lost, up to patienceMax in total.
 	patience, patienceMax = 10 * time.Millisecond, 60 * time.Millisecond
 	// copyPatience is how long a COPY FROM STDIN may outlast its abort: PostgreSQL heeds no cancel request while it waits for data.
 	copyPatience = 500 * time.Millisecond
@@ -50,7 +57,8 @@ const (
 
 func (c *conflict) aborting() bool { return c.rollbackDue && c.cause != nil }
 
-// takeCause ends the abort that is under way, and counts it as the loss of a transaction of that age. nil: there is none.
+// takeCause clears the pending abort and returns its error, or nil if there is none. It records the abort as a lost conflict of a transaction with
+// the given age.
 func (c *conflict) takeCause(age uint64, now time.Time) *mtm.Error {
 	e := c.cause
 	c.cause, c.rollbackDue = nil, false
@@ -58,7 +66,7 @@ func (c *conflict) takeCause(age uint64, now time.Time) *mtm.Error {
 	return e
 }
 
-// noteLoss notes that a transaction of that age has lost against another, if that is what e says.
+// noteLoss records that a transaction with the given age has lost a conflict. It does nothing unless e is an error that is safe to retry.
 func (c *conflict) noteLoss(e *mtm.Error, age uint64, now time.Time) {
 	if e == nil || !mtm.SafeToRetry(e) {
 		return
@@ -73,7 +81,7 @@ func (c *conflict) noteLoss(e *mtm.Error, age uint64, now time.Time) {
 // noteOutcome records how the commit of gid ended; e is nil if it committed.
 func (c *conflict) noteOutcome(gid mtm.GID, age uint64, e *mtm.Error, now time.Time) {
 	if c.noteLoss(e, age, now); e == nil {
-		c.since, c.lostTo, c.pressing = 0, mtm.GID{}, false
+		c.since, c.lostTo, c.yieldTimedOut = 0, mtm.GID{}, false
 	} else if mtm.SafeToRetry(e) {
 		c.lostTo = gid
 	}
@@ -83,10 +91,11 @@ func (c *conflict) lostLately(now time.Time) bool {
 	return c.since > 0 && now.Sub(c.lostAt) < retryWithin
 }
 
-// spared reports whether the transaction may go on for a moment, to reach its commit, where age decides. That is so if the client has lost
-// more than once lately, or has waited in vain for its turn, and first tried before the winner did.
+// spared reports whether the transaction may run a moment longer instead of being aborted, so that it can reach its commit, where the older
+// transaction wins. The client's first attempt must be older than the winner. The client must also have lost more than once recently, or have timed
+// out while it waited for its turn.
 func (c *conflict) spared(by Winner, now time.Time) bool {
-	if c.losses < 2 && !c.pressing || !c.lostLately(now) || c.since >= by.Age {
+	if c.losses < 2 && !c.yieldTimedOut || !c.lostLately(now) || c.since >= by.Age {
 		return false
 	}
 	if c.sparedTo.IsZero() {
@@ -95,7 +104,7 @@ func (c *conflict) spared(by Winner, now time.Time) bool {
 	return now.Before(c.sparedTo)
 }
 
-// stalls reports whether the COPY FROM STDIN was to end long ago.
+// stalls reports whether a COPY FROM STDIN has ignored its abort for longer than copyPatience. The first call starts the clock.
 func (c *conflict) stalls(now time.Time) bool {
 	if c.stalled.IsZero() {
 		c.stalled = now
@@ -103,34 +112,36 @@ func (c *conflict) stalls(now time.Time) bool {
 	return now.Sub(c.stalled) > copyPatience
 }
 
-// tells reports whether st is to be answered with untold. ROLLBACK is what the client would say anyway. In a block that had failed before,
-// only what would pass there is told: the client would take a COMMIT for done.
-func (c *conflict) tells(st plan.Statement, status plan.Status) bool {
-	return c.untold != nil && st.Kind != statement.Rollback && (status != plan.Failed || st.EndsBlock() || st.Kind == statement.Savepoint)
+// mustReport reports whether st must be answered with unreportedError. A ROLLBACK need not, since the client would send that after the error
+// anyway. In a block that had already failed, only the statements that PostgreSQL accepts there get the error: otherwise the client would take its
+// COMMIT as done.
+func (c *conflict) mustReport(st plan.Statement, status plan.Status) bool {
+	return c.unreportedError != nil && st.Kind != statement.Rollback && (status != plan.Failed || st.EndsBlock() || st.Kind == statement.Savepoint)
 }
 
-// tell gives untold, once, if st is to be answered with it.
-func (c *conflict) tell(st plan.Statement, status plan.Status) (e *mtm.Error) {
-	if c.tells(st, status) {
-		e = c.untold
+// takeUnreported returns and clears unreportedError if st must be answered with it. A ROLLBACK clears the error without reporting it.
+func (c *conflict) takeUnreported(st plan.Statement, status plan.Status) (e *mtm.Error) {
+	if c.mustReport(st, status) {
+		e = c.unreportedError
 	}
 	if e != nil || st.Kind == statement.Rollback {
-		c.untold = nil
+		c.unreportedError = nil
 	}
 	return e
 }
 
-// soonOver reports whether what is owed needs no cancel request. A Parse does not fail for what other transactions do, but it may wait for a
-// lock: so not if the abort is asked for again.
-func soonOver(owed []backend.Expect, again bool) bool {
+// needsNoCancel reports whether the outstanding messages will finish quickly, so that an abort need not cancel them. In PostgreSQL, a Parse never
+// fails because of other transactions, so it is spared at first. It may be waiting for a lock, though, so it is cancelled if the abort is requested
+// again.
+func needsNoCancel(owed []backend.Expect, again bool) bool {
 	brief := func(e backend.Expect) bool { return e.Traits&backend.Brief != 0 }
 	other := func(e backend.Expect) bool { return !brief(e) && e.Op != 'C' && e.Op != 'S' }
 	runs := func(e backend.Expect) bool { return e.Op != 'P' && e.Op != 'D' && e.Op != 'C' && e.Op != 'S' }
 	return slices.ContainsFunc(owed, brief) && !slices.ContainsFunc(owed, other) || !again && !slices.ContainsFunc(owed, runs)
 }
 
-// replaceBlock ends the block of a client that runs nothing. PostgreSQL gets another with the same characteristics, in which Parse and
-// Describe still work, as they would if the conflict had not been met yet. A block that had failed is replaced by one that has.
+// replaceBlock rolls back the block of an idle client that has lost a conflict, and opens an empty block with the same modes. Parse and Describe
+// still work there, as if the conflict had not happened yet. If the old block had failed, the new one is made to fail too.
 func (s receiver) replaceBlock(cause *mtm.Error) {
 	b, failed := &s.plan.Block, s.plan.Status == plan.Failed
 	*b = plan.Block{ReadOnly: b.ReadOnly && s.plan.Status == plan.InBlock, Native: b.Native || s.plan.Status == plan.InBlock, Chain: b.Chain}
@@ -144,7 +155,7 @@ func (s receiver) replaceBlock(cause *mtm.Error) {
 	}
 	s.conflict.replacing = true
 	s.sync(backend.Gateway, func() {
-		s.result, s.conflict.untold, s.conflict.replacing = result{}, cmp.Or(cause, s.conflict.untold), false
+		s.result, s.conflict.unreportedError, s.conflict.replacing = result{}, cmp.Or(cause, s.conflict.unreportedError), false
 		s.conflict.noteLoss(cause, s.micros(), s.env.Now())
 		s.then(s.bound.receive)
 	})
@@ -152,9 +163,9 @@ func (s receiver) replaceBlock(cause *mtm.Error) {
 
 var errCanceled = wire.AsError(context.Canceled)
 
-// yield lets those pass that the client's last transaction lost against, before it tries again. Sooner it would only lose once more. So it
-// waits for a moment in which no other node changes those rows: if one is hot, the clients of the other node have their turn, one commit
-// after the other. When that takes too long it is this client's turn (spared). The error is that of a client that has cancelled.
+// yield delays a retry until the transactions that beat the client's last attempt have finished, since an earlier retry would only lose again. It
+// waits for a moment in which no other node changes the same rows, so on a hot row the other node's clients commit one after another. If that takes
+// too long, this client gets priority (see conflict.spared). next receives an error only if the client has cancelled.
 func (s *Session) yield(next func(*mtm.Error)) {
 	gid := s.conflict.lostTo
 	s.conflict.lostTo = mtm.GID{}
@@ -167,32 +178,33 @@ func (s *Session) yield(next func(*mtm.Error)) {
 		next(nil)
 	default:
 		s.call(Yield{gid}, func(r Result) {
-			s.conflict.pressing = !r.OK
+			s.conflict.yieldTimedOut = !r.OK
 			s.yield(next)
 		})
 	}
 }
 
-// Pace is how long commits take on the node, from the answer to PREPARE TRANSACTION to the outcome. The session's patience follows it, so
-// that a turn is a few commits on a slow machine too.
+// Pace measures how long commits take on the node, from the response to PREPARE TRANSACTION to the outcome. The session's timeouts scale with it,
+// so that they span a few commits on a slow machine too.
 type Pace struct {
-	Commit  time.Duration // smoothed
+	Commit  time.Duration // the moving average of the duration of commits
 	MinSlow time.Duration // gateway.Config.SlowStatement
 }
 
-// After is the Commit that follows one more commit, which took d.
+// After returns the new moving average for p.Commit, after one more commit that took d.
 func (p Pace) After(d time.Duration) time.Duration { return p.Commit + (d-p.Commit)/16 }
 
-// The least values of Turn.
+// yieldQuiet and yieldMax are the lower bounds of the two durations that Pace.Turn returns.
 const yieldQuiet, yieldMax = 10 * time.Millisecond, 200 * time.Millisecond
 
-// Turn is how long no other node must come before it is the turn of a client that has lost, and after how long it is in any case.
+// Turn returns how long a client that has lost a conflict waits before its retry: until no other node has changed its rows for quiet, but at most
+// for limit.
 func (p Pace) Turn() (quiet, limit time.Duration) {
 	return min(max(2*p.Commit, yieldQuiet), 10*yieldQuiet), min(max(10*p.Commit, yieldMax), 5*yieldMax)
 }
 
-// Long is how long a transaction must have run to count as long work.
+// Long returns how long a transaction must have run to count as long-running, so that its age counts from its start.
 func (p Pace) Long() time.Duration { return min(max(4*p.Commit, 100*time.Millisecond), time.Second) }
 
-// slow is least, or as long as a commit takes, up to 25 times that.
+// slow returns the threshold for a slow operation: the average duration of a commit, clamped between least and 25 times least.
 func (p Pace) slow(least time.Duration) time.Duration { return min(max(p.Commit, least), 25*least) }

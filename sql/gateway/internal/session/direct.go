@@ -11,7 +11,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// direct is the states of a request that runs in no block of the gateway's.
+// direct groups the states of a request that runs without a transaction block of the gateway's around it.
 type direct struct {
 	*Session
 	way plan.Way
@@ -36,14 +36,15 @@ func (s direct) send() {
 	switch s.way {
 	case plan.Guarded:
 		s.out.Hold(reply.Answer)
-	case plan.Unguarded: // receive puts it up again
+	case plan.Unguarded: // receiver.receive turns the read-only default on again after the request
 		s.add(backend.Gateway, plan.GuardOff)
 		s.pg.AddSync(backend.Gateway)
 	}
 	s.sendRequest(s.request.messages, nil, func() { s.sync(backend.Exposed, s.answered) })
 }
 
-// sendRequest sends the messages of a request that is not Stepwise, between the steps of its plans. first precedes all those.
+// sendRequest sends the messages of a request that is not Stepwise, preceded by the Before steps of its plans and followed by their After steps.
+// The steps in first run before all of those.
 func (s *Session) sendRequest(messages []message, first []plan.Step, next func()) {
 	r := &s.request
 	var after []plan.Step
@@ -63,7 +64,8 @@ func (s *Session) sendRequest(messages []message, first []plan.Step, next func()
 	})
 }
 
-// sendMessages tries the request's only statement, if its plan says so, and else sends them all.
+// sendMessages sends the request's messages. If the request has a single statement with a plan.Trial, that statement runs as a trial, which can
+// undo and repeat it.
 func (s *Session) sendMessages(messages []message, next func()) {
 	plans := s.request.plans
 	if len(plans) != 1 || plans[0].Trial == nil || !plans[0].Where.Open() {
@@ -92,7 +94,7 @@ func (s direct) answered() {
 		}
 		if !r.shown {
 			s.env.Count(Repeated)
-			w := &wrapped{s: s.Session, sentBefore: true} // its first answer is still held back
+			w := &wrapped{s: s.Session, sentBefore: true} // the response to the read-only attempt is still held back
 			w.start()
 			return
 		}
@@ -119,7 +121,8 @@ func (s direct) replace() {
 
 func (s direct) replaced(job Result) {
 	switch r := &s.request; job.Err {
-	case plan.ErrDeclined: // a Query is answered as an Execute and a Sync are
+	case plan.ErrDeclined:
+		// Run the statement normally, as a simple Query, whose response looks like that to an Execute and a Sync.
 		r.form, r.messages = plan.Query, append(r.messages[:0], message{typ: 'Q', to: 1})
 		r.plans[0].Action = plan.Send
 		if way := s.plan.Way(r.form, r.plans, false); way == plan.Unguarded || way == plan.Forward {

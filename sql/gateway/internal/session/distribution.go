@@ -12,34 +12,35 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// distribution is one commit on all nodes, from its permit to its outcome.
+// distribution is one commit on all nodes, from the request for a commit permit to the cluster's outcome.
 //
 //	request → permitted → prepare → (announce →) answered → reported → (obey → held.go) → decided → end
 //	              └─────────────────────────────────┴→ notPrepared → end
 //
-// Session.commit points to it from permitted until it has its outcome, or has reported its failure.
+// Session.commit points to the distribution from the grant of the permit until the outcome is known or a failure is reported.
 type distribution struct {
 	s *Session
 	plan.Request
 	inspected Result
 	suspects  []string
-	holds     bool // PostgreSQL would not prepare the transaction
-	cursors   bool // and it has declared a cursor WITH HOLD
-	// statement, if not nil, adds what the transaction runs. PREPARE TRANSACTION goes out in the same write.
+	holds     bool // PostgreSQL would refuse to prepare the transaction, so it is held open
+	cursors   bool // the held-open transaction has declared a cursor WITH HOLD
+	// statement, if not nil, queues the transaction's statements once the permit is granted, so that PREPARE TRANSACTION goes out in the same
+	// write.
 	statement func(next func())
 	next      func(outcome)
 
 	gid     mtm.GID
 	phase   phase
-	since   time.Time // of the permit; while waiting, of the report
+	since   time.Time // when the permit was granted or, in phase waiting, when the transaction was reported
 	closing plan.Closing
 	slow    slowWatch
 	givenUp bool
 
-	restore    []plan.Step // take back the transaction's SETs
+	restore    []plan.Step // the steps that undo the transaction's SETs if it is aborted
 	restorable bool
-	redefined  bool // see recheck
-	prepared   bool // PostgreSQL has prepared it, and so has kept them
+	redefined  bool // concurrent DDL made the list of used relations incomplete (see recheck)
+	prepared   bool // PostgreSQL has prepared the transaction, and so has kept its SETs
 
 	held
 }
@@ -48,26 +49,31 @@ type distribution struct {
 type phase uint8
 
 const (
-	permitted phase = iota // the statement runs
+	permitted phase = iota // the permit is granted, and the statement may still be running
 	preparing              // all that precedes PREPARE TRANSACTION is done
 	waiting                // the transaction is reported as prepared or held open
 )
 
-// history is what the session keeps of its transactions.
+// history is what the session remembers about its current and recent transactions.
 type history struct {
-	beganAt   time.Time // of the open one
-	onlyBegan bool      // the last request was a BEGIN alone, which takes no snapshot
-	opening   plan.Step // begins the open block anew, while that has run nothing; else zero
-	retreated time.Time // when a run of a trial was last undone
+	// beganAt is when the open transaction began.
+	beganAt time.Time
+	// onlyBegan is true if the last request was a lone BEGIN, which takes no snapshot.
+	onlyBegan bool
+	// opening is the BEGIN with which the open block can be restarted. It is zero once the block has run anything else.
+	opening plan.Step
+	// retreated is when a trial last undid a run of its statement.
+	retreated time.Time
 	committed mtm.GID
-	live      mtm.GID // the last that committed, or may have
+	// live is the last transaction that committed or may have committed.
+	live mtm.GID
 
 	staleSnapshot bool // the open transaction may have taken a snapshot without a lease
 }
 
 func (s *Session) distribute(d *distribution) {
 	d.s = s
-	s.await(forCancels, d.request) // not with the permit in hand
+	s.await(forCancels, d.request) // wait for cancel requests in flight before asking for the permit, not while holding it
 }
 
 func (d *distribution) request() {
@@ -79,8 +85,8 @@ func (d *distribution) request() {
 	d.s.call(Permit{d.Age, d.Order}, d.permitted)
 }
 
-// age is that with which the transaction commits. A retry keeps that of its first try. Long work counts from its beginning, and what cannot
-// easily be tried again has a head start.
+// age returns the timestamp by which the transaction is ranked in conflicts, where the older one wins. A retry keeps the age of its first attempt.
+// A long-running transaction counts from its start. One with table locks or cluster-wide session locks is hard to retry, and gets a head start.
 func (d *distribution) age(now time.Time) uint64 {
 	s, c := d.s, &d.s.conflict
 	age := cmp.Or(d.Age, uint64(now.UnixMicro()))
@@ -119,7 +125,8 @@ func (d *distribution) permitted(r Result) {
 		d.statement(d.prepare)
 		return
 	}
-	if e := s.conflict.takeCause(s.micros(), now); e != nil { // from here on it is too late for an abort
+	if e := s.conflict.takeCause(s.micros(), now); e != nil {
+		// This is the last point at which a pending abort stops the commit.
 		d.notPrepared(failure(e), false)
 		return
 	}
@@ -127,7 +134,7 @@ func (d *distribution) permitted(r Result) {
 	d.prepare()
 }
 
-// close runs the transaction's Closing and then last, and waits for the answers.
+// close runs the transaction's plan.Closing steps and then last (usually PREPARE TRANSACTION), and enters next when all are answered.
 func (d *distribution) close(next func(), last ...plan.Step) {
 	s := d.s
 	d.closing = plan.Closing{GID: d.gid, TwoPhase: d.TwoPhase}
@@ -136,7 +143,8 @@ func (d *distribution) close(next func(), last ...plan.Step) {
 	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, func() { d.recheck(asked, known, next) }) })
 }
 
-// recheck notes whether the Closing, which went by known, has asked about too few relations: a statement may have waited for DDL.
+// recheck sets d.redefined if the closing steps, which were built from the catalog snapshot known, asked about too few relations. That can happen
+// when a statement waited for concurrent DDL.
 func (d *distribution) recheck(asked *plan.Reach, known *catalog.Snapshot, next func()) {
 	s := d.s
 	if s.result.err != nil || !asked.Listed || asked.Defines || known.Settled() {
@@ -164,7 +172,8 @@ func (d *distribution) prepare() {
 	}
 }
 
-// announce follows the client's own PREPARE TRANSACTION. The announcement is certified for the client's transaction.
+// announce runs after a client's own PREPARE TRANSACTION. It prepares a second transaction, which announces the client's to the cluster. The
+// announcement is certified for serializability with the reads of the client's transaction.
 func (d *distribution) announce() {
 	s, first := d.s, d.s.result
 	if first.tag != tagPrepared {
@@ -181,7 +190,8 @@ func (d *distribution) announce() {
 		}
 		failed := failure(plan.Bare(cmp.Or(s.result.err, errRolledBack)))
 		s.rollback(func() {
-			s.ask(func() { d.notPrepared(failed, s.result.err != nil) }, d.Prelude.Undo(d.gid)) // or else the daemon undoes it
+			// If this rollback of the client's prepared transaction fails, the daemon rolls it back later.
+			s.ask(func() { d.notPrepared(failed, s.result.err != nil) }, d.Prelude.Undo(d.gid))
 		})
 	}, plan.Prepare(d.gid))
 }
@@ -213,7 +223,7 @@ func (d *distribution) answered() {
 	}
 }
 
-// notPrepared answers the permit. unknown: something may be left prepared.
+// notPrepared returns the permit with a report that the commit has failed. unknown is true if a prepared transaction may be left in PostgreSQL.
 func (d *distribution) notPrepared(r result, unknown bool) {
 	s := d.s
 	if r.err == nil {
@@ -232,7 +242,7 @@ func (d *distribution) reported(r Result) {
 	if s.env.Count(Prepared); r.Err != nil {
 		s.Jobs().Warn(r.Err)
 	}
-	d.phase, d.since, s.conflict.cause = waiting, s.env.Now(), nil // an abort came too late
+	d.phase, d.since, s.conflict.cause = waiting, s.env.Now(), nil // a pending abort came too late, so drop it
 	if s.cancel.byClient {
 		d.giveUp()
 	}
@@ -250,7 +260,7 @@ func (d *distribution) awaitOutcome() {
 
 func (d *distribution) decided(r Result) {
 	s, e := d.s, d.explain(r.Err)
-	s.commit, s.out.Leased = nil, false // what is decided is decided: its answer is no read
+	s.commit, s.out.Leased = nil, false // the outcome is final, so reporting it needs no read lease
 	s.conflict.noteOutcome(d.gid, d.Age, e, s.env.Now())
 	if e == nil || !mtm.SafeToRetry(e) {
 		s.history.live = d.gid
@@ -275,7 +285,8 @@ func (d *distribution) end(o outcome) {
 	})
 }
 
-// restoreSettings takes back the SETs of a transaction that has failed, or ends the session. A cancel request can hit a try.
+// restoreSettings undoes the SETs of a prepared transaction that the cluster has aborted, and ends the session if it cannot. A cancel request can
+// interrupt the steps, so they are tried up to left times.
 func (d *distribution) restoreSettings(o outcome, left int) {
 	s, answer := d.s, d.s.result
 	switch {
@@ -298,22 +309,23 @@ func (d *distribution) restoreSettings(o outcome, left int) {
 	}
 }
 
-// giveUp has the commit aborted, if that is still possible.
+// giveUp asks the driver to abort the commit, if that is still possible.
 func (d *distribution) giveUp() { d.givenUp, d.s.cancel.signals.GiveUp = true, d.gid }
 
-// beyondAbort reports whether the transaction has done all that it does.
+// beyondAbort reports whether the transaction has finished its statements, so that a conflict no longer cancels it, and is left to the commit
+// protocol.
 func (d *distribution) beyondAbort() bool { return d.phase != permitted || d.s.result.done }
 
-// stuckAfter is how long PREPARE TRANSACTION may be in somebody's way, at least.
+// stuckAfter is the minimum time for which a PREPARE TRANSACTION may block another transaction before it can be cancelled.
 const stuckAfter = 300 * time.Millisecond
 
-// stuck reports whether PREPARE TRANSACTION takes long: deferred triggers run in it, and may wait for a client that idles.
+// stuck reports whether PREPARE TRANSACTION is taking too long. It runs deferred triggers, which may wait for a lock that an idle client holds.
 func (d *distribution) stuck(now time.Time) bool {
 	s := d.s
 	return d.phase != waiting && d.beyondAbort() && s.pg.Syncs() > 0 && s.result.tag != tagPrepared && now.Sub(d.since) > s.env.Pace().slow(stuckAfter)
 }
 
-// goneAfter is how long a commit waits for its outcome before it is given up for a client that has gone.
+// goneAfter is how long a commit waits for its outcome before it is given up, if its client has disconnected.
 const goneAfter = 30 * time.Millisecond
 
 func (d *distribution) deadline() time.Time {

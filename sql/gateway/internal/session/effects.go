@@ -10,75 +10,89 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// Effects is what the driver has to do, in the order of the fields. It is given once. The bytes are given apart, because each side takes
-// them at its own pace: see ToBackend and ToClient.
+// Effects lists what the session asks its driver to do, in the order of the fields. Each effect is returned only once. Outgoing bytes are fetched
+// separately, by ToBackend and ToClient, because each connection accepts them at its own pace.
 type Effects struct {
 	Signals
-	Call Call // to be made; nil: none. Its result goes to Return
+	// Call is the blocking operation to perform, or nil. The driver passes its result to Session.Return.
+	Call Call
 }
 
-// Signals must not wait for a Call.
+// Signals are the actions that the driver must take at once, even while a Call is in progress.
 type Signals struct {
-	Disconnect bool    // close the connection to PostgreSQL
-	Cancels    int     // have PostgreSQL cancel what it runs, so often; CancelSent follows each
-	Slow       bool    // one of them has a turn of Env.MayCancelSlow, which is over when it is sent
-	GiveUp     mtm.GID // abort this commit, if that is still possible; zero: none
+	Disconnect bool // close the connection to PostgreSQL
+	// Cancels is the number of cancel requests to send to PostgreSQL. The driver calls CancelSent after each.
+	Cancels int
+	// Slow is true if one of the cancel requests holds a slot from Env.MayCancelSlow, which is released once the request is sent.
+	Slow bool
+	// GiveUp, if not zero, is a commit to abort, if that is still possible.
+	GiveUp mtm.GID
 }
 
-// Call is something that may block. The session makes one at a time, but a Job's requests may lead to others.
+// Call is a blocking operation that the driver performs for the session. There is one at a time, except that a running Job's requests may cause
+// nested calls.
 type Call interface{ call() }
 
-// The calls.
+// The implementations of Call.
 type (
-	// Admit asks whether the node may run a statement, and brings the catalog up to date. Result.OK: the answer needs a lease.
+	// Admit asks whether the node may run a statement, and refreshes the catalog if Catalog is set. Result.OK is true if the response may be sent
+	// only while the node holds its read lease.
 	Admit struct {
 		Lease, Write, DDL, Catalog bool
 
-		Snapshot bool // it asks for a lease only now, for a snapshot that the transaction may keep
-		Brief    bool // … and waits only briefly, as a question about the cluster does
+		// Snapshot asks for the read lease only at this moment, for a snapshot that the transaction may keep.
+		Snapshot bool
+		// Brief shortens Snapshot's wait for the lease, as for a query about the cluster's status.
+		Brief bool
 	}
-	// CatchUp waits for a node that lags. Optional: the request may run without that, since it reads no table and leaves no snapshot.
+	// CatchUp waits until the node has finished the commits that it lags behind on. Optional is true if the request may run even without that,
+	// because it reads no table and keeps no snapshot.
 	CatchUp struct{ Optional bool }
-	// Inspect gives Result.Check and Result.OK, which says whether the gateway reads the catalog. After DDL it gives Result.Events, and
-	// otherwise it brings the catalog up to date.
+	// Inspect fetches what a commit needs from the catalog cache: Result.Check, and Result.OK, which is true if the gateway reads the catalog. If
+	// DDL is set, it also returns the effects of event triggers in Result.Events; otherwise it refreshes the catalog.
 	Inspect struct{ DDL bool }
 	// Settle brings the catalog up to date, also with DDL whose commit has not been reported yet.
 	Settle struct{}
-	// ReadTemporary gives Result.Private.
+	// ReadTemporary reads the objects of the session's temporary schema into Result.Private.
 	ReadTemporary struct{ Schema uint32 }
-	// Audit checks the catalog writes of a transaction that is about to commit on this node alone. Result.OK: it must go to all nodes.
+	// Audit checks the writes to system catalogs of a transaction that is about to commit on this node alone. Result.OK is true if the transaction
+	// must commit on all nodes instead.
 	Audit struct{ XID uint32 }
-	// LargeObjects gives Result.Parts, or nil if the transaction has changed no large object.
+	// LargeObjects returns the transaction's changes to large objects in Result.Parts, which is nil if there are none.
 	LargeObjects struct{ XID uint32 }
-	// NextPart gives Result.Value, which is empty after the last.
+	// NextPart returns the next part of the changes to large objects in Result.Value, which is empty after the last part.
 	NextPart struct{ Of Parts }
-	// CheckCursors is catalog.Cache.CheckHeldCursors.
+	// CheckCursors calls catalog.Cache.CheckHeldCursors, which refuses cursors WITH HOLD that could lose writes during COMMIT.
 	CheckCursors struct{ Answer string }
 
-	// Permit asks for the right to prepare, and gives Result.GID.
+	// Permit asks the coordinator for permission to prepare a transaction, and returns the transaction's cluster-wide name in Result.GID.
 	Permit struct {
 		Age   uint64
 		Order *mtm.Order // see plan.Request
 	}
-	// Report answers a Permit. Err nil: the transaction is prepared. Result.Err is a warning for the client.
+	// Report tells the coordinator how PREPARE TRANSACTION ended after a Permit. Err is nil if the transaction is prepared. Result.Err is a warning
+	// for the client.
 	Report struct {
-		GID     mtm.GID
-		Err     *mtm.Error
-		Unknown bool              // the connection broke before PostgreSQL answered
-		Before  func() *mtm.Error // is called first, and gives that warning; may be nil
+		GID mtm.GID
+		Err *mtm.Error
+		// Unknown is true if the transaction may be prepared despite Err, for example because the connection broke before PostgreSQL answered.
+		Unknown bool
+		// Before, if not nil, is called before the report is made, and returns the warning for the client.
+		Before  func() *mtm.Error
 		Lessons catalog.Lessons
 	}
-	// Held answers a Permit for a transaction that is held open. Orders go to Session.Order.
+	// Held replaces Report for a transaction that is held open instead of prepared. The coordinator's orders for it arrive through Session.Order.
 	Held struct {
 		GID mtm.GID
 		XID uint64
 	}
-	// Obeyed reports that an order was carried out.
+	// Obeyed tells the coordinator that the session has carried out an Order for its held-open transaction.
 	Obeyed struct {
 		GID   mtm.GID
 		Order Order
 	}
-	// Gone reports that the transaction is held no more. If not RolledBack, nobody knows whether it was committed.
+	// Gone tells the coordinator that the session has lost its held-open transaction. Unless RolledBack is set, it is unknown whether the
+	// transaction committed.
 	Gone struct {
 		Held
 		RolledBack bool
@@ -86,22 +100,25 @@ type (
 	// Outcome waits for the outcome of a commit.
 	Outcome struct {
 		GID   mtm.GID
-		Since time.Time // when it was reported
+		Since time.Time // when the transaction was reported as prepared or held open
 	}
 
-	// Yield lets the transactions of other nodes pass that change what GID did. Result.OK: they are over.
+	// Yield waits for the transactions of other nodes that change the same rows as GID did. Result.OK is true if they have finished, and false
+	// after a timeout.
 	Yield struct{ GID mtm.GID }
-	// Pause precedes the repetition of a request.
+	// Pause sleeps before a request or statement is retried.
 	Pause struct {
 		For    time.Duration
-		Refill bool // until a sequence range is allocated
+		Refill bool // also wait until a new sequence range is allocated
 	}
-	// AwaitWinner waits for the end of what a request lost against, as PostgreSQL would wait for its lock. Result.OK: that end was seen.
+	// AwaitWinner waits for the transaction against which a request lost a conflict, as PostgreSQL would wait for its lock. Result.OK is true if
+	// that transaction was seen to end.
 	AwaitWinner struct {
-		Lost           *mtm.Error
-		Waited, Passed time.Duration // already: for this winner, and since the request began
+		Lost *mtm.Error
+		// Waited is the time already spent waiting for this winner, and Passed is the time since the request began.
+		Waited, Passed time.Duration
 	}
-	// Run runs a Job.
+	// Run executes a feature's plan.Job.
 	Run struct{ Job plan.Job }
 )
 
@@ -124,7 +141,7 @@ func (Pause) call()         {}
 func (AwaitWinner) call()   {}
 func (Run) call()           {}
 
-// Interruptible reports whether c is to end early when View.Interrupted.
+// Interruptible reports whether the driver must end the call c early when View.Interrupted becomes true.
 func Interruptible(c Call) bool {
 	switch c.(type) {
 	case CatchUp, Permit, Yield:
@@ -133,7 +150,7 @@ func Interruptible(c Call) bool {
 	return false
 }
 
-// Result is that of a Call, or of a job's Request.
+// Result is the result of a Call, or of a request that a Job makes through Jobs.
 type Result struct {
 	Err     *mtm.Error
 	OK      bool
@@ -145,20 +162,20 @@ type Result struct {
 	Parts   Parts
 }
 
-// Parts gives the arguments of plan.SendLarge, one at a time.
+// Parts returns the next argument for plan.SendLarge on each call, and "" after the last one.
 type Parts func(context.Context) (string, error)
 
-// Order is what a session does with a transaction that it holds open.
+// Order is the coordinator's instruction to a session about a transaction that the session holds open during its commit.
 type Order uint8
 
-// The orders.
+// The values of Order.
 const (
-	OrderConfirm Order = iota // give a sign of life
+	OrderConfirm Order = iota // confirm that the transaction is still open and has not failed
 	OrderCommit
 	OrderAbort
 )
 
-// Counter names something that is counted.
+// Counter identifies one of the gateway's statistics counters.
 type Counter uint8
 
 // The counters; gateway.Stats says what they mean.
@@ -175,34 +192,34 @@ const (
 	Conflicts
 	Refused
 	StorageErrors
-	Counters // how many there are
+	Counters // the number of counters
 )
 
-// calls is the calls that have not returned: one, or a Job and the one that its request has led to.
+// calls tracks the Calls that have not returned yet: either a single one, or a running Job and the call that its request has caused.
 type calls struct {
 	due     Call
 	returns []func(Result)
 	job     jobState
-	answer  Result // of the job's request
+	answer  Result // the result of the Job's last request
 
-	interruptible bool // the session is in a wait that PostgreSQL knows nothing of
+	interruptible bool // the session is waiting outside PostgreSQL, where a cancel request to PostgreSQL has no effect
 }
 
-// call enters the state next, once c has returned.
+// call asks the driver to perform c, and enters the state next with the result.
 func (s *Session) call(c Call, next func(Result)) {
 	s.calls.due, s.calls.returns = c, append(s.calls.returns, next)
 	s.calls.interruptible = s.calls.interruptible || Interruptible(c)
 	s.await(forReturn, nil)
 }
 
-// Effects gives what is to be done.
+// Effects returns and clears the signals and the call that the driver has yet to carry out.
 func (s *Session) Effects() Effects {
 	e := Effects{Signals: s.cancel.signals, Call: s.calls.due}
 	s.cancel.signals, s.calls.due = Signals{}, nil
 	return e
 }
 
-// Due is how many bytes ToBackend and ToClient would give.
+// Due returns how many bytes are ready to be written to PostgreSQL and to the client.
 func (s *Session) Due() (backend, client int) {
 	if s.cancel.inFlight == 0 && s.end.cause == nil {
 		backend = s.pg.Due()
@@ -210,15 +227,16 @@ func (s *Session) Due() (backend, client int) {
 	return backend, s.out.Due()
 }
 
-// ToBackend gives the bytes that are due to PostgreSQL. spare is those that it gave before.
+// ToBackend returns the bytes to write to PostgreSQL. spare is the slice from the previous call, which the session reuses.
 func (s *Session) ToBackend(spare []byte) []byte { return s.pg.Take(spare) }
 
-// ToClient is ToBackend for the client. leased: they may be written only while the node has a lease. Written follows.
+// ToClient returns the bytes to write to the client, and reuses spare, the slice from the previous call. If leased is true, the bytes may be
+// written only while the node holds its read lease. The driver must call Written afterwards.
 func (s *Session) ToClient(spare []byte) (b []byte, leased bool) {
 	return s.out.Take(spare), s.out.Leased
 }
 
-// Deadline is when Tick is due; zero: never.
+// Deadline returns when the driver must call Tick next, or the zero time if no timer is needed.
 func (s *Session) Deadline() time.Time {
 	due := s.noticesDue
 	if s.commit != nil {
@@ -229,19 +247,19 @@ func (s *Session) Deadline() time.Time {
 	return due
 }
 
-// View is what others may know of a session.
+// View is the part of a session's state that its driver may read.
 type View struct {
 	Closed       bool
-	Interrupted  bool // the wait that is under way is to end
+	Interrupted  bool // the interruptible wait in progress must end
 	WantsInput   bool // more of the client's bytes may be read
-	AtRest       bool // nothing of the client runs before it sends more
+	AtRest       bool // the session is idle until the client sends more
 	InBlock      bool
-	Runs         bool // PostgreSQL owes an answer
-	LastAnswer   bool // the next ReadyForQuery is all that it owes
+	Runs         bool // PostgreSQL has yet to send a response
+	LastAnswer   bool // the only outstanding ReadyForQuery ends PostgreSQL's last response
 	SessionLocks bool // the session may hold advisory locks beyond its transactions
 }
 
-// View gives the present one.
+// View returns the session's current View.
 func (s *Session) View() View {
 	owed := s.pg.Owed()
 	last := len(owed) > 0 && owed[len(owed)-1].EndsWithReady()
@@ -254,7 +272,7 @@ func (s *Session) View() View {
 	}
 }
 
-// Waiting is the text of the client's statement, if that is in a wait that PostgreSQL knows nothing of; else it is empty.
+// Waiting returns the text of the client's statement if that is waiting outside PostgreSQL, and otherwise "".
 func (s *Session) Waiting() string {
 	switch r := &s.request; {
 	case !s.calls.interruptible:
@@ -268,23 +286,23 @@ func (s *Session) Waiting() string {
 	return ""
 }
 
-// Standing is what decides the session's conflicts, and orders its locks.
+// Standing is the part of a session's state by which its conflicts are decided and its locks are ordered.
 type Standing struct {
-	TableLock bool    // its transaction has run DDL, TRUNCATE or LOCK TABLE
-	HasPermit bool    // and does not wait for the outcome yet
-	FirstTry  uint64  // the age of the client's first try, if this is a later one; else 0
-	Commit    mtm.GID // that is under way
-	Held      mtm.GID // the same, while its transaction is held open
-	Last      mtm.GID // the last that committed
-	LastLive  mtm.GID // the last that committed, or may have
+	TableLock bool    // the open transaction has run DDL, TRUNCATE or LOCK TABLE
+	HasPermit bool    // the session holds a commit permit, and is not yet waiting for the outcome
+	FirstTry  uint64  // the age of the client's first attempt if this is a retry, or else 0
+	Commit    mtm.GID // the commit that is in progress
+	Held      mtm.GID // equal to Commit while that transaction is held open
+	Last      mtm.GID // the last transaction that committed
+	LastLive  mtm.GID // the last transaction that committed or may have committed
 
-	Tentative bool      // its statement may hold row locks that it would give up rather than fail
-	Retreated time.Time // when it last did so, or lost a transaction
-	Aborted   bool      // its transaction is being aborted
-	Cancelled bool      // its client has cancelled the request
+	Tentative bool      // the running statement would release its row locks and run again, rather than fail
+	Retreated time.Time // when the session last undid a statement to release its locks, or lost a conflict
+	Aborted   bool      // the open transaction is being aborted
+	Cancelled bool      // the client has cancelled the request
 }
 
-// Standing gives the present one.
+// Standing returns the session's current Standing.
 func (s *Session) Standing() Standing {
 	st := Standing{TableLock: s.plan.Block.LocksTables(), Last: s.history.committed, LastLive: s.history.live}
 	if st.Retreated = s.history.retreated; s.trial != nil {

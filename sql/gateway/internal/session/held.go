@@ -5,23 +5,24 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// PostgreSQL cannot prepare a transaction with temporary objects, LISTEN or NOTIFY, a cursor WITH HOLD or an exported snapshot. The session
-// does all that the transaction does, emits a message that has PostgreSQL decode it while it is open, and holds it until it is told how to
-// end it.
+// PostgreSQL cannot prepare a transaction with temporary objects, LISTEN or NOTIFY, a cursor WITH HOLD or an exported snapshot. For such a
+// transaction, the session finishes all its work, and emits a logical message that makes PostgreSQL decode it while it is still open. The session
+// then holds the transaction open until the coordinator orders a commit or a rollback.
 
-// held is the part of a distribution for such a transaction.
+// held is the extra state of a distribution whose transaction cannot be prepared, and is held open instead.
 type held struct {
-	xid        uint64  // not 0 while it is held
-	orders     []Order // not carried out yet
-	sentCommit bool
-	fills      bool       // its COMMIT runs the query of a cursor, which the client may cancel
-	failure    *mtm.Error // of that COMMIT
+	xid             uint64  // the transaction's ID while it is held open, or else 0
+	orders          []Order // the coordinator's orders that are not carried out yet
+	sentCommit      bool
+	runsCursorQuery bool       // COMMIT is running the query of a cursor WITH HOLD, which the client may cancel
+	failure         *mtm.Error // the error of the local COMMIT, or nil
 }
 
-// obey carries out the next order.
+// obey carries out the coordinator's next order for the held-open transaction: confirm, commit or abort.
 func (d *distribution) obey() {
 	s := d.s
-	if s.end.stopping { // the next incarnation asks PostgreSQL what became of it
+	if s.end.stopping {
+		// The daemon is stopping. After its restart, it asks PostgreSQL what became of the transaction.
 		d.abandon()
 		d.awaitOutcome()
 		return
@@ -31,9 +32,9 @@ func (d *distribution) obey() {
 	case OrderAbort:
 		s.rollback(func() { d.obeyed(order) })
 	case OrderCommit:
-		d.sentCommit, d.fills = true, d.cursors
+		d.sentCommit, d.runsCursorQuery = true, d.cursors
 		s.ask(func() {
-			if d.fills, d.failure = false, s.result.err; d.failure == nil && s.result.tag == "COMMIT" {
+			if d.runsCursorQuery, d.failure = false, s.result.err; d.failure == nil && s.result.tag == "COMMIT" {
 				d.obeyed(order)
 			} else {
 				d.rolledBack()
@@ -60,16 +61,17 @@ func (d *distribution) obeyed(order Order) {
 	})
 }
 
-// rolledBack follows an error, with which PostgreSQL has ended the transaction.
+// rolledBack handles an error that has aborted the held-open transaction in PostgreSQL: it rolls back, and tells the coordinator.
 func (d *distribution) rolledBack() { d.s.rollback(func() { d.gone(true) }) }
 
-// broken follows the end of the connection.
+// broken handles the loss of the connection to PostgreSQL while a transaction is held open. If COMMIT was already sent, its result is unknown.
 func (d *distribution) broken() {
 	d.abandon()
 	d.gone(!d.sentCommit)
 }
 
-// abandon closes the connection. Should PostgreSQL's process live, it lets go of its locks: the transaction may have to be prepared again.
+// abandon closes the connection to PostgreSQL, so that a backend that is still alive releases its locks. The node may need those locks to prepare
+// the transaction again.
 func (d *distribution) abandon() {
 	s := d.s
 	closer{s}.cut(s.end.eviction)
@@ -82,15 +84,17 @@ func (d *distribution) gone(rolledBack bool) {
 	d.s.call(Gone{Held{d.gid, d.xid}, rolledBack}, func(Result) { d.awaitOutcome() })
 }
 
-// explain is what the client is told of a transaction whose outcome in the cluster is e. Its COMMIT here may have failed.
+// explain returns the error for the client, given the cluster's outcome e and a possible failure of the local COMMIT of a held-open transaction. If
+// only the local COMMIT failed, the client gets a warning.
 func (d *distribution) explain(e *mtm.Error) *mtm.Error {
 	switch {
 	case d.failure == nil:
-	case e == nil: // all nodes have its rows
+	case e == nil: // the cluster has committed, so all nodes have the transaction's rows
 		d.s.Jobs().Warn(&mtm.Error{
 			Code: "01000", Msg: "the transaction is committed, but its temporary objects, cursors and notifications are lost", Detail: d.failure.Msg,
 		})
-	case e.Code == mtm.CodeConnectionLost: // aborted with its loss, since there was nothing for the others in it
+	case e.Code == mtm.CodeConnectionLost:
+		// The transaction had nothing for the other nodes, so the local failure aborted it. Report that failure.
 		return d.failure
 	}
 	return e

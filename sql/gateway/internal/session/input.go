@@ -9,21 +9,23 @@ import (
 
 // This file has the inputs of a Session, except PostgreSQL's messages (answers.go) and the requests of jobs (jobs.go).
 
-// FromClient takes bytes of the client.
+// FromClient handles bytes that were read from the client.
 func (s *Session) FromClient(b []byte) {
 	s.in.add(b)
 	s.advance()
 }
 
-// ClientGone says that the client sends no more. What it has sent still runs: PostgreSQL too notices that only when it reads or writes.
+// ClientGone records that the client will send nothing more. Requests that it has already sent still run, as in PostgreSQL, which notices a
+// disconnect only when it reads or writes.
 func (s *Session) ClientGone() {
 	s.in.gone = true
 	s.advance()
 }
 
-// Written says whether the bytes of ToClient were written. If not, what runs is ended, unless it is being committed.
+// Written records whether the bytes from ToClient reached the client. After a failed write the session disconnects from PostgreSQL, unless a commit
+// is in progress.
 func (s *Session) Written(ok bool) {
-	if s.end.deaf = s.end.deaf || !ok; !ok && s.commit == nil {
+	if s.end.clientUnwritable = s.end.clientUnwritable || !ok; !ok && s.commit == nil {
 		s.end.leave()
 		s.cancel.signals.Disconnect = true
 	}
@@ -37,13 +39,13 @@ func (s *Session) HangUp() bool {
 	return pass
 }
 
-// BackendGone says that the connection to PostgreSQL has ended.
+// BackendGone records that the connection to PostgreSQL has ended with err.
 func (s *Session) BackendGone(err error) {
 	s.end.lose(err)
 	s.advance()
 }
 
-// Return takes the result of the last Call.
+// Return delivers the result of the most recent Call, and resumes the state that waits for it.
 func (s *Session) Return(r Result) {
 	c := &s.calls
 	next := c.returns[len(c.returns)-1]
@@ -54,7 +56,7 @@ func (s *Session) Return(r Result) {
 	s.advance()
 }
 
-// Order takes an order for the transaction gid, which is held open.
+// Order delivers the coordinator's order for the held-open transaction gid. An order for any other transaction is ignored.
 func (s *Session) Order(gid mtm.GID, o Order) {
 	if d := s.commit; d != nil && d.gid == gid {
 		d.orders = append(d.orders, o)
@@ -62,7 +64,8 @@ func (s *Session) Order(gid mtm.GID, o Order) {
 	}
 }
 
-// Tick does what is due at the Deadline, or for Env.Dismissal. unread: a write to the client has not returned.
+// Tick runs the timed work that is due at Deadline, and has an idle session check Env.Dismissal. unread is true if a write to the client is
+// blocked.
 func (s *Session) Tick(unread bool) {
 	now := s.env.Now()
 	if !s.noticesDue.IsZero() && !now.Before(s.noticesDue) {
@@ -73,36 +76,37 @@ func (s *Session) Tick(unread bool) {
 	if s.commit != nil {
 		s.commit.tick(now, unread)
 	}
-	s.in.stirred = true
+	s.in.workMayBeDue = true
 	s.advance()
 }
 
 // cancellation is the state of the cancel requests for a session: the client's, and those that the gateway sends.
 type cancellation struct {
 	signals  Signals
-	inFlight int  // on their way to PostgreSQL
+	inFlight int  // the number of cancel requests that have not reached PostgreSQL yet
 	byClient bool // the client has cancelled the current request
-	slow     bool // the gateway has, because it held a permit for too long
+	slow     bool // the gateway has cancelled the statement, because it held a commit permit for too long
 }
 
-// send has PostgreSQL cancel what it runs.
+// send asks the driver to send a cancel request to PostgreSQL.
 func (c *cancellation) send() {
 	c.inFlight++
 	c.signals.Cancels++
 }
 
-// Cancel is the client's cancel request. It may come for a wait that PostgreSQL knows nothing of.
+// Cancel handles the client's cancel request. The request may also end a wait outside PostgreSQL, such as that for a commit's outcome.
 func (s *Session) Cancel() {
 	s.cancel.byClient = true
 	switch d := s.commit; {
-	case d != nil && d.phase == waiting && !d.fills:
+	case d != nil && d.phase == waiting && !d.runsCursorQuery:
 		d.giveUp()
 	case !s.calls.interruptible:
 		s.cancel.send()
 	}
 }
 
-// TakeCancel takes one of Signals.Cancels, for a caller that sends it itself. false: there is none.
+// TakeCancel removes one pending request from Signals.Cancels, for a caller that sends it to PostgreSQL itself. It returns false if there is none
+// to take.
 func (s *Session) TakeCancel() bool {
 	signals := &s.cancel.signals
 	if signals.Cancels == 0 || signals.Slow {
@@ -112,19 +116,20 @@ func (s *Session) TakeCancel() bool {
 	return true
 }
 
-// CancelSent says that one of Signals.Cancels has reached PostgreSQL.
+// CancelSent records that one of the requests in Signals.Cancels has reached PostgreSQL.
 func (s *Session) CancelSent() {
 	s.cancel.inFlight--
 	s.advance()
 }
 
-// Fail makes the statement that runs fail with e.
+// Fail cancels the running statement, and makes it fail with e.
 func (s *Session) Fail(e *mtm.Error) {
 	s.conflict.cause = e
 	s.cancel.send()
 }
 
-// Abort ends the session's transaction for a remote one. false: it is in none. true: it will end, or be prepared, or is so by now.
+// Abort aborts the session's transaction in favor of the remote transaction by. It returns false if the session has no transaction. It returns true
+// if the transaction has ended or been prepared, or soon will be.
 func (s *Session) Abort(by Winner) bool {
 	c, d, now := &s.conflict, s.commit, s.env.Now()
 	switch {
@@ -132,7 +137,8 @@ func (s *Session) Abort(by Winner) bool {
 		return false
 	case d != nil && d.beyondAbort() && !d.stuck(now), s.trial.absorbs(by):
 		return true
-	case s.pg.Idle(): // the session rolls the block back; a failed one holds the locks that it took before its savepoint
+	case s.pg.Idle():
+		// No statement runs, so have the session roll the block back. Even a failed block still holds the locks that it took before a savepoint.
 		if s.plan.Began && !c.rollbackDue && !c.spared(by, now) {
 			c.cause, c.rollbackDue, c.lostTo = by.Cause, true, by.GID
 			s.env.Count(Conflicts)
@@ -145,7 +151,7 @@ func (s *Session) Abort(by Winner) bool {
 	again := c.cause != nil
 	c.cause, c.lostTo = by.Cause, by.GID
 	switch {
-	case soonOver(s.pg.Owed(), again): // the block ends after it
+	case needsNoCancel(s.pg.Owed(), again): // the block is rolled back once the outstanding messages are answered
 	case s.pg.Mode == backend.CopyIn && c.stalls(now):
 		closer{s}.cut(by.Cause)
 		s.advance()
@@ -156,15 +162,15 @@ func (s *Session) Abort(by Winner) bool {
 	return true
 }
 
-// AbortIfStuck is Abort, if the session's PREPARE TRANSACTION takes long.
+// AbortIfStuck aborts the session's transaction with cause if its PREPARE TRANSACTION is taking too long.
 func (s *Session) AbortIfStuck(cause *mtm.Error) {
 	if s.commit != nil && s.commit.stuck(s.env.Now()) {
 		s.Abort(Winner{Cause: cause})
 	}
 }
 
-// Evict ends the session with e, as PostgreSQL's fast shutdown would. It gets no further permit, but a commit that is under way learns its
-// outcome first. stopping: the node stops, and no orders come any more.
+// Evict ends the session with e, as PostgreSQL's fast shutdown would. No new commit starts, but one that is in progress first learns its outcome.
+// stopping is true if the node is shutting down, so that no more orders for a held-open transaction will arrive.
 func (s *Session) Evict(e *mtm.Error, stopping bool) {
 	if s.end.eviction == nil {
 		s.end.eviction = e
@@ -173,5 +179,5 @@ func (s *Session) Evict(e *mtm.Error, stopping bool) {
 	s.advance()
 }
 
-// NoSessionLocks says that the idle session holds no advisory lock.
+// NoSessionLocks records that the idle session is known to hold no advisory lock.
 func (s *Session) NoSessionLocks() { s.plan.SessionLocks = false }

@@ -7,11 +7,11 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// Jobs is the inputs of a Session that come from the Job that it has called. They are the methods of plan.Conn. One that has no result of
-// its own gives it by Answer.
+// Jobs is the interface through which a running plan.Job makes requests to its Session. The methods mirror those of plan.Conn. Those that return
+// nothing deliver their result later, through Answer.
 type Jobs struct{ s *Session }
 
-// Jobs gives them.
+// Jobs returns the interface through which a running plan.Job makes requests to s.
 func (s *Session) Jobs() Jobs { return Jobs{s} }
 
 // jobState says whether the Job that runs waits for the session.
@@ -23,10 +23,10 @@ const (
 	jobAnswered
 )
 
-// errLost is the result of a request when the connection to PostgreSQL has ended.
+// errLost is the result of a Job's request when the connection to PostgreSQL has ended.
 var errLost = &mtm.Error{Code: mtm.CodeConnectionLost, Msg: "connection to PostgreSQL was lost"}
 
-// serve enters the state that serves a request.
+// serve starts to handle a Job's request by entering state, or fails the request if the connection to PostgreSQL is gone.
 func (j Jobs) serve(state func()) {
 	j.s.calls.job, j.s.history.opening = jobAsks, plan.Step{}
 	if j.s.then(state); j.s.end.cause != nil {
@@ -44,7 +44,7 @@ func (j Jobs) answerAsked() { j.answer(Result{Value: j.s.result.value, Err: j.s.
 
 func (j Jobs) answerWith(e *mtm.Error) { j.answer(Result{Err: e}) }
 
-// Answer gives the result of the last request, once.
+// Answer returns the result of the Job's last request, once. It returns false while the result is not ready.
 func (j Jobs) Answer() (Result, bool) {
 	if j.s.calls.job != jobAnswered {
 		return Result{}, false
@@ -53,10 +53,10 @@ func (j Jobs) Answer() (Result, bool) {
 	return j.s.calls.answer, true
 }
 
-// Ask is plan.Conn.Ask.
+// Ask starts plan.Conn.Ask: it runs steps and a Sync, hidden from the client.
 func (j Jobs) Ask(steps []plan.Step) { j.serve(func() { j.s.ask(j.answerAsked, steps...) }) }
 
-// Probe is plan.Conn.Probe.
+// Probe starts plan.Conn.Probe: it runs steps without a Sync, and an error goes to the client.
 func (j Jobs) Probe(steps []plan.Step) {
 	j.serve(func() {
 		j.s.result.value = ""
@@ -66,15 +66,15 @@ func (j Jobs) Probe(steps []plan.Step) {
 	})
 }
 
-// Commit is plan.Conn.Commit.
+// Commit starts plan.Conn.Commit: it commits the open block.
 func (j Jobs) Commit(r plan.Request) {
 	j.serve(func() { j.s.commitBlock(commit{Request: r, next: func(o outcome) { j.answerWith(o.err) }}) })
 }
 
-// Rollback is plan.Conn.Rollback.
+// Rollback starts plan.Conn.Rollback: it rolls back the open block, if there is one.
 func (j Jobs) Rollback() { j.serve(func() { j.s.rollback(func() { j.answerWith(nil) }) }) }
 
-// Restart is plan.Conn.Restart.
+// Restart starts plan.Conn.Restart: it waits for the winners of the last conflict, and checks that the node may run another attempt.
 func (j Jobs) Restart() {
 	j.serve(func() {
 		j.s.conflict.cause, j.s.plan.Block = nil, plan.Block{}
@@ -88,10 +88,10 @@ func (j Jobs) Restart() {
 	})
 }
 
-// BeginWait precedes the wait of plan.Conn.Await.
+// BeginWait marks the start of a Job's wait in plan.Conn.Await, which a cancel request or an abort may interrupt.
 func (j Jobs) BeginWait() { j.s.calls.interruptible = true }
 
-// EndWait follows it, and gives the error with which the transaction was aborted or the session has ended, if so.
+// EndWait marks the end of a Job's wait in plan.Conn.Await. It returns an error if the transaction was aborted or the session ended meanwhile.
 func (j Jobs) EndWait() *mtm.Error {
 	s := j.s
 	s.calls.interruptible = false
@@ -105,7 +105,7 @@ func (j Jobs) EndWait() *mtm.Error {
 	return nil
 }
 
-// Warn is plan.Conn.Warn.
+// Warn sends e to the client as a WARNING, or as a NOTICE if its code means success.
 func (j Jobs) Warn(e *mtm.Error) {
 	severity := "WARNING"
 	if e.Code == mtm.CodeSuccess {
@@ -114,5 +114,5 @@ func (j Jobs) Warn(e *mtm.Error) {
 	j.s.out.Add(wire.AppendError(nil, 'N', severity, e))
 }
 
-// State is plan.Conn.State.
+// State returns a copy of the session's plan.State.
 func (j Jobs) State() plan.State { return j.s.plan.State }

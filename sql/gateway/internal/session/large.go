@@ -6,8 +6,8 @@ import (
 	"mtm/sql/gateway/internal/plan"
 )
 
-// sendLarge puts the transaction's large objects into the stream of changes, if it may have written any. That can take long, so it has no
-// permit yet. shown: PostgreSQL has shown signs of it.
+// sendLarge writes the transaction's changes to large objects into the logical decoding stream, if it may have made any. That can take long, so it
+// happens before the commit permit is requested. shown is true if an earlier query found signs of such changes.
 func (c *commit) sendLarge(shown bool, next func()) {
 	if !c.s.plan.ChecksLarge(shown) {
 		next()

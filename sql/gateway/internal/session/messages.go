@@ -12,51 +12,58 @@ import (
 	"mtm/sql/statement"
 )
 
-// request is what the client has asked for, or of a long pipeline the part that has not been sent yet.
+// request holds the client's current request: a Query, a FunctionCall, or extended-protocol messages up to a Sync. Of a long pipeline, it holds
+// only the part that is not yet sent to PostgreSQL.
 type request struct {
 	begun    bool
 	form     plan.Form
 	end      end
-	bytes    []byte // of its messages, except a Query
-	size     int    // of a Query
+	bytes    []byte // the raw messages, except a Query
+	size     int    // the size of a Query message, in bytes
 	messages []message
-	stmts    []plan.Statement // that they run
-	plans    []plan.Plan      // of those, made before any has run
+	stmts    []plan.Statement // the statements that the messages run
+	plans    []plan.Plan      // the plans of stmts, made before any of them has run
 
-	vetoes  map[int]*mtm.Error // refusals of statements that their plans do not show
-	script  *script            // nil unless it is Stepwise
+	vetoes  map[int]*mtm.Error // refusals that the plans do not show, by index in stmts
+	script  *script            // nil unless the request runs as plan.Stepwise
 	finally []plan.Job
 
-	apart   bool // the client has sent no Sync after the statement: see runsApart
-	skipped bool // a statement that ran apart has failed, so all messages up to the next Sync are dropped
+	// apart is true if the request is a pipeline's first statement, which runs by itself without a Sync from the client (see runsApart).
+	apart bool
+	// skipped is true after a statement that ran apart has failed. All messages up to the next Sync are then dropped.
+	skipped bool
 }
 
-// end says what follows the messages.
+// end says why the session stopped gathering the messages of a request.
 type end byte
 
 const (
-	atLimit end = 0   // more messages
+	atLimit end = 0   // a size limit was reached, and more messages follow
 	atFlush end = 'H' // the client waits for the answers
 	atSync  end = 'S' // the request is complete
 )
 
-// message is one of the client's.
+// message describes one protocol message of the client, within a request.
 type message struct {
-	executed bool // of a Parse or Bind: the next Execute runs its statement
+	executed bool // for a Parse or Bind: the next Execute runs the same statement
 	typ      byte
-	at, n    int  // its bytes in request.bytes
-	long     bool // more follow in the input
-	from, to int  // the statements that it runs, in request.stmts
+	at, n    int  // the offset and length of the message in request.bytes
+	long     bool // only the start is buffered, and the rest is still in the input
+	from, to int  // the range of request.stmts that the message runs
 	owner    backend.Owner
 	traits   backend.Traits
 
-	name     string            // Parse, and Close and Describe of a statement: that statement; else: the portal
-	source   string            // Bind: the statement
-	prepared *backend.Prepared // Parse: what it defines; Bind, Execute: what it runs
-	was      *backend.Prepared // Bind: what its portal ran before
+	// name is the prepared statement of a Parse, or of a Close or Describe of a statement. For other messages, name is the portal.
+	name string
+	// source is the name of the prepared statement that a Bind binds.
+	source string
+	// prepared is the statement that a Parse defines, or that a Bind or Execute runs.
+	prepared *backend.Prepared
+	// was is the statement to which the portal of a Bind was bound before.
+	was *backend.Prepared
 }
 
-// sent forgets the messages.
+// sent clears the gathered messages, statements and plans after they were sent to PostgreSQL. The request itself continues.
 func (r *request) sent() {
 	if cap(r.bytes) > 2*batchLimit {
 		r.bytes = nil
@@ -67,13 +74,13 @@ func (r *request) sent() {
 	r.bytes, r.size, r.messages, r.stmts, r.plans, r.vetoes = r.bytes[:0], 0, r.messages[:0], r.stmts[:0], r.plans[:0], nil
 }
 
-// reset forgets the request.
+// reset clears the request, so that the next message begins a new one.
 func (r *request) reset() {
 	r.sent()
 	r.begun, r.script, r.finally, r.apart = false, nil, nil, false
 }
 
-// add reads an extended message; false: it is malformed.
+// add parses an extended-protocol message, and appends it to the request. It returns false if the message is malformed.
 func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
 	m, body := message{typ: msg[0], at: len(r.bytes)}, msg[5:]
 	if m.typ == 'C' || m.typ == 'D' {
@@ -107,12 +114,12 @@ func (r *request) add(msg []byte, pl *plan.Planner, split plan.Splitter) bool {
 // firstUserOID is PostgreSQL's FirstNormalObjectId.
 const firstUserOID = 16384
 
-// prepare reads the text of a Parse, and gives the one that PostgreSQL is to be sent.
+// prepare analyzes the SQL text of a Parse message. It returns the prepared statement, and the possibly rewritten text to send to PostgreSQL.
 func prepare(text string, types []byte, pl *plan.Planner, split plan.Splitter) (*backend.Prepared, string) {
 	var one [1]plan.Statement
 	stmts, ok := pl.Read(one[:0], text, split)
 	st := stmts[0]
-	if len(stmts) > 1 { // PostgreSQL refuses that
+	if len(stmts) > 1 { // PostgreSQL refuses several statements in one Parse
 		st = plan.Unread
 	}
 	if !ok || len(stmts) > 1 {
@@ -128,8 +135,8 @@ func prepare(text string, types []byte, pl *plan.Planner, split plan.Splitter) (
 	return &backend.Prepared{Statement: st.Kept(), Position: position}, text
 }
 
-// addUnread has a Query whose text was not read go to PostgreSQL as extended messages. size is that of the text with its terminator. If
-// text is nil, it is still in the input.
+// addUnread converts a Query that the lexer could not read into Parse, Bind, Describe and Execute, so that PostgreSQL refuses multiple statements.
+// size is the length of the text with its terminator. text is nil if it is too long to buffer, and still in the input.
 func (r *request) addUnread(text []byte, size int) {
 	add := func(m message, b []byte) {
 		m.at, m.n = len(r.bytes), len(b)
@@ -137,12 +144,13 @@ func (r *request) addUnread(text []byte, size int) {
 	}
 	parse := append(binary.BigEndian.AppendUint32([]byte{'P'}, uint32(4+1+size+2)), 0)
 	add(message{typ: 'P', owner: backend.Exposed, long: text == nil}, append(parse, text...))
-	add(message{typ: 'B', owner: backend.Exposed}, wire.AppendBind([]byte{0, 0}, "", "")) // behind the Parse's number of types
+	// The two zero bytes before the Bind complete the Parse message: they are its count of parameter types.
+	add(message{typ: 'B', owner: backend.Exposed}, wire.AppendBind([]byte{0, 0}, "", ""))
 	add(message{typ: 'D', traits: backend.OfQuery}, wire.AppendDescribe(nil, 'P', ""))
 	add(message{typ: 'E', to: 1}, wire.AppendExecute(nil, ""))
 }
 
-// closesFrom is where the Closes begin that end the messages.
+// closesFrom returns the index at which the request's trailing Close messages start, or the number of messages if there are none.
 func (r *request) closesFrom() int {
 	n := len(r.messages)
 	for n > 0 && r.messages[n-1].typ == 'C' {
@@ -156,7 +164,8 @@ func (r *request) repeatable() bool {
 	return len(r.bytes)+r.size <= batchLimit && !r.messages[0].long && !r.replaces()
 }
 
-// replaces reports whether the messages use a statement that was there before them, and then close it or prepare another by its name.
+// replaces reports whether the request uses an existing prepared statement, and then closes it or prepares another under its name. Such a request
+// cannot be sent a second time.
 func (r *request) replaces() bool {
 	messages := r.messages[:r.closesFrom()]
 	for i := range messages {
@@ -172,7 +181,8 @@ func (r *request) replaces() bool {
 	return false
 }
 
-// about names the prepared statement that m is about, if ok. sets: it prepares or closes it.
+// about returns the name of the prepared statement that m refers to; ok is false if there is none. sets is true if m prepares or closes that
+// statement.
 func (m *message) about() (name string, sets, ok bool) {
 	if m.typ == 'B' {
 		return m.source, false, true
@@ -181,7 +191,7 @@ func (m *message) about() (name string, sets, ok bool) {
 	return m.name, ok && m.typ != 'D', ok
 }
 
-// names is the client's prepared statements and portals that exist in PostgreSQL.
+// names tracks the client's prepared statements and portals that exist in PostgreSQL, by name.
 type names struct{ statements, portals map[string]*backend.Prepared }
 
 func newNames() names { return names{map[string]*backend.Prepared{}, map[string]*backend.Prepared{}} }
@@ -197,8 +207,8 @@ func (n names) acknowledged(e backend.Expect) {
 	}
 }
 
-// madeBy reports whether m is a Parse that has succeeded in making a named statement. One that failed or was skipped has left an earlier
-// statement of that name as it was.
+// madeBy reports whether m is a Parse that has successfully created a named statement. A Parse that failed or was skipped leaves an earlier
+// statement of that name unchanged.
 func (n names) madeBy(m message) bool {
 	return m.typ == 'P' && m.name != "" && n.statements[m.name] == m.prepared
 }
@@ -214,11 +224,12 @@ func (n names) deallocated() {
 
 var (
 	unknown = &backend.Prepared{Statement: plan.Unread}
-	// PostgreSQL may have an unnamed statement that a Query should have taken away.
+	// noUnnamed refuses a Bind of an unnamed statement that the client should not have. PostgreSQL may still have one that a Query should have
+	// dropped.
 	noUnnamed = &backend.Prepared{Statement: plan.Refused(&mtm.Error{Code: codeNoStatement, Msg: "unnamed prepared statement does not exist"})}
 )
 
-// unparsed is the statement of that name for which no Parse was read. PREPARE may have made it.
+// unparsed returns a placeholder for a statement name that no Parse has defined. SQL's PREPARE may have created the statement.
 func unparsed(name string) *backend.Prepared {
 	if name == "" {
 		return noUnnamed
@@ -228,7 +239,7 @@ func unparsed(name string) *backend.Prepared {
 	return &backend.Prepared{Statement: plan.Statement{Statement: st}}
 }
 
-// Parsed is the query that a Parse has prepared under that name; nil: there is none.
+// Parsed returns the query that a Parse message has prepared under name, or nil if there is none.
 func (s *Session) Parsed(name string) *statement.Query {
 	if p := s.names.statements[name]; p != nil {
 		return p.Query
@@ -236,8 +247,8 @@ func (s *Session) Parsed(name string) *statement.Query {
 	return nil
 }
 
-// runsApart reports whether the messages so far end with the first Execute of a pipeline, and that statement must be a request of its own.
-// PostgreSQL runs the first statement of a pipeline outside of any block, so it takes VACUUM there, and refuses LOCK.
+// runsApart reports whether the gathered messages end with the first Execute of a pipeline, and that statement must run as a request of its own.
+// PostgreSQL runs the first statement of a pipeline outside any block, so it accepts VACUUM there, and refuses LOCK.
 func (n names) runsApart(r *request) bool {
 	last := len(r.messages) - 1
 	if last < 0 || r.script != nil || r.messages[last].typ != 'E' || slices.IndexFunc(r.messages, func(m message) bool { return m.typ == 'E' }) < last {
@@ -287,7 +298,8 @@ func (n names) resolve(r *request, owed []backend.Expect) {
 	}
 }
 
-// sender adds the client's messages to what goes to PostgreSQL. Each statement of the client that runs passes here, each time.
+// sender groups the methods that queue the client's messages for PostgreSQL. Every run of a client's statement goes through them, including
+// retries.
 type sender struct{ *Session }
 
 // sendAll sends messages, and enters next when the last of their bytes has been added.
@@ -322,9 +334,11 @@ func (s sender) send(m *message) {
 		delete(s.names.statements, "")
 	case m.typ == 'P':
 		e.Prepared, e.Position = m.prepared, m.prepared.Position
-	case m.typ == 'B' && m.prepared != nil: // what came before it may have ended a transaction, and all portals with it
+	case m.typ == 'B' && m.prepared != nil:
+		// Record the portal again, because an earlier message may have ended a transaction, which drops all portals.
 		e.Prepared, s.names.portals[m.name] = m.was, m.prepared
-	case m.typ == 'D' && len(owed) > 0 && owed[len(owed)-1].Name == m.name: // that of another statement may wait for a lock
+	case m.typ == 'D' && len(owed) > 0 && owed[len(owed)-1].Name == m.name:
+		// A Describe inherits Brief only from a preceding message with the same name. Describing another statement may wait for a lock.
 		e.Traits |= owed[len(owed)-1].Traits & backend.Brief
 	}
 	if s.pg.Add(r.bytes[m.at:m.at+m.n], e); m.long {
@@ -332,7 +346,7 @@ func (s sender) send(m *message) {
 	}
 }
 
-// runs notes that stmts are about to run, and gives their traits.
+// runs records that stmts are about to run, and returns the traits of the message that runs them.
 func (s sender) runs(stmts []plan.Statement) backend.Traits {
 	traits := backend.Reads
 	if len(stmts) > 1 || stmts[0].Kind != statement.Begin {
@@ -346,7 +360,7 @@ func (s sender) runs(stmts []plan.Statement) backend.Traits {
 			traits = 0
 		}
 		if st.Has(statement.DeallocatesAll) {
-			s.pg.Forget() // a step may follow before it is answered
+			s.pg.Forget() // one of the gateway's statements may be queued before the DEALLOCATE is answered
 		}
 	}
 	if len(stmts) == 1 && isBrief(stmts[0]) {
@@ -374,12 +388,12 @@ func (s sender) sendQuery(stmts []plan.Statement, e backend.Expect) {
 		patches = append(patches, s.plan.Patches(st)...)
 	}
 	text, e.Position = patched(text, from, to, patches)
-	delete(s.names.statements, "") // as PostgreSQL does
+	delete(s.names.statements, "") // a simple Query drops the unnamed statement in PostgreSQL too
 	s.pg.AddQuery(text, e)
 }
 
-// patched is source[from:to] with patches applied. position gives the place in source of what PostgreSQL calls position n of that text, both
-// in characters from 1; nil: they are the same.
+// patched returns source[from:to] with patches applied. position maps an error position in that text back to source; both count characters from 1.
+// position is nil if no mapping is needed.
 func patched(source string, from, to int, patches []statement.Patch) (text string, position func(n int) int) {
 	if len(patches) == 0 && from == 0 {
 		return source[:to], nil
@@ -393,7 +407,7 @@ func patched(source string, from, to int, patches []statement.Patch) (text strin
 			}
 			long, short := wire.Characters(p.Text), wire.Characters(source[p.At:p.At+p.Len])
 			if n-1 < before+long {
-				return before + 1 // the name itself
+				return before + 1 // a position inside a replacement maps to the start of the replaced text
 			}
 			n, before, done = n-(long-short), before+short, p.At+p.Len
 		}

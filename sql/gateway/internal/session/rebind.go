@@ -6,8 +6,8 @@ import (
 	"mtm/sql/gateway/internal/backend"
 )
 
-// loneBind is a Bind of the client whose Execute did not come with it. It can be sent again while nothing has run or been closed since,
-// and no statement has been prepared.
+// loneBind is a copy of a client's Bind that arrived without its Execute. It can be sent again to repeat the statement, as long as nothing has been
+// run, closed or prepared since.
 type loneBind struct {
 	message
 	bytes []byte
@@ -34,7 +34,8 @@ func (r *request) executesAfter(bind *message) bool {
 	return false
 }
 
-// bindOf is the Bind that can be sent again for messages[at], if that is the first Execute of its portal; nil: there is none.
+// bindOf returns the Bind that can be sent again to recreate the portal of messages[at]. It returns nil if there is no such Bind, or if
+// messages[at] is not the portal's first Execute.
 func (s *Session) bindOf(messages []message, at int) *message {
 	r, run := &s.request, &messages[at]
 	if run.typ != 'E' {
@@ -50,7 +51,7 @@ func (s *Session) bindOf(messages []message, at int) *message {
 		case m.name != run.name:
 		case m.typ == 'B' && !m.long && !r.replaces():
 			if slices.ContainsFunc(messages[i+1:at], func(o message) bool { name, sets, _ := o.about(); return sets && name == m.source }) {
-				return nil // its statement is gone
+				return nil // the Bind's prepared statement has since been closed or replaced
 			}
 			return m
 		case m.typ == 'B', m.typ == 'E':

@@ -11,25 +11,27 @@ import (
 )
 
 const (
-	batchLimit  = 64 << 10 // bytes of a request that is kept to be run again, and of messages that are looked at together
-	maxMessages = 1000     // that are looked at together
+	// batchLimit is the most bytes of a request that are kept for a retry, and the most bytes of messages that are planned together.
+	batchLimit = 64 << 10
+	// maxMessages is the most messages that are planned together.
+	maxMessages = 1000
 )
 
-// receiver is the states that read the client's messages.
+// receiver groups the states that read the client's messages.
 type receiver struct{ *Session }
 
 // mayBegin reports whether the next message may be read: a request begins when the driver has taken the answer to the one before.
 func (s receiver) mayBegin() bool { return s.request.begun || s.out.Due() == 0 }
 
-// receive does what is due, and then deals with the client's next message.
+// receive is the state between messages. It runs any pending work, and then handles the client's next messages.
 func (s receiver) receive() {
-	s.in.stirred, s.plan.Node = false, s.env.Node()
-	if s.tidy() {
+	s.in.workMayBeDue, s.plan.Node = false, s.env.Node()
+	if s.startPendingWork() {
 		return
 	}
 	for s.end.cause == nil && s.pg.Mode != backend.CopyIn && s.mayBegin() {
 		if s.in.relay(&s.pg); !s.in.has(5) {
-			s.starve()
+			s.awaitInput()
 			return
 		}
 		typ, size, err := wire.Header(s.in.bytes())
@@ -44,19 +46,20 @@ func (s receiver) receive() {
 	s.await(forClient, s.bound.receive)
 }
 
-// starve waits for more of the client's bytes, if any can come.
-func (s receiver) starve() {
+// awaitInput waits for more bytes from the client, or ends the session if the client has disconnected.
+func (s receiver) awaitInput() {
 	if s.in.gone {
 		s.end.leave()
 	}
 	s.await(forClient, s.bound.receive)
 }
 
-// tidy begins what must precede the next message, and reports whether there was something.
-func (s receiver) tidy() bool {
+// startPendingWork starts the first task that must precede the client's next message, such as rolling back an aborted block or restoring the
+// read-only default. It reports whether it started one.
+func (s receiver) startPendingWork() bool {
 	c, st := &s.conflict, &s.plan.State
 	between := !s.request.begun
-	// Between requests, a cause that is left over is that of a cancel request which came too late for its statement.
+	// Between requests, a leftover c.cause means that the cancel request came too late for its statement, so the block must still be rolled back.
 	cause, aborted := c.cause, c.rollbackDue && s.pg.Idle() || between && c.cause != nil && st.Status == plan.InBlock
 	if aborted || between {
 		c.cause, c.rollbackDue = nil, false
@@ -95,17 +98,20 @@ func (s receiver) tidy() bool {
 	return false
 }
 
-// guardAgain puts up the guard that the client has taken down. Without it nothing may run: a read that writes would commit here alone.
+// guardAgain turns default_transaction_read_only on again after the client has turned it off. Nothing may run before that, because a read that
+// writes would commit on this node alone.
 func (s receiver) guardAgain() {
-	s.insist(plan.GuardOn, func() bool { return !s.plan.Settings.GuardOff || s.plan.Status == plan.Failed }, func() {
-		if s.plan.Status == plan.Failed { // the SET is undone with the client's block, and the client is told why that failed
-			s.conflict.untold = s.result.err
+	s.askUntil(plan.GuardOn, func() bool { return !s.plan.Settings.GuardOff || s.plan.Status == plan.Failed }, func() {
+		if s.plan.Status == plan.Failed {
+			// The gateway's SET has aborted the client's block, whose rollback will undo the client's SET. The client must learn why the block
+			// failed.
+			s.conflict.unreportedError = s.result.err
 		}
 		s.then(s.bound.receive)
 	})
 }
 
-// message deals with one of the client's, and reports whether the session is still in the state receive.
+// message handles the client's next message, and reports whether the session is still in the state receive.
 func (s receiver) message(typ byte, size int) bool {
 	r := &s.request
 	gathers := typ == 'P' || typ == 'B' || typ == 'D' || typ == 'E' || typ == 'C'
@@ -131,7 +137,8 @@ func (s receiver) message(typ byte, size int) bool {
 		s.check(atFlush)
 	case len(r.messages) > 0 && (len(r.bytes)+size > batchLimit || len(r.messages) >= maxMessages):
 		s.check(atLimit)
-	case copies, r.script != nil && r.script.failed: // the rest of a COPY that has failed; what PostgreSQL would skip
+	case copies, r.script != nil && r.script.failed:
+		// Drop the remaining data of a failed COPY, and the messages that PostgreSQL would skip after an error.
 		s.in.stream(size, dropped)
 		return true
 	case gathers:
@@ -157,14 +164,15 @@ func (s receiver) begin(form plan.Form) {
 	}
 }
 
-// gather keeps an extended message until more is known. Of a long Bind it keeps the beginning, and what was gathered runs at once.
+// gather buffers an extended-protocol message until the request is complete enough to plan. Of a long Bind, it buffers only the start, and runs the
+// gathered messages at once. It reports whether the session is still in the state receive.
 func (s receiver) gather(typ byte, size int) bool {
 	head := size
 	if typ == 'B' && size > batchLimit {
 		head = wire.ReadBuffer
 	}
 	if !s.in.has(head) {
-		s.starve()
+		s.awaitInput()
 		return false
 	}
 	s.begin(plan.Batch)
@@ -180,11 +188,11 @@ func (s receiver) gather(typ byte, size int) bool {
 	return head == size
 }
 
-// query reads a Query. Of one that is too long for the lexer, it looks at the beginning only.
+// query reads a simple Query message. If the text is too long for the lexer, only its beginning is examined.
 func (s receiver) query(size int) {
 	long, r := size > statement.MaxText+6, &s.request
 	if !long && !s.in.has(size) || long && !s.in.has(wire.ReadBuffer) {
-		s.starve()
+		s.awaitInput()
 		return
 	}
 	s.begin(plan.Query)
@@ -222,7 +230,7 @@ func (s receiver) query(size int) {
 func (s receiver) functionCall(size int) {
 	head, r := min(size, 9), &s.request
 	if !s.in.has(head) {
-		s.starve()
+		s.awaitInput()
 		return
 	}
 	s.begin(plan.Query)
@@ -236,8 +244,8 @@ func (s receiver) functionCall(size int) {
 	s.check(atSync)
 }
 
-// copyMessage deals with the client's next message during COPY FROM STDIN, in whatever state waits for PostgreSQL or the client. It
-// reports whether it has done anything.
+// copyMessage handles the client's next message during COPY FROM STDIN. It is called from any state that waits for PostgreSQL or the client, and
+// reports whether it made progress.
 func (s receiver) copyMessage() bool {
 	if !s.in.has(5) {
 		if s.in.gone {
@@ -253,7 +261,7 @@ func (s receiver) copyMessage() bool {
 		fallthrough
 	case typ == 'd':
 		s.in.stream(size, passed)
-	case typ == 'H' || typ == 'S': // PostgreSQL ignores them
+	case typ == 'H' || typ == 'S': // PostgreSQL ignores Flush and Sync during COPY
 		s.in.stream(size, dropped)
 	case typ == 'X':
 		s.end.leave()

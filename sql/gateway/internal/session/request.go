@@ -9,7 +9,7 @@ import (
 	"mtm/sql/statement"
 )
 
-// check admits and plans the messages that were gathered, and chooses their way.
+// check starts to process the gathered messages: it checks that the node may run them, plans them, and chooses their plan.Way.
 func (s receiver) check(e end) {
 	r := &s.request
 	if r.end = e; e == atSync {
@@ -27,11 +27,11 @@ func (s receiver) check(e end) {
 
 func (s receiver) admitAll() {
 	r := &s.request
-	if r.form != plan.Batch && r.stmts[0].Statement != plan.Empty.Statement && s.conflict.tells(r.stmts[0], s.plan.Status) {
+	if r.form != plan.Batch && r.stmts[0].Statement != plan.Empty.Statement && s.conflict.mustReport(r.stmts[0], s.plan.Status) {
 		if first := r.stmts[0]; first.EndsBlock() {
 			newScript(s.Session).start()
 		} else {
-			s.refuse(s.conflict.tell(first, s.plan.Status))
+			s.refuse(s.conflict.takeUnreported(first, s.plan.Status))
 		}
 		return
 	}
@@ -43,7 +43,7 @@ func (s receiver) admitAll() {
 	s.admitRequest(s.bound.planAll)
 }
 
-// admission is what must be asked before stmts run.
+// admission returns the Admit call that checks whether the node may run stmts. The result is zero if no check is needed.
 func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) {
 	for _, st := range stmts {
 		if where == plan.FailedOne && !st.Controls() {
@@ -58,8 +58,8 @@ func (s *Session) admission(stmts []plan.Statement, where plan.Place) (a Admit) 
 	return a
 }
 
-// admit enters next with the node's refusal, or with nil. What a client reads must be true when it is told, and this node may have been cut
-// off since it was read. So the lease is asked for now, and again before each write of the answer.
+// admit performs the check a, and enters next with the node's refusal, or with nil. A result must still be current when the client receives it, and
+// the node may be cut off from the cluster in between. The read lease is therefore checked now, and again before each write of the response.
 func (s *Session) admit(a Admit, next func(*mtm.Error)) {
 	if a == (Admit{}) {
 		next(nil)
@@ -74,7 +74,7 @@ func (s *Session) admit(a Admit, next func(*mtm.Error)) {
 	})
 }
 
-// planAll plans the statements. Those that need the node are refused with denied, unless that is nil.
+// planAll plans the request's statements. If denied is not nil, it is the error for those statements that need an up-to-date node.
 func (s receiver) planAll(denied *mtm.Error) {
 	r := &s.request
 	binds := 0
@@ -87,7 +87,8 @@ func (s receiver) planAll(denied *mtm.Error) {
 	s.vet(0, s.denial(denied))
 }
 
-// vet looks at the plans from the first-th on, and runs their Early jobs. One refusal refuses a whole Query, before any of it has run.
+// vet checks the plans from index first on for refusals, and runs their Early jobs. In a simple Query, one refusal rejects all statements before
+// any has run.
 func (s receiver) vet(first int, denied *mtm.Error) {
 	r := &s.request
 	for i := first; i < len(r.plans); i++ {
@@ -113,7 +114,7 @@ func (s receiver) vet(first int, denied *mtm.Error) {
 	s.dispatch()
 }
 
-// veto refuses the i-th statement.
+// veto refuses the request's i-th statement with e. A simple Query is refused as a whole.
 func (s receiver) veto(i int, e *mtm.Error) {
 	if s.request.form == plan.Query {
 		s.refuse(e)
@@ -126,7 +127,7 @@ func (s receiver) veto(i int, e *mtm.Error) {
 func (s receiver) dispatch() {
 	r := &s.request
 	way := plan.Stepwise
-	if untold := r.form == plan.Batch && s.conflict.untold != nil && s.plan.Status == plan.InBlock; r.script == nil && r.end == atSync && r.vetoes == nil && !untold {
+	if unreported := r.form == plan.Batch && s.conflict.unreportedError != nil && s.plan.Status == plan.InBlock; r.script == nil && r.end == atSync && r.vetoes == nil && !unreported {
 		way = s.plan.Way(r.form, r.plans, s.plan.Status == plan.Idle && len(r.plans) > 0 && r.repeatable())
 	}
 	switch {
@@ -150,7 +151,7 @@ func (s receiver) refuse(e *mtm.Error) {
 	s.finish()
 }
 
-// fail answers the statement that is next with e. A block fails with it, as it would for an error of PostgreSQL's.
+// fail answers the next statement with the error e. An open block is aborted, as it would be by an error from PostgreSQL.
 func (s *Session) fail(e *mtm.Error) {
 	if s.pg.Idle() && !s.plan.Began && s.end.cause == nil {
 		s.tell(e)
@@ -159,15 +160,15 @@ func (s *Session) fail(e *mtm.Error) {
 	}
 }
 
-// tell gives the client an error, of which PostgreSQL knows nothing.
+// tell sends the client an error directly, without making PostgreSQL's transaction fail.
 func (s *Session) tell(e *mtm.Error) {
 	s.out.Hold(reply.None)
 	s.out.Add(wire.AppendError(nil, 'E', "ERROR", e))
 }
 
-// tellCommitFailed tells the client that the commit of a block that it does not see has failed. When a deferred constraint fails, PostgreSQL
-// has sent the rows already, and the CommandComplete of an Execute, but not that of a Query's last statement. The gateway answers likewise
-// if e is PostgreSQL's. When the cluster refuses the commit, it sends no results.
+// tellCommitFailed reports the failed commit of a block that the gateway opened on the client's behalf. If e comes from PostgreSQL, the response
+// mimics a failed deferred constraint: the client gets the rows, and the CommandComplete of an Execute, but not that of a Query's last statement.
+// If the cluster refused the commit, the client gets no results.
 func (s *Session) tellCommitFailed(e *mtm.Error) {
 	if !fromPostgreSQL(e) {
 		s.out.DropResults()

@@ -12,22 +12,22 @@ import (
 	"mtm/sql/statement"
 )
 
-// script runs a Stepwise request: each statement by the Action of its plan. What is outside of the client's blocks runs in an Implicit one,
-// as PostgreSQL would have it.
+// script runs a plan.Stepwise request, one statement at a time according to the Action of its plan. Statements outside the client's blocks run in
+// an Implicit block, as they would in PostgreSQL.
 //
-// The statements of a Query are sent one by one, each as a Query, and each is waited for. The messages of a Batch are sent ahead of their
-// answers, so where says in which place they will find themselves; before that place changes, confirm makes sure that nothing has failed.
-// A Batch may come in several parts, and its script outlasts them.
+// The statements of a Query are sent one by one, each as its own Query, and each is waited for. The messages of a Batch are pipelined, so the field
+// where predicts the kind of block in which they will run. Before that changes, confirm makes sure that nothing has failed. A Batch may arrive in
+// several parts, which share one script.
 type script struct {
 	s     *Session
 	where plan.Place
-	at    int       // the message that is next
-	plan  plan.Plan // of the statement that runs
+	at    int       // the index of the next message
+	plan  plan.Plan // the plan of the current statement
 	age   uint64
 
-	lagging *mtm.Error // answers the first message that may read: see catchUp
+	lagging *mtm.Error // the error for the first message that may read, if the node failed to catch up (see catchUp)
 
-	apart       bool // its statements are not to be joined
+	noJoin      bool // PostgreSQL has ruled out merging ENABLE or DISABLE TRIGGER statements (see join)
 	failed      bool // the rest of the request is skipped
 	fresh       bool // the Implicit block has run nothing yet
 	ended       bool // a block has ended in this request
@@ -65,14 +65,14 @@ func (sc *script) next() {
 		case sc.where == plan.Outside && sc.needsBlock():
 			sc.confirm(false, sc.openBlock)
 			return
-		case r.form == plan.Query && sc.where.Open() && !sc.apart && plan.Joinable(r.stmts[sc.at:]) > 1:
+		case r.form == plan.Query && sc.where.Open() && !sc.noJoin && plan.Joinable(r.stmts[sc.at:]) > 1:
 			sc.join()
 			return
 		case m.to > m.from:
 			sc.statement(r.stmts[m.from])
 			return
-		case m.typ == 'B' && !m.prepared.EndsBlock() && s.plan.Status != plan.Failed && s.conflict.tells(m.prepared.Statement, s.plan.Status):
-			s.fail(s.conflict.tell(m.prepared.Statement, s.plan.Status)) // the end of a block is told at its Execute
+		case m.typ == 'B' && !m.prepared.EndsBlock() && s.plan.Status != plan.Failed && s.conflict.mustReport(m.prepared.Statement, s.plan.Status):
+			s.fail(s.conflict.takeUnreported(m.prepared.Statement, s.plan.Status)) // a statement that ends the block gets the error at its Execute instead
 			sc.failed = true
 		default:
 			if (sender{s}).send(m); m.long {
@@ -110,13 +110,13 @@ func (sc *script) openBlock() {
 	s.then(sc.next)
 }
 
-// join has the statements that come next run as one, if PostgreSQL agrees.
+// join merges the next ENABLE or DISABLE TRIGGER statements into one, if the query plan.AreLight allows that.
 func (sc *script) join() {
 	s, r := sc.s, &sc.s.request
 	s.result = result{}
 	s.add(backend.Exposed, plan.AreLight)
 	s.sync(backend.Exposed, func() {
-		if sc.apart = s.result.value != "t"; s.result.err != nil || sc.apart {
+		if sc.noJoin = s.result.value != "t"; s.result.err != nil || sc.noJoin {
 			sc.synced()
 			return
 		}
@@ -126,7 +126,8 @@ func (sc *script) join() {
 	})
 }
 
-// confirm enters next once nothing has failed before the statement that is next. all: nor has its own Parse or Bind.
+// confirm waits until the messages before the next statement are known to have succeeded, and then enters next. If one has failed, the rest of the
+// request is skipped. If all is true, confirm also waits for the statement's own Parse and Bind.
 func (sc *script) confirm(all bool, next func()) {
 	s := sc.s
 	if !sc.unconfirmed && (s.pg.Idle() || !all && onlyOwn(s.pg.Owed(), s.request.messages[sc.at].prepared)) {
@@ -143,7 +144,7 @@ func (sc *script) confirm(all bool, next func()) {
 	})
 }
 
-// onlyOwn reports whether nothing that may fail precedes the last Bind that is owed, except the Parse of p.
+// onlyOwn reports whether the only outstanding messages that may fail are the statement's own: the last Bind, and the Parse of p.
 func onlyOwn(owed []backend.Expect, p *backend.Prepared) bool {
 	for i, e := range slices.Backward(owed) {
 		if e.Op == 'B' {
@@ -153,12 +154,13 @@ func onlyOwn(owed []backend.Expect, p *backend.Prepared) bool {
 	return !slices.ContainsFunc(owed, func(e backend.Expect) bool { return e.Op == 'E' })
 }
 
-// statement admits and plans st.
+// statement checks that the node may run st, plans it, and carries out the plan's action.
 func (sc *script) statement(st plan.Statement) {
 	s, r := sc.s, &sc.s.request
 	s.result = result{}
 	if r.form == plan.Query {
-		if len(r.stmts) > 1 && s.plan.Settings.Misread(st.Own()) { // since a SET before it: what was a string may hold a COMMIT
+		if len(r.stmts) > 1 && s.plan.Settings.Misread(st.Own()) {
+			// An earlier SET in this Query has changed how the text is lexed, so what looked like a string may contain a COMMIT.
 			sc.refuse(plan.ErrUnreadable)
 			return
 		}
@@ -168,7 +170,7 @@ func (sc *script) statement(st plan.Statement) {
 			s.out.Hold(reply.Complete)
 		}
 	}
-	if e := s.conflict.tell(st, s.plan.Status); e != nil {
+	if e := s.conflict.takeUnreported(st, s.plan.Status); e != nil {
 		sc.reject(e, st.EndsBlock())
 		return
 	}
@@ -191,7 +193,7 @@ func (sc *script) statement(st plan.Statement) {
 	})
 }
 
-// reject is refuse for what may be the end of a block. That ends it all the same, as a COMMIT that fails does.
+// reject refuses the next statement with e. If the statement would end the block, reject also rolls the block back, as a failed COMMIT does.
 func (sc *script) reject(e *mtm.Error, endsBlock bool) {
 	if endsBlock {
 		sc.confirm(true, func() { sc.s.rollback(func() { sc.answer(e, "") }) })
@@ -232,7 +234,7 @@ func (sc *script) act() {
 		}
 		return
 	}
-	// The client's own Parse and Bind may go unanswered only if PostgreSQL is sent its Execute too, or a commit finds out what came of them.
+	// The responses to the statement's own Parse and Bind need not be awaited if its Execute is forwarded too, or if the commit checks them itself.
 	passes := p.Action == plan.Begin || p.Action == plan.Abort || p.Action == plan.Commit
 	sc.confirm(!passes || p.Has(statement.Chain) || sc.where == plan.Implicit, func() {
 		if p.Warning != nil {
@@ -242,10 +244,11 @@ func (sc *script) act() {
 	})
 }
 
-// send passes the statement on, between its steps.
+// send forwards the statement to PostgreSQL, between the Before and After steps of its plan.
 func (sc *script) send() {
 	s, r, p := sc.s, &sc.s.request, &sc.plan
-	sc.ended = sc.ended || p.EndsBlock() // outside of a block too, it ends PostgreSQL's transaction
+	// A COMMIT ends PostgreSQL's transaction even outside a block.
+	sc.ended = sc.ended || p.EndsBlock()
 	if p.Finally != nil {
 		r.finally = append(r.finally, p.Finally)
 	}
@@ -255,7 +258,7 @@ func (sc *script) send() {
 	})
 }
 
-// try is send for a statement that has a Trial.
+// try runs a statement that has a plan.Trial, between the Before and After steps of its plan. The trial may undo and repeat the statement.
 func (sc *script) try() {
 	s, p := sc.s, &sc.plan
 	s.run(p.Before, backend.Exposed, func() {
@@ -290,14 +293,14 @@ func (sc *script) sent() {
 	}
 }
 
-// synced takes the place from PostgreSQL's own word.
+// synced continues the script after a ReadyForQuery, and takes the kind of block from the status that PostgreSQL reported.
 func (sc *script) synced() {
 	sc.failed, sc.unconfirmed = sc.s.result.err != nil, false
 	sc.moveTo(plan.PlaceOf(sc.s.plan.Status))
 	sc.next()
 }
 
-// moveTo notes the place that the next statement will find. An Implicit block stays one until it ends.
+// moveTo records the kind of block in which the next statement will run. An Implicit block stays Implicit until it ends.
 func (sc *script) moveTo(where plan.Place) {
 	sc.ended = sc.ended || where == plan.Outside && sc.where != plan.Outside
 	if sc.where != plan.Implicit || where == plan.Outside {
@@ -305,7 +308,7 @@ func (sc *script) moveTo(where plan.Place) {
 	}
 }
 
-// answer answers a statement that the gateway has carried out itself: with e, or else with tag.
+// answer responds to a statement that the gateway has carried out itself: with the error e or, if e is nil, with a CommandComplete for tag.
 func (sc *script) answer(e *mtm.Error, tag string) {
 	s := sc.s
 	if sc.at++; e != nil {
@@ -325,11 +328,11 @@ func (sc *script) begin() {
 			sc.refuse(e)
 			return
 		}
-		// Another block may have ended in this request. That it wrote is kept, and is only asked once more.
+		// Another block may have ended earlier in this request. Its record of writes is kept, which at worst costs one more query at commit.
 		s.plan.Block.ReadOnly, s.plan.Block.Native, s.plan.Block.Chain = p.SaysReadOnly(), false, ""
 		other := func(m message) bool { return m.prepared != s.request.messages[sc.at].prepared && m.prepared != nil }
 		if s.history.opening = (plan.Step{}); !slices.ContainsFunc(s.request.messages[:sc.at], other) {
-			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot}) // it may have waited for a winner
+			s.plan.Observe(plan.Event{Kind: plan.NoSnapshot}) // the session may have waited for a conflict's winner
 			s.history.opening = s.plan.Reopening(p.Statement)
 		}
 		sc.where, s.history.onlyBegan = plan.Explicit, s.request.form == plan.Query && len(s.request.stmts) == 1
@@ -356,7 +359,7 @@ func (sc *script) beginAgain() {
 	})
 }
 
-// passEnd passes on a COMMIT or ROLLBACK. After AND CHAIN, PostgreSQL begins the next block.
+// passEnd forwards a COMMIT or ROLLBACK. After AND CHAIN, PostgreSQL begins the next block.
 func (sc *script) passEnd() {
 	if b := &sc.s.plan.Block; !sc.plan.Has(statement.Chain) {
 		sc.where = plan.Outside
@@ -370,7 +373,8 @@ func (sc *script) passEnd() {
 func (sc *script) commit() {
 	s := sc.s
 	s.out.Hold(reply.None)
-	s.await(forTaken, func() { // what was read before needs its lease, and the answer to the commit does not
+	s.await(forTaken, func() {
+		// Flush earlier results first: they may be sent only under the read lease, whereas the commit's response needs no lease.
 		s.commitBlock(commit{Request: plan.Request{Age: sc.age}, chain: sc.plan.Has(statement.Chain), forwards: true, next: sc.committed})
 	})
 }
@@ -383,7 +387,7 @@ func (sc *script) committed(o outcome) {
 		sc.failed = true
 		sc.next()
 	default:
-		sc.where = plan.Explicit // if the next block has begun, it is the client's
+		sc.where = plan.Explicit // if AND CHAIN has begun another block, that block is the client's
 		sc.answer(o.err, "COMMIT")
 	}
 }
@@ -404,7 +408,7 @@ func (sc *script) replace() {
 	})
 }
 
-// endPart follows the last of the messages that were gathered.
+// endPart runs after the last gathered message. It finishes the request at a Sync, and otherwise goes back to read more messages.
 func (sc *script) endPart() {
 	s, r := sc.s, &sc.s.request
 	s.in.abandon()
@@ -415,8 +419,8 @@ func (sc *script) endPart() {
 	case r.end == atSync:
 		s.finish()
 	case sc.where == plan.Outside && !sc.failed:
-		// What comes may need a block, and one that may write cannot begin once a Parse has looked at the catalog. So PostgreSQL's
-		// transaction, which has done nothing, is ended: asyncpg sends Parse, Describe and Flush before its first Bind.
+		// Later messages may need a writable block, which cannot begin once a Parse has read the catalog. So end PostgreSQL's implicit transaction,
+		// which has done nothing yet. asyncpg needs this: it sends Parse, Describe and Flush before its first Bind.
 		sc.restart()
 	default:
 		if sc.unconfirmed = true; r.end == atFlush {
@@ -427,7 +431,8 @@ func (sc *script) endPart() {
 	}
 }
 
-// restart lets what comes next be a request of its own, unless something has failed.
+// restart ends PostgreSQL's implicit transaction with a Sync, so that the following messages start a new request. After an error, they are skipped
+// instead.
 func (sc *script) restart() {
 	s := sc.s
 	s.sync(backend.Exposed, func() {
@@ -438,16 +443,17 @@ func (sc *script) restart() {
 	})
 }
 
-// interrupted deals with a Query or a FunctionCall that comes before the Sync of a Batch. asyncpg prepares a statement so.
+// interrupted handles a Query or FunctionCall that arrives before the Sync of an extended-protocol batch. asyncpg does that when it prepares a
+// statement.
 func (sc *script) interrupted() {
-	if sc.where == plan.Implicit { // PostgreSQL would commit both together
+	if sc.where == plan.Implicit { // PostgreSQL would commit the batch and the Query together
 		closer{sc.s}.fail(wire.ProtocolError("unexpected Query or FunctionCall: Bind or Execute must be followed by Sync first"))
 		return
 	}
 	sc.restart()
 }
 
-// endBlock ends the Implicit block with the request.
+// endBlock commits the Implicit block at the end of the request, or rolls it back after an error.
 func (sc *script) endBlock() {
 	s := sc.s
 	told := func(e *mtm.Error) {
@@ -458,7 +464,7 @@ func (sc *script) endBlock() {
 	}
 	if sc.failed || s.plan.Status != plan.InBlock {
 		s.rollback(s.finish)
-	} else if e := s.conflict.tell(plan.Unread, plan.InBlock); e != nil {
+	} else if e := s.conflict.takeUnreported(plan.Unread, plan.InBlock); e != nil {
 		s.rollback(func() { told(e) })
 	} else {
 		s.await(forTaken, func() {

@@ -11,16 +11,16 @@ import (
 	"mtm/sql/statement"
 )
 
-// Env answers what a session asks of its node. No method blocks.
+// Env is the session's access to its node: the clock, the node's state, the lexer and the counters. No method blocks.
 type Env interface {
 	Now() time.Time
 	Node() plan.Node
 	Split(text string) ([]*statement.Statement, bool)
 	Token() string
 	Pace() Pace
-	// Dismissal is why the session must end before it runs anything more; nil: it need not. idle: it has no transaction.
+	// Dismissal returns the error with which the session must end before it runs anything more, or nil. idle is true if it has no transaction.
 	Dismissal(idle bool) *mtm.Error
-	// MayCancelSlow takes one of the node's few turns to cancel a slow statement. See Signals.Slow.
+	// MayCancelSlow tries to take one of the node's few slots for cancelling a slow statement, and reports whether it got one (see Signals.Slow).
 	MayCancelSlow() bool
 	Count(Counter)
 }
@@ -34,13 +34,13 @@ type Config struct {
 	Retries  int  // how often a Wrapped request is run again after a conflict
 }
 
-// Session is one client and its connection to PostgreSQL. It is not safe for concurrent use.
+// Session is the state machine for one client and its connection to PostgreSQL. It is not safe for concurrent use.
 type Session struct {
 	env     Env
 	retries int
 
-	next  func() // the state
-	waits wait   // what it waits for
+	next  func() // the state that runs next
+	waits wait   // the event that next waits for
 	calls calls
 	bound bound
 
@@ -53,16 +53,16 @@ type Session struct {
 	result   result
 	conflict conflict
 	cancel   cancellation
-	commit   *distribution // nil: the session has no permit, and waits for no outcome
-	trial    *trial        // nil: no statement is being tried
-	loneBind *loneBind     // nil: there is none
+	commit   *distribution // the commit in progress; nil unless the session has a permit or awaits an outcome
+	trial    *trial        // the statement that is running under a plan.Trial, or nil
+	loneBind *loneBind     // the last Bind, if it came without its Execute, or else nil
 	history  history
 	end      ending
 
-	noticesDue time.Time // when held notices go ahead; zero: none are held
+	noticesDue time.Time // when the held-back notices are sent to the client; zero if none are held
 }
 
-// bound is the states through which every request passes. A method value costs an allocation, so these are made once.
+// bound caches the method values of the states through which every request passes, because creating a method value allocates.
 type bound struct {
 	receive, finished func()
 	planAll           func(*mtm.Error)
@@ -79,27 +79,27 @@ func New(c Config) *Session {
 	return s
 }
 
-// wait is what a state waits for.
+// wait is the event that the session waits for before it enters its next state.
 type wait uint8
 
 const (
 	forNothing wait = iota
-	forClient       // more of the client's bytes, or a reason to act unasked
-	forTaken        // the driver has taken what the client is due
-	forRelay        // a long message of the client has been passed on
-	forReady        // every ReadyForQuery that is owed
-	forAnswers      // every answer that is owed, or an error after which PostgreSQL skips the rest
-	forCopy         // likewise, or the beginning of COPY FROM STDIN
-	forOrder        // an order for the transaction that is held open
-	forCancels      // no cancel request is on its way
+	forClient       // more bytes from the client, or pending work such as an abort
+	forTaken        // the driver has taken all output that is due to the client
+	forRelay        // a long message of the client has been forwarded completely
+	forReady        // every outstanding ReadyForQuery
+	forAnswers      // every outstanding response, or an error after which PostgreSQL skips the rest
+	forCopy         // every outstanding response, an error, or the start of COPY FROM STDIN
+	forOrder        // the coordinator's order for the held-open transaction
+	forCancels      // all cancel requests have reached PostgreSQL
 	forReturn       // the result of a Call
 	forEver         // the session is closed
 )
 
-// await enters the state next, once w has come.
+// await makes next the session's next state, to be entered when the event w has occurred.
 func (s *Session) await(w wait, next func()) { s.waits, s.next = w, next }
 
-// then enters the state next at once.
+// then makes next the session's next state, to be entered without waiting.
 func (s *Session) then(next func()) { s.await(forNothing, next) }
 
 // advance runs states until one has to wait.
@@ -109,7 +109,7 @@ func (s *Session) advance() {
 		relaying := s.in.relay(&s.pg)
 		usesBackend := s.waits == forClient || s.waits >= forRelay && s.waits <= forOrder
 		switch {
-		case !relaying && s.hasCome():
+		case !relaying && s.waitIsOver():
 			next := s.next
 			s.next = nil
 			next()
@@ -131,11 +131,11 @@ func (s *Session) advance() {
 	}
 }
 
-// hasCome reports whether the wait is over.
-func (s *Session) hasCome() bool {
+// waitIsOver reports whether the event that the session waits for has occurred.
+func (s *Session) waitIsOver() bool {
 	switch s.waits {
 	case forClient:
-		due := s.in.stirred || s.conflict.rollbackDue && s.pg.Idle()
+		due := s.in.workMayBeDue || s.conflict.rollbackDue && s.pg.Idle()
 		return s.end.cause == nil && s.pg.Mode != backend.CopyIn && (due || s.in.ready() && receiver{s}.mayBegin())
 	case forTaken:
 		return s.out.Due() == 0 || s.end.cause != nil
@@ -156,27 +156,27 @@ func (s *Session) hasCome() bool {
 // result is what PostgreSQL has answered since the session last cleared it.
 type result struct {
 	err   *mtm.Error // the first error
-	raw   []byte     // the same, as a message
-	shown bool       // the client has it
-	catch bool       // the client is not given an error of its own while its whole answer is held back
+	raw   []byte     // err as an ErrorResponse message
+	shown bool       // err was forwarded to the client
+	catch bool       // withhold the client's first error while its whole response is held back, to allow a retry
 
 	done  bool   // a statement of the client is complete
-	tag   string // of the last step
+	tag   string // the command tag of the gateway's last step
 	value string // the first column of the last row of a step
-	ended bool   // the last that completed was a step that ended the transaction, and its ReadyForQuery has not come
+	ended bool   // a step has just ended the transaction, and its ReadyForQuery has not arrived yet
 }
 
 // failure is the result of a step that has failed with e.
 func failure(e *mtm.Error) result { return result{err: e, raw: wire.AppendError(nil, 'E', "ERROR", e)} }
 
-// run adds steps to what goes to PostgreSQL. It calls their jobs on the way, unless something has failed.
+// run queues steps for PostgreSQL, and then enters next. A step that is a Job is executed at its position, unless an earlier message has failed.
 func (s *Session) run(steps []plan.Step, owner backend.Owner, next func()) {
 	for i, step := range steps {
 		if step.Job == nil {
 			s.add(owner, step)
-		} else if !s.doomed() {
+		} else if !s.willSkip() {
 			s.call(Run{step.Job}, func(r Result) {
-				if r.Err != nil && !s.doomed() {
+				if r.Err != nil && !s.willSkip() {
 					s.pg.AddError(r.Err, owner)
 				}
 				s.run(steps[i+1:], owner, next)
@@ -187,13 +187,13 @@ func (s *Session) run(steps []plan.Step, owner backend.Owner, next func()) {
 	s.then(next)
 }
 
-// doomed reports whether PostgreSQL will skip what is added now.
-func (s *Session) doomed() bool {
+// willSkip reports whether PostgreSQL will skip messages that are queued now, because an earlier one has failed or is certain to fail.
+func (s *Session) willSkip() bool {
 	owed := s.pg.Owed()
 	return s.pg.Mode == backend.Skipping || len(owed) > 0 && owed[len(owed)-1].Err != nil
 }
 
-// add is run for steps that are no jobs.
+// add queues steps for PostgreSQL. None of them may be a Job.
 func (s *Session) add(owner backend.Owner, steps ...plan.Step) {
 	for _, step := range steps {
 		if step.Flags&plan.Token != 0 {
@@ -208,23 +208,25 @@ func (s *Session) add(owner backend.Owner, steps ...plan.Step) {
 	}
 }
 
-// sync waits for all answers, behind a Sync if one is needed. owner gets an error that comes instead of its ReadyForQuery.
+// sync queues a Sync if one is needed, and enters next when PostgreSQL has answered everything. owner receives an error that the Sync itself
+// raises.
 func (s *Session) sync(owner backend.Owner, next func()) {
 	s.pg.AddSync(owner)
 	s.await(forReady, next)
 }
 
-// ask runs steps by themselves. Their answer is in s.result.
+// ask runs steps followed by a Sync, hidden from the client, and then enters next with their result in s.result.
 func (s *Session) ask(next func(), steps ...plan.Step) {
 	s.result = result{}
 	s.run(steps, backend.Gateway, func() { s.sync(backend.Gateway, next) })
 }
 
-// tries is how often a step is sent that must not be missing. A cancel request, or the client's statement_timeout, can hit it.
+// tries is how often the session attempts an essential statement, such as ROLLBACK. A cancel request or the client's statement_timeout can make an
+// attempt fail.
 const tries = 10
 
-// insist asks step until done, and ends the session if it keeps failing.
-func (s *Session) insist(step plan.Step, done func() bool, next func()) {
+// askUntil repeats step until done returns true, and then enters next. It ends the session if the step keeps failing.
+func (s *Session) askUntil(step plan.Step, done func() bool, next func()) {
 	var try func(n int)
 	try = func(n int) {
 		switch {
@@ -241,10 +243,10 @@ func (s *Session) insist(step plan.Step, done func() bool, next func()) {
 
 // rollback ends the block in PostgreSQL, if there still is one. The client is not told.
 func (s *Session) rollback(next func()) {
-	s.insist(plan.Rollback, func() bool { return s.plan.Status == plan.Idle && !s.plan.Began }, func() { s.chores(0, next) })
+	s.askUntil(plan.Rollback, func() bool { return s.plan.Status == plan.Idle && !s.plan.Began }, func() { s.chores(0, next) })
 }
 
-// chores runs what the features, from the first-th on, have to do after a transaction.
+// chores runs the after-transaction jobs of the features from index first on, and then enters next.
 func (s *Session) chores(first int, next func()) {
 	for i := first; i < len(s.plan.Features); i++ {
 		if job := s.plan.Features[i].Chore(&s.plan.State, plan.AfterTransaction); job != nil {

@@ -6,21 +6,24 @@ import (
 	"mtm"
 )
 
-// A change of membership waits for all permits, and a statement that holds one may wait for a lock that the change would free. So such a
-// statement is cancelled after a while, and run again without a permit.
+// A change of cluster membership waits for all commit permits, and a statement that holds a permit may be waiting for a lock that only the change
+// would free. To break that deadlock, such a statement is cancelled after a while, and run again without a permit.
 
-// errSlow is for a client whose statement cannot be run again, because it has part of the answer: one that does not read its rows.
+// errSlow is the cause with which a slow statement is cancelled. A client sees it only if the statement cannot be retried because part of the
+// response was sent, which happens when the client is slow to read its rows.
 var errSlow = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "the statement blocked other transactions for too long",
 	Detail: "The client did not read the result rows.", Hint: "The transaction might succeed if retried.",
 }
 
-// unreadLimit is for how many ticks a client may read the rows of a statement that holds a permit. That statement has done its work.
+// unreadLimit is for how many ticks a statement that holds a commit permit may wait for its client to read rows, before it is cancelled. Such a
+// statement has already done its work.
 const unreadLimit = 50
 
-// slowWatch cancels again and again, ever more rarely: a cancel request that comes before PostgreSQL has begun the statement has no effect.
-// Each costs the work that was done, and may cost a process. So what is too long follows the pace of commits, and only few are sent at a
-// time, or a machine on which everything takes long would do nothing but cancel. The zero value does not watch.
+// slowWatch cancels a statement that holds a commit permit for too long. It repeats the cancel request with backoff, because one that arrives
+// before PostgreSQL starts the statement has no effect. Each cancellation wastes the work done, and may cost a process. The threshold therefore
+// scales with the duration of commits, and the node sends only a few requests at a time; otherwise a slow machine would do nothing but cancel. The
+// zero value is inactive.
 type slowWatch struct {
 	due          time.Time
 	first, after time.Duration

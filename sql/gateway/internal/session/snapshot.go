@@ -8,16 +8,16 @@ import (
 	"mtm/sql/statement"
 )
 
-// A transaction may keep its first snapshot to its end. So S7 needs the lease for whatever may take one, though it shows the client no row:
-// a Parse, a Bind, PREPARE or mtm.status(). A node without a lease runs these all the same, since they must work while it is in trouble.
-// It then refuses the statements of that transaction that would read.
+// A transaction may keep its first snapshot until it ends. For reads to be fresh (S7), anything that may take a snapshot therefore needs the node's
+// read lease, even if it returns no user rows: a Parse, a Bind, PREPARE or mtm.status(). A node without a lease still runs these, since they must
+// work while it is in trouble. It then refuses the later statements of that transaction that would read.
 
 var errStaleSnapshot = &mtm.Error{
 	Code: mtm.CodeSerialization, Msg: "this transaction began while the node was not online",
 	Detail: "Its snapshot may lack commits of other nodes.", Hint: "Roll the transaction back, and retry it.",
 }
 
-// takesSnapshot is false only for statements that are known to take none.
+// takesSnapshot reports whether st may take a snapshot. It returns false only for statements that are known to take none.
 func takesSnapshot(st plan.Statement) bool {
 	return !st.Controls() && st.Statement != plan.Empty.Statement && !st.Has(statement.Show)
 }
@@ -34,7 +34,8 @@ func (s *Session) keepsSnapshot() bool {
 	return open && (slices.ContainsFunc(r.stmts, takesSnapshot) || slices.ContainsFunc(r.messages, message.takesSnapshot))
 }
 
-// admitRequest is admit for the messages that were gathered.
+// admitRequest checks that the node may run the gathered messages, and enters next with the refusal or nil. If they only take a snapshot that the
+// transaction keeps, a missing lease does not refuse them, but marks the snapshot as stale.
 func (s *Session) admitRequest(next func(*mtm.Error)) {
 	r := &s.request
 	if len(r.stmts) > 0 && (r.stmts[0].Kind == statement.Rollback || r.stmts[0].Kind == statement.Commit) {
@@ -52,10 +53,12 @@ func (s *Session) admitRequest(next func(*mtm.Error)) {
 	})
 }
 
-// denial is what the request's reads are refused with, given the node's refusal. Either may be nil.
+// denial returns the error with which the request's reads are refused, or nil. That is the node's refusal ofNode, or else errStaleSnapshot if the
+// transaction's snapshot was taken without a lease.
 func (s *Session) denial(ofNode *mtm.Error) *mtm.Error {
 	switch {
-	case ofNode != nil && s.request.form == plan.Batch: // its Parse and Bind are sent, and a savepoint would keep their snapshot
+	case ofNode != nil && s.request.form == plan.Batch:
+		// The refused statement's Parse and Bind still go to PostgreSQL, and their snapshot would survive a rollback to a savepoint.
 		s.history.staleSnapshot = true
 	case ofNode == nil && s.history.staleSnapshot:
 		return errStaleSnapshot

@@ -7,13 +7,14 @@ import (
 
 // input is the client's bytes that the session has not dealt with yet.
 type input struct {
-	buf     []byte
-	at      int  // where they begin in buf
-	need    int  // how many the session waits for
-	gone    bool // no more come
-	stirred bool // something may be due although the client has said nothing
+	buf          []byte
+	at           int  // the offset of the first unread byte in buf
+	need         int  // the number of bytes that the session is waiting for
+	gone         bool // the client will send nothing more
+	workMayBeDue bool // the session should check for pending work, although the client has sent nothing
 
-	// A long message is not buffered. Its rest waits, until it is known whether it is passed on or dropped.
+	// rest is the number of bytes that remain of a long message, which is streamed and not buffered whole. Those bytes wait until flow says whether
+	// they are forwarded or dropped.
 	rest int
 	flow flow
 }
@@ -39,19 +40,19 @@ func (in *input) add(b []byte) {
 	in.buf = append(in.buf, b...)
 }
 
-// take gives the next n bytes. They are valid until the next add.
+// take consumes and returns the next n bytes. They are valid until the next add.
 func (in *input) take(n int) []byte {
 	in.at, in.need = in.at+n, 0
 	return in.buf[in.at-n : in.at]
 }
 
-// has reports whether n bytes are here. If not, they are what the session waits for.
+// has reports whether n bytes are buffered, and records n as the amount that the session is waiting for.
 func (in *input) has(n int) bool {
 	in.need = n
 	return in.rest == 0 && len(in.bytes()) >= n
 }
 
-// ready reports whether there is something to read, if only the end.
+// ready reports whether the bytes that the session waits for have arrived, or the client has disconnected.
 func (in *input) ready() bool {
 	return in.gone || in.rest == 0 && len(in.bytes()) >= max(in.need, 5)
 }
@@ -60,13 +61,13 @@ func (in *input) wantsMore() bool {
 	return !in.gone && len(in.bytes()) < max(in.need, wire.ReadBuffer)
 }
 
-// stream has the next n bytes flow so.
+// stream marks the next n bytes as the rest of a message, to be forwarded, dropped or kept waiting as f says.
 func (in *input) stream(n int, f flow) { in.rest, in.flow, in.need = n, f, 0 }
 
 // abandon drops the rest of a long message.
 func (in *input) abandon() { in.flow = dropped }
 
-// relay moves what is here of a long message, and reports whether more of it is to be passed on.
+// relay forwards or drops the buffered part of a long message, and reports whether more of that message remains to be forwarded.
 func (in *input) relay(pg *backend.Line) bool {
 	if in.rest == 0 || in.flow == undecided {
 		return false

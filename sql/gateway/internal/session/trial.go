@@ -13,8 +13,8 @@ import (
 	"mtm/sql/statement"
 )
 
-// trial runs one statement of an open block by its plan.Trial. The client sees the answer of the run that counts, or one error. After an
-// error the block has failed as it would have without the trial.
+// trial runs one statement of an open block under its plan.Trial, which may have it undone and repeated. The client sees only the response of the
+// accepted run, or one error. After an error, the block is aborted as it would be without the trial.
 //
 //	run → ran → judge → accept
 //	 ↑     ↓      ↓
@@ -22,19 +22,24 @@ import (
 type trial struct {
 	s    *Session
 	of   plan.Trial
-	text string   // of the statement
-	runs *message // the Query or Execute
-	bind *message // of the Execute; nil: that is not at hand
+	text string   // the statement's SQL text
+	runs *message // the Query or Execute that runs the statement
+	bind *message // the Bind that recreates the Execute's portal, or nil if it is not available
 	next func()
 
-	undo     undo
-	opening  plan.Step // of the block
-	phase    trialPhase
-	last     bool       // this run cannot be repeated
-	entered  bool       // the first run has begun: the client's Parse and Bind, and the savepoint, have succeeded
-	doubted  bool       // a run has failed in a way that left no trace of its locks: the next gets a savepoint
-	gaveWay  *mtm.Error // with which the run was cancelled for a remote transaction
-	retreats int        // how often that has happened
+	undo    undo
+	opening plan.Step // the BEGIN with which the block can be restarted
+	phase   trialPhase
+	// last is true if the current run cannot be repeated.
+	last bool
+	// entered is true once the first run has begun, which means that the client's Parse and Bind, and the savepoint, have succeeded.
+	entered bool
+	// needsSavepoint is true if a run without a savepoint has failed, and so left no trace of its locks. The next run gets a savepoint.
+	needsSavepoint bool
+	// preemptedBy is the error with which the current run was cancelled in favor of a remote transaction, or nil.
+	preemptedBy *mtm.Error
+	// retreats counts the runs that were cancelled in favor of remote transactions.
+	retreats int
 
 	reported map[string][]byte // the last ParameterStatus of each setting that a run has changed
 }
@@ -44,8 +49,8 @@ type undo uint8
 
 const (
 	never undo = iota
-	// The block has run nothing else, and is begun anew. A row that a subtransaction has locked gets a multixact when it is changed,
-	// and scans of its indexes then visit it until it is pruned.
+	// byRestart rolls back the whole block, which has run nothing else, and begins it again. That is cheaper than a savepoint: a row that a
+	// subtransaction has locked gets a multixact when it is changed, and index scans then visit the row until it is pruned.
 	byRestart
 	bySavepoint
 )
@@ -54,18 +59,19 @@ const (
 type trialPhase uint8
 
 const (
-	settled   trialPhase = iota // none does
-	tentative                   // it is running
-	judged                      // it is over, and is being judged or undone
+	settled   trialPhase = iota // no run holds locks that it would give up
+	tentative                   // a run that can be undone is in progress
+	judged                      // the run has ended, and is being judged or undone
 )
 
-// The pauses of a statement that has given way. In them its transaction can lose, or win, as any other.
+// firstRetreat and longestRetreat bound the backoff before a statement that was cancelled for a remote transaction runs again. During the pause,
+// its transaction can win or lose conflicts like any other.
 const firstRetreat, longestRetreat = 2 * time.Millisecond, 100 * time.Millisecond
 
-// try runs messages[at], whose plan is p. Nothing but its own Parse and Bind, and steps, may still fail. next is entered when PostgreSQL
-// has answered all, with Session.result as for any statement.
+// try starts a trial of messages[at], whose plan is p. Of the outstanding messages, only the statement's own Parse and Bind, and the gateway's
+// steps, may still fail. next is entered when PostgreSQL has answered everything, with Session.result set as for any other statement.
 func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
-	if s.doomed() {
+	if s.willSkip() {
 		s.sync(backend.Exposed, next)
 		return
 	}
@@ -82,9 +88,9 @@ func (s *Session) try(p *plan.Plan, messages []message, at int, next func()) {
 	t.run(false)
 }
 
-// save sets the savepoint.
+// save sets the savepoint to which a run of the statement can be rolled back.
 func (t *trial) save() {
-	t.undo, t.entered, t.doubted = bySavepoint, false, false
+	t.undo, t.entered, t.needsSavepoint = bySavepoint, false, false
 	t.s.add(backend.Gateway, plan.BeginTrial.Noting(func(*plan.State, string) { t.entered = true }))
 }
 
@@ -98,7 +104,8 @@ func (n names) hasPortalBut(m *message) bool {
 	return false
 }
 
-// run sends the statement. rebind: its portal is used up.
+// run sends one run of the statement, between the trial's steps. rebind is true if an earlier run has used up the portal, so the Bind is sent
+// again.
 func (t *trial) run(rebind bool) {
 	s := t.s
 	if s.result.done = false; !t.last {
@@ -121,22 +128,23 @@ func (t *trial) run(rebind bool) {
 }
 
 func (t *trial) ran() {
-	s, gaveWay := t.s, t.gaveWay
+	s, preemptedBy := t.s, t.preemptedBy
 	if t.last = t.last || s.out.Streamed(); t.last {
 		t.phase = settled
 	} else {
 		t.phase = judged
 	}
-	if t.gaveWay = nil; gaveWay != nil && s.conflict.cause == gaveWay { // the cancel request came too late; if need be, it comes again
+	if t.preemptedBy = nil; preemptedBy != nil && s.conflict.cause == preemptedBy {
+		// The cancel request came too late for this run. The abort is requested again if it is still needed.
 		s.conflict.cause = nil
 	}
 	switch e := s.result.err; {
 	case e == nil:
 		t.judge()
-	case e == gaveWay && t.entered && !t.last:
+	case e == preemptedBy && t.entered && !t.last:
 		t.retreats++
 		t.again(mtm.Backoff(firstRetreat, longestRetreat, t.retreats))
-	case s.result.done: // the step behind it has failed
+	case s.result.done: // the statement succeeded, but the trial's step after it failed
 		s.out.Discard()
 		t.fail(e)
 	case t.entered && !t.last && dependsOnData(e) && !t.of.Sure():
@@ -147,15 +155,16 @@ func (t *trial) ran() {
 	}
 }
 
-// dependsOnData reports whether other versions of its rows might have spared a statement that error.
+// dependsOnData reports whether a statement might not have raised e if it had seen other versions of its rows.
 func dependsOnData(e *mtm.Error) bool {
 	return !slices.Contains([]string{"08", "0A", "25", "26", "34", "3F", "40", "42", "53", "54", "55", "57", "58", "XX"}, e.Code[:min(2, len(e.Code))])
 }
 
-// doubt has a run judged that has failed with e.
+// doubt handles a run that failed with e, possibly because it saw outdated rows. It undoes the run, and lets Trial.Judge decide between a retry and
+// the error. A run without a savepoint is first repeated with one.
 func (t *trial) doubt(e *mtm.Error) {
 	if t.undo == byRestart {
-		t.doubted = true
+		t.needsSavepoint = true
 		t.again(0)
 		return
 	}
@@ -200,7 +209,7 @@ func (t *trial) judge() {
 	})
 }
 
-// call runs a job, and keeps the result of the statement from it.
+// call runs job, and preserves the statement's Session.result across it. next receives the job's error, or that of a pending abort.
 func (t *trial) call(job plan.Job, next func(*mtm.Error)) {
 	s, answer := t.s, t.s.result
 	s.call(Run{job}, func(r Result) {
@@ -212,10 +221,10 @@ func (t *trial) call(job plan.Job, next func(*mtm.Error)) {
 	})
 }
 
-// steps runs them, and gives next their error.
+// steps runs the given steps, and passes their error to next. The statement's Session.result is preserved.
 func (t *trial) steps(next func(*mtm.Error), steps ...plan.Step) {
 	s, answer := t.s, t.s.result
-	s.pg.AddFence(backend.Gateway) // a step that has failed leaves its portal
+	s.pg.AddFence(backend.Gateway) // close the portal that a failed step may have left open
 	s.ask(func() {
 		e := s.result.err
 		s.result = answer
@@ -223,7 +232,7 @@ func (t *trial) steps(next func(*mtm.Error), steps ...plan.Step) {
 	}, steps...)
 }
 
-// accept gives the client the answer of the run, unless there is an error.
+// accept ends the trial: it releases the run's response to the client if e is nil, and otherwise fails the statement with e.
 func (t *trial) accept(e *mtm.Error) {
 	if e != nil {
 		t.s.out.Discard()
@@ -235,7 +244,7 @@ func (t *trial) accept(e *mtm.Error) {
 	t.s.then(t.next)
 }
 
-// report keeps a ParameterStatus until the end, since the run that has caused it may be undone.
+// report holds back a ParameterStatus until the trial ends, since the run that caused it may be undone.
 func (t *trial) report(name string, msg []byte) {
 	if t.reported == nil {
 		t.reported = map[string][]byte{}
@@ -271,12 +280,12 @@ func (t *trial) again(pause time.Duration) {
 	t.steps(undone, plan.UndoTrial)
 }
 
-// restart replaces the block by one that has begun as it did.
+// restart undoes a run by rolling back the whole block, and beginning it again with the same BEGIN.
 func (t *trial) restart(next func()) {
 	s := t.s
 	block, answer := s.plan.Block, s.result
 	s.rollback(func() {
-		s.insist(t.opening, func() bool { return s.plan.Status == plan.InBlock }, func() {
+		s.askUntil(t.opening, func() bool { return s.plan.Status == plan.InBlock }, func() {
 			s.plan.Block, s.result = block, answer
 			next()
 		})
@@ -292,13 +301,14 @@ func (t *trial) repeat(e *mtm.Error) {
 		t.fail(e)
 		return
 	}
-	if s.result = (result{catch: s.result.catch}); t.doubted {
+	if s.result = (result{catch: s.result.catch}); t.needsSavepoint {
 		t.save()
 	}
 	t.run(t.bind != nil)
 }
 
-// fail raises e, outside of the savepoint: PostgreSQL then releases what it would for an error of the statement.
+// fail ends the trial with the error e. It raises e outside the trial's savepoint, so that PostgreSQL releases the same locks as for a plain error
+// of the statement.
 func (t *trial) fail(e *mtm.Error) {
 	s := t.s
 	raise := func(*mtm.Error) {
@@ -316,16 +326,16 @@ func (t *trial) fail(e *mtm.Error) {
 	}
 }
 
-// absorbs reports whether the trial deals with an abort. A tentative run is cancelled, again each time: a request that comes between two
-// statements is lost.
+// absorbs reports whether the trial handles a request to abort the transaction, by undoing only the current run. A running statement is cancelled
+// anew on every call, because a cancel request that arrives between two statements is lost.
 func (t *trial) absorbs(by Winner) bool {
 	if t == nil || t.phase == settled || by.GID.IsZero() {
 		return false
 	}
 	c := &t.s.conflict
-	if t.phase == tentative && t.s.result.err == nil && (c.cause == nil || c.cause == t.gaveWay) {
-		t.gaveWay = cmp.Or(t.gaveWay, by.Cause)
-		c.cause = t.gaveWay
+	if t.phase == tentative && t.s.result.err == nil && (c.cause == nil || c.cause == t.preemptedBy) {
+		t.preemptedBy = cmp.Or(t.preemptedBy, by.Cause)
+		c.cause = t.preemptedBy
 		t.s.cancel.send()
 	}
 	return true

@@ -11,7 +11,8 @@ import (
 	"mtm/sql/gateway/internal/wire"
 )
 
-// wrapped runs a request in a block of the gateway's, and commits that. While the whole answer is held back, the request can be run again:
+// wrapped runs a request in a transaction block that the gateway opens and commits. While the whole response is held back, the request can be
+// retried:
 //
 //	start → try → ran → committed → finish
 //	         ↑     ↓        ↓
@@ -21,15 +22,15 @@ type wrapped struct {
 	s          *Session
 	attempt    plan.Attempt
 	began      time.Time
-	sentBefore bool // what the request prepares may be there already
-	opened     bool // the block of this attempt has begun
-	repeated   bool // for whatever reason
-	retries    int  // repetitions after a conflict: only they count against Config.Retries
-	waits      int  // those that followed the end of a winner, and do not count either
+	sentBefore bool // an earlier attempt was sent, so the statements that the request prepares may already exist
+	opened     bool // the BEGIN of the current attempt has succeeded
+	repeated   bool // the request has been retried, for whatever reason
+	retries    int  // the number of retries after conflicts, which alone count against Config.Retries
+	waits      int  // the number of retries after waiting for a winner to end, which do not count
 	awaited    awaitedWinner
 }
 
-// startWrapped begins a request that has not been sent yet.
+// startWrapped runs the current request, which has not been sent yet, in a transaction block of the gateway's.
 func startWrapped(s *Session) {
 	s.out.Hold(reply.Complete)
 	(&wrapped{s: s}).start()
@@ -45,7 +46,7 @@ func (w *wrapped) start() {
 	})
 }
 
-// try runs the request once, unless it is refused.
+// try runs one attempt of the request or, if refusal is not nil, answers with that error.
 func (w *wrapped) try(refusal *mtm.Error) {
 	s := w.s
 	switch {
@@ -64,17 +65,19 @@ func (w *wrapped) try(refusal *mtm.Error) {
 
 func (w *wrapped) request() plan.Request { return plan.Request{Age: uint64(w.began.UnixMicro())} }
 
-// send adds BEGIN and the request. It keeps the Closes that end a batch: what they close must be there if the batch is sent again.
+// send queues BEGIN and the request. It holds back the Close messages at the end of a batch, because a retry still needs what they close.
 func (w *wrapped) send(next func()) {
 	s, r := w.s, &w.s.request
 	s.out.Drop()
-	if s.out.Hold(reply.Complete); w.attempt.Once && r.replaces() { // it is answered as a pipeline is
+	if s.out.Hold(reply.Complete); w.attempt.Once && r.replaces() {
+		// The request cannot be retried, so stream its response as for a pipeline.
 		s.out.Hold(reply.None)
 	}
 	s.result, s.conflict.cause, s.conflict.rollbackDue = result{catch: true}, nil, false
 	s.plan.ReadOnly.Undo()
 	s.plan.Block.Temporary = s.plan.Block.Temporary || w.attempt.Hold
-	for _, m := range r.messages { // before BEGIN, where no cancel request keeps it from being done
+	for _, m := range r.messages {
+		// Close the statements that an earlier attempt prepared. This precedes BEGIN, where no cancel request can prevent it.
 		if w.sentBefore && s.names.madeBy(m) {
 			s.pg.AddClose(m.name, backend.Gateway)
 		}
@@ -98,7 +101,7 @@ func (w *wrapped) ran() {
 	w.s.commitBlock(commit{Request: w.request(), next: w.committed})
 }
 
-// committedAtOnce follows an attempt whose PREPARE TRANSACTION went out with its statement.
+// committedAtOnce handles the outcome of an attempt whose PREPARE TRANSACTION was sent together with its statement.
 func (w *wrapped) committedAtOnce(o outcome) {
 	if o.answer.err == nil {
 		w.committed(o)
@@ -108,7 +111,9 @@ func (w *wrapped) committedAtOnce(o outcome) {
 }
 
 func (w *wrapped) committed(o outcome) {
-	if o.held && plan.IsDML(w.s.request.plans) { // for a trigger, perhaps: the next time too
+	if o.held && plan.IsDML(w.s.request.plans) {
+		// The transaction had to be held open, perhaps because of a trigger. Expect the same next time, and do not send PREPARE TRANSACTION with
+		// the statement.
 		w.s.request.stmts[0].MarkSlow()
 	}
 	if o.err == nil || !w.again(o.err, true) {
@@ -116,7 +121,7 @@ func (w *wrapped) committed(o outcome) {
 	}
 }
 
-// failed follows an error of PostgreSQL. atCommit: it is that of PREPARE TRANSACTION.
+// failed retries the request after an error from PostgreSQL, or else reports the error. atCommit is true if PREPARE TRANSACTION raised it.
 func (w *wrapped) failed(answer result, atCommit bool) {
 	s, e, msg, alone := w.s, answer.err, answer.raw, len(w.s.request.stmts) == 1
 	switch {
@@ -125,13 +130,13 @@ func (w *wrapped) failed(answer result, atCommit bool) {
 	case atCommit && !answer.shown && fromPostgreSQL(e):
 		w.end(e)
 		return
-	case answer.done && alone: // what followed has failed
+	case answer.done && alone: // the only statement succeeded, but a later step failed
 		s.out.DropResults()
 	}
 	switch {
 	case answer.shown:
 		msg = nil
-	case e == errSlow && s.cancel.byClient: // the client's own request came while the gateway's was under way
+	case e == errSlow && s.cancel.byClient: // the client's own cancel request arrived while the gateway's was in flight
 		msg = wire.AppendError(nil, 'E', "ERROR", errCanceled)
 	default:
 		msg = withoutBlock(msg, e.Code, alone)
@@ -141,7 +146,7 @@ func (w *wrapped) failed(answer result, atCommit bool) {
 	s.finish()
 }
 
-// withoutBlock puts right an error that speaks of a block, for a client that has none.
+// withoutBlock rewrites an error that is caused by the gateway's transaction block, so that it makes sense to a client that opened no block.
 func withoutBlock(msg []byte, code string, alone bool) []byte {
 	field := func(code byte) string { return wire.Field(msg[5:], code) }
 	switch {
@@ -154,8 +159,8 @@ func withoutBlock(msg []byte, code string, alone bool) []byte {
 	return msg
 }
 
-// end answers a request whose statements have run. e is the error of its commit. The Closes that were kept cannot fail, and the end of the
-// transaction has closed the portals.
+// end answers a request whose statements have run; e is the error of its commit, or nil. The held-back Close messages are acknowledged without
+// waiting for PostgreSQL: they cannot fail, and the end of the transaction has already closed the portals.
 func (w *wrapped) end(e *mtm.Error) {
 	s, r := w.s, &w.s.request
 	if e == nil || fromPostgreSQL(e) {
@@ -169,17 +174,18 @@ func (w *wrapped) end(e *mtm.Error) {
 	if e != nil {
 		s.tellCommitFailed(e)
 	}
-	s.out.Hold(reply.None) // the client has the outcome, whatever becomes of the Closes
+	s.out.Hold(reply.None) // release the outcome now, whatever becomes of the Close messages
 	s.finish()
 }
 
-// maxWaitPause bounds the pause, in milliseconds, that keeps repetitions from spinning if each winner has ended before it is waited for.
+// maxWaitPause bounds the extra pause before a retry, in milliseconds. The pause keeps retries from spinning when each conflict's winner has
+// already ended before it is waited for.
 const maxWaitPause = 100
 
-// again reports whether the request, which failed with e, is run again. If so, the session is in the first state of that.
+// again starts a retry of the request, which has failed with e, if one is possible and useful. It reports whether it did.
 func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 	s, n, slow := w.s, w.retries, w.s.cancel.slow
-	if s.cancel.slow = false; s.cancel.byClient || s.end.deaf || s.end.cause != nil || !s.out.Intact() || !w.repeatable() {
+	if s.cancel.slow = false; s.cancel.byClient || s.end.clientUnwritable || s.end.cause != nil || !s.out.Intact() || !w.repeatable() {
 		return false
 	}
 	switch {
@@ -206,12 +212,13 @@ func (w *wrapped) again(e *mtm.Error, atCommit bool) bool {
 	return true
 }
 
-// repeatable reports whether the request can be run again. One that must run once can, if the gateway's BEGIN has failed.
+// repeatable reports whether the request can be retried. Even one with effects that survive a rollback can, if the gateway's BEGIN failed, so that
+// nothing ran.
 func (w *wrapped) repeatable() bool {
 	return !w.attempt.Once && !w.s.plan.Lingered || w.s.plan.Lingered && !w.opened && w.s.request.repeatable()
 }
 
-// awaitWinner waits for the end of long work that the request has lost against.
+// awaitWinner waits for the end of the long-running transaction that beat the request, if the error lost names one, and then retries.
 func (w *wrapped) awaitWinner(lost *mtm.Error) {
 	s := w.s
 	if lost.Winner == nil {
@@ -220,7 +227,8 @@ func (w *wrapped) awaitWinner(lost *mtm.Error) {
 	}
 	now := s.env.Now()
 	s.call(AwaitWinner{Lost: lost, Waited: w.awaited.begin(*lost.Winner, now), Passed: now.Sub(w.began)}, func(r Result) {
-		if s.conflict.since > 0 { // the wait is part of the try, however long it was
+		if s.conflict.since > 0 {
+			// The wait belongs to the attempt, so the retry keeps its age however long the wait took.
 			s.conflict.lostAt = s.env.Now()
 		}
 		if r.Err != nil {
@@ -245,7 +253,8 @@ func (w *wrapped) repeat() {
 	})
 }
 
-// awaitedWinner is the winner that a request waited for last. Waits in a row for the same one are one wait to lock_timeout.
+// awaitedWinner is the conflicting transaction that a request last waited for. Consecutive waits for the same one count as a single wait against
+// lock_timeout.
 type awaitedWinner struct {
 	winner mtm.Winner
 	since  time.Time
@@ -254,7 +263,7 @@ type awaitedWinner struct {
 // begin notes a wait for winner, and returns how long it has been waited for already.
 func (a *awaitedWinner) begin(winner mtm.Winner, now time.Time) time.Duration {
 	if winner.Advisory {
-		winner.Began = 0 // the lock outlasts its transactions
+		winner.Began = 0 // an advisory lock outlasts its holder's transactions, so ignore which one is running
 	}
 	if a.since.IsZero() || a.winner != winner {
 		*a = awaitedWinner{winner, now}
