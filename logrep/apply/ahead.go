@@ -13,87 +13,92 @@ import (
 	"mtm/logrep/internal/executor"
 )
 
-// An early start applies the rows of a large transaction while it still runs on its origin, in an open transaction of a worker and under
-// the rules of mtm.PayloadEarly. It never prepares. The Apply of the same spill file adopts it, and goes on from where it is. On any doubt
-// it is rolled back, and that Apply begins at the start.
+// An early start applies the rows of a large transaction while that transaction is still running on its origin. A worker applies them in an open
+// local transaction, under the rules of mtm.PayloadEarly, and never prepares them by itself. The Apply call for the same spill file adopts the early
+// start, and continues from its position. In case of any doubt the early start is rolled back, and Apply begins from the first row.
 //
-// Until it is adopted it is no job: the lock monitor does not know it, so it wins no conflict. It ends when anybody waits for it.
+// The lock monitor does not know an early start until it is adopted, so an early start wins no conflict. It is rolled back as soon as any session
+// waits for one of its locks.
 
-// AheadOutcome is how an early start ended. All but AheadAdopted mean that it was rolled back.
+// AheadOutcome is how an early start (applying a remote transaction's rows before it commits) ended. Every outcome but AheadAdopted
+// means that the rows were rolled back.
 type AheadOutcome string
 
-// The outcomes.
+// These are the ways in which an early start, which applies a remote transaction's rows before its commit, can end.
 const (
-	AheadAdopted    AheadOutcome = "adopted"    // its transaction was prepared
-	AheadAborted    AheadOutcome = "aborted"    // the origin rolled back, or stopped sending
-	AheadBlocked    AheadOutcome = "blocked"    // it waited too long for a lock
-	AheadBlocking   AheadOutcome = "blocking"   // somebody needed one of its locks
-	AheadCrowded    AheadOutcome = "crowded"    // no worker was free for it
-	AheadDDL        AheadOutcome = "ddl"        // DDL ended on this node, or the transaction has DDL or begins with something else than rows
-	AheadFailed     AheadOutcome = "failed"     // an error, such as a row that is not visible yet
-	AheadGeneration AheadOutcome = "generation" // the generation changed, or the origin is out of reach
-	AheadIdle       AheadOutcome = "idle"       // it had nothing to apply for too long
-	AheadSavepoint  AheadOutcome = "savepoint"  // rows that it applied were rolled back to a savepoint
+	AheadAdopted    AheadOutcome = "adopted"    // an Apply took the early start over, and prepared the transaction
+	AheadAborted    AheadOutcome = "aborted"    // the origin rolled the transaction back, or stopped sending it
+	AheadBlocked    AheadOutcome = "blocked"    // the early start waited too long for a lock
+	AheadBlocking   AheadOutcome = "blocking"   // another session needed a lock that the early start held
+	AheadCrowded    AheadOutcome = "crowded"    // no worker was free for the early start
+	AheadDDL        AheadOutcome = "ddl"        // DDL ended on this node, or the transaction has DDL or does not begin with row changes
+	AheadFailed     AheadOutcome = "failed"     // an error occurred, such as a row that is not visible here yet
+	AheadGeneration AheadOutcome = "generation" // the generation changed, or the origin is unreachable
+	AheadIdle       AheadOutcome = "idle"       // no new rows, or no Apply, arrived for too long
+	AheadSavepoint  AheadOutcome = "savepoint"  // the origin rolled back to a savepoint, undoing rows already applied here
 )
 
-// AheadOutcomes lists them all.
+// AheadOutcomes returns every possible value of AheadOutcome.
 func AheadOutcomes() []AheadOutcome {
 	return []AheadOutcome{
 		AheadAdopted, AheadAborted, AheadBlocked, AheadBlocking, AheadCrowded, AheadDDL, AheadFailed, AheadGeneration, AheadIdle, AheadSavepoint,
 	}
 }
 
-// Growing is a payload that another node is sending while its transaction runs. Its functions must not block.
+// Growing describes a payload that another node is sending while the transaction still runs there. Its callbacks must not block.
 type Growing struct {
 	Origin mtm.NodeID
-	Gen    uint64 // in which this node is online; a transaction of another generation adopts nothing
-	Spill  string // this node's name of the file
+	Gen    uint64 // Gen is the generation in which this node is online. A transaction of another generation cannot adopt the rows applied so far.
+	Spill  string // Spill is this node's name for the file that receives the payload.
 	Open   func(spill string) (io.ReadCloser, error)
-	Idle   time.Duration      // how long the early start may have nothing to apply
-	Valid  func() bool        // whether this node is still online in Gen, and reaches Origin
-	Done   func(AheadOutcome) // called once, when its locks are released or prepared
+	Idle   time.Duration      // Idle is how long the early start may wait for new rows before it is rolled back.
+	Valid  func() bool        // Valid reports whether this node is still online in Gen, and can reach Origin.
+	Done   func(AheadOutcome) // Done is called once, when the applied rows have been rolled back or prepared.
 }
 
-// maxAhead bounds the early starts of a node. They also take no more than a quarter of the workers.
+// maxAhead is how many still running remote transactions a node may apply at once. They may also use at most a quarter of the workers.
 const maxAhead = 4
 
-// earlyStarts are those of an Applier. Its fields belong to Applier.mu.
+// earlyStarts tracks the remote transactions that an Applier is applying before they commit. Applier.mu guards its fields.
 type earlyStarts struct {
-	open  []*earlyStart // queued or running
+	open  []*earlyStart // open lists the early starts that are queued or running.
 	begun uint64
-	look  chan struct{} // the watcher has something to do
+	look  chan struct{} // look wakes the aheadWatcher goroutine when an early start is added.
 }
 
-// earlyStart is one. It implements mtm.Follower for the file's writer.
+// earlyStart is the state of one large remote transaction whose rows are applied while it still runs on its origin. It implements mtm.Follower,
+// through which the writer of the spill file reports new data.
 type earlyStart struct {
 	Growing
 	applier  *Applier
-	tables   *catalog.State // as it began
-	early    executor.Job   // what the worker runs until the adoption; cancelled when it is given up
+	tables   *catalog.State // tables is the cache of table definitions as of the start. DDL replaces the cache.
+	early    executor.Job   // early is the job that the worker runs until an Apply adopts it. Giving up cancels it.
 	size     atomic.Int64
-	applying atomic.Bool   // the worker may be in a statement
-	news     atomic.Bool   // there is more to look at than size
-	wake     chan struct{} // capacity 1
-	released chan struct{} // closed before Done
+	applying atomic.Bool   // applying is set while the worker may be running a statement.
+	news     atomic.Bool   // news is set when a rollback, completion, adoption or cancellation awaits the worker.
+	wake     chan struct{} // wake has capacity 1, and wakes the worker when it waits for rows.
+	released chan struct{} // released is closed when the transaction is rolled back or prepared, before Done is called.
 
 	mu         sync.Mutex
-	rolledBack []uint32 // that the worker has not seen
+	rolledBack []uint32 // rolledBack lists the aborted subtransactions that the worker has not processed yet.
 	complete   bool
 
-	// These belong to Applier.mu. At most one of job and outcome is set.
-	worker  *applyWorker // nil before one has taken it
-	job     *applyJob    // that has adopted it
-	outcome AheadOutcome // why it was given up
+	// Applier.mu guards these fields. At most one of job and outcome is set.
+	worker  *applyWorker // worker runs the early start. It is nil while the early start is queued.
+	job     *applyJob    // job is the Apply that has adopted the early start, or nil.
+	outcome AheadOutcome // outcome is why the early start was given up, or empty.
 }
 
-// Ahead begins an early start. The caller tells the result how the file grows; nil: there is no room for one.
+// Ahead begins to apply the rows of a transaction that still runs on its origin. The caller reports the growth of the spill file to the returned
+// Follower. Ahead returns nil if the node is already applying too many such transactions.
 func (a *Applier) Ahead(g Growing) mtm.Follower {
 	e := &earlyStart{Growing: g, applier: a, tables: a.cfg.Catalog.Current(), wake: make(chan struct{}, 1), released: make(chan struct{})}
 	a.mu.Lock()
 	room := len(a.ahead.open) < min(maxAhead, a.maxWorkers()/4)
 	if room {
 		a.ahead.begun++
-		e.early.GID = mtm.GID{Origin: g.Origin, Seq: a.ahead.begun} // of no generation, so no transaction has it
+		// The generation is left 0, so that this GID cannot equal that of a real transaction.
+		e.early.GID = mtm.GID{Origin: g.Origin, Seq: a.ahead.begun}
 		e.early.Payload = mtm.Payload{Spill: g.Spill, Flags: mtm.PayloadEarly}
 		a.ahead.open = append(a.ahead.open, e)
 		a.queue = append(a.queue, &applyJob{ahead: e, queued: time.Now()})
@@ -136,13 +141,13 @@ func (e *earlyStart) Ended(complete bool) {
 	e.alert()
 }
 
-// alert has the worker look at e before its next frame.
+// alert makes the worker check e for rollbacks, adoption and cancellation before it reads the next frame.
 func (e *earlyStart) alert() {
 	e.news.Store(true)
 	await.Signal(e.wake)
 }
 
-// giveUp ends e, unless it is adopted.
+// giveUp cancels the early start and records why, unless an Apply has adopted it already.
 func (e *earlyStart) giveUp(why AheadOutcome) {
 	e.applier.mu.Lock()
 	defer e.applier.mu.Unlock()
@@ -158,7 +163,7 @@ func (e *earlyStart) giveUpLocked(why AheadOutcome) {
 	e.alert()
 }
 
-// adopt gives job to the worker that has begun its payload, and reports whether there is one. Caller holds mu.
+// adopt hands job to the worker that has already begun to apply its spill file, and reports whether it did. The caller holds a.mu.
 func (a *Applier) adopt(job *applyJob) bool {
 	i := slices.IndexFunc(a.ahead.open, func(e *earlyStart) bool { return e.Spill == job.Payload.Spill })
 	if i < 0 {
@@ -175,16 +180,16 @@ func (a *Applier) adopt(job *applyJob) bool {
 	a.blocked--
 	job.started = time.Now()
 	job.probe = job.started.Add(a.cfg.Grace)
-	a.running[e.worker] = job // from here on, what the worker waits for is a conflict of the job
+	a.running[e.worker] = job // From here on, the lock monitor treats the worker's lock waits as conflicts of job.
 	e.alert()
 	await.Signal(a.look)
 	return true
 }
 
-// obstacle is why job cannot adopt e; empty: it can. Caller holds Applier.mu.
+// obstacle returns the reason why job cannot adopt the rows that e has applied, or "" if it can. The caller holds Applier.mu.
 //
-// An Apply comes only after the DDL that its transaction may have seen is finished here. So if none has ended since e began, e's rows met
-// the tables that they were written for.
+// Apply is called only after all DDL that the transaction may have seen has finished on this node. So if no DDL has ended since e began, e's rows
+// were applied to the table definitions that they were written for.
 func (e *earlyStart) obstacle(job *applyJob) AheadOutcome {
 	a := e.applier
 	switch {
@@ -198,7 +203,8 @@ func (e *earlyStart) obstacle(job *applyJob) AheadOutcome {
 	return e.outdated()
 }
 
-// outdated is what has changed around e since it began; empty: nothing.
+// outdated returns the reason to roll e back if the generation, the link to the origin or a table definition has changed since e
+// began. Otherwise it returns "".
 func (e *earlyStart) outdated() AheadOutcome {
 	switch {
 	case !e.Valid():
@@ -209,11 +215,12 @@ func (e *earlyStart) outdated() AheadOutcome {
 	return ""
 }
 
-// clearLimit is how long clearAhead waits.
-const clearLimit = 2 * time.Second
+// abortEarlyTimeout is the longest that abortEarlyStarts waits for the aborted transactions to release their locks.
+const abortEarlyTimeout = 2 * time.Second
 
-// clearAhead gives up all early starts, and waits until their locks are released. It is for those who would fail rather than wait for a lock.
-func (a *Applier) clearAhead() {
+// abortEarlyStarts rolls back all early starts that are not adopted, and waits until their locks are released. It precedes a NOWAIT lock request,
+// which would fail on those locks instead of waiting for them.
+func (a *Applier) abortEarlyStarts() {
 	var running []*earlyStart
 	a.mu.Lock()
 	for _, e := range a.ahead.open {
@@ -222,7 +229,7 @@ func (a *Applier) clearAhead() {
 		}
 	}
 	a.mu.Unlock()
-	limit := time.NewTimer(clearLimit)
+	limit := time.NewTimer(abortEarlyTimeout)
 	defer limit.Stop()
 	for _, e := range running {
 		select {

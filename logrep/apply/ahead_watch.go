@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	aheadLook   = 25 * time.Millisecond // between two looks at the locks of early starts
-	aheadLinger = time.Minute           // for which the watcher keeps its connection after the last
+	aheadPollInterval = 25 * time.Millisecond // aheadPollInterval is the time between two checks of the lock waits of early starts.
+	aheadIdleTimeout  = time.Minute           // aheadIdleTimeout is how long the watcher keeps its connection after the last early start.
 )
 
-// aheadWatcher ends the early starts that are in somebody's way, or have lost their purpose. PostgreSQL does not tell a session that
-// another waits for it, so the watcher polls, and only while there are early starts.
+// aheadWatcher rolls back early starts (remote transactions applied before their commit) that block another session, wait too long for a lock, or
+// are outdated. PostgreSQL does not notify a session that another one waits for it, so the watcher polls while early starts exist.
 type aheadWatcher struct {
 	*Applier
 	watcher *lockwait.Watcher
 }
 
-// watchAhead runs until ctx ends.
+// watchAhead polls the lock waits of early starts whenever there are any, until ctx ends.
 func (a *Applier) watchAhead(ctx context.Context) error {
 	w := &aheadWatcher{Applier: a, watcher: lockwait.NewWatcher(a.cfg, lockwait.Standings)}
 	defer w.watcher.Close()
@@ -32,19 +32,19 @@ func (a *Applier) watchAhead(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(aheadLinger):
+		case <-time.After(aheadIdleTimeout):
 			w.watcher.Close()
 		case <-a.ahead.look:
 		}
 		for w.round(ctx) {
-			if err := await.Sleep(ctx, aheadLook); err != nil {
+			if err := await.Sleep(ctx, aheadPollInterval); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// round looks at all early starts once, and reports whether there are any. One that cannot be watched is given up.
+// round checks all early starts once, and reports whether any are open. If their lock waits cannot be read, it gives them up.
 func (w *aheadWatcher) round(ctx context.Context) bool {
 	running, some := w.unadopted()
 	if len(running) == 0 {
@@ -59,7 +59,7 @@ func (w *aheadWatcher) round(ctx context.Context) bool {
 	if err == nil {
 		return true
 	}
-	if closed || ctx.Err() != nil { // PostgreSQL may have ended an idle connection: the next round has a new one
+	if closed || ctx.Err() != nil { // PostgreSQL may have closed the idle connection. The next round opens a new one.
 		return true
 	}
 	w.cfg.Log.Log(ctx, postgres.Severity(err), "could not read the lock waits of running transactions", logkey.Error, err)
@@ -69,7 +69,8 @@ func (w *aheadWatcher) round(ctx context.Context) bool {
 	return true
 }
 
-// unadopted gives up the early starts that are outdated. It returns, by process, those that have one and no job, and whether any is open.
+// unadopted gives up the early starts that are outdated. It returns the running early starts that no Apply has adopted, by backend PID, and whether
+// any early start is open at all.
 func (w *aheadWatcher) unadopted() (running map[uint32]*earlyStart, some bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -85,7 +86,8 @@ func (w *aheadWatcher) unadopted() (running map[uint32]*earlyStart, some bool) {
 	return running, len(w.ahead.open) > 0
 }
 
-// examineEarlyStarts gives up those that wait or are waited for, and cancels the statements of all that are given up.
+// examineEarlyStarts gives up the early starts that block another session or have waited too long for a lock. It then cancels the running statement
+// of each early start that has been given up.
 func examineEarlyStarts(ctx context.Context, s lockwait.Session, running map[uint32]*earlyStart) error {
 	standings, err := s.Standings(ctx, slices.Collect(maps.Keys(running))...)
 	if err != nil {
@@ -100,7 +102,8 @@ func examineEarlyStarts(ctx context.Context, s lockwait.Session, running map[uin
 		}
 	}
 	for pid, e := range running {
-		if !e.applying.Load() || !e.early.IsCancelled() { // a signal that comes too late only repeats the worker's next job
+		// A cancel signal that arrives too late is harmless: the worker's next job is only retried.
+		if !e.applying.Load() || !e.early.IsCancelled() {
 			continue
 		}
 		if err := s.Cancel(ctx, pid); err != nil {

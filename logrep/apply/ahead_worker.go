@@ -13,19 +13,21 @@ import (
 )
 
 const (
-	aheadPause    = 50 * time.Millisecond // without new rows, after which those that are held back for a set are applied
-	aheadAdoption = 10 * time.Second      // how long a complete payload waits for its Apply, at most
+	aheadPause      = 50 * time.Millisecond // aheadPause is how long an early start waits for more rows before it applies those buffered for a batch.
+	adoptionTimeout = 10 * time.Second      // adoptionTimeout is the longest that an early start waits for Apply after its payload is complete.
 )
 
-// errNoOrigin keeps an early start from a session whose rows this node's capture would take for a client's, and send on.
+// errNoOrigin refuses an early start in a session without a replication origin. This node's capture would mistake that session's rows for a
+// client's, and send them to other nodes.
 var errNoOrigin = errors.New("the session has no replication origin")
 
-// startEarly runs e in w, and the job that adopts it. It returns the session to go on with.
+// startEarly runs the early start e on worker w, and then completes the job that adopts it, if any. It returns the session that the worker should
+// use next, or nil if the session is lost.
 func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Session, e *earlyStart) *executor.Session {
 	a.mu.Lock()
 	delete(a.running, w)
 	e.worker = w
-	a.blocked++ // the pool may grow meanwhile
+	a.blocked++ // Counting the worker as blocked lets the pool start another one.
 	a.dispatch()
 	a.mu.Unlock()
 
@@ -42,7 +44,7 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 	a.mu.Unlock()
 
 	if job == nil {
-		s = a.tidy(ctx, s, true)
+		s = a.resetSession(ctx, s, true)
 		a.release(e, outcome)
 		return s
 	}
@@ -51,9 +53,9 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 		s, err = a.cleanUp(ctx, s, job, err)
 		stop()
 	}
-	s = a.tidy(ctx, s, false)
+	s = a.resetSession(ctx, s, false)
 	a.release(e, outcomeOf(err))
-	if err != nil { // even an error that looks final may be one of the rules for early rows
+	if err != nil { // Retry from the start: even an error that looks final may be due to the stricter rules of mtm.PayloadEarly.
 		s, err = a.attempt(ctx, w, s, job)
 	}
 	if ctx.Err() == nil {
@@ -62,7 +64,7 @@ func (a *Applier) startEarly(ctx context.Context, w *applyWorker, s *executor.Se
 	return s
 }
 
-// outcomeOf is that of an early start which ended with err, and was not given up before.
+// outcomeOf classifies the error with which an early start ended. It applies only if no other outcome was recorded before.
 func outcomeOf(err error) AheadOutcome {
 	switch {
 	case err == nil:
@@ -77,7 +79,7 @@ func outcomeOf(err error) AheadOutcome {
 	return AheadFailed
 }
 
-// applyEarly applies e's rows as they come. nil means that a job has adopted them, and is prepared.
+// applyEarly applies e's rows as they arrive. A nil error means that an Apply has adopted the rows, and the transaction is prepared.
 func (a *Applier) applyEarly(ctx context.Context, w *applyWorker, s *executor.Session, e *earlyStart) (*executor.Session, error) {
 	if e.early.IsCancelled() {
 		return s, executor.ErrCancelled
@@ -117,8 +119,8 @@ func requireOrigin(ctx context.Context, s *executor.Session) error {
 	return err
 }
 
-// tidy makes s ready for the next job, or closes it and returns nil. s may be nil.
-func (a *Applier) tidy(ctx context.Context, s *executor.Session, rollBack bool) *executor.Session {
+// resetSession makes s ready for the next job, with a rollback first if rollBack is set. If that fails, it closes s and returns nil. s may be nil.
+func (a *Applier) resetSession(ctx context.Context, s *executor.Session, rollBack bool) *executor.Session {
 	if s == nil {
 		return nil
 	}
@@ -130,35 +132,35 @@ func (a *Applier) tidy(ctx context.Context, s *executor.Session, rollBack bool) 
 	return s
 }
 
-// release forgets e, whose transaction is rolled back or prepared.
+// release removes e from the open early starts, and reports its outcome. e's transaction must be rolled back or prepared.
 func (a *Applier) release(e *earlyStart, outcome AheadOutcome) {
 	a.mu.Lock()
 	a.ahead.open = slices.DeleteFunc(a.ahead.open, func(other *earlyStart) bool { return other == e })
 	a.mu.Unlock()
-	e.early.Cancelled.Store(true) // it collects no more rollbacks
+	e.early.Cancelled.Store(true) // This stops RolledBack from collecting subtransaction IDs.
 	close(e.released)
 	e.Done(outcome)
 }
 
-// earlySource implements executor.Source. Only the worker uses it.
+// earlySource implements executor.Source by reading a spill file that is still growing. Only the worker's goroutine uses it.
 type earlySource struct {
 	*earlyStart
 	stop <-chan struct{}
 	rows *payload.PrefixReader
 
-	started  bool      // a frame was returned
-	caughtUp bool      // ErrPaused was returned since the last one
-	waiting  time.Time // since when there is none; zero: the last call had one
-	whole    time.Time // since when the file is complete
+	started  bool      // started is set once Next has returned a frame.
+	caughtUp bool      // caughtUp is set if Next has returned ErrPaused since the last frame.
+	waiting  time.Time // waiting is when Next began to wait for a frame, or zero if it is not waiting.
+	whole    time.Time // whole is when the worker learned that the file is complete, or zero.
 	adopter  *applyJob
 }
 
 // Next implements executor.Source.
 func (src *earlySource) Next() (payload.Frame, error) {
 	for {
-		size := src.size.Load() // first, so that the rollbacks told before these bytes are heeded
+		size := src.size.Load() // Load the size first, so that every rollback reported before these bytes is processed before they are read.
 		if src.news.Load() {
-			if err := src.heed(); err != nil {
+			if err := src.handleEvents(); err != nil {
 				return payload.Frame{}, err
 			}
 		}
@@ -176,8 +178,9 @@ func (src *earlySource) Next() (payload.Frame, error) {
 	}
 }
 
-// heed takes in what was told besides the size.
-func (src *earlySource) heed() error {
+// handleEvents processes the cancellation, subtransaction rollbacks, completion or adoption reported since its last call. It returns ErrCancelled or
+// ErrAdopted if the early start is over.
+func (src *earlySource) handleEvents() error {
 	src.news.Store(false)
 	if src.early.IsCancelled() {
 		return executor.ErrCancelled
@@ -202,7 +205,8 @@ func (src *earlySource) heed() error {
 	return nil
 }
 
-// wait returns when there may be something to do.
+// wait blocks until the file grows or another event arrives. After a short time without rows it returns ErrPaused once, so that buffered rows are
+// applied. After a long time it gives the early start up.
 func (src *earlySource) wait() error {
 	if src.waiting.IsZero() {
 		src.waiting = time.Now()
@@ -212,7 +216,7 @@ func (src *earlySource) wait() error {
 	case !src.caughtUp:
 		left = time.Until(src.waiting.Add(aheadPause))
 	case !src.whole.IsZero():
-		left = min(left, time.Until(src.whole.Add(aheadAdoption)))
+		left = min(left, time.Until(src.whole.Add(adoptionTimeout)))
 	}
 	limit := time.NewTimer(left)
 	defer limit.Stop()

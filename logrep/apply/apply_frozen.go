@@ -13,8 +13,8 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// abandon deals with a job whose backend is frozen. If that has not written anything, the error has the job tried again in another
-// session. Else the job fails, because the backend keeps its locks.
+// abandon handles a job whose backend is frozen (for example by SIGSTOP). If the backend has written nothing, the returned error makes the caller
+// retry the job in another session. Otherwise the job fails, because the frozen backend keeps its locks.
 func (a *Applier) abandon(ctx context.Context, job *applyJob, frozen *executor.FrozenError) error {
 	if !frozen.Wrote && !strings.Contains(frozen.Query, job.GID.String()) {
 		return &executor.BrokenError{Err: frozen}
@@ -27,8 +27,8 @@ func (a *Applier) abandon(ctx context.Context, job *applyJob, frozen *executor.F
 	return frozen
 }
 
-// reap rolls back what a frozen backend has prepared for gid, or will: it completes a PREPARE TRANSACTION that it has begun. Until
-// the backend is gone gid is not applied again, so nobody has voted for what is rolled back here.
+// reap rolls back whatever a frozen backend has prepared for gid, or prepares later: a resumed backend completes a PREPARE TRANSACTION that it has
+// begun. gid is not applied again until the backend is gone, so this node cannot have voted for what reap rolls back.
 func (a *Applier) reap(ctx context.Context, database mtm.DatabaseID, gid mtm.GID, frozen *executor.FrozenError) {
 	for n := 1; ; n++ {
 		err := a.rollBackAbandoned(ctx, database, gid, frozen.PID)
@@ -59,7 +59,7 @@ func (a *Applier) rollBackAbandoned(ctx context.Context, database mtm.DatabaseID
 	rollBack := func() error {
 		return errors.Join(postgres.EndUser(ctx, conn, gid.String(), false), postgres.EndUser(ctx, conn, gid.UserName(), false))
 	}
-	if err := rollBack(); err != nil { // its locks need not wait for the process
+	if err := rollBack(); err != nil { // Roll back first, so that the locks are released without waiting for the frozen process to exit.
 		return err
 	}
 	if err := postgres.EndSessions(ctx, conn, "application_name = $1 AND pid = $2::int4", postgres.AppApply, strconv.Itoa(int(pid))); err != nil {
@@ -68,7 +68,7 @@ func (a *Applier) rollBackAbandoned(ctx context.Context, database mtm.DatabaseID
 	return rollBack()
 }
 
-// behindFrozen fails w's job, which waits for a lock of a frozen process.
+// behindFrozen cancels the job of worker w, because the job waits for a lock that a frozen process holds.
 func (a *Applier) behindFrozen(w *applyWorker, frozen *executor.FrozenError) {
 	a.mu.Lock()
 	job := a.running[w]
@@ -79,7 +79,7 @@ func (a *Applier) behindFrozen(w *applyWorker, frozen *executor.FrozenError) {
 	}
 }
 
-// Frozen reports whether a backend that has written for another node does not run, and so keeps its locks.
+// Frozen reports whether an apply backend is frozen (for example by SIGSTOP) with uncommitted writes, and so still holds their locks.
 func (a *Applier) Frozen() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

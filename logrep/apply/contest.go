@@ -10,37 +10,41 @@ import (
 	"mtm/logrep/internal/logkey"
 )
 
-// Contest is a transaction that is being applied, and a client's session that blocks it.
+// Contest describes a lock conflict between a remote transaction that is being applied and the local client session that blocks it.
 type Contest struct {
-	GID mtm.GID // of the transaction that is being applied
-	Age uint64  // of the same
-	PID uint32  // of the session
-	// Asked is a time before the session was last seen to block it.
+	GID mtm.GID // GID identifies the remote transaction that is being applied.
+	Age uint64  // Age is the remote transaction's age, by which conflicting transactions are ranked.
+	PID uint32  // PID is the backend process of the blocking client session.
+	// Asked is a time just before the last check that found the session blocking the remote transaction.
 	Asked time.Time
 
-	Began   int64         // of the session's transaction, as mtm.Winner.Began; 0: it is in none, and the durations are 0
-	Elapsed time.Duration // since then
-	Worked  time.Duration // Elapsed, without the lock wait that the session is in
-	Busy    time.Duration // how long its statement has been running; 0: none is
+	// Began is when the session's transaction started, as in mtm.Winner.Began. Outside a transaction, Began and the durations are 0.
+	Began   int64
+	Elapsed time.Duration // Elapsed is how long the session's transaction has been open.
+	Worked  time.Duration // Worked is Elapsed without the session's current lock wait.
+	Busy    time.Duration // Busy is how long the session's current statement has run, or 0 if it runs none.
 
-	Waits     bool // the session waits for a lock itself
-	TableLock bool // the wait is for a table, which the session holds or awaits in a mode that DML does not take
-	Advisory  bool // the wait is for an advisory lock
+	Waits     bool // Waits is set if the blocking session is itself waiting for a lock.
+	TableLock bool // TableLock is set if the conflict is over a table, which the session holds or awaits in a mode that DML does not take.
+	Advisory  bool // Advisory is set if the conflict is over an advisory lock.
 }
 
-// Verdict is the outcome of a Contest. With the zero value the session loses, as ApplySink.Conflict describes.
+// Verdict decides a lock conflict between a remote transaction and a local session (a Contest). With the zero value, the session's transaction is
+// aborted, as ApplySink.Conflict describes.
 type Verdict struct {
-	Refuse *mtm.Error // the Apply fails with this
-	Wait   bool       // nobody loses yet; the arbiter is asked again while the wait lasts
+	Refuse *mtm.Error // Refuse, if not nil, is the error with which the remote transaction's Apply fails.
+	Wait   bool       // Wait lets both sides continue for now. The arbiter is asked again while the lock wait lasts.
 }
 
-// SetArbiter lets arbiter decide each Contest; it must not block. Without one the session always loses. Call it before Run.
+// SetArbiter sets the function that decides lock conflicts between remote transactions and local sessions. arbiter must not block. Without an
+// arbiter, the local session always loses. Call SetArbiter before Run.
 func (a *Applier) SetArbiter(arbiter func(Contest) Verdict) { a.arbiter = arbiter }
 
-// Insist is Apply for a transaction that may be committed elsewhere already. No session wins against it.
+// Insist is like Apply, for a transaction that may already be committed on another node. The transaction wins every lock conflict with
+// a local session.
 func (a *Applier) Insist(gid mtm.GID, age uint64, p mtm.Payload) { a.enqueue(gid, age, p, true) }
 
-// refuse fails job with why, unless it has been cancelled already, or is prepared first.
+// refuse cancels job and makes its Apply fail with why. It has no effect if the job is already cancelled, or gets prepared first.
 func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -53,7 +57,8 @@ func (a *Applier) refuse(job *applyJob, why *mtm.Error) {
 	await.Signal(a.look)
 }
 
-// spares reports whether the wait of job for a session is settled for now, so that the session's transaction is not to be aborted.
+// spares handles a lock wait of job for a client session, and reports whether the caller must leave that session alone. That is the case if the wait
+// has ended, the arbiter has refused the job or chosen to wait, or spares has terminated the session itself.
 func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *applyJob, w lockwait.Wait) (bool, error) {
 	if m.arbiter == nil && !job.insists {
 		return false, nil
@@ -67,7 +72,8 @@ func (m *lockMonitor) spares(ctx context.Context, s lockwait.Session, job *apply
 		if !h.Advisory {
 			return false, nil
 		}
-		// The lock may be of session level, which only the end of the session releases. To go on without it would let two holders commit.
+		// The advisory lock may be session-level, so that only ending the session releases it. Applying without the lock would let two
+		// holders commit.
 		m.cfg.Log.Warn("terminating a session whose advisory lock blocks a transaction that may be committed", logkey.PID, w.Blocker, logkey.GID, job.GID.String())
 		return true, s.TerminateBlocker(ctx, w)
 	}

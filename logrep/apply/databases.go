@@ -12,20 +12,20 @@ import (
 	"mtm/logrep/internal/payload"
 )
 
-// One pool serves all databases, so that Config.MaxWorkers bounds them together, and the monitor knows every worker. A worker keeps to its
-// database, unless the pool is full.
+// One worker pool serves all databases, so that Config.MaxWorkers bounds their total and the lock monitor knows every worker. A worker stays in its
+// database unless the pool is full.
 
 const (
-	idleLimit   = 5 * time.Second       // then a worker ends, unless it is in the home database
-	cancelCheck = 20 * time.Millisecond // how often an order that is being arranged is checked for being cancelled
+	idleLimit   = 5 * time.Second       // idleLimit is how long a worker outside the main database may be idle before it exits.
+	cancelCheck = 20 * time.Millisecond // cancelCheck is how often arrange checks whether its job has been cancelled.
 )
 
-// hasRoom reports whether a database may have another worker. Caller holds mu.
+// hasRoom reports whether the pool may start another worker for database. The caller holds a.mu.
 func (a *Applier) hasRoom(database mtm.DatabaseID) bool {
 	return a.workers < a.maxWorkers() && a.in[database] < a.wanted()
 }
 
-// understaffed is the place of a job for which a worker is to be hired, or -1. Caller holds mu.
+// understaffed returns the queue index of a job for which a new worker should be started, or -1. The caller holds a.mu.
 func (a *Applier) understaffed() int {
 	for i, job := range a.queue {
 		database := job.Payload.Database
@@ -39,7 +39,7 @@ func (a *Applier) understaffed() int {
 	return -1
 }
 
-// move counts w for a database. Caller holds mu.
+// move assigns worker w to database, and updates the worker counts per database. The caller holds a.mu.
 func (a *Applier) move(w *applyWorker, database mtm.DatabaseID) {
 	if w.database != database {
 		a.leave(w)
@@ -59,7 +59,7 @@ func (a *Applier) remove(w *applyWorker) {
 	a.workers--
 }
 
-// dismiss ends the idle workers that goes selects, in the order of Applier.idle. Caller holds mu.
+// dismiss stops each idle worker for which goes returns true, checking them in the order of Applier.idle. The caller holds a.mu.
 func (a *Applier) dismiss(goes func(*applyWorker) bool) {
 	a.idle = slices.DeleteFunc(a.idle, func(w *applyWorker) bool {
 		if !goes(w) {
@@ -72,14 +72,15 @@ func (a *Applier) dismiss(goes func(*applyWorker) bool) {
 	a.dispatch()
 }
 
-// Vacate ends the idle workers of a database.
+// Vacate stops the idle apply workers of a database, which closes their connections to it.
 func (a *Applier) Vacate(database mtm.DatabaseID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.dismiss(func(w *applyWorker) bool { return w.database == database })
 }
 
-// arrange does what must precede the transaction of job. done follows it.
+// arrange fails if job's database currently accepts no transactions. If job creates, renames or drops a database, arrange first does the part that
+// cannot run inside a transaction. The caller must call done after it has tried to apply the job.
 func (a *Applier) arrange(ctx context.Context, job *applyJob) (done func(), err error) {
 	if a.cfg.Databases == nil {
 		return func() {}, nil

@@ -12,12 +12,13 @@ import (
 
 const namingPoll = 20 * time.Millisecond
 
-// conclude reports the result of a job. The vote for DDL first waits for the transactions that it must not overtake, as if for a lock of theirs.
+// conclude reports the result of a job to the sink. For prepared DDL, it first waits for local transactions that have written an object name which
+// the DDL removes (see catalog.Naming), and reports that wait like a lock wait.
 func (a *Applier) conclude(ctx context.Context, w *applyWorker, job *applyJob, err error) {
 	if err == nil && job.Payload.Has(mtm.PayloadDDL) && !job.insists {
 		err = a.cfg.Catalog.Naming.Await(job.GID, func(t catalog.Named) bool { return t.Outdated(ctx) }, func(writer mtm.GID) error {
 			if job.IsCancelled() {
-				return executor.ErrCancelled // the abort rolls it back
+				return executor.ErrCancelled // The DDL is prepared already; the abort that follows rolls it back.
 			}
 			a.sink.Blocked(job.GID, writer)
 			return await.Sleep(ctx, namingPoll)

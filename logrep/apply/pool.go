@@ -9,23 +9,23 @@ import (
 	"mtm/logrep/internal/await"
 )
 
-// The pool has Config.HotWorkers for quick work, and one more for each worker that waits for a lock or is slow, up to Config.MaxWorkers.
-// Small transactions go on at that bound too, by two rules:
+// The pool has Config.HotWorkers workers for quick jobs, and one more for each worker that is slow or waits for a lock, up to Config.MaxWorkers. Two
+// rules keep small transactions moving even at that limit:
 //
-//   - Jobs that are expected to be slow leave them a tenth of the workers, and stay queued meanwhile.
-//   - If the pool fills up all the same, a job that has had its worker for long is refused.
+//   - Jobs that are expected to be slow stay queued if they would leave less than a tenth of the workers for small ones.
+//   - If the pool fills up anyway, a job that has occupied its worker for a long time is refused.
 
 const (
-	slowAfter   = 200 * time.Millisecond // a job that has run for so long is slow
-	starveAfter = time.Second            // a small job waits for so long before another is refused for it
+	slowAfter   = 200 * time.Millisecond // slowAfter is the running time from which a job counts as slow.
+	starveAfter = time.Second            // starveAfter is how long a small job stays queued before a running job is refused to free a worker.
 )
 
-// bulky reports whether the job is expected to keep a worker for long.
+// bulky reports whether the job is expected to occupy a worker for long: a lock reservation, a large payload, or DDL.
 func (j *applyJob) bulky() bool {
 	return j.reservation != nil || j.ahead != nil || j.Payload.Spill != "" || j.Payload.Has(mtm.PayloadDDL)
 }
 
-// wanted is how many workers a database may have now. Caller holds mu.
+// wanted returns how many workers one database may have now: HotWorkers, plus one for each blocked or slow worker. The caller holds a.mu.
 func (a *Applier) wanted() int {
 	slow := 0
 	for _, job := range a.running {
@@ -36,16 +36,16 @@ func (a *Applier) wanted() int {
 	return min(a.maxWorkers(), a.cfg.HotWorkers+a.blocked+slow)
 }
 
-// retire ends the idle workers beyond Config.HotWorkers. The workers whose sessions have done the most jobs stay, and get the next jobs: in
-// an application with a thousand tables, a new session needs thousands of transactions to fill its caches. Caller holds mu.
+// retire stops the idle workers beyond Config.HotWorkers. The workers whose sessions have run the most jobs stay, and get the next jobs, because
+// with a thousand tables a new session needs thousands of transactions to fill its caches. The caller holds a.mu.
 func (a *Applier) retire() {
-	a.ceiling = 0 // PostgreSQL may have room again
+	a.ceiling = 0 // PostgreSQL may have free connections again.
 	slices.SortStableFunc(a.idle, func(x, y *applyWorker) int { return cmp.Compare(x.begun, y.begun) })
 	a.dismiss(func(w *applyWorker) bool { return a.in[w.database] > a.cfg.HotWorkers })
 }
 
-// admitsBulky reports whether a bulky job may start. It is kept waiting only for jobs that are at work, and so end without it. Caller
-// holds mu.
+// admitsBulky reports whether a job that is expected to be slow may start while leaving enough workers for small jobs. It holds such a job back only
+// while another slow job is making progress, so the wait always ends. The caller holds a.mu.
 func (a *Applier) admitsBulky() bool {
 	working := 0
 	for _, job := range a.running {
@@ -56,8 +56,8 @@ func (a *Applier) admitsBulky() bool {
 	return working == 0 || working+a.blocked < a.maxWorkers()-max(1, a.maxWorkers()/10)
 }
 
-// nextFor is the place of the job that the next worker in a database takes, or -1: the first of that database that may start. If there
-// cannot be more workers, it is the oldest of any database. Caller holds mu.
+// nextFor returns the queue index of the job that a free worker in database should take, or -1. That is the database's first job that may start, or,
+// if the pool is full, the oldest such job of any database. The caller holds a.mu.
 func (a *Applier) nextFor(database mtm.DatabaseID) int {
 	full := a.workers >= a.maxWorkers()
 	if len(a.queue) > 0 && !full && !a.queue[0].bulky() && a.queue[0].Payload.Database == database {
@@ -72,8 +72,8 @@ func (a *Applier) nextFor(database mtm.DatabaseID) int {
 	return next
 }
 
-// relieve refuses one job if a small one has starved because every worker is taken for long: the youngest, and a small one rather than
-// a bulky one, whose work is worth more. Caller holds mu.
+// relieve refuses one running job if a small job is starving because every worker has been busy for long. It picks the youngest job, and prefers a
+// small one to a bulky one, whose work would cost more to repeat. The caller holds a.mu.
 func (a *Applier) relieve() {
 	if a.workers < a.maxWorkers() || len(a.idle) > 0 || !a.starves() {
 		return
@@ -81,14 +81,14 @@ func (a *Applier) relieve() {
 	var victim *applyJob
 	for _, job := range a.running {
 		switch {
-		case job.IsCancelled() || time.Since(job.started) < starveAfter: // a worker may soon be free
+		case job.IsCancelled() || time.Since(job.started) < starveAfter: // This job's worker may be free soon, so no job needs to be refused.
 			return
 		case job.insists, job.reservation != nil, job.ahead != nil:
 		case victim == nil, victim.bulky() && !job.bulky(), victim.bulky() == job.bulky() && victim.older(job):
 			victim = job
 		}
 	}
-	if victim != nil && len(a.running) > 1 { // so the oldest gets on
+	if victim != nil && len(a.running) > 1 { // Never refuse the only running job, so that the oldest can make progress.
 		a.crowdOut(victim)
 	}
 }
@@ -102,7 +102,7 @@ func (a *Applier) starves() bool {
 	return false
 }
 
-// crowdOut refuses a running job, to free its worker. Caller holds mu.
+// crowdOut cancels a running job with a conflict error, to free its worker. The caller holds a.mu.
 func (a *Applier) crowdOut(job *applyJob) {
 	job.crowded.Store(true)
 	job.Cancelled.Store(true)

@@ -5,17 +5,18 @@ import (
 	"mtm/logrep/internal/executor"
 )
 
-// ReaderSink is an ApplySink that wants to know when nobody can read a transaction's database past the gateway.
+// ReaderSink is an ApplySink that also wants to know if a transaction was prepared while its database had no readers that bypass the
+// gateway, such as direct connections.
 type ReaderSink interface {
-	// Idle reports whether that is of interest now: the gateway has no readers.
+	// Idle reports whether the gateway has no readers. Only then does the Applier look for readers on direct connections.
 	Idle() bool
 	// Proxied reports whether a PostgreSQL process serves a client of the gateway.
 	Proxied(pid int32) bool
-	// AppliedUnread takes the place of Applied for such a transaction, which is prepared.
+	// AppliedUnread is called instead of Applied if gid was prepared while no reader that bypasses the gateway was found.
 	AppliedUnread(gid mtm.GID)
 }
 
-// readersOf is executor.Job.Readers. The caller holds mu.
+// readersOf returns the detector of direct readers for p's database, or nil if the sink does not need that check for p. The caller holds a.mu.
 func (a *Applier) readersOf(p mtm.Payload) *executor.DirectReaders {
 	sink, wants := a.sink.(ReaderSink)
 	if !wants || p.Has(mtm.PayloadDDL) || !sink.Idle() {
@@ -27,7 +28,7 @@ func (a *Applier) readersOf(p mtm.Payload) *executor.DirectReaders {
 	return a.readers[p.Database]
 }
 
-// tellApplied gives the sink the result of a job.
+// tellApplied reports the result of a job to the sink, through AppliedUnread if the job found no direct readers, and otherwise through Applied.
 func (a *Applier) tellApplied(job *applyJob, err *mtm.Error) {
 	if sink, wants := a.sink.(ReaderSink); wants && err == nil && job.Unread {
 		sink.AppliedUnread(job.GID)

@@ -11,52 +11,54 @@ import (
 	"mtm/logrep/internal/executor"
 )
 
-// A Reservation holds table locks on this node for a transaction that is still open on another. It occupies a worker, which later applies
-// the transaction's payload under those locks. It only orders waits: the payload takes every lock that it needs, with or without one.
+// A Reservation holds table locks on this node for a transaction that is still open on another node. It occupies a worker, which later
+// applies the transaction's payload under those locks. A reservation only affects who waits for whom: the payload takes every lock
+// that it needs, with or without one.
 //
-// Its locks are taken in numbered steps, one per statement of the client. Its methods are safe for concurrent use.
+// The locks are taken in numbered steps, one per statement of the client. The methods are safe for concurrent use.
 type Reservation struct {
 	applier *Applier
 	owner   mtm.LockOwner
 	ageOf   func(wall uint64) uint64
 	orders  chan reserveOrder
-	yield   chan struct{} // the last step is to let an applier pass
-	payload chan struct{} // job is set
-	closed  chan struct{} // the caller needs it no more
-	ended   chan struct{} // its worker takes no more orders
+	yield   chan struct{} // yield asks the worker to release the last step's locks, so that a blocked apply job can pass.
+	payload chan struct{} // payload is signaled when the transaction's payload has arrived, and job is set.
+	closed  chan struct{} // closed is closed when the caller no longer needs the reservation.
+	ended   chan struct{} // ended is closed when the worker stops accepting lock requests.
 	close   func()
 
-	// These belong to Applier.mu.
-	worker *applyWorker // nil before one has taken it
-	gid    mtm.GID      // of the transaction, once it commits
-	job    *applyJob    // its payload
-	asked  time.Time    // when the last step was requested
+	// Applier.mu guards these fields.
+	worker *applyWorker // worker holds the locks. It is nil while the reservation is queued.
+	gid    mtm.GID      // gid is the transaction's GID, which Bind sets when the transaction commits.
+	job    *applyJob    // job applies the transaction's payload. It is nil until the payload arrives.
+	asked  time.Time    // asked is when the last step's locks were requested.
 	passes map[mtm.GID]int
 }
 
-// reserveOrder drops the steps from step on, and then takes tables as that step, if there are any.
+// reserveOrder asks a reservation's worker to release the locks of all steps from step on, and then to lock tables, if any, as that step.
 type reserveOrder struct {
 	step      int
 	tables    []mtm.TableLock
 	nowait    bool
 	withdrawn <-chan struct{}
-	done      chan *mtm.Error // has room for one
+	done      chan *mtm.Error // done receives the result. It is buffered, so that the worker never blocks.
 }
 
 const (
-	// reserveCourtesy is for how long a new step lets every applier pass. Afterwards only older transactions pass, so that writers cannot starve it.
-	reserveCourtesy = 250 * time.Millisecond
-	// maxPasses bounds how often a step gives way to one transaction, which may be waiting for an earlier step.
+	// yieldToAllPeriod is how long a reservation's new lock request yields to every apply job. After that it yields only to older transactions, so
+	// that writers cannot starve it.
+	yieldToAllPeriod = 250 * time.Millisecond
+	// maxPasses bounds how often a reservation releases its last step's locks for one transaction, which may really be blocked by an earlier step.
 	maxPasses = 16
 )
 
-// Reserve begins a reservation for the session owner. The caller must Close it. It fails if half of the workers hold one already.
-// ageOf gives the age of a transaction that began here at wall, in microseconds since 1970.
+// Reserve begins to hold table locks in the main database for the remote client session owner. The caller must Close the reservation. Reserve fails
+// if half of the workers already hold one. ageOf converts a local start time, in microseconds since 1970, to a transaction age.
 func (a *Applier) Reserve(owner mtm.LockOwner, ageOf func(wall uint64) uint64) (*Reservation, error) {
 	return a.ReserveIn(mtm.HomeDatabase, owner, ageOf)
 }
 
-// ReserveIn is Reserve in any database.
+// ReserveIn is like Reserve, but holds the table locks in the given database.
 func (a *Applier) ReserveIn(database mtm.DatabaseID, owner mtm.LockOwner, ageOf func(wall uint64) uint64) (*Reservation, error) {
 	r := &Reservation{
 		applier: a, owner: owner, ageOf: ageOf, orders: make(chan reserveOrder), yield: make(chan struct{}, 1), payload: make(chan struct{}, 1),
@@ -74,7 +76,7 @@ func (a *Applier) ReserveIn(database mtm.DatabaseID, owner mtm.LockOwner, ageOf 
 	return r, nil
 }
 
-// Reservations maps the PostgreSQL processes that hold or await reserved locks to the sessions that they stand for.
+// Reservations maps each PostgreSQL process that holds or awaits reserved table locks to the remote client session on whose behalf it does so.
 func (a *Applier) Reservations() map[uint32]mtm.LockOwner {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -87,11 +89,12 @@ func (a *Applier) Reservations() map[uint32]mtm.LockOwner {
 	return owners
 }
 
-// Lock waits until the tables are locked, as step number step; that step and later ones are released first. The error is 55P03 if nowait
-// is set and a lock is taken, or 40P01. Without an error nothing may be locked: ctx or the reservation has ended, or a table is missing.
+// Lock releases the locks of step and all later steps, and then waits until tables are locked as that step. It fails with 55P03 if
+// nowait is set and a lock is not available, or with 40P01 on a deadlock. A nil result does not guarantee the locks: ctx or the
+// reservation may have ended, or a table may be missing.
 func (r *Reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock, nowait bool) *mtm.Error {
-	if nowait { // the transaction's own early start must not refuse it
-		r.applier.clearAhead()
+	if nowait { // The same transaction's rows may be applied here already, and their locks must not make NOWAIT fail.
+		r.applier.abortEarlyStarts()
 	}
 	o := reserveOrder{step: step, tables: tables, nowait: nowait, withdrawn: ctx.Done(), done: make(chan *mtm.Error, 1)}
 	select {
@@ -103,17 +106,17 @@ func (r *Reservation) Lock(ctx context.Context, step int, tables []mtm.TableLock
 	return nil
 }
 
-// Bind says that the transaction commits as gid: its Apply is to use this reservation.
+// Bind records that the reservation's transaction commits as gid, so that the Apply of gid runs on the worker that holds the locks.
 func (r *Reservation) Bind(gid mtm.GID) {
 	r.applier.mu.Lock()
 	defer r.applier.mu.Unlock()
 	r.gid = gid
 }
 
-// Close releases the locks, unless the payload has taken them over. It does not block.
+// Close releases the reserved locks, unless the transaction's payload is already being applied under them. It does not block.
 func (r *Reservation) Close() { r.close() }
 
-// handOver gives job to the worker of its reservation, and reports whether there is one. Caller holds mu.
+// handOver passes job to the worker that holds table locks for its transaction, and reports whether there is such a worker. The caller holds a.mu.
 func (a *Applier) handOver(job *applyJob) bool {
 	for _, r := range a.reserved {
 		if job.carries(r.gid) && r.worker != nil && r.job == nil {
@@ -121,7 +124,7 @@ func (a *Applier) handOver(job *applyJob) bool {
 			a.blocked--
 			job.started = time.Now()
 			job.probe = job.started.Add(a.cfg.Grace)
-			a.running[r.worker] = job // from here on, what the worker waits for is a conflict of the job
+			a.running[r.worker] = job // From here on, the lock monitor treats the worker's lock waits as conflicts of job.
 			await.Signal(r.payload)
 			await.Signal(a.look)
 			return true
@@ -130,9 +133,10 @@ func (a *Applier) handOver(job *applyJob) bool {
 	return false
 }
 
-// behindReservation settles the wait of job for the process pid, and reports whether that holds a reservation.
+// behindReservation reports whether process pid, which blocks job, holds a reservation. If so, it resolves the conflict: the reservation is closed
+// or yields, or the job is refused.
 //
-// The job's transaction has its lock on its origin, so the reservation's owner is still waiting there. One of the two must give way.
+// The job's transaction holds its lock on its origin, so the reservation's owner is still waiting there. One of the two must give way.
 func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 	m.mu.Lock()
 	var r *Reservation
@@ -156,10 +160,11 @@ func (m *lockMonitor) behindReservation(job *applyJob, pid uint32) bool {
 	return true
 }
 
-// letsPass reports whether the last step gives way to job, and counts that. Caller holds Applier.mu.
+// letsPass reports whether the reservation should release its last step's locks so that job can proceed, and counts each time that it
+// does. The caller holds Applier.mu.
 func (r *Reservation) letsPass(job *applyJob) bool {
 	older := job.age < r.ageOf(uint64(r.asked.UnixMicro()))
-	if r.passes == nil || r.passes[job.GID] >= maxPasses || !older && time.Since(r.asked) > reserveCourtesy {
+	if r.passes == nil || r.passes[job.GID] >= maxPasses || !older && time.Since(r.asked) > yieldToAllPeriod {
 		return false
 	}
 	r.passes[job.GID]++

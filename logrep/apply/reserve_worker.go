@@ -14,7 +14,7 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// reserver is a worker while it holds a Reservation. Its session is in a transaction, with one savepoint per step.
+// reserver is the state of a worker while it holds table locks for a Reservation. Its session is in a transaction, with one savepoint per step.
 type reserver struct {
 	*Reservation
 	session *executor.Session
@@ -23,19 +23,21 @@ type reserver struct {
 
 const (
 	codeLockNotAvailable = "55P03"
-	// A worker looks for a deadlock after a few milliseconds, and so also finds those that the lock monitor is about to end.
+	// reserveDeadlocks is how often a lock request is retried after a deadlock error. A worker's backend checks for deadlocks after a few
+	// milliseconds, and so also reports those that the lock monitor is about to resolve.
 	reserveDeadlocks = 20
 )
 
-// errYielded ends the wait of a step that lets an applier pass.
+// errYielded means that a reservation's LOCK TABLE was cancelled to let a blocked apply job proceed.
 var errYielded = errors.New("gave way to a replicated transaction")
 
-// hold serves r until it ends. It returns the session to go on with, and r's payload if that has arrived: then the session still has the locks.
+// hold runs reservation r on worker w until r ends. It returns the session to use next, and the job of r's transaction if its payload has arrived.
+// In that case the session still holds the locks, unless it was lost.
 func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session, r *Reservation) (*executor.Session, *applyJob) {
 	a.mu.Lock()
 	delete(a.running, w)
 	r.worker = w
-	a.blocked++ // the pool may grow meanwhile
+	a.blocked++ // Counting the worker as blocked lets the pool start another one.
 	a.dispatch()
 	a.mu.Unlock()
 
@@ -59,7 +61,7 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 	case err != nil:
 	case job == nil:
 		err = postgres.Run(ctx, s.Conn, "ROLLBACK")
-	case len(h.steps) > 0: // the payload runs outside of subtransactions, as it does without a reservation
+	case len(h.steps) > 0: // Release the savepoints, so that the payload runs outside subtransactions, as it does without a reservation.
 		err = postgres.Run(ctx, s.Conn, "RELEASE "+h.steps[0].savepoint())
 	}
 	if err != nil && ctx.Err() == nil {
@@ -72,7 +74,8 @@ func (a *Applier) hold(ctx context.Context, w *applyWorker, s *executor.Session,
 	return s, job
 }
 
-// attemptReserved is attempt in the session that hold returned. A job that fails before it runs must not leave the locks behind.
+// attemptReserved applies job like attempt, in the session that holds its reserved locks. It rolls back after any error, because a job that fails
+// before it starts would otherwise leave those locks held.
 func (a *Applier) attemptReserved(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob) (*executor.Session, error) {
 	s, err := a.attempt(ctx, w, s, job)
 	if err == nil || s == nil {
@@ -101,7 +104,7 @@ func (a *Applier) beginReserved(ctx context.Context, w *applyWorker, s *executor
 	return s, postgres.Run(ctx, s.Conn, "BEGIN")
 }
 
-// serve carries out orders until the payload arrives or the reservation is closed. An error means that the session is unusable.
+// serve handles lock requests until the payload arrives or the reservation is closed. An error means that the session is unusable.
 func (h *reserver) serve(ctx context.Context) (err error) {
 	for err == nil {
 		select {
@@ -112,17 +115,17 @@ func (h *reserver) serve(ctx context.Context) (err error) {
 		case <-h.payload:
 			return nil
 		case <-h.yield:
-			err = h.giveWay(ctx)
+			err = h.requeueLastStep(ctx)
 		case o := <-h.orders:
 			var refusal *mtm.Error
-			refusal, err = h.obey(ctx, o)
+			refusal, err = h.runOrder(ctx, o)
 			o.done <- refusal
 		}
 	}
 	return err
 }
 
-func (h *reserver) obey(ctx context.Context, o reserveOrder) (*mtm.Error, error) {
+func (h *reserver) runOrder(ctx context.Context, o reserveOrder) (*mtm.Error, error) {
 	if err := h.dropFrom(ctx, o.step); err != nil || len(o.tables) == 0 {
 		return nil, err
 	}
@@ -132,8 +135,8 @@ func (h *reserver) obey(ctx context.Context, o reserveOrder) (*mtm.Error, error)
 	return h.take(ctx, o)
 }
 
-// giveWay releases the last step, which grants the lock to those who wait, and queues behind them.
-func (h *reserver) giveWay(ctx context.Context) error {
+// requeueLastStep releases the last step's locks, so that PostgreSQL grants them to the waiting sessions, and then requests them again.
+func (h *reserver) requeueLastStep(ctx context.Context) error {
 	if len(h.steps) == 0 {
 		return nil
 	}
@@ -146,7 +149,7 @@ func (h *reserver) giveWay(ctx context.Context) error {
 	return err
 }
 
-// dropFrom releases the steps with that number or a higher one.
+// dropFrom releases the locks of all steps numbered step or higher, by rolling back to their first savepoint.
 func (h *reserver) dropFrom(ctx context.Context, step int) error {
 	first := slices.IndexFunc(h.steps, func(o reserveOrder) bool { return o.step >= step })
 	if first < 0 {
@@ -157,7 +160,8 @@ func (h *reserver) dropFrom(ctx context.Context, step int) error {
 	return postgres.Run(ctx, h.session.Conn, "ROLLBACK TO "+savepoint+"; RELEASE "+savepoint)
 }
 
-// take adds the step o, or leaves the steps as they were.
+// take locks o's tables under a new savepoint, and records o as a step. On failure the steps stay as they were. The first result is the error for
+// the client, and the second means that the session is unusable.
 func (h *reserver) take(ctx context.Context, o reserveOrder) (*mtm.Error, error) {
 	for deadlocks := 0; ; {
 		if err := postgres.Run(ctx, h.session.Conn, "SAVEPOINT "+o.savepoint()); err != nil {
@@ -179,7 +183,7 @@ func (h *reserver) take(ctx context.Context, o reserveOrder) (*mtm.Error, error)
 			return &mtm.Error{Code: code, Msg: "deadlock detected", Detail: h.inUse(o)}, nil
 		case code == codeLockNotAvailable:
 			return &mtm.Error{Code: code, Msg: fmt.Sprintf("could not obtain lock on relation %q", o.tables[0].Name), Detail: h.inUse(o)}, nil
-		default: // withdrawn, or a table is not here yet
+		default: // The request was withdrawn, or a table does not exist on this node yet.
 			return nil, nil
 		}
 	}
@@ -193,7 +197,7 @@ func (h *reserver) inUse(o reserveOrder) string {
 	return fmt.Sprintf("A transaction on node %d holds a conflicting lock on %s.", h.applier.cfg.Node, what)
 }
 
-// wait runs the LOCK TABLE of o. It cancels that if the order is withdrawn, the reservation is closed, or an applier is to pass.
+// wait runs o's LOCK TABLE statements. It cancels them if the request is withdrawn, the reservation is closed, or an apply job must go first.
 func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
 	done := make(chan error, 1)
 	go func() { done <- postgres.Run(ctx, h.session.Conn, o.sql()) }()
@@ -207,7 +211,8 @@ func (h *reserver) wait(ctx context.Context, o reserveOrder) error {
 	case <-h.closed:
 	}
 	for {
-		_ = h.applier.CancelSession(h.session.Conn.PID()) // repeated: the monitor may be busy, or the statement may not have begun
+		// The cancel is repeated, because the lock monitor may be busy, or the statement may not have begun yet.
+		_ = h.applier.CancelSession(h.session.Conn.PID())
 		select {
 		case <-done: //nolint:errcheck // the lock is given up, whatever the statement gave
 			return cause

@@ -2,17 +2,20 @@ package apply
 
 import "cmp"
 
-// When PostgreSQL has no connection for another worker, the pool counts as full with those that it has, until the next retire.
+// When PostgreSQL refuses a connection for a new worker, the pool stops growing and counts as full until the next call of retire.
 
 const (
 	codeTooManyConnections = "53300"
-	giveBack               = 4 // workers that end then: what is prepared needs connections too, to be finished
+	// workersReleasedWhenFull is how many workers exit when PostgreSQL runs out of connections, because finishing prepared
+	// transactions needs connections too.
+	workersReleasedWhenFull = 4
 )
 
-// maxWorkers is how many workers there may be now. Caller holds mu.
+// maxWorkers returns the current limit of the pool: Config.MaxWorkers, or less while PostgreSQL is out of connections. The caller holds a.mu.
 func (a *Applier) maxWorkers() int { return cmp.Or(a.ceiling, a.cfg.MaxWorkers) }
 
-// doWithout takes a new worker that has got no connection out of the pool. It reports false if no other could do its work.
+// doWithout removes the new worker w, which PostgreSQL has refused a connection, and lowers the pool's limit. It returns false and keeps w if no
+// connected worker could do its work.
 func (a *Applier) doWithout(w *applyWorker) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -22,7 +25,7 @@ func (a *Applier) doWithout(w *applyWorker) bool {
 	}
 	a.remove(w)
 	if a.ceiling == 0 {
-		a.ceiling = a.workers - min(giveBack, connected/2)
+		a.ceiling = a.workers - min(workersReleasedWhenFull, connected/2)
 		a.cfg.Log.Warn("PostgreSQL has no connection for another apply worker: raise max_connections", "workers", a.ceiling)
 	}
 	a.ceiling, a.spare, a.warming = min(a.ceiling, a.workers), 0, false
@@ -30,7 +33,8 @@ func (a *Applier) doWithout(w *applyWorker) bool {
 	return true
 }
 
-// connected counts the workers that have a session, and hold neither a reservation nor an early start. Caller holds mu.
+// connected counts the workers that have a session and can apply jobs, which excludes those that hold a reservation or run an early
+// start. The caller holds a.mu.
 func (a *Applier) connected() (n int) {
 	for _, w := range a.idle {
 		if w.pid != 0 {

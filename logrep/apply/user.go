@@ -12,13 +12,15 @@ import (
 	"mtm/logrep/internal/postgres"
 )
 
-// landing: a session of this node may be ending its PREPARE: the WAL is flushed, and decoded, a moment before the gid can be
-// seen. So a rollback of our own that finds nothing looks again a few times.
+// landing reports whether a ROLLBACK PREPARED that did not find its transaction should be retried. A local session may still be
+// completing PREPARE TRANSACTION, whose WAL is flushed and decoded just before the GID becomes visible. So rollbacks of this node's
+// own transactions get a few more tries.
 func (w *finishWorker) landing(job finishJob) bool {
 	return !job.commit && job.gid.Origin == w.cfg.Node && job.tries < 4
 }
 
-// afterEnd does what the end of job asks for, if it was missing or concerns a user's transaction.
+// afterEnd does the follow-up work after job's COMMIT PREPARED or ROLLBACK PREPARED. It reports a transaction that was to be committed but was
+// missing. If job announces or ends a user's own prepared transaction, it commits or rolls back that one as needed.
 func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 	conn := w.s.Conn
 	if job.missing {
@@ -55,7 +57,8 @@ func (w *finishWorker) afterEnd(ctx context.Context, job finishJob) error {
 	return nil
 }
 
-// undoUser makes sure that the user's transaction of a job that failed is not prepared: over s, or another session if that is lost.
+// undoUser rolls back the user's own prepared transaction (from a client's PREPARE TRANSACTION) that a failed job may have left. It retries until it
+// succeeds, in a new session if s is lost.
 func (a *Applier) undoUser(ctx context.Context, w *applyWorker, s *executor.Session, job *applyJob) (*executor.Session, error) {
 	for n := 1; ; n++ {
 		var err error
@@ -79,8 +82,8 @@ func (a *Applier) undoUser(ctx context.Context, w *applyWorker, s *executor.Sess
 	}
 }
 
-// behindUser deals with a job that waits for what a user prepared: that may last for ever, so the job is refused, unless the
-// user's transaction is about to be prepared, or to end.
+// behindUser handles a job that is blocked by a user's own prepared transaction. That lock may be held forever, so the job is refused after
+// Config.DeadlockTimeout. If the user's transaction is just being prepared or ended, the wait is only reported.
 func (m *lockMonitor) behindUser(ctx context.Context, s lockwait.Session, job *applyJob, gid mtm.GID) error {
 	rows, err := postgres.Query(ctx, s.Conn, "SELECT name FROM mtm.prepared WHERE gid = $1", gid.UserName())
 	if err != nil {
